@@ -122,6 +122,7 @@ nav:
       - Command-line conventions: reference/conventions.md
       - Settings: reference/configuration.md
       - Helm chart: reference/helm-chart.md
+      - Limits: reference/limits.md
       - Metrics: reference/metrics.md
       - Admin API: reference/api.md
       - What has been tested: reference/testing.md

@@ -17,7 +17,7 @@ func inUseCollector(state *fsm.State) collectorFunc {
 		references := 0
 		oldest := lists[0].Reported.Unix()
 		for _, list := range lists {
-			references += len(list.References())
+			references += list.Len()
 			oldest = min(oldest, list.Reported.Unix())
 		}
 

@@ -218,6 +218,10 @@ func (c *change) closeRepos() {
 			continue
 		}
 
+		if open.now.isEmpty() && storedLevel(c.tx) >= 3 {
+			open.now.Bytes = 0 // Only the texts are left, which are removed with the repository.
+		}
+
 		c.quotas.countUsage(open.was, open.now)
 		open.was = open.now
 		open.changed = true

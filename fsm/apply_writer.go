@@ -7,7 +7,7 @@ import bolt "go.etcd.io/bbolt"
 // error. Any write that bypassed it would also make the state's checksum wrong.
 type writer struct {
 	tx     *bolt.Tx
-	writes int // estimated number of pages that the transaction changes
+	writes int // estimated number of changed pages; sweeps depend on it, so all versions must count alike
 	err    error
 
 	touched forecastChanges

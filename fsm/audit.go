@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"math"
 	"slices"
 
@@ -37,8 +36,6 @@ func auditNumber(tx *bolt.Tx, k []byte) uint64 {
 	return binary.BigEndian.Uint64(value)
 }
 
-const auditedNumber = 90
-
 // AuditRecord is an entry of the replicated audit log.
 type AuditRecord struct {
 	// ID identifies the request. A record replaces an earlier one with the same ID.
@@ -70,11 +67,14 @@ type Audited struct {
 // Level returns the command level that every node must support before this command can be used. See LevelOf.
 func (cmd Audited) Level() int { return max(2, LevelOf(cmd.Command)) }
 
-// Unwrap returns the command inside any Audited and Guarded wrappers. It returns nil for a record without a command.
+// Unwrap returns the command inside any Audited, Guarded and Restricted wrappers. It returns nil for a record without a
+// command.
 func Unwrap(cmd Command) Command {
 	switch wrapper := cmd.(type) {
 	case Audited:
 		return Unwrap(wrapper.Command)
+	case Restricted:
+		return wrapper.Command
 	case Guarded:
 		return Unwrap(wrapper.Command)
 	}
@@ -84,31 +84,12 @@ func Unwrap(cmd Command) Command {
 
 // EncodeMsgpack writes the record and then the command. It fails if the command's type has no number.
 func (cmd Audited) EncodeMsgpack(encoder *msgpack.Encoder) error {
-	if cmd.Command == nil {
-		return encoder.EncodeMulti(&cmd.Record, nil)
-	}
-
-	inner, err := Encode(CommandID{}, cmd.Command)
-	if err != nil {
-		return err
-	}
-
-	return encoder.EncodeMulti(&cmd.Record, inner)
+	return encodeWrapper(encoder, &cmd.Record, cmd.Command)
 }
 
 // DecodeMsgpack is the inverse of EncodeMsgpack. It returns the errors of Decode.
 func (cmd *Audited) DecodeMsgpack(decoder *msgpack.Decoder) error {
-	var inner []byte
-	err := decoder.DecodeMulti(&cmd.Record, &inner)
-	if err != nil || len(inner) == 0 {
-		return err
-	}
-	if inner[0] == auditedNumber {
-		return errors.New("audited commands can't be nested")
-	}
-
-	_, cmd.Command, err = Decode(inner)
-	return err
+	return decodeWrapper(decoder, &cmd.Record, &cmd.Command, auditedNumber)
 }
 
 func (cmd Audited) apply(c *change) (Result, error) {
@@ -175,12 +156,15 @@ func (c *change) removeAuditRecord(sequence []byte, record AuditRecord) {
 }
 
 // markEventsAudited notes that a record describes the events from first on, so that the audit log doesn't show the
-// change twice. It also removes a few notes about events that no longer exist.
+// change twice. Before level 3, it also removes a few notes about events that no longer exist.
 func (c *change) markEventsAudited(first uint64) {
 	if first > c.lastEvent {
 		return
 	}
 	c.put(bucketAudit, auditKey(auditEvents, number(c.lastEvent)), number(first))
+	if storedLevel(c.tx) >= 3 {
+		return
+	}
 
 	for _, last := range keysBelow[string](c.tx, bucketAudit, auditKey(auditEvents), 2) {
 		if binary.BigEndian.Uint64([]byte(last))+MaxEvents <= c.lastEvent {
@@ -259,6 +243,6 @@ func (s *State) ScanUnauditedEvents(scan Scan, visit func(Event) bool) (uint64, 
 			return visit(event), nil
 		})
 
-		return eventRange(tx).Last, err
+		return readNumber(tx, keyLastEvent), err
 	})
 }

@@ -79,9 +79,18 @@ var commandTypes = numbered{
 	105: DescribeRepository{},
 	108: RecordRobotUses{},
 	110: Finalize{},
+	112: PutLargeDocument{},
+	113: SweepExcept{},
 
-	auditedNumber: Audited{},
+	auditedNumber:    Audited{},
+	restrictedNumber: Restricted{},
 }
+
+// These are the numbers of the commands that wrap another command.
+const (
+	auditedNumber    = 90
+	restrictedNumber = 111
+)
 
 // Result is what a successful command returns. Its type is Done unless the command's comment names another type.
 type Result any

@@ -124,6 +124,36 @@ func Decode(data []byte) (CommandID, Command, error) {
 	return id, cmd, nil
 }
 
+// encodeWrapper encodes a command that consists of one field and an inner command, which may be nil.
+func encodeWrapper(encoder *msgpack.Encoder, field any, inner Command) error {
+	if inner == nil {
+		return encoder.EncodeMulti(field, nil)
+	}
+
+	data, err := Encode(CommandID{}, inner)
+	if err != nil {
+		return err
+	}
+
+	return encoder.EncodeMulti(field, data)
+}
+
+// decodeWrapper is the inverse of encodeWrapper. It refuses the forbidden types of inner commands, so that the depth of
+// the recursion is limited.
+func decodeWrapper(decoder *msgpack.Decoder, field any, inner *Command, forbidden ...byte) error {
+	var data []byte
+	err := decoder.DecodeMulti(field, &data)
+	if err != nil || len(data) == 0 {
+		return err
+	}
+	if slices.Contains(forbidden, data[0]) {
+		return errors.New("these commands can't be nested")
+	}
+
+	_, *inner, err = Decode(data)
+	return err
+}
+
 // encodeResult encodes the result of a command, or err if the command was refused. An error that has neither a type
 // number nor a place in numberedErrors is encoded as ErrCommandInvalid.
 func encodeResult(result Result, err error) []byte {

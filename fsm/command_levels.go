@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 
@@ -49,7 +50,20 @@ func (c *change) recordLevel(level int) {
 	if storedLevel(c.tx) < ChecksumLevel {
 		c.startsChecksum = level >= ChecksumLevel
 	}
+	if storedLevel(c.tx) < 3 && level >= 3 {
+		c.beginLevel3()
+	}
 	c.putNumber(keyFormat, uint64(level))
+}
+
+// beginLevel3 adds the bookkeeping that earlier levels lack.
+func (c *change) beginLevel3() {
+	sizes := metadataSizes(c.tx)
+	for _, repo := range slices.Sorted(maps.Keys(sizes)) {
+		c.repo(repo).Bytes += sizes[repo]
+	}
+
+	c.putNumber(droppedEventsKey(""), newestOldEvent(c.lastEvent))
 }
 
 // Level returns the command level that the cluster has reached. A version with a lower Level can't open the state. The

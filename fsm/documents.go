@@ -8,7 +8,7 @@ import (
 )
 
 // Document is a small named record that another package stores in the replicated state, such as the configuration of a
-// webhook. The state doesn't interpret the body, which can be up to 256 KiB long.
+// webhook. The state doesn't interpret the body, which can be up to 256 KiB long; see also PutLargeDocument.
 type Document struct {
 	Kind string
 	Name string
@@ -122,6 +122,10 @@ func (cmd PutDocument) apply(c *change) (Result, error) {
 		if err != nil {
 			return nil, err
 		}
+	}
+
+	if len(old.Body) > maxDocument {
+		c.del(bucketDocuments, k) // PutLargeDocument has stored it separately.
 	}
 
 	doc.Generation = c.index

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -19,7 +18,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// MaxEvents is how many of the most recent events the state keeps.
+// MaxEvents is how many of the most recent events the state keeps. See events_retention.go for older ones.
 const MaxEvents = 100_000
 
 // These are the types of events.
@@ -44,7 +43,7 @@ var EventTypes = []string{
 
 // Event reports a change to a tag or a repository. Fields that don't apply to the event's type are empty.
 type Event struct {
-	// Sequence numbers the events from 1, without gaps. An event has the same number on all nodes.
+	// Sequence numbers the events from 1. An event has the same number on all nodes.
 	Sequence uint64
 	Type     string
 	Time     time.Time
@@ -124,7 +123,7 @@ func decodeEvent(sequence uint64, data []byte) (Event, error) {
 // maxEventText is the length in bytes to which an event's media type and artifact type are truncated.
 const maxEventText = 255
 
-// addEvent stores an event with the current time and user. If that exceeds MaxEvents, the oldest event is removed.
+// addEvent stores an event with the current time and user.
 func (c *change) addEvent(eventType string, event eventRecord) {
 	event.Type = slices.Index(EventTypes, eventType)
 	if c.undeleting {
@@ -138,9 +137,7 @@ func (c *change) addEvent(eventType string, event eventRecord) {
 
 	c.lastEvent++
 	c.putRecord(bucketEvents, number(c.lastEvent), &event)
-	if c.lastEvent > MaxEvents {
-		c.del(bucketEvents, number(c.lastEvent-MaxEvents))
-	}
+	c.trimEvents()
 
 	if !c.hasWebhookEvent {
 		c.hasWebhookEvent = hasPrefix(c.tx, bucketDocuments, prefix(KindWebhook))
@@ -174,21 +171,12 @@ func (c *change) addTagEvent(repo repoID, tag oci.Tag, current, previous hash) {
 	}
 }
 
-// EventRange holds the sequence numbers of the oldest and the newest stored event. If there are no events, First is 1
-// and Last is 0.
-type EventRange struct{ First, Last uint64 }
-
-func eventRange(tx *bolt.Tx) EventRange {
-	last := readNumber(tx, keyLastEvent)
-	return EventRange{First: max(last, MaxEvents) - MaxEvents + 1, Last: last}
-}
-
-// Events returns up to limit events with sequence numbers greater than after, oldest first, and the range of all stored
-// events. If some of the requested events have already been discarded, the list starts with the oldest remaining one.
+// Events returns up to limit events with sequence numbers greater than after, oldest first. The list lacks the events
+// that have already been discarded, and the range says whose events those are.
 // Events fails if the state can't be read, or if an event has an unknown type.
 func (s *State) Events(after uint64, limit int) (events []Event, stored EventRange, err error) {
 	err = s.applier.view(func(tx *bolt.Tx) error {
-		stored = eventRange(tx)
+		stored = eventRange(tx, after)
 		if after >= stored.Last {
 			return nil
 		}
@@ -213,19 +201,27 @@ func (s *State) Events(after uint64, limit int) (events []Event, stored EventRan
 // It fails only if the state can't be read.
 func (s *State) LastEventBefore(t time.Time) (uint64, error) {
 	return query(s, func(tx *bolt.Tx) (uint64, error) {
-		stored := eventRange(tx)
-		count := int(stored.Last + 1 - stored.First)
+		cursor := tx.Bucket(bucketEvents).Cursor()
 
-		var readErr error
-		olderEvents := sort.Search(count, func(i int) bool {
-			event, _, err := read[eventRecord](tx, bucketEvents, number(stored.First+uint64(i)))
+		low := uint64(0)
+		high := readNumber(tx, keyLastEvent)
+		for low < high {
+			middle := high - (high-low)/2
+			_, record := cursor.Seek(number(middle))
+
+			event, err := decodeEvent(middle, record)
 			if err != nil {
-				readErr = err
+				return 0, err
 			}
-			return !FromMillis(event.Time).Before(t)
-		})
 
-		return stored.First - 1 + uint64(olderEvents), readErr
+			if event.Time.Before(t) {
+				low = middle
+			} else {
+				high = middle - 1
+			}
+		}
+
+		return low, nil
 	})
 }
 
@@ -274,6 +270,24 @@ func (f EventFilter) Check() error {
 	}
 
 	return pattern.CheckAll(f.Repositories, f.Tags)
+}
+
+// CheckCost returns an error if the patterns are too costly for anyone but an administrator.
+func (f EventFilter) CheckCost() error {
+	return pattern.CheckCost(slices.Concat(f.Repositories, f.Tags)...)
+}
+
+// Prefixes returns the texts with which the names of the selected repositories begin.
+func (f EventFilter) Prefixes() []string {
+	if len(f.Repositories) == 0 {
+		return []string{""}
+	}
+
+	var prefixes []string
+	for _, text := range f.Repositories {
+		prefixes = append(prefixes, pattern.Pattern(text).Prefix())
+	}
+	return prefixes
 }
 
 // Matches reports whether the filter selects an event. A rename matches by its old name and by its new name.

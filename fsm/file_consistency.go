@@ -137,7 +137,7 @@ func (c *checker) checkedKeyCount(bucket []byte) int {
 // largeValues checks that bucketLarge has a value for each placeholder, and no other values.
 func (c *checker) largeValues() error {
 	placeholders := 0
-	for _, bucket := range [][]byte{bucketManifests, bucketBodies, bucketReferrers, bucketDescriptions} {
+	for _, bucket := range [][]byte{bucketManifests, bucketBodies, bucketReferrers, bucketDescriptions, bucketDocuments} {
 		err := c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
 			if !bytes.Equal(v, largeMark) {
 				return nil
@@ -167,6 +167,11 @@ func (c *checker) has(bucket, k []byte) bool { return c.tx.Bucket(bucket).Get(k)
 // names checks that each repository is listed either under its name or as deleted. It also makes a copy of each
 // repository's record with all counts at zero, so that the later steps can recount its items.
 func (c *checker) names() error {
+	var metadata map[repoID]int64
+	if storedLevel(c.tx) >= 3 {
+		metadata = metadataSizes(c.tx)
+	}
+
 	return c.tx.Bucket(bucketRepos).ForEach(func(k, v []byte) error {
 		repo := leadingRepo(k)
 
@@ -181,7 +186,7 @@ func (c *checker) names() error {
 			rec.Tags = 0
 			rec.Links = 0
 			rec.Trash = 0
-			rec.Bytes = 0
+			rec.Bytes = metadata[repo]
 		}
 		c.repos[repo] = &rec
 

@@ -270,6 +270,10 @@ func recordsOf[T any](tx *bolt.Tx, bucket, keyPrefix []byte) ([]T, error) {
 
 	cursor := tx.Bucket(bucket).Cursor()
 	for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
+		if bytes.Equal(v, largeMark) {
+			v = valueOf(tx, bucket, k)
+		}
+
 		var rec T
 		if err := decode(v, &rec); err != nil {
 			return nil, err

@@ -4,11 +4,15 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+
+	"pier/internal/oci"
 )
 
 const (
 	// readsPerRemoval is how many keys a SweepBatch may read for each record that it may remove.
 	readsPerRemoval = 20
+	// writesPerRemoval is how many writes count as the removal of one record, from level 3 on.
+	writesPerRemoval = 20
 	// requestTimeout is how long routine sweeps leave revoked leases to a forced sweep after its last batch, in
 	// milliseconds. The user who asked for that sweep is then told about everything that it has freed.
 	requestTimeout = minute
@@ -25,6 +29,26 @@ type SweepBatch struct {
 	Size int
 	// From is the Next of the previous batch, or empty for the first batch.
 	From []byte
+
+	spared map[repoID]bool // see SweepExcept
+}
+
+// SweepExcept is a SweepBatch that leaves some repositories alone. It has the same result and errors.
+type SweepExcept struct {
+	Batch  SweepBatch
+	Except []oci.Repo
+}
+
+// Level returns 3, because version 0.2.0 doesn't know the command.
+func (SweepExcept) Level() int { return 3 }
+
+func (cmd SweepExcept) apply(c *change) (Result, error) {
+	cmd.Batch.spared = make(map[repoID]bool)
+	for _, name := range cmd.Except {
+		cmd.Batch.spared[findRepo(c.tx, name)] = true
+	}
+
+	return cmd.Batch.apply(c)
 }
 
 // SweepBatchResult reports what a SweepBatch has removed.
@@ -80,7 +104,17 @@ func (cmd SweepBatch) remove(c *change, repos map[repoID]bool) SweepBatchResult 
 			continue
 		}
 
+		if it.kind == kindTag && c.shortenHistory(it.repo.live(), oci.Tag(it.name)) {
+			next = candidate.position
+			break
+		}
+
+		writesBefore := c.writes
 		cost, gone := c.expire(it, c.weighBudget(it, budget), cmd.Sweep.modeFor(c.tx, it))
+		if storedLevel(c.tx) >= 3 {
+			// An item takes its history along, and may revoke the leases of thousands of referrers.
+			cost = max(cost, (c.writes-writesBefore)/writesPerRemoval)
+		}
 		budget -= cost
 
 		if gone {
@@ -196,7 +230,7 @@ func (cmd SweepBatch) list(c *change, repos map[repoID]bool) (candidates []sweep
 			}
 			readsLeft--
 
-			if len(lease) == 0 || !cmd.Sweep.selects(it, lease, c.hour, repos) {
+			if len(lease) == 0 || cmd.spared[it.repo.live()] || !cmd.Sweep.selects(it, lease, c.hour, repos) {
 				continue
 			}
 

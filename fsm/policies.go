@@ -234,7 +234,8 @@ func policyOf(tx *bolt.Tx, name oci.Repo) (Policy, error) {
 // the rules for each of thousands of tags, and a name can match more than a hundred patterns.
 func (c *change) policyOf(name oci.Repo) Policy {
 	if c.rules.index != c.index || c.rules.repo != name {
-		c.rules = cachedRules{index: c.index, repo: name, policy: merge(c.policiesOf(name))}
+		matching := c.policiesOf(name)
+		c.rules = cachedRules{index: c.index, repo: name, policy: merge(matching), matching: matching}
 	}
 
 	return c.rules.policy
@@ -242,9 +243,10 @@ func (c *change) policyOf(name oci.Repo) Policy {
 
 // cachedRules holds the effective rules for one repository. They are only valid for the command at the given log index.
 type cachedRules struct {
-	index  uint64
-	repo   oci.Repo
-	policy Policy
+	index    uint64
+	repo     oci.Repo
+	policy   Policy
+	matching []PolicyUse
 }
 
 // IsImmutable reports whether the policy forbids pointing a tag at a different image. Tags that are named after a

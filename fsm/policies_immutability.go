@@ -4,61 +4,175 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
+	"github.com/vmihailenco/msgpack/v5"
+	bolt "go.etcd.io/bbolt"
+
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // isImmutable is Policy.IsImmutable for commands. Versions before level 3 exempt every tag that starts with "sha256-",
 // and all nodes must follow the same rule for as long as such a version may apply the log.
-func (c *change) isImmutable(policy Policy, tag oci.Tag) bool {
-	if strings.HasPrefix(string(tag), "sha256-") && storedLevel(c.tx) < 3 {
+func isImmutable(tx *bolt.Tx, policy Policy, tag oci.Tag) bool {
+	if strings.HasPrefix(string(tag), "sha256-") && storedLevel(tx) < 3 {
 		return false
 	}
 
 	return policy.IsImmutable(tag)
 }
 
-// checkTagsMovable returns ErrTagImmutable if pointing the tags at the manifest h would change an immutable tag.
+// checkTagsMovable returns ErrTagImmutable if pointing the tags at the manifest h would change an immutable tag. It
+// also returns the error of checkHistoryQuota.
 func (c *change) checkTagsMovable(repo repoID, h hash, tags []oci.Tag) error {
 	for _, tag := range tags {
 		_, current := c.tag(repo, tag)
 		wouldMove := current != "" && current != h
-		if wouldMove && c.isImmutable(c.policyOf(c.repo(repo).Name), tag) {
+		if wouldMove && isImmutable(c.tx, c.policyOf(c.repo(repo).Name), tag) {
 			return ErrTagImmutable
 		}
 	}
 
-	return nil
+	return c.checkHistoryQuota(repo, h, tags)
 }
 
 // anyImmutable reports whether a policy makes any of the tags immutable.
 func (c *change) anyImmutable(repo repoID, tags []oci.Tag) bool {
 	policy := c.policyOf(c.peekRepo(repo).Name)
-	return slices.ContainsFunc(tags, func(tag oci.Tag) bool { return c.isImmutable(policy, tag) })
+	return slices.ContainsFunc(tags, func(tag oci.Tag) bool { return isImmutable(c.tx, policy, tag) })
 }
 
-// hasImmutable reports whether a repository has an immutable tag. The search blocks all other commands, so it gives up
-// after 10,000 candidates and then returns true to be safe.
+// hasImmutable reports whether a policy makes any tag of a repository immutable.
 func (c *change) hasImmutable(repo repoID) bool {
-	policy := c.policyOf(c.peekRepo(repo).Name)
+	return hasImmutable(c.tx, repo, c.policyOf(c.peekRepo(repo).Name).Immutable)
+}
+
+// hasImmutable reports whether the patterns make any tag of a repository immutable. The search blocks all other
+// commands, so it gives up after 10,000 candidates and then returns true to be safe.
+func hasImmutable(tx *bolt.Tx, repo repoID, patterns []string) bool {
 	budget := maxTagsDeleted
 
-	for _, pattern := range policy.Immutable {
-		// A tag can only match if it starts with the text before the pattern's first special character.
-		literalPrefix := pattern
-		if i := strings.IndexAny(pattern, `*?[\`); i >= 0 {
-			literalPrefix = pattern[:i]
-		}
+	for _, text := range patterns {
+		literal := pattern.TagPrefix(text)
+		endings, more := page[string](tx, bucketTags, repo.key(literal), "", budget)
+		budget -= len(endings)
 
-		candidates, more := page[oci.Tag](c.tx, bucketTags, repo.key(literalPrefix), "", budget)
-		for i := range candidates {
-			candidates[i] = oci.Tag(literalPrefix) + candidates[i]
-		}
-		budget -= len(candidates)
-
-		if more || c.anyImmutable(repo, candidates) {
+		policy := Policy{Immutable: []string{text}}
+		matches := func(ending string) bool { return isImmutable(tx, policy, oci.Tag(literal+ending)) }
+		if more || slices.ContainsFunc(endings, matches) {
 			return true
 		}
 	}
 
 	return false
+}
+
+// A Restricted command removes at most this many tags. A purge is also limited in the entries of their histories, and
+// in the layers or entries of the manifest.
+const (
+	maxRestrictedTags  = 500
+	maxRestrictedMoves = 20_000
+	maxRestrictedParts = 2000
+)
+
+// Restricted applies a deletion, purge or rename for someone who isn't an administrator, and returns its result. In
+// addition to that command's errors, it is refused with:
+//   - ErrDeletesImmutable if it would remove a tag that matches Immutable, even if the command is forced
+//   - ErrTooManyTags if it would keep the state machine busy for too long
+type Restricted struct {
+	Immutable []string
+	Command   Command
+}
+
+// Level returns 3, because version 0.2.0 doesn't know the command.
+func (Restricted) Level() int { return 3 }
+
+// RemovesTagsFrom returns the repository of a command that Restricted can wrap, and "" for any other command.
+func RemovesTagsFrom(cmd Command) oci.Repo {
+	switch c := cmd.(type) {
+	case DeleteTags:
+		return c.Repo
+	case DeleteManifest:
+		return c.Repo
+	case Purge:
+		return c.Repo
+	case DeleteRepository:
+		return c.Repo
+	case RenameRepository:
+		return c.Repo
+	}
+	return ""
+}
+
+// EncodeMsgpack writes the patterns and then the command. It fails if the command's type has no number.
+func (cmd Restricted) EncodeMsgpack(encoder *msgpack.Encoder) error {
+	// The decoder would take a nil list at the beginning for a nil command.
+	return encodeWrapper(encoder, append([]string{}, cmd.Immutable...), cmd.Command)
+}
+
+// DecodeMsgpack is the inverse of EncodeMsgpack. It returns the errors of Decode.
+func (cmd *Restricted) DecodeMsgpack(decoder *msgpack.Decoder) error {
+	return decodeWrapper(decoder, &cmd.Immutable, &cmd.Command, auditedNumber, restrictedNumber)
+}
+
+func (cmd Restricted) apply(c *change) (Result, error) {
+	if err := cmd.check(c.tx); err != nil {
+		return nil, err
+	}
+	return cmd.Command.apply(c)
+}
+
+// CheckRestricted returns the error with which the restrictions of a command would refuse it, if any.
+func (s *State) CheckRestricted(cmd Restricted) error { return s.applier.view(cmd.check) }
+
+func (cmd Restricted) check(tx *bolt.Tx) error {
+	repo := findRepo(tx, RemovesTagsFrom(cmd.Command))
+	tagsOf := func(location repoID, d digest.Digest) []oci.Tag {
+		return keysBelow[oci.Tag](tx, bucketTagged, location.key(string(hashOf(d))), maxRestrictedTags+1)
+	}
+
+	var removed []oci.Tag
+	switch c := cmd.Command.(type) {
+	case DeleteTags:
+		for _, tag := range c.Tags {
+			removed = append(removed, tag.Tag)
+		}
+	case DeleteManifest:
+		removed = tagsOf(repo, c.Digest)
+	case Purge:
+		removed = tagsOf(repo, c.Digest)
+		if isCostlyToPurge(tx, repo, hashOf(c.Digest), slices.Concat(removed, tagsOf(repo.trash(), c.Digest))) {
+			return ErrTooManyTags
+		}
+	case DeleteRepository, RenameRepository:
+		if hasImmutable(tx, repo, cmd.Immutable) {
+			return ErrDeletesImmutable
+		}
+	default:
+		return ErrCommandInvalid
+	}
+
+	if len(removed) > maxRestrictedTags {
+		return ErrTooManyTags
+	}
+	if slices.ContainsFunc(removed, Policy{Immutable: cmd.Immutable}.IsImmutable) {
+		return ErrDeletesImmutable
+	}
+	return nil
+}
+
+// isCostlyToPurge reports whether a manifest with the given tags exceeds the limits for a Restricted command.
+func isCostlyToPurge(tx *bolt.Tx, repo repoID, h hash, tags []oci.Tag) bool {
+	// The purge itself reports a damaged record.
+	manifest, _, _ := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+	if len(manifest.Needs) > maxRestrictedParts {
+		return true
+	}
+
+	budget := maxRestrictedMoves
+	for _, tag := range tags {
+		budget -= len(historyKeys(tx, repo, tag, budget))
+	}
+
+	return budget == 0 || len(tags) > maxRestrictedTags
 }

@@ -19,6 +19,47 @@ func (r repoRecord) used() int64 {
 	return r.Bytes + EntrySize*int64(r.Manifests+r.Tags+r.Links+r.Trash)
 }
 
+// chargeMetadata adds the size of texts or history entries to that of their repository. They are free before level 3.
+func (c *change) chargeMetadata(repo repoID, size int64) {
+	if storedLevel(c.tx) >= 3 {
+		c.repo(repo).Bytes += size
+	}
+}
+
+// metadataSizes counts what chargeMetadata has to charge each repository in total.
+func metadataSizes(tx *bolt.Tx) map[repoID]int64 {
+	sizes := make(map[repoID]int64)
+
+	texts := tx.Bucket(bucketDescriptions).Cursor()
+	for k, _ := texts.First(); k != nil; k, _ = texts.Next() {
+		sizes[leadingRepo(k)] += int64(len(valueOf(tx, bucketDescriptions, k)))
+	}
+
+	var tagPrefix []byte
+	moves := 0
+
+	history := tx.Bucket(bucketHistory).Cursor()
+	for k, _ := history.First(); k != nil; k, _ = history.Next() {
+		if tagPrefix == nil || !bytes.HasPrefix(k, tagPrefix) {
+			tagPrefix = k[:len(k)-8]
+			moves = 0
+		}
+
+		moves++
+		if moves > freeMoves {
+			sizes[leadingRepo(k)] += moveSize
+		}
+	}
+
+	return sizes
+}
+
+// isQuotaFull reports whether a quota of the repository had no space for a history entry when the command began.
+func (c *change) isQuotaFull(repo repoID) bool {
+	c.policyOf(c.peekRepo(repo).Name)
+	return slices.ContainsFunc(c.rules.matching, func(policy PolicyUse) bool { return !policy.fitsPush(c.tx, moveSize) })
+}
+
 // quotas enforces the quotas of policies, and keeps their usage up to date.
 type quotas struct {
 	*writer

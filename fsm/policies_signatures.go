@@ -16,6 +16,8 @@ type SignerRule struct {
 	Pattern    string // repository patterns of the policies that name the signers, joined by "and"
 	Signers    []string
 	SignedTags []string // patterns of the tags that may only point at signed images
+	// Imposed lists those of the Signers that the administrators require, rather than the owners of a namespace.
+	Imposed []string
 }
 
 // SignerRuleOf extracts the signature requirements from the list of policies that State.PoliciesOf returns.
@@ -26,6 +28,9 @@ func SignerRuleOf(applied []PolicyUse) SignerRule {
 	for _, policy := range applied {
 		if len(policy.Signers) > 0 {
 			patterns = append(patterns, policy.Pattern)
+		}
+		if policy.Namespace == "" {
+			rule.Imposed = union(rule.Imposed, policy.Signers)
 		}
 		rule.Signers = union(rule.Signers, policy.Signers)
 		rule.SignedTags = union(rule.SignedTags, policy.SignedTags)

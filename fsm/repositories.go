@@ -17,7 +17,7 @@ type repoRecord struct {
 	Name                   oci.Repo
 	Manifests, Tags, Links uint64
 	Trash                  uint64 // number of tags, manifests and blobs in the trash
-	Bytes                  int64  // total size of the blobs and manifests, including those in the trash
+	Bytes                  int64  // size of the blobs, manifests, texts and tag histories, including the trash
 	Pushed, Pulled         uint64 // times of the last push and the last pull
 	Deleted                uint64 // when the repository was deleted, or 0 if it isn't deleted
 	DeletedBy              string
@@ -287,7 +287,7 @@ func (s *State) Repositories(prefix, after string, limit int) (names []oci.Repo,
 type RepoInfo struct {
 	Name            oci.Repo
 	Tags, Manifests uint64
-	// Bytes is the total size of the repository's blobs and manifests, including those in its trash.
+	// Bytes is the total size of the repository's blobs, manifests, texts and tag histories, including its trash.
 	Bytes int64
 	// Pushed and Pulled are the times of the last push and the last pull. They are zero if there hasn't been one.
 	Pushed, Pulled time.Time

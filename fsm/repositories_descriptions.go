@@ -24,7 +24,7 @@ const (
 // one is removed. The texts follow the repository when it is renamed, deleted or restored, and are removed with it.
 //
 // The command is refused with ErrNameUnknown if the repository doesn't exist, and with ErrCommandInvalid if a text is
-// too long or contains a zero byte.
+// too long or contains a zero byte. From level 3 on, it is refused with ErrQuota if longer texts would exceed a quota.
 type DescribeRepository struct {
 	Repo                oci.Repo
 	Description, Readme *string
@@ -43,6 +43,15 @@ func (cmd DescribeRepository) apply(c *change) (Result, error) {
 		return nil, ErrNameUnknown
 	}
 
+	growth := c.growthOf(repo.key(fieldDescription), cmd.Description) + c.growthOf(repo.key(fieldReadme), cmd.Readme)
+	if growth > 0 && storedLevel(c.tx) >= 3 {
+		c.quotas.mirroring = hasUpstream(c.tx, c.peekRepo(repo).Upstream)
+		if err := c.quotas.check(cmd.Repo, growth); err != nil {
+			return nil, err
+		}
+	}
+
+	c.chargeMetadata(repo, growth)
 	c.replaceText(repo.key(fieldDescription), cmd.Description)
 	c.replaceText(repo.key(fieldReadme), cmd.Readme)
 	return Done{}, nil
@@ -51,6 +60,14 @@ func (cmd DescribeRepository) apply(c *change) (Result, error) {
 // isStorableText reports whether a text has at most limit bytes, and can't be mistaken for largeMark.
 func isStorableText(text *string, limit int) bool {
 	return text == nil || (len(*text) <= limit && !strings.Contains(*text, "\x00"))
+}
+
+// growthOf returns by how many bytes a text is longer than the one that it replaces.
+func (c *change) growthOf(k []byte, text *string) int64 {
+	if text == nil {
+		return 0
+	}
+	return int64(len(*text) - len(c.get(bucketDescriptions, k)))
 }
 
 func (c *change) replaceText(k []byte, text *string) {

@@ -479,4 +479,13 @@ func (h *fullHistory) fillAuditLog() {
 
 func (h *fullHistory) finalize() {
 	h.sendSome(Finalize{To: h.level})
+	if h.level < 3 {
+		return
+	}
+
+	h.sendSome(
+		Restricted{Immutable: []string{"v*"}, Command: DeleteRepository{Repo: h.repo, Force: true}},
+		PutLargeDocument{Document: Document{Kind: KindInUse, Name: "ci", Body: make([]byte, maxDocument+1)}},
+		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: h.next()}, Size: 100}, Except: []oci.Repo{h.repo}},
+	)
 }

@@ -69,6 +69,7 @@ type State struct {
 	applier     *applier
 	nodes       atomic.Pointer[cachedNodes]
 	replication atomic.Pointer[cachedReplication]
+	decoded     decodedDocuments
 }
 
 // Open opens the state file, and creates it if necessary. It returns a *boltfile.DamagedError if the file is damaged,

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"encoding/binary"
 	"math"
 	"slices"
 
@@ -14,6 +15,38 @@ import (
 // period, unless a recent entry has the same image. No matter how often a tag moves, it can therefore be rolled back to
 // any image that it pointed at during the undo period.
 const recentMoves = 100
+
+// From level 3 on, each entry in a tag's history adds moveSize bytes to the size of its repository, apart from the
+// freeMoves entries that the tag's own EntrySize covers.
+const (
+	moveSize  = 256
+	freeMoves = 4
+)
+
+// From level 3 on, one command removes at most this many old entries of a tag's history: the first number when the tag
+// moves, and the second in a sweep.
+const (
+	maxExpiredMoves = 20
+	maxSweptMoves   = 4000
+)
+
+// historyKeys returns the keys of up to limit entries in a tag's history, newest first.
+func historyKeys(tx *bolt.Tx, repo repoID, tag oci.Tag, limit int) [][]byte {
+	return historyKeysFrom(tx, repo.key(string(tag), separator), math.MaxUint64, limit)
+}
+
+// historyKeysFrom is like historyKeys, but skips the entries that are newer than a log index.
+func historyKeysFrom(tx *bolt.Tx, tagPrefix []byte, index uint64, limit int) [][]byte {
+	var keys [][]byte
+
+	cursor := tx.Bucket(bucketHistory).Cursor()
+	k, _ := cursor.Seek(slices.Concat(tagPrefix, number(^index)))
+	for ; bytes.HasPrefix(k, tagPrefix) && len(keys) < limit; k, _ = cursor.Next() {
+		keys = append(keys, bytes.Clone(k))
+	}
+
+	return keys
+}
 
 // addHistory records that a tag now points at the manifest h, or was deleted if h is empty. It also prunes old entries.
 func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
@@ -33,19 +66,78 @@ func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 		c.noteError(decode(v, &previous))
 		entry.Time = notBefore(entry.Time, previous.Time+1)
 
-		// Looking for expired entries reads all keys of the tag's history, so do it at most once an hour.
-		if previous.Hour != c.hour {
-			c.dropExpired(tagPrefix, c.undoOf(repo))
+		if storedLevel(c.tx) >= 3 {
+			c.makeSpaceForMove(repo, tag, h)
+		} else if previous.Hour != c.hour {
+			c.dropExpired(repo, tag)
 		}
 	}
 
 	c.putRecord(bucketHistory, slices.Concat(tagPrefix, number(^c.index)), &entry)
-	c.dropRepeated(tagPrefix)
+	c.dropRepeated(repo, tag)
+}
+
+// makeSpaceForMove charges the repository for the entry that a tag's history is about to get. While a quota is full,
+// that entry replaces an earlier one for the same image, so that rollbacks and deletions work without using more space.
+func (c *change) makeSpaceForMove(repo repoID, tag oci.Tag, h hash) {
+	keys := historyKeys(c.tx, repo, tag, recentMoves+1)
+	if len(keys) < freeMoves {
+		return
+	}
+	if len(keys) > recentMoves {
+		c.dropSomeExpired(repo, keys[recentMoves-1])
+	}
+
+	c.chargeMetadata(repo, moveSize)
+	if c.isQuotaFull(repo) {
+		c.dropMoves(repo, c.findMove(repo, tag, h)...)
+	}
+}
+
+// findMove returns the key of the newest recent entry for the manifest h in a tag's history, or an empty list.
+func (c *change) findMove(repo repoID, tag oci.Tag, h hash) [][]byte {
+	// The digest is the first field of a record, and follows the one byte that holds the number of fields.
+	encoded, err := encode(h)
+	c.noteError(err)
+
+	for _, k := range historyKeys(c.tx, repo, tag, recentMoves) {
+		if bytes.HasPrefix(c.get(bucketHistory, k)[1:], encoded) {
+			return [][]byte{k}
+		}
+	}
+
+	return nil
+}
+
+// checkHistoryQuota returns ErrQuota if a quota is full, and pointing the tags at the manifest h would add to the
+// usage.
+func (c *change) checkHistoryQuota(repo repoID, h hash, tags []oci.Tag) error {
+	if storedLevel(c.tx) < 3 || c.quotas.mirroring {
+		return nil
+	}
+
+	for _, tag := range tags {
+		isFree := len(historyKeys(c.tx, repo, tag, freeMoves)) < freeMoves
+		if !isFree && c.isQuotaFull(repo) && c.findMove(repo, tag, h) == nil {
+			return ErrQuota
+		}
+	}
+
+	return nil
+}
+
+// dropMoves removes entries of a tag's history, and refunds their size.
+func (c *change) dropMoves(repo repoID, keys ...[]byte) {
+	for _, k := range keys {
+		c.del(bucketHistory, k)
+		c.chargeMetadata(repo, -moveSize)
+	}
 }
 
 // dropRepeated examines the history entry that has just dropped out of a tag's recentMoves newest entries. It removes
 // the entry if a rollback has no use for it: if it is a deletion, or if a recent entry has the same image.
-func (c *change) dropRepeated(tagPrefix []byte) {
+func (c *change) dropRepeated(repo repoID, tag oci.Tag) {
+	tagPrefix := repo.key(string(tag), separator)
 	var recent [][]byte
 
 	cursor := c.tx.Bucket(bucketHistory).Cursor()
@@ -63,32 +155,77 @@ func (c *change) dropRepeated(tagPrefix []byte) {
 
 	// Searching the encoded records avoids decoding them. The empty digest of a deletion matches every record.
 	hasSameImage := func(record []byte) bool { return bytes.Contains(record, []byte(entry.Digest)) }
-	if slices.ContainsFunc(recent, hasSameImage) {
-		c.del(bucketHistory, bytes.Clone(k))
+
+	// The history of a tag such as sha256-….sig is removed in one step with its image, so it has to stay short.
+	_, isAttachment := SubjectOfTag(tag)
+	staysShort := isAttachment && storedLevel(c.tx) >= 3
+
+	if staysShort || slices.ContainsFunc(recent, hasSameImage) {
+		c.dropMoves(repo, bytes.Clone(k))
 	}
 }
 
-// dropExpired removes the entries of a tag's history that were superseded at least undoHours ago, starting with the
-// oldest. It never removes the recentMoves newest entries.
-func (c *change) dropExpired(tagPrefix []byte, undoHours uint32) {
-	keys := keysBelow[string](c.tx, bucketHistory, tagPrefix, math.MaxInt)
+// isPastUndo reports whether a history entry is older than the undo period. The entries before it have then expired.
+func (c *change) isPastUndo(repo repoID, k []byte) bool {
+	var entry move
+	c.getRecord(bucketHistory, k, &entry)
+	return c.hour >= entry.Hour+c.undoOf(repo)
+}
 
-	for i := len(keys) - 1; i >= recentMoves; i-- {
-		var successor move
-		c.getRecord(bucketHistory, slices.Concat(tagPrefix, []byte(keys[i-1])), &successor)
-		if c.hour < successor.Hour+undoHours {
-			return
-		}
-
-		c.del(bucketHistory, slices.Concat(tagPrefix, []byte(keys[i])))
+// dropExpired removes the expired entries of a tag's history, apart from the recentMoves newest ones. It reads the
+// whole history, so dropSomeExpired replaces it from level 3 on.
+func (c *change) dropExpired(repo repoID, tag oci.Tag) {
+	keys := historyKeys(c.tx, repo, tag, math.MaxInt)
+	for i := len(keys) - 1; i >= recentMoves && c.isPastUndo(repo, keys[i-1]); i-- {
+		c.dropMoves(repo, keys[i])
 	}
+}
+
+// dropSomeExpired removes a few expired entries that are older than the entry with the key lastRecent. It finds them
+// with a binary search over the log indexes, so its cost doesn't depend on the length of the history.
+func (c *change) dropSomeExpired(repo repoID, lastRecent []byte) {
+	tagPrefix := lastRecent[:len(lastRecent)-8]
+
+	low := uint64(0)
+	high := ^binary.BigEndian.Uint64(lastRecent[len(tagPrefix):])
+	for low < high {
+		middle := high - (high-low)/2
+		if found := historyKeysFrom(c.tx, tagPrefix, middle, 1); found == nil || c.isPastUndo(repo, found[0]) {
+			low = middle
+		} else {
+			high = middle - 1
+		}
+	}
+
+	if keys := historyKeysFrom(c.tx, tagPrefix, low, 1+maxExpiredMoves); keys != nil {
+		c.dropMoves(repo, keys[1:]...)
+	}
+}
+
+// shortenHistory removes a part of a deleted tag's history if that is too long to remove at once, and reports whether
+// it did.
+func (c *change) shortenHistory(repo repoID, tag oci.Tag) bool {
+	if _, current := c.tag(repo, tag); current != "" || storedLevel(c.tx) < 3 {
+		return false
+	}
+
+	keys := historyKeys(c.tx, repo, tag, maxSweptMoves)
+	if len(keys) < maxSweptMoves {
+		return false
+	}
+
+	c.dropMoves(repo, keys[recentMoves:]...)
+	return true
 }
 
 // dropHistory removes the whole history of a tag.
 func (c *change) dropHistory(repo repoID, tag oci.Tag) {
-	tagPrefix := repo.key(string(tag), separator)
-	for _, k := range keysBelow[string](c.tx, bucketHistory, tagPrefix, math.MaxInt) {
-		c.del(bucketHistory, slices.Concat(tagPrefix, []byte(k)))
+	for i, k := range historyKeys(c.tx, repo, tag, math.MaxInt) {
+		if i < freeMoves {
+			c.del(bucketHistory, k)
+		} else {
+			c.dropMoves(repo, k)
+		}
 	}
 }
 

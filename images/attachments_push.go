@@ -78,7 +78,7 @@ func (b *Blobs) link(ctx context.Context, caller propose.Caller, cmd fsm.LinkBlo
 	}
 
 	if !b.gate.onlyAttaches(caller, cmd.Repo) {
-		return b.propose(ctx, caller, 0, cmd)
+		return b.propose(ctx, caller, cmd)
 	}
 
 	release, err := b.gate.mirrors().ReserveQuota(ctx, cmd.Repo, cmd.Digest, cmd.Size)
@@ -87,7 +87,7 @@ func (b *Blobs) link(ctx context.Context, caller propose.Caller, cmd fsm.LinkBlo
 	}
 	defer release()
 
-	return b.propose(ctx, caller, 0, fsm.LinkAttachmentBlob{Link: cmd})
+	return b.propose(ctx, caller, fsm.LinkAttachmentBlob{Link: cmd})
 }
 
 // attach is the part of Put for an attachment in a mirrored repository, and for the result of a scan.

@@ -172,13 +172,13 @@ func (b *Blobs) Mount(ctx context.Context, caller propose.Caller, to, from oci.R
 		return err
 	}
 
-	return b.propose(ctx, caller, 0, fsm.MountBlob{Repo: to, From: from, Digest: d})
+	return b.propose(ctx, caller, fsm.MountBlob{Repo: to, From: from, Digest: d})
 }
 
 // Delete removes a blob from a repository. It returns fsm.ErrBlobUnknown if the repository doesn't contain the blob,
 // and an *fsm.ReferencedError if a manifest still references it.
 func (b *Blobs) Delete(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) error {
-	return b.propose(ctx, caller, 0, fsm.DeleteBlob{Repo: repo, Digest: d})
+	return b.propose(ctx, caller, fsm.DeleteBlob{Repo: repo, Digest: d})
 }
 
 // OpenIfHeld opens a blob from this node or another one. Unlike Open, it returns fsm.ErrBlobUnknown if no reachable

@@ -73,10 +73,10 @@ func (g *Gate) Enter(ctx context.Context, caller propose.Caller, cmd fsm.Command
 	defer g.storing.Add(-size)
 
 	return g.proposeContent(ctx, caller, cmd, func() error {
-		if err := g.checkRules(ctx, caller, cmd); err != nil {
+		if err := g.checkRules(ctx, caller, fsm.Unwrap(cmd)); err != nil {
 			return err
 		}
-		return g.checkSpace(ctx, cmd, manifestWrites*inFlight)
+		return g.checkSpace(ctx, fsm.Unwrap(cmd), manifestWrites*inFlight)
 	})
 }
 

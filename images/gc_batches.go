@@ -92,7 +92,12 @@ func (r *Repositories) sweepAll(
 	// The value comes from the client, and a round that included future leases might never end.
 	progress.before = min(progress.before, r.state.AppliedIndex()+1)
 
-	submit := func(cmd fsm.Command) (fsm.Result, error) { return r.submit(ctx, caller, cmd) }
+	submit := func(cmd fsm.Command) (fsm.Result, error) {
+		if len(total.Skipped) > 0 {
+			cmd = fsm.SweepExcept{Batch: cmd.(fsm.SweepBatch), Except: total.Skipped}
+		}
+		return r.commit(ctx, caller, cmd)
+	}
 	repoExisted := step.Resume != "" || total.Removed > 0
 
 	for ctx.Err() == nil {

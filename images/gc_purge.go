@@ -2,6 +2,8 @@ package images
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -25,6 +27,8 @@ type Collected struct {
 	SharedInRepo []digest.Digest
 	// Blocked is set if the purged image was mirrored, and won't be fetched from its upstream again.
 	Blocked bool
+	// Skipped lists the repositories that were left alone, because an untagged image in them is in use.
+	Skipped []oci.Repo
 	// Resume is set if a Step ended before the work was done.
 	Resume string
 }
@@ -32,7 +36,8 @@ type Collected struct {
 // Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
 // all repositories. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
 // backup. It returns a *RequestError if an untagged image is in use, because only the grace period protects such an
-// image, unless it is pinned.
+// image, unless it is pinned. A collection of all repositories skips that image's repository instead, so that one team
+// can't block it.
 func (r *Repositories) Collect(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, onlyTrash bool, step Step,
 ) (Collected, error) {
@@ -50,33 +55,62 @@ func (r *Repositories) Collect(
 		return Collected{}, err
 	}
 
-	usage, err := ReadUsage(r.state)
+	lists, err := InUseLists(r.state)
 	if err != nil {
 		return Collected{}, err
 	}
 
-	untagged, err := usage.Untagged(r.state, repo)
-	if err != nil {
-		return Collected{}, err
+	selected := []oci.Repo{repo}
+	if repo == "" {
+		selected = repositoriesWithDigests(lists)
 	}
-
-	for _, image := range untagged {
-		reasons, err := r.state.WhyIn(image.Repo, image.Digest)
-		if err != nil {
-			return Collected{}, err
-		}
-		if slices.ContainsFunc(reasons, func(reason fsm.Reason) bool { return reason.Pinned }) {
-			continue
-		}
-
-		list := usage.Of(image.Repo, "", image.Digest)[0]
-		return Collected{}, refuse(Conflict, "%s is in use in %s and has no tag, so this could remove it; give it a "+
-			"tag, or remove the list with `pier in-use rm`", image, list.Name)
-	}
+	canSkip := repo == "" && r.state.Level() >= fsm.SweepExcept{}.Level()
 
 	var collected Collected
+	for _, name := range selected {
+		err := r.checkCollectable(lists, name)
+		if _, isRefusal := errors.AsType[*RequestError](err); isRefusal && canSkip {
+			collected.Skipped = append(collected.Skipped, name)
+		} else if err != nil {
+			return Collected{}, err
+		}
+	}
+
 	err = r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Trash: onlyTrash}, step, &collected)
 	return collected, err
+}
+
+// checkCollectable returns a *RequestError if an immediate garbage collection could remove an image that is in use.
+func (r *Repositories) checkCollectable(lists []InUseList, repo oci.Repo) error {
+	hasTags := func(reason fsm.Reason) bool { return len(reason.Tags) > 0 }
+	isPinned := func(reason fsm.Reason) bool { return reason.Pinned }
+
+	for _, list := range lists {
+		for _, d := range list.Digests[repo] {
+			reasons, err := r.state.WhyIn(repo, d)
+			if err != nil {
+				return err
+			}
+			if len(reasons) == 0 || slices.ContainsFunc(reasons, hasTags) || slices.ContainsFunc(reasons, isPinned) {
+				continue
+			}
+
+			return refuse(Conflict, "%s is in use in %s and has no tag, so this could remove it; give it a "+
+				"tag, or remove the list with `pier in-use rm`", Reference{Repo: repo, Digest: d}, list.Name)
+		}
+	}
+	return nil
+}
+
+// repositoriesWithDigests returns the sorted repositories for which any of the lists has a digest.
+func repositoriesWithDigests(lists []InUseList) []oci.Repo {
+	var repos []oci.Repo
+	for _, list := range lists {
+		repos = slices.AppendSeq(repos, maps.Keys(list.Digests))
+	}
+
+	slices.Sort(repos)
+	return slices.Compact(repos)
 }
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.
@@ -89,8 +123,14 @@ func (r *Repositories) Purge(
 		return Collected{}, err
 	}
 
+	// A mirrored image is blocked before it is removed, so a refusal has to come first.
+	purge := fsm.Purge{Repo: repo, Digest: d}
+	if _, err := r.restrict(caller, purge); err != nil {
+		return Collected{}, err
+	}
+
 	blocked, err := r.gate.mirrors().Purge(ctx, caller, repo, d, func() error {
-		_, err := r.submit(ctx, caller, fsm.Purge{Repo: repo, Digest: d})
+		_, err := r.commit(ctx, caller, purge)
 		return err
 	})
 	if err != nil {

@@ -29,7 +29,7 @@ func (c *Catalog) WhyTag(viewer Viewer, repo oci.Repo, tag oci.Tag) (Reason, err
 		return Reason{}, err
 	}
 
-	usage, err := ReadUsage(c.state)
+	usage, err := c.Usage(repo)
 	if err != nil {
 		return Reason{}, err
 	}
@@ -42,20 +42,15 @@ func (c *Catalog) WhyTag(viewer Viewer, repo oci.Repo, tag oci.Tag) (Reason, err
 func (c *Catalog) Why(
 	ctx context.Context, viewer Viewer, pattern string, short fsm.ShortDigest, n int,
 ) ([]Reason, error) {
-	usage, err := ReadUsage(c.state)
-	if err != nil {
-		return nil, err
-	}
-
 	var reasons []Reason
-	err = viewer.EachRepository(ctx, pattern, "", func(repo oci.Repo) (bool, error) {
+	err := viewer.EachRepository(ctx, pattern, "", func(repo oci.Repo) (bool, error) {
 		digests, err := c.state.CompleteDigest(repo, short, viewer.MayPush(repo))
 		if err != nil {
 			return false, err
 		}
 
 		for _, d := range digests {
-			found, err := c.whyIn(viewer, repo, d, usage)
+			found, err := c.whyIn(viewer, repo, d)
 			if err != nil {
 				return false, err
 			}
@@ -66,8 +61,13 @@ func (c *Catalog) Why(
 	return reasons, err
 }
 
-func (c *Catalog) whyIn(viewer Viewer, repo oci.Repo, d digest.Digest, usage Usage) ([]Reason, error) {
+func (c *Catalog) whyIn(viewer Viewer, repo oci.Repo, d digest.Digest) ([]Reason, error) {
 	all, err := c.state.WhyIn(repo, d)
+	if err != nil || len(all) == 0 {
+		return nil, err
+	}
+
+	usage, err := c.Usage(repo)
 	if err != nil {
 		return nil, err
 	}

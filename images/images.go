@@ -136,7 +136,7 @@ func New(cfg Config) *Images {
 		Blobs:        blobs,
 		Manifests:    manifests,
 		Leases:       common.leases,
-		Repositories: newRepositories(common),
+		Repositories: &Repositories{common},
 		Gate:         common.gate,
 		Signatures:   manifests.signatures,
 		Signers:      &Signers{shared: common},
@@ -200,9 +200,9 @@ func (s *shared) waitTurn(ctx context.Context, caller propose.Caller, cost int64
 	return s.changes.Acquire(ctx, caller.Source, max(cost, changeCost), nil)
 }
 
-// propose waits for the caller's turn, and then proposes a command.
-func (s *shared) propose(ctx context.Context, caller propose.Caller, cost int64, cmd fsm.Command) error {
-	turn, err := s.waitTurn(ctx, caller, cost)
+// propose waits for the caller's turn, and then proposes a small command.
+func (s *shared) propose(ctx context.Context, caller propose.Caller, cmd fsm.Command) error {
+	turn, err := s.waitTurn(ctx, caller, changeCost)
 	if err != nil {
 		return err
 	}
@@ -214,6 +214,11 @@ func (s *shared) propose(ctx context.Context, caller propose.Caller, cost int64,
 
 // commit proposes any command, through the Gate if the command adds content.
 func (s *shared) commit(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
+	cmd, err := s.restrict(caller, cmd)
+	if err != nil {
+		return nil, err
+	}
+
 	if propose.AddsContent(cmd) {
 		return s.gate.Enter(ctx, caller, cmd)
 	}

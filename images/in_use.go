@@ -24,8 +24,9 @@ const maxUsedIndexes = 10_000
 // collection. It is stored as an fsm.KindInUse document. A list never expires, so its images stay safe if the reports
 // stop. It does end when its owner's account is removed.
 type InUseList struct {
-	Name     string    `json:"-"`
-	Reported time.Time `json:"reported"`
+	Name       string    `json:"-"`
+	Generation uint64    `json:"-"` // the version of the stored document
+	Reported   time.Time `json:"reported"`
 	// Owner is the account that the list belongs to. If AdminOnly is set instead, the list belongs to the administrators
 	// together. Version 0.1.0 stored neither; the account with the same name adopts such a list by reporting again.
 	Owner     string `json:"owner,omitempty"`
@@ -35,19 +36,31 @@ type InUseList struct {
 	Digests map[oci.Repo][]digest.Digest `json:"digests,omitempty"`
 }
 
-// Add adds the tag and the digest of ref to the list, unless they are empty or already listed.
+// Add adds the tag and the digest of ref to the list, unless they are empty.
 func (l *InUseList) Add(ref Reference) {
 	if l.Tags == nil {
 		l.Tags = make(map[oci.Repo][]oci.Tag)
 		l.Digests = make(map[oci.Repo][]digest.Digest)
 	}
 
-	if ref.Tag != "" && !slices.Contains(l.Tags[ref.Repo], ref.Tag) {
+	if ref.Tag != "" {
 		l.Tags[ref.Repo] = append(l.Tags[ref.Repo], ref.Tag)
 	}
-	if ref.Digest != "" && !slices.Contains(l.Digests[ref.Repo], ref.Digest) {
+	if ref.Digest != "" {
 		l.Digests[ref.Repo] = append(l.Digests[ref.Repo], ref.Digest)
 	}
+}
+
+// Len returns the number of listed tags and digests.
+func (l InUseList) Len() int {
+	count := 0
+	for _, tags := range l.Tags {
+		count += len(tags)
+	}
+	for _, digests := range l.Digests {
+		count += len(digests)
+	}
+	return count
 }
 
 // References returns all listed tags followed by all listed digests. Both groups are sorted by repository.
@@ -69,38 +82,48 @@ func (l InUseList) References() []Reference {
 }
 
 // InUseLists returns all lists of images in use, sorted by name, except those whose owners have been removed. It fails
-// if a list can't be read or decoded.
+// if a list can't be read or decoded. The lists' maps are shared, and must not be modified.
 func InUseLists(state *fsm.State) ([]InUseList, error) {
 	lists, _, err := readInUse(state)
 	return lists, err
 }
 
-// readInUse returns the lists that are in effect, and the documents of those whose owners have been removed.
+// readInUse returns the lists that are in effect. It also returns the documents that are left over from removed
+// accounts, in the order in which they can be deleted.
 func readInUse(state *fsm.State) (lists []InUseList, orphans []fsm.Document, err error) {
-	documents, err := state.Documents(fsm.KindInUse)
+	stored, err := fsm.DecodeDocuments(state, fsm.KindInUse, decodeInUse)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	for _, document := range documents {
-		list := InUseList{Name: document.Name}
-		if err := json.Unmarshal(document.Body, &list); err != nil {
-			return nil, nil, fmt.Errorf("read the images in use in %s: %w", document.Name, err)
-		}
-
+	for _, list := range stored {
 		removal, _, err := state.Document(fsm.KindRemoved, list.Owner)
 		if err != nil {
 			return nil, nil, err
 		}
 
 		// Comparing log indexes keeps a new account with the same name from reviving the list.
-		if list.Owner != "" && removal.Generation > document.Generation {
-			orphans = append(orphans, document)
-		} else {
+		if list.Owner == "" || removal.Generation <= list.Generation {
 			lists = append(lists, list)
+			continue
+		}
+
+		orphans = append(orphans, fsm.Document{Kind: fsm.KindInUse, Name: list.Name, Generation: list.Generation})
+
+		// The tombstone of a namespace's robot exists only for its list. An owner could otherwise pile them up.
+		if len(removal.Body) == 0 {
+			orphans = append(orphans, removal)
 		}
 	}
 	return lists, orphans, nil
+}
+
+func decodeInUse(document fsm.Document) (InUseList, error) {
+	list := InUseList{Name: document.Name, Generation: document.Generation}
+	if err := json.Unmarshal(document.Body, &list); err != nil {
+		return InUseList{}, fmt.Errorf("read the images in use in %s: %w", document.Name, err)
+	}
+	return list, nil
 }
 
 // renewInUse renews the leases of all digests that are in use, so that garbage collection keeps them even without a
@@ -160,7 +183,7 @@ func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 	return state.IndexesOf(ref.Repo, ref.Digest, maxUsedIndexes)
 }
 
-// Usage is a snapshot of the images that are in use, created by ReadUsage. In the zero value, no image is in use.
+// Usage is a snapshot of one repository's images that are in use. In the zero value, no image is in use.
 type Usage struct {
 	// listed maps each reported tag or digest, and each parent index of such a digest, to the lists that report it.
 	listed map[Reference][]*InUseList
@@ -169,19 +192,7 @@ type Usage struct {
 	lists  []InUseList
 }
 
-// ReadUsage reads all lists of images in use, except the named ones. This takes a few milliseconds per list, so reuse
-// the result when checking many images. ReadUsage fails if the state can't be read or a list can't be decoded.
-func ReadUsage(state *fsm.State, except ...string) (Usage, error) {
-	lists, err := InUseLists(state)
-	if err != nil {
-		return Usage{}, err
-	}
-	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(except, list.Name) })
-
-	return newUsage(state, lists)
-}
-
-// ReadUsageIn is like ReadUsage, but looks up only the images of one repository, which is much faster.
+// ReadUsageIn is UsageIn for all current lists. It also returns the errors of InUseLists.
 func ReadUsageIn(state *fsm.State, repo oci.Repo) (Usage, error) {
 	lists, err := InUseLists(state)
 	if err != nil {
@@ -193,16 +204,6 @@ func ReadUsageIn(state *fsm.State, repo oci.Repo) (Usage, error) {
 
 // UsageIn looks up the images that the lists report in one repository. It fails only if the state can't be read.
 func UsageIn(state *fsm.State, lists []InUseList, repo oci.Repo) (Usage, error) {
-	narrowed := slices.Clone(lists)
-	for i, list := range lists {
-		narrowed[i].Tags = map[oci.Repo][]oci.Tag{repo: list.Tags[repo]}
-		narrowed[i].Digests = map[oci.Repo][]digest.Digest{repo: list.Digests[repo]}
-	}
-
-	return newUsage(state, narrowed)
-}
-
-func newUsage(state *fsm.State, lists []InUseList) (Usage, error) {
 	usage := Usage{
 		listed: make(map[Reference][]*InUseList),
 		tagged: make(map[Reference][]*InUseList),
@@ -210,8 +211,14 @@ func newUsage(state *fsm.State, lists []InUseList) (Usage, error) {
 	}
 
 	for i := range lists {
-		for _, ref := range lists[i].References() {
-			if err := usage.add(state, ref, &lists[i]); err != nil {
+		for _, tag := range lists[i].Tags[repo] {
+			if err := usage.add(state, Reference{Repo: repo, Tag: tag}, &lists[i]); err != nil {
+				return Usage{}, err
+			}
+		}
+
+		for _, d := range lists[i].Digests[repo] {
+			if err := usage.add(state, Reference{Repo: repo, Digest: d}, &lists[i]); err != nil {
 				return Usage{}, err
 			}
 		}
@@ -282,35 +289,19 @@ func (u Usage) Of(repo oci.Repo, tag oci.Tag, d digest.Digest) []*InUseList {
 	return lists
 }
 
-// Untagged returns the manifests that are in use but not reachable from any tag, sorted by repository and digest. An
-// empty repo selects all repositories. Untagged fails only if the state can't be read.
+// Untagged returns the manifests that are in use but not reachable from any tag, sorted by digest. It fails only if the
+// state can't be read.
 func (u Usage) Untagged(state *fsm.State, repo oci.Repo) ([]Reference, error) {
-	var untagged []Reference
-
+	var digests []digest.Digest
 	for _, list := range u.lists {
-		for name, digests := range list.Digests {
-			if repo != "" && name != repo {
-				continue
-			}
-
-			found, err := untaggedAmong(state, name, digests)
-			if err != nil {
-				return nil, err
-			}
-			untagged = append(untagged, found...)
-		}
+		digests = append(digests, list.Digests[repo]...)
 	}
+	slices.Sort(digests)
 
-	slices.SortFunc(untagged, func(a, b Reference) int { return cmp.Compare(a.String(), b.String()) })
-	return slices.Compact(untagged), nil
-}
-
-// untaggedAmong returns the digests that exist in the repository, but aren't reachable from any tag.
-func untaggedAmong(state *fsm.State, repo oci.Repo, digests []digest.Digest) ([]Reference, error) {
 	hasTags := func(reason fsm.Reason) bool { return len(reason.Tags) > 0 }
 
 	var untagged []Reference
-	for _, d := range digests {
+	for _, d := range slices.Compact(digests) {
 		reasons, err := state.WhyIn(repo, d)
 		if err != nil {
 			return nil, err

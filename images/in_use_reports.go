@@ -20,6 +20,8 @@ const (
 	maxInUseLists = 200
 	// maxNamespaceLists is how many more lists the robots of each team can have.
 	maxNamespaceLists = 20
+	// maxNamespaceImages is how many tags and digests those lists can have together.
+	maxNamespaceImages = 100_000
 	// maxReportAge is how long a list of images in use counts as up to date.
 	maxReportAge = 24 * time.Hour
 )
@@ -80,7 +82,7 @@ func (r *Repositories) ReportInUse(
 		return InUseList{}, nil, err
 	}
 
-	_, err = r.log.Propose(ctx, caller, fsm.PutDocument{Document: plan.document, Overwrite: true})
+	_, err = r.log.ProposeIf(ctx, caller, plan.command, func() error { return r.checkCapacity(plan.List, reported.Team) })
 	return plan.List, plan.Skipped, err
 }
 
@@ -91,8 +93,8 @@ type InUsePlan struct {
 	// Skipped holds the entries of the report that List leaves out.
 	Skipped []string
 
-	document fsm.Document
-	orphans  []fsm.Document
+	command fsm.Command
+	orphans []fsm.Document
 }
 
 // Released returns the images that only the old list names.
@@ -114,8 +116,6 @@ func (r *Repositories) PlanInUse(reported InUseReport) (InUsePlan, error) {
 	var old InUseList
 	if i := slices.IndexFunc(all, func(list InUseList) bool { return list.Name == reported.Name }); i >= 0 {
 		old = all[i]
-	} else if err := r.checkListCount(all, reported.Team); err != nil {
-		return InUsePlan{}, err
 	}
 
 	if old.AdminOnly && !reported.ByAdmin {
@@ -129,32 +129,47 @@ func (r *Repositories) PlanInUse(reported InUseReport) (InUsePlan, error) {
 			"the list has no image that you may report, so the old list stays in effect")
 	}
 
-	document, err := list.toDocument()
-	return InUsePlan{Old: old, List: list, Skipped: skipped, document: document, orphans: orphans}, err
+	if err := r.checkCapacity(list, reported.Team); err != nil {
+		return InUsePlan{}, err
+	}
+
+	command, err := list.toCommand()
+	return InUsePlan{Old: old, List: list, Skipped: skipped, command: command, orphans: orphans}, err
 }
 
-// checkListCount returns a *RequestError if a team can't add a list. The lists of a namespace's robots are counted
+// checkCapacity returns a *RequestError if a team can't store a list. The lists of a namespace's robots are counted
 // separately, so that an owner can't use up everyone's lists by adding robots.
-func (r *Repositories) checkListCount(all []InUseList, team pattern.Namespace) error {
-	rules, err := r.state.Access()
-	if err != nil {
+func (r *Repositories) checkCapacity(list InUseList, team pattern.Namespace) error {
+	all, listsErr := InUseLists(r.state)
+	rules, rulesErr := r.state.Access()
+	if err := errors.Join(listsErr, rulesErr); err != nil {
 		return err
 	}
 
+	isNew := true
 	count := 0
-	for _, list := range all {
-		home := pattern.Namespace(rules.RobotNamespaces[list.Owner])
+	images := list.Len()
+
+	for _, other := range all {
+		home := pattern.Namespace(rules.RobotNamespaces[other.Owner])
 		isNested := team != "" && team.Includes(home)
-		if home == team || isNested {
+
+		if other.Name == list.Name {
+			isNew = false
+		} else if home == team || isNested {
 			count++
+			images += other.Len()
 		}
 	}
 
 	switch {
-	case team != "" && count >= maxNamespaceLists:
+	case team != "" && images > maxNamespaceImages:
+		return refuse(TooLarge, "the robots of %s can report at most %d tags and digests together, so the old list "+
+			"stays in effect; ask an administrator for a robot outside the namespace", team, maxNamespaceImages)
+	case isNew && team != "" && count >= maxNamespaceLists:
 		return refuse(Conflict, "the robots of %s have %d lists already; remove a robot that no longer reports",
 			team, count)
-	case count >= maxInUseLists:
+	case isNew && count >= maxInUseLists:
 		return refuse(Conflict, "there are %d lists already; remove one with `pier in-use rm`", maxInUseLists)
 	}
 	return nil
@@ -163,7 +178,7 @@ func (r *Repositories) checkListCount(all []InUseList, team pattern.Namespace) e
 // deleteOrphanedLists frees the space of the lists of removed accounts, which have no effect any more.
 func (r *Repositories) deleteOrphanedLists(ctx context.Context, caller propose.Caller, orphans []fsm.Document) error {
 	for _, orphan := range orphans {
-		cmd := fsm.DeleteDocument{Kind: fsm.KindInUse, Name: orphan.Name, Expected: orphan.Generation}
+		cmd := fsm.DeleteDocument{Kind: orphan.Kind, Name: orphan.Name, Expected: orphan.Generation}
 		if _, err := r.log.Propose(ctx, caller, cmd); err != nil && !fsm.IsDocumentConflict(err) {
 			return err
 		}
@@ -180,6 +195,7 @@ func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
 	}
 
 	list = InUseList{Name: r.Name, Reported: r.Time, Owner: r.Owner, AdminOnly: r.Owner == ""}
+	isListed := make(map[Reference]bool)
 	for _, text := range r.Images {
 		ref, err := parseReference(text)
 		if err != nil {
@@ -188,35 +204,45 @@ func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
 		}
 
 		ref.Repo = r.Resolve(ref.Repo)
-		if r.MayReport(ref.Repo) || wasListed[ref] {
-			list.Add(ref)
-		} else {
+		if !r.MayReport(ref.Repo) && !wasListed[ref] {
 			skipped = append(skipped, text)
+		} else if !isListed[ref] {
+			isListed[ref] = true
+			list.Add(ref)
 		}
 	}
 	return list, skipped
 }
 
-// toDocument encodes the list for the state. It returns ErrListTooLarge if the state can't hold the list.
-func (l InUseList) toDocument() (fsm.Document, error) {
+// toCommand returns the command that stores the list. It returns ErrListTooLarge if the state can't hold the list.
+func (l InUseList) toCommand() (fsm.Command, error) {
 	body, err := json.Marshal(l)
 	if err != nil {
-		return fsm.Document{}, err
+		return nil, err
+	}
+	if len(body) > fsm.MaxLargeDocument {
+		return nil, ErrListTooLarge
 	}
 
 	document := fsm.Document{Kind: fsm.KindInUse, Name: l.Name, Body: body}
 	err = document.Check()
 	if errors.Is(err, fsm.ErrDocumentTooBig) {
-		return fsm.Document{}, ErrListTooLarge
+		return fsm.PutLargeDocument{Document: document}, nil
 	}
-	return document, err
+	return fsm.PutDocument{Document: document, Overwrite: true}, err
 }
 
 // InUseScope returns a scope that limits a search to the images in use. It fails only if the state can't be read.
 func (c *Catalog) InUseScope(viewer Viewer) (*report.Scope, error) {
-	usage, err := ReadUsage(c.state)
+	lists, err := InUseLists(c.state)
 	if err != nil {
 		return nil, err
+	}
+
+	var usage Usage
+	enter := func(repo oci.Repo) (err error) {
+		usage, err = UsageIn(c.state, lists, repo)
+		return err
 	}
 
 	untagged := func(repo oci.Repo) ([]digest.Digest, error) {
@@ -229,6 +255,7 @@ func (c *Catalog) InUseScope(viewer Viewer) (*report.Scope, error) {
 	}
 
 	return &report.Scope{
+		Enter:          enter,
 		Includes:       func(repo oci.Repo, d digest.Digest) bool { return len(usage.Of(repo, "", d)) > 0 },
 		Untagged:       untagged,
 		MaySeeUntagged: viewer.MayPush,

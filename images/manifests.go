@@ -14,11 +14,6 @@ import (
 	"pier/internal/oci"
 )
 
-// bulkCost is how many bytes of the shared.changes pool are reserved by a command that may touch thousands of tags or
-// layers, such as a manifest deletion. The value equals a client's whole share of the pool, so each client has at most
-// one such command in the Raft queue.
-const bulkCost = oci.MaxManifest
-
 // Manifests stores, resolves and deletes manifests and tags. In addition to the errors that they document, its methods
 // can return the errors of GuardedLog. Manifests is safe for concurrent use.
 type Manifests struct {
@@ -171,7 +166,7 @@ func (m *Manifests) Read(ctx context.Context, caller propose.Caller, repo oci.Re
 
 // Delete moves a tag to the trash. If ref is a digest, it moves the manifest and all its tags there instead. Delete
 // returns fsm.ErrManifestUnknown, fsm.ErrTooManyTags, an *fsm.ReferencedError if an index still references the
-// manifest, or fsm.ErrDeletesImmutable if a tag is immutable and the caller lacks the admin permission.
+// manifest, or fsm.ErrDeletesImmutable if a tag is immutable and the caller may not override that.
 func (m *Manifests) Delete(ctx context.Context, caller propose.Caller, ref Reference) error {
 	// Check for a quorum before queueing. During an outage, each deletion would otherwise wait for the previous one to
 	// time out.
@@ -182,8 +177,9 @@ func (m *Manifests) Delete(ctx context.Context, caller propose.Caller, ref Refer
 	force := caller.Permissions.MayAdmin(ref.Repo)
 	if ref.Tag != "" {
 		tags := []fsm.TagAt{{Tag: ref.Tag}}
-		return m.propose(ctx, caller, 0, fsm.DeleteTags{Repo: ref.Repo, Tags: tags, Force: force})
+		return m.propose(ctx, caller, fsm.DeleteTags{Repo: ref.Repo, Tags: tags, Force: force})
 	}
 
-	return m.propose(ctx, caller, bulkCost, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
+	_, err := m.commit(ctx, caller, fsm.DeleteManifest{Repo: ref.Repo, Digest: ref.Digest, Force: force})
+	return err
 }

@@ -28,6 +28,9 @@ const (
 	// record can be on a different page of the state file.
 	referenceCost = 4 << 10
 
+	// costlyPush is the number of reserved bytes above which a push counts as a costly change.
+	costlyPush = 512 << 10
+
 	// manifestWrites is the write amplification of a manifest. Each byte is written to the Raft log, to the state, and
 	// to the copied pages of both files.
 	manifestWrites = 4
@@ -339,7 +342,11 @@ func (m *Manifests) store(
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}
-	defer turn.Release()
+	if cost > costlyPush {
+		defer caller.EndTurn(turn)
+	} else {
+		defer turn.Release()
+	}
 
 	result, err := m.gate.Enter(ctx, caller, proposal)
 	if err != nil {

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -60,6 +61,12 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 		return PolicyPlan{}, err
 	}
 
+	// A stored policy that is too costly can still be changed, as long as it gets no new patterns.
+	addsPatterns := change.Was.Generation == 0 || len(requested.TagPatterns()) > 0
+	if err := CheckPolicyCost(change.Now); err != nil && addsPatterns {
+		return PolicyPlan{}, refuse(Invalid, "%v", err)
+	}
+
 	_, rules, err := state.PoliciesWith(change.Now, requested.Pattern)
 	if err != nil {
 		return PolicyPlan{}, err
@@ -70,6 +77,14 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 	}
 
 	return PolicyPlan{PolicyResult: change, Command: edit}, nil
+}
+
+// CheckPolicyCost returns an error if a namespace's policy would slow down the state machine, which all teams share.
+func CheckPolicyCost(policy fsm.Policy) error {
+	if policy.Namespace == "" {
+		return nil
+	}
+	return cmp.Or(pattern.Pattern(policy.Pattern).CheckShallow(), pattern.CheckCost(policy.TagPatterns()...))
 }
 
 // checkPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.

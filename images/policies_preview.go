@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"pier/fsm"
 	"pier/images/inspect"
@@ -65,12 +66,13 @@ func (i *Images) Forecast(
 	ctx context.Context, viewer Viewer, policy fsm.Policy, detailed bool, withoutLists ...string,
 ) (Forecast, error) {
 	state := i.Catalog.state
-	usage, err := ReadUsage(state, withoutLists...)
+	lists, err := InUseLists(state)
 	if err != nil {
 		return Forecast{}, err
 	}
+	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(withoutLists, list.Name) })
 
-	f := forecaster{state: state, signatures: i.Signatures, usage: usage, policy: policy, detailed: detailed}
+	f := forecaster{state: state, signatures: i.Signatures, lists: lists, policy: policy, detailed: detailed}
 	err = viewer.EachRepository(ctx, policy.Pattern, "", func(repo oci.Repo) (bool, error) {
 		err := f.addRepository(ctx, repo)
 		if errors.Is(err, fsm.ErrNameUnknown) {
@@ -87,7 +89,8 @@ type forecaster struct {
 
 	state      *fsm.State
 	signatures *Signatures
-	usage      Usage
+	lists      []InUseList
+	usage      Usage // of the current repository
 	policy     fsm.Policy
 	detailed   bool
 }
@@ -101,6 +104,11 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 	affectsTags := rules.HasRetention() || len(rules.Signers) > 0
 	if !affectsTags && !f.detailed {
 		return nil
+	}
+
+	f.usage, err = UsageIn(f.state, f.lists, repo)
+	if err != nil {
+		return err
 	}
 
 	evaluator, err := f.usage.Retention(f.state, repo, rules)

@@ -77,7 +77,7 @@ func (c *collector) applyRetentionToBatch(
 		return err
 	}
 
-	usage, err := ReadUsage(c.state)
+	lists, err := InUseLists(c.state)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (c *collector) applyRetentionToBatch(
 			return nil
 		}
 
-		err := c.applyRetentionTo(ctx, repo, usage, step, total)
+		err := c.applyRetentionTo(ctx, repo, lists, step, total)
 		if total.Resume != "" || ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -108,7 +108,7 @@ func (c *collector) applyRetentionToBatch(
 // Whether a tag is kept depends on the newer tags, so a step that resumes a repository reads its kept tags again. Only
 // the time spent deleting counts toward the end of the step, because that reading could otherwise use up every step.
 func (c *collector) applyRetentionTo(
-	ctx context.Context, repo oci.Repo, usage Usage, step Step, total *RetentionResult,
+	ctx context.Context, repo oci.Repo, lists []InUseList, step Step, total *RetentionResult,
 ) error {
 	start := time.Now()
 	deletedBefore := total.Deleted
@@ -124,6 +124,11 @@ func (c *collector) applyRetentionTo(
 	dependsOnPulls := func(rule fsm.RetentionRule) bool { return rule.KeepUsed > 0 }
 	if len(step.silentNodes) > 0 && slices.ContainsFunc(rules.RetentionRules(), dependsOnPulls) {
 		return fmt.Errorf("keeping all tags, because the nodes %v haven't reported their recent pulls", step.silentNodes)
+	}
+
+	usage, err := UsageIn(c.state, lists, repo)
+	if err != nil {
+		return err
 	}
 
 	evaluator, err := usage.Retention(c.state, repo, rules)

@@ -49,8 +49,8 @@ func isPlainText(text, allowed string) bool {
 }
 
 // Describe changes the description and the README of an existing repository, which may be a mirrored one. It returns
-// the errors of ParseTexts, fsm.ErrNameUnknown, disk.ErrNoSpace or blobsync.ErrNodesFull. Removing a text needs no free
-// space.
+// the errors of ParseTexts, fsm.ErrNameUnknown, fsm.ErrQuota, disk.ErrNoSpace or blobsync.ErrNodesFull. Removing a text
+// needs no free space.
 func (r *Repositories) Describe(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, description, readme *string,
 ) error {
@@ -71,6 +71,6 @@ func (r *Repositories) Describe(
 		}
 	}
 
-	_, err = r.submit(ctx, caller, cmd)
+	_, err = r.commit(ctx, caller, cmd)
 	return err
 }

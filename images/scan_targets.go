@@ -55,24 +55,29 @@ type TargetPage struct {
 
 	scans    *Scans
 	query    TargetQuery
-	usage    Usage
+	lists    []InUseList
+	usage    Usage // of the current repository
 	examined int
 }
 
-// NewTargetPage returns an empty page. It returns the errors of ReadUsage.
+// NewTargetPage returns an empty page. It returns the errors of InUseLists.
 func (s *Scans) NewTargetPage(query TargetQuery) (*TargetPage, error) {
-	usage, err := ReadUsage(s.state)
+	lists, err := InUseLists(s.state)
 	if err != nil {
 		return nil, err
 	}
-	return &TargetPage{scans: s, query: query, usage: usage}, nil
+	return &TargetPage{scans: s, query: query, lists: lists}, nil
 }
 
 // Repository adds the images of a repository that are tagged or in use, starting after a digest, which may be empty. It
 // reports whether the page can take more. It fails if ctx ends or the state can't be read.
 func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest.Digest) (bool, error) {
+	if err := p.enter(repo); err != nil {
+		return false, err
+	}
+
 	isExcluded := p.scans.gate.mirrors().CheckPull(repo) != nil
-	if isExcluded || (p.query.OnlyInUse && !p.usage.namesRepository(repo)) {
+	if isExcluded || (p.query.OnlyInUse && len(p.usage.listed) == 0) {
 		return true, nil
 	}
 
@@ -102,6 +107,12 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 	return p.Next == "", nil
 }
 
+// enter looks up which images of a repository are in use.
+func (p *TargetPage) enter(repo oci.Repo) (err error) {
+	p.usage, err = UsageIn(p.scans.state, p.lists, repo)
+	return err
+}
+
 func (p *TargetPage) isFull() bool {
 	return len(p.Targets) >= maxPageTargets || p.examined >= maxPageManifests
 }
@@ -111,6 +122,9 @@ func (p *TargetPage) isFull() bool {
 func (p *TargetPage) Image(ref Reference) error {
 	state, inspector := p.scans.state, p.scans.inspector
 	if err := p.scans.gate.mirrors().CheckPull(ref.Repo); err != nil {
+		return err
+	}
+	if err := p.enter(ref.Repo); err != nil {
 		return err
 	}
 
@@ -255,11 +269,4 @@ func (p *TargetPage) latestResults(target ScanTarget) (map[string]ScanResult, er
 		}
 	}
 	return latest, nil
-}
-
-// namesRepository reports whether any list has a tag or a digest in the repository.
-func (u Usage) namesRepository(repo oci.Repo) bool {
-	return slices.ContainsFunc(u.lists, func(list InUseList) bool {
-		return len(list.Tags[repo]) > 0 || len(list.Digests[repo]) > 0
-	})
 }

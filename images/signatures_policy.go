@@ -21,6 +21,8 @@ type UnsignedError struct {
 	Policy  string   // the repository pattern of the policy
 	// Tagging is true if the request tried to point Image.Tag at the image, and false if it tried to pull the image.
 	Tagging bool
+
+	imposed bool // whether the administrators require one of the missing signatures
 }
 
 func (e *UnsignedError) Error() string {
@@ -54,7 +56,7 @@ func (s *Signatures) admit(
 	}
 
 	// Catch up before rejecting the pull, because the image may have just been signed through another node.
-	onlyWarns := caller.MayReadUnsigned(ref.Repo)
+	onlyWarns := caller.Permissions.MayReadUnsigned(ref.Repo, caller.Scans(ref.Repo), unsigned.imposed)
 	if !onlyWarns {
 		if _, err := s.log.Wait(ctx, caller, propose.Latest); err != nil {
 			return nil, err
@@ -121,7 +123,8 @@ func (c *check) evaluatePull(ctx context.Context, ref Reference, d digest.Digest
 		}
 	}
 
-	return &UnsignedError{Image: ref, Missing: missing, Policy: rule.Pattern}, readErr
+	imposed := slices.ContainsFunc(missing, func(signer string) bool { return slices.Contains(rule.Imposed, signer) })
+	return &UnsignedError{Image: ref, Missing: missing, Policy: rule.Pattern, imposed: imposed}, readErr
 }
 
 // missingSigners returns the signers that the rule requires but that haven't signed the manifest d. A signer counts as

@@ -57,13 +57,12 @@ func (r *Repositories) SetTags(ctx context.Context, caller propose.Caller, chang
 }
 
 // DeleteTags moves tags to the trash, and returns how many it moved. If a tag is given with a digest but now points at
-// another image, it is skipped. DeleteTags returns the errors of fsm.DeleteTags; only an administrator of the
-// repository may delete immutable tags.
+// another image, it is skipped. DeleteTags returns the errors of fsm.DeleteTags and fsm.Restricted.
 func (r *Repositories) DeleteTags(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, tags []fsm.TagAt,
 ) (int, error) {
 	deletion := fsm.DeleteTags{Repo: repo, Tags: tags, Force: caller.Permissions.MayAdmin(repo)}
-	result, err := r.submit(ctx, caller, deletion)
+	result, err := r.commit(ctx, caller, deletion)
 	if err != nil {
 		return 0, err
 	}

@@ -26,7 +26,7 @@ func (r *Repositories) Restore(ctx context.Context, caller propose.Caller, repo,
 		return nil, err
 	}
 
-	if _, err := r.submit(ctx, caller, fsm.RestoreRepository{Repo: repo, As: as}); err != nil {
+	if _, err := r.commit(ctx, caller, fsm.RestoreRepository{Repo: repo, As: as}); err != nil {
 		return nil, err
 	}
 	return r.stranded(as), nil
@@ -209,7 +209,7 @@ func (r *Repositories) RestoreTags(
 	}
 
 	// One command usually restores all tags. The loop restores those that it leaves, or finds out why that fails.
-	if _, err := r.submit(ctx, caller, fsm.UndeleteTags{Repo: repo, Tags: trashed}); isOutage(ctx, err) {
+	if _, err := r.commit(ctx, caller, fsm.UndeleteTags{Repo: repo, Tags: trashed}); isOutage(ctx, err) {
 		return result, err
 	}
 
@@ -256,11 +256,11 @@ func (r *Repositories) submitRestore(ctx context.Context, caller propose.Caller,
 	}
 
 	if undoesDeletion && !restore.Replace {
-		_, err := r.submit(ctx, caller, fsm.UndeleteManifest{Restore: restore})
+		_, err := r.commit(ctx, caller, fsm.UndeleteManifest{Restore: restore})
 		return err
 	}
 
-	_, err = r.submit(ctx, caller, restore)
+	_, err = r.commit(ctx, caller, restore)
 	return err
 }
 

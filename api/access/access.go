@@ -47,6 +47,8 @@ type Control struct {
 	current atomic.Pointer[Snapshot]
 	// rebuilding ensures that only one goroutine builds a new snapshot after the permissions have changed.
 	rebuilding sync.Mutex
+	// compiled holds the trust rules of the last snapshot by name. It is protected by rebuilding.
+	compiled map[string]identity.Rule
 }
 
 // Snapshot is an immutable view of the permissions, identity providers and trust rules at one version of the state.
@@ -126,7 +128,7 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 
 func (c *Control) buildSnapshot(stored fsm.Access) *Snapshot {
 	providers := decodeAll(c.logger, stored.Providers, identity.Decode)
-	rules := decodeAll(c.logger, stored.Trusts, identity.DecodeRule)
+	rules := c.decodeRules(stored.Trusts)
 	for _, project := range stored.Projects {
 		i := slices.IndexFunc(rules, func(rule identity.Rule) bool { return rule.Name == project.Name })
 		if i >= 0 {
@@ -158,6 +160,22 @@ func (c *Control) buildSnapshot(stored fsm.Access) *Snapshot {
 
 	snap.Permissions = snap.newPermissions(closed)
 	return snap
+}
+
+// decodeRules decodes the trust rules. It compiles only those that have changed, because all requests wait meanwhile.
+func (c *Control) decodeRules(documents []fsm.Document) []identity.Rule {
+	rules := decodeAll(c.logger, documents, func(name string, body []byte, generation uint64) (identity.Rule, error) {
+		if rule, ok := c.compiled[name]; ok && rule.Generation == generation {
+			return rule, nil
+		}
+		return identity.DecodeRule(name, body, generation)
+	})
+
+	c.compiled = make(map[string]identity.Rule, len(rules))
+	for _, rule := range rules {
+		c.compiled[rule.Name] = rule
+	}
+	return rules
 }
 
 // decodeAll decodes stored providers or trust rules. It logs and skips any that this version of Pier can't read.
@@ -200,7 +218,12 @@ func (snap *Snapshot) newPermissions(closed bool) *auth.Permissions {
 		if err != nil {
 			continue // Ignore permissions that were introduced by a later version of Pier.
 		}
-		grants = append(grants, auth.Grant{Subject: grant.Subject, Right: right, Pattern: grant.Pattern})
+		grants = append(grants, auth.Grant{
+			Subject:   grant.Subject,
+			Right:     right,
+			Pattern:   grant.Pattern,
+			Delegated: stored.IsDelegated(grant),
+		})
 	}
 
 	known := make([]auth.Provider, 0, len(snap.Providers)+len(snap.Rules))

@@ -120,7 +120,7 @@ func (c *Control) authorize(
 	isWrite := r.Method != http.MethodGet && r.Method != http.MethodHead
 	switch {
 	case s.caller.Kind != auth.KindAnonymous:
-		err = info.UseAccount(r.Context(), s.caller.Name)
+		err = info.UseAccount(r.Context(), snap.Permissions.AllowanceOf(s.caller))
 	case isWrite:
 		err = c.CheckHost(r)
 	}

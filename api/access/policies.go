@@ -43,6 +43,37 @@ func (s *Session) MayLoosen(rulesOf pattern.Namespace, repo oci.Repo) bool {
 	})
 }
 
+// MayOverride reports whether the caller may remove the tags that the policies of a namespace make immutable, or those
+// of the administrators if the namespace is empty. An admin permission that stems from an owner overrides only the
+// rules of the repository's own team.
+func (s *Session) MayOverride(rulesOf pattern.Namespace, repo oci.Repo) bool {
+	if s.snapshot == nil || !s.MayAdmin(repo) {
+		return s.IsOperator()
+	}
+
+	isOwnTeam := rulesOf != "" && s.snapshot.Permissions.NamespaceOf(string(repo)).Includes(rulesOf)
+	return isOwnTeam || s.MayLoosen(rulesOf, repo)
+}
+
+// MayReadUnsigned reports whether a signature policy only warns the caller. Signing an image requires reading it, and
+// images are often scanned before they are signed. See auth.Permissions.Exempts for ofAdministrators.
+func (s *Session) MayReadUnsigned(repo oci.Repo, scanning, ofAdministrators bool) bool {
+	if s.snapshot == nil {
+		return s.IsOperator()
+	}
+
+	right := auth.Push
+	if scanning {
+		right = auth.Scan
+	}
+	return s.snapshot.Permissions.Exempts(s.caller, right, string(repo), ofAdministrators)
+}
+
+// IsTenant reports whether access control is on, and the caller isn't an administrator of the registry.
+func (s *Session) IsTenant() bool {
+	return s.snapshot != nil && s.snapshot.Permissions.On() && !s.snapshot.Permissions.IsAdmin(s.caller.Unlimited())
+}
+
 // MaySeePolicy reports whether a policy with the given pattern applies to any repository that the caller manages. While
 // access control is off, it returns true for every caller.
 func (s *Session) MaySeePolicy(policyPattern string) bool {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -149,7 +150,7 @@ func putGrant(ctx context.Context, s *access.Session, requested string, grant fs
 
 	if namespace == "" {
 		_, err = s.ProposeIf(ctx, fsm.PutGrant{Grant: grant}, func(snapshot *access.Snapshot) error {
-			return checkRobotReach(s, snapshot.Stored, grant)
+			return cmp.Or(checkNewNamespace(s, snapshot, grant), checkRobotReach(s, snapshot.Stored, grant))
 		})
 		return err
 	}
@@ -161,10 +162,10 @@ func putGrant(ctx context.Context, s *access.Session, requested string, grant fs
 		if slices.Contains(snapshot.Stored.Grants, grant) {
 			return nil
 		}
-		if err := checkGrantCount(snapshot.Stored, namespace, 1); err != nil {
+		if err := checkOwnersGrants(s, snapshot, namespace, grant); err != nil {
 			return err
 		}
-		return checkRobotReach(s, snapshot.Stored, grant)
+		return cmp.Or(checkRobotReach(s, snapshot.Stored, grant), checkSharedWildcards(snapshot, grant))
 	})
 	return err
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -16,24 +17,8 @@ import (
 	"pier/internal/pattern"
 )
 
-// countedIn returns the namespace against whose limits the objects of a namespace count: the outermost one around it
-// that an administrator has given to an owner, or else the top-level one. Owners therefore gain nothing by nesting.
-func countedIn(stored fsm.Access, namespace pattern.Namespace) pattern.Namespace {
-	var enclosing []pattern.Namespace
-	for _, grant := range stored.Grants {
-		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
-		if ok && owned.Includes(namespace) && !stored.IsDelegated(grant) {
-			enclosing = append(enclosing, owned)
-		}
-	}
-
-	if len(enclosing) == 0 {
-		return pattern.TopLevel(string(namespace))
-	}
-	return slices.Min(enclosing)
-}
-
-// teamOf is countedIn for the current grants. It returns the empty namespace for the administrators' objects.
+// teamOf returns the namespace against whose limits a new object counts, which is empty for the administrators'
+// objects. It also returns the error of checkNamespaceExists.
 func teamOf(ctx context.Context, s *access.Session, namespace pattern.Namespace) (pattern.Namespace, error) {
 	if namespace == "" {
 		return "", nil
@@ -43,15 +28,24 @@ func teamOf(ctx context.Context, s *access.Session, namespace pattern.Namespace)
 	if err != nil {
 		return "", err
 	}
-	return countedIn(snapshot.Stored, namespace), nil
+	return snapshot.Permissions.TeamOf(namespace), checkNamespaceExists(s, snapshot, namespace)
+}
+
+// checkNamespaceExists keeps owners from making up nested namespaces.
+func checkNamespaceExists(s *access.Session, snapshot *access.Snapshot, namespace pattern.Namespace) error {
+	if !s.IsTenant() || snapshot.Permissions.IsNamespace(namespace) {
+		return nil
+	}
+	return apierr.New(403, apierr.Denied,
+		"there is no namespace %s; use your own namespace, or ask an administrator to run `pier namespace add`", namespace)
 }
 
 // checkCount returns an error if adding objects would exceed one of a namespace's limits. existing holds the namespace
 // or pattern of each object that counts.
 func checkCount(
-	stored fsm.Access, namespace pattern.Namespace, existing []string, added, limit int, what string,
+	snapshot *access.Snapshot, namespace pattern.Namespace, existing []string, added, limit int, what string,
 ) error {
-	outer := countedIn(stored, namespace)
+	outer := snapshot.Permissions.TeamOf(namespace)
 
 	count := added
 	for _, place := range existing {
@@ -66,15 +60,87 @@ func checkCount(
 	return nil
 }
 
-// checkGrantCount is checkCount for grants. The grants that administrators made don't count.
-func checkGrantCount(stored fsm.Access, namespace pattern.Namespace, added int) error {
+// checkNewNamespace refuses a grant that would create a namespace, unless the caller may create that namespace.
+func checkNewNamespace(s *access.Session, snapshot *access.Snapshot, grants ...fsm.Grant) error {
+	for _, grant := range grants {
+		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
+		if !ok || snapshot.Permissions.IsNamespace(owned) {
+			continue
+		}
+
+		if err := checkNamespaceExists(s, snapshot, owned); err != nil {
+			return err
+		}
+		if err := checkNamespaceDepth(owned); err != nil {
+			return invalid(err)
+		}
+	}
+	return nil
+}
+
+func checkNamespaceDepth(namespace pattern.Namespace) error {
+	if strings.Count(string(namespace), "/") >= auth.MaxNamespaceDepth {
+		return fmt.Errorf("the namespace %s is nested too deeply; use at most %d segments", namespace, auth.MaxNamespaceDepth)
+	}
+	return nil
+}
+
+// checkOwnersGrants returns an error unless the caller may add grants on behalf of a namespace. The grants that
+// administrators have made don't count toward its limit.
+func checkOwnersGrants(
+	s *access.Session, snapshot *access.Snapshot, namespace pattern.Namespace, added ...fsm.Grant,
+) error {
+	for _, grant := range added {
+		// Such a grant would outlive the membership that has made the caller an owner.
+		if grant.Subject == s.Caller().Name && s.IsTenant() {
+			return apierr.New(403, apierr.Denied,
+				"owners can't grant permissions to their own account; as an owner, you already have them all")
+		}
+		if err := pattern.Pattern(grant.Pattern).CheckShallow(); err != nil {
+			return invalid(err)
+		}
+	}
+
+	if err := checkNewNamespace(s, snapshot, added...); err != nil {
+		return err
+	}
+
 	var patterns []string
-	for _, grant := range stored.Grants {
-		if stored.IsDelegated(grant) {
+	for _, grant := range snapshot.Stored.Grants {
+		if snapshot.Stored.IsDelegated(grant) {
 			patterns = append(patterns, grant.Pattern)
 		}
 	}
-	return checkCount(stored, namespace, patterns, added, auth.MaxNamespaceGrants, "grants")
+	return checkCount(snapshot, namespace, patterns, len(added), auth.MaxNamespaceGrants, "grants")
+}
+
+// checkSharedWildcards returns an error if an owner's grant, which may already be stored, has wildcards that exceed
+// auth.MaxSharedWildcards.
+func checkSharedWildcards(snapshot *access.Snapshot, grant fsm.Grant) error {
+	wildcardsOf := func(g fsm.Grant) int {
+		if namespaceOfAccount(snapshot.Stored, g.Subject) != "" {
+			return 0
+		}
+		return pattern.Pattern(g.Pattern).Wildcards()
+	}
+
+	count := wildcardsOf(grant)
+	if count == 0 {
+		return nil
+	}
+
+	team := snapshot.Permissions.TeamOf(pattern.Namespace(grant.Pattern))
+	for _, other := range snapshot.Stored.Grants {
+		if other != grant && team.Contains(other.Pattern) && snapshot.Stored.IsDelegated(other) {
+			count += wildcardsOf(other)
+		}
+	}
+
+	if count > auth.MaxSharedWildcards {
+		return Conflict("the grants of %s can use * at most %d times, apart from those to its own robots; "+
+			"name a repository, or use PREFIX/**", team, auth.MaxSharedWildcards)
+	}
+	return nil
 }
 
 // namespaceOfAccount returns the namespace of a robot. It is empty for users, administrators' robots and unknown names.

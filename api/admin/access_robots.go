@@ -67,7 +67,8 @@ func (r robots) create(
 	}
 
 	if namespace == "" {
-		_, err = s.Propose(ctx, fsm.PutPrincipal{Principal: robot, Grants: grants})
+		mayCreate := func(snapshot *access.Snapshot) error { return checkNewNamespace(s, snapshot, grants...) }
+		_, err = s.ProposeIf(ctx, fsm.PutPrincipal{Principal: robot, Grants: grants}, mayCreate)
 		return err
 	}
 
@@ -84,15 +85,18 @@ func (r robots) create(
 			return errNameUnavailable(robot.Name)
 		}
 
+		if err := checkNamespaceExists(s, snapshot, namespace); err != nil {
+			return err
+		}
 		if err := checkLongestPrefix(stored, namespace, robot.Name); err != nil {
 			return err
 		}
 
 		existing := slices.Collect(maps.Values(stored.RobotNamespaces))
-		if err := checkCount(stored, namespace, existing, 1, auth.MaxNamespaceRobots, "robots"); err != nil {
+		if err := checkCount(snapshot, namespace, existing, 1, auth.MaxNamespaceRobots, "robots"); err != nil {
 			return err
 		}
-		return checkGrantCount(stored, namespace, len(grants))
+		return checkOwnersGrants(s, snapshot, namespace, grants...)
 	})
 	return err
 }

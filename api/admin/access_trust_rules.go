@@ -18,7 +18,7 @@ import (
 )
 
 // maxTeamRuleKeys limits the size in bytes of the CA and the keys in a namespace's trust rule, because every node
-// parses all trust rules again after each change of permissions.
+// reads all trust rules again after each change of permissions.
 const maxTeamRuleKeys = 32 << 10
 
 // trustRules lists, changes and tests the rules that let CI jobs log in as robots.
@@ -70,6 +70,10 @@ func addTrustRule(ctx context.Context, s *access.Session, in client.TrustRequest
 		}
 	}
 	rule.Namespace = string(namespace)
+
+	if err := pattern.CheckCost(rule.Claims...); err != nil && (namespace != "" || s.IsTenant()) {
+		return client.None{}, invalid(err)
+	}
 
 	body, err := json.Marshal(rule)
 	if err != nil {
@@ -134,7 +138,7 @@ func checkRuleCount(snapshot *access.Snapshot, rule client.TrustRule) error {
 
 	if rule.Namespace != "" {
 		namespace := pattern.Namespace(rule.Namespace)
-		return checkCount(snapshot.Stored, namespace, namespaces, 1, auth.MaxNamespaceRules, "trust rules")
+		return checkCount(snapshot, namespace, namespaces, 1, auth.MaxNamespaceRules, "trust rules")
 	}
 
 	global := slices.DeleteFunc(namespaces, func(namespace string) bool { return namespace != "" })

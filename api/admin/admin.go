@@ -27,8 +27,11 @@ import (
 
 const (
 	// maxCalls is the number of slots for running calls that ordinary users can make. Such calls may take a long time,
-	// so their concurrency is limited. A single client gets at most half of the slots.
-	maxCalls = 8
+	// so their concurrency is limited. Administrators need no slot.
+	maxCalls = 32
+	// callsPerClient is how many of the slots one team or account gets. Each slot rests after a call, so a client keeps
+	// about one core busy at most, and one that makes a call at a time hardly ever waits.
+	callsPerClient = 4
 	// maxWaiting is how many calls may queue for a slot.
 	maxWaiting = 4096
 	// maxWait is how long a call may wait for a slot, or for a new cluster to get its ID.
@@ -115,7 +118,7 @@ func New(
 		},
 		access: control,
 		guard:  accessGuard{state: state, access: control},
-		slots:  limits.Pool{Size: maxCalls, Queue: maxWaiting, Wait: maxWait},
+		slots:  limits.Pool{Size: maxCalls, Share: callsPerClient, Queue: maxWaiting, Wait: maxWait},
 
 		auditor: auditor{own: o.Audit, log: all.Log},
 	}
@@ -149,7 +152,7 @@ func New(
 		upstreams.routes(),
 		users{state: state, now: control.Now, exposure: o.Exposure}.routes(),
 		hooks.routes(),
-		newEvents(state, m).routes(),
+		newEvents(state, m, a.takeSlot).routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),
 		providers{a.guard}.routes(),

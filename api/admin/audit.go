@@ -42,7 +42,7 @@ func (l auditLog) routes() []route {
 
 // readOwn serves a page of this node's audit log to another node.
 func (l auditLog) readOwn(r *http.Request) (client.AuditPage, error) {
-	data, err := readRequest(r)
+	data, err := readRequest(r, maxRequest)
 	if err != nil {
 		return client.AuditPage{}, err
 	}

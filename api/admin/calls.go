@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,12 +15,13 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/request"
-	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/limits"
 	"pier/internal/oci"
+	"pier/internal/units"
 )
 
-// maxRequest is the maximum size of a request body, in bytes. The settings of an identity provider or a trust rule can
+// maxRequest is the usual limit for a request body, in bytes. The settings of an identity provider or a trust rule can
 // take up to half of that.
 const maxRequest = 512 << 10
 
@@ -83,18 +85,19 @@ func receive[In, Out any](
 ) (Out, error) {
 	var zero Out
 
-	size := maxRequest
+	limit := cmp.Or(call.MaxBytes, maxRequest)
+	size := limit
 	if r.ContentLength >= 0 {
-		size = int(min(r.ContentLength, maxRequest))
+		size = min(r.ContentLength, limit)
 	}
 
-	memory, err := s.Request.Hold(size)
+	memory, err := s.Request.Hold(int(size))
 	if err != nil {
 		return zero, err
 	}
 	defer memory.Release()
 
-	data, err := readRequest(r)
+	data, err := readRequest(r, limit)
 	if err != nil {
 		return zero, err
 	}
@@ -124,11 +127,11 @@ func perform[In, Out any](
 	var zero Out
 
 	if needsSlot(call.Right) {
-		slot, err := a.slots.Acquire(ctx, s.Request.Source, 1, nil)
+		slot, err := a.takeSlot(ctx, s)
 		if err != nil {
 			return zero, err
 		}
-		defer slot.Release()
+		defer slot.ReleaseAndRest()
 	}
 
 	in, err := decodeRequest()
@@ -164,6 +167,14 @@ func perform[In, Out any](
 		a.guard.warnIfOpen(s)
 	}
 	return response, nil
+}
+
+// takeSlot waits until the caller's team may run another call. Administrators never wait, and get a nil permit.
+func (a *Admin) takeSlot(ctx context.Context, s *access.Session) (*limits.Permit, error) {
+	if s.IsAdmin() {
+		return nil, nil
+	}
+	return a.slots.Acquire(ctx, s.Request.Source, 1, nil)
 }
 
 // needsSlot reports whether calls that require the given permission count toward maxCalls.
@@ -314,10 +325,11 @@ func repositoryPermission(right client.Right, name string) (access.Permission, e
 // readRequest returns the parameters of a request as JSON: the body of a POST, or the converted query string of a GET.
 // It always reads the body to its end, which clears the connection's read deadline. Otherwise a slow call, such as a
 // drain, would exceed the deadline.
-func readRequest(r *http.Request) ([]byte, error) {
-	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxRequest))
+func readRequest(r *http.Request, limit int64) ([]byte, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, limit))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return nil, fsm.ErrDocumentTooBig
+		return nil, apierr.New(413, apierr.Unsupported, "the request is larger than %s; send less at a time",
+			units.FormatSize(limit))
 	}
 	if err != nil {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// checkNamespaces warns about suspended grants and trust rules, and about namespaces that no owner looks after.
+// checkNamespaces warns about suspended or costly entries, and about namespaces that no owner looks after.
 func (d Doctor) checkNamespaces() []client.Finding {
 	snapshot, err := d.access.Snapshot()
 	if err != nil {
@@ -19,7 +19,8 @@ func (d Doctor) checkNamespaces() []client.Finding {
 	}
 
 	all := func(string) bool { return true }
-	return slices.Concat(suspendedGrants(snapshot, all), suspendedRules(snapshot, all), d.checkOwners(snapshot.Stored))
+	return slices.Concat(
+		suspendedGrants(snapshot, all), suspendedRules(snapshot, all), d.checkOwners(snapshot.Stored), d.checkCosts(snapshot))
 }
 
 // suspendedGrants describes the grants that the limits for owners disable. isVisible selects them by their patterns.

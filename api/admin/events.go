@@ -38,13 +38,18 @@ const (
 
 // events serves the log of changes to tags and repositories, either in pages or as a stream.
 type events struct {
-	state   *fsm.State
-	mirror  *mirror.Mirror
-	streams *limits.Pool
+	state    *fsm.State
+	mirror   *mirror.Mirror
+	streams  *limits.Pool
+	takeSlot slotFunc
 }
 
-func newEvents(state *fsm.State, m *mirror.Mirror) events {
-	return events{state: state, mirror: m, streams: &limits.Pool{Size: maxStreams, Queue: maxStreams, Wait: time.Second}}
+// slotFunc is the type of Admin.takeSlot.
+type slotFunc func(context.Context, *access.Session) (*limits.Permit, error)
+
+func newEvents(state *fsm.State, m *mirror.Mirror, takeSlot slotFunc) events {
+	streams := &limits.Pool{Size: maxStreams, Queue: maxStreams, Wait: time.Second}
+	return events{state: state, mirror: m, streams: streams, takeSlot: takeSlot}
 }
 
 func (es events) routes() []route {
@@ -56,7 +61,10 @@ func (es events) routes() []route {
 
 // eventsAfter returns the sequence number after which to start reading events. The position is given by cursor or, if
 // that is empty, by since, which is a duration such as "2h". If both are empty, reading starts at the oldest event.
-func eventsAfter(ctx context.Context, state *fsm.State, cursor, since string) (uint64, error) {
+// completeAfter returns the position after which none of the reader's events has been discarded.
+func eventsAfter(
+	ctx context.Context, state *fsm.State, cursor, since string, completeAfter func(fsm.EventRange) uint64,
+) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 
@@ -69,26 +77,29 @@ func eventsAfter(ctx context.Context, state *fsm.State, cursor, since string) (u
 	if err != nil {
 		return 0, err
 	}
+	oldest := completeAfter(retained)
 
 	switch {
 	case cursor == client.CursorNow:
 		return retained.Last, nil
 	case cursor != "":
-		return parseEventCursor(cursor, prefix, retained)
+		return parseEventCursor(cursor, prefix, oldest)
 	case since == "":
-		return retained.First - 1, nil
+		return oldest, nil
 	}
 
 	age, err := units.ParsePositiveDuration(since)
 	if err != nil {
 		return 0, invalid(errors.New("--since: want a duration such as 10m, 12h or 3d"))
 	}
-	return state.LastEventBefore(time.Now().Add(-age))
+
+	after, err := state.LastEventBefore(time.Now().Add(-age))
+	return max(after, oldest), err
 }
 
 // parseEventCursor returns the sequence number in a cursor. A cursor is either a bare number, or an event ID, which
 // must begin with this cluster's prefix.
-func parseEventCursor(cursor, prefix string, retained fsm.EventRange) (uint64, error) {
+func parseEventCursor(cursor, prefix string, oldest uint64) (uint64, error) {
 	prefixLen := strings.LastIndexByte(cursor, '-') + 1
 	sequence, err := strconv.ParseUint(cursor[prefixLen:], 10, 63)
 	if err != nil {
@@ -96,15 +107,15 @@ func parseEventCursor(cursor, prefix string, retained fsm.EventRange) (uint64, e
 	}
 
 	if prefixLen > 0 && cursor[:prefixLen] != prefix {
-		return 0, errGone("is from another cluster, or from before a restore", prefix, retained)
+		return 0, errGone("is from another cluster, or from before a restore", prefix, oldest)
 	}
 	return sequence, nil
 }
 
 // errGone returns the error for a cursor that can no longer be used. The message tells the client where to resume.
-func errGone(why, prefix string, kept fsm.EventRange) error {
+func errGone(why, prefix string, oldest uint64) error {
 	return apierr.New(http.StatusGone, apierr.Invalid,
-		"the cursor %s; to start at the oldest retained event, use the cursor %s%d", why, prefix, kept.First-1)
+		"the cursor %s; to start at the oldest retained event, use the cursor %s%d", why, prefix, oldest)
 }
 
 // eventReader pages through the events that match a filter and that one caller is allowed to see.
@@ -126,20 +137,32 @@ func (es events) open(ctx context.Context, s *access.Session, in client.EventsRe
 	if err := filter.Check(); err != nil {
 		return nil, invalid(err)
 	}
+	if err := filter.CheckCost(); err != nil && s.IsTenant() {
+		return nil, invalid(err)
+	}
 	if err := es.mirror.Upstreams().CheckPatterns(filter.Repositories...); err != nil {
 		return nil, err
 	}
 
-	after, err := eventsAfter(ctx, es.state, in.After, in.Since)
+	reader := &eventReader{state: es.state, caller: s, filter: filter}
+
+	var err error
+	reader.after, err = eventsAfter(ctx, es.state, in.After, in.Since, reader.completeAfter)
 	if err != nil {
 		return nil, err
 	}
 
-	prefix, err := es.state.EventPrefix(ctx)
-	if err != nil {
-		return nil, err
+	reader.prefix, err = es.state.EventPrefix(ctx)
+	return reader, err
+}
+
+// completeAfter returns the position after which no event has been discarded that the reader would have shown.
+func (r *eventReader) completeAfter(retained fsm.EventRange) uint64 {
+	selected := retained.CompleteAfter(r.filter.Prefixes()...)
+	if selected == 0 {
+		return 0
 	}
-	return &eventReader{state: es.state, caller: s, filter: filter, prefix: prefix, after: after}, nil
+	return min(selected, retained.CompleteAfter(r.caller.PullPrefixes()...))
 }
 
 // next returns the next page of events. It fails with status 410 if some of those events have already been discarded.
@@ -148,8 +171,8 @@ func (r *eventReader) next() (client.Events, error) {
 	if err != nil {
 		return client.Events{}, err
 	}
-	if retained.First > r.after+1 {
-		return client.Events{}, errGone("is too old", r.prefix, retained)
+	if oldest := r.completeAfter(retained); oldest > r.after {
+		return client.Events{}, errGone("is too old", r.prefix, oldest)
 	}
 
 	matching := []client.Event{}
@@ -259,7 +282,7 @@ func (es events) stream(w http.ResponseWriter, r *http.Request, s *access.Sessio
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no")
 
-	err = reader.send(ctx, s.Request)
+	err = reader.send(ctx, s.Request, es.takeSlot)
 	if s.Request.Answered() {
 		return nil // It is too late to send an error. The client will get it when it reconnects.
 	}
@@ -269,7 +292,7 @@ func (es events) stream(w http.ResponseWriter, r *http.Request, s *access.Sessio
 // readStreamRequest decodes the request for an event stream. The Last-Event-ID header of a reconnecting client
 // overrides the position in the query. Without any position, the stream starts with the next new event.
 func readStreamRequest(r *http.Request) (client.EventsRequest, error) {
-	data, err := readRequest(r)
+	data, err := readRequest(r, maxRequest)
 	if err != nil {
 		return client.EventsRequest{}, err
 	}
@@ -288,7 +311,7 @@ func readStreamRequest(r *http.Request) (client.EventsRequest, error) {
 
 // send writes events to w as they happen. It returns when maxStreamDuration has passed, the caller is no longer
 // authorized, the client disconnects, or the node shuts down.
-func (r *eventReader) send(ctx context.Context, w *request.Info) error {
+func (r *eventReader) send(ctx context.Context, w *request.Info, takeSlot slotFunc) error {
 	ctx, cancel := context.WithTimeout(ctx, maxStreamDuration)
 	defer cancel()
 
@@ -302,7 +325,13 @@ func (r *eventReader) send(ctx context.Context, w *request.Info) error {
 			return err
 		}
 
+		slot, err := takeSlot(ctx, r.caller)
+		if err != nil {
+			return err
+		}
+
 		page, err := r.next()
+		slot.ReleaseAndRest()
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -86,6 +87,11 @@ func (c garbageCollection) collect(
 	collected, err := c.changes.Collect(ctx, s.Who(), oci.Repo(in.Repository), in.Trash, step)
 	if err != nil {
 		return client.Collected{}, err
+	}
+
+	if skipped := collected.Skipped; len(skipped) > 0 {
+		s.Request.Warn(fmt.Sprintf("skipped the repositories in which an image without a tag is in use (%d, such as %s); "+
+			"`pier gc --now %[2]s` names the image", len(skipped), skipped[0]))
 	}
 
 	// The last step also removes the files that an interrupted run has left behind.

@@ -93,7 +93,7 @@ func (u inUse) newReport(s *access.Session, requested string) (images.InUseRepor
 		return report, invalid(errors.New("the list needs a name, such as that of the cluster; add --name"))
 	case report.Name == own:
 		report.Owner = own
-		report.Team = countedIn(snapshot.Stored, namespaceOfAccount(snapshot.Stored, own))
+		report.Team = snapshot.Permissions.TeamOf(namespaceOfAccount(snapshot.Stored, own))
 		return report, nil
 	case !report.ByAdmin:
 		return report, apierr.New(403, apierr.Denied,

@@ -45,7 +45,6 @@ func TestReportsOfImagesInUse(t *testing.T) {
 		f.Want(report(prod, ""), 400, "INVALID")
 		f.Want(report(prod, "", "secret/app:1"), 400, "INVALID")
 		f.Want(report(prod, "", large...), 413, "UNSUPPORTED")
-		f.Want(report(prod, "", large[1:]...), 413, "UNSUPPORTED")
 		f.Want(report(prod, "staging", "team/app:3"), 403, "DENIED")
 		anonymous := "Authorization: Bearer " + f.IssuedToken(f.Do("GET", "/token?scope=registry:catalog:*", nil)).Token
 		f.Want(report(anonymous, "prod", "team/app:3"), 401, "UNAUTHORIZED")

@@ -8,6 +8,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -49,8 +50,8 @@ func TestNamesBelongToTheLongestNamespace(t *testing.T) {
 			f.post(status, "alice", client.AddWebhook.Path, loopbackHook(name))
 		}
 
-		// A namespace that an owner has made up neither wins a name nor blocks it.
-		f.post(200, "alice", client.AddGrant.Path, client.Grant{Subject: "alice", Right: "owner", Pattern: "pay/ments/a/**"})
+		// A namespace that an owner has made up in version 0.2.0 neither wins a name nor blocks it.
+		f.Propose(fsm.PutDelegatedGrant{Grant: fsm.Grant{Subject: "alice", Right: "owner", Pattern: "pay/ments/a/**"}})
 		f.post(409, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ments-a-ci", Namespace: "pay/ments/a"})
 		f.post(200, "carol", client.AddRobot.Path, client.RobotRequest{Name: "pay-ments-a-ci", Namespace: "pay-ments"})
 		f.post(200, "carol", client.AddRobot.Path, client.RobotRequest{Name: "pay-web-ci", Namespace: "pay/web"})
@@ -81,6 +82,7 @@ func TestNamespacesHaveBoundsOfTheirOwn(t *testing.T) {
 		for i := range 100 {
 			robots = append(robots, f.addRobot("pay", fmt.Sprint("pay-", i)))
 		}
+		f.Grant("alice", "owner:pay/web/**")
 		f.post(409, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-web-ci", Namespace: "pay/web"})
 		neighbor := f.addRobot("shop", "shop-ci")
 

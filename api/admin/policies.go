@@ -73,7 +73,11 @@ func (ps policies) plan(
 		if err != nil {
 			return images.PolicyPlan{}, err
 		}
-		edit.CountWithin = countedIn(snapshot.Stored, namespace)
+		edit.CountWithin = snapshot.Permissions.TeamOf(namespace)
+
+		if err := checkNamespaceExists(s, snapshot, namespace); err != nil && setsRules {
+			return images.PolicyPlan{}, err
+		}
 	}
 
 	plan, err := ps.images.PlanPolicy(edit)

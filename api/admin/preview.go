@@ -44,6 +44,11 @@ func (rs Repositories) Preview(
 		return client.Preview{}, err
 	}
 
+	p.binding, err = images.BindingRules(rs.state, s.Who(), p.repo)
+	if err != nil {
+		return client.Preview{}, err
+	}
+
 	switch {
 	case in.Tag != "":
 		err = p.addTags(ctx, in.Tag, digests)
@@ -53,7 +58,6 @@ func (rs Repositories) Preview(
 		err = cmp.Or(p.addTags(ctx, "*", nil), p.addUntagged())
 	}
 
-	p.result.Locked = p.result.Immutable > 0 && !s.MayAdmin(p.repo)
 	return p.result, err
 }
 
@@ -84,6 +88,7 @@ type previewer struct {
 	repo    oci.Repo
 	usage   images.Usage
 	rules   fsm.Policy
+	binding fsm.Policy // the rules that the caller may not override
 	result  client.Preview
 }
 
@@ -152,6 +157,10 @@ func (p *previewer) addUntagged() error {
 func (p *previewer) add(tag oci.Tag, d digest.Digest) {
 	if p.hides(tag) {
 		return
+	}
+
+	if tag != "" && p.binding.IsImmutable(tag) {
+		p.result.Locked = true
 	}
 
 	p.result.Add(client.Affected{

@@ -70,7 +70,11 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 	if err != nil {
 		return client.Tags{}, err
 	}
-	mayAdmin := s.MayAdmin(repo)
+
+	binding, err := images.BindingRules(rs.state, s.Who(), repo)
+	if err != nil {
+		return client.Tags{}, err
+	}
 
 	ctx, cancel := context.WithTimeout(ctx, platformsTimeout)
 	defer cancel()
@@ -84,7 +88,7 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 
 		described := rs.describeTag(ctx, in, tag, usage)
 		described.Immutable = rules.IsImmutable(tag.Tag)
-		described.Locked = described.Immutable && !mayAdmin
+		described.Locked = described.Immutable && binding.IsImmutable(tag.Tag)
 		page.Tags = append(page.Tags, described)
 	}
 

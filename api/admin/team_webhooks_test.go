@@ -89,9 +89,9 @@ func TestOwnersManageTheirWebhooks(t *testing.T) {
 		f.post(404, "alice", client.ReplayWebhook.Path, client.ReplayRequest{Name: "shop-ci", Since: "1h"})
 
 		for i := range images.MaxPerTeam {
-			add(200, "alice", fmt.Sprint("pay/", i), fmt.Sprintf("pay-%d-ci", i))
+			add(200, "alice", "pay", fmt.Sprintf("pay-%d-ci", i))
 		}
-		add(409, "alice", "pay/more", "pay-more-ci")
+		add(409, "alice", "pay", "pay-more-ci")
 		add(200, "bob", "", "shop-more")
 	})
 }
@@ -110,12 +110,13 @@ func TestSplittingANamespaceKeepsItsLimits(t *testing.T) {
 			})
 		}
 
+		add(403, "pay/a", "pay-a-ci")
+		f.Grant("alice", "owner:pay/a/**", "owner:pay/b/**")
+
 		for i := range images.MaxPerTeam {
 			add(200, "pay/a", fmt.Sprint("pay-a-", i))
 		}
 
-		f.post(200, "alice", client.AddGrant.Path, client.Grant{Subject: "alice", Right: "owner", Pattern: "pay/b/**"})
-		f.post(200, "alice", client.RevokeGrant.Path, client.Grant{Subject: "alice", Right: "owner", Pattern: "pay/**"})
 		add(409, "pay/b", "pay-b-ci")
 	})
 }

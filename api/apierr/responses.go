@@ -69,12 +69,14 @@ var responses = []struct {
 		"the tag doesn't match If-Match or If-None-Match; fetch the tag's current digest and try again"},
 	{fsm.ErrSizeMismatch, 400, SizeInvalid, 0,
 		"the registry has a blob with this digest but a different size; a disk may be failing, so run `pier scrub --now`"},
-	{fsm.ErrTooManyTags, 409, Conflict, 0, "the manifest has more than 10,000 tags; delete tags first"},
+	{fsm.ErrTooManyTags, 409, Conflict, 0,
+		"this would remove too much at once (at most 500 tags, or 10,000 for administrators); " +
+			"delete the tags first with `pier rm`, and empty the trash instead of purging"},
 	{fsm.ErrTagExists, 409, Conflict, 0, "the tag points at another image; use another tag, or delete it first"},
 	{fsm.ErrTagImmutable, 403, Denied, 0,
 		"a policy makes this tag immutable; push to another tag (`pier policy explain` shows the policy)"},
 	{fsm.ErrDeletesImmutable, 403, Denied, 0,
-		"this would remove an immutable tag, which needs the admin permission on the repository " +
+		"this would remove an immutable tag, and you may not override its policy; ask an administrator " +
 			"(`pier policy explain` shows the policy)"},
 	{images.ErrTagLimit, 413, TagInvalid, 0, images.ErrTagLimit.Error()},
 	{mirror.ErrUnknown, 404, NameUnknown, 0, mirror.ErrUnknown.Error()},

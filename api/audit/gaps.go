@@ -38,8 +38,19 @@ func replicatedGaps(state *fsm.State, q query) ([]client.AuditGap, error) {
 		}
 	}
 
-	oldest, stored, err := state.Events(0, 1)
-	if stored.First > 1 && len(oldest) > 0 {
+	_, stored, err := state.Events(0, 0)
+	if err != nil {
+		return nil, err
+	}
+
+	var filter fsm.EventFilter
+	for _, namespace := range q.namespaces {
+		filter.Repositories = append(filter.Repositories, string(namespace.Pattern()))
+	}
+
+	lastDropped := stored.CompleteAfter(filter.Prefixes()...)
+	oldest, _, err := state.Events(lastDropped, 1)
+	if lastDropped > 0 && len(oldest) > 0 {
 		gaps = append(gaps, client.AuditGap{Reason: client.GapEvents, Until: oldest[0].Time})
 	}
 

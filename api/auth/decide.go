@@ -17,6 +17,12 @@ type Permissions struct {
 	bound map[externalUser]string
 	// grants holds the grants of each subject.
 	grants map[string]*patterns
+	// assigned holds only the grants that administrators have made.
+	assigned map[string]*patterns
+	// namespaces has each namespace that has an owner. The value is true if an administrator has named an owner.
+	namespaces map[pattern.Namespace]bool
+	// memberships maps each subject that an administrator has made an owner to one of those namespaces.
+	memberships map[string]pattern.Namespace
 	// owned holds the namespaces on which each subject has the Owner permission.
 	owned     map[string][]pattern.Namespace
 	providers map[string]Provider
@@ -33,12 +39,15 @@ type externalUser struct{ provider, id string }
 // anyone may pull, push and delete in every repository, but nobody may administer the cluster over the network.
 func NewPermissions(on bool, principals []Principal, grants []Grant, providers ...Provider) *Permissions {
 	p := &Permissions{
-		open:       !on,
-		principals: make(map[string]Principal, len(principals)),
-		bound:      make(map[externalUser]string),
-		grants:     make(map[string]*patterns),
-		owned:      make(map[string][]pattern.Namespace),
-		providers:  make(map[string]Provider, len(providers)),
+		open:        !on,
+		principals:  make(map[string]Principal, len(principals)),
+		bound:       make(map[externalUser]string),
+		grants:      make(map[string]*patterns),
+		assigned:    make(map[string]*patterns),
+		namespaces:  make(map[pattern.Namespace]bool),
+		memberships: make(map[string]pattern.Namespace),
+		owned:       make(map[string][]pattern.Namespace),
+		providers:   make(map[string]Provider, len(providers)),
 	}
 
 	for _, provider := range providers {
@@ -60,26 +69,37 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 	}
 
 	for _, grant := range grants {
-		if !p.principals[grant.Subject].Namespace.Contains(grant.Pattern) {
-			continue
-		}
-
-		tree, ok := p.grants[grant.Subject]
-		if !ok {
-			tree = &patterns{}
-			p.grants[grant.Subject] = tree
-		}
-		tree.add(grant)
-
-		if grant.Right != Owner {
-			continue
-		}
-		if namespace, ok := pattern.Pattern(grant.Pattern).Namespace(); ok {
-			p.owned[grant.Subject] = append(p.owned[grant.Subject], namespace)
+		if p.principals[grant.Subject].Namespace.Contains(grant.Pattern) {
+			p.addGrant(grant)
 		}
 	}
 
 	return p
+}
+
+func (p *Permissions) addGrant(grant Grant) {
+	addTo := func(trees map[string]*patterns) {
+		if trees[grant.Subject] == nil {
+			trees[grant.Subject] = &patterns{}
+		}
+		trees[grant.Subject].add(grant)
+	}
+
+	addTo(p.grants)
+	if !grant.Delegated {
+		addTo(p.assigned)
+	}
+
+	namespace, ok := OwnedNamespace(grant.Right.String(), grant.Pattern)
+	if !ok {
+		return
+	}
+
+	p.owned[grant.Subject] = append(p.owned[grant.Subject], namespace)
+	p.namespaces[namespace] = p.namespaces[namespace] || !grant.Delegated
+	if !grant.Delegated {
+		p.memberships[grant.Subject] = namespace
+	}
 }
 
 // On reports whether access control is on.

@@ -34,7 +34,7 @@ func TestPatterns(t *testing.T) {
 			t.Error(err)
 		}
 
-		d := NewPermissions(true, nil, []Grant{{"u", Pull, c.pattern}})
+		d := NewPermissions(true, nil, []Grant{allow("u", Pull, c.pattern)})
 		caller := Caller{Kind: KindUser, Name: "u"}
 		for _, repo := range c.yes {
 			if g, ok := d.Decide(caller, Pull, repo); !ok || g.Pattern != c.pattern {
@@ -55,12 +55,12 @@ func TestPatternsTogether(t *testing.T) {
 	patterns := []string{"a-*/x", "a-*/y", "a-b*/z", "a-*c/w", "**/deep", "**/deep/**", "a-*/**/v", "plain/x", "plain/*"}
 	var grants []Grant
 	for _, p := range patterns {
-		grants = append(grants, Grant{p, Pull, p})
+		grants = append(grants, allow(p, Pull, p))
 	}
 
 	shared := make([]Grant, 0, len(patterns))
 	for _, p := range patterns {
-		shared = append(shared, Grant{"u", Pull, p})
+		shared = append(shared, allow("u", Pull, p))
 	}
 	alone, together := NewPermissions(true, nil, grants), NewPermissions(true, nil, shared)
 
@@ -110,16 +110,21 @@ func TestNamesAndPatterns(t *testing.T) {
 
 func TestBadGrants(t *testing.T) {
 	for _, g := range []Grant{
-		{"", Pull, "a"}, {"a:b", Pull, "a"}, {"group:", Pull, "a"}, {"group:anonymous", Pull, "a"}, {"-a", Pull, "a"},
-		{strings.Repeat("a", 65), Pull, "a"}, {"a", 0, "a"}, {"a", Pull | Push, "a"}, {"anonymous", Admin, "a"},
-		{"a", Pull, ""}, {"a", Pull, "/a"}, {"a", Pull, "a/"}, {"a", Pull, "a//b"}, {"a", Pull, "A"}, {"a", Pull, "a**"},
-		{"a", Pull, "**/**"}, {"a", Pull, "a?"}, {"a", Pull, strings.Repeat("a", 256)}, {"a\x00", Pull, "a"},
+		allow("", Pull, "a"), allow("a:b", Pull, "a"), allow("group:", Pull, "a"),
+		allow("group:anonymous", Pull, "a"), allow("-a", Pull, "a"),
+		allow(strings.Repeat("a", 65), Pull, "a"), allow("a", 0, "a"),
+		allow("a", Pull|Push, "a"), allow("anonymous", Admin, "a"),
+		allow("a", Pull, ""), allow("a", Pull, "/a"), allow("a", Pull, "a/"),
+		allow("a", Pull, "a//b"), allow("a", Pull, "A"), allow("a", Pull, "a**"),
+		allow("a", Pull, "**/**"), allow("a", Pull, "a?"),
+		allow("a", Pull, strings.Repeat("a", 256)), allow("a\x00", Pull, "a"),
 	} {
 		if g.Validate() == nil {
 			t.Errorf("%q is accepted", g)
 		}
 	}
-	for _, g := range []Grant{{"alice", Admin, "**"}, {"group:dev", Delete, "team/*"}, {"anonymous", Push, "public/**"}} {
+	for _, g := range []Grant{allow("alice", Admin, "**"), allow("group:dev", Delete, "team/*"),
+		allow("anonymous", Push, "public/**")} {
 		if err := g.Validate(); err != nil {
 			t.Error(err)
 		}
@@ -133,9 +138,10 @@ func directories() (on, off *Permissions) {
 		{Name: "ci", Kind: KindRobot}, {Name: "sweep", Kind: KindRobot},
 	}
 	grants := []Grant{
-		{"alice", Push, "team/**"}, {"group:dev", Delete, "team/app"}, {"ci", Pull, "**"}, {"root", Admin, "**"},
-		{"anonymous", Pull, "public/*"}, {"alice", Admin, "mine/*"}, {"sweep", Delete, "mine/*"},
-		{"sweep", Delete, "public/*"},
+		allow("alice", Push, "team/**"), allow("group:dev", Delete, "team/app"),
+		allow("ci", Pull, "**"), allow("root", Admin, "**"),
+		allow("anonymous", Pull, "public/*"), allow("alice", Admin, "mine/*"), allow("sweep", Delete, "mine/*"),
+		allow("sweep", Delete, "public/*"),
 	}
 	return NewPermissions(true, principals, grants), NewPermissions(false, principals, grants)
 }
@@ -225,7 +231,7 @@ func TestDecideOnAll(t *testing.T) {
 		t.Error("a token for the cluster doesn't work for it, or works for repositories")
 	}
 
-	public := NewPermissions(true, nil, []Grant{{Anonymous, Pull, "**"}})
+	public := NewPermissions(true, nil, []Grant{allow(Anonymous, Pull, "**")})
 	if public.HasOnAll(Caller{}, Pull) || !public.HasOnAll(AnonymousCaller(), Pull) ||
 		d.HasOnAll(Caller{Kind: KindAnonymous, Name: "root"}, Pull) {
 		t.Error("a caller without a kind has the grants of anonymous, or an anonymous caller lacks them or has others")
@@ -267,7 +273,7 @@ func FuzzPattern(f *testing.F) {
 		segments := strings.Split(repo, "/")
 		want := slowMatch(strings.Split(text, "/"), segments)
 
-		permissions := NewPermissions(true, nil, []Grant{{"u", Pull, text}})
+		permissions := NewPermissions(true, nil, []Grant{allow("u", Pull, text)})
 		if _, got := permissions.Decide(Caller{Kind: KindUser, Name: "u"}, Pull, repo); got != want {
 			t.Errorf("a grant on %q applies to %q: %v", text, repo, got)
 		}
@@ -320,11 +326,11 @@ func population(grants int, pattern func(i int) Grant) *Permissions {
 // others one group has all of them, which takes the most work.
 var populations = map[string]func(i int) Grant{
 	"own": func(i int) Grant {
-		return Grant{fmt.Sprintf("user%d", i%1000), Push, fmt.Sprintf("team%d/**/app-%d*", i%1000, i)}
+		return allow(fmt.Sprintf("user%d", i%1000), Push, fmt.Sprintf("team%d/**/app-%d*", i%1000, i))
 	},
-	"group":       func(i int) Grant { return Grant{"group:ops", Push, fmt.Sprintf("team%d/**/app-%d*", i, i)} },
-	"group-names": func(i int) Grant { return Grant{"group:ops", Push, fmt.Sprintf("team5/**/app-%dx", i)} },
-	"group-globs": func(i int) Grant { return Grant{"group:ops", Push, fmt.Sprintf("team5/**/app-%d*", i)} },
+	"group":       func(i int) Grant { return allow("group:ops", Push, fmt.Sprintf("team%d/**/app-%d*", i, i)) },
+	"group-names": func(i int) Grant { return allow("group:ops", Push, fmt.Sprintf("team5/**/app-%dx", i)) },
+	"group-globs": func(i int) Grant { return allow("group:ops", Push, fmt.Sprintf("team5/**/app-%d*", i)) },
 }
 
 // BenchmarkDecide measures an allowed and a refused decision among the grants of 1,000 users. Time and allocations must
@@ -376,7 +382,7 @@ func TestPrefixes(t *testing.T) {
 	d := NewPermissions(true, nil, grants)
 	al := Caller{Kind: KindUser, Name: "al", Groups: []string{"dev"}}
 
-	if got, want := d.Prefixes(al, Pull), []string{"dev", "old", "public", "team/app", "x"}; !slices.Equal(got, want) {
+	if got, want := d.Prefixes(al, Pull), []string{"dev/", "old/", "public/", "team/app", "x"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 
@@ -392,4 +398,9 @@ func TestPrefixes(t *testing.T) {
 			t.Errorf("%s: %q", c.Name, got)
 		}
 	}
+}
+
+// allow returns an administrator's grant.
+func allow(subject string, right Right, pattern string) Grant {
+	return Grant{Subject: subject, Right: right, Pattern: pattern}
 }

@@ -9,7 +9,7 @@ func TestNamespacesRobotDoesNotHideADirectoryUser(t *testing.T) {
 	l, _, directory := withFakeProvider(t, "team-x:right one")
 	text, secret := NewSecret()
 	robot := Principal{Name: "team-x", Kind: KindRobot, Namespace: "team", Secrets: []Secret{secret}}
-	perms := NewPermissions(true, []Principal{robot}, []Grant{{"team-x", Push, "team/**"}}, corp())
+	perms := NewPermissions(true, []Principal{robot}, []Grant{allow("team-x", Push, "team/**")}, corp())
 
 	caller, err := l.Login(t.Context(), perms, "team-x", text, "192.0.2.1")
 	if asked := directory.takeCalls(); err != nil || caller.Kind != KindRobot || len(asked) > 0 {

@@ -92,6 +92,8 @@ type Grant struct {
 	Subject string
 	Right   Right
 	Pattern string
+	// Delegated is true if an owner has made the grant, rather than an administrator.
+	Delegated bool
 }
 
 // String formats the grant as subject, permission and pattern, for example "alice push team/**".

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"slices"
 
 	"pier/internal/pattern"
@@ -42,17 +43,74 @@ func (p *Permissions) Owns(caller Caller, namespace pattern.Namespace) bool {
 // HasOwner reports whether a repository or pattern lies in a namespace on which anyone has the Owner permission. It
 // returns false while access control is off.
 func (p *Permissions) HasOwner(nameOrPattern string) bool {
-	if p.open {
+	return !p.open && p.NamespaceOf(nameOrPattern) != ""
+}
+
+// NamespaceOf returns the innermost namespace that has an owner and contains a repository or pattern, or "".
+func (p *Permissions) NamespaceOf(nameOrPattern string) pattern.Namespace {
+	return pattern.Innermost(p.namespaces, nameOrPattern)
+}
+
+// IsNamespace reports whether anyone has the Owner permission on exactly this namespace.
+func (p *Permissions) IsNamespace(namespace pattern.Namespace) bool {
+	_, exists := p.namespaces[namespace]
+	return exists
+}
+
+// TeamOf returns the namespace against whose limits the objects of a namespace count: the outermost one around it
+// that an administrator has given to an owner, or else the top-level one. Owners therefore gain nothing by nesting.
+func (p *Permissions) TeamOf(namespace pattern.Namespace) pattern.Namespace {
+	for end, character := range namespace + "/" {
+		if character == '/' && p.namespaces[namespace[:end]] {
+			return namespace[:end]
+		}
+	}
+	return pattern.TopLevel(string(namespace))
+}
+
+// AllowanceOf returns the name under which a user's or robot's requests share a node's resources. A team's robots and
+// the owners whom an administrator has named share one allowance. Everyone else has their own, so that an owner can't
+// slow someone down by making them a fellow owner.
+func (p *Permissions) AllowanceOf(caller Caller) string {
+	namespace := cmp.Or(p.principals[caller.Name].Namespace, p.memberships[caller.Name])
+	for _, group := range caller.Groups {
+		namespace = cmp.Or(namespace, p.memberships[GroupSubject(group)])
+	}
+
+	if namespace == "" || p.IsAdmin(caller.Unlimited()) {
+		return caller.Name
+	}
+	return string(p.TeamOf(namespace).Pattern())
+}
+
+// IsAssigned reports whether a grant from an administrator gives the caller a permission on a repository. It ignores
+// the restrictions of the caller's token.
+func (p *Permissions) IsAssigned(caller Caller, want Right, repo string) bool {
+	byAdministrators := Permissions{principals: p.principals, grants: p.assigned}
+	_, ok := byAdministrators.find(caller, want, repo)
+	return ok
+}
+
+// Exempts reports whether the caller's permission to push or to scan lets it read images that lack a signature.
+// ofAdministrators says whether the administrators' policies require that signature.
+//
+// An owner's grant to everybody exempts nobody. Nor can an owner exempt a robot from outside the team, such as that of
+// a production cluster, from the administrators' rules.
+func (p *Permissions) Exempts(caller Caller, right Right, repo string, ofAdministrators bool) bool {
+	if _, ok := p.Decide(caller.Unlimited(), right, repo); !ok {
+		return false
+	}
+	if p.open || p.IsAssigned(caller, right, repo) {
+		return true
+	}
+
+	isOutsideRobot := caller.Kind == KindRobot && p.principals[caller.Name].Namespace == ""
+	if isOutsideRobot && ofAdministrators {
 		return false
 	}
 
-	contains := func(namespace pattern.Namespace) bool { return namespace.Contains(nameOrPattern) }
-	for _, namespaces := range p.owned {
-		if slices.ContainsFunc(namespaces, contains) {
-			return true
-		}
-	}
-	return false
+	_, isNamed := p.findOwn(caller, right, repo)
+	return isNamed
 }
 
 // OwnsAny reports whether the caller is an administrator, or owns at least one namespace.

@@ -10,7 +10,7 @@ import (
 )
 
 func TestWhoOwnsANamespace(t *testing.T) {
-	perms := NewPermissions(true, nil, []Grant{{"olga", Owner, "team/**"}, {"chief", Admin, "team/**"}})
+	perms := NewPermissions(true, nil, []Grant{allow("olga", Owner, "team/**"), allow("chief", Admin, "team/**")})
 
 	for _, c := range []struct {
 		caller    Caller
@@ -36,9 +36,9 @@ func TestWhoOwnsANamespace(t *testing.T) {
 func TestNoGrantWidensANamespacesRobot(t *testing.T) {
 	accounts := []Principal{{Name: "team-ci", Kind: KindRobot, Namespace: "team", Groups: []string{"ops"}}}
 	perms := NewPermissions(true, accounts, []Grant{
-		{"team-ci", Push, "team/**"}, {"team-ci", Admin, "**"}, {"team-ci", Owner, "other/**"},
-		{"group:ops", Admin, "**"}, {Authenticated, Push, "base/**"}, {Authenticated, Monitor, "**"},
-		{Anonymous, Delete, "base/**"},
+		allow("team-ci", Push, "team/**"), allow("team-ci", Admin, "**"), allow("team-ci", Owner, "other/**"),
+		allow("group:ops", Admin, "**"), allow(Authenticated, Push, "base/**"), allow(Authenticated, Monitor, "**"),
+		allow(Anonymous, Delete, "base/**"),
 	})
 	robot, _ := perms.Active("team-ci", time.Now())
 
@@ -62,12 +62,12 @@ func TestNoGrantWidensANamespacesRobot(t *testing.T) {
 
 func TestOwnersGroupsDontDisplaceOthers(t *testing.T) {
 	groups := []string{"y", "z"}
-	grants := []Grant{{"group:y", Pull, "other/**"}, {"group:z", Admin, "**"}}
+	grants := []Grant{allow("group:y", Pull, "other/**"), allow("group:z", Admin, "**")}
 	delegated := map[string][]pattern.Namespace{"y": {"other"}}
 	for i := range 2 * maxTokenGroups {
 		group := fmt.Sprint("a", i)
 		groups = append(groups, group)
-		grants = append(grants, Grant{GroupSubject(group), Pull, "team/**"})
+		grants = append(grants, allow(GroupSubject(group), Pull, "team/**"))
 		delegated[group] = []pattern.Namespace{"team"}
 	}
 

@@ -13,6 +13,12 @@ const (
 	MaxNamespaceRobots = 100
 	MaxNamespaceGrants = 500
 	MaxNamespaceRules  = 50
+
+	// MaxSharedWildcards limits the characters * in a team's grants to users, groups and other people's robots, whose
+	// listings have to match the team's repositories against those grants. A final ** doesn't count.
+	MaxSharedWildcards = 20
+	// MaxNamespaceDepth is the number of path segments in a new namespace. Each level can add a layer of policies.
+	MaxNamespaceDepth = 3
 )
 
 // CheckOwnersGrant returns an error if owners may not grant a permission to a subject. mayPublish says whether the

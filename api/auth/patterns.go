@@ -17,8 +17,8 @@ type patterns struct {
 	exact map[string]*patterns
 	// globs holds the children for segments that contain "*", keyed by the literal text before the first "*".
 	globs map[string][]glob
-	// head is the length of the longest key in globs.
-	head int
+	// headLengths holds the distinct lengths of the keys in globs.
+	headLengths []int
 	// deep is the child for the segment "**".
 	deep *patterns
 	// loops is true if this node stands for "**", and so can consume any number of segments.
@@ -77,7 +77,10 @@ func (p *patterns) globChild(segment string) *patterns {
 
 	next := &patterns{}
 	p.globs[head] = append(p.globs[head], glob{text: segment, next: next})
-	p.head = max(p.head, len(head))
+	if !slices.Contains(p.headLengths, len(head)) {
+		p.headLengths = append(p.headLengths, len(head))
+	}
+
 	return next
 }
 
@@ -91,12 +94,12 @@ func (p *patterns) step(reached []*patterns, segment string) []*patterns {
 		reached = append(reached, next)
 	}
 
-	if p.globs == nil {
-		return reached
-	}
-
 	// Try only the globs whose literal start is a prefix of the segment.
-	for i := range min(p.head, len(segment)) + 1 {
+	for _, i := range p.headLengths {
+		if i > len(segment) {
+			continue
+		}
+
 		for _, g := range p.globs[segment[:i]] {
 			if pattern.MatchSegment(g.text[i:], segment[i:]) {
 				reached = append(reached, g.next)
@@ -171,8 +174,11 @@ func (p *patterns) hasGrantBelow(want Right) bool {
 // prefixes appends the literal prefixes of the repository names that this subtree can match. path is the text that
 // leads from the root to this node.
 func (p *patterns) prefixes(result []string, path string, want Right) []string {
-	if p.deep != nil || p.hasGrant(want) {
+	if p.hasGrant(want) {
 		result = append(result, strings.TrimSuffix(path, "/"))
+	}
+	if p.deep != nil {
+		result = append(result, path)
 	}
 
 	for head := range p.globs {

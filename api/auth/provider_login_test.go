@@ -509,7 +509,7 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 		}
 	}
 
-	d := NewPermissions(true, nil, []Grant{{"group:dev", Push, "team/**"}, {"group:sre", Pull, "**"}}, corp())
+	d := NewPermissions(true, nil, []Grant{allow("group:dev", Push, "team/**"), allow("group:sre", Pull, "**")}, corp())
 	if _, ok := d.Decide(c, Push, "team/app"); ok {
 		t.Error("a token without scopes allows a push")
 	}

@@ -262,7 +262,7 @@ func TestForgedTokens(t *testing.T) {
 
 func TestGrantable(t *testing.T) {
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser}},
-		[]Grant{{"alice", Pull, "a/*"}, {"alice", Delete, "a/b"}})
+		[]Grant{allow("alice", Pull, "a/*"), allow("alice", Delete, "a/b")})
 	alice, _ := d.Active("alice", time.Now())
 	asked, err := ParseScopes([]string{
 		"repository:a/b:pull,push,push repository:x:pull", "repository:a/b:*", "registry:catalog:*",
@@ -284,13 +284,13 @@ func TestGrantable(t *testing.T) {
 	asked, err = ParseScopes([]string{
 		strings.Repeat("registry:catalog:* ", 60), "repository:" + strings.Repeat("a/", 200) + "a:pull",
 	})
-	all := NewPermissions(true, nil, []Grant{{Anonymous, Pull, "**"}})
+	all := NewPermissions(true, nil, []Grant{allow(Anonymous, Pull, "**")})
 	if got := all.FilterScopes(AnonymousCaller(), asked); err != nil || len(got) != 1 {
 		t.Errorf("an anonymous caller gets %d scopes, %v", len(got), err)
 	}
 
 	root := Caller{Kind: KindUser, Name: "root"}
-	chief := NewPermissions(true, nil, []Grant{{"root", Admin, "**"}})
+	chief := NewPermissions(true, nil, []Grant{allow("root", Admin, "**")})
 	longest := strings.Repeat("a", maxPattern)
 	asked, err = ParseScopes([]string{"strange:pier:admin registry:other:* strange:catalog:* registry:catalog:* " +
 		"cluster:pier:admin repository:" + longest + ":pull repository:" + longest + "a:pull"})
@@ -347,7 +347,7 @@ func TestMadeUpActions(t *testing.T) {
 	if err != nil || len(asked) != 1 || !slices.Equal(asked[0].Actions, []string{"push", "pull"}) {
 		t.Errorf("%d actions are kept, %v", len(asked[0].Actions), err)
 	}
-	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{{"root", Admin, Everything}})
+	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{allow("root", Admin, Everything)})
 	root, _ := d.Active("root", time.Now())
 	if got := d.FilterScopes(root, []Scope{{"cluster", "made up", []string{"admin", "more"}}}); len(got) != 1 ||
 		got[0].String() != ClusterScope().String() {
@@ -367,7 +367,7 @@ func TestTheLargestToken(t *testing.T) {
 		groups = append(groups, strings.Repeat("g", maxTokenGroupBytes/maxTokenGroups))
 	}
 
-	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{{"root", Admin, Everything}})
+	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{allow("root", Admin, Everything)})
 	root := Caller{Kind: KindUser, Name: "root", Provider: strings.Repeat("p",
 		maxName), ProviderGeneration: 1 << 62, Generation: 1 << 62, Groups: groups}
 	k, now := keys(t, 1), time.Unix(1_000_000, 0)
@@ -390,7 +390,7 @@ func FuzzScope(f *testing.F) {
 		if err != nil {
 			return
 		}
-		d := NewPermissions(true, nil, []Grant{{Anonymous, Pull, "public/**"}})
+		d := NewPermissions(true, nil, []Grant{allow(Anonymous, Pull, "public/**")})
 		for _, s := range d.FilterScopes(AnonymousCaller(), scopes) {
 			if s.Type == "repository" && (!strings.HasPrefix(s.Name, "public/") || !slices.Equal(s.Actions, []string{"pull"})) {
 				t.Errorf("%q was granted for %q", s, text)

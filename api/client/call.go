@@ -100,6 +100,8 @@ type Call[In, Out any] struct {
 	Target func(In) string
 	// Audit says how a call that isn't a Read gets into the replicated audit log.
 	Audit Auditing
+	// MaxBytes limits the size of the request's body. The default is 512 KiB.
+	MaxBytes int64
 }
 
 // Do sends the request to the client's node and returns the decoded response. If the node responds with an error

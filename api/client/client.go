@@ -20,6 +20,8 @@ import (
 const (
 	// maxResponseSize is the maximum number of bytes of a response that the client reads into memory.
 	maxResponseSize = 16 << 20
+	// maxResultSize replaces maxResponseSize for the result of an admin call, which may hold all in-use lists.
+	maxResultSize = 512 << 20
 	// maxIdleConns is the number of idle connections kept for reuse. It is enough for the 24 concurrent requests that
 	// an import makes.
 	maxIdleConns = 32
@@ -203,7 +205,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 func decode(resp *http.Response, out any) error {
 	defer func() { _ = resp.Body.Close() }()
 
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResultSize))
 	if err != nil {
 		return fmt.Errorf("read the node's response: %w", err)
 	}

@@ -4,14 +4,18 @@ import (
 	"time"
 )
 
-// MaxInUse is the maximum number of image references in one in-use list.
-const MaxInUse = 4000
+// MaxInUse is the maximum number of image references in one in-use list. A running image usually has two: its tag and
+// its digest.
+const MaxInUse = 50_000
+
+// maxInUseRequest is the maximum size of an encoded InUseRequest, in bytes.
+const maxInUseRequest = 8 << 20
 
 // InUseRequest replaces an in-use list, which records the images that are running in a cluster or on a host.
 type InUseRequest struct {
 	// Name identifies the list. It defaults to the caller's name, and only administrators may choose a different one.
 	Name string `json:"name,omitempty"`
-	// Images lists up to 4,000 references of the form `REPOSITORY:TAG` or `REPOSITORY@DIGEST`, without the registry's
+	// Images lists up to 50,000 references of the form `REPOSITORY:TAG` or `REPOSITORY@DIGEST`, without the registry's
 	// host.
 	Images []string `json:"images"`
 	// External lists references that begin with another registry's host, such as `docker.io/library/nginx:1`. Those
@@ -52,11 +56,14 @@ var (
 
 	// SetInUse creates or replaces an in-use list. Retention policies keep the listed images until the list is replaced
 	// or removed, or its owner is removed.
-	SetInUse = Call[InUseRequest, InUseList]{Path: "/in-use/set", Right: MayReport, Target: InUseRequest.target}
+	SetInUse = Call[InUseRequest, InUseList]{
+		Path: "/in-use/set", Right: MayReport, Target: InUseRequest.target, MaxBytes: maxInUseRequest,
+	}
 
 	// TestInUse previews the effect of `/in-use/set` without changing anything.
 	TestInUse = Call[InUseRequest, InUseList]{
-		Path: "/in-use/test", Right: MayReport, Target: InUseRequest.target, Audit: AuditLocally,
+		Path: "/in-use/test", Right: MayReport, Target: InUseRequest.target, MaxBytes: maxInUseRequest,
+		Audit: AuditLocally,
 	}
 
 	// RemoveInUse removes an in-use list, so that it no longer protects its images.

@@ -58,7 +58,7 @@ type Preview struct {
 	InUse int `json:"in_use"`
 	// Immutable is the number of immutable tags, including omitted ones.
 	Immutable int `json:"immutable"`
-	// Locked is true if the caller lacks the `admin` permission, and the immutable tags would make the change fail.
+	// Locked is true if the caller may not remove one of the immutable tags, so that the change would fail.
 	Locked bool `json:"locked,omitempty"`
 }
 

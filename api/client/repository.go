@@ -88,7 +88,7 @@ type Tag struct {
 	SignaturesUnread bool `json:"signatures_unread,omitempty"`
 	// Immutable is true if a policy makes the tag immutable.
 	Immutable bool `json:"immutable,omitempty"`
-	// Locked is true if the tag is immutable, and the caller lacks the `admin` permission that deleting it requires.
+	// Locked is true if the tag is immutable, and the caller may not delete it.
 	Locked bool `json:"locked,omitempty"`
 	// Moved is when the tag was last set, whether by a push, a rollback or a restore.
 	Moved time.Time `json:"moved"`

@@ -38,7 +38,7 @@ func (info *Info) move(ctx context.Context, to *limits.Pool) (err error) {
 	return err
 }
 
-// UseAccount counts the request against the limits of the named user or robot from now on, instead of those of the
+// UseAccount counts the request against the limits of the named account or team from now on, instead of those of the
 // client's IP address. The request may have to wait for a new permit. If the wait fails, UseAccount returns
 // limits.ErrBusy, limits.ErrFlood or ctx.Err().
 func (info *Info) UseAccount(ctx context.Context, name string) error {

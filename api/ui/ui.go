@@ -210,7 +210,7 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *access.Session, s
 	if err != nil {
 		return html.Page{}, err
 	}
-	defer slot.Release()
+	defer slot.ReleaseAndRest()
 
 	if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
 		return html.Page{}, err

@@ -175,7 +175,9 @@ func (m *Mirror) Purge(
 		return true, err
 	}
 
-	_, undoErr := log.Propose(ctx, caller, fsm.DeleteDocument{Kind: fsm.KindPurged, Name: document.Name})
+	// The caller must not be able to keep the block by losing its permission or its turn.
+	undo := fsm.DeleteDocument{Kind: fsm.KindPurged, Name: document.Name}
+	_, undoErr := log.Propose(ctx, propose.Internal("a refused purge"), undo)
 	return false, errors.Join(err, undoErr)
 }
 

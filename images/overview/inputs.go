@@ -3,6 +3,7 @@ package overview
 import (
 	"fmt"
 	"hash/maphash"
+	"slices"
 
 	"pier/fsm"
 	"pier/images"
@@ -33,7 +34,8 @@ func (o *Overview) basisOf(name oci.Repo, inputs *overviewInputs) (overviewBasis
 // currentInputs returns the inputs, which it reads again only if the state has changed.
 func (o *Overview) currentInputs() (*overviewInputs, error) {
 	index := o.state.AppliedIndex()
-	if cached := o.inputs.Load(); cached != nil && cached.index == index {
+	cached := o.inputs.Load()
+	if cached != nil && cached.index == index {
 		return cached, nil
 	}
 
@@ -47,16 +49,27 @@ func (o *Overview) currentInputs() (*overviewInputs, error) {
 		return nil, err
 	}
 
-	// A sum ignores the order, so a cluster that reports the same images again invalidates nothing.
-	inputs := &overviewInputs{index: index, signing: signing, inUse: make(map[oci.Repo]uint64), lists: lists}
-	for _, list := range lists {
-		for _, ref := range list.References() {
-			inputs.inUse[ref.Repo] += maphash.Comparable(o.seed, ref)
-		}
+	inputs := &overviewInputs{index: index, signing: signing, lists: lists}
+	isUnchanged := func(a, b images.InUseList) bool { return a.Generation == b.Generation }
+	if cached != nil && slices.EqualFunc(cached.lists, lists, isUnchanged) {
+		inputs.inUse = cached.inUse
+	} else {
+		inputs.inUse = o.inUseChecksums(lists)
 	}
 
 	o.inputs.Store(inputs)
 	return inputs, nil
+}
+
+// inUseChecksums ignores the order of the images, so a cluster that reports the same ones again invalidates nothing.
+func (o *Overview) inUseChecksums(lists []images.InUseList) map[oci.Repo]uint64 {
+	sums := make(map[oci.Repo]uint64)
+	for _, list := range lists {
+		for _, ref := range list.References() {
+			sums[ref.Repo] += maphash.Comparable(o.seed, ref)
+		}
+	}
+	return sums
 }
 
 func (o *Overview) signingChecksum() (uint64, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pier/fsm"
+	"pier/internal/limits"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -42,10 +43,13 @@ func (c Caller) IsScanner(repo oci.Repo) bool {
 	return !c.Permissions.MayPush(repo) && c.Permissions.MayScan(repo)
 }
 
-// MayReadUnsigned reports whether a signature policy only warns the caller. Signing an image requires reading it, and
-// images are often scanned before they are signed.
-func (c Caller) MayReadUnsigned(repo oci.Repo) bool {
-	return c.Permissions.MayPush(repo) || (c.Scans(repo) && c.Permissions.MayScan(repo))
+// EndTurn releases the permit of a costly change. A tenant then rests, so that it can't keep the state machine busy.
+func (c Caller) EndTurn(turn *limits.Permit) {
+	if c.Permissions.IsTenant() {
+		turn.ReleaseAndRest()
+	} else {
+		turn.Release()
+	}
 }
 
 // Permissions describes what a caller may do, and can authorize the caller again after permissions have changed.
@@ -67,6 +71,13 @@ type Permissions interface {
 	// MayLoosen reports whether the caller may move a repository away from the rules of a namespace's policies, or from
 	// those of the administrators if the namespace is empty.
 	MayLoosen(rulesOf pattern.Namespace, repo oci.Repo) bool
+	// MayOverride is like MayLoosen, but for removing the tags that those rules make immutable.
+	MayOverride(rulesOf pattern.Namespace, repo oci.Repo) bool
+	// MayReadUnsigned reports whether a signature policy only warns the caller. ofAdministrators says whether the
+	// administrators' policies require the missing signature.
+	MayReadUnsigned(repo oci.Repo, scanning, ofAdministrators bool) bool
+	// IsTenant reports whether the limits on the cost of changes apply. They don't apply to administrators.
+	IsTenant() bool
 }
 
 // Request is a client request that holds limited resources, such as memory or a connection.
@@ -90,5 +101,8 @@ func (allPermissions) MayPush(oci.Repo) bool    { return true }
 func (allPermissions) MayScan(oci.Repo) bool    { return true }
 func (allPermissions) MayAdmin(oci.Repo) bool   { return true }
 
-func (allPermissions) ReadsOnlyToScan(oci.Repo) bool              { return false }
-func (allPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool { return true }
+func (allPermissions) ReadsOnlyToScan(oci.Repo) bool                { return false }
+func (allPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool   { return true }
+func (allPermissions) MayOverride(pattern.Namespace, oci.Repo) bool { return true }
+func (allPermissions) MayReadUnsigned(oci.Repo, bool, bool) bool    { return true }
+func (allPermissions) IsTenant() bool                               { return false }

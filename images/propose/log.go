@@ -8,10 +8,17 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/limits"
 )
 
 // retryTimeout limits how long a proposal is retried while permissions keep changing.
 const retryTimeout = 10 * time.Second
+
+// These are the numbers of costly changes that may be in the Raft queue at a time, and that may wait for their turn.
+const (
+	maxCostlyChanges = 4
+	maxWaiting       = 4096
+)
 
 // Log is the replicated log through which all changes to the state are made. Proposer implements it with Raft.
 type Log interface {
@@ -36,6 +43,7 @@ type Log interface {
 // changed. It is safe for concurrent use.
 type GuardedLog struct {
 	log      Log
+	turns    limits.Pool // lets each client make one costly change at a time
 	caughtUp atomic.Bool // whether the local state has been up to date at least once since the node started
 }
 
@@ -45,14 +53,18 @@ type ContentFunc func(ctx context.Context, caller Caller, cmd fsm.Command, check
 // NewGuardedLog returns a GuardedLog for log, and the only function that can add content through it. Only images.Gate
 // may get that function, so that no caller can skip the Gate's rules.
 func NewGuardedLog(log Log) (*GuardedLog, ContentFunc) {
-	guarded := &GuardedLog{log: log}
+	guarded := &GuardedLog{
+		log:   log,
+		turns: limits.Pool{Size: maxCostlyChanges, Share: 1, Queue: maxWaiting, Wait: limits.QueueWait},
+	}
 	return guarded, guarded.proposeChecked
 }
 
 // Leaderless calls Log.Leaderless.
 func (g *GuardedLog) Leaderless() time.Duration { return g.log.Leaderless() }
 
-// Propose makes a change on behalf of the caller and returns its result. It continues even if ctx is canceled.
+// Propose makes a change on behalf of the caller and returns its result. A client's costly changes take turns, and can
+// fail with the errors of limits.Pool. It continues even if ctx is canceled.
 //
 // The state machine rejects the change if permissions have changed since the caller was authorized, so that outdated
 // permissions can never be used. Propose then waits for the new permissions, authorizes the caller again, and retries.
@@ -76,7 +88,7 @@ func (g *GuardedLog) ProposeIf(
 
 // AddsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.
 func AddsContent(cmd fsm.Command) bool {
-	switch cmd.(type) {
+	switch fsm.Unwrap(cmd).(type) {
 	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
 		fsm.Attach, fsm.LinkAttachmentBlob,
 		fsm.RestoreManifest, fsm.UndeleteManifest, fsm.UndeleteTags, fsm.RestoreRepository, fsm.RenameRepository:
@@ -85,11 +97,37 @@ func AddsContent(cmd fsm.Command) bool {
 	return false
 }
 
+// isCostly reports whether a command can touch thousands of records, or change permissions, which makes all pushes in
+// progress start over. The other commands have a queue of their own in package images.
+func isCostly(cmd fsm.Command) bool {
+	switch c := fsm.Unwrap(cmd).(type) {
+	case fsm.CopyBlob, fsm.CopyManifest, fsm.Attach, fsm.LinkAttachmentBlob, fsm.DeleteBlob:
+		return false
+	case fsm.DeleteTags:
+		return len(c.Tags) > 1
+	}
+	return !fsm.IsPush(cmd)
+}
+
 // proposeChecked implements Propose, and calls check before each attempt.
 func (g *GuardedLog) proposeChecked(
 	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
 ) (fsm.Result, error) {
 	ctx = context.WithoutCancel(ctx) // The audit log needs the result even if the client disconnects.
+
+	if caller.Request != nil && isCostly(cmd) {
+		turn, err := g.turns.Acquire(ctx, caller.Source, 1, nil)
+		if err != nil {
+			return nil, err
+		}
+		defer caller.EndTurn(turn)
+
+		// The client's previous turn may have changed permissions.
+		if err := caller.Permissions.Recheck(); err != nil {
+			return nil, err
+		}
+	}
+
 	deadline := time.Now().Add(retryTimeout)
 
 	for {

@@ -27,6 +27,8 @@ const (
 
 // Scope selects the images to search, such as those that are in use.
 type Scope struct {
+	// Enter is called with each repository before the other functions are.
+	Enter func(oci.Repo) error
 	// Includes reports whether a tagged image should be searched.
 	Includes func(oci.Repo, digest.Digest) bool
 	// Untagged returns the images without a tag that should be searched too, sorted by digest.
@@ -96,6 +98,12 @@ func (r *Reader) NewSearch(query Query, scope *Scope) (*Search, error) {
 // Repository searches the images of a repository, starting after a position from Next, or at the beginning if after is
 // empty. It reports whether the page can take more results. It fails if ctx ends or the state can't be read.
 func (s *Search) Repository(ctx context.Context, repo oci.Repo, after string) (bool, error) {
+	if s.scope != nil {
+		if err := s.scope.Enter(repo); err != nil {
+			return false, err
+		}
+	}
+
 	// As a position in Next, an attachment tag could reveal the digest of a deleted image.
 	isImageTag := func(tag oci.Tag) bool { return !inspect.IsAttachmentTag(tag) }
 

@@ -34,6 +34,10 @@ func (w Webhook) checkNamespace() error {
 		}
 	}
 
+	if err := w.CheckCost(); err != nil {
+		return &model.SettingError{Err: err}
+	}
+
 	// Proxies and ingress controllers route by the Host header, so it could reach a host that isn't allowed.
 	for name := range w.Headers {
 		if strings.EqualFold(name, "Host") {
@@ -69,6 +73,11 @@ func (w Webhook) checkHost(state *fsm.State) error {
 func (w Webhook) selects(event fsm.Event) (fsm.Event, bool) {
 	event, isVisible := event.Restrict(func(repo oci.Repo) bool { return w.Namespace.Contains(string(repo)) })
 	return event, isVisible && w.Matches(event)
+}
+
+// CompleteAfter returns the position after which no event has been discarded that the webhook would have sent.
+func (w Webhook) CompleteAfter(stored fsm.EventRange) uint64 {
+	return min(stored.CompleteAfter(w.Prefixes()...), stored.CompleteAfter(w.Namespace.Pattern().Prefix()))
 }
 
 // namespaceOf returns the namespace of a stored webhook.

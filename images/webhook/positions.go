@@ -31,15 +31,13 @@ type Position struct {
 	Lost uint64 `json:"lost,omitempty"`
 }
 
-// skipLost advances the position past the events that are no longer stored, and counts them as lost.
-func (p *Position) skipLost(stored fsm.EventRange) {
-	if stored.First <= p.After+1 {
-		return
+// skipLost advances the position to just before the next stored event. The events in between count as lost, unless they
+// follow the position completeAfter, and so belonged to other teams.
+func (p *Position) skipLost(next fsm.Event, completeAfter uint64) {
+	if lastLost := min(next.Sequence-1, completeAfter); lastLost > p.After {
+		p.Lost += lastLost - p.After
 	}
-
-	lastLost := stored.First - 1
-	p.Lost += lastLost - p.After
-	p.After = lastLost
+	p.After = next.Sequence - 1
 }
 
 // advancePast marks an event as processed, and clears the record of failed attempts to deliver it.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/limits"
 	"pier/internal/wait"
 )
 
@@ -37,6 +38,8 @@ type Attempt struct {
 type Sender struct {
 	cfg    Config
 	recent *deliveryLog
+	// filtering limits the CPU time that the webhooks of one team can spend on selecting their events.
+	filtering limits.Pool
 
 	// Only the goroutine of Run uses these fields.
 	running    map[string]*delivery // keyed by webhook name; nil while this node isn't sending
@@ -224,19 +227,18 @@ func (s *Sender) record(name string, position Position, result string) {
 
 // deliverAll sends the events that follow a position, and then new events as they occur, until ctx ends.
 func (s *Sender) deliverAll(ctx context.Context, r *receiver, position Position) {
-	const batchSize = 100
-
 	defer r.http.CloseIdleConnections()
 
 	idPrefix, _ := s.cfg.State.EventPrefix(ctx) // If the prefix can't be read, there are no events to send either.
 
 	for ctx.Err() == nil {
 		changed := s.cfg.State.Changed()
-		events, stored, _ := s.cfg.State.Events(position.After, batchSize)
-		position.skipLost(stored)
+		events, selected, completeAfter := s.readBatch(ctx, r.Webhook, position.After)
 
 		for _, event := range events {
-			if visible, isSelected := r.selects(event); isSelected {
+			position.skipLost(event, completeAfter)
+
+			if visible, isSelected := selected[event.Sequence]; isSelected {
 				id := idPrefix + strconv.FormatUint(event.Sequence, 10)
 				if !s.deliver(ctx, r, id, visible, &position) {
 					return
@@ -254,6 +256,32 @@ func (s *Sender) deliverAll(ctx context.Context, r *receiver, position Position)
 			}
 		}
 	}
+}
+
+// readBatch returns the next few events, those of them that a webhook selects, and the result of CompleteAfter. It
+// returns nothing if ctx ends or the state can't be read.
+func (s *Sender) readBatch(
+	ctx context.Context, hook Webhook, after uint64,
+) (events []fsm.Event, selected map[uint64]fsm.Event, completeAfter uint64) {
+	const batchSize = 100
+
+	if hook.Namespace != "" {
+		turn, err := s.filtering.Acquire(ctx, string(hook.Namespace), 1, nil)
+		if err != nil {
+			return nil, nil, 0
+		}
+		defer turn.ReleaseAndRest()
+	}
+
+	events, stored, _ := s.cfg.State.Events(after, batchSize)
+
+	selected = make(map[uint64]fsm.Event)
+	for _, event := range events {
+		if visible, isSelected := hook.selects(event); isSelected {
+			selected[event.Sequence] = visible
+		}
+	}
+	return events, selected, hook.CompleteAfter(stored)
 }
 
 // deliver sends an event, retrying with exponential backoff until the receiver accepts it or has rejected it

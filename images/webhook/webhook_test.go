@@ -351,7 +351,7 @@ func flood(c *harness.Cluster, repo string) {
 	for i := range 2000 {
 		tags = append(tags, oci.Tag(fmt.Sprint(i)))
 	}
-	for i := range fsm.MaxEvents / len(tags) {
+	for i := range (fsm.MaxEvents + 6000) / len(tags) {
 		_, err := c.Leader().Images().Gate.Enter(c.T.Context(), propose.Internal("test"), fsm.RestoreManifest{
 			Repo: oci.Repo(repo), Digest: both[i%2].Digest, Tags: tags, Replace: true,
 		})
@@ -370,13 +370,13 @@ func TestEventsThatLeaveTheListAreCounted(t *testing.T) {
 		push(c, "app:kept")
 
 		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: "ci"}))
-		if r.await("app:kept"); r.state().Lost != 4 || !strings.Contains(r.warning(), "lost 4") {
+		if r.await("app:kept"); r.state().Lost != 5000 || !strings.Contains(r.warning(), "lost 5000") {
 			t.Errorf("%+v", r.state())
 		}
 
 		_, err := client.ListEvents.Do(t.Context(), control, client.EventsRequest{After: "3"})
 		refusal, _ := err.(*client.Error)
-		if refusal == nil || refusal.Status != 410 || !strings.HasSuffix(err.Error(), "-4") {
+		if refusal == nil || refusal.Status != 410 || !strings.HasSuffix(err.Error(), "-5000") {
 			t.Errorf("an old cursor: %v", err)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"math"
 	"slices"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"pier/images"
 	"pier/images/propose"
 	"pier/internal/egress"
+	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/pattern"
 )
@@ -47,7 +49,12 @@ type Webhooks struct {
 
 // New creates the webhook service of a node. No events are sent until Sender.Run is called.
 func New(cfg Config) *Webhooks {
-	return &Webhooks{Sender: &Sender{cfg: cfg, recent: newDeliveryLog()}, cfg: cfg}
+	sender := &Sender{
+		cfg:       cfg,
+		recent:    newDeliveryLog(),
+		filtering: limits.Pool{Size: images.MaxForAllTeams, Share: 1, Queue: math.MaxInt, Wait: math.MaxInt64},
+	}
+	return &Webhooks{Sender: sender, cfg: cfg}
 }
 
 // list returns all webhooks, sorted by name. If a webhook can't be decoded, it returns the list together with an error.
@@ -234,7 +241,10 @@ func (ws *Webhooks) Status() ([]Status, error) {
 		next, stored, err := ws.cfg.State.Events(status.After, 1)
 		errs = append(errs, err)
 
-		status.skipLost(stored)
+		lost, err := ws.cfg.State.CountDiscardedEvents(status.After, hook.CompleteAfter(stored))
+		errs = append(errs, err)
+
+		status.Lost += lost
 		if len(next) > 0 {
 			status.Lag = max(time.Since(next[0].Time), 0)
 		}
@@ -245,9 +255,17 @@ func (ws *Webhooks) Status() ([]Status, error) {
 
 // Waiting returns the number of undelivered events for each webhook, in the order of statuses. It fails if the events
 // can't be read.
+//
+// A team chooses both its filters and its tags, and so could make this take minutes. After maxFiltered events of its
+// namespace, a webhook's patterns are therefore ignored, and its number becomes an upper bound.
 func (ws *Webhooks) Waiting(statuses []Status) ([]int, error) {
-	const batchSize = 1000
+	const (
+		batchSize   = 1000
+		maxFiltered = 1000
+	)
 
+	statuses = slices.Clone(statuses)
+	filtered := make([]int, len(statuses))
 	counts := make([]int, len(statuses))
 	if len(statuses) == 0 {
 		return counts, nil
@@ -272,6 +290,13 @@ func (ws *Webhooks) Waiting(statuses []Status) ([]int, error) {
 				}
 				if _, isSelected := statuses[i].selects(event); isSelected {
 					counts[i]++
+				}
+
+				if namespace := statuses[i].Namespace; namespace != "" && namespace.Contains(string(event.Repo)) {
+					filtered[i]++
+				}
+				if filtered[i] == maxFiltered {
+					statuses[i].EventFilter = fsm.EventFilter{Types: statuses[i].Types}
 				}
 			}
 			after = event.Sequence

@@ -117,6 +117,9 @@ var bugs = []bug{
 	{"hung-leader-stays", []edit{
 		{"cluster/leader_handover.go", "2*faster > len(c.voters)", "false"},
 	}},
+	{"owner-overrides-immutable-tags", []edit{
+		{"api/access/policies.go", "return isOwnTeam ||", "return true || isOwnTeam ||"},
+	}},
 	{"pull-by-digest-needs-no-signature", []edit{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
 	}},

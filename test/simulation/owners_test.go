@@ -47,6 +47,8 @@ func queryAsOwner[In, Out any](s *simulation, via *node, endpoint client.Call[In
 		parameters, err := endpoint.Query(request)
 		s.cluster.Must(err)
 		method, path, body = http.MethodGet, path+"?"+parameters.Encode(), nil
+	} else if endpoint.Repo != nil {
+		path += "?repository=" + endpoint.Repo(request)
 	}
 
 	var response Out
@@ -109,6 +111,11 @@ func overstepNamespace(s *simulation) bool {
 
 	// The owner may set this policy, but its longer pattern must not replace the administrator's rule.
 	_, _ = callAsOwner(s, client.SetPolicy, client.Policy{Pattern: ownedRepo, Immutable: []string{"stable"}})
+	forbidOwner(s, client.DeleteImages, client.DeleteRequest{Repository: ownedRepo, Tags: []client.TagAt{{Tag: "v1"}}})
+	forbidOwner(s, client.DeleteRepository, client.RepositoryRequest{Repository: ownedRepo})
+	forbidOwner(s, client.RenameRepository, client.RepositoryRequest{Repository: ownedRepo, To: namespace + "/old"})
+	forbidOwner(s, client.AddGrant, client.Grant{Subject: "guest", Right: "owner", Pattern: namespace + "/nested/**"})
+
 	return s.pushForbidden(newImage(ownedRepo, "v1"), "moves an immutable tag")
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/cosign"
+	"pier/test/kit/ociclient"
 	"pier/test/kit/process"
 	"pier/test/kit/wait"
 )
@@ -267,4 +268,49 @@ func (l login) wantStatus(t *testing.T, n *process.Node, want int, text string) 
 		}
 		return nil
 	})
+}
+
+// createCostlyEntries stores what owners could create in version 0.2.0, and what is now refused.
+func createCostlyEntries(t *testing.T, n *process.Node) {
+	change(t, n, password, "user add nina --password-stdin")
+
+	change(t, n, "", "access grant nina owner deep/**")
+
+	callAsNina(t, n, client.AddGrant.Path, `{"subject":"nina","right":"owner","pattern":"deep/a/b/c/**"}`)
+	callAsNina(t, n, client.AddGrant.Path, `{"subject":"nina","right":"pull","pattern":"deep/**/shared"}`)
+	change(t, n, "", "access revoke nina owner deep/**")
+	callAsNina(t, n, client.SetPolicy.Path, `{"pattern":"deep/a/b/c/**","immutable":["nested-*"]}`)
+}
+
+func callAsNina(t *testing.T, n *process.Node, path, body string) {
+	t.Helper()
+
+	nina := ociclient.Client{
+		BaseURL:     func() string { return n.URL },
+		HTTP:        http.DefaultClient,
+		Credentials: ociclient.Basic("nina", password),
+	}
+	must(t, repeat(t.Context(), func(context.Context) error {
+		_, _, err := nina.Want(http.StatusOK, "POST", client.Prefix+path, []byte(body))
+		return err
+	}))
+}
+
+// wantCostlyEntries checks that the entries of createCostlyEntries still apply, and that the doctor names them.
+func wantCostlyEntries(t *testing.T, n *process.Node) {
+	t.Helper()
+
+	wantRecords(t, n, map[string]string{
+		"access explain nina pull deep/x/y/shared": "yes",
+		"access explain nina push deep/a/b/c/app":  "yes",
+		"policy explain deep/a/b/c/app":            "nested-*",
+	})
+	callAsNina(t, n, client.SetPolicy.Path, `{"pattern":"deep/a/b/c/**","undo":"30d"}`)
+
+	said := fmt.Sprint(n.Pier(t.Context(), "doctor"))
+	for _, entry := range []string{"nina owner deep/a/b/c/**", "nina pull deep/**/shared", "** in deep/a/b/c"} {
+		if !strings.Contains(said, entry) {
+			t.Errorf("the doctor doesn't name %s: %s", entry, said)
+		}
+	}
 }

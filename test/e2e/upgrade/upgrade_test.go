@@ -48,6 +48,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 	r.useNamespace(previous)
 	r.useScanner(previous, vendor)
+	createCostlyEntries(t, a)
 	wantEveryKind(t, a)
 	wantPreviousMetrics(t, nodes)
 
@@ -59,6 +60,7 @@ func TestRollingUpgrade(t *testing.T) {
 	wantNeedsUpgrade(t, a, "cluster finalize")
 	r.step("upgrade the last node", func() { r.replace(c, current) })
 	wantPendingUpgrade(t, a)
+	wantCostlyEntries(t, a)
 
 	pendingBackup := t.TempDir()
 	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
@@ -71,6 +73,7 @@ func TestRollingUpgrade(t *testing.T) {
 	r.step("finalize the upgrade", func() { change(t, c, "", "cluster finalize") })
 	r.step("the previous version is locked out", func() { r.wantLockedOut(a, previous, current) })
 	wantRecords(t, a, map[string]string{"cluster status": "agreed"})
+	wantCostlyEntries(t, b)
 
 	for _, n := range nodes {
 		wantEveryKind(t, n)

@@ -33,7 +33,12 @@ func wantCall[In, Out any](g *securedCluster, status int, user *testUser, call c
 		method, body = "GET", nil
 	}
 
-	resp, content, err := g.Nodes[0].Do(method, client.Prefix+call.Path, body, "Authorization", user.basic())
+	path := client.Prefix + call.Path
+	if call.Repo != nil {
+		path += "?repository=" + call.Repo(in)
+	}
+
+	resp, content, err := g.Nodes[0].Do(method, path, body, "Authorization", user.basic())
 	g.Must(err)
 	if resp.StatusCode != status {
 		g.T.Fatalf("%s %.200s as %s: got %d %s, want %d", call.Path, body, user.name, resp.StatusCode, content, status)
@@ -133,16 +138,15 @@ func TestOwnersGrantsStayWithinTheLimits(t *testing.T) {
 func TestNestedNamespacesShareTheirLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
-		wantCall(g, 200, owner, client.AddGrant, grant("olga", "owner:team/b/**"))
+		inner := g.user("inga", "owner:team/a/**", "owner:team/b/**")
 
 		large := client.RobotRequest{Name: "team-a-ci", Namespace: "team/a"}
-		for i := range 499 {
+		for i := range 500 {
 			large.Grants = append(large.Grants, grant("", fmt.Sprint("pull:team/a/", i)))
 		}
 		wantCall(g, 200, owner, client.AddRobot, large)
 
-		wantCall(g, 200, owner, client.RevokeGrant, grant("olga", "owner:team/**"))
-		wantCall(g, 409, owner, client.AddGrant, grant("group:qa", "pull:team/b/**"))
+		wantCall(g, 409, inner, client.AddGrant, grant("group:qa", "pull:team/b/**"))
 		wantCall(g, 200, g.root, client.AddGrant, grant("group:qa", "pull:team/b/**"))
 	})
 }

@@ -96,7 +96,7 @@ func nameWithTags(repo, digest string, preview client.Preview) string {
 // summary names the immutable tags, followed by outcome unless they would make the change fail.
 func (m *impact) summary(outcome string) string {
 	if m.locked.total > 0 {
-		outcome = fmt.Sprintf("immutable, and will be refused without the admin permission: %s\n"+
+		outcome = fmt.Sprintf("immutable, and will be refused (ask an administrator): %s\n"+
 			"the command would stop at the first refusal", m.locked)
 	}
 	if m.overridden.total > 0 {

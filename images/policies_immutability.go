@@ -1,0 +1,49 @@
+package images
+
+import (
+	"pier/fsm"
+	"pier/images/propose"
+	"pier/internal/oci"
+)
+
+// BindingRules returns a policy whose Immutable field holds the patterns of the tags that the caller may not remove
+// from a repository. It fails only if the state can't be read.
+func BindingRules(state *fsm.State, caller propose.Caller, repo oci.Repo) (fsm.Policy, error) {
+	applied, _, err := state.PoliciesOf(repo)
+
+	var binding fsm.Policy
+	for _, policy := range applied {
+		if len(policy.Immutable) > 0 && !caller.Permissions.MayOverride(policy.Namespace, repo) {
+			binding.Immutable = append(binding.Immutable, policy.Immutable...)
+		}
+	}
+	return binding, err
+}
+
+// restrict wraps a tenant's deletion, purge or rename in fsm.Restricted, and returns other commands unchanged. It also
+// checks the restrictions against the local state, which has to suffice until an upgrade is finalized.
+func (s *shared) restrict(caller propose.Caller, cmd fsm.Command) (fsm.Command, error) {
+	repo := fsm.RemovesTagsFrom(cmd)
+	if repo == "" || !caller.Permissions.IsTenant() {
+		return cmd, nil
+	}
+
+	restricted := fsm.Restricted{Command: cmd}
+
+	// Without the admin permission, the command isn't forced, and so respects all immutable tags by itself.
+	if caller.Permissions.MayAdmin(repo) {
+		binding, err := BindingRules(s.state, caller, repo)
+		if err != nil {
+			return nil, err
+		}
+		restricted.Immutable = binding.Immutable
+	}
+
+	if err := s.state.CheckRestricted(restricted); err != nil {
+		return nil, err
+	}
+	if s.state.Level() < restricted.Level() {
+		return cmd, nil
+	}
+	return restricted, nil
+}
