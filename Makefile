@@ -196,6 +196,11 @@ bench-import: build tool-registry ## compare pier import with skopeo sync, as ro
 bench-gray: ## measure how long requests take while one of three nodes is sick, as root
 	go run ./test/chaos -gray
 
+.PHONY: bench-teams
+bench-teams: build ## measure how much a team at every limit slows down another; ARGS takes the flags of test/bench/teams
+	go run ./test/bench/teams $(ARGS)
+	go test -run '^$$' -bench CostliestEntries -benchtime 1x ./fsm
+
 .PHONY: bench-large
 bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/bench/large
 	go run ./test/bench/large $(ARGS)
