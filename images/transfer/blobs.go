@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -94,7 +96,7 @@ func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob oci.Descri
 		return nil
 	}
 
-	if holder == "" {
+	if holder == "" || !p.mayMount(r, blob.Digest, holder) {
 		holder = p.findHolder(ctx, r, blob.Digest)
 	}
 	if holder != "" {
@@ -154,13 +156,27 @@ func isBorrowed(err error) bool {
 	return borrowed
 }
 
+// mayMount reports whether a repository may get a blob from holder. A bundle can claim any team's private layer as
+// borrowed, so such a blob stays in its innermost namespace, unless the user has chosen what the import covers.
+func (p *pusher) mayMount(r *repository, d digest.Digest, holder string) bool {
+	b, isBundle := p.from.(*bundle)
+	if !isBundle {
+		return true
+	}
+
+	_, borrowed := b.list.Borrowed[d]
+	isChosen := len(p.Patterns) > 0 || strings.Trim(p.As, "/") != ""
+	return !borrowed || isChosen || path.Dir(holder) == path.Dir(r.destName)
+}
+
 // findHolder returns another destination repository from which the caller may pull a blob, or "" if it finds none.
 func (p *pusher) findHolder(ctx context.Context, r *repository, d digest.Digest) string {
 	if p.Holders == nil {
 		return ""
 	}
 
-	candidates := slices.DeleteFunc(p.Holders(d), func(name string) bool { return name == r.destName })
+	isUnusable := func(name string) bool { return name == r.destName || !p.mayMount(r, d, name) }
+	candidates := slices.DeleteFunc(p.Holders(d), isUnusable)
 	candidates = candidates[:min(len(candidates), maxMounts)]
 
 	for _, name := range candidates {

@@ -154,7 +154,8 @@ type borrowedBlobError struct {
 
 func (e *borrowedBlobError) Error() string {
 	return fmt.Sprintf("the layer %s came with %.200s, but no selected repository has it here; "+
-		"import that bundle again, select more repositories, or export without --since", e.blob, e.bundle)
+		"import that bundle again, export without --since, or select more repositories "+
+		"(layers cross namespaces only with a pattern, such as '**' for a bundle that you trust)", e.blob, e.bundle)
 }
 
 func (e *borrowedBlobError) Unwrap() error { return fs.ErrNotExist }

@@ -178,6 +178,28 @@ func TestBundleBorrowsOnlyFromSelectedRepositories(t *testing.T) {
 	})
 }
 
+func TestBundleCrossesNamespacesOnlyWithPatterns(t *testing.T) {
+	inBubble(t, func(t *testing.T, s site) {
+		dir, private := t.TempDir(), image(2020, layer())
+		s.push("factory/a/app", map[string]object{"1": private})
+		monday, _ := s.exports(dir, "monday.tar", "")
+
+		// The first repository gets the layer legitimately, and must not pass it on to the second.
+		borrowers := []string{"factory/a/web", "factory/b/app"}
+		for _, repo := range borrowers {
+			s.push(repo, map[string]object{"1": private})
+		}
+		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+		for _, repo := range borrowers {
+			s.Must(client.DeleteRepository.Run(t.Context(), s.Nodes[0].Control(), client.RepositoryRequest{Repository: repo}))
+		}
+
+		s.imports(tuesday, selecting(""), "factory/b/app:1 cross namespaces")
+		s.imports(tuesday, selecting("/"), "factory/b/app:1 cross namespaces")
+		s.imports(tuesday, selecting("", "**"))
+	})
+}
+
 func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		m := newMigration(s)
