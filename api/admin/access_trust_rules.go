@@ -124,6 +124,10 @@ func checkTrustRule(s *access.Session, snapshot *access.Snapshot, rule client.Tr
 				"leave out those that the issuer doesn't use"))
 		}
 	}
+
+	if rule.Overrides() != "" && !s.IsAdmin() {
+		return apierr.New(403, apierr.Denied, "%v", auth.ErrTrustOverrides)
+	}
 	return checkRuleCount(snapshot, rule)
 }
 

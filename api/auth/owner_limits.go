@@ -21,6 +21,10 @@ const (
 	MaxNamespaceDepth = 3
 )
 
+// ErrTrustOverrides refuses a trust rule that would let an owner forge ID tokens, even after leaving the team.
+var ErrTrustOverrides = errors.New(
+	"a trust rule with its own keys, its own CA or plain HTTP needs an administrator; ask one to add or change it")
+
 // CheckOwnersGrant returns an error if owners may not grant a permission to a subject. mayPublish says whether the
 // administrators let owners make images public.
 func CheckOwnersGrant(subject, right string, mayPublish bool) error {

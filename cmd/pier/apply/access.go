@@ -417,6 +417,9 @@ func (p *planner) trust() changes {
 			if old != nil && len(c.Details) == 0 {
 				return nil
 			}
+			if r.Overrides() != "" && p.current.seenByOwner() {
+				return auth.ErrTrustOverrides
+			}
 
 			c.needsAccessControl = true
 			queue(p, c, client.AddTrustRule, client.TrustRequest{Rule: r, Replace: old != nil})

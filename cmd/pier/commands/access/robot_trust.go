@@ -39,8 +39,10 @@ func newRobotTrust(s *cli.Session) *cobra.Command {
 
 func newListTrust(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
-		Use:     "ls",
-		Short:   "List the trust rules",
+		Use:   "ls",
+		Short: "List the trust rules",
+		Long: "The OVERRIDES column shows whether a rule has its own keys or CA, or allows plain HTTP. Only\n" +
+			"administrators can add or change such a rule. `pier access inventory` shows the fingerprints.",
 		Example: "  pier robot trust ls",
 		Args:    cobra.NoArgs,
 		RunE:    cli.RunQuery(s, client.ListTrustRules, printTrustRules),
@@ -48,10 +50,11 @@ func newListTrust(s *cli.Session) *cobra.Command {
 }
 
 func printTrustRules(w io.Writer, rules []client.TrustRule) {
-	fmt.Fprintln(w, "NAME\tROBOT\tISSUER\tAUDIENCE\tCLAIMS")
+	fmt.Fprintln(w, "NAME\tROBOT\tISSUER\tAUDIENCE\tCLAIMS\tOVERRIDES")
 	for _, r := range rules {
 		claims := cmp.Or(strings.Join(r.Claims, " "), "(any job)")
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", r.Name, r.Robot, r.Issuer, r.Audience, claims)
+		overrides := cmp.Or(r.Overrides(), "-")
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", r.Name, r.Robot, r.Issuer, r.Audience, claims, overrides)
 	}
 }
 
