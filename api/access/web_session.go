@@ -110,6 +110,8 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, snap *Sna
 	cookie.Value = token.Text
 	cookie.MaxAge = int(token.Lasts() / time.Second)
 	http.SetCookie(w, cookie)
+
+	request.Of(w).Object.Action = request.ActionLogin
 	return nil
 }
 

@@ -122,7 +122,10 @@ func (l *Log) record(info *request.Info, r *http.Request, status int) {
 	// Downloading the state is sensitive, because the state contains all password hashes.
 	isStateDownload := action == client.Prefix+client.PathState
 
-	if !isDenied && !isChange && !isLoggedPull && !isStateDownload {
+	// A login through an OpenID provider ends with a GET request.
+	isLogin := action == request.ActionLogin
+
+	if !isDenied && !isChange && !isLoggedPull && !isStateDownload && !isLogin {
 		return
 	}
 

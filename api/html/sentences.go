@@ -143,7 +143,7 @@ var predicates = map[string]predicate{
 // If the key includes the target's last word, that word is left out.
 func (e Event) predicateKey() (string, []string) {
 	words := strings.Fields(e.Target)
-	if e.Status == http.StatusUnauthorized {
+	if e.Status == http.StatusUnauthorized || strings.HasSuffix(e.Action, " login") {
 		return "login", words
 	}
 

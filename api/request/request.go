@@ -21,6 +21,9 @@ const HeaderID = "X-Request-Id"
 // RoutePeer is the value of Info.Route for requests that come from other nodes.
 const RoutePeer = "relay"
 
+// ActionLogin is the value of Object.Action for a successful login to the web UI.
+const ActionLogin = "login"
+
 // maxID is the maximum length of a request ID that a client may choose.
 const maxID = 64
 
