@@ -45,3 +45,25 @@ func (cmd ChangeGroup) apply(c *change) (Result, error) {
 
 	return Done{}, nil
 }
+
+// RecordLoginGroups stores the groups that an identity provider has reported at a user's latest login. Unlike a change
+// of the account, it leaves the user's sessions valid. The command is refused with ErrPrincipalUnknown if there is no
+// such user.
+type RecordLoginGroups struct {
+	User string
+	// Groups holds the names of the groups, separated by spaces.
+	Groups string
+}
+
+// Level returns 3, because version 0.2.0 doesn't know the command.
+func (RecordLoginGroups) Level() int { return 3 }
+
+func (cmd RecordLoginGroups) apply(c *change) (Result, error) {
+	if !c.has(bucketPrincipals, []byte(cmd.User)) {
+		return nil, ErrPrincipalUnknown
+	}
+
+	c.putMarker(KindLoginGroups, cmd.User, []byte(cmd.Groups))
+	c.bumpAccessVersion()
+	return Done{}, nil
+}

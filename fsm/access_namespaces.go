@@ -130,18 +130,8 @@ func (c *change) recordRemoval(name string) {
 // IsDelegated reports whether an owner made a grant, rather than an administrator.
 func (a Access) IsDelegated(grant Grant) bool { return a.delegated[string(grantKey(grant))] }
 
-// readNamespaces fills in the fields that concern namespaces.
+// readNamespaces fills in the delegated grants and the limits for owners.
 func (a *Access) readNamespaces(tx *bolt.Tx) error {
-	robots, err := recordsOf[Document](tx, bucketDocuments, prefix(KindRobotNamespace))
-	if err != nil {
-		return err
-	}
-
-	a.RobotNamespaces = make(map[string]string, len(robots))
-	for _, robot := range robots {
-		a.RobotNamespaces[robot.Name] = string(robot.Body)
-	}
-
 	grants, err := recordsOf[Document](tx, bucketDocuments, prefix(KindDelegated))
 	if err != nil {
 		return err

@@ -66,6 +66,8 @@ type Access struct {
 	Projects   []Document
 	Removed    []Document
 
+	// LoginGroups maps the names of users to what RecordLoginGroups has stored for them.
+	LoginGroups map[string]string
 	// RobotNamespaces maps the name of each robot that belongs to a namespace to that namespace.
 	RobotNamespaces map[string]string
 	// OwnerLimits is the body that SetOwnerLimits has stored, if any.
@@ -229,6 +231,7 @@ func (cmd DeletePrincipal) apply(c *change) (Result, error) {
 
 	c.del(bucketPrincipals, []byte(cmd.Name))
 	c.del(bucketDocuments, key(KindRobotUse, cmd.Name))
+	c.del(bucketDocuments, key(KindLoginGroups, cmd.Name)) // No such document exists before level 3.
 	c.recordRemoval(cmd.Name)
 
 	for _, rest := range keysBelow[string](c.tx, bucketGrants, prefix(cmd.Name), math.MaxInt) {
@@ -311,14 +314,16 @@ func (s *State) Access() (Access, error) {
 			Mode:    string(tx.Bucket(bucketSettings).Get([]byte(SettingAccess))),
 		}
 
-		var errs [7]error
+		var errs [9]error
 		access.Principals, errs[0] = recordsOf[Principal](tx, bucketPrincipals, nil)
 		access.Grants, errs[1] = recordsOf[Grant](tx, bucketGrants, nil)
 		access.Providers, errs[2] = recordsOf[Document](tx, bucketDocuments, prefix(KindProvider))
 		access.Trusts, errs[3] = recordsOf[Document](tx, bucketDocuments, prefix(KindTrust))
 		access.Projects, errs[4] = recordsOf[Document](tx, bucketDocuments, prefix(KindProject))
 		access.Removed, errs[5] = recordsOf[Document](tx, bucketDocuments, prefix(KindRemoved))
-		errs[6] = access.readNamespaces(tx)
+		access.LoginGroups, errs[6] = bodiesOf(tx, KindLoginGroups)
+		access.RobotNamespaces, errs[7] = bodiesOf(tx, KindRobotNamespace)
+		errs[8] = access.readNamespaces(tx)
 
 		return access, errors.Join(errs[:]...)
 	})

@@ -81,6 +81,7 @@ var commandTypes = numbered{
 	110: Finalize{},
 	112: PutLargeDocument{},
 	113: SweepExcept{},
+	120: RecordLoginGroups{},
 
 	auditedNumber:    Audited{},
 	restrictedNumber: Restricted{},

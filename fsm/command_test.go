@@ -77,6 +77,7 @@ func goldens() []Command {
 		Restricted{Immutable: []string{"v*"}, Command: DeleteRepository{Repo: "a", Force: true}},
 		PutLargeDocument{Document: Document{Kind: KindInUse, Name: "a", Body: []byte("{}")}},
 		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: 3}, Size: 1, From: []byte("k")}, Except: []oci.Repo{"a"}},
+		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},
 		ChangeGroup{Group: "g", Members: []string{"a"}, Remove: true},
 		DeletePrincipal{Name: "a"}, PutGrant{Grant: firstGrant("a")}, DeleteGrant{Grant: firstGrant("a")},

@@ -33,6 +33,8 @@ const (
 	KindDelegated = "delegated"
 	// KindLimits holds what the owners of namespaces may do. Change it with SetOwnerLimits.
 	KindLimits = "limits"
+	// KindLoginGroups holds what RecordLoginGroups has stored. The document is named after the user.
+	KindLoginGroups = "login-groups"
 
 	// KindACME holds the ACME client's account, certificates and challenges.
 	KindACME = "acme"
@@ -206,6 +208,17 @@ func (s *State) DocumentsWithPrefix(kind, namePrefix string) ([]Document, error)
 	return query(s, func(tx *bolt.Tx) ([]Document, error) {
 		return recordsOf[Document](tx, bucketDocuments, key(kind, namePrefix))
 	})
+}
+
+// bodiesOf maps the name of each document of one kind to its body.
+func bodiesOf(tx *bolt.Tx, kind string) (map[string]string, error) {
+	documents, err := recordsOf[Document](tx, bucketDocuments, prefix(kind))
+
+	bodies := make(map[string]string, len(documents))
+	for _, document := range documents {
+		bodies[document.Name] = string(document.Body)
+	}
+	return bodies, err
 }
 
 // IsDocumentConflict reports whether a PutDocument was refused because the document had been created, changed or

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -84,7 +85,7 @@ func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Log
 	c.authenticator = authenticator{
 		Config:    cfg,
 		logger:    logger,
-		logins:    auth.NewAuthenticator(cfg.Now, providers),
+		logins:    auth.NewAuthenticator(cfg.Now, directories{providers, bindings{control: c}}),
 		providers: providers,
 		issuers:   issuers,
 		bindings:  bindings{control: c},
@@ -205,6 +206,9 @@ func (snap *Snapshot) newPermissions(closed bool) *auth.Permissions {
 	for _, principal := range stored.Principals {
 		converted := convertPrincipal(principal)
 		converted.Namespace = pattern.Namespace(stored.RobotNamespaces[principal.Name])
+		if groups, isRecorded := stored.LoginGroups[principal.Name]; isRecorded {
+			converted.LoginGroups = strings.Split(groups, " ")
+		}
 		principals = append(principals, converted)
 	}
 

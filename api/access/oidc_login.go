@@ -74,6 +74,8 @@ func (a *authenticator) userFromClaims(
 		return auth.Caller{}, err
 	}
 
+	a.bindings.recordGroups(ctx, external)
+
 	// Personal tokens are stored under the user's name in Pier, which may differ from the name that the identity
 	// provider reports.
 	external.Name = user.Name

@@ -54,6 +54,7 @@ var documentClasses = map[string]documentClass{
 	fsm.KindRobotUse: {}, // No decision depends on when a robot was last used.
 	fsm.KindRotation: {}, // addClusterSecrets asks the nodes which secrets they really accept.
 
+	fsm.KindLoginGroups:    {}, // The record only takes groups away from sessions.
 	fsm.KindRobotNamespace: {}, // addAccess shows the namespace with the robot.
 	fsm.KindDelegated:      {}, // addAccess shows the marker with the grant.
 }

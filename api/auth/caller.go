@@ -35,6 +35,8 @@ type Principal struct {
 	Tokens     []PersonalToken
 	Groups     []string
 	Disabled   bool
+	// LoginGroups holds the groups that the provider reported at the latest login. It is nil if no login is recorded.
+	LoginGroups []string
 	// Expires is when a robot account expires. The zero time means never.
 	Expires time.Time
 	// Generation is the account's version number. It increases with every change to the account that revokes previously
