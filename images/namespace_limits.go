@@ -6,20 +6,25 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"time"
 
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/egress"
 	"pier/internal/pattern"
+	"pier/internal/units"
 )
 
-// OwnerLimits holds what administrators allow the owners of namespaces to do. The zero value is the default, and allows
-// nothing. The limits can be tightened at any time, so check them when an object is used, not only when it is stored.
+// OwnerLimits holds what administrators allow the owners of namespaces to do. The zero value is the default.
+// The limits can be tightened at any time, so check them when an object is used, not only when it is stored.
 type OwnerLimits struct {
 	// Public lets owners grant the pull permission to anonymous.
 	Public bool `json:"public,omitempty"`
 	// Hosts lists the hosts that the webhooks and trust rules of namespaces may name.
 	Hosts egress.Hosts `json:"hosts,omitempty"`
+	// RobotLifetime is how far ahead the expiry of a namespace's robot may be set, or 0 for no limit. Unlike the other
+	// limits, it spares existing robots, because no record says how old they are.
+	RobotLifetime time.Duration `json:"robot_lifetime,omitempty"`
 }
 
 // ReadOwnerLimits returns the current limits. It fails if they can't be read or decoded.
@@ -57,6 +62,38 @@ func (l OwnerLimits) CheckURL(address string) error {
 	}
 	return fmt.Errorf("the host %.255q is not allowed in namespaces; "+
 		"an administrator can allow it with `pier access limits --allow-host`", host)
+}
+
+// ParseRobotLifetime parses a value for OwnerLimits.RobotLifetime. It returns 0 for "unlimited" and for the empty
+// text, and an error for anything else that isn't a positive duration.
+func ParseRobotLifetime(text string) (time.Duration, error) {
+	if text == "" || text == "unlimited" {
+		return 0, nil
+	}
+
+	lifetime, err := units.ParsePositiveDuration(text)
+	if err != nil {
+		return 0, fmt.Errorf("robot lifetime %w, or unlimited", err)
+	}
+	return lifetime, nil
+}
+
+// FormatRobotLifetime is the inverse of ParseRobotLifetime. It returns "" if there is no limit.
+func FormatRobotLifetime(lifetime time.Duration) string {
+	if lifetime == 0 {
+		return ""
+	}
+	return units.FormatDuration(lifetime)
+}
+
+// CheckRobotExpiry returns an error unless a namespace's robot may get an expiry. The zero time means never.
+func (l OwnerLimits) CheckRobotExpiry(expires, now time.Time) error {
+	isTooLate := expires.IsZero() || expires.Sub(now) > l.RobotLifetime
+	if l.RobotLifetime > 0 && isTooLate {
+		return fmt.Errorf("the robots of namespaces must expire within %s; choose a shorter lifetime",
+			units.FormatDuration(l.RobotLifetime))
+	}
+	return nil
 }
 
 // These limits apply separately to the webhooks and to the signers that belong to namespaces. Those of the

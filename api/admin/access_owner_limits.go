@@ -13,6 +13,7 @@ import (
 	"pier/images"
 	"pier/images/propose"
 	"pier/images/webhook"
+	"pier/internal/model"
 )
 
 // ownerLimits shows and changes what the owners of namespaces may do.
@@ -35,7 +36,7 @@ func (o ownerLimits) show(_ context.Context, s *access.Session, _ client.None) (
 	return describeOwnerLimits(limits), err
 }
 
-// warn names the suspended grants, trust rules and webhooks that the caller manages, as far as they can be read.
+// warn names the caller's grants, trust rules, webhooks and robots that exceed the limits, as far as they can be read.
 func (o ownerLimits) warn(s *access.Session) {
 	snapshot, err := o.access.Snapshot()
 	if err != nil {
@@ -47,10 +48,29 @@ func (o ownerLimits) warn(s *access.Session) {
 
 	warnOfSuspended(s, slices.Concat(
 		suspendedGrants(snapshot, s.Manages), suspendedRules(snapshot, s.Manages), suspendedWebhooks(hooks)))
+
+	var longLived []string
+	for _, robot := range snapshot.Stored.Principals {
+		namespace := namespaceOfAccount(snapshot.Stored, robot.Name)
+		if namespace == "" || !s.Owns(namespace) {
+			continue
+		}
+
+		if snapshot.OwnerLimits.CheckRobotExpiry(fsm.FromMillis(robot.Expires), o.access.Now()) != nil {
+			longLived = append(longLived, fmt.Sprintf(
+				"the robot %s outlives the limit; shorten its lifetime with `pier robot extend %s --expires %s`",
+				robot.Name, robot.Name, images.FormatRobotLifetime(snapshot.OwnerLimits.RobotLifetime)))
+		}
+	}
+	s.Request.Advise(longLived, "`pier robot ls`")
 }
 
 func describeOwnerLimits(limits images.OwnerLimits) client.OwnerLimits {
-	return client.OwnerLimits{Public: limits.Public, Hosts: toStrings(limits.Hosts)}
+	return client.OwnerLimits{
+		Public:        limits.Public,
+		Hosts:         toStrings(limits.Hosts),
+		RobotLifetime: images.FormatRobotLifetime(limits.RobotLifetime),
+	}
 }
 
 func (o ownerLimits) set(
@@ -65,6 +85,11 @@ func (o ownerLimits) set(
 	limits, _ := images.DecodeOwnerLimits(document.Body)
 	if err := changeOwnerLimits(&limits, in); err != nil {
 		return client.OwnerLimits{}, invalid(err)
+	}
+
+	// Nodes of version 0.2.0 would ignore the lifetime.
+	if limits.RobotLifetime > 0 && o.state.Level() < fsm.FirstFinalizedLevel {
+		return client.OwnerLimits{}, model.ErrNotFinalized
 	}
 
 	body, err := json.Marshal(limits)
@@ -85,6 +110,14 @@ func (o ownerLimits) set(
 func changeOwnerLimits(limits *images.OwnerLimits, in client.OwnerLimitsChange) error {
 	if in.Public != nil {
 		limits.Public = *in.Public
+	}
+
+	if in.RobotLifetime != "" {
+		lifetime, err := images.ParseRobotLifetime(in.RobotLifetime)
+		if err != nil {
+			return err
+		}
+		limits.RobotLifetime = lifetime
 	}
 
 	for _, host := range in.RemoveHosts {

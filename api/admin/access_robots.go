@@ -11,6 +11,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/mirror"
 )
 
@@ -41,24 +42,26 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 		robot.Expires = r.now().Add(lifetime).UnixMilli()
 	}
 
-	response := client.RobotSecret{Name: in.Name, Expires: fsm.FromMillis(robot.Expires)}
+	response := client.RobotSecret{Name: in.Name}
 	if !in.NoSecret {
 		plaintext, secret := auth.NewSecret()
 		robot.Secrets = []fsm.RobotSecret{{ID: secret.ID, Hash: secret.Hash}}
 		response.Secret = plaintext
 	}
 
-	if err := r.create(ctx, s, in.Namespace, robot, grants); err != nil {
+	if err := r.create(ctx, s, in.Namespace, &robot, grants); err != nil {
 		return client.RobotSecret{}, err
 	}
+	response.Expires = fsm.FromMillis(robot.Expires)
 
 	grantChecker{accessGuard: r.accessGuard, mirror: r.mirror}.warn(ctx, s, grants...)
 	return response, nil
 }
 
 // create stores a new robot, in the requested namespace or in the one that Session.ChooseNamespace infers.
+// A namespace's robot without an expiry gets the latest one that the limits for owners allow.
 func (r robots) create(
-	ctx context.Context, s *access.Session, requested string, robot fsm.Principal, grants []fsm.Grant,
+	ctx context.Context, s *access.Session, requested string, robot *fsm.Principal, grants []fsm.Grant,
 ) error {
 	patterns := convertAll(grants, func(grant fsm.Grant) string { return grant.Pattern })
 	namespace, err := s.ChooseNamespace(requested, patterns...)
@@ -68,7 +71,7 @@ func (r robots) create(
 
 	if namespace == "" {
 		mayCreate := func(snapshot *access.Snapshot) error { return checkNewNamespace(s, snapshot, grants...) }
-		_, err = s.ProposeIf(ctx, fsm.PutPrincipal{Principal: robot, Grants: grants}, mayCreate)
+		_, err = s.ProposeIf(ctx, fsm.PutPrincipal{Principal: *robot, Grants: grants}, mayCreate)
 		return err
 	}
 
@@ -76,9 +79,22 @@ func (r robots) create(
 		return err
 	}
 
-	cmd := fsm.AddNamespaceRobot{Namespace: string(namespace), Robot: robot, Grants: grants}
+	limits, err := images.ReadOwnerLimits(r.state)
+	if err != nil {
+		return err
+	}
+	if robot.Expires == 0 && limits.RobotLifetime > 0 {
+		robot.Expires = r.now().Add(limits.RobotLifetime).UnixMilli()
+		s.Request.Warn("the robots of namespaces expire after " + images.FormatRobotLifetime(limits.RobotLifetime))
+	}
+
+	cmd := fsm.AddNamespaceRobot{Namespace: string(namespace), Robot: *robot, Grants: grants}
 	_, err = s.ProposeIf(ctx, cmd, func(snapshot *access.Snapshot) error {
 		stored := snapshot.Stored
+
+		if err := snapshot.OwnerLimits.CheckRobotExpiry(fsm.FromMillis(robot.Expires), r.now()); err != nil {
+			return invalid(err)
+		}
 
 		// A removed user may come back through their identity provider.
 		if _, wasRemoved := stored.RemovedAt()[robot.Name]; wasRemoved && !s.IsAdmin() {

@@ -254,8 +254,21 @@ func errNoPrincipal(state *fsm.State, name string) error {
 func (u users) changePrincipal(
 	ctx context.Context, s *access.Session, in client.PrincipalChange,
 ) (client.None, error) {
-	err := managePrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
-		return u.applyChange(p, in, s.Caller())
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
+	if err != nil {
+		return client.None{}, err
+	}
+
+	err = managePrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
+		if err := u.applyChange(p, in, s.Caller()); err != nil {
+			return err
+		}
+
+		// actOnAccount has noted the account's namespace.
+		if in.TTL == nil || s.Request.Object.Namespace == "" {
+			return nil
+		}
+		return snapshot.OwnerLimits.CheckRobotExpiry(fsm.FromMillis(p.Expires), u.now())
 	})
 	return client.None{}, err
 }

@@ -178,6 +178,7 @@ func summarizeTrustRule(rule client.TrustRule) documentSummary {
 
 func summarizeOwnerLimits(limits images.OwnerLimits) documentSummary {
 	shown := details{"public": strconv.FormatBool(limits.Public), "hosts": sortedList(limits.Hosts)}
+	shown["robot-lifetime"] = images.FormatRobotLifetime(limits.RobotLifetime)
 	return documentSummary{details: shown}
 }
 

@@ -7,6 +7,9 @@ type OwnerLimits struct {
 	// Hosts lists the hosts that the webhooks and trust rules of namespaces may name. Each entry is `HOST` or
 	// `*.DOMAIN`, and allows every port unless it ends in `:PORT`.
 	Hosts []string `json:"hosts"`
+	// RobotLifetime is the longest lifetime that a namespace's robot can be given, such as `90d`. It is omitted if there
+	// is no limit.
+	RobotLifetime string `json:"robot_lifetime,omitempty"`
 }
 
 // OwnerLimitsChange changes what the owners of namespaces may do. Whatever it omits stays as it is.
@@ -17,6 +20,9 @@ type OwnerLimitsChange struct {
 	AllowHosts []string `json:"allow_hosts,omitempty"`
 	// RemoveHosts lists entries to remove from the allowed hosts.
 	RemoveHosts []string `json:"remove_hosts,omitempty"`
+	// RobotLifetime is the longest lifetime that a namespace's robot can be given, such as `90d`, or `unlimited`.
+	// Existing robots keep their expiry.
+	RobotLifetime string `json:"robot_lifetime,omitempty"`
 }
 
 func (r OwnerLimitsChange) target() string {
@@ -24,6 +30,7 @@ func (r OwnerLimitsChange) target() string {
 		Setting{Name: "public", Field: &r.Public},
 		Setting{Name: "allow-host", Field: &r.AllowHosts, Syntax: Lines},
 		Setting{Name: "remove-host", Field: &r.RemoveHosts, Syntax: Lines},
+		Setting{Name: "robot-lifetime", Field: &r.RobotLifetime},
 	)
 }
 

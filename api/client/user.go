@@ -80,7 +80,8 @@ type RobotRequest struct {
 	// Namespace confines the robot to a namespace, whose owners can then manage it. By default, an owner's robot
 	// belongs to the owner's namespace, and an administrator's robot belongs to none.
 	Namespace string `json:"namespace,omitempty"`
-	// TTL is the robot's lifetime, such as `90d`. If it is omitted, the robot never expires.
+	// TTL is the robot's lifetime, such as `90d`. If it is omitted, the robot never expires, unless it belongs to a
+	// namespace and the limits for owners set a lifetime.
 	TTL string `json:"ttl,omitempty"`
 	// Grants lists the robot's initial permissions. The `subject` of each grant is ignored.
 	Grants []Grant `json:"grants,omitempty"`

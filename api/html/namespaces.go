@@ -12,6 +12,8 @@ type Ownership struct {
 	Namespaces []pattern.Namespace
 	// AllowedHosts lists the hosts that the visitor's webhooks and trust rules may name.
 	AllowedHosts []string
+	// RobotLifetime is the longest lifetime of a namespace's robot, or empty. It is set for administrators too.
+	RobotLifetime string
 	// Within is the namespace whose page has the forms, if any. It is set for administrators too.
 	Within pattern.Namespace
 }
@@ -78,3 +80,8 @@ type OwnerLimits struct {
 }
 
 func (OwnerLimits) page() string { return "limits" }
+
+// Advice is the page that lists what a successful change leaves to do, such as replacing a former owner's secrets.
+type Advice struct{ Steps []string }
+
+func (Advice) page() string { return "advice" }

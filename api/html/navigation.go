@@ -33,7 +33,9 @@ var sections = []section{
 		{"Activity", "/-/activity", Frame.IsManager, []string{"activity"}},
 	}},
 	{title: "Settings", destinations: []destination{
-		{"Access", "/-/access", Frame.SeesSettings, []string{"access", "open", "subject", "secret", "trust-form"}},
+		{"Access", "/-/access", Frame.SeesSettings, []string{
+			"access", "open", "subject", "secret", "trust-form", "advice",
+		}},
 		{"Policies", "/-/policies", Frame.SeesSettings, []string{"policies", "policy-form"}},
 		{"Signers", "/-/signers", Frame.SeesSettings, []string{"signers"}},
 		{"Webhooks", "/-/webhooks", Frame.IsManager, []string{"webhooks", "webhook", "webhook-form"}},

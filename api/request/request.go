@@ -62,6 +62,8 @@ type Info struct {
 
 	// Object tells the audit log what the request reads or changes.
 	Object Object
+	// Advice holds the steps that Advise has added, for the web UI to show after a form.
+	Advice []string
 	// Phases says what the request has waited for.
 	Phases timing.Phases
 	// Fault is the underlying error of a 5xx response. It is logged, but not shown to the client.
@@ -264,4 +266,20 @@ func WriteBody(w http.ResponseWriter, mediaType string, body []byte) error {
 // Warn adds a Warning header to the response. The pier command shows the text to its user.
 func (info *Info) Warn(text string) {
 	info.Header().Add("Warning", "299 - "+strconv.QuoteToASCII(text))
+}
+
+// maxAdvice limits the steps in one response, because reverse proxies accept only a few KiB of headers.
+const maxAdvice = 20
+
+// Advise tells the user what a change leaves to do, in warnings that the web UI shows too. listings names the commands
+// that show the rest if there are too many steps.
+func (info *Info) Advise(steps []string, listings string) {
+	if more := len(steps) - maxAdvice; more > 0 {
+		steps = append(steps[:maxAdvice:maxAdvice], fmt.Sprintf("this list omits %d more; see %s", more, listings))
+	}
+
+	info.Advice = append(info.Advice, steps...)
+	for _, step := range steps {
+		info.Warn(step)
+	}
 }

@@ -15,6 +15,7 @@ import (
 )
 
 // form returns a handler that reads a posted form, calls submit, and redirects to the path in the form's "to" field.
+// If the change leaves something to do, a page says so first.
 func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		if err := access.ReadForm(w, r); err != nil {
@@ -22,6 +23,10 @@ func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) htt
 		}
 		if err := submit(w, r); err != nil {
 			return p.failForm(w, r, err)
+		}
+
+		if advice := request.Of(w).Advice; len(advice) > 0 && !request.Of(w).Answered() {
+			return p.write(w, r, http.StatusOK, nil, html.Advice{Steps: advice})
 		}
 
 		// Some forms send their own response, for example to display a new secret that no later page could show.

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 
@@ -27,6 +28,9 @@ func parseLimits(form url.Values) client.OwnerLimitsChange {
 	change := client.OwnerLimitsChange{AllowHosts: splitNames(form.Get("allow")), RemoveHosts: form["remove"]}
 	if form.Has("public") {
 		change.Public = new(form.Get("public") == "yes")
+	}
+	if form.Has("robot-lifetime") {
+		change.RobotLifetime = cmp.Or(form.Get("robot-lifetime"), "unlimited")
 	}
 	return change
 }

@@ -282,6 +282,7 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) ht
 		frame.MayPull = snapshot.Permissions.HasOnAny(caller, auth.Pull)
 		frame.MayPush = snapshot.Permissions.HasOnAny(caller, auth.Push)
 		frame.Account = caller.OwnsAccount()
+		frame.RobotLifetime = images.FormatRobotLifetime(snapshot.OwnerLimits.RobotLifetime)
 
 		if frame.Owner && !frame.Admin {
 			frame.Namespaces = snapshot.Permissions.Namespaces(caller)

@@ -49,7 +49,7 @@ var (
 		"pier provider":       "test",
 		"pier provider add":   "ldap oidc",
 		"pier repo":           "readme set",
-		"pier robot":          "add extend",
+		"pier robot":          "add disable enable extend",
 		"pier robot trust":    "add test",
 		"pier signer":         "add",
 		"pier tag":            "add history rollback",

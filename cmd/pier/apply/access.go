@@ -175,7 +175,7 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 		return errors.New("a user has this name already; choose another name for the robot")
 	}
 
-	if err := r.resolveExpiry(old); err != nil {
+	if err := p.planExpiry(old, &r); err != nil {
 		return err
 	}
 

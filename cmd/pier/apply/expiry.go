@@ -19,6 +19,19 @@ func formatExpiry(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
+// planExpiry resolves the expiry of a file's entry, and checks it against the limits for owners if the file changes it.
+func (p *planner) planExpiry(old, r *robot) error {
+	isOmitted := r.Expires == ""
+	if err := r.resolveExpiry(old); err != nil {
+		return err
+	}
+
+	if isOmitted || (old != nil && old.Expires == r.Expires) {
+		return nil
+	}
+	return p.checkExpiry(r.Expires)
+}
+
 // resolveExpiry converts the expiry of a file's entry to the form of formatExpiry. old is nil for a new robot.
 // Durations are refused, because each run would then extend the robot's lifetime.
 func (r *robot) resolveExpiry(old *robot) error {

@@ -1,8 +1,10 @@
 package apply
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"pier/api/client"
 	"pier/images"
@@ -15,7 +17,14 @@ func (p *planner) limits() []Change {
 		return nil
 	}
 
-	want := client.OwnerLimits{Public: p.file.Limits.Public}
+	change := Change{Action: actionChange, Kind: "cluster", Name: "limits"}
+	lifetime, err := images.ParseRobotLifetime(p.file.Limits.RobotLifetime)
+	if err != nil {
+		p.reject(change, err)
+		return nil
+	}
+
+	want := client.OwnerLimits{Public: p.file.Limits.Public, RobotLifetime: images.FormatRobotLifetime(lifetime)}
 	for _, host := range p.file.Limits.Hosts {
 		want.Hosts = append(want.Hosts, strings.ToLower(host))
 	}
@@ -27,7 +36,7 @@ func (p *planner) limits() []Change {
 		have = *p.current.Limits
 	}
 
-	change := Change{Action: actionChange, Kind: "cluster", Name: "limits", Details: differences(have, want)}
+	change.Details = differences(have, want)
 	if len(change.Details) == 0 {
 		return nil
 	}
@@ -38,6 +47,7 @@ func (p *planner) limits() []Change {
 	}
 
 	interim := client.OwnerLimits{Public: have.Public && want.Public, Hosts: intersection(have.Hosts, want.Hosts)}
+	interim.RobotLifetime = want.RobotLifetime // No existing access depends on it, so it can change in the first step.
 	change.stage = stageOf(len(differences(have, interim)) > 0, len(differences(interim, want)) > 0)
 	if change.stage == stageSwitch {
 		// The interim step is never optional, because the final request names only what the first one leaves to do.
@@ -51,11 +61,17 @@ func (p *planner) limits() []Change {
 }
 
 func limitsRequest(from, to client.OwnerLimits) client.OwnerLimitsChange {
-	return client.OwnerLimitsChange{
+	request := client.OwnerLimitsChange{
 		Public:      &to.Public,
 		AllowHosts:  missing(to.Hosts, from.Hosts),
 		RemoveHosts: missing(from.Hosts, to.Hosts),
 	}
+
+	// Version 0.2.0 refuses requests with this field.
+	if to.RobotLifetime != from.RobotLifetime {
+		request.RobotLifetime = cmp.Or(to.RobotLifetime, "unlimited")
+	}
+	return request
 }
 
 // checkHost returns an error if the file is for a namespace, and the limits for owners forbid the host of a URL.
@@ -64,4 +80,20 @@ func (p *planner) checkHost(url string) error {
 		return nil
 	}
 	return images.OwnerLimits{Hosts: p.current.Limits.Hosts}.CheckURL(url)
+}
+
+// checkExpiry returns an error if the file is for a namespace, and the limits for owners forbid a robot's new expiry,
+// which is a result of formatExpiry.
+func (p *planner) checkExpiry(expiry string) error {
+	if p.Namespace == "" {
+		return nil
+	}
+
+	lifetime, err := images.ParseRobotLifetime(p.current.Limits.RobotLifetime)
+	if err != nil {
+		return err
+	}
+
+	expires, _ := time.Parse(time.RFC3339, expiry) // The empty text yields the zero time, which means never.
+	return images.OwnerLimits{RobotLifetime: lifetime}.CheckRobotExpiry(expires, time.Now())
 }

@@ -22,7 +22,8 @@ func newOwnerLimits(s *cli.Session) *cobra.Command {
 		Long: "By default, owners can't make images public, and their webhooks and trust rules can't name any host.\n" +
 			"Owners can see the limits, and administrators can change them.\n\n" +
 			"The limits also apply to existing grants, trust rules and webhooks, which have no effect for as long\n" +
-			"as they exceed the limits.",
+			"as they exceed the limits. Existing robots keep their expiry, and the command names those that outlive\n" +
+			"--robot-lifetime.",
 		Example: "  pier access limits\n  pier access limits --allow-host argocd.lan --allow-host '*.ci.lan:443'\n" +
 			"  pier access limits --public=false",
 		Args: cobra.NoArgs,
@@ -31,7 +32,7 @@ func newOwnerLimits(s *cli.Session) *cobra.Command {
 				change.Public = &public
 			}
 
-			onlyShows := change.Public == nil && len(change.AllowHosts)+len(change.RemoveHosts) == 0
+			onlyShows := change.Public == nil && change.RobotLifetime == "" && len(change.AllowHosts)+len(change.RemoveHosts) == 0
 			if onlyShows {
 				_, err := cli.CallAndPrint(s, client.GetOwnerLimits, client.None{}, printOwnerLimits)
 				return err
@@ -47,6 +48,8 @@ func newOwnerLimits(s *cli.Session) *cobra.Command {
 	flags.StringArrayVar(&change.AllowHosts, "allow-host", nil,
 		"HOST, HOST:PORT or *.DOMAIN that webhooks and trust rules may name; repeatable")
 	flags.StringArrayVar(&change.RemoveHosts, "remove-host", nil, "entry to remove from the allowed hosts; repeatable")
+	flags.StringVar(&change.RobotLifetime, "robot-lifetime", "",
+		"longest lifetime that a namespace's robot can be given, such as 90d, or unlimited")
 
 	return cmd
 }
@@ -59,4 +62,5 @@ func printOwnerLimits(w io.Writer, limits client.OwnerLimits) {
 
 	fmt.Fprintf(w, "public images:\t%s\n", public)
 	fmt.Fprintf(w, "allowed hosts:\t%s\n", cmp.Or(strings.Join(limits.Hosts, " "), "none"))
+	fmt.Fprintf(w, "robot lifetime:\t%s\n", cmp.Or(limits.RobotLifetime, "unlimited"))
 }

@@ -18,6 +18,8 @@ func NewRobot() *cobra.Command {
 	return s.Group("robot", "Manage robot accounts for CI jobs and other automation",
 		"  pier robot add ci --grant push:team/app --expires 90d",
 		newAddRobot(s), newRotateRobot(s), newExtendRobot(s), newRemovePrincipal(s, "robot"),
+		newSetDisabled(s, "robot", "disable", "Lock a robot out on all nodes, but keep its secret and its grants"),
+		newSetDisabled(s, "robot", "enable", "Let a disabled robot log in again"),
 		newListPrincipals(s, "robot"), newRobotTrust(s))
 }
 
@@ -43,7 +45,8 @@ func newAddRobot(s *cli.Session) *cobra.Command {
 	cmd.Flags().StringVar(&request.Namespace, "namespace", "",
 		"namespace to confine the robot to (default yours if you are an owner, and none for administrators)")
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "PERMISSION:PATTERN to grant, as in pier access grant; repeatable")
-	cmd.Flags().StringVar(&request.TTL, "expires", "", "lifetime of the robot, such as 12h or 90d (default unlimited)")
+	cmd.Flags().StringVar(&request.TTL, "expires", "",
+		"lifetime of the robot, such as 12h or 90d (default unlimited, or the limit for owners in a namespace)")
 
 	return cmd
 }

@@ -21,8 +21,8 @@ func NewUser() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"NAME": principalNames}}
 	return s.Group("user", "Manage users", "  pier user add alice\n  pier user disable alice",
 		newAddUser(s), newChangePassword(s), newSetGroups(s), newUnbind(s),
-		newSetDisabled(s, "disable", "Disable a user or robot, and log it out on all nodes", true),
-		newSetDisabled(s, "enable", "Let a disabled user or robot log in again", false),
+		newSetDisabled(s, "user", "disable", "Disable a user or robot, and log it out on all nodes"),
+		newSetDisabled(s, "user", "enable", "Let a disabled user or robot log in again"),
 		newRemovePrincipal(s, "user"), newListPrincipals(s, "user"), newImportUsers(s))
 }
 
@@ -114,12 +114,15 @@ func resetPassword(s *cli.Session, name string, password cli.PasswordFlags) erro
 	return err
 }
 
-// newSetDisabled returns the `pier user disable` or `pier user enable` command.
-func newSetDisabled(s *cli.Session, verb, short string, disabled bool) *cobra.Command {
+// newSetDisabled returns the disable or enable command for one kind of account, which is "user" or "robot".
+func newSetDisabled(s *cli.Session, kind, verb, short string) *cobra.Command {
+	disabled := verb == "disable"
+	exampleNames := map[string]string{"user": "alice", "robot": "ci"}
+
 	return &cobra.Command{
 		Use:     verb + " NAME",
 		Short:   short,
-		Example: "  pier user " + verb + " alice",
+		Example: "  pier " + kind + " " + verb + " " + exampleNames[kind],
 		Args:    cobra.ExactArgs(1),
 		RunE: cli.RunAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Disabled: &disabled}, verb + "d " + args[0]
