@@ -59,8 +59,31 @@ func (c grantChecker) warn(ctx context.Context, s *access.Session, added ...fsm.
 	for _, grant := range added {
 		// Only administrators may see the grants that reach outside a namespace.
 		if grant.Right == auth.Owner.String() && s.IsAdmin() {
-			c.warnOfWiderGrants(s, grant)
+			c.warnOfExistingAccess(s, grant)
 		}
+	}
+}
+
+// warnOfNewNamespace is like warn for the first owner of a namespace, which isn't expected to have repositories yet.
+func (c grantChecker) warnOfNewNamespace(ctx context.Context, s *access.Session, owner client.Grant) {
+	warnings, _ := c.check(ctx, s, []client.Grant{owner})
+	for _, warning := range warnings {
+		if warning.Group != "" {
+			s.Request.Warn(warning.String())
+		}
+	}
+
+	c.warnOfExistingAccess(s, storedGrant(owner))
+}
+
+// warnOfExistingAccess says who else can get into a new owner's namespace. An earlier team may have left credentials.
+func (c grantChecker) warnOfExistingAccess(s *access.Session, owner fsm.Grant) {
+	c.warnOfWiderGrants(s, owner)
+
+	// A grant on behalf of the current owners doesn't hand the namespace over.
+	if s.Request.Object.Namespace == "" {
+		namespace, _ := pattern.Pattern(owner.Pattern).Namespace()
+		c.adviseOnCredentials(s, nil, namespace)
 	}
 }
 

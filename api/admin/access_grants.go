@@ -24,7 +24,7 @@ func (gs grants) routes() []route {
 	return []route{
 		callRoute(client.ListAccess, latest(gs.listAccess)),
 		callRoute(client.AddGrant, enforced(gs.accessGuard, gs.addGrant)),
-		callRoute(client.RevokeGrant, revokeGrant),
+		callRoute(client.RevokeGrant, offboarding(gs.accessGuard, revokeGrant)),
 		callRoute(client.DisableAccess, disableAccess),
 		callRoute(client.EnableAccess, gs.enableAccess),
 	}
@@ -124,21 +124,26 @@ func parseGrant(g client.Grant, upstreams mirror.Upstreams) (fsm.Grant, error) {
 }
 
 func (gs grants) addGrant(ctx context.Context, s *access.Session, in client.Grant) (client.None, error) {
+	if err := gs.store(ctx, s, in); err != nil {
+		return client.None{}, err
+	}
+
+	grantChecker(gs).warn(ctx, s, storedGrant(in))
+	return client.None{}, nil
+}
+
+// store validates and adds a grant.
+func (gs grants) store(ctx context.Context, s *access.Session, in client.Grant) error {
 	g, err := parseGrant(in, gs.mirror.Upstreams())
 	if err != nil {
-		return client.None{}, invalid(err)
+		return invalid(err)
 	}
 
 	err = putGrant(ctx, s, in.Namespace, g)
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
-		return client.None{}, gs.errUnknownAccount(s, g.Subject)
+		return gs.errUnknownAccount(s, g.Subject)
 	}
-	if err != nil {
-		return client.None{}, err
-	}
-
-	grantChecker(gs).warn(ctx, s, g)
-	return client.None{}, nil
+	return err
 }
 
 // putGrant stores a valid grant. An owner's grant must lie within their namespace and the limits for owners.

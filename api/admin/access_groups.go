@@ -23,7 +23,7 @@ func (g groups) routes() []route {
 	return []route{
 		callRoute(client.ListGroups, latest(get(g.list))),
 		callRoute(client.AddMembers, g.addMembers),
-		callRoute(client.RemoveMembers, g.removeMembers),
+		callRoute(client.RemoveMembers, offboarding(g.accessGuard, g.removeMembers)),
 	}
 }
 

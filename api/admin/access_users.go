@@ -19,7 +19,7 @@ import (
 
 // users serves the calls that add users, and those that change or remove principals. A principal is a user or a robot.
 type users struct {
-	state    *fsm.State
+	accessGuard
 	exposure func() string
 	now      func() time.Time
 }
@@ -27,8 +27,8 @@ type users struct {
 func (u users) routes() []route {
 	return []route{
 		callRoute(client.AddUser, u.addUser),
-		callRoute(client.ChangePrincipal, u.changePrincipal),
-		callRoute(client.RemovePrincipal, removePrincipal),
+		callRoute(client.ChangePrincipal, offboarding(u.accessGuard, u.changePrincipal)),
+		callRoute(client.RemovePrincipal, offboarding(u.accessGuard, removePrincipal)),
 	}
 }
 

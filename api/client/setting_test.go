@@ -17,6 +17,7 @@ var changingCalls = []any{
 	AddGrant, RevokeGrant, DisableAccess, EnableAccess, ChangePassword, AddToken, RevokeToken, RevokeUserToken,
 	HoldImages, FinishBackup, CreateInvite, RevokeInvite, LeaveCluster, RemoveNode, DrainNode, SetReplication,
 	FinalizeUpgrade, TransferLeadership, RenewCertificates, Collect, Purge, CompactState, SetRepository, AddMembers,
+	AddNamespace, RemoveNamespace,
 	RemoveMembers, SetInUse, RemoveInUse, SetOwnerLimits, SetPolicy, RemovePolicy, RunPolicies, AddProvider,
 	RemoveProvider, SetTags, DeleteImages, RestoreTags, DeleteRepository, RenameRepository, RestoreRepository,
 	StartScrub, RotateSecret, DropSecret, AddSigner, SetSigner, RemoveSigner, AddTrustRule, RemoveTrustRule,

@@ -85,3 +85,11 @@ func (OwnerLimits) page() string { return "limits" }
 type Advice struct{ Steps []string }
 
 func (Advice) page() string { return "advice" }
+
+// NamespaceList is the page that lists namespaces.
+type NamespaceList struct {
+	Rows      []client.Namespace
+	MayChange bool
+}
+
+func (NamespaceList) page() string { return "namespaces" }

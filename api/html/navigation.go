@@ -22,6 +22,7 @@ type destination struct {
 var sections = []section{
 	{title: "Repositories", details: []string{"namespace", "tags", "image", "confirmation"}, destinations: []destination{
 		{"All repositories", "/", func(Frame) bool { return true }, []string{"repositories", "first"}},
+		{"Namespaces", "/-/namespaces", Frame.IsManager, []string{"namespaces"}},
 		{"Trash", "/-/trash", Frame.SeesTrash, []string{"trash"}},
 	}},
 	{title: "Security", destinations: []destination{

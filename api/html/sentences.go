@@ -90,6 +90,9 @@ var predicates = map[string]predicate{
 	"/upstream/accept":  {"accept", "accepted", "the waiting move of `1`|a waiting move"},
 	"/upstream/remove":  {"remove", "removed", "the upstream `1`|an upstream"},
 
+	"/namespace/add":    {"add", "added", "the namespace `1`|a namespace"},
+	"/namespace/remove": {"remove", "removed", "the namespace `1`|a namespace"},
+
 	"/access/grant":                 {"grant", "granted", "`1` the right `2` on `3`|a right"},
 	"/access/revoke":                {"revoke", "revoked", "the right `2` on `3` from `1`|a right"},
 	"/access/enable":                {"turn", "turned", "access control on"},

@@ -131,6 +131,7 @@ func (p *UI) routeAll() {
 	accessPages{p}.route()
 	trustPages{p}.route()
 	limitsPage{p}.route()
+	namespaceList{p}.route()
 	inventoryPage{p}.route()
 	accountPage{p}.route()
 	clusterPage{p}.route()

@@ -142,7 +142,7 @@ func newRoot() *cobra.Command {
 		cluster.NewScrub(), cluster.NewFsck(), server.NewBackup(), server.NewRestoreBackup(), server.NewApply())
 	addGroup(root, "Manage access:",
 		access.NewUser(), access.NewGroup(), access.NewRobot(), access.NewAccess(), access.NewProvider(),
-		access.NewWhoAmI())
+		access.NewNamespace(), access.NewWhoAmI())
 	addGroup(root, "Set up clients:",
 		setup.NewSetup(), setup.NewCA(), access.NewLogin(), access.NewLogout(), access.NewToken(),
 		setup.NewKubeletCredentials())

@@ -25,7 +25,7 @@ var Synonyms = map[string]string{
 	"cache": "upstream", "mirror": "upstream", "proxy": "upstream", "sync": "upstream sync",
 	"migrate": "import", "copy": "import", "load": "import", "save": "export",
 	"retention": "policy", "quota": "policy", "policies": "policy", "sign": "signer", "signature": "signer",
-	"team": "group", "show": "inspect", "project": "access grant", "namespace": "access grant",
+	"team": "group", "show": "inspect", "project": "namespace",
 	"grant": "access grant", "permission": "access", "role": "access", "account": "user", "passwd": "user password",
 	"ldap": "provider", "oidc": "provider", "sso": "provider", "hook": "webhook", "notification": "webhook",
 	"start": "serve", "run": "serve", "cert": "ca", "config": "apply",

@@ -44,6 +44,14 @@ func ownerExamples() []example {
 	return []example{
 		{"group", html.SubjectPage{Subject: group, MayChange: true, Rights: client.RightNames}, nil},
 		{"owner-limits", html.OwnerLimits{OwnerLimits: client.OwnerLimits{Hosts: hosts}, MayChange: true}, nil},
+		{"namespaces", html.NamespaceList{MayChange: true, Rows: []client.Namespace{
+			{Name: "payments", Owners: []string{"alice", "group:payments"}, Repositories: 12, Quota: 50 << 30, Used: 9 << 30},
+			{Name: "retail/web", Owners: []string{"group:web"}},
+		}}, nil},
+		{"advice", html.Advice{Steps: []string{
+			"bob is still granted push on payments/**; revoke it with `pier access revoke bob push 'payments/**'`",
+			"the robot payments-ci remains; replace its secret with `pier robot rotate payments-ci`",
+		}}, nil},
 		{"owner-access", rules, owner},
 		{"owner-trust-form", html.TrustForm{TrustRequest: client.TrustRequest{Rule: trust}}, owner},
 		{"owner-webhook-form", html.WebhookForm{New: true, Values: map[string]string{}}, owner},

@@ -27,6 +27,8 @@ var changingCalls = []string{
 	`/access/grant {"subject":"alice","right":"pull","pattern":"**"}`,
 	`/access/revoke {"subject":"alice","right":"pull","pattern":"**"}`,
 	`/access/limits/set {"public":true}`,
+	`/namespace/add {"name":"pay","owner":"alice","quota":"1GiB"}`,
+	`/namespace/remove {"name":"pay"}`,
 	`/access/robot/add {"name":"ci"}`,
 	`/access/robot/rotate {"name":"ci"}`,
 	`/access/trust/add {"rule":{"name":"ci","robot":"ci","issuer":"https://ci.lan","audience":"a","claims":["sub=x"]}}`,

@@ -97,6 +97,7 @@ var ownerCalls = map[string][]string{
 	"POST /account/token/revoke": {byName},
 
 	"GET /access":               {``},
+	"GET /namespaces":           {``},
 	"GET /access/whoami":        {``},
 	"GET /access/limits":        {``},
 	"GET /access/check":         {`"subject":"$subject"`},
