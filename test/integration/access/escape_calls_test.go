@@ -269,21 +269,10 @@ func (e *escape) newRequest(call escapeCall) escapeRequest {
 	if templates := ownerCalls[call.name]; templates != nil {
 		template = pick(e, templates)
 	}
-	if text := call.name + template; strings.Contains(text, "$repo") || strings.Contains(text, "$blob") {
-		e.chooseImage()
-	}
-	if strings.Contains(template, "$trashedTag") {
-		e.probe(e.owner, "DELETE", "/v2/"+e.arguments["repo"].valid[0]+"/manifests/"+e.arguments["tag"].valid[0])
-	}
+	e.prepareImage(call.name + template)
 
 	isHostile := e.oneIn(2)
-	choose := func(name string) string {
-		values := e.arguments[name]
-		if len(values.valid) == 0 || isHostile && len(values.hostile) > 0 && !e.oneIn(3) {
-			return pick(e, values.hostile)
-		}
-		return pick(e, values.valid)
-	}
+	choose := func(name string) string { return e.choose(name, isHostile) }
 
 	method, route, _ := strings.Cut(os.Expand(call.name, choose), " ")
 	body := os.Expand(template, choose)
@@ -300,6 +289,25 @@ func (e *escape) newRequest(call escapeCall) escapeRequest {
 		fields[name] = e.invent(name, call.fields[name])
 	}
 	return e.encodeAdminRequest(method, route, fields)
+}
+
+// prepareImage provides the image that a template refers to, if any.
+func (e *escape) prepareImage(template string) {
+	if strings.Contains(template, "$repo") || strings.Contains(template, "$blob") {
+		e.chooseImage()
+	}
+	if strings.Contains(template, "$trashedTag") {
+		e.probe(e.owner, "DELETE", "/v2/"+e.arguments["repo"].valid[0]+"/manifests/"+e.arguments["tag"].valid[0])
+	}
+}
+
+// choose returns a value for an argument. Even in a hostile request, some of the values are valid.
+func (e *escape) choose(name string, isHostile bool) string {
+	values := e.arguments[name]
+	if len(values.valid) == 0 || isHostile && len(values.hostile) > 0 && !e.oneIn(3) {
+		return pick(e, values.hostile)
+	}
+	return pick(e, values.valid)
 }
 
 func (e *escape) encodeAdminRequest(method, route string, fields map[string]any) escapeRequest {

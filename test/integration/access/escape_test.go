@@ -37,7 +37,10 @@ const (
 // The owner of the namespace team, and the robots and tokens that the owner creates, make all calls in random order,
 // with valid and hostile arguments. Nothing outside the namespace may change or become readable. Set SEED to try
 // another sequence. A seed doesn't fix digests and secrets, so a failure may take several runs to recur.
-func TestOwnerCannotEscape(t *testing.T) {
+func TestOwnerCannotEscape(t *testing.T) { attemptEscapes(t, (*escape).run) }
+
+// attemptEscapes runs an attempt with each seed.
+func attemptEscapes(t *testing.T, attempt func(*escape)) {
 	first, err := strconv.ParseUint(cmp.Or(os.Getenv("SEED"), "1"), 10, 63)
 	if err != nil {
 		t.Fatalf("SEED must be a number: %v", err)
@@ -49,7 +52,7 @@ func TestOwnerCannotEscape(t *testing.T) {
 	}
 
 	for seed := first; seed <= last; seed++ {
-		bubble.Run(t, fmt.Sprint("seed=", seed), func(t *testing.T) { startEscape(t, seed).run() })
+		bubble.Run(t, fmt.Sprint("seed=", seed), func(t *testing.T) { attempt(startEscape(t, seed)) })
 	}
 }
 
@@ -123,9 +126,7 @@ func (e *escape) run() {
 			}
 		}
 
-		time.Sleep(2 * time.Second) // Webhooks deliver their events.
-		e.checkOutside()
-		e.checkPermissions()
+		e.finishRound()
 	}
 
 	e.readEverything()
@@ -138,6 +139,12 @@ func (e *escape) run() {
 	if succeeded < len(e.history)/8 {
 		e.failf("the test proves too little, because most requests fail")
 	}
+}
+
+func (e *escape) finishRound() {
+	time.Sleep(2 * time.Second) // Webhooks deliver their events.
+	e.checkOutside()
+	e.checkPermissions()
 }
 
 func (e *escape) isUnexercised(call string) bool {
@@ -281,7 +288,11 @@ func (e *escape) send(caller, credentials string, r escapeRequest) escapeRespons
 
 	request, err := http.NewRequestWithContext(ctx, r.method, e.node.URL()+r.path, strings.NewReader(r.body))
 	e.Must(err)
-	request.Header.Set("Authorization", credentials)
+	if credentials == viaBrowser {
+		request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	} else {
+		request.Header.Set("Authorization", credentials)
+	}
 
 	response, err := e.http.Do(request)
 	e.Must(err)
