@@ -42,6 +42,7 @@ var operations = []operation{
 	// retention_test.go and owners_test.go
 	{"scoped-retention", 4, applyScopedRetention},
 	{"team-robots", 2, changeTeamRobots},
+	{"namespaces", 2, addAndRemoveNamespace},
 	{"overstep", 2, overstepNamespace},
 
 	// upstreams_test.go

@@ -2,8 +2,10 @@ package simulation
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"pier/api/client"
 	"pier/test/kit/harness"
@@ -21,6 +23,8 @@ const (
 type owner struct {
 	credentials string
 	robots      []teamRobot // those whose last change was acknowledged
+	// dissolved lists the other namespaces whose removal was acknowledged.
+	dissolved []string
 }
 
 // teamRobot is a robot that the owner has created, and that may pull from the namespace until it is removed.
@@ -104,6 +108,45 @@ func (s *simulation) addTeamRobot() error {
 	return nil
 }
 
+// addAndRemoveNamespace adds a namespace with a robot, and removes that namespace again.
+func addAndRemoveNamespace(s *simulation) bool {
+	name := s.newName("venture")
+	request := client.NamespaceRequest{Name: name, Owner: "group:founders", Quota: "1GiB"}
+	if call(s, s.anyNode(), client.AddNamespace, request) != nil {
+		return false
+	}
+
+	// A request that has failed may still take effect after the removal, so the namespace then stays.
+	grants := []client.Grant{{Right: "push", Pattern: name + "/**"}}
+	robot := client.RobotRequest{Name: name + "-ci", Namespace: name, Grants: grants}
+	if call(s, s.anyNode(), client.AddRobot, robot) != nil {
+		return false
+	}
+
+	// The second attempt finishes an interrupted removal.
+	for range 2 {
+		if call(s, s.anyNode(), client.RemoveNamespace, client.NameRequest{Name: name}) == nil {
+			s.owner.dissolved = append(s.owner.dissolved, name)
+			return true
+		}
+	}
+	return false
+}
+
+// checkDissolved returns an error if a node lists a robot, a grant or a policy of a removed namespace.
+func (s *simulation) checkDissolved(via *node) error {
+	accounts, accountsErr := query(via, client.ListAccess, client.None{})
+	policies, policiesErr := query(via, client.ListPolicies, client.None{})
+
+	listed := fmt.Sprint(accounts, policies)
+	for _, name := range s.owner.dissolved {
+		if strings.Contains(listed, name+"/") || strings.Contains(listed, name+"-ci") {
+			return fmt.Errorf("%s still has entries of %s", via, name)
+		}
+	}
+	return errors.Join(accountsErr, policiesErr)
+}
+
 // overstepNamespace lets the owner try what no node may allow, however outdated its state is.
 func overstepNamespace(s *simulation) bool {
 	forbidOwner(s, client.AddGrant, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"})
@@ -169,6 +212,10 @@ func attackOtherTeams(s *simulation) bool {
 // checkOwner checks that the owner can work in a healthy cluster, and that all nodes confine the owner's robots.
 func (s *simulation) checkOwner() {
 	s.require(retryTimeout, "the owner can't add a robot in a healthy cluster", s.addTeamRobot)
+
+	for _, x := range s.nodes {
+		s.require(retryTimeout, "a removed namespace isn't gone", func() error { return s.checkDissolved(x) })
+	}
 
 	for _, robot := range s.owner.robots {
 		// Refusing an unknown account takes as much CPU time as checking a password.
