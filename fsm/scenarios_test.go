@@ -419,6 +419,7 @@ func (h *fullHistory) changeRobot() {
 		one[Command](h.history, PutGrant{Grant: push}, DeleteGrant{Grant: push}),
 		PutDocument{Document: Document{Kind: KindInUse, Name: robot.Name}},
 		SetOwnerLimits{Body: []byte("{}")},
+		RecordLoginGroups{User: h.word(robot.Name, "unknown"), Groups: "dev ops"},
 	)
 }
 

@@ -8,5 +8,6 @@ import (
 
 func TestReleasedFormats(t *testing.T) {
 	golden.JSON[OwnerLimits](t, "document-limits")
+	golden.JSON[OwnerLimits](t, "document-limits.robot-lifetime")
 	golden.JSON[InUseList](t, "document-in-use")
 }

@@ -17,30 +17,30 @@ func TestEarlierSessionsLoseGroups(t *testing.T) {
 		}
 
 		old := logIn("engineering")
-		if f.State.Level() >= 3 {
+		if f.Nodes[1].State.Level() >= 3 {
 			t.Fatal("a login has used a command that version 0.2.0 doesn't know")
 		}
 		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		logIn("engineering", "design")
-		version := f.State.AccessVersion()
+		version := f.Nodes[1].State.AccessVersion()
 		logIn("design", "engineering")
-		if f.State.AccessVersion() != version {
+		if f.Nodes[1].State.AccessVersion() != version {
 			t.Error("an ordinary login has changed the state")
 		}
-		wantPush(f, old, 202)
+		wantPush(f, old, 201)
 
 		logIn()
 		wantPush(f, old, 403)
 		f.Want(f.Do("GET", "/api/v1/account", nil, old), 200, "")
-		wantPush(f, logIn("engineering"), 202)
+		wantPush(f, logIn("engineering"), 201)
 
 		// Groups that were assigned in Pier don't depend on the provider.
 		f.Propose(fsm.ChangeGroup{Group: "engineering", Members: []string{"carol"}})
-		wantPush(f, logIn(), 202)
+		wantPush(f, logIn(), 201)
 
 		f.Propose(fsm.DeletePrincipal{Name: "carol"})
-		if _, found, _ := f.State.Document(fsm.KindLoginGroups, "carol"); found {
+		if _, found, _ := f.Nodes[1].State.Document(fsm.KindLoginGroups, "carol"); found {
 			t.Error("the groups of a removed user are still stored")
 		}
 	})

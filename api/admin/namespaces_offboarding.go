@@ -47,7 +47,8 @@ func ownerships(s *access.Session, snapshot *access.Snapshot) map[ownership]bool
 	members := map[string][]string{}
 	if s.IsAdmin() {
 		for _, account := range snapshot.Stored.Principals {
-			for _, subject := range convertAll(account.Groups, auth.GroupSubject) {
+			reported := strings.Fields(snapshot.Stored.LoginGroups[account.Name])
+			for _, subject := range convertAll(slices.Concat(account.Groups, reported), auth.GroupSubject) {
 				members[subject] = append(members[subject], account.Name)
 			}
 		}

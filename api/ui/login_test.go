@@ -116,7 +116,10 @@ func TestPageLoginsAreLimited(t *testing.T) {
 // TestPageLoginAtProvider starts a login at one node and finishes it at another.
 func TestPageLoginAtProvider(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f, _ := apitest.WithOIDCUsers(t, 2, func(c *api.Config) { c.UI = true })
+		f, _ := apitest.WithOIDCUsers(t, 2, func(c *api.Config) {
+			c.UI = true
+			apitest.Audits(t, false)(c)
+		})
 		first, second := f.Nodes[0], f.Nodes[1]
 		start := "/-/login/provider?provider=corp&to=/-/trash"
 		f.See(first, "/-/login?to=/-/trash", 200, "", "Log in with corp",
@@ -151,6 +154,17 @@ func TestPageLoginAtProvider(t *testing.T) {
 		}
 		f.See(first, "/-/trash", 200, session, "jane.doe")
 		f.See(first, "/-/access", 403, session)
+
+		root := logIn(f, second, "root")
+		time.Sleep(time.Second) // The audit log is written in the background.
+		var logins []string
+		for _, line := range second.AuditLines() {
+			logins = append(logins, line.Principal+" "+line.Action)
+		}
+		if got := strings.Join(logins, ", "); got != "jane.doe GET login, root POST login" {
+			t.Errorf("the audit log has %q", got)
+		}
+		f.See(second, "/-/activity", 200, root, "logged in")
 
 		f.Seen(f.DoOn(second, "GET", back, nil, "Cookie: "+cookie), 401, `action="/-/login"`) // the code was used
 		f.Seen(f.DoOn(second, "GET", back, nil), 400, "This login attempt has expired")

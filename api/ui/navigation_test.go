@@ -49,9 +49,10 @@ func TestNavigationOffersWhatVisitorsMayUse(t *testing.T) {
 		for _, user := range []struct{ name, grant, want string }{
 			{
 				"root", "admin:**",
-				"access activity cluster find in-use inventory limits policies security signers trash upstreams webhooks",
+				"access activity cluster find in-use inventory limits namespaces policies security signers " +
+					"trash upstreams webhooks",
 			},
-			{"olga", "owner:team/**", "access activity find limits policies security signers trash webhooks"},
+			{"olga", "owner:team/**", "access activity find limits namespaces policies security signers trash webhooks"},
 			{"alice", "push:team/**", "find security trash"},
 			{"bob", "pull:team/**", "find security"},
 			{"mona", "monitor:**", "cluster"},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/client"
 	"pier/images/mirror"
 	"pier/images/propose"
 	"pier/images/transfer"

@@ -11,8 +11,10 @@ import (
 // Every kind of document in package fsm must have its format pinned by a golden file. For a new kind, call golden.JSON
 // with the name document-KIND or document-KIND.VARIANT.
 func TestEveryDocumentKindHasGoldenFile(t *testing.T) {
-	// These kinds aren't stored as JSON, so test/e2e/upgrade covers them instead.
-	notJSON := []string{"delegated", "paused", "project", "removed", "robot-namespace", "robot-use", "signer"}
+	// These kinds aren't stored as JSON, so test/e2e/upgrade or the golden files of their commands cover them instead.
+	notJSON := []string{
+		"delegated", "login-groups", "paused", "project", "removed", "robot-namespace", "robot-use", "signer",
+	}
 
 	declaration := regexp.MustCompile(`\bKind[A-Z]\w* += "([^"]+)"`)
 	root := moduleRoot(t)

@@ -253,6 +253,28 @@ func TestUsersAreBoundToTheirEntry(t *testing.T) {
 	}
 }
 
+func TestEarlierTokensLoseGroups(t *testing.T) {
+	t.Parallel()
+
+	g := startRegistry(t)
+	old, refresh := g.logIn(g.Nodes[0], "dora")
+
+	for name, logInAgain := range map[string]func(){
+		"password":      func() { g.logIn(g.Nodes[1], "dora") },
+		"refresh token": func() { g.refresh(g.Nodes[1], refresh) },
+	} {
+		g.dir.Set(g.devs, "member", "uid=dora,"+People)
+		g.refresh(g.Nodes[1], refresh)
+		g.everywhere("the token works", func(x *harness.Node) bool { return g.pull(x, "Bearer "+old) == 200 })
+
+		g.dir.Set(g.devs, "member", "uid=alice,"+People)
+		logInAgain()
+		g.everywhere("a login with a "+name+" takes the group away", func(x *harness.Node) bool {
+			return g.pull(x, "Bearer "+old) == 403
+		})
+	}
+}
+
 // A change in the directory takes effect with the next token, and a change in the cluster at once.
 func TestRemovedUsersLoseAccess(t *testing.T) {
 	t.Parallel()

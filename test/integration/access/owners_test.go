@@ -169,7 +169,8 @@ func TestOwnersTrustRulesHaveALimitedSize(t *testing.T) {
 		}
 
 		wantCall(g, 400, owner, client.AddTrustRule, rule("team-ci", 32<<10))
-		wantCall(g, 200, owner, client.AddTrustRule, rule("team-ci", 0))
+		wantCall(g, 403, owner, client.AddTrustRule, rule("team-ci", 0))
+		wantCall(g, 200, g.root, client.AddTrustRule, rule("team-ci", 0))
 		wantCall(g, 200, g.root, client.AddTrustRule, rule("global", 32<<10))
 	})
 }

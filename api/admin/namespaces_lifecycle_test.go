@@ -1,0 +1,229 @@
+package admin_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+	"pier/images/propose"
+	"pier/internal/model"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/cosign"
+)
+
+// fill gives a namespace one entry of each kind.
+func (f payAndShop) fill(namespace string) {
+	f.Helper()
+	name := strings.ReplaceAll(namespace, "/", "-") + "-ci"
+	whole := namespace + "/**"
+
+	f.allowLoopback()
+	f.addRobot(namespace, name)
+	f.Grant(name, "push:"+whole)
+	f.post(200, "root", client.AddTrustRule.Path, loopbackRule(name, name))
+
+	hook := loopbackHook(name)
+	hook.Namespace = namespace
+	f.post(200, "root", client.AddWebhook.Path, hook)
+
+	signer := client.Signer{Name: "qa", Namespace: namespace, Keys: []string{cosign.NewKey().Public()}}
+	f.post(200, "root", client.AddSigner.Path, signer)
+	policy := client.Policy{Pattern: whole, Namespace: namespace, Signers: []string{"qa"}}
+	f.post(200, "root", client.SetPolicy.Path, policy)
+}
+
+// listings returns all that the administrator can list.
+func (f payAndShop) listings() (all string) {
+	for _, path := range []string{"/access", "/access/trust", "/webhooks", "/signers", "/policies", "/namespaces"} {
+		all += string(f.Want(f.Do("GET", client.Prefix+path, nil, f.As("root")), 200, "").Content) + "\n"
+	}
+	return all
+}
+
+// interceptedLog calls a function before each command, and refuses the command if that function fails.
+type interceptedLog struct {
+	propose.Log
+	before func() error
+}
+
+func (l interceptedLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	if err := l.before(); err != nil {
+		return nil, err
+	}
+	return l.Log.Propose(ctx, cmd)
+}
+
+func TestAddNamespace(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		before := f.listings()
+		for request, status := range map[client.NamespaceRequest]int{
+			{Name: "Web", Owner: "bob"}:                   400,
+			{Name: "web"}:                                 400,
+			{Name: "web", Owner: "bob", Quota: "lots"}:    400,
+			{Name: "web", Owner: "nobody", Quota: "1GiB"}: 404,
+			{Name: "pay", Owner: "bob", Quota: "1GiB"}:    409,
+		} {
+			f.post(status, "root", client.AddNamespace.Path, request)
+		}
+		if after := f.listings(); after != before {
+			t.Errorf("refused requests have left %s", after)
+		}
+
+		request := client.NamespaceRequest{Name: "web", Owner: "bob", Quota: "1KiB"}
+		wantWarning(t, f.Admin(client.AddNamespace.Path, request), "")
+		f.addRobot("web", "web-old")
+		wantWarning(t, f.Admin(client.AddNamespace.Path, request), "pier robot rotate web-old")
+		grant := client.Grant{Subject: "alice", Right: "owner", Pattern: "web/**"}
+		wantWarning(t, f.Admin(client.AddGrant.Path, grant), "pier robot rotate web-old")
+
+		list := apitest.Decode[[]client.Namespace](f.Fixture, f.Do("GET", "/api/v1/namespaces", nil, f.As("bob")))
+		if got := fmt.Sprint(list); got != "[{shop [bob] 0 0 0} {web [alice bob] 0 1024 0}]" {
+			t.Errorf("bob's namespaces are %s", got)
+		}
+	})
+}
+
+func TestRemoveNamespace(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.Grant("bob", "owner:web-shop/**", "pull:web", "pull:**")
+		f.fill("web-shop")
+		before := f.listings()
+
+		for _, name := range []string{"web", "web/sub"} {
+			f.post(200, "root", client.AddNamespace.Path, client.NamespaceRequest{Name: name, Owner: "bob", Quota: "1GiB"})
+			f.fill(name)
+		}
+		list := fsm.Document{Kind: fsm.KindInUse, Name: "web-ci", Body: []byte(`{"owner":"web-ci"}`)}
+		f.Propose(fsm.PutDocument{Document: list})
+
+		// The first attempt fails halfway. During the second one, a new robot appears.
+		n, commands := f.Nodes[0], 0
+		n.UseLog(interceptedLog{n.Log, func() error {
+			switch commands++; commands {
+			case 6:
+				return model.ErrUnavailable
+			case 12:
+				f.Propose(fsm.AddNamespaceRobot{Namespace: "web", Robot: fsm.Principal{Name: "web-late", Robot: true}})
+			}
+			return nil
+		}})
+		for _, status := range []int{503, 200, 404} {
+			f.post(status, "root", client.RemoveNamespace.Path, client.NameRequest{Name: "web"})
+		}
+
+		if after := f.listings(); after != before {
+			t.Errorf("the registry has\n%swant\n%s", after, before)
+		}
+		if lists, err := images.InUseLists(n.State.State); err != nil || len(lists) > 0 {
+			t.Errorf("the in-use lists are %v, %v", lists, err)
+		}
+	})
+}
+
+func TestEndingOwnershipListsWhatRemains(t *testing.T) {
+	for name, change := range map[string]struct {
+		path    string
+		request any
+	}{
+		"group rm": {client.RemoveMembers.Path, client.MembersRequest{Group: "pay", Members: []string{"carol"}}},
+		"groups":   {client.ChangePrincipal.Path, client.PrincipalChange{Name: "carol", Groups: &[]string{"qa"}}},
+		"disable":  {client.ChangePrincipal.Path, client.PrincipalChange{Name: "carol", Disabled: new(true)}},
+		"rm":       {client.RemovePrincipal.Path, client.RemovalRequest{Name: "carol"}},
+		"revoke":   {client.RevokeGrant.Path, client.Grant{Subject: "group:pay", Right: "owner", Pattern: "pay/**"}},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			f := newPayAndShop(t)
+			f.fill("pay")
+			f.fill("shop")
+			f.User("carol", "owner:pay/**", "pull:shop/**")
+			f.Grant("group:pay", "owner:pay/**")
+			f.Grant("group:qa", "push:**")
+			joining := client.PrincipalChange{Name: "carol", Groups: &[]string{"pay", "qa"}}
+			wantWarning(t, f.Admin(client.ChangePrincipal.Path, joining), "")
+
+			commands := []string{"robot rotate pay-ci", "robot trust rm pay-ci", "webhook set pay-ci", "signer set pay/qa"}
+			if name != "rm" {
+				commands = append(commands, "access revoke carol owner 'pay/**'", "group rm qa carol")
+			}
+
+			response := f.Admin(change.path, change.request)
+			for _, command := range commands {
+				wantWarning(t, response, "`pier "+command+"`")
+			}
+			if got := fmt.Sprint(response.Header); strings.Contains(got, "shop") {
+				t.Errorf("the advice mentions another namespace: %s", got)
+			}
+		})
+	}
+}
+
+func TestDisablingAnOwnerFromAProviderListsWhatRemains(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.addRobot("pay", "pay-ci")
+		f.Grant("group:pay", "owner:pay/**")
+		f.Propose(fsm.PutPrincipal{Principal: fsm.Principal{Name: "carol", Provider: "corp"}})
+		f.Propose(fsm.RecordLoginGroups{User: "carol", Groups: "pay qa"})
+
+		disable := client.PrincipalChange{Name: "carol", Disabled: new(true)}
+		wantWarning(t, f.Admin(client.ChangePrincipal.Path, disable), "pier robot rotate pay-ci")
+	})
+}
+
+func TestAdviceForOwnersIsPrivateAndBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.Grant("bob", "owner:pay/**", "pull:**")
+		f.Grant("group:qa", "pull:pay/**")
+		f.Propose(fsm.ChangeGroup{Group: "qa", Members: []string{"bob"}})
+		for i := range 25 {
+			f.addRobot("pay", fmt.Sprint("pay-", i))
+		}
+
+		body, _ := json.Marshal(client.Grant{Subject: "bob", Right: "owner", Pattern: "pay/**"})
+		response := f.Do("POST", "/api/v1/access/revoke", body, f.As("alice"))
+		wantWarning(t, response, "omits 5 more")
+
+		namesBob := func(warning string) bool { return strings.Contains(warning, "bob") }
+		if warnings := response.Header.Values("Warning"); slices.ContainsFunc(warnings, namesBob) {
+			t.Errorf("an owner learns about groups or wider grants: %q", warnings)
+		}
+	})
+}
+
+func TestRobotLifetimeLimit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newPayAndShop(t)
+		f.addRobot("pay", "pay-old")
+
+		limit := client.OwnerLimitsChange{RobotLifetime: "30d"}
+		f.Want(f.Admin(client.SetOwnerLimits.Path, limit), 503, apierr.Unavailable)
+		f.Propose(fsm.Finalize{To: fsm.Level})
+		wantWarning(t, f.Admin(client.SetOwnerLimits.Path, limit), "pier robot extend pay-old --expires 30d")
+
+		f.post(400, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ci", TTL: "31d"})
+		response := f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "pay-ci", Namespace: "pay"})
+		if robot := apitest.Decode[client.RobotSecret](f.Fixture, response); time.Until(robot.Expires) < 719*time.Hour {
+			t.Errorf("by default, a robot expires at %v", robot.Expires)
+		}
+
+		for ttl, status := range map[string]int{"30d": 200, "31d": 400, "never": 400, "2100-01-01T00:00:00Z": 400} {
+			f.post(status, "alice", client.ChangePrincipal.Path, client.PrincipalChange{Name: "pay-ci", TTL: &ttl})
+		}
+		f.post(200, "alice", client.ChangePrincipal.Path, client.PrincipalChange{Name: "pay-old", Disabled: new(true)})
+
+		f.post(200, "root", client.AddRobot.Path, client.RobotRequest{Name: "global", TTL: "1y"})
+		f.post(200, "root", client.ChangePrincipal.Path, client.PrincipalChange{Name: "global", TTL: new("never")})
+	})
+}
