@@ -32,7 +32,8 @@ func newOwnerLimits(s *cli.Session) *cobra.Command {
 				change.Public = &public
 			}
 
-			onlyShows := change.Public == nil && change.RobotLifetime == "" && len(change.AllowHosts)+len(change.RemoveHosts) == 0
+			changesHosts := len(change.AllowHosts)+len(change.RemoveHosts) > 0
+			onlyShows := change.Public == nil && change.RobotLifetime == "" && !changesHosts
 			if onlyShows {
 				_, err := cli.CallAndPrint(s, client.GetOwnerLimits, client.None{}, printOwnerLimits)
 				return err
