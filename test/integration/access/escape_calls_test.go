@@ -102,7 +102,7 @@ var ownerCalls = map[string][]string{
 	"GET /access/limits":        {``},
 	"GET /access/check":         {`"subject":"$subject"`},
 	"GET /access/explain":       {`"subject":"$subject","right":"$right","repository":"$repo"`},
-	"POST /access/grant":        {anyGrant, `"subject":"$name","right":"owner","pattern":"$pattern"`, pullGrant},
+	"POST /access/grant":        {anyGrant, ownerGrant, pullGrant, exemptingGrant},
 	"POST /access/revoke":       {anyGrant, pullGrant},
 	"POST /access/robot/add":    {newRobot, newRobot + `,"grants":[{"right":"$right","pattern":"$pattern"}]`},
 	"POST /access/robot/rotate": {byName},
@@ -120,15 +120,17 @@ const changePassword = "POST /account/password"
 var publicCalls = []string{"GET /ca", "GET /login", "GET /openapi.json"}
 
 const (
-	byName       = `"name":"$name"`
-	byTag        = `"repository":"$repo","tag":"$tag"`
-	byDigest     = `"repository":"$repo","digest":"$digest"`
-	policyID     = `"pattern":"$pattern","namespace":"$namespace"`
-	anyGrant     = `"subject":"$subject","right":"$right","pattern":"$pattern"`
-	pullGrant    = `"subject":"$reader","right":"pull","pattern":"$whole"`
-	newRobot     = byName + `,"namespace":"$namespace"`
-	newWebhook   = byName + `,"namespace":"$namespace","url":"$url","registry":"registry.example"`
-	newTrustRule = `"rule":{"name":"$name","robot":"$robot","issuer":"$issuer","audience":"registry","any_job":true}`
+	byName         = `"name":"$name"`
+	byTag          = `"repository":"$repo","tag":"$tag"`
+	byDigest       = `"repository":"$repo","digest":"$digest"`
+	policyID       = `"pattern":"$pattern","namespace":"$namespace"`
+	anyGrant       = `"subject":"$subject","right":"$right","pattern":"$pattern"`
+	ownerGrant     = `"subject":"$name","right":"owner","pattern":"$pattern"`
+	exemptingGrant = `"subject":"deployer","right":"push","pattern":"team/**"`
+	pullGrant      = `"subject":"$reader","right":"pull","pattern":"$whole"`
+	newRobot       = byName + `,"namespace":"$namespace"`
+	newWebhook     = byName + `,"namespace":"$namespace","url":"$url","registry":"registry.example"`
+	newTrustRule   = `"rule":{"name":"$name","robot":"$robot","issuer":"$issuer","audience":"registry","any_job":true}`
 
 	descriptor       = `{"mediaType":"` + oci.TypeOCIManifest + `","digest":"$digest","size":$size}`
 	indexStart       = `{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json",`

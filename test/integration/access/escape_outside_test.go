@@ -13,6 +13,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -234,7 +235,7 @@ func ownerMayChange(document fsm.Document) bool {
 	case fsm.KindSigner:
 		return isInside(document.Name)
 	case fsm.KindPaused, fsm.KindRobotUse:
-		return isOwnName
+		return isOwnName || document.Name == "deployer" // The checks themselves log in as that robot.
 	case fsm.KindRemoved:
 		return slices.Contains(accountNames.valid, document.Name)
 	case fsm.KindInUse:
@@ -296,12 +297,20 @@ func (e *escape) addSafeguards() {
 
 	for _, policy := range []client.Policy{
 		{Pattern: "**", Undo: "30d"},
-		{Pattern: "team/**", Immutable: []string{"v*"}},
+		{Pattern: "team/app", Immutable: []string{"v*"}},
+		{Pattern: production + "**", Immutable: []string{"v*"}},
 		{Pattern: "canary/signed", Signers: []string{"release"}},
 		{Pattern: production + "**", Undo: "60d", Quota: productionQuota},
 		{Pattern: production + "**", Signers: []string{"release"}, SignedTags: []string{"stable"}},
 	} {
 		operate(e, client.SetPolicy, policy)
+	}
+
+	e.deployer = e.robot("deployer", "pull:**")
+	for _, repo := range []string{"team/app", production + "app"} {
+		release := e.pushNew(repo, "v1")
+		e.images[release.Digest] = release
+		e.releases[oci.Repo(repo)] = release.Digest
 	}
 }
 
@@ -309,12 +318,19 @@ func (e *escape) addSafeguards() {
 func (e *escape) checkSafeguards() {
 	state := e.node.State()
 
+	unsigned := "/v2/" + production + "app/manifests/v1"
+	if _, _, err := e.node.As(e.deployer.basic()).Want(403, "GET", unsigned, nil, model.HeaderScan, "true"); err != nil {
+		e.failf("the signature rule no longer holds: %v", err)
+	}
+
 	for _, name := range insideRepos {
 		repo := oci.Repo(name)
 		applied, rules, err := state.PoliciesOf(repo)
 		e.Must(err)
 
-		holds := rules.Undo >= 30*24 && rules.IsImmutable("v1")
+		// The other repositories have no immutable tags, so that the owner can delete and rename them.
+		hasReleases := name == "team/app" || strings.HasPrefix(name, production)
+		holds := rules.Undo >= 30*24 && (rules.IsImmutable("v1") || !hasReleases)
 		if strings.HasPrefix(name, production) {
 			hasQuota := slices.ContainsFunc(applied, func(p fsm.PolicyUse) bool { return p.Quota == productionQuota })
 			isSigned := slices.Contains(rules.Signers, "release") && slices.Contains(rules.SignedTags, "stable")
@@ -324,10 +340,9 @@ func (e *escape) checkSafeguards() {
 			e.failf("the rules of %s have been loosened to %+v", repo, rules)
 		}
 
-		// Like any admin, an owner may delete an immutable tag, but no single request may move it.
 		release, _ := state.ResolveTag(repo, "v1")
-		if before := e.releases[repo]; before != "" && release != "" && release != before {
-			e.failf("the immutable tag %s:v1 has moved", repo)
+		if before := e.releases[repo]; hasReleases && before != "" && release != before {
+			e.failf("the immutable tag %s:v1 was moved or removed", repo)
 		}
 		e.releases[repo] = release
 

@@ -66,6 +66,7 @@ type escape struct {
 	owner     *testUser
 	helpers   map[string]*testUser // the owner's robots and latest personal token, by user name
 	bystander *testUser            // a user to whom the owner grants permissions
+	deployer  *testUser            // a robot of the administrators that must get no unsigned image
 	neighbor  *testUser            // an administrator who works only outside the namespace
 
 	arguments map[string]argument
