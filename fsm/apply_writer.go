@@ -45,7 +45,7 @@ func (w *writer) put(bucket, k, v []byte) {
 // putNumber stores a number in bucketMeta.
 func (w *writer) putNumber(k []byte, n uint64) { w.put(bucketMeta, k, number(n)) }
 
-// putLarge stores a value that may be large. The key must not exist yet.
+// putLarge stores a value that may be large. A small one must not replace a large one.
 func (w *writer) putLarge(bucket, k, v []byte) {
 	w.writes += 1 + len(v)/pageSize
 	w.noteWrite(bucket, k, v)
@@ -65,7 +65,7 @@ func (w *writer) putRecord(bucket, k []byte, v any) {
 	w.put(bucket, k, data)
 }
 
-// putLargeRecord stores a record that may be large. The key must not exist yet.
+// putLargeRecord stores a record that may be large. A small one must not replace a large one.
 func (w *writer) putLargeRecord(bucket, k []byte, v any) {
 	data, err := encode(v)
 	w.noteError(err)

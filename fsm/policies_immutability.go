@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/opencontainers/go-digest"
 	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
 
@@ -77,7 +76,7 @@ const (
 
 // Restricted applies a deletion, purge or rename for someone who isn't an administrator, and returns its result. In
 // addition to that command's errors, it is refused with:
-//   - ErrDeletesImmutable if it would remove a tag that matches Immutable, even if the command is forced
+//   - ErrDeletesImmutable if it would remove a tag that matches Immutable, or part of its image, even with force
 //   - ErrTooManyTags if it would keep the state machine busy for too long
 type Restricted struct {
 	Immutable []string
@@ -127,10 +126,8 @@ func (s *State) CheckRestricted(cmd Restricted) error { return s.applier.view(cm
 
 func (cmd Restricted) check(tx *bolt.Tx) error {
 	repo := findRepo(tx, RemovesTagsFrom(cmd.Command))
-	tagsOf := func(location repoID, d digest.Digest) []oci.Tag {
-		return keysBelow[oci.Tag](tx, bucketTagged, location.key(string(hashOf(d))), maxRestrictedTags+1)
-	}
 
+	var manifest hash
 	var removed []oci.Tag
 	switch c := cmd.Command.(type) {
 	case DeleteTags:
@@ -138,10 +135,12 @@ func (cmd Restricted) check(tx *bolt.Tx) error {
 			removed = append(removed, tag.Tag)
 		}
 	case DeleteManifest:
-		removed = tagsOf(repo, c.Digest)
+		manifest = hashOf(c.Digest)
+		removed = firstTags(tx, repo, manifest)
 	case Purge:
-		removed = tagsOf(repo, c.Digest)
-		if isCostlyToPurge(tx, repo, hashOf(c.Digest), slices.Concat(removed, tagsOf(repo.trash(), c.Digest))) {
+		manifest = hashOf(c.Digest)
+		removed = firstTags(tx, repo, manifest)
+		if isCostlyToPurge(tx, repo, manifest, slices.Concat(removed, firstTags(tx, repo.trash(), manifest))) {
 			return ErrTooManyTags
 		}
 	case DeleteRepository, RenameRepository:
@@ -155,10 +154,35 @@ func (cmd Restricted) check(tx *bolt.Tx) error {
 	if len(removed) > maxRestrictedTags {
 		return ErrTooManyTags
 	}
-	if slices.ContainsFunc(removed, Policy{Immutable: cmd.Immutable}.IsImmutable) {
+	if slices.ContainsFunc(removed, cmd.protects) || cmd.protectsReferrer(tx, repo, manifest) {
 		return ErrDeletesImmutable
 	}
 	return nil
+}
+
+func (cmd Restricted) protects(tag oci.Tag) bool {
+	return Policy{Immutable: cmd.Immutable}.IsImmutable(tag)
+}
+
+// protectsReferrer reports whether a referrer may be part of an image with an immutable tag. Unlike other manifests, a
+// referrer could be deleted from under an index. The answer is yes if it would take a long search to be sure.
+func (cmd Restricted) protectsReferrer(tx *bolt.Tx, repo repoID, h hash) bool {
+	manifest, _, _ := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+	if len(cmd.Immutable) == 0 || manifest.Subject == "" {
+		return false
+	}
+
+	indexes := referencingManifests(tx, repo, h)
+	return len(indexes) == maxParents || slices.ContainsFunc(indexes, func(index hash) bool {
+		tags := firstTags(tx, repo, index)
+		isNested := len(referencingManifests(tx, repo, index)) > 0
+		return isNested || len(tags) > maxRestrictedTags || slices.ContainsFunc(tags, cmd.protects)
+	})
+}
+
+// firstTags returns a manifest's tags, but at most one more than maxRestrictedTags.
+func firstTags(tx *bolt.Tx, repo repoID, h hash) []oci.Tag {
+	return keysBelow[oci.Tag](tx, bucketTagged, repo.key(string(h)), maxRestrictedTags+1)
 }
 
 // isCostlyToPurge reports whether a manifest with the given tags exceeds the limits for a Restricted command.

@@ -242,3 +242,21 @@ func TestLargeDocumentsAreDecodedOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestRestrictedKeepsReferrerThatIsPartOfImmutableImage(t *testing.T) {
+	s := openAtCurrentLevel(t)
+	platform := push(t, s, "app", []int{1}, digest.FromString("made up"))
+
+	info, _ := s.StatManifest("app", platform)
+	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
+		oci.TypeOCIManifest, platform, info.Size)
+	must(t, s, PutManifest{
+		Repo: "app", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: []oci.Tag{"v1"},
+	})
+
+	remove := DeleteManifest{Repo: "app", Digest: platform}
+	for _, cmd := range []Command{remove, Purge{Repo: "app", Digest: platform}} {
+		wantRefusal(t, s, Restricted{Immutable: []string{"v*"}, Command: cmd}, ErrDeletesImmutable)
+	}
+	must(t, s, Restricted{Immutable: []string{"release-*"}, Command: remove})
+}

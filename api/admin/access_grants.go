@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"pier/api/access"
+	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -180,7 +181,20 @@ func revokeGrant(ctx context.Context, s *access.Session, in client.Grant) (clien
 		return client.None{}, err
 	}
 
-	_, err := s.Propose(ctx, fsm.DeleteGrant{Grant: storedGrant(in)})
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
+	if err != nil {
+		return client.None{}, err
+	}
+
+	// These grants define the team that limits apply to, and the people whom an administrator can remove from it.
+	grant := storedGrant(in)
+	isAssigned := slices.Contains(snapshot.Stored.Grants, grant) && !snapshot.Stored.IsDelegated(grant)
+	if isAssigned && grant.Right == auth.Owner.String() && s.IsTenant() {
+		return client.None{}, apierr.New(403, apierr.Denied,
+			"an administrator has made %s an owner; ask an administrator to revoke that", grant.Subject)
+	}
+
+	_, err = s.Propose(ctx, fsm.DeleteGrant{Grant: grant})
 	return client.None{}, err
 }
 

@@ -95,7 +95,10 @@ func New(
 	pulls := Pulls{leases: all.Leases}
 	signers := signers{state: state, images: all}
 	inUse := inUse{accessGuard: accessGuard{state: state, access: control}, mirror: m, images: all}
-	hooks := webhooks{node: node, all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL}
+	hooks := webhooks{
+		node: node, all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL,
+		tests: &limits.Pool{Size: maxCalls, Share: 1},
+	}
 	upstreams := upstreams{mirror: m, registry: o.URL, rules: rulePatterns{state: state, mirror: m, webhooks: o.Webhooks}}
 
 	a := &Admin{

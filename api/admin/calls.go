@@ -102,42 +102,29 @@ func receive[In, Out any](
 		return zero, err
 	}
 
-	decodeRequest := func() (In, error) {
-		var in In
-		if err := decode(data, &in); err != nil {
-			return in, err
-		}
-		if call.Repo != nil && call.Repo(in) != string(repo) {
-			return in, apierr.New(400, apierr.Invalid, "the query and the body name different repositories")
-		}
-		return in, nil
+	// The slot comes first, because decoding can take ten times the request's size in memory.
+	slot, err := a.takeSlot(r.Context(), s, call.Right)
+	if err != nil {
+		return zero, err
 	}
-	return perform(r.Context(), a, s, call, handle, decodeRequest)
+	defer slot.ReleaseAndRest()
+
+	var in In
+	if err := decode(data, &in); err != nil {
+		return zero, err
+	}
+	if call.Repo != nil && call.Repo(in) != string(repo) {
+		return zero, apierr.New(400, apierr.Invalid, "the query and the body name different repositories")
+	}
+	return perform(r.Context(), a, s, call, handle, in)
 }
 
 // perform runs an authorized call. It records the call's target for the audit log, waits until the local state is
 // fresh enough, and invokes handle.
-//
-// Calls that ordinary users can make first wait for a slot, so that one client can't delay all the others. The request
-// is decoded only after that wait, because decoding can take ten times the request's size in memory.
 func perform[In, Out any](
-	ctx context.Context, a *Admin, s *access.Session, call client.Call[In, Out], handle handler[In, Out],
-	decodeRequest func() (In, error),
+	ctx context.Context, a *Admin, s *access.Session, call client.Call[In, Out], handle handler[In, Out], in In,
 ) (Out, error) {
 	var zero Out
-
-	if needsSlot(call.Right) {
-		slot, err := a.takeSlot(ctx, s)
-		if err != nil {
-			return zero, err
-		}
-		defer slot.ReleaseAndRest()
-	}
-
-	in, err := decodeRequest()
-	if err != nil {
-		return zero, err
-	}
 
 	if call.Target != nil {
 		if err := setAuditTarget(s, call.Target(in)); err != nil {
@@ -170,11 +157,11 @@ func perform[In, Out any](
 }
 
 // takeSlot waits until the caller's team may run another call. Administrators never wait, and get a nil permit.
-func (a *Admin) takeSlot(ctx context.Context, s *access.Session) (*limits.Permit, error) {
-	if s.IsAdmin() {
+func (a *Admin) takeSlot(ctx context.Context, s *access.Session, right client.Right) (*limits.Permit, error) {
+	if !needsSlot(right) || s.IsAdmin() {
 		return nil, nil
 	}
-	return a.slots.Acquire(ctx, s.Request.Source, 1, nil)
+	return s.Who().AwaitSlot(ctx, &a.slots)
 }
 
 // needsSlot reports whether calls that require the given permission count toward maxCalls.
@@ -228,9 +215,18 @@ func CallFromPage[In, Out any](
 		}
 	}
 
+	// A page already holds a slot for rendering, which other visitors would miss while it waited for a second one.
+	if r.Method == http.MethodPost {
+		slot, err := a.takeSlot(r.Context(), s, call.Right)
+		if err != nil {
+			return zero, err
+		}
+		defer slot.ReleaseAndRest()
+	}
+
 	i := slices.IndexFunc(a.routes, func(route route) bool { return !route.peer && route.path == call.Path })
 	handle := a.routes[i].handle.(handler[In, Out])
-	return perform(r.Context(), a, s, call, handle, func() (In, error) { return in, nil })
+	return perform(r.Context(), a, s, call, handle, in)
 }
 
 // createsCredential reports whether a request creates, extends or reassigns a way to log in that can outlive a browser

@@ -45,7 +45,7 @@ type events struct {
 }
 
 // slotFunc is the type of Admin.takeSlot.
-type slotFunc func(context.Context, *access.Session) (*limits.Permit, error)
+type slotFunc func(context.Context, *access.Session, client.Right) (*limits.Permit, error)
 
 func newEvents(state *fsm.State, m *mirror.Mirror, takeSlot slotFunc) events {
 	streams := &limits.Pool{Size: maxStreams, Queue: maxStreams, Wait: time.Second}
@@ -325,7 +325,7 @@ func (r *eventReader) send(ctx context.Context, w *request.Info, takeSlot slotFu
 			return err
 		}
 
-		slot, err := takeSlot(ctx, r.caller)
+		slot, err := takeSlot(ctx, r.caller, client.LoggedIn)
 		if err != nil {
 			return err
 		}

@@ -3,9 +3,12 @@ package admin_test
 import (
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"pier/api"
 	"pier/api/apierr"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -55,5 +58,37 @@ func TestManyAdminCallsDelayNoOthers(t *testing.T) {
 		}
 		f.Want(set("192.0.2.1", 101), 413, apierr.TagInvalid)
 		f.FillQueue(100, 2, func(from string, _ int) { f.Want(set(from, 1), 200, "") })
+	})
+}
+
+func TestWaitingCallsMakeRoomForOtherRequests(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, func(c *api.Config) {
+			apitest.TrustProxies(c)
+			c.MaxInFlight = 40
+		})
+		d, _ := f.PushImage(f.Nodes[0], "a", "t", "")
+		log := f.Nodes[0].BlockLog()
+
+		var calls sync.WaitGroup
+		var dropped atomic.Int64
+		body := fmt.Appendf(nil, `{"repository":"a","digest":"%s","tags":["u"]}`, d)
+		for i := range 40 {
+			calls.Go(func() {
+				from := fmt.Sprint("X-Forwarded-For: 192.0.2.", i%2)
+				if f.Do("POST", "/api/v1/tag/set?repository=a", body, from).StatusCode == 429 {
+					dropped.Add(1)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+
+		f.Want(f.Do("GET", "/v2/a/manifests/t", nil, "X-Forwarded-For: 192.0.2.9"), 200, "")
+		close(log.Open)
+		calls.Wait()
+
+		if dropped.Load() != 1 {
+			t.Errorf("%d waiting calls have made room, want 1", dropped.Load())
+		}
 	})
 }

@@ -149,12 +149,14 @@ func TestEndingOwnershipListsWhatRemains(t *testing.T) {
 			f.User("carol", "owner:pay/**", "pull:shop/**")
 			f.Grant("group:pay", "owner:pay/**")
 			f.Grant("group:qa", "push:**")
+			f.Grant("authenticated", "push:pay/**")
 			joining := client.PrincipalChange{Name: "carol", Groups: &[]string{"pay", "qa"}}
 			wantWarning(t, f.Admin(client.ChangePrincipal.Path, joining), "")
 
 			commands := []string{"robot rotate pay-ci", "robot trust rm pay-ci", "webhook set pay-ci", "signer set pay/qa"}
 			if name != "rm" {
 				commands = append(commands, "access revoke carol owner 'pay/**'", "group rm qa carol")
+				commands = append(commands, "access revoke authenticated push 'pay/**'")
 			}
 
 			response := f.Admin(change.path, change.request)
@@ -184,7 +186,7 @@ func TestDisablingAnOwnerFromAProviderListsWhatRemains(t *testing.T) {
 func TestAdviceForOwnersIsPrivateAndBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
-		f.Grant("bob", "owner:pay/**", "pull:**")
+		f.Grant("bob", "pull:**")
 		f.Grant("group:qa", "pull:pay/**")
 		f.Propose(fsm.ChangeGroup{Group: "qa", Members: []string{"bob"}})
 		for i := range 25 {
@@ -192,6 +194,7 @@ func TestAdviceForOwnersIsPrivateAndBounded(t *testing.T) {
 		}
 
 		body, _ := json.Marshal(client.Grant{Subject: "bob", Right: "owner", Pattern: "pay/**"})
+		f.Want(f.Do("POST", "/api/v1/access/grant", body, f.As("alice")), 200, "")
 		response := f.Do("POST", "/api/v1/access/revoke", body, f.As("alice"))
 		wantWarning(t, response, "omits 5 more")
 

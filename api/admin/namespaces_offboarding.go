@@ -91,12 +91,15 @@ func (g accessGuard) adviseOnFormerOwners(s *access.Session, before, after *acce
 // learn about the grants of that person's groups.
 func remainingGrants(s *access.Session, snapshot *access.Snapshot, former ownership) []string {
 	account, _ := snapshot.Permissions.Find(former.holder)
+	reported := strings.Fields(snapshot.Stored.LoginGroups[former.holder])
 
 	var steps []string
 	for _, grant := range snapshot.Stored.Grants {
+		letsAllChange := grant.Subject == auth.Authenticated && grant.Right != auth.Pull.String()
+
 		var command string
 		switch group, isGroup := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); {
-		case grant.Subject == former.holder:
+		case grant.Subject == former.holder, letsAllChange, isGroup && slices.Contains(reported, group) && s.IsAdmin():
 			command = "pier access revoke " + grantArguments(grant)
 		case isGroup && slices.Contains(account.Groups, group) && s.IsAdmin():
 			command = "pier group rm " + group + " " + former.holder

@@ -21,8 +21,8 @@ type Permissions struct {
 	assigned map[string]*patterns
 	// namespaces has each namespace that has an owner. The value is true if an administrator has named an owner.
 	namespaces map[pattern.Namespace]bool
-	// memberships maps each subject that an administrator has made an owner to one of those namespaces.
-	memberships map[string]pattern.Namespace
+	// memberships maps each subject that an administrator has made an owner to those namespaces.
+	memberships map[string][]pattern.Namespace
 	// owned holds the namespaces on which each subject has the Owner permission.
 	owned     map[string][]pattern.Namespace
 	providers map[string]Provider
@@ -45,7 +45,7 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 		grants:      make(map[string]*patterns),
 		assigned:    make(map[string]*patterns),
 		namespaces:  make(map[pattern.Namespace]bool),
-		memberships: make(map[string]pattern.Namespace),
+		memberships: make(map[string][]pattern.Namespace),
 		owned:       make(map[string][]pattern.Namespace),
 		providers:   make(map[string]Provider, len(providers)),
 	}
@@ -98,7 +98,7 @@ func (p *Permissions) addGrant(grant Grant) {
 	p.owned[grant.Subject] = append(p.owned[grant.Subject], namespace)
 	p.namespaces[namespace] = p.namespaces[namespace] || !grant.Delegated
 	if !grant.Delegated {
-		p.memberships[grant.Subject] = namespace
+		p.memberships[grant.Subject] = append(p.memberships[grant.Subject], namespace)
 	}
 }
 

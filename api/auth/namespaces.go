@@ -70,17 +70,26 @@ func (p *Permissions) TeamOf(namespace pattern.Namespace) pattern.Namespace {
 
 // AllowanceOf returns the name under which a user's or robot's requests share a node's resources. A team's robots and
 // the owners whom an administrator has named share one allowance. Everyone else has their own, so that an owner can't
-// slow someone down by making them a fellow owner.
+// slow someone down by making them a fellow owner. So do the owners of several teams.
 func (p *Permissions) AllowanceOf(caller Caller) string {
-	namespace := cmp.Or(p.principals[caller.Name].Namespace, p.memberships[caller.Name])
-	for _, group := range caller.Groups {
-		namespace = cmp.Or(namespace, p.memberships[GroupSubject(group)])
+	if home := p.principals[caller.Name].Namespace; home != "" {
+		return string(p.TeamOf(home).Pattern())
 	}
 
-	if namespace == "" || p.IsAdmin(caller.Unlimited()) {
+	var team pattern.Namespace
+	for _, subject := range caller.Subjects() {
+		for _, namespace := range p.memberships[subject] {
+			team = cmp.Or(team, p.TeamOf(namespace))
+			if !team.Includes(namespace) {
+				return caller.Name
+			}
+		}
+	}
+
+	if team == "" || p.IsAdmin(caller.Unlimited()) {
 		return caller.Name
 	}
-	return string(p.TeamOf(namespace).Pattern())
+	return string(team.Pattern())
 }
 
 // IsAssigned reports whether a grant from an administrator gives the caller a permission on a repository. It ignores

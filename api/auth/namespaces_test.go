@@ -77,3 +77,15 @@ func TestOwnersGroupsDontDisplaceOthers(t *testing.T) {
 		t.Errorf("the token has the groups %v", kept)
 	}
 }
+
+func TestWhoSharesATeamsAllowance(t *testing.T) {
+	perms := NewPermissions(true, nil, []Grant{
+		allow("group:pay", Owner, "pay/**"), allow("bob", Owner, "pay/eu/**"), allow("group:shop", Owner, "shop/**"),
+	})
+
+	for want, groups := range map[string][]string{"pay/**": {"pay"}, "bob": {"shop"}} {
+		if got := perms.AllowanceOf(Caller{Name: "bob", Kind: KindUser, Groups: groups}); got != want {
+			t.Errorf("with the groups %v, the allowance is %q, want %q", groups, got, want)
+		}
+	}
+}

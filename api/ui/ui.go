@@ -207,7 +207,7 @@ func (p *UI) page(required permission, show pageFunc) http.Handler {
 // render builds and renders a page while holding a render slot. The caller sends the page afterwards, so that a slow
 // client can't tie up a slot.
 func (p *UI) render(w http.ResponseWriter, r *http.Request, s *access.Session, show pageFunc) (html.Page, error) {
-	slot, err := p.renderSlots.Acquire(r.Context(), request.Of(w).Source, 1, nil)
+	slot, err := s.Who().AwaitSlot(r.Context(), &p.renderSlots)
 	if err != nil {
 		return html.Page{}, err
 	}

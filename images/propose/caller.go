@@ -2,6 +2,7 @@ package propose
 
 import (
 	"context"
+	"errors"
 
 	"pier/fsm"
 	"pier/internal/limits"
@@ -41,6 +42,22 @@ func (c Caller) Scans(repo oci.Repo) bool {
 // IsScanner reports whether the caller may attach the results of scans to a repository, but push nothing else.
 func (c Caller) IsScanner(repo oci.Repo) bool {
 	return !c.Permissions.MayPush(repo) && c.Permissions.MayScan(repo)
+}
+
+// AwaitSlot acquires one unit of a pool for a caller that has a Request, and returns the errors of limits.Pool.Acquire.
+// The request yields while it waits, so that a few clients' queues can't use up the node's limit on requests.
+func (c Caller) AwaitSlot(ctx context.Context, slots *limits.Pool) (*limits.Permit, error) {
+	waiting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	stop := c.Request.Yield(func() { cancel(limits.ErrFlood) })
+	defer stop()
+
+	slot, err := slots.Acquire(waiting, c.Source, 1, nil)
+	if errors.Is(err, context.Canceled) {
+		return nil, context.Cause(waiting)
+	}
+	return slot, err
 }
 
 // EndTurn releases the permit of a costly change. A tenant then rests, so that it can't keep the state machine busy.

@@ -116,7 +116,7 @@ func (g *GuardedLog) proposeChecked(
 	ctx = context.WithoutCancel(ctx) // The audit log needs the result even if the client disconnects.
 
 	if caller.Request != nil && isCostly(cmd) {
-		turn, err := g.turns.Acquire(ctx, caller.Source, 1, nil)
+		turn, err := caller.AwaitSlot(ctx, &g.turns)
 		if err != nil {
 			return nil, err
 		}

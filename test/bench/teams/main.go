@@ -23,6 +23,7 @@ import (
 
 	"pier/api/auth"
 	"pier/api/client"
+	"pier/internal/wait"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
 	"pier/test/kit/process"
@@ -77,7 +78,7 @@ func newBench(cluster *process.Cluster, duration time.Duration) *bench {
 		HTTP:        &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}, Timeout: time.Minute},
 		Credentials: ociclient.Basic("root", password),
 	}}}
-	time.Sleep(time.Second) // The other nodes learn of the user.
+	_ = wait.Sleep(context.Background(), time.Second) // The other nodes learn of the user.
 
 	for _, namespace := range []string{"a", "a/a", "a/a/a", "quiet"} {
 		must(post(b.admin, client.AddGrant, client.Grant{Subject: "group:leads", Right: "owner", Pattern: namespace + "/**"}))
@@ -185,7 +186,7 @@ func (b *bench) measure(l load) []time.Duration {
 
 	for n := range int(b.duration / interval) {
 		due := end.Add(time.Duration(n)*interval - b.duration)
-		time.Sleep(time.Until(due))
+		_ = wait.Sleep(context.Background(), time.Until(due))
 
 		all.Go(func() error {
 			began := time.Now()

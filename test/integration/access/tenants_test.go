@@ -53,6 +53,8 @@ func TestOwnersCannotStoreCostlyEntries(t *testing.T) {
 			wantCall(g, status, owner, client.AddRobot, robotWith("team-new", text))
 		}
 		wantCall(g, 403, owner, client.AddGrant, grant(owner.name, "pull:team/app"))
+		wantCall(g, 200, g.root, client.AddGrant, grant("group:leads", "owner:team/**"))
+		wantCall(g, 403, owner, client.RevokeGrant, grant("group:leads", "owner:team/**"))
 		wantCall(g, 400, g.root, client.AddGrant, grant("group:qa", "owner:team/a/b/c/**"))
 		wantCall(g, 400, g.root, client.AddRobot, robotWith("deep", "owner:team/a/b/c/**"))
 
@@ -225,11 +227,12 @@ func TestTeamSharesOneAllowanceOfCalls(t *testing.T) {
 
 		// If these had to wait for a test to time out, further tests would begin.
 		wantCall(g, 200, neighbor, client.ListAccess, client.None{})
+		wantCall(g, 200, owner, client.ListAccess, client.None{})
 		wantCall(g, 200, g.root, client.ChangePrincipal, client.PrincipalChange{Name: "team-1", Disabled: new(true)})
 		time.Sleep(time.Second)
 
-		if got := hanging.Load(); got != 4 {
-			t.Errorf("the team has begun %d calls, want 4", got)
+		if got := hanging.Load(); got != 1 {
+			t.Errorf("the team has begun %d tests, want 1", got)
 		}
 
 		close(release)

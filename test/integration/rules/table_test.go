@@ -95,7 +95,7 @@ var table = []row{
 			{fromTrash, trashedAndReplaced, immutable, setTag, "makes this tag immutable"},
 			{push, tagTaken, ownersImmutable, pushImage, "403 .*makes this tag immutable"},
 			{fromTrash, asOwner(pushedAndDeleted), immutable, restoreOut, "would loosen the immutable rule"},
-			{rename, asOwner(pushed), immutable, renameOut, "would loosen the immutable rule"},
+			{rename, asOwner(pushed), immutable, renameOut, "ask an administrator"},
 			{rename, pushed, immutable, renameOut, "would remove an immutable tag"},
 			{webUI, replaced, immutable, setTagByForm, "403 .*makes this tag immutable"},
 			{webUI, pushed, immutable, deleteTagByForm, "403 .*would remove an immutable tag"},
