@@ -188,9 +188,11 @@ func firstTags(tx *bolt.Tx, repo repoID, h hash) []oci.Tag {
 // isCostlyToPurge reports whether a manifest with the given tags exceeds the limits for a Restricted command.
 func isCostlyToPurge(tx *bolt.Tx, repo repoID, h hash, tags []oci.Tag) bool {
 	// The purge itself reports a damaged record.
-	manifest, _, _ := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
-	if len(manifest.Needs) > maxRestrictedParts {
-		return true
+	for _, location := range []repoID{repo, repo.trash()} {
+		manifest, _, _ := read[manifestRecord](tx, bucketManifests, location.key(string(h)))
+		if len(manifest.Needs) > maxRestrictedParts {
+			return true
+		}
 	}
 
 	budget := maxRestrictedMoves

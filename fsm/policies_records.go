@@ -107,6 +107,14 @@ func policiesOf(tx *bolt.Tx, name oci.Repo) ([]PolicyUse, error) {
 		return nil, nil
 	}
 
+	// A name can have over a hundred segments, so cut it off where no policy goes any deeper.
+	for i := range len(name) {
+		if name[i] == '/' && !hasPrefix(tx, bucketPolicies, []byte(name[:i+1])) {
+			name = name[:i] + "/**"
+			break
+		}
+	}
+
 	var policies []PolicyUse
 	var err error
 

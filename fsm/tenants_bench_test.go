@@ -103,6 +103,14 @@ func (c costlyTeam) useManyLayers() {
 	large := image(c.repo, layers, "", longTags(maxRestrictedTags)...)
 	c.measure("push-layers", large)
 	c.measure("delete-layers", Restricted{Command: DeleteManifest{Repo: c.repo, Digest: large.Digest}})
+	wantRefusal(c, c.s, Restricted{Command: Purge{Repo: c.repo, Digest: large.Digest}}, ErrTooManyTags)
+	must(c, c.s, Purge{Repo: c.repo, Digest: large.Digest})
+
+	for _, layer := range layers[:maxRestrictedParts] {
+		must(c, c.s, LinkBlob{Repo: c.repo, Digest: layer, Size: 1})
+	}
+	large = image(c.repo, layers[:maxRestrictedParts], "")
+	must(c, c.s, large)
 	c.measure("purge-layers", Restricted{Command: Purge{Repo: c.repo, Digest: large.Digest}})
 
 	list := Document{Kind: KindInUse, Name: "a", Body: make([]byte, MaxLargeDocument)}

@@ -19,7 +19,7 @@ func openAtCurrentLevel(t testing.TB) *Machine {
 	return s
 }
 
-func wantRefusal(t *testing.T, s *Machine, cmd Command, want error) {
+func wantRefusal(t testing.TB, s *Machine, cmd Command, want error) {
 	t.Helper()
 
 	if _, err := do(t, s, cmd); !errors.Is(err, want) {

@@ -3,6 +3,7 @@ package images
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -79,12 +80,21 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 	return PolicyPlan{PolicyResult: change, Command: edit}, nil
 }
 
+// MaxTeamPatterns is the number of tag patterns in a namespace's policy. Each push decodes them several times.
+const MaxTeamPatterns = 25
+
 // CheckPolicyCost returns an error if a namespace's policy would slow down the state machine, which all teams share.
 func CheckPolicyCost(policy fsm.Policy) error {
 	if policy.Namespace == "" {
 		return nil
 	}
-	return cmp.Or(pattern.Pattern(policy.Pattern).CheckShallow(), pattern.CheckCost(policy.TagPatterns()...))
+
+	patterns := policy.TagPatterns()
+	if len(patterns) > MaxTeamPatterns {
+		return fmt.Errorf("the policy has %d tag patterns, and the limit is %d; use * to combine some",
+			len(patterns), MaxTeamPatterns)
+	}
+	return cmp.Or(pattern.Pattern(policy.Pattern).CheckShallow(), pattern.CheckCost(patterns...))
 }
 
 // checkPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.

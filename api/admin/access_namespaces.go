@@ -129,6 +129,13 @@ func checkSharedWildcards(snapshot *access.Snapshot, grant fsm.Grant) error {
 		return nil
 	}
 
+	// The text between two wildcards has to be searched for in each name of another team's listing.
+	for segment := range strings.SplitSeq(grant.Pattern, "/") {
+		if pattern.Pattern(segment).Wildcards() > 1 {
+			return invalid(errors.New("use * only once in each segment, unless the grant is for one of the team's robots"))
+		}
+	}
+
 	team := snapshot.Permissions.TeamOf(pattern.Namespace(grant.Pattern))
 	for _, other := range snapshot.Stored.Grants {
 		if other != grant && team.Contains(other.Pattern) && snapshot.Stored.IsDelegated(other) {

@@ -139,8 +139,8 @@ func (b *bench) addPolicies() {
 	count := 0
 	for layer := range 3 {
 		patterns := []string{slowPattern[:len(slowPattern)-1] + "xyz"[layer:layer+1]}
-		for i := range 99 {
-			patterns = append(patterns, fmt.Sprintf("z%d%018d", layer, i))
+		for i := range images.MaxTeamPatterns - 1 {
+			patterns = append(patterns, fmt.Sprintf("z%d%080d", layer, i))
 		}
 
 		for depth := layer; depth < 7; depth++ {
@@ -166,8 +166,8 @@ func (b *bench) addAccessRules() {
 
 	for n := range auth.MaxNamespaceGrants - len(b.busy) - clients {
 		text := fmt.Sprintf("a/%0200d/a/a/a/a/a/**", n)
-		if n < auth.MaxSharedWildcards/2 {
-			text = fmt.Sprintf("a/%s*%sz*", strings.Repeat("0", n), strings.Repeat("0", 100))
+		if n < auth.MaxSharedWildcards {
+			text = fmt.Sprintf("a/%s*%sz", strings.Repeat("0", n), strings.Repeat("0", 100))
 		}
 		must(post(owner, client.AddGrant, client.Grant{Subject: "authenticated", Right: "pull", Pattern: text}))
 	}

@@ -58,7 +58,10 @@ func TestOwnersCannotStoreCostlyEntries(t *testing.T) {
 		wantCall(g, 400, g.root, client.AddGrant, grant("group:qa", "owner:team/a/b/c/**"))
 		wantCall(g, 400, g.root, client.AddRobot, robotWith("deep", "owner:team/a/b/c/**"))
 
-		wantCall(g, 200, owner, client.AddGrant, grant("group:qa", "pull:team/"+strings.Repeat("a*", 20)))
+		wantCall(g, 400, owner, client.AddGrant, grant("group:qa", "pull:team/*a*"))
+		for i := range 10 {
+			wantCall(g, 200, owner, client.AddGrant, grant("group:qa", fmt.Sprint("pull:team/*/*", i)))
+		}
 		wantCall(g, 409, owner, client.AddGrant, grant("authenticated", "pull:team/*"))
 		wantCall(g, 200, owner, client.AddGrant, grant("team-ci", "pull:team/*"))
 
