@@ -52,8 +52,10 @@ func historyKeysFrom(tx *bolt.Tx, tagPrefix []byte, index uint64, limit int) [][
 func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 	entry := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
 
-	var manifest manifestRecord
-	if h != "" && c.getRecord(bucketManifests, repo.key(string(h)), &manifest) {
+	if record := c.get(bucketManifests, repo.key(string(h))); h != "" && record != nil {
+		manifest, err := decodeSummary(record)
+		c.noteError(err)
+
 		entry.MediaType = manifest.MediaType
 		entry.Size = manifest.Size
 		entry.ImageSize = manifest.ImageSize
