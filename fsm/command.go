@@ -82,6 +82,8 @@ var commandTypes = numbered{
 	112: PutLargeDocument{},
 	113: SweepExcept{},
 	120: RecordLoginGroups{},
+	125: EditScanPolicy{},
+	126: PutAllowlistEntry{},
 
 	auditedNumber:    Audited{},
 	restrictedNumber: Restricted{},

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -77,6 +78,12 @@ func goldens() []Command {
 		Restricted{Immutable: []string{"v*"}, Command: DeleteRepository{Repo: "a", Force: true}},
 		PutLargeDocument{Document: Document{Kind: KindInUse, Name: "a", Body: []byte("{}")}},
 		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: 3}, Size: 1, From: []byte("k")}, Except: []oci.Repo{"a"}},
+		EditScanPolicy{Edit: EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/**"}}}, Scan: ScanPolicy{
+			Gate: ScanGate{Tags: []string{"v*"}, FailOn: "high", Fixable: true, Trusted: []string{"ci"}}, MaxAge: 72,
+		}},
+		PutAllowlistEntry{Team: "a", Entry: AllowlistEntry{
+			ID: "CVE-1", Pattern: "a/b/**", Namespace: "a/b", Reason: "unused", By: "alice", Expires: time.Unix(2e9, 0),
+		}},
 		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},
 		ChangeGroup{Group: "g", Members: []string{"a"}, Remove: true},

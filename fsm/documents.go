@@ -48,6 +48,8 @@ const (
 	KindPurged = "purged"
 	// KindSigner holds the public keys that verify a signer's signatures.
 	KindSigner = "signer"
+	// KindAllowlist holds an AllowlistEntry. Store it with PutAllowlistEntry.
+	KindAllowlist = "allowlist"
 	// KindInUse lists the images that are running in a cluster or on a host.
 	KindInUse = "in-use"
 	// KindWebhook configures a URL to which events are delivered.
@@ -88,6 +90,8 @@ func (c *change) documentChanged(kind, name string) {
 	case KindTrust:
 		c.del(bucketDocuments, key(KindProject, name))
 		c.bumpAccessVersion()
+	case KindAllowlist:
+		c.putNumber(keyScanRules, c.index)
 	case KindProject, KindUpstream:
 		c.bumpAccessVersion()
 	}

@@ -111,6 +111,8 @@ var (
 
 // These are the keys in bucketMeta.
 var (
+	// keyScanRules holds the log index of the last change to the allowlist, or to a policy with rules about scans.
+	keyScanRules     = []byte("scan-rules")
 	keyApplied       = []byte("applied")
 	keyTerm          = []byte("term")
 	keyTime          = []byte("time")

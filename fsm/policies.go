@@ -57,6 +57,8 @@ type Policy struct {
 	Namespace pattern.Namespace `msgpack:"-"`
 	// Retention holds the scoped retention rules, sorted by their tag patterns.
 	Retention []RetentionRule `msgpack:"-"`
+	// Scan is newer still. EditScanPolicy changes it, and it is stored after the policyExtension.
+	Scan ScanPolicy `msgpack:"-"`
 }
 
 // PolicyUse is a policy together with the number of bytes that count against its quota.
@@ -80,7 +82,7 @@ func (p Policy) Check() error {
 		return ErrPolicyInvalid
 	}
 
-	lists := [][]string{p.Immutable, p.KeepTags, p.Signers, p.SignedTags}
+	lists := [][]string{p.Immutable, p.KeepTags, p.Signers, p.SignedTags, p.Scan.Gate.Tags}
 	for _, rule := range p.Retention {
 		if len(rule.Tags) == 0 || rule.KeepLast < 0 || rule.KeepVersions < 0 {
 			return ErrPolicyInvalid
@@ -109,7 +111,7 @@ func (p Policy) Check() error {
 
 // TagPatterns returns the tag patterns of all the policy's rules.
 func (p Policy) TagPatterns() []string {
-	patterns := slices.Concat(p.Immutable, p.KeepTags, p.SignedTags)
+	patterns := slices.Concat(p.Immutable, p.KeepTags, p.SignedTags, p.Scan.Gate.Tags)
 	for _, rule := range p.Retention {
 		patterns = append(patterns, rule.Tags...)
 		patterns = append(patterns, rule.KeepTags...)
@@ -132,7 +134,8 @@ func (p Policy) isEmpty() bool {
 		!p.HasRetention() &&
 		!p.SparseIndexes &&
 		len(p.Signers) == 0 &&
-		len(p.SignedTags) == 0
+		len(p.SignedTags) == 0 &&
+		p.Scan.isEmpty()
 }
 
 // with returns a copy of p, overlaid with the rules that are set in other.
@@ -143,6 +146,7 @@ func (p Policy) with(other Policy) Policy {
 	p.KeepVersions = cmp.Or(other.KeepVersions, p.KeepVersions)
 	p.KeepUsed = cmp.Or(other.KeepUsed, p.KeepUsed)
 	p.SparseIndexes = other.SparseIndexes || p.SparseIndexes
+	p.Scan = p.Scan.with(other.Scan)
 
 	if len(other.Immutable) > 0 {
 		p.Immutable = other.Immutable
@@ -184,7 +188,7 @@ func (p *Policy) unset(name string) bool {
 	case "signed-tags":
 		p.SignedTags = nil
 	default:
-		return false
+		return p.Scan.unset(name)
 	}
 	return true
 }

@@ -46,6 +46,16 @@ type RetentionEdit struct {
 // Level returns 2, because version 0.1.0 doesn't know the command.
 func (EditPolicy) Level() int { return 2 }
 
+// Command returns cmd itself, or an EditScanPolicy if cmd sets or unsets a rule about scans.
+func (cmd EditPolicy) Command() Command {
+	scan := cmd.Put.Policy.Scan
+	isScanRule := new(ScanPolicy).unset
+	if scan.isEmpty() && !slices.ContainsFunc(cmd.Put.Unset, isScanRule) {
+		return cmd
+	}
+	return EditScanPolicy{Edit: cmd, Scan: scan}
+}
+
 // Requested returns the policy that consists of just the rules that the command sets.
 func (cmd EditPolicy) Requested() Policy {
 	policy := cmd.Put.Policy
@@ -72,6 +82,10 @@ func (c *change) editPolicy(cmd EditPolicy) (Result, error) {
 	result, err := cmd.result(c.tx)
 	if err != nil {
 		return nil, err
+	}
+
+	if !result.Was.Scan.isEmpty() || !result.Now.Scan.isEmpty() {
+		c.putNumber(keyScanRules, c.index)
 	}
 
 	if result.Now.isEmpty() {

@@ -13,7 +13,7 @@ import (
 
 // merge combines policies, which must be sorted most specific first, into the effective rules. It also modifies the
 // slice by clearing each rule that another policy overrides, so that the slice shows where each effective rule comes
-// from. Quotas can't be merged, because each covers a different set of repositories.
+// from. Quotas can't be merged, because each covers a different set of repositories. For gates, see ScanGatesOf.
 func merge(policies []PolicyUse) Policy {
 	var effective Policy
 	for i := range policies {
@@ -36,6 +36,7 @@ func merge(policies []PolicyUse) Policy {
 	}
 
 	effective.Undo = mergeUndo(policies)
+	effective.Scan.MaxAge = mergeScanAge(policies)
 	return effective
 }
 
@@ -66,6 +67,35 @@ func (p *Policy) clearOverridden(specific *Policy) {
 	if len(specific.SignedTags) > 0 {
 		p.SignedTags = nil
 	}
+	if len(specific.Scan.Gate.Tags) > 0 {
+		p.Scan.Gate = ScanGate{}
+	}
+	if specific.Scan.MaxAge != 0 {
+		p.Scan.MaxAge = 0
+	}
+}
+
+// mergeScanAge is like mergeUndo, but the shortest maximum age of a scan wins.
+func mergeScanAge(policies []PolicyUse) uint32 {
+	var ofAdministrators, shortest uint32
+	for _, policy := range policies {
+		age := policy.Scan.MaxAge
+		shortest = cmp.Or(min(shortest, age), shortest, age)
+		if policy.Namespace == "" {
+			ofAdministrators = cmp.Or(ofAdministrators, age)
+		}
+	}
+
+	if ofAdministrators == 0 && shortest > DefaultMaxScanAge {
+		shortest = 0
+	}
+
+	for i := range policies {
+		if policies[i].Scan.MaxAge != shortest {
+			policies[i].Scan.MaxAge = 0
+		}
+	}
+	return shortest
 }
 
 // mergeUndo returns the longest undo period of any layer, and clears the shorter ones. It returns 0 if the default
@@ -107,13 +137,14 @@ func union(a, b []string) []string {
 }
 
 // Safeguards returns the rules that some layers impose, given the result of State.MatchingPolicies. In the result, Undo
-// is always set, and Quota is the smallest quota.
+// and Scan.MaxAge are always set, and Quota is the smallest quota.
 func Safeguards(matching []PolicyUse, inLayer func(pattern.Namespace) bool) Policy {
 	isOutside := func(policy PolicyUse) bool { return !inLayer(policy.Namespace) }
 	policies := slices.DeleteFunc(slices.Clone(matching), isOutside)
 
 	rules := merge(policies)
 	rules.Undo = cmp.Or(rules.Undo, defaultUndo)
+	rules.Scan.MaxAge = cmp.Or(rules.Scan.MaxAge, DefaultMaxScanAge)
 
 	for _, policy := range policies {
 		if policy.Quota > 0 && (rules.Quota == 0 || policy.Quota < rules.Quota) {

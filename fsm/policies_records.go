@@ -36,8 +36,11 @@ func (p Policy) Key() string {
 
 func encodePolicy(policy PolicyUse) ([]byte, error) {
 	values := []any{&policy}
-	if policy.Namespace != "" || len(policy.Retention) > 0 {
+	if policy.Namespace != "" || len(policy.Retention) > 0 || !policy.Scan.isEmpty() {
 		values = append(values, policyExtension{Namespace: policy.Namespace, Retention: policy.Retention})
+	}
+	if !policy.Scan.isEmpty() {
+		values = append(values, policy.Scan)
 	}
 
 	var buffer bytes.Buffer
@@ -52,18 +55,19 @@ func decodePolicy(data []byte) (PolicyUse, error) {
 	decoder.Reset(reader)
 
 	var policy PolicyUse
-	if err := decoder.Decode(&policy); err != nil {
-		return PolicyUse{}, fmt.Errorf("decode a record of the state: %w", err)
-	}
-	if reader.Len() == 0 {
-		return policy, nil
+	var extension policyExtension
+	for _, part := range []any{&policy, &extension, &policy.Scan} {
+		if err := decoder.Decode(part); err != nil {
+			return PolicyUse{}, fmt.Errorf("decode a record of the state: %w", err)
+		}
+		if reader.Len() == 0 {
+			break
+		}
 	}
 
-	var extension policyExtension
-	err := decode(data[len(data)-reader.Len():], &extension)
 	policy.Namespace = extension.Namespace
 	policy.Retention = extension.Retention
-	return policy, err
+	return policy, nil
 }
 
 // readPolicy returns the stored policy that has the same key as id. If there is none, the result has no rules.

@@ -333,6 +333,8 @@ func (h *fullHistory) changePolicy() {
 		DeletePolicy{Pattern: policy.Pattern},
 		EditPolicy{Put: put, Namespace: namespace, Remove: true},
 		EditPolicy{Put: put, Namespace: namespace, CountWithin: namespace, Retention: []RetentionEdit{edit}},
+		EditScanPolicy{Edit: EditPolicy{Put: put}, Scan: ScanPolicy{Gate: ScanGate{Tags: []string{"v*"}}, MaxAge: 1}},
+		PutAllowlistEntry{Entry: AllowlistEntry{ID: h.word("CVE-1", "CVE-2"), Pattern: policy.Pattern}},
 	)
 	h.send(put)
 }

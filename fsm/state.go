@@ -70,6 +70,7 @@ type State struct {
 	nodes       atomic.Pointer[cachedNodes]
 	replication atomic.Pointer[cachedReplication]
 	decoded     decodedDocuments
+	scanRules   scanRulesCache
 }
 
 // Open opens the state file, and creates it if necessary. It returns a *boltfile.DamagedError if the file is damaged,

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
@@ -58,7 +60,7 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 	if err := checkUnset(edit, change.Was, matching); err != nil {
 		return PolicyPlan{}, err
 	}
-	if err := checkTightens(requested, matching); err != nil {
+	if err := cmp.Or(checkTightens(requested, matching), checkScanGate(change.Now.Scan.Gate)); err != nil {
 		return PolicyPlan{}, err
 	}
 
@@ -77,7 +79,38 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 			"signed-tags needs a signers rule, in this policy or in a policy with a broader pattern")
 	}
 
-	return PolicyPlan{PolicyResult: change, Command: edit}, nil
+	// A dry run must fail too, so that `pier apply` stops before its first change.
+	command := edit.Command()
+	if level := fsm.LevelOf(command); level >= fsm.FirstFinalizedLevel && state.Level() < level {
+		return PolicyPlan{}, model.ErrNotFinalized
+	}
+
+	return PolicyPlan{PolicyResult: change, Command: command}, nil
+}
+
+// maxTrusted limits how many authors of VEX statements a gate can name.
+const maxTrusted = 20
+
+var trustedName = regexp.MustCompile(`^[^\s\pC*,]{1,255}$`)
+
+// checkScanGate refuses a gate that is incomplete, or that has a setting without an effect.
+func checkScanGate(gate fsm.ScanGate) error {
+	isMalformed := func(name string) bool {
+		return !trustedName.MatchString(name) || name == "upstream:" || strings.HasPrefix(name, fsm.SubjectGroup)
+	}
+
+	switch {
+	case gate.IsZero():
+		return nil
+	case len(gate.Tags) == 0:
+		return refuse(Invalid, "fail-on, fixable, allow-unknown and trust need scanned-tags in the same policy")
+	case !slices.Contains(fsm.Severities, gate.FailOn):
+		return refuse(Invalid, "scanned-tags needs fail-on with one of these severities: %s",
+			strings.Join(fsm.Severities, ", "))
+	case len(gate.Trusted) > maxTrusted || slices.ContainsFunc(gate.Trusted, isMalformed):
+		return refuse(Invalid, "trust takes up to %d names, each an account or upstream:NAME", maxTrusted)
+	}
+	return nil
 }
 
 // MaxTeamPatterns is the number of tag patterns in a namespace's policy. Each push decodes them several times.
@@ -116,6 +149,14 @@ func checkPolicyPattern(text string) error {
 	parent := text[:strings.LastIndexByte(parsed.Prefix(), '/')+1]
 	return refuse(Invalid, "a policy can't have the pattern %s: it must be NAME, PREFIX/** or **, so that one of two "+
 		"overlapping policies is always more specific; write '%s**', which matches at any depth", text, parent)
+}
+
+// CheckAllowlistPattern returns a *RequestError unless an allowlist entry can have the pattern.
+func CheckAllowlistPattern(text string) error {
+	if checkPolicyPattern(text) != nil {
+		return refuse(Invalid, "the pattern must be a repository name, PREFIX/** or **")
+	}
+	return nil
 }
 
 // checkTagPatterns refuses tag patterns that can't match. It tolerates those that version 0.1.0 has stored for the same
@@ -179,7 +220,7 @@ func managersOf(namespace pattern.Namespace) string {
 	return "the owners of " + string(namespace)
 }
 
-// checkTightens refuses an undo period or a quota that is looser than what is imposed on the policy's namespace. Lists
+// checkTightens refuses a period or a quota that is looser than what is imposed on the policy's namespace. Lists
 // of tags and signers need no check, because they add to the lists of the other layers.
 func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
 	if requested.Namespace == "" {
@@ -192,6 +233,10 @@ func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
 	if requested.Undo != 0 && requested.Undo < imposed.Undo {
 		return refuse(Forbidden, "an owner can't loosen the undo period of %s; choose at least %s, or ask an administrator",
 			requested.Pattern, units.FormatDuration(time.Duration(imposed.Undo)*time.Hour))
+	}
+	if requested.Scan.MaxAge > imposed.Scan.MaxAge {
+		return refuse(Forbidden, "an owner can't loosen the max-scan-age of %s; choose at most %s, or ask an administrator",
+			requested.Pattern, units.FormatDuration(time.Duration(imposed.Scan.MaxAge)*time.Hour))
 	}
 	if imposed.Quota != 0 && requested.Quota > imposed.Quota {
 		return refuse(Forbidden, "an owner can't loosen the quota of %s; choose at most %s, or ask an administrator",
@@ -250,12 +295,36 @@ func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace)
 		return "signers"
 	case !coversAll(now.SignedTags, old.SignedTags):
 		return "signed-tags"
+	case !keepsGates(before, after, inLayer):
+		return "scanned-tags"
+	case now.Scan.MaxAge > old.Scan.MaxAge:
+		return "max-scan-age"
 	case now.Undo < old.Undo:
 		return "undo"
 	case left != 0 && (entered == 0 || entered > left):
 		return "quota"
 	}
 	return ""
+}
+
+// keepsGates reports whether each gate of some layers has a successor that is at least as strict.
+func keepsGates(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace) bool) bool {
+	for _, old := range fsm.ScanGatesOf(before) {
+		isNewlyTrusted := func(name string) bool { return !slices.Contains(old.Trusted, name) }
+		isAsStrict := func(gate fsm.ScanGate) bool {
+			return gate.Namespace.Includes(old.Namespace) &&
+				coversAll(gate.Tags, old.Tags) &&
+				slices.Index(fsm.Severities, gate.FailOn) >= slices.Index(fsm.Severities, old.FailOn) &&
+				(old.Fixable || !gate.Fixable) &&
+				(old.AllowUnknown || !gate.AllowUnknown) &&
+				!slices.ContainsFunc(gate.Trusted, isNewlyTrusted)
+		}
+
+		if inLayer(old.Namespace) && !slices.ContainsFunc(fsm.ScanGatesOf(after), isAsStrict) {
+			return false
+		}
+	}
+	return true
 }
 
 func policiesOnlyIn(policies, others []fsm.PolicyUse) []fsm.PolicyUse {

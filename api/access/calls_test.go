@@ -82,6 +82,10 @@ var calls = map[string]string{
 	"POST /policy/test":   managers,
 	"POST /policy/run":    admins,
 
+	"GET /allowlist":         managers,
+	"POST /allowlist/add":    managers,
+	"POST /allowlist/remove": managers,
+
 	"GET /signers":        managers,
 	"POST /signer/add":    managers,
 	"POST /signer/set":    managers,

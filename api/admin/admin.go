@@ -145,6 +145,7 @@ func New(
 		names{state: state, catalog: all.Catalog, access: control}.routes(),
 		policies{accessGuard: a.guard, mirror: m, pulls: pulls, images: all}.routes(),
 		signers.routes(),
+		allowlist{accessGuard: a.guard, mirror: m}.routes(),
 		inUse.routes(),
 		pulls.routes(),
 		robots{accessGuard: a.guard, mirror: m, now: control.Now}.routes(),

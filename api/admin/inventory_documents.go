@@ -48,6 +48,8 @@ var documentClasses = map[string]documentClass{
 	fsm.KindWebhook:  {"webhook", fromJSON(summarizeWebhook)},
 	fsm.KindPaused:   {"webhook-paused", summarizeMarker},
 
+	fsm.KindAllowlist: {"allowlist", summarizeAllowlistEntry},
+
 	fsm.KindRemoved:  {}, // The record of a removed account only takes trust away.
 	fsm.KindSync:     {}, // This is a progress report.
 	fsm.KindDelivery: {}, // This is a progress report.

@@ -11,7 +11,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// namespaceEntry is a grant, trust rule, robot, webhook, policy or signer within a namespace.
+// namespaceEntry is a grant, trust rule, robot, webhook, policy, allowlist entry or signer within a namespace.
 type namespaceEntry struct {
 	description string
 	removal     fsm.Command
@@ -26,7 +26,8 @@ func (g accessGuard) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, e
 	hooks, hooksErr := g.state.Documents(fsm.KindWebhook)
 	allPolicies, policiesErr := g.state.Policies()
 	ownSigners, signersErr := g.state.DocumentsWithPrefix(fsm.KindSigner, images.FullSignerName(namespace, ""))
-	if err := errors.Join(accessErr, hooksErr, policiesErr, signersErr); err != nil {
+	allowed, allowlistErr := g.state.Allowlist()
+	if err := errors.Join(accessErr, hooksErr, policiesErr, signersErr, allowlistErr); err != nil {
 		return nil, err
 	}
 
@@ -67,6 +68,12 @@ func (g accessGuard) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, e
 		if json.Unmarshal(document.Body, &hook) == nil && namespace.Includes(hook.Namespace) {
 			add("webhook", document.Name, fsm.DeleteDocument{Kind: fsm.KindWebhook, Name: document.Name},
 				"the webhook %s remains; check its receiver, and replace its secret with `pier webhook set %s`")
+		}
+	}
+
+	for _, entry := range allowed {
+		if namespace.Contains(entry.Pattern) {
+			add("allowlist entry", allowlistLabel(entry), entry.Removal(), "")
 		}
 	}
 

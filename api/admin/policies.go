@@ -143,6 +143,14 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 		return fsm.PutPolicy{}, invalid(err)
 	}
 
+	maxScanAge, err := in.ScanHours()
+	if err != nil {
+		return fsm.PutPolicy{}, invalid(err)
+	}
+
+	gate := fsm.ScanGate{
+		Tags: in.ScannedTags, FailOn: in.FailOn, Fixable: in.Fixable, AllowUnknown: in.AllowUnknown, Trusted: in.Trust,
+	}
 	policy := fsm.Policy{
 		Pattern:       in.Pattern,
 		Undo:          undo,
@@ -155,6 +163,7 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 		SparseIndexes: in.SparseIndexes,
 		Signers:       in.Signers,
 		SignedTags:    in.SignedTags,
+		Scan:          fsm.ScanPolicy{Gate: gate, MaxAge: maxScanAge},
 	}
 	return fsm.PutPolicy{Policy: policy, Unset: in.Unset}, nil
 }
@@ -200,6 +209,12 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 		SparseIndexes: p.SparseIndexes,
 		Signers:       p.Signers,
 		SignedTags:    p.SignedTags,
+		ScannedTags:   p.Scan.Gate.Tags,
+		FailOn:        p.Scan.Gate.FailOn,
+		Fixable:       p.Scan.Gate.Fixable,
+		AllowUnknown:  p.Scan.Gate.AllowUnknown,
+		Trust:         p.Scan.Gate.Trusted,
+		MaxScanAge:    client.FormatHours(p.Scan.MaxAge),
 		Used:          p.Used,
 	}
 }
@@ -246,8 +261,8 @@ func (ps policies) explainPolicy(_ context.Context, s *access.Session, in client
 }
 
 func (ps policies) setPolicy(ctx context.Context, s *access.Session, in client.Policy) (client.PolicyEffect, error) {
-	// Clients that may push can also pull unsigned images, so requiring signatures has no effect without access control.
-	if in.RequiresSignatures() {
+	// Clients that may push can also pull unsigned images, and their scans never count for a gate.
+	if in.NeedsAccessControl() {
 		return enforced(ps.accessGuard, ps.putPolicy)(ctx, s, in)
 	}
 	return ps.putPolicy(ctx, s, in)

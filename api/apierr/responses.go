@@ -95,6 +95,7 @@ var responses = []struct {
 		"not a valid policy; the pattern must be NAME, PREFIX/** or **, and tag patterns look like v*"},
 	{fsm.ErrPolicyLimit, 400, Invalid, 0,
 		"a policy can have 20 retention rules, and a namespace 100 policies of 8 KiB each; remove or combine some"},
+	{fsm.ErrAllowlistFull, 400, Invalid, 0, "a team can have 500 allowlist entries; remove some, or use broader patterns"},
 	{fsm.ErrPolicyUnknown, 404, NameUnknown, 0, "no such policy; `pier policy ls` lists the policies"},
 
 	{fsm.ErrPrincipalUnknown, 404, NameUnknown, 0,

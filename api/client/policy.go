@@ -46,6 +46,19 @@ type Policy struct {
 	Signers []string `json:"signers,omitempty"`
 	// SignedTags lists tag patterns. A matching tag may point only at an image that all required signers have signed.
 	SignedTags []string `json:"signed_tags,omitempty"`
+	// ScannedTags lists tag patterns. A matching tag can be set only on an image that has a recent, complete scan
+	// without an open finding of the severity `fail_on`. It is inherited and unset together with the next four rules.
+	ScannedTags []string `json:"scanned_tags,omitempty"`
+	// FailOn is the lowest severity that `scanned_tags` refuses: `critical`, `high`, `medium`, `low` or `unknown`.
+	FailOn string `json:"fail_on,omitempty"`
+	// Fixable makes `scanned_tags` ignore the findings that have no fix.
+	Fixable bool `json:"fixable,omitempty"`
+	// AllowUnknown makes `scanned_tags` accept images that the scanner couldn't assess.
+	AllowUnknown bool `json:"allow_unknown,omitempty"`
+	// Trust lists up to 20 accounts, or `upstream:NAME`, whose VEX statements `scanned_tags` also honors.
+	Trust []string `json:"trust,omitempty"`
+	// MaxScanAge is how long a scan counts as recent, in whole hours. The default is `7d`.
+	MaxScanAge string `json:"max_scan_age,omitempty"`
 	// Unset names the rules to remove, spelled with hyphens, such as `keep-last`. It is used only in requests.
 	Unset []string `json:"unset,omitempty"`
 	// Used is the storage that the matching repositories occupy, in bytes. It appears only in responses.
@@ -56,8 +69,10 @@ type Policy struct {
 	UsageHidden bool `json:"usage_hidden,omitempty"`
 }
 
-// RequiresSignatures reports whether the policy sets one of the signature rules.
-func (p Policy) RequiresSignatures() bool { return len(p.Signers) > 0 || len(p.SignedTags) > 0 }
+// NeedsAccessControl reports whether the policy sets a rule that has no effect while everyone may push.
+func (p Policy) NeedsAccessControl() bool {
+	return len(p.Signers) > 0 || len(p.SignedTags) > 0 || len(p.ScannedTags) > 0
+}
 
 // PolicyTest asks what a change of a policy would do.
 type PolicyTest struct {
@@ -71,14 +86,14 @@ type PolicyTest struct {
 // RuleNames lists the names of all policy rules, in display order.
 var RuleNames = []string{
 	"undo", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags", "sparse-indexes",
-	"signers", "signed-tags",
+	"signers", "signed-tags", "scanned-tags", "fail-on", "fixable", "allow-unknown", "trust", "max-scan-age",
 }
 
 // Rule is one rule of a policy, formatted for display.
 type Rule struct {
 	// Name identifies the rule, such as `keep-last`.
 	Name string `json:"name"`
-	// Values holds the rule's value. Only rules that list tag patterns or signers can have more than one.
+	// Values holds the rule's value. Only rules that list tag patterns or names can have more than one.
 	Values []string `json:"values"`
 	// Pattern is the repository pattern of the policy that sets the rule.
 	Pattern string `json:"pattern"`
@@ -136,6 +151,12 @@ func RulesOf(policies ...Policy) []Rule {
 		add("sparse-indexes", p.SparseIndexes, "allowed")
 		add("signers", len(p.Signers) > 0, p.Signers...)
 		add("signed-tags", len(p.SignedTags) > 0, p.SignedTags...)
+		add("scanned-tags", len(p.ScannedTags) > 0, p.ScannedTags...)
+		add("fail-on", p.FailOn != "", p.FailOn)
+		add("fixable", p.Fixable, "yes")
+		add("allow-unknown", p.AllowUnknown, "yes")
+		add("trust", len(p.Trust) > 0, p.Trust...)
+		add("max-scan-age", p.MaxScanAge != "", p.MaxScanAge)
 
 		for _, scoped := range p.Retention {
 			for _, rule := range RulesOf(scoped.Unscoped()) {
@@ -329,6 +350,9 @@ func (p Policy) Hours() (undo, keepUsed uint32, err error) {
 	keepUsed, err = parseHours("keep-used", p.KeepUsed)
 	return undo, keepUsed, err
 }
+
+// ScanHours is like Hours, for MaxScanAge.
+func (p Policy) ScanHours() (uint32, error) { return parseHours("max-scan-age", p.MaxScanAge) }
 
 func parseHours(rule, text string) (uint32, error) {
 	if text == "" {

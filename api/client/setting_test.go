@@ -23,16 +23,17 @@ var changingCalls = []any{
 	StartScrub, RotateSecret, DropSecret, AddSigner, SetSigner, RemoveSigner, AddTrustRule, RemoveTrustRule,
 	AddUpstream, SetUpstream, SyncUpstream, AcceptMove, UnblockImage, RemoveUpstream, AddUser, ChangePrincipal,
 	RemovePrincipal, AddRobot, RotateRobot, AddWebhook, SetWebhook, ReplayWebhook, PauseWebhook, ResumeWebhook,
-	RemoveWebhook,
+	RemoveWebhook, AddAllowlistEntry, RemoveAllowlistEntry,
 }
 
 // unrecorded lists the fields that a call's Target may omit.
 var unrecorded = []string{
 	// The audit line has a field of its own for the namespace.
 	"Grant.Namespace", "Policy.Namespace", "Signer.Namespace", "WebhookRequest.Namespace",
+	"AllowlistEntry.AllowlistKey.Namespace", "AllowlistKey.Namespace",
 	// Only responses use these fields.
 	"BlockedImage.By", "BlockedImage.Purged", "Policy.Mirrored", "Policy.UsageHidden", "Policy.Used",
-	"Signer.Fingerprints", "Signer.Policies",
+	"Signer.Fingerprints", "Signer.Policies", "AllowlistEntry.By", "AllowlistEntry.Expired",
 	// The node ignores these fields.
 	"RobotRequest.Grants.Namespace", "RobotRequest.Grants.Subject",
 	// These fields only decide whether the change that the target describes is refused.

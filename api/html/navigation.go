@@ -28,6 +28,7 @@ var sections = []section{
 	{title: "Security", destinations: []destination{
 		{"Overview", "/-/security", Frame.SeesSecurity, []string{"security", "vulnerability"}},
 		{"Packages and vulnerabilities", "/-/find", Frame.SeesSecurity, []string{"find"}},
+		{"Allowlist", "/-/allowlist", Frame.SeesSettings, []string{"allowlist"}},
 		{"Trust inventory", "/-/inventory", Frame.isAdministrator, []string{"inventory"}},
 	}},
 	{title: "Activity", destinations: []destination{

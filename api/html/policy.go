@@ -29,6 +29,8 @@ type Policy struct {
 	Signers []string
 	// SignedTags holds the patterns of tags that may only point at signed images.
 	SignedTags []string
+	// ScannedTags holds the patterns of tags that need a scan.
+	ScannedTags []string
 }
 
 // RetentionRule says which of the tags that match Tags are kept.

@@ -48,6 +48,8 @@ type Vulnerability struct {
 	// URL is the address of the advisory, and Location is the file that contains the package. Both may be empty.
 	URL, Location string
 	Dismissal     *client.Dismissal
+	// DismissIn is the repository in which the visitor may dismiss the finding, if any.
+	DismissIn string
 }
 
 // Statement is the verdict of a VEX document on one vulnerability.

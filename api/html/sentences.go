@@ -69,9 +69,13 @@ var predicates = map[string]predicate{
 		"remove", "removed",
 		"the list of images in use in `1`|a list of images in use",
 	},
-	"/signer/add":     {"add", "added", "the signer `1`|a signer"},
-	"/signer/set":     {"replace", "replaced", "the keys of the signer `1`|the keys of a signer"},
-	"/signer/remove":  {"remove", "removed", "the signer `1`|a signer"},
+	"/signer/add":    {"add", "added", "the signer `1`|a signer"},
+	"/signer/set":    {"replace", "replaced", "the keys of the signer `1`|the keys of a signer"},
+	"/signer/remove": {"remove", "removed", "the signer `1`|a signer"},
+
+	"/allowlist/add":    {"dismiss", "dismissed", "`1` in `2`|a vulnerability"},
+	"/allowlist/remove": {"remove", "removed", "`1` from the allowlist of `2`|an allowlist entry"},
+
 	"/upstream/add":   {"add", "added", "the upstream `1`|an upstream"},
 	"/upstream/set":   {"change", "changed", "the upstream `1`|an upstream"},
 	"/upstream/check": {"try", "tried", "changes to upstreams"},

@@ -169,6 +169,7 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	if page.Kind == html.KindImage {
 		addConfiguration(page, selected.Manifest, im.inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig))
 		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, selected.Platform)
+		offerDismissal(s, page.Reports)
 	} else {
 		from, _ := strconv.ParseUint(r.URL.Query().Get("from"), 10, 24)
 		page.Artifact = im.artifact(ctx, repo, info, selected.Manifest, int(from))

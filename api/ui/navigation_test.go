@@ -41,7 +41,7 @@ func TestNavigationOffersWhatVisitorsMayUse(t *testing.T) {
 		n.Renew()
 		pushVersions(f, "team/app", "1")
 
-		const open = "access cluster find in-use policies security signers trash upstreams"
+		const open = "access allowlist cluster find in-use policies security signers trash upstreams"
 		if got := followNavigation(f, ""); got != open {
 			t.Errorf("without access control, the navigation has %q, want %q", got, open)
 		}
@@ -49,10 +49,11 @@ func TestNavigationOffersWhatVisitorsMayUse(t *testing.T) {
 		for _, user := range []struct{ name, grant, want string }{
 			{
 				"root", "admin:**",
-				"access activity cluster find in-use inventory limits namespaces policies security signers " +
+				"access activity allowlist cluster find in-use inventory limits namespaces policies security signers " +
 					"trash upstreams webhooks",
 			},
-			{"olga", "owner:team/**", "access activity find limits namespaces policies security signers trash webhooks"},
+			{"olga", "owner:team/**",
+				"access activity allowlist find limits namespaces policies security signers trash webhooks"},
 			{"alice", "push:team/**", "find security trash"},
 			{"bob", "pull:team/**", "find security"},
 			{"mona", "monitor:**", "cluster"},

@@ -167,3 +167,25 @@ func TestScopedRetentionForms(t *testing.T) {
 		f.See(n, policy+"&namespace=pay", 200, root, `value="40d"`, `name="namespace" value="pay"`)
 	})
 }
+
+func TestOwnerDismissesAFinding(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		d := f.PushConfigured("pay/app", "1", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
+		f.PushFile("pay/app", apitest.File{Type: cycloneDX, Content: document(f, "grype.cdx.json"), Subject: d})
+		f.User("root", "admin:**")
+		f.User("olga", "owner:pay/**")
+		f.User("quinn", "push:pay/**")
+		olga := logIn(f, n, "olga")
+
+		f.See(n, "/pay/app:1", 200, olga, "Dismiss CVE-2026-1234")
+		f.See(n, "/pay/app:1", 200, logIn(f, n, "quinn"), "!/-/allowlist")
+		f.See(n, "/-/allowlist?id=CVE-2026-1234&pattern=pay/app", 200, olga, `value="pay/app"`)
+
+		submit(f, n, "/-/allowlist/add", olga, "id=CVE-2026-1234", "pattern=pay/app", "reason=unused", "expires=90d")
+		f.See(n, "/-/allowlist", 200, olga, "unused", "Remove CVE-2026-1234")
+		submit(f, n, "/-/allowlist/remove", olga, "id=CVE-2026-1234", "pattern=pay/app")
+		f.See(n, "/-/allowlist", 200, olga, "None yet.")
+	})
+}

@@ -265,6 +265,12 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 		SparseIndexes: form.Get("sparse-indexes") != "",
 		Signers:       splitNames(form.Get("signers")),
 		SignedTags:    splitNames(form.Get("signed-tags")),
+		ScannedTags:   splitNames(form.Get("scanned-tags")),
+		FailOn:        form.Get("fail-on"),
+		Fixable:       form.Get("fixable") != "",
+		AllowUnknown:  form.Get("allow-unknown") != "",
+		Trust:         splitNames(form.Get("trust")),
+		MaxScanAge:    form.Get("max-scan-age"),
 	}
 
 	for _, name := range ruleFields(form) {

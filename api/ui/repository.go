@@ -279,7 +279,7 @@ func (p repositoryPages) describeTags(repo oci.Repo, names []oci.Tag) []fsm.TagI
 
 // policy returns the combined rules of the policies that match a repository.
 func (p repositoryPages) policy(s *access.Session, repo oci.Repo) (html.Policy, error) {
-	_, rules, err := p.catalog.PoliciesOf(repo)
+	applied, rules, err := p.catalog.PoliciesOf(repo)
 	if err != nil {
 		return html.Policy{}, err
 	}
@@ -295,6 +295,11 @@ func (p repositoryPages) policy(s *access.Session, repo oci.Repo) (html.Policy, 
 		Signers:       rules.Signers,
 		SignedTags:    rules.SignedTags,
 	}
+
+	for _, gate := range fsm.ScanGatesOf(applied) {
+		view.ScannedTags = append(view.ScannedTags, gate.Tags...)
+	}
+	view.ScannedTags = slices.Compact(slices.Sorted(slices.Values(view.ScannedTags)))
 
 	selectsAll := func(rule fsm.RetentionRule) bool { return slices.Contains(rule.Tags, "*") }
 	view.KeepsOthers = !slices.ContainsFunc(rules.RetentionRules(), selectsAll)

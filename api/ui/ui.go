@@ -123,6 +123,7 @@ func (p *UI) routeAll() {
 	repositoryForms{p}.route()
 	policyPages{p}.route()
 	signerPages{p}.route()
+	allowlistPages{p}.route()
 	inUsePage{p}.route()
 	upstreamPages{p}.route()
 	webhookPages{p}.route()

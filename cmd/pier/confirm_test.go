@@ -39,6 +39,7 @@ var (
 		"pier": "audit dev doctor du events export find fsck health import inspect kubelet-credentials login logout " +
 			"init restore scrub serve setup verify version whoami why",
 		"pier access":         "enable explain grant inventory limits revoke",
+		"pier allowlist":      "add rm",
 		"pier acme":           "renew",
 		"pier backup":         "verify",
 		"pier ca":             "install",

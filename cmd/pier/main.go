@@ -134,7 +134,8 @@ func newRoot() *cobra.Command {
 	addGroup(root, "Manage images:",
 		images.NewRepo(), images.NewTag(), images.NewRm(), images.NewTrash(), images.NewPolicy(),
 		images.NewGC(), images.NewDu(), images.NewWhy(), images.NewInUse(), images.NewInspect())
-	addGroup(root, "Check images:", security.NewSigner(), security.NewVerify(), security.NewScan(), security.NewFind())
+	addGroup(root, "Check images:", security.NewSigner(), security.NewVerify(), security.NewScan(), security.NewFind(),
+		security.NewAllowlist())
 	addGroup(root, "Cache, mirror and migrate images:", mirror.NewUpstream(), mirror.NewImport(), mirror.NewExport())
 	addGroup(root, "Notify other systems:", events.NewWebhook(), events.NewEvents())
 	addGroup(root, "Manage the cluster:",

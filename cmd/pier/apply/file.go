@@ -40,7 +40,8 @@ type File struct {
 	Signers     []client.Signer     `json:"signers"`
 	Webhooks    []hook              `json:"webhooks"`
 
-	Repositories []repository `json:"repositories"`
+	Allowlist    []client.AllowlistEntry `json:"allowlist"`
+	Repositories []repository            `json:"repositories"`
 
 	// Omitted describes the entries that Export has left out, because they belong in the files of other namespaces.
 	Omitted []string
@@ -50,7 +51,7 @@ type File struct {
 // hold secrets, or make sense only in a request or a response. Only the whole file can have a namespace.
 var hiddenKeys = []string{
 	"bind_password", "client_secret", "unset", "used", "mirrored", "usage_hidden", "fingerprints", "policies",
-	"namespace",
+	"namespace", "by", "expired",
 }
 
 // fields iterates over those fields of a struct that may appear in a file, keyed by their JSON names.

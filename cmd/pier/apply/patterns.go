@@ -7,7 +7,7 @@ import (
 	"pier/images/mirror"
 )
 
-// checkPatterns rejects the file's grants, policies and webhooks whose repository patterns reach outside the namespace,
+// checkPatterns rejects the file's entries whose repository patterns reach outside the namespace,
 // or would never apply. A pattern must suit the cluster's present upstreams as well as the planned ones, because the
 // node may see it with either.
 func (p *planner) checkPatterns() {
@@ -26,6 +26,9 @@ func (p *planner) checkPatterns() {
 	}
 	for _, policy := range p.file.Policies {
 		check("policy", policy.Pattern, policy.Pattern)
+	}
+	for _, entry := range p.file.Allowlist {
+		check("allowlist entry", allowlistName(entry), entry.Pattern)
 	}
 	for _, entry := range p.file.Webhooks {
 		check("webhook", entry.Name, entry.Repositories...)

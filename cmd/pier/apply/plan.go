@@ -138,6 +138,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	signers := p.signers()
 	p.forecastDroppedKeys(ctx, signers.put)
 	policies := p.policies(ctx)
+	allowlist := p.allowlist()
 	upstreams := p.upstreams(ctx)
 	hooks := p.webhooks(ctx)
 	replication := p.replication(ctx)
@@ -160,9 +161,10 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 		replication, limits,
 		// Removing a robot also removes its grants and trust rules, so their own changes must come before that.
 		grants.removed, trust.removed, trust.put, robots.removed,
-		providers.removed, hooks.removed, signers.removed,
+		providers.removed, hooks.removed, signers.removed, allowlist.removed,
 		// An entry is added before the entries that refer to it.
 		robots.put, memberships, signers.put, policies, upstreams, hooks.put, providers.put, grants.put, descriptions,
+		allowlist.put,
 	)), nil
 }
 

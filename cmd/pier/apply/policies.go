@@ -45,6 +45,12 @@ func (p *planner) policies(ctx context.Context) []Change {
 			policy.Undo = client.FormatHours(undo)
 			policy.KeepUsed = client.FormatHours(keepUsed)
 
+			maxScanAge, err := policy.ScanHours()
+			if err != nil {
+				return err
+			}
+			policy.MaxScanAge = client.FormatHours(maxScanAge)
+
 			policy.Retention, err = normalizeRetention(policy.Retention)
 			if err != nil {
 				return err
@@ -107,7 +113,7 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 		// The interim step is never optional, because it shields the pattern while broader policies change.
 		c.stage = stageWiden
 		first := policyRequest(old, interim)
-		c.needsAccessControl = first.RequiresSignatures()
+		c.needsAccessControl = first.NeedsAccessControl()
 		queue(p, c.addInterim(), client.SetPolicy, first)
 		request = policyRequest(interim, policy)
 	}
@@ -117,7 +123,7 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 		return nil
 	}
 
-	c.needsAccessControl = c.needsAccessControl || request.RequiresSignatures()
+	c.needsAccessControl = c.needsAccessControl || request.NeedsAccessControl()
 	queue(p, c, client.SetPolicy, request)
 	return nil
 }
@@ -129,12 +135,15 @@ func policyRequest(from, to client.Policy) client.Policy {
 	request.Unset = missing(ruleNames(from), ruleNames(to))
 	request.Retention = retentionRequest(from.Retention, to.Retention)
 
-	// The cluster would check unchanged signature rules again, and refuse them while access control is off.
+	// The cluster would check unchanged signature and scan rules again, and refuse them while access control is off.
 	if slices.Equal(from.Signers, to.Signers) {
 		request.Signers = nil
 	}
 	if slices.Equal(from.SignedTags, to.SignedTags) {
 		request.SignedTags = nil
+	}
+	if slices.Equal(from.ScannedTags, to.ScannedTags) {
+		request.ScannedTags = nil
 	}
 
 	// It would also refuse a namespace's unchanged limit that is looser than one that administrators have set since.
@@ -143,6 +152,9 @@ func policyRequest(from, to client.Policy) client.Policy {
 	}
 	if to.Namespace != "" && from.Quota == to.Quota {
 		request.Quota = 0
+	}
+	if to.Namespace != "" && from.MaxScanAge == to.MaxScanAge {
+		request.MaxScanAge = ""
 	}
 
 	return request
@@ -193,6 +205,7 @@ func checkLists(policy client.Policy) error {
 		KeepTags:   policy.KeepTags,
 		Signers:    policy.Signers,
 		SignedTags: policy.SignedTags,
+		Scan:       fsm.ScanPolicy{Gate: fsm.ScanGate{Tags: policy.ScannedTags}},
 	}.Check()
 }
 

@@ -3,6 +3,7 @@ package apply
 import (
 	"cmp"
 	"errors"
+	"slices"
 
 	"pier/api/client"
 	"pier/fsm"
@@ -18,6 +19,8 @@ type ruleTest func(client.Policy) bool
 func hasImmutable(p client.Policy) bool  { return len(p.Immutable) > 0 }
 func hasSigners(p client.Policy) bool    { return len(p.Signers) > 0 }
 func hasSignedTags(p client.Policy) bool { return len(p.SignedTags) > 0 }
+func hasGate(p client.Policy) bool       { return len(p.ScannedTags) > 0 }
+func hasScanAge(p client.Policy) bool    { return p.MaxScanAge != "" }
 func hasUndo(p client.Policy) bool       { return p.Undo != "" }
 
 func hasRetention(p client.Policy) bool { return hasRuleForAllTags(p) || len(p.Retention) > 0 }
@@ -79,8 +82,46 @@ func (t policyTransition) interim(pattern string) (client.Policy, error) {
 	before, after = t.sources(pattern, hasSignedTags)
 	interim.SignedTags = union(before.SignedTags, after.SignedTags)
 
+	t.setInterimGate(&interim)
+	interim.MaxScanAge, err = shorterScanAge(t.sources(pattern, hasScanAge))
+	if err != nil {
+		return client.Policy{}, err
+	}
+
 	interim.Undo, _, err = longerPeriods(t.sources(pattern, hasUndo))
 	return interim, err
+}
+
+// setInterimGate gives a policy the gate that refuses whatever its old or its new gate refuses.
+func (t policyTransition) setInterimGate(interim *client.Policy) {
+	before, after := t.sources(interim.Pattern, hasGate)
+	if !hasGate(before) {
+		before = after
+	} else if !hasGate(after) {
+		after = before
+	}
+
+	interim.ScannedTags = union(before.ScannedTags, after.ScannedTags)
+	interim.Fixable = before.Fixable && after.Fixable
+	interim.AllowUnknown = before.AllowUnknown && after.AllowUnknown
+	interim.Trust = intersection(after.Trust, before.Trust)
+
+	interim.FailOn = after.FailOn
+	if slices.Index(fsm.Severities, before.FailOn) > slices.Index(fsm.Severities, after.FailOn) {
+		interim.FailOn = before.FailOn
+	}
+}
+
+// shorterScanAge returns the stricter max_scan_age of two policies, which is empty if that is the default.
+func shorterScanAge(a, b client.Policy) (string, error) {
+	ageA, errA := a.ScanHours()
+	ageB, errB := b.ScanHours()
+
+	shorter := ageB
+	if cmp.Or(ageA, fsm.DefaultMaxScanAge) < cmp.Or(ageB, fsm.DefaultMaxScanAge) {
+		shorter = ageA
+	}
+	return client.FormatHours(shorter), errors.Join(errA, errB)
 }
 
 // interimRetention returns retention rules that keep every tag that the old or the new rules keep.

@@ -26,6 +26,7 @@ func (c *cluster) narrow(scope pattern.Namespace) {
 	c.Policies, c.others.Policies = split(c, "policies", c.Policies, func(p client.Policy) string { return p.Namespace })
 	c.Signers, c.others.Signers = split(c, "signers", c.Signers, func(s client.Signer) string { return s.Namespace })
 	c.Webhooks, c.others.Webhooks = split(c, "webhooks", c.Webhooks, func(h hook) string { return h.Namespace })
+	c.Allowlist, _ = split(c, "allowlist", c.Allowlist, func(e client.AllowlistEntry) string { return e.Namespace })
 }
 
 // split separates the entries in the cluster's scope from the others, and notes in leftOut who has those.

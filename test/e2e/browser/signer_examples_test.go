@@ -33,6 +33,13 @@ func signerExamples() []example {
 		{"signers", html.Signers{
 			Rows: []client.Signer{signer("checked"), signer("release", "prod/**", "charts/**")}, MayChange: true,
 		}, nil},
+		{"allowlist", html.Allowlist{MayChange: true, Rows: []html.AllowlistRow{{
+			MayRemove: true,
+			AllowlistEntry: client.AllowlistEntry{
+				AllowlistKey: client.AllowlistKey{ID: "CVE-2026-1234", Pattern: "payments/**", Namespace: "payments"},
+				Reason:       "the parser is never called", Expires: "2027-03-01T00:00:00Z", By: "alice",
+			},
+		}}}, nil},
 		{"in-use", html.InUse{MayChange: true, Lists: []html.InUseList{
 			{
 				Name: "prod", Reported: ago(0), Count: 2, MissingCount: 1, Missing: []string{"team/old@" + digestOf("old")},

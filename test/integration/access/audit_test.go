@@ -44,6 +44,8 @@ var changingCalls = []string{
 	`/access/disable {}`,
 	`/access/enable {}`,
 
+	`/allowlist/add {"id":"CVE-1","pattern":"**","reason":"unused","expires":"1d"}`,
+	`/allowlist/remove {"id":"CVE-1","pattern":"**"}`,
 	`/signer/add {"name":"a","keys":[KEY]}`,
 	`/signer/set {"name":"a","keys":[KEY]}`,
 	`/signer/remove {"name":"a"}`,

@@ -67,11 +67,15 @@ var ownerCalls = map[string][]string{
 	"POST /in-use/set":         {`"images":["$repo:$tag","$repo@$digest"]`},
 	"POST /in-use/test":        {`"images":["$repo:$tag","$repo@$digest"]`},
 
-	"GET /policies":       {``},
-	"GET /policy/explain": {`"repository":"$repo"`},
-	"POST /policy/set":    policyTemplates,
-	"POST /policy/test":   policyTemplates,
-	"POST /policy/remove": {policyID, `"pattern":"$pattern"`},
+	"GET /policies":          {``},
+	"GET /policy/explain":    {`"repository":"$repo"`},
+	"POST /policy/set":       policyTemplates,
+	"POST /policy/test":      policyTemplates,
+	"POST /policy/remove":    {policyID, `"pattern":"$pattern"`},
+	"GET /allowlist":         {``},
+	"POST /allowlist/add":    {policyID + `,"id":"CVE-1","reason":"unused","expires":"1d"`},
+	"POST /allowlist/remove": {policyID + `,"id":"CVE-1"`},
+
 	"GET /signers":        {``},
 	"POST /signer/add":    {`"name":"$signer","namespace":"$namespace","keys":["$key"]`},
 	"POST /signer/set":    {`"name":"$signer","keys":["$key"]`},
@@ -142,6 +146,7 @@ var policyTemplates = []string{
 	policyID + `,"undo":"$undo","quota":$quota`,
 	policyID + `,"immutable":["never"],"keep_last":1`,
 	policyID + `,"signers":["$signer"],"signed_tags":["never"]`,
+	policyID + `,"scanned_tags":["never"],"fail_on":"high","max_scan_age":"1d"`,
 	policyID + `,"retention":[{"tags":["pr-*"],"keep_last":1}]`,
 	policyID + `,"unset":["undo","quota","immutable","signers","signed-tags"]`,
 }

@@ -40,6 +40,9 @@ var ownerForms = map[string][]string{
 		policyFields + "&undo=&quota=&immutable=&signers=&signed-tags=",
 		policyFields + "&remove=yes",
 	},
+	"/-/allowlist/add":    {policyFields + "&id=CVE-1&reason=unused&expires=1d"},
+	"/-/allowlist/remove": {policyFields + "&id=CVE-1"},
+
 	"/-/signer/add":    {"name=$signer&namespace=$namespace&keys=$key"},
 	"/-/signer/set":    {"name=$signer&keys=$key"},
 	"/-/signer/remove": {"name=$signer"},
@@ -83,7 +86,7 @@ var sessionForms = []string{"/-/login", "/-/logout", "/-/preferences", "/-/accou
 // landingPages are the pages to which the forms lead, and which must reveal nothing either.
 var landingPages = []string{
 	"/", "/-/namespaces", "/-/access", "/-/access/$subject", "/-/activity", "/-/trash", "/-/policies", "/-/webhooks",
-	"/-/signers", "/team/?tab=access", "/other/?tab=access", "/other/app",
+	"/-/signers", "/-/allowlist", "/team/?tab=access", "/other/?tab=access", "/other/app",
 }
 
 var robotSecret = regexp.MustCompile(`pier[a-z]*_[\w-]{20,}`)

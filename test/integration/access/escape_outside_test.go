@@ -66,6 +66,12 @@ func (e *escape) addOutsideObjects() {
 	key := cosign.NewKey().Public()
 	e.setValid("key", strings.ReplaceAll(key, "\n", `\n`))
 
+	dismiss := func(pattern, namespace, reason string) {
+		id := client.AllowlistKey{ID: "CVE-1", Pattern: pattern, Namespace: namespace}
+		operate(e, client.AddAllowlistEntry, client.AllowlistEntry{AllowlistKey: id, Reason: reason, Expires: "1y"})
+	}
+	dismiss("team/**", "", "unused")
+
 	// Two of these names begin like those of the owner's objects.
 	namespaces := map[string]string{"team-global": "", "team-b-ci": "team-b", "other-ci": "other", "canary-ci": "canary"}
 	for name, namespace := range namespaces {
@@ -86,6 +92,7 @@ func (e *escape) addOutsideObjects() {
 		if namespace != "" {
 			operate(e, client.AddGrant, grant("group:canary", "owner:"+namespace+"/**"))
 			operate(e, client.AddGrant, grant(name, "pull:"+namespace+"/**"))
+			dismiss(namespace+"/**", namespace, "canary")
 			operate(e, client.AddSigner, client.Signer{Name: "qa", Namespace: namespace, Keys: []string{key}})
 			operate(e, client.SetPolicy, client.Policy{
 				Pattern: namespace + "/**", Namespace: namespace, Immutable: []string{"canary"},
@@ -232,6 +239,9 @@ func ownerMayChange(document fsm.Document) bool {
 		return isInside(body+"/") && document.Name != "team-former"
 	case fsm.KindDelegated:
 		return strings.Contains(body, "\x00team/")
+	case fsm.KindAllowlist:
+		entry, err := fsm.DecodeAllowlistEntry(document.Body)
+		return err == nil && isInside(entry.Pattern) && isInside(string(entry.Namespace)+"/")
 	case fsm.KindSigner:
 		return isInside(document.Name)
 	case fsm.KindPaused, fsm.KindRobotUse:

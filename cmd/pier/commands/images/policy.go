@@ -81,6 +81,15 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 		"accept a multi-platform index even if some of its platforms are missing")
 	flags.StringSliceVar(&p.Signers, "signers", nil, "serve only images that all these signers have signed")
 	flags.StringSliceVar(&p.SignedTags, "signed-tags", nil, "tags that may point only at signed images, such as 'v*'")
+	flags.StringSliceVar(&p.ScannedTags, "scanned-tags", nil, "tags that need a recent, complete scan, such as 'v*'")
+	flags.StringVar(&p.FailOn, "fail-on", "",
+		"lowest severity that --scanned-tags refuses: critical, high, medium, low or unknown")
+	flags.BoolVar(&p.Fixable, "fixable", false, "with --scanned-tags, ignore the findings that have no fix")
+	flags.BoolVar(&p.AllowUnknown, "allow-unknown", false,
+		"with --scanned-tags, accept images that the scanner couldn't assess")
+	flags.StringSliceVar(&p.Trust, "trust", nil,
+		"with --scanned-tags, also honor the VEX statements of these accounts, or of upstream:NAME")
+	flags.StringVar(&p.MaxScanAge, "max-scan-age", "", "how long a scan counts as recent, such as 3d (default 7d)")
 }
 
 // request returns the policy change that the flags ask for. A flag with an empty or zero value is an error, because an
@@ -89,7 +98,7 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 	p.Pattern = pattern
 
 	// Accept lists that are separated by spaces too, as `pier policy ls` prints them. A tag can't contain a space.
-	for _, list := range []*[]string{&p.Immutable, &p.KeepTags, &p.Signers, &p.SignedTags} {
+	for _, list := range []*[]string{&p.Immutable, &p.KeepTags, &p.Signers, &p.SignedTags, &p.ScannedTags, &p.Trust} {
 		*list = strings.Fields(strings.Join(*list, " "))
 	}
 
@@ -108,8 +117,8 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 			continue
 		}
 
-		// --sparse-indexes=false can't be the result of an unset variable, so it does remove the rule.
-		if name == "sparse-indexes" {
+		// A flag such as --fixable=false can't be the result of an unset variable, so it does remove the rule.
+		if cmd.Flags().Lookup(name).Value.Type() == "bool" {
 			p.Unset = append(p.Unset, name)
 			continue
 		}
@@ -129,13 +138,14 @@ const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n\n" +
 	"can have one rule for each value of --tags. Every hour, Pier deletes the tags that a rule\n" +
 	"selects and no rule keeps. Deleted tags go to the trash, from which you can restore them.\n\n" +
 	"The policies that an owner sets belong to the namespace. They can tighten the administrators'\n" +
-	"quota, immutable, signers, signed-tags and undo rules, but never loosen them.\n\n" +
+	"quota, immutable, signature, scan and undo rules, but never loosen them.\n\n" +
 	"--keep-last orders images by push time, and --keep-versions by the version number in the tag.\n" +
 	"Pre-releases such as 2.0-rc1 don't count as versions, and are kept as long as they are higher\n" +
 	"than the lowest release that is kept. A tag with an unknown suffix, such as 2.0-next.1, never\n" +
 	"displaces a release.\n\n" +
 	"--signers takes names from `pier signer ls`. Callers with the push permission can still pull\n" +
-	"unsigned images, because they must read an image to sign it."
+	"unsigned images, because they must read an image to sign it.\n\n" +
+	"--scanned-tags needs --fail-on. It is inherited and unset together with its options."
 
 func newPolicySet(s *cli.Session) *cobra.Command {
 	rules := &policyFlags{}

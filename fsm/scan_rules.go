@@ -1,0 +1,202 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
+	"pier/internal/pattern"
+)
+
+// DefaultMaxScanAge is the number of hours for which a scan counts as recent, unless a policy says otherwise.
+const DefaultMaxScanAge = 7 * 24
+
+// maxCachedScanRules can be small, because callers go through the images of one repository after another.
+const maxCachedScanRules = 128
+
+// Severities lists the values of ScanGate.FailOn, from the most lenient to the strictest.
+var Severities = []string{"critical", "high", "medium", "low", "unknown"}
+
+// ScanGate reserves some tags for images that have passed a scan. Package images enforces it.
+type ScanGate struct {
+	// Pattern and Namespace identify the gate's policy. They are set only by ScanGatesOf and State.ScanGates.
+	Pattern   string            `msgpack:"-"`
+	Namespace pattern.Namespace `msgpack:"-"`
+
+	Tags         []string
+	FailOn       string   // the lowest severity that fails
+	Fixable      bool     // findings without a fix pass
+	AllowUnknown bool     // images that the scanner couldn't assess pass
+	Trusted      []string // accounts, or upstream:NAME, whose VEX statements count too
+}
+
+// Protects reports whether the gate applies to a tag. Attachment tags such as sha256-….att are exempt.
+func (g ScanGate) Protects(tag oci.Tag) bool {
+	_, isAttachment := SubjectOfTag(tag)
+	return !isAttachment && matchesTag(g.Tags, tag)
+}
+
+// IsZero reports whether the gate has no settings at all.
+func (g ScanGate) IsZero() bool {
+	return len(g.Tags) == 0 && g.FailOn == "" && !g.Fixable && !g.AllowUnknown && len(g.Trusted) == 0
+}
+
+// ScanPolicy holds a policy's rules about scans. The gate is inherited as a whole.
+type ScanPolicy struct {
+	Gate   ScanGate
+	MaxAge uint32 // in hours
+}
+
+func (p ScanPolicy) isEmpty() bool { return p.Gate.IsZero() && p.MaxAge == 0 }
+
+func (p ScanPolicy) with(other ScanPolicy) ScanPolicy {
+	p.MaxAge = cmp.Or(other.MaxAge, p.MaxAge)
+	p.Gate.FailOn = cmp.Or(other.Gate.FailOn, p.Gate.FailOn)
+	p.Gate.Fixable = other.Gate.Fixable || p.Gate.Fixable
+	p.Gate.AllowUnknown = other.Gate.AllowUnknown || p.Gate.AllowUnknown
+
+	if len(other.Gate.Tags) > 0 {
+		p.Gate.Tags = other.Gate.Tags
+	}
+	if len(other.Gate.Trusted) > 0 {
+		p.Gate.Trusted = other.Gate.Trusted
+	}
+	return p
+}
+
+func (p *ScanPolicy) unset(name string) bool {
+	switch name {
+	case "scanned-tags":
+		p.Gate = ScanGate{}
+	case "fail-on":
+		p.Gate.FailOn = ""
+	case "fixable":
+		p.Gate.Fixable = false
+	case "allow-unknown":
+		p.Gate.AllowUnknown = false
+	case "trust":
+		p.Gate.Trusted = nil
+	case "max-scan-age":
+		p.MaxAge = 0
+	default:
+		return false
+	}
+	return true
+}
+
+// EditScanPolicy is an EditPolicy that also changes the rules about scans. See EditPolicy.Command.
+type EditScanPolicy struct {
+	Edit EditPolicy
+	Scan ScanPolicy
+}
+
+// Level returns 3, because version 0.2.0 doesn't know the command.
+func (EditScanPolicy) Level() int { return 3 }
+
+func (cmd EditScanPolicy) apply(c *change) (Result, error) {
+	cmd.Edit.Put.Policy.Scan = cmd.Scan
+	return cmd.Edit.apply(c)
+}
+
+// ScanGatesOf returns the gate of each layer that has one, given the result of State.MatchingPolicies.
+func ScanGatesOf(matching []PolicyUse) []ScanGate {
+	applied := slices.Clone(matching)
+	merge(applied)
+
+	var gates []ScanGate
+	for _, policy := range applied {
+		if gate := policy.Scan.Gate; len(gate.Tags) > 0 {
+			gate.Pattern = policy.Pattern
+			gate.Namespace = policy.Namespace
+			gates = append(gates, gate)
+		}
+	}
+	return gates
+}
+
+// ScanGates returns the gates of a repository. It fails only if the state can't be read.
+func (s *State) ScanGates(repo oci.Repo) ([]ScanGate, error) {
+	return query(s, func(tx *bolt.Tx) ([]ScanGate, error) {
+		if readNumber(tx, keyScanRules) == 0 {
+			return nil, nil
+		}
+
+		matching, err := policiesOf(tx, repo)
+		return ScanGatesOf(matching), err
+	})
+}
+
+// ScanRules holds what the verdicts in a repository depend on, apart from the images' reports.
+type ScanRules struct {
+	// MaxAge is how long a scan counts as recent.
+	MaxAge time.Duration
+	// Allowlist is sorted with the most specific pattern first. It can include expired entries.
+	Allowlist []AllowlistEntry
+}
+
+// scanRulesCache holds the decoded allowlist, and the rules of some repositories, as of one ScanRulesVersion.
+type scanRulesCache struct {
+	mu        sync.Mutex
+	version   uint64
+	byPattern map[string][]AllowlistEntry
+	byRepo    map[oci.Repo]ScanRules
+}
+
+// ScanRulesVersion returns a number that changes with the allowlist and with the policies' rules about scans. It fails
+// only if the state can't be read.
+func (s *State) ScanRulesVersion() (uint64, error) {
+	return query(s, func(tx *bolt.Tx) (uint64, error) { return readNumber(tx, keyScanRules), nil })
+}
+
+// ScanRules returns the rules for a repository. They are shared, and must not be modified. It fails only if the state
+// can't be read.
+func (s *State) ScanRules(repo oci.Repo) (ScanRules, error) {
+	return query(s, func(tx *bolt.Tx) (ScanRules, error) { return s.scanRules.get(tx, repo) })
+}
+
+func (c *scanRulesCache) get(tx *bolt.Tx, repo oci.Repo) (ScanRules, error) {
+	version := readNumber(tx, keyScanRules)
+	if version == 0 {
+		return ScanRules{MaxAge: DefaultMaxScanAge * time.Hour}, nil
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.version != version {
+		entries, err := readAllowlist(tx, "")
+		if err != nil {
+			return ScanRules{}, err
+		}
+
+		c.version = version
+		c.byRepo = map[oci.Repo]ScanRules{}
+		c.byPattern = map[string][]AllowlistEntry{}
+		for _, entry := range entries {
+			c.byPattern[entry.Pattern] = append(c.byPattern[entry.Pattern], entry)
+		}
+	}
+	if rules, isCached := c.byRepo[repo]; isCached {
+		return rules, nil
+	}
+
+	policy, err := policyOf(tx, repo)
+	if err != nil {
+		return ScanRules{}, err
+	}
+
+	rules := ScanRules{MaxAge: time.Duration(cmp.Or(policy.Scan.MaxAge, DefaultMaxScanAge)) * time.Hour}
+	for _, candidate := range PatternsOf(repo) {
+		rules.Allowlist = append(rules.Allowlist, c.byPattern[candidate]...)
+	}
+
+	if len(c.byRepo) >= maxCachedScanRules {
+		clear(c.byRepo)
+	}
+	c.byRepo[repo] = rules
+	return rules, nil
+}
