@@ -95,6 +95,7 @@ func New(
 
 	cfg.Access.Namespaces = func() access.Namespaces { return m.Upstreams() }
 	control := access.New(cfg.Access, state, imgs.Log, cfg.Logger)
+	imgs.Scans.UseAuthors(control)
 	cfg.History = history.Load(cfg.HistoryFile, time.Now())
 
 	// Parsing request headers may use up to a quarter of the memory.

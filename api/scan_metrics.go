@@ -20,6 +20,8 @@ func scanCollector(findings *overview.Overview) collectorFunc {
 			"Time of the newest report from `pier scan`, or 0 if all scans have failed.")
 		out.gauge("pier_scan_images", float64(tally.Images), "Images that have a tag or are in use.")
 		out.gauge("pier_scan_unscanned_images", float64(tally.Unscanned), "Images without a successful vulnerability scan.")
+		out.gauge("pier_scan_incomplete_images", float64(tally.Incomplete),
+			"Images without a recent, complete scan. Their verdict is unknown, unless they have findings.")
 		out.gauge("pier_scan_failed_images", float64(tally.Failed), "Images whose last scan failed.")
 		out.gauge("pier_scan_unreadable_images", float64(tally.Unreadable), "Images with a report that can't be read.")
 		out.gauge("pier_scan_counting_repositories", float64(tally.Counting),

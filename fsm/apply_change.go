@@ -43,6 +43,8 @@ type change struct {
 	hasWebhookEvent bool
 	// undeleting is true while a command undoes a deletion.
 	undeleting bool
+	// copying is true if the current command stores a manifest that someone else has written.
+	copying bool
 
 	// repos caches repository records, so that each is written only once, at the end of the transaction.
 	repos map[repoID]*openRepo
@@ -86,6 +88,7 @@ func newChange(tx *bolt.Tx) *change {
 func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	c.index = entry.Index
 	c.by = ""
+	c.copying = false
 	c.quotas.mirroring = false
 
 	if entry.Type == raft.LogConfiguration {

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -282,6 +283,9 @@ func (c *change) putManifest(repo repoID, h hash, parsed oci.Parsed, body []byte
 	}
 	if parsed.Subject != "" {
 		manifest.Subject = hashOf(parsed.Subject)
+		if c.copying && storedLevel(c.tx) >= 3 {
+			manifest.By = cmp.Or(c.by, SubjectAnonymous) + byCopy
+		}
 	}
 	for _, d := range parsed.Needs {
 		manifest.Needs = append(manifest.Needs, hashOf(d))

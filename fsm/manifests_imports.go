@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"strings"
+
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
@@ -22,6 +24,8 @@ type ImportManifest struct {
 func (ImportManifest) Level() int { return 2 }
 
 func (cmd ImportManifest) apply(c *change) (Result, error) {
+	c.copying = true
+
 	result, err := cmd.Put.store(c, storeOptions{sparse: cmd.Sparse})
 	if err != nil {
 		return nil, err
@@ -31,6 +35,18 @@ func (cmd ImportManifest) apply(c *change) (Result, error) {
 		c.pin(manifestItem(findRepo(c.tx, cmd.Put.Repo), hashOf(cmd.Put.Digest)))
 	}
 	return result, nil
+}
+
+// The author of a mirrored manifest is ByUpstream followed by the upstream's name. From level 3 on, the author of an
+// imported or restored attachment ends in byCopy. No account can have such a name.
+const (
+	ByUpstream = "upstream "
+	byCopy     = " (copy)"
+)
+
+// IsCopy reports whether the recorded author of an attachment has only copied it.
+func IsCopy(by string) bool {
+	return strings.HasPrefix(by, ByUpstream) || strings.HasSuffix(by, byCopy)
 }
 
 // IsKept reports whether a manifest is kept for the sake of its digest, because an import has pinned it or a

@@ -254,6 +254,7 @@ func (c *change) restoreManifest(repo repoID, h hash, body []byte) error {
 		}
 	}
 
+	c.copying = true
 	c.putManifest(repo, h, parsed, body, manifest.Partial)
 	if wasPinned {
 		c.pin(manifestItem(repo, h))

@@ -6,10 +6,12 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -55,6 +57,18 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 func (c *check) hasAttachmentTag(d digest.Digest) bool {
 	tags, _ := c.state.TagsOf(c.repo, d, MaxSignatures) // After an error, the manifest just isn't exempt.
 	return slices.ContainsFunc(tags, inspect.IsAttachmentTag)
+}
+
+// inertTimeout limits how long isInert waits for content from other nodes.
+const inertTimeout = 5 * time.Second
+
+// isInert is cannotRun for stored content. It returns false if that content can't be read now.
+func (s *Signatures) isInert(repo oci.Repo, d digest.Digest) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), inertTimeout)
+	defer cancel()
+
+	inert, _ := s.newCheck(propose.Internal("a check of an artifact"), repo, nil).cannotRun(ctx, d)
+	return inert
 }
 
 // cannotRun reports whether a manifest is certain not to be a runnable image. It caches the result, and reports false

@@ -3,6 +3,7 @@ package images
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/internal/oci"
 )
@@ -47,6 +49,7 @@ type Mirrors interface {
 type Gate struct {
 	*shared
 	signatures     *Signatures
+	scans          *Scans
 	proposeContent propose.ContentFunc
 	upstreams      atomic.Pointer[Mirrors]
 	storing        atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
@@ -61,12 +64,12 @@ func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
 // Enter proposes a command that adds content to a repository, if all rules allow it. GuardedLog.Propose refuses such
 // commands, so no caller can skip a rule.
 //
-// Enter itself checks read-only mirrored repositories, signed tags, purged images, free space, and renames that would
-// loosen a policy. The state machine checks immutable tags and quotas. It also rejects the command if permissions or
-// upstreams have changed in the meantime, and Enter then repeats its checks.
+// Enter itself checks read-only mirrored repositories, signed and scanned tags, purged images, free space, and renames
+// that would loosen a policy. The state machine checks immutable tags and quotas. It also rejects the command if
+// permissions or upstreams have changed in the meantime, and Enter then repeats its checks.
 //
-// Enter returns an *UnsignedError, a *RequestError, disk.ErrNoSpace or blobsync.ErrNodesFull, and the errors of
-// Mirrors, GuardedLog and the command.
+// Enter returns an *UnsignedError, a *ScanGateError, a *RequestError, disk.ErrNoSpace or blobsync.ErrNodesFull, and the
+// errors of Mirrors, GuardedLog and the command.
 func (g *Gate) Enter(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
 	size := manifestSize(cmd)
 	inFlight := g.storing.Add(size)
@@ -122,7 +125,7 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 		if err := g.checkOrdinaryPush(ctx, caller, c.Repo); err != nil {
 			return err
 		}
-		return g.signatures.CheckTags(ctx, caller, c.Repo, c.Digest, c.Tags)
+		return g.checkPushedTags(ctx, caller, c)
 
 	case fsm.ImportManifest:
 		return g.checkRules(ctx, caller, c.Put)
@@ -143,7 +146,7 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 		if err := g.mirrors().CheckBlocked(ctx, c.Put.Repo, c.Put.Digest); err != nil {
 			return err
 		}
-		return g.signatures.CheckTags(ctx, caller, c.Put.Repo, c.Put.Digest, c.Put.Tags)
+		return g.checkPushedTags(ctx, caller, c.Put)
 
 	case fsm.RestoreManifest:
 		return g.checkRestoredImage(ctx, caller, c)
@@ -164,6 +167,34 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 	return fmt.Errorf("the command %T adds no content", cmd)
 }
 
+// checkTags applies the policies that reserve tags for signed or scanned images.
+func (g *Gate) checkTags(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
+) error {
+	if err := g.signatures.CheckTags(ctx, caller, repo, d, tags); err != nil {
+		return err
+	}
+	return g.scans.checkTags(ctx, caller, repo, d, tags)
+}
+
+// checkPushedTags is checkTags for a manifest that may not be stored yet. An artifact such as a Helm chart needs no
+// scan.
+func (g *Gate) checkPushedTags(ctx context.Context, caller propose.Caller, put fsm.PutManifest) error {
+	err := g.checkTags(ctx, caller, put.Repo, put.Digest, put.Tags)
+
+	_, lacksScan := errors.AsType[*ScanGateError](err)
+	if !lacksScan || put.MediaType != oci.TypeOCIManifest || len(put.Body) > inspect.MaxListed {
+		return err
+	}
+
+	if manifest := inspect.DecodeManifest(put.Body); manifest.Kind() != inspect.KindImage {
+		if inert, _ := g.signatures.newCheck(caller, put.Repo, nil).hasInertContent(ctx, manifest, put.MediaType); inert {
+			return nil
+		}
+	}
+	return err
+}
+
 func (g *Gate) checkRestoredImage(ctx context.Context, caller propose.Caller, cmd fsm.RestoreManifest) error {
 	// A deletion may be undone in a mirrored repository, but only the upstream decides where a tag points.
 	if readOnly := g.mirrors().CheckPush(ctx, cmd.Repo); readOnly != nil {
@@ -178,7 +209,7 @@ func (g *Gate) checkRestoredImage(ctx context.Context, caller propose.Caller, cm
 		}
 	}
 
-	return g.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
+	return g.checkTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
 }
 
 func (g *Gate) checkRestoredRepository(ctx context.Context, caller propose.Caller, cmd fsm.RestoreRepository) error {
@@ -192,6 +223,15 @@ func (g *Gate) checkRestoredRepository(ctx context.Context, caller propose.Calle
 		}
 		if err := g.mirrors().CheckRestoreElsewhere(caller, cmd.Repo); err != nil {
 			return err
+		}
+
+		gates, err := g.state.ScanGates(cmd.As)
+		if err != nil {
+			return err
+		}
+		if len(gates) > 0 {
+			return refuse(Forbidden, "the policy %s requires scanned tags in %s, and reports in the trash can't be read; "+
+				"restore the repository under its old name, then rename it with `pier repo mv`", gates[0].Pattern, cmd.As)
 		}
 	}
 
@@ -215,6 +255,9 @@ func (g *Gate) checkRename(ctx context.Context, caller propose.Caller, cmd fsm.R
 		return err
 	}
 	if err := g.mirrors().CheckRename(caller, cmd.Repo); err != nil {
+		return err
+	}
+	if err := g.scans.checkAllTags(ctx, cmd.Repo, cmd.To); err != nil {
 		return err
 	}
 

@@ -128,9 +128,10 @@ func New(cfg Config) *Images {
 		shared: common,
 		open:   limits.Pool{Size: maxUploads, Patience: uploadIdleTimeout, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
-	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
-	reports := report.NewReader(cfg.State, blobs.OpenIfHeld)
+	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld, manifests.signatures.isInert)
+	reports := report.NewReader(cfg.State, inspector, blobs.OpenIfHeld)
 	manifests.scans = &Scans{shared: common, inspector: inspector, reports: reports}
+	common.gate.scans = manifests.scans
 
 	return &Images{
 		Blobs:        blobs,

@@ -54,6 +54,8 @@ type Push struct {
 	Pushed time.Time
 	// Sparse and Keep are the options of fsm.ImportManifest. Check MayKeep before you set Keep.
 	Sparse, Keep bool
+	// Copy says that the caller isn't the author of the manifest.
+	Copy bool
 }
 
 // MayKeep reports whether the caller may set Push.Keep. That needs the admin permission, because it overrides
@@ -72,7 +74,7 @@ func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci
 // Its errors fall into four groups:
 //   - The manifest is invalid: oci.ErrManifestTooBig, *oci.ManifestError, *DigestError or *fsm.SizeError.
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
-//   - A rule forbids the push: *UnsignedError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType,
+//   - A rule forbids the push: *UnsignedError, *ScanGateError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType,
 //     fsm.ErrQuota, or a *RequestError for Keep together with a tag or for an attachment that isn't allowed.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull.
@@ -98,6 +100,7 @@ func (m *Manifests) Put(
 		return fsm.PutManifestResult{}, err
 	}
 	cmd.MediaType = parsed.MediaType
+	push.Copy = push.Copy && parsed.Subject != "" // Only the authors of attachments matter.
 
 	if push.If != nil {
 		if len(cmd.Tags) == 1 {
@@ -129,9 +132,9 @@ func (m *Manifests) Put(
 	return m.replicateAndStore(ctx, caller, cmd, parsed, push.withOptions)
 }
 
-// withOptions returns the command that applies Sparse and Keep, or cmd itself if neither is set.
+// withOptions returns the command that applies Sparse, Keep and Copy, or cmd itself if none is set.
 func (p Push) withOptions(cmd fsm.PutManifest) fsm.Command {
-	if p.Sparse || p.Keep {
+	if p.Sparse || p.Keep || p.Copy {
 		return fsm.ImportManifest{Put: cmd, Sparse: p.Sparse, Keep: p.Keep}
 	}
 	return cmd

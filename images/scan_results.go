@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -37,6 +38,7 @@ type Scans struct {
 	*shared
 	inspector *inspect.Reader
 	reports   *report.Reader
+	authors   atomic.Pointer[Authors]
 }
 
 // ScanResult is an attachment that a scanner has pushed.

@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -32,6 +33,8 @@ type ScanTarget struct {
 	InUse    bool
 	// Results maps each role, such as model.ScanReport, to the latest result of the query's author and tool.
 	Results map[string]ScanResult
+	// OnlySBOM reports that the layers are missing, so that the SBOM has to be scanned.
+	OnlySBOM bool
 }
 
 // TargetQuery says who is about to scan, and with which tool.
@@ -47,7 +50,7 @@ type TargetQuery struct {
 // the fields. The caller must check permissions. A TargetPage is not safe for concurrent use.
 type TargetPage struct {
 	Targets []ScanTarget
-	// NotStored counts the images that were left out because some of their layers aren't stored.
+	// NotStored counts the images that were left out because their manifests or some of their layers aren't stored.
 	NotStored int
 	// Next is empty unless the page is full. It is then the last target as REPOSITORY@DIGEST, or the name of the last
 	// repository if that is finished.
@@ -169,9 +172,6 @@ func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, er
 	if err != nil {
 		return false, IgnoreUnknown(err)
 	}
-	if info.MediaType != oci.TypeOCIManifest && info.MediaType != oci.TypeDockerManifest {
-		return false, nil
-	}
 
 	indexes, err := state.IndexesOf(repo, d, maxUsedIndexes)
 	if err != nil {
@@ -188,11 +188,11 @@ func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, er
 
 	isReachable := isNamed || len(target.Tags) > 0
 	isWanted := target.InUse || (isReachable && !p.query.OnlyInUse)
-	if !isWanted || p.scans.inspector.Manifest(repo, d, oci.MaxManifest).Kind() != inspect.KindImage {
+	if !isWanted || p.scans.inspector.IsArtifact(repo, d) || p.isCachedAttestation(target, indexes) {
 		return false, nil
 	}
-	if !state.IsComplete(repo, d) {
-		p.NotStored++
+	if inspect.IsIndex(info.MediaType) {
+		p.countMissingPlatforms(repo, d)
 		return false, nil
 	}
 
@@ -202,8 +202,47 @@ func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, er
 		return false, err
 	}
 
+	// An image whose layers were evicted may still be running, and its SBOM can be scanned instead.
+	target.OnlySBOM = !state.IsComplete(repo, d)
+	if target.OnlySBOM && !p.hasReusableSBOM(target) {
+		p.NotStored++
+		return false, nil
+	}
+
 	p.Targets = append(p.Targets, target)
 	return true, nil
+}
+
+func (p *TargetPage) hasReusableSBOM(target ScanTarget) bool {
+	sbom := target.Results[model.ScanSBOM]
+	return sbom.Annotations[model.AnnotationScanReusable] == "true" && p.scans.state.IsComplete(target.Repo, sbom.Digest)
+}
+
+// isCachedAttestation reports whether a manifest lacks the layers that would prove it harmless, but no client would run
+// it anyway. A pull-through cache has BuildKit's attestations in that form.
+func (p *TargetPage) isCachedAttestation(target ScanTarget, indexes []digest.Digest) bool {
+	if len(indexes) != 1 || p.scans.state.IsComplete(target.Repo, target.Digest) {
+		return false
+	}
+
+	members, more := p.scans.inspector.Members(target.Repo, indexes[0])
+	return !more && !slices.ContainsFunc(members, func(entry inspect.Entry) bool { return entry.Digest == target.Digest })
+}
+
+// countMissingPlatforms counts the platforms of an index that can't be scanned now, but could be pushed or mirrored
+// later. Those beyond the limits for one image count as one more.
+func (p *TargetPage) countMissingPlatforms(repo oci.Repo, index digest.Digest) {
+	members, more := p.scans.inspector.Members(repo, index)
+	if more {
+		p.NotStored++
+	}
+
+	for _, member := range members {
+		info, err := p.scans.state.StatManifest(repo, member.Digest)
+		if err != nil || inspect.IsIndex(info.MediaType) {
+			p.NotStored++
+		}
+	}
 }
 
 // findTagsAndUse sets the Tags and InUse fields of a target that the given indexes contain.
@@ -249,7 +288,7 @@ func (p *TargetPage) platformOf(target ScanTarget, indexes []digest.Digest) stri
 	}
 
 	for _, entry := range p.scans.inspector.Manifest(target.Repo, indexes[0], inspect.MaxListed).Manifests {
-		if entry.Digest == target.Digest && entry.IsPlatform() {
+		if entry.Digest == target.Digest && entry.Platform.IsKnown() {
 			return entry.Platform.String()
 		}
 	}

@@ -107,6 +107,12 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 		if config.OS == "" {
 			image.Omitted = append(image.Omitted, "the configuration is incomplete, too large, or unavailable now")
 		}
+	}
+
+	if !inspector.IsArtifact(repo, info.Digest) {
+		if platform == "" {
+			selected.Platform.Digest = "" // The verdict covers all platforms, unless the caller has asked for one.
+		}
 
 		summaries := rs.images.Reports.Summarize(ctx, repo, info.Digest)
 		addFindings(image, report.ForPlatform(summaries, selected.Platform.Digest))
@@ -115,9 +121,13 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	addConfiguration(image, selected.Manifest, config)
 }
 
-// addFindings adds what the reports say about the selected platform.
+// addFindings adds what the reports say.
 func addFindings(image *client.Image, summary report.Summary) {
+	verdict, caveats := summary.Verdict()
 	findings := &client.ImageFindings{
+		Verdict:    string(verdict),
+		Reasons:    toStrings(caveats),
+		Ignored:    summary.Ignored,
 		Scanned:    summary.Scanned,
 		Unreadable: len(summary.Unreadable) + len(summary.Pending),
 		Omitted:    summary.OmittedCount(),

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -149,6 +150,7 @@ func clientScanTarget(target images.ScanTarget) client.ScanTarget {
 		Tags:       toStrings(target.Tags),
 		Platform:   target.Platform,
 		InUse:      target.InUse,
+		OnlySBOM:   target.OnlySBOM,
 		SBOM:       attachment(model.ScanSBOM),
 		Report:     attachment(model.ScanReport),
 		Failure:    attachment(model.ScanFailure),
@@ -169,7 +171,13 @@ func (f Finder) countScan(
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 
-	counts, dismissed, err := f.images.Reports.CountScan(ctx, oci.Repo(in.Repository), image, digest.Digest(in.Report))
+	repo := oci.Repo(in.Repository)
+	trust := f.images.Scans.TrustOf(s.Who(), repo, strings.Fields(in.Trust))
+
+	shown, shownErr := f.images.Reports.SummarizeScan(ctx, repo, image, digest.Digest(in.Report), nil)
+	gated, gatedErr := f.images.Reports.SummarizeScan(ctx, repo, image, digest.Digest(in.Report), trust)
+
+	err = cmp.Or(shownErr, gatedErr)
 	switch {
 	case errors.Is(err, report.ErrNoScan):
 		return client.ScanFindings{}, nil
@@ -178,12 +186,28 @@ func (f Finder) countScan(
 		return client.ScanFindings{}, &model.UnavailableError{Reason: reason, Err: err}
 	}
 
-	return client.ScanFindings{Counts: &client.ScanCounts{
-		Critical:  counts[report.Critical],
-		High:      counts[report.High],
-		Medium:    counts[report.Medium],
-		Low:       counts[report.Low],
-		Unknown:   counts[report.Unknown],
-		Dismissed: dismissed,
-	}}, nil
+	return client.ScanFindings{Counts: scanCounts(shown), Gate: scanCounts(gated)}, nil
+}
+
+func scanCounts(summary report.Summary) *client.ScanCounts {
+	verdict, caveats := summary.Verdict()
+	counts := &client.ScanCounts{
+		Verdict:   string(verdict),
+		Reasons:   toStrings(caveats),
+		Critical:  summary.Counts[report.Critical],
+		High:      summary.Counts[report.High],
+		Medium:    summary.Counts[report.Medium],
+		Low:       summary.Counts[report.Low],
+		Unknown:   summary.Counts[report.Unknown],
+		Dismissed: len(summary.Dismissed),
+		Ignored:   summary.Ignored,
+		Fixable:   map[string]int{},
+	}
+
+	for _, finding := range summary.Findings {
+		if finding.Fixed != "" {
+			counts.Fixable[finding.Severity.String()]++
+		}
+	}
+	return counts
 }

@@ -84,6 +84,7 @@ func clientMatch(found report.Match) client.Match {
 		Location:   found.Location,
 		Report:     found.Attachment.String(),
 		Pushed:     found.Pushed,
+		Created:    found.Created,
 		By:         found.By,
 	}
 	if found.ID != "" {

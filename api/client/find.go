@@ -37,7 +37,7 @@ type Found struct {
 type Searched struct {
 	// Images is the number of images that were examined.
 	Images int `json:"images"`
-	// NotScanned is the number of images that lack a successful vulnerability scan of a stored platform.
+	// NotScanned is the number of images that lack a successful vulnerability scan of a platform.
 	NotScanned int `json:"notScanned"`
 	// NoReport is the number of images that have neither a scan report nor an SBOM.
 	NoReport int `json:"noReport"`
@@ -51,6 +51,10 @@ type Searched struct {
 	UnreadableReports int `json:"unreadableReports,omitempty"`
 	// OmittedReports is the least number of reports that were left out because an image has too many.
 	OmittedReports int `json:"omittedReports,omitempty"`
+	// Unknown is the number of images that the search couldn't fully answer for, for any reason.
+	Unknown int `json:"unknown"`
+	// Weak is the number of images whose scan is out of date, or whose scanner couldn't assess them.
+	Weak int `json:"weak,omitempty"`
 }
 
 // Match is a package that a search found in an image.
@@ -85,19 +89,21 @@ type Match struct {
 	Report string `json:"report"`
 	// Pushed is when the report was pushed.
 	Pushed time.Time `json:"pushed"`
+	// Created is when the report was written. It is earlier than `pushed` for a report that was copied.
+	Created time.Time `json:"created,omitzero"`
 	// By is the user or robot that pushed the report.
 	By string `json:"by,omitempty"`
 }
 
 // Dismissal says who decided that a vulnerability doesn't count, and why.
 type Dismissal struct {
-	// Status is `not_affected`, `fixed` or `ignored`.
+	// Status is `not_affected`, `fixed`, `ignored` or `allowlisted`.
 	Status string `json:"status"`
 	// Author is the author that the document names. Pier doesn't verify it.
 	Author string `json:"author,omitempty"`
 	// Reason is the justification that the document gives.
 	Reason string `json:"reason,omitempty"`
-	// Report is the digest of the attached document.
+	// Report is the digest of the attached document. It is empty for an entry of an allowlist.
 	Report string `json:"report"`
 	// By is the user or robot that pushed the document.
 	By string `json:"by,omitempty"`
@@ -112,6 +118,8 @@ func (f *Found) Add(page Found) {
 	f.Searched.NotScanned += page.Searched.NotScanned
 	f.Searched.NoReport += page.Searched.NoReport
 	f.Searched.Unreadable += page.Searched.Unreadable
+	f.Searched.Unknown += page.Searched.Unknown
+	f.Searched.Weak += page.Searched.Weak
 	f.Searched.Cut += page.Searched.Cut
 	f.Searched.ScanFailed += page.Searched.ScanFailed
 	f.Searched.UnreadableReports += page.Searched.UnreadableReports

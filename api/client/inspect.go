@@ -56,6 +56,12 @@ type Image struct {
 
 // ImageFindings is what all current scan reports and VEX documents say about one platform of an image.
 type ImageFindings struct {
+	// Verdict is `clean`, `vulnerable` or `unknown`. Only a recent, complete scan gives `clean`.
+	Verdict string `json:"verdict"`
+	// Reasons says why the image may have further vulnerabilities, for example `scan is out of date`.
+	Reasons []string `json:"reasons,omitempty"`
+	// Ignored is the number of VEX statements that name a finding, but are about another product or don't count.
+	Ignored int `json:"ignoredStatements,omitempty"`
 	// Scanned is true after a successful vulnerability scan. Otherwise, empty counts don't mean that the image is clean.
 	Scanned bool `json:"scanned"`
 	// Counts lists the severities that have findings, the most severe first. Dismissed findings aren't counted.

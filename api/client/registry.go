@@ -248,6 +248,9 @@ func newManifestRequest(repo string, push model.ManifestPush) registryRequest {
 	if push.Sparse {
 		request.header.Set(model.HeaderSparse, "true")
 	}
+	if push.Copy {
+		request.header.Set(model.HeaderCopy, "true")
+	}
 	if push.Keep {
 		request.header.Set(model.HeaderKeep, "true")
 	}

@@ -61,6 +61,8 @@ type ScanTarget struct {
 	Platform string `json:"platform,omitempty"`
 	// InUse is true if an in-use list names the image, or an index that contains it.
 	InUse bool `json:"inUse,omitempty"`
+	// OnlySBOM is true if the image's layers have been evicted, so that only its SBOM can be scanned.
+	OnlySBOM bool `json:"onlySBOM,omitempty"`
 	// SBOM is the SBOM that the caller has last attached with this tool.
 	SBOM *ScanAttachment `json:"sbom,omitempty"`
 	// Report is the report that the caller has last attached with this tool.

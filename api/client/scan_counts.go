@@ -8,6 +8,9 @@ type ScanCountsRequest struct {
 	Digest string `json:"digest"`
 	// Report is the digest of the report's manifest.
 	Report string `json:"report"`
+	// Trust lists further authors whose VEX statements count for `gate`, separated by spaces. Each is an account, or
+	// `upstream:NAME`.
+	Trust string `json:"trust,omitempty"`
 }
 
 func (r ScanCountsRequest) repo() string { return r.Repository }
@@ -17,10 +20,18 @@ type ScanFindings struct {
 	// Counts is omitted if the report isn't among the image's current vulnerability scans, for example because a newer
 	// report has replaced it. That doesn't mean that the image has no findings.
 	Counts *ScanCounts `json:"counts,omitempty"`
+	// Gate is like `counts`, but applies only the VEX statements of administrators, of the caller, and of trusted authors.
+	Gate *ScanCounts `json:"gate,omitempty"`
 }
 
 // ScanCounts counts the findings of one report.
 type ScanCounts struct {
+	// Verdict is `clean`, `vulnerable` or `unknown`. Only a recent, complete scan gives `clean`.
+	Verdict string `json:"verdict"`
+	// Reasons says why the image may have further vulnerabilities, for example `scan is out of date`.
+	Reasons []string `json:"reasons,omitempty"`
+	// Ignored is the number of VEX statements that name a finding, but are about another product or don't count.
+	Ignored int `json:"ignoredStatements,omitempty"`
 	// Critical is the number of critical findings.
 	Critical int `json:"critical"`
 	// High is the number of findings of high severity.
@@ -34,6 +45,8 @@ type ScanCounts struct {
 	// Dismissed is the number of findings that a VEX statement or the scanner's configuration dismisses. The other
 	// numbers don't include them.
 	Dismissed int `json:"dismissed"`
+	// Fixable is the number of findings that have a fixed version, by severity.
+	Fixable map[string]int `json:"fixable,omitempty"`
 }
 
 // CountScanFindings counts the findings of a scan report, after applying the VEX statements that are attached to the

@@ -20,6 +20,8 @@ const (
 // ImageCounts sums up the scan results of one or more repositories. All numbers count images, not findings.
 type ImageCounts struct {
 	Scanned, Unscanned int
+	// Incomplete counts the images without a recent, complete scan, and Dismissed those with dismissed findings.
+	Incomplete, Dismissed int
 	// Critical, High and Lower count each image that has findings once, by its most severe finding.
 	Critical, High, Lower int
 	// Unreadable counts the images with a report that can't be read, and Failed those whose last scan failed.
@@ -32,6 +34,8 @@ type ImageCounts struct {
 func (c *ImageCounts) Add(other ImageCounts) {
 	c.Scanned += other.Scanned
 	c.Unscanned += other.Unscanned
+	c.Incomplete += other.Incomplete
+	c.Dismissed += other.Dismissed
 	c.Critical += other.Critical
 	c.High += other.High
 	c.Lower += other.Lower

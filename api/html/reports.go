@@ -11,7 +11,7 @@ type Document struct {
 	// Repository and Digest identify the manifest that contains the document.
 	Repository, Digest string
 	Format, Tool, Name string
-	// Pushed is when the manifest was pushed, and By is the user who pushed it.
+	// Pushed is when the document was written, and By is the user who pushed it.
 	Pushed time.Time
 	By     string
 
@@ -76,6 +76,10 @@ type Reports struct {
 	Scan *Document
 	// Partial reports that the image has a scan report, but that not every platform was scanned successfully.
 	Partial bool
+	// Weaknesses says why the successful scans prove too little, for example because they are out of date.
+	Weaknesses []string
+	// Ignored counts the VEX statements that name a finding, but don't apply.
+	Ignored int
 	// Failure is set if the latest attempt of a scanner has failed.
 	Failure *FailedScan
 

@@ -46,6 +46,7 @@ type SecurityRow struct {
 	Reported            time.Time
 	Scanned, Unreadable bool
 	Failure             string
+	Weaknesses          []string // see Reports.Weaknesses
 
 	// Signed is set in the list of unsigned images.
 	Signed Signed

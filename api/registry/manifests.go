@@ -139,6 +139,7 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *acc
 
 // store handles the push of a manifest on this node.
 func (h *manifests) store(w http.ResponseWriter, r *http.Request, rt route, s *access.Session, push images.Push) error {
+	push.Copy = r.Header.Get(model.HeaderCopy) == "true"
 	push.Sparse = r.Header.Get(model.HeaderSparse) == "true"
 	if r.Header.Get(model.HeaderKeep) == "true" {
 		mayKeep, err := h.images.Manifests.MayKeep(r.Context(), s.Who(), rt.repo)

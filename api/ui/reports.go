@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"slices"
@@ -87,6 +88,8 @@ func (im imageViews) imageReports(
 func reportsOf(repo oci.Repo, summary report.Summary) *html.Reports {
 	view := &html.Reports{
 		Repository: string(repo),
+		Weaknesses: textsOf(summary.Weaknesses),
+		Ignored:    summary.Ignored,
 		Pending:    summary.IsPending(),
 		Unreadable: len(summary.Unreadable),
 		Omitted:    summary.OmittedCount(),
@@ -96,16 +99,24 @@ func reportsOf(repo oci.Repo, summary report.Summary) *html.Reports {
 		view.Invalid = summary.Unreadable[0].String()
 	}
 	if failure := summary.Failure; failure != nil {
-		view.Failure = &html.FailedScan{Tool: failure.Tool, Reason: failure.Reason, Pushed: failure.Pushed, By: failure.By}
+		view.Failure = &html.FailedScan{Tool: failure.Tool, Reason: failure.Reason, Pushed: failure.Created, By: failure.By}
 	}
 
 	newest := summary.Newest(report.KindScan)
 	view.Partial = newest != nil && !summary.Scanned
 	if len(summary.Findings) > 0 || summary.IsClean() {
-		view.Scan = originOf(repo, newest)
+		view.Scan = originOf(repo, cmp.Or(newest, summary.Newest(report.KindVEX)))
 		view.Scan.Counts = severityCountsOf(summary.Counts)
 	}
 	return view
+}
+
+func textsOf(caveats []report.Caveat) []string {
+	var texts []string
+	for _, caveat := range caveats {
+		texts = append(texts, string(caveat))
+	}
+	return texts
 }
 
 // severityCountsOf lists the severities that have findings, the most severe first.
@@ -127,7 +138,7 @@ func originOf(repo oci.Repo, attached *report.Attached) *html.Document {
 		Format:     attached.Format,
 		Tool:       attached.Tool,
 		Name:       attached.Name,
-		Pushed:     attached.Pushed,
+		Pushed:     attached.Created,
 		By:         attached.By,
 		Scanned:    attached.Scanned,
 	}
@@ -177,7 +188,7 @@ func vulnerabilityOf(finding report.Result) html.Vulnerability {
 		Version:  finding.Version,
 		Fixed:    finding.Fixed,
 		Title:    finding.Title,
-		Aliases:  finding.Aliases,
+		Aliases:  finding.Names()[1:],
 		URL:      finding.URL,
 		Location: finding.Location,
 	}

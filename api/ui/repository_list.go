@@ -207,6 +207,8 @@ func imageCountsOf(tally overview.Tally) html.ImageCounts {
 	counts := html.ImageCounts{
 		Scanned:    tally.Images - tally.Unscanned,
 		Unscanned:  tally.Unscanned,
+		Incomplete: tally.Incomplete,
+		Dismissed:  tally.Dismissed,
 		Critical:   tally.BySeverity[report.Critical],
 		High:       tally.BySeverity[report.High],
 		Unreadable: tally.Unreadable,

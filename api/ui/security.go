@@ -130,6 +130,7 @@ func (p securityPages) row(image overview.ListedImage) html.SecurityRow {
 		Scanned:    image.Scanned,
 		Unreadable: image.Unreadable,
 		Failure:    image.Failure,
+		Weaknesses: textsOf(image.Weaknesses),
 	}
 
 	isAttachmentTag := func(name string) bool { return inspect.IsAttachmentTag(oci.Tag(name)) }

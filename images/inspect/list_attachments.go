@@ -11,14 +11,15 @@ import (
 
 // These limits bound the work for one image, including all its platforms, because a single page can list many images.
 const (
-	maxAttachments   = 4000
-	maxMembers       = 32
-	maxParentIndexes = 32
-	maxIndexBytes    = 512 << 10
+	maxAttachments     = 4000
+	maxMembers         = 32
+	maxExaminedEntries = 4 * maxMembers
+	maxParentIndexes   = 32
+	maxIndexBytes      = 512 << 10
 )
 
-// Members returns the entries of the index d that are images and that the repository has. It returns nothing for other
-// manifests. The second result is true if there may be more, because the index is very large.
+// Members returns the entries of the index d that a client could run, even if the repository lacks them so far. It
+// returns nothing for other manifests. The second result is true if there may be more, because the index is very large.
 func (r *Reader) Members(repo oci.Repo, d digest.Digest) (members []Entry, more bool) {
 	l := r.newListing(repo)
 	members = l.members(l.entries(d))
@@ -192,13 +193,15 @@ func (l *listing) entries(d digest.Digest) []Entry {
 	return slices.Collect(l.Entries(l.repo, l.Manifest(l.repo, d, info.Size), MaxListed))
 }
 
-// members selects the stored images among the entries of an index.
+// members selects the entries of an index that a client could run.
 func (l *listing) members(entries []Entry) []Entry {
 	var members []Entry
-	for _, entry := range entries {
-		isUnlabeledImage := entry.Platform.OS == "" && entry.ArtifactType == "" && !entry.IsAttestation()
-		isImage := entry.IsPlatform() || isUnlabeledImage
-		if !isImage || !l.Has(l.repo, entry.Digest) {
+	for i, entry := range entries {
+		if i == maxExaminedEntries {
+			l.more = true
+			break
+		}
+		if !l.couldRun(entry) {
 			continue
 		}
 
@@ -209,6 +212,15 @@ func (l *listing) members(entries []Entry) []Entry {
 		members = append(members, entry)
 	}
 	return members
+}
+
+// couldRun ignores the annotations of an entry, as runtimes do. No runtime selects the platform unknown/unknown of
+// BuildKit's attestations by itself, so those count only if they look like an image.
+func (l *listing) couldRun(entry Entry) bool {
+	if entry.Platform.OS == "unknown" && !IsIndex(entry.MediaType) {
+		return l.Has(l.repo, entry.Digest) && l.Manifest(l.repo, entry.Digest, MaxListed).Kind() == KindImage
+	}
+	return !l.IsArtifact(l.repo, entry.Digest)
 }
 
 // spend deducts the size of an index from the byte limit. If the index doesn't fit, the list is incomplete.

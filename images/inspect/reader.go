@@ -20,11 +20,16 @@ const MaxListed = 64 << 10
 type Reader struct {
 	state    *fsm.State
 	openBlob func(context.Context, model.Blob) (io.ReadCloser, error)
+	isInert  func(oci.Repo, digest.Digest) bool
 }
 
-// NewReader returns a Reader that reads manifests from state, and configurations through openBlob.
-func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
-	return &Reader{state: state, openBlob: openBlob}
+// NewReader returns a Reader that reads manifests from state, and configurations through openBlob. isInert reports
+// whether the content of a manifest proves that it can't be run as a container.
+func NewReader(
+	state *fsm.State, openBlob func(context.Context, model.Blob) (io.ReadCloser, error),
+	isInert func(oci.Repo, digest.Digest) bool,
+) *Reader {
+	return &Reader{state: state, openBlob: openBlob, isInert: isInert}
 }
 
 // Has reports whether the repository has the manifest d.
@@ -49,8 +54,9 @@ func (r *Reader) Manifest(repo oci.Repo, d digest.Digest, limit int64) Manifest 
 }
 
 // IsArtifact reports whether a stored manifest is a chart or another file, rather than a container image or an index.
+// Artifacts need no scan, so media types alone aren't enough: Docker runs images with unusual ones.
 func (r *Reader) IsArtifact(repo oci.Repo, d digest.Digest) bool {
-	return r.Manifest(repo, d, MaxListed).Kind() != KindImage
+	return r.Manifest(repo, d, MaxListed).Kind() != KindImage && r.isInert(repo, d)
 }
 
 // Config decodes the configuration of an image. The result is empty if the configuration is missing, is not JSON, is

@@ -2,6 +2,7 @@ package overview
 
 import (
 	"context"
+	"fmt"
 	"hash/maphash"
 	"math"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/images/report"
 	"pier/internal/oci"
 	"pier/internal/wait"
 )
@@ -31,13 +33,16 @@ type countedRepo struct {
 	indexed          int       // how many vulnerability IDs the images hold
 	attachmentTags   uint64    // how many tags such as sha256-….sig the repository has
 	retry            time.Time // when to read unavailable content again; zero if there is none
+	expires          time.Time // when the first verdict changes by itself; zero if none will
+	rules            uint64    // a checksum of the repository's fsm.ScanRules
 }
 
 func (r *countedRepo) isCurrent(basis overviewBasis) bool {
-	return r != nil && r.basis == basis && !r.isRetryDue()
+	return r != nil && r.basis == basis && !hasPassed(r.retry) && !hasPassed(r.expires)
 }
 
-func (r *countedRepo) isRetryDue() bool { return !r.retry.IsZero() && !time.Now().Before(r.retry) }
+// hasPassed reports whether the time t has come. The zero time never comes.
+func hasPassed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
 
 // countedImage is what the overview knows about an image. It is kept small, because there is one for every image.
 type countedImage struct {
@@ -90,7 +95,23 @@ func (c *overviewCounter) count(ctx context.Context, name oci.Repo) (*countedRep
 		return previous, nil
 	}
 
+	rules, err := c.state.ScanRules(name)
+	if err != nil {
+		return nil, err
+	}
+	checksum := maphash.String(c.seed, fmt.Sprint(rules))
+
+	// A change to the allowlist or the policies of other repositories needs no recount.
+	if previous != nil && previous.rules == checksum {
+		unaffected := *previous
+		unaffected.basis.rules = basis.rules
+		if unaffected.isCurrent(basis) {
+			return &unaffected, nil
+		}
+	}
+
 	counter := c.newRepoCounter(name, basis, previous)
+	counter.result.rules = checksum
 	counter.rule, err = c.state.SignerRule(name)
 	if err != nil {
 		return nil, err
@@ -136,7 +157,7 @@ func (c *overviewCounter) newRepoCounter(name oci.Repo, basis overviewBasis, pre
 		previous:        previous,
 		result:          &countedRepo{basis: basis},
 		known:           known,
-		retrying:        previous.isRetryDue(),
+		retrying:        hasPassed(previous.retry),
 	}
 }
 
@@ -188,6 +209,10 @@ func (c *repoCounter) add(ctx context.Context, tag oci.Tag, d digest.Digest) err
 		c.scheduleRetry()
 	}
 
+	if image.scan != nil {
+		c.result.expires = report.Earliest(c.result.expires, image.scan.expires)
+	}
+
 	image.scan = image.scan.within(maxIndexed - c.indexed)
 	c.indexed += image.scan.indexed()
 	c.result.indexed += image.scan.indexed()
@@ -224,7 +249,8 @@ func (c *repoCounter) examine(ctx context.Context, d digest.Digest) (countedImag
 
 	hasChanged := stamp != image.stamp
 	image.stamp = stamp
-	if hasChanged || (c.retrying && image.scan.isPending()) {
+	isOutdated := image.scan.hasExpired() || c.result.rules != c.previous.rules
+	if hasChanged || isOutdated || (c.retrying && image.scan.isPending()) {
 		image.scan = c.readScan(ctx, c.name, d)
 	}
 

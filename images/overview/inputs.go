@@ -14,6 +14,7 @@ import (
 type overviewBasis struct {
 	content fsm.ContentVersion
 	signing uint64 // a checksum of all signers and signature policies
+	rules   uint64 // see fsm.State.ScanRulesVersion
 	inUse   uint64 // a checksum of the repository's tags and digests that are reported as in use
 }
 
@@ -21,6 +22,7 @@ type overviewBasis struct {
 type overviewInputs struct {
 	index   uint64 // the log index before they were read
 	signing uint64
+	rules   uint64
 	inUse   map[oci.Repo]uint64
 	lists   []images.InUseList
 }
@@ -28,7 +30,7 @@ type overviewInputs struct {
 // basisOf returns fsm.ErrNameUnknown if the repository doesn't exist.
 func (o *Overview) basisOf(name oci.Repo, inputs *overviewInputs) (overviewBasis, error) {
 	content, err := o.state.ContentVersion(name)
-	return overviewBasis{content: content, signing: inputs.signing, inUse: inputs.inUse[name]}, err
+	return overviewBasis{content: content, signing: inputs.signing, rules: inputs.rules, inUse: inputs.inUse[name]}, err
 }
 
 // currentInputs returns the inputs, which it reads again only if the state has changed.
@@ -49,7 +51,12 @@ func (o *Overview) currentInputs() (*overviewInputs, error) {
 		return nil, err
 	}
 
-	inputs := &overviewInputs{index: index, signing: signing, lists: lists}
+	rules, err := o.state.ScanRulesVersion()
+	if err != nil {
+		return nil, err
+	}
+
+	inputs := &overviewInputs{index: index, rules: rules, signing: signing, lists: lists}
 	isUnchanged := func(a, b images.InUseList) bool { return a.Generation == b.Generation }
 	if cached != nil && slices.EqualFunc(cached.lists, lists, isUnchanged) {
 		inputs.inUse = cached.inUse

@@ -10,9 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/images/inspect"
 	"pier/images/report"
-	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -30,18 +28,24 @@ type ScanState struct {
 	Critical []string
 	// Scanned reports whether a successful vulnerability scan covers every platform.
 	Scanned bool
-	// Reported is when the newest scan report was pushed, or zero if there is none.
+	// Reported is when the newest scan report was written, or zero if there is none.
 	Reported time.Time
 	// Unreadable reports that a document is invalid, exceeds a limit, or can't be read now.
 	Unreadable bool
 	// Failure says why the last scan failed. It is empty if that scan succeeded.
 	Failure string
+	// Weaknesses lists the caveats of the successful scans, and Incomplete reports whether the verdict has any caveat.
+	Weaknesses []report.Caveat
+	Incomplete bool
+	// HasDismissed reports whether any finding has been dismissed.
+	HasDismissed bool
 }
 
 // countedScan is what the overview keeps of an image's reports. It is immutable, and its methods accept nil.
 type countedScan struct {
 	ScanState
 	pending   bool      // A document was unavailable.
+	expires   time.Time // see report.Summary.Expires
 	byScanner time.Time // when `pier scan` last attached a report
 
 	// open and dismissed hold the sorted keys of the IDs and aliases of the findings, unless notIndexed is set.
@@ -58,6 +62,8 @@ func (o *Overview) keyOf(id string) vulnerabilityKey {
 
 func (s *countedScan) isPending() bool { return s != nil && s.pending }
 
+func (s *countedScan) hasExpired() bool { return s != nil && hasPassed(s.expires) }
+
 // indexed returns how many vulnerability IDs the scan holds.
 func (s *countedScan) indexed() int {
 	if s == nil {
@@ -71,7 +77,12 @@ func (s *countedScan) within(limit int) *countedScan {
 	if s.indexed() <= max(limit, 0) {
 		return s
 	}
-	return &countedScan{ScanState: s.ScanState, pending: s.pending, byScanner: s.byScanner, notIndexed: true}
+
+	reduced := *s
+	reduced.open = nil
+	reduced.dismissed = nil
+	reduced.notIndexed = true
+	return &reduced
 }
 
 // readScan reads the reports of an image. It returns nil if nobody has tried to scan the image.
@@ -85,13 +96,24 @@ func (o *Overview) readScan(ctx context.Context, repo oci.Repo, d digest.Digest)
 	}
 
 	scans := summary.OfKind(report.KindScan)
+	_, caveats := summary.Verdict()
 	scan := &countedScan{
-		ScanState: ScanState{Counts: summary.Counts, Scanned: summary.Scanned, Unreadable: !summary.IsComplete()},
-		pending:   summary.IsPending(),
-		byScanner: o.lastByScanner(repo, scans),
+		ScanState: ScanState{
+			Counts:       summary.Counts,
+			Scanned:      summary.Scanned,
+			Unreadable:   !summary.IsComplete(),
+			Weaknesses:   summary.Weaknesses,
+			Incomplete:   len(caveats) > 0,
+			HasDismissed: len(summary.Dismissed) > 0,
+		},
+		pending: summary.IsPending(),
+		expires: summary.Expires,
+	}
+	if i := slices.IndexFunc(scans, func(s *report.Attached) bool { return s.FromPierScan }); i >= 0 {
+		scan.byScanner = scans[i].Created
 	}
 	if len(scans) > 0 {
-		scan.Reported = scans[0].Pushed
+		scan.Reported = scans[0].Created
 	}
 	if failure := summary.Failure; failure != nil {
 		scan.Failure = cmp.Or(failure.Reason, failure.Tool, "no reason given")
@@ -99,17 +121,6 @@ func (o *Overview) readScan(ctx context.Context, repo oci.Repo, d digest.Digest)
 
 	o.index(scan, slices.Concat(summary.Findings, summary.Dismissed))
 	return scan
-}
-
-// lastByScanner returns when `pier scan` last pushed one of the scans, which are sorted newest first, or the zero time.
-func (o *Overview) lastByScanner(repo oci.Repo, scans []*report.Attached) time.Time {
-	for _, scan := range scans {
-		annotations := o.inspector.Manifest(repo, scan.Manifest, inspect.MaxListed).Annotations
-		if annotations[model.AnnotationScanRole] == model.ScanReport {
-			return scan.Pushed
-		}
-	}
-	return time.Time{}
 }
 
 // index adds the IDs and aliases of findings to a new scan.
@@ -120,9 +131,8 @@ func (o *Overview) index(scan *countedScan, findings []report.Result) {
 			keys = &scan.dismissed
 		}
 
-		*keys = append(*keys, o.keyOf(finding.ID))
-		for _, alias := range finding.Aliases {
-			*keys = append(*keys, o.keyOf(alias))
+		for _, id := range finding.Names() {
+			*keys = append(*keys, o.keyOf(id))
 		}
 
 		isCritical := finding.Severity == report.Critical && finding.Dismissal == nil && finding.ID != ""

@@ -25,8 +25,10 @@ type Tally struct {
 	// Unreadable counts the images with a report that is invalid or can't be read now, and Failed those whose last scan
 	// failed. Such an image may also have a good report.
 	Unreadable, Failed int
-	// Incomplete counts the images that are in at least one of these three groups.
+	// Incomplete counts the images whose verdict has a caveat: these three groups, and those with a weak scan.
 	Incomplete int
+	// Dismissed counts the images that have dismissed findings.
+	Dismissed int
 	// Unsigned counts the images that no known signer has signed, or that lack a signature that a policy requires.
 	Unsigned int
 
@@ -49,6 +51,7 @@ func (t *Tally) Add(other Tally) {
 	t.Unreadable += other.Unreadable
 	t.Failed += other.Failed
 	t.Incomplete += other.Incomplete
+	t.Dismissed += other.Dismissed
 	t.Unsigned += other.Unsigned
 	t.AttachmentTags += other.AttachmentTags
 	t.Counting += other.Counting
@@ -88,6 +91,7 @@ func (i *countedImage) tally() Tally {
 	tally.CriticalInUse = oneIf(i.inUse && i.scan.Counts[report.Critical] > 0)
 	tally.Unscanned = oneIf(!i.scan.Scanned)
 	tally.Unreadable = oneIf(i.scan.Unreadable)
+	tally.Dismissed = oneIf(i.scan.HasDismissed)
 	tally.Failed = oneIf(i.scan.Failure != "")
 
 	for severity, count := range slices.Backward(i.scan.Counts[:]) {
@@ -100,7 +104,7 @@ func (i *countedImage) tally() Tally {
 }
 
 func (i *countedImage) isIncomplete() bool {
-	return i.scan == nil || !i.scan.Scanned || i.scan.Unreadable || i.scan.Failure != ""
+	return i.scan == nil || i.scan.Incomplete
 }
 
 func oneIf(condition bool) int {

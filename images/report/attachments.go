@@ -1,11 +1,13 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/oci"
 )
@@ -23,6 +25,11 @@ type walk struct {
 	*Reader
 	repo  oci.Repo
 	image digest.Digest
+	trust *Trust
+	rules fsm.ScanRules
+
+	// isSingle caches whether an index has exactly one platform.
+	isSingle map[digest.Digest]bool
 
 	bytesLeft                                 int64
 	entriesLeft, resultsLeft, comparisonsLeft int
@@ -36,11 +43,29 @@ func (r *Reader) Cached(repo oci.Repo, d digest.Digest) []Summary {
 	return r.Summarize(ended, repo, d)
 }
 
-// Summarize returns a Summary for each stored platform of an index, or else a single one. Each includes the documents
+// Summarize returns a Summary for each platform of an index, or else a single one. Each includes the documents
 // that the platform inherits. Pass the result to Combine or ForPlatform. Once ctx has ended, Summarize uses only cached
 // documents.
 func (r *Reader) Summarize(ctx context.Context, repo oci.Repo, d digest.Digest) []Summary {
-	w := &walk{
+	return r.SummarizeFor(ctx, repo, d, nil)
+}
+
+// SummarizeFor is like Summarize, but for a gate.
+func (r *Reader) SummarizeFor(ctx context.Context, repo oci.Repo, d digest.Digest, trust *Trust) []Summary {
+	return r.newWalk(repo, d, trust).summarizeAll(ctx)
+}
+
+func (r *Reader) newWalk(repo oci.Repo, d digest.Digest, trust *Trust) *walk {
+	name := repo
+	if trust != nil {
+		name = cmp.Or(trust.RulesOf, repo)
+	}
+	rules, _ := r.state.ScanRules(name) // Without rules, no scan is recent, and no finding is on an allowlist.
+
+	return &walk{
+		trust:           trust,
+		rules:           rules,
+		isSingle:        make(map[digest.Digest]bool),
 		Reader:          r,
 		repo:            repo,
 		image:           d,
@@ -49,28 +74,25 @@ func (r *Reader) Summarize(ctx context.Context, repo oci.Repo, d digest.Digest) 
 		resultsLeft:     maxImageEntries,
 		comparisonsLeft: maxComparisons,
 	}
+}
 
-	attachments, truncated := r.inspector.Attachments(repo, d)
+func (w *walk) summarizeAll(ctx context.Context) []Summary {
+	attachments, truncated := w.inspector.Attachments(w.repo, w.image)
 	subjects := w.groupBySubject(attachments)
 	for _, s := range subjects {
 		s.read(ctx)
 	}
 
-	members, hasMoreMembers := r.inspector.Members(repo, d)
+	members, hasMoreMembers := w.inspector.Members(w.repo, w.image)
 	if len(members) == 0 {
-		members = []inspect.Entry{{Descriptor: oci.Descriptor{Digest: d}}}
+		members = []inspect.Entry{{Descriptor: oci.Descriptor{Digest: w.image}}}
 	}
 
 	var summaries []Summary
 	for _, member := range members {
-		summary := w.summarize(member, subjects)
-		summary.Truncated = truncated
-		summaries = append(summaries, summary)
+		summaries = append(summaries, w.summarize(member, subjects, truncated))
 	}
 
-	if slices.ContainsFunc(summaries, func(s Summary) bool { return s.Scanned }) {
-		summaries = slices.DeleteFunc(summaries, w.isOnlyManifest)
-	}
 	if hasMoreMembers {
 		// This summary stands for the remaining platforms, so that the image doesn't count as scanned.
 		summaries = append(summaries, Summary{Truncated: true})
@@ -79,26 +101,23 @@ func (r *Reader) Summarize(ctx context.Context, repo oci.Repo, d digest.Digest) 
 }
 
 // summarize combines the documents that apply to one platform.
-func (w *walk) summarize(member inspect.Entry, subjects []*subject) Summary {
-	summary := Summary{Platform: member.PlatformName(), Digest: member.Digest}
+func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bool) Summary {
+	summary := Summary{Platform: member.PlatformName(), Digest: member.Digest, Truncated: truncated}
 	for _, s := range subjects {
 		if s.attachments[0].AppliesTo(member.Digest) {
 			summary.addDocumentsOf(s.found)
 		}
 	}
 
-	// A platform's own document replaces an inherited one, but not the reverse: a scanner that is given an index looks
-	// at only one of its platforms.
-	own := make(map[identity]bool)
 	candidates := summary.Documents
 	summary.Documents = nil
 
 	var lists [][]Result
 	for _, document := range candidates {
-		id := identityOf(document)
-		if document.Subject == member.Digest {
-			own[id] = own[id] || !document.Failed
-		} else if own[id] {
+		// A platform's own document replaces an inherited one, but not the reverse: a scanner that is given an index looks
+		// at only one of its platforms.
+		replacesIt := func(own *Attached) bool { return own.Subject == member.Digest && own.replaces(document) }
+		if document.Subject != member.Digest && slices.ContainsFunc(candidates, replacesIt) {
 			continue
 		}
 
@@ -111,27 +130,16 @@ func (w *walk) summarize(member inspect.Entry, subjects []*subject) Summary {
 
 		summary.Documents = append(summary.Documents, document)
 		if document.Kind == KindScan {
-			summary.Scanned = summary.Scanned || document.Scanned
 			lists = append(lists, document.results())
 		}
 	}
 
-	results := mergeResults(lists)
-	w.applyVEX(&summary, results)
-	summary.setResults(results)
-	return summary
-}
-
-// isOnlyManifest reports whether the repository has neither scans nor layers for a platform. A pull-through cache
-// has such a platform if a client only inspected it. It can't be scanned, and doesn't count as stored.
-func (w *walk) isOnlyManifest(summary Summary) bool {
-	if summary.Newest(KindScan) != nil || summary.IsPending() {
-		return false
+	// Merging would let a stranger's report give a finding an alias that is on an allowlist.
+	if w.trust != nil {
+		lists = [][]Result{slices.Concat(lists...)}
 	}
 
-	layers := w.inspector.Manifest(w.repo, summary.Digest, inspect.MaxListed).Layers
-	return len(layers) > 0 && !slices.ContainsFunc(layers, func(layer oci.Descriptor) bool {
-		_, err := w.state.Blob(w.repo, layer.Digest)
-		return err == nil
-	})
+	w.weighScans(&summary)
+	summary.setResults(w.applyStatements(&summary, mergeResults(lists)))
+	return summary
 }

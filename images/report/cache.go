@@ -47,10 +47,10 @@ func (p parsed) size() int {
 
 // size estimates how much memory the finding uses, in bytes.
 func (f Finding) size() int {
-	const otherFields = 48
+	const otherFields = 72
 
-	size := otherFields + textSize(f.Aliases...)
-	size += textSize(f.ID, f.Package, f.Version, f.Fixed, f.Title, f.URL, f.PURL, f.Location)
+	size := otherFields + textSize(f.Aliases...) + textSize(f.CVEs...)
+	size += textSize(f.ID, f.Package, f.Version, f.Fixed, f.Title, f.URL, f.PURL, f.Location, f.Program)
 	if f.Dismissal != nil {
 		size += otherFields + textSize(f.Dismissal.Author, f.Dismissal.Reason)
 	}

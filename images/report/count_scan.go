@@ -13,26 +13,28 @@ import (
 // ErrNoScan means that an attachment isn't among the current vulnerability scans of an image.
 var ErrNoScan = errors.New("the report has been replaced, exceeds a limit, or isn't a vulnerability scan of this image")
 
-// CountScan counts the findings of one scan, after applying the image's VEX statements. It returns ErrNoScan, or
+// SummarizeScan is like SummarizeFor, but leaves out all of a platform's scans but one. It returns ErrNoScan, or
 // ErrPending if a document that could change the result can't be read yet.
-func (r *Reader) CountScan(
-	ctx context.Context, repo oci.Repo, image, attachment digest.Digest,
-) (counts Counts, dismissed int, err error) {
+func (r *Reader) SummarizeScan(
+	ctx context.Context, repo oci.Repo, image, attachment digest.Digest, trust *Trust,
+) (Summary, error) {
 	all := ForPlatform(r.Summarize(ctx, repo, image), image)
 	if all.IsPending() {
-		return Counts{}, 0, ErrPending
+		return Summary{}, ErrPending
 	}
 
-	i := slices.IndexFunc(all.Documents, func(d *Attached) bool { return d.Manifest == attachment && d.Scanned })
-	if i < 0 {
-		return Counts{}, 0, ErrNoScan
+	one := Summary{Digest: image, Unreadable: all.Unreadable, Omitted: all.Omitted, Truncated: all.Truncated}
+	one.Documents = slices.DeleteFunc(all.Documents, func(document *Attached) bool {
+		return document.Kind == KindScan && document.Manifest != attachment
+	})
+
+	scan := one.Newest(KindScan)
+	if scan == nil || !scan.Scanned {
+		return Summary{}, ErrNoScan
 	}
 
-	results := all.Documents[i].results()
-	w := &walk{Reader: r, repo: repo, image: image, comparisonsLeft: maxComparisons}
-	w.applyVEX(&all, results)
-
-	var one Summary
-	one.setResults(results)
-	return one.Counts, len(one.Dismissed), nil
+	w := r.newWalk(repo, image, trust)
+	w.weighScans(&one)
+	one.setResults(w.applyStatements(&one, scan.results()))
+	return one, nil
 }

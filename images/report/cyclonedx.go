@@ -45,8 +45,9 @@ type vulnerability struct {
 	Advisories []struct{ URL string }
 	Analysis   *impactAnalysis
 	Ratings    []struct {
-		Source           struct{ Name string }
-		Severity, Method string
+		Source                   struct{ Name string }
+		Severity, Method, Vector string
+		Score                    json.Number
 	}
 	Affects []struct {
 		Ref      string
@@ -73,7 +74,7 @@ func (d cycloneDX) report() (*Report, error) {
 		return nil, err
 	}
 
-	report := &Report{Format: "CycloneDX", Packages: packages}
+	report := &Report{Format: "CycloneDX", Packages: packages, Timestamp: firstTime(d.Metadata.Timestamp)}
 	report.setTool(d.tool())
 	report.Kind = d.kind(report.ToolName)
 
@@ -197,9 +198,10 @@ func (v *vulnerability) describe(tool string) Finding {
 	aliases := slices.Concat(v.referencedIDs(), linkedCVEs(v.ID, links), []string{idInURL(v.Source.URL)})
 	return Finding{
 		ID:       shortLine(v.ID),
-		Severity: v.severity(tool),
+		Severity: cmp.Or(v.severity(tool), v.scoredSeverity()),
 		Title:    shortLine(v.Description),
 		Aliases:  aliasesOf(v.ID, aliases...),
+		CVEs:     mentionedCVEs(v.ID, v.Description, links),
 		URL:      address,
 	}
 }
@@ -232,6 +234,19 @@ func (v *vulnerability) severity(tool string) Severity {
 	worst := Unknown
 	for _, rating := range v.Ratings {
 		worst = max(worst, parseSeverity(rating.Severity))
+	}
+	return worst
+}
+
+// scoredSeverity returns the worst severity that a CVSS score or vector implies. Other methods have other scales.
+func (v *vulnerability) scoredSeverity() Severity {
+	worst := Unknown
+	for _, rating := range v.Ratings {
+		if rating.Method == "" || strings.HasPrefix(rating.Method, "CVSS") {
+			score, _ := rating.Score.Float64()
+			worst = max(worst, severityOfScore(score))
+		}
+		worst = max(worst, severityOfScore(scoreOfVector(rating.Vector)))
 	}
 	return worst
 }

@@ -59,7 +59,7 @@ func (d cycloneDX) dismissal(v *vulnerability) *Dismissal {
 	return &Dismissal{Status: verdict.Status, Author: verdict.Author, Reason: verdict.Reason, Time: verdict.Time}
 }
 
-// products returns what the analysis of a vulnerability is about. It returns nil for the image as a whole.
+// products returns what the analysis of a vulnerability is about.
 func (d cycloneDX) products(v *vulnerability, byRef map[string]Component) []Product {
 	var products []Product
 
@@ -68,11 +68,13 @@ func (d cycloneDX) products(v *vulnerability, byRef map[string]Component) []Prod
 		target := byRef[ref]
 
 		if subject := d.Metadata.Component; ref != "" && ref == subject.Ref {
-			isImage := subject.Type == "container" || subject.Type == "application"
-			if isImage && subject.PURL == "" && len(affected.Versions) == 0 {
-				return nil
-			}
 			target = Component{ID: identifier(subject.PURL), Name: shortLine(subject.Name), Version: shortLine(subject.Version)}
+
+			// The leading slash marks the name as that of an image rather than a package.
+			isImage := subject.Type == "container" || subject.Type == "application"
+			if isImage && subject.PURL == "" {
+				target.Name = "/" + target.Name
+			}
 		}
 		target.ID = cmp.Or(target.ID, identifier(ref))
 

@@ -1,23 +1,15 @@
 package report
 
 import (
-	"cmp"
-	"net/url"
-	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
-
-	"pier/internal/oci"
 )
 
 // maxComparisons limits how many products and packages of VEX statements are compared with the findings of one image.
 const maxComparisons = 100_000
-
-var digestPattern = regexp.MustCompile(`sha(256|512):[0-9a-f]+`)
 
 // attachedStatement is a VEX statement together with its document.
 type attachedStatement struct {
@@ -26,57 +18,7 @@ type attachedStatement struct {
 }
 
 // date returns when the statement was made. A date in the future is ignored, because no statement could override it.
-func (s attachedStatement) date() time.Time {
-	if s.Time.IsZero() || s.Time.After(s.document.Pushed) {
-		return s.document.Pushed
-	}
-	return s.Time
-}
-
-// applyVEX dismisses each finding whose latest VEX statement says that it is fixed or doesn't affect the image.
-func (w *walk) applyVEX(summary *Summary, results []Result) {
-	var statements []attachedStatement
-	for _, document := range slices.Backward(summary.Documents) {
-		for i := range document.Statements {
-			statements = append(statements, attachedStatement{Statement: &document.Statements[i], document: document})
-		}
-	}
-	if len(statements) == 0 {
-		return
-	}
-	slices.SortStableFunc(statements, func(a, b attachedStatement) int { return a.date().Compare(b.date()) })
-
-	byID := make(map[string][]*Result)
-	for i := range results {
-		for _, id := range results[i].IDs() {
-			id = strings.ToUpper(id)
-			byID[id] = append(byID[id], &results[i])
-		}
-	}
-
-	// Start with the latest statement, so that reaching the limit can't leave a withdrawn dismissal in effect.
-	decided := make(map[*Result]bool)
-	for _, statement := range slices.Backward(statements) {
-		var named []*Result
-		for _, id := range append([]string{statement.ID}, statement.Aliases...) {
-			named = append(named, byID[strings.ToUpper(id)]...)
-		}
-
-		w.comparisonsLeft -= len(named) * statement.cost()
-		if w.comparisonsLeft < 0 {
-			summary.Omitted = union(summary.Omitted, []digest.Digest{statement.document.Manifest})
-			return
-		}
-
-		images := []digest.Digest{w.image, summary.Digest, statement.document.Subject}
-		for _, result := range named {
-			if !decided[result] && w.covers(statement.Products, images, result.Finding) {
-				decided[result] = true
-				statement.applyTo(result)
-			}
-		}
-	}
-}
+func (s attachedStatement) date() time.Time { return Earliest(s.Time, s.document.attached) }
 
 // cost returns how many comparisons it can take to check the statement against one finding.
 func (s attachedStatement) cost() int {
@@ -87,106 +29,184 @@ func (s attachedStatement) cost() int {
 	return cost
 }
 
-func (s attachedStatement) applyTo(result *Result) {
-	if s.Status.Dismisses() {
-		result.Dismissal = &Dismissal{Status: s.Status, Author: s.Author, Reason: s.Reason, Time: s.date()}
-		result.DismissedIn = s.document
-	}
-}
-
-// covers reports whether the products of a statement include a finding in the image that has the given digests.
-func (w *walk) covers(products []Product, images []digest.Digest, finding Finding) bool {
-	isPackage := func(c Component) bool { return namesPackage(c, finding) }
-
-	return len(products) == 0 || slices.ContainsFunc(products, func(product Product) bool {
-		if len(product.Subcomponents) == 0 {
-			// A bare name such as "nginx" may be a package, and then says nothing about the rest of the image nginx.
-			isBareName := !strings.ContainsAny(cmp.Or(product.Name, product.ID), "/:") && !strings.HasPrefix(product.ID, "pkg:")
-			return isPackage(product.Component) || (!isBareName && w.namesImage(product.Component, images))
+// statementsOf returns the VEX statements of a summary, the latest first. If two have the same date, the one that keeps
+// a finding open counts as later.
+func statementsOf(summary *Summary) []attachedStatement {
+	var open, dismissing []attachedStatement
+	for _, document := range summary.Documents {
+		for i := range slices.Backward(document.Statements) {
+			if statement := (attachedStatement{&document.Statements[i], document}); statement.Status.Dismisses() {
+				dismissing = append(dismissing, statement)
+			} else {
+				open = append(open, statement)
+			}
 		}
-		return slices.ContainsFunc(product.Subcomponents, isPackage) && w.namesImage(product.Component, images)
-	})
+	}
+
+	statements := append(open, dismissing...)
+	slices.SortStableFunc(statements, func(a, b attachedStatement) int { return b.date().Compare(a.date()) })
+	return statements
 }
 
-// namesImage reports whether a product is the image that has the given digests. If the product has no digest, its name
-// and its tag must fit. Only the last part of the name is compared, because images are copied between registries.
-func (w *walk) namesImage(product Component, images []digest.Digest) bool {
-	if d := digestPattern.FindString(unescaped(product.ID) + " " + product.Name + " " + product.Version); d != "" {
-		return slices.Contains(images, digest.Digest(d))
-	}
-
-	name, tag := imageNameOf(product)
-	if name != path.Base(string(w.repo)) {
-		return false
-	}
-	if tag == "" {
-		return true
-	}
-
-	tagged, err := w.state.ResolveTag(w.repo, oci.Tag(tag))
-	return err == nil && slices.Contains(images, tagged)
+// ruling collects the decisions about one finding. An advisory is dismissed only if each of its CVEs is.
+type ruling struct {
+	*Result
+	undecided []string
 }
 
-// imageNameOf returns the last part of a product's name, and its tag if it has one. Both are empty for a package.
-func imageNameOf(product Component) (name, tag string) {
-	purlName, version := splitPackageURL(product.ID)
+// decide applies a statement that names the finding by the given ID, unless later statements have decided already.
+func (r *ruling) decide(statement attachedStatement, id string) {
+	before := len(r.undecided)
+
+	// A statement about one CVE may list the whole advisory as an alias.
+	isAboutAll := len(r.CVEs) == 0 || strings.EqualFold(statement.ID, r.ID)
+	r.undecided = slices.DeleteFunc(r.undecided, func(cve string) bool { return isAboutAll || strings.EqualFold(cve, id) })
 
 	switch {
-	case strings.HasPrefix(purlName, "pkg:oci/"), strings.HasPrefix(purlName, "pkg:docker/"):
-		_, query, _ := strings.Cut(product.ID, "?")
-		qualifiers, _ := url.ParseQuery(query) // The valid qualifiers are returned in any case.
-		return path.Base(purlName), cmp.Or(product.Version, version, qualifiers.Get("tag"))
-	case purlName != "":
-		return "", ""
-	default:
-		name, tag, _ = strings.Cut(path.Base(cmp.Or(product.Name, product.ID)), ":")
-		return name, cmp.Or(product.Version, tag)
+	case len(r.undecided) == before:
+	case !statement.Status.Dismisses():
+		r.undecided = nil
+	case len(r.undecided) == 0:
+		r.DismissedIn = statement.document
+		r.Dismissal = &Dismissal{
+			Status: statement.Status,
+			Author: statement.Author,
+			Reason: statement.Reason,
+			Time:   statement.date(),
+		}
 	}
 }
 
-// namesPackage reports whether a component is the package of a finding. Without a version, it stands for all versions.
-func namesPackage(c Component, finding Finding) bool {
-	name, version := splitPackageURL(c.ID)
-	foundName, foundVersion := splitPackageURL(finding.PURL)
+// rulingsOf indexes the findings by their names in upper case.
+func rulingsOf(results []Result) map[string][]*ruling {
+	byID := make(map[string][]*ruling)
 
-	version = cmp.Or(c.Version, version)
-	if version != "" && version != finding.Version && version != foundVersion {
-		return false
+	for i, result := range results {
+		r := &ruling{Result: &results[i], undecided: slices.Clone(result.CVEs)}
+		if len(result.CVEs) == 0 {
+			r.undecided = []string{result.ID}
+		}
+
+		for _, id := range result.Names() {
+			id = strings.ToUpper(id)
+			byID[id] = append(byID[id], r)
+		}
+	}
+	return byID
+}
+
+// applyStatements dismisses the findings that are on an allowlist, or whose latest VEX statement says that they are
+// fixed or don't affect the image. It returns them together with the findings that only VEX statements report.
+func (w *walk) applyStatements(summary *Summary, results []Result) []Result {
+	statements := statementsOf(summary)
+	if len(statements) == 0 && len(w.rules.Allowlist) == 0 {
+		return results
 	}
 
-	switch {
-	case name != "" && foundName != "":
-		return name == foundName
-	case finding.Package == "":
-		return false
-	case name != "":
-		return strings.HasSuffix(name, "/"+strings.ToLower(groupWithSlash(finding.Package)))
-	default:
-		return strings.EqualFold(cmp.Or(c.Name, c.ID), finding.Package)
+	results = append(results, w.admittedFindings(summary, statements, rulingsOf(results))...)
+	byID := rulingsOf(results)
+	w.applyAllowlist(summary, byID)
+
+	// Start with the latest statement, so that reaching the limit can't leave a withdrawn dismissal in effect.
+	for _, statement := range statements {
+		w.applyStatement(summary, statement, byID)
+
+		if w.comparisonsLeft < 0 {
+			summary.Omitted = union(summary.Omitted, []digest.Digest{statement.document.Manifest})
+			break
+		}
+	}
+	return results
+}
+
+func (w *walk) applyAllowlist(summary *Summary, byID map[string][]*ruling) {
+	now := time.Now()
+
+	for _, entry := range w.rules.Allowlist {
+		if !now.Before(entry.Expires) || !w.trust.countsEntry(entry) {
+			continue
+		}
+
+		for _, r := range byID[strings.ToUpper(entry.ID)] {
+			reason := entry.Reason + "; until " + entry.Expires.UTC().Format(time.DateOnly)
+			statement := &Statement{ID: entry.ID, Status: StatusAllowlisted, Reason: reason}
+			r.decide(attachedStatement{statement, &Attached{By: entry.By}}, entry.ID)
+			summary.Expires = Earliest(summary.Expires, entry.Expires)
+		}
 	}
 }
 
-// splitPackageURL splits a package URL into a name such as "pkg:deb/debian/zlib" and a version. It drops the
-// qualifiers, on which tools disagree. Both results are empty if the text isn't a package URL.
-func splitPackageURL(purl string) (name, version string) {
-	if !strings.HasPrefix(purl, "pkg:") {
-		return "", ""
+func (w *walk) applyStatement(summary *Summary, statement attachedStatement, byID map[string][]*ruling) {
+	dismisses := statement.Status.Dismisses()
+	images := []digest.Digest{w.image, summary.Digest, statement.document.Subject}
+	var isRelevant, isApplied bool
+
+	for _, id := range append([]string{statement.ID}, statement.Aliases...) {
+		for _, r := range byID[strings.ToUpper(id)] {
+			w.comparisonsLeft -= statement.cost() + len(r.undecided)/10
+			if w.comparisonsLeft < 0 {
+				return
+			}
+
+			// A document that wasn't read may withdraw the statement.
+			counts := !dismisses || (summary.IsComplete() && w.trust.countsStatements(statement.document))
+			isRelevant = true
+
+			if counts && w.covers(statement.Statement, images, r.Finding) {
+				isApplied = true
+				r.decide(statement, id)
+			}
+		}
 	}
 
-	name = purl
-	if end := strings.IndexAny(name, "?#"); end >= 0 {
-		name = name[:end]
+	if dismisses && isRelevant && !isApplied {
+		summary.Ignored++
 	}
-	if at := strings.LastIndexByte(name, '@'); at > strings.LastIndexByte(name, '/') {
-		name, version = name[:at], name[at+1:]
-	}
-	return strings.ToLower(unescaped(name)), unescaped(version)
 }
 
-// unescaped decodes percent-encoding. It returns malformed text unchanged.
-func unescaped(text string) string {
-	if decoded, err := url.PathUnescape(text); err == nil {
-		return decoded
+// admittedFindings returns an unrated finding for each vulnerability that affects the image according to a VEX
+// statement, although no scan reports it.
+func (w *walk) admittedFindings(summary *Summary, statements []attachedStatement, known map[string][]*ruling) []Result {
+	isKnown := func(id string) bool {
+		_, found := known[strings.ToUpper(id)]
+		return found
 	}
-	return text
+
+	var admitted []Result
+	for _, statement := range statements {
+		if statement.Status != StatusAffected || isKnown(statement.ID) || slices.ContainsFunc(statement.Aliases, isKnown) {
+			continue
+		}
+
+		images := []digest.Digest{w.image, summary.Digest, statement.document.Subject}
+		if finding, ok := w.affectedPart(statement.Statement, images); ok {
+			known[strings.ToUpper(statement.ID)] = nil
+			admitted = append(admitted, Result{Finding: finding, Source: statement.document})
+		}
+	}
+	return admitted
+}
+
+// affectedPart describes the first product of a statement as a finding. It skips the products that are other images.
+func (w *walk) affectedPart(statement *Statement, images []digest.Digest) (Finding, bool) {
+	finding := Finding{ID: statement.ID, Aliases: statement.Aliases, Title: statement.Reason}
+
+	for _, product := range statement.Products {
+		name, _ := imageNameOf(product.Component)
+		if name != "" && !w.namesImage(product.Component, images) {
+			continue
+		}
+
+		if len(product.Subcomponents) > 0 {
+			finding.Program = product.ID
+			finding.PURL = product.Subcomponents[0].ID
+		} else if name == "" {
+			finding.PURL = product.ID
+		}
+
+		finding.Package, finding.Version = splitPackageURL(finding.PURL)
+		return finding, true
+	}
+
+	return finding, len(statement.Products) == 0
 }

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/images/inspect"
@@ -39,17 +41,6 @@ func isDocument(artifactType string, layer oci.Descriptor) bool {
 	return layer.MediaType == ChartType || suggestsDocument(artifactType) || suggestsDocument(layer.MediaType)
 }
 
-// identity is what a document must have in common with an earlier one to replace it. The author is the account that
-// pushed the document, because a document can claim any author.
-type identity struct {
-	kind               Kind
-	tool, name, author string
-}
-
-func identityOf(document *Attached) identity {
-	return identity{kind: document.Kind, tool: document.ToolName, name: document.Name, author: document.By}
-}
-
 // attachment is a manifest that may hold documents.
 type attachment struct {
 	inspect.Attachment
@@ -74,9 +65,7 @@ func (a attachment) mayBeReport(layer oci.Descriptor) bool {
 type subject struct {
 	*walk
 	attachments []attachment
-	// latest maps each identity to the manifest that holds its newest document.
-	latest map[identity]digest.Digest
-	// failures holds the scans that have failed since their author and tool last succeeded.
+	// failures holds all failed scans, including those that no longer count.
 	failures []*Failure
 	// found holds the documents, and lists those that are missing. It has no findings.
 	found Summary
@@ -99,7 +88,7 @@ func (w *walk) groupBySubject(attachments []inspect.Attachment) []*subject {
 
 		s := byDigest[a.Subject]
 		if s == nil {
-			s = &subject{walk: w, latest: make(map[identity]digest.Digest)}
+			s = &subject{walk: w}
 			byDigest[a.Subject] = s
 			subjects = append(subjects, s)
 		}
@@ -121,9 +110,16 @@ func mayHoldDocuments(a inspect.Attachment) bool {
 
 // read fills s.found.
 func (s *subject) read(ctx context.Context) {
+	var candidates []candidate
+
 	for _, a := range s.selectAttachments() {
+		// A tag or an index can present any manifest as an attachment, even the clean report of another image.
+		if named := a.manifest.Subject.Digest; named != "" && named != a.Subject {
+			continue
+		}
+
 		if annotations := a.manifest.Annotations; annotations[model.AnnotationScanRole] == model.ScanFailure {
-			s.addFailure(a, a.scanner(), shortLine(annotations[model.AnnotationScanError]))
+			s.addFailure(a.document(&Report{}), shortLine(annotations[model.AnnotationScanError]))
 			continue
 		}
 
@@ -137,7 +133,15 @@ func (s *subject) read(ctx context.Context) {
 			slices.Reverse(layers)
 		}
 		for _, layer := range layers {
-			s.readLayer(ctx, a, layer)
+			if header := s.readHeader(ctx, a, layer); header != nil {
+				candidates = append(candidates, candidate{a.document(header), a, layer, len(candidates)})
+			}
+		}
+	}
+
+	for _, c := range candidates {
+		if !slices.ContainsFunc(candidates, c.isReplacedBy) {
+			s.readLayer(ctx, c.attachment, c.layer)
 		}
 	}
 
@@ -193,12 +197,23 @@ func takeTurns[Group comparable](attachments []attachment, groupOf func(attachme
 	slices.SortStableFunc(attachments, func(a, b attachment) int { return cmp.Compare(a.rank, b.rank) })
 }
 
-// readLayer adds the document in a layer, unless a newer document has replaced it.
-func (s *subject) readLayer(ctx context.Context, a attachment, layer oci.Descriptor) {
-	if header, ok := s.headers.Get(layer.Digest); ok && s.isReplaced(a, a.document(header)) {
-		return
+// readHeader returns at least those fields of a document that decide whether it has been replaced. It returns nil after
+// recording an error.
+func (s *subject) readHeader(ctx context.Context, a attachment, layer oci.Descriptor) *Report {
+	if header, ok := s.headers.Get(layer.Digest); ok {
+		return header
 	}
 
+	report, err := s.Read(ctx, s.repo, layer)
+	if err != nil {
+		s.addError(a, layer, err)
+		return nil
+	}
+	return report.header()
+}
+
+// readLayer adds the document in a layer.
+func (s *subject) readLayer(ctx context.Context, a attachment, layer oci.Descriptor) {
 	report, err := s.Read(ctx, s.repo, layer)
 	if err != nil {
 		s.addError(a, layer, err)
@@ -206,10 +221,6 @@ func (s *subject) readLayer(ctx context.Context, a attachment, layer oci.Descrip
 	}
 
 	document := a.document(report)
-	if s.isReplaced(a, document) {
-		return
-	}
-
 	entries := report.entries()
 	if entries > s.entriesLeft {
 		s.found.Omitted = append(s.found.Omitted, a.Digest)
@@ -218,33 +229,28 @@ func (s *subject) readLayer(ctx context.Context, a attachment, layer oci.Descrip
 	s.entriesLeft -= entries
 	s.found.Documents = append(s.found.Documents, document)
 
-	// A run that didn't finish replaces nothing.
-	if !document.Failed {
-		s.latest[identityOf(document)] = a.Digest
-	} else if document.Kind == KindScan {
-		s.addFailure(a, document.ToolName, "")
+	if document.Failed && document.Kind == KindScan {
+		s.addFailure(document, "")
 	}
 }
 
-// addFailure records a failed scan, unless the same author and tool have succeeded since.
-func (s *subject) addFailure(a attachment, tool, reason string) {
-	if !s.isReplaced(a, a.document(&Report{Kind: KindScan, ToolName: tool})) {
-		failure := &Failure{Manifest: a.Digest, Pushed: a.info.Created, By: a.info.By, Tool: tool, Reason: reason}
-		s.failures = append(s.failures, failure)
-	}
+func (s *subject) addFailure(run *Attached, reason string) {
+	failure := &Failure{Manifest: run.Manifest, Created: run.Created, By: run.By, Tool: run.ToolName, Reason: reason}
+	s.failures = append(s.failures, failure)
 }
 
-// isSuperseded reports whether another scanner has succeeded since a failure, and the scanner that failed has no report
-// that is going stale. A CI job or an experiment may never be repeated, so its failure would otherwise count forever.
+// isSuperseded reports whether the scanner that failed has succeeded since. If it has no report that is going stale,
+// any other scanner will do: a CI job or an experiment may never be repeated, so its failure would otherwise count
+// forever.
 func (s *subject) isSuperseded(failure *Failure) bool {
-	hasOwnReport := slices.ContainsFunc(s.found.Documents, func(document *Attached) bool {
-		return document.Scanned && document.By == failure.By && document.ToolName == failure.Tool
-	})
-	hasLaterScan := slices.ContainsFunc(s.found.Documents, func(document *Attached) bool {
-		return document.Scanned && document.Pushed.After(failure.Pushed)
-	})
+	isOwn := func(scan *Attached) bool {
+		return scan.Scanned && scan.By == failure.By && scan.ToolName == failure.Tool
+	}
+	hasOwnReport := slices.ContainsFunc(s.found.Documents, isOwn)
 
-	return hasLaterScan && !hasOwnReport
+	return slices.ContainsFunc(s.found.Documents, func(scan *Attached) bool {
+		return scan.Scanned && scan.Created.After(failure.Created) && (isOwn(scan) || !hasOwnReport)
+	})
 }
 
 // scanner returns the tool that `pier scan` has named in the attachment, or "".
@@ -259,6 +265,12 @@ func (a attachment) annotated(original *Report) *Report {
 	report.ToolName = cmp.Or(a.scanner(), report.ToolName)
 
 	role := a.manifest.Annotations[model.AnnotationScanRole]
+	if role == model.ScanReport {
+		// The scanner may have unpacked the image, and may write a fixed time to make its reports reproducible.
+		report.OfSource = false
+		report.Timestamp = time.Time{}
+	}
+
 	switch {
 	case role == model.ScanReport && (report.Kind == KindSBOM || report.Kind == KindAnalysis):
 		report.Kind = KindScan
@@ -275,21 +287,20 @@ func (a attachment) annotated(original *Report) *Report {
 
 // document returns a report together with what its attachment says about it.
 func (a attachment) document(report *Report) *Attached {
-	return &Attached{
+	document := &Attached{
 		Report:   a.annotated(report),
 		Manifest: a.info.Digest,
 		Pushed:   a.info.Created,
 		By:       a.info.By,
 		Subject:  a.Subject,
 		Platform: a.Platform,
-	}
-}
 
-// isReplaced reports whether a newer document has the same identity. Documents that were attached together don't
-// replace each other.
-func (s *subject) isReplaced(a attachment, document *Attached) bool {
-	latest, ok := s.latest[identityOf(document)]
-	return ok && (latest != a.Digest || a.Role == inspect.RoleAttestation)
+		FromPierScan: a.manifest.Annotations[model.AnnotationScanRole] == model.ScanReport,
+		namesSubject: a.manifest.Subject.Digest == a.Subject,
+	}
+
+	document.setTimes(firstTime(a.manifest.Annotations[v1.AnnotationCreated]))
+	return document
 }
 
 // addError records why a layer couldn't be read. Attestations that aren't reports, such as test results, are ignored.

@@ -17,6 +17,8 @@ var (
 	// as DSA-1234, often cover several.
 	singleVulnerability = regexp.MustCompile(`^((CVE|GO|PYSEC|RUSTSEC)-\d+-\d+|GHSA(-\w{4}){3})$`)
 
+	cvePattern = regexp.MustCompile(`CVE-\d{4}-\d{4,}`)
+
 	// vulnerabilityScanners lists the tools that are known to scan for vulnerabilities, as toolName spells them.
 	vulnerabilityScanners = []string{
 		"grype", "trivy", "docker scout", "osv-scanner", "snyk container", "snyk open source", "dependency-check",
@@ -83,6 +85,31 @@ func linkedCVEs(id string, links []string) []string {
 		}
 	}
 	return ids
+}
+
+// mentionedCVEs returns the CVEs in the description and the links of a vendor's advisory, such as SUSE-SU-2026:1-1. It
+// returns nothing for the ID of a single vulnerability, whose texts may mention unrelated ones.
+func mentionedCVEs(id, description string, links []string) []string {
+	if strings.HasPrefix(id, "CVE-") || singleVulnerability.MatchString(id) {
+		return nil
+	}
+	return aliasesOf(id, cvePattern.FindAllString(description+" "+strings.Join(links, " "), maxEntries)...)
+}
+
+// separateCVEs moves the CVEs out of the aliases if there are several, because those aren't the same vulnerability.
+func (f *Finding) separateCVEs() {
+	isCVE := func(id string) bool { return strings.HasPrefix(id, "CVE-") }
+
+	cves := aliasesOf("", slices.DeleteFunc(f.Names(), func(id string) bool { return !isCVE(id) })...)
+	if len(cves) > 1 {
+		f.CVEs = cves
+		f.Aliases = slices.DeleteFunc(slices.Clone(f.Aliases), isCVE)
+	}
+}
+
+// Names returns all IDs by which a search finds the finding: its own, its aliases, and the CVEs of an advisory.
+func (f Finding) Names() []string {
+	return slices.Concat([]string{f.ID}, f.Aliases, f.CVEs)
 }
 
 // aliasesOf returns the distinct candidates other than id itself, sorted.

@@ -7,9 +7,11 @@ import (
 
 // grypeJSON holds the fields that Pier reads from the output of `grype -o json`.
 type grypeJSON struct {
-	Matches        []*grypeMatch                  `json:"matches"`
-	IgnoredMatches []*grypeMatch                  `json:"ignoredMatches"`
-	Descriptor     struct{ Name, Version string } `json:"descriptor"`
+	Matches        []*grypeMatch                              `json:"matches"`
+	IgnoredMatches []*grypeMatch                              `json:"ignoredMatches"`
+	Descriptor     struct{ Name, Version, Timestamp string }  `json:"descriptor"`
+	Source         struct{ Type string }                      `json:"source"`
+	Alerts         []struct{ Alerts []struct{ Type string } } `json:"alertsByPackage"`
 }
 
 type grypeMatch struct {
@@ -17,12 +19,18 @@ type grypeMatch struct {
 		ID, Severity, Description, DataSource string
 
 		URLs []string
+		CVSS grypeScores
 		Fix  struct{ Versions []string }
 	}
-	RelatedVulnerabilities []struct{ ID, Description string }
-	Artifact               struct {
+	RelatedVulnerabilities []struct {
+		ID, Description string
+
+		CVSS grypeScores
+	}
+	Artifact struct {
 		Name, Version, PURL string
 
+		Metadata  struct{ MainModule string }
 		Locations []struct{ Path string }
 	}
 	AppliedIgnoreRules []*struct {
@@ -31,6 +39,16 @@ type grypeMatch struct {
 		Status        Status `json:"vex-status"`
 		Justification string `json:"vex-justification"`
 	}
+}
+
+type grypeScores []struct{ Metrics struct{ BaseScore float64 } }
+
+func (scores grypeScores) worst() Severity {
+	worst := Unknown
+	for _, score := range scores {
+		worst = max(worst, severityOfScore(score.Metrics.BaseScore))
+	}
+	return worst
 }
 
 func (d grypeJSON) isGrype() bool {
@@ -46,6 +64,16 @@ func (d grypeJSON) report() (*Report, error) {
 	// After a scan without findings, the list of matches is empty, but present.
 	report := &Report{Format: "Grype JSON", Kind: KindScan, Failed: d.Matches == nil}
 	report.setTool("grype", d.Descriptor.Version)
+	report.Timestamp = firstTime(d.Descriptor.Timestamp)
+	report.OfSource = d.Source.Type == "directory" || d.Source.Type == "file"
+
+	for _, pkg := range d.Alerts {
+		for _, alert := range pkg.Alerts {
+			if alert.Type == "distro-eol" {
+				report.Limitation = EndOfLife
+			}
+		}
+	}
 
 	for _, match := range d.Matches {
 		if !match.hasID() {
@@ -75,15 +103,17 @@ func (m *grypeMatch) finding() Finding {
 
 	// The records of Linux distributions often leave the description to the related CVE.
 	title := v.Description
+	scored := v.CVSS.worst()
 	aliases := []string{idInURL(v.DataSource)}
 	for _, related := range m.RelatedVulnerabilities {
 		title = cmp.Or(title, related.Description)
+		scored = max(scored, related.CVSS.worst())
 		aliases = append(aliases, related.ID)
 	}
 
 	finding := Finding{
 		ID:       shortLine(v.ID),
-		Severity: parseSeverity(v.Severity),
+		Severity: cmp.Or(parseSeverity(v.Severity), scored),
 		Package:  shortLine(m.Artifact.Name),
 		Version:  shortLine(m.Artifact.Version),
 		Fixed:    shortLine(strings.Join(v.Fix.Versions, ", ")),
@@ -94,6 +124,9 @@ func (m *grypeMatch) finding() Finding {
 	}
 	if len(m.Artifact.Locations) > 0 {
 		finding.Location = shortLine(m.Artifact.Locations[0].Path)
+	}
+	if module := m.Artifact.Metadata.MainModule; module != "" {
+		finding.Program = identifier("pkg:golang/" + module)
 	}
 	return finding
 }

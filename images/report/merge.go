@@ -127,6 +127,8 @@ func mergePair(kept, other Result) Result {
 	kept.Fixed = cmp.Or(kept.Fixed, other.Fixed)
 	kept.Title = cmp.Or(kept.Title, other.Title)
 	kept.URL = cmp.Or(kept.URL, other.URL)
+	kept.CVEs = union(kept.CVEs, other.CVEs)
+	kept.Program = cmp.Or(kept.Program, other.Program)
 	kept.PURL = cmp.Or(kept.PURL, other.PURL)
 	return kept
 }

@@ -10,12 +10,13 @@ import (
 
 // openVEX holds the fields that Pier reads from an OpenVEX document, version 0.0.1 or 0.2 (github.com/openvex/spec).
 type openVEX struct {
-	Context    string              `json:"@context"`
-	DocumentID string              `json:"@id"`
-	Author     string              `json:"author"`
-	Timestamp  string              `json:"timestamp"`
-	Tooling    string              `json:"tooling"`
-	Statements []*openVEXStatement `json:"statements"`
+	Context     string              `json:"@context"`
+	DocumentID  string              `json:"@id"`
+	Author      string              `json:"author"`
+	Timestamp   string              `json:"timestamp"`
+	LastUpdated string              `json:"last_updated"`
+	Tooling     string              `json:"tooling"`
+	Statements  []*openVEXStatement `json:"statements"`
 }
 
 type openVEXStatement struct {
@@ -85,6 +86,7 @@ func (d openVEX) report() (*Report, error) {
 
 	report := &Report{Format: "OpenVEX", Kind: KindVEX, Name: shortLine(d.DocumentID)}
 	report.setTool(d.Tooling, "")
+	report.Timestamp = firstTime(d.LastUpdated, d.Timestamp)
 	author := shortLine(d.Author)
 
 	for _, s := range d.Statements {

@@ -44,10 +44,10 @@ func (q Query) matchesPackage(name string) bool {
 	return strings.Contains(strings.ToLower(name), q.Text)
 }
 
-// hasID reports whether id is the ID of the vulnerability or one of its aliases, ignoring case.
+// hasID reports whether id is one of the Names of the finding, ignoring case.
 func (f Finding) hasID(id string) bool {
 	isID := func(other string) bool { return strings.EqualFold(other, id) }
-	return isID(f.ID) || slices.ContainsFunc(f.Aliases, isID)
+	return isID(f.ID) || slices.ContainsFunc(f.Aliases, isID) || slices.ContainsFunc(f.CVEs, isID)
 }
 
 // Named returns the findings of the vulnerability with the given ID or alias. Dismissed findings come last.

@@ -69,10 +69,12 @@ func (s source) parse(data []byte) (*Report, error) {
 }
 
 // NewReader returns a Reader that calls open to read blobs. Call Run to enable parsing in the background.
-func NewReader(state *fsm.State, open func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
+func NewReader(
+	state *fsm.State, inspector *inspect.Reader, open func(context.Context, model.Blob) (io.ReadCloser, error),
+) *Reader {
 	return &Reader{
 		state:       state,
-		inspector:   inspect.NewReader(state, open),
+		inspector:   inspector,
 		open:        open,
 		cache:       cache.New[cacheKey, parsed](cacheSize),
 		headers:     cache.New[digest.Digest, *Report](headerCacheSize),
@@ -153,12 +155,24 @@ func (r *Reader) load(ctx context.Context, src source) (*Report, error) {
 	}
 
 	if report := result.report; report != nil && !src.chart {
-		header := &Report{Kind: report.Kind, ToolName: report.ToolName, Name: report.Name, Failed: report.Failed}
+		header := report.header()
 		r.headers.Add(src.blob.Digest, header, headerSize+len(header.ToolName)+len(header.Name))
 	}
 
 	r.cache.Add(src.key(), result, result.size())
 	return result.report, result.err
+}
+
+// header returns the report without its entries.
+func (r *Report) header() *Report {
+	return &Report{
+		Kind:      r.Kind,
+		ToolName:  r.ToolName,
+		Name:      r.Name,
+		Failed:    r.Failed,
+		OfSource:  r.OfSource,
+		Timestamp: r.Timestamp,
+	}
 }
 
 // content reads a whole blob. It verifies the digest, so that the result of parsing a damaged replica is never cached.

@@ -46,6 +46,12 @@ type Report struct {
 	Scanned bool
 	// Failed reports that the document records a run that didn't finish, so that its findings may be incomplete.
 	Failed bool
+	// OfSource reports that the scanner has read a directory or a Git repository, which proves nothing about an image.
+	OfSource bool
+	// Limitation is EndOfLife or NoPackages if the scanner couldn't assess what it has read.
+	Limitation Caveat
+	// Timestamp is when the document says that it was written, or zero.
+	Timestamp time.Time
 	// Findings is sorted by severity, the most severe first. It includes dismissed findings, but Counts doesn't.
 	Findings   []Finding
 	Counts     Counts
@@ -82,6 +88,8 @@ type Finding struct {
 	Title    string
 
 	Aliases   []string   // other IDs of the same vulnerability, such as the CVE behind a GHSA
+	CVEs      []string   // set if the finding is an advisory, which can cover several vulnerabilities
+	Program   string     // the package URL of the Go program that contains the package, if known
 	URL       string     // the http or https address of the advisory, if known
 	PURL      string     // the package URL, if known
 	Location  string     // the file in which the tool found it, if known
@@ -99,18 +107,19 @@ type Dismissal struct {
 // Status is a verdict on whether a vulnerability affects a product.
 type Status string
 
-// These are the statuses of OpenVEX, to which those of other formats are converted, and StatusIgnored.
+// These are the statuses of OpenVEX, to which those of other formats are converted, and two of Pier's own.
 const (
 	StatusNotAffected        Status = "not_affected"
 	StatusFixed              Status = "fixed"
 	StatusAffected           Status = "affected"
 	StatusUnderInvestigation Status = "under_investigation"
 	StatusIgnored            Status = "ignored" // suppressed by a rule in the scanner's configuration
+	StatusAllowlisted        Status = "allowlisted"
 )
 
 // Dismisses reports whether a finding with this status no longer counts.
 func (s Status) Dismisses() bool {
-	return s == StatusNotAffected || s == StatusFixed || s == StatusIgnored
+	return s == StatusNotAffected || s == StatusFixed || s == StatusIgnored || s == StatusAllowlisted
 }
 
 // Statement is the verdict of a VEX document on one vulnerability.
@@ -184,7 +193,7 @@ func (c Counts) Compare(other Counts) int {
 func (r *Report) entries() int {
 	count := len(r.Packages) + len(r.Findings) + len(r.Statements)
 	for _, f := range r.Findings {
-		count += len(f.Aliases)
+		count += len(f.Aliases) + len(f.CVEs)
 	}
 
 	for _, s := range r.Statements {
@@ -222,7 +231,8 @@ func (r *Report) finish() error {
 	r.Packages = append([]Package(nil), slices.Compact(r.Packages)...)
 	r.Findings = append([]Finding(nil), r.Findings...)
 
-	for _, f := range r.Findings {
+	for i, f := range r.Findings {
+		r.Findings[i].separateCVEs()
 		if f.Dismissal == nil {
 			r.Counts[f.Severity]++
 		}

@@ -243,18 +243,8 @@ func (rule *sarifRule) finding() Finding {
 		f.PURL = identifier(rule.Properties.PURLs[0])
 	}
 
-	// The thresholds are those of the CVSS rating scale. A missing score leaves the severity unknown.
 	score, _ := strconv.ParseFloat(strings.Trim(string(rule.Properties.Score), `"`), 64)
-	switch {
-	case score >= 9:
-		f.Severity = Critical
-	case score >= 7:
-		f.Severity = High
-	case score >= 4:
-		f.Severity = Medium
-	case score > 0:
-		f.Severity = Low
-	}
+	f.Severity = severityOfScore(score)
 
 	rule.Help.fill(&f)
 	return f

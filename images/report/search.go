@@ -49,6 +49,7 @@ type Match struct {
 	Attachment digest.Digest
 	Pushed     time.Time
 	By         string
+	Created    time.Time // when the document was written
 	// DismissedIn is the manifest of the document that dismisses the finding, if any. DismissedBy has pushed it.
 	DismissedIn digest.Digest
 	DismissedBy string
@@ -66,6 +67,9 @@ type Coverage struct {
 	ScanFailed        int // images whose latest scan has failed
 	UnreadableReports int // attachments with a document that is invalid or can't be read now
 	OmittedReports    int // attachments that were left out because of a limit
+
+	Unknown int // images with any caveat; see Summary.Verdict
+	Weak    int // images whose scan is out of date or couldn't assess them
 }
 
 // Search collects one page of results from the current scan reports and SBOMs of images. Call Repository for each
@@ -234,6 +238,7 @@ func (m Match) with(result Result) Match {
 	m.Platform = result.Source.Platform
 	m.Attachment = result.Source.Manifest
 	m.Pushed = result.Source.Pushed
+	m.Created = result.Source.Created
 	m.By = result.Source.By
 
 	if document := result.DismissedIn; document != nil {
@@ -262,6 +267,12 @@ func (c *Coverage) add(image Summary) {
 	c.UnreadableReports += unreadable
 	c.OmittedReports += image.OmittedCount()
 
+	if _, caveats := image.Verdict(); len(caveats) > 0 {
+		c.Unknown++
+	}
+	if len(image.Weaknesses) > 0 {
+		c.Weak++
+	}
 	if !image.Scanned {
 		c.NotScanned++
 	}

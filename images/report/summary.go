@@ -14,10 +14,19 @@ type Attached struct {
 	Manifest digest.Digest
 	Pushed   time.Time
 	By       string
+	// Created is when the document was written, which a copy doesn't change. It is never later than Pushed.
+	Created time.Time
 	// Subject is the image or the index that the document is attached to.
 	Subject digest.Digest
 	// Platform is set if the document is attached to one platform of the summarized index.
 	Platform string
+	// FromPierScan reports that `pier scan` has attached the document.
+	FromPierScan bool
+
+	attached     time.Time // when the manifest was written, but no later than Pushed
+	isDated      bool      // whether Created comes from the document or its manifest
+	isPostdated  bool      // whether the document claims to have been written well after its arrival
+	namesSubject bool      // whether the manifest itself names Subject
 }
 
 // Result is a finding together with the documents that it comes from.
@@ -25,14 +34,15 @@ type Result struct {
 	Finding
 	// Source is the scan that reports the finding. If several do, it is the newest of those that rate it highest.
 	Source *Attached
-	// DismissedIn is the VEX document or the scan that dismisses the finding. It is nil if Dismissal is nil.
+	// DismissedIn is the VEX document or the scan that dismisses the finding. It is nil if Dismissal is nil. For an
+	// entry of an allowlist, only its field By is set.
 	DismissedIn *Attached
 }
 
 // Failure describes a scan that didn't finish, and that hasn't succeeded since.
 type Failure struct {
 	Manifest digest.Digest
-	Pushed   time.Time
+	Created  time.Time
 	By       string
 	Tool     string
 	Reason   string // may be empty
@@ -54,6 +64,12 @@ type Summary struct {
 
 	// Scanned reports whether every platform had a successful vulnerability scan. If not, there may still be findings.
 	Scanned bool
+	// Weaknesses lists the caveats of those scans. Verdict returns them together with the others.
+	Weaknesses []Caveat
+	// Expires is when a scan goes out of date or an entry of an allowlist ends, or zero if neither will happen.
+	Expires time.Time
+	// Ignored counts the VEX statements that would dismiss a finding, but are about another product or aren't trusted.
+	Ignored int
 	// Failure is the latest failed scan, or nil. Earlier reports of the same scanner still count.
 	Failure *Failure
 
@@ -70,7 +86,8 @@ func (s Summary) IsPending() bool { return len(s.Pending) > 0 }
 
 // IsClean reports whether the image may be described as having no findings.
 func (s Summary) IsClean() bool {
-	return s.Scanned && len(s.Findings) == 0 && s.IsComplete()
+	verdict, _ := s.Verdict()
+	return verdict == VerdictClean
 }
 
 // IsComplete reports whether all documents were read. Any that weren't may have further findings.
@@ -81,7 +98,7 @@ func (s Summary) IsComplete() bool {
 // MayHaveScan reports whether there is a scan report, a failed scan, or an unread document that could be a report.
 // Without any of these, a chart or another artifact doesn't count as unscanned.
 func (s Summary) MayHaveScan() bool {
-	return s.Newest(KindScan) != nil || s.Failure != nil || !s.IsComplete()
+	return s.Newest(KindScan) != nil || len(s.Findings) > 0 || s.Failure != nil || !s.IsComplete()
 }
 
 // OmittedCount returns the number of reports that limits have left out. It is a lower bound if Truncated is set.
@@ -127,6 +144,9 @@ func combineDocuments(summaries []Summary) Summary {
 	combined := Summary{Scanned: len(summaries) > 0}
 	for _, summary := range summaries {
 		combined.Scanned = combined.Scanned && summary.Scanned
+		combined.Weaknesses = union(combined.Weaknesses, summary.Weaknesses)
+		combined.Ignored = max(combined.Ignored, summary.Ignored)
+		combined.Expires = Earliest(combined.Expires, summary.Expires)
 		combined.addDocumentsOf(summary)
 	}
 	return combined
@@ -152,7 +172,7 @@ func ForPlatform(summaries []Summary, platform digest.Digest) Summary {
 // addDocumentsOf adds the documents of another summary, and what that summary says about missing documents.
 func (s *Summary) addDocumentsOf(other Summary) {
 	s.Documents = union(s.Documents, other.Documents)
-	slices.SortStableFunc(s.Documents, func(a, b *Attached) int { return b.Pushed.Compare(a.Pushed) })
+	slices.SortStableFunc(s.Documents, func(a, b *Attached) int { return b.Created.Compare(a.Created) })
 
 	s.Pending = union(s.Pending, other.Pending)
 	s.Unreadable = union(s.Unreadable, other.Unreadable)
@@ -163,7 +183,7 @@ func (s *Summary) addDocumentsOf(other Summary) {
 
 // addFailure records a failed scan, unless it is nil or a later one is known.
 func (s *Summary) addFailure(failure *Failure) {
-	if failure != nil && (s.Failure == nil || failure.Pushed.After(s.Failure.Pushed)) {
+	if failure != nil && (s.Failure == nil || failure.Created.After(s.Failure.Created)) {
 		s.Failure = failure
 	}
 }

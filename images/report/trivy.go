@@ -11,8 +11,11 @@ type trivyJSON struct {
 	SchemaVersion int
 	ArtifactName  string
 	ArtifactType  string
-	Trivy         struct{ Version string }
-	Results       []*trivyResult
+	CreatedAt     string
+	// CycloneDX has a field "metadata". The decoder prefers the field whose case matches.
+	Target  struct{ OS struct{ EOSL bool } } `json:"Metadata"`
+	Trivy   struct{ Version string }
+	Results []*trivyResult
 }
 
 // trivyResult describes one target, such as the operating system or a lock file.
@@ -31,10 +34,11 @@ type trivyResult struct {
 }
 
 type trivyPackage struct {
-	Name, Version, Release string
+	Name, Version, Release, Relationship string
 
-	Epoch    int
-	Licenses []string
+	Identifier struct{ PURL string }
+	Epoch      int
+	Licenses   []string
 }
 
 type trivyVulnerability struct {
@@ -43,6 +47,9 @@ type trivyVulnerability struct {
 
 	PkgIdentifier         struct{ PURL string }
 	VendorIDs, References []string
+	CVSS                  struct {
+		NVD, GHSA, RedHat struct{ V40Score, V3Score, V2Score float64 }
+	}
 }
 
 // isTrivy looks at more than the schema version, because an image manifest has that field too.
@@ -57,11 +64,17 @@ func (d trivyJSON) isTrivy() bool {
 func (d trivyJSON) report() (*Report, error) {
 	report := &Report{Format: "Trivy JSON", Kind: KindAnalysis}
 	report.setTool("trivy", d.Trivy.Version)
+	report.Timestamp = firstTime(d.CreatedAt)
+	report.OfSource = d.ArtifactType == "filesystem" || d.ArtifactType == "repository"
 
-	// Releases that record their version list all packages by default, so this image has none that could be vulnerable.
+	// Releases that record their version list all packages by default, so Trivy has found none in this image.
 	isImageOrSBOM := d.ArtifactType == "container_image" || d.ArtifactType == "cyclonedx" || d.ArtifactType == "spdx"
 	if isImageOrSBOM && d.Trivy.Version != "" && len(d.Results) == 0 {
 		report.Kind = KindScan
+		report.Limitation = NoPackages
+	}
+	if d.Target.OS.EOSL {
+		report.Limitation = EndOfLife
 	}
 
 	for _, result := range d.Results {
@@ -93,6 +106,7 @@ func (r *trivyResult) addTo(report *Report) error {
 		}
 	}
 
+	program := r.program()
 	file := r.Target
 	if r.Class == "os-pkgs" {
 		file = "" // This target is the name of the image.
@@ -102,7 +116,10 @@ func (r *trivyResult) addTo(report *Report) error {
 		if v == nil || v.VulnerabilityID == "" {
 			return errNoID
 		}
-		report.Findings = append(report.Findings, v.finding(file))
+
+		finding := v.finding(file)
+		finding.Program = program
+		report.Findings = append(report.Findings, finding)
 	}
 
 	for _, entry := range r.Suppressed {
@@ -118,6 +135,16 @@ func (r *trivyResult) addTo(report *Report) error {
 		report.Findings = append(report.Findings, finding)
 	}
 	return nil
+}
+
+// program returns the package URL of the target's root package, which is the main module of a Go program, or "".
+func (r *trivyResult) program() string {
+	for _, pkg := range r.Packages {
+		if pkg != nil && pkg.Relationship == "root" {
+			return identifier(pkg.Identifier.PURL)
+		}
+	}
+	return ""
 }
 
 // describe returns the package with its full version, which is how Trivy's findings spell it.
@@ -145,14 +172,18 @@ func (v *trivyVulnerability) finding(file string) Finding {
 		}
 	}
 
+	cvss := cmp.Or(v.CVSS.NVD, v.CVSS.GHSA, v.CVSS.RedHat)
+	scored := severityOfScore(cmp.Or(cvss.V3Score, cvss.V40Score, cvss.V2Score))
+
 	return Finding{
 		ID:       shortLine(v.VulnerabilityID),
-		Severity: parseSeverity(v.Severity),
+		Severity: cmp.Or(parseSeverity(v.Severity), scored),
 		Package:  shortLine(v.PkgName),
 		Version:  shortLine(v.InstalledVersion),
 		Fixed:    shortLine(v.FixedVersion),
 		Title:    shortLine(cmp.Or(v.Title, v.Description)),
 		Aliases:  aliasesOf(v.VulnerabilityID, append(aliases, linkedCVEs(v.VulnerabilityID, v.References)...)...),
+		CVEs:     mentionedCVEs(v.VulnerabilityID, v.Description, v.References),
 		URL:      cmp.Or(advisoryURL(v.PrimaryURL), advisoryURL(v.References...)),
 		PURL:     identifier(v.PkgIdentifier.PURL),
 		Location: shortLine(cmp.Or(v.PkgPath, file)),

@@ -34,6 +34,7 @@ func (p *pusher) HasManifest(ctx context.Context, repo string, d digest.Digest) 
 }
 
 func (p *pusher) PushManifest(ctx context.Context, repo string, m model.ManifestPush) error {
+	m.Copy = true
 	return classify(p.to.PushManifest(ctx, repo, m))
 }
 

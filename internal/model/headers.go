@@ -16,3 +16,7 @@ const (
 	HeaderSparse = "Pier-Sparse"
 	HeaderKeep   = "Pier-Keep"
 )
+
+// HeaderCopy marks the push of a manifest as part of an import or a restore, so that the caller doesn't count as the
+// author of an attachment. Its value is "true".
+const HeaderCopy = "Pier-Copy"

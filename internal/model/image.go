@@ -30,4 +30,6 @@ type ManifestPush struct {
 	Pushed time.Time
 	// Replaces is the digest that the tag must point at before the push. If it is empty, the tag must not exist yet.
 	Replaces digest.Digest
+	// Copy is true if someone else has written the manifest; see HeaderCopy.
+	Copy bool
 }

@@ -15,6 +15,8 @@ const (
 	AnnotationScanRole = "pier.scan.role"
 	// AnnotationScanError says why a scan failed.
 	AnnotationScanError = "pier.scan.error"
+	// AnnotationScanReusable is "true" on an SBOM that gave the same findings as its image.
+	AnnotationScanReusable = "pier.scan.reusable"
 )
 
 // These are the values of AnnotationScanRole.

@@ -24,8 +24,6 @@ import (
 const (
 	// sbomLifetime is the age at which an SBOM is made again, because newer scanners recognize more packages.
 	sbomLifetime = 30 * 24 * time.Hour
-	// annotationReusable is "true" on an SBOM that gave the same findings as its image.
-	annotationReusable = "pier.scan.reusable"
 	// annotationProducer holds the tool that a report itself names, if any.
 	annotationProducer = "pier.scan.producer"
 )
@@ -96,13 +94,13 @@ func (r *runner) produce(ctx context.Context, target client.ScanTarget) (*output
 
 	j := job{Scanner: r.Scanner, digest: target.Digest, dir: dir.Name()}
 
-	hasReusableSBOM := j.scanSBOM != nil && target.SBOM != nil && target.SBOM.Annotations[annotationReusable] == "true"
-	if hasReusableSBOM {
+	hasReusableSBOM := target.SBOM != nil && target.SBOM.Annotations[model.AnnotationScanReusable] == "true"
+	if hasReusableSBOM && j.scanSBOM != nil {
 		found, err := r.scanStoredSBOM(ctx, j, target)
 		if err == nil {
 			return &output{report: found, fromSBOM: true}, nil
 		}
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || target.OnlySBOM {
 			return &output{failure: err}, nil
 		}
 
@@ -160,7 +158,7 @@ func (r *runner) scanLayers(ctx context.Context, j job, target client.ScanTarget
 		Role:        model.ScanSBOM,
 		MediaType:   mediaTypes["CycloneDX"],
 		Document:    sbom,
-		Annotations: map[string]string{annotationReusable: strconv.FormatBool(reusable)},
+		Annotations: map[string]string{model.AnnotationScanReusable: strconv.FormatBool(reusable)},
 	}
 	return out, nil
 }
@@ -196,7 +194,13 @@ func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *out
 		return err
 	}
 
-	// The report goes first, because it matters more if a quota has room for only one document.
+	// The SBOM goes first, because it can show that a report without findings proves nothing.
+	if out.newSBOM != nil {
+		if _, err := r.attach(ctx, target, *out.newSBOM); err != nil {
+			r.Warn(fmt.Sprintf("attach the SBOM to %s@%s: %v", target.Repository, target.Digest, err))
+		}
+	}
+
 	attachment, err := r.attach(ctx, target, client.ScanResult{
 		Role:        model.ScanReport,
 		MediaType:   mediaTypes[out.report.Format],
@@ -205,12 +209,6 @@ func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *out
 	})
 	if err != nil {
 		return fmt.Errorf("attach the report: %w", err)
-	}
-
-	if out.newSBOM != nil {
-		if _, err := r.attach(ctx, target, *out.newSBOM); err != nil {
-			r.Warn(fmt.Sprintf("attach the SBOM to %s@%s: %v", target.Repository, target.Digest, err))
-		}
 	}
 
 	result := resultFor(target, Scanned)
@@ -235,6 +233,7 @@ func (r *runner) checkSameTool(earlier *client.ScanAttachment, tool string) erro
 // withCounts adds the findings of an attached report to a result, or turns the result into a failure.
 func (r *runner) withCounts(ctx context.Context, result Result, attachment string) Result {
 	request := client.ScanCountsRequest{Repository: result.Repository, Digest: result.Digest, Report: attachment}
+	request.Trust = strings.Join(r.Trust, " ")
 
 	findings, err := call(ctx, r.api, client.CountScanFindings, request)
 	if err == nil && findings.Counts == nil {
@@ -252,6 +251,11 @@ func (r *runner) withCounts(ctx context.Context, result Result, attachment strin
 	}
 
 	result.Findings = findings.Counts
+	if r.Gate && findings.Gate != nil {
+		result.Findings = findings.Gate
+	} else if r.Gate {
+		r.Warn("this node runs version 0.2.0, so everyone's VEX statements count, and so do findings without a fix")
+	}
 	return result
 }
 

@@ -46,8 +46,10 @@ type Options struct {
 	Timeout time.Duration
 	// Full reads each image's layers and replaces its SBOM, even if the SBOM could be reused.
 	Full bool
-	// IncludeCurrent makes Run also return the findings of the images whose reports aren't due for renewal.
-	IncludeCurrent bool
+	// Gate makes Run also return the findings of the images whose reports aren't due for renewal. It also limits VEX
+	// statements to those of administrators, of the caller, and of the authors in Trust.
+	Gate  bool
+	Trust []string
 	// DryRun makes Run list the images that are due, without scanning them.
 	DryRun bool
 
@@ -139,7 +141,7 @@ func keyOf(t client.ScanTarget) imageKey { return imageKey{t.Repository, t.Diges
 type plan struct {
 	Skipped
 	due     []client.ScanTarget
-	current []client.ScanTarget // This stays empty unless Options.IncludeCurrent is set.
+	current []client.ScanTarget // This stays empty unless Options.Gate is set.
 	listed  map[imageKey]bool
 }
 
@@ -189,7 +191,8 @@ func (r *runner) classify(target client.ScanTarget, now time.Time, p *plan) {
 		return a != nil && max(now.Sub(a.Pushed), 0) < age
 	}
 
-	if r.Full || !isYounger(target.SBOM, sbomLifetime) {
+	isRenewed := r.Full || !isYounger(target.SBOM, sbomLifetime)
+	if isRenewed && !target.OnlySBOM {
 		target.SBOM = nil
 	}
 
@@ -199,7 +202,7 @@ func (r *runner) classify(target client.ScanTarget, now time.Time, p *plan) {
 	}
 
 	p.Current++
-	if r.IncludeCurrent {
+	if r.Gate {
 		p.current = append(p.current, target)
 	}
 }

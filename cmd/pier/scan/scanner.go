@@ -170,11 +170,12 @@ func (j job) makeSBOM(ctx context.Context, ofImage scanned) (sbom []byte, reusab
 	}
 
 	ofSBOM, err := j.scan(ctx, j.scanSBOM)
-	return sbom, err == nil && slices.EqualFunc(ofImage.Findings, ofSBOM.Findings, isSameFinding), nil
+	isEquivalent := err == nil && ofImage.Limitation == ofSBOM.Limitation
+	return sbom, isEquivalent && slices.EqualFunc(ofImage.Findings, ofSBOM.Findings, isSameFinding), nil
 }
 
 func isSameFinding(a, b report.Finding) bool {
-	isSamePackage := a.Package == b.Package && a.Version == b.Version
+	isSamePackage := a.Package == b.Package && a.Version == b.Version && a.Program == b.Program
 	isSameVerdict := a.Severity == b.Severity && a.Fixed == b.Fixed && (a.Dismissal == nil) == (b.Dismissal == nil)
 	return a.ID == b.ID && isSamePackage && isSameVerdict
 }

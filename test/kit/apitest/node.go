@@ -147,6 +147,7 @@ func (n *Node) Renew() {
 	n.API, err = api.New(n.Config, n.State.State, n.blobs, n.Images, n.Mirror, n.Cluster)
 	n.fixture.Must(n.API, err)
 	n.Access = access.New(n.Config.Access, n.State.State, n.Images.Log, n.Config.Logger)
+	n.Images.Scans.UseAuthors(n.Access)
 	n.handlers.Store(&handlers{clients: n.API.Handler(), peers: n.API.Peer(), mirror: n.Mirror.Handler()})
 }
 

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"fmt"
+	"time"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -25,6 +26,7 @@ func NewAttachment(subject Image, artifactType string, document []byte) Image {
 		Config:       config.Descriptor,
 		Layers:       image.Descriptors(layer),
 		Subject:      new(image.Describe(v1.MediaTypeImageManifest, subject.Manifest)),
+		Annotations:  map[string]string{v1.AnnotationCreated: time.Now().Format("2006-01-02T15:04:05.000000000Z07:00")},
 	}.Build()
 
 	return Image{

@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/images/report"
 )
 
 // NewInspect returns the `pier inspect` command.
@@ -116,19 +117,22 @@ func printImageFindings(w io.Writer, findings client.ImageFindings) {
 		parts = append(parts, fmt.Sprintf("%d %s", count.Count, count.Severity))
 	}
 
-	isComplete := findings.Unreadable == 0 && findings.Omitted == 0
-
 	switch {
-	case len(parts) == 0 && !isComplete:
-		parts = append(parts, "unknown")
-	case len(parts) == 0 && findings.Scanned:
+	case findings.Verdict == string(report.VerdictClean):
 		parts = append(parts, "no findings")
-	case len(parts) == 0:
-		parts = append(parts, "not scanned")
-	case !findings.Scanned:
-		parts = append(parts, "partly scanned")
+	case len(parts) == 0 && !slices.Equal(findings.Reasons, []string{string(report.NotScanned)}):
+		parts = append(parts, "unknown")
 	}
 
+	for _, reason := range findings.Reasons {
+		if reason != string(report.Unread) {
+			parts = append(parts, reason)
+		}
+	}
+
+	if findings.Ignored > 0 {
+		parts = append(parts, cli.Counted(findings.Ignored, "VEX statement")+" ignored")
+	}
 	if findings.Unreadable > 0 {
 		parts = append(parts, cli.Counted(findings.Unreadable, "report")+" couldn't be read")
 	}

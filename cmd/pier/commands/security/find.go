@@ -126,7 +126,7 @@ func printMatches(w io.Writer, matches []client.Match) {
 		}
 
 		row(matchedImage(m), m.Package, cmp.Or(m.Version, "-"), cmp.Or(m.ID, "-"), severity, cmp.Or(m.Fixed, "-"),
-			cli.Ago(m.Pushed), cli.UserName(m.By))
+			cli.Ago(cmp.Or(m.Created, m.Pushed)), cli.UserName(m.By))
 	}
 }
 
@@ -167,10 +167,12 @@ func printSearched(w io.Writer, found client.Found) {
 			fmt.Fprintln(w, cli.Counted(count, "image"), reason)
 		}
 	}
+	printGap(searched.Unknown, "may be affected without showing up:")
 	printGap(searched.NoReport, "without a scan report or an SBOM")
 	printGap(searched.NotScanned-searched.NoReport, "with a report or an SBOM, but not fully scanned")
 	printGap(searched.Unreadable, "with a report that can't be read")
 	printGap(searched.ScanFailed, "whose latest scan failed")
+	printGap(searched.Weak, "whose scan is out of date, or couldn't assess it")
 	printGap(searched.Cut, "with further matches; narrow the search, or use -o json")
 
 	if searched.UnreadableReports > 0 {

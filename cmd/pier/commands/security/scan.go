@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/scan"
+	"pier/images/report"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -34,17 +35,19 @@ func bySeverity(c *client.ScanCounts) []int {
 // scanOptions holds the flags of `pier scan`, and counts its results.
 type scanOptions struct {
 	cli.Session
-	scan    scan.Options
-	tool    string
-	command string
-	name    string
-	env     []string
-	failOn  string
-	follow  bool
+	scan      scan.Options
+	tool      string
+	command   string
+	name      string
+	env       []string
+	threshold report.Threshold
+	follow    bool
 
 	statuses map[scan.Status]int
 	// rejected counts the images that have a finding at or above --fail-on.
 	rejected int
+	// unknown counts the other images that can't pass, because their scans prove too little.
+	unknown int
 	// nameWidth is the width of the first column. Results are printed as they arrive, so it grows with the names.
 	nameWidth int
 }
@@ -63,7 +66,9 @@ func NewScan() *cobra.Command {
 			"--exec runs another scanner. The shell command finds the image as an OCI layout in the directory\n" +
 			"$PIER_SCAN_LAYOUT. It must print CycloneDX or SARIF, and exit with 0 even if it has findings.\n\n" +
 			"The exit code is 1 if a scan fails or a pattern matches nothing. With --fail-on, it is also 1 if an\n" +
-			"image was skipped, and otherwise 3 if there are such findings. -o json prints one object per line.",
+			"image was skipped or its verdict is unknown, and otherwise 3 if there are such findings. --fail-on\n" +
+			"honors only the VEX statements of administrators, your own, and those that --trust names.\n" +
+			"-o json prints one object per line.",
 		Example: "  pier scan '**' --with grype --every 24h --follow\n  pier scan team/app:1.4 --fail-on critical",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    o.run,
@@ -79,8 +84,13 @@ func NewScan() *cobra.Command {
 	flags.Var((*units.DurationFlag)(&o.scan.Every), "every",
 		"skip the images whose report is younger than this (default with --follow: 24h)")
 	flags.BoolVarP(&o.follow, "follow", "f", false, "keep running, and scan images when they are pushed or become due")
-	flags.StringVar(&o.failOn, "fail-on", "",
+	flags.StringVar(&o.threshold.FailOn, "fail-on", "",
 		"exit with 3 for findings of this severity or worse: "+strings.Join(scanSeverities, ", "))
+	flags.BoolVar(&o.threshold.Fixable, "fixable", false, "with --fail-on, ignore the findings that have no fix")
+	flags.BoolVar(&o.threshold.AllowUnknown, "allow-unknown", false,
+		"with --fail-on, accept images that the scanner couldn't assess, such as those of an unsupported system")
+	flags.StringSliceVar(&o.scan.Trust, "trust", nil,
+		"with --fail-on, also honor the VEX statements of these accounts, or of upstream:NAME")
 	flags.Var((*units.DurationFlag)(&o.scan.Timeout), "timeout", "time limit for downloading and scanning one image")
 	flags.BoolVar(&o.scan.InUse, "in-use", false, "scan only the images that are in use")
 	flags.BoolVar(&o.scan.Full, "full", false, "read the layers again instead of the SBOM from an earlier scan")
@@ -111,7 +121,7 @@ func (o *scanOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	o.scan.IncludeCurrent = o.failOn != ""
+	o.scan.Gate = o.threshold.FailOn != ""
 	o.scan.OnResult = func(result scan.Result) { o.record(result) }
 	// Unlike o.warn, this repeats a warning, which matters in the log of a service.
 	o.scan.Warn = func(text string) { fmt.Fprintln(cmd.ErrOrStderr(), "warning:", text) }
@@ -137,15 +147,17 @@ func (o *scanOptions) run(cmd *cobra.Command, args []string) error {
 // checkFlags also refuses empty values, so that an unset shell variable can't turn off --fail-on.
 func (o *scanOptions) checkFlags() error {
 	isSet := o.Cmd.Flags().Changed
-	o.failOn = strings.ToLower(o.failOn)
+	o.threshold.FailOn = strings.ToLower(o.threshold.FailOn)
 
 	switch {
 	case isSet("with") && !slices.Contains(scan.Tools, o.tool):
 		return cli.UsageError("--with %q: want grype or trivy; run other scanners with --exec", o.tool)
 	case isSet("exec") && strings.TrimSpace(o.command) == "":
 		return cli.UsageError("--exec: the command is empty")
-	case isSet("fail-on") && !slices.Contains(scanSeverities, o.failOn):
-		return cli.UsageError("--fail-on %q: want one of %s", o.failOn, strings.Join(scanSeverities, ", "))
+	case isSet("fail-on") && !slices.Contains(scanSeverities, o.threshold.FailOn):
+		return cli.UsageError("--fail-on %q: want one of %s", o.threshold.FailOn, strings.Join(scanSeverities, ", "))
+	case !isSet("fail-on") && slices.ContainsFunc([]string{"fixable", "allow-unknown", "trust"}, isSet):
+		return cli.UsageError("--fixable, --allow-unknown and --trust need --fail-on")
 	case isSet("every") && o.scan.Every <= 0:
 		return cli.UsageError("--every: want a positive duration, such as 24h")
 	case o.scan.Timeout <= 0:
@@ -203,11 +215,8 @@ func (o *scanOptions) chooseScanner() error {
 func (o *scanOptions) record(result scan.Result) {
 	o.statuses[result.Status]++
 
-	if o.failOn != "" && result.Findings != nil {
-		severe := bySeverity(result.Findings)[:slices.Index(scanSeverities, o.failOn)+1]
-		if slices.Max(severe) > 0 {
-			o.rejected++
-		}
+	if o.threshold.FailOn != "" && result.Findings != nil {
+		o.judge(result.Findings)
 	}
 
 	if o.Format == "json" {
@@ -229,6 +238,30 @@ func (o *scanOptions) record(result scan.Result) {
 	fmt.Fprintf(out, "%-*s  %s\n", o.nameWidth, name, describeScan(result))
 }
 
+// judge applies --fail-on to the findings of one image.
+func (o *scanOptions) judge(findings *client.ScanCounts) {
+	for i, count := range bySeverity(findings) {
+		// Version 0.2.0 gives no verdict, and doesn't count the fixable findings.
+		isFixable := findings.Fixable[scanSeverities[i]] > 0 || findings.Verdict == ""
+		if count > 0 && o.threshold.Rejects(report.Critical-report.Severity(i), isFixable) {
+			o.rejected++
+			return
+		}
+	}
+
+	if findings.Unknown > 0 && o.threshold.FailOn != "unknown" {
+		o.Warn("some findings are unrated, and may be severe; --fail-on unknown rejects them")
+	}
+
+	var caveats []report.Caveat
+	for _, reason := range findings.Reasons {
+		caveats = append(caveats, report.Caveat(reason))
+	}
+	if len(o.threshold.Obstacles(caveats)) > 0 {
+		o.unknown++
+	}
+}
+
 func describeScan(result scan.Result) string {
 	switch result.Status {
 	case scan.Failed:
@@ -246,7 +279,14 @@ func describeScan(result scan.Result) string {
 		}
 	}
 
-	text := cmp.Or(strings.Join(parts, ", "), "no findings")
+	if result.Findings.Verdict == string(report.VerdictUnknown) {
+		parts = append(parts, "unknown")
+	}
+
+	text := cmp.Or(strings.Join(append(parts, result.Findings.Reasons...), ", "), "no findings")
+	if result.Findings.Ignored > 0 {
+		text += " (" + cli.Counted(result.Findings.Ignored, "VEX statement") + " ignored)"
+	}
 	if result.Findings.Dismissed > 0 {
 		text += fmt.Sprintf(" (%d dismissed)", result.Findings.Dismissed)
 	}
@@ -257,7 +297,7 @@ func describeScan(result scan.Result) string {
 }
 
 func (o *scanOptions) printSkipped(skipped scan.Skipped) {
-	if skipped.Current > 0 && !o.scan.IncludeCurrent {
+	if skipped.Current > 0 && !o.scan.Gate {
 		fmt.Fprintf(o.Cmd.ErrOrStderr(), "skipped %s with a report younger than %s\n",
 			cli.Counted(skipped.Current, "image"), units.FormatDuration(o.scan.Every))
 	}
@@ -280,8 +320,13 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 		problems = append(problems, cli.Counted(failed, "scan")+" failed; earlier reports were kept")
 	}
 
-	if unscanned := skipped.NotStored + o.statuses[scan.Gone]; o.failOn != "" && unscanned > 0 {
+	if unscanned := skipped.NotStored + o.statuses[scan.Gone]; o.threshold.FailOn != "" && unscanned > 0 {
 		problems = append(problems, "--fail-on can't pass with "+cli.Counted(unscanned, "image")+" left unscanned")
+	}
+
+	if o.unknown > 0 {
+		problems = append(problems, "--fail-on can't vouch for "+cli.Counted(o.unknown, "image")+", for the reasons above; "+
+			"--allow-unknown accepts those that the scanner couldn't assess")
 	}
 
 	switch {
@@ -289,7 +334,7 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 		return errors.New(strings.Join(problems, "\npier: "))
 	case o.rejected > 0:
 		err := fmt.Errorf("%s failed --fail-on %s; list the findings with `%s`",
-			cli.Counted(o.rejected, "image"), o.failOn, o.findCommand())
+			cli.Counted(o.rejected, "image"), o.threshold.FailOn, o.findCommand())
 		return &cli.ExitError{Code: cli.ExitDegraded, Err: err}
 	}
 	return nil
@@ -297,7 +342,7 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 
 // findCommand returns the command that lists the findings that failed --fail-on. `pier find` takes only one pattern.
 func (o *scanOptions) findCommand() string {
-	command := "pier find --severity " + o.failOn
+	command := "pier find --severity " + o.threshold.FailOn
 	if len(o.scan.Selectors) > 1 {
 		return command
 	}

@@ -1,0 +1,67 @@
+package report
+
+import (
+	"slices"
+	"strings"
+
+	"pier/fsm"
+	"pier/internal/oci"
+	"pier/internal/pattern"
+)
+
+// Trust says whose word a gate takes. Findings count whoever has reported them. A nil *Trust stands for pages and
+// searches, which take everyone's word.
+type Trust struct {
+	// Scanner reports whether the author of a scan can vouch for an image.
+	Scanner func(*Attached) bool
+	// Author reports whether the author of a VEX document can dismiss findings. The names in Also can do so too.
+	Author func(*Attached) bool
+	// Also lists accounts, and upstreams in the form upstream:NAME.
+	Also []string
+	// Namespace selects the allowlists: those of this namespace, of the ones around it, and of the administrators.
+	Namespace pattern.Namespace
+	// RulesOf, unless it is empty, is the new name of the repository, whose allowlists and policies apply instead.
+	RulesOf oci.Repo
+}
+
+func (t *Trust) countsScan(scan *Attached) bool {
+	return t == nil || (scan.namesSubject && t.Scanner(scan))
+}
+
+// countsStatements requires an account's document to name its image, because any pusher can point a tag such as
+// sha256-….att at a manifest that someone else has written for another image.
+func (t *Trust) countsStatements(vex *Attached) bool {
+	if t == nil {
+		return true
+	}
+	if upstream, isMirrored := strings.CutPrefix(vex.By, fsm.ByUpstream); isMirrored {
+		return slices.Contains(t.Also, "upstream:"+upstream)
+	}
+	return vex.namesSubject && (t.Author(vex) || slices.Contains(t.Also, vex.By))
+}
+
+func (t *Trust) countsEntry(entry fsm.AllowlistEntry) bool {
+	return t == nil || entry.Namespace.Includes(t.Namespace)
+}
+
+// Threshold says which findings and caveats fail a gate, both in `pier scan` and in policies.
+type Threshold struct {
+	// FailOn is the name of the lowest severity that fails.
+	FailOn string
+	// Fixable lets the findings pass that have no fixed version.
+	Fixable bool
+	// AllowUnknown lets an image pass that the scanner couldn't assess.
+	AllowUnknown bool
+}
+
+// Rejects reports whether an open finding fails the gate.
+func (t Threshold) Rejects(severity Severity, isFixable bool) bool {
+	return severity >= parseSeverity(t.FailOn) && (isFixable || !t.Fixable)
+}
+
+// Obstacles returns the caveats that fail the gate.
+func (t Threshold) Obstacles(caveats []Caveat) []Caveat {
+	return slices.DeleteFunc(slices.Clone(caveats), func(caveat Caveat) bool {
+		return t.AllowUnknown && (caveat == EndOfLife || caveat == NoPackages)
+	})
+}

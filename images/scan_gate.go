@@ -1,0 +1,195 @@
+package images
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/propose"
+	"pier/images/report"
+	"pier/internal/model"
+	"pier/internal/oci"
+	"pier/internal/pattern"
+)
+
+const (
+	// gateTimeout limits the wait for the documents of one image.
+	gateTimeout = 30 * time.Second
+	// maxNamedFindings is how many findings a refusal names.
+	maxNamedFindings = 5
+)
+
+// Authors knows what the account that had a name at some time may do now. Package api/access implements it.
+type Authors interface {
+	// IsAdministrator reports whether the account administers the registry.
+	IsAdministrator(name string, at time.Time) bool
+	// IsScanner reports whether the account may scan a repository, but not push to it. If independent is set, an
+	// administrator must have granted that permission, and the account must not be a team's robot.
+	IsScanner(name string, at time.Time, repo oci.Repo, independent bool) bool
+	// ScansForAdministrators is like IsScanner with independent, but ignores what owners have granted to the account.
+	ScansForAdministrators(name string, repo oci.Repo) bool
+}
+
+// UseAuthors completes Scans, and must be called before the first request. It is separate from New because the
+// implementation of Authors itself depends on Images.
+func (s *Scans) UseAuthors(authors Authors) { s.authors.Store(&authors) }
+
+// newTrust returns the trust of a gate that takes the word of the administrators, of its scanners, and of further
+// names.
+func (s *Scans) newTrust(
+	isScanner func(*report.Attached) bool, namespace pattern.Namespace, also []string,
+) *report.Trust {
+	authors := *s.authors.Load()
+	isAuthor := func(vex *report.Attached) bool { return isScanner(vex) || authors.IsAdministrator(vex.By, vex.Pushed) }
+	return &report.Trust{Scanner: isScanner, Author: isAuthor, Also: also, Namespace: namespace}
+}
+
+// TrustOf returns the trust for the caller's own `pier scan --fail-on`. The allowlists of teams count, unless the
+// caller is an administrator or the administrators' scanner.
+func (s *Scans) TrustOf(caller propose.Caller, repo oci.Repo, also []string) *report.Trust {
+	authors := *s.authors.Load()
+
+	namespace := pattern.Namespace(repo)
+	if !caller.Permissions.IsTenant() || authors.ScansForAdministrators(caller.Name, repo) {
+		namespace = ""
+	}
+
+	isOwn := func(document *report.Attached) bool { return document.By == caller.Name }
+	return s.newTrust(isOwn, namespace, also)
+}
+
+// ScanGateError means that a policy reserves a tag for scanned images, and that an image doesn't qualify.
+type ScanGateError struct {
+	Image Reference
+	Gate  fsm.ScanGate
+	// Findings holds the IDs of the vulnerabilities that fail the gate, and Caveats says what is wrong with the scans.
+	Findings []string
+	Caveats  []report.Caveat
+}
+
+func (e *ScanGateError) Error() string {
+	name := fmt.Sprintf("%s:%s", e.Image.Repo, e.Image.Tag)
+
+	if len(e.Findings) > 0 {
+		named := strings.Join(e.Findings[:min(len(e.Findings), maxNamedFindings)], ", ")
+		if more := len(e.Findings) - maxNamedFindings; more > 0 {
+			named += fmt.Sprintf(" and %d more", more)
+		}
+		return fmt.Sprintf("%s may not point at an image with findings rated %s or worse (policy %s), and this one has %s; "+
+			"update the packages, or ask %s to run `pier allowlist add`",
+			name, e.Gate.FailOn, e.Gate.Pattern, named, managersOf(e.Gate.Namespace))
+	}
+
+	scanner := "an account that has the scan permission and can't push"
+	if e.Gate.Namespace == "" {
+		scanner = "the administrators' scanner"
+	}
+
+	advice := "push the image to another tag, wait until " + scanner + " has scanned each platform, then add this tag"
+	if len(report.Threshold{AllowUnknown: true}.Obstacles(e.Caveats)) == 0 {
+		advice = "use a supported base image, or ask " + managersOf(e.Gate.Namespace) + " to set --allow-unknown"
+	}
+	return fmt.Sprintf("%s needs an image with a recent, complete scan (policy %s): %s; %s",
+		name, e.Gate.Pattern, report.JoinCaveats(e.Caveats), advice)
+}
+
+// checkTags returns a *ScanGateError if a policy reserves one of the tags for scanned images, and the manifest d
+// doesn't qualify. It returns model.ErrUnavailable if a report can't be read now.
+func (s *Scans) checkTags(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
+) error {
+	gates, err := s.state.ScanGates(repo)
+	if err != nil {
+		return err
+	}
+
+	for _, gate := range gates {
+		if !slices.ContainsFunc(tags, gate.Protects) {
+			continue
+		}
+
+		// A new report may have just arrived through another node, with or without findings.
+		if err := s.log.WaitLatest(ctx, caller); err != nil {
+			return err
+		}
+
+		// Repeating a push changes nothing, and must not fail because the scan has aged since.
+		moved := slices.IndexFunc(tags, func(tag oci.Tag) bool {
+			current, _ := s.state.ResolveTag(repo, tag)
+			return current != d && gate.Protects(tag)
+		})
+		if moved < 0 {
+			continue
+		}
+
+		if err := s.checkImage(ctx, repo, Reference{Repo: repo, Tag: tags[moved], Digest: d}, gate); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkImage checks an image that is stored in repo against one gate of image.Repo. The names differ during a rename.
+func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, gate fsm.ScanGate) error {
+	if s.inspector.IsArtifact(repo, image.Digest) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, gateTimeout)
+	defer cancel()
+
+	authors := *s.authors.Load()
+	isScanner := func(scan *report.Attached) bool {
+		return authors.IsScanner(scan.By, scan.Pushed, image.Repo, gate.Namespace == "")
+	}
+
+	trust := s.newTrust(isScanner, gate.Namespace, gate.Trusted)
+	trust.RulesOf = image.Repo
+
+	summary := report.Combine(s.reports.SummarizeFor(ctx, repo, image.Digest, trust))
+	if summary.IsPending() {
+		return &model.UnavailableError{Reason: "a report of the image can't be read right now; try again"}
+	}
+
+	threshold := report.Threshold{FailOn: gate.FailOn, Fixable: gate.Fixable, AllowUnknown: gate.AllowUnknown}
+	_, caveats := summary.Verdict()
+	refusal := &ScanGateError{Image: image, Gate: gate, Caveats: threshold.Obstacles(caveats)}
+
+	for _, finding := range summary.Findings {
+		if threshold.Rejects(finding.Severity, finding.Fixed != "") {
+			refusal.Findings = append(refusal.Findings, finding.ID)
+		}
+	}
+	refusal.Findings = slices.Compact(slices.Sorted(slices.Values(refusal.Findings)))
+
+	if len(refusal.Findings) > 0 || len(refusal.Caveats) > 0 {
+		return refusal
+	}
+	return nil
+}
+
+// checkAllTags checks the tags of a repository against the gates of its new name. It does so even if the same gates
+// apply to the old name, because an allowlist may not.
+func (s *Scans) checkAllTags(ctx context.Context, repo, newName oci.Repo) error {
+	gates, err := s.state.ScanGates(newName)
+	if err != nil {
+		return err
+	}
+
+	for _, gate := range gates {
+		for image, err := range s.state.AllTaggedImages(repo, "", gate.Protects) {
+			if err != nil {
+				return err
+			}
+			if err := s.checkImage(ctx, repo, Reference{Repo: newName, Tag: image.Tag, Digest: image.Digest}, gate); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
