@@ -31,9 +31,8 @@ const (
 // follower is the state of Follow. Losing it is harmless.
 type follower struct {
 	runner
+	queue
 	pushes   chan client.Event
-	pending  [][]client.ScanTarget // the images that are due, in order and grouped by digest
-	queued   map[imageKey]bool     // the members of pending
 	backoffs map[imageKey]backoff
 	nextList time.Time
 }
@@ -51,7 +50,7 @@ func Follow(ctx context.Context, api *client.Client, o Options) error {
 	f := &follower{
 		runner:   runner{Options: o, api: api},
 		pushes:   make(chan client.Event, maxPendingEvents),
-		queued:   map[imageKey]bool{},
+		queue:    newQueue(),
 		backoffs: map[imageKey]backoff{},
 	}
 	f.OnResult = func(result Result) {
@@ -139,6 +138,8 @@ func (f *follower) step(ctx context.Context) error {
 	}
 
 	if len(f.pending) == 0 {
+		clear(f.lastTurn)
+
 		select {
 		case push := <-f.pushes:
 			f.listPushed(ctx, push)
@@ -148,12 +149,7 @@ func (f *follower) step(ctx context.Context) error {
 		return nil
 	}
 
-	copies := f.pending[0]
-	f.pending = f.pending[1:]
-	for _, target := range copies {
-		delete(f.queued, keyOf(target))
-	}
-	return f.scanImage(ctx, copies)
+	return f.scanImage(ctx, f.takeNext())
 }
 
 func (f *follower) listAll(ctx context.Context) error {
@@ -191,7 +187,8 @@ func (f *follower) listPushed(ctx context.Context, push client.Event) {
 	}
 }
 
-// enqueue adds the targets that are neither waiting nor postponed. New images go ahead of a backlog.
+// enqueue adds the targets that are neither waiting nor postponed.
+// New images go ahead of their namespace's backlog.
 func (f *follower) enqueue(due []client.ScanTarget) {
 	due = slices.DeleteFunc(due, func(t client.ScanTarget) bool {
 		return f.queued[keyOf(t)] || time.Now().Before(f.backoffs[keyOf(t)].until)
@@ -202,12 +199,12 @@ func (f *follower) enqueue(due []client.ScanTarget) {
 
 	hasBacklog := len(f.pending) > 0
 
-	var urgent [][]client.ScanTarget
+	var urgent []client.ScanTarget
 	for _, copies := range inOrder(due) {
 		if hasBacklog && lastAttempt(copies[0]).IsZero() {
-			urgent = append(urgent, copies)
+			urgent = append(urgent, copies...)
 		} else {
-			f.pending = append(f.pending, copies)
+			f.pending = append(f.pending, copies...)
 		}
 	}
 	f.pending = slices.Insert(f.pending, 0, urgent...)
