@@ -93,6 +93,7 @@ func (r *runner) produce(ctx context.Context, target client.ScanTarget) (*output
 	defer dir.remove(r.Warn)
 
 	j := job{Scanner: r.Scanner, digest: target.Digest, dir: dir.Name()}
+	j.onLog = func(log string) { r.passOnWarnings(target, log) }
 
 	hasReusableSBOM := target.SBOM != nil && target.SBOM.Annotations[model.AnnotationScanReusable] == "true"
 	if hasReusableSBOM && j.scanSBOM != nil {

@@ -7,11 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"pier/api/client"
 	"pier/images/report"
 	"pier/internal/units"
 )
@@ -19,6 +21,10 @@ import (
 const (
 	// maxQuote is how many bytes of a scanner's standard error appear in an error message.
 	maxQuote = 500
+	// maxLog is how many bytes at the end of a scanner's standard error are searched for warnings.
+	maxLog = 64 << 10
+	// maxWarnings is how many different warnings are passed on in an hour.
+	maxWarnings = 20
 	// quoteIntro precedes any output of the scanner in an error message.
 	quoteIntro = "; its output: "
 	// outputGrace is how long a scanner's children may keep its output open after it has exited.
@@ -51,7 +57,7 @@ func environment(extra []string) []string {
 
 // runProgram runs a program, and returns its standard output. Afterwards, or as soon as ctx ends, it kills the
 // program's whole process group. An error is phrased to follow the program's name.
-func runProgram(ctx context.Context, env []string, program string, args ...string) ([]byte, error) {
+func runProgram(ctx context.Context, env []string, onLog func(string), program string, args ...string) ([]byte, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 
@@ -79,7 +85,33 @@ func runProgram(ctx context.Context, env []string, program string, args ...strin
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
 		return nil, fmt.Errorf("failed with %w%s", err, stderr.quote())
 	}
+
+	onLog(string(stderr.data))
 	return stdout.data, nil
+}
+
+// warningPattern captures the text of a warning, without the timestamp and the color of its label.
+var warningPattern = regexp.MustCompile(`(?i)warn(?:ing)?\b\S*[ \t]+(.+)`)
+
+// passOnWarnings shows the warnings in a scanner's log. Many apply to every image, so each is shown once an hour.
+func (r *runner) passOnWarnings(target client.ScanTarget, log string) {
+	if time.Since(r.warnedSince) > time.Hour {
+		r.warned = map[string]bool{}
+		r.warnedSince = time.Now()
+	}
+
+	for _, match := range warningPattern.FindAllStringSubmatch(log, -1) {
+		text := fmt.Sprintf("%.*q", maxQuote, strings.Join(strings.Fields(match[1]), " "))
+		if r.warned[text] || len(r.warned) == maxWarnings {
+			continue
+		}
+
+		r.warned[text] = true
+		if len(r.warned) == maxWarnings {
+			text += "; further warnings are hidden for up to an hour"
+		}
+		r.Warn(fmt.Sprintf("%s@%s: %s says %s", target.Repository, target.Digest, r.Scanner.Name, text))
+	}
 }
 
 // limitedOutput collects a program's output, and stops the program when the output is too large for a report.
@@ -103,13 +135,14 @@ type lastOutput struct{ data []byte }
 
 func (o *lastOutput) Write(p []byte) (int, error) {
 	o.data = append(o.data, p...)
-	o.data = slices.Delete(o.data, 0, max(0, len(o.data)-maxQuote))
+	o.data = slices.Delete(o.data, 0, max(0, len(o.data)-maxLog))
 	return len(p), nil
 }
 
 // quote returns the output as the end of an error message, or "" if there was no output.
 func (o *lastOutput) quote() string {
-	line := strings.Join(strings.Fields(string(o.data)), " ")
+	end := o.data[max(0, len(o.data)-maxQuote):]
+	line := strings.Join(strings.Fields(string(end)), " ")
 	if line == "" {
 		return ""
 	}

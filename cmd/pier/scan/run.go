@@ -101,6 +101,9 @@ type Skipped struct {
 type runner struct {
 	Options
 	api *client.Client
+
+	warned      map[string]bool // the scanner's warnings that have been shown
+	warnedSince time.Time
 }
 
 // Run scans the selected images that are due, one at a time. An image that fails doesn't stop the others. Run returns

@@ -79,7 +79,8 @@ func Command(name, command string) Scanner {
 type job struct {
 	Scanner
 	digest string
-	dir    string // a temporary directory that is removed after the scan
+	dir    string       // a temporary directory that is removed after the scan
+	onLog  func(string) // receives the standard error of each successful run
 }
 
 func (j job) layout() string { return filepath.Join(j.dir, "image") }
@@ -93,7 +94,7 @@ func (j job) run(ctx context.Context, args ...string) ([]byte, error) {
 		"PIER_SCAN_LAYOUT="+j.layout(),
 		"PIER_SCAN_DIGEST="+j.digest,
 	)
-	return runProgram(ctx, env, j.program, args...)
+	return runProgram(ctx, env, j.onLog, j.program, args...)
 }
 
 // scanned is a scanner's output, which has been confirmed to be the report of a successful scan.

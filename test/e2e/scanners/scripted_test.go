@@ -353,3 +353,16 @@ func TestOnlyAbandonedDirectoriesAreRemoved(t *testing.T) {
 		t.Errorf("the temporary directory has %v", left)
 	}
 }
+
+func TestWarningsArePassedOn(t *testing.T) {
+	s := newSite(t)
+	o := s.options(`printf 'INFO a\n[01] WARN old\033[2J\n[02] WARN old\033[2J\n' >&2; seq -f 'WARN %g' 999 >&2;` + replay)
+
+	var warnings []string
+	o.Warn = func(text string) { warnings = append(warnings, text) }
+	s.run(o)
+
+	if len(warnings) != 20 || !strings.HasSuffix(warnings[0], `"old\x1b[2J"`) || !strings.HasSuffix(warnings[1], `"1"`) {
+		t.Errorf("got the warnings %q", warnings)
+	}
+}
