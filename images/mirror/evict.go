@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -143,7 +144,7 @@ func (e *evictor) makeSpace(ctx context.Context, repo oci.Repo, b model.Blob) er
 }
 
 var errNothingToEvict = errors.New(
-	"the remaining layers belong to a scheduled sync, or their upstream is down or no longer has them")
+	"the remaining layers belong to reports or a scheduled sync, or their upstream is down or no longer has them")
 
 // keepFree frees space if storing size more bytes would leave this disk low on space. It first removes this node's
 // files of deleted blobs, and evicts layers only if the cluster as a whole is out of space. Unless spares is nil, it
@@ -246,7 +247,8 @@ func (e *evictor) keepLimit(ctx context.Context, c *client) error {
 // candidate is an image that may be evicted.
 type candidate struct {
 	fsm.StoredImage
-	repo *Repository
+	repo  *Repository
+	inUse bool
 	// users counts, for each blob, how many of the repository's remaining images use it. The candidates of one repository
 	// share this map.
 	users map[digest.Digest]int
@@ -308,10 +310,16 @@ func (e *evictor) evict(ctx context.Context, from []*client, want goal) error {
 }
 
 // evictOldest evicts the least recently pulled candidates until it has freed the given number of bytes. It skips the
-// images of upstreams and repositories that turn out to be down.
+// images of upstreams and repositories that turn out to be down. Images in use go last, as they are rarely pulled.
 func evictOldest(ctx context.Context, candidates []candidate, bytes int64) error {
 	// Pulls that were reported together have the same time, so ties are broken by when the images were stored.
 	slices.SortStableFunc(candidates, func(a, b candidate) int {
+		switch {
+		case a.inUse && !b.inUse:
+			return 1
+		case b.inUse && !a.inUse:
+			return -1
+		}
 		return cmp.Or(a.Used.Compare(b.Used), a.Stored.Compare(b.Stored))
 	})
 
@@ -388,16 +396,28 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 		return nil, err
 	}
 
+	usage, _ := images.ReadUsageIn(r.m.cfg.State, r.name) // A damaged list must not let the disk fill up.
+
+	// Without its reports, an image would lose its findings, and without its SBOM it couldn't be scanned again.
+	kept := make(map[digest.Digest]bool)
+	for _, img := range stored {
+		if img.Digest != "" {
+			r.m.cfg.Images.Reports.MarkDocuments(r.name, img.Digest, kept)
+		}
+	}
+
 	var candidates []candidate
 	users := make(map[digest.Digest]int)
 	for _, img := range stored {
+		img.Blobs = slices.DeleteFunc(img.Blobs, func(b model.Blob) bool { return kept[b.Digest] })
 		for _, b := range img.Blobs {
 			users[b.Digest]++
 		}
 
 		// A local attachment still counts as a user, so that it keeps the blobs that it shares with the upstream.
 		if !img.Local {
-			candidates = append(candidates, candidate{StoredImage: img, repo: r, users: users})
+			inUse := len(usage.Of(r.name, "", img.Digest)) > 0
+			candidates = append(candidates, candidate{StoredImage: img, repo: r, inUse: inUse, users: users})
 		}
 	}
 	return candidates, nil

@@ -217,3 +217,24 @@ func TestLostLayerComesFromUpstreamAgain(t *testing.T) {
 		s.Must(x.Pull(img))
 	})
 }
+
+func TestEvictionKeepsReportsAndTakesImagesInUseLast(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		running, idle := s.publish("app", "running", 100_000), s.publish("app", "idle", 100_000)
+		report := harness.NewReport(idle)
+		s.hub.Put("app", "", report.Manifest, report.Blobs)
+		s.pullInOrder(running, report, idle)
+
+		list := client.InUseRequest{Name: "prod", Images: []string{"hub/app:running"}}
+		s.Must(client.SetInUse.Run(t.Context(), s.Leader().Control(), list))
+		s.set(func(u *mirror.Upstream) { u.Limit = 150_000 })
+		s.Eventually("only the idle image is evicted", func() bool { return !s.has(idle) && s.has(running) })
+
+		s.set(func(u *mirror.Upstream) { u.Limit = 1 })
+		s.Eventually("the running image is evicted", func() bool { return !s.has(running) })
+		if !s.has(report) {
+			t.Error("the report was evicted")
+		}
+	})
+}

@@ -196,3 +196,19 @@ func (r *Reader) content(ctx context.Context, blob model.Blob) ([]byte, error) {
 	}
 	return data, nil
 }
+
+// MarkDocuments adds the blobs of the reports, SBOMs and attestations of an image and its platforms to a set.
+func (r *Reader) MarkDocuments(repo oci.Repo, image digest.Digest, blobs map[digest.Digest]bool) {
+	attachments, _ := r.inspector.Attachments(repo, image)
+	for _, a := range attachments {
+		if !mayHoldDocuments(a) {
+			continue
+		}
+
+		manifest := r.inspector.Manifest(repo, a.Digest, inspect.MaxListed)
+		blobs[manifest.Config.Digest] = true
+		for _, layer := range manifest.Layers {
+			blobs[layer.Digest] = true
+		}
+	}
+}
