@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -24,6 +25,8 @@ const (
 	maxResultManifest = 16 << 10
 	// maxOwnResults is how many attachments an account with only the scan permission may have on one image.
 	maxOwnResults = 12
+	// maxLeaderSkew allows for the leader's clock, which has dated the earlier results, being ahead of this node's.
+	maxLeaderSkew = 5 * time.Minute
 )
 
 // Clients and pages classify an attachment by keywords in its artifact type. The type of a scanner's document must name
@@ -48,6 +51,12 @@ type ScanResult struct {
 	Annotations map[string]string
 }
 
+// written returns when a result was made, which can't be later than its arrival.
+func (r ScanResult) written() time.Time {
+	claimed, _ := time.Parse(time.RFC3339, r.Annotations[v1.AnnotationCreated])
+	return report.Earliest(claimed, r.Created)
+}
+
 // series identifies the results of one author that replace one another. The zero value replaces nothing.
 type series struct{ tool, role, name string }
 
@@ -70,6 +79,9 @@ func declaredSeries(annotations map[string]string) series {
 // tool, kind and name decide.
 func (s *Scans) seriesOf(ctx context.Context, repo oci.Repo, result ScanResult) series {
 	if declared := declaredSeries(result.Annotations); declared.role != "" {
+		if s.isFailure(ctx, repo, result) {
+			declared.role = model.ScanFailure
+		}
 		return declared
 	}
 
@@ -80,10 +92,36 @@ func (s *Scans) seriesOf(ctx context.Context, repo oci.Repo, result ScanResult) 
 
 	// The prefix keeps these series apart from the declared ones.
 	role := "document " + string(document.Kind)
+	if document.OfSource {
+		role = "source " + role
+	}
 	if document.Failed {
 		role = "failed " + role
 	}
 	return series{tool: document.ToolName, role: role, name: document.Name}
+}
+
+// isFailure reports whether a result records a failed scan, whatever role it declares.
+func (s *Scans) isFailure(ctx context.Context, repo oci.Repo, result ScanResult) bool {
+	if result.Document.Digest == v1.DescriptorEmptyJSON.Digest {
+		return true
+	}
+
+	document, err := s.reports.Read(ctx, repo, result.Document)
+	return err == nil && document.Failed
+}
+
+// replacedBy returns the results that a result of the same author replaces. It never replaces a newer one.
+func (s *Scans) replacedBy(ctx context.Context, repo oci.Repo, result ScanResult, others []ScanResult) []digest.Digest {
+	current := s.seriesOf(ctx, repo, result)
+
+	var replaced []digest.Digest
+	for _, old := range others {
+		if !old.written().After(result.written()) && current.replaces(s.seriesOf(ctx, repo, old)) {
+			replaced = append(replaced, old.Digest)
+		}
+	}
+	return replaced
 }
 
 func isScanOutput(document *report.Report) bool {
@@ -116,14 +154,10 @@ func (s *Scans) admitResult(
 		return nil, err
 	}
 
-	current := s.seriesOf(ctx, cmd.Repo, ScanResult{Document: manifest.Layers[0], Annotations: manifest.Annotations})
-	var replaced []digest.Digest
-	for _, old := range earlier {
-		if current.replaces(s.seriesOf(ctx, cmd.Repo, old)) {
-			replaced = append(replaced, old.Digest)
-		}
-	}
+	result := ScanResult{Document: manifest.Layers[0], Annotations: manifest.Annotations}
+	result.Created = time.Now().Add(maxLeaderSkew)
 
+	replaced := s.replacedBy(ctx, cmd.Repo, result, earlier)
 	if isScanner && len(replaced) == 0 && len(earlier) >= maxOwnResults {
 		return nil, refuse(Forbidden, "%s already has %d attachments on %s@%s; use the same tool and document name "+
 			"for each scan, or have the old attachments deleted", caller.Name, len(earlier), cmd.Repo, manifest.Subject.Digest)
@@ -205,6 +239,6 @@ func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]
 		}
 	}
 
-	slices.SortStableFunc(results, func(a, b ScanResult) int { return a.Created.Compare(b.Created) })
+	slices.SortStableFunc(results, func(a, b ScanResult) int { return a.written().Compare(b.written()) })
 	return results, nil
 }
