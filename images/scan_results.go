@@ -242,3 +242,43 @@ func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]
 	slices.SortStableFunc(results, func(a, b ScanResult) int { return a.written().Compare(b.written()) })
 	return results, nil
 }
+
+// RemoveReplaced removes the scan results of a mirrored image that its upstream has replaced. listed holds the image's
+// referrers at the upstream. Nothing is removed until all of them are stored, because the copies don't show whose
+// result has replaced which. RemoveReplaced returns the errors of Gate.Enter.
+func (s *Scans) RemoveReplaced(
+	ctx context.Context, upstream propose.Caller, image Reference, listed []digest.Digest,
+) error {
+	results, err := s.resultsOf(image.Repo, image.Digest, upstream.Name)
+	if err != nil {
+		return err
+	}
+
+	isListed := func(result ScanResult) bool { return slices.Contains(listed, result.Digest) }
+	isMissing := func(d digest.Digest) bool { return !s.state.IsComplete(image.Repo, d) }
+	gone := slices.DeleteFunc(slices.Clone(results), isListed)
+	if len(gone) == 0 || slices.ContainsFunc(listed, isMissing) {
+		return nil
+	}
+
+	for _, result := range results {
+		if !isListed(result) {
+			continue
+		}
+		replaced := s.replacedBy(ctx, image.Repo, result, gone)
+		if len(replaced) == 0 {
+			continue
+		}
+
+		body, err := s.state.ManifestBody(image.Repo, result.Digest)
+		if err != nil {
+			return err
+		}
+
+		put := fsm.PutManifest{Repo: image.Repo, Digest: result.Digest, MediaType: result.MediaType, Body: body}
+		if _, err := s.gate.Enter(ctx, upstream, fsm.Attach{Put: put, Replaces: replaced}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -153,3 +153,31 @@ func TestScanFetchesNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestSyncRemovesReplacedReports(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.Ahead = []string{"app"} })
+		img, local := s.cacheWithReport()
+		old := harness.NewReport(img)
+		s.hub.Put("app", "", old.Manifest, old.Blobs)
+		s.sync()
+		expire()
+
+		// Another author's report arrives, but the document of the actual replacement doesn't.
+		other, next := harness.NewReport(img), harness.NewReport(img)
+		s.hub.Delete("app", old.Digest.String())
+		s.hub.Put("app", "", other.Manifest, other.Blobs)
+		s.hub.Put("app", "", next.Manifest, nil)
+		s.sync()
+		if !s.has(old) {
+			t.Fatal("a report was removed before its replacement was stored")
+		}
+
+		s.hub.Put("app", "", next.Manifest, next.Blobs)
+		expire()
+		s.sync()
+		if s.has(old) || !s.has(next) || !s.has(other) || !s.has(local) {
+			t.Errorf("stored: old %v, next %v, other %v, local %v", s.has(old), s.has(next), s.has(other), s.has(local))
+		}
+	})
+}

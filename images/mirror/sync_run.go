@@ -12,6 +12,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/images"
 	"pier/images/remote"
 	"pier/images/transfer"
 	"pier/internal/model"
@@ -70,6 +71,8 @@ type syncRun struct {
 	counted       map[digest.Digest]bool // the blobs that Progress.Bytes includes
 	outages       int                    // how many images in a row have failed with an outage
 	retry         bool                   // A failure may be temporary, so the next run should start soon.
+
+	listed map[images.Reference][]digest.Digest // the referrers of each image at the upstream
 }
 
 func (m *Mirror) newSyncRun(upstream *client) *syncRun {
@@ -77,6 +80,7 @@ func (m *Mirror) newSyncRun(upstream *client) *syncRun {
 		bridge:   m.newBridge(upstream),
 		progress: Progress{Began: time.Now().UTC()},
 		counted:  make(map[digest.Digest]bool),
+		listed:   make(map[images.Reference][]digest.Digest),
 	}
 	s.onDownload = s.recordDownload
 	return s
@@ -96,6 +100,15 @@ func (s *syncRun) run(ctx context.Context) Progress {
 		Progress:  s.recordCounts,
 		Finished:  s.recordOutcome,
 	})
+
+	for image, referrers := range s.listed {
+		if ctx.Err() != nil {
+			break
+		}
+		if err := s.m.cfg.Images.Scans.RemoveReplaced(ctx, s.upstream.caller(), image, referrers); err != nil {
+			s.m.cfg.Logger.Warn("can't remove replaced scan results", "repository", image.Repo, "err", err)
+		}
+	}
 
 	s.recordEnd(result, err)
 	return s.snapshot()
@@ -191,6 +204,20 @@ func (s *syncRun) Images(ctx context.Context, repo string) ([]transfer.Image, er
 		return nil, fs.ErrNotExist
 	}
 	return transfer.ImagesOfTags(tags), err
+}
+
+// Referrers lists the referrers that an image has at the upstream, and remembers them for the end of the run.
+func (s *syncRun) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
+	referrers, err := s.bridge.Referrers(ctx, repo, subject)
+	if err != nil || len(referrers) == 0 || s.dryRun {
+		return referrers, err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.listed[images.Reference{Repo: oci.Repo(repo), Digest: subject}] = slices.Clone(referrers)
+	return referrers, nil
 }
 
 // namesLiterally reports whether an "ahead" pattern without wildcards selects the repository.
