@@ -41,6 +41,8 @@ type change struct {
 	urgent bool
 	// hasWebhookEvent is true if the transaction added an event while a webhook was configured.
 	hasWebhookEvent bool
+	// unchanged is AttachResult.Unchanged for the current command.
+	unchanged bool
 	// undeleting is true while a command undoes a deletion.
 	undeleting bool
 	// copying is true if the current command stores a manifest that someone else has written.
@@ -90,6 +92,9 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	c.by = ""
 	c.copying = false
 	c.quotas.mirroring = false
+	c.quotas.scanning = false
+	c.quotas.exempt = false
+	c.unchanged = false
 
 	if entry.Type == raft.LogConfiguration {
 		c.urgent = true

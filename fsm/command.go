@@ -76,6 +76,7 @@ var commandTypes = numbered{
 	97:  ChangeGroup{},
 	100: Attach{},
 	101: LinkAttachmentBlob{},
+	102: AttachResult{},
 	105: DescribeRepository{},
 	108: RecordRobotUses{},
 	110: Finalize{},

@@ -34,6 +34,7 @@ func goldens() []Command {
 		SweepBatch{Sweep: Sweep{Hour: 7, Before: 9, Repo: "a", Trash: true}, Size: 5, From: []byte("b")},
 		ImportManifest{Put: PutManifest{Repo: "a", Digest: d}, Sparse: true, Keep: true},
 		Attach{Put: PutManifest{Repo: "a", Digest: d}, Replaces: []digest.Digest{d}},
+		AttachResult{Attach: Attach{Put: PutManifest{Repo: "a", Digest: d}}, Unchanged: true, Trusted: true},
 		LinkAttachmentBlob{Link: LinkBlob{Repo: "a", Digest: d, Size: 1, Origin: "n1"}},
 		CopyBlob{Upstream: "docker.io", Link: LinkBlob{Repo: "a", Digest: d, Size: 1}},
 		EvictBlobs{Upstream: "docker.io", Repo: "a", Digests: []digest.Digest{d}},

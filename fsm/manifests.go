@@ -295,6 +295,8 @@ func (c *change) putManifest(repo repoID, h hash, parsed oci.Parsed, body []byte
 
 	if parsed.Subject != "" {
 		c.addReferrer(repo, h, parsed)
+	}
+	if parsed.Subject != "" && !c.unchanged {
 		c.addEvent(EventAttached, eventRecord{
 			Repo:         c.repo(repo).Name,
 			Digest:       h,
@@ -450,6 +452,12 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 
 	for _, tag := range tags {
 		c.deleteTag(repo, tag)
+	}
+
+	// Marks are admitted beyond the quota, so they could otherwise fill the trash without limit.
+	if storedLevel(c.tx) >= 3 && len(tags) == 0 && c.isStoredMark(repo, h) && c.isQuotaFull(repo) {
+		c.discardAttachment(repo, h, manifest)
+		return Done{}, nil
 	}
 
 	wasPinned := isPinned(c.tx, manifestItem(repo, h))

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	bolt "go.etcd.io/bbolt"
 )
 
@@ -63,6 +64,11 @@ func (c *change) removeOwnAttachment(repo repoID, subject, h hash) {
 		return
 	}
 
+	c.discardAttachment(repo, h, manifest)
+}
+
+// discardAttachment removes an untagged attachment without going through the trash.
+func (c *change) discardAttachment(repo repoID, h hash, manifest manifestRecord) {
 	c.removeManifest(repo, h, manifest)
 	c.release(repo, manifest.Needs)
 	if !c.hasManifest(repo, h) {
@@ -71,7 +77,8 @@ func (c *change) removeOwnAttachment(repo repoID, subject, h hash) {
 }
 
 // LinkAttachmentBlob adds an uploaded blob to a repository, for a later Attach. It fails whenever LinkBlob would, and
-// is also refused with ErrNameUnknown if the repository doesn't exist.
+// is also refused with ErrNameUnknown if the repository doesn't exist. The blob may use the allowance for scan results,
+// and the empty blob of a failure mark needs no quota at all.
 type LinkAttachmentBlob struct {
 	Link LinkBlob
 }
@@ -87,6 +94,9 @@ func (cmd LinkAttachmentBlob) apply(c *change) (Result, error) {
 
 	h := hashOf(cmd.Link.Digest)
 	isNewInMirror := c.peekRepo(repo).Upstream != "" && !c.hasLink(repo, h)
+
+	c.quotas.scanning = true
+	c.quotas.exempt = cmd.Link.Digest == v1.DescriptorEmptyJSON.Digest && storedLevel(c.tx) >= 3
 
 	result, err := c.applyAsAttachment(repo, cmd.Link)
 	if err != nil {

@@ -67,6 +67,8 @@ type quotas struct {
 	hasPolicies bool
 	// mirroring is true while the current command stores content from an upstream.
 	mirroring bool
+	// scanning lets the current command use the allowance for scan results, and exempt lets it ignore the quotas.
+	scanning, exempt bool
 }
 
 // checkNewTags returns ErrQuota if creating the tags would exceed a quota. Tags that already exist in the repository or
@@ -112,7 +114,14 @@ func (q quotas) appliesTo(name oci.Repo) bool {
 
 // check returns ErrQuota if adding size bytes to a repository would exceed a quota.
 func (q quotas) check(name oci.Repo, size int64) error {
+	if q.exempt {
+		return nil
+	}
+
 	for _, policy := range q.policiesOf(name) {
+		if q.scanning {
+			policy.Used -= policy.scanAllowance(q.tx)
+		}
 		if q.mirroring && !policy.fitsMirrored(size) {
 			return ErrQuota
 		}
@@ -126,8 +135,8 @@ func (q quotas) check(name oci.Repo, size int64) error {
 
 // CheckQuota returns ErrQuota if a quota leaves no space to push another blob to a repository. Uploads in progress
 // count too: the uploading callback must return how many bytes are being uploaded to the repositories for which matches
-// is true.
-func (s *State) CheckQuota(name oci.Repo, uploading func(matches func(oci.Repo) bool) int64) error {
+// is true. If scanning is set, the blob may use the allowance for scan results.
+func (s *State) CheckQuota(name oci.Repo, scanning bool, uploading func(matches func(oci.Repo) bool) int64) error {
 	return s.applier.view(func(tx *bolt.Tx) error {
 		policies, err := policiesOf(tx, name)
 		if err != nil {
@@ -135,6 +144,9 @@ func (s *State) CheckQuota(name oci.Repo, uploading func(matches func(oci.Repo) 
 		}
 
 		for _, policy := range policies {
+			if scanning {
+				policy.Used -= policy.scanAllowance(tx)
+			}
 			if policy.Quota > 0 && !policy.fitsPush(tx, uploading(policy.matches)+EntrySize) {
 				return ErrQuota
 			}

@@ -28,7 +28,7 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 	} {
 		must(t, s, PutPolicy{Policy: Policy{Pattern: pattern, Quota: 1 << 30}})
 		in := oci.Repo(strings.Replace(pattern, "**", "x/y", 1))
-		err := s.CheckQuota(in, func(to func(oci.Repo) bool) int64 {
+		err := s.CheckQuota(in, false, func(to func(oci.Repo) bool) int64 {
 			for repo, matches := range want {
 				if to(repo) != matches {
 					t.Errorf("%s: the quota of %s counts uploads to %.10s: %t", in, pattern, repo, !matches)

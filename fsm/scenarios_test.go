@@ -262,7 +262,8 @@ func (h *fullHistory) attachReports(subject digest.Digest) {
 	for range 2 {
 		link, put := h.newImage(subject)
 		h.send(LinkAttachmentBlob{Link: link})
-		h.send(Attach{Put: put, Replaces: earlier})
+		attach := Attach{Put: put, Replaces: earlier}
+		h.send(one[Command](h.history, attach, AttachResult{Attach: attach, Unchanged: h.oneIn(2)}))
 		earlier = append(earlier, put.Digest)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/propose"
@@ -65,7 +67,18 @@ func (g *Gate) checkOrdinaryPush(ctx context.Context, caller propose.Caller, rep
 // onlyAttaches reports whether the caller's blobs and attachments are stored with fsm.LinkAttachmentBlob and
 // fsm.Attach.
 func (g *Gate) onlyAttaches(caller propose.Caller, repo oci.Repo) bool {
-	return caller.Scanning || caller.IsScanner(repo) || g.isMirrored(repo)
+	return caller.PushesResults(repo) || g.isMirrored(repo)
+}
+
+// reserveQuota is like Mirrors.ReserveQuota, but leaves it to the state machine to refuse the result of a scan.
+func (g *Gate) reserveQuota(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, size int64,
+) (release func(), err error) {
+	release, err = g.mirrors().ReserveQuota(ctx, repo, d, size)
+	if errors.Is(err, fsm.ErrQuota) && caller.PushesResults(repo) {
+		return func() {}, nil
+	}
+	return release, err
 }
 
 // link adds an uploaded blob to its repository.
@@ -81,7 +94,7 @@ func (b *Blobs) link(ctx context.Context, caller propose.Caller, cmd fsm.LinkBlo
 		return b.propose(ctx, caller, cmd)
 	}
 
-	release, err := b.gate.mirrors().ReserveQuota(ctx, cmd.Repo, cmd.Digest, cmd.Size)
+	release, err := b.gate.reserveQuota(ctx, caller, cmd.Repo, cmd.Digest, cmd.Size)
 	if err != nil {
 		return err
 	}
@@ -104,19 +117,23 @@ func (m *Manifests) attach(
 		return fsm.PutManifestResult{}, err
 	}
 
-	replaced, err := m.scans.admitResult(ctx, caller, cmd, manifest)
+	admitted, err := m.scans.admitResult(ctx, caller, cmd, manifest)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}
 
-	release, err := m.gate.mirrors().ReserveQuota(ctx, cmd.Repo, cmd.Digest, parsed.Size)
+	release, err := m.gate.reserveQuota(ctx, caller, cmd.Repo, cmd.Digest, parsed.Size)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}
 	defer release()
 
 	return m.replicateAndStore(ctx, caller, cmd, parsed, func(put fsm.PutManifest) fsm.Command {
-		return fsm.Attach{Put: put, Replaces: replaced}
+		admitted.Attach.Put = put
+		if !caller.PushesResults(cmd.Repo) || m.state.Level() < admitted.Level() {
+			return admitted.Attach
+		}
+		return admitted
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/blobsync"
 	"pier/fsm"
@@ -34,6 +35,8 @@ type Upload struct {
 	blobs *Blobs
 	repo  oci.Repo
 	file  *blobsync.Upload
+
+	isResult bool // The blob belongs to the result of a scan.
 }
 
 // Chunk is a contiguous part of a blob that is being uploaded.
@@ -97,7 +100,7 @@ func (b *Blobs) newUpload(
 		return Upload{}, fmt.Errorf("start an upload: %w", err)
 	}
 
-	return Upload{blobs: b, repo: repo, file: file}, nil
+	return Upload{blobs: b, repo: repo, file: file, isResult: caller.PushesResults(repo)}, nil
 }
 
 // OtherNode returns another storage node whose disk can accept a push, or "" if none responds within a second.
@@ -120,9 +123,9 @@ func (u openUpload) End() { _ = u.Cancel() }
 
 // FindUpload returns the upload with the given ID. It returns blobsync.ErrUploadUnknown if this node has no such upload
 // for the repository.
-func (b *Blobs) FindUpload(repo oci.Repo, id string) (Upload, error) {
+func (b *Blobs) FindUpload(caller propose.Caller, repo oci.Repo, id string) (Upload, error) {
 	file, err := b.sync.Uploads.Find(string(repo), id)
-	return Upload{blobs: b, repo: repo, file: file}, err
+	return Upload{blobs: b, repo: repo, file: file, isResult: caller.PushesResults(repo)}, err
 }
 
 // ID returns the upload's ID on this node.
@@ -226,11 +229,15 @@ func (u Upload) store(ctx context.Context, d digest.Digest, last Chunk) error {
 // checkQuota returns fsm.ErrQuota if the uploads on this node would exceed a quota. It then also cancels this upload,
 // whose bytes would otherwise keep counting and make other uploads fail.
 func (u Upload) checkQuota() error {
+	if u.isResult && u.Size() <= v1.DescriptorEmptyJSON.Size {
+		return nil // The mark of a failed scan needs the empty blob.
+	}
+
 	uploadedBytes := func(covers func(oci.Repo) bool) int64 {
 		return u.blobs.sync.Uploads.Bytes(func(label string) bool { return covers(oci.Repo(label)) })
 	}
 
-	err := u.blobs.state.CheckQuota(u.repo, uploadedBytes)
+	err := u.blobs.state.CheckQuota(u.repo, u.isResult, uploadedBytes)
 	if errors.Is(err, fsm.ErrQuota) {
 		_ = u.Cancel()
 	}

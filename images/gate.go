@@ -93,6 +93,8 @@ func manifestSize(cmd fsm.Command) int64 {
 		return int64(len(c.Put.Body))
 	case fsm.Attach:
 		return int64(len(c.Put.Body))
+	case fsm.AttachResult:
+		return manifestSize(c.Attach)
 	case fsm.UndeleteManifest:
 		return int64(len(c.Restore.Body))
 	case fsm.RestoreManifest:
@@ -135,6 +137,9 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 
 	case fsm.Attach:
 		return g.checkAttachment(ctx, Reference{Repo: c.Put.Repo, Digest: c.Put.Digest})
+
+	case fsm.AttachResult:
+		return g.checkRules(ctx, caller, c.Attach)
 
 	case fsm.CopyBlob:
 		if err := g.mirrors().CheckPull(c.Link.Repo); err != nil {

@@ -129,29 +129,29 @@ func isScanOutput(document *report.Report) bool {
 	return slices.Contains(kinds, document.Kind) && len(document.Statements) == 0
 }
 
-// admitResult checks an attachment against the limits for scans, and returns the attachments that it replaces. An
+// admitResult checks an attachment against the limits for scans, and returns its command without the manifest. An
 // ordinary push replaces nothing, so an import or a restore keeps the results of all scanners.
 func (s *Scans) admitResult(
 	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, manifest inspect.Manifest,
-) ([]digest.Digest, error) {
+) (admitted fsm.AttachResult, err error) {
 	isScanner := caller.IsScanner(cmd.Repo)
 	if !isScanner && !caller.Scanning {
-		return nil, nil
+		return admitted, nil
 	}
 
 	if len(manifest.Layers) != 1 || len(cmd.Body) > maxResultManifest {
-		return nil, refuse(Forbidden, "the result of a scan must have one file, and a manifest of at most %d KiB; "+
+		return admitted, refuse(Forbidden, "the result of a scan must have one file, and a manifest of at most %d KiB; "+
 			"attach each document separately", maxResultManifest>>10)
 	}
 	if isScanner {
 		if err := s.checkResult(ctx, cmd.Repo, manifest); err != nil {
-			return nil, err
+			return admitted, err
 		}
 	}
 
 	earlier, err := s.resultsOf(cmd.Repo, manifest.Subject.Digest, caller.Name)
 	if err != nil {
-		return nil, err
+		return admitted, err
 	}
 
 	result := ScanResult{Document: manifest.Layers[0], Annotations: manifest.Annotations}
@@ -159,10 +159,35 @@ func (s *Scans) admitResult(
 
 	replaced := s.replacedBy(ctx, cmd.Repo, result, earlier)
 	if isScanner && len(replaced) == 0 && len(earlier) >= maxOwnResults {
-		return nil, refuse(Forbidden, "%s already has %d attachments on %s@%s; use the same tool and document name "+
+		return admitted, refuse(Forbidden, "%s already has %d attachments on %s@%s; use the same tool and document name "+
 			"for each scan, or have the old attachments deleted", caller.Name, len(earlier), cmd.Repo, manifest.Subject.Digest)
 	}
-	return replaced, nil
+
+	authors := *s.authors.Load()
+	return fsm.AttachResult{
+		Attach:    fsm.Attach{Replaces: replaced},
+		Unchanged: len(replaced) == 1 && s.confirms(ctx, cmd.Repo, result, replaced[0], earlier),
+		Trusted:   !caller.Permissions.IsTenant() || authors.ScansForAdministrators(caller.Name, cmd.Repo),
+	}, nil
+}
+
+// confirms reports whether a result says the same as the earlier one that it replaces, and no scan has failed since.
+func (s *Scans) confirms(
+	ctx context.Context, repo oci.Repo, result ScanResult, replaced digest.Digest, earlier []ScanResult,
+) bool {
+	i := slices.IndexFunc(earlier, func(old ScanResult) bool { return old.Digest == replaced })
+	if slices.ContainsFunc(earlier[i:], func(old ScanResult) bool { return s.isFailure(ctx, repo, old) }) {
+		return false
+	}
+
+	before, errBefore := s.reports.Read(ctx, repo, earlier[i].Document)
+	after, errAfter := s.reports.Read(ctx, repo, result.Document)
+	if errBefore != nil || errAfter != nil || !isScanOutput(after) || before.Kind != after.Kind {
+		return false
+	}
+
+	hasSamePackages := after.Kind != report.KindSBOM || slices.Equal(before.Packages, after.Packages)
+	return hasSamePackages && after.HasSameFindings(before)
 }
 
 // checkResult returns an error unless a manifest with one layer is an SBOM, a report or the mark of a failure.

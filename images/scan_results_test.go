@@ -1,6 +1,8 @@
 package images_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -8,8 +10,11 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
+	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 )
 
 func TestOnlyANewerReportRemovesAReport(t *testing.T) {
@@ -31,5 +36,75 @@ func TestOnlyANewerReportRemovesAReport(t *testing.T) {
 
 		time.Sleep(time.Second)
 		s.wantReferrers(s.mustAttach(s.scanner, "grype", model.ScanReport))
+	})
+}
+
+func TestFullQuotaAdmitsScanResults(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startScanSite(t)
+		s.propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", Quota: 1}})
+		s.mustAttach(s.scanner, "grype", model.ScanReport)
+		if s.ci.Push(harness.NewReport(s.app)) == nil {
+			t.Error("an ordinary push has used the allowance")
+		}
+	})
+}
+
+func TestOnlyAFewMarksExceedTheScanAllowance(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startScanSite(t)
+		huge := fsm.LinkBlob{Repo: "team/big", Digest: digest.FromString("huge"), Size: 40 << 20, Origin: "n"}
+		_, err := s.node.Images().Gate.Enter(t.Context(), propose.Internal("a test"), huge)
+		s.Must(err)
+		s.propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", Quota: 1}})
+
+		wantRefusal := func(account scanAccount, role string) {
+			if _, err := s.attach(account, "grype", role); !strings.Contains(fmt.Sprint(err), "quota") {
+				t.Errorf("a %s beyond the allowance: %v", role, err)
+			}
+		}
+		wantRefusal(s.scanner, model.ScanReport)
+
+		deleted := s.mustAttach(s.ci, "one", model.ScanFailure)
+		s.propose(fsm.DeleteManifest{Repo: "team/app", Digest: deleted})
+		if _, err := s.node.State().IntactManifest(deleted); err == nil {
+			t.Error("a free mark stays in the trash")
+		}
+
+		s.mustAttach(s.ci, "one", model.ScanFailure)
+		s.mustAttach(s.ci, "two", model.ScanFailure)
+		wantRefusal(s.ci, model.ScanFailure)
+		s.mustAttach(s.scanner, "grype", model.ScanFailure)
+	})
+}
+
+func TestUnchangedScanAddsNoEvent(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startScanSite(t)
+		const finding = `{"vulnerability":{"id":"CVE-2026-1"},"artifact":{"name":"a"}}`
+
+		for i, step := range []struct {
+			role, matches string
+			events        int
+		}{
+			{model.ScanReport, "", 1}, {model.ScanReport, "", 0}, {model.ScanReport, finding, 1},
+			{model.ScanFailure, "", 1}, {model.ScanReport, finding, 1}, {model.ScanReport, finding, 0},
+		} {
+			time.Sleep(time.Second)
+			before, _, _ := s.node.State().Events(0, 100)
+			stamp, _ := s.node.State().ImageStamp("team/app", s.app.Digest)
+
+			_, err := s.scanner.api.AttachScanResult(t.Context(), s.target(s.scanner, "grype"), client.ScanResult{
+				Tool: "grype", Role: step.role, MediaType: "application/vnd.grype.report+json",
+				Document: fmt.Appendf(nil, `{"matches":[%s],"descriptor":{"name":"grype"},"run":%d}`, step.matches, i),
+			})
+			s.Must(err)
+
+			after, _, _ := s.node.State().Events(0, 100)
+			newStamp, _ := s.node.State().ImageStamp("team/app", s.app.Digest)
+			if len(after)-len(before) != step.events || newStamp == stamp {
+				t.Errorf("scan %d added %d events; its stamp has changed: %v", i, len(after)-len(before), newStamp != stamp)
+			}
+		}
 	})
 }

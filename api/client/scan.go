@@ -123,8 +123,8 @@ type ScanResult struct {
 // AttachScanResult attaches a result to an image, and returns the attachment's digest. The node removes the results
 // that the new one replaces; see model.AnnotationScanTool.
 //
-// AttachScanResult returns an *Error with status 404 if the image is gone. The status is 403 if a quota is full, or if
-// a caller without the push permission sends anything but an SBOM or a report that the node can read.
+// AttachScanResult returns an *Error with status 404 if the image is gone. The status is 403 if a quota's allowance
+// for scans is used up, or if a caller without the push permission sends anything but a readable SBOM or report.
 func (c *Client) AttachScanResult(ctx context.Context, target ScanTarget, result ScanResult) (digest.Digest, error) {
 	empty := v1.DescriptorEmptyJSON.Data
 	config, err := c.pushIfMissing(ctx, target.Repository, v1.MediaTypeEmptyJSON, empty)

@@ -89,7 +89,7 @@ type uploadHandler func(w http.ResponseWriter, r *http.Request, rt route, s *acc
 // was started for a different repository.
 func (h *uploads) withUpload(serve uploadHandler) handler {
 	return func(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-		up, err := h.images.Blobs.FindUpload(rt.repo, rt.upload)
+		up, err := h.images.Blobs.FindUpload(s.Who(), rt.repo, rt.upload)
 		if err != nil {
 			return err
 		}

@@ -181,3 +181,20 @@ func TestSyncRemovesReplacedReports(t *testing.T) {
 		}
 	})
 }
+
+func TestFullQuotaAdmitsScansOfMirroredImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.Ahead = []string{"app"} })
+		img, _ := s.cacheWithReport()
+		s.setPolicy(client.Policy{Pattern: "hub/**", Quota: 1000})
+
+		subject := describe(img)
+		target := client.ScanTarget{
+			Repository: img.Repo, Digest: img.Digest.String(), MediaType: subject.MediaType, Size: subject.Size,
+		}
+		_, err := s.Leader().Control().AttachScanResult(t.Context(), target, client.ScanResult{
+			Tool: "grype", Role: model.ScanReport, MediaType: "application/sarif+json", Document: []byte(`{"runs":[]}`),
+		})
+		s.Must(err)
+	})
+}

@@ -44,6 +44,9 @@ func (c Caller) IsScanner(repo oci.Repo) bool {
 	return !c.Permissions.MayPush(repo) && c.Permissions.MayScan(repo)
 }
 
+// PushesResults reports whether the caller's pushes to a repository are the results of scans.
+func (c Caller) PushesResults(repo oci.Repo) bool { return c.Scanning || c.IsScanner(repo) }
+
 // AwaitSlot acquires one unit of a pool for a caller that has a Request, and returns the errors of limits.Pool.Acquire.
 // The request yields while it waits, so that a few clients' queues can't use up the node's limit on requests.
 func (c Caller) AwaitSlot(ctx context.Context, slots *limits.Pool) (*limits.Permit, error) {

@@ -90,7 +90,7 @@ func (g *GuardedLog) ProposeIf(
 func AddsContent(cmd fsm.Command) bool {
 	switch fsm.Unwrap(cmd).(type) {
 	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
-		fsm.Attach, fsm.LinkAttachmentBlob,
+		fsm.Attach, fsm.AttachResult, fsm.LinkAttachmentBlob,
 		fsm.RestoreManifest, fsm.UndeleteManifest, fsm.UndeleteTags, fsm.RestoreRepository, fsm.RenameRepository:
 		return true
 	}
@@ -101,7 +101,7 @@ func AddsContent(cmd fsm.Command) bool {
 // progress start over. The other commands have a queue of their own in package images.
 func isCostly(cmd fsm.Command) bool {
 	switch c := fsm.Unwrap(cmd).(type) {
-	case fsm.CopyBlob, fsm.CopyManifest, fsm.Attach, fsm.LinkAttachmentBlob, fsm.DeleteBlob:
+	case fsm.CopyBlob, fsm.CopyManifest, fsm.Attach, fsm.AttachResult, fsm.LinkAttachmentBlob, fsm.DeleteBlob:
 		return false
 	case fsm.DeleteTags:
 		return len(c.Tags) > 1

@@ -248,3 +248,14 @@ func shortLine(text string) string {
 	}
 	return strings.Clone(strings.Join(strings.Fields(text), " "))
 }
+
+// HasSameFindings reports whether two scans have come to the same conclusions.
+func (r *Report) HasSameFindings(other *Report) bool {
+	return r.Limitation == other.Limitation && slices.EqualFunc(r.Findings, other.Findings, isSameFinding)
+}
+
+func isSameFinding(a, b Finding) bool {
+	isSamePackage := a.Package == b.Package && a.Version == b.Version && a.Program == b.Program
+	isSameVerdict := a.Severity == b.Severity && a.Fixed == b.Fixed && (a.Dismissal == nil) == (b.Dismissal == nil)
+	return a.ID == b.ID && isSamePackage && isSameVerdict
+}

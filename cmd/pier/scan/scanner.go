@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"pier/images/report"
@@ -171,14 +170,7 @@ func (j job) makeSBOM(ctx context.Context, ofImage scanned) (sbom []byte, reusab
 	}
 
 	ofSBOM, err := j.scan(ctx, j.scanSBOM)
-	isEquivalent := err == nil && ofImage.Limitation == ofSBOM.Limitation
-	return sbom, isEquivalent && slices.EqualFunc(ofImage.Findings, ofSBOM.Findings, isSameFinding), nil
-}
-
-func isSameFinding(a, b report.Finding) bool {
-	isSamePackage := a.Package == b.Package && a.Version == b.Version && a.Program == b.Program
-	isSameVerdict := a.Severity == b.Severity && a.Fixed == b.Fixed && (a.Dismissal == nil) == (b.Dismissal == nil)
-	return a.ID == b.ID && isSamePackage && isSameVerdict
+	return sbom, err == nil && ofImage.HasSameFindings(ofSBOM.Report), nil
 }
 
 // withoutField removes a field from nested JSON objects. It returns data unchanged if there is no such field.

@@ -114,7 +114,7 @@ var table = []row{
 		tests: []testCase{
 			{push, empty, fullQuota, pushImage, "403 .*reached its quota"},
 			{push, untagged, fullQuota, pushManifest, "403 .*reached its quota"},
-			{attach, asScanner(pushed), fullQuota, attachReport, "403 .*reached its quota"},
+			{attach, pushed, fullQuota, attachReport, "403 .*reached its quota"},
 			{attach, cachedWithoutLayers, fullQuota, attachReport, "403 .*reached its quota"},
 			{mount, elsewhere, fullQuota, mountIn, "403 .*reached its quota"},
 			{pullByHEAD, movedAndWithdrawn, fullQuota, headTag, "the old image.*reached its quota"},
