@@ -15,6 +15,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 func TestOnlyANewerReportRemovesAReport(t *testing.T) {
@@ -104,6 +105,37 @@ func TestUnchangedScanAddsNoEvent(t *testing.T) {
 			newStamp, _ := s.node.State().ImageStamp("team/app", s.app.Digest)
 			if len(after)-len(before) != step.events || newStamp == stamp {
 				t.Errorf("scan %d added %d events; its stamp has changed: %v", i, len(after)-len(before), newStamp != stamp)
+			}
+		}
+	})
+}
+
+func TestSearchCoversVisibleAliases(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startScanSite(t)
+		root := s.node.As(ociclient.Basic("root", "a long password"))
+		for repo, ids := range map[string][2]string{
+			"team/both":     {"GHSA-a-a", `{"id":"CVE-2026-1001"}`},
+			"team/cve":      {"CVE-2026-1001"},
+			"team/ghsa":     {"GHSA-a-a"},
+			"team/advisory": {"ALAS-1-1", `{"id":"CVE-2026-1001"},{"id":"CVE-2026-1002"}`},
+			"team/other":    {"CVE-2026-1002"},
+			"hidden/app":    {"GHSA-b-b", `{"id":"CVE-2026-1001"}`},
+		} {
+			img := harness.NewImage(repo, "1", 100)
+			document := fmt.Appendf(nil, `{"descriptor":{"name":"grype"},"matches":[{"artifact":{"name":"a"},
+				"vulnerability":{"id":%q},"relatedVulnerabilities":[%s]}]}`, ids[0], ids[1])
+			s.Must(root.Push(img))
+			s.Must(root.Push(harness.NewAttachment(img, "application/vnd.grype.report+json", document)))
+		}
+
+		for id, want := range map[string]string{
+			"ghsa-a-a": "4 [CVE-2026-1001]", "CVE-2026-1001": "4 [GHSA-a-a]", "ALAS-1-1": "1 []", "GHSA-b-b": "0 []",
+		} {
+			found, err := client.Find.Do(t.Context(), s.ci.api, client.FindRequest{Text: id})
+			s.Must(err)
+			if got := fmt.Sprint(len(found.Matches), found.Aliases); got != want {
+				t.Errorf("%s: got %s, want %s", id, got, want)
 			}
 		}
 	})

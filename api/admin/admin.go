@@ -104,7 +104,7 @@ func New(
 	a := &Admin{
 		Repositories: Repositories{Pulls: pulls, state: state, images: all, changes: changes, mirror: m},
 		History:      History{node: node, state: state, own: o.History},
-		Finder:       Finder{images: all},
+		Finder:       Finder{overview: o.Overview, images: all},
 		Doctor: Doctor{
 			node:      node,
 			state:     state,

@@ -9,12 +9,16 @@ import (
 	"pier/api/access"
 	"pier/api/client"
 	"pier/images"
+	"pier/images/overview"
 	"pier/images/report"
 	"pier/internal/oci"
 )
 
 // Finder searches the SBOMs and vulnerability reports that are attached to images.
-type Finder struct{ images *images.Images }
+type Finder struct {
+	images   *images.Images
+	overview *overview.Overview
+}
 
 func (f Finder) routes() []route {
 	return []route{
@@ -40,6 +44,17 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 	}
 
 	query := report.Query{Text: in.Text, Severity: in.Severity, Fixable: in.Fixable}
+	var found client.Found
+	if mayBeID := strings.Count(in.Text, "-") >= 2; mayBeID {
+		view, err := f.overview.View(ctx, s, "")
+		if err != nil {
+			return client.Found{}, err
+		}
+
+		query.Aliases = view.Aliases(ctx, strings.TrimSpace(in.Text))
+		found = client.Found{Aliases: query.Aliases, AliasesPending: view.Total().Counting > 0}
+	}
+
 	search, err := f.images.Reports.NewSearch(query, scope)
 	if err != nil {
 		return client.Found{}, invalid(err)
@@ -51,22 +66,21 @@ func (f Finder) Find(ctx context.Context, s *access.Session, in client.FindReque
 	if name != "" && selected.Match(name) && s.MayPull(oci.Repo(name)) {
 		more, err := search.Repository(ctx, oci.Repo(name), position)
 		if err != nil || !more {
-			return clientFound(search), err
+			return withResults(found, search), err
 		}
 	}
 
 	err = s.EachRepository(ctx, in.Pattern, name, func(repo oci.Repo) (bool, error) {
 		return search.Repository(ctx, repo, "")
 	})
-	return clientFound(search), err
+	return withResults(found, search), err
 }
 
-func clientFound(search *report.Search) client.Found {
-	return client.Found{
-		Matches:  convertAll(search.Matches, clientMatch),
-		Searched: client.Searched(search.Coverage),
-		Next:     search.Next,
-	}
+func withResults(found client.Found, search *report.Search) client.Found {
+	found.Matches = convertAll(search.Matches, clientMatch)
+	found.Searched = client.Searched(search.Coverage)
+	found.Next = search.Next
+	return found
 }
 
 func clientMatch(found report.Match) client.Match {

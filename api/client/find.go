@@ -27,6 +27,10 @@ type FindRequest struct {
 type Found struct {
 	// Matches lists the packages that were found. It can be empty even if more pages follow.
 	Matches []Match `json:"matches"`
+	// Aliases lists other IDs of the vulnerability that were searched for too, from reports that the caller may read.
+	Aliases []string `json:"aliases,omitempty"`
+	// AliasesPending is true if the node is still reading reports, so that a later search may know more aliases.
+	AliasesPending bool `json:"aliasesPending,omitempty"`
 	// Searched counts the images that this page covers.
 	Searched Searched `json:"searched"`
 	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
@@ -113,6 +117,8 @@ type Dismissal struct {
 func (f *Found) Add(page Found) {
 	f.Matches = append(f.Matches, page.Matches...)
 	f.Next = page.Next
+	f.Aliases = page.Aliases
+	f.AliasesPending = f.AliasesPending || page.AliasesPending
 
 	f.Searched.Images += page.Searched.Images
 	f.Searched.NotScanned += page.Searched.NotScanned

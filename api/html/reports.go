@@ -122,6 +122,8 @@ type Find struct {
 	Text, Severity string
 	Fixable, InUse bool
 	Matches        []client.Match
+	Aliases        []string // see client.Found
+	AliasesPending bool
 	// Next is the URL at which the search continues. It is empty on the last page.
 	Next string
 }

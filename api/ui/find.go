@@ -40,6 +40,8 @@ func (p findPage) find(r *http.Request, s *access.Session) (html.Body, error) {
 	}
 
 	page.Matches = found.Matches
+	page.Aliases = found.Aliases
+	page.AliasesPending = found.AliasesPending
 	page.Searched = found.Searched
 	if found.Next != "" {
 		query.Set("after", found.Next)

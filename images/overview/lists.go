@@ -2,8 +2,10 @@ package overview
 
 import (
 	"cmp"
+	"context"
 	"hash/maphash"
 	"slices"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 
@@ -56,12 +58,44 @@ type Occurrences struct {
 	NotSearched int
 }
 
-// Occurrences finds a vulnerability by its ID or one of its aliases, ignoring case.
-func (v *SecurityView) Occurrences(id string) Occurrences {
-	key := v.overview.keyOf(id)
+// Aliases returns the other IDs that the reports in the view give to a vulnerability.
+func (v *SecurityView) Aliases(ctx context.Context, id string) []string {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+
+	key := v.overview.keyOf(id) | linkedBit
+	sources := v.list(func(i *countedImage) bool {
+		return i.scan != nil && (hasKey(i.scan.open, key) || hasKey(i.scan.dismissed, key))
+	}, keepOrder)
+
+	var aliases []string
+	for _, image := range sources.Slice(0, min(sources.Len(), maxAliasSources)) {
+		for _, result := range report.Combine(v.overview.reports.Summarize(ctx, image.Repo, image.Digest)).Named(id) {
+			if result.LinksIDs() {
+				aliases = append(aliases, result.Names()...)
+			}
+		}
+	}
+
+	slices.Sort(aliases)
+	aliases = slices.DeleteFunc(slices.Compact(aliases), func(alias string) bool { return strings.EqualFold(alias, id) })
+	return aliases[:min(len(aliases), maxAliases)]
+}
+
+func hasKey(sorted []vulnerabilityKey, key vulnerabilityKey) bool {
+	_, found := slices.BinarySearch(sorted, key)
+	return found
+}
+
+// Occurrences finds a vulnerability by any of the given IDs, ignoring case.
+func (v *SecurityView) Occurrences(ids ...string) Occurrences {
+	var wanted []vulnerabilityKey
+	for _, id := range ids {
+		key := v.overview.keyOf(id)
+		wanted = append(wanted, key, key|linkedBit)
+	}
 	isIn := func(keys []vulnerabilityKey) bool {
-		_, found := slices.BinarySearch(keys, key)
-		return found
+		return slices.ContainsFunc(wanted, func(key vulnerabilityKey) bool { return hasKey(keys, key) })
 	}
 
 	isAffected := func(i *countedImage) bool { return i.scan != nil && isIn(i.scan.open) }

@@ -19,6 +19,9 @@ const (
 	maxIndexed = 8 << 20
 	// maxNamed limits ScanState.Critical.
 	maxNamed = 3
+	// maxAliases limits the result of SecurityView.Aliases, and maxAliasSources the images whose reports it reads.
+	maxAliases      = 20
+	maxAliasSources = 20
 )
 
 // ScanState condenses the reports of an image and all its platforms.
@@ -56,8 +59,11 @@ type countedScan struct {
 // vulnerabilityKey is a checksum of an ID. A collision is harmless, because lists show what the reports say.
 type vulnerabilityKey uint32
 
+// linkedBit is set in a stored key if its finding has other IDs too; see report.Finding.LinksIDs.
+const linkedBit vulnerabilityKey = 1
+
 func (o *Overview) keyOf(id string) vulnerabilityKey {
-	return vulnerabilityKey(maphash.String(o.seed, strings.ToUpper(id)))
+	return vulnerabilityKey(maphash.String(o.seed, strings.ToUpper(id))) &^ linkedBit
 }
 
 func (s *countedScan) isPending() bool { return s != nil && s.pending }
@@ -132,7 +138,11 @@ func (o *Overview) index(scan *countedScan, findings []report.Result) {
 		}
 
 		for _, id := range finding.Names() {
-			*keys = append(*keys, o.keyOf(id))
+			key := o.keyOf(id)
+			if finding.LinksIDs() {
+				key |= linkedBit
+			}
+			*keys = append(*keys, key)
 		}
 
 		isCritical := finding.Severity == report.Critical && finding.Dismissal == nil && finding.ID != ""

@@ -22,6 +22,8 @@ type Query struct {
 	Severity string
 	// Fixable selects only vulnerabilities that have a fixed version.
 	Fixable bool
+	// Aliases lists other IDs of the vulnerability that Text names.
+	Aliases []string
 }
 
 // normalized returns the query in lower case, or an error if it is invalid.
@@ -29,7 +31,7 @@ func (q Query) normalized() (Query, error) {
 	q.Text = strings.ToLower(strings.TrimSpace(q.Text))
 	q.Severity = strings.ToLower(q.Severity)
 
-	if q == (Query{}) || len(q.Text) > maxSearchText {
+	if (q.Text == "" && !q.hasFilter()) || len(q.Text) > maxSearchText {
 		return q, ErrSearchText
 	}
 	if q.Severity != "" && !slices.Contains(severityNames, q.Severity) {
@@ -50,14 +52,17 @@ func (f Finding) hasID(id string) bool {
 	return isID(f.ID) || slices.ContainsFunc(f.Aliases, isID) || slices.ContainsFunc(f.CVEs, isID)
 }
 
-// Named returns the findings of the vulnerability with the given ID or alias. Dismissed findings come last.
-func (s Summary) Named(id string) []Result {
-	return slices.DeleteFunc(slices.Concat(s.Findings, s.Dismissed), func(r Result) bool { return !r.hasID(id) })
+// Named returns the findings of the vulnerability with any of the given IDs. Dismissed findings come last.
+func (s Summary) Named(ids ...string) []Result {
+	return slices.DeleteFunc(slices.Concat(s.Findings, s.Dismissed), func(r Result) bool {
+		return !slices.ContainsFunc(ids, r.hasID)
+	})
 }
 
 func (q Query) matchesFinding(f Finding) bool {
 	isOpen := f.Dismissal == nil
-	isNamed := f.hasID(q.Text) || (isOpen && strings.EqualFold(f.Severity.String(), q.Text))
+	hasID := f.hasID(q.Text) || slices.ContainsFunc(q.Aliases, f.hasID)
+	isNamed := hasID || (isOpen && strings.EqualFold(f.Severity.String(), q.Text))
 	if !q.hasFilter() {
 		return isNamed
 	}
@@ -98,3 +103,6 @@ func (q Query) results(summary Summary) []Result {
 	}
 	return results
 }
+
+// LinksIDs reports whether the finding gives several IDs for one vulnerability, unlike an advisory that covers several.
+func (f Finding) LinksIDs() bool { return len(f.Aliases) > 0 && len(f.CVEs) == 0 }

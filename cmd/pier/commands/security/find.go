@@ -159,6 +159,13 @@ func printSearched(w io.Writer, found client.Found) {
 		}
 	}
 
+	if len(found.Aliases) > 0 {
+		fmt.Fprintln(w, "also searched for", strings.Join(found.Aliases, ", "))
+	}
+	if found.AliasesPending {
+		fmt.Fprintln(w, "other IDs of a vulnerability may be missing; search again in a moment")
+	}
+
 	searched := found.Searched
 	fmt.Fprintf(w, "found in %d of %s\n", len(images), cli.Counted(searched.Images, "image"))
 
