@@ -74,8 +74,8 @@ func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci
 // Its errors fall into four groups:
 //   - The manifest is invalid: oci.ErrManifestTooBig, *oci.ManifestError, *DigestError or *fsm.SizeError.
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
-//   - A rule forbids the push: *UnsignedError, *ScanGateError, fsm.ErrConditionFailed, fsm.ErrTagImmutable, fsm.ErrMediaType,
-//     fsm.ErrQuota, or a *RequestError for Keep together with a tag or for an attachment that isn't allowed.
+//   - A rule forbids the push: *UnsignedError, *ScanGateError, fsm.ErrConditionFailed, fsm.ErrTagImmutable,
+//     fsm.ErrMediaType, fsm.ErrQuota, or a *RequestError for Keep together with a tag or for a forbidden attachment.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull.
 func (m *Manifests) Put(

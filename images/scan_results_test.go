@@ -11,7 +11,6 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images/propose"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -54,9 +53,7 @@ func TestFullQuotaAdmitsScanResults(t *testing.T) {
 func TestOnlyAFewMarksExceedTheScanAllowance(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
-		huge := fsm.LinkBlob{Repo: "team/big", Digest: digest.FromString("huge"), Size: 40 << 20, Origin: "n"}
-		_, err := s.node.Images().Gate.Enter(t.Context(), propose.Internal("a test"), huge)
-		s.Must(err)
+		s.Must(s.ci.Push(harness.NewAttachment(s.app, "text/plain", make([]byte, 33<<20))))
 		s.propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", Quota: 1}})
 
 		wantRefusal := func(account scanAccount, role string) {

@@ -3,6 +3,7 @@ package ui_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"pier/api/client"
 	"pier/fsm"
@@ -14,6 +15,7 @@ import (
 func TestAllViewsAgreeOnPlatforms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
+		f.LogEpoch = time.Now().UnixMilli()
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", SparseIndexes: true}})
 
 		absent := f.PushPlatform("elsewhere", "amd64")
@@ -38,8 +40,8 @@ func TestAllViewsAgreeOnPlatforms(t *testing.T) {
 		}
 
 		found := apitest.Decode[client.Found](f, f.Do("GET", "/api/v1/find?text=CVE-2026-1234", nil))
-		if found.Searched != (client.Searched{Images: 2}) {
-			t.Errorf("the search covered %+v, want two fully scanned images", found.Searched)
+		if found.Searched != (client.Searched{Images: 2, NotScanned: 2, Unknown: 2}) {
+			t.Errorf("the search covered %+v, want two images whose missing platform could still be pushed", found.Searched)
 		}
 
 		// Without a platform to select, a page shows the size of the whole image.

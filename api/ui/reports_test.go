@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -34,6 +35,7 @@ func TestPagesOfReports(t *testing.T) {
 		image := f.PushConfigured("team/app", "1.0", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
 		f.User("root", "admin:**")
 		session := logIn(f, n, "root")
+		f.LogEpoch = time.Now().UnixMilli()
 		attach := func(kind string, content []byte) string {
 			a := apitest.File{Type: kind, Name: "report.json", Content: content, Subject: image, User: "root"}
 			return "/team/app@" + f.PushFile("team/app", a).String()
@@ -47,8 +49,8 @@ func TestPagesOfReports(t *testing.T) {
 		attach("application/sarif+json", hostile)
 		f.See(n, "/team/app", 200, session, "reading a report", "!critical", "!not scanned")
 		synctest.Wait()
-		f.See(n, "/team/app", 200, session, "1 critical", "1 high", "1 low", "report pushed", "ago by root")
-		page := f.See(n, "/team/app:1.0", 200, session, "&lt;script&gt;", "2.32.9", "3 packages", "ago by root")
+		f.See(n, "/team/app", 200, session, "1 critical", "1 high", "1 low", "report created", "by root")
+		page := f.See(n, "/team/app:1.0", 200, session, "&lt;script&gt;", "2.32.9", "3 packages", "by root")
 		if text := string(page.Content); strings.Index(text, "CVE-2026-1234") > strings.Index(text, "CVE-2026-3456") {
 			t.Error("the worst finding isn't first")
 		}

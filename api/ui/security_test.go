@@ -182,7 +182,7 @@ func TestVulnerabilityPage(t *testing.T) {
 	})
 }
 
-// An alias applies only to the image whose report names it, both on the page and in the search behind `pier find`.
+// An alias in one report applies to all images, both on the page and in the search behind `pier find`.
 func TestVulnerabilityPageFollowsAliasesLikeTheSearch(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		const ghsa, cve = "GHSA-aaaa-bbbb-cccc", "CVE-2026-1234"
@@ -196,8 +196,8 @@ func TestVulnerabilityPageFollowsAliasesLikeTheSearch(t *testing.T) {
 		}
 
 		for _, path := range []string{"/-/vulnerability?id=", "/-/find?text="} {
-			f.see(path+ghsa, "/app:ghsa-first", "/app:cve-first", "/app:ghsa-only", "!/app:cve-only")
-			f.see(path+cve, "/app:ghsa-first", "/app:cve-first", "/app:cve-only", "!/app:ghsa-only")
+			f.see(path+ghsa, "/app:ghsa-first", "/app:cve-first", "/app:ghsa-only", "/app:cve-only")
+			f.see(path+cve, "/app:ghsa-first", "/app:cve-first", "/app:cve-only", "/app:ghsa-only")
 		}
 	})
 }

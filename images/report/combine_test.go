@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -25,7 +26,22 @@ const (
 )
 
 // upload is a document to attach. Its role is that of a result of `pier scan --with trivy`, or empty.
-type upload struct{ content, mediaType, user, role string }
+type upload struct {
+	content, mediaType, user, role string
+
+	age       time.Duration
+	isUndated bool
+}
+
+func (u upload) aged(age time.Duration) upload {
+	u.age = age
+	return u
+}
+
+func (u upload) undated() upload {
+	u.isUndated = true
+	return u
+}
 
 func (u upload) by(user string) upload {
 	u.user = user
@@ -57,6 +73,7 @@ func sbomNamed(name, pkg string) upload {
 
 func attachAll(f *apitest.Fixture, subject digest.Digest, uploads ...upload) {
 	f.Helper()
+	f.LogEpoch = time.Now().UnixMilli() // A report is no younger than its arrival.
 
 	for _, u := range uploads {
 		mediaType := cmp.Or(u.mediaType, "application/vnd.cyclonedx+json")
@@ -65,6 +82,9 @@ func attachAll(f *apitest.Fixture, subject digest.Digest, uploads ...upload) {
 		artifact.Manifest.Subject = new(f.Describe("app", subject))
 
 		annotations := map[string]string{"serial": fmt.Sprintf("%x", apitest.RandomBytes(8))}
+		if !u.isUndated {
+			annotations[v1.AnnotationCreated] = time.Now().Add(-u.age).Format(time.RFC3339)
+		}
 		if u.role != "" {
 			annotations[model.AnnotationScanTool] = "trivy"
 			annotations[model.AnnotationScanRole] = u.role
@@ -117,6 +137,13 @@ func TestWhichDocumentsCount(t *testing.T) {
 		uploads []upload
 		want    string
 	}{
+		"older arrives last":  {[]upload{critical, scanBy("grype").aged(time.Hour)}, "critical"},
+		"newer arrives first": {[]upload{scanBy("grype"), critical.aged(time.Hour)}, "clean"},
+		"undated":             {[]upload{critical, scanBy("grype").undated()}, "critical"},
+		"postdated":           {[]upload{scanBy("grype").aged(-time.Hour), critical}, "critical"},
+		"postdated copy":      {[]upload{critical, scanBy("grype").aged(-time.Hour)}, "critical"},
+		"affected":            {[]upload{scanBy("grype"), verdictOn("", "affected")}, "unknown"},
+
 		"same tool":        {[]upload{critical, scanBy("grype")}, "clean"},
 		"other tool":       {[]upload{critical, scanBy("trivy", lowFlaw)}, "critical low"},
 		"other author":     {[]upload{critical, scanBy("grype").by("alice")}, "critical"},
@@ -228,7 +255,11 @@ func TestDailyReportsCrowdOutNothingElse(t *testing.T) {
 			attachAll(f, d, scanBy("grype", criticalFlaw, lowFlaw))
 		}
 
-		wantSummary(f, "52 documents", d, "low dismissed omitted omitted")
+		// One of the documents that weren't read could withdraw the dismissal.
+		wantSummary(f, "52 documents", d, "critical low omitted omitted")
+		if summary := f.Nodes[0].Images.Reports.Summarize(t.Context(), "app", d)[0]; summary.Newest(report.KindVEX) == nil {
+			t.Error("the reports have crowded out the VEX document")
+		}
 		if found, _ := findAll(f, "text=openssl"); found.Searched.OmittedReports != 2 {
 			t.Errorf("the search covered %+v", found.Searched)
 		}

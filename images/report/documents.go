@@ -235,7 +235,9 @@ func (s *subject) readLayer(ctx context.Context, a attachment, layer oci.Descrip
 }
 
 func (s *subject) addFailure(run *Attached, reason string) {
-	failure := &Failure{Manifest: run.Manifest, Created: run.Created, By: run.By, Tool: run.ToolName, Reason: reason}
+	failure := &Failure{
+		Manifest: run.Manifest, Created: run.Created, Pushed: run.Pushed, By: run.By, Tool: run.ToolName, Reason: reason,
+	}
 	s.failures = append(s.failures, failure)
 }
 
@@ -249,7 +251,8 @@ func (s *subject) isSuperseded(failure *Failure) bool {
 	hasOwnReport := slices.ContainsFunc(s.found.Documents, isOwn)
 
 	return slices.ContainsFunc(s.found.Documents, func(scan *Attached) bool {
-		return scan.Scanned && scan.Created.After(failure.Created) && (isOwn(scan) || !hasOwnReport)
+		isLater := cmp.Or(scan.Created.Compare(failure.Created), scan.Pushed.Compare(failure.Pushed)) > 0
+		return scan.Scanned && isLater && (isOwn(scan) || !hasOwnReport)
 	})
 }
 

@@ -56,7 +56,8 @@ const (
 		{"vulnerability":"CVE-2026-1","status":"affected","products":["pkg:oci/app"],"subcomponents":["pkg:npm/a@1"]}]}`
 
 	cycloneDXVEXSample = `{"bomFormat":"CycloneDX","serialNumber":"urn:uuid:1","metadata":{"supplier":{"name":"Ann"},
-		"timestamp":"2026-01-02T00:00:00Z","component":{"bom-ref":"app","type":"container"}},"vulnerabilities":[
+		"timestamp":"2026-01-02T00:00:00Z","component":{"bom-ref":"app","type":"container","name":"app"}},
+		"vulnerabilities":[
 		{"id":"CVE-2026-1","analysis":{"state":"resolved"},"affects":[{"ref":"urn:cdx:1/1#pkg%3Anpm%2Fa%401"},
 			{"ref":"b","versions":[{"version":"1","status":"affected"},{"version":"2","status":"unaffected"}]}]},
 		{"id":"CVE-2026-2","analysis":{"state":"exploitable"},"affects":[{"ref":"app"}]}]}`
@@ -157,7 +158,10 @@ func TestParseStatements(t *testing.T) {
 				ID: "CVE-2026-1", Status: StatusFixed, Author: "Ann", Time: day,
 				Products: []Product{{Component: pkg}, {Component: Component{ID: "b", Version: "2"}}},
 			},
-			{ID: "CVE-2026-2", Status: StatusAffected, Author: "Ann", Time: day},
+			{
+				ID: "CVE-2026-2", Status: StatusAffected, Author: "Ann", Time: day,
+				Products: []Product{{Component: Component{ID: "app", Name: "/app"}}},
+			},
 		},
 	} {
 		if got := parseSample(t, document); len(got.Findings) > 0 || !reflect.DeepEqual(got.Statements, want) {

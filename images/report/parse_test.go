@@ -113,7 +113,11 @@ func TestParse(t *testing.T) {
 			wrapped = statement("any", wrapped)
 		}
 		for _, document := range []string{c.document, wrapped, envelope(wrapped)} {
-			if got, err := Parse([]byte(document)); err != nil || !reflect.DeepEqual(*got, c.want) {
+			got, err := Parse([]byte(document))
+			if err == nil {
+				c.want.Timestamp = got.Timestamp // TestVerdict covers the times.
+			}
+			if err != nil || !reflect.DeepEqual(*got, c.want) {
 				t.Errorf("%.200s\n got %+v, %v\nwant %+v", document, got, err, c.want)
 			}
 		}

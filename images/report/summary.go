@@ -43,6 +43,7 @@ type Result struct {
 type Failure struct {
 	Manifest digest.Digest
 	Created  time.Time
+	Pushed   time.Time
 	By       string
 	Tool     string
 	Reason   string // may be empty

@@ -120,6 +120,9 @@ var bugs = []bug{
 	{"owner-overrides-immutable-tags", []edit{
 		{"api/access/policies.go", "return isOwnTeam ||", "return true || isOwnTeam ||"},
 	}},
+	{"gate-ignores-findings", []edit{
+		{"images/scan_gate.go", "len(refusal.Findings) > 0 || ", ""},
+	}},
 	{"pull-by-digest-needs-no-signature", []edit{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
 	}},

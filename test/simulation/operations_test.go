@@ -63,6 +63,7 @@ var operations = []operation{
 
 	// scans_test.go
 	{"scan", 2, scanPushedImage},
+	{"gated-release", 2, releaseThroughGate},
 	{"scan-mirrored", 2, scanMirroredImage},
 
 	// faults_test.go

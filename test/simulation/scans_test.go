@@ -6,6 +6,7 @@ import (
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/api/client"
 	"pier/test/kit/harness"
 )
 
@@ -42,6 +43,35 @@ func scanMirroredImage(s *simulation) bool {
 		s.failf("%s accepts a push to the mirrored tag %s after a scan", via, nameOf(img))
 	}
 	return scanned
+}
+
+// releaseThroughGate releases a scanned image. Once a report with a critical finding has been acknowledged, no node may
+// accept another release tag, until the finding is on the allowlist.
+func releaseThroughGate(s *simulation) bool {
+	img := newImage(s.newName("team/gated"), "candidate")
+	gate := client.Policy{Pattern: img.Repo, ScannedTags: []string{"v*"}, FailOn: "critical"}
+	if call(s, s.anyNode(), client.SetPolicy, gate) != nil || s.push(s.anyNode(), img) != nil {
+		return false
+	}
+
+	img.Tag = "v1"
+	s.pushForbidden(img, "releases an image without a scan")
+	if _, scanned := s.scanTwice(img); !scanned || s.push(s.anyNode(), img) != nil {
+		return false
+	}
+
+	const findings = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-1","severity":"Critical"}}]}`
+	result := harness.NewAttachment(img, "application/vnd.grype.report+json", []byte(findings))
+	if s.anyNode().registry.As(s.scanner).Push(result) != nil {
+		return false
+	}
+
+	img.Tag = "v2"
+	s.pushForbidden(img, "releases an image with a critical finding")
+
+	key := client.AllowlistKey{ID: "CVE-1", Pattern: img.Repo}
+	entry := client.AllowlistEntry{AllowlistKey: key, Reason: "never called", Expires: "90d"}
+	return call(s, s.anyNode(), client.AddAllowlistEntry, entry) == nil && s.push(s.anyNode(), img) == nil
 }
 
 // scanTwice attaches two reports through random nodes. If both are acknowledged, it returns the second one, which must

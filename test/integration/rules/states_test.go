@@ -204,6 +204,10 @@ func signedTags(tr *trial) {
 	tr.setPolicy(client.Policy{Signers: []string{"vendor"}, SignedTags: []string{tag}})
 }
 
+func scannedTags(tr *trial) {
+	tr.setPolicy(client.Policy{ScannedTags: []string{tag}, FailOn: "critical"})
+}
+
 func (tr *trial) setPolicy(policy client.Policy) {
 	policy.Pattern = tr.repo
 	tr.must(client.SetPolicy.Run(tr.T.Context(), tr.operator, policy))

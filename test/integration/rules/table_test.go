@@ -166,6 +166,31 @@ var table = []row{
 		},
 	},
 	{
+		name:           "scanned tags",
+		allowsUntagged: true,
+		tests: []testCase{
+			{push, empty, scannedTags, pushImage, "403 .*recent, complete scan"},
+			{pullByHEAD, moved, scannedTags, headTag, "the old image.*recent, complete scan"},
+			{pullByGET, moved, scannedTags, getTag, "the old image.*recent, complete scan"},
+			{pullThrough, published, scannedTags, getTag, "403 .*recent, complete scan"},
+			{scheduledSync, published, scannedTags, syncUpstream, "recent, complete scan"},
+			{importing, empty, scannedTags, importLayout, "recent, complete scan"},
+			{exporting, moved, scannedTags, pullThenExport, "the bundle lacks the image"},
+			{fromTrash, trashed, scannedTags, setTag, "recent, complete scan"},
+			{fromTrash, trashedElsewhere, scannedTags, restoreIn, "requires scanned tags"},
+			{fromBackup, empty, scannedTags, restoreBackup, "recent, complete scan"},
+			{rename, asOwner(pushed), scannedTags, renameOut, "would loosen the scanned-tags rule"},
+			{rename, elsewhere, scannedTags, renameIn, "recent, complete scan"},
+			{webUI, untagged, scannedTags, setTagByForm, "403 .*recent, complete scan"},
+			{adminAPI, untagged, scannedTags, setTag, "recent, complete scan"},
+			{mirrorPort, published, scannedTags, getAtMirrorPort, "403 .*recent, complete scan"},
+		},
+		exempt: map[path]string{
+			attach: "An attachment is pushed by digest, and changes no tag.",
+			mount:  "A mount adds a blob, and changes no tag.",
+		},
+	},
+	{
 		name: "delay",
 		tests: []testCase{
 			{pullByHEAD, moved, delayed, headTag, "the old image"},

@@ -2,6 +2,7 @@ package apitest
 
 import (
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -40,6 +41,7 @@ func (f *Fixture) PushFile(repo string, file File) digest.Digest {
 	artifact.Manifest.Layers[0].Annotations = map[string]string{v1.AnnotationTitle: file.Name}
 	if file.Subject != "" {
 		artifact.Manifest.Subject = new(f.Describe(repo, file.Subject))
+		artifact.Manifest.Annotations = map[string]string{v1.AnnotationCreated: time.Now().Format(time.RFC3339)}
 	}
 
 	if file.User != "" {

@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/scan"
+	"pier/fsm"
 	"pier/images/report"
 	"pier/internal/pattern"
 	"pier/internal/units"
@@ -24,9 +25,6 @@ const (
 	minScanNameWidth = 26
 	maxScanNameWidth = 60
 )
-
-// scanSeverities lists the values of --fail-on, in the order of bySeverity.
-var scanSeverities = []string{"critical", "high", "medium", "low", "unknown"}
 
 func bySeverity(c *client.ScanCounts) []int {
 	return []int{c.Critical, c.High, c.Medium, c.Low, c.Unknown}
@@ -85,7 +83,7 @@ func NewScan() *cobra.Command {
 		"skip the images whose report is younger than this (default with --follow: 24h)")
 	flags.BoolVarP(&o.follow, "follow", "f", false, "keep running, and scan images when they are pushed or become due")
 	flags.StringVar(&o.threshold.FailOn, "fail-on", "",
-		"exit with 3 for findings of this severity or worse: "+strings.Join(scanSeverities, ", "))
+		"exit with 3 for findings of this severity or worse: "+strings.Join(fsm.Severities, ", "))
 	flags.BoolVar(&o.threshold.Fixable, "fixable", false, "with --fail-on, ignore the findings that have no fix")
 	flags.BoolVar(&o.threshold.AllowUnknown, "allow-unknown", false,
 		"with --fail-on, accept images that the scanner couldn't assess, such as those of an unsupported system")
@@ -97,7 +95,7 @@ func NewScan() *cobra.Command {
 	flags.BoolVar(&o.scan.DryRun, "dry-run", false, "list the images that are due without scanning them")
 
 	cli.CompleteFlag(cmd, "with", scan.Tools...)
-	cli.CompleteFlag(cmd, "fail-on", scanSeverities...)
+	cli.CompleteFlag(cmd, "fail-on", fsm.Severities...)
 	cmd.MarkFlagsMutuallyExclusive("with", "exec")
 	cmd.MarkFlagsMutuallyExclusive("follow", "fail-on", "dry-run")
 
@@ -154,8 +152,8 @@ func (o *scanOptions) checkFlags() error {
 		return cli.UsageError("--with %q: want grype or trivy; run other scanners with --exec", o.tool)
 	case isSet("exec") && strings.TrimSpace(o.command) == "":
 		return cli.UsageError("--exec: the command is empty")
-	case isSet("fail-on") && !slices.Contains(scanSeverities, o.threshold.FailOn):
-		return cli.UsageError("--fail-on %q: want one of %s", o.threshold.FailOn, strings.Join(scanSeverities, ", "))
+	case isSet("fail-on") && !slices.Contains(fsm.Severities, o.threshold.FailOn):
+		return cli.UsageError("--fail-on %q: want one of %s", o.threshold.FailOn, strings.Join(fsm.Severities, ", "))
 	case !isSet("fail-on") && slices.ContainsFunc([]string{"fixable", "allow-unknown", "trust"}, isSet):
 		return cli.UsageError("--fixable, --allow-unknown and --trust need --fail-on")
 	case isSet("every") && o.scan.Every <= 0:
@@ -242,7 +240,7 @@ func (o *scanOptions) record(result scan.Result) {
 func (o *scanOptions) judge(findings *client.ScanCounts) {
 	for i, count := range bySeverity(findings) {
 		// Version 0.2.0 gives no verdict, and doesn't count the fixable findings.
-		isFixable := findings.Fixable[scanSeverities[i]] > 0 || findings.Verdict == ""
+		isFixable := findings.Fixable[fsm.Severities[i]] > 0 || findings.Verdict == ""
 		if count > 0 && o.threshold.Rejects(report.Critical-report.Severity(i), isFixable) {
 			o.rejected++
 			return
@@ -275,7 +273,7 @@ func describeScan(result scan.Result) string {
 	var parts []string
 	for i, count := range bySeverity(result.Findings) {
 		if count > 0 {
-			parts = append(parts, fmt.Sprint(count, " ", scanSeverities[i]))
+			parts = append(parts, fmt.Sprint(count, " ", fsm.Severities[i]))
 		}
 	}
 

@@ -1,0 +1,213 @@
+package rules
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/images/report"
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/image"
+	"pier/test/kit/ociclient"
+)
+
+const (
+	flawID = "CVE-2026-1001"
+	flaw   = `{"vulnerability":{"id":"` + flawID + `","severity":"Critical"},"artifact":{"name":"zlib","version":"1"}}`
+
+	grypeType = "application/vnd.grype.report+json"
+	vexType   = "application/openvex+json"
+	dismissal = `{"@context":"https://openvex.dev/ns/v0.2.0","statements":[
+		{"vulnerability":{"name":"` + flawID + `"},"status":"not_affected"}]}`
+
+	day = 24 * time.Hour
+)
+
+// account is a robot with clients for both APIs.
+type account struct {
+	*harness.Client
+	api *client.Client
+}
+
+// addAccount creates a robot whose grants have the form RIGHT:PATTERN.
+func (s *site) addAccount(creator *client.Client, name, namespace string, grants ...string) account {
+	request := client.RobotRequest{Name: name, Namespace: namespace}
+	for _, text := range grants {
+		right, pattern, _ := strings.Cut(text, ":")
+		request.Grants = append(request.Grants, client.Grant{Right: right, Pattern: pattern})
+	}
+
+	robot, err := client.AddRobot.Do(s.T.Context(), creator, request)
+	s.Must(err)
+
+	login := client.Login{Robot: name, Token: robot.Secret}
+	return account{
+		Client: s.node.As(ociclient.Basic(name, robot.Secret)),
+		api:    client.New(client.Options{Server: s.node.URL(), Login: login, Dial: s.DialContext}),
+	}
+}
+
+// gatedSite has an administrators' gate for the tags v* in prod/**.
+type gatedSite struct {
+	*site
+	scanner, lead account
+}
+
+func startGatedSite(t *testing.T) gatedSite {
+	s := startSite(t)
+	g := gatedSite{
+		site:    s,
+		scanner: s.addAccount(s.operator, "scanner", "", "scan:**"),
+		lead:    s.addAccount(s.operator, "lead", "", "owner:prod/**"),
+	}
+
+	g.setGate(client.Policy{ScannedTags: []string{"v*"}, FailOn: "critical"})
+	return g
+}
+
+func (g gatedSite) setGate(policy client.Policy) {
+	policy.Pattern = "prod/**"
+	g.Must(client.SetPolicy.Run(g.T.Context(), g.operator, policy))
+}
+
+// edited returns an image or attachment with a changed manifest. Pushing it sets no tag.
+func edited(img harness.Image, edit func(*image.Manifest)) harness.Image {
+	var manifest image.Manifest
+	if err := json.Unmarshal(img.Manifest, &manifest); err != nil {
+		panic(err)
+	}
+	edit(&manifest)
+
+	built := manifest.Build()
+	img.Manifest = built.Body
+	img.Digest = built.Digest
+	img.Tag = built.Digest.String()
+	return img
+}
+
+// scanOf returns a report as `pier scan` attaches it. fields are added to the top level of the document.
+func scanOf(img harness.Image, fields string, matches ...string) harness.Image {
+	time.Sleep(time.Second)
+
+	document := fmt.Appendf(nil, `{%s"descriptor":{"name":"grype"},"matches":[%s]}`, fields, strings.Join(matches, ","))
+	return edited(harness.NewAttachment(img, grypeType, document), func(m *image.Manifest) {
+		m.Annotations[model.AnnotationScanRole] = model.ScanReport
+		m.Annotations[model.AnnotationScanTool] = "grype"
+	})
+}
+
+// candidate pushes a new image, and has an account scan it.
+func (g gatedSite) candidate(scanner account, fields string, matches ...string) harness.Image {
+	img := harness.NewImage("prod/app", "candidate", 10)
+	g.Must(g.lead.Push(img))
+	g.Must(scanner.Push(scanOf(img, fields, matches...)))
+	return img
+}
+
+// wantRelease gives an image a new release tag. refusal is a part of the expected error, or empty for success.
+func (g gatedSite) wantRelease(img harness.Image, refusal string) {
+	g.T.Helper()
+
+	err := g.lead.Push(named(img, img.Repo, fmt.Sprintf("v%x", image.RandomBytes(4))))
+	if (err == nil) != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
+		g.T.Errorf("the release returned %v, want %q", err, refusal)
+	}
+}
+
+func allowFlaw(pattern, lifetime string) client.AllowlistEntry {
+	key := client.AllowlistKey{ID: flawID, Pattern: pattern}
+	return client.AllowlistEntry{AllowlistKey: key, Reason: "never called", Expires: lifetime}
+}
+
+func TestGateNeedsAnIndependentScanner(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGatedSite(t)
+		g.wantRelease(g.candidate(g.scanner, ""), "")
+		g.wantRelease(g.candidate(g.scanner, "", flaw), flawID)
+
+		invited := g.addAccount(g.operator, "invited", "", "pull:other")
+		invitation := client.Grant{Subject: "invited", Right: "scan", Pattern: "prod/**"}
+		g.Must(client.AddGrant.Run(t.Context(), g.lead.api, invitation))
+
+		teams := g.addAccount(g.operator, "prod-scan", "prod", "scan:prod/**")
+		pusher := g.addAccount(g.operator, "both", "", "scan:**", "push:**")
+
+		for _, scanner := range []account{g.lead, invited, teams, pusher} {
+			g.wantRelease(g.candidate(scanner, ""), "the administrators' scanner")
+		}
+
+		// The team's own gate takes the word of the team's scanner.
+		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.Policy{Pattern: "prod/**"}))
+		own := client.Policy{Pattern: "prod/**", ScannedTags: []string{"v*"}, FailOn: "high"}
+		g.Must(client.SetPolicy.Run(t.Context(), g.lead.api, own))
+
+		g.wantRelease(g.candidate(teams, ""), "")
+		g.wantRelease(g.candidate(pusher, ""), "can't push")
+
+		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.lead.api, allowFlaw("prod/**", "1d")))
+		g.wantRelease(g.candidate(teams, "", flaw), "")
+	})
+}
+
+func TestGateHonorsOnlyTrustedDismissals(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGatedSite(t)
+		dismissedBy := func(author account) harness.Image {
+			img := g.candidate(g.scanner, "", flaw)
+			g.Must(author.Push(harness.NewAttachment(img, vexType, []byte(dismissal))))
+			return img
+		}
+
+		g.wantRelease(dismissedBy(g.addAccount(g.operator, "chief", "", "admin:**")), "")
+		g.wantRelease(dismissedBy(g.lead), flawID)
+
+		g.setGate(client.Policy{Trust: []string{"lead"}})
+		g.wantRelease(dismissedBy(g.lead), "")
+
+		img := g.candidate(g.scanner, "", flaw)
+		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.lead.api, allowFlaw("prod/**", "1d")))
+		g.wantRelease(img, flawID)
+
+		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.operator, allowFlaw("prod/app", "1m")))
+		g.wantRelease(img, "")
+		time.Sleep(time.Minute)
+		g.wantRelease(img, flawID)
+	})
+}
+
+func TestChoicesOfAGate(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGatedSite(t)
+		unfixed := g.candidate(g.scanner, "", flaw)
+		unsupported := g.candidate(g.scanner, `"alertsByPackage":[{"alerts":[{"type":"distro-eol"}]}],`)
+		g.wantRelease(unsupported, "--allow-unknown")
+
+		g.setGate(client.Policy{Fixable: true, AllowUnknown: true})
+		g.wantRelease(unfixed, "")
+		g.wantRelease(unsupported, "")
+
+		old := harness.NewImage("prod/app", "old", 10)
+		g.wantRelease(old, "not scanned")
+		g.Must(g.lead.Push(old))
+		g.Must(g.scanner.Push(edited(scanOf(old, ""), func(m *image.Manifest) {
+			m.Annotations[v1.AnnotationCreated] = time.Now().Add(-8 * day).Format(time.RFC3339)
+		})))
+		g.wantRelease(old, "out of date")
+
+		g.setGate(client.Policy{MaxScanAge: "9d"})
+		g.wantRelease(old, "")
+
+		chart := edited(harness.NewAttachment(old, report.ChartType, []byte("chart")), func(m *image.Manifest) {
+			m.Subject = nil
+			m.Config.MediaType = "application/vnd.cncf.helm.config.v1+json"
+		})
+		g.wantRelease(chart, "")
+	})
+}
