@@ -76,6 +76,7 @@ nav:
       - Supply chain security:
           - Vulnerability scanning: guides/scanning.md
           - Find vulnerable images: guides/vulnerabilities.md
+          - Require a scan before a release: guides/release-gate.md
           - Scan reports and SBOMs: guides/reports.md
           - Require signed images: guides/signatures.md
       - Automation:
