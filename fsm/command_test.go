@@ -76,7 +76,7 @@ func goldens() []Command {
 			Secrets: []RobotSecret{{ID: "s", Hash: []byte("h"), Expires: 1e12}}, Groups: []string{"g"}, Disabled: true,
 			Expires: 1e12, Generation: 3, Provider: "p", ExternalID: "x"}, Grants: []Grant{firstGrant("a")}},
 		Finalize{To: 3},
-		Restricted{Immutable: []string{"v*"}, Command: DeleteRepository{Repo: "a", Force: true}},
+		Restricted{Immutable: []string{"v*"}, FirstEvent: 7, Command: DeleteRepository{Repo: "a", Force: true}},
 		PutLargeDocument{Document: Document{Kind: KindInUse, Name: "a", Body: []byte("{}")}},
 		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: 3}, Size: 1, From: []byte("k")}, Except: []oci.Repo{"a"}},
 		EditScanPolicy{Edit: EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/**"}}}, Scan: ScanPolicy{

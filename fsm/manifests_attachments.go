@@ -60,11 +60,16 @@ func (c *change) removeOwnAttachment(repo repoID, subject, h hash) {
 
 	it := manifestItem(repo, h)
 	isOwn := manifest.Subject == subject && manifest.By == c.by
-	if !isOwn || isReferenced(c.tx, it) || isPinned(c.tx, it) {
-		return
-	}
 
-	c.discardAttachment(repo, h, manifest)
+	switch {
+	case !isOwn:
+	case !isReferenced(c.tx, it) && !isPinned(c.tx, it):
+		c.discardAttachment(repo, h, manifest)
+	case storedLevel(c.tx) >= 3:
+		// Any pusher can keep a clean report by tagging it, but its author no longer vouches for it.
+		manifest.By += byCopy
+		c.putLargeRecord(bucketManifests, repo.key(string(h)), &manifest)
+	}
 }
 
 // discardAttachment removes an untagged attachment without going through the trash.

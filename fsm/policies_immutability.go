@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"encoding/binary"
 	"slices"
 	"strings"
 
@@ -78,9 +79,17 @@ const (
 // addition to that command's errors, it is refused with:
 //   - ErrDeletesImmutable if it would remove a tag that matches Immutable, or part of its image, even with force
 //   - ErrTooManyTags if it would keep the state machine busy for too long
+//   - ErrConditionFailed if FirstEvent isn't 0, and that event or a later one concerns the repository
 type Restricted struct {
-	Immutable []string
-	Command   Command
+	Immutable  []string
+	FirstEvent uint64
+	Command    Command
+}
+
+// restrictions is the encoded form of the fields that Restricted adds to its command.
+type restrictions struct {
+	Immutable  []string
+	FirstEvent uint64
 }
 
 // Level returns 3, because version 0.2.0 doesn't know the command.
@@ -105,20 +114,40 @@ func RemovesTagsFrom(cmd Command) oci.Repo {
 
 // EncodeMsgpack writes the patterns and then the command. It fails if the command's type has no number.
 func (cmd Restricted) EncodeMsgpack(encoder *msgpack.Encoder) error {
-	// The decoder would take a nil list at the beginning for a nil command.
-	return encodeWrapper(encoder, append([]string{}, cmd.Immutable...), cmd.Command)
+	return encodeWrapper(encoder, restrictions{cmd.Immutable, cmd.FirstEvent}, cmd.Command)
 }
 
 // DecodeMsgpack is the inverse of EncodeMsgpack. It returns the errors of Decode.
 func (cmd *Restricted) DecodeMsgpack(decoder *msgpack.Decoder) error {
-	return decodeWrapper(decoder, &cmd.Immutable, &cmd.Command, auditedNumber, restrictedNumber)
+	var decoded restrictions
+	err := decodeWrapper(decoder, &decoded, &cmd.Command, auditedNumber, restrictedNumber)
+	cmd.Immutable = decoded.Immutable
+	cmd.FirstEvent = decoded.FirstEvent
+	return err
 }
 
 func (cmd Restricted) apply(c *change) (Result, error) {
 	if err := cmd.check(c.tx); err != nil {
 		return nil, err
 	}
+	if cmd.FirstEvent != 0 && mayHaveEvents(c.tx, RemovesTagsFrom(cmd.Command), cmd.FirstEvent) {
+		return nil, ErrConditionFailed
+	}
 	return cmd.Command.apply(c)
+}
+
+// mayHaveEvents reports whether a repository has had an event since the given one, or there are too many to tell.
+func mayHaveEvents(tx *bolt.Tx, repo oci.Repo, first uint64) bool {
+	cursor := tx.Bucket(bucketEvents).Cursor()
+
+	for k, v := cursor.Seek(number(first)); k != nil; k, v = cursor.Next() {
+		sequence := binary.BigEndian.Uint64(k)
+		event, err := decodeEvent(sequence, v)
+		if err != nil || event.Repo == repo || event.To == repo || sequence-first > maxRestrictedMoves {
+			return true
+		}
+	}
+	return false
 }
 
 // CheckRestricted returns the error with which the restrictions of a command would refuse it, if any.

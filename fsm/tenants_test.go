@@ -260,3 +260,17 @@ func TestRestrictedKeepsReferrerThatIsPartOfImmutableImage(t *testing.T) {
 	}
 	must(t, s, Restricted{Immutable: []string{"release-*"}, Command: remove})
 }
+
+func TestRestrictedRenameNoticesANewTag(t *testing.T) {
+	s := openAtCurrentLevel(t)
+	must(t, s, numberedIndex("dev/a", 1, "v1"))
+	must(t, s, numberedIndex("dev/b", 1, "v1"))
+
+	_, checked, _ := s.Events(0, 0)
+	must(t, s, numberedIndex("dev/a", 2, "v2"))
+
+	for repo, want := range map[oci.Repo]error{"dev/a": ErrConditionFailed, "dev/b": nil} {
+		rename := RenameRepository{Repo: repo, To: "prod/" + repo}
+		wantRefusal(t, s, Restricted{FirstEvent: checked.Last + 1, Command: rename}, want)
+	}
+}

@@ -30,6 +30,19 @@ func (s *shared) restrict(caller propose.Caller, cmd fsm.Command) (fsm.Command, 
 
 	restricted := fsm.Restricted{Command: cmd}
 
+	var err error
+	switch c := cmd.(type) {
+	case fsm.RenameRepository:
+		restricted.FirstEvent, err = s.firstUncheckedEvent(c.To)
+	case fsm.DeleteManifest:
+		err = s.gate.scans.checkKeepsEvidence(repo, c.Digest)
+	case fsm.Purge:
+		err = s.gate.scans.checkKeepsEvidence(repo, c.Digest)
+	}
+	if err != nil {
+		return nil, err
+	}
+
 	// Without the admin permission, the command isn't forced, and so respects all immutable tags by itself.
 	if caller.Permissions.MayAdmin(repo) {
 		binding, err := BindingRules(s.state, caller, repo)
@@ -46,4 +59,16 @@ func (s *shared) restrict(caller propose.Caller, cmd fsm.Command) (fsm.Command, 
 		return cmd, nil
 	}
 	return restricted, nil
+}
+
+// firstUncheckedEvent returns the number of the next event if a new name reserves tags for signed or scanned images,
+// and otherwise 0. A tag that is set while the Gate checks the existing ones must not slip through with them.
+func (s *shared) firstUncheckedEvent(newName oci.Repo) (uint64, error) {
+	applied, rules, err := s.state.PoliciesOf(newName)
+	if err != nil || len(rules.SignedTags)+len(fsm.ScanGatesOf(applied)) == 0 {
+		return 0, err
+	}
+
+	_, stored, err := s.state.Events(0, 0)
+	return stored.Last + 1, err
 }

@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"errors"
 
 	"pier/fsm"
 	"pier/images/propose"
@@ -34,7 +35,11 @@ func (r *Repositories) Rename(ctx context.Context, caller propose.Caller, from, 
 	}
 
 	rename := fsm.RenameRepository{Repo: from, To: to, Force: caller.Permissions.MayAdmin(from)}
-	if _, err := r.commit(ctx, caller, rename); err != nil {
+	_, err := r.commit(ctx, caller, rename)
+	if errors.Is(err, fsm.ErrConditionFailed) {
+		return nil, refuse(Forbidden, "%s has changed while its tags were checked for the new name; try again", from)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return r.stranded(to), nil

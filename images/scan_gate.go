@@ -193,3 +193,26 @@ func (s *Scans) checkAllTags(ctx context.Context, repo, newName oci.Repo) error 
 	}
 	return nil
 }
+
+// checkKeepsEvidence keeps a tenant from removing an attachment that an administrators' gate relies on, such as a
+// report with findings, or the withdrawal of a VEX statement.
+func (s *Scans) checkKeepsEvidence(repo oci.Repo, d digest.Digest) error {
+	gates, err := s.state.ScanGates(repo)
+	i := slices.IndexFunc(gates, func(gate fsm.ScanGate) bool { return gate.Namespace == "" })
+	if i < 0 {
+		return err
+	}
+
+	info, err := s.state.StatManifest(repo, d)
+	if err != nil || s.inspector.Manifest(repo, d, oci.MaxManifest).Subject.Digest == "" {
+		return IgnoreUnknown(err)
+	}
+
+	authors := *s.authors.Load()
+	isTrusted := authors.IsAdministrator(info.By, info.Created) || slices.Contains(gates[i].Trusted, info.By)
+	if isTrusted || authors.ScansForAdministrators(info.By, repo) {
+		return refuse(Forbidden, "the policy %s relies on the attachments of %s; ask an administrator to remove this one",
+			gates[i].Pattern, info.By)
+	}
+	return nil
+}

@@ -203,7 +203,7 @@ func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, er
 	}
 
 	// An image whose layers were evicted may still be running, and its SBOM can be scanned instead.
-	target.OnlySBOM = !state.IsComplete(repo, d)
+	target.OnlySBOM = !state.IsComplete(repo, d) || p.lacksForeignLayer(target)
 	if target.OnlySBOM && !p.hasReusableSBOM(target) {
 		p.NotStored++
 		return false, nil
@@ -211,6 +211,16 @@ func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, er
 
 	p.Targets = append(p.Targets, target)
 	return true, nil
+}
+
+// lacksForeignLayer reports whether clients download one of an image's layers from elsewhere, unseen by the scanner.
+func (p *TargetPage) lacksForeignLayer(target ScanTarget) bool {
+	for _, layer := range p.scans.inspector.Manifest(target.Repo, target.Digest, oci.MaxManifest).Layers {
+		if _, err := p.scans.state.Blob(target.Repo, layer.Digest); err != nil {
+			return true
+		}
+	}
+	return false
 }
 
 func (p *TargetPage) hasReusableSBOM(target ScanTarget) bool {

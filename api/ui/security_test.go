@@ -246,6 +246,7 @@ func TestSecurityPageRetriesUnavailableReports(t *testing.T) {
 		artifact := cosign.New(imageConfig, []byte("{}"), cycloneDX, content)
 		artifact.Manifest.ArtifactType = cycloneDX
 		artifact.Manifest.Subject = new(f.Describe("app", d))
+		artifact.Manifest.Annotations = map[string]string{"org.opencontainers.image.created": time.Now().Format(time.RFC3339)}
 		f.Propose(fsm.LinkBlob{Repo: "app", Digest: digest.FromBytes(content), Size: int64(len(content))})
 		f.Propose(fsm.PutManifest{
 			Repo: "app", Digest: artifact.Digest(), MediaType: oci.TypeOCIManifest, Body: artifact.Body(),

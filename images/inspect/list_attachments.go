@@ -215,9 +215,9 @@ func (l *listing) members(entries []Entry) []Entry {
 }
 
 // couldRun ignores the annotations of an entry, as runtimes do. No runtime selects the platform unknown/unknown of
-// BuildKit's attestations by itself, so those count only if they look like an image.
+// BuildKit's attestations by itself, so those get the benefit of the doubt while their content isn't stored.
 func (l *listing) couldRun(entry Entry) bool {
-	if entry.Platform.OS == "unknown" && !IsIndex(entry.MediaType) {
+	if entry.Platform.OS == "unknown" && !IsIndex(entry.MediaType) && !l.state.IsComplete(l.repo, entry.Digest) {
 		return l.Has(l.repo, entry.Digest) && l.Manifest(l.repo, entry.Digest, MaxListed).Kind() == KindImage
 	}
 	return !l.IsArtifact(l.repo, entry.Digest)

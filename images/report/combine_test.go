@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/fsm"
 	"pier/images/report"
 	"pier/internal/model"
 	"pier/test/kit/apitest"
@@ -29,12 +30,17 @@ const (
 type upload struct {
 	content, mediaType, user, role string
 
-	age       time.Duration
-	isUndated bool
+	age               time.Duration
+	isUndated, isCopy bool
 }
 
 func (u upload) aged(age time.Duration) upload {
 	u.age = age
+	return u
+}
+
+func (u upload) copied() upload {
+	u.isCopy = true
 	return u
 }
 
@@ -91,7 +97,7 @@ func attachAll(f *apitest.Fixture, subject digest.Digest, uploads ...upload) {
 		}
 		artifact.Manifest.Annotations = annotations
 
-		var headers []string
+		headers := []string{fmt.Sprint(model.HeaderCopy, ": ", u.isCopy)}
 		if u.user != "" {
 			headers = append(headers, f.As(u.user))
 		}
@@ -141,7 +147,11 @@ func TestWhichDocumentsCount(t *testing.T) {
 		"newer arrives first": {[]upload{scanBy("grype"), critical.aged(time.Hour)}, "clean"},
 		"undated":             {[]upload{critical, scanBy("grype").undated()}, "critical"},
 		"postdated":           {[]upload{scanBy("grype").aged(-time.Hour), critical}, "critical"},
-		"postdated copy":      {[]upload{critical, scanBy("grype").aged(-time.Hour)}, "critical"},
+		"copied reports":      {[]upload{critical.copied(), scanBy("grype").copied()}, "critical"},
+		"copied failure":      {[]upload{finished.copied(), failure.copied(), scanBy("grype")}, "clean"},
+		"copied VEX":          {[]upload{verdictOn("", "affected").copied(), verdictOn(`"x"`, "fixed").copied()}, "unknown"},
+		"postdated copy":      {[]upload{scanBy("grype").aged(-time.Hour).copied()}, ""},
+		"postdated last":      {[]upload{critical, scanBy("grype").aged(-time.Hour)}, "critical"},
 		"affected":            {[]upload{scanBy("grype"), verdictOn("", "affected")}, "unknown"},
 
 		"same tool":        {[]upload{critical, scanBy("grype")}, "clean"},
@@ -169,6 +179,7 @@ func TestWhichDocumentsCount(t *testing.T) {
 
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
+		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.User("root", "admin:**")
 		f.User("alice", "push:**")
 

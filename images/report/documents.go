@@ -249,10 +249,11 @@ func (s *subject) isSuperseded(failure *Failure) bool {
 		return scan.Scanned && scan.By == failure.By && scan.ToolName == failure.Tool
 	}
 	hasOwnReport := slices.ContainsFunc(s.found.Documents, isOwn)
+	isCopy := fsm.IsCopy(failure.By) // The original scanner will never report here.
 
 	return slices.ContainsFunc(s.found.Documents, func(scan *Attached) bool {
 		isLater := cmp.Or(scan.Created.Compare(failure.Created), scan.Pushed.Compare(failure.Pushed)) > 0
-		return scan.Scanned && isLater && (isOwn(scan) || !hasOwnReport)
+		return scan.Scanned && isLater && (isOwn(scan) || !hasOwnReport || isCopy)
 	})
 }
 
@@ -312,6 +313,8 @@ func (s *subject) addError(a attachment, layer oci.Descriptor, err error) {
 	isMissing := errors.Is(err, errNotStored)
 
 	switch {
+	case isMissing && layer.Annotations["in-toto.io/predicate-type"] == "https://spdx.dev/Document":
+		// BuildKit's SBOM can hold neither findings nor statements.
 	case errors.Is(err, ErrPending) && !isMissing:
 		s.found.Pending = append(s.found.Pending, a.Digest)
 	case errors.Is(err, ErrInvalid) || a.mayBeReport(layer):

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -163,6 +164,11 @@ func (r *Reader) load(ctx context.Context, src source) (*Report, error) {
 	return result.report, result.err
 }
 
+// mayReopen reports whether the document has a VEX statement that keeps a finding open.
+func (r *Report) mayReopen() bool {
+	return r.reopens || slices.ContainsFunc(r.Statements, func(s Statement) bool { return !s.Status.Dismisses() })
+}
+
 // header returns the report without its entries.
 func (r *Report) header() *Report {
 	return &Report{
@@ -172,6 +178,7 @@ func (r *Report) header() *Report {
 		Failed:    r.Failed,
 		OfSource:  r.OfSource,
 		Timestamp: r.Timestamp,
+		reopens:   r.mayReopen(),
 	}
 }
 

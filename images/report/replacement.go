@@ -25,8 +25,10 @@ func (a *Attached) setTimes(annotated time.Time) {
 
 	a.attached = Earliest(annotated, a.Pushed)
 	a.Created = Earliest(claimed, a.Pushed)
-	a.isDated = !claimed.IsZero()
 	a.isPostdated = claimed.After(a.Pushed.Add(clockSkew))
+
+	// Each copy would make a postdated scan recent again.
+	a.isDated = !claimed.IsZero() && (!a.isPostdated || !fsm.IsCopy(a.By))
 }
 
 // Earliest returns the earlier of two times, apart from a zero time.
@@ -54,6 +56,10 @@ func (a *Attached) replaces(other *Attached) bool {
 	// `pier scan` removes its author's earlier report itself, so one that remains has had another author.
 	isDoubtful := fsm.IsCopy(a.By) || other.FromPierScan || !a.isDated || a.isPostdated
 	if a.Kind == KindScan && isDoubtful {
+		return false
+	}
+
+	if fsm.IsCopy(a.By) && other.mayReopen() {
 		return false
 	}
 

@@ -59,6 +59,8 @@ type Report struct {
 	Statements []Statement // set for KindVEX, in the order of the document
 	Provenance *Provenance
 	Chart      *Chart
+
+	reopens bool // stands in for the statements in a header
 }
 
 // Kind says what a document is for, whatever its format.

@@ -106,7 +106,11 @@ func (w *walk) weighScans(summary *Summary) {
 // at only one of its platforms, so such a scan counts only if the index has no other.
 func (w *walk) isScanOf(scan *Attached, platform *Summary) bool {
 	info, err := w.state.StatManifest(w.repo, platform.Digest)
-	if err != nil || inspect.IsIndex(info.MediaType) {
+	if err != nil {
+		// A gate also checks images in the trash. `pier scan` attaches nothing to an index.
+		return w.trust != nil && scan.FromPierScan && scan.Subject == w.image
+	}
+	if inspect.IsIndex(info.MediaType) {
 		return false
 	}
 	if scan.Subject == platform.Digest {

@@ -159,5 +159,8 @@ func TestDisguisedPlatformCounts(t *testing.T) {
 
 		attachAll(f, hidden.Digest, scanBy("grype", criticalFlaw))
 		wantSummary(f, "after the scan", index, "critical")
+
+		hidden.Platform = &v1.Platform{OS: "unknown", Architecture: "unknown"}
+		wantSummary(f, "with the platform of an attestation", f.PushIndex("app", "2", clean, hidden).Digest, "critical")
 	})
 }

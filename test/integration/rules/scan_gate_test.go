@@ -211,3 +211,40 @@ func TestChoicesOfAGate(t *testing.T) {
 		g.wantRelease(chart, "")
 	})
 }
+
+func TestOwnerCannotGoBackToAnOlderScan(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGatedSite(t)
+		img := g.candidate(g.scanner, "")
+
+		clean := scanOf(img, "")
+		g.Must(g.scanner.Push(clean))
+		g.Must(g.lead.Push(named(clean, img.Repo, "kept")))
+
+		latest := scanOf(img, "", flaw)
+		g.Must(g.scanner.Push(latest))
+
+		deletion := client.DeleteRequest{Repository: img.Repo, Digest: latest.Digest.String()}
+		err := client.DeleteImages.Run(t.Context(), g.lead.api, deletion)
+		if !strings.Contains(fmt.Sprint(err), "relies on") {
+			t.Errorf("deleting the scanner's report returned %v", err)
+		}
+
+		g.Must(client.DeleteImages.Run(t.Context(), g.operator, deletion))
+		g.wantRelease(img, "recent, complete scan")
+	})
+}
+
+func TestCleanReleaseCanBeRestoredAndRenamed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGatedSite(t)
+		d := g.candidate(g.scanner, "").Digest.String()
+
+		g.Must(client.DeleteImages.Run(t.Context(), g.lead.api, client.DeleteRequest{Repository: "prod/app", Digest: d}))
+		release := client.SetTagsRequest{Repository: "prod/app", Digest: d, Tags: []string{"v1"}}
+		g.Must(client.SetTags.Run(t.Context(), g.lead.api, release))
+
+		rename := client.RepositoryRequest{Repository: "prod/app", To: "prod/api"}
+		g.Must(client.RenameRepository.Run(t.Context(), g.lead.api, rename))
+	})
+}
