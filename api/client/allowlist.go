@@ -37,7 +37,7 @@ type AllowlistEntry struct {
 }
 
 func (e AllowlistEntry) target() string {
-	return fmt.Sprintf("%s (expires %s, reason %q)", e.AllowlistKey.target(), e.Expires, e.Reason)
+	return fmt.Sprintf("%s (expires %s, reason: %s)", e.AllowlistKey.target(), e.Expires, e.Reason)
 }
 
 var (
