@@ -111,12 +111,14 @@ var arrows = map[string][]string{
 	"cmd/pier/cli": {
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "images/transfer",
 	},
-	"cmd/pier/commands/access":   {"api/client", "cmd/pier/cli", "cmd/pier/config"},
-	"cmd/pier/commands/cluster":  {"api/client", "cmd/pier/cli", "cmd/pier/doctor", "cmd/pier/repair"},
-	"cmd/pier/commands/events":   {"api/client", "cmd/pier/apply", "cmd/pier/cli"},
-	"cmd/pier/commands/images":   {"api/client", "cmd/pier/cli", "cmd/pier/workloads", "images/transfer"},
+	"cmd/pier/commands/access":  {"api/client", "cmd/pier/cli", "cmd/pier/config"},
+	"cmd/pier/commands/cluster": {"api/client", "cmd/pier/cli", "cmd/pier/doctor", "cmd/pier/repair"},
+	"cmd/pier/commands/events":  {"api/client", "cmd/pier/apply", "cmd/pier/cli"},
+	"cmd/pier/commands/images": {
+		"api/client", "cmd/pier/cli", "cmd/pier/workloads", "images/report", "images/transfer",
+	},
 	"cmd/pier/commands/mirror":   {"api/client", "cmd/pier/cli", "images/transfer"},
-	"cmd/pier/commands/security": {"api/client", "cmd/pier/cli", "cmd/pier/scan"},
+	"cmd/pier/commands/security": {"api/client", "cmd/pier/cli", "cmd/pier/scan", "fsm", "images/report"},
 	"cmd/pier/commands/server": {
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/cli", "cmd/pier/config", "cmd/pier/datadir",
 		"cmd/pier/demo", "cmd/pier/node", "cmd/pier/provision", "cmd/pier/repair",

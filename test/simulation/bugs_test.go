@@ -149,7 +149,7 @@ var bugs = []bug{
 	{"retag-skips-signed-tags-rule", []edit{
 		{
 			"images/gate.go",
-			"return g.signatures.CheckTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)",
+			"return g.checkTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)",
 			"return nil",
 		},
 	}},

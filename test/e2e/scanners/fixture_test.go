@@ -82,20 +82,20 @@ func ownFindings(t *testing.T, data []byte) map[finding]int {
 	return findings
 }
 
-// severities counts findings.
-type severities struct{ Critical, High, Medium, Low, Unknown, Dismissed int }
+// tally counts findings.
+type tally struct{ Critical, High, Medium, Low, Unknown, Dismissed int }
 
-func severitiesOf(c *client.ScanCounts) severities {
-	return severities{c.Critical, c.High, c.Medium, c.Low, c.Unknown, c.Dismissed}
+func tallyOf(c *client.ScanCounts) tally {
+	return tally{c.Critical, c.High, c.Medium, c.Low, c.Unknown, c.Dismissed}
 }
 
-func countsOf(findings map[finding]int) severities {
+func countsOf(findings map[finding]int) tally {
 	n := map[string]int{}
 	for f, count := range findings {
 		n[f.severity] += count
 	}
 
-	return severities{
+	return tally{
 		Critical: n["critical"], High: n["high"], Medium: n["medium"], Low: n["low"], Unknown: n["unknown"],
 	}
 }

@@ -112,7 +112,7 @@ func (s realScanner) test(t *testing.T, pier string) {
 
 // compare checks the counts that `pier scan` has printed, and the findings that a search returns.
 func compare(t *testing.T, node *harness.Node, result scan.Result, want map[finding]int) {
-	if severitiesOf(result.Findings) != countsOf(want) {
+	if tallyOf(result.Findings) != countsOf(want) {
 		t.Errorf("%s: Pier counts %+v, and the scanner %+v", result.Repository, *result.Findings, countsOf(want))
 	}
 

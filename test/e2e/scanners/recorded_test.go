@@ -9,7 +9,7 @@ import (
 )
 
 // exampleCounts is what the advisories amount to in the example image.
-var exampleCounts = severities{Critical: 2, High: 2, Medium: 1, Low: 2, Unknown: 1}
+var exampleCounts = tally{Critical: 2, High: 2, Medium: 1, Low: 2, Unknown: 1}
 
 // extensions are those of the recorded formats: the scanner's own, CycloneDX and SARIF.
 var extensions = []string{".json", ".cdx.json", ".sarif.json"}

@@ -65,7 +65,7 @@ func (s *site) run(o scan.Options) (results []scan.Result) {
 }
 
 // want runs a scan, and checks the findings of every image.
-func (s *site) want(o scan.Options, counts severities) []scan.Result {
+func (s *site) want(o scan.Options, counts tally) []scan.Result {
 	s.t.Helper()
 
 	results := s.run(o)
@@ -73,7 +73,7 @@ func (s *site) want(o scan.Options, counts severities) []scan.Result {
 		s.t.Fatal("nothing was scanned")
 	}
 	for _, result := range results {
-		if result.Findings == nil || severitiesOf(result.Findings) != counts {
+		if result.Findings == nil || tallyOf(result.Findings) != counts {
 			s.t.Fatalf("got %+v with %+v, want %+v", result, result.Findings, counts)
 		}
 	}
@@ -150,13 +150,13 @@ func TestCleanScansInEveryFormat(t *testing.T) {
 
 	for _, tool := range scan.Tools {
 		for _, extension := range extensions {
-			s.want(s.options("cat testdata/"+tool+"-clean"+extension), severities{})
+			s.want(s.options("cat testdata/"+tool+"-clean"+extension), tally{})
 		}
 	}
 
 	confirmed := s.options(unknownTool)
 	confirmed.Scanner.Name = "other"
-	s.want(confirmed, severities{})
+	s.want(confirmed, tally{})
 }
 
 func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
@@ -171,7 +171,7 @@ func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
 	if result := s.run(unnamed("cat testdata/trivy-clean.json"))[0]; !strings.Contains(result.Error, "would replace") {
 		t.Errorf("another tool: got %+v", result)
 	}
-	s.want(unnamed("cat testdata/grype-clean.json"), severities{})
+	s.want(unnamed("cat testdata/grype-clean.json"), tally{})
 }
 
 func TestNamesKeepReportsApart(t *testing.T) {
@@ -181,7 +181,7 @@ func TestNamesKeepReportsApart(t *testing.T) {
 
 	second := s.options("cat testdata/grype-clean.json")
 	second.Scanner.Name = "second"
-	s.want(second, severities{})
+	s.want(second, tally{})
 
 	first.Every = time.Hour
 	first.Gate = true

@@ -66,14 +66,6 @@ func asReader(state func(*trial)) func(*trial) {
 	}
 }
 
-// asScanner returns a state in which the user may only scan.
-func asScanner(state func(*trial)) func(*trial) {
-	return func(tr *trial) {
-		state(tr)
-		mayOnlyScan(tr)
-	}
-}
-
 // withReportBlobs returns a state in which the blobs of the image's report have been uploaded.
 func withReportBlobs(state func(*trial)) func(*trial) {
 	return func(tr *trial) {
