@@ -52,7 +52,7 @@ func Start(t testing.TB, lifetime time.Duration) *Server {
 	validator := va.New(quiet, s.HTTP.port(), s.TLS.port(), false, resolver(t), memory)
 	frontend := wfe.New(quiet, memory, validator, issuer, []string{"pebble.test"}, false, false, 1, 1)
 
-	s.http = httptest.NewTLSServer(s.countOrders(frontend.Handler()))
+	s.http = httptest.NewTLSServer(s.countOrders(awaitIssuance(memory, frontend.Handler())))
 	t.Cleanup(s.http.Close)
 	s.Directory = s.http.URL + wfe.DirectoryPath
 
@@ -64,6 +64,27 @@ func Start(t testing.TB, lifetime time.Duration) *Server {
 
 	s.Roots.AppendCertsFromPEM(issuer.GetRootCert(0).PEM())
 	return s
+}
+
+// awaitIssuance is the middleware that delays a request for an order while its certificate is being issued. Pebble
+// 2.10.1 takes the order's read lock twice for such a request, and deadlocks if the issuer comes in between.
+func awaitIssuance(memory *db.MemoryStore, next http.Handler) http.Handler {
+	isIssuing := func(path string) bool {
+		order := memory.GetOrderByID(strings.TrimPrefix(path, "/my-order/"))
+		if order == nil {
+			return false
+		}
+
+		status, _ := order.GetStatus()
+		return status == "processing"
+	}
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		for isIssuing(r.URL.Path) && r.Context().Err() == nil {
+			<-time.After(time.Millisecond)
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // countOrders is the middleware that counts new orders. While the server is down, it aborts every request instead.
