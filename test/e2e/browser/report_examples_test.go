@@ -21,6 +21,8 @@ func scanExample() *html.Document {
 			{
 				ID: "CVE-2026-1234", Severity: "critical", Package: "openssl", Version: "3.0.11-1~deb12u2", Fixed: "3.0.15-1",
 				Title: "A certificate with a long name overflows a buffer, which lets a server run code in its clients.",
+
+				DismissIn: "platform/api",
 			},
 			{ID: "GHSA-aaaa-bbbb-cccc", Severity: "high", Package: "github.com/example/router/v5", Version: "v5.0.1"},
 			{ID: "CVE-2026-3456", Severity: "medium", Package: "zlib1g", Version: "1.2.13"},
