@@ -29,8 +29,8 @@ func TestSecurity(t *testing.T) {
 	b := open(t)
 	b.logIn(node, "root")
 	b.follow("Security")
-	b.follow("1 image has no complete scan, and may be affected.")
-	b.see("team/new:1.0", "not scanned")
+	b.follow("2 images have no complete scan, and may be affected.")
+	b.see("team/new:1.0", "not scanned", "team/app:1.0", "scan has no date")
 
 	b.follow("Critical 1")
 	b.follow("CVE-2026-1234")
