@@ -40,9 +40,13 @@ func (v *SecurityView) Critical() ImageList {
 
 // Incomplete lists the images that Tally.Incomplete counts. Those that nobody has tried to scan come last.
 func (v *SecurityView) Incomplete() ImageList {
-	return v.list((*countedImage).isIncomplete, func(a, b *countedImage) int {
-		return trueFirst(a.scan != nil, b.scan != nil)
-	})
+	// Those can be most of the registry, and are already in order, so sorting the others around them would be slow.
+	isLast := func(i *countedImage) bool { return i.scan == nil && !i.inUse }
+	isFirst := func(i *countedImage) bool { return i.isIncomplete() && !isLast(i) }
+
+	list := v.list(isFirst, func(a, b *countedImage) int { return trueFirst(a.scan != nil, b.scan != nil) })
+	list.entries = v.appendEntries(list.entries, isLast)
+	return list
 }
 
 // Unsigned lists the images that Tally.Unsigned counts.
@@ -111,7 +115,14 @@ func (v *SecurityView) Occurrences(ids ...string) Occurrences {
 
 // list selects images. Those that compare as equal stay sorted by repository and tag.
 func (v *SecurityView) list(include func(*countedImage) bool, compare func(a, b *countedImage) int) ImageList {
-	var entries []listEntry
+	entries := v.appendEntries(nil, include)
+	slices.SortStableFunc(entries, func(a, b listEntry) int {
+		return cmp.Or(trueFirst(a.image.inUse, b.image.inUse), compare(a.image, b.image))
+	})
+	return ImageList{overview: v.overview, entries: entries}
+}
+
+func (v *SecurityView) appendEntries(entries []listEntry, include func(*countedImage) bool) []listEntry {
 	for r := range v.repos {
 		repo := &v.repos[r]
 		for i := range repo.counted.images {
@@ -122,11 +133,7 @@ func (v *SecurityView) list(include func(*countedImage) bool, compare func(a, b 
 			}
 		}
 	}
-
-	slices.SortStableFunc(entries, func(a, b listEntry) int {
-		return cmp.Or(trueFirst(a.image.inUse, b.image.inUse), compare(a.image, b.image))
-	})
-	return ImageList{overview: v.overview, entries: entries}
+	return entries
 }
 
 func keepOrder(_, _ *countedImage) int { return 0 }
