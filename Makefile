@@ -152,7 +152,7 @@ test-ldap: ## log in through Debian's slapd
 	$(E2E_TEST) -timeout 5m ./test/e2e/ldap
 
 .PHONY: test-s3
-test-s3: ## back up to a real Ceph gateway and restore from it; needs Debian's ceph-mon, ceph-osd and radosgw
+test-s3: ## keep backups and layers in a real Ceph gateway; needs Debian's ceph-mon, ceph-osd and radosgw
 	$(E2E_TEST) -timeout 10m ./test/e2e/s3
 
 MISSING_SCANNERS := $(foreach name,grype trivy,$(if $(shell command -v $(name) | grep -v $(BIN)),,tool-$(name)))

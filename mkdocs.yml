@@ -89,6 +89,7 @@ nav:
           - Manage nodes: guides/operations.md
           - Upgrade: upgrade.md
           - Configure zones: guides/zones.md
+          - Store layers in S3: guides/bucket.md
           - Cache nodes: guides/cache-nodes.md
   - Runbooks:
       - Troubleshooting: runbooks/troubleshooting.md
@@ -104,6 +105,7 @@ nav:
       - Server errors: runbooks/server-errors.md
       - Expiring credentials: runbooks/expiry.md
       - Failed backups: runbooks/failed-backups.md
+      - Problems with the bucket: runbooks/bucket.md
       - Failed scans: runbooks/failed-scans.md
       - Failed webhooks: runbooks/failed-webhooks.md
   - Concepts:

@@ -104,14 +104,21 @@ func (f *fetcher) usesSource(d digest.Digest) bool {
 	return !damaged || time.Now().After(until.(time.Time))
 }
 
-// unavailable returns the digests of the blobs that are certainly neither on this disk nor in the Source. A Source that
-// can't be read is assumed to have every blob.
+// unavailable returns the digests of the blobs that are certainly not on this disk, in the bucket or in the Source. A
+// Source that can't be read is assumed to have every blob.
 func (f *fetcher) unavailable(ctx context.Context, blobs []model.Blob) []digest.Digest {
 	return digestsOf(blobs, func(b model.Blob) bool {
 		// A blob that garbage collection has set aside may still be restored.
 		if f.store.Has(b.Digest, b.Size) || f.store.Aside.Has(b.Digest) {
 			return false
 		}
+
+		standing := f.standingOf(b)
+		isUntried := standing.Status == model.ObjectSuspect && (!standing.Healthy || f.isRunning(b.Digest))
+		if standing.IsStored() || isUntried {
+			return false
+		}
+
 		if !f.usesSource(b.Digest) {
 			return true
 		}

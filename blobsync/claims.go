@@ -82,7 +82,7 @@ func (f *fetcher) awaitOtherDownload(ctx context.Context, c claim) error {
 }
 
 // openClaimed opens a blob whose claim is unproven, by downloading it.
-func (s *Sync) openClaimed(ctx context.Context, b model.Blob, ranges bool) (content, error) {
+func (s *Sync) openClaimed(ctx context.Context, b model.Blob, ranges bool) (Content, error) {
 	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
 		return nil, err
 	}

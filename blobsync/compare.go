@@ -49,6 +49,7 @@ type comparer struct {
 	// Only the goroutine that executes run uses these fields.
 	nodes    []model.Node
 	settings model.Replication
+	mode     model.BucketMode
 	current  *placement.Layout
 	skipped  bool // whether blobs may have been missed, so that all must be compared again
 
@@ -102,16 +103,19 @@ func (c *comparer) run(ctx context.Context) {
 func (c *comparer) readLayout() bool {
 	nodes := withoutLiveness(c.peers.Nodes())
 	settings := c.cfg.Replication()
-	if c.current != nil && slices.Equal(nodes, c.nodes) && settings == c.settings {
+	mode := c.cfg.Bucket.Mode()
+	if c.current != nil && slices.Equal(nodes, c.nodes) && settings == c.settings && mode == c.mode {
 		return false
 	}
 
+	changesDuties := (mode == model.BucketLeaving) != (c.mode == model.BucketLeaving)
 	previous := c.current
+	c.mode = mode
 	c.nodes = nodes
 	c.settings = settings
 	c.current = placement.New(nodes, settings)
 
-	if previous == nil || c.current.Fingerprint() != previous.Fingerprint() {
+	if previous == nil || c.current.Fingerprint() != previous.Fingerprint() || changesDuties {
 		c.skipped = true
 		c.update(func(done *comparison) { done.placement = "" })
 		c.confirmed.Purge() // Former holders may now release the replicas that they have confirmed.
@@ -193,15 +197,14 @@ func (c *comparer) update(change func(*comparison)) {
 // compareOne records a blob as missing since the given time if this node should hold the blob but has no replica. It
 // records the blob as surplus if this node has a replica but shouldn't hold it.
 func (c *comparer) compareOne(layout *placement.Layout, b model.Blob, since time.Time) {
-	self := c.peers.ID()
-	wanted := layout.Holds(self, b.Digest)
+	wanted := c.mustKeep(layout, b)
 	has := c.keepsFile(b)
 
 	if wanted && !has {
 		c.missing.add(b, since)
 	}
 
-	if has && !wanted && c.mayRelease(layout) {
+	if has && !wanted && (c.mayRelease(layout) || c.standingOf(b).RelievesHolders()) {
 		c.surplus.add(b)
 	}
 }

@@ -26,7 +26,7 @@ func (c *comparer) comparePage(after digest.Digest, page []model.Blob) {
 	deferred := deferredRange{after: after, last: page[len(page)-1].Digest, since: overdue()}
 
 	for _, b := range page {
-		if c.missing.canList(b.Digest) || !c.current.Holds(c.peers.ID(), b.Digest) {
+		if c.missing.canList(b.Digest) || !c.mustKeep(c.current, b) {
 			c.compareOne(c.current, b, deferred.since)
 		} else if !c.keepsFile(b) {
 			deferred.blobs++

@@ -19,7 +19,7 @@ import (
 )
 
 // Ensure waits until each blob has enough verified and fsynced replicas for a push to be acknowledged, as defined by
-// placement.Layout.Durable.
+// placement.Layout.Durable. A blob whose object counts needs no replicas.
 //
 // Ensure asks each blob's holders (the nodes that should store it) to fetch the blob, and retries failed requests. If a
 // holder is down, impaired, late or full, Ensure also asks another node. For a large blob, existing replicas on other
@@ -41,7 +41,7 @@ func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 		},
 	}
 
-	return request.run(ctx)
+	return s.awaitSpace(ctx, func() error { return request.run(ctx) })
 }
 
 // displace asks another node to keep a replica that this node has no space for. It reports whether the blob now has all
@@ -154,6 +154,10 @@ func (a *replicationAttempt) choose() {
 	a.ignoreGossip = storageNodesUp < a.layout.Quorum()
 
 	for _, b := range a.blobs {
+		if a.s.objectCounts(b) {
+			continue
+		}
+
 		targets := a.layout.Targets(b.Digest, a.canStore)
 
 		// Also ask holders that seem to be down, because gossip may be wrong, and full nodes, because they may already
@@ -443,10 +447,13 @@ func (s *Sync) ensureOnPeer(
 ) error {
 	node := layout.Node(id)
 
+	// With a bucket, even a holder may release its replica at any time.
+	trustsCache := node.Up && s.cfg.Bucket.Mode() == model.NoBucket
+
 	unconfirmed := make(map[digest.Digest]model.Blob)
 	for _, b := range blobs {
 		confirmedAt, cached := s.confirmed.Get(newConfirmation(node, b))
-		if cached && node.Up && time.Since(confirmedAt) < confirmationTTL {
+		if cached && trustsCache && time.Since(confirmedAt) < confirmationTTL {
 			report(b.Digest)
 		} else {
 			unconfirmed[b.Digest] = b

@@ -105,6 +105,7 @@ func (f *fetcher) stop() {
 type download struct {
 	blob    model.Blob
 	claim   claim
+	isCold  bool // whether the bucket has relieved the holders, so that peers may only be relaying its bytes
 	partial *store.Partial
 	done    chan struct{}
 	err     error // the download's result, set before done is closed
@@ -154,6 +155,9 @@ func (d *download) closeUnused() {
 		_ = d.partial.Close()
 	}
 }
+
+// isRelayed reports whether the download may show the speed of an upstream or the bucket, and not that of a peer.
+func (d *download) isRelayed() bool { return isUnlinked(d.blob) || d.isCold }
 
 // remaining returns the number of bytes that have yet to be downloaded.
 func (d *download) remaining() int64 { return d.blob.Size - d.partial.Size() }
@@ -321,6 +325,7 @@ func (f *fetcher) waitToStart(ctx context.Context, d digest.Digest, limit int) e
 // download by calling either its leave or its wait method.
 func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
 	claim := f.claimOf(b)
+	isCold := f.standingOf(b).RelievesHolders()
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -348,7 +353,7 @@ func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
 		return nil, err
 	}
 
-	d := &download{blob: b, claim: claim, partial: partial, done: make(chan struct{}), users: 1}
+	d := &download{blob: b, claim: claim, isCold: isCold, partial: partial, done: make(chan struct{}), users: 1}
 	f.downloads[b.Digest] = d
 	f.work.Go(func() { f.run(ctx, d) })
 
@@ -390,7 +395,8 @@ func (f *fetcher) fail(ctx context.Context, d *download, senders []model.NodeID,
 	}
 
 	// A short response may be the upstream's error page. Resuming after it would break the next client's pull.
-	if fromUpstream && d.partial.Size() < largeBlob {
+	// The part of a cold blob would only take space from the cache.
+	if (fromUpstream && d.partial.Size() < largeBlob) || (d.isCold && disk.IsRefused(err)) {
 		d.partial.Discard()
 	}
 
@@ -437,7 +443,7 @@ func (f *fetcher) unregister(d *download, err error) {
 // exception is a new blob from an upstream, which other nodes may be about to replicate from this one.
 func (f *fetcher) finish(layout *placement.Layout, d *download) error {
 	b := d.blob
-	if isUnlinked(b) || layout.Holds(f.peers.ID(), b.Digest) {
+	if isUnlinked(b) || f.mustKeep(layout, b) {
 		return d.partial.Finish()
 	}
 
@@ -523,7 +529,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 
 		default:
 			lacksBlob := errors.Is(err, errNotHeld) || errors.Is(err, io.EOF)
-			if !lacksBlob && !isUnlinked(d.blob) {
+			if !lacksBlob && !d.isRelayed() {
 				f.cfg.PeerStats.Avoid(src.id)
 			}
 			failures = append(failures, fmt.Errorf("%s: %w", src.id, err))
@@ -538,6 +544,9 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) error {
 	if src.id == sourceID {
 		return f.receiveFromSource(ctx, d)
+	}
+	if src.id == bucketID {
+		return f.receiveFromBucket(ctx, d)
 	}
 
 	requestCtx, giveUp := context.WithCancelCause(ctx)
@@ -558,8 +567,7 @@ func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) er
 	defer func() {
 		_ = body.Close()
 
-		// A new blob from an upstream shows the speed of that upstream, and not of the peer that relays it.
-		if !isUnlinked(d.blob) {
+		if !d.isRelayed() {
 			f.cfg.PeerStats.NoteTransfer(src.id, d.partial.Size()-startOffset, body.waited)
 		}
 	}()
@@ -589,7 +597,9 @@ func alignedChunk(buf []byte, offset, end int64) []byte {
 
 // add appends p to a download, after waiting for the rate limit. p must not be longer than copyBuffer.
 func (f *fetcher) add(ctx context.Context, d *download, p []byte) error {
-	if err := f.throttle(ctx, len(p)); err != nil {
+	if d.isCold {
+		f.received.Add(int64(len(p))) // This download is for a client, and not for replication.
+	} else if err := f.throttle(ctx, len(p)); err != nil {
 		return err
 	}
 
@@ -628,7 +638,7 @@ func (f *fetcher) dropUnwanted() {
 	})
 
 	err := f.store.Partials.Remove(func(d digest.Digest) bool {
-		mayHold := stateUnreadable || layout.Holds(f.peers.ID(), d)
+		mayHold := stateUnreadable || f.mustKeep(layout, model.Blob{Digest: d})
 		return f.needsPartial(d, mayHold)
 	})
 	if err != nil {

@@ -111,7 +111,7 @@ func (f *fetcher) copyBatch(ctx context.Context, blobs []model.Blob) map[digest.
 	}
 
 	blobs = filterBlobs(blobs, func(b model.Blob) bool {
-		return layout.Holds(f.peers.ID(), b.Digest) && !f.store.Cache.Has(b.Digest) && !f.isRunning(b.Digest)
+		return f.mustKeep(layout, b) && !f.store.Cache.Has(b.Digest) && !f.isRunning(b.Digest)
 	})
 	stored := make(map[digest.Digest]bool, len(blobs))
 

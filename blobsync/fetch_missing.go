@@ -218,7 +218,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	switch {
 	case err != nil:
 		resolved = errors.Is(err, ErrUnwanted)
-	case !m.layout().Holds(m.peers.ID(), blob.Digest):
+	case !m.mustKeep(m.layout(), blob):
 		resolved = true
 	default:
 		err = m.downloadOrRestore(ctx, p, blob)

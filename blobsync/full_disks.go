@@ -102,6 +102,11 @@ func (s *Sync) checkDisks() error {
 // refuses writes. If the nodes can't store enough replicas, it returns ErrNodesFull or a *FewHoldersError. It polls the
 // other nodes if the last poll was more than five seconds or 1 MiB of pushes ago, and before it refuses.
 func (s *Sync) EnsureSpace(ctx context.Context, n int64) error {
+	return s.awaitSpace(ctx, func() error { return s.checkSpace(ctx, n) })
+}
+
+// checkSpace is like EnsureSpace, but doesn't wait for blobs to move to the bucket.
+func (s *Sync) checkSpace(ctx context.Context, n int64) error {
 	// Fault is called on a full disk too, because it schedules the disk's next probe.
 	spaceErr := s.cfg.StateSpace.Ensure(n)
 	faultErr := s.cfg.StateDisk.Fault()
@@ -213,7 +218,7 @@ func (s *Sync) CheckPush(ctx context.Context) error {
 	if err := s.checkDisks(); err != nil {
 		return err
 	}
-	if err := s.EnsureSpace(ctx, 0); err != nil {
+	if err := s.checkSpace(ctx, 0); err != nil {
 		return err
 	}
 

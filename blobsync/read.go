@@ -16,8 +16,8 @@ import (
 // maxReopens is how many times a Reader may reopen its blob to continue from another file, download or peer.
 const maxReopens = 5
 
-// content is where a Reader gets a blob's bytes from: a local file, a running download or a peer.
-type content interface {
+// Content is where a Reader gets a blob's bytes from: a local file, a running download, a peer or the bucket.
+type Content interface {
 	// Part returns a reader for between 1 and n bytes starting at offset, and the number of bytes that it will yield.
 	// The caller must drain the reader before calling Part again.
 	Part(offset, n int64) (io.Reader, int64, error)
@@ -36,7 +36,7 @@ type Reader struct {
 
 	mu      sync.Mutex
 	offset  int64
-	from    content
+	from    Content
 	reopens int // how many more times the blob may be reopened
 	closed  bool
 }
@@ -60,7 +60,7 @@ func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, er
 }
 
 // open chooses where to read a blob from.
-func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, error) {
+func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (Content, error) {
 	if !s.fetches.isProven(s.claimOf(b)) {
 		return s.openClaimed(ctx, b, ranges)
 	}
@@ -90,10 +90,14 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (content, er
 
 // openDownload downloads a blob, and reads it as it arrives. If this disk refuses the blob, it falls back to relaying
 // the blob from another node.
-func (s *Sync) openDownload(ctx context.Context, b model.Blob) (content, error) {
+func (s *Sync) openDownload(ctx context.Context, b model.Blob) (Content, error) {
 	tail, err := s.fetches.tail(ctx, b, withheldBytes)
 	if disk.IsRefused(err) && !isUnlinked(b) {
-		return s.newRemoteReader(ctx, b)
+		remote, err := s.newRemoteReader(ctx, b)
+		if err != nil && s.standingOf(b).Status != model.NoObject {
+			return s.cfg.Bucket.Open(ctx, b.Digest, false)
+		}
+		return remote, err
 	}
 
 	return tail, err
@@ -101,8 +105,11 @@ func (s *Sync) openDownload(ctx context.Context, b model.Blob) (content, error) 
 
 // openRelay reads a blob from the disk of another node. If it finds no node that has the blob, it falls back to
 // downloading the whole blob first.
-func (s *Sync) openRelay(ctx context.Context, b model.Blob, ranges bool) (content, error) {
+func (s *Sync) openRelay(ctx context.Context, b model.Blob, ranges bool) (Content, error) {
 	remote, err := s.newRemoteReader(ctx, b)
+	if err != nil && s.standingOf(b).Status != model.NoObject {
+		return s.openCold(ctx, b)
+	}
 	if err != nil {
 		// A download may still succeed, because it also tries the backup, and nodes that seem to be down.
 		if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
@@ -262,13 +269,16 @@ func (r *Reader) Close() error {
 	return r.from.Close()
 }
 
-// Reachable reports whether this node or another reachable node has a blob. A blob that exists only in the backup
-// (Config.Source) may be damaged, so it counts as reachable only if it can be downloaded and verified within three
-// seconds.
+// Reachable reports whether this node, another reachable node or the bucket has a blob. A blob that exists only in the
+// backup (Config.Source) may be damaged, so it counts as reachable only if it can be downloaded and verified within
+// three seconds.
 func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	defer timing.Track(ctx, timing.Download)()
 
-	if s.store.Has(b.Digest, b.Size) || s.findFile(ctx, b, nil) != "" {
+	if s.IsOnDisks(ctx, b) {
+		return true
+	}
+	if s.standingOf(b).IsStored() && s.cfg.Bucket.Probe(ctx, b.Digest) == nil {
 		return true
 	}
 	if !s.fetches.usesSource(b.Digest) {

@@ -25,14 +25,11 @@ const (
 
 // surplusBlobs tracks the replicas that are on this disk although only other nodes should hold them. Such a replica is
 // released, that is, marked as cached, once the blob is fully replicated on nodes that rank higher than this node.
-// Those nodes are the blob's holders, or substitutes for holders that are down or full.
+// Those nodes are the blob's holders, or substitutes for holders that are down or full. A replica is
+// also surplus once the bucket has its blob.
 type surplusBlobs struct {
 	*cluster
 	added chan struct{} // signals to run that a blob was added
-
-	// releasing is the set of digests that this node is about to release. The node stops confirming these replicas to
-	// other nodes. Otherwise, two nodes could each release a blob because the other one has it.
-	releasing sync.Map
 
 	mu    sync.Mutex
 	blobs map[digest.Digest]*surplusBlob
@@ -129,14 +126,25 @@ func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 // It asks the other nodes twice. The first round finds the candidates, while other nodes can still rely on all of this
 // node's replicas. This node then stops confirming the candidates, and the second round makes the final decision.
 func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
-	candidates := s.unneeded(ctx, blobs, true)
-	for _, b := range candidates {
-		s.releasing.Store(b.Digest, true)
-	}
-	defer s.releasing.Clear()
+	if s.cfg.Bucket.Mode() != model.NoBucket {
+		stored := s.pruneStale(s.layout(), filterBlobs(blobs, s.objectCounts))
+		s.moveToCache(stored, func() []model.Blob { return s.coveredByBucket(ctx, stored) })
 
-	confirmed := s.unneeded(ctx, candidates, false)
-	for _, b := range confirmed {
+		blobs = filterBlobs(blobs, func(b model.Blob) bool { return !s.standingOf(b).RelievesHolders() })
+	}
+
+	candidates := s.unneeded(ctx, blobs, true)
+	s.moveToCache(candidates, func() []model.Blob { return s.unneeded(ctx, candidates, false) })
+}
+
+// moveToCache hides the replicas of the candidates, and then releases those that confirm returns.
+func (s *surplusBlobs) moveToCache(candidates []model.Blob, confirm func() []model.Blob) {
+	for _, b := range candidates {
+		s.store.Releasing.Store(b.Digest, true)
+	}
+	defer s.store.Releasing.Clear()
+
+	for _, b := range confirm() {
 		if err := s.store.Cache.Add(b.Digest, b.Size); err != nil {
 			s.cfg.Logger.Warn("can't move a blob to the cache", "digest", b.Digest, "err", err)
 			continue
@@ -145,8 +153,10 @@ func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
 
 		// Undo the release if this node has become a holder in the meantime. If that fails, the next comparison of the
 		// disk with the state finds the replica missing.
-		if s.layout().Holds(s.peers.ID(), b.Digest) {
+		if s.mustKeep(s.layout(), b) {
 			_ = s.store.Cache.Keep(b.Digest)
+		} else if !s.store.Cache.Has(b.Digest) {
+			s.add(b) // A push has already taken the blob out of the cache again.
 		}
 	}
 }
@@ -197,7 +207,7 @@ func (s *surplusBlobs) pruneStale(layout *placement.Layout, blobs []model.Blob) 
 		_, err := s.index.Blob(b.Digest)
 		deleted := errors.Is(err, ErrUnwanted)
 
-		if deleted || layout.Holds(s.peers.ID(), b.Digest) || !s.keepsFile(b) {
+		if deleted || s.mustKeep(layout, b) || !s.keepsFile(b) {
 			s.remove(b.Digest)
 		} else {
 			surplus = append(surplus, b)
@@ -268,6 +278,5 @@ func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
 
 // keeps reports whether other nodes may rely on this node's replica of a blob.
 func (s *surplusBlobs) keeps(b model.Blob) bool {
-	_, releasing := s.releasing.Load(b.Digest)
-	return !releasing && !s.leaving.Load() && s.store.HasReplica(b.Digest, b.Size)
+	return !s.leaving.Load() && s.store.HasReplica(b.Digest, b.Size)
 }

@@ -188,7 +188,7 @@ func (s *Sync) refetchDamaged(d digest.Digest) {
 		return
 	}
 
-	if s.layout().Holds(s.peers.ID(), d) {
+	if s.mustKeep(s.layout(), b) {
 		s.missing.add(b, overdue())
 	}
 }

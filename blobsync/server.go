@@ -145,7 +145,7 @@ func (s server) serveBlob(w http.ResponseWriter, r *http.Request) {
 }
 
 // openForPeer opens a blob's file or its running download, and returns the blob's size in bytes.
-func (s server) openForPeer(r *http.Request, d digest.Digest) (content, int64, error) {
+func (s server) openForPeer(r *http.Request, d digest.Digest) (Content, int64, error) {
 	requested, _ := parseJoinQuery(d, r.URL.Query()) // A request without a description makes no claim.
 	openFile := func() (*store.File, error) {
 		if !s.fetches.isProven(s.claimOf(requested)) {

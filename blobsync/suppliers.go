@@ -50,8 +50,8 @@ type supplier struct {
 }
 
 // suppliers returns the suppliers of a blob in the order in which to try them: the peers as Layout.Sources orders them,
-// then the backup, and then the upstream. Suppliers that don't seem healthy are moved to the end, and so are those that
-// are much farther away than a peer earlier in the blob's chain.
+// then the bucket, the backup, and the upstream. Suppliers that don't seem healthy are moved to the end, and so are
+// those that are much farther away than a peer earlier in the blob's chain.
 func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	self := f.peers.ID()
 	ahead, rest := layout.Sources(self, b)
@@ -62,6 +62,9 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	var all []supplier
 	for i, id := range slices.Concat(ahead, rest) {
 		all = append(all, supplier{id: id, join: i < len(ahead), refer: refer, near: layout.SameZone(self, id)})
+	}
+	if f.standingOf(b).Status != model.NoObject {
+		all = append(all, supplier{id: bucketID})
 	}
 	if f.usesSource(b.Digest) {
 		all = append(all, supplier{id: sourceID})
@@ -87,7 +90,7 @@ func (c *cluster) seemsHealthy(layout *placement.Layout, id model.NodeID) bool {
 	stats := c.cfg.PeerStats.Of(id)
 
 	switch id {
-	case upstreamID:
+	case upstreamID, bucketID:
 		return true
 	case sourceID:
 		return !stats.Avoided
@@ -163,7 +166,8 @@ func (f *fetcher) nextSupplier(
 	plan.fallback = slices.IndexFunc(plan.queue, func(other supplier) bool {
 		isLikely := other.join || layout.Holds(other.id, d.blob.Digest)
 		responds := layout.Node(other.id).Up && !f.cfg.PeerStats.Of(other.id).Impaired()
-		return (isLikely && responds && other.id != src.id) || (other.id == upstreamID && isUnlinked(d.blob))
+		isOrigin := other.id == bucketID || (other.id == upstreamID && isUnlinked(d.blob))
+		return (isLikely && responds && other.id != src.id) || isOrigin
 	})
 
 	src.pace = pace{}
@@ -179,8 +183,8 @@ func (f *fetcher) nextSupplier(
 
 // paceOf returns the progress that a supplier must make to be preferred to the fallback.
 func (f *fetcher) paceOf(d *download, src, fallback supplier) pace {
-	// Any peer would have to wait for the same upstream, so only an impaired one is worth leaving.
-	if isUnlinked(d.blob) {
+	// Any peer would have to wait for the same upstream or bucket, so only an impaired one is worth leaving.
+	if isUnlinked(d.blob) || (d.isCold && src.join) {
 		return pace{delay: idleTimeout}
 	}
 	if src.near && !fallback.near {

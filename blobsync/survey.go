@@ -78,6 +78,8 @@ func locate(
 func (c *cluster) survey(
 	ctx context.Context, nodes []model.NodeID, blobs []model.Blob, arriving bool,
 ) ([]placement.Group, error) {
+	blobs = filterBlobs(blobs, func(b model.Blob) bool { return !c.standingOf(b).IsStored() })
+
 	replicas, silent := locate(ctx, c.askHave, nodes, blobs)
 	if len(silent) > 0 {
 		return nil, fmt.Errorf("the nodes %v didn't say which blobs they have", silent)

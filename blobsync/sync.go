@@ -136,6 +136,9 @@ type Config struct {
 	// Source is a backup to fall back to when no reachable node has a blob.
 	Source Source
 
+	// Bucket takes blobs over from the disks.
+	Bucket Bucket
+
 	// LargeLayer is the size in bytes that an upload must reach to be replicated while it is still in progress. The
 	// default is 64 MiB.
 	LargeLayer int64
@@ -165,6 +168,9 @@ type Config struct {
 func (cfg Config) withDefaults(st *store.Store) Config {
 	if cfg.Replication == nil {
 		cfg.Replication = func() model.Replication { return model.Replication{} }
+	}
+	if cfg.Bucket == nil {
+		cfg.Bucket = noBucket{}
 	}
 	if cfg.WaitChecked == nil {
 		cfg.WaitChecked = func(context.Context) error { return nil }
@@ -232,7 +238,7 @@ const (
 	maxBurst = 4 << 20
 )
 
-// New returns a Sync for the blobs in st, and installs the store's Quarantined and Uploads.Grown hooks. Replication
+// New returns a Sync for the blobs in st, and installs the store's hooks. Replication
 // doesn't start until Run is called. New fails if cfg.Rate is negative.
 func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	if cfg.Rate < 0 {
@@ -254,7 +260,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 
 	s.fetches = &fetcher{
 		cluster:      c,
-		limit:        newRateLimit(cfg.Rate),
+		limit:        NewRateLimit(cfg.Rate),
 		fetched:      s.afterDownload,
 		largeSlots:   make(chan struct{}, pushSlots),
 		smallSlots:   make(chan struct{}, pushSlots),
@@ -284,13 +290,16 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	s.surveyor = &surveyor{cluster: c, comparer: s.comparer, missing: s.missing, wanted: make(chan struct{}, 1)}
 
 	st.Quarantined = s.refetchDamaged
+	st.Uploads.Admit = func(n int64) error {
+		return s.awaitSpace(context.Background(), func() error { return st.Accepts(n) })
+	}
 	s.setUpTailing()
 
 	return s, nil
 }
 
-// newRateLimit returns the limiter for downloads, or nil if bytesPerSecond is zero.
-func newRateLimit(bytesPerSecond int64) *rate.Limiter {
+// NewRateLimit returns a limiter for transfers in chunks of up to 256 KiB, or nil if bytesPerSecond is zero.
+func NewRateLimit(bytesPerSecond int64) *rate.Limiter {
 	if bytesPerSecond == 0 {
 		return nil
 	}
@@ -319,9 +328,9 @@ func (s *Sync) Run(ctx context.Context) error {
 	return nil
 }
 
-// afterDownload records a new replica as surplus if this node isn't one of the blob's holders.
+// afterDownload records a new replica as surplus unless this node must keep it.
 func (s *Sync) afterDownload(layout *placement.Layout, b model.Blob) {
-	if !layout.Holds(s.peers.ID(), b.Digest) {
+	if !s.mustKeep(layout, b) {
 		s.comparer.compareOne(layout, b, overdue())
 	}
 }

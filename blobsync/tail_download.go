@@ -95,7 +95,7 @@ const maxRangeGap = 1 << 20
 type cacheRange struct {
 	tail   *tailReader
 	remote *remoteReader
-	chosen content // either tail or remote, as the first call of Part decides
+	chosen Content // either tail or remote, as the first call of Part decides
 }
 
 func (r *cacheRange) Part(offset, n int64) (io.Reader, int64, error) {
@@ -106,7 +106,7 @@ func (r *cacheRange) Part(offset, n int64) (io.Reader, int64, error) {
 	return r.chosen.Part(offset, n)
 }
 
-func (r *cacheRange) choose(offset, n int64) content {
+func (r *cacheRange) choose(offset, n int64) Content {
 	d := r.tail.download
 	reachesEnd := offset+n >= d.blob.Size
 	startsSoon := offset <= d.partial.Size()+maxRangeGap

@@ -153,6 +153,13 @@ type Stats struct {
 	StateDisputed bool `json:",omitempty"`
 	// StateAgreed is when a majority of the voters was last found to have the same state as the node.
 	StateAgreed time.Time `json:",omitzero"`
+
+	// BucketFails is true if the node's health check of the bucket, its uploads or its work as the leader fail.
+	BucketFails bool `json:",omitempty"`
+	// LacksBucket is true if the bucket holds blobs, and the node can't read it.
+	LacksBucket bool `json:",omitempty"`
+	// BucketPaused is true if the cluster has paused its bucket.
+	BucketPaused bool `json:",omitempty"`
 }
 
 // Config describes how a node takes part in a cluster. Fields left at their zero value use the documented default, if

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +41,7 @@ type replicaCheck struct {
 // assessment says what would stop working after a departure.
 type assessment struct {
 	status   Status
-	pushes   error // why pushes would fail: ErrWouldLoseQuorum or ErrWouldStopPushes
+	pushes   error // why pushes would fail: ErrWouldLoseQuorum or ErrWouldStopPushes; or the error of checkBucket
 	stranded placement.Stranded
 	// unconfirmed names the nodes that must confirm their replicas before it is known whether pulls would work.
 	unconfirmed []string
@@ -76,7 +77,7 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 		}
 	}
 
-	result := assessment{status: status, pushes: status.checkPushesWithout(d)}
+	result := assessment{status: status, pushes: cmp.Or(status.checkPushesWithout(d), status.checkBucket(d))}
 	if check.skip || (result.pushes != nil && !d.Force) {
 		return result, ctx.Err()
 	}
@@ -146,6 +147,17 @@ func (s Status) checkPushesWithout(d departure) error {
 	}
 
 	return s.explain(checkNoWorse(s.now, after), d)
+}
+
+// checkBucket returns ErrLastReplica unless every remaining node can read the bucket. The count of the replicas leaves
+// out the blobs that the bucket has, although a departing node may cache the only copy that can be reached.
+func (s Status) checkBucket(d departure) error {
+	for _, n := range s.Nodes {
+		if n.LacksBucket && !d.includes(n.Node) {
+			return fmt.Errorf("%w while %s can't read the bucket; see `pier bucket`", ErrLastReplica, n.label())
+		}
+	}
+	return nil
 }
 
 // checkNoWorse returns an error if pushes work before a change but not after it. If pushes currently work without the

@@ -385,6 +385,6 @@ func (s *Status) summarize() {
 		s.UnderReplicated = false
 	}
 
-	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems())
+	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems(), s.bucketProblems())
 	s.Healthy = len(s.Problems) == 0
 }

@@ -39,7 +39,8 @@ func (s Status) clusterProblems() []string {
 		problems = append(problems, "fewer than three nodes vote")
 	}
 
-	if s.UnderReplicated || s.PullsCanFail < 0 {
+	lacksBucket := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.LacksBucket })
+	if s.UnderReplicated || (s.PullsCanFail < 0 && !lacksBucket) {
 		problem := "some layers have too few replicas"
 		if len(s.Zones) > 0 {
 			problem += ", or have all of them in one zone"
@@ -57,6 +58,19 @@ func (s Status) clusterProblems() []string {
 		problems = append(problems, "each node still follows its own --replicas and --write-quorum; check that they agree")
 	}
 
+	return problems
+}
+
+func (s Status) bucketProblems() []string {
+	var problems []string
+	for _, n := range s.Nodes {
+		if n.Self && n.BucketPaused {
+			problems = append(problems, "the bucket is paused; see `pier bucket`")
+		}
+		if n.BucketFails {
+			problems = append(problems, n.label()+" can't use the bucket; see `pier bucket`")
+		}
+	}
 	return problems
 }
 

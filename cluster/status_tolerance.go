@@ -64,7 +64,9 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 		}
 
 		if n.answers {
-			health[n.ID] = placement.Health{Serves: true, Stores: n.takesPushes() && !n.LowOnSpace, Elects: n.fit}
+			health[n.ID] = placement.Health{
+				Serves: true, Stores: n.takesPushes() && !n.LowOnSpace, Elects: n.fit, LacksBucket: n.LacksBucket,
+			}
 		}
 	}
 

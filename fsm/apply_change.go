@@ -31,7 +31,7 @@ type change struct {
 	counts    Counts
 	lastEvent uint64 // sequence number of the newest event
 
-	// uploads lists the blobs that were uploaded in this transaction.
+	// uploads lists the blobs that were uploaded in this transaction, or whose object has changed.
 	uploads []model.Blob
 	// links lists the blobs that were uploaded or mounted in this transaction, with their repositories.
 	links []linkedBlob
@@ -134,6 +134,7 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	result := encodeResult(cmd.apply(c))
 	c.recordLevel(LevelOf(cmd))
 	c.closeRepos()
+	c.noteChange(cmd)
 
 	return result, errors.Join(c.err, c.results.remember(id, result))
 }

@@ -136,6 +136,8 @@ const maxUploads = 4096
 // Uploads returns the blobs that were uploaded after the given log index, oldest first, and the last applied index. The
 // caller must not modify the list. Only recent uploads are kept in memory, so complete is false if the given index is
 // too old, or if it precedes the last restart or snapshot installation.
+//
+// A blob whose object has become stored or suspect is listed too, as if it had been uploaded at that index.
 func (s *State) Uploads(after uint64) (blobs []model.Blob, last uint64, complete bool) {
 	p := &s.applier.progress
 	p.mu.Lock()

@@ -16,7 +16,7 @@ type blobRecord struct {
 	Origin model.NodeID // the node that received the latest upload
 	Since  uint64       // log index of the latest upload
 	Links  uint64       // number of repositories that contain the blob, even if only in their trash
-	First  uint64       // log index of the upload that created this record
+	First  uint64       // log index of the upload that created this record, or at which its object became suspect
 }
 
 // LinkBlob adds a blob to a repository after an upload, and records the command's log index in the blob's Since field.
@@ -172,6 +172,7 @@ func (c *change) unlink(repo repoID, h hash) {
 		return
 	}
 
+	c.retireObjectOf(h)
 	c.del(bucketBlobs, []byte(h))
 	c.removedBlobs = append(c.removedBlobs, h)
 	c.counts.Blobs--

@@ -8,8 +8,8 @@ import (
 )
 
 // Detach prepares the state for disaster recovery, by making the given server the only member of a new cluster. It
-// removes the old cluster's ID, nodes, invites and backup holds. Images, users, permissions, policies and the progress
-// of a secret rotation remain. Detach returns the Raft term of the last applied entry.
+// removes the old cluster's ID, nodes, invites and backup holds, and pauses its bucket. Images, users, permissions,
+// policies and the progress of a secret rotation remain. Detach returns the Raft term of the last applied entry.
 //
 // Detach bypasses the log, so call it only while Raft isn't running. It fails if the state file can't be written.
 func (m *Machine) Detach(server raft.Server) (term uint64, err error) {
@@ -28,6 +28,7 @@ func (m *Machine) Detach(server raft.Server) (term uint64, err error) {
 		w.put(bucketMeta, keyConfiguration, append(number(applied), cfg...))
 		w.del(bucketMeta, keyHolds)
 		w.del(bucketSettings, []byte(SettingClusterID))
+		w.pauseBucket()
 	})
 
 	return term, err

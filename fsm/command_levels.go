@@ -19,11 +19,14 @@ const Level = 3
 const FirstFinalizedLevel = 3
 
 // LevelOf returns the lowest Level at which a node can apply a command. The level is 1 unless the command has a Level
-// method.
+// method, or is listed here.
 func LevelOf(c Command) int {
 	switch c := c.(type) {
 	case Guarded:
 		return LevelOf(c.Command)
+	case ChangeBucket, RecordNotices, HurryBucket, RecordSnapshot, RecordCleanup,
+		StoreObjects, SuspectObjects, RetireObjects, ForgetObjects, DropObjects:
+		return 3
 	case interface{ Level() int }:
 		return c.Level()
 	}

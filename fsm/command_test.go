@@ -85,6 +85,22 @@ func goldens() []Command {
 		PutAllowlistEntry{Team: "a", Entry: AllowlistEntry{
 			ID: "CVE-1", Pattern: "a/b/**", Namespace: "a/b", Reason: "unused", By: "alice", Expires: time.Unix(2e9, 0),
 		}},
+		ChangeBucket{Bucket: Bucket{
+			ID: "id", Mode: model.BucketPaused, Reason: "why", Since: 1, Created: 2,
+			Settings: BucketSettings{
+				URL: "s3://a/b", Endpoint: "https://s3", Region: "eu", Addressing: "path", Redirect: "https://public",
+				EncryptTo: []string{"age1"},
+			},
+		}},
+		StoreObjects{Uploads: []Uploaded{{Object: Object{Key: "k", Size: 1, Checksums: []byte{2}}, Began: 3}}},
+		SuspectObjects{Keys: []model.ObjectKey{"k"}},
+		RetireObjects{Objects: []Object{{Key: "k", Size: 1}}},
+		ForgetObjects{Keys: []model.ObjectKey{"k"}},
+		DropObjects{Since: 1},
+		RecordNotices{Add: []string{"a"}, Remove: []string{"b"}},
+		HurryBucket{Now: true, RetiredAfter: 1},
+		RecordSnapshot{Index: 1, Time: 2, Took: 3, Missing: 4},
+		RecordCleanup{Index: 1, NextHurried: 2, NextListing: 3},
 		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},
 		ChangeGroup{Group: "g", Members: []string{"a"}, Remove: true},

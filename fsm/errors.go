@@ -45,6 +45,7 @@ var (
 	ErrBlobReplaced     = errors.New("a blob was deleted and uploaded again during the push")
 	ErrPolicyLimit      = errors.New("too many policies or rules")
 	ErrAllowlistFull    = errors.New("too many allowlist entries")
+	ErrBucketChanged    = errors.New("the bucket was changed by another request")
 	ErrPolicyUnknown    = errors.New("no such policy")
 	ErrIDInvalid        = errors.New("an ID or name must have 1 to 255 bytes and no control characters")
 	ErrNewerState       = errors.New("a newer version of pier has written this state; start that version on this node")
@@ -105,5 +106,5 @@ var numberedErrors = []error{
 	ErrGrantUnknown, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged, ErrDocumentTooBig, ErrAccessChanged,
 	ErrTooManyTags, ErrTagExists, ErrTagImmutable, ErrRepoExists, ErrQuota, ErrPolicyInvalid, ErrPolicyUnknown,
 	ErrHeld, ErrMediaType, ErrBlobReplaced, ErrDeletesImmutable, ErrNotMirrored,
-	ErrPolicyLimit, ErrAllowlistFull,
+	ErrPolicyLimit, ErrAllowlistFull, ErrBucketChanged,
 }

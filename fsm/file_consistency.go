@@ -39,6 +39,7 @@ func (s *State) CheckContext(ctx context.Context, progress func(done, total int6
 			c.leaks,
 			c.records,
 			c.policies,
+			c.objects,
 		}
 		for i, step := range steps {
 			c.report = func() error {

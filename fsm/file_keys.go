@@ -48,6 +48,12 @@ var (
 
 	// bucketBlobs maps a digest to a blobRecord.
 	bucketBlobs = []byte("blobs")
+	// bucketObjects maps a digest to the objectRecord of its object in the registry's S3 bucket.
+	bucketObjects = []byte("objects")
+	// bucketRetired maps the key of an object that is waiting for its deletion to a retiredRecord.
+	bucketRetired = []byte("retired")
+	// bucketNotices maps the name of a notice in the S3 bucket to the cluster hour in which it became known.
+	bucketNotices = []byte("notices")
 	// bucketLinks lists the blobs of each repository. It maps (repo, digest) to the blob's lease, which may be empty.
 	bucketLinks = []byte("links")
 	// bucketUploaded has the key (repo, digest) for each blob of a mirrored repository that came from a client instead
@@ -106,6 +112,7 @@ var (
 		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
 		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
 		bucketDocuments, bucketEvents, bucketLarge, bucketAudit, bucketDescriptions, bucketUploaded,
+		bucketObjects, bucketRetired, bucketNotices,
 	}
 )
 
@@ -128,6 +135,9 @@ var (
 	keyCollection    = []byte("collection")
 	keyForcedSweep   = []byte("forcedSweep") // time of the last SweepBatch that a user asked for
 	keyHolds         = []byte("holds")
+	keyBucket        = []byte("bucket")
+	keyBucketWork    = []byte("bucketWork")
+	keyLastChange    = []byte("lastChange") // log index of the last command that calls for a snapshot
 )
 
 const separator = "\x00"

@@ -47,6 +47,8 @@ type fullHistory struct {
 	id    CommandID
 	repo  oci.Repo      // the repository of the current scenario
 	shift time.Duration // how far the leader's clock has jumped
+
+	bucketSince uint64 // the log index of the last change to the bucket
 }
 
 // newFullHistory generates a log from the given number of random scenarios.
@@ -492,4 +494,35 @@ func (h *fullHistory) finalize() {
 		PutLargeDocument{Document: Document{Kind: KindInUse, Name: "ci", Body: make([]byte, maxDocument+1)}},
 		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: h.next()}, Size: 100}, Except: []oci.Repo{h.repo}},
 	)
+	h.useBucket()
+}
+
+// useBucket takes an object through a random part of its life.
+func (h *fullHistory) useBucket() {
+	setMode := func(mode model.BucketMode) {
+		change := ChangeBucket{Bucket: Bucket{ID: "id", Mode: mode, Since: h.bucketSince}}
+		h.bucketSince = h.next()
+		h.add(&h.id, change)
+	}
+	setMode(model.BucketActive)
+
+	blob := blobDigest(h.rnd.IntN(8))
+	object := Object{Key: model.ObjectKeyOf(blob, "."+strings.Repeat(h.word("A", "B", "C"), 26)), Size: 1}
+	h.send(LinkBlob{Repo: h.repo, Digest: blob, Size: 1})
+
+	h.sendSome(
+		StoreObjects{Uploads: []Uploaded{{Object: object, Began: h.next()}}},
+		SuspectObjects{Keys: []model.ObjectKey{object.Key}},
+		RetireObjects{Objects: []Object{object}},
+		HurryBucket{Now: true, RetiredAfter: 1},
+		RecordSnapshot{Index: h.next()},
+		RecordNotices{Add: []string{h.word("a", "b")}, Remove: []string{"a"}},
+		ForgetObjects{Keys: []model.ObjectKey{object.Key}},
+		RecordCleanup{Index: h.next()},
+	)
+
+	if h.oneIn(3) {
+		setMode(model.BucketLeaving)
+		h.bucketSince = h.send(DropObjects{Since: h.bucketSince})
+	}
 }

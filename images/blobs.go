@@ -181,11 +181,20 @@ func (b *Blobs) Delete(ctx context.Context, caller propose.Caller, repo oci.Repo
 	return b.propose(ctx, caller, fsm.DeleteBlob{Repo: repo, Digest: d})
 }
 
-// OpenIfHeld opens a blob from this node or another one. Unlike Open, it returns fsm.ErrBlobUnknown if no reachable
-// node holds the blob, so that a backup can skip the blob instead of retrying.
+// OpenIfHeld opens a blob from this node, another one or the bucket. Unlike Open, it returns fsm.ErrBlobUnknown if no
+// reachable node holds the blob, so that a backup can skip the blob instead of retrying. An outage of the bucket
+// remains an error.
 func (b *Blobs) OpenIfHeld(ctx context.Context, blob model.Blob) (io.ReadCloser, error) {
-	content, err := b.sync.Open(ctx, blob, true)
-	if errors.Is(err, blobsync.ErrNoHolder) {
+	return unknownUnlessHeld(b.sync.Open(ctx, blob, true))
+}
+
+// OpenForBackup is like OpenIfHeld, but doesn't cache what it reads from the bucket.
+func (b *Blobs) OpenForBackup(ctx context.Context, blob model.Blob) (io.ReadCloser, error) {
+	return unknownUnlessHeld(b.sync.OpenOnce(ctx, blob))
+}
+
+func unknownUnlessHeld(content *blobsync.Reader, err error) (io.ReadCloser, error) {
+	if errors.Is(err, blobsync.ErrNoHolder) && !errors.Is(err, model.ErrBucket) {
 		return nil, fsm.ErrBlobUnknown
 	}
 	if err != nil {

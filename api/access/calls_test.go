@@ -82,6 +82,14 @@ var calls = map[string]string{
 	"POST /policy/test":   managers,
 	"POST /policy/run":    admins,
 
+	"GET /bucket":         monitors,
+	"POST /bucket/set":    admins,
+	"POST /bucket/sync":   admins,
+	"POST /bucket/pause":  admins,
+	"POST /bucket/plan":   admins,
+	"POST /bucket/resume": admins,
+	"POST /bucket/remove": admins,
+
 	"GET /allowlist":         managers,
 	"POST /allowlist/add":    managers,
 	"POST /allowlist/remove": managers,

@@ -19,6 +19,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/bucket"
 	"pier/images/mirror"
 	"pier/images/overview"
 	"pier/images/webhook"
@@ -58,6 +59,8 @@ type Options struct {
 	Webhooks *webhook.Webhooks
 	// Overview counts the findings of all images.
 	Overview *overview.Overview
+	// Bucket is this node's access to the S3 bucket. It must not be nil.
+	Bucket *bucket.Bucket
 	// PublicURL is the registry's URL if the operator has configured one, and empty otherwise.
 	PublicURL string
 	// History holds this node's statistics for the last 24 hours.
@@ -66,11 +69,13 @@ type Options struct {
 
 // Admin serves the admin API. It is safe for concurrent use.
 type Admin struct {
-	// Repositories, Finder, Doctor and History are exported for web pages that have already authorized their visitor.
+	// Repositories, Finder, Doctor, History and Buckets are exported for web pages that have already authorized their
+	// visitor.
 	Repositories Repositories
 	Finder       Finder
 	Doctor       Doctor
 	History      History
+	Buckets      Buckets
 
 	access *access.Control
 	guard  accessGuard
@@ -100,8 +105,10 @@ func New(
 		tests: &limits.Pool{Size: maxCalls, Share: 1},
 	}
 	upstreams := upstreams{mirror: m, registry: o.URL, rules: rulePatterns{state: state, mirror: m, webhooks: o.Webhooks}}
+	buckets := Buckets{node: node, state: state, bucket: o.Bucket, cluster: cluster, mirror: m}
 
 	a := &Admin{
+		Buckets:      buckets,
 		Repositories: Repositories{Pulls: pulls, state: state, images: all, changes: changes, mirror: m},
 		History:      History{node: node, state: state, own: o.History},
 		Finder:       Finder{overview: o.Overview, images: all},
@@ -116,6 +123,7 @@ func New(
 			signers:   signers,
 			inUse:     inUse,
 			webhooks:  hooks,
+			buckets:   buckets,
 			overview:  o.Overview,
 			remote:    new(atomic.Pointer[remoteFindings]),
 		},
@@ -136,7 +144,10 @@ func New(
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),
 		auditLog{node: node, state: state, own: o.Audit}.routes(),
 		backup{state: state, blobs: all.Blobs}.routes(),
-		garbageCollection{node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs}.routes(),
+		buckets.routes(),
+		garbageCollection{
+			node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs, buckets: buckets,
+		}.routes(),
 		grants{accessGuard: a.guard, mirror: m}.routes(),
 		grantChecker{accessGuard: a.guard, mirror: m}.routes(),
 		namespaces{grants{accessGuard: a.guard, mirror: m}}.routes(),

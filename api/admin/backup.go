@@ -107,7 +107,7 @@ func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	content, err := b.blobs.OpenIfHeld(r.Context(), blob)
+	content, err := b.blobs.OpenForBackup(r.Context(), blob)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (b backup) getBlobBatch(w http.ResponseWriter, r *http.Request) error {
 			return nil, false
 		}
 
-		content, err := b.blobs.OpenIfHeld(r.Context(), blob)
+		content, err := b.blobs.OpenForBackup(r.Context(), blob)
 		if err != nil {
 			return nil, false
 		}

@@ -47,6 +47,7 @@ type Doctor struct {
 	signers   signers
 	inUse     inUse
 	webhooks  webhooks
+	buckets   Buckets
 	overview  *overview.Overview
 	checkSelf func(context.Context) []client.Finding
 	shared    func() map[string]string // see Options.SharedSettings
@@ -79,8 +80,11 @@ type diagnosis struct {
 
 // diagnose runs the checks that concern only this node.
 func (d Doctor) diagnose(ctx context.Context) diagnosis {
+	ofBucket := make(chan []client.Finding, 1)
+	go func() { ofBucket <- d.buckets.checkNode(ctx, !d.unattended) }()
+
 	remote := d.checkRemote(ctx)
-	findings := append(d.checkSelf(ctx), remote...)
+	findings := slices.Concat(d.checkSelf(ctx), remote, <-ofBucket)
 	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared()}
 }
 
@@ -161,10 +165,11 @@ func (d Doctor) findings(
 
 	// The checks that may have to wait for the network run concurrently.
 	var checks sync.WaitGroup
-	var local, quorum, rotation, syncRuns []client.Finding
+	var local, quorum, rotation, syncRuns, ofBucket []client.Finding
 	checks.Go(func() { local = d.diagnose(ctx).Findings })
 	checks.Go(func() { quorum = quorumCheck(ctx) })
 	checks.Go(func() { rotation = d.checkRotation(ctx, requestID) })
+	checks.Go(func() { ofBucket = d.buckets.check(ctx) })
 	checks.Go(func() { syncRuns = d.upstreams.checkSyncRuns(ctx) })
 
 	peers := make([][]client.Finding, len(nodes))
@@ -190,6 +195,7 @@ func (d Doctor) findings(
 		checkSickNodes(status),
 		checkPlacement(status),
 		syncRuns,
+		ofBucket,
 		d.upstreams.checkExcluded(),
 		d.upstreams.checkAllowPatterns(),
 		d.upstreams.rules.check(),

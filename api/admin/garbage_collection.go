@@ -38,6 +38,7 @@ type garbageCollection struct {
 	catalog *images.Catalog
 	changes *images.Repositories
 	blobs   *blobsync.Sync
+	buckets Buckets
 }
 
 func (c garbageCollection) routes() []route {
@@ -94,6 +95,14 @@ func (c garbageCollection) collect(
 			"`pier gc --now %[2]s` names the image", len(skipped), skipped[0]))
 	}
 
+	retiredAfter := since
+	if in.Repository == "" && !in.Trash {
+		retiredAfter = blobsync.AllRemovals
+	}
+	if err := c.buckets.hurry(ctx, s, retiredAfter, collected.Resume == ""); err != nil {
+		return client.Collected{}, err
+	}
+
 	// The last step also removes the files that an interrupted run has left behind.
 	if collected.Resume == "" {
 		since = blobsync.AllRemovals
@@ -117,6 +126,10 @@ func (c garbageCollection) purge(
 
 	collected, err := c.changes.Purge(ctx, s.Who(), oci.Repo(in.Repository), d)
 	if err != nil {
+		return client.Collected{}, err
+	}
+
+	if err := c.buckets.hurry(ctx, s, since, true); err != nil {
 		return client.Collected{}, err
 	}
 	return c.finish(ctx, s, collected, since)

@@ -17,7 +17,7 @@ func TestInventoryClassifiesTheState(t *testing.T) {
 		// The inventory lists these.
 		"policies", "nodes", "invites", "settings", "principals", "grants", "documents",
 		// These describe images, which the inventory says that it doesn't list.
-		"descriptions", "uploaded",
+		"descriptions", "uploaded", "objects", "retired", "notices",
 		"names", "deleted", "repos", "manifests", "bodies", "tags", "moves", "tagged", "history", "unwanted", "pulls",
 		"blobs", "links", "needs", "referrers", "orphaned", "kinds", "leases", "due", "events", "large",
 		// These are the bookkeeping of the log.

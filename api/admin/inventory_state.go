@@ -23,7 +23,18 @@ var settingConfersTrust = map[string]bool{
 
 // addState lists the contents of the replicated state, except for the nodes.
 func (b *inventoryBuilder) addState() error {
-	return errors.Join(b.addSettings(), b.addAccess(), b.addPolicies(), b.addInvites(), b.addDocuments())
+	return errors.Join(b.addSettings(), b.addAccess(), b.addPolicies(), b.addInvites(), b.addDocuments(), b.addBucket())
+}
+
+// addBucket lists where the snapshots go, because they contain all credentials.
+func (b *inventoryBuilder) addBucket() error {
+	record, err := b.state.Bucket()
+	if settings := record.Settings; settings.URL != "" {
+		b.add("bucket", settings.URL, record.Since, details{
+			"endpoint": settings.Endpoint, "redirect": settings.Redirect, "encrypt-to": sortedList(settings.EncryptTo),
+		})
+	}
+	return err
 }
 
 func (b *inventoryBuilder) addSettings() error {

@@ -138,6 +138,9 @@ var responses = []struct {
 		"the disk of this node lost the upload; start it again, preferably on another node"},
 	{disk.ErrFaulty, 408, Unavailable, retryMuchLater,
 		"the disk of this node refuses writes; push to another node, and run `pier doctor` to see the cause"},
+	{model.ErrBucket, 503, Unavailable, retryLater,
+		"this blob isn't cached, and the registry's bucket can't be read; try again later"},
+	{fsm.ErrBucketChanged, 409, Denied, 0, "the bucket was changed at the same time; check `pier bucket`, and try again"},
 	{blobsync.ErrNoHolder, 503, Unavailable, retrySoon, "no node that has this blob can be reached; try again later"},
 
 	{limits.ErrFlood, 429, TooManyRequests, retryLater,

@@ -416,6 +416,7 @@ func (c *Client) sendOnce(ctx context.Context, r registryRequest) (*http.Respons
 	}
 
 	maps.Copy(req.Header, r.header)
+	req.Header.Set(model.HeaderDirect, "true") // This client follows no redirects.
 	if err := c.authorize(req, r.scope()); err != nil {
 		return nil, err
 	}

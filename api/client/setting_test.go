@@ -24,6 +24,7 @@ var changingCalls = []any{
 	AddUpstream, SetUpstream, SyncUpstream, AcceptMove, UnblockImage, RemoveUpstream, AddUser, ChangePrincipal,
 	RemovePrincipal, AddRobot, RotateRobot, AddWebhook, SetWebhook, ReplayWebhook, PauseWebhook, ResumeWebhook,
 	RemoveWebhook, AddAllowlistEntry, RemoveAllowlistEntry,
+	SetBucket, SyncBucket, PauseBucket, ResumeBucket, RemoveBucket,
 }
 
 // unrecorded lists the fields that a call's Target may omit.

@@ -335,6 +335,8 @@ type Cluster struct {
 	// Self is the ID of the node that serves the page.
 	Self string
 	Day  *Day
+	// Bucket has an empty Mode if the registry has none.
+	Bucket client.Bucket
 
 	// MayChange makes the page show the replication settings. Like Invites, it is set only for administrators.
 	MayChange bool

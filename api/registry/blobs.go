@@ -14,6 +14,7 @@ import (
 	"pier/api/apierr"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // maxRanges is how many ranges of a blob one request may ask for. Since Go 1.26.11, http.ServeContent sends the whole
@@ -62,6 +63,14 @@ func (h *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 		return err
 	}
 
+	if location := h.redirectFor(r, blob); location != "" {
+		w.Header().Set("Location", location)
+		w.Header().Set("Cache-Control", "no-store")
+		w.Header().Del("Etag")
+		w.WriteHeader(http.StatusTemporaryRedirect)
+		return nil
+	}
+
 	endTransfer, err := s.Request.BeginTransfer(r.Context(), blob.Size)
 	if err != nil {
 		return err
@@ -80,6 +89,16 @@ func (h *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *access.
 
 	writeBlobHeader(w, blob.Size)
 	return wrapSendError(sendBlob(w, src, blob.Size, awaitStored))
+}
+
+// redirectFor returns the bucket's URL for a GET request, or "". S3 servers answer only the first of several ranges,
+// and have entity tags of their own.
+func (h *blobs) redirectFor(r *http.Request, blob model.Blob) string {
+	isConditional := r.Header.Get("If-Match") != "" || r.Header.Get("If-Range") != ""
+	if isConditional || strings.Contains(r.Header.Get("Range"), ",") || r.Header.Get(model.HeaderDirect) != "" {
+		return ""
+	}
+	return h.bucket.Redirect(r.Context(), blob)
 }
 
 // checkRanges reports whether a request asks for byte ranges of a blob, and fails if it asks for too many.

@@ -14,6 +14,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/bucket"
 	"pier/images/mirror"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -34,6 +35,7 @@ type base struct {
 	state  *fsm.State // is read directly only for listings and for the cluster's members
 	images *images.Images
 	mirror *mirror.Mirror
+	bucket *bucket.Bucket
 	access *access.Control
 	memory limits.Pool // limits the bytes that manifests and listings hold in memory
 }
@@ -46,14 +48,15 @@ type Registry struct {
 
 // New returns the Registry of a node. It derives the memory limit for manifests and listings from resources.
 func New(
-	node access.Node, state *fsm.State, imgs *images.Images, m *mirror.Mirror, control *access.Control,
-	resources limits.Resources,
+	node access.Node, state *fsm.State, imgs *images.Images, m *mirror.Mirror, objects *bucket.Bucket,
+	control *access.Control, resources limits.Resources,
 ) *Registry {
 	shared := &base{
 		node:   node,
 		state:  state,
 		images: imgs,
 		mirror: m,
+		bucket: objects,
 		access: control,
 		memory: limits.Pool{
 			Size:     resources.Part(8, maxMemory),

@@ -58,6 +58,8 @@ func (p clusterPage) nodes(r *http.Request, s *access.Session) (html.Body, error
 		MayChange: s.IsAdmin() && s.Stale == nil,
 	}
 
+	page.Bucket, _ = p.admin.Buckets.Describe() // The page must show the nodes even if the state is damaged.
+
 	if page.MayChange {
 		// Listing invites fails without a quorum. Ignore the error, because the page must still show the nodes.
 		page.Invites, _ = admin.CallFromPage(p.admin, s.Request, r, client.ListInvites, client.None{})

@@ -40,6 +40,12 @@ func (l *Layout) Fingerprint() string {
 
 // fewestReplicas returns a lower bound on the number of confirmed replicas that every blob has on reachable nodes.
 func (l *Layout) fewestReplicas(health map[model.NodeID]Health, census Census) int {
+	for _, h := range health {
+		if h.Serves && h.LacksBucket {
+			return 0
+		}
+	}
+
 	fewest := l.fewestHolders(func(id model.NodeID) bool {
 		return health[id].Serves && !slices.Contains(census.Unconfirmed, id)
 	})

@@ -11,6 +11,8 @@ type Health struct {
 	Serves bool // The node responds to requests.
 	Stores bool // The node accepts new blobs.
 	Elects bool // The node takes part in elections, provided that it is a voter.
+
+	LacksBucket bool // The node can't read the blobs that are only in the bucket.
 }
 
 // Tolerance is the number of additional nodes that can fail, whichever nodes they are, without breaking pushes or

@@ -127,6 +127,7 @@ func newStore(cfg Config) (*Store, error) {
 	s.Aside = Aside{s: s}
 	s.Quarantine = Quarantine{s: s.syncer}
 
+	s.Uploads.Admit = s.Accepts
 	s.Space.Reclaim = s.reclaim
 	s.Space.Cached = s.Cache.bytes.Load
 

@@ -44,6 +44,10 @@ type syncer struct {
 	*verifier
 	syncing singleflight.Group // merges concurrent calls of syncAll
 
+	// Releasing is the set of digests whose replicas are about to be released. HasReplica denies them. Otherwise, two
+	// nodes could each release a blob because the other one has it.
+	Releasing sync.Map
+
 	// mu guards the fields below. It is also held while a file is moved into blobs/ or aside/.
 	mu       sync.Mutex
 	unsynced map[digest.Digest]*unsyncedFile
@@ -61,6 +65,9 @@ type unsyncedFile struct {
 // HasReplica reports whether a blob of size bytes is on this disk and would survive a power failure. If the blob is
 // new, HasReplica fsyncs it first. A blob that is only cached doesn't count as a replica.
 func (s *syncer) HasReplica(d digest.Digest, size int64) bool {
+	if _, isReleasing := s.Releasing.Load(d); isReleasing {
+		return false
+	}
 	s.sync(d)
 
 	// Small files from before a restart are verified once. The markers in unsynced/ aren't fsynced, so after a power

@@ -51,6 +51,8 @@ type Uploads struct {
 	// Grown, if not nil, is called after each write to an upload, with the upload's new size in bytes. It must not block,
 	// and must be set before the uploads are used concurrently.
 	Grown func(u *Upload, size int64)
+	// Admit decides whether an upload may write n more bytes. The default is Store.Accepts, and a replacement may wait.
+	Admit func(n int64) error
 
 	s       *Store
 	buffers sync.Pool
@@ -88,7 +90,7 @@ func isUploadName(name string) bool {
 // New returns disk.ErrNoSpace if UploadSpace bytes don't fit on the disk, and disk.ErrFaulty if the disk refuses
 // writes.
 func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
-	if err := us.s.Accepts(UploadSpace); err != nil {
+	if err := us.Admit(UploadSpace); err != nil {
 		return nil, err
 	}
 
@@ -443,6 +445,13 @@ func (u *Upload) copyFrom(r io.Reader, file *appender, buf *[bufferSize]byte) er
 
 // write appends p to the upload's file. It updates the size and the hashes even if only a part of p was written.
 func (u *Upload) write(file *appender, p []byte) error {
+	if file.allowance < int64(len(p)) {
+		if err := u.s.Uploads.Admit(UploadSpace); err != nil {
+			return err
+		}
+		file.allowance = UploadSpace
+	}
+
 	n, err := file.write(p, u.size, UploadSpace)
 	for _, h := range u.hashes {
 		_, _ = h.Write(p[:n]) // Writing to a hash never fails.

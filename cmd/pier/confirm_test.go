@@ -27,6 +27,7 @@ var (
 		"pier robot trust":    "rm",
 		"pier signer":         "rm set",
 		"pier tag":            "rm",
+		"pier bucket":         "resume rm",
 		"pier token":          "rm",
 		"pier trash":          "empty",
 		"pier upstream":       "rm set",
@@ -37,11 +38,12 @@ var (
 	// harmlessCommands only read, only add, or make a change that another command takes back.
 	harmlessCommands = map[string]string{
 		"pier": "audit dev doctor du events export find fsck health import inspect kubelet-credentials login logout " +
-			"init restore scrub serve setup verify version whoami why",
+			"bucket init restore scrub serve setup verify version whoami why",
 		"pier access":         "enable explain grant inventory limits revoke",
 		"pier allowlist":      "add rm",
 		"pier acme":           "renew",
 		"pier backup":         "verify",
+		"pier bucket":         "pause set sync",
 		"pier ca":             "install",
 		"pier cluster":        "compact drain ok-to-stop set status transfer undrain",
 		"pier cluster invite": "add rm",

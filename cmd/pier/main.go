@@ -140,7 +140,8 @@ func newRoot() *cobra.Command {
 	addGroup(root, "Notify other systems:", events.NewWebhook(), events.NewEvents())
 	addGroup(root, "Manage the cluster:",
 		cluster.NewCluster(), cluster.NewDoctor(), events.NewAudit(), cluster.NewHealth(), cluster.NewACME(),
-		cluster.NewScrub(), cluster.NewFsck(), server.NewBackup(), server.NewRestoreBackup(), server.NewApply())
+		cluster.NewScrub(), cluster.NewFsck(), cluster.NewBucket(),
+		server.NewBackup(), server.NewRestoreBackup(), server.NewApply())
 	addGroup(root, "Manage access:",
 		access.NewUser(), access.NewGroup(), access.NewRobot(), access.NewAccess(), access.NewProvider(),
 		access.NewNamespace(), access.NewWhoAmI())

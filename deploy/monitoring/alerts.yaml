@@ -129,6 +129,51 @@ groups:
           remedy: Run `pier backup`, and see why its timer or job fails.
           runbook: docs/runbooks/failed-backups.md#symptoms
 
+      - alert: PierBucketFailing
+        expr: pier_bucket_healthy == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} can't use the bucket."
+          remedy: Run `pier bucket` to see the error. New layers stay on the disks meanwhile.
+          runbook: docs/runbooks/bucket.md#symptoms
+
+      - alert: PierBucketPaused
+        expr: max by (job) (pier_bucket_paused) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The bucket is paused, so it gets no layers or snapshots.
+          remedy: Make sure that no other cluster uses it, and run `pier bucket resume`.
+          runbook: docs/runbooks/bucket.md#symptoms
+
+      - alert: PierBucketUploadsOld
+        expr: time() - pier_bucket_oldest_upload_timestamp_seconds > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A layer on {{ $labels.instance }} has waited for its upload for an hour."
+          remedy: Run `pier bucket`, and check `--replication-rate`.
+          runbook: docs/runbooks/bucket.md#symptoms
+
+      - alert: PierBucketSnapshotOld
+        expr: max by (job) ((time() - pier_bucket_snapshot_timestamp_seconds) * pier_bucket_snapshot_outdated) > 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest snapshot in the bucket is over an hour old, and lacks changes.
+          remedy: Run `pier bucket sync` to see what holds it up.
+          runbook: docs/runbooks/bucket.md#symptoms
+
+      - alert: PierBucketObjectsSuspect
+        expr: max by (job) (pier_bucket_suspect_objects) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: Objects in the bucket are missing or damaged, and have not been replaced.
+          remedy: Run `pier doctor`, and push the affected images again.
+          runbook: docs/runbooks/bucket.md#symptoms
+
       - alert: PierScansStopped
         expr: time() - max by (job) (pier_scan_last_success_timestamp_seconds) > 2 * 86400
         for: 1h

@@ -108,6 +108,8 @@ func affectsLocalReads(cmd fsm.Command) bool {
 	switch c := cmd.(type) {
 	case fsm.DeleteManifest, fsm.DeleteTags, fsm.DeleteBlob, fsm.DeleteRepository, fsm.RenameRepository:
 		return true
+	case fsm.ChangeBucket:
+		return true
 	case fsm.PutDocument:
 		return c.Document.Kind == fsm.KindUpstream
 	case fsm.DeleteDocument:

@@ -20,3 +20,6 @@ const (
 // HeaderCopy marks the push of a manifest as part of an import or a restore, so that the caller doesn't count as the
 // author of an attachment. Its value is "true".
 const HeaderCopy = "Pier-Copy"
+
+// HeaderDirect asks a node to send a blob itself instead of redirecting to the bucket. Its value is "true".
+const HeaderDirect = "Pier-Direct"

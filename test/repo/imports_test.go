@@ -21,6 +21,7 @@ var arrows = map[string][]string{
 	"internal/limits":    {"internal/timing", "internal/wait"},
 	"internal/peerstats": {"internal/model", "internal/timing"},
 	"internal/boltfile":  {"internal/disk"},
+	"internal/s3":        {"internal/cafile"},
 	"fsm":                {},
 	"cluster/transport":  {},
 	"cluster/raftlog":    {},
@@ -41,9 +42,11 @@ var arrows = map[string][]string{
 	},
 	"api/audit": {"api/apierr", "api/client", "api/request", "fsm"},
 	"api/registry": {
+		"images/bucket",
 		"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror", "images/propose",
 	},
 	"api/admin": {
+		"images/bucket",
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client", "api/history",
 		"api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images", "images/inspect",
 		"images/mirror", "images/overview", "images/propose", "images/remote", "images/report", "images/webhook",
@@ -59,6 +62,7 @@ var arrows = map[string][]string{
 	},
 	"blobsync": {"blobsync/placement", "blobsync/store"},
 	"api": {
+		"images/bucket",
 		"api/history",
 		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
 		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
@@ -68,6 +72,7 @@ var arrows = map[string][]string{
 		"blobsync", "cluster", "fsm", "images/inspect", "images/propose", "images/report", "images/retention",
 		"images/signature",
 	},
+	"images/bucket":    {"blobsync", "blobsync/placement", "fsm", "images", "images/propose"},
 	"images/retention": {"fsm"},
 	"images/propose":   {"cluster", "fsm"},
 	"images/overview":  {"fsm", "images", "images/inspect", "images/report"},
@@ -84,6 +89,7 @@ var arrows = map[string][]string{
 	"cluster/records": {"cluster", "cluster/rotation", "fsm"},
 	"api/certs":       {"api/auth", "api/certs/acme", "cluster", "fsm", "images", "images/propose"},
 	"cmd/pier/node": {
+		"images/bucket",
 		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
 		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
 		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
@@ -136,6 +142,7 @@ var arrows = map[string][]string{
 	"test/kit/statefile": {},
 	"test/kit/stranger":  {},
 	"test/kit/testca":    {},
+	"test/kit/fakes3":    {"test/kit/faultnet"},
 	"test/kit/faultnet":  {},
 	"test/kit/ociclient": {},
 	"test/kit/tagmodel":  {},

@@ -27,6 +27,12 @@ var bugs = []bug{
 	{"leader-ignores-broken-links", []edit{
 		{"cluster/leader_handover.go", "case c.cutOff(id) < c.cutOff(c.leader):", "case false:"},
 	}},
+	{"unknown-notice-is-ignored", []edit{
+		{"images/bucket/health.go", "s.unknownAmong(ctx, names)", "s.unknownAmong(ctx, nil)"},
+	}},
+	{"snapshot-omits-waiting-blobs", []edit{
+		{"fsm/bucket_objects.go", "return blob, true, err", "return blob, false, err"},
+	}},
 	{"link-count-is-ignored", []edit{
 		{"fsm/blobs.go", "if blob.Links > 0 {", "if false {"},
 	}},
@@ -40,7 +46,7 @@ var bugs = []bug{
 		{"cluster/status.go", "status.now.census = m.replicas.Census(", "_ = m.replicas.Census("},
 	}},
 	{"stop-is-approved-although-pushes-fail", []edit{
-		{"cluster/membership_ok_to_stop.go", "pushes: status.checkPushesWithout(d)", "pushes: nil"},
+		{"cluster/membership_ok_to_stop.go", "cmp.Or(status.checkPushesWithout(d),", "cmp.Or(nil,"},
 	}},
 	{"one-full-disk-evicts-everywhere", []edit{
 		{"images/mirror/evict.go", "extent := e.m.measureShortage(ctx, size)", "extent := totalShortage"},

@@ -161,8 +161,9 @@ func holders(img image, nodes []*node) []*node {
 
 // keeps reports whether a node has a replica on its disk. Garbage collection hides a new replica for a moment if the
 // node's state doesn't list it yet. The file may move back between two looks, so keeps ends with a second look.
+// An object in the bucket stands in for every node's replica.
 func (x *node) keeps(d digest.Digest) bool {
-	if x.Holds(d) {
+	if x.Holds(d) || x.bucket != nil && len(x.bucket.Keys(objectsOf(d))) > 0 {
 		return true
 	}
 

@@ -15,6 +15,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 )
 
@@ -56,6 +57,7 @@ type node struct {
 	*harness.Node
 	registry *harness.Client // may push to and pull from all repositories
 	patient  *harness.Client // is like registry, but waits much longer for a response
+	bucket   *fakes3.Gateway // nil before the round with a bucket
 	full     bool
 	departed bool // it may have left the cluster, or have been removed
 

@@ -82,7 +82,7 @@ func (c *coverage) countSeed(nodes []*node) {
 // seeds have ended.
 func (c *coverage) check(t *testing.T) {
 	var names []string
-	for _, op := range slices.Concat(operations, scenarios) {
+	for _, op := range slices.Concat(operations, scenarios, bucketOperations) {
 		names = append(names, op.name)
 	}
 	for _, branch := range rareBranches {

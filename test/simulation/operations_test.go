@@ -175,8 +175,10 @@ func scenarioAt(rotation []operation, turn uint64) operation {
 // selected returns the rows of a table that the variable ONLY names, or all rows if it isn't set.
 func selected(t *testing.T, table []operation) []operation {
 	only := strings.Fields(strings.ReplaceAll(os.Getenv("ONLY"), ",", " "))
+	all := slices.Concat(operations, scenarios, bucketOperations)
+
 	for _, name := range only {
-		known := slices.ContainsFunc(slices.Concat(operations, scenarios), func(op operation) bool { return op.name == name })
+		known := slices.ContainsFunc(all, func(op operation) bool { return op.name == name })
 		if !known {
 			t.Fatalf("ONLY names the unknown operation %q; see the tables in operations_test.go", name)
 		}

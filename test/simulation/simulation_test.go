@@ -15,6 +15,7 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/bubble"
+	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 	"pier/test/kit/long"
 	"pier/test/kit/ramdisk"
@@ -28,6 +29,7 @@ const (
 )
 
 func TestMain(m *testing.M) {
+	fakes3.SetEnvironment()
 	ramdisk.Use()
 	wait.Main(m)
 }
@@ -78,6 +80,7 @@ type simulation struct {
 	nodes    []*node
 	hub      *hub
 	receiver *receiver
+	bucket   *fakes3.Gateway // nil before the round with a bucket
 
 	// What the simulation expects of them.
 	tags      *tagModel
@@ -155,6 +158,9 @@ func (s *simulation) run(choices, rotation []operation) {
 		s.finishUpgrade()
 	}
 
+	if s.hasBucketRound() {
+		s.runBucketRound(choices)
+	}
 	s.countSeed(s.nodes)
 }
 

@@ -57,6 +57,14 @@ func (p StepProgress) report(done, total int64, step string) {
 	}
 }
 
+// Source supplies the content of a backup. Its methods behave like those of *client.Client.
+type Source interface {
+	ReadState(ctx context.Context, w io.Writer) error
+	OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, error)
+	ReadBlobs(ctx context.Context, digests []digest.Digest) (map[digest.Digest][]byte, error)
+	PullManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
+}
+
 // fileStatus is what a running backup knows about a blob or manifest.
 type fileStatus struct {
 	size    int64
@@ -81,6 +89,10 @@ type run struct {
 	damagedRepos []oci.Repo
 	// notInLayouts names the images that were left out of the OCI layouts.
 	notInLayouts []string
+	// isSnapshot keeps the records of the registry's bucket in the state, and leaves out the blobs that the bucket has.
+	isSnapshot bool
+	// previous is the newest backup that the target already has, if any.
+	previous Point
 
 	// mu guards point and known while blobs are being copied.
 	mu    sync.Mutex
@@ -124,6 +136,11 @@ func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress
 	}
 	defer func() { _ = os.RemoveAll(tempDir) }()
 
+	return t.complete(ctx, r, from, tempDir, progress)
+}
+
+// complete copies the content of a prepared backup, and then writes its summary.
+func (t *Target) complete(ctx context.Context, r *run, from Source, tempDir string, progress Progress) (Point, error) {
 	if err := r.copy(ctx, from, tempDir, progress); err != nil {
 		return Point{}, err
 	}
@@ -151,7 +168,9 @@ func (t *Target) newRun(ctx context.Context, to files) (*run, error) {
 		return nil, err
 	}
 
-	backupTime, err := t.nextTime(ctx)
+	r.previous, _ = t.Find(ctx, time.Time{})
+
+	backupTime, err := t.timeAfter(r.previous)
 	if err != nil {
 		return nil, err
 	}
@@ -189,14 +208,11 @@ func (r *run) scanTarget(ctx context.Context) error {
 	return nil
 }
 
-// nextTime returns the timestamp for a new backup, which is normally the current second. If the newest backup has the
-// same or a later timestamp, nextTime returns that timestamp plus one second, to keep the backups in order.
-func (t *Target) nextTime(ctx context.Context) (time.Time, error) {
+// timeAfter returns the timestamp for a new backup, which is normally the current second. If the newest backup has the
+// same or a later timestamp, timeAfter returns that timestamp plus one second, to keep the backups in order.
+func (t *Target) timeAfter(newest Point) (time.Time, error) {
 	now := time.Now().UTC().Truncate(time.Second)
-
-	newest, err := t.Find(ctx, time.Time{})
-	hasBackups := err == nil
-	if !hasBackups || now.After(newest.Time) {
+	if now.After(newest.Time) {
 		return now, nil
 	}
 
@@ -250,7 +266,7 @@ func renewEvery(ctx context.Context, interval time.Duration, renew func()) (fini
 
 // copy downloads a snapshot of the replicated state to tempDir, backs up everything that the snapshot refers to, and
 // finally stores the snapshot itself.
-func (r *run) copy(ctx context.Context, from *client.Client, tempDir string, progress Progress) error {
+func (r *run) copy(ctx context.Context, from Source, tempDir string, progress Progress) error {
 	statePath := filepath.Join(tempDir, "state.db")
 	err := writeFile(statePath, func(w io.Writer) error {
 		return from.ReadState(ctx, io.MultiWriter(w, stepWriter{r.onStep, "downloading the state"}))
@@ -262,6 +278,13 @@ func (r *run) copy(ctx context.Context, from *client.Client, tempDir string, pro
 	state, err := fsm.Open(fsm.Config{Path: statePath})
 	if err != nil {
 		return err
+	}
+
+	// A full backup has to outlive the registry's bucket.
+	if !r.isSnapshot {
+		if err := state.ForgetBucket(); err != nil {
+			return errors.Join(err, state.Close())
+		}
 	}
 
 	if err := r.copyImages(ctx, from, state.State, progress); err != nil {
@@ -295,7 +318,7 @@ func (w stepWriter) Write(p []byte) (int, error) {
 
 // copyImages backs up the blobs that state refers to, writes the OCI layouts if the target supports them, and fills in
 // the summary.
-func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.State, progress Progress) error {
+func (r *run) copyImages(ctx context.Context, from Source, state *fsm.State, progress Progress) error {
 	err := state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
 		if m.Deleted {
 			return nil // No client can pull a manifest from the trash. Verify reports the damage.
@@ -335,7 +358,7 @@ func (r *run) copyImages(ctx context.Context, from *client.Client, state *fsm.St
 // repairManifest replaces a manifest that is corrupt in the downloaded state. It first asks the cluster, where another
 // node may have an intact copy, and then falls back to the file that an earlier backup stored.
 func (r *run) repairManifest(
-	ctx context.Context, from *client.Client, state *fsm.State, repo oci.Repo, d digest.Digest,
+	ctx context.Context, from Source, state *fsm.State, repo oci.Repo, d digest.Digest,
 ) error {
 	_, body, err := from.PullManifest(ctx, string(repo), d)
 	if err == nil {
@@ -393,7 +416,8 @@ func (r *run) writeList(w io.Writer) error {
 	return encoder.Close()
 }
 
-// eachBlob calls do for each blob in the state, with up to limit calls in parallel. It stops at the first error.
+// eachBlob calls do for each blob that the state's bucket doesn't have, with up to limit calls in parallel. It stops at
+// the first error.
 func eachBlob(
 	ctx context.Context, state *fsm.State, limit int, progress Progress, do func(context.Context, model.Blob) error,
 ) error {
@@ -406,7 +430,7 @@ func eachBlob(
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(limit)
 
-	for b, err := range state.AllBlobs() {
+	for b, err := range state.BlobsOutsideBucket("") {
 		if err != nil {
 			return errors.Join(err, group.Wait())
 		}

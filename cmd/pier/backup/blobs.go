@@ -27,7 +27,7 @@ const (
 )
 
 // copyBlobs adds all blobs of the state to the backup, and downloads those that the target lacks.
-func (r *run) copyBlobs(ctx context.Context, from *client.Client, state *fsm.State, progress Progress) error {
+func (r *run) copyBlobs(ctx context.Context, from Source, state *fsm.State, progress Progress) error {
 	counts, err := state.Counts()
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (r *run) copyBlobs(ctx context.Context, from *client.Client, state *fsm.Sta
 	var batch []model.Blob
 	kept := 0
 
-	for blob, err := range state.AllBlobs() {
+	for blob, err := range state.BlobsOutsideBucket("") {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			// Report the failed copy that canceled the context, if there is one.
 			return cmp.Or(group.Wait(), err)
@@ -84,7 +84,7 @@ func (r *run) copyBlobs(ctx context.Context, from *client.Client, state *fsm.Sta
 
 // fetchBatch downloads as many of the blobs as it can in one request. It reports no error, because copyBlob requests
 // the remaining blobs one by one.
-func (r *run) fetchBatch(ctx context.Context, from *client.Client, blobs []model.Blob) map[digest.Digest][]byte {
+func (r *run) fetchBatch(ctx context.Context, from Source, blobs []model.Blob) map[digest.Digest][]byte {
 	if len(blobs) < 2 {
 		return nil
 	}
@@ -101,7 +101,7 @@ func (r *run) fetchBatch(ctx context.Context, from *client.Client, blobs []model
 // copyBlob adds one of the cluster's blobs to the backup, and downloads it unless it is in fetched. If no node has the
 // blob, the backup continues without it.
 func (r *run) copyBlob(
-	ctx context.Context, from *client.Client, state *fsm.State, blob model.Blob, fetched map[digest.Digest][]byte,
+	ctx context.Context, from Source, state *fsm.State, blob model.Blob, fetched map[digest.Digest][]byte,
 ) error {
 	err := r.store(ctx, blob.Digest, blob.Size, func() (io.ReadCloser, error) {
 		if content, ok := fetched[blob.Digest]; ok {

@@ -11,11 +11,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/minio/minio-go/v7"
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
 	"pier/internal/disk"
+	"pier/internal/s3"
 )
 
 // Keep is a retention policy for backups. It says how many daily, weekly and monthly backups to keep. The newest backup
@@ -46,6 +46,9 @@ func ParseKeep(text string) (Keep, error) {
 	return keep, nil
 }
 
+// anyCluster takes the place of a cluster's ID, to expire the backups of all clusters.
+const anyCluster = "*"
+
 // choose returns the times of the backups to keep. points must be sorted oldest first.
 //
 // The policy applies only to the backups of the given cluster, because other clusters may share the target and have
@@ -57,10 +60,15 @@ func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
 	for _, p := range points {
 		// A backup that was made within a second of a cluster's creation has no cluster ID, and counts as this
 		// cluster's.
-		isOwn := p.Cluster == cluster || p.Cluster == ""
+		isOwn := p.Cluster == cluster || p.Cluster == "" || cluster == anyCluster
 		if isOwn && !p.Damaged {
 			own = append(own, p)
 		} else {
+			kept[p.Time] = true
+		}
+
+		// Snapshots replace each other as they are taken, so those that are left were spared for a reason.
+		if cluster == anyCluster && p.Time.AddDate(0, 0, k.days).After(time.Now()) {
 			kept[p.Time] = true
 		}
 	}
@@ -134,7 +142,7 @@ func (t *Target) WouldExpire(ctx context.Context, keep Keep, cluster string) ([]
 		return nil, err
 	}
 
-	next, err := t.nextTime(ctx)
+	next, err := t.timeAfter(points[len(points)-1])
 	if err != nil {
 		return nil, err
 	}
@@ -153,17 +161,8 @@ func (t *Target) freeSpace(ctx context.Context, from *client.Client, keep Keep) 
 	return t.Expire(ctx, keep, status.ClusterID)
 }
 
-// isFull reports whether a write failed because the target is full or has reached a quota. For buckets, it knows the
-// error codes of Ceph and MinIO.
-func isFull(err error) bool {
-	response, _ := errors.AsType[minio.ErrorResponse](err)
-	switch response.Code {
-	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull":
-		return true
-	}
-
-	return disk.IsFull(err)
-}
+// isFull reports whether a write failed because the target is full or has reached a quota.
+func isFull(err error) bool { return s3.IsFull(err) || disk.IsFull(err) }
 
 // Expire applies a retention policy to the backups of the cluster with the given ID. It also deletes unfinished
 // backups, and the blobs that no remaining backup needs. If keep is the zero value, Expire does nothing.

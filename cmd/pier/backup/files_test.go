@@ -157,8 +157,8 @@ func TestBucketAfterAKill(t *testing.T) {
 		t.Fatalf("the writers are %v, %v", left, err)
 	}
 
-	key := b.key(blobFile(digest.FromString("x")))
-	if _, err := b.NewMultipartUpload(t.Context(), b.name, key, minio.PutObjectOptions{}); err != nil {
+	key := b.Key(blobFile(digest.FromString("x")))
+	if _, err := b.NewMultipartUpload(t.Context(), b.Bucket, key, minio.PutObjectOptions{}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -174,7 +174,7 @@ func TestBucketAfterAKill(t *testing.T) {
 			t.Error("a paused writer goes on")
 		}
 	}
-	for upload := range b.ListIncompleteUploads(t.Context(), b.name, b.folder, true) {
+	for upload := range b.ListIncompleteUploads(t.Context(), b.Bucket, b.Path, true) {
 		t.Errorf("an upload is left: %v", upload)
 	}
 }

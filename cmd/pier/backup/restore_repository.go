@@ -16,6 +16,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/transfer"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -147,6 +148,11 @@ func (t *Target) openState(ctx context.Context, p Point) (state *fsm.Machine, cl
 
 // repositories lists the repositories of a state that match a pattern. It returns an error if there are none.
 func repositories(state *fsm.State, patternText string) ([]oci.Repo, error) {
+	if bucket, _ := state.Bucket(); bucket.Mode != model.NoBucket {
+		return nil, errors.New("a bucket's snapshot can only be restored as a whole; " +
+			"restore it into an empty data directory, start a node there, and copy the repository with `pier import`")
+	}
+
 	selected, err := pattern.Parse(patternText)
 	if err != nil {
 		return nil, err

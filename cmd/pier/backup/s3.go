@@ -1,159 +1,56 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
-	"net/http"
-	"net/url"
-	"os"
 	"path"
 	"strings"
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"pier/internal/cafile"
 	"pier/internal/disk"
+	"pier/internal/s3"
 )
 
-// s3Scheme is the URL prefix of targets in an S3 bucket.
-const s3Scheme = "s3://"
-
-// bucket is the backend that stores backups in an S3 bucket. Each file is an object whose key begins with folder.
-type bucket struct {
-	minio.Core
-	name, folder string
-}
+// bucket is the backend that stores backups in an S3 bucket. Each file is an object.
+type bucket struct{ *s3.Folder }
 
 // openBucket creates the backend for a URL of the form s3://BUCKET/PATH. It sends no requests.
 func (o Options) openBucket(target string) (*bucket, error) {
-	u, err := url.Parse(target)
-	if err != nil || u.Host == "" || u.User != nil || u.Port() != "" || strings.ContainsAny(target, "?#") {
-		return nil, errors.New("want s3://BUCKET/PATH, without credentials, a port or options; " +
-			"set the server in AWS_ENDPOINT_URL and the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
-	}
-
-	server, err := s3Server()
-	if err != nil {
-		return nil, err
-	}
-
-	secure := server.Scheme != "http"
-	transport, err := o.s3Transport(secure)
-	if err != nil {
-		return nil, err
-	}
-
-	client, err := minio.New(server.Host, &minio.Options{
-		Creds: credentials.NewChainCredentials([]credentials.Provider{
-			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{},
-		}),
-		Secure:    secure,
-		Transport: transport,
-		Region:    cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
-	})
-	if err != nil {
-		return nil, fmt.Errorf("the S3 server %s: %w", server, err)
-	}
-
-	return &bucket{Core: minio.Core{Client: client}, name: u.Host, folder: strings.Trim(u.Path, "/")}, nil
+	folder, err := s3.Open(target, s3.Options{Dial: o.Dial})
+	return &bucket{folder}, err
 }
-
-// s3Transport returns the HTTP transport for S3. If AWS_CA_BUNDLE is set, its certificates replace the system's CAs.
-func (o Options) s3Transport(secure bool) (*http.Transport, error) {
-	transport, err := minio.DefaultTransport(secure)
-	if err != nil {
-		return nil, err
-	}
-	if o.Dial != nil {
-		transport.DialContext = o.Dial
-	}
-
-	caFile := os.Getenv("AWS_CA_BUNDLE")
-	if caFile == "" || !secure {
-		return transport, nil
-	}
-
-	pem, err := os.ReadFile(caFile)
-	if err != nil {
-		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
-	}
-
-	roots := x509.NewCertPool()
-	if err := cafile.AddTo(roots, string(pem)); err != nil {
-		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s: %w", caFile, err)
-	}
-
-	transport.TLSClientConfig.RootCAs = roots
-	return transport, nil
-}
-
-// s3Server returns the S3 endpoint from the standard AWS environment variables, or Amazon's endpoint by default.
-func s3Server() (*url.URL, error) {
-	for _, name := range []string{"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"} {
-		value := strings.TrimSuffix(os.Getenv(name), "/")
-		if value == "" {
-			continue
-		}
-
-		// The S3 client takes only a scheme and a host, so reject a URL with anything that it would ignore.
-		u, err := url.Parse(value)
-		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
-		if !isHTTP || !strings.EqualFold(value, u.Scheme+"://"+u.Host) {
-			return nil, fmt.Errorf("%s: want a URL without a path or credentials, such as https://minio.lan:9000; "+
-				"the bucket and its path go into s3://BUCKET/PATH", name)
-		}
-
-		return u, nil
-	}
-
-	return &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}, nil
-}
-
-// key converts a file name within the target to an object key.
-func (b *bucket) key(name string) string { return path.Join(b.folder, name) }
-
-// relative converts an object key to a file name within the target.
-func (b *bucket) relative(key string) string { return strings.TrimPrefix(key, b.folder+"/") }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	object, _, _, err := b.GetObject(ctx, b.name, b.key(name), minio.GetObjectOptions{})
-	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
-		err = fmt.Errorf("%s: %w", name, fs.ErrNotExist)
-	}
-	return object, err
+	return b.Get(ctx, name, 0, 0)
 }
 
-// objects iterates over the objects in a folder. A failure is reported in the Err field of an item.
-func (b *bucket) objects(ctx context.Context, folder string, recursive bool) iter.Seq[minio.ObjectInfo] {
-	prefix := strings.TrimPrefix(b.key(folder)+"/", "/") // The prefix for the root of the bucket is "", not "/".
-	return b.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: recursive})
+func (b *bucket) write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error {
+	// The download from the node stalls while a part is uploaded, and the node aborts a download that stalls for a
+	// minute. The parts are therefore as small as S3 allows.
+	return b.Upload(ctx, name, size, make([]byte, min(size, s3.MinPart)), fill)
 }
 
 func (b *bucket) scan(ctx context.Context, folder string, visit func(name string, size int64)) error {
-	for object := range b.objects(ctx, folder, false) {
-		if object.Err != nil {
-			return object.Err
+	for object, err := range b.List(ctx, folder, false) {
+		if err != nil {
+			return err
 		}
-		visit(path.Base(object.Key), object.Size)
+		visit(path.Base(object.Name), object.Size)
 	}
 
-	return ctx.Err()
+	return nil
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
 	if strings.HasSuffix(name, "/") {
 		return nil // In S3, a folder disappears together with its last object.
 	}
-	return b.RemoveObject(ctx, b.name, b.key(name), minio.RemoveObjectOptions{})
+	return b.Delete(ctx, name)
 }
 
 // claim writes Pier's marker file, as disk.Claim does for a directory. It returns a *disk.ForeignError if the target
@@ -169,19 +66,18 @@ func (b *bucket) claim(ctx context.Context) error {
 		return nil
 	}
 
-	for object := range b.objects(ctx, "", true) {
-		if object.Err != nil {
-			return object.Err
+	for object, err := range b.List(ctx, "", true) {
+		if err != nil {
+			return err
 		}
-		if strings.HasSuffix(object.Key, "/") {
+		if object.Name == "" || strings.HasSuffix(object.Name, "/") {
 			continue // Web consoles create such empty objects to represent folders.
 		}
 		if isMarked() {
 			return nil // Another process has claimed the target in the meantime.
 		}
 
-		place := s3Scheme + path.Join(b.name, b.folder)
-		return &disk.ForeignError{Place: place, File: b.relative(object.Key), Mark: disk.BackupMark}
+		return &disk.ForeignError{Place: b.String(), File: object.Name, Mark: disk.BackupMark}
 	}
 
 	return write(ctx, b, mark, nil)
@@ -207,10 +103,10 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 		// Freeing space without the lock isn't an option: it could delete blobs that a running backup relies on.
 		return nil, nil, fmt.Errorf("%s%s refuses even an empty file, which `pier backup` needs to lock it; "+
 			"raise the bucket's quota above its size, or free space on its server, and run this again with --keep: %w",
-			s3Scheme, b.name, err)
+			s3.Scheme, b.Bucket, err)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("write to %s%s: %w", s3Scheme, b.name, err)
+		return nil, nil, fmt.Errorf("write to %s%s: %w", s3.Scheme, b.Bucket, err)
 	}
 
 	locked, stop := context.WithCancel(ctx)
@@ -235,7 +131,11 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 	if err := b.checkOtherLocks(ctx, lockFile); err != nil {
 		return nil, nil, errors.Join(err, unlock())
 	}
-	b.abortIncompleteUploads(ctx)
+
+	b.AbortUploads(ctx, "blobs", func(name string, _ time.Time) bool {
+		_, isBlob := blobOf(name)
+		return isBlob
+	})
 
 	return locked, unlock, nil
 }
@@ -264,42 +164,31 @@ func (b *bucket) renew(ctx context.Context, lockFile string) error {
 // checkOtherLocks fails if another process holds a lock, and removes the stale lock files of killed processes.
 func (b *bucket) checkOtherLocks(ctx context.Context, ownLockFile string) error {
 	renewedAt := make(map[string]time.Time)
-	for object := range b.objects(ctx, locksFolder, true) {
-		if object.Err != nil {
-			return object.Err
+	for object, err := range b.List(ctx, locksFolder, true) {
+		if err != nil {
+			return err
 		}
 
-		name := strings.TrimPrefix(b.relative(object.Key), locksFolder+"/")
+		name := strings.TrimPrefix(object.Name, locksFolder+"/")
 		if uuid.Validate(name) == nil {
-			renewedAt[object.Key] = object.LastModified
+			renewedAt[object.Name] = object.Modified
 		}
 	}
 
 	// The local clock may differ from the server's, so take the current time from the lock file that was just written.
-	now := renewedAt[b.key(ownLockFile)]
-	delete(renewedAt, b.key(ownLockFile))
+	now := renewedAt[ownLockFile]
+	delete(renewedAt, ownLockFile)
 
-	for key, renewed := range renewedAt {
+	for name, renewed := range renewedAt {
 		if now.Sub(renewed) < lockTTL {
 			return fmt.Errorf("another backup is writing to %s%s/%s, or was killed less than %v ago",
-				s3Scheme, b.name, b.folder, lockTTL)
+				s3.Scheme, b.Bucket, b.Path, lockTTL)
 		}
 
-		if err := b.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}); err != nil {
+		if err := b.Delete(ctx, name); err != nil {
 			return err
 		}
 	}
 
 	return nil
-}
-
-// abortIncompleteUploads discards unfinished multipart uploads of blobs, which are left behind when a process is
-// killed. It ignores errors, because not every server can list uploads, and a leftover upload only wastes space.
-func (b *bucket) abortIncompleteUploads(ctx context.Context) {
-	for upload := range b.Client.ListIncompleteUploads(ctx, b.name, b.key("blobs")+"/", true) {
-		_, isBlob := blobOf(b.relative(upload.Key))
-		if isBlob && upload.Err == nil {
-			_ = b.RemoveIncompleteUpload(ctx, b.name, upload.Key)
-		}
-	}
 }

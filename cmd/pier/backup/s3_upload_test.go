@@ -10,6 +10,8 @@ import (
 	"slices"
 	"testing"
 
+	"pier/internal/s3"
+
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/opencontainers/go-digest"
@@ -52,9 +54,9 @@ func TestUploadsAreSmallPlainRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := &bucket{Core: *client, name: "backups"}
+		b := &bucket{&s3.Folder{Core: *client, Bucket: "backups"}}
 
-		for size, want := range map[int][]int{0: {0}, minPart: {minPart}, minPart + 1: {minPart, 1}} {
+		for size, want := range map[int][]int{0: {0}, s3.MinPart: {s3.MinPart}, s3.MinPart + 1: {s3.MinPart, 1}} {
 			server.sizes = nil
 			err := write(t.Context(), b, "file", make([]byte, size))
 			if err != nil || !slices.Equal(server.sizes, want) {
@@ -67,20 +69,20 @@ func TestUploadsAreSmallPlainRequests(t *testing.T) {
 func TestUploadOfTheWrongSizeLeavesNothing(t *testing.T) {
 	b, _ := newBucket(t)
 	fill := func(w io.Writer) error {
-		_, err := w.Write(make([]byte, minPart+1))
+		_, err := w.Write(make([]byte, s3.MinPart+1))
 		return err
 	}
 
-	for _, size := range []int64{0, minPart, minPart + 2} {
-		if err := b.write(t.Context(), "file", size, fill); !errors.Is(err, errSize) {
-			t.Errorf("size %d: got %v, want %v", size, err, errSize)
+	for _, size := range []int64{0, s3.MinPart, s3.MinPart + 2} {
+		if err := b.write(t.Context(), "file", size, fill); !errors.Is(err, s3.ErrSize) {
+			t.Errorf("size %d: got %v, want %v", size, err, s3.ErrSize)
 		}
 	}
 
 	if _, err := read(t.Context(), b, "file"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("read the file: got %v, want %v", err, fs.ErrNotExist)
 	}
-	for upload := range b.ListIncompleteUploads(t.Context(), b.name, b.folder, true) {
+	for upload := range b.ListIncompleteUploads(t.Context(), b.Bucket, b.Path, true) {
 		t.Errorf("an upload is left: %v", upload)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/internal/s3"
 	"pier/test/kit/stranger"
 )
 
@@ -22,7 +23,7 @@ func eachTarget(t *testing.T, test func(t *testing.T, at files)) {
 	for name, folder := range map[string]string{"prefix": "a/b", "bucket": ""} {
 		t.Run(name, func(t *testing.T) {
 			b, _ := newBucket(t)
-			b.folder = folder
+			b.Path = folder
 			test(t, b)
 		})
 	}
@@ -64,7 +65,7 @@ func TestTargetWithOtherFilesIsRefused(t *testing.T) {
 
 func TestNeighboursOfAPrefixDontCount(t *testing.T) {
 	b, _ := newBucket(t)
-	writeAll(t, &bucket{Core: b.Core, name: b.name}, stranger.Content, b.folder+"2/file", "file")
+	writeAll(t, &bucket{&s3.Folder{Core: b.Core, Bucket: b.Bucket}}, stranger.Content, b.Path+"2/file", "file")
 	if err := claim(t, b); err != nil {
 		t.Error(err)
 	}
@@ -160,7 +161,7 @@ func TestLockKeepsOtherObjectsAndUploads(t *testing.T) {
 	}
 
 	writeAll(t, b, stranger.Content, "writers/list.txt")
-	if _, err := b.NewMultipartUpload(t.Context(), b.name, b.key("blobs/video"), minio.PutObjectOptions{}); err != nil {
+	if _, err := b.NewMultipartUpload(t.Context(), b.Bucket, b.Key("blobs/video"), minio.PutObjectOptions{}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -172,7 +173,7 @@ func TestLockKeepsOtherObjectsAndUploads(t *testing.T) {
 	if _, err := read(t.Context(), b, "writers/list.txt"); err != nil {
 		t.Error(err)
 	}
-	if left, err := b.ListMultipartUploads(t.Context(), b.name, b.folder, "", "", "", 10); len(left.Uploads) != 1 {
+	if left, err := b.ListMultipartUploads(t.Context(), b.Bucket, b.Path, "", "", "", 10); len(left.Uploads) != 1 {
 		t.Errorf("the uploads are %v, %v", left.Uploads, err)
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/internal/s3"
 )
 
 // Each backup is a folder under points/. The folder's name is the backup's time in timeFormat, and the folder contains
@@ -100,7 +101,7 @@ func Open(target string, o Options) (*Target, error) {
 		return nil, err
 	}
 
-	if strings.HasPrefix(target, s3Scheme) {
+	if strings.HasPrefix(target, s3.Scheme) {
 		b, err := o.openBucket(target)
 		if err != nil {
 			return nil, err

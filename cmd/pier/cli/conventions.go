@@ -27,6 +27,7 @@ var StandardVerbs = map[string][]string{
 	"pier access grant":          {"add"},
 	"pier access revoke":         {"rm"},
 	"pier audit ls":              {"show"},
+	"pier bucket ls":             {"show"},
 	"pier cluster remove":        {"rm"},
 	"pier cluster status":        {"ls", "show"},
 	"pier cluster secret status": {"show"},

@@ -21,6 +21,8 @@ const (
 	SecretFile = "cluster.secret"
 	// HistoryFile holds the node's statistics for the last 24 hours, which the web UI shows as charts.
 	HistoryFile = "history.json"
+	// SnapshotDir holds a copy of the state while a snapshot is written to the bucket.
+	SnapshotDir = "bucket-snapshot"
 )
 
 // LostState is the advice that is appended to the error message when a node can't read its state file.

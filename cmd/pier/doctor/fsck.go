@@ -183,7 +183,7 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State, progress Pro
 	return findings, nil
 }
 
-// countMissing returns how many of the blobs that the state lists are absent from the store.
+// countMissing returns how many of the blobs that the state lists are neither in the store nor in the bucket.
 func countMissing(ctx context.Context, state *fsm.State, blobs *store.Store, progress Progress) (int, error) {
 	counts, err := state.Counts()
 	if err != nil {
@@ -192,7 +192,7 @@ func countMissing(ctx context.Context, state *fsm.State, blobs *store.Store, pro
 
 	var done int64
 	missing := 0
-	for blob, err := range state.AllBlobs() {
+	for blob, err := range state.BlobsOutsideBucket("") {
 		if err != nil {
 			return 0, err
 		}

@@ -301,6 +301,7 @@ func (n *Node) Run(ctx context.Context) error {
 		// Stop certificate renewal before the cluster, so that an interrupted ACME order can be recorded in the state.
 		stopTLS()
 		n.drain(n.servers...)
+		n.takeLastSnapshot()
 	}
 
 	stop()

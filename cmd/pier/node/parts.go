@@ -27,11 +27,13 @@ import (
 	"pier/cmd/pier/doctor"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/bucket"
 	"pier/images/mirror"
 	"pier/images/overview"
 	"pier/images/propose"
 	"pier/images/webhook"
 	"pier/internal/disk"
+	"pier/internal/model"
 	"pier/internal/peerstats"
 )
 
@@ -44,6 +46,7 @@ type parts struct {
 	cluster  *cluster.Cluster
 	records  records.Records
 	blobs    *blobsync.Sync
+	bucket   *bucket.Bucket
 	audit    *audit.Log
 	proposer *propose.Proposer
 	images   *images.Images
@@ -126,6 +129,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 			URL:            n.uiURL(),
 			PublicURL:      publicURL(settings, n.URL()),
 			Webhooks:       p.hooks,
+			Bucket:         p.bucket,
 			Overview:       p.overview,
 		},
 		Access:      p.accessConfig(),
@@ -252,6 +256,7 @@ func (p *parts) doctor() *doctor.Doctor {
 func (p *parts) run(ctx context.Context) error {
 	workers := append(p.disks.workers(),
 		p.blobs.Run,
+		p.bucket.Run,
 		p.audit.Run,
 		fsm.NewCompactor(p.state.State, p.opts.Logger).Run,
 		p.cluster.Run,
@@ -339,6 +344,8 @@ func (p *parts) clusterStats() cluster.Stats {
 		StateAgreed:      p.cluster.StateAgreed(),
 	}
 
+	p.addBucketStats(&stats)
+
 	if usage, err := p.disks.blobs.space.Usage(); err == nil {
 		stats.Room = max(0, usage.Free-usage.Reserve)
 	}
@@ -364,7 +371,7 @@ func (p *parts) apiStats() api.NodeStats {
 	// If this node should hold every blob, the state knows exactly how many that is. The count from the disk is less
 	// accurate, because it includes recently deleted blobs.
 	blobs := p.blobs.Stats()
-	holdsAllBlobs := p.cluster.Replication().Replicas == 0 && p.disks.capacity > 0
+	holdsAllBlobs := p.cluster.Replication().Replicas == 0 && p.disks.capacity > 0 && p.bucket.Mode() == model.NoBucket
 	if counts, err := p.state.Counts(); err == nil && holdsAllBlobs {
 		blobs.Wanted = int64(counts.Blobs)
 	}

@@ -37,6 +37,16 @@ func (n *Node) drain(servers ...*httpServer) {
 	group.Wait()
 }
 
+// takeLastSnapshot saves a single node's latest changes to its bucket, in case its disk doesn't come back.
+func (n *Node) takeLastSnapshot() {
+	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
+	defer cancel()
+
+	if err := n.parts.bucket.SnapshotBeforeStop(ctx); err != nil {
+		n.opts.Logger.Warn("can't take a last snapshot, so the bucket may lack the latest changes", "err", err)
+	}
+}
+
 // reportUses writes the pulls and the uses of robots that this node has only in memory to the replicated state.
 func (n *Node) reportUses() {
 	ctx, cancel := context.WithTimeout(context.Background(), reportTimeout)

@@ -91,9 +91,11 @@ func (p *parts) openBlobs() error {
 		return fmt.Errorf("open the blob source: %w", err)
 	}
 
+	p.bucket = p.newBucket()
 	cfg := blobsync.Config{
 		Replication: p.cluster.Replication,
 		Rate:        int64(p.cfg.ReplicationRate),
+		Bucket:      p.bucket,
 		Source:      source,
 		PeerStats:   &p.peerStats,
 		WaitChecked: p.state.WaitChecked,
@@ -113,6 +115,7 @@ func (p *parts) openBlobs() error {
 		return fmt.Errorf("set up replication: %w", err)
 	}
 
+	p.bucket.Blobs = p.blobs
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 // Restore fills an empty data directory from a backup, so that a node can start there as the only member of a new
@@ -89,4 +90,14 @@ func PausedWebhooks(dir string) ([]string, error) {
 		return nil
 	})
 	return names, err
+}
+
+// HasBucket reports whether a stopped node's state has a bucket. It returns the same errors as Examine.
+func HasBucket(dir string) (bool, error) {
+	var bucket fsm.Bucket
+	_, err := withState(dir, func(_ string, state *fsm.Machine) (err error) {
+		bucket, err = state.Bucket()
+		return err
+	})
+	return bucket.Mode != model.NoBucket, err
 }

@@ -23,6 +23,7 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/bucket"
 	"pier/images/mirror"
 	"pier/images/overview"
 	"pier/images/propose"
@@ -166,6 +167,7 @@ func (n *Node) renewMirror() {
 		Dial:   egress.DialFunc(n.Config.Access.Dial),
 		Logger: n.Config.Logger,
 	})
+	n.Config.Bucket = bucket.New(bucket.Config{State: n.State.State})
 	n.Config.Overview = overview.New(n.State.State, n.Images, n.Config.Logger)
 	n.StartBackground()
 }

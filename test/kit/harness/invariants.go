@@ -39,7 +39,7 @@ var errStatesDiffer = errors.New("two nodes have different states at the same lo
 
 // checkInvariants fails the test if the running nodes violate one of these invariants:
 //   - Nodes that have applied the same log index have equal states.
-//   - A node that should replicate all blobs has every blob that its state lists.
+//   - A node that should replicate all blobs has every blob that its state lists, unless it is in the bucket.
 //   - The content of each blob matches its digest.
 func (c *Cluster) checkInvariants() {
 	if err := c.awaitConvergence(); err != nil {
@@ -159,7 +159,7 @@ func checkReplicas(members []*Node) error {
 		}
 
 		for _, blob := range wanted {
-			if x.holdsAll() && !x.Holds(blob.Digest) {
+			if x.mustHold(blob.Digest) && !x.Holds(blob.Digest) {
 				return fmt.Errorf("%s is missing its replica of blob %s", x.Name, blob.Digest)
 			}
 		}
@@ -260,7 +260,7 @@ func (x *Node) checkBlobs() error {
 
 func (x *Node) checkBlob(want digest.Digest) error {
 	file, err := os.Open(x.BlobPath(want))
-	if errors.Is(err, os.ErrNotExist) && !x.holdsAll() {
+	if errors.Is(err, os.ErrNotExist) && !x.mustHold(want) {
 		return nil
 	}
 	if err != nil {
@@ -279,7 +279,8 @@ func (x *Node) checkBlob(want digest.Digest) error {
 	return nil
 }
 
-// holdsAll reports whether the node should have a replica of every blob.
-func (x *Node) holdsAll() bool {
-	return !x.isCache && x.Cluster().Replication().Replicas == 0
+// mustHold reports whether the node replicates all blobs, and the bucket doesn't have this one.
+func (x *Node) mustHold(d digest.Digest) bool {
+	_, object, _ := x.State().Object(d)
+	return !x.isCache && x.Cluster().Replication().Replicas == 0 && object.Status != model.ObjectStored
 }

@@ -210,6 +210,11 @@ func (o *restoreOptions) nextSteps(target string) []string {
 		"start a node with "+o.serveFlags(target),
 		"add the other nodes with empty data directories, and run `pier doctor`")
 
+	if hasBucket, _ := repair.HasBucket(o.DataDir); hasBucket {
+		steps = append(steps, "give every node the bucket's credentials; "+
+			"unless this is a rehearsal, stop the old cluster, and run `pier bucket resume`")
+	}
+
 	paused, err := repair.PausedWebhooks(o.DataDir)
 	if err != nil {
 		o.Warn("all webhooks are paused, but their names can't be read; see `pier webhook ls`: " + err.Error())

@@ -258,3 +258,70 @@ tests:
               summary: No majority has confirmed the state of a for half an hour.
               remedy: Run `pier cluster status` on the node, to see whether it lags behind or can't reach the voters.
               runbook: docs/runbooks/damaged-state.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_bucket_healthy{job="bad", instance="a"}', values: '0x40'}
+      - {series: 'pier_bucket_healthy{job="good", instance="b"}', values: '1x40'}
+    alert_rule_test:
+      - alertname: PierBucketFailing
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: critical}
+            exp_annotations:
+              summary: "a can't use the bucket."
+              remedy: Run `pier bucket` to see the error. New layers stay on the disks meanwhile.
+              runbook: docs/runbooks/bucket.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_bucket_paused{job="bad", instance="a"}', values: '1x40'}
+      - {series: 'pier_bucket_paused{job="good", instance="b"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: PierBucketPaused
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: The bucket is paused, so it gets no layers or snapshots.
+              remedy: Make sure that no other cluster uses it, and run `pier bucket resume`.
+              runbook: docs/runbooks/bucket.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_bucket_oldest_upload_timestamp_seconds{job="bad", instance="a"}', values: '-4000x40'}
+      - {series: 'pier_bucket_oldest_upload_timestamp_seconds{job="good", instance="b"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: PierBucketUploadsOld
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: "A layer on a has waited for its upload for an hour."
+              remedy: Run `pier bucket`, and check `--replication-rate`.
+              runbook: docs/runbooks/bucket.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_bucket_snapshot_timestamp_seconds{job="bad", instance="a"}', values: '-4000x40'}
+      - {series: 'pier_bucket_snapshot_timestamp_seconds{job="good", instance="b"}', values: '-4000x40'}
+      - {series: 'pier_bucket_snapshot_outdated{job="bad", instance="a"}', values: '1x40'}
+      - {series: 'pier_bucket_snapshot_outdated{job="good", instance="b"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: PierBucketSnapshotOld
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: The newest snapshot in the bucket is over an hour old, and lacks changes.
+              remedy: Run `pier bucket sync` to see what holds it up.
+              runbook: docs/runbooks/bucket.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_bucket_suspect_objects{job="bad", instance="a"}', values: '1x40'}
+      - {series: 'pier_bucket_suspect_objects{job="good", instance="b"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: PierBucketObjectsSuspect
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: critical}
+            exp_annotations:
+              summary: Objects in the bucket are missing or damaged, and have not been replaced.
+              remedy: Run `pier doctor`, and push the affected images again.
+              runbook: docs/runbooks/bucket.md#symptoms

@@ -1,42 +1,63 @@
-package backup
+package s3
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"encoding/base64"
 	"errors"
 	"io"
+	"net/http"
+	"strings"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/opencontainers/go-digest"
 )
 
-// S3 limits multipart uploads to maxParts parts of at least minPart bytes.
+// S3 limits multipart uploads to maxParts parts of at least MinPart bytes.
 const (
-	minPart  = 5 << 20
+	MinPart  = 5 << 20
 	maxParts = 10_000
 )
 
-var errSize = errors.New("the data doesn't have the expected size")
+const abortTimeout = 10 * time.Second
 
-// write uploads a file, and buffers one part of it in memory at a time.
-func (b *bucket) write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error {
-	// The download from the node stalls while a part is uploaded, and the node aborts a download that stalls for a
-	// minute. The parts are therefore as small as S3 allows.
-	partSize := max(minPart, size/maxParts+1)
-	w := &objectWriter{ctx: ctx, bucket: b, key: b.key(name), left: size, buffer: make([]byte, 0, min(size, partSize))}
+// ErrSize means that an upload has got more or fewer bytes than announced.
+var ErrSize = errors.New("the data doesn't have the expected size")
 
-	if err := fill(w); err != nil {
-		w.abort()
-		return err
+// Upload stores the size bytes that fill writes. If fill or a request fails, no object appears.
+//
+// Upload holds one part at a time in buffer, which must have space for the whole object or for MinPart bytes. It
+// allocates a larger buffer if the object would have too many parts.
+func (f *Folder) Upload(ctx context.Context, name string, size int64, buffer []byte, fill func(io.Writer) error) error {
+	if smallest := size/maxParts + 1; int64(cap(buffer)) < smallest {
+		buffer = make([]byte, smallest)
 	}
+	w := &objectWriter{ctx: ctx, folder: f, key: f.Key(name), left: size, buffer: buffer[:0]}
 
-	if err := w.commit(); err != nil {
-		w.abort()
-		return err
+	err := fill(w)
+	if err == nil {
+		err = w.commit()
 	}
-	return nil
+	if err != nil {
+		w.abort()
+	}
+	return f.Explain(err)
+}
+
+// CheckIntegrity uploads an object with a wrong Content-MD5, and returns an error unless the server refuses it for that
+// reason. The caller has to delete the object.
+func (f *Folder) CheckIntegrity(ctx context.Context, name string) error {
+	wrongSum := base64.StdEncoding.EncodeToString(make([]byte, md5.Size))
+	options := minio.PutObjectOptions{DisableContentSha256: true}
+
+	_, err := f.PutObject(ctx, f.Bucket, f.Key(name), strings.NewReader("x"), 1, wrongSum, "", options)
+	if minio.ToErrorResponse(err).StatusCode == http.StatusBadRequest {
+		return nil
+	}
+	return cmp.Or(err, errors.New("the S3 server ignores Content-MD5, so damaged uploads would go unnoticed"))
 }
 
 // objectWriter uploads one object of a known size. The object appears only when commit is called, so that a blob can be
@@ -47,7 +68,7 @@ func (b *bucket) write(ctx context.Context, name string, size int64, fill func(i
 // library's option DisableContentSha256 only turns those off; each request is signed with its checksum instead.
 type objectWriter struct {
 	ctx    context.Context
-	bucket *bucket
+	folder *Folder
 	key    string
 	left   int64  // the number of bytes that have yet to be written
 	buffer []byte // the current part, with the part size as its capacity
@@ -58,7 +79,7 @@ type objectWriter struct {
 
 func (w *objectWriter) Write(p []byte) (int, error) {
 	if int64(len(p)) > w.left {
-		return 0, errSize
+		return 0, ErrSize
 	}
 
 	written := 0
@@ -80,7 +101,7 @@ func (w *objectWriter) Write(p []byte) (int, error) {
 // uploadPart sends the buffer as the next part, and empties it. The first call starts the multipart upload.
 func (w *objectWriter) uploadPart() error {
 	if w.uploadID == "" {
-		id, err := w.bucket.NewMultipartUpload(w.ctx, w.bucket.name, w.key, minio.PutObjectOptions{})
+		id, err := w.folder.NewMultipartUpload(w.ctx, w.folder.Bucket, w.key, minio.PutObjectOptions{})
 		if err != nil {
 			return err
 		}
@@ -92,7 +113,7 @@ func (w *objectWriter) uploadPart() error {
 	options := minio.PutObjectPartOptions{DisableContentSha256: true}
 	options.Md5Base64, options.Sha256Hex = w.checksums()
 
-	part, err := w.bucket.PutObjectPart(w.ctx, w.bucket.name, w.key, w.uploadID, number, body, body.Size(), options)
+	part, err := w.folder.PutObjectPart(w.ctx, w.folder.Bucket, w.key, w.uploadID, number, body, body.Size(), options)
 	if err != nil {
 		return err
 	}
@@ -102,17 +123,17 @@ func (w *objectWriter) uploadPart() error {
 	return nil
 }
 
-// commit sends the rest of the object, and makes the object visible. It returns errSize if bytes are missing.
+// commit sends the rest of the object, and makes the object visible. It returns ErrSize if bytes are missing.
 func (w *objectWriter) commit() error {
 	if w.left != 0 {
-		return errSize
+		return ErrSize
 	}
 
 	options := minio.PutObjectOptions{DisableContentSha256: true}
 	if w.uploadID == "" {
 		body := bytes.NewReader(w.buffer)
 		md5Base64, sha256Hex := w.checksums()
-		_, err := w.bucket.PutObject(w.ctx, w.bucket.name, w.key, body, body.Size(), md5Base64, sha256Hex, options)
+		_, err := w.folder.PutObject(w.ctx, w.folder.Bucket, w.key, body, body.Size(), md5Base64, sha256Hex, options)
 		return err
 	}
 
@@ -120,7 +141,7 @@ func (w *objectWriter) commit() error {
 		return err
 	}
 
-	_, err := w.bucket.CompleteMultipartUpload(w.ctx, w.bucket.name, w.key, w.uploadID, w.parts, options)
+	_, err := w.folder.CompleteMultipartUpload(w.ctx, w.folder.Bucket, w.key, w.uploadID, w.parts, options)
 	return err
 }
 
@@ -130,15 +151,15 @@ func (w *objectWriter) abort() {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), releaseTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), abortTimeout)
 	defer cancel()
 
-	_ = w.bucket.AbortMultipartUpload(ctx, w.bucket.name, w.key, w.uploadID)
+	_ = w.folder.AbortMultipartUpload(ctx, w.folder.Bucket, w.key, w.uploadID)
 }
 
 // checksums returns the checksums of the buffer. With TLS, which already prevents tampering, sha256Hex is empty.
 func (w *objectWriter) checksums() (md5Base64, sha256Hex string) {
-	if w.bucket.EndpointURL().Scheme == "http" {
+	if w.folder.EndpointURL().Scheme == "http" {
 		sha256Hex = digest.SHA256.FromBytes(w.buffer).Encoded()
 	}
 

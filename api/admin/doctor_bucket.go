@@ -1,0 +1,69 @@
+package admin
+
+import (
+	"context"
+
+	"pier/api/client"
+	"pier/internal/model"
+)
+
+const (
+	bucketCheck   = "bucket"
+	bucketRunbook = "follow docs/runbooks/bucket.md"
+)
+
+// checkNode reports whether this node can use the bucket.
+func (b Buckets) checkNode(ctx context.Context, fresh bool) []client.Finding {
+	if b.bucket.Mode() == model.NoBucket {
+		return nil
+	}
+
+	if fault := b.ownReport(ctx, fresh).Fault; fault != "" {
+		message := client.Textf("this node can't use the bucket: %s", fault)
+		return []client.Finding{client.Problem(bucketCheck, message, bucketRunbook)}
+	}
+	return []client.Finding{client.Fine(bucketCheck, "this node can use the bucket")}
+}
+
+// check examines the bucket's records and its settings at the provider.
+func (b Buckets) check(ctx context.Context) []client.Finding {
+	described, _ := b.Describe() // If the state can't be read, other checks report it.
+	if described.Mode == "" {
+		return nil
+	}
+
+	findings := b.checkUpstreams()
+	add := func(applies bool, finding client.Finding) {
+		if applies {
+			findings = append(findings, finding)
+		}
+	}
+
+	add(described.Mode == string(model.BucketPaused), client.Problem(bucketCheck,
+		client.Textf("the bucket is paused, so new layers stay on the disks: %s", described.Reason), bucketRunbook))
+	add(described.Suspect.Count > 0, client.Problem(bucketCheck,
+		client.Textf("objects in the bucket are missing or damaged: %v", described.Suspect.Count), bucketRunbook))
+	add(described.SnapshotLacks > 0, client.Problem(bucketCheck,
+		client.Textf("layers or manifests are missing from the newest snapshot: %v", described.SnapshotLacks), bucketRunbook))
+
+	isVersioned, hasRules := b.bucket.Hazards(ctx)
+	add(isVersioned, client.Warning(bucketCheck, "the bucket has versioning, so deleted and purged layers stay in it",
+		"turn versioning off, or let old versions expire"))
+	add(hasRules, client.Warning(bucketCheck, "a lifecycle rule of the bucket can expire or archive Pier's objects",
+		"remove the rule, or limit it to another prefix"))
+
+	return findings
+}
+
+// checkUpstreams names the caches that used to be bounded only by the disks.
+func (b Buckets) checkUpstreams() []client.Finding {
+	var findings []client.Finding
+	for _, upstream := range b.mirror.Upstreams() {
+		if upstream.Limit == 0 && !upstream.Offline {
+			findings = append(findings, client.Warning(bucketCheck,
+				client.Textf("the cache of the upstream %s can grow without limit in the bucket", upstream.Name),
+				client.Textf("run `pier upstream set %s --limit SIZE`", upstream.Name)))
+		}
+	}
+	return findings
+}

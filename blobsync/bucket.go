@@ -1,0 +1,210 @@
+package blobsync
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/blobsync/placement"
+	"pier/internal/disk"
+	"pier/internal/model"
+	"pier/internal/wait"
+)
+
+// Bucket is an object store that takes blobs over from the disks. Package images/bucket implements it, and its
+// DESIGN.md explains the numbered rules. Only Open and Probe send requests.
+type Bucket interface {
+	Mode() model.BucketMode
+	// Standing returns the zero value if the state can't be read.
+	Standing(d digest.Digest) model.Standing
+	// Progress returns a number that changes as blobs move to the bucket, or false if none can move now.
+	Progress() (int64, bool)
+
+	// Open reads a blob's object, and yields only verified bytes. If the bucket fails, the errors of Open and of the
+	// result match model.ErrBucket. A download waits for memory, whereas other readers fail if none is free.
+	Open(ctx context.Context, d digest.Digest, isDownload bool) (Content, error)
+	// Probe reads the last byte of a blob's object.
+	Probe(ctx context.Context, d digest.Digest) error
+}
+
+// noBucket is the default for Config.Bucket. No blob has an object, so Open and Probe are never called.
+type noBucket struct{ Bucket }
+
+func (noBucket) Mode() model.BucketMode                { return model.NoBucket }
+func (noBucket) Standing(digest.Digest) model.Standing { return model.Standing{} }
+func (noBucket) Progress() (int64, bool)               { return 0, false }
+
+const (
+	// bucketID represents the Bucket in a list of suppliers. No real node has this ID.
+	bucketID model.NodeID = "the bucket"
+	// maxSpaceWait ends the wait of a layer that will never fit on the disk, even while other layers make progress.
+	maxSpaceWait = 10 * time.Minute
+)
+
+// standingOf ignores the object of a blob whose digest is only an upstream's claim.
+func (c *cluster) standingOf(b model.Blob) model.Standing {
+	if isUnlinked(b) {
+		return model.Standing{}
+	}
+	return c.cfg.Bucket.Standing(b.Digest)
+}
+
+// mustKeep reports whether this node has to have a replica of a blob.
+func (c *cluster) mustKeep(layout *placement.Layout, b model.Blob) bool {
+	return layout.Holds(c.peers.ID(), b.Digest) && !c.standingOf(b).RelievesHolders()
+}
+
+// coveredByBucket returns the blobs whose objects count. The caller must have hidden their replicas: a push that has
+// relied on one before then has seen no newer state than this function does (rule 3).
+func (s *surplusBlobs) coveredByBucket(ctx context.Context, blobs []model.Blob) []model.Blob {
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+
+	if len(blobs) == 0 || s.index.Current(ctx) != nil {
+		return nil
+	}
+	return filterBlobs(blobs, s.objectCounts)
+}
+
+func (c *cluster) objectCounts(b model.Blob) bool { return c.standingOf(b).Counts() }
+
+// RetryReleases makes this node try again to release its surplus replicas, for example after an outage of the bucket.
+func (s *Sync) RetryReleases() { s.surplus.retryAll() }
+
+// receiveFromBucket downloads the rest of a blob from its object.
+func (f *fetcher) receiveFromBucket(ctx context.Context, d *download) error {
+	object, err := f.cfg.Bucket.Open(ctx, d.blob.Digest, true)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = object.Close() }()
+
+	buf := newBuffer(d.blob.Size)
+	for d.remaining() > 0 {
+		part, _, err := object.Part(d.partial.Size(), d.remaining())
+		if err != nil {
+			return err
+		}
+
+		n, err := part.Read(buf)
+		if err := cmp.Or(err, f.add(ctx, d, buf[:n])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// openCold opens a blob that only the bucket has, for a reader that may not want all of it. The blob is also cached.
+func (s *Sync) openCold(ctx context.Context, b model.Blob) (Content, error) {
+	// A small blob takes one request either way, and a suspect one has to prove itself first.
+	if b.Size > model.PieceSize && s.standingOf(b).IsStored() {
+		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, false); err == nil {
+			s.prefetch(b)
+			return object, nil
+		}
+	}
+
+	err := s.Fetch(ctx, b)
+	if err == nil {
+		if file, err := s.store.Open(b.Digest); err == nil {
+			return file, nil
+		}
+	} else if !disk.IsRefused(err) {
+		return nil, err
+	}
+
+	return s.cfg.Bucket.Open(ctx, b.Digest, false)
+}
+
+func (s *Sync) prefetch(b model.Blob) {
+	if !s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
+		return
+	}
+	if d, err := s.fetches.joinOrStart(b); err == nil {
+		d.leave()
+	}
+}
+
+// OpenOnce is like Open, for a reader such as a backup, whose blobs from the bucket shouldn't displace cached ones.
+func (s *Sync) OpenOnce(ctx context.Context, b model.Blob) (*Reader, error) {
+	if s.standingOf(b).IsStored() && !s.IsOnDisks(ctx, b) {
+		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, false); err == nil {
+			return &Reader{s: s, ctx: ctx, blob: b, from: object}, nil
+		}
+	}
+	return s.Open(ctx, b, true)
+}
+
+// Has reports whether a blob is on this disk, if only in the cache.
+func (s *Sync) Has(b model.Blob) bool { return s.store.Has(b.Digest, b.Size) }
+
+// IsOnDisks reports whether this node or another reachable one has a blob's file.
+func (s *Sync) IsOnDisks(ctx context.Context, b model.Blob) bool {
+	return s.Has(b) || s.findFile(ctx, b, nil) != ""
+}
+
+// NeedsBucket asks the nodes about every blob with an object, and counts those that lack a write quorum of replicas. It
+// stops after the first page that has any, and fails if ctx ends or the state can't be read.
+func (s *Sync) NeedsBucket(ctx context.Context) (placement.Stranded, error) {
+	layout := s.layout()
+	up := slices.DeleteFunc(layout.Storing(), func(id model.NodeID) bool { return !layout.Node(id).Up })
+	check := departureCheck{cluster: s.cluster}
+
+	var short placement.Stranded
+	err := s.eachPage(ctx, func(page []model.Blob) error {
+		page = filterBlobs(page, func(b model.Blob) bool { return s.standingOf(b).Status != model.NoObject })
+		replicas := check.locate(ctx, s.askKeeps, up, page)
+		s.dropDamagedLastReplicas(ctx, page, replicas)
+
+		for _, b := range page {
+			if !layout.Durable(replicas[b.Digest]) {
+				short.Add(b)
+			}
+		}
+		if short.Blobs > 0 {
+			return io.EOF
+		}
+		return nil
+	})
+
+	if errors.Is(err, io.EOF) {
+		return short, nil
+	}
+	return short, err
+}
+
+// awaitSpace repeats try for as long as it fails for lack of space, and blobs keep moving to the bucket.
+func (c *cluster) awaitSpace(ctx context.Context, try func() error) error {
+	began := time.Now()
+	lastMove := began
+	var lastProgress int64
+
+	for {
+		err := try()
+		if !errors.Is(err, disk.ErrNoSpace) && !errors.Is(err, ErrNodesFull) {
+			return err
+		}
+
+		progress, canMove := c.cfg.Bucket.Progress()
+		if progress != lastProgress {
+			lastProgress = progress
+			lastMove = time.Now()
+		}
+
+		isStuck := time.Since(lastMove) > ensureTimeout || time.Since(began) > maxSpaceWait
+		if !canMove || isStuck || wait.Sleep(ctx, minBackoff) != nil {
+			return err
+		}
+
+		// A disk that has no replicas left to release is full for another reason.
+		all, _ := c.store.Count()
+		if cached, _ := c.store.Cache.Count(); cached >= all && errors.Is(err, disk.ErrNoSpace) {
+			return try()
+		}
+	}
+}

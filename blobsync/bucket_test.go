@@ -1,0 +1,77 @@
+package blobsync
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+)
+
+// switchedBucket is an active bucket whose objects are either all stored or all absent.
+type switchedBucket struct {
+	noBucket
+	isStored atomic.Bool
+}
+
+func (*switchedBucket) Mode() model.BucketMode { return model.BucketActive }
+
+func (b *switchedBucket) Standing(digest.Digest) model.Standing {
+	standing := model.Standing{Mode: model.BucketActive, Healthy: true}
+	if b.isStored.Load() {
+		standing.Status = model.ObjectStored
+	}
+	return standing
+}
+
+// Rule 3.
+func TestReplicaIsHiddenWhileTheLatestStateDecides(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var bucket switchedBucket
+		g := newTestCluster(t, 1, Config{Bucket: &bucket}, 0)
+		x := g.nodes[0]
+		blob := x.push(payload(100, "a"))
+		synctest.Wait()
+
+		for _, isStillStored := range []bool{false, true} {
+			g.catchUp = func() error {
+				if x.store.HasReplica(blob.Digest, blob.Size) {
+					t.Error("a push could still count the replica")
+				}
+				bucket.isStored.Store(isStillStored)
+				return nil
+			}
+
+			bucket.isStored.Store(true)
+			x.surplus.release(t.Context(), []model.Blob{blob})
+
+			if isReleased := x.store.Cache.Has(blob.Digest); isReleased != isStillStored {
+				t.Errorf("stored in the latest state: %t, released: %t", isStillStored, isReleased)
+			}
+		}
+	})
+}
+
+// Rule 3.
+func TestPushAsksAgainAboutAReplicaThatMayBeReleased(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{Bucket: &switchedBucket{}}, 0)
+		pusher, holder := g.nodes[0], g.nodes[1]
+		blob := pusher.push(payload(100, "a"))
+
+		for range 2 {
+			err := pusher.Ensure(t.Context(), []model.Blob{blob})
+			if err != nil || !holder.store.HasReplica(blob.Digest, blob.Size) {
+				t.Fatalf("the holder has no replica: %v", err)
+			}
+
+			synctest.Wait()
+			if err := holder.store.Cache.Add(blob.Digest, blob.Size); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}

@@ -1,0 +1,95 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"path/filepath"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/cluster"
+	"pier/cmd/pier/backup"
+	"pier/cmd/pier/datadir"
+	"pier/fsm"
+	"pier/images/bucket"
+	"pier/images/propose"
+	"pier/internal/model"
+	"pier/internal/oci"
+)
+
+func (p *parts) newBucket() *bucket.Bucket {
+	tempDir := filepath.Join(p.cfg.DataDir, datadir.SnapshotDir)
+
+	return bucket.New(bucket.Config{
+		ID:        p.cluster.ID(),
+		State:     p.state.State,
+		Log:       p.proposer,
+		Snapshots: backup.Snapshots{From: snapshotSource{p}, TempDir: tempDir},
+		Rate:      int64(p.cfg.ReplicationRate),
+		Dial:      p.opts.dialer(),
+		Logger:    p.opts.Logger,
+	})
+}
+
+func (p *parts) addBucketStats(stats *cluster.Stats) {
+	mode := p.bucket.Mode()
+	if mode == model.NoBucket {
+		return
+	}
+
+	report := p.bucket.Report(context.Background())
+	progress, _ := p.state.BucketProgress()
+
+	stats.BucketPaused = mode == model.BucketPaused
+	stats.BucketFails = report.Fault != ""
+	stats.LacksBucket = !report.CanRead && progress.Stored.Count > 0
+}
+
+// snapshotSource implements backup.Source without requests, so that a snapshot leaves no audit records.
+type snapshotSource struct{ *parts }
+
+func (s snapshotSource) ReadState(_ context.Context, w io.Writer) error {
+	// The cache fills the disk, and has to make room for the consistent copy and for the snapshot's own.
+	if err := s.disks.data.space.Ensure(2 * s.state.CompactionStats().Size); err != nil {
+		return err
+	}
+
+	checksum := client.NewStateChecksum(true)
+	state, err := s.state.OpenCopy(checksum)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = state.Close() }()
+
+	// Opening the copy verifies the checksum of its records instead.
+	if _, err := io.CopyN(io.Discard, state, int64(checksum.Size())); err != nil {
+		return err
+	}
+	return client.CopyState(w, state)
+}
+
+func (s snapshotSource) OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, error) {
+	// If the blob was removed a moment ago, the snapshot has to start over.
+	blob, err := s.state.BlobByDigest(d)
+	if err != nil {
+		return nil, err
+	}
+
+	content, err := s.images.Blobs.OpenForBackup(ctx, blob)
+	if errors.Is(err, fsm.ErrBlobUnknown) {
+		return nil, &client.Error{Status: http.StatusNotFound}
+	}
+	return content, err
+}
+
+func (snapshotSource) ReadBlobs(context.Context, []digest.Digest) (map[digest.Digest][]byte, error) {
+	return nil, errors.ErrUnsupported // Batches only save requests.
+}
+
+func (s snapshotSource) PullManifest(ctx context.Context, repo string, d digest.Digest) (string, []byte, error) {
+	body, err := s.images.Manifests.Read(ctx, propose.Internal("a snapshot"), oci.Repo(repo), d)
+	return "", body, err
+}

@@ -1,0 +1,278 @@
+package fsm
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/model"
+)
+
+// The files bucket*.go record what the registry's S3 bucket holds. images/bucket/DESIGN.md explains the numbered rules.
+
+// BucketSettings says where the bucket is, and how it is used. The credentials are in each node's environment.
+type BucketSettings struct {
+	URL, Endpoint, Region, Addressing string
+	// Redirect is the endpoint from which clients download large blobs, or empty if the nodes send all blobs.
+	Redirect string
+	// EncryptTo lists the age recipients of the snapshots.
+	EncryptTo []string
+}
+
+// Bucket is the stored description of the bucket. After its removal, only ID and Since still matter.
+type Bucket struct {
+	Settings BucketSettings
+	// ID is the content of the marker in the bucket.
+	ID   string
+	Mode model.BucketMode
+	// Reason says why the bucket is paused.
+	Reason string
+	// Since is the log index of the last change to this record.
+	Since uint64
+	// Created is when the bucket got its ID, in Unix milliseconds.
+	Created uint64
+}
+
+// BucketWork holds the bucket's totals, and the progress of the leader's work.
+type BucketWork struct {
+	Stored, Suspect, Retired ObjectTotal
+	// Floor is the log index before which an upload must not have begun (rule 2).
+	Floor uint64
+
+	// Snapshot describes the newest snapshot. Wanted is the log index of the last request for another one.
+	Snapshot RecordSnapshot
+	Wanted   uint64
+
+	// Cleanup describes the last deletion of objects.
+	Cleanup RecordCleanup
+	// Hurried lists the parts of the log whose retired objects skip their seven days.
+	Hurried []LogRange
+}
+
+// ObjectTotal is the number and the size in bytes of some objects.
+type ObjectTotal struct{ Count, Bytes int64 }
+
+func (t *ObjectTotal) add(count, size int64) {
+	t.Count += count
+	t.Bytes += count * size
+}
+
+// LogRange stands for the log indexes that are greater than After, and at most Through.
+type LogRange struct{ After, Through uint64 }
+
+func (w *writer) bucket() (bucket Bucket) {
+	w.getRecord(bucketMeta, keyBucket, &bucket)
+	return bucket
+}
+
+func (w *writer) updateWork(update func(*BucketWork)) {
+	var work BucketWork
+	w.getRecord(bucketMeta, keyBucketWork, &work)
+	update(&work)
+	w.putRecord(bucketMeta, keyBucketWork, &work)
+}
+
+// ChangeBucket replaces the bucket's record. It is refused with ErrBucketChanged unless Bucket.Since has the stored
+// value. Only DropObjects can remove the bucket.
+type ChangeBucket struct {
+	Bucket Bucket
+}
+
+func (cmd ChangeBucket) apply(c *change) (Result, error) {
+	old := c.bucket()
+	next := cmd.Bucket
+	if next.Since != old.Since {
+		return nil, ErrBucketChanged
+	}
+	if next.Mode == model.NoBucket {
+		return nil, ErrCommandInvalid
+	}
+
+	next.Since = c.index
+	if next.ID != old.ID {
+		next.Created = c.now
+	}
+	c.putRecord(bucketMeta, keyBucket, &next)
+
+	// Earlier uploads and snapshots may have gone to another place.
+	c.updateWork(func(work *BucketWork) {
+		work.Floor = c.index
+		work.Wanted = c.index
+		work.Snapshot.Index = 0
+	})
+	return Done{}, nil
+}
+
+// pauseBucket keeps a restored state from changing a bucket that the original cluster may still use (rule 7).
+func (w *writer) pauseBucket() {
+	if bucket := w.bucket(); bucket.Mode != model.NoBucket {
+		bucket.Mode = model.BucketPaused
+		bucket.Reason = "this cluster was restored or recovered"
+		w.putRecord(bucketMeta, keyBucket, &bucket)
+	}
+}
+
+// ForgetBucket removes the bucket's settings and records from the state of a full backup. It bypasses the log, so call
+// it only while Raft isn't running. It fails if the state file can't be written.
+func (m *Machine) ForgetBucket() error {
+	if bucket, err := m.Bucket(); bucket.ID == "" {
+		return err
+	}
+
+	return m.updateOffline(func(w *writer) {
+		for _, table := range [][]byte{bucketObjects, bucketRetired, bucketNotices} {
+			for _, k := range keysBelow[string](w.tx, table, nil, math.MaxInt) {
+				w.del(table, []byte(k))
+			}
+		}
+
+		w.del(bucketMeta, keyBucket)
+		w.del(bucketMeta, keyBucketWork)
+	})
+}
+
+// RecordNotices changes which notices in the bucket the cluster knows (rule 6).
+type RecordNotices struct {
+	Add, Remove []string
+}
+
+func (cmd RecordNotices) apply(c *change) (Result, error) {
+	if slices.ContainsFunc(cmd.Add, func(name string) bool { return checkID(name) != nil }) {
+		return nil, ErrIDInvalid
+	}
+
+	for _, name := range cmd.Add {
+		c.putRecord(bucketNotices, []byte(name), c.hour)
+	}
+	for _, name := range cmd.Remove {
+		c.del(bucketNotices, []byte(name))
+	}
+	return Done{}, nil
+}
+
+// maxHurried limits BucketWork.Hurried. Beyond that number, the last range grows.
+const maxHurried = 100
+
+// HurryBucket brings the leader's work forward.
+type HurryBucket struct {
+	// Now asks for a snapshot at once, followed by any hurried deletions.
+	Now bool
+	// RetiredAfter, unless it is 0, hurries the deletion of the objects that were retired after this log index.
+	RetiredAfter uint64
+}
+
+func (cmd HurryBucket) apply(c *change) (Result, error) {
+	c.updateWork(func(work *BucketWork) {
+		if cmd.Now {
+			work.Wanted = c.index
+		}
+		if cmd.RetiredAfter == 0 {
+			return
+		}
+
+		hurried := LogRange{After: cmd.RetiredAfter, Through: c.index}
+		if len(work.Hurried) == maxHurried {
+			hurried.After = min(hurried.After, work.Hurried[maxHurried-1].After)
+			work.Hurried = work.Hurried[:maxHurried-1]
+		}
+		work.Hurried = append(work.Hurried, hurried)
+	})
+	return Done{}, nil
+}
+
+// RecordSnapshot records that the bucket has a snapshot. It is refused with ErrBucketChanged if the bucket's record has
+// changed since the snapshot began.
+type RecordSnapshot struct {
+	Index   uint64 // The snapshot includes at least this log entry.
+	Time    uint64 // when the snapshot began, in Unix milliseconds
+	Took    time.Duration
+	Missing int // the number of layers and manifests that no node could supply
+}
+
+func (cmd RecordSnapshot) apply(c *change) (Result, error) {
+	if cmd.Index < c.bucket().Since {
+		return nil, ErrBucketChanged
+	}
+
+	c.updateWork(func(work *BucketWork) { work.Snapshot = cmd })
+	return Done{}, nil
+}
+
+// RecordCleanup records that the leader has deleted the objects that were due.
+type RecordCleanup struct {
+	Index uint64 // the index of the snapshot that has allowed the deletion
+	// NextHurried and NextListing are the cluster hours for the next hurried deletion, and for the next daily one.
+	NextHurried, NextListing uint32
+}
+
+func (cmd RecordCleanup) apply(c *change) (Result, error) {
+	c.updateWork(func(work *BucketWork) {
+		work.Cleanup = cmd
+		work.Hurried = slices.DeleteFunc(work.Hurried, func(r LogRange) bool { return r.Through <= cmd.Index })
+	})
+	return Done{}, nil
+}
+
+// noteChange remembers that a snapshot is due, unless the command is routine work that even an idle registry does.
+func (c *change) noteChange(cmd Command) {
+	if !c.has(bucketMeta, keyBucketWork) {
+		return
+	}
+
+	switch Unwrap(cmd).(type) {
+	case nil, Renew, Sweep, SweepBatch, Hold, RecordRobotUses, RecordNotices, RecordSnapshot, RecordCleanup, ForgetObjects:
+	default:
+		c.putNumber(keyLastChange, c.index)
+	}
+}
+
+// Bucket returns the bucket's record. It fails only if the state can't be read.
+func (s *State) Bucket() (Bucket, error) {
+	return query(s, func(tx *bolt.Tx) (Bucket, error) {
+		bucket, _, err := read[Bucket](tx, bucketMeta, keyBucket)
+		return bucket, err
+	})
+}
+
+// BucketProgress says how far the work on the bucket has come.
+type BucketProgress struct {
+	BucketWork
+	// Waiting counts the blobs without a stored object.
+	Waiting ObjectTotal
+	// HasChanges is true if images or settings have changed since the newest snapshot.
+	HasChanges bool
+	// Hour is the current cluster hour.
+	Hour uint32
+}
+
+// BucketProgress takes constant time, and fails only if the state can't be read.
+func (s *State) BucketProgress() (BucketProgress, error) {
+	return query(s, func(tx *bolt.Tx) (BucketProgress, error) {
+		work, _, workErr := read[BucketWork](tx, bucketMeta, keyBucketWork)
+		all, _, countsErr := read[Counts](tx, bucketMeta, keyCounts)
+
+		return BucketProgress{
+			BucketWork: work,
+			Waiting:    ObjectTotal{Count: int64(all.Blobs) - work.Stored.Count, Bytes: all.Bytes - work.Stored.Bytes},
+			HasChanges: readNumber(tx, keyLastChange) > work.Snapshot.Index,
+			Hour:       readHour(tx),
+		}, errors.Join(workErr, countsErr)
+	})
+}
+
+// Notices maps the name of each known notice to its age in cluster hours. It fails only if the state can't be read.
+func (s *State) Notices() (map[string]uint32, error) {
+	return query(s, func(tx *bolt.Tx) (map[string]uint32, error) {
+		ages := map[string]uint32{}
+
+		return ages, tx.Bucket(bucketNotices).ForEach(func(name, record []byte) error {
+			var hour uint32
+			err := decode(record, &hour)
+			ages[string(name)] = readHour(tx) - hour
+			return err
+		})
+	})
+}

@@ -1,0 +1,89 @@
+package fsm
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
+)
+
+// openWithBucket returns a state with an active bucket and one blob, and a finished upload of that blob.
+func openWithBucket(t *testing.T) (*Machine, StoreObjects) {
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	must(t, s, Finalize{To: 3})
+	must(t, s, ChangeBucket{Bucket: Bucket{ID: "id", Mode: model.BucketActive}})
+	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
+
+	object := Object{Key: model.NewObjectKey(blobDigest(0)), Size: 1}
+	return s, StoreObjects{Uploads: []Uploaded{{Object: object, Began: s.AppliedIndex()}}}
+}
+
+// Rule 2.
+func TestKeyIsNeverBothStoredAndDeletable(t *testing.T) {
+	for order, want := range map[string]model.ObjectStatus{
+		"store store":         model.ObjectStored,
+		"store retire":        model.ObjectStored,
+		"store suspect store": model.ObjectSuspect,
+		"retire store":        model.NoObject,
+		"retire forget store": model.NoObject,
+	} {
+		s, store := openWithBucket(t)
+		object := store.Uploads[0].Object
+		commands := map[string]Command{
+			"store":   store,
+			"suspect": SuspectObjects{Keys: []model.ObjectKey{object.Key}},
+			"retire":  RetireObjects{Objects: []Object{object}},
+			"forget":  ForgetObjects{Keys: []model.ObjectKey{object.Key}},
+		}
+
+		for name := range strings.FieldsSeq(order) {
+			must(t, s, commands[name])
+		}
+
+		if _, got, err := s.Object(blobDigest(0)); err != nil || got.Status != want {
+			t.Errorf("after %s, the object is %+v: %v", order, got, err)
+		}
+		checkWhole(t, s)
+	}
+}
+
+// Rule 4.
+func TestPushCountsAgainAfterASuspicion(t *testing.T) {
+	s, store := openWithBucket(t)
+	must(t, s, store)
+
+	put := image("a", []digest.Digest{blobDigest(0)}, "", "x")
+	put.Counted = s.AppliedIndex()
+	must(t, s, SuspectObjects{Keys: []model.ObjectKey{store.Uploads[0].Object.Key}})
+
+	if _, err := do(t, s, put); !errors.Is(err, ErrBlobReplaced) {
+		t.Errorf("the push relies on the suspect object: %v", err)
+	}
+}
+
+// Rule 5.
+func TestObjectIsDueOnlyAfterAWeekAndASnapshot(t *testing.T) {
+	s, store := openWithBucket(t)
+	must(t, s, store)
+	must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(0)})
+
+	isDue := func(hours uint32, snapshot uint64) bool {
+		now, _ := s.BucketProgress()
+		now.Hour += hours
+		now.Snapshot.Index = snapshot
+
+		for _, err := range s.DueObjects(now) {
+			return err == nil
+		}
+		return false
+	}
+
+	retired := s.AppliedIndex()
+	if isDue(retirementHours, retired) || isDue(retirementHours+1, retired-1) || !isDue(retirementHours+1, retired) {
+		t.Error("the object is due at the wrong time")
+	}
+}

@@ -1,0 +1,256 @@
+package bucket
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
+
+	"pier/blobsync"
+	"pier/fsm"
+	"pier/images/propose"
+	"pier/internal/model"
+	"pier/internal/s3"
+	"pier/internal/wait"
+)
+
+// These are the names below the bucket's prefix. Pier touches no others.
+const (
+	markerName    = "pier-bucket.mark"
+	blobsFolder   = "blobs"
+	noticesFolder = "notices"
+	testsFolder   = "tests"
+	// SnapshotsFolder is the folder that `pier restore` reads.
+	SnapshotsFolder = "snapshots"
+)
+
+const (
+	// requestTimeout limits a small request, and any silence during a read.
+	requestTimeout = 10 * time.Second
+	// retryPause is the pause after a failure.
+	retryPause = 5 * time.Second
+	// attempts is low, because the callers retry by themselves, or have a client waiting.
+	attempts = 3
+)
+
+// Snapshots writes snapshots of the state. Package cmd/pier/backup implements it, and documents the methods.
+type Snapshots interface {
+	Check(ctx context.Context, folder *s3.Folder, encryptTo []string) error
+	Take(ctx context.Context, folder *s3.Folder, encryptTo []string, replace bool) (missing int, err error)
+	Expire(ctx context.Context, folder *s3.Folder) error
+}
+
+// Config holds the dependencies of a Bucket.
+type Config struct {
+	ID        model.NodeID
+	State     *fsm.State
+	Log       propose.Log
+	Snapshots Snapshots
+	// Rate limits this node's uploads, in bytes per second. Zero means no limit.
+	Rate int64
+	// Dial opens the connections, unless it is nil.
+	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
+	Logger *slog.Logger
+}
+
+// Bucket is one node's access to the cluster's bucket, if there is one. It implements blobsync.Bucket, and is safe for
+// concurrent use.
+type Bucket struct {
+	// Blobs must be set before the first use. It isn't part of Config, because it depends on the Bucket in turn.
+	Blobs *blobsync.Sync
+
+	cfg     Config
+	started time.Time
+	limit   *rate.Limiter
+
+	// Downloads have memory of their own, so that slow clients of ranges can't hold them up.
+	downloadMemory, rangeMemory *semaphore.Weighted
+	// snapshotting admits one snapshot at a time.
+	snapshotting *semaphore.Weighted
+
+	sent, received atomic.Int64 // in bytes
+
+	mu     sync.Mutex
+	latest *session
+}
+
+// New returns a Bucket. It sends no requests.
+func New(cfg Config) *Bucket {
+	return &Bucket{
+		cfg:            cfg,
+		started:        time.Now(),
+		limit:          blobsync.NewRateLimit(cfg.Rate),
+		downloadMemory: semaphore.NewWeighted(readMemory),
+		rangeMemory:    semaphore.NewWeighted(readMemory),
+		snapshotting:   semaphore.NewWeighted(1),
+	}
+}
+
+// session is a node's work under one version of the bucket's record. Every change, such as a pause, ends the session,
+// and the next one knows nothing about the bucket's health.
+type session struct {
+	*Bucket
+	record fsm.Bucket
+
+	// folder is nil if there is no bucket, or if this node's environment is invalid. public signs the redirects.
+	folder, public *s3.Folder
+
+	health  atomic.Pointer[health] // nil until the first check has ended
+	recheck chan struct{}
+
+	uploadFault, leaderFault fault
+	oldestUpload             atomic.Int64 // since when a blob has been waiting, in Unix seconds, or 0
+}
+
+func (b *Bucket) connect(settings fsm.BucketSettings) (*s3.Folder, error) {
+	return s3.Open(settings.URL, s3.Options{
+		Endpoint:   settings.Endpoint,
+		Region:     settings.Region,
+		Addressing: settings.Addressing,
+		Attempts:   attempts,
+		Dial:       b.cfg.Dial,
+	})
+}
+
+// sessionOf returns the session for a record that the caller has just read, or for a later one.
+func (b *Bucket) sessionOf(record fsm.Bucket) *session {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if b.latest != nil && b.latest.record.Since >= record.Since {
+		return b.latest
+	}
+
+	s := &session{Bucket: b, record: record, recheck: make(chan struct{}, 1)}
+	b.latest = s
+
+	err := errNoBucket
+	if record.Mode != model.NoBucket {
+		s.folder, err = b.connect(record.Settings)
+	}
+	if err != nil {
+		s.health.Store(&health{err: err})
+	}
+
+	if public := record.Settings; public.Redirect != "" {
+		public.Endpoint = public.Redirect
+		s.public, _ = b.connect(public) // Without it, the node sends the blobs itself.
+	}
+	return s
+}
+
+// session returns the current session, or the previous one if the state can't be read.
+func (b *Bucket) session() *session {
+	record, _ := b.cfg.State.Bucket()
+	return b.sessionOf(record)
+}
+
+// Run does the work of one session after another until ctx ends. It always returns nil.
+func (b *Bucket) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		b.session().run(ctx)
+	}
+	return nil
+}
+
+func (s *session) run(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	var work sync.WaitGroup
+
+	if s.folder != nil {
+		defer s.folder.Close()
+		work.Go(func() { s.watchHealth(ctx) })
+	}
+
+	switch s.record.Mode {
+	case model.BucketActive:
+		work.Go(func() { s.repeat(ctx, &s.uploadFault, newUploader(s).step) })
+		work.Go(func() { s.repeat(ctx, &s.leaderFault, (&leader{session: s}).step) })
+	case model.BucketLeaving:
+		work.Go(func() { s.repeat(ctx, &s.leaderFault, s.finishLeaving) })
+	}
+
+	for ctx.Err() == nil {
+		changed := s.cfg.State.Changed()
+		if s.session() != s {
+			break
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
+
+	cancel()
+	work.Wait()
+}
+
+// repeat calls step every second, and less often while it fails.
+func (s *session) repeat(ctx context.Context, last *fault, step func(context.Context) error) {
+	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
+		err := step(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+
+		if err != nil && last.get() == nil {
+			s.cfg.Logger.Warn("can't do the work on the bucket", "err", err)
+		}
+		last.Store(&err)
+
+		if err == nil {
+			pause = time.Second
+			continue
+		}
+
+		s.requestCheck()
+		pause = min(2*pause, 4*retryPause)
+	}
+}
+
+// fault holds the last result of a job.
+type fault struct{ atomic.Pointer[error] }
+
+func (f *fault) get() error {
+	if err := f.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+func (b *Bucket) propose(ctx context.Context, cmd fsm.Command) error {
+	_, err := b.cfg.Log.Propose(ctx, cmd)
+	return err
+}
+
+// Mode implements blobsync.Bucket.
+func (b *Bucket) Mode() model.BucketMode { return b.session().record.Mode }
+
+// Standing implements blobsync.Bucket.
+func (b *Bucket) Standing(d digest.Digest) model.Standing {
+	record, object, err := b.cfg.State.Object(d)
+	if err != nil || record.Mode == model.NoBucket {
+		return model.Standing{}
+	}
+
+	s := b.sessionOf(record)
+	return model.Standing{Mode: s.record.Mode, Status: object.Status, Healthy: s.isHealthy()}
+}
+
+// Progress implements blobsync.Bucket.
+func (b *Bucket) Progress() (int64, bool) {
+	s := b.session()
+	if s.record.Mode != model.BucketActive || s.unreachable() != nil {
+		return 0, false
+	}
+
+	progress, err := b.cfg.State.BucketProgress()
+	return progress.Stored.Bytes + b.sent.Load(), err == nil && s.uploadFault.get() == nil
+}

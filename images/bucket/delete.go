@@ -1,0 +1,218 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"path"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"pier/fsm"
+	"pier/internal/model"
+	"pier/internal/s3"
+)
+
+const (
+	maxDeletions = 16 // concurrent requests
+	noticeHours  = 30 * 24
+)
+
+func (l *leader) cleanUpWithBackoff(ctx context.Context, now fsm.BucketProgress) error {
+	if time.Now().Before(l.nextCleanup) {
+		return l.cleanupErr
+	}
+
+	l.cleanupErr = l.cleanUpIfDue(ctx, now)
+	if l.cleanupErr == nil {
+		l.cleanupPause = 0
+		return nil
+	}
+
+	l.cleanupPause = min(2*l.cleanupPause+retryPause, time.Hour)
+	l.nextCleanup = time.Now().Add(l.cleanupPause)
+	return l.cleanupErr
+}
+
+// cleanUpIfDue deletes objects once a day. It deletes hurried ones once an hour or on an administrator's request, but
+// no more often, because each deletion makes the running uploads start over (rule 2).
+func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error {
+	last := now.Cleanup
+	isDaily := now.Hour >= last.NextListing
+
+	hasHurried := len(now.Hurried) > 0 && now.Hurried[0].Through <= now.Snapshot.Index
+	isHurried := hasHurried && (now.Hour >= last.NextHurried || now.Wanted > last.Index)
+
+	// A process that is older than the bucket can't be a clone.
+	mayBeClone := l.started.After(fsm.FromMillis(l.record.Created)) && time.Since(l.announced) < cloneDelay
+	if (!isDaily && !isHurried) || mayBeClone {
+		return nil
+	}
+	if isHeld, err := l.cfg.State.IsHeld(); isHeld || err != nil {
+		return err
+	}
+
+	if err := l.deleteDue(ctx, now); err != nil {
+		return fmt.Errorf("delete objects: %w", err)
+	}
+	if err := l.cfg.Snapshots.Expire(ctx, l.folder.Sub(SnapshotsFolder)); err != nil {
+		return fmt.Errorf("remove old snapshots: %w", err)
+	}
+
+	next := fsm.RecordCleanup{Index: now.Snapshot.Index, NextHurried: now.Hour + 1, NextListing: last.NextListing}
+	if isDaily {
+		if err := errors.Join(l.reconcile(ctx), l.removeOldNotices(ctx)); err != nil {
+			return fmt.Errorf("list the objects: %w", err)
+		}
+		next.NextListing = now.Hour + 24
+	}
+	return l.propose(ctx, next)
+}
+
+func (l *leader) deleteDue(ctx context.Context, now fsm.BucketProgress) error {
+	if err := l.cfg.State.Verify(ctx); err != nil {
+		return err
+	}
+
+	var keys []model.ObjectKey
+	for key, err := range l.cfg.State.DueObjects(now) {
+		if err != nil {
+			return err
+		}
+
+		if len(keys) == fsm.ObjectBatch {
+			if err := l.deleteBatch(ctx, keys); err != nil {
+				return err
+			}
+			keys = nil
+		}
+		keys = append(keys, key)
+	}
+
+	// Even an empty batch leaves a notice, so there is always a recent one.
+	return l.deleteBatch(ctx, keys)
+}
+
+// deleteBatch writes its notice before it lists the others (rule 6). A takeover does the same, so at least one of the
+// two sees the other.
+func (l *leader) deleteBatch(ctx context.Context, keys []model.ObjectKey) error {
+	if err := l.checkTrusted(ctx); err != nil {
+		return err
+	}
+	if isHeld, err := l.cfg.State.IsHeld(); isHeld || err != nil {
+		return cmp.Or(err, fsm.ErrHeld)
+	}
+
+	if err := l.announce(ctx, l.folder, keys); err != nil {
+		return err
+	}
+	if err := l.check(ctx); err != nil {
+		return err
+	}
+
+	deletions, deleting := errgroup.WithContext(ctx)
+	deletions.SetLimit(maxDeletions)
+	for _, key := range keys {
+		deletions.Go(func() error { return l.folder.Delete(deleting, string(key)) })
+	}
+
+	if err := deletions.Wait(); err != nil {
+		return err
+	}
+	return l.propose(ctx, fsm.ForgetObjects{Keys: keys})
+}
+
+// difference says how a listing of the objects differs from the state.
+type difference struct {
+	missing []fsm.Object // recorded, but not listed with that size
+	orphans []fsm.Object // at least a day old, but not recorded
+}
+
+// compare lists the objects in a folder, and treats the doomed keys as missing.
+func (b *Bucket) compare(ctx context.Context, folder *s3.Folder, doomed map[string]bool) (difference, error) {
+	type listing struct {
+		key  model.ObjectKey
+		size int64
+	}
+
+	// Hashes keep a million objects within a few dozen megabytes.
+	seed := maphash.MakeSeed()
+	listed := map[uint64]bool{}
+
+	var found difference
+	for entry, err := range folder.List(ctx, blobsFolder, true) {
+		if err != nil {
+			return difference{}, err
+		}
+
+		key := model.ObjectKey(entry.Name)
+		listed[maphash.Comparable(seed, listing{key, entry.Size})] = !doomed[entry.Name]
+
+		if isOrphan, _ := b.cfg.State.IsOrphan(key); isOrphan && time.Since(entry.Modified) > day {
+			found.orphans = append(found.orphans, fsm.Object{Key: key, Size: entry.Size})
+		}
+	}
+
+	for object, err := range b.cfg.State.AllObjects() {
+		if err != nil {
+			return difference{}, err
+		}
+		if !listed[maphash.Comparable(seed, listing{object.Key, object.Size})] {
+			found.missing = append(found.missing, object)
+		}
+	}
+	return found, nil
+}
+
+// reconcile finds lost objects, and cleans up after interrupted uploads.
+func (l *leader) reconcile(ctx context.Context) error {
+	found, err := l.compare(ctx, l.folder, nil)
+	if err != nil {
+		return err
+	}
+
+	// An object may have been stored during the listing, so only a read decides.
+	for _, object := range found.missing {
+		if err := l.Probe(ctx, object.Key.Digest()); errors.Is(err, model.ErrBucket) {
+			return err
+		}
+	}
+
+	for batch := range slices.Chunk(found.orphans, fsm.ObjectBatch) {
+		if err := l.propose(ctx, fsm.RetireObjects{Objects: batch}); err != nil {
+			return err
+		}
+	}
+
+	l.folder.AbortUploads(ctx, blobsFolder, func(name string, began time.Time) bool {
+		return model.ObjectKey(name).Digest() != "" && time.Since(began) > 7*day
+	})
+	return nil
+}
+
+// removeOldNotices forgets a notice only on the day after its removal, because a node may just have listed it.
+func (l *leader) removeOldNotices(ctx context.Context) error {
+	ages, stateErr := l.cfg.State.Notices()
+	listed, listErr := listNotices(ctx, l.folder)
+	if err := cmp.Or(stateErr, listErr); err != nil {
+		return err
+	}
+
+	var gone []string
+	for name, hours := range ages {
+		if hours < noticeHours {
+			continue
+		}
+
+		if !slices.Contains(listed, name) {
+			gone = append(gone, name)
+		} else if err := l.folder.Delete(ctx, path.Join(noticesFolder, name)); err != nil {
+			return err
+		}
+	}
+	return l.propose(ctx, fsm.RecordNotices{Remove: gone})
+}

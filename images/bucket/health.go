@@ -1,0 +1,267 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"pier/fsm"
+	"pier/internal/model"
+	"pier/internal/s3"
+	"pier/internal/wait"
+)
+
+const checkInterval = time.Minute
+
+var (
+	errContested = errors.New("another cluster, or a later state of this one, has used the bucket")
+	errNoNotices = errors.New("the prefix has none of Pier's notices, so it was emptied or replaced")
+
+	noticePattern = regexp.MustCompile(`^[A-Z2-7]{26}$`)
+)
+
+// health is the result of one listing of the notices.
+type health struct {
+	err error // why the bucket can't be read
+	// isContested is true if the bucket is active, but has a notice that the state may not know.
+	isContested bool
+}
+
+func (s *session) isHealthy() bool {
+	last := s.health.Load()
+	return last != nil && last.err == nil && !last.isContested
+}
+
+// unreachable returns the error of the last health check. Before the first one, it is worth trying the bucket.
+func (s *session) unreachable() error {
+	if last := s.health.Load(); last != nil {
+		return last.err
+	}
+	return nil
+}
+
+func (s *session) requestCheck() {
+	select {
+	case s.recheck <- struct{}{}:
+	default:
+	}
+}
+
+func (s *session) watchHealth(ctx context.Context) {
+	for ctx.Err() == nil {
+		pause := checkInterval
+		if err := s.check(ctx); err != nil {
+			pause = retryPause
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		case <-s.recheck:
+			_ = wait.Sleep(ctx, time.Second)
+		}
+	}
+}
+
+// check lists the notices, and pauses an active bucket if the latest state doesn't know one of them (rule 6). It
+// returns nil if the bucket is healthy.
+func (s *session) check(ctx context.Context) error {
+	names, err := listNotices(ctx, s.folder)
+	if ctx.Err() != nil {
+		return ctx.Err() // The caller's impatience says nothing about the bucket.
+	}
+	if err == nil && len(names) == 0 {
+		err = errNoNotices
+	}
+	if err != nil || s.record.Mode != model.BucketActive {
+		s.setHealth(health{err: err})
+		return err
+	}
+
+	unknown, err := s.unknownAmong(ctx, names)
+	s.setHealth(health{isContested: err != nil || len(unknown) > 0})
+	if err != nil || len(unknown) == 0 {
+		return err
+	}
+
+	return cmp.Or(s.giveWay(ctx), errContested)
+}
+
+func (s *session) setHealth(next health) {
+	wasHealthy := s.isHealthy()
+	if next.err != nil && s.unreachable() == nil {
+		s.cfg.Logger.Warn("can't read the bucket", "err", next.err)
+	}
+
+	s.health.Store(&next)
+	if !wasHealthy && s.isHealthy() {
+		s.Blobs.RetryReleases()
+	}
+}
+
+func listNotices(ctx context.Context, folder *s3.Folder) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	var names []string
+	for entry, err := range folder.List(ctx, noticesFolder, false) {
+		if errors.Is(err, context.DeadlineExceeded) {
+			return nil, errSilent
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		if name := path.Base(entry.Name); noticePattern.MatchString(name) {
+			names = append(names, name)
+		}
+	}
+	return names, nil
+}
+
+// unknownAmong returns the notices that the latest state doesn't know. It needs a quorum only if the local state lacks
+// any.
+func (b *Bucket) unknownAmong(ctx context.Context, names []string) ([]string, error) {
+	lookUp := func() ([]string, error) {
+		known, err := b.cfg.State.Notices()
+		return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+			_, isKnown := known[name]
+			return isKnown
+		}), err
+	}
+
+	if unknown, err := lookUp(); err != nil || len(unknown) == 0 {
+		return nil, err
+	}
+	if err := b.cfg.Log.Current(ctx); err != nil {
+		return nil, err
+	}
+	return lookUp()
+}
+
+// giveWay pauses the bucket, and writes one last notice, so that a clone of this cluster pauses too.
+func (s *session) giveWay(ctx context.Context) error {
+	// The pause ends the session.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+	defer cancel()
+
+	paused := s.record
+	paused.Mode = model.BucketPaused
+	paused.Reason = errContested.Error()
+	if err := s.propose(ctx, fsm.ChangeBucket{Bucket: paused}); err != nil {
+		return err
+	}
+
+	s.cfg.Logger.Error("paused the bucket", "err", errContested, "remedy", "run `pier bucket resume` on one cluster")
+	return s.announce(ctx, s.folder, nil)
+}
+
+// announce records a new notice in the state, and then writes it with the keys that are about to be deleted.
+func (b *Bucket) announce(ctx context.Context, folder *s3.Folder, keys []model.ObjectKey) error {
+	return b.announceAs(ctx, folder, randomName(), keys)
+}
+
+func randomName() string { return rand.Text()[:26] }
+
+func (b *Bucket) announceAs(ctx context.Context, folder *s3.Folder, name string, keys []model.ObjectKey) error {
+	if err := b.propose(ctx, fsm.RecordNotices{Add: []string{name}}); err != nil {
+		return err
+	}
+
+	var lines []byte
+	for _, key := range keys {
+		lines = fmt.Appendln(lines, key)
+	}
+	return folder.Put(ctx, path.Join(noticesFolder, name), lines)
+}
+
+// Report says how one node gets on with the bucket. Nodes exchange it as JSON.
+type Report struct {
+	// Fault says why the node can't read the bucket, upload blobs, or do the leader's work.
+	Fault string `json:"fault,omitempty"`
+	// CanRead is true if the node's last health check has reached the bucket.
+	CanRead bool `json:"can_read"`
+	// OldestUpload is since when a blob has been waiting for its upload, in Unix seconds, or 0.
+	OldestUpload int64 `json:"oldest_upload"`
+	// Sent and Received count the bytes of blobs since the node started.
+	Sent     int64 `json:"sent"`
+	Received int64 `json:"received"`
+}
+
+// Report sends no request, but waits up to half a second for the first health check.
+func (b *Bucket) Report(ctx context.Context) Report {
+	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+
+	s := b.session()
+	var unchecked error
+	if wait.Retry(ctx, 10*time.Millisecond, func() bool { return s.health.Load() != nil }) != nil {
+		unchecked = errors.New("the first health check hasn't ended yet")
+	}
+
+	readErr := cmp.Or(unchecked, s.unreachable())
+	report := Report{
+		CanRead:      readErr == nil,
+		OldestUpload: s.oldestUpload.Load(),
+		Sent:         b.sent.Load(),
+		Received:     b.received.Load(),
+	}
+
+	switch err := cmp.Or(readErr, s.uploadFault.get(), s.leaderFault.get()); {
+	case s3.IsFull(err):
+		report.Fault = "the bucket is full, which stops deletions too; raise its quota"
+	case err != nil:
+		report.Fault = err.Error()
+	}
+	return report
+}
+
+// FreshReport is like Report, but first spends up to five seconds on a new health check.
+func (b *Bucket) FreshReport(ctx context.Context) Report {
+	checking, cancel := context.WithTimeout(ctx, requestTimeout/2)
+	defer cancel()
+
+	if s := b.session(); s.folder != nil && s.check(checking) != nil {
+		s.requestCheck()
+	}
+
+	report := b.Report(ctx)
+	if report.Fault == "" && checking.Err() != nil {
+		report.Fault = "the bucket hasn't answered within five seconds"
+	}
+	return report
+}
+
+// Hazards reports whether the bucket keeps old versions, and whether a lifecycle rule may expire or archive Pier's
+// objects. It takes up to five seconds, and reports false for what the server doesn't reveal.
+func (b *Bucket) Hazards(ctx context.Context) (isVersioned, hasRules bool) {
+	s := b.session()
+	if s.unreachable() != nil {
+		return false, false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout/2)
+	defer cancel()
+
+	versioning, _ := s.folder.GetBucketVersioning(ctx, s.folder.Bucket)
+	lifecycle, err := s.folder.GetBucketLifecycle(ctx, s.folder.Bucket)
+	if err != nil {
+		return versioning.Enabled(), false
+	}
+
+	own := strings.TrimPrefix(s.folder.Path+"/", "/")
+	for _, rule := range lifecycle.Rules {
+		prefix := cmp.Or(rule.Prefix, rule.RuleFilter.Prefix, rule.RuleFilter.And.Prefix)
+		overlaps := strings.HasPrefix(own, prefix) || strings.HasPrefix(prefix, own)
+		removes := !rule.Expiration.IsDaysNull() || !rule.Expiration.IsDateNull() || !rule.Transition.IsNull()
+		hasRules = hasRules || (rule.Status == "Enabled" && overlaps && removes)
+	}
+	return versioning.Enabled(), hasRules
+}

@@ -1,0 +1,312 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
+	"pier/internal/s3"
+)
+
+// maxExamined is for how many missing objects a takeover looks up the images.
+const maxExamined = 200
+
+var errNoBucket = refuse("this registry has no bucket; add one with `pier bucket set`")
+
+func refuse(format string, args ...any) error {
+	return &images.RequestError{Reason: images.Conflict, Message: fmt.Sprintf(format, args...)}
+}
+
+func unusable(folder *s3.Folder, err error) error {
+	return refuse("can't use %s at %s: %v", folder, folder.EndpointURL(), err)
+}
+
+// Current returns the bucket's record, or an *images.RequestError if there is no bucket.
+func (b *Bucket) Current() (fsm.Bucket, error) {
+	record, err := b.cfg.State.Bucket()
+	if err == nil && record.Mode == model.NoBucket {
+		return record, errNoBucket
+	}
+	return record, err
+}
+
+// Place is a prefix that this cluster may use, because it is empty or has the cluster's marker. The caller must close
+// it.
+//
+// Its methods return an *images.RequestError if the bucket fails, and the errors of the state and the log.
+type Place struct {
+	*s3.Folder
+	// Record is the bucket's record with the place's settings. The cluster uses the place once that record is proposed.
+	Record fsm.Bucket
+
+	b       *Bucket
+	isEmpty bool
+}
+
+// Visit examines the place that some settings describe, and changes nothing. It fills in the endpoint and the region,
+// so that all nodes use the same ones. It returns an *images.RequestError if the cluster can't use the place.
+func (b *Bucket) Visit(ctx context.Context, settings fsm.BucketSettings) (*Place, error) {
+	record, err := b.cfg.State.Bucket()
+	if err != nil {
+		return nil, err
+	}
+	record.Settings = settings
+
+	public := settings
+	public.Endpoint = cmp.Or(settings.Redirect, settings.Endpoint)
+	_, publicErr := b.connect(public)
+
+	folder, err := b.connect(settings)
+	if err := cmp.Or(err, publicErr); err != nil {
+		return nil, &images.RequestError{Reason: images.Invalid, Message: err.Error()}
+	}
+
+	p := &Place{Folder: folder, Record: record, b: b}
+	if err := p.examine(ctx); err != nil {
+		p.Close()
+		return nil, unusable(folder, err)
+	}
+	return p, nil
+}
+
+func (p *Place) examine(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
+	defer cancel()
+
+	settings := &p.Record.Settings
+	settings.URL = p.String()
+	settings.Endpoint = p.EndpointURL().String()
+	settings.Region, err = p.GetBucketLocation(ctx, p.Bucket)
+	if err != nil {
+		return p.Explain(err)
+	}
+
+	id, err := readSmall(ctx, p.Folder, markerName, 0, 0)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	switch isOwn := id != "" && id == p.Record.ID; {
+	case !isOwn && p.Record.Mode != model.NoBucket:
+		return fmt.Errorf("it lacks this registry's %s, so it isn't a copy of the bucket", markerName)
+	case !isOwn:
+		p.isEmpty = true
+		err = p.checkEmpty(ctx, id != "")
+	case p.Record.Mode == model.NoBucket:
+		err = p.checkAbandoned(ctx)
+	}
+	if err != nil {
+		return err
+	}
+
+	return p.b.cfg.Snapshots.Check(ctx, p.Sub(SnapshotsFolder), settings.EncryptTo)
+}
+
+// checkEmpty ignores what an interrupted `pier bucket set` has left, and the objects by which consoles show folders.
+func (p *Place) checkEmpty(ctx context.Context, isMarked bool) error {
+	known, err := p.b.cfg.State.Notices()
+	if err != nil {
+		return err
+	}
+
+	for entry, err := range p.List(ctx, "", true) {
+		folder, name := path.Split(entry.Name)
+		_, isOwnNotice := known[name]
+		isTest := folder == testsFolder+"/" && noticePattern.MatchString(name)
+
+		switch {
+		case err != nil:
+			return err
+		case name == "" || entry.Name == markerName || isOwnNotice || isTest:
+		case isMarked:
+			return p.inUse()
+		default:
+			return fmt.Errorf("it already holds %q; choose an empty prefix", entry.Name)
+		}
+	}
+	return nil
+}
+
+// checkAbandoned refuses a prefix that this cluster has left, and that another one has taken over since.
+func (p *Place) checkAbandoned(ctx context.Context) error {
+	unknown, err := p.unknownNotices(ctx)
+	if len(unknown) > 0 {
+		return p.inUse()
+	}
+	return err
+}
+
+func (p *Place) inUse() error {
+	return fmt.Errorf("it belongs to another registry; choose an empty prefix, or restore that registry with "+
+		"`AWS_ENDPOINT_URL=%s pier restore %s --identity KEY --data-dir DIR`", p.EndpointURL(), p.Sub(SnapshotsFolder))
+}
+
+func (p *Place) unknownNotices(ctx context.Context) ([]string, error) {
+	names, err := listNotices(ctx, p.Folder)
+	if err != nil {
+		return nil, err
+	}
+	return p.b.unknownAmong(ctx, names)
+}
+
+// Claim prepares the place for a cluster that has no bucket. If two clusters claim it at once, each finds the other's
+// notice, and pauses.
+func (p *Place) Claim(ctx context.Context) error {
+	if p.isEmpty {
+		p.Record.ID = rand.Text()
+		if err := p.Put(ctx, markerName, []byte(p.Record.ID)); err != nil {
+			return unusable(p.Folder, err)
+		}
+	}
+
+	p.Record.Mode = model.BucketActive
+	if err := p.b.announce(ctx, p.Folder, nil); err != nil {
+		return unusable(p.Folder, err)
+	}
+	return nil
+}
+
+// Takeover describes what a cluster finds when it takes a bucket over.
+type Takeover struct {
+	// Notices counts the notices of other clusters, and Missing the objects that are gone or about to be deleted.
+	Notices, Missing int
+	// Incomplete names the images that need such an object, unless a node has its blob.
+	Incomplete []string
+	// Unexamined counts the missing objects that Incomplete doesn't cover.
+	Unexamined int
+}
+
+// TakeOver prepares the place for a cluster whose bucket isn't active (rule 7). A dry run only reads.
+func (p *Place) TakeOver(ctx context.Context, dryRun bool) (Takeover, error) {
+	if err := p.b.cfg.State.WaitChecked(ctx); err != nil {
+		return Takeover{}, err
+	}
+
+	if !dryRun {
+		if err := p.b.announce(ctx, p.Folder, nil); err != nil {
+			return Takeover{}, unusable(p.Folder, err)
+		}
+	}
+
+	unknown, missing, err := p.survey(ctx)
+	if err != nil {
+		return Takeover{}, unusable(p.Folder, err)
+	}
+
+	found := Takeover{Notices: len(unknown), Missing: len(missing), Unexamined: max(0, len(missing)-maxExamined)}
+	found.Incomplete, err = p.b.imagesNeeding(ctx, missing[found.Unexamined:])
+	if err != nil || dryRun {
+		return found, err
+	}
+
+	for keys := range slices.Chunk(missing, fsm.ObjectBatch) {
+		if err := p.b.propose(ctx, fsm.SuspectObjects{Keys: keys}); err != nil {
+			return found, err
+		}
+	}
+
+	p.Record.Mode = model.BucketActive
+	p.Record.Reason = ""
+	return found, p.b.propose(ctx, fsm.RecordNotices{Add: unknown})
+}
+
+// survey returns the unknown notices, and the recorded objects that are missing or are named in those notices.
+func (p *Place) survey(ctx context.Context) (unknown []string, missing []model.ObjectKey, err error) {
+	unknown, err = p.unknownNotices(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	doomed := map[string]bool{}
+	for _, name := range unknown {
+		keys, err := readSmall(ctx, p.Folder, path.Join(noticesFolder, name), 0, 0)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		for key := range strings.FieldsSeq(keys) {
+			doomed[key] = true
+		}
+	}
+
+	found, err := p.b.compare(ctx, p.Folder, doomed)
+	for _, object := range found.missing {
+		missing = append(missing, object.Key)
+	}
+	return unknown, missing, err
+}
+
+func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) ([]string, error) {
+	var names []string
+
+	for _, key := range keys {
+		blob, err := b.cfg.State.BlobByDigest(key.Digest())
+		if err != nil || b.Blobs.IsOnDisks(ctx, blob) {
+			continue
+		}
+
+		reasons, err := b.cfg.State.Why(blob.Digest)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, reason := range reasons {
+			if len(reason.Tags) > 0 {
+				names = append(names, fmt.Sprintf("%s:%s", reason.Repo, reason.Tags[0]))
+			} else if len(reason.Path) > 0 {
+				names = append(names, fmt.Sprintf("%s@%s", reason.Repo, reason.Path[len(reason.Path)-1]))
+			}
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// Test writes, lists, reads and deletes an object from this node, and checks that the server verifies uploads. Its
+// error says which step has failed.
+func (b *Bucket) Test(ctx context.Context, settings fsm.BucketSettings) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
+	defer cancel()
+
+	folder, err := b.connect(settings)
+	if err != nil {
+		return err
+	}
+	defer folder.Close()
+
+	name := path.Join(testsFolder, randomName())
+	if err := folder.Put(ctx, name, []byte("test")); err != nil {
+		return fmt.Errorf("write an object: %w", err)
+	}
+	defer func() {
+		if deleteErr := folder.Delete(ctx, name); deleteErr != nil && err == nil {
+			err = fmt.Errorf("delete an object: %w", deleteErr)
+		}
+	}()
+
+	isListed := false
+	for entry, err := range folder.List(ctx, testsFolder, false) {
+		if err != nil {
+			return fmt.Errorf("list objects: %w", err)
+		}
+		isListed = isListed || entry.Name == name
+	}
+	if !isListed {
+		return errors.New("a new object is missing from the listing, and Pier needs consistent listings")
+	}
+
+	if content, err := readSmall(ctx, folder, name, 1, 3); content != "es" {
+		return fmt.Errorf("read an object: %w", cmp.Or(err, errDamaged))
+	}
+	return folder.CheckIntegrity(ctx, name)
+}

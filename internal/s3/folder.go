@@ -1,0 +1,147 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// Folder stands for the objects of a bucket whose keys begin with a path. Its own methods take names that are relative
+// to that path. It is safe for concurrent use.
+type Folder struct {
+	minio.Core
+	Bucket, Path string
+
+	transport *http.Transport
+	role      *role
+}
+
+// String returns the folder's URL.
+func (f *Folder) String() string { return Scheme + path.Join(f.Bucket, f.Path) }
+
+// Sub returns a subfolder that shares the connections of f.
+func (f *Folder) Sub(name string) *Folder {
+	sub := *f
+	sub.Path = f.Key(name)
+	return &sub
+}
+
+// Close closes the idle connections.
+func (f *Folder) Close() { f.transport.CloseIdleConnections() }
+
+// Key converts a name to the key of an object.
+func (f *Folder) Key(name string) string { return path.Join(f.Path, name) }
+
+// Get opens an object, or the bytes from start up to end unless end is 0. The caller must close the result. Get returns
+// fs.ErrNotExist only if the server says that the object, or that part of it, doesn't exist.
+func (f *Folder) Get(ctx context.Context, name string, start, end int64) (io.ReadCloser, error) {
+	var options minio.GetObjectOptions
+	if end > 0 {
+		options.Set("Range", fmt.Sprintf("bytes=%d-%d", start, end-1))
+	}
+
+	body, info, header, err := f.GetObject(ctx, f.Bucket, f.Key(name), options)
+	if code := codeOf(err); code == minio.NoSuchKey || code == "InvalidRange" {
+		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
+	}
+	if err != nil {
+		return nil, f.Explain(err)
+	}
+	if end == 0 || info.Size == end-start {
+		return body, nil
+	}
+
+	_ = body.Close()
+	if info.Size >= 0 && strings.HasSuffix(header.Get("Content-Range"), fmt.Sprint("/", start+info.Size)) {
+		return nil, fmt.Errorf("the end of %s: %w", name, fs.ErrNotExist)
+	}
+	return nil, errors.New("the S3 server has sent another range than the requested one")
+}
+
+// Put stores a small object, and returns the errors of Upload.
+func (f *Folder) Put(ctx context.Context, name string, content []byte) error {
+	w := &objectWriter{ctx: ctx, folder: f, key: f.Key(name), buffer: content}
+	return f.Explain(w.commit())
+}
+
+// Delete removes an object. It succeeds if the object doesn't exist.
+func (f *Folder) Delete(ctx context.Context, name string) error {
+	err := f.RemoveObject(ctx, f.Bucket, f.Key(name), minio.RemoveObjectOptions{})
+	if codeOf(err) == minio.NoSuchKey {
+		return nil
+	}
+	return f.Explain(err)
+}
+
+// Entry describes a listed object.
+type Entry struct {
+	Name     string
+	Size     int64 // in bytes
+	Modified time.Time
+}
+
+// List iterates over the objects in a subfolder, with one request for each thousand. A listing that is incomplete ends
+// with an error, even if ctx was canceled.
+func (f *Folder) List(ctx context.Context, subfolder string, recursive bool) iter.Seq2[Entry, error] {
+	prefix := strings.TrimPrefix(f.Key(subfolder)+"/", "/") // The prefix for the root of the bucket is "", not "/".
+	options := minio.ListObjectsOptions{Prefix: prefix, Recursive: recursive}
+
+	return func(yield func(Entry, error) bool) {
+		for object := range f.ListObjectsIter(ctx, f.Bucket, options) {
+			entry := Entry{Name: f.nameOf(object.Key), Size: object.Size, Modified: object.LastModified}
+			if !yield(entry, f.Explain(object.Err)) || object.Err != nil {
+				return
+			}
+		}
+
+		if err := ctx.Err(); err != nil {
+			yield(Entry{}, err)
+		}
+	}
+}
+
+func (f *Folder) nameOf(key string) string { return strings.TrimPrefix(key, f.Path+"/") }
+
+// AbortUploads discards the selected multipart uploads in a subfolder, which are left behind when a process is killed.
+// It ignores errors, because not every server can list uploads, and a leftover upload only wastes space.
+func (f *Folder) AbortUploads(ctx context.Context, subfolder string, selects func(name string, began time.Time) bool) {
+	for upload := range f.ListIncompleteUploads(ctx, f.Bucket, f.Key(subfolder)+"/", true) {
+		if upload.Err == nil && selects(f.nameOf(upload.Key), upload.Initiated) {
+			_ = f.AbortMultipartUpload(ctx, f.Bucket, upload.Key, upload.UploadID)
+		}
+	}
+}
+
+func codeOf(err error) string {
+	response, _ := errors.AsType[minio.ErrorResponse](err)
+	return response.Code
+}
+
+// IsFull reports whether a write has failed because the bucket is full or has reached a quota. It knows the error codes
+// of Ceph and MinIO.
+func IsFull(err error) bool {
+	return slices.Contains([]string{"QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull"}, codeOf(err))
+}
+
+// Explain adds advice to an error about credentials, and returns other errors unchanged.
+func (f *Folder) Explain(err error) error {
+	if !slices.Contains([]string{minio.AccessDenied, "InvalidAccessKeyId", "SignatureDoesNotMatch"}, codeOf(err)) {
+		return err
+	}
+
+	if failure := f.role.failure.Load(); failure != nil && *failure != nil {
+		return fmt.Errorf("%w (there are no credentials: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY aren't set, "+
+			"and no role could be assumed: %v)", err, *failure)
+	}
+	return fmt.Errorf("%w (check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions)", err)
+}

@@ -1,0 +1,157 @@
+package simulation
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/cmd/pier/backup"
+	"pier/cmd/pier/repair"
+	"pier/test/kit/fakes3"
+)
+
+const (
+	bucketURL = "s3://images/pier"
+	blobKeys  = "pier/blobs/"
+)
+
+// bucketOperations need a bucket, and leave it active.
+var bucketOperations = []operation{
+	{"bucket-outage", 1, failBucket},
+	{"lose-object", 1, loseObject},
+	{"takeover", 1, takeOverBucket},
+	{"rival-cluster", 1, meetRivalCluster},
+}
+
+// diskOperations assume that the disks have all blobs.
+var diskOperations = []string{"backup", "recover", "last-replica"}
+
+// hasBucketRound is true for half of the seeds of each topology.
+func (s *simulation) hasBucketRound() bool { return (s.seed+s.seed/uint64(len(topologies)))%2 == 1 }
+
+// runBucketRound moves the layers into a bucket, runs operations, and moves the layers back.
+func (s *simulation) runBucketRound(choices []operation) {
+	s.beginStep("add a bucket")
+	s.bucket = fakes3.New(s.t).Serve(s.cluster.Net, fakes3.Address)
+	for _, x := range s.nodes {
+		x.bucket = s.bucket
+	}
+
+	location := client.BucketLocation{URL: bucketURL}
+	mustCall(s, client.SetBucket, client.BucketRequest{BucketLocation: location, InClear: true})
+
+	choices = filter(choices, func(op operation) bool { return !slices.Contains(diskOperations, op.name) })
+	for _, op := range shuffled(s, selected(s.t, bucketOperations)) {
+		for range min(3, len(choices)) {
+			s.perform(pick(s, choices))
+		}
+
+		s.heal()
+		s.sleep(time.Until(s.disksFreed.Add(noticeTime)))
+		s.perform(op)
+	}
+
+	s.beginStep("remove the bucket")
+	s.heal()
+	mustCall(s, client.RemoveBucket, client.None{})
+	s.awaitBucket("the layers don't move back", func(b client.Bucket) bool { return b.Mode == "" })
+
+	s.bucket.Delete("pier/")
+	s.checkStep()
+	s.heal()
+	s.checkRound()
+}
+
+func objectsOf(d digest.Digest) string { return blobKeys + d.Algorithm().String() + "/" + d.Encoded() }
+
+func (s *simulation) awaitBucket(violation string, isMet func(client.Bucket) bool) {
+	s.require(healTimeout, violation, func() error {
+		bucket, err := query(s.anyNode(), client.GetBucket, client.BucketQuery{})
+		if err == nil && !isMet(bucket) {
+			return fmt.Errorf("the bucket is %+v", bucket)
+		}
+		return err
+	})
+}
+
+func (s *simulation) syncBucket() {
+	asked, err := query(s.anyNode(), client.SyncBucket, client.None{})
+	s.must("ask for a snapshot", err)
+	s.awaitBucket("no snapshot is taken", func(b client.Bucket) bool { return b.Synced >= asked.Requested })
+}
+
+// failBucket checks that pushes go to the disks while the bucket fails.
+func failBucket(s *simulation) bool {
+	s.notef("the bucket fails")
+	s.bucket.Intercept("", pick(s, []http.HandlerFunc{fakes3.Hang, fakes3.Refuse(http.StatusForbidden, "AccessDenied")}))
+
+	img := s.mustPush(s.nextImage())
+	s.sleep(s.duration(2 * time.Minute))
+	s.checkReplicas(img, s.nodes, minWriteQuorum, "while the bucket fails")
+
+	s.bucket.Heal()
+	s.heal()
+	return true
+}
+
+// loseObject removes the object of a cached layer. A takeover must notice that, and the caches must replace it.
+func loseObject(s *simulation) bool {
+	objects := objectsOf(layerOf(s.mustPush(newImage(s.repo, s.newName("lost")))))
+	s.syncBucket()
+
+	s.notef("the bucket loses %s", objects)
+	s.bucket.Delete(objects)
+	mustCall(s, client.PauseBucket, client.None{})
+	mustCall(s, client.ResumeBucket, client.BucketLocation{})
+
+	s.await(healTimeout, "a lost object isn't replaced", func() bool { return len(s.bucket.Keys(objects)) > 0 })
+	return true
+}
+
+// takeOverBucket replaces the whole cluster with a snapshot, which has to contain the blobs that weren't uploaded.
+func takeOverBucket(s *simulation) bool {
+	s.bucket.Intercept("PUT /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+	s.mustPush(s.nextImage())
+	s.syncBucket()
+
+	s.destroy(s.nodes...)
+	s.receiver.reset()
+	s.bucket.Heal()
+
+	target, err := backup.Open(bucketURL+"/snapshots", backup.Options{Dial: s.cluster.DialContext})
+	s.must("open the snapshots", err)
+	point, err := target.Find(s.t.Context(), time.Time{})
+	s.must("find a snapshot", err)
+
+	founder := pick(s, filter(s.nodes, (*node).mayLead))
+	s.must("restore the snapshot", repair.Restore(founder.Dir, "", func(state string, blobs backup.Paths) error {
+		_, err := target.Restore(s.t.Context(), point, state, blobs, ignoreProgress)
+		return err
+	}))
+
+	s.boot(founder)
+	s.require(retryTimeout, "the takeover fails", func() error {
+		return call(s, founder, client.ResumeBucket, client.BucketLocation{})
+	})
+
+	s.heal()
+	mustCall(s, client.ResumeWebhook, client.WebhookName{Name: webhookName})
+	return true
+}
+
+// meetRivalCluster checks that the notice of another cluster pauses this one.
+func meetRivalCluster(s *simulation) bool {
+	s.notef("another cluster writes a notice")
+	s.bucket.Put("pier/notices/"+rand.Text(), nil)
+
+	s.awaitBucket("the cluster ignores its rival", func(b client.Bucket) bool { return b.Mode == "paused" })
+	s.requirePushes("while the bucket is paused")
+
+	mustCall(s, client.ResumeBucket, client.BucketLocation{})
+	return true
+}
