@@ -1,0 +1,239 @@
+package bucket
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/client"
+	"pier/cmd/pier/backup"
+	"pier/cmd/pier/repair"
+	"pier/test/kit/bubble"
+	"pier/test/kit/fakes3"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/harness"
+)
+
+const (
+	bucketURL = "s3://images/pier"
+	blobKeys  = "pier/blobs/"
+	mib       = 1 << 20
+)
+
+var settings = client.BucketRequest{
+	BucketLocation: client.BucketLocation{URL: bucketURL, Endpoint: fakes3.Endpoint},
+	InClear:        true,
+}
+
+func TestMain(m *testing.M) {
+	fakes3.SetEnvironment()
+	harness.Main(m)
+}
+
+// site is a cluster with its own network, and its own gateway to a store.
+type site struct {
+	*harness.Cluster
+	s3 *fakes3.Gateway
+}
+
+func newSite(t testing.TB, nodes int, store *fakes3.Store) *site {
+	network := faultnet.New()
+	gateway := store.Serve(network, fakes3.Address)
+	return &site{Cluster: harness.StartWith(t, nodes, harness.Options{Net: network}), s3: gateway}
+}
+
+// withColdImage runs a test on a cluster with one image, whose blobs are only in the bucket.
+func withColdImage(t *testing.T, nodes int, test func(*testing.T, *site, harness.Image)) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newSite(t, nodes, fakes3.New(t))
+		img := s.push("cold", 5000)
+
+		call(s, client.SetBucket, settings)
+		s.cool()
+		test(t, s, img)
+
+		// The harness checks its invariants on a running cluster.
+		if x := s.Nodes[0]; !x.Running() {
+			x.Start()
+		}
+	})
+}
+
+func try[In, Out any](s *site, endpoint client.Call[In, Out], request In) (Out, error) {
+	return endpoint.Do(s.T.Context(), s.Nodes[0].Control(), request)
+}
+
+func call[In, Out any](s *site, endpoint client.Call[In, Out], request In) Out {
+	s.T.Helper()
+
+	response, err := try(s, endpoint, request)
+	s.Must(err)
+	return response
+}
+
+func (s *site) bucket() client.Bucket { return call(s, client.GetBucket, client.BucketQuery{}) }
+
+func (s *site) await(what string, ok func(client.Bucket) bool) {
+	s.T.Helper()
+
+	for began := time.Now(); !ok(s.bucket()); time.Sleep(time.Second) {
+		if time.Since(began) > 20*time.Minute {
+			s.T.Fatalf("never happened: %s; the bucket is %+v", what, s.bucket())
+		}
+	}
+}
+
+func (s *site) awaitMode(mode string) {
+	s.T.Helper()
+	s.await("the mode is "+mode, func(b client.Bucket) bool { return b.Mode == mode })
+}
+
+func (s *site) sync() {
+	s.T.Helper()
+
+	asked := call(s, client.SyncBucket, client.None{})
+	s.await("a snapshot is taken", func(b client.Bucket) bool { return b.Synced >= asked.Requested })
+}
+
+func (s *site) push(repo string, sizes ...int) harness.Image {
+	s.T.Helper()
+
+	img := harness.NewImage(repo, "1", sizes...)
+	s.Must(s.Nodes[0].Push(img))
+	return img
+}
+
+func (s *site) pull(images ...harness.Image) {
+	s.T.Helper()
+
+	for _, x := range s.Nodes {
+		for _, img := range images {
+			s.Must(x.Pull(img))
+		}
+	}
+}
+
+// evict gives the nodes time to release replicas, and then makes them delete all that they have released.
+func (s *site) evict() {
+	time.Sleep(15 * time.Second)
+
+	for _, x := range s.Nodes {
+		x.Disk.Fill(-1 << 40)
+
+		var upload sync.WaitGroup
+		upload.Go(func() { _ = x.PushBlob("filler", digest.FromString("other content"), []byte("content")) })
+		time.Sleep(10 * time.Millisecond)
+
+		x.Disk.Free()
+		upload.Wait()
+	}
+	time.Sleep(5 * time.Second)
+}
+
+// cool leaves all blobs only in the bucket.
+func (s *site) cool() {
+	s.T.Helper()
+
+	s.sync()
+	s.evict()
+	harness.HoldsExactly(s.Cluster)
+}
+
+// discard deletes an image, and asks for the immediate deletion of its objects.
+func (s *site) discard(img harness.Image) {
+	s.T.Helper()
+
+	s.Must(harness.DeleteImage(s.Nodes[0], img))
+	call(s, client.Collect, client.CollectRequest{})
+}
+
+func (s *site) awaitDeletions() {
+	s.T.Helper()
+	s.await("the objects are deleted", func(b client.Bucket) bool { return b.Retired.Count == 0 })
+}
+
+func (s *site) kill() {
+	for _, x := range s.Nodes {
+		x.Kill()
+	}
+}
+
+func (s *site) open(target string) *backup.Target {
+	opened, err := backup.Open(target, backup.Options{Dial: s.DialContext})
+	s.Must(err)
+	return opened
+}
+
+// restore starts a second cluster from the newest snapshot.
+func (s *site) restore() *site { return s.restoreFrom(bucketURL + "/snapshots") }
+
+func (s *site) restoreFrom(target string) *site {
+	s.T.Helper()
+
+	next := newSite(s.T, 1, s.s3.Store)
+	x := next.Nodes[0]
+	x.Kill()
+	x.Wipe()
+
+	backups := next.open(target)
+	point, err := backups.Find(s.T.Context(), time.Time{})
+	s.Must(err)
+
+	s.Must(repair.Restore(x.Dir, "", func(state string, blobs backup.Paths) error {
+		lost, err := backups.Restore(s.T.Context(), point, state, blobs, noProgress)
+		if len(lost) > 0 {
+			s.T.Errorf("the restore lacks %v", lost)
+		}
+		return err
+	}))
+
+	x.Start()
+	next.WaitReady()
+	return next
+}
+
+func noProgress(int64, int64) {}
+
+func (s *site) resume() client.Takeover {
+	s.T.Helper()
+	return call(s, client.ResumeBucket, client.BucketLocation{})
+}
+
+// wantText checks that an error or another value contains a text.
+func (s *site) wantText(value any, text string) {
+	s.T.Helper()
+
+	if got := fmt.Sprint(value); !strings.Contains(got, text) {
+		s.T.Errorf("want %q in %s", text, got)
+	}
+}
+
+func (s *site) wantFinding(text string) {
+	s.T.Helper()
+	s.wantText(call(s, client.Diagnose, client.None{}), text)
+}
+
+func (s *site) wantRequests(pattern string, most int) {
+	s.T.Helper()
+
+	if requests := s.s3.TakeRequests(pattern); len(requests) > most {
+		s.T.Errorf("want at most %d requests, got %d:\n%s", most, len(requests), strings.Join(requests, "\n"))
+	}
+}
+
+func largestLayer(img harness.Image) (path string, content []byte) {
+	for d, blob := range img.Blobs {
+		if len(blob) > len(content) {
+			path = "/v2/" + img.Repo + "/blobs/" + d.String()
+			content = blob
+		}
+	}
+	return path, content
+}
+
+// pass lets time go by on the fake clock.
+func pass(d time.Duration) { time.Sleep(d) }

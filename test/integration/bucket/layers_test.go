@@ -1,0 +1,229 @@
+package bucket
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/kit/fakes3"
+	"pier/test/kit/harness"
+)
+
+func TestLayersMoveInAndOutAcrossRestarts(t *testing.T) {
+	withColdImage(t, 3, func(t *testing.T, s *site, first harness.Image) {
+		restart := func() {
+			s.kill()
+			s.s3.Heal()
+			for _, x := range s.Nodes {
+				x.Start()
+			}
+			s.WaitReady()
+		}
+
+		s.s3.Intercept("partNumber=2", fakes3.Hang)
+		second := s.push("large", 17*mib, 0)
+		pass(3 * time.Second)
+		restart()
+
+		s.cool()
+		if status := call(s, client.GetStatus, client.None{}); !status.Healthy {
+			t.Errorf("with empty disks, the status is %+v", status)
+		}
+		s.pull(first, second)
+		s.cool()
+
+		s.s3.Intercept("GET .*/blobs/", fakes3.Hang)
+		call(s, client.RemoveBucket, client.None{})
+		pass(time.Minute)
+		s.awaitMode("leaving")
+		restart()
+
+		s.awaitMode("")
+		s.s3.Delete("pier/")
+		s.evict()
+		s.Whole(first, second)
+	})
+}
+
+func TestRegistryOutgrowsItsDisks(t *testing.T) {
+	withColdImage(t, 3, func(t *testing.T, s *site, first harness.Image) {
+		for _, x := range s.Nodes {
+			x.Disk.Resize(32 * mib)
+			x.Disk.Fill(32 * mib)
+		}
+
+		images := []harness.Image{first}
+		for i := range 25 {
+			images = append(images, s.push(fmt.Sprint("app", i), 4*mib))
+		}
+		s.pull(images...)
+
+		_, err := try(s, client.RemoveBucket, client.None{})
+		s.wantText(err, "disks")
+
+		for _, img := range images {
+			s.discard(img)
+		}
+		s.awaitDeletions()
+		if keys := s.s3.Keys(blobKeys); len(keys) > 0 {
+			t.Errorf("these objects are left: %q", keys)
+		}
+	})
+}
+
+func TestNumbersOfRequests(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, s *site, _ harness.Image) {
+		s.s3.TakeRequests("")
+		img := s.push("app", mib, mib, mib, mib, mib)
+		s.await("the blobs are uploaded", func(b client.Bucket) bool { return b.Waiting.Count == 0 })
+		s.wantRequests("", 12)
+
+		s.sync()
+		s.wantRequests("", 30)
+
+		s.cool()
+		s.s3.TakeRequests("")
+		s.pull(img)
+		s.wantRequests("GET", 6)
+
+		s.pull(img)
+		s.wantRequests("", 0)
+
+		s.cool()
+		s.kill()
+		s.Nodes[0].Start()
+		s.WaitReady()
+		call(s, client.GetStatus, client.None{})
+		pass(time.Minute)
+		s.wantRequests("blobs[/%]sha256", 0)
+	})
+}
+
+func TestClientsShareOneDownload(t *testing.T) {
+	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
+		path, want := largestLayer(s.push("app", 5*mib))
+		s.cool()
+		s.s3.TakeRequests("")
+
+		var clients sync.WaitGroup
+		for i := range 50 {
+			clients.Go(func() {
+				if got, _, err := s.Nodes[i%3].Want(http.StatusOK, "GET", path, nil); !bytes.Equal(got, want) {
+					t.Errorf("got %d bytes: %v", len(got), err)
+				}
+			})
+		}
+
+		clients.Wait()
+		s.wantRequests("/blobs/", 1)
+	})
+}
+
+func TestRangeDoesNotWaitForTheWholeLayer(t *testing.T) {
+	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
+		path, want := largestLayer(s.push("app", 9*mib))
+		s.cool()
+
+		s.s3.Intercept("GET .*/blobs/", func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Range") == fmt.Sprintf("bytes=%d-%d", 4*mib, 8*mib-1) {
+				s.s3.Store.ServeHTTP(w, r)
+			} else {
+				fakes3.Hang(w, r)
+			}
+		})
+
+		for _, x := range s.Nodes {
+			got, _, err := x.Want(http.StatusPartialContent, "GET", path, nil, "Range", "bytes=5000000-5000009")
+			if !bytes.Equal(got, want[5000000:5000010]) {
+				t.Errorf("%s sent %x: %v", x.Name, got, err)
+			}
+		}
+	})
+}
+
+func TestRedirects(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
+		large := s.push("app", 2*mib)
+		call(s, client.SetBucket, client.BucketRequest{BucketLocation: client.BucketLocation{URL: bucketURL, Redirect: "on"}})
+		s.cool()
+
+		isRedirected := func(method string, img harness.Image, header ...string) bool {
+			path, _ := largestLayer(img)
+			response, _, err := s.Nodes[0].Do(method, path, nil, header...)
+			s.Must(err)
+			return response.StatusCode == http.StatusTemporaryRedirect || response.Request.URL.Host == fakes3.Address
+		}
+
+		if !isRedirected("GET", large) {
+			t.Error("a large layer isn't redirected")
+		}
+		if isRedirected("GET", small) || isRedirected("HEAD", large) || isRedirected("GET", large, "Range", "bytes=0-1,5-6") {
+			t.Error("a small layer, a HEAD request or several ranges are redirected")
+		}
+
+		call(s, client.PauseBucket, client.None{})
+		if isRedirected("GET", large) {
+			t.Error("a client is sent to a paused bucket")
+		}
+	})
+}
+
+func TestFullBackupNeedsNoBucket(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
+		target := t.TempDir()
+
+		s.s3.Intercept("GET .*/blobs/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+		if _, err := s.open(target).Run(t.Context(), s.Nodes[0].Control(), noProgress); err == nil {
+			t.Error("a backup succeeds without the bucket's layers")
+		}
+
+		s.s3.Heal()
+		_, err := s.open(target).Run(t.Context(), s.Nodes[0].Control(), noProgress)
+		s.Must(err)
+
+		s.s3.Delete("pier/")
+		s.wantFinding("emptied or replaced")
+
+		restored := s.restoreFrom(target)
+		restored.awaitMode("")
+		restored.pull(img)
+	})
+}
+
+func TestSingleNodeTakesASnapshotWhenItStops(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, s *site, first harness.Image) {
+		last := s.push("last", 5000)
+		s.Nodes[0].Stop()
+
+		s.restore().pull(first, last)
+	})
+}
+
+func TestMoveToAnotherProvider(t *testing.T) {
+	withColdImage(t, 3, func(t *testing.T, s *site, img harness.Image) {
+		other := fakes3.New(t).Serve(s.Net, "127.0.0.1:901")
+		location := client.BucketLocation{URL: "s3://images/new/pier", Endpoint: "http://127.0.0.1:901"}
+		call(s, client.PauseBucket, client.None{})
+
+		_, err := try(s, client.ResumeBucket, location)
+		s.wantText(err, "isn't a copy")
+
+		for _, key := range s.s3.Keys("pier/") {
+			other.Put("new/"+key, s.s3.Get(key))
+		}
+		call(s, client.ResumeBucket, location)
+
+		s.s3.Delete("pier/")
+		s.pull(img)
+		s.sync()
+
+		records := call(s, client.ReadAudit, client.AuditRequest{Only: "changes"})
+		for _, path := range []string{client.SetBucket.Path, client.PauseBucket.Path, client.ResumeBucket.Path} {
+			s.wantText(records, path)
+		}
+	})
+}

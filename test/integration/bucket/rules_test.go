@@ -1,0 +1,179 @@
+package bucket
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/test/kit/fakes3"
+	"pier/test/kit/harness"
+)
+
+// delayDeletions acknowledges the deletions of blobs, but carries them out only when its result is called.
+func (s *site) delayDeletions() (deliver func()) {
+	s.s3.Intercept("DELETE /images/"+blobKeys, func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	})
+
+	return func() {
+		requests := s.s3.TakeRequests("DELETE /images/" + blobKeys)
+		if len(requests) == 0 {
+			s.T.Error("no deletion was delayed")
+		}
+
+		for _, request := range requests {
+			s.s3.Delete(strings.TrimPrefix(request, "DELETE /images/"))
+		}
+	}
+}
+
+// delayNotices holds back the site's notices. It returns functions that wait for the first one, and let them all pass.
+func (s *site) delayNotices() (await, deliver func()) {
+	arrived := make(chan struct{})
+	delivered := make(chan struct{})
+	signal := sync.OnceFunc(func() { close(arrived) })
+
+	s.s3.Intercept("PUT .*/notices/", func(w http.ResponseWriter, r *http.Request) {
+		signal()
+		<-delivered
+		s.s3.Store.ServeHTTP(w, r)
+	})
+	return func() { <-arrived }, func() { close(delivered) }
+}
+
+// Rule 1.
+func TestLateDeletionSparesTheNextUpload(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
+		deliver := s.delayDeletions()
+		s.discard(img)
+		s.awaitDeletions()
+
+		s.Must(s.Nodes[0].Push(img))
+		s.cool()
+		deliver()
+		s.pull(img)
+	})
+}
+
+// Rule 5.
+func TestSnapshotContainsBlobsWithoutAnObject(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
+		s.s3.Intercept("PUT /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+		waiting := s.push("waiting", 5000)
+		s.sync()
+		s.kill()
+
+		restored := s.restore()
+		if restored.Nodes[0].Holds(cold.AnyBlob()) {
+			t.Error("the restore has copied a stored blob")
+		}
+		restored.pull(cold, waiting)
+	})
+}
+
+// Rule 5.
+func TestDeletionWaitsForASnapshot(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
+		s.s3.Intercept("PUT .*/snapshots/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+		s.discard(img)
+		pass(time.Minute)
+
+		s.restore().pull(img)
+	})
+}
+
+// Rule 6: the old cluster writes its notice before it lists the others, and an unknown one stops it.
+func TestTakeoverStopsADeletionThatHasBegun(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, old *site, img harness.Image) {
+		restored := old.restore()
+
+		await, deliver := old.delayNotices()
+		old.discard(img)
+		await()
+
+		restored.resume()
+		deliver()
+
+		old.awaitMode("paused")
+		restored.pull(img)
+	})
+}
+
+// Rule 6: a node lists the notices before it relies on any object.
+func TestRolledBackDiskPausesTheBucket(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
+		x := s.Nodes[0]
+		x.Kill()
+		saved := x.SaveDisk()
+		x.Start()
+		s.WaitReady()
+
+		deliver := s.delayDeletions()
+		s.discard(img)
+		s.awaitDeletions()
+
+		x.Kill()
+		x.RestoreDisk(saved)
+		s.s3.Intercept("prefix=pier%2Fnotices", fakes3.Hang)
+		x.Start()
+		s.WaitReady()
+		s.Must(x.PushManifests(img))
+
+		s.s3.Heal()
+		s.awaitMode("paused")
+		deliver()
+		s.evict()
+		s.pull(img)
+	})
+}
+
+// Rule 7: a restored cluster is paused, and its objects don't count.
+func TestRehearsalNeitherChangesNorTrustsTheBucket(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, old *site, img harness.Image) {
+		rehearsal := old.restore()
+		fresh := rehearsal.push("fresh", 5000)
+		rehearsal.Must(rehearsal.Nodes[0].PushManifests(img))
+		call(rehearsal, client.PlanTakeover, client.BucketLocation{})
+		rehearsal.evict()
+
+		old.discard(img)
+		old.awaitDeletions()
+
+		rehearsal.pull(img, fresh)
+		rehearsal.wantRequests("^(PUT|POST|DELETE)", 0)
+	})
+}
+
+// Rule 7: a takeover writes its notice before it lists the others, and distrusts the keys in them.
+func TestTakeoverSeesADeletionThatOvertakesIt(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, old *site, img harness.Image) {
+		restored := old.restore()
+		await, deliverNotice := restored.delayNotices()
+
+		var takeover sync.WaitGroup
+		takeover.Go(func() {
+			found, err := try(restored, client.ResumeBucket, client.BucketLocation{})
+			if !slices.Equal(found.Incomplete, []string{"cold:1"}) {
+				t.Errorf("the takeover finds %+v: %v", found, err)
+			}
+		})
+		await()
+
+		deliverDeletions := old.delayDeletions()
+		old.discard(img)
+		old.awaitDeletions()
+		old.kill()
+
+		deliverNotice()
+		takeover.Wait()
+
+		// The new cluster rescues the layers while they are still there.
+		restored.cool()
+		deliverDeletions()
+		restored.pull(img)
+	})
+}
