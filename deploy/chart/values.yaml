@@ -33,6 +33,8 @@ service:
 
 resources:
   requests: {cpu: 100m, memory: 128Mi}
+serviceAccountName: "" # an existing account, for example one whose role may use the bucket
+envFrom: [] # for example, a Secret with the credentials of the bucket
 nodeSelector: {}
 tolerations: []
 affinity: {} # replaces the rule of one pod for each machine

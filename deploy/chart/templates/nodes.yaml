@@ -34,6 +34,9 @@ spec:
     spec:
       {{- include "pier.pod" . | nindent 6 }}
       automountServiceAccountToken: false
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ toJson . }}
+      {{- end }}
       terminationGracePeriodSeconds: 40
       {{- with .Values.nodeSelector }}
       nodeSelector: {{ toJson . }}
@@ -56,6 +59,9 @@ spec:
         - name: pier
           {{- include "pier.image" . | nindent 10 }}
           args: [serve, --config, /etc/pier/pier.yaml]
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           env:
             - {name: PIER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: PIER_CLUSTER_ADVERTISE, value: "$(PIER_NAME).{{ $name }}-nodes:7000"}
