@@ -62,6 +62,7 @@ mon_data_avail_crit = 1
 [osd]
 osd_data = %[1]s/osd
 osd_objectstore = memstore
+memstore_device_bytes = 4294967296
 cluster_addr = 127.0.0.1
 public_addr = 127.0.0.1
 
@@ -73,13 +74,14 @@ rgw_thread_pool_size = 16
 
 // ceph is a Ceph cluster that runs until its test ends.
 type ceph struct {
-	t                         *testing.T
+	t                         testing.TB
 	dir                       string
 	httpAddress, httpsAddress string
+	gateway                   *os.Process
 }
 
 // startCeph starts a gateway with an empty bucket, and puts its credentials, region and CA into the environment.
-func startCeph(t *testing.T) *ceph {
+func startCeph(t testing.TB) *ceph {
 	c := &ceph{t: t, dir: t.TempDir(), httpAddress: ports.Address(t), httpsAddress: ports.Address(t)}
 	id := uuid.NewString()
 	monitor := "[v2:" + ports.Address(t) + "]"
@@ -98,7 +100,7 @@ func startCeph(t *testing.T) *ceph {
 
 	c.run("radosgw-admin", "user", "create", "--uid", "pier", "--display-name", "Pier",
 		"--access-key", accessKey, "--secret", secretKey)
-	c.startDaemon("radosgw", "-f")
+	c.gateway = c.startDaemon("radosgw", "-f")
 	c.createBucket()
 
 	t.Setenv("AWS_ACCESS_KEY_ID", accessKey)
@@ -156,10 +158,11 @@ func (c *ceph) run(name string, args ...string) {
 	}
 }
 
-func (c *ceph) startDaemon(name string, args ...string) {
+func (c *ceph) startDaemon(name string, args ...string) *os.Process {
 	cmd := c.command(c.t.Context(), name, args...)
 	c.must(cmd.Start())
 	c.t.Cleanup(func() { _ = cmd.Wait() }) // The error only says that the daemon was killed.
+	return cmd.Process
 }
 
 func (c *ceph) path(name string) string { return filepath.Join(c.dir, name) }

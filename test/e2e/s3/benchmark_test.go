@@ -1,0 +1,173 @@
+//go:build e2e
+
+package s3
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"pier/test/kit/harness"
+	"pier/test/kit/ports"
+	"pier/test/kit/process"
+	"pier/test/kit/wait"
+)
+
+const distributionConfig = `version: 0.1
+log: {level: error, accesslog: {disabled: true}}
+http: {addr: %q}
+storage:
+  cache: {blobdescriptor: inmemory}
+  redirect: {disable: true}
+  s3: {regionendpoint: %q, region: %q, bucket: %q, rootdirectory: /distribution, forcepathstyle: true}
+`
+
+// contender is a registry that keeps its layers in Ceph.
+type contender struct {
+	client *harness.Client
+	pid    func() int
+	// settle waits for the uploads in the background, and cool empties the cache.
+	settle, cool func()
+}
+
+// cost is what a registry has needed for some work. Only the duration leaves out its work in the background.
+type cost struct {
+	duration, cpu    time.Duration
+	requests, memory int64
+}
+
+// BenchmarkBesideDistribution compares one node with distribution's S3 driver. It needs `make clients`, and measures
+// each row once. A ratio below 1 is in Pier's favor.
+func BenchmarkBesideDistribution(b *testing.B) {
+	s := &site{ceph: startCeph(b)}
+
+	var requests atomic.Int64
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.httpAddress})
+	counter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		proxy.ServeHTTP(w, r)
+	}))
+	defer counter.Close()
+
+	pier, distribution := s.startPier(counter.URL), s.startDistribution(counter.URL)
+	compare := func(name string, work func(*harness.Client, harness.Image) error, image harness.Image) {
+		ours, theirs := s.measure(pier, &requests, work, image), s.measure(distribution, &requests, work, image)
+		b.Logf("%-22s requests %d and %d; ratios: time %.2f, CPU time %.2f, peak memory %.2f", name,
+			ours.requests, theirs.requests, ours.duration.Seconds()/theirs.duration.Seconds(),
+			ours.cpu.Seconds()/theirs.cpu.Seconds(), float64(ours.memory)/float64(theirs.memory))
+	}
+
+	small := harness.NewImage("small", "1", slices.Repeat([]int{1 << 20}, 5)...)
+	large := harness.NewImage("large", "1", slices.Repeat([]int{32 << 20}, 8)...)
+
+	compare("push 5 × 1 MiB", pushAtOnce, small)
+	compare("push 8 × 32 MiB", pushAtOnce, large)
+	compare("push 100 MiB", pushAtOnce, harness.NewImage("huge", "1", 100<<20))
+
+	pier.cool()
+	for _, cache := range []string{"cold", "cached"} {
+		compare("pull 5 × 1 MiB "+cache, pullBlobs, small)
+		compare("pull 8 × 32 MiB "+cache, pullBlobs, large)
+	}
+}
+
+// pushAtOnce uploads four blobs at a time, as crane does.
+func pushAtOnce(c *harness.Client, image harness.Image) error {
+	var uploads errgroup.Group
+	uploads.SetLimit(4)
+	for d, blob := range image.Blobs {
+		uploads.Go(func() error { return c.PushBlob(image.Repo, d, blob) })
+	}
+	return errors.Join(uploads.Wait(), c.PushManifests(image))
+}
+
+func pullBlobs(c *harness.Client, image harness.Image) error {
+	for d := range image.Blobs {
+		if _, _, err := c.Want(http.StatusOK, "GET", "/v2/"+image.Repo+"/blobs/"+d.String(), nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *site) measure(
+	c contender, requests *atomic.Int64, work func(*harness.Client, harness.Image) error, image harness.Image,
+) cost {
+	requests.Store(0)
+	before, beforeErr := process.CPUTime(c.pid())
+
+	began := time.Now()
+	s.must(work(c.client, image))
+	duration := time.Since(began)
+	c.settle()
+
+	after, afterErr := process.CPUTime(c.pid())
+	memory, memoryErr := process.ProcBytes(c.pid(), "status", "VmHWM")
+	s.must(errors.Join(beforeErr, afterErr, memoryErr))
+	return cost{duration: duration, cpu: after - before, requests: requests.Load(), memory: memory}
+}
+
+func (s *site) startPier(endpoint string) contender {
+	s.startNodes(1)
+	node := s.nodes[0]
+	s.pier("bucket", "set", layersURL, "--endpoint", endpoint, "--in-clear")
+	s.pier("bucket", "sync")
+
+	// The first cleanup follows the first snapshot, and a new leader writes a notice.
+	awaitIdle := func() {
+		_, err := process.WaitIdle(s.t.Context(), node.PID(), 3*time.Second)
+		s.must(err)
+	}
+	awaitIdle()
+
+	settle := func() {
+		awaitIdle() // Right after a push, the metric may not include its blobs yet.
+
+		wait.Until(s.t, stepTimeout, "the uploads end", func() error {
+			body, _, err := clientOf(node).Want(http.StatusOK, "GET", "/metrics", nil)
+			s.must(err)
+
+			if !strings.Contains(string(body), "pier_bucket_waiting_bytes 0\n") {
+				return errors.New("blobs are waiting")
+			}
+			return nil
+		})
+	}
+
+	cool := func() {
+		s.must(node.Stop())
+		s.must(os.RemoveAll(filepath.Join(node.DataDir, "blobs")))
+		s.must(node.Start())
+		s.must(node.WaitReady(s.t.Context()))
+		awaitIdle()
+	}
+
+	return contender{client: clientOf(node), pid: node.PID, settle: settle, cool: cool}
+}
+
+func (s *site) startDistribution(endpoint string) contender {
+	address := ports.Address(s.t)
+	s.writeFile("distribution.yaml", fmt.Sprintf(distributionConfig, address, endpoint, region, bucket))
+
+	s.t.Setenv("OTEL_TRACES_EXPORTER", "none")
+	server := s.startDaemon("../../../.build/bin/registry", "serve", s.path("distribution.yaml"))
+
+	registry := clientOf(&process.Node{Name: "distribution", URL: "http://" + address})
+	wait.Until(s.t, stepTimeout, "distribution starts", func() error {
+		_, _, err := registry.Want(http.StatusOK, "GET", "/v2/", nil)
+		return err
+	})
+	return contender{client: registry, pid: func() int { return server.Pid }, settle: func() {}}
+}

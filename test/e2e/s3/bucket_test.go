@@ -1,0 +1,134 @@
+//go:build e2e
+
+package s3
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"filippo.io/age"
+
+	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
+	"pier/test/kit/process"
+	"pier/test/kit/wait"
+)
+
+const layersURL = "s3://" + bucket + "/pier"
+
+// site is a cluster of real processes that keeps its layers in Ceph.
+type site struct {
+	*ceph
+	nodes  []*process.Node
+	images []harness.Image // all that were acknowledged
+}
+
+func TestLayersInCeph(t *testing.T) {
+	s := &site{ceph: startCeph(t)}
+	t.Setenv("AWS_ENDPOINT_URL_S3", "https://"+s.httpsAddress)
+
+	key, err := age.GenerateX25519Identity()
+	s.must(err)
+	s.writeFile("pier.key", key.String())
+
+	s.startNodes(3)
+
+	// One layer is empty, one fits into a single request, and one needs a multipart upload.
+	s.push(0, 1000, 33<<20)
+	s.pier("bucket", "set", layersURL, "--encrypt-to", key.Recipient().String())
+	s.pier("bucket", "sync")
+
+	s.loseNodeWhileCephHangs()
+	s.loseAllNodes()
+
+	s.pier("bucket", "set", layersURL, "--redirect=http://"+s.httpAddress)
+	s.pullAll()
+
+	s.pier("bucket", "rm", "--yes")
+	s.must(s.gateway.Signal(syscall.SIGSTOP))
+	s.pullAll()
+}
+
+func (s *site) loseNodeWhileCephHangs() {
+	s.must(s.gateway.Signal(syscall.SIGSTOP))
+	s.push(2 << 20)
+
+	s.destroy(s.nodes[0])
+	s.nodes = s.nodes[1:]
+
+	s.push(2 << 20)
+	s.pullAll()
+	s.must(s.gateway.Signal(syscall.SIGCONT))
+}
+
+func (s *site) loseAllNodes() {
+	s.pier("bucket", "sync")
+	for _, node := range s.nodes {
+		s.destroy(node)
+	}
+
+	s.startNodes(1)
+	node := s.nodes[0]
+	s.destroy(node)
+	s.pier("restore", layersURL+"/snapshots", "--identity", s.path("pier.key"))
+
+	if copied, _ := filepath.Glob(filepath.Join(node.DataDir, "blobs", "*", "*", "*")); len(copied) > 0 {
+		s.t.Errorf("the restore has copied %q", copied)
+	}
+
+	s.must(node.Start())
+	s.must(node.WaitReady(s.t.Context()))
+	s.pullAll()
+
+	if output := s.pier("bucket", "resume", "--yes"); strings.Contains(output, "incomplete") {
+		s.t.Error("the takeover finds incomplete images")
+	}
+}
+
+func (s *site) startNodes(count int) {
+	binary, err := process.Build(s.t.Context(), s.dir)
+	s.must(err)
+
+	s.nodes = process.StartForTest(s.t, process.Config{Binary: binary, Dir: s.t.TempDir(), Nodes: count}).Nodes
+}
+
+func (s *site) destroy(node *process.Node) {
+	s.must(node.Kill())
+	s.must(os.RemoveAll(node.DataDir))
+}
+
+func (s *site) pier(args ...string) string {
+	s.t.Helper()
+
+	output, err := s.nodes[0].Pier(s.t.Context(), args...)
+	s.t.Logf("pier %s\n%s", strings.Join(args, " "), output)
+	s.must(err)
+	return output
+}
+
+func clientOf(node *process.Node) *harness.Client {
+	url := func() string { return node.URL }
+	return &harness.Client{Client: ociclient.Client{Name: node.Name, BaseURL: url, HTTP: http.DefaultClient}}
+}
+
+// push retries, because the nodes may be electing a leader.
+func (s *site) push(sizes ...int) {
+	image := harness.NewImage("team/app", fmt.Sprint(len(s.images)), sizes...)
+	wait.Until(s.t, stepTimeout, "a push succeeds", func() error { return clientOf(s.nodes[0]).Push(image) })
+	s.images = append(s.images, image)
+}
+
+func (s *site) pullAll() {
+	s.t.Helper()
+
+	for _, node := range s.nodes {
+		for _, image := range s.images {
+			s.must(clientOf(node).Pull(image))
+		}
+	}
+}
