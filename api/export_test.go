@@ -38,6 +38,8 @@ func (a *API) Requests() *limits.Pool { return &a.pools.Requests }
 
 func (a *API) Scans() *limits.Pool { return &a.ui.Scans }
 
+func (a *API) Finds() *limits.Pool { return &a.ui.Finds }
+
 // NotFoundOnceAdmitted responds with status 404 as soon as the connection has a regular permit.
 func NotFoundOnceAdmitted() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -455,3 +455,21 @@ func TestSearchesLeaveRoom(t *testing.T) {
 		f.See(f.Nodes[0], "/team/app", 200, "")
 	})
 }
+
+// TestPackageSearchesDoNotHoldUpLists fills the pool for searches of reports, which lists of names must not need.
+func TestPackageSearchesDoNotHoldUpLists(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		node := f.Nodes[0]
+		f.PushImage(node, "team/app", "1", "")
+
+		finds := node.API.Finds()
+		for source := range finds.Size {
+			f.Must(finds.Acquire(f.Context(), fmt.Sprint(source), 1, nil))
+		}
+
+		f.See(node, "/-/find?text=flask", 503, "")
+		f.See(node, "/?q=flask", 200, `href="/-/find?text=flask"`)
+		f.See(node, "/?q=app", 200, "team/app")
+	})
+}
