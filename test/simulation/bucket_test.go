@@ -196,12 +196,14 @@ func isolateHolderBeforeRelease(s *simulation) bool {
 
 	x := pick(s, releasing)
 	s.isolate(x)
+	s.sleep(200 * time.Millisecond) // The leader's answer may already have been on its way to the node.
+
+	// Look before the pause, because that call waits for the isolated node for longer than a wrong release takes.
+	hadReplica := x.Holds(layer)
+
 	s.require(retryTimeout, "the bucket can't be paused", func() error {
 		return call(s, leader, client.PauseBucket, client.None{})
 	})
-
-	s.sleep(200 * time.Millisecond) // The leader's answer may already have been on its way to the node.
-	hadReplica := x.Holds(layer)
 
 	s.sleep(noticeTime)
 	if hadReplica && !x.Holds(layer) {
