@@ -47,7 +47,7 @@ const (
 	largeBlob      = 8 << 20
 	maxConnections = 64
 
-	// startPause is how often a waiting request checks whether it may start its download.
+	// startPause is how often a waiting request checks whether it may start its download, or should give up on it.
 	startPause = 50 * time.Millisecond
 )
 
@@ -109,6 +109,8 @@ type download struct {
 	partial *store.Partial
 	done    chan struct{}
 	err     error // the download's result, set before done is closed
+
+	supplier atomic.Pointer[model.NodeID] // the supplier that was asked last, or nil before the first one
 
 	mu    sync.Mutex
 	users int
@@ -493,6 +495,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 	plan := &supplierPlan{queue: f.suppliers(layout, d.blob)}
 	for len(plan.queue) > 0 {
 		src := f.nextSupplier(ctx, layout, d, plan)
+		d.supplier.Store(&src.id)
 
 		sizeBefore := d.partial.Size()
 		err := f.receiveFrom(ctx, d, src)

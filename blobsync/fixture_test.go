@@ -72,6 +72,7 @@ type testNode struct {
 	corrupts atomic.Bool  // The node sends wrong data.
 	breaks   atomic.Int64 // If this is above zero, the node aborts transfers that exceed this many bytes.
 	drips    atomic.Bool  // The node sends one byte at a time.
+	cutFrom  atomic.Value // The node's requests to the node with this ID hang.
 	answer   atomic.Pointer[answerFunc]
 
 	// view overrides Away, Draining and Epoch in this node's list of the cluster's nodes.
@@ -299,6 +300,11 @@ func (x *testNode) Nodes() []model.Node {
 func (x *testNode) Transport() http.RoundTripper { return x }
 
 func (x *testNode) RoundTrip(r *http.Request) (*http.Response, error) {
+	if x.cutFrom.Load() == model.NodeID(r.URL.Host) {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+
 	for _, member := range x.cluster.members() {
 		if string(member.id) != r.URL.Host {
 			continue

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/internal/model"
+	"pier/internal/peerstats"
 	"pier/test/kit/bubble"
 )
 
@@ -230,6 +231,31 @@ func TestChainSkipsADistantOrImpairedNode(t *testing.T) {
 					t.Errorf("the tailers are %v", tailers)
 				}
 			}
+		})
+	}
+}
+
+// Only n2 knows that it can't reach the origin. To the nodes behind it in the chain, it looks healthy.
+func TestChainSkipsANodeThatIsCutOffFromTheOrigin(t *testing.T) {
+	cases := map[string]struct {
+		zones       []string
+		noticeAfter time.Duration
+	}{
+		"no zones":       {zones: []string{"", "", "", ""}},
+		"remote origin":  {zones: []string{"a", "b", "b", "b"}},
+		"noticed midway": {zones: []string{"a", "b", "b", "b"}, noticeAfter: time.Second},
+	}
+
+	for name, c := range cases {
+		bubble.Run(t, name, func(t *testing.T) {
+			g := newZones(t, Config{}, 0, c.zones...)
+			origin, cutOff := g.nodes[0], g.nodes[1]
+
+			cutOff.cutFrom.Store(origin.id)
+			time.AfterFunc(c.noticeAfter, func() { cutOff.PeerStats().NoteSilence(origin.id) })
+
+			b := origin.push(g.placedOn(1000, "n1", "n2", "n3", "n4"))
+			within(t, c.noticeAfter+peerstats.MinHedgeDelay/2, origin.ensure(b))
 		})
 	}
 }

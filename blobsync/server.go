@@ -201,12 +201,31 @@ func (s server) joinDownload(r *http.Request, d digest.Digest) *download {
 		return nil
 	}
 
-	if _, _, err := dl.partial.WaitFor(r.Context(), 0); err != nil {
+	if !s.awaitFirstByte(r.Context(), dl) {
 		dl.leave()
 		return nil
 	}
 
 	return dl
+}
+
+// awaitFirstByte reports whether a download has begun to receive data. It gives up if the download's supplier doesn't
+// respond to probes, because the requesting node can't see that broken link, and may be able to reach the supplier.
+func (s server) awaitFirstByte(ctx context.Context, dl *download) bool {
+	for ctx.Err() == nil {
+		pause, cancel := context.WithTimeout(ctx, startPause)
+		_, ended, err := dl.partial.WaitFor(pause, 0)
+		cancel()
+
+		if ended || err == nil {
+			return err == nil
+		}
+		if id := dl.supplier.Load(); id != nil && s.cfg.PeerStats.Of(*id).Silent {
+			return false
+		}
+	}
+
+	return false
 }
 
 // countingWriter counts the bytes sent to other nodes.
