@@ -12,7 +12,7 @@ import (
 
 // Level is the version of the command set that this build can apply. A release that adds commands increments it. Each
 // node records its level with BootNode when it starts, so that a new command isn't used until all members can apply it.
-const Level = 3
+const Level = 4
 
 // FirstFinalizedLevel is the lowest level that a cluster reaches only through Finalize. A cluster moves to level 2 as
 // soon as all its members support that level.
@@ -50,7 +50,8 @@ func (c *change) recordLevel(level int) {
 		return
 	}
 
-	if storedLevel(c.tx) < ChecksumLevel {
+	// Computing the checksum again would hide any damage. Either the level or the checksum could be the damaged record.
+	if storedLevel(c.tx) < ChecksumLevel && !c.has(bucketMeta, keyChecksum) {
 		c.startsChecksum = level >= ChecksumLevel
 	}
 	if storedLevel(c.tx) < 3 && level >= 3 {
@@ -95,13 +96,13 @@ func (Finalize) apply(c *change) (Result, error) {
 // automatically. It is a setting because the previous version must still be able to apply every command.
 const SettingFinalizeHour = "finalize_hour"
 
-// Upgrade describes how far a cluster is from this build's Level.
+// Upgrade describes how far a cluster is from a command level.
 type Upgrade struct {
-	// Pending is true until the state has reached Level.
+	// Pending is true until the state has reached the level.
 	Pending bool
 	// IsNewCluster is true until the first node has recorded its start.
 	IsNewCluster bool
-	// HasOldNodes is true if a node last started with a version that doesn't support Level.
+	// HasOldNodes is true if a node last started with a version that doesn't support the level.
 	HasOldNodes bool
 	// Hour is the current cluster hour.
 	Hour int
@@ -110,8 +111,8 @@ type Upgrade struct {
 	IsScheduled  bool
 }
 
-// Upgrade returns the progress of the upgrade to this build's Level. It fails only if the state can't be read.
-func (s *State) Upgrade() (Upgrade, error) {
+// Upgrade returns the progress of the upgrade to a command level. It fails only if the state can't be read.
+func (s *State) Upgrade(level int) (Upgrade, error) {
 	return query(s, func(tx *bolt.Tx) (Upgrade, error) {
 		settings := tx.Bucket(bucketSettings)
 		finalizeHour, parseErr := strconv.Atoi(string(settings.Get([]byte(SettingFinalizeHour))))
@@ -122,9 +123,9 @@ func (s *State) Upgrade() (Upgrade, error) {
 		isRestored := len(nodes) == 0 && !isNew
 
 		return Upgrade{
-			Pending:      storedLevel(tx) < Level,
+			Pending:      storedLevel(tx) < uint64(level),
 			IsNewCluster: isNew,
-			HasOldNodes:  slices.ContainsFunc(nodes, func(n model.Node) bool { return n.Level < Level }),
+			HasOldNodes:  slices.ContainsFunc(nodes, func(n model.Node) bool { return n.Level < level }),
 			Hour:         int(readNumber(tx, keyHour)),
 			FinalizeHour: finalizeHour,
 			IsScheduled:  parseErr == nil && !isRestored,

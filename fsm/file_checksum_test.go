@@ -47,7 +47,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 		},
 		"in the key of the checksum": func(t *testing.T, s *Machine) { statefile.Flip(t, s.cfg.Path, "meta", "checksum", 1) },
 		"that lowers the level": func(t *testing.T, s *Machine) {
-			statefile.Flip(t, s.cfg.Path, "meta", "format"+string(number(Level)), 1)
+			statefile.Flip(t, s.cfg.Path, "meta", "format"+string(number(Level)), Level)
 		},
 		"that raises the level": func(t *testing.T, s *Machine) {
 			statefile.Flip(t, s.cfg.Path, "meta", "format"+string(number(Level)), 0x80)
@@ -77,6 +77,29 @@ func TestVerifyFindsDamage(t *testing.T) {
 			succeed(t, s.Close())
 			if _, err := Open(s.cfg); !errors.Is(err, errChecksum) {
 				t.Errorf("Open: got %v, want a wrong checksum", err)
+			}
+		})
+	}
+}
+
+func TestFinalizeHidesNoDamage(t *testing.T) {
+	cases := map[string]struct{ bucket, text string }{
+		"in a setting":               {"settings", "intact"},
+		"in the key of the checksum": {"meta", "checksum"},
+		"that lowers the level":      {"meta", "format" + string(number(ChecksumLevel))},
+	}
+
+	for name, damage := range cases {
+		t.Run(name, func(t *testing.T) {
+			s := open(t, filepath.Join(t.TempDir(), "state.db"))
+			must(t, s, Finalize{To: ChecksumLevel})
+			must(t, s, SetSetting{Key: "key", Value: "intact"})
+
+			statefile.Flip(t, s.cfg.Path, damage.bucket, damage.text, 1)
+			must(t, s, Finalize{To: Level})
+
+			if err := s.Verify(t.Context()); !errors.Is(err, errChecksum) {
+				t.Errorf("Verify: got %v, want a wrong checksum", err)
 			}
 		})
 	}

@@ -59,7 +59,7 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 	}
 
 	status := describeCluster(s)
-	upgrade, err := c.State.Upgrade()
+	upgrade, err := c.State.Upgrade(fsm.Level)
 
 	// A new cluster is scheduled for hour 0, and is only waiting for its nodes to start.
 	if upgrade.Pending && (upgrade.HasOldNodes || upgrade.FinalizeHour > 0) {

@@ -30,14 +30,14 @@ func (r Records) FinalizeWhenDue(ctx context.Context) error {
 // advanceUpgrade schedules the finalization of a pending upgrade, postpones it while a node is recorded with an older
 // version, and carries it out when it is due. A new cluster has no version to go back to, so it is due at once.
 func (r Records) advanceUpgrade(ctx context.Context) error {
-	if r.Level < fsm.Level || r.State.Level() == fsm.Level {
+	if r.Level < fsm.FirstFinalizedLevel || r.State.Level() >= r.Level {
 		return nil
 	}
 	if err := r.Log.Current(ctx); err != nil {
 		return err
 	}
 
-	upgrade, err := r.State.Upgrade()
+	upgrade, err := r.State.Upgrade(r.Level)
 	if err != nil || !upgrade.Pending {
 		return err
 	}
@@ -58,7 +58,7 @@ func (r Records) advanceUpgrade(ctx context.Context) error {
 		return nil
 	}
 
-	_, err = r.Log.Propose(ctx, fsm.Finalize{To: fsm.Level})
+	_, err = r.Log.Propose(ctx, fsm.Finalize{To: r.Level})
 	if errors.Is(err, model.ErrNeedsUpgrade) {
 		return nil // A member hasn't recorded its start yet, and will finalize the upgrade when it does.
 	}

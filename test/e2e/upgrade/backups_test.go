@@ -64,16 +64,13 @@ func saveBackup(t *testing.T, p program, archive string) {
 	r.useScanner(p, vendor)
 	wantEveryKind(t, n)
 
-	change(t, n, "", "policy set gated/** --scanned-tags release-* --fail-on critical")
-	change(t, n, "", "allowlist add CVE-2026-1234 gated/** --reason unused --expires 90d")
-
 	backup, err := p.run(t.Context(), "", "backup", "-", "--data-dir", n.DataDir)
 	must(t, err)
 	must(t, os.WriteFile(idFile(archive), []byte(id+"\n"), 0o644))
 	must(t, os.WriteFile(archive, []byte(backup), 0o644))
 }
 
-// restore verifies the backup in a directory, and starts a single node from it.
+// restore verifies the backup in a directory or a bucket, and starts a single node from it.
 func (p program) restore(t *testing.T, backup string) *process.Node {
 	t.Helper()
 
@@ -97,10 +94,10 @@ func testRestore(t *testing.T, p program, archive string) {
 		wantRecords(t, n, map[string]string{"webhook ls": "deploy.example.org"})
 	case string(firstRelease) + ".tar":
 		wantRecords(t, n, lastingRecords)
-	case "d0c15ec8a5dc.tar": // version 0.2.0
+	case string(secondRelease) + ".tar":
 		wantRecords(t, n, lastingRecords, teamRecords)
 	default:
-		wantRecords(t, n, lastingRecords, teamRecords, map[string]string{"policy ls": "gated/** release-*"})
+		wantRecords(t, n, lastingRecords, teamRecords, gateRecords)
 		must(t, checkKeys(t, n, "/documents/allowlist\x00"))
 	}
 

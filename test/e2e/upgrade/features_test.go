@@ -163,3 +163,12 @@ func wantPullsOfAllNodes(t *testing.T, n *process.Node) {
 	change(t, n, "", "policy set "+repository+" --keep-used 30d")
 	change(t, n, "", "policy run")
 }
+
+// usePreviousFeatures uses what the previous version offered only after its own finalization. A pending upgrade must
+// not take those features away again.
+func usePreviousFeatures(t *testing.T, n *process.Node) {
+	change(t, n, "", "policy set pending/** --scanned-tags release-* --fail-on high")
+	change(t, n, "", "allowlist add CVE-2026-5678 pending/** --reason unused --expires 90d")
+	change(t, n, "", "access limits --robot-lifetime 365d")
+	wantRecords(t, n, map[string]string{"cluster status": "agreed"})
+}

@@ -76,7 +76,12 @@ func (p program) run(ctx context.Context, token string, args ...string) (string,
 	defer cancel()
 	cmd := exec.CommandContext(ctx, p.path, args...)
 	cmd.Env = []string{"HOME=" + filepath.Dir(p.path), "TMPDIR=" + filepath.Dir(p.path), "PIER_TOKEN=" + token}
-	cmd.Env = append(cmd.Env, "PATH="+os.Getenv("PATH")) // `pier scan --exec` needs a shell.
+
+	// `pier scan --exec` needs a shell, and `pier restore` needs the variables of serveBucket.
+	for _, name := range []string{"PATH", "AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
+		cmd.Env = append(cmd.Env, name+"="+os.Getenv(name))
+	}
+
 	out, err := output(cmd)
 	if err != nil {
 		return out, fmt.Errorf("the %s version: %w", p.version, err)

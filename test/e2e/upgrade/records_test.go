@@ -24,8 +24,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// createRecords adds every kind of stored record that configure doesn't add, except for those of TestACME.
-// The robot must be an administrator.
+// createRecords adds every kind of stored record that configure doesn't add, except for those of TestACME and
+// TestUpgradeWithBucket. The robot must be an administrator.
 func createRecords(t *testing.T, n *process.Node, robot login) {
 	t.Helper()
 
@@ -43,6 +43,9 @@ func createRecords(t *testing.T, n *process.Node, robot login) {
 
 	change(t, n, "", "webhook add chat http://127.0.0.1:1 --registry registry.example.org")
 	change(t, n, "", "webhook pause chat")
+
+	change(t, n, "", "policy set gated/** --scanned-tags release-* --fail-on critical")
+	change(t, n, "", "allowlist add CVE-2026-1234 gated/** --reason unused --expires 90d")
 
 	createAccessRecords(t, n)
 	createUpstreamRecords(t, n)
@@ -160,8 +163,12 @@ var (
 		"webhook ls":                  "chat paused",
 	}
 
+	// gateRecords are the lasting records that backups have from version 0.3.0 on.
+	gateRecords = map[string]string{"policy ls": "gated/** release-*"}
+
 	// expiringRecords are those of createRecords that expire, or that belong to one cluster.
 	expiringRecords = map[string]string{
+		"allowlist ls":                "CVE-2026-1234",
 		"cluster invite ls -o json":   "expires",
 		"cluster secret status":       "until",
 		"token ls --all":              "alice laptop",
@@ -204,7 +211,7 @@ func wantEveryKind(t *testing.T, n *process.Node) {
 		/audit/ /descriptions/ /uploaded/`)
 	kinds, err := os.ReadFile("../../../fsm/testdata/formats/kinds.txt")
 	must(t, err)
-	for kind := range strings.FieldsSeq(string(kinds) + " robot-namespace delegated limits purged robot-use") {
+	for kind := range strings.FieldsSeq(string(kinds) + " robot-namespace delegated limits purged robot-use allowlist") {
 		if kind != "acme" { // see TestACME
 			prefixes = append(prefixes, "/documents/"+kind+"\x00")
 		}

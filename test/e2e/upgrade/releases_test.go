@@ -12,8 +12,10 @@ import (
 // release is the abbreviated commit of a released version.
 type release string
 
-// firstRelease is version 0.1.0.
-const firstRelease release = "060eb24217de"
+const (
+	firstRelease  release = "060eb24217de" // version 0.1.0
+	secondRelease release = "d0c15ec8a5dc" // version 0.2.0
+)
 
 // releases returns every release since 0.1.0. Each of them has a list of its metrics in testdata.
 func releases(t *testing.T) []release {

@@ -270,6 +270,28 @@ func (l login) wantStatus(t *testing.T, n *process.Node, want int, text string) 
 	})
 }
 
+// This version starts on a data directory of version 0.2.0, and one finalization covers all the levels in between.
+func TestUpgradeWithCostlyEntries(t *testing.T) {
+	old, current := buildRelease(t, secondRelease), buildCurrent(t)
+	n := old.start(t, t.TempDir(), 1).Nodes[0]
+
+	configure(t, n, "http://127.0.0.1:1/hook")
+	must(t, repeat(t.Context(), func(ctx context.Context) error { return alice.pushNew(ctx, n, "team/app:v1") }))
+	createCostlyEntries(t, n)
+
+	must(t, n.Stop())
+	n.SetBinary(current.path)
+	must(t, n.Start())
+	wantPendingUpgrade(t, n)
+	wantCostlyEntries(t, n)
+
+	change(t, n, "", "cluster finalize")
+	must(t, checkKeys(t, n, "/meta/checksum"))
+	wantCostlyEntries(t, n)
+	wantRecords(t, n, configuredRecords, map[string]string{"tag ls team/app": "v1"})
+	wantNoAlarm(t, n)
+}
+
 // createCostlyEntries stores what owners could create in version 0.2.0, and what is now refused.
 func createCostlyEntries(t *testing.T, n *process.Node) {
 	change(t, n, password, "user add nina --password-stdin")

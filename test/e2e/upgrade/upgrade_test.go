@@ -48,9 +48,8 @@ func TestRollingUpgrade(t *testing.T) {
 
 	r.useNamespace(previous)
 	r.useScanner(previous, vendor)
-	createCostlyEntries(t, a)
 	wantEveryKind(t, a)
-	wantPreviousMetrics(t, nodes)
+	wantPreviousMetrics(t, append(nodes, previous.startWithWaitingUpload(t)))
 
 	r.step("upgrade the first node", func() { r.replace(a, current) })
 	r.step("an old node leads", func() { r.lead(c) })
@@ -60,7 +59,7 @@ func TestRollingUpgrade(t *testing.T) {
 	wantNeedsUpgrade(t, a, "cluster finalize")
 	r.step("upgrade the last node", func() { r.replace(c, current) })
 	wantPendingUpgrade(t, a)
-	wantCostlyEntries(t, a)
+	r.step("use the features of the previous version", func() { usePreviousFeatures(t, a) })
 
 	pendingBackup := t.TempDir()
 	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
@@ -73,18 +72,17 @@ func TestRollingUpgrade(t *testing.T) {
 	r.step("finalize the upgrade", func() { change(t, c, "", "cluster finalize") })
 	r.step("the previous version is locked out", func() { r.wantLockedOut(a, previous, current) })
 	wantRecords(t, a, map[string]string{"cluster status": "agreed"})
-	wantCostlyEntries(t, b)
 
 	for _, n := range nodes {
 		wantEveryKind(t, n)
-		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords)
+		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords, gateRecords)
 		wantNoAlarm(t, n)
 	}
 
 	backup := t.TempDir()
 	r.step("scan images again", func() { r.useScanner(current, vendor) })
 	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
-	wantReleasedMetrics(t, nodes)
+	wantReleasedMetrics(t, append(nodes, current.startWithWaitingUpload(t)))
 
 	for _, p := range slices.Concat(r.pushers, r.finished) {
 		t.Logf("%s has pushed %d images", p.name, len(p.images))
@@ -96,8 +94,8 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	}
 
-	wantRecords(t, previous.restore(t, pendingBackup), configuredRecords, lastingRecords, teamRecords)
-	wantRecords(t, current.restore(t, backup), configuredRecords, lastingRecords, teamRecords)
+	wantRecords(t, previous.restore(t, pendingBackup), configuredRecords, lastingRecords, teamRecords, gateRecords)
+	wantRecords(t, current.restore(t, backup), configuredRecords, lastingRecords, teamRecords, gateRecords)
 }
 
 // wantPendingUpgrade checks that the status succeeds, and that it names the remaining step, as does the doctor. The
@@ -239,7 +237,6 @@ func (r *rollout) useCommands(p program, n *process.Node) {
 		return out
 	}
 
-	// The previous version has no call for previews, so the command line falls back to listings.
 	image := fmt.Sprintf("preview/app:%d", len(r.granted))
 	must(r.t, repeat(r.t.Context(), func(ctx context.Context) error { return r.robot.pushNew(ctx, n, image) }))
 	if preview := run("rm", "--purge", "--dry-run", image); !strings.Contains(preview, "1 image would be removed") {

@@ -1,0 +1,69 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"pier/test/kit/fakes3"
+	"pier/test/kit/process"
+)
+
+const bucketURL = "s3://" + fakes3.Bucket + "/pier"
+
+// Nodes of both versions share a bucket. Until the upgrade is finalized, the previous version can restore the registry
+// from the snapshots that this version writes there.
+func TestUpgradeWithBucket(t *testing.T) {
+	previous, current := buildPrevious(t), buildCurrent(t)
+	serveBucket(t)
+
+	nodes := previous.start(t, t.TempDir(), 3).Nodes
+	first := nodes[0]
+	robot := login{"ci", configure(t, first, "http://127.0.0.1:1/hook")}
+	change(t, first, "", "bucket set --in-clear "+bucketURL)
+
+	library := newPusher("library", robot.push)
+	r := &rollout{t: t, nodes: nodes, robot: robot, pushers: []*pusher{library}}
+	for _, n := range nodes {
+		r.step("upgrade "+n.Name, func() { r.replace(n, current) })
+		change(t, n, "", "bucket sync")
+	}
+	wantPendingUpgrade(t, first)
+
+	for _, n := range nodes {
+		wantNoAlarm(t, n)
+		must(t, n.Stop())
+	}
+
+	restored := previous.restore(t, bucketURL+"/snapshots")
+	wantRecords(t, restored, configuredRecords)
+	for tag, id := range library.images {
+		must(t, repeat(t.Context(), func(ctx context.Context) error { return robot.pull(ctx, restored, tag, id) }))
+	}
+}
+
+// serveBucket starts an S3 server with an empty bucket, for the processes that the test starts from now on.
+func serveBucket(t *testing.T) *fakes3.Gateway {
+	gateway := &fakes3.Gateway{Store: fakes3.New(t)}
+	server := httptest.NewServer(gateway)
+	t.Cleanup(server.Close)
+
+	t.Setenv("AWS_ENDPOINT_URL", server.URL)
+	t.Setenv("AWS_ACCESS_KEY_ID", "key")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	return gateway
+}
+
+// startWithWaitingUpload starts a single node whose bucket refuses layers. Only such a node exports all bucket metrics.
+func (p program) startWithWaitingUpload(t *testing.T) *process.Node {
+	gateway := serveBucket(t)
+	n := p.start(t, t.TempDir(), 1).Nodes[0]
+	change(t, n, "", "bucket set --in-clear "+bucketURL)
+
+	gateway.Intercept("^PUT .*/blobs/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+	must(t, repeat(t.Context(), func(ctx context.Context) error { return login{}.pushNew(ctx, n, "app:waiting") }))
+	return n
+}
