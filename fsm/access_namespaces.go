@@ -7,7 +7,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// The records of accounts and grants can't get new fields, so documents hold what namespaces add to them. Only commands
+// Namespaces predate optional fields, so documents hold what they add to accounts and grants. Only commands
 // of level 2 create those documents. Older commands clean them up, which changes nothing while a member has level 1.
 
 // OwnerLimitsName is the name of the only document of the kind KindLimits.

@@ -26,14 +26,31 @@ var resultTypes = numbered{
 type errorNumber int
 
 // encodeTo writes values as MessagePack. Structs are written as arrays, without field names, so the order and the
-// number of their fields are part of the format.
+// number of their fields are part of the format. Released structs only gain optional fields; see command_fields.go.
 func encodeTo(w io.Writer, values ...any) error {
+	for _, v := range values {
+		register(reflect.TypeOf(v))
+	}
+
 	encoder := msgpack.GetEncoder()
 	defer msgpack.PutEncoder(encoder)
 
 	encoder.Reset(w)
 	encoder.UseArrayEncodedStructs(true)
 	return encoder.EncodeMulti(values...)
+}
+
+// decodeFrom is the inverse of encodeTo. The targets must be pointers.
+func decodeFrom(r *bytes.Reader, targets ...any) error {
+	for _, target := range targets {
+		register(reflect.TypeOf(target))
+	}
+
+	decoder := msgpack.GetDecoder()
+	defer msgpack.PutDecoder(decoder)
+
+	decoder.Reset(r)
+	return decoder.DecodeMulti(targets...)
 }
 
 // encode encodes a record for the state file.
@@ -45,7 +62,7 @@ func encode(v any) ([]byte, error) {
 
 // decode decodes a record from the state file into v, which must be a pointer.
 func decode(data []byte, v any) error {
-	if err := msgpack.Unmarshal(data, v); err != nil {
+	if err := decodeFrom(bytes.NewReader(data), v); err != nil {
 		return fmt.Errorf("decode a record of the state: %w", err)
 	}
 	return nil
@@ -77,12 +94,8 @@ func decodeTyped(table numbered, data []byte, header ...any) (any, error) {
 		return nil, &UnknownCommandError{Type: typeNumber}
 	}
 
-	decoder := msgpack.GetDecoder()
-	defer msgpack.PutDecoder(decoder)
-	decoder.Reset(bytes.NewReader(data[1:]))
-
 	target := reflect.New(reflect.TypeOf(table[typeNumber]))
-	if err := decoder.DecodeMulti(append(header, target.Interface())...); err != nil {
+	if err := decodeFrom(bytes.NewReader(data[1:]), append(header, target.Interface())...); err != nil {
 		return nil, fmt.Errorf("decode a %s: %w", target.Type().Elem(), err)
 	}
 

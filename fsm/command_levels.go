@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 
@@ -10,20 +11,26 @@ import (
 	"pier/internal/model"
 )
 
-// Level is the version of the command set that this build can apply. A release that adds commands increments it. Each
-// node records its level with BootNode when it starts, so that a new command isn't used until all members can apply it.
+// Level is the version of the command set that this build can apply. A release that adds commands, optional fields or
+// rules increments it. Each node records its level with BootNode when it starts, so that nothing new is used until all
+// members can apply it. The value changes, so guard a feature with the number of its own level instead.
 const Level = 4
 
 // FirstFinalizedLevel is the lowest level that a cluster reaches only through Finalize. A cluster moves to level 2 as
 // soon as all its members support that level.
 const FirstFinalizedLevel = 3
 
-// LevelOf returns the lowest Level at which a node can apply a command. The level is 1 unless the command has a Level
-// method, or is listed here.
+// LevelOf returns the lowest Level at which a node can apply a command. It takes into account the optional fields that
+// the command sets, which the Level methods of commands don't.
 func LevelOf(c Command) int {
+	return max(declaredLevel(c), levelOfFields(reflect.ValueOf(c)))
+}
+
+// declaredLevel returns 1 unless the command has a Level method, or is listed here.
+func declaredLevel(c Command) int {
 	switch c := c.(type) {
 	case Guarded:
-		return LevelOf(c.Command)
+		return declaredLevel(c.Command)
 	case ChangeBucket, RecordNotices, HurryBucket, RecordSnapshot, RecordCleanup,
 		StoreObjects, SuspectObjects, RetireObjects, ForgetObjects, DropObjects:
 		return 3

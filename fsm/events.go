@@ -62,7 +62,7 @@ type Event struct {
 	Restored bool
 }
 
-// restoredFlag is the bit of eventRecord.Type that stores Event.Restored, because a record can't get new fields.
+// restoredFlag is the bit of eventRecord.Type that stores Event.Restored, which predates optional fields.
 const restoredFlag = 1 << 8
 
 // Restrict returns the event without the repository names for which isVisible is false, and reports whether any name

@@ -162,10 +162,14 @@ func (c *change) oldEventsByTeam(teams map[pattern.Namespace]uint64) map[pattern
 	decoder := msgpack.NewDecoder(&record)
 
 	c.noteError(Scan{}.walk(c.tx.Bucket(bucketEvents), nil, func(sequence uint64, v []byte) (bool, error) {
-		// Decoding only the first fields is several times as fast. They follow the byte with the number of fields.
+		record.Reset(v)
+		if _, err := decoder.DecodeArrayLen(); err != nil {
+			return false, err
+		}
+
+		// Decoding only the first fields is several times as fast.
 		var event eventRecord
 		var repo string
-		record.Reset(v[1:])
 		err := decoder.DecodeMulti(&event.Type, &event.Time, &event.By, &repo)
 
 		team := pattern.Innermost(teams, repo[:min(len(repo), longest)])

@@ -53,7 +53,7 @@ func releasedRecords() map[string]any {
 	}
 }
 
-// Records are arrays without field names, so even an added field makes the released records unreadable.
+// Records are arrays without field names, so a new field without a level tag makes the released records unreadable.
 func TestReleasedRecords(t *testing.T) {
 	for name, record := range releasedRecords() {
 		encoded, err := encode(record)

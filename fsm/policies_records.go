@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
@@ -50,14 +49,11 @@ func encodePolicy(policy PolicyUse) ([]byte, error) {
 
 func decodePolicy(data []byte) (PolicyUse, error) {
 	reader := bytes.NewReader(data)
-	decoder := msgpack.GetDecoder()
-	defer msgpack.PutDecoder(decoder)
-	decoder.Reset(reader)
 
 	var policy PolicyUse
 	var extension policyExtension
 	for _, part := range []any{&policy, &extension, &policy.Scan} {
-		if err := decoder.Decode(part); err != nil {
+		if err := decodeFrom(reader, part); err != nil {
 			return PolicyUse{}, fmt.Errorf("decode a record of the state: %w", err)
 		}
 		if reader.Len() == 0 {

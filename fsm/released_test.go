@@ -12,8 +12,9 @@ import (
 	"pier/test/kit/golden"
 )
 
-// layoutOf describes the encoded fields of a type, in order. Unlike the bytes of an example, the description changes
-// whichever two fields are swapped. If you only rename a field, rename it in the golden file too.
+// layoutOf describes the required fields of a type, in order. Unlike the bytes of an example, the description changes
+// whichever two fields are swapped. If you only rename a field, rename it in the golden file too. A new field
+// needs a level tag, which leaves it to TestReleasedOptionalFields.
 func layoutOf(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -23,7 +24,7 @@ func layoutOf(t reflect.Type) string {
 	case reflect.Struct:
 		var fields []string
 		for field := range t.Fields() {
-			if field.IsExported() && field.Tag.Get("msgpack") != "-" {
+			if isEncoded(field) && field.Tag.Get("level") == "" {
 				fields = append(fields, field.Name+" "+layoutOf(field.Type))
 			}
 		}
@@ -47,7 +48,8 @@ func TestReleasedCommandNumbersAndLevels(t *testing.T) {
 	}
 }
 
-func TestReleasedLayouts(t *testing.T) {
+// level2Records returns the records that exist at level 2, by their names in the golden file.
+func level2Records() map[string]any {
 	records := releasedRecords()
 	maps.Copy(records, map[string]any{
 		"audit drop":         AuditDrop{},
@@ -58,6 +60,16 @@ func TestReleasedLayouts(t *testing.T) {
 		"roster":             roster{},
 		"sweep batch result": SweepBatchResult{},
 	})
+	return records
+}
+
+// level3Records returns the records that level 3 has added.
+func level3Records() []any {
+	return []any{AllowlistEntry{}, Bucket{}, BucketWork{}, ScanPolicy{}, objectRecord{}, retiredRecord{}}
+}
+
+func TestReleasedLayouts(t *testing.T) {
+	records := level2Records()
 
 	var lines []string
 	for _, name := range slices.Sorted(maps.Keys(records)) {
@@ -155,7 +167,7 @@ func TestReleasedLevel3(t *testing.T) {
 		"settings":   []string{SettingFinalizeHour},
 	}
 
-	for _, record := range []any{AllowlistEntry{}, Bucket{}, BucketWork{}, ScanPolicy{}, objectRecord{}, retiredRecord{}} {
+	for _, record := range level3Records() {
 		pinned[fmt.Sprintf("%T", record)] = layoutOf(reflect.TypeOf(record))
 	}
 	pinValues(t, "level-3", pinned)

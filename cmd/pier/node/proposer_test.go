@@ -19,6 +19,12 @@ type futureCommand struct{ fsm.SetSetting }
 
 func (futureCommand) Level() int { return fsm.Level + 1 }
 
+// extendedCommand is a released command to which a later release has added a field.
+type extendedCommand struct {
+	fsm.SetSetting
+	Comment string `level:"99"`
+}
+
 // A command of a higher level waits for the finalization, which waits until every member has recorded that level.
 func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -59,5 +65,6 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 		wantError(finalize, "; upgrade")
 		upgrade(nodes[1])
 		wantError(futureCommand{}, "run `pier cluster finalize`")
+		wantError(extendedCommand{Comment: "set"}, "run `pier cluster finalize`")
 	})
 }
