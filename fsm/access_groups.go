@@ -11,9 +11,6 @@ type ChangeGroup struct {
 	Remove  bool
 }
 
-// Level returns 2, because version 0.1.0 doesn't know this command.
-func (ChangeGroup) Level() int { return 2 }
-
 func (cmd ChangeGroup) apply(c *change) (Result, error) {
 	if err := checkID(cmd.Group); err != nil {
 		return nil, err
@@ -54,9 +51,6 @@ type RecordLoginGroups struct {
 	// Groups holds the names of the groups, separated by spaces.
 	Groups string
 }
-
-// Level returns 3, because version 0.2.0 doesn't know the command.
-func (RecordLoginGroups) Level() int { return 3 }
 
 func (cmd RecordLoginGroups) apply(c *change) (Result, error) {
 	if !c.has(bucketPrincipals, []byte(cmd.User)) {

@@ -20,9 +20,6 @@ type SetOwnerLimits struct {
 	Expected uint64
 }
 
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (SetOwnerLimits) Level() int { return 2 }
-
 func (cmd SetOwnerLimits) apply(c *change) (Result, error) {
 	document := Document{Kind: KindLimits, Name: OwnerLimitsName, Body: cmd.Body}
 	result, err := PutDocument{Document: document, Expected: cmd.Expected}.apply(c)
@@ -41,9 +38,6 @@ type AddNamespaceRobot struct {
 	Robot     Principal
 	Grants    []Grant
 }
-
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (AddNamespaceRobot) Level() int { return 2 }
 
 func (cmd AddNamespaceRobot) apply(c *change) (Result, error) {
 	if cmd.Namespace == "" || !cmd.Robot.Robot {
@@ -67,9 +61,6 @@ func (cmd AddNamespaceRobot) apply(c *change) (Result, error) {
 type PutDelegatedGrant struct {
 	Grant Grant
 }
-
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (PutDelegatedGrant) Level() int { return 2 }
 
 func (cmd PutDelegatedGrant) apply(c *change) (Result, error) {
 	k := grantKey(cmd.Grant)

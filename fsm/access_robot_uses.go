@@ -20,9 +20,6 @@ type RecordRobotUses struct {
 	Uses []RobotUse
 }
 
-// Level returns 2, because version 0.1.0 doesn't know the command.
-func (RecordRobotUses) Level() int { return 2 }
-
 func (cmd RecordRobotUses) apply(c *change) (Result, error) {
 	for _, use := range cmd.Uses {
 		var account Principal

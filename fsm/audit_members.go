@@ -74,9 +74,6 @@ func currentRoster(tx *bolt.Tx, now uint64) (roster, []AuditRecord, error) {
 // which every new node proposes, does the same. BootNode and ForgetNode can't, because version 0.1.0 applies them too.
 type AuditMembers struct{}
 
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (AuditMembers) Level() int { return 2 }
-
 func (AuditMembers) apply(c *change) (Result, error) {
 	c.auditMembers()
 	return Done{}, nil

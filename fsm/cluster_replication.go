@@ -45,9 +45,6 @@ type RecordFlags struct {
 	Upgraded bool
 }
 
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (RecordFlags) Level() int { return 2 }
-
 func (r RecordFlags) apply(c *change) (Result, error) {
 	var node model.Node
 	if !c.getRecord(bucketNodes, []byte(r.ID), &node) {
@@ -189,9 +186,6 @@ func safestSettings(replicas, quorums []int, members []model.Node) model.Replica
 type SetReplication struct {
 	Settings model.Replication
 }
-
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (SetReplication) Level() int { return 2 }
 
 func (s SetReplication) apply(c *change) (Result, error) {
 	if s.Settings.Replicas < 0 || s.Settings.WriteQuorum < 0 {

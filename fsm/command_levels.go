@@ -21,21 +21,27 @@ const Level = 4
 const FirstFinalizedLevel = 3
 
 // LevelOf returns the lowest Level at which a node can apply a command. It takes into account the optional fields that
-// the command sets, which the Level methods of commands don't.
+// the command sets.
 func LevelOf(c Command) int {
 	return max(declaredLevel(c), levelOfFields(reflect.ValueOf(c)))
 }
 
-// declaredLevel returns 1 unless the command has a Level method, or is listed here.
+// declaredLevel returns the level that introduced a command. If that depends on the values of its required fields, the
+// command has a Level method.
 func declaredLevel(c Command) int {
 	switch c := c.(type) {
 	case Guarded:
 		return declaredLevel(c.Command)
-	case ChangeBucket, RecordNotices, HurryBucket, RecordSnapshot, RecordCleanup,
-		StoreObjects, SuspectObjects, RetireObjects, ForgetObjects, DropObjects:
-		return 3
 	case interface{ Level() int }:
 		return c.Level()
+	case AddDocument, AddNamespaceRobot, Attach, AuditMembers, ChangeGroup, DescribeRepository, EditPolicy,
+		ImportManifest, LinkAttachmentBlob, PauseWebhook, PutDelegatedGrant, RecordFlags, RecordRobotUses,
+		SeparateMirrorQuotas, SetOwnerLimits, SetReplication, SweepBatch, UndeleteManifest, UndeleteTags:
+		return 2 // version 0.2.0
+	case AttachResult, ChangeBucket, DropObjects, EditScanPolicy, ForgetObjects, HurryBucket, PutAllowlistEntry,
+		PutLargeDocument, RecordCleanup, RecordLoginGroups, RecordNotices, RecordSnapshot, Restricted,
+		RetireObjects, StoreObjects, SuspectObjects, SweepExcept:
+		return 3 // version 0.3.0
 	}
 	return 1
 }

@@ -239,9 +239,6 @@ type AddDocument struct {
 	Newest uint64
 }
 
-// Level returns 2, because version 0.1.0 doesn't know the command.
-func (AddDocument) Level() int { return 2 }
-
 func (cmd AddDocument) apply(c *change) (Result, error) {
 	existing, err := recordsOf[Document](c.tx, bucketDocuments, prefix(cmd.Document.Kind))
 	c.noteError(err)
@@ -261,9 +258,6 @@ type PauseWebhook struct {
 	Expected uint64
 	Paused   bool
 }
-
-// Level returns 2, because version 0.1.0 doesn't know the command.
-func (PauseWebhook) Level() int { return 2 }
 
 func (cmd PauseWebhook) apply(c *change) (Result, error) {
 	var hook Document

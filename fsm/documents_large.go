@@ -18,9 +18,6 @@ type PutLargeDocument struct {
 	Document Document
 }
 
-// Level returns 3, because version 0.2.0 doesn't know the command.
-func (PutLargeDocument) Level() int { return 3 }
-
 func (cmd PutLargeDocument) apply(c *change) (Result, error) {
 	doc := cmd.Document
 	if err := cmp.Or(checkID(doc.Kind), checkID(doc.Name)); err != nil {

@@ -39,9 +39,6 @@ type SweepExcept struct {
 	Except []oci.Repo
 }
 
-// Level returns 3, because version 0.2.0 doesn't know the command.
-func (SweepExcept) Level() int { return 3 }
-
 func (cmd SweepExcept) apply(c *change) (Result, error) {
 	cmd.Batch.spared = make(map[repoID]bool)
 	for _, name := range cmd.Except {
@@ -56,9 +53,6 @@ type SweepBatchResult struct {
 	Swept SweepResult
 	Next  []byte // the position at which to continue, if Swept.More is set
 }
-
-// Level returns the command level that introduced SweepBatch.
-func (SweepBatch) Level() int { return 2 }
 
 func (cmd SweepBatch) apply(c *change) (Result, error) {
 	if cmd.Size < 1 || cmd.Size > sweepSize {

@@ -19,9 +19,6 @@ type Attach struct {
 	Replaces []digest.Digest
 }
 
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (Attach) Level() int { return 2 }
-
 func (cmd Attach) apply(c *change) (Result, error) {
 	parsed, err := cmd.Put.parse()
 	if err != nil {
@@ -87,9 +84,6 @@ func (c *change) discardAttachment(repo repoID, h hash, manifest manifestRecord)
 type LinkAttachmentBlob struct {
 	Link LinkBlob
 }
-
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (LinkAttachmentBlob) Level() int { return 2 }
 
 func (cmd LinkAttachmentBlob) apply(c *change) (Result, error) {
 	repo := findRepo(c.tx, cmd.Link.Repo)

@@ -20,9 +20,6 @@ type ImportManifest struct {
 	Keep bool
 }
 
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (ImportManifest) Level() int { return 2 }
-
 func (cmd ImportManifest) apply(c *change) (Result, error) {
 	c.copying = true
 

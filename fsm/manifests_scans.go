@@ -37,9 +37,6 @@ type AttachResult struct {
 	Trusted bool
 }
 
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (AttachResult) Level() int { return 3 }
-
 func (cmd AttachResult) apply(c *change) (Result, error) {
 	parsed, err := cmd.Attach.Put.parse()
 	if err != nil {

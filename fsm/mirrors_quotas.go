@@ -27,9 +27,6 @@ func mirroredUsageKey(policyKey, upstream string) []byte {
 // all nodes must start to apply that rule at the same log index, once none of them runs version 0.1.0.
 type SeparateMirrorQuotas struct{}
 
-// Level returns 2, because version 0.1.0 doesn't know the command.
-func (SeparateMirrorQuotas) Level() int { return 2 }
-
 func (SeparateMirrorQuotas) apply(c *change) (Result, error) {
 	if hasSeparateMirrorQuotas(c.tx) {
 		return Done{}, nil

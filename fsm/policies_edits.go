@@ -43,9 +43,6 @@ type RetentionEdit struct {
 	Unset []string // names of the fields to clear, such as keep-last
 }
 
-// Level returns 2, because version 0.1.0 doesn't know the command.
-func (EditPolicy) Level() int { return 2 }
-
 // Command returns cmd itself, or an EditScanPolicy if cmd sets or unsets a rule about scans.
 func (cmd EditPolicy) Command() Command {
 	scan := cmd.Put.Policy.Scan

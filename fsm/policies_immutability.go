@@ -92,9 +92,6 @@ type restrictions struct {
 	FirstEvent uint64
 }
 
-// Level returns 3, because version 0.2.0 doesn't know the command.
-func (Restricted) Level() int { return 3 }
-
 // RemovesTagsFrom returns the repository of a command that Restricted can wrap, and "" for any other command.
 func RemovesTagsFrom(cmd Command) oci.Repo {
 	switch c := cmd.(type) {

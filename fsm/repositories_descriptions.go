@@ -30,9 +30,6 @@ type DescribeRepository struct {
 	Description, Readme *string
 }
 
-// Level returns 2, because version 0.1.0 doesn't know this command.
-func (DescribeRepository) Level() int { return 2 }
-
 func (cmd DescribeRepository) apply(c *change) (Result, error) {
 	if !isStorableText(cmd.Description, maxDescription) || !isStorableText(cmd.Readme, MaxReadme) {
 		return nil, ErrCommandInvalid

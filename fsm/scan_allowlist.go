@@ -39,9 +39,6 @@ type PutAllowlistEntry struct {
 	Team pattern.Namespace
 }
 
-// Level returns 3, because version 0.2.0 doesn't know the command.
-func (PutAllowlistEntry) Level() int { return 3 }
-
 func (cmd PutAllowlistEntry) apply(c *change) (Result, error) {
 	name := cmd.Entry.documentName()
 	if len(name) > 3*maxID {

@@ -94,9 +94,6 @@ type EditScanPolicy struct {
 	Scan ScanPolicy
 }
 
-// Level returns 3, because version 0.2.0 doesn't know the command.
-func (EditScanPolicy) Level() int { return 3 }
-
 func (cmd EditScanPolicy) apply(c *change) (Result, error) {
 	cmd.Edit.Put.Policy.Scan = cmd.Scan
 	return cmd.Edit.apply(c)

@@ -297,9 +297,6 @@ type UndeleteManifest struct {
 	Restore RestoreManifest
 }
 
-// Level returns 2, because version 0.1.0 can't read the events of this command.
-func (UndeleteManifest) Level() int { return 2 }
-
 func (cmd UndeleteManifest) apply(c *change) (Result, error) {
 	c.undeleting = true
 	defer func() { c.undeleting = false }()
@@ -315,9 +312,6 @@ type UndeleteTags struct {
 	Repo oci.Repo
 	Tags []TagAt
 }
-
-// Level returns 2, because version 0.1.0 can't read the events of this command.
-func (UndeleteTags) Level() int { return 2 }
 
 // Restores returns the equivalent command for each tag.
 func (cmd UndeleteTags) Restores() []RestoreManifest {

@@ -130,7 +130,7 @@ func (m *Manifests) attach(
 
 	return m.replicateAndStore(ctx, caller, cmd, parsed, func(put fsm.PutManifest) fsm.Command {
 		admitted.Attach.Put = put
-		if !caller.PushesResults(cmd.Repo) || m.state.Level() < admitted.Level() {
+		if !caller.PushesResults(cmd.Repo) || m.state.Level() < fsm.LevelOf(fsm.AttachResult{}) {
 			return admitted.Attach
 		}
 		return admitted

@@ -64,7 +64,7 @@ func (r *Repositories) Collect(
 	if repo == "" {
 		selected = repositoriesWithDigests(lists)
 	}
-	canSkip := repo == "" && r.state.Level() >= fsm.SweepExcept{}.Level()
+	canSkip := repo == "" && r.state.Level() >= fsm.LevelOf(fsm.SweepExcept{})
 
 	var collected Collected
 	for _, name := range selected {

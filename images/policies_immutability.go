@@ -55,7 +55,7 @@ func (s *shared) restrict(caller propose.Caller, cmd fsm.Command) (fsm.Command, 
 	if err := s.state.CheckRestricted(restricted); err != nil {
 		return nil, err
 	}
-	if s.state.Level() < restricted.Level() {
+	if s.state.Level() < fsm.LevelOf(fsm.Restricted{}) {
 		return cmd, nil
 	}
 	return restricted, nil

@@ -45,7 +45,7 @@ func (b bindings) recordGroupsCommand(snap *Snapshot, user auth.Caller) fsm.Comm
 	}
 
 	cmd := fsm.RecordLoginGroups{User: account.Name, Groups: groups}
-	if b.control.state.Level() < cmd.Level() {
+	if b.control.state.Level() < fsm.LevelOf(fsm.RecordLoginGroups{}) {
 		return nil
 	}
 	return cmd
