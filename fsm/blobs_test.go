@@ -67,10 +67,6 @@ func TestUsageHoldsNoRepositories(t *testing.T) {
 
 // A blob is needed if any repository has a manifest that names it, also a deleted one.
 func TestNeeded(t *testing.T) {
-	withEachSweep(t, testNeeded)
-}
-
-func testNeeded(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 
 	tagged := image("a", []digest.Digest{blobDigest(0)}, "", "t")
@@ -98,12 +94,12 @@ func testNeeded(t *testing.T, pass passFunc) {
 
 	check("after the pushes", 0, 1, 2)
 
-	pass(t, s, uploadLease)
+	passHours(t, s, uploadLease)
 	for i := range 3 { // a client pushes them again, and no manifest
 		must(t, s, LinkBlob{Repo: "c", Digest: blobDigest(i), Size: 1})
 	}
 	check("after a day", 0, 1, 2)
 
-	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 	check("when the trash is empty", 0)
 }

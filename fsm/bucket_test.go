@@ -14,7 +14,6 @@ import (
 // openWithBucket returns a state with an active bucket and one blob, and a finished upload of that blob.
 func openWithBucket(t *testing.T) (*Machine, StoreObjects) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, Finalize{To: 3})
 	must(t, s, ChangeBucket{Bucket: Bucket{ID: "id", Mode: model.BucketActive}})
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 

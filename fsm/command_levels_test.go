@@ -14,7 +14,7 @@ import (
 
 // Version 0.1.0 refuses a file or a snapshot whose format is above 1.
 func TestLevelTwoRaisesTheFormat(t *testing.T) {
-	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 1)
 	format := func() string { return content(t, s)[string(bucketMeta)+"/"+string(keyFormat)] }
 	put := PutPolicy{Policy: Policy{Pattern: "team/**", KeepLast: 1}}
 
@@ -30,7 +30,8 @@ func TestLevelTwoRaisesTheFormat(t *testing.T) {
 }
 
 func TestFinalizeRaisesTheLevel(t *testing.T) {
-	s, fatal := stopping(t, filepath.Join(t.TempDir(), "state.db"))
+	var fatal error
+	s := openWith(t, Config{Path: filepath.Join(t.TempDir(), "state.db"), Fatal: func(err error) { fatal = err }}, Level-1)
 
 	must(t, s, Finalize{To: Level})
 	must(t, s, SeparateMirrorQuotas{})
@@ -41,14 +42,14 @@ func TestFinalizeRaisesTheLevel(t *testing.T) {
 	next := entries(t, Finalize{To: Level + 1})[0]
 	next.Index = s.AppliedIndex() + 1
 	s.Apply(next)
-	if !errors.Is(*fatal, ErrNewerState) {
-		t.Errorf("the finalization of a later release has stopped the state with %v, want ErrNewerState", *fatal)
+	if !errors.Is(fatal, ErrNewerState) {
+		t.Errorf("the finalization of a later release has stopped the state with %v, want ErrNewerState", fatal)
 	}
 }
 
 func TestOrdinarySha256TagIsImmutableOnceFinalized(t *testing.T) {
-	s := open(t, filepath.Join(t.TempDir(), "state.db"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "app", Immutable: []string{"*"}}})
+	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 2)
+	must(t, s, setPolicy(Policy{Pattern: "app", Immutable: []string{"*"}}))
 
 	const ordinary = "sha256-3f9a1c2"
 	signature := oci.Tag("sha256-" + blobDigest(9).Encoded() + ".sig")

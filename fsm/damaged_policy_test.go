@@ -11,7 +11,7 @@ import (
 // The other nodes refuse the blob because of the quota, so this node must not store it.
 func TestDamagedPolicyStopsTheNode(t *testing.T) {
 	s, fatal := stopping(t, filepath.Join(t.TempDir(), "state.db"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "app", Quota: 1}})
+	must(t, s, setPolicy(Policy{Pattern: "app", Quota: 1}))
 
 	err := s.db.Update(func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketPolicies).Put([]byte("app"), []byte("damaged"))

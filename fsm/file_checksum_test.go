@@ -28,7 +28,7 @@ func TestChecksumIsPinned(t *testing.T) {
 
 // openFinalized returns a state with a checksum, an image, a large README, and a setting whose value is "intact".
 func openFinalized(t *testing.T) *Machine {
-	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), ChecksumLevel-1)
 	configure(s)
 	push(t, s, "app", []int{1}, "", "latest")
 
@@ -91,8 +91,7 @@ func TestFinalizeHidesNoDamage(t *testing.T) {
 
 	for name, damage := range cases {
 		t.Run(name, func(t *testing.T) {
-			s := open(t, filepath.Join(t.TempDir(), "state.db"))
-			must(t, s, Finalize{To: ChecksumLevel})
+			s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), ChecksumLevel)
 			must(t, s, SetSetting{Key: "key", Value: "intact"})
 
 			statefile.Flip(t, s.cfg.Path, damage.bucket, damage.text, 1)

@@ -28,7 +28,7 @@ func duringCopy(s *Machine, fn func()) {
 	}
 }
 
-func succeed(t *testing.T, err error) {
+func succeed(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -135,7 +135,7 @@ func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 				for i := from; i < to; i++ {
 					change(w, []byte(blobDigest(i)))
 				}
-				return w.err
+				return w.storeChecksum()
 			}))
 			must(t, s, LinkBlob{Repo: oci.Repo(fmt.Sprint("app", to)), Digest: blobDigest(0), Size: 1})
 		}

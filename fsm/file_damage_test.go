@@ -209,11 +209,15 @@ func TestCheckFindsALostReference(t *testing.T) {
 	s, _ := stopping(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{0}, "", "1")
 	err := s.db.Update(func(tx *bolt.Tx) error {
-		needs := tx.Bucket(bucketNeeds)
-		k, _ := needs.Cursor().First()
+		k, _ := tx.Bucket(bucketNeeds).Cursor().First()
 		damaged := bytes.Clone(k)
 		damaged[len(damaged)-1]++
-		return errors.Join(needs.Delete(k), needs.Put(damaged, []byte{}))
+
+		// The checksum stays right, as it would after a bug.
+		w := &writer{tx: tx}
+		w.del(bucketNeeds, k)
+		w.put(bucketNeeds, damaged, nil)
+		return w.storeChecksum()
 	})
 	if err != nil {
 		t.Fatal(err)

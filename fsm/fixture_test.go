@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"os"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -15,27 +17,67 @@ import (
 	"pier/internal/oci"
 )
 
-// open opens a state file for the duration of the test. The test fails if the state stops.
+// open opens a state file for the duration of the test. A new file begins at the current command level, as a new
+// cluster does. The test fails if the state stops.
 func open(t testing.TB, path string) *Machine {
 	t.Helper()
-	s, err := Open(Config{Path: path, Fatal: func(err error) { t.Error(err) }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = s.Close() })
-	return s
+	return openAtLevel(t, path, Level)
+}
+
+// openAtLevel is like open, but for tests of upgrades and of the rules of older versions.
+func openAtLevel(t testing.TB, path string, level int) *Machine {
+	t.Helper()
+	return openWith(t, Config{Path: path, Fatal: func(err error) { t.Error(err) }}, level)
 }
 
 // stopping is like open, but for a state that is expected to stop. The returned pointer receives the fatal error.
 func stopping(t *testing.T, path string) (*Machine, *error) {
 	t.Helper()
+
 	fatal := new(error)
-	s, err := Open(Config{Path: path, Fatal: func(err error) { *fatal = err }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	return openWith(t, Config{Path: path, Fatal: func(err error) { *fatal = err }}, Level), fatal
+}
+
+// openWith opens a state file, and raises a new one to the given level. It does what Finalize does, but without a log
+// entry, so that tests can number their own entries from 1.
+func openWith(t testing.TB, cfg Config, level int) *Machine {
+	t.Helper()
+
+	_, statErr := os.Stat(cfg.Path)
+	s, err := Open(cfg)
+	succeed(t, err)
 	t.Cleanup(func() { _ = s.Close() })
-	return s, fatal
+
+	if os.IsNotExist(statErr) && level > 1 {
+		succeed(t, s.db.Update(func(tx *bolt.Tx) error {
+			c := newChange(tx)
+			c.recordLevel(level)
+			return c.store()
+		}))
+	}
+	return s
+}
+
+// asProposed replaces a command that occurs only in old logs with the one that nodes propose today.
+func asProposed(cmd Command) Command {
+	switch old := cmd.(type) {
+	case Sweep:
+		return firstBatch(old)
+	case PutPolicy:
+		return EditPolicy{Put: old}
+	case DeletePolicy:
+		return removePolicy(old.Pattern)
+	}
+	return cmd
+}
+
+// firstBatch returns the command that begins a sweep, with the batch size that package images uses.
+func firstBatch(sweep Sweep) SweepBatch { return SweepBatch{Sweep: sweep, Size: 250} }
+
+func setPolicy(policy Policy) EditPolicy { return EditPolicy{Put: PutPolicy{Policy: policy}} }
+
+func removePolicy(pattern string) EditPolicy {
+	return EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: pattern}}, Remove: true}
 }
 
 // configure stores a Raft configuration as the first log entry. A state can't produce a snapshot without one.
@@ -47,6 +89,11 @@ func configure(s *Machine) {
 // it.
 func do(t testing.TB, s *Machine, cmd Command) (Result, error) {
 	t.Helper()
+
+	inner := Unwrap(cmd)
+	if want := asProposed(inner); reflect.TypeOf(want) != reflect.TypeOf(inner) && s.Level() == Level {
+		t.Fatalf("got a %T, which no node proposes at this level; want a %T, or a state from openAtLevel", inner, want)
+	}
 
 	data, err := Encode(CommandID{}, cmd)
 	if err != nil {
@@ -170,39 +217,22 @@ func push(t *testing.T, s *Machine, r oci.Repo, list []int, subject digest.Diges
 	return m.Digest
 }
 
-// passFunc advances the cluster hour, and runs garbage collection after each hour as the leader would. It then checks
+// passHours advances the cluster hour, and runs garbage collection after each hour as the leader would. It then checks
 // that the state is consistent.
-type passFunc func(t *testing.T, s *Machine, hours int)
+func passHours(t *testing.T, s *Machine, hours int) {
+	t.Helper()
 
-// withEachSweep runs a test with both commands for garbage collection. The leader uses SweepBatch, unless a node runs
-// version 0.1.0.
-func withEachSweep(t *testing.T, test func(t *testing.T, pass passFunc)) {
-	t.Run("Sweep", func(t *testing.T) { test(t, passWith(finishSweep)) })
-	t.Run("SweepBatch", func(t *testing.T) { test(t, passWith(finishSweepInBatches)) })
-}
-
-func passWith(finish func(*testing.T, *Machine, Sweep)) passFunc {
-	return func(t *testing.T, s *Machine, hours int) {
-		t.Helper()
-
-		for range hours {
-			hour, err := s.Hour()
-			succeed(t, err)
-			finish(t, s, Sweep{Hour: hour + 1})
-		}
-
-		checkWhole(t, s)
+	for range hours {
+		hour, err := s.Hour()
+		succeed(t, err)
+		finishSweep(t, s, Sweep{Hour: hour + 1})
 	}
+
+	checkWhole(t, s)
 }
 
+// finishSweep uses tiny batches, so that even a small test needs several.
 func finishSweep(t *testing.T, s *Machine, sweep Sweep) {
-	for more := true; more; {
-		more = must(t, s, sweep).(SweepResult).More
-	}
-}
-
-// finishSweepInBatches uses tiny batches, so that even a small test needs several.
-func finishSweepInBatches(t *testing.T, s *Machine, sweep Sweep) {
 	batch := SweepBatch{Sweep: sweep, Size: 2}
 	for more := true; more; {
 		result := must(t, s, batch).(SweepBatchResult)

@@ -80,10 +80,6 @@ func TestMissingDigestsAreBounded(t *testing.T) {
 }
 
 func TestHistoryKeepsWhatCanBeUndone(t *testing.T) {
-	withEachSweep(t, testHistoryKeepsWhatCanBeUndone)
-}
-
-func testHistoryKeepsWhatCanBeUndone(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	length := func() int {
 		h, err := s.History("a", "t", 1000)
@@ -107,14 +103,19 @@ func testHistoryKeepsWhatCanBeUndone(t *testing.T, pass passFunc) {
 		t.Errorf("%d entries after 300 moves between two more images", n)
 	}
 
-	pass(t, s, defaultUndo-1)
+	passHours(t, s, defaultUndo-1)
 	if push(t, s, "a", []int{300}, "", "t"); length() < 130+recentMoves {
 		t.Errorf("only %d entries within the time to undo", length())
 	}
 
-	pass(t, s, 2)
-	if push(t, s, "a", []int{301}, "", "t"); length() != recentMoves {
-		t.Errorf("%d entries after the time to undo", length())
+	passHours(t, s, 2)
+
+	// Each move removes only a few of the expired entries.
+	for i := range 130/maxExpiredMoves + 1 {
+		push(t, s, "a", []int{301 + i}, "", "t")
+	}
+	if got := length(); got != recentMoves {
+		t.Errorf("entries after the undo period = %d, want %d", got, recentMoves)
 	}
 }
 

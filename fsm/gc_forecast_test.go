@@ -81,7 +81,7 @@ func changeImages(t *testing.T, s *Machine, h *history) {
 	_, _ = do(t, s, one[Command](h,
 		DeleteTags{Repo: repo, Tags: []TagAt{{Tag: "t"}}}, DeleteManifest{Repo: repo, Digest: other},
 		RestoreManifest{Repo: repo, Digest: other, Tags: tags}, DeleteBlob{Repo: repo, Digest: blobDigest(n / 2)},
-		DeleteRepository{Repo: "b"}, RestoreRepository{Repo: "b", As: "b"}, Sweep{Hour: 1},
+		DeleteRepository{Repo: "b"}, RestoreRepository{Repo: "b", As: "b"}, firstBatch(Sweep{Hour: 1}),
 		MountBlob{Repo: "c", Digest: blobDigest(n)}, Purge{Repo: repo, Digest: other},
 	))
 }
@@ -106,7 +106,7 @@ func TestForecastEqualsWhatIsFreed(t *testing.T) {
 
 func TestForecastDates(t *testing.T) {
 	s := openForSweeps(t)
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Undo: 24}})
+	must(t, s, setPolicy(Policy{Pattern: "a", Undo: 24}))
 	subject := push(t, s, "a", []int{0}, "", "t")
 	push(t, s, "a", []int{1}, subject)
 	push(t, s, "a", []int{2}, "", attachedTag(hashOf(subject), ".sig"))

@@ -11,34 +11,30 @@ import (
 
 // Each backup has its own hold. A new cluster has none.
 func TestHolds(t *testing.T) {
-	withEachSweep(t, testHolds)
-}
-
-func testHolds(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, Hold{Backup: "one", Hours: 2})
 	must(t, s, Hold{Backup: "two", Hours: 2})
 	must(t, s, Hold{Backup: "one"})
-	if _, err := do(t, s, Sweep{Before: s.AppliedIndex() + 1}); !errors.Is(err, ErrHeld) {
+	if _, err := do(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1})); !errors.Is(err, ErrHeld) {
 		t.Errorf("a sweep during the second backup: %v", err)
 	}
 
-	pass(t, s, 2)
-	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+	passHours(t, s, 2)
+	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 
 	for range maxBackup { // a backup that hangs goes on renewing its hold
 		must(t, s, Hold{Backup: "endless", Hours: 2})
-		pass(t, s, 1)
+		passHours(t, s, 1)
 	}
 	must(t, s, Hold{Backup: "other"})
 	must(t, s, Hold{Backup: "endless", Hours: 1})
-	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 
 	must(t, s, Hold{Backup: "three", Hours: 2})
 	if _, err := s.Detach(raft.Server{ID: "a"}); err != nil {
 		t.Fatal(err)
 	}
-	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 }
 
 // A backup that was killed no longer renews its hold.
@@ -51,7 +47,7 @@ func TestHoldEndsWithoutRenewals(t *testing.T) {
 
 	sweepAt := func(at time.Time) error {
 		index := s.AppliedIndex() + 1
-		sweep, err := Encode(CommandID{}, Sweep{Before: index})
+		sweep, err := Encode(CommandID{}, firstBatch(Sweep{Before: index}))
 		if err != nil {
 			t.Fatal(err)
 		}

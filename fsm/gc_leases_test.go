@@ -13,14 +13,14 @@ import (
 // An image without a tag stays while it is pulled every day, also if deleted images are kept for only a day.
 func TestPulledImageStaysWithAShortUndo(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Undo: 24}})
+	must(t, s, setPolicy(Policy{Pattern: "**", Undo: 24}))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 	put := image("a", []digest.Digest{blobDigest(1)}, "", "x")
 	must(t, s, put)
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "x"}}})
 
 	for hour := uint32(1); hour <= 200; hour++ {
-		must(t, s, Sweep{Hour: hour})
+		must(t, s, firstBatch(Sweep{Hour: hour}))
 		if hour%24 == 10 && hour < 100 {
 			must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: put.Digest, Pull: true}}})
 		}
@@ -48,7 +48,7 @@ func TestPulledPlatformStays(t *testing.T) {
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "x"}}})
 
 	for hour := uint32(1); hour <= 500; hour++ {
-		must(t, s, Sweep{Hour: hour})
+		must(t, s, firstBatch(Sweep{Hour: hour}))
 		if hour%168 == 0 {
 			must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: child.Digest, Pull: true}}})
 		}

@@ -16,8 +16,8 @@ func sweepAll(t *testing.T, s *Machine, sweep Sweep) {
 	t.Helper()
 	for {
 		sweep.Before = s.AppliedIndex() + 1
-		answer, err := do(t, s, sweep)
-		if err != nil || answer.(SweepResult).Removed == 0 {
+		answer, err := do(t, s, firstBatch(sweep))
+		if err != nil || answer.(SweepBatchResult).Swept.Removed == 0 {
 			checkWhole(t, s)
 			return
 		}
@@ -25,10 +25,6 @@ func sweepAll(t *testing.T, s *Machine, sweep Sweep) {
 }
 
 func TestPurgeRemovesAllThatOnlyTheImageKept(t *testing.T) {
-	withEachSweep(t, testPurgeRemovesAllThatOnlyTheImageKept)
-}
-
-func testPurgeRemovesAllThatOnlyTheImageKept(t *testing.T, pass passFunc) {
 	removals := map[string]func(*testing.T, *Machine, digest.Digest){
 		"purge": func(t *testing.T, s *Machine, d digest.Digest) {
 			must(t, s, Purge{Repo: "a", Digest: d})
@@ -42,7 +38,7 @@ func testPurgeRemovesAllThatOnlyTheImageKept(t *testing.T, pass passFunc) {
 		"a purge that the leader finishes": func(t *testing.T, s *Machine, d digest.Digest) {
 			must(t, s, Purge{Repo: "a", Digest: d})
 			must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: blobDigest(1), Blob: true}}})
-			pass(t, s, 2)
+			passHours(t, s, 2)
 		},
 		"a deleted tag": func(t *testing.T, s *Machine, _ digest.Digest) {
 			must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "leak"}}})

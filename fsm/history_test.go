@@ -33,7 +33,7 @@ func newHistory(seed uint64, n int) *history {
 
 	for range n {
 		node := one(h, model.NodeID("n1"), "n2")
-		c := h.command(node)
+		c := asProposed(h.command(node))
 		if h.rnd.IntN(3) == 0 {
 			c = Guarded{Access: one(h, h.who, h.who, 0), Command: c}
 		}
@@ -44,7 +44,7 @@ func newHistory(seed uint64, n int) *history {
 		if h.rnd.IntN(30) == 0 { // a day without clients
 			for range uploadLease + 2 {
 				h.hour++
-				h.add(id, Sweep{Hour: h.hour})
+				h.add(id, firstBatch(Sweep{Hour: h.hour}))
 			}
 		}
 
@@ -274,17 +274,18 @@ func FuzzHistory(f *testing.F) {
 	f.Add(uint64(50563), uint8(108), uint8(9)) // a manifest under another type, which names less
 	f.Fuzz(func(t *testing.T, seed uint64, length, cut uint8) {
 		n := int(length)%120 + 2
-		checkHistory(t, newHistory(seed, n), cut)
-		checkHistory(t, newFullHistory(seed, Level, n/3+5), cut)
+		checkHistory(t, newHistory(seed, n), Level, cut)
+		checkHistory(t, newFullHistory(seed, Level, n/3+5), 1, cut) // This log has the old commands and the upgrades too.
 	})
 }
 
-// checkHistory applies a log in several ways, and compares the results. cut selects the position of the snapshot.
-func checkHistory(t *testing.T, h *history, cut uint8) {
+// checkHistory applies a log in several ways to states that begin at the given level, and compares the results.
+// cut selects the position of the snapshot.
+func checkHistory(t *testing.T, h *history, level int, cut uint8) {
 	logs := h.logs
 	at := int(cut) * len(logs) / 256
 	dir := t.TempDir()
-	straight := open(t, filepath.Join(dir, "straight"))
+	straight := openAtLevel(t, filepath.Join(dir, "straight"), level)
 	configure(straight)
 	for _, l := range logs {
 		straight.Apply(l)
@@ -293,7 +294,7 @@ func checkHistory(t *testing.T, h *history, cut uint8) {
 	checkWhole(t, straight)
 	checkEvents(t, straight)
 
-	batched := open(t, filepath.Join(dir, "batched"))
+	batched := openAtLevel(t, filepath.Join(dir, "batched"), level)
 	configure(batched)
 	for done := 0; done < len(logs); {
 		next := min(done+1+h.rnd.IntN(10), len(logs))
@@ -307,8 +308,8 @@ func checkHistory(t *testing.T, h *history, cut uint8) {
 	}
 	compare(t, "batched", want, content(t, batched))
 
-	restored := open(t, filepath.Join(dir, "restored"))
-	first := open(t, filepath.Join(dir, "first"))
+	restored := openAtLevel(t, filepath.Join(dir, "restored"), level)
+	first := openAtLevel(t, filepath.Join(dir, "first"), level)
 	configure(first)
 	first.ApplyBatch(logs[:at])
 	if err := first.Commit(); err != nil {
@@ -321,7 +322,7 @@ func checkHistory(t *testing.T, h *history, cut uint8) {
 	restored.ApplyBatch(logs[at:])
 	compare(t, "restored", want, content(t, restored))
 
-	repeated := open(t, filepath.Join(dir, "repeated"))
+	repeated := openAtLevel(t, filepath.Join(dir, "repeated"), level)
 	configure(repeated)
 	repeated.ApplyBatch(h.repeated())
 	got := content(t, repeated)

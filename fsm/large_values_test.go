@@ -85,7 +85,7 @@ func TestLargeManifests(t *testing.T) {
 		t.Fatal(err)
 	}
 	for hour := range uint32(1000) {
-		if _, err := do(t, s, Sweep{Hour: hour + 1}); err != nil {
+		if _, err := do(t, s, firstBatch(Sweep{Hour: hour + 1})); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -78,15 +78,11 @@ func TestBriefReferrers(t *testing.T) {
 
 // Clients can keep signatures in a repository of their own, without the signed images.
 func TestSignatureInAnotherRepositoryStays(t *testing.T) {
-	withEachSweep(t, testSignatureInAnotherRepositoryStays)
-}
-
-func testSignatureInAnotherRepositoryStays(t *testing.T, pass passFunc) {
 	t.Parallel()
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	img := push(t, s, "app", []int{0}, "", "latest")
 	signature := push(t, s, "signatures", []int{1}, img)
-	pass(t, s, 3*defaultUndo)
+	passHours(t, s, 3*defaultUndo)
 	if _, err := s.StatManifest("signatures", signature); err != nil {
 		t.Error(err)
 	}

@@ -15,7 +15,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 	layers := []digest.Digest{blobDigest(0)}
 	put := image("a", layers, "")
 	remove := DeleteManifest{Repo: "a", Digest: put.Digest}
-	emptyTrash := Sweep{Before: math.MaxUint64, Trash: true}
+	emptyTrash := firstBatch(Sweep{Before: math.MaxUint64, Trash: true})
 
 	for name, tt := range map[string]struct {
 		commands []Command
@@ -46,7 +46,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 			}
 
 			for range 3 {
-				must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+				must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 			}
 			checkWhole(t, s)
 

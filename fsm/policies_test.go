@@ -26,7 +26,7 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 		"a/a/**": {"a": false, "a/a": false, "a/ab": false, "a/a/b": true, deep: true},
 		"a":      {"a": true, "ab": false, "a/b": false},
 	} {
-		must(t, s, PutPolicy{Policy: Policy{Pattern: pattern, Quota: 1 << 30}})
+		must(t, s, setPolicy(Policy{Pattern: pattern, Quota: 1 << 30}))
 		in := oci.Repo(strings.Replace(pattern, "**", "x/y", 1))
 		err := s.CheckQuota(in, false, func(to func(oci.Repo) bool) int64 {
 			for repo, matches := range want {
@@ -43,7 +43,7 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 			t.Error(err)
 		}
 
-		must(t, s, DeletePolicy{Pattern: pattern})
+		must(t, s, removePolicy(pattern))
 	}
 }
 
@@ -52,7 +52,7 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
 	allocations := func(r oci.Repo) uint64 {
 		s := open(t, filepath.Join(t.TempDir(), "s"))
-		must(t, s, PutPolicy{Policy: Policy{Pattern: "other", Quota: 1}})
+		must(t, s, setPolicy(Policy{Pattern: "other", Quota: 1}))
 		var tags []oci.Tag
 		for i := range 1000 {
 			tags = append(tags, oci.Tag(fmt.Sprint("t", i)))
@@ -73,7 +73,7 @@ func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
 func TestTagsCountInQuotas(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	first, second := push(t, s, "a", []int{0}, "", "one"), push(t, s, "a", []int{1}, "", "two")
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Quota: 20 * EntrySize}})
+	must(t, s, setPolicy(Policy{Pattern: "a", Quota: 20 * EntrySize}))
 
 	var err error
 	for i := 0; err == nil; i++ {
@@ -97,12 +97,8 @@ func TestTagsCountInQuotas(t *testing.T) {
 
 // The file of a deleted blob stays for a while. A client that uploads and deletes must not fill the disks.
 func TestDeletedBlobCountsUntilASweep(t *testing.T) {
-	withEachSweep(t, testDeletedBlobCountsUntilASweep)
-}
-
-func testDeletedBlobCountsUntilASweep(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", Quota: 10 << 20}})
+	must(t, s, setPolicy(Policy{Pattern: "a", Quota: 10 << 20}))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 9 << 20})
 	must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(0)})
 	next := LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 9 << 20}
@@ -110,7 +106,7 @@ func testDeletedBlobCountsUntilASweep(t *testing.T, pass passFunc) {
 		t.Errorf("beside the deleted blob: %v", err)
 	}
 	checkWhole(t, s)
-	pass(t, s, 2)
+	passHours(t, s, 2)
 	must(t, s, next)
 }
 
@@ -127,7 +123,7 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	put := func(cmd PutPolicy, want Policy) {
 		t.Helper()
-		must(t, s, cmd)
+		must(t, s, EditPolicy{Put: cmd})
 		all, err := s.Policies()
 		if err != nil || len(all) != 1 {
 			t.Fatal(all, err)
@@ -163,11 +159,12 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		put(PutPolicy{Policy: only}, full)
 	}
 
-	if _, err := do(t, s, PutPolicy{Policy: full, Unset: []string{"typo"}}); !errors.Is(err, ErrPolicyInvalid) {
+	mistyped := PutPolicy{Policy: full, Unset: []string{"typo"}}
+	if _, err := do(t, s, EditPolicy{Put: mistyped}); !errors.Is(err, ErrPolicyInvalid) {
 		t.Errorf("an unknown rule was dropped: %v", err)
 	}
 
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "a"}, Unset: names})
+	must(t, s, EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a"}, Unset: names}})
 	if all, err := s.Policies(); err != nil || len(all) > 0 {
 		t.Errorf("a policy without rules stays: %+v, %v", all, err)
 	}
@@ -175,9 +172,9 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 
 func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, PutPolicy{Policy: fullPolicy("**")})
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/**", Immutable: []string{}, Quota: 1 << 20, KeepVersions: 9}})
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}})
+	must(t, s, setPolicy(fullPolicy("**")))
+	must(t, s, setPolicy(Policy{Pattern: "team/**", Immutable: []string{}, Quota: 1 << 20, KeepVersions: 9}))
+	must(t, s, setPolicy(Policy{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}))
 
 	applied, rules, err := s.PoliciesOf("team/a")
 	want := Policy{Undo: 7, Immutable: []string{"v*"}, KeepVersions: 9, SparseIndexes: true}

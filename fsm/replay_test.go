@@ -61,7 +61,7 @@ func TestScenariosCoverEveryCommand(t *testing.T) {
 }
 
 func replayRecordedLog(t *testing.T, log recordedLog) {
-	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 1)
 
 	for _, want := range log.Batches {
 		got := applyAndRecord(t, s, want.Entries)
@@ -139,7 +139,7 @@ func generateLogs(t *testing.T, level, count int) []recordedLog {
 	logs := make([]recordedLog, count)
 	for seed := range logs {
 		log := &logs[seed]
-		s := open(t, filepath.Join(t.TempDir(), "state.db"))
+		s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 1)
 
 		generated := newFullHistory(uint64(level*count+seed), level, scenariosPerLog)
 		for batch := range slices.Chunk(generated.logs, batchSize) {

@@ -7,21 +7,17 @@ import (
 
 // Nodes may report pulls late. A policy must not delete an image that clients pull every hour.
 func TestPulledTagsAreInUse(t *testing.T) {
-	withEachSweep(t, testPulledTagsAreInUse)
-}
-
-func testPulledTagsAreInUse(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "a", KeepUsed: 12}})
+	must(t, s, setPolicy(Policy{Pattern: "a", KeepUsed: 12}))
 	d := push(t, s, "a", []int{1}, "", "latest")
-	pass(t, s, 5)
+	passHours(t, s, 5)
 	must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: d, Pull: true}}})
 
 	for _, test := range []struct {
 		hours int
 		keeps bool
 	}{{24, true}, {13, false}} {
-		pass(t, s, test.hours)
+		passHours(t, s, test.hours)
 		_, rules, err := s.PoliciesOf("a")
 		if err != nil {
 			t.Fatal(err)
@@ -39,10 +35,6 @@ func testPulledTagsAreInUse(t *testing.T, pass passFunc) {
 
 // A tag that is pushed again with the same image is the newest one, and in use.
 func TestPushingAgainKeepsATag(t *testing.T) {
-	withEachSweep(t, testPushingAgainKeepsATag)
-}
-
-func testPushingAgainKeepsATag(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{1}, "", "again")
 	push(t, s, "a", []int{2}, "", "other")
@@ -51,7 +43,7 @@ func testPushingAgainKeepsATag(t *testing.T, pass passFunc) {
 		t.Fatal(err)
 	}
 
-	pass(t, s, 5)
+	passHours(t, s, 5)
 	push(t, s, "a", []int{1}, "", "again")
 	tags, _, err := s.TagsByTime("a", "", 10)
 	if err != nil || len(tags) != 2 || tags[0].Tag != "again" || tags[0].Unused != 0 || tags[1].Unused != 4 {

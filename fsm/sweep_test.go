@@ -19,30 +19,26 @@ import (
 
 // What a tag leads to stays, and the rest goes when its time is over.
 func TestSweep(t *testing.T) {
-	withEachSweep(t, testSweep)
-}
-
-func testSweep(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	old := push(t, s, "a", []int{0, 1}, "", "latest")
 	signature := push(t, s, "a", []int{2}, old)
 	cosign := push(t, s, "a", []int{3}, "", oci.Tag("sha256-"+old.Encoded()+".sig"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(4), Size: 1})
 
-	pass(t, s, uploadLease+1)
+	passHours(t, s, uploadLease+1)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("a day after the push the repository has %v", got)
 	}
 
 	now := push(t, s, "a", []int{1, 5}, "", "latest")
-	pass(t, s, defaultUndo-1)
+	passHours(t, s, defaultUndo-1)
 	for _, d := range []digest.Digest{old, signature, cosign, now} {
 		if _, err := s.StatManifest("a", d); err != nil {
 			t.Errorf("before the time to undo is over: %v", err)
 		}
 	}
 
-	pass(t, s, 2*defaultUndo+2*uploadLease)
+	passHours(t, s, 2*defaultUndo+2*uploadLease)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{1, 5}) {
 		t.Errorf("in the end the repository has %v", got)
 	}
@@ -56,10 +52,6 @@ func testSweep(t *testing.T, pass passFunc) {
 
 // BuildKit's caches are indexes that list layers. Foreign layers and artifacts of other types also keep what they name.
 func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
-	withEachSweep(t, testReferencesOfUnusualManifestsAreKept)
-}
-
-func testReferencesOfUnusualManifestsAreKept(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, m := range []struct{ mediaType, body string }{
 		{oci.TypeOCIIndex, `{"schemaVersion":2,"manifests":[
@@ -79,7 +71,7 @@ func testReferencesOfUnusualManifestsAreKept(t *testing.T, pass passFunc) {
 		must(t, s, put)
 	}
 
-	pass(t, s, 2*defaultUndo)
+	passHours(t, s, 2*defaultUndo)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1, 2}) {
 		t.Errorf("it has %v", got)
 	}
@@ -87,13 +79,9 @@ func testReferencesOfUnusualManifestsAreKept(t *testing.T, pass passFunc) {
 
 // A client that was told that a layer is there can push the manifest for half a day.
 func TestRenewedLease(t *testing.T) {
-	withEachSweep(t, testRenewedLease)
-}
-
-func testRenewedLease(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
-	pass(t, s, uploadLease/2)
+	passHours(t, s, uploadLease/2)
 
 	soon := func() bool {
 		soon, err := s.EndsSoon("a", blobDigest(0), true)
@@ -106,18 +94,18 @@ func testRenewedLease(t *testing.T, pass passFunc) {
 		t.Error("renewed too early")
 	}
 
-	pass(t, s, 1)
+	passHours(t, s, 1)
 	if !soon() {
 		t.Error("not renewed")
 	}
 
 	must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: blobDigest(0), Blob: true}}})
-	pass(t, s, uploadLease-1)
+	passHours(t, s, uploadLease-1)
 	if got := blobs(t, s, "a"); soon() != true || len(got) != 1 {
 		t.Errorf("it has %v", got)
 	}
 
-	if pass(t, s, 1); len(blobs(t, s, "a")) != 0 {
+	if passHours(t, s, 1); len(blobs(t, s, "a")) != 0 {
 		t.Error("it stays without a use")
 	}
 	if r, _, err := s.Repositories("", "", 10); err != nil || len(r) != 0 {
@@ -132,14 +120,14 @@ func TestClocksRemoveNothing(t *testing.T) {
 	push(t, s, "a", []int{1}, "", "t")
 
 	for range 3 {
-		data, err := Encode(CommandID{}, Sweep{Hour: 1})
+		data, err := Encode(CommandID{}, firstBatch(Sweep{Hour: 1}))
 		if err != nil {
 			t.Fatal(err)
 		}
 		s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Term: 1, Data: data, AppendedAt: time.UnixMilli(9e12)})
 	}
 
-	if _, err := do(t, s, Sweep{Hour: 9999}); !errors.Is(err, ErrConditionFailed) {
+	if _, err := do(t, s, firstBatch(Sweep{Hour: 9999})); !errors.Is(err, ErrConditionFailed) {
 		t.Errorf("a leap of hours: %v", err)
 	}
 	if got := blobs(t, s, "a"); len(got) != 2 {
@@ -253,10 +241,6 @@ func deletions(t *testing.T) map[string]deletion {
 
 // Each kind of deletion can be undone until its time is over, with all that belongs to it.
 func TestUndo(t *testing.T) {
-	withEachSweep(t, testUndo)
-}
-
-func testUndo(t *testing.T, pass passFunc) {
 	for name, test := range deletions(t) {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -271,7 +255,7 @@ func testUndo(t *testing.T, pass passFunc) {
 				t.Error("the image can still be pulled")
 			}
 
-			pass(t, s, defaultUndo)
+			passHours(t, s, defaultUndo)
 			if err := test.restore(s, d); err != nil {
 				t.Fatal(err)
 			}
@@ -283,7 +267,7 @@ func testUndo(t *testing.T, pass passFunc) {
 			if err := test.delete(s, d); err != nil {
 				t.Fatal(err)
 			}
-			pass(t, s, defaultUndo+1)
+			passHours(t, s, defaultUndo+1)
 			if err := test.restore(s, d); err == nil {
 				t.Error("restored after its time")
 			}
@@ -323,7 +307,7 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 	must(t, s, DeleteRepository{Repo: "b"})
 	steps := 0
 	for more := true; more; steps++ {
-		more = must(t, s, Sweep{Before: s.AppliedIndex() + 1, Trash: true}).(SweepResult).More
+		more = must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1, Trash: true})).(SweepBatchResult).Swept.More
 		if _, err := do(t, s, RestoreRepository{Repo: "b", As: "b"}); !errors.Is(err, ErrNameUnknown) {
 			t.Fatalf("what was left of a repository came back: %v", err)
 		}
@@ -362,15 +346,11 @@ func TestRestoreReadsFewDeletedRepositories(t *testing.T) {
 
 // What is in a deleted repository may go before the repository's own lease ends.
 func TestDeletedRepositoryBecomesEmpty(t *testing.T) {
-	withEachSweep(t, testDeletedRepositoryBecomesEmpty)
-}
-
-func testDeletedRepositoryBecomesEmpty(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "b", []int{1}, "", "x")
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	must(t, s, DeleteRepository{Repo: "a"})
-	pass(t, s, defaultUndo+2)
+	passHours(t, s, defaultUndo+2)
 	if c, err := s.Counts(); err != nil || c.Repositories != 1 || c.Blobs != 1 {
 		t.Errorf("%+v, %v", c, err)
 	}
@@ -393,10 +373,6 @@ func TestRestoreTheLastRepositoryOfAName(t *testing.T) {
 
 // The same bytes name more digests as a manifest of an unknown type than as an index.
 func TestSameBytesUnderAnotherType(t *testing.T) {
-	withEachSweep(t, testSameBytesUnderAnotherType)
-}
-
-func testSameBytesUnderAnotherType(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
@@ -404,7 +380,7 @@ func testSameBytesUnderAnotherType(t *testing.T, pass passFunc) {
 	for _, put.MediaType = range []string{"x/y", oci.TypeOCIIndex} {
 		must(t, s, put)
 		must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
-		pass(t, s, uploadLease+1)
+		passHours(t, s, uploadLease+1)
 	}
 	if got := blobs(t, s, "a"); len(got) > 0 {
 		t.Errorf("it has %v", got)
@@ -413,10 +389,6 @@ func testSameBytesUnderAnotherType(t *testing.T, pass passFunc) {
 
 // A backup copies what was there when it began, whatever clients delete meanwhile.
 func TestBackupKeepsDeletedBlobs(t *testing.T) {
-	withEachSweep(t, testBackupKeepsDeletedBlobs)
-}
-
-func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), Body: body, MediaType: "x/y"}
@@ -437,7 +409,7 @@ func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 	other := fmt.Appendf(nil, `{"base":%q}`, blobDigest(2))
 	must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(other), Body: other, MediaType: "x/y"})
 
-	pass(t, s, 1)
+	passHours(t, s, 1)
 	for i := range 3 {
 		if _, err := s.BlobByDigest(blobDigest(i)); err != nil {
 			t.Errorf("during the backup: %v", err)
@@ -448,7 +420,7 @@ func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 	}
 
 	must(t, s, Hold{})
-	pass(t, s, 1)
+	passHours(t, s, 1)
 	for i := range 3 {
 		if _, err := s.BlobByDigest(blobDigest(i)); !errors.Is(err, ErrBlobUnknown) {
 			t.Errorf("after the backup: %v", err)
@@ -458,14 +430,10 @@ func testBackupKeepsDeletedBlobs(t *testing.T, pass passFunc) {
 
 // An index can be pushed long after its images, also where deleted images go soon.
 func TestShortUndoKeepsPartsOfAPush(t *testing.T) {
-	withEachSweep(t, testShortUndoKeepsPartsOfAPush)
-}
-
-func testShortUndoKeepsPartsOfAPush(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Undo: 1}})
+	must(t, s, setPolicy(Policy{Pattern: "**", Undo: 1}))
 	image := push(t, s, "a", []int{0}, "")
-	pass(t, s, uploadLease-1)
+	passHours(t, s, uploadLease-1)
 	soon, err := s.EndsSoon("a", image, false)
 	if _, gone := s.StatManifest("a", image); gone != nil || !soon || err != nil {
 		t.Errorf("the image: %v; renewed for who asks: %t, %v", gone, soon, err)
@@ -473,13 +441,9 @@ func testShortUndoKeepsPartsOfAPush(t *testing.T, pass passFunc) {
 }
 
 func TestPolicies(t *testing.T) {
-	withEachSweep(t, testPolicies)
-}
-
-func testPolicies(t *testing.T, pass passFunc) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Immutable: []string{"v*"}, Quota: 4_000_000}})
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "team/**", Undo: 1, Quota: 2_000_000}})
+	must(t, s, setPolicy(Policy{Pattern: "**", Immutable: []string{"v*"}, Quota: 4_000_000}))
+	must(t, s, setPolicy(Policy{Pattern: "team/**", Undo: 1, Quota: 2_000_000}))
 	first := push(t, s, "team/a", []int{0}, "", "v1", "latest")
 	must(t, s, LinkBlob{Repo: "team/a", Digest: blobDigest(1), Size: 2})
 	other := image("team/a", []digest.Digest{blobDigest(1)}, "", "v1")
@@ -515,13 +479,13 @@ func testPolicies(t *testing.T, pass passFunc) {
 	}
 	must(t, s, RestoreRepository{Repo: "b", As: "b"})
 	checkWhole(t, s)
-	pass(t, s, 2+uploadLease)
+	passHours(t, s, 2+uploadLease)
 	if _, err := s.StatManifest("team/a", first); !errors.Is(err, ErrManifestUnknown) {
 		t.Errorf("a replaced image stays longer than its policy says: %v", err)
 	}
 	for _, bad := range []Policy{{}, {Pattern: "a*"}, {Pattern: "/**"}, {Pattern: "a", Quota: -1},
 		{Pattern: "a", Immutable: []string{"["}}} {
-		if _, err := do(t, s, PutPolicy{Policy: bad}); !errors.Is(err, ErrPolicyInvalid) {
+		if _, err := do(t, s, setPolicy(bad)); !errors.Is(err, ErrPolicyInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,7 +19,8 @@ import (
 // commits. No other team's change is applied meanwhile, so each should stay below half a second.
 func BenchmarkCostliestEntries(b *testing.B) {
 	for b.Loop() {
-		c := costlyTeam{B: b, s: openAtCurrentLevel(b), repo: oci.Repo("a" + strings.Repeat("/a", 126))}
+		s := open(b, filepath.Join(b.TempDir(), "state.db"))
+		c := costlyTeam{B: b, s: s, repo: oci.Repo("a" + strings.Repeat("/a", 126))}
 		c.addPolicies()
 		c.useManyTags()
 		c.useManyLayers()
@@ -87,10 +89,10 @@ func (c costlyTeam) useManyTags() {
 	c.measure("push-tags", purged)
 	c.measure("purge", Restricted{Command: Purge{Repo: c.repo, Digest: purged.Digest}})
 
-	must(c, c.s, PutPolicy{Policy: Policy{Pattern: "a/**", Quota: 1}})
+	must(c, c.s, setPolicy(Policy{Pattern: "a/**", Quota: 1}))
 	c.measure("delete-tags", Restricted{Command: DeleteManifest{Repo: c.repo, Digest: last.Digest}})
 	c.measure("empty-trash", SweepBatch{Sweep: Sweep{Before: c.s.AppliedIndex() + 1, Trash: true}, Size: 250})
-	must(c, c.s, DeletePolicy{Pattern: "a/**"})
+	must(c, c.s, removePolicy("a/**"))
 }
 
 func (c costlyTeam) useManyLayers() {

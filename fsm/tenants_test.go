@@ -13,12 +13,6 @@ import (
 	"pier/internal/oci"
 )
 
-func openAtCurrentLevel(t testing.TB) *Machine {
-	s := open(t, filepath.Join(t.TempDir(), "state.db"))
-	must(t, s, Finalize{To: Level})
-	return s
-}
-
 func wantRefusal(t testing.TB, s *Machine, cmd Command, want error) {
 	t.Helper()
 
@@ -67,7 +61,7 @@ func addEvents(t testing.TB, s *Machine, repo oci.Repo, count int) {
 }
 
 func TestBusyTeamDisplacesOnlyItsOwnEvents(t *testing.T) {
-	s := openAtCurrentLevel(t)
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	busy := Grant{Subject: "group:busy", Right: "owner", Pattern: "org/busy/**"}
 	must(t, s, PutGrant{Grant: busy})
 	must(t, s, PutGrant{Grant: Grant{Subject: "group:quiet", Right: "owner", Pattern: "org/quiet/**"}})
@@ -115,8 +109,8 @@ func usedQuota(t *testing.T, s *Machine) int64 {
 }
 
 func TestHistoriesAndTextsCountAgainstQuotas(t *testing.T) {
-	s := open(t, filepath.Join(t.TempDir(), "state.db"))
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Quota: 1 << 20}})
+	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 2)
+	must(t, s, setPolicy(Policy{Pattern: "**", Quota: 1 << 20}))
 
 	for n := range 10 {
 		must(t, s, numberedIndex("app", n, "latest"))
@@ -132,7 +126,7 @@ func TestHistoriesAndTextsCountAgainstQuotas(t *testing.T) {
 		t.Fatalf("the finalization has changed the usage from %d to %d, want %d", before, full, want)
 	}
 
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Quota: full}})
+	must(t, s, setPolicy(Policy{Pattern: "**", Quota: full}))
 	wantRefusal(t, s, DescribeRepository{Repo: "app", Description: new("more")}, ErrQuota)
 	wantRefusal(t, s, numberedIndex("app", 10, "latest"), ErrQuota)
 
@@ -144,15 +138,15 @@ func TestHistoriesAndTextsCountAgainstQuotas(t *testing.T) {
 	}
 
 	must(t, s, DeleteTags{Repo: "app", Tags: []TagAt{{Tag: "latest"}}})
-	finishSweepInBatches(t, s, Sweep{Before: s.AppliedIndex() + 1})
+	finishSweep(t, s, Sweep{Before: s.AppliedIndex() + 1})
 	if used := usedQuota(t, s); used != 0 {
 		t.Errorf("%d bytes are in use after everything was removed", used)
 	}
 }
 
 func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
-	s := openAtCurrentLevel(t)
-	must(t, s, PutPolicy{Policy: Policy{Pattern: "**", Undo: 1}})
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	must(t, s, setPolicy(Policy{Pattern: "**", Undo: 1}))
 
 	length := func() int {
 		keys, err := query(s.State, func(tx *bolt.Tx) ([][]byte, error) {
@@ -170,8 +164,8 @@ func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
 		t.Fatalf("the history has %d entries during the undo period, want %d", got, moves)
 	}
 
-	must(t, s, Sweep{Hour: 1})
-	must(t, s, Sweep{Hour: 2})
+	must(t, s, firstBatch(Sweep{Hour: 1}))
+	must(t, s, firstBatch(Sweep{Hour: 2}))
 	must(t, s, DeleteTags{Repo: "app", Tags: []TagAt{{Tag: "latest"}}})
 	if got, want := length(), moves+1-maxExpiredMoves; got != want {
 		t.Fatalf("the history has %d entries after the undo period, want %d", got, want)
@@ -183,7 +177,7 @@ func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
 		t.Errorf("one batch has left %d entries", got)
 	}
 
-	finishSweepInBatches(t, s, sweep)
+	finishSweep(t, s, sweep)
 	if got := length(); got != 0 {
 		t.Errorf("the sweep has left %d entries", got)
 	}
@@ -191,7 +185,7 @@ func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
 }
 
 func TestRestrictedCommands(t *testing.T) {
-	s := openAtCurrentLevel(t)
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	release := numberedIndex("app", 1, "v1")
 	crowded := numberedIndex("app", 2, longTags(maxRestrictedTags+1)...)
 	must(t, s, release)
@@ -217,7 +211,7 @@ func TestRestrictedCommands(t *testing.T) {
 }
 
 func TestLargeDocumentsAreDecodedOnce(t *testing.T) {
-	s := openAtCurrentLevel(t)
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 
 	decodings := 0
 	measure := func(doc Document) (int, error) {
@@ -244,7 +238,7 @@ func TestLargeDocumentsAreDecodedOnce(t *testing.T) {
 }
 
 func TestRestrictedKeepsReferrerThatIsPartOfImmutableImage(t *testing.T) {
-	s := openAtCurrentLevel(t)
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	platform := push(t, s, "app", []int{1}, digest.FromString("made up"))
 
 	info, _ := s.StatManifest("app", platform)
@@ -262,7 +256,7 @@ func TestRestrictedKeepsReferrerThatIsPartOfImmutableImage(t *testing.T) {
 }
 
 func TestRestrictedRenameNoticesANewTag(t *testing.T) {
-	s := openAtCurrentLevel(t)
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	must(t, s, numberedIndex("dev/a", 1, "v1"))
 	must(t, s, numberedIndex("dev/b", 1, "v1"))
 

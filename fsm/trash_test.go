@@ -16,14 +16,14 @@ func TestEmptyTrashKeepsUntaggedImages(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	pushed := must(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "1")).(PutManifestResult).Digest
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "1"}}})
-	must(t, s, Sweep{Before: s.AppliedIndex() + 1, Trash: true})
+	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1, Trash: true}))
 	if deleted, _, err := s.Trash("a", "", 10); len(deleted) != 0 || err != nil {
 		t.Errorf("the trash has %v, %v", deleted, err)
 	}
 	if _, err := s.StatManifest("a", pushed); err != nil {
 		t.Error(err)
 	}
-	must(t, s, Sweep{Before: s.AppliedIndex() + 1})
+	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 	if _, err := s.StatManifest("a", pushed); !errors.Is(err, ErrManifestUnknown) {
 		t.Errorf("after a whole collection the image is still there: %v", err)
 	}
@@ -31,32 +31,45 @@ func TestEmptyTrashKeepsUntaggedImages(t *testing.T) {
 
 // Somebody may have deleted a million repositories before a collection is needed at once.
 func TestSweepRemovesManyRepositories(t *testing.T) {
-	s := open(t, filepath.Join(t.TempDir(), "s"))
-	for range 100 {
-		must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
-		must(t, s, DeleteRepository{Repo: "a"})
+	const repositories = 100
+	sweep := Sweep{Before: math.MaxUint64}
+
+	fillTrash := func(level int) *Machine {
+		s := openAtLevel(t, filepath.Join(t.TempDir(), "s"), level)
+		for range repositories {
+			must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
+			must(t, s, DeleteRepository{Repo: "a"})
+		}
+		return s
 	}
-	if done := must(t, s, Sweep{Before: math.MaxUint64}).(SweepResult); done.More {
-		t.Errorf("%+v", done)
+
+	if got := must(t, fillTrash(1), sweep).(SweepResult); got.More {
+		t.Errorf("result of one sweep at level 1 = %+v, want nothing left", got)
+	}
+
+	// A batch ends at the first deleted repository that it meets.
+	s := fillTrash(Level)
+	batch := firstBatch(sweep)
+	for range repositories {
+		batch.From = must(t, s, batch).(SweepBatchResult).Next
+	}
+	if got := must(t, s, firstBatch(sweep)).(SweepBatchResult).Swept; got != (SweepResult{}) {
+		t.Errorf("result after one batch for each repository = %+v, want nothing left", got)
 	}
 }
 
 // In a deleted repository, nobody can pull an image to keep it. The time in the trash must not count against it.
 func TestRestoredRepositoryHasNotAged(t *testing.T) {
-	withEachSweep(t, testRestoredRepositoryHasNotAged)
-}
-
-func testRestoredRepositoryHasNotAged(t *testing.T, pass passFunc) {
 	t.Parallel()
 
 	for _, days := range []int{7, 10} { // the lease ends after the restoration, or before
 		s := open(t, filepath.Join(t.TempDir(), "s"))
 		untagged := push(t, s, "a", []int{0}, "")
 		push(t, s, "a", []int{1}, "", "latest")
-		pass(t, s, 6*24)
+		passHours(t, s, 6*24)
 
 		must(t, s, DeleteRepository{Repo: "a"})
-		pass(t, s, days*24)
+		passHours(t, s, days*24)
 		must(t, s, RestoreRepository{Repo: "a", As: "a"})
 		if _, err := s.StatManifest("a", untagged); err != nil {
 			t.Errorf("an image without a tag: %v", err)
@@ -68,12 +81,12 @@ func testRestoredRepositoryHasNotAged(t *testing.T, pass passFunc) {
 			t.Errorf("%+v, %v", tags, err)
 		}
 
-		pass(t, s, 5*24) // clients pull it once a week
+		passHours(t, s, 5*24) // clients pull it once a week
 		if _, err := s.StatManifest("a", untagged); err != nil {
 			t.Errorf("an image without a tag, later: %v", err)
 		}
 
-		pass(t, s, 3*defaultUndo)
+		passHours(t, s, 3*defaultUndo)
 		if _, err := s.StatManifest("a", untagged); !errors.Is(err, ErrManifestUnknown) {
 			t.Errorf("an image that nobody has used since stays: %v", err)
 		}
