@@ -80,7 +80,7 @@ func (s *scanSite) passHours(hours int) {
 	for range hours {
 		hour, err := s.node.State().Hour()
 		s.Must(err)
-		s.propose(fsm.Sweep{Hour: hour + 1})
+		s.propose(fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour + 1}, Size: 250})
 	}
 }
 

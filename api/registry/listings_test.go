@@ -297,7 +297,7 @@ func TestHeadRenewsALease(t *testing.T) {
 			return soon
 		}
 		for hour := uint32(1); !endsSoon(); hour++ {
-			f.Must(n.Log.Propose(t.Context(), fsm.Sweep{Hour: hour}))
+			f.Must(n.Log.Propose(t.Context(), fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour}, Size: 250}))
 		}
 		f.Want(f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "")
 		if endsSoon() {

@@ -14,7 +14,6 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
-	"pier/fsm"
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -29,10 +28,7 @@ func (s *site) passDays(days int) {
 	for range 24 * days {
 		hour, err := x.State().Hour()
 		s.Must(err)
-		sweep, err := fsm.Encode(fsm.CommandID{}, fsm.Sweep{Hour: hour + 1})
-		s.Must(err)
-		_, _, err = x.Cluster().Propose(s.T.Context(), sweep)
-		s.Must(err)
+		s.Must(x.BeginHour(s.T.Context(), hour+1))
 	}
 }
 

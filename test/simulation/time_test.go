@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/internal/oci"
 	"pier/test/kit/harness"
 )
@@ -38,7 +37,7 @@ func (s *simulation) skipTo(target uint32) {
 
 	for next := s.clusterHour() + 1; next <= target; next = s.clusterHour() + 1 {
 		s.skippedHours++
-		s.must("start the next hour", errorOf(s.leader().Log().Propose(s.t.Context(), fsm.Sweep{Hour: next})))
+		s.must("start the next hour", s.leader().BeginHour(s.t.Context(), next))
 	}
 }
 

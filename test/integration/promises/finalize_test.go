@@ -41,12 +41,7 @@ func skipClusterHours(c *harness.Cluster, hours int) {
 	for range hours {
 		hour, err := leader.State().Hour()
 		c.Must(err)
-
-		command, err := fsm.Encode(fsm.CommandID{}, fsm.Sweep{Hour: hour + 1})
-		c.Must(err)
-
-		_, _, err = leader.Cluster().Propose(c.T.Context(), command)
-		c.Must(err)
+		c.Must(leader.BeginHour(c.T.Context(), hour+1))
 	}
 
 	time.Sleep(time.Minute + time.Second)

@@ -27,6 +27,24 @@ func CutLog() { <-time.After(time.Minute) }
 // Calm makes an idle cluster cheaper, for tests in which hours pass.
 func Calm(_ *Node, cfg *config.Config) { cfg.RaftTimeout = 10 * time.Second }
 
+// BeginHour begins a cluster hour, and removes what has expired, with the commands that the leader would propose. It
+// returns fsm.ErrConditionFailed unless the hour is the current or the next one, and the errors of Propose.
+func (x *Node) BeginHour(ctx context.Context, hour uint32) error {
+	batch := fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour}, Size: 250}
+	for {
+		result, err := x.Log().Propose(ctx, batch)
+		if err != nil {
+			return err
+		}
+
+		progress := result.(fsm.SweepBatchResult)
+		if !progress.Swept.More {
+			return nil
+		}
+		batch.From = progress.Next
+	}
+}
+
 // SkipHour begins the next hour of leases at once, as the leader does after an hour. Then it lets the other nodes
 // remove files, as they do once an hour. It is for tests that need days of leases. Without a leader it does nothing.
 func SkipHour(c *Cluster) {
@@ -35,12 +53,10 @@ func SkipHour(c *Cluster) {
 	x := c.Nodes[rand.IntN(len(c.Nodes))]
 	hour, err := x.State().Hour()
 	c.Must(err)
-	sweep, err := fsm.Encode(fsm.CommandID{}, fsm.Sweep{Hour: hour + 1})
-	c.Must(err)
 
 	ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
 	defer cancel()
-	if _, _, err = x.Cluster().Propose(ctx, sweep); err != nil {
+	if err := x.BeginHour(ctx, hour+1); err != nil {
 		return
 	}
 
