@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -133,10 +133,12 @@ func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.N
 
 		errs := a.notify(ctx, chain, state)
 		for i, id := range chain {
+			_, refused := errors.AsType[*peerrpc.StatusError](errs[i])
+
 			switch {
 			case errs[i] == nil:
 				delete(failures, id)
-			case errors.Is(errs[i], errRefused):
+			case refused:
 				failures[id] = maxUnanswered
 			default:
 				failures[id]++
@@ -201,37 +203,19 @@ func (a *announcer) chooseTailers(
 
 // notify sends a notice to all nodes of the chain concurrently, and returns their errors in the chain's order.
 func (a *announcer) notify(ctx context.Context, chain []model.NodeID, state store.UploadState) []error {
-	errs := make([]error, len(chain))
-
-	var requests sync.WaitGroup
-	previous := a.peers.ID()
-	for i, id := range chain {
-		notice := uploadNotice{UploadState: state, Origin: a.peers.ID(), From: previous}
-		requests.Go(func() { errs[i] = a.exchange(ctx, id, "follow", notice, new(struct{})) })
-		previous = id
-	}
-	requests.Wait()
-
-	return errs
-}
-
-// exchange posts a JSON request to an endpoint below /blobs/uploads/ on another node, and decodes the result into
-// response. It returns errRefused for any status other than 200.
-func (c *cluster) exchange(ctx context.Context, id model.NodeID, endpoint string, request, response any) error {
 	ctx, cancel := context.WithTimeout(ctx, noticeTimeout)
 	defer cancel()
 
-	resp, err := c.sendJSON(ctx, id, "uploads/"+endpoint, request)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = resp.Body.Close() }()
+	// Each node reads from the one before it.
+	sources := append([]model.NodeID{a.peers.ID()}, chain...)
 
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%w: node %s responded with %s", errRefused, id, resp.Status)
-	}
+	errs := make([]error, len(chain))
+	peerrpc.Each(chain, func(i int, id model.NodeID) {
+		notice := uploadNotice{UploadState: state, Origin: a.peers.ID(), From: sources[i]}
+		errs[i] = a.rpc().Call(ctx, id, "uploads/follow", notice, nil)
+	})
 
-	return json.NewDecoder(io.LimitReader(resp.Body, maxMessageSize)).Decode(response)
+	return errs
 }
 
 // serveExchange turns a function into a handler with a JSON request and response. An error from the function becomes

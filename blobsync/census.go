@@ -15,6 +15,7 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -65,7 +66,7 @@ func (s *Sync) Census(
 	_, index, _ := s.index.Uploads(0)
 	request := inventoryRequest{Placement: layout.Fingerprint(), Index: index, Nodes: slices.Sorted(maps.Keys(backlogs))}
 
-	results := askAll(ctx, holders, func(id model.NodeID) ([]placement.Group, error) {
+	results := peerrpc.AskAll(ctx, holders, func(id model.NodeID) ([]placement.Group, error) {
 		return s.groupsOf(ctx, id, request)
 	})
 
@@ -103,7 +104,9 @@ func (s *Sync) askInventory(ctx context.Context, id model.NodeID, request invent
 		return s.takeInventory(ctx, request)
 	}
 
-	return askJSON[inventory](ctx, s.cluster, id, "inventory", request)
+	var response inventory
+	err := s.rpc().Call(ctx, id, "inventory", request, &response)
+	return response, err
 }
 
 func (s server) serveInventory(w http.ResponseWriter, r *http.Request) {

@@ -1,13 +1,7 @@
 package blobsync
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"sync/atomic"
 
@@ -16,6 +10,7 @@ import (
 	"pier/blobsync/placement"
 	"pier/blobsync/store"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // cluster is this node's view of the cluster: which nodes there are, which blobs they should hold, and which blobs they
@@ -108,84 +103,14 @@ func (c *cluster) askList(
 	ctx, cancel := context.WithTimeout(ctx, idleTimeout)
 	defer cancel()
 
-	return askJSON[[]digest.Digest](ctx, c, id, endpoint, blobs)
+	var confirmed []digest.Digest
+	err := c.rpc().Call(ctx, id, endpoint, blobs, &confirmed)
+	return confirmed, err
 }
 
-// askJSON posts a request to a node, and decodes its response.
-func askJSON[Response any](
-	ctx context.Context, c *cluster, id model.NodeID, endpoint string, request any,
-) (response Response, err error) {
-	resp, err := c.post(ctx, id, endpoint, request)
-	if err != nil {
-		return response, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxMessageSize)).Decode(&response)
-	return response, err
-}
-
-// askAll calls ask concurrently for all nodes, and returns the results of the calls that succeed before ctx ends. It
-// doesn't wait for the remaining calls, because a call that reads this node's own disk can't be canceled.
-func askAll[T any](ctx context.Context, nodes []model.NodeID, ask func(model.NodeID) (T, error)) map[model.NodeID]T {
-	type reply struct {
-		node   model.NodeID
-		result T
-		err    error
-	}
-
-	replies := make(chan reply, len(nodes))
-	for _, id := range nodes {
-		go func() {
-			result, err := ask(id)
-			replies <- reply{id, result, err}
-		}()
-	}
-
-	results := make(map[model.NodeID]T, len(nodes))
-	for range nodes {
-		select {
-		case <-ctx.Done():
-			return results
-		case r := <-replies:
-			if r.err == nil {
-				results[r.node] = r.result
-			}
-		}
-	}
-
-	return results
-}
-
-// post is like sendJSON, but treats any status other than 200 as an error.
-func (c *cluster) post(ctx context.Context, id model.NodeID, endpoint string, request any) (*http.Response, error) {
-	resp, err := c.sendJSON(ctx, id, endpoint, request)
-	if err != nil {
-		return nil, err
-	}
-
-	if resp.StatusCode != http.StatusOK {
-		return nil, errors.Join(fmt.Errorf("node %s responded with %s", id, resp.Status), resp.Body.Close())
-	}
-
-	return resp, nil
-}
-
-// sendJSON posts a request as JSON to an endpoint below /blobs/ on another node. The caller must close the response
-// body.
-func (c *cluster) sendJSON(ctx context.Context, id model.NodeID, endpoint string, request any) (*http.Response, error) {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return nil, err
-	}
-
-	url := fmt.Sprintf("http://%s/blobs/%s", id, endpoint)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-
-	return c.peers.Transport().RoundTrip(req)
+// rpc returns the client for the endpoints of Sync.Handler on other nodes.
+func (c *cluster) rpc() peerrpc.Client {
+	return peerrpc.Client{Transport: c.peers.Transport(), Prefix: "/blobs/", Limit: maxMessageSize}
 }
 
 // askHave asks a node which of the blobs it stores as durable replicas, and returns their digests.

@@ -463,13 +463,13 @@ func (s *Sync) ensureOnPeer(
 		return nil
 	}
 
-	resp, err := s.post(ctx, id, endpoint, slices.Collect(maps.Values(unconfirmed)))
+	body, err := s.rpc().Open(ctx, id, endpoint, slices.Collect(maps.Values(unconfirmed)))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = resp.Body.Close() }()
+	defer func() { _ = body.Close() }()
 
-	lines := bufio.NewScanner(resp.Body)
+	lines := bufio.NewScanner(body)
 	for lines.Scan() {
 		d := digest.Digest(lines.Text())
 

@@ -15,6 +15,7 @@ import (
 	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/timing"
 )
 
@@ -243,32 +244,23 @@ func (c *cluster) askSpace(ctx context.Context, layout *placement.Layout) <-chan
 		ctx, cancel := context.WithTimeout(ctx, fullTimeout)
 		defer cancel()
 
-		var requests sync.WaitGroup
-		for _, id := range others {
-			requests.Go(func() {
-				if isFull, err := c.askIsFull(ctx, id); isFull || err != nil {
-					c.full.all.Store(id, isFull)
-					return
-				}
+		peerrpc.Each(others, func(_ int, id model.NodeID) {
+			if isFull, err := c.askIsFull(ctx, id); isFull || err != nil {
+				c.full.all.Store(id, isFull)
+				return
+			}
 
-				c.full.all.Delete(id)
-				withSpace <- id
-			})
-		}
-		requests.Wait()
+			c.full.all.Delete(id)
+			withSpace <- id
+		})
 	}()
 
 	return withSpace
 }
 
 func (c *cluster) askIsFull(ctx context.Context, id model.NodeID) (bool, error) {
-	resp, err := c.post(ctx, id, "space", nil)
-	if err != nil {
-		return false, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	body, err := io.ReadAll(io.LimitReader(resp.Body, int64(len(fullResponse))))
+	var body []byte
+	err := c.rpc().Call(ctx, id, "space", nil, &body)
 	return string(body) == fullResponse, err
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // minVerifyRate is the slowest disk speed, in bytes per second, that the timeout for verifying replicas allows for.
@@ -29,7 +30,7 @@ func (c *cluster) dropDamagedLastReplicas(
 		}
 	}
 
-	intact := askAll(ctx, slices.Collect(maps.Keys(lists)), func(id model.NodeID) ([]digest.Digest, error) {
+	intact := peerrpc.AskAll(ctx, slices.Collect(maps.Keys(lists)), func(id model.NodeID) ([]digest.Digest, error) {
 		return c.askIntact(ctx, id, lists[id])
 	})
 	for id, digests := range intact {
@@ -53,7 +54,9 @@ func (c *cluster) askIntact(ctx context.Context, id model.NodeID, blobs []model.
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	return askJSON[[]digest.Digest](ctx, c, id, "has?verify=1", blobs)
+	var intact []digest.Digest
+	err := c.rpc().Call(ctx, id, "has?verify=1", blobs, &intact)
+	return intact, err
 }
 
 // intact reads and hashes this node's replicas of the blobs, and returns those that match their digests.

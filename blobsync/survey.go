@@ -14,6 +14,7 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -53,7 +54,7 @@ func locate(
 
 	// A slow query may still read the slice after locate has returned and the caller has modified it.
 	blobs = slices.Clone(blobs)
-	results := askAll(ctx, nodes, func(id model.NodeID) ([]digest.Digest, error) { return ask(ctx, id, blobs) })
+	results := peerrpc.AskAll(ctx, nodes, func(id model.NodeID) ([]digest.Digest, error) { return ask(ctx, id, blobs) })
 
 	replicas = make(map[digest.Digest][]model.NodeID, len(blobs))
 	for _, id := range nodes {
@@ -210,7 +211,9 @@ func (s *surveyor) answering(ctx context.Context) []model.NodeID {
 		members = append(members, n.ID)
 	}
 
-	answers := askAll(ctx, members, func(id model.NodeID) ([]digest.Digest, error) { return s.askHave(ctx, id, nil) })
+	answers := peerrpc.AskAll(ctx, members, func(id model.NodeID) ([]digest.Digest, error) {
+		return s.askHave(ctx, id, nil)
+	})
 	return slices.Sorted(maps.Keys(answers))
 }
 

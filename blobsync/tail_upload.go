@@ -355,8 +355,8 @@ func (t *tailedUploads) candidates(ctx context.Context, b model.Blob) []*tailedU
 			continue
 		}
 
-		var state store.UploadState
-		if err := t.fetches.exchange(ctx, notice.Origin, "state", notice.Name, &state); err != nil {
+		state, err := t.askOrigin(ctx, notice)
+		if err != nil {
 			originResponds = false
 		}
 		if state.Digest == b.Digest {
@@ -365,6 +365,15 @@ func (t *tailedUploads) candidates(ctx context.Context, b model.Blob) []*tailedU
 	}
 
 	return matches
+}
+
+// askOrigin asks the node that receives an upload for the upload's current state.
+func (t *tailedUploads) askOrigin(ctx context.Context, notice uploadNotice) (state store.UploadState, err error) {
+	ctx, cancel := context.WithTimeout(ctx, noticeTimeout)
+	defer cancel()
+
+	err = t.fetches.rpc().Call(ctx, notice.Origin, "uploads/state", notice.Name, &state)
+	return state, err
 }
 
 // spawn runs fn in a goroutine that Sync.Run waits for, with a context that ends when the node stops. It returns false,

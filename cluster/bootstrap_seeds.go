@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/cluster/transport"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -108,7 +109,7 @@ func (b *bootstrap) greet(ctx context.Context, seeds []string) []greeting {
 	defer cancel()
 
 	bySeed := make([][]greeting, len(seeds))
-	parallel(seeds, func(i int, seed string) { bySeed[i] = b.greetSeed(ctx, seed) })
+	peerrpc.Each(seeds, func(i int, seed string) { bySeed[i] = b.greetSeed(ctx, seed) })
 
 	return slices.Concat(bySeed...)
 }
@@ -120,7 +121,7 @@ func (b *bootstrap) greetSeed(ctx context.Context, seed string) []greeting {
 	}
 
 	greetings := make([]greeting, len(addresses))
-	parallel(addresses, func(i int, address netip.AddrPort) {
+	peerrpc.Each(addresses, func(i int, address netip.AddrPort) {
 		g := greeting{seed: seed, at: address.String(), ipv4: address.Addr().Is4()}
 		g.err = b.node.peers.callAddress(ctx, g.at, "hello", struct{}{}, &g.hello)
 		greetings[i] = g

@@ -13,6 +13,7 @@ import (
 	"pier/cluster/raftlog"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -225,7 +226,7 @@ func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, re
 
 	replies := make([]bootReply, len(others))
 	errs := make([]error, len(others))
-	parallel(others, func(i int, id model.NodeID) {
+	peerrpc.Each(others, func(i int, id model.NodeID) {
 		errs[i] = v.node.peers.call(ctx, id, "boot", v.node.identity.boots(v.node.advertise), &replies[i])
 	})
 

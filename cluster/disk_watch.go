@@ -9,6 +9,7 @@ import (
 
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -123,18 +124,7 @@ type reportFunc func(context.Context, model.NodeID) (report, error)
 
 // collectReports asks members in parallel, and returns the reports of those that respond.
 func collectReports(ctx context.Context, ids []model.NodeID, ask reportFunc) map[model.NodeID]report {
-	responses := make([]report, len(ids))
-	errs := make([]error, len(ids))
-	parallel(ids, func(i int, id model.NodeID) { responses[i], errs[i] = ask(ctx, id) })
-
-	reports := make(map[model.NodeID]report)
-	for i, id := range ids {
-		if errs[i] == nil {
-			reports[id] = responses[i]
-		}
-	}
-
-	return reports
+	return peerrpc.AskAll(ctx, ids, func(id model.NodeID) (report, error) { return ask(ctx, id) })
 }
 
 // hasDiskTrouble reports whether this node's disk is slow or has failed.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -131,7 +132,7 @@ func (p *prober) probe(ctx context.Context, id model.NodeID) {
 
 // probeAll brings the record of all peers up to date, which takes about a second if one of them is silent.
 func (p *prober) probeAll(ctx context.Context) {
-	parallel(p.targets(), func(_ int, id model.NodeID) { p.probe(ctx, id) })
+	peerrpc.Each(p.targets(), func(_ int, id model.NodeID) { p.probe(ctx, id) })
 }
 
 // links returns what the latest probes say about this node's connections.

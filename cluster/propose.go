@@ -130,8 +130,8 @@ func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64
 	ctx, cancel := f.node.raft.WhileLeads(ctx, leader)
 	defer cancel()
 
-	response, err := f.node.peers.send(ctx, leader, "propose", cmd)
-	if err != nil {
+	var response []byte
+	if err := f.node.peers.send(ctx, leader, "propose", cmd, &response); err != nil {
 		return nil, 0, err
 	}
 

@@ -10,6 +10,7 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -151,7 +152,7 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 	commitIndex := r.node.raft.CommitIndex()
 
 	members := make([]memberHealth, len(servers))
-	parallel(servers, func(i int, server raft.Server) { members[i] = r.observe(ctx, server, commitIndex) })
+	peerrpc.Each(servers, func(i int, server raft.Server) { members[i] = r.observe(ctx, server, commitIndex) })
 
 	for i := range members {
 		m := &members[i]

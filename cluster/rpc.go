@@ -1,23 +1,21 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 const (
@@ -175,32 +173,38 @@ func (p *peers) newDedicatedTransport() *http.Transport {
 
 // call sends an RPC to a member and decodes the result into response. A nil response discards the result.
 func (p *peers) call(ctx context.Context, id model.NodeID, name string, request, response any) error {
-	return callJSON(name, request, response, func(path string) ([]byte, error) {
-		return p.send(ctx, id, path, nil)
-	})
-}
-
-// send posts raw bytes to a path under /cluster/ on a member, and returns the response body. It returns ErrNotMember if
-// the member responds that this node was removed.
-func (p *peers) send(ctx context.Context, id model.NodeID, path string, body []byte) ([]byte, error) {
-	response, err := post(ctx, p.control, "http://"+string(id)+"/cluster/"+path, body)
-	if errors.Is(err, errRemoved) {
-		p.removed(id)
-		return nil, fmt.Errorf("%w (reported by node %s)", ErrNotMember, id)
+	path, err := rpcPath(name, request)
+	if err != nil {
+		return err
 	}
 
-	return response, err
+	return p.send(ctx, id, path, nil, response)
+}
+
+// send posts raw bytes to a path under /cluster/ on a member, and fills in response as peerrpc.Client.Call does. It
+// returns ErrNotMember if the member responds that this node was removed.
+func (p *peers) send(ctx context.Context, id model.NodeID, path string, body []byte, response any) error {
+	err := restoreError(rpcClient(p.control).Call(ctx, id, path, body, response))
+	if errors.Is(err, errRemoved) {
+		p.removed(id)
+		return fmt.Errorf("%w (reported by node %s)", ErrNotMember, id)
+	}
+
+	return err
 }
 
 // callAddress sends an RPC to whichever node listens at address. A node needs this before it has joined, when it
 // doesn't know the IDs of the other nodes yet.
 func (p *peers) callAddress(ctx context.Context, address, name string, request, response any) error {
+	path, err := rpcPath(name, request)
+	if err != nil {
+		return err
+	}
+
 	client := newAddressTransport(p.port, address)
 	defer client.CloseIdleConnections()
 
-	return callJSON(name, request, response, func(path string) ([]byte, error) {
-		return post(ctx, client, "http://peer/cluster/"+path, nil)
-	})
+	return restoreError(rpcClient(client).Call(ctx, "peer", path, nil, response))
 }
 
 // newAddressTransport returns an HTTP transport that sends all requests to whichever node listens at address.
@@ -215,52 +219,30 @@ func newAddressTransport(port *transport.Port, address string) *http.Transport {
 	return client
 }
 
-// callJSON encodes an RPC as a path with a query string, passes that to send, and decodes the result into response.
-func callJSON(name string, request, response any, send func(path string) ([]byte, error)) error {
-	query, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-
-	body, err := send(name + "?" + url.QueryEscape(string(query)))
-	if err != nil {
-		return err
-	}
-
-	if response == nil {
-		return nil
-	}
-	return json.Unmarshal(body, response)
+// rpcClient returns the client for this package's RPCs over the given connections.
+func rpcClient(connections http.RoundTripper) peerrpc.Client {
+	return peerrpc.Client{Transport: connections, Prefix: "/cluster/", Limit: maxResponseSize}
 }
 
-// post sends a POST request and returns the response body. An error from the RPC's handler is returned as a
-// *remoteError.
-func post(ctx context.Context, client http.RoundTripper, url string, body []byte) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
+// rpcPath encodes an RPC as a path with a query string; see handle.
+func rpcPath(name string, request any) (string, error) {
+	query, err := json.Marshal(request)
+	return name + "?" + url.QueryEscape(string(query)), err
+}
 
-	resp, err := client.RoundTrip(req)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode == http.StatusOK {
-		return data, nil
+// restoreError returns the *remoteError that an RPC's handler has sent, or err itself if it carries none.
+func restoreError(err error) error {
+	refusal, ok := errors.AsType[*peerrpc.StatusError](err)
+	if !ok {
+		return err
 	}
 
 	remote := new(remoteError)
-	if err := json.Unmarshal(data, remote); err != nil || remote.Text == "" {
-		return nil, fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(data))
+	if json.Unmarshal(refusal.Body, remote) != nil || remote.Text == "" {
+		return err
 	}
 
-	return nil, remote
+	return remote
 }
 
 // dial connects to the member whose ID is the host part of hostPort.
@@ -394,13 +376,4 @@ func (c *Cluster) servePeers(ctx context.Context, handler http.Handler) error {
 	}
 
 	return err
-}
-
-// parallel calls do for each item in a goroutine of its own, and waits for all calls to return.
-func parallel[T any](items []T, do func(i int, item T)) {
-	var calls sync.WaitGroup
-	for i, item := range items {
-		calls.Go(func() { do(i, item) })
-	}
-	calls.Wait()
 }

@@ -11,6 +11,7 @@ import (
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // rotationAdapter adapts a Cluster to the rotation.Cluster interface. See that interface for the documentation of the
@@ -72,14 +73,13 @@ func (a rotationAdapter) CallAccept(ctx context.Context, id model.NodeID, secret
 		return a.rotator.Accept(secret)
 	}
 
-	_, err := a.peers.send(ctx, id, "secret", secret)
-	return err
+	return a.peers.send(ctx, id, "secret", secret, nil)
 }
 
 func (a rotationAdapter) Reports(ctx context.Context) []rotation.Member {
 	members := a.Members()
 	reports := make([]rotation.Member, len(members))
-	parallel(members, func(i int, member Member) {
+	peerrpc.Each(members, func(i int, member Member) {
 		r, err := a.report(ctx, member.ID)
 		if err != nil {
 			r = report{SecretFault: "the node doesn't answer: " + rootCause(err).Error()}

@@ -33,12 +33,12 @@ func TestOnlyMembersGiveSecrets(t *testing.T) {
 		})
 		defer caller.CloseIdleConnections()
 
-		_, err = post(t.Context(), caller, "http://peer/cluster/secret", transport.NewSecret())
+		err = restoreError(rpcClient(caller).Call(t.Context(), "peer", "secret", transport.NewSecret(), nil))
 		if !errors.Is(err, ErrNotMember) {
 			t.Errorf("a node that is no member: %v", err)
 		}
 
-		if _, err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil); err == nil {
+		if err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil, nil); err == nil {
 			t.Error("an empty secret was accepted")
 		}
 		if got := nodes[1].cluster.rotator.Secrets(); len(got) != 1 {

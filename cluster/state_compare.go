@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -102,7 +103,7 @@ func (c *stateComparer) compare(ctx context.Context) error {
 	voters := votersOf(c.node.raft.Servers())
 	reports := make([][]model.StateChecksum, len(voters))
 	errs := make([]error, len(voters))
-	parallel(voters, func(i int, id model.NodeID) {
+	peerrpc.Each(voters, func(i int, id model.NodeID) {
 		if id == c.node.id {
 			reports[i] = own
 			return

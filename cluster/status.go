@@ -16,6 +16,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // Status describes the cluster as seen from this node, including what the other members report about themselves.
@@ -295,7 +296,7 @@ func (m *membership) askMembers(ctx context.Context) Status {
 
 	members := m.node.Members()
 	nodes := make([]NodeStatus, len(members))
-	parallel(members, func(i int, member Member) { nodes[i] = m.node.statusOf(ctx, member) })
+	peerrpc.Each(members, func(i int, member Member) { nodes[i] = m.node.statusOf(ctx, member) })
 
 	for i := range nodes {
 		for _, other := range nodes {

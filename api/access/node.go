@@ -1,13 +1,11 @@
 package access
 
 import (
-	"context"
-	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // Node gives API handlers this node's identity, and a way to reach the other nodes.
@@ -21,24 +19,13 @@ type Node struct {
 	Logger *slog.Logger
 }
 
-// Get sends a GET request with unrestricted permissions to another node, and returns up to limit bytes of the response
-// body. It returns an error if the node is unreachable, or responds with any status other than 200.
-func (n Node) Get(ctx context.Context, id model.NodeID, path string, limit int64) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+string(id)+path, nil)
-	if err != nil {
-		return nil, err
-	}
-	SetOperator(req.Header)
+// maxPeerResponse limits a response from another node, in bytes. It is enough for the largest page of the audit log.
+const maxPeerResponse = 64 << 20
 
-	resp, err := n.Relay.RoundTrip(req)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = resp.Body.Close() }()
+// RPC returns a client that sends GET requests with unrestricted permissions to other nodes.
+func (n Node) RPC() peerrpc.Client {
+	header := make(http.Header)
+	SetOperator(header)
 
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("the node responded with %s", resp.Status)
-	}
-
-	return io.ReadAll(io.LimitReader(resp.Body, limit))
+	return peerrpc.Client{Transport: n.Relay, Method: http.MethodGet, Header: header, Limit: maxPeerResponse}
 }

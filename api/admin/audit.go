@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"pier/api/access"
@@ -18,6 +17,7 @@ import (
 	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/pattern"
+	"pier/internal/peerrpc"
 )
 
 // These timeouts limit the wait for another node's audit log. The shorter one applies if the node appears to be down.
@@ -80,20 +80,16 @@ func (l auditLog) readAll(ctx context.Context, s *access.Session, in client.Audi
 	}
 
 	pages := make([]client.AuditPage, len(nodes), len(nodes)+1)
-	var requests sync.WaitGroup
-	for i, node := range nodes {
+	peerrpc.Each(nodes, func(i int, node model.Node) {
 		if node.ID == l.node.ID {
-			continue
+			return
 		}
 
-		requests.Go(func() {
-			if err := l.readPeer(ctx, node.ID, query, &pages[i]); err != nil {
-				l.node.Logger.Warn("can't read a node's audit log", "peer", node.ID, "request", s.Request.ID, "err", err)
-				pages[i] = client.AuditPage{Unreachable: []string{cmp.Or(node.Name, string(node.ID))}}
-			}
-		})
-	}
-	requests.Wait()
+		if err := l.readPeer(ctx, node.ID, query, &pages[i]); err != nil {
+			l.node.Logger.Warn("can't read a node's audit log", "peer", node.ID, "request", s.Request.ID, "err", err)
+			pages[i] = client.AuditPage{Unreachable: []string{cmp.Or(node.Name, string(node.ID))}}
+		}
+	})
 
 	// Catching up comes last, so that the state has the records and events for all lines that the nodes have returned.
 	if err := s.Wait(ctx, propose.LatestOrStale); err != nil {
@@ -140,5 +136,5 @@ func (l auditLog) readPeer(ctx context.Context, id model.NodeID, query url.Value
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	return getFromPeer(ctx, l.node, id, "/audit?"+query.Encode(), page)
+	return l.node.RPC().Call(ctx, id, "/audit?"+query.Encode(), nil, page)
 }

@@ -5,13 +5,13 @@ import (
 	"context"
 	"net/http"
 	"slices"
-	"sync"
 
 	"pier/api/access"
 	"pier/api/client"
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // scrub serves the calls that start a scrub and report its progress. In a scrub, each node verifies all its blob files.
@@ -40,14 +40,10 @@ func (s scrub) askAll(path string) handler[client.None, []client.Scrub] {
 		}
 
 		results := make([]client.Scrub, len(nodes))
-		var requests sync.WaitGroup
-		for i, node := range nodes {
-			requests.Go(func() {
-				results[i] = s.askNode(ctx, node.ID, path)
-				results[i].Node = node.Name
-			})
-		}
-		requests.Wait()
+		peerrpc.Each(nodes, func(i int, node model.Node) {
+			results[i] = s.askNode(ctx, node.ID, path)
+			results[i].Node = node.Name
+		})
 
 		slices.SortFunc(results, func(x, y client.Scrub) int { return cmp.Compare(x.Node, y.Node) })
 		return results, nil
@@ -60,7 +56,7 @@ func (s scrub) askNode(ctx context.Context, id model.NodeID, path string) client
 	}
 
 	var result client.Scrub
-	if err := getFromPeer(ctx, s.node, id, path, &result); err != nil {
+	if err := s.node.RPC().Call(ctx, id, path, nil, &result); err != nil {
 		result.Error = err.Error()
 	}
 	return result

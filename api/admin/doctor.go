@@ -219,7 +219,7 @@ func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node
 
 	var peer diagnosis
 	sent := d.access.Now()
-	if err := getFromPeer(ctx, d.node, node.ID, path, &peer); err != nil {
+	if err := d.node.RPC().Call(ctx, node.ID, path, nil, &peer); err != nil {
 		d.node.Logger.Warn("can't get a node's findings", "peer", node.ID, "request", requestID, "err", err)
 
 		unreachable := client.Problem("reach",

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"pier/api/access"
@@ -16,6 +15,7 @@ import (
 	"pier/images"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/peerrpc"
 )
 
 // stepDuration is how long one request of a stepwise garbage collection or retention run works.
@@ -165,11 +165,9 @@ func (c garbageCollection) finish(
 // failed.
 func (c garbageCollection) removeFiles(ctx context.Context, nodes []model.Node, since uint64) []string {
 	errs := make([]error, len(nodes))
-	var requests sync.WaitGroup
-	for i, node := range nodes {
-		requests.Go(func() { errs[i] = c.removeFilesOn(ctx, node.ID, since) })
-	}
-	requests.Wait()
+	peerrpc.Each(nodes, func(i int, node model.Node) {
+		errs[i] = c.removeFilesOn(ctx, node.ID, since)
+	})
 
 	var failed []string
 	for i, node := range nodes {
@@ -185,7 +183,7 @@ func (c garbageCollection) removeFiles(ctx context.Context, nodes []model.Node, 
 
 func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID, since uint64) error {
 	if id != c.node.ID {
-		return getFromPeer(ctx, c.node, id, "/collect?since="+strconv.FormatUint(since, 10), &client.None{})
+		return c.node.RPC().Call(ctx, id, "/collect?since="+strconv.FormatUint(since, 10), nil, nil)
 	}
 
 	_, err := c.blobs.CollectSince(ctx, since)

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"pier/api/access"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // notListed describes the sources of trust that are outside of the inventory.
@@ -88,11 +88,9 @@ func (v inventory) addNodes(ctx context.Context, b *inventoryBuilder) error {
 	settings := make([]details, len(nodes))
 	errs := make([]error, len(nodes))
 
-	var requests sync.WaitGroup
-	for i, node := range nodes {
-		requests.Go(func() { settings[i], errs[i] = v.settingsOf(ctx, node.ID) })
-	}
-	requests.Wait()
+	peerrpc.Each(nodes, func(i int, node model.Node) {
+		settings[i], errs[i] = v.settingsOf(ctx, node.ID)
+	})
 
 	// The log goes to the address that Raft has for a member, whatever the member's record says.
 	raftAddresses := map[string]string{}
@@ -128,7 +126,7 @@ func (v inventory) settingsOf(ctx context.Context, id model.NodeID) (details, er
 	defer cancel()
 
 	var settings details
-	err := getFromPeer(ctx, v.node, id, "/trust-settings", &settings)
+	err := v.node.RPC().Call(ctx, id, "/trust-settings", nil, &settings)
 	return settings, err
 }
 

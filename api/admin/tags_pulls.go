@@ -42,7 +42,7 @@ func PullRequester(self access.Node) func(context.Context, model.NodeID) error {
 		if !self.Alive(id) {
 			return model.ErrUnavailable
 		}
-		return getFromPeer(ctx, self, id, "/pulls", &client.None{})
+		return self.RPC().Call(ctx, id, "/pulls", nil, nil)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"pier/cluster/transport"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -228,16 +229,12 @@ func (r *Rotator) distribute(ctx context.Context, members []Member, secret []byt
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
-	var calls sync.WaitGroup
-	for i, member := range members {
-		calls.Go(func() {
-			if err := r.cluster.CallAccept(ctx, member.ID, secret); err != nil {
-				members[i].Done = false
-				members[i].Fault = err.Error()
-			}
-		})
-	}
-	calls.Wait()
+	peerrpc.Each(members, func(i int, member Member) {
+		if err := r.cluster.CallAccept(ctx, member.ID, secret); err != nil {
+			members[i].Done = false
+			members[i].Fault = err.Error()
+		}
+	})
 
 	return checkAllDone(members)
 }

@@ -40,8 +40,12 @@ func (r *Repository) delegate(ctx context.Context, b model.Blob) error {
 			Background: remote.IsBackground(ctx),
 			SyncStart:  r.syncStart,
 		}
+
+		ctx, cancel := context.WithTimeout(ctx, delegateTimeout)
+		defer cancel()
+
 		var result resolution
-		if err := r.m.post(ctx, peer, "blob", delegateTimeout, request, &result); err != nil {
+		if err := r.m.rpc().Call(ctx, peer, "blob", request, &result); err != nil {
 			r.m.cfg.Logger.Warn("can't delegate the download of a layer", "peer", peer, "digest", b.Digest, "err", err)
 			return nil, disk.ErrNoSpace
 		}

@@ -96,9 +96,7 @@ func (e *evictor) run(ctx context.Context) {
 // pulling many times a quota's worth of layers between two garbage collections.
 func (e *evictor) announceGarbage(ctx context.Context) {
 	e.hasGarbage.Store(true)
-	e.m.eachPeer(func(id model.NodeID) {
-		_ = e.m.post(ctx, id, "evicted", peerTimeout, nil, new(any))
-	})
+	askPeers[any](ctx, e.m, e.m.cfg.Peers.Nodes(), "evicted")
 }
 
 // makeSpaceForState is like makeSpace, for manifests and tags. All nodes store those, so it returns disk.ErrNoSpace

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +15,7 @@ import (
 	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // PeerPrefix is the URL path prefix under which Handler must be mounted on the cluster port.
@@ -107,43 +107,34 @@ func (r *Repository) resolveAtOwner(ctx context.Context, request resolveRequest)
 	}
 
 	// The owner may need a HEAD request, a GET request and a commit.
-	timeout := 2*r.upstream.Timeout + 2*time.Second
-
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithTimeout(ctx, 2*r.upstream.Timeout+2*time.Second)
 	defer cancel()
 
 	stop := stats.AfterImpaired(owners[0], cancel)
 	defer stop()
 
 	var result resolution
-	err := r.m.post(ctx, owners[0], "manifest", timeout, request, &result)
+	err := r.m.rpc().Call(ctx, owners[0], "manifest", request, &result)
 	return result, err == nil
 }
 
-// post encodes the value in as JSON, sends it to another node, and decodes the response into out.
-func (m *Mirror) post(ctx context.Context, to model.NodeID, path string, timeout time.Duration, in, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// rpc returns the client for the endpoints of Handler on other nodes.
+func (m *Mirror) rpc() peerrpc.Client {
+	return peerrpc.Client{Transport: m.cfg.Peers.Transport(), Prefix: PeerPrefix, Limit: maxMessage}
+}
+
+// askPeers requests path from those of the nodes that are up, except for this one. It returns the responses that arrive
+// within peerTimeout.
+func askPeers[Response any](ctx context.Context, m *Mirror, nodes []model.Node, path string) map[model.NodeID]Response {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 
-	body, err := json.Marshal(in)
-	if err != nil {
-		return err
+	var peers []model.NodeID
+	for _, n := range nodes {
+		if n.Up && n.ID != m.cfg.Peers.ID() {
+			peers = append(peers, n.ID)
+		}
 	}
 
-	url := "http://" + string(to) + PeerPrefix + path
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-
-	resp, err := m.cfg.Peers.Transport().RoundTrip(req)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = resp.Body.Close() }()
-
-	if resp.StatusCode != http.StatusOK {
-		return errors.New("the node answers " + resp.Status)
-	}
-	return json.NewDecoder(io.LimitReader(resp.Body, maxMessage)).Decode(out)
+	return peerrpc.CallAll[Response](ctx, m.rpc(), peers, path)
 }

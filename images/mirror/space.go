@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 
 	"pier/blobsync"
 	"pier/internal/disk"
@@ -58,23 +57,12 @@ func (m *Mirror) reportSpace(ctx context.Context) (spaceReport, error) {
 // those that are unreachable or have a faulty disk.
 func (m *Mirror) peerSpace(ctx context.Context) map[model.NodeID]int64 {
 	layout := m.cfg.Blobs.Layout()
+	storing := slices.DeleteFunc(m.cfg.Peers.Nodes(), func(n model.Node) bool { return layout.IsCache(n.ID) })
+
 	spare := make(map[model.NodeID]int64)
-	var mu sync.Mutex
-
-	m.eachPeer(func(id model.NodeID) {
-		if layout.IsCache(id) {
-			return
-		}
-
-		var report spaceReport
-		if err := m.post(ctx, id, "space", peerTimeout, nil, &report); err != nil {
-			return
-		}
-
-		mu.Lock()
-		defer mu.Unlock()
+	for id, report := range askPeers[spaceReport](ctx, m, storing, "space") {
 		spare[id] = report.Spare
-	})
+	}
 	return spare
 }
 

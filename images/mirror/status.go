@@ -6,13 +6,11 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"pier/fsm"
 	"pier/images"
 	"pier/images/remote"
-	"pier/internal/model"
 )
 
 // peerTimeout is how long this node waits for another node's statistics.
@@ -142,33 +140,14 @@ func (m *Mirror) clusterActivity(ctx context.Context) map[string]Activity {
 		return totals
 	}
 
-	var mu sync.Mutex
-	m.eachPeer(func(id model.NodeID) {
-		var reported map[string]Activity
-		_ = m.post(ctx, id, "activity", peerTimeout, nil, &reported)
-
-		mu.Lock()
-		defer mu.Unlock()
-
+	for _, reported := range askPeers[map[string]Activity](ctx, m, m.cfg.Peers.Nodes(), "activity") {
 		for name, activity := range reported {
 			total := totals[name]
 			total.add(activity)
 			totals[name] = total
 		}
-	})
-	return totals
-}
-
-// eachPeer calls do concurrently for all other live nodes, and waits for the calls to return.
-func (m *Mirror) eachPeer(do func(model.NodeID)) {
-	var work sync.WaitGroup
-	defer work.Wait()
-
-	for _, n := range m.cfg.Peers.Nodes() {
-		if n.Up && n.ID != m.cfg.Peers.ID() {
-			work.Go(func() { do(n.ID) })
-		}
 	}
+	return totals
 }
 
 // reportPulls makes all nodes record their recent pulls in the state, so that an eviction sees which images are in use.

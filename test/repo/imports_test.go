@@ -19,6 +19,7 @@ var arrows = map[string][]string{
 	"internal":           {"internal/wait"},
 	"internal/disk":      {"internal/timing", "internal/wait"},
 	"internal/limits":    {"internal/timing", "internal/wait"},
+	"internal/peerrpc":   {"internal/model"},
 	"internal/peerstats": {"internal/model", "internal/timing"},
 	"internal/boltfile":  {"internal/disk"},
 	"internal/s3":        {"internal/cafile"},
