@@ -14,6 +14,7 @@ import (
 	"pier/blobsync/store"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
+	"pier/internal/peerstats"
 	"pier/internal/wait"
 )
 
@@ -156,14 +157,14 @@ func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.N
 	return chain
 }
 
-// lastResorts returns the nodes that are impaired, or much farther away than the nodes that a push needs.
+// lastResorts returns the nodes that are unusable, or much farther away than the nodes that a push needs.
 func (a *announcer) lastResorts() []model.NodeID {
 	layout := a.layout()
 	others := without(layout.Active(), []model.NodeID{a.peers.ID()})
 	needed := a.distanceTo(layout.Quorum()-1, others)
 
 	return slices.DeleteFunc(others, func(id model.NodeID) bool {
-		return a.seemsHealthy(layout, id) && !a.isFar(id, needed)
+		return a.isPreferred(layout, id) && !a.isFar(id, needed)
 	})
 }
 
@@ -179,7 +180,7 @@ func (a *announcer) chooseTailers(
 	// A node that has failed or was down stays excluded after it recovers, because by then its replacement has copied
 	// more of the upload.
 	for i, n := range nodes {
-		if !n.Up || a.cfg.PeerStats.Of(n.ID).Silent {
+		if a.cfg.PeerStats.Health(n) >= peerstats.Silent {
 			failures[n.ID] = maxUnanswered
 		}
 		nodes[i].Up = failures[n.ID] < maxUnanswered

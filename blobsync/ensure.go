@@ -22,7 +22,7 @@ import (
 // placement.Layout.Durable. A blob whose object counts needs no replicas.
 //
 // Ensure asks each blob's holders (the nodes that should store it) to fetch the blob, and retries failed requests. If a
-// holder is down, impaired, late or full, Ensure also asks another node. For a large blob, existing replicas on other
+// holder is unusable, late or full, Ensure also asks another node. For a large blob, existing replicas on other
 // nodes count too, such as the replica on the node that received the upload. Each of these nodes keeps its replica
 // until the nodes that placement prefers have the blob.
 //
@@ -119,14 +119,13 @@ type shortBlob struct {
 	replicas []model.NodeID // the nodes that have confirmed a replica
 }
 
-// impairedAsDown returns a layout in which the impaired nodes are marked as down. Gossip alone isn't enough: it reports
-// a node as alive even if the node's disk hangs, or if this node can't reach it.
-func (c *cluster) impairedAsDown(nodes []model.Node) *placement.Layout {
+// unusableAsDown returns a layout in which the unusable nodes are marked as down.
+func (c *cluster) unusableAsDown(nodes []model.Node) *placement.Layout {
 	marked := slices.Clone(nodes)
 
 	var up []model.NodeID
 	for i, n := range marked {
-		marked[i].Up = n.Up && !c.cfg.PeerStats.Of(n.ID).Impaired()
+		marked[i].Up = c.cfg.PeerStats.Usable(n)
 		if marked[i].Up {
 			up = append(up, n.ID)
 		}
@@ -196,7 +195,7 @@ func (r *replicationRequest) try(ctx context.Context) error {
 
 	attempt := &replicationAttempt{
 		replicationRequest: r,
-		layout:             r.s.impairedAsDown(r.s.peers.Nodes()),
+		layout:             r.s.unusableAsDown(r.s.peers.Nodes()),
 		short:              make(map[digest.Digest]*shortBlob, len(r.blobs)),
 		stored:             make(map[model.NodeID]int64),
 		responses:          make(chan ensureResponse, 64),
@@ -357,7 +356,7 @@ const lostCheckDelay = time.Second
 // progress.
 const growingResponse = "growing"
 
-// failedResponse takes the place of a digest when a request to a node has failed, or the node has become impaired.
+// failedResponse takes the place of a digest when a request to a node has failed, or the node has become unusable.
 // Nodes never send it.
 const failedResponse = "failed"
 
@@ -393,7 +392,7 @@ func (s *Sync) ensureOn(
 		}
 	}
 
-	stop := s.cfg.PeerStats.AfterImpaired(id, func() { send(failedResponse) })
+	stop := s.cfg.PeerStats.AfterUnusable(id, func() { send(failedResponse) })
 	defer stop()
 
 	_ = wait.Backoff(ctx, minBackoff, maxEnsureBackoff, func() bool {
@@ -504,7 +503,7 @@ func (c *cluster) countsHere(layout *placement.Layout, d digest.Digest) bool {
 	// that this node will never confirm.
 	c.refreshFull(context.Background(), layout)
 	notFull, _ := c.full.split(layout.Storing())
-	targets := c.impairedAsDown(layout.Nodes()).Targets(d, func(n model.Node) bool {
+	targets := c.unusableAsDown(layout.Nodes()).Targets(d, func(n model.Node) bool {
 		return n.Up && slices.Contains(notFull, n.ID)
 	})
 

@@ -543,7 +543,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 }
 
 // receiveFrom downloads the rest of a blob from one supplier. If the supplier has a pace, receiveFrom returns errSlow
-// when the supplier misses it, or turns out to be impaired.
+// when the supplier misses it, or turns out to be unusable.
 func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) error {
 	if src.id == sourceID {
 		return f.receiveFromSource(ctx, d)
@@ -556,7 +556,7 @@ func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) er
 	defer giveUp(nil)
 
 	if src.pace.delay > 0 {
-		stop := f.cfg.PeerStats.AfterImpaired(src.id, func() { giveUp(errSlow) })
+		stop := f.cfg.PeerStats.AfterUnusable(src.id, func() { giveUp(errSlow) })
 		defer stop()
 	}
 

@@ -145,7 +145,7 @@ func (f *fetcher) groupBySupplier(
 		leavesZone := suppliers[0].near && !suppliers[attempt].near
 
 		peer := layout.Node(suppliers[attempt].id)
-		if peer.Up && f.seemsHealthy(layout, peer.ID) && !leavesZone {
+		if peer.Up && f.isPreferred(layout, peer.ID) && !leavesZone {
 			requests[peer.ID] = append(requests[peer.ID], b.Digest)
 		}
 	}

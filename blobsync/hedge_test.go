@@ -203,7 +203,7 @@ func TestRangeReadLeavesAHolderThatHangs(t *testing.T) {
 	})
 }
 
-func TestChainSkipsADistantOrImpairedNode(t *testing.T) {
+func TestChainSkipsADistantOrUnusableNode(t *testing.T) {
 	probes := map[string]func(x *testNode){
 		"distant": func(x *testNode) { x.PeerStats().NoteResponse("n2", 20*time.Millisecond, false) },
 		"silent":  func(x *testNode) { x.PeerStats().NoteSilence("n2") },

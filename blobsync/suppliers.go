@@ -50,7 +50,7 @@ type supplier struct {
 }
 
 // suppliers returns the suppliers of a blob in the order in which to try them: the peers as Layout.Sources orders them,
-// then the bucket, the backup, and the upstream. Suppliers that don't seem healthy are moved to the end, and so are
+// then the bucket, the backup, and the upstream. Suppliers that aren't preferred are moved to the end, and so are
 // those that are much farther away than a peer earlier in the blob's chain.
 func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	self := f.peers.ID()
@@ -71,22 +71,22 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	}
 	all = f.withUpstream(layout, b, all)
 
-	nearest := f.distanceTo(1, slices.DeleteFunc(ahead, func(id model.NodeID) bool { return !f.seemsHealthy(layout, id) }))
+	nearest := f.distanceTo(1, slices.DeleteFunc(ahead, func(id model.NodeID) bool { return !f.isPreferred(layout, id) }))
 
-	var healthy, doubtful []supplier
+	var preferred, doubtful []supplier
 	for _, src := range all {
-		if f.seemsHealthy(layout, src.id) && !(src.join && f.isFar(src.id, nearest)) {
-			healthy = append(healthy, src)
+		if f.isPreferred(layout, src.id) && !(src.join && f.isFar(src.id, nearest)) {
+			preferred = append(preferred, src)
 		} else {
 			doubtful = append(doubtful, src)
 		}
 	}
 
-	return append(healthy, doubtful...)
+	return append(preferred, doubtful...)
 }
 
-// seemsHealthy reports whether a supplier can be expected to respond promptly.
-func (c *cluster) seemsHealthy(layout *placement.Layout, id model.NodeID) bool {
+// isPreferred reports whether a supplier is usable, and hasn't recently disappointed a download.
+func (c *cluster) isPreferred(layout *placement.Layout, id model.NodeID) bool {
 	stats := c.cfg.PeerStats.Of(id)
 
 	switch id {
@@ -95,7 +95,7 @@ func (c *cluster) seemsHealthy(layout *placement.Layout, id model.NodeID) bool {
 	case sourceID:
 		return !stats.Avoided
 	default:
-		return !stats.Avoided && !stats.Impaired() && layout.Node(id).Up
+		return !stats.Avoided && c.cfg.PeerStats.Usable(layout.Node(id))
 	}
 }
 
@@ -162,12 +162,12 @@ func (f *fetcher) nextSupplier(
 	plan.queue = plan.queue[1:]
 	plan.tried = append(plan.tried, src)
 
-	// A supplier is left only for one that responds, and is likely to have the blob. The backup is a last resort.
+	// A supplier is left only for one that is usable, and is likely to have the blob. The backup is a last resort.
 	plan.fallback = slices.IndexFunc(plan.queue, func(other supplier) bool {
 		isLikely := other.join || layout.Holds(other.id, d.blob.Digest)
-		responds := layout.Node(other.id).Up && !f.cfg.PeerStats.Of(other.id).Impaired()
+		isUsable := f.cfg.PeerStats.Usable(layout.Node(other.id))
 		isOrigin := other.id == bucketID || (other.id == upstreamID && isUnlinked(d.blob))
-		return (isLikely && responds && other.id != src.id) || isOrigin
+		return (isLikely && isUsable && other.id != src.id) || isOrigin
 	})
 
 	src.pace = pace{}
@@ -183,7 +183,7 @@ func (f *fetcher) nextSupplier(
 
 // paceOf returns the progress that a supplier must make to be preferred to the fallback.
 func (f *fetcher) paceOf(d *download, src, fallback supplier) pace {
-	// Any peer would have to wait for the same upstream or bucket, so only an impaired one is worth leaving.
+	// Any peer would have to wait for the same upstream or bucket, so only an unusable one is worth leaving.
 	if isUnlinked(d.blob) || (d.isCold && src.join) {
 		return pace{delay: idleTimeout}
 	}
@@ -223,7 +223,7 @@ func (f *fetcher) nearSupplier(
 	for _, n := range layout.Nodes() {
 		isNeighbor := n.ID != self && layout.SameZone(self, n.ID)
 		wasTried := slices.ContainsFunc(tried, func(s supplier) bool { return s.id == n.ID })
-		if isNeighbor && !wasTried && f.seemsHealthy(layout, n.ID) {
+		if isNeighbor && !wasTried && f.isPreferred(layout, n.ID) {
 			candidates = append(candidates, n.ID)
 		}
 	}
@@ -257,7 +257,7 @@ func (f *fetcher) sendable(blobs []model.Blob) []digest.Digest {
 
 // findFile returns another node that has a blob, as a replica or in its cache, or "" if it finds none. It asks the
 // nodes in this zone first, and then those in other zones. Within each group, the blob's holders are asked first.
-// Nodes that don't seem healthy are asked last.
+// Nodes that aren't preferred are asked last.
 func (c *cluster) findFile(ctx context.Context, b model.Blob, except []model.NodeID) model.NodeID {
 	self := c.peers.ID()
 	layout := c.layout()
@@ -272,7 +272,7 @@ func (c *cluster) findFile(ctx context.Context, b model.Blob, except []model.Nod
 		isNear := layout.SameZone(self, n.ID)
 		isHolder := slices.Contains(holders, n.ID)
 		switch {
-		case !c.seemsHealthy(layout, n.ID):
+		case !c.isPreferred(layout, n.ID):
 			doubtful = append(doubtful, n.ID)
 		case isNear && isHolder:
 			nearHolders = append(nearHolders, n.ID)

@@ -279,7 +279,7 @@ func (c contest) advantageOf(id model.NodeID) handoverReason {
 // cutOff counts the voters that a node couldn't work with, because the link fails in at least one direction. For any
 // node but the leader, a link that has only just recovered counts too.
 func (c contest) cutOff(id model.NodeID) int {
-	fails := func(l link) bool { return l.Silent || (l.Shaky && id != c.leader) }
+	fails := func(l peerstats.Link) bool { return l.Silent || (l.Shaky && id != c.leader) }
 
 	count := 0
 	for _, other := range c.voters {

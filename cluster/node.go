@@ -19,6 +19,7 @@ import (
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 	"pier/internal/wait"
 )
 
@@ -156,8 +157,7 @@ func (n *node) Members() []Member {
 func (n *node) describeMember(server raft.Server, records []model.Node) Member {
 	id := model.NodeID(server.ID)
 
-	// A member that gossip hasn't heard of is only suspect. This node may have just started and not know any peers yet.
-	member := Member{Role: n.roleOf(id), State: gossip.Suspect, Self: id == n.id}
+	member := Member{Role: n.roleOf(id), State: n.gossipState(id), Self: id == n.id}
 	member.Capacity = unknownCapacity
 	if i := indexOfNode(records, id); i >= 0 {
 		member.Node = records[i]
@@ -168,15 +168,13 @@ func (n *node) describeMember(server raft.Server, records []model.Node) Member {
 	member.Votes = server.Suffrage == raft.Voter
 
 	if member.Self {
-		member.State = gossip.Alive
 		member.Name = n.cfg.Name
 		member.API = n.cfg.API
 	} else if hint, ok := n.gossip.Hint(id); ok {
-		member.State = hint.State
 		member.Name = hint.Name
 		member.API = hint.API
 	}
-	member.Up = member.State == gossip.Alive || member.State == gossip.Suspect
+	member.Up = n.isUp(id)
 
 	return member
 }
@@ -208,8 +206,7 @@ func (n *node) Nodes() []model.Node {
 			nodes = append(nodes, model.Node{ID: id, Capacity: unknownCapacity})
 		}
 
-		hint, heard := n.gossip.Hint(id)
-		nodes[i].Up = id == n.id || !heard || hint.State == gossip.Alive || hint.State == gossip.Suspect
+		nodes[i].Up = n.isUp(id)
 		nodes[i].Votes = server.Suffrage == raft.Voter
 	}
 
@@ -226,9 +223,27 @@ func (n *node) recordOf(id model.NodeID) model.Node {
 	return model.Node{}
 }
 
-// IsUp reports whether a node is a member that gossip hasn't declared dead.
-func (n *node) IsUp(id model.NodeID) bool {
-	return slices.ContainsFunc(n.Members(), func(m Member) bool { return m.ID == id && m.Up })
+// gossipState returns what gossip says about a member. A member that gossip hasn't heard of is suspect, because this
+// node may have just started and not know any peers yet.
+func (n *node) gossipState(id model.NodeID) string {
+	if id == n.id {
+		return gossip.Alive
+	}
+
+	hint, _ := n.gossip.Hint(id)
+	return cmp.Or(hint.State, gossip.Suspect)
+}
+
+// isUp returns a member's model.Node.Up.
+func (n *node) isUp(id model.NodeID) bool {
+	state := n.gossipState(id)
+	return state == gossip.Alive || state == gossip.Suspect
+}
+
+// Health returns this node's opinion of another node. It doesn't contact that node.
+func (n *node) Health(id model.NodeID) peerstats.Health {
+	_, isMember := n.raft.Server(id)
+	return n.cfg.PeerStats.Health(model.Node{ID: id, Up: isMember && n.isUp(id)})
 }
 
 // memberInfo is the request with which a node asks to join a cluster or to change its address.

@@ -8,6 +8,7 @@ import (
 
 	"pier/internal/model"
 	"pier/internal/peerrpc"
+	"pier/internal/peerstats"
 	"pier/internal/wait"
 )
 
@@ -36,13 +37,6 @@ type prober struct {
 
 	running sync.Map // the set of peers with a regular probe in flight
 	reports sync.Map // maps a peer's ID to its report, if it has responded to the last probe
-}
-
-// link describes the connection from one node to another. Nodes send it to each other as JSON.
-type link struct {
-	Silent   bool          `json:",omitempty"`
-	Shaky    bool          `json:",omitempty"`
-	Distance time.Duration `json:",omitempty"`
 }
 
 // noteBusy makes the probes frequent for a while.
@@ -136,11 +130,10 @@ func (p *prober) probeAll(ctx context.Context) {
 }
 
 // links returns what the latest probes say about this node's connections.
-func (p *prober) links() map[model.NodeID]link {
-	links := make(map[model.NodeID]link)
+func (p *prober) links() map[model.NodeID]peerstats.Link {
+	links := make(map[model.NodeID]peerstats.Link)
 	for _, id := range p.targets() {
-		peer := p.node.cfg.PeerStats.Of(id)
-		links[id] = link{Silent: peer.Silent, Shaky: peer.Shaky, Distance: peer.Distance}
+		links[id] = p.node.cfg.PeerStats.Of(id).Link
 	}
 
 	return links

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pier/cluster/gossip"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 	"pier/internal/timing"
 )
 
@@ -184,18 +184,17 @@ func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 }
 
 const (
-	// liveMemberTimeout is how long WaitAppliedEverywhere waits for a live member.
-	liveMemberTimeout = 2 * time.Second
-	// deadMemberTimeout is how long WaitAppliedEverywhere waits for a member that seems dead or impaired. Such a member is
+	// usableMemberTimeout is how long WaitAppliedEverywhere waits for a usable member.
+	usableMemberTimeout = 2 * time.Second
+	// unusableMemberTimeout is how long WaitAppliedEverywhere waits for any other member. Such a member is
 	// still asked, because it may have just recovered.
-	deadMemberTimeout = 300 * time.Millisecond
+	unusableMemberTimeout = 300 * time.Millisecond
 )
 
 // WaitAppliedEverywhere waits up to two seconds for all other members to apply the log entry at index. It returns an
 // error if any member, dead or alive, doesn't confirm that in time.
 //
-// Dead and impaired members get a shorter timeout. Members that gossip hasn't heard of count as alive, because a node
-// that has just started doesn't know any peers yet.
+// Members that aren't usable get a shorter timeout; see peerstats.Health.
 func (c *Cluster) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
 	return c.forwarder.waitAppliedEverywhere(ctx, index)
 }
@@ -208,10 +207,9 @@ func (f *forwarder) waitAppliedEverywhere(ctx context.Context, index uint64) err
 			continue
 		}
 
-		timeout := liveMemberTimeout
-		hint, _ := f.node.gossip.Hint(id)
-		if hint.State == gossip.Dead || hint.State == gossip.Left || f.node.cfg.PeerStats.Of(id).Impaired() {
-			timeout = deadMemberTimeout
+		timeout := usableMemberTimeout
+		if f.node.Health(id) != peerstats.Usable {
+			timeout = unusableMemberTimeout
 		}
 
 		group.Go(func() error {

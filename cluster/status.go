@@ -17,6 +17,7 @@ import (
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
+	"pier/internal/peerstats"
 )
 
 // Status describes the cluster as seen from this node, including what the other members report about themselves.
@@ -56,10 +57,10 @@ type NodeStatus struct {
 	Unreachable []Member
 	SlowDisk    bool
 
-	waits   map[model.NodeID]string // what the departures that this member coordinates are waiting for
-	answers bool                    // whether the member responded to the status request
-	links   map[model.NodeID]link   // the member's connections to other members
-	fit     bool                    // whether the member responded, is ready, and is allowed to vote
+	waits   map[model.NodeID]string         // what the departures that this member coordinates are waiting for
+	answers bool                            // whether the member responded to the status request
+	links   map[model.NodeID]peerstats.Link // the member's connections to other members
+	fit     bool                            // whether the member responded, is ready, and is allowed to vote
 }
 
 // report is a node's description of itself. It is the response to the "status" and "figures" RPCs.
@@ -84,7 +85,7 @@ type report struct {
 	Traits        traits
 
 	// Links describes the node's connections to the voters and the storage nodes. Version 0.2.0 doesn't report them.
-	Links map[model.NodeID]link `json:",omitempty"`
+	Links map[model.NodeID]peerstats.Link `json:",omitempty"`
 	// LostLeader is true if the node hasn't heard from a leader for a whole Raft timeout.
 	LostLeader bool `json:",omitempty"`
 	// Campaigns is true while the node is a candidate in an election.
@@ -344,10 +345,11 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 
 	r, err := n.reportWithStats(ctx, member.ID)
 	if err != nil {
-		if _, heard := n.gossip.Hint(member.ID); !heard {
-			status.State = gossip.Dead
-		} else if status.State == gossip.Alive {
+		switch member.State {
+		case gossip.Alive:
 			status.State = gossip.Suspect
+		case gossip.Suspect:
+			status.State = gossip.Dead
 		}
 		return status
 	}

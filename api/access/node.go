@@ -6,6 +6,7 @@ import (
 
 	"pier/internal/model"
 	"pier/internal/peerrpc"
+	"pier/internal/peerstats"
 )
 
 // Node gives API handlers this node's identity, and a way to reach the other nodes.
@@ -14,8 +15,8 @@ type Node struct {
 	Name string
 	// Relay sends requests to other nodes, which are addressed as http://NODE-ID/.
 	Relay http.RoundTripper
-	// Alive reports whether a node seems to be reachable.
-	Alive  func(id model.NodeID) bool
+	// Health returns this node's opinion of another node.
+	Health func(id model.NodeID) peerstats.Health
 	Logger *slog.Logger
 }
 

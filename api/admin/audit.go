@@ -18,6 +18,7 @@ import (
 	"pier/internal/model"
 	"pier/internal/pattern"
 	"pier/internal/peerrpc"
+	"pier/internal/peerstats"
 )
 
 // These timeouts limit the wait for another node's audit log. The shorter one applies if the node appears to be down.
@@ -129,7 +130,7 @@ func limitToOwned(s *access.Session, in client.AuditRequest) (client.AuditReques
 
 func (l auditLog) readPeer(ctx context.Context, id model.NodeID, query url.Values, page *client.AuditPage) error {
 	timeout := auditTimeout
-	if !l.node.Alive(id) {
+	if l.node.Health(id) >= peerstats.Silent {
 		timeout = unreachableAuditTimeout
 	}
 

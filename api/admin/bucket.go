@@ -19,6 +19,7 @@ import (
 	"pier/images/mirror"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 	"pier/internal/units"
 	"pier/internal/wait"
 )
@@ -167,7 +168,7 @@ func (b Buckets) testEverywhere(ctx context.Context, record fsm.Bucket) error {
 
 	// Gossip can take seconds to learn that a node is back, and the nodes have just been restarted with credentials.
 	if record.Mode == model.NoBucket {
-		b.node.Alive = func(model.NodeID) bool { return true }
+		b.node.Health = func(model.NodeID) peerstats.Health { return peerstats.Usable }
 	}
 
 	faults, excused, err := b.collectFaults(ctx, "/bucket/test?settings="+url.QueryEscape(string(encoded)), own)

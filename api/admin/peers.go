@@ -9,6 +9,7 @@ import (
 	"pier/api/request"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
+	"pier/internal/peerstats"
 )
 
 // Peer serves requests from other nodes. A node that handles a cluster-wide call sends them to collect each node's part
@@ -49,7 +50,7 @@ func getFromPeers[Out any](
 		}
 
 		peers++
-		if self.Alive(node.ID) {
+		if self.Health(node.ID) != peerstats.Down {
 			up = append(up, node.ID)
 		}
 	}

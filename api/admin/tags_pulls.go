@@ -9,6 +9,7 @@ import (
 	"pier/api/client"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 )
 
 // pullReportTimeout is how long a listing waits for the nodes to report their recent pulls. A node that is too slow
@@ -39,7 +40,7 @@ func (p Pulls) Gather(ctx context.Context) {
 // PullRequester returns the function for images.Config.RequestPulls. It fails at once for a node that seems to be down.
 func PullRequester(self access.Node) func(context.Context, model.NodeID) error {
 	return func(ctx context.Context, id model.NodeID) error {
-		if !self.Alive(id) {
+		if self.Health(id) == peerstats.Down {
 			return model.ErrUnavailable
 		}
 		return self.RPC().Call(ctx, id, "/pulls", nil, nil)

@@ -15,6 +15,7 @@ import (
 	"pier/images/propose"
 	"pier/internal/cafile"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 )
 
 // acmeReadTimeout limits how long a node waits to catch up with the cluster. After that, a node without a quorum
@@ -118,5 +119,5 @@ func (s ACMEStore) Gone(node string) bool {
 	}
 
 	id := model.NodeID(fields[len(fields)-1])
-	return !s.Cluster.IsUp(id)
+	return s.Cluster.Health(id) == peerstats.Down
 }

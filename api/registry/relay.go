@@ -21,6 +21,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 	"pier/internal/wait"
 )
 
@@ -202,7 +203,7 @@ func (h *base) relayOnce(
 	defer cancel()
 
 	connectTimeout := relayConnectTimeout
-	if !h.node.Alive(rt.owner) {
+	if h.node.Health(rt.owner) >= peerstats.Silent {
 		connectTimeout = time.Second
 	}
 

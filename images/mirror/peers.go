@@ -95,13 +95,13 @@ func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(repo.newResolution(remote.Manifest{}, err))
 }
 
-// resolveAtOwner sends a request to the repository's owner, which is the first live node in rendezvous order. It
+// resolveAtOwner sends a request to the repository's owner, which is the first usable node in rendezvous order. It
 // reports false if this node is the owner, or if the owner doesn't respond.
 func (r *Repository) resolveAtOwner(ctx context.Context, request resolveRequest) (resolution, bool) {
 	peers := r.m.cfg.Peers
 	stats := r.m.cfg.Blobs.PeerStats()
-	live := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !n.Up || stats.Of(n.ID).Impaired() })
-	owners := placement.New(live, placement.Settings{Replicas: 1}).Holders(digest.Digest(r.name))
+	usable := slices.DeleteFunc(peers.Nodes(), func(n model.Node) bool { return !stats.Usable(n) })
+	owners := placement.New(usable, placement.Settings{Replicas: 1}).Holders(digest.Digest(r.name))
 	if len(owners) == 0 || owners[0] == peers.ID() {
 		return resolution{}, false
 	}
@@ -110,7 +110,7 @@ func (r *Repository) resolveAtOwner(ctx context.Context, request resolveRequest)
 	ctx, cancel := context.WithTimeout(ctx, 2*r.upstream.Timeout+2*time.Second)
 	defer cancel()
 
-	stop := stats.AfterImpaired(owners[0], cancel)
+	stop := stats.AfterUnusable(owners[0], cancel)
 	defer stop()
 
 	var result resolution

@@ -1,5 +1,6 @@
 // Package peerstats keeps a node's one record of how its peers perform. Package cluster fills it from regular probes,
 // and package blobsync from its transfers. Replication, reads, the choice of the leader and the status all consult it.
+// Start reading at Health, which defines the words for the health of a peer.
 //
 // The record is only a hint. It decides which peer is asked first and how long a request waits, but never whether data
 // counts as safe.
@@ -37,23 +38,27 @@ const (
 	smallTransfer = 16 << 10
 )
 
+// Link describes the connection from one node to a peer. Nodes send it to each other as JSON.
+type Link struct {
+	// Silent is true if the peer hasn't responded to the last probe. Shaky is also true for a few seconds afterwards.
+	Silent, Shaky bool `json:",omitempty"`
+	// Distance is the shortest recent round-trip time. It is 0 while unknown.
+	Distance time.Duration `json:",omitempty"`
+}
+
 // Peer describes how a peer has performed lately. The zero value describes a peer about which nothing bad is known.
 type Peer struct {
-	// Silent is true if the peer hasn't responded to the last probe. Shaky is also true for a few seconds afterwards.
-	Silent, Shaky bool
-	// SlowDisk is true if the peer has reported a slow disk.
-	SlowDisk bool
+	Link
+	slowDisk bool
+
 	// Avoided is true if the peer has recently failed a download, or was slower than another peer.
 	Avoided bool
 
-	// Distance is the shortest recent round-trip time, and RoundTrip is the typical one. They are 0 while unknown.
-	Distance, RoundTrip time.Duration
+	// RoundTrip is the typical round-trip time. It is 0 while unknown.
+	RoundTrip time.Duration
 	// Speed is the typical speed of blob transfers, in bytes per second. It is 0 while unknown.
 	Speed float64
 }
-
-// Impaired reports whether a request that waits for the peer is likely to stall.
-func (p Peer) Impaired() bool { return p.Silent || p.SlowDisk }
 
 // HedgeDelay returns how long a request waits for a sign of progress before it turns to another peer.
 func (p Peer) HedgeDelay() time.Duration { return MinHedgeDelay + 4*p.RoundTrip }
@@ -85,9 +90,9 @@ type record struct {
 	// secondsPerByte is a moving average. Unlike an average of speeds, it isn't dominated by a few instant transfers.
 	secondsPerByte float64
 
-	// sound is canceled and replaced by each probe that finds the peer impaired.
-	sound  context.Context
-	impair context.CancelFunc
+	// usable is canceled and replaced by each probe that finds the peer unusable.
+	usable    context.Context
+	endUsable context.CancelFunc
 }
 
 // with calls use with a peer's record, while it holds the lock.
@@ -102,7 +107,7 @@ func (t *Table) with(id model.NodeID, use func(*record)) {
 	r := t.records[id]
 	if r == nil {
 		r = &record{}
-		r.sound, r.impair = context.WithCancel(context.Background())
+		r.usable, r.endUsable = context.WithCancel(context.Background())
 		t.records[id] = r
 	}
 
@@ -117,12 +122,10 @@ func (t *Table) Of(id model.NodeID) (peer Peer) {
 			r.slowDisk = false
 		}
 
-		peer = Peer{
-			Silent:   r.silent,
-			Shaky:    r.silent || time.Since(r.recovered) < recoveryTime,
-			SlowDisk: r.slowDisk,
-			Avoided:  time.Now().Before(r.avoidUntil),
-		}
+		peer.Silent = r.silent
+		peer.Shaky = r.silent || time.Since(r.recovered) < recoveryTime
+		peer.slowDisk = r.slowDisk
+		peer.Avoided = time.Now().Before(r.avoidUntil)
 
 		peer.Distance, peer.RoundTrip, _ = r.roundTrips.Summary()
 		if r.secondsPerByte > 0 {
@@ -165,16 +168,16 @@ func (t *Table) NoteSilence(id model.NodeID) {
 // NoteDelay records that a probe is still waiting, although the peer usually responds much sooner.
 func (t *Table) NoteDelay(id model.NodeID) { t.with(id, (*record).alert) }
 
-// alert starts the functions that are waiting in AfterImpaired.
+// alert starts the functions that are waiting in AfterUnusable.
 func (r *record) alert() {
-	r.impair()
-	r.sound, r.impair = context.WithCancel(context.Background())
+	r.endUsable()
+	r.usable, r.endUsable = context.WithCancel(context.Background())
 }
 
-// AfterImpaired calls do in a goroutine of its own as soon as a later probe is delayed or finds the peer impaired,
+// AfterUnusable calls do in a goroutine of its own as soon as a later probe is delayed or finds the peer unusable,
 // unless stop is called first. A request can use it to give up on a peer that fails during a long operation.
-func (t *Table) AfterImpaired(id model.NodeID, do func()) (stop func() bool) {
-	t.with(id, func(r *record) { stop = context.AfterFunc(r.sound, do) })
+func (t *Table) AfterUnusable(id model.NodeID, do func()) (stop func() bool) {
+	t.with(id, func(r *record) { stop = context.AfterFunc(r.usable, do) })
 	return stop
 }
 

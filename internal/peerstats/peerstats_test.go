@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pier/internal/model"
 )
 
 func TestAvoidanceGrowsWhileAPeerKeepsDisappointing(t *testing.T) {
@@ -36,11 +38,11 @@ func TestOnlyALaterProbeAlerts(t *testing.T) {
 		table.NoteSilence("a")
 
 		alerts := make(chan struct{}, 1)
-		table.AfterImpaired("a", func() { alerts <- struct{}{} })
+		table.AfterUnusable("a", func() { alerts <- struct{}{} })
 
 		table.NoteResponse("a", time.Millisecond, false)
 		synctest.Wait()
-		if peer := table.Of("a"); len(alerts) > 0 || peer.Impaired() || !peer.Shaky {
+		if peer := table.Of("a"); len(alerts) > 0 || !table.Usable(model.Node{ID: "a", Up: true}) || !peer.Shaky {
 			t.Fatalf("after a recovery: %d alerts, %+v", len(alerts), peer)
 		}
 
@@ -63,4 +65,28 @@ func TestOutliersDoNotDefineAPeer(t *testing.T) {
 	if peer.Distance != time.Millisecond || peer.RoundTrip != 3*time.Millisecond || int(peer.Speed)>>20 != 13 {
 		t.Errorf("got %+v", peer)
 	}
+}
+
+func TestHealthIsTheWorstFinding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table Table
+		peer := model.Node{ID: "a", Up: true}
+		check := func(after string, want Health) {
+			t.Helper()
+			if got := table.Health(peer); got != want {
+				t.Errorf("health after %s = %d, want %d", after, got, want)
+			}
+		}
+
+		check("no probe", Usable)
+
+		table.NoteResponse(peer.ID, time.Millisecond, true)
+		check("a report of a slow disk", SlowDisk)
+
+		table.NoteSilence(peer.ID)
+		check("a failed probe", Silent)
+
+		peer.Up = false
+		check("gossip's verdict", Down)
+	})
 }

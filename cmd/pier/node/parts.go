@@ -202,7 +202,7 @@ func (p *parts) self() access.Node {
 		ID:     p.cluster.ID(),
 		Name:   p.cfg.Name,
 		Relay:  p.cluster.Transport(),
-		Alive:  p.cluster.IsUp,
+		Health: p.cluster.Health,
 		Logger: p.opts.Logger,
 	}
 }

@@ -30,6 +30,7 @@ import (
 	"pier/images/webhook"
 	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 )
 
 // Node is one node of a Fixture, with a real state file and a real blob store.
@@ -102,7 +103,7 @@ func (n *Node) healthyConfig() api.Config {
 		Node: access.Node{
 			ID:     n.ID,
 			Name:   string(n.ID),
-			Alive:  func(model.NodeID) bool { return true },
+			Health: func(model.NodeID) peerstats.Health { return peerstats.Usable },
 			Relay:  n.Transport,
 			Logger: logger,
 		},
