@@ -24,6 +24,6 @@
 //   - A node whose disk may have lost votes or log entries doesn't vote until all other voters have answered it.
 //   - Nodes that bootstrap together form a single cluster, even during a network partition.
 //   - Failures alone never reduce the number of voters.
-//   - No decision about data depends on gossip. A member counts as dead only if it also fails to answer an RPC from the
-//     leader.
+//   - No decision about data depends on gossip or on the probes. A member counts as dead only if it fails to answer the
+//     RPCs of the leader, or those of a majority of the other voters.
 package cluster

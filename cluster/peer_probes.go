@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,8 +23,9 @@ const (
 	probeGap          = 100 * time.Millisecond
 	busyTime          = 10 * time.Second
 
-	// An idle leader still has to probe often, because a node that can't connect to it has no way to tell it so.
-	leaderProbeInterval = time.Second
+	// An idle leader still has to probe often, because a node that can't connect to it has no way to tell it so. So does a
+	// node with a silent peer, because the leader would replace a peer whose return goes unnoticed.
+	watchfulProbeInterval = time.Second
 	// idleProbeInterval is short enough to keep the connections open.
 	idleProbeInterval = 20 * time.Second
 )
@@ -65,7 +67,7 @@ func (p *prober) run(ctx context.Context) error {
 	var targets []model.NodeID
 
 	wait.Every(ctx, busyProbeInterval, func() {
-		if time.Since(lastRound).Round(busyProbeInterval) < p.interval(len(targets)) {
+		if time.Since(lastRound).Round(busyProbeInterval) < p.interval(targets) {
 			return
 		}
 
@@ -87,15 +89,16 @@ func (p *prober) run(ctx context.Context) error {
 	return nil
 }
 
-// interval returns the time between two rounds of probes to the given number of peers.
-func (p *prober) interval(peers int) time.Duration {
-	shortest := time.Duration(peers) * probeGap
+// interval returns the time between two rounds of probes to the given peers.
+func (p *prober) interval(peers []model.NodeID) time.Duration {
+	shortest := time.Duration(len(peers)) * probeGap
+	isSilent := func(id model.NodeID) bool { return p.node.cfg.PeerStats.Of(id).Silent }
 
 	switch {
 	case time.Since(time.Unix(0, p.needed.Load())) < busyTime:
 		return shortest
-	case p.node.raft.Leading():
-		return max(shortest, leaderProbeInterval)
+	case p.node.raft.Leading() || slices.ContainsFunc(peers, isSilent):
+		return max(shortest, watchfulProbeInterval)
 	default:
 		return idleProbeInterval
 	}

@@ -151,19 +151,31 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 	records, _ := r.node.records.Nodes()
 	commitIndex := r.node.raft.CommitIndex()
 
+	voters := votersOf(servers)
+	reports := collectReports(ctx, voters, r.node.prober.lastReport)
+
 	members := make([]memberHealth, len(servers))
-	peerrpc.Each(servers, func(i int, server raft.Server) { members[i] = r.observe(ctx, server, commitIndex) })
+	peerrpc.Each(servers, func(i int, server raft.Server) {
+		id := model.NodeID(server.ID)
+		m := memberHealth{id: id, self: id == r.node.id, voter: server.Suffrage == raft.Voter}
+		m.address = string(server.Address)
+		if j := indexOfNode(records, id); j >= 0 {
+			m.addRecord(records[j])
+		}
+
+		if m.self {
+			m.alive = true
+			m.traits = r.node.cfg.traits()
+		} else if !isSilentToMajority(id, voters, reports) {
+			r.observe(ctx, &m, commitIndex)
+		}
+
+		members[i] = m
+	})
 
 	for i := range members {
 		m := &members[i]
 		m.aliveFor, m.deadFor = r.track(m.id, m.alive)
-
-		if j := indexOfNode(records, m.id); j >= 0 {
-			m.addRecord(records[j])
-		}
-		if m.self {
-			m.traits = r.node.cfg.traits()
-		}
 	}
 
 	return members, configIndex
@@ -175,38 +187,51 @@ func (m *memberHealth) addRecord(record model.Node) {
 	m.away = record.Away
 	m.draining = record.Draining
 	m.lastAddress = record.Cluster
-
-	// A member that is caught up has just reported its settings itself, and they may be newer than its record.
-	if !m.caughtUp {
-		m.traits = traitsOf(record)
-	}
+	m.traits = traitsOf(record)
 }
 
-// observe determines the health of one member from gossip and, where that isn't enough, by asking the member.
-func (r *reconciler) observe(ctx context.Context, server raft.Server, commitIndex uint64) memberHealth {
-	id := model.NodeID(server.ID)
-	m := memberHealth{id: id, self: id == r.node.id, voter: server.Suffrage == raft.Voter, address: string(server.Address)}
+// isSilentToMajority reports whether the probes of a majority of the other voters find a member silent. A voter without
+// a report abstains. The member's own vote doesn't count, so losing that vote doesn't change the result.
+func isSilentToMajority(id model.NodeID, voters []model.NodeID, reports map[model.NodeID]report) bool {
+	var others, silent int
+	for _, voter := range voters {
+		if voter != id {
+			others++
+		}
+		if reports[voter].Links[id].Silent {
+			silent++
+		}
+	}
 
-	hint, _ := r.node.gossip.Hint(id)
-	m.alive = m.self || hint.State == gossip.Alive || hint.State == gossip.Suspect
+	return 2*silent > others
+}
+
+// observe fills in the health of another member from gossip and, where that isn't enough, by asking the member.
+func (r *reconciler) observe(ctx context.Context, m *memberHealth, commitIndex uint64) {
+	// A member that is away has to respond before it counts again. Otherwise a blocked member would seem to return
+	// whenever the reports of some voters are missing.
+	m.alive = r.node.gossipState(m.id) == gossip.Alive && !m.away
 
 	isLiveVoter := m.alive && m.voter
 	hasNoAddress := !m.alive && strings.HasPrefix(m.address, replacedPrefix)
 	if isLiveVoter || hasNoAddress {
-		return m
+		return
 	}
 
 	// Ask the member even if gossip considers it dead, because gossip itself may be broken.
-	report, err := r.node.report(ctx, id)
-	m.traits = report.Traits
+	report, err := r.node.report(ctx, m.id)
 	if err != nil {
-		return m
+		return
 	}
 
 	m.alive = true
 	m.hasLog = report.hasLog(commitIndex)
 	m.caughtUp = report.caughtUp(commitIndex)
-	return m
+
+	// The settings that a caught-up member reports may be newer than its record.
+	if m.caughtUp || !m.recorded {
+		m.traits = report.Traits
+	}
 }
 
 // track records whether a member is alive now, and returns how long it has been alive or dead without interruption.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/internal/model"
+	"pier/internal/peerstats"
 	"pier/test/kit/bubble"
 )
 
@@ -136,4 +137,31 @@ func TestAnotherNodeTakesTheVote(t *testing.T) {
 			return nil
 		})
 	})
+}
+
+func TestSilenceNeedsAMajorityOfTheOtherVoters(t *testing.T) {
+	cases := []struct {
+		voters, cutOff []model.NodeID
+		want           bool
+	}{
+		{[]model.NodeID{"a", "b", "sick"}, []model.NodeID{"a"}, false},
+		{[]model.NodeID{"a", "b"}, []model.NodeID{"a"}, false},
+		{[]model.NodeID{"a", "b", "c", "d", "sick"}, []model.NodeID{"a", "b"}, false},
+
+		// The verdict holds before, during and after the replacement, although the spare node reaches the member.
+		{[]model.NodeID{"a", "b", "sick"}, []model.NodeID{"a", "b"}, true},
+		{[]model.NodeID{"a", "b", "sick", "spare"}, []model.NodeID{"a", "b"}, true},
+		{[]model.NodeID{"a", "b", "spare"}, []model.NodeID{"a", "b"}, true},
+	}
+
+	for _, c := range cases {
+		reports := make(map[model.NodeID]report)
+		for _, id := range c.cutOff {
+			reports[id] = report{Links: map[model.NodeID]peerstats.Link{"sick": {Silent: true}}}
+		}
+
+		if got := isSilentToMajority("sick", c.voters, reports); got != c.want {
+			t.Errorf("verdict when %v of %v can't reach the member = %t, want %t", c.cutOff, c.voters, got, c.want)
+		}
+	}
 }

@@ -27,6 +27,9 @@ var bugs = []bug{
 	{"leader-ignores-broken-links", []edit{
 		{"cluster/leader_handover.go", "case c.cutOff(id) < c.cutOff(c.leader):", "case false:"},
 	}},
+	{"blocked-voter-counts-as-alive", []edit{
+		{"cluster/reconcile.go", "2*silent > others", "2*silent > others && false"},
+	}},
 	{"release-trusts-an-old-state", []edit{
 		{"blobsync/bucket.go", "s.index.Current(ctx) != nil", "ctx.Err() != nil"},
 	}},

@@ -77,6 +77,26 @@ func failGray(s *simulation) bool {
 	return true
 }
 
+// blockVoter blocks the cluster port of a voter, which gossip doesn't notice. The cluster must treat the voter as dead,
+// and take it back afterwards.
+func blockVoter(s *simulation) bool {
+	if !s.toleratesFailure() {
+		return false
+	}
+
+	leader := s.leader()
+	blocked := pick(s, without(s.voters(), leader))
+	s.notef("%s has a blocked port", blocked)
+	s.cluster.Net.BlockTCP(blocked.Name)
+
+	s.await(repairDelay+time.Minute, "a blocked voter keeps its share of the blobs", func() bool {
+		return leader.Blobs().Layout().Node(blocked.Cluster().ID()).Away
+	})
+
+	s.heal()
+	return true
+}
+
 // outlastEarlierFaults waits until every voter may take over from the leader.
 func (s *simulation) outlastEarlierFaults() {
 	handovers := 0

@@ -133,6 +133,7 @@ var scenarios = []operation{
 
 	// gray_test.go
 	{"gray-failure", 2, failGray},
+	{"blocked-voter", 1, blockVoter},
 
 	// disks_test.go and settings_test.go
 	{"damage-blob", 1, damageBlob},

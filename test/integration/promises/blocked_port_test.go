@@ -3,6 +3,7 @@ package promises
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -67,4 +68,103 @@ func holdersOf(c *harness.Cluster, d digest.Digest) []model.NodeID {
 		nodes = append(nodes, model.Node{ID: model.NodeID(x.ID())})
 	}
 	return placement.New(nodes, placement.Settings{Replicas: 2}).Holders(d)
+}
+
+// awayLog is what the leader logs when it lets other nodes take over a member's replicas.
+const awayLog = "action=away"
+
+// startWithSpare starts three voters and a non-voter, and waits until they are idle and therefore probe rarely.
+func startWithSpare(t *testing.T) (c *harness.Cluster, follower, spare *harness.Node, images []harness.Image) {
+	c = harness.StartConfigured(t, 4, func(_ *harness.Node, cfg *config.Config) {
+		cfg.MaxVoters = 3
+		cfg.Replicas = 2
+		cfg.RepairDelay = 10 * time.Second
+	})
+	images = pushMany(c, c.Leader(), 8)
+	time.Sleep(30 * time.Second)
+
+	byRole := make(map[string]*harness.Node)
+	for _, x := range c.Nodes {
+		byRole[x.Cluster().Role()] = x
+	}
+
+	return c, byRole["voter"], byRole["nonvoter"], images
+}
+
+// memberOf returns the leader's view of a node.
+func memberOf(c *harness.Cluster, x *harness.Node) model.Node {
+	return c.Leader().Blobs().Layout().Node(model.NodeID(x.ID()))
+}
+
+func countLogged(c *harness.Cluster, text string) (count int) {
+	for _, x := range c.Nodes {
+		count += x.Logged(text)
+	}
+	return count
+}
+
+func TestBlockedVoterIsReplaced(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, blocked, spare, images := startWithSpare(t)
+		c.Net.BlockTCP(blocked.Name)
+		defer c.Net.Heal()
+
+		c.Within(time.Minute, "the spare node has taken over", func() bool {
+			return memberOf(c, spare).Votes && !memberOf(c, blocked).Votes && memberOf(c, blocked).Away
+		})
+		for _, img := range images {
+			blob := img.AnyBlob()
+			c.Eventually("two reachable nodes have the blob", func() bool {
+				return len(slices.DeleteFunc(c.Others(blocked), func(x *harness.Node) bool { return !x.Holds(blob) })) >= 2
+			})
+		}
+
+		// Now only the leader knows that the node is silent: one voter is down, and the other has just started.
+		followers := slices.DeleteFunc(c.Others(blocked), func(x *harness.Node) bool { return x == c.Leader() })
+		followers[0].Kill()
+		followers[1].Kill()
+		followers[1].Start()
+		time.Sleep(5 * time.Second)
+		followers[0].Start()
+		time.Sleep(time.Minute)
+		if got := countLogged(c, "action=back peer="+blocked.ID()); got != 0 {
+			t.Errorf("the blocked node counted as back %d times, want 0", got)
+		}
+
+		c.Net.Heal()
+		c.Within(10*time.Second, "the node counts again", func() bool { return !memberOf(c, blocked).Away })
+	})
+}
+
+func TestMinorFaultsReplaceNoVoter(t *testing.T) {
+	faults := map[string]func(c *harness.Cluster, voter *harness.Node){
+		"one broken link": func(c *harness.Cluster, voter *harness.Node) {
+			c.Net.Cut(c.Leader().Name, voter.Name)
+		},
+		"short outages": func(c *harness.Cluster, voter *harness.Node) {
+			for range 5 {
+				c.Net.BlockTCP(voter.Name)
+				time.Sleep(5 * time.Second)
+				c.Net.Heal()
+				time.Sleep(10 * time.Second)
+			}
+		},
+	}
+
+	for name, inject := range faults {
+		bubble.Run(t, name, func(t *testing.T) {
+			c, voter, spare, _ := startWithSpare(t)
+			defer c.Net.Heal()
+
+			inject(c, voter)
+			time.Sleep(time.Minute)
+
+			if got := spare.Cluster().Role(); got != "nonvoter" {
+				t.Errorf("role of the spare node = %s, want nonvoter", got)
+			}
+			if got := countLogged(c, awayLog); got != 0 {
+				t.Errorf("nodes were marked as away %d times, want 0", got)
+			}
+		})
+	}
 }
