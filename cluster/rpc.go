@@ -153,16 +153,18 @@ type peers struct {
 // RoundTrip sends a request to the member whose ID is the host of the URL. If req.Close is set, the request gets a
 // dedicated HTTP/1.1 connection, which needs less CPU time than HTTP/2 for a large response. Afterwards the connection
 // stays open for the next such request, because a new one takes several round trips to reach its full speed.
+//
+// A request that stalls fails if the member's disk hangs; see sendUnlessHung.
 func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
 	p.busy()
 
 	if req.Close {
 		req = req.Clone(req.Context())
 		req.Close = false
-		return p.dedicated.RoundTrip(req)
+		return p.sendUnlessHung(p.dedicated, req)
 	}
 
-	return p.bulk.RoundTrip(req)
+	return p.sendUnlessHung(p.bulk, req)
 }
 
 // newDedicatedTransport returns the HTTP/1.1 transport for dedicated connections. It keeps enough of them for the

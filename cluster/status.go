@@ -142,6 +142,7 @@ func (n *node) register(mux *http.ServeMux) {
 		}
 		return n.ownReport(), nil
 	})
+	handle(mux, "hangs", n.serveHangs)
 	handle(mux, "figures", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
 		return n.reportWithStats(ctx, n.id)
 	})

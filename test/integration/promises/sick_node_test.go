@@ -1,11 +1,18 @@
 package promises
 
 import (
+	"bytes"
+	"context"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/internal/disk"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -49,4 +56,36 @@ func TestDoctorNamesABrokenLink(t *testing.T) {
 			t.Errorf("no finding names the link: %+v", findings)
 		}
 	})
+}
+
+func TestRelayedUploadGivesUpOnAHungDisk(t *testing.T) {
+	hangsBefore := map[string]time.Duration{"before the request": disk.HangTime, "with the request": 0}
+
+	for name, headStart := range hangsBefore {
+		for _, method := range []string{http.MethodPatch, http.MethodPut} {
+			bubble.Run(t, method+" "+name, func(t *testing.T) {
+				c := harness.Start(t, 3)
+				healthy, sick := c.Leader(), c.Follower()
+				upload, err := sick.StartUpload("app")
+				c.Must(err)
+
+				// This write uses up the disk's budget, so every large write waits behind it.
+				responds := make(chan error)
+				defer close(responds)
+				hung := sick.Node.Disk()
+				go func() { _ = hung.Do(1<<30, func() error { return <-responds }) }()
+				time.Sleep(headStart)
+
+				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+				defer cancel()
+
+				blob := make([]byte, 6<<20)
+				target := upload.Path + "?digest=" + digest.FromBytes(blob).String()
+				_, body, err := healthy.Send(ctx, method, target, bytes.NewReader(blob))
+				if err != nil || !bytes.Contains(body, []byte("BLOB_UPLOAD_INVALID")) {
+					t.Errorf("response = %q, %v, want BLOB_UPLOAD_INVALID, which restarts the upload", body, err)
+				}
+			})
+		}
+	}
 }
