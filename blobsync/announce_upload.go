@@ -2,9 +2,7 @@ package blobsync
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -219,37 +217,19 @@ func (a *announcer) notify(ctx context.Context, chain []model.NodeID, state stor
 	return errs
 }
 
-// serveExchange turns a function into a handler with a JSON request and response. An error from the function becomes
-// 409 Conflict.
-func serveExchange[Request, Response any](handle func(Request) (Response, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var request Request
-		if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&request); err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
-			return
-		}
-
-		response, err := handle(request)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusConflict)
-			return
-		}
-
-		_ = json.NewEncoder(w).Encode(response)
-	}
-}
-
 // handleUploads registers the endpoints that nodes use to tail each other's uploads.
 func (s server) handleUploads(mux *http.ServeMux) {
 	mux.HandleFunc("GET /blobs/uploads/{name}", s.serveUpload)
 
-	mux.HandleFunc("POST /blobs/uploads/follow", serveExchange(func(notice uploadNotice) (struct{}, error) {
+	follow := func(_ context.Context, notice uploadNotice) (struct{}, error) {
 		return struct{}{}, s.fetches.tailed.handle(notice)
-	}))
+	}
+	mux.Handle("POST /blobs/uploads/follow", peerrpc.Handler(maxMessageSize, follow))
 
-	mux.HandleFunc("POST /blobs/uploads/state", serveExchange(func(name string) (store.UploadState, error) {
+	stateOf := func(_ context.Context, name string) (store.UploadState, error) {
 		return s.store.Uploads.State(name), nil
-	}))
+	}
+	mux.Handle("POST /blobs/uploads/state", peerrpc.Handler(maxMessageSize, stateOf))
 }
 
 // serveUpload streams an upload in progress, or this node's copy of it, from the requested offset until the upload

@@ -2,12 +2,9 @@ package blobsync
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -107,22 +104,6 @@ func (s *Sync) askInventory(ctx context.Context, id model.NodeID, request invent
 	var response inventory
 	err := s.rpc().Call(ctx, id, "inventory", request, &response)
 	return response, err
-}
-
-func (s server) serveInventory(w http.ResponseWriter, r *http.Request) {
-	var request inventoryRequest
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&request); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-
-	own, err := s.takeInventory(r.Context(), request)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-
-	_ = json.NewEncoder(w).Encode(own)
 }
 
 // takeInventory looks up the replicas of the blobs that this node lacks.

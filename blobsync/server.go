@@ -13,6 +13,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
 // maxMessageSize limits the size in bytes of a JSON request or response between nodes.
@@ -43,7 +44,7 @@ func (s *Sync) Handler() http.Handler {
 
 	mux.HandleFunc("GET /blobs/{digest}", h.serveBlob)
 	mux.HandleFunc("POST /blobs/batch", h.serveBatch)
-	mux.HandleFunc("POST /blobs/inventory", h.serveInventory)
+	mux.HandleFunc("POST /blobs/inventory", peerrpc.Handler(maxMessageSize, s.takeInventory))
 	mux.HandleFunc("POST /blobs/ensure", h.serveEnsure)
 	mux.HandleFunc("POST /blobs/space", h.serveSpace)
 	h.handleUploads(mux)
@@ -57,21 +58,10 @@ type server struct{ *Sync }
 // serveList returns a handler that reads a JSON list of blobs, and responds with the digests that pick selects from it.
 func serveList(pick func([]model.Blob) []digest.Digest) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if list, ok := readList(w, r); ok {
+		if list, ok := peerrpc.ReadRequest[[]model.Blob](w, r, maxMessageSize); ok {
 			_ = json.NewEncoder(w).Encode(pick(list))
 		}
 	}
-}
-
-// readList decodes the list of blobs in a request. If the list is malformed, it responds with 400 and returns false.
-func readList(w http.ResponseWriter, r *http.Request) ([]model.Blob, bool) {
-	var list []model.Blob
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&list); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return nil, false
-	}
-
-	return list, true
 }
 
 func (s server) serveLacks(w http.ResponseWriter, r *http.Request) {
@@ -85,7 +75,7 @@ func (s server) serveLacks(w http.ResponseWriter, r *http.Request) {
 // With the parameter arrived=1, serveEnsure starts no downloads, and considers only the blobs that this node already
 // has or is downloading.
 func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
-	blobs, ok := readList(w, r)
+	blobs, ok := peerrpc.ReadRequest[[]model.Blob](w, r, maxMessageSize)
 	if !ok {
 		return
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -24,14 +23,16 @@ const PeerPrefix = "/mirror/"
 // maxMessage bounds the size in bytes of a request or a response between nodes.
 const maxMessage = 1 << 20
 
+var errUnknownToPeer = errors.New("this node knows no such mirrored repository")
+
 // Handler returns the handler for requests from the Mirrors of other nodes.
 func (m *Mirror) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+PeerPrefix+"manifest", m.serveManifest)
+	mux.HandleFunc("POST "+PeerPrefix+"manifest", peerrpc.Handler(maxMessage, m.serveManifest))
 	mux.HandleFunc("POST "+PeerPrefix+"activity", m.serveActivity)
 	mux.HandleFunc("POST "+PeerPrefix+"pulls", m.servePulls)
 	mux.HandleFunc("POST "+PeerPrefix+"space", m.serveSpace)
-	mux.HandleFunc("POST "+PeerPrefix+"blob", m.serveBlob)
+	mux.HandleFunc("POST "+PeerPrefix+"blob", peerrpc.Handler(maxMessage, m.serveBlob))
 	mux.HandleFunc("POST "+PeerPrefix+"evicted", m.serveEvicted)
 	return mux
 }
@@ -41,17 +42,13 @@ func (m *Mirror) serveEvicted(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(true)
 }
 
-func (m *Mirror) serveManifest(w http.ResponseWriter, r *http.Request) {
-	var request resolveRequest
-	_ = json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&request) // An empty request is refused below.
-
+func (m *Mirror) serveManifest(ctx context.Context, request resolveRequest) (resolution, error) {
 	repo := m.Repository(request.Repo)
 	if repo == nil || request.ref() == "" {
-		http.Error(w, "this node knows no such mirrored repository", http.StatusNotFound)
-		return
+		return resolution{}, errUnknownToPeer
 	}
 
-	_ = json.NewEncoder(w).Encode(repo.resolveAsOwner(r.Context(), request))
+	return repo.resolveAsOwner(ctx, request), nil
 }
 
 func (m *Mirror) serveActivity(w http.ResponseWriter, _ *http.Request) {
@@ -74,25 +71,18 @@ func (m *Mirror) serveSpace(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(report)
 }
 
-func (m *Mirror) serveBlob(w http.ResponseWriter, r *http.Request) {
-	var request blobRequest
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxMessage)).Decode(&request); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-
+func (m *Mirror) serveBlob(ctx context.Context, request blobRequest) (resolution, error) {
 	repo := m.Repository(request.Repo)
 	if repo == nil {
-		http.Error(w, "this node knows no such mirrored repository", http.StatusNotFound)
-		return
+		return resolution{}, errUnknownToPeer
 	}
 
-	err := repo.storeForPeer(r.Context(), request)
+	err := repo.storeForPeer(ctx, request)
 	if errors.Is(err, disk.ErrNoSpace) {
-		http.Error(w, err.Error(), http.StatusInsufficientStorage)
-		return
+		return resolution{}, err
 	}
-	_ = json.NewEncoder(w).Encode(repo.newResolution(remote.Manifest{}, err))
+
+	return repo.newResolution(remote.Manifest{}, err), nil
 }
 
 // resolveAtOwner sends a request to the repository's owner, which is the first usable node in rendezvous order. It

@@ -1,5 +1,5 @@
 // Package peerrpc sends requests to the other nodes of a cluster. Client.Call asks one node, and AskAll and Each ask
-// several nodes at once.
+// several nodes at once. Handler serves such requests.
 //
 // The package opens no connections. Each caller brings a transport, so that small requests needn't queue behind blobs.
 package peerrpc
