@@ -311,6 +311,33 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 	})
 }
 
+// The leader can still confirm reads with the outvoted node's help, so only the comparison keeps it from sending a state
+// that no second node vouches for any more.
+func TestStateThatDiffersIsReplacedOnlyByAMajority(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := startPopulated(t, 3)
+		followers := c.Others(c.Leader())
+		differing, witness := followers[0], followers[1]
+
+		c.Must(differing.State().PauseWebhooks())
+		c.Must(c.Leader().Push(harness.NewImage("app", "later", 100)))
+		for deadline := time.Now().Add(time.Minute); differing.State().Damage() == nil; time.Sleep(time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatal("the node that differs isn't outvoted")
+			}
+		}
+
+		witness.Kill()
+		time.Sleep(time.Minute)
+		if differing.Ended() {
+			t.Fatal("the outvoted node has taken the state of a single peer, want it to wait for a majority")
+		}
+
+		witness.Start()
+		completeRepair(c, differing)
+	})
+}
+
 func TestDisputeEndsWhenOneSideFindsItsDamage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := startPopulated(t, 3)
