@@ -21,6 +21,8 @@
 //     backoff is configurable, as pull request 256 proposed.
 //   - transport.go: a leader that hangs while sending a snapshot keeps the follower from voting. Needed until Raft
 //     reads snapshots with a deadline.
+//   - transport.go: a leader sends its log hundreds of times to a follower that is ahead of the leader's record of it.
+//     Needed until a rejection can move a follower's next index forward.
 //   - leader_exit.go: Raft waits for a timeout even when the leader's process has exited. Needed until Raft watches its
 //     connections.
 //   - stream.go: a large batch of entries always times out on a slow link. Needed until the timeout counts only time

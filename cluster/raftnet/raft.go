@@ -230,6 +230,7 @@ func (r *Raft) setUpTransport(cfg *raft.Config) {
 	t := newTransport(network, newPipelines(&r.written, r.cfg.Timeout))
 	t.tasks = &r.Tasks
 	t.state = r.cfg.State
+	t.log = r.cache
 	t.failed = r.Log.Failed
 	t.answers = r.cfg.Answers
 	t.drop = r.port.Drop

@@ -43,6 +43,7 @@ type Transport struct {
 	pipelines *pipelines
 	tasks     *Tasks
 	state     State
+	log       raft.LogStore
 
 	// failed reports whether the log has become read-only after a disk failure.
 	failed func() bool
@@ -131,6 +132,7 @@ func (t *Transport) AppendEntries(
 	for {
 		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
 		if err == nil {
+			t.skipAhead(id, target, args, resp)
 			return nil
 		}
 
@@ -140,6 +142,40 @@ func (t *Transport) AppendEntries(
 		if !t.waitRetry() {
 			return err
 		}
+
+		// A follower that can't store entries may refuse them for days. Raft sends them again once it accepts an append.
+		args.Entries = nil
+	}
+}
+
+// skipAhead handles a follower that has rejected an append because it is further ahead than the leader thinks, as it is
+// after the repair of its state. Raft only ever searches backwards for the last common entry, one entry at a time, and
+// sends a whole batch with each attempt (hashicorp/raft v1.7.3, replicateTo).
+//
+// skipAhead runs Raft's ordinary consistency check at the follower's last entry instead. If that entry matches, so do
+// all earlier ones. skipAhead then rewrites args and resp as if the follower had just accepted that entry.
+func (t *Transport) skipAhead(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) {
+	if resp.Success || resp.LastLog <= args.PrevLogEntry {
+		return
+	}
+
+	// The entry is only valid for this term if the node still leads after reading it.
+	last := new(raft.Log)
+	if t.log.GetLog(resp.LastLog, last) != nil || !t.leads(model.NodeID(id), args.Term) {
+		return
+	}
+
+	check := *args
+	check.PrevLogEntry = last.Index
+	check.PrevLogTerm = last.Term
+	check.Entries = nil
+
+	var result raft.AppendEntriesResponse
+	if err := t.NetworkTransport.AppendEntries(id, target, &check, &result); err == nil && result.Success {
+		args.Entries = []*raft.Log{last}
+		*resp = result
 	}
 }
 

@@ -153,6 +153,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 			// A full buffer is read without latency, because its blocked writer must not wait for the clock.
 			full := s.unread >= c.net.capacity(s)
 			if n := s.take(p, full); n > 0 {
+				c.net.received[s.link.to] += int64(n)
 				return n, nil
 			}
 			wakeAt = s.segments[0].arrives

@@ -33,6 +33,8 @@ type Net struct {
 	// ports and dials count the ports that were assigned to listeners and to outgoing connections.
 	ports int
 	dials int
+	// received counts the bytes that each node has read from its connections.
+	received map[string]int64
 
 	faults faults
 	// changed wakes blocked dials and lookups when a fault begins or ends.
@@ -81,6 +83,7 @@ type Packet struct {
 // New returns a network without faults.
 func New() *Net {
 	return &Net{
+		received:  map[string]int64{},
 		listeners: map[string]*listener{},
 		sockets:   map[string]*packetConn{},
 		owners:    map[string]string{},
@@ -151,6 +154,14 @@ func (n *Net) Recorded() []Packet {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Clone(n.recorded)
+}
+
+// Received returns how many bytes a node has read from its TCP connections, including those before a restart.
+func (n *Net) Received(node string) int64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	return n.received[node]
 }
 
 // Delay limits the TCP throughput from one node to another: each write arrives at least d after the previous one.
