@@ -101,6 +101,7 @@ nav:
       - Break-in: runbooks/break-in.md
       - Failing disk: runbooks/failing-disk.md
       - Damaged state: runbooks/damaged-state.md
+      - Halted node: runbooks/halted-node.md
       - Missing replicas: runbooks/missing-replicas.md
       - Server errors: runbooks/server-errors.md
       - Expiring credentials: runbooks/expiry.md

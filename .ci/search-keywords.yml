@@ -46,6 +46,7 @@ reference/configuration: config configuration file option environment variable f
 reference/limits: rate limiting throttling 429
 runbooks/break-in: compromised leaked stolen
 runbooks/damaged-state: corrupt corrupted database
+runbooks/halted-node: panic bug crash stack trace
 runbooks/dead-machine: failed broken node server
 runbooks/expiry: expired expiring renewal rotate
 runbooks/full-disk: free freed space left reclaim 507

@@ -42,7 +42,7 @@ type NodeStats struct {
 	RaftApplyTime time.Duration
 	StateInstalls uint64 // how many snapshots from other nodes were installed
 	StateChecked  bool   // whether the state file has passed its check since the start
-	StateDamaged  bool   // whether the state is damaged or disputed
+	StateDamaged  bool   // whether the state is damaged, halted or disputed
 	StateCompared bool   // whether the cluster has the command level that comparing states requires
 	StateAgreed   time.Time
 	RaftRole      string // "leader", "voter" or "nonvoter"

@@ -45,7 +45,7 @@ func collectCluster(out metricWriter, stats NodeStats) {
 	out.boolean("pier_state_checked", stats.StateChecked,
 		"1 once the state file has passed its check, which may run in the background after a start.")
 	out.boolean("pier_state_damaged", stats.StateDamaged,
-		"1 if the node's state is damaged, or differs from a voter's state while no majority agrees.")
+		"1 if the node's state is damaged or halted, or differs from a voter's state while no majority agrees.")
 	if stats.StateCompared {
 		agreed := max(0, stats.StateAgreed.Unix())
 		out.gauge("pier_state_last_agreement_timestamp_seconds", float64(agreed),

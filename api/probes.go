@@ -8,6 +8,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/request"
+	"pier/fsm"
 	"pier/internal/model"
 )
 
@@ -74,6 +75,11 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported,
 			`the "for" parameter must be push or restart, or be omitted`)
+	}
+
+	// Reading one record makes the probe fail or hang whenever all pulls would. The watchdog relies on that too.
+	if _, readErr := a.state.Term(); readErr != nil {
+		err = cmp.Or(err, fsm.ErrUnreadable)
 	}
 
 	if err != nil {

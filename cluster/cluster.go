@@ -145,7 +145,7 @@ func (n *node) raftConfig(logPath string) raftnet.Config {
 			Path:        logPath,
 			Disk:        n.cfg.Disk,
 			Fatal:       n.cfg.Fatal,
-			StateDamage: n.state.Damage,
+			StateHalted: n.state.Halted,
 			MakeRoom:    n.cfg.MakeRoom,
 			BeforeWrite: n.cfg.beforeLogWrite,
 		},

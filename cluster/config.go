@@ -48,6 +48,8 @@ type State interface {
 	// MarkDamaged stops a state that is known to be wrong. Damage returns an error from then on.
 	MarkDamaged(reason error)
 	Damage() error
+	// Halted returns an error once the state applies no more entries, because it is damaged or an entry has failed.
+	Halted() error
 	// SetDispute records why nobody can tell whether the state is right, or nil. Dispute returns that reason.
 	SetDispute(reason error)
 	Dispute() error
@@ -149,6 +151,8 @@ type Stats struct {
 
 	// StateDamaged is true if the node's state is damaged, or differs from that of a majority.
 	StateDamaged bool `json:",omitempty"`
+	// StateHalted is true if the node applies no more log entries, because its state is damaged or an entry has failed.
+	StateHalted bool `json:",omitempty"`
 	// StateDisputed is true if the node's state differs from a voter's state, and no majority agrees.
 	StateDisputed bool `json:",omitempty"`
 	// StateAgreed is when a majority of the voters was last found to have the same state as the node.

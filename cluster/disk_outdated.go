@@ -347,7 +347,7 @@ func (v *voteKeeper) epoch(ctx context.Context) (uint64, error) {
 
 	for !isClosed(v.booted) {
 		leaderChanged := v.node.raft.LeaderChange.Wait()
-		if err := v.node.state.Damage(); err != nil {
+		if err := v.node.state.Halted(); err != nil {
 			return 0, err
 		}
 		if v.node.identity.isRemoved() {
@@ -563,6 +563,8 @@ func (n *node) NotVoting() string {
 		return "its disk has refused a write; it votes again when the disk works"
 	case n.state.Damage() != nil:
 		return "its state is damaged; it votes again after a repair"
+	case n.state.Halted() != nil:
+		return "it can't apply a log entry; " + model.HaltedStateRunbook
 	case n.Voting() || !n.inCluster() || n.identity.isRemoved():
 		return ""
 	case own.outdated():

@@ -18,7 +18,7 @@ import (
 const deadDiskSeconds = 60
 
 // diskWatch makes this node give up leadership if its disk rejects writes, and stops the node if its disk is dead. A
-// damaged state counts as a disk that rejects writes. The handover deals with a leader whose disk is full or slow.
+// halted state counts as a disk that rejects writes. The handover deals with a leader whose disk is full or slow.
 type diskWatch struct {
 	node *node
 

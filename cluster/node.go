@@ -215,7 +215,7 @@ func (n *node) Nodes() []model.Node {
 
 // recordOf returns a node's record in the local state, or the zero value if it has no record.
 func (n *node) recordOf(id model.NodeID) model.Node {
-	records, _ := n.records.Nodes() // The error can be ignored, because an unreadable state stops the node.
+	records, _ := n.records.Nodes() // The state logs why it can't be read.
 	if i := indexOfNode(records, id); i >= 0 {
 		return records[i]
 	}

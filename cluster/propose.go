@@ -74,8 +74,8 @@ func (c *Cluster) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error
 }
 
 func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	// A command that was derived from a damaged state would carry the damage to all nodes.
-	if err := f.node.state.Damage(); err != nil {
+	// A command that was derived from a damaged or outdated state would carry its faults to all nodes.
+	if err := f.node.state.Halted(); err != nil {
 		return nil, 0, err
 	}
 

@@ -52,13 +52,13 @@ func (r *reader) register(mux *http.ServeMux) {
 //   - *BehindError if this node can reach a majority, but doesn't catch up within five seconds. ReadIndex fails without
 //     waiting if this node's disk is full or rejects writes, or if the disk hangs while another node is the leader.
 //   - ErrNotMember if this node was removed from the cluster.
-//   - *model.UnavailableError if this node is still trying to form or join a cluster, or its state is damaged.
+//   - *model.UnavailableError if this node is still trying to form or join a cluster, or its state has halted.
 func (c *Cluster) ReadIndex(ctx context.Context) error {
 	return c.reader.readIndex(ctx)
 }
 
 func (r *reader) readIndex(ctx context.Context) error {
-	if err := r.node.state.Damage(); err != nil {
+	if err := r.node.state.Halted(); err != nil {
 		return err
 	}
 

@@ -168,6 +168,6 @@ func (n *node) mustRecordFlags() bool {
 
 // hasLegacyMember reports whether a member last started with version 0.1.0.
 func (n *node) hasLegacyMember() bool {
-	records, _ := n.records.Nodes() // The error can be ignored, because an unreadable state stops the node.
+	records, _ := n.records.Nodes() // The state logs why it can't be read.
 	return slices.ContainsFunc(records, func(record model.Node) bool { return record.Level == 1 })
 }

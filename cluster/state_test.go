@@ -483,5 +483,6 @@ func (s *mapState) Verify(context.Context) error           { return nil }
 func (s *mapState) OpenSnapshot() (io.ReadCloser, error)   { return nil, errors.ErrUnsupported }
 func (s *mapState) MarkDamaged(error)                      {}
 func (s *mapState) Damage() error                          { return nil }
+func (s *mapState) Halted() error                          { return nil }
 func (s *mapState) SetDispute(error)                       {}
 func (s *mapState) Dispute() error                         { return nil }

@@ -14,9 +14,9 @@ import (
 
 // clusterProblems lists what keeps the cluster as a whole from being healthy.
 func (s Status) clusterProblems() []string {
-	isDamagedSelf := func(n NodeStatus) bool { return n.Self && n.StateDamaged }
-	if slices.ContainsFunc(s.Nodes, isDamagedSelf) {
-		return nil // A node with a damaged state can judge neither the quorum nor the replicas.
+	isHaltedSelf := func(n NodeStatus) bool { return n.Self && n.StateHalted }
+	if slices.ContainsFunc(s.Nodes, isHaltedSelf) {
+		return nil // A node whose state has halted can judge neither the quorum nor the replicas.
 	}
 
 	var problems []string
@@ -131,6 +131,8 @@ func (n NodeStatus) fault() string {
 		return "does not answer"
 	case n.StateDamaged:
 		return "has a damaged state; " + model.DamagedStateRunbook
+	case n.StateHalted:
+		return "can't apply a log entry, and only serves pulls; " + model.HaltedStateRunbook
 	case n.StateDisputed:
 		return "has another state than a voter, and no majority agrees; " + model.DamagedStateRunbook
 	case n.Full:

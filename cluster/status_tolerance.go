@@ -63,7 +63,7 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 			broken = append(broken, [2]model.NodeID{n.ID, other.ID})
 		}
 
-		if n.answers {
+		if n.answers && !n.StateHalted {
 			health[n.ID] = placement.Health{
 				Serves: true, Stores: n.takesPushes() && !n.LowOnSpace, Elects: n.fit, LacksBucket: n.LacksBucket,
 			}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -123,20 +124,20 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	a.writing.Lock()
 	defer a.writing.Unlock()
 
-	for i := range logs {
+	for i, entry := range logs {
 		// Check before every entry: if a commit fails in the middle of the batch, the rest depends on lost changes.
 		if a.stopped.Load() {
 			return results
 		}
 
 		began := time.Now()
-		applied, err := a.apply(logs[i : i+1])
+		result, err := a.applyOrUndo(entry)
 		a.applyNanos.Add(int64(time.Since(began)))
 		if err != nil {
 			a.stop(err)
 			return results
 		}
-		results[i] = applied[0]
+		results[i] = result
 
 		if a.open.isFull() {
 			a.commit()
@@ -173,11 +174,37 @@ func (u *uncommitted) isFull() bool {
 	return isAtBoundary || len(u.logs) >= maxEntries || u.size >= maxBytes || u.change.writes >= maxWrites
 }
 
-// apply applies log entries in the open transaction, which it begins if necessary, and returns their encoded results.
-// On an error it rolls back the whole transaction.
-func (a *applier) apply(logs []*raft.Log) ([][]byte, error) {
+// applyOrUndo is like apply, but if the entry fails, only its own changes are lost. The earlier entries of the
+// transaction are pushes that have been acknowledged, so applyOrUndo applies them again and commits them.
+func (a *applier) applyOrUndo(entry *raft.Log) ([]byte, error) {
+	var earlier []*raft.Log
+	if a.open != nil {
+		earlier = a.open.logs
+	}
+
+	result, err := a.apply(entry)
+	failed, ok := errors.AsType[*entryError](err)
+	if !ok {
+		return result, err
+	}
+
+	if a.cfg.LeaveOut != nil {
+		a.cfg.LeaveOut(failed)
+		placeholder := &raft.Log{Index: entry.Index, Term: entry.Term, Type: raft.LogNoop}
+		return a.apply(append(earlier, placeholder)...)
+	}
+
+	if _, err := a.apply(earlier...); err == nil {
+		a.commit()
+	}
+	return nil, failed
+}
+
+// apply applies log entries in the open transaction, which it begins if necessary, and returns the encoded result of
+// the last one. On an error it rolls back the whole transaction.
+func (a *applier) apply(logs ...*raft.Log) (result []byte, err error) {
 	if a.open == nil {
-		tx, err := a.db.Begin(true)
+		tx, err := a.begin(true)
 		if err != nil {
 			return nil, err
 		}
@@ -187,22 +214,18 @@ func (a *applier) apply(logs []*raft.Log) ([][]byte, error) {
 	}
 
 	open := a.open
-	results := make([][]byte, len(logs))
-
-	err := boltfile.Guard(a.cfg.Path, func() error {
+	err = boltfile.Catch(func() error {
 		if open.change == nil {
 			open.change = newChange(open.tx)
-			open.change.leaveOut = a.cfg.LeaveOut
 			open.change.logger = a.cfg.Logger
 			open.term = readNumber(open.tx, keyTerm)
 		}
 
-		for i, entry := range logs {
-			result, err := open.add(entry)
+		for _, entry := range logs {
+			result, err = open.add(entry)
 			if err != nil {
 				return err
 			}
-			results[i] = result
 		}
 
 		return nil
@@ -210,10 +233,21 @@ func (a *applier) apply(logs []*raft.Log) ([][]byte, error) {
 	if err != nil {
 		_ = open.tx.Rollback()
 		a.open = nil
-		return nil, err
+		return nil, open.blame(err)
 	}
 
-	return results, nil
+	return result, nil
+}
+
+// blame attributes an error of the transaction to its current entry. The exceptions are the errors that say that this
+// node doesn't belong with this log, and must exit.
+func (u *uncommitted) blame(err error) error {
+	_, isUnknown := errors.AsType[*UnknownCommandError](err)
+	if isUnknown || errors.Is(err, ErrOverwritten) || u.change == nil {
+		return err
+	}
+
+	return &entryError{index: u.change.index, command: fmt.Sprintf("%T", Unwrap(u.change.command)), cause: err}
 }
 
 // add applies one log entry in the transaction and returns its encoded result. It skips an entry that was applied
@@ -230,7 +264,7 @@ func (u *uncommitted) add(entry *raft.Log) ([]byte, error) {
 
 	result, err := u.change.applyEntry(entry)
 	if err != nil {
-		return nil, fmt.Errorf("entry %d: %w", entry.Index, err)
+		return nil, err
 	}
 
 	u.last = entry.Index
@@ -284,7 +318,7 @@ func (a *applier) commit() {
 
 	// A failed commit discards the transaction, so each retry has to apply its log entries again.
 	for boltfile.IsFull(err) && a.cfg.MakeRoom(true) {
-		_, err = a.apply(attempt.logs)
+		_, err = a.apply(attempt.logs...)
 		if err != nil {
 			continue
 		}
@@ -312,7 +346,7 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 	a.open = nil
 	defer func() { _ = open.tx.Rollback() }()
 
-	err := boltfile.Guard(a.cfg.Path, func() error {
+	err := boltfile.Catch(func() error {
 		open.change.putNumber(keyApplied, open.last)
 		open.change.putNumber(keyTerm, open.term)
 		if err := open.change.store(); err != nil {
@@ -326,6 +360,9 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 		a.accessVersion.Store(readNumber(open.tx, keyAccess))
 		return a.budget.Do(0, open.tx.Commit)
 	})
+	if boltfile.StackOf(err) != "" {
+		return open, open.blame(err)
+	}
 
 	return open, err
 }
@@ -337,10 +374,14 @@ func (a *applier) StoreConfiguration(index uint64, cfg raft.Configuration) {
 }
 
 // WaitApplied blocks until queries can see the command or configuration at the given log index. It returns the
-// context's error if ctx is done first. See AcceptPending for a cheaper way to wait.
+// context's error if ctx is done first, and ErrHalted if the state has already stopped. See AcceptPending for a cheaper
+// way to wait.
 func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 	if a.appliedIndex() >= index {
 		return nil
+	}
+	if a.stopped.Load() {
+		return ErrHalted
 	}
 
 	if ctx.Value(acceptPendingKey{}) != nil {
@@ -357,6 +398,10 @@ func (a *applier) WaitApplied(ctx context.Context, index uint64) error {
 // Close commits the open transaction, waits for running queries, and closes the state file. It returns an error only
 // if the file can't be closed. A deferred check is interrupted, and left to the next Open.
 func (a *applier) Close() error {
+	if a.unreadable.Load() {
+		return ErrUnreadable
+	}
+
 	a.check.cancel()
 	<-a.check.done
 

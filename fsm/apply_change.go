@@ -17,8 +17,9 @@ type change struct {
 	results resultLog
 	quotas  quotas
 
-	index uint64 // log index of the current command
-	by    string // name of the user who sent the current command
+	command Command // the current command, or nil until it is decoded
+	index   uint64  // log index of the current command
+	by      string  // name of the user who sent the current command
 
 	// now is the leader's time at the current command, in Unix milliseconds.
 	now uint64
@@ -53,9 +54,8 @@ type change struct {
 	// used lists the repositories whose records the current command has accessed.
 	used []repoID
 
-	rules    cachedRules
-	leaveOut func(error)
-	logger   *slog.Logger
+	rules  cachedRules
+	logger *slog.Logger
 }
 
 // Counts holds the totals for the whole registry. Commands keep them up to date.
@@ -89,6 +89,7 @@ func newChange(tx *bolt.Tx) *change {
 // that result. A returned error means that this node can't apply the entry, and the state has to stop.
 func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	c.index = entry.Index
+	c.command = nil
 	c.by = ""
 	c.copying = false
 	c.quotas.mirroring = false
@@ -115,6 +116,8 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 		c.logger.Error("refused a command in the Raft log that can't be decoded", "index", entry.Index, "err", err)
 		return encodeResult(nil, err), nil
 	}
+
+	c.command = cmd
 
 	originalResult, err := c.results.find(id)
 	if err != nil {

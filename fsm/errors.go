@@ -31,6 +31,7 @@ var (
 	ErrStale            = errors.New("the node that proposed this command has stopped waiting for its result")
 	ErrCommandInvalid   = errors.New("not a valid command")
 	ErrHalted           = errors.New("the replicated state has stopped")
+	ErrUnreadable       = errors.New("the state file can no longer be read")
 	ErrOverwritten      = errors.New("the log contradicts a change that this node has applied")
 	ErrTooManyTags      = errors.New("the manifest has more than 10,000 tags; delete tags first")
 	ErrTagExists        = errors.New("the tag points at another image")
@@ -62,6 +63,19 @@ type DamagedManifestError struct {
 func (e *DamagedManifestError) Error() string {
 	return fmt.Sprintf("this node's copy of the manifest %s in %s is damaged", e.Digest, e.Repo)
 }
+
+// entryError reports that applying a log entry has failed or panicked. Unless the state file is damaged, the cause is a
+// bug, which all nodes probably share.
+type entryError struct {
+	index   uint64
+	command string // only the command's type, because its fields may hold secrets
+	cause   error
+}
+
+func (e *entryError) Error() string {
+	return fmt.Sprintf("entry %d (%s): %v", e.index, e.command, e.cause)
+}
+func (e *entryError) Unwrap() error { return e.cause }
 
 // MissingError reports that a manifest references blobs or manifests that aren't in the repository.
 type MissingError struct{ Digests []digest.Digest }

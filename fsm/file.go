@@ -16,6 +16,7 @@ import (
 
 	"pier/internal/boltfile"
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 // lockTimeout is how long Open waits for another process to close the file.
@@ -29,8 +30,10 @@ type stateFile struct {
 	fatal   sync.Once
 	check   *fileCheck
 
-	damage  atomic.Pointer[boltfile.DamagedError] // see MarkDamaged
-	dispute atomic.Pointer[error]                 // see SetDispute
+	damage     atomic.Pointer[boltfile.DamagedError] // see MarkDamaged
+	dispute    atomic.Pointer[error]                 // see SetDispute
+	failed     atomic.Pointer[entryError]            // see Halted
+	unreadable atomic.Bool                           // see begin
 
 	// swap guards db. It is read-locked to begin a transaction, and write-locked to replace the file with a snapshot.
 	swap sync.RWMutex
@@ -126,37 +129,65 @@ func (f *stateFile) stop(err error) {
 		return
 	}
 
+	if failed, ok := errors.AsType[*entryError](err); ok {
+		f.failed.Store(failed)
+		f.cfg.Logger.Error("this node can't apply a log entry, and will only serve pulls",
+			"index", failed.index, "command", failed.command, "err", failed.cause,
+			"remedy", model.HaltedStateRunbook, "stack", boltfile.StackOf(err))
+	}
+
 	f.fatal.Do(func() {
 		f.cfg.Fatal(fmt.Errorf("the replicated state has stopped: %w", err))
 	})
 }
 
-// view runs fn in a read transaction, which keeps reading the same file even if a snapshot replaces it. If fn hits a
-// damaged page, view stops the state. After Close, it returns ErrHalted.
+// view runs fn in a read transaction, which keeps reading the same file even if a snapshot replaces it. If fn panics,
+// only this call fails, with a *boltfile.PanicError. After Close, view returns ErrHalted.
 func (f *stateFile) view(fn func(*bolt.Tx) error) error {
-	err := f.tryView(fn)
-	if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
-		f.stop(err)
-	}
-
-	return err
-}
-
-// tryView is like view, but it doesn't stop the state if fn hits a damaged page.
-func (f *stateFile) tryView(fn func(*bolt.Tx) error) error {
-	f.swap.RLock()
-	tx, err := f.db.Begin(false)
-	f.swap.RUnlock()
-
-	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
-		return fmt.Errorf("%w: the file is closed", ErrHalted)
-	}
+	tx, err := f.begin(false)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
 
-	return boltfile.Guard(f.cfg.Path, func() error { return fn(tx) })
+	err = boltfile.Catch(func() error { return fn(tx) })
+
+	// Known damage explains a panic, and would fill the log with stacks.
+	if stack := boltfile.StackOf(err); stack != "" && f.damage.Load() == nil {
+		f.cfg.Logger.Error("a query of the state has panicked; unless the file turns out to be damaged, this is a bug",
+			"err", err, "stack", stack)
+		f.cfg.QueryPanicked()
+	}
+
+	return err
+}
+
+// begin starts a transaction. It returns ErrHalted after Close.
+//
+// If neither meta page can be read, bbolt v1.5.0 panics with a lock held, and every further use of the database would
+// block forever, including Close. begin then reports ErrUnreadable to Config.Fatal, and returns it from then on.
+func (f *stateFile) begin(writable bool) (tx *bolt.Tx, err error) {
+	if f.unreadable.Load() {
+		return nil, ErrUnreadable
+	}
+
+	f.swap.RLock()
+	defer f.swap.RUnlock()
+
+	err = boltfile.Guard(f.cfg.Path, func() error {
+		tx, err = f.db.Begin(writable)
+		return err
+	})
+	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
+		return nil, fmt.Errorf("%w: the file is closed", ErrHalted)
+	}
+	if boltfile.StackOf(err) != "" {
+		f.unreadable.Store(true)
+		f.cfg.Fatal(fmt.Errorf("%w: %w", ErrUnreadable, err))
+		return nil, ErrUnreadable
+	}
+
+	return tx, err
 }
 
 // replaceFile switches new queries to db and returns the old database. The caller must close the old database, which

@@ -127,7 +127,7 @@ func (a *applier) recordChecksum() {
 	history.mu.Lock()
 	defer history.mu.Unlock()
 
-	_ = a.tryView(func(tx *bolt.Tx) error {
+	_ = a.view(func(tx *bolt.Tx) error {
 		if storedLevel(tx) >= ChecksumLevel {
 			history.recent = append(history.recent, model.StateChecksum{
 				Index: readNumber(tx, keyApplied),

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/boltfile"
@@ -159,8 +158,9 @@ func (s *State) buildReplica(ctx context.Context, db *bolt.DB, path string) (*ap
 		return nil, err
 	}
 
+	cfg := Config{Path: path, Logger: s.applier.cfg.Logger}.withDefaults()
 	replica := &applier{
-		stateFile:   stateFile{cfg: Config{Path: path, Logger: s.applier.cfg.Logger}, db: db, budget: s.applier.budget},
+		stateFile:   stateFile{cfg: cfg, db: db, budget: s.applier.budget},
 		progress:    progress{applied: index},
 		commitTimer: time.NewTimer(commitDelay), // Nothing listens, because replayBacklog commits by itself.
 	}
@@ -188,7 +188,7 @@ func (s *State) buildReplica(ctx context.Context, db *bolt.DB, path string) (*ap
 func (s *State) replayBacklog(ctx context.Context, replica *applier) (int, error) {
 	logs := s.applier.compaction.takeBacklog()
 	for i, entry := range logs {
-		if _, err := replica.apply([]*raft.Log{entry}); err != nil {
+		if _, err := replica.apply(entry); err != nil {
 			return 0, err
 		}
 		if i < len(logs)-1 && !replica.open.isFull() {
@@ -261,7 +261,7 @@ func (a *applier) moveOpenTransaction() error {
 	_ = open.tx.Rollback()
 	a.open = nil
 
-	if _, err := a.apply(open.logs); err != nil {
+	if _, err := a.apply(open.logs...); err != nil {
 		return err
 	}
 

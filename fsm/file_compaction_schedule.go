@@ -29,7 +29,7 @@ type fileUsage struct {
 
 func (s *State) estimateUsage() (fileUsage, error) {
 	usage := fileUsage{free: s.freeBytes()}
-	err := s.applier.tryView(func(tx *bolt.Tx) error {
+	err := s.applier.view(func(tx *bolt.Tx) error {
 		usage.size = tx.Size()
 		usage.content = boltfile.EstimateContent(tx)
 		return nil

@@ -35,7 +35,8 @@ func (f *stateFile) MarkDamaged(reason error) {
 
 	if f.damage.CompareAndSwap(nil, damage) {
 		f.stopped.Store(true)
-		f.cfg.Logger.Error("this node's state is damaged", "err", damage, "remedy", model.DamagedStateRunbook)
+		f.cfg.Logger.Error("this node's state is damaged", "err", damage, "remedy", model.DamagedStateRunbook,
+			"stack", boltfile.StackOf(damage))
 	}
 }
 
@@ -50,6 +51,19 @@ func (f *stateFile) damageError() error {
 	}
 
 	return &model.UnavailableError{Reason: "this node's state is damaged; " + model.DamagedStateRunbook, Err: damage}
+}
+
+// Halted returns nil unless the state applies no more entries, because it is damaged or because an entry has failed. The
+// error matches model.ErrUnavailable, and has a message that may be shown to any client. A state that has halted without
+// Damage is right as far as it goes, but grows outdated.
+func (s *State) Halted() error {
+	failed := s.applier.failed.Load()
+	if damage := s.Damage(); damage != nil || failed == nil {
+		return damage
+	}
+
+	reason := fmt.Sprintf("this node has halted at log entry %d; %s", failed.index, model.HaltedStateRunbook)
+	return &model.UnavailableError{Reason: reason}
 }
 
 // SetDispute records why nobody can tell whether this state is right, or clears that record if reason is nil. A
@@ -76,7 +90,7 @@ func (f *stateFile) loadDamaged() (applied, accessVersion uint64, err error) {
 		return 0, 0, f.cfg.KnownDamage
 	}
 
-	err = f.tryView(func(tx *bolt.Tx) error {
+	err = f.view(func(tx *bolt.Tx) error {
 		applied = readNumber(tx, keyApplied)
 		accessVersion = readNumber(tx, keyAccess)
 		return nil

@@ -57,7 +57,7 @@ func TestDamagedFileIsRefused(t *testing.T) {
 	}
 }
 
-func TestLaterDamageIsFatal(t *testing.T) {
+func TestLaterDamageIsFound(t *testing.T) {
 	for name, use := range map[string]func(s *Machine) error{
 		"read": func(s *Machine) error { _, err := s.Setting("k7"); return err },
 		"apply": func(s *Machine) error {
@@ -67,13 +67,15 @@ func TestLaterDamageIsFatal(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
-			s, fatal := stopping(t, path)
+			s, _ := stopping(t, path)
 			large(t, s)
 
 			zeroPages(t, path)
-			var damaged *boltfile.DamagedError
-			if err := use(s); err == nil || !errors.As(*fatal, &damaged) {
-				t.Errorf("with damaged pages: %v, fatal: %v", err, *fatal)
+			if err := use(s); err == nil {
+				t.Error("using damaged pages succeeds, want an error")
+			}
+			if err := s.Verify(t.Context()); s.Damage() == nil {
+				t.Errorf("Verify = %v, want it to mark the state as damaged", err)
 			}
 		})
 	}
@@ -165,9 +167,8 @@ func TestCheckOfManifestsIsNotFatal(t *testing.T) {
 	s, fatal := stopping(t, path)
 	must(t, s, attachment(1, 1))
 	zeroPages(t, path)
-	var damaged *boltfile.DamagedError
 	err := s.DamagedManifests(t.Context(), true, func(*DamagedManifestError) error { return nil })
-	if !errors.As(err, &damaged) || *fatal != nil {
+	if err == nil || *fatal != nil {
 		t.Errorf("%v, fatal: %v", err, *fatal)
 	}
 }

@@ -141,7 +141,7 @@ func (s *State) Verify(ctx context.Context) error {
 // viewVerified runs fn in a read transaction whose pages and records have just been checked. It is for work that would
 // spread damage or hide it. Instead of calling fn, it returns the error of Damage or Dispute if there is one.
 func (f *stateFile) viewVerified(ctx context.Context, fn func(*bolt.Tx) error) error {
-	return f.tryView(func(tx *bolt.Tx) error {
+	return f.view(func(tx *bolt.Tx) error {
 		err := boltfile.Guard(f.cfg.Path, func() error {
 			if err := boltfile.CheckTree(ctx, f.cfg.Path, tx); err != nil {
 				return err

@@ -480,7 +480,7 @@ func (c *change) copyBody(repo repoID, h hash, manifest manifestRecord) []byte {
 	stored := c.get(bucketBodies, repo.key(string(h)))
 
 	var body []byte
-	err := boltfile.Guard(c.tx.DB().Path(), func() error {
+	err := boltfile.Catch(func() error {
 		body = bytes.Clone(stored)
 		return nil
 	})
@@ -579,7 +579,7 @@ func checkedBody(tx *bolt.Tx, location repoID, name oci.Repo, d digest.Digest) (
 	body := valueOf(tx, bucketBodies, location.key(string(hashOf(d))))
 
 	intact := false
-	err := boltfile.Guard(tx.DB().Path(), func() error {
+	err := boltfile.Catch(func() error {
 		intact = oci.MatchesDigest(body, d)
 		return nil
 	})
@@ -639,7 +639,7 @@ func (s *State) RepairManifest(d digest.Digest, body []byte) error {
 	s.applier.swap.RLock()
 	defer s.applier.swap.RUnlock()
 
-	return boltfile.Guard(s.applier.cfg.Path, func() error {
+	return boltfile.Catch(func() error {
 		return s.applier.db.Update(func(tx *bolt.Tx) error {
 			for _, location := range locationsOf(tx, d) {
 				if err := putLarge(tx, bucketBodies, location.key(string(hashOf(d))), body); err != nil {
@@ -655,13 +655,12 @@ func (s *State) RepairManifest(d digest.Digest, body []byte) error {
 // damaged one. If throttle is true, the scan sleeps after each batch for as long as the read took, to leave disk
 // bandwidth for clients.
 //
-// DamagedManifests fails if found returns an error, if ctx is done, or if the manifests can't be listed. Unlike other
-// queries, it doesn't stop the state when it hits a damaged page.
+// DamagedManifests fails if found returns an error, if ctx is done, or if the manifests can't be listed.
 func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(*DamagedManifestError) error) error {
 	next := []byte{0}
 	for next != nil {
 		start := time.Now()
-		err := s.applier.tryView(func(tx *bolt.Tx) (err error) {
+		err := s.applier.view(func(tx *bolt.Tx) (err error) {
 			next, err = checkManifests(tx, next)
 			return err
 		})

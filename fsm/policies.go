@@ -219,7 +219,7 @@ func (p Policy) matches(name oci.Repo) bool {
 	return string(name) == p.Pattern
 }
 
-// policiesOf returns the matching policies while a command is applied. A damaged record stops the node, which would
+// policiesOf returns the matching policies while a command is applied. A damaged record halts the node, which would
 // otherwise ignore that policy and diverge from the other nodes.
 func (w *writer) policiesOf(name oci.Repo) []PolicyUse {
 	policies, err := policiesOf(w.tx, name)

@@ -18,12 +18,16 @@ type Config struct {
 	// Disk paces the writes to the disk that holds the file. If a write fails, the state calls Disk.Fail and stops
 	// applying entries, but keeps serving queries. If Disk is nil, a failed write is reported to Fatal instead.
 	Disk *disk.Disk
-	// Fatal is called once if the state can't apply an entry, for example because a page is damaged. From then on, the
-	// result of every entry is ErrHalted, and the process should exit.
+	// Fatal is called when the state stops applying entries. From then on, the result of every entry is ErrHalted. The
+	// process should exit, unless State.Halted returns an error. Fatal may be called again with ErrUnreadable, after
+	// which the process must exit in any case.
 	Fatal func(error)
-	// LeaveOut lets disaster recovery skip a command that would restore a damaged manifest: the state passes the error to
-	// LeaveOut and refuses the command. If LeaveOut is nil, the state stops instead, because it would otherwise diverge
-	// from the nodes that can apply the command.
+	// QueryPanicked is called after a query has panicked, and must not block. The cause is a bug or a damaged page, and
+	// State.Verify tells which.
+	QueryPanicked func()
+	// LeaveOut lets disaster recovery skip the entries that can't be applied, such as a command that panics or that would
+	// restore a damaged manifest. It receives the reason for each. If LeaveOut is nil, the state halts instead, because
+	// it would otherwise diverge from any node that can apply the entry.
 	LeaveOut func(error)
 	// MakeRoom is called to free up space when the disk is full, and reports whether to retry the write. If wait is true,
 	// it blocks until there may be free space, and returns false only if the process is shutting down.
@@ -45,6 +49,9 @@ func (cfg Config) withDefaults() Config {
 	if cfg.Fatal == nil {
 		cfg.Fatal = func(error) {}
 	}
+	if cfg.QueryPanicked == nil {
+		cfg.QueryPanicked = func() {}
+	}
 	if cfg.MakeRoom == nil {
 		cfg.MakeRoom = func(bool) bool { return false }
 	}
@@ -63,8 +70,8 @@ type Machine struct {
 // State answers queries about one node's copy of the replicated state. It is safe for concurrent use, even while its
 // Machine is applying entries.
 //
-// Every query fails if the state can't be read. The error is ErrHalted after Close, and a *boltfile.DamagedError if a
-// page of the file is damaged, which also stops the state.
+// Every query fails if the state can't be read. The error is ErrHalted after Close, and a *boltfile.PanicError if
+// the query has hit a bug or a damaged page.
 type State struct {
 	applier     *applier
 	nodes       atomic.Pointer[cachedNodes]

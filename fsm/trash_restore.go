@@ -280,14 +280,9 @@ func (c *change) bodyToRestore(repo repoID, h hash, manifest manifestRecord, pro
 		return stored, nil
 	}
 
-	// Nodes with an intact copy will apply the command, so this node has to stop unless Config.LeaveOut lets it skip
-	// the command.
+	// Nodes with an intact copy will apply the command, so this node must not simply refuse it.
 	err := &DamagedManifestError{Repo: c.repo(repo).Name, Digest: d}
-	if c.leaveOut == nil {
-		c.noteError(err)
-	} else {
-		c.leaveOut(err)
-	}
+	c.noteError(err)
 
 	return nil, err
 }

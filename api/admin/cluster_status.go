@@ -77,6 +77,7 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 		Compacting:       n.Compacting,
 		CompactionFailed: n.CompactionFailed,
 		StateDamaged:     n.StateDamaged,
+		StateHalted:      n.StateHalted,
 		StateDisputed:    n.StateDisputed,
 		StateAgreed:      n.StateAgreed,
 	}

@@ -117,7 +117,7 @@ func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
 // appear to be down.
 func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
 	return d.findings(ctx, s.Request.ID, func(ctx context.Context) []client.Finding {
-		if d.state.Damage() != nil {
+		if d.state.Halted() != nil {
 			return nil // This node can't tell whether the others have a quorum.
 		}
 		return []client.Finding{checkQuorum(ctx, s)}

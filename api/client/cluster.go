@@ -214,6 +214,8 @@ type NodeStatus struct {
 	CompactionFailed bool `json:"compaction_failed,omitempty"`
 	// StateDamaged is true if the node's state is damaged, or differs from that of a majority, and awaits its repair.
 	StateDamaged bool `json:"state_damaged,omitempty"`
+	// StateHalted is true if the node applies no more changes, because its state is damaged or a log entry has failed.
+	StateHalted bool `json:"state_halted,omitempty"`
 	// StateDisputed is true if the node's state differs from a voter's state, and no majority agrees.
 	StateDisputed bool `json:"state_disputed,omitempty"`
 	// StateAgreed is when a majority of the voters was last found to have the same state as the node. It is omitted if

@@ -37,9 +37,9 @@ type Config struct {
 	Fatal func(error)
 	// Snapshot returns the index and term of the last entry that the state machine has durably applied.
 	Snapshot func() (index, term uint64)
-	// StateDamage returns an error if the state machine is damaged. The log is then read-only, as after a disk failure,
+	// StateHalted returns an error if the state machine has halted. The log is then read-only, as after a disk failure,
 	// so the node can neither vote nor lead.
-	StateDamage func() error
+	StateHalted func() error
 	// Leads reports whether this node is the leader.
 	Leads func() bool
 	// Stored is called with the index and the size in bytes of every entry: during Open for the existing entries, and
@@ -76,8 +76,8 @@ func Remove(path string) error {
 // damaged. A damaged journal doesn't make Open fail; the Damage method reports it instead.
 func Open(cfg Config) (*Store, error) {
 	cfg.Disk = cmp.Or(cfg.Disk, disk.New(filepath.Dir(cfg.Path), nil))
-	if cfg.StateDamage == nil {
-		cfg.StateDamage = func() error { return nil }
+	if cfg.StateHalted == nil {
+		cfg.StateHalted = func() error { return nil }
 	}
 	if cfg.MakeRoom == nil {
 		cfg.MakeRoom = func(bool) bool { return false }
@@ -327,10 +327,10 @@ func (s *Store) write(operation string, waitForSpace bool, do func() error) erro
 	}
 }
 
-// Failed reports whether the log is read-only, because the disk has rejected a write or the state is damaged.
+// Failed reports whether the log is read-only, because the disk has rejected a write or the state has halted.
 func (s *Store) Failed() bool { return s.failure() != nil }
 
-func (s *Store) failure() error { return cmp.Or(s.cfg.Disk.Failure(), s.cfg.StateDamage()) }
+func (s *Store) failure() error { return cmp.Or(s.cfg.Disk.Failure(), s.cfg.StateHalted()) }
 
 // die passes the first fatal error to Config.Fatal.
 func (s *Store) die(err error) {

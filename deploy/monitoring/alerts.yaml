@@ -216,8 +216,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The state of {{ $labels.instance }} is damaged or differs from other nodes, and has not been repaired."
-          remedy: Start all voting nodes, because a repair needs an intact majority. Run `pier doctor` on the node.
+          summary: "The state of {{ $labels.instance }} is damaged, has halted or differs from other nodes."
+          remedy: Run `pier doctor` on the node. Start all voting nodes, because a repair may need them.
           runbook: docs/runbooks/damaged-state.md#symptoms
 
       - alert: PierStateNotCompared

@@ -28,20 +28,49 @@ func (e *DamagedError) Error() string { return fmt.Sprintf("%s is damaged (%v)",
 // Unwrap returns e.Reason.
 func (e *DamagedError) Unwrap() error { return e.Reason }
 
-// Guard calls use, a function that accesses the memory-mapped file at path, and returns that function's error. If use
-// panics, or faults by reading beyond the end of the file, Guard returns a *DamagedError instead of letting the process
-// crash. It protects only the calling goroutine.
-func Guard(path string, use func() error) (err error) {
+// PanicError reports a panic or a memory fault. By itself, it doesn't tell a damaged file from a bug.
+type PanicError struct {
+	Value any
+	Stack string
+}
+
+// Error describes the panic in one line, without its stack.
+func (e *PanicError) Error() string { return fmt.Sprint("panic: ", e.Value) }
+
+// StackOf returns the stack of the *PanicError that err wraps, or "" if there is none.
+func StackOf(err error) string {
+	if panicked, ok := errors.AsType[*PanicError](err); ok {
+		return panicked.Stack
+	}
+
+	return ""
+}
+
+// Catch calls use, a function that accesses a memory-mapped file, and returns that function's error. If use panics, or
+// faults by reading beyond the end of the file, Catch returns a *PanicError instead of letting the process crash. It
+// protects only the calling goroutine.
+func Catch(use func() error) (err error) {
 	previous := debug.SetPanicOnFault(true)
 	defer debug.SetPanicOnFault(previous)
 
 	defer func() {
-		if reason := recover(); reason != nil {
-			err = &DamagedError{Path: path, Reason: fmt.Errorf("%v", reason)}
+		if value := recover(); value != nil {
+			err = &PanicError{Value: value, Stack: string(debug.Stack())}
 		}
 	}()
 
 	return use()
+}
+
+// Guard is like Catch, but blames a panic on the file at path, and wraps it in a *DamagedError. Use it only around code
+// that opens, checks or copies the file, and never around Pier's queries and commands, whose panics may be bugs.
+func Guard(path string, use func() error) error {
+	err := Catch(use)
+	if _, panicked := err.(*PanicError); panicked {
+		return &DamagedError{Path: path, Reason: err}
+	}
+
+	return err
 }
 
 // bbolt v1.5.0 doesn't wrap the causes of these two errors, so they can be recognized only by their text.

@@ -8,3 +8,6 @@ type StateChecksum struct {
 
 // DamagedStateRunbook tells the operator where to read what to do about a damaged state, or about states that differ.
 const DamagedStateRunbook = "see runbooks/damaged-state.md in the manual"
+
+// HaltedStateRunbook ends every message about a node that can't apply a log entry.
+const HaltedStateRunbook = "see runbooks/halted-node.md in the manual"

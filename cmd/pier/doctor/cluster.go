@@ -24,7 +24,7 @@ func (d *Doctor) checkMembership() client.Finding {
 	reason := d.Cluster.NotVoting()
 	diskErr := d.Cluster.DiskFailure()
 	switch {
-	case d.State.Damage() != nil:
+	case d.State.Halted() != nil:
 		return client.Finding{} // checkStateVerified explains why the node doesn't vote.
 	case diskErr != nil:
 		return client.Warning(check, client.Textf("the node does not vote: %s", reason), disk.Remedy(diskErr))

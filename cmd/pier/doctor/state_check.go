@@ -10,7 +10,7 @@ import (
 	"pier/internal/model"
 )
 
-// checkStateVerified reports a state that is damaged, disputed or still being checked, and one that was repaired.
+// checkStateVerified reports a state that is damaged, halted, disputed or still being checked, and a past repair.
 func (d *Doctor) checkStateVerified() client.Finding {
 	const check = "state"
 
@@ -18,6 +18,8 @@ func (d *Doctor) checkStateVerified() client.Finding {
 	case d.State.Damage() != nil:
 		return client.Problem(check, "the state is damaged, and has not been repaired from an intact majority yet",
 			model.DamagedStateRunbook)
+	case d.State.Halted() != nil:
+		return client.Problem(check, "the node can't apply a log entry, and only serves pulls", model.HaltedStateRunbook)
 	case d.State.Dispute() != nil:
 		return client.Problem(check, "the nodes' states differ and no majority agrees, so cleanup and backups are paused",
 			model.DamagedStateRunbook)

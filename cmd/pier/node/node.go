@@ -287,7 +287,7 @@ func (n *Node) Run(ctx context.Context) error {
 
 	case cause != nil && !restarting:
 		cause = withRemedy(cause)
-		n.opts.Logger.Error("the node has to stop", "err", cause)
+		n.opts.Logger.Error("the node has to stop", "err", cause, "stack", boltfile.StackOf(cause))
 
 		n.disconnect()
 		stop()

@@ -62,6 +62,8 @@ type parts struct {
 
 	// stateStopped receives the error with which the state has stopped applying the log.
 	stateStopped chan error
+	// queryPanicked is set if a query has panicked since the state file was last checked for that reason.
+	queryPanicked atomic.Bool
 	// stateRepaired is true if a damaged state file was replaced during this start.
 	stateRepaired bool
 
@@ -340,6 +342,7 @@ func (p *parts) clusterStats() cluster.Stats {
 		Compacting:       stateFile.Total > 0,
 		CompactionFailed: stateFile.Err != nil,
 		StateDamaged:     p.state.Damage() != nil,
+		StateHalted:      p.state.Halted() != nil,
 		StateDisputed:    p.state.Dispute() != nil,
 		StateAgreed:      p.cluster.StateAgreed(),
 	}
@@ -402,7 +405,7 @@ func (p *parts) apiStats() api.NodeStats {
 		RaftApplyTime: p.state.ApplyTime(),
 		StateInstalls: p.state.Installs(),
 		StateChecked:  p.state.Checked(),
-		StateDamaged:  p.state.Damage() != nil || p.state.Dispute() != nil,
+		StateDamaged:  p.state.Halted() != nil || p.state.Dispute() != nil,
 		StateCompared: p.state.Level() >= fsm.ChecksumLevel,
 		StateAgreed:   p.cluster.StateAgreed(),
 		StateFile:     p.state.CompactionStats(),

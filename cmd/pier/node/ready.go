@@ -17,7 +17,7 @@ const applyingTimeout = time.Second
 // also be able to accept pushes.
 func (p *parts) ready(push bool) error {
 	// A node with a damaged state leaves its clients to the other nodes. If there are none, it serves pulls by digest.
-	if damage := p.state.Damage(); damage != nil && (push || len(p.cluster.Members()) > 1) {
+	if damage := p.state.Damage(); damage != nil && len(p.cluster.Members()) > 1 {
 		return damage
 	}
 
@@ -26,6 +26,10 @@ func (p *parts) ready(push bool) error {
 	}
 	if !push {
 		return nil
+	}
+
+	if err := p.state.Halted(); err != nil {
+		return err
 	}
 
 	// Check the disks first, because a disk failure may be the reason why there is no leader.

@@ -27,6 +27,9 @@ const (
 	stateCheckDelay = 500 * time.Millisecond
 	// stateCheckInterval is how often a running node checks its whole state file.
 	stateCheckInterval = time.Hour
+	// panicCheckRest is how many times as long as a check took a node waits before a panic may cause the next one. A
+	// client that repeats a request with a bug must not keep the node reading its whole state.
+	panicCheckRest = 20
 	// maxRepairBackoff limits the delay between attempts to get an intact state.
 	maxRepairBackoff = 30 * time.Second
 )
@@ -42,7 +45,7 @@ func (p *parts) stageRepair(snapshot io.Reader) error {
 func (p *parts) openState(n *Node) error {
 	p.stateStopped = make(chan error, 1)
 
-	err := p.openStateFile(nil)
+	err := p.openStateFile(n, nil)
 	damage, isDamaged := errors.AsType[*boltfile.DamagedError](err)
 	if !isDamaged {
 		return err
@@ -57,14 +60,14 @@ func (p *parts) openState(n *Node) error {
 	}
 	if err := cluster.FetchState(context.Background(), p.clusterConfig(n, secrets, nil), p.stageRepair); err != nil {
 		p.opts.Logger.Warn("can't repair the damaged state", "err", err)
-		return p.openStateFile(damage)
+		return p.openStateFile(n, damage)
 	}
 
-	return p.openStateFile(nil)
+	return p.openStateFile(n, nil)
 }
 
 // openStateFile installs a repair if one is waiting, and opens the state. See fsm.Config for knownDamage.
-func (p *parts) openStateFile(knownDamage error) (err error) {
+func (p *parts) openStateFile(n *Node, knownDamage error) (err error) {
 	data := p.disks.data
 	hasSpace := data.space.Check(0) == nil
 
@@ -76,13 +79,22 @@ func (p *parts) openStateFile(knownDamage error) (err error) {
 		p.opts.Logger.Warn("replaced the damaged state with an intact node's state", "kept_damaged_file", hasSpace)
 	}
 
+	onStop := func(cause error) {
+		if errors.Is(cause, fsm.ErrUnreadable) {
+			n.end(cause) // Only a new process can open the file again, and repair it.
+			return
+		}
+		p.stateStopped <- cause
+	}
+
 	p.state, err = fsm.Open(fsm.Config{
 		Path:     p.statePath(),
 		Disk:     data.disk,
-		Fatal:    func(err error) { p.stateStopped <- err },
+		Fatal:    onStop,
 		MakeRoom: data.space.MakeRoom,
 		Logger:   p.opts.Logger,
 
+		QueryPanicked:  func() { p.queryPanicked.Store(true) },
 		KnownDamage:    knownDamage,
 		DeferCheckSize: p.opts.DeferCheckSize,
 		DiskStats:      data.space.Stat,
@@ -135,25 +147,45 @@ func (p *parts) scrubState(ctx context.Context) (int64, error) {
 	return damaged, p.state.CheckContext(ctx, func(_, _ int64) {})
 }
 
-// repairState waits until the state is damaged, and then tries to get an intact state. It returns ErrRestart once it
-// has one, the state's error if the state has stopped for another reason, or the context's error.
-func (p *parts) repairState(ctx context.Context) error {
+// awaitDamage returns nil once the state is damaged. It returns the state's error if the node has to exit, or the
+// context's error.
+//
+// A command or a query that fails may have tripped over damage before a check found it, so awaitDamage checks the file.
+// If the file is intact, the failure is a bug, and neither a repair nor a restart would help.
+func (p *parts) awaitDamage(ctx context.Context) error {
+	var nextCheck time.Time
+
 	for p.state.Damage() == nil {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(time.Second):
+
+		case now := <-time.After(time.Second):
+			if now.After(nextCheck) && p.queryPanicked.Swap(false) {
+				_ = p.state.Verify(ctx)
+				nextCheck = time.Now().Add(panicCheckRest * time.Since(now))
+			}
+
 		case cause := <-p.stateStopped:
-			// A command or a query may have tripped over damage before a check found it.
 			_ = p.state.Verify(ctx)
 			if _, needsManifest := errors.AsType[*fsm.DamagedManifestError](cause); needsManifest {
 				p.state.MarkDamaged(cause)
 			}
 
-			if p.state.Damage() == nil {
+			if p.state.Halted() == nil {
 				return cause
 			}
 		}
+	}
+
+	return nil
+}
+
+// repairState waits until the state is damaged, and then tries to get an intact state. It returns ErrRestart once it
+// has one, or the error of awaitDamage.
+func (p *parts) repairState(ctx context.Context) error {
+	if err := p.awaitDamage(ctx); err != nil {
+		return err
 	}
 
 	for backoff := time.Second; ; backoff = min(2*backoff, maxRepairBackoff) {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"pier/fsm"
 )
 
 // logRecorder keeps a node's log lines across restarts, and forwards them to t.Log.
@@ -17,6 +19,8 @@ type logRecorder struct {
 	lines []string
 	// testEnded stops the forwarding, because t.Log panics after the test has ended.
 	testEnded bool
+	// hasBug makes the message about an undecodable command panic; see Node.SetBug.
+	hasBug bool
 }
 
 func newLogRecorder(t testing.TB) *logRecorder {
@@ -46,6 +50,10 @@ func (r *logRecorder) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	if r.hasBug && strings.Contains(line, "in the Raft log that can't be decoded") {
+		panic("a planted bug")
+	}
+
 	r.lines = append(r.lines, line)
 	if !r.testEnded {
 		r.t.Log(line)
@@ -65,4 +73,22 @@ func (x *Node) Logged(text string) int {
 		}
 	}
 	return count
+}
+
+// SetBug sets whether the node panics while it applies the entry of TriggerBug. The setting outlasts restarts.
+func (x *Node) SetBug(hasBug bool) {
+	x.log.mu.Lock()
+	defer x.log.mu.Unlock()
+
+	x.log.hasBug = hasBug
+}
+
+// TriggerBug proposes a log entry that changes nothing, but that makes the nodes with a bug panic. The entry is a
+// truncated command, because the state logs those while it applies them, which gives the test a way in.
+func (x *Node) TriggerBug() {
+	command, err := fsm.Encode(fsm.CommandID{}, fsm.SetSetting{Key: "bug", Value: "truncated"})
+	x.cluster.Must(err)
+
+	// The proposal fails if the leader has the bug.
+	_, _, _ = x.Cluster().Append(x.cluster.T.Context(), command[:len(command)-2])
 }

@@ -49,9 +49,8 @@ func printStatus(w io.Writer, s client.Status) {
 		return
 	}
 
-	isDamagedSelf := func(n client.NodeStatus) bool { return n.Name == s.Name && n.StateDamaged }
-	if slices.ContainsFunc(s.Nodes, isDamagedSelf) {
-		fmt.Fprintf(w, "%s has a DAMAGED STATE, and can't judge its cluster; %s\n", s.Name, model.DamagedStateRunbook)
+	if reason := describeOwnHalt(s); reason != "" {
+		fmt.Fprintln(w, s.Name, reason)
 		printNodes(w, s)
 		return
 	}
@@ -87,6 +86,20 @@ func printStatus(w io.Writer, s client.Status) {
 	printNodes(w, s)
 }
 
+// describeOwnHalt says why the node that has collected the status can't judge its cluster, or returns "" if it can.
+func describeOwnHalt(s client.Status) string {
+	for _, n := range s.Nodes {
+		if n.Name == s.Name && n.StateDamaged {
+			return "has a DAMAGED STATE, and can't judge its cluster; " + model.DamagedStateRunbook
+		}
+		if n.Name == s.Name && n.StateHalted {
+			return "has HALTED at a log entry, and can't judge its cluster; " + model.HaltedStateRunbook
+		}
+	}
+
+	return ""
+}
+
 func describeHealth(s client.Status) string {
 	switch {
 	case !s.Quorum && s.LacksLayers:
@@ -103,7 +116,7 @@ func describeHealth(s client.Status) string {
 // printTolerance prints how many nodes can fail before pushes and pulls stop, or why they have stopped already.
 func printTolerance(w io.Writer, s client.Status) {
 	onlyCacheNodes := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Capacity > 0 })
-	anyDamaged := slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.StateDamaged })
+	anyHalted := slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.StateHalted || n.StateDamaged })
 	allAlive := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" })
 
 	switch {
@@ -120,8 +133,8 @@ func printTolerance(w io.Writer, s client.Status) {
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
 	case s.Quorum:
 		fmt.Fprintln(w, "pushes fail until more nodes run and can write to their disks")
-	case anyDamaged:
-		fmt.Fprintln(w, "pushes fail until the damaged state is replaced")
+	case anyHalted:
+		fmt.Fprintln(w, "pushes fail until the damaged or halted nodes are repaired")
 	case allAlive:
 		fmt.Fprintln(w, "all nodes seem to run, but there is no leader; wait a few seconds, then run `pier doctor`")
 	default:

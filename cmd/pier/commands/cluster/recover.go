@@ -67,7 +67,7 @@ func recoverCluster(s *cli.Session) error {
 
 func printRecovered(w io.Writer, s repair.Survivor) {
 	for _, reason := range s.LeftOut {
-		fmt.Fprintf(w, "an image was not restored from the trash: %s; push it again\n", reason)
+		fmt.Fprintf(w, "left out a change that can't be applied: %s\n", reason)
 	}
 
 	fmt.Fprintln(w, "this node is a cluster of its own now; start it, then run `pier cluster rejoin` on the others")

@@ -247,8 +247,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: bad, instance: a, severity: critical}
             exp_annotations:
-              summary: The state of a is damaged or differs from other nodes, and has not been repaired.
-              remedy: Start all voting nodes, because a repair needs an intact majority. Run `pier doctor` on the node.
+              summary: The state of a is damaged, has halted or differs from other nodes.
+              remedy: Run `pier doctor` on the node. Start all voting nodes, because a repair may need them.
               runbook: docs/runbooks/damaged-state.md#symptoms
       - alertname: PierStateNotCompared
         eval_time: 40m

@@ -1,0 +1,126 @@
+package recovery
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/cmd/pier/repair"
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+func wantProbe(c *harness.Cluster, x *harness.Node, path string, status int) {
+	c.T.Helper()
+
+	_, _, err := x.Want(status, http.MethodGet, path, nil)
+	c.Must(err)
+}
+
+// wantOnlyPulls checks that a node serves an image with a warning, leads nobody, and blames no disk.
+func wantOnlyPulls(t *testing.T, c *harness.Cluster, x *harness.Node, img harness.Image) {
+	t.Helper()
+
+	c.Must(x.PullDigests(img))
+	wantErrorWith(t, "pull by tag", x.Pull(img), "served the tag with a warning")
+	wantProbe(c, x, "/readyz", http.StatusOK)
+	wantProbe(c, x, "/readyz?for=push", http.StatusServiceUnavailable)
+
+	if role := x.Cluster().Role(); role == "leader" || damageReports(x) > 0 {
+		t.Errorf("%s is a %s with %d reports of damage, want a follower without any", x.Name, role, damageReports(x))
+	}
+}
+
+func TestCommandPanicsOnTheLeader(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		halted, other := c.Leader(), c.Follower()
+
+		halted.SetBug(true)
+		other.TriggerBug()
+		later := harness.NewImage("app", "later", 100)
+		c.Must(other.PushPatiently(later))
+
+		wantOnlyPulls(t, c, halted, pushed[0])
+		wantErrorWith(t, "push", halted.Push(harness.NewImage("app", "refused", 100)), "halted-node.md")
+		wantStatusProblem(c, other, halted.Name+" can't apply a log entry")
+		wantStateFinding(c, halted, client.LevelProblem)
+
+		reasons, err := other.Cluster().CheckStop(t.Context(), []model.NodeID{other.Cluster().ID()})
+		if err != nil || len(reasons) == 0 {
+			t.Errorf("CheckStop = %q, %v; want a refusal while a node is halted", reasons, err)
+		}
+
+		// A restart doesn't skip the entry, but a version without the bug applies it.
+		halted.Stop()
+		halted.Start()
+		c.Eventually("the node halts again", func() bool { return halted.State().Halted() != nil })
+		wantOnlyPulls(t, c, halted, pushed[0])
+
+		halted.Stop()
+		halted.SetBug(false)
+		halted.Start()
+		c.Whole(append(pushed, later)...)
+	})
+}
+
+func TestCommandPanicsEverywhere(t *testing.T) {
+	for name, size := range map[string]int{"one node": 1, "three nodes": 3} {
+		bubble.Run(t, name, func(t *testing.T) {
+			c, _ := startPopulated(t, size)
+			leader := c.Leader()
+			for _, x := range c.Nodes {
+				x.SetBug(true)
+			}
+
+			last := harness.NewImage("app", "last", 100)
+			c.Must(leader.Push(last))
+			leader.TriggerBug()
+			time.Sleep(time.Minute)
+
+			for _, x := range c.Nodes {
+				wantOnlyPulls(t, c, x, last)
+			}
+
+			for _, x := range c.Nodes {
+				x.Stop()
+			}
+			recoverNode(c, leader)
+			leader.Start()
+			for _, x := range c.Others(leader) {
+				c.Must(repair.Rejoin(x.Dir))
+				x.Start()
+			}
+
+			c.WaitReady()
+			c.Whole(last)
+		})
+	}
+}
+
+func TestQueryPanics(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		query := func(x *harness.Node) {
+			err := x.State().CheckContext(t.Context(), func(_, _ int64) { panic("a planted bug") })
+			wantErrorWith(t, "query", err, "a planted bug")
+		}
+
+		for _, x := range c.Nodes {
+			query(x)
+		}
+		time.Sleep(time.Minute)
+		for _, x := range c.Nodes {
+			c.Must(x.Push(harness.NewImage("app", "later", 100)))
+		}
+
+		// If the file is damaged after all, the panic leads to its repair, long before the hourly check.
+		x := c.Follower()
+		damagePolicy(c, x)
+		query(x)
+		completeRepair(c, x)
+		c.Whole(pushed...)
+	})
+}
