@@ -19,7 +19,7 @@ var ErrStarting = errors.New("this node has not joined its cluster yet")
 // it has received the cluster's state.
 func (a *API) checkReady() error { return a.cfg.Ready(false) }
 
-// checkIntact is like checkReady, but also fails on a single node that still serves pulls from a damaged state.
+// checkIntact is like checkReady, but also fails on a node that still serves pulls from a damaged state.
 func (a *API) checkIntact() error { return cmp.Or(a.state.Damage(), a.checkReady()) }
 
 // require is middleware that responds with status 503 while check fails. The control socket stays open on a node with a

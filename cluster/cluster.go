@@ -42,8 +42,8 @@ type Cluster struct {
 // New loads the node's identity, opens the Raft log and binds the cluster port, so that Addr is known. The node takes
 // part in the cluster once Run is called.
 //
-// New returns ErrLeft if this node has left its cluster or was removed, and a *boltfile.DamagedError if the log is
-// damaged.
+// New returns ErrLeft if this node has left its cluster or was removed, and ErrStateLost if the state must be repaired
+// first. It returns a *boltfile.DamagedError if the log is damaged, and the node has no peers that could replace it.
 func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
@@ -97,7 +97,7 @@ func (n *node) open() error {
 	}
 
 	logPath := filepath.Join(n.cfg.DataDir, logFile)
-	n.raft, err = raftnet.Open(n.raftConfig(logPath))
+	n.raft, err = n.openRaft(id, logPath)
 	if err != nil {
 		return err
 	}
@@ -121,10 +121,6 @@ func (n *node) open() error {
 		return err
 	}
 
-	if err := n.refuseEmptyMember(id); err != nil {
-		return err
-	}
-
 	if err := n.raft.Start(n.id, n.port); err != nil {
 		return err
 	}
@@ -137,6 +133,27 @@ func (n *node) open() error {
 	}
 
 	return nil
+}
+
+// openRaft opens the Raft log. A member with peers replaces a damaged log with an empty one. checkLog then finds the
+// disk outdated, so the node doesn't vote before it is safe.
+func (n *node) openRaft(id identity, logPath string) (*raftnet.Raft, error) {
+	opened, err := raftnet.Open(n.raftConfig(logPath))
+	if _, damaged := errors.AsType[*boltfile.DamagedError](err); !damaged || len(id.Members) < 2 {
+		return opened, err
+	}
+
+	// Without an intact state, the log may be all that a recovery has left to work with.
+	if n.state.AppliedIndex() == 0 || n.state.Damage() != nil {
+		return nil, errors.Join(ErrStateLost, err)
+	}
+
+	n.cfg.Logger.Error("this node's raft log is damaged; getting the entries from the other nodes", "err", err)
+	if err := raftlog.SetAside(logPath); err != nil {
+		return nil, err
+	}
+
+	return raftnet.Open(n.raftConfig(logPath))
 }
 
 func (n *node) raftConfig(logPath string) raftnet.Config {

@@ -6,15 +6,15 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/hashicorp/raft"
-
 	"pier/cluster/transport"
 )
 
 // FileReport lists the problems that CheckFiles found in a data directory.
 type FileReport struct {
-	// Faults are the problems that would keep the node from starting, or make it exit later.
-	Faults []error
+	// Identity is set if the identity file is missing or damaged, which keeps the node from starting.
+	Identity error
+	// Log is set if the Raft log is missing or damaged. A member of a cluster repairs that by itself.
+	Log error
 	// Secret is set if the file with the cluster's secret exists but can't be used.
 	Secret error
 	// JournalDamage is set if the Raft log's journal is damaged before its last record. The node can still start, but
@@ -39,9 +39,9 @@ func CheckFiles(dir string) FileReport {
 
 	id, err := loadIdentity(dir)
 	if err != nil {
-		r.Faults = append(r.Faults, err)
+		r.Identity = err
 	} else if id.File == "" {
-		r.Faults = append(r.Faults, fmt.Errorf("the file %s with the node's identity is missing", identityFile))
+		r.Identity = fmt.Errorf("the file %s with the node's identity is missing", identityFile)
 	}
 	r.Outdated = id.Fault
 
@@ -51,10 +51,7 @@ func CheckFiles(dir string) FileReport {
 		r.Secret = err
 	}
 
-	if err := r.checkLog(filepath.Join(dir, logFile)); err != nil {
-		r.Faults = append(r.Faults, err)
-	}
-
+	r.Log = r.checkLog(filepath.Join(dir, logFile))
 	return r
 }
 
@@ -70,24 +67,7 @@ func (r *FileReport) checkLog(path string) (err error) {
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
 
-	first, err := log.FirstIndex()
-	if err != nil {
-		return err
-	}
-
 	r.JournalDamage = log.Damage()
 	r.Torn = log.Torn()
-
-	last, err := log.LastIndex()
-	if err != nil {
-		return err
-	}
-
-	for index := first; index > 0 && index <= last; index++ {
-		if err := log.GetLog(index, new(raft.Log)); err != nil {
-			return fmt.Errorf("entry %d of the raft log: %w", index, err)
-		}
-	}
-
-	return nil
+	return log.CheckEntries(0)
 }

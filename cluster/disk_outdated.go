@@ -127,7 +127,7 @@ func (v *voteKeeper) startVoting(ctx context.Context, own identity) (done bool, 
 // file), and reports whether it did so. term is the highest term that the other voters have reported.
 func (v *voteKeeper) finishCatchingUp(term uint64) bool {
 	// A boot that was recorded in an earlier term doesn't count, because it may still be rolled back.
-	if !isClosed(v.booted) || v.node.Term() < term {
+	if !v.node.hasAppliedBoot() || v.node.Term() < term {
 		return false
 	}
 
@@ -141,6 +141,10 @@ func (v *voteKeeper) finishCatchingUp(term uint64) bool {
 
 	return v.enableVoting(raftnet.Position{Term: term}, false)
 }
+
+// hasAppliedBoot reports whether this node's own state has the record of its current start, and therefore all earlier
+// entries. That the cluster has committed the record doesn't prove that this node receives the log.
+func (n *node) hasAppliedBoot() bool { return n.recordOf(n.id).Nonce == n.identity.get().Boot.Nonce }
 
 func isClosed(c <-chan struct{}) bool {
 	select {
@@ -492,20 +496,22 @@ func (h bootHistory) includes(known boot) bool {
 
 // checkLog examines the Raft log at startup, and records its fileID in id. If the log was replaced by a different file
 // or has lost entries, the disk is outdated, and fault gives the reason. checkLog returns an error if the node can't
-// start at all, for example because there is a gap between the state and the log.
+// start at all, such as ErrStateLost if there is a gap between the state and the log.
 func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 	file, err := fileID(path)
 	if err != nil {
 		return "", fmt.Errorf("read the inode of the raft log: %w", err)
 	}
 
-	first, err := n.raft.Log.FirstIndex()
+	start, end, err := n.raft.Log.Span()
 	if err != nil {
 		return "", err
 	}
-	if applied := n.state.AppliedIndex(); first > applied+1 {
-		return "", fmt.Errorf("the state ends with entry %d, but the raft log only begins with entry %d: "+
-			"restore the data directory, or %s", applied, first, RejoinAdvice)
+
+	applied := n.state.AppliedIndex()
+	lostBoth := id.wasMember() && applied == 0 && end == 0
+	if applied < start || lostBoth {
+		return "", ErrStateLost
 	}
 
 	damage := n.raft.Log.Damage()
@@ -572,19 +578,4 @@ func (n *node) NotVoting() string {
 	default:
 		return "it has just started, and waits for a majority of the voters to answer"
 	}
-}
-
-// refuseEmptyMember returns an error if a member still has its identity, but has lost both its log and its state. Such
-// a node must not start, because it would vote as if it were new.
-func (n *node) refuseEmptyMember(id identity) error {
-	hasState, err := n.raft.HasExistingState()
-	if err != nil {
-		return err
-	}
-
-	if id.wasMember() && !hasState {
-		return fmt.Errorf("the raft log and the state are gone: restore the data directory, or %s", RejoinAdvice)
-	}
-
-	return nil
 }

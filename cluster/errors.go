@@ -12,7 +12,7 @@ import (
 const RejoinAdvice = "stop the node, run `pier cluster rejoin` with its data directory, and start it; " +
 	"it joins its cluster again as a new node"
 
-// RepairAdvice tells the operator what to do when a node's identity file or Raft log is damaged.
+// RepairAdvice tells the operator what to do when a node's identity file is damaged.
 const RepairAdvice = "if a majority of the cluster's nodes are running, " + RejoinAdvice +
 	"; if not, run `pier cluster recover`"
 
@@ -27,6 +27,9 @@ var (
 var (
 	// ErrOutdatedDisk means that the disk may have lost votes or log entries. The node recovers from that by itself.
 	ErrOutdatedDisk = errors.New("this node's disk is outdated: a file was lost or replaced by an old copy")
+
+	// ErrStateLost means that the Raft log can't continue the state. The node needs the result of FetchState.
+	ErrStateLost = errors.New("the state file is missing, empty or too old for the Raft log")
 
 	// ErrCopied means that two running nodes have the same identity.
 	ErrCopied = errors.New("another node runs with a copy of this node's data directory; to use both, " +

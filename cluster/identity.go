@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"os"
 	"path/filepath"
@@ -54,6 +55,9 @@ type identity struct {
 	ID    model.NodeID `json:"id"`
 	Phase phase        `json:"phase"`
 	Boot  boot         `json:"boot"`
+	// IDChecksum is the CRC-32 of ID. With a damaged ID, the node would run, but no peer would recognize it. Versions up
+	// to 0.3.0 leave it out.
+	IDChecksum uint32 `json:"id_checksum,omitempty"`
 	// FormerBoots holds the nonces of earlier boots, oldest first.
 	FormerBoots []string `json:"former_boots,omitempty"`
 
@@ -155,8 +159,9 @@ func (id *identity) nextBoot() {
 func (id identity) isPlausible() bool {
 	knownPhase := id.Phase.after(eventLeft) == phaseLeft // Every valid phase leads to phaseLeft.
 	awaitsFirstStart := id.File != "" && id.Boot.Epoch == 0
+	hasIntactID := id.IDChecksum == 0 || id.IDChecksum == crc32.ChecksumIEEE([]byte(id.ID))
 
-	return knownPhase && (id.ID != "" || awaitsFirstStart)
+	return knownPhase && hasIntactID && (id.ID != "" || awaitsFirstStart)
 }
 
 // loadIdentity reads the identity file in dir. If the file doesn't exist, it returns the identity of a new node. If the
@@ -195,6 +200,7 @@ func writeIdentity(dir string, id identity) error {
 		}
 
 		id.File = file
+		id.IDChecksum = crc32.ChecksumIEEE([]byte(id.ID))
 		return json.NewEncoder(f).Encode(id)
 	})
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -39,7 +40,8 @@ type stateComparer struct {
 	node  *node
 	reads *reader
 
-	agreedAt atomic.Pointer[time.Time]
+	agreedAt   atomic.Pointer[time.Time]
+	noneIntact atomic.Bool // see HasIntactPeer
 
 	comparing    chan struct{} // a lock that is held during a comparison
 	decidedIndex uint64        // the log index of the last result; earlier checksums no longer matter
@@ -72,6 +74,10 @@ func (c *stateComparer) stateAgreed() time.Time {
 // run compares the states until ctx is canceled. After a start, it tries every second until they agree.
 func (c *stateComparer) run(ctx context.Context) error {
 	wait.Every(ctx, time.Second, func() {
+		if c.node.state.Damage() != nil {
+			c.lookForIntactPeer(ctx)
+			return
+		}
 		if time.Since(c.stateAgreed()) < compareInterval {
 			return
 		}
@@ -84,6 +90,27 @@ func (c *stateComparer) run(ctx context.Context) error {
 	})
 
 	return nil
+}
+
+// HasIntactPeer reports whether a node with a damaged state can leave its clients to another member. Until it has asked
+// the other members, it assumes so. HasIntactPeer doesn't block.
+func (c *Cluster) HasIntactPeer() bool {
+	return len(c.raft.Servers()) > 1 && !c.stateComparer.noneIntact.Load()
+}
+
+// lookForIntactPeer records whether any member responds without calling its own state damaged.
+func (c *stateComparer) lookForIntactPeer(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+
+	var found atomic.Bool
+	peerrpc.Each(c.node.Members(), func(_ int, member Member) {
+		if !member.Self && c.node.peers.call(ctx, member.ID, "checksums", uint64(math.MaxUint64), nil) == nil {
+			found.Store(true)
+		}
+	})
+
+	c.noneIntact.Store(!found.Load())
 }
 
 // compare asks the voters for their checksums, and acts on the result. It returns nil if a majority agrees with this

@@ -179,7 +179,7 @@ func (n *node) Alone() bool {
 // and, if it is meant to be a voter, it votes. Otherwise the error says what the node is still waiting for.
 // CheckRejoined doesn't contact other nodes.
 func (n *node) CheckRejoined() error {
-	if !n.IsReady() {
+	if !n.IsReady() || !n.hasAppliedBoot() {
 		return errors.New("this node has not caught up with a leader yet")
 	}
 

@@ -21,8 +21,6 @@ const (
 	// replacedSuffix is appended to the state file's path to name a marker, which exists from InstallRepair until
 	// FinishRepair.
 	replacedSuffix = ".replaced"
-	// DamagedSuffix is appended to the state file's path to name the damaged file that the last repair has replaced.
-	DamagedSuffix = ".damaged"
 )
 
 // MarkDamaged records that the state is wrong for the given reason. From then on, the state applies no entries and
@@ -102,6 +100,19 @@ func (f *stateFile) loadDamaged() (applied, accessVersion uint64, err error) {
 	return applied, accessVersion, nil
 }
 
+// ReadAppliedIndex returns the index of the last log entry in the closed and possibly damaged state file at path, or 0
+// if it can't be read.
+func ReadAppliedIndex(path string) (index uint64) {
+	_ = boltfile.Catch(func() error {
+		return boltfile.View(path, lockTimeout, func(tx *bolt.Tx) error {
+			index = readNumber(tx, keyApplied)
+			return nil
+		})
+	})
+
+	return index
+}
+
 // OpenSnapshot returns a copy of the state for another node's StageRepair. It fails in the same cases as OpenCopy.
 func (m *Machine) OpenSnapshot() (io.ReadCloser, error) { return m.OpenCopy(sha256.New()) }
 
@@ -130,7 +141,7 @@ func StageRepair(path string, snapshot io.Reader) error {
 }
 
 // InstallRepair replaces the closed state file at path with the copy that StageRepair has saved, if there is one. If
-// keepDamaged is true, the old file gets the DamagedSuffix. InstallRepair reports whether this call or an interrupted
+// keepDamaged is true, the old file is kept beside it. InstallRepair reports whether this call or an interrupted
 // one has replaced the file, in which case the caller must adapt the Raft log and then call FinishRepair. It fails if
 // a file can't be created or renamed.
 func InstallRepair(path string, keepDamaged bool) (bool, error) {
@@ -143,7 +154,7 @@ func InstallRepair(path string, keepDamaged bool) (bool, error) {
 		return false, err
 	}
 	if keepDamaged {
-		_ = os.Rename(path, path+DamagedSuffix) // The repair matters more than the diagnosis.
+		_ = os.Rename(path, path+boltfile.DamagedSuffix) // The repair matters more than the diagnosis.
 	}
 
 	if err := disk.Rename(path+repairedSuffix, path); err != nil {

@@ -72,6 +72,18 @@ func Remove(path string) error {
 	return nil
 }
 
+// SetAside renames a damaged log and its journal, so that the next Open creates an empty log. The new names end in
+// boltfile.DamagedSuffix. SetAside fails if the log can't be renamed.
+func SetAside(path string) error {
+	// A new log ignores an old journal, so the order keeps an interruption harmless.
+	if err := disk.Rename(path, path+boltfile.DamagedSuffix); err != nil {
+		return err
+	}
+
+	_ = os.Rename(path+JournalSuffix, path+JournalSuffix+boltfile.DamagedSuffix)
+	return nil
+}
+
 // Open opens the log, and creates it if it doesn't exist. It returns a *boltfile.DamagedError if the bbolt file is
 // damaged. A damaged journal doesn't make Open fail; the Damage method reports it instead.
 func Open(cfg Config) (*Store, error) {
@@ -97,7 +109,9 @@ func Open(cfg Config) (*Store, error) {
 	s.reportNew(journal.newest())
 
 	if cfg.Fatal != nil {
-		if err := s.checkUnapplied(); err != nil {
+		// Raft reads the unapplied entries and their predecessor, and can't handle an error at that point.
+		applied, _ := cfg.Snapshot()
+		if err := s.CheckEntries(applied); err != nil {
 			return nil, errors.Join(err, journal.Close())
 		}
 	}
@@ -118,12 +132,12 @@ func openBolt(cfg Config) (*raftboltdb.BoltStore, error) {
 		return nil, err
 	}
 
-	if err := reportStored(cfg, options); err != nil {
-		return nil, err
-	}
-
 	var db *raftboltdb.BoltStore
 	err := boltfile.Guard(cfg.Path, func() (err error) {
+		if err := reportStored(cfg, options); err != nil {
+			return err
+		}
+
 		db, err = raftboltdb.New(raftboltdb.Options{
 			Path:                    cfg.Path,
 			MsgpackUseNewTimeFormat: true,
@@ -156,21 +170,43 @@ func (s *Store) bounds() (first, last uint64, err error) {
 	return first, last, errors.Join(firstErr, lastErr)
 }
 
-// checkUnapplied verifies that the last entry and all unapplied entries are readable. Raft reads these entries when it
-// starts, and can't handle an error at that point.
-func (s *Store) checkUnapplied() error {
+// Span returns the log index after which the log begins, and the one at which it ends. A state must have reached start
+// for the log to continue it. If a snapshot has replaced all entries, both are the snapshot's index, and in a new log
+// both are 0. Span fails if the log can't be read.
+func (s *Store) Span() (start, end uint64, err error) {
 	first, last, err := s.bounds()
-	if err != nil {
-		return err
-	}
-	if last == 0 {
-		return nil
+	if err != nil || last > 0 {
+		return first - 1, last, err
 	}
 
-	applied, _ := s.cfg.Snapshot()
-	firstUnapplied := max(first, applied+1)
-	for index := min(firstUnapplied, last); index <= last; index++ {
-		if err := s.read(index, new(raft.Log)); err != nil {
+	replacedAt, err := s.number(keyReplaced)
+	return replacedAt, replacedAt, err
+}
+
+// number returns a number from the stable store, or 0 if it has never been set.
+func (s *Store) number(key string) (uint64, error) {
+	value, err := s.GetUint64([]byte(key))
+	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return 0, nil
+	}
+
+	return value, err
+}
+
+// CheckEntries reads all entries from the given index on, and always the last one. It returns a *boltfile.DamagedError
+// if one of them is corrupt or missing.
+func (s *Store) CheckEntries(from uint64) error {
+	first, last, err := s.bounds()
+	if err != nil || last == 0 {
+		return err
+	}
+
+	for index := min(max(first, from), last); index <= last; index++ {
+		err := s.read(index, new(raft.Log))
+		if errors.Is(err, raft.ErrLogNotFound) {
+			return s.damagedEntry(index, err)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -185,16 +221,20 @@ const keyReplaced = "SnapshotReplacedLog"
 // ends before the state's last applied entry, CheckComplete also empties the log. CheckComplete fails if the log can't
 // be read or emptied.
 func (s *Store) CheckComplete() (bool, error) {
-	term, err := s.GetUint64([]byte(keyTerm))
-	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+	term, err := s.number(keyTerm)
+	if err != nil {
 		return false, err
 	}
 
 	// If the journal has entries from after the stored term, the bbolt file must have been replaced by an old copy.
 	lostVotes := slices.ContainsFunc(s.newest(), func(entry *raft.Log) bool { return entry.Term > term })
 
+	// A node stores a term before it applies anything, so a file without one has been emptied.
+	applied, _ := s.cfg.Snapshot()
+	wasEmptied := term == 0 && applied > 0
+
 	reachesState, err := s.reachesState()
-	return reachesState && !lostVotes && s.Damage() == nil, err
+	return reachesState && !lostVotes && !wasEmptied && s.Damage() == nil, err
 }
 
 // reachesState reports whether the log either extends to the state's last applied entry, or was replaced by a snapshot.
@@ -212,8 +252,8 @@ func (s *Store) reachesState() (bool, error) {
 		return true, nil
 	}
 
-	replacedAt, err := s.GetUint64([]byte(keyReplaced))
-	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+	replacedAt, err := s.number(keyReplaced)
+	if err != nil {
 		return false, err
 	}
 
@@ -221,7 +261,7 @@ func (s *Store) reachesState() (bool, error) {
 	return replacedAt == applied, err
 }
 
-// AdoptState makes the log fit a state that has been replaced with another node's newer state. It follows Raft's rule
+// AdoptState makes the log fit a state that has been replaced with another node's state. It follows Raft's rule
 // for installing a snapshot: the log is kept if it includes the state's last entry, and is emptied otherwise. Call it
 // before CheckComplete. It fails if the log can't be read or emptied.
 func (s *Store) AdoptState() error {
@@ -492,15 +532,16 @@ func (s *Store) damagedEntry(index uint64, cause error) error {
 // the snapshot's term. A leader that can't look up that term would send snapshots forever (hashicorp/raft v1.7.3,
 // setPreviousLog).
 //
-// A damaged entry is fatal, unless this node is the leader and can send a snapshot instead. If Config.Fatal is nil,
-// GetLog returns a *boltfile.DamagedError for a damaged entry instead.
+// A damaged entry is fatal unless the state can stand in for it, and the next Open then finds it too. If Config.Fatal
+// is nil, GetLog returns a *boltfile.DamagedError for a damaged entry instead.
 func (s *Store) GetLog(index uint64, entry *raft.Log) error {
 	err := s.read(index, entry)
 
 	if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged && s.cfg.Fatal != nil {
 		applied, _ := s.cfg.Snapshot()
-		if index <= applied && s.cfg.Leads != nil && s.cfg.Leads() {
-			return raft.ErrLogNotFound // Raft then sends the follower a snapshot, which covers the damaged entry.
+		leads := s.cfg.Leads != nil && s.cfg.Leads()
+		if index < applied || (index == applied && leads) {
+			return raft.ErrLogNotFound // A leader then sends a snapshot, and a follower lets its leader skip ahead.
 		}
 
 		// Block forever. Returning the error would make Raft panic before the process could report the damage.

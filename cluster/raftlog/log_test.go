@@ -167,7 +167,7 @@ func TestLogThatEndsBeforeTheStateIsEmptied(t *testing.T) {
 func TestSnapshotReplacesTheLog(t *testing.T) {
 	s := open(t, 5, 1, func(err error) { t.Error(err) })
 	fill(t, s, 3)
-	if err := s.DeleteRange(1, 3); err != nil {
+	if err := errors.Join(s.SetTerm(1), s.DeleteRange(1, 3)); err != nil {
 		t.Fatal(err)
 	}
 	if whole, err := s.CheckComplete(); !whole || err != nil {

@@ -146,17 +146,6 @@ func (r *Raft) durable() (index, term uint64) {
 	return snapshots[0].Index, snapshots[0].Term
 }
 
-// HasExistingState reports whether this node has any Raft data: a term, log entries or applied state. It fails if that
-// data can't be read.
-func (r *Raft) HasExistingState() (bool, error) {
-	exists, err := raft.HasExistingState(r.cache, r.Log, r.cfg.State.Snapshots())
-	if err != nil {
-		return false, fmt.Errorf("read the raft log: %w", err)
-	}
-
-	return exists, nil
-}
-
 func (r *Raft) raftConfig(id model.NodeID) *raft.Config {
 	cfg := raft.DefaultConfig()
 	cfg.LocalID = raft.ServerID(id)

@@ -30,7 +30,7 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 	provider = oidc.New(t, nil)
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = "one", t.TempDir(), "127.0.0.1:0", "127.0.0.1:0"
-	n, err := node.New(cfg, node.Options{Version: "test"})
+	n, err := node.New(t.Context(), cfg, node.Options{Version: "test"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,9 @@ const (
 	// database was closed.
 	MarkerSuffix = "-closed"
 
+	// DamagedSuffix is appended to the path of a damaged file that a repair has replaced, and has kept for a diagnosis.
+	DamagedSuffix = ".damaged"
+
 	// LargeSize is the size in bytes from which reading a whole database delays a start noticeably.
 	LargeSize = 32 << 20
 )

@@ -25,9 +25,9 @@ const (
 	SnapshotDir = "bucket-snapshot"
 )
 
-// LostState is the advice that is appended to the error message when a node can't read its state file.
-const LostState = "if a majority of the cluster's nodes are running, start this node, and it repairs itself; " +
-	"if not, run `pier cluster recover`; if that fails, " + model.DamagedStateRunbook
+// LostState is the advice that is appended to the error message when a node can't read its state or its Raft log.
+const LostState = "start the cluster's other nodes and then this one, and it repairs itself; " +
+	"if no intact node is left, run `pier cluster recover`; if that fails, " + model.DamagedStateRunbook
 
 // LostData is the advice for a machine that has been set up, but whose data directory is empty.
 const LostData = "if a disk isn't mounted, mount it; to join the cluster as a new node, run `pier cluster invite` " +
@@ -43,6 +43,19 @@ func HasNode(dir string) bool {
 	}
 
 	return false
+}
+
+// CheckStateExists returns an error that matches os.ErrNotExist if the state file in dir is missing or empty. Tools call
+// it before they open the state, which would otherwise look like that of a new registry.
+func CheckStateExists(dir string) error {
+	path := filepath.Join(dir, StateFile)
+
+	info, err := os.Stat(path)
+	if err == nil && info.Size() == 0 {
+		return fmt.Errorf("%s is empty: %w", path, os.ErrNotExist)
+	}
+
+	return err
 }
 
 // HasFormer reports whether a data directory still holds the state from before `pier cluster rejoin`. See FormerFile.

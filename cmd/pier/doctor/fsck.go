@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/dustin/go-humanize/english"
@@ -34,11 +33,9 @@ func Fsck(ctx context.Context, dir string, progress Progress) (_ []client.Findin
 
 	findings := checkClusterFiles(dir)
 
-	// Check that the state file exists, because fsm.Open would create an empty one.
 	path := filepath.Join(dir, datadir.StateFile)
-	if _, err := os.Stat(path); err != nil {
-		remedy := "start the node; it applies its whole Raft log again, or says what to do"
-		return append(findings, client.Problem("state", err.Error(), remedy)), nil
+	if err := datadir.CheckStateExists(dir); err != nil {
+		return append(findings, client.Problem("state", err.Error(), datadir.LostState)), nil
 	}
 
 	state, err := fsm.Open(fsm.Config{Path: path})
@@ -91,8 +88,12 @@ func checkClusterFiles(dir string) []client.Finding {
 	files := cluster.CheckFiles(dir)
 	findings := Left(dir)
 
-	for _, err := range files.Faults {
-		findings = append(findings, client.Problem(check, err.Error(), cluster.RepairAdvice))
+	if files.Identity != nil {
+		findings = append(findings, client.Problem(check, files.Identity.Error(), cluster.RepairAdvice))
+	}
+
+	if files.Log != nil {
+		findings = append(findings, client.Problem(check, files.Log.Error(), datadir.LostState))
 	}
 
 	if files.Secret != nil {

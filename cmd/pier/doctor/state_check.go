@@ -1,12 +1,10 @@
 package doctor
 
 import (
-	"os"
 	"path/filepath"
 
 	"pier/api/client"
-	"pier/cmd/pier/datadir"
-	"pier/fsm"
+	"pier/internal/boltfile"
 	"pier/internal/model"
 )
 
@@ -16,7 +14,7 @@ func (d *Doctor) checkStateVerified() client.Finding {
 
 	switch {
 	case d.State.Damage() != nil:
-		return client.Problem(check, "the state is damaged, and has not been repaired from an intact majority yet",
+		return client.Problem(check, "the state is damaged, and has not been repaired from an intact node yet",
 			model.DamagedStateRunbook)
 	case d.State.Halted() != nil:
 		return client.Problem(check, "the node can't apply a log entry, and only serves pulls", model.HaltedStateRunbook)
@@ -27,11 +25,11 @@ func (d *Doctor) checkStateVerified() client.Finding {
 		return client.Fine(check, "the state file is being checked; backups and cleanup wait for the result")
 	}
 
-	damagedFile := filepath.Join(d.Config.DataDir, datadir.StateFile+fsm.DamagedSuffix)
-	if _, err := os.Stat(damagedFile); err != nil {
+	damagedFiles := filepath.Join(d.Config.DataDir, "*.db*"+boltfile.DamagedSuffix)
+	if found, _ := filepath.Glob(damagedFiles); len(found) == 0 {
 		return client.Finding{}
 	}
 
-	return client.Warning(check, "the state was damaged, and has been repaired from another node",
-		client.Textf("check this machine's disk and memory, then delete %s", damagedFile))
+	return client.Warning(check, "the state or the Raft log was damaged, and has been replaced",
+		client.Textf("check this machine's disk and memory, then delete %s", damagedFiles))
 }

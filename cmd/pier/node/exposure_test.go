@@ -102,7 +102,7 @@ func TestUnusableFiles(t *testing.T) {
 			cfg.DataDir, cfg.Access = filepath.Join(t.TempDir(), "data"), access
 			cfg.Listen, cfg.ClusterListen = "127.0.0.1:0", "127.0.0.1:0"
 
-			n, err := New(cfg, Options{Network: faultnet.New().Of("node")})
+			n, err := New(t.Context(), cfg, Options{Network: faultnet.New().Of("node")})
 			if err == nil {
 				n.Close()
 			}

@@ -31,7 +31,7 @@ func runOn(t *testing.T, network transport.Network, edit func(*config.Config)) *
 	cfg.ClusterListen = "127.0.0.1:0"
 	edit(&cfg)
 
-	n, err := New(cfg, Options{Network: network})
+	n, err := New(t.Context(), cfg, Options{Network: network})
 	if err != nil {
 		t.Fatal(err)
 	}

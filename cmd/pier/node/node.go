@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"sync"
 	"syscall"
 	"time"
@@ -116,6 +115,9 @@ type Node struct {
 	resolver *transport.Resolver
 	parts    *parts
 
+	// knownDamage is the damage to the state that an earlier attempt to open the node has found, or nil.
+	knownDamage error
+
 	public   *httpServer   // the server for --listen
 	redirect *httpServer   // the server for --http-listen, or nil if that isn't set
 	servers  []*httpServer // all HTTP servers, including public and redirect
@@ -131,11 +133,11 @@ type Node struct {
 }
 
 // New locks the data directory, binds the listeners and opens all parts of a node. The caller must then call either Run
-// or Close.
+// or Close. If the state is damaged, New first tries to download an intact one, until ctx is canceled.
 //
 // New fails if the settings are invalid, if a port or the data directory is in use, or if the node's files can't be
 // read. Callers can test for ErrLeft and ErrFoundedAlone.
-func New(cfg config.Config, opts Options) (*Node, error) {
+func New(ctx context.Context, cfg config.Config, opts Options) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -149,9 +151,20 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 		opts.Clock = time.Now
 	}
 
-	n := &Node{cfg: cfg, opts: opts}
+	n, err := openNode(ctx, cfg, opts, nil)
+	if errors.Is(err, cluster.ErrStateLost) {
+		// Only the Raft log reveals this kind of damage, and the log is opened after the state.
+		return openNode(ctx, cfg, opts, cluster.ErrStateLost)
+	}
+
+	return n, err
+}
+
+// openNode makes one attempt to open a node. If knownDamage isn't nil, it repairs the state although the file is valid.
+func openNode(ctx context.Context, cfg config.Config, opts Options, knownDamage error) (*Node, error) {
+	n := &Node{cfg: cfg, opts: opts, knownDamage: knownDamage}
 	n.ended, n.end = context.WithCancelCause(context.Background())
-	if err := n.open(); err != nil {
+	if err := n.open(ctx); err != nil {
 		n.Close()
 		return nil, err
 	}
@@ -160,7 +173,7 @@ func New(cfg config.Config, opts Options) (*Node, error) {
 }
 
 // open acquires the node's lock, files and listeners. If open fails, Close releases whatever was acquired so far.
-func (n *Node) open() error {
+func (n *Node) open(ctx context.Context) error {
 	wouldCreateRegistry := len(n.cfg.Join) == 0 && !datadir.HasNode(n.cfg.DataDir)
 	if n.cfg.RequireInit && wouldCreateRegistry {
 		return fmt.Errorf("%s has no node's data, and require-init is set; %s", n.cfg.DataDir, datadir.LostData)
@@ -182,7 +195,7 @@ func (n *Node) open() error {
 	n.servers = []*httpServer{n.public}
 
 	n.parts = &parts{cfg: n.cfg, opts: n.opts}
-	if err := n.parts.open(n); err != nil {
+	if err := n.parts.open(ctx, n); err != nil {
 		if n.parts.state != nil {
 			err = errors.Join(n.parts.state.Damage(), err) // A damaged state is the likely cause of any other error.
 		}
@@ -429,11 +442,8 @@ func (n *Node) CertificateFault() error { return n.parts.certs.Server.Fault() }
 
 // withRemedy appends repair instructions to the errors that a restart wouldn't fix. It returns other errors unchanged.
 func withRemedy(err error) error {
-	if damaged, ok := errors.AsType[*boltfile.DamagedError](err); ok {
-		if filepath.Base(damaged.Path) == datadir.StateFile {
-			return fmt.Errorf("%w; %s", err, datadir.LostState)
-		}
-		return fmt.Errorf("%w; %s", err, cluster.RepairAdvice)
+	if _, damaged := errors.AsType[*boltfile.DamagedError](err); damaged {
+		return fmt.Errorf("%w; %s", err, datadir.LostState)
 	}
 
 	if errors.Is(err, fsm.ErrOverwritten) || errors.Is(err, raftlog.ErrOverwritten) {

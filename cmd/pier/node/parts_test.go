@@ -20,7 +20,7 @@ func TestMetrics(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := config.Default()
 		cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = "one", t.TempDir(), "127.0.0.1:0", "127.0.0.1:0"
-		n, err := New(cfg, Options{Network: faultnet.New().Of("node"), Version: "v1.0.0"})
+		n, err := New(t.Context(), cfg, Options{Network: faultnet.New().Of("node"), Version: "v1.0.0"})
 		if err != nil {
 			t.Fatal(err)
 		}

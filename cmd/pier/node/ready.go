@@ -16,8 +16,8 @@ const applyingTimeout = time.Second
 // ready returns nil if this node can serve pulls, and otherwise the reason why it can't. If push is true, the node must
 // also be able to accept pushes.
 func (p *parts) ready(push bool) error {
-	// A node with a damaged state leaves its clients to the other nodes. If there are none, it serves pulls by digest.
-	if damage := p.state.Damage(); damage != nil && len(p.cluster.Members()) > 1 {
+	// A node with a damaged state leaves its clients to the intact nodes. If there are none, it serves pulls by digest.
+	if damage := p.state.Damage(); damage != nil && p.cluster.HasIntactPeer() {
 		return damage
 	}
 

@@ -31,8 +31,8 @@ import (
 )
 
 // open creates the parts from the bottom up and connects them. The caller must call close, even if open fails.
-func (p *parts) open(n *Node) error {
-	secrets, err := p.openStorage(n)
+func (p *parts) open(ctx context.Context, n *Node) error {
+	secrets, err := p.openStorage(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -190,7 +190,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) error {
 }
 
 // openStorage opens the blob store and the replicated state, and returns the cluster secrets.
-func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
+func (p *parts) openStorage(ctx context.Context, n *Node) (transport.Secrets, error) {
 	restart := func() { n.end(ErrRestart) }
 	if err := p.disks.open(p.cfg, p.opts, restart); err != nil {
 		return nil, err
@@ -200,7 +200,7 @@ func (p *parts) openStorage(n *Node) (transport.Secrets, error) {
 		return nil, err
 	}
 
-	if err := p.openState(n); err != nil {
+	if err := p.openState(ctx, n); err != nil {
 		return nil, fmt.Errorf("open the state: %w", err)
 	}
 

@@ -42,13 +42,15 @@ func (p *parts) stageRepair(snapshot io.Reader) error {
 
 // openState opens the state file. If the file is damaged, openState replaces it with an intact node's state. If that
 // isn't possible now, it opens the damaged file for queries only, and repairState keeps trying.
-func (p *parts) openState(n *Node) error {
+func (p *parts) openState(ctx context.Context, n *Node) error {
 	p.stateStopped = make(chan error, 1)
 
-	err := p.openStateFile(n, nil)
-	damage, isDamaged := errors.AsType[*boltfile.DamagedError](err)
-	if !isDamaged {
-		return err
+	damage := n.knownDamage
+	if damage == nil {
+		damage = p.openStateFile(n, nil)
+		if _, isDamaged := errors.AsType[*boltfile.DamagedError](damage); !isDamaged {
+			return damage
+		}
 	}
 
 	p.opts.Logger.Error("this node's state is damaged", "err", damage, "next", "asking the other nodes for theirs")
@@ -58,7 +60,13 @@ func (p *parts) openState(n *Node) error {
 	if err != nil {
 		return errors.Join(damage, err)
 	}
-	if err := cluster.FetchState(context.Background(), p.clusterConfig(n, secrets, nil), p.stageRepair); err != nil {
+
+	applied := fsm.ReadAppliedIndex(p.statePath())
+	err = cluster.FetchState(ctx, p.clusterConfig(n, secrets, nil), applied, p.stageRepair)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
 		p.opts.Logger.Warn("can't repair the damaged state", "err", err)
 		return p.openStateFile(n, damage)
 	}

@@ -77,7 +77,7 @@ func (m *machine) systemctl(_ context.Context, args ...string) (string, error) {
 		return "", m.startErr
 	}
 
-	n, err := node.New(m.config(), node.Options{})
+	n, err := node.New(m.t.Context(), m.config(), node.Options{})
 	if err != nil {
 		return "", err
 	}

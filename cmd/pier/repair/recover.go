@@ -118,12 +118,11 @@ func rebuildState(dir string, cause error) error {
 
 // changeCurrentState calls changeState for datadir.StateFile. It returns os.ErrNotExist instead of creating the file.
 func changeCurrentState(dir string, change changeFunc) (Survivor, error) {
-	path := filepath.Join(dir, datadir.StateFile)
-	if _, err := os.Stat(path); err != nil {
+	if err := datadir.CheckStateExists(dir); err != nil {
 		return Survivor{}, err
 	}
 
-	return changeState(dir, path, change)
+	return changeState(dir, filepath.Join(dir, datadir.StateFile), change)
 }
 
 // changeState opens or creates the state file at path, calls change, and describes the resulting state.

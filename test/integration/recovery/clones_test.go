@@ -73,7 +73,7 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 			c.Must(lose("state.db")(x.Dir))
 
 			cfg.Join = []string{c.Net.Address()}
-			if n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrFoundedAlone) {
+			if n, err := node.New(t.Context(), cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrFoundedAlone) {
 				if err == nil {
 					n.Close()
 				}

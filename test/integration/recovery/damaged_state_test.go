@@ -17,6 +17,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/fsm"
+	"pier/internal/boltfile"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/long"
@@ -235,7 +236,7 @@ func TestScrubFindsDamagedStateOnAFullDisk(t *testing.T) {
 		c.Must(client.StartScrub.Run(t.Context(), c.Leader().Control(), client.None{}))
 		completeRepair(c, x)
 
-		if _, err := os.Stat(x.StatePath() + fsm.DamagedSuffix); err == nil {
+		if _, err := os.Stat(x.StatePath() + boltfile.DamagedSuffix); err == nil {
 			t.Error("the damaged file was kept although the disk is full")
 		}
 		c.Whole(pushed...)
@@ -333,6 +334,10 @@ func TestStateThatDiffersIsReplacedOnlyByAMajority(t *testing.T) {
 			t.Fatal("the outvoted node has taken the state of a single peer, want it to wait for a majority")
 		}
 
+		wantStatusProblem(c, c.Leader(), differing.Name+" has a damaged state")
+		wantProbe(c, differing, "/readyz", http.StatusServiceUnavailable)
+		wantProbe(c, differing, "/readyz?for=restart", http.StatusServiceUnavailable)
+
 		witness.Start()
 		completeRepair(c, differing)
 	})
@@ -372,29 +377,6 @@ func TestDamagedListOfMembersExpelsNobody(t *testing.T) {
 
 		wantErrorWith(t, "check", leader.State().Verify(t.Context()), "is damaged")
 		completeRepair(c, leader)
-		c.Whole(pushed...)
-	})
-}
-
-func TestRepairWaitsForAnIntactMajority(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c, pushed := startPopulated(t, 3)
-		intact, damaged, absent := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-
-		absent.Stop()
-		damaged.Stop()
-		damagePolicy(c, damaged)
-		damaged.Start()
-		time.Sleep(time.Minute)
-
-		wantStatusProblem(c, intact, "n2 has a damaged state")
-		for _, probe := range []string{"/readyz", "/readyz?for=restart"} {
-			_, _, err := damaged.Want(http.StatusServiceUnavailable, http.MethodGet, probe, nil)
-			c.Must(err)
-		}
-
-		absent.Start()
-		completeRepair(c, damaged)
 		c.Whole(pushed...)
 	})
 }

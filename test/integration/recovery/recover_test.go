@@ -248,7 +248,7 @@ func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
 
 		cfg := config.Default() // a service manager starts it again while the cluster is down
 		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
-		n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)})
+		n, err := node.New(t.Context(), cfg, node.Options{Network: c.Net.Of(x.Name)})
 		if err == nil {
 			n.Close()
 		}
@@ -402,7 +402,7 @@ func TestInterruptedRecover(t *testing.T) {
 
 		cfg := config.Default()
 		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
-		if _, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrLeft) {
+		if _, err := node.New(t.Context(), cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrLeft) {
 			t.Fatalf("it starts: %v", err)
 		}
 

@@ -257,7 +257,7 @@ func TestLostSecret(t *testing.T) {
 		x.Stop()
 		cfg := config.Default()
 		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
-		n, err := node.New(cfg, node.Options{Network: c.Net.Of(x.Name)})
+		n, err := node.New(t.Context(), cfg, node.Options{Network: c.Net.Of(x.Name)})
 		if err == nil {
 			n.Close()
 		}

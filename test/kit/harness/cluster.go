@@ -329,7 +329,7 @@ func (x *Node) TryStart() error {
 		x.scheme = scheme
 	}
 
-	n, err := node.New(cfg, node.Options{
+	n, err := node.New(context.Background(), cfg, node.Options{
 		Network:        x.cluster.network(x.Name),
 		Logger:         x.log.logger(x.Name),
 		Version:        "test",

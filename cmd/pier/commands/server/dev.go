@@ -123,7 +123,7 @@ func (o *devOptions) serve(cmd *cobra.Command, logger *slog.Logger) error {
 		return err
 	}
 
-	nodes, err := o.build(dir, logger)
+	nodes, err := o.build(cmd.Context(), dir, logger)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (o *devOptions) serveDemo(cmd *cobra.Command, dir string, logger *slog.Logg
 	}
 	defer examples.Close()
 
-	nodes, err := o.build(dir, logger)
+	nodes, err := o.build(cmd.Context(), dir, logger)
 	if err != nil {
 		return err
 	}
@@ -213,10 +213,10 @@ func nodeName(i int) string { return fmt.Sprintf("node%d", i) }
 func devAddress(port int) string { return net.JoinHostPort(devHost, strconv.Itoa(port)) }
 
 // build creates the nodes without running them. Each node gets a data directory below dir.
-func (o *devOptions) build(dir string, logger *slog.Logger) ([]*node.Node, error) {
+func (o *devOptions) build(ctx context.Context, dir string, logger *slog.Logger) ([]*node.Node, error) {
 	var nodes []*node.Node
 	for i := range o.nodes {
-		n, err := o.buildNode(dir, i, logger)
+		n, err := o.buildNode(ctx, dir, i, logger)
 		if err != nil {
 			for _, created := range nodes {
 				created.Close()
@@ -231,7 +231,7 @@ func (o *devOptions) build(dir string, logger *slog.Logger) ([]*node.Node, error
 }
 
 // buildNode creates the node with the given zero-based index.
-func (o *devOptions) buildNode(dir string, index int, logger *slog.Logger) (*node.Node, error) {
+func (o *devOptions) buildNode(ctx context.Context, dir string, index int, logger *slog.Logger) (*node.Node, error) {
 	var members []string
 	for i := range o.nodes {
 		members = append(members, devAddress(o.port+DevClusterStep+i))
@@ -247,12 +247,12 @@ func (o *devOptions) buildNode(dir string, index int, logger *slog.Logger) (*nod
 	cfg.BootstrapExpect = o.nodes
 	opts := node.Options{Logger: logger.With("on", cfg.Name), Version: o.version}
 
-	n, err := node.New(cfg, opts)
+	n, err := node.New(ctx, cfg, opts)
 	if errors.Is(err, node.ErrFoundedAlone) {
 		// This node formed its own cluster in an earlier run with --nodes 1. The other nodes join that cluster.
 		cfg.Join = nil
 		cfg.BootstrapExpect = 0
-		n, err = node.New(cfg, opts)
+		n, err = node.New(ctx, cfg, opts)
 	}
 
 	if errors.Is(err, syscall.EADDRINUSE) {

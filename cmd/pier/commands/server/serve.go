@@ -105,7 +105,10 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 	}
 
 	for {
-		n, err := node.New(cfg, opts)
+		n, err := node.New(ctx, cfg, opts)
+		if errors.Is(err, context.Canceled) {
+			return nil
+		}
 		if errors.Is(err, node.ErrLeft) {
 			// The node has left its cluster. Stay idle instead of exiting, or a service manager would restart it in a loop.
 			logger.Error("this node serves nothing", "err", err, "data", cfg.DataDir)

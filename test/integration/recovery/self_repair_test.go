@@ -1,0 +1,302 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/node"
+	"pier/fsm"
+	"pier/internal/disk"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/statefile"
+)
+
+// cutLogs makes the nodes with a short log forget their first entries for good. Entries that are deleted from the
+// journal reappear after a restart, so the journal has to overflow first.
+func cutLogs(c *harness.Cluster, img harness.Image) {
+	leader := c.Leader()
+	for range 300 {
+		c.Must(leader.PushManifests(img))
+	}
+	harness.CutLog()
+}
+
+func TestMemberHealsEveryDamagedFile(t *testing.T) {
+	fileSets := [][]string{{"state.db"}, {"raft.db"}, {"raft.db-journal"}, {"state.db", "raft.db"}}
+
+	for _, setup := range []struct {
+		nodes        int
+		trailingLogs uint64
+	}{{3, 0}, {3, harness.ShortLog}, {2, harness.ShortLog}} {
+		bubble.Run(t, fmt.Sprintf("%+v", setup), func(t *testing.T) {
+			c := harness.StartWith(t, setup.nodes, harness.Options{TrailingLogs: setup.trailingLogs})
+			img := harness.NewImage("app", "first", 100)
+			c.Must(c.Leader().Push(img))
+			cutLogs(c, img)
+
+			x := c.Follower()
+			id := x.ID()
+
+			for _, files := range fileSets {
+				for _, ruin := range statefile.Ruins {
+					t.Logf("%v: %s", files, ruin.Name)
+					last := harness.NewImage("app", "last", 100)
+					c.Must(x.PushPatiently(last))
+
+					x.Kill()
+					for _, file := range files {
+						c.Must(ruin.Apply(filepath.Join(x.Dir, file)))
+					}
+
+					x.Start()
+					c.WaitReady()
+					c.Whole(img, last)
+					c.Eventually("the node votes", x.Cluster().Voting)
+				}
+			}
+
+			if x.ID() != id {
+				t.Errorf("the node has the ID %s, want its old ID %s", x.ID(), id)
+			}
+			wantStateFinding(c, x, client.LevelWarning)
+		})
+	}
+}
+
+// lastWitness describes three stopped nodes, of which one has missed an acknowledged push.
+type lastWitness struct {
+	leader, witness, lagging *harness.Node
+	image                    harness.Image
+}
+
+func stopAfterMissedPush(c *harness.Cluster) lastWitness {
+	leader := c.Leader()
+	w := lastWitness{leader, c.Others(leader)[0], c.Others(leader)[1], harness.NewImage("app", "missed", 100)}
+
+	w.lagging.Stop()
+	c.Must(leader.PushPatiently(w.image))
+	c.Quiesce()
+
+	w.witness.Kill()
+	leader.Kill()
+	return w
+}
+
+// The only intact state lacks a push, which the damaged node's log must bring back.
+func TestOnePeerRepairsAState(t *testing.T) {
+	for _, readable := range []bool{true, false} {
+		bubble.Run(t, fmt.Sprint("readable=", readable), func(t *testing.T) {
+			c, pushed := startPopulated(t, 3)
+			w := stopAfterMissedPush(c)
+
+			if readable {
+				// The node starts alone, so it is repaired while it runs.
+				damagePolicy(c, w.witness)
+				w.witness.Start()
+				w.lagging.Start()
+				completeRepair(c, w.witness)
+			} else {
+				c.Must(os.Truncate(w.witness.StatePath(), 5000))
+				w.lagging.Start()
+				w.witness.Start()
+			}
+
+			later := harness.NewImage("app", "later", 100)
+			c.Must(w.lagging.PushPatiently(later))
+
+			w.leader.Start()
+			c.Whole(append(pushed, w.image, later)...)
+		})
+	}
+}
+
+// Whatever else is damaged, a node whose log has lost a push must not help the lagging node to become the leader.
+func TestRepairDoesNotHideALostLog(t *testing.T) {
+	flipPolicy := func(t *testing.T, path string) error {
+		statefile.Flip(t, path, "policies", "\x11", 0x10)
+		return nil
+	}
+	states := map[string]func(*testing.T, string) error{
+		"intact":  func(*testing.T, string) error { return nil },
+		"flipped": flipPolicy,
+		"missing": func(_ *testing.T, path string) error { return os.Remove(path) },
+	}
+
+	for name, damageState := range states {
+		for _, ruin := range statefile.Ruins {
+			bubble.Run(t, name+" state, "+ruin.Name+" log", func(t *testing.T) {
+				c, _ := startPopulated(t, 3)
+				w := stopAfterMissedPush(c)
+
+				c.Must(damageState(t, w.witness.StatePath()))
+				c.Must(ruin.Apply(filepath.Join(w.witness.Dir, "raft.db")))
+				wantNoElectionWithoutLeader(c, w)
+			})
+		}
+	}
+}
+
+// The peer's state covers all that the damaged state had applied, but the log may have had more.
+func TestRepairDoesNotHideAShortenedJournal(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 3)
+		w := lastWitness{c.Nodes[0], c.Nodes[1], c.Nodes[2], pushed[0]}
+		for _, x := range c.Nodes {
+			x.Kill()
+		}
+
+		damagePolicy(c, w.witness)
+		journal := filepath.Join(w.witness.Dir, "raft.db-journal")
+		c.Must(os.Truncate(journal, 8<<10))
+		c.Must(os.Truncate(journal, 1<<20))
+
+		wantNoElectionWithoutLeader(c, w)
+	})
+}
+
+// The damaged node's log begins after the end of the only intact state.
+func TestOnePeerMustReachTheLog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
+		c.Quiesce()
+		w := stopAfterMissedPush(c)
+
+		w.leader.Start()
+		w.witness.Start()
+		c.WaitReady()
+		cutLogs(c, w.image)
+
+		w.leader.Kill()
+		w.witness.Kill()
+		statefile.Flip(t, w.witness.StatePath(), "events", "missed", 1)
+
+		wantNoElectionWithoutLeader(c, w)
+		if w.witness.Logged("no verified state that reaches log entry") == 0 {
+			t.Error("the lagging node has provided its state, want a refusal")
+		}
+	})
+}
+
+// wantNoElectionWithoutLeader checks that the other two nodes wait for the former leader, and that all is well then.
+func wantNoElectionWithoutLeader(c *harness.Cluster, w lastWitness) {
+	c.T.Helper()
+
+	w.lagging.Start()
+	_ = w.witness.TryStart() // The node exits if it can neither repair nor use its files.
+	time.Sleep(30 * time.Second)
+
+	if id, ok := w.lagging.Cluster().Leader(); ok {
+		c.T.Fatalf("%s has been elected, want no leader", id)
+	}
+
+	w.witness.Stop()
+	w.leader.Start()
+	c.WaitReady()
+
+	w.witness.Start()
+	c.Whole(w.image)
+}
+
+func TestPullsByDigestContinueWithoutAnyIntactState(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")
+		img := harness.NewImage("app", "release", 100, 100, 100, 100)
+		c.Must(c.Leader().Push(img))
+		c.Quiesce()
+
+		for _, x := range c.Nodes {
+			statefile.Flip(t, x.StatePath(), "events", "release", 1)
+			wantErrorWith(t, "check", x.State().Verify(t.Context()), "is damaged")
+		}
+		c.Nodes[0].Stop()
+		c.Nodes[0].Start()
+		time.Sleep(10 * time.Second)
+
+		for _, x := range c.Nodes {
+			wantProbe(c, x, "/readyz", http.StatusOK)
+			wantProbe(c, x, "/readyz?for=push", http.StatusServiceUnavailable)
+			c.Must(x.PullDigests(img))
+			wantErrorWith(t, "pull by tag", x.Pull(img), "state is damaged")
+		}
+
+		for _, x := range c.Nodes {
+			x.Stop()
+			statefile.Flip(t, x.StatePath(), "events", "releasd", 1)
+			x.Start()
+		}
+	})
+}
+
+func TestRepairLeavesAPeerWhoseDiskHangs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, pushed := startPopulated(t, 5)
+		sick, damaged := c.Nodes[0], c.Nodes[4] // The first node has the first address.
+
+		// Only a large state is copied within the disk's write budget.
+		for i := range 9 {
+			_, err := sick.Log().Propose(t.Context(), fsm.SetSetting{Key: fmt.Sprint(i), Value: strings.Repeat("x", 1<<20)})
+			c.Must(err)
+		}
+
+		damaged.Stop()
+		damagePolicy(c, damaged)
+
+		// The copy of the state has to wait until this large write has ended.
+		responds := make(chan error)
+		go func() { _ = sick.Node.Disk().Do(1<<30, func() error { return <-responds }) }()
+
+		began := time.Now()
+		damaged.Start()
+		waited := time.Since(began)
+		close(responds)
+
+		if waited < disk.HangTime || waited > 2*disk.HangTime {
+			t.Errorf("the repair has waited for %s of simulated time, want a little more than %s", waited, disk.HangTime)
+		}
+		c.Whole(pushed...)
+	})
+}
+
+func TestRepairAtTheStartCanBeInterrupted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var cfg config.Config
+		c := harness.StartConfigured(t, 3, func(_ *harness.Node, latest *config.Config) { cfg = *latest })
+		x := c.Nodes[2]
+
+		x.Stop()
+		c.Must(os.Truncate(x.StatePath(), 5000))
+		c.Net.Freeze(x.Name)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+		if _, err := node.New(ctx, cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, context.Canceled) {
+			t.Errorf("New = %v, want context.Canceled", err)
+		}
+	})
+}
+
+func TestDamagedIDIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		x := c.Follower()
+		x.Stop()
+
+		path := filepath.Join(x.Dir, "node.json")
+		identity, err := os.ReadFile(path)
+		c.Must(err)
+		identity[strings.Index(string(identity), x.ID())] ^= 1
+		c.Must(os.WriteFile(path, identity, 0o600))
+
+		wantErrorWith(t, "start", x.TryStart(), "node.json is damaged")
+	})
+}
