@@ -29,6 +29,7 @@ func (m *Machine) Detach(server raft.Server) (term uint64, err error) {
 		w.del(bucketMeta, keyHolds)
 		w.del(bucketSettings, []byte(SettingClusterID))
 		w.pauseBucket()
+		w.startsChecksum = m.cfg.IgnoreChecksum
 	})
 
 	return term, err

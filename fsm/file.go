@@ -58,13 +58,13 @@ func initialMmap() int {
 
 // openFile opens or creates a state file, and checks it. It also returns the index of the last applied log entry and
 // the version of the access rules.
-func openFile(path string) (db *bolt.DB, applied, accessVersion uint64, err error) {
+func openFile(path string, ignoreChecksum bool) (db *bolt.DB, applied, accessVersion uint64, err error) {
 	db, err = openBolt(path, boltfile.Open)
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("open the state file %s: %w", path, err)
 	}
 
-	if err := checkRecords(context.Background(), db); err != nil {
+	if err := checkRecords(context.Background(), db); err != nil && !ignoreChecksum {
 		return nil, 0, 0, errors.Join(err, db.Close())
 	}
 

@@ -22,7 +22,8 @@ import (
 // ChecksumLevel is the command level from which the state has a checksum. Older versions wouldn't keep it up to date.
 const ChecksumLevel = 3
 
-var errChecksum = errors.New("its records don't match its checksum")
+// ErrChecksum is the reason in a *boltfile.DamagedError if the file's pages are well-formed, but a record has changed.
+var ErrChecksum = errors.New("its records don't match its checksum")
 
 // hashRecord returns a record's share of the checksum. A nil value stands for a record that doesn't exist.
 func hashRecord(bucket, k, value []byte) uint64 {
@@ -83,7 +84,7 @@ func checkChecksum(ctx context.Context, path string, tx *bolt.Tx) error {
 
 	sum, err := computeChecksum(ctx, tx)
 	if err == nil && sum != readNumber(tx, keyChecksum) {
-		return &boltfile.DamagedError{Path: path, Reason: errChecksum}
+		return &boltfile.DamagedError{Path: path, Reason: ErrChecksum}
 	}
 
 	return err

@@ -67,7 +67,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 			s := openFinalized(t)
 			damage(t, s)
 
-			if err := s.Verify(t.Context()); !errors.Is(err, errChecksum) {
+			if err := s.Verify(t.Context()); !errors.Is(err, ErrChecksum) {
 				t.Errorf("Verify: got %v, want a wrong checksum", err)
 			}
 			if !errors.Is(s.Commit(), ErrHalted) || len(s.Checksums(0)) > 0 {
@@ -75,7 +75,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 			}
 
 			succeed(t, s.Close())
-			if _, err := Open(s.cfg); !errors.Is(err, errChecksum) {
+			if _, err := Open(s.cfg); !errors.Is(err, ErrChecksum) {
 				t.Errorf("Open: got %v, want a wrong checksum", err)
 			}
 		})
@@ -97,7 +97,7 @@ func TestFinalizeHidesNoDamage(t *testing.T) {
 			statefile.Flip(t, s.cfg.Path, damage.bucket, damage.text, 1)
 			must(t, s, Finalize{To: Level})
 
-			if err := s.Verify(t.Context()); !errors.Is(err, errChecksum) {
+			if err := s.Verify(t.Context()); !errors.Is(err, ErrChecksum) {
 				t.Errorf("Verify: got %v, want a wrong checksum", err)
 			}
 		})
@@ -113,7 +113,7 @@ func TestDeferredCheckCoversTheRecords(t *testing.T) {
 		succeed(t, boltfile.MarkClean(s.cfg.Path, 1))
 
 		s = closedFile{T: t, path: s.cfg.Path}.open()
-		if err := s.WaitChecked(t.Context()); !errors.Is(err, errChecksum) {
+		if err := s.WaitChecked(t.Context()); !errors.Is(err, ErrChecksum) {
 			t.Errorf("got %v, want a wrong checksum", err)
 		}
 	})

@@ -41,6 +41,10 @@ func (s *State) CheckContext(ctx context.Context, progress func(done, total int6
 			c.policies,
 			c.objects,
 		}
+		if s.applier.cfg.IgnoreChecksum {
+			steps = steps[1:]
+		}
+
 		for i, step := range steps {
 			c.report = func() error {
 				progress(int64(i), int64(len(steps)))

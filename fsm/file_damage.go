@@ -129,7 +129,7 @@ func StageRepair(path string, snapshot io.Reader) error {
 		return err
 	}
 
-	db, _, _, err := openFile(path + nextSuffix)
+	db, _, _, err := openFile(path+nextSuffix, false)
 	if err != nil {
 		return errors.Join(err, os.Remove(path+nextSuffix))
 	}

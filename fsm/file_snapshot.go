@@ -282,7 +282,7 @@ func (a *applier) Restore(io.ReadCloser) error {
 	}
 
 	path := a.cfg.Path + nextSuffix
-	db, index, accessVersion, err := openFile(path)
+	db, index, accessVersion, err := openFile(path, false)
 	if err != nil {
 		return a.discardSnapshot(path, err)
 	}

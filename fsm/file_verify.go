@@ -45,7 +45,7 @@ func (f *stateFile) load() (applied, accessVersion uint64, err error) {
 	mayDefer := f.cfg.DeferCheckSize > 0 && boltfile.TakeClean(f.cfg.Path)
 	if !mayDefer {
 		close(f.check.done)
-		f.db, applied, accessVersion, err = openFile(f.cfg.Path)
+		f.db, applied, accessVersion, err = openFile(f.cfg.Path, f.cfg.IgnoreChecksum)
 		return applied, accessVersion, err
 	}
 
@@ -185,7 +185,7 @@ func (f *stateFile) closeFile() error {
 	// If a marker can't be written, the next Open checks the whole file.
 	f.check.recorded.Do(func() {
 		// Writes may have hidden damaged pages in the meantime, but they can't hide a wrong checksum.
-		if damage, ok := errors.AsType[*boltfile.DamagedError](f.check.err); ok && !errors.Is(damage, errChecksum) {
+		if damage, ok := errors.AsType[*boltfile.DamagedError](f.check.err); ok && !errors.Is(damage, ErrChecksum) {
 			_ = boltfile.MarkDamaged(damage)
 		} else if clean && f.cfg.DeferCheckSize > 0 {
 			_ = boltfile.MarkClean(f.cfg.Path, f.cfg.DeferCheckSize)

@@ -40,6 +40,9 @@ type Config struct {
 	// KnownDamage is the error with which an earlier Open has refused the file. If it is set, Open opens the file for
 	// queries only, as after MarkDamaged.
 	KnownDamage error
+	// IgnoreChecksum makes Open and Check accept a wrong checksum, for a forced recovery. The checksum stays wrong until
+	// Detach replaces it, so that such a state never passes for intact in its old cluster.
+	IgnoreChecksum bool
 	// Logger receives the errors that no caller would see.
 	Logger *slog.Logger
 }

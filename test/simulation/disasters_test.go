@@ -77,7 +77,7 @@ func recoverFromLostMajority(s *simulation) bool {
 	}
 
 	s.notef("%s is recovered", founder)
-	_, err := repair.Recover(founder.Dir)
+	_, err := repair.Recover(founder.Dir, false)
 	s.cluster.Must(err)
 
 	s.boot(founder)

@@ -54,7 +54,7 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 		return err
 	}
 
-	_, err = changeState(dir, tempPath, func(dir string, state *fsm.Machine) error {
+	_, err = changeState(dir, fsm.Config{Path: tempPath}, func(dir string, state *fsm.Machine) error {
 		return errors.Join(
 			// A secret rotation recorded in the backup no longer applies, since this node's secret may be newer.
 			state.ForgetRotation(),
@@ -76,7 +76,7 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 // returns the same errors as Examine.
 func PausedWebhooks(dir string) ([]string, error) {
 	var names []string
-	_, err := withState(dir, func(_ string, state *fsm.Machine) error {
+	_, err := withState(dir, false, func(_ string, state *fsm.Machine) error {
 		markers, err := state.Documents(fsm.KindPaused)
 		if err != nil {
 			return err
@@ -95,7 +95,7 @@ func PausedWebhooks(dir string) ([]string, error) {
 // HasBucket reports whether a stopped node's state has a bucket. It returns the same errors as Examine.
 func HasBucket(dir string) (bool, error) {
 	var bucket fsm.Bucket
-	_, err := withState(dir, func(_ string, state *fsm.Machine) (err error) {
+	_, err := withState(dir, false, func(_ string, state *fsm.Machine) (err error) {
 		bucket, err = state.Bucket()
 		return err
 	})

@@ -78,7 +78,7 @@ func TestHostWhereRootRunsCommands(t *testing.T) {
 		key := filepath.Join(x.Dir, "root.key")
 		c.Must(os.WriteFile(key, nil, 0o600))
 
-		_, err := repair.Recover(x.Dir)
+		_, err := repair.Recover(x.Dir, false)
 		c.Must(err)
 		x.Start()
 		c.WaitReady()

@@ -127,7 +127,7 @@ func TestRecoveryAfterARollbackGetsItsOwnSevenDays(t *testing.T) {
 		skipClusterHours(c, 8*24)
 
 		x.Stop()
-		_, err := repair.Recover(x.Dir)
+		_, err := repair.Recover(x.Dir, false)
 		c.Must(err)
 
 		restartWithLevel(c, fsm.Level, x)

@@ -19,7 +19,7 @@ func TestRecoverOnACache(t *testing.T) {
 
 		storing.Kill()
 		cache.Kill()
-		if s, err := repair.Recover(cache.Dir); err != nil || !s.Cache || !s.NonVoter || s.Tags != 1 {
+		if s, err := repair.Recover(cache.Dir, false); err != nil || !s.Cache || !s.NonVoter || s.Tags != 1 {
 			t.Fatalf("recovered %+v: %v", s, err)
 		}
 

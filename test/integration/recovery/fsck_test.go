@@ -129,7 +129,7 @@ func flip(name string, at float64) func(dir string) error {
 // wantRepaired recovers a node, and wants fsck to find nothing then.
 func wantRepaired(t *testing.T, name, dir string) {
 	t.Helper()
-	if _, err := repair.Recover(dir); err != nil {
+	if _, err := repair.Recover(dir, false); err != nil {
 		t.Errorf("%s: the advice fails: %v", name, err)
 	}
 	found := check(t, name, dir)

@@ -29,7 +29,7 @@ import (
 // recoverNode does what `pier cluster recover` does with a node that doesn't run.
 func recoverNode(c *harness.Cluster, x *harness.Node) {
 	c.T.Helper()
-	_, err := repair.Recover(x.Dir)
+	_, err := repair.Recover(x.Dir, false)
 	c.Must(err)
 }
 
@@ -47,7 +47,7 @@ func TestRecoverALostMajority(t *testing.T) {
 		}
 		all.Wait()
 		first, second := c.Nodes[0], c.Nodes[1]
-		before, err := repair.Examine(first.Dir)
+		before, err := repair.Examine(first.Dir, false)
 		c.Must(err)
 		if before.Tags != 1 {
 			t.Errorf("it has %+v", before)
@@ -210,7 +210,7 @@ func TestRecoverTheWrongNode(t *testing.T) {
 
 		fresh := c.Nodes[1]
 		fresh.Stop()
-		if _, err := repair.Recover(fresh.Dir); err == nil {
+		if _, err := repair.Recover(fresh.Dir, false); err == nil {
 			t.Error("a new node was recovered")
 		}
 		fresh.Start()
@@ -292,7 +292,7 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 		x := c.Nodes[0]
 		x.Kill()
 		c.Must(os.Truncate(filepath.Join(x.Dir, "raft.db"), 9000))
-		before, err := repair.Examine(x.Dir)
+		before, err := repair.Examine(x.Dir, false)
 		c.Must(err)
 		if before.Tags != 1 {
 			t.Errorf("it has %+v", before)
@@ -340,7 +340,7 @@ func TestExamineADeposedLeader(t *testing.T) {
 		}
 
 		old.Kill()
-		alone, err := repair.Examine(old.Dir)
+		alone, err := repair.Examine(old.Dir, false)
 		c.Must(err)
 
 		for _, x := range rest {
@@ -354,7 +354,7 @@ func TestExamineADeposedLeader(t *testing.T) {
 
 		for _, x := range rest {
 			x.Kill()
-			if s, err := repair.Examine(x.Dir); err != nil || s.Term <= alone.Term || s.Tags != 2 {
+			if s, err := repair.Examine(x.Dir, false); err != nil || s.Term <= alone.Term || s.Tags != 2 {
 				t.Errorf("%s has %+v, %v; the deposed leader has %+v", x.Name, s, err, alone)
 			}
 			x.Start()
@@ -519,7 +519,7 @@ func TestRecoverFromADamagedState(t *testing.T) {
 			})
 		}), db.Close()))
 
-		s, err := repair.Recover(x.Dir)
+		s, err := repair.Recover(x.Dir, false)
 		c.Must(err)
 		if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
 			t.Errorf("it left out %q", s.LeftOut)

@@ -85,7 +85,7 @@ func TestUndoAReset(t *testing.T) {
 
 		first.Stop()
 		c.Must(repair.Rejoin(first.Dir)) // another try
-		before, err := repair.Examine(first.Dir)
+		before, err := repair.Examine(first.Dir, false)
 		c.Must(err)
 		if before.Tags != 1 {
 			t.Errorf("it has %+v", before)
@@ -113,7 +113,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 	t.Parallel()
 
 	for name, prepare := range map[string]func(dir string) error{
-		"recover": func(dir string) error { _, err := repair.Examine(dir); return err },
+		"recover": func(dir string) error { _, err := repair.Examine(dir, false); return err },
 		"rejoin":  repair.Rejoin,
 		"lost":    func(dir string) error { return os.Remove(filepath.Join(dir, "state.db")) },
 	} {
@@ -181,7 +181,7 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 
 		for name, state := range map[string][]byte{"old state": before, "damaged state": before[:9000]} {
 			c.Must(os.WriteFile(file, state, 0o600))
-			if s, err := repair.Examine(x.Dir); err != nil || s.Entry >= damaged || s.Tags != 1 {
+			if s, err := repair.Examine(x.Dir, false); err != nil || s.Entry >= damaged || s.Tags != 1 {
 				t.Errorf("%s: entry %d is damaged, but the node has %+v, %v", name, damaged, s, err)
 			}
 			_ = os.Remove(filepath.Join(x.Dir, "state.former"))

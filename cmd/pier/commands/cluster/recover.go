@@ -10,7 +10,12 @@ import (
 	"pier/cmd/pier/repair"
 )
 
+const forcedWarning = "warning: this state doesn't match its checksum, so tags and permissions may have changed; " +
+	"check them before you rely on them"
+
 func newRecover(s *cli.Session) *cobra.Command {
+	var force bool
+
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Rebuild the cluster from one node after a permanent loss of quorum",
@@ -22,21 +27,24 @@ func newRecover(s *cli.Session) *cobra.Command {
 			"  5. Start all of them with their usual settings. Leave out --voter=false and --capacity 0 on the\n" +
 			"     recovered node until the others have joined it.\n\n" +
 			"Changes that reached none of the surviving nodes are lost. Never start the lost nodes again with\n" +
-			"their old disks: clients that reach them would see the old cluster.",
+			"their old disks: clients that reach them would see the old cluster.\n\n" +
+			"The command leaves out the changes that can't be applied, such as one that has halted the nodes,\n" +
+			"and names them. Use --force only if every node's state is damaged.",
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return recoverCluster(s)
+			return recoverCluster(s, force)
 		},
 	}
+	cmd.Flags().BoolVar(&force, "force", false, "accept a state with a wrong checksum if its records are consistent")
 	s.AsksFirst(cmd)
 
 	return cmd
 }
 
 // recoverCluster turns the stopped node in the data directory into a new single-node cluster.
-func recoverCluster(s *cli.Session) error {
-	survivor, err := repair.Examine(s.DataDir)
+func recoverCluster(s *cli.Session, force bool) error {
+	survivor, err := repair.Examine(s.DataDir, force)
 	if err != nil {
 		return err
 	}
@@ -46,6 +54,9 @@ func recoverCluster(s *cli.Session) error {
 		cli.DescribeContents(survivor.Repositories, survivor.Tags))
 	if survivor.Cache {
 		position += " (it is a cache node, so most layers must come from other nodes or a backup)"
+	}
+	if survivor.Forced {
+		position += "\n" + forcedWarning
 	}
 
 	planned := cli.Effect{
@@ -57,7 +68,7 @@ func recoverCluster(s *cli.Session) error {
 		return err
 	}
 
-	recovered, err := repair.Recover(s.DataDir)
+	recovered, err := repair.Recover(s.DataDir, force)
 	if err != nil {
 		return err
 	}
@@ -66,6 +77,9 @@ func recoverCluster(s *cli.Session) error {
 }
 
 func printRecovered(w io.Writer, s repair.Survivor) {
+	if s.Forced {
+		fmt.Fprintln(w, forcedWarning)
+	}
 	for _, reason := range s.LeftOut {
 		fmt.Fprintf(w, "left out a change that can't be applied: %s\n", reason)
 	}
@@ -82,7 +96,7 @@ func newRejoin(s *cli.Session) *cobra.Command {
 		Short: "Reset a stopped node so that it joins the cluster again, keeping its layers",
 		Long: "At its next start, the node joins its former cluster, or the nodes given with --join. It fetches\n" +
 			"only the layers that it is missing, and doesn't serve clients until it has joined.\n\n" +
-			"Use this after `pier cluster recover` on another node, or if this node's state is damaged.",
+			"Use this after `pier cluster recover` on another node, or if this node can't repair itself.",
 		Example: "  pier cluster rejoin --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
