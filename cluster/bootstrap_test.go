@@ -299,7 +299,7 @@ func TestLostLogAndStateAreRefused(t *testing.T) {
 		}
 		m.state = newMapState()
 
-		if err := m.open(); err == nil || !strings.Contains(err.Error(), RejoinAdvice) {
+		if err := m.open(); !errors.Is(err, ErrStateLost) {
 			if err == nil {
 				m.cluster.Close()
 				m.cluster = nil

@@ -367,7 +367,7 @@ func TestLostStateIsRefused(t *testing.T) {
 		if err == nil {
 			m.cluster.Close()
 		}
-		if m.cluster = nil; err == nil || !strings.Contains(err.Error(), RejoinAdvice) {
+		if m.cluster = nil; !errors.Is(err, ErrStateLost) {
 			t.Errorf("a node without its state: %v", err)
 		}
 	})

@@ -47,6 +47,8 @@ type NodeStatus struct {
 	AppliedIndex uint64
 	Stats
 	Started time.Time
+	// stuck is true for a voter that doesn't accept new entries; see markStuckVoters.
+	stuck bool
 	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
 	NotVoting string
 	// WaitingFor says what a drain, leave or removal of this member is waiting for, no matter which node runs the
@@ -213,6 +215,8 @@ func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (report, er
 
 		r := n.ownReport()
 		r.Figures = stats
+		// This node knows best that it accepts no entries, and version 0.3.0 wouldn't find out by itself.
+		r.Member = r.Member && n.hasAppliedBoot() && !r.DiskHangs
 		r.Waits = n.waits.all()
 		return r, nil
 	}
@@ -289,8 +293,8 @@ func (n NodeStatus) hasDutiesOf(m Member) bool {
 }
 
 // askMembers builds a partial status from the members' own reports. It doesn't check where the replicas are.
-func (m *membership) askMembers(ctx context.Context) Status {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+func (m *membership) askMembers(parent context.Context) Status {
+	ctx, cancel := context.WithTimeout(parent, 2*time.Second)
 	defer cancel()
 
 	read := make(chan error, 1)
@@ -311,6 +315,8 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	}
 
 	readErr := <-read
+	m.node.markStuckVoters(parent, nodes)
+
 	isAhead := func(n NodeStatus) bool { return n.AppliedIndex > m.node.state.AppliedIndex() }
 
 	status := Status{Name: m.node.cfg.Name, Term: m.node.Term(), Nodes: nodes}
@@ -322,6 +328,39 @@ func (m *membership) askMembers(ctx context.Context) Status {
 	status.now = newScenario(nodes, status.Settings)
 
 	return status
+}
+
+// catchUpTimeout is how long a voter may take to apply what another node has applied, and still count toward a majority.
+const catchUpTimeout = 2 * time.Second
+
+// markStuckVoters finds the voters that respond, but don't accept new entries. The size of a voter's lag can't tell,
+// because a busy voter is often hundreds of entries behind, and a stuck one may lack only one.
+func (n *node) markStuckVoters(ctx context.Context, nodes []NodeStatus) {
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+
+	newest := max(n.state.AppliedIndex(), newestApplied(nodes))
+	peerrpc.Each(nodes, func(i int, member NodeStatus) {
+		if !member.Votes || !member.fit || member.AppliedIndex == newest {
+			return
+		}
+
+		if member.Self {
+			nodes[i].stuck = n.state.WaitApplied(ctx, newest) != nil
+		} else {
+			nodes[i].stuck = n.peers.call(ctx, member.ID, "applied", newest, nil) != nil
+		}
+	})
+}
+
+// newestApplied returns the highest log index that any of the nodes has reported as applied.
+func newestApplied(nodes []NodeStatus) uint64 {
+	var newest uint64
+	for _, n := range nodes {
+		newest = max(newest, n.AppliedIndex)
+	}
+
+	return newest
 }
 
 // backlogs returns, for each node that responded, how many blobs it still has to fetch.

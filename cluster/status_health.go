@@ -100,10 +100,7 @@ func (s Status) mayHaveBlobs() bool {
 
 // nodeProblems lists the most important problem of each node that has one.
 func (s Status) nodeProblems() []string {
-	var newest uint64
-	for _, n := range s.Nodes {
-		newest = max(newest, n.AppliedIndex)
-	}
+	newest := newestApplied(s.Nodes)
 
 	var problems []string
 	for _, n := range s.Nodes {
@@ -141,6 +138,10 @@ func (n NodeStatus) fault() string {
 		return "can't write to its disk"
 	case !n.fit:
 		return "is not ready to take part in the cluster yet"
+	case n.stuck && n.SlowDisk:
+		return "has a slow disk"
+	case n.stuck:
+		return "does not keep up with the Raft log"
 	}
 
 	return ""

@@ -65,7 +65,8 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 
 		if n.answers && !n.StateHalted {
 			health[n.ID] = placement.Health{
-				Serves: true, Stores: n.takesPushes() && !n.LowOnSpace, Elects: n.fit, LacksBucket: n.LacksBucket,
+				Serves: true, Stores: n.takesPushes() && !n.LowOnSpace, Elects: n.fit && !n.stuck,
+				LacksBucket: n.LacksBucket,
 			}
 		}
 	}

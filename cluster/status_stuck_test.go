@@ -1,0 +1,41 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"pier/internal/model"
+	"pier/test/kit/bubble"
+)
+
+// The voter responds, may vote, and lacks only a single entry.
+func TestVoterCountsOnlyWhileItAcceptsEntries(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		first := leader(t, nodes)
+		stuck, other := without(nodes, first)[0], without(nodes, first)[1]
+
+		wantCanFail := func(want int) {
+			t.Helper()
+
+			status, err := first.cluster.Status(t.Context())
+			if err != nil || status.CanFail != want || status.Healthy != (want > 0) {
+				t.Errorf("%d nodes can fail, with the problems %q (%v); want %d", status.CanFail, status.Problems, err, want)
+			}
+
+			reasons, err := first.cluster.CheckStop(t.Context(), []model.NodeID{other.cluster.ID()})
+			if approved := len(reasons) == 0; err != nil || approved != (want > 0) {
+				t.Errorf("CheckStop = %q, %v; want approval only if a node can fail", reasons, err)
+			}
+		}
+
+		release := stuck.hangLog()
+		defer release()
+		first.mustPut("a", "1")
+		wantCanFail(0)
+
+		release()
+		time.Sleep(time.Minute)
+		wantCanFail(1)
+	})
+}
