@@ -202,6 +202,12 @@ var bugs = []bug{
 			"err != nil && sum != readNumber(tx, keyChecksum)",
 		},
 	}},
+	{"log-is-resent-after-a-repair", []edit{
+		{"cluster/raftnet/transport.go", "if resp.Success || resp.LastLog <= args.PrevLogEntry {", "if true {"},
+	}},
+	{"repair-needs-a-majority", []edit{
+		{"cluster/state_repair.go", "len(refusing) > 0 && needed != needsMajority", "false"},
+	}},
 	{"outvoted-node-carries-on", []edit{
 		{"cluster/state_compare.go", "if errors.Is(result, errOutvoted) {", "if false {"},
 	}},

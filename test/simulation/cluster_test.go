@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/raftnet"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
@@ -28,6 +29,8 @@ const (
 
 	// shortLog is how many entries the Raft log keeps in most seeds.
 	shortLog = 16
+	// longLog is how many entries the other seeds start with. It exceeds what a leader sends at once.
+	longLog = 2 * raftnet.MaxAppend
 	// tailedSize is the size from which nodes replicate an upload while it arrives.
 	tailedSize = largeLayer / 4
 
@@ -128,6 +131,23 @@ func (s *simulation) startCluster(shape topology) {
 		options.TrailingLogs = shortLog
 	}
 	s.cluster = harness.StartWith(quietTest{s.t, s.report}, len(shape.nodes), options)
+}
+
+// growLog appends entries to the Raft log that leave the registry as it is.
+func (s *simulation) growLog(entries int) {
+	leader := s.leader()
+	command, err := fsm.Encode(fsm.CommandID{}, fsm.SetSetting{Key: "filler", Value: "for the log"})
+	s.cluster.Must(err)
+
+	var proposals sync.WaitGroup
+	for range entries {
+		proposals.Go(func() {
+			if _, _, err := leader.Cluster().Append(s.t.Context(), command); err != nil {
+				s.failf("a working majority refuses an entry: %v", err)
+			}
+		})
+	}
+	proposals.Wait()
 }
 
 // serve starts a server outside the cluster, and returns its URL.

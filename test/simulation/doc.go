@@ -7,11 +7,12 @@
 // A seed selects a topology, such as three racks and a cache node, and a sequence of steps from the table in
 // operations_test.go. Faults accumulate during a round of steps. At the end of the round all faults end, and the
 // cluster must become healthy by itself. Each round begins with a few scenarios, which are steps that start in a
-// healthy cluster and put one promise to a strict test. Any twelve consecutive seeds run every scenario.
+// healthy cluster and put one promise to a strict test. Any fourteen consecutive seeds run every scenario.
 //
 // A cluster hour lasts six seconds, so sweeps, retention and the removal of files run all the time. Scenarios skip
 // hours to reach the end of a lease, and some seeds start in a cluster that is two weeks old. Most seeds keep a very
-// short Raft log, so a node that was away needs a snapshot.
+// short Raft log, so a node that was away needs a snapshot. The others keep the default log, and start with more than
+// a thousand entries.
 //
 // While there are faults, a request may fail, and a failed change may still take effect. The model therefore tracks
 // every image that a tag may point at. A wrong response is never acceptable, and neither is a broken promise:
@@ -32,7 +33,8 @@
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.
 //   - While one node hangs, or loses its port, a link or its disk, requests to the other nodes succeed within seconds.
-//   - A node repairs its damaged or diverged state, and no node raises a false alarm.
+//   - A node repairs its damaged or diverged state, and no node raises a false alarm. A repair costs about one
+//     snapshot, and doesn't wait for a minority that is down. A node on which a command panics keeps serving pulls.
 //   - After the run, the replicated states of all nodes are equal.
 //
 // # Running it
@@ -64,7 +66,7 @@
 //   - All nodes run the same code, although some seeds begin at the previous command level. At least two nodes store
 //     blobs whenever clients push, and at most one has a damaged state.
 //   - Most checks allow a minute of retries. Only the scenario gray-failure limits how long a request may take.
-//   - Only the cluster hour is shortened. No certificate, unfinished upload or removed file expires, no
+//   - test/TESTING.md lists the settings that are shrunk. No certificate, unfinished upload or removed file expires, no
 //     backup renews its hold, and all backups are from the same day.
 //   - The registry is small. No sweep or retention run needs a second batch, and no compaction starts by itself.
 //   - Nothing uses the web UI, the command line, TLS for clients, identity providers, imports, exports, S3

@@ -152,6 +152,10 @@ var scenarios = []operation{
 	{"flip-state-bit", 1, flipStateBit},
 	{"decay-state", 1, decayState},
 	{"diverge-state", 1, divergeState},
+	{"ruin-files", 1, ruinFiles},
+	{"damage-while-down", 1, damageWhileNodesAreDown},
+	{"repair-behind-log", 1, repairBehindLog},
+	{"command-panics", 1, panicInCommand},
 
 	// security_test.go and owners_test.go
 	{"trespass", 1, trespass},

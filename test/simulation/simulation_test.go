@@ -121,6 +121,10 @@ func start(t *testing.T, seed uint64, reached *coverage) *simulation {
 	s.addWebhook()
 	s.heal()
 
+	if !s.truncatesLog {
+		s.growLog(longLog)
+	}
+
 	// In an old cluster, a lease that is mistakenly counted from hour 0 has already expired.
 	if s.oneIn(6) {
 		s.skipHours(oldAge)

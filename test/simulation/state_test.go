@@ -3,6 +3,7 @@ package simulation
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 
 	"pier/api/client"
 	"pier/fsm"
@@ -117,5 +118,95 @@ func (s *simulation) damageState(damage func(*node)) bool {
 	for _, x := range s.nodes {
 		x.justifiedAlarms = x.stateAlarms()
 	}
+	return true
+}
+
+// damageWhileNodesAreDown damages the state of a voter without which there is no majority. The cluster must accept
+// changes again before the other voters return.
+func damageWhileNodesAreDown(s *simulation) bool {
+	return s.damageState(func(x *node) {
+		s.cluster.Quiesce()
+
+		absent := shuffled(s, without(s.voters(), x))[:(len(s.voters())-1)/2]
+		s.crash(append(absent, x)...)
+		defer s.boot(absent...)
+
+		statefile.Flip(s.t, x.StatePath(), "history", "decaying", 1)
+		s.boot(x)
+
+		s.require(retryTimeout, "a repair waits for nodes that are down", func() error {
+			s.supervise()
+			return errorOf(x.Log().Propose(s.t.Context(), fsm.SetSetting{Key: "filler", Value: "after a repair"}))
+		})
+	})
+}
+
+// repairBehindLog repairs a node that has missed some entries. That must cost about one snapshot, or two if the leader
+// no longer has those entries.
+func repairBehindLog(s *simulation) bool {
+	// This much may be needed for handshakes, probes and the blobs of a scheduled sync.
+	const otherTraffic = 1 << 20
+
+	return s.damageState(func(x *node) {
+		s.cluster.Quiesce()
+		s.stop(x)
+		statefile.Flip(s.t, x.StatePath(), "history", "decaying", 1)
+		s.growLog(1 + s.random.IntN(2*shortLog))
+
+		before := s.cluster.Net.Received(x.Name)
+		s.boot(x)
+		s.require(retryTimeout, "a repaired node doesn't catch up", func() error {
+			s.supervise()
+			return x.Cluster().CheckRejoined()
+		})
+
+		received := s.cluster.Net.Received(x.Name) - before
+		if size := x.State().Size(); received > 2*size+otherTraffic {
+			s.failf("%s has received %d bytes to repair a state of %d bytes", x, received, size)
+		}
+	})
+}
+
+// ruinFiles destroys the state, the Raft log or both on a node that crashes during pushes. The node must heal by itself.
+func ruinFiles(s *simulation) bool {
+	s.checkStates()
+	x := s.anyNode()
+
+	clients := s.startClients()
+	s.crash(x)
+	for _, file := range shuffled(s, []string{"state.db", "raft.db"})[s.random.IntN(2):] {
+		ruin := pick(s, statefile.Ruins)
+		s.notef("%s of %s is %s", file, x, ruin.Name)
+		s.cluster.Must(ruin.Apply(filepath.Join(x.Dir, file)))
+	}
+
+	s.require(retryTimeout, "a node with ruined files doesn't start", x.TryStart)
+	clients.Wait()
+	s.heal()
+
+	x.justifiedAlarms = x.stateAlarms()
+	return true
+}
+
+// panicInCommand lets a command panic on one node, which must go on serving pulls until a corrected version starts.
+func panicInCommand(s *simulation) bool {
+	if !s.toleratesFailure() {
+		return false
+	}
+
+	x := pick(s, []*node{s.leader(), s.anyNode()})
+	s.notef("a command panics on %s", x)
+	x.SetBug(true)
+
+	clients := s.startClients()
+	s.anyNode().TriggerBug()
+	clients.Wait()
+
+	s.await(retryTimeout, "a node carries on after a panic", func() bool { return x.State().Halted() != nil })
+	s.checkUnwritable(x)
+
+	s.stop(x)
+	x.SetBug(false)
+	s.heal()
 	return true
 }
