@@ -67,6 +67,8 @@ type testNode struct {
 	secrets     transport.Secrets
 	state       *mapState
 	logReleased atomic.Pointer[chan struct{}] // if set, writes to the Raft log block until the channel is closed
+	full        atomic.Bool                   // whether writes to the Raft log fail for lack of space
+	refusals    atomic.Int64                  // how many writes have failed for that reason
 	logDelay    atomic.Int64                  // how long each write to the Raft log takes, in nanoseconds
 	readOnly    atomic.Bool                   // if true, writes to the Raft log fail as on a read-only disk
 
@@ -305,13 +307,18 @@ func (m *testNode) hangLog() (release func()) {
 	return sync.OnceFunc(func() { close(released) })
 }
 
-// waitForLog runs before each write to the Raft log, and injects the faults of hangLog, logDelay and readOnly.
+// waitForLog runs before each write to the Raft log, and injects the faults of hangLog, logDelay, full and
+// readOnly.
 func (m *testNode) waitForLog() error {
 	if released := m.logReleased.Load(); released != nil {
 		<-*released
 	}
 	m.delayLog()
 
+	if m.full.Load() {
+		m.refusals.Add(1)
+		return &os.PathError{Op: "write", Err: syscall.ENOSPC}
+	}
 	if m.readOnly.Load() {
 		return syscall.EROFS
 	}

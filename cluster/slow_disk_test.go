@@ -141,3 +141,22 @@ func TestReadOnlyDisk(t *testing.T) {
 		wantRunning(t, without(nodes, next)...)
 	})
 }
+
+func TestLeaderBacksOffFromAFullFollower(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		first := leader(t, nodes)
+		follower := without(nodes, first)[0]
+
+		follower.full.Store(true)
+		first.mustPut("a", "1")
+		time.Sleep(30 * time.Second)
+
+		if got := follower.refusals.Load(); got == 0 || got > 30 {
+			t.Errorf("the full follower has refused %d appends, want 1 to 30", got)
+		}
+
+		follower.full.Store(false)
+		follower.mustGet("a", "1")
+	})
+}

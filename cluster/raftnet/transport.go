@@ -157,7 +157,10 @@ func (t *Transport) AppendEntries(
 func (t *Transport) skipAhead(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) {
-	if resp.Success || resp.LastLog <= args.PrevLogEntry {
+	// A follower with a full disk rejects entries that it lacks. Raft must see that, or it wouldn't back off.
+	lacksEntries := resp.LastLog < args.PrevLogEntry+uint64(len(args.Entries))
+	failedToStore := lacksEntries && !resp.NoRetryBackoff
+	if resp.Success || failedToStore || resp.LastLog <= args.PrevLogEntry {
 		return
 	}
 

@@ -203,7 +203,7 @@ var bugs = []bug{
 		},
 	}},
 	{"log-is-resent-after-a-repair", []edit{
-		{"cluster/raftnet/transport.go", "if resp.Success || resp.LastLog <= args.PrevLogEntry {", "if true {"},
+		{"cluster/raftnet/transport.go", "t.skipAhead(id, target, args, resp)", ""},
 	}},
 	{"repair-needs-a-majority", []edit{
 		{"cluster/state_repair.go", "len(refusing) > 0 && needed != needsMajority", "false"},
