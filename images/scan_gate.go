@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/report"
 	"pier/internal/model"
@@ -204,8 +205,13 @@ func (s *Scans) checkKeepsEvidence(repo oci.Repo, d digest.Digest) error {
 	}
 
 	info, err := s.state.StatManifest(repo, d)
-	if err != nil || s.inspector.Manifest(repo, d, oci.MaxManifest).Subject.Digest == "" {
+	if err != nil {
 		return IgnoreUnknown(err)
+	}
+
+	// A manifest that can't be read may be an attachment too.
+	if body, err := s.state.ManifestBody(repo, d); err == nil && inspect.DecodeManifest(body).Subject.Digest == "" {
+		return nil
 	}
 
 	authors := *s.authors.Load()

@@ -50,7 +50,7 @@ func (u FirstUser) add(ctx context.Context) error {
 
 	mode, err := u.State.Setting(fsm.SettingAccess)
 	if err != nil {
-		return err
+		return errors.Join(model.ErrUnavailable, err) // A failed query must not end the node.
 	}
 	if mode != fsm.AccessNew {
 		u.Logger.Info("admin-user and admin-password-file change nothing, because the first user was already added; "+

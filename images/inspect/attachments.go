@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"cmp"
+	"errors"
 	"iter"
 	"path"
 	"strings"
@@ -42,11 +43,14 @@ var rolesBySuffix = map[string]TagRole{
 	"":      RoleReferrers,
 }
 
-// attachmentTags iterates over the roles and the targets of the tags that are named after the image d.
-func (r *Reader) attachmentTags(repo oci.Repo, d digest.Digest) iter.Seq2[TagRole, digest.Digest] {
+// attachmentTags iterates over the roles and the targets of the tags that are named after the image d. A tag that can't
+// be read makes the listing incomplete.
+func (l *listing) attachmentTags(d digest.Digest) iter.Seq2[TagRole, digest.Digest] {
 	return func(yield func(TagRole, digest.Digest) bool) {
 		for _, tag := range fsm.AttachedTags(d) {
-			target, err := r.state.ResolveTag(repo, tag)
+			target, err := l.state.ResolveTag(l.repo, tag)
+			l.more = l.more || (err != nil && !errors.Is(err, fsm.ErrManifestUnknown))
+
 			if err == nil && !yield(rolesBySuffix[path.Ext(string(tag))], target) {
 				return
 			}

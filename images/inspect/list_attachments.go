@@ -135,7 +135,7 @@ func (l *listing) addAttachedTo(subject digest.Digest) {
 	l.subjects[subject] = true
 
 	canListReferrers := true
-	for role, target := range l.attachmentTags(l.repo, subject) {
+	for role, target := range l.attachmentTags(subject) {
 		if role != RoleReferrers {
 			l.add(subject, Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role})
 			continue

@@ -229,7 +229,11 @@ func (s *Sender) record(name string, position Position, result string) {
 func (s *Sender) deliverAll(ctx context.Context, r *receiver, position Position) {
 	defer r.http.CloseIdleConnections()
 
-	idPrefix, _ := s.cfg.State.EventPrefix(ctx) // If the prefix can't be read, there are no events to send either.
+	// Receivers recognize repeated events by their IDs, so nothing is sent without the prefix.
+	idPrefix, err := s.cfg.State.EventPrefix(ctx)
+	for err != nil && wait.Sleep(ctx, time.Second) == nil {
+		idPrefix, err = s.cfg.State.EventPrefix(ctx)
+	}
 
 	for ctx.Err() == nil {
 		changed := s.cfg.State.Changed()
