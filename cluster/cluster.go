@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -43,7 +44,7 @@ type Cluster struct {
 // part in the cluster once Run is called.
 //
 // New returns ErrLeft if this node has left its cluster or was removed, and ErrStateLost if the state must be repaired
-// first. It returns a *boltfile.DamagedError if the log is damaged, and the node has no peers that could replace it.
+// first. It returns a *boltfile.DamagedError if the log is damaged, and no other voter has its entries.
 func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*Cluster, error) {
 	cfg = cfg.withDefaults()
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
@@ -97,7 +98,7 @@ func (n *node) open() error {
 	}
 
 	logPath := filepath.Join(n.cfg.DataDir, logFile)
-	n.raft, err = n.openRaft(id, logPath)
+	n.raft, err = n.openRaft(id.ID, logPath)
 	if err != nil {
 		return err
 	}
@@ -135,17 +136,23 @@ func (n *node) open() error {
 	return nil
 }
 
-// openRaft opens the Raft log. A member with peers replaces a damaged log with an empty one. checkLog then finds the
-// disk outdated, so the node doesn't vote before it is safe.
-func (n *node) openRaft(id identity, logPath string) (*raftnet.Raft, error) {
+// openRaft opens the Raft log. If other voters exist, it replaces a damaged log with an empty one. checkLog then finds
+// the disk outdated, so the node doesn't vote before it is safe.
+func (n *node) openRaft(self model.NodeID, logPath string) (*raftnet.Raft, error) {
 	opened, err := raftnet.Open(n.raftConfig(logPath))
-	if _, damaged := errors.AsType[*boltfile.DamagedError](err); !damaged || len(id.Members) < 2 {
+	if _, damaged := errors.AsType[*boltfile.DamagedError](err); !damaged {
 		return opened, err
 	}
 
 	// Without an intact state, the log may be all that a recovery has left to work with.
 	if n.state.AppliedIndex() == 0 || n.state.Damage() != nil {
 		return nil, errors.Join(ErrStateLost, err)
+	}
+
+	// The only voter commits entries that no other node has, so only the operator may give them up.
+	servers, _ := raftnet.CommittedIn(n.state)
+	if !slices.ContainsFunc(votersOf(servers), func(id model.NodeID) bool { return id != self }) {
+		return nil, err
 	}
 
 	n.cfg.Logger.Error("this node's raft log is damaged; getting the entries from the other nodes", "err", err)

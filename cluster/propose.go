@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -104,7 +105,7 @@ func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64
 		select {
 		case <-ctx.Done():
 			if f.node.Alone() {
-				return nil, 0, ErrNoQuorum
+				return nil, 0, cmp.Or(f.node.state.Halted(), ErrNoQuorum)
 			}
 			reason := fmt.Sprintf("no leader committed the change within %s (%v)", proposeTimeout, err)
 			return nil, 0, &model.UnavailableError{Reason: reason, RetryAfter: 2 * f.node.cfg.RaftTimeout}

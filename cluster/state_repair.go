@@ -125,8 +125,6 @@ func FetchState(ctx context.Context, cfg Config, applied uint64, save func(io.Re
 // examineLog returns the needed index for the stopped node in dir, and reports whether its log still appears to end
 // where it did. A torn record counts as a loss, because a damaged state can't vouch that it was never applied.
 func examineLog(dir string, applied uint64) (needed uint64, complete bool, err error) {
-	applied = max(applied, 1) // Every member has applied something.
-
 	log, err := openOldLog(dir)
 	if log == nil {
 		return applied, false, err
@@ -134,14 +132,15 @@ func examineLog(dir string, applied uint64) (needed uint64, complete bool, err e
 	defer func() { err = errors.Join(err, log.Close()) }()
 
 	_, end, err := log.Span()
-	complete = end >= applied && !log.Torn() && log.Damage() == nil
+	complete = end >= max(applied, 1) && !log.Torn() && !log.ShowsLoss(end)
 	return neededIndex(log, applied), complete, err
 }
 
 // neededIndex returns the log index that a new state must have reached, so that this node loses no entry by taking it.
+// If neither the log nor the state tells how far the node had come, the result is 0, which is needsMajority.
 func neededIndex(log *raftlog.Store, applied uint64) uint64 {
 	start, end, err := log.Span()
-	if err != nil || end < applied || log.CheckEntries(0) != nil {
+	if err != nil || end < max(applied, 1) || log.CheckEntries(0) != nil {
 		return max(applied, end)
 	}
 

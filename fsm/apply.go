@@ -228,6 +228,10 @@ func (a *applier) apply(logs ...*raft.Log) (result []byte, err error) {
 			}
 		}
 
+		// A recovery must also find the entry whose changes would make the commit fail.
+		if a.cfg.LeaveOut != nil {
+			return open.change.store()
+		}
 		return nil
 	})
 	if err != nil {
@@ -350,7 +354,7 @@ func (a *applier) commitOnce() (*uncommitted, error) {
 		open.change.putNumber(keyApplied, open.last)
 		open.change.putNumber(keyTerm, open.term)
 		if err := open.change.store(); err != nil {
-			return err
+			return open.blame(err)
 		}
 
 		a.forecasts.invalidate(open.last, open.change.touched)

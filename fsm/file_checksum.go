@@ -109,6 +109,8 @@ func (w *writer) storeChecksum() error {
 		sum, _ = computeChecksum(context.Background(), w.tx)
 	}
 
+	w.checksumChange = 0
+	w.startsChecksum = false
 	return w.tx.Bucket(bucketMeta).Put(keyChecksum, number(sum))
 }
 

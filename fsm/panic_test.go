@@ -135,3 +135,34 @@ func TestUnreadableFileIsFatal(t *testing.T) {
 		})
 	}
 }
+
+// The sender's record is written only at the end of the transaction, and its key is taken by a nested table.
+func TestCommitThatFailsCanBeLeftOut(t *testing.T) {
+	for _, recovering := range []bool{false, true} {
+		var cfg Config
+		leftOut := 0
+		if recovering {
+			cfg.LeaveOut = func(error) { leftOut++ }
+		}
+
+		s, entries := openWithBug(t, cfg)
+		err := s.db.Update(func(tx *bolt.Tx) error {
+			_, err := tx.Bucket(bucketSenders).CreateBucket([]byte("node"))
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		entries[1].Data, err = Encode(CommandID{Node: "node", Epoch: 1, Seq: 1}, SetSetting{Key: "k", Value: "v"})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		s.ApplyBatch(entries)
+		err = s.Commit()
+		if halted := s.Halted() != nil; halted == recovering || (leftOut == 1) != recovering {
+			t.Errorf("recovering=%t: Commit = %v with %d entries left out, want a halt or one entry", recovering, err, leftOut)
+		}
+	}
+}

@@ -185,6 +185,9 @@ func (i *Images) ApplyRetention(ctx context.Context, step Step) (RetentionResult
 // CheckMajority returns ErrNoMajority if this node has been without a leader for so long that a push is unlikely to
 // succeed. Every push makes this check, but a handler can call it earlier to fail before it reads the request body.
 func (s *shared) CheckMajority(caller propose.Caller) error {
+	if err := s.state.Halted(); err != nil {
+		return err // Advice about the network would mislead.
+	}
 	if !caller.Relayed && s.log.Leaderless() >= maxLeaderless {
 		return ErrNoMajority
 	}

@@ -11,6 +11,11 @@ import (
 // checkPlacement warns where the cluster's zones, capacities and replicas provide less fault tolerance than the
 // operator probably expects.
 func checkPlacement(s client.Status) []client.Finding {
+	isHaltedSelf := func(n client.NodeStatus) bool { return n.Name == s.Name && n.StateHalted }
+	if slices.ContainsFunc(s.Nodes, isHaltedSelf) {
+		return nil // Such a node can't judge its cluster.
+	}
+
 	findings := slices.Concat(checkConfirmedReplicas(s), checkReplicas(s), checkZoneFailures(s))
 
 	for _, zone := range s.Zones {

@@ -221,20 +221,25 @@ const keyReplaced = "SnapshotReplacedLog"
 // ends before the state's last applied entry, CheckComplete also empties the log. CheckComplete fails if the log can't
 // be read or emptied.
 func (s *Store) CheckComplete() (bool, error) {
-	term, err := s.number(keyTerm)
-	if err != nil {
-		return false, err
-	}
-
-	// If the journal has entries from after the stored term, the bbolt file must have been replaced by an old copy.
-	lostVotes := slices.ContainsFunc(s.newest(), func(entry *raft.Log) bool { return entry.Term > term })
-
-	// A node stores a term before it applies anything, so a file without one has been emptied.
 	applied, _ := s.cfg.Snapshot()
-	wasEmptied := term == 0 && applied > 0
+	showsLoss := s.ShowsLoss(applied)
 
 	reachesState, err := s.reachesState()
-	return reachesState && !lostVotes && !wasEmptied && s.Damage() == nil, err
+	return reachesState && !showsLoss, err
+}
+
+// ShowsLoss reports whether the log's own files show that entries or votes are lost, given the index that the state has
+// applied. Unlike CheckComplete, it changes nothing.
+func (s *Store) ShowsLoss(applied uint64) bool {
+	term, _ := s.number(keyTerm) // An unreadable term is a lost one.
+
+	// If the journal has entries from after the stored term, the bbolt file must have been replaced by an old copy.
+	wasReplaced := slices.ContainsFunc(s.newest(), func(entry *raft.Log) bool { return entry.Term > term })
+
+	// A node stores a term before it applies anything.
+	wasEmptied := term == 0 && applied > 0
+
+	return wasReplaced || wasEmptied || s.Damage() != nil
 }
 
 // reachesState reports whether the log either extends to the state's last applied entry, or was replaced by a snapshot.

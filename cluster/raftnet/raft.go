@@ -416,8 +416,11 @@ func (r *Raft) Leaderless() time.Duration {
 // index to a membership change makes Raft reject the change if the configuration has changed since.
 //
 // Both values come from the state machine, because GetConfiguration never returns the index (hashicorp/raft v1.7.3).
-func (r *Raft) Committed() (servers []raft.Server, index uint64) {
-	snapshots, err := r.cfg.State.Snapshots().List()
+func (r *Raft) Committed() (servers []raft.Server, index uint64) { return CommittedIn(r.cfg.State) }
+
+// CommittedIn is like Raft.Committed, but needs only the state.
+func CommittedIn(state State) (servers []raft.Server, index uint64) {
+	snapshots, err := state.Snapshots().List()
 	if err != nil || len(snapshots) == 0 {
 		return nil, 0
 	}

@@ -27,7 +27,7 @@ const (
 
 // LostState is the advice that is appended to the error message when a node can't read its state or its Raft log.
 const LostState = "start the cluster's other nodes and then this one, and it repairs itself; " +
-	"if no intact node is left, run `pier cluster recover`; if that fails, " + model.DamagedStateRunbook
+	"if no intact voter is left, run `pier cluster recover`; if that fails, " + model.DamagedStateRunbook
 
 // LostData is the advice for a machine that has been set up, but whose data directory is empty.
 const LostData = "if a disk isn't mounted, mount it; to join the cluster as a new node, run `pier cluster invite` " +

@@ -94,18 +94,22 @@ func withState(dir string, force bool, change changeFunc) (_ Survivor, err error
 // changeIntactState prefers the state that Rejoin set aside, if there is one. If the state file is missing or damaged,
 // it tries to rebuild the state from the Raft log.
 func changeIntactState(dir string, change changeFunc) (Survivor, error) {
+	var rebuilt Survivor
 	if !datadir.HasFormer(dir) {
-		survivor, stateErr := changeCurrentState(dir, change)
-		if stateErr == nil {
+		survivor, err := changeCurrentState(dir, change)
+		if err == nil {
 			return survivor, nil
 		}
 
-		if err := rebuildState(dir, stateErr); err != nil {
+		rebuilt, err = rebuildState(dir, err)
+		if err != nil {
 			return survivor, err
 		}
 	}
 
-	return changeState(dir, fsm.Config{Path: filepath.Join(dir, datadir.FormerFile)}, change)
+	survivor, err := changeState(dir, fsm.Config{Path: filepath.Join(dir, datadir.FormerFile)}, change)
+	survivor.LeftOut = rebuilt.LeftOut // No log is applied to a state that has been set aside.
+	return survivor, err
 }
 
 // rebuildState replays the Raft log into a new state, which it saves as datadir.FormerFile. This works only if the log
@@ -113,17 +117,17 @@ func changeIntactState(dir string, change changeFunc) (Survivor, error) {
 //
 // cause is the error from using the state file. Unless it says that the file is damaged or missing, rebuildState does
 // nothing and returns cause.
-func rebuildState(dir string, cause error) error {
+func rebuildState(dir string, cause error) (Survivor, error) {
 	_, damaged := errors.AsType[*boltfile.DamagedError](cause)
 	if !damaged && !errors.Is(cause, os.ErrNotExist) {
-		return cause
+		return Survivor{}, cause
 	}
 
 	tempPath := filepath.Join(dir, datadir.StateFile+".rebuilt")
 	_ = os.Remove(tempPath) // An interrupted attempt may have left this file behind.
 	defer func() { _ = os.Remove(tempPath) }()
 
-	_, err := changeState(dir, fsm.Config{Path: tempPath}, func(dir string, state *fsm.Machine) error {
+	rebuilt, err := changeState(dir, fsm.Config{Path: tempPath}, func(dir string, state *fsm.Machine) error {
 		if err := cluster.Replay(dir, state); err != nil {
 			return err
 		}
@@ -133,10 +137,11 @@ func rebuildState(dir string, cause error) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("%w, and can't be rebuilt: %w; recover from another node, or restore a backup", cause, err)
+		return rebuilt, fmt.Errorf("%w, and can't be rebuilt: %w; recover from another node, or restore a backup",
+			cause, err)
 	}
 
-	return disk.Rename(tempPath, filepath.Join(dir, datadir.FormerFile))
+	return rebuilt, disk.Rename(tempPath, filepath.Join(dir, datadir.FormerFile))
 }
 
 // changeCurrentState calls changeState for datadir.StateFile. It returns os.ErrNotExist instead of creating the file.

@@ -27,7 +27,7 @@ func Rejoin(dir string) (err error) {
 		// can't be rebuilt from the log, the state file is moved aside unchanged.
 		replay := func(dir string, state *fsm.Machine) error { return cluster.Replay(dir, state) }
 		if _, err := changeCurrentState(dir, replay); err != nil {
-			_ = rebuildState(dir, err)
+			_, _ = rebuildState(dir, err)
 		}
 	}
 

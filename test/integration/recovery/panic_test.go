@@ -83,6 +83,7 @@ func TestCommandPanicsEverywhere(t *testing.T) {
 			for _, x := range c.Nodes {
 				wantOnlyPulls(t, c, x, last)
 			}
+			wantErrorWith(t, "push", leader.Push(harness.NewImage("app", "refused", 100)), "halted-node.md")
 
 			for _, x := range c.Nodes {
 				x.Stop()

@@ -32,12 +32,14 @@ func cutLogs(c *harness.Cluster, img harness.Image) {
 }
 
 func TestMemberHealsEveryDamagedFile(t *testing.T) {
+	// The loss of both files needs a majority, which the other one of two nodes isn't.
 	fileSets := [][]string{{"state.db"}, {"raft.db"}, {"raft.db-journal"}, {"state.db", "raft.db"}}
 
 	for _, setup := range []struct {
 		nodes        int
 		trailingLogs uint64
-	}{{3, 0}, {3, harness.ShortLog}, {2, harness.ShortLog}} {
+		fileSets     int
+	}{{3, 0, 4}, {3, harness.ShortLog, 4}, {2, harness.ShortLog, 3}} {
 		bubble.Run(t, fmt.Sprintf("%+v", setup), func(t *testing.T) {
 			c := harness.StartWith(t, setup.nodes, harness.Options{TrailingLogs: setup.trailingLogs})
 			img := harness.NewImage("app", "first", 100)
@@ -47,7 +49,7 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 			x := c.Follower()
 			id := x.ID()
 
-			for _, files := range fileSets {
+			for _, files := range fileSets[:setup.fileSets] {
 				for _, ruin := range statefile.Ruins {
 					t.Logf("%v: %s", files, ruin.Name)
 					last := harness.NewImage("app", "last", 100)
@@ -298,5 +300,27 @@ func TestDamagedIDIsRefused(t *testing.T) {
 		c.Must(os.WriteFile(path, identity, 0o600))
 
 		wantErrorWith(t, "start", x.TryStart(), "node.json is damaged")
+	})
+}
+
+// A node that doesn't vote may lack acknowledged pushes, so it can't make up for the only voter's log.
+func TestOnlyVoterDoesNotGiveUpItsLog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "", "", "--voter=false", "--voter=false")
+		x := c.Nodes[0]
+		c.Eventually("one node votes", func() bool {
+			return c.Nodes[1].Cluster().Role() == "nonvoter" && c.Nodes[2].Cluster().Role() == "nonvoter"
+		})
+		c.Quiesce()
+		x.Stop()
+		intact := x.SaveDisk()
+
+		for _, file := range []string{"raft.db", "state.db"} {
+			c.Must(os.Truncate(filepath.Join(x.Dir, file), 9000))
+			wantErrorWith(t, "start with a damaged "+file, x.TryStart(), "pier cluster recover")
+		}
+
+		x.RestoreDisk(intact)
+		x.Start()
 	})
 }

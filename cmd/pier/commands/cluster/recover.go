@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -55,12 +56,9 @@ func recoverCluster(s *cli.Session, force bool) error {
 	if survivor.Cache {
 		position += " (it is a cache node, so most layers must come from other nodes or a backup)"
 	}
-	if survivor.Forced {
-		position += "\n" + forcedWarning
-	}
 
 	planned := cli.Effect{
-		Summary:  "this node has all changes up to " + position,
+		Summary:  describeCaveats(survivor) + "this node has all changes up to " + position,
 		Question: "Changes after that are lost. Continue?",
 		Preview:  survivor,
 	}
@@ -73,17 +71,27 @@ func recoverCluster(s *cli.Session, force bool) error {
 		return err
 	}
 
+	// If the state had to be rebuilt, that happened during the examination.
+	recovered.LeftOut = append(survivor.LeftOut, recovered.LeftOut...)
+
 	return s.Print(recovered, func(w io.Writer) { printRecovered(w, recovered) })
 }
 
-func printRecovered(w io.Writer, s repair.Survivor) {
+// describeCaveats returns a line for each way in which a state may differ from what its log says.
+func describeCaveats(s repair.Survivor) string {
+	var lines strings.Builder
 	if s.Forced {
-		fmt.Fprintln(w, forcedWarning)
+		fmt.Fprintln(&lines, forcedWarning)
 	}
 	for _, reason := range s.LeftOut {
-		fmt.Fprintf(w, "left out a change that can't be applied: %s\n", reason)
+		fmt.Fprintln(&lines, "left out a change that can't be applied:", reason)
 	}
 
+	return lines.String()
+}
+
+func printRecovered(w io.Writer, s repair.Survivor) {
+	fmt.Fprint(w, describeCaveats(s))
 	fmt.Fprintln(w, "this node is a cluster of its own now; start it, then run `pier cluster rejoin` on the others")
 	if s.Cache || s.NonVoter {
 		fmt.Fprintln(w, "start it without --voter=false and --capacity 0 until the others have joined it")
