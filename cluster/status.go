@@ -330,7 +330,8 @@ func (m *membership) askMembers(parent context.Context) Status {
 	return status
 }
 
-// catchUpTimeout is how long a voter may take to apply what another node has applied, and still count toward a majority.
+// catchUpTimeout is how long a voter may take to apply what another node has applied, and still count toward a
+// majority.
 const catchUpTimeout = 2 * time.Second
 
 // markStuckVoters finds the voters that respond, but don't accept new entries. The size of a voter's lag can't tell,

@@ -51,9 +51,9 @@ func (f *stateFile) damageError() error {
 	return &model.UnavailableError{Reason: "this node's state is damaged; " + model.DamagedStateRunbook, Err: damage}
 }
 
-// Halted returns nil unless the state applies no more entries, because it is damaged or because an entry has failed. The
-// error matches model.ErrUnavailable, and has a message that may be shown to any client. A state that has halted without
-// Damage is right as far as it goes, but grows outdated.
+// Halted returns nil unless the state applies no more entries, because it is damaged or because an entry has failed.
+// The error matches model.ErrUnavailable, and has a message that may be shown to any client. A state that has halted
+// without Damage is right as far as it goes, but grows outdated.
 func (s *State) Halted() error {
 	failed := s.applier.failed.Load()
 	if damage := s.Damage(); damage != nil || failed == nil {

@@ -167,7 +167,8 @@ func repairBehindLog(s *simulation) bool {
 	})
 }
 
-// ruinFiles destroys the state, the Raft log or both on a node that crashes during pushes. The node must heal by itself.
+// ruinFiles destroys the state, the Raft log or both on a node that crashes during pushes. The node must heal by
+// itself.
 func ruinFiles(s *simulation) bool {
 	s.checkStates()
 	x := s.anyNode()

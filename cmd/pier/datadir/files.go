@@ -45,8 +45,8 @@ func HasNode(dir string) bool {
 	return false
 }
 
-// CheckStateExists returns an error that matches os.ErrNotExist if the state file in dir is missing or empty. Tools call
-// it before they open the state, which would otherwise look like that of a new registry.
+// CheckStateExists returns an error that matches os.ErrNotExist if the state file in dir is missing or empty. Tools
+// call it before they open the state, which would otherwise look like that of a new registry.
 func CheckStateExists(dir string) error {
 	path := filepath.Join(dir, StateFile)
 

@@ -73,7 +73,8 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 			c.Must(lose("state.db")(x.Dir))
 
 			cfg.Join = []string{c.Net.Address()}
-			if n, err := node.New(t.Context(), cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrFoundedAlone) {
+			options := node.Options{Network: c.Net.Of(x.Name)}
+			if n, err := node.New(t.Context(), cfg, options); !errors.Is(err, node.ErrFoundedAlone) {
 				if err == nil {
 					n.Close()
 				}

@@ -312,8 +312,8 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 	})
 }
 
-// The leader can still confirm reads with the outvoted node's help, so only the comparison keeps it from sending a state
-// that no second node vouches for any more.
+// The leader can still confirm reads with the outvoted node's help, so only the comparison keeps it from sending a
+// state that no second node vouches for any more.
 func TestStateThatDiffersIsReplacedOnlyByAMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := startPopulated(t, 3)
