@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -24,6 +25,7 @@ import (
 	"pier/images/mirror"
 	"pier/internal/disk"
 	"pier/internal/limits"
+	"pier/internal/wait"
 )
 
 // maxNodeID is the maximum length of a node's ID, which becomes part of the URLs of uploads.
@@ -62,8 +64,8 @@ type Config struct {
 	// Ready returns an error unless this node can serve pulls. If push is true, the node must be able to accept pushes
 	// too.
 	Ready func(push bool) error
-	// CaughtUp returns nil once this node has caught up with the cluster after starting. Until then, the error says what
-	// is still missing.
+	// CaughtUp returns nil once this node lets a rolling restart move on. Until then, the error says what the node is
+	// waiting for.
 	CaughtUp func() error
 }
 
@@ -79,8 +81,10 @@ type API struct {
 	conns    *connections
 	hints    rate.Sometimes // limits how often the log suggests the trusted-proxies setting
 	ui       *ui.UI         // nil without a web UI
-	started  time.Time
-	caughtUp atomic.Bool // Config.CaughtUp has returned nil
+
+	probed   atomic.Bool  // whether anyone has requested /readyz
+	stopping atomic.Bool  // see FailProbes
+	relayed  atomic.Int64 // how many requests that other nodes have relayed are in progress
 }
 
 // New connects the registry, the admin API and the web UI to the other parts of a node. It starts nothing: use Server
@@ -115,7 +119,6 @@ func New(
 		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
 		conns:    newConnections(open, overflow, headerPermits),
 		hints:    rate.Sometimes{Interval: time.Minute},
-		started:  time.Now(),
 	}
 	a.conns.shed = a.shedTransfer
 
@@ -170,12 +173,25 @@ func (a *API) Peer() http.Handler {
 	tracked := func(next http.Handler) http.Handler {
 		return a.track(false, route(request.RoutePeer, next))
 	}
-	relayed := a.require(a.checkReady, request.Handle(a.registry.ServePeer))
+	relayed := a.require(a.checkReady, request.Handle(a.serveRelayed))
 
 	mux := http.NewServeMux()
 	mux.Handle("/relay/", http.StripPrefix("/relay", tracked(relayed)))
 	mux.Handle("/", tracked(request.Handle(a.admin.Peer)))
 	return mux
+}
+
+func (a *API) serveRelayed(w http.ResponseWriter, r *http.Request) error {
+	a.relayed.Add(1)
+	defer a.relayed.Add(-1)
+
+	return a.registry.ServePeer(w, r)
+}
+
+// FinishRelayed waits until no request that another node has relayed is in progress. It returns ctx.Err() if ctx is
+// done before then.
+func (a *API) FinishRelayed(ctx context.Context) error {
+	return wait.Retry(ctx, 100*time.Millisecond, func() bool { return a.relayed.Load() == 0 })
 }
 
 // router maps all paths to their handlers and middleware. operator is true for the control socket.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
-	"time"
 
 	"pier/api/apierr"
 	"pier/api/request"
@@ -41,23 +40,11 @@ func healthz(w http.ResponseWriter, _ *http.Request) error {
 	return request.WriteJSON(w, map[string]string{"status": "ok"})
 }
 
-// restartWait is how long /readyz?for=restart waits for this node to catch up. Without the limit, a node that starts
-// without a majority would never get clients, although it can serve pulls.
-const restartWait = time.Minute
-
-// checkRestart returns an error until this node has caught up, or restartWait has passed. From then on it always
-// succeeds: load balancers use the probe too, and another node's failure must not take this one out of service.
-func (a *API) checkRestart() error {
-	if a.caughtUp.Load() || time.Since(a.started) >= restartWait {
-		return nil
-	}
-
-	if err := a.cfg.CaughtUp(); err != nil {
-		return err
-	}
-
-	a.caughtUp.Store(true)
-	return nil
+// FailProbes makes all readiness probes fail from now on, while the node keeps serving. It reports whether anyone has
+// used such a probe since the node started, and may therefore react.
+func (a *API) FailProbes() bool {
+	a.stopping.Store(true)
+	return a.probed.Load()
 }
 
 // readyz is the readiness probe. By default, it succeeds if this node can serve pulls. With ?for=push, the node must be
@@ -68,13 +55,15 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	case "", "push":
 		err = a.cfg.Ready(purpose == "push")
 	case "restart":
-		err = a.checkRestart()
-		if a.state.Damage() != nil {
-			err = a.checkReady()
-		}
+		err = cmp.Or(a.checkReady(), a.cfg.CaughtUp())
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported,
 			`the "for" parameter must be push or restart, or be omitted`)
+	}
+
+	a.probed.Store(true)
+	if a.stopping.Load() {
+		err = errors.New("this node is stopping")
 	}
 
 	// Reading one record makes the probe fail or hang whenever all pulls would. The watchdog relies on that too.

@@ -141,6 +141,8 @@ type Stats struct {
 	LowOnSpace bool `json:",omitempty"`
 	// Fetching is true if the node is downloading missing blobs and can expect to get them.
 	Fetching bool `json:",omitempty"`
+	// CatchingUp is true until the node has caught up after its start. Version 0.3.0 doesn't report it.
+	CatchingUp bool `json:",omitempty"`
 
 	// StateBytes is the size of the state file.
 	StateBytes int64 `json:",omitempty"`

@@ -208,6 +208,11 @@ var bugs = []bug{
 	{"repair-needs-a-majority", []edit{
 		{"cluster/state_repair.go", "len(refusing) > 0 && needed != needsMajority", "false"},
 	}},
+	{"restart-probe-of-0.3.0", []edit{
+		{"cmd/pier/node/catch_up.go", "standsIn := !p.catchUp.behind.Load() && ", "standsIn := "},
+		{"cmd/pier/node/catch_up.go", "if running {", "if running && false {"},
+		{"cmd/pier/node/catch_up.go", "err != nil && needsStatus {", "err != nil && needsStatus && false {"},
+	}},
 	{"outvoted-node-carries-on", []edit{
 		{"cluster/state_compare.go", "if errors.Is(result, errOutvoted) {", "if false {"},
 	}},

@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"errors"
-	"net/http"
 	"slices"
 	"time"
 
@@ -10,9 +9,6 @@ import (
 )
 
 // The operations in this file take Pier at its word: when it says that nodes can fail, they fail.
-
-// probeFallback is when the restart probe succeeds although its node hasn't caught up.
-const probeFallback = time.Minute
 
 // status asks a node for the status. If that fails, it returns the zero value, which claims nothing.
 func (s *simulation) status(via *node) client.Status {
@@ -169,16 +165,9 @@ func followRestartProbe(s *simulation) bool {
 	}
 	s.boot(restarted)
 
-	s.awaitRestartProbe(restarted)
+	s.awaitRestartProbes(restarted)
 	s.stop(next)
 	s.requirePushes("after the restart probe let the rollout continue")
 	s.boot(next)
 	return true
-}
-
-func (s *simulation) awaitRestartProbe(x *node) {
-	s.require(probeFallback, "the restart probe fails", func() error {
-		_, _, err := x.registry.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil)
-		return err
-	})
 }

@@ -145,8 +145,9 @@ var scenarios = []operation{
 	{"too-few-disks", 1, pushWithTooFewDisks},
 	{"one-zone", 2, pushToOneZone},
 
-	// membership_test.go
+	// membership_test.go and operator_test.go
 	{"drain-before-stopping", 1, drainBeforeStopping},
+	{"replace-all-disks", 1, replaceAllDisks},
 
 	// state_test.go
 	{"flip-state-bit", 1, flipStateBit},

@@ -131,7 +131,7 @@ func changeFlagEverywhere(s *simulation) bool {
 
 	for _, x := range shuffled(s, s.nodes) {
 		s.restartWith(x, fmt.Sprint("--replicas=", s.replicasFlag))
-		s.awaitRestartProbe(x)
+		s.awaitRestartProbes(x)
 	}
 
 	s.settings.Replicas = s.replicasFlag

@@ -100,6 +100,7 @@ type simulation struct {
 	truncatesLog bool      // whether the Raft log keeps only shortLog entries
 	disksFreed   time.Time // when a disk last stopped being full
 	handovers    int       // how often leaders had handed over by the last gray failure
+	replacedAll  bool      // whether replaceAllDisks has run
 	names        int       // how many names newName has returned
 }
 

@@ -55,6 +55,8 @@ type Config struct {
 	BlobSource        string
 	BlobSourceKey     string
 	MaxInFlight       int
+	ShutdownDelay     time.Duration
+	ShutdownTimeout   time.Duration
 	ControlSocket     bool
 	UI                bool
 	Access            Access

@@ -29,5 +29,8 @@ func Default() Config {
 		UI:            true,
 		ControlSocket: true,
 		Access:        Access{ACMEDirectory: LetsEncrypt, TokenTTL: 5 * time.Minute},
+
+		ShutdownDelay:   5 * time.Second,
+		ShutdownTimeout: 30 * time.Second,
 	}
 }

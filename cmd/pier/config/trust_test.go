@@ -13,7 +13,7 @@ func TestSettingsAreClassified(t *testing.T) {
 		"data-dir", "bootstrap-expect", "max-voters", "raft-timeout", "blob-dir", "replicas", "write-quorum",
 		"require-init", "maintenance",
 		"replication-rate", "repair-delay", "disk-reserve", "upload-ttl", "blob-source", "capacity", "acme-email",
-		"max-in-flight", "log-level", "log-format", "access-log", "audit-pulls",
+		"max-in-flight", "shutdown-delay", "shutdown-timeout", "log-level", "log-format", "access-log", "audit-pulls",
 	}
 
 	var cfg Config

@@ -72,6 +72,8 @@ func (c Config) problems() problems {
 	p.require(c.BlobSourceKey == "" || c.BlobSource != "", "blob-source-identity",
 		"has no effect without --blob-source")
 	p.require(c.MaxInFlight >= 0, "max-in-flight", "want 0 or more")
+	p.require(c.ShutdownDelay >= 0, "shutdown-delay", "want 0 or more")
+	p.require(c.ShutdownTimeout > 0, "shutdown-timeout", "want more than 0")
 
 	return append(p, c.Access.problems()...)
 }

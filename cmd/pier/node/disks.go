@@ -2,7 +2,10 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 
 	"pier/blobsync/store"
@@ -41,6 +44,9 @@ type disks struct {
 	store       *store.Store
 	// saveCounts keeps a repeated close from writing to a directory that is no longer locked.
 	saveCounts sync.Once
+
+	// isNewStore is true if this start has created the blob store.
+	isNewStore bool
 }
 
 // open opens the blob store and sets up the monitoring of the disks. restart is called when the data disk works again
@@ -72,6 +78,9 @@ func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 	if err != nil {
 		return err
 	}
+
+	_, err = os.Stat(filepath.Join(blobDir, "blobs"))
+	d.isNewStore = errors.Is(err, os.ErrNotExist)
 
 	d.store, err = store.Open(store.Config{
 		Dir:       blobDir,

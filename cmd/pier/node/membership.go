@@ -123,6 +123,7 @@ func (l lifecycle) Leave(ctx context.Context, r client.LeaveRequest) error {
 	drained := false
 	err := l.parts.cluster.Leave(ctx, r.Force, func() {
 		drained = true
+		l.announceStop()
 		l.drain(l.public)
 	})
 	if err != nil && drained {

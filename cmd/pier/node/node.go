@@ -251,7 +251,7 @@ func (n *Node) closeServers() {
 
 // Run serves clients until ctx is canceled or the node has to stop, and then closes the node. Call it only once.
 //
-// When ctx is canceled, Run transfers the leadership, gives running requests a grace period to finish, and returns nil.
+// When ctx is canceled, Run fails the probes, transfers the leadership, lets running requests finish, and returns nil.
 // It also returns nil after Kill, and after the node has left its cluster. It returns ErrRestart if the caller should
 // start the node again, and any other error if a part of the node has failed.
 func (n *Node) Run(ctx context.Context) error {
@@ -313,6 +313,7 @@ func (n *Node) Run(ctx context.Context) error {
 	case restarting || ctx.Err() != nil:
 		// Stop certificate renewal before the cluster, so that an interrupted ACME order can be recorded in the state.
 		stopTLS()
+		n.announceStop()
 		n.drain(n.servers...)
 		n.takeLastSnapshot()
 	}

@@ -67,6 +67,8 @@ type parts struct {
 	// stateRepaired is true if a damaged state file was replaced during this start.
 	stateRepaired bool
 
+	catchUp catchUp
+
 	// joined is set once the replicated state is known to list this node as a member.
 	joined atomic.Bool
 	// leaving is set while this node is giving up its own cluster to join another one.
@@ -142,7 +144,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		Version:     p.opts.Version,
 
 		Ready:         p.ready,
-		CaughtUp:      p.caughtUp,
+		CaughtUp:      p.checkRestart,
 		NodeStats:     p.apiStats,
 		MetricsPublic: settings.MetricsPublic,
 		DiskUsage:     p.diskUsage,
@@ -271,6 +273,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.api.Run,
 		p.addFirstUser,
 		p.checkState,
+		p.followCatchUp,
 	)
 
 	group, ctx := errgroup.WithContext(ctx)
@@ -337,6 +340,7 @@ func (p *parts) clusterStats() cluster.Stats {
 		CacheBytes:   blobs.CacheBytes,
 		LowOnSpace:   p.blobs.LowOnSpace(),
 		Fetching:     p.blobs.IsFetching(),
+		CatchingUp:   !p.catchUp.done.Load(),
 
 		StateBytes:       stateFile.Size,
 		Compacting:       stateFile.Total > 0,

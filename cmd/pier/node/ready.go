@@ -93,18 +93,3 @@ func (p *parts) checkMember() error {
 	p.joined.Store(true)
 	return nil
 }
-
-// caughtUp returns nil once this node has caught up after starting: its state is current, it votes if it should, and it
-// has the blobs that are assigned to it.
-func (p *parts) caughtUp() error {
-	if err := p.cluster.CheckRejoined(); err != nil {
-		return err
-	}
-
-	// A rolling restart must not stop the next node while this one may still turn out to be damaged.
-	if !p.state.Checked() {
-		return errors.New("this node is still checking its state file")
-	}
-
-	return p.blobs.CheckCaughtUp()
-}

@@ -4,21 +4,36 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"pier/internal/wait"
 )
 
 const (
-	// gracePeriod is how long requests may take to finish when the node stops.
+	// gracePeriod limits each of a stopping node's own tasks, as opposed to the requests of its clients.
 	gracePeriod = 10 * time.Second
 	// reportTimeout is how long a stopping node may take to tell the cluster which images were pulled recently.
 	reportTimeout = 2 * time.Second
 )
 
+// announceStop fails the readiness probes, and keeps serving until load balancers have had time to notice. There is no
+// reason to wait if nobody uses the probes, or if the clients have no other node to go to. Nor does a node wait
+// that has ended by itself, in order to restart at once.
+func (n *Node) announceStop() {
+	isProbed := n.parts.api.FailProbes()
+	if !isProbed || len(n.parts.cluster.Members()) < 2 {
+		return
+	}
+
+	n.opts.Logger.Info("stopping: waiting for load balancers to notice", "delay", n.cfg.ShutdownDelay)
+	_ = wait.Sleep(n.ended, n.cfg.ShutdownDelay)
+}
+
 // drain shuts the given servers down gracefully and transfers the leadership to another node. The servers stop
-// accepting requests, and those in progress have until the end of the grace period to finish.
+// accepting requests, and those in progress have until the shutdown timeout to finish.
 func (n *Node) drain(servers ...*httpServer) {
 	n.opts.Logger.Info("stopping: finishing the requests in progress")
 
-	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
+	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.ShutdownTimeout)
 	defer cancel()
 
 	// The first report comes while the cluster still has its leader. The second covers the requests that end later.
@@ -26,15 +41,25 @@ func (n *Node) drain(servers ...*httpServer) {
 	defer n.reportUses()
 
 	var group sync.WaitGroup
-	group.Go(func() {
-		if err := n.parts.cluster.ResignLeadership(ctx); err != nil {
-			n.opts.Logger.Debug("can't transfer the leadership", "err", err)
-		}
-	})
+	group.Go(n.resign)
 	for _, s := range servers {
 		group.Go(func() { _ = s.server.Shutdown(ctx) })
 	}
 	group.Wait()
+
+	_ = n.parts.api.FinishRelayed(ctx)
+	if ctx.Err() != nil {
+		n.opts.Logger.Warn("not waiting for requests any longer; to allow more time, raise shutdown-timeout")
+	}
+}
+
+func (n *Node) resign() {
+	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
+	defer cancel()
+
+	if err := n.parts.cluster.ResignLeadership(ctx); err != nil {
+		n.opts.Logger.Debug("can't transfer the leadership", "err", err)
+	}
 }
 
 // takeLastSnapshot saves a single node's latest changes to its bucket, in case its disk doesn't come back.

@@ -212,6 +212,11 @@ func (p *parts) openStorage(ctx context.Context, n *Node) (transport.Secrets, er
 		return nil, err
 	}
 
+	lostBlobs := p.disks.isNewStore && len(nodes) > 1
+	if err := p.beginCatchUp(p.state.AppliedIndex() == 0 || lostBlobs); err != nil {
+		return nil, err
+	}
+
 	secrets, err := loadSecrets(p.cfg, len(nodes) > 1)
 	if err != nil {
 		return nil, err

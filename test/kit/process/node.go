@@ -85,7 +85,7 @@ func (n *Node) Start() error {
 	defer func() { _ = log.Close() }()
 	fmt.Fprintf(log, "%s%s\n", startMark, time.Now().Format(time.TimeOnly))
 
-	argv := slices.Concat(n.enter, []string{n.binary}, n.serve, n.Args)
+	argv := slices.Concat(n.enter, []string{n.binary}, n.serve, quickStopFlags(n.binary), n.Args)
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdout = log
 	cmd.Stderr = log
@@ -98,6 +98,25 @@ func (n *Node) Start() error {
 	go n.monitor(n.last)
 	return nil
 }
+
+// quickStopFlags turns the shutdown delay off, unless the binary is too old to have one.
+func quickStopFlags(binary string) []string {
+	const flag = "--shutdown-delay=0s"
+
+	answer, asked := knowsShutdownDelay.Load(binary)
+	if !asked {
+		answer = exec.Command(binary, "serve", flag, "--help").Run() == nil
+		knowsShutdownDelay.Store(binary, answer)
+	}
+
+	if known, _ := answer.(bool); !known {
+		return nil
+	}
+	return []string{flag}
+}
+
+// knowsShutdownDelay caches the answers for quickStopFlags by path, so that benchmarks of a restart don't time them.
+var knowsShutdownDelay sync.Map
 
 // monitor waits for a process to exit, and records a crash if the exit was unexpected.
 func (n *Node) monitor(r *run) {
@@ -179,8 +198,8 @@ func (n *Node) Stop() error {
 			return fmt.Errorf("%s exited with an error: %w", n.Name, r.err)
 		}
 		return nil
-	case <-time.After(20 * time.Second):
-		return errors.Join(fmt.Errorf("%s did not exit within 20 s of SIGTERM", n.Name), n.Kill())
+	case <-time.After(time.Minute): // as in the systemd unit
+		return errors.Join(fmt.Errorf("%s did not exit within a minute of SIGTERM", n.Name), n.Kill())
 	}
 }
 
