@@ -246,6 +246,7 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 		return true
 	}
 
+	p.refused = disk.IsRefused(err)
 	p.displaced = displaced
 	if displaced {
 		m.retryAfter(p, displacedPause)
@@ -419,6 +420,10 @@ func (m *missingBlobs) count(stats *Stats) {
 			stats.Missing++
 			stats.MissingBytes += p.blob.Size
 			stats.OldestMissing = max(stats.OldestMissing, time.Since(p.since))
+		}
+
+		if !p.isArriving() && !p.refused && !p.displaced && p.lostSince.IsZero() {
+			stats.Overdue = true
 		}
 	}
 }

@@ -23,6 +23,8 @@ type pending struct {
 	onlyInTrash bool
 	// displaced is true if other nodes keep all the blob's replicas, because this disk has no space for it.
 	displaced bool
+	// refused is true if this disk has refused the last download, for example because the blob doesn't fit.
+	refused bool
 	// batched is true if a batch has failed to deliver the blob, so that it needs its own download.
 	batched bool
 

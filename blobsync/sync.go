@@ -389,6 +389,8 @@ type Stats struct {
 	Missing, MissingBytes int64
 	// OldestMissing is the longest time for which any of the missing blobs has been missing.
 	OldestMissing time.Duration
+	// Overdue is true if a missing blob is neither a new upload, nor known to be lost, nor refused by this disk.
+	Overdue bool
 	// Wanted is the sum of Blobs and Missing.
 	Wanted int64
 

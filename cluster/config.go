@@ -141,6 +141,8 @@ type Stats struct {
 	LowOnSpace bool `json:",omitempty"`
 	// Fetching is true if the node is downloading missing blobs and can expect to get them.
 	Fetching bool `json:",omitempty"`
+	// Overdue is true if the node lacks blobs that it may still get, even if their downloads keep failing.
+	Overdue bool `json:",omitempty"`
 	// CatchingUp is true until the node has caught up after its start. Version 0.3.0 doesn't report it.
 	CatchingUp bool `json:",omitempty"`
 

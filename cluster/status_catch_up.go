@@ -27,32 +27,50 @@ func (s Status) OthersCaughtUp() (running, all bool) {
 	return running, running && all
 }
 
-// CheckReplicated returns nil if the nodes have made all the replicas that they can make, and the loss of one more disk
-// would lose no blob. It ignores blobs that no member has, and asks for no more replicas than the settings do. The
-// error names no node, because the probes show it to anyone.
-func (s Status) CheckReplicated() error {
+// CheckCopied returns nil if this node has fetched all the blobs that it can get. Like those of CheckReplicated, its
+// errors name no node, because the probes show them to anyone.
+func (s Status) CheckCopied() error {
+	return s.checkCopied(func(n NodeStatus) bool { return n.Self })
+}
+
+func (s Status) checkCopied(selected func(NodeStatus) bool) error {
 	if !s.Quorum || s.ReplicasUnknown {
 		return errors.New("not all nodes have confirmed their replicas yet; see `pier cluster status`")
 	}
 
-	// A blob without replicas is lost, unless a silent node has it.
-	now := s.now
-	isSilent := func(n NodeStatus) bool { return !n.answers && n.Capacity > 0 }
-	if !slices.ContainsFunc(s.Nodes, isSilent) {
-		isLost := func(g placement.Group) bool { return len(g.Nodes) == 0 }
-		now.census.Groups = slices.DeleteFunc(slices.Clone(now.census.Groups), isLost)
-	}
-
 	// A node whose downloads keep failing no longer counts as fetching, but it will try again.
-	canCopy := slices.ContainsFunc(now.census.Groups, func(g placement.Group) bool { return !g.Arriving })
-	isCopying := func(n NodeStatus) bool {
-		return now.health[n.ID].Stores && (n.Fetching || canCopy && n.MissingFor > model.UploadGrace)
-	}
-	if slices.ContainsFunc(s.Nodes, isCopying) {
-		return errors.New("the nodes are still copying layers; see `pier cluster status`")
+	hasSource := func(g placement.Group) bool { return len(g.Nodes) > 0 && !g.Arriving }
+	canCopy := slices.ContainsFunc(s.now.census.Groups, hasSource)
+
+	for _, n := range s.Nodes {
+		if selected(n) && (n.Fetching || n.Overdue && canCopy) {
+			return errors.New("the nodes are still copying layers; see `pier cluster status`")
+		}
 	}
 
-	if now.tolerance().Pulls < min(1, s.Replicas-1) {
+	return nil
+}
+
+// CheckReplicated returns nil if the nodes have made all the replicas that they can make, and the loss of one more disk
+// would lose no blob. It ignores blobs that no member has, and asks for no more replicas than the settings do.
+func (s Status) CheckReplicated() error {
+	if err := s.checkCopied(func(n NodeStatus) bool { return s.now.health[n.ID].Stores }); err != nil {
+		return err
+	}
+
+	// Only the disks matter here, and not whether a link or the bucket works.
+	disks := make(map[model.NodeID]placement.Health)
+	allAnswer := true
+	for _, n := range s.Nodes {
+		disks[n.ID] = placement.Health{Serves: n.answers}
+		allAnswer = allAnswer && (n.answers || n.Capacity == 0)
+	}
+
+	// A blob without replicas is lost, unless a silent node has it.
+	isLost := func(g placement.Group) bool { return allAnswer && len(g.Nodes) == 0 }
+	census := placement.Census{Groups: slices.DeleteFunc(slices.Clone(s.now.census.Groups), isLost)}
+
+	if s.now.layout.Tolerance(disks, census).Pulls < min(1, s.Replicas-1) {
 		return errors.New("some layers have too few replicas on working nodes; see `pier cluster status`")
 	}
 

@@ -209,9 +209,9 @@ var bugs = []bug{
 		{"cluster/state_repair.go", "len(refusing) > 0 && needed != needsMajority", "false"},
 	}},
 	{"restart-probe-of-0.3.0", []edit{
-		{"cmd/pier/node/catch_up.go", "standsIn := !p.catchUp.behind.Load() && ", "standsIn := "},
+		{"cmd/pier/node/catch_up.go", "standsIn := !c.behind && ", "standsIn := "},
 		{"cmd/pier/node/catch_up.go", "if running {", "if running && false {"},
-		{"cmd/pier/node/catch_up.go", "err != nil && needsStatus {", "err != nil && needsStatus && false {"},
+		{"cmd/pier/node/catch_up.go", "return p.catchUp.replicas", "return nil"},
 	}},
 	{"outvoted-node-carries-on", []edit{
 		{"cluster/state_compare.go", "if errors.Is(result, errOutvoted) {", "if false {"},

@@ -66,6 +66,24 @@ func HasFormer(dir string) bool {
 	return err == nil
 }
 
+// MarkBehind durably creates BehindFile in a data directory.
+func MarkBehind(dir string) error {
+	return disk.WriteFile(filepath.Join(dir, BehindFile), func(*os.File) error { return nil })
+}
+
+// IsBehind reports whether a data directory has, or may have, a BehindFile.
+func IsBehind(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, BehindFile))
+	return !os.IsNotExist(err)
+}
+
+// ClearBehind removes BehindFile, if it exists. After a failure, the next start is only more careful than necessary.
+func ClearBehind(dir string) {
+	if os.Remove(filepath.Join(dir, BehindFile)) == nil {
+		_ = disk.SyncDir(dir)
+	}
+}
+
 // earlyFiles matches the files that a data directory may contain before the node's first start: the cluster secret,
 // configuration files, certificates and keys. The container image sets TMPDIR to the data directory, so the temporary
 // directories of other pier commands are allowed too.

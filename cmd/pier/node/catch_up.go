@@ -4,21 +4,18 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"pier/cmd/pier/datadir"
-	"pier/internal/disk"
-	"pier/internal/model"
 	"pier/internal/wait"
 )
 
 // This file decides when automation may stop the next node, which /readyz?for=restart reports (promise P30).
 //
 // A node is ready once it has caught up, however long that takes. Kubernetes also routes clients by that probe, so
-// there is one exception: a node stands in if the others have no majority, or are catching up too.
+// there is one exception: a node stands in if it finds no majority, or another node is catching up too.
 //
 // The exception doesn't apply to a node that is behind: one that started with an empty disk, or lacked blobs while all
 // other nodes had caught up. Such a node also waits for the replicas that other nodes must make. A file records that
@@ -37,51 +34,61 @@ const (
 type catchUp struct {
 	// done stays set, because another node's failure must not take this one out of service.
 	done atomic.Bool
-	// behind is set while datadir.BehindFile exists.
-	behind atomic.Bool
+
+	mu sync.Mutex
+	// behind is true if datadir.BehindFile exists, or did until done was set.
+	behind bool
 	// spared is when the other nodes last served the clients without this one, or else when this node started.
-	spared atomic.Pointer[time.Time]
+	spared time.Time
 	// replicas is what the cluster's status last said about the replicas that this node waits for.
-	replicas atomic.Pointer[error]
+	replicas error
 }
 
-// beginCatchUp continues where the previous start left off. isEmpty says that the node's state or blob store is new.
-func (p *parts) beginCatchUp(isEmpty bool) error {
-	p.catchUp.spared.Store(new(time.Now()))
-	p.catchUp.replicas.Store(new(errors.New("this node is still counting the replicas")))
+// beginCatchUp continues where the previous start left off. members is the number of nodes that the state lists.
+func (p *parts) beginCatchUp(members int) error {
+	dir := p.cfg.DataDir
+	isNew := p.state.AppliedIndex() == 0
+	isRestored := !isNew && members < 2 && p.disks.isNewStore
 
-	if isEmpty && p.disks.capacity > 0 {
-		return p.markBehind()
+	var err error
+	switch {
+	case p.disks.capacity == 0 || isRestored:
+		datadir.ClearBehind(dir)
+	case isNew:
+		err = datadir.MarkBehind(dir)
 	}
 
-	_, err := os.Stat(p.behindFile())
-	p.catchUp.behind.Store(!errors.Is(err, os.ErrNotExist))
-	return nil
-}
-
-func (p *parts) behindFile() string { return filepath.Join(p.cfg.DataDir, datadir.BehindFile) }
-
-func (p *parts) markBehind() error {
-	p.catchUp.behind.Store(true)
-	return disk.WriteFile(p.behindFile(), func(*os.File) error { return nil })
+	p.catchUp.behind = datadir.IsBehind(dir)
+	p.catchUp.spared = time.Now()
+	p.catchUp.replicas = errors.New("this node is still counting the replicas")
+	return err
 }
 
 // checkRestart returns nil if this node has caught up or stands in. Otherwise, the error says what it is waiting for.
+// It doesn't contact other nodes.
 func (p *parts) checkRestart() error {
-	standsIn := !p.catchUp.behind.Load() && time.Since(*p.catchUp.spared.Load()) >= standInDelay
-	if standsIn {
+	c := &p.catchUp
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.done.Load() {
 		return nil
 	}
 
-	return p.checkCaughtUp()
+	if err := p.checkCaughtUp(); err != nil {
+		if standsIn := !c.behind && time.Since(c.spared) >= standInDelay; standsIn {
+			return nil
+		}
+		return err
+	}
+
+	datadir.ClearBehind(p.cfg.DataDir)
+	c.done.Store(true)
+	return nil
 }
 
-// checkCaughtUp returns nil once this node has caught up, and records that. It doesn't wait for other nodes.
+// checkCaughtUp returns nil if this node has nothing more to wait for. The caller must hold p.catchUp.mu.
 func (p *parts) checkCaughtUp() error {
-	if p.catchUp.done.Load() {
-		return nil
-	}
-
 	if err := p.checkOwnProgress(); err != nil {
 		return err
 	}
@@ -91,19 +98,10 @@ func (p *parts) checkCaughtUp() error {
 		return err
 	}
 
-	isBehind := p.catchUp.behind.Load()
-	needsStatus := counts.Blobs > 0 && (isBehind || p.lacksBlobs())
-	if err := *p.catchUp.replicas.Load(); err != nil && needsStatus {
-		return err
+	if counts.Blobs > 0 && (p.catchUp.behind || p.blobs.Stats().Overdue) {
+		return p.catchUp.replicas
 	}
 
-	if isBehind {
-		// If the file stays, the next start is only more careful than it has to be.
-		_ = os.Remove(p.behindFile())
-		_ = disk.SyncDir(p.cfg.DataDir)
-	}
-
-	p.catchUp.done.Store(true)
 	return nil
 }
 
@@ -122,36 +120,36 @@ func (p *parts) checkOwnProgress() error {
 	return p.blobs.CheckCaughtUp()
 }
 
-// lacksBlobs reports whether this node lacks any blobs other than the latest uploads.
-func (p *parts) lacksBlobs() bool { return p.blobs.Stats().OldestMissing > model.UploadGrace }
-
 // followCatchUp runs until this node has caught up, and logs what it is waiting for.
 func (p *parts) followCatchUp(ctx context.Context) error {
 	nextLog := time.Now().Add(usualCatchUp)
 
 	return wait.Backoff(ctx, 100*time.Millisecond, 2*time.Second, func() bool {
-		if p.checkCaughtUp() == nil {
+		err := p.checkRestart()
+		if p.catchUp.done.Load() {
 			return true
 		}
 
-		p.consultMembers(ctx)
-
-		if err := p.checkRestart(); err != nil && time.Now().After(nextLog) {
+		if err != nil && time.Now().After(nextLog) {
 			p.opts.Logger.Info("not ready for the next restart yet", "reason", err)
 			nextLog = time.Now().Add(time.Minute)
 		}
-		return p.catchUp.done.Load()
+
+		p.consultMembers(ctx)
+		return false
 	})
 }
 
-// consultMembers updates those parts of p.catchUp that depend on the cluster's status.
+// consultMembers updates the fields of p.catchUp that depend on the cluster's status. Nothing else changes them while
+// the node runs, so it reads them without the lock.
 func (p *parts) consultMembers(ctx context.Context) {
-	// The order matters: the status must be collected after this node has done its own part.
-	ownErr := p.checkOwnProgress()
-	lacksBlobs := p.lacksBlobs()
-	isBehind := p.catchUp.behind.Load()
+	c := &p.catchUp
 
-	isDue := ownErr == nil || !isBehind && (lacksBlobs || time.Since(*p.catchUp.spared.Load()) > usualCatchUp)
+	// The order matters: only a status from after this node has done its own part can vouch for the replicas.
+	ownErr := p.checkOwnProgress()
+	lacksBlobs := p.blobs.Stats().Overdue
+
+	isDue := ownErr == nil || !c.behind && (lacksBlobs || time.Since(c.spared) > usualCatchUp)
 	if _, hasLeader := p.cluster.Leader(); !hasLeader || !isDue {
 		return
 	}
@@ -161,19 +159,24 @@ func (p *parts) consultMembers(ctx context.Context) {
 		return
 	}
 
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
 	running, all := status.OthersCaughtUp()
 	if running {
-		p.catchUp.spared.Store(new(time.Now()))
+		c.spared = time.Now()
 	}
 
-	if all && lacksBlobs && !isBehind && !p.catchUp.done.Load() {
-		if err := p.markBehind(); err != nil {
+	if all && lacksBlobs && !c.behind && !c.done.Load() {
+		c.behind = true
+		if err := datadir.MarkBehind(p.cfg.DataDir); err != nil {
 			p.opts.Logger.Warn("can't record that this node is catching up", "err", err)
 		}
 	}
 
-	if p.catchUp.behind.Load() {
-		ownErr = cmp.Or(ownErr, status.CheckReplicated())
+	check := status.CheckCopied
+	if c.behind {
+		check = status.CheckReplicated
 	}
-	p.catchUp.replicas.Store(&ownErr)
+	c.replicas = cmp.Or(ownErr, check())
 }

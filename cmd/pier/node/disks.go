@@ -79,8 +79,14 @@ func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 		return err
 	}
 
+	// The record comes first, because the next start couldn't tell that the store is new.
 	_, err = os.Stat(filepath.Join(blobDir, "blobs"))
 	d.isNewStore = errors.Is(err, os.ErrNotExist)
+	if d.isNewStore {
+		if err := datadir.MarkBehind(cfg.DataDir); err != nil {
+			return err
+		}
+	}
 
 	d.store, err = store.Open(store.Config{
 		Dir:       blobDir,

@@ -340,6 +340,7 @@ func (p *parts) clusterStats() cluster.Stats {
 		CacheBytes:   blobs.CacheBytes,
 		LowOnSpace:   p.blobs.LowOnSpace(),
 		Fetching:     p.blobs.IsFetching(),
+		Overdue:      blobs.Overdue,
 		CatchingUp:   !p.catchUp.done.Load(),
 
 		StateBytes:       stateFile.Size,

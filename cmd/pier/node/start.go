@@ -212,8 +212,7 @@ func (p *parts) openStorage(ctx context.Context, n *Node) (transport.Secrets, er
 		return nil, err
 	}
 
-	lostBlobs := p.disks.isNewStore && len(nodes) > 1
-	if err := p.beginCatchUp(p.state.AppliedIndex() == 0 || lostBlobs); err != nil {
+	if err := p.beginCatchUp(len(nodes)); err != nil {
 		return nil, err
 	}
 

@@ -138,24 +138,50 @@ func TestReplacementWaitsForOtherNodesWhichKeepServing(t *testing.T) {
 	})
 }
 
-func TestReplacementDoesNotWaitForALostLayer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c, image := harness.StartWithImage(t, 3)
-		c.Whole(image)
-		for _, x := range c.Nodes {
-			for d := range image.Blobs {
-				c.Must(os.Remove(x.BlobPath(d)))
-			}
+// loseLayers deletes all replicas of an image's blobs, and returns a function that pushes them again.
+func loseLayers(c *harness.Cluster, image harness.Image) (restore func()) {
+	for _, x := range c.Nodes {
+		for d := range image.Blobs {
+			c.Must(os.Remove(x.BlobPath(d)))
 		}
+	}
 
-		replaceDisk(c.Nodes[2])
-		awaitRestartProbes(c, 2*time.Minute, c.Nodes...)
-
+	return func() {
 		for _, x := range c.Nodes {
 			for d, data := range image.Blobs {
 				c.Must(x.PushBlob(image.Repo, d, data))
 			}
 		}
+	}
+}
+
+func TestReplacementDoesNotWaitForALostLayer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, image := harness.StartWithImage(t, 3)
+		c.Whole(image)
+		restore := loseLayers(c, image)
+
+		replaceDisk(c.Nodes[2])
+		awaitRestartProbes(c, 2*time.Minute, c.Nodes...)
+		restore()
+	})
+}
+
+// Each of the two leaves a replica missing for good, but neither is a copy that the replacement could wait for.
+func TestReplacementWithALostLayerAndAFullDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, lost := harness.StartWithImage(t, 4)
+		c.Whole(lost)
+		c.Nodes[1].Disk.Fill(0)
+		pushLarge(c, 1)
+		restore := loseLayers(c, lost)
+
+		replaceDisk(c.Nodes[3])
+		awaitRestartProbes(c, 2*time.Minute, c.Nodes[3])
+
+		c.Nodes[1].Disk.Free()
+		time.Sleep(time.Minute)
+		restore()
 	})
 }
 
