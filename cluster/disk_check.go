@@ -33,6 +33,12 @@ func HasLeft(dir string) bool {
 	return id.Phase == phaseLeft
 }
 
+// IsNew reports whether the node in the data directory dir has neither been in a cluster nor accepted an invite.
+func IsNew(dir string) bool {
+	id, err := loadIdentity(dir)
+	return err == nil && id.Phase == phaseNew
+}
+
 // CheckFiles checks the identity file, the secret file and every Raft log entry of the stopped node in dir.
 func CheckFiles(dir string) FileReport {
 	var r FileReport

@@ -105,7 +105,7 @@ var arrows = map[string][]string{
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
 		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cmd/pier/config",
-		"cmd/pier/datadir", "fsm",
+		"cluster/transport", "cmd/pier/datadir", "fsm",
 	},
 	"cmd/pier/demo": {"api/client"},
 	"cmd/pier/provision": {

@@ -50,7 +50,7 @@ func (c *Config) clusterSection() Section {
 			{"cluster-advertise", &c.ClusterAdvertise, "address at which other nodes reach this one"},
 			{"cluster-secret-file", &c.ClusterSecretFile, "file with the secret that all nodes share"},
 			{"initial-secret-file", &c.InitialSecretFile,
-				"file to copy the cluster secret from if the data directory has no secret yet"},
+				"file to copy the cluster secret from until the node has joined a cluster"},
 			{"max-voters", &c.MaxVoters, "maximum number of voting nodes; the other nodes still serve clients"},
 			{"raft-timeout", &c.RaftTimeout, "time without a heartbeat after which a new leader is elected"},
 		},

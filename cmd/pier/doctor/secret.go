@@ -1,19 +1,22 @@
 package doctor
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"io/fs"
 	"time"
 
 	"pier/api/client"
+	"pier/cluster/transport"
 )
 
 // oldSecretWarning is how far in advance checkRotation warns that an old cluster secret, and with it the old CA,
 // expires.
 const oldSecretWarning = 7 * 24 * time.Hour
 
-// checkSecret checks that the cluster secret file exists and isn't accessible to all users of the machine.
+// checkSecret checks that the cluster secret file exists and isn't accessible to all users of the machine, and that
+// a replacement for this node would start with the same secret.
 func (d *Doctor) checkSecret() client.Finding {
 	const check = "secret"
 
@@ -33,6 +36,16 @@ func (d *Doctor) checkSecret() client.Finding {
 		return client.Problem(check,
 			client.Textf("every user of this machine can use the cluster secret: %s has mode %04o", path, mode),
 			client.Textf("chmod o= %s, and `pier cluster secret rotate` if another user may have read it", path))
+	}
+
+	// The initial file is optional, and may have been deleted after the first start.
+	initial, _ := transport.LoadSecrets(d.Config.InitialSecretFile)
+	current, _ := transport.LoadSecrets(path)
+	if len(initial) > 0 && len(current) > 0 && !bytes.Equal(initial[0], current[0]) {
+		return client.Warning(check,
+			client.Textf("initial-secret-file %s is outdated; new nodes need the current cluster secret",
+				d.Config.InitialSecretFile),
+			client.Textf("copy %s into that file, or into its Kubernetes Secret", path))
 	}
 
 	return client.Fine(check, "the cluster secret is not world-readable")

@@ -47,10 +47,7 @@ func initSecretFile(cfg config.Config, hasOthers bool) error {
 	path := cfg.SecretFile()
 
 	if cfg.InitialSecretFile != "" {
-		if err := copySecretFile(cfg.InitialSecretFile, path); err != nil {
-			return fmt.Errorf("copy initial-secret-file to the data directory: %w", err)
-		}
-		return nil
+		return copySecretFile(cfg)
 	}
 
 	if hasOthers {
@@ -66,13 +63,14 @@ func initSecretFile(cfg config.Config, hasOthers bool) error {
 	return nil
 }
 
-func copySecretFile(source, destination string) error {
-	secrets, err := transport.LoadSecrets(source)
+// copySecretFile replaces the secrets in the data directory with those in --initial-secret-file.
+func copySecretFile(cfg config.Config) error {
+	secrets, err := transport.LoadSecrets(cfg.InitialSecretFile)
 	if err != nil {
-		return err
+		return fmt.Errorf("read initial-secret-file: %w", err)
 	}
 
-	return createSecretFile(destination, secrets)
+	return transport.SaveSecrets(cfg.SecretFile(), secrets)
 }
 
 // createSecretFile writes secrets to path, unless that file already exists. Nodes that share a volume may start at the

@@ -216,6 +216,14 @@ func (p *parts) openStorage(ctx context.Context, n *Node) (transport.Secrets, er
 		return nil, err
 	}
 
+	// A new node copies the initial secret at each start, because a wrong one may have kept it from joining.
+	isNew := len(nodes) == 0 && cluster.IsNew(p.cfg.DataDir)
+	if isNew && p.cfg.InitialSecretFile != "" {
+		if err := copySecretFile(p.cfg); err != nil {
+			return nil, err
+		}
+	}
+
 	secrets, err := loadSecrets(p.cfg, len(nodes) > 1)
 	if err != nil {
 		return nil, err
