@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -125,6 +126,12 @@ func (a *authenticator) byPassword(
 	caller, isJobToken, err := a.byJob(ctx, snap, name, password)
 	if isJobToken {
 		return caller, err
+	}
+
+	// A trusted issuer's token isn't a password guess. Otherwise, pods without a robot would lock out their machine.
+	issuer, isIDToken := identity.IssuerOf(password)
+	if isIDToken && slices.ContainsFunc(snap.Rules, func(rule identity.Rule) bool { return rule.Issuer == issuer }) {
+		return auth.Caller{}, a.loginError(auth.ErrWrongLogin)
 	}
 
 	caller, isPersonalToken, err := a.logins.LoginWithToken(ctx, snap.Permissions, name, password, info.Address)

@@ -108,9 +108,8 @@ func (c *Control) resolveScopes(ns string, scopes []auth.Scope) []auth.Scope {
 	return resolved
 }
 
-// tokenCallerWithoutLogin returns the caller to fall back on when a mirror client's login to the token service has
-// failed. If that caller can't access any of the requested repositories, tokenCallerWithoutLogin returns loginErr
-// instead.
+// tokenCallerWithoutLogin returns the caller to fall back on when a mirror client or a kubelet has failed to log in to
+// the token service. If that caller can't access any of the requested repositories, it returns loginErr instead.
 func (c *Control) tokenCallerWithoutLogin(
 	info *request.Info, r *http.Request, scopeParams []string, loginErr error,
 ) (auth.Caller, error) {

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
+	"pier/api/identity"
 	"pier/api/request"
 )
 
@@ -47,7 +49,7 @@ func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 
 	caller, params, err := c.tokenCaller(w, r, info)
 	loginFailed := err != nil
-	if loginFailed && info.Mirror {
+	if loginFailed && (info.Mirror || isPullWithIDToken(r, params)) {
 		caller, err = c.tokenCallerWithoutLogin(info, r, params["scope"], err)
 	}
 	if err != nil {
@@ -70,6 +72,14 @@ func (c *Control) ServeToken(w http.ResponseWriter, r *http.Request) error {
 		isExchange:        params.Get("grant_type") == grantExchange,
 		wantsRefreshToken: !loginFailed && r.Method == http.MethodPost && wantsRefreshToken(params),
 	})
+}
+
+// isPullWithIDToken reports whether a client sends an ID token only to pull from one repository. A kubelet's credential
+// provider does that for every pod, so a pod without a robot must still get the public images.
+func isPullWithIDToken(r *http.Request, params url.Values) bool {
+	_, isIDToken := identity.IssuerOf(presentedSecret(r, params))
+	scopes, _ := auth.ParseScopes(params["scope"])
+	return isIDToken && len(scopes) == 1 && slices.Equal(scopes[0].Actions, []string{"pull"})
 }
 
 // presentedSecret returns the password or refresh token that a client has sent to the token service.

@@ -56,8 +56,8 @@ type Info struct {
 	Claimed string
 	// Mirror is true if the client uses Pier as a mirror of another registry.
 	Mirror bool
-	// LoginIgnored is true if a client that uses Pier as a mirror sent invalid credentials, and was served as an
-	// anonymous client.
+	// LoginIgnored is true if a mirror client or a kubelet sent invalid credentials, and was served as an anonymous
+	// client.
 	LoginIgnored bool
 
 	// Object tells the audit log what the request reads or changes.

@@ -87,3 +87,30 @@ func TestCIJobsLogInAtEveryNode(t *testing.T) {
 		}
 	})
 }
+
+// A kubelet's credential provider sends an ID token with every pull, even for a namespace that has no robot.
+func TestRejectedIDTokenPullsPublicImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := enableAccessControl(t, harness.Start(t, 1), nil)
+		node := g.Nodes[0]
+		g.Must(client.AddGrant.Run(t.Context(), node.Control(), grant("anonymous", "pull:public/**")))
+
+		robot, _ := g.jobs()
+		pod := &testUser{name: "other", secret: robot("ci", "pull:team/**").secret}
+		wantStatus := func(user *testUser, scope string, want int) {
+			t.Helper()
+			_, _, err := node.Want(want, "GET", "/token?scope="+scope, nil, "Authorization", user.basic())
+			g.Must(err)
+		}
+
+		// If these pulls counted as password guesses, the later requests would get status 429.
+		for range 100 {
+			wantStatus(pod, "repository:public/base:pull", http.StatusOK)
+		}
+
+		wantStatus(pod, "repository:team/app:pull", http.StatusUnauthorized)
+		wantStatus(pod, "repository:public/base:pull,push", http.StatusUnauthorized)
+		wantStatus(pod, "", http.StatusUnauthorized)
+		wantStatus(&testUser{name: "other", secret: "wrong"}, "repository:public/base:pull", http.StatusUnauthorized)
+	})
+}
