@@ -26,7 +26,8 @@ const (
 // resources lists the API paths of the Kubernetes objects that refer to images. These objects name both the images that
 // are running now and the images that a rollback or a scheduled job would need.
 var resources = []string{
-	"/api/v1/pods", "/apis/apps/v1/replicasets", "/apis/apps/v1/controllerrevisions", "/apis/batch/v1/cronjobs",
+	"/api/v1/pods", "/apis/apps/v1/replicasets", "/apis/apps/v1/controllerrevisions",
+	"/apis/batch/v1/cronjobs", "/apis/batch/v1/jobs",
 }
 
 // Cluster holds the settings that a pod needs to reach the API server of its Kubernetes cluster.
@@ -38,7 +39,7 @@ type Cluster struct {
 }
 
 // Read returns the images that the workloads in all namespaces refer to. It fails outside a Kubernetes pod, and if it
-// can't list all Pods, ReplicaSets, ControllerRevisions and CronJobs.
+// can't list all Pods, ReplicaSets, ControllerRevisions, CronJobs and Jobs.
 func (c Cluster) Read(ctx context.Context) (Images, error) {
 	if c.Host == "" || c.Port == "" {
 		return nil, errors.New("not running in a Kubernetes pod: " +

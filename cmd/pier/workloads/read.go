@@ -148,12 +148,14 @@ type jsonReader struct {
 	decoder *json.Decoder
 	// continueToken is the list's metadata.continue field, which Kubernetes sets if there is another page.
 	continueToken string
+	// requested maps the names of the current pod's containers to the images in its specification.
+	requested map[string]string
 }
 
 // readJSON adds the images in a sequence of one or more JSON values. If the input is a page of a longer list, it
 // returns the token with which to request the next page.
 func (images Images) readJSON(r io.Reader) (continueToken string, err error) {
-	j := jsonReader{images: images, input: &io.LimitedReader{R: r}}
+	j := jsonReader{images: images, input: &io.LimitedReader{R: r}, requested: map[string]string{}}
 	j.decoder = json.NewDecoder(j.input)
 	j.decoder.UseNumber()
 
@@ -225,13 +227,18 @@ func (j *jsonReader) readValue(first json.Token, parentKey, key string, depth in
 
 // readElements reads the contents of an object or an array, up to and including the closing delimiter.
 func (j *jsonReader) readElements(isObject bool, parentKey string, depth int) error {
+	if parentKey == "spec" {
+		clear(j.requested)
+	}
+
+	container := map[string]string{}
 	for {
 		token, err := j.readToken()
 		if err != nil {
 			return err
 		}
 		if token == json.Delim('}') || token == json.Delim(']') {
-			return nil
+			return j.addContainer(container["name"], container["image"], container["imageID"])
 		}
 
 		key := ""
@@ -248,8 +255,27 @@ func (j *jsonReader) readElements(isObject bool, parentKey string, depth int) er
 			}
 		}
 
+		if key == "name" || key == "image" || key == "imageID" {
+			container[key], _ = token.(string)
+		}
+
 		if err := j.readValue(token, parentKey, key, depth); err != nil {
 			return err
 		}
 	}
+}
+
+// addContainer adds the digest in a container's status to the repository in its specification, which Kubernetes lists
+// first. The status alone isn't enough, because it may name any repository from which the machine has that image.
+func (j *jsonReader) addContainer(name, image, id string) error {
+	_, digest, hasDigest := strings.Cut(id, "@")
+	if hasDigest && j.requested[name] != "" {
+		return j.images.add(j.requested[name] + "@" + digest)
+	}
+
+	if name != "" && image != "" {
+		j.requested[name], _, _ = strings.Cut(image, "@")
+	}
+
+	return nil
 }

@@ -44,6 +44,21 @@ func TestRead(t *testing.T) {
 	}
 }
 
+// A machine that knows one image under two names may report either of them in the pod's status.
+func TestDigestCountsInTheRequestedRepository(t *testing.T) {
+	const input = `{"items":[
+{"spec":{"containers":[{"name":"a","env":[{"name":"b"}],"image":"r.lan/prod:1"},{"image":"r.lan/side:1","name":"b"}]},
+ "status":{"containerStatuses":[{"imageID":"r.lan/dev@sha256:bb","name":"b"},
+  {"name":"a","image":"r.lan/dev:1","imageID":"r.lan/dev@sha256:aa"}]}},
+{"spec":{},"status":{"containerStatuses":[{"name":"a","imageID":"r.lan/dev@sha256:cc"}]}}]}`
+	const want = "r.lan dev:1, r.lan dev@sha256:aa, r.lan dev@sha256:bb, r.lan dev@sha256:cc, " +
+		"r.lan prod:1, r.lan prod@sha256:aa, r.lan side:1, r.lan side@sha256:bb"
+
+	if all, err := Read(strings.NewReader(input)); err != nil || names(all) != want {
+		t.Errorf("images = %s, %v, want %s", names(all), err, want)
+	}
+}
+
 func TestWrongListsAreRefused(t *testing.T) {
 	var many strings.Builder
 	for i := range maxImages + 1 {
@@ -108,7 +123,8 @@ func TestCluster(t *testing.T) {
 	write("ca.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 
 	write("token", []byte("all\n"))
-	want := "r.lan controllerrevisions:1, r.lan cronjobs:1, r.lan first:1, r.lan pods:1a+b, r.lan replicasets:1"
+	want := "r.lan controllerrevisions:1, r.lan cronjobs:1, r.lan first:1, r.lan jobs:1, " +
+		"r.lan pods:1a+b, r.lan replicasets:1"
 	if all, err := c.Read(t.Context()); err != nil || names(all) != want {
 		t.Errorf("the cluster has %s: %v", names(all), err)
 	}

@@ -20,7 +20,7 @@ kind: ClusterRole
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [apps], resources: [replicasets, controllerrevisions], verbs: [list]}
-  - {apiGroups: [batch], resources: [cronjobs], verbs: [list]}
+  - {apiGroups: [batch], resources: [cronjobs, jobs], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -54,7 +54,7 @@ func newInUseSet(s *cli.Session) *cobra.Command {
 			"report permission on it.\n\n" +
 			"A list never expires. If the new list is empty, incomplete or too large, it is rejected and the\n" +
 			"previous list remains in effect.",
-		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs -A -o json | pier in-use set\n" +
+		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs,jobs -A -o json | pier in-use set\n" +
 			"  docker ps --format '{{.Image}}' | pier in-use set\n  pier in-use set --in-cluster",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
