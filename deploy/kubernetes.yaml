@@ -104,7 +104,7 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
-      terminationGracePeriodSeconds: 40
+      terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -139,22 +139,22 @@ spec:
           ports:
             - {name: registry, containerPort: 5000}
             - {name: metrics, containerPort: 9500}
-          # A rollout or a drain goes on only when this node has caught up with a leader.
           startupProbe:
-            httpGet: {path: "/readyz?for=restart", port: metrics}
+            httpGet: {path: /healthz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 43200 # A repair in maintenance mode may take a day.
+          # A rollout or a drain goes on only when this node has caught up. The probe must also notice within
+          # shutdown-delay that the node is leaving.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
-            periodSeconds: 5
+            httpGet: {path: "/readyz?for=restart", port: metrics}
+            periodSeconds: 1
+            failureThreshold: 2
             timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 5
             failureThreshold: 30
-          # The Service needs a moment to drop the pod.
-          lifecycle: {preStop: {sleep: {seconds: 5}}}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: settings, mountPath: /etc/pier, readOnly: true}

@@ -51,7 +51,9 @@ service:
   type: ClusterIP
   port: 5000
   nodePort: 0 # chosen by Kubernetes
-  externalTrafficPolicy: "" # Local keeps the clients' addresses for the audit log and the rate limits
+  # The default is Local for a LoadBalancer, and for a NodePort with several pods. Pier then sees the clients' addresses,
+  # but only the machines with a ready pod answer.
+  externalTrafficPolicy: ""
   loadBalancerClass: ""
   loadBalancerIP: ""
   loadBalancerSourceRanges: []

@@ -8,7 +8,7 @@ global:
 zones: {enabled: true}
 tls:
   issuerRef: {kind: ClusterIssuer, name: company-ca}
-service: {type: LoadBalancer, externalTrafficPolicy: Local}
+service: {type: LoadBalancer}
 serviceAccount: {create: true}
 priorityClassName: infrastructure
 extraEnv:

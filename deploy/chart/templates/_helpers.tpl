@@ -156,6 +156,13 @@ https://{{ .Values.hostname }}:{{ .Values.service.port }}
 {{- toYaml $settings }}
 {{- end }}
 
+{{/* The seconds that a node has to stop, with 25 to hand over and close its files. Helm adds durations only to dates. */}}
+{{- define "pier.gracePeriod" -}}
+{{- $delay := index .Values.settings "shutdown-delay" | default "5s" }}
+{{- $timeout := index .Values.settings "shutdown-timeout" | default "30s" }}
+{{- toDate "2006Z07" "1970Z" | mustDateModify $delay | mustDateModify $timeout | unixEpoch | add 25 }}
+{{- end }}
+
 {{- define "pier.requireProxy" -}}
 {{- if include "pier.tlsSecret" . }}
 {{- fail "behind an Ingress or an HTTPRoute, the proxy has the certificate; leave tls empty, and see ingress.tlsSecret" }}
@@ -180,7 +187,8 @@ spec:
       {{- end }}
       template:
         {{- include "pier.clientPod" . | nindent 8 }}
-          restartPolicy: OnFailure
+          # With OnFailure, Kubernetes would delete the pod of a failed job, and its log.
+          restartPolicy: Never
 {{- include "pier.account" . }}
 {{- end }}
 

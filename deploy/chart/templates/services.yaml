@@ -1,8 +1,17 @@
+{{- $fields := omit .Values.service "port" "nodePort" "labels" "annotations" }}
+{{- /*
+Pier limits failed logins by address, and only Local keeps the clients' addresses. The NodePort of a single pod is an
+exception, because it would then answer on only one machine.
+*/}}
+{{- $isClusterOnNodePort := and (eq $fields.type "NodePort") (gt (int .Values.replicas) 1) }}
+{{- if or (eq $fields.type "LoadBalancer") $isClusterOnNodePort }}
+{{- $_ := set $fields "externalTrafficPolicy" ($fields.externalTrafficPolicy | default "Local") }}
+{{- end -}}
 apiVersion: v1
 kind: Service
 {{ include "pier.metadata" (list . "" .Values.service) }}
 spec:
-  {{- include "pier.fields" (omit .Values.service "port" "nodePort" "labels" "annotations") | trim | nindent 2 }}
+  {{- include "pier.fields" $fields | trim | nindent 2 }}
   selector:
     {{- include "pier.selector" . | nindent 4 }}
   ports:
