@@ -151,6 +151,10 @@ test-chart: image tool-helm tool-helm3/helm ## check the chart with Helm 3 and 4
 	cd test/e2e/chart && PATH=$(abspath $(BIN))/helm3:$$PATH $(GO_TEST) -count=1 -skip PodsInDocker ./...
 	cd test/e2e/chart && $(GO_TEST) -count=1 ./...
 
+.PHONY: test-kubernetes
+test-kubernetes: tool-helm3/helm ## run the chart in the test cluster KUBE_CONTEXT; see test/e2e/kubernetes/doc.go
+	PATH=$(abspath $(BIN))/helm3:$$PATH $(E2E_TEST) -timeout 40m ./test/e2e/kubernetes $(ARGS)
+
 .PHONY: test-ldap
 test-ldap: ## log in through Debian's slapd
 	$(E2E_TEST) -timeout 5m ./test/e2e/ldap
