@@ -260,6 +260,7 @@ func TestValuesReachTheirObjects(t *testing.T) {
 		"service.type=LoadBalancer":                             `externalTrafficPolicy: "Local"`,
 		"service.type=NodePort":                                 `externalTrafficPolicy: "Local"`,
 		"backup.enabled=true":                                   "restartPolicy: Never",
+		"settings.shutdown-timeout=2m":                          "terminationGracePeriodSeconds: 150",
 		"service.nodePort=30500":                                "nodePort: 30500",
 		"service.port=443":                                      "public-url: https://registry.example.org\n",
 		"serviceAccount.annotations.role=r":                     `{"role":"r"}`,
