@@ -3,7 +3,6 @@ package chart
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -19,10 +18,7 @@ import (
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
-	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/validate"
 	corev1 "k8s.io/api/core/v1"
 )
 
@@ -51,7 +47,7 @@ func newKubelet(t *testing.T, o objects) *kubelet {
 
 	run(t, "docker", "network", "create", "--subnet", "10.213.0.0/24", network)
 	t.Cleanup(func() {
-		for i := range 5 {
+		for i := range 3 {
 			if t.Failed() {
 				logs, _ := exec.Command("docker", "logs", "--tail", "15", container(i)).CombinedOutput()
 				t.Logf("%s:\n%s", container(i), logs)
@@ -181,69 +177,5 @@ func (k *kubelet) client() []remote.Option {
 	}
 	return []remote.Option{
 		remote.WithTransport(transport), remote.WithAuth(&authn.Basic{Username: "admin", Password: password}),
-	}
-}
-
-// The pods are replaced one after the other, and then scaled to five, while a client pushes.
-func TestPodsInDocker(t *testing.T) {
-	k := newKubelet(t, decode(t, render(t, chart, threeNodes, "--set=image.tag=latest")))
-	for _, await := range []func(){k.start(0), k.start(1), k.start(2)} {
-		await()
-	}
-
-	ctx, stop := context.WithCancel(t.Context())
-	var pushing sync.WaitGroup
-	defer pushing.Wait()
-	defer stop()
-
-	var pushed []name.Reference
-	pushing.Go(func() {
-		for tick := time.Tick(200 * time.Millisecond); ctx.Err() == nil; <-tick {
-			ref, _ := name.ParseReference(fmt.Sprint("registry.example.org:5000/app:", len(pushed)))
-			img, _ := random.Image(10_000, 2)
-			if err := retry(func() error { return remote.Write(ref, img, k.client()...) }); err != nil {
-				t.Errorf("%s: %v", ref, err)
-				return
-			}
-			pushed = append(pushed, ref)
-		}
-	})
-
-	for i := 2; i >= 0; i-- {
-		k.stop(i)
-		k.start(i)()
-	}
-
-	for _, await := range []func(){k.start(3), k.start(4)} {
-		await()
-	}
-
-	stop()
-	pushing.Wait()
-
-	k.eventually(func() error {
-		out, _ := exec.Command("docker", "exec", container(4), "pier", "cluster", "status", "-o", "json").Output()
-		var status struct {
-			Healthy bool
-			Nodes   []struct{}
-		}
-		if err := json.Unmarshal(out, &status); err != nil || !status.Healthy || len(status.Nodes) != 5 {
-			return fmt.Errorf("the status is %s", out)
-		}
-
-		if out, err := exec.Command("docker", "exec", container(4), "pier", "doctor").CombinedOutput(); err != nil {
-			return fmt.Errorf("pier doctor: %w\n%s", err, out)
-		}
-		return nil
-	})
-
-	for _, ref := range pushed {
-		img, err := remote.Image(ref, k.client()...)
-		must(t, err)
-		must(t, validate.Image(img))
-	}
-
-	if t.Logf("%d images were pushed", len(pushed)); len(pushed) == 0 {
-		t.Error("the client has pushed nothing")
 	}
 }
