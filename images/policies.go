@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"pier/fsm"
 	"pier/images/propose"
@@ -91,12 +92,17 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 // maxTrusted limits how many authors of VEX statements a gate can name.
 const maxTrusted = 20
 
-var trustedName = regexp.MustCompile(`^[^\s\pC*,]{1,255}$`)
+// maxTrustedName limits the characters in such an author's name. As a counted repetition in trustedName, the limit
+// would make every start of the binary allocate 10 MB.
+const maxTrustedName = 255
+
+var trustedName = regexp.MustCompile(`^[^\s\pC*,]+$`)
 
 // checkScanGate refuses a gate that is incomplete, or that has a setting without an effect.
 func checkScanGate(gate fsm.ScanGate) error {
 	isMalformed := func(name string) bool {
-		return !trustedName.MatchString(name) || name == "upstream:" || strings.HasPrefix(name, fsm.SubjectGroup)
+		isName := trustedName.MatchString(name) && utf8.RuneCountInString(name) <= maxTrustedName
+		return !isName || name == "upstream:" || strings.HasPrefix(name, fsm.SubjectGroup)
 	}
 
 	switch {
