@@ -105,10 +105,6 @@ func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, oci.R
 
 // put stores a manifest and sets its tags. This is the last request of a push.
 func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
-	if err := h.images.Manifests.CheckMajority(s.Who()); err != nil {
-		return err
-	}
-
 	size := r.ContentLength
 	if size > oci.MaxManifest {
 		return oci.ErrManifestTooBig

@@ -16,6 +16,7 @@ import (
 	"pier/images"
 	"pier/images/bucket"
 	"pier/images/mirror"
+	"pier/images/propose"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -75,6 +76,18 @@ func New(
 // error is ErrNoEndpoint for an unknown path and ErrMethod for an unsupported method; apierr.From converts any error to
 // a response.
 func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
+	err := h.serveClient(w, r)
+
+	// A Kubernetes Service chooses a node for each connection, so only a new one lets the client's retry reach a node
+	// with a majority. Any error counts, because a push begins with HEAD requests that look like those of a pull.
+	if err != nil && h.images.Manifests.CheckMajority(propose.Caller{}) != nil {
+		w.Header().Set("Connection", "close")
+	}
+
+	return err
+}
+
+func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
 	info.Route = "invalid"
 
@@ -168,8 +181,13 @@ func (h *Registry) dispatch(
 }
 
 // admitPush decides whether a request runs under the push or the scan permission. It also refuses content early that
-// images.Gate would refuse only after the client has uploaded it.
+// images.Gate would refuse only after the client has uploaded it, and every request of a push on a node that has
+// long been without a majority.
 func (h *Registry) admitPush(r *http.Request, rt route, s *access.Session) error {
+	if err := h.images.Manifests.CheckMajority(s.Who()); err != nil {
+		return err
+	}
+
 	if !s.MayPush(rt.repo) {
 		s.Scanning = true
 	} else if err := s.Also(access.Push, rt.repo); err != nil {

@@ -1,0 +1,70 @@
+package promises
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+// A Kubernetes Service keeps sending clients to a node that is cut off, and chooses a node for each connection. That
+// node must therefore end the connection at whichever request of a push reaches it.
+func TestCutOffNodeSendsPushesAway(t *testing.T) {
+	for kind, flags := range map[string]string{"storage node": "", "cache node": "--capacity=0"} {
+		t.Run(kind, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) { testSendsPushesAway(t, flags) })
+		})
+	}
+}
+
+func testSendsPushesAway(t *testing.T, flags string) {
+	const uploads, manifests = "/v2/app/blobs/uploads/", "/v2/app/manifests/"
+
+	c := harness.StartWithFlags(t, "", "", "", "", flags)
+	lone := c.Nodes[3]
+	img := harness.NewImage("app", "latest", 10)
+	c.Must(lone.Push(img))
+	c.Must(lone.Pull(img))
+
+	startUpload := func(x *harness.Node) string {
+		_, resp, err := x.Want(http.StatusAccepted, "POST", uploads, nil)
+		c.Must(err)
+		return resp.Header.Get("Location")
+	}
+	own, relayed := startUpload(lone), startUpload(c.Nodes[0])
+
+	for _, x := range c.Others(lone) {
+		c.Net.Cut(lone.Name, x.Name)
+	}
+	time.Sleep(20 * time.Second)
+
+	unknown := harness.NewImage("app", "new", 10).Digest.String()
+	for _, want := range []struct {
+		method, path string
+		status       int
+		closes       bool
+	}{
+		{"HEAD", manifests + "new", 503, true},
+		{"POST", uploads, 408, true},
+		{"PATCH", own, 408, true},
+		{"PATCH", relayed, 408, true},
+		{"GET", relayed, 408, true},
+		{"PUT", own + "?digest=" + unknown, 408, true},
+		{"PUT", manifests + "new", 408, true},
+		{"GET", manifests + "latest", 200, false},
+	} {
+		resp, _, err := lone.Do(want.method, want.path, nil)
+		c.Must(err)
+		if resp.StatusCode != want.status || resp.Close != want.closes {
+			t.Errorf("got status %d and closes:%t, want %+v", resp.StatusCode, resp.Close, want)
+		}
+	}
+
+	c.Net.Heal()
+	c.Eventually("the upload continues", func() bool {
+		_, _, err := lone.Want(http.StatusAccepted, "PATCH", own, []byte("more"))
+		return err == nil
+	})
+}
