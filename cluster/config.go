@@ -168,6 +168,10 @@ type Stats struct {
 	LacksBucket bool `json:",omitempty"`
 	// BucketPaused is true if the cluster has paused its bucket.
 	BucketPaused bool `json:",omitempty"`
+
+	// VirtualIPs says whether the node's machine holds the virtual IP address that the node is configured with. It is
+	// empty if there is no such address, and nil if the node can't tell or runs version 0.3.0.
+	VirtualIPs map[string]bool `json:",omitzero"`
 }
 
 // Config describes how a node takes part in a cluster. Fields left at their zero value use the documented default, if

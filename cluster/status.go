@@ -429,6 +429,6 @@ func (s *Status) summarize() {
 		s.UnderReplicated = false
 	}
 
-	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems(), s.bucketProblems())
+	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems(), s.bucketProblems(), s.virtualIPProblems())
 	s.Healthy = len(s.Problems) == 0
 }

@@ -35,6 +35,8 @@ func describeCluster(s cluster.Status) client.Status {
 		Problems:        s.Problems,
 		UnderReplicated: s.UnderReplicated,
 		ReplicasUnknown: s.ReplicasUnknown,
+
+		MisplacedVirtualIPs: s.MisplacedVirtualIPs(),
 	}
 	if s.SettingsDecided {
 		status.Settings = (*client.Replication)(&s.Settings)

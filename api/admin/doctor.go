@@ -193,6 +193,7 @@ func (d Doctor) findings(
 		rotation,
 		checkSilentMembers(status, nodes),
 		checkSickNodes(status),
+		checkVirtualIPs(status),
 		checkPlacement(status),
 		syncRuns,
 		ofBucket,

@@ -121,6 +121,24 @@ func checkSickNodes(status client.Status) []client.Finding {
 	return findings
 }
 
+// checkVirtualIPs reports the virtual IP addresses that don't lead to exactly one node.
+func checkVirtualIPs(status client.Status) []client.Finding {
+	var findings []client.Finding
+	for address, holders := range status.MisplacedVirtualIPs {
+		finding := client.Problem("virtual-ip",
+			client.Textf("no responding node holds the virtual IP address %s", address),
+			"check that keepalived runs on each node, and that nothing else in the network uses its VRRP router ID")
+		if len(holders) > 0 {
+			finding = client.Problem("virtual-ip",
+				client.Textf("several nodes hold the virtual IP address %s: %s", address, strings.Join(holders, ", ")),
+				"restart keepalived on these nodes with the same configuration, and let their firewalls accept VRRP")
+		}
+		findings = append(findings, finding)
+	}
+
+	return findings
+}
+
 // checkSilentMembers warns about members that have not started since they joined. They appear in the cluster's status,
 // but are not yet among the nodes recorded in the replicated state.
 func checkSilentMembers(status client.Status, nodes []model.Node) []client.Finding {

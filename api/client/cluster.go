@@ -57,6 +57,9 @@ type Status struct {
 	Copying *Copying `json:"copying,omitempty"`
 	// Upgrade describes an upgrade that can still be rolled back. It is omitted once the upgrade is finalized.
 	Upgrade *PendingUpgrade `json:"upgrade,omitempty"`
+	// MisplacedVirtualIPs has the virtual IP addresses that no responding node holds, or that several hold, with the
+	// names of their holders.
+	MisplacedVirtualIPs map[string][]string `json:"misplaced_virtual_ips,omitempty"`
 	// Zones lists the zones that nodes have been assigned to.
 	Zones []ZoneStatus `json:"zones,omitempty"`
 	// Nodes lists the cluster's members, sorted by zone and name.

@@ -350,6 +350,8 @@ func (p *parts) clusterStats() cluster.Stats {
 		StateHalted:      p.state.Halted() != nil,
 		StateDisputed:    p.state.Dispute() != nil,
 		StateAgreed:      p.cluster.StateAgreed(),
+
+		VirtualIPs: reportVirtualIP(p.cfg.VirtualIP),
 	}
 
 	p.addBucketStats(&stats)

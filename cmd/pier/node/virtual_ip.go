@@ -1,0 +1,25 @@
+package node
+
+import (
+	"net"
+	"slices"
+)
+
+// reportVirtualIP returns cluster.Stats.VirtualIPs for the value of the setting virtual-ip, which may be empty.
+func reportVirtualIP(setting string) map[string]bool {
+	if setting == "" {
+		return map[string]bool{}
+	}
+
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return nil
+	}
+
+	ip := net.ParseIP(setting)
+	isHeld := slices.ContainsFunc(addresses, func(address net.Addr) bool {
+		own, ok := address.(*net.IPNet)
+		return ok && own.IP.Equal(ip)
+	})
+	return map[string]bool{ip.String(): isHeld}
+}

@@ -1,0 +1,49 @@
+package node
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"pier/api/client"
+	"pier/cluster"
+	"pier/cmd/pier/config"
+	"pier/test/kit/bubble"
+)
+
+// A peer must be able to tell a node without the setting from a node of version 0.3.0, which reports nothing.
+func TestVirtualIPAsPeersSeeIt(t *testing.T) {
+	for setting, want := range map[string]map[string]bool{
+		"":              {},
+		"127.0.0.1":     {"127.0.0.1": true},
+		"127.0.0.100":   {"127.0.0.100": false},
+		"2001:DB8:0::1": {"2001:db8::1": false},
+	} {
+		message, _ := json.Marshal(cluster.Stats{VirtualIPs: reportVirtualIP(setting)})
+
+		var got cluster.Stats
+		if err := json.Unmarshal(message, &got); err != nil || !reflect.DeepEqual(got.VirtualIPs, want) {
+			t.Errorf("the report for %q = %#v, %v, want %#v", setting, got.VirtualIPs, err, want)
+		}
+	}
+}
+
+func TestDoctorMissesTheVirtualIP(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const address = "203.0.113.100"
+		n := run(t, func(cfg *config.Config) {
+			cfg.Listen = "0.0.0.0:0"
+			cfg.VirtualIP = address
+		})
+
+		findings, err := client.Diagnose.Do(t.Context(), controlOf(n), client.None{})
+		isAboutAddress := func(f client.Finding) bool {
+			return f.Level == client.LevelProblem && strings.Contains(f.Message, address)
+		}
+		if err != nil || !slices.ContainsFunc(findings, isAboutAddress) {
+			t.Errorf("the findings = %v, %v, want a problem with %s", findings, err, address)
+		}
+	})
+}
