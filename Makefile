@@ -203,6 +203,7 @@ bench-import: build tool-registry ## compare pier import with skopeo sync, as ro
 .PHONY: bench-gray
 bench-gray: ## measure how long requests take while one of three nodes is sick, as root
 	go run ./test/chaos -gray
+	go run ./test/chaos -gray -haproxy
 
 .PHONY: bench-teams
 bench-teams: build ## measure how much a team at every limit slows down another; ARGS takes the flags of test/bench/teams

@@ -23,6 +23,13 @@ const (
 	grayRow   = "%-17s %-9s %-9s %7s %7s %7s %7s %6s  %s\n"
 )
 
+// These faults have weaker guarantees than the others.
+const (
+	packetLoss = "10% packet loss"
+	thinLink   = "1 Mbit/s link"
+	twoCrashes = "two nodes down"
+)
+
 // grayFault makes one node fail in an unclean way. other is a healthy follower. inject returns once the fault has
 // begun, and must undo any change to the disk when ctx ends.
 type grayFault struct {
@@ -62,8 +69,8 @@ func grayFaults() []grayFault {
 		{"one link is cut", func(_ context.Context, sick, other *node) error {
 			return sick.cluster.cutBothWays(sick, other)
 		}},
-		{"10% packet loss", dropping(loss, loss)},
-		{"1 Mbit/s link", func(_ context.Context, sick, _ *node) error {
+		{packetLoss, dropping(loss, loss)},
+		{thinLink, func(_ context.Context, sick, _ *node) error {
 			const limit = "root tbf rate 1mbit burst 16kb latency 50ms"
 			return shell("tc qdisc add dev v%s %s && tc -n %s qdisc add dev eth0 %[2]s", sick.Name, limit, sick.namespace)
 		}},
@@ -97,25 +104,47 @@ func (x *node) stallDisk(ctx context.Context, period time.Duration) error {
 	return nil
 }
 
-// runGray prints what the clients of two healthy nodes see while the third node is sick, with one row for each fault,
-// role and number of replicas. A failed request is a violation. The times are only reported, because they depend on the
-// machine.
+// grayTable is a measurement with one row for each fault, role and number of replicas.
+type grayTable struct {
+	header   string
+	faults   []grayFault
+	replicas []int
+	args     []string // additional flags for `pier serve`
+	measure  func(w *workload, fault grayFault, role string) error
+}
+
+// directTable shows what the clients of two healthy nodes see while the third node is sick. A failed request is a
+// violation. The times are only reported, because they depend on the machine.
+func directTable() grayTable {
+	return grayTable{
+		header:   fmt.Sprintf(grayRow, "fault", "at", "replicas", "longest", "late", "images", "failed", "terms", "status"),
+		faults:   grayFaults(),
+		replicas: []int{3, 2},
+		measure:  measureGray,
+	}
+}
+
+// runGray prints the table that the options select, and returns the number of violations.
 func runGray(ctx context.Context, o options, dir string) (int, error) {
-	fmt.Printf(grayRow, "fault", "at", "replicas", "longest", "late", "images", "failed", "terms", "status")
+	table := directTable()
+	if o.haproxy {
+		table = balancedTable()
+	}
+	fmt.Print(table.header)
 
 	total := 0
-	for _, fault := range grayFaults() {
+	for _, fault := range table.faults {
 		selects := func(text string) bool { return strings.Contains(fault.name, text) }
 		if !slices.ContainsFunc(strings.Split(o.faults, ","), selects) {
 			continue
 		}
 
 		for _, role := range []string{"leader", "follower"} {
-			for _, o.replicas = range []int{3, 2} {
-				c, err := newCluster(ctx, o, dir, scenario{nodes: 3, disk: defaultDisk})
+			for _, o.replicas = range table.replicas {
+				c, err := newCluster(ctx, o, dir, scenario{nodes: 3, disk: defaultDisk, args: table.args})
 				if err == nil {
 					w := newWorkload(c)
-					w.must(measureGray(w, fault, role))
+					w.must(table.measure(w, fault, role))
 					total += len(w.violations)
 				}
 
@@ -130,7 +159,7 @@ func runGray(ctx context.Context, o options, dir string) (int, error) {
 	return total, nil
 }
 
-// measureGray prints one row of runGray's table.
+// measureGray prints one row of directTable.
 func measureGray(w *workload, fault grayFault, role string) error {
 	const storedLayers = int(grayTime / grayPause)
 
@@ -176,11 +205,12 @@ func measureGray(w *workload, fault grayFault, role string) error {
 		verdict = "healthy"
 	}
 
-	seconds := func(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 	fmt.Printf(grayRow, fault.name, role, fmt.Sprint(w.cluster.replicas), seconds(load.longest), seconds(load.late),
 		fmt.Sprint(load.images), fmt.Sprint(load.failed), fmt.Sprint(after.Term-before.Term), verdict)
 	return nil
 }
+
+func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 
 // grayLoad times the requests of clients that never retry.
 type grayLoad struct {

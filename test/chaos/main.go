@@ -31,6 +31,7 @@ type options struct {
 	replicas int
 	zones    bool
 	gray     bool
+	haproxy  bool
 	keep     bool
 }
 
@@ -55,6 +56,7 @@ func parseOptions() options {
 	flag.BoolVar(&o.zones, "zones", false,
 		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
 	flag.BoolVar(&o.gray, "gray", false, "print how long requests take while one of three nodes is sick")
+	flag.BoolVar(&o.haproxy, "haproxy", false, "with -gray, push and pull through the manual's HAProxy configuration")
 	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run")
 
 	flag.Parse()
