@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -22,6 +23,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/google/go-containerregistry/pkg/v1/validate"
 
 	"pier/test/kit/ports"
@@ -49,12 +51,12 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// Each proxy carries a login, a push and a pull. The test changes only ports and paths in the manual's text.
+// Each proxy carries a login, a push and a pull, and still serves pulls with two of the three nodes down. The test
+// changes only addresses and paths in the manual's text.
 func TestProxies(t *testing.T) {
 	manual, err := os.ReadFile("../../../../docs/guides/proxies.md")
 	must(t, err)
 
-	node := strings.TrimPrefix(startNode(t).URL, "http://")
 	ca := testca.NewCA("test", time.Hour)
 	pair := ca.Sign(&x509.Certificate{DNSNames: []string{"registry.lan"}})
 
@@ -69,8 +71,13 @@ func TestProxies(t *testing.T) {
 				t.Fatal("the manual has no configuration")
 			}
 
+			nodes := startNodes(t)
+			host := func(i int) string { return strings.TrimPrefix(nodes[i].URL, "http://") }
+
 			dir, address := t.TempDir(), fmt.Sprint("127.0.0.1:", port)
-			config := strings.NewReplacer("127.0.0.1:5000", node, "/etc/ssl", dir, "listen 443", "listen "+address,
+			config := strings.NewReplacer(
+				"10.0.0.11:5000", host(0), "10.0.0.12:5000", host(1), "10.0.0.13:5000", host(2),
+				"/etc/ssl", dir, "listen 443", "listen "+address,
 				"bind :443", "bind "+address, "registry.lan {", fmt.Sprintf("registry.lan:%d {\nbind 127.0.0.1", port),
 			).Replace(string(block[1]))
 			for file, text := range map[string]string{
@@ -81,16 +88,16 @@ func TestProxies(t *testing.T) {
 			}
 
 			startProxy(t, dir, strings.Fields(p.command))
-			pushAndPull(t, ca, address, strings.ToLower(p.heading))
+			pushAndPull(t, ca, address, nodes)
 		})
 	}
 }
 
-func startNode(t *testing.T) *process.Node {
-	c := process.StartForTest(t, process.Config{Nodes: 1, Args: []string{"--trusted-proxies", "127.0.0.1/32"}})
+func startNodes(t *testing.T) []*process.Node {
+	c := process.StartForTest(t, process.Config{Nodes: 3, Args: []string{"--trusted-proxies", "127.0.0.1/32"}})
 	_, err := c.Nodes[0].PierWithInput(t.Context(), password, "user", "add", "root", "--password-stdin")
 	must(t, err)
-	return c.Nodes[0]
+	return c.Nodes
 }
 
 func startProxy(t *testing.T, dir string, command []string) {
@@ -102,8 +109,8 @@ func startProxy(t *testing.T, dir string, command []string) {
 	t.Cleanup(func() { _ = proxy.Wait() })
 }
 
-// pushAndPull uses a layer that is larger than nginx's default limit for bodies.
-func pushAndPull(t *testing.T, ca *testca.Pair, address, repository string) {
+// pushAndPull uses a layer that is larger than nginx's default limit for bodies. It kills all nodes but the first.
+func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process.Node) {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.Certificate)
 	transport := &http.Transport{
@@ -124,7 +131,7 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address, repository string) {
 		return nil
 	})
 
-	ref, err := name.ParseReference("registry.lan/" + repository + ":1")
+	ref, err := name.ParseReference("registry.lan/app:1")
 	must(t, err)
 	img, err := random.Image(3<<20, 1)
 	must(t, err)
@@ -135,7 +142,36 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address, repository string) {
 
 	login := remote.WithAuth(&authn.Basic{Username: "root", Password: password})
 	must(t, remote.Write(ref, img, remote.WithTransport(transport), login))
-	pulled, err := remote.Image(ref, remote.WithTransport(transport), login)
+
+	pull := func() {
+		pulled, err := remote.Image(ref, remote.WithTransport(transport), login)
+		must(t, err)
+		must(t, validate.Image(pulled))
+	}
+	pull()
+
+	wait.Until(t, patience, "all replicas", func() error {
+		status, err := nodes[0].Status(t.Context())
+		if status.Copying != nil {
+			return errors.New("the nodes are still copying")
+		}
+		return err
+	})
+	must(t, errors.Join(nodes[1].Kill(), nodes[2].Kill()))
+
+	// The node sends this error only after ten seconds, by which time the proxy needs its fallback to reach the node.
+	layer, err := random.Layer(1, types.OCILayer)
 	must(t, err)
-	must(t, validate.Image(pulled))
+	wait.Until(t, patience, "the last node refuses pushes", func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+
+		err := remote.WriteLayer(ref.Context(), layer, remote.WithTransport(transport), login,
+			remote.WithContext(ctx), remote.WithRetryBackoff(remote.Backoff{Steps: 1}))
+		if !strings.Contains(fmt.Sprint(err), "this node reaches no majority") {
+			return errors.Join(errors.New("the push has another result"), err)
+		}
+		return nil
+	})
+	pull()
 }
