@@ -28,7 +28,7 @@ type Status struct {
 	Term      uint64
 	Quorum    bool // whether this node can reach a working majority of the voters
 	Healthy   bool
-	Problems  []string // why the cluster isn't healthy, as sentences for the operator
+	Problems  []string // why the cluster isn't healthy, and any misplaced virtual IP address, as sentences
 	Outlook
 
 	// Settings are the replication settings in effect. Unless SettingsDecided is true, they come from this node's flags.
@@ -429,6 +429,9 @@ func (s *Status) summarize() {
 		s.UnderReplicated = false
 	}
 
-	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems(), s.bucketProblems(), s.virtualIPProblems())
+	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems(), s.bucketProblems())
 	s.Healthy = len(s.Problems) == 0
+
+	// keepalived is a separate service, which may start only once the cluster is healthy.
+	s.Problems = append(s.Problems, s.virtualIPProblems()...)
 }

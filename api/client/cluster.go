@@ -38,7 +38,8 @@ type Status struct {
 	WriteQuorum int `json:"write_quorum"`
 	// Room is the total size of the new layers that would still fit, in bytes, allowing for all their replicas.
 	Room int64 `json:"room"`
-	// Problems explains why the cluster isn't healthy. The wording may change between versions.
+	// Problems explains why the cluster isn't healthy. It also names a misplaced virtual IP address, which doesn't
+	// affect `healthy`. The wording may change between versions.
 	Problems []string `json:"problems,omitempty"`
 	// UnderReplicated is true if some layers have too few replicas on reachable nodes, or have all their replicas in
 	// one zone. Layers that were uploaded in the last ten seconds are ignored.

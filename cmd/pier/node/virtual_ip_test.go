@@ -30,13 +30,18 @@ func TestVirtualIPAsPeersSeeIt(t *testing.T) {
 	}
 }
 
-func TestDoctorMissesTheVirtualIP(t *testing.T) {
+func TestMissingVirtualIPIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const address = "203.0.113.100"
 		n := run(t, func(cfg *config.Config) {
 			cfg.Listen = "0.0.0.0:0"
 			cfg.VirtualIP = address
 		})
+
+		status, err := client.GetStatus.Do(t.Context(), controlOf(n), client.None{})
+		if err != nil || !strings.Contains(strings.Join(status.Problems, "; "), address) {
+			t.Errorf("the problems in the status = %q, %v, want one with %s", status.Problems, err, address)
+		}
 
 		findings, err := client.Diagnose.Do(t.Context(), controlOf(n), client.None{})
 		isAboutAddress := func(f client.Finding) bool {
