@@ -13,6 +13,9 @@ import (
 	"pier/internal/model"
 )
 
+// ErrBlobStranded is returned for a manifest if no reachable node has one of its blobs, even after a wait.
+var ErrBlobStranded = errors.New("the nodes that have one of the image's blobs can't be reached; push the image again")
+
 // ErrNoMajority is returned for a push if this node has been without a leader for at least ten seconds.
 var ErrNoMajority = errors.New("this node reaches no majority of the cluster: " + model.MajorityRemedy)
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -77,7 +78,7 @@ func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci
 //   - A rule forbids the push: *UnsignedError, *ScanGateError, fsm.ErrConditionFailed, fsm.ErrTagImmutable,
 //     fsm.ErrMediaType, fsm.ErrQuota, or a *RequestError for Keep together with a tag or for a forbidden attachment.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
-//     blobsync.ErrNodesFull.
+//     blobsync.ErrNodesFull. After ErrBlobStranded, the retry must include the blobs.
 func (m *Manifests) Put(
 	ctx context.Context, caller propose.Caller, ref Reference, push Push,
 ) (fsm.PutManifestResult, error) {
@@ -297,10 +298,7 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller propose.Caller, 
 	for {
 		select {
 		case err := <-done:
-			if lost, ok := errors.AsType[*blobsync.LostError](err); ok {
-				return &fsm.MissingError{Digests: lost.Digests}
-			}
-			return err
+			return m.explainMissing(copying, blobs, err)
 
 		case <-timeToYield:
 			if caller.Request != nil {
@@ -316,6 +314,28 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller propose.Caller, 
 			}
 		}
 	}
+}
+
+// explainMissing turns an error of Sync.Ensure into a *fsm.MissingError or ErrBlobStranded if the client has to upload
+// a blob again, and returns any other result unchanged. Clients would otherwise repeat only the manifest, for minutes.
+func (m *Manifests) explainMissing(ctx context.Context, blobs []model.Blob, err error) error {
+	if lost, ok := errors.AsType[*blobsync.LostError](err); ok {
+		return &fsm.MissingError{Digests: lost.Digests}
+	}
+
+	short, ok := errors.AsType[*blobsync.TooFewReplicasError](err)
+	if !ok {
+		return err
+	}
+
+	for _, blob := range blobs {
+		isStranded := slices.Contains(short.Digests, blob.Digest) && !m.sync.Reachable(ctx, blob)
+		if isStranded && ctx.Err() == nil {
+			return ErrBlobStranded
+		}
+	}
+
+	return err
 }
 
 // checkPushCanFinish returns an error if the quorum is lost or the caller is no longer authorized. A node that merely

@@ -122,6 +122,8 @@ var responses = []struct {
 	{blobsync.ErrUploadUnknown, 404, UploadUnknown, 0,
 		"no such upload: it was finished or cancelled, it expired, or its node is gone; restart the upload " +
 			"with a POST"},
+	// As for a lost upload, status 404 tells clients that repeating only this request is useless.
+	{images.ErrBlobStranded, 404, BlobUnknown, 0, images.ErrBlobStranded.Error()},
 	{blobsync.ErrUploadBusy, 503, Unavailable, retrySoon,
 		"another request is writing to this upload; wait, then GET the upload to see where to continue"},
 	{blobsync.ErrDigestMismatch, 400, DigestInvalid, 0,

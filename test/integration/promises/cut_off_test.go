@@ -1,7 +1,10 @@
 package promises
 
 import (
+	"fmt"
 	"net/http"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -66,5 +69,33 @@ func testSendsPushesAway(t *testing.T, flags string) {
 	c.Eventually("the upload continues", func() bool {
 		_, _, err := lone.Want(http.StatusAccepted, "PATCH", own, []byte("more"))
 		return err == nil
+	})
+}
+
+// Clients repeat a manifest for minutes after status 503. That can't help if the only replica of a layer is out of
+// reach, so they must be told that the layer is missing.
+func TestLayerStrandedOnACutOffNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		leader, lone := c.Leader(), c.Follower()
+		img := harness.NewImage("app", "latest", 10)
+		for d, content := range img.Blobs {
+			_, _, err := lone.Want(http.StatusCreated, "POST", "/v2/app/blobs/uploads/?digest="+d.String(), content)
+			c.Must(err)
+		}
+		time.Sleep(time.Minute)
+
+		// Removing the other replicas stands for a cut just before they were made.
+		stranded := img.AnyBlob()
+		for _, x := range c.Others(lone) {
+			c.Net.Cut(lone.Name, x.Name)
+			c.Must(os.Remove(x.BlobPath(stranded)))
+		}
+
+		if err := leader.PushManifests(img); !strings.Contains(fmt.Sprint(err), "BLOB_UNKNOWN") {
+			t.Errorf("the push of the manifest = %v, want an unknown blob", err)
+		}
+		c.Must(leader.Push(img))
+		c.Net.Heal()
 	})
 }
