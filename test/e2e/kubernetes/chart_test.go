@@ -153,17 +153,23 @@ func TestScaling(t *testing.T) {
 	c := r.connect()
 	c.underLoad(func() {
 		r.deploy(5, anywhere)
-		r.pier("pier-4", "cluster leave --yes")
-		r.pier("pier-3", "cluster leave --yes")
+		r.leave("pier-4")
+		r.leave("pier-3")
 		r.deploy(3, anywhere)
 	})
 
-	r.pier("pier-2", "cluster leave --yes")
-	r.pier("pier-1", "cluster leave --yes")
+	r.leave("pier-2")
+	r.leave("pier-1")
 	r.deploy(1, anywhere)
 	c.awaitService()
 	must(t, c.pushRandom(10_000))
 	c.pullAll()
+}
+
+// leave makes a node leave its cluster, and waits until Kubernetes has noticed that the node has stopped.
+func (r *release) leave(pod string) {
+	r.pier(pod, "cluster leave --yes")
+	r.await("pod/"+pod, "jsonpath={.status.containerStatuses[0].started}=false")
 }
 
 const backupClaim = `
