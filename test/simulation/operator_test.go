@@ -47,13 +47,15 @@ func replaceAllDisks(s *simulation) bool {
 	return true
 }
 
-// replaceDisk erases a node's disk while clients push, disturbs the copying, and waits for the probes.
+// replaceDisk kills a node while clients push, erases its disk, disturbs the copying, and waits for the probes.
 func (s *simulation) replaceDisk(x *node) {
 	clients := s.startClients()
+	s.crash(x)
+	clients.Wait() // Each client looks for the replicas that its push relied on, which may be on this disk.
+
 	s.destroy(x)
 	x.Flags += crawlingReplication
 	s.boot(x)
-	clients.Wait()
 
 	for range 2 {
 		s.sleep(s.duration(30 * time.Second))
