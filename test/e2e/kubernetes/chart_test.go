@@ -56,7 +56,10 @@ func TestKubeletPulls(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
 	r.deploy(3)
-	r.pier("pier-0", "doctor")
+	wait.Until(t, timeout, "pier doctor finds no problem", func() error {
+		_, err := r.tryKubectl("", "exec", "pier-0", "--", "pier", "doctor")
+		return err
+	})
 
 	c := r.connect()
 	emptyArchive := image.NewBlob(v1.MediaTypeImageLayer, make([]byte, 1024))
@@ -107,9 +110,12 @@ func TestReplaceAllVolumes(t *testing.T) {
 		_, err := r.tryKubectl(eviction, "create", "--raw", path, "--filename=-")
 		must(t, err)
 
-		// The status command fails if the cluster is degraded. Automation wouldn't look, but the test does.
 		r.await("pdb/pier", "jsonpath={.status.disruptionsAllowed}=1")
-		r.pier(pod, "cluster status")
+
+		// Each image has a layer and a configuration.
+		if got, want := r.countBlobs(pod), 2*len(c.layers); got != want {
+			t.Fatalf("the budget allows the next eviction while %s has %d of %d blobs", pod, got, want)
+		}
 	}
 
 	c.pullAll()

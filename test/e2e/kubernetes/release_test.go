@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -88,7 +89,7 @@ func run(input, program string, args ...string) (string, error) {
 
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%s %v: %w\n%s%s", program, args, err, out, &stderr)
+		return string(out), fmt.Errorf("%s %v: %w\n%s%s", program, args, err, out, &stderr)
 	}
 	return strings.TrimSpace(string(out)), nil
 }
@@ -155,19 +156,48 @@ func (r *release) awaitHealthy(nodes int) {
 	r.kubectl("rollout", "status", "statefulset/pier", "--timeout", timeout.String())
 
 	wait.Until(r.t, timeout, "the cluster is healthy", func() error {
-		out, err := r.tryKubectl("", "exec", "pier-0", "--", "pier", "cluster", "status", "--output=json")
+		status, err := r.status("pier-0")
 		if err != nil {
 			return err
 		}
 
-		var status struct {
-			Healthy bool
-			Nodes   []struct{}
-		}
-		must(r.t, json.Unmarshal([]byte(out), &status))
 		if !status.Healthy || len(status.Nodes) != nodes {
-			return fmt.Errorf("status = %s, want %d healthy nodes", out, nodes)
+			return fmt.Errorf("status = %+v, want %d healthy nodes", status, nodes)
 		}
 		return nil
 	})
+}
+
+type clusterStatus struct {
+	Healthy bool
+	Nodes   []struct {
+		Name  string
+		Blobs int
+	}
+}
+
+// status returns the cluster's status even if it is degraded, for example because the test machine's disk is slow.
+func (r *release) status(pod string) (clusterStatus, error) {
+	out, runErr := r.tryKubectl("", "exec", pod, "--", "pier", "cluster", "status", "--output=json")
+
+	var status clusterStatus
+	if err := json.Unmarshal([]byte(out), &status); err != nil {
+		return status, errors.Join(runErr, err)
+	}
+	return status, nil
+}
+
+// countBlobs returns the number of blobs that a pod stores.
+func (r *release) countBlobs(pod string) int {
+	r.t.Helper()
+	status, err := r.status(pod)
+	must(r.t, err)
+
+	count := 0
+	for _, node := range status.Nodes {
+		if node.Name == pod {
+			count += node.Blobs
+		}
+	}
+	return count
 }
