@@ -43,7 +43,8 @@ func (s Status) checkCopied(selected func(NodeStatus) bool) error {
 	canCopy := slices.ContainsFunc(s.now.census.Groups, hasSource)
 
 	for _, n := range s.Nodes {
-		if selected(n) && (n.Fetching || n.Overdue && canCopy) {
+		isCopying := n.Fetching || (n.Overdue && canCopy)
+		if selected(n) && isCopying {
 			return errors.New("the nodes are still copying layers; see `pier cluster status`")
 		}
 	}

@@ -102,7 +102,7 @@ func (l layout) decode(decoder *msgpack.Decoder, v reflect.Value) error {
 		return err
 	}
 
-	isTooShort := count < 0 || count < len(l) && l[count].level == 0
+	isTooShort := count < 0 || (count < len(l) && l[count].level == 0)
 	if isTooShort || count > len(l) {
 		return fmt.Errorf("this version of pier knows no %s with %d fields", v.Type(), count)
 	}

@@ -149,7 +149,8 @@ func (p *parts) consultMembers(ctx context.Context) {
 	ownErr := p.checkOwnProgress()
 	lacksBlobs := p.blobs.Stats().Overdue
 
-	isDue := ownErr == nil || !c.behind && (lacksBlobs || time.Since(c.spared) > usualCatchUp)
+	isSlow := lacksBlobs || time.Since(c.spared) > usualCatchUp
+	isDue := ownErr == nil || (isSlow && !c.behind)
 	if _, hasLeader := p.cluster.Leader(); !hasLeader || !isDue {
 		return
 	}
