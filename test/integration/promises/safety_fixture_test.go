@@ -27,7 +27,9 @@ func status(c *harness.Cluster, x *harness.Node) client.Status {
 func settle(c *harness.Cluster) client.Status {
 	c.T.Helper()
 
-	var s client.Status
+	// A status collects the nodes' counts before its census waits for them to notice the latest uploads, so the first
+	// one after a push may overlook a surplus replica.
+	s := status(c, c.Nodes[0])
 	c.Within(time.Minute, "the cluster settles", func() bool {
 		s = status(c, c.Nodes[0])
 		return s.Healthy && s.Copying == nil && s.Settings != nil
