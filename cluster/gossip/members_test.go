@@ -72,3 +72,26 @@ func TestNodeWhoseNameIsUnknownAtTheStart(t *testing.T) {
 		return nil
 	})
 }
+
+// The witness has only ever known the node's new port, and is the one that the observer asks for indirect pings.
+// The test runs on the real clock, because start uses the machine's network.
+func TestObserverThatMissedAMoveLearnsTheNewPort(t *testing.T) {
+	secrets := transport.Secrets{transport.NewSecret()}
+	observer, observerAddress := start(t, "observer", secrets, "127.0.0.1", "127.0.0.1")
+	before, oldAddress := start(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
+	observer.Join([]string{oldAddress})
+	before.Kill()
+
+	_, newAddress := start(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
+	witness, _ := start(t, "witness", secrets, "127.0.0.1", "127.0.0.1")
+	witness.Join([]string{newAddress})
+
+	wait.Until(t, time.Minute, "the observer to learn the new port", func() error {
+		witness.Join([]string{observerAddress}) // memberlist would repeat this exchange only every 30 seconds.
+
+		if hint, _ := observer.Hint("moving"); hint.Cluster != newAddress {
+			return fmt.Errorf("the observer's hint is %+v, want the address %s", hint, newAddress)
+		}
+		return nil
+	})
+}

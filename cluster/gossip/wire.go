@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -144,10 +145,13 @@ func (w *wire) DialAddressTimeout(to memberlist.Address, timeout time.Duration) 
 
 // locate returns the address at which to reach a member. A loopback address may be just a placeholder for a host name,
 // so it is replaced by the address in the member's metadata.
+//
+// An outdated port isn't replaced. memberlist v0.6.0 accepts a new port only for a dead member, so a peer that has
+// missed a move must see its indirect pings fail.
 func (w *wire) locate(to memberlist.Address) string {
-	host, _, _ := net.SplitHostPort(to.Addr)
-	hint, ok := w.hint(model.NodeID(to.Name))
-	if ok && hint.Cluster != "" && net.ParseIP(host).IsLoopback() {
+	host, port, _ := net.SplitHostPort(to.Addr)
+	hint, _ := w.hint(model.NodeID(to.Name))
+	if net.ParseIP(host).IsLoopback() && strings.HasSuffix(hint.Cluster, ":"+port) {
 		return hint.Cluster
 	}
 
