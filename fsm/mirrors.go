@@ -192,20 +192,25 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 // can't be read.
 func (s *State) IsComplete(name oci.Repo, d digest.Digest) bool {
 	whole, _ := query(s, func(tx *bolt.Tx) (bool, error) {
-		budget := oci.MaxReferences
-		return isComplete(tx, name, d, &budget), nil
+		return isComplete(tx, name, d, new(completeBudget)), nil
 	})
 
 	return whole
 }
 
-// isComplete implements State.IsComplete. The budget limits how many manifests it parses, because nested indexes can
-// list the same manifests a huge number of times.
-func isComplete(tx *bolt.Tx, name oci.Repo, d digest.Digest, budget *int) bool {
-	repo := findRepo(tx, name)
+// completeBudget is enough for the largest index and the largest image.
+const completeBudget int64 = 2 * oci.MaxManifest
 
-	*budget--
+// isComplete implements State.IsComplete. The budget limits the bytes of manifests that it parses, because indexes can
+// list the same manifests a huge number of times.
+func isComplete(tx *bolt.Tx, name oci.Repo, d digest.Digest, budget *int64) bool {
+	if *budget < 0 {
+		return false
+	}
+
+	repo := findRepo(tx, name)
 	manifest, found, err := read[manifestRecord](tx, bucketManifests, repo.key(string(hashOf(d))))
+	*budget -= manifest.Size
 	if !found || err != nil || *budget < 0 {
 		return false
 	}
@@ -246,7 +251,7 @@ func (s *State) IncompleteImages(name oci.Repo, limit int) (tagged, untagged []s
 			if err != nil {
 				return err
 			}
-			if !manifest.Partial || isComplete(tx, name, h.digest(), new(oci.MaxReferences)) {
+			if !manifest.Partial || isComplete(tx, name, h.digest(), new(completeBudget)) {
 				continue
 			}
 

@@ -6,16 +6,14 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/images/inspect"
-	"pier/images/propose"
 	"pier/internal/oci"
 )
 
-// maxTextBytes limits the total size of the layers that are scanned to prove that a manifest isn't a runnable image.
+// maxTextBytes is the size of the largest layer that is read to prove that a manifest isn't a runnable image.
 const maxTextBytes = 64 << 20
 
 // isAttachment reports whether a manifest is attached to another manifest and can't be run as a container. Such
@@ -40,7 +38,7 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 	// Some clients list the referrers of an image in an index. Check every entry, so that an index of runnable images
 	// can't pass as such a list.
 	for _, entry := range manifest.Manifests {
-		_, err := c.state.StatManifest(c.repo, entry.Digest)
+		_, err := c.inspection.Stat(entry.Digest)
 		availableElsewhere := c.upstream != nil || entry.Data != "" || len(entry.URLs) > 0
 		if IsUnknown(err) && !availableElsewhere {
 			continue // The referrer was deleted, and a client has no other way to get it.
@@ -59,29 +57,11 @@ func (c *check) hasAttachmentTag(d digest.Digest) bool {
 	return slices.ContainsFunc(tags, inspect.IsAttachmentTag)
 }
 
-// inertTimeout limits how long isInert waits for content from other nodes.
-const inertTimeout = 5 * time.Second
-
-// isInert is cannotRun for stored content. It returns false if that content can't be read now.
-func (s *Signatures) isInert(repo oci.Repo, d digest.Digest) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), inertTimeout)
-	defer cancel()
-
-	inert, _ := s.newCheck(propose.Internal("a check of an artifact"), repo, nil).cannotRun(ctx, d)
-	return inert
-}
-
-// cannotRun reports whether a manifest is certain not to be a runnable image. It caches the result, and reports false
-// once the check has made maxReads reads.
+// cannotRun reports whether a manifest is certain not to be a runnable image. It caches the result.
 func (c *check) cannotRun(ctx context.Context, d digest.Digest) (bool, error) {
 	key := resultKey{manifest: d}
 	if inert, ok := c.results.Get(key); ok {
 		return inert, nil
-	}
-
-	c.reads++
-	if c.reads > maxReads {
-		return false, nil
 	}
 
 	manifest, mediaType, err := c.readManifest(ctx, d)
@@ -151,15 +131,9 @@ func namesOtherContent(layer oci.Descriptor) bool {
 	return false
 }
 
-// imageConfigTypes are the media types that Docker accepts for the configuration of an image, in addition to Docker's
-// own media types.
-var imageConfigTypes = []string{
-	"application/vnd.oci.image.config.v1+json", "application/octet-stream", "application/json", "text/html", "",
-}
-
 // isNonImageConfig reports whether both the media type and the content of a configuration rule out a container image.
 func (c *check) isNonImageConfig(ctx context.Context, config oci.Descriptor) (bool, error) {
-	if slices.Contains(imageConfigTypes, config.MediaType) || strings.Contains(config.MediaType, "vnd.docker.") {
+	if inspect.MayBeImageConfig(config.MediaType) {
 		return false, nil
 	}
 
@@ -170,53 +144,56 @@ func (c *check) isNonImageConfig(ctx context.Context, config oci.Descriptor) (bo
 	return !inspect.HasRootFS(data), nil
 }
 
-// areJSON reports whether all layers look like JSON objects. It reads at most maxTextBytes in total.
+// areJSON reports whether all layers look like JSON objects.
 func (c *check) areJSON(ctx context.Context, layers []oci.Descriptor) (bool, error) {
-	if len(layers) > maxBundles {
-		return false, nil
-	}
-
-	bytesLeft := int64(maxTextBytes)
 	for _, layer := range layers {
-		content, err := c.openBlob(ctx, layer.Digest, bytesLeft)
-		if err != nil {
+		if isJSON, err := c.isJSON(ctx, layer.Digest); !isJSON {
 			return false, err
 		}
-
-		size, isJSON, err := scanJSON(content)
-		_ = content.Close()
-		if err != nil {
-			return false, unreadable(layer.Digest, err)
-		}
-		if !isJSON {
-			return false, nil
-		}
-
-		bytesLeft -= size
 	}
 	return true, nil
 }
 
+// isJSON reports whether a layer looks like a JSON object. It caches the result, because manifests can repeat a layer.
+func (c *check) isJSON(ctx context.Context, d digest.Digest) (bool, error) {
+	key := resultKey{subject: d}
+	if isJSON, ok := c.results.Get(key); ok {
+		return isJSON, nil
+	}
+
+	content, err := c.openBlob(ctx, d, maxTextBytes, 1)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = content.Close() }()
+
+	isJSON, err := scanJSON(content)
+	if err != nil {
+		return false, unreadable(d, err)
+	}
+
+	c.results.Add(key, isJSON)
+	return isJSON, nil
+}
+
 // scanJSON reports whether a layer begins with a brace and contains no control characters other than white space. Such
 // a layer isn't compressed and holds no executable. Unlike a JSON parser, the scan needs no memory for long strings.
-func scanJSON(layer io.Reader) (size int64, ok bool, err error) {
+func scanJSON(layer io.Reader) (bool, error) {
 	reader := bufio.NewReader(layer)
 
-	for {
+	for isFirst := true; ; isFirst = false {
 		b, err := reader.ReadByte()
 		if err == io.EOF {
-			return size, true, nil
+			return true, nil
 		}
 		if err != nil {
-			return size, false, err
+			return false, err
 		}
 
-		isWrongStart := size == 0 && b != '{'
+		isWrongStart := isFirst && b != '{'
 		isControl := b < ' ' && b != '\t' && b != '\n' && b != '\r'
 		if isWrongStart || isControl {
-			return size, false, nil
+			return false, nil
 		}
-
-		size++
 	}
 }

@@ -112,6 +112,7 @@ func (m *Manifests) attach(
 		return fsm.PutManifestResult{}, err
 	}
 
+	ctx = inspect.WithBudget(ctx)
 	manifest, err := m.checkAttachable(ctx, caller, cmd, parsed)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
@@ -161,8 +162,8 @@ func (m *Manifests) checkAttachable(
 	}
 
 	manifest := inspect.DecodeManifest(cmd.Body)
-	inert, err := m.signatures.newCheck(caller, cmd.Repo, nil).hasInertContent(ctx, manifest, parsed.MediaType)
-	if err := IgnoreUnknown(err); err != nil {
+	inert, err := m.signatures.newCheck(ctx, caller, cmd.Repo, nil).hasInertContent(ctx, manifest, parsed.MediaType)
+	if err := IgnoreUnknown(ignoreBudget(err)); err != nil {
 		return inspect.Manifest{}, err
 	}
 	if !inert {

@@ -5,14 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/images/inspect"
 	"pier/images/propose"
+	"pier/internal/limits"
 	"pier/internal/oci"
 )
 
@@ -53,6 +54,8 @@ type Gate struct {
 	proposeContent propose.ContentFunc
 	upstreams      atomic.Pointer[Mirrors]
 	storing        atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
+	// inspections is so large that a client waits only for its own inspections.
+	inspections limits.Pool
 }
 
 // UseMirrors completes the Gate, and must be called before its first use. It is separate from New because the
@@ -71,36 +74,64 @@ func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
 // Enter returns an *UnsignedError, a *ScanGateError, a *RequestError, disk.ErrNoSpace or blobsync.ErrNodesFull, and the
 // errors of Mirrors, GuardedLog and the command.
 func (g *Gate) Enter(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
-	size := manifestSize(cmd)
+	return g.enterInTurn(ctx, caller, cmd, 0)
+}
+
+// errRulesChanged means that the policies for tags have changed since an image was inspected.
+var errRulesChanged = errors.New("the policies have changed")
+
+// enterInTurn is like Enter, but the proposal also occupies cost bytes of the changes pool.
+func (g *Gate) enterInTurn(
+	ctx context.Context, caller propose.Caller, cmd fsm.Command, cost int64,
+) (fsm.Result, error) {
+	for range maxInspections {
+		result, err := g.tryEnter(ctx, caller, cmd, cost)
+		if !errors.Is(err, errRulesChanged) {
+			return result, err
+		}
+	}
+	return nil, fsm.ErrAccessChanged
+}
+
+// tryEnter inspects the command's images first, and only then waits for its turn. An inspection can take long, and
+// other clients need those turns.
+func (g *Gate) tryEnter(ctx context.Context, caller propose.Caller, cmd fsm.Command, cost int64) (fsm.Result, error) {
+	inner := fsm.Unwrap(cmd)
+	added := additionOf(inner)
+
+	rules, err := g.currentTagRules(ctx, caller, added)
+	if err != nil {
+		return nil, err
+	}
+	if err := g.inspect(ctx, caller, inner, rules); err != nil {
+		return nil, err
+	}
+
+	if cost > 0 {
+		turn, err := g.waitTurn(ctx, caller, cost)
+		if err != nil {
+			return nil, err
+		}
+		if cost > costlyPush {
+			defer caller.EndTurn(turn)
+		} else {
+			defer turn.Release()
+		}
+	}
+
+	size := int64(len(added.body))
 	inFlight := g.storing.Add(size)
 	defer g.storing.Add(-size)
 
 	return g.proposeContent(ctx, caller, cmd, func() error {
-		if err := g.checkRules(ctx, caller, fsm.Unwrap(cmd)); err != nil {
+		if current, err := g.tagRulesFor(added); err != nil || !reflect.DeepEqual(current, rules) {
+			return errRulesChanged
+		}
+		if err := g.checkRules(ctx, caller, inner); err != nil {
 			return err
 		}
-		return g.checkSpace(ctx, fsm.Unwrap(cmd), manifestWrites*inFlight)
+		return g.checkSpace(ctx, inner, manifestWrites*inFlight)
 	})
-}
-
-func manifestSize(cmd fsm.Command) int64 {
-	switch c := cmd.(type) {
-	case fsm.PutManifest:
-		return int64(len(c.Body))
-	case fsm.ImportManifest:
-		return int64(len(c.Put.Body))
-	case fsm.CopyManifest:
-		return int64(len(c.Put.Body))
-	case fsm.Attach:
-		return int64(len(c.Put.Body))
-	case fsm.AttachResult:
-		return manifestSize(c.Attach)
-	case fsm.UndeleteManifest:
-		return int64(len(c.Restore.Body))
-	case fsm.RestoreManifest:
-		return int64(len(c.Body))
-	}
-	return 0
 }
 
 // checkSpace keeps the growing state from using up the disk space that deletions need.
@@ -124,10 +155,7 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 		return g.checkOrdinaryPush(ctx, caller, c.Repo)
 
 	case fsm.PutManifest:
-		if err := g.checkOrdinaryPush(ctx, caller, c.Repo); err != nil {
-			return err
-		}
-		return g.checkPushedTags(ctx, caller, c)
+		return g.checkOrdinaryPush(ctx, caller, c.Repo)
 
 	case fsm.ImportManifest:
 		return g.checkRules(ctx, caller, c.Put)
@@ -148,19 +176,16 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 		return g.mirrors().CheckBlocked(ctx, c.Link.Repo, c.Link.Digest)
 
 	case fsm.CopyManifest:
-		if err := g.mirrors().CheckBlocked(ctx, c.Put.Repo, c.Put.Digest); err != nil {
-			return err
-		}
-		return g.checkPushedTags(ctx, caller, c.Put)
+		return g.mirrors().CheckBlocked(ctx, c.Put.Repo, c.Put.Digest)
 
 	case fsm.RestoreManifest:
-		return g.checkRestoredImage(ctx, caller, c)
+		return g.checkRestoredImage(ctx, c)
 
 	case fsm.UndeleteManifest:
-		return g.checkRestoredImage(ctx, caller, c.Restore)
+		return g.checkRestoredImage(ctx, c.Restore)
 
 	case fsm.UndeleteTags:
-		return g.checkRestoredTags(ctx, caller, c)
+		return g.checkRestoredTags(ctx, c)
 
 	case fsm.RestoreRepository:
 		return g.checkRestoredRepository(ctx, caller, c)
@@ -172,35 +197,7 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 	return fmt.Errorf("the command %T adds no content", cmd)
 }
 
-// checkTags applies the policies that reserve tags for signed or scanned images.
-func (g *Gate) checkTags(
-	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
-) error {
-	if err := g.signatures.CheckTags(ctx, caller, repo, d, tags); err != nil {
-		return err
-	}
-	return g.scans.checkTags(ctx, caller, repo, d, tags)
-}
-
-// checkPushedTags is checkTags for a manifest that may not be stored yet. An artifact such as a Helm chart needs no
-// scan.
-func (g *Gate) checkPushedTags(ctx context.Context, caller propose.Caller, put fsm.PutManifest) error {
-	err := g.checkTags(ctx, caller, put.Repo, put.Digest, put.Tags)
-
-	_, lacksScan := errors.AsType[*ScanGateError](err)
-	if !lacksScan || put.MediaType != oci.TypeOCIManifest || len(put.Body) > inspect.MaxListed {
-		return err
-	}
-
-	if manifest := inspect.DecodeManifest(put.Body); manifest.Kind() != inspect.KindImage {
-		if inert, _ := g.signatures.newCheck(caller, put.Repo, nil).hasInertContent(ctx, manifest, put.MediaType); inert {
-			return nil
-		}
-	}
-	return err
-}
-
-func (g *Gate) checkRestoredImage(ctx context.Context, caller propose.Caller, cmd fsm.RestoreManifest) error {
+func (g *Gate) checkRestoredImage(ctx context.Context, cmd fsm.RestoreManifest) error {
 	// A deletion may be undone in a mirrored repository, but only the upstream decides where a tag points.
 	if readOnly := g.mirrors().CheckPush(ctx, cmd.Repo); readOnly != nil {
 		for _, tag := range cmd.Tags {
@@ -214,7 +211,7 @@ func (g *Gate) checkRestoredImage(ctx context.Context, caller propose.Caller, cm
 		}
 	}
 
-	return g.checkTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)
+	return nil
 }
 
 func (g *Gate) checkRestoredRepository(ctx context.Context, caller propose.Caller, cmd fsm.RestoreRepository) error {
@@ -259,18 +256,7 @@ func (g *Gate) checkRename(ctx context.Context, caller propose.Caller, cmd fsm.R
 	if err := g.checkKeepsSafeguards(caller, cmd.Repo, cmd.To); err != nil {
 		return err
 	}
-	if err := g.mirrors().CheckRename(caller, cmd.Repo); err != nil {
-		return err
-	}
-	if err := g.scans.checkAllTags(ctx, cmd.Repo, cmd.To); err != nil {
-		return err
-	}
-
-	rule, isNew, err := g.signedTagsRule(cmd.Repo, cmd.To)
-	if err != nil || !isNew {
-		return err
-	}
-	return g.signatures.checkAllTags(ctx, caller, cmd.Repo, cmd.To, rule)
+	return g.mirrors().CheckRename(caller, cmd.Repo)
 }
 
 // signedTagsRule returns the signature rule for a repository's new name. It reports whether that rule reserves tags for
@@ -326,5 +312,5 @@ func (g *Gate) Leave(ctx context.Context, caller propose.Caller, content Content
 	}
 
 	ref := Reference{Repo: content.Repo, Tag: content.Tag, Digest: content.Manifest}
-	return g.signatures.admit(ctx, caller, ref, content.Manifest, content.Upstream)
+	return g.signatures.admit(ctx, caller, ref, content.Upstream)
 }

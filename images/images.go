@@ -85,14 +85,15 @@ type Images struct {
 
 // shared holds the dependencies that Blobs, Manifests and the other services have in common.
 type shared struct {
-	id      model.NodeID
-	state   *fsm.State
-	sync    *blobsync.Sync
-	log     *propose.GuardedLog
-	gate    *Gate
-	leases  *Leases
-	logger  *slog.Logger
-	changes limits.Pool // limits the total cost, in bytes, of the changes that are being proposed
+	id        model.NodeID
+	state     *fsm.State
+	sync      *blobsync.Sync
+	log       *propose.GuardedLog
+	gate      *Gate
+	inspector *inspect.Reader
+	leases    *Leases
+	logger    *slog.Logger
+	changes   limits.Pool // limits the total cost, in bytes, of the changes that are being proposed
 }
 
 // New creates the image services of a node. It starts no goroutines; call Run for the background work.
@@ -121,16 +122,27 @@ func New(cfg Config) *Images {
 	manifests := &Manifests{shared: common, parsing: parsing, fetch: cfg.FetchManifest}
 
 	results, _ := lru.New[resultKey, bool](maxCached) // lru.New fails only for a size below 1.
-	manifests.signatures = &Signatures{shared: common, manifests: manifests, results: results}
-	common.gate = &Gate{shared: common, signatures: manifests.signatures, proposeContent: proposeContent}
+	manifests.signatures = &Signatures{
+		shared:    common,
+		manifests: manifests,
+		results:   results,
+		decoding:  limits.Pool{Size: maxParsingBytes / 2, Queue: maxWaiting, Wait: limits.QueueWait},
+	}
+	common.gate = &Gate{
+		shared:         common,
+		signatures:     manifests.signatures,
+		proposeContent: proposeContent,
+		inspections:    limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
+	}
 
 	blobs := &Blobs{
 		shared: common,
 		open:   limits.Pool{Size: maxUploads, Patience: uploadIdleTimeout, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
-	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld, manifests.signatures.isInert)
+	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
+	common.inspector = inspector
 	reports := report.NewReader(cfg.State, inspector, blobs.OpenIfHeld)
-	manifests.scans = &Scans{shared: common, inspector: inspector, reports: reports}
+	manifests.scans = &Scans{shared: common, reports: reports}
 	common.gate.scans = manifests.scans
 
 	return &Images{

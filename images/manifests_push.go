@@ -11,6 +11,7 @@ import (
 
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -70,7 +71,7 @@ func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci
 }
 
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,
-// which can take minutes for large layers.
+// which can take minutes for large layers. After an *UnsignedError or a *ScanGateError, the manifest stays untagged.
 //
 // Its errors fall into four groups:
 //   - The manifest is invalid: oci.ErrManifestTooBig, *oci.ManifestError, *DigestError or *fsm.SizeError.
@@ -239,7 +240,7 @@ func (m *Manifests) replicateAndStore(
 			return fsm.PutManifestResult{}, err
 		}
 
-		result, err := m.store(ctx, caller, cmd, wrap(cmd), len(parsed.Needs))
+		result, err := m.store(ctx, caller, cmd, wrap, len(parsed.Needs))
 		if errors.Is(err, fsm.ErrBlobReplaced) {
 			if err := m.log.WaitLatest(ctx, caller); err != nil {
 				return fsm.PutManifestResult{}, err
@@ -354,24 +355,27 @@ func (m *Manifests) checkPushCanFinish(ctx context.Context, caller propose.Calle
 	}
 }
 
-// store commits proposal, which is or contains cmd. references is the number of items that the manifest refers to.
+// store commits the command that wrap makes of cmd. references is the number of items that the manifest refers to.
 func (m *Manifests) store(
-	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, proposal fsm.Command, references int,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest,
+	wrap func(fsm.PutManifest) fsm.Command, references int,
 ) (fsm.PutManifestResult, error) {
 	size := int64(len(cmd.Body))
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
 
-	turn, err := m.waitTurn(ctx, caller, cost)
-	if err != nil {
-		return fsm.PutManifestResult{}, err
-	}
-	if cost > costlyPush {
-		defer caller.EndTurn(turn)
-	} else {
-		defer turn.Release()
-	}
+	ctx = inspect.WithBudget(ctx)
+	result, err := m.gate.enterInTurn(ctx, caller, wrap(cmd), cost)
+	if lacksEvidence(err) && !m.inspector.Has(cmd.Repo, cmd.Digest) {
+		untagged := cmd
+		untagged.Tags = nil
+		untagged.If = fsm.Condition{}
+		if _, err := m.gate.enterInTurn(ctx, caller, wrap(untagged), cost); err != nil {
+			return fsm.PutManifestResult{}, err
+		}
 
-	result, err := m.gate.Enter(ctx, caller, proposal)
+		// A chart passes now, and so does a new index of scanned images.
+		result, err = m.gate.enterInTurn(ctx, caller, wrap(cmd), cost)
+	}
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}

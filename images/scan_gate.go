@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -64,61 +63,12 @@ func (s *Scans) TrustOf(caller propose.Caller, repo oci.Repo, also []string) *re
 	return s.newTrust(isOwn, namespace, also)
 }
 
-// ScanGateError means that a policy reserves a tag for scanned images, and that an image doesn't qualify.
-type ScanGateError struct {
-	Image Reference
-	Gate  fsm.ScanGate
-	// Findings holds the IDs of the vulnerabilities that fail the gate, and Caveats says what is wrong with the scans.
-	Findings []string
-	Caveats  []report.Caveat
-}
-
-func (e *ScanGateError) Error() string {
-	name := fmt.Sprintf("%s:%s", e.Image.Repo, e.Image.Tag)
-
-	if len(e.Findings) > 0 {
-		named := strings.Join(e.Findings[:min(len(e.Findings), maxNamedFindings)], ", ")
-		if more := len(e.Findings) - maxNamedFindings; more > 0 {
-			named += fmt.Sprintf(" and %d more", more)
-		}
-		return fmt.Sprintf("%s may not point at an image with findings rated %s or worse (policy %s), and this one has %s; "+
-			"update the packages, or ask %s to run `pier allowlist add`",
-			name, e.Gate.FailOn, e.Gate.Pattern, named, managersOf(e.Gate.Namespace))
-	}
-
-	scanner := "an account that has the scan permission and can't push"
-	if e.Gate.Namespace == "" {
-		scanner = "the administrators' scanner"
-	}
-
-	advice := "push the image to another tag, wait until " + scanner + " has scanned each platform, then add this tag"
-	if len(report.Threshold{AllowUnknown: true}.Obstacles(e.Caveats)) == 0 {
-		advice = "use a supported base image, or ask " + managersOf(e.Gate.Namespace) + " to set --allow-unknown"
-	}
-	return fmt.Sprintf("%s needs an image with a recent, complete scan (policy %s): %s; %s",
-		name, e.Gate.Pattern, report.JoinCaveats(e.Caveats), advice)
-}
-
-// checkTags returns a *ScanGateError if a policy reserves one of the tags for scanned images, and the manifest d
+// checkTags returns a *ScanGateError if a gate reserves one of the change's tags for scanned images, and the image
 // doesn't qualify. It returns model.ErrUnavailable if a report can't be read now.
-func (s *Scans) checkTags(
-	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
-) error {
-	gates, err := s.state.ScanGates(repo)
-	if err != nil {
-		return err
-	}
+func (s *Scans) checkTags(ctx context.Context, change fsm.RestoreManifest, gates []fsm.ScanGate) error {
+	repo, d, tags := change.Repo, change.Digest, change.Tags
 
 	for _, gate := range gates {
-		if !slices.ContainsFunc(tags, gate.Protects) {
-			continue
-		}
-
-		// A new report may have just arrived through another node, with or without findings.
-		if err := s.log.WaitLatest(ctx, caller); err != nil {
-			return err
-		}
-
 		// Repeating a push changes nothing, and must not fail because the scan has aged since.
 		moved := slices.IndexFunc(tags, func(tag oci.Tag) bool {
 			current, _ := s.state.ResolveTag(repo, tag)
@@ -137,7 +87,9 @@ func (s *Scans) checkTags(
 
 // checkImage checks an image that is stored in repo against one gate of image.Repo. The names differ during a rename.
 func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, gate fsm.ScanGate) error {
-	if s.inspector.IsArtifact(repo, image.Digest) {
+	ctx = inspect.WithBudget(ctx)
+	inspection := s.inspector.Inspect(ctx, repo)
+	if inspection.IsArtifact(image.Digest) {
 		return nil
 	}
 
@@ -152,14 +104,14 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 	trust := s.newTrust(isScanner, gate.Namespace, gate.Trusted)
 	trust.RulesOf = image.Repo
 
-	summary := report.Combine(s.reports.SummarizeFor(ctx, repo, image.Digest, trust))
-	if summary.IsPending() {
-		return &model.UnavailableError{Reason: "a report of the image can't be read right now; try again"}
+	platforms := s.reports.SummarizeFor(ctx, repo, image.Digest, trust)
+	if err := ignoreBudget(inspection.Err()); err != nil {
+		return err
 	}
 
+	refusal := &ScanGateError{Image: image, Gate: gate, stored: repo}
 	threshold := report.Threshold{FailOn: gate.FailOn, Fixable: gate.Fixable, AllowUnknown: gate.AllowUnknown}
-	_, caveats := summary.Verdict()
-	refusal := &ScanGateError{Image: image, Gate: gate, Caveats: threshold.Obstacles(caveats)}
+	summary := report.Combine(platforms)
 
 	for _, finding := range summary.Findings {
 		if threshold.Rejects(finding.Severity, finding.Fixed != "") {
@@ -168,8 +120,21 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 	}
 	refusal.Findings = slices.Compact(slices.Sorted(slices.Values(refusal.Findings)))
 
-	if len(refusal.Findings) > 0 || len(refusal.Caveats) > 0 {
+	if summary.IsPending() {
+		reason := fmt.Sprintf("the attachment %s can't be read right now; try again", refusal.nameOf(summary.Pending[0]))
+		return &model.UnavailableError{Reason: reason}
+	}
+	if len(refusal.Findings) > 0 {
 		return refusal
+	}
+
+	for _, platform := range platforms {
+		_, caveats := platform.Verdict()
+		refusal.Caveats = threshold.Obstacles(caveats)
+		if len(refusal.Caveats) > 0 {
+			refusal.advise(platform, inspection.HasLayers(platform.Digest, inspect.MaxDecoded))
+			return refusal
+		}
 	}
 	return nil
 }

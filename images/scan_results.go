@@ -39,9 +39,8 @@ var (
 // Scans lists the images that scanners should scan, and decides what they may attach. It is safe for concurrent use.
 type Scans struct {
 	*shared
-	inspector *inspect.Reader
-	reports   *report.Reader
-	authors   atomic.Pointer[Authors]
+	reports *report.Reader
+	authors atomic.Pointer[Authors]
 }
 
 // ScanResult is an attachment that a scanner has pushed.
@@ -149,7 +148,10 @@ func (s *Scans) admitResult(
 		}
 	}
 
-	earlier, err := s.resultsOf(cmd.Repo, manifest.Subject.Digest, caller.Name)
+	earlier, err := resultsOf(s.inspector.Inspect(ctx, cmd.Repo), manifest.Subject.Digest, caller.Name)
+	if errors.Is(err, inspect.ErrBudget) {
+		return admitted, refuse(Forbidden, "%v; delete some attachments of %s@%s", err, cmd.Repo, manifest.Subject.Digest)
+	}
 	if err != nil {
 		return admitted, err
 	}
@@ -236,10 +238,11 @@ func refuseResult(reason string) error {
 		"the scan permission only allows SBOMs and reports; this attachment needs the push permission, because %s", reason)
 }
 
-// resultsOf returns an author's attachments of an image that have the form of a scan's result, oldest first.
-func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]ScanResult, error) {
+// resultsOf returns an author's attachments of an image that have the form of a scan's result, oldest first. It
+// returns the errors of Inspection.Err.
+func resultsOf(inspection *inspect.Inspection, image digest.Digest, author string) ([]ScanResult, error) {
 	var referrers []digest.Digest
-	err := s.state.Referrers(repo, image, fsm.ReferrerQuery{Brief: true}, func(referrer oci.Descriptor) bool {
+	err := inspection.Referrers(image, "", func(referrer oci.Descriptor) bool {
 		referrers = append(referrers, referrer.Digest)
 		return true
 	})
@@ -249,7 +252,7 @@ func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]
 
 	var results []ScanResult
 	for _, d := range referrers {
-		info, err := s.state.StatManifest(repo, d)
+		info, err := inspection.Stat(d)
 		if err := IgnoreUnknown(err); err != nil {
 			return nil, err
 		}
@@ -257,7 +260,7 @@ func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]
 			continue
 		}
 
-		manifest := s.inspector.Manifest(repo, d, maxResultManifest)
+		manifest := inspection.Manifest(d, maxResultManifest)
 		if len(manifest.Layers) == 1 && manifest.Subject.Digest == image {
 			result := ScanResult{ManifestInfo: info, Document: manifest.Layers[0], Annotations: manifest.Annotations}
 			results = append(results, result)
@@ -265,7 +268,7 @@ func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]
 	}
 
 	slices.SortStableFunc(results, func(a, b ScanResult) int { return a.written().Compare(b.written()) })
-	return results, nil
+	return results, inspection.Err()
 }
 
 // RemoveReplaced removes the scan results of a mirrored image that its upstream has replaced. listed holds the image's
@@ -274,9 +277,9 @@ func (s *Scans) resultsOf(repo oci.Repo, image digest.Digest, author string) ([]
 func (s *Scans) RemoveReplaced(
 	ctx context.Context, upstream propose.Caller, image Reference, listed []digest.Digest,
 ) error {
-	results, err := s.resultsOf(image.Repo, image.Digest, upstream.Name)
+	results, err := resultsOf(s.inspector.Inspect(ctx, image.Repo), image.Digest, upstream.Name)
 	if err != nil {
-		return err
+		return ignoreBudget(err)
 	}
 
 	isListed := func(result ScanResult) bool { return slices.Contains(listed, result.Digest) }

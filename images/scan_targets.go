@@ -2,8 +2,11 @@ package images
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -15,9 +18,13 @@ import (
 )
 
 const (
-	// A page of targets ends once it has maxPageTargets entries, or soon after maxPageManifests have been examined.
+	// A page of targets ends once it has maxPageTargets entries, after maxPageManifests have been examined, or after
+	// maxPageTime.
 	maxPageTargets   = 200
 	maxPageManifests = 5000
+	maxPageTime      = 2 * time.Second
+	// hiddenDigits is how many digits of a digest TargetPage.Next leaves out.
+	hiddenDigits = 32
 	// maxTargetTags is how many tags are listed for one target.
 	maxTargetTags = 10
 )
@@ -50,9 +57,10 @@ type TargetQuery struct {
 // the fields. The caller must check permissions. A TargetPage is not safe for concurrent use.
 type TargetPage struct {
 	Targets []ScanTarget
-	// NotStored counts the images that were left out because their manifests or some of their layers aren't stored.
+	// NotStored counts the images that were left out because their manifests or some of their layers aren't stored, or
+	// because they are too large to inspect.
 	NotStored int
-	// Next is empty unless the page is full. It is then the last target as REPOSITORY@DIGEST, or the name of the last
+	// Next is empty unless the page is full. It is then a position as REPOSITORY@DIGEST, or the name of the last
 	// repository if that is finished.
 	Next string
 
@@ -60,7 +68,9 @@ type TargetPage struct {
 	query    TargetQuery
 	lists    []InUseList
 	usage    Usage // of the current repository
+	isGated  bool  // whether the current repository has a release gate
 	examined int
+	began    time.Time
 }
 
 // NewTargetPage returns an empty page. It returns the errors of InUseLists.
@@ -69,11 +79,13 @@ func (s *Scans) NewTargetPage(query TargetQuery) (*TargetPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &TargetPage{scans: s, query: query, lists: lists}, nil
+	return &TargetPage{scans: s, query: query, lists: lists, began: time.Now()}, nil
 }
 
-// Repository adds the images of a repository that are tagged or in use, starting after a digest, which may be empty. It
-// reports whether the page can take more. It fails if ctx ends or the state can't be read.
+// Repository adds the images of a repository that are tagged or in use, starting after a digest, which may be empty.
+// Under a release gate it adds the untagged ones too, because they need a scan before they can get a tag.
+//
+// Repository reports whether the page can take more. It fails if ctx ends or the state can't be read.
 func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest.Digest) (bool, error) {
 	if err := p.enter(repo); err != nil {
 		return false, err
@@ -92,14 +104,13 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 			return false, err
 		}
 
-		added, err := p.add(repo, d, false)
-		if err != nil {
+		if err := p.add(p.scans.inspector.Inspect(ctx, repo), repo, d, false); err != nil {
 			return false, err
 		}
 
-		// Any position other than a target could reveal the digest of a deleted image.
-		if added && p.isFull() {
-			p.Next = Reference{Repo: repo, Digest: d}.String()
+		if p.isFull() {
+			// The whole digest would let the scanner pull a deleted image.
+			p.Next = string(repo) + "@" + string(d[:len(d)-hiddenDigits]) + strings.Repeat("f", hiddenDigits)
 			return false, nil
 		}
 	}
@@ -110,20 +121,26 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 	return p.Next == "", nil
 }
 
-// enter looks up which images of a repository are in use.
-func (p *TargetPage) enter(repo oci.Repo) (err error) {
+// enter looks up which images of a repository are in use, and whether it has a release gate.
+func (p *TargetPage) enter(repo oci.Repo) error {
+	gates, err := p.scans.state.ScanGates(repo)
+	if err != nil {
+		return err
+	}
+	p.isGated = len(gates) > 0
+
 	p.usage, err = UsageIn(p.scans.state, p.lists, repo)
 	return err
 }
 
 func (p *TargetPage) isFull() bool {
-	return len(p.Targets) >= maxPageTargets || p.examined >= maxPageManifests
+	return len(p.Targets) >= maxPageTargets || p.examined >= maxPageManifests || time.Since(p.began) > maxPageTime
 }
 
 // Image adds one image, or the stored platforms of an index, even without a tag. It returns fsm.ErrManifestUnknown if
 // the image isn't stored, and the errors of Mirrors.CheckPull.
-func (p *TargetPage) Image(ref Reference) error {
-	state, inspector := p.scans.state, p.scans.inspector
+func (p *TargetPage) Image(ctx context.Context, ref Reference) error {
+	state := p.scans.state
 	if err := p.scans.gate.mirrors().CheckPull(ref.Repo); err != nil {
 		return err
 	}
@@ -142,85 +159,81 @@ func (p *TargetPage) Image(ref Reference) error {
 		return err
 	}
 
+	inspection := p.scans.inspector.Inspect(ctx, ref.Repo)
+	members, _ := inspection.Members(ref.Digest)
+
 	digests := []digest.Digest{ref.Digest}
-	index := inspector.Manifest(ref.Repo, ref.Digest, oci.MaxManifest)
-	for entry := range inspector.Entries(ref.Repo, index, oci.MaxManifest) {
-		digests = append(digests, entry.Digest)
+	for _, member := range members {
+		if !slices.Contains(digests, member.Digest) {
+			digests = append(digests, member.Digest)
+		}
 	}
 
-	seen := make(map[digest.Digest]bool)
 	for _, d := range digests {
-		if seen[d] {
-			continue
-		}
-		seen[d] = true
-
-		if _, err := p.add(ref.Repo, d, true); err != nil {
+		if err := p.add(inspection, ref.Repo, d, true); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// add adds a manifest to the page if it is a target, and reports whether it is. isNamed is true if the client has asked
-// for this very image.
-func (p *TargetPage) add(repo oci.Repo, d digest.Digest, isNamed bool) (bool, error) {
+// add adds a manifest to the page if it is a target. isNamed is true if the client has asked for this very image.
+func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d digest.Digest, isNamed bool) error {
 	p.examined++
 	state := p.scans.state
 
 	info, err := state.StatManifest(repo, d)
 	if err != nil {
-		return false, IgnoreUnknown(err)
+		return IgnoreUnknown(err)
 	}
 
 	indexes, err := state.IndexesOf(repo, d, maxUsedIndexes)
 	if err != nil {
-		return false, err
+		return err
 	}
 
 	target := ScanTarget{ManifestInfo: info, Repo: repo}
 	if err := p.findTagsAndUse(&target, indexes); err != nil {
-		return false, err
+		return err
 	}
-	if p.query.TagPattern != "" && len(target.Tags) == 0 {
-		return false, nil
-	}
-
-	isReachable := isNamed || len(target.Tags) > 0
-	isWanted := target.InUse || (isReachable && !p.query.OnlyInUse)
-	if !isWanted || p.scans.inspector.IsArtifact(repo, d) || p.isCachedAttestation(target, indexes) {
-		return false, nil
+	if !p.wants(target, isNamed) {
+		return nil
 	}
 	if inspect.IsIndex(info.MediaType) {
-		p.countMissingPlatforms(repo, d)
-		return false, nil
+		p.countMissingPlatforms(inspection, d)
+		return nil
+	}
+	if inspection.IsArtifact(d) {
+		return nil
 	}
 
-	target.Platform = p.platformOf(target, indexes)
-	target.Results, err = p.latestResults(target)
-	if err != nil {
-		return false, err
-	}
+	target.Platform = platformOf(inspection, d, indexes)
+	target.OnlySBOM = !inspection.HasLayers(d, inspect.MaxDecoded)
+	target.Results, err = p.latestResults(inspection, d)
 
 	// An image whose layers were evicted may still be running, and its SBOM can be scanned instead.
-	target.OnlySBOM = !state.IsComplete(repo, d) || p.lacksForeignLayer(target)
-	if target.OnlySBOM && !p.hasReusableSBOM(target) {
+	hasNothingToScan := target.OnlySBOM && !p.hasReusableSBOM(target)
+	if hasNothingToScan || errors.Is(err, inspect.ErrBudget) {
 		p.NotStored++
-		return false, nil
+		return ignoreBudget(err)
 	}
 
 	p.Targets = append(p.Targets, target)
-	return true, nil
+	return err
 }
 
-// lacksForeignLayer reports whether clients download one of an image's layers from elsewhere, unseen by the scanner.
-func (p *TargetPage) lacksForeignLayer(target ScanTarget) bool {
-	for _, layer := range p.scans.inspector.Manifest(target.Repo, target.Digest, oci.MaxManifest).Layers {
-		if _, err := p.scans.state.Blob(target.Repo, layer.Digest); err != nil {
-			return true
-		}
+// wants reports whether the query selects an image.
+func (p *TargetPage) wants(target ScanTarget, isNamed bool) bool {
+	isTagged := len(target.Tags) > 0
+
+	switch {
+	case p.query.TagPattern != "" && !isTagged:
+		return false
+	case p.query.OnlyInUse:
+		return target.InUse
+	default:
+		return target.InUse || isTagged || isNamed || p.isGated
 	}
-	return false
 }
 
 func (p *TargetPage) hasReusableSBOM(target ScanTarget) bool {
@@ -228,27 +241,16 @@ func (p *TargetPage) hasReusableSBOM(target ScanTarget) bool {
 	return sbom.Annotations[model.AnnotationScanReusable] == "true" && p.scans.state.IsComplete(target.Repo, sbom.Digest)
 }
 
-// isCachedAttestation reports whether a manifest lacks the layers that would prove it harmless, but no client would run
-// it anyway. A pull-through cache has BuildKit's attestations in that form.
-func (p *TargetPage) isCachedAttestation(target ScanTarget, indexes []digest.Digest) bool {
-	if len(indexes) != 1 || p.scans.state.IsComplete(target.Repo, target.Digest) {
-		return false
-	}
-
-	members, more := p.scans.inspector.Members(target.Repo, indexes[0])
-	return !more && !slices.ContainsFunc(members, func(entry inspect.Entry) bool { return entry.Digest == target.Digest })
-}
-
 // countMissingPlatforms counts the platforms of an index that can't be scanned now, but could be pushed or mirrored
 // later. Those beyond the limits for one image count as one more.
-func (p *TargetPage) countMissingPlatforms(repo oci.Repo, index digest.Digest) {
-	members, more := p.scans.inspector.Members(repo, index)
+func (p *TargetPage) countMissingPlatforms(inspection *inspect.Inspection, index digest.Digest) {
+	members, more := inspection.Members(index)
 	if more {
 		p.NotStored++
 	}
 
 	for _, member := range members {
-		info, err := p.scans.state.StatManifest(repo, member.Digest)
+		info, err := inspection.Stat(member.Digest)
 		if err != nil || inspect.IsIndex(info.MediaType) {
 			p.NotStored++
 		}
@@ -292,21 +294,21 @@ func (p *TargetPage) selectedTags(repo oci.Repo, d digest.Digest) ([]oci.Tag, er
 }
 
 // platformOf returns the platform under which the first of the indexes lists a target, or "".
-func (p *TargetPage) platformOf(target ScanTarget, indexes []digest.Digest) string {
+func platformOf(inspection *inspect.Inspection, target digest.Digest, indexes []digest.Digest) string {
 	if len(indexes) == 0 {
 		return ""
 	}
 
-	for _, entry := range p.scans.inspector.Manifest(target.Repo, indexes[0], inspect.MaxListed).Manifests {
-		if entry.Digest == target.Digest && entry.Platform.IsKnown() {
+	for _, entry := range inspection.Manifest(indexes[0], inspect.MaxListed).Manifests {
+		if entry.Digest == target && entry.Platform.IsKnown() {
 			return entry.Platform.String()
 		}
 	}
 	return ""
 }
 
-func (p *TargetPage) latestResults(target ScanTarget) (map[string]ScanResult, error) {
-	results, err := p.scans.resultsOf(target.Repo, target.Digest, p.query.Author)
+func (p *TargetPage) latestResults(inspection *inspect.Inspection, d digest.Digest) (map[string]ScanResult, error) {
+	results, err := resultsOf(inspection, d, p.query.Author)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/signature"
+	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -25,11 +26,9 @@ import (
 const (
 	// MaxSignatures is how many signatures of a manifest are read in each of the formats of cosign 2 and cosign 3.
 	MaxSignatures = 100
-	// maxReads limits how many layers one check reads, for a manifest and all its parent indexes together.
-	maxReads = 4 * MaxSignatures
-	// maxBundles limits how many Sigstore bundles are examined per manifest. It exceeds MaxSignatures because
-	// attestations have the same artifact type as signatures.
-	maxBundles = 1000
+	// parsedWeight is how many times a blob is charged to the budget if a check parses it. Unlike a report, such a blob is
+	// parsed again for each manifest that lists it.
+	parsedWeight = 8
 	// maxIndexes limits how many parent indexes of a manifest are searched for signatures.
 	maxIndexes = 100
 	// maxCached is how many verification results a node caches. Each takes about 300 bytes.
@@ -46,6 +45,8 @@ type Signatures struct {
 	manifests *Manifests
 	results   *lru.Cache[resultKey, bool]
 	refused   atomic.Int64
+	// decoding limits the memory for manifests. It is separate from the pool of pushes, so that checks can't delay those.
+	decoding limits.Pool
 }
 
 // resultKey identifies a cached fact about a manifest. These facts never change, so the cache needs no invalidation.
@@ -53,6 +54,7 @@ type Signatures struct {
 //   - All three: does the manifest hold a signature for the subject by the signer with this generation?
 //   - manifest and subject: does the manifest hold a signature for the subject by any key?
 //   - Only manifest: is the manifest impossible to run?
+//   - Only subject: does the layer with this digest look like JSON?
 type resultKey struct {
 	manifest, subject digest.Digest
 	generation        uint64
@@ -94,21 +96,30 @@ func (s *Signatures) Verify(ctx context.Context, repo oci.Repo, d digest.Digest)
 		return !signerNamespace(signer).Contains(string(repo))
 	})
 
-	c := s.newCheck(propose.Internal("a check of signatures"), repo, nil)
+	c := s.newCheck(ctx, propose.Internal("a check of signatures"), repo, nil)
 	return c.verify(ctx, d, signers, false)
 }
 
 // check holds the state of a single signature check in one repository.
 type check struct {
 	*Signatures
-	caller   propose.Caller
-	repo     oci.Repo
-	upstream Upstream // nil unless the repository is mirrored
-	reads    int      // the number of reads so far, which maxReads limits
+	caller     propose.Caller
+	repo       oci.Repo
+	upstream   Upstream // nil unless the repository is mirrored
+	inspection *inspect.Inspection
 }
 
-func (s *Signatures) newCheck(caller propose.Caller, repo oci.Repo, upstream Upstream) *check {
-	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream}
+func (s *Signatures) newCheck(ctx context.Context, caller propose.Caller, repo oci.Repo, upstream Upstream) *check {
+	inspection := s.inspector.Inspect(ctx, repo)
+	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream, inspection: inspection}
+}
+
+// ignoreBudget drops inspect.ErrBudget. A signature beyond the budget counts as missing, rather than as unavailable.
+func ignoreBudget(err error) error {
+	if errors.Is(err, inspect.ErrBudget) {
+		return nil
+	}
+	return err
 }
 
 // verify determines which of the signers have signed the manifest d. It continues past unreadable signatures, and
@@ -148,7 +159,7 @@ func (c *check) verify(ctx context.Context, d digest.Digest, signers []fsm.Docum
 			return verdict, nil
 		}
 	}
-	return verdict, firstErr
+	return verdict, ignoreBudget(firstErr)
 }
 
 // add merges the result of signersOf for one signature manifest into the verdict.
@@ -193,15 +204,11 @@ func (c *check) signaturesOf(subject digest.Digest) ([]digest.Digest, error) {
 // signatureReferrers lists up to MaxSignatures referrers of one artifact type, leaving out attestations.
 func (c *check) signatureReferrers(subject digest.Digest, artifactType string) ([]digest.Digest, error) {
 	var manifests []digest.Digest
-	examined := 0
-	query := fsm.ReferrerQuery{ArtifactType: artifactType, Brief: true}
-
-	err := c.state.Referrers(c.repo, subject, query, func(referrer oci.Descriptor) bool {
-		examined++
+	err := c.inspection.Referrers(subject, artifactType, func(referrer oci.Descriptor) bool {
 		if !signature.IsAttestation(referrer.Annotations) {
 			manifests = append(manifests, referrer.Digest)
 		}
-		return len(manifests) < MaxSignatures && examined < maxBundles
+		return len(manifests) < MaxSignatures
 	})
 	return manifests, err
 }
@@ -269,7 +276,7 @@ func isSignedBy(signer fsm.Document, signatures []signature.Signature) bool {
 // readManifest returns a decoded manifest and its media type. Both are empty if the manifest's size or type rules out
 // a signature or another attachment.
 func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Manifest, string, error) {
-	info, err := c.state.StatManifest(c.repo, d)
+	info, err := c.inspection.Stat(d)
 	if err != nil {
 		return inspect.Manifest{}, "", err
 	}
@@ -279,12 +286,16 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 		return inspect.Manifest{}, "", nil
 	}
 
+	if err := c.inspection.ChargeManifest(info.Size); err != nil {
+		return inspect.Manifest{}, "", err
+	}
+
 	body, err := c.manifests.Read(ctx, c.caller, c.repo, d)
 	if err != nil {
 		return inspect.Manifest{}, "", err
 	}
 
-	permit, err := c.manifests.parsing.Acquire(ctx, c.caller.Source, info.Size, nil)
+	permit, err := c.decoding.Acquire(ctx, c.caller.Source, info.Size, nil)
 	if err != nil {
 		return inspect.Manifest{}, "", err
 	}
@@ -294,16 +305,10 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 }
 
 // readSignatures returns the signatures for subject in the manifest d. It reads the last MaxSignatures layers, because
-// cosign appends new signatures. complete is false if a later check might find more, because a layer couldn't be read
-// or maxReads was reached.
+// cosign appends new signatures. complete is false if a later check might find more, because a layer couldn't be read.
 func (c *check) readSignatures(
 	ctx context.Context, d, subject digest.Digest,
 ) (found []signature.Signature, complete bool, firstErr error) {
-	c.reads++
-	if c.reads > maxReads {
-		return nil, false, nil
-	}
-
 	manifest, _, err := c.readManifest(ctx, d)
 	if err != nil {
 		return nil, false, IgnoreUnknown(err)
@@ -312,17 +317,9 @@ func (c *check) readSignatures(
 	complete = true
 	lastLayers := manifest.Layers[max(len(manifest.Layers)-MaxSignatures, 0):]
 
-	for i, layer := range slices.Backward(lastLayers) {
+	for _, layer := range slices.Backward(lastLayers) {
 		if layer.Size > signature.MaxSize || isForeign(layer) {
 			continue
-		}
-
-		// The manifest and its first layer count as a single read.
-		if i > 0 {
-			c.reads++
-		}
-		if c.reads > maxReads {
-			return found, false, firstErr
 		}
 
 		content, err := c.readBlob(ctx, layer.Digest)
@@ -346,7 +343,7 @@ func isForeign(layer oci.Descriptor) bool {
 // readBlob reads a blob and verifies its digest. It returns fsm.ErrBlobUnknown if the blob is missing or larger than
 // signature.MaxSize.
 func (c *check) readBlob(ctx context.Context, d digest.Digest) ([]byte, error) {
-	content, err := c.openBlob(ctx, d, signature.MaxSize)
+	content, err := c.openBlob(ctx, d, signature.MaxSize, parsedWeight)
 	if err != nil {
 		return nil, err
 	}
@@ -364,10 +361,13 @@ func (c *check) readBlob(ctx context.Context, d digest.Digest) ([]byte, error) {
 }
 
 // openBlob opens a blob, fetching it from the upstream if necessary. It returns fsm.ErrBlobUnknown if the blob is
-// missing or larger than limit bytes.
-func (c *check) openBlob(ctx context.Context, d digest.Digest, limit int64) (*blobsync.Reader, error) {
+// missing or larger than limit bytes. Each byte is charged to the budget weight times.
+func (c *check) openBlob(ctx context.Context, d digest.Digest, limit, weight int64) (*blobsync.Reader, error) {
 	blob, err := c.state.Blob(c.repo, d)
 	if IsUnknown(err) && c.upstream != nil {
+		if err := c.inspection.ChargeBlob(0); err != nil {
+			return nil, err
+		}
 		blob, err = c.upstream.FetchBlob(ctx, d, limit)
 	}
 	if err != nil {
@@ -375,6 +375,9 @@ func (c *check) openBlob(ctx context.Context, d digest.Digest, limit int64) (*bl
 	}
 	if blob.Size > limit {
 		return nil, fsm.ErrBlobUnknown
+	}
+	if err := c.inspection.ChargeBlob(weight * blob.Size); err != nil {
+		return nil, err
 	}
 
 	content, err := c.sync.Open(ctx, blob, false)

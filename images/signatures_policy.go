@@ -22,29 +22,48 @@ type UnsignedError struct {
 	// Tagging is true if the request tried to point Image.Tag at the image, and false if it tried to pull the image.
 	Tagging bool
 
-	imposed bool // whether the administrators require one of the missing signatures
+	stored    oci.Repo // where the image is now, which differs from Image.Repo during a rename
+	imposed   bool     // whether the administrators require one of the missing signatures
+	tooCostly bool     // whether the check has exceeded its budget
 }
 
 func (e *UnsignedError) Error() string {
-	name := e.Image.String()
 	signers := strings.Join(e.Missing, " and ")
 
-	if e.Tagging {
-		return fmt.Sprintf("%s may only point at an image that is signed by %s (policy %s); push the image by digest "+
-			"or to another tag, sign it, then tag it", name, signers, e.Policy)
+	advice := fmt.Sprintf("sign it with `cosign sign REGISTRY/%s@%s`", e.stored, e.Image.Digest)
+	if e.tooCostly {
+		advice = "its attachments are too large to inspect, so delete those that it doesn't need, and " + advice
 	}
-	return fmt.Sprintf("%s is not signed by %s (policy %s); sign it with `cosign sign`", name, signers, e.Policy)
+
+	if e.Tagging {
+		return fmt.Sprintf("%s may only point at an image that is signed by %s (policy %s); %s, then try again",
+			e.Image, signers, e.Policy, advice)
+	}
+	return fmt.Sprintf("%s is not signed by %s (policy %s); %s", e.Image, signers, e.Policy, advice)
+}
+
+// unsigned returns the error for an image that lacks some of the signatures that a rule requires.
+func (c *check) unsigned(image Reference, missing []string, rule fsm.SignerRule) *UnsignedError {
+	return &UnsignedError{
+		Image:     image,
+		Missing:   missing,
+		Policy:    rule.Pattern,
+		stored:    c.repo,
+		imposed:   slices.ContainsFunc(missing, func(signer string) bool { return slices.Contains(rule.Imposed, signer) }),
+		tooCostly: c.inspection.IsExceeded(),
+	}
 }
 
 // Refused returns how many manifest pulls this node has rejected with an *UnsignedError since it started.
 func (s *Signatures) Refused() int64 { return s.refused.Load() }
 
-// admit enforces the signature policy on a pull of the manifest d, which the caller has requested as ref. A caller that
+// admit enforces the signature policy on a pull of ref.Digest, which may have been requested by ref.Tag. A caller that
 // may push, or that is scanning, gets a warning instead of an error.
 func (s *Signatures) admit(
-	ctx context.Context, caller propose.Caller, ref Reference, d digest.Digest, upstream Upstream,
+	ctx context.Context, caller propose.Caller, ref Reference, upstream Upstream,
 ) (warning *UnsignedError, err error) {
-	unsigned, err := s.newCheck(caller, ref.Repo, upstream).evaluatePull(ctx, ref, d)
+	c := s.newCheck(ctx, caller, ref.Repo, upstream)
+	unsigned, err := c.evaluatePull(ctx, ref)
 	if unsigned == nil {
 		return nil, err
 	}
@@ -52,7 +71,7 @@ func (s *Signatures) admit(
 	// The upstream may have signatures that haven't been mirrored yet.
 	var upstreamErr error
 	if upstream != nil {
-		upstreamErr = upstream.FetchSignatures(ctx, d)
+		upstreamErr = upstream.FetchSignatures(ctx, ref.Digest)
 	}
 
 	// Catch up before rejecting the pull, because the image may have just been signed through another node.
@@ -65,7 +84,7 @@ func (s *Signatures) admit(
 
 	mayHaveNewSignatures := upstream != nil || !onlyWarns
 	if mayHaveNewSignatures {
-		unsigned, err = s.newCheck(caller, ref.Repo, upstream).evaluatePull(ctx, ref, d)
+		unsigned, err = c.evaluatePull(ctx, ref)
 	}
 
 	switch {
@@ -87,9 +106,9 @@ func (s *Signatures) admit(
 // the image isn't blocked. image.Tag is empty for a pull by digest. MissingForPull uses only the local state, and fails
 // if content that might allow the pull can't be read now.
 func (s *Signatures) MissingForPull(ctx context.Context, image Reference) ([]string, error) {
-	c := s.newCheck(propose.Internal("a check of signatures"), image.Repo, nil)
+	c := s.newCheck(ctx, propose.Internal("a check of signatures"), image.Repo, nil)
 
-	unsigned, err := c.evaluatePull(ctx, image, image.Digest)
+	unsigned, err := c.evaluatePull(ctx, image)
 	if err != nil || unsigned == nil {
 		return nil, err
 	}
@@ -98,7 +117,7 @@ func (s *Signatures) MissingForPull(ctx context.Context, image Reference) ([]str
 
 // evaluatePull checks a pull against the local state, and returns an *UnsignedError if the policy forbids it. If an
 // error is returned as well, the result is uncertain, because content that might allow the pull couldn't be read.
-func (c *check) evaluatePull(ctx context.Context, ref Reference, d digest.Digest) (*UnsignedError, error) {
+func (c *check) evaluatePull(ctx context.Context, ref Reference) (*UnsignedError, error) {
 	rule, err := c.state.SignerRule(ref.Repo)
 	if err != nil {
 		return nil, err
@@ -107,24 +126,23 @@ func (c *check) evaluatePull(ctx context.Context, ref Reference, d digest.Digest
 		return nil, nil
 	}
 
-	missing, readErr := c.missingSigners(ctx, d, rule)
+	missing, readErr := c.missingSigners(ctx, ref.Digest, rule)
 	if len(missing) == 0 {
 		return nil, nil
 	}
 
 	mayBeAttachment := ref.Tag == "" || inspect.IsAttachmentTag(ref.Tag)
 	if mayBeAttachment {
-		isExempt, err := c.isAttachment(ctx, d)
+		isExempt, err := c.isAttachment(ctx, ref.Digest)
 		if isExempt {
 			return nil, nil
 		}
 		if readErr == nil {
-			readErr = err
+			readErr = ignoreBudget(err)
 		}
 	}
 
-	imposed := slices.ContainsFunc(missing, func(signer string) bool { return slices.Contains(rule.Imposed, signer) })
-	return &UnsignedError{Image: ref, Missing: missing, Policy: rule.Pattern, imposed: imposed}, readErr
+	return c.unsigned(ref, missing, rule), readErr
 }
 
 // missingSigners returns the signers that the rule requires but that haven't signed the manifest d. A signer counts as
@@ -145,42 +163,41 @@ func (c *check) missingSigners(ctx context.Context, d digest.Digest, rule fsm.Si
 	return verdict.Missing(rule), err
 }
 
-// CheckTags returns an *UnsignedError if a policy reserves one of the tags for signed images, and the manifest d lacks
-// a required signature. The manifest need not be stored yet. CheckTags returns model.ErrUnavailable if a signature may
-// exist but can't be read now.
-func (s *Signatures) CheckTags(
-	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
+// checkTags returns an *UnsignedError if an image lacks a signature that the rule requires for one of its new tags. It
+// returns model.ErrUnavailable if a signature may exist but can't be read now.
+func (s *Signatures) checkTags(
+	ctx context.Context, caller propose.Caller, change fsm.RestoreManifest, rule fsm.SignerRule,
 ) error {
-	if len(tags) == 0 {
-		return nil
+	c := s.newCheck(ctx, caller, change.Repo, nil)
+	image := Reference{Repo: change.Repo, Digest: change.Digest}
+
+	if i := slices.IndexFunc(change.Tags, rule.Protects); i >= 0 {
+		image.Tag = change.Tags[i]
+		return c.requireSigned(ctx, image, rule)
 	}
-	if err := s.evaluateTags(ctx, caller, repo, d, tags); err == nil {
+	if !change.Replace || len(rule.Signers) == 0 {
 		return nil
 	}
 
-	// Catch up before rejecting the tags, because the image may have just been signed through another node.
-	if err := s.log.WaitLatest(ctx, caller); err != nil {
-		return err
+	// A rollback must not block a tag. A push may, because pipelines sign an image only after they have pushed it.
+	for _, image.Tag = range change.Tags {
+		err := c.requireSigned(ctx, image, rule)
+		if err == nil || c.mayBePulled(ctx, image.Tag) {
+			return err
+		}
 	}
-	return s.evaluateTags(ctx, caller, repo, d, tags)
+	return nil
 }
 
-// evaluateTags is like CheckTags, but uses the local state without catching up.
-func (s *Signatures) evaluateTags(
-	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, tags []oci.Tag,
-) error {
-	rule, err := s.state.SignerRule(repo)
-	if err != nil {
-		return err
+// mayBePulled reports whether a tag has an image that isn't known to be blocked.
+func (c *check) mayBePulled(ctx context.Context, tag oci.Tag) bool {
+	d, err := c.state.ResolveTag(c.repo, tag)
+	if IsUnknown(err) || inspect.IsAttachmentTag(tag) {
+		return false
 	}
 
-	protected := slices.IndexFunc(tags, rule.Protects)
-	if protected < 0 {
-		return nil
-	}
-
-	image := Reference{Repo: repo, Tag: tags[protected], Digest: d}
-	return s.newCheck(caller, repo, nil).requireSigned(ctx, image, rule)
+	unsigned, err := c.evaluatePull(ctx, Reference{Repo: c.repo, Tag: tag, Digest: d})
+	return unsigned == nil || unsigned.tooCostly || err != nil
 }
 
 // requireSigned returns the *UnsignedError for setting image.Tag, unless all signers of the rule have signed
@@ -194,7 +211,9 @@ func (c *check) requireSigned(ctx context.Context, image Reference, rule fsm.Sig
 		return err
 	}
 
-	return &UnsignedError{Image: image, Missing: missing, Policy: rule.Pattern, Tagging: true}
+	refusal := c.unsigned(image, missing, rule)
+	refusal.Tagging = true
+	return refusal
 }
 
 // checkAllTags checks the tags of a repository against the rule that applies to its new name.
@@ -213,7 +232,7 @@ func (s *Signatures) checkAllTags(
 
 	for _, tag := range protected {
 		image := Reference{Repo: newName, Tag: tag.Tag, Digest: tag.Digest}
-		if err := s.newCheck(caller, repo, nil).requireSigned(ctx, image, rule); err != nil {
+		if err := s.newCheck(ctx, caller, repo, nil).requireSigned(ctx, image, rule); err != nil {
 			return err
 		}
 	}
@@ -229,7 +248,7 @@ func (s *Signatures) Fetch(ctx context.Context, caller propose.Caller, image Ref
 		return err
 	}
 
-	verify := func() error { return s.newCheck(caller, image.Repo, upstream).requireSigned(ctx, image, rule) }
+	verify := func() error { return s.newCheck(ctx, caller, image.Repo, upstream).requireSigned(ctx, image, rule) }
 	if verify() == nil {
 		return nil
 	}

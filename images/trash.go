@@ -52,6 +52,8 @@ func (r *Repositories) restoreImage(ctx context.Context, caller propose.Caller, 
 		switch {
 		case err == nil:
 			stack = stack[:len(stack)-1]
+		case lacksEvidence(err) && !r.inspector.Has(image.Repo, image.Digest):
+			stack = append(stack, fsm.RestoreManifest{Repo: image.Repo, Digest: image.Digest})
 		case lacksEntries:
 			for _, d := range missing.Digests {
 				stack = append(stack, fsm.RestoreManifest{Repo: image.Repo, Digest: d})
@@ -265,9 +267,9 @@ func (r *Repositories) submitRestore(ctx context.Context, caller propose.Caller,
 }
 
 // checkRestoredTags applies the rules for a restored image to each tag of a batch.
-func (g *Gate) checkRestoredTags(ctx context.Context, caller propose.Caller, cmd fsm.UndeleteTags) error {
+func (g *Gate) checkRestoredTags(ctx context.Context, cmd fsm.UndeleteTags) error {
 	for _, restore := range cmd.Restores() {
-		if err := g.checkRestoredImage(ctx, caller, restore); err != nil {
+		if err := g.checkRestoredImage(ctx, restore); err != nil {
 			return err
 		}
 	}

@@ -72,13 +72,14 @@ func (rs Repositories) inspectImage(
 // addContents adds an image's attachments, and the details of one of its platforms.
 func (rs Repositories) addContents(ctx context.Context, image *client.Image, info fsm.ManifestInfo, platform string) {
 	repo := oci.Repo(image.Repository)
-	inspector := rs.images.Inspector
+	ctx = inspect.WithBudget(ctx)
+	inspection := rs.images.Inspector.Inspect(ctx, repo)
 
-	manifest := inspector.Manifest(repo, info.Digest, inspect.MaxShownManifest)
+	manifest := inspection.Manifest(info.Digest, inspect.MaxShownManifest)
 	image.Kind = string(manifest.Kind())
 	image.Annotations = manifest.Annotations
 
-	attachments, more := inspector.Attachments(repo, info.Digest)
+	attachments, more := inspection.Attachments(info.Digest)
 	image.Attachments = convertAll(attachments, func(a inspect.Attachment) client.ImageAttachment {
 		return client.ImageAttachment{
 			Kind:      a.Kind,
@@ -92,7 +93,7 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 		image.Omitted = append(image.Omitted, "the image may have more attachments; the referrers API lists all")
 	}
 
-	selected := inspector.Select(repo, manifest, platform)
+	selected := inspection.Select(manifest, platform)
 	image.Platform = selected.Platform.Name
 	image.Platforms = inspect.PresentNames(selected.Platforms, math.MaxInt)
 
@@ -103,13 +104,13 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	if selected.Manifest.Config.Digest == "" {
 		image.Omitted = append(image.Omitted, "no layers are shown: no platform is stored, or its manifest is too large")
 	} else if selected.Manifest.Kind() == inspect.KindImage {
-		config = inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig)
+		config = rs.images.Inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig)
 		if config.OS == "" {
 			image.Omitted = append(image.Omitted, "the configuration is incomplete, too large, or unavailable now")
 		}
 	}
 
-	if !inspector.IsArtifact(repo, info.Digest) {
+	if !inspection.IsArtifact(info.Digest) {
 		if platform == "" {
 			selected.Platform.Digest = "" // The verdict covers all platforms, unless the caller has asked for one.
 		}

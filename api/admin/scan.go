@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -45,7 +46,7 @@ func (st scanTargets) list(
 	}
 
 	if in.Reference != "" {
-		err = addNamedTarget(page, oci.Repo(selected), in.Reference)
+		err = addNamedTarget(ctx, page, oci.Repo(selected), in.Reference)
 	} else {
 		err = addMatchingTargets(ctx, s, page, selected, in.After)
 	}
@@ -90,7 +91,7 @@ func (st scanTargets) checkRequest(s *access.Session, in client.ScanTargetsReque
 	return selected, err
 }
 
-func addNamedTarget(page *images.TargetPage, repo oci.Repo, reference string) error {
+func addNamedTarget(ctx context.Context, page *images.TargetPage, repo oci.Repo, reference string) error {
 	image := images.Reference{Repo: repo}
 
 	var err error
@@ -103,7 +104,7 @@ func addNamedTarget(page *images.TargetPage, repo oci.Repo, reference string) er
 		return err
 	}
 
-	return page.Image(image)
+	return page.Image(ctx, image)
 }
 
 func addMatchingTargets(
@@ -168,7 +169,7 @@ func (f Finder) countScan(
 		return client.ScanFindings{}, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), countTimeout)
 	defer cancel()
 
 	repo := oci.Repo(in.Repository)

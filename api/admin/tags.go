@@ -76,43 +76,54 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 		return client.Tags{}, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, platformsTimeout)
+	waiting, cancel := context.WithTimeout(ctx, platformsTimeout)
 	defer cancel()
 
+	var budgets []context.Context
 	page := client.Tags{Tags: make([]client.Tag, 0, len(tags)), Next: encodeCursor(next)}
 	for _, tag := range tags {
+		if err := ctx.Err(); err != nil {
+			return client.Tags{}, err
+		}
+
 		isFolded := in.Fold && rs.images.Inspector.HasSubjectOf(repo, tag.Tag)
 		if isFolded {
 			continue
 		}
 
-		described := rs.describeTag(ctx, in, tag, usage)
+		budget := inspect.WithBudget(waiting)
+		budgets = append(budgets, budget)
+
+		described := rs.describeTag(budget, in, tag, usage)
 		described.Immutable = rules.IsImmutable(tag.Tag)
 		described.Locked = described.Immutable && binding.IsImmutable(tag.Tag)
 		page.Tags = append(page.Tags, described)
 	}
 
 	// This comes last, so that reading reports can't use up the time for platforms and signatures.
-	rs.addScanResults(ctx, in, page.Tags)
+	for i, budget := range budgets {
+		if err := ctx.Err(); err != nil {
+			return client.Tags{}, err
+		}
+		rs.addScanResults(budget, in, &page.Tags[i])
+	}
 	return page, nil
 }
 
-// addScanResults adds the findings if the request asks for them. It also removes kindScanFailed from the tags whose
-// failed scans a later scan has superseded.
-func (rs Repositories) addScanResults(ctx context.Context, in client.ListRequest, tags []client.Tag) {
-	for i, tag := range tags {
-		position := slices.Index(tag.Attached, kindScanFailed)
-		if position < 0 && !in.Platforms {
-			continue
-		}
+// addScanResults adds the findings if the request asks for them. It also removes kindScanFailed if a later scan has
+// superseded the failed one.
+func (rs Repositories) addScanResults(ctx context.Context, in client.ListRequest, tag *client.Tag) {
+	position := slices.Index(tag.Attached, kindScanFailed)
+	if position < 0 && !in.Platforms {
+		return
+	}
 
-		summary := report.Combine(rs.images.Reports.Summarize(ctx, oci.Repo(in.Repository), digest.Digest(tag.Digest)))
-		if position >= 0 && summary.Failure == nil {
-			tags[i].Attached = slices.Delete(tag.Attached, position, position+1)
-		}
-		if in.Platforms && summary.MayHaveScan() {
-			tags[i].Findings = countFindings(summary)
-		}
+	summary := report.Combine(rs.images.Reports.Summarize(ctx, oci.Repo(in.Repository), digest.Digest(tag.Digest)))
+	if position >= 0 && summary.Failure == nil {
+		tag.Attached = slices.Delete(tag.Attached, position, position+1)
+	}
+	if in.Platforms && summary.MayHaveScan() {
+		tag.Findings = countFindings(summary)
 	}
 }
 
@@ -141,7 +152,7 @@ func (rs Repositories) describeTag(
 		tag.SignaturesUnread = err != nil
 	}
 	if in.Fold {
-		attachments, _ := rs.images.Inspector.Attachments(repo, info.Digest)
+		attachments, _ := rs.images.Inspector.Inspect(ctx, repo).Attachments(info.Digest)
 		tag.Attached = attachedKinds(attachments)
 	}
 	return tag

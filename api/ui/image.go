@@ -66,9 +66,10 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	}
 
 	page := im.heading(s, ref, info)
+	r = r.WithContext(inspect.WithBudget(r.Context()))
 	im.addContents(r, s, &page, info)
 	if s.MayPush(ref.repo) {
-		im.compareWithPrevious(&page, ref, d)
+		im.compareWithPrevious(r.Context(), &page, ref, d)
 	}
 
 	err = im.addWarnings(r.Context(), s, &page)
@@ -144,18 +145,18 @@ func (im imageViews) heading(s *access.Session, ref reference, info fsm.Manifest
 // the selected platform.
 func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.Image, info fsm.ManifestInfo) {
 	repo := oci.Repo(page.Repository)
-	manifest := im.inspector.Manifest(repo, info.Digest, inspect.MaxShownManifest)
+	inspection := im.inspector.Inspect(r.Context(), repo)
+	manifest := inspection.Manifest(info.Digest, inspect.MaxShownManifest)
 
 	page.Kind = html.Kind(manifest.Kind())
 	if subject := im.catalog.Subject(s, repo, info.Digest, manifest); subject != "" {
 		page.Subject = im.referenceTo(repo, subject)
 	}
 
-	selected := im.inspector.Select(repo, manifest, r.URL.Query().Get("platform"))
+	selected := inspection.Select(manifest, r.URL.Query().Get("platform"))
 	page.Platform = selected.Platform.Name
 	page.Platforms = inspect.PresentNames(selected.Platforms, maxRows)
 	page.NoPlatform = len(manifest.Manifests) > 0 && selected.Platform.Digest == ""
-	page.Attachments, page.More = im.attachments(repo, info.Digest, selected.Platform.Digest)
 
 	page.Bytes = info.ImageSize
 	if platform, err := im.catalog.StatManifest(repo, selected.Platform.Digest); err == nil {
@@ -166,6 +167,8 @@ func (im imageViews) addContents(r *http.Request, s *access.Session, page *html.
 	defer cancel()
 
 	page.Signed = im.signed(ctx, images.Reference{Repo: repo, Tag: oci.Tag(page.Name), Digest: info.Digest})
+	page.Attachments, page.More = attachmentRows(inspection, info.Digest, selected.Platform.Digest)
+
 	if page.Kind == html.KindImage {
 		addConfiguration(page, selected.Manifest, im.inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig))
 		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, selected.Platform)
@@ -198,13 +201,13 @@ func (im imageViews) description(ctx context.Context, repo oci.Repo) string {
 }
 
 // compareWithPrevious marks the layers that the image d shares with the image that it replaced.
-func (im imageViews) compareWithPrevious(page *html.Image, ref reference, d digest.Digest) {
+func (im imageViews) compareWithPrevious(ctx context.Context, page *html.Image, ref reference, d digest.Digest) {
 	replaced := im.catalog.Previous(ref.repo, d, append(slices.Clone(page.Aliases), string(ref.tag)))
 	if replaced == "" {
 		return
 	}
 
-	oldLayers := im.inspector.LayerSet(ref.repo, replaced, page.Platform)
+	oldLayers := im.inspector.Inspect(ctx, ref.repo).LayerSet(replaced, page.Platform)
 
 	previous := html.Previous{Reference: im.referenceTo(ref.repo, replaced)}
 	for i, layer := range page.Layers {

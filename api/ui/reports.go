@@ -26,13 +26,13 @@ const (
 )
 
 // listedScan returns the scan summary to show next to an image in a tag list. It uses only cached reports.
-func (im imageViews) listedScan(repo oci.Repo, d digest.Digest) *html.Reports {
-	return reportsOf(repo, report.Combine(im.reports.Cached(repo, d)))
+func (im imageViews) listedScan(ctx context.Context, repo oci.Repo, d digest.Digest) *html.Reports {
+	return reportsOf(repo, report.Combine(im.reports.Cached(ctx, repo, d)))
 }
 
-// attachments lists the attachments of an image, without those of other platforms than the selected one, if any.
-func (im imageViews) attachments(repo oci.Repo, d, platform digest.Digest) (rows []html.Attachment, more bool) {
-	attachments, more := im.inspector.Attachments(repo, d)
+// attachmentRows lists the attachments of an image, without those of other platforms than the selected one, if any.
+func attachmentRows(inspection *inspect.Inspection, d, platform digest.Digest) (rows []html.Attachment, more bool) {
+	attachments, more := inspection.Attachments(d)
 	for _, a := range attachments {
 		if platform != "" && a.Platform != "" && !a.AppliesTo(platform) {
 			continue

@@ -16,6 +16,7 @@ import (
 	"pier/api/html"
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -208,6 +209,7 @@ func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []
 		}
 		shown[tag.Digest] = true
 
+		ctx := inspect.WithBudget(ctx)
 		row := p.images.tag(ctx, repo, tag)
 
 		// In a sorted list, name the row after the tag that it was sorted by. Otherwise the order would look wrong.
@@ -216,7 +218,7 @@ func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []
 		}
 
 		if row.Kind == html.KindImage {
-			row.Reports = p.images.listedScan(repo, tag.Digest)
+			row.Reports = p.images.listedScan(ctx, repo, tag.Digest)
 		}
 		page.Tags = append(page.Tags, row)
 	}

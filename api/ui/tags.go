@@ -20,6 +20,7 @@ const historyRows = 6
 // tag returns the row for the image of a tag. The row is named after the image's most specific tag, which may differ
 // from the given tag. The remaining tags are listed as aliases.
 func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) html.Tag {
+	ctx = inspect.WithBudget(ctx)
 	row := html.Tag{
 		Repository: string(repo),
 		Name:       string(tag.Tag),
@@ -41,7 +42,7 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		row.Aliases = names[1:]
 	}
 
-	attachments, _ := im.inspector.Attachments(repo, tag.Digest)
+	attachments, _ := im.inspector.Inspect(ctx, repo).Attachments(tag.Digest)
 	for _, attachment := range attachments {
 		if !slices.Contains(row.Attached, attachment.Kind) {
 			row.Attached = append(row.Attached, attachment.Kind)

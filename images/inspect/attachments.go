@@ -48,7 +48,7 @@ var rolesBySuffix = map[string]TagRole{
 func (l *listing) attachmentTags(d digest.Digest) iter.Seq2[TagRole, digest.Digest] {
 	return func(yield func(TagRole, digest.Digest) bool) {
 		for _, tag := range fsm.AttachedTags(d) {
-			target, err := l.state.ResolveTag(l.repo, tag)
+			target, err := l.reader.state.ResolveTag(l.repo, tag)
 			l.more = l.more || (err != nil && !errors.Is(err, fsm.ErrManifestUnknown))
 
 			if err == nil && !yield(rolesBySuffix[path.Ext(string(tag))], target) {

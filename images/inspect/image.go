@@ -30,15 +30,15 @@ type Selection struct {
 
 // Select returns manifest itself, unless it is an index. From an index it selects one of the platforms that are
 // present: the platform named want if possible, and otherwise the first one that has all of its layers.
-func (r *Reader) Select(repo oci.Repo, manifest Manifest, want string) Selection {
+func (in *Inspection) Select(manifest Manifest, want string) Selection {
 	if len(manifest.Manifests) == 0 {
 		return Selection{Manifest: manifest}
 	}
 
-	selection := Selection{Platforms: r.Platforms(repo, manifest, MaxListed)}
-	if chosen, ok := r.choosePlatform(repo, selection.Platforms, want); ok {
+	selection := Selection{Platforms: in.Platforms(manifest, MaxListed)}
+	if chosen, ok := in.choosePlatform(selection.Platforms, want); ok {
 		selection.Platform = chosen
-		selection.Manifest = r.Manifest(repo, chosen.Digest, MaxShownManifest)
+		selection.Manifest = in.Manifest(chosen.Digest, MaxShownManifest)
 	}
 	return selection
 }
@@ -46,12 +46,13 @@ func (r *Reader) Select(repo oci.Repo, manifest Manifest, want string) Selection
 // Description returns the standard OCI description of an image, from its annotations or else from its labels. It
 // returns "" if the image has no description or can't be read.
 func (r *Reader) Description(ctx context.Context, repo oci.Repo, d digest.Digest) string {
-	manifest := r.Manifest(repo, d, MaxListed)
+	in := r.Inspect(ctx, repo)
+	manifest := in.Manifest(d, MaxListed)
 	if text := manifest.Annotations[v1.AnnotationDescription]; text != "" {
 		return text
 	}
 
-	image := r.Select(repo, manifest, "").Manifest
+	image := in.Select(manifest, "").Manifest
 	if text := image.Annotations[v1.AnnotationDescription]; text != "" {
 		return text
 	}
@@ -111,8 +112,8 @@ func (s BuildStep) instruction() string {
 }
 
 // LayerSet returns the layers of a stored image. For an index, it uses the platform that Select chooses.
-func (r *Reader) LayerSet(repo oci.Repo, d digest.Digest, platform string) map[digest.Digest]bool {
-	selected := r.Select(repo, r.Manifest(repo, d, MaxShownManifest), platform)
+func (in *Inspection) LayerSet(d digest.Digest, platform string) map[digest.Digest]bool {
+	selected := in.Select(in.Manifest(d, MaxShownManifest), platform)
 
 	layers := make(map[digest.Digest]bool)
 	for _, layer := range selected.Manifest.Layers {

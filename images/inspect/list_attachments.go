@@ -2,28 +2,26 @@ package inspect
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/internal/oci"
 )
 
-// These limits bound the work for one image, including all its platforms, because a single page can list many images.
+// These limits bound the length of the results. The budget of the Inspection bounds the work.
 const (
-	maxAttachments     = 4000
-	maxMembers         = 32
-	maxExaminedEntries = 4 * maxMembers
-	maxParentIndexes   = 32
-	maxIndexBytes      = 512 << 10
+	maxAttachments   = 4000
+	maxMembers       = 32
+	maxParentIndexes = 32
 )
 
 // Members returns the entries of the index d that a client could run, even if the repository lacks them so far. It
 // returns nothing for other manifests. The second result is true if there may be more, because the index is very large.
-func (r *Reader) Members(repo oci.Repo, d digest.Digest) (members []Entry, more bool) {
-	l := r.newListing(repo)
+func (in *Inspection) Members(d digest.Digest) (members []Entry, more bool) {
+	l := in.newListing()
 	members = l.members(l.entries(d))
-	return members, l.more
+	return members, l.isIncomplete()
 }
 
 // Attachments lists the signatures, SBOMs, reports and other artifacts of an image, for all commands and pages. It
@@ -31,8 +29,8 @@ func (r *Reader) Members(repo oci.Repo, d digest.Digest) (members []Entry, more 
 //
 // The image's own attachments come first. They are followed by those that it inherits from the indexes that list it
 // and, for an index, by those of its platforms. The second result is true if the list may be incomplete.
-func (r *Reader) Attachments(repo oci.Repo, d digest.Digest) (attachments []Attachment, more bool) {
-	l := r.newListing(repo)
+func (in *Inspection) Attachments(d digest.Digest) (attachments []Attachment, more bool) {
+	l := in.newListing()
 	l.addAttachedTo(d)
 
 	own := len(l.found)
@@ -56,7 +54,7 @@ func (r *Reader) Attachments(repo oci.Repo, d digest.Digest) (attachments []Atta
 		l.found[i].limitTo(members)
 	}
 
-	return l.found, l.more
+	return l.found, l.isIncomplete()
 }
 
 // AppliesTo reports whether an attachment in the list of an index describes the given member of that index.
@@ -92,9 +90,7 @@ func (e Entry) PlatformName() string {
 
 // listing collects the attachments of one image.
 type listing struct {
-	*Reader
-	repo      oci.Repo
-	bytesLeft int64
+	*Inspection
 
 	found    []Attachment
 	listed   map[[2]digest.Digest]bool // the subject and the digest of each attachment in found
@@ -102,13 +98,11 @@ type listing struct {
 	more     bool
 }
 
-func (r *Reader) newListing(repo oci.Repo) *listing {
+func (in *Inspection) newListing() *listing {
 	return &listing{
-		Reader:    r,
-		repo:      repo,
-		bytesLeft: maxIndexBytes,
-		listed:    make(map[[2]digest.Digest]bool),
-		subjects:  make(map[digest.Digest]bool),
+		Inspection: in,
+		listed:     make(map[[2]digest.Digest]bool),
+		subjects:   make(map[digest.Digest]bool),
 	}
 }
 
@@ -134,23 +128,13 @@ func (l *listing) addAttachedTo(subject digest.Digest) {
 	}
 	l.subjects[subject] = true
 
-	canListReferrers := true
 	for role, target := range l.attachmentTags(subject) {
 		if role != RoleReferrers {
 			l.add(subject, Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role})
-			continue
 		}
-
-		// Listing the referrers decodes this whole index, so they are skipped if the index is large.
-		info, err := l.state.StatManifest(l.repo, target)
-		canListReferrers = err == nil && info.Size <= MaxListed && l.spend(info.Size)
-	}
-	if !canListReferrers {
-		l.more = true
-		return
 	}
 
-	err := l.state.Referrers(l.repo, subject, fsm.ReferrerQuery{Brief: true}, func(referrer oci.Descriptor) bool {
+	err := l.Referrers(subject, "", func(referrer oci.Descriptor) bool {
 		return l.add(subject, describeReferrer(referrer))
 	})
 	l.more = l.more || err != nil
@@ -158,13 +142,13 @@ func (l *listing) addAttachedTo(subject digest.Digest) {
 
 // addInherited adds the attachments of the indexes that list d, and the attestations that they hold for d.
 func (l *listing) addInherited(d digest.Digest) {
-	indexes, err := l.state.IndexesOf(l.repo, d, maxParentIndexes)
+	indexes, err := l.reader.state.IndexesOf(l.repo, d, maxParentIndexes)
 	l.more = l.more || err != nil || len(indexes) == maxParentIndexes
 
-	isTagged := len(indexes) > 0 && l.state.IsTagged(l.repo, d)
+	isTagged := len(indexes) > 0 && l.reader.state.IsTagged(l.repo, d)
 	for _, index := range indexes {
 		// An attachment names its subject, so it would reveal the digest of a replaced index to everyone who may pull.
-		if isTagged && !l.state.IsTagged(l.repo, index) {
+		if isTagged && !l.reader.state.IsTagged(l.repo, index) {
 			continue
 		}
 
@@ -179,28 +163,26 @@ func (l *listing) addInherited(d digest.Digest) {
 
 // addAttestation adds an entry of an index if it is a BuildKit attestation that the repository has.
 func (l *listing) addAttestation(entry Entry) {
-	if entry.IsAttestation() && l.Has(l.repo, entry.Digest) {
+	if entry.IsAttestation() && l.Has(entry.Digest) {
 		l.add(entry.Attests(), Attachment{Kind: "Attestation", Type: "BuildKit", Digest: entry.Digest})
 	}
 }
 
 // entries returns the entries of the index d, or nothing if d is another kind of manifest.
 func (l *listing) entries(d digest.Digest) []Entry {
-	info, err := l.state.StatManifest(l.repo, d)
-	if err != nil || !IsIndex(info.MediaType) || !l.spend(info.Size) {
+	info, err := l.Stat(d)
+	if err != nil || !IsIndex(info.MediaType) {
 		return nil
 	}
-	return slices.Collect(l.Entries(l.repo, l.Manifest(l.repo, d, info.Size), MaxListed))
+
+	l.more = l.more || info.Size > MaxDecoded
+	return slices.Collect(l.Entries(l.Manifest(d, MaxDecoded), MaxListed))
 }
 
 // members selects the entries of an index that a client could run.
 func (l *listing) members(entries []Entry) []Entry {
 	var members []Entry
-	for i, entry := range entries {
-		if i == maxExaminedEntries {
-			l.more = true
-			break
-		}
+	for _, entry := range entries {
 		if !l.couldRun(entry) {
 			continue
 		}
@@ -214,22 +196,23 @@ func (l *listing) members(entries []Entry) []Entry {
 	return members
 }
 
-// couldRun ignores the annotations of an entry, as runtimes do. No runtime selects the platform unknown/unknown of
-// BuildKit's attestations by itself, so those get the benefit of the doubt while their content isn't stored.
+// couldRun ignores the annotations of an entry, as runtimes do. A missing entry may arrive later, and be anything.
 func (l *listing) couldRun(entry Entry) bool {
-	if entry.Platform.OS == "unknown" && !IsIndex(entry.MediaType) && !l.state.IsComplete(l.repo, entry.Digest) {
-		return l.Has(l.repo, entry.Digest) && l.Manifest(l.repo, entry.Digest, MaxListed).Kind() == KindImage
+	if l.Has(entry.Digest) {
+		return !l.isFile(entry.Digest)
 	}
-	return !l.IsArtifact(l.repo, entry.Digest)
+
+	// A pull-through cache rarely has BuildKit's attestations, because no runtime selects their platform.
+	repo, _ := l.reader.state.RepoInfo(l.repo)
+	isUncachedAttestation := repo.Upstream != "" && entry.Platform.OS == "unknown" && !IsIndex(entry.MediaType)
+
+	// The index of a build cache lists layers instead of manifests.
+	isLayer := strings.Contains(entry.MediaType, ".tar") || strings.Contains(entry.MediaType, ".cacheconfig.")
+
+	return !isUncachedAttestation && !isLayer
 }
 
-// spend deducts the size of an index from the byte limit. If the index doesn't fit, the list is incomplete.
-func (l *listing) spend(size int64) bool {
-	if size > l.bytesLeft {
-		l.more = true
-		return false
-	}
-
-	l.bytesLeft -= size
-	return true
+// isIncomplete reports whether the results so far may lack something.
+func (l *listing) isIncomplete() bool {
+	return l.more || l.Err() != nil
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -94,12 +95,35 @@ func (m Manifest) Kind() Kind {
 	}
 }
 
+// imageConfigTypes are the media types that Docker accepts for the configuration of an image, in addition to Docker's
+// own media types.
+var imageConfigTypes = []string{
+	v1.MediaTypeImageConfig, "application/octet-stream", "application/json", "text/html", "",
+}
+
+// MayBeImageConfig reports whether a container runtime might accept a configuration with the given media type.
+func MayBeImageConfig(mediaType string) bool {
+	return slices.Contains(imageConfigTypes, mediaType) || strings.Contains(mediaType, "vnd.docker.")
+}
+
+// textTypes matches the media types of signatures, attestations and SBOMs.
+var textTypes = regexp.MustCompile(`^text/|(json|xml)$`)
+
+// declaresNoFileSystem reports whether the media types in a manifest leave a scanner nothing to look at. Cosign 2 and
+// BuildKit give their attachments the configuration type of an image, but only layers of text.
+func (m Manifest) declaresNoFileSystem() bool {
+	mayBeArchive := func(layer oci.Descriptor) bool { return !textTypes.MatchString(layer.MediaType) }
+	hasOnlyText := len(m.Layers) > 0 && !slices.ContainsFunc(m.Layers, mayBeArchive)
+
+	return hasOnlyText || !MayBeImageConfig(m.Config.MediaType)
+}
+
 // Entry is an index's reference to one manifest.
 type Entry struct {
 	oci.Descriptor
 	Platform Platform `json:"platform"`
 
-	// within lists the nested indexes through which Reader.Entries has reached the entry.
+	// within lists the nested indexes through which Inspection.Entries has reached the entry.
 	within []digest.Digest
 }
 

@@ -88,17 +88,16 @@ func (m Manifest) Matched(filters []string) []string {
 
 // Entries iterates over the entries of an index, and replaces each nested index with its own entries. It reads at most
 // limit bytes of nested indexes in total, down to MaxDepth. A nested index that it can't read is yielded as it is.
-func (r *Reader) Entries(repo oci.Repo, index Manifest, limit int64) iter.Seq[Entry] {
+func (in *Inspection) Entries(index Manifest, limit int64) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
-		walk := entryWalk{reader: r, repo: repo, remaining: limit, yield: yield}
+		walk := entryWalk{Inspection: in, remaining: limit, yield: yield}
 		walk.visit(index, Platform{}, nil)
 	}
 }
 
-// entryWalk holds the state of one iteration of Reader.Entries.
+// entryWalk holds the state of one iteration of Inspection.Entries.
 type entryWalk struct {
-	reader    *Reader
-	repo      oci.Repo
+	*Inspection
 	remaining int64 // how many more bytes of nested indexes may be read
 	yield     func(Entry) bool
 }
@@ -118,7 +117,7 @@ func (w *entryWalk) visit(index Manifest, inherited Platform, within []digest.Di
 		fitsLimit := entry.Size > 0 && entry.Size <= w.remaining
 		if IsIndex(entry.MediaType) && depth < MaxDepth && fitsLimit {
 			w.remaining -= entry.Size
-			nested = w.reader.Manifest(w.repo, entry.Digest, entry.Size)
+			nested = w.Manifest(entry.Digest, entry.Size)
 		}
 
 		if len(nested.Manifests) > 0 {
@@ -145,11 +144,11 @@ type PlatformImage struct {
 // Platforms returns each platform of an index once, in the order of the index. If the index lists several images for a
 // platform, Platforms picks the first image that the repository contains. At most limit bytes of nested indexes are
 // read.
-func (r *Reader) Platforms(repo oci.Repo, index Manifest, limit int64) []PlatformImage {
+func (in *Inspection) Platforms(index Manifest, limit int64) []PlatformImage {
 	var platforms []PlatformImage
 	positions := make(map[string]int)
 
-	for entry := range r.Entries(repo, index, limit) {
+	for entry := range in.Entries(index, limit) {
 		if !entry.IsPlatform() {
 			continue
 		}
@@ -160,7 +159,7 @@ func (r *Reader) Platforms(repo oci.Repo, index Manifest, limit int64) []Platfor
 			continue
 		}
 
-		image := PlatformImage{Name: name, Digest: entry.Digest, Present: r.Has(repo, entry.Digest)}
+		image := PlatformImage{Name: name, Digest: entry.Digest, Present: in.Has(entry.Digest)}
 		if !seen {
 			positions[name] = len(platforms)
 			platforms = append(platforms, image)
@@ -183,7 +182,7 @@ func PresentNames(platforms []PlatformImage, n int) []string {
 }
 
 // choosePlatform picks the platform for Select. It returns false if no platform is present.
-func (r *Reader) choosePlatform(repo oci.Repo, platforms []PlatformImage, want string) (PlatformImage, bool) {
+func (in *Inspection) choosePlatform(platforms []PlatformImage, want string) (PlatformImage, bool) {
 	var present []PlatformImage
 	for _, platform := range platforms {
 		if !platform.Present {
@@ -200,29 +199,20 @@ func (r *Reader) choosePlatform(repo oci.Repo, platforms []PlatformImage, want s
 
 	// A pull-through cache has a manifest without its layers if a client only inspected the image.
 	for _, platform := range present[:min(len(present), maxListedPlatforms)] {
-		if r.hasLayers(repo, platform.Digest) {
+		if in.HasLayers(platform.Digest, MaxListed) {
 			return platform, true
 		}
 	}
 	return present[0], true
 }
 
-// hasLayers reports whether the repository has all layers of an image. To keep the check cheap, it reports false for
-// indexes and unusually large manifests.
-func (r *Reader) hasLayers(repo oci.Repo, d digest.Digest) bool {
-	info, err := r.state.StatManifest(repo, d)
-	if err != nil || info.Size > MaxListed || IsIndex(info.MediaType) {
-		return false
-	}
-	return r.state.IsComplete(repo, d)
-}
-
 // PlatformNames returns up to 20 present platforms of an index, or the single platform of an image, for one row of a
 // list. It returns nil for other artifacts, and for an image that is too large or can't be read before ctx ends.
 func (r *Reader) PlatformNames(ctx context.Context, repo oci.Repo, d digest.Digest) []string {
-	manifest := r.Manifest(repo, d, MaxListed)
+	in := r.Inspect(ctx, repo)
+	manifest := in.Manifest(d, MaxListed)
 	if len(manifest.Manifests) > 0 {
-		return PresentNames(r.Platforms(repo, manifest, MaxListed), maxListedPlatforms)
+		return PresentNames(in.Platforms(manifest, MaxListed), maxListedPlatforms)
 	}
 
 	platform := decode[Platform](r.readBlob(ctx, repo, manifest.Config.Digest, maxListedConfig))

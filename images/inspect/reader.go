@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/cache"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -15,21 +16,24 @@ import (
 // images are smaller, and a page of 4 MiB manifests would take seconds.
 const MaxListed = 64 << 10
 
+// MaxDecoded is the size in bytes of the largest manifest that is decoded to judge an image's scans. It limits memory.
+const MaxDecoded = 512 << 10
+
+// maxCachedFiles is the capacity of Reader.files. Each entry takes about 200 bytes.
+const maxCachedFiles = 16 << 10
+
 // Reader inspects the images in this node's copy of the replicated state. It never contacts an upstream, and leaves
 // permission checks to its callers. It is safe for concurrent use.
 type Reader struct {
 	state    *fsm.State
 	openBlob func(context.Context, model.Blob) (io.ReadCloser, error)
-	isInert  func(oci.Repo, digest.Digest) bool
+	// files caches Inspection.isFile, so that many small indexes can't make a listing decode the same large manifests.
+	files *cache.LRU[digest.Digest, bool]
 }
 
-// NewReader returns a Reader that reads manifests from state, and configurations through openBlob. isInert reports
-// whether the content of a manifest proves that it can't be run as a container.
-func NewReader(
-	state *fsm.State, openBlob func(context.Context, model.Blob) (io.ReadCloser, error),
-	isInert func(oci.Repo, digest.Digest) bool,
-) *Reader {
-	return &Reader{state: state, openBlob: openBlob, isInert: isInert}
+// NewReader returns a Reader that reads manifests from state, and configurations through openBlob.
+func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
+	return &Reader{state: state, openBlob: openBlob, files: cache.New[digest.Digest, bool](maxCachedFiles)}
 }
 
 // Has reports whether the repository has the manifest d.
@@ -38,25 +42,9 @@ func (r *Reader) Has(repo oci.Repo, d digest.Digest) bool {
 	return err == nil
 }
 
-// Manifest decodes a stored manifest. The result is empty if the manifest is missing, damaged, or larger than limit
-// bytes.
+// Manifest is Inspection.Manifest for callers that follow no references.
 func (r *Reader) Manifest(repo oci.Repo, d digest.Digest, limit int64) Manifest {
-	info, err := r.state.StatManifest(repo, d)
-	if err != nil || info.Size > limit {
-		return Manifest{}
-	}
-
-	body, err := r.state.ManifestBody(repo, d)
-	if err != nil {
-		return Manifest{}
-	}
-	return DecodeManifest(body)
-}
-
-// IsArtifact reports whether a stored manifest is a chart or another file, rather than a container image or an index.
-// Artifacts need no scan, so media types alone aren't enough: Docker runs images with unusual ones.
-func (r *Reader) IsArtifact(repo oci.Repo, d digest.Digest) bool {
-	return r.Manifest(repo, d, MaxListed).Kind() != KindImage && r.isInert(repo, d)
+	return r.Inspect(context.Background(), repo).Manifest(d, limit)
 }
 
 // Config decodes the configuration of an image. The result is empty if the configuration is missing, is not JSON, is
@@ -69,7 +57,7 @@ func (r *Reader) Config(ctx context.Context, repo oci.Repo, image Manifest, limi
 func (r *Reader) readBlob(ctx context.Context, repo oci.Repo, d digest.Digest, limit int64) []byte {
 	// Look only in this repository: a manifest could name a private blob in another repository.
 	blob, err := r.state.Blob(repo, d)
-	if err != nil || blob.Size > limit {
+	if err != nil || blob.Size > limit || r.Inspect(ctx, repo).ChargeBlob(blob.Size) != nil {
 		return nil
 	}
 

@@ -29,13 +29,13 @@ func TestPlatforms(t *testing.T) {
 		pushed := f.PushIndex("app", "", absent, absentArm, arm, attestation, f.PushIndex("app", "", riscv))
 		index := reader.Manifest("app", pushed.Digest, inspect.MaxListed)
 
-		expect(t, "platforms", reader.Platforms("app", index, inspect.MaxListed), []inspect.PlatformImage{
+		expect(t, "platforms", reader.Inspect(t.Context(), "app").Platforms(index, inspect.MaxListed), []inspect.PlatformImage{
 			{Name: "linux/amd64", Digest: absent.Digest},
 			{Name: "linux/arm64", Digest: arm.Digest, Present: true},
 			{Name: "linux/riscv64", Digest: riscv.Digest, Present: true},
 		})
-		expect(t, "platforms without nested indexes", len(reader.Platforms("app", index, 1)), 2)
-		attestations, _ := reader.Attachments("app", pushed.Digest)
+		expect(t, "platforms without nested indexes", len(reader.Inspect(t.Context(), "app").Platforms(index, 1)), 2)
+		attestations, _ := reader.Inspect(t.Context(), "app").Attachments(pushed.Digest)
 		expect(t, "attestations", len(attestations), 1)
 		expect(t, "manifest over the limit", reader.Manifest("app", pushed.Digest, pushed.Size-1), inspect.Manifest{})
 
@@ -44,7 +44,7 @@ func TestPlatforms(t *testing.T) {
 			"linux/amd64":   "run-on-arm64",
 			"linux/riscv64": "run-on-riscv64",
 		} {
-			selected := reader.Select("app", index, wanted).Manifest
+			selected := reader.Inspect(t.Context(), "app").Select(index, wanted).Manifest
 			expect(t, wanted, reader.Config(t.Context(), "app", selected, inspect.MaxConfig).Runtime.Cmd, []string{command})
 		}
 
@@ -70,7 +70,7 @@ func TestAttachmentsAndDescription(t *testing.T) {
 		f.PushArtifact("app", signature)
 		sbom := f.PushFile("app", apitest.File{Type: "application/spdx+json", Content: []byte("{}"), Subject: d})
 
-		attachments, more := reader.Attachments("app", d)
+		attachments, more := reader.Inspect(t.Context(), "app").Attachments(d)
 		expect(t, "more", more, false)
 		expect(t, "attachments", attachments, []inspect.Attachment{
 			{Kind: "Signature", Type: "cosign", Digest: signature.Digest(), Subject: d, Role: inspect.RoleSignature},

@@ -145,7 +145,7 @@ func (b *bridge) entriesInUse(
 		return nil, err
 	}
 	decoded := inspect.DecodeManifest(index.Body)
-	entries := slices.Collect(b.m.cfg.Images.Inspector.Entries(r.name, decoded, inspect.MaxListed))
+	entries := slices.Collect(b.m.cfg.Images.Inspector.Inspect(ctx, r.name).Entries(decoded, inspect.MaxListed))
 	permit.Release()
 
 	update := tagUpdate{Repository: r, move: tagMove{tag: oci.Tag(tag), from: current}, image: next}

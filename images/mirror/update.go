@@ -184,10 +184,10 @@ func (u tagUpdate) selectInUse(ctx context.Context, entries []inspect.Entry) []d
 
 // entriesOf returns the entries of a stored index, without attestations. It returns nil for any other manifest.
 func (r *Repository) entriesOf(index digest.Digest) []inspect.Entry {
-	inspector := r.m.cfg.Images.Inspector
-	manifest := inspector.Manifest(r.name, index, inspect.MaxShownManifest)
+	inspection := r.m.cfg.Images.Inspector.Inspect(context.Background(), r.name)
+	manifest := inspection.Manifest(index, inspect.MaxShownManifest)
 
-	entries := slices.Collect(inspector.Entries(r.name, manifest, inspect.MaxListed))
+	entries := slices.Collect(inspection.Entries(manifest, inspect.MaxListed))
 	return slices.DeleteFunc(entries, inspect.Entry.IsAttestation)
 }
 

@@ -240,7 +240,7 @@ func (c *repoCounter) examine(ctx context.Context, d digest.Digest) (countedImag
 	if known := c.known[image.key]; known != nil {
 		image = *known
 	} else {
-		image.isArtifact = c.inspector.IsArtifact(c.name, d)
+		image.isArtifact = c.inspector.Inspect(ctx, c.name).IsArtifact(d)
 	}
 
 	if stamp == 0 {

@@ -12,50 +12,47 @@ import (
 	"pier/internal/oci"
 )
 
-// These limits bound the work for one image, including all its platforms, because a single page can list many images.
-const (
-	maxManifestBytes = 512 << 10
-	// maxImageEntries limits the packages, findings and statements that are read, and also the findings and statements
-	// that are combined. An inherited document is read once, but combined once for each platform.
-	maxImageEntries = 400_000
-)
+// maxImageEntries limits the packages, findings and statements that are read for one image, and also the findings and
+// statements that are combined. An inherited document is read once, but combined once for each platform.
+const maxImageEntries = 400_000
 
 // walk reads the documents of one image, and tracks how much more work it may do.
 type walk struct {
 	*Reader
-	repo  oci.Repo
-	image digest.Digest
-	trust *Trust
-	rules fsm.ScanRules
+	inspection *inspect.Inspection
+	repo       oci.Repo
+	image      digest.Digest
+	trust      *Trust
+	rules      fsm.ScanRules
 
 	// isSingle caches whether an index has exactly one platform.
 	isSingle map[digest.Digest]bool
 
-	bytesLeft                                 int64
 	entriesLeft, resultsLeft, comparisonsLeft int
 }
 
 // Cached is like Summarize, but never waits for a document, which suits pages that list many images. Documents that
 // aren't cached are reported as pending, and queued for Run.
-func (r *Reader) Cached(repo oci.Repo, d digest.Digest) []Summary {
-	ended, cancel := context.WithCancel(context.Background())
+func (r *Reader) Cached(ctx context.Context, repo oci.Repo, d digest.Digest) []Summary {
+	ended, cancel := context.WithCancel(inspect.WithBudget(ctx))
 	cancel()
 	return r.Summarize(ended, repo, d)
 }
 
 // Summarize returns a Summary for each platform of an index, or else a single one. Each includes the documents
-// that the platform inherits. Pass the result to Combine or ForPlatform. Once ctx has ended, Summarize uses only cached
-// documents.
+// that the platform inherits. Pass the result to Combine or ForPlatform. After the deadline of ctx, Summarize uses only
+// cached documents. The summaries are incomplete if ctx is canceled, or if the image exceeds its inspection's budget.
 func (r *Reader) Summarize(ctx context.Context, repo oci.Repo, d digest.Digest) []Summary {
 	return r.SummarizeFor(ctx, repo, d, nil)
 }
 
 // SummarizeFor is like Summarize, but for a gate.
 func (r *Reader) SummarizeFor(ctx context.Context, repo oci.Repo, d digest.Digest, trust *Trust) []Summary {
-	return r.newWalk(repo, d, trust).summarizeAll(ctx)
+	ctx = inspect.WithBudget(ctx)
+	return r.newWalk(ctx, repo, d, trust).summarizeAll(ctx)
 }
 
-func (r *Reader) newWalk(repo oci.Repo, d digest.Digest, trust *Trust) *walk {
+func (r *Reader) newWalk(ctx context.Context, repo oci.Repo, d digest.Digest, trust *Trust) *walk {
 	name := repo
 	if trust != nil {
 		name = cmp.Or(trust.RulesOf, repo)
@@ -69,7 +66,7 @@ func (r *Reader) newWalk(repo oci.Repo, d digest.Digest, trust *Trust) *walk {
 		Reader:          r,
 		repo:            repo,
 		image:           d,
-		bytesLeft:       maxManifestBytes,
+		inspection:      r.inspector.Inspect(ctx, repo),
 		entriesLeft:     maxImageEntries,
 		resultsLeft:     maxImageEntries,
 		comparisonsLeft: maxComparisons,
@@ -77,13 +74,13 @@ func (r *Reader) newWalk(repo oci.Repo, d digest.Digest, trust *Trust) *walk {
 }
 
 func (w *walk) summarizeAll(ctx context.Context) []Summary {
-	attachments, truncated := w.inspector.Attachments(w.repo, w.image)
+	members, hasMoreMembers := w.inspection.Members(w.image)
+	attachments, truncated := w.inspection.Attachments(w.image)
 	subjects := w.groupBySubject(attachments)
 	for _, s := range subjects {
 		s.read(ctx)
 	}
 
-	members, hasMoreMembers := w.inspector.Members(w.repo, w.image)
 	if len(members) == 0 {
 		members = []inspect.Entry{{Descriptor: oci.Descriptor{Digest: w.image}}}
 	}
@@ -102,7 +99,7 @@ func (w *walk) summarizeAll(ctx context.Context) []Summary {
 
 // summarize combines the documents that apply to one platform.
 func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bool) Summary {
-	summary := Summary{Platform: member.PlatformName(), Digest: member.Digest, Truncated: truncated}
+	summary := Summary{Platform: member.PlatformName(), Digest: member.Digest}
 	for _, s := range subjects {
 		if s.attachments[0].AppliesTo(member.Digest) {
 			summary.addDocumentsOf(s.found)
@@ -140,6 +137,7 @@ func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bo
 	}
 
 	w.weighScans(&summary)
+	summary.Truncated = truncated || w.inspection.Err() != nil
 	summary.setResults(w.applyStatements(&summary, mergeResults(lists)))
 	return summary
 }

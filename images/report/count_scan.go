@@ -7,6 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/images/inspect"
 	"pier/internal/oci"
 )
 
@@ -18,7 +19,8 @@ var ErrNoScan = errors.New("the report has been replaced, exceeds a limit, or is
 func (r *Reader) SummarizeScan(
 	ctx context.Context, repo oci.Repo, image, attachment digest.Digest, trust *Trust,
 ) (Summary, error) {
-	all := ForPlatform(r.Summarize(ctx, repo, image), image)
+	ctx = inspect.WithBudget(ctx)
+	all := ForPlatform(r.SummarizeFor(ctx, repo, image, trust), image)
 	if all.IsPending() {
 		return Summary{}, ErrPending
 	}
@@ -33,7 +35,7 @@ func (r *Reader) SummarizeScan(
 		return Summary{}, ErrNoScan
 	}
 
-	w := r.newWalk(repo, image, trust)
+	w := r.newWalk(ctx, repo, image, trust)
 	w.weighScans(&one)
 	one.setResults(w.applyStatements(&one, scan.results()))
 	return one, nil

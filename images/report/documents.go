@@ -50,15 +50,22 @@ type attachment struct {
 	rank int
 }
 
-// mayBeReport reports whether a layer is declared to list packages or vulnerabilities, or is an attestation that
-// doesn't declare what it attests. The annotations are those of cosign 2 and BuildKit.
-func (a attachment) mayBeReport(layer oci.Descriptor) bool {
+// predicateOf returns what a layer is declared to attest, or "". The annotations are those of cosign 2 and BuildKit.
+func (a attachment) predicateOf(layer oci.Descriptor) string {
 	predicate, _, _ := strings.Cut(a.Declared, " ")
-	predicate = cmp.Or(predicate, layer.Annotations["predicateType"], layer.Annotations["in-toto.io/predicate-type"])
+	return cmp.Or(predicate, layer.Annotations["predicateType"], layer.Annotations["in-toto.io/predicate-type"])
+}
 
-	isUndeclared := a.Kind == "Attestation" && predicate == ""
-	hasReportType := hasKeyword(predicate, reportTypes) || hasKeyword(a.Declared+" "+layer.MediaType, reportTypes)
-	return a.Kind == "Report" || a.Kind == "SBOM" || isUndeclared || hasReportType
+// declares reports whether any of the types of a layer and its attachment contains one of the keywords.
+func (a attachment) declares(layer oci.Descriptor, keywords ...string) bool {
+	return hasKeyword(a.predicateOf(layer), keywords) || hasKeyword(a.Declared+" "+layer.MediaType, keywords)
+}
+
+// mayBeReport reports whether a layer is declared to list packages or vulnerabilities, or is an attestation that
+// doesn't declare what it attests.
+func (a attachment) mayBeReport(layer oci.Descriptor) bool {
+	isUndeclared := a.Kind == "Attestation" && a.predicateOf(layer) == ""
+	return a.Kind == "Report" || a.Kind == "SBOM" || isUndeclared || a.declares(layer, reportTypes...)
 }
 
 // subject reads the documents that are attached directly to one manifest.
@@ -81,9 +88,9 @@ func (w *walk) groupBySubject(attachments []inspect.Attachment) []*subject {
 			continue
 		}
 
-		info, err := w.state.StatManifest(w.repo, a.Digest)
+		info, err := w.inspection.Stat(a.Digest)
 		if err != nil {
-			continue // The attachment has just been deleted.
+			continue // The attachment has just been deleted, or the budget is used up.
 		}
 
 		s := byDigest[a.Subject]
@@ -161,12 +168,15 @@ func (s *subject) selectAttachments() []attachment {
 	documentsLeft := maxDocuments
 
 	for _, a := range s.attachments {
-		if documentsLeft == 0 || a.info.Size > s.bytesLeft {
+		if documentsLeft == 0 || a.info.Size > inspect.MaxDecoded {
 			s.found.Omitted = append(s.found.Omitted, a.Digest)
 			continue
 		}
-		s.bytesLeft -= a.info.Size
-		a.manifest = s.inspector.Manifest(s.repo, a.Digest, a.info.Size)
+
+		a.manifest = s.inspection.Manifest(a.Digest, a.info.Size)
+		if s.inspection.Err() != nil {
+			break
+		}
 
 		// A single attachment gets at most half of the limit.
 		if excess := len(a.manifest.Layers) - min(documentsLeft, maxDocuments/2); excess > 0 {
@@ -313,11 +323,24 @@ func (s *subject) addError(a attachment, layer oci.Descriptor, err error) {
 	isMissing := errors.Is(err, errNotStored)
 
 	switch {
-	case isMissing && layer.Annotations["in-toto.io/predicate-type"] == "https://spdx.dev/Document":
-		// BuildKit's SBOM can hold neither findings nor statements.
 	case errors.Is(err, ErrPending) && !isMissing:
 		s.found.Pending = append(s.found.Pending, a.Digest)
+	case s.isOnlySBOM(a, layer):
 	case errors.Is(err, ErrInvalid) || a.mayBeReport(layer):
 		s.found.Unreadable = append(s.found.Unreadable, a.Digest)
 	}
+}
+
+// isOnlySBOM reports whether a verdict can do without a layer. Pier takes neither findings nor statements from SPDX and
+// Syft. CycloneDX can hold both, so pages mention an unreadable one, but a gate has its own scanner's report to go by.
+func (s *subject) isOnlySBOM(a attachment, layer oci.Descriptor) bool {
+	if a.Kind == "Report" || a.declares(layer, "vex", "vuln") {
+		return false
+	}
+	if a.declares(layer, "spdx", "syft") {
+		return true
+	}
+
+	isSBOM := a.Kind == "SBOM" || a.declares(layer, "cyclonedx", "sbom")
+	return isSBOM && s.trust != nil
 }

@@ -113,6 +113,15 @@ func (r *Reader) Read(ctx context.Context, repo oci.Repo, layer oci.Descriptor) 
 	}
 
 	src := source{blob: blob, chart: layer.MediaType == ChartType}
+	if result, ok := r.cache.Get(src.key()); ok {
+		return result.report, result.err
+	}
+
+	// What has been read so far is cached, so the next inspection gets further.
+	if err := r.inspector.Inspect(ctx, repo).ChargeBlob(blob.Size); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrPending, err)
+	}
+
 	report, err := r.load(ctx, src)
 	if errors.Is(err, ErrPending) && ctx.Err() != nil {
 		select {
@@ -123,11 +132,8 @@ func (r *Reader) Read(ctx context.Context, repo oci.Repo, layer oci.Descriptor) 
 	return report, err
 }
 
-// load returns a document from the cache, or else parses and caches it. Once ctx has ended, it only consults the cache.
+// load returns a document from the cache, or else parses and caches it. It returns ErrPending once ctx has ended.
 func (r *Reader) load(ctx context.Context, src source) (*Report, error) {
-	if result, ok := r.cache.Get(src.key()); ok {
-		return result.report, result.err
-	}
 	if ctx.Err() != nil {
 		return nil, ErrPending
 	}
@@ -206,13 +212,14 @@ func (r *Reader) content(ctx context.Context, blob model.Blob) ([]byte, error) {
 
 // MarkDocuments adds the blobs of the reports, SBOMs and attestations of an image and its platforms to a set.
 func (r *Reader) MarkDocuments(repo oci.Repo, image digest.Digest, blobs map[digest.Digest]bool) {
-	attachments, _ := r.inspector.Attachments(repo, image)
+	inspection := r.inspector.Inspect(context.Background(), repo)
+	attachments, _ := inspection.Attachments(image)
 	for _, a := range attachments {
 		if !mayHoldDocuments(a) {
 			continue
 		}
 
-		manifest := r.inspector.Manifest(repo, a.Digest, inspect.MaxListed)
+		manifest := inspection.Manifest(a.Digest, inspect.MaxListed)
 		blobs[manifest.Config.Digest] = true
 		for _, layer := range manifest.Layers {
 			blobs[layer.Digest] = true

@@ -173,7 +173,7 @@ func (s *Search) searchTagged(ctx context.Context, repo oci.Repo, image fsm.Tagg
 		return ctx.Err()
 	}
 	if !image.MayHaveAttachments {
-		s.count(repo, image.Digest, Summary{})
+		s.count(ctx, repo, image.Digest, Summary{})
 		return ctx.Err()
 	}
 
@@ -196,11 +196,11 @@ func (s *Search) searchTagged(ctx context.Context, repo oci.Repo, image fsm.Tagg
 
 // searchImage adds the matches in one image. The image argument holds the fields that all of these matches share.
 func (s *Search) searchImage(ctx context.Context, image Match) {
-	ctx, cancel := context.WithTimeout(ctx, searchTime)
+	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), searchTime)
 	defer cancel()
 
 	summaries := s.reader.Summarize(ctx, image.Repo, image.Digest)
-	s.count(image.Repo, image.Digest, combineDocuments(summaries))
+	s.count(ctx, image.Repo, image.Digest, combineDocuments(summaries))
 
 	limit := maxImageMatches
 	if s.Complete {
@@ -250,9 +250,9 @@ func (m Match) with(result Result) Match {
 }
 
 // count adds a manifest to the coverage. Scanners skip charts and other artifacts, so their lack of a scan is no gap.
-func (s *Search) count(repo oci.Repo, d digest.Digest, summary Summary) {
+func (s *Search) count(ctx context.Context, repo oci.Repo, d digest.Digest, summary Summary) {
 	switch {
-	case summary.MayHaveScan() || !s.reader.inspector.IsArtifact(repo, d):
+	case summary.MayHaveScan() || !s.reader.inspector.Inspect(ctx, repo).IsArtifact(d):
 		s.Coverage.add(summary)
 	case summary.Newest(KindSBOM) != nil:
 		s.Coverage.Images++ // The artifact's SBOM is searched, and can have matches.

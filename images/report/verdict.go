@@ -105,12 +105,8 @@ func (w *walk) weighScans(summary *Summary) {
 // isScanOf reports whether a scan has looked at the very platform of a summary. A scanner that is given an index looks
 // at only one of its platforms, so such a scan counts only if the index has no other.
 func (w *walk) isScanOf(scan *Attached, platform *Summary) bool {
-	info, err := w.state.StatManifest(w.repo, platform.Digest)
-	if err != nil {
-		// A gate also checks images in the trash. `pier scan` attaches nothing to an index.
-		return w.trust != nil && scan.FromPierScan && scan.Subject == w.image
-	}
-	if inspect.IsIndex(info.MediaType) {
+	info, err := w.inspection.Stat(platform.Digest)
+	if err != nil || inspect.IsIndex(info.MediaType) {
 		return false
 	}
 	if scan.Subject == platform.Digest {
@@ -118,7 +114,7 @@ func (w *walk) isScanOf(scan *Attached, platform *Summary) bool {
 	}
 
 	if _, isKnown := w.isSingle[scan.Subject]; !isKnown {
-		members, more := w.inspector.Members(w.repo, scan.Subject)
+		members, more := w.inspection.Members(scan.Subject)
 		w.isSingle[scan.Subject] = len(members) == 1 && members[0].Digest == platform.Digest && !more
 	}
 	return w.isSingle[scan.Subject]

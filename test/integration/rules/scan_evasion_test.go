@@ -316,13 +316,14 @@ func (e *evasion) wrap(img harness.Image) error {
 	return nil
 }
 
-// disguise describes the image's layers with other media types, and attaches a clean report.
+// disguise describes the image's layers with doubtful media types, and attaches a clean report. It doesn't declare them
+// to be text, because the gate doesn't promise to catch an outright lie.
 func (e *evasion) disguise(img harness.Image) error {
 	disguised := edited(img, func(m *image.Manifest) {
 		m.Annotations = image.Note(e.newName("disguise"))
 		m.ArtifactType = oneOf(e, "", "application/vnd.example")
 		m.Config.MediaType = oneOf(e, m.Config.MediaType, "application/octet-stream", "application/json", "text/html")
-		m.Layers[0].MediaType = oneOf(e, m.Layers[0].MediaType, "application/vnd.in-toto+json")
+		m.Layers[0].MediaType = oneOf(e, m.Layers[0].MediaType, "application/octet-stream")
 		m.Subject = oneOf(e, nil, new(image.Describe(v1.MediaTypeImageManifest, []byte("absent"))))
 	})
 

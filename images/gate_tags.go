@@ -1,0 +1,152 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"pier/fsm"
+	"pier/images/inspect"
+	"pier/images/propose"
+	"pier/internal/oci"
+)
+
+const (
+	// maxInspections is how often a command is inspected if its policies keep changing.
+	maxInspections = 3
+	// inspectionsPerClient is how many of one client's commands are inspected at a time.
+	inspectionsPerClient = 4
+)
+
+// addition describes the manifest and the tags that a command adds. A rename has only the new name of its repository.
+type addition struct {
+	repo     oci.Repo
+	body     []byte
+	changes  []fsm.RestoreManifest
+	isRename bool
+}
+
+func additionOf(cmd fsm.Command) addition {
+	switch c := cmd.(type) {
+	case fsm.PutManifest:
+		return additionOf(fsm.RestoreManifest{Repo: c.Repo, Digest: c.Digest, Tags: c.Tags, Body: c.Body})
+	case fsm.ImportManifest:
+		return additionOf(c.Put)
+	case fsm.CopyManifest:
+		return additionOf(c.Put)
+	case fsm.Attach:
+		return additionOf(c.Put)
+	case fsm.AttachResult:
+		return additionOf(c.Attach)
+	case fsm.UndeleteManifest:
+		return additionOf(c.Restore)
+	case fsm.RestoreManifest:
+		return addition{repo: c.Repo, body: c.Body, changes: []fsm.RestoreManifest{c}}
+	case fsm.UndeleteTags:
+		return addition{repo: c.Repo, changes: c.Restores()}
+	case fsm.RenameRepository:
+		return addition{repo: c.To, isRename: true}
+	}
+	return addition{}
+}
+
+// tagRules holds the policies that reserve tags for signed or scanned images.
+type tagRules struct {
+	signers fsm.SignerRule
+	gates   []fsm.ScanGate
+}
+
+// tagRulesFor returns the rules of the addition's repository, or nil if none of them concerns the addition.
+func (g *Gate) tagRulesFor(added addition) (*tagRules, error) {
+	if added.repo == "" {
+		return nil, nil
+	}
+
+	signers, err := g.state.SignerRule(added.repo)
+	if err != nil {
+		return nil, err
+	}
+
+	gates, err := g.state.ScanGates(added.repo)
+	if err != nil {
+		return nil, err
+	}
+
+	rules := &tagRules{signers: signers, gates: gates}
+	if added.isRename || slices.ContainsFunc(added.changes, rules.concern) {
+		return rules, nil
+	}
+	return nil, nil
+}
+
+func (r *tagRules) concern(change fsm.RestoreManifest) bool {
+	isGated := func(gate fsm.ScanGate) bool { return slices.ContainsFunc(change.Tags, gate.Protects) }
+	mayBlockTag := change.Replace && len(r.signers.Signers) > 0
+
+	return mayBlockTag || slices.ContainsFunc(change.Tags, r.signers.Protects) || slices.ContainsFunc(r.gates, isGated)
+}
+
+// currentTagRules is like tagRulesFor, but catches up with the cluster if there are rules. A signature, a report or a
+// looser policy may have just arrived through another node.
+func (g *Gate) currentTagRules(ctx context.Context, caller propose.Caller, added addition) (*tagRules, error) {
+	if rules, err := g.tagRulesFor(added); rules == nil {
+		return nil, err
+	}
+	if err := g.log.WaitLatest(ctx, caller); err != nil {
+		return nil, err
+	}
+	return g.tagRulesFor(added)
+}
+
+// inspect checks the signatures and scans of the images that a command tags. Only a stored image can pass a scan gate.
+func (g *Gate) inspect(ctx context.Context, caller propose.Caller, cmd fsm.Command, rules *tagRules) error {
+	if rules == nil {
+		return nil
+	}
+
+	// Don't advise a scan or a signature if another rule would still refuse the command.
+	if err := g.checkRules(ctx, caller, cmd); err != nil {
+		return err
+	}
+
+	turn, err := g.inspections.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return err
+	}
+	defer caller.EndTurn(turn)
+
+	if rename, ok := cmd.(fsm.RenameRepository); ok {
+		return g.inspectRename(ctx, caller, rename)
+	}
+
+	for _, change := range additionOf(cmd).changes {
+		ctx := inspect.WithBudget(ctx)
+		if err := g.signatures.checkTags(ctx, caller, change, rules.signers); err != nil {
+			return err
+		}
+		if err := g.scans.checkTags(ctx, change, rules.gates); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *Gate) inspectRename(ctx context.Context, caller propose.Caller, cmd fsm.RenameRepository) error {
+	if err := g.scans.checkAllTags(ctx, cmd.Repo, cmd.To); err != nil {
+		return err
+	}
+
+	rule, isNew, err := g.signedTagsRule(cmd.Repo, cmd.To)
+	if err != nil || !isNew {
+		return err
+	}
+	return g.signatures.checkAllTags(ctx, caller, cmd.Repo, cmd.To, rule)
+}
+
+// lacksEvidence reports whether a tag was refused because of its image's scans or signatures. Such an image is stored
+// without the tag, because nobody could scan or sign it otherwise.
+func lacksEvidence(err error) bool {
+	_, isUnscanned := errors.AsType[*ScanGateError](err)
+	_, isUnsigned := errors.AsType[*UnsignedError](err)
+	return isUnscanned || isUnsigned
+}

@@ -1,0 +1,202 @@
+package inspect
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/oci"
+)
+
+// MaxManifestBytes and MaxBlobBytes are the budget for one image, together with its platforms, the indexes that list
+// it, and all their attachments.
+const (
+	MaxManifestBytes = 3 << 20
+	MaxBlobBytes     = 256 << 20
+)
+
+// Even the smallest read has a price in bytes, so the budget also limits the number of reads.
+const (
+	lookupCost  = 64
+	minBlobCost = 512 << 10
+	// recordRatio is how many times cheaper it is to decode the state's record of a manifest than the manifest itself.
+	recordRatio = 8
+)
+
+// ErrBudget means that an inspection has read as much as it may.
+var ErrBudget = errors.New("the image and its attachments are too large to inspect")
+
+// budget counts the bytes that have been charged for one image.
+type budget struct {
+	request                  context.Context
+	manifestBytes, blobBytes int64
+}
+
+type budgetKey struct{}
+
+// WithBudget returns a context under which all inspections share one budget, for a request that asks several questions
+// about the same image. Those inspections must not run concurrently. If ctx already has a budget, it keeps that budget.
+func WithBudget(ctx context.Context) context.Context {
+	if ctx.Value(budgetKey{}) != nil {
+		return ctx
+	}
+	return context.WithValue(ctx, budgetKey{}, &budget{request: ctx})
+}
+
+// Inspection follows the references of one image. Anyone who may push can make those references wide, deep and
+// repetitive, so each read is charged to a budget. Once that is used up, or the client has hung up, reads fail or come
+// back empty. Check Err before you conclude anything from what is absent. An Inspection isn't safe for concurrent use.
+type Inspection struct {
+	*budget
+	reader *Reader
+	repo   oci.Repo
+	infos  map[digest.Digest]fsm.ManifestInfo
+}
+
+// Inspect begins the inspection of one image. It has a budget of its own, unless ctx comes from WithBudget.
+func (r *Reader) Inspect(ctx context.Context, repo oci.Repo) *Inspection {
+	return &Inspection{
+		budget: WithBudget(ctx).Value(budgetKey{}).(*budget),
+		reader: r,
+		repo:   repo,
+		infos:  make(map[digest.Digest]fsm.ManifestInfo),
+	}
+}
+
+// Err returns ErrBudget or context.Canceled if no more manifests can be read. A deadline doesn't count, because pages
+// use deadlines only to limit their wait for blobs.
+func (b *budget) Err() error {
+	if err := b.request.Err(); errors.Is(err, context.Canceled) {
+		return err
+	}
+	if b.manifestBytes > MaxManifestBytes {
+		return ErrBudget
+	}
+	return nil
+}
+
+// IsExceeded reports whether the budget has refused a manifest or a blob.
+func (b *budget) IsExceeded() bool {
+	return b.manifestBytes > MaxManifestBytes || b.blobBytes > MaxBlobBytes
+}
+
+// ChargeManifest pays for reading size bytes of manifests. If it returns the error of Err, they must not be read.
+func (b *budget) ChargeManifest(size int64) error {
+	b.manifestBytes += lookupCost + size
+	return b.Err()
+}
+
+// ChargeBlob is like ChargeManifest, but for a blob.
+func (b *budget) ChargeBlob(size int64) error {
+	b.blobBytes += max(size, minBlobCost)
+	if b.IsExceeded() {
+		return ErrBudget
+	}
+	return b.Err()
+}
+
+// Stat is like fsm.State.StatManifest, and also returns the errors of Err.
+func (in *Inspection) Stat(d digest.Digest) (fsm.ManifestInfo, error) {
+	if info, ok := in.infos[d]; ok {
+		return info, nil
+	}
+	if err := in.ChargeManifest(0); err != nil {
+		return fsm.ManifestInfo{}, err
+	}
+
+	info, err := in.reader.state.StatManifest(in.repo, d)
+	if err == nil {
+		in.infos[d] = info
+		in.manifestBytes += info.Size / recordRatio
+	}
+	return info, err
+}
+
+// Has reports whether Stat finds the manifest d.
+func (in *Inspection) Has(d digest.Digest) bool {
+	_, err := in.Stat(d)
+	return err == nil
+}
+
+// Manifest decodes a stored manifest. The result is empty if the manifest is missing, damaged, larger than limit bytes,
+// or beyond the budget.
+func (in *Inspection) Manifest(d digest.Digest, limit int64) Manifest {
+	info, err := in.Stat(d)
+	if err != nil || info.Size > limit || in.ChargeManifest(info.Size) != nil {
+		return Manifest{}
+	}
+
+	body, err := in.reader.state.ManifestBody(in.repo, d)
+	if err != nil {
+		return Manifest{}
+	}
+	return DecodeManifest(body)
+}
+
+// Referrers calls visit for each referrer of a subject, until visit returns false. An empty artifactType selects all
+// types. Referrers returns the errors of Err and of fsm.State.Referrers.
+func (in *Inspection) Referrers(subject digest.Digest, artifactType string, visit func(oci.Descriptor) bool) error {
+	// The query decodes the whole index under the subject's fallback tag.
+	var fallback fsm.ManifestInfo
+	tag := oci.Tag(strings.Replace(string(subject), ":", "-", 1))
+	if d, err := in.reader.state.ResolveTag(in.repo, tag); err == nil {
+		fallback, _ = in.Stat(d)
+	}
+	if err := in.ChargeManifest(fallback.Size); err != nil {
+		return err
+	}
+
+	query := fsm.ReferrerQuery{ArtifactType: artifactType, Brief: true}
+	err := in.reader.state.Referrers(in.repo, subject, query, func(referrer oci.Descriptor) bool {
+		// A sparse index under the fallback tag can claim any size.
+		size := min(max(referrer.Size, 0), oci.MaxManifest)
+		return in.ChargeManifest(size/recordRatio) == nil && visit(referrer)
+	})
+	if err != nil {
+		return err
+	}
+	return in.Err()
+}
+
+// IsArtifact reports whether a stored manifest is a chart, another file, or an index of only such files. Artifacts need
+// no scan. The result rests on what the manifests declare, and is false in case of doubt.
+func (in *Inspection) IsArtifact(d digest.Digest) bool {
+	l := in.newListing()
+	if entries := l.entries(d); len(entries) > 0 {
+		members := l.members(entries)
+		return len(members) == 0 && !l.isIncomplete()
+	}
+	return in.isFile(d)
+}
+
+// isFile is like IsArtifact, but is false for every index.
+func (in *Inspection) isFile(d digest.Digest) bool {
+	if info, err := in.Stat(d); err != nil || IsIndex(info.MediaType) {
+		return false
+	}
+	if isFile, ok := in.reader.files.Get(d); ok {
+		return isFile
+	}
+
+	manifest := in.Manifest(d, MaxDecoded)
+	isFile := manifest.declaresNoFileSystem()
+	if wasRead := manifest.Config.Digest != ""; wasRead {
+		in.reader.files.Add(d, isFile, 1)
+	}
+	return isFile
+}
+
+// HasLayers reports whether the repository has the configuration and all layers of an image, including those that
+// clients could download from elsewhere. It is false for an index, and for a manifest of more than limit bytes.
+func (in *Inspection) HasLayers(d digest.Digest, limit int64) bool {
+	manifest := in.Manifest(d, limit)
+	for _, blob := range append(manifest.Layers, manifest.Config) {
+		if _, err := in.reader.state.Blob(in.repo, blob.Digest); err != nil {
+			return false
+		}
+	}
+	return true
+}
