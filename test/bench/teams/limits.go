@@ -69,6 +69,8 @@ func (b *bench) reachLimits() []load {
 		}},
 	}
 
+	loads = append(loads, b.addHostileImages()...)
+
 	mixed := func(c *harness.Client, n int) error { return loads[n%len(loads)].do(c, n) }
 	return append(loads, load{"does all of these", mixed})
 }

@@ -79,6 +79,11 @@ func TestVulnerableImageNeverLooksSafe(t *testing.T) {
 					e.check(repo)
 				}
 			}
+
+			// The opposite must hold too, or a gate that refuses everything would pass.
+			for _, way := range slices.Sorted(maps.Keys(arrivals)) {
+				e.checkArrival(way)
+			}
 		})
 	}
 }
