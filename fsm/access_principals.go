@@ -32,6 +32,9 @@ type Principal struct {
 	ExternalID string
 	// Tokens holds the user's personal tokens. PutPrincipal ignores this field; use PutToken and DeleteToken instead.
 	Tokens []PersonalToken
+
+	// Locked means that an administrator has disabled a namespace's robot, so that its owners can't enable or remove it.
+	Locked bool `level:"4"`
 }
 
 // RobotSecret holds the hash of one of the secrets with which a robot authenticates.

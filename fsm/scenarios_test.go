@@ -411,6 +411,7 @@ func (h *fullHistory) changeUser() {
 
 func (h *fullHistory) changeRobot() {
 	robot := Principal{Name: "ci", Robot: true, Secrets: []RobotSecret{{ID: "id", Hash: []byte("hash"), Expires: 2e12}}}
+	robot.Locked = h.level >= 4 && h.oneIn(3)
 	pull := Grant{Subject: robot.Name, Right: "pull", Pattern: "a/**"}
 	push := Grant{Subject: robot.Name, Right: "push", Pattern: "a/b"}
 

@@ -194,6 +194,10 @@ func revokeGrant(ctx context.Context, s *access.Session, in client.Grant) (clien
 			"an administrator has made %s an owner; ask an administrator to revoke that", grant.Subject)
 	}
 
+	if err := checkKeepsOwners(s, grant); err != nil {
+		return client.None{}, err
+	}
+
 	_, err = s.Propose(ctx, fsm.DeleteGrant{Grant: grant})
 	return client.None{}, err
 }

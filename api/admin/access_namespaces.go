@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,7 +102,7 @@ func checkOwnersGrants(
 		}
 	}
 
-	if err := checkNewNamespace(s, snapshot, added...); err != nil {
+	if err := cmp.Or(checkNewNamespace(s, snapshot, added...), checkKeepsOwners(s, added...)); err != nil {
 		return err
 	}
 
@@ -156,13 +157,13 @@ func namespaceOfAccount(stored fsm.Access, name string) pattern.Namespace {
 }
 
 // actOnAccount declares that a request changes a user or robot. To an owner, every account other than the robots of
-// their namespaces looks like one that doesn't exist.
+// their namespaces looks like one that doesn't exist. A robot may not change an owner.
 func actOnAccount(s *access.Session, stored fsm.Access, name string) error {
 	namespace := namespaceOfAccount(stored, name)
 	if !s.Owns(namespace) {
 		return fsm.ErrPrincipalUnknown
 	}
-	return s.ActIn(namespace)
+	return cmp.Or(s.ActIn(namespace), checkMayChangeRobots(s, stored, name))
 }
 
 // checkRobotReach refuses a grant that would give a namespace's robot a permission outside the namespace.

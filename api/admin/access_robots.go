@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -59,7 +60,6 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 }
 
 // create stores a new robot, in the requested namespace or in the one that Session.ChooseNamespace infers.
-// A namespace's robot without an expiry gets the latest one that the limits for owners allow.
 func (r robots) create(
 	ctx context.Context, s *access.Session, requested string, robot *fsm.Principal, grants []fsm.Grant,
 ) error {
@@ -79,13 +79,10 @@ func (r robots) create(
 		return err
 	}
 
-	limits, err := images.ReadOwnerLimits(r.state)
-	if err != nil {
-		return err
-	}
-	if robot.Expires == 0 && limits.RobotLifetime > 0 {
-		robot.Expires = r.now().Add(limits.RobotLifetime).UnixMilli()
-		s.Request.Warn("the robots of namespaces expire after " + images.FormatRobotLifetime(limits.RobotLifetime))
+	if robot.Expires == 0 {
+		if err := r.setDefaultExpiry(s, robot); err != nil {
+			return err
+		}
 	}
 
 	cmd := fsm.AddNamespaceRobot{Namespace: string(namespace), Robot: *robot, Grants: grants}
@@ -112,9 +109,28 @@ func (r robots) create(
 		if err := checkCount(snapshot, namespace, existing, 1, auth.MaxNamespaceRobots, "robots"); err != nil {
 			return err
 		}
-		return checkOwnersGrants(s, snapshot, namespace, grants...)
+		return cmp.Or(checkOwnersGrants(s, snapshot, namespace, grants...), checkExpiresWithCaller(s, stored, robot.Expires))
 	})
 	return err
+}
+
+// setDefaultExpiry gives a namespace's new robot the latest expiry that the caller may choose.
+func (r robots) setDefaultExpiry(s *access.Session, robot *fsm.Principal) error {
+	snapshot, err := r.access.Snapshot()
+	if err != nil {
+		return err
+	}
+
+	if lifetime := snapshot.OwnerLimits.RobotLifetime; lifetime > 0 {
+		robot.Expires = r.now().Add(lifetime).UnixMilli()
+		s.Request.Warn("the robots of namespaces expire after " + images.FormatRobotLifetime(lifetime))
+	}
+
+	if latest := latestExpiry(s, snapshot.Stored); outlasts(robot.Expires, latest) {
+		robot.Expires = latest
+		s.Request.Warn(robot.Name + " gets the expiry of the robot that creates it; a user can extend it")
+	}
+	return nil
 }
 
 // parseRobotGrants returns the grants that were requested for a new robot. The error describes every invalid grant.

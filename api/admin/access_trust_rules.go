@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -106,7 +107,8 @@ func checkTrustRule(s *access.Session, snapshot *access.Snapshot, rule client.Tr
 	}
 
 	exists := slices.ContainsFunc(snapshot.Stored.Trusts, func(d fsm.Document) bool { return d.Name == rule.Name })
-	if exists && !s.Owns(namespaceOfRule(snapshot, rule.Name)) {
+	replaced := findRule(snapshot, rule.Name)
+	if exists && !s.Owns(pattern.Namespace(replaced.Namespace)) {
 		return errNameUnavailable(rule.Name)
 	}
 	if !exists {
@@ -128,7 +130,7 @@ func checkTrustRule(s *access.Session, snapshot *access.Snapshot, rule client.Tr
 	if rule.Overrides() != "" && !s.IsAdmin() {
 		return apierr.New(403, apierr.Denied, "%v", auth.ErrTrustOverrides)
 	}
-	return checkRuleCount(snapshot, rule)
+	return cmp.Or(checkMayChangeRobots(s, snapshot.Stored, rule.Robot, replaced.Robot), checkRuleCount(snapshot, rule))
 }
 
 // checkRuleCount limits the number of trust rules, separately for the administrators and for each namespace.
@@ -152,24 +154,25 @@ func checkRuleCount(snapshot *access.Snapshot, rule client.TrustRule) error {
 	return nil
 }
 
-// namespaceOfRule returns the namespace of a trust rule. It is empty if the rule is unknown or can't be decoded.
-func namespaceOfRule(snapshot *access.Snapshot, name string) pattern.Namespace {
+// findRule returns the named trust rule. The result is empty if the rule is unknown or can't be decoded.
+func findRule(snapshot *access.Snapshot, name string) client.TrustRule {
 	for _, rule := range snapshot.Rules {
 		if rule.Name == name {
-			return pattern.Namespace(rule.Namespace)
+			return rule.TrustRule
 		}
 	}
-	return ""
+	return client.TrustRule{}
 }
 
 func removeTrustRule(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
 	cmd := fsm.DeleteDocument{Kind: fsm.KindTrust, Name: in.Name}
 	_, err := s.ProposeIf(ctx, cmd, func(snapshot *access.Snapshot) error {
-		namespace := namespaceOfRule(snapshot, in.Name)
+		rule := findRule(snapshot, in.Name)
+		namespace := pattern.Namespace(rule.Namespace)
 		if !s.Owns(namespace) {
 			return fsm.ErrDocumentUnknown
 		}
-		return s.ActIn(namespace)
+		return cmp.Or(s.ActIn(namespace), checkMayChangeRobots(s, snapshot.Stored, rule.Robot))
 	})
 	return client.None{}, err
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -167,7 +168,7 @@ func checkNames(names []string) error {
 
 // editPrincipal reads a user or robot, applies change to it, and stores the result. This invalidates the account's
 // bearer tokens, unless change keeps them valid by setting Principal.Former. An error from change is reported with
-// status 400. editPrincipal also fails if another request modifies the account concurrently.
+// status 400, unless it has a status. editPrincipal also fails if another request modifies the account concurrently.
 func editPrincipal(
 	ctx context.Context, s *access.Session, state *fsm.State, name string, change func(*fsm.Principal) error,
 ) error {
@@ -214,7 +215,9 @@ func replacePrincipal(
 
 	generation := principal.Generation
 	principal.Former = 0
-	if err := change(&principal); err != nil {
+	if err := change(&principal); errors.As(err, new(*apierr.Error)) {
+		return err
+	} else if err != nil {
 		return invalid(err)
 	}
 
@@ -260,13 +263,27 @@ func (u users) changePrincipal(
 	}
 
 	err = managePrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
+		formerExpiry := p.Expires
 		if err := u.applyChange(p, in, s.Caller()); err != nil {
 			return err
 		}
 
 		// actOnAccount has noted the account's namespace.
-		if in.TTL == nil || s.Request.Object.Namespace == "" {
+		if s.Request.Object.Namespace == "" {
 			return nil
+		}
+
+		if in.Disabled != nil {
+			if err := u.updateLock(s, p); err != nil {
+				return err
+			}
+		}
+
+		if in.TTL == nil {
+			return nil
+		}
+		if err := checkExpiresWithCaller(s, snapshot.Stored, p.Expires); err != nil && outlasts(p.Expires, formerExpiry) {
+			return err
 		}
 		return snapshot.OwnerLimits.CheckRobotExpiry(fsm.FromMillis(p.Expires), u.now())
 	})
@@ -365,7 +382,10 @@ func removePrincipal(ctx context.Context, s *access.Session, in client.RemovalRe
 		return client.None{}, err
 	}
 
-	mayRemove := func(current *access.Snapshot) error { return actOnAccount(s, current.Stored, in.Name) }
+	mayRemove := func(current *access.Snapshot) error {
+		account, _ := findPrincipal(current.Stored, in.Name)
+		return cmp.Or(actOnAccount(s, current.Stored, in.Name), checkUnlocked(s, account))
+	}
 	if err := mayRemove(snapshot); err != nil {
 		return client.None{}, err
 	}

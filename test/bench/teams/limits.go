@@ -179,7 +179,7 @@ func (b *bench) addAccessRules() {
 		claims = append(claims, fmt.Sprintf("c%x=%0128d", n, n))
 	}
 	for n := range auth.MaxNamespaceRules {
-		must(post(owner, client.AddTrustRule, client.TrustRequest{Rule: client.TrustRule{
+		must(post(b.admin, client.AddTrustRule, client.TrustRequest{Rule: client.TrustRule{
 			Name: fmt.Sprint("a-", n), Robot: "a-0", Issuer: "https://127.0.0.1:1", Audience: "pier", Claims: claims,
 		}}))
 	}
