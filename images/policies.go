@@ -65,6 +65,11 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 		return PolicyPlan{}, err
 	}
 
+	// A name that is already stored may stay, so that removing an account doesn't block other changes of the policy.
+	if err := i.Scans.CheckTrusted(edit.Namespace, requested.Scan.Gate.Trusted, change.Was.Scan.Gate.Trusted); err != nil {
+		return PolicyPlan{}, err
+	}
+
 	// A stored policy that is too costly can still be changed, as long as it gets no new patterns.
 	addsPatterns := change.Was.Generation == 0 || len(requested.TagPatterns()) > 0
 	if err := CheckPolicyCost(change.Now); err != nil && addsPatterns {
@@ -115,6 +120,22 @@ func checkScanGate(gate fsm.ScanGate) error {
 			strings.Join(fsm.Severities, ", "))
 	case len(gate.Trusted) > maxTrusted || slices.ContainsFunc(gate.Trusted, isMalformed):
 		return refuse(Invalid, "trust takes up to %d names, each an account or upstream:NAME", maxTrusted)
+	}
+	return nil
+}
+
+// CheckTrusted returns a *RequestError if one of the names, other than those in except, isn't an account that a gate of
+// the namespace may trust. Upstreams needn't exist, because a gate should be in place before its upstream is added.
+func (s *Scans) CheckTrusted(namespace pattern.Namespace, names, except []string) error {
+	for _, name := range names {
+		if strings.HasPrefix(name, "upstream:") || slices.Contains(except, name) {
+			continue
+		}
+
+		if authors := *s.authors.Load(); !authors.MayBeTrusted(name, namespace) {
+			return refuse(Invalid, "can't trust %.80q: there is no such account, or it is the robot of a team that doesn't "+
+				"manage this gate; name an existing user, or a robot that belongs to no namespace", name)
+		}
 	}
 	return nil
 }

@@ -33,6 +33,11 @@ type Authors interface {
 	IsScanner(name string, at time.Time, repo oci.Repo, independent bool) bool
 	// ScansForAdministrators is like IsScanner with independent, but ignores what owners have granted to the account.
 	ScansForAdministrators(name string, repo oci.Repo) bool
+	// IsActive reports whether the account still exists, and is neither disabled nor expired.
+	IsActive(name string, at time.Time) bool
+	// MayBeTrusted reports whether an account exists that a gate of the namespace may name. A team's robot qualifies
+	// only for the gates that its owners manage, because they choose its name and hold its secret.
+	MayBeTrusted(name string, namespace pattern.Namespace) bool
 }
 
 // UseAuthors completes Scans, and must be called before the first request. It is separate from New because the
@@ -45,7 +50,13 @@ func (s *Scans) newTrust(
 	isScanner func(*report.Attached) bool, namespace pattern.Namespace, also []string,
 ) *report.Trust {
 	authors := *s.authors.Load()
-	isAuthor := func(vex *report.Attached) bool { return isScanner(vex) || authors.IsAdministrator(vex.By, vex.Pushed) }
+	isAuthor := func(vex *report.Attached) bool {
+		isNamed := slices.Contains(also, vex.By) && authors.MayBeTrusted(vex.By, namespace)
+		if isNamed && authors.IsActive(vex.By, vex.Pushed) {
+			return true
+		}
+		return isScanner(vex) || authors.IsAdministrator(vex.By, vex.Pushed)
+	}
 	return &report.Trust{Scanner: isScanner, Author: isAuthor, Also: also, Namespace: namespace}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"pier/api/auth"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // author returns the current permissions, and the account that had a name at the given time. If that account has been
@@ -49,4 +50,21 @@ func (c *Control) ScansForAdministrators(name string, repo oci.Repo) bool {
 	return account.Namespace == "" &&
 		permissions.IsAssigned(caller, auth.Scan, string(repo)) &&
 		!permissions.IsAssigned(caller, auth.Push, string(repo))
+}
+
+// IsActive implements images.Authors.
+func (c *Control) IsActive(name string, at time.Time) bool {
+	_, caller := c.author(name, at)
+	return caller.Name != ""
+}
+
+// MayBeTrusted implements images.Authors.
+func (c *Control) MayBeTrusted(name string, namespace pattern.Namespace) bool {
+	snap, err := c.Snapshot()
+	if err != nil {
+		return false
+	}
+
+	account, exists := snap.Permissions.Find(name)
+	return exists && account.Namespace.Includes(namespace)
 }

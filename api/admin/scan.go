@@ -175,6 +175,13 @@ func (f Finder) countScan(
 	repo := oci.Repo(in.Repository)
 	trust := f.images.Scans.TrustOf(s.Who(), repo, strings.Fields(in.Trust))
 
+	// The refusal reveals whether an account exists, so anonymous callers don't get it.
+	if s.Caller().Name != "" {
+		if err := f.images.Scans.CheckTrusted(trust.Namespace, trust.Also, nil); err != nil {
+			return client.ScanFindings{}, err
+		}
+	}
+
 	shown, shownErr := f.images.Reports.SummarizeScan(ctx, repo, image, digest.Digest(in.Report), nil)
 	gated, gatedErr := f.images.Reports.SummarizeScan(ctx, repo, image, digest.Digest(in.Report), trust)
 

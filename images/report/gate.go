@@ -14,9 +14,9 @@ import (
 type Trust struct {
 	// Scanner reports whether the author of a scan can vouch for an image.
 	Scanner func(*Attached) bool
-	// Author reports whether the author of a VEX document can dismiss findings. The names in Also can do so too.
+	// Author reports whether the author of a VEX document can dismiss findings.
 	Author func(*Attached) bool
-	// Also lists accounts, and upstreams in the form upstream:NAME.
+	// Also lists accounts, and upstreams in the form upstream:NAME. Author decides whether those accounts count.
 	Also []string
 	// Namespace selects the allowlists: those of this namespace, of the ones around it, and of the administrators.
 	Namespace pattern.Namespace
@@ -37,7 +37,7 @@ func (t *Trust) countsStatements(vex *Attached) bool {
 	if upstream, isMirrored := strings.CutPrefix(vex.By, fsm.ByUpstream); isMirrored {
 		return slices.Contains(t.Also, "upstream:"+upstream)
 	}
-	return vex.namesSubject && (t.Author(vex) || slices.Contains(t.Also, vex.By))
+	return vex.namesSubject && t.Author(vex)
 }
 
 func (t *Trust) countsEntry(entry fsm.AllowlistEntry) bool {

@@ -89,5 +89,10 @@ func (p *planner) endList(ctx context.Context, c *Change, name string) error {
 
 // testPolicy forecasts the effect of a policy once the in-use lists of removed accounts have ended.
 func (p *planner) testPolicy(ctx context.Context, policy client.Policy) (client.PolicyEffect, error) {
+	// The file's robots are created before its policies, but may not exist yet.
+	for _, r := range p.file.Robots {
+		policy.Trust = missing(policy.Trust, []string{r.Name})
+	}
+
 	return client.TestPolicy.Do(ctx, p.client, client.PolicyTest{Policy: policy, WithoutLists: p.endingLists})
 }
