@@ -193,7 +193,7 @@ func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID, s
 func (c garbageCollection) why(ctx context.Context, s *access.Session, in client.WhyRequest) ([]client.Reason, error) {
 	if in.Tag != "" {
 		reason, err := c.catalog.WhyTag(s, oci.Repo(in.Repository), oci.Tag(in.Tag))
-		return []client.Reason{clientReason(reason)}, err
+		return []client.Reason{clientReason(s, reason)}, err
 	}
 
 	short, err := parseShortDigest(in.Digest)
@@ -202,16 +202,16 @@ func (c garbageCollection) why(ctx context.Context, s *access.Session, in client
 	}
 
 	reasons, err := c.catalog.Why(ctx, s, in.Repository, short, pageSize)
-	return convertAll(reasons, clientReason), err
+	return convertAll(reasons, func(reason images.Reason) client.Reason { return clientReason(s, reason) }), err
 }
 
-func clientReason(reason images.Reason) client.Reason {
+func clientReason(s *access.Session, reason images.Reason) client.Reason {
 	return client.Reason{
 		Repository: string(reason.Repo),
 		Path:       toStrings(reason.Path),
 		Tags:       toStrings(reason.Tags),
 		Until:      reason.Until,
 		Pinned:     reason.Pinned,
-		InUse:      clientUses(reason.InUse),
+		InUse:      clientUses(s, reason.InUse),
 	}
 }

@@ -56,7 +56,13 @@ func (u inUse) describe(list images.InUseList) client.InUseList {
 	return described
 }
 
-func clientUses(lists []*images.InUseList) []client.InUse {
+// clientUses describes the lists that contain an image. Their names are those of accounts and clusters, so anonymous
+// callers learn only that the image is in use.
+func clientUses(s *access.Session, lists []*images.InUseList) []client.InUse {
+	if len(lists) > 0 && s.Caller().Name == "" && s.IsTenant() {
+		return []client.InUse{{Name: "(hidden)", Reported: lists[0].Reported}}
+	}
+
 	var uses []client.InUse
 	for _, list := range lists {
 		uses = append(uses, client.InUse{Name: list.Name, Reported: list.Reported})

@@ -166,7 +166,7 @@ func (p *previewer) add(tag oci.Tag, d digest.Digest) {
 	p.result.Add(client.Affected{
 		Tag:       string(tag),
 		Digest:    d.String(),
-		InUse:     clientUses(p.usage.Of(p.repo, tag, d)),
+		InUse:     clientUses(p.session, p.usage.Of(p.repo, tag, d)),
 		Immutable: tag != "" && p.rules.IsImmutable(tag),
 	})
 }

@@ -94,7 +94,8 @@ func (rs Repositories) listTags(ctx context.Context, s *access.Session, in clien
 		budget := inspect.WithBudget(waiting)
 		budgets = append(budgets, budget)
 
-		described := rs.describeTag(budget, in, tag, usage)
+		described := rs.describeTag(budget, in, tag)
+		described.InUse = clientUses(s, usage.Of(repo, tag.Tag, tag.Digest))
 		described.Immutable = rules.IsImmutable(tag.Tag)
 		described.Locked = described.Immutable && binding.IsImmutable(tag.Tag)
 		page.Tags = append(page.Tags, described)
@@ -128,9 +129,7 @@ func (rs Repositories) addScanResults(ctx context.Context, in client.ListRequest
 }
 
 // describeTag converts a tag, and adds the optional details that the request asks for.
-func (rs Repositories) describeTag(
-	ctx context.Context, in client.ListRequest, info fsm.TagInfo, usage images.Usage,
-) client.Tag {
+func (rs Repositories) describeTag(ctx context.Context, in client.ListRequest, info fsm.TagInfo) client.Tag {
 	repo := oci.Repo(in.Repository)
 	tag := client.Tag{
 		Name:   string(info.Tag),
@@ -140,7 +139,6 @@ func (rs Repositories) describeTag(
 		By:     info.By,
 		Pushed: info.Pushed,
 		Pulled: info.Pulled,
-		InUse:  clientUses(usage.Of(repo, info.Tag, info.Digest)),
 	}
 
 	if in.Platforms {
