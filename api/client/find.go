@@ -59,6 +59,9 @@ type Searched struct {
 	Unknown int `json:"unknown"`
 	// Weak is the number of images whose scan is out of date, or whose scanner couldn't assess them.
 	Weak int `json:"weak,omitempty"`
+	// NoPackageList is the number of images that lack a list of packages, such as an SBOM, for a platform. It is set
+	// only in a search for a package.
+	NoPackageList int `json:"noPackageList,omitempty"`
 }
 
 // Match is a package that a search found in an image.
@@ -126,6 +129,7 @@ func (f *Found) Add(page Found) {
 	f.Searched.Unreadable += page.Searched.Unreadable
 	f.Searched.Unknown += page.Searched.Unknown
 	f.Searched.Weak += page.Searched.Weak
+	f.Searched.NoPackageList += page.Searched.NoPackageList
 	f.Searched.Cut += page.Searched.Cut
 	f.Searched.ScanFailed += page.Searched.ScanFailed
 	f.Searched.UnreadableReports += page.Searched.UnreadableReports

@@ -44,6 +44,8 @@ func TestAllViewsAgreeOnPlatforms(t *testing.T) {
 			t.Errorf("the search covered %+v, want two images whose missing platform could still be pushed", found.Searched)
 		}
 
+		f.See(f.Nodes[0], "/-/find?text=openssl", 200, "", "Without a list of packages: 2.")
+
 		// Without a platform to select, a page shows the size of the whole image.
 		f.PushIndex("hollow", "1", absent)
 		f.See(f.Nodes[0], "/hollow:1", 200, "", "platforms are in the repository", "!<b>0 B</b>")

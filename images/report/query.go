@@ -3,6 +3,7 @@ package report
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -41,6 +42,14 @@ func (q Query) normalized() (Query, error) {
 }
 
 func (q Query) hasFilter() bool { return q.Severity != "" || q.Fixable }
+
+// vulnerabilityID matches the usual forms of IDs in lower case, such as cve-2026-1234 and rhsa-2026:1234.
+var vulnerabilityID = regexp.MustCompile(`^(cve|ghsa)-|^[a-z-]+-\d{4}[-:]\d+$`)
+
+// mayNamePackage reports whether a normalized query could be looking for a package, even one without findings.
+func (q Query) mayNamePackage() bool {
+	return !q.hasFilter() && !slices.Contains(severityNames, q.Text) && !vulnerabilityID.MatchString(q.Text)
+}
 
 func (q Query) matchesPackage(name string) bool {
 	return strings.Contains(strings.ToLower(name), q.Text)

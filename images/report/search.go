@@ -68,8 +68,10 @@ type Coverage struct {
 	UnreadableReports int // attachments with a document that is invalid or can't be read now
 	OmittedReports    int // attachments that were left out because of a limit
 
-	Unknown int // images with any caveat; see Summary.Verdict
+	Unknown int // images with any caveat (see Summary.Verdict), and those in NoPackageList
 	Weak    int // images whose scan is out of date or couldn't assess them
+
+	NoPackageList int // in a search for a package, images that lack a list of packages for any platform
 }
 
 // Search collects one page of results from the current scan reports and SBOMs of images. Call Repository for each
@@ -173,7 +175,7 @@ func (s *Search) searchTagged(ctx context.Context, repo oci.Repo, image fsm.Tagg
 		return ctx.Err()
 	}
 	if !image.MayHaveAttachments {
-		s.count(ctx, repo, image.Digest, Summary{})
+		s.count(ctx, repo, image.Digest, nil)
 		return ctx.Err()
 	}
 
@@ -200,7 +202,7 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 	defer cancel()
 
 	summaries := s.reader.Summarize(ctx, image.Repo, image.Digest)
-	s.count(ctx, image.Repo, image.Digest, combineDocuments(summaries))
+	s.count(ctx, image.Repo, image.Digest, summaries)
 
 	limit := maxImageMatches
 	if s.Complete {
@@ -250,25 +252,37 @@ func (m Match) with(result Result) Match {
 }
 
 // count adds a manifest to the coverage. Scanners skip charts and other artifacts, so their lack of a scan is no gap.
-func (s *Search) count(ctx context.Context, repo oci.Repo, d digest.Digest, summary Summary) {
+func (s *Search) count(ctx context.Context, repo oci.Repo, d digest.Digest, platforms []Summary) {
+	summary := combineDocuments(platforms)
+	lacksList := len(platforms) == 0 || slices.ContainsFunc(platforms, lacksPackageList)
+
 	switch {
 	case summary.MayHaveScan() || !s.reader.inspector.Inspect(ctx, repo).IsArtifact(d):
-		s.Coverage.add(summary)
+		s.Coverage.add(summary, lacksList && s.query.mayNamePackage())
 	case summary.Newest(KindSBOM) != nil:
 		s.Coverage.Images++ // The artifact's SBOM is searched, and can have matches.
 	}
 }
 
+// lacksPackageList reports whether no document lists the packages of a platform. Some reports, such as Grype's JSON,
+// name only the packages that have findings.
+func lacksPackageList(platform Summary) bool {
+	return !slices.ContainsFunc(platform.Documents, func(document *Attached) bool { return len(document.Packages) > 0 })
+}
+
 // add counts one image, given the documents of all its platforms.
-func (c *Coverage) add(image Summary) {
+func (c *Coverage) add(image Summary, lacksList bool) {
 	unreadable := len(union(image.Pending, image.Unreadable))
 
 	c.Images++
 	c.UnreadableReports += unreadable
 	c.OmittedReports += image.OmittedCount()
 
-	if _, caveats := image.Verdict(); len(caveats) > 0 {
+	if _, caveats := image.Verdict(); len(caveats) > 0 || lacksList {
 		c.Unknown++
+	}
+	if lacksList {
+		c.NoPackageList++
 	}
 	if len(image.Weaknesses) > 0 {
 		c.Weak++

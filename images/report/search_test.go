@@ -68,13 +68,13 @@ func TestFind(t *testing.T) {
 		f.User("root", "admin:**")
 		f.User("alice", "pull:team/**")
 		for query, want := range map[string]string{
-			"text=cve-2026-1234": "team/app[1 latest] flask critical 2.3.9; {4 3 2 1 0 0 1 0 3 0}",
-			"text=CVE-2026-123":  "{4 3 2 1 0 0 1 0 3 0}",
-			"text=OpenSSL":       "team/app[1 latest] pyopenssl  ; team/app[2] pyopenssl  ; {4 3 2 1 0 0 1 0 3 0}",
+			"text=cve-2026-1234": "team/app[1 latest] flask critical 2.3.9; {4 3 2 1 0 0 1 0 3 0 0}",
+			"text=CVE-2026-123":  "{4 3 2 1 0 0 1 0 3 0 0}",
+			"text=OpenSSL":       "team/app[1 latest] pyopenssl  ; team/app[2] pyopenssl  ; {4 3 2 1 0 0 1 0 3 0 2}",
 
-			"text=flask&pattern=team/web":                     "{2 2 2 1 0 0 1 0 2 0}",
-			"text=flask&pattern=secret/**":                    "{0 0 0 0 0 0 0 0 0 0}",
-			"text=flask&pattern=secret/**&after=secret/app:0": "{0 0 0 0 0 0 0 0 0 0}",
+			"text=flask&pattern=team/web":                     "{2 2 2 1 0 0 1 0 2 0 2}",
+			"text=flask&pattern=secret/**":                    "{0 0 0 0 0 0 0 0 0 0 0}",
+			"text=flask&pattern=secret/**&after=secret/app:0": "{0 0 0 0 0 0 0 0 0 0 0}",
 		} {
 			found, _ := findAll(f, query, f.As("alice"))
 			got := ""
@@ -108,7 +108,7 @@ func TestFindDoesNotCountArtifactsAsUnscanned(t *testing.T) {
 		}
 
 		found, _ := findAll(f, "text=openssl")
-		want := client.Searched{Images: 3, NotScanned: 1, NoReport: 1, Unknown: 1}
+		want := client.Searched{Images: 3, NotScanned: 1, NoReport: 1, Unknown: 1, NoPackageList: 1}
 		if len(found.Matches) != 2 || found.Searched != want {
 			t.Errorf("got %d matches and %+v, want 2 and %+v", len(found.Matches), found.Searched, want)
 		}

@@ -168,6 +168,7 @@ func printSearched(w io.Writer, found client.Found) {
 	printGap(searched.Unknown, "may be affected without showing up:")
 	printGap(searched.NoReport, "without a scan report or an SBOM")
 	printGap(searched.NotScanned-searched.NoReport, "with a report or an SBOM, but not fully scanned")
+	printGap(searched.NoPackageList, "with no list of packages; attach an SBOM to each platform")
 	printGap(searched.Unreadable, "with a report that can't be read")
 	printGap(searched.ScanFailed, "whose latest scan failed")
 	printGap(searched.Weak, "whose scan is out of date, or couldn't assess it")
