@@ -133,7 +133,11 @@ func (in *Inspection) Manifest(d digest.Digest, limit int64) Manifest {
 	if err != nil {
 		return Manifest{}
 	}
-	return DecodeManifest(body)
+
+	// A descriptor can take three bytes of JSON, but much more memory.
+	manifest := DecodeManifest(body)
+	in.manifestBytes += lookupCost * int64(len(manifest.Layers)+len(manifest.Manifests))
+	return manifest
 }
 
 // Referrers calls visit for each referrer of a subject, until visit returns false. An empty artifactType selects all
@@ -174,7 +178,7 @@ func (in *Inspection) IsArtifact(d digest.Digest) bool {
 
 // isFile is like IsArtifact, but is false for every index.
 func (in *Inspection) isFile(d digest.Digest) bool {
-	if info, err := in.Stat(d); err != nil || IsIndex(info.MediaType) {
+	if info, _ := in.Stat(d); info.MediaType != oci.TypeOCIManifest && info.MediaType != oci.TypeDockerManifest {
 		return false
 	}
 	if isFile, ok := in.reader.files.Get(d); ok {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/fsm"
 	"pier/internal/oci"
 )
 
@@ -128,10 +129,19 @@ func (l *listing) addAttachedTo(subject digest.Digest) {
 	}
 	l.subjects[subject] = true
 
+	var fallback fsm.ManifestInfo
 	for role, target := range l.attachmentTags(subject) {
-		if role != RoleReferrers {
+		if role == RoleReferrers {
+			fallback, _ = l.Stat(target)
+		} else {
 			l.add(subject, Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role})
 		}
+	}
+
+	// Listing the referrers decodes the whole fallback index, which every row of a list could name.
+	if fallback.Size > MaxListed {
+		l.more = true
+		return
 	}
 
 	err := l.Referrers(subject, "", func(referrer oci.Descriptor) bool {
