@@ -72,6 +72,8 @@ type ReferrerQuery struct {
 	// Brief omits the annotations of referrers whose records exceed 16 KiB. A manifest can have 150,000 annotations,
 	// which take ten times as much memory once they are decoded.
 	Brief bool
+	// SkipFallback omits the referrers that only the index under the subject's fallback tag lists.
+	SkipFallback bool
 }
 
 const briefSize = 16 << 10
@@ -165,7 +167,7 @@ func listedReferrers(tx *bolt.Tx, name oci.Repo, subject digest.Digest, q Referr
 	subjectHash := hashOf(subject)
 
 	_, indexHash := readTag(tx, repo, attachedTag(subjectHash, ""))
-	if indexHash == "" {
+	if indexHash == "" || q.SkipFallback {
 		return nil, nil
 	}
 

@@ -131,7 +131,7 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 	}
 	refusal.Findings = slices.Compact(slices.Sorted(slices.Values(refusal.Findings)))
 
-	if summary.IsPending() {
+	if summary.IsPending() && !summary.Truncated {
 		reason := fmt.Sprintf("the attachment %s can't be read right now; try again", refusal.nameOf(summary.Pending[0]))
 		return &model.UnavailableError{Reason: reason}
 	}

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -39,6 +40,7 @@ func (r *Repositories) Restore(ctx context.Context, caller propose.Caller, repo,
 // can't form a cycle.
 func (r *Repositories) restoreImage(ctx context.Context, caller propose.Caller, image fsm.RestoreManifest) error {
 	stack := []fsm.RestoreManifest{image}
+	isUndeleted := false
 
 	for len(stack) > 0 {
 		if err := ctx.Err(); err != nil {
@@ -52,7 +54,10 @@ func (r *Repositories) restoreImage(ctx context.Context, caller propose.Caller, 
 		switch {
 		case err == nil:
 			stack = stack[:len(stack)-1]
+		case lacksEvidence(err) && isUndeleted:
+			return fmt.Errorf("%w; the image has left the trash without its tag", err)
 		case lacksEvidence(err) && !r.inspector.Has(image.Repo, image.Digest):
+			isUndeleted = true
 			stack = append(stack, fsm.RestoreManifest{Repo: image.Repo, Digest: image.Digest})
 		case lacksEntries:
 			for _, d := range missing.Digests {

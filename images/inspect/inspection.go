@@ -141,19 +141,15 @@ func (in *Inspection) Manifest(d digest.Digest, limit int64) Manifest {
 }
 
 // Referrers calls visit for each referrer of a subject, until visit returns false. An empty artifactType selects all
-// types. Referrers returns the errors of Err and of fsm.State.Referrers.
+// types. It ignores a fallback index of more than MaxListed bytes, because every image of a list could name that index.
+// Referrers returns the errors of Err and of fsm.State.Referrers.
 func (in *Inspection) Referrers(subject digest.Digest, artifactType string, visit func(oci.Descriptor) bool) error {
-	// The query decodes the whole index under the subject's fallback tag.
-	var fallback fsm.ManifestInfo
-	tag := oci.Tag(strings.Replace(string(subject), ":", "-", 1))
-	if d, err := in.reader.state.ResolveTag(in.repo, tag); err == nil {
-		fallback, _ = in.Stat(d)
-	}
-	if err := in.ChargeManifest(fallback.Size); err != nil {
+	size := in.fallbackSize(subject)
+	if err := in.ChargeManifest(min(size, MaxListed)); err != nil {
 		return err
 	}
 
-	query := fsm.ReferrerQuery{ArtifactType: artifactType, Brief: true}
+	query := fsm.ReferrerQuery{ArtifactType: artifactType, Brief: true, SkipFallback: size > MaxListed}
 	err := in.reader.state.Referrers(in.repo, subject, query, func(referrer oci.Descriptor) bool {
 		// A sparse index under the fallback tag can claim any size.
 		size := min(max(referrer.Size, 0), oci.MaxManifest)
@@ -163,6 +159,17 @@ func (in *Inspection) Referrers(subject digest.Digest, artifactType string, visi
 		return err
 	}
 	return in.Err()
+}
+
+// fallbackSize returns the size of the index in which clients without the referrers API list a subject's referrers.
+func (in *Inspection) fallbackSize(subject digest.Digest) int64 {
+	d, err := in.reader.state.ResolveTag(in.repo, oci.Tag(strings.Replace(string(subject), ":", "-", 1)))
+	if err != nil {
+		return 0
+	}
+
+	info, _ := in.Stat(d)
+	return info.Size
 }
 
 // IsArtifact reports whether a stored manifest is a chart, another file, or an index of only such files. Artifacts need

@@ -6,7 +6,6 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/fsm"
 	"pier/internal/oci"
 )
 
@@ -129,19 +128,12 @@ func (l *listing) addAttachedTo(subject digest.Digest) {
 	}
 	l.subjects[subject] = true
 
-	var fallback fsm.ManifestInfo
 	for role, target := range l.attachmentTags(subject) {
-		if role == RoleReferrers {
-			fallback, _ = l.Stat(target)
-		} else {
+		if role != RoleReferrers {
 			l.add(subject, Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role})
+		} else if l.fallbackSize(subject) > MaxListed {
+			l.more = true
 		}
-	}
-
-	// Listing the referrers decodes the whole fallback index, which every row of a list could name.
-	if fallback.Size > MaxListed {
-		l.more = true
-		return
 	}
 
 	err := l.Referrers(subject, "", func(referrer oci.Descriptor) bool {
@@ -217,7 +209,8 @@ func (l *listing) couldRun(entry Entry) bool {
 	isUncachedAttestation := repo.Upstream != "" && entry.Platform.OS == "unknown" && !IsIndex(entry.MediaType)
 
 	// The index of a build cache lists layers instead of manifests.
-	isLayer := strings.Contains(entry.MediaType, ".tar") || strings.Contains(entry.MediaType, ".cacheconfig.")
+	_, err := l.reader.state.Blob(l.repo, entry.Digest)
+	isLayer := err == nil && !strings.Contains(entry.MediaType, "manifest") && !IsIndex(entry.MediaType)
 
 	return !isUncachedAttestation && !isLayer
 }

@@ -325,7 +325,7 @@ func (s *subject) addError(a attachment, layer oci.Descriptor, err error) {
 	switch {
 	case errors.Is(err, ErrPending) && !isMissing:
 		s.found.Pending = append(s.found.Pending, a.Digest)
-	case s.isOnlySBOM(a, layer):
+	case s.isOnlySBOM(a, layer, err):
 	case errors.Is(err, ErrInvalid) || a.mayBeReport(layer):
 		s.found.Unreadable = append(s.found.Unreadable, a.Digest)
 	}
@@ -333,7 +333,8 @@ func (s *subject) addError(a attachment, layer oci.Descriptor, err error) {
 
 // isOnlySBOM reports whether a verdict can do without a layer. Pier takes neither findings nor statements from SPDX and
 // Syft. CycloneDX can hold both, so pages mention an unreadable one, but a gate has its own scanner's report to go by.
-func (s *subject) isOnlySBOM(a attachment, layer oci.Descriptor) bool {
+// A malformed one is a mistake, such as a truncated report, and closes the gate.
+func (s *subject) isOnlySBOM(a attachment, layer oci.Descriptor, err error) bool {
 	if a.Kind == "Report" || a.declares(layer, "vex", "vuln") {
 		return false
 	}
@@ -342,5 +343,6 @@ func (s *subject) isOnlySBOM(a attachment, layer oci.Descriptor) bool {
 	}
 
 	isSBOM := a.Kind == "SBOM" || a.declares(layer, "cyclonedx", "sbom")
-	return isSBOM && s.trust != nil
+	isMalformed := errors.Is(err, ErrInvalid) && !errors.Is(err, errTooLarge) && !errors.Is(err, errTooMany)
+	return isSBOM && !isMalformed && s.trust != nil
 }

@@ -27,6 +27,7 @@ type refusal struct {
 	attempt func() error
 	// culprit is what the latest refusal has named.
 	culprit harness.Image
+	huge    []harness.Image
 }
 
 var adviceCases = map[string]struct {
@@ -40,12 +41,13 @@ var adviceCases = map[string]struct {
 	"pusher's own scan":   {(*refusal).haveOwnScan, "by lead doesn't count", (*refusal).awaitScanner},
 	"scanner may push":    {(*refusal).letScannerPush, "while it can't push to prod/app", (*refusal).revokePush},
 	"failed scan":         {(*refusal).haveFailedScan, "have scanner scan it again", (*refusal).awaitScanner},
-	"deleted image":       {(*refusal).haveDeletedImage, "wait until", (*refusal).awaitScanner},
+	"deleted image":       {(*refusal).haveDeletedImage, "has left the trash", (*refusal).awaitScanner},
 	"rename, unscanned":   {(*refusal).renameIntoRule, "has scanned prod/old@", (*refusal).awaitScanner},
 	"finding":             {(*refusal).haveFinding, "`pier allowlist add`", (*refusal).allowFinding},
 	"unsupported system":  {(*refusal).haveOldSystem, "--allow-unknown", (*refusal).allowUnknown},
 	"broken report":       {(*refusal).haveBrokenReport, "`pier rm", (*refusal).deleteCulprit},
 	"one report too many": {(*refusal).haveManyReports, "`pier rm", (*refusal).deleteCulprit},
+	"huge attachments":    {(*refusal).haveHugeAttachments, "delete some of its attachments", (*refusal).deleteHuge},
 	"missing platform":    {(*refusal).haveSparseIndex, "push it with all its layers", (*refusal).haveCleanScan},
 	"too many platforms":  {(*refusal).haveWideIndex, "fewer platforms", func(r *refusal) { r.releaseIndex(32) }},
 	"unsigned tag":        {(*refusal).requireSignatures, "`cosign sign", (*refusal).signCulprit},
@@ -154,13 +156,31 @@ func (r *refusal) haveDeletedImage() {
 
 func (r *refusal) haveBrokenReport() {
 	r.haveCleanScan()
-	r.Must(r.lead.Push(harness.NewAttachment(r.img, grypeType, []byte("{broken"))))
+	truncated := harness.NewAttachment(r.img, "application/vnd.cyclonedx+json", []byte(`{"bomFormat":"CycloneDX",`))
+	r.Must(r.lead.Push(truncated))
 }
 
 func (r *refusal) haveManyReports() {
 	r.haveCleanScan()
 	for range 50 {
 		r.Must(r.lead.Push(scanOf(r.img, "")))
+	}
+}
+
+func (r *refusal) haveHugeAttachments() {
+	r.haveCleanScan()
+	for range 8 {
+		sbom := edited(harness.NewAttachment(r.img, "text/spdx", image.RandomBytes(8)), func(m *image.Manifest) {
+			m.Annotations = image.Note(strings.Repeat("x", 450<<10))
+		})
+		r.Must(r.lead.Push(sbom))
+		r.huge = append(r.huge, sbom)
+	}
+}
+
+func (r *refusal) deleteHuge() {
+	for _, attachment := range r.huge[1:] {
+		r.deleteImage(attachment)
 	}
 }
 
