@@ -42,6 +42,8 @@ type ScanTarget struct {
 	Results map[string]ScanResult
 	// OnlySBOM reports that the layers are missing, so that the SBOM has to be scanned.
 	OnlySBOM bool
+	// Expiring reports that the latest report should be renewed before a policy makes it outdated.
+	Expiring bool
 }
 
 // TargetQuery says who is about to scan, and with which tool.
@@ -51,6 +53,8 @@ type TargetQuery struct {
 	OnlyInUse bool
 	// TagPattern, unless it is empty, leaves out the images to which no matching tag leads.
 	TagPattern string
+	// SkipUntagged leaves out the images that are targets only because of a gate, and OnlyUntagged all others.
+	SkipUntagged, OnlyUntagged bool
 }
 
 // TargetPage collects one page of scan targets. Call Repository until the page is full, or Image once, and then read
@@ -67,8 +71,9 @@ type TargetPage struct {
 	scans    *Scans
 	query    TargetQuery
 	lists    []InUseList
-	usage    Usage // of the current repository
-	isGated  bool  // whether the current repository has a release gate
+	usage    Usage         // of the current repository
+	isGated  bool          // whether the current repository has a release gate
+	rules    fsm.ScanRules // of the current repository
 	examined int
 	began    time.Time
 }
@@ -92,7 +97,8 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 	}
 
 	isExcluded := p.scans.gate.mirrors().CheckPull(repo) != nil
-	if isExcluded || (p.query.OnlyInUse && len(p.usage.listed) == 0) {
+	hasNoTargets := (p.query.OnlyInUse && len(p.usage.listed) == 0) || (p.query.OnlyUntagged && !p.isGated)
+	if isExcluded || hasNoTargets {
 		return true, nil
 	}
 
@@ -121,13 +127,18 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 	return p.Next == "", nil
 }
 
-// enter looks up which images of a repository are in use, and whether it has a release gate.
+// enter looks up which images of a repository are in use, and its rules about scans.
 func (p *TargetPage) enter(repo oci.Repo) error {
 	gates, err := p.scans.state.ScanGates(repo)
 	if err != nil {
 		return err
 	}
 	p.isGated = len(gates) > 0
+
+	p.rules, err = p.scans.state.ScanRules(repo)
+	if err != nil {
+		return err
+	}
 
 	p.usage, err = UsageIn(p.scans.state, p.lists, repo)
 	return err
@@ -210,6 +221,7 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d digest
 	target.Platform = platformOf(inspection, d, indexes)
 	target.OnlySBOM = !inspection.HasLayers(d, inspect.MaxDecoded)
 	target.Results, err = p.latestResults(inspection, d)
+	target.Expiring = p.isExpiring(target)
 
 	// An image whose layers were evicted may still be running, and its SBOM can be scanned instead.
 	hasNothingToScan := target.OnlySBOM && !p.hasReusableSBOM(target)
@@ -222,6 +234,14 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d digest
 	return err
 }
 
+// isExpiring reports whether a target's report has reached half of the age that a gate or --max-scan-age allows. The
+// other half is the scanner's time to renew it.
+func (p *TargetPage) isExpiring(target ScanTarget) bool {
+	hasPolicy := p.isGated || p.rules.MaxAge != fsm.DefaultMaxScanAge*time.Hour
+	latest, hasReport := target.Results[model.ScanReport]
+	return hasPolicy && hasReport && time.Since(latest.Created) >= p.rules.MaxAge/2
+}
+
 // wants reports whether the query selects an image.
 func (p *TargetPage) wants(target ScanTarget, isNamed bool) bool {
 	isTagged := len(target.Tags) > 0
@@ -229,10 +249,12 @@ func (p *TargetPage) wants(target ScanTarget, isNamed bool) bool {
 	switch {
 	case p.query.TagPattern != "" && !isTagged:
 		return false
-	case p.query.OnlyInUse:
-		return target.InUse
+	case p.query.OnlyInUse && !target.InUse:
+		return false
+	case target.InUse || isTagged || isNamed:
+		return !p.query.OnlyUntagged
 	default:
-		return target.InUse || isTagged || isNamed || p.isGated
+		return p.isGated && !p.query.SkipUntagged
 	}
 }
 

@@ -39,7 +39,14 @@ func (st scanTargets) list(
 		return client.ScanTargets{}, err
 	}
 
-	query := images.TargetQuery{Author: s.Caller().Name, Tool: in.Tool, OnlyInUse: in.InUse, TagPattern: in.Tag}
+	query := images.TargetQuery{
+		Author:       s.Caller().Name,
+		Tool:         in.Tool,
+		OnlyInUse:    in.InUse,
+		TagPattern:   in.Tag,
+		SkipUntagged: in.SkipUntagged,
+		OnlyUntagged: in.OnlyUntagged,
+	}
 	page, err := st.scans.NewTargetPage(query)
 	if err != nil {
 		return client.ScanTargets{}, err
@@ -152,6 +159,7 @@ func clientScanTarget(target images.ScanTarget) client.ScanTarget {
 		Platform:   target.Platform,
 		InUse:      target.InUse,
 		OnlySBOM:   target.OnlySBOM,
+		Expiring:   target.Expiring,
 		SBOM:       attachment(model.ScanSBOM),
 		Report:     attachment(model.ScanReport),
 		Failure:    attachment(model.ScanFailure),

@@ -29,6 +29,10 @@ type ScanTargetsRequest struct {
 	Tag string `json:"tag,omitempty"`
 	// InUse lists only the images on in-use lists.
 	InUse bool `json:"in_use,string,omitempty"`
+	// SkipUntagged leaves out the images that are listed only because their repository has a release gate.
+	SkipUntagged bool `json:"skip_untagged,string,omitempty"`
+	// OnlyUntagged lists only the images that `skip_untagged` leaves out, which is much faster than listing all images.
+	OnlyUntagged bool `json:"only_untagged,string,omitempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.
 	After string `json:"after,omitempty"`
 }
@@ -63,6 +67,8 @@ type ScanTarget struct {
 	InUse bool `json:"inUse,omitempty"`
 	// OnlySBOM is true if the image's layers have been evicted, so that only its SBOM can be scanned.
 	OnlySBOM bool `json:"onlySBOM,omitempty"`
+	// Expiring is true if the report has reached half of the age that a policy allows, and should be renewed.
+	Expiring bool `json:"expiring,omitempty"`
 	// SBOM is the SBOM that the caller has last attached with this tool.
 	SBOM *ScanAttachment `json:"sbom,omitempty"`
 	// Report is the report that the caller has last attached with this tool.
@@ -87,6 +93,7 @@ type ScanAttachment struct {
 
 // ListScanTargets lists the container images that are tagged or in use, and whose layers are stored. It covers the
 // repositories on which the caller has the scan or the push permission, and fetches nothing from an upstream.
+// In a repository with a release gate, it also lists the untagged images.
 var ListScanTargets = Call[ScanTargetsRequest, ScanTargets]{Path: "/scan/targets", Right: LoggedIn, Read: true}
 
 // scanning holds the header for the requests of a scan.

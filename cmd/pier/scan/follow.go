@@ -20,6 +20,10 @@ const (
 	listInterval = time.Minute
 	// listPauseFactor stretches that interval in a large registry, to this multiple of the time that a listing takes.
 	listPauseFactor = 100
+	// untaggedInterval and untaggedPauseFactor do the same for the untagged images of gated repositories. No event
+	// announces those images, and a release may be waiting for them.
+	untaggedInterval    = 10 * time.Second
+	untaggedPauseFactor = 10
 	// firstRetry is the delay before a failed image is scanned again. It doubles with each failure, up to Options.Every.
 	firstRetry = 10 * time.Minute
 	// reconnectDelay is the pause after the registry has failed.
@@ -34,7 +38,8 @@ type follower struct {
 	queue
 	pushes   chan client.Event
 	backoffs map[imageKey]backoff
-	nextList time.Time
+
+	nextList, nextUntagged time.Time
 }
 
 // backoff postpones the next scan of an image that has failed.
@@ -133,6 +138,10 @@ func (f *follower) step(ctx context.Context) error {
 		}
 	}
 
+	if !time.Now().Before(f.nextUntagged) {
+		f.listUntagged(ctx)
+	}
+
 	for range len(f.pushes) {
 		f.listPushed(ctx, <-f.pushes)
 	}
@@ -143,7 +152,7 @@ func (f *follower) step(ctx context.Context) error {
 		select {
 		case push := <-f.pushes:
 			f.listPushed(ctx, push)
-		case <-time.After(time.Until(f.nextList)):
+		case <-time.After(min(time.Until(f.nextList), time.Until(f.nextUntagged))):
 		case <-ctx.Done():
 		}
 		return nil
@@ -156,6 +165,7 @@ func (f *follower) listAll(ctx context.Context) error {
 	start := time.Now()
 
 	p := newPlan()
+	p.skipUntagged = true
 	for _, selector := range f.Selectors {
 		err := f.list(ctx, selector, p)
 		if statusOf(err) == http.StatusNotFound {
@@ -174,9 +184,26 @@ func (f *follower) listAll(ctx context.Context) error {
 	pause := max(listInterval, listPauseFactor*time.Since(start))
 	f.nextList = time.Now().Add(min(pause, f.Every, time.Hour))
 
-	maps.DeleteFunc(f.backoffs, func(key imageKey, _ backoff) bool { return !p.listed[key] })
+	// An image that hasn't been retried for this long is probably gone.
+	maps.DeleteFunc(f.backoffs, func(_ imageKey, b backoff) bool { return time.Since(b.until) > f.Every })
 	f.enqueue(p.due)
 	return nil
+}
+
+// listUntagged adds the images that may be waiting at a release gate. It leaves the reporting of errors to listAll.
+func (f *follower) listUntagged(ctx context.Context) {
+	start := time.Now()
+
+	p := newPlan()
+	p.onlyUntagged = true
+	for _, selector := range f.Selectors {
+		_ = f.list(ctx, selector, p)
+	}
+
+	// The upper limit keeps one request that hangs from delaying the next releases.
+	pause := max(untaggedInterval, untaggedPauseFactor*time.Since(start))
+	f.nextUntagged = time.Now().Add(min(pause, listInterval))
+	f.enqueue(p.due)
 }
 
 // listPushed adds a pushed image if it is due. After an error, the next listing finds the image if it still exists.
@@ -188,7 +215,7 @@ func (f *follower) listPushed(ctx context.Context, push client.Event) {
 }
 
 // enqueue adds the targets that are neither waiting nor postponed.
-// New images go ahead of their namespace's backlog.
+// New images, and those that may be waiting at a release gate, go ahead of their namespace's backlog.
 func (f *follower) enqueue(due []client.ScanTarget) {
 	due = slices.DeleteFunc(due, func(t client.ScanTarget) bool {
 		return f.queued[keyOf(t)] || time.Now().Before(f.backoffs[keyOf(t)].until)
@@ -201,13 +228,18 @@ func (f *follower) enqueue(due []client.ScanTarget) {
 
 	var urgent []client.ScanTarget
 	for _, copies := range inOrder(due) {
-		if hasBacklog && lastAttempt(copies[0]).IsZero() {
+		if hasBacklog && slices.ContainsFunc(copies, isUrgent) {
 			urgent = append(urgent, copies...)
 		} else {
 			f.pending = append(f.pending, copies...)
 		}
 	}
 	f.pending = slices.Insert(f.pending, 0, urgent...)
+}
+
+func isUrgent(t client.ScanTarget) bool {
+	isUntagged := len(t.Tags) == 0 && !t.InUse
+	return t.Failure == nil && (t.Report == nil || isUntagged)
 }
 
 func (f *follower) updateBackoff(result Result) {

@@ -40,14 +40,16 @@ type Options struct {
 	Scanner   Scanner
 	// InUse selects only the images on in-use lists.
 	InUse bool
-	// Every is the age at which a report is renewed. If it is zero, Run scans all selected images.
+	// Every is the age at which a report is renewed, unless a policy needs that sooner.
+	// If it is zero, Run scans all selected images.
 	Every time.Duration
 	// Timeout limits the download and the scan of one image. It must be positive.
 	Timeout time.Duration
 	// Full reads each image's layers and replaces its SBOM, even if the SBOM could be reused.
 	Full bool
 	// Gate makes Run also return the findings of the images whose reports aren't due for renewal. It also limits VEX
-	// statements to those of administrators, of the caller, and of the authors in Trust.
+	// statements to those of administrators, of the caller, and of the authors in Trust. Patterns then leave out
+	// untagged images, because an image that was refused or replaced must not fail a pipeline.
 	Gate  bool
 	Trust []string
 	// DryRun makes Run list the images that are due, without scanning them.
@@ -113,6 +115,7 @@ func Run(ctx context.Context, api *client.Client, o Options) (Skipped, error) {
 	removeAbandonedDirs()
 
 	p := newPlan()
+	p.skipUntagged = o.Gate
 	for _, selector := range o.Selectors {
 		if err := r.list(ctx, selector, p); err != nil {
 			return p.Skipped, err
@@ -146,6 +149,9 @@ type plan struct {
 	due     []client.ScanTarget
 	current []client.ScanTarget // This stays empty unless Options.Gate is set.
 	listed  map[imageKey]bool
+
+	// These say whether to list the untagged images of gated repositories; see client.ScanTargetsRequest.
+	skipUntagged, onlyUntagged bool
 }
 
 func newPlan() *plan { return &plan{listed: map[imageKey]bool{}} }
@@ -153,16 +159,23 @@ func newPlan() *plan { return &plan{listed: map[imageKey]bool{}} }
 // list adds a selector's images to a plan.
 func (r *runner) list(ctx context.Context, selector Selector, p *plan) error {
 	request := client.ScanTargetsRequest{
-		Tool:      r.Scanner.Name,
-		Pattern:   selector.Pattern,
-		Reference: selector.Reference,
-		Tag:       selector.TagPattern,
-		InUse:     r.InUse,
+		Tool:         r.Scanner.Name,
+		Pattern:      selector.Pattern,
+		Reference:    selector.Reference,
+		Tag:          selector.TagPattern,
+		InUse:        r.InUse,
+		SkipUntagged: p.skipUntagged,
+		OnlyUntagged: p.onlyUntagged,
 	}
 
 	matches := 0
 	for more := true; more; {
 		page, err := call(ctx, r.api, client.ListScanTargets, request)
+		if statusOf(err) == http.StatusBadRequest && request.SkipUntagged {
+			// Version 0.3.0 rejects this parameter, and lists no untagged images anyway.
+			request.SkipUntagged = false
+			continue
+		}
 		if err != nil {
 			return fmt.Errorf("look up %s: %w", selector, err)
 		}
@@ -199,7 +212,9 @@ func (r *runner) classify(target client.ScanTarget, now time.Time, p *plan) {
 		target.SBOM = nil
 	}
 
-	if target.Failure != nil || !isYounger(target.Report, r.Every) {
+	// Follow puts untagged images ahead of all others, so it renews their reports only as often as the gate needs.
+	isRecent := isYounger(target.Report, r.Every) || (p.onlyUntagged && target.Report != nil)
+	if target.Failure != nil || target.Expiring || !isRecent {
 		p.due = append(p.due, target)
 		return
 	}

@@ -1,0 +1,65 @@
+package scanners
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"pier/api/client"
+	"pier/cmd/pier/scan"
+	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
+)
+
+// pushRefused sets a gate, and pushes an image that stays without its tag.
+func (s *site) pushRefused() harness.Image {
+	must(s.t, client.AddUser.Run(s.t.Context(), s.api, client.UserRequest{Name: "root", Password: "correct horse"}))
+	gate := client.Policy{Pattern: "team/**", ScannedTags: []string{"v*"}, FailOn: "critical"}
+	must(s.t, client.SetPolicy.Run(s.t.Context(), s.api, gate))
+
+	img := harness.NewImage("team/app", "v1", 100)
+	if s.As(ociclient.Basic("root", "correct horse")).Push(img) == nil {
+		s.t.Fatal("the push of an unscanned release succeeded, want a refusal")
+	}
+	return img
+}
+
+func TestFailOnJudgesUntaggedImagesOnlyByName(t *testing.T) {
+	s := newSite(t)
+	refused := s.pushRefused()
+
+	o := s.options(replay)
+	if results := s.run(o); len(results) != 2 {
+		t.Errorf("a plain scan has the results %+v, want both images", results)
+	}
+
+	o.Gate = true
+	if results := s.run(o); len(results) != 1 || results[0].Digest != s.image.Digest.String() {
+		t.Errorf("--fail-on with a pattern has the results %+v, want only the tagged image", results)
+	}
+
+	o.Selectors = []scan.Selector{{Pattern: refused.Repo, Reference: refused.Digest.String()}}
+	if results := s.run(o); len(results) != 1 {
+		t.Errorf("--fail-on with a digest has the results %+v, want the refused image", results)
+	}
+}
+
+func TestFollowScansARefusedImageFirst(t *testing.T) {
+	s := newSite(t)
+	refused := s.pushRefused()
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+
+	var first scan.Result
+	o := s.options(replay)
+	o.Every = time.Hour
+	o.OnResult = func(result scan.Result) {
+		first = result
+		stop()
+	}
+
+	if err := scan.Follow(ctx, s.api, o); first.Digest != refused.Digest.String() {
+		t.Errorf("the first result is %+v (%v), want the refused image %s", first, err, refused.Digest)
+	}
+}
