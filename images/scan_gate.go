@@ -121,6 +121,7 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 	}
 
 	refusal := &ScanGateError{Image: image, Gate: gate, stored: repo}
+	refusal.isMirrored = s.gate.mirrors().UpstreamOf(repo) != nil
 	threshold := report.Threshold{FailOn: gate.FailOn, Fixable: gate.Fixable, AllowUnknown: gate.AllowUnknown}
 	summary := report.Combine(platforms)
 

@@ -24,8 +24,9 @@ type ScanGateError struct {
 	// AwaitsScan reports that the obstacle is a missing scan, or missing content that such a scan needs.
 	AwaitsScan bool
 
-	stored oci.Repo // where the image is now, which differs from Image.Repo during a rename
-	advice string
+	stored     oci.Repo // where the image is now, which differs from Image.Repo during a rename
+	isMirrored bool
+	advice     string
 }
 
 func (e *ScanGateError) Error() string {
@@ -71,6 +72,9 @@ func (e *ScanGateError) advise(platform report.Summary, hasLayers bool) {
 // howToScan says how a platform can get a scan that counts.
 func (e *ScanGateError) howToScan(platform report.Summary, hasLayers bool) string {
 	name := e.nameOf(platform.Digest)
+	if !hasLayers && e.isMirrored {
+		return fmt.Sprintf("%s is in quarantine; try again once it has been downloaded and scanned", name)
+	}
 	if !hasLayers {
 		return fmt.Sprintf("%s is incomplete or too large to scan; push it with all its layers, or leave it out", name)
 	}

@@ -472,7 +472,7 @@ func (img candidate) evict(ctx context.Context) (int64, error) {
 
 // isAtUpstream reports whether the upstream still has the image's manifest and tags. The tags matter because many
 // registries delete an image some time after it loses its tag. For the same reason, the result is false for an old
-// image that Pier keeps serving during the delay of a tag update.
+// image that Pier keeps serving during the delay or the quarantine of a tag update.
 func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
 	var refs []string
 	if img.Digest != "" {
@@ -490,7 +490,7 @@ func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
 			return false, nil
 		case err != nil:
 			return false, err
-		case r.upstream.Delay > 0 && m.Digest != img.Digest:
+		case m.Digest != img.Digest && (r.upstream.Delay > 0 || r.isGated(oci.Tag(ref))):
 			return false, nil
 		}
 	}

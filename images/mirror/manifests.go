@@ -289,6 +289,16 @@ func (r *Repository) store(
 		}
 	}
 
+	// The gate judges only stored images, and a refused image has to stay for the scanner.
+	if r.isGated(move.tag) {
+		if err := r.store(ctx, m, tagMove{}, time.Time{}, keepUntagged); err != nil {
+			return err
+		}
+		if err := r.checkQuarantine(ctx, move.tag, m.digest); err != nil {
+			return err
+		}
+	}
+
 	release, err := r.reserveManifest(ctx, m, move)
 	if err != nil {
 		return err

@@ -283,14 +283,6 @@ func (c *client) caller() propose.Caller {
 func (r *Repository) enter(ctx context.Context, cmd fsm.Command) error {
 	ctx = context.WithValue(ctx, syncStartKey{}, r.syncStart)
 	_, err := r.m.cfg.Images.Gate.Enter(ctx, r.upstream.caller(), cmd)
-
-	// Nobody can push a candidate to a mirrored repository.
-	if refusal, ok := errors.AsType[*images.ScanGateError](err); ok && len(refusal.Findings) == 0 {
-		return forbid("%s:%s needs an image with a recent, complete scan (policy %s); pull %[1]s@%[4]s, and have it scanned",
-			r.name, refusal.Image.Tag, refusal.Gate.Pattern, refusal.Image.Digest)
-	} else if ok {
-		return forbid("%v", refusal)
-	}
 	return err
 }
 

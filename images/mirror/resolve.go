@@ -63,8 +63,11 @@ func (r *Repository) newResolution(m remote.Manifest, err error) resolution {
 	result := resolution{Manifest: m, TTL: r.upstream.ttlFor(err)}
 	failure, fromUpstream := errors.AsType[*remote.Error](err)
 	refusal, isRefused := errors.AsType[*images.RequestError](err)
+	_, isQuarantined := errors.AsType[*images.ScanGateError](err)
 
 	switch {
+	case isQuarantined:
+		return r.newResolution(m, forbid("%v", err))
 	case isRefused:
 		result.Denied = refusal.Message
 		result.Failure = r.failure(refusal.Message)

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/images/inspect"
 	"pier/images/remote"
 )
@@ -79,7 +80,10 @@ func (u tagUpdate) keyFor(kind string) string {
 func (u tagUpdate) start(kind string, step func(context.Context) (any, error)) *task {
 	return u.m.tasks.start(u.keyFor(kind), func(ctx context.Context) (any, error) {
 		value, err := step(ctx)
-		if err != nil {
+
+		// A scan or an allowlist entry can open the gate at any moment, and asking the gate costs the upstream nothing.
+		_, isQuarantined := errors.AsType[*images.ScanGateError](err)
+		if err != nil && !isQuarantined {
 			u.upstream.responses.put(u.keyFor("failed update"), updateFailure{err: err, time: time.Now()}, failureMemory, 0)
 		}
 		return value, err
@@ -93,6 +97,11 @@ func (u tagUpdate) fetchManifests(ctx context.Context) (any, error) {
 		return nil, err
 	}
 	if err := u.fetchSignaturesFor(ctx, u.move, u.image); err != nil {
+		return nil, err
+	}
+
+	// Clients get the new image before the stored tag moves, so the gate has to agree now.
+	if err := u.checkQuarantine(ctx, u.move.tag, u.image); err != nil {
 		return nil, err
 	}
 

@@ -64,6 +64,8 @@ var operations = []operation{
 	// scans_test.go
 	{"scan", 2, scanPushedImage},
 	{"gated-release", 2, releaseThroughGate},
+	{"refused-release", 1, repeatRefusedRelease},
+	{"quarantine", 1, pullThroughQuarantine},
 	{"scan-mirrored", 2, scanMirroredImage},
 
 	// faults_test.go

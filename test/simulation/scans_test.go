@@ -3,6 +3,7 @@ package simulation
 import (
 	"encoding/json"
 	"net/http"
+	"strings"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -72,6 +73,56 @@ func releaseThroughGate(s *simulation) bool {
 	key := client.AllowlistKey{ID: "CVE-1", Pattern: img.Repo}
 	entry := client.AllowlistEntry{AllowlistKey: key, Reason: "never called", Expires: "90d"}
 	return call(s, s.anyNode(), client.AddAllowlistEntry, entry) == nil && s.push(s.anyNode(), img) == nil
+}
+
+// repeatRefusedRelease pushes a new image straight to a release tag. The refused image must stay for the scanner, and
+// the gate must accept the same push after the scan.
+func repeatRefusedRelease(s *simulation) bool {
+	img := newImage(s.newName("team/refused"), "v1")
+	return s.passGate(img,
+		func() error { return s.anyNode().registry.Push(img) },
+		func() error { return s.push(s.anyNode(), img) })
+}
+
+// pullThroughQuarantine pulls a tag through a gated cache, which must serve it after the scan, and not before.
+func pullThroughQuarantine(s *simulation) bool {
+	img := newImage(s.newName("hub/quarantined"), "v1")
+	s.hub.publish(img)
+
+	pull := func() error {
+		_, _, err := s.anyNode().registry.Want(http.StatusOK, http.MethodGet, "/v2/"+img.Repo+"/manifests/v1", nil)
+		return err
+	}
+	return s.passGate(img, pull, pull)
+}
+
+// passGate sets a gate, and asks for the tag of a new image before and after its scan. Faults may fail any step, but
+// the gate itself must refuse the first attempt and no other.
+func (s *simulation) passGate(img image, first, retry func() error) bool {
+	gate := client.Policy{Pattern: img.Repo, ScannedTags: []string{"v*"}, FailOn: "critical"}
+	if call(s, s.anyNode(), client.SetPolicy, gate) != nil {
+		return false
+	}
+	isRefusal := func(err error) bool { return err != nil && strings.Contains(err.Error(), "recent, complete scan") }
+
+	err := first()
+	s.notef("ask for %s before its scan: %s", nameOf(img), outcome(err))
+	if err == nil {
+		s.failf("%s has passed the gate without a scan", nameOf(img))
+	}
+	if !isRefusal(err) {
+		return false
+	}
+	if _, scanned := s.scanTwice(img); !scanned {
+		return false
+	}
+
+	err = retry()
+	s.notef("ask for %s after its scan: %s", nameOf(img), outcome(err))
+	if isRefusal(err) {
+		s.failf("the gate refuses %s after a clean scan: %v", nameOf(img), err)
+	}
+	return err == nil
 }
 
 // scanTwice attaches two reports through random nodes. If both are acknowledged, it returns the second one, which must
