@@ -273,6 +273,7 @@ func responseError(resp *http.Response) error {
 		apiErr.Code = first.Code
 		apiErr.Message = first.Message
 		apiErr.Setting, _ = detail["setting"].(string)
+		apiErr.AwaitsScan, _ = detail["awaitsScan"].(bool)
 	}
 
 	requestID := resp.Header.Get("X-Request-Id")
@@ -301,6 +302,8 @@ type Error struct {
 	// Setting names the setting that the node rejected, in which case Message begins with that name. Setting is empty
 	// if the error isn't about a setting.
 	Setting string
+	// AwaitsScan is true if a release gate has refused a tag, and the same request may succeed after the next scan.
+	AwaitsScan bool
 }
 
 func (e *Error) Error() string { return e.Message }

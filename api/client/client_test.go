@@ -70,10 +70,10 @@ func TestRefusals(t *testing.T) {
 		// The server may be given without its scheme and with a slash at the end.
 		c := New(Options{Dial: lan.DialContext, Server: strings.TrimPrefix(server, "http://") + "/"})
 		for body, want := range map[string]Error{
-			`{"errors":[{"code":"C","message":"why"}]}`: {409, "C", "why", ""},
-			`{"errors":[]}`: {409, "UNKNOWN", `409: {"errors":[]}`, ""},
-			" proxy page\n": {409, "UNKNOWN", "409: proxy page", ""},
-			"":              {409, "UNKNOWN", "409: ", ""},
+			`{"errors":[{"code":"C","message":"why"}]}`: {409, "C", "why", "", false},
+			`{"errors":[]}`: {409, "UNKNOWN", `409: {"errors":[]}`, "", false},
+			" proxy page\n": {409, "UNKNOWN", "409: proxy page", "", false},
+			"":              {409, "UNKNOWN", "409: ", "", false},
 		} {
 			answer = body
 			var got *Error

@@ -16,6 +16,7 @@ const tagExistsMessage = "the tag points at another image"
 
 func newAddTag(s *cli.Session) *cobra.Command {
 	var replace bool
+	var waiting scanWait
 
 	cmd := &cobra.Command{
 		Use:   "add IMAGE TAG…",
@@ -25,15 +26,16 @@ func newAddTag(s *cli.Session) *cobra.Command {
 		Example: "  pier tag add team/app:1.2 stable\n  pier tag add team/app:1.3 stable latest --replace",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return addTags(s, cli.ParseImage(args[0]), args[1:], replace)
+			return addTags(s, cli.ParseImage(args[0]), args[1:], replace, waiting)
 		},
 	}
 	cmd.Flags().BoolVar(&replace, "replace", false, "also move tags that point at another image")
+	waiting.addFlags(cmd)
 
 	return cmd
 }
 
-func addTags(s *cli.Session, source cli.Image, args []string, replace bool) error {
+func addTags(s *cli.Session, source cli.Image, args []string, replace bool, waiting scanWait) error {
 	var tags []string
 	for _, arg := range args {
 		// Like `docker tag`, the command accepts the full name of the new tag.
@@ -57,7 +59,7 @@ func addTags(s *cli.Session, source cli.Image, args []string, replace bool) erro
 
 	request := client.SetTagsRequest{Repository: source.Repo, Digest: described.Digest, Tags: tags, Replace: replace}
 	outcome := fmt.Sprintf("tagged %s@%s as %s", source.Repo, cli.ShortDigest(described.Digest), strings.Join(tags, ", "))
-	_, err = cli.CallAndPrint(s, client.SetTags, request, cli.PrintLine(outcome))
+	err = waiting.setTags(s, request, outcome)
 
 	if refusal, ok := errors.AsType[*client.Error](err); ok && strings.HasPrefix(refusal.Message, tagExistsMessage) {
 		refusal.Message = strings.Join(tags, " or ") + " points at another image; add --replace to move the tag"

@@ -14,6 +14,7 @@ import (
 
 func newRollback(s *cli.Session) *cobra.Command {
 	var to string
+	var waiting scanWait
 
 	cmd := &cobra.Command{
 		Use:   "rollback REPOSITORY:TAG",
@@ -25,16 +26,17 @@ func newRollback(s *cli.Session) *cobra.Command {
 		Example: "  pier tag rollback team/app:latest\n  pier tag rollback team/app:latest --to '2026-12-01 17:40'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return rollBack(s, args[0], to)
+			return rollBack(s, args[0], to, waiting)
 		},
 	}
 	cmd.Flags().StringVar(&to, "to", "",
 		"image to return to: its digest, another of its tags, or a time such as '2026-12-01 17:40' or 2026-12-01")
+	waiting.addFlags(cmd)
 
 	return cmd
 }
 
-func rollBack(s *cli.Session, arg, to string) error {
+func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 	img, err := cli.ParseTag(arg)
 	if err != nil {
 		return err
@@ -56,8 +58,7 @@ func rollBack(s *cli.Session, arg, to string) error {
 		Tags:       []string{img.Tag},
 		Replace:    true,
 	}
-	_, err = cli.CallAndPrint(s, client.SetTags, request, cli.PrintLine(outcome))
-	return err
+	return waiting.setTags(s, request, outcome)
 }
 
 // rollbackTarget returns the entry of the tag's history to roll back to. If --to names an image that isn't in the
