@@ -1,3 +1,4 @@
+other_registry ghcr.io
 node
 user root
 engine
@@ -9,3 +10,11 @@ start scanner env PIER_SERVER=https://registry.lan:5000 PIER_TOKEN="$token" \
 #> after pier policy set
 docker tag registry.lan:5000/prod/api:{candidate-57,v1.4}
 prints 'recent, complete scan' docker push registry.lan:5000/prod/api:v1.4
+#> before crane copy
+pier tag add prod/api:v1.4 v1
+push staging/api:build-58
+#> before pier policy set 'ghcr.io
+REGISTRY=ghcr.io push acme/db:16
+pier upstream add ghcr.io
+#> fails docker pull
+await prints 'ghcr.io/acme/db@' cat /run/log/scanner.log
