@@ -249,11 +249,11 @@ func (m *Manifests) replicateAndStore(
 				continue
 			}
 		}
-		if err != nil {
+		if err != nil && !lacksEvidence(err) {
 			return result, fmt.Errorf("store the manifest: %w", err)
 		}
 
-		return result, nil
+		return result, err
 	}
 }
 

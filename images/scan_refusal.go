@@ -21,7 +21,7 @@ type ScanGateError struct {
 	// the scans of the first platform that fails.
 	Findings []string
 	Caveats  []report.Caveat
-	// AwaitsScan reports that the obstacle is a missing scan, or missing content that such a scan needs.
+	// AwaitsScan reports that the obstacle is a missing scan, or content that a mirror has yet to download for it.
 	AwaitsScan bool
 
 	stored     oci.Repo // where the image is now, which differs from Image.Repo during a rename
@@ -64,7 +64,7 @@ func (e *ScanGateError) advise(platform report.Summary, hasLayers bool) {
 		e.advice = fmt.Sprintf("rebuild %s on a supported base image, or ask %s to set --allow-unknown",
 			e.nameOf(platform.Digest), managersOf(e.Gate.Namespace))
 	default:
-		e.AwaitsScan = true
+		e.AwaitsScan = hasLayers || e.isMirrored
 		e.advice = e.howToScan(platform, hasLayers)
 	}
 }
@@ -73,7 +73,8 @@ func (e *ScanGateError) advise(platform report.Summary, hasLayers bool) {
 func (e *ScanGateError) howToScan(platform report.Summary, hasLayers bool) string {
 	name := e.nameOf(platform.Digest)
 	if !hasLayers && e.isMirrored {
-		return fmt.Sprintf("%s is in quarantine; try again once it has been downloaded and scanned", name)
+		return fmt.Sprintf("%s is in quarantine; try again once it has been downloaded and scanned, "+
+			"or pull it by digest if it has foreign layers", name)
 	}
 	if !hasLayers {
 		return fmt.Sprintf("%s is incomplete or too large to scan; push it with all its layers, or leave it out", name)

@@ -186,14 +186,14 @@ func From(err error) *Error {
 // fromTyped returns the response for the error types that carry details, or nil if err is none of them.
 func fromTyped(err error) *Error {
 	if gate, ok := errors.AsType[*images.ScanGateError](err); ok {
-		response := New(403, Denied, "%s", gate.Error())
+		response := New(403, Denied, "%v", err)
 		if gate.AwaitsScan {
 			response.Detail = map[string]bool{"awaitsScan": true}
 		}
 		return response
 	}
-	if unsigned, ok := errors.AsType[*images.UnsignedError](err); ok {
-		return New(403, Denied, "%v", unsigned)
+	if _, ok := errors.AsType[*images.UnsignedError](err); ok {
+		return New(403, Denied, "%v", err)
 	}
 
 	if mirrored, ok := errors.AsType[*mirror.ReadOnlyError](err); ok {

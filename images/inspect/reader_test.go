@@ -29,7 +29,8 @@ func TestPlatforms(t *testing.T) {
 		pushed := f.PushIndex("app", "", absent, absentArm, arm, attestation, f.PushIndex("app", "", riscv))
 		index := reader.Manifest("app", pushed.Digest, inspect.MaxListed)
 
-		expect(t, "platforms", reader.Inspect(t.Context(), "app").Platforms(index, inspect.MaxListed), []inspect.PlatformImage{
+		platforms := reader.Inspect(t.Context(), "app").Platforms(index, inspect.MaxListed)
+		expect(t, "platforms", platforms, []inspect.PlatformImage{
 			{Name: "linux/amd64", Digest: absent.Digest},
 			{Name: "linux/arm64", Digest: arm.Digest, Present: true},
 			{Name: "linux/riscv64", Digest: riscv.Digest, Present: true},

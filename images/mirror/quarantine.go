@@ -11,9 +11,13 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/internal/oci"
 )
+
+// maxQuarantined is how many manifests of one image are downloaded. It exceeds the platforms that a gate accepts.
+const maxQuarantined = 128
 
 // isGated reports whether a policy reserves a tag for scanned images.
 func (r *Repository) isGated(tag oci.Tag) bool {
@@ -21,12 +25,13 @@ func (r *Repository) isGated(tag oci.Tag) bool {
 	return tag != "" && slices.ContainsFunc(gates, func(gate fsm.ScanGate) bool { return gate.Protects(tag) })
 }
 
-// checkQuarantine returns an *images.ScanGateError if a release gate keeps a tag from a stored image. If the image
-// lacks only a scan, checkQuarantine also downloads the rest of it, because a scanner fetches nothing from an upstream.
+// checkQuarantine returns an *images.ScanGateError if a release gate keeps a tag from a stored image. It then
+// downloads the rest of the image, because a scanner fetches nothing from an upstream, and because a new attachment
+// may dismiss a finding.
 func (r *Repository) checkQuarantine(ctx context.Context, tag oci.Tag, image digest.Digest) error {
 	put := fsm.PutManifest{Repo: r.name, Digest: image, Tags: []oci.Tag{tag}}
 	err := r.m.cfg.Images.Gate.CheckTags(ctx, r.upstream.caller(), fsm.CopyManifest{Put: put})
-	if refusal, ok := errors.AsType[*images.ScanGateError](err); !ok || !refusal.AwaitsScan {
+	if _, isRefused := errors.AsType[*images.ScanGateError](err); !isRefused {
 		return err
 	}
 
@@ -60,19 +65,20 @@ func (r *Repository) fetchForScan(ctx context.Context, image digest.Digest) erro
 // fetchWhole fetches the layers of a stored image, or all entries of an index. It ignores the upstream's platform
 // filter, because a client that gets the tag can pull any platform.
 func (r *Repository) fetchWhole(ctx context.Context, image digest.Digest) error {
-	m, err := r.load(ctx, image)
-	if err != nil {
-		return err
-	}
-
-	// The gate may excuse a missing entry, such as an attestation, so one failure doesn't end the download.
 	var failure error
-	for _, part := range append(m.Manifests, oci.Descriptor{Digest: image}) {
-		err := r.fetchPart(ctx, part.Digest)
+	parts := []digest.Digest{image}
+
+	// Each index appends its entries. The gate may excuse a missing one, so a failure doesn't end the download.
+	for i := 0; i < min(len(parts), maxQuarantined); i++ {
+		err := r.fetchPart(ctx, parts[i])
 		if remote.IsOutage(err) {
 			return err
 		}
 		failure = cmp.Or(failure, err)
+
+		for _, entry := range r.m.cfg.Images.Inspector.Manifest(r.name, parts[i], inspect.MaxDecoded).Manifests {
+			parts = append(parts, entry.Digest)
+		}
 	}
 	return failure
 }

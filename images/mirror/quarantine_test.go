@@ -14,6 +14,7 @@ import (
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 	"pier/test/kit/ociclient"
 	"pier/test/kit/upstream"
 )
@@ -254,5 +255,19 @@ func TestReportUnderAGateExpiresAtHalfItsAge(t *testing.T) {
 				t.Errorf("after %d of 60 minutes, Expiring = %t, want %t", 16*(i+1), got, want)
 			}
 		}
+	})
+}
+
+func TestQuarantineFollowsNestedIndexes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		q := startQuarantine(t, 1, nil)
+		inner, parts := q.publishIndex("app", "inner", "amd64")
+		outer := image.Index{Manifests: []v1.Descriptor{image.Describe(v1.MediaTypeImageIndex, inner.Manifest)}}.Build()
+		q.hub.Put("app", "v1", outer.Body, nil)
+
+		nested := harness.Image{Repo: inner.Repo, Tag: "v1", Manifest: outer.Body, Digest: outer.Digest}
+		q.wantRefused(nested)
+		q.scan(parts...)
+		q.wantServed(nested)
 	})
 }

@@ -343,6 +343,7 @@ func (s *subject) isOnlySBOM(a attachment, layer oci.Descriptor, err error) bool
 	}
 
 	isSBOM := a.Kind == "SBOM" || a.declares(layer, "cyclonedx", "sbom")
-	isMalformed := errors.Is(err, ErrInvalid) && !errors.Is(err, errTooLarge) && !errors.Is(err, errTooMany)
+	exceedsLimit := errors.Is(err, errTooLarge) || errors.Is(err, errTooMany)
+	isMalformed := a.declares(layer, "json") && errors.Is(err, ErrInvalid) && !exceedsLimit
 	return isSBOM && !isMalformed && s.trust != nil
 }

@@ -69,12 +69,15 @@ func TestTagCommandsWaitOnlyForAScan(t *testing.T) {
 	want("tag add app:other v2 --timeout 1s", false, "needs --wait", never)
 	want("tag add app:other v2 --wait --timeout 10ms", false, "gave up", func() {})
 
-	// The rollback keeps its target, although the tag gets another previous image during the wait.
-	want("tag rollback app:v1 --wait", true, old.Digest.Encoded()[:12]+" again", func() {
-		c.Must(scanner.Push(harness.NewReport(old)))
+	// A hotfix is released during the wait.
+	want("tag rollback app:v1 --wait", false, "has moved", func() {
 		c.Must(scanner.Push(harness.NewReport(other)))
 		move := client.SetTagsRequest{Repository: "app", Digest: other.Digest.String(), Tags: []string{"v1"}, Replace: true}
 		c.Must(client.SetTags.Run(t.Context(), api, move))
+	})
+
+	want("tag rollback app:v1 --wait", true, current.Digest.Encoded()[:12]+" again", func() {
+		c.Must(scanner.Push(harness.NewReport(current)))
 	})
 
 	const report = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-1","severity":"Critical"}}]}`

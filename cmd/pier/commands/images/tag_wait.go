@@ -3,6 +3,8 @@ package images
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,11 +36,23 @@ func (w *scanWait) setTags(s *cli.Session, request client.SetTagsRequest, outcom
 		return cli.UsageError("--timeout needs --wait")
 	}
 
+	set := func() error {
+		_, err := cli.CallAndPrint(s, client.SetTags, request, cli.PrintLine(outcome))
+		return err
+	}
+	if !w.enabled {
+		return set()
+	}
+
+	original, err := currentImages(s, request)
+	if err != nil {
+		return err
+	}
+
 	deadline := time.Now().Add(w.timeout)
 	for {
-		_, err := cli.CallAndPrint(s, client.SetTags, request, cli.PrintLine(outcome))
-		refusal, isRefused := errors.AsType[*client.Error](err)
-		if !w.enabled || !isRefused || !refusal.AwaitsScan {
+		err := set()
+		if !mayPassLater(err) {
 			return err
 		}
 
@@ -47,9 +61,39 @@ func (w *scanWait) setTags(s *cli.Session, request client.SetTagsRequest, outcom
 			return fmt.Errorf("gave up after %s (see --timeout): %w", units.FormatDuration(w.timeout), err)
 		}
 
-		s.Warn("waiting for a scan of " + cli.ShortDigest(request.Digest)) // Warn prints each text only once.
+		s.Warn("waiting for a scan: " + err.Error()) // Warn prints each text only once.
 		if err := wait.Sleep(s.Context(), min(scanPollInterval, remaining)); err != nil {
 			return cli.OrInterrupted(s.Cmd, err, "no tag was changed")
 		}
+
+		current, err := currentImages(s, request)
+		if err != nil {
+			return err
+		}
+		if !slices.Equal(current, original) {
+			return errors.New("a tag has moved during the wait; check `pier tag history` before you repeat the command")
+		}
 	}
+}
+
+func mayPassLater(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	return ok && (refusal.AwaitsScan || refusal.Status == http.StatusServiceUnavailable)
+}
+
+// currentImages returns the digests of those of the request's tags that exist. They reveal a newer release, which a
+// command that has waited must not overwrite.
+func currentImages(s *cli.Session, request client.SetTagsRequest) ([]string, error) {
+	var digests []string
+	for _, name := range request.Tags {
+		page, err := cli.Call(s, client.ListTags, client.ListRequest{Repository: request.Repository, Tag: name})
+		if err != nil {
+			return nil, err
+		}
+
+		for _, tag := range page.Tags {
+			digests = append(digests, tag.Digest)
+		}
+	}
+	return digests, nil
 }
