@@ -14,7 +14,7 @@ import (
 const (
 	// maxInspections is how often a command is inspected if its policies keep changing.
 	maxInspections = 3
-	// inspectionsPerClient is how many of one client's commands are inspected at a time.
+	// inspectionsPerClient is how many of one client's images are inspected at a time.
 	inspectionsPerClient = 4
 )
 

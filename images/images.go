@@ -126,6 +126,7 @@ func New(cfg Config) *Images {
 		shared:    common,
 		manifests: manifests,
 		results:   results,
+		reading:   limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
 		decoding:  limits.Pool{Size: maxParsingBytes / 2, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	common.gate = &Gate{

@@ -47,6 +47,8 @@ type Signatures struct {
 	refused   atomic.Int64
 	// decoding limits the memory for manifests. It is separate from the pool of pushes, so that checks can't delay those.
 	decoding limits.Pool
+	// reading is so large that a client waits only for its own checks.
+	reading limits.Pool
 }
 
 // resultKey identifies a cached fact about a manifest. These facts never change, so the cache needs no invalidation.
@@ -112,6 +114,17 @@ type check struct {
 func (s *Signatures) newCheck(ctx context.Context, caller propose.Caller, repo oci.Repo, upstream Upstream) *check {
 	inspection := s.inspector.Inspect(ctx, repo)
 	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream, inspection: inspection}
+}
+
+// awaitTurn lets a client make only a few uncached checks at a time, with a rest after each, because nothing else limits
+// the CPU time of its pulls. Pages have their own limit, and the checks of a mirror mostly wait for its upstream.
+func (c *check) awaitTurn(ctx context.Context) (end func(), err error) {
+	if c.caller.Request == nil || c.upstream != nil {
+		return func() {}, nil
+	}
+
+	turn, err := c.caller.AwaitSlot(ctx, &c.reading)
+	return func() { c.caller.EndTurn(turn) }, err
 }
 
 // ignoreBudget drops inspect.ErrBudget. A signature beyond the budget counts as missing, rather than as unavailable.
@@ -309,6 +322,12 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 func (c *check) readSignatures(
 	ctx context.Context, d, subject digest.Digest,
 ) (found []signature.Signature, complete bool, firstErr error) {
+	endTurn, err := c.awaitTurn(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	defer endTurn()
+
 	manifest, _, err := c.readManifest(ctx, d)
 	if err != nil {
 		return nil, false, IgnoreUnknown(err)
