@@ -133,7 +133,7 @@ var bugs = []bug{
 		{"api/access/policies.go", "return isOwnTeam ||", "return true || isOwnTeam ||"},
 	}},
 	{"gate-ignores-findings", []edit{
-		{"images/scan_gate.go", "len(refusal.Findings) > 0 || ", ""},
+		{"images/scan_gate.go", "len(refusal.Findings) > 0", "false"},
 	}},
 	{"pull-by-digest-needs-no-signature", []edit{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
@@ -160,9 +160,9 @@ var bugs = []bug{
 	}},
 	{"retag-skips-signed-tags-rule", []edit{
 		{
-			"images/gate.go",
-			"return g.checkTags(ctx, caller, cmd.Repo, cmd.Digest, cmd.Tags)",
-			"return nil",
+			"images/gate_tags.go",
+			"	if rules == nil {",
+			"	if _, isRetag := cmd.(fsm.RestoreManifest); rules == nil || isRetag {",
 		},
 	}},
 	{"ensure-counts-replicas-not-zones", []edit{
