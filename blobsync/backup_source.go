@@ -113,9 +113,9 @@ func (f *fetcher) unavailable(ctx context.Context, blobs []model.Blob) []digest.
 			return false
 		}
 
-		standing := f.standingOf(b)
-		isUntried := standing.Status == model.ObjectSuspect && (!standing.Healthy || f.isRunning(b.Digest))
-		if standing.IsStored() || isUntried {
+		object := f.objectState(b)
+		isUntried := object.Status == model.ObjectSuspect && (!object.Healthy || f.isRunning(b.Digest))
+		if object.IsStored() || isUntried {
 			return false
 		}
 

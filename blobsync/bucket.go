@@ -20,8 +20,8 @@ import (
 // DESIGN.md explains the numbered rules. Only Open and Probe send requests.
 type Bucket interface {
 	Mode() model.BucketMode
-	// Standing returns the zero value if the state can't be read.
-	Standing(d digest.Digest) model.Standing
+	// ObjectState returns the zero value if the state can't be read.
+	ObjectState(d digest.Digest) model.ObjectState
 	// Progress returns a number that changes as blobs move to the bucket, or false if none can move now.
 	Progress() (int64, bool)
 
@@ -35,9 +35,9 @@ type Bucket interface {
 // noBucket is the default for Config.Bucket. No blob has an object, so Open and Probe are never called.
 type noBucket struct{ Bucket }
 
-func (noBucket) Mode() model.BucketMode                { return model.NoBucket }
-func (noBucket) Standing(digest.Digest) model.Standing { return model.Standing{} }
-func (noBucket) Progress() (int64, bool)               { return 0, false }
+func (noBucket) Mode() model.BucketMode                      { return model.NoBucket }
+func (noBucket) ObjectState(digest.Digest) model.ObjectState { return model.ObjectState{} }
+func (noBucket) Progress() (int64, bool)                     { return 0, false }
 
 const (
 	// bucketID represents the Bucket in a list of suppliers. No real node has this ID.
@@ -46,17 +46,17 @@ const (
 	maxSpaceWait = 10 * time.Minute
 )
 
-// standingOf ignores the object of a blob whose digest is only an upstream's claim.
-func (c *cluster) standingOf(b model.Blob) model.Standing {
+// objectState ignores the object of a blob whose digest is only an upstream's claim.
+func (c *cluster) objectState(b model.Blob) model.ObjectState {
 	if isUnlinked(b) {
-		return model.Standing{}
+		return model.ObjectState{}
 	}
-	return c.cfg.Bucket.Standing(b.Digest)
+	return c.cfg.Bucket.ObjectState(b.Digest)
 }
 
 // mustKeep reports whether this node has to have a replica of a blob.
 func (c *cluster) mustKeep(layout *placement.Layout, b model.Blob) bool {
-	return layout.Holds(c.peers.ID(), b.Digest) && !c.standingOf(b).RelievesHolders()
+	return layout.Holds(c.peers.ID(), b.Digest) && !c.objectState(b).RelievesHolders()
 }
 
 // coveredByBucket returns the blobs whose objects count. The caller must have hidden their replicas: a push that has
@@ -68,10 +68,12 @@ func (s *surplusBlobs) coveredByBucket(ctx context.Context, blobs []model.Blob) 
 	if len(blobs) == 0 || s.index.Current(ctx) != nil {
 		return nil
 	}
-	return filterBlobs(blobs, s.objectCounts)
+	return filterBlobs(blobs, s.objectReplacesReplicas)
 }
 
-func (c *cluster) objectCounts(b model.Blob) bool { return c.standingOf(b).Counts() }
+func (c *cluster) objectReplacesReplicas(b model.Blob) bool {
+	return c.objectState(b).ReplacesReplicas()
+}
 
 // RetryReleases makes this node try again to release its surplus replicas, for example after an outage of the bucket.
 func (s *Sync) RetryReleases() { s.surplus.retryAll() }
@@ -102,7 +104,7 @@ func (f *fetcher) receiveFromBucket(ctx context.Context, d *download) error {
 // openCold opens a blob that only the bucket has, for a reader that may not want all of it. The blob is also cached.
 func (s *Sync) openCold(ctx context.Context, b model.Blob) (Content, error) {
 	// A small blob takes one request either way, and a suspect one has to prove itself first.
-	if b.Size > model.PieceSize && s.standingOf(b).IsStored() {
+	if b.Size > model.PieceSize && s.objectState(b).IsStored() {
 		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, false); err == nil {
 			s.prefetch(b)
 			return object, nil
@@ -132,7 +134,7 @@ func (s *Sync) prefetch(b model.Blob) {
 
 // OpenOnce is like Open, for a reader such as a backup, whose blobs from the bucket shouldn't displace cached ones.
 func (s *Sync) OpenOnce(ctx context.Context, b model.Blob) (*Reader, error) {
-	if s.standingOf(b).IsStored() && !s.IsOnDisks(ctx, b) {
+	if s.objectState(b).IsStored() && !s.IsOnDisks(ctx, b) {
 		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, false); err == nil {
 			return &Reader{s: s, ctx: ctx, blob: b, from: object}, nil
 		}
@@ -157,7 +159,7 @@ func (s *Sync) NeedsBucket(ctx context.Context) (placement.Stranded, error) {
 
 	var short placement.Stranded
 	err := s.eachPage(ctx, func(page []model.Blob) error {
-		page = filterBlobs(page, func(b model.Blob) bool { return s.standingOf(b).Status != model.NoObject })
+		page = filterBlobs(page, func(b model.Blob) bool { return s.objectState(b).Status != model.NoObject })
 		replicas := check.locate(ctx, s.askKeeps, up, page)
 		s.dropDamagedLastReplicas(ctx, page, replicas)
 

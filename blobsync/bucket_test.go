@@ -19,12 +19,12 @@ type switchedBucket struct {
 
 func (*switchedBucket) Mode() model.BucketMode { return model.BucketActive }
 
-func (b *switchedBucket) Standing(digest.Digest) model.Standing {
-	standing := model.Standing{Mode: model.BucketActive, Healthy: true}
+func (b *switchedBucket) ObjectState(digest.Digest) model.ObjectState {
+	object := model.ObjectState{Mode: model.BucketActive, Healthy: true}
 	if b.isStored.Load() {
-		standing.Status = model.ObjectStored
+		object.Status = model.ObjectStored
 	}
-	return standing
+	return object
 }
 
 // Rule 3.

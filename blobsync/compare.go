@@ -204,7 +204,7 @@ func (c *comparer) compareOne(layout *placement.Layout, b model.Blob, since time
 		c.missing.add(b, since)
 	}
 
-	if has && !wanted && (c.mayRelease(layout) || c.standingOf(b).RelievesHolders()) {
+	if has && !wanted && (c.mayRelease(layout) || c.objectState(b).RelievesHolders()) {
 		c.surplus.add(b)
 	}
 }

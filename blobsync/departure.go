@@ -62,7 +62,7 @@ func (c *departureCheck) strandedAmong(ctx context.Context, page []model.Blob) (
 		askRemaining, askDeparting = c.askKeeps, c.askHave
 	}
 
-	page = filterBlobs(page, func(b model.Blob) bool { return !c.standingOf(b).RelievesHolders() })
+	page = filterBlobs(page, func(b model.Blob) bool { return !c.objectState(b).RelievesHolders() })
 
 	departing := c.locate(ctx, askDeparting, c.Departing, page)
 	allAnswer := len(without(c.Departing, c.silent)) == len(c.Departing)

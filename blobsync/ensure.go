@@ -153,7 +153,7 @@ func (a *replicationAttempt) choose() {
 	a.ignoreGossip = storageNodesUp < a.layout.Quorum()
 
 	for _, b := range a.blobs {
-		if a.s.objectCounts(b) {
+		if a.s.objectReplacesReplicas(b) {
 			continue
 		}
 

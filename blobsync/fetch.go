@@ -327,7 +327,7 @@ func (f *fetcher) waitToStart(ctx context.Context, d digest.Digest, limit int) e
 // download by calling either its leave or its wait method.
 func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {
 	claim := f.claimOf(b)
-	isCold := f.standingOf(b).RelievesHolders()
+	isCold := f.objectState(b).RelievesHolders()
 
 	f.mu.Lock()
 	defer f.mu.Unlock()

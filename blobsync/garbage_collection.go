@@ -219,7 +219,7 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	if err != nil {
 		return !errors.Is(err, ErrUnwanted)
 	}
-	if c.store.HasReplica(d, b.Size) || c.objectCounts(b) {
+	if c.store.HasReplica(d, b.Size) || c.objectReplacesReplicas(b) {
 		return false
 	}
 

@@ -94,7 +94,7 @@ func (s *Sync) openDownload(ctx context.Context, b model.Blob) (Content, error) 
 	tail, err := s.fetches.tail(ctx, b, withheldBytes)
 	if disk.IsRefused(err) && !isUnlinked(b) {
 		remote, err := s.newRemoteReader(ctx, b)
-		if err != nil && s.standingOf(b).Status != model.NoObject {
+		if err != nil && s.objectState(b).Status != model.NoObject {
 			return s.cfg.Bucket.Open(ctx, b.Digest, false)
 		}
 		return remote, err
@@ -107,7 +107,7 @@ func (s *Sync) openDownload(ctx context.Context, b model.Blob) (Content, error) 
 // downloading the whole blob first.
 func (s *Sync) openRelay(ctx context.Context, b model.Blob, ranges bool) (Content, error) {
 	remote, err := s.newRemoteReader(ctx, b)
-	if err != nil && s.standingOf(b).Status != model.NoObject {
+	if err != nil && s.objectState(b).Status != model.NoObject {
 		return s.openCold(ctx, b)
 	}
 	if err != nil {
@@ -278,7 +278,7 @@ func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	if s.IsOnDisks(ctx, b) {
 		return true
 	}
-	if s.standingOf(b).IsStored() && s.cfg.Bucket.Probe(ctx, b.Digest) == nil {
+	if s.objectState(b).IsStored() && s.cfg.Bucket.Probe(ctx, b.Digest) == nil {
 		return true
 	}
 	if !s.fetches.usesSource(b.Digest) {

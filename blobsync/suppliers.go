@@ -63,7 +63,7 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	for i, id := range slices.Concat(ahead, rest) {
 		all = append(all, supplier{id: id, join: i < len(ahead), refer: refer, near: layout.SameZone(self, id)})
 	}
-	if f.standingOf(b).Status != model.NoObject {
+	if f.objectState(b).Status != model.NoObject {
 		all = append(all, supplier{id: bucketID})
 	}
 	if f.usesSource(b.Digest) {

@@ -79,7 +79,7 @@ func locate(
 func (c *cluster) survey(
 	ctx context.Context, nodes []model.NodeID, blobs []model.Blob, arriving bool,
 ) ([]placement.Group, error) {
-	blobs = filterBlobs(blobs, func(b model.Blob) bool { return !c.standingOf(b).IsStored() })
+	blobs = filterBlobs(blobs, func(b model.Blob) bool { return !c.objectState(b).IsStored() })
 
 	replicas, silent := locate(ctx, c.askHave, nodes, blobs)
 	if len(silent) > 0 {

@@ -18,7 +18,7 @@ func (cmd ChangeGroup) apply(c *change) (Result, error) {
 
 	accounts := make([]Principal, len(cmd.Members))
 	for i, name := range cmd.Members {
-		if !c.getRecord(bucketPrincipals, []byte(name), &accounts[i]) {
+		if !c.getRecord(tablePrincipals, []byte(name), &accounts[i]) {
 			return nil, ErrPrincipalUnknown
 		}
 	}
@@ -36,7 +36,7 @@ func (cmd ChangeGroup) apply(c *change) (Result, error) {
 
 		account.Generation = c.index
 		account.Former = 0
-		c.putRecord(bucketPrincipals, []byte(account.Name), &account)
+		c.putRecord(tablePrincipals, []byte(account.Name), &account)
 	}
 	c.bumpAccessVersion()
 
@@ -53,7 +53,7 @@ type RecordLoginGroups struct {
 }
 
 func (cmd RecordLoginGroups) apply(c *change) (Result, error) {
-	if !c.has(bucketPrincipals, []byte(cmd.User)) {
+	if !c.has(tablePrincipals, []byte(cmd.User)) {
 		return nil, ErrPrincipalUnknown
 	}
 

@@ -64,7 +64,7 @@ type PutDelegatedGrant struct {
 
 func (cmd PutDelegatedGrant) apply(c *change) (Result, error) {
 	k := grantKey(cmd.Grant)
-	if c.has(bucketGrants, k) {
+	if c.has(tableGrants, k) {
 		return Done{}, nil
 	}
 
@@ -94,26 +94,26 @@ func delegationName(k []byte) string { return digest.FromBytes(k).Encoded() }
 
 // forgetDelegation removes the record, if any, that an owner made the grant with the key k.
 func (c *change) forgetDelegation(k []byte) {
-	c.del(bucketDocuments, key(KindDelegated, delegationName(k)))
+	c.del(tableDocuments, key(KindDelegated, delegationName(k)))
 }
 
 // putMarker stores a document that accompanies another record.
 func (c *change) putMarker(kind, name string, body []byte) {
-	c.putRecord(bucketDocuments, key(kind, name), &Document{Kind: kind, Name: name, Body: body, Generation: c.index})
+	c.putRecord(tableDocuments, key(kind, name), &Document{Kind: kind, Name: name, Body: body, Generation: c.index})
 }
 
 // recordRemoval writes the tombstone of an account, which ends its client certificates and its in-use list.
 func (c *change) recordRemoval(name string) {
-	if !c.has(bucketDocuments, key(KindRobotNamespace, name)) {
+	if !c.has(tableDocuments, key(KindRobotNamespace, name)) {
 		c.putMarker(KindRemoved, name, number(c.now))
 		return
 	}
-	c.del(bucketDocuments, key(KindRobotNamespace, name))
+	c.del(tableDocuments, key(KindRobotNamespace, name))
 
 	// A namespace's robot has no certificates, so it needs a tombstone only for an in-use list, and records no time.
-	if c.has(bucketDocuments, key(KindInUse, name)) {
+	if c.has(tableDocuments, key(KindInUse, name)) {
 		var earlier Document
-		c.getRecord(bucketDocuments, key(KindRemoved, name), &earlier)
+		c.getRecord(tableDocuments, key(KindRemoved, name), &earlier)
 		c.putMarker(KindRemoved, name, earlier.Body)
 	}
 }
@@ -123,7 +123,7 @@ func (a Access) IsDelegated(grant Grant) bool { return a.delegated[string(grantK
 
 // readNamespaces fills in the delegated grants and the limits for owners.
 func (a *Access) readNamespaces(tx *bolt.Tx) error {
-	grants, err := recordsOf[Document](tx, bucketDocuments, prefix(KindDelegated))
+	grants, err := recordsOf[Document](tx, tableDocuments, prefix(KindDelegated))
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (a *Access) readNamespaces(tx *bolt.Tx) error {
 		a.delegated[string(grant.Body)] = true
 	}
 
-	limits, _, err := read[Document](tx, bucketDocuments, key(KindLimits, OwnerLimitsName))
+	limits, _, err := read[Document](tx, tableDocuments, key(KindLimits, OwnerLimitsName))
 	a.OwnerLimits = limits.Body
 	return err
 }

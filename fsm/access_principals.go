@@ -113,13 +113,13 @@ const (
 	AccessNew = "new"
 )
 
-// keyAccess is the key in bucketMeta that holds the version of the access rules: the log index of their last change.
+// keyAccess is the key in tableMeta that holds the version of the access rules: the log index of their last change.
 var keyAccess = []byte("access")
 
 // bumpAccessVersion must be called after every change to the access rules. It also revokes the invites whose creators
 // are no longer allowed to invite nodes.
 func (c *change) bumpAccessVersion() {
-	c.put(bucketMeta, keyAccess, number(c.index))
+	c.put(tableMeta, keyAccess, number(c.index))
 	c.deleteInvites(func(invite Invite) bool { return !c.mayInvite(invite.By) })
 }
 
@@ -187,7 +187,7 @@ func (cmd PutPrincipal) apply(c *change) (Result, error) {
 	}
 
 	var old Principal
-	c.getRecord(bucketPrincipals, []byte(account.Name), &old)
+	c.getRecord(tablePrincipals, []byte(account.Name), &old)
 	err := checkGeneration(old.Generation, cmd.Expected, ErrPrincipalUnknown, ErrPrincipalExists, ErrPrincipalChanged)
 	if err != nil {
 		return nil, err
@@ -204,7 +204,7 @@ func (cmd PutPrincipal) apply(c *change) (Result, error) {
 
 	account.Generation = c.index
 	account.Tokens = keptTokens(old, account)
-	c.putRecord(bucketPrincipals, []byte(account.Name), &account)
+	c.putRecord(tablePrincipals, []byte(account.Name), &account)
 
 	// Logging in through an identity provider creates a user too, but that must not make the user an administrator.
 	result := PrincipalResult{Generation: account.Generation}
@@ -228,17 +228,17 @@ type DeletePrincipal struct {
 }
 
 func (cmd DeletePrincipal) apply(c *change) (Result, error) {
-	if !c.has(bucketPrincipals, []byte(cmd.Name)) {
+	if !c.has(tablePrincipals, []byte(cmd.Name)) {
 		return nil, ErrPrincipalUnknown
 	}
 
-	c.del(bucketPrincipals, []byte(cmd.Name))
-	c.del(bucketDocuments, key(KindRobotUse, cmd.Name))
-	c.del(bucketDocuments, key(KindLoginGroups, cmd.Name)) // No such document exists before level 3.
+	c.del(tablePrincipals, []byte(cmd.Name))
+	c.del(tableDocuments, key(KindRobotUse, cmd.Name))
+	c.del(tableDocuments, key(KindLoginGroups, cmd.Name)) // No such document exists before level 3.
 	c.recordRemoval(cmd.Name)
 
-	for _, rest := range keysBelow[string](c.tx, bucketGrants, prefix(cmd.Name), math.MaxInt) {
-		c.del(bucketGrants, key(cmd.Name, rest))
+	for _, rest := range keysBelow[string](c.tx, tableGrants, prefix(cmd.Name), math.MaxInt) {
+		c.del(tableGrants, key(cmd.Name, rest))
 		c.forgetDelegation(key(cmd.Name, rest))
 	}
 	c.bumpAccessVersion()
@@ -249,7 +249,7 @@ func (cmd DeletePrincipal) apply(c *change) (Result, error) {
 func grantKey(g Grant) []byte { return key(g.Subject, g.Right, g.Pattern) }
 
 func (c *change) putGrant(g Grant) {
-	c.putRecord(bucketGrants, grantKey(g), &g)
+	c.putRecord(tableGrants, grantKey(g), &g)
 	c.forgetDelegation(grantKey(g))
 }
 
@@ -276,7 +276,7 @@ func (cmd PutGrant) apply(c *change) (Result, error) {
 
 	// A grant for an unknown name would be inherited by whoever gets that name later.
 	subject := cmd.Grant.Subject
-	if !isCollective(subject) && !c.has(bucketPrincipals, []byte(subject)) {
+	if !isCollective(subject) && !c.has(tablePrincipals, []byte(subject)) {
 		return nil, ErrPrincipalUnknown
 	}
 
@@ -293,11 +293,11 @@ type DeleteGrant struct {
 
 func (cmd DeleteGrant) apply(c *change) (Result, error) {
 	k := grantKey(cmd.Grant)
-	if !c.has(bucketGrants, k) {
+	if !c.has(tableGrants, k) {
 		return nil, ErrGrantUnknown
 	}
 
-	c.del(bucketGrants, k)
+	c.del(tableGrants, k)
 	c.forgetDelegation(k)
 	c.bumpAccessVersion()
 
@@ -314,16 +314,16 @@ func (s *State) Access() (Access, error) {
 	return query(s, func(tx *bolt.Tx) (Access, error) {
 		access := Access{
 			Version: readNumber(tx, keyAccess),
-			Mode:    string(tx.Bucket(bucketSettings).Get([]byte(SettingAccess))),
+			Mode:    string(tx.Bucket(tableSettings).Get([]byte(SettingAccess))),
 		}
 
 		var errs [9]error
-		access.Principals, errs[0] = recordsOf[Principal](tx, bucketPrincipals, nil)
-		access.Grants, errs[1] = recordsOf[Grant](tx, bucketGrants, nil)
-		access.Providers, errs[2] = recordsOf[Document](tx, bucketDocuments, prefix(KindProvider))
-		access.Trusts, errs[3] = recordsOf[Document](tx, bucketDocuments, prefix(KindTrust))
-		access.Projects, errs[4] = recordsOf[Document](tx, bucketDocuments, prefix(KindProject))
-		access.Removed, errs[5] = recordsOf[Document](tx, bucketDocuments, prefix(KindRemoved))
+		access.Principals, errs[0] = recordsOf[Principal](tx, tablePrincipals, nil)
+		access.Grants, errs[1] = recordsOf[Grant](tx, tableGrants, nil)
+		access.Providers, errs[2] = recordsOf[Document](tx, tableDocuments, prefix(KindProvider))
+		access.Trusts, errs[3] = recordsOf[Document](tx, tableDocuments, prefix(KindTrust))
+		access.Projects, errs[4] = recordsOf[Document](tx, tableDocuments, prefix(KindProject))
+		access.Removed, errs[5] = recordsOf[Document](tx, tableDocuments, prefix(KindRemoved))
 		access.LoginGroups, errs[6] = bodiesOf(tx, KindLoginGroups)
 		access.RobotNamespaces, errs[7] = bodiesOf(tx, KindRobotNamespace)
 		errs[8] = access.readNamespaces(tx)
@@ -347,12 +347,12 @@ func (a Access) RemovedAt() map[string]time.Time {
 // startAccess makes the first user of a new registry its administrator, and turns on access control. If the access mode
 // is no longer AccessNew, startAccess does nothing and returns false.
 func (c *change) startAccess(user string) bool {
-	if string(c.get(bucketSettings, []byte(SettingAccess))) != AccessNew {
+	if string(c.get(tableSettings, []byte(SettingAccess))) != AccessNew {
 		return false
 	}
 
 	c.putGrant(firstGrant(user))
-	c.put(bucketSettings, []byte(SettingAccess), []byte(AccessOn))
+	c.put(tableSettings, []byte(SettingAccess), []byte(AccessOn))
 	return true
 }
 

@@ -23,13 +23,13 @@ type RecordRobotUses struct {
 func (cmd RecordRobotUses) apply(c *change) (Result, error) {
 	for _, use := range cmd.Uses {
 		var account Principal
-		c.getRecord(bucketPrincipals, []byte(use.Name), &account)
+		c.getRecord(tablePrincipals, []byte(use.Name), &account)
 		if !account.Robot || account.Generation != use.Generation {
 			continue
 		}
 
 		var stored Document
-		c.getRecord(bucketDocuments, key(KindRobotUse, use.Name), &stored)
+		c.getRecord(tableDocuments, key(KindRobotUse, use.Name), &stored)
 
 		// A time in the future comes from a wrong clock, and must not hide later uses.
 		previous := timeOfUse(stored)

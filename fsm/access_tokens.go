@@ -38,7 +38,7 @@ type PutToken struct {
 
 func (cmd PutToken) apply(c *change) (Result, error) {
 	var user Principal
-	found := c.getRecord(bucketPrincipals, []byte(cmd.User), &user)
+	found := c.getRecord(tablePrincipals, []byte(cmd.User), &user)
 	if !found || user.Robot {
 		return nil, ErrPrincipalUnknown
 	}
@@ -60,7 +60,7 @@ func (cmd PutToken) apply(c *change) (Result, error) {
 		user.Tokens = append(user.Tokens, cmd.Token)
 	}
 
-	c.putRecord(bucketPrincipals, []byte(user.Name), &user)
+	c.putRecord(tablePrincipals, []byte(user.Name), &user)
 	c.bumpAccessVersion()
 
 	return Done{}, nil
@@ -74,7 +74,7 @@ type DeleteToken struct {
 
 func (cmd DeleteToken) apply(c *change) (Result, error) {
 	var user Principal
-	c.getRecord(bucketPrincipals, []byte(cmd.User), &user)
+	c.getRecord(tablePrincipals, []byte(cmd.User), &user)
 
 	i := slices.IndexFunc(user.Tokens, func(token PersonalToken) bool { return token.Name == cmd.Name })
 	if i < 0 {
@@ -82,7 +82,7 @@ func (cmd DeleteToken) apply(c *change) (Result, error) {
 	}
 
 	user.Tokens = slices.Delete(user.Tokens, i, i+1)
-	c.putRecord(bucketPrincipals, []byte(user.Name), &user)
+	c.putRecord(tablePrincipals, []byte(user.Name), &user)
 	c.bumpAccessVersion()
 
 	return Done{}, nil
@@ -101,12 +101,12 @@ func keptTokens(old, updated Principal) []PersonalToken {
 
 // deleteTokensOf revokes the personal tokens of all users who log in through an identity provider.
 func (c *change) deleteTokensOf(provider string) {
-	for _, name := range keysBelow[string](c.tx, bucketPrincipals, nil, math.MaxInt) {
+	for _, name := range keysBelow[string](c.tx, tablePrincipals, nil, math.MaxInt) {
 		var user Principal
-		found := c.getRecord(bucketPrincipals, []byte(name), &user)
+		found := c.getRecord(tablePrincipals, []byte(name), &user)
 		if found && user.Provider == provider && len(user.Tokens) > 0 {
 			user.Tokens = nil
-			c.putRecord(bucketPrincipals, []byte(name), &user)
+			c.putRecord(tablePrincipals, []byte(name), &user)
 		}
 	}
 }

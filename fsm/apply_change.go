@@ -69,7 +69,7 @@ func newChange(tx *bolt.Tx) *change {
 	c := &change{
 		writer:    w,
 		results:   resultLog{writer: w, senders: make(map[model.NodeID]*sender)},
-		quotas:    quotas{writer: w, hasPolicies: hasPrefix(tx, bucketPolicies, nil)},
+		quotas:    quotas{writer: w, hasPolicies: hasPrefix(tx, tablePolicies, nil)},
 		now:       readNumber(tx, keyTime),
 		latest:    readNumber(tx, keyLatest),
 		hour:      uint32(readNumber(tx, keyHour)),
@@ -77,11 +77,11 @@ func newChange(tx *bolt.Tx) *change {
 		repos:     make(map[repoID]*openRepo),
 	}
 
-	// New keys are appended to these buckets, so their pages needn't leave space for insertions.
-	tx.Bucket(bucketDue).FillPercent = 1
-	tx.Bucket(bucketEvents).FillPercent = 1
+	// New keys are appended to these tables, so their pages needn't leave space for insertions.
+	tx.Bucket(tableDue).FillPercent = 1
+	tx.Bucket(tableEvents).FillPercent = 1
 
-	c.counts, _, c.err = read[Counts](tx, bucketMeta, keyCounts)
+	c.counts, _, c.err = read[Counts](tx, tableMeta, keyCounts)
 	return c
 }
 
@@ -99,7 +99,7 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 
 	if entry.Type == raft.LogConfiguration {
 		c.urgent = true
-		c.put(bucketMeta, keyConfiguration, append(number(entry.Index), entry.Data...))
+		c.put(tableMeta, keyConfiguration, append(number(entry.Index), entry.Data...))
 		return nil, c.err
 	}
 	if entry.Type != raft.LogCommand {
@@ -169,11 +169,11 @@ func (c *change) store() error {
 	c.putNumber(keyTime, c.now)
 	c.putNumber(keyLastEvent, c.lastEvent)
 	c.putNumber(keyHour, uint64(c.hour))
-	c.putRecord(bucketMeta, keyCounts, &c.counts)
+	c.putRecord(tableMeta, keyCounts, &c.counts)
 
 	for repo, open := range c.repos {
 		if open.changed {
-			c.putRecord(bucketRepos, repo.key(), &open.now)
+			c.putRecord(tableRepos, repo.key(), &open.now)
 		}
 	}
 
@@ -197,7 +197,7 @@ func (c *change) repo(id repoID) *repoRecord {
 	open := c.repos[id]
 	if open == nil {
 		open = &openRepo{}
-		c.getRecord(bucketRepos, id.key(), &open.now)
+		c.getRecord(tableRepos, id.key(), &open.now)
 		open.was = open.now
 		c.repos[id] = open
 	}
@@ -217,7 +217,7 @@ func (c *change) peekRepo(id repoID) repoRecord {
 	}
 
 	var rec repoRecord
-	c.getRecord(bucketRepos, id.live().key(), &rec)
+	c.getRecord(tableRepos, id.live().key(), &rec)
 	return rec
 }
 

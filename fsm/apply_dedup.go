@@ -17,7 +17,7 @@ type resultLog struct {
 
 func (l resultLog) store() {
 	for id, proposer := range l.senders {
-		l.putRecord(bucketSenders, []byte(id), proposer)
+		l.putRecord(tableSenders, []byte(id), proposer)
 	}
 }
 
@@ -33,7 +33,7 @@ func (l resultLog) sender(id model.NodeID) *sender {
 	proposer := l.senders[id]
 	if proposer == nil {
 		proposer = &sender{}
-		l.getRecord(bucketSenders, []byte(id), proposer)
+		l.getRecord(tableSenders, []byte(id), proposer)
 		l.senders[id] = proposer
 	}
 
@@ -59,7 +59,7 @@ func (l resultLog) find(id CommandID) ([]byte, error) {
 		return nil, ErrStale
 	}
 
-	if result := l.get(bucketAnswers, resultKey(id)); result != nil {
+	if result := l.get(tableAnswers, resultKey(id)); result != nil {
 		return bytes.Clone(result), nil
 	}
 
@@ -86,7 +86,7 @@ func (l resultLog) remember(id CommandID, result []byte) error {
 		proposer.Done = id.Done
 	}
 
-	l.put(bucketAnswers, resultKey(id), result)
+	l.put(tableAnswers, resultKey(id), result)
 	return l.err
 }
 
@@ -96,12 +96,12 @@ func (l resultLog) forget(node model.NodeID, epoch, seq uint64) {
 	end := slices.Concat(start, number(epoch), number(seq))
 
 	var obsolete [][]byte
-	cursor := l.tx.Bucket(bucketAnswers).Cursor()
+	cursor := l.tx.Bucket(tableAnswers).Cursor()
 	for k, _ := cursor.Seek(start); k != nil && bytes.Compare(k, end) < 0; k, _ = cursor.Next() {
 		obsolete = append(obsolete, k)
 	}
 
 	for _, k := range obsolete {
-		l.del(bucketAnswers, k)
+		l.del(tableAnswers, k)
 	}
 }

@@ -21,35 +21,35 @@ type writer struct {
 
 // noteWrite updates the checksum and the caches for a key that is about to get a new value, or to be deleted if the
 // value is nil.
-func (w *writer) noteWrite(bucket, k, value []byte) {
-	w.checksumChange += hashRecord(bucket, k, value) - hashRecord(bucket, k, w.get(bucket, k))
-	w.touched.noteWrite(bucket, k)
-	w.changed.noteWrite(bucket, k)
+func (w *writer) noteWrite(table, k, value []byte) {
+	w.checksumChange += hashRecord(table, k, value) - hashRecord(table, k, w.get(table, k))
+	w.touched.noteWrite(table, k)
+	w.changed.noteWrite(table, k)
 }
 
-func (w *writer) get(bucket, k []byte) []byte { return valueOf(w.tx, bucket, k) }
+func (w *writer) get(table, k []byte) []byte { return valueOf(w.tx, table, k) }
 
-func (w *writer) has(bucket, k []byte) bool { return w.tx.Bucket(bucket).Get(k) != nil }
+func (w *writer) has(table, k []byte) bool { return w.tx.Bucket(table).Get(k) != nil }
 
-func (w *writer) put(bucket, k, v []byte) {
+func (w *writer) put(table, k, v []byte) {
 	if v == nil {
 		// Until the commit, bbolt returns a nil value as nil, which would look like a missing key.
 		v = []byte{}
 	}
 
 	w.writes += 1 + len(v)/pageSize
-	w.noteWrite(bucket, k, v)
-	w.noteError(w.tx.Bucket(bucket).Put(k, v))
+	w.noteWrite(table, k, v)
+	w.noteError(w.tx.Bucket(table).Put(k, v))
 }
 
-// putNumber stores a number in bucketMeta.
-func (w *writer) putNumber(k []byte, n uint64) { w.put(bucketMeta, k, number(n)) }
+// putNumber stores a number in tableMeta.
+func (w *writer) putNumber(k []byte, n uint64) { w.put(tableMeta, k, number(n)) }
 
 // putLarge stores a value that may be large. A small one must not replace a large one.
-func (w *writer) putLarge(bucket, k, v []byte) {
+func (w *writer) putLarge(table, k, v []byte) {
 	w.writes += 1 + len(v)/pageSize
-	w.noteWrite(bucket, k, v)
-	w.noteError(putLarge(w.tx, bucket, k, v))
+	w.noteWrite(table, k, v)
+	w.noteError(putLarge(w.tx, table, k, v))
 }
 
 // noteError remembers err if it is the transaction's first error.
@@ -59,22 +59,22 @@ func (w *writer) noteError(err error) {
 	}
 }
 
-func (w *writer) putRecord(bucket, k []byte, v any) {
+func (w *writer) putRecord(table, k []byte, v any) {
 	data, err := encode(v)
 	w.noteError(err)
-	w.put(bucket, k, data)
+	w.put(table, k, data)
 }
 
 // putLargeRecord stores a record that may be large. A small one must not replace a large one.
-func (w *writer) putLargeRecord(bucket, k []byte, v any) {
+func (w *writer) putLargeRecord(table, k []byte, v any) {
 	data, err := encode(v)
 	w.noteError(err)
-	w.putLarge(bucket, k, data)
+	w.putLarge(table, k, data)
 }
 
 // getRecord decodes the record under a key into v, and reports whether the key exists. If it doesn't, v is unchanged.
-func (w *writer) getRecord(bucket, k []byte, v any) bool {
-	data := w.get(bucket, k)
+func (w *writer) getRecord(table, k []byte, v any) bool {
+	data := w.get(table, k)
 	if data == nil {
 		return false
 	}
@@ -83,8 +83,8 @@ func (w *writer) getRecord(bucket, k []byte, v any) bool {
 	return true
 }
 
-func (w *writer) del(bucket, k []byte) {
+func (w *writer) del(table, k []byte) {
 	w.writes++
-	w.noteWrite(bucket, k, nil)
-	w.noteError(deleteValue(w.tx, bucket, k))
+	w.noteWrite(table, k, nil)
+	w.noteError(deleteValue(w.tx, table, k))
 }

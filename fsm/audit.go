@@ -10,7 +10,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// The first byte of a key in bucketAudit says what the key holds. api/audit/DESIGN.md explains the design.
+// The first byte of a key in tableAudit says what the key holds. api/audit/DESIGN.md explains the design.
 const (
 	auditRecords = 'r' // sequence number → AuditRecord
 	auditIDs     = 'i' // AuditRecord.ID → sequence number
@@ -26,9 +26,9 @@ func auditKey(kind byte, parts ...[]byte) []byte {
 	return append([]byte{kind}, slices.Concat(parts...)...)
 }
 
-// auditNumber returns a number from bucketAudit, or 0 if the key doesn't exist.
+// auditNumber returns a number from tableAudit, or 0 if the key doesn't exist.
 func auditNumber(tx *bolt.Tx, k []byte) uint64 {
-	value := tx.Bucket(bucketAudit).Get(k)
+	value := tx.Bucket(tableAudit).Get(k)
 	if len(value) != 8 {
 		return 0
 	}
@@ -125,7 +125,7 @@ func (c *change) putAuditRecord(record AuditRecord) {
 
 	var earlier AuditRecord
 	earlierSequence := number(auditNumber(c.tx, idKey))
-	if c.getRecord(bucketAudit, auditKey(auditRecords, earlierSequence), &earlier) {
+	if c.getRecord(tableAudit, auditKey(auditRecords, earlierSequence), &earlier) {
 		if bytes.Equal(earlier.Body, record.Body) {
 			return
 		}
@@ -137,10 +137,10 @@ func (c *change) putAuditRecord(record AuditRecord) {
 	record.Time = c.now
 	sequence := number(auditNumber(c.tx, auditKey(auditLast)) + 1)
 
-	c.put(bucketAudit, auditKey(auditLast), sequence)
-	c.put(bucketAudit, idKey, sequence)
-	c.put(bucketAudit, auditKey(auditQueues, prefix(record.Share...), sequence), nil)
-	c.putRecord(bucketAudit, auditKey(auditRecords, sequence), &record)
+	c.put(tableAudit, auditKey(auditLast), sequence)
+	c.put(tableAudit, idKey, sequence)
+	c.put(tableAudit, auditKey(auditQueues, prefix(record.Share...), sequence), nil)
+	c.putRecord(tableAudit, auditKey(auditRecords, sequence), &record)
 	c.countAuditUsage(record.Share, record.size())
 
 	limits := auditLimits[record.Share[0]]
@@ -149,9 +149,9 @@ func (c *change) putAuditRecord(record AuditRecord) {
 }
 
 func (c *change) removeAuditRecord(sequence []byte, record AuditRecord) {
-	c.del(bucketAudit, auditKey(auditIDs, []byte(record.ID)))
-	c.del(bucketAudit, auditKey(auditQueues, prefix(record.Share...), sequence))
-	c.del(bucketAudit, auditKey(auditRecords, sequence))
+	c.del(tableAudit, auditKey(auditIDs, []byte(record.ID)))
+	c.del(tableAudit, auditKey(auditQueues, prefix(record.Share...), sequence))
+	c.del(tableAudit, auditKey(auditRecords, sequence))
 	c.countAuditUsage(record.Share, -record.size())
 }
 
@@ -161,14 +161,14 @@ func (c *change) markEventsAudited(first uint64) {
 	if first > c.lastEvent {
 		return
 	}
-	c.put(bucketAudit, auditKey(auditEvents, number(c.lastEvent)), number(first))
+	c.put(tableAudit, auditKey(auditEvents, number(c.lastEvent)), number(first))
 	if storedLevel(c.tx) >= 3 {
 		return
 	}
 
-	for _, last := range keysBelow[string](c.tx, bucketAudit, auditKey(auditEvents), 2) {
+	for _, last := range keysBelow[string](c.tx, tableAudit, auditKey(auditEvents), 2) {
 		if binary.BigEndian.Uint64([]byte(last))+MaxEvents <= c.lastEvent {
-			c.del(bucketAudit, auditKey(auditEvents, []byte(last)))
+			c.del(tableAudit, auditKey(auditEvents, []byte(last)))
 		}
 	}
 }
@@ -182,8 +182,8 @@ type Scan struct {
 }
 
 // walk visits the keys that consist of keyPrefix and a sequence number, until visit returns false or an error.
-func (scan Scan) walk(bucket *bolt.Bucket, keyPrefix []byte, visit func(uint64, []byte) (bool, error)) error {
-	cursor := bucket.Cursor()
+func (scan Scan) walk(table *bolt.Bucket, keyPrefix []byte, visit func(uint64, []byte) (bool, error)) error {
+	cursor := table.Cursor()
 	step := cursor.Next
 	k, v := cursor.Seek(slices.Concat(keyPrefix, number(scan.After+1)))
 
@@ -211,7 +211,7 @@ func (scan Scan) walk(bucket *bolt.Bucket, keyPrefix []byte, visit func(uint64, 
 // state can't be read.
 func (s *State) ScanAuditRecords(scan Scan, visit func(uint64, AuditRecord) bool) (uint64, error) {
 	return query(s, func(tx *bolt.Tx) (uint64, error) {
-		err := scan.walk(tx.Bucket(bucketAudit), auditKey(auditRecords), func(sequence uint64, v []byte) (bool, error) {
+		err := scan.walk(tx.Bucket(tableAudit), auditKey(auditRecords), func(sequence uint64, v []byte) (bool, error) {
 			var record AuditRecord
 			if err := decode(v, &record); err != nil {
 				return false, err
@@ -227,9 +227,9 @@ func (s *State) ScanAuditRecords(scan Scan, visit func(uint64, AuditRecord) bool
 // command has caused.
 func (s *State) ScanUnauditedEvents(scan Scan, visit func(Event) bool) (uint64, error) {
 	return query(s, func(tx *bolt.Tx) (uint64, error) {
-		marks := tx.Bucket(bucketAudit).Cursor()
+		marks := tx.Bucket(tableAudit).Cursor()
 
-		err := scan.walk(tx.Bucket(bucketEvents), nil, func(sequence uint64, v []byte) (bool, error) {
+		err := scan.walk(tx.Bucket(tableEvents), nil, func(sequence uint64, v []byte) (bool, error) {
 			k, first := marks.Seek(auditKey(auditEvents, number(sequence)))
 			isAudited := k != nil && k[0] == auditEvents && binary.BigEndian.Uint64(first) <= sequence
 			if isAudited {

@@ -33,12 +33,12 @@ type FormerNode struct {
 // currentRoster compares the stored roster with the records of the nodes. It returns the updated roster, and an audit
 // record for each difference.
 func currentRoster(tx *bolt.Tx, now uint64) (roster, []AuditRecord, error) {
-	stored, _, err := read[roster](tx, bucketAudit, auditKey(auditRoster))
+	stored, _, err := read[roster](tx, tableAudit, auditKey(auditRoster))
 	if err != nil {
 		return roster{}, nil, err
 	}
 
-	nodes, err := recordsOf[model.Node](tx, bucketNodes, nil)
+	nodes, err := recordsOf[model.Node](tx, tableNodes, nil)
 	if err != nil {
 		return roster{}, nil, err
 	}
@@ -82,7 +82,7 @@ func (AuditMembers) apply(c *change) (Result, error) {
 func (c *change) auditMembers() {
 	current, changes, err := currentRoster(c.tx, c.now)
 	c.noteError(err)
-	c.putRecord(bucketAudit, auditKey(auditRoster), &current)
+	c.putRecord(tableAudit, auditKey(auditRoster), &current)
 
 	for i, record := range changes {
 		record.ID = fmt.Sprintf("%d-%d", c.index, i)

@@ -75,9 +75,9 @@ func (c *change) countAuditUsage(share []string, delta int64) {
 		k := auditUsageKey(share[:i+1])
 
 		if used := int64(auditNumber(c.tx, k)) + delta; used > 0 {
-			c.put(bucketAudit, k, number(uint64(used)))
+			c.put(tableAudit, k, number(uint64(used)))
 		} else {
-			c.del(bucketAudit, k)
+			c.del(tableAudit, k)
 		}
 	}
 }
@@ -86,10 +86,10 @@ func (c *change) countAuditUsage(share []string, delta int64) {
 func (c *change) trimAudit(path []string, limit uint64) {
 	for c.err == nil && auditNumber(c.tx, auditUsageKey(path)) > limit {
 		queue := auditKey(auditQueues, prefix(c.largestAuditShare(path)...))
-		oldest := keysBelow[string](c.tx, bucketAudit, queue, 1)
+		oldest := keysBelow[string](c.tx, tableAudit, queue, 1)
 
 		var record AuditRecord
-		if len(oldest) == 0 || !c.getRecord(bucketAudit, auditKey(auditRecords, []byte(oldest[0])), &record) {
+		if len(oldest) == 0 || !c.getRecord(tableAudit, auditKey(auditRecords, []byte(oldest[0])), &record) {
 			c.noteError(errors.New("the audit log counts a record that doesn't exist"))
 			return
 		}
@@ -107,7 +107,7 @@ func (c *change) largestAuditShare(path []string) []string {
 	var largest []byte
 	var most uint64
 
-	cursor := c.tx.Bucket(bucketAudit).Cursor()
+	cursor := c.tx.Bucket(tableAudit).Cursor()
 	for k, v := cursor.Seek(children); bytes.HasPrefix(k, children); k, v = cursor.Next() {
 		if used := binary.BigEndian.Uint64(v); used > most {
 			largest = k[len(children):]
@@ -132,16 +132,16 @@ type AuditDrop struct {
 func (c *change) countAuditDrop(record AuditRecord) {
 	drop := AuditDrop{Class: record.Share[0], Scope: record.Scope}
 
-	isNew := !c.has(bucketAudit, auditKey(auditDrops, key(drop.Class, drop.Scope)))
-	if isNew && len(keysBelow[string](c.tx, bucketAudit, auditKey(auditDrops), maxAuditDrops)) == maxAuditDrops {
+	isNew := !c.has(tableAudit, auditKey(auditDrops, key(drop.Class, drop.Scope)))
+	if isNew && len(keysBelow[string](c.tx, tableAudit, auditKey(auditDrops), maxAuditDrops)) == maxAuditDrops {
 		drop.Scope = pattern.All
 	}
 
 	k := auditKey(auditDrops, key(drop.Class, drop.Scope))
-	c.getRecord(bucketAudit, k, &drop)
+	c.getRecord(tableAudit, k, &drop)
 	drop.Count++
 	drop.Time = max(drop.Time, record.Time)
-	c.putRecord(bucketAudit, k, &drop)
+	c.putRecord(tableAudit, k, &drop)
 }
 
 // AuditStats describes the size of the replicated audit log, and what it lacks.
@@ -160,7 +160,7 @@ func (s *State) AuditStats() (AuditStats, error) {
 		}
 
 		var err error
-		stats.Drops, err = recordsOf[AuditDrop](tx, bucketAudit, auditKey(auditDrops))
+		stats.Drops, err = recordsOf[AuditDrop](tx, tableAudit, auditKey(auditDrops))
 		if err != nil {
 			return stats, err
 		}

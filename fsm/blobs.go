@@ -37,7 +37,7 @@ func (cmd LinkBlob) apply(c *change) (Result, error) {
 
 	h := hashOf(cmd.Digest)
 	var blob blobRecord
-	known := c.getRecord(bucketBlobs, []byte(h), &blob)
+	known := c.getRecord(tableBlobs, []byte(h), &blob)
 
 	sizeDiffers := known && blob.Size != cmd.Size
 	if sizeDiffers || cmd.Size < 0 {
@@ -49,7 +49,7 @@ func (cmd LinkBlob) apply(c *change) (Result, error) {
 
 	if !known {
 		blob.First = c.index
-		c.put(bucketMeta, keyLastBlob, number(c.index))
+		c.put(tableMeta, keyLastBlob, number(c.index))
 		c.counts.Blobs++
 		c.counts.Bytes += cmd.Size
 	}
@@ -79,7 +79,7 @@ func (cmd MountBlob) apply(c *change) (Result, error) {
 
 	h := hashOf(cmd.Digest)
 	var blob blobRecord
-	if !c.getRecord(bucketBlobs, []byte(h), &blob) {
+	if !c.getRecord(tableBlobs, []byte(h), &blob) {
 		return nil, ErrBlobUnknown
 	}
 	if cmd.From != "" && !c.hasLink(findRepo(c.tx, cmd.From), h) {
@@ -96,7 +96,7 @@ func (cmd MountBlob) apply(c *change) (Result, error) {
 
 // hasLink reports whether a repository contains a blob. To look in the trash, pass the ID of the trash.
 func (c *change) hasLink(repo repoID, h hash) bool {
-	return c.has(bucketLinks, repo.key(string(h)))
+	return c.has(tableLinks, repo.key(string(h)))
 }
 
 // link adds a blob to a repository, creating the repository if necessary. It also stores the blob's record and renews
@@ -123,7 +123,7 @@ func (c *change) link(name oci.Repo, h hash, blob blobRecord) {
 		rec.Bytes += blob.Size
 	}
 
-	c.putRecord(bucketBlobs, []byte(h), &blob)
+	c.putRecord(tableBlobs, []byte(h), &blob)
 	c.links = append(c.links, linkedBlob{repo: name, blob: blob.public(h.digest())})
 
 	// The lease is stored as the link's value, so this call also creates the link if it is new.
@@ -133,8 +133,8 @@ func (c *change) link(name oci.Repo, h hash, blob blobRecord) {
 // moveLink moves a blob from a repository to its trash, or back. The blob loses its lease.
 func (c *change) moveLink(from, to repoID, h hash) {
 	c.endLease(linkItem(from, h))
-	c.del(bucketLinks, from.key(string(h)))
-	c.put(bucketLinks, to.key(string(h)), nil)
+	c.del(tableLinks, from.key(string(h)))
+	c.put(tableLinks, to.key(string(h)), nil)
 
 	rec := c.repo(to)
 	if to.isTrash() {
@@ -150,12 +150,12 @@ func (c *change) moveLink(from, to repoID, h hash) {
 // removes the blob's record, which allows the nodes to delete the file.
 func (c *change) unlink(repo repoID, h hash) {
 	var blob blobRecord
-	c.getRecord(bucketBlobs, []byte(h), &blob)
+	c.getRecord(tableBlobs, []byte(h), &blob)
 
 	c.endLease(linkItem(repo, h))
-	c.del(bucketLinks, repo.key(string(h)))
-	if k := repo.live().key(string(h)); c.has(bucketUploaded, k) {
-		c.del(bucketUploaded, k)
+	c.del(tableLinks, repo.key(string(h)))
+	if k := repo.live().key(string(h)); c.has(tableUploaded, k) {
+		c.del(tableUploaded, k)
 	}
 
 	rec := c.repo(repo)
@@ -168,12 +168,12 @@ func (c *change) unlink(repo repoID, h hash) {
 
 	blob.Links--
 	if blob.Links > 0 {
-		c.putRecord(bucketBlobs, []byte(h), &blob)
+		c.putRecord(tableBlobs, []byte(h), &blob)
 		return
 	}
 
 	c.retireObjectOf(h)
-	c.del(bucketBlobs, []byte(h))
+	c.del(tableBlobs, []byte(h))
 	c.removedBlobs = append(c.removedBlobs, h)
 	c.counts.Blobs--
 	c.counts.Bytes -= blob.Size
@@ -201,7 +201,7 @@ func (cmd DeleteBlob) apply(c *change) (Result, error) {
 	}
 
 	var blob blobRecord
-	c.getRecord(bucketBlobs, []byte(h), &blob)
+	c.getRecord(tableBlobs, []byte(h), &blob)
 	if cmd.Since != 0 && cmd.Since != blob.Since {
 		return nil, ErrConditionFailed
 	}
@@ -266,7 +266,7 @@ func (s *State) BlobByDigest(d digest.Digest) (model.Blob, error) {
 
 func (s *State) blob(d digest.Digest, isLinked func(*bolt.Tx) bool) (model.Blob, error) {
 	return query(s, func(tx *bolt.Tx) (model.Blob, error) {
-		record := tx.Bucket(bucketBlobs).Get([]byte(hashOf(d)))
+		record := tx.Bucket(tableBlobs).Get([]byte(hashOf(d)))
 		if record == nil || !isLinked(tx) {
 			return model.Blob{}, fmt.Errorf("%w: %s", ErrBlobUnknown, d)
 		}
@@ -296,10 +296,10 @@ func (s *State) Blobs(after digest.Digest, limit int) (blobs []model.Blob, more 
 
 	err = s.applier.view(func(tx *bolt.Tx) error {
 		var hashes []hash
-		hashes, more = page[hash](tx, bucketBlobs, nil, afterKey, limit)
+		hashes, more = page[hash](tx, tableBlobs, nil, afterKey, limit)
 
 		for _, h := range hashes {
-			blob, err := blobOf(h.digest(), tx.Bucket(bucketBlobs).Get([]byte(h)))
+			blob, err := blobOf(h.digest(), tx.Bucket(tableBlobs).Get([]byte(h)))
 			if err != nil {
 				return err
 			}

@@ -39,17 +39,18 @@ type Bucket struct {
 // BucketWork holds the bucket's totals, and the progress of the leader's work.
 type BucketWork struct {
 	Stored, Suspect, Retired ObjectTotal
-	// Floor is the log index before which an upload must not have begun (rule 2).
-	Floor uint64
+	// MinUploadIndex is the log index before which an upload must not have begun (rule 2).
+	MinUploadIndex uint64
 
-	// Snapshot describes the newest snapshot. Wanted is the log index of the last request for another one.
+	// Snapshot describes the newest snapshot.
 	Snapshot RecordSnapshot
-	Wanted   uint64
+	// SnapshotRequestIndex is the log index of the last request for another snapshot.
+	SnapshotRequestIndex uint64
 
 	// Cleanup describes the last deletion of objects.
 	Cleanup RecordCleanup
-	// Hurried lists the parts of the log whose retired objects skip their seven days.
-	Hurried []LogRange
+	// DeleteEarly lists the parts of the log whose retired objects skip their seven days.
+	DeleteEarly []LogRange
 }
 
 // ObjectTotal is the number and the size in bytes of some objects.
@@ -64,15 +65,15 @@ func (t *ObjectTotal) add(count, size int64) {
 type LogRange struct{ After, Through uint64 }
 
 func (w *writer) bucket() (bucket Bucket) {
-	w.getRecord(bucketMeta, keyBucket, &bucket)
+	w.getRecord(tableMeta, keyBucket, &bucket)
 	return bucket
 }
 
 func (w *writer) updateWork(update func(*BucketWork)) {
 	var work BucketWork
-	w.getRecord(bucketMeta, keyBucketWork, &work)
+	w.getRecord(tableMeta, keyBucketWork, &work)
 	update(&work)
-	w.putRecord(bucketMeta, keyBucketWork, &work)
+	w.putRecord(tableMeta, keyBucketWork, &work)
 }
 
 // ChangeBucket replaces the bucket's record. It is refused with ErrBucketChanged unless Bucket.Since has the stored
@@ -95,12 +96,12 @@ func (cmd ChangeBucket) apply(c *change) (Result, error) {
 	if next.ID != old.ID {
 		next.Created = c.now
 	}
-	c.putRecord(bucketMeta, keyBucket, &next)
+	c.putRecord(tableMeta, keyBucket, &next)
 
 	// Earlier uploads and snapshots may have gone to another place.
 	c.updateWork(func(work *BucketWork) {
-		work.Floor = c.index
-		work.Wanted = c.index
+		work.MinUploadIndex = c.index
+		work.SnapshotRequestIndex = c.index
 		work.Snapshot.Index = 0
 	})
 	return Done{}, nil
@@ -111,7 +112,7 @@ func (w *writer) pauseBucket() {
 	if bucket := w.bucket(); bucket.Mode != model.NoBucket {
 		bucket.Mode = model.BucketPaused
 		bucket.Reason = "this cluster was restored or recovered"
-		w.putRecord(bucketMeta, keyBucket, &bucket)
+		w.putRecord(tableMeta, keyBucket, &bucket)
 	}
 }
 
@@ -123,14 +124,14 @@ func (m *Machine) ForgetBucket() error {
 	}
 
 	return m.updateOffline(func(w *writer) {
-		for _, table := range [][]byte{bucketObjects, bucketRetired, bucketNotices} {
+		for _, table := range [][]byte{tableObjects, tableRetired, tableNotices} {
 			for _, k := range keysBelow[string](w.tx, table, nil, math.MaxInt) {
 				w.del(table, []byte(k))
 			}
 		}
 
-		w.del(bucketMeta, keyBucket)
-		w.del(bucketMeta, keyBucketWork)
+		w.del(tableMeta, keyBucket)
+		w.del(tableMeta, keyBucketWork)
 	})
 }
 
@@ -145,20 +146,20 @@ func (cmd RecordNotices) apply(c *change) (Result, error) {
 	}
 
 	for _, name := range cmd.Add {
-		c.putRecord(bucketNotices, []byte(name), c.hour)
+		c.putRecord(tableNotices, []byte(name), c.hour)
 	}
 	for _, name := range cmd.Remove {
-		c.del(bucketNotices, []byte(name))
+		c.del(tableNotices, []byte(name))
 	}
 	return Done{}, nil
 }
 
-// maxHurried limits BucketWork.Hurried. Beyond that number, the last range grows.
-const maxHurried = 100
+// maxEarlyRanges limits BucketWork.DeleteEarly. Beyond that number, the last range grows.
+const maxEarlyRanges = 100
 
 // HurryBucket brings the leader's work forward.
 type HurryBucket struct {
-	// Now asks for a snapshot at once, followed by any hurried deletions.
+	// Now asks for a snapshot at once, followed by any early deletions.
 	Now bool
 	// RetiredAfter, unless it is 0, hurries the deletion of the objects that were retired after this log index.
 	RetiredAfter uint64
@@ -167,18 +168,18 @@ type HurryBucket struct {
 func (cmd HurryBucket) apply(c *change) (Result, error) {
 	c.updateWork(func(work *BucketWork) {
 		if cmd.Now {
-			work.Wanted = c.index
+			work.SnapshotRequestIndex = c.index
 		}
 		if cmd.RetiredAfter == 0 {
 			return
 		}
 
-		hurried := LogRange{After: cmd.RetiredAfter, Through: c.index}
-		if len(work.Hurried) == maxHurried {
-			hurried.After = min(hurried.After, work.Hurried[maxHurried-1].After)
-			work.Hurried = work.Hurried[:maxHurried-1]
+		early := LogRange{After: cmd.RetiredAfter, Through: c.index}
+		if len(work.DeleteEarly) == maxEarlyRanges {
+			early.After = min(early.After, work.DeleteEarly[maxEarlyRanges-1].After)
+			work.DeleteEarly = work.DeleteEarly[:maxEarlyRanges-1]
 		}
-		work.Hurried = append(work.Hurried, hurried)
+		work.DeleteEarly = append(work.DeleteEarly, early)
 	})
 	return Done{}, nil
 }
@@ -204,21 +205,21 @@ func (cmd RecordSnapshot) apply(c *change) (Result, error) {
 // RecordCleanup records that the leader has deleted the objects that were due.
 type RecordCleanup struct {
 	Index uint64 // the index of the snapshot that has allowed the deletion
-	// NextHurried and NextListing are the cluster hours for the next hurried deletion, and for the next daily one.
-	NextHurried, NextListing uint32
+	// NextEarly and NextListing are the cluster hours for the next early deletion, and for the next daily one.
+	NextEarly, NextListing uint32
 }
 
 func (cmd RecordCleanup) apply(c *change) (Result, error) {
 	c.updateWork(func(work *BucketWork) {
 		work.Cleanup = cmd
-		work.Hurried = slices.DeleteFunc(work.Hurried, func(r LogRange) bool { return r.Through <= cmd.Index })
+		work.DeleteEarly = slices.DeleteFunc(work.DeleteEarly, func(r LogRange) bool { return r.Through <= cmd.Index })
 	})
 	return Done{}, nil
 }
 
 // noteChange remembers that a snapshot is due, unless the command is routine work that even an idle registry does.
 func (c *change) noteChange(cmd Command) {
-	if !c.has(bucketMeta, keyBucketWork) {
+	if !c.has(tableMeta, keyBucketWork) {
 		return
 	}
 
@@ -232,7 +233,7 @@ func (c *change) noteChange(cmd Command) {
 // Bucket returns the bucket's record. It fails only if the state can't be read.
 func (s *State) Bucket() (Bucket, error) {
 	return query(s, func(tx *bolt.Tx) (Bucket, error) {
-		bucket, _, err := read[Bucket](tx, bucketMeta, keyBucket)
+		bucket, _, err := read[Bucket](tx, tableMeta, keyBucket)
 		return bucket, err
 	})
 }
@@ -251,8 +252,8 @@ type BucketProgress struct {
 // BucketProgress takes constant time, and fails only if the state can't be read.
 func (s *State) BucketProgress() (BucketProgress, error) {
 	return query(s, func(tx *bolt.Tx) (BucketProgress, error) {
-		work, _, workErr := read[BucketWork](tx, bucketMeta, keyBucketWork)
-		all, _, countsErr := read[Counts](tx, bucketMeta, keyCounts)
+		work, _, workErr := read[BucketWork](tx, tableMeta, keyBucketWork)
+		all, _, countsErr := read[Counts](tx, tableMeta, keyCounts)
 
 		return BucketProgress{
 			BucketWork: work,
@@ -268,7 +269,7 @@ func (s *State) Notices() (map[string]uint32, error) {
 	return query(s, func(tx *bolt.Tx) (map[string]uint32, error) {
 		ages := map[string]uint32{}
 
-		return ages, tx.Bucket(bucketNotices).ForEach(func(name, record []byte) error {
+		return ages, tx.Bucket(tableNotices).ForEach(func(name, record []byte) error {
 			var hour uint32
 			err := decode(record, &hour)
 			ages[string(name)] = readHour(tx) - hour

@@ -47,7 +47,7 @@ type retiredRecord struct {
 
 // readObject returns the zero value if the blob has no object.
 func readObject(tx *bolt.Tx, h hash) (Object, error) {
-	record, found, err := read[objectRecord](tx, bucketObjects, []byte(h))
+	record, found, err := read[objectRecord](tx, tableObjects, []byte(h))
 	if !found || err != nil {
 		return Object{}, err
 	}
@@ -59,7 +59,7 @@ func readObject(tx *bolt.Tx, h hash) (Object, error) {
 // isUnrecorded reports whether a key has Pier's pattern, and the state knows nothing about it.
 func isUnrecorded(tx *bolt.Tx, key model.ObjectKey) (bool, error) {
 	d := key.Digest()
-	if d == "" || valueOf(tx, bucketRetired, []byte(key)) != nil {
+	if d == "" || valueOf(tx, tableRetired, []byte(key)) != nil {
 		return false, nil
 	}
 
@@ -90,7 +90,7 @@ func (w *BucketWork) count(object Object, delta int64) {
 // putObject gives a blob an object, and makes the nodes compare the blob with their disks again.
 func (c *change) putObject(h hash, blob blobRecord, object Object) {
 	record := objectRecord{object.Key.Suffix(), object.Size, object.Checksums, object.Status}
-	c.putRecord(bucketObjects, []byte(h), &record)
+	c.putRecord(tableObjects, []byte(h), &record)
 	c.updateWork(func(work *BucketWork) { work.count(object, 1) })
 
 	blob.Since = c.index
@@ -101,7 +101,7 @@ func (c *change) putObject(h hash, blob blobRecord, object Object) {
 func (c *change) takeObject(h hash) Object {
 	object := c.objectOf(h)
 	if object.Status != model.NoObject {
-		c.del(bucketObjects, []byte(h))
+		c.del(tableObjects, []byte(h))
 		c.updateWork(func(work *BucketWork) { work.count(object, -1) })
 	}
 	return object
@@ -114,7 +114,7 @@ func (c *change) retireObjectOf(h hash) {
 }
 
 func (c *change) retire(object Object) {
-	c.putRecord(bucketRetired, []byte(object.Key), &retiredRecord{Size: object.Size, Index: c.index, Hour: c.hour})
+	c.putRecord(tableRetired, []byte(object.Key), &retiredRecord{Size: object.Size, Index: c.index, Hour: c.hour})
 	c.updateWork(func(work *BucketWork) { work.Retired.add(1, object.Size) })
 }
 
@@ -133,7 +133,7 @@ type StoreObjects struct {
 
 func (cmd StoreObjects) apply(c *change) (Result, error) {
 	var work BucketWork
-	c.getRecord(bucketMeta, keyBucketWork, &work)
+	c.getRecord(tableMeta, keyBucketWork, &work)
 	isActive := c.bucket().Mode == model.BucketActive
 
 	for _, upload := range cmd.Uploads {
@@ -144,8 +144,8 @@ func (cmd StoreObjects) apply(c *change) (Result, error) {
 
 		var blob blobRecord
 		h := hashOf(object.Key.Digest())
-		isWanted := c.getRecord(bucketBlobs, []byte(h), &blob) && c.objectOf(h).Status != model.ObjectStored
-		if !isWanted || !isActive || upload.Began < work.Floor || blob.Size != object.Size {
+		isWanted := c.getRecord(tableBlobs, []byte(h), &blob) && c.objectOf(h).Status != model.ObjectStored
+		if !isWanted || !isActive || upload.Began < work.MinUploadIndex || blob.Size != object.Size {
 			c.retire(object)
 			continue
 		}
@@ -171,9 +171,9 @@ func (cmd SuspectObjects) apply(c *change) (Result, error) {
 
 		// A push that has counted the object must count again (rule 4).
 		var blob blobRecord
-		c.getRecord(bucketBlobs, []byte(h), &blob)
+		c.getRecord(tableBlobs, []byte(h), &blob)
 		blob.First = c.index
-		c.putRecord(bucketBlobs, []byte(h), &blob)
+		c.putRecord(tableBlobs, []byte(h), &blob)
 		c.putNumber(keyLastBlob, c.index)
 
 		object := c.takeObject(h)
@@ -206,10 +206,10 @@ func (cmd ForgetObjects) apply(c *change) (Result, error) {
 	c.updateWork(func(work *BucketWork) {
 		for _, key := range cmd.Keys {
 			var retired retiredRecord
-			if c.getRecord(bucketRetired, []byte(key), &retired) {
-				c.del(bucketRetired, []byte(key))
+			if c.getRecord(tableRetired, []byte(key), &retired) {
+				c.del(tableRetired, []byte(key))
 				work.Retired.add(-1, retired.Size)
-				work.Floor = c.index
+				work.MinUploadIndex = c.index
 			}
 		}
 	})
@@ -228,18 +228,18 @@ func (cmd DropObjects) apply(c *change) (Result, error) {
 		return nil, ErrBucketChanged
 	}
 
-	if retired := keysBelow[model.ObjectKey](c.tx, bucketRetired, nil, ObjectBatch); len(retired) > 0 {
+	if retired := keysBelow[model.ObjectKey](c.tx, tableRetired, nil, ObjectBatch); len(retired) > 0 {
 		return ForgetObjects{Keys: retired}.apply(c)
 	}
 
-	hashes, more := page[hash](c.tx, bucketObjects, nil, "", ObjectBatch)
+	hashes, more := page[hash](c.tx, tableObjects, nil, "", ObjectBatch)
 	for _, h := range hashes {
 		c.takeObject(h)
 	}
 
 	if !more {
-		c.putRecord(bucketMeta, keyBucket, &Bucket{ID: bucket.ID, Since: c.index})
-		c.del(bucketMeta, keyBucketWork)
+		c.putRecord(tableMeta, keyBucket, &Bucket{ID: bucket.ID, Since: c.index})
+		c.del(tableMeta, keyBucketWork)
 	}
 	return Done{}, nil
 }
@@ -248,7 +248,7 @@ func (cmd DropObjects) apply(c *change) (Result, error) {
 // fails only if the state can't be read.
 func (s *State) Object(d digest.Digest) (bucket Bucket, object Object, err error) {
 	err = s.applier.view(func(tx *bolt.Tx) (err error) {
-		bucket, _, err = read[Bucket](tx, bucketMeta, keyBucket)
+		bucket, _, err = read[Bucket](tx, tableMeta, keyBucket)
 		if err == nil && bucket.Mode != model.NoBucket {
 			object, err = readObject(tx, hashOf(d))
 		}
@@ -290,7 +290,7 @@ func selectFrom[T any](
 
 // AllObjects iterates over the stored and suspect objects. It yields an error if the state can't be read.
 func (s *State) AllObjects() iter.Seq2[Object, error] {
-	return selectFrom(s, bucketObjects, "", func(tx *bolt.Tx, k string) (Object, bool, error) {
+	return selectFrom(s, tableObjects, "", func(tx *bolt.Tx, k string) (Object, bool, error) {
 		object, err := readObject(tx, hash(k))
 		return object, true, err
 	})
@@ -304,13 +304,13 @@ func (s *State) BlobsOutsideBucket(after digest.Digest) iter.Seq2[model.Blob, er
 		start = hashOf(after)
 	}
 
-	return selectFrom(s, bucketBlobs, string(start), func(tx *bolt.Tx, k string) (model.Blob, bool, error) {
-		object, _, err := read[objectRecord](tx, bucketObjects, []byte(k))
+	return selectFrom(s, tableBlobs, string(start), func(tx *bolt.Tx, k string) (model.Blob, bool, error) {
+		object, _, err := read[objectRecord](tx, tableObjects, []byte(k))
 		if err != nil || object.Status == model.ObjectStored {
 			return model.Blob{}, false, err
 		}
 
-		blob, err := blobOf(hash(k).digest(), valueOf(tx, bucketBlobs, []byte(k)))
+		blob, err := blobOf(hash(k).digest(), valueOf(tx, tableBlobs, []byte(k)))
 		return blob, true, err
 	})
 }
@@ -318,25 +318,25 @@ func (s *State) BlobsOutsideBucket(after digest.Digest) iter.Seq2[model.Blob, er
 // DueObjects iterates over the retired keys that may be deleted: their time is up or was cut short, and the newest
 // snapshot shows them as retired (rule 5). It yields an error if the state can't be read.
 func (s *State) DueObjects(now BucketProgress) iter.Seq2[model.ObjectKey, error] {
-	return selectFrom(s, bucketRetired, "", func(tx *bolt.Tx, k string) (model.ObjectKey, bool, error) {
-		retired, _, err := read[retiredRecord](tx, bucketRetired, []byte(k))
+	return selectFrom(s, tableRetired, "", func(tx *bolt.Tx, k string) (model.ObjectKey, bool, error) {
+		retired, _, err := read[retiredRecord](tx, tableRetired, []byte(k))
 
 		includesIt := func(r LogRange) bool { return r.After < retired.Index && retired.Index <= r.Through }
-		isDue := now.Hour > retired.Hour+retirementHours || slices.ContainsFunc(now.Hurried, includesIt)
+		isDue := now.Hour > retired.Hour+retirementHours || slices.ContainsFunc(now.DeleteEarly, includesIt)
 		return model.ObjectKey(k), isDue && retired.Index <= now.Snapshot.Index, err
 	})
 }
 
 // objects checks that each object belongs to a blob and isn't retired, and that the totals are right.
 func (c *checker) objects() error {
-	work, _, err := read[BucketWork](c.tx, bucketMeta, keyBucketWork)
+	work, _, err := read[BucketWork](c.tx, tableMeta, keyBucketWork)
 	if err != nil {
 		return err
 	}
 
-	err = c.tx.Bucket(bucketObjects).ForEach(func(k, _ []byte) error {
+	err = c.tx.Bucket(tableObjects).ForEach(func(k, _ []byte) error {
 		object, err := readObject(c.tx, hash(k))
-		if valueOf(c.tx, bucketBlobs, k) == nil || valueOf(c.tx, bucketRetired, []byte(object.Key)) != nil {
+		if valueOf(c.tx, tableBlobs, k) == nil || valueOf(c.tx, tableRetired, []byte(object.Key)) != nil {
 			return fmt.Errorf("the object %s has no blob, or is retired", object.Key)
 		}
 
@@ -345,7 +345,7 @@ func (c *checker) objects() error {
 	})
 
 	var zero ObjectTotal
-	if work.Stored != zero || work.Suspect != zero || work.Retired.Count != int64(c.keyCount(bucketRetired)) {
+	if work.Stored != zero || work.Suspect != zero || work.Retired.Count != int64(c.keyCount(tableRetired)) {
 		return cmp.Or(err, errors.New("the totals of the bucket's objects are wrong"))
 	}
 	return err

@@ -19,15 +19,15 @@ func (m *Machine) Detach(server raft.Server) (term uint64, err error) {
 		term = readNumber(w.tx, keyTerm)
 		applied := readNumber(w.tx, keyApplied)
 
-		for _, bucket := range [][]byte{bucketNodes, bucketSenders, bucketAnswers, bucketInvites} {
-			for _, k := range keysBelow[string](w.tx, bucket, nil, math.MaxInt) {
-				w.del(bucket, []byte(k))
+		for _, table := range [][]byte{tableNodes, tableSenders, tableAnswers, tableInvites} {
+			for _, k := range keysBelow[string](w.tx, table, nil, math.MaxInt) {
+				w.del(table, []byte(k))
 			}
 		}
 
-		w.put(bucketMeta, keyConfiguration, append(number(applied), cfg...))
-		w.del(bucketMeta, keyHolds)
-		w.del(bucketSettings, []byte(SettingClusterID))
+		w.put(tableMeta, keyConfiguration, append(number(applied), cfg...))
+		w.del(tableMeta, keyHolds)
+		w.del(tableSettings, []byte(SettingClusterID))
 		w.pauseBucket()
 		w.startsChecksum = m.cfg.IgnoreChecksum
 	})
@@ -38,7 +38,7 @@ func (m *Machine) Detach(server raft.Server) (term uint64, err error) {
 // ForgetRotation deletes the stored progress of a cluster secret rotation, as part of restoring a backup. It bypasses
 // the log, so call it only while Raft isn't running. It fails if the state file can't be written.
 func (m *Machine) ForgetRotation() error {
-	return m.updateOffline(func(w *writer) { w.del(bucketDocuments, key(KindRotation, "secret")) })
+	return m.updateOffline(func(w *writer) { w.del(tableDocuments, key(KindRotation, "secret")) })
 }
 
 // updateOffline changes the state without a log entry.

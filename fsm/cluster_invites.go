@@ -47,7 +47,7 @@ func (cmd CreateInvite) apply(c *change) (Result, error) {
 	}
 
 	c.deleteInvites(func(old Invite) bool { return old.isExpired(c.now) })
-	c.putRecord(bucketInvites, cmd.Hash, &Invite{Hash: cmd.Hash, Created: c.now, Lifetime: cmd.Lifetime, By: cmd.By})
+	c.putRecord(tableInvites, cmd.Hash, &Invite{Hash: cmd.Hash, Created: c.now, Lifetime: cmd.Lifetime, By: cmd.By})
 
 	return Done{}, nil
 }
@@ -60,7 +60,7 @@ func (c *change) mayInvite(inviter model.Inviter) bool {
 	}
 
 	var account Principal
-	found := c.getRecord(bucketPrincipals, []byte(inviter.Name), &account)
+	found := c.getRecord(tablePrincipals, []byte(inviter.Name), &account)
 	if !found || account.Generation != inviter.Generation {
 		return false
 	}
@@ -73,24 +73,24 @@ func (c *change) mayInvite(inviter model.Inviter) bool {
 		}
 
 		var provider Document
-		found := c.getRecord(bucketDocuments, k, &provider)
+		found := c.getRecord(tableDocuments, k, &provider)
 		if !found || provider.Generation != inviter.ProviderGeneration {
 			return false
 		}
 	}
 
-	isAdmin := func(subject string) bool { return c.has(bucketGrants, grantKey(firstGrant(subject))) }
+	isAdmin := func(subject string) bool { return c.has(tableGrants, grantKey(firstGrant(subject))) }
 	isAdminGroup := func(group string) bool { return isAdmin(SubjectGroup + group) }
 
 	return isAdmin(inviter.Name) || slices.ContainsFunc(inviter.Groups, isAdminGroup)
 }
 
 func (c *change) deleteInvites(shouldDelete func(Invite) bool) {
-	for _, k := range keysBelow[string](c.tx, bucketInvites, nil, math.MaxInt) {
+	for _, k := range keysBelow[string](c.tx, tableInvites, nil, math.MaxInt) {
 		var invite Invite
-		found := c.getRecord(bucketInvites, []byte(k), &invite)
+		found := c.getRecord(tableInvites, []byte(k), &invite)
 		if found && shouldDelete(invite) {
-			c.del(bucketInvites, []byte(k))
+			c.del(tableInvites, []byte(k))
 		}
 	}
 }
@@ -103,14 +103,14 @@ type RedeemInvite struct {
 
 func (cmd RedeemInvite) apply(c *change) (Result, error) {
 	var invite Invite
-	if !c.getRecord(bucketInvites, cmd.Hash, &invite) {
+	if !c.getRecord(tableInvites, cmd.Hash, &invite) {
 		return nil, ErrInviteUnknown
 	}
 	if invite.isExpired(c.now) {
 		return nil, ErrInviteExpired
 	}
 
-	c.del(bucketInvites, cmd.Hash)
+	c.del(tableInvites, cmd.Hash)
 	return Done{}, nil
 }
 
@@ -119,7 +119,7 @@ func (cmd RedeemInvite) apply(c *change) (Result, error) {
 func (s *State) InviteExpiry(keyHash []byte) (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		// All hashes have the same length, so at most one key has this prefix.
-		invites, err := recordsOf[Invite](tx, bucketInvites, keyHash)
+		invites, err := recordsOf[Invite](tx, tableInvites, keyHash)
 		if err != nil || len(invites) == 0 {
 			return time.Time{}, err
 		}
@@ -131,6 +131,6 @@ func (s *State) InviteExpiry(keyHash []byte) (time.Time, error) {
 // Invites returns all unused invites, some of which may have expired. It fails only if the state can't be read.
 func (s *State) Invites() ([]Invite, error) {
 	return query(s, func(tx *bolt.Tx) ([]Invite, error) {
-		return recordsOf[Invite](tx, bucketInvites, nil)
+		return recordsOf[Invite](tx, tableInvites, nil)
 	})
 }

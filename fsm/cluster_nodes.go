@@ -32,16 +32,16 @@ func (cmd BootNode) apply(c *change) (Result, error) {
 	}
 
 	var previous model.Node
-	if c.getRecord(bucketNodes, []byte(cmd.ID), &previous) {
+	if c.getRecord(tableNodes, []byte(cmd.ID), &previous) {
 		reusesEpoch := cmd.Epoch == previous.Epoch && cmd.Nonce != previous.Nonce
 		if cmd.Epoch < previous.Epoch || reusesEpoch {
 			return nil, &EpochError{Known: previous.Epoch}
 		}
 	}
 
-	isNewCluster := !c.has(bucketSettings, []byte(SettingAccess))
+	isNewCluster := !c.has(tableSettings, []byte(SettingAccess))
 	if isNewCluster {
-		c.put(bucketSettings, []byte(SettingAccess), []byte(AccessNew))
+		c.put(tableSettings, []byte(SettingAccess), []byte(AccessNew))
 		c.bumpAccessVersion()
 	}
 
@@ -51,7 +51,7 @@ func (cmd BootNode) apply(c *change) (Result, error) {
 		capacity = previous.Capacity
 	}
 
-	c.putRecord(bucketNodes, []byte(cmd.ID), &model.Node{
+	c.putRecord(tableNodes, []byte(cmd.ID), &model.Node{
 		ID:       cmd.ID,
 		Name:     cmd.Name,
 		API:      cmd.API,
@@ -75,7 +75,7 @@ type ForgetNode struct {
 }
 
 func (cmd ForgetNode) apply(c *change) (Result, error) {
-	c.del(bucketNodes, []byte(cmd.ID))
+	c.del(tableNodes, []byte(cmd.ID))
 	return Done{}, nil
 }
 
@@ -88,13 +88,13 @@ type MarkNode struct {
 
 func (cmd MarkNode) apply(c *change) (Result, error) {
 	var node model.Node
-	if !c.getRecord(bucketNodes, []byte(cmd.ID), &node) {
+	if !c.getRecord(tableNodes, []byte(cmd.ID), &node) {
 		return Done{}, nil
 	}
 
 	node.Away = cmd.Away
 	node.Draining = cmd.Draining
-	c.putRecord(bucketNodes, []byte(cmd.ID), &node)
+	c.putRecord(tableNodes, []byte(cmd.ID), &node)
 
 	return Done{}, nil
 }
@@ -108,7 +108,7 @@ func (s *State) Nodes() ([]model.Node, error) {
 			return slices.Clone(cached.nodes), nil
 		}
 
-		nodes, err := recordsOf[model.Node](tx, bucketNodes, nil)
+		nodes, err := recordsOf[model.Node](tx, tableNodes, nil)
 		if err != nil {
 			return nil, err
 		}

@@ -47,15 +47,15 @@ type RecordFlags struct {
 
 func (r RecordFlags) apply(c *change) (Result, error) {
 	var node model.Node
-	if !c.getRecord(bucketNodes, []byte(r.ID), &node) {
+	if !c.getRecord(tableNodes, []byte(r.ID), &node) {
 		return Done{}, nil
 	}
 
-	members, err := recordsOf[model.Node](c.tx, bucketNodes, nil)
+	members, err := recordsOf[model.Node](c.tx, tableNodes, nil)
 	c.noteError(err)
 
 	var record replicationRecord
-	c.getRecord(bucketSettings, []byte(SettingReplication), &record)
+	c.getRecord(tableSettings, []byte(SettingReplication), &record)
 
 	previous, known := record.previousFlags(node, members)
 	if !known {
@@ -65,7 +65,7 @@ func (r RecordFlags) apply(c *change) (Result, error) {
 
 	record.Upgraded = record.Upgraded || r.Upgraded
 	record.Nodes = slices.DeleteFunc(record.Nodes, func(n nodeFlags) bool {
-		return n.ID == r.ID || !c.has(bucketNodes, []byte(n.ID))
+		return n.ID == r.ID || !c.has(tableNodes, []byte(n.ID))
 	})
 	record.Nodes = append(record.Nodes, nodeFlags{ID: r.ID, Name: node.Name, Flags: r.Flags})
 
@@ -73,7 +73,7 @@ func (r RecordFlags) apply(c *change) (Result, error) {
 		record.followFlags(previous, members)
 	}
 
-	c.putRecord(bucketSettings, []byte(SettingReplication), &record)
+	c.putRecord(tableSettings, []byte(SettingReplication), &record)
 	c.auditMembers()
 	return Done{}, nil
 }
@@ -193,11 +193,11 @@ func (s SetReplication) apply(c *change) (Result, error) {
 	}
 
 	var record replicationRecord
-	c.getRecord(bucketSettings, []byte(SettingReplication), &record)
+	c.getRecord(tableSettings, []byte(SettingReplication), &record)
 
 	record.Decided = true
 	record.Settings = s.Settings
-	c.putRecord(bucketSettings, []byte(SettingReplication), &record)
+	c.putRecord(tableSettings, []byte(SettingReplication), &record)
 
 	return Done{}, nil
 }
@@ -218,7 +218,7 @@ func (s *State) readReplication() replicationRecord {
 	}
 
 	record, err := query(s, func(tx *bolt.Tx) (replicationRecord, error) {
-		record, _, err := read[replicationRecord](tx, bucketSettings, []byte(SettingReplication))
+		record, _, err := read[replicationRecord](tx, tableSettings, []byte(SettingReplication))
 		return record, err
 	})
 	if err != nil && cached != nil {

@@ -22,12 +22,12 @@ func (cmd SetSetting) apply(c *change) (Result, error) {
 
 	k := []byte(cmd.Key)
 	switch {
-	case cmd.Key == SettingClusterID && c.has(bucketSettings, k):
+	case cmd.Key == SettingClusterID && c.has(tableSettings, k):
 		// The cluster's ID never changes once it is set.
 	case cmd.Value == "":
-		c.del(bucketSettings, k)
+		c.del(tableSettings, k)
 	default:
-		c.put(bucketSettings, k, []byte(cmd.Value))
+		c.put(tableSettings, k, []byte(cmd.Value))
 	}
 
 	if cmd.Key == SettingAccess {
@@ -40,7 +40,7 @@ func (cmd SetSetting) apply(c *change) (Result, error) {
 // Setting returns the value of a cluster setting, or "" if it isn't set. It fails only if the state can't be read.
 func (s *State) Setting(name string) (string, error) {
 	return query(s, func(tx *bolt.Tx) (string, error) {
-		return string(tx.Bucket(bucketSettings).Get([]byte(name))), nil
+		return string(tx.Bucket(tableSettings).Get([]byte(name))), nil
 	})
 }
 
@@ -48,7 +48,7 @@ func (s *State) Setting(name string) (string, error) {
 func (s *State) Settings() (map[string]string, error) {
 	return query(s, func(tx *bolt.Tx) (map[string]string, error) {
 		settings := map[string]string{}
-		err := tx.Bucket(bucketSettings).ForEach(func(name, value []byte) error {
+		err := tx.Bucket(tableSettings).ForEach(func(name, value []byte) error {
 			settings[string(name)] = string(value)
 			return nil
 		})

@@ -64,7 +64,7 @@ func (c *change) recordLevel(level int) {
 	}
 
 	// Computing the checksum again would hide any damage. Either the level or the checksum could be the damaged record.
-	if storedLevel(c.tx) < ChecksumLevel && !c.has(bucketMeta, keyChecksum) {
+	if storedLevel(c.tx) < ChecksumLevel && !c.has(tableMeta, keyChecksum) {
 		c.startsChecksum = level >= ChecksumLevel
 	}
 	if storedLevel(c.tx) < 3 && level >= 3 {
@@ -101,7 +101,7 @@ func (cmd Finalize) Level() int { return max(cmd.To, FirstFinalizedLevel) }
 
 func (Finalize) apply(c *change) (Result, error) {
 	// The level itself is stored by recordLevel, as for any other command.
-	c.del(bucketSettings, []byte(SettingFinalizeHour))
+	c.del(tableSettings, []byte(SettingFinalizeHour))
 	return Done{}, nil
 }
 
@@ -127,9 +127,9 @@ type Upgrade struct {
 // Upgrade returns the progress of the upgrade to a command level. It fails only if the state can't be read.
 func (s *State) Upgrade(level int) (Upgrade, error) {
 	return query(s, func(tx *bolt.Tx) (Upgrade, error) {
-		settings := tx.Bucket(bucketSettings)
+		settings := tx.Bucket(tableSettings)
 		finalizeHour, parseErr := strconv.Atoi(string(settings.Get([]byte(SettingFinalizeHour))))
-		nodes, err := recordsOf[model.Node](tx, bucketNodes, nil)
+		nodes, err := recordsOf[model.Node](tx, tableNodes, nil)
 
 		// A restore or a recovery forgets the nodes, and with them the evidence of a rollback since the hour was set.
 		isNew := settings.Get([]byte(SettingAccess)) == nil

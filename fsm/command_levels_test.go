@@ -15,7 +15,7 @@ import (
 // Version 0.1.0 refuses a file or a snapshot whose format is above 1.
 func TestLevelTwoRaisesTheFormat(t *testing.T) {
 	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 1)
-	format := func() string { return content(t, s)[string(bucketMeta)+"/"+string(keyFormat)] }
+	format := func() string { return content(t, s)[string(tableMeta)+"/"+string(keyFormat)] }
 	put := PutPolicy{Policy: Policy{Pattern: "team/**", KeepLast: 1}}
 
 	must(t, s, put)

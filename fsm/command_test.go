@@ -100,7 +100,7 @@ func goldens() []Command {
 		RecordNotices{Add: []string{"a"}, Remove: []string{"b"}},
 		HurryBucket{Now: true, RetiredAfter: 1},
 		RecordSnapshot{Index: 1, Time: 2, Took: 3, Missing: 4},
-		RecordCleanup{Index: 1, NextHurried: 2, NextListing: 3},
+		RecordCleanup{Index: 1, NextEarly: 2, NextListing: 3},
 		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},
 		ChangeGroup{Group: "g", Members: []string{"a"}, Remove: true},

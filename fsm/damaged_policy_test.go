@@ -14,7 +14,7 @@ func TestDamagedPolicyStopsTheNode(t *testing.T) {
 	must(t, s, setPolicy(Policy{Pattern: "app", Quota: 1}))
 
 	err := s.db.Update(func(tx *bolt.Tx) error {
-		return tx.Bucket(bucketPolicies).Put([]byte("app"), []byte("damaged"))
+		return tx.Bucket(tablePolicies).Put([]byte("app"), []byte("damaged"))
 	})
 	if err != nil {
 		t.Fatal(err)

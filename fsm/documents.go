@@ -88,7 +88,7 @@ func (c *change) documentChanged(kind, name string) {
 		c.deleteTokensOf(name)
 		c.bumpAccessVersion()
 	case KindTrust:
-		c.del(bucketDocuments, key(KindProject, name))
+		c.del(tableDocuments, key(KindProject, name))
 		c.bumpAccessVersion()
 	case KindAllowlist:
 		c.putNumber(keyScanRules, c.index)
@@ -121,7 +121,7 @@ func (cmd PutDocument) apply(c *change) (Result, error) {
 
 	k := key(doc.Kind, doc.Name)
 	var old Document
-	c.getRecord(bucketDocuments, k, &old)
+	c.getRecord(tableDocuments, k, &old)
 
 	if !cmd.Overwrite {
 		err := checkGeneration(old.Generation, cmd.Expected, ErrDocumentUnknown, ErrDocumentExists, ErrDocumentChanged)
@@ -131,11 +131,11 @@ func (cmd PutDocument) apply(c *change) (Result, error) {
 	}
 
 	if len(old.Body) > maxDocument {
-		c.del(bucketDocuments, k) // PutLargeDocument has stored it separately.
+		c.del(tableDocuments, k) // PutLargeDocument has stored it separately.
 	}
 
 	doc.Generation = c.index
-	c.putRecord(bucketDocuments, k, &doc)
+	c.putRecord(tableDocuments, k, &doc)
 	c.documentChanged(doc.Kind, doc.Name)
 
 	return DocumentResult{Generation: doc.Generation}, nil
@@ -152,16 +152,16 @@ func (cmd DeleteDocument) apply(c *change) (Result, error) {
 	k := key(cmd.Kind, cmd.Name)
 
 	var doc Document
-	if !c.getRecord(bucketDocuments, k, &doc) {
+	if !c.getRecord(tableDocuments, k, &doc) {
 		return nil, ErrDocumentUnknown
 	}
 	if cmd.Expected != 0 && cmd.Expected != doc.Generation {
 		return nil, ErrDocumentChanged
 	}
 
-	c.del(bucketDocuments, k)
+	c.del(tableDocuments, k)
 	if cmd.Kind == KindWebhook {
-		c.del(bucketDocuments, key(KindPaused, cmd.Name))
+		c.del(tableDocuments, key(KindPaused, cmd.Name))
 	}
 	c.documentChanged(cmd.Kind, cmd.Name)
 
@@ -187,7 +187,7 @@ func checkGeneration(current, expected uint64, errUnknown, errExists, errChanged
 // read.
 func (s *State) Document(kind, name string) (doc Document, found bool, err error) {
 	err = s.applier.view(func(tx *bolt.Tx) error {
-		doc, found, err = read[Document](tx, bucketDocuments, key(kind, name))
+		doc, found, err = read[Document](tx, tableDocuments, key(kind, name))
 		return err
 	})
 
@@ -202,7 +202,7 @@ func (s *State) Documents(kind string) ([]Document, error) {
 // AllDocuments returns the documents of every kind, sorted by kind and name. It fails only if the state can't be read.
 func (s *State) AllDocuments() ([]Document, error) {
 	return query(s, func(tx *bolt.Tx) ([]Document, error) {
-		return recordsOf[Document](tx, bucketDocuments, nil)
+		return recordsOf[Document](tx, tableDocuments, nil)
 	})
 }
 
@@ -210,13 +210,13 @@ func (s *State) AllDocuments() ([]Document, error) {
 // state can't be read.
 func (s *State) DocumentsWithPrefix(kind, namePrefix string) ([]Document, error) {
 	return query(s, func(tx *bolt.Tx) ([]Document, error) {
-		return recordsOf[Document](tx, bucketDocuments, key(kind, namePrefix))
+		return recordsOf[Document](tx, tableDocuments, key(kind, namePrefix))
 	})
 }
 
 // bodiesOf maps the name of each document of one kind to its body.
 func bodiesOf(tx *bolt.Tx, kind string) (map[string]string, error) {
-	documents, err := recordsOf[Document](tx, bucketDocuments, prefix(kind))
+	documents, err := recordsOf[Document](tx, tableDocuments, prefix(kind))
 
 	bodies := make(map[string]string, len(documents))
 	for _, document := range documents {
@@ -240,7 +240,7 @@ type AddDocument struct {
 }
 
 func (cmd AddDocument) apply(c *change) (Result, error) {
-	existing, err := recordsOf[Document](c.tx, bucketDocuments, prefix(cmd.Document.Kind))
+	existing, err := recordsOf[Document](c.tx, tableDocuments, prefix(cmd.Document.Kind))
 	c.noteError(err)
 
 	isUnseen := func(doc Document) bool { return doc.Generation > cmd.Newest }
@@ -261,16 +261,16 @@ type PauseWebhook struct {
 
 func (cmd PauseWebhook) apply(c *change) (Result, error) {
 	var hook Document
-	exists := c.getRecord(bucketDocuments, key(KindWebhook, cmd.Name), &hook)
+	exists := c.getRecord(tableDocuments, key(KindWebhook, cmd.Name), &hook)
 	if !exists || hook.Generation != cmd.Expected {
 		return nil, ErrDocumentChanged
 	}
 
 	k := key(KindPaused, cmd.Name)
 	if cmd.Paused {
-		c.putRecord(bucketDocuments, k, &Document{Kind: KindPaused, Name: cmd.Name, Generation: c.index})
+		c.putRecord(tableDocuments, k, &Document{Kind: KindPaused, Name: cmd.Name, Generation: c.index})
 	} else {
-		c.del(bucketDocuments, k)
+		c.del(tableDocuments, k)
 	}
 
 	return Done{}, nil

@@ -28,7 +28,7 @@ func (cmd PutLargeDocument) apply(c *change) (Result, error) {
 	}
 
 	doc.Generation = c.index
-	c.putLargeRecord(bucketDocuments, key(doc.Kind, doc.Name), &doc)
+	c.putLargeRecord(tableDocuments, key(doc.Kind, doc.Name), &doc)
 	return Done{}, nil
 }
 
@@ -49,9 +49,9 @@ func DecodeDocuments[T any](s *State, kind string, decodeBody func(Document) (T,
 		var results []T
 		current := make(map[string]any)
 
-		for _, name := range keysBelow[string](tx, bucketDocuments, prefix(kind), math.MaxInt) {
+		for _, name := range keysBelow[string](tx, tableDocuments, prefix(kind), math.MaxInt) {
 			// The generation takes the last eight bytes of a record.
-			record := valueOf(tx, bucketDocuments, key(kind, name))
+			record := valueOf(tx, tableDocuments, key(kind, name))
 			version := name + string(record[max(len(record)-8, 0):])
 
 			value, isCached := s.decoded.values[version].(T)

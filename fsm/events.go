@@ -136,11 +136,11 @@ func (c *change) addEvent(eventType string, event eventRecord) {
 	event.ArtifactType = event.ArtifactType[:min(len(event.ArtifactType), maxEventText)]
 
 	c.lastEvent++
-	c.putRecord(bucketEvents, number(c.lastEvent), &event)
+	c.putRecord(tableEvents, number(c.lastEvent), &event)
 	c.trimEvents()
 
 	if !c.hasWebhookEvent {
-		c.hasWebhookEvent = hasPrefix(c.tx, bucketDocuments, prefix(KindWebhook))
+		c.hasWebhookEvent = hasPrefix(c.tx, tableDocuments, prefix(KindWebhook))
 	}
 }
 
@@ -158,7 +158,7 @@ func (c *change) addTagEvent(repo repoID, tag oci.Tag, current, previous hash) {
 		return
 	}
 
-	summary, err := decodeSummary(c.get(bucketManifests, repo.key(string(current))))
+	summary, err := decodeSummary(c.get(tableManifests, repo.key(string(current))))
 	c.noteError(err)
 	event.MediaType = summary.MediaType
 	event.Size = summary.ImageSize
@@ -181,7 +181,7 @@ func (s *State) Events(after uint64, limit int) (events []Event, stored EventRan
 			return nil
 		}
 
-		cursor := tx.Bucket(bucketEvents).Cursor()
+		cursor := tx.Bucket(tableEvents).Cursor()
 		for k, v := cursor.Seek(number(after + 1)); k != nil && len(events) < limit; k, v = cursor.Next() {
 			event, err := decodeEvent(binary.BigEndian.Uint64(k), v)
 			if err != nil {
@@ -201,7 +201,7 @@ func (s *State) Events(after uint64, limit int) (events []Event, stored EventRan
 // It fails only if the state can't be read.
 func (s *State) LastEventBefore(t time.Time) (uint64, error) {
 	return query(s, func(tx *bolt.Tx) (uint64, error) {
-		cursor := tx.Bucket(bucketEvents).Cursor()
+		cursor := tx.Bucket(tableEvents).Cursor()
 
 		low := uint64(0)
 		high := readNumber(tx, keyLastEvent)
@@ -315,8 +315,8 @@ const PausedByRestore = "restore"
 // isn't running. It fails if the state file can't be written.
 func (m *Machine) PauseWebhooks() error {
 	return m.updateOffline(func(w *writer) {
-		for _, name := range keysBelow[string](w.tx, bucketDocuments, prefix(KindWebhook), math.MaxInt) {
-			if w.has(bucketDocuments, key(KindPaused, name)) {
+		for _, name := range keysBelow[string](w.tx, tableDocuments, prefix(KindWebhook), math.MaxInt) {
+			if w.has(tableDocuments, key(KindPaused, name)) {
 				continue
 			}
 
@@ -326,7 +326,7 @@ func (m *Machine) PauseWebhooks() error {
 				Body:       []byte(PausedByRestore),
 				Generation: readNumber(w.tx, keyApplied),
 			}
-			w.putRecord(bucketDocuments, key(marker.Kind, marker.Name), &marker)
+			w.putRecord(tableDocuments, key(marker.Kind, marker.Name), &marker)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 // The state keeps the latest MaxEvents events. From level 3 on, a registry with teams keeps as many old events in
 // addition, and discards those of the busiest teams first. The repositories outside all namespaces count as one team.
 //
-// For each team, bucketMeta holds the sequence number of its newest discarded event, so that a reader can tell whether
+// For each team, tableMeta holds the sequence number of its newest discarded event, so that a reader can tell whether
 // it has missed anything.
 
 // trimInterval is the number of events after which old ones are discarded. Doing that in batches spares each push the
@@ -49,7 +49,7 @@ func eventRange(tx *bolt.Tx, after uint64) EventRange {
 
 func droppedEvents(tx *bolt.Tx) map[pattern.Namespace]uint64 {
 	dropped := make(map[pattern.Namespace]uint64)
-	for _, team := range keysBelow[pattern.Namespace](tx, bucketMeta, droppedEventsKey(""), math.MaxInt) {
+	for _, team := range keysBelow[pattern.Namespace](tx, tableMeta, droppedEventsKey(""), math.MaxInt) {
 		dropped[team] = readNumber(tx, droppedEventsKey(team))
 	}
 	return dropped
@@ -77,7 +77,7 @@ func (s *State) CountDiscardedEvents(after, through uint64) (uint64, error) {
 	return query(s, func(tx *bolt.Tx) (uint64, error) {
 		count := max(through, after) - after
 
-		err := Scan{After: after}.walk(tx.Bucket(bucketEvents), nil, func(sequence uint64, _ []byte) (bool, error) {
+		err := Scan{After: after}.walk(tx.Bucket(tableEvents), nil, func(sequence uint64, _ []byte) (bool, error) {
 			if sequence <= through {
 				count--
 			}
@@ -92,7 +92,7 @@ func (c *change) trimEvents() {
 	switch {
 	case c.lastEvent <= MaxEvents:
 	case storedLevel(c.tx) < 3:
-		c.del(bucketEvents, number(newestOldEvent(c.lastEvent)))
+		c.del(tableEvents, number(newestOldEvent(c.lastEvent)))
 	case c.lastEvent%trimInterval == 0:
 		c.trimBusiestTeams()
 	}
@@ -111,14 +111,14 @@ func (c *change) trimBusiestTeams() {
 		for _, sequence := range sequences[:max(len(sequences)-share, 0)] {
 			// A rename also concerns the team of the new name.
 			var event eventRecord
-			if c.getRecord(bucketEvents, number(sequence), &event) && event.To != "" {
+			if c.getRecord(tableEvents, number(sequence), &event) && event.To != "" {
 				other := pattern.Innermost(dropped, string(event.To))
 				dropped[other] = max(dropped[other], sequence)
 			}
 
 			dropped[team] = max(dropped[team], sequence)
-			c.del(bucketEvents, number(sequence))
-			c.del(bucketAudit, auditKey(auditEvents, number(sequence)))
+			c.del(tableEvents, number(sequence))
+			c.del(tableAudit, auditKey(auditEvents, number(sequence)))
 		}
 	}
 
@@ -133,7 +133,7 @@ func (c *change) takeDroppedEvents() map[pattern.Namespace]uint64 {
 	before := droppedEvents(c.tx)
 	now := map[pattern.Namespace]uint64{"": 0}
 
-	for _, k := range keysBelow[string](c.tx, bucketGrants, nil, math.MaxInt) {
+	for _, k := range keysBelow[string](c.tx, tableGrants, nil, math.MaxInt) {
 		if _, owned, isOwner := strings.Cut(k, separator+"owner"+separator); isOwner {
 			now[pattern.Namespace(strings.TrimSuffix(owned, "/**"))] = before[pattern.Innermost(before, owned)]
 		}
@@ -142,7 +142,7 @@ func (c *change) takeDroppedEvents() map[pattern.Namespace]uint64 {
 	for team, sequence := range before {
 		heir := pattern.Innermost(now, string(team.Pattern()))
 		now[heir] = max(now[heir], sequence)
-		c.del(bucketMeta, droppedEventsKey(team))
+		c.del(tableMeta, droppedEventsKey(team))
 	}
 
 	return now
@@ -161,7 +161,7 @@ func (c *change) oldEventsByTeam(teams map[pattern.Namespace]uint64) map[pattern
 	var record bytes.Reader
 	decoder := msgpack.NewDecoder(&record)
 
-	c.noteError(Scan{}.walk(c.tx.Bucket(bucketEvents), nil, func(sequence uint64, v []byte) (bool, error) {
+	c.noteError(Scan{}.walk(c.tx.Bucket(tableEvents), nil, func(sequence uint64, v []byte) (bool, error) {
 		record.Reset(v)
 		if _, err := decoder.DecodeArrayLen(); err != nil {
 			return false, err

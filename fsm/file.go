@@ -77,11 +77,11 @@ func openFile(path string, ignoreChecksum bool) (db *bolt.DB, applied, accessVer
 	return db, applied, accessVersion, nil
 }
 
-// prepareFile creates any missing buckets. It returns the index of the last applied log entry and the version of the
+// prepareFile creates any missing tables. It returns the index of the last applied log entry and the version of the
 // access rules.
 func prepareFile(db *bolt.DB) (applied, accessVersion uint64, err error) {
 	prepare := func(tx *bolt.Tx) error {
-		for _, name := range slices.Concat(sharedBuckets, repoBuckets) {
+		for _, name := range slices.Concat(sharedTables, repoTables) {
 			if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 				return err
 			}

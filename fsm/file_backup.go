@@ -34,13 +34,13 @@ func (s *State) Fingerprint(name oci.Repo) ([]byte, error) {
 		sum := sha256.New()
 
 		var entry []byte
-		for i, bucket := range [][]byte{bucketTags, bucketManifests, bucketReferrers, bucketLinks} {
-			cursor := tx.Bucket(bucket).Cursor()
+		for i, table := range [][]byte{tableTags, tableManifests, tableReferrers, tableLinks} {
+			cursor := tx.Bucket(table).Cursor()
 			for k, v := cursor.Seek(repo); bytes.HasPrefix(k, repo); k, v = cursor.Next() {
-				if bytes.Equal(bucket, bucketLinks) {
+				if bytes.Equal(table, tableLinks) {
 					v = nil // The value is a lease.
 				} else if bytes.Equal(v, largeMark) {
-					v = valueOf(tx, bucket, k)
+					v = valueOf(tx, table, k)
 				}
 
 				entry = append(entry[:0], byte(i))

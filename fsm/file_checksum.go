@@ -26,7 +26,7 @@ const ChecksumLevel = 3
 var ErrChecksum = errors.New("its records don't match its checksum")
 
 // hashRecord returns a record's share of the checksum. A nil value stands for a record that doesn't exist.
-func hashRecord(bucket, k, value []byte) uint64 {
+func hashRecord(table, k, value []byte) uint64 {
 	if value == nil {
 		return 0
 	}
@@ -36,12 +36,12 @@ func hashRecord(bucket, k, value []byte) uint64 {
 	binary.BigEndian.PutUint32(lengths[4:], uint32(len(value)))
 
 	// A manifest is verified against the digest in its key, and can be repaired without replacing the whole state.
-	if bytes.Equal(bucket, bucketBodies) {
+	if bytes.Equal(table, tableBodies) {
 		value = nil
 	}
 
 	hasher := xxhash.New()
-	for _, part := range [][]byte{lengths[:], bucket, k, value} {
+	for _, part := range [][]byte{lengths[:], table, k, value} {
 		_, _ = hasher.Write(part) // Writing to a hash never fails.
 	}
 
@@ -51,11 +51,11 @@ func hashRecord(bucket, k, value []byte) uint64 {
 // computeChecksum reads all records and returns their checksum. It fails only if ctx ends first.
 func computeChecksum(ctx context.Context, tx *bolt.Tx) (uint64, error) {
 	// The stored checksum is a record too, but can't be part of itself.
-	sum := -hashRecord(bucketMeta, keyChecksum, valueOf(tx, bucketMeta, keyChecksum))
+	sum := -hashRecord(tableMeta, keyChecksum, valueOf(tx, tableMeta, keyChecksum))
 
-	// The keys in bucketLarge add nothing, because bbolt gives a nested bucket the value nil.
-	err := tx.ForEach(func(name []byte, bucket *bolt.Bucket) error {
-		return bucket.ForEach(func(k, value []byte) error {
+	// The keys in tableLarge add nothing, because bbolt gives a nested table the value nil.
+	err := tx.ForEach(func(name []byte, table *bolt.Bucket) error {
+		return table.ForEach(func(k, value []byte) error {
 			if bytes.Equal(value, largeMark) {
 				value = valueOf(tx, name, k)
 			}
@@ -71,14 +71,14 @@ func computeChecksum(ctx context.Context, tx *bolt.Tx) (uint64, error) {
 // checkChecksum returns a *boltfile.DamagedError if the records of the file at path don't match its stored checksum. A
 // file that has no checksum yet passes.
 func checkChecksum(ctx context.Context, path string, tx *bolt.Tx) error {
-	if firstBucket, _ := tx.Cursor().First(); firstBucket == nil {
+	if firstTable, _ := tx.Cursor().First(); firstTable == nil {
 		return nil
 	}
 
 	// Either the level or the checksum could be the damaged record, so each of them is enough to require the check.
 	level := storedLevel(tx)
 	needsChecksum := level >= ChecksumLevel && level <= Level
-	if !needsChecksum && valueOf(tx, bucketMeta, keyChecksum) == nil {
+	if !needsChecksum && valueOf(tx, tableMeta, keyChecksum) == nil {
 		return nil
 	}
 
@@ -111,7 +111,7 @@ func (w *writer) storeChecksum() error {
 
 	w.checksumChange = 0
 	w.startsChecksum = false
-	return w.tx.Bucket(bucketMeta).Put(keyChecksum, number(sum))
+	return w.tx.Bucket(tableMeta).Put(keyChecksum, number(sum))
 }
 
 // maxChecksums is the number of commits whose checksums a node remembers. They span at least two of the log indexes at

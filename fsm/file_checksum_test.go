@@ -17,8 +17,8 @@ import (
 // The checksum is stored and compared between versions, so its definition must never change.
 func TestChecksumIsPinned(t *testing.T) {
 	got := [2]uint64{
-		hashRecord(bucketTags, []byte("key"), []byte("value")),
-		hashRecord(bucketBodies, []byte("key"), []byte("value")),
+		hashRecord(tableTags, []byte("key"), []byte("value")),
+		hashRecord(tableBodies, []byte("key"), []byte("value")),
 	}
 
 	if want := [2]uint64{0xcdeca6db21fd4310, 0xaf350618dbd3404a}; got != want {
@@ -83,7 +83,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 }
 
 func TestFinalizeHidesNoDamage(t *testing.T) {
-	cases := map[string]struct{ bucket, text string }{
+	cases := map[string]struct{ table, text string }{
 		"in a setting":               {"settings", "intact"},
 		"in the key of the checksum": {"meta", "checksum"},
 		"that lowers the level":      {"meta", "format" + string(number(ChecksumLevel))},
@@ -94,7 +94,7 @@ func TestFinalizeHidesNoDamage(t *testing.T) {
 			s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), ChecksumLevel)
 			must(t, s, SetSetting{Key: "key", Value: "intact"})
 
-			statefile.Flip(t, s.cfg.Path, damage.bucket, damage.text, 1)
+			statefile.Flip(t, s.cfg.Path, damage.table, damage.text, 1)
 			must(t, s, Finalize{To: Level})
 
 			if err := s.Verify(t.Context()); !errors.Is(err, ErrChecksum) {

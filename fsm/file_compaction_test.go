@@ -150,11 +150,11 @@ func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 		}
 
 		for i := 0; i < keys; i += keys / 2 {
-			edit(i, i+keys/2, func(w *writer, key []byte) { w.put(bucketBodies, key, make([]byte, valueSize)) })
+			edit(i, i+keys/2, func(w *writer, key []byte) { w.put(tableBodies, key, make([]byte, valueSize)) })
 			expect(0)
 		}
 
-		edit(0, keys*3/4, func(w *writer, key []byte) { w.del(bucketBodies, key) })
+		edit(0, keys*3/4, func(w *writer, key []byte) { w.del(tableBodies, key) })
 		if restart {
 			succeed(t, s.Close())
 			s = open(t, s.cfg.Path)

@@ -90,11 +90,11 @@ func linkGroup(h hash) int { return int(h[len(h)-1]) }
 // weight returns a blob's weight in checker.linkBalance. It is odd, so that no multiple of it overflows to zero.
 func (c *checker) weight(h hash) uint64 { return maphash.String(c.seed, string(h)) | 1 }
 
-// each calls fn for each entry of a bucket whose keys start with a repository ID. It passes the ID and the rest of the
-// key separately, and adds the bucket and the key to any error. In a half-removed repository, it visits only the links,
+// each calls fn for each entry of a table whose keys start with a repository ID. It passes the ID and the rest of the
+// key separately, and adds the table and the key to any error. In a half-removed repository, it visits only the links,
 // which still count toward their blobs.
-func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) error) error {
-	return c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
+func (c *checker) each(table []byte, fn func(repo repoID, k string, v []byte) error) error {
+	return c.tx.Bucket(table).ForEach(func(k, v []byte) error {
 		c.visited++
 		if c.visited%checkReportInterval == 0 {
 			if err := c.report(); err != nil {
@@ -102,30 +102,30 @@ func (c *checker) each(bucket []byte, fn func(repo repoID, k string, v []byte) e
 			}
 		}
 
-		if c.isHalfRemoved(leadingRepo(k)) && !bytes.Equal(bucket, bucketLinks) {
+		if c.isHalfRemoved(leadingRepo(k)) && !bytes.Equal(table, tableLinks) {
 			return nil
 		}
 
 		if err := fn(leadingRepo(k), string(k[repoBytes:]), v); err != nil {
-			return fmt.Errorf("bucket %s, key %x: %w", bucket, k, err)
+			return fmt.Errorf("table %s, key %x: %w", table, k, err)
 		}
 		return nil
 	})
 }
 
-func (c *checker) keyCount(bucket []byte) int { return c.tx.Bucket(bucket).Stats().KeyN }
+func (c *checker) keyCount(table []byte) int { return c.tx.Bucket(table).Stats().KeyN }
 
-// isHalfRemoved reports whether sweeps have begun to remove a deleted repository. They empty one bucket after the
+// isHalfRemoved reports whether sweeps have begun to remove a deleted repository. They empty one table after the
 // other, so its remaining records don't agree with each other.
 func (c *checker) isHalfRemoved(repo repoID) bool {
 	rec := c.repos[repo.live()]
 	return rec != nil && rec.Purging
 }
 
-// checkedKeyCount counts the keys in one of the repoBuckets, except those of half-removed repositories.
-func (c *checker) checkedKeyCount(bucket []byte) int {
-	count := c.keyCount(bucket)
-	cursor := c.tx.Bucket(bucket).Cursor()
+// checkedKeyCount counts the keys in one of the repoTables, except those of half-removed repositories.
+func (c *checker) checkedKeyCount(table []byte) int {
+	count := c.keyCount(table)
+	cursor := c.tx.Bucket(table).Cursor()
 
 	for repo := range c.repos {
 		if !c.isHalfRemoved(repo) {
@@ -139,18 +139,18 @@ func (c *checker) checkedKeyCount(bucket []byte) int {
 	return count
 }
 
-// largeValues checks that bucketLarge has a value for each placeholder, and no other values.
+// largeValues checks that tableLarge has a value for each placeholder, and no other values.
 func (c *checker) largeValues() error {
 	placeholders := 0
-	for _, bucket := range [][]byte{bucketManifests, bucketBodies, bucketReferrers, bucketDescriptions, bucketDocuments} {
-		err := c.tx.Bucket(bucket).ForEach(func(k, v []byte) error {
+	for _, table := range [][]byte{tableManifests, tableBodies, tableReferrers, tableDescriptions, tableDocuments} {
+		err := c.tx.Bucket(table).ForEach(func(k, v []byte) error {
 			if !bytes.Equal(v, largeMark) {
 				return nil
 			}
 
 			placeholders++
-			if len(valueOf(c.tx, bucket, k)) <= largeSize {
-				return fmt.Errorf("bucket %s, key %x: the large value that the key points at is missing", bucket, k)
+			if len(valueOf(c.tx, table, k)) <= largeSize {
+				return fmt.Errorf("table %s, key %x: the large value that the key points at is missing", table, k)
 			}
 			return nil
 		})
@@ -159,15 +159,15 @@ func (c *checker) largeValues() error {
 		}
 	}
 
-	// Each large value counts as two keys: its nested bucket, and the one key in that bucket.
-	if keys := c.keyCount(bucketLarge); keys != 2*placeholders {
+	// Each large value counts as two keys: its nested table, and the one key in that table.
+	if keys := c.keyCount(tableLarge); keys != 2*placeholders {
 		return fmt.Errorf("%d large values are stored, but %d are in use", keys/2, placeholders)
 	}
 
 	return nil
 }
 
-func (c *checker) has(bucket, k []byte) bool { return c.tx.Bucket(bucket).Get(k) != nil }
+func (c *checker) has(table, k []byte) bool { return c.tx.Bucket(table).Get(k) != nil }
 
 // names checks that each repository is listed either under its name or as deleted. It also makes a copy of each
 // repository's record with all counts at zero, so that the later steps can recount its items.
@@ -177,7 +177,7 @@ func (c *checker) names() error {
 		metadata = metadataSizes(c.tx)
 	}
 
-	return c.tx.Bucket(bucketRepos).ForEach(func(k, v []byte) error {
+	return c.tx.Bucket(tableRepos).ForEach(func(k, v []byte) error {
 		repo := leadingRepo(k)
 
 		var rec repoRecord
@@ -196,7 +196,7 @@ func (c *checker) names() error {
 		c.repos[repo] = &rec
 
 		listedByName := findRepo(c.tx, rec.Name) == repo
-		listedAsDeleted := c.has(bucketDeleted, deletedKey(&rec, repo))
+		listedAsDeleted := c.has(tableDeleted, deletedKey(&rec, repo))
 		isDeleted := rec.Deleted != 0
 		if listedByName == listedAsDeleted || listedAsDeleted != isDeleted || repo.isTrash() {
 			return fmt.Errorf("the repository %s is indexed incorrectly (listed as existing: %t, listed as deleted: %t)",
@@ -220,13 +220,13 @@ func (c *checker) repo(id repoID) *repoRecord {
 	return c.repos[id.live()]
 }
 
-// manifests checks and counts all manifests, and checks that the buckets that index them have no surplus entries.
+// manifests checks and counts all manifests, and checks that the tables that index them have no surplus entries.
 func (c *checker) manifests() error {
 	references := 0
 	referrers := 0
 
-	err := c.each(bucketManifests, func(repo repoID, k string, _ []byte) error {
-		manifest, _, err := read[manifestRecord](c.tx, bucketManifests, repo.key(k))
+	err := c.each(tableManifests, func(repo repoID, k string, _ []byte) error {
+		manifest, _, err := read[manifestRecord](c.tx, tableManifests, repo.key(k))
 		if err != nil {
 			return err
 		}
@@ -258,11 +258,11 @@ func (c *checker) manifests() error {
 		return err
 	}
 
-	bySubject := c.checkedKeyCount(bucketReferrers)
-	byType := c.checkedKeyCount(bucketKinds)
-	bodies := c.checkedKeyCount(bucketBodies)
-	manifests := c.checkedKeyCount(bucketManifests)
-	indexedReferences := c.checkedKeyCount(bucketNeeds)
+	bySubject := c.checkedKeyCount(tableReferrers)
+	byType := c.checkedKeyCount(tableKinds)
+	bodies := c.checkedKeyCount(tableBodies)
+	manifests := c.checkedKeyCount(tableManifests)
+	indexedReferences := c.checkedKeyCount(tableNeeds)
 
 	if bySubject != referrers || byType != referrers || bodies != manifests || indexedReferences != references {
 		return fmt.Errorf("the state's indexes don't match its manifests: %d referrers and %d referrers by type, "+
@@ -275,7 +275,7 @@ func (c *checker) manifests() error {
 
 // manifest checks one manifest's body, its index entries and the presence of its blobs.
 func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord) error {
-	body := valueOf(c.tx, bucketBodies, repo.key(string(h)))
+	body := valueOf(c.tx, tableBodies, repo.key(string(h)))
 	if !oci.MatchesDigest(body, h.digest()) {
 		return &DamagedManifestError{Repo: c.repo(repo).Name, Digest: h.digest()}
 	}
@@ -285,7 +285,7 @@ func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord) error {
 
 	for _, referenced := range manifest.Needs {
 		k := needKey(repo, referenced, manifest.Created, h)
-		if !c.has(bucketNeeds, k) {
+		if !c.has(tableNeeds, k) {
 			return fmt.Errorf("the index of references lacks this manifest's reference to %s", referenced.digest())
 		}
 	}
@@ -305,8 +305,8 @@ func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord) error {
 		return nil
 	}
 
-	indexedBySubject := c.has(bucketReferrers, repo.key(string(manifest.Subject), string(h)))
-	indexedByType := c.has(bucketKinds, artifactTypeKey(repo, manifest.Subject, parsed.ArtifactType, h))
+	indexedBySubject := c.has(tableReferrers, repo.key(string(manifest.Subject), string(h)))
+	indexedByType := c.has(tableKinds, artifactTypeKey(repo, manifest.Subject, parsed.ArtifactType, h))
 	if !indexedBySubject || !indexedByType {
 		return errors.New("the index of referrers lacks this manifest")
 	}
@@ -318,9 +318,9 @@ func (c *checker) manifest(repo repoID, h hash, manifest manifestRecord) error {
 func (c *checker) tags() error {
 	liveTags := 0
 
-	err := c.each(bucketTags, func(repo repoID, tag string, _ []byte) error {
+	err := c.each(tableTags, func(repo repoID, tag string, _ []byte) error {
 		position, h := readTag(c.tx, repo, oci.Tag(tag))
-		if !c.has(bucketTagged, repo.key(string(h), tag)) {
+		if !c.has(tableTagged, repo.key(string(h), tag)) {
 			return fmt.Errorf("the index of tags by manifest lacks this tag of %s", h.digest())
 		}
 
@@ -336,7 +336,7 @@ func (c *checker) tags() error {
 			c.counts.Tags++
 		}
 
-		if !exists(c.tx, manifestItem(repo, h)) || !c.has(bucketMoves, repo.key(string(position), tag)) {
+		if !exists(c.tx, manifestItem(repo, h)) || !c.has(tableMoves, repo.key(string(position), tag)) {
 			return fmt.Errorf("the manifest %s is missing, or the index of tags by time lacks this tag", h.digest())
 		}
 		return nil
@@ -345,9 +345,9 @@ func (c *checker) tags() error {
 		return err
 	}
 
-	allTags := c.checkedKeyCount(bucketTags)
-	byManifest := c.checkedKeyCount(bucketTagged)
-	byTime := c.checkedKeyCount(bucketMoves)
+	allTags := c.checkedKeyCount(tableTags)
+	byManifest := c.checkedKeyCount(tableTagged)
+	byTime := c.checkedKeyCount(tableMoves)
 
 	if byManifest != allTags || byTime != liveTags {
 		return fmt.Errorf("the state's indexes don't match its tags: %d tags, %d by manifest; %d by time, expected %d",
@@ -362,7 +362,7 @@ func (c *checker) histories() error {
 	// The entries of one tag are adjacent, and the newest comes first.
 	previousTag := ""
 
-	return c.each(bucketHistory, func(repo repoID, k string, v []byte) error {
+	return c.each(tableHistory, func(repo repoID, k string, v []byte) error {
 		// The tag is followed by a separator and a log index of eight bytes.
 		tag := oci.Tag(k[:len(k)-len(separator)-8])
 
@@ -391,9 +391,9 @@ func (c *checker) histories() error {
 
 // blobLinks counts the blobs in each repository, and checks that each blob in a trash has a reference or a lease.
 func (c *checker) blobLinks() error {
-	return c.each(bucketLinks, func(repo repoID, k string, lease []byte) error {
+	return c.each(tableLinks, func(repo repoID, k string, lease []byte) error {
 		var blob blobRecord
-		if err := decode(c.tx.Bucket(bucketBlobs).Get([]byte(k)), &blob); err != nil {
+		if err := decode(c.tx.Bucket(tableBlobs).Get([]byte(k)), &blob); err != nil {
 			return err
 		}
 
@@ -419,7 +419,7 @@ func (c *checker) blobLinks() error {
 
 // blobs counts all blobs, and the links that their records claim.
 func (c *checker) blobs() error {
-	return c.tx.Bucket(bucketBlobs).ForEach(func(k, v []byte) error {
+	return c.tx.Bucket(tableBlobs).ForEach(func(k, v []byte) error {
 		var blob blobRecord
 		if err := decode(v, &blob); err != nil {
 			return err
@@ -446,7 +446,7 @@ func (c *checker) linkCounts() error {
 	}
 
 	links := map[hash]uint64{}
-	err := c.each(bucketLinks, func(_ repoID, k string, _ []byte) error {
+	err := c.each(tableLinks, func(_ repoID, k string, _ []byte) error {
 		if linkGroup(hash(k)) == group {
 			links[hash(k)]++
 		}
@@ -456,7 +456,7 @@ func (c *checker) linkCounts() error {
 		return err
 	}
 
-	return c.tx.Bucket(bucketBlobs).ForEach(func(k, v []byte) error {
+	return c.tx.Bucket(tableBlobs).ForEach(func(k, v []byte) error {
 		if linkGroup(hash(k)) != group {
 			return nil
 		}
@@ -473,25 +473,25 @@ func (c *checker) linkCounts() error {
 	})
 }
 
-// leases checks that the expiry queue in bucketDue has exactly one entry for each lease.
+// leases checks that the expiry queue in tableDue has exactly one entry for each lease.
 func (c *checker) leases() error {
 	leases := 0
 	checkQueued := func(it item, lease []byte) error {
 		leases++
-		if !c.has(bucketDue, it.dueKey(lease)) {
+		if !c.has(tableDue, it.dueKey(lease)) {
 			return fmt.Errorf("the lease of %+v is missing from the expiry queue", it)
 		}
 		return nil
 	}
 
-	err := c.tx.Bucket(bucketLeases).ForEach(func(k, lease []byte) error {
+	err := c.tx.Bucket(tableLeases).ForEach(func(k, lease []byte) error {
 		return checkQueued(parseItem(k), lease)
 	})
 	if err != nil {
 		return err
 	}
 
-	err = c.each(bucketLinks, func(repo repoID, k string, lease []byte) error {
+	err = c.each(tableLinks, func(repo repoID, k string, lease []byte) error {
 		if len(lease) == 0 {
 			return nil
 		}
@@ -501,7 +501,7 @@ func (c *checker) leases() error {
 		return err
 	}
 
-	if queued := c.keyCount(bucketDue); queued != leases {
+	if queued := c.keyCount(tableDue); queued != leases {
 		return fmt.Errorf("there are %d leases, but the expiry queue has %d entries", leases, queued)
 	}
 
@@ -510,10 +510,10 @@ func (c *checker) leases() error {
 
 // leaks checks that each item has a reference or a lease. Garbage collection would never find an item that has neither.
 func (c *checker) leaks() error {
-	buckets := map[byte][]byte{kindLink: bucketLinks, kindManifest: bucketManifests, kindTag: bucketTags}
+	tables := map[byte][]byte{kindLink: tableLinks, kindManifest: tableManifests, kindTag: tableTags}
 
-	for kind, bucket := range buckets {
-		err := c.each(bucket, func(repo repoID, k string, _ []byte) error {
+	for kind, table := range tables {
+		err := c.each(table, func(repo repoID, k string, _ []byte) error {
 			it := item{repo: repo, kind: kind, name: k}
 			if leaseOf(c.tx, it) == nil && c.needsLease(it) {
 				return errors.New("the item has neither a reference nor a lease, so it would never be removed")
@@ -548,7 +548,7 @@ func (c *checker) needsLease(it item) bool {
 
 // records compares the stored counts of the registry and of each repository with what the earlier steps have counted.
 func (c *checker) records() error {
-	stored, _, err := read[Counts](c.tx, bucketMeta, keyCounts)
+	stored, _, err := read[Counts](c.tx, tableMeta, keyCounts)
 	if err != nil {
 		return err
 	}
@@ -569,7 +569,7 @@ func (c *checker) records() error {
 // policies checks that the quota usage stored with each policy is the total of the repositories that the policy
 // matches.
 func (c *checker) policies() error {
-	return c.tx.Bucket(bucketPolicies).ForEach(func(pattern, v []byte) error {
+	return c.tx.Bucket(tablePolicies).ForEach(func(pattern, v []byte) error {
 		policy, err := decodePolicy(v)
 		if err != nil {
 			return err

@@ -90,7 +90,7 @@ func damageBody(t *testing.T, s *Machine, d digest.Digest, trash bool) {
 			r = r.trash()
 		}
 		k := r.key(string(hashOf(d)))
-		return putLarge(tx, bucketBodies, k, append([]byte("x"), valueOf(tx, bucketBodies, k)[1:]...))
+		return putLarge(tx, tableBodies, k, append([]byte("x"), valueOf(tx, tableBodies, k)[1:]...))
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -210,14 +210,14 @@ func TestCheckFindsALostReference(t *testing.T) {
 	s, _ := stopping(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{0}, "", "1")
 	err := s.db.Update(func(tx *bolt.Tx) error {
-		k, _ := tx.Bucket(bucketNeeds).Cursor().First()
+		k, _ := tx.Bucket(tableNeeds).Cursor().First()
 		damaged := bytes.Clone(k)
 		damaged[len(damaged)-1]++
 
 		// The checksum stays right, as it would after a bug.
 		w := &writer{tx: tx}
-		w.del(bucketNeeds, k)
-		w.put(bucketNeeds, damaged, nil)
+		w.del(tableNeeds, k)
+		w.put(tableNeeds, damaged, nil)
 		return w.storeChecksum()
 	})
 	if err != nil {

@@ -12,111 +12,113 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// These are the buckets of the state file. In their descriptions, "repo" is a repoID, a digest is stored as a hash, and
+// These are the tables of the state file. bbolt calls them buckets, but Pier reserves that word for S3.
+//
+// In their descriptions, "repo" is a repoID, a digest is stored as a hash, and
 // a lease is encoded as described at leaseBytes. An inverted number has all its bits flipped, so that the newest entry
-// sorts first. Buckets that serve as indexes have only keys, with empty values.
+// sorts first. Tables that serve as indexes have only keys, with empty values.
 var (
-	// bucketMeta holds single values, under the keys that are declared below.
-	bucketMeta = []byte("meta")
+	// tableMeta holds single values, under the keys that are declared below.
+	tableMeta = []byte("meta")
 
-	// bucketNames maps the name of a repository to its ID.
-	bucketNames = []byte("names")
-	// bucketDeleted indexes deleted repositories by (name, inverted deletion time, repo).
-	bucketDeleted = []byte("deleted")
-	// bucketRepos maps the ID of a repository to its repoRecord.
-	bucketRepos = []byte("repos")
-	// bucketDescriptions maps (repo, field) to a description or a README. Those are removed with the repoRecord.
-	bucketDescriptions = []byte("descriptions")
+	// tableNames maps the name of a repository to its ID.
+	tableNames = []byte("names")
+	// tableDeleted indexes deleted repositories by (name, inverted deletion time, repo).
+	tableDeleted = []byte("deleted")
+	// tableRepos maps the ID of a repository to its repoRecord.
+	tableRepos = []byte("repos")
+	// tableDescriptions maps (repo, field) to a description or a README. Those are removed with the repoRecord.
+	tableDescriptions = []byte("descriptions")
 
-	// bucketManifests maps (repo, digest) to a manifestRecord.
-	bucketManifests = []byte("manifests")
-	// bucketBodies maps (repo, digest) to the body of a manifest.
-	bucketBodies = []byte("bodies")
+	// tableManifests maps (repo, digest) to a manifestRecord.
+	tableManifests = []byte("manifests")
+	// tableBodies maps (repo, digest) to the body of a manifest.
+	tableBodies = []byte("bodies")
 
-	// bucketTags maps (repo, tag) to the tag's sortKey, followed by the digest of its manifest.
-	bucketTags = []byte("tags")
-	// bucketMoves indexes tags by push time. Its keys are (repo, sortKey, tag).
-	bucketMoves = []byte("moves")
-	// bucketTagged indexes tags by manifest. Its keys are (repo, digest, tag).
-	bucketTagged = []byte("tagged")
-	// bucketHistory maps (repo, tag, separator, inverted log index) to an entry in the tag's history.
-	bucketHistory = []byte("history")
-	// bucketUnwanted remembers the tags that were deleted from mirrored repositories. It maps (repo, tag) to a digest.
-	bucketUnwanted = []byte("unwanted")
-	// bucketPulls maps (repo, digest) to the time and the cluster hour at which a manifest was last pulled.
-	bucketPulls = []byte("pulls")
+	// tableTags maps (repo, tag) to the tag's sortKey, followed by the digest of its manifest.
+	tableTags = []byte("tags")
+	// tableMoves indexes tags by push time. Its keys are (repo, sortKey, tag).
+	tableMoves = []byte("moves")
+	// tableTagged indexes tags by manifest. Its keys are (repo, digest, tag).
+	tableTagged = []byte("tagged")
+	// tableHistory maps (repo, tag, separator, inverted log index) to an entry in the tag's history.
+	tableHistory = []byte("history")
+	// tableUnwanted remembers the tags that were deleted from mirrored repositories. It maps (repo, tag) to a digest.
+	tableUnwanted = []byte("unwanted")
+	// tablePulls maps (repo, digest) to the time and the cluster hour at which a manifest was last pulled.
+	tablePulls = []byte("pulls")
 
-	// bucketBlobs maps a digest to a blobRecord.
-	bucketBlobs = []byte("blobs")
-	// bucketObjects maps a digest to the objectRecord of its object in the registry's S3 bucket.
-	bucketObjects = []byte("objects")
-	// bucketRetired maps the key of an object that is waiting for its deletion to a retiredRecord.
-	bucketRetired = []byte("retired")
-	// bucketNotices maps the name of a notice in the S3 bucket to the cluster hour in which it became known.
-	bucketNotices = []byte("notices")
-	// bucketLinks lists the blobs of each repository. It maps (repo, digest) to the blob's lease, which may be empty.
-	bucketLinks = []byte("links")
-	// bucketUploaded has the key (repo, digest) for each blob of a mirrored repository that came from a client instead
+	// tableBlobs maps a digest to a blobRecord.
+	tableBlobs = []byte("blobs")
+	// tableObjects maps a digest to the objectRecord of its object in the registry's S3 bucket.
+	tableObjects = []byte("objects")
+	// tableRetired maps the key of an object that is waiting for its deletion to a retiredRecord.
+	tableRetired = []byte("retired")
+	// tableNotices maps the name of a notice in the S3 bucket to the cluster hour in which it became known.
+	tableNotices = []byte("notices")
+	// tableLinks lists the blobs of each repository. It maps (repo, digest) to the blob's lease, which may be empty.
+	tableLinks = []byte("links")
+	// tableUploaded has the key (repo, digest) for each blob of a mirrored repository that came from a client instead
 	// of the upstream. The key stays the same while the blob is in the trash, and is removed with the link.
-	bucketUploaded = []byte("uploaded")
-	// bucketNeeds indexes manifests by what they reference. Its keys are (repo, referenced digest, creation time of the
+	tableUploaded = []byte("uploaded")
+	// tableNeeds indexes manifests by what they reference. Its keys are (repo, referenced digest, creation time of the
 	// manifest, digest of the manifest).
-	bucketNeeds = []byte("needs")
+	tableNeeds = []byte("needs")
 
-	// bucketReferrers maps (repo, subject, digest) to a referrer record.
-	bucketReferrers = []byte("referrers")
-	// bucketOrphaned has the key (repo, subject) for each subject that was removed but still has referrers.
-	bucketOrphaned = []byte("orphaned")
-	// bucketKinds indexes referrers by artifact type. Its keys are (repo, subject, SHA-256 of the type, digest).
-	bucketKinds = []byte("kinds")
+	// tableReferrers maps (repo, subject, digest) to a referrer record.
+	tableReferrers = []byte("referrers")
+	// tableOrphaned has the key (repo, subject) for each subject that was removed but still has referrers.
+	tableOrphaned = []byte("orphaned")
+	// tableKinds indexes referrers by artifact type. Its keys are (repo, subject, SHA-256 of the type, digest).
+	tableKinds = []byte("kinds")
 
-	// bucketLeases maps an item to its lease. The leases of blobs are in bucketLinks instead.
-	bucketLeases = []byte("leases")
-	// bucketDue indexes all leases in the order in which they expire. Its keys are (lease, item).
-	bucketDue = []byte("due")
-	// bucketPolicies maps the Key of a policy to a PolicyUse, which a policyExtension may follow.
-	bucketPolicies = []byte("policies")
+	// tableLeases maps an item to its lease. The leases of blobs are in tableLinks instead.
+	tableLeases = []byte("leases")
+	// tableDue indexes all leases in the order in which they expire. Its keys are (lease, item).
+	tableDue = []byte("due")
+	// tablePolicies maps the Key of a policy to a PolicyUse, which a policyExtension may follow.
+	tablePolicies = []byte("policies")
 
-	// bucketNodes maps a node ID to a model.Node.
-	bucketNodes = []byte("nodes")
-	// bucketSenders maps a node ID to the sender record that is used to deduplicate the node's commands.
-	bucketSenders = []byte("proposers")
-	// bucketAnswers maps (node ID, boot epoch, sequence number) to the encoded result of a command.
-	bucketAnswers = []byte("answers")
-	// bucketInvites maps the hash of an invite's key to the Invite.
-	bucketInvites = []byte("invites")
+	// tableNodes maps a node ID to a model.Node.
+	tableNodes = []byte("nodes")
+	// tableSenders maps a node ID to the sender record that is used to deduplicate the node's commands.
+	tableSenders = []byte("proposers")
+	// tableAnswers maps (node ID, boot epoch, sequence number) to the encoded result of a command.
+	tableAnswers = []byte("answers")
+	// tableInvites maps the hash of an invite's key to the Invite.
+	tableInvites = []byte("invites")
 
-	// bucketSettings maps the name of a cluster setting to its value.
-	bucketSettings = []byte("settings")
-	// bucketPrincipals maps the name of a user or robot to a Principal.
-	bucketPrincipals = []byte("principals")
-	// bucketGrants maps (subject, permission, pattern) to a Grant.
-	bucketGrants = []byte("grants")
-	// bucketDocuments maps (kind, name) to a Document.
-	bucketDocuments = []byte("documents")
-	// bucketEvents maps a sequence number to an eventRecord.
-	bucketEvents = []byte("events")
-	// bucketAudit holds the replicated audit log. See audit.go for its keys.
-	bucketAudit = []byte("audit")
-	// bucketLarge maps (bucket name, key) to a nested bucket that holds one large value. See file_keys.go.
-	bucketLarge = []byte("large")
+	// tableSettings maps the name of a cluster setting to its value.
+	tableSettings = []byte("settings")
+	// tablePrincipals maps the name of a user or robot to a Principal.
+	tablePrincipals = []byte("principals")
+	// tableGrants maps (subject, permission, pattern) to a Grant.
+	tableGrants = []byte("grants")
+	// tableDocuments maps (kind, name) to a Document.
+	tableDocuments = []byte("documents")
+	// tableEvents maps a sequence number to an eventRecord.
+	tableEvents = []byte("events")
+	// tableAudit holds the replicated audit log. See audit.go for its keys.
+	tableAudit = []byte("audit")
+	// tableLarge maps (table name, key) to a nested table that holds one large value. See file_keys.go.
+	tableLarge = []byte("large")
 
-	// repoBuckets are the buckets that hold the content of repositories. Removing a deleted repository clears its keys
-	// from these buckets. Its entries in bucketLeases remain until they expire.
-	repoBuckets = [][]byte{
-		bucketManifests, bucketBodies, bucketTags, bucketMoves, bucketTagged, bucketHistory, bucketPulls, bucketLinks,
-		bucketNeeds, bucketReferrers, bucketOrphaned, bucketKinds, bucketUnwanted,
+	// repoTables are the tables that hold the content of repositories. Removing a deleted repository clears its keys
+	// from these tables. Its entries in tableLeases remain until they expire.
+	repoTables = [][]byte{
+		tableManifests, tableBodies, tableTags, tableMoves, tableTagged, tableHistory, tablePulls, tableLinks,
+		tableNeeds, tableReferrers, tableOrphaned, tableKinds, tableUnwanted,
 	}
-	// sharedBuckets are the buckets that aren't in repoBuckets.
-	sharedBuckets = [][]byte{
-		bucketMeta, bucketNames, bucketDeleted, bucketRepos, bucketBlobs, bucketLeases, bucketDue, bucketPolicies,
-		bucketNodes, bucketSenders, bucketAnswers, bucketInvites, bucketSettings, bucketPrincipals, bucketGrants,
-		bucketDocuments, bucketEvents, bucketLarge, bucketAudit, bucketDescriptions, bucketUploaded,
-		bucketObjects, bucketRetired, bucketNotices,
+	// sharedTables are the tables that aren't in repoTables.
+	sharedTables = [][]byte{
+		tableMeta, tableNames, tableDeleted, tableRepos, tableBlobs, tableLeases, tableDue, tablePolicies,
+		tableNodes, tableSenders, tableAnswers, tableInvites, tableSettings, tablePrincipals, tableGrants,
+		tableDocuments, tableEvents, tableLarge, tableAudit, tableDescriptions, tableUploaded,
+		tableObjects, tableRetired, tableNotices,
 	}
 )
 
-// These are the keys in bucketMeta.
+// These are the keys in tableMeta.
 var (
 	// keyScanRules holds the log index of the last change to the allowlist, or to a policy with rules about scans.
 	keyScanRules     = []byte("scan-rules")
@@ -158,8 +160,8 @@ func number(n uint64) []byte {
 }
 
 // read decodes the record that is stored under a key. If the key doesn't exist, it returns the zero value and false.
-func read[T any](tx *bolt.Tx, bucket, k []byte) (rec T, found bool, err error) {
-	value := valueOf(tx, bucket, k)
+func read[T any](tx *bolt.Tx, table, k []byte) (rec T, found bool, err error) {
+	value := valueOf(tx, table, k)
 	if value == nil {
 		return rec, false, nil
 	}
@@ -168,9 +170,9 @@ func read[T any](tx *bolt.Tx, bucket, k []byte) (rec T, found bool, err error) {
 	return rec, true, err
 }
 
-// readNumber returns a number from bucketMeta, or 0 if the key doesn't exist.
+// readNumber returns a number from tableMeta, or 0 if the key doesn't exist.
 func readNumber(tx *bolt.Tx, k []byte) uint64 {
-	value := tx.Bucket(bucketMeta).Get(k)
+	value := tx.Bucket(tableMeta).Get(k)
 	if len(value) != 8 {
 		return 0
 	}
@@ -270,20 +272,20 @@ func digests(hashes []hash) []digest.Digest {
 	return list
 }
 
-// hasPrefix reports whether any key in a bucket starts with keyPrefix.
-func hasPrefix(tx *bolt.Tx, bucket, keyPrefix []byte) bool {
-	k, _ := tx.Bucket(bucket).Cursor().Seek(keyPrefix)
+// hasPrefix reports whether any key in a table starts with keyPrefix.
+func hasPrefix(tx *bolt.Tx, table, keyPrefix []byte) bool {
+	k, _ := tx.Bucket(table).Cursor().Seek(keyPrefix)
 	return k != nil && bytes.HasPrefix(k, keyPrefix)
 }
 
 // recordsOf decodes the values of all keys that start with keyPrefix.
-func recordsOf[T any](tx *bolt.Tx, bucket, keyPrefix []byte) ([]T, error) {
+func recordsOf[T any](tx *bolt.Tx, table, keyPrefix []byte) ([]T, error) {
 	var records []T
 
-	cursor := tx.Bucket(bucket).Cursor()
+	cursor := tx.Bucket(table).Cursor()
 	for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
 		if bytes.Equal(v, largeMark) {
-			v = valueOf(tx, bucket, k)
+			v = valueOf(tx, table, k)
 		}
 
 		var rec T
@@ -297,15 +299,15 @@ func recordsOf[T any](tx *bolt.Tx, bucket, keyPrefix []byte) ([]T, error) {
 }
 
 // keysBelow returns up to limit keys that start with keyPrefix, with the prefix removed.
-func keysBelow[T ~string](tx *bolt.Tx, bucket, keyPrefix []byte, limit int) []T {
-	keys, _ := page[T](tx, bucket, keyPrefix, "", limit)
+func keysBelow[T ~string](tx *bolt.Tx, table, keyPrefix []byte, limit int) []T {
+	keys, _ := page[T](tx, table, keyPrefix, "", limit)
 	return keys
 }
 
 // page returns up to limit keys that start with keyPrefix, with the prefix removed, and reports whether there are more.
 // To get the next page, pass the last returned key as after.
-func page[T ~string](tx *bolt.Tx, bucket, keyPrefix []byte, after string, limit int) ([]T, bool) {
-	cursor := tx.Bucket(bucket).Cursor()
+func page[T ~string](tx *bolt.Tx, table, keyPrefix []byte, after string, limit int) ([]T, bool) {
+	cursor := tx.Bucket(table).Cursor()
 	start := append(bytes.Clone(keyPrefix), after...)
 
 	k, _ := cursor.Seek(start)
@@ -330,27 +332,27 @@ func page[T ~string](tx *bolt.Tx, bucket, keyPrefix []byte, after string, limit 
 
 // bbolt rewrites a whole page when one of its keys changes, and a page holds at least two keys, however large their
 // values are. Storing a tiny manifest next to a 4 MiB manifest would therefore write megabytes. To avoid that, each
-// large value is stored in its own nested bucket in bucketLarge, and its original key holds only a placeholder.
+// large value is stored in its own nested table in tableLarge, and its original key holds only a placeholder.
 
-// largeSize is the size in bytes above which a value gets its own bucket.
+// largeSize is the size in bytes above which a value gets its own table.
 const largeSize = 8 << 10
 
 var (
 	// largeMark is the placeholder for a large value. No record or manifest starts with a zero byte.
 	largeMark = []byte("\x00large")
-	// largeKey is the only key in the nested bucket of a large value.
+	// largeKey is the only key in the nested table of a large value.
 	largeKey = []byte("value")
 )
 
 // valueOf returns the value of a key, whether it is small or large, or nil if the key doesn't exist. The bytes are only
 // valid during the transaction.
-func valueOf(tx *bolt.Tx, bucket, k []byte) []byte {
-	value := tx.Bucket(bucket).Get(k)
+func valueOf(tx *bolt.Tx, table, k []byte) []byte {
+	value := tx.Bucket(table).Get(k)
 	if !bytes.Equal(value, largeMark) {
 		return value
 	}
 
-	nested := tx.Bucket(bucketLarge).Bucket(largeName(bucket, k))
+	nested := tx.Bucket(tableLarge).Bucket(largeName(table, k))
 	if nested == nil {
 		// The file is damaged. The caller will notice when it fails to decode the placeholder.
 		return largeMark
@@ -360,12 +362,12 @@ func valueOf(tx *bolt.Tx, bucket, k []byte) []byte {
 }
 
 // putLarge stores a value that may be large. To replace a large value with a small one, delete the key first.
-func putLarge(tx *bolt.Tx, bucket, k, value []byte) error {
+func putLarge(tx *bolt.Tx, table, k, value []byte) error {
 	if len(value) <= largeSize {
-		return tx.Bucket(bucket).Put(k, value)
+		return tx.Bucket(table).Put(k, value)
 	}
 
-	nested, err := tx.Bucket(bucketLarge).CreateBucketIfNotExists(largeName(bucket, k))
+	nested, err := tx.Bucket(tableLarge).CreateBucketIfNotExists(largeName(table, k))
 	if err != nil {
 		return err
 	}
@@ -373,20 +375,20 @@ func putLarge(tx *bolt.Tx, bucket, k, value []byte) error {
 		return err
 	}
 
-	return tx.Bucket(bucket).Put(k, largeMark)
+	return tx.Bucket(table).Put(k, largeMark)
 }
 
-// deleteValue deletes a key. If the value is large, it also deletes the nested bucket that holds it.
-func deleteValue(tx *bolt.Tx, bucket, k []byte) error {
-	if bytes.Equal(tx.Bucket(bucket).Get(k), largeMark) {
-		if err := tx.Bucket(bucketLarge).DeleteBucket(largeName(bucket, k)); err != nil {
+// deleteValue deletes a key. If the value is large, it also deletes the nested table that holds it.
+func deleteValue(tx *bolt.Tx, table, k []byte) error {
+	if bytes.Equal(tx.Bucket(table).Get(k), largeMark) {
+		if err := tx.Bucket(tableLarge).DeleteBucket(largeName(table, k)); err != nil {
 			return err
 		}
 	}
 
-	return tx.Bucket(bucket).Delete(k)
+	return tx.Bucket(table).Delete(k)
 }
 
-func largeName(bucket, k []byte) []byte {
-	return bytes.Join([][]byte{bucket, k}, []byte(separator))
+func largeName(table, k []byte) []byte {
+	return bytes.Join([][]byte{table, k}, []byte(separator))
 }

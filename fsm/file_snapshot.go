@@ -93,7 +93,7 @@ func ownMeta(tx *bolt.Tx) *raft.SnapshotMeta {
 	index := readNumber(tx, keyApplied)
 
 	// The stored Raft configuration is preceded by its log index, in eight bytes.
-	stored := tx.Bucket(bucketMeta).Get(keyConfiguration)
+	stored := tx.Bucket(tableMeta).Get(keyConfiguration)
 	if index == 0 || len(stored) < 8 {
 		return nil
 	}

@@ -203,7 +203,7 @@ func TestReadsEndOnTheOldFile(t *testing.T) {
 		if v, err := follower.Setting("k"); err != nil || v != "new" {
 			t.Errorf("a query after the install: %q, %v", v, err)
 		}
-		if v := tx.Bucket(bucketSettings).Get([]byte("k")); string(v) != "old" {
+		if v := tx.Bucket(tableSettings).Get([]byte("k")); string(v) != "old" {
 			t.Errorf("the running query sees %q", v)
 		}
 		return nil

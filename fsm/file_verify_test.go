@@ -26,11 +26,11 @@ func newClosedFile(t *testing.T, keys int) closedFile {
 
 	s := f.open()
 	f.must(s.db.Update(func(tx *bolt.Tx) error {
-		bucket, err := tx.CreateBucket([]byte("filler"))
+		table, err := tx.CreateBucket([]byte("filler"))
 		f.must(err)
 
 		for i := range keys {
-			f.must(bucket.Put(fmt.Appendf(nil, "filler-%04d", i), make([]byte, 100)))
+			f.must(table.Put(fmt.Appendf(nil, "filler-%04d", i), make([]byte, 100)))
 		}
 		return nil
 	}))

@@ -162,7 +162,7 @@ func image(repo oci.Repo, blobs []digest.Digest, subject digest.Digest, tags ...
 	}
 }
 
-// content commits the open transaction, and returns every value in the state file under the name "bucket/key".
+// content commits the open transaction, and returns every value in the state file under the name "table/key".
 func content(t testing.TB, s *Machine) map[string]string {
 	t.Helper()
 	if err := s.Commit(); err != nil && !errors.Is(err, ErrHalted) {
@@ -171,7 +171,7 @@ func content(t testing.TB, s *Machine) map[string]string {
 
 	out := map[string]string{}
 	err := s.view(func(tx *bolt.Tx) error {
-		for _, name := range slices.Concat(sharedBuckets, repoBuckets) {
+		for _, name := range slices.Concat(sharedTables, repoTables) {
 			err := tx.Bucket(name).ForEach(func(k, _ []byte) error {
 				out[string(name)+"/"+string(k)] = string(valueOf(tx, name, k))
 				return nil

@@ -60,31 +60,31 @@ func parseItem(k []byte) item {
 }
 
 // leaseBytes is the size of an encoded lease: four bytes for the cluster hour in which it expires, and eight for the
-// log index of the command that granted it. The index keeps leases that were granted together adjacent in bucketDue.
+// log index of the command that granted it. The index keeps leases that were granted together adjacent in tableDue.
 const leaseBytes = 12
 
 func expiryHour(lease []byte) uint32 { return binary.BigEndian.Uint32(lease) }
 func grantIndex(lease []byte) uint64 { return binary.BigEndian.Uint64(lease[4:]) &^ pinFlag }
 
-// leaseKey returns the bucket and the key under which an item's lease is stored. Most blobs have a lease, so a blob's
-// lease is stored as the value of its entry in bucketLinks instead of under a separate key.
-func (it item) leaseKey() (bucket, k []byte) {
+// leaseKey returns the table and the key under which an item's lease is stored. Most blobs have a lease, so a blob's
+// lease is stored as the value of its entry in tableLinks instead of under a separate key.
+func (it item) leaseKey() (table, k []byte) {
 	if it.kind == kindLink {
-		return bucketLinks, it.repo.key(it.name)
+		return tableLinks, it.repo.key(it.name)
 	}
 
-	return bucketLeases, it.key()
+	return tableLeases, it.key()
 }
 
-// dueKey returns the key of an item's lease in bucketDue, which sorts all leases by expiry.
+// dueKey returns the key of an item's lease in tableDue, which sorts all leases by expiry.
 func (it item) dueKey(lease []byte) []byte {
 	return slices.Concat(lease, it.key())
 }
 
 // leaseOf returns an item's encoded lease, or nil if it has none.
 func leaseOf(tx *bolt.Tx, it item) []byte {
-	bucket, k := it.leaseKey()
-	if lease := tx.Bucket(bucket).Get(k); len(lease) > 0 {
+	table, k := it.leaseKey()
+	if lease := tx.Bucket(table).Get(k); len(lease) > 0 {
 		return lease
 	}
 
@@ -105,15 +105,15 @@ func (c *change) leaseUntil(it item, hour uint32) {
 // replaceLease gives an item a lease with the given expiry hour and log index, whatever lease it had before.
 func (c *change) replaceLease(it item, hour uint32, index uint64) {
 	if old := leaseOf(c.tx, it); old != nil {
-		c.del(bucketDue, it.dueKey(old))
+		c.del(tableDue, it.dueKey(old))
 	}
 
 	lease := binary.BigEndian.AppendUint32(nil, hour)
 	lease = binary.BigEndian.AppendUint64(lease, index)
 
-	bucket, k := it.leaseKey()
-	c.put(bucket, k, lease)
-	c.put(bucketDue, it.dueKey(lease), nil)
+	table, k := it.leaseKey()
+	c.put(table, k, lease)
+	c.put(tableDue, it.dueKey(lease), nil)
 }
 
 // endLease removes an item's lease, if it has one. The item itself remains.
@@ -123,25 +123,25 @@ func (c *change) endLease(it item) {
 		return
 	}
 
-	c.del(bucketDue, it.dueKey(lease))
+	c.del(tableDue, it.dueKey(lease))
 
-	bucket, k := it.leaseKey()
+	table, k := it.leaseKey()
 	if it.kind == kindLink {
-		c.put(bucket, k, nil)
+		c.put(table, k, nil)
 	} else {
-		c.del(bucket, k)
+		c.del(table, k)
 	}
 }
 
 // hasParent reports whether a manifest in a repository references h. To look at the deleted manifests instead, pass the
 // ID of the trash.
 func hasParent(tx *bolt.Tx, repo repoID, h hash) bool {
-	return hasPrefix(tx, bucketNeeds, repo.key(string(h)))
+	return hasPrefix(tx, tableNeeds, repo.key(string(h)))
 }
 
 // hasTag reports whether a tag points directly at the manifest h.
 func hasTag(tx *bolt.Tx, repo repoID, h hash) bool {
-	return hasPrefix(tx, bucketTagged, repo.key(string(h)))
+	return hasPrefix(tx, tableTagged, repo.key(string(h)))
 }
 
 // isNeeded reports whether a manifest in a repository or in its trash references h. If repo is the ID of a trash, only
@@ -164,7 +164,7 @@ func (s *State) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
 
 	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
 		needed := make(map[hash]bool)
-		links := tx.Bucket(bucketLinks).Cursor()
+		links := tx.Bucket(tableLinks).Cursor()
 
 		// Links are sorted by repository and hash, so the cursor can skip to the next candidate or the next repository.
 		for k, _ := links.First(); k != nil; {
@@ -240,7 +240,7 @@ func (s Sweep) run(c *change, remove func(*change) (SweepResult, error)) (Result
 	}
 
 	var stats GCStats
-	c.getRecord(bucketMeta, keyCollection, &stats)
+	c.getRecord(tableMeta, keyCollection, &stats)
 
 	if startsNextHour {
 		c.hour = s.Hour
@@ -269,7 +269,7 @@ func (s Sweep) run(c *change, remove func(*change) (SweepResult, error)) (Result
 	stats.TotalRemoved += result.Removed
 	stats.Freed += result.Freed
 	stats.TotalFreed += result.Freed
-	c.putRecord(bucketMeta, keyCollection, &stats)
+	c.putRecord(tableMeta, keyCollection, &stats)
 
 	return result, nil
 }
@@ -370,7 +370,7 @@ func (s Sweep) selects(it item, lease []byte, hour uint32, repos map[repoID]bool
 	return s.endsLease(lease, hour) && !inOtherRepo && !s.spares(it, lease)
 }
 
-// stopsAt reports whether the sweep selects neither this lease nor any that follows it in bucketDue.
+// stopsAt reports whether the sweep selects neither this lease nor any that follows it in tableDue.
 func (s Sweep) stopsAt(lease []byte, hour uint32) bool {
 	if s.Revoked {
 		return expiryHour(lease) != revokedHour
@@ -386,7 +386,7 @@ func (c *change) dueItems(s Sweep) (items []item, more bool, err error) {
 		return nil, false, err
 	}
 
-	cursor := c.tx.Bucket(bucketDue).Cursor()
+	cursor := c.tx.Bucket(tableDue).Cursor()
 	for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
 		it, lease := parseLeased(stageDue, k, nil)
 		if s.stopsAt(lease, c.hour) {
@@ -445,7 +445,7 @@ func (c *change) expireManifest(it item, mode sweepMode) (cost int, gone bool) {
 	h := hash(it.name)
 
 	var manifest manifestRecord
-	if !c.getRecord(bucketManifests, it.repo.key(it.name), &manifest) {
+	if !c.getRecord(tableManifests, it.repo.key(it.name), &manifest) {
 		return 1, false
 	}
 
@@ -487,7 +487,7 @@ func (c *change) getsNewLease(repo repoID, manifest manifestRecord, mode sweepMo
 
 // hasManifest reports whether a manifest is in a repository or in its trash.
 func (c *change) hasManifest(repo repoID, h hash) bool {
-	return c.has(bucketManifests, repo.live().key(string(h))) || c.has(bucketManifests, repo.trash().key(string(h)))
+	return c.has(tableManifests, repo.live().key(string(h))) || c.has(tableManifests, repo.trash().key(string(h)))
 }
 
 // release takes care of the blobs and manifests that a removed manifest referenced. Those that are now unreferenced get
@@ -508,12 +508,12 @@ func (c *change) release(repo repoID, references []hash) {
 
 // exists reports whether the state contains an item, which must be a blob or a manifest.
 func exists(tx *bolt.Tx, it item) bool {
-	bucket := bucketManifests
+	table := tableManifests
 	if it.kind == kindLink {
-		bucket = bucketLinks
+		table = tableLinks
 	}
 
-	return tx.Bucket(bucket).Get(it.repo.key(it.name)) != nil
+	return tx.Bucket(table).Get(it.repo.key(it.name)) != nil
 }
 
 // Hour returns the cluster hour: the number of hours that the cluster has been running. Garbage collection measures
@@ -541,7 +541,7 @@ type GCStats struct {
 // GCStats returns the statistics of garbage collection. It fails only if the state can't be read.
 func (s *State) GCStats() (GCStats, error) {
 	return query(s, func(tx *bolt.Tx) (GCStats, error) {
-		stats, _, err := read[GCStats](tx, bucketMeta, keyCollection)
+		stats, _, err := read[GCStats](tx, tableMeta, keyCollection)
 		return stats, err
 	})
 }
@@ -550,7 +550,7 @@ func (s *State) GCStats() (GCStats, error) {
 // only if the state can't be read.
 func (s *State) IsSweepDue() (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
-		earliest, _ := tx.Bucket(bucketDue).Cursor().First()
+		earliest, _ := tx.Bucket(tableDue).Cursor().First()
 		if earliest == nil {
 			return false, nil
 		}

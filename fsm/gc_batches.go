@@ -67,7 +67,7 @@ func (cmd SweepBatch) apply(c *change) (Result, error) {
 		}
 
 		if cmd.Sweep.Before != 0 {
-			c.put(bucketMeta, keyForcedSweep, number(c.now))
+			c.put(tableMeta, keyForcedSweep, number(c.now))
 		}
 
 		result = cmd.remove(c, repos)
@@ -124,7 +124,7 @@ func (cmd SweepBatch) remove(c *change, repos map[repoID]bool) SweepBatchResult 
 }
 
 // weighBudget adapts a budget to the cost of a deleted repository's records. Each blob changes a different page of
-// bucketDue, whereas the remaining records are adjacent and share their pages.
+// tableDue, whereas the remaining records are adjacent and share their pages.
 func (c *change) weighBudget(it item, budget int) int {
 	switch {
 	case it.kind != kindRepo:
@@ -136,7 +136,7 @@ func (c *change) weighBudget(it item, budget int) int {
 	}
 }
 
-// A position in a sweep consists of one of these stages, followed by a key in the stage's bucket.
+// A position in a sweep consists of one of these stages, followed by a key in the stage's table.
 const (
 	stageDeletedRepos = iota
 	stageLeases
@@ -144,11 +144,11 @@ const (
 	stageDue
 )
 
-var stageBuckets = [][]byte{
-	stageDeletedRepos: bucketLeases,
-	stageLeases:       bucketLeases,
-	stageLinks:        bucketLinks,
-	stageDue:          bucketDue,
+var stageTables = [][]byte{
+	stageDeletedRepos: tableLeases,
+	stageLeases:       tableLeases,
+	stageLinks:        tableLinks,
+	stageDue:          tableDue,
 }
 
 func sweepPosition(stage byte, k []byte) []byte { return append([]byte{stage}, k...) }
@@ -212,7 +212,7 @@ func (cmd SweepBatch) list(c *change, repos map[repoID]bool) (candidates []sweep
 		}
 
 		stage := start[0]
-		cursor := c.tx.Bucket(stageBuckets[stage]).Cursor()
+		cursor := c.tx.Bucket(stageTables[stage]).Cursor()
 
 		for k, v := cursor.Seek(start[1:]); k != nil && bytes.HasPrefix(k, positions[1:]); k, v = cursor.Next() {
 			it, lease := parseLeased(stage, k, v)
@@ -257,7 +257,7 @@ func laterPosition(a, b []byte) []byte {
 	return a
 }
 
-// parseLeased decodes an entry in the bucket of a stage. The lease of a blob may be empty.
+// parseLeased decodes an entry in the table of a stage. The lease of a blob may be empty.
 func parseLeased(stage byte, k, v []byte) (it item, lease []byte) {
 	switch stage {
 	case stageDue:

@@ -90,7 +90,7 @@ func (s *State) ReclaimableBySweep(
 
 		repos := slices.Sorted(maps.Keys(named))
 		if name == "" {
-			for _, k := range keysBelow[string](tx, bucketRepos, nil, math.MaxInt) {
+			for _, k := range keysBelow[string](tx, tableRepos, nil, math.MaxInt) {
 				repos = append(repos, trailingRepo(k))
 			}
 		}
@@ -157,7 +157,7 @@ func (s *State) forecastOf(r *removals) (*repoForecast, error) {
 	}
 
 	f := &repoForecast{basis: basis, index: index, bytes: make(map[uint32]int64), shared: make(map[hash]uint32)}
-	cursor := r.tx.Bucket(bucketLinks).Cursor()
+	cursor := r.tx.Bucket(tableLinks).Cursor()
 
 	for k, _ := cursor.Seek(r.id.key()); k != nil && leadingRepo(k).live() == r.id; k, _ = cursor.Next() {
 		h := hash(k[repoBytes:])
@@ -167,7 +167,7 @@ func (s *State) forecastOf(r *removals) (*repoForecast, error) {
 		}
 
 		var blob blobRecord
-		r.getRecord(bucketBlobs, []byte(h), &blob)
+		r.getRecord(tableBlobs, []byte(h), &blob)
 		if blob.Links > 1 {
 			f.shared[h] = hour
 			continue
@@ -226,7 +226,7 @@ func (s forecastSum) addRepo(name oci.Repo, f *repoForecast) {
 // list decides which shared blobs will be freed, and returns the amounts, earliest first.
 func (s forecastSum) list(tx *bolt.Tx) ([]Reclaimable, error) {
 	for h, removal := range s.shared {
-		blob, _, err := read[blobRecord](tx, bucketBlobs, []byte(h))
+		blob, _, err := read[blobRecord](tx, tableBlobs, []byte(h))
 		if err != nil {
 			return nil, err
 		}

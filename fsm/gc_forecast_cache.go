@@ -28,11 +28,11 @@ type forecastChanges struct {
 	shared []blobFingerprint // blobs that were added to a second repository
 }
 
-// noteWrite records that a key was written or deleted. The other buckets that forecasts read only change together with
+// noteWrite records that a key was written or deleted. The other tables that forecasts read only change together with
 // those that are named here.
-func (f *forecastChanges) noteWrite(bucket, k []byte) {
-	switch string(bucket) {
-	case string(bucketLinks), string(bucketLeases), string(bucketManifests), string(bucketTagged), string(bucketPulls):
+func (f *forecastChanges) noteWrite(table, k []byte) {
+	switch string(table) {
+	case string(tableLinks), string(tableLeases), string(tableManifests), string(tableTagged), string(tablePulls):
 		repo := leadingRepo(k).live()
 		if len(f.repos) == 0 || f.repos[len(f.repos)-1] != repo {
 			f.repos = append(f.repos, repo)

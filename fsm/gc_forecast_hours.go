@@ -32,7 +32,7 @@ func newRemovals(tx *bolt.Tx, repo repoID) *removals {
 	w := &writer{tx: tx}
 	reader := &change{
 		writer: w,
-		quotas: quotas{writer: w, hasPolicies: hasPrefix(tx, bucketPolicies, nil)},
+		quotas: quotas{writer: w, hasPolicies: hasPrefix(tx, tablePolicies, nil)},
 		hour:   readHour(tx),
 		repos:  make(map[repoID]*openRepo),
 	}
@@ -162,7 +162,7 @@ func (r *removals) tagsHour(it item) (hour uint32, found bool) {
 	}
 
 	keyPrefix := it.repo.key(it.name)
-	cursor := r.tx.Bucket(bucketTagged).Cursor()
+	cursor := r.tx.Bucket(tableTagged).Cursor()
 
 	for k, _ := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix) && hour != neverRemoved; k, _ = cursor.Next() {
 		tag := oci.Tag(k[len(keyPrefix):])
@@ -180,7 +180,7 @@ func (r *removals) tagsHour(it item) (hour uint32, found bool) {
 
 // parentsHour returns when the last manifest that references an item will be removed.
 func (r *removals) parentsHour(it item) (hour uint32, found bool) {
-	cursor := r.tx.Bucket(bucketNeeds).Cursor()
+	cursor := r.tx.Bucket(tableNeeds).Cursor()
 
 	for location := it.repo; location <= it.repo.trash(); location++ {
 		keyPrefix := location.key(it.name)
@@ -217,7 +217,7 @@ func (r *removals) subjectHour(h hash) uint32 {
 
 // attachment returns a manifest's record. It skips the references, which can be thousands, if there is no subject.
 func (r *removals) attachment(it item) manifestRecord {
-	record := r.get(bucketManifests, it.repo.key(it.name))
+	record := r.get(tableManifests, it.repo.key(it.name))
 
 	decoder := msgpack.GetDecoder()
 	defer msgpack.PutDecoder(decoder)

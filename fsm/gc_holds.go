@@ -40,7 +40,7 @@ type Hold struct {
 
 func (cmd Hold) apply(c *change) (Result, error) {
 	var holds []hold
-	c.getRecord(bucketMeta, keyHolds, &holds)
+	c.getRecord(tableMeta, keyHolds, &holds)
 
 	isSameBackup := func(h hold) bool { return h.Backup == cmd.Backup }
 	begin := c.hour
@@ -56,7 +56,7 @@ func (cmd Hold) apply(c *change) (Result, error) {
 	if cmd.Hours > 0 {
 		holds = append(holds, hold{Backup: cmd.Backup, End: c.hour + cmd.Hours, Begin: begin, Renewed: c.now})
 	}
-	c.putRecord(bucketMeta, keyHolds, holds)
+	c.putRecord(tableMeta, keyHolds, holds)
 
 	return Done{}, nil
 }
@@ -64,7 +64,7 @@ func (cmd Hold) apply(c *change) (Result, error) {
 // isHeld reports whether a backup is pausing garbage collection at the given cluster hour and time. To be safe, it also
 // returns true if the holds can't be decoded.
 func isHeld(tx *bolt.Tx, hour uint32, now uint64) bool {
-	holds, _, err := read[[]hold](tx, bucketMeta, keyHolds)
+	holds, _, err := read[[]hold](tx, tableMeta, keyHolds)
 	if err != nil {
 		return true
 	}

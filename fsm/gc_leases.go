@@ -79,7 +79,7 @@ func (c *change) pulledUntil(it item) uint32 {
 		return 0
 	}
 
-	lastPull := c.get(bucketPulls, it.repo.key(it.name))
+	lastPull := c.get(tablePulls, it.repo.key(it.name))
 	if lastPull == nil {
 		return 0
 	}
@@ -97,7 +97,7 @@ func endsSoon(tx *bolt.Tx, it item, hour uint32) bool {
 // notePull records that a manifest was pulled. Nodes report pulls with a delay, so the recorded time can be up to ten
 // minutes after the actual pull.
 func (c *change) notePull(repo repoID, manifest string) {
-	c.put(bucketPulls, repo.key(manifest), binary.BigEndian.AppendUint32(number(c.now), c.hour))
+	c.put(tablePulls, repo.key(manifest), binary.BigEndian.AppendUint32(number(c.now), c.hour))
 	c.repo(repo).Pulled = c.now
 }
 

@@ -40,7 +40,7 @@ func (c *change) revokeParts(repo repoID, h hash, manifest manifestRecord) {
 
 		// If an index lists a signature, the signature is removed with its subject, not with the index.
 		var child manifestRecord
-		isManifest := c.getRecord(bucketManifests, repo.key(string(part)), &child)
+		isManifest := c.getRecord(tableManifests, repo.key(string(part)), &child)
 		if isManifest && !c.staysWithSubject(repo, child) {
 			c.revoke(manifestItem(repo, part))
 		}
@@ -52,7 +52,7 @@ func (c *change) revokeParts(repo repoID, h hash, manifest manifestRecord) {
 		return
 	}
 
-	for _, referrer := range keysBelow[hash](c.tx, bucketReferrers, repo.key(string(h)), oci.MaxReferences) {
+	for _, referrer := range keysBelow[hash](c.tx, tableReferrers, repo.key(string(h)), oci.MaxReferences) {
 		c.revoke(manifestItem(repo, referrer))
 	}
 }
@@ -86,7 +86,7 @@ func (cmd Purge) apply(c *change) (Result, error) {
 		}
 	}
 
-	for _, tag := range keysBelow[oci.Tag](c.tx, bucketTagged, repo.trash().key(string(h)), maxTagsDeleted) {
+	for _, tag := range keysBelow[oci.Tag](c.tx, tableTagged, repo.trash().key(string(h)), maxTagsDeleted) {
 		c.purgeTag(repo, tag, h)
 	}
 
@@ -108,11 +108,11 @@ func (c *change) purgeTag(repo repoID, tag oci.Tag, purged hash) {
 		return
 	}
 
-	c.del(bucketTagged, trash.key(string(purged), string(tag)))
+	c.del(tableTagged, trash.key(string(purged), string(tag)))
 
 	position, _ := c.tag(trash, tag)
-	c.put(bucketTags, trash.key(string(tag)), []byte(string(position)+string(previous)))
-	c.put(bucketTagged, trash.key(string(previous), string(tag)), nil)
+	c.put(tableTags, trash.key(string(tag)), []byte(string(position)+string(previous)))
+	c.put(tableTagged, trash.key(string(previous), string(tag)), nil)
 	c.lease(manifestItem(repo, previous), c.undoOf(repo))
 }
 
@@ -155,7 +155,7 @@ func (s *State) LayersOf(name oci.Repo, d digest.Digest, limit int) ([]digest.Di
 					layers = append(layers, h.digest())
 				}
 
-				manifest, _, err := read[manifestRecord](tx, bucketManifests, location.key(string(h)))
+				manifest, _, err := read[manifestRecord](tx, tableManifests, location.key(string(h)))
 				if err != nil {
 					return nil, err
 				}

@@ -34,7 +34,7 @@ type Reason struct {
 func (s *State) Why(d digest.Digest) ([]Reason, error) {
 	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
 		var found []Reason
-		err := tx.Bucket(bucketNames).ForEach(func(name, _ []byte) error {
+		err := tx.Bucket(tableNames).ForEach(func(name, _ []byte) error {
 			inRepo, err := reasonsIn(tx, oci.Repo(name), d)
 			found = append(found, inRepo...)
 			return err
@@ -118,7 +118,7 @@ func reasons(tx *bolt.Tx, name oci.Repo, start item) []Reason {
 
 		var tags []oci.Tag
 		if current.kind == kindManifest {
-			tags = keysBelow[oci.Tag](tx, bucketTagged, current.repo.key(current.name), maxReasonTags)
+			tags = keysBelow[oci.Tag](tx, tableTagged, current.repo.key(current.name), maxReasonTags)
 		}
 
 		var parents []hash

@@ -327,8 +327,8 @@ func checkHistory(t *testing.T, h *history, level int, cut uint8) {
 	repeated.ApplyBatch(h.repeated())
 	got := content(t, repeated)
 	for _, m := range []map[string]string{got, want} {
-		delete(m, string(bucketMeta)+"/"+string(keyApplied))  // the last entry may be a repetition
-		delete(m, string(bucketMeta)+"/"+string(keyChecksum)) // it covers that index
+		delete(m, string(tableMeta)+"/"+string(keyApplied))  // the last entry may be a repetition
+		delete(m, string(tableMeta)+"/"+string(keyChecksum)) // it covers that index
 	}
 	compare(t, "repeated", want, got)
 }

@@ -92,7 +92,7 @@ func TestLargeManifests(t *testing.T) {
 
 	checkWhole(t, s)
 	for k := range content(t, s) {
-		if strings.HasPrefix(k, string(bucketBodies)) || strings.HasPrefix(k, string(bucketLarge)) {
+		if strings.HasPrefix(k, string(tableBodies)) || strings.HasPrefix(k, string(tableLarge)) {
 			t.Errorf("%q is left of it", k)
 		}
 	}

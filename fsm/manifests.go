@@ -192,7 +192,7 @@ func (cmd PutManifest) checkAllowed(c *change, repo repoID, h hash, parsed oci.P
 	}
 
 	var existing manifestRecord
-	if !c.getRecord(bucketManifests, repo.key(string(h)), &existing) {
+	if !c.getRecord(tableManifests, repo.key(string(h)), &existing) {
 		return c.quotas.check(cmd.Repo, parsed.Size+EntrySize)
 	}
 
@@ -218,7 +218,7 @@ func (c *change) anyBlobNewer(repo repoID, blobs []digest.Digest, index uint64) 
 		}
 
 		var blob blobRecord
-		found := c.getRecord(bucketBlobs, []byte(h), &blob)
+		found := c.getRecord(tableBlobs, []byte(h), &blob)
 		return found && blob.First > index
 	})
 }
@@ -327,7 +327,7 @@ func (c *change) totalSize(repo repoID, parsed oci.Parsed) int64 {
 
 // imageSize returns the recorded ImageSize of a manifest, or 0 if the repository doesn't have the manifest.
 func (c *change) imageSize(repo repoID, h hash) int64 {
-	record := c.get(bucketManifests, repo.key(string(h)))
+	record := c.get(tableManifests, repo.key(string(h)))
 	if record == nil {
 		return 0
 	}
@@ -360,12 +360,12 @@ func (c *change) storeManifest(repo repoID, h hash, manifest manifestRecord, bod
 	k := repo.key(string(h))
 
 	var replaced manifestRecord
-	if c.getRecord(bucketManifests, k, &replaced) {
+	if c.getRecord(tableManifests, k, &replaced) {
 		// The trash already has the same body, but possibly with another media type, and thus with other references.
 		c.dropReferences(repo, h, replaced)
-		c.del(bucketManifests, k)
+		c.del(tableManifests, k)
 	} else {
-		c.putLarge(bucketBodies, k, body)
+		c.putLarge(tableBodies, k, body)
 		c.repo(repo).Bytes += manifest.Size
 		if repo.isTrash() {
 			c.repo(repo).Trash++
@@ -375,9 +375,9 @@ func (c *change) storeManifest(repo repoID, h hash, manifest manifestRecord, bod
 	}
 
 	for _, referenced := range manifest.Needs {
-		c.put(bucketNeeds, needKey(repo, referenced, manifest.Created, h), nil)
+		c.put(tableNeeds, needKey(repo, referenced, manifest.Created, h), nil)
 	}
-	c.putLargeRecord(bucketManifests, k, &manifest)
+	c.putLargeRecord(tableManifests, k, &manifest)
 
 	c.release(repo.live(), replaced.Needs)
 }
@@ -385,7 +385,7 @@ func (c *change) storeManifest(repo repoID, h hash, manifest manifestRecord, bod
 // dropReferences removes a manifest from the index of references, and from the referrers of its subject.
 func (c *change) dropReferences(repo repoID, h hash, manifest manifestRecord) {
 	for _, referenced := range manifest.Needs {
-		c.del(bucketNeeds, needKey(repo, referenced, manifest.Created, h))
+		c.del(tableNeeds, needKey(repo, referenced, manifest.Created, h))
 	}
 
 	if manifest.Subject != "" {
@@ -398,9 +398,9 @@ func (c *change) removeManifest(repo repoID, h hash, manifest manifestRecord) {
 	c.dropReferences(repo, h, manifest)
 
 	k := repo.key(string(h))
-	c.del(bucketManifests, k)
-	c.del(bucketBodies, k)
-	c.del(bucketPulls, k)
+	c.del(tableManifests, k)
+	c.del(tableBodies, k)
+	c.del(tablePulls, k)
 	c.endLease(manifestItem(repo, h))
 
 	c.repo(repo).Bytes -= manifest.Size
@@ -430,7 +430,7 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 	h := hashOf(cmd.Digest)
 
 	var manifest manifestRecord
-	if !c.getRecord(bucketManifests, repo.key(string(h)), &manifest) {
+	if !c.getRecord(tableManifests, repo.key(string(h)), &manifest) {
 		return nil, ErrManifestUnknown
 	}
 
@@ -442,7 +442,7 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 		return nil, &ReferencedError{Manifests: digests(parents)}
 	}
 
-	tags := keysBelow[oci.Tag](c.tx, bucketTagged, repo.key(string(h)), maxTagsDeleted+1)
+	tags := keysBelow[oci.Tag](c.tx, tableTagged, repo.key(string(h)), maxTagsDeleted+1)
 	if len(tags) > maxTagsDeleted {
 		return nil, ErrTooManyTags
 	}
@@ -477,7 +477,7 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 // copyBody returns a copy of a manifest's body. If the disk can't read the body, copyBody returns zeros instead of an
 // error, because an error would stop this node every time it tries to apply the manifest's deletion.
 func (c *change) copyBody(repo repoID, h hash, manifest manifestRecord) []byte {
-	stored := c.get(bucketBodies, repo.key(string(h)))
+	stored := c.get(tableBodies, repo.key(string(h)))
 
 	var body []byte
 	err := boltfile.Catch(func() error {
@@ -496,7 +496,7 @@ const maxParents = 10
 
 // referencingManifests lists up to maxParents manifests in a repository that reference h.
 func referencingManifests(tx *bolt.Tx, repo repoID, h hash) []hash {
-	manifests := keysBelow[hash](tx, bucketNeeds, repo.key(string(h)), maxParents)
+	manifests := keysBelow[hash](tx, tableNeeds, repo.key(string(h)), maxParents)
 	for i, k := range manifests {
 		manifests[i] = k[createdBytes:]
 	}
@@ -512,10 +512,10 @@ const maxIndexes = 10_000
 // the referrer from being deleted. If there are too many indexes to examine, indexesOfBoth assumes, to be safe, that
 // the first unexamined index lists the subject.
 func indexesOfBoth(tx *bolt.Tx, repo repoID, referrer, subject hash) []hash {
-	references := tx.Bucket(bucketNeeds)
+	references := tx.Bucket(tableNeeds)
 
 	var indexes []hash
-	for i, k := range keysBelow[string](tx, bucketNeeds, repo.key(string(referrer)), maxIndexes+1) {
+	for i, k := range keysBelow[string](tx, tableNeeds, repo.key(string(referrer)), maxIndexes+1) {
 		if len(indexes) == maxParents {
 			break
 		}
@@ -531,7 +531,7 @@ func indexesOfBoth(tx *bolt.Tx, repo repoID, referrer, subject hash) []hash {
 // createdBytes is the length of the timestamp in a needKey. Six bytes of milliseconds last beyond the year 10,000.
 const createdBytes = 6
 
-// needKey returns the key in bucketNeeds that records a manifest's reference to a digest. The key includes the
+// needKey returns the key in tableNeeds that records a manifest's reference to a digest. The key includes the
 // manifest's creation time, so that new images with the same base layer all write to the same page of the file.
 func needKey(repo repoID, referenced hash, created uint64, manifest hash) []byte {
 	timestamp := number(created)[8-createdBytes:]
@@ -576,7 +576,7 @@ func manifestBody(tx *bolt.Tx, name oci.Repo, d digest.Digest) ([]byte, error) {
 // *DamagedManifestError if the body doesn't match the digest, or if the disk can't read it. The bytes are only valid
 // during the transaction.
 func checkedBody(tx *bolt.Tx, location repoID, name oci.Repo, d digest.Digest) ([]byte, error) {
-	body := valueOf(tx, bucketBodies, location.key(string(hashOf(d))))
+	body := valueOf(tx, tableBodies, location.key(string(hashOf(d))))
 
 	intact := false
 	err := boltfile.Catch(func() error {
@@ -593,13 +593,13 @@ func checkedBody(tx *bolt.Tx, location repoID, name oci.Repo, d digest.Digest) (
 // locationsOf lists the repositories and trashes that store a manifest, including those of deleted repositories.
 func locationsOf(tx *bolt.Tx, d digest.Digest) []repoID {
 	var locations []repoID
-	for _, k := range keysBelow[string](tx, bucketRepos, nil, math.MaxInt) {
+	for _, k := range keysBelow[string](tx, tableRepos, nil, math.MaxInt) {
 		repo := leadingRepo([]byte(k))
 		locations = append(locations, repo, repo.trash())
 	}
 
 	h := string(hashOf(d))
-	return slices.DeleteFunc(locations, func(id repoID) bool { return !hasPrefix(tx, bucketBodies, id.key(h)) })
+	return slices.DeleteFunc(locations, func(id repoID) bool { return !hasPrefix(tx, tableBodies, id.key(h)) })
 }
 
 // IntactManifest searches all repositories and the trash for the body of a manifest, so that another node can repair
@@ -642,7 +642,7 @@ func (s *State) RepairManifest(d digest.Digest, body []byte) error {
 	return boltfile.Catch(func() error {
 		return s.applier.db.Update(func(tx *bolt.Tx) error {
 			for _, location := range locationsOf(tx, d) {
-				if err := putLarge(tx, bucketBodies, location.key(string(hashOf(d))), body); err != nil {
+				if err := putLarge(tx, tableBodies, location.key(string(hashOf(d))), body); err != nil {
 					return err
 				}
 			}
@@ -684,13 +684,13 @@ func (s *State) DamagedManifests(ctx context.Context, throttle bool, found func(
 	return nil
 }
 
-// checkManifests verifies about a megabyte of manifests, from the given key in bucketBodies up to the first damaged
+// checkManifests verifies about a megabyte of manifests, from the given key in tableBodies up to the first damaged
 // one. It returns the key at which to continue, even if it also returns an error. That key is nil if there are no more
 // manifests.
 func checkManifests(tx *bolt.Tx, from []byte) (next []byte, err error) {
 	remainingBytes := 1 << 20
 
-	cursor := tx.Bucket(bucketBodies).Cursor()
+	cursor := tx.Bucket(tableBodies).Cursor()
 	for k, _ := cursor.Seek(from); k != nil; k, _ = cursor.Next() {
 		if remainingBytes <= 0 {
 			return bytes.Clone(k), nil
@@ -725,7 +725,7 @@ func (s *State) Manifests(name oci.Repo, after digest.Digest, limit int) (list [
 
 	err = s.applier.view(func(tx *bolt.Tx) error {
 		var hashes []hash
-		hashes, more = page[hash](tx, bucketManifests, findRepo(tx, name).key(), afterKey, limit)
+		hashes, more = page[hash](tx, tableManifests, findRepo(tx, name).key(), afterKey, limit)
 		list = digests(hashes)
 		return nil
 	})
@@ -744,7 +744,7 @@ func (s *State) StatManifest(name oci.Repo, d digest.Digest) (ManifestInfo, erro
 func manifestInfo(tx *bolt.Tx, name oci.Repo, d digest.Digest) (ManifestInfo, error) {
 	k := findRepo(tx, name).key(string(hashOf(d)))
 
-	manifest, found, err := read[manifestRecord](tx, bucketManifests, k)
+	manifest, found, err := read[manifestRecord](tx, tableManifests, k)
 	if err != nil {
 		return ManifestInfo{}, err
 	}
@@ -760,7 +760,7 @@ func manifestInfo(tx *bolt.Tx, name oci.Repo, d digest.Digest) (ManifestInfo, er
 		Created:   FromMillis(manifest.Created),
 		By:        manifest.By,
 	}
-	if lastPull := tx.Bucket(bucketPulls).Get(k); lastPull != nil {
+	if lastPull := tx.Bucket(tablePulls).Get(k); lastPull != nil {
 		info.Pulled = FromMillis(pullTime(lastPull))
 	}
 

@@ -51,7 +51,7 @@ func (cmd Attach) apply(c *change) (Result, error) {
 // may just have been told that they exist.
 func (c *change) removeOwnAttachment(repo repoID, subject, h hash) {
 	var manifest manifestRecord
-	if !c.getRecord(bucketManifests, repo.key(string(h)), &manifest) {
+	if !c.getRecord(tableManifests, repo.key(string(h)), &manifest) {
 		return
 	}
 
@@ -65,7 +65,7 @@ func (c *change) removeOwnAttachment(repo repoID, subject, h hash) {
 	case storedLevel(c.tx) >= 3:
 		// Any pusher can keep a clean report by tagging it, but its author no longer vouches for it.
 		manifest.By += byCopy
-		c.putLargeRecord(bucketManifests, repo.key(string(h)), &manifest)
+		c.putLargeRecord(tableManifests, repo.key(string(h)), &manifest)
 	}
 }
 
@@ -103,7 +103,7 @@ func (cmd LinkAttachmentBlob) apply(c *change) (Result, error) {
 	}
 
 	if isNewInMirror {
-		c.put(bucketUploaded, repo.key(string(h)), nil)
+		c.put(tableUploaded, repo.key(string(h)), nil)
 	}
 	return result, nil
 }
@@ -128,6 +128,6 @@ func (c *change) applyAsAttachment(repo repoID, push Command) (Result, error) {
 // isLocalAttachment reports whether a client has attached the manifest h, which therefore doesn't come from an
 // upstream. It relies on CopyManifest marking every manifest as partial.
 func isLocalAttachment(tx *bolt.Tx, repo repoID, h hash) bool {
-	manifest, _, err := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+	manifest, _, err := read[manifestRecord](tx, tableManifests, repo.key(string(h)))
 	return err == nil && manifest.Subject != "" && !manifest.Partial
 }

@@ -80,7 +80,7 @@ func (s *State) UntaggedImages(
 				continue
 			}
 
-			manifest, found, err := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+			manifest, found, err := read[manifestRecord](tx, tableManifests, repo.key(string(h)))
 			if err != nil {
 				return err
 			}

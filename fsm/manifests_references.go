@@ -132,7 +132,7 @@ func (s *State) References(name oci.Repo, parsed oci.Parsed) (References, error)
 				continue
 			}
 
-			blob, err := blobOf(d, tx.Bucket(bucketBlobs).Get([]byte(h)))
+			blob, err := blobOf(d, tx.Bucket(tableBlobs).Get([]byte(h)))
 			if err != nil {
 				return refs, err
 			}
@@ -152,12 +152,12 @@ func describe(
 	h := hashOf(d.Digest)
 
 	if !mustBeBlob && exists(tx, manifestItem(repo, h)) {
-		summary, err := decodeSummary(valueOf(tx, bucketManifests, repo.key(string(h))))
+		summary, err := decodeSummary(valueOf(tx, tableManifests, repo.key(string(h))))
 		return oci.Descriptor{MediaType: summary.MediaType, Size: summary.Size}, true, err
 	}
 
 	if exists(tx, linkItem(repo, h)) {
-		blob, err := blobOf(d.Digest, tx.Bucket(bucketBlobs).Get([]byte(h)))
+		blob, err := blobOf(d.Digest, tx.Bucket(tableBlobs).Get([]byte(h)))
 		return oci.Descriptor{MediaType: d.MediaType, Size: blob.Size}, true, err
 	}
 

@@ -33,8 +33,8 @@ func (c *change) addReferrer(repo repoID, h hash, parsed oci.Parsed) {
 	}
 
 	subject := hashOf(parsed.Subject)
-	c.putLargeRecord(bucketReferrers, repo.key(string(subject), string(h)), &rec)
-	c.put(bucketKinds, artifactTypeKey(repo, subject, rec.ArtifactType, h), nil)
+	c.putLargeRecord(tableReferrers, repo.key(string(subject), string(h)), &rec)
+	c.put(tableKinds, artifactTypeKey(repo, subject, rec.ArtifactType, h), nil)
 }
 
 // artifactTypeKey returns the key of the referrer h in the index by artifact type. If h is empty, the result is the key
@@ -47,7 +47,7 @@ func artifactTypeKey(repo repoID, subject hash, artifactType string, h hash) []b
 // dropReferrer removes the manifest h from the referrers of its subject, if it is listed there.
 func (c *change) dropReferrer(repo repoID, subject, h hash) {
 	k := repo.key(string(subject), string(h))
-	record := c.get(bucketReferrers, k)
+	record := c.get(tableReferrers, k)
 	if record == nil {
 		return
 	}
@@ -55,11 +55,11 @@ func (c *change) dropReferrer(repo repoID, subject, h hash) {
 	rec, err := readReferrer(record, true)
 	c.noteError(err)
 
-	c.del(bucketReferrers, k)
-	c.del(bucketKinds, artifactTypeKey(repo, subject, rec.ArtifactType, h))
+	c.del(tableReferrers, k)
+	c.del(tableKinds, artifactTypeKey(repo, subject, rec.ArtifactType, h))
 
-	if !hasPrefix(c.tx, bucketReferrers, repo.key(string(subject))) {
-		c.del(bucketOrphaned, repo.key(string(subject)))
+	if !hasPrefix(c.tx, tableReferrers, repo.key(string(subject))) {
+		c.del(tableOrphaned, repo.key(string(subject)))
 	}
 }
 
@@ -93,10 +93,10 @@ func (s *State) Referrers(
 		repo := findRepo(tx, name)
 		subjectHash := hashOf(subject)
 
-		bucket := bucketReferrers
+		table := tableReferrers
 		keyPrefix := repo.key(string(subjectHash))
 		if q.ArtifactType != "" {
-			bucket = bucketKinds
+			table = tableKinds
 			keyPrefix = artifactTypeKey(repo, subjectHash, q.ArtifactType, "")
 		}
 
@@ -106,7 +106,7 @@ func (s *State) Referrers(
 		}
 
 		// Merge the stored referrers with those from the fallback tag. Both are sorted by digest.
-		cursor := tx.Bucket(bucket).Cursor()
+		cursor := tx.Bucket(table).Cursor()
 		for k, _ := cursor.Seek(start); bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
 			h := hash(k[len(keyPrefix):])
 			d := h.digest()
@@ -121,7 +121,7 @@ func (s *State) Referrers(
 				fallback = fallback[1:]
 			}
 
-			record := valueOf(tx, bucketReferrers, repo.key(string(subjectHash), string(h)))
+			record := valueOf(tx, tableReferrers, repo.key(string(subjectHash), string(h)))
 			rec, err := readReferrer(record, q.Brief)
 			if err != nil {
 				return err
@@ -187,7 +187,7 @@ func listedReferrers(tx *bolt.Tx, name oci.Repo, subject digest.Digest, q Referr
 			return true
 		}
 
-		namesSubjectItself := tx.Bucket(bucketReferrers).Get(repo.key(string(subjectHash), string(h))) != nil
+		namesSubjectItself := tx.Bucket(tableReferrers).Get(repo.key(string(subjectHash), string(h))) != nil
 		return namesSubjectItself
 	})
 
@@ -251,15 +251,15 @@ func (c *change) staysWithSubject(repo repoID, manifest manifestRecord) bool {
 	}
 
 	// The subject may never have been here, because clients can store signatures in a separate repository.
-	subjectWasRemoved := c.has(bucketOrphaned, repo.key(string(manifest.Subject)))
+	subjectWasRemoved := c.has(tableOrphaned, repo.key(string(manifest.Subject)))
 	return !subjectWasRemoved
 }
 
 // dropAttachments cleans up after the manifest h has been removed. It marks the manifest's referrers as orphaned, so
 // that their leases are no longer renewed, and removes the tags that are named after its digest, such as sha256-….sig.
 func (c *change) dropAttachments(repo repoID, h hash, mode sweepMode) {
-	if hasPrefix(c.tx, bucketReferrers, repo.key(string(h))) {
-		c.put(bucketOrphaned, repo.key(string(h)), nil)
+	if hasPrefix(c.tx, tableReferrers, repo.key(string(h))) {
+		c.put(tableOrphaned, repo.key(string(h)), nil)
 	}
 
 	for _, suffix := range attachmentSuffixes {
@@ -348,10 +348,10 @@ func (s *State) ReferrersMention(text string) (bool, error) {
 	wanted := []byte(text)
 
 	return query(s, func(tx *bolt.Tx) (bool, error) {
-		cursor := tx.Bucket(bucketReferrers).Cursor()
+		cursor := tx.Bucket(tableReferrers).Cursor()
 		for k, record := cursor.First(); k != nil; k, record = cursor.Next() {
 			if bytes.Equal(record, largeMark) {
-				record = valueOf(tx, bucketReferrers, k)
+				record = valueOf(tx, tableReferrers, k)
 			}
 			if bytes.Contains(record, wanted) {
 				return true, nil

@@ -47,7 +47,7 @@ func TestFallbackTagWritesNoReferrers(t *testing.T) {
 	}
 
 	for k := range content(t, s) {
-		if strings.HasPrefix(k, string(bucketReferrers)) {
+		if strings.HasPrefix(k, string(tableReferrers)) {
 			t.Errorf("a tag wrote %q", k)
 		}
 	}

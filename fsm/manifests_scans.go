@@ -62,16 +62,16 @@ func (c *change) isStoredMark(repo repoID, h hash) bool {
 	empty := hashOf(v1.DescriptorEmptyJSON.Digest)
 
 	var m manifestRecord
-	isSmall := c.imageSize(repo, h) <= 2*maxMarkSize && c.getRecord(bucketManifests, repo.key(string(h)), &m)
+	isSmall := c.imageSize(repo, h) <= 2*maxMarkSize && c.getRecord(tableManifests, repo.key(string(h)), &m)
 	return isSmall && m.Subject != "" && slices.Equal(m.Needs, []hash{empty, empty})
 }
 
 // acceptsFreeMark limits the marks that a team can store beyond its allowance to a few for each image.
 func (c *change) acceptsFreeMark(repo repoID, subject hash) bool {
 	var image manifestRecord
-	c.getRecord(bucketManifests, repo.key(string(subject)), &image)
+	c.getRecord(tableManifests, repo.key(string(subject)), &image)
 
-	referrers := keysBelow[hash](c.tx, bucketReferrers, repo.key(string(subject)), maxMarkSiblings)
+	referrers := keysBelow[hash](c.tx, tableReferrers, repo.key(string(subject)), maxMarkSiblings)
 	if image.Subject != "" || len(referrers) == maxMarkSiblings {
 		return false
 	}

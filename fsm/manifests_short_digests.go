@@ -72,8 +72,8 @@ func (s ShortDigest) completions(tx *bolt.Tx, repo repoID) []digest.Digest {
 		padded := digest.NewDigestFromEncoded(algorithm, s.digits+strings.Repeat("0", missingDigits))
 		hashPrefix := hashOf(padded)[:1+len(s.digits)/2]
 
-		for _, bucket := range [][]byte{bucketManifests, bucketLinks} {
-			for _, rest := range keysBelow[hash](tx, bucket, repo.key(string(hashPrefix)), maxCompletions) {
+		for _, table := range [][]byte{tableManifests, tableLinks} {
+			for _, rest := range keysBelow[hash](tx, table, repo.key(string(hashPrefix)), maxCompletions) {
 				d := (hashPrefix + rest).digest()
 				if strings.HasPrefix(d.Encoded(), s.digits) {
 					found = append(found, d)

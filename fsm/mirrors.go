@@ -129,7 +129,7 @@ func (cmd EvictBlobs) apply(c *change) (Result, error) {
 // only if the state can't be read.
 func (s *State) WasDeleted(name oci.Repo, tag oci.Tag, d digest.Digest) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
-		deleted := tx.Bucket(bucketUnwanted).Get(findRepo(tx, name).key(string(tag)))
+		deleted := tx.Bucket(tableUnwanted).Get(findRepo(tx, name).key(string(tag)))
 		return hash(deleted) == hashOf(d), nil
 	})
 }
@@ -148,7 +148,7 @@ func (s *State) DeletedImage(name oci.Repo, tag oci.Tag) (digest.Digest, error) 
 				continue
 			}
 
-			if deleted := tx.Bucket(bucketUnwanted).Get(repo.key(string(tag))); deleted != nil {
+			if deleted := tx.Bucket(tableUnwanted).Get(repo.key(string(tag))); deleted != nil {
 				return hash(deleted).digest(), nil
 			}
 			if _, h := readTag(tx, repo, tag); h != "" {
@@ -167,7 +167,7 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 	keyPrefix := []byte(namePrefix)
 
 	return query(s, func(tx *bolt.Tx) (bool, error) {
-		cursor := tx.Bucket(bucketNames).Cursor()
+		cursor := tx.Bucket(tableNames).Cursor()
 		for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
 			repo := leadingRepo(v)
 			if !exists(tx, linkItem(repo, h)) {
@@ -178,7 +178,7 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 			if err != nil {
 				return false, err
 			}
-			if rec.Upstream == upstream && !hasPrefix(tx, bucketUploaded, repo.key(string(h))) {
+			if rec.Upstream == upstream && !hasPrefix(tx, tableUploaded, repo.key(string(h))) {
 				return true, nil
 			}
 		}
@@ -209,7 +209,7 @@ func isComplete(tx *bolt.Tx, name oci.Repo, d digest.Digest, budget *int64) bool
 	}
 
 	repo := findRepo(tx, name)
-	manifest, found, err := read[manifestRecord](tx, bucketManifests, repo.key(string(hashOf(d))))
+	manifest, found, err := read[manifestRecord](tx, tableManifests, repo.key(string(hashOf(d))))
 	*budget -= manifest.Size
 	if !found || err != nil || *budget < 0 {
 		return false
@@ -245,9 +245,9 @@ func (s *State) IncompleteImages(name oci.Repo, limit int) (tagged, untagged []s
 	err = s.applier.view(func(tx *bolt.Tx) error {
 		repo := findRepo(tx, name)
 
-		for _, h := range keysBelow[hash](tx, bucketManifests, repo.key(), math.MaxInt) {
+		for _, h := range keysBelow[hash](tx, tableManifests, repo.key(), math.MaxInt) {
 			k := repo.key(string(h))
-			manifest, _, err := read[manifestRecord](tx, bucketManifests, k)
+			manifest, _, err := read[manifestRecord](tx, tableManifests, k)
 			if err != nil {
 				return err
 			}
@@ -255,7 +255,7 @@ func (s *State) IncompleteImages(name oci.Repo, limit int) (tagged, untagged []s
 				continue
 			}
 
-			for _, tag := range keysBelow[oci.Tag](tx, bucketTagged, k, limit-len(tagged)) {
+			for _, tag := range keysBelow[oci.Tag](tx, tableTagged, k, limit-len(tagged)) {
 				tagged = append(tagged, string(name)+":"+string(tag))
 			}
 
@@ -286,10 +286,10 @@ func (s *State) NewestParent(name oci.Repo, d digest.Digest) (digest.Digest, err
 	})
 }
 
-// seekPastParents returns a cursor on bucketNeeds that is positioned just after the keys for one repository and digest.
+// seekPastParents returns a cursor on tableNeeds that is positioned just after the keys for one repository and digest.
 // Moving it backwards yields the manifests that reference the digest, newest first.
 func seekPastParents(tx *bolt.Tx, keyPrefix []byte) *bolt.Cursor {
-	cursor := tx.Bucket(bucketNeeds).Cursor()
+	cursor := tx.Bucket(tableNeeds).Cursor()
 
 	// The prefix is followed by a timestamp, and no timestamp starts with 0xff.
 	cursor.Seek(append(bytes.Clone(keyPrefix), 0xff))
@@ -317,14 +317,14 @@ func (s *State) StoredImages(name oci.Repo) ([]StoredImage, error) {
 		repo := findRepo(tx, name)
 
 		var images []StoredImage
-		for _, h := range keysBelow[hash](tx, bucketManifests, repo.key(), math.MaxInt) {
+		for _, h := range keysBelow[hash](tx, tableManifests, repo.key(), math.MaxInt) {
 			if hasParent(tx, repo, h) {
 				continue
 			}
 
 			img := StoredImage{
 				Digest: h.digest(),
-				Tags:   keysBelow[oci.Tag](tx, bucketTagged, repo.key(string(h)), math.MaxInt),
+				Tags:   keysBelow[oci.Tag](tx, tableTagged, repo.key(string(h)), math.MaxInt),
 				Local:  isLocalAttachment(tx, repo, h),
 			}
 			if err := img.add(tx, repo, h, map[hash]bool{}); err != nil {
@@ -336,7 +336,7 @@ func (s *State) StoredImages(name oci.Repo) ([]StoredImage, error) {
 		// The images are still useful to the caller if the record of an unreferenced blob is damaged.
 		var unreferenced StoredImage
 		var firstErr error
-		for _, h := range keysBelow[hash](tx, bucketLinks, repo.key(), math.MaxInt) {
+		for _, h := range keysBelow[hash](tx, tableLinks, repo.key(), math.MaxInt) {
 			if hasParent(tx, repo, h) {
 				continue
 			}
@@ -360,12 +360,12 @@ func (img *StoredImage) add(tx *bolt.Tx, repo repoID, h hash, seen map[hash]bool
 	seen[h] = true
 
 	if exists(tx, linkItem(repo, h)) {
-		blob, err := blobOf(h.digest(), tx.Bucket(bucketBlobs).Get([]byte(h)))
+		blob, err := blobOf(h.digest(), tx.Bucket(tableBlobs).Get([]byte(h)))
 		img.Blobs = append(img.Blobs, blob)
 		return err
 	}
 
-	manifest, _, err := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+	manifest, _, err := read[manifestRecord](tx, tableManifests, repo.key(string(h)))
 	if err != nil {
 		return err
 	}
@@ -375,7 +375,7 @@ func (img *StoredImage) add(tx *bolt.Tx, repo repoID, h hash, seen map[hash]bool
 	}
 
 	lastUse := manifest.Created
-	if lastPull := tx.Bucket(bucketPulls).Get(repo.key(string(h))); lastPull != nil {
+	if lastPull := tx.Bucket(tablePulls).Get(repo.key(string(h))); lastPull != nil {
 		lastUse = max(lastUse, pullTime(lastPull))
 	}
 	if used := FromMillis(lastUse); used.After(img.Used) {
@@ -397,7 +397,7 @@ func (img *StoredImage) add(tx *bolt.Tx, repo repoID, h hash, seen map[hash]bool
 func (s *State) Upstreams() (documents []Document, version uint64, err error) {
 	err = s.applier.view(func(tx *bolt.Tx) error {
 		version = readNumber(tx, keyAccess)
-		documents, err = recordsOf[Document](tx, bucketDocuments, prefix(KindUpstream))
+		documents, err = recordsOf[Document](tx, tableDocuments, prefix(KindUpstream))
 		return err
 	})
 

@@ -10,11 +10,11 @@ import (
 // is therefore checked against the pushed content alone. Mirrored content is checked against the total, and package
 // mirror evicts it when pushes need the space.
 //
-// For each policy and upstream, bucketMeta counts how much of the policy's usage is mirrored.
+// For each policy and upstream, tableMeta counts how much of the policy's usage is mirrored.
 
 var keyMirrorQuotas = []byte("mirrorQuotas")
 
-// mirroredUsagePrefix is the prefix of a policy's counters in bucketMeta. The rest of each key is an upstream's name.
+// mirroredUsagePrefix is the prefix of a policy's counters in tableMeta. The rest of each key is an upstream's name.
 func mirroredUsagePrefix(policyKey string) []byte {
 	return prefix("mirrored", policyKey)
 }
@@ -32,7 +32,7 @@ func (SeparateMirrorQuotas) apply(c *change) (Result, error) {
 		return Done{}, nil
 	}
 
-	c.put(bucketMeta, keyMirrorQuotas, number(1))
+	c.put(tableMeta, keyMirrorQuotas, number(1))
 
 	policies, err := allPolicies(c.tx)
 	c.noteError(err)
@@ -62,17 +62,17 @@ func (q quotas) addMirroredUsage(policyKey, upstream string, delta int64) {
 	k := mirroredUsageKey(policyKey, upstream)
 	total := int64(readNumber(q.tx, k)) + delta
 	if total == 0 {
-		q.del(bucketMeta, k)
+		q.del(tableMeta, k)
 	} else {
-		q.put(bucketMeta, k, number(uint64(total)))
+		q.put(tableMeta, k, number(uint64(total)))
 	}
 }
 
 // deletePolicy removes a policy together with its counters.
 func (c *change) deletePolicy(policyKey string) {
-	c.del(bucketPolicies, []byte(policyKey))
-	for _, upstream := range keysBelow[string](c.tx, bucketMeta, mirroredUsagePrefix(policyKey), math.MaxInt) {
-		c.del(bucketMeta, mirroredUsageKey(policyKey, upstream))
+	c.del(tablePolicies, []byte(policyKey))
+	for _, upstream := range keysBelow[string](c.tx, tableMeta, mirroredUsagePrefix(policyKey), math.MaxInt) {
+		c.del(tableMeta, mirroredUsageKey(policyKey, upstream))
 	}
 }
 
@@ -80,7 +80,7 @@ func (c *change) deletePolicy(policyKey string) {
 // upstream are ordinary ones, so they do count.
 func mirroredUsage(tx *bolt.Tx, policyKey string) int64 {
 	var total int64
-	for _, upstream := range keysBelow[string](tx, bucketMeta, mirroredUsagePrefix(policyKey), math.MaxInt) {
+	for _, upstream := range keysBelow[string](tx, tableMeta, mirroredUsagePrefix(policyKey), math.MaxInt) {
 		if hasUpstream(tx, upstream) {
 			total += int64(readNumber(tx, mirroredUsageKey(policyKey, upstream)))
 		}
@@ -89,7 +89,7 @@ func mirroredUsage(tx *bolt.Tx, policyKey string) int64 {
 }
 
 func hasUpstream(tx *bolt.Tx, name string) bool {
-	return tx.Bucket(bucketDocuments).Get(key(KindUpstream, name)) != nil
+	return tx.Bucket(tableDocuments).Get(key(KindUpstream, name)) != nil
 }
 
 // MirroredUsage returns how many bytes of a policy's usage belong to mirrored repositories, and so don't count against

@@ -29,7 +29,7 @@ func openWithBug(t *testing.T, cfg Config) (*Machine, []*raft.Log) {
 
 	must(t, s, Finalize{To: Level})
 	push(t, s, "a", []int{0}, "")
-	if err := s.db.Update(func(tx *bolt.Tx) error { return tx.DeleteBucket(bucketInvites) }); err != nil {
+	if err := s.db.Update(func(tx *bolt.Tx) error { return tx.DeleteBucket(tableInvites) }); err != nil {
 		t.Fatal(err)
 	}
 
@@ -147,7 +147,7 @@ func TestCommitThatFailsCanBeLeftOut(t *testing.T) {
 
 		s, entries := openWithBug(t, cfg)
 		err := s.db.Update(func(tx *bolt.Tx) error {
-			_, err := tx.Bucket(bucketSenders).CreateBucket([]byte("node"))
+			_, err := tx.Bucket(tableSenders).CreateBucket([]byte("node"))
 			return err
 		})
 		if err != nil {

@@ -56,7 +56,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 			}
 
 			hasLease, err := query(s.State, func(tx *bolt.Tx) (bool, error) {
-				first, _ := tx.Bucket(bucketLeases).Cursor().First()
+				first, _ := tx.Bucket(tableLeases).Cursor().First()
 				return first != nil, nil
 			})
 			if hasLease != tt.stays || err != nil {

@@ -54,7 +54,7 @@ func hasImmutable(tx *bolt.Tx, repo repoID, patterns []string) bool {
 
 	for _, text := range patterns {
 		literal := pattern.TagPrefix(text)
-		endings, more := page[string](tx, bucketTags, repo.key(literal), "", budget)
+		endings, more := page[string](tx, tableTags, repo.key(literal), "", budget)
 		budget -= len(endings)
 
 		policy := Policy{Immutable: []string{text}}
@@ -135,7 +135,7 @@ func (cmd Restricted) apply(c *change) (Result, error) {
 
 // mayHaveEvents reports whether a repository has had an event since the given one, or there are too many to tell.
 func mayHaveEvents(tx *bolt.Tx, repo oci.Repo, first uint64) bool {
-	cursor := tx.Bucket(bucketEvents).Cursor()
+	cursor := tx.Bucket(tableEvents).Cursor()
 
 	for k, v := cursor.Seek(number(first)); k != nil; k, v = cursor.Next() {
 		sequence := binary.BigEndian.Uint64(k)
@@ -193,7 +193,7 @@ func (cmd Restricted) protects(tag oci.Tag) bool {
 // protectsReferrer reports whether a referrer may be part of an image with an immutable tag. Unlike other manifests, a
 // referrer could be deleted from under an index. The answer is yes if it would take a long search to be sure.
 func (cmd Restricted) protectsReferrer(tx *bolt.Tx, repo repoID, h hash) bool {
-	manifest, _, _ := read[manifestRecord](tx, bucketManifests, repo.key(string(h)))
+	manifest, _, _ := read[manifestRecord](tx, tableManifests, repo.key(string(h)))
 	if len(cmd.Immutable) == 0 || manifest.Subject == "" {
 		return false
 	}
@@ -208,14 +208,14 @@ func (cmd Restricted) protectsReferrer(tx *bolt.Tx, repo repoID, h hash) bool {
 
 // firstTags returns a manifest's tags, but at most one more than maxRestrictedTags.
 func firstTags(tx *bolt.Tx, repo repoID, h hash) []oci.Tag {
-	return keysBelow[oci.Tag](tx, bucketTagged, repo.key(string(h)), maxRestrictedTags+1)
+	return keysBelow[oci.Tag](tx, tableTagged, repo.key(string(h)), maxRestrictedTags+1)
 }
 
 // isCostlyToPurge reports whether a manifest with the given tags exceeds the limits for a Restricted command.
 func isCostlyToPurge(tx *bolt.Tx, repo repoID, h hash, tags []oci.Tag) bool {
 	// The purge itself reports a damaged record.
 	for _, location := range []repoID{repo, repo.trash()} {
-		manifest, _, _ := read[manifestRecord](tx, bucketManifests, location.key(string(h)))
+		manifest, _, _ := read[manifestRecord](tx, tableManifests, location.key(string(h)))
 		if len(manifest.Needs) > maxRestrictedParts {
 			return true
 		}

@@ -30,15 +30,15 @@ func (c *change) chargeMetadata(repo repoID, size int64) {
 func metadataSizes(tx *bolt.Tx) map[repoID]int64 {
 	sizes := make(map[repoID]int64)
 
-	texts := tx.Bucket(bucketDescriptions).Cursor()
+	texts := tx.Bucket(tableDescriptions).Cursor()
 	for k, _ := texts.First(); k != nil; k, _ = texts.Next() {
-		sizes[leadingRepo(k)] += int64(len(valueOf(tx, bucketDescriptions, k)))
+		sizes[leadingRepo(k)] += int64(len(valueOf(tx, tableDescriptions, k)))
 	}
 
 	var tagPrefix []byte
 	moves := 0
 
-	history := tx.Bucket(bucketHistory).Cursor()
+	history := tx.Bucket(tableHistory).Cursor()
 	for k, _ := history.First(); k != nil; k, _ = history.Next() {
 		if tagPrefix == nil || !bytes.HasPrefix(k, tagPrefix) {
 			tagPrefix = k[:len(k)-8]
@@ -80,7 +80,7 @@ func (q quotas) checkNewTags(name oci.Repo, repo repoID, tags []oci.Tag) error {
 
 	var size int64
 	for _, tag := range tags {
-		if !q.has(bucketTags, repo.key(string(tag))) && !q.has(bucketTags, repo.trash().key(string(tag))) {
+		if !q.has(tableTags, repo.key(string(tag))) && !q.has(tableTags, repo.trash().key(string(tag))) {
 			size += EntrySize
 		}
 	}
@@ -201,15 +201,15 @@ func (c *change) recountUsage(policy Policy) int64 {
 	keyPrefix := []byte(namePrefix)
 
 	var total int64
-	for _, bucket := range [][]byte{bucketNames, bucketDeleted} {
-		cursor := c.tx.Bucket(bucket).Cursor()
+	for _, table := range [][]byte{tableNames, tableDeleted} {
+		cursor := c.tx.Bucket(table).Cursor()
 		for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
 			name, _, isDeleted := strings.Cut(string(k), separator)
 			if !isWildcard && name != policy.Pattern {
 				continue
 			}
 
-			// bucketNames has the repository's ID in the value, and bucketDeleted has it at the end of the key.
+			// tableNames has the repository's ID in the value, and tableDeleted has it at the end of the key.
 			endsWithID := v
 			if isDeleted {
 				endsWithID = k

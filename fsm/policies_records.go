@@ -68,7 +68,7 @@ func decodePolicy(data []byte) (PolicyUse, error) {
 
 // readPolicy returns the stored policy that has the same key as id. If there is none, the result has no rules.
 func readPolicy(tx *bolt.Tx, id Policy) (PolicyUse, error) {
-	data := valueOf(tx, bucketPolicies, []byte(id.Key()))
+	data := valueOf(tx, tablePolicies, []byte(id.Key()))
 	if data == nil {
 		return PolicyUse{Policy: id.withoutRules()}, nil
 	}
@@ -80,7 +80,7 @@ func (p Policy) withoutRules() Policy { return Policy{Pattern: p.Pattern, Namesp
 func (w *writer) putPolicy(policy PolicyUse) {
 	data, err := encodePolicy(policy)
 	w.noteError(err)
-	w.put(bucketPolicies, []byte(policy.Key()), data)
+	w.put(tablePolicies, []byte(policy.Key()), data)
 }
 
 // allPolicies returns all policies, sorted by pattern and namespace.
@@ -91,7 +91,7 @@ func allPolicies(tx *bolt.Tx) ([]PolicyUse, error) {
 // countPolicies returns how many policies belong to a namespace, or to the namespaces that are nested in it.
 func countPolicies(tx *bolt.Tx, namespace pattern.Namespace) int {
 	count := 0
-	for _, k := range keysBelow[string](tx, bucketPolicies, []byte(namespace+"/"), math.MaxInt) {
+	for _, k := range keysBelow[string](tx, tablePolicies, []byte(namespace+"/"), math.MaxInt) {
 		_, layer, _ := strings.Cut(k, namespaceInfix)
 		if namespace.Includes(pattern.Namespace(layer)) {
 			count++
@@ -103,13 +103,13 @@ func countPolicies(tx *bolt.Tx, namespace pattern.Namespace) int {
 // policiesOf returns the policies that match a repository, or all repositories of a policy pattern, most specific
 // first. It fails if a record is damaged.
 func policiesOf(tx *bolt.Tx, name oci.Repo) ([]PolicyUse, error) {
-	if !hasPrefix(tx, bucketPolicies, nil) {
+	if !hasPrefix(tx, tablePolicies, nil) {
 		return nil, nil
 	}
 
 	// A name can have over a hundred segments, so cut it off where no policy goes any deeper.
 	for i := range len(name) {
-		if name[i] == '/' && !hasPrefix(tx, bucketPolicies, []byte(name[:i+1])) {
+		if name[i] == '/' && !hasPrefix(tx, tablePolicies, []byte(name[:i+1])) {
 			name = name[:i] + "/**"
 			break
 		}
@@ -131,7 +131,7 @@ func policiesOf(tx *bolt.Tx, name oci.Repo) ([]PolicyUse, error) {
 
 // appendPolicies appends the policies whose keys are at least start, and less than end.
 func appendPolicies(policies []PolicyUse, tx *bolt.Tx, start, end string) ([]PolicyUse, error) {
-	cursor := tx.Bucket(bucketPolicies).Cursor()
+	cursor := tx.Bucket(tablePolicies).Cursor()
 	for k, v := cursor.Seek([]byte(start)); k != nil && string(k) < end; k, v = cursor.Next() {
 		policy, err := decodePolicy(v)
 		if err != nil {

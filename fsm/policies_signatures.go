@@ -44,7 +44,7 @@ func SignerRuleOf(applied []PolicyUse) SignerRule {
 func (s *State) SignerRule(name oci.Repo) (SignerRule, error) {
 	return query(s, func(tx *bolt.Tx) (SignerRule, error) {
 		// This query runs for every pull, so return early if the registry has no policies at all.
-		if !hasPrefix(tx, bucketPolicies, nil) {
+		if !hasPrefix(tx, tablePolicies, nil) {
 			return SignerRule{}, nil
 		}
 
@@ -102,7 +102,7 @@ func indexesListing(tx *bolt.Tx, repo repoID, h hash, budget *int) ([]hash, erro
 		*budget--
 
 		parent := hash(k[len(keyPrefix)+createdBytes:])
-		summary, err := decodeSummary(valueOf(tx, bucketManifests, repo.key(string(parent))))
+		summary, err := decodeSummary(valueOf(tx, tableManifests, repo.key(string(parent))))
 		if err != nil {
 			return nil, err
 		}

@@ -147,7 +147,7 @@ func TestReleasedLevel3(t *testing.T) {
 		"MaxAllowlistEntries": MaxAllowlistEntries,
 		"maxExpiredMoves":     maxExpiredMoves,
 		"maxFreeMarks":        maxFreeMarks,
-		"maxHurried":          maxHurried,
+		"maxEarlyRanges":      maxEarlyRanges,
 		"MaxLargeDocument":    MaxLargeDocument,
 		"maxMarkSiblings":     maxMarkSiblings,
 		"maxMarkSize":         maxMarkSize,

@@ -167,25 +167,25 @@ func applyAndRecord(t *testing.T, s *Machine, entries []*raft.Log) recordedBatch
 	return batch
 }
 
-// rawContent is like content, but doesn't rely on this build's list of buckets or on how it stores large values. It
+// rawContent is like content, but doesn't rely on this build's list of tables or on how it stores large values. It
 // leaves out the state's checksum, which follows from the other values.
 func rawContent(t *testing.T, s *Machine) map[string]string {
 	succeed(t, s.Commit())
 
 	values := map[string]string{}
-	var addBucket func(path []byte, bucket *bolt.Bucket) error
-	addBucket = func(path []byte, bucket *bolt.Bucket) error {
-		return bucket.ForEach(func(k, v []byte) error {
+	var addTable func(path []byte, table *bolt.Bucket) error
+	addTable = func(path []byte, table *bolt.Bucket) error {
+		return table.ForEach(func(k, v []byte) error {
 			name := slices.Concat(path, []byte("/"), k)
-			if v == nil && bucket.Bucket(k) != nil {
-				return addBucket(name, bucket.Bucket(k))
+			if v == nil && table.Bucket(k) != nil {
+				return addTable(name, table.Bucket(k))
 			}
 
 			values[string(name)] = string(v)
 			return nil
 		})
 	}
-	succeed(t, s.view(func(tx *bolt.Tx) error { return tx.ForEach(addBucket) }))
+	succeed(t, s.view(func(tx *bolt.Tx) error { return tx.ForEach(addTable) }))
 
 	delete(values, "meta/checksum")
 	return values

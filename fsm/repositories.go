@@ -37,7 +37,7 @@ const (
 // findRepo returns the ID of a repository, or 0 if it doesn't exist. Nothing is stored under ID 0, so callers can use
 // the result for lookups without checking it.
 func findRepo(tx *bolt.Tx, name oci.Repo) repoID {
-	value := tx.Bucket(bucketNames).Get([]byte(name))
+	value := tx.Bucket(tableNames).Get([]byte(name))
 	if value == nil {
 		return 0
 	}
@@ -52,7 +52,7 @@ func reposNamed(tx *bolt.Tx, name oci.Repo) map[repoID]bool {
 		repos[repo] = true
 	}
 
-	for _, k := range keysBelow[string](tx, bucketDeleted, prefix(string(name)), sweepSize) {
+	for _, k := range keysBelow[string](tx, tableDeleted, prefix(string(name)), sweepSize) {
 		repos[trailingRepo(k)] = true
 	}
 
@@ -71,7 +71,7 @@ func (c *change) addRepo(name oci.Repo) repoID {
 	c.putNumber(keyLastRepo, uint64(repo))
 
 	c.repo(repo).Name = name
-	c.put(bucketNames, []byte(name), repo.key())
+	c.put(tableNames, []byte(name), repo.key())
 	c.counts.Repositories++
 
 	return repo
@@ -79,23 +79,23 @@ func (c *change) addRepo(name oci.Repo) repoID {
 
 // removeRepo removes the record, the name and the texts of an empty repository.
 func (c *change) removeRepo(repo repoID, rec repoRecord) {
-	c.del(bucketRepos, repo.key())
-	c.del(bucketDescriptions, repo.key(fieldDescription))
-	c.del(bucketDescriptions, repo.key(fieldReadme))
-	for _, tag := range keysBelow[string](c.tx, bucketUnwanted, repo.key(), math.MaxInt) {
-		c.del(bucketUnwanted, repo.key(tag))
+	c.del(tableRepos, repo.key())
+	c.del(tableDescriptions, repo.key(fieldDescription))
+	c.del(tableDescriptions, repo.key(fieldReadme))
+	for _, tag := range keysBelow[string](c.tx, tableUnwanted, repo.key(), math.MaxInt) {
+		c.del(tableUnwanted, repo.key(tag))
 	}
 
 	if rec.Deleted != 0 {
-		c.del(bucketDeleted, deletedKey(&rec, repo))
+		c.del(tableDeleted, deletedKey(&rec, repo))
 		return
 	}
 
-	c.del(bucketNames, []byte(rec.Name))
+	c.del(tableNames, []byte(rec.Name))
 	c.counts.Repositories--
 }
 
-// deletedKey returns a repository's key in bucketDeleted. The keys sort by name, and then by deletion time, newest
+// deletedKey returns a repository's key in tableDeleted. The keys sort by name, and then by deletion time, newest
 // first.
 func deletedKey(rec *repoRecord, repo repoID) []byte {
 	return slices.Concat(prefix(string(rec.Name)), number(^rec.Deleted), repo.key())
@@ -159,8 +159,8 @@ func (cmd DeleteRepository) apply(c *change) (Result, error) {
 	rec := c.repo(repo)
 	rec.Deleted = max(c.now, 1) // A time of 0 would mean that the repository isn't deleted.
 	rec.DeletedBy = c.by
-	c.del(bucketNames, []byte(cmd.Repo))
-	c.put(bucketDeleted, deletedKey(rec, repo), nil)
+	c.del(tableNames, []byte(cmd.Repo))
+	c.put(tableDeleted, deletedKey(rec, repo), nil)
 
 	c.counts.Repositories--
 	c.counts.Manifests -= rec.Manifests
@@ -225,8 +225,8 @@ func (cmd RenameRepository) apply(c *change) (Result, error) {
 	rec := c.repo(repo)
 	rec.Name = cmd.To
 	rec.Upstream = ""
-	c.del(bucketNames, []byte(cmd.Repo))
-	c.put(bucketNames, []byte(cmd.To), repo.key())
+	c.del(tableNames, []byte(cmd.Repo))
+	c.put(tableNames, []byte(cmd.To), repo.key())
 	c.addEvent(EventRepoRenamed, eventRecord{Repo: cmd.Repo, To: cmd.To})
 
 	return Done{}, nil
@@ -237,17 +237,17 @@ func (cmd RenameRepository) apply(c *change) (Result, error) {
 func (c *change) removeContent(repo repoID, budget int) (removed int, gone bool) {
 	left := budget
 	for _, location := range []repoID{repo.live(), repo.trash()} {
-		for _, h := range keysBelow[hash](c.tx, bucketLinks, location.key(), max(left, 0)) {
+		for _, h := range keysBelow[hash](c.tx, tableLinks, location.key(), max(left, 0)) {
 			c.unlink(location, h)
 			left--
 		}
 
-		for _, bucket := range repoBuckets {
-			for _, k := range keysBelow[string](c.tx, bucket, location.key(), max(left, 0)) {
-				if bytes.Equal(bucket, bucketManifests) {
+		for _, table := range repoTables {
+			for _, k := range keysBelow[string](c.tx, table, location.key(), max(left, 0)) {
+				if bytes.Equal(table, tableManifests) {
 					c.unpin(manifestItem(location, hash(k))) // Other leases expire by themselves.
 				}
-				c.del(bucket, location.key(k))
+				c.del(table, location.key(k))
 				left--
 			}
 		}
@@ -273,7 +273,7 @@ func (c *change) removeContent(repo repoID, budget int) (removed int, gone bool)
 // the state can't be read.
 func (s *State) Repositories(prefix, after string, limit int) (names []oci.Repo, more bool, err error) {
 	err = s.applier.view(func(tx *bolt.Tx) error {
-		names, more = page[oci.Repo](tx, bucketNames, []byte(prefix), after, limit)
+		names, more = page[oci.Repo](tx, tableNames, []byte(prefix), after, limit)
 		for i, suffix := range names {
 			names[i] = oci.Repo(prefix) + suffix
 		}
@@ -307,7 +307,7 @@ func (s *State) RepoInfo(name oci.Repo) (RepoInfo, error) {
 }
 
 func readRepoInfo(tx *bolt.Tx, repo repoID, name oci.Repo) (RepoInfo, error) {
-	texts := tx.Bucket(bucketDescriptions)
+	texts := tx.Bucket(tableDescriptions)
 
 	rec, err := repoOf(tx, repo)
 	return RepoInfo{
@@ -326,7 +326,7 @@ func readRepoInfo(tx *bolt.Tx, repo repoID, name oci.Repo) (RepoInfo, error) {
 
 // repoOf reads the record of a repository. It returns ErrNameUnknown if there is none.
 func repoOf(tx *bolt.Tx, repo repoID) (repoRecord, error) {
-	rec, found, err := read[repoRecord](tx, bucketRepos, repo.key())
+	rec, found, err := read[repoRecord](tx, tableRepos, repo.key())
 	if !found {
 		return repoRecord{}, ErrNameUnknown
 	}
@@ -347,7 +347,7 @@ func FromMillis[T int64 | uint64](ms T) time.Time {
 // read.
 func (s *State) Counts() (Counts, error) {
 	return query(s, func(tx *bolt.Tx) (Counts, error) {
-		counts, _, err := read[Counts](tx, bucketMeta, keyCounts)
+		counts, _, err := read[Counts](tx, tableMeta, keyCounts)
 		return counts, err
 	})
 }
@@ -371,8 +371,8 @@ type ListedRepo struct {
 // transaction, so callers should pass no more than a few hundred names.
 func (s *State) ListedRepos(names ...oci.Repo) ([]ListedRepo, error) {
 	return query(s, func(tx *bolt.Tx) ([]ListedRepo, error) {
-		moves := tx.Bucket(bucketMoves).Cursor()
-		history := tx.Bucket(bucketHistory)
+		moves := tx.Bucket(tableMoves).Cursor()
+		history := tx.Bucket(tableHistory)
 
 		list := make([]ListedRepo, 0, len(names))
 		for _, name := range names {

@@ -14,7 +14,7 @@ const (
 	MaxReadme      = 64 << 10
 )
 
-// These names follow the repository's ID in the keys of bucketDescriptions.
+// These names follow the repository's ID in the keys of tableDescriptions.
 const (
 	fieldDescription = "description"
 	fieldReadme      = "readme"
@@ -64,7 +64,7 @@ func (c *change) growthOf(k []byte, text *string) int64 {
 	if text == nil {
 		return 0
 	}
-	return int64(len(*text) - len(c.get(bucketDescriptions, k)))
+	return int64(len(*text) - len(c.get(tableDescriptions, k)))
 }
 
 func (c *change) replaceText(k []byte, text *string) {
@@ -72,9 +72,9 @@ func (c *change) replaceText(k []byte, text *string) {
 		return
 	}
 
-	c.del(bucketDescriptions, k)
+	c.del(tableDescriptions, k)
 	if *text != "" {
-		c.putLarge(bucketDescriptions, k, []byte(*text))
+		c.putLarge(tableDescriptions, k, []byte(*text))
 	}
 }
 
@@ -87,6 +87,6 @@ func (s *State) Readme(name oci.Repo) (string, error) {
 			return "", ErrNameUnknown
 		}
 
-		return string(valueOf(tx, bucketDescriptions, repo.key(fieldReadme))), nil
+		return string(valueOf(tx, tableDescriptions, repo.key(fieldReadme))), nil
 	})
 }

@@ -51,7 +51,7 @@ func TestDescriptionsFollowTheirRepository(t *testing.T) {
 	sweepAll(t, s, Sweep{Trash: true})
 
 	for k := range content(t, s) {
-		if strings.Contains(k, string(bucketDescriptions)) {
+		if strings.Contains(k, string(tableDescriptions)) {
 			t.Errorf("the key %q has outlived its repository", k)
 		}
 	}

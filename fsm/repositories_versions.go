@@ -33,9 +33,9 @@ func (v ContentVersion) IsSameRepository(other ContentVersion) bool { return v.r
 // changedRepos lists the repositories whose tags, manifests or blobs a transaction has written.
 type changedRepos []repoID
 
-func (c *changedRepos) noteWrite(bucket, k []byte) {
-	switch string(bucket) {
-	case string(bucketTags), string(bucketManifests), string(bucketReferrers), string(bucketLinks):
+func (c *changedRepos) noteWrite(table, k []byte) {
+	switch string(table) {
+	case string(tableTags), string(tableManifests), string(tableReferrers), string(tableLinks):
 		repo := leadingRepo(k)
 		if n := len(*c); !repo.isTrash() && (n == 0 || (*c)[n-1] != repo) {
 			*c = append(*c, repo)
@@ -147,11 +147,11 @@ func (w stampWalk) add(h hash) error {
 	w.seen[h] = true
 
 	manifestKey := w.repo.key(string(h))
-	record := valueOf(w.tx, bucketManifests, manifestKey)
+	record := valueOf(w.tx, tableManifests, manifestKey)
 	w.write(manifestKey, record)
 
 	// Tags decide which indexes an image inherits from, and which VEX statements name it.
-	for _, tag := range keysBelow[string](w.tx, bucketTagged, manifestKey, maxStamped) {
+	for _, tag := range keysBelow[string](w.tx, tableTagged, manifestKey, maxStamped) {
 		w.write(prefix(tag))
 	}
 
@@ -159,7 +159,7 @@ func (w stampWalk) add(h hash) error {
 	if err != nil {
 		return err
 	}
-	related = append(related, keysBelow[hash](w.tx, bucketReferrers, manifestKey, maxStamped)...)
+	related = append(related, keysBelow[hash](w.tx, tableReferrers, manifestKey, maxStamped)...)
 
 	tags, _ := scanTags(w.tx, w.repo, string(attachedTag(h, "*")), "", maxStamped)
 	for _, tag := range tags {
@@ -196,7 +196,7 @@ func (w stampWalk) addReferences(record []byte) ([]hash, error) {
 
 	// The blobs of a mirrored manifest arrive later, and can be evicted.
 	for _, blob := range manifest.Needs {
-		if manifest.Partial && hasPrefix(w.tx, bucketLinks, w.repo.key(string(blob))) {
+		if manifest.Partial && hasPrefix(w.tx, tableLinks, w.repo.key(string(blob))) {
 			w.write([]byte(blob))
 		}
 	}

@@ -59,14 +59,14 @@ func (cmd PutAllowlistEntry) apply(c *change) (Result, error) {
 	}
 
 	for _, old := range obsolete {
-		c.del(bucketDocuments, key(KindAllowlist, old))
+		c.del(tableDocuments, key(KindAllowlist, old))
 	}
 
 	body, err := encode(cmd.Entry)
 	c.noteError(err)
 
 	doc := Document{Kind: KindAllowlist, Name: name, Body: body, Generation: c.index}
-	c.putRecord(bucketDocuments, key(doc.Kind, name), &doc)
+	c.putRecord(tableDocuments, key(doc.Kind, name), &doc)
 	c.documentChanged(doc.Kind, name)
 	return Done{}, nil
 }
@@ -77,7 +77,7 @@ func (s *State) Allowlist() ([]AllowlistEntry, error) {
 }
 
 func readAllowlist(tx *bolt.Tx, namePrefix string) ([]AllowlistEntry, error) {
-	documents, err := recordsOf[Document](tx, bucketDocuments, key(KindAllowlist, namePrefix))
+	documents, err := recordsOf[Document](tx, tableDocuments, key(KindAllowlist, namePrefix))
 	if err != nil {
 		return nil, err
 	}

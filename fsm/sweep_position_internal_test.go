@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// All repositories share bucketDue, so a sweep of one repository can stop at an item of another.
+// All repositories share tableDue, so a sweep of one repository can stop at an item of another.
 func TestPublicPositionNamesNoItem(t *testing.T) {
 	key := slices.Concat(make([]byte, leaseBytes), deletedTagItem(2, "secret").key())
 	position := sweepPosition(stageDue, key)

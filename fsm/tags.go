@@ -38,7 +38,7 @@ type sortKey string
 
 const sortKeyBytes = 16
 
-// historyKey returns the key of the tag's last move in bucketHistory, without the leading repository ID.
+// historyKey returns the key of the tag's last move in tableHistory, without the leading repository ID.
 func (k sortKey) historyKey(tag oci.Tag) string {
 	return string(tag) + separator + string(k[8:])
 }
@@ -58,7 +58,7 @@ func (c *change) tag(repo repoID, tag oci.Tag) (sortKey, hash) {
 }
 
 func readTag(tx *bolt.Tx, repo repoID, tag oci.Tag) (sortKey, hash) {
-	value := tx.Bucket(bucketTags).Get(repo.key(string(tag)))
+	value := tx.Bucket(tableTags).Get(repo.key(string(tag)))
 	if len(value) < sortKeyBytes {
 		return "", ""
 	}
@@ -76,7 +76,7 @@ func (c *change) moveTag(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 
 	previous := c.removeTag(repo, tag)
 	c.addTagEvent(repo, tag, h, previous)
-	c.del(bucketUnwanted, repo.key(string(tag)))
+	c.del(tableUnwanted, repo.key(string(tag)))
 	c.countTags(repo, 1)
 
 	// A new push sorts first even if the clock has gone backwards. A restored or imported tag keeps its original time.
@@ -95,27 +95,27 @@ func (c *change) renewTag(repo repoID, tag oci.Tag, h hash, position sortKey) {
 	oldKey := repo.key(position.historyKey(tag))
 
 	var lastMove move
-	if !c.getRecord(bucketHistory, oldKey, &lastMove) {
+	if !c.getRecord(tableHistory, oldKey, &lastMove) {
 		return
 	}
 	lastMove.Hour = c.hour
 	lastMove.Pushed = c.now
 
-	c.del(bucketMoves, repo.key(string(position), string(tag)))
-	c.del(bucketHistory, oldKey)
+	c.del(tableMoves, repo.key(string(position), string(tag)))
+	c.del(tableHistory, oldKey)
 
 	position = c.putTag(repo, tag, h, c.latest)
-	c.putRecord(bucketHistory, repo.key(position.historyKey(tag)), &lastMove)
+	c.putRecord(tableHistory, repo.key(position.historyKey(tag)), &lastMove)
 }
 
 // putTag writes a tag and its index entries to a repository or to its trash, and returns the tag's new sort key.
 func (c *change) putTag(repo repoID, tag oci.Tag, h hash, pushed uint64) sortKey {
 	position := sortKey(append(number(^pushed), number(^c.index)...))
 
-	c.put(bucketTags, repo.key(string(tag)), []byte(string(position)+string(h)))
-	c.put(bucketTagged, repo.key(string(h), string(tag)), nil)
+	c.put(tableTags, repo.key(string(tag)), []byte(string(position)+string(h)))
+	c.put(tableTagged, repo.key(string(h), string(tag)), nil)
 	if !repo.isTrash() {
-		c.put(bucketMoves, repo.key(string(position), string(tag)), nil)
+		c.put(tableMoves, repo.key(string(position), string(tag)), nil)
 	}
 
 	return position
@@ -129,9 +129,9 @@ func (c *change) removeTag(repo repoID, tag oci.Tag) hash {
 		return ""
 	}
 
-	c.del(bucketTags, repo.key(string(tag)))
-	c.del(bucketTagged, repo.key(string(h), string(tag)))
-	c.del(bucketMoves, repo.key(string(position), string(tag)))
+	c.del(tableTags, repo.key(string(tag)))
+	c.del(tableTagged, repo.key(string(h), string(tag)))
+	c.del(tableMoves, repo.key(string(position), string(tag)))
 	c.countTags(repo, -1)
 
 	c.leaseAfterUse(manifestItem(repo, h), c.undoOf(repo))
@@ -147,7 +147,7 @@ func (c *change) deleteTag(repo repoID, tag oci.Tag) {
 		// a sync doesn't bring the same image back.
 		_, h := c.tag(repo, tag)
 		c.endLease(manifestItem(repo, h))
-		c.put(bucketUnwanted, repo.key(string(tag)), []byte(h))
+		c.put(tableUnwanted, repo.key(string(tag)), []byte(h))
 	}
 
 	h := c.removeTag(repo, tag)
@@ -169,7 +169,7 @@ func (c *change) pushedAt(repo repoID, tag oci.Tag) uint64 {
 	}
 
 	var lastMove move
-	c.getRecord(bucketHistory, repo.live().key(position.historyKey(tag)), &lastMove)
+	c.getRecord(tableHistory, repo.live().key(position.historyKey(tag)), &lastMove)
 	return lastMove.Pushed
 }
 
@@ -181,8 +181,8 @@ func (c *change) dropTrashedTag(repo repoID, tag oci.Tag) bool {
 		return false
 	}
 
-	c.del(bucketTags, trash.key(string(tag)))
-	c.del(bucketTagged, trash.key(string(h), string(tag)))
+	c.del(tableTags, trash.key(string(tag)))
+	c.del(tableTagged, trash.key(string(h), string(tag)))
 	c.endLease(deletedTagItem(repo, tag))
 	c.repo(repo).Trash--
 
@@ -269,7 +269,7 @@ func (s *State) Tags(name oci.Repo, after string, limit int) (tags []oci.Tag, mo
 			return nameUnknown(name)
 		}
 
-		tags, more = page[oci.Tag](tx, bucketTags, repo.key(), after, limit)
+		tags, more = page[oci.Tag](tx, tableTags, repo.key(), after, limit)
 		return nil
 	})
 
@@ -279,7 +279,7 @@ func (s *State) Tags(name oci.Repo, after string, limit int) (tags []oci.Tag, mo
 // TagsOf lists up to limit tags that point at a manifest, in byte order. It fails only if the state can't be read.
 func (s *State) TagsOf(name oci.Repo, d digest.Digest, limit int) ([]oci.Tag, error) {
 	return query(s, func(tx *bolt.Tx) ([]oci.Tag, error) {
-		return keysBelow[oci.Tag](tx, bucketTagged, findRepo(tx, name).key(string(hashOf(d))), limit), nil
+		return keysBelow[oci.Tag](tx, tableTagged, findRepo(tx, name).key(string(hashOf(d))), limit), nil
 	})
 }
 
@@ -291,7 +291,7 @@ func (s *State) FindTags(text string, include func(oci.Repo) bool, visit func(oc
 
 	return s.applier.view(func(tx *bolt.Tx) error {
 		var lowerTag []byte
-		cursor := tx.Bucket(bucketTags).Cursor()
+		cursor := tx.Bucket(tableTags).Cursor()
 
 		k, _ := cursor.First()
 		for k != nil {
@@ -387,7 +387,7 @@ func (s *State) TagsByTime(name oci.Repo, after string, limit int) (tags []TagIn
 		}
 
 		hour := readHour(tx)
-		keys, more := page[string](tx, bucketMoves, repo.key(), after, limit)
+		keys, more := page[string](tx, tableMoves, repo.key(), after, limit)
 
 		for _, k := range keys {
 			position := sortKey(k[:sortKeyBytes])
@@ -414,7 +414,7 @@ func (s *State) TagsByTime(name oci.Repo, after string, limit int) (tags []TagIn
 // hour is the current one.
 func readTagInfo(tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, restored, hour uint32) (TagInfo, error) {
 	var lastMove move
-	record := tx.Bucket(bucketHistory).Get(repo.key(position.historyKey(tag)))
+	record := tx.Bucket(tableHistory).Get(repo.key(position.historyKey(tag)))
 	if err := decode(record, &lastMove); err != nil {
 		return TagInfo{}, err
 	}
@@ -423,7 +423,7 @@ func readTagInfo(tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, restor
 
 	// A push or a restore may have happened at the very end of its hour.
 	lastUsed := max(lastMove.Hour, restored) + 1
-	if lastPull := tx.Bucket(bucketPulls).Get(repo.key(string(lastMove.Digest))); lastPull != nil {
+	if lastPull := tx.Bucket(tablePulls).Get(repo.key(string(lastMove.Digest))); lastPull != nil {
 		info.Pulled = FromMillis(pullTime(lastPull))
 		lastUsed = max(lastUsed, pullHour(lastPull)+pullHours)
 	}

@@ -39,7 +39,7 @@ func historyKeys(tx *bolt.Tx, repo repoID, tag oci.Tag, limit int) [][]byte {
 func historyKeysFrom(tx *bolt.Tx, tagPrefix []byte, index uint64, limit int) [][]byte {
 	var keys [][]byte
 
-	cursor := tx.Bucket(bucketHistory).Cursor()
+	cursor := tx.Bucket(tableHistory).Cursor()
 	k, _ := cursor.Seek(slices.Concat(tagPrefix, number(^index)))
 	for ; bytes.HasPrefix(k, tagPrefix) && len(keys) < limit; k, _ = cursor.Next() {
 		keys = append(keys, bytes.Clone(k))
@@ -52,7 +52,7 @@ func historyKeysFrom(tx *bolt.Tx, tagPrefix []byte, index uint64, limit int) [][
 func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 	entry := move{Digest: h, Time: c.now, Pushed: pushed, Hour: c.hour, By: c.by}
 
-	if record := c.get(bucketManifests, repo.key(string(h))); h != "" && record != nil {
+	if record := c.get(tableManifests, repo.key(string(h))); h != "" && record != nil {
 		manifest, err := decodeSummary(record)
 		c.noteError(err)
 
@@ -62,7 +62,7 @@ func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 	}
 
 	tagPrefix := repo.key(string(tag), separator)
-	k, v := c.tx.Bucket(bucketHistory).Cursor().Seek(tagPrefix)
+	k, v := c.tx.Bucket(tableHistory).Cursor().Seek(tagPrefix)
 	if bytes.HasPrefix(k, tagPrefix) {
 		var previous move
 		c.noteError(decode(v, &previous))
@@ -75,7 +75,7 @@ func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 		}
 	}
 
-	c.putRecord(bucketHistory, slices.Concat(tagPrefix, number(^c.index)), &entry)
+	c.putRecord(tableHistory, slices.Concat(tagPrefix, number(^c.index)), &entry)
 	c.dropRepeated(repo, tag)
 }
 
@@ -103,7 +103,7 @@ func (c *change) findMove(repo repoID, tag oci.Tag, h hash) [][]byte {
 	c.noteError(err)
 
 	for _, k := range historyKeys(c.tx, repo, tag, recentMoves) {
-		if bytes.HasPrefix(c.get(bucketHistory, k)[1:], encoded) {
+		if bytes.HasPrefix(c.get(tableHistory, k)[1:], encoded) {
 			return [][]byte{k}
 		}
 	}
@@ -131,7 +131,7 @@ func (c *change) checkHistoryQuota(repo repoID, h hash, tags []oci.Tag) error {
 // dropMoves removes entries of a tag's history, and refunds their size.
 func (c *change) dropMoves(repo repoID, keys ...[]byte) {
 	for _, k := range keys {
-		c.del(bucketHistory, k)
+		c.del(tableHistory, k)
 		c.chargeMetadata(repo, -moveSize)
 	}
 }
@@ -142,7 +142,7 @@ func (c *change) dropRepeated(repo repoID, tag oci.Tag) {
 	tagPrefix := repo.key(string(tag), separator)
 	var recent [][]byte
 
-	cursor := c.tx.Bucket(bucketHistory).Cursor()
+	cursor := c.tx.Bucket(tableHistory).Cursor()
 	k, v := cursor.Seek(tagPrefix)
 	for bytes.HasPrefix(k, tagPrefix) && len(recent) < recentMoves {
 		recent = append(recent, v)
@@ -170,7 +170,7 @@ func (c *change) dropRepeated(repo repoID, tag oci.Tag) {
 // isPastUndo reports whether a history entry is older than the undo period. The entries before it have then expired.
 func (c *change) isPastUndo(repo repoID, k []byte) bool {
 	var entry move
-	c.getRecord(bucketHistory, k, &entry)
+	c.getRecord(tableHistory, k, &entry)
 	return c.hour >= entry.Hour+c.undoOf(repo)
 }
 
@@ -224,7 +224,7 @@ func (c *change) shortenHistory(repo repoID, tag oci.Tag) bool {
 func (c *change) dropHistory(repo repoID, tag oci.Tag) {
 	for i, k := range historyKeys(c.tx, repo, tag, math.MaxInt) {
 		if i < freeMoves {
-			c.del(bucketHistory, k)
+			c.del(tableHistory, k)
 		} else {
 			c.dropMoves(repo, k)
 		}
@@ -236,7 +236,7 @@ func readHistory(tx *bolt.Tx, repo repoID, tag oci.Tag, limit int) ([]move, erro
 	tagPrefix := repo.key(string(tag), separator)
 	var moves []move
 
-	cursor := tx.Bucket(bucketHistory).Cursor()
+	cursor := tx.Bucket(tableHistory).Cursor()
 	for k, v := cursor.Seek(tagPrefix); bytes.HasPrefix(k, tagPrefix) && len(moves) < limit; k, v = cursor.Next() {
 		var entry move
 		if err := decode(v, &entry); err != nil {

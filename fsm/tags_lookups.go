@@ -11,7 +11,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// storedTag is an entry of bucketTags.
+// storedTag is an entry of tableTags.
 type storedTag struct {
 	name     oci.Tag
 	position sortKey
@@ -25,7 +25,7 @@ func scanTags(tx *bolt.Tx, repo repoID, glob, from string, limit int) (tags []st
 	literal := pattern.TagPrefix(glob)
 	keyPrefix := repo.key(literal)
 
-	cursor := tx.Bucket(bucketTags).Cursor()
+	cursor := tx.Bucket(tableTags).Cursor()
 	for k, v := cursor.Seek(repo.key(max(literal, from))); bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
 		name := string(k[repoBytes:])
 		if literal == glob && name != glob {
@@ -141,10 +141,10 @@ func newImageReader(tx *bolt.Tx, repo repoID) imageReader {
 	return imageReader{
 		tx:        tx,
 		repo:      repo,
-		tags:      tx.Bucket(bucketTags).Cursor(),
-		tagged:    tx.Bucket(bucketTagged).Cursor(),
-		referrers: tx.Bucket(bucketReferrers).Cursor(),
-		needs:     tx.Bucket(bucketNeeds).Cursor(),
+		tags:      tx.Bucket(tableTags).Cursor(),
+		tagged:    tx.Bucket(tableTagged).Cursor(),
+		referrers: tx.Bucket(tableReferrers).Cursor(),
+		needs:     tx.Bucket(tableNeeds).Cursor(),
 		decoder:   msgpack.NewDecoder(bytes.NewReader(nil)),
 	}
 }
@@ -198,7 +198,7 @@ func (r imageReader) mayHaveAttachments(h hash) bool {
 	}
 
 	// A manifestRecord is an array that begins with the media type. An unreadable record rules nothing out.
-	r.decoder.Reset(bytes.NewReader(valueOf(r.tx, bucketManifests, manifestKey)))
+	r.decoder.Reset(bytes.NewReader(valueOf(r.tx, tableManifests, manifestKey)))
 	if _, err := r.decoder.DecodeArrayLen(); err != nil {
 		return true
 	}

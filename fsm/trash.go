@@ -29,11 +29,11 @@ type Deleted struct {
 
 // trashParts are the kinds of items that Trash returns, in the order in which it lists them.
 var trashParts = []struct {
-	kind   byte
-	bucket []byte
+	kind  byte
+	table []byte
 }{
-	{kindTag, bucketTags},
-	{kindManifest, bucketManifests},
+	{kindTag, tableTags},
+	{kindManifest, tableManifests},
 }
 
 // Trash lists up to limit deleted items of a repository that can be restored: first the tags, then the untagged
@@ -54,7 +54,7 @@ func (s *State) Trash(name oci.Repo, after string, limit int) (items []Deleted, 
 				continue
 			}
 
-			keys, more := page[string](tx, part.bucket, trash.key(), lastKey, limit)
+			keys, more := page[string](tx, part.table, trash.key(), lastKey, limit)
 			for _, k := range keys {
 				lastKey = k
 
@@ -122,7 +122,7 @@ func (s *State) TrashedImages(name oci.Repo, short ShortDigest) ([]Deleted, erro
 		var items []Deleted
 		for _, d := range slices.Compact(candidates) {
 			it := manifestItem(repo.trash(), hashOf(d))
-			if tags := keysBelow[oci.Tag](tx, bucketTagged, it.repo.key(it.name), 1); len(tags) > 0 {
+			if tags := keysBelow[oci.Tag](tx, tableTagged, it.repo.key(it.name), 1); len(tags) > 0 {
 				it = deletedTagItem(repo, tags[0])
 			} else if !exists(tx, it) {
 				continue
@@ -148,7 +148,7 @@ func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 	if it.kind == kindTag {
 		tag := oci.Tag(it.name)
 		position, target := readTag(tx, it.repo, tag)
-		deletion, _, err := read[move](tx, bucketHistory, it.repo.live().key(position.historyKey(tag)))
+		deletion, _, err := read[move](tx, tableHistory, it.repo.live().key(position.historyKey(tag)))
 		if err != nil {
 			return deleted, err
 		}
@@ -163,7 +163,7 @@ func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
 
 	// If only the tag was deleted, its manifest is still in the repository.
 	for _, location := range []repoID{it.repo, it.repo.live()} {
-		manifest, found, err := read[manifestRecord](tx, bucketManifests, location.key(string(h)))
+		manifest, found, err := read[manifestRecord](tx, tableManifests, location.key(string(h)))
 		if found {
 			deleted.ImageSize = manifest.ImageSize
 			return deleted, err
@@ -189,7 +189,7 @@ func (s *State) DeletedRepositories(
 	err = s.applier.view(func(tx *bolt.Tx) error {
 		lastKey := after
 
-		cursor := tx.Bucket(bucketDeleted).Cursor()
+		cursor := tx.Bucket(tableDeleted).Cursor()
 		for k, _ := cursor.Seek(start); k != nil && bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
 			name, _, _ := strings.Cut(string(k), separator)
 			if string(k) == after || !selected.Match(name) || !include(oci.Repo(name)) {

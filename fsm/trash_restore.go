@@ -40,8 +40,8 @@ func (cmd RestoreRepository) apply(c *change) (Result, error) {
 		return nil, err
 	}
 
-	c.del(bucketDeleted, deletedKey(rec, repo))
-	c.put(bucketNames, []byte(cmd.As), repo.key())
+	c.del(tableDeleted, deletedKey(rec, repo))
+	c.put(tableNames, []byte(cmd.As), repo.key())
 
 	if cmd.As != rec.Name {
 		rec.Upstream = ""
@@ -63,7 +63,7 @@ func (cmd RestoreRepository) apply(c *change) (Result, error) {
 
 // findDeletedRepo returns the most recently deleted repository with the given name that can still be restored, or 0.
 func (c *change) findDeletedRepo(name oci.Repo) repoID {
-	for _, k := range keysBelow[string](c.tx, bucketDeleted, prefix(string(name)), maxPurging) {
+	for _, k := range keysBelow[string](c.tx, tableDeleted, prefix(string(name)), maxPurging) {
 		repo := trailingRepo(k)
 		if !c.repo(repo).Purging {
 			return repo
@@ -77,7 +77,7 @@ func (c *change) findDeletedRepo(name oci.Repo) repoID {
 // there is no such repository or if it wasn't mirrored, and fails only if the state can't be read.
 func (s *State) DeletedUpstream(name oci.Repo) (string, error) {
 	return query(s, func(tx *bolt.Tx) (string, error) {
-		for _, k := range keysBelow[string](tx, bucketDeleted, prefix(string(name)), maxPurging) {
+		for _, k := range keysBelow[string](tx, tableDeleted, prefix(string(name)), maxPurging) {
 			rec, err := repoOf(tx, trailingRepo(k))
 			if err != nil || !rec.Purging {
 				return rec.Upstream, err
@@ -208,9 +208,9 @@ func (c *change) markReturned(repo repoID, tag oci.Tag) {
 
 	k := repo.key(position.historyKey(tag))
 	var lastMove move
-	if c.getRecord(bucketHistory, k, &lastMove) {
+	if c.getRecord(tableHistory, k, &lastMove) {
 		lastMove.Returned = true
-		c.putRecord(bucketHistory, k, &lastMove)
+		c.putRecord(tableHistory, k, &lastMove)
 	}
 }
 
@@ -218,7 +218,7 @@ func (c *change) markReturned(repo repoID, tag oci.Tag) {
 // only be restored after the manifests that it lists.
 func (c *change) restoreManifest(repo repoID, h hash, body []byte) error {
 	var manifest manifestRecord
-	if !c.getRecord(bucketManifests, repo.trash().key(string(h)), &manifest) {
+	if !c.getRecord(tableManifests, repo.trash().key(string(h)), &manifest) {
 		return ErrManifestUnknown
 	}
 

@@ -88,7 +88,7 @@ func (b Buckets) Describe() (client.Bucket, error) {
 		Retired:       client.ObjectTotal(progress.Retired),
 		Snapshot:      fsm.FromMillis(progress.Snapshot.Time),
 		SnapshotLacks: progress.Snapshot.Missing,
-		Requested:     progress.Wanted,
+		Requested:     progress.SnapshotRequestIndex,
 		Synced:        progress.Snapshot.Index,
 	}, err
 }
@@ -152,7 +152,7 @@ func (b Buckets) collectFaults(
 	return faults, unanswered, nil
 }
 
-// testEverywhere refuses a place that a node can't use. A new bucket also needs every node to answer.
+// testEverywhere refuses a prefix that a node can't use. A new bucket also needs every node to answer.
 func (b Buckets) testEverywhere(ctx context.Context, record fsm.Bucket) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
@@ -182,8 +182,10 @@ func (b Buckets) testEverywhere(ctx context.Context, record fsm.Bucket) error {
 	return err
 }
 
-// visit applies the fields of a request to the stored settings, and examines the resulting place.
-func (b Buckets) visit(ctx context.Context, s *access.Session, in client.BucketRequest) (*bucket.Place, error) {
+// inspectPrefix applies the fields of a request to the stored settings, and examines the resulting prefix.
+func (b Buckets) inspectPrefix(
+	ctx context.Context, s *access.Session, in client.BucketRequest,
+) (*bucket.Prefix, error) {
 	record, err := b.state.Bucket()
 	if err != nil {
 		return nil, err
@@ -210,12 +212,12 @@ func (b Buckets) visit(ctx context.Context, s *access.Session, in client.BucketR
 		settings.EncryptTo = in.EncryptTo
 	}
 
-	place, err := b.bucket.Visit(ctx, settings)
+	prefix, err := b.bucket.InspectPrefix(ctx, settings)
 	if err == nil && in.Redirect == "on" {
-		place.Record.Settings.Redirect = place.Record.Settings.Endpoint
-		s.Request.Warn("clients must be able to reach " + place.Record.Settings.Endpoint + ", and trust its certificate")
+		prefix.Record.Settings.Redirect = prefix.Record.Settings.Endpoint
+		s.Request.Warn("clients must be able to reach " + prefix.Record.Settings.Endpoint + ", and trust its certificate")
 	}
-	return place, err
+	return prefix, err
 }
 
 func (b Buckets) set(ctx context.Context, s *access.Session, in client.BucketRequest) (client.Bucket, error) {
@@ -234,23 +236,23 @@ func (b Buckets) set(ctx context.Context, s *access.Session, in client.BucketReq
 		return client.Bucket{}, err
 	}
 
-	place, err := b.visit(ctx, s, in)
+	prefix, err := b.inspectPrefix(ctx, s, in)
 	if err != nil {
 		return client.Bucket{}, err
 	}
-	defer place.Close()
+	defer prefix.Close()
 
-	if err := b.testEverywhere(ctx, place.Record); err != nil {
+	if err := b.testEverywhere(ctx, prefix.Record); err != nil {
 		return client.Bucket{}, err
 	}
 	if old.Mode == model.NoBucket {
-		if err := place.Claim(ctx); err != nil {
+		if err := prefix.Claim(ctx); err != nil {
 			return client.Bucket{}, err
 		}
 	}
 
-	place.Record.Since = old.Since
-	if _, err := s.Propose(ctx, fsm.ChangeBucket{Bucket: place.Record}); err != nil {
+	prefix.Record.Since = old.Since
+	if _, err := s.Propose(ctx, fsm.ChangeBucket{Bucket: prefix.Record}); err != nil {
 		return client.Bucket{}, err
 	}
 
@@ -326,22 +328,22 @@ func (b Buckets) resume(dryRun bool) handler[client.BucketLocation, client.Takeo
 			return client.Takeover{}, Conflict("the bucket is already active; to move to a copy, pause it first")
 		}
 
-		place, err := b.visit(ctx, s, client.BucketRequest{BucketLocation: in})
+		prefix, err := b.inspectPrefix(ctx, s, client.BucketRequest{BucketLocation: in})
 		if err != nil {
 			return client.Takeover{}, err
 		}
-		defer place.Close()
+		defer prefix.Close()
 
 		if !dryRun {
-			if err := b.testEverywhere(ctx, place.Record); err != nil {
+			if err := b.testEverywhere(ctx, prefix.Record); err != nil {
 				return client.Takeover{}, err
 			}
 		}
 
-		place.Record.Since = old.Since
-		found, err := place.TakeOver(ctx, dryRun)
+		prefix.Record.Since = old.Since
+		found, err := prefix.TakeOver(ctx, dryRun)
 		if err == nil && !dryRun {
-			_, err = s.Propose(ctx, fsm.ChangeBucket{Bucket: place.Record})
+			_, err = s.Propose(ctx, fsm.ChangeBucket{Bucket: prefix.Record})
 		}
 		return client.Takeover(found), err
 	}
@@ -384,7 +386,7 @@ func (b Buckets) hurry(ctx context.Context, s *access.Session, after uint64, isL
 
 	isDone := func() bool {
 		progress, err := b.state.BucketProgress()
-		return err == nil && len(progress.Hurried) == 0
+		return err == nil && len(progress.DeleteEarly) == 0
 	}
 	if !now || !b.bucket.Report(ctx).CanRead || wait.Retry(ctx, 100*time.Millisecond, isDone) != nil {
 		s.Request.Warn("the layers are still in the bucket; if it is active, Pier deletes them within about an hour")

@@ -159,6 +159,7 @@ func (b *Bucket) Run(ctx context.Context) error {
 	return nil
 }
 
+// run starts the workers that the bucket's mode needs, and stops them when the record changes or ctx ends.
 func (s *session) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
@@ -233,15 +234,15 @@ func (b *Bucket) propose(ctx context.Context, cmd fsm.Command) error {
 // Mode implements blobsync.Bucket.
 func (b *Bucket) Mode() model.BucketMode { return b.session().record.Mode }
 
-// Standing implements blobsync.Bucket.
-func (b *Bucket) Standing(d digest.Digest) model.Standing {
+// ObjectState implements blobsync.Bucket.
+func (b *Bucket) ObjectState(d digest.Digest) model.ObjectState {
 	record, object, err := b.cfg.State.Object(d)
 	if err != nil || record.Mode == model.NoBucket {
-		return model.Standing{}
+		return model.ObjectState{}
 	}
 
 	s := b.sessionOf(record)
-	return model.Standing{Mode: s.record.Mode, Status: object.Status, Healthy: s.isHealthy()}
+	return model.ObjectState{Mode: s.record.Mode, Status: object.Status, Healthy: s.isHealthy()}
 }
 
 // Progress implements blobsync.Bucket.

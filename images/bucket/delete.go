@@ -22,6 +22,7 @@ const (
 	noticeHours  = 30 * 24
 )
 
+// cleanUpWithBackoff calls cleanUpIfDue. After a failure it pauses for up to an hour, and keeps returning that failure.
 func (l *leader) cleanUpWithBackoff(ctx context.Context, now fsm.BucketProgress) error {
 	if time.Now().Before(l.nextCleanup) {
 		return l.cleanupErr
@@ -38,18 +39,23 @@ func (l *leader) cleanUpWithBackoff(ctx context.Context, now fsm.BucketProgress)
 	return l.cleanupErr
 }
 
-// cleanUpIfDue deletes objects once a day. It deletes hurried ones once an hour or on an administrator's request, but
-// no more often, because each deletion makes the running uploads start over (rule 2).
+// cleanUpIfDue runs once a day. For early deletions it also runs once an hour or on an administrator's request, but no
+// more often, because each deletion makes the running uploads start over (rule 2). It takes these steps:
+//
+//  1. Stop if this process may be a clone, or if a backup holds the blobs.
+//  2. Delete the retired objects that are due, and then the expired snapshots.
+//  3. In the daily run, compare the listing with the state, and remove old notices.
+//  4. Record when the next runs are due.
 func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error {
 	last := now.Cleanup
 	isDaily := now.Hour >= last.NextListing
 
-	hasHurried := len(now.Hurried) > 0 && now.Hurried[0].Through <= now.Snapshot.Index
-	isHurried := hasHurried && (now.Hour >= last.NextHurried || now.Wanted > last.Index)
+	hasEarly := len(now.DeleteEarly) > 0 && now.DeleteEarly[0].Through <= now.Snapshot.Index
+	isEarly := hasEarly && (now.Hour >= last.NextEarly || now.SnapshotRequestIndex > last.Index)
 
 	// A process that is older than the bucket can't be a clone.
 	mayBeClone := l.started.After(fsm.FromMillis(l.record.Created)) && time.Since(l.announced) < cloneDelay
-	if (!isDaily && !isHurried) || mayBeClone {
+	if (!isDaily && !isEarly) || mayBeClone {
 		return nil
 	}
 	if isHeld, err := l.cfg.State.IsHeld(); isHeld || err != nil {
@@ -63,7 +69,7 @@ func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error
 		return fmt.Errorf("remove old snapshots: %w", err)
 	}
 
-	next := fsm.RecordCleanup{Index: now.Snapshot.Index, NextHurried: now.Hour + 1, NextListing: last.NextListing}
+	next := fsm.RecordCleanup{Index: now.Snapshot.Index, NextEarly: now.Hour + 1, NextListing: last.NextListing}
 	if isDaily {
 		if err := errors.Join(l.reconcile(ctx), l.removeOldNotices(ctx)); err != nil {
 			return fmt.Errorf("list the objects: %w", err)
@@ -73,6 +79,7 @@ func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error
 	return l.propose(ctx, next)
 }
 
+// deleteDue deletes the retired objects whose time is up. It first verifies the state, whose damage could name others.
 func (l *leader) deleteDue(ctx context.Context, now fsm.BucketProgress) error {
 	if err := l.cfg.State.Verify(ctx); err != nil {
 		return err

@@ -54,6 +54,7 @@ func (s *session) requestCheck() {
 	}
 }
 
+// watchHealth checks the bucket every minute, and sooner after a failure or a call of requestCheck.
 func (s *session) watchHealth(ctx context.Context) {
 	for ctx.Err() == nil {
 		pause := checkInterval
@@ -106,6 +107,7 @@ func (s *session) setHealth(next health) {
 	}
 }
 
+// listNotices returns the names of the notices in a prefix, and ignores files that Pier can't have written.
 func listNotices(ctx context.Context, folder *s3.Folder) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -37,6 +37,7 @@ type leader struct {
 	nextCleanup  time.Time
 }
 
+// step does the leader's most urgent job: its first notice, then a snapshot that is due, and otherwise the cleanup.
 func (l *leader) step(ctx context.Context) error {
 	if !l.cfg.Log.Leading() {
 		*l = leader{session: l.session}
@@ -74,7 +75,7 @@ func isSnapshotDue(progress fsm.BucketProgress) bool {
 	interval := max(snapshotInterval, snapshotFactor*last.Took)
 
 	isOutdated := progress.HasChanges || last.Missing > 0
-	return progress.Wanted > last.Index || age >= day || (isOutdated && age >= interval)
+	return progress.SnapshotRequestIndex > last.Index || age >= day || (isOutdated && age >= interval)
 }
 
 // awaitUploads waits for the blobs that are already queued, so that the snapshot has few to copy.
@@ -126,6 +127,7 @@ func (s *session) checkTrusted(ctx context.Context) error {
 	return nil
 }
 
+// snapshot writes the state to the bucket, and records that it has done so.
 func (s *session) snapshot(ctx context.Context) error {
 	if err := s.snapshotting.Acquire(ctx, 1); err != nil {
 		return err
@@ -168,7 +170,10 @@ func (b *Bucket) SnapshotBeforeStop(ctx context.Context) error {
 	if s.record.Mode != model.BucketActive || len(b.Blobs.Layout().Nodes()) != 1 {
 		return nil
 	}
-	if err := cmp.Or(s.unreachable(), b.cfg.Log.Current(ctx)); err != nil {
+	if err := s.unreachable(); err != nil {
+		return err
+	}
+	if err := b.cfg.Log.Current(ctx); err != nil {
 		return err
 	}
 

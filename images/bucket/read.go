@@ -288,7 +288,10 @@ func (b *Bucket) Redirect(ctx context.Context, blob model.Blob) string {
 	}
 
 	s, object, err := b.find(blob.Digest)
-	if err != nil || s.public == nil || !b.Standing(blob.Digest).Counts() || b.Blobs.Layout().IsCache(b.cfg.ID) {
+	if err != nil || s.public == nil {
+		return ""
+	}
+	if !b.ObjectState(blob.Digest).ReplacesReplicas() || b.Blobs.Layout().IsCache(b.cfg.ID) {
 		return ""
 	}
 

@@ -39,22 +39,22 @@ func (b *Bucket) Current() (fsm.Bucket, error) {
 	return record, err
 }
 
-// Place is a prefix that this cluster may use, because it is empty or has the cluster's marker. The caller must close
+// Prefix is a prefix that this cluster may use, because it is empty or has the cluster's marker. The caller must close
 // it.
 //
 // Its methods return an *images.RequestError if the bucket fails, and the errors of the state and the log.
-type Place struct {
+type Prefix struct {
 	*s3.Folder
-	// Record is the bucket's record with the place's settings. The cluster uses the place once that record is proposed.
+	// Record is the bucket's record with the prefix's settings. The cluster uses the prefix once that record is proposed.
 	Record fsm.Bucket
 
 	b       *Bucket
 	isEmpty bool
 }
 
-// Visit examines the place that some settings describe, and changes nothing. It fills in the endpoint and the region,
-// so that all nodes use the same ones. It returns an *images.RequestError if the cluster can't use the place.
-func (b *Bucket) Visit(ctx context.Context, settings fsm.BucketSettings) (*Place, error) {
+// InspectPrefix examines the prefix that some settings describe, and changes nothing. It fills in the endpoint and the
+// region, so that all nodes use the same ones. It returns an *images.RequestError if the cluster can't use the prefix.
+func (b *Bucket) InspectPrefix(ctx context.Context, settings fsm.BucketSettings) (*Prefix, error) {
 	record, err := b.cfg.State.Bucket()
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func (b *Bucket) Visit(ctx context.Context, settings fsm.BucketSettings) (*Place
 		return nil, &images.RequestError{Reason: images.Invalid, Message: err.Error()}
 	}
 
-	p := &Place{Folder: folder, Record: record, b: b}
+	p := &Prefix{Folder: folder, Record: record, b: b}
 	if err := p.examine(ctx); err != nil {
 		p.Close()
 		return nil, unusable(folder, err)
@@ -78,7 +78,8 @@ func (b *Bucket) Visit(ctx context.Context, settings fsm.BucketSettings) (*Place
 	return p, nil
 }
 
-func (p *Place) examine(ctx context.Context) (err error) {
+// examine completes the settings, and returns an error unless this cluster may use the prefix.
+func (p *Prefix) examine(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
 
@@ -112,7 +113,7 @@ func (p *Place) examine(ctx context.Context) (err error) {
 }
 
 // checkEmpty ignores what an interrupted `pier bucket set` has left, and the objects by which consoles show folders.
-func (p *Place) checkEmpty(ctx context.Context, isMarked bool) error {
+func (p *Prefix) checkEmpty(ctx context.Context, isMarked bool) error {
 	known, err := p.b.cfg.State.Notices()
 	if err != nil {
 		return err
@@ -137,7 +138,7 @@ func (p *Place) checkEmpty(ctx context.Context, isMarked bool) error {
 }
 
 // checkAbandoned refuses a prefix that this cluster has left, and that another one has taken over since.
-func (p *Place) checkAbandoned(ctx context.Context) error {
+func (p *Prefix) checkAbandoned(ctx context.Context) error {
 	unknown, err := p.unknownNotices(ctx)
 	if len(unknown) > 0 {
 		return p.inUse()
@@ -145,12 +146,12 @@ func (p *Place) checkAbandoned(ctx context.Context) error {
 	return err
 }
 
-func (p *Place) inUse() error {
+func (p *Prefix) inUse() error {
 	return fmt.Errorf("it belongs to another registry; choose an empty prefix, or restore that registry with "+
 		"`AWS_ENDPOINT_URL=%s pier restore %s --identity KEY --data-dir DIR`", p.EndpointURL(), p.Sub(SnapshotsFolder))
 }
 
-func (p *Place) unknownNotices(ctx context.Context) ([]string, error) {
+func (p *Prefix) unknownNotices(ctx context.Context) ([]string, error) {
 	names, err := listNotices(ctx, p.Folder)
 	if err != nil {
 		return nil, err
@@ -158,9 +159,9 @@ func (p *Place) unknownNotices(ctx context.Context) ([]string, error) {
 	return p.b.unknownAmong(ctx, names)
 }
 
-// Claim prepares the place for a cluster that has no bucket. If two clusters claim it at once, each finds the other's
+// Claim prepares the prefix for a cluster that has no bucket. If two clusters claim it at once, each finds the other's
 // notice, and pauses.
-func (p *Place) Claim(ctx context.Context) error {
+func (p *Prefix) Claim(ctx context.Context) error {
 	if p.isEmpty {
 		p.Record.ID = rand.Text()
 		if err := p.Put(ctx, markerName, []byte(p.Record.ID)); err != nil {
@@ -185,8 +186,8 @@ type Takeover struct {
 	Unexamined int
 }
 
-// TakeOver prepares the place for a cluster whose bucket isn't active (rule 7). A dry run only reads.
-func (p *Place) TakeOver(ctx context.Context, dryRun bool) (Takeover, error) {
+// TakeOver prepares the prefix for a cluster whose bucket isn't active (rule 7). A dry run only reads.
+func (p *Prefix) TakeOver(ctx context.Context, dryRun bool) (Takeover, error) {
 	if err := p.b.cfg.State.WaitChecked(ctx); err != nil {
 		return Takeover{}, err
 	}
@@ -220,7 +221,7 @@ func (p *Place) TakeOver(ctx context.Context, dryRun bool) (Takeover, error) {
 }
 
 // survey returns the unknown notices, and the recorded objects that are missing or are named in those notices.
-func (p *Place) survey(ctx context.Context) (unknown []string, missing []model.ObjectKey, err error) {
+func (p *Prefix) survey(ctx context.Context) (unknown []string, missing []model.ObjectKey, err error) {
 	unknown, err = p.unknownNotices(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -245,6 +246,7 @@ func (p *Place) survey(ctx context.Context) (unknown []string, missing []model.O
 	return unknown, missing, err
 }
 
+// imagesNeeding returns the sorted names of the images that need one of the objects, because no disk has its blob.
 func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) ([]string, error) {
 	var names []string
 

@@ -103,7 +103,7 @@ func (u *uploader) step(ctx context.Context) error {
 
 func (u *uploader) isWaiting(d digest.Digest) bool {
 	_, err := u.cfg.State.BlobByDigest(d)
-	return !errors.Is(err, fsm.ErrBlobUnknown) && !u.Standing(d).IsStored()
+	return !errors.Is(err, fsm.ErrBlobUnknown) && !u.ObjectState(d).IsStored()
 }
 
 // refill queues the new blobs, and some older ones after a start or a change of the nodes.

@@ -34,8 +34,8 @@ const (
 	ObjectSuspect
 )
 
-// Standing says how far a node may rely on the bucket for one blob.
-type Standing struct {
+// ObjectState says how far a node may rely on the bucket for one blob.
+type ObjectState struct {
 	Mode   BucketMode
 	Status ObjectStatus
 	// Healthy is true if the node's last health check has reached the bucket, and has found no other cluster using it.
@@ -43,13 +43,16 @@ type Standing struct {
 }
 
 // IsStored reports whether the blob has an object that is believed to be intact.
-func (s Standing) IsStored() bool { return s.Status == ObjectStored }
+func (s ObjectState) IsStored() bool { return s.Status == ObjectStored }
 
 // RelievesHolders reports whether the blob's holders have no need to fetch it.
-func (s Standing) RelievesHolders() bool { return s.IsStored() && s.Mode != BucketLeaving }
+func (s ObjectState) RelievesHolders() bool { return s.IsStored() && s.Mode != BucketLeaving }
 
-// Counts reports whether the object replaces the write quorum of a push, and lets nodes release their replicas.
-func (s Standing) Counts() bool { return s.IsStored() && s.Mode == BucketActive && s.Healthy }
+// ReplacesReplicas reports whether the object replaces the write quorum of a push, and lets nodes release their
+// replicas.
+func (s ObjectState) ReplacesReplicas() bool {
+	return s.IsStored() && s.Mode == BucketActive && s.Healthy
+}
 
 // PieceSize is the number of bytes that each of an object's checksums covers.
 const PieceSize = 4 << 20
