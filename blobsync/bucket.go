@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"slices"
 	"time"
 
@@ -17,13 +18,17 @@ import (
 )
 
 // Bucket is an object store that takes blobs over from the disks. Package images/bucket implements it, and its
-// DESIGN.md explains the numbered rules. Only Open and Probe send requests.
+// DESIGN.md explains the numbered rules. Only Open, Probe and Suspect send requests.
 type Bucket interface {
 	Mode() model.BucketMode
 	// ObjectState returns the zero value if the state can't be read.
 	ObjectState(d digest.Digest) model.ObjectState
 	// Progress returns a number that changes as blobs move to the bucket, or false if none can move now.
 	Progress() (int64, bool)
+	// HoldsCache reports whether the whole bucket may be lost, so that nothing may be evicted (rule 9).
+	HoldsCache() bool
+	// Suspect records that the bytes of a blob's object have the wrong digest.
+	Suspect(ctx context.Context, d digest.Digest)
 
 	// Open reads a blob's object, and yields only verified bytes. If the bucket fails, the errors of Open and of the
 	// result match model.ErrBucket. A download waits for memory, whereas other readers fail if none is free.
@@ -35,6 +40,7 @@ type Bucket interface {
 // noBucket is the default for Config.Bucket. No blob has an object, so Open and Probe are never called.
 type noBucket struct{ Bucket }
 
+func (noBucket) HoldsCache() bool                            { return false }
 func (noBucket) Mode() model.BucketMode                      { return model.NoBucket }
 func (noBucket) ObjectState(digest.Digest) model.ObjectState { return model.ObjectState{} }
 func (noBucket) Progress() (int64, bool)                     { return 0, false }
@@ -68,8 +74,44 @@ func (s *surplusBlobs) coveredByBucket(ctx context.Context, blobs []model.Blob) 
 	if len(blobs) == 0 || s.index.Current(ctx) != nil {
 		return nil
 	}
-	return filterBlobs(blobs, s.objectReplacesReplicas)
+	return filterBlobs(blobs, s.objectAllowsRelease)
 }
+
+// objectAllowsRelease is like objectReplacesReplicas, but excuses a cache node that can't read the bucket. No push
+// relies on its files.
+func (c *cluster) objectAllowsRelease(b model.Blob) bool {
+	object := c.objectState(b)
+	object.Healthy = object.Healthy || c.layout().IsCache(c.peers.ID())
+	return object.ReplacesReplicas()
+}
+
+// probeObject reports whether this node can read a blob's stored object.
+func (c *cluster) probeObject(ctx context.Context, b model.Blob) bool {
+	return c.objectState(b).IsStored() && c.cfg.Bucket.Probe(ctx, b.Digest) == nil
+}
+
+// reachesObject is like probeObject, but a cache node also asks the holders, through which it would read the blob.
+func (c *cluster) reachesObject(ctx context.Context, b model.Blob) bool {
+	if c.probeObject(ctx, b) {
+		return true
+	}
+
+	layout := c.layout()
+	mayLackCredentials := layout.IsCache(c.peers.ID()) && c.objectState(b).IsStored()
+	return mayLackCredentials && c.search(ctx, "probes", b, layout.Holders(b.Digest)) != ""
+}
+
+// serveProbes handles the request that reachesObject sends.
+func (c *cluster) serveProbes(w http.ResponseWriter, r *http.Request) {
+	canRead := func(b model.Blob) bool { return c.probeObject(r.Context(), b) }
+	serveList(func(blobs []model.Blob) []digest.Digest { return digestsOf(blobs, canRead) })(w, r)
+}
+
+// IsBehindOutage reports whether a blob is in the bucket, and only an outage keeps its object from counting.
+func (s *Sync) IsBehindOutage(b model.Blob) bool { return s.IsInBucket(b) && s.objectState(b).Outage }
+
+// IsInBucket reports whether a blob's holders may have given up their replicas for its object.
+func (s *Sync) IsInBucket(b model.Blob) bool { return s.objectState(b).RelievesHolders() }
 
 func (c *cluster) objectReplacesReplicas(b model.Blob) bool {
 	return c.objectState(b).ReplacesReplicas()

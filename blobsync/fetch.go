@@ -394,6 +394,9 @@ func (f *fetcher) fail(ctx context.Context, d *download, senders []model.NodeID,
 	// Peers aren't to blame for damage if they have only relayed what an upstream sent.
 	if isDamaged(err) && !fromUpstream {
 		f.penalizeSenders(d, senders)
+		if slices.Contains(senders, bucketID) {
+			f.cfg.Bucket.Suspect(ctx, d.blob.Digest)
+		}
 	}
 
 	// A short response may be the upstream's error page. Resuming after it would break the next client's pull.

@@ -278,7 +278,7 @@ func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	if s.IsOnDisks(ctx, b) {
 		return true
 	}
-	if s.objectState(b).IsStored() && s.cfg.Bucket.Probe(ctx, b.Digest) == nil {
+	if s.reachesObject(ctx, b) {
 		return true
 	}
 	if !s.fetches.usesSource(b.Digest) {

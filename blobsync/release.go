@@ -127,7 +127,7 @@ func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 // node's replicas. This node then stops confirming the candidates, and the second round makes the final decision.
 func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
 	if s.cfg.Bucket.Mode() != model.NoBucket {
-		stored := s.pruneStale(s.layout(), filterBlobs(blobs, s.objectReplacesReplicas))
+		stored := s.pruneStale(s.layout(), filterBlobs(blobs, s.objectAllowsRelease))
 		s.moveToCache(stored, func() []model.Blob { return s.coveredByBucket(ctx, stored) })
 
 		blobs = filterBlobs(blobs, func(b model.Blob) bool { return !s.objectState(b).RelievesHolders() })

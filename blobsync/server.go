@@ -38,6 +38,7 @@ func (s *Sync) Handler() http.Handler {
 
 	mux.HandleFunc("POST /blobs/has", h.serveHas)
 	mux.HandleFunc("POST /blobs/keeps", s.surplus.serveKeeps)
+	mux.HandleFunc("POST /blobs/probes", s.serveProbes)
 	mux.HandleFunc("POST /blobs/reads", serveList(s.readable))
 	mux.HandleFunc("POST /blobs/sends", serveList(s.fetches.sendable))
 	mux.HandleFunc("POST /blobs/lacks", h.serveLacks)

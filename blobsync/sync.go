@@ -289,6 +289,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	s.comparer = &comparer{cluster: c, fetches: s.fetches, missing: s.missing, surplus: s.surplus, confirmed: confirmed}
 	s.surveyor = &surveyor{cluster: c, comparer: s.comparer, missing: s.missing, wanted: make(chan struct{}, 1)}
 
+	st.Cache.Guard(c.cfg.Bucket)
 	st.Quarantined = s.refetchDamaged
 	st.Uploads.Admit = func(n int64) error {
 		return s.awaitSpace(context.Background(), func() error { return st.Accepts(n) })

@@ -58,6 +58,7 @@ func (cmd LinkBlob) apply(c *change) (Result, error) {
 	blob.Origin = cmd.Origin
 	blob.Since = c.index
 	c.link(cmd.Repo, h, blob)
+	c.doubtObject(h)
 	c.uploads = append(c.uploads, blob.public(cmd.Digest))
 
 	return Done{}, nil

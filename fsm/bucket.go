@@ -130,6 +130,10 @@ func (m *Machine) ForgetBucket() error {
 			}
 		}
 
+		for _, h := range keysBelow[hash](w.tx, tableMeta, uncheckedKey(""), math.MaxInt) {
+			w.del(tableMeta, uncheckedKey(h))
+		}
+
 		w.del(tableMeta, keyBucket)
 		w.del(tableMeta, keyBucketWork)
 	})

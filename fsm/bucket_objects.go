@@ -28,6 +28,8 @@ type Object struct {
 	// Checksums holds a big-endian CRC-32C for every model.PieceSize bytes.
 	Checksums []byte
 	Status    model.ObjectStatus
+	// Unchecked is true for a stored object that nobody has read since its blob was uploaded again. Only queries set it.
+	Unchecked bool `msgpack:"-"`
 }
 
 // objectRecord is an Object without the part of its key that the digest determines.
@@ -53,7 +55,9 @@ func readObject(tx *bolt.Tx, h hash) (Object, error) {
 	}
 
 	key := model.ObjectKeyOf(h.digest(), record.Suffix)
-	return Object{Key: key, Size: record.Size, Checksums: record.Checksums, Status: record.Status}, nil
+	return Object{
+		Key: key, Size: record.Size, Checksums: record.Checksums, Status: record.Status, Unchecked: isUnchecked(tx, h),
+	}, nil
 }
 
 // isUnrecorded reports whether a key has Pier's pattern, and the state knows nothing about it.
@@ -103,6 +107,9 @@ func (c *change) takeObject(h hash) Object {
 	if object.Status != model.NoObject {
 		c.del(tableObjects, []byte(h))
 		c.updateWork(func(work *BucketWork) { work.count(object, -1) })
+	}
+	if object.Unchecked {
+		c.del(tableMeta, uncheckedKey(h))
 	}
 	return object
 }
@@ -296,8 +303,8 @@ func (s *State) AllObjects() iter.Seq2[Object, error] {
 	})
 }
 
-// BlobsOutsideBucket iterates over the blobs without a stored object, sorted by digest, beginning after the given one.
-// It yields an error if the state can't be read.
+// BlobsOutsideBucket iterates over the blobs whose object is absent, suspect or unchecked, sorted by digest, beginning
+// after the given one. It yields an error if the state can't be read.
 func (s *State) BlobsOutsideBucket(after digest.Digest) iter.Seq2[model.Blob, error] {
 	var start hash
 	if after != "" {
@@ -306,7 +313,8 @@ func (s *State) BlobsOutsideBucket(after digest.Digest) iter.Seq2[model.Blob, er
 
 	return selectFrom(s, tableBlobs, string(start), func(tx *bolt.Tx, k string) (model.Blob, bool, error) {
 		object, _, err := read[objectRecord](tx, tableObjects, []byte(k))
-		if err != nil || object.Status == model.ObjectStored {
+		isReliable := object.Status == model.ObjectStored && !isUnchecked(tx, hash(k))
+		if err != nil || isReliable {
 			return model.Blob{}, false, err
 		}
 

@@ -95,6 +95,7 @@ var commandTypes = numbered{
 	137: RetireObjects{},
 	138: ForgetObjects{},
 	139: DropObjects{},
+	160: ConfirmObject{},
 
 	auditedNumber:    Audited{},
 	restrictedNumber: Restricted{},

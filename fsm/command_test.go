@@ -101,6 +101,7 @@ func goldens() []Command {
 		HurryBucket{Now: true, RetiredAfter: 1},
 		RecordSnapshot{Index: 1, Time: 2, Took: 3, Missing: 4},
 		RecordCleanup{Index: 1, NextEarly: 2, NextListing: 3},
+		ConfirmObject{Key: "k", Began: 1},
 		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},
 		ChangeGroup{Group: "g", Members: []string{"a"}, Remove: true},

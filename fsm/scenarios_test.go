@@ -513,6 +513,8 @@ func (h *fullHistory) useBucket() {
 
 	h.sendSome(
 		StoreObjects{Uploads: []Uploaded{{Object: object, Began: h.next()}}},
+		LinkBlob{Repo: h.repo, Digest: blob, Size: 1},
+		ConfirmObject{Key: object.Key, Began: h.next() + uint64(h.rnd.IntN(3))},
 		SuspectObjects{Keys: []model.ObjectKey{object.Key}},
 		RetireObjects{Objects: []Object{object}},
 		HurryBucket{Now: true, RetiredAfter: 1},

@@ -236,7 +236,7 @@ func (m *Manifests) replicateAndStore(
 		}
 		cmd.Counted = found.Index
 
-		if err := m.waitForReplicas(ctx, caller, found.Blobs); err != nil {
+		if err := m.waitForReplicas(ctx, caller, m.blobsToCount(ctx, cmd, found.Blobs)); err != nil {
 			return fsm.PutManifestResult{}, err
 		}
 
@@ -255,6 +255,23 @@ func (m *Manifests) replicateAndStore(
 
 		return result, err
 	}
+}
+
+// blobsToCount returns the blobs that need replicas, or an object that counts. During an outage of the bucket, it
+// leaves out the cold blobs of a manifest that the repository already has, because a new tag puts no content at risk.
+func (m *Manifests) blobsToCount(ctx context.Context, cmd fsm.PutManifest, blobs []model.Blob) []model.Blob {
+	if !slices.ContainsFunc(blobs, m.sync.IsInBucket) {
+		return blobs
+	}
+
+	// The client may have just uploaded such a blob again, which makes its object unchecked. If this node can't catch up,
+	// the push goes on, and the holders still fetch the blob.
+	_ = m.log.Current(ctx)
+
+	if !m.inspector.Has(cmd.Repo, cmd.Digest) {
+		return blobs
+	}
+	return slices.DeleteFunc(blobs, m.sync.IsBehindOutage)
 }
 
 // references looks up the content that a manifest references. It fails early on references that the state machine

@@ -161,7 +161,7 @@ func New(
 		pulls.routes(),
 		robots{accessGuard: a.guard, mirror: m, now: control.Now}.routes(),
 		scanTargets{state: state, scans: all.Scans}.routes(),
-		scrub{node: node, state: state, blobs: blobs}.routes(),
+		scrub{node: node, state: state, blobs: blobs, bucket: buckets.bucket}.routes(),
 		compaction{node: node, state: state}.routes(),
 		ownerLimits{accessGuard: a.guard, webhooks: o.Webhooks}.routes(),
 		trustRules{a.guard}.routes(),

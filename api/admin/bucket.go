@@ -31,6 +31,8 @@ const (
 	deletionWait = 15 * time.Second
 )
 
+var errBucketLost = Conflict("the bucket looks lost; to go on with the cached layers, run `pier bucket resume NEW-URL`")
+
 // Buckets serves the calls that manage the registry's S3 bucket.
 type Buckets struct {
 	node    access.Node
@@ -242,6 +244,9 @@ func (b Buckets) set(ctx context.Context, s *access.Session, in client.BucketReq
 	}
 	defer prefix.Close()
 
+	if prefix.IsEmpty && old.Mode != model.NoBucket {
+		return client.Bucket{}, errBucketLost
+	}
 	if err := b.testEverywhere(ctx, prefix.Record); err != nil {
 		return client.Bucket{}, err
 	}
@@ -272,8 +277,8 @@ func checkBucketRequest(old fsm.Bucket, in client.BucketRequest) error {
 
 	differs := func(given, stored string) bool { return given != "" && strings.TrimSuffix(given, "/") != stored }
 	if !isNew && (differs(in.URL, old.Settings.URL) || differs(in.Endpoint, old.Settings.Endpoint)) {
-		return Conflict("the layers are in %s at %s; to use a copy of them, run `pier bucket pause` and "+
-			"`pier bucket resume URL`", old.Settings.URL, old.Settings.Endpoint)
+		return Conflict("the layers are in %s at %s; to use a copy of them or leave a lost bucket, "+
+			"run `pier bucket pause` and `pier bucket resume URL`", old.Settings.URL, old.Settings.Endpoint)
 	}
 	return nil
 }
@@ -324,7 +329,9 @@ func (b Buckets) resume(dryRun bool) handler[client.BucketLocation, client.Takeo
 		if err != nil {
 			return client.Takeover{}, err
 		}
-		if old.Mode == model.BucketActive {
+
+		isActive := old.Mode == model.BucketActive
+		if report := b.bucket.FreshReport(ctx); isActive && report.CanRead {
 			return client.Takeover{}, Conflict("the bucket is already active; to move to a copy, pause it first")
 		}
 
@@ -340,6 +347,13 @@ func (b Buckets) resume(dryRun bool) handler[client.BucketLocation, client.Takeo
 			}
 		}
 
+		// Nothing may be uploaded or released during a takeover.
+		if isActive && !dryRun {
+			if old, err = b.pauseForTakeover(ctx, s); err != nil {
+				return client.Takeover{}, err
+			}
+		}
+
 		prefix.Record.Since = old.Since
 		found, err := prefix.TakeOver(ctx, dryRun)
 		if err == nil && !dryRun {
@@ -349,10 +363,25 @@ func (b Buckets) resume(dryRun bool) handler[client.BucketLocation, client.Takeo
 	}
 }
 
+// pauseForTakeover pauses the bucket, and returns its new record.
+func (b Buckets) pauseForTakeover(ctx context.Context, s *access.Session) (fsm.Bucket, error) {
+	if err := b.setMode(ctx, s, model.BucketPaused, "`pier bucket resume` hasn't finished"); err != nil {
+		return fsm.Bucket{}, err
+	}
+	if err := s.Wait(ctx, propose.Latest); err != nil {
+		return fsm.Bucket{}, err
+	}
+	return b.bucket.Current()
+}
+
 func (b Buckets) remove(ctx context.Context, s *access.Session, _ client.None) (client.None, error) {
 	described, err := b.Describe()
 	if err != nil || described.Mode == string(model.BucketLeaving) {
 		return client.None{}, err
+	}
+
+	if b.bucket.LooksLost() {
+		return client.None{}, errBucketLost
 	}
 
 	status, err := b.cluster.Status(ctx)

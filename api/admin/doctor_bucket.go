@@ -22,7 +22,9 @@ func (b Buckets) checkNode(ctx context.Context, fresh bool) []client.Finding {
 		message := client.Textf("this node can't use the bucket: %s", fault)
 		return []client.Finding{client.Problem(bucketCheck, message, bucketRunbook)}
 	}
-	return []client.Finding{client.Fine(bucketCheck, "this node can use the bucket")}
+
+	const message = "this node has no fault with the bucket; only `pier scrub --now` looks at the objects"
+	return []client.Finding{client.Fine(bucketCheck, message)}
 }
 
 // check examines the bucket's records and its settings at the provider.
@@ -48,7 +50,7 @@ func (b Buckets) check(ctx context.Context) []client.Finding {
 
 	isVersioned, hasRules := b.bucket.Hazards(ctx)
 	add(isVersioned, client.Warning(bucketCheck, "the bucket has versioning, so deleted and purged layers stay in it",
-		"turn versioning off, or let old versions expire"))
+		"add a lifecycle rule that expires old versions"))
 	add(hasRules, client.Warning(bucketCheck, "a lifecycle rule of the bucket can expire or archive Pier's objects",
 		"remove the rule, or limit it to another prefix"))
 

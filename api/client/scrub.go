@@ -18,6 +18,41 @@ type Scrub struct {
 	Missing int64 `json:"missing"`
 	// Error explains why the node's progress couldn't be retrieved.
 	Error string `json:"error,omitempty"`
+	// Bucket describes the node's latest check of the bucket. It is absent if the registry has no bucket.
+	Bucket *BucketScrub `json:"bucket,omitempty"`
+}
+
+// BucketScrub describes a check of the bucket's objects.
+type BucketScrub struct {
+	// Began is when the check began. It is absent if the node has made none since it started.
+	Began time.Time `json:"began,omitzero"`
+	// Ended is when the check ended.
+	Ended time.Time `json:"ended,omitzero"`
+	// Reads is true if the check reads the objects. Otherwise it only compares their names and sizes with the state.
+	Reads bool `json:"reads"`
+	// Objects is the number of objects at the beginning.
+	Objects int64 `json:"objects"`
+	// Read is the number of objects that have been read, or found to be lost.
+	Read int64 `json:"read"`
+	// Unread is the number of objects that were skipped because the bucket failed.
+	Unread int64 `json:"unread"`
+	// Lost is the number of objects that were missing, archived or damaged.
+	Lost int64 `json:"lost"`
+	// Error says why the check is incomplete.
+	Error string `json:"error,omitempty"`
+}
+
+// ScrubRequest holds the options of a scrub.
+type ScrubRequest struct {
+	// ReadBucket makes the leader download and verify every object in the bucket, instead of only listing them.
+	ReadBucket bool `json:"read_bucket,omitempty"`
+}
+
+func (r ScrubRequest) target() string {
+	if r.ReadBucket {
+		return "read-bucket"
+	}
+	return ""
 }
 
 var (
@@ -25,5 +60,5 @@ var (
 	GetScrub = Call[None, []Scrub]{Path: "/scrub", Right: MayMonitor, Read: true}
 
 	// StartScrub makes every node start verifying all its stored files. It doesn't wait for the nodes to finish.
-	StartScrub = Call[None, []Scrub]{Path: "/scrub/now"}
+	StartScrub = Call[ScrubRequest, []Scrub]{Path: "/scrub/now", Target: ScrubRequest.target}
 )

@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/internal/model"
 )
 
 // useInterval is the shortest time between two updates of a cached blob's last-use time on disk.
@@ -24,8 +25,9 @@ const useInterval = 10 * time.Minute
 // Each cached blob has an empty marker file in cached/, whose modification time is the blob's last use. A Cache is safe
 // for concurrent use.
 type Cache struct {
-	s     *files
-	bytes atomic.Int64
+	s      *files
+	bytes  atomic.Int64
+	origin atomic.Pointer[Origin]
 
 	mu    sync.Mutex
 	blobs map[digest.Digest]*cachedBlob
@@ -33,6 +35,24 @@ type Cache struct {
 	// moving keeps an eviction and a call of Keep from overlapping. It is separate from mu, so that readers don't wait
 	// for their disk operations.
 	moving sync.Mutex
+}
+
+// Origin knows whether evicted blobs could be fetched again. blobsync.Bucket documents the methods.
+type Origin interface {
+	HoldsCache() bool
+	ObjectState(digest.Digest) model.ObjectState
+}
+
+// Guard makes the cache keep the blobs that origin may have lost.
+func (c *Cache) Guard(origin Origin) { c.origin.Store(&origin) }
+
+// evictableBytes returns the size of the cache, or 0 while nothing may be evicted.
+func (c *Cache) evictableBytes() int64 {
+	total := c.bytes.Load()
+	if origin := c.origin.Load(); total > 0 && origin != nil && (*origin).HoldsCache() {
+		return 0
+	}
+	return total
 }
 
 type cachedBlob struct {
@@ -180,7 +200,7 @@ func (c *Cache) forget(d digest.Digest) {
 // evict deletes the least recently used blobs for as long as lacks reports a shortage of space. Sorting many blobs is
 // slow, so evict frees an extra sixteenth of the cache to put off the next eviction.
 func (c *Cache) evict(lacks func(n int64) bool) {
-	total := c.bytes.Load()
+	total := c.evictableBytes()
 	if total == 0 || !lacks(0) {
 		return
 	}
@@ -188,6 +208,10 @@ func (c *Cache) evict(lacks func(n int64) bool) {
 	for _, d := range c.byLastUse() {
 		if !lacks(total / 16) {
 			return
+		}
+
+		if origin := c.origin.Load(); origin != nil && (*origin).ObjectState(d).IsDoubted() {
+			continue
 		}
 
 		err := c.evictBlob(d)

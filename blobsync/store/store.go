@@ -129,7 +129,7 @@ func newStore(cfg Config) (*Store, error) {
 
 	s.Uploads.Admit = s.Accepts
 	s.Space.Reclaim = s.reclaim
-	s.Space.Cached = s.Cache.bytes.Load
+	s.Space.Cached = s.Cache.evictableBytes
 
 	return s, nil
 }

@@ -75,9 +75,14 @@ type Bucket struct {
 	snapshotting *semaphore.Weighted
 
 	sent, received atomic.Int64 // in bytes
+	verified       atomic.Int64 // in bytes
+
+	// wasLost outlasts sessions and outages. It is set from the loss of the prefix until an active one is healthy.
+	wasLost atomic.Bool
 
 	mu     sync.Mutex
 	latest *session
+	scrub  Scrub
 }
 
 // New returns a Bucket. It sends no requests.
@@ -103,6 +108,8 @@ type session struct {
 
 	health  atomic.Pointer[health] // nil until the first check has ended
 	recheck chan struct{}
+
+	confirmFault fault
 
 	uploadFault, leaderFault fault
 	oldestUpload             atomic.Int64 // since when a blob has been waiting, in Unix seconds, or 0
@@ -167,12 +174,14 @@ func (s *session) run(ctx context.Context) {
 	if s.folder != nil {
 		defer s.folder.Close()
 		work.Go(func() { s.watchHealth(ctx) })
+		work.Go(func() { s.runScrubs(ctx) })
 	}
 
 	switch s.record.Mode {
 	case model.BucketActive:
 		work.Go(func() { s.repeat(ctx, &s.uploadFault, newUploader(s).step) })
 		work.Go(func() { s.repeat(ctx, &s.leaderFault, (&leader{session: s}).step) })
+		work.Go(func() { s.repeat(ctx, &s.confirmFault, s.confirmObjects) })
 	case model.BucketLeaving:
 		work.Go(func() { s.repeat(ctx, &s.leaderFault, s.finishLeaving) })
 	}
@@ -242,7 +251,13 @@ func (b *Bucket) ObjectState(d digest.Digest) model.ObjectState {
 	}
 
 	s := b.sessionOf(record)
-	return model.ObjectState{Mode: s.record.Mode, Status: object.Status, Healthy: s.isHealthy()}
+	return model.ObjectState{
+		Mode:      s.record.Mode,
+		Status:    object.Status,
+		Unchecked: object.Unchecked,
+		Healthy:   s.isHealthy(),
+		Outage:    s.record.Mode == model.BucketActive && s.unreachable() != nil && !b.wasLost.Load(),
+	}
 }
 
 // Progress implements blobsync.Bucket.
@@ -253,5 +268,5 @@ func (b *Bucket) Progress() (int64, bool) {
 	}
 
 	progress, err := b.cfg.State.BucketProgress()
-	return progress.Stored.Bytes + b.sent.Load(), err == nil && s.uploadFault.get() == nil
+	return progress.Stored.Bytes + b.sent.Load() + b.verified.Load(), err == nil && s.uploadFault.get() == nil
 }

@@ -135,8 +135,9 @@ func (l *leader) deleteBatch(ctx context.Context, keys []model.ObjectKey) error 
 
 // difference says how a listing of the objects differs from the state.
 type difference struct {
-	missing []fsm.Object // recorded, but not listed with that size
-	orphans []fsm.Object // at least a day old, but not recorded
+	missing  []fsm.Object // recorded, but archived or not listed with that size
+	orphans  []fsm.Object // at least a day old, but not recorded
+	suspects int64        // the number of objects that are recorded as suspect
 }
 
 // compare lists the objects in a folder, and treats the doomed keys as missing.
@@ -157,7 +158,7 @@ func (b *Bucket) compare(ctx context.Context, folder *s3.Folder, doomed map[stri
 		}
 
 		key := model.ObjectKey(entry.Name)
-		listed[maphash.Comparable(seed, listing{key, entry.Size})] = !doomed[entry.Name]
+		listed[maphash.Comparable(seed, listing{key, entry.Size})] = !doomed[entry.Name] && !entry.Archived
 
 		if isOrphan, _ := b.cfg.State.IsOrphan(key); isOrphan && time.Since(entry.Modified) > day {
 			found.orphans = append(found.orphans, fsm.Object{Key: key, Size: entry.Size})
@@ -168,6 +169,9 @@ func (b *Bucket) compare(ctx context.Context, folder *s3.Folder, doomed map[stri
 		if err != nil {
 			return difference{}, err
 		}
+		if object.Status == model.ObjectSuspect {
+			found.suspects++
+		}
 		if !listed[maphash.Comparable(seed, listing{object.Key, object.Size})] {
 			found.missing = append(found.missing, object)
 		}
@@ -177,19 +181,12 @@ func (b *Bucket) compare(ctx context.Context, folder *s3.Folder, doomed map[stri
 
 // reconcile finds lost objects, and cleans up after interrupted uploads.
 func (l *leader) reconcile(ctx context.Context) error {
-	found, err := l.compare(ctx, l.folder, nil)
+	orphans, _, err := l.checkListing(ctx)
 	if err != nil {
 		return err
 	}
 
-	// An object may have been stored during the listing, so only a read decides.
-	for _, object := range found.missing {
-		if err := l.Probe(ctx, object.Key.Digest()); errors.Is(err, model.ErrBucket) {
-			return err
-		}
-	}
-
-	for batch := range slices.Chunk(found.orphans, fsm.ObjectBatch) {
+	for batch := range slices.Chunk(orphans, fsm.ObjectBatch) {
 		if err := l.propose(ctx, fsm.RetireObjects{Objects: batch}); err != nil {
 			return err
 		}

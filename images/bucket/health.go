@@ -47,6 +47,16 @@ func (s *session) unreachable() error {
 	return nil
 }
 
+// LooksLost reports whether the prefix was found to be empty or gone, and hasn't been healthy since.
+func (b *Bucket) LooksLost() bool { return b.wasLost.Load() && b.Mode() != model.NoBucket }
+
+// HoldsCache implements blobsync.Bucket. A node that has just started doesn't know yet whether the bucket is lost.
+func (b *Bucket) HoldsCache() bool { return b.LooksLost() || b.session().health.Load() == nil }
+
+// IsCacheNode reports whether this node stores no replicas. Such a node needs no credentials, or only those for
+// reading.
+func (b *Bucket) IsCacheNode() bool { return b.Blobs.Layout().IsCache(b.cfg.ID) }
+
 func (s *session) requestCheck() {
 	select {
 	case s.recheck <- struct{}{}:
@@ -81,6 +91,9 @@ func (s *session) check(ctx context.Context) error {
 	if err == nil && len(names) == 0 {
 		err = errNoNotices
 	}
+	if errors.Is(err, errNoNotices) || s3.IsGone(err) {
+		s.wasLost.Store(true)
+	}
 	if err != nil || s.record.Mode != model.BucketActive {
 		s.setHealth(health{err: err})
 		return err
@@ -88,6 +101,9 @@ func (s *session) check(ctx context.Context) error {
 
 	unknown, err := s.unknownAmong(ctx, names)
 	s.setHealth(health{isContested: err != nil || len(unknown) > 0})
+	if s.isHealthy() && s.session() == s {
+		s.wasLost.Store(false)
+	}
 	if err != nil || len(unknown) == 0 {
 		return err
 	}
@@ -216,7 +232,11 @@ func (b *Bucket) Report(ctx context.Context) Report {
 		Received:     b.received.Load(),
 	}
 
-	switch err := cmp.Or(readErr, s.uploadFault.get(), s.leaderFault.get()); {
+	switch err := cmp.Or(readErr, s.uploadFault.get(), s.leaderFault.get(), s.confirmFault.get()); {
+	case b.IsCacheNode() && !b.cfg.Log.Leading():
+		// The node reads cold layers through the others.
+	case err != nil && b.LooksLost():
+		report.Fault = err.Error() + "; nothing is evicted until it is back, or you run `pier bucket resume NEW-URL`"
 	case s3.IsFull(err):
 		report.Fault = "the bucket is full, which stops deletions too; raise its quota"
 	case err != nil:
@@ -241,8 +261,8 @@ func (b *Bucket) FreshReport(ctx context.Context) Report {
 	return report
 }
 
-// Hazards reports whether the bucket keeps old versions, and whether a lifecycle rule may expire or archive Pier's
-// objects. It takes up to five seconds, and reports false for what the server doesn't reveal.
+// Hazards reports whether the bucket keeps old versions forever, and whether a lifecycle rule may expire or archive
+// Pier's objects. It takes up to five seconds, and reports false for what the server doesn't reveal.
 func (b *Bucket) Hazards(ctx context.Context) (isVersioned, hasRules bool) {
 	s := b.session()
 	if s.unreachable() != nil {
@@ -258,12 +278,22 @@ func (b *Bucket) Hazards(ctx context.Context) (isVersioned, hasRules bool) {
 		return versioning.Enabled(), false
 	}
 
+	isVersioned = versioning.Enabled()
 	own := strings.TrimPrefix(s.folder.Path+"/", "/")
 	for _, rule := range lifecycle.Rules {
 		prefix := cmp.Or(rule.Prefix, rule.RuleFilter.Prefix, rule.RuleFilter.And.Prefix)
 		overlaps := strings.HasPrefix(own, prefix) || strings.HasPrefix(prefix, own)
 		removes := !rule.Expiration.IsDaysNull() || !rule.Expiration.IsDateNull() || !rule.Transition.IsNull()
-		hasRules = hasRules || (rule.Status == "Enabled" && overlaps && removes)
+		if rule.Status != "Enabled" {
+			continue
+		}
+
+		if overlaps && removes {
+			hasRules = true
+		}
+		if strings.HasPrefix(own, prefix) && !rule.NoncurrentVersionExpiration.IsDaysNull() {
+			isVersioned = false
+		}
 	}
-	return versioning.Enabled(), hasRules
+	return isVersioned, hasRules
 }

@@ -84,14 +84,14 @@ func readSmall(ctx context.Context, folder *s3.Folder, name string, start, end i
 	return string(content), err
 }
 
-// classify tells the loss of an object from an outage. Only wrong bytes mean a loss, or a missing key while the marker
-// can be read. The object then becomes suspect, and the result matches blobsync.ErrNoHolder.
+// classify tells the loss of an object from an outage. Only wrong or archived bytes mean a loss, or a missing key while
+// the marker can be read. The object then becomes suspect, and the result matches blobsync.ErrNoHolder.
 func (s *session) classify(ctx context.Context, object fsm.Object, err error) error {
 	if err == nil {
 		return nil
 	}
 
-	isLost := errors.Is(err, errDamaged)
+	isLost := errors.Is(err, errDamaged) || s3.IsArchived(err)
 	if errors.Is(err, fs.ErrNotExist) {
 		id, _ := readSmall(ctx, s.folder, markerName, 0, 0)
 		isLost = id == s.record.ID
@@ -109,6 +109,11 @@ func (s *session) classify(ctx context.Context, object fsm.Object, err error) er
 		suspect := fsm.SuspectObjects{Keys: []model.ObjectKey{object.Key}}
 		if err := s.propose(context.WithoutCancel(ctx), suspect); err != nil {
 			return outage(err)
+		}
+
+		// Objects rarely vanish alone, and the caches may still have the others.
+		if !errors.Is(err, errDamaged) && time.Since(s.Scrub().Began) > relistInterval {
+			s.startScrub(false)
 		}
 	}
 	return fmt.Errorf("%w: %v", blobsync.ErrNoHolder, err)

@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"pier/fsm"
 	"pier/images"
@@ -17,8 +18,8 @@ import (
 	"pier/internal/s3"
 )
 
-// maxExamined is for how many missing objects a takeover looks up the images.
-const maxExamined = 200
+// examineTime is how long a takeover spends on looking up the images of missing objects.
+const examineTime = 20 * time.Second
 
 var errNoBucket = refuse("this registry has no bucket; add one with `pier bucket set`")
 
@@ -48,8 +49,9 @@ type Prefix struct {
 	// Record is the bucket's record with the prefix's settings. The cluster uses the prefix once that record is proposed.
 	Record fsm.Bucket
 
-	b       *Bucket
-	isEmpty bool
+	b *Bucket
+	// IsEmpty is true if the prefix has neither the cluster's marker nor any objects.
+	IsEmpty bool
 }
 
 // InspectPrefix examines the prefix that some settings describe, and changes nothing. It fills in the endpoint and the
@@ -97,10 +99,11 @@ func (p *Prefix) examine(ctx context.Context) (err error) {
 	}
 
 	switch isOwn := id != "" && id == p.Record.ID; {
-	case !isOwn && p.Record.Mode != model.NoBucket:
+	case !isOwn && p.Record.Mode != model.NoBucket && p.b.session().unreachable() == nil:
+		// While the bucket works, an empty prefix is more likely a typo than a wish to give up the cold layers.
 		return fmt.Errorf("it lacks this registry's %s, so it isn't a copy of the bucket", markerName)
 	case !isOwn:
-		p.isEmpty = true
+		p.IsEmpty = true
 		err = p.checkEmpty(ctx, id != "")
 	case p.Record.Mode == model.NoBucket:
 		err = p.checkAbandoned(ctx)
@@ -159,11 +162,14 @@ func (p *Prefix) unknownNotices(ctx context.Context) ([]string, error) {
 	return p.b.unknownAmong(ctx, names)
 }
 
-// Claim prepares the prefix for a cluster that has no bucket. If two clusters claim it at once, each finds the other's
-// notice, and pauses.
+// Claim writes a notice, and the marker if the prefix is empty. If two clusters claim it at once, each finds the
+// other's notice, and pauses.
 func (p *Prefix) Claim(ctx context.Context) error {
-	if p.isEmpty {
-		p.Record.ID = rand.Text()
+	if p.IsEmpty {
+		// A cluster that moves on keeps its ID, so that it can return if the lost bucket turns up.
+		if p.Record.Mode == model.NoBucket {
+			p.Record.ID = rand.Text()
+		}
 		if err := p.Put(ctx, markerName, []byte(p.Record.ID)); err != nil {
 			return unusable(p.Folder, err)
 		}
@@ -193,8 +199,8 @@ func (p *Prefix) TakeOver(ctx context.Context, dryRun bool) (Takeover, error) {
 	}
 
 	if !dryRun {
-		if err := p.b.announce(ctx, p.Folder, nil); err != nil {
-			return Takeover{}, unusable(p.Folder, err)
+		if err := p.Claim(ctx); err != nil {
+			return Takeover{}, err
 		}
 	}
 
@@ -203,8 +209,8 @@ func (p *Prefix) TakeOver(ctx context.Context, dryRun bool) (Takeover, error) {
 		return Takeover{}, unusable(p.Folder, err)
 	}
 
-	found := Takeover{Notices: len(unknown), Missing: len(missing), Unexamined: max(0, len(missing)-maxExamined)}
-	found.Incomplete, err = p.b.imagesNeeding(ctx, missing[found.Unexamined:])
+	found := Takeover{Notices: len(unknown), Missing: len(missing)}
+	found.Incomplete, found.Unexamined, err = p.b.imagesNeeding(ctx, missing)
 	if err != nil || dryRun {
 		return found, err
 	}
@@ -215,7 +221,6 @@ func (p *Prefix) TakeOver(ctx context.Context, dryRun bool) (Takeover, error) {
 		}
 	}
 
-	p.Record.Mode = model.BucketActive
 	p.Record.Reason = ""
 	return found, p.b.propose(ctx, fsm.RecordNotices{Add: unknown})
 }
@@ -247,18 +252,17 @@ func (p *Prefix) survey(ctx context.Context) (unknown []string, missing []model.
 }
 
 // imagesNeeding returns the sorted names of the images that need one of the objects, because no disk has its blob.
-func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) ([]string, error) {
-	var names []string
-
-	for _, key := range keys {
-		blob, err := b.cfg.State.BlobByDigest(key.Digest())
+// It also returns the number of objects for which it had no time.
+func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) (names []string, left int, _ error) {
+	for began := time.Now(); len(keys) > 0 && time.Since(began) < examineTime; keys = keys[1:] {
+		blob, err := b.cfg.State.BlobByDigest(keys[0].Digest())
 		if err != nil || b.Blobs.IsOnDisks(ctx, blob) {
 			continue
 		}
 
 		reasons, err := b.cfg.State.Why(blob.Digest)
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 
 		for _, reason := range reasons {
@@ -271,12 +275,16 @@ func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) ([]s
 	}
 
 	slices.Sort(names)
-	return slices.Compact(names), nil
+	return slices.Compact(names), len(keys), nil
 }
 
 // Test writes, lists, reads and deletes an object from this node, and checks that the server verifies uploads. Its
-// error says which step has failed.
+// error says which step has failed. A cache node needs no access, and always passes.
 func (b *Bucket) Test(ctx context.Context, settings fsm.BucketSettings) (err error) {
+	if b.IsCacheNode() {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
 

@@ -38,20 +38,29 @@ const (
 type ObjectState struct {
 	Mode   BucketMode
 	Status ObjectStatus
+	// Unchecked is true if a client has uploaded the blob again, and its stored object hasn't been read since.
+	Unchecked bool
 	// Healthy is true if the node's last health check has reached the bucket, and has found no other cluster using it.
 	Healthy bool
+	// Outage is true if the bucket is active and can't be reached, but doesn't look lost.
+	Outage bool
 }
 
 // IsStored reports whether the blob has an object that is believed to be intact.
 func (s ObjectState) IsStored() bool { return s.Status == ObjectStored }
 
+// IsDoubted reports whether a cached file of the blob may be its last good copy.
+func (s ObjectState) IsDoubted() bool { return s.Status == ObjectSuspect || s.Unchecked }
+
 // RelievesHolders reports whether the blob's holders have no need to fetch it.
-func (s ObjectState) RelievesHolders() bool { return s.IsStored() && s.Mode != BucketLeaving }
+func (s ObjectState) RelievesHolders() bool {
+	return s.IsStored() && !s.Unchecked && s.Mode != BucketLeaving
+}
 
 // ReplacesReplicas reports whether the object replaces the write quorum of a push, and lets nodes release their
 // replicas.
 func (s ObjectState) ReplacesReplicas() bool {
-	return s.IsStored() && s.Mode == BucketActive && s.Healthy
+	return s.RelievesHolders() && s.Mode == BucketActive && s.Healthy
 }
 
 // PieceSize is the number of bytes that each of an object's checksums covers.

@@ -90,6 +90,8 @@ type Entry struct {
 	Name     string
 	Size     int64 // in bytes
 	Modified time.Time
+	// Archived is true if the object has a storage class that must be restored before a read.
+	Archived bool
 }
 
 // List iterates over the objects in a subfolder, with one request for each thousand. A listing that is incomplete ends
@@ -101,6 +103,7 @@ func (f *Folder) List(ctx context.Context, subfolder string, recursive bool) ite
 	return func(yield func(Entry, error) bool) {
 		for object := range f.ListObjectsIter(ctx, f.Bucket, options) {
 			entry := Entry{Name: f.nameOf(object.Key), Size: object.Size, Modified: object.LastModified}
+			entry.Archived = object.StorageClass == "GLACIER" || object.StorageClass == "DEEP_ARCHIVE"
 			if !yield(entry, f.Explain(object.Err)) || object.Err != nil {
 				return
 			}
@@ -128,6 +131,12 @@ func codeOf(err error) string {
 	response, _ := errors.AsType[minio.ErrorResponse](err)
 	return response.Code
 }
+
+// IsArchived reports whether a read has failed because the object is in an archive, such as Glacier.
+func IsArchived(err error) bool { return codeOf(err) == "InvalidObjectState" }
+
+// IsGone reports whether a request has failed because the whole bucket doesn't exist.
+func IsGone(err error) bool { return codeOf(err) == minio.NoSuchBucket }
 
 // IsFull reports whether a write has failed because the bucket is full or has reached a quota. It knows the error codes
 // of Ceph and MinIO.

@@ -25,6 +25,11 @@ const (
 var bucketOperations = []operation{
 	{"bucket-outage", 1, failBucket},
 	{"lose-object", 1, loseObject},
+	{"upload-again", 1, uploadOverRuinedObject},
+	{"scrub-bucket", 1, scrubRuinedObject},
+	{"throttle-bucket", 1, throttleBucket},
+	{"backup-with-bucket", 1, backUpWithBucket},
+	{"recover-with-bucket", 1, recoverWithBucket},
 	{"takeover", 1, takeOverBucket},
 	{"rival-cluster", 1, meetRivalCluster},
 	{"outdated-holder", 1, isolateHolderBeforeRelease},
@@ -35,7 +40,7 @@ var bucketScenarios = []string{
 	"rollback", "load-balancer", "graceful-stop", "leader-change", "fall-behind", "flip-state-bit", "diverge-state",
 }
 
-// diskOperations assume that the disks have all blobs.
+// diskOperations assume that the disks have all blobs. The first two have variants in bucketOperations.
 var diskOperations = []string{"backup", "recover", "last-replica"}
 
 // hasBucketRound is true for half of the seeds of each topology.
@@ -49,8 +54,7 @@ func (s *simulation) runBucketRound(choices []operation) {
 		x.bucket = s.bucket
 	}
 
-	location := client.BucketLocation{URL: bucketURL}
-	mustCall(s, client.SetBucket, client.BucketRequest{BucketLocation: location, InClear: true})
+	s.setBucket()
 
 	choices = filter(choices, func(op operation) bool { return !slices.Contains(diskOperations, op.name) })
 	suitable := filter(selected(s.t, scenarios), func(op operation) bool {
@@ -151,9 +155,7 @@ func takeOverBucket(s *simulation) bool {
 	}))
 
 	s.boot(founder)
-	s.require(retryTimeout, "the takeover fails", func() error {
-		return call(s, founder, client.ResumeBucket, client.BucketLocation{})
-	})
+	s.resumeBucket(founder)
 
 	s.heal()
 	mustCall(s, client.ResumeWebhook, client.WebhookName{Name: webhookName})

@@ -30,6 +30,9 @@ var bugs = []bug{
 	{"blocked-voter-counts-as-alive", []edit{
 		{"cluster/reconcile.go", "2*silent > others", "2*silent > others && false"},
 	}},
+	{"repeated-upload-trusts-the-object", []edit{
+		{"fsm/blobs.go", "c.doubtObject(h)", ""},
+	}},
 	{"release-trusts-an-old-state", []edit{
 		{"blobsync/bucket.go", "s.index.Current(ctx) != nil", "ctx.Err() != nil"},
 	}},

@@ -81,6 +81,9 @@ func recoverFromLostMajority(s *simulation) bool {
 	s.cluster.Must(err)
 
 	s.boot(founder)
+	if s.bucket != nil {
+		s.resumeBucket(founder)
+	}
 	if s.oneIn(2) {
 		s.sleep(lateRejoin)
 	}

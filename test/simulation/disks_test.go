@@ -53,7 +53,7 @@ func damageBlob(s *simulation) bool {
 		s.flipBit(x.BlobPath(layer))
 
 		if s.oneIn(3) {
-			s.must("start a scrub", errorOf(query(x, client.StartScrub, client.None{})))
+			s.must("start a scrub", errorOf(query(x, client.StartScrub, client.ScrubRequest{})))
 		} else {
 			s.pullDamaged(x, img)
 		}
@@ -205,7 +205,7 @@ func leaveForeignFiles(s *simulation) bool {
 	}
 
 	s.heal()
-	s.must("start a scrub", errorOf(query(x, client.StartScrub, client.None{})))
+	s.must("start a scrub", errorOf(query(x, client.StartScrub, client.ScrubRequest{})))
 	s.must("collect garbage", errorOf(x.Blobs().Collect(s.t.Context())))
 	s.sleep(time.Second)
 

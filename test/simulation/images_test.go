@@ -315,7 +315,7 @@ func overlapMaintenance(s *simulation) bool {
 	jobs := []func(*node) error{
 		s.runRetention,
 		func(x *node) error { return call(s, x, client.CompactState, client.None{}) },
-		func(x *node) error { return errorOf(query(x, client.StartScrub, client.None{})) },
+		func(x *node) error { return errorOf(query(x, client.StartScrub, client.ScrubRequest{})) },
 		func(x *node) error { return errorOf(x.Blobs().Collect(ctx)) },
 		func(x *node) error { return errorOf(target.Run(ctx, x.Control(), ignoreProgress)) },
 	}

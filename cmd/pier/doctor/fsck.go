@@ -178,6 +178,9 @@ func checkLayers(ctx context.Context, dir string, state *fsm.State, progress Pro
 	if len(findings) == 0 {
 		count, _ := blobs.Count()
 		message := fmt.Sprintf("%s read, none damaged", english.Plural(int(count), "layer", ""))
+		if bucket, _ := state.Bucket(); bucket.Mode != "" {
+			message += "; the layers in the bucket weren't checked"
+		}
 		findings = append(findings, client.Fine(check, message))
 	}
 

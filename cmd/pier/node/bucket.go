@@ -45,7 +45,7 @@ func (p *parts) addBucketStats(stats *cluster.Stats) {
 
 	stats.BucketPaused = mode == model.BucketPaused
 	stats.BucketFails = report.Fault != ""
-	stats.LacksBucket = !report.CanRead && progress.Stored.Count > 0
+	stats.LacksBucket = !report.CanRead && progress.Stored.Count > 0 && !p.bucket.IsCacheNode()
 }
 
 // snapshotSource implements backup.Source without requests, so that a snapshot leaves no audit records.

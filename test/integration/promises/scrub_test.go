@@ -48,7 +48,7 @@ func TestScrub(t *testing.T) {
 			c.Must(os.WriteFile(c.Nodes[1].BlobPath(d), rotten, 0o600))
 
 			if now {
-				all, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
+				all, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.ScrubRequest{})
 				if c.Must(err); len(all) != 2 || all[0].Node != c.Nodes[0].Name || all[0].Done+all[1].Done != 0 {
 					t.Errorf("at the beginning, the nodes report %+v", all)
 				}
@@ -90,7 +90,7 @@ func TestScrubGoesOnAfterARestart(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 
-		_, err := client.StartScrub.Do(t.Context(), x.Control(), client.None{})
+		_, err := client.StartScrub.Do(t.Context(), x.Control(), client.ScrubRequest{})
 		c.Must(err)
 		time.Sleep(time.Millisecond)
 

@@ -55,7 +55,7 @@ func TestScrubReplacesADamagedManifest(t *testing.T) {
 		if _, err := x.State().Manifest("team/app", img.Digest); err == nil {
 			t.Fatal("the manifest isn't damaged")
 		}
-		_, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
+		_, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.ScrubRequest{})
 		c.Must(err)
 		c.Eventually("the manifest is whole again", func() bool {
 			_, err := x.State().Manifest("team/app", img.Digest)

@@ -233,7 +233,7 @@ func TestScrubFindsDamagedStateOnAFullDisk(t *testing.T) {
 
 		damagePolicy(c, x)
 		x.Disk.Fill(0)
-		c.Must(client.StartScrub.Run(t.Context(), c.Leader().Control(), client.None{}))
+		c.Must(client.StartScrub.Run(t.Context(), c.Leader().Control(), client.ScrubRequest{}))
 		completeRepair(c, x)
 
 		if _, err := os.Stat(x.StatePath() + boltfile.DamagedSuffix); err == nil {
@@ -471,7 +471,7 @@ func TestManifestInTheTrashIsRepaired(t *testing.T) {
 		x.DamageManifest(img)
 		wantErrorWith(t, "check", x.State().Check(), "is damaged")
 
-		c.Must(client.StartScrub.Run(t.Context(), x.Control(), client.None{}))
+		c.Must(client.StartScrub.Run(t.Context(), x.Control(), client.ScrubRequest{}))
 		c.Eventually("the manifest is intact", func() bool { return x.State().Check() == nil })
 	})
 }

@@ -197,11 +197,13 @@ func newBucketResume(s *cli.Session) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "resume [s3://BUCKET/PREFIX]",
-		Short: "Take over the paused bucket, or a copy of it",
+		Short: "Take over the paused bucket or a copy of it, or move on from a lost bucket",
 		Long: "Only one cluster can use a bucket, so stop any other one first. The command compares the bucket\n" +
 			"with this cluster's state, and names the images that are incomplete. Objects that this cluster\n" +
 			"doesn't know are deleted after a week, or by `pier gc --now`. The command also cancels\n" +
-			"`pier bucket rm`.",
+			"`pier bucket rm`.\n\n" +
+			"If the bucket can't be read, the prefix may also be empty. The nodes then upload the layers that\n" +
+			"they still have.",
 		Example: "  pier bucket resume\n  pier bucket resume s3://images/pier --endpoint https://new.lan",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

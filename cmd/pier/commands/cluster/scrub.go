@@ -15,6 +15,7 @@ import (
 func NewScrub() *cobra.Command {
 	s := &cli.Session{}
 	var now bool
+	var request client.ScrubRequest
 
 	cmd := &cobra.Command{
 		Use:   "scrub",
@@ -27,12 +28,14 @@ func NewScrub() *cobra.Command {
 			"           repair everything; the node's log says why.\n" +
 			"  FILES    The number of layers checked.\n" +
 			"  DAMAGED  The number of damaged layers and manifests found.\n" +
-			"  MISSING  The number of layers that the node still has to copy.",
+			"  MISSING  The number of layers that the node still has to copy.\n\n" +
+			"With a bucket, --now also makes the leader compare the bucket's listing with the state. Only\n" +
+			"--read-bucket finds damaged objects. It downloads them all, and doesn't resume after a restart.",
 		Example: "  pier scrub\n  pier scrub --now",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if now {
-				_, err := cli.CallAndPrint(s, client.StartScrub, client.None{}, printScrubStarted)
+			if now || request.ReadBucket {
+				_, err := cli.CallAndPrint(s, client.StartScrub, request, printScrubStarted)
 				return err
 			}
 
@@ -42,6 +45,7 @@ func NewScrub() *cobra.Command {
 	}
 	s.AddFlags(cmd)
 	cmd.Flags().BoolVar(&now, "now", false, "start a check on all nodes now; it runs in the background")
+	cmd.Flags().BoolVar(&request.ReadBucket, "read-bucket", false, "like --now, but also read every object in the bucket")
 
 	return cmd
 }
@@ -61,4 +65,35 @@ func printScrub(w io.Writer, nodes []client.Scrub) {
 		fmt.Fprintf(w, "%s\t%.0f%%\t%s\t%s\t%d\t%d\n", n.Node, 100*n.Done, cli.Ago(n.Checked), humanize.Comma(n.Files),
 			n.Damaged, n.Missing)
 	}
+
+	hasBucket, isChecked := false, false
+	for _, n := range nodes {
+		if n.Bucket == nil {
+			continue
+		}
+
+		hasBucket = true
+		if !n.Bucket.Began.IsZero() {
+			isChecked = true
+			fmt.Fprintf(w, "\n%s began to check the bucket %s: %s\n", n.Node, cli.Ago(n.Bucket.Began), describeScrub(n.Bucket))
+		}
+	}
+	if hasBucket && !isChecked {
+		fmt.Fprintln(w, "\nThese figures don't cover the layers in the bucket; `pier scrub --now` lists those.")
+	}
+}
+
+func describeScrub(scrub *client.BucketScrub) string {
+	progress := "done"
+	if scrub.Ended.IsZero() {
+		progress = "running"
+	} else if scrub.Error != "" {
+		progress = "incomplete (" + cli.CleanLine(scrub.Error) + ")"
+	}
+
+	coverage := "only --read-bucket reads their content"
+	if scrub.Reads {
+		coverage = fmt.Sprintf("%d were read, and %d skipped", scrub.Read, scrub.Unread)
+	}
+	return fmt.Sprintf("%s; %d of %d objects were missing or damaged; %s", progress, scrub.Lost, scrub.Objects, coverage)
 }

@@ -1,0 +1,233 @@
+package bucket
+
+import (
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/test/kit/bubble"
+	"pier/test/kit/fakes3"
+	"pier/test/kit/faultnet"
+	"pier/test/kit/harness"
+)
+
+// losses lists the ways in which a store can lose an object behind Pier's back.
+var losses = map[string]func(s *site, key string){
+	"deleted":   func(s *site, key string) { s.s3.Delete(key) },
+	"truncated": func(s *site, key string) { s.s3.Put(key, s.s3.Get(key)[:10]) },
+	"damaged":   func(s *site, key string) { s.flipBits(key, 1) },
+	// Adding the generator polynomial leaves a CRC-32C as it is.
+	"forged": func(s *site, key string) { s.flipBits(key, 0xF1, 0x76, 0xEC, 0x05, 0x01) },
+	"archived": func(s *site, key string) {
+		s.s3.Intercept("GET /images/"+key, fakes3.Refuse(http.StatusForbidden, "InvalidObjectState"))
+	},
+}
+
+func (s *site) flipBits(key string, masks ...byte) {
+	content := s.s3.Get(key)
+	for i, mask := range masks {
+		content[i] ^= mask
+	}
+	s.s3.Put(key, content)
+}
+
+func layerDigest(img harness.Image) digest.Digest {
+	location, _ := largestLayer(img)
+	return digest.Digest(path.Base(location))
+}
+
+func (s *site) objectsOfLayer(img harness.Image) []string {
+	return s.s3.Keys(blobKeys + "sha256/" + layerDigest(img).Encoded())
+}
+
+// uploadAgain pushes an image to another repository, with all its bytes.
+func (s *site) uploadAgain(img harness.Image) {
+	for d, content := range img.Blobs {
+		s.Must(s.Nodes[0].PushBlob("again", d, content))
+	}
+	s.Must(s.Nodes[len(s.Nodes)-1].PutManifest("again", "1", v1.MediaTypeImageManifest, img.Manifest))
+}
+
+func TestRepeatedUploadOutlastsALostObject(t *testing.T) {
+	for name, lose := range losses {
+		t.Run(name, func(t *testing.T) {
+			withColdImage(t, 3, func(t *testing.T, s *site, img harness.Image) {
+				lose(s, s.objectsOfLayer(img)[0])
+				s.uploadAgain(img)
+
+				lacksLayer := func(x *harness.Node) bool { return !x.Holds(layerDigest(img)) }
+				if holders := slices.DeleteFunc(slices.Clone(s.Nodes), lacksLayer); len(holders) < 2 {
+					t.Errorf("the push was acknowledged with %d replicas, want a write quorum", len(holders))
+				}
+
+				s.cool()
+				s.pull(img)
+			})
+		})
+	}
+}
+
+func TestRepeatedUploadStaysUntilItsObjectIsRead(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
+		s.s3.Intercept("GET /images/"+blobKeys, fakes3.Refuse(http.StatusServiceUnavailable, "SlowDown"))
+		s.uploadAgain(img)
+
+		s.kill()
+		s.Nodes[0].Start()
+		s.WaitReady()
+		s.evict()
+		s.pull(img)
+
+		s.s3.Heal()
+		s.cool()
+		if keys := s.objectsOfLayer(img); len(keys) != 1 {
+			t.Errorf("the layer has the objects %v, want only the intact first one", keys)
+		}
+	})
+}
+
+func TestPullMakesALostObjectSuspect(t *testing.T) {
+	for name, lose := range losses {
+		t.Run(name, func(t *testing.T) {
+			withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
+				lose(s, s.objectsOfLayer(img)[0])
+				if s.Nodes[0].Pull(img) == nil {
+					t.Error("the pull succeeded, want an error")
+				}
+				s.await("the object is suspect", func(b client.Bucket) bool { return b.Suspect.Count == 1 })
+
+				s.Must(s.Nodes[0].Push(img))
+				s.cool()
+				s.pull(img)
+			})
+		})
+	}
+}
+
+func (s *site) scrub(reads bool) client.BucketScrub {
+	call(s, client.StartScrub, client.ScrubRequest{ReadBucket: reads})
+	pass(2 * time.Minute)
+	return *call(s, client.GetScrub, client.None{})[0].Bucket
+}
+
+func TestScrubReplacesLostObjectsFromTheCache(t *testing.T) {
+	for name, lose := range losses {
+		t.Run(name, func(t *testing.T) {
+			withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
+				s.pull(img)
+				lose(s, s.objectsOfLayer(img)[0])
+
+				showsInListing := name == "deleted" || name == "truncated"
+				if result := s.scrub(!showsInListing); result.Lost != 1 || result.Ended.IsZero() || result.Error != "" {
+					t.Errorf("the scrub = %+v, want a complete one with one lost object", result)
+				}
+
+				s.cool()
+				s.pull(img)
+			})
+		})
+	}
+}
+
+func TestScrubAdmitsWhatItSkipped(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
+		s.s3.Intercept("GET /images/"+s.objectsOfLayer(img)[0], fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+		defer s.s3.Heal()
+
+		if result := s.scrub(true); result.Read != 1 || result.Unread != 1 || result.Lost != 0 || result.Error == "" {
+			t.Errorf("the scrub = %+v, want one object read, one skipped, none lost, and an error", result)
+		}
+	})
+}
+
+func TestOneLostObjectSavesTheCachedOnes(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
+		cached := s.push("cached", 5000)
+		s.sync()
+		s.s3.Delete(blobKeys)
+
+		_ = s.Nodes[0].Pull(cold)
+		s.evict()
+		s.pull(cached)
+		s.Must(s.Nodes[0].Push(cold))
+	})
+}
+
+func TestClusterMovesOnFromALostBucket(t *testing.T) {
+	for _, url := range []string{bucketURL, "s3://images/new"} {
+		t.Run(url, func(t *testing.T) {
+			withColdImage(t, 3, func(t *testing.T, s *site, cold harness.Image) {
+				cached := s.push("cached", 5000)
+				s.sync()
+				pass(time.Minute)
+				s.s3.Delete("pier/")
+				pass(2 * time.Minute)
+
+				// An outage on top of the loss must not make the caches look dispensable again.
+				s.s3.Intercept("", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+				s.evict()
+				s.s3.Heal()
+				s.pull(cached)
+
+				_, err := try(s, client.RemoveBucket, client.None{})
+				s.wantText(err, "pier bucket resume")
+
+				found := call(s, client.ResumeBucket, client.BucketLocation{URL: url})
+				if got := strings.Join(found.Incomplete, " "); got != "cold:1" {
+					t.Errorf("the lost images are %q, want cold:1", got)
+				}
+
+				s.Must(s.Nodes[0].Push(cold))
+				s.cool()
+				s.pull(cold, cached)
+			})
+		})
+	}
+}
+
+func TestColdImageGetsATagDuringAnOutage(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
+		s.s3.Intercept("", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+		pass(2 * time.Minute)
+
+		s.Must(s.Nodes[0].PutManifest(img.Repo, "stable", v1.MediaTypeImageManifest, img.Manifest))
+		s.s3.Heal()
+		pass(time.Minute)
+	})
+}
+
+func TestCacheNodeNeedsNoAccess(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New()
+		s := &site{s3: fakes3.New(t).Serve(network, fakes3.Address)}
+		s.Cluster = harness.StartWith(t, 3, harness.Options{Net: network, Configure: func(x *harness.Node, c *config.Config) {
+			if x.Name == "n3" {
+				c.Capacity = config.Capacity{Explicit: true}
+				c.Voter = false
+			}
+		}})
+
+		cache := s.Nodes[2]
+		network.Refuse(cache.Name, "s3")
+		img := s.push("cold", 5000)
+		call(s, client.SetBucket, settings)
+		s.cool()
+
+		location, _ := largestLayer(img)
+		_, _, err := cache.Want(http.StatusOK, http.MethodHead, location, nil)
+		s.Must(err)
+		s.Must(cache.Pull(img))
+
+		if faults := s.bucket().Faults; len(faults) > 0 {
+			t.Errorf("the bucket has the faults %v, want none", faults)
+		}
+	})
+}
