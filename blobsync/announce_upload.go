@@ -49,10 +49,10 @@ type uploadNotice struct {
 	From   model.NodeID // the node to read from: the origin, or the previous node in the chain
 }
 
-// announcer asks other nodes to tail this node's large uploads. It works in the background, and never delays an upload.
+// announcer asks other nodes to tail this node's large uploads. It works in the background.
 type announcer struct {
 	*fetcher
-	announced sync.Map // the set of uploads that are being announced, keyed by *Upload
+	announced sync.Map // maps each *Upload that is being announced to its *pacer
 }
 
 // setUpTailing makes this node announce its large uploads, and tail those of other nodes.
@@ -68,23 +68,25 @@ func (s *Sync) setUpTailing() {
 }
 
 // grown is called after each write to an upload. It starts announcing the upload once the upload's size reaches
-// Config.LargeLayer.
+// Config.LargeLayer, and from then on paces it.
 func (a *announcer) grown(u *Upload, size int64) {
 	if size < a.cfg.LargeLayer {
 		return
 	}
-	if _, known := a.announced.LoadOrStore(u, nil); known {
+	if pace, known := a.announced.Load(u); known {
+		pace.(*pacer).hold(size)
+		return
+	}
+	if !u.State().Open {
 		return
 	}
 
-	if !u.State().Open {
-		a.announced.Delete(u)
-		return
-	}
+	pace := newPacer(a.cfg.LargeLayer * 3 / 2)
+	a.announced.Store(u, pace)
 
 	started := a.spawn(func(ctx context.Context) {
 		defer a.announced.Delete(u)
-		a.announce(ctx, u)
+		a.announce(ctx, u, pace)
 	})
 	if !started {
 		a.announced.Delete(u)
@@ -92,7 +94,7 @@ func (a *announcer) grown(u *Upload, size int64) {
 }
 
 // announce keeps other nodes tailing an upload until it ends or is abandoned, and then tells them the outcome.
-func (a *announcer) announce(ctx context.Context, u *Upload) {
+func (a *announcer) announce(ctx context.Context, u *Upload, pace *pacer) {
 	whileOpen, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -104,7 +106,8 @@ func (a *announcer) announce(ctx context.Context, u *Upload) {
 		}
 	})
 
-	chain := a.notifyWhileGrowing(whileOpen, u)
+	chain := a.notifyWhileGrowing(whileOpen, u, pace)
+	pace.lift()
 
 	// A node that is shutting down sends no final notice. The client may resume the upload after a restart, so the other
 	// nodes should keep their copies until tailLease expires.
@@ -114,15 +117,15 @@ func (a *announcer) announce(ctx context.Context, u *Upload) {
 
 	final := u.State()
 	final.Open = false
-	a.notify(ctx, chain, final)
+	a.notify(ctx, chain, final, false)
 }
 
 // notifyWhileGrowing sends periodic notices about an upload until ctx ends or the upload is abandoned. It returns the
 // nodes that it notified last.
-func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.NodeID {
-	var chain []model.NodeID
+func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload, pace *pacer) []model.NodeID {
+	var chain, racers []model.NodeID
 	failures := make(map[model.NodeID]int)
-	lastResorts := a.lastResorts() // The choice is made once, because a new tailer has to start from the beginning.
+	lastResorts := a.lastResorts() // Only a race changes them, because a new tailer has to start from the beginning.
 
 	var lastSize int64
 	lastGrowth := time.Now()
@@ -130,7 +133,21 @@ func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.N
 		state := u.State()
 		chain = a.chooseTailers(state.Name, failures, lastResorts)
 
-		errs := a.notify(ctx, chain, state)
+		// Nodes that join a race drop their copies afterwards, unless they have become tailers.
+		isRacing := pace.raceStart != nil
+		if isRacing {
+			racers = without(a.layout().Active(), slices.Concat(chain, a.lastResorts(), []model.NodeID{a.peers.ID()}))
+			racers = append(racers, chain...)
+			chain = racers
+		} else {
+			a.notify(ctx, without(racers, chain), store.UploadState{Name: state.Name}, false)
+			racers = nil
+		}
+
+		late := time.AfterFunc(lateNotice, pace.lift)
+		sizes, errs := a.notify(ctx, chain, state, isRacing)
+		late.Stop()
+
 		for i, id := range chain {
 			_, refused := errors.AsType[*peerrpc.StatusError](errs[i])
 
@@ -144,7 +161,23 @@ func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload) []model.N
 			}
 		}
 
-		_ = wait.Sleep(ctx, noticeInterval)
+		isSlowed := state.Size > pace.limit.Load()
+		if losers := pace.race(sizes, isSlowed); len(losers) > 0 {
+			lastResorts = append(a.lastResorts(), losers...)
+		}
+
+		if copied, ok := a.copiedByQuorum(sizes); ok {
+			pace.update(copied, state.Size)
+		} else {
+			pace.lift()
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-time.After(noticeInterval):
+		case <-pace.isHeld:
+			_ = wait.Sleep(ctx, pacedInterval)
+		}
 
 		if size := u.Size(); size != lastSize {
 			lastSize = size
@@ -200,29 +233,40 @@ func (a *announcer) chooseTailers(
 	return chain
 }
 
-// notify sends a notice to all nodes of the chain concurrently, and returns their errors in the chain's order.
-func (a *announcer) notify(ctx context.Context, chain []model.NodeID, state store.UploadState) []error {
+// notify sends a notice to all nodes of the chain concurrently. It returns how many bytes those that respond have
+// copied, and the errors in the chain's order. Each node is to read from the one before it, unless direct is set.
+func (a *announcer) notify(
+	ctx context.Context, chain []model.NodeID, state store.UploadState, direct bool,
+) (map[model.NodeID]int64, []error) {
 	ctx, cancel := context.WithTimeout(ctx, noticeTimeout)
 	defer cancel()
 
-	// Each node reads from the one before it.
-	sources := append([]model.NodeID{a.peers.ID()}, chain...)
-
 	errs := make([]error, len(chain))
+	responses := make([]tailProgress, len(chain))
 	peerrpc.Each(chain, func(i int, id model.NodeID) {
-		notice := uploadNotice{UploadState: state, Origin: a.peers.ID(), From: sources[i]}
-		errs[i] = a.rpc().Call(ctx, id, "uploads/follow", notice, nil)
+		notice := uploadNotice{UploadState: state, Origin: a.peers.ID(), From: a.peers.ID()}
+		if i > 0 && !direct {
+			notice.From = chain[i-1]
+		}
+		errs[i] = a.rpc().Call(ctx, id, "uploads/follow", notice, &responses[i])
 	})
 
-	return errs
+	sizes := make(map[model.NodeID]int64)
+	for i, response := range responses {
+		if response.Size != nil {
+			sizes[chain[i]] = *response.Size
+		}
+	}
+	return sizes, errs
 }
 
 // handleUploads registers the endpoints that nodes use to tail each other's uploads.
 func (s server) handleUploads(mux *http.ServeMux) {
 	mux.HandleFunc("GET /blobs/uploads/{name}", s.serveUpload)
 
-	follow := func(_ context.Context, notice uploadNotice) (struct{}, error) {
-		return struct{}{}, s.fetches.tailed.handle(notice)
+	follow := func(_ context.Context, notice uploadNotice) (tailProgress, error) {
+		err := s.fetches.tailed.handle(notice)
+		return tailProgress{Size: new(s.store.Tailed.SizeOf(notice.Name))}, err
 	}
 	mux.Handle("POST /blobs/uploads/follow", peerrpc.Handler(maxMessageSize, follow))
 

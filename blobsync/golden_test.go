@@ -12,6 +12,7 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[[]model.Blob](t, "message-blobs")
 	golden.JSON[inventoryRequest](t, "message-inventory-request")
 	golden.JSON[inventory](t, "message-inventory")
+	golden.JSON[tailProgress](t, "message-tail-progress")
 	golden.JSON[uploadNotice](t, "message-upload-notice")
 	golden.JSON[store.UploadState](t, "message-upload-state")
 }

@@ -104,8 +104,8 @@ func (c *scrubber) scrubNextFolder(ctx context.Context) {
 		c.scrubState(ctx)
 	}
 
-	err := c.s.store.WalkFolder(ctx, folder, func(d digest.Digest, size int64) error {
-		c.scrubBlob(ctx, d, size)
+	err := c.s.store.WalkFolder(ctx, folder, func(d digest.Digest, _ int64) error {
+		c.scrubBlob(ctx, d)
 		return nil
 	})
 	if err != nil && ctx.Err() == nil {
@@ -127,10 +127,10 @@ func (c *scrubber) scrubState(ctx context.Context) {
 	}
 }
 
-// scrubBlob verifies one blob, and then sleeps long enough to stay below scrubRate.
-func (c *scrubber) scrubBlob(ctx context.Context, d digest.Digest, size int64) {
-	err := c.s.store.Scrub(d)
-	if errors.Is(err, store.ErrUnknown) {
+// scrubBlob verifies one blob, no faster than scrubRate.
+func (c *scrubber) scrubBlob(ctx context.Context, d digest.Digest) {
+	err := c.s.store.ScrubThrough(d, &scrubPace{ctx: ctx, due: time.Now()})
+	if errors.Is(err, store.ErrUnknown) || ctx.Err() != nil {
 		return
 	}
 	c.files.Add(1)
@@ -140,11 +140,18 @@ func (c *scrubber) scrubBlob(ctx context.Context, d digest.Digest, size int64) {
 	} else if err != nil {
 		c.failed = true
 		c.s.cfg.Logger.Error("can't check a blob's file", "digest", d, "err", err)
-		return
 	}
+}
 
-	seconds := float64(size) / scrubRate
-	_ = wait.Sleep(ctx, time.Duration(seconds*float64(time.Second)))
+// scrubPace is a writer that takes as long as scrubRate demands. Its writes fail once ctx has ended.
+type scrubPace struct {
+	ctx context.Context
+	due time.Time // when the bytes so far may have been read
+}
+
+func (p *scrubPace) Write(data []byte) (int, error) {
+	p.due = p.due.Add(time.Duration(len(data)) * time.Second / scrubRate)
+	return len(data), wait.Sleep(p.ctx, time.Until(p.due))
 }
 
 // Scrub is the status of a node's scrub, the background check that verifies all blobs and manifests on the node.

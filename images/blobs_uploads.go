@@ -134,6 +134,9 @@ func (u Upload) ID() string { return u.file.ID() }
 // Size returns the number of bytes received.
 func (u Upload) Size() int64 { return u.file.Size() }
 
+// ReportSize is like Size, for a caller that tells the client where to continue.
+func (u Upload) ReportSize() int64 { return u.file.ReportSize() }
+
 // Cancel aborts the upload and deletes its data. It returns blobsync.ErrUploadUnknown if the upload has already ended.
 func (u Upload) Cancel() error { return u.file.Cancel() }
 

@@ -101,7 +101,7 @@ func (h *uploads) withUpload(serve uploadHandler) handler {
 // the range of an empty upload is 0-0.
 func (h *uploads) describe(w http.ResponseWriter, r *http.Request, repo oci.Repo, up images.Upload) {
 	rt := route{kind: kindUpload, repo: repo, owner: h.node.ID, upload: up.ID()}
-	lastByte := max(up.Size()-1, 0)
+	lastByte := max(up.ReportSize()-1, 0)
 
 	header := w.Header()
 	header.Set("Location", rt.path())

@@ -37,7 +37,7 @@ func TestShortBody(t *testing.T) {
 				t.Errorf("%s: %s", request, got)
 			}
 		}
-		f.WantHeader(f.Do("GET", loc, nil), "Range: 0-9")
+		f.WantHeader(f.Do("GET", loc, nil), "Range: 0-4") // The PUT has resent the bytes of the PATCH.
 	})
 }
 

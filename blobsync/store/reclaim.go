@@ -1,7 +1,8 @@
 package store
 
 // reclaim frees space for a write on a full disk. It deletes, in this order and only as far as necessary, the files in
-// removed/, cached blobs, copies of other nodes' uploads, and uploads that have been idle for idleTTLWhenFull.
+// removed/, cached blobs, broken uploads, copies of other nodes' uploads, and uploads that have been idle for
+// idleTTLWhenFull.
 //
 // lacks(n) reports whether the disk lacks the space for the write plus n more bytes.
 func (s *Store) reclaim(lacks func(n int64) bool) {
@@ -14,6 +15,7 @@ func (s *Store) reclaim(lacks func(n int64) bool) {
 		s.Cache.evict(lacks)
 	}
 
+	s.Uploads.removeBroken(lacks)
 	s.Tailed.reclaim(lacks)
 
 	if lacks(0) {

@@ -1,6 +1,8 @@
 package store
 
 import (
+	"bufio"
+	"bytes"
 	"io"
 	"os"
 
@@ -9,9 +11,41 @@ import (
 	"pier/internal/disk"
 )
 
-// keepRepeatedBody handles clients that resend the whole blob to the same upload after an interrupted request, as
-// containerd, regctl and Jib do. If the last request body alone has the digest d, keepRepeatedBody discards all earlier
-// data from the upload's file f. Each body is checked only once, because the check reads it back from the disk.
+// comparedBytes is how much of a request's body is compared with the beginning of the upload.
+const comparedBytes = 4096
+
+// skipResent handles clients that resend the whole blob to the same upload after an interrupted request, as containerd,
+// regctl and Jib do. A client that doesn't know the upload's size can't be continuing it. If the body r also begins
+// like the file f, skipResent discards the bytes that f already has, so that the hash and the other nodes' copies stay
+// valid. It returns the rest of the body.
+func (u *Upload) skipResent(f *os.File, r io.Reader) (io.Reader, error) {
+	u.mu.Lock()
+	mayBeResent := u.unreported && u.size > 0
+	u.mu.Unlock()
+	if !mayBeResent {
+		return r, nil
+	}
+
+	stored := make([]byte, min(u.size, comparedBytes))
+	if _, err := f.ReadAt(stored, 0); err != nil {
+		return nil, disk.Wrap(err)
+	}
+
+	body := bufio.NewReaderSize(r, bufferSize)
+	sent, err := body.Peek(len(stored))
+	if bytes.Equal(sent, stored) {
+		_, err = io.CopyN(io.Discard, body, u.size)
+	}
+
+	if err == io.EOF {
+		return body, nil
+	}
+	return body, err
+}
+
+// keepRepeatedBody is the slow way for a resent blob that skipResent can't recognize, as after a lost response. If the
+// last request body alone has the digest d, keepRepeatedBody discards all earlier data from the upload's file f. Each
+// body is checked only once, because the check reads it back from the disk.
 func (u *Upload) keepRepeatedBody(f *os.File, d digest.Digest) (repeated bool, err error) {
 	start := u.lastBodyStart
 	if start == 0 {

@@ -213,8 +213,8 @@ func (s *syncer) loadUnsynced() error {
 	return err
 }
 
-// commitFile turns a complete, verified file into a blob. If an intact file of that blob already exists, commitFile
-// removes the new file instead. After ErrLost, the caller must remove the file.
+// commitFile turns a complete, verified file into a blob. If an intact, small file of that blob already exists,
+// commitFile removes the new file instead. After ErrLost, the caller must remove the file.
 func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	// The data of a large blob is fsynced now, and only its directories are left to the batch.
 	if h.length > maxUnsyncedSize {
@@ -230,6 +230,9 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	}
 
 	syncDue, err := s.install(path, d, h.length)
+	if errors.Is(err, fs.ErrExist) && h.length > max(s.largeSize, maxUnsyncedSize) {
+		err = s.replace(path, d, h.length)
+	}
 	if errors.Is(err, fs.ErrExist) {
 		// The existing file may be damaged, in which case the new one replaces it.
 		if err := s.quarantineIfDamaged(d); err != nil {
@@ -254,6 +257,28 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	}
 
 	return nil
+}
+
+// replace renames a verified and fsynced file over a blob's existing file, whose verification could take minutes. It
+// returns fs.ErrExist if the existing file is gone or has another size.
+func (s *syncer) replace(path string, d digest.Digest, size int64) error {
+	target := s.blobPath(d)
+
+	// The last close frees the old file's space, which takes long too.
+	if old, err := openPath(target, os.O_RDONLY); err == nil {
+		defer func() { go func() { _ = old.Close() }() }()
+	}
+
+	err := s.countMove(d, tally{}, func() error {
+		if existing, err := s.Stat(d); err != nil || existing != size {
+			return fs.ErrExist
+		}
+		return disk.Wrap(os.Rename(path, target))
+	})
+	if err != nil {
+		return err
+	}
+	return s.syncPath(filepath.Dir(target))
 }
 
 // install moves a file into blobs/ as an unsynced blob, and reports whether so much is now unsynced that the caller

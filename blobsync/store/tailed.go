@@ -151,6 +151,14 @@ func (t *Tailed) New(upload UploadState) (*TailedFile, error) {
 	return f, nil
 }
 
+// SizeOf returns the number of bytes in this node's copy of an upload, or 0 if it has none.
+func (t *Tailed) SizeOf(name string) int64 {
+	if f, ok := t.all.Load(name); ok {
+		return f.(*TailedFile).Size()
+	}
+	return 0
+}
+
 // removeOld removes the files that are left from before a restart. It ignores errors, because the next startup tries
 // again.
 func (t *Tailed) removeOld() {

@@ -48,8 +48,8 @@ const (
 
 // Uploads manages the uploads that clients send to this node. It is safe for concurrent use.
 type Uploads struct {
-	// Grown, if not nil, is called after each write to an upload, with the upload's new size in bytes. It must not block,
-	// and must be set before the uploads are used concurrently.
+	// Grown, if not nil, is called after each write to an upload, with the upload's new size in bytes. It may wait
+	// briefly, and must be set before the uploads are used concurrently.
 	Grown func(u *Upload, size int64)
 	// Admit decides whether an upload may write n more bytes. The default is Store.Accepts, and a replacement may wait.
 	Admit func(n int64) error
@@ -128,7 +128,7 @@ func (us *Uploads) load() error {
 			lastUsed = time.Now()
 		}
 
-		us.add(&Upload{name: entry.Name(), size: info.Size(), hashes: hashers{}, lastUsed: lastUsed})
+		us.add(&Upload{name: entry.Name(), size: info.Size(), hashes: hashers{}, lastUsed: lastUsed, unreported: true})
 	}
 
 	for _, entry := range entries {
@@ -244,6 +244,27 @@ func (us *Uploads) expire(ttl time.Duration) {
 	}
 }
 
+// removeBroken removes uploads whose last request broke off, for as long as lacks reports a shortage of space. Most
+// clients start a new upload instead of resuming such a one.
+func (us *Uploads) removeBroken(lacks func(n int64) bool) {
+	for _, u := range slices.Collect(us.eachUnlinked) {
+		if !lacks(0) {
+			return
+		}
+		u.removeIf(func() bool { return u.brokeOff && u.isOpen() && !u.isLocked() })
+	}
+}
+
+// TotalBytes returns the size of all uploads that are neither committed nor canceled, however long they have been idle.
+func (us *Uploads) TotalBytes() (total int64) {
+	for u := range us.eachUnlinked {
+		if u.isOpen() {
+			total += u.size
+		}
+	}
+	return total
+}
+
 // forget removes a committed upload from memory, unless Commit was called again after Linked. The caller must hold
 // us.mu.
 func (us *Uploads) forget(u *Upload) {
@@ -279,6 +300,9 @@ type Upload struct {
 	gone      bool             // whether the upload has been removed
 	label     string           // empty after a restart, until Find sets it again
 	lastUsed  time.Time
+	// unreported is true if the client may not know the size, because of a failure or a restart. brokeOff is true if that
+	// failure was in the client's request.
+	unreported, brokeOff bool
 }
 
 func (u *Upload) path() string { return u.s.path("uploads", u.name) }
@@ -300,6 +324,21 @@ func (u *Upload) Size() int64 {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.size
+}
+
+// ReportSize is like Size, for a caller that tells the client where to continue.
+func (u *Upload) ReportSize() int64 {
+	u.setFailure(nil)
+	return u.Size()
+}
+
+// setFailure records how the latest request has ended.
+func (u *Upload) setFailure(err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	u.unreported = err != nil
+	u.brokeOff = err != nil && !disk.IsRefused(err)
 }
 
 // Idle returns the time since a request last wrote to the upload. It returns -1 while a request is writing, and the
@@ -378,7 +417,14 @@ func (u *Upload) Append(offset int64, r io.Reader) (int64, error) {
 
 	file := appender{s: u.s, f: f}
 	start := u.size
-	err = u.copyFrom(r, &file, buf)
+	if offset < 0 {
+		r, err = u.skipResent(f, r)
+	}
+	if err == nil {
+		err = u.copyFrom(r, &file, buf)
+	}
+
+	u.setFailure(err)
 	if offset < 0 && u.size > start {
 		u.lastBodyStart = start
 	}

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"sync"
@@ -174,14 +175,15 @@ func (s *verifier) moveToQuarantine(d digest.Digest) error {
 // verify runs hashFile. Concurrent calls for the same blob share one run and its result.
 func (s *verifier) verify(d digest.Digest) error {
 	_, err, _ := s.hashing.Do(string(d), func() (any, error) {
-		return nil, s.hashFile(d)
+		return nil, s.hashFile(d, io.Discard)
 	})
 
 	return err
 }
 
-// hashFile hashes a blob's file. It records the checksums of an intact file, and quarantines a damaged one.
-func (s *verifier) hashFile(d digest.Digest) error {
+// hashFile hashes a blob's file. It records the checksums of an intact file, and quarantines a damaged one. It also
+// writes the bytes to observer.
+func (s *verifier) hashFile(d digest.Digest, observer io.Writer) error {
 	f, err := s.openFile(d)
 	if err != nil {
 		return err
@@ -193,7 +195,7 @@ func (s *verifier) hashFile(d digest.Digest) error {
 		return err
 	}
 
-	h, err := hashAll(d.Algorithm(), f)
+	h, err := hashAll(d.Algorithm(), io.TeeReader(f, observer))
 	unreadable := errors.Is(err, syscall.EIO)
 	if err != nil && !unreadable {
 		return fmt.Errorf("read %s: %w", d, err)
@@ -201,8 +203,8 @@ func (s *verifier) hashFile(d digest.Digest) error {
 
 	// If the file was deleted and truncated while it was being read, an intact file may have taken its name. Draw no
 	// conclusion, and let the caller look again.
-	after, err := versionOf(f.Stat())
-	if err == nil && after != before {
+	after, err := versionOf(os.Stat(s.blobPath(d)))
+	if err != nil || after != before {
 		return nil
 	}
 
@@ -246,7 +248,10 @@ func (s *verifier) ensureVerified(d digest.Digest) error {
 
 // Scrub verifies a blob by reading it from the disk rather than from the page cache. It returns ErrUnknown if the blob
 // isn't on this disk. If the file is damaged, Scrub quarantines it and returns a *DamagedError.
-func (s *verifier) Scrub(d digest.Digest) error {
+func (s *verifier) Scrub(d digest.Digest) error { return s.ScrubThrough(d, io.Discard) }
+
+// ScrubThrough is like Scrub, but writes the bytes to pace, which can slow the scrub down or end it with an error.
+func (s *verifier) ScrubThrough(d digest.Digest, pace io.Writer) error {
 	f, err := s.openFile(d)
 	if err != nil {
 		return err
@@ -261,5 +266,5 @@ func (s *verifier) Scrub(d digest.Digest) error {
 		defer s.verified.Remove(d)
 	}
 
-	return s.verify(d)
+	return s.hashFile(d, pace)
 }

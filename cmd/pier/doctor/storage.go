@@ -146,6 +146,11 @@ func (d *Doctor) checkDisk() client.Finding {
 			units.FormatSize(size), remedy)
 	}
 
+	if size := d.Blobs.Uploads.TotalBytes(); size > 0 {
+		remedy = client.Textf("unfinished uploads take %s, which Pier frees if they are broken or idle; otherwise, %s",
+			units.FormatSize(size), remedy)
+	}
+
 	if !usage.Fits(store.UploadSpace) {
 		return client.Problem(check, client.Textf("the disk is full, so the node can't store pushes: %s", space), remedy)
 	}

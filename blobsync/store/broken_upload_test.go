@@ -1,0 +1,84 @@
+package store
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"slices"
+	"testing"
+	"testing/iotest"
+
+	"github.com/opencontainers/go-digest"
+)
+
+// breakOff sends the beginning of a request, whose connection then breaks.
+func breakOff(t *testing.T, u *Upload, data []byte) {
+	t.Helper()
+
+	if _, err := u.Append(-1, io.MultiReader(bytes.NewReader(data), iotest.ErrReader(io.ErrUnexpectedEOF))); err == nil {
+		t.Fatal("a broken request succeeded, want its error")
+	}
+}
+
+// finish sends the last request of an upload, which then has to be exactly the blob whole.
+func finish(t *testing.T, u *Upload, body, whole []byte) {
+	t.Helper()
+
+	if _, err := u.Append(-1, bytes.NewReader(body)); err != nil || u.Size() != int64(len(whole)) {
+		t.Fatalf("the upload has %d bytes and the error %v, want %d bytes", u.Size(), err, len(whole))
+	}
+	if err := u.Commit(digest.FromBytes(whole)); err != nil {
+		t.Fatalf("commit the upload: %v", err)
+	}
+}
+
+func TestResentBodyIsWrittenOnce(t *testing.T) {
+	u := startUpload(t, open(t, t.TempDir()), "")
+	whole := randomBytes(1_000_000, 1)
+
+	for _, size := range []int{300_000, 5, 200_000, 400_000} {
+		breakOff(t, u, whole[:size])
+	}
+	finish(t, u, whole, whole)
+}
+
+func TestResumedBodyMayLookLikeTheBeginning(t *testing.T) {
+	u := startUpload(t, open(t, t.TempDir()), "")
+	zeros := make([]byte, 1_000_000)
+
+	breakOff(t, u, zeros[:300_000])
+	finish(t, u, zeros[u.ReportSize():], zeros)
+}
+
+func TestFullDiskRemovesOnlyBrokenUploads(t *testing.T) {
+	s := open(t, t.TempDir())
+	broken, resumed, paused := startUpload(t, s, ""), startUpload(t, s, ""), startUpload(t, s, "")
+	breakOff(t, broken, []byte("data"))
+	breakOff(t, resumed, []byte("data"))
+	resumed.ReportSize()
+
+	s.reclaim(func(int64) bool { return true })
+
+	got := []bool{broken.State().Open, resumed.State().Open, paused.State().Open}
+	if want := []bool{false, true, true}; !slices.Equal(got, want) {
+		t.Errorf("the broken, the resumed and the paused upload are open: %v, want %v", got, want)
+	}
+}
+
+func TestLargeUploadReplacesItsBlobUnread(t *testing.T) {
+	s := open(t, t.TempDir())
+	s.largeSize = 1 << 20
+	whole := randomBytes(2*maxUnsyncedSize, 1)
+	d := digest.FromBytes(whole)
+
+	finish(t, startUpload(t, s, ""), whole, whole)
+	before, _ := os.Stat(s.blobPath(d))
+	finish(t, startUpload(t, s, ""), whole, whole)
+
+	if after, _ := os.Stat(s.blobPath(d)); os.SameFile(before, after) {
+		t.Error("the blob still has its old file, want the upload's")
+	}
+	if count, _ := s.Count(); count != 1 || !bytes.Equal(read(t, s, d), whole) {
+		t.Errorf("the store counts %d blobs, want one with the upload's content", count)
+	}
+}
