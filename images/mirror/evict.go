@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -26,6 +27,8 @@ const (
 	// futileBackoff is how long the evictor backs off after it has found too little to evict. A download that needs
 	// space doesn't wait for the backoff.
 	futileBackoff = 10 * time.Minute
+	// goneMemory is how long the evictor doesn't ask again about an image that the upstream no longer has.
+	goneMemory = 24 * time.Hour
 	// collectInterval is the time between two garbage collections on a disk that stays low on space.
 	collectInterval = time.Minute
 )
@@ -225,20 +228,20 @@ func (e *evictor) removeGarbage(ctx context.Context) error {
 	return nil
 }
 
-// keepLimit evicts layers until an upstream's mirrored repositories fit within its size limit.
+// keepLimit evicts layers until an upstream's mirrored repositories fit within its size limit. It tries to free another
+// tenth, because each round examines all images.
 func (e *evictor) keepLimit(ctx context.Context, c *client) error {
+	var evictErr error
 	for {
 		stored, err := e.m.measure(c.Upstream)
-		if err != nil {
+		if err != nil || stored.bytes <= c.Limit {
 			return err
 		}
-		if stored.bytes <= c.Limit {
-			return nil
+		if evictErr != nil {
+			return evictErr
 		}
 
-		if err := e.evict(ctx, []*client{c}, goal{bytes: stored.bytes - c.Limit}); err != nil {
-			return err
-		}
+		evictErr = e.evict(ctx, []*client{c}, goal{bytes: stored.bytes - c.Limit + c.Limit/10})
 	}
 }
 
@@ -324,7 +327,7 @@ func evictOldest(ctx context.Context, candidates []candidate, bytes int64) error
 	down := make(map[string]bool)
 	failing := make(map[oci.Repo]bool)
 	for _, img := range candidates {
-		if down[img.repo.Upstream()] || failing[img.repo.name] || len(img.Blobs) == 0 {
+		if down[img.repo.Upstream()] || failing[img.repo.name] {
 			continue
 		}
 
@@ -394,6 +397,11 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 		return nil, err
 	}
 
+	hasBlobs := func(img fsm.StoredImage) bool { return len(img.Blobs) > 0 }
+	if !slices.ContainsFunc(stored, hasBlobs) {
+		return nil, nil
+	}
+
 	usage, _ := images.ReadUsageIn(r.m.cfg.State, r.name) // A damaged list must not let the disk fill up.
 
 	// Without its reports, an image would lose its findings, and without its SBOM it couldn't be scanned again.
@@ -413,7 +421,7 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 		}
 
 		// A local attachment still counts as a user, so that it keeps the blobs that it shares with the upstream.
-		if !img.Local {
+		if !img.Local && len(img.Blobs) > 0 {
 			inUse := len(usage.Of(r.name, "", img.Digest)) > 0
 			candidates = append(candidates, candidate{StoredImage: img, repo: r, inUse: inUse, users: users})
 		}
@@ -427,6 +435,9 @@ func (img candidate) evict(ctx context.Context) (int64, error) {
 	r := img.repo
 	if err := r.m.cfg.State.WaitChecked(ctx); err != nil {
 		return 0, err
+	}
+	if _, _, isGone := cached[struct{}](r.upstream.responses, img.goneKey()); isGone {
+		return 0, nil
 	}
 	if ok, err := img.isAtUpstream(ctx); !ok {
 		return 0, err
@@ -444,6 +455,7 @@ func (img candidate) evict(ctx context.Context) (int64, error) {
 			continue // The unreferenced blobs include replaced reports, which say nothing about the others.
 		}
 		if errors.Is(err, remote.ErrNotFound) {
+			img.noteGone()
 			return 0, nil
 		}
 		if err != nil {
@@ -470,6 +482,15 @@ func (img candidate) evict(ctx context.Context) (int64, error) {
 	return freed, nil
 }
 
+// goneKey includes the tags, because deleting a tag that the upstream lacks can make an image evictable.
+func (img candidate) goneKey() string {
+	return img.repo.key("gone", fmt.Sprint(img.Digest, len(img.Tags)))
+}
+
+func (img candidate) noteGone() {
+	img.repo.upstream.responses.put(img.goneKey(), struct{}{}, goneMemory, 0)
+}
+
 // isAtUpstream reports whether the upstream still has the image's manifest and tags. The tags matter because many
 // registries delete an image some time after it loses its tag. For the same reason, the result is false for an old
 // image that Pier keeps serving during the delay or the quarantine of a tag update.
@@ -487,6 +508,7 @@ func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
 		m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
 		switch {
 		case errors.Is(err, remote.ErrNotFound):
+			img.noteGone()
 			return false, nil
 		case err != nil:
 			return false, err

@@ -80,7 +80,7 @@ func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
 		first = s.put(first)
 		s.pullInOrder(first, second)
 
-		s.set(func(u *mirror.Upstream) { u.Limit = 160_000 })
+		s.set(func(u *mirror.Upstream) { u.Limit = 180_000 })
 		s.Eventually("the first image is evicted", func() bool { return !s.has(first) })
 		if !s.has(second) {
 			t.Error("the second image has lost a layer")
@@ -232,5 +232,23 @@ func TestEvictionKeepsReportsAndTakesImagesInUseLast(t *testing.T) {
 		if !s.has(report) {
 			t.Error("the report was evicted")
 		}
+	})
+}
+
+func TestFullCacheRemembersWhatIsGone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.Limit = 150_000 })
+		s.pullInOrder(s.publish("gone", "1", 100))
+		s.hub.Delete("gone", "1")
+
+		first, second := s.publish("app", "1", 100_000), s.publish("app", "2", 100_000)
+		s.pullInOrder(first, second)
+		s.Eventually("the first image is evicted", func() bool { return !s.has(first) })
+
+		s.hub.Fail(upstream.Only(func(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
+			t.Errorf("the next eviction asks for %s, want no request about the image that is gone", r.URL)
+		}, "/gone/"))
+		s.pullInOrder(s.publish("app", "3", 100_000))
+		s.Eventually("the second image is evicted", func() bool { return !s.has(second) })
 	})
 }
