@@ -101,7 +101,7 @@ func (h *blobs) redirectFor(r *http.Request, blob model.Blob) string {
 	return h.bucket.Redirect(r.Context(), blob)
 }
 
-// checkRanges reports whether a request asks for byte ranges of a blob, and fails if it asks for too many.
+// checkRanges reports whether a request asks for byte ranges of a blob, and fails if they would cost too much.
 func checkRanges(r *http.Request, size int64) (wantsRanges bool, err error) {
 	ranges := r.Header.Get("Range")
 	if size == 0 || !strings.HasPrefix(ranges, "bytes=") {
@@ -116,7 +116,37 @@ func checkRanges(r *http.Request, size int64) (wantsRanges bool, err error) {
 			"at most %d ranges are allowed; ask for fewer, larger ones", maxRanges)
 	}
 
+	if returnsToEarlierPiece(ranges, size) {
+		return false, apierr.New(400, apierr.RangeInvalid, "ask for the ranges in ascending order, without overlaps")
+	}
+
 	return true, nil
+}
+
+// returnsToEarlierPiece reports whether a Range header could make the node read a piece from the bucket twice. It leaves
+// malformed ranges to http.ServeContent.
+func returnsToEarlierPiece(header string, size int64) bool {
+	var reached int64
+	for text := range strings.SplitSeq(strings.TrimPrefix(header, "bytes="), ",") {
+		from, to, _ := strings.Cut(text, "-")
+		first, hasFirst := parseOffset(strings.Trim(from, " \t+"))
+		last, hasLast := parseOffset(strings.Trim(to, " \t+"))
+		if !hasFirst {
+			first = size - last
+		}
+		if !hasFirst || !hasLast {
+			last = size
+		}
+
+		if first >= size {
+			continue
+		}
+		if max(first, 0)/model.PieceSize < reached {
+			return true
+		}
+		reached = min(last, size-1) / model.PieceSize
+	}
+	return false
 }
 
 // wrapSendError adds context to an error from sending a blob, and returns nil for nil. A failed network write means
