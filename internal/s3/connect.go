@@ -37,6 +37,8 @@ type Options struct {
 	Attempts int
 	// Dial opens the connections, unless it is nil.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Stats records the requests, unless it is nil.
+	Stats *Stats
 }
 
 var addressings = map[string]minio.BucketLookupType{
@@ -73,12 +75,13 @@ func Open(target string, o Options) (*Folder, error) {
 		return nil, err
 	}
 
+	folder.role.transport = folder.transport
 	folder.Client, err = minio.New(server.Host, &minio.Options{
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, folder.role,
 		}),
 		Secure:       secure,
-		Transport:    folder.transport,
+		Transport:    measuredTransport{folder.transport, cmp.Or(o.Stats, new(Stats))},
 		Region:       cmp.Or(o.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 		BucketLookup: lookup,
 		MaxRetries:   o.Attempts,
@@ -122,6 +125,9 @@ func (o Options) transport(secure bool) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Each piece that is being read needs a connection.
+	transport.MaxIdleConnsPerHost = 64
 
 	dial := transport.DialContext
 	if o.Dial != nil {
@@ -171,12 +177,14 @@ func (c watchedConn) Write(p []byte) (int, error) {
 // anonymous requests, which only a public bucket accepts.
 type role struct {
 	credentials.IAM
-	failure atomic.Pointer[error]
+	transport *http.Transport
+	failure   atomic.Pointer[error]
 }
 
 func (r *role) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	// The requests for credentials don't go to the store, so they aren't measured.
 	// Outside Amazon's cloud, nothing answers at the address of the metadata service.
-	r.Client = &http.Client{Transport: cc.Client.Transport, Timeout: 4 * time.Second}
+	r.Client = &http.Client{Transport: r.transport, Timeout: 4 * time.Second}
 
 	value, err := r.IAM.RetrieveWithCredContext(cc)
 	r.failure.Store(&err)
