@@ -23,6 +23,14 @@ func bucketCollector(state *fsm.State, b *bucket.Bucket) collectorFunc {
 		out.counter("pier_bucket_sent_bytes_total", float64(report.Sent), "Bytes of blobs uploaded to the bucket.")
 		out.counter("pier_bucket_received_bytes_total", float64(report.Received), "Bytes of blobs read from the bucket.")
 
+		out.counter("pier_bucket_requests_total", float64(b.Requests.Total.Load()), "S3 requests, including retries.")
+		out.counter("pier_bucket_errors_total", float64(b.Requests.Errors.Load()), "Failed S3 requests, except status 404.")
+		out.histogram("pier_bucket_latency_seconds", &b.Requests.Latency, "Time until S3 responds, except to uploads.")
+
+		hits, misses := b.Blobs.CacheHits()
+		out.counter("pier_bucket_cache_hits_total", float64(hits), "Blob pulls that this node's disk has served.")
+		out.counter("pier_bucket_cache_misses_total", float64(misses), "Blob pulls that needed another source.")
+
 		out.gauge("pier_bucket_stored_bytes", float64(progress.Stored.Bytes), "Size of the blobs in the bucket.")
 		out.gauge("pier_bucket_waiting_bytes", float64(progress.Waiting.Bytes), "Size of the blobs that await their upload.")
 		out.gauge("pier_bucket_suspect_objects", float64(progress.Suspect.Count), "Objects that may be missing or damaged.")

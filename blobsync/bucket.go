@@ -1,9 +1,12 @@
 package blobsync
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"hash"
 	"io"
 	"net/http"
 	"slices"
@@ -12,6 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
+	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -31,7 +35,7 @@ type Bucket interface {
 	Suspect(ctx context.Context, d digest.Digest)
 
 	// Open reads a blob's object, and yields only verified bytes. If the bucket fails, the errors of Open and of the
-	// result match model.ErrBucket. A download waits for memory, whereas other readers fail if none is free.
+	// result match model.ErrBucket. A download reads ahead to the end, and other readers only as far as Part asks.
 	Open(ctx context.Context, d digest.Digest, isDownload bool) (Content, error)
 	// Probe reads the last byte of a blob's object.
 	Probe(ctx context.Context, d digest.Digest) error
@@ -50,6 +54,8 @@ const (
 	bucketID model.NodeID = "the bucket"
 	// maxSpaceWait ends the wait of a layer that will never fit on the disk, even while other layers make progress.
 	maxSpaceWait = 10 * time.Minute
+	// maxColdBlobs is for how many blobs a node counts the ranges that it reads from the bucket.
+	maxColdBlobs = 4096
 )
 
 // objectState ignores the object of a blob whose digest is only an upstream's claim.
@@ -143,12 +149,12 @@ func (f *fetcher) receiveFromBucket(ctx context.Context, d *download) error {
 	return nil
 }
 
-// openCold opens a blob that only the bucket has, for a reader that may not want all of it. The blob is also cached.
+// openCold opens a blob that only the bucket has, for a reader that may not want all of it.
 func (s *Sync) openCold(ctx context.Context, b model.Blob) (Content, error) {
 	// A small blob takes one request either way, and a suspect one has to prove itself first.
 	if b.Size > model.PieceSize && s.objectState(b).IsStored() {
-		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, false); err == nil {
-			s.prefetch(b)
+		if object, err := s.openObject(ctx, b, nil); err == nil {
+			s.noteColdRead(b)
 			return object, nil
 		}
 	}
@@ -156,15 +162,70 @@ func (s *Sync) openCold(ctx context.Context, b model.Blob) (Content, error) {
 	err := s.Fetch(ctx, b)
 	if err == nil {
 		if file, err := s.store.Open(b.Digest); err == nil {
-			return file, nil
+			return struct{ Content }{file}, nil // A bare file would count as a cache hit.
 		}
 	} else if !disk.IsRefused(err) {
 		return nil, err
 	}
 
-	return s.cfg.Bucket.Open(ctx, b.Digest, false)
+	return s.openObject(ctx, b, nil)
 }
 
+// noteColdRead caches a blob once its ranges have cost as much as a download, at one piece each. A client that loads
+// files lazily would otherwise read the same pieces forever. Concurrent calls may count as one.
+func (s *Sync) noteColdRead(b model.Blob) {
+	reads, _ := s.coldReads.Get(b.Digest)
+	if reads*model.PieceSize >= b.Size {
+		s.prefetch(b)
+		reads = 0
+	}
+	s.coldReads.Add(b.Digest, reads+1, 1)
+}
+
+// openObject reads a blob from the bucket without storing it. Unless failed is nil, the client has got its first bytes
+// from that download, and the final check of the digest covers them too.
+func (s *Sync) openObject(ctx context.Context, b model.Blob, failed *store.Partial) (_ Content, err error) {
+	r := &objectReader{blob: b, hash: b.Digest.Algorithm().Hash()}
+	if failed != nil {
+		r.hashed = failed.Size()
+		if r.hash, err = failed.CloneHash(); err != nil {
+			return nil, err
+		}
+	}
+
+	r.Content, err = s.cfg.Bucket.Open(ctx, b.Digest, false)
+	return r, err
+}
+
+// objectReader withholds the last part of an object that was read without a gap, unless the digest is right.
+type objectReader struct {
+	Content
+	blob   model.Blob
+	hash   hash.Hash
+	hashed int64 // how many bytes the hash has seen
+	buf    bytes.Buffer
+}
+
+func (r *objectReader) Part(offset, n int64) (io.Reader, int64, error) {
+	part, size, err := r.Content.Part(offset, n)
+	if err != nil || offset > r.hashed {
+		return part, size, err
+	}
+
+	r.buf.Reset()
+	if _, err := io.Copy(&r.buf, part); err != nil {
+		return nil, 0, err
+	}
+	r.hash.Write(r.buf.Bytes()[min(r.hashed-offset, size):])
+	r.hashed = max(r.hashed, offset+size)
+
+	if r.hashed == r.blob.Size && digest.NewDigest(r.blob.Digest.Algorithm(), r.hash) != r.blob.Digest {
+		return nil, 0, fmt.Errorf("%w: the data doesn't match its digest", ErrNoHolder)
+	}
+	return &r.buf, size, nil
+}
+
+// prefetch starts to download a blob, unless too many downloads are running.
 func (s *Sync) prefetch(b model.Blob) {
 	if !s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
 		return
@@ -176,9 +237,13 @@ func (s *Sync) prefetch(b model.Blob) {
 
 // OpenOnce is like Open, for a reader such as a backup, whose blobs from the bucket shouldn't displace cached ones.
 func (s *Sync) OpenOnce(ctx context.Context, b model.Blob) (*Reader, error) {
-	if s.objectState(b).IsStored() && !s.IsOnDisks(ctx, b) {
-		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, false); err == nil {
-			return &Reader{s: s, ctx: ctx, blob: b, from: object}, nil
+	if b.Size > 0 && s.objectState(b).IsStored() && !s.IsOnDisks(ctx, b) {
+		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, true); err == nil {
+			// A lost object has to show now, while the caller can still skip the blob.
+			if _, _, err := object.Part(0, 1); err == nil {
+				return &Reader{s: s, ctx: ctx, blob: b, from: object}, nil
+			}
+			_ = object.Close()
 		}
 	}
 	return s.Open(ctx, b, true)

@@ -323,6 +323,17 @@ func (f *fetcher) waitToStart(ctx context.Context, d digest.Digest, limit int) e
 	return wait.Retry(ctx, startPause, func() bool { return f.mayStart(d, limit) })
 }
 
+// waitToPull is waitToStart for a pull. Small blobs have a higher limit, so that they don't wait for large ones.
+func (f *fetcher) waitToPull(ctx context.Context, b model.Blob) error {
+	limit := downloadLimitForPulls
+	if b.Size <= smallBlob {
+		limit += limit / 2
+	}
+
+	// A client that has hung up must not use up that headroom.
+	return cmp.Or(f.waitToStart(ctx, b.Digest, limit), ctx.Err())
+}
+
 // joinOrStart returns the running download of a blob, and starts one if there is none. The caller must release the
 // download by calling either its leave or its wait method.
 func (f *fetcher) joinOrStart(b model.Blob) (*download, error) {

@@ -39,6 +39,9 @@ type Reader struct {
 	from    Content
 	reopens int // how many more times the blob may be reopened
 	closed  bool
+
+	// isRange is the argument of Open, and hasBegun is set by the first Send.
+	isRange, hasBegun bool
 }
 
 // Open opens a blob for a client, wherever in the cluster it is. Set ranges if the client has asked for only a part of
@@ -47,7 +50,7 @@ type Reader struct {
 //
 // If the blob isn't on this disk, the node downloads it while the client reads. For a range request, on a full disk, or
 // while too many downloads are running, the node instead relays the bytes from another node without storing them. A
-// cache node downloads the blob even for a range request.
+// cache node downloads the blob even for a range request. Send treats an open-ended range like a whole pull.
 func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, error) {
 	defer timing.Track(ctx, timing.Download)()
 
@@ -56,7 +59,7 @@ func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, er
 		return nil, err
 	}
 
-	return &Reader{s: s, ctx: ctx, blob: b, from: from, reopens: maxReopens}, nil
+	return &Reader{s: s, ctx: ctx, blob: b, from: from, reopens: maxReopens, isRange: ranges}, nil
 }
 
 // open chooses where to read a blob from.
@@ -75,7 +78,7 @@ func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (Content, er
 		if !ranges && s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
 			return s.openDownload(ctx, b)
 		}
-		return s.openRelay(ctx, b, ranges)
+		return s.openRelay(ctx, b)
 	}
 
 	s.cfg.Logger.Error("can't open a blob's file; reading the blob from another node", "digest", b.Digest, "err", err)
@@ -95,7 +98,7 @@ func (s *Sync) openDownload(ctx context.Context, b model.Blob) (Content, error) 
 	if disk.IsRefused(err) && !isUnlinked(b) {
 		remote, err := s.newRemoteReader(ctx, b)
 		if err != nil && s.objectState(b).Status != model.NoObject {
-			return s.cfg.Bucket.Open(ctx, b.Digest, false)
+			return s.openObject(ctx, b, nil)
 		}
 		return remote, err
 	}
@@ -105,26 +108,22 @@ func (s *Sync) openDownload(ctx context.Context, b model.Blob) (Content, error) 
 
 // openRelay reads a blob from the disk of another node. If it finds no node that has the blob, it falls back to
 // downloading the whole blob first.
-func (s *Sync) openRelay(ctx context.Context, b model.Blob, ranges bool) (Content, error) {
+func (s *Sync) openRelay(ctx context.Context, b model.Blob) (Content, error) {
 	remote, err := s.newRemoteReader(ctx, b)
 	if err != nil && s.objectState(b).Status != model.NoObject {
 		return s.openCold(ctx, b)
 	}
 	if err != nil {
 		// A download may still succeed, because it also tries the backup, and nodes that seem to be down.
-		if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
+		if err := s.fetches.waitToPull(ctx, b); err != nil {
 			return nil, err
 		}
 		return s.fetches.tail(ctx, b, b.Size)
 	}
 
-	shouldCache := ranges && s.layout().IsCache(s.peers.ID())
-	if shouldCache && s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
-		if tail, err := s.fetches.tail(ctx, b, withheldBytes); err == nil {
-			return &cacheRange{tail: tail, remote: remote}, nil
-		}
+	if s.layout().IsCache(s.peers.ID()) {
+		s.prefetch(b)
 	}
-
 	return remote, nil
 }
 
@@ -132,6 +131,8 @@ func (s *Sync) openRelay(ctx context.Context, b model.Blob, ranges bool) (Conten
 // use sendfile for a local file. It returns io.EOF if the blob ends first, ErrNoHolder if no reachable node has the
 // rest of the blob, or any error from writing to w.
 func (r *Reader) Send(w io.Writer, n int64) (int64, error) {
+	r.begin(n)
+
 	var sent int64
 	for sent < n {
 		part, size, err := r.part(n - sent)
@@ -152,6 +153,41 @@ func (r *Reader) Send(w io.Writer, n int64) (int64, error) {
 
 	return sent, nil
 }
+
+// begin acts on the first call of Send, which reveals that a client wants n bytes. A range that extends to the end is
+// as safe to read from a download as a whole blob is, because it can't complete before the digest is verified.
+func (r *Reader) begin(n int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.hasBegun || r.closed {
+		return
+	}
+	r.hasBegun = true
+
+	if _, isLocal := r.from.(*store.File); isLocal {
+		r.s.hits.Add(1)
+		return
+	}
+	r.s.misses.Add(1)
+
+	if !r.isRange || r.offset+n < r.blob.Size {
+		return
+	}
+	if tail, ok := r.from.(*tailReader); ok {
+		tail.withheld = withheldBytes
+	} else if r.s.Has(r.blob) {
+		// The download has ended since the blob was opened.
+		_ = r.from.Close()
+		r.from = removedFile{}
+	} else if tail := r.s.fetches.tailFrom(r.ctx, r.blob, r.offset); tail != nil {
+		_ = r.from.Close()
+		r.from = tail
+	}
+}
+
+// CacheHits returns how many pulls of a blob or of a single range found the blob on this disk, and how many didn't.
+func (s *Sync) CacheHits() (hits, misses int64) { return s.hits.Load(), s.misses.Load() }
 
 // Read implements io.Reader. It returns ErrNoHolder if no reachable node has the rest of the blob.
 func (r *Reader) Read(p []byte) (int, error) {
@@ -223,14 +259,7 @@ func (r *Reader) part(n int64) (io.Reader, int64, error) {
 			return part, size, nil
 		}
 
-		recoverable := errors.Is(err, errReopen) || isDamaged(err)
-		if !recoverable || r.reopens == 0 {
-			return nil, 0, err
-		}
-		r.reopens--
-
-		isRange := r.offset > 0
-		from, err := r.s.open(r.ctx, r.blob, isRange)
+		from, err := r.reopen(err)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -238,6 +267,25 @@ func (r *Reader) part(n int64) (io.Reader, int64, error) {
 		_ = r.from.Close()
 		r.from = from
 	}
+}
+
+// reopen returns the content with which to continue after a failed read, or that failure if it is final.
+func (r *Reader) reopen(failure error) (Content, error) {
+	if r.reopens == 0 {
+		return nil, failure
+	}
+	r.reopens--
+
+	if errors.Is(failure, errReopen) || isDamaged(failure) {
+		return r.s.open(r.ctx, r.blob, r.offset > 0)
+	}
+
+	// A pull doesn't depend on its blob fitting into the cache.
+	tail, ok := r.from.(*tailReader)
+	if ok && tail.isOutOfSpace && r.s.objectState(r.blob).IsStored() {
+		return r.s.openObject(r.ctx, r.blob, tail.download.partial)
+	}
+	return nil, failure
 }
 
 // Seek implements io.Seeker. It does no I/O, and fails only if the resulting offset is negative.
@@ -288,7 +336,7 @@ func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 
-	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
+	if err := s.fetches.waitToPull(ctx, b); err != nil {
 		return false
 	}
 

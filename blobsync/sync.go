@@ -210,6 +210,10 @@ type Sync struct {
 
 	confirmed *lru.Cache[confirmation, time.Time] // when other nodes last confirmed their replicas
 	served    atomic.Int64                        // the total number of bytes sent to other nodes
+
+	hits, misses atomic.Int64 // see CacheHits
+	// coldReads counts how often ranges of a blob were read from the bucket since the blob was last cached for them.
+	coldReads *cache.LRU[digest.Digest, int64]
 }
 
 const (
@@ -256,7 +260,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	}
 
 	c := &cluster{cfg: cfg.withDefaults(st), store: st, index: index, peers: peers}
-	s := &Sync{Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
+	s := &Sync{coldReads: cache.New[digest.Digest, int64](maxColdBlobs), Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
 
 	s.fetches = &fetcher{
 		cluster:      c,

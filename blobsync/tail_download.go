@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -40,6 +42,8 @@ type tailReader struct {
 	// withheld is how many bytes at the end of the blob may be read only from the verified file. It is 0 when the blob
 	// is sent to another node, which verifies the digest itself.
 	withheld int64
+	// isOutOfSpace is set once Part has failed because the download has filled the disk.
+	isOutOfSpace bool
 }
 
 func (r *tailReader) Part(offset, n int64) (io.Reader, int64, error) {
@@ -57,7 +61,8 @@ func (r *tailReader) Part(offset, n int64) (io.Reader, int64, error) {
 
 	switch {
 	case failed && offset > 0:
-		// The bytes sent so far may be wrong, so the response must not be completed from elsewhere.
+		// The bytes sent so far may be wrong, so the response must not be completed without checking the digest.
+		r.isOutOfSpace = errors.Is(err, disk.ErrNoSpace)
 		return nil, 0, fmt.Errorf("%w: the download failed before its data was verified (%v)", ErrNoHolder, err)
 	case failed:
 		return nil, 0, errReopen
@@ -72,6 +77,12 @@ func (r *tailReader) Part(offset, n int64) (io.Reader, int64, error) {
 	chunk := r.buf[:min(n, int64(len(r.buf)), available)]
 
 	size, err := r.download.partial.ReadAt(chunk, offset)
+	if size == 0 && !done && errors.Is(err, io.EOF) {
+		// A download that fills the disk truncates its file just before it ends.
+		if _, done, _ := r.download.partial.WaitFor(r.ctx, blobSize); done {
+			return r.Part(offset, n)
+		}
+	}
 	if size == 0 {
 		return nil, 0, err
 	}
@@ -84,37 +95,41 @@ func (r *tailReader) Close() error {
 	return nil
 }
 
-// maxRangeGap is how many bytes ahead of a running download a range may start and still be served from that download.
-const maxRangeGap = 1 << 20
+// An open-ended range waits up to maxRangeWait for a download that is at most maxRangeGap bytes behind, which covers
+// the chunks that containerd requests at once. The gap must also be at most gapFactor times the range's length, because
+// a client that reads an archive's footer doesn't want the rest.
+const (
+	maxRangeWait = 10 * time.Second
+	maxRangeGap  = 128 << 20
+	gapFactor    = 64
+)
 
-// cacheRange serves a range request on a cache node while that node downloads the blob.
-//
-// A range is served from the download if it extends to the end of the blob and the download is about to reach its
-// start, as when a client resumes a pull. Any other range is read from another node, because the downloaded data can't
-// be verified until the download ends.
-type cacheRange struct {
-	tail   *tailReader
-	remote *remoteReader
-	chosen Content // either tail or remote, as the first call of Part decides
-}
+// tailFrom joins or starts a blob's download for a client that wants everything from offset on. It returns nil unless
+// the download soon gets there.
+func (f *fetcher) tailFrom(ctx context.Context, b model.Blob, offset int64) *tailReader {
+	gap := offset
+	f.mu.Lock()
+	if d := f.downloads[b.Digest]; d != nil {
+		gap -= d.partial.Size()
+	}
+	f.mu.Unlock()
 
-func (r *cacheRange) Part(offset, n int64) (io.Reader, int64, error) {
-	if r.chosen == nil {
-		r.chosen = r.choose(offset, n)
+	isNear := gap <= min(maxRangeGap, gapFactor*(b.Size-offset))
+	if !isNear || !f.mayStart(b.Digest, downloadLimitForPulls) {
+		return nil
 	}
 
-	return r.chosen.Part(offset, n)
-}
-
-func (r *cacheRange) choose(offset, n int64) Content {
-	d := r.tail.download
-	reachesEnd := offset+n >= d.blob.Size
-	startsSoon := offset <= d.partial.Size()+maxRangeGap
-	if reachesEnd && startsSoon {
-		return r.tail
+	tail, err := f.tail(ctx, b, withheldBytes)
+	if err != nil {
+		return nil
 	}
 
-	return r.remote
-}
+	ctx, cancel := context.WithTimeout(ctx, maxRangeWait)
+	defer cancel()
 
-func (r *cacheRange) Close() error { return errors.Join(r.tail.Close(), r.remote.Close()) }
+	if _, _, err := tail.download.partial.WaitFor(ctx, offset); err != nil {
+		_ = tail.Close()
+		return nil
+	}
+	return tail
+}

@@ -49,7 +49,7 @@ func (s *Sync) UseUpstreams(u Upstreams) { s.upstreams.Store(&u) }
 // doesn't fit. If no node or upstream can send the blob, Fetch returns ErrNoHolder, joined with the error of each
 // attempt.
 func (s *Sync) Fetch(ctx context.Context, b model.Blob) error {
-	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
+	if err := s.fetches.waitToPull(ctx, b); err != nil {
 		return err
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"os"
 	"sync"
@@ -132,6 +133,9 @@ func (p *Partial) add(b []byte) {
 }
 
 func (p *Partial) path() string { return p.s.pathIn("fetches", p.d) }
+
+// CloneHash returns a copy of the hash of the bytes received. Call it only after the download has ended.
+func (p *Partial) CloneHash() (hash.Hash, error) { return p.hash.Hash().(hash.Cloner).Clone() }
 
 // Found returns how many bytes the download inherited from an earlier attempt, or from a file passed to Adopt.
 func (p *Partial) Found() int64 {

@@ -64,13 +64,15 @@ type Config struct {
 type Bucket struct {
 	// Blobs must be set before the first use. It isn't part of Config, because it depends on the Bucket in turn.
 	Blobs *blobsync.Sync
+	// Requests describes this node's requests since it started.
+	Requests s3.Stats
 
 	cfg     Config
 	started time.Time
 	limit   *rate.Limiter
 
-	// Downloads have memory of their own, so that slow clients of ranges can't hold them up.
-	downloadMemory, rangeMemory *semaphore.Weighted
+	// Downloads and small objects have memory of their own, so that slow clients and large layers can't hold them up.
+	downloadMemory, rangeMemory, smallMemory *semaphore.Weighted
 	// snapshotting admits one snapshot at a time.
 	snapshotting *semaphore.Weighted
 
@@ -92,7 +94,8 @@ func New(cfg Config) *Bucket {
 		started:        time.Now(),
 		limit:          blobsync.NewRateLimit(cfg.Rate),
 		downloadMemory: semaphore.NewWeighted(readMemory),
-		rangeMemory:    semaphore.NewWeighted(readMemory),
+		rangeMemory:    semaphore.NewWeighted(readMemory / 2),
+		smallMemory:    semaphore.NewWeighted(readMemory / 8),
 		snapshotting:   semaphore.NewWeighted(1),
 	}
 }
@@ -122,6 +125,7 @@ func (b *Bucket) connect(settings fsm.BucketSettings) (*s3.Folder, error) {
 		Addressing: settings.Addressing,
 		Attempts:   attempts,
 		Dial:       b.cfg.Dial,
+		Stats:      &b.Requests,
 	})
 }
 

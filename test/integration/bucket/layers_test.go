@@ -119,7 +119,7 @@ func TestClientsShareOneDownload(t *testing.T) {
 		}
 
 		clients.Wait()
-		s.wantRequests("/blobs/", 1)
+		s.wantRequests("/blobs/", 2) // one for each piece
 	})
 }
 

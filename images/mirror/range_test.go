@@ -1,0 +1,35 @@
+package mirror_test
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"pier/test/kit/bubble"
+)
+
+func TestOpenEndedRangeStreamsFromTheUpstream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		img := s.publish("app", "1", 4<<20)
+		var sent atomic.Int64
+		s.hub.Fail(slow(&sent))
+
+		request, err := http.NewRequestWithContext(t.Context(), "GET", s.Nodes[0].BaseURL()+blobPath(img, largest(img)), nil)
+		s.Must(err)
+		request.Header.Set("Range", "bytes=1000-")
+		response, err := (&http.Transport{DialContext: s.DialContext, DisableKeepAlives: true}).RoundTrip(request)
+		s.Must(err)
+		defer func() { _ = response.Body.Close() }()
+
+		var got bytes.Buffer
+		if _, err := io.CopyN(&got, response.Body, 1); err != nil || sent.Load() > 2<<20 {
+			t.Errorf("the first byte came after %d from the upstream (%v), want less than half of the layer", sent.Load(), err)
+		}
+		if _, err := io.Copy(&got, response.Body); !bytes.Equal(got.Bytes(), img.Blobs[largest(img)][1000:]) {
+			t.Errorf("got %d bytes and %v, want the rest of the layer", got.Len(), err)
+		}
+	})
+}
