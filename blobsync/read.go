@@ -336,7 +336,7 @@ func (s *Sync) Reachable(ctx context.Context, b model.Blob) bool {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 
-	if err := s.fetches.waitToPull(ctx, b); err != nil {
+	if err := s.fetches.waitToStart(ctx, b.Digest, downloadLimitForPulls); err != nil {
 		return false
 	}
 

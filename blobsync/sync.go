@@ -260,7 +260,8 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 	}
 
 	c := &cluster{cfg: cfg.withDefaults(st), store: st, index: index, peers: peers}
-	s := &Sync{coldReads: cache.New[digest.Digest, int64](maxColdBlobs), Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
+	s := &Sync{Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
+	s.coldReads = cache.New[digest.Digest, int64](maxColdBlobs)
 
 	s.fetches = &fetcher{
 		cluster:      c,

@@ -123,8 +123,8 @@ func checkRanges(r *http.Request, size int64) (wantsRanges bool, err error) {
 	return true, nil
 }
 
-// returnsToEarlierPiece reports whether a Range header could make the node read a piece from the bucket twice. It leaves
-// malformed ranges to http.ServeContent.
+// returnsToEarlierPiece reports whether a Range header could make the node read a piece from the bucket twice. It
+// leaves malformed ranges to http.ServeContent.
 func returnsToEarlierPiece(header string, size int64) bool {
 	var reached int64
 	for text := range strings.SplitSeq(strings.TrimPrefix(header, "bytes="), ",") {

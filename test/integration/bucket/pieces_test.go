@@ -242,8 +242,8 @@ func pullWhileTheDiskFills(t *testing.T, isForged bool) {
 }
 
 func TestFirstBackupSkipsALostObject(t *testing.T) {
-	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
-		s.push("app", slices.Repeat([]int{2 * mib}, 12)...)
+	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
+		large := s.push("app", slices.Repeat([]int{2 * mib}, 12)...)
 		s.cool()
 		s.s3.Delete(blobKeys)
 
@@ -252,5 +252,8 @@ func TestFirstBackupSkipsALostObject(t *testing.T) {
 		if _, err := target.Find(t.Context(), time.Time{}); err != nil {
 			t.Errorf("after a run that ended with %v, Find = %v, want a backup", runErr, err)
 		}
+
+		s.Must(s.Nodes[0].Push(small))
+		s.Must(s.Nodes[0].Push(large))
 	})
 }
