@@ -111,7 +111,8 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 		ctx, hangUp := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer hangUp()
 		var clients sync.WaitGroup
-		for i := range 60 {
+		for i := range 400 {
+			time.Sleep(time.Microsecond) // The limit is only approximate for simultaneous requests.
 			b := saved(downloadLimitForPulls + i)
 			clients.Go(func() {
 				if i%3 == 0 {
@@ -123,8 +124,10 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 		}
 		clients.Wait()
 
-		if n := downloads(); n > downloadLimitForPulls+workers {
-			t.Errorf("%d downloads are under way", n)
+		// Small blobs have headroom, so that they don't wait for large ones.
+		const limit = downloadLimitForPulls * 3 / 2
+		if n := downloads(); n < limit || n > limit+workers {
+			t.Errorf("%d downloads of small blobs are under way, want about %d", n, limit)
 		}
 	})
 }

@@ -186,7 +186,9 @@ func (s *Sync) noteColdRead(b model.Blob) {
 // from that download, and the final check of the digest covers them too.
 func (s *Sync) openObject(ctx context.Context, b model.Blob, failed *store.Partial) (_ Content, err error) {
 	r := &objectReader{blob: b, hash: b.Digest.Algorithm().Hash()}
+	r.onMismatch = func() { s.cfg.Bucket.Suspect(ctx, b.Digest) }
 	if failed != nil {
+		r.onMismatch = func() {} // The wrong bytes may have come from a peer.
 		r.hashed = failed.Size()
 		if r.hash, err = failed.CloneHash(); err != nil {
 			return nil, err
@@ -204,6 +206,8 @@ type objectReader struct {
 	hash   hash.Hash
 	hashed int64 // how many bytes the hash has seen
 	buf    bytes.Buffer
+
+	onMismatch func()
 }
 
 func (r *objectReader) Part(offset, n int64) (io.Reader, int64, error) {
@@ -220,6 +224,7 @@ func (r *objectReader) Part(offset, n int64) (io.Reader, int64, error) {
 	r.hashed = max(r.hashed, offset+size)
 
 	if r.hashed == r.blob.Size && digest.NewDigest(r.blob.Digest.Algorithm(), r.hash) != r.blob.Digest {
+		r.onMismatch()
 		return nil, 0, fmt.Errorf("%w: the data doesn't match its digest", ErrNoHolder)
 	}
 	return &r.buf, size, nil

@@ -22,7 +22,7 @@ var arrows = map[string][]string{
 	"internal/peerrpc":   {"internal/model"},
 	"internal/peerstats": {"internal/model", "internal/timing"},
 	"internal/boltfile":  {"internal/disk"},
-	"internal/s3":        {"internal/cafile"},
+	"internal/s3":        {"internal/cafile", "internal/timing"},
 	"fsm":                {},
 	"cluster/transport":  {},
 	"cluster/raftlog":    {},

@@ -231,13 +231,21 @@ func pullWhileTheDiskFills(t *testing.T, isForged bool) {
 			forged[i] ^= b
 		}
 		l.s3.Put(l.objectKey(), forged)
-		defer l.s3.Put(l.objectKey(), l.content)
 
 		for _, ranges := range []string{"", "", "bytes=0-"} {
 			if got := l.get(ranges); len(got) == len(forged) {
 				t.Errorf("a forged object was sent in full with the range %q, want a broken response", ranges)
 			}
 		}
+		if n := l.bucket().Suspect.Count; n != 1 {
+			t.Errorf("%d objects are suspect, want the forged one", n)
+		}
+
+		l.s3.Heal()
+		pass(5 * time.Second)
+		l.Nodes[0].Disk.Free()
+		l.Must(l.Nodes[0].PushBlob("app", digest.FromBytes(l.content), l.content))
+		l.wantBytes("", l.content)
 	})
 }
 
