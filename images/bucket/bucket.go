@@ -16,6 +16,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/s3"
 	"pier/internal/wait"
 )
@@ -33,8 +34,9 @@ const (
 const (
 	// requestTimeout limits a small request, and any silence during a read.
 	requestTimeout = 10 * time.Second
-	// retryPause is the pause after a failure.
-	retryPause = 5 * time.Second
+	// retryPause is the pause after a failure, which can grow to maxRetryPause.
+	retryPause    = 5 * time.Second
+	maxRetryPause = 4 * retryPause
 	// attempts is low, because the callers retry by themselves, or have a client waiting.
 	attempts = 3
 )
@@ -52,6 +54,8 @@ type Config struct {
 	State     *fsm.State
 	Log       propose.Log
 	Snapshots Snapshots
+	// Peers asks the other nodes for their Report.
+	Peers peerrpc.Client
 	// Rate limits this node's uploads, in bytes per second. Zero means no limit.
 	Rate int64
 	// Dial opens the connections, unless it is nil.
@@ -116,6 +120,8 @@ type session struct {
 
 	uploadFault, leaderFault fault
 	oldestUpload             atomic.Int64 // since when a blob has been waiting, in Unix seconds, or 0
+	// uploading maps the digest of each running upload to the time of its last read, until its object is recorded.
+	uploading sync.Map
 }
 
 func (b *Bucket) connect(settings fsm.BucketSettings) (*s3.Folder, error) {
@@ -183,11 +189,11 @@ func (s *session) run(ctx context.Context) {
 
 	switch s.record.Mode {
 	case model.BucketActive:
-		work.Go(func() { s.repeat(ctx, &s.uploadFault, newUploader(s).step) })
-		work.Go(func() { s.repeat(ctx, &s.leaderFault, (&leader{session: s}).step) })
-		work.Go(func() { s.repeat(ctx, &s.confirmFault, s.confirmObjects) })
+		work.Go(func() { s.runUploader(ctx) })
+		work.Go(func() { s.repeat(ctx, &s.leaderFault, maxRetryPause, (&leader{session: s}).step) })
+		work.Go(func() { s.repeat(ctx, &s.confirmFault, maxRetryPause, s.confirmObjects) })
 	case model.BucketLeaving:
-		work.Go(func() { s.repeat(ctx, &s.leaderFault, s.finishLeaving) })
+		work.Go(func() { s.repeat(ctx, &s.leaderFault, maxRetryPause, s.finishLeaving) })
 	}
 
 	for ctx.Err() == nil {
@@ -206,8 +212,8 @@ func (s *session) run(ctx context.Context) {
 	work.Wait()
 }
 
-// repeat calls step every second, and less often while it fails.
-func (s *session) repeat(ctx context.Context, last *fault, step func(context.Context) error) {
+// repeat calls step every second, and with pauses of up to maxPause while it fails.
+func (s *session) repeat(ctx context.Context, last *fault, maxPause time.Duration, step func(context.Context) error) {
 	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
 		err := step(ctx)
 		if ctx.Err() != nil {
@@ -224,8 +230,11 @@ func (s *session) repeat(ctx context.Context, last *fault, step func(context.Con
 			continue
 		}
 
-		s.requestCheck()
-		pause = min(2*pause, 4*retryPause)
+		// A job that doesn't back off requests its own checks.
+		pause = min(2*pause, maxPause)
+		if pause > time.Second {
+			s.requestCheck()
+		}
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/internal/s3"
@@ -208,6 +210,8 @@ type Report struct {
 	CanRead bool `json:"can_read"`
 	// OldestUpload is since when a blob has been waiting for its upload, in Unix seconds, or 0.
 	OldestUpload int64 `json:"oldest_upload"`
+	// Uploading lists the blobs that the node is sending, so that no other node sends them too.
+	Uploading []digest.Digest `json:"uploading,omitempty"`
 	// Sent and Received count the bytes of blobs since the node started.
 	Sent     int64 `json:"sent"`
 	Received int64 `json:"received"`
@@ -228,6 +232,7 @@ func (b *Bucket) Report(ctx context.Context) Report {
 	report := Report{
 		CanRead:      readErr == nil,
 		OldestUpload: s.oldestUpload.Load(),
+		Uploading:    s.ownUploads(),
 		Sent:         b.sent.Load(),
 		Received:     b.received.Load(),
 	}

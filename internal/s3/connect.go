@@ -70,12 +70,15 @@ func Open(target string, o Options) (*Folder, error) {
 
 	secure := server.Scheme != "http"
 	folder := &Folder{Bucket: u.Host, Path: strings.Trim(path.Clean("/"+u.Path), "/"), role: new(role)}
-	folder.transport, err = o.transport(secure)
+	ordinary, err := o.transport(secure)
 	if err != nil {
 		return nil, err
 	}
 
-	folder.role.transport = folder.transport
+	folder.role.transport = ordinary
+	folder.transport = transports{ordinary: ordinary, multipart: ordinary.Clone()}
+	folder.transport.multipart.ResponseHeaderTimeout = 0
+
 	folder.Client, err = minio.New(server.Host, &minio.Options{
 		Creds: credentials.NewChainCredentials([]credentials.Provider{
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, folder.role,
@@ -158,6 +161,17 @@ func (o Options) transport(secure bool) (*http.Transport, error) {
 
 	transport.TLSClientConfig.RootCAs = roots
 	return transport, nil
+}
+
+// transports exempts multipart uploads from the one-minute limit for a response, because parts that share a slow link
+// can spend longer than that in buffers. idleTimeout still applies.
+type transports struct{ ordinary, multipart *http.Transport }
+
+func (t transports) RoundTrip(request *http.Request) (*http.Response, error) {
+	if request.URL.Query().Has("uploadId") {
+		return t.multipart.RoundTrip(request)
+	}
+	return t.ordinary.RoundTrip(request)
 }
 
 // watchedConn enforces idleTimeout.

@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"iter"
-	"net/http"
 	"path"
 	"slices"
 	"strings"
@@ -22,7 +21,7 @@ type Folder struct {
 	minio.Core
 	Bucket, Path string
 
-	transport *http.Transport
+	transport transports
 	role      *role
 }
 
@@ -37,7 +36,10 @@ func (f *Folder) Sub(name string) *Folder {
 }
 
 // Close closes the idle connections.
-func (f *Folder) Close() { f.transport.CloseIdleConnections() }
+func (f *Folder) Close() {
+	f.transport.ordinary.CloseIdleConnections()
+	f.transport.multipart.CloseIdleConnections()
+}
 
 // Key converts a name to the key of an object.
 func (f *Folder) Key(name string) string { return path.Join(f.Path, name) }
@@ -154,5 +156,6 @@ func (f *Folder) Explain(err error) error {
 		return fmt.Errorf("%w (there are no credentials: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY aren't set, "+
 			"and no role could be assumed: %v)", err, *failure)
 	}
-	return fmt.Errorf("%w (check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions)", err)
+	return fmt.Errorf("%w (check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions; "+
+		"a bucket policy must not demand an encryption header)", err)
 }

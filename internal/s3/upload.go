@@ -15,18 +15,28 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"pier/internal/wait"
 )
 
-// S3 limits multipart uploads to maxParts parts of at least MinPart bytes.
+// S3 limits multipart uploads to maxParts parts of at least MinPart bytes. Amazon allows 10,000 parts, but
+// some providers don't.
 const (
 	MinPart  = 5 << 20
-	maxParts = 10_000
+	maxParts = 1000
 )
 
 // StreamedPart is the usual size of the parts that need no buffer.
 const StreamedPart = 16 << 20
 
-const abortTimeout = 10 * time.Second
+const (
+	// partsAtOnce is how many streamed parts of an object are sent at a time, because S3 limits each connection's speed.
+	partsAtOnce = 4
+	// lastRetryPause is the longest of the doubling pauses after which a part is sent again.
+	lastRetryPause = 8 * time.Second
+	abortTimeout   = 10 * time.Second
+)
 
 // ErrSize means that an upload has got more or fewer bytes than announced.
 var ErrSize = errors.New("the data doesn't have the expected size")
@@ -34,12 +44,16 @@ var ErrSize = errors.New("the data doesn't have the expected size")
 // Upload stores the size bytes that fill writes. If fill or a request fails, no object appears.
 //
 // If source is nil, Upload holds one small part at a time in memory. Otherwise, source must have the same bytes. Upload
-// then only computes the checksums of what fill writes, and sends larger parts straight from source. The server refuses
-// a part if the two differ.
+// then only computes the checksums of what fill writes, and sends several larger parts at once, straight from source.
+// The server refuses a part if the two differ.
 func (f *Folder) Upload(
 	ctx context.Context, name string, size int64, source io.ReaderAt, fill func(io.Writer) error,
 ) error {
-	w := &objectWriter{ctx: ctx, folder: f, key: f.Key(name), size: size, source: source, sum: md5.New()}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+
+	w := &objectWriter{ctx: ctx, fail: fail, folder: f, key: f.Key(name), size: size, source: source, sum: md5.New()}
+	w.sending.SetLimit(partsAtOnce)
 
 	w.partSize = max(MinPart, size/maxParts+1)
 	if source == nil {
@@ -53,6 +67,7 @@ func (f *Folder) Upload(
 		err = w.commit()
 	}
 	if err != nil {
+		fail(err)
 		w.abort()
 	}
 	return f.Explain(err)
@@ -79,6 +94,7 @@ func (f *Folder) CheckIntegrity(ctx context.Context, name string) error {
 // library's option DisableContentSha256 only turns those off; each request is signed with its checksum instead.
 type objectWriter struct {
 	ctx    context.Context
+	fail   context.CancelCauseFunc // stops all parts, and keeps the first error
 	folder *Folder
 	key    string
 
@@ -92,6 +108,7 @@ type objectWriter struct {
 
 	uploadID string // empty until the object turns out to need a multipart upload
 	parts    []minio.CompletePart
+	sending  errgroup.Group
 }
 
 func (w *objectWriter) Write(p []byte) (int, error) {
@@ -120,7 +137,8 @@ func (w *objectWriter) Write(p []byte) (int, error) {
 	return written, nil
 }
 
-// uploadPart sends the current part, and begins the next one. The first call starts the multipart upload.
+// uploadPart begins to send the current part, and moves on to the next one. The first call starts the multipart upload,
+// and the last one waits for all parts.
 func (w *objectWriter) uploadPart() error {
 	if w.uploadID == "" {
 		id, err := w.folder.NewMultipartUpload(w.ctx, w.folder.Bucket, w.key, minio.PutObjectOptions{})
@@ -128,23 +146,49 @@ func (w *objectWriter) uploadPart() error {
 			return err
 		}
 		w.uploadID = id
+		w.parts = make([]minio.CompletePart, (w.size-1)/w.partSize+1)
 	}
 
-	number := len(w.parts) + 1
+	number := int(w.start/w.partSize) + 1
 	body := w.body()
 	options := minio.PutObjectPartOptions{DisableContentSha256: true}
 	options.Md5Base64, options.Sha256Hex = w.checksums()
 
-	part, err := w.folder.PutObjectPart(w.ctx, w.folder.Bucket, w.key, w.uploadID, number, body, body.Size(), options)
-	if err != nil {
-		return err
+	w.sending.Go(func() error {
+		return w.retry(func() error {
+			data := io.NewSectionReader(body.Outer())
+			part, err := w.folder.PutObjectPart(w.ctx, w.folder.Bucket, w.key, w.uploadID, number, data, data.Size(), options)
+			w.parts[number-1] = minio.CompletePart{PartNumber: number, ETag: part.ETag}
+			return err
+		})
+	})
+
+	if needsBuffer := w.source == nil; needsBuffer || w.end == w.size {
+		_ = w.sending.Wait() // The context has the first error.
 	}
 
-	w.parts = append(w.parts, minio.CompletePart{PartNumber: number, ETag: part.ETag})
 	w.start = w.end
 	w.buffer = w.buffer[:0]
 	w.sum.Reset()
-	return nil
+	return context.Cause(w.ctx)
+}
+
+// retry repeats a request whose failure would waste the other parts, and fails the upload when it gives up. The retries
+// of minio-go are at most a second apart, which is too short for a server that throttles.
+func (w *objectWriter) retry(request func() error) error {
+	for pause := time.Second; ; pause *= 2 {
+		err := request()
+		if err == nil {
+			return nil
+		}
+
+		status := minio.ToErrorResponse(err).StatusCode
+		isRefusal := IsFull(err) || (status/100 == 4 && status != http.StatusTooManyRequests)
+		if isRefusal || pause > lastRetryPause || wait.Sleep(w.ctx, pause) != nil {
+			w.fail(err)
+			return err
+		}
+	}
 }
 
 // body can seek, which minio-go needs to repeat a request.
@@ -173,8 +217,10 @@ func (w *objectWriter) commit() error {
 		return err
 	}
 
-	_, err := w.folder.CompleteMultipartUpload(w.ctx, w.folder.Bucket, w.key, w.uploadID, w.parts, options)
-	return err
+	return w.retry(func() error {
+		_, err := w.folder.CompleteMultipartUpload(w.ctx, w.folder.Bucket, w.key, w.uploadID, w.parts, options)
+		return err
+	})
 }
 
 // abort discards the uploaded parts. It ignores a failure, because a leftover upload only wastes space.
@@ -182,6 +228,7 @@ func (w *objectWriter) abort() {
 	if w.uploadID == "" {
 		return
 	}
+	_ = w.sending.Wait()
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), abortTimeout)
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access"
 	"pier/api/client"
 	"pier/cluster"
 	"pier/cmd/pier/backup"
@@ -28,6 +29,7 @@ func (p *parts) newBucket() *bucket.Bucket {
 		State:     p.state.State,
 		Log:       p.proposer,
 		Snapshots: backup.Snapshots{From: snapshotSource{p}, TempDir: tempDir},
+		Peers:     access.Node{Relay: p.cluster.Transport()}.RPC(),
 		Rate:      int64(p.cfg.ReplicationRate),
 		Dial:      p.opts.dialer(),
 		Logger:    p.opts.Logger,
