@@ -139,6 +139,18 @@ func (m *Machine) ForgetBucket() error {
 	})
 }
 
+// AdoptObjects adds stored objects to the state of a snapshot, whose blobs were uploaded after the state was copied.
+// Like ForgetBucket, it bypasses the log, and fails if the state file can't be written.
+func (m *Machine) AdoptObjects(objects []Object) error {
+	return m.updateOffline(func(w *writer) {
+		for _, object := range objects {
+			h := hashOf(object.Key.Digest())
+			w.takeObject(h)
+			w.recordObject(h, object)
+		}
+	})
+}
+
 // RecordNotices changes which notices in the bucket the cluster knows (rule 6).
 type RecordNotices struct {
 	Add, Remove []string
@@ -192,9 +204,11 @@ func (cmd HurryBucket) apply(c *change) (Result, error) {
 // changed since the snapshot began.
 type RecordSnapshot struct {
 	Index   uint64 // The snapshot includes at least this log entry.
-	Time    uint64 // when the snapshot began, in Unix milliseconds
+	Time    uint64 // the time in the snapshot's name, in Unix milliseconds
 	Took    time.Duration
-	Missing int // the number of layers and manifests that no node could supply
+	Missing int // the number of layers and manifests that images need, but that the snapshot lacks
+	// Incomplete names some of those images.
+	Incomplete []string `level:"4"`
 }
 
 func (cmd RecordSnapshot) apply(c *change) (Result, error) {

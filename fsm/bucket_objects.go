@@ -77,9 +77,9 @@ func (c *change) isUnrecorded(key model.ObjectKey) bool {
 	return unrecorded && c.bucket().Mode != model.NoBucket
 }
 
-func (c *change) objectOf(h hash) Object {
-	object, err := readObject(c.tx, h)
-	c.noteError(err)
+func (w *writer) objectOf(h hash) Object {
+	object, err := readObject(w.tx, h)
+	w.noteError(err)
 	return object
 }
 
@@ -91,25 +91,30 @@ func (w *BucketWork) count(object Object, delta int64) {
 	}
 }
 
+// recordObject stores and counts the record of a blob that has no object.
+func (w *writer) recordObject(h hash, object Object) {
+	record := objectRecord{object.Key.Suffix(), object.Size, object.Checksums, object.Status}
+	w.putRecord(tableObjects, []byte(h), &record)
+	w.updateWork(func(work *BucketWork) { work.count(object, 1) })
+}
+
 // putObject gives a blob an object, and makes the nodes compare the blob with their disks again.
 func (c *change) putObject(h hash, blob blobRecord, object Object) {
-	record := objectRecord{object.Key.Suffix(), object.Size, object.Checksums, object.Status}
-	c.putRecord(tableObjects, []byte(h), &record)
-	c.updateWork(func(work *BucketWork) { work.count(object, 1) })
+	c.recordObject(h, object)
 
 	blob.Since = c.index
 	c.uploads = append(c.uploads, blob.public(h.digest()))
 }
 
 // takeObject removes and returns the record of a blob's object, if it has one.
-func (c *change) takeObject(h hash) Object {
-	object := c.objectOf(h)
+func (w *writer) takeObject(h hash) Object {
+	object := w.objectOf(h)
 	if object.Status != model.NoObject {
-		c.del(tableObjects, []byte(h))
-		c.updateWork(func(work *BucketWork) { work.count(object, -1) })
+		w.del(tableObjects, []byte(h))
+		w.updateWork(func(work *BucketWork) { work.count(object, -1) })
 	}
 	if object.Unchecked {
-		c.del(tableMeta, uncheckedKey(h))
+		w.del(tableMeta, uncheckedKey(h))
 	}
 	return object
 }

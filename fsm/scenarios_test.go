@@ -519,6 +519,7 @@ func (h *fullHistory) useBucket() {
 		RetireObjects{Objects: []Object{object}},
 		HurryBucket{Now: true, RetiredAfter: 1},
 		RecordSnapshot{Index: h.next()},
+		RecordSnapshot{Index: h.next(), Missing: 1, Incomplete: []string{"app:1"}},
 		RecordNotices{Add: []string{h.word("a", "b")}, Remove: []string{"a"}},
 		ForgetObjects{Keys: []model.ObjectKey{object.Key}},
 		RecordCleanup{Index: h.next()},

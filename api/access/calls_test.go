@@ -84,7 +84,7 @@ var calls = map[string]string{
 
 	"GET /bucket":         monitors,
 	"POST /bucket/set":    admins,
-	"POST /bucket/sync":   admins,
+	"POST /bucket/sync":   backups,
 	"POST /bucket/pause":  admins,
 	"POST /bucket/plan":   admins,
 	"POST /bucket/resume": admins,

@@ -19,6 +19,7 @@ import (
 	"pier/images/mirror"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/peerstats"
 	"pier/internal/units"
 	"pier/internal/wait"
@@ -95,7 +96,8 @@ func (b Buckets) Describe() (client.Bucket, error) {
 	}, err
 }
 
-func (b Buckets) get(ctx context.Context, _ *access.Session, in client.BucketQuery) (client.Bucket, error) {
+// get describes the bucket, with the faults of all nodes and the incomplete images that the caller may see.
+func (b Buckets) get(ctx context.Context, s *access.Session, in client.BucketQuery) (client.Bucket, error) {
 	if b.bucket.Mode() == model.NoBucket {
 		return client.Bucket{}, nil
 	}
@@ -110,7 +112,14 @@ func (b Buckets) get(ctx context.Context, _ *access.Session, in client.BucketQue
 	if described.Mode != "" {
 		described.Faults = faults
 	}
-	return described, cmp.Or(err, faultsErr)
+
+	progress, progressErr := b.state.BucketProgress()
+	for _, image := range progress.Snapshot.Incomplete {
+		if end := strings.IndexAny(image, ":@"); end > 0 && s.MayPull(oci.Repo(image[:end])) {
+			described.Incomplete = append(described.Incomplete, image)
+		}
+	}
+	return described, cmp.Or(err, faultsErr, progressErr)
 }
 
 func (b Buckets) ownReport(ctx context.Context, check bool) bucket.Report {
@@ -418,7 +427,8 @@ func (b Buckets) hurry(ctx context.Context, s *access.Session, after uint64, isL
 		return err == nil && len(progress.DeleteEarly) == 0
 	}
 	if !now || !b.bucket.Report(ctx).CanRead || wait.Retry(ctx, 100*time.Millisecond, isDone) != nil {
-		s.Request.Warn("the layers are still in the bucket; if it is active, Pier deletes them within about an hour")
+		s.Request.Warn("the layers are still in the bucket; if it is active and its snapshot is complete, " +
+			"Pier deletes them within about an hour")
 	}
 
 	s.Request.Warn("the bucket's snapshots can hold removed manifests and layers for seven more days")

@@ -11,9 +11,9 @@ import (
 )
 
 // TestInventoryClassifiesTheState reads the declarations in package fsm, so that nobody can add a kind of document, a
-// setting or a bucket without deciding whether it confers trust.
+// setting or a table without deciding whether it confers trust.
 func TestInventoryClassifiesTheState(t *testing.T) {
-	buckets := []string{
+	tables := []string{
 		// The inventory lists these.
 		"policies", "nodes", "invites", "settings", "principals", "grants", "documents",
 		// These describe images, which the inventory says that it doesn't list.
@@ -31,7 +31,7 @@ func TestInventoryClassifiesTheState(t *testing.T) {
 	}{
 		{"documentClasses", `\b[kK]ind[A-Z]\w* += "(.+?)"`, slices.Collect(maps.Keys(documentClasses))},
 		{"settingConfersTrust", `\b[sS]etting[A-Z]\w* += "(.+?)"`, slices.Collect(maps.Keys(settingConfersTrust))},
-		{"this test", `\bbucket[A-Z]\w* += \[\]byte\("(.+?)"`, buckets},
+		{"this test", `\btable[A-Z]\w* += \[\]byte\("(.+?)"`, tables},
 	} {
 		declared := regexp.MustCompile(test.declaration).FindAllStringSubmatch(source, -1)
 		if len(declared) < len(test.classified) {

@@ -57,8 +57,10 @@ type Bucket struct {
 	Retired ObjectTotal `json:"retired"`
 	// Snapshot is the time of the newest snapshot.
 	Snapshot time.Time `json:"snapshot,omitzero"`
-	// SnapshotLacks is the number of layers and manifests that no node could supply for that snapshot.
+	// SnapshotLacks is the number of layers and manifests that images need, but that snapshot lacks.
 	SnapshotLacks int `json:"snapshot_lacks,omitempty"`
+	// Incomplete names those of up to 100 such images that the caller may pull.
+	Incomplete []string `json:"incomplete,omitempty"`
 	// Requested is the position in the Raft log of the last request for a snapshot.
 	Requested uint64 `json:"requested"`
 	// Synced is the position in the Raft log up to which the newest snapshot is known to reach.
@@ -102,7 +104,7 @@ var (
 
 	// SyncBucket asks for a snapshot. All earlier pushes can be restored from the bucket once `synced` has reached the
 	// `requested` of this response.
-	SyncBucket = Call[None, Bucket]{Path: "/bucket/sync"}
+	SyncBucket = Call[None, Bucket]{Path: "/bucket/sync", Right: MayBackUp}
 
 	// PauseBucket makes the cluster stop writing and deleting. New layers stay on the disks.
 	PauseBucket = Call[None, None]{Path: "/bucket/pause"}

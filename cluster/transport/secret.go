@@ -115,6 +115,10 @@ func (s Secrets) GossipKeys() [][]byte { return s.derive("gossip") }
 // with the key from the first seed.
 func (s Secrets) TokenSeeds() [][]byte { return s.derive("client tokens") }
 
+// SnapshotKeys returns one 32-byte key per secret for authenticating the bucket's snapshots. New snapshots use the
+// first key.
+func (s Secrets) SnapshotKeys() [][]byte { return s.derive("bucket snapshots") }
+
 // AuthoritySeeds returns one 32-byte seed per secret for the CAs that issue the certificates that nodes present to
 // clients. New certificates are signed by the CA from the first seed.
 func (s Secrets) AuthoritySeeds() [][]byte { return s.derive("client certificate authority") }

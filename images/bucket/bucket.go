@@ -44,7 +44,9 @@ const (
 // Snapshots writes snapshots of the state. Package cmd/pier/backup implements it, and documents the methods.
 type Snapshots interface {
 	Check(ctx context.Context, folder *s3.Folder, encryptTo []string) error
-	Take(ctx context.Context, folder *s3.Folder, encryptTo []string, replace bool) (missing int, err error)
+	Take(
+		ctx context.Context, folder *s3.Folder, encryptTo []string, prepare func(*fsm.Machine) (maxCopy int64, err error),
+	) (record fsm.RecordSnapshot, missing []digest.Digest, err error)
 	Expire(ctx context.Context, folder *s3.Folder) error
 }
 
@@ -79,6 +81,8 @@ type Bucket struct {
 	downloadMemory, rangeMemory, smallMemory *semaphore.Weighted
 	// snapshotting admits one snapshot at a time.
 	snapshotting *semaphore.Weighted
+	// isStopping ends a snapshot's wait for uploads.
+	isStopping atomic.Bool
 
 	sent, received atomic.Int64 // in bytes
 	verified       atomic.Int64 // in bytes

@@ -50,6 +50,11 @@ func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error
 	last := now.Cleanup
 	isDaily := now.Hour >= last.NextListing
 
+	// An incomplete snapshot allows no further deletions, because the last complete one may need the objects (rule 5).
+	if now.Snapshot.Missing > 0 {
+		now.Snapshot.Index = last.Index
+	}
+
 	hasEarly := len(now.DeleteEarly) > 0 && now.DeleteEarly[0].Through <= now.Snapshot.Index
 	isEarly := hasEarly && (now.Hour >= last.NextEarly || now.SnapshotRequestIndex > last.Index)
 
@@ -65,7 +70,7 @@ func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error
 	if err := l.deleteDue(ctx, now); err != nil {
 		return fmt.Errorf("delete objects: %w", err)
 	}
-	if err := l.cfg.Snapshots.Expire(ctx, l.folder.Sub(SnapshotsFolder)); err != nil {
+	if err := l.changeSnapshots(ctx, l.cfg.Snapshots.Expire); err != nil {
 		return fmt.Errorf("remove old snapshots: %w", err)
 	}
 

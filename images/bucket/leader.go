@@ -4,10 +4,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
+	"slices"
+	"sync"
 	"time"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/s3"
 	"pier/internal/wait"
 )
 
@@ -15,8 +21,13 @@ const (
 	// After a change, a snapshot follows the previous one by snapshotInterval, or by snapshotFactor times its duration.
 	snapshotInterval = 5 * time.Minute
 	snapshotFactor   = 20
-	// maxUploadWait is how long a snapshot waits for uploads that don't finish. It then copies their blobs itself.
-	maxUploadWait = 15 * time.Minute
+	// A snapshot begins once no queued upload has finished for maxQueueWait. It then waits up to maxUploadWait for the
+	// large blobs that are being sent, or up to stopUploadWait if the node is stopping.
+	maxQueueWait   = 3 * stepInDelay
+	maxUploadWait  = 5 * time.Minute
+	stopUploadWait = 3 * time.Second
+	// maxNamed is how many incomplete images the record of a snapshot names.
+	maxNamed = 100
 
 	// cloneDelay is how long a new leader deletes nothing, so that a clone of the cluster can see its notice.
 	cloneDelay = 10 * time.Minute
@@ -66,7 +77,7 @@ func (l *leader) step(ctx context.Context) error {
 	if err := l.awaitUploads(ctx); err != nil || !l.cfg.Log.Leading() {
 		return err
 	}
-	return l.snapshot(ctx)
+	return l.changeSnapshots(ctx, l.snapshot)
 }
 
 func isSnapshotDue(progress fsm.BucketProgress) bool {
@@ -102,7 +113,7 @@ func (l *leader) awaitUploads(ctx context.Context) error {
 			last = waiting
 			lastChange = began
 		}
-		if waiting.Count == 0 || time.Since(lastChange) > min(3*patienceFor(waiting.Bytes), maxUploadWait) {
+		if waiting.Count == 0 || time.Since(lastChange) > maxQueueWait {
 			break
 		}
 
@@ -127,13 +138,68 @@ func (s *session) checkTrusted(ctx context.Context) error {
 	return nil
 }
 
-// snapshot writes the state to the bucket, and records that it has done so.
-func (s *session) snapshot(ctx context.Context) error {
+// changeSnapshots runs one change to the snapshots' folder at a time, and cancels it if this node stops leading. The
+// folder's lock keeps out only other clusters, so that a failed leader's lock doesn't block its successor.
+func (s *session) changeSnapshots(ctx context.Context, change func(context.Context, *s3.Folder) error) error {
 	if err := s.snapshotting.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer s.snapshotting.Release(1)
 
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	watching.Go(func() {
+		_ = wait.Retry(ctx, 100*time.Millisecond, func() bool { return !s.cfg.Log.Leading() })
+		cancel()
+	})
+	return change(ctx, s.folder.Sub(SnapshotsFolder))
+}
+
+// adoptUploads waits for the uploads of the large blobs in a snapshot's state, and adds their objects to that state, so
+// that the snapshot needn't send them a second time. It reports whether it has given up while uploads were running.
+func (s *session) adoptUploads(ctx context.Context, copied *fsm.Machine) (isOverdue bool, err error) {
+	var large []digest.Digest
+	for blob, err := range copied.BlobsOutsideBucket("") {
+		if err != nil {
+			return false, err
+		}
+		if blob.Size > s3.StreamedPart {
+			large = append(large, blob.Digest)
+		}
+	}
+
+	// The check of an object whose blob was pushed again counts as an upload.
+	isUnchecked := func(d digest.Digest) bool {
+		_, object, _ := s.cfg.State.Object(d)
+		return object.Unchecked
+	}
+	isPending := func(d digest.Digest) bool { return s.isWaiting(d) || isUnchecked(d) }
+
+	for began := time.Now(); !isOverdue && slices.ContainsFunc(large, isPending); {
+		// This is long enough for the upload of a new blob to begin.
+		if err := wait.Sleep(ctx, 2*time.Second); err != nil {
+			return false, err
+		}
+		if len(s.clusterUploads(ctx)) == 0 && !slices.ContainsFunc(large, isUnchecked) {
+			break
+		}
+		isOverdue = time.Since(began) > maxUploadWait || s.isStopping.Load()
+	}
+
+	var objects []fsm.Object
+	for _, d := range large {
+		if _, object, _ := s.cfg.State.Object(d); object.Status == model.ObjectStored && !object.Unchecked {
+			objects = append(objects, object)
+		}
+	}
+	return isOverdue, copied.AdoptObjects(objects)
+}
+
+// snapshot writes the state to the snapshots' folder, and records that it has done so.
+func (s *session) snapshot(ctx context.Context, folder *s3.Folder) error {
 	// A cluster that has been replaced must not write the newest snapshot.
 	if err := s.check(ctx); err != nil {
 		return err
@@ -147,20 +213,40 @@ func (s *session) snapshot(ctx context.Context) error {
 		return err
 	}
 
-	began := time.Now()
 	index := s.cfg.State.AppliedIndex()
+	var isOverdue bool
+	prepare := func(copied *fsm.Machine) (maxCopy int64, err error) {
+		isOverdue, err = s.adoptUploads(ctx, copied)
+		if isOverdue {
+			return s3.StreamedPart, err
+		}
+		return math.MaxInt64, err
+	}
 
-	// After a takeover, the previous snapshot may have a later state, which is needed to undo a mistake.
-	replace := progress.Snapshot.Index > 0
-
-	missing, err := s.cfg.Snapshots.Take(ctx, s.folder.Sub(SnapshotsFolder), s.record.Settings.EncryptTo, replace)
+	record, missing, err := s.cfg.Snapshots.Take(ctx, folder, s.record.Settings.EncryptTo, prepare)
 	if err != nil {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}
 
-	return s.propose(ctx, fsm.RecordSnapshot{
-		Index: index, Time: uint64(began.UnixMilli()), Took: time.Since(began), Missing: missing,
-	})
+	// A snapshot that has gone ahead of an upload answers no request, so `pier bucket sync` waits for the next one.
+	record.Index = index
+	if isOverdue && len(missing) > 0 {
+		record.Index = max(progress.Snapshot.Index, s.record.Since)
+	}
+
+	names, err := s.imagesWith(missing[:min(len(missing), maxNamed)]...)
+	if err != nil {
+		return err
+	}
+
+	record.Incomplete = names[:min(len(names), maxNamed)]
+	if len(missing) > 0 {
+		s.cfg.Logger.Warn("the snapshot is incomplete", "images", record.Incomplete)
+	}
+	if s.cfg.State.Level() < fsm.LevelOf(record) {
+		record.Incomplete = nil
+	}
+	return s.propose(ctx, record)
 }
 
 // SnapshotBeforeStop takes a snapshot if this is the only node, and it has changes that the bucket lacks. It returns
@@ -180,7 +266,9 @@ func (b *Bucket) SnapshotBeforeStop(ctx context.Context) error {
 	if progress, err := b.cfg.State.BucketProgress(); err != nil || !progress.HasChanges {
 		return err
 	}
-	return s.snapshot(ctx)
+
+	defer time.AfterFunc(stopUploadWait, func() { b.isStopping.Store(true) }).Stop()
+	return s.changeSnapshots(ctx, s.snapshot)
 }
 
 // finishLeaving removes the bucket from the state once every blob has a write quorum of replicas.

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
@@ -251,18 +253,12 @@ func (p *Prefix) survey(ctx context.Context) (unknown []string, missing []model.
 	return unknown, missing, err
 }
 
-// imagesNeeding returns the sorted names of the images that need one of the objects, because no disk has its blob.
-// It also returns the number of objects for which it had no time.
-func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) (names []string, left int, _ error) {
-	for began := time.Now(); len(keys) > 0 && time.Since(began) < examineTime; keys = keys[1:] {
-		blob, err := b.cfg.State.BlobByDigest(keys[0].Digest())
-		if err != nil || b.Blobs.IsOnDisks(ctx, blob) {
-			continue
-		}
-
-		reasons, err := b.cfg.State.Why(blob.Digest)
+// imagesWith returns the sorted names of the images that contain one of the layers or manifests.
+func (b *Bucket) imagesWith(digests ...digest.Digest) (names []string, _ error) {
+	for _, d := range digests {
+		reasons, err := b.cfg.State.Why(d)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 
 		for _, reason := range reasons {
@@ -272,6 +268,27 @@ func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) (nam
 				names = append(names, fmt.Sprintf("%s@%s", reason.Repo, reason.Path[len(reason.Path)-1]))
 			}
 		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// imagesNeeding returns the sorted names of the images that need one of the objects, because no disk has its blob.
+// It also returns the number of objects for which it had no time.
+func (b *Bucket) imagesNeeding(ctx context.Context, keys []model.ObjectKey) (names []string, left int, _ error) {
+	for began := time.Now(); len(keys) > 0 && time.Since(began) < examineTime; keys = keys[1:] {
+		blob, err := b.cfg.State.BlobByDigest(keys[0].Digest())
+		if err != nil || b.Blobs.IsOnDisks(ctx, blob) {
+			continue
+		}
+
+		found, err := b.imagesWith(blob.Digest)
+		if err != nil {
+			return nil, 0, err
+		}
+
+		names = append(names, found...)
 	}
 
 	slices.Sort(names)

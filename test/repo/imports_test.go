@@ -22,7 +22,7 @@ var arrows = map[string][]string{
 	"internal/peerrpc":   {"internal/model"},
 	"internal/peerstats": {"internal/model", "internal/timing"},
 	"internal/boltfile":  {"internal/disk"},
-	"internal/s3":        {"internal/cafile", "internal/timing"},
+	"internal/s3":        {"internal/cafile", "internal/timing", "internal/wait"},
 	"fsm":                {},
 	"cluster/transport":  {},
 	"cluster/raftlog":    {},
@@ -128,7 +128,7 @@ var arrows = map[string][]string{
 	"cmd/pier/commands/security": {"api/client", "cmd/pier/cli", "cmd/pier/scan", "fsm", "images/report"},
 	"cmd/pier/commands/server": {
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/cli", "cmd/pier/config", "cmd/pier/datadir",
-		"cmd/pier/demo", "cmd/pier/node", "cmd/pier/provision", "cmd/pier/repair",
+		"cmd/pier/demo", "cmd/pier/node", "cmd/pier/provision", "cmd/pier/repair", "cluster/transport",
 	},
 	"cmd/pier/commands/setup": {"api/client", "cmd/pier/cli"},
 	"cmd/pier": {

@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/cluster/transport"
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/internal/model"
@@ -143,7 +144,11 @@ func takeOverBucket(s *simulation) bool {
 	s.receiver.reset()
 	s.bucket.Heal()
 
-	target, err := backup.Open(bucketURL+"/snapshots", backup.Options{Dial: s.cluster.DialContext})
+	secrets, err := transport.LoadSecrets(secretFile(s.nodes[0].Node))
+	s.must("read the cluster secret", err)
+
+	trust := backup.Trust{SnapshotKeys: secrets.SnapshotKeys()}
+	target, err := backup.Open(bucketURL+"/snapshots", backup.Options{Dial: s.cluster.DialContext, Trust: trust})
 	s.must("open the snapshots", err)
 	point, err := target.Find(s.t.Context(), time.Time{})
 	s.must("find a snapshot", err)

@@ -89,8 +89,11 @@ type run struct {
 	damagedRepos []oci.Repo
 	// notInLayouts names the images that were left out of the OCI layouts.
 	notInLayouts []string
-	// isSnapshot keeps the records of the registry's bucket in the state, and leaves out the blobs that the bucket has.
-	isSnapshot bool
+	// snapshot is nil for a full backup. A snapshot keeps the records of the registry's bucket in the state, and leaves
+	// out the blobs that the bucket has.
+	snapshot *snapshotRun
+	// blobTime is how long the run has spent on the images.
+	blobTime time.Duration
 	// previous is the newest backup that the target already has, if any.
 	previous Point
 
@@ -148,6 +151,10 @@ func (t *Target) complete(ctx context.Context, r *run, from Source, tempDir stri
 	// The list of blobs and the summary are never encrypted, so that expiring old backups needs no private key.
 	if err := r.spool(ctx, t, tempDir, listFile, r.writeList); err != nil {
 		return Point{}, err
+	}
+
+	if r.snapshot != nil {
+		r.point.MAC = r.point.mac(r.snapshot.Key())
 	}
 
 	summary, err := json.MarshalIndent(r.point, "", "  ")
@@ -280,16 +287,21 @@ func (r *run) copy(ctx context.Context, from Source, tempDir string, progress Pr
 		return err
 	}
 
-	// A full backup has to outlive the registry's bucket.
-	if !r.isSnapshot {
-		if err := state.ForgetBucket(); err != nil {
-			return errors.Join(err, state.Close())
-		}
+	began := time.Now()
+	if s := r.snapshot; s != nil {
+		s.maxCopy, err = s.prepare(state)
+		s.deadline = time.Now().Add(copyTimeout)
+	} else {
+		err = state.ForgetBucket() // A full backup has to outlive the registry's bucket.
+	}
+	if err != nil {
+		return errors.Join(err, state.Close())
 	}
 
 	if err := r.copyImages(ctx, from, state.State, progress); err != nil {
 		return errors.Join(err, state.Close())
 	}
+	r.blobTime = time.Since(began)
 
 	if err := state.Close(); err != nil {
 		return err
@@ -451,18 +463,27 @@ func eachBlob(
 	return group.Wait()
 }
 
-// leaveOut omits a blob from the backup because no node has it. The summary reports the blob as missing only if an
+// leaveOut omits a blob from the backup that it can't copy. The summary reports the blob as missing only if an
 // image refers to it, since any other blob may just be left over from an unfinished push.
 func (r *run) leaveOut(state *fsm.State, d digest.Digest) error {
-	needed, err := isNeeded(state, d)
-	if err != nil {
-		return err
-	}
-
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	r.known.set(d, fileStatus{damaged: r.known.get(d).damaged})
+
+	if r.snapshot != nil {
+		if len(r.point.Missing) >= maxMissing {
+			return nil
+		}
+		if isStillNeeded, err := isNeeded(r.snapshot.State, d); !isStillNeeded {
+			return err
+		}
+	}
+
+	needed, err := isNeeded(state, d)
+	if err != nil {
+		return err
+	}
 	if needed {
 		r.point.Missing = append(r.point.Missing, d)
 	}

@@ -103,6 +103,10 @@ func (r *run) fetchBatch(ctx context.Context, from Source, blobs []model.Blob) m
 func (r *run) copyBlob(
 	ctx context.Context, from Source, state *fsm.State, blob model.Blob, fetched map[digest.Digest][]byte,
 ) error {
+	if r.snapshot != nil {
+		return r.copyOrLeaveOut(ctx, state, blob)
+	}
+
 	err := r.store(ctx, blob.Digest, blob.Size, func() (io.ReadCloser, error) {
 		if content, ok := fetched[blob.Digest]; ok {
 			return io.NopCloser(bytes.NewReader(content)), ctx.Err()

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/klauspost/compress/zstd"
+	"github.com/opencontainers/go-digest"
 
 	"pier/internal/boltfile"
 )
@@ -21,11 +22,18 @@ func newEncoder(w io.Writer) (*zstd.Encoder, error) {
 }
 
 // compressState compresses the closed state file at statePath to w. It leaves out the contents of free pages, which may
-// include purged manifests.
+// include purged manifests. For a snapshot, it puts the digest of the state into the summary.
 func (r *run) compressState(ctx context.Context, w io.Writer, statePath string) error {
 	encoder, err := newEncoder(w)
 	if err != nil {
 		return err
+	}
+
+	var out io.Writer = encoder
+	if r.snapshot != nil {
+		digester := digest.SHA256.Digester()
+		out = io.MultiWriter(encoder, digester.Hash())
+		defer func() { r.point.State = digester.Digest() }()
 	}
 
 	var done int64
@@ -33,7 +41,7 @@ func (r *run) compressState(ctx context.Context, w io.Writer, statePath string) 
 		r.onStep.report(done, total, "saving the state")
 		done += int64(len(chunk))
 
-		if _, err := encoder.Write(chunk); err != nil {
+		if _, err := out.Write(chunk); err != nil {
 			return err
 		}
 		return ctx.Err()

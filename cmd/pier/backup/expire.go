@@ -76,6 +76,11 @@ func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
 	keepNewestPerPeriod(kept, own, k.days, dayOf)
 	keepNewestPerPeriod(kept, own, k.weeks, weekOf)
 	keepNewestPerPeriod(kept, own, k.months, monthOf)
+
+	if cluster == anyCluster {
+		complete := slices.DeleteFunc(own, func(p Point) bool { return len(p.Missing) > 0 })
+		keepNewestPerPeriod(kept, complete, 1, dayOf)
+	}
 	return kept
 }
 

@@ -36,13 +36,17 @@ func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 
 // extractState extracts the state of a backup to the file at path, and opens it. The caller must close the state.
 func (t *Target) extractState(ctx context.Context, from files, p Point, path string) (*fsm.Machine, error) {
-	err := writeFile(path, func(w io.Writer) error {
+	extract := func(w io.Writer) error {
 		return decompress(ctx, from, p.file(stateFile), func(r io.Reader) error {
 			_, err := io.Copy(io.MultiWriter(w, stepWriter{t.OnStep, "extracting the state"}), r)
 			return err
 		})
-	})
-	if err != nil {
+	}
+	if isDigest(p.State) && !t.trust.Unauthenticated {
+		extract = verified(p.State, extract)
+	}
+
+	if err := writeFile(path, extract); err != nil {
 		return nil, fmt.Errorf("restore the state: %w", err)
 	}
 
@@ -85,10 +89,14 @@ type Paths = func(digest.Digest) string
 //
 // Restore fails if the state can't be restored or a file can't be written. Blobs that are missing or corrupt in the
 // backup are skipped, and don't cause an error. The lost result lists the skipped blobs that an image needs, along with
-// any corrupt manifests.
+// any corrupt manifests. Restore returns ErrUnauthenticated for a snapshot that it can't trust.
 func (t *Target) Restore(
 	ctx context.Context, p Point, statePath string, blobPath Paths, progress Progress,
 ) (lost []digest.Digest, err error) {
+	if err := t.authenticate(p); err != nil {
+		return nil, err
+	}
+
 	from, err := t.decrypted(ctx)
 	if err != nil {
 		return nil, err

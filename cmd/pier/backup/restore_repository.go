@@ -43,6 +43,10 @@ type Restored struct {
 func (t *Target) RestoreRepositories(
 	ctx context.Context, p Point, patternText, newName string, to *client.Client, progress Progress,
 ) (_ Restored, err error) {
+	if err := t.authenticate(p); err != nil {
+		return Restored{}, err
+	}
+
 	state, closeState, err := t.openState(ctx, p)
 	if err != nil {
 		return Restored{}, err

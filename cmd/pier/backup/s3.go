@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,12 +18,16 @@ import (
 )
 
 // bucket is the backend that stores backups in an S3 bucket. Each file is an object.
-type bucket struct{ *s3.Folder }
+type bucket struct {
+	*s3.Folder
+	// lockName, unless it is empty, is the UUID of a lock that replaces any earlier one of the same writer.
+	lockName string
+}
 
 // openBucket creates the backend for a URL of the form s3://BUCKET/PATH. It sends no requests.
 func (o Options) openBucket(target string) (*bucket, error) {
 	folder, err := s3.Open(target, s3.Options{Dial: o.Dial})
-	return &bucket{folder}, err
+	return &bucket{Folder: folder}, err
 }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
@@ -140,13 +145,13 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 	return locked, unlock, nil
 }
 
-// createLockFile claims the target, writes a lock file with a random name, and returns that name.
+// createLockFile claims the target, writes a lock file, and returns its name.
 func (b *bucket) createLockFile(ctx context.Context) (string, error) {
 	if err := b.claim(ctx); err != nil {
 		return "", err
 	}
 
-	name := path.Join(locksFolder, uuid.NewString())
+	name := path.Join(locksFolder, cmp.Or(b.lockName, uuid.NewString()))
 	return name, write(ctx, b, name, nil)
 }
 

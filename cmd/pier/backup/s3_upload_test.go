@@ -54,7 +54,7 @@ func TestUploadsAreSmallPlainRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := &bucket{&s3.Folder{Core: *client, Bucket: "backups"}}
+		b := &bucket{Folder: &s3.Folder{Core: *client, Bucket: "backups"}}
 
 		for size, want := range map[int][]int{0: {0}, s3.MinPart: {s3.MinPart}, s3.MinPart + 1: {s3.MinPart, 1}} {
 			server.sizes = nil

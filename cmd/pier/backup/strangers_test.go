@@ -65,7 +65,7 @@ func TestTargetWithOtherFilesIsRefused(t *testing.T) {
 
 func TestNeighboursOfAPrefixDontCount(t *testing.T) {
 	b, _ := newBucket(t)
-	writeAll(t, &bucket{&s3.Folder{Core: b.Core, Bucket: b.Bucket}}, stranger.Content, b.Path+"2/file", "file")
+	writeAll(t, &bucket{Folder: &s3.Folder{Core: b.Core, Bucket: b.Bucket}}, stranger.Content, b.Path+"2/file", "file")
 	if err := claim(t, b); err != nil {
 		t.Error(err)
 	}

@@ -70,6 +70,7 @@ type Target struct {
 	keys
 	concurrency int    // how many blobs a backup copies in parallel
 	name        string // the target's path or URL, for use in error messages
+	trust       Trust
 
 	// OnStep, unless it is nil, is told about the work that a Progress callback doesn't cover.
 	OnStep StepProgress
@@ -77,6 +78,7 @@ type Target struct {
 
 // Options configures the encryption of a target and the connection to it. All fields are optional.
 type Options struct {
+	Trust
 	// EncryptTo lists the age recipients (public keys such as "age1…") to which new backups are encrypted.
 	EncryptTo []string
 	// Identity is the path of a file with the age identities (private keys) that decrypt the backups.
@@ -106,14 +108,16 @@ func Open(target string, o Options) (*Target, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &Target{files: b, keys: ageKeys, concurrency: defaultConcurrency, name: target}, nil
+		return &Target{files: b, keys: ageKeys, concurrency: defaultConcurrency, name: target, trust: o.Trust}, nil
 	}
 
 	if otherScheme, _, isURL := strings.Cut(target, "://"); isURL && !strings.Contains(otherScheme, "/") {
 		return nil, fmt.Errorf("%s:// is not supported; use a directory or s3://BUCKET/PATH", otherScheme)
 	}
 
-	return &Target{files: directory(target), keys: ageKeys, concurrency: defaultConcurrency, name: target}, nil
+	return &Target{
+		files: directory(target), keys: ageKeys, concurrency: defaultConcurrency, name: target, trust: o.Trust,
+	}, nil
 }
 
 // Archive returns a target that streams a single backup to w as a tar archive. Unpacking the archive yields a directory
@@ -139,8 +143,11 @@ type Point struct {
 	// NewFiles and NewBytes count the blobs and manifests that this backup added to the target.
 	NewFiles int   `json:"new_files"`
 	NewBytes int64 `json:"new_bytes"`
-	// Missing lists the layers and manifests that images refer to, but that no node could supply.
+	// Missing lists the layers and manifests that images refer to, but that couldn't be copied.
 	Missing []digest.Digest `json:"missing,omitempty"`
+	// State is the digest of a snapshot's uncompressed state, and MAC authenticates it. Full backups have neither.
+	State digest.Digest `json:"state,omitempty"`
+	MAC   []byte        `json:"mac,omitempty"`
 	// NotInLayouts names the images that the OCI layouts lack, for example because they are nested too deeply. Restores
 	// don't use the layouts. Only Target.Run sets this field.
 	NotInLayouts []string `json:"not_in_layouts,omitempty"`

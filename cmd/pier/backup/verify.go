@@ -47,6 +47,8 @@ type Verification struct {
 	// Incomplete lists the images that were only partly cached when the newest backup was made, up to 1,000 tags for
 	// each repository. They aren't faults of the backup, but can't be pulled without their upstream.
 	Incomplete []string `json:"incomplete,omitempty"`
+	// Unchecked says what the verification of snapshots has left out.
+	Unchecked []string `json:"unchecked,omitempty"`
 }
 
 // Verify checks that every backup in the target can be restored. It restores each state to a temporary file, and checks
@@ -100,6 +102,13 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point, isNewest bool) {
 		v.note("the summary of "+name, ErrDamaged)
 	}
 
+	// Older snapshots may predate an upgrade or a new secret, and a restore doesn't choose them by itself.
+	if err := v.target.authenticate(p); isNewest && len(v.target.trust.SnapshotKeys) > 0 {
+		v.note("the newest snapshot", err)
+	} else if err != nil {
+		v.result.Unchecked = append(v.result.Unchecked, err.Error())
+	}
+
 	// The first pass only measures the work. The second pass reports a damaged list.
 	var done, total int64
 	_ = v.target.blobs(ctx, p, func(_ digest.Digest, size int64) error {
@@ -148,8 +157,46 @@ func (v *verifier) verifyPoint(ctx context.Context, p Point, isNewest bool) {
 
 	if isNewest {
 		v.note("the state of "+name, v.listIncomplete(state.State))
+		v.note("the layers of "+name, v.verifyObjects(ctx, state.State))
 	}
 	v.note("the state of "+name, errors.Join(err, closeState()))
+}
+
+// verifyObjects compares the objects that a snapshot relies on with the listing beside the snapshots' folder. It
+// ignores the location in the state, so that it checks a copy of the bucket rather than the original.
+func (v *verifier) verifyObjects(ctx context.Context, state *fsm.State) error {
+	progress, err := state.BucketProgress()
+	absent := progress.Stored.Count
+	if err != nil || absent == 0 {
+		return err
+	}
+
+	b, ok := v.target.files.(*bucket)
+	if !ok || !v.target.holdsSnapshots() {
+		v.result.Unchecked = append(v.result.Unchecked, "the layers are in the registry's bucket, and weren't checked")
+		return nil
+	}
+	v.result.Unchecked = append(v.result.Unchecked,
+		"the layers in the bucket weren't read; only their listing was compared with the newest snapshot")
+
+	for entry, err := range b.Sub("..").List(ctx, "blobs", true) {
+		if err != nil {
+			return err
+		}
+		v.target.OnStep.report(0, UnknownTotal, "listing the layers")
+
+		key := model.ObjectKey(entry.Name)
+		_, object, _ := state.Object(key.Digest()) // An unreadable record counts as absent.
+		if object.Key == key && object.Size == entry.Size && object.Status == model.ObjectStored {
+			absent--
+		}
+	}
+
+	if absent > 0 {
+		return fmt.Errorf("%d of %d are missing from the bucket, or have the wrong size; run `pier scrub --now`",
+			absent, progress.Stored.Count)
+	}
+	return nil
 }
 
 // listIncomplete adds the tags for which a state has no complete platform to the result.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/http"
 	"path/filepath"
 
 	"github.com/opencontainers/go-digest"
@@ -14,7 +13,6 @@ import (
 	"pier/cluster"
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/datadir"
-	"pier/fsm"
 	"pier/images/bucket"
 	"pier/images/propose"
 	"pier/internal/model"
@@ -25,14 +23,20 @@ func (p *parts) newBucket() *bucket.Bucket {
 	tempDir := filepath.Join(p.cfg.DataDir, datadir.SnapshotDir)
 
 	return bucket.New(bucket.Config{
-		ID:        p.cluster.ID(),
-		State:     p.state.State,
-		Log:       p.proposer,
-		Snapshots: backup.Snapshots{From: snapshotSource{p}, TempDir: tempDir},
-		Peers:     access.Node{Relay: p.cluster.Transport()}.RPC(),
-		Rate:      int64(p.cfg.ReplicationRate),
-		Dial:      p.opts.dialer(),
-		Logger:    p.opts.Logger,
+		ID:    p.cluster.ID(),
+		State: p.state.State,
+		Log:   p.proposer,
+		Snapshots: backup.Snapshots{
+			From:    snapshotSource{p},
+			State:   p.state.State,
+			Key:     func() []byte { return p.secrets.Load().SnapshotKeys()[0] },
+			TempDir: tempDir,
+			Logger:  p.opts.Logger,
+		},
+		Peers:  access.Node{Relay: p.cluster.Transport()}.RPC(),
+		Rate:   int64(p.cfg.ReplicationRate),
+		Dial:   p.opts.dialer(),
+		Logger: p.opts.Logger,
 	})
 }
 
@@ -74,17 +78,12 @@ func (s snapshotSource) ReadState(_ context.Context, w io.Writer) error {
 }
 
 func (s snapshotSource) OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, error) {
-	// If the blob was removed a moment ago, the snapshot has to start over.
 	blob, err := s.state.BlobByDigest(d)
 	if err != nil {
 		return nil, err
 	}
 
-	content, err := s.images.Blobs.OpenForBackup(ctx, blob)
-	if errors.Is(err, fsm.ErrBlobUnknown) {
-		return nil, &client.Error{Status: http.StatusNotFound}
-	}
-	return content, err
+	return s.images.Blobs.OpenForBackup(ctx, blob)
 }
 
 func (snapshotSource) ReadBlobs(context.Context, []digest.Digest) (map[digest.Digest][]byte, error) {

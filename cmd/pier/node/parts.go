@@ -39,6 +39,9 @@ import (
 
 // parts holds the components that make up a node.
 type parts struct {
+	// secrets holds the cluster secrets that are in use.
+	secrets atomic.Pointer[transport.Secrets]
+
 	cfg      config.Config
 	opts     Options
 	disks    disks

@@ -91,8 +91,11 @@ func createSecretFile(path string, secrets transport.Secrets) error {
 	return err
 }
 
-// useSecrets updates what is derived from the cluster secrets: the keys that sign tokens, and the CA of --tls auto.
+// useSecrets updates what is derived from the cluster secrets: the keys for tokens and snapshots, and the CA of
+// --tls auto.
 func (p *parts) useSecrets(secrets transport.Secrets) error {
+	p.secrets.Store(&secrets)
+
 	keys, err := auth.NewKeys(secrets.TokenSeeds())
 	if err != nil {
 		return err

@@ -230,6 +230,7 @@ func (p *parts) openStorage(ctx context.Context, n *Node) (transport.Secrets, er
 	}
 	warnReadable(p.cfg, p.opts.Logger)
 
+	p.secrets.Store(&secrets)
 	return secrets, nil
 }
 

@@ -14,7 +14,6 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/fsm"
 	"pier/internal/disk"
-	"pier/internal/model"
 )
 
 // Restore fills an empty data directory from a backup, so that a node can start there as the only member of a new
@@ -92,12 +91,12 @@ func PausedWebhooks(dir string) ([]string, error) {
 	return names, err
 }
 
-// HasBucket reports whether a stopped node's state has a bucket. It returns the same errors as Examine.
-func HasBucket(dir string) (bool, error) {
+// BucketSettings returns the settings of a stopped node's bucket, if any. It returns the same errors as Examine.
+func BucketSettings(dir string) (fsm.BucketSettings, error) {
 	var bucket fsm.Bucket
 	_, err := withState(dir, false, func(_ string, state *fsm.Machine) (err error) {
 		bucket, err = state.Bucket()
 		return err
 	})
-	return bucket.Mode != model.NoBucket, err
+	return bucket.Settings, err
 }

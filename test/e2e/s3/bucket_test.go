@@ -90,6 +90,7 @@ func (s *site) loseAllNodes() {
 		s.destroy(node)
 	}
 
+	s.t.Setenv("PIER_CLUSTER_SECRET_FILE", filepath.Join(s.nodes[0].DataDir, "..", "cluster.secret"))
 	s.startNodes(1)
 	node := s.nodes[0]
 	s.destroy(node)

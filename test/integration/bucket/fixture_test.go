@@ -163,7 +163,11 @@ func (s *site) kill() {
 }
 
 func (s *site) open(target string) *backup.Target {
-	opened, err := backup.Open(target, backup.Options{Dial: s.DialContext})
+	return s.openWith(target, backup.Trust{SnapshotKeys: s.SnapshotKeys()})
+}
+
+func (s *site) openWith(target string, trust backup.Trust) *backup.Target {
+	opened, err := backup.Open(target, backup.Options{Dial: s.DialContext, Trust: trust})
 	s.Must(err)
 	return opened
 }
@@ -179,7 +183,7 @@ func (s *site) restoreFrom(target string) *site {
 	x.Kill()
 	x.Wipe()
 
-	backups := next.open(target)
+	backups := next.openWith(target, backup.Trust{SnapshotKeys: s.SnapshotKeys()})
 	point, err := backups.Find(s.T.Context(), time.Time{})
 	s.Must(err)
 

@@ -243,6 +243,13 @@ func (c *Cluster) AddStranger() *Node {
 	return x
 }
 
+// SnapshotKeys returns the keys that authenticate the cluster's snapshots in a bucket.
+func (c *Cluster) SnapshotKeys() [][]byte {
+	secrets, err := transport.LoadSecrets(filepath.Join(c.dir, "secret"))
+	c.Must(err)
+	return secrets.SnapshotKeys()
+}
+
 // SecretFile returns the path from which the node reads the cluster secret. It is empty for a node from StartAlone.
 func (x *Node) SecretFile() string { return x.secret }
 

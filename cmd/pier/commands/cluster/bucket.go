@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -71,6 +72,9 @@ func printBucket(w io.Writer, b client.Bucket) {
 		fmt.Fprintln(w, "the last snapshot is", humanize.RelTime(b.Snapshot, b.Snapshot.Add(age), "old", ""))
 	}
 
+	if b.SnapshotLacks > 0 {
+		fmt.Fprintln(w, describeIncomplete(b))
+	}
 	if b.Redirect != "" {
 		fmt.Fprintln(w, "clients download large layers from", b.Redirect)
 	}
@@ -80,6 +84,15 @@ func printBucket(w io.Writer, b client.Bucket) {
 	for _, problem := range problemsOf(b) {
 		fmt.Fprintln(w, "  -", problem)
 	}
+}
+
+// describeIncomplete says what the newest snapshot lacks.
+func describeIncomplete(b client.Bucket) string {
+	text := "the snapshot lacks " + cli.Counted(b.SnapshotLacks, "blob")
+	if len(b.Incomplete) > 0 {
+		text += ", so it can't restore " + strings.Join(b.Incomplete, ", ")
+	}
+	return text + "; see `pier doctor`"
 }
 
 func problemsOf(b client.Bucket) []string {
@@ -127,7 +140,7 @@ func newBucketSync(s *cli.Session) *cobra.Command {
 		Use:   "sync",
 		Short: "Wait until all earlier pushes can be restored from the bucket",
 		Long: "The command fails if the bucket is paused, if a fault stops all progress for a minute, or if the\n" +
-			"snapshot lacks a layer.",
+			"snapshot lacks a layer. It needs the backup and monitor permissions.",
 		Example: "  pier bucket sync",
 		Args:    cobra.NoArgs,
 		RunE:    s.Bind(syncBucket),
@@ -148,8 +161,7 @@ func syncBucket(s *cli.Session, _ []string) error {
 		return err
 	}
 	if last.SnapshotLacks > 0 {
-		return fmt.Errorf("the snapshot lacks %s that no node could supply; see `pier doctor`",
-			cli.Counted(last.SnapshotLacks, "blob"))
+		return errors.New(describeIncomplete(last))
 	}
 	return s.Show(last, "all earlier pushes can be restored from %s/snapshots", last.URL)
 }

@@ -230,6 +230,8 @@ func printBackups(w io.Writer, points []backup.Point) {
 		switch {
 		case point.Damaged:
 			remark = "damaged summary"
+		case len(point.Missing) > 0:
+			remark = "lacks " + cli.Counted(len(point.Missing), "blob")
 		case point.Cluster != "" && point.Cluster != newest.Cluster:
 			remark = "of the cluster " + point.Cluster
 		}
@@ -261,6 +263,7 @@ func newBackupVerify(s *cli.Session) *cobra.Command {
 }
 
 func verifyBackups(s *cli.Session, name string, keys backup.Options) error {
+	keys.SnapshotKeys = snapshotKeys(s.DataDir)
 	target, err := openBackups(name, keys)
 	if err != nil {
 		return err
@@ -277,6 +280,9 @@ func verifyBackups(s *cli.Session, name string, keys backup.Options) error {
 	err = s.Print(result, func(w io.Writer) {
 		for _, fault := range result.Faults {
 			fmt.Fprintln(w, fault)
+		}
+		for _, note := range result.Unchecked {
+			fmt.Fprintln(w, "note:", note)
 		}
 		for _, image := range result.Incomplete {
 			fmt.Fprintf(w, "note: %s was only partly stored in the registry, so the backup alone can't restore it\n", image)

@@ -11,12 +11,14 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/spf13/cobra"
 
+	"pier/cluster/transport"
 	"pier/cmd/pier/backup"
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/repair"
 	"pier/internal/pattern"
+	"pier/internal/s3"
 )
 
 // restoreOptions holds the flags of `pier restore`. With a REPOSITORY argument, --data-dir selects a running node to
@@ -62,8 +64,23 @@ func NewRestoreBackup() *cobra.Command {
 	cmd.Flags().StringVar(&o.as, "as", "", "restore the repository under another name")
 	cmd.Flags().BoolVar(&o.withoutLayers, "without-layers", false,
 		"restore only metadata; start the nodes with --blob-source TARGET to fetch the layers")
+	cmd.Flags().BoolVar(&o.keys.Unauthenticated, "allow-unauthenticated", false,
+		"restore a bucket's snapshot even if the secret in PIER_CLUSTER_SECRET_FILE doesn't authenticate it")
 
 	return cmd
+}
+
+// snapshotKeys derives keys from the cluster secrets that a node would find. It skips unreadable files, because full
+// backups need no secret.
+func snapshotKeys(dataDir string) (keys [][]byte) {
+	cfg := config.FromEnvironment(os.Environ())
+	cfg.DataDir = dataDir
+
+	for _, file := range []string{cfg.SecretFile(), cfg.InitialSecretFile} {
+		secrets, _ := transport.LoadSecrets(file)
+		keys = append(keys, secrets.SnapshotKeys()...)
+	}
+	return keys
 }
 
 func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
@@ -75,6 +92,7 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	o.keys.SnapshotKeys = snapshotKeys(o.DataDir)
 	from, err := openBackups(args[0], o.keys)
 	if err != nil {
 		return withTrashHint(err, args[0])
@@ -210,9 +228,11 @@ func (o *restoreOptions) nextSteps(target string) []string {
 		"start a node with "+o.serveFlags(target),
 		"add the other nodes with empty data directories, and run `pier doctor`")
 
-	if hasBucket, _ := repair.HasBucket(o.DataDir); hasBucket {
-		steps = append(steps, "give every node the bucket's credentials; "+
-			"unless this is a rehearsal, stop the old cluster, and run `pier bucket resume`")
+	if bucket, _ := repair.BucketSettings(o.DataDir); bucket.URL != "" {
+		steps = append(steps,
+			fmt.Sprintf("give every node the cluster secret, and credentials for %s at %s; the nodes read the layers "+
+				"from there, even if you have restored from a copy", bucket.URL, bucket.Endpoint),
+			"unless this is a rehearsal, stop the old cluster, and run `pier bucket resume"+resumeArgs(target)+"`")
 	}
 
 	paused, err := repair.PausedWebhooks(o.DataDir)
@@ -224,6 +244,15 @@ func (o *restoreOptions) nextSteps(target string) []string {
 	}
 
 	return steps
+}
+
+// resumeArgs returns the arguments with which `pier bucket resume` takes over the prefix that holds the snapshots.
+func resumeArgs(target string) string {
+	folder, err := s3.Open(target, s3.Options{})
+	if err != nil {
+		return "" // The snapshots were copied to a directory.
+	}
+	return fmt.Sprintf(" %s --endpoint %s", folder.Sub(".."), folder.EndpointURL())
 }
 
 // serveFlags returns the flags with which the user must start the restored node.

@@ -1,0 +1,64 @@
+package backup
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"time"
+)
+
+// ErrUnauthenticated means that a snapshot may have been written by someone who doesn't have the cluster secret.
+var ErrUnauthenticated = errors.New("can't be authenticated")
+
+// Trust says which snapshots may be restored. It doesn't apply to full backups.
+type Trust struct {
+	// SnapshotKeys are derived from the cluster secrets. A snapshot has to match one of them.
+	SnapshotKeys [][]byte
+	// Unauthenticated accepts any snapshot.
+	Unauthenticated bool
+}
+
+// mac returns the HMAC-SHA256 of a snapshot. It covers the time, so that an old snapshot can't pose as a new one. The
+// state in turn has the digests of all blobs.
+func (p Point) mac(key []byte) []byte {
+	mac := hmac.New(sha256.New, key)
+	_, _ = fmt.Fprintf(mac, "%d %q %q %q", p.Time.Unix(), p.Cluster, p.State, p.Missing)
+	return mac.Sum(nil)
+}
+
+// holdsSnapshots reports whether the target is the snapshots' folder of a bucket, or of a bucket's copy on a disk. In
+// S3 only the name decides, because a forger controls all contents.
+func (t *Target) holdsSnapshots() bool {
+	if b, ok := t.files.(*bucket); ok {
+		return path.Base(b.Path) == "snapshots"
+	}
+
+	_, err := os.Stat(filepath.Join(t.name, "..", "pier-bucket.mark"))
+	return err == nil
+}
+
+// authenticate returns ErrUnauthenticated for a snapshot whose summary matches none of the keys. extractState then
+// compares the state with that summary.
+func (t *Target) authenticate(p Point) error {
+	isSnapshot := t.holdsSnapshots() || p.MAC != nil
+	if !isSnapshot || t.trust.Unauthenticated {
+		return nil
+	}
+
+	for _, key := range t.trust.SnapshotKeys {
+		if hmac.Equal(p.MAC, p.mac(key)) {
+			return nil
+		}
+	}
+
+	reason := "it is forged, or was written by Pier 0.3.0 or with another cluster secret"
+	if len(t.trust.SnapshotKeys) == 0 {
+		reason = "set PIER_CLUSTER_SECRET_FILE to a readable file with the cluster secret"
+	}
+	return fmt.Errorf("the snapshot of %s %w: %s; if you trust everyone who could write to the bucket, "+
+		"restore it with --allow-unauthenticated", p.Time.Format(time.RFC3339), ErrUnauthenticated, reason)
+}

@@ -1,0 +1,32 @@
+package backup
+
+import (
+	"encoding/hex"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+)
+
+func TestLastCompleteSnapshotNeverExpires(t *testing.T) {
+	points := make([]Point, 20)
+	for i := range points {
+		points[i].Time = time.Date(2020, 1, 1+i, 0, 0, 0, 0, time.UTC)
+		if i > 1 {
+			points[i].Missing = []digest.Digest{digest.FromString("lost")}
+		}
+	}
+
+	if kept := (Keep{days: 7}).choose(points, anyCluster); !kept[points[1].Time] || len(kept) != 8 {
+		t.Errorf("kept snapshots = %v, want January 2 and the last seven", kept)
+	}
+}
+
+func TestSnapshotMACKeepsItsFormat(t *testing.T) {
+	const want = "daca704b84ff22625411ddd4194a480b2377ddcf801b241a02a6b85096912209"
+
+	point := Point{Time: time.Unix(1, 0), Cluster: "c", State: "s", Missing: []digest.Digest{"m"}}
+	if got := hex.EncodeToString(point.mac([]byte("key"))); got != want {
+		t.Errorf("MAC = %s, want %s", got, want)
+	}
+}
