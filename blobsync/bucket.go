@@ -164,6 +164,8 @@ func (s *Sync) openCold(ctx context.Context, b model.Blob) (Content, error) {
 		if file, err := s.store.Open(b.Digest); err == nil {
 			return struct{ Content }{file}, nil // A bare file would count as a cache hit.
 		}
+	} else if isDamaged(err) {
+		return nil, fmt.Errorf("%w: %v", ErrNoHolder, err)
 	} else if !disk.IsRefused(err) {
 		return nil, err
 	}
@@ -185,8 +187,7 @@ func (s *Sync) noteColdRead(b model.Blob) {
 // openObject reads a blob from the bucket without storing it. Unless failed is nil, the client has got its first bytes
 // from that download, and the final check of the digest covers them too.
 func (s *Sync) openObject(ctx context.Context, b model.Blob, failed *store.Partial) (_ Content, err error) {
-	r := &objectReader{blob: b, hash: b.Digest.Algorithm().Hash()}
-	r.onMismatch = func() { s.cfg.Bucket.Suspect(ctx, b.Digest) }
+	r := s.newObjectReader(ctx, b)
 	if failed != nil {
 		r.onMismatch = func() {} // The wrong bytes may have come from a peer.
 		r.hashed = failed.Size()
@@ -208,6 +209,12 @@ type objectReader struct {
 	buf    bytes.Buffer
 
 	onMismatch func()
+}
+
+// newObjectReader returns a reader that makes a wrong object suspect. The caller sets its Content.
+func (s *Sync) newObjectReader(ctx context.Context, b model.Blob) *objectReader {
+	suspect := func() { s.cfg.Bucket.Suspect(ctx, b.Digest) }
+	return &objectReader{blob: b, hash: b.Digest.Algorithm().Hash(), onMismatch: suspect}
 }
 
 func (r *objectReader) Part(offset, n int64) (io.Reader, int64, error) {
@@ -246,7 +253,9 @@ func (s *Sync) OpenOnce(ctx context.Context, b model.Blob) (*Reader, error) {
 		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, true); err == nil {
 			// A lost object has to show now, while the caller can still skip the blob.
 			if _, _, err := object.Part(0, 1); err == nil {
-				return &Reader{s: s, ctx: ctx, blob: b, from: object}, nil
+				verified := s.newObjectReader(ctx, b)
+				verified.Content = object
+				return &Reader{s: s, ctx: ctx, blob: b, from: verified}, nil
 			}
 			_ = object.Close()
 		}

@@ -120,7 +120,7 @@ type session struct {
 	health  atomic.Pointer[health] // nil until the first check has ended
 	recheck chan struct{}
 
-	confirmFault fault
+	confirmFaults [2]fault // of the small objects, and of the large ones
 
 	uploadFault, leaderFault fault
 	oldestUpload             atomic.Int64 // since when a blob has been waiting, in Unix seconds, or 0
@@ -195,7 +195,10 @@ func (s *session) run(ctx context.Context) {
 	case model.BucketActive:
 		work.Go(func() { s.runUploader(ctx) })
 		work.Go(func() { s.repeat(ctx, &s.leaderFault, maxRetryPause, (&leader{session: s}).step) })
-		work.Go(func() { s.repeat(ctx, &s.confirmFault, maxRetryPause, s.confirmObjects) })
+		for i, large := range []bool{false, true} {
+			confirm := func(ctx context.Context) error { return s.confirmObjects(ctx, large) }
+			work.Go(func() { s.repeat(ctx, &s.confirmFaults[i], maxRetryPause, confirm) })
+		}
 	case model.BucketLeaving:
 		work.Go(func() { s.repeat(ctx, &s.leaderFault, maxRetryPause, s.finishLeaving) })
 	}

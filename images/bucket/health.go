@@ -237,7 +237,8 @@ func (b *Bucket) Report(ctx context.Context) Report {
 		Received:     b.received.Load(),
 	}
 
-	switch err := cmp.Or(readErr, s.uploadFault.get(), s.leaderFault.get(), s.confirmFault.get()); {
+	confirmErr := cmp.Or(s.confirmFaults[0].get(), s.confirmFaults[1].get())
+	switch err := cmp.Or(readErr, s.uploadFault.get(), s.leaderFault.get(), confirmErr); {
 	case b.IsCacheNode() && !b.cfg.Log.Leading():
 		// The node reads cold layers through the others.
 	case err != nil && b.LooksLost():

@@ -171,27 +171,34 @@ func (s *session) adoptUploads(ctx context.Context, copied *fsm.Machine) (isOver
 		}
 	}
 
-	// The check of an object whose blob was pushed again counts as an upload.
+	// The snapshot also waits for the check of an object whose blob was pushed again. In the end it relies on such an
+	// object, as the previous snapshot did, or else a client could keep all snapshots incomplete by pushing in a loop.
 	isUnchecked := func(d digest.Digest) bool {
 		_, object, _ := s.cfg.State.Object(d)
 		return object.Unchecked
 	}
 	isPending := func(d digest.Digest) bool { return s.isWaiting(d) || isUnchecked(d) }
+	isInSnapshot := func(d digest.Digest) bool { return slices.Contains(large, d) }
 
-	for began := time.Now(); !isOverdue && slices.ContainsFunc(large, isPending); {
+	for began := time.Now(); slices.ContainsFunc(large, isPending); {
 		// This is long enough for the upload of a new blob to begin.
 		if err := wait.Sleep(ctx, 2*time.Second); err != nil {
 			return false, err
 		}
-		if len(s.clusterUploads(ctx)) == 0 && !slices.ContainsFunc(large, isUnchecked) {
+
+		isUploading := slices.ContainsFunc(s.clusterUploads(ctx), isInSnapshot)
+		if !isUploading && !slices.ContainsFunc(large, isUnchecked) {
 			break
 		}
-		isOverdue = time.Since(began) > maxUploadWait || s.isStopping.Load()
+		if time.Since(began) > maxUploadWait || s.isStopping.Load() {
+			isOverdue = isUploading
+			break
+		}
 	}
 
 	var objects []fsm.Object
 	for _, d := range large {
-		if _, object, _ := s.cfg.State.Object(d); object.Status == model.ObjectStored && !object.Unchecked {
+		if _, object, _ := s.cfg.State.Object(d); object.Status == model.ObjectStored {
 			objects = append(objects, object)
 		}
 	}

@@ -25,6 +25,8 @@ import (
 const (
 	// laneLength is how many uploads of each lane can begin between two steps.
 	laneLength = 4096
+	// largeBlob is the size above which a blob would hold up others for too long.
+	largeBlob = 256 << 20
 	// chunkSize divides model.PieceSize, and fits the burst of the rate limit.
 	chunkSize = 256 << 10
 
@@ -80,7 +82,7 @@ func (s *session) runUploader(ctx context.Context) {
 		finished: make(chan fsm.Uploaded, fsm.ObjectBatch),
 		lanes: []lane{
 			{1 << 20, 16, make(chan *queued, laneLength)},
-			{256 << 20, 4, make(chan *queued, laneLength)},
+			{largeBlob, 4, make(chan *queued, laneLength)},
 			{math.MaxInt64, 2, make(chan *queued, laneLength)},
 		},
 	}

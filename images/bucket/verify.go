@@ -61,8 +61,9 @@ func (b *Bucket) Suspect(ctx context.Context, d digest.Digest) {
 	}
 }
 
-// confirmObjects verifies the objects whose blobs were uploaded again, if this node leads (rule 8).
-func (s *session) confirmObjects(ctx context.Context) error {
+// confirmObjects verifies the objects whose blobs were uploaded again, if this node leads (rule 8). It takes either the
+// large objects or the others, so that none of those waits for a large one.
+func (s *session) confirmObjects(ctx context.Context, large bool) error {
 	if !s.cfg.Log.Leading() || !s.isHealthy() {
 		return nil
 	}
@@ -76,6 +77,10 @@ func (s *session) confirmObjects(ctx context.Context) error {
 	var checks errgroup.Group
 	checks.SetLimit(maxVerifications)
 	for _, object := range objects {
+		if isLarge := object.Size > largeBlob; isLarge != large {
+			continue
+		}
+
 		checks.Go(func() error {
 			err := s.verify(ctx, object)
 			if errors.Is(err, blobsync.ErrNoHolder) {

@@ -505,7 +505,7 @@ func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
 
 	r := img.repo
 	for _, ref := range refs {
-		m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
+		m, err := r.upstream.registry.ProbeManifest(ctx, r.remoteName(), ref)
 		switch {
 		case errors.Is(err, remote.ErrNotFound):
 			img.noteGone()

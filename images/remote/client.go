@@ -76,6 +76,8 @@ type Client struct {
 	manifestReads, listReads *semaphore.Weighted
 	// headWorks is set unless the latest HEAD request for a manifest met an outage or a rate limit.
 	headWorks atomic.Bool
+	// headFinds is set once a HEAD request has found a manifest.
+	headFinds atomic.Bool
 	// skipBlobHeadUntil is the Unix time until which blobs are looked up with GET, because HEAD has proved useless.
 	skipBlobHeadUntil atomic.Int64
 }

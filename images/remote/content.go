@@ -38,6 +38,16 @@ type Manifest struct {
 // to GET if that request fails in any way, or if its headers are incomplete or name another digest. It fails with
 // ErrNotFound or an *Error.
 func (c *Client) StatManifest(ctx context.Context, repo, ref string) (Manifest, error) {
+	return c.statManifest(ctx, repo, ref, false)
+}
+
+// ProbeManifest is like StatManifest, for callers to whom a mistaken ErrNotFound does no harm. It believes a HEAD
+// request that finds nothing, if such requests have found other manifests at this registry.
+func (c *Client) ProbeManifest(ctx context.Context, repo, ref string) (Manifest, error) {
+	return c.statManifest(ctx, repo, ref, c.headFinds.Load())
+}
+
+func (c *Client) statManifest(ctx context.Context, repo, ref string, trustsHead bool) (Manifest, error) {
 	// Once Docker Hub's limit is used up, HEAD requests can still confirm that cached tags are current.
 	limited := c.health.CheckRateLimit(Manifests, repo)
 	if limited != nil && c.health.RateLimit().Applies() && c.headWorks.Load() {
@@ -49,7 +59,8 @@ func (c *Client) StatManifest(ctx context.Context, repo, ref string) (Manifest, 
 
 	return c.findManifest(ctx, repo, func(ctx context.Context) (Manifest, error) {
 		m, err := c.headManifest(ctx, repo, ref)
-		if err == nil || isConnectTimeout(ctx, err) {
+		isMissing := trustsHead && statusOf(err) == http.StatusNotFound
+		if err == nil || isMissing || isConnectTimeout(ctx, err) {
 			return m, err
 		}
 		return c.downloadManifest(ctx, repo, ref)
@@ -99,6 +110,7 @@ func (c *Client) headManifest(ctx context.Context, repo, ref string) (Manifest, 
 		return Manifest{}, err
 	}
 	discard(resp)
+	c.headFinds.Store(true)
 
 	m := Manifest{MediaType: mediaTypeOf(resp), Size: resp.ContentLength}
 	m.Digest, _ = oci.ParseDigest(resp.Header.Get("Docker-Content-Digest"))

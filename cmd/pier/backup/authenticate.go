@@ -30,15 +30,16 @@ func (p Point) mac(key []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// holdsSnapshots reports whether the target is the snapshots' folder of a bucket, or of a bucket's copy on a disk. In
-// S3 only the name decides, because a forger controls all contents.
+// holdsSnapshots reports whether the target is the snapshots' folder of a bucket, or of a bucket's copy on a disk. The
+// name is enough, because a forger controls all contents.
 func (t *Target) holdsSnapshots() bool {
 	if b, ok := t.files.(*bucket); ok {
 		return path.Base(b.Path) == "snapshots"
 	}
 
-	_, err := os.Stat(filepath.Join(t.name, "..", "pier-bucket.mark"))
-	return err == nil
+	dir, _ := filepath.Abs(t.name) // Without a working directory, the target can't be read either.
+	_, err := os.Stat(filepath.Join(dir, "..", "pier-bucket.mark"))
+	return err == nil || filepath.Base(dir) == "snapshots"
 }
 
 // authenticate returns ErrUnauthenticated for a snapshot whose summary matches none of the keys. extractState then

@@ -515,7 +515,7 @@ func (r *run) keep(d digest.Digest, size int64) bool {
 
 // store adds a blob or manifest to the backup. It calls open and writes the file only if the target doesn't already
 // have an intact copy. It is safe for concurrent use.
-func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func() (io.ReadCloser, error)) error {
+func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func() (io.ReadCloser, error)) (err error) {
 	r.mu.Lock()
 	status := r.known.get(d)
 	r.known.set(d, fileStatus{size: size, damaged: status.damaged, listed: true})
@@ -524,6 +524,15 @@ func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func(
 	if status.covers(size) {
 		return nil
 	}
+
+	// After a failure, another attempt must not take the file for stored.
+	defer func() {
+		if err != nil {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.known.set(d, status)
+		}
+	}()
 
 	content, err := open()
 	if err != nil {

@@ -107,13 +107,19 @@ func (r *run) copyBlob(
 		return r.copyOrLeaveOut(ctx, state, blob)
 	}
 
-	err := r.store(ctx, blob.Digest, blob.Size, func() (io.ReadCloser, error) {
+	open := func() (io.ReadCloser, error) {
 		if content, ok := fetched[blob.Digest]; ok {
 			return io.NopCloser(bytes.NewReader(content)), ctx.Err()
 		}
 
 		return from.OpenBlob(ctx, blob.Digest)
-	})
+	}
+
+	// A node breaks a response off when it finds damage. The next request gets another copy, or learns that there is none.
+	err := r.store(ctx, blob.Digest, blob.Size, open)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = r.store(ctx, blob.Digest, blob.Size, open)
+	}
 
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
 		return r.leaveOut(state, blob.Digest)

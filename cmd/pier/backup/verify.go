@@ -187,13 +187,13 @@ func (v *verifier) verifyObjects(ctx context.Context, state *fsm.State) error {
 
 		key := model.ObjectKey(entry.Name)
 		_, object, _ := state.Object(key.Digest()) // An unreadable record counts as absent.
-		if object.Key == key && object.Size == entry.Size && object.Status == model.ObjectStored {
+		if object.Key == key && object.Size == entry.Size && object.Status == model.ObjectStored && !entry.Archived {
 			absent--
 		}
 	}
 
 	if absent > 0 {
-		return fmt.Errorf("%d of %d are missing from the bucket, or have the wrong size; run `pier scrub --now`",
+		return fmt.Errorf("%d of %d are missing from the bucket, archived, or have the wrong size; run `pier scrub --now`",
 			absent, progress.Stored.Count)
 	}
 	return nil

@@ -231,3 +231,32 @@ func TestCacheNodeNeedsNoAccess(t *testing.T) {
 		}
 	})
 }
+
+func TestUncheckedObjectStopsNoSnapshot(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
+		img := s.push("large", 17*mib)
+		s.sync()
+		s.s3.Intercept("GET /images/"+s.objectsOfLayer(img)[0], fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
+		s.uploadAgain(img)
+
+		s.sync()
+		if lacks := s.bucket().SnapshotLacks; lacks != 0 {
+			t.Errorf("the snapshot lacks %d blobs, want it to rely on the unchecked object", lacks)
+		}
+		s.s3.Heal()
+	})
+}
+
+func TestFirstBackupReportsAForgedObject(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
+		img := s.push("large", 9*mib)
+		s.cool()
+		losses["forged"](s, s.objectsOfLayer(img)[0])
+
+		point, err := s.open(t.TempDir()).Run(t.Context(), s.Nodes[0].Control(), noProgress)
+		if !slices.Contains(point.Missing, layerDigest(img)) {
+			t.Errorf("the backup lacks %v and ends with %v, want it to lack the forged layer", point.Missing, err)
+		}
+		s.Must(s.Nodes[0].Push(img))
+	})
+}

@@ -156,16 +156,17 @@ func TestStalledClientsKeepNoPieces(t *testing.T) {
 		l.Nodes[0].Disk.Fill(0)
 		defer l.Nodes[0].Disk.Free()
 
-		began := time.Now()
+		// How many clients have to wait depends on the read-ahead, but none waits for more than one other's turn.
 		var stalled []io.ReadCloser
-		for range 34 {
+		for i := range 34 {
+			began := time.Now()
 			stalled = append(stalled, l.ask(t.Context(), l.path, "bytes=0-15999999"))
-		}
-		if took := time.Since(began); took > 30*time.Second {
-			t.Errorf("the responses to stalled clients began within %v, want 30s", took)
+			if took := time.Since(began); took > 4*time.Second {
+				t.Errorf("the response behind %d stalled clients began after %v on the fake clock, want 3s", i, took)
+			}
 		}
 
-		began = time.Now()
+		began := time.Now()
 		l.pull(l.small)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("a small image behind stalled clients took %v, want no wait", took)

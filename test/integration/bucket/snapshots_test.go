@@ -207,3 +207,16 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 		s.wantSnapshotFaults(0)
 	})
 }
+
+func TestCopyOfTheSnapshotsIsAuthenticatedToo(t *testing.T) {
+	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
+		target := s.open(filepath.Join(t.TempDir(), "snapshots"))
+		planted, err := target.Run(t.Context(), s.Nodes[0].Control(), noProgress)
+		s.Must(err)
+
+		_, err = target.Restore(t.Context(), planted, filepath.Join(t.TempDir(), "state"), nil, noProgress)
+		if !errors.Is(err, backup.ErrUnauthenticated) {
+			t.Errorf("restore of a full backup among the snapshots = %v, want %v", err, backup.ErrUnauthenticated)
+		}
+	})
+}
