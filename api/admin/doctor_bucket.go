@@ -23,8 +23,9 @@ func (b Buckets) checkNode(ctx context.Context, fresh bool) []client.Finding {
 		return []client.Finding{client.Problem(bucketCheck, message, bucketRunbook)}
 	}
 
-	const message = "this node has no fault with the bucket; only `pier scrub --now` looks at the objects"
-	return []client.Finding{client.Fine(bucketCheck, message)}
+	return []client.Finding{
+		client.Fine(bucketCheck, "this node has no fault with the bucket; only `pier scrub --now` looks at the objects"),
+	}
 }
 
 // check examines the bucket's records and its settings at the provider.
