@@ -34,11 +34,11 @@ func declaredLevel(c Command) int {
 		return declaredLevel(c.Command)
 	case interface{ Level() int }:
 		return c.Level()
-	case AddDocument, AddNamespaceRobot, Attach, AuditMembers, ChangeGroup, DescribeRepository, EditPolicy,
+	case AddDocument, AddNamespaceRobot, Attach, AuditMembers, ChangeGroup, DescribeRepository,
 		ImportManifest, LinkAttachmentBlob, PauseWebhook, PutDelegatedGrant, RecordFlags, RecordRobotUses,
 		SeparateMirrorQuotas, SetOwnerLimits, SetReplication, SweepBatch, UndeleteManifest, UndeleteTags:
 		return 2 // version 0.2.0
-	case AttachResult, ChangeBucket, DropObjects, EditScanPolicy, ForgetObjects, HurryBucket, PutAllowlistEntry,
+	case AttachResult, ChangeBucket, DropObjects, ForgetObjects, HurryBucket, PutAllowlistEntry,
 		PutLargeDocument, RecordCleanup, RecordLoginGroups, RecordNotices, RecordSnapshot, Restricted,
 		RetireObjects, StoreObjects, SuspectObjects, SweepExcept:
 		return 3 // version 0.3.0

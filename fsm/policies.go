@@ -17,6 +17,8 @@ import (
 //
 // The four Keep fields form a retention rule for all tags, and Retention holds rules for some tags. These rules are
 // inherited as a group. A tag is deleted if at least one rule selects it, and no rule keeps it.
+//
+// All lists of tag patterns have the form that pattern.PackTags returns.
 type Policy struct {
 	// Pattern is a repository name, PREFIX/** or **.
 	Pattern string
@@ -91,6 +93,7 @@ func (p Policy) Check() error {
 	}
 
 	for _, list := range lists {
+		list = slices.Concat(pattern.SplitTags(list...))
 		if len(list) > maxPolicyPatterns {
 			return ErrPolicyInvalid
 		}
@@ -109,8 +112,17 @@ func (p Policy) Check() error {
 	return nil
 }
 
-// TagPatterns returns the tag patterns of all the policy's rules.
+// TagPatterns returns the globs in all the policy's rules. It includes those of exclusions, without the "!".
 func (p Policy) TagPatterns() []string {
+	globs := pattern.UnpackTags(p.StoredTagPatterns()...)
+	for i, term := range globs {
+		globs[i] = strings.TrimPrefix(term, "!")
+	}
+	return globs
+}
+
+// StoredTagPatterns returns the tag patterns of all the policy's rules. A list with exclusions counts as one pattern.
+func (p Policy) StoredTagPatterns() []string {
 	patterns := slices.Concat(p.Immutable, p.KeepTags, p.SignedTags, p.Scan.Gate.Tags)
 	for _, rule := range p.Retention {
 		patterns = append(patterns, rule.Tags...)

@@ -53,6 +53,14 @@ func (cmd EditPolicy) Command() Command {
 	return EditScanPolicy{Edit: cmd, Scan: scan}
 }
 
+// Level returns 4 if a list of tag patterns has exclusions, which older nodes would refuse. See LevelOf.
+func (cmd EditPolicy) Level() int {
+	if slices.ContainsFunc(cmd.Requested().StoredTagPatterns(), pattern.IsPacked) {
+		return 4
+	}
+	return 2
+}
+
 // Requested returns the policy that consists of just the rules that the command sets.
 func (cmd EditPolicy) Requested() Policy {
 	policy := cmd.Put.Policy

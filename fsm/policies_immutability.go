@@ -53,14 +53,18 @@ func hasImmutable(tx *bolt.Tx, repo repoID, patterns []string) bool {
 	budget := maxTagsDeleted
 
 	for _, text := range patterns {
-		literal := pattern.TagPrefix(text)
-		endings, more := page[string](tx, tableTags, repo.key(literal), "", budget)
-		budget -= len(endings)
-
 		policy := Policy{Immutable: []string{text}}
-		matches := func(ending string) bool { return isImmutable(tx, policy, oci.Tag(literal+ending)) }
-		if more || slices.ContainsFunc(endings, matches) {
-			return true
+		included, _ := pattern.SplitTags(text)
+
+		for _, glob := range included {
+			literal := pattern.TagPrefix(glob)
+			endings, more := page[string](tx, tableTags, repo.key(literal), "", budget)
+			budget -= len(endings)
+
+			matches := func(ending string) bool { return isImmutable(tx, policy, oci.Tag(literal+ending)) }
+			if more || slices.ContainsFunc(endings, matches) {
+				return true
+			}
 		}
 	}
 

@@ -198,6 +198,10 @@ func checkTagPatterns(requested fsm.Policy, matching []fsm.PolicyUse) error {
 			return refuse(Invalid, "%v", err)
 		}
 	}
+
+	if err := pattern.CheckExclusions(requested.StoredTagPatterns()); err != nil {
+		return refuse(Invalid, "%v", err)
+	}
 	return nil
 }
 
@@ -316,11 +320,11 @@ func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace)
 	left := fsm.Safeguards(policiesOnlyIn(before, after), inLayer).Quota
 
 	switch {
-	case !coversAll(now.Immutable, old.Immutable):
+	case !pattern.CoversAll(now.Immutable, old.Immutable):
 		return "immutable"
-	case !coversAll(now.Signers, old.Signers):
+	case !pattern.CoversAll(now.Signers, old.Signers):
 		return "signers"
-	case !coversAll(now.SignedTags, old.SignedTags):
+	case !pattern.CoversAll(now.SignedTags, old.SignedTags):
 		return "signed-tags"
 	case !keepsGates(before, after, inLayer):
 		return "scanned-tags"
@@ -340,7 +344,7 @@ func keepsGates(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace) b
 		isNewlyTrusted := func(name string) bool { return !slices.Contains(old.Trusted, name) }
 		isAsStrict := func(gate fsm.ScanGate) bool {
 			return gate.Namespace.Includes(old.Namespace) &&
-				coversAll(gate.Tags, old.Tags) &&
+				pattern.CoversAll(gate.Tags, old.Tags) &&
 				slices.Index(fsm.Severities, gate.FailOn) >= slices.Index(fsm.Severities, old.FailOn) &&
 				(old.Fixable || !gate.Fixable) &&
 				(old.AllowUnknown || !gate.AllowUnknown) &&
@@ -358,14 +362,4 @@ func policiesOnlyIn(policies, others []fsm.PolicyUse) []fsm.PolicyUse {
 	return slices.DeleteFunc(slices.Clone(policies), func(policy fsm.PolicyUse) bool {
 		return slices.ContainsFunc(others, func(other fsm.PolicyUse) bool { return other.Key() == policy.Key() })
 	})
-}
-
-// coversAll reports whether each of the required names or tag patterns is covered by an entry of the list.
-func coversAll(list, required []string) bool {
-	for _, narrow := range required {
-		if !slices.ContainsFunc(list, func(broad string) bool { return pattern.CoversTags(broad, narrow) }) {
-			return false
-		}
-	}
-	return true
 }

@@ -114,13 +114,16 @@ func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
 			return nil, invalid(errors.New("a retention rule needs tags, and a positive value such as keep-last"))
 		}
 
+		// The set of patterns identifies the rule, and the state can't sort a packed list.
+		tags := slices.Compact(slices.Sorted(slices.Values(rule.Tags)))
+
 		edits = append(edits, fsm.RetentionEdit{
 			Rule: fsm.RetentionRule{
-				Tags:         rule.Tags,
+				Tags:         pattern.PackTags(tags),
 				KeepLast:     rule.KeepLast,
 				KeepVersions: rule.KeepVersions,
 				KeepUsed:     put.Policy.KeepUsed,
-				KeepTags:     rule.KeepTags,
+				KeepTags:     put.Policy.KeepTags,
 			},
 			Unset: rule.Unset,
 		})
@@ -149,20 +152,24 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 	}
 
 	gate := fsm.ScanGate{
-		Tags: in.ScannedTags, FailOn: in.FailOn, Fixable: in.Fixable, AllowUnknown: in.AllowUnknown, Trusted: in.Trust,
+		Tags:         pattern.PackTags(in.ScannedTags),
+		FailOn:       in.FailOn,
+		Fixable:      in.Fixable,
+		AllowUnknown: in.AllowUnknown,
+		Trusted:      in.Trust,
 	}
 	policy := fsm.Policy{
 		Pattern:       in.Pattern,
 		Undo:          undo,
-		Immutable:     in.Immutable,
+		Immutable:     pattern.PackTags(in.Immutable),
 		Quota:         in.Quota,
 		KeepLast:      in.KeepLast,
 		KeepVersions:  in.KeepVersions,
 		KeepUsed:      keepUsed,
-		KeepTags:      in.KeepTags,
+		KeepTags:      pattern.PackTags(in.KeepTags),
 		SparseIndexes: in.SparseIndexes,
 		Signers:       in.Signers,
-		SignedTags:    in.SignedTags,
+		SignedTags:    pattern.PackTags(in.SignedTags),
 		Scan:          fsm.ScanPolicy{Gate: gate, MaxAge: maxScanAge},
 	}
 	return fsm.PutPolicy{Policy: policy, Unset: in.Unset}, nil
@@ -184,11 +191,11 @@ func clientRetention(rules []fsm.RetentionRule) []client.RetentionRule {
 	var converted []client.RetentionRule
 	for _, rule := range rules {
 		converted = append(converted, client.RetentionRule{
-			Tags:         rule.Tags,
+			Tags:         pattern.UnpackTags(rule.Tags...),
 			KeepLast:     rule.KeepLast,
 			KeepVersions: rule.KeepVersions,
 			KeepUsed:     client.FormatHours(rule.KeepUsed),
-			KeepTags:     rule.KeepTags,
+			KeepTags:     pattern.UnpackTags(rule.KeepTags...),
 		})
 	}
 	return converted
@@ -199,17 +206,17 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 		Pattern:       p.Pattern,
 		Namespace:     string(p.Namespace),
 		Undo:          client.FormatHours(p.Undo),
-		Immutable:     p.Immutable,
+		Immutable:     pattern.UnpackTags(p.Immutable...),
 		Quota:         p.Quota,
 		KeepLast:      p.KeepLast,
 		KeepVersions:  p.KeepVersions,
 		KeepUsed:      client.FormatHours(p.KeepUsed),
-		KeepTags:      p.KeepTags,
+		KeepTags:      pattern.UnpackTags(p.KeepTags...),
 		Retention:     clientRetention(p.Retention),
 		SparseIndexes: p.SparseIndexes,
 		Signers:       p.Signers,
-		SignedTags:    p.SignedTags,
-		ScannedTags:   p.Scan.Gate.Tags,
+		SignedTags:    pattern.UnpackTags(p.SignedTags...),
+		ScannedTags:   pattern.UnpackTags(p.Scan.Gate.Tags...),
 		FailOn:        p.Scan.Gate.FailOn,
 		Fixable:       p.Scan.Gate.Fixable,
 		AllowUnknown:  p.Scan.Gate.AllowUnknown,

@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"pier/internal/markdown"
+	"pier/internal/pattern"
 	"pier/internal/units"
 )
 
@@ -61,11 +62,12 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"position":    nodeCenter,
 
 		// These are basic operations that the template language lacks.
-		"sub":    func(a, b int) int { return a - b },
-		"isOdd":  func(i int) bool { return i%2 == 1 },
-		"choice": func(options []string, selected string) Choice { return Choice{Options: options, Selected: selected} },
-		"join":   strings.Join,
-		"list":   func(items ...string) []string { return items },
+		"sub":        func(a, b int) int { return a - b },
+		"isOdd":      func(i int) bool { return i%2 == 1 },
+		"choice":     func(options []string, selected string) Choice { return Choice{Options: options, Selected: selected} },
+		"tagPattern": pattern.FormatTags,
+		"join":       strings.Join,
+		"list":       func(items ...string) []string { return items },
 	}
 }
 

@@ -3,7 +3,6 @@ package retention
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/opencontainers/go-digest"
@@ -38,7 +37,7 @@ func newRuleEvaluator(rule fsm.RetentionRule, versions []versionedTag) *ruleEval
 	}
 
 	if !slices.Equal(rule.Tags, []string{"*"}) {
-		e.scope = " (rule for " + strings.Join(rule.Tags, " ") + ")"
+		e.scope = " (rule for " + pattern.FormatTags(rule.Tags...) + ")"
 	}
 
 	if rule.KeepVersions > 0 {
@@ -100,7 +99,7 @@ func countReleases(versions []versionedTag, limit int, isRelease func(oci.Versio
 func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 	for _, text := range e.KeepTags {
 		if pattern.MatchTag(string(info.Tag), text) {
-			return true, "matches " + text
+			return true, "matches " + pattern.FormatTags(text)
 		}
 	}
 

@@ -3,6 +3,7 @@ package pattern
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -76,8 +77,8 @@ func canMatchTag(text string) bool {
 // tagAdvice guesses which other syntax the user had in mind, and says what to write instead.
 func tagAdvice(text string) string {
 	switch {
-	case strings.HasPrefix(text, "!"):
-		return "patterns can't be negated, so name the tags that you mean, as in `pier policy set PATTERN --tags 'pr-*'`"
+	case IsExclusion(text):
+		return "this pattern can't be negated, so name the tags that you mean; only the lists of a policy accept !PATTERN"
 	case strings.ContainsAny(text, `^$\+()|`) || strings.HasPrefix(text, ".*"):
 		return "write a glob with *, ? and [0-9] instead of a regular expression, such as v* or v[0-9]*"
 	case strings.ContainsAny(text, "{},"):
@@ -91,11 +92,28 @@ func tagAdvice(text string) string {
 
 // CoversTags reports whether the pattern broad is certain to match every tag that the pattern narrow matches. It
 // recognizes equal patterns, literal tags, and prefixes such as v* for v1.*, and returns false in all other cases.
+// Either pattern may be a packed list, in which case narrow must exclude whatever broad excludes.
 func CoversTags(broad, narrow string) bool {
 	if narrow == TagPrefix(narrow) {
 		return MatchTag(narrow, broad)
 	}
 
+	if IsPacked(broad) || IsPacked(narrow) {
+		broadIncluded, broadExcluded := SplitTags(broad)
+		narrowIncluded, narrowExcluded := SplitTags(narrow)
+		return CoversAll(broadIncluded, narrowIncluded) && CoversAll(narrowExcluded, broadExcluded)
+	}
+
 	prefix := TagPrefix(broad)
 	return broad == narrow || (broad == prefix+"*" && strings.HasPrefix(narrow, prefix))
+}
+
+// CoversAll reports whether each of the required names or tag patterns is covered by an entry of the list.
+func CoversAll(list, required []string) bool {
+	for _, narrow := range required {
+		if !slices.ContainsFunc(list, func(broad string) bool { return CoversTags(broad, narrow) }) {
+			return false
+		}
+	}
+	return true
 }

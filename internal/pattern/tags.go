@@ -19,10 +19,16 @@ func CheckTagSyntax(text string) error {
 	return nil
 }
 
-// MatchTag reports whether any of the patterns matches the tag. An invalid pattern matches nothing.
+// MatchTag reports whether any of the patterns matches the tag. An invalid pattern matches nothing. A list that
+// PackTags has packed matches if one of its patterns does, and none of its exclusions.
 func MatchTag(tag string, patterns ...string) bool {
 	for _, text := range patterns {
-		if matched, _ := path.Match(text, tag); matched {
+		if IsPacked(text) {
+			included, excluded := SplitTags(text)
+			if MatchTag(tag, included...) && !MatchTag(tag, excluded...) {
+				return true
+			}
+		} else if matched, _ := path.Match(text, tag); matched {
 			return true
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/pattern"
 )
 
 func policyPattern(p client.Policy) string { return p.Pattern }
@@ -194,7 +195,9 @@ func (p *planner) checkPolicy(policy client.Policy, signers map[string]client.Si
 	if err := checkLists(policy); err != nil {
 		return fmt.Errorf("%w; want the pattern NAME, PREFIX/** or **, and up to 100 tag patterns such as v* per rule", err)
 	}
-	return nil
+
+	// The cluster checks the other lists during the forecast.
+	return pattern.CheckExclusions(pattern.PackTags(policy.SignedTags))
 }
 
 // checkLists validates the pattern and the lists of a policy, including those that forecast leaves out.

@@ -8,6 +8,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // policySet holds policies, keyed by their patterns.
@@ -74,13 +75,13 @@ func (t policyTransition) interim(pattern string) (client.Policy, error) {
 	interim.SparseIndexes = before.SparseIndexes && after.SparseIndexes
 
 	before, after = t.sources(pattern, hasImmutable)
-	interim.Immutable = union(before.Immutable, after.Immutable)
+	interim.Immutable = unionOfTags(before.Immutable, after.Immutable)
 
 	before, after = t.sources(pattern, hasSigners)
 	interim.Signers = union(before.Signers, after.Signers)
 
 	before, after = t.sources(pattern, hasSignedTags)
-	interim.SignedTags = union(before.SignedTags, after.SignedTags)
+	interim.SignedTags = unionOfTags(before.SignedTags, after.SignedTags)
 
 	t.setInterimGate(&interim)
 	interim.MaxScanAge, err = shorterScanAge(t.sources(pattern, hasScanAge))
@@ -101,7 +102,7 @@ func (t policyTransition) setInterimGate(interim *client.Policy) {
 		after = before
 	}
 
-	interim.ScannedTags = union(before.ScannedTags, after.ScannedTags)
+	interim.ScannedTags = unionOfTags(before.ScannedTags, after.ScannedTags)
 	interim.Fixable = before.Fixable && after.Fixable
 	interim.AllowUnknown = before.AllowUnknown && after.AllowUnknown
 	interim.Trust = intersection(after.Trust, before.Trust)
@@ -152,7 +153,7 @@ func (t policyTransition) interimRetention(pattern string) (client.Policy, error
 		KeepLast:     max(before.KeepLast, after.KeepLast),
 		KeepVersions: max(before.KeepVersions, after.KeepVersions),
 		KeepUsed:     keepUsed,
-		KeepTags:     union(before.KeepTags, after.KeepTags),
+		KeepTags:     unionOfTags(before.KeepTags, after.KeepTags),
 		Retention:    after.Retention,
 	}, err
 }
@@ -163,4 +164,16 @@ func longerPeriods(a, b client.Policy) (undo, keepUsed string, err error) {
 	undoB, keepUsedB, errB := b.Hours()
 
 	return client.FormatHours(max(undoA, undoB)), client.FormatHours(max(keepUsedA, keepUsedB)), errors.Join(errA, errB)
+}
+
+// unionOfTags returns a list of tag patterns that matches at least the tags that a or b matches. It keeps only the
+// exclusions that both lists have, because any other one could take tags away from the other list.
+func unionOfTags(a, b []string) []string {
+	if len(a) == 0 || len(b) == 0 {
+		return union(a, b)
+	}
+
+	shared := intersection(a, b)
+	isOneSided := func(term string) bool { return pattern.IsExclusion(term) && !slices.Contains(shared, term) }
+	return slices.DeleteFunc(slices.Clone(union(a, b)), isOneSided)
 }
