@@ -35,6 +35,8 @@ type Principal struct {
 
 	// Locked means that an administrator has disabled a namespace's robot, so that its owners can't enable or remove it.
 	Locked bool `level:"4"`
+	// Login is a second name with which a robot can log in, or "". It differs from all other logins and account names.
+	Login string `level:"4"`
 }
 
 // RobotSecret holds the hash of one of the secrets with which a robot authenticates.
@@ -42,6 +44,9 @@ type RobotSecret struct {
 	ID      string
 	Hash    []byte
 	Expires int64 // in Unix milliseconds; 0 if the secret never expires
+
+	// Imported means that an administrator has supplied the secret, so it may not be random.
+	Imported bool `level:"4"`
 }
 
 // A grant can name one of these subjects instead of a single user or robot.
@@ -165,7 +170,7 @@ func checkPrincipal(name string) error {
 //
 // The command is refused with ErrPrincipalExists, ErrPrincipalUnknown or ErrPrincipalChanged if Expected doesn't match
 // the stored account's Generation. It is also refused with ErrPrincipalUnknown if one of the grants is for a different
-// subject.
+// subject, and with ErrPrincipalExists if the name or the login is already in use as either.
 type PutPrincipal struct {
 	Principal Principal
 	// Expected is the generation of the account to replace, or 0 to create a new account.
@@ -202,6 +207,10 @@ func (cmd PutPrincipal) apply(c *change) (Result, error) {
 		}
 	}
 
+	if err := c.claimNames(account, old.Login); err != nil {
+		return nil, err
+	}
+
 	account.Generation = c.index
 	account.Tokens = keptTokens(old, account)
 	c.putRecord(tablePrincipals, []byte(account.Name), &account)
@@ -221,6 +230,26 @@ func (cmd PutPrincipal) apply(c *change) (Result, error) {
 	return result, nil
 }
 
+// claimNames reserves an account's login in place of its former one. It returns ErrPrincipalExists if a name would then
+// be ambiguous.
+func (c *change) claimNames(account Principal, formerLogin string) error {
+	isLogin := func(name string) bool { return c.has(tableDocuments, key(KindRobotLogin, name)) }
+
+	switch login := account.Login; {
+	case isLogin(account.Name):
+		return ErrPrincipalExists
+	case login == formerLogin:
+		return nil
+	case login == account.Name, isLogin(login), c.has(tablePrincipals, []byte(login)):
+		return ErrPrincipalExists
+	case login != "":
+		c.putMarker(KindRobotLogin, login, nil)
+	}
+
+	c.del(tableDocuments, key(KindRobotLogin, formerLogin))
+	return nil
+}
+
 // DeletePrincipal removes a user or robot with all its grants, and records the time of the removal for
 // Access.RemovedAt. The command is refused with ErrPrincipalUnknown if the account doesn't exist.
 type DeletePrincipal struct {
@@ -228,11 +257,13 @@ type DeletePrincipal struct {
 }
 
 func (cmd DeletePrincipal) apply(c *change) (Result, error) {
-	if !c.has(tablePrincipals, []byte(cmd.Name)) {
+	var account Principal
+	if !c.getRecord(tablePrincipals, []byte(cmd.Name), &account) {
 		return nil, ErrPrincipalUnknown
 	}
 
 	c.del(tablePrincipals, []byte(cmd.Name))
+	c.del(tableDocuments, key(KindRobotLogin, account.Login))
 	c.del(tableDocuments, key(KindRobotUse, cmd.Name))
 	c.del(tableDocuments, key(KindLoginGroups, cmd.Name)) // No such document exists before level 3.
 	c.recordRemoval(cmd.Name)

@@ -59,6 +59,8 @@ const (
 	KindPaused = "paused"
 	// KindDelivery records which events have been delivered to each webhook.
 	KindDelivery = "delivery"
+	// KindRobotLogin reserves a robot's Principal.Login. The document is empty, and is named after the login.
+	KindRobotLogin = "robot-login"
 	// KindRobotUse holds the time at which a robot last authenticated. The document is named after the robot.
 	KindRobotUse = "robot-use"
 	// KindRotation records the progress of rotating the cluster secret.

@@ -246,6 +246,7 @@ func (snap *Snapshot) newPermissions(closed bool) *auth.Permissions {
 func convertPrincipal(stored fsm.Principal) auth.Principal {
 	principal := auth.Principal{
 		Name:       stored.Name,
+		Login:      stored.Login,
 		Kind:       auth.KindUser,
 		Password:   stored.Password,
 		Provider:   stored.Provider,

@@ -151,7 +151,7 @@ func (a *authenticator) byPassword(
 // recordClaimedName adds the account that a client is trying to log in as to the request's log entry. An unknown name
 // is left out, because it may be a password that was typed into the wrong field.
 func recordClaimedName(info *request.Info, snap *Snapshot, name string) {
-	if principal, ok := snap.Permissions.Find(name); ok {
+	if principal, ok := snap.Permissions.Find(snap.Permissions.ResolveLogin(name)); ok {
 		info.Claimed = principal.Name
 	}
 }

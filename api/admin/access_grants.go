@@ -79,6 +79,7 @@ func (gs grants) describePrincipal(p fsm.Principal) client.Principal {
 
 	principal := client.Principal{
 		Name:     p.Name,
+		Login:    p.Login,
 		Kind:     string(auth.KindUser),
 		Groups:   append([]string{}, p.Groups...),
 		Disabled: p.Disabled,

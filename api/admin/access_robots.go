@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pier/api/access"
+	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -43,8 +44,15 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 		robot.Expires = r.now().Add(lifetime).UnixMilli()
 	}
 
+	if in.NoSecret && in.Secret != nil {
+		return client.RobotSecret{}, invalid(errors.New("supply a secret or ask for no secret, not both"))
+	}
+	if err := importCredentials(s, &robot, in.Login, in.Secret); err != nil {
+		return client.RobotSecret{}, err
+	}
+
 	response := client.RobotSecret{Name: in.Name}
-	if !in.NoSecret {
+	if !in.NoSecret && in.Secret == nil {
 		plaintext, secret := auth.NewSecret()
 		robot.Secrets = []fsm.RobotSecret{{ID: secret.ID, Hash: secret.Hash}}
 		response.Secret = plaintext
@@ -57,6 +65,34 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 
 	grantChecker{accessGuard: r.accessGuard, mirror: r.mirror}.warn(ctx, s, grants...)
 	return response, nil
+}
+
+// importCredentials gives a robot the login and the secret that it had elsewhere. A nil argument changes nothing.
+func importCredentials(s *access.Session, robot *fsm.Principal, login, secret *string) error {
+	switch {
+	case login == nil && secret == nil:
+		return nil
+	case !s.IsAdmin():
+		return apierr.New(403, apierr.Denied, "%v", auth.ErrImportNeedsAdmin)
+	case !robot.Robot:
+		return invalid(errors.New("this account is a user; only a robot can have a secret or a second login"))
+	}
+
+	if login != nil {
+		if err := auth.CheckLogin(*login); err != nil {
+			return invalid(err)
+		}
+		robot.Login = *login
+	}
+
+	if secret != nil {
+		stored, err := auth.ImportSecret(robot.Name, *secret)
+		if err != nil {
+			return invalid(err)
+		}
+		robot.Secrets = []fsm.RobotSecret{{ID: stored.ID, Hash: stored.Hash, Imported: true}}
+	}
+	return nil
 }
 
 // create stores a new robot, in the requested namespace or in the one that Session.ChooseNamespace infers.

@@ -263,6 +263,10 @@ func (u users) changePrincipal(
 	}
 
 	err = managePrincipal(ctx, s, u.state, in.Name, func(p *fsm.Principal) error {
+		if err := importCredentials(s, p, in.Login, in.Secret); err != nil {
+			return err
+		}
+
 		formerExpiry := p.Expires
 		if err := u.applyChange(p, in, s.Caller()); err != nil {
 			return err

@@ -237,7 +237,7 @@ func createsCredential(in any) bool {
 		client.TrustRequest:
 		return true
 	case client.PrincipalChange:
-		return in.Password != nil || in.TTL != nil || in.Unbind
+		return in.Password != nil || in.TTL != nil || in.Unbind || in.Login != nil || in.Secret != nil
 	default:
 		return false
 	}

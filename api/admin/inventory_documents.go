@@ -57,6 +57,7 @@ var documentClasses = map[string]documentClass{
 	fsm.KindRotation: {}, // addClusterSecrets asks the nodes which secrets they really accept.
 
 	fsm.KindLoginGroups:    {}, // The record only takes groups away from sessions.
+	fsm.KindRobotLogin:     {}, // addAccess shows the login with the robot.
 	fsm.KindRobotNamespace: {}, // addAccess shows the namespace with the robot.
 	fsm.KindDelegated:      {}, // addAccess shows the marker with the grant.
 }

@@ -112,10 +112,14 @@ func (b *inventoryBuilder) addAccount(account fsm.Principal, namespace string) {
 		"provider":     account.Provider,
 		"external-id":  account.ExternalID,
 		"namespace":    namespace,
+		"login":        account.Login,
 	})
 
 	for _, secret := range account.Secrets {
 		b.add("robot-secret", account.Name, 0, details{"id": secret.ID, "expires": formatExpiry(secret.Expires)})
+		if secret.Imported {
+			b.renew(kind, account.Name, "an imported secret may be guessed from its hash; replace it with `pier robot rotate`")
+		}
 	}
 
 	for _, token := range account.Tokens {

@@ -100,7 +100,7 @@ var responses = []struct {
 
 	{fsm.ErrPrincipalUnknown, 404, NameUnknown, 0,
 		"no such user or robot; `pier user ls` and `pier robot ls` list them"},
-	{fsm.ErrPrincipalExists, 409, Conflict, 0, "a user or robot already has this name"},
+	{fsm.ErrPrincipalExists, 409, Conflict, 0, "a user or robot already has this name or login"},
 	{fsm.ErrPrincipalChanged, 409, Conflict, 0,
 		"this user or robot was changed at the same time; check it and try again"},
 	{fsm.ErrGrantUnknown, 404, NameUnknown, 0, "no such grant; `pier access ls` lists the grants"},

@@ -21,6 +21,8 @@ const (
 type Principal struct {
 	Name string
 	Kind Kind
+	// Login is a second name with which a robot can present its secret, or "".
+	Login string
 	// Namespace is the namespace to which a robot is confined. It is empty for all other accounts.
 	Namespace pattern.Namespace
 	// Password is the bcrypt hash of a user's password. It is empty for users who log in through an identity provider

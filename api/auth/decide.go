@@ -13,6 +13,8 @@ type Permissions struct {
 	// open is true if access control is off.
 	open       bool
 	principals map[string]Principal
+	// logins maps each Principal.Login to the name of its robot.
+	logins map[string]string
 	// bound maps the permanent ID of each external user who has logged in to that user's account name.
 	bound map[externalUser]string
 	// grants holds the grants of each subject.
@@ -41,6 +43,7 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 	p := &Permissions{
 		open:        !on,
 		principals:  make(map[string]Principal, len(principals)),
+		logins:      make(map[string]string),
 		bound:       make(map[externalUser]string),
 		grants:      make(map[string]*patterns),
 		assigned:    make(map[string]*patterns),
@@ -63,6 +66,9 @@ func NewPermissions(on bool, principals []Principal, grants []Grant, providers .
 		}
 
 		p.principals[principal.Name] = principal
+		if principal.Login != "" {
+			p.logins[principal.Login] = principal.Name
+		}
 		if principal.ExternalID != "" {
 			p.bound[externalUser{principal.Provider, principal.ExternalID}] = principal.Name
 		}

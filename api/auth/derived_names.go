@@ -43,7 +43,7 @@ func (p *Permissions) accountNameOf(user Caller) string {
 	// A derived account stays the user's after the robot is gone. Otherwise an owner could get a user out of a disabled
 	// account by removing the robot.
 	derived := DeriveName(user.Name, user.ExternalID)
-	isHeldByRobot := p.principals[user.Name].Namespace != ""
+	isHeldByRobot := p.principals[user.Name].Namespace != "" || p.logins[user.Name] != ""
 	if isHeldByRobot || p.principals[derived].Provider == user.Provider {
 		return derived
 	}

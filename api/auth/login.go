@@ -3,6 +3,7 @@ package auth
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"pier/internal/limits"
@@ -14,6 +15,13 @@ import (
 // Login returns ErrWrongLogin if the name is unknown or the password is wrong, a *TooManyLoginsError if the client must
 // back off, and ErrNoAnswer if the user's identity provider doesn't respond.
 func (a *Authenticator) Login(ctx context.Context, perms *Permissions, name, password, source string) (Caller, error) {
+	// An imported secret looks like a password, but must not be sent to a directory.
+	account := perms.ResolveLogin(name)
+	matches := func(secret Secret) bool { return secret.matches(password) }
+	if account != name || slices.ContainsFunc(perms.principals[name].Secrets, matches) {
+		return a.loginLocal(ctx, perms, account, password, source)
+	}
+
 	provider, externalName, isExternal := perms.providerFor(name)
 
 	// Never send a revoked personal token to a directory, which would count it as a wrong password and lock the account.
@@ -30,7 +38,7 @@ func (a *Authenticator) Login(ctx context.Context, perms *Permissions, name, pas
 func (a *Authenticator) HasAccount(
 	ctx context.Context, perms *Permissions, name, source string, find func(context.Context, string) (Caller, error),
 ) (bool, error) {
-	if _, ok := perms.principals[name]; ok {
+	if _, ok := perms.principals[perms.ResolveLogin(name)]; ok {
 		return true, nil
 	}
 

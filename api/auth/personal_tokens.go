@@ -110,17 +110,21 @@ func (p *Permissions) LongestToken(caller Caller) time.Duration {
 }
 
 // OwnerOf returns the name of the account that a robot secret or personal token belongs to, or "" if there is no such
-// account. It doesn't check whether the secret has expired.
+// account, or if several accounts share an imported secret. It doesn't check whether the secret has expired.
 func (p *Permissions) OwnerOf(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
 	matchesSecret := func(s Secret) bool { return subtle.ConstantTimeCompare(sum[:], s.Hash) == 1 }
 	matchesToken := func(t PersonalToken) bool { return matchesSecret(t.Secret) }
 
+	var owners []string
 	for name, owner := range p.principals {
 		if slices.ContainsFunc(owner.Secrets, matchesSecret) || slices.ContainsFunc(owner.Tokens, matchesToken) {
-			return name
+			owners = append(owners, name)
 		}
 	}
 
-	return ""
+	if len(owners) != 1 {
+		return ""
+	}
+	return owners[0]
 }

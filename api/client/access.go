@@ -20,6 +20,8 @@ type Access struct {
 type Principal struct {
 	// Name is the name with which the account logs in.
 	Name string `json:"name"`
+	// Login is a second name with which a robot can log in.
+	Login string `json:"login,omitempty"`
 	// Kind is `user` or `robot`.
 	Kind string `json:"kind"`
 	// Namespace is the namespace to which a robot belongs, if any.

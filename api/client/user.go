@@ -51,6 +51,10 @@ type PrincipalChange struct {
 	// Unbind detaches the user from their account at the identity provider. The user is then linked to the next account
 	// that logs in under this name.
 	Unbind bool `json:"unbind,omitempty"`
+	// Login replaces a robot's second login name, or removes it if empty. Only administrators may set it.
+	Login *string `json:"login,omitempty"`
+	// Secret replaces all of a robot's secrets. It needs at least 32 characters. Only administrators may set it.
+	Secret *string `json:"secret,omitempty"`
 }
 
 func (r PrincipalChange) target() string {
@@ -60,6 +64,8 @@ func (r PrincipalChange) target() string {
 		Setting{Name: "disabled", Field: &r.Disabled},
 		Setting{Name: "expires", Field: &r.TTL},
 		Setting{Name: "unbound", Field: &r.Unbind},
+		Setting{Name: "login", Field: &r.Login},
+		Setting{Name: "secret", Field: &r.Secret, Syntax: SecretText},
 	)
 }
 
@@ -87,6 +93,10 @@ type RobotRequest struct {
 	Grants []Grant `json:"grants,omitempty"`
 	// NoSecret creates the robot without a secret, so that it logs in through trust rules instead.
 	NoSecret bool `json:"no_secret,omitempty"`
+	// Login is a second name with which the robot can log in. Only administrators may set it.
+	Login *string `json:"login,omitempty"`
+	// Secret is used instead of a generated secret. It needs at least 32 characters. Only administrators may set it.
+	Secret *string `json:"secret,omitempty"`
 }
 
 func (r RobotRequest) target() string {
@@ -99,6 +109,8 @@ func (r RobotRequest) target() string {
 		Setting{Name: "namespace", Field: &r.Namespace},
 		Setting{Name: "expires", Field: &r.TTL},
 		Setting{Name: "no-secret", Field: &r.NoSecret},
+		Setting{Name: "login", Field: &r.Login},
+		Setting{Name: "secret", Field: &r.Secret, Syntax: SecretText},
 	)
 }
 

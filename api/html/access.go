@@ -32,6 +32,8 @@ type Subject struct {
 	HasGroupGrants bool
 	Tokens         []client.PersonalToken
 
+	// Login is a second name with which a robot can log in.
+	Login string
 	// State is the status of a robot: "active", "expiring" or "expired".
 	State string
 	// Expires is when a robot expires.

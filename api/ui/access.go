@@ -329,6 +329,7 @@ func subjectOf(principal client.Principal, visitor auth.Caller) *html.Subject {
 	return &html.Subject{
 		Name:      principal.Name,
 		Title:     principal.Name,
+		Login:     principal.Login,
 		Kind:      principal.Kind,
 		Namespace: principal.Namespace,
 		Self:      principal.Name == visitor.Name,

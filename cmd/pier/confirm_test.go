@@ -23,7 +23,7 @@ var (
 		"pier policy":         "rm run set unset",
 		"pier provider":       "rm",
 		"pier repo":           "mv rm",
-		"pier robot":          "rm rotate",
+		"pier robot":          "rm rotate set",
 		"pier robot trust":    "rm",
 		"pier signer":         "rm set",
 		"pier tag":            "rm",

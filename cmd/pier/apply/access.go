@@ -27,6 +27,10 @@ type robot struct {
 	Disabled bool     `json:"disabled"`
 	// Expires is a time, a date or "never". If a file omits it, the robot keeps its expiry.
 	Expires string `json:"expires"`
+	// Login is a second name with which the robot can log in.
+	Login string `json:"login"`
+	// SecretFile holds an existing secret. If a file omits it, the robot keeps its secrets.
+	SecretFile secret `json:"secret_file"`
 }
 
 func (r robot) name() string { return r.Name }
@@ -61,7 +65,7 @@ func (p *planner) findCaller(ctx context.Context) caller {
 	}
 
 	for _, r := range p.current.Robots {
-		if r.Name == p.Robot {
+		if r.hasName(p.Robot) {
 			return caller{subjects: r.subjects()}
 		}
 	}
@@ -190,7 +194,7 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 		}
 	}
 
-	nameErrs := []error{auth.CheckName(r.Name)}
+	nameErrs := []error{auth.CheckName(r.Name), p.checkLogin(r)}
 	for _, group := range r.Groups {
 		nameErrs = append(nameErrs, auth.CheckName(group))
 	}
@@ -198,26 +202,33 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 		return err
 	}
 
-	if old != nil {
-		p.updateRobot(c, *old, r)
-		return nil
+	request, err := p.robotRequest(c, old, r)
+	if err != nil {
+		return err
 	}
 
-	// A new robot is created early, because other entries may refer to it. It joins its groups only when access widens,
-	// since a client certificate with its name could log in at once.
+	if old != nil {
+		p.updateRobot(c, *old, r, request)
+	} else {
+		p.addRobot(c, r, request)
+	}
+	return nil
+}
+
+// addRobot creates a robot early, because other entries may refer to it. The robot gets its secret only when access
+// widens. The same goes for its groups, since a client certificate with its name could log in at once.
+func (p *planner) addRobot(c *Change, r robot, request client.PrincipalChange) {
 	creation := c
-	if len(r.Groups) > 0 && !r.Disabled {
+	if (len(r.Groups) > 0 || request.Secret != nil) && !r.Disabled {
 		c.stage = stageWiden
 		creation = c.addInterim()
 	}
 
 	c.needsAccessControl = true
 	queue(p, creation, client.AddRobot, client.RobotRequest{Name: r.Name, Namespace: string(p.Namespace), NoSecret: true})
-	if r.Disabled || len(r.Groups) > 0 || r.Expires != "" {
-		queue(p, c, client.ChangePrincipal, r.request(robot{}))
+	if request != (client.PrincipalChange{Name: r.Name}) {
+		queue(p, c, client.ChangePrincipal, request)
 	}
-
-	return nil
 }
 
 // checkNamespaceRobot applies the additional rules for the robots in a namespace's file.
@@ -234,9 +245,9 @@ func (p *planner) checkNamespaceRobot(old *robot, r robot) error {
 	return auth.CheckRobotName(p.Namespace, r.Name)
 }
 
-func (p *planner) updateRobot(c *Change, old, r robot) {
+func (p *planner) updateRobot(c *Change, old, r robot, request client.PrincipalChange) {
 	compare(c, &old, r)
-	queue(p, c, client.ChangePrincipal, r.request(old))
+	queue(p, c, client.ChangePrincipal, request)
 
 	if p.isCallersRobot(r.Name) {
 		c.stage = stageCaller
@@ -245,8 +256,15 @@ func (p *planner) updateRobot(c *Change, old, r robot) {
 
 	interim := robot{Name: r.Name, Groups: intersection(old.Groups, r.Groups), Disabled: old.Disabled || r.Disabled}
 	interim.Expires = earlierExpiry(old.Expires, r.Expires)
-	c.stage = stageOf(len(differences(old, interim)) > 0, len(differences(interim, r)) > 0)
-	if c.stage == stageSwitch {
+	interim.Login = old.Login
+	narrows := len(differences(old, interim)) > 0
+	c.stage = stageOf(narrows, len(differences(interim, r)) > 0)
+
+	// The old secret must not get the new grants, nor the new secret the old ones.
+	if request.Secret != nil {
+		c.stage = stageSwitch
+	}
+	if c.stage == stageSwitch && narrows {
 		queue(p, c.addInterim(), client.ChangePrincipal, interim.request(old))
 	}
 }
@@ -254,6 +272,9 @@ func (p *planner) updateRobot(c *Change, old, r robot) {
 // request returns the request that gives the robot old the settings of r.
 func (r robot) request(old robot) client.PrincipalChange {
 	change := client.PrincipalChange{Name: r.Name}
+	if r.Login != old.Login {
+		change.Login = &r.Login
+	}
 	if r.Expires != old.Expires {
 		change.TTL = new(cmp.Or(r.Expires, never))
 	}

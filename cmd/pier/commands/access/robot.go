@@ -17,7 +17,7 @@ func NewRobot() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"NAME": principalNames}}
 	return s.Group("robot", "Manage robot accounts for CI jobs and other automation",
 		"  pier robot add ci --grant push:team/app --expires 90d",
-		newAddRobot(s), newRotateRobot(s), newExtendRobot(s), newRemovePrincipal(s, "robot"),
+		newAddRobot(s), newSetRobot(s), newRotateRobot(s), newExtendRobot(s), newRemovePrincipal(s, "robot"),
 		newSetDisabled(s, "robot", "disable", "Lock a robot out on all nodes, but keep its secret and its grants"),
 		newSetDisabled(s, "robot", "enable", "Let a disabled robot log in again"),
 		newListPrincipals(s, "robot"), newRobotTrust(s))
@@ -47,8 +47,65 @@ func newAddRobot(s *cli.Session) *cobra.Command {
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "PERMISSION:PATTERN to grant, as in pier access grant; repeatable")
 	cmd.Flags().StringVar(&request.TTL, "expires", "",
 		"lifetime of the robot, such as 12h or 90d (default unlimited, or the limit for owners in a namespace)")
+	addCredentialFlags(cmd)
 
 	return cmd
+}
+
+// addCredentialFlags adds the flags with which a robot keeps the credentials that it had in another registry.
+func addCredentialFlags(cmd *cobra.Command) {
+	cmd.Flags().String("login", "", "second name to log in with, such as 'robot$team+ci' (administrators only)")
+	cmd.Flags().String("secret-file", "", "file with an existing secret of at least 32 characters (administrators only)")
+}
+
+// readCredentialFlags returns the login and the secret. Each is nil if its flag is missing.
+func readCredentialFlags(cmd *cobra.Command) (login, secret *string, err error) {
+	if flag := cmd.Flag("login"); flag.Changed {
+		login = new(flag.Value.String())
+	}
+
+	if flag := cmd.Flag("secret-file"); flag.Changed {
+		text, err := cli.ReadSecret(cmd, flag.Value.String())
+		return login, &text, err
+	}
+	return login, nil, nil
+}
+
+func newSetRobot(s *cli.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "set NAME",
+		Short:   "Give a robot the login or the secret that it had in another registry",
+		Long:    "The secret replaces the robot's current secrets at once. An empty --login removes the login.",
+		Example: "  pier robot set team-ci --login 'robot$team+ci' --secret-file ci.txt",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			login, secret, err := readCredentialFlags(cmd)
+			if err != nil {
+				return err
+			}
+
+			change := client.PrincipalChange{Name: args[0], Login: login, Secret: secret}
+			if _, err := cli.Call(s, client.ChangePrincipal, change); err != nil {
+				return err
+			}
+			return s.Show(client.NameRequest{Name: change.Name}, "changed the credentials of %s", change.Name)
+		},
+	}
+	addCredentialFlags(cmd)
+	cmd.MarkFlagsOneRequired("login", "secret-file")
+
+	return s.AsksAbout(credentialChange, cmd)
+}
+
+// credentialChange describes `pier robot set`.
+func credentialChange(s *cli.Session, args []string) (cli.Effect, error) {
+	robot, _, err := findAccount(s, "robot", args[0])
+
+	effect := cli.Effect{Summary: "the credentials of " + robot.Name + " would change"}
+	if len(robot.Secrets) > 0 && s.Cmd.Flag("secret-file").Changed {
+		effect.Question = "Replace the secret? This can't be undone."
+	}
+	return effect, err
 }
 
 func addRobot(s *cli.Session, request client.RobotRequest, grants []string) error {
@@ -64,7 +121,20 @@ func addRobot(s *cli.Session, request client.RobotRequest, grants []string) erro
 		request.Grants = append(request.Grants, client.Grant{Right: permission, Pattern: pattern})
 	}
 
-	_, err := cli.CallAndPrint(s, client.AddRobot, request, printSecret)
+	var err error
+	request.Login, request.Secret, err = readCredentialFlags(s.Cmd)
+	if err != nil {
+		return err
+	}
+
+	show := printSecret
+	if request.Secret != nil {
+		show = func(w io.Writer, added client.RobotSecret) {
+			fmt.Fprintln(w, "added", added.Name, "with the given secret")
+		}
+	}
+
+	_, err = cli.CallAndPrint(s, client.AddRobot, request, show)
 	return err
 }
 

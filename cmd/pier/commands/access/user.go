@@ -239,7 +239,7 @@ func listPrincipals(s *cli.Session, kind string) error {
 
 func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
 	if kind == "robot" {
-		cli.Header(w, "NAME\tSTATE\tGROUPS\tEXPIRES\tLAST USED\tNAMESPACE?", "LAST USED", "NAMESPACE", "GROUPS")
+		cli.Header(w, "NAME\tSTATE\tGROUPS\tEXPIRES\tLAST USED\tNAMESPACE?\tLOGIN?", "LAST USED", "NAMESPACE", "GROUPS")
 	} else {
 		cli.Header(w, "NAME\tSTATE\tGROUPS\tPROVIDER")
 	}
@@ -247,7 +247,7 @@ func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
 	for _, p := range principals {
 		cells := []any{p.Name, cli.State(p.State), cmp.Or(strings.Join(p.Groups, ","), "-"), expiryOrProvider(p)}
 		if kind == "robot" {
-			cells = append(cells, lastUse(p), cmp.Or(p.Namespace, "-"))
+			cells = append(cells, lastUse(p), cmp.Or(p.Namespace, "-"), cmp.Or(p.Login, "-"))
 		}
 		cli.Row(w, cells...)
 	}
