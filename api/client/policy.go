@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"pier/internal/pattern"
 	"pier/internal/units"
 )
 
@@ -212,19 +213,20 @@ func CompareRules(before, after []Policy) RuleChange {
 }
 
 // subtractRules returns the rules in the first list of policies, without the values that the second list sets for the
-// same rule. Rules that have no values left are omitted.
+// same rule. Rules that have no values left are omitted. A list with exclusions counts as one value.
 func subtractRules(policies, others []Policy) []Rule {
 	otherValues := make(map[string][]string)
 	for _, rule := range RulesOf(others...) {
-		otherValues[rule.Key()] = append(otherValues[rule.Key()], rule.Values...)
+		otherValues[rule.Key()] = append(otherValues[rule.Key()], pattern.PackTags(rule.Values)...)
 	}
 
 	var remaining []Rule
 	for _, rule := range RulesOf(policies...) {
-		rule.Values = slices.DeleteFunc(slices.Clone(rule.Values), func(value string) bool {
+		values := slices.DeleteFunc(pattern.PackTags(slices.Clone(rule.Values)), func(value string) bool {
 			return slices.Contains(otherValues[rule.Key()], value)
 		})
-		if len(rule.Values) > 0 {
+		if len(values) > 0 {
+			rule.Values = pattern.UnpackTags(values...)
 			remaining = append(remaining, rule)
 		}
 	}
