@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // Version 0.1.0 refuses a file or a snapshot whose format is above 1.
@@ -79,5 +80,28 @@ func TestUndecodableCommandIsLogged(t *testing.T) {
 
 	if !strings.Contains(log.String(), "SetSetting") {
 		t.Errorf("the log doesn't name the command: %q", log.String())
+	}
+}
+
+func TestExclusionsAndImportedCredentialsNeedLevel4(t *testing.T) {
+	tags := pattern.PackTags([]string{"*", "!latest"})
+	edit := func(policy Policy) Command { return EditPolicy{Put: PutPolicy{Policy: policy}}.Command() }
+
+	for _, cmd := range []Command{
+		edit(Policy{Immutable: tags}),
+		edit(Policy{KeepTags: tags}),
+		edit(Policy{SignedTags: tags}),
+		EditScanPolicy{Scan: ScanPolicy{Gate: ScanGate{Tags: tags}}},
+		EditPolicy{Retention: []RetentionEdit{{Rule: RetentionRule{Tags: tags}}}},
+		PutPrincipal{Principal: Principal{Login: "robot$ci"}},
+		AddNamespaceRobot{Robot: Principal{Secrets: []RobotSecret{{Imported: true}}}},
+	} {
+		if level := LevelOf(cmd); level != 4 {
+			t.Errorf("level of %+v = %d, want 4", cmd, level)
+		}
+	}
+
+	if level := LevelOf(edit(Policy{Immutable: []string{"*", "!latest"}})); level != 2 {
+		t.Errorf("level of an edit with a pattern of version 0.1.0 = %d, want 2", level)
 	}
 }

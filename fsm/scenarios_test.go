@@ -325,6 +325,9 @@ func (h *fullHistory) changePolicy() {
 	put := PutPolicy{Policy: policy, Unset: one(h.history, nil, []string{"quota", "immutable"}, []string{"keep-last"})}
 
 	tags := []string{h.word("t*", "u*")}
+	if h.level >= 4 && h.oneIn(3) {
+		tags = pattern.PackTags([]string{"!t1", "t*"})
+	}
 	edit := one(h.history,
 		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepLast: 4}},
 		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepVersions: 5, KeepUsed: 6, KeepTags: []string{"u"}}},
@@ -412,6 +415,10 @@ func (h *fullHistory) changeUser() {
 func (h *fullHistory) changeRobot() {
 	robot := Principal{Name: "ci", Robot: true, Secrets: []RobotSecret{{ID: "id", Hash: []byte("hash"), Expires: 2e12}}}
 	robot.Locked = h.level >= 4 && h.oneIn(3)
+	if h.level >= 4 && h.oneIn(2) {
+		robot.Login = "robot$a+ci"
+		robot.Secrets[0].Imported = true
+	}
 	pull := Grant{Subject: robot.Name, Right: "pull", Pattern: "a/**"}
 	push := Grant{Subject: robot.Name, Right: "push", Pattern: "a/b"}
 

@@ -36,6 +36,7 @@ var operations = []operation{
 	{"retention", 2, applyRetention},
 	{"quota", 1, exceedQuota},
 	{"immutable-tag", 1, moveImmutableTag},
+	{"excluded-tag", 1, moveExcludedTag},
 	{"grant", 2, toggleGrant},
 	{"webhook-outage", 2, failReceiver},
 

@@ -82,3 +82,21 @@ func (s *simulation) pushForbidden(img image, offense string) bool {
 
 	return s.pull(via, nameOf(img)) == nil
 }
+
+// moveExcludedTag lets the owner make all tags but two immutable. The administrator's rule still protects one of those.
+func moveExcludedTag(s *simulation) bool {
+	via, repo := s.anyNode(), s.newName(namespace+"/excluding")
+	policy := client.Policy{Pattern: repo, Immutable: []string{"*", "!latest", "!v1"}}
+	if _, err := callAsOwner(s, client.SetPolicy, policy); err != nil {
+		return false
+	}
+
+	for _, tag := range []string{"v1", "stable", "latest", "latest"} {
+		if s.push(via, newImage(repo, tag)) != nil {
+			return false
+		}
+	}
+
+	return s.pushForbidden(newImage(repo, "v1"), "moves a tag that only the owner has excluded") &&
+		s.pushForbidden(newImage(repo, "stable"), "moves an immutable tag")
+}

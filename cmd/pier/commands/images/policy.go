@@ -132,7 +132,8 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 	return p.scope.narrow(cmd, p.Policy)
 }
 
-const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n\n" +
+const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n" +
+	"A list of tag patterns can have exclusions: '*,!latest' is every tag except latest.\n\n" +
 	"If several policies match a repository, each rule comes from the longest pattern that sets\n" +
 	"it. All retention rules together count as one. Quotas are the exception: every matching\n" +
 	"quota applies.\n\n" +
