@@ -82,12 +82,13 @@ type attempt struct {
 	fresh   bool // Cached tokens must not be used.
 	refused bool // The previous attempt was refused, so the credential helper has to be asked again.
 
-	reused        token // the cached token that was sent, if any
-	isPing        bool
-	usedHelper    bool
-	identityToken string // from the credential helper, if it has supplied one instead of a password
-	fetchingToken bool
-	lifetime      time.Duration // of the token that is being fetched
+	reused         token // the cached token that was sent, if any
+	isPing         bool
+	usedHelper     bool
+	identityToken  string // from the credential helper, if it has supplied one instead of a password
+	helperPassword string
+	fetchingToken  bool
+	lifetime       time.Duration // of the token that is being fetched
 }
 
 func (a *attempt) send(req *http.Request) (*http.Response, error) {
@@ -132,6 +133,7 @@ func (a *attempt) credential(ctx context.Context, host string) (auth.Credential,
 
 	a.usedHelper = true
 	credential, err := c.helper.get(ctx, a.refused)
+	a.helperPassword = credential.Password
 	a.identityToken = credential.RefreshToken
 	return credential, err
 }
@@ -208,6 +210,8 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	a.readExplanation(req, resp)
 
 	// ghcr.io names a placeholder repository in its challenge for /v2/, and then refuses a token for it.
 	challenge := resp.Header.Get("WWW-Authenticate")

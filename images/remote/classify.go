@@ -3,6 +3,7 @@ package remote
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
@@ -39,6 +40,10 @@ func (c *Client) newError(err error, trace *trace) *Error {
 		failure.Reason += " (at " + printable(trace.host) + ")"
 	}
 
+	if _, isUntrusted := errors.AsType[x509.UnknownAuthorityError](err); isUntrusted {
+		failure.Reason += "; if the registry has a private or new CA, give its certificate with --ca"
+	}
+
 	_, noResponse := errors.AsType[*url.Error](err)
 	_, helperFailed := errors.AsType[helperError](err)
 	failure.Outage = noResponse || helperFailed || failure.IsRateLimit() || failure.Status/100 == 5
@@ -61,8 +66,11 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 
 	trace := traceOf(ctx)
 	failure := c.newError(err, trace)
+	if c.cfg.OwnAccount && !trace.deniesContent {
+		failure = failure.explained(trace.explanation)
+	}
 	if !failure.Outage && !isDenial(failure.Status) {
-		return failure
+		return refusal(failure, trace, "")
 	}
 
 	affected := c.findExtent(ctx, s, failure)
@@ -72,9 +80,7 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 
 	// Docker Hub responds with 401 for a repository that doesn't exist. One client's typo must not stop other pulls.
 	if !failure.Outage && affected == oneRepository {
-		failure.Denial = trace.denial
-		failure.Reason += ": " + cmp.Or(trace.denial, "the repository doesn't exist, or needs other credentials")
-		return failure
+		return refusal(failure, trace, "the repository doesn't exist, or needs other credentials")
 	}
 
 	failure.Outage = true
@@ -89,6 +95,15 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 		failure.RetryAfter = c.health.startBackoff(s, affected, *failure, trace.retryAfter)
 	}
 	return failure
+}
+
+// refusal completes the error for a request that a working registry has refused. It adds the registry's objection to
+// the content, or else the guess.
+func refusal(failure *Error, trace *trace, guess string) *Error {
+	if trace.deniesContent {
+		failure.Denial = trace.explanation
+	}
+	return failure.explained(cmp.Or(failure.Denial, guess))
 }
 
 // findExtent determines whether a failure affects other repositories too. Clients choose the names that Pier asks for,

@@ -3,7 +3,6 @@ package remote
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"io"
 	"net/http"
 	"net/url"
@@ -43,6 +42,9 @@ type Config struct {
 	URL string
 	// User and Password are empty for anonymous access.
 	User, Password string
+	// OwnAccount is set if only the owner of the credentials sees the errors. They then include what the registry says
+	// about the account, and not only what it says about the content.
+	OwnAccount bool
 	// Helpers supplies the credentials if User is empty.
 	Helpers Helpers
 	// CA holds PEM certificates to trust in addition to the system's.
@@ -165,30 +167,10 @@ func (c *Client) request(ctx context.Context, method, path string, header http.H
 	}
 
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusPartialContent {
-		traceOf(ctx).denial = c.readDenial(resp)
 		discard(resp)
 		return nil, &errcode.ErrorResponse{URL: req.URL, StatusCode: resp.StatusCode}
 	}
 	return resp, nil
-}
-
-// readDenial returns the message with which the registry itself explains a 403 response, or "" if there is none.
-func (c *Client) readDenial(resp *http.Response) string {
-	if resp.StatusCode != http.StatusForbidden || resp.Request.URL.Host != c.base.Host {
-		return ""
-	}
-
-	var body struct{ Errors errcode.Errors }
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBody)).Decode(&body); err != nil {
-		return ""
-	}
-
-	for _, entry := range body.Errors {
-		if entry.Code == errcode.ErrorCodeDenied {
-			return printable(urlQuery.ReplaceAllString(entry.Message, ""))
-		}
-	}
-	return ""
 }
 
 // discard closes a response. It drains a short body first, so that the connection can be reused.

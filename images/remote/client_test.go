@@ -293,3 +293,33 @@ func TestNames(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalsKeepTheirReason(t *testing.T) {
+	const body = `{"errors":[{"code":"DENIED","message":"no\u001bsignature for hush at https://s3/x?key=1"}]}`
+
+	bubble.Test(t, func(t *testing.T) {
+		for _, test := range []struct {
+			status              int
+			ownAccount, isShown bool
+		}{{412, false, true}, {403, false, true}, {401, false, false}, {429, false, false}, {429, true, true}} {
+			f := start(t, func(c *remote.Config) { c.User, c.Password, c.OwnAccount = "me", "hush", test.ownAccount })
+			f.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+				http.Error(w, body, test.status)
+			}, "manifests"))
+
+			_, err := f.GetManifest(t.Context(), "app", "1")
+			const want = "no signature for *** at https://s3/x"
+			if err == nil || strings.HasSuffix(err.Error(), want) != test.isShown {
+				t.Errorf("%+v: the error = %v, want %q only if it may be shown", test, err, want)
+			}
+		}
+	})
+}
+
+func TestUnknownCASuggestsTheFlag(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+
+	cfg := remote.Config{URL: server.URL, Network: egress.Loopback, Timeout: remote.LongTimeout}
+	wantFailure(t, remote.New(cfg, &remote.Health{}).Ping(t.Context()), "--ca")
+}

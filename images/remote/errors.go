@@ -38,7 +38,8 @@ type Error struct {
 	// Status is the HTTP status of the registry's response, or 0 if the failure had another cause.
 	Status int    `json:"status,omitempty"`
 	Reason string `json:"reason"`
-	// Denial is the registry's own explanation, if it works but refuses this content with 403. Reason includes it.
+	// Denial is the registry's own explanation, if it works but refuses this content with 403 or 412. Reason
+	// includes it.
 	Denial string `json:"denial,omitempty"`
 	// RetryAfter is how long clients should wait before they try again.
 	RetryAfter time.Duration `json:"retryAfter"`

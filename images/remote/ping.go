@@ -10,7 +10,8 @@ const probeRepository = "pier/connection-test"
 
 // Ping checks that the registry responds and accepts the credentials, even during a backoff. If /v2/ fails, it checks
 // whether a request for a manifest gets a registry's response. Success ends all backoffs. A failure is returned as an
-// *Error and starts no backoff, because pulls may work anyway.
+// *Error and starts no backoff, because pulls may work anyway. The error can describe the account at the registry, so
+// show it only to whoever manages the credentials.
 func (c *Client) Ping(ctx context.Context) error {
 	pingCtx, trace := withTrace(ctx, c.cfg.Timeout)
 
@@ -19,7 +20,7 @@ func (c *Client) Ping(ctx context.Context) error {
 		failure.Outage = true
 		failure.WholeRegistry = trace.unreachable
 		c.health.recordOutage(failure)
-		return failure
+		return failure.explained(trace.explanation)
 	}
 
 	c.health.ResetBackoff()

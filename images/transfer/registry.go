@@ -84,15 +84,16 @@ func registryConfig(text string, o OpenOptions) (remote.Config, error) {
 	}
 
 	return remote.Config{
-		Name:     name,
-		URL:      address,
-		User:     o.User,
-		Password: o.Password,
-		Helpers:  helpers,
-		CA:       o.CA,
-		Timeout:  remote.LongTimeout,
-		Version:  o.Version,
-		Dial:     o.Dial,
+		OwnAccount: true,
+		Name:       name,
+		URL:        address,
+		User:       o.User,
+		Password:   o.Password,
+		Helpers:    helpers,
+		CA:         o.CA,
+		Timeout:    remote.LongTimeout,
+		Version:    o.Version,
+		Dial:       o.Dial,
 	}, nil
 }
 
