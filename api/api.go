@@ -79,7 +79,7 @@ type API struct {
 	metrics  *metrics
 	pools    *request.Pools
 	conns    *connections
-	hints    rate.Sometimes // limits how often the log suggests the trusted-proxies setting
+	hints    rate.Sometimes // limits how often the log suggests changes for a proxy
 	ui       *ui.UI         // nil without a web UI
 
 	probed   atomic.Bool  // whether anyone has requested /readyz

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pier/api"
@@ -325,4 +326,28 @@ func TestOnlySessionsPropose(t *testing.T) {
 			t.Errorf("%s proposes a command by itself", name)
 		}
 	}
+}
+
+func TestLogsBehindAProxy(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log apitest.Buffer
+		f := apitest.WithAccess(t, 1, func(c *api.Config) {
+			apitest.TrustProxies(c)
+			c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			c.AccessLog = c.Logger
+		})
+		f.User("root")
+
+		for _, host := range []string{"registry.lan", "127.0.0.1:5000"} {
+			f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Host: "+host)
+			synctest.Wait()
+
+			if got, want := strings.Contains(log.String(), "Host header"), host != "registry.lan"; got != want {
+				t.Errorf("a warning about the host %s = %t, want %t", host, got, want)
+			}
+		}
+		if !strings.Contains(log.String(), "remote=192.0.2.1") {
+			t.Errorf("the log = %s, want the client's address", log.String())
+		}
+	})
 }

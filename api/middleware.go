@@ -93,6 +93,13 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 		})
 	}
 
+	if info.Status() == http.StatusUnauthorized && a.access.HidesHost(r) {
+		a.hints.Do(func() {
+			a.cfg.Logger.Warn("told a remote client to log in at a loopback address; let the proxy pass on the Host "+
+				"header, or set public-url", "host", apierr.OneLine(r.Host), "request", info.ID)
+		})
+	}
+
 	a.cfg.Audit.Record(info, r)
 	a.logAccess(info, r, elapsed)
 	a.logIfSlow(info, r, elapsed)
@@ -161,7 +168,7 @@ func (a *API) logAccess(info *request.Info, r *http.Request, elapsed time.Durati
 		slog.Int64("received", info.Received()),
 		slog.Int64("sent", info.Sent()),
 		slog.Duration("took", elapsed),
-		slog.String("remote", r.RemoteAddr),
+		slog.String("remote", info.Address),
 		slog.String("user", info.Caller.Name),
 		slog.String("agent", apierr.OneLine(r.UserAgent())),
 		traceAttr(r),

@@ -42,6 +42,19 @@ func (n Network) ClaimedOrigin(r *http.Request) string {
 	return forwardedScheme(r) + "://" + forwardedHost(r)
 }
 
+// HidesHost reports whether a proxy has replaced the host that a remote client asked for with a loopback address. The
+// client can't use the URLs that the node derives from that host.
+func (n Network) HidesHost(r *http.Request) bool {
+	_, host := n.requested(r)
+	client := firstForwarded(r, "X-Forwarded-For")
+	return n.PublicURL == "" && client != "" && !isLoopback(client) && isLoopback(host)
+}
+
+func isLoopback(address string) bool {
+	host := HostName(address)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
 // HostName normalizes a Host header or a network address for comparison. It removes the port, IPv6 brackets and a
 // trailing dot, and converts the rest to lower case.
 func HostName(address string) string {

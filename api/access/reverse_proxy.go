@@ -114,7 +114,4 @@ func isForwarded(r *http.Request) bool {
 // IsLocal reports whether a request comes directly from a client on this machine, rather than through a local proxy.
 func IsLocal(r *http.Request) bool { return fromLoopback(r) && !isForwarded(r) }
 
-func fromLoopback(r *http.Request) bool {
-	ip, err := netip.ParseAddr(HostOf(r.RemoteAddr))
-	return err == nil && ip.Unmap().IsLoopback()
-}
+func fromLoopback(r *http.Request) bool { return isLoopback(r.RemoteAddr) }
