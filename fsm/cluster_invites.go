@@ -65,7 +65,7 @@ func (c *change) mayInvite(inviter model.Inviter) bool {
 		return false
 	}
 
-	// The identity provider or trust rule that authenticated the creator must be unchanged too.
+	// The identity provider or trust rule that authenticated the creator must still accept that login.
 	if inviter.Provider != "" {
 		k := key(KindProvider, inviter.Provider)
 		if account.Robot {
@@ -74,7 +74,8 @@ func (c *change) mayInvite(inviter model.Inviter) bool {
 
 		var provider Document
 		found := c.getRecord(tableDocuments, k, &provider)
-		if !found || provider.Generation != inviter.ProviderGeneration {
+		login := inviter.ProviderGeneration
+		if !found || login < provider.OldestLogin() || login > provider.Generation {
 			return false
 		}
 	}

@@ -83,6 +83,8 @@ var commandTypes = numbered{
 	112: PutLargeDocument{},
 	113: SweepExcept{},
 	120: RecordLoginGroups{},
+	121: EditProvider{},
+	122: LogOutUser{},
 	125: EditScanPolicy{},
 	126: PutAllowlistEntry{},
 	130: ChangeBucket{},

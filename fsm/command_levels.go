@@ -42,7 +42,7 @@ func declaredLevel(c Command) int {
 		PutLargeDocument, RecordCleanup, RecordLoginGroups, RecordNotices, RecordSnapshot, Restricted,
 		RetireObjects, StoreObjects, SuspectObjects, SweepExcept:
 		return 3 // version 0.3.0
-	case ConfirmObject:
+	case ConfirmObject, EditProvider, LogOutUser:
 		return 4 // version 0.4.0
 	}
 	return 1

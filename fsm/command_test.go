@@ -102,6 +102,8 @@ func goldens() []Command {
 		RecordSnapshot{Index: 1, Time: 2, Took: 3, Missing: 4},
 		RecordCleanup{Index: 1, NextEarly: 2, NextListing: 3},
 		ConfirmObject{Key: "k", Began: 1},
+		EditProvider{Name: "p", Body: []byte("{}"), Expected: 3, OnlyGroups: []string{"dev"}},
+		LogOutUser{Name: "alice"},
 		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},
 		ChangeGroup{Group: "g", Members: []string{"a"}, Remove: true},

@@ -15,6 +15,9 @@ type Document struct {
 	Body []byte
 	// Generation is the document's version: the log index of its last change.
 	Generation uint64
+	// LoginsSince is the oldest Generation of an identity provider whose logins are still valid. It is 0 unless
+	// EditProvider has stored the document.
+	LoginsSince uint64 `level:"4"`
 }
 
 // These are the kinds of documents. Those in the first group are part of the access rules that State.Access returns.

@@ -395,6 +395,14 @@ func (h *fullHistory) changeUser() {
 	h.sendSome(PutGrant{Grant: firstGrant(SubjectGroup + "g")})
 	h.send(CreateInvite{Hash: []byte(name), Lifetime: one[uint64](h.history, 1, minute), By: inviter})
 
+	if h.level >= 4 {
+		h.sendSome(
+			RecordLoginGroups{User: name, Groups: h.word("g", "other")},
+			EditProvider{Name: "p", Body: []byte("{}"), Expected: provider, OnlyGroups: token.Groups},
+			LogOutUser{Name: name},
+		)
+	}
+
 	token.ID = h.word("id", "other")
 	token.ReadOnly = true
 	user.Disabled = h.oneIn(3)

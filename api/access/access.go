@@ -232,7 +232,13 @@ func (snap *Snapshot) newPermissions(closed bool) *auth.Permissions {
 
 	known := make([]auth.Provider, 0, len(snap.Providers)+len(snap.Rules))
 	for _, p := range snap.Providers {
-		known = append(known, auth.Provider{Name: p.Name, Generation: p.Generation, Passwords: p.LDAP != nil})
+		i := slices.IndexFunc(stored.Providers, func(doc fsm.Document) bool { return doc.Name == p.Name })
+		known = append(known, auth.Provider{
+			Name:        p.Name,
+			Generation:  p.Generation,
+			LoginsSince: stored.Providers[i].LoginsSince,
+			Passwords:   p.LDAP != nil,
+		})
 	}
 	for _, rule := range snap.Rules {
 		if rule.Suspended == nil {

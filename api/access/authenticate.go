@@ -165,8 +165,12 @@ func (a *authenticator) byOwnPassword(
 		return auth.Caller{}, a.loginError(err)
 	}
 
-	caller, err = a.bindings.bindUser(ctx, snap, caller)
-	return caller, a.loginError(err)
+	bound, err := a.bindings.bindUser(ctx, snap, caller)
+	if isFirstLogin := caller.Provider != "" && caller.Generation == 0; isFirstLogin && err == nil {
+		// When the directory responded, there was no account yet to record the groups for.
+		a.bindings.recordGroups(ctx, caller)
+	}
+	return bound, a.loginError(err)
 }
 
 // byRefreshToken verifies a refresh token, and checks that its user may still log in.
@@ -191,6 +195,10 @@ func (a *authenticator) byRefreshToken(
 func (a *authenticator) loginError(err error) error {
 	if expired, ok := errors.AsType[*auth.ExpiredError](err); ok {
 		return unauthorized("%s", expired.Error())
+	}
+
+	if excluded, ok := errors.AsType[*identity.ExcludedError](err); ok {
+		return unauthorized("%v", excluded)
 	}
 
 	if tooMany, ok := errors.AsType[*auth.TooManyLoginsError](err); ok {

@@ -161,6 +161,7 @@ var calls = map[string]string{
 	"GET /access/inventory":        admins,
 	"GET /access/providers":        admins,
 	"POST /access/provider/add":    admins,
+	"POST /access/provider/plan":   admins,
 	"POST /access/provider/remove": admins,
 	"POST /access/provider/test":   admins,
 	"GET /access/trust":            managers,

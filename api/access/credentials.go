@@ -93,10 +93,11 @@ func tokenForm(r *http.Request) url.Values {
 	grant := form.Get("grant_type")
 	refreshToken := form.Get("refresh_token")
 	refreshesWithPassword := grant == "refresh_token" && refreshToken == "" && form.Has("password")
+	issuer, isJWT := identity.IssuerOf(refreshToken)
 
 	switch {
-	case auth.IsSecret(refreshToken):
-		// The user has put a robot secret or personal token in the identitytoken field of Docker's config file.
+	case auth.IsSecret(refreshToken), isJWT && issuer != auth.Service:
+		// The user has put a robot secret, personal token or ID token in the identitytoken field of Docker's config file.
 		form.Set("grant_type", "password")
 		form.Set("password", refreshToken)
 	case grant == "" && refreshToken != "":

@@ -3,6 +3,8 @@ package access
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -27,9 +29,13 @@ func (c *Control) Lookup(ctx context.Context, snap *Snapshot, name string) (auth
 	}
 
 	caller, err := c.providers.Find(ctx, name)
+	excluded, isExcluded := errors.AsType[*identity.ExcludedError](err)
 	switch {
+	case isExcluded && excluded.User.Provider == principal.Provider:
+		return caller, false, nil
 	case hasRecord && (err != nil || caller.Provider != principal.Provider):
-		// Fall back on the stored record, although it only has the groups that were assigned in Pier.
+		// Fall back on the stored record, with the groups of the user's latest login.
+		recorded.Groups = slices.Concat(recorded.Groups, strings.Fields(snap.Stored.LoginGroups[name]))
 		return recorded, true, nil
 	case errors.Is(err, auth.ErrWrongLogin):
 		return caller, false, nil

@@ -2,10 +2,12 @@ package access
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
 	"pier/api/auth"
+	"pier/api/identity"
 	"pier/fsm"
 )
 
@@ -15,8 +17,29 @@ const recordGroupsTimeout = 3 * time.Second
 // recordGroups stores the groups that a provider has just reported for a user, so that the user's earlier sessions
 // lose all others. A failure is only logged, because logins must work without a quorum, and the next one tries again.
 func (b bindings) recordGroups(ctx context.Context, user auth.Caller) {
-	nextCommand := func(snap *Snapshot) fsm.Command { return b.recordGroupsCommand(snap, user) }
+	b.recordBriefly(ctx, user, func(snap *Snapshot) fsm.Command { return b.recordGroupsCommand(snap, user) })
+}
 
+// logOutIfExcluded revokes a user's sessions and tokens if the error of a login shows that the user has left the
+// required groups. As in recordGroups, a failure is only logged.
+func (b bindings) logOutIfExcluded(ctx context.Context, loginErr error) {
+	excluded, ok := errors.AsType[*identity.ExcludedError](loginErr)
+	if !ok {
+		return
+	}
+
+	b.recordBriefly(ctx, excluded.User, func(snap *Snapshot) fsm.Command {
+		user, _ := snap.Permissions.FromProvider(excluded.User, b.control.Now())
+		account, _ := snap.Permissions.Find(user.Name)
+		if isLoggedOut := account.LoginGroups == nil && len(account.Tokens) == 0; isLoggedOut {
+			return nil
+		}
+		return fsm.LogOutUser{Name: user.Name}
+	})
+}
+
+// recordBriefly is like record, but waits for a quorum only if there is something to record, and not for long.
+func (b bindings) recordBriefly(ctx context.Context, user auth.Caller, nextCommand func(*Snapshot) fsm.Command) {
 	snap, err := b.control.Snapshot()
 	if err != nil || nextCommand(snap) == nil {
 		return
@@ -64,6 +87,7 @@ func (d directories) Check(ctx context.Context, provider, name, password string)
 	if err == nil {
 		d.bindings.recordGroups(ctx, user)
 	}
+	d.bindings.logOutIfExcluded(ctx, err)
 	return user, err
 }
 
@@ -73,5 +97,6 @@ func (d directories) Revalidate(ctx context.Context, caller auth.Caller) (auth.C
 	if err == nil {
 		d.bindings.recordGroups(ctx, user)
 	}
+	d.bindings.logOutIfExcluded(ctx, err)
 	return user, err
 }

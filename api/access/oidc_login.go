@@ -57,6 +57,7 @@ func (a *authenticator) userFromClaims(
 ) (auth.Caller, error) {
 	external, err := provider.Person(claims)
 	if err != nil {
+		a.bindings.logOutIfExcluded(ctx, err)
 		return auth.Caller{}, err
 	}
 	external.Until = a.Now().Add(oidcLoginTTL)
@@ -99,8 +100,8 @@ func nameTaken(snap *Snapshot, user auth.Caller) error {
 		"an administrator can link it with `pier user add %s --provider %s`", user.Name, user.Name, user.Provider)
 }
 
-// byCode completes an OpenID authorization code flow. The node redeems the code itself, so that clients never need the
-// provider's client secret.
+// byCode completes an OpenID authorization code flow or device flow. The node redeems the code itself, so that clients
+// never need the provider's client secret.
 func (a *authenticator) byCode(
 	ctx context.Context, info *request.Info, snap *Snapshot, form url.Values,
 ) (auth.Caller, error) {
@@ -109,19 +110,13 @@ func (a *authenticator) byCode(
 		return auth.Caller{}, err
 	}
 
-	code := identity.Code{
-		Code:     form.Get("code"),
-		Redirect: form.Get("redirect_uri"),
-		Verifier: form.Get("code_verifier"),
-	}
-	nonce := form.Get("nonce")
-	if code.Code == "" || code.Redirect == "" || code.Verifier == "" || nonce == "" {
-		return auth.Caller{}, apierr.New(400, apierr.Unsupported,
-			"the authorization_code grant needs code, redirect_uri, code_verifier and nonce")
+	code, err := parseCode(form)
+	if err != nil {
+		return auth.Caller{}, err
 	}
 
 	caller, err := a.logins.LoginExternal(ctx, info.Address, func() (auth.Caller, error) {
-		user, err := a.redeem(ctx, snap, provider, code, nonce)
+		user, err := a.redeem(ctx, snap, provider, code, form.Get("nonce"))
 		if isRejection(err) {
 			// A rejected code counts toward the login backoff, just as a wrong password does.
 			err = fmt.Errorf("%w: %w", auth.ErrWrongLogin, err)
@@ -132,11 +127,43 @@ func (a *authenticator) byCode(
 	return caller, a.idTokenError(err)
 }
 
-// redeem exchanges an authorization code for an ID token, verifies the token and its nonce, and returns the user.
+// parseCode reads the form of an authorization code grant or a device code grant.
+func parseCode(form url.Values) (identity.Code, error) {
+	code := identity.Code{Code: form.Get("code"), Redirect: form.Get("redirect_uri"), Verifier: form.Get("code_verifier")}
+	required := []string{"code", "redirect_uri", "code_verifier", "nonce"}
+	if form.Get("grant_type") == client.DeviceGrant {
+		code = identity.Code{Device: form.Get("device_code")}
+		required = []string{"device_code"}
+	}
+
+	for _, name := range required {
+		if form.Get(name) == "" {
+			return code, apierr.New(400, apierr.Unsupported, "this grant type needs %s", name)
+		}
+	}
+	return code, nil
+}
+
+// explainRefusal converts a provider's refusal to redeem a code to the error for the client.
+func explainRefusal(refused *identity.RefusedError) error {
+	switch refused.Code {
+	case client.DevicePending, client.DeviceSlowDown:
+		return apierr.New(400, apierr.Unauthorized, "%s", refused.Code)
+	case "invalid_client":
+		const remedy = "; an administrator can set the client ID and secret with `pier provider add oidc --replace`"
+		return &model.UnavailableError{Reason: refused.Error() + remedy}
+	}
+	return fmt.Errorf("%w: %w", auth.ErrWrongLogin, refused)
+}
+
+// redeem exchanges a code for an ID token, verifies the token and its nonce, and returns the user.
 func (a *authenticator) redeem(
 	ctx context.Context, snap *Snapshot, provider identity.Provider, code identity.Code, nonce string,
 ) (auth.Caller, error) {
-	tokens, err := a.issuers.Redeem(ctx, provider.Issuer(), provider.OIDC.ClientID, provider.OIDC.ClientSecret, code)
+	tokens, err := a.issuers.Redeem(ctx, provider, code)
+	if refused, ok := errors.AsType[*identity.RefusedError](err); ok {
+		return auth.Caller{}, explainRefusal(refused)
+	}
 	if err != nil {
 		return auth.Caller{}, err
 	}
@@ -146,7 +173,8 @@ func (a *authenticator) redeem(
 		return auth.Caller{}, err
 	}
 
-	if subtle.ConstantTimeCompare([]byte(claims.Text("nonce")), []byte(nonce)) != 1 {
+	// The device flow has no nonce.
+	if code.Device == "" && subtle.ConstantTimeCompare([]byte(claims.Text("nonce")), []byte(nonce)) != 1 {
 		return auth.Caller{}, &identity.RejectedError{Reason: "the token's nonce belongs to another login"}
 	}
 
@@ -189,8 +217,9 @@ func (snap *Snapshot) openIDProvider(name string) (identity.Provider, error) {
 
 // StartLogin returns the authorization URL, client ID and scopes with which a client starts an OpenID login in a
 // browser. It returns an *apierr.Error unless the request selects exactly one OpenID provider, and model.ErrUnavailable
-// if that provider can't be reached.
-func (c *Control) StartLogin(ctx context.Context, req client.LoginRequest) (client.LoginStart, error) {
+// if that provider can't be reached. If the provider refuses a device flow, the error is an *apierr.Error too. source
+// is the client's address.
+func (c *Control) StartLogin(ctx context.Context, source string, req client.LoginRequest) (client.LoginStart, error) {
 	snap, err := c.Snapshot()
 	if err != nil {
 		return client.LoginStart{}, err
@@ -201,7 +230,7 @@ func (c *Control) StartLogin(ctx context.Context, req client.LoginRequest) (clie
 		return client.LoginStart{}, err
 	}
 
-	endpoint, err := c.issuers.Endpoint(ctx, provider.Issuer())
+	cfg, err := c.issuers.OAuth(ctx, provider)
 	if _, unreachable := errors.AsType[*identity.UnreachableError](err); unreachable {
 		c.logger.Warn("can't reach a provider", "provider", provider.Name, "err", err)
 		reason := "the provider " + provider.Name + " can't be reached now; tokens and other users still work"
@@ -211,11 +240,26 @@ func (c *Control) StartLogin(ctx context.Context, req client.LoginRequest) (clie
 		return client.LoginStart{}, err
 	}
 
-	return client.LoginStart{
+	start := client.LoginStart{
 		Provider:      provider.Name,
 		Issuer:        provider.OIDC.Issuer,
 		ClientID:      provider.OIDC.ClientID,
-		Scopes:        provider.Scopes(),
-		Authorization: endpoint.AuthURL,
-	}, nil
+		Scopes:        cfg.Scopes,
+		Authorization: cfg.Endpoint.AuthURL,
+	}
+	if !req.Device {
+		return start, nil
+	}
+
+	slot, err := c.logins.AcquireExternal(ctx, source)
+	if err != nil {
+		return client.LoginStart{}, c.loginError(err)
+	}
+	defer slot.Release()
+
+	start.Device, err = c.issuers.StartDevice(ctx, provider)
+	if refused, ok := errors.AsType[*identity.RefusedError](err); ok {
+		return client.LoginStart{}, apierr.New(409, apierr.Conflict, "%v", refused)
+	}
+	return start, c.idTokenError(err)
 }

@@ -83,6 +83,10 @@ func (a *authenticator) idTokenError(err error) error {
 		return unauthorized("%s", rejected.Error())
 	}
 
+	if refused, ok := errors.AsType[*identity.RefusedError](err); ok {
+		return unauthorized("%v; log in again", refused)
+	}
+
 	if unreachable, ok := errors.AsType[*identity.UnreachableError](err); ok {
 		a.logger.Warn("can't reach an issuer of ID tokens", "issuer", unreachable.Issuer, "err", unreachable.Err)
 		const reason = "this node can't reach the issuer of the ID token; try again or use another node"

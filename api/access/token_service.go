@@ -205,12 +205,12 @@ func (c *Control) byForm(info *request.Info, r *http.Request, snap *Snapshot, fo
 		return c.byRefreshToken(r.Context(), info, snap, form.Get("refresh_token"))
 	case grantExchange:
 		return c.byExchange(r.Context(), snap, form)
-	case grantCode:
+	case grantCode, client.DeviceGrant:
 		return c.byCode(r.Context(), info, snap, form)
 	}
 
 	return auth.Caller{}, apierr.New(400, apierr.Unsupported,
-		"unknown grant_type; use password, refresh_token, %s or %s", grantCode, grantExchange)
+		"unknown grant_type; use password, refresh_token, %s, %s or %s", grantCode, client.DeviceGrant, grantExchange)
 }
 
 // sendToken responds with an access token that covers the requested scopes, except for any that the caller lacks

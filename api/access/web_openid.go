@@ -11,6 +11,7 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/api/identity"
 	"pier/api/request"
 )
 
@@ -48,7 +49,7 @@ func (c *Control) SendToProvider(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	query := r.URL.Query()
-	start, err := c.StartLogin(r.Context(), client.LoginRequest{Provider: query.Get("provider")})
+	start, err := c.StartLogin(r.Context(), c.Address(r), client.LoginRequest{Provider: query.Get("provider")})
 	if err != nil {
 		return err
 	}
@@ -116,7 +117,9 @@ func (c *Control) LogInFromProvider(w http.ResponseWriter, r *http.Request) (to 
 	}
 
 	if reason := query.Get("error"); reason != "" {
-		return "", unauthorized("%s refused the login: %.80q", login.Get("provider"), reason)
+		return "", unauthorized("%v", &identity.RefusedError{
+			Provider: login.Get("provider"), Code: reason, Description: query.Get("error_description"),
+		})
 	}
 
 	snap, err := c.Snapshot()

@@ -267,5 +267,5 @@ func whyInactive(perms *auth.Permissions, name string, now time.Time) string {
 	case !p.Expires.IsZero() && !now.Before(p.Expires):
 		return "the robot has expired"
 	}
-	return "the user's provider was removed"
+	return "the user's provider was removed, or doesn't admit the user"
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	"pier/api/identity"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/model"
 )
 
 // providers serves the calls that manage and test identity providers (OpenID Connect and LDAP).
@@ -21,10 +23,17 @@ func (p providers) routes() []route {
 	return []route{
 		callRoute(client.ListProviders, listProviders),
 		callRoute(client.AddProvider, enforced(p.accessGuard, p.addProvider)),
+		callRoute(client.PlanProvider, p.planProvider),
 		callRoute(client.RemoveProvider, p.removeProvider),
 		callRoute(client.TestProvider, do(p.access.TryLogin)),
-		callRoute(client.StartLogin, do(p.access.StartLogin)),
+		callRoute(client.StartLogin, p.startLogin),
 	}
+}
+
+func (p providers) startLogin(
+	ctx context.Context, s *access.Session, in client.LoginRequest,
+) (client.LoginStart, error) {
+	return p.access.StartLogin(ctx, s.Request.Address, in)
 }
 
 // removeProvider removes an identity provider and its users, so that another provider can reuse their names. Users who
@@ -120,14 +129,75 @@ func (p providers) addProvider(ctx context.Context, s *access.Session, in client
 		return client.None{}, invalid(err)
 	}
 
-	if err := putDocument(ctx, s, fsm.KindProvider, in.Provider.Name, in.Provider, in.Replace); err != nil {
+	effect, edit, err := p.plan(ctx, s, in.Provider)
+	if err != nil {
 		return client.None{}, err
 	}
 
-	if in.Replace {
-		s.Request.Warn("the users of " + in.Provider.Name + " must log in again, and make new personal tokens")
+	if in.Replace && edit != nil {
+		_, err = s.Propose(ctx, *edit)
+	} else {
+		err = putDocument(ctx, s, fsm.KindProvider, in.Provider.Name, in.Provider, in.Replace)
+	}
+	if err != nil {
+		return client.None{}, err
+	}
+
+	if len(effect.Users) > 0 {
+		s.Request.Warn(fmt.Sprintf("%d of the users of %s must log in again, and make new personal tokens, because %s",
+			len(effect.Users), in.Provider.Name, effect.Reason))
 	}
 	return client.None{}, nil
+}
+
+func (p providers) planProvider(
+	ctx context.Context, s *access.Session, in client.Provider,
+) (client.ProviderEffect, error) {
+	effect, _, err := p.plan(ctx, s, in)
+	return effect, err
+}
+
+// plan works out whose logins a provider's new settings revoke. It also returns the command that keeps the other
+// logins, or nil if there are none to keep.
+func (p providers) plan(
+	ctx context.Context, s *access.Session, settings client.Provider,
+) (effect client.ProviderEffect, edit *fsm.EditProvider, err error) {
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
+	if err != nil {
+		return effect, nil, err
+	}
+
+	isFinalized := p.state.Level() >= fsm.LevelOf(fsm.EditProvider{})
+	if len(settings.RequireGroups) > 0 && !isFinalized {
+		return effect, nil, model.ErrNotFinalized
+	}
+
+	i := slices.IndexFunc(snapshot.Providers, func(old identity.Provider) bool { return old.Name == settings.Name })
+	if i < 0 {
+		return effect, nil, nil
+	}
+	old := snapshot.Providers[i]
+
+	edit = &fsm.EditProvider{Name: old.Name, Expected: old.Generation}
+	effect.Reason = "the cluster's upgrade isn't finalized"
+	if isFinalized {
+		effect.Reason, edit.OnlyGroups = identity.Revocation(old, identity.Provider{Provider: settings})
+	}
+	effect.Everyone = effect.Reason != "" && len(edit.OnlyGroups) == 0
+
+	for _, user := range snapshot.Stored.Principals {
+		isRevoked := effect.Everyone || !edit.Spares(snapshot.Stored.LoginGroups[user.Name])
+		if user.Provider == old.Name && isRevoked {
+			effect.Users = append(effect.Users, user.Name)
+			effect.RevokesTokens = effect.RevokesTokens || len(user.Tokens) > 0
+		}
+	}
+	if effect.Everyone {
+		return effect, nil, nil
+	}
+
+	edit.Body, err = json.Marshal(settings)
+	return effect, edit, err
 }
 
 // putDocument stores the settings of an identity provider or a trust rule in the replicated state, as JSON.

@@ -108,7 +108,7 @@ func fromJSON[T any](summarize func(T) documentSummary) func([]byte) (documentSu
 }
 
 func summarizeProvider(provider client.Provider) documentSummary {
-	summary := documentSummary{details: details{}}
+	summary := documentSummary{details: details{"require-groups": sortedList(provider.RequireGroups)}}
 	hasSecret := false
 
 	if ldap := provider.LDAP; ldap != nil {

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"slices"
@@ -40,7 +41,8 @@ func (a *Authenticator) loginAtProvider(
 	pool := &a.ldapPool
 	if cached, ok := a.cachedLogin(digest, account, from); ok {
 		caller, valid := perms.FromProvider(cached.caller, a.now())
-		if valid && a.now().Sub(cached.at) < providerCacheTTL {
+		hasSameSettings := caller.ProviderGeneration == perms.providers[caller.Provider].Generation
+		if valid && hasSameSettings && a.now().Sub(cached.at) < providerCacheTTL {
 			return caller, nil
 		}
 
@@ -94,6 +96,12 @@ func (a *Authenticator) LoginExternal(
 	return a.attempt(ctx, &a.oidcPool, account, from, [sha256.Size]byte{}, check)
 }
 
+// AcquireExternal applies only the concurrency limit of LoginExternal, for a request that checks no credentials. The
+// caller must release the permit. AcquireExternal returns a *TooManyLoginsError if too many requests are queued.
+func (a *Authenticator) AcquireExternal(ctx context.Context, source string) (*limits.Permit, error) {
+	return acquireSlot(ctx, &a.oidcPool, limits.SourceKey(source))
+}
+
 // Revalidate checks that the owner of a refresh token or personal token may still log in, and returns the up-to-date
 // caller. An LDAP user must still exist in the directory. An OpenID provider can't be asked without the user's browser,
 // so an OpenID login stays valid until caller.Until.
@@ -137,11 +145,12 @@ func (a *Authenticator) Revalidate(
 // name even if the provider has since renamed the user. Otherwise the name must be unused, or belong to an unbound
 // account of the same provider. If a namespace's robot has the name, the user gets a derived name instead.
 //
-// FromProvider returns false if the name is taken, the account isn't active, or the provider's settings have changed.
+// FromProvider returns false if the name is taken, the account isn't active, or a change of the provider's settings has
+// revoked the login.
 func (p *Permissions) FromProvider(user Caller, now time.Time) (Caller, bool) {
 	provider, known := p.providers[user.Provider]
 	isTrustRule := provider.Robot != ""
-	if !known || isTrustRule || provider.Generation != user.ProviderGeneration {
+	if !known || isTrustRule || user.ProviderGeneration > provider.Generation {
 		return Caller{}, false
 	}
 	if err := CheckName(user.Name); err != nil {
@@ -156,7 +165,17 @@ func (p *Permissions) FromProvider(user Caller, now time.Time) (Caller, bool) {
 		user.Name = name
 	}
 
-	if _, hasRecord := p.principals[user.Name]; !hasRecord {
+	// Only the logins of bound accounts outlast an edit, because the edit can't log out a user whom it doesn't know.
+	record, hasRecord := p.principals[user.Name]
+	oldest := provider.Generation
+	if record.ExternalID != "" {
+		oldest = cmp.Or(provider.LoginsSince, oldest)
+	}
+	if user.ProviderGeneration < oldest {
+		return Caller{}, false
+	}
+
+	if !hasRecord {
 		return user, true
 	}
 

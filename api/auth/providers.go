@@ -8,8 +8,10 @@ import (
 // Provider is an identity provider: an LDAP directory, an OpenID provider, or a trust rule for CI jobs.
 type Provider struct {
 	Name string
-	// Generation increases whenever the provider's settings change, which invalidates earlier logins.
+	// Generation increases whenever the provider's settings change.
 	Generation uint64
+	// LoginsSince is the oldest Generation whose logins are still valid. If it is 0, only the current one counts.
+	LoginsSince uint64
 	// Passwords is true if the provider checks passwords, as LDAP does. Logins with names that Pier doesn't know are
 	// passed on to such providers.
 	Passwords bool

@@ -22,7 +22,29 @@ type LoginStart struct {
 	ClientID string `json:"client_id"`
 	// Scopes lists the OAuth scopes to request.
 	Scopes []string `json:"scopes"`
+	// Device is set if the request has asked for the device flow.
+	Device *DeviceLogin `json:"device,omitempty"`
 }
+
+// DeviceLogin is a login that the user completes in a browser on any machine (RFC 8628).
+type DeviceLogin struct {
+	// Code is the secret with which the program polls the token service.
+	Code string `json:"device_code"`
+	// UserCode is the code that the user enters or confirms at the provider.
+	UserCode string `json:"user_code"`
+	// URL is the provider's page for that code.
+	URL string `json:"verification_uri"`
+	// Interval is the least number of seconds between two polls, or 0 if the provider names none.
+	Interval int64 `json:"interval"`
+}
+
+// These are the grant type of the device flow, and the messages with which the token service tells a client to go on
+// polling.
+const (
+	DeviceGrant    = "urn:ietf:params:oauth:grant-type:device_code"
+	DevicePending  = "authorization_pending"
+	DeviceSlowDown = "slow_down"
+)
 
 // LoginCode holds the outcome of a browser login, along with the values that the program chose when it started the
 // login.
@@ -43,6 +65,8 @@ type LoginCode struct {
 type LoginRequest struct {
 	// Provider is the provider's name. It can be omitted if there is only one OpenID Connect provider.
 	Provider string `json:"provider,omitempty"`
+	// Device also starts a device flow at the provider.
+	Device bool `json:"device,omitempty,string"`
 }
 
 // StartLogin returns the parameters for a browser login through an OpenID Connect provider.
@@ -51,15 +75,24 @@ var StartLogin = Call[LoginRequest, LoginStart]{Path: "/login", Right: Public, R
 // FinishLogin completes a browser login by exchanging its authorization code for a refresh token. It returns an *Error
 // if the node rejects the code, and also fails if the node issues no refresh token.
 func (c *Client) FinishLogin(ctx context.Context, code LoginCode) (Login, error) {
-	form := url.Values{
+	return c.redeem(ctx, url.Values{
 		"grant_type":    {"authorization_code"},
 		"provider":      {code.Provider},
 		"code":          {code.Code},
 		"redirect_uri":  {code.Redirect},
 		"code_verifier": {code.Verifier},
 		"nonce":         {code.Nonce},
-		"access_type":   {"offline"},
-	}
+	})
+}
+
+// PollLogin asks once whether the user has completed a device login. Until then, it returns an *Error whose message is
+// DevicePending or DeviceSlowDown. Otherwise it is like FinishLogin.
+func (c *Client) PollLogin(ctx context.Context, provider, deviceCode string) (Login, error) {
+	return c.redeem(ctx, url.Values{"grant_type": {DeviceGrant}, "provider": {provider}, "device_code": {deviceCode}})
+}
+
+func (c *Client) redeem(ctx context.Context, form url.Values) (Login, error) {
+	form.Set("access_type", "offline")
 
 	response, err := c.requestToken(ctx, form, controlScope)
 	if err != nil {

@@ -1,5 +1,12 @@
 package client
 
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+)
+
 // NameRequest identifies the object that a call acts on, such as a provider, a signer or an upstream.
 type NameRequest struct {
 	// Name is the name of the object, or the ID of an invite.
@@ -17,6 +24,9 @@ type Provider struct {
 	LDAP *LDAP `json:"ldap,omitempty"`
 	// OIDC holds the settings of an OpenID Connect provider.
 	OIDC *OIDC `json:"oidc,omitempty"`
+	// RequireGroups limits logins to the members of at least one of these groups. They are named as at the provider,
+	// which means by their DN for LDAP, and needn't be mapped.
+	RequireGroups []string `json:"require_groups,omitempty"`
 }
 
 // LDAP configures an LDAP directory that verifies users' passwords.
@@ -74,7 +84,8 @@ type OIDC struct {
 	// IDTokens makes Pier also accept ID tokens that other programs obtained from the provider. Use it with care: if
 	// the issuer lets CI jobs choose the audience of their tokens, such a job could log in as a user.
 	IDTokens bool `json:"id_tokens,omitempty"`
-	// Scopes lists the OAuth scopes to request in addition to `openid`.
+	// Scopes lists the OAuth scopes to request in addition to those that Pier chooses. If the list contains `openid`,
+	// Pier adds neither `profile` nor `groups`.
 	Scopes []string `json:"scopes,omitempty"`
 	// NameClaim is the claim that supplies the user's name in Pier. The default is `preferred_username`.
 	NameClaim string `json:"name_claim,omitempty"`
@@ -121,7 +132,8 @@ func (p Provider) Shown() Provider {
 type ProviderRequest struct {
 	// Provider is the complete configuration of the provider.
 	Provider Provider `json:"provider"`
-	// Replace allows overwriting a provider with the same name. Doing so revokes the sessions of that provider's users.
+	// Replace allows overwriting a provider with the same name. If identities or groups may change their meaning,
+	// that revokes the sessions and personal tokens of the provider's users.
 	Replace bool `json:"replace,omitempty"`
 	// KeepSecret keeps the bind password or client secret of the provider that is replaced. It is refused if the
 	// secret would go to another server, be used for another account, or be protected by other TLS settings.
@@ -131,7 +143,11 @@ type ProviderRequest struct {
 // Settings describes the fields of the request, apart from the name. They depend on the kind of the provider.
 func (r *ProviderRequest) Settings() []Setting {
 	settings := []Setting{
-		{Name: "replace", Field: &r.Replace, Help: "replace an existing provider and log out its users"},
+		{
+			Name: "require-group", Field: &r.Provider.RequireGroups, Syntax: Lines,
+			Help: "admit only members of this group, named as at the provider; repeat the flag to admit more groups",
+		},
+		{Name: "replace", Field: &r.Replace, Help: "replace an existing provider; asks before it revokes tokens"},
 		{
 			Name: "keep-secret", Field: &r.KeepSecret,
 			Help: "with --replace, keep the stored bind password or client secret",
@@ -191,7 +207,7 @@ func (o *OIDC) settings() []Setting {
 		},
 		{
 			Name: "scope", Field: &o.Scopes,
-			Help: "scope to request in addition to openid, such as profile or groups; repeatable",
+			Help: "additional scope to request; repeatable; with openid, Pier adds neither profile nor groups",
 		},
 		{
 			Name: "name-claim", Field: &o.NameClaim,
@@ -228,6 +244,44 @@ func (r ProviderRequest) target() string {
 	return summarize(r.Provider.Name+" "+r.Provider.Kind(), r.Settings()...)
 }
 
+// ProviderEffect says whose logins a provider's new settings would revoke.
+type ProviderEffect struct {
+	// Reason says why logins would be revoked. It is empty if they all stay valid.
+	Reason string `json:"reason,omitempty"`
+	// Everyone is true if no login stays valid.
+	Everyone bool `json:"everyone,omitempty"`
+	// Users lists the users who would lose their sessions and personal tokens.
+	Users []string `json:"users,omitempty"`
+	// RevokesTokens is true if any of those users has a personal token.
+	RevokesTokens bool `json:"revokes_tokens,omitempty"`
+}
+
+// AffectsUsers reports whether anyone would be logged out.
+func (e ProviderEffect) AffectsUsers() bool { return len(e.Users) > 0 || e.RevokesTokens }
+
+// Describe states the effect in one sentence, if it affects users.
+func (e ProviderEffect) Describe() string {
+	count := "all"
+	if !e.Everyone {
+		count = strconv.Itoa(len(e.Users))
+	}
+	return count + " of the provider's users would lose their sessions and personal tokens, because " + e.Reason
+}
+
+// EffectOf calls PlanProvider without the provider's secret. For version 0.3.0, which lacks that call, it assumes that
+// all tokens would be revoked, and returns an error if the provider requires groups.
+func (c *Client) EffectOf(ctx context.Context, provider Provider) (ProviderEffect, error) {
+	effect, err := PlanProvider.Do(ctx, c, provider.Shown())
+	if refusal, ok := errors.AsType[*Error](err); !ok || refusal.Status != http.StatusNotFound {
+		return effect, err
+	}
+
+	if len(provider.RequireGroups) > 0 {
+		return effect, errors.New("this node's version can't require groups; upgrade the cluster first")
+	}
+	return ProviderEffect{Reason: "the node runs an older version", Everyone: true, RevokesTokens: true}, nil
+}
+
 // ProviderTest describes a test login through an identity provider.
 type ProviderTest struct {
 	// Name is the name of the provider.
@@ -260,6 +314,11 @@ var (
 
 	// AddProvider adds or replaces an identity provider.
 	AddProvider = Call[ProviderRequest, None]{Path: "/access/provider/add", Target: ProviderRequest.target}
+
+	// PlanProvider reports whose logins would be revoked if a provider got these settings. It changes nothing.
+	PlanProvider = Call[Provider, ProviderEffect]{
+		Path: "/access/provider/plan", Target: func(p Provider) string { return p.Name }, Audit: AuditLocally,
+	}
 
 	// RemoveProvider removes an identity provider, and revokes the sessions that it authenticated.
 	RemoveProvider = Call[NameRequest, None]{Path: "/access/provider/remove", Target: NameRequest.target}

@@ -66,7 +66,11 @@ type Question struct {
 }
 
 // Provider describes an identity provider, which authenticates users through LDAP or OpenID Connect.
-type Provider struct{ Name, Type, Address string }
+type Provider struct {
+	Name, Type, Address string
+	// RequireGroups lists the groups whose members may log in. If it is empty, everyone may.
+	RequireGroups []string
+}
 
 // Access is the page for managing permissions. It lists the subjects of one kind, the trust rules or the providers.
 type Access struct {

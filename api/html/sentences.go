@@ -123,6 +123,7 @@ var predicates = map[string]predicate{
 	"/access/change expires=":       {"change", "changed", "the lifetime of the robot `1`"},
 	"/access/remove":                {"remove", "removed", "the account `1`|an account"},
 	"/access/provider/add":          {"add", "added", "the provider `1`|a provider"},
+	"/access/provider/plan":         {"preview", "previewed", "settings for the provider `1`|settings for a provider"},
 	"/access/provider/remove":       {"remove", "removed", "the provider `1`|a provider"},
 	"/access/provider/test":         {"test", "tested", "the provider `1`|a provider"},
 	"/access/trust/add":             {"add", "added", "the trust rule `1`|a trust rule"},

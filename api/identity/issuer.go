@@ -18,7 +18,6 @@ import (
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/go-jose/go-jose/v4"
-	"golang.org/x/oauth2"
 	"golang.org/x/sync/singleflight"
 
 	"pier/internal/egress"
@@ -49,6 +48,8 @@ const (
 type discoveryDocument struct {
 	Authorization string                    `json:"authorization_endpoint"`
 	Token         string                    `json:"token_endpoint"`
+	Device        string                    `json:"device_authorization_endpoint"`
+	Scopes        []string                  `json:"scopes_supported"`
 	UserInfo      string                    `json:"userinfo_endpoint"`
 	Keys          string                    `json:"jwks_uri"`
 	Algorithms    []jose.SignatureAlgorithm `json:"id_token_signing_alg_values_supported"`
@@ -358,85 +359,6 @@ func verifyWithAny(signed *jose.JSONWebSignature, keys []jose.JSONWebKey) ([]byt
 	}
 
 	return nil, false
-}
-
-// Endpoint returns the issuer's OAuth authorization and token URLs, and says how the client secret must be sent to the
-// issuer. Endpoint returns an *UnreachableError if discovery fails or yields no usable URLs.
-func (s *Issuers) Endpoint(ctx context.Context, issuer Issuer) (oauth2.Endpoint, error) {
-	cache := s.cacheFor(issuer)
-	if _, err := cache.ensureFresh(ctx); err != nil {
-		return oauth2.Endpoint{}, err
-	}
-
-	cache.mu.Lock()
-	defer cache.mu.Unlock()
-
-	doc := cache.doc
-	if !issuer.mayReach(doc.Authorization) || !issuer.mayReach(doc.Token) {
-		err := errors.New("the discovery document lacks a usable authorization_endpoint or token_endpoint")
-		return oauth2.Endpoint{}, issuer.unreachable(err)
-	}
-
-	endpoint := oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token, AuthStyle: oauth2.AuthStyleInHeader}
-	if slices.Contains(doc.AuthMethods, "client_secret_post") {
-		endpoint.AuthStyle = oauth2.AuthStyleInParams
-	}
-
-	return endpoint, nil
-}
-
-// Code is an OAuth authorization code, together with the redirect URL and PKCE verifier that are needed to redeem it.
-type Code struct{ Code, Redirect, Verifier string }
-
-// Tokens holds the ID token of a login, and the access token with which Pier may request the user's UserInfo.
-type Tokens struct{ ID, Access string }
-
-// Redeem exchanges an authorization code for tokens. The caller must verify the ID token. The client secret may be
-// empty. Redeem returns a *RejectedError if the issuer refuses the code or sends no ID token, and an *UnreachableError
-// if the issuer fails in any other way.
-func (s *Issuers) Redeem(ctx context.Context, issuer Issuer, clientID, secret string, code Code) (Tokens, error) {
-	endpoint, err := s.Endpoint(ctx, issuer)
-	if err != nil {
-		return Tokens{}, err
-	}
-	if secret == "" {
-		endpoint.AuthStyle = oauth2.AuthStyleInParams
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, issuerTimeout)
-	defer cancel()
-	ctx = oidc.ClientContext(ctx, s.cacheFor(issuer).client)
-
-	cfg := oauth2.Config{ClientID: clientID, ClientSecret: secret, RedirectURL: code.Redirect, Endpoint: endpoint}
-	token, err := cfg.Exchange(ctx, code.Code, oauth2.VerifierOption(code.Verifier))
-	if err != nil {
-		return Tokens{}, classifyExchangeError(issuer, err)
-	}
-
-	idToken, _ := token.Extra("id_token").(string)
-	if idToken == "" {
-		return Tokens{}, rejected("the issuer's response has no ID token; check the provider's scopes")
-	}
-
-	return Tokens{ID: idToken, Access: token.AccessToken}, nil
-}
-
-// classifyExchangeError converts the error from a failed code exchange. The result is a *RejectedError if the
-// authorization code is at fault, and an *UnreachableError if the issuer or its settings are.
-func classifyExchangeError(issuer Issuer, err error) error {
-	refused, responded := errors.AsType[*oauth2.RetrieveError](err)
-
-	switch {
-	case !responded:
-		return issuer.unreachable(err)
-	case refused.ErrorCode == "invalid_client":
-		return issuer.unreachable(errors.New(
-			"the issuer refuses the client ID or secret; set them with `pier provider add oidc … --replace`"))
-	case refused.Response.StatusCode/100 == 4:
-		return rejected("the issuer refuses the authorization code (%.80q); log in again", refused.ErrorCode)
-	default:
-		return issuer.unreachable(errors.New("the token endpoint responded with " + refused.Response.Status))
-	}
 }
 
 // Issuer identifies an issuer of ID tokens and says how to reach it.

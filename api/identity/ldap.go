@@ -287,12 +287,17 @@ func (d *ldapProvider) loginAtServer(ctx context.Context, address string, reques
 		return auth.Caller{}, asInconclusive(err)
 	}
 
-	return auth.Caller{
+	user := auth.Caller{
 		Kind:       auth.KindUser,
 		Name:       strings.ToLower(name),
 		Groups:     d.groups.translateAll(memberOf, request.note),
 		ExternalID: entryID(entry),
-	}, nil
+	}
+
+	if d.groups.admits != nil && !d.groups.admits(memberOf...) {
+		return user, &ExcludedError{}
+	}
+	return user, nil
 }
 
 // entryID derives a user's external ID from the entry's permanent ID, which directories never reuse. It falls back on

@@ -20,6 +20,8 @@ type groupMap struct {
 	// base is the subtree whose groups are accepted. If it is nil, groups anywhere in the directory are accepted.
 	base     *ldap.DN
 	mappings []mappedGroup
+	// admits decides from the DNs of their groups whether users may log in. It is nil if no group is required.
+	admits func(memberOf ...string) bool
 }
 
 // mappedGroup maps the DN of an LDAP group to the name of a group in Pier.
@@ -46,7 +48,7 @@ func newGroupMap(cfg client.LDAPGroups) groupMap {
 }
 
 // enabled reports whether the provider is configured to use LDAP groups at all.
-func (m groupMap) enabled() bool { return m.cfg.All || len(m.mappings) > 0 }
+func (m groupMap) enabled() bool { return m.cfg.All || len(m.mappings) > 0 || m.admits != nil }
 
 // needsSearch reports whether a user's groups are found by a separate search, rather than read from the user's entry.
 func (m groupMap) needsSearch() bool { return m.enabled() && m.cfg.Filter != "" }
@@ -135,4 +137,15 @@ func (m groupMap) translate(groupDN string) []string {
 	}
 
 	return []string{m.cfg.Prefix + strings.ToLower(name)}
+}
+
+// isSameDN reports whether two valid DNs are equal, apart from case and spacing.
+func isSameDN(a, b string) bool {
+	first, err := ldap.ParseDN(a)
+	if err != nil {
+		return false
+	}
+
+	second, err := ldap.ParseDN(b)
+	return err == nil && first.EqualFold(second)
 }

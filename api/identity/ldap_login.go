@@ -82,5 +82,9 @@ func (p provider) login(ctx context.Context, request loginRequest) (auth.Caller,
 	caller, err := p.ldap.login(ctx, request)
 	caller.Provider = p.Name
 	caller.ProviderGeneration = p.Generation
+
+	if excluded, ok := errors.AsType[*ExcludedError](err); ok {
+		excluded.User = caller
+	}
 	return caller, err
 }

@@ -18,15 +18,22 @@ func (p Provider) Issuer() Issuer {
 	return Issuer{URL: p.OIDC.Issuer, CA: p.OIDC.CA, Insecure: p.OIDC.Insecure}
 }
 
-// Scopes returns the OAuth scopes to request for a login: "openid", the configured scopes ("profile" by default), and
-// "email" if users are named by their e-mail address. p must be an OpenID provider.
-func (p Provider) Scopes() []string {
-	requested := p.OIDC.Scopes
-	if len(requested) == 0 {
-		requested = []string{"profile"}
+// scopes returns the OAuth scopes to request for a login: "openid", the configured scopes, and those that provide the
+// user's name and groups. announced lists the scopes that the issuer supports. p must be an OpenID provider.
+func (p Provider) scopes(announced []string) []string {
+	requested := slices.Clone(p.OIDC.Scopes)
+
+	// Some issuers announce scopes that they refuse to this client, so administrators can give the complete list.
+	if isComplete := slices.Contains(requested, "openid"); !isComplete {
+		if len(requested) == 0 || p.OIDC.NameClaim != emailClaim {
+			requested = append(requested, "profile")
+		}
+		if p.needsGroups() && slices.Contains(announced, "groups") {
+			requested = append(requested, "groups")
+		}
 	}
 	if p.OIDC.NameClaim == emailClaim {
-		requested = append(slices.Clone(requested), emailClaim)
+		requested = append(requested, emailClaim)
 	}
 
 	scopes := []string{"openid"}
@@ -42,7 +49,8 @@ func (p Provider) Scopes() []string {
 func (p Provider) nameClaim() string { return cmp.Or(p.OIDC.NameClaim, defaultNameClaim) }
 
 // Person converts the verified claims of an ID token from this provider into a user. It returns a *RejectedError if the
-// token was issued to another OAuth client, or if it lacks a subject or a user name.
+// token was issued to another OAuth client, or if it lacks a subject or a user name. It returns an *ExcludedError if
+// the user is in none of the required groups.
 func (p Provider) Person(claims Claims) (auth.Caller, error) {
 	if !claims.issuedTo(p.OIDC.ClientID) {
 		return auth.Caller{}, rejected("the token was issued for another application")
@@ -65,14 +73,19 @@ func (p Provider) Person(claims Claims) (auth.Caller, error) {
 	}
 
 	id := externalID(claims.Issuer + " " + subject)
-	return auth.Caller{
+	user := auth.Caller{
 		Kind:               auth.KindUser,
 		Name:               accountName(name, id),
 		Groups:             p.groups(claims),
 		Provider:           p.Name,
 		ProviderGeneration: p.Generation,
 		ExternalID:         id,
-	}, nil
+	}
+
+	if !p.admits(claims.texts(p.groupsClaim())...) {
+		return auth.Caller{}, &ExcludedError{User: user}
+	}
+	return user, nil
 }
 
 // issuedTo reports whether the token was issued to the given OAuth client. The client must be among the audiences, and

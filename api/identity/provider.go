@@ -63,6 +63,14 @@ func Check(p client.Provider) error {
 		errs = append(errs, errors.New("a provider must be either ldap or oidc"))
 	}
 
+	for _, group := range p.RequireGroups {
+		if p.LDAP != nil {
+			errs = append(errs, checkDN("the required group", group))
+		} else if group == "" {
+			errs = append(errs, errors.New("the name of a required group is empty"))
+		}
+	}
+
 	return errors.Join(errs...)
 }
 

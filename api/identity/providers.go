@@ -44,7 +44,11 @@ func (p *Providers) Set(providers []Provider) {
 		case unchanged >= 0:
 			next = append(next, p.list[unchanged])
 		case settings.LDAP != nil:
-			next = append(next, provider{Provider: settings, ldap: newLDAPProvider(*settings.LDAP, p.Dial)})
+			directory := newLDAPProvider(*settings.LDAP, p.Dial)
+			if len(settings.RequireGroups) > 0 {
+				directory.groups.admits = settings.admits
+			}
+			next = append(next, provider{Provider: settings, ldap: directory})
 		default:
 			next = append(next, provider{Provider: settings})
 		}

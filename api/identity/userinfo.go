@@ -16,14 +16,14 @@ var ErrUserInfoRefused = errors.New("the provider's UserInfo endpoint refuses th
 
 // AddUserInfo returns the claims of a verified ID token, completed from the provider's UserInfo endpoint (OpenID
 // Connect Core 1.0, section 5.3). It contacts the provider only if the token lacks the user's name, or groups that Pier
-// would map. Claims of the ID token take precedence.
+// would use. Claims of the ID token take precedence.
 //
 // AddUserInfo returns a *RejectedError if the response is about another user, ErrUserInfoRefused, or an
 // *UnreachableError. With an error, it returns the claims unchanged.
 func (s *Issuers) AddUserInfo(ctx context.Context, p Provider, claims Claims, accessToken string) (Claims, error) {
 	missing := p.missingClaims(claims)
 	cache := s.cacheFor(p.Issuer())
-	endpoint := cache.userInfoEndpoint()
+	endpoint := cache.document().UserInfo
 	if len(missing) == 0 || endpoint == "" {
 		return claims, nil
 	}
@@ -62,19 +62,18 @@ func (p Provider) missingClaims(claims Claims) []string {
 		missing = append(missing, p.nameClaim())
 	}
 
-	mapsGroups := p.OIDC.All || len(p.OIDC.Map) > 0
-	if mapsGroups && claims.values[p.groupsClaim()] == nil {
+	if p.needsGroups() && claims.values[p.groupsClaim()] == nil {
 		missing = append(missing, p.groupsClaim())
 	}
 
 	return missing
 }
 
-// userInfoEndpoint returns the URL of the issuer's UserInfo endpoint, or "" if the issuer announces none.
-func (c *issuerCache) userInfoEndpoint() string {
+// document returns the cached discovery document.
+func (c *issuerCache) document() discoveryDocument {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.doc.UserInfo
+	return c.doc
 }
 
 func (c *issuerCache) fetchUserInfo(ctx context.Context, endpoint, accessToken string) ([]byte, error) {

@@ -221,7 +221,7 @@ func (p accessPages) providers(r *http.Request, s *access.Session) ([]html.Provi
 
 	var rows []html.Provider
 	for _, provider := range providers {
-		row := html.Provider{Name: provider.Name}
+		row := html.Provider{Name: provider.Name, RequireGroups: provider.RequireGroups}
 		switch {
 		case provider.LDAP != nil:
 			row.Type = "LDAP"

@@ -27,6 +27,7 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 	t.Helper()
 
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv("SSH_CONNECTION", "")
 	provider = oidc.New(t, nil)
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = "one", t.TempDir(), "127.0.0.1:0", "127.0.0.1:0"

@@ -118,7 +118,7 @@ var arrows = map[string][]string{
 	"cmd/pier/cli": {
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "images/transfer",
 	},
-	"cmd/pier/commands/access":  {"api/client", "cmd/pier/cli", "cmd/pier/config"},
+	"cmd/pier/commands/access":  {"api/client", "api/identity", "cmd/pier/cli", "cmd/pier/config"},
 	"cmd/pier/commands/cluster": {"api/client", "cmd/pier/cli", "cmd/pier/doctor", "cmd/pier/repair"},
 	"cmd/pier/commands/events":  {"api/client", "api/html", "cmd/pier/apply", "cmd/pier/cli"},
 	"cmd/pier/commands/images": {

@@ -498,22 +498,32 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 		return nil
 	}
 
+	effect, err := p.client.EffectOf(ctx, entry.Provider)
+	if err != nil {
+		return err
+	}
+
+	// Suspending a provider logs out all its users, so only a change that does so anyway may begin with that.
+	suspends := c.stage == stageSwitch && effect.Everyone
+
 	if old != nil {
-		c.Details = append(c.Details, "its users must log in again")
+		if effect.AffectsUsers() {
+			c.Details = append(c.Details, effect.Describe())
+			c.revokesLogins = true
+		}
 
 		if canKeepSecret(*old, entry) && p.keepsSecret(c, entry.SecretFile) {
-			return p.replaceKeepingSecret(c, *old, entry)
+			return p.replaceKeepingSecret(c, *old, entry, suspends)
 		}
 	}
 
-	if c.stage == stageSwitch {
+	if suspends {
 		queue(p, c.addInterim(), client.AddProvider, suspendProvider(entry.Name))
 	}
 
 	// Shown returns a copy, which keeps the secret out of the caller's File.
 	settings := entry.Shown()
 
-	var err error
 	switch {
 	case settings.LDAP != nil:
 		settings.LDAP.BindPassword, err = entry.SecretFile.line(p.Dir)

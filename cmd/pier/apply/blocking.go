@@ -8,9 +8,11 @@ import (
 	"pier/api/client"
 )
 
-// IsDestructive reports whether the change removes an entry, or deletes or blocks existing images. The user has to
-// confirm such a change.
-func (c Change) IsDestructive() bool { return c.Action == actionRemove || c.affectsImages }
+// IsDestructive reports whether the change removes an entry, revokes logins, or deletes or blocks existing images. The
+// user has to confirm such a change.
+func (c Change) IsDestructive() bool {
+	return c.Action == actionRemove || c.affectsImages || c.revokesLogins
+}
 
 // noteLoss adds a detail that says which existing images the change deletes or blocks.
 func (c *Change) noteLoss(format string, args ...any) {

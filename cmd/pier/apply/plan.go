@@ -63,6 +63,8 @@ type Change struct {
 	needsAccessControl bool
 	// affectsImages is set if the change deletes or blocks existing images.
 	affectsImages bool
+	// revokesLogins is set if the change revokes sessions and personal tokens.
+	revokesLogins bool
 	// dropsKeys is set if the change takes keys away from a signer.
 	dropsKeys bool
 }

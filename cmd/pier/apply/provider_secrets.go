@@ -14,12 +14,12 @@ func canKeepSecret(old, entry provider) bool {
 }
 
 // replaceKeepingSecret plans the replacement of a provider whose secret stays in the cluster.
-func (p *planner) replaceKeepingSecret(c *Change, old, entry provider) error {
+func (p *planner) replaceKeepingSecret(c *Change, old, entry provider, suspends bool) error {
 	request := func(settings client.Provider) client.ProviderRequest {
 		return client.ProviderRequest{Provider: settings, Replace: true, KeepSecret: true}
 	}
 
-	if c.stage == stageSwitch {
+	if suspends {
 		queue(p, c.addInterim(), client.AddProvider, request(admittingNobody(old.Provider)))
 	}
 	queue(p, c, client.AddProvider, request(entry.Shown()))

@@ -434,3 +434,27 @@ func BenchmarkLogin(b *testing.B) {
 		})
 	}
 }
+
+func TestRequiredGroups(t *testing.T) {
+	t.Parallel()
+
+	g := startRegistry(t)
+	alice, _ := g.logIn(g.Nodes[0], "alice")
+	dora, _ := g.logIn(g.Nodes[0], "dora")
+
+	ctl := g.Nodes[0].Control()
+	listed, err := client.ListProviders.Do(t.Context(), ctl, client.None{})
+	g.Must(err)
+	listed[0].RequireGroups = []string{"CN=Staff," + Groups}
+	request := client.ProviderRequest{Provider: listed[0], Replace: true, KeepSecret: true}
+	g.Must(client.AddProvider.Run(t.Context(), ctl, request))
+
+	g.everywhere("only the member's token works", func(x *harness.Node) bool {
+		return g.pull(x, "Bearer "+dora) == 401 && g.pull(x, "Bearer "+alice) == 200
+	})
+	for name, want := range map[string]int{"alice": 200, "dora": 401} {
+		if got := g.pull(g.Nodes[0], basic(name)); got != want {
+			t.Errorf("a pull with the password of %s = %d, want %d", name, got, want)
+		}
+	}
+}

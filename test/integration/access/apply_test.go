@@ -157,3 +157,31 @@ func TestApplyFindsRefusalsInAdvance(t *testing.T) {
 		}
 	})
 }
+
+func TestApplyAsksBeforeItRevokesTokens(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := enableAccessControl(t, harness.Start(t, 1), nil)
+		applyMap := func(mapping string) (asks bool, oldestLogin uint64) {
+			const file = `providers: [{name: sso, require_groups: [A], oidc: {issuer: "https://x", client_id: c, map: %s}}]`
+			changes, err := g.planFile(fmt.Sprintf(file, mapping))
+			g.Must(err)
+			for _, change := range changes {
+				g.Must(change.Run(t.Context()))
+			}
+
+			document, _, err := g.Nodes[0].State().Document(fsm.KindProvider, "sso")
+			g.Must(err)
+			return slices.ContainsFunc(changes, apply.Change.IsDestructive), document.OldestLogin()
+		}
+
+		_, first := applyMap("{A: a}")
+		g.Must(client.AddUser.Run(t.Context(), g.Nodes[0].Control(), client.UserRequest{Name: "sue", Provider: "sso"}))
+
+		if asks, oldest := applyMap("{A: a, B: b}"); asks || oldest != first {
+			t.Errorf("adding a mapping: asks = %t, revokes = %t; want neither", asks, oldest != first)
+		}
+		if asks, oldest := applyMap("{B: b}"); !asks || oldest == first {
+			t.Errorf("removing a mapping: asks = %t, revokes = %t; want both", asks, oldest != first)
+		}
+	})
+}

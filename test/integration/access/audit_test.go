@@ -94,6 +94,7 @@ var changingCalls = []string{
 // callsWithoutRow are the other POST calls.
 var callsWithoutRow = []string{
 	// These change nothing in the cluster.
+	"/access/provider/plan",
 	"/access/provider/test", "/access/trust/test", "/cluster/join", "/in-use/test", "/policy/test",
 	"/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
 	// These succeed only with a working upstream or certificate authority.

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
@@ -19,6 +20,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"pier/api/client"
+	"pier/api/identity"
 	"pier/cmd/pier/cli"
 )
 
@@ -26,6 +28,14 @@ import (
 const browserTimeout = 5 * time.Minute
 
 const callbackPath = "/callback"
+
+// defaultPort is the documented port of the redirect URL. Some providers, such as Dex, accept only registered ports.
+const defaultPort = 18765
+
+var errNoLoginPage = errors.New("the node returned no valid URL for the provider's login page")
+
+var errLoginTimeout = fmt.Errorf(
+	"the login in the browser wasn't completed within %s; run `pier login --oidc` again", browserTimeout)
 
 // browserLogin is one attempt to log in through an OpenID provider, using the authorization code flow with PKCE. The
 // provider delivers the code by redirecting the browser to a local port of this process. The state, nonce and verifier
@@ -46,11 +56,10 @@ type callback struct {
 }
 
 // logInByBrowser prints the URL of the provider's login page, waits for the browser's redirect on a local port, and
-// exchanges the authorization code for credentials. Port 0 selects any free port.
-func logInByBrowser(cmd *cobra.Command, api *client.Client, provider string, port int) (client.Login, error) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), browserTimeout)
-	defer cancel()
-
+// exchanges the authorization code for credentials. Port 0 selects defaultPort, or any other if that is in use.
+func logInByBrowser(
+	ctx context.Context, cmd *cobra.Command, api *client.Client, provider string, port int,
+) (client.Login, error) {
 	start, err := client.StartLogin.Do(ctx, api, client.LoginRequest{Provider: provider})
 	if err != nil {
 		return client.Login{}, err
@@ -58,10 +67,14 @@ func logInByBrowser(cmd *cobra.Command, api *client.Client, provider string, por
 
 	// A hostile server must not be able to make this machine open anything but a web page.
 	if !isWebURL(start.Authorization) {
-		return client.Login{}, errors.New("the node returned no valid URL for the provider's login page")
+		return client.Login{}, errNoLoginPage
 	}
 
-	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+	listener, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(cmp.Or(port, defaultPort))))
+	if err != nil && port == 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Port %d is in use. If the provider refuses another, add --device.\n", defaultPort)
+		listener, err = net.Listen("tcp", "127.0.0.1:0")
+	}
 	if err != nil {
 		return client.Login{}, fmt.Errorf("listen for the browser's redirect: %w", err)
 	}
@@ -130,10 +143,6 @@ func (l *browserLogin) awaitCode(ctx context.Context) (string, error) {
 		return result.code, result.err
 
 	case <-ctx.Done():
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			return "", fmt.Errorf("the login in the browser wasn't completed within %s; run `pier login --oidc` again",
-				browserTimeout)
-		}
 		return "", ctx.Err()
 	}
 }
@@ -196,7 +205,9 @@ func (l *browserLogin) parseCallback(query url.Values) (callback, error) {
 	}
 
 	if reason := query.Get("error"); reason != "" {
-		refusal := fmt.Errorf("%s refused the login: %.80q %.300q", l.start.Provider, reason, query.Get("error_description"))
+		refusal := &identity.RefusedError{
+			Provider: l.start.Provider, Code: reason, Description: query.Get("error_description"),
+		}
 		return callback{err: refusal}, nil
 	}
 

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"context"
 	"errors"
 	"path/filepath"
 	"strconv"
@@ -19,6 +20,7 @@ type loginFlags struct {
 	ca       string
 	insecure bool
 	browser  bool
+	device   bool
 	port     int
 	// argsBeforeOIDC is the number of arguments that precede --oidc on the command line.
 	argsBeforeOIDC int
@@ -40,8 +42,9 @@ func NewLogin() *cobra.Command {
 			"only to this machine or with --insecure-http.\n\n" +
 			"A script doesn't need to log in: it can set PIER_TOKEN to a robot's secret or to a personal token.\n\n" +
 			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier token`\n" +
-			"prints a token for docker login. The provider must allow redirects to http://127.0.0.1/callback on\n" +
-			"any port. If it allows only one port, set that port with --port.",
+			"prints a token for docker login. The provider must allow redirects to\n" +
+			"http://127.0.0.1:18765/callback, or to the port that you set with --port. Over SSH, or with --device,\n" +
+			"you instead confirm a code in a browser on any machine.",
 		Example: "  pier login registry.lan:5000 -u alice\n" +
 			"  pier login registry.lan:5000 --oidc\n" +
 			"  pier login registry.lan:5000 -u alice --ca registry-ca.crt --password-stdin < password.txt",
@@ -72,7 +75,8 @@ func NewLogin() *cobra.Command {
 		l.browser, err = strconv.ParseBool(text)
 		return err
 	})
-	flags.IntVar(&l.port, "port", 0, "local port for the browser's redirect with --oidc (default any)")
+	flags.IntVar(&l.port, "port", 0, "local port for the browser's redirect with --oidc (default 18765)")
+	flags.BoolVar(&l.device, "device", false, "with --oidc, use a browser on another machine (default over SSH)")
 	flags.StringVar(&l.cert.Cert, "client-cert", "",
 		"file with a client certificate (PEM) to log in with; each later command reads it again")
 	flags.StringVar(&l.cert.Key, "client-key", "", "file with the private key for --client-cert")
@@ -106,6 +110,8 @@ func (l *loginFlags) check(s *cli.Session, provider string) error {
 	switch {
 	case provider != "" && !l.browser:
 		return cli.UsageError("the server is already named; add --oidc if %s is a provider, or -u if it is a user", provider)
+	case l.device && (!l.browser || l.port != 0):
+		return cli.UsageError("use --device with --oidc, and without --port")
 	case hasCert != hasKey:
 		return cli.UsageError("use --client-cert and --client-key together")
 	case hasCert && (l.user != "" || l.browser):
@@ -155,7 +161,14 @@ func (l *loginFlags) authenticate(
 	case l.cert.Cert != "":
 		return l.useCertificate(cmd, api)
 	case l.browser:
-		login, err := logInByBrowser(cmd, api, provider, l.port)
+		ctx, cancel := context.WithTimeout(cmd.Context(), browserTimeout)
+		defer cancel()
+
+		login, err := l.useProvider(ctx, cmd, api, provider)
+		if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return "", login, errLoginTimeout
+		}
+
 		user, _ := login.User()
 		return user, login, err
 	default:

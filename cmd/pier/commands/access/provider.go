@@ -77,6 +77,10 @@ func addsProvider(s *cli.Session, cmd *cobra.Command, kind client.Provider, hint
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		request.Provider.Name = args[0]
+		if proceed, err := confirmProvider(s, request); !proceed {
+			return err
+		}
+
 		if _, err := cli.Call(s, client.AddProvider, request); err != nil {
 			return err
 		}
@@ -84,7 +88,27 @@ func addsProvider(s *cli.Session, cmd *cobra.Command, kind client.Provider, hint
 		return s.Show(request.Provider.Shown(), "added %[1]s; "+hint, args[0])
 	}
 
-	return cmd
+	return s.AsksFirst(cmd)
+}
+
+// confirmProvider asks before a provider's new settings revoke logins. A script needs --yes only to revoke personal
+// tokens, because a new login doesn't bring those back.
+func confirmProvider(s *cli.Session, request client.ProviderRequest) (proceed bool, err error) {
+	effect, err := s.Client().EffectOf(s.Context(), request.Provider)
+	if err != nil {
+		return false, err
+	}
+
+	if !request.Replace || !effect.AffectsUsers() {
+		return s.Confirm(cli.Effect{Summary: "no user would lose a session or a personal token"})
+	}
+
+	return s.Confirm(cli.Effect{
+		Details:        effect.Users,
+		Summary:        effect.Describe(),
+		Question:       cli.AskToContinue,
+		OnlyAtTerminal: !effect.RevokesTokens,
+	})
 }
 
 const ldapHelp = "The directory authenticates everyone who is not a local user. Pier binds as --bind-dn\n" +
@@ -117,13 +141,13 @@ func newAddLDAP(s *cli.Session) *cobra.Command {
 const oidcHelp = "Users log in with a browser, using `pier login --oidc`. Their name in Pier is a claim of the ID\n" +
 	"token or of UserInfo, converted to lower case. A name that Pier doesn't allow is simplified, and\n" +
 	"gets a unique suffix. Register Pier with the provider as a native application, with\n" +
-	"the redirect URL http://127.0.0.1/callback on any port. For the web UI, also add\n" +
+	"the redirect URL http://127.0.0.1:18765/callback. For the web UI, also add\n" +
 	"https://REGISTRY/-/login/callback.\n\n" +
 	"A provider's user who has the same name as a local user is refused, until you link the two with\n" +
 	"`pier user add NAME --provider`. With --name-claim email, users can log in only if the provider\n" +
 	"has verified their address.\n\n" +
 	"Pier ignores groups unless you map them. --map THEIRS=GROUP maps one group, and --all-groups maps\n" +
-	"all groups.\n\n" +
+	"all groups. Everyone at the provider can log in, unless you add --require-group.\n\n" +
 	"A session lasts 12 hours. The client secret is stored unencrypted in the cluster's state, and\n" +
 	"is never sent to users."
 

@@ -171,7 +171,7 @@ func destructiveChanges(changes []apply.Change) cli.Effect {
 
 	return cli.Effect{
 		Details:  details,
-		Summary:  cli.Counted(len(details), "change") + " would remove entries, or delete or block images",
+		Summary:  cli.Counted(len(details), "change") + " would remove entries or tokens, or delete or block images",
 		Question: "Apply the file?",
 	}
 }
