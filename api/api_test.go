@@ -338,11 +338,12 @@ func TestLogsBehindAProxy(t *testing.T) {
 		})
 		f.User("root")
 
-		for _, host := range []string{"registry.lan", "127.0.0.1:5000"} {
+		for _, host := range []string{"registry.lan", "127.0.0.1:5000", "backend"} {
+			time.Sleep(2 * time.Minute) // The node warns at most once a minute.
 			f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Host: "+host)
 			synctest.Wait()
 
-			if got, want := strings.Contains(log.String(), "Host header"), host != "registry.lan"; got != want {
+			if got, want := strings.Contains(log.String(), "url=http://"+host), host != "registry.lan"; got != want {
 				t.Errorf("a warning about the host %s = %t, want %t", host, got, want)
 			}
 		}

@@ -95,8 +95,8 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 
 	if info.Status() == http.StatusUnauthorized && a.access.HidesHost(r) {
 		a.hints.Do(func() {
-			a.cfg.Logger.Warn("told a remote client to log in at a loopback address; let the proxy pass on the Host "+
-				"header, or set public-url", "host", apierr.OneLine(r.Host), "request", info.ID)
+			a.cfg.Logger.Warn("told a remote client to log in at an internal address; let the proxy pass on the Host "+
+				"header, or set public-url", "url", apierr.OneLine(a.access.ClaimedOrigin(r)), "request", info.ID)
 		})
 	}
 

@@ -42,12 +42,18 @@ func (n Network) ClaimedOrigin(r *http.Request) string {
 	return forwardedScheme(r) + "://" + forwardedHost(r)
 }
 
-// HidesHost reports whether a proxy has replaced the host that a remote client asked for with a loopback address. The
-// client can't use the URLs that the node derives from that host.
+// HidesHost reports whether a proxy seems to have replaced the host that a remote client asked for. The client can't
+// use the URLs that the node derives from such a host.
 func (n Network) HidesHost(r *http.Request) bool {
-	_, host := n.requested(r)
 	client := firstForwarded(r, "X-Forwarded-For")
-	return n.PublicURL == "" && client != "" && !isLoopback(client) && isLoopback(host)
+	if n.PublicURL != "" || client == "" || isLoopback(client) {
+		return false
+	}
+
+	// By default, nginx sends the name of its upstream block. In an image's name, a registry needs a dot or a port.
+	_, host := n.requested(r)
+	isBareName := !strings.ContainsAny(host, ".:")
+	return isBareName || isLoopback(host)
 }
 
 func isLoopback(address string) bool {
