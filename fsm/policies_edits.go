@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
@@ -11,7 +12,7 @@ import (
 // Every push reads and rewrites the policies that match its repository, so what owners can store is limited.
 const (
 	maxRetentionRules       = 20
-	maxNamespacePolicies    = 100
+	MaxNamespacePolicies    = 100
 	maxNamespacePolicyBytes = 8 << 10
 )
 
@@ -41,6 +42,9 @@ type EditPolicy struct {
 type RetentionEdit struct {
 	Rule  RetentionRule
 	Unset []string // names of the fields to clear, such as keep-last
+
+	// KeepAliases replaces the field of that name, unless it is nil.
+	KeepAliases *bool `level:"4"`
 }
 
 // Command returns cmd itself, or an EditScanPolicy if cmd sets or unsets a rule about scans.
@@ -161,7 +165,7 @@ func (cmd EditPolicy) checkLimits(tx *bolt.Tx, change PolicyResult) error {
 		return err
 	}
 
-	isOneTooMany := change.Was.isEmpty() && countPolicies(tx, cmd.CountWithin) >= maxNamespacePolicies
+	isOneTooMany := change.Was.isEmpty() && countPolicies(tx, cmd.CountWithin) >= MaxNamespacePolicies
 	if isOneTooMany || len(data) > maxNamespacePolicyBytes {
 		return ErrPolicyLimit
 	}
@@ -193,5 +197,6 @@ func (e RetentionEdit) update(rules []RetentionRule) ([]RetentionRule, error) {
 
 	rule := updated.ruleForAllTags()
 	rule.Tags = tags
+	rule.KeepAliases = *cmp.Or(e.KeepAliases, &old.KeepAliases)
 	return slices.Insert(rules, i, rule), nil
 }

@@ -13,6 +13,10 @@ type RetentionRule struct {
 	KeepVersions int
 	KeepUsed     uint32
 	KeepTags     []string
+
+	// KeepAliases makes the rule judge whole images. It then keeps all tags of an image that it keeps, that has an
+	// immutable tag, or that an index lists.
+	KeepAliases bool `level:"4"`
 }
 
 var allTags = []string{"*"}

@@ -67,13 +67,13 @@ func TestNestingEvadesNoPolicyLimit(t *testing.T) {
 		return EditPolicy{Put: PutPolicy{Policy: policy}, Namespace: nested, CountWithin: "a"}
 	}
 
-	for i := range maxNamespacePolicies {
+	for i := range MaxNamespacePolicies {
 		must(t, s, edit(i, "v*"))
 	}
 	must(t, s, edit(0, "r*"))
 
 	tooLarge := edit(0, slices.Repeat([]string{strings.Repeat("v", 100)}, 100)...)
-	for _, cmd := range []EditPolicy{edit(maxNamespacePolicies, "v*"), tooLarge} {
+	for _, cmd := range []EditPolicy{edit(MaxNamespacePolicies, "v*"), tooLarge} {
 		if _, err := do(t, s, cmd); !errors.Is(err, ErrPolicyLimit) {
 			t.Errorf("%s: got %v, want ErrPolicyLimit", cmd.Namespace, err)
 		}

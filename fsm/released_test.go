@@ -112,7 +112,7 @@ func TestReleasedConstants(t *testing.T) {
 		"MaxManifest":             oci.MaxManifest,
 		"maxMediaType":            oci.MaxMediaType,
 		"maxMissing":              maxMissing,
-		"maxNamespacePolicies":    maxNamespacePolicies,
+		"maxNamespacePolicies":    MaxNamespacePolicies,
 		"maxNamespacePolicyBytes": maxNamespacePolicyBytes,
 		"maxObjects":              oci.MaxObjects,
 		"maxParents":              maxParents,

@@ -330,6 +330,7 @@ func (h *fullHistory) changePolicy() {
 	}
 	edit := one(h.history,
 		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepLast: 4}},
+		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepLast: 4, KeepAliases: true}, KeepAliases: new(true)},
 		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepVersions: 5, KeepUsed: 6, KeepTags: []string{"u"}}},
 		RetentionEdit{Rule: RetentionRule{Tags: tags}, Unset: []string{"keep-last"}},
 	)

@@ -125,7 +125,8 @@ func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
 				KeepUsed:     put.Policy.KeepUsed,
 				KeepTags:     put.Policy.KeepTags,
 			},
-			Unset: rule.Unset,
+			Unset:       rule.Unset,
+			KeepAliases: rule.KeepAliases,
 		})
 	}
 	return edits, nil
@@ -189,7 +190,7 @@ func clientPolicies(s *access.Session, askedAbout string, list []fsm.PolicyUse) 
 
 func clientRetention(rules []fsm.RetentionRule) []client.RetentionRule {
 	var converted []client.RetentionRule
-	for _, rule := range rules {
+	for i, rule := range rules {
 		converted = append(converted, client.RetentionRule{
 			Tags:         pattern.UnpackTags(rule.Tags...),
 			KeepLast:     rule.KeepLast,
@@ -197,6 +198,9 @@ func clientRetention(rules []fsm.RetentionRule) []client.RetentionRule {
 			KeepUsed:     client.FormatHours(rule.KeepUsed),
 			KeepTags:     pattern.UnpackTags(rule.KeepTags...),
 		})
+		if rule.KeepAliases {
+			converted[i].KeepAliases = new(true)
+		}
 	}
 	return converted
 }

@@ -160,7 +160,12 @@ func RulesOf(policies ...Policy) []Rule {
 		add("max-scan-age", p.MaxScanAge != "", p.MaxScanAge)
 
 		for _, scoped := range p.Retention {
-			for _, rule := range RulesOf(scoped.Unscoped()) {
+			parts := RulesOf(scoped.Unscoped())
+			if scoped.KeepAliases != nil {
+				parts = append(parts, Rule{Name: "keep-aliases", Values: []string{strconv.FormatBool(*scoped.KeepAliases)}})
+			}
+
+			for _, rule := range parts {
 				rule.Pattern = p.Pattern
 				rule.Namespace = p.Namespace
 				rule.Tags = scoped.Tags

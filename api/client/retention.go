@@ -18,6 +18,9 @@ type RetentionRule struct {
 	KeepUsed string `json:"keep_used,omitempty"`
 	// KeepTags keeps the selected tags that match any of these tag patterns.
 	KeepTags []string `json:"keep_tags,omitempty"`
+	// KeepAliases makes the rule keep all tags of an image that it keeps, that has an immutable tag, or that an
+	// index lists.
+	KeepAliases *bool `json:"keep_aliases,omitempty"`
 	// Unset names the fields to remove, spelled with hyphens, such as `keep-last`. It is used only in requests.
 	Unset []string `json:"unset,omitempty"`
 }
@@ -36,7 +39,12 @@ func (r RetentionRule) Scope() string {
 }
 
 // String returns the rule on one line, such as "pr-* (keep-last 3)".
-func (r RetentionRule) String() string { return r.Scope() + r.Unscoped().Describe() }
+func (r RetentionRule) String() string {
+	if r.KeepAliases != nil && *r.KeepAliases {
+		return r.Scope() + " with aliases" + r.Unscoped().Describe()
+	}
+	return r.Scope() + r.Unscoped().Describe()
+}
 
 // Unscoped returns a policy that applies the rule to all tags.
 func (r RetentionRule) Unscoped() Policy {
@@ -71,7 +79,7 @@ func (e PolicyEffect) NeedsConfirmation() bool {
 // MayDelete reports whether retention could delete more tags after the change. It considers only the rules, and is
 // meant for the changes that TestPolicy can't preview.
 func (c RuleChange) MayDelete() bool {
-	isRetention := func(rule Rule) bool { return slices.Contains(KeepNames, rule.Name) }
+	isRetention := func(rule Rule) bool { return strings.HasPrefix(rule.Name, "keep-") }
 	keepsTags := func(rule Rule) bool { return isRetention(rule) || rule.Name == "immutable" }
 
 	hasRetention := slices.ContainsFunc(RulesOf(c.Policies...), isRetention)

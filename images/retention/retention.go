@@ -14,6 +14,9 @@ import (
 
 const reasonUnselected = "no rule selects it"
 
+// maxExaminedIndexes bounds the search for an index that lists an image.
+const maxExaminedIndexes = 100
+
 // Evaluator decides which tags of one repository a retention policy keeps. Create one with NewEvaluator, and then
 // call Keeps for each tag. It isn't safe for concurrent use.
 type Evaluator struct {
@@ -23,6 +26,8 @@ type Evaluator struct {
 
 	policy fsm.Policy
 	rules  []*ruleEvaluator
+	// isInIndex reports whether an index lists an image. It is set only if a rule keeps aliases.
+	isInIndex func(digest.Digest) bool
 
 	// kept maps each image to the highest of its version tags that Keeps has kept.
 	kept map[digest.Digest]versionedTag
@@ -45,11 +50,12 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 // state can't be read.
 func NewEvaluator(state *fsm.State, name oci.Repo, policy fsm.Policy) (*Evaluator, error) {
 	keepsVersions := func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 }
+	keepsAliases := slices.ContainsFunc(policy.Retention, func(rule fsm.RetentionRule) bool { return rule.KeepAliases })
 
 	var tags []fsm.TagAt
-	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
+	if keepsAliases || slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
 		err := state.EachTag(name, func(tag fsm.TagAt) {
-			if _, isVersion := oci.ParseVersion(tag.Tag); isVersion {
+			if _, isVersion := oci.ParseVersion(tag.Tag); isVersion || keepsAliases {
 				tags = append(tags, tag)
 			}
 		})
@@ -58,16 +64,28 @@ func NewEvaluator(state *fsm.State, name oci.Repo, policy fsm.Policy) (*Evaluato
 		}
 	}
 
-	return newEvaluator(policy, tags), nil
+	r := newEvaluator(policy, tags)
+	if keepsAliases {
+		r.isInIndex = func(d digest.Digest) bool {
+			indexes, err := state.IndexesOf(name, d, maxExaminedIndexes)
+			return len(indexes) > 0 || err != nil
+		}
+	}
+	return r, nil
 }
 
-// newEvaluator prepares each of the policy's rules, given the version tags of a repository.
+// newEvaluator prepares each of the policy's rules, given the version tags of a repository, or all its tags if a rule
+// keeps aliases.
 func newEvaluator(policy fsm.Policy, tags []fsm.TagAt) *Evaluator {
 	r := &Evaluator{policy: policy, kept: make(map[digest.Digest]versionedTag)}
 
 	versions := sortByVersion(tags)
 	for _, rule := range policy.RetentionRules() {
-		r.rules = append(r.rules, newRuleEvaluator(rule, versions))
+		evaluator := newRuleEvaluator(rule, versions)
+		if rule.KeepAliases {
+			evaluator.findImages(policy, tags)
+		}
+		r.rules = append(r.rules, evaluator)
 	}
 
 	return r
@@ -153,13 +171,14 @@ func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
 	var toKeep, toDelete []string
 	for _, rule := range r.rules {
-		if !pattern.MatchTag(string(info.Tag), rule.Tags...) {
+		isSelected := pattern.MatchTag(string(info.Tag), rule.Tags...)
+		if !isSelected && !rule.selectedImages[info.Digest] {
 			continue
 		}
 
-		if keeps, why := rule.decide(info); keeps {
+		if keeps, why := rule.decideWithAliases(info); keeps {
 			toKeep = append(toKeep, why+rule.scope)
-		} else {
+		} else if isSelected {
 			toDelete = append(toDelete, why+rule.scope)
 		}
 	}
@@ -169,6 +188,8 @@ func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 		return true, toKeep[0]
 	case len(toDelete) == 0:
 		return true, reasonUnselected
+	case r.isInIndex != nil && r.isInIndex(info.Digest):
+		return true, "a platform of another image"
 	}
 	return false, strings.Join(toDelete, "; ")
 }

@@ -3,6 +3,7 @@ package retention
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/opencontainers/go-digest"
@@ -20,11 +21,18 @@ type ruleEvaluator struct {
 	scope string
 	// newest holds the images that KeepLast has kept so far.
 	newest map[digest.Digest]bool
+	// places counts those images, except that a tie counts once. tie is the push time that further images may share.
+	places int
+	tie    time.Time
 	// lowest is the lowest version that KeepVersions keeps.
 	lowest oci.Version
 	// highest holds the images that KeepVersions keeps, with all their tags. Each image maps to a version for which it
 	// is kept, which is a release if there is one.
 	highest map[digest.Digest]oci.Version
+
+	// Only KeepAliases uses these: the images that have a selected tag, and for each kept image a tag that is the reason.
+	selectedImages map[digest.Digest]bool
+	keptFor        map[digest.Digest]oci.Tag
 }
 
 // newRuleEvaluator prepares a rule, given the repository's version tags with the highest first.
@@ -95,6 +103,34 @@ func countReleases(versions []versionedTag, limit int, isRelease func(oci.Versio
 	return last, count
 }
 
+// findImages prepares KeepAliases, given all tags of the repository.
+func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagAt) {
+	e.selectedImages = make(map[digest.Digest]bool)
+	e.keptFor = make(map[digest.Digest]oci.Tag)
+
+	for _, tag := range tags {
+		if pattern.MatchTag(string(tag.Tag), e.Tags...) {
+			e.selectedImages[tag.Digest] = true
+		}
+		if policy.IsImmutable(tag.Tag) || pattern.MatchTag(string(tag.Tag), e.KeepTags...) {
+			e.keptFor[tag.Digest] = tag.Tag
+		}
+	}
+}
+
+// decideWithAliases is like decide, but also applies KeepAliases.
+func (e *ruleEvaluator) decideWithAliases(info fsm.TagInfo) (keep bool, reason string) {
+	keep, reason = e.decide(info)
+	if keep && e.KeepAliases {
+		e.keptFor[info.Digest] = info.Tag
+	}
+
+	if other := e.keptFor[info.Digest]; !keep && other != "" {
+		return true, "the same image as " + string(other)
+	}
+	return keep, reason
+}
+
 // decide applies the rule to a tag that it selects. It must be called for each such tag, newest first.
 func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 	for _, text := range e.KeepTags {
@@ -103,8 +139,19 @@ func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 		}
 	}
 
-	if len(e.newest) < e.KeepLast {
+	if !e.tie.IsZero() && info.Pushed.Equal(e.tie) && !e.newest[info.Digest] {
 		e.newest[info.Digest] = true
+		return true, "imported with the same date as " + among(e.KeepLast, "newest image")
+	}
+
+	if e.places < e.KeepLast && !e.newest[info.Digest] {
+		e.newest[info.Digest] = true
+		e.places++
+
+		// The order of copied tags with the same date comes only from their names.
+		if isCopy := info.Pushed.Before(info.Time); isCopy {
+			e.tie = info.Pushed
+		}
 	}
 	if e.newest[info.Digest] {
 		return true, among(e.KeepLast, "newest image")

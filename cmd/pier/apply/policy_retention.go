@@ -47,6 +47,9 @@ func retentionRequest(from, to []client.RetentionRule) []client.RetentionRule {
 	for _, rule := range to {
 		old, _ := findRetentionRule(from, rule)
 		rule.Unset = missing(ruleNames(old.Unscoped()), ruleNames(rule.Unscoped()))
+		if old.KeepAliases != nil && rule.KeepAliases == nil {
+			rule.KeepAliases = new(false)
+		}
 		request = append(request, rule)
 	}
 	return request
