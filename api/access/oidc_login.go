@@ -57,7 +57,6 @@ func (a *authenticator) userFromClaims(
 ) (auth.Caller, error) {
 	external, err := provider.Person(claims)
 	if err != nil {
-		a.bindings.logOutIfExcluded(ctx, err)
 		return auth.Caller{}, err
 	}
 	external.Until = a.Now().Add(oidcLoginTTL)
@@ -181,13 +180,18 @@ func (a *authenticator) redeem(
 	// A provider that never lets Pier read UserInfo has nothing to add. Any other failure ends the login, because the
 	// user and the user's personal tokens would otherwise lose their groups.
 	claims, err = a.issuers.AddUserInfo(ctx, provider, claims, tokens.Access)
-	if errors.Is(err, identity.ErrUserInfoRefused) {
+	mayLackGroups := errors.Is(err, identity.ErrUserInfoRefused)
+	if mayLackGroups {
 		a.bindings.control.logger.Warn("using only the claims of the ID token", "provider", provider.Name, "err", err)
 	} else if err != nil {
 		return auth.Caller{}, err
 	}
 
-	return a.userFromClaims(ctx, snap, provider, claims)
+	user, err := a.userFromClaims(ctx, snap, provider, claims)
+	if !mayLackGroups {
+		a.bindings.logOutIfExcluded(ctx, err)
+	}
+	return user, err
 }
 
 // openIDProvider returns the OpenID provider with the given name. The name may be empty if there is only one provider.
