@@ -138,6 +138,7 @@ nav:
       - Node status and special cases: reference/nodes.md
       - Mirroring rules: reference/mirroring.md
       - Import and export rules: reference/imports.md
+      - Harbor's features in Pier: reference/harbor.md
       - registry:2 settings: reference/distribution-settings.md
       - Admin API: reference/api.md
       - What hasn't been tested: reference/testing.md

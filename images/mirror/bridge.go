@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -30,6 +31,7 @@ type bridge struct {
 	m         *Mirror
 	upstream  *client
 	start     uint64 // the log index at which the bridge was created
+	began     time.Time
 	referrers remote.ReferrerFinder
 
 	dryRun     bool
@@ -41,6 +43,7 @@ func (m *Mirror) newBridge(upstream *client) *bridge {
 	return &bridge{
 		m:          m,
 		upstream:   upstream,
+		began:      time.Now(),
 		start:      m.cfg.State.AppliedIndex(),
 		referrers:  remote.ReferrerFinder{Client: upstream.registry},
 		onDownload: func(model.Blob) {},
@@ -176,7 +179,8 @@ func (b *bridge) PushManifest(ctx context.Context, repo string, push model.Manif
 	move := tagMove{tag: oci.Tag(push.Tag), from: push.Replaces}
 	var pushed time.Time
 	if move.addsTag() {
-		pushed = r.timeOfNewTag(ctx, m, b.previous.notBefore(r, move.tag))
+		// The undated tags of a run share one time, so that retention doesn't rank them by the order of the copy.
+		pushed = cmp.Or(r.timeOfNewTag(ctx, m, b.previous.notBefore(r, move.tag)), b.began)
 	}
 
 	err = r.store(ctx, m, move, pushed, false)

@@ -47,6 +47,13 @@ func (c *Client) ProbeManifest(ctx context.Context, repo, ref string) (Manifest,
 	return c.statManifest(ctx, repo, ref, c.headFinds.Load())
 }
 
+// HeadManifest returns the digest of a tag, and never falls back to GET. It fails with ErrNotFound or an *Error.
+func (c *Client) HeadManifest(ctx context.Context, repo, tag string) (digest.Digest, error) {
+	head := func(ctx context.Context) (Manifest, error) { return c.headManifest(ctx, repo, tag) }
+	m, err := c.findManifest(InBackground(ctx), repo, head)
+	return m.Digest, err
+}
+
 func (c *Client) statManifest(ctx context.Context, repo, ref string, trustsHead bool) (Manifest, error) {
 	// Once Docker Hub's limit is used up, HEAD requests can still confirm that cached tags are current.
 	limited := c.health.CheckRateLimit(Manifests, repo)

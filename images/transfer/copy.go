@@ -213,9 +213,10 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 	}
 
 	_, isBundle := from.(*bundle)
+	p := &pusher{Options: o, from: from, to: to, blobSlots: semaphore.NewWeighted(blobsAtOnce)}
 	c := &copier{
 		from:         from,
-		to:           &pusher{Options: o, from: from, to: to, blobSlots: semaphore.NewWeighted(blobsAtOnce)},
+		to:           p,
 		selection:    o.Selection,
 		dryRun:       o.DryRun,
 		isBundle:     isBundle,
@@ -227,8 +228,12 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 		onCopied:     o.onCopied,
 	}
 
-	if _, isRegistry := from.(*registry); isRegistry {
+	if source, isRegistry := from.(*registry); isRegistry {
 		c.stored, _ = to.(ContentReader)
+		if o.DryRun && source.listing != nil {
+			c.to = forecaster{p, source}
+			c.note("", forecastNote)
+		}
 	}
 
 	result, err := c.run(ctx)

@@ -13,6 +13,7 @@ import (
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/images/remote"
 	"pier/internal/egress"
 )
 
@@ -35,6 +36,8 @@ type OpenOptions struct {
 	Version string
 	// Dial opens connections to a registry. If it is nil, the machine's network is used.
 	Dial egress.DialFunc
+	// FindListing, if it is set, returns a registry's Listing, or nil if the registry has none.
+	FindListing func(*remote.Client) Listing
 }
 
 // IsRegistry reports whether Open treats a name as a registry. This is the case if the name is a URL or begins with a

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -26,6 +27,7 @@ type pusher struct {
 
 	blobSlots *semaphore.Weighted
 	holders   memo[string] // For each blob, the first destination repository that received it, or "" if that failed.
+	undated   sync.Map     // For each destination repository, the push time of its undated tags.
 }
 
 func (p *pusher) HasManifest(ctx context.Context, repo string, d digest.Digest) (bool, error) {
@@ -33,9 +35,25 @@ func (p *pusher) HasManifest(ctx context.Context, repo string, d digest.Digest) 
 	return has, classify(err)
 }
 
+// PushManifest gives all undated tags of a repository the same push time, so that retention doesn't rank them by the
+// order of the copy. It takes that time from the first such tag, because this machine's clock may be wrong.
 func (p *pusher) PushManifest(ctx context.Context, repo string, m model.ManifestPush) error {
+	if first, isKnown := p.undated.Load(repo); isKnown && m.Pushed.IsZero() {
+		m.Pushed = first.(time.Time)
+	}
+
 	m.Copy = true
-	return classify(p.to.PushManifest(ctx, repo, m))
+	if err := p.to.PushManifest(ctx, repo, m); err != nil || m.Tag == "" || !m.Pushed.IsZero() {
+		return classify(err)
+	}
+
+	tags, err := p.to.Tags(ctx, repo)
+	for _, tag := range tags {
+		if tag.Name == m.Tag {
+			p.undated.Store(repo, tag.Pushed)
+		}
+	}
+	return classify(err)
 }
 
 // begin reads the tags that the destination repository already has.
@@ -52,6 +70,7 @@ func (p *pusher) begin(ctx context.Context, r *repository) error {
 	r.destTags = make(map[string]model.Tag, len(tags))
 	for _, tag := range tags {
 		r.destTags[tag.Name] = tag
+		r.newestDestTag = cmp.Or(r.newestDestTag, tag.Name)
 	}
 	return nil
 }
@@ -73,6 +92,12 @@ func (p *pusher) copyTagged(ctx context.Context, w *walk, image Image) (tagChang
 	change.Replaces = current.Digest
 
 	if current.Digest == m.digest {
+		// An import that continues an earlier one can't tell whether its undated tags are newer than that one's.
+		if image.Tag == w.newestDestTag {
+			if pushed, _ := p.pushTime(ctx, w.repository, image, m); pushed.IsZero() {
+				p.undated.Store(w.destName, current.Pushed)
+			}
+		}
 		return change, p.completeExisting(ctx, w, m)
 	}
 
@@ -107,7 +132,7 @@ func (p *pusher) loadTagged(ctx context.Context, r *repository, image Image) (ma
 	latest, err := source.resolve(ctx, r.name, image.Tag)
 	switch {
 	case isMissing(err):
-		return manifest{}, missingManifest(image.Tag)
+		return manifest{}, missingManifest(cmp.Or(string(image.Digest), image.Tag))
 	case err != nil:
 		return manifest{}, err
 	case latest.Body != nil:

@@ -26,10 +26,12 @@ type registry struct {
 	anonymous bool
 	client    *remote.Client
 	referrers remote.ReferrerFinder
+	listing   Listing // nil for most registries
 }
 
-// openRegistry connects to a registry.
-func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, error) {
+// Connect returns a client for the registry that a user has named. It fails if the options are invalid, or if the
+// registry is unreachable or refuses the credentials.
+func Connect(ctx context.Context, text string, o OpenOptions) (*remote.Client, error) {
 	cfg, err := registryConfig(text, o)
 	if err != nil {
 		return nil, err
@@ -52,12 +54,25 @@ func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, erro
 		return nil, fmt.Errorf("%s: %s", cfg.Name, failure.Reason)
 	}
 
-	return &registry{
-		name:      cfg.Name,
-		anonymous: o.User == "" && len(cfg.Helpers) == 0,
+	return client, nil
+}
+
+func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, error) {
+	client, err := Connect(ctx, text, o)
+	if err != nil {
+		return nil, err
+	}
+
+	r := &registry{
+		name:      client.Name(),
+		anonymous: o.User == "" && len(o.CredentialHelpers) == 0,
 		client:    client,
 		referrers: remote.ReferrerFinder{Client: client},
-	}, nil
+	}
+	if o.FindListing != nil {
+		r.listing = o.FindListing(client)
+	}
+	return r, nil
 }
 
 // registryConfig validates the name and the options that a user gave for a registry.
@@ -125,6 +140,13 @@ func (r *registry) convertError(ctx context.Context, err error) error {
 }
 
 func (r *registry) Repositories(ctx context.Context) ([]string, error) {
+	// Without credentials, the listing would silently lack the private repositories.
+	if r.listing != nil && !r.anonymous {
+		if names, err := r.listing.Repositories(ctx); !errors.Is(err, errors.ErrUnsupported) {
+			return names, err
+		}
+	}
+
 	names, err := r.client.Catalog(remote.InBackground(ctx))
 
 	switch {
@@ -140,10 +162,18 @@ func (r *registry) Repositories(ctx context.Context) ([]string, error) {
 
 func (r *registry) Images(ctx context.Context, repo string) ([]Image, error) {
 	tags, err := r.client.Tags(remote.InBackground(ctx), repo)
-	return ImagesOfTags(tags), r.convertError(ctx, err)
+	images := ImagesOfTags(tags)
+	if err == nil && r.listing != nil {
+		err = r.addDetails(ctx, repo, images)
+	}
+	return images, r.convertError(ctx, err)
 }
 
 func (r *registry) Untagged(ctx context.Context, repo string) ([]Image, error) {
+	if r.listing != nil {
+		return r.listedUntagged(ctx, repo)
+	}
+
 	expires, err := r.client.Untagged(remote.InBackground(ctx), repo)
 	if errors.Is(err, remote.ErrNotFound) || remote.IsRefusal(err) {
 		return nil, errors.ErrUnsupported

@@ -58,9 +58,10 @@ type contents struct {
 	bySubject   map[digest.Digest][]Image
 	copiedEarly map[digest.Digest]bool
 
-	// Only Copy uses these two fields.
-	destTags map[string]model.Tag // the tags from before the transfer
-	blobs    memo[error]          // the result of copying each blob
+	// Only Copy uses these fields.
+	newestDestTag string
+	destTags      map[string]model.Tag // the tags from before the transfer
+	blobs         memo[error]          // the result of copying each blob
 }
 
 // tagChange is a tag that is ready to be set, because everything that its image references has been copied. If Body is
@@ -381,7 +382,7 @@ func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, err
 	}
 	defer w.copyReferrers(ctx)
 
-	if image.Tag == "" {
+	if _, isForecast := r.to.(forecaster); image.Tag == "" && !isForecast {
 		err := w.copyManifest(ctx, image.Digest, 0)
 		if image.discovered && errors.Is(err, missingManifest(image.Digest.String())) {
 			return tagChange{}, nil // The source has deleted the manifest, but still has a trace of it.
@@ -393,7 +394,7 @@ func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, err
 	switch {
 	case errors.Is(err, ErrSkipTag):
 		return tagChange{}, nil
-	case errors.Is(err, missingManifest(image.Tag)) && r.tagHasVanished(ctx, image.Tag):
+	case errors.Is(err, missingManifest(cmp.Or(string(image.Digest), image.Tag))) && r.tagHasVanished(ctx, image.Tag):
 		return tagChange{}, nil
 	case err != nil:
 		return tagChange{}, err

@@ -88,6 +88,8 @@ type Image struct {
 	Subject digest.Digest `json:"subject,omitempty"`
 	// Expires leaves an untagged manifest to garbage collection. Other untagged images are kept.
 	Expires bool `json:"expires,omitempty"`
+	// Size is the size of the image with its layers, in bytes. Only a Listing knows it.
+	Size int64 `json:"-"`
 	// Err explains why the source can't read this tag.
 	Err error `json:"-"`
 

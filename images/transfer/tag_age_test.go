@@ -5,7 +5,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
+	"pier/fsm"
+	"pier/images/retention"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -43,6 +46,46 @@ func TestTagsKeepTheirAge(t *testing.T) {
 		}
 		if want := "future 2025 2025 0, moved 1990 2025 0, old 1980 2025 0"; strings.Join(got, ", ") != want {
 			t.Errorf("got %q, want %q; %v", got, want, err)
+		}
+	})
+}
+
+func TestRetentionDoesNotRankUndatedTagsByName(t *testing.T) {
+	bothWays(t, func(m *migration) {
+		// Without a delay, the fake clock would give all tags the same time anyway.
+		m.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			m.advanceClock(10 * time.Millisecond)
+			next.ServeHTTP(w, r)
+		})
+		for i := range 20 {
+			m.publish(fmt.Sprint("pr-", 10+i), image(1980, layer()))
+		}
+		if !m.bySync {
+			m.run("pr-1*") // This stands in for an interrupted import.
+		}
+		m.run("*")
+
+		countKept := func() (kept int) {
+			state := m.Nodes[0].State()
+			evaluator, err := retention.NewEvaluator(state.State, "app", fsm.Policy{KeepLast: 1})
+			m.Must(err)
+			tags, _, err := state.TagsByTime("app", "", 100)
+			m.Must(err)
+
+			for _, tag := range tags {
+				if keeps, _ := evaluator.Keeps(tag); keeps {
+					kept++
+				}
+			}
+			return kept
+		}
+		if kept := countKept(); kept != 20 {
+			m.T.Errorf("--keep-last 1 keeps %d undated tags, want all 20", kept)
+		}
+
+		m.push("app", map[string]object{"later": image(1980, layer())})
+		if kept := countKept(); kept != 1 {
+			m.T.Errorf("--keep-last 1 keeps %d tags after a push, want only the pushed one", kept)
 		}
 	})
 }

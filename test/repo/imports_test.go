@@ -115,6 +115,9 @@ var arrows = map[string][]string{
 	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
 	"cmd/pier/scan":      {"api/client", "images/report", "images/transfer"},
 	"cmd/pier/workloads": {},
+	"cmd/pier/harbor": {
+		"api/auth", "api/client", "cmd/pier/apply", "fsm", "images", "images/remote", "images/transfer", "images/webhook",
+	},
 	"cmd/pier/cli": {
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "images/transfer",
 	},
@@ -124,7 +127,7 @@ var arrows = map[string][]string{
 	"cmd/pier/commands/images": {
 		"api/client", "cmd/pier/cli", "cmd/pier/workloads", "images/report", "images/transfer",
 	},
-	"cmd/pier/commands/mirror":   {"api/client", "cmd/pier/cli", "images/transfer"},
+	"cmd/pier/commands/mirror":   {"api/client", "cmd/pier/cli", "cmd/pier/harbor", "images/remote", "images/transfer"},
 	"cmd/pier/commands/security": {"api/client", "cmd/pier/cli", "cmd/pier/scan", "fsm", "images/report"},
 	"cmd/pier/commands/server": {
 		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/cli", "cmd/pier/config", "cmd/pier/datadir",

@@ -20,8 +20,8 @@ var errOwnAdmin = errors.New("this change could remove your own admin permission
 
 var errOwnOwner = errors.New("this change could remove your own owner permission; ask another owner to make it")
 
-// robot is an entry in the robots section of a file.
-type robot struct {
+// Robot is an entry in the robots section of a file.
+type Robot struct {
 	Name     string   `json:"name"`
 	Groups   []string `json:"groups"`
 	Disabled bool     `json:"disabled"`
@@ -30,13 +30,13 @@ type robot struct {
 	// Login is a second name with which the robot can log in.
 	Login string `json:"login"`
 	// SecretFile holds an existing secret. If a file omits it, the robot keeps its secrets.
-	SecretFile secret `json:"secret_file"`
+	SecretFile SecretFile `json:"secret_file"`
 }
 
-func (r robot) name() string { return r.Name }
+func (r Robot) name() string { return r.Name }
 
 // subjects returns the subjects whose grants apply to the robot, such as its name and its groups.
-func (r robot) subjects() []string {
+func (r Robot) subjects() []string {
 	return auth.Caller{Kind: auth.KindRobot, Name: r.Name, Groups: r.Groups}.Subjects()
 }
 
@@ -44,7 +44,7 @@ func (r robot) subjects() []string {
 type provider struct {
 	client.Provider
 	// SecretFile holds the bind password of an LDAP provider, or the client secret of an OpenID provider.
-	SecretFile secret `json:"secret_file"`
+	SecretFile SecretFile `json:"secret_file"`
 }
 
 // caller identifies the user or robot that runs `pier apply`, so that the plan doesn't lock them out. The zero value
@@ -116,14 +116,14 @@ func (p *planner) lockout() error {
 }
 
 // hasAdmin reports whether the cluster's current grants let the robot administer the file's scope.
-func (p *planner) hasAdmin(r robot) bool {
+func (p *planner) hasAdmin(r Robot) bool {
 	return slices.ContainsFunc(p.current.Grants, func(g client.Grant) bool {
 		return p.isAdmin(g) && slices.Contains(r.subjects(), g.Subject)
 	})
 }
 
 // keepsAdmin reports whether the robot will be an administrator once the file is applied.
-func (p *planner) keepsAdmin(r robot) bool {
+func (p *planner) keepsAdmin(r Robot) bool {
 	kept := remaining(p, p.file.Grants, p.current.Grants, grantName)
 
 	return slices.ContainsFunc(slices.Concat(p.current.Grants, p.file.Grants), func(g client.Grant) bool {
@@ -135,7 +135,7 @@ func (p *planner) keepsAdmin(r robot) bool {
 // isCallersRobot reports whether the named robot is an administrator that the caller might be logged in as.
 func (p *planner) isCallersRobot(name string) bool {
 	return p.caller.mayBe(name) &&
-		slices.ContainsFunc(p.current.Robots, func(r robot) bool { return r.Name == name && p.hasAdmin(r) })
+		slices.ContainsFunc(p.current.Robots, func(r Robot) bool { return r.Name == name && p.hasAdmin(r) })
 }
 
 // isUser reports whether the cluster has a user, as opposed to a robot, with this name.
@@ -148,21 +148,21 @@ func (p *planner) isUser(name string) bool {
 // hasRobot returns a function that reports whether a robot will exist once the file is applied. The caller's own robot
 // always counts as existing, because it is never pruned.
 func (p *planner) hasRobot() func(name string) bool {
-	robots := remaining(p, p.file.Robots, p.current.Robots, robot.name)
+	robots := remaining(p, p.file.Robots, p.current.Robots, Robot.name)
 	return func(name string) bool { return robots[name].Name != "" || p.isCallersRobot(name) }
 }
 
 // robots plans the changes to robot accounts.
 func (p *planner) robots() changes {
-	return section[robot]{
+	return section[Robot]{
 		kind:  kindRobot,
 		want:  p.file.Robots,
 		have:  p.current.Robots,
 		taken: p.current.others.Robots,
 		limit: p.limitFor(0, auth.MaxNamespaceRobots),
-		name:  robot.name,
+		name:  Robot.name,
 		put:   p.putRobot,
-		remove: func(c *Change, r robot) error {
+		remove: func(c *Change, r Robot) error {
 			if p.isCallersRobot(r.Name) {
 				return p.lockout()
 			}
@@ -174,7 +174,7 @@ func (p *planner) robots() changes {
 }
 
 // putRobot plans the creation of a robot, or its update if old isn't nil.
-func (p *planner) putRobot(c *Change, old *robot, r robot) error {
+func (p *planner) putRobot(c *Change, old *Robot, r Robot) error {
 	if p.isUser(r.Name) {
 		return errors.New("a user has this name already; choose another name for the robot")
 	}
@@ -217,7 +217,7 @@ func (p *planner) putRobot(c *Change, old *robot, r robot) error {
 
 // addRobot creates a robot early, because other entries may refer to it. The robot gets its secret only when access
 // widens. The same goes for its groups, since a client certificate with its name could log in at once.
-func (p *planner) addRobot(c *Change, r robot, request client.PrincipalChange) {
+func (p *planner) addRobot(c *Change, r Robot, request client.PrincipalChange) {
 	creation := c
 	if (len(r.Groups) > 0 || request.Secret != nil) && !r.Disabled {
 		c.stage = stageWiden
@@ -232,7 +232,7 @@ func (p *planner) addRobot(c *Change, r robot, request client.PrincipalChange) {
 }
 
 // checkNamespaceRobot applies the additional rules for the robots in a namespace's file.
-func (p *planner) checkNamespaceRobot(old *robot, r robot) error {
+func (p *planner) checkNamespaceRobot(old *Robot, r Robot) error {
 	switch {
 	case p.Namespace == "":
 		return nil
@@ -245,7 +245,7 @@ func (p *planner) checkNamespaceRobot(old *robot, r robot) error {
 	return auth.CheckRobotName(p.Namespace, r.Name)
 }
 
-func (p *planner) updateRobot(c *Change, old, r robot, request client.PrincipalChange) {
+func (p *planner) updateRobot(c *Change, old, r Robot, request client.PrincipalChange) {
 	compare(c, &old, r)
 	queue(p, c, client.ChangePrincipal, request)
 
@@ -254,7 +254,7 @@ func (p *planner) updateRobot(c *Change, old, r robot, request client.PrincipalC
 		return
 	}
 
-	interim := robot{Name: r.Name, Groups: intersection(old.Groups, r.Groups), Disabled: old.Disabled || r.Disabled}
+	interim := Robot{Name: r.Name, Groups: intersection(old.Groups, r.Groups), Disabled: old.Disabled || r.Disabled}
 	interim.Expires = earlierExpiry(old.Expires, r.Expires)
 	interim.Login = old.Login
 	narrows := len(differences(old, interim)) > 0
@@ -270,7 +270,7 @@ func (p *planner) updateRobot(c *Change, old, r robot, request client.PrincipalC
 }
 
 // request returns the request that gives the robot old the settings of r.
-func (r robot) request(old robot) client.PrincipalChange {
+func (r Robot) request(old Robot) client.PrincipalChange {
 	change := client.PrincipalChange{Name: r.Name}
 	if r.Login != old.Login {
 		change.Login = &r.Login
@@ -379,7 +379,7 @@ func (p *planner) isGrantedByOthers(g client.Grant) bool {
 // mayBeOtherAccount reports whether a name could be that of a user, or of a robot outside the file's scope. Owners
 // can't list those, so the cluster checks the name only when the change runs.
 func (p *planner) mayBeOtherAccount(name string) bool {
-	hasName := func(r robot) bool { return r.Name == name }
+	hasName := func(r Robot) bool { return r.Name == name }
 	if p.current.seenByOwner() {
 		return !slices.ContainsFunc(p.current.Robots, hasName)
 	}

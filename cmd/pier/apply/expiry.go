@@ -20,7 +20,7 @@ func formatExpiry(t time.Time) string {
 }
 
 // planExpiry resolves the expiry of a file's entry, and checks it against the limits for owners if the file changes it.
-func (p *planner) planExpiry(old, r *robot) error {
+func (p *planner) planExpiry(old, r *Robot) error {
 	isOmitted := r.Expires == ""
 	if err := r.resolveExpiry(old); err != nil {
 		return err
@@ -34,7 +34,7 @@ func (p *planner) planExpiry(old, r *robot) error {
 
 // resolveExpiry converts the expiry of a file's entry to the form of formatExpiry. old is nil for a new robot.
 // Durations are refused, because each run would then extend the robot's lifetime.
-func (r *robot) resolveExpiry(old *robot) error {
+func (r *Robot) resolveExpiry(old *Robot) error {
 	switch r.Expires {
 	case "":
 		if old != nil {
@@ -62,7 +62,7 @@ func earlierExpiry(a, b string) string {
 }
 
 // isLockedOut reports whether the robot is disabled or has expired.
-func (r robot) isLockedOut() bool {
+func (r Robot) isLockedOut() bool {
 	hasExpired := r.Expires != "" && r.Expires <= formatExpiry(time.Now())
 	return r.Disabled || hasExpired
 }

@@ -30,18 +30,18 @@ type File struct {
 
 	Replication *client.Replication `json:"replication"`
 	Limits      *client.OwnerLimits `json:"limits"`
-	Robots      []robot             `json:"robots"`
+	Robots      []Robot             `json:"robots"`
 	Groups      []group             `json:"groups"`
 	Grants      []client.Grant      `json:"grants"`
 	Trust       []client.TrustRule  `json:"trust"`
 	Providers   []provider          `json:"providers"`
 	Policies    []client.Policy     `json:"policies"`
-	Upstreams   []upstream          `json:"upstreams"`
+	Upstreams   []Upstream          `json:"upstreams"`
 	Signers     []client.Signer     `json:"signers"`
-	Webhooks    []hook              `json:"webhooks"`
+	Webhooks    []Webhook           `json:"webhooks"`
 
 	Allowlist    []client.AllowlistEntry `json:"allowlist"`
-	Repositories []repository            `json:"repositories"`
+	Repositories []Repository            `json:"repositories"`
 
 	// Omitted describes the entries that Export has left out, because they belong in the files of other namespaces.
 	Omitted []string
@@ -386,7 +386,7 @@ func describeDifference(key, before, after string) string {
 // paths of secret files.
 func flatten(v reflect.Value, path string, out map[string]string) {
 	v = reflect.Indirect(v)
-	if !v.IsValid() || v.IsZero() || v.Type() == reflect.TypeFor[secret]() {
+	if !v.IsValid() || v.IsZero() || v.Type() == reflect.TypeFor[SecretFile]() {
 		return
 	}
 

@@ -118,11 +118,11 @@ func (p *planner) setGroups(c *Change, user client.Principal, groups []string) e
 	c.stage = stageOf(len(left) > 0, len(joined) > 0)
 
 	// Grants apply to a user as they do to a robot with the same name and groups.
-	wasAdmin := p.hasAdmin(robot{Name: user.Name, Groups: user.Groups})
+	wasAdmin := p.hasAdmin(Robot{Name: user.Name, Groups: user.Groups})
 	mayBeCaller := p.caller.mayBe(user.Name) && (wasAdmin || !p.caller.unknown)
 
 	switch {
-	case mayBeCaller && wasAdmin && !p.keepsAdmin(robot{Name: user.Name, Groups: groups}):
+	case mayBeCaller && wasAdmin && !p.keepsAdmin(Robot{Name: user.Name, Groups: groups}):
 		return errOwnAdmin
 	case mayBeCaller:
 		c.stage = stageCaller // Changing an account revokes its tokens.

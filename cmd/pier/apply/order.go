@@ -64,6 +64,12 @@ func inSafeOrder(planned []Change) []Change {
 		steps = append(steps, change)
 	}
 
+	return Merge(steps)
+}
+
+// Merge combines the plans for several namespaces, so that access is narrowed in all before it is widened in any.
+func Merge(plans ...[]Change) []Change {
+	steps := slices.Concat(plans...)
 	slices.SortStableFunc(steps, func(a, b Change) int { return cmp.Compare(a.stage, b.stage) })
 	return steps
 }

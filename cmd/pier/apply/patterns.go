@@ -36,7 +36,7 @@ func (p *planner) checkPatterns() {
 }
 
 // validUpstreams parses upstream entries. It skips the invalid ones, which are reported when the upstreams are planned.
-func validUpstreams(entries []upstream) mirror.Upstreams {
+func validUpstreams(entries []Upstream) mirror.Upstreams {
 	var valid mirror.Upstreams
 	for _, entry := range entries {
 		if u, err := entry.parse(); err == nil {

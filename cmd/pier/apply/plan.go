@@ -336,7 +336,7 @@ func compare[T any](c *Change, old *T, entry T) {
 // needsSecrets reports whether a change will run, in which case the entry's secret file must be read. If SendSecrets is
 // set and an existing entry has a secret file, needsSecrets first adds a detail to the change, which forces the change
 // to run.
-func (p *planner) needsSecrets(c *Change, file secret) bool {
+func (p *planner) needsSecrets(c *Change, file SecretFile) bool {
 	if p.SendSecrets && file != "" && c.Action == actionChange {
 		c.Details = append(c.Details, "secrets are sent again")
 	}

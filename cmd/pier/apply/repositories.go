@@ -20,9 +20,9 @@ import (
 // maxExportedReadmes limits the total size of the READMEs in an export, so that it stays below maxFileSize.
 const maxExportedReadmes = 512 << 10
 
-// repository holds the texts of a repository. A text that the file omits is nil and stays unchanged, so that a file can
+// Repository holds the texts of a repository. A text that the file omits is nil and stays unchanged, so that a file can
 // manage the description while people edit the README in the web UI.
-type repository struct {
+type Repository struct {
 	Name        string  `json:"name"`
 	Description *string `json:"description"`
 	Readme      *string `json:"readme"`
@@ -96,7 +96,7 @@ func (c *cluster) exportRepositories(ctx context.Context, api *client.Client) er
 
 	var size, skipped int
 	for _, repo := range described {
-		entry := repository{Name: repo.Name}
+		entry := Repository{Name: repo.Name}
 		if repo.Description != "" {
 			entry.Description = &repo.Description
 		}
@@ -134,20 +134,20 @@ func (p *planner) repositories(ctx context.Context) []Change {
 		return nil
 	}
 
-	var have []repository
+	var have []Repository
 	for _, repo := range described {
-		have = append(have, repository{Name: repo.Name})
+		have = append(have, Repository{Name: repo.Name})
 	}
 
-	planned := section[repository]{
+	planned := section[Repository]{
 		kind: "description",
 		want: p.file.Repositories,
 		have: have,
-		name: func(entry repository) string { return entry.Name },
-		put: func(c *Change, _ *repository, entry repository) error {
+		name: func(entry Repository) string { return entry.Name },
+		put: func(c *Change, _ *Repository, entry Repository) error {
 			return p.putRepository(ctx, c, entry, exists[entry.Name])
 		},
-		remove: func(c *Change, old repository) error {
+		remove: func(c *Change, old Repository) error {
 			c.stage = stageCleanUp
 			c.Details = []string{"including its README; the images stay"}
 			removal := client.RepositoryChange{Repository: old.Name, Description: new(""), Readme: new("")}
@@ -160,7 +160,7 @@ func (p *planner) repositories(ctx context.Context) []Change {
 	return slices.DeleteFunc(slices.Concat(planned.put, planned.removed), changesNothing)
 }
 
-func (p *planner) putRepository(ctx context.Context, c *Change, entry repository, exists bool) error {
+func (p *planner) putRepository(ctx context.Context, c *Change, entry Repository, exists bool) error {
 	want, err := p.parseRepository(entry)
 	if err != nil {
 		return err
@@ -192,7 +192,7 @@ func (p *planner) putRepository(ctx context.Context, c *Change, entry repository
 }
 
 // parseRepository validates an entry, and reads its README file.
-func (p *planner) parseRepository(entry repository) (fsm.DescribeRepository, error) {
+func (p *planner) parseRepository(entry Repository) (fsm.DescribeRepository, error) {
 	var none fsm.DescribeRepository
 
 	repo, err := oci.ParseRepo(entry.Name)

@@ -10,10 +10,10 @@ import (
 )
 
 // hasName reports whether the robot logs in with a name.
-func (r robot) hasName(name string) bool { return name != "" && (name == r.Name || name == r.Login) }
+func (r Robot) hasName(name string) bool { return name != "" && (name == r.Name || name == r.Login) }
 
 // checkLogin refuses a login that is malformed, or that would stand for two accounts at any time during the run.
-func (p *planner) checkLogin(r robot) error {
+func (p *planner) checkLogin(r Robot) error {
 	if r.Login == r.Name || p.isUser(r.Login) {
 		return fmt.Errorf("the login %.80q is the name of an account; choose another login, or leave it out", r.Login)
 	}
@@ -27,8 +27,8 @@ func (p *planner) checkLogin(r robot) error {
 }
 
 // robotRequest returns the request that gives a robot its settings and its secret. old is nil for a new robot.
-func (p *planner) robotRequest(c *Change, old *robot, r robot) (client.PrincipalChange, error) {
-	request := r.request(*cmp.Or(old, &robot{}))
+func (p *planner) robotRequest(c *Change, old *Robot, r Robot) (client.PrincipalChange, error) {
+	request := r.request(*cmp.Or(old, &Robot{}))
 
 	var err error
 	request.Secret, err = p.changedSecret(c, r)
@@ -41,7 +41,7 @@ func (p *planner) robotRequest(c *Change, old *robot, r robot) (client.Principal
 
 // changedSecret returns the secret in a robot's file, and notes it in the change. It returns nil if the robot keeps its
 // current secret.
-func (p *planner) changedSecret(c *Change, r robot) (*string, error) {
+func (p *planner) changedSecret(c *Change, r Robot) (*string, error) {
 	if r.SecretFile == "" || p.keepsSecret(c, r.SecretFile) {
 		return nil, nil
 	}
@@ -63,6 +63,8 @@ func (p *planner) changedSecret(c *Change, r robot) (*string, error) {
 		}
 	}
 
+	// The robot's clients lose their secret, and whoever has the new one gets the robot's grants.
+	c.revokesLogins = c.Action == actionChange
 	c.Details = append(c.Details, "gets the secret in "+string(r.SecretFile))
 	return &text, nil
 }

@@ -20,12 +20,12 @@ func (c *cluster) narrow(scope pattern.Namespace) {
 	c.Namespace = string(scope)
 	c.leftOut = map[string][]string{}
 
-	c.Robots, c.others.Robots = split(c, "robots", c.Robots, func(r robot) string { return c.robotNamespace(r.Name) })
+	c.Robots, c.others.Robots = split(c, "robots", c.Robots, func(r Robot) string { return c.robotNamespace(r.Name) })
 	c.Grants, c.others.Grants = split(c, "grants", c.Grants, c.grantNamespace)
 	c.Trust, c.others.Trust = split(c, "trust rules", c.Trust, func(r client.TrustRule) string { return r.Namespace })
 	c.Policies, c.others.Policies = split(c, "policies", c.Policies, func(p client.Policy) string { return p.Namespace })
 	c.Signers, c.others.Signers = split(c, "signers", c.Signers, func(s client.Signer) string { return s.Namespace })
-	c.Webhooks, c.others.Webhooks = split(c, "webhooks", c.Webhooks, func(h hook) string { return h.Namespace })
+	c.Webhooks, c.others.Webhooks = split(c, "webhooks", c.Webhooks, func(h Webhook) string { return h.Namespace })
 	c.Allowlist, _ = split(c, "allowlist", c.Allowlist, func(e client.AllowlistEntry) string { return e.Namespace })
 }
 

@@ -13,11 +13,11 @@ import (
 // maxSecretSize is the maximum size of a secret file, in bytes.
 const maxSecretSize = 64 << 10
 
-// secret is the path of a file that contains a secret. The YAML file holds only such paths, never the secrets.
-type secret string
+// SecretFile is the path of a file that contains a secret. The YAML file holds only such paths, never the secrets.
+type SecretFile string
 
 // read returns the contents of the file, or "" if the path is empty. A relative path is resolved against dir.
-func (s secret) read(dir string) (string, error) {
+func (s SecretFile) read(dir string) (string, error) {
 	path := string(s)
 	if path == "" {
 		return "", nil
@@ -45,7 +45,7 @@ func (s secret) read(dir string) (string, error) {
 
 // keepsSecret reports whether a change leaves a secret as the cluster has it, because its file doesn't exist. That
 // lets users edit an export without its secret files. The caller must check that the secret's server is the same.
-func (p *planner) keepsSecret(c *Change, file secret) bool {
+func (p *planner) keepsSecret(c *Change, file SecretFile) bool {
 	if c.Action != actionChange || p.SendSecrets {
 		return false
 	}
@@ -58,7 +58,7 @@ func (p *planner) keepsSecret(c *Change, file secret) bool {
 }
 
 // line returns the first line of the file, without its line ending.
-func (s secret) line(dir string) (string, error) {
+func (s SecretFile) line(dir string) (string, error) {
 	text, err := s.read(dir)
 	if err != nil {
 		return "", err
@@ -69,7 +69,7 @@ func (s secret) line(dir string) (string, error) {
 }
 
 // registryPassword returns the file's contents as ReadRegistryPassword does.
-func (s secret) registryPassword(dir string) (string, error) {
+func (s SecretFile) registryPassword(dir string) (string, error) {
 	text, err := s.read(dir)
 	if err != nil {
 		return "", err
@@ -96,11 +96,11 @@ var errURLForPath = errors.New("want the path of a file, not a URL; put the URL 
 // ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line. An empty path yields an empty map.
 // ReadHeaders fails if the file can't be read, is larger than 64 KiB, or contains a line in another format.
 func ReadHeaders(path string) (map[string]string, error) {
-	return secret(path).headers("")
+	return SecretFile(path).headers("")
 }
 
 // headers is like ReadHeaders, but resolves a relative path against dir.
-func (s secret) headers(dir string) (map[string]string, error) {
+func (s SecretFile) headers(dir string) (map[string]string, error) {
 	text, err := s.read(dir)
 	if err != nil {
 		return nil, err

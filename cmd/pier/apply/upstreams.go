@@ -11,21 +11,21 @@ import (
 	"pier/images/mirror"
 )
 
-// upstream is an entry in the upstreams section of a file.
-type upstream struct {
+// Upstream is an entry in the upstreams section of a file.
+type Upstream struct {
 	Name         string                  `json:"name"`
 	Settings     client.UpstreamSettings `json:"settings"`
-	PasswordFile secret                  `json:"password_file"`
+	PasswordFile SecretFile              `json:"password_file"`
 }
 
 // name returns the normalized name under which the cluster stores the upstream. Any "user:password@" prefix is
 // stripped, so that the credentials don't appear in the error message when parse rejects the entry.
-func (e upstream) name() string {
+func (e Upstream) name() string {
 	return mirror.NewUpstream(e.Name[strings.LastIndexByte(e.Name, '@')+1:]).Name
 }
 
 // parse returns the upstream that the entry describes, without its password.
-func (e upstream) parse() (mirror.Upstream, error) {
+func (e Upstream) parse() (mirror.Upstream, error) {
 	return mirror.NewUpstream(e.Name).WithSettings(e.Name, e.Settings, "")
 }
 
@@ -56,11 +56,11 @@ func (p *planner) upstreams(ctx context.Context) []Change {
 		up.stored = append(up.stored, u)
 	}
 
-	planned := section[upstream]{
+	planned := section[Upstream]{
 		kind:   "upstream",
 		want:   p.file.Upstreams,
 		have:   p.current.Upstreams,
-		name:   upstream.name,
+		name:   Upstream.name,
 		put:    up.put,
 		remove: up.remove,
 	}.plan(p)
@@ -131,7 +131,7 @@ func (p upstreamPlanner) checkAtNode(ctx context.Context, ordered []Change) {
 	}
 }
 
-func (p upstreamPlanner) remove(c *Change, entry upstream) error {
+func (p upstreamPlanner) remove(c *Change, entry Upstream) error {
 	c.stage = stageSwitch
 	p.settings[c.Name], _ = p.stored.Named(c.Name)
 	p.steps[c.Name] = client.UpstreamStep{UpstreamRequest: client.UpstreamRequest{Name: entry.Name}, Remove: true}
@@ -140,7 +140,7 @@ func (p upstreamPlanner) remove(c *Change, entry upstream) error {
 	return nil
 }
 
-func (p upstreamPlanner) put(c *Change, _ *upstream, entry upstream) error {
+func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 	u, err := entry.parse()
 	if err != nil {
 		return err

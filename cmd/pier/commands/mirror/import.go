@@ -12,11 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/cmd/pier/cli"
+	"pier/cmd/pier/harbor"
+	"pier/images/remote"
 	"pier/images/transfer"
 )
 
 const importHelp = "Use this command to migrate from another registry, or to load images at an air-gapped site.\n" +
-	"SOURCE is never modified, and is one of the following:\n\n" +
+	"SOURCE is only read, although a registry counts that as pulls. It is one of the following:\n\n" +
 	"  the storage directory of distribution (registry:2) or zot\n" +
 	"  an OCI image layout, as a directory or a tar archive\n" +
 	"  a file written by `docker save` or `pier export`; - for standard input\n" +
@@ -27,6 +29,8 @@ const importHelp = "Use this command to migrate from another registry, or to loa
 	"Untagged images are imported and kept if the source lists them. Most registries don't, so use\n" +
 	"--digests for the images that deployments pin. Harbor and GitLab keep tags in a database, so\n" +
 	"import from their URL, not from their directory.\n\n" +
+	"From Harbor, the import also finds untagged images and push times, and leaves out proxy caches.\n" +
+	"With --translate, it reads Harbor's configuration instead, and changes neither registry.\n\n" +
 	"Digests and the age of tags are preserved, and signatures and other referrers are included.\n" +
 	"If an image fails, the others are still imported and the exit code is 1. After an\n" +
 	"interruption, run the command again: it sends only what is still missing."
@@ -39,6 +43,7 @@ type importOptions struct {
 	open         transfer.OpenOptions
 	passwordFile string
 	caFile       string
+	translateTo  string
 }
 
 // NewImport returns the `pier import` command.
@@ -54,10 +59,14 @@ func NewImport() *cobra.Command {
 			"  pier import https://old.lan 'team/**' --as legacy --user alice --password-file old.txt\n" +
 			"  docker save alpine:3 | pier import - --full-names",
 		Args: cobra.MinimumNArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			o.copy.Patterns = args[1:]
+			o.open.Version = cmd.Root().Version
 			if err := o.check(args[0]); err != nil {
 				return err
+			}
+			if cmd.Flags().Changed("translate") {
+				return o.translate(args[0])
 			}
 			return o.run(args[0])
 		},
@@ -83,6 +92,8 @@ func NewImport() *cobra.Command {
 	flags.StringSliceVar(&o.open.CredentialHelpers, "credential-helper", nil,
 		"Docker credential helper for the source registry, as HOST=PROGRAM")
 	flags.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
+	flags.StringVar(&o.translateTo, "translate", "",
+		"write Harbor's projects, accounts and rules into the new `DIRECTORY`, as files for pier apply")
 
 	return cmd
 }
@@ -146,7 +157,7 @@ func (o *importOptions) run(name string) error {
 		name = "/dev/stdin"
 	}
 
-	o.open.Version = o.Cmd.Root().Version
+	o.open.FindListing = func(c *remote.Client) transfer.Listing { return harbor.FindListing(o.Context(), c, o.Warn) }
 	source, err := transfer.Open(o.Context(), name, o.open)
 	if err != nil {
 		return cli.OrInterrupted(o.Cmd, err, "nothing was changed")

@@ -1,11 +1,15 @@
 package server
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -23,7 +27,7 @@ const applyHelp = "The file can have the sections replication, limits, robots, g
 	"pass --send-secrets.\n\n" +
 	"A file holds either the administrators' entries or, with --namespace, the robots, grants, trust\n" +
 	"rules, policies, signers, webhooks and repository descriptions of one namespace. Other entries are\n" +
-	"neither exported nor pruned.\n\n" +
+	"neither exported nor pruned. The files of a directory must not depend on each other's changes.\n\n" +
 	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
 	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
 	"The command asks first if a change removes an entry, or deletes or blocks existing images.\n\n" +
@@ -53,7 +57,7 @@ func NewApply() *cobra.Command {
 	}
 
 	flags := cmd.Flags()
-	flags.StringVarP(&o.file, "file", "f", "", "YAML file to apply; - for standard input")
+	flags.StringVarP(&o.file, "file", "f", "", "YAML file to apply, or a directory of *.yaml files; - for standard input")
 	flags.BoolVar(&o.export, "export", false, "print the cluster's current configuration as YAML")
 	flags.StringVar(&o.namespace, "namespace", "", "apply or export only the entries that belong to this namespace")
 	flags.BoolVar(&o.plan.Prune, "prune", false,
@@ -99,12 +103,12 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 	return file.Write(cmd.OutOrStdout())
 }
 
-func (o *applyOptions) readFile() (apply.File, error) {
-	if o.file == "-" {
+func (o *applyOptions) readFile(path string) (apply.File, error) {
+	if path == "-" {
 		return apply.Parse(o.Cmd.InOrStdin())
 	}
 
-	f, err := os.Open(o.file)
+	f, err := os.Open(path)
 	if err != nil {
 		return apply.File{}, err
 	}
@@ -112,27 +116,66 @@ func (o *applyOptions) readFile() (apply.File, error) {
 
 	file, err := apply.Parse(f)
 	if err != nil {
-		return apply.File{}, fmt.Errorf("%s: %w", o.file, err)
+		return apply.File{}, fmt.Errorf("%s: %w", path, err)
 	}
 
 	return file, nil
 }
 
-// apply compares the file with the cluster's configuration, and makes the changes that bring the cluster in line.
-func (o *applyOptions) apply() error {
-	file, err := o.readFile()
-	if err != nil {
-		return err
+// paths returns the file that the user has named, or the YAML files of a directory.
+func (o *applyOptions) paths() []string {
+	names, _ := fs.Glob(os.DirFS(o.file), "*.y*ml") // Reading the path explains why it has no such files.
+	if len(names) == 0 {
+		return []string{o.file}
 	}
 
-	o.plan.Dir = filepath.Dir(o.file)
+	for i, name := range names {
+		names[i] = filepath.Join(o.file, name)
+	}
+	return names
+}
+
+// planAll compares each file with the cluster as it is now, so that a mistake in any of them prevents all changes.
+func (o *applyOptions) planAll() (changes []apply.Change, _ error) {
 	o.plan.Warn = o.Warn
 	o.plan.Remote = o.Server != ""
 	o.plan.Robot = o.Logins[o.Server].Robot
 
-	changes, err := apply.Plan(o.Context(), o.Client(), file, o.plan)
+	var failures []error
+	pathOfScope := map[string]string{}
+	for _, path := range o.paths() {
+		file, err := o.readFile(path)
+		if err != nil {
+			return nil, err
+		}
+
+		// Two files for one namespace would prune each other's entries.
+		scope := cmp.Or(strings.TrimSuffix(file.Namespace, "/**"), string(o.plan.Namespace))
+		if other := pathOfScope[scope]; other != "" {
+			return nil, fmt.Errorf("%s and %s are for the same namespace; merge them, or apply each by itself", other, path)
+		}
+		pathOfScope[scope] = path
+
+		o.plan.Dir = filepath.Dir(path)
+		planned, err := apply.Plan(o.Context(), o.Client(), file, o.plan)
+		if err != nil && path != o.file {
+			err = fmt.Errorf("%s: %w", path, err)
+		}
+		changes = apply.Merge(changes, planned)
+		failures = append(failures, err)
+	}
+
+	if err := errors.Join(failures...); err != nil {
+		return nil, fmt.Errorf("%w\nnothing was changed", err)
+	}
+	return changes, nil
+}
+
+// apply makes the changes that bring the cluster in line with the files.
+func (o *applyOptions) apply() error {
+	changes, err := o.planAll()
 	if err != nil {
-		return fmt.Errorf("%w\nnothing was changed", err)
+		return err
 	}
 
 	// A dry run lists all changes, and not only the destructive ones.

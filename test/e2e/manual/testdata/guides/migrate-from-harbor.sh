@@ -1,5 +1,5 @@
-# Distribution stands in for Harbor. Like Harbor, it can't list untagged images.
-machine harbor.lan argocd.lan
+# Distribution stands in for Harbor. The directory harbor stands in for the translation.
+machine harbor.lan
 certificate harbor.lan
 cat >config.yml <<END
 version: 0.1
@@ -11,14 +11,19 @@ await curl -fsS https://harbor.lan/v2/
 REGISTRY=harbor.lan push payments/{api,web}:{v1,pr-1}
 echo "$PASSWORD" >harbor.txt
 
-other_registry registry-1.docker.io
-REGISTRY=registry-1.docker.io push library/alpine:3
+mkdir -p harbor/secrets
+printf '%s\n' alice bob >harbor/users.txt
+openssl rand -hex 16 >'harbor/secrets/robot$payments+ci'
+echo 'grants: [{subject: alice, right: admin, pattern: "**"}]' >harbor/global.yaml
+cat >harbor/project-payments.yaml <<'END'
+# Not included: user accounts.
+namespace: payments
+robots: [{name: payments-ci, login: robot$payments+ci, secret_file: secrets/robot$payments+ci}]
+grants: [{subject: payments-ci, right: push, pattern: payments/**}]
+END
 
 node
 user root
-user alice --group payments-leads --group payments --group qa
 #> after pier access explain
-REGISTRY=harbor.lan push payments/api:v2
-#> after pier access grant authenticated
-log_in alice
-await crane pull registry.lan:5000/dockerhub/library/alpine:3 alpine.tar
+crane auth login registry.lan:5000 -u 'robot$payments+ci' --password-stdin <'harbor/secrets/robot$payments+ci'
+crane pull registry.lan:5000/payments/api:v1 api.tar

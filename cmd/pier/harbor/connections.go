@@ -1,0 +1,113 @@
+package harbor
+
+import (
+	"slices"
+	"strings"
+
+	"pier/api/client"
+	"pier/cmd/pier/apply"
+	"pier/images/remote"
+	"pier/images/webhook"
+)
+
+type hook struct {
+	ID      int
+	Name    string
+	Enabled bool
+	Events  []string `json:"event_types"`
+	Targets []struct {
+		Type, Address string
+		AuthHeader    string `json:"auth_header"`
+		Format        string `json:"payload_format"`
+		Insecure      bool   `json:"skip_cert_verify"`
+	}
+}
+
+type registry struct {
+	ID         int
+	Type, URL  string
+	Insecure   bool
+	Credential struct {
+		User string `json:"access_key"`
+	}
+}
+
+const insecureComment = "the unchecked certificate for %q, because Pier always checks; add its `ca` if necessary"
+
+// addWebhook adds a project's webhook to the administrators' file, since owners may reach only approved hosts.
+func (t *translation) addWebhook(p project, h hook) {
+	file := &t.global
+	label := p.Name + "/" + h.Name
+
+	others := slices.DeleteFunc(slices.Clone(h.Events), func(event string) bool { return event == "PUSH_ARTIFACT" })
+	if len(others) > 0 {
+		omit(file, "the events %q of the webhook %q, because only pushes have an equivalent", others, label)
+	}
+
+	for _, target := range h.Targets {
+		switch {
+		case len(others) == len(h.Events):
+			continue
+		case !h.Enabled:
+			omit(file, "the webhook %q, because it is disabled", label)
+			continue
+		case target.Format == "CloudEvents":
+			omit(file, "the webhook %q, because Pier's CloudEvents have other fields", label)
+			continue
+		case len(file.Webhooks) == webhook.MaxWebhooks:
+			omit(file, "the webhook %q, because administrators can have no more; add it to its project's file", label)
+			continue
+		case target.Insecure:
+			omit(file, insecureComment, label)
+		}
+
+		name := t.claim(slug(label), h.ID)
+		entry := apply.Webhook{Name: name, URLFile: t.addSecret(name+".url", target.Address)}
+		entry.SecretFile = t.addSecret(name+".header", target.AuthHeader)
+		entry.Registry = t.client.Name().Host()
+		entry.Repositories = []string{p.pattern()}
+
+		entry.Format = webhook.FormatHarbor
+		if target.Type == "slack" {
+			entry.Format = webhook.FormatSlack
+		}
+		file.Webhooks = append(file.Webhooks, entry)
+	}
+}
+
+// addSecret stores a secret that Harbor has revealed, and returns its path, which is empty for an empty secret.
+func (t *translation) addSecret(name, value string) apply.SecretFile {
+	if value == "" {
+		return ""
+	}
+
+	path := "secrets/" + name
+	t.files[path] = []byte(value + "\n")
+	return apply.SecretFile(path)
+}
+
+// addUpstream turns a proxy cache into a pull-through cache with the same image names.
+func (t *translation) addUpstream(p project, r registry) {
+	file := &t.global
+	if r.Type == "docker-hub" {
+		r.URL = remote.DockerHub // Harbor has the address of the website.
+	}
+
+	name, address := remote.ParseName(r.URL)
+	if slices.ContainsFunc(file.Upstreams, func(u apply.Upstream) bool { return u.Name == string(name) }) {
+		omit(file, "the proxy cache %q, because Pier has one cache for each registry", p.Name)
+		return
+	}
+	if r.Insecure && strings.HasPrefix(address, "https:") {
+		omit(file, insecureComment, p.Name)
+	}
+
+	entry := apply.Upstream{Name: string(name), Settings: client.UpstreamSettings{"url": address, "as": p.Name}}
+	if r.Type == "aws-ecr" {
+		omit(file, "the access key of the proxy cache %q, because Pier uses a credential helper for ECR", p.Name)
+	} else if user := r.Credential.User; user != "" {
+		entry.Settings["user"] = user
+		entry.PasswordFile = t.needSecret(p.Name+".password", user)
+	}
+	file.Upstreams = append(file.Upstreams, entry)
+}

@@ -1,0 +1,162 @@
+package harbor
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/cmd/pier/apply"
+	"pier/fsm"
+	"pier/images/retention"
+	"pier/internal/oci"
+	"pier/internal/pattern"
+	"pier/test/kit/image"
+)
+
+func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
+
+func randomRules(random *rand.Rand, count int) []rule {
+	rules := make([]rule, count)
+	for i := range rules {
+		template := pick(random, "latestPushedK", "latestPushedK", "latestPushedK", "nDaysSinceLastPush", "always",
+			pick(random, "latestPushedK", "latestPulledN"))
+		rules[i] = rule{Template: template, Params: map[string]any{template: pick(random, 1.0, 2.0)}}
+
+		rules[i].Tags = []selector{{
+			"doublestar", pick(random, "matches", "matches", "excludes"),
+			pick(random, "**", "v*", "pr-**", "{v*,latest}", "latest", "*1", "{pr-{1,2},v?}",
+				"{*-snapshot,*-nightly,*-alpha,*-beta,*-preview}"),
+		}}
+		rules[i].Scope.Repository = []selector{{
+			"doublestar", pick(random, "repoMatches", "repoMatches", "repoExcludes"),
+			pick(random, "**", "**", "**", "*", "app", "app**", "{app,job/**}", "job/**", "job/*", "**/new", "ap?"),
+		}}
+	}
+	return rules
+}
+
+// selects is a model of Harbor's selectors that shares no code with the translation.
+func (s selector) selects(name string) bool {
+	toRegexp := strings.NewReplacer("/**", "/.+", "**/", "(.+/)?", "*", "[^/]*", "?", ".", "{", "(", "}", ")", ",", "|")
+	matches := s.Pattern == "**" || regexp.MustCompile("^"+toRegexp.Replace(s.Pattern)+"$").MatchString(name)
+	return matches != strings.HasSuffix(s.Decoration, "xcludes")
+}
+
+func rulesFor(repo string, rules []rule) []rule {
+	return slices.DeleteFunc(slices.Clone(rules), func(r rule) bool { return !r.Scope.Repository[0].selects(repo) })
+}
+
+// listedImage is the image of the tag pr-2. Harbor never deletes it, because an index lists it.
+var listedImage = image.Index{Annotations: image.Note("2")}.Build()
+
+// harborKeeps returns the images that Harbor may retain. The tags are sorted newest first, and are a day apart.
+func harborKeeps(tags []fsm.TagInfo, immutability, rules []rule) map[digest.Digest]bool {
+	kept := map[digest.Digest]bool{listedImage.Digest: true}
+	for i, r := range slices.Concat(rules, immutability) {
+		var selected []digest.Digest
+		for age, newest := range tags {
+			isSelected := slices.ContainsFunc(tags, func(tag fsm.TagInfo) bool {
+				return tag.Digest == newest.Digest && r.Tags[0].selects(string(tag.Tag))
+			})
+			if !isSelected || slices.Contains(selected, newest.Digest) {
+				continue
+			}
+
+			rank := map[string]int{"latestPushedK": len(selected), "nDaysSinceLastPush": age}[r.Template]
+			if isImmutable := i >= len(rules); isImmutable || float64(rank) < r.Params[r.Template].(float64) {
+				kept[newest.Digest] = true
+			}
+			selected = append(selected, newest.Digest)
+		}
+	}
+	return kept
+}
+
+// The last two repositories are created only after the translation.
+var testRepositories = []string{"app", "app-2", "job/a", "job/deep/b", "app-new", "job/new"}
+
+func TestRandomRulesNeverDeleteMoreOrProtectLessThanInHarbor(t *testing.T) {
+	replay(t, "admin", func(t *testing.T, m *migration) {
+		// One repository supplies the tags to which the rules of all the others are applied.
+		for i, tag := range strings.Fields("v1 pr-1 pr-2 dev v2 pr-3 pr-4 main1 pr-5 v10 pr-6 latest") {
+			index := image.Index{Annotations: image.Note(fmt.Sprint(i % 8))}
+			if tag == "v2" {
+				index.Manifests = []v1.Descriptor{listedImage.Descriptor}
+			}
+
+			manifest := index.Build()
+			m.Must(m.Nodes[0].PutManifest("sample", tag, v1.MediaTypeImageIndex, manifest.Body))
+		}
+		m.addUsers("root")
+
+		deleted := 0
+		for seed := range uint64(100) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			immutability := randomRules(random, random.IntN(3))
+			policy := retentionPolicy{Algorithm: "or", Rules: randomRules(random, 1+random.IntN(3))}
+			policy.Trigger.Settings.Cron = "0 0 0 * * *"
+
+			file := apply.File{Namespace: fmt.Sprint("seed", seed)}
+			var existing []repository
+			for _, name := range testRepositories[:4] {
+				existing = append(existing, repository{Name: file.Namespace + "/" + name})
+			}
+			addPolicies(&file, existing, immutability, policy)
+			m.apply(file, "")
+
+			for _, name := range testRepositories {
+				deleted += m.compareWithHarbor(file.Namespace+"/"+name, rulesFor(name, immutability), rulesFor(name, policy.Rules))
+			}
+		}
+
+		if deleted < 200 {
+			t.Errorf("the translated rules delete %d tags, want at least 200 for a meaningful test", deleted)
+		}
+	})
+}
+
+// compareWithHarbor applies a repository's policies to the sample tags, and returns how many of them Pier deletes.
+func (m *migration) compareWithHarbor(repo string, immutability, rules []rule) (deleted int) {
+	state := m.Nodes[0].State()
+	_, policy, err := state.PoliciesOf(oci.Repo(repo))
+	m.Must(err)
+	tags, _, err := state.TagsByTime("sample", "", 100)
+	m.Must(err)
+	evaluator, err := retention.NewEvaluator(state.State, "sample", policy)
+	m.Must(err)
+
+	kept := harborKeeps(tags, immutability, rules)
+	for age, tag := range tags {
+		protects := func(r rule) bool { return r.Tags[0].selects(string(tag.Tag)) }
+		if slices.ContainsFunc(immutability, protects) && !policy.IsImmutable(tag.Tag) {
+			m.T.Errorf("%s:%s is mutable, want it protected by %q", repo, tag.Tag, immutability)
+		}
+
+		tag.Unused = uint32(24 * age)
+		if keeps, reason := evaluator.Keeps(tag); !keeps {
+			deleted++
+			if kept[tag.Digest] || len(rules) == 0 {
+				m.T.Errorf("%s:%s is deleted as %s, want it kept by %q or %q", repo, tag.Tag, reason, rules, immutability)
+			}
+		}
+	}
+	return deleted
+}
+
+func FuzzTagSelector(f *testing.F) {
+	f.Add("{v*,release-{1,2}**}")
+	f.Add("!latest")
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, translated := range (rule{Tags: []selector{{Kind: "doublestar", Pattern: text}}}).tags().patterns {
+			if pattern.IsExclusion(translated) || pattern.CheckTag(translated) != nil {
+				t.Errorf("%q becomes %q, want a plain tag pattern", text, translated)
+			}
+		}
+	})
+}

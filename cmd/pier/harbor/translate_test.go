@@ -1,0 +1,129 @@
+package harbor
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"pier/cmd/pier/apply"
+	"pier/test/kit/ociclient"
+)
+
+var update = flag.Bool("update", false, "rewrite testdata/translation.golden")
+
+func TestTranslationAppliesAndKeepsTheRobotsLogins(t *testing.T) {
+	const secret = "all-robots-share-this-long-secret"
+
+	replay(t, "admin", func(t *testing.T, m *migration) {
+		dir := filepath.Join(t.TempDir(), "harbor")
+		summary, err := m.translate(dir)
+		m.Must(err)
+
+		m.addUsers("root")
+		m.addUsers(summary.Users...)
+		for path := range summary.Secrets {
+			m.Must(os.WriteFile(filepath.Join(dir, path), []byte(secret), 0o600))
+		}
+
+		got := fmt.Sprintf("%+v\n", summary)
+		paths, _ := filepath.Glob(dir + "/*.yaml")
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			m.Must(err)
+			got += fmt.Sprintf("-- %s --\n%s", filepath.Base(path), text)
+
+			file, err := apply.Parse(bytes.NewReader(text))
+			m.Must(err)
+			file.Upstreams = nil // Their registries aren't running.
+			m.apply(file, dir)
+		}
+
+		got = strings.ReplaceAll(got, strings.TrimPrefix(m.url, "http://"), "harbor.lan")
+		if *update {
+			m.Must(os.WriteFile("testdata/translation.golden", []byte(got), 0o644))
+		}
+		if want, _ := os.ReadFile("testdata/translation.golden"); got != string(want) {
+			t.Error("the files differ from testdata/translation.golden; run with -update, and read the diff")
+		}
+
+		// These three logins would all become a-b-c.
+		for login, own := range map[string]string{"robot$a+b-c": "a", "robot$a-b+c": "a-b", "robot$a-b-c": "docs"} {
+			for _, project := range []string{"a", "a-b"} {
+				robot := m.Nodes[0].As(ociclient.Basic(login, secret))
+				_, _, err := robot.Want(http.StatusNotFound, http.MethodGet, "/v2/"+project+"/app/tags/list", nil)
+				if mayPull := err == nil; mayPull != (project == own) {
+					t.Errorf("%s may pull from %s: %t, want access only to %s", login, project, mayPull, own)
+				}
+			}
+		}
+	})
+}
+
+func TestTranslationNeedsAnAdministrator(t *testing.T) {
+	replay(t, "robot", func(t *testing.T, m *migration) {
+		if _, err := m.translate(t.TempDir() + "/harbor"); !strings.Contains(fmt.Sprint(err), "administrators") {
+			t.Errorf("a robot's translation ended with %v, want a request for an administrator", err)
+		}
+	})
+}
+
+func TestBrokenResponseWritesNoFiles(t *testing.T) {
+	for name, breakage := range breakages {
+		replay(t, "admin", func(t *testing.T, m *migration) {
+			breakage(m.responses["GET /api/v2.0/projects/2/immutabletagrules?page=1&page_size=100"])
+
+			parent := t.TempDir()
+			_, err := m.translate(parent + "/harbor")
+			if written, _ := os.ReadDir(parent); err == nil || len(written) > 0 {
+				t.Errorf("with a page that is %s, Translate wrote %v and returned %v, want only an error", name, written, err)
+			}
+		})
+	}
+}
+
+func TestDoubtfulAccountsGetNoGrants(t *testing.T) {
+	pull := access{Resource: "repository", Action: "pull"}
+	robotWith := func(accesses ...access) robot {
+		granted := permission{Kind: "project", Namespace: "team", Access: accesses}
+		return robot{Name: "robot$ci", Editable: true, ExpiresAt: -1, Permissions: []permission{granted}}
+	}
+
+	expired, legacy := robotWith(pull), robotWith(pull)
+	expired.ExpiresAt = 1
+	legacy.Editable = false
+	denied := robotWith(pull, access{Resource: "repository", Action: "push", Effect: "deny"})
+	pushOnly := robotWith(access{Resource: "repository", Action: "push"})
+
+	team := project{Name: "team"}
+	tr := &translation{projects: []project{team}, files: map[string][]byte{}, taken: map[string]bool{}}
+	tr.Secrets = map[string]string{}
+	tr.addRobots(&tr.global, []robot{expired, legacy, denied, pushOnly})
+
+	for _, name := range []string{"anonymous", "authenticated", "group:admins", "x\ngrants: []"} {
+		tr.addUsers([]user{{Username: name, IsAdmin: true}})
+		tr.addMembers(&tr.global, team, []member{{Name: name, Type: "u", Role: "developer"}})
+	}
+
+	if comments := tr.global.Omitted; len(comments) != 8 || strings.Contains(fmt.Sprint(comments), "\n") {
+		t.Errorf("comments = %q, want one line for each of the 8 accounts", comments)
+	}
+	if len(tr.global.Grants) > 0 {
+		t.Errorf("grants = %v, want none", tr.global.Grants)
+	}
+}
+
+func TestOnlyUnambiguousNamesOfAProviderAreKept(t *testing.T) {
+	for usersChoseNames, want := range map[bool]string{false: "[john_doe]", true: "[]"} {
+		tr := &translation{usersChoseNames: usersChoseNames, files: map[string][]byte{}, taken: map[string]bool{}}
+		tr.addUsers([]user{{Username: "John_Doe"}, {Username: "Alex"}, {Username: "alex"}})
+
+		if got := fmt.Sprint(tr.Users); got != want {
+			t.Errorf("users = %s when self-chosen names are %t, want %s", got, usersChoseNames, want)
+		}
+	}
+}
