@@ -79,8 +79,10 @@ type API struct {
 	metrics  *metrics
 	pools    *request.Pools
 	conns    *connections
-	hints    rate.Sometimes // limits how often the log suggests changes for a proxy
-	ui       *ui.UI         // nil without a web UI
+	ui       *ui.UI // nil without a web UI
+
+	// These limit how often the log makes each of its two suggestions for a proxy.
+	trustHint, hostHint rate.Sometimes
 
 	probed   atomic.Bool  // whether anyone has requested /readyz
 	stopping atomic.Bool  // see FailProbes
@@ -110,15 +112,16 @@ func New(
 	overflow := open / 4
 
 	a := &API{
-		cfg:      cfg,
-		state:    state,
-		access:   control,
-		metrics:  newMetrics(cfg, imgs.Signatures, cluster.Status),
-		registry: registry.New(cfg.Node, state, imgs, m, cfg.Bucket, control, cfg.Resources),
-		admin:    admin.New(cfg.Node, cfg.Options, state, blobs, imgs, m, control, cluster),
-		pools:    newPools(cfg.Resources, cfg.MaxInFlight),
-		conns:    newConnections(open, overflow, headerPermits),
-		hints:    rate.Sometimes{Interval: time.Minute},
+		cfg:       cfg,
+		state:     state,
+		access:    control,
+		metrics:   newMetrics(cfg, imgs.Signatures, cluster.Status),
+		registry:  registry.New(cfg.Node, state, imgs, m, cfg.Bucket, control, cfg.Resources),
+		admin:     admin.New(cfg.Node, cfg.Options, state, blobs, imgs, m, control, cluster),
+		pools:     newPools(cfg.Resources, cfg.MaxInFlight),
+		conns:     newConnections(open, overflow, headerPermits),
+		trustHint: rate.Sometimes{Interval: time.Minute},
+		hostHint:  rate.Sometimes{Interval: time.Minute},
 	}
 	a.conns.shed = a.shedTransfer
 

@@ -254,7 +254,7 @@ func TestProxyHint(t *testing.T) {
 
 		guess(1, forwarded) // one failure isn't delayed yet
 		guess(12)           // without a proxy
-		if len(log.String()) != 0 {
+		if strings.Contains(log.String(), "trusted-proxies") {
 			t.Errorf("logged without a reason: %s", log.String())
 		}
 

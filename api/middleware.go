@@ -86,7 +86,7 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 	}
 
 	if a.suggestsUntrustedProxy(r, info.Status()) {
-		a.hints.Do(func() {
+		a.trustHint.Do(func() {
 			a.cfg.Logger.Warn("refused a request from a proxy; add the proxy's address to trusted-proxies, and let it set "+
 				"X-Forwarded-For and X-Forwarded-Proto",
 				"address", access.HostOf(r.RemoteAddr), "status", info.Status(), "request", info.ID)
@@ -94,7 +94,7 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 	}
 
 	if info.Status() == http.StatusUnauthorized && a.access.HidesHost(r) {
-		a.hints.Do(func() {
+		a.hostHint.Do(func() {
 			a.cfg.Logger.Warn("told a remote client to log in at an internal address; let the proxy pass on the Host "+
 				"header, or set public-url", "url", apierr.OneLine(a.access.ClaimedOrigin(r)), "request", info.ID)
 		})
