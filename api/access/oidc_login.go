@@ -57,6 +57,9 @@ func (a *authenticator) userFromClaims(
 ) (auth.Caller, error) {
 	external, err := provider.Person(claims)
 	if err != nil {
+		if provider.ListsGroups(claims) {
+			a.bindings.logOutIfExcluded(ctx, err)
+		}
 		return auth.Caller{}, err
 	}
 	external.Until = a.Now().Add(oidcLoginTTL)
@@ -188,7 +191,8 @@ func (a *authenticator) redeem(
 	}
 
 	user, err := a.userFromClaims(ctx, snap, provider, claims)
-	if !mayLackGroups {
+	if !mayLackGroups && !provider.ListsGroups(claims) {
+		// Some providers omit the claim once the user has left the last group.
 		a.bindings.logOutIfExcluded(ctx, err)
 	}
 	return user, err

@@ -11,6 +11,9 @@ const defaultGroupsClaim = "groups"
 
 func (p Provider) groupsClaim() string { return cmp.Or(p.OIDC.GroupsClaim, defaultGroupsClaim) }
 
+// ListsGroups reports whether the claims say which groups the user is in. If they don't, the user may still be in some.
+func (p Provider) ListsGroups(claims Claims) bool { return claims.values[p.groupsClaim()] != nil }
+
 // groups translates the groups in an ID token to Pier's group names. The result is sorted and has no duplicates.
 func (p Provider) groups(claims Claims) []string {
 	var groups []string

@@ -62,7 +62,7 @@ func (p Provider) missingClaims(claims Claims) []string {
 		missing = append(missing, p.nameClaim())
 	}
 
-	if p.needsGroups() && claims.values[p.groupsClaim()] == nil {
+	if p.needsGroups() && !p.ListsGroups(claims) {
 		missing = append(missing, p.groupsClaim())
 	}
 
