@@ -218,7 +218,7 @@ func TestDeletedTagDoesNotComeBackWithEachSync(t *testing.T) {
 			s.publish("app", fmt.Sprint("1.", i), 10)
 		}
 		s.sync()
-		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "hub/**", KeepLast: 2}))
+		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "hub/**", KeepVersions: 2}))
 		s.passDays(30) // longer than the time to undo
 		if s.sync(); !slices.Equal(s.tags("hub/app"), []string{"1.3", "1.2"}) {
 			t.Errorf("tags: %v", s.tags("hub/app"))

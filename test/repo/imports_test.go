@@ -216,7 +216,7 @@ func (s source) allowedImports() []string {
 	case isExternalTest && strings.HasPrefix(s.path, "api/"):
 		// These tests send their requests through the whole API.
 		return slices.Concat(reachable([]string{"api"}), tools, []string{"test/kit/apitest"})
-	case isExternalTest && strings.HasPrefix(s.path, "images/"):
+	case isExternalTest && strings.HasPrefix(s.path, "images/"), dir == "cmd/pier/harbor":
 		// These tests run whole nodes.
 		return []string{"*"}
 	default:

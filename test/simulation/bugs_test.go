@@ -85,7 +85,7 @@ var bugs = []bug{
 		{"cluster/status_health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
 	}},
 	{"retention-ignores-its-scope", []edit{
-		{"images/retention/retention.go", "rule.Tags...) {", "rule.Tags...) && false {"},
+		{"images/retention/retention.go", "isSelected := pattern.", "isSelected := true || pattern."},
 	}},
 	{"owner-overrides-the-administrators", []edit{
 		{"fsm/policies_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},

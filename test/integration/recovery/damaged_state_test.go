@@ -489,7 +489,7 @@ func TestVerifyChecksABackupWithoutAChecksum(t *testing.T) {
 
 		result, err := saved.Verify(t.Context())
 		c.Must(err)
-		if !strings.Contains(fmt.Sprint(result.Faults), "bucket tags") {
+		if !strings.Contains(fmt.Sprint(result.Faults), "table tags") {
 			t.Errorf("the faults are %q, want the damaged tag", result.Faults)
 		}
 	})
