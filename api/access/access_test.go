@@ -41,19 +41,20 @@ func TestDeletingNeedsPulling(t *testing.T) {
 				there := f.Want(f.Do("DELETE", "/v2/secret/app/"+path, nil, "Authorization: "+authorization), 403, apierr.Denied)
 				none := f.Want(f.Do("DELETE", "/v2/other/app/"+path, nil, "Authorization: "+authorization), 403, apierr.Denied)
 				if want := strings.ReplaceAll(string(none.Content), "other", "secret"); string(there.Content) != want {
-					t.Errorf("%s: got %s, but for a missing repository %s", path, there.Content, none.Content)
+					t.Errorf("DELETE %s = %s, want the same response as for a missing repository: %s",
+						path, there.Content, none.Content)
 				}
 			}
 		}
 
 		if got := f.Do("DELETE", "/v2/secret/app/manifests/1", nil,
 			"Authorization: "+broom); !strings.Contains(string(got.Content), "needs the pull permission") {
-			t.Errorf("without the right to pull: %s", got.Content)
+			t.Errorf("DELETE without the pull permission = %s, want an error that names the permission", got.Content)
 		}
 		if got := f.Do("PUT", "/v2/secret/app/manifests/1", nil,
 			"Authorization: "+broom); !strings.Contains(string(got.Content),
 			"has no push permission") {
-			t.Errorf("without the right to push: %s", got.Content)
+			t.Errorf("PUT without the push permission = %s, want an error that names the permission", got.Content)
 		}
 
 		f.Grant("broom", "pull:secret/**")
@@ -79,15 +80,15 @@ func TestBuiltInNamesAreReserved(t *testing.T) {
 }
 
 // fsm and auth use the same names for the subjects of grants.
-func TestSubjectsAgree(t *testing.T) {
+func TestFSMAndAuthUseTheSameSubjectNames(t *testing.T) {
 	t.Parallel()
 	if fsm.SubjectAnonymous != auth.Anonymous || fsm.SubjectGroup+"x" != auth.GroupSubject("x") {
 		t.Error("fsm and auth use different subjects")
 	}
 }
 
-// A node hasn't seen yet that the registry was closed, or that a user was deleted. It must reject that caller all the
-// same.
+// A lagging node rejects a caller even if it hasn't yet seen that access control was enabled or that the user was
+// deleted.
 func TestStaleStateAuthorizesNoCaller(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		requests := []struct{ method, path string }{
@@ -125,7 +126,8 @@ func TestStaleStateAuthorizesNoCaller(t *testing.T) {
 				path := "/v2/team/app" + strings.Replace(x.path, "BLOB", blob.String(), 1)
 				got := f.DoOn(f.Nodes[i+1], x.method, path, nil, headers...)
 				if got.StatusCode != 401 || got.Header.Get("WWW-Authenticate") == "" {
-					t.Errorf("%s: %s %s: %d %s", how, x.method, x.path, got.StatusCode, got.Content)
+					t.Errorf("registry that was %s: %s %s on a lagging node = %d %s, want 401 with a challenge",
+						how, x.method, x.path, got.StatusCode, got.Content)
 				}
 			}
 
@@ -134,8 +136,8 @@ func TestStaleStateAuthorizesNoCaller(t *testing.T) {
 	})
 }
 
-// An administrator who was removed while a node was away can't read the audit log there.
-func TestRemovedAdministratorOnANodeThatWasAway(t *testing.T) {
+// An administrator who was removed while a node was lagging can't read the audit log on that node.
+func TestLaggingNodeRejectsRemovedAdministrator(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
@@ -149,8 +151,8 @@ func TestRemovedAdministratorOnANodeThatWasAway(t *testing.T) {
 	})
 }
 
-// If the settings name a first user, the registry is closed even before that user exists.
-func TestClosedUntilTheFirstUser(t *testing.T) {
+// If the settings name a first user, the registry requires authentication even before that user exists.
+func TestLoginIsRequiredBeforeTheFirstUserExists(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Access.Closed = true })
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil), 401, apierr.Unauthorized)
@@ -185,7 +187,7 @@ func TestUnreadyNodeServesNoClient(t *testing.T) {
 		relayed := httptest.NewRecorder()
 		f.Nodes[0].API.Peer().ServeHTTP(relayed, req)
 		if relayed.Code != 503 {
-			t.Errorf("a relayed request: %d", relayed.Code)
+			t.Errorf("status of a relayed request = %d, want 503", relayed.Code)
 		}
 	})
 }
@@ -207,7 +209,7 @@ func TestMissingAuthorizationChangesNothing(t *testing.T) {
 
 			w := httptest.NewRecorder()
 			if a.Peer().ServeHTTP(w, r); w.Code != 403 {
-				t.Errorf("relayed with %q: %d %s", header, w.Code, w.Body)
+				t.Errorf("request relayed with the version header %q = %d %s, want 403", header, w.Code, w.Body)
 			}
 		}
 
@@ -215,7 +217,7 @@ func TestMissingAuthorizationChangesNothing(t *testing.T) {
 			t.Error("a session that was never authorized changes the state")
 		}
 		if repos, _, err := f.Nodes[0].State.Repositories("", "", 1); err != nil || len(repos) != 0 {
-			t.Errorf("%v, %v", repos, err)
+			t.Errorf("repositories after the refused pushes = %v, %v, want none", repos, err)
 		}
 	})
 }
@@ -271,7 +273,7 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 		}
 
 		if want := "team/app team/m0 team/m1 team/m2 team/m3 team/m4"; strings.Join(seen, " ") != want {
-			t.Errorf("alice sees %v", seen)
+			t.Errorf("alice's catalog = %v, want %s", seen, want)
 		}
 	})
 }
@@ -291,14 +293,15 @@ func TestCollectionHidesOthersBlobs(t *testing.T) {
 				f.As("alice")), 200, "").Content)
 		}
 		if a, b := collect("team/shared"), collect("team/own"); a != b {
-			t.Errorf("a blob that a hidden repository has: %s, another one: %s", a, b)
+			t.Errorf("collecting a blob that a hidden repository shares = %s, and an unshared blob = %s, want the same",
+				a, b)
 		}
 	})
 }
 
 // If the token doesn't cover the source of a mount, the challenge asks for a wider token. A caller without pull on the
 // source gets the same answer as for a missing source.
-func TestMountAsksForItsSource(t *testing.T) {
+func TestMountChallengeIncludesTheSourceScope(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		ours, secret := f.PushBlob(f.Nodes[0], "team/base", apitest.RandomBytes(100)),
@@ -313,7 +316,7 @@ func TestMountAsksForItsSource(t *testing.T) {
 		} {
 			got := f.Want(f.Do("POST", mount, nil, headers...), 401, apierr.Unauthorized)
 			if challenge := got.Header.Get("WWW-Authenticate"); !strings.Contains(challenge, both) {
-				t.Errorf("the challenge: %s", challenge)
+				t.Errorf("challenge of a mount = %s, want it to contain %s", challenge, both)
 			}
 		}
 
@@ -321,7 +324,7 @@ func TestMountAsksForItsSource(t *testing.T) {
 			got := f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/?mount="+ours.String()+alone, nil), 401, apierr.Unauthorized)
 			if challenge := got.Header.Get("WWW-Authenticate"); !strings.Contains(challenge,
 				`scope="repository:team/app:pull,push"`) {
-				t.Errorf("the challenge of a mount%s: %s", alone, challenge)
+				t.Errorf("challenge of a mount%s = %s, want only the scope of team/app", alone, challenge)
 			}
 		}
 
@@ -335,7 +338,7 @@ func TestMountAsksForItsSource(t *testing.T) {
 }
 
 // After five wrong passwords a client gets a 429. Requests with a token still work.
-func TestGuessingOverHTTP(t *testing.T) {
+func TestPasswordGuessingIsRateLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -346,14 +349,14 @@ func TestGuessingOverHTTP(t *testing.T) {
 		}
 		if got := f.Want(guess(), 429, apierr.TooManyRequests); got.Header.Get("Retry-After") == "" ||
 			got.Header.Get("WWW-Authenticate") != "" {
-			t.Errorf("the headers of the 429 are %v", got.Header)
+			t.Errorf("headers of the 429 = %v, want Retry-After and no challenge", got.Header)
 		}
 		f.Want(f.Do("GET", "/v2/a/tags/list", nil, "Authorization: "+"Bearer "+token), 404, apierr.NameUnknown)
 	})
 }
 
 // The snapshot of the permissions is rebuilt only after a change.
-func TestDirectoryFollowsTheState(t *testing.T) {
+func TestPermissionSnapshotIsRebuiltOnlyAfterAChange(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -361,17 +364,17 @@ func TestDirectoryFollowsTheState(t *testing.T) {
 		first, err := x.Snapshot()
 		f.Must(first, err)
 		if again, err := x.Snapshot(); again != first || err != nil {
-			t.Errorf("a new snapshot without a change: %v", err)
+			t.Errorf("Snapshot without a change = %p, %v, want the cached snapshot %p", again, err, first)
 		}
 		f.Grant("root", "pull:a")
 		if next, err := x.Snapshot(); next == first || err != nil {
-			t.Errorf("no new snapshot after a new grant: %v", err)
+			t.Errorf("Snapshot after a new grant = %p, %v, want a different snapshot than %p", next, err, first)
 		}
 	})
 }
 
 // Without token keys a node accepts passwords, but neither accepts nor issues tokens.
-func TestWithoutKeys(t *testing.T) {
+func TestNodeWithoutTokenKeysAcceptsOnlyPasswords(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Access.Keys = func() *auth.Keys { return nil } })
 		f.User("root")

@@ -21,6 +21,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
+// post sends in as JSON to a path of the admin API.
 func post(f *apitest.Fixture, path string, in any, header string) apitest.Answer {
 	f.Helper()
 	body, err := json.Marshal(in)
@@ -44,14 +45,15 @@ func wantPush(f *apitest.Fixture, header string, status int) apitest.Answer {
 	return got
 }
 
+// wantText checks that got contains want.
 func wantText(t *testing.T, got, want string) {
 	t.Helper()
 	if !strings.Contains(got, want) {
-		t.Errorf("%q doesn't have %q", got, want)
+		t.Errorf("got the text %q, want it to contain %q", got, want)
 	}
 }
 
-func TestPersonalTokensEnd(t *testing.T) {
+func TestAccountChangesRevokePersonalTokens(t *testing.T) {
 	type step = func(f *apitest.Fixture) apitest.Answer
 	admin := func(path string, in any) step {
 		return func(f *apitest.Fixture) apitest.Answer { return f.Admin(path, in) }
@@ -108,7 +110,7 @@ func TestPersonalTokensEnd(t *testing.T) {
 	}
 }
 
-func TestOwnAccount(t *testing.T) {
+func TestUsersManageTheirOwnTokensAndPassword(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root")
@@ -147,7 +149,8 @@ func TestOwnAccount(t *testing.T) {
 	})
 }
 
-// The personal tokens of a provider's user have the groups of the last login, and end with the provider.
+// The personal tokens of a provider's user carry the groups of the last login, and are revoked when the provider
+// changes.
 func TestPersonalTokensOfProviderUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
@@ -176,7 +179,7 @@ func TestExpiryIsAnnounced(t *testing.T) {
 			t.Helper()
 			all := apitest.Decode[client.Access](f, f.Do("GET", "/api/v1/access", nil, f.As("root")))
 			if ci, root := all.Principals[0], all.Principals[1]; ci.State != state || root.Tokens[0].State != state {
-				t.Errorf("want %s: %+v", state, all)
+				t.Errorf("accounts = %+v, want the robot and the personal token in the state %s", all, state)
 			}
 			wantText(t, string(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content), doctor)
 			wantText(t, string(f.Do("GET", "/metrics", nil).Content), metric)
@@ -190,7 +193,7 @@ func TestExpiryIsAnnounced(t *testing.T) {
 		wantText(t, f.Do("GET", "/v2/", nil, token).Header.Get("Warning"), "the personal token t expires at")
 		time.Sleep(14 * 24 * time.Hour)
 		want(client.StateExpired, "the robot ci expired at", `pier_credentials_expired{kind="token"} 1`)
-		for range 30 { // the right secret is no guess, so it causes no pause
+		for range 30 { // A correct but expired secret isn't a failed guess, so it causes no backoff.
 			wantText(t, string(wantPush(f, robot, 401).Content), "pier robot extend ci")
 		}
 		wantText(t, string(wantPush(f, token, 401).Content), "the personal token t expired at")
@@ -205,7 +208,8 @@ func TestExpiryIsAnnounced(t *testing.T) {
 	})
 }
 
-// An open registry refuses new rules, and says that it is open when users change. It doesn't open by itself again.
+// While access control is off, new access rules are refused and changes to users cause a warning. Removing the last
+// user doesn't turn access control off.
 func TestRulesAreEnforcedOrRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -242,9 +246,9 @@ func TestRulesAreEnforcedOrRefused(t *testing.T) {
 	})
 }
 
-// A node that starts closed accepts rules before the first user. They close the other nodes too, and the first user
-// of a provider doesn't become the administrator.
-func TestRulesCloseAllNodes(t *testing.T) {
+// Storing a provider before the first user exists turns access control on. The provider's first user doesn't become an
+// administrator.
+func TestAddingAProviderEnablesAccessControl(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		wantPush(f, "Accept: */*", 201)

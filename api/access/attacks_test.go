@@ -126,7 +126,7 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 				wantTokenRefused(f, n, what, token, token == refresh.Text)
 			}
 			f.Want(f.DoOn(n, "GET", "/v2/a/tags/list", nil, "Authorization: Bearer "+good), 404, apierr.NameUnknown)
-			tooLong(f, n)
+			wantHugeHeaderRefused(f, n)
 		}
 	})
 }
@@ -137,28 +137,28 @@ func wantTokenRefused(f *apitest.Fixture, n *apitest.Node, what, token string, r
 	f.Helper()
 	for _, path := range []string{"/v2/", "/v2/a/tags/list"} {
 		if got := f.DoOn(n, "GET", path, nil, "Authorization: Bearer "+token); got.StatusCode != 401 {
-			f.Errorf("a token %s: GET %s: %d %s", what, path, got.StatusCode, got.Content)
+			f.Errorf("forged token (%s): GET %s = %d %s, want 401", what, path, got.StatusCode, got.Content)
 		}
 	}
 	form := url.Values{"grant_type": {"refresh_token"}, "refresh_token": {token}}.Encode()
 	got := f.DoOn(n, "POST", "/token", []byte(form), "Content-Type: application/x-www-form-urlencoded")
 	if !refreshes && got.StatusCode != 401 && got.StatusCode != 400 {
-		f.Errorf("a refresh token %s: %d %s", what, got.StatusCode, got.Content)
+		f.Errorf("forged refresh token (%s): got %d %s, want 400 or 401", what, got.StatusCode, got.Content)
 	}
 }
 
-// tooLong sends a header of 1 MB. The server must answer 431 or close the connection.
-func tooLong(f *apitest.Fixture, n *apitest.Node) {
+// wantHugeHeaderRefused sends a header of 1 MB. The server must answer 431 or close the connection.
+func wantHugeHeaderRefused(f *apitest.Fixture, n *apitest.Node) {
 	f.Helper()
-	status, _ := asSent(f, n,
+	status, _ := sendRaw(f, n,
 		"GET /v2/ HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer "+strings.Repeat("A", 1<<20)+"\r\n\r\n")
 	if status != 431 && status != 0 {
-		f.Errorf("a header of a megabyte: %d", status)
+		f.Errorf("status for a 1 MB header = %d, want 431 or a closed connection", status)
 	}
 }
 
-// asSent sends text without changes. Status 0 means that the connection ended without an answer.
-func asSent(f *apitest.Fixture, n *apitest.Node, request string) (int, string) {
+// sendRaw sends text without changes. Status 0 means that the connection ended without an answer.
+func sendRaw(f *apitest.Fixture, n *apitest.Node, request string) (int, string) {
 	f.Helper()
 	c, err := f.Net.Dial(f.Context(), n.Address())
 	f.Must(c, err)
@@ -177,7 +177,7 @@ func asSent(f *apitest.Fixture, n *apitest.Node, request string) (int, string) {
 }
 
 // Passwords may contain unusual characters. Only the exact name and password are accepted.
-func TestStrangeCredentials(t *testing.T) {
+func TestCredentialsWithUnusualCharactersMustMatchExactly(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
@@ -216,7 +216,8 @@ func TestStrangeCredentials(t *testing.T) {
 		for i, x := range wrong {
 			got := f.DoOn(f.Nodes[i%3], "GET", "/v2/", nil, "Authorization: "+login(x.name, x.password))
 			if got.StatusCode != 401 && got.StatusCode != 429 {
-				t.Errorf("%.30q with %.30q: %d %s", x.name, x.password, got.StatusCode, got.Content)
+				t.Errorf("login as %.30q with the password %.30q = %d %s, want 401 or 429",
+					x.name, x.password, got.StatusCode, got.Content)
 			}
 			if len(x.password) > 4 && strings.Contains(string(got.Content), x.password) {
 				t.Errorf("the answer has the password in it: %s", got.Content)
@@ -226,7 +227,7 @@ func TestStrangeCredentials(t *testing.T) {
 }
 
 // No spelling of a path gives access to a repository without permission.
-func TestPathTricks(t *testing.T) {
+func TestPathTraversalGrantsNoAccess(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		const marker = "what-only-root-may-see"
@@ -262,10 +263,11 @@ func TestPathTricks(t *testing.T) {
 		for i, target := range targets {
 			for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
 				for _, credentials := range []string{"", "Authorization: " + alice + "\r\n"} {
-					status, said := asSent(f, f.Nodes[i%3], method+" "+target+" HTTP/1.1\r\nHost: x\r\n"+credentials+"Content-Type: "+
+					status, said := sendRaw(f, f.Nodes[i%3], method+" "+target+" HTTP/1.1\r\nHost: x\r\n"+credentials+"Content-Type: "+
 						oci.TypeOCIIndex+"\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
 					if status >= 200 && status < 400 || status >= 500 || strings.Contains(said, marker) {
-						t.Errorf("%s %s, %q: %d %s", method, target, credentials, status, said)
+						t.Errorf("%s %s with the credentials %q = %d %s, want a 4xx that doesn't reveal the manifest",
+							method, target, credentials, status, said)
 					}
 				}
 			}
@@ -308,14 +310,14 @@ func TestRepositoriesNamedLikeRoutes(t *testing.T) {
 			var page struct{ Repositories []string }
 			f.Must(nil, json.Unmarshal(f.Want(f.DoOn(n, "GET", "/v2/_catalog", nil, own), 200, "").Content, &page))
 			if len(page.Repositories) != 1 || page.Repositories[0] != repo {
-				t.Errorf("with access to %s alone, the catalog has %v", repo, page.Repositories)
+				t.Errorf("catalog of a user with access only to %s = %v, want only that repository", repo, page.Repositories)
 			}
 		}
 	})
 }
 
 // Forged headers can't give a client more rights, or put a forwarded host into the challenge.
-func TestHeaderTricks(t *testing.T) {
+func TestForgedHeadersGrantNoAccess(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
@@ -330,10 +332,10 @@ func TestHeaderTricks(t *testing.T) {
 			"Proxy-Authorization: " + f.Basic("root") + "\r\n", "Authorization : " + f.Basic("root") + "\r\n",
 			"authorization: " + f.Basic("root") + "\r\n",
 		} {
-			status, said := asSent(f, f.Nodes[i%3],
+			status, said := sendRaw(f, f.Nodes[i%3],
 				"DELETE /v2/other/manifests/1 HTTP/1.1\r\nHost: x\r\nConnection: close\r\n"+alice+headers+"\r\n")
 			if status != 403 && status != 400 {
-				t.Errorf("%q: %d %s", headers, status, said)
+				t.Errorf("DELETE with the forged headers %q = %d %s, want 400 or 403", headers, status, said)
 			}
 		}
 
@@ -341,12 +343,13 @@ func TestHeaderTricks(t *testing.T) {
 			"evil.example", "a b", "x\"y", "x\\y", "x,y", "[::1", "x/y?z", "<script>", strings.Repeat("x", 5000), "",
 		} {
 			for _, target := range []string{"/v2/", "http://" + strings.NewReplacer(" ", "", "\"", "").Replace(host) + "/v2/"} {
-				status, said := asSent(f, f.Nodes[0], "GET "+target+" HTTP/1.1\r\nHost: "+host+
+				status, said := sendRaw(f, f.Nodes[0], "GET "+target+" HTTP/1.1\r\nHost: "+host+
 					"\r\nX-Forwarded-Host: forwarded.example\r\nX-Forwarded-Proto: gopher\r\nConnection: close\r\n\r\n")
 				challenge, _, _ := strings.Cut(said[max(0, strings.Index(said, "Www-Authenticate")):], "\r\n")
 				if status != 401 && status != 400 || status == 401 && (strings.Count(challenge, `"`) != 4 ||
 					strings.Contains(said, "forwarded.example") || strings.Contains(said, "gopher")) {
-					t.Errorf("%s at %.40q: %d %s", target, host, status, said)
+					t.Errorf("GET %s with the host %.40q = %d %s, want 400, or a well-formed challenge without forwarded values",
+						target, host, status, said)
 				}
 			}
 		}
@@ -355,7 +358,7 @@ func TestHeaderTricks(t *testing.T) {
 
 // A browser adds a stored password to requests of any web page. Changes that another site requests are rejected. Reads
 // are allowed, because the other site can't see the answer.
-func TestPagesOfOtherSites(t *testing.T) {
+func TestCrossSiteWritesAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -371,7 +374,7 @@ func TestPagesOfOtherSites(t *testing.T) {
 				f.Want(f.Do("POST", path, order, "Authorization: "+own, from), 403, apierr.Denied)
 			}
 			f.Want(f.Do("POST", "/token", "grant_type=password&username=bob&password=guess", from,
-				"Content-Type: application/x-www-form-urlencoded"), 403, apierr.Denied) // else bob's own address had to pause
+				"Content-Type: application/x-www-form-urlencoded"), 403, apierr.Denied) // a counted guess would throttle bob
 			if i < 2 {
 				f.Want(f.Do("GET", "/v2/", nil, f.As("bob"), from), 200, "")
 			}
@@ -386,7 +389,7 @@ func TestPagesOfOtherSites(t *testing.T) {
 
 // Browsers use the media type of the manifest. A manifest that claims to be HTML must not run scripts with the
 // visitor's certificate or stored password.
-func TestManifestsAreNoPages(t *testing.T) {
+func TestManifestsAreSandboxedInBrowsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
@@ -399,15 +402,15 @@ func TestManifestsAreNoPages(t *testing.T) {
 				got := f.Want(f.DoOn(n, "GET", "/v2/eve/app/manifests/"+reference, nil, f.As("root")), 200, "")
 				if policy := got.Header.Get("Content-Security-Policy"); !strings.Contains(policy, "sandbox") ||
 					strings.Contains(policy, "allow") {
-					t.Errorf("manifest %s has the Content-Security-Policy %q", reference, policy)
+					t.Errorf("manifest %s has the Content-Security-Policy %q, want a sandbox without exceptions", reference, policy)
 				}
 			}
 		}
 	})
 }
 
-// The same is true for a blob that an administrator gets for a backup.
-func TestBlobsOfBackupsAreNoPages(t *testing.T) {
+// Browsers must not render a blob as HTML when an administrator downloads it through the backup API.
+func TestBackupBlobsAreNotServedAsHTML(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -421,7 +424,7 @@ func TestBlobsOfBackupsAreNoPages(t *testing.T) {
 }
 
 // A registry that is open to its own machine rejects web pages in that machine's browser, also after DNS rebinding.
-func TestOpenRegistryAndPages(t *testing.T) {
+func TestOpenRegistryRejectsCrossSiteRequests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.Access.Names = func() []string { return []string{"known.example"} } })
 		const browser = "User-Agent: Mozilla/5.0 (X11; Linux x86_64)\r\n"
@@ -447,10 +450,11 @@ func TestOpenRegistryAndPages(t *testing.T) {
 			{"GET", "/v2/_catalog", "registry.lan:5000", "User-Agent: docker/29.1\r\n", 200},
 			{"POST", "/v2/a/blobs/uploads/", "registry.lan:5000", "", 202},
 		} {
-			status, said := asSent(f, f.Nodes[0],
+			status, said := sendRaw(f, f.Nodes[0],
 				x.method+" "+x.path+" HTTP/1.1\r\nHost: "+x.host+"\r\n"+x.headers+"Content-Length: 0\r\nConnection: close\r\n\r\n")
 			if status != x.want {
-				t.Errorf("%s %s at %s, %q: %d %s", x.method, x.path, x.host, x.headers, status, said)
+				t.Errorf("%s %s with the host %s and the headers %q = %d %s, want %d",
+					x.method, x.path, x.host, x.headers, status, said, x.want)
 			}
 		}
 	})

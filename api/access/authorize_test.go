@@ -16,7 +16,7 @@ func TestOperatorNeedsNoSnapshot(t *testing.T) {
 	x, r := request.New(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil), time.Minute, true)
 	s, err := new(Control).Authorize(x, r, Permission{Need: Admin}) // would panic without a state
 	if err != nil || !s.IsOperator() {
-		t.Errorf("%+v, %v", s, err)
+		t.Errorf("Authorize on the control socket = %+v, %v, want an operator's session", s, err)
 	}
 }
 
@@ -24,10 +24,10 @@ func TestOperatorNeedsNoSnapshot(t *testing.T) {
 func TestChangesNeedAPermission(t *testing.T) {
 	for _, s := range []*Session{{}, {control: new(Control)}, {control: new(Control), needs: Permission{Need: Pull}}} {
 		if _, err := s.Propose(t.Context(), fsm.DeletePrincipal{Name: "root"}); err != errNoSession {
-			t.Errorf("%+v: %v", s, err)
+			t.Errorf("Propose in the session %+v = %v, want errNoSession", s, err)
 		}
 	}
 	if err := new(Session).Wait(t.Context(), propose.Latest); err != errNoSession {
-		t.Errorf("wait: %v", err)
+		t.Errorf("Wait in an unauthorized session = %v, want errNoSession", err)
 	}
 }

@@ -30,6 +30,7 @@ func logInAs(f *apitest.Fixture, issuer *oidc.Server, id any, name string, more 
 	return f.PostToken(f.Nodes[len(f.Nodes)-1], form)
 }
 
+// bearer returns the Authorization header for the token in a response of the token service.
 func bearer(f *apitest.Fixture, a apitest.Answer) string {
 	f.Helper()
 	return "Authorization: Bearer " + f.IssuedToken(a).Token
@@ -82,7 +83,8 @@ func TestOneOfTwoFirstLoginsWins(t *testing.T) {
 			count[<-statuses]++
 		}
 		if count[200] != 2 || count[401] != 2 {
-			t.Errorf("the answers to two logins each of two accounts: %v", count)
+			t.Errorf("status counts of two accounts that log in twice under one name = %v, want two 200s and two 401s",
+				count)
 		}
 	})
 }
@@ -102,7 +104,7 @@ func TestRemovedProviderFreesNames(t *testing.T) {
 	})
 }
 
-// The name of a project can be registered again, and its ID can't.
+// Trust rules are bound to a project's ID, because someone else can later register the project's name.
 func TestTrustRulesAreBoundToTheirProject(t *testing.T) {
 	github := func(repository, owner string) jwt.MapClaims {
 		return jwt.MapClaims{

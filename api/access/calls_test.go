@@ -293,7 +293,7 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 
 		for name := range calls {
 			if !slices.Contains(served, name) {
-				t.Errorf("%s has a row, but isn't served", name)
+				t.Errorf("%s has a row in the calls table, but the node doesn't serve it", name)
 			}
 		}
 
@@ -316,7 +316,8 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 					refused := got.StatusCode == 401 || got.StatusCode == 403 || got.StatusCode == 429
 					broken := got.StatusCode >= 500 && call != client.PathState // the fixture has no Raft snapshot to send
 					if broken || refused == slices.Contains(strings.Fields(allowed), caller) {
-						t.Errorf("%s as %s (%.21s): %d %s", name, caller, header, got.StatusCode, got.Content)
+						t.Errorf("%s as %s (%.21s) = %d %s, want no server error, and access only for: %s",
+							name, caller, header, got.StatusCode, got.Content, allowed)
 					}
 				}
 			}

@@ -83,20 +83,20 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 					want = x.status
 				}
 				if got.StatusCode != want {
-					t.Errorf("%s: %s %s: %d %s", how, x.method, x.path, got.StatusCode, got.Content)
+					t.Errorf("access change %q: %s %s = %d %s, want %d", how, x.method, x.path, got.StatusCode, got.Content, want)
 				}
 				if want == 401 && !strings.Contains(got.Header.Get("WWW-Authenticate"), `scope="repository:team/app:`) {
 					t.Errorf("%s: %s %s: the challenge lacks the scope: %q", how, x.method, x.path, got.Header.Get("WWW-Authenticate"))
 				}
 
-				unchanged(f, how, x.method+" "+x.path, how == "given", blob, index)
+				wantUnchanged(f, how, x.method+" "+x.path, how == "given", blob, index)
 			}
 		}
 	})
 }
 
-// unchanged checks that a refused request changed nothing.
-func unchanged(f *apitest.Fixture, how, what string, may bool, blob, index digest.Digest) {
+// wantUnchanged checks that a refused request changed nothing.
+func wantUnchanged(f *apitest.Fixture, how, what string, may bool, blob, index digest.Digest) {
 	f.Helper()
 	if may {
 		return
@@ -104,10 +104,10 @@ func unchanged(f *apitest.Fixture, how, what string, may bool, blob, index diges
 	tags, _, err := f.Nodes[0].State.Tags("team/app", "", 10)
 	f.Must(tags, err)
 	if _, err := f.Nodes[0].State.Manifest("team/app", index); len(tags) != 1 || tags[0] != "1" || err != nil {
-		f.Errorf("%s: %s was refused, and the tags are %v, %v", how, what, tags, err)
+		f.Errorf("%s: %s was refused, and the tags are %v, %v, want only the tag 1 and its manifest", how, what, tags, err)
 	}
 	if b, err := f.Nodes[0].State.BlobByDigest(blob); err != nil || b.Origin != f.Nodes[0].ID {
-		f.Errorf("%s: %s was refused, and the blob is %+v, %v", how, what, b, err)
+		f.Errorf("%s: %s was refused, and the blob is %+v, %v, want it unchanged", how, what, b, err)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestMountAfterSourceIsRevoked(t *testing.T) {
 }
 
 // If the caller lost the right to push, a mount is refused, even with the right to pull its source.
-func TestMountWithoutPushingNow(t *testing.T) {
+func TestMountIsRefusedAfterPushIsRevoked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		blob := f.PushBlob(f.Nodes[0], "base/app", apitest.RandomBytes(100))
@@ -140,8 +140,8 @@ func TestMountWithoutPushingNow(t *testing.T) {
 	})
 }
 
-// A list shows the state at the time of reading, and is refused to a caller that was removed meanwhile.
-func TestCatalogOfALaterState(t *testing.T) {
+// The catalog is read from the latest state, so a lagging node refuses a caller that has since been removed.
+func TestCatalogUsesLatestPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.PushBlob(f.Nodes[0], "public/app", apitest.RandomBytes(100))
@@ -184,7 +184,7 @@ func (l *laggingLog) Current(ctx context.Context) error {
 	return l.Log.Current(ctx)
 }
 
-// A call that waits for others is decided by the permissions that hold when its turn comes.
+// A queued call is authorized with the permissions that apply when it leaves the queue.
 func TestWaitingCallsUseLatestPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -207,7 +207,7 @@ func TestWaitingCallsUseLatestPermissions(t *testing.T) {
 
 		apitest.Eventually(t, func() error {
 			if n := log.Came.Load(); n != 4 {
-				return fmt.Errorf("%d calls have their turn", n)
+				return fmt.Errorf("%d calls are running, want 4", n)
 			}
 			return nil
 		})
@@ -234,7 +234,7 @@ func (l *revokingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result,
 	return l.Log.Propose(ctx, cmd)
 }
 
-// The right to push to a repository's new name is needed as long as the right to delete the old one.
+// A rename fails if the permission to push to the new name is revoked just before the rename is applied.
 func TestRenameUsesLatestPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -248,7 +248,7 @@ func TestRenameUsesLatestPermissions(t *testing.T) {
 	})
 }
 
-// A token for one repository gives it no other name, and shows nothing of other repositories.
+// A token for one repository can't rename it or restore it under another name, and can't list other repositories.
 func TestTokenForOneRepository(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -298,10 +298,10 @@ func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
 
 		// only the first request waits for the log
 		if err := other.Wait(t.Context(), propose.SinceStart); err != access.ErrLogin {
-			t.Errorf("the first request: %v", err)
+			t.Errorf("Wait of the first request after the revocation = %v, want ErrLogin", err)
 		}
 		if err := early.Wait(t.Context(), propose.SinceStart); err != access.ErrLogin {
-			t.Errorf("the second request: %v", err)
+			t.Errorf("Wait of the second request after the revocation = %v, want ErrLogin", err)
 		}
 	})
 }

@@ -15,19 +15,20 @@ import (
 
 const pushScope = "repository:team/app:push,pull"
 
+// wantUpload checks the status of starting an upload to team/app.
 func wantUpload(f *apitest.Fixture, status int, authorization string) {
 	f.Helper()
 	if got := f.Do("POST", "/v2/team/app/blobs/uploads/", nil, authorization); got.StatusCode != status {
-		f.Errorf("%s: %s %s, want %d", authorization, got.Status, got.Content, status)
+		f.Errorf("starting an upload with %q = %s %s, want %d", authorization, got.Status, got.Content, status)
 	}
 }
 
-func TestCredentialsInOtherPlaces(t *testing.T) {
+func TestCredentialsAreAcceptedInNonstandardFields(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		f.User("alice", "push:team/*")
-		f.User("oauth2accesstoken") // doesn't take the placeholder from others
+		f.User("oauth2accesstoken") // Others can still use this name as a placeholder.
 		secret := apitest.Decode[client.RobotSecret](f, f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "ci"})).Secret
 		f.Grant("ci", "push:team/*")
 		refresh := f.IssuedToken(f.PostToken(f.Nodes[0], url.Values{"username": {"alice"}, "password": {"alice's-password"},
@@ -62,7 +63,7 @@ func TestCredentialsInOtherPlaces(t *testing.T) {
 	})
 }
 
-// Empty credentials are no credentials, and no guess. A wrong secret for an account is a guess in every place.
+// Empty credentials count as anonymous, not as a failed login. A wrong password is a failed login wherever it is sent.
 func TestEmptyCredentials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)

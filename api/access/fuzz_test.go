@@ -91,18 +91,18 @@ func FuzzAuthorization(f *testing.F) {
 		case err != nil:
 			answer := apierr.From(err)
 			if answer.Status >= 500 || len(value) > 12 && strings.Contains(answer.Message, value) {
-				t.Errorf("%q: %v", header, err)
+				t.Errorf("the header %q caused the error %v, want a client error that doesn't repeat the header", header, err)
 			}
 		case strings.EqualFold(scheme, "bearer"):
 			if was, err := keys.Verify(auth.UseAccess, strings.TrimSpace(value), time.Now()); err != nil ||
 				was.Name != "alice" || c.Name != "alice" {
-				t.Errorf("%q lets %+v in", header, c)
+				t.Errorf("the header %q authenticated %+v, want only alice's valid token to be accepted", header, c)
 			}
 		default:
 			// Pier deliberately accepts base64 with any padding, with spaces, and with a newline after the password.
 			said, _ := base64.RawStdEncoding.DecodeString(strings.NewReplacer("=", "", " ", "").Replace(value))
 			if c.Name != "alice" || strings.TrimRight(string(said), "\r\n") != "alice:"+fuzzPassword {
-				t.Errorf("%q lets %+v in", header, c)
+				t.Errorf("the header %q authenticated %+v, want only alice's password to be accepted", header, c)
 			}
 		}
 	})
@@ -139,22 +139,22 @@ func FuzzRequest(f *testing.F) {
 		}
 
 		r.RemoteAddr = "192.0.2.1:5"
-		w := &brief{ResponseRecorder: httptest.NewRecorder()}
+		w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
 		serveAborting(handler, w, r)
 		got := w.Result()
 
 		if got.StatusCode >= 500 && got.StatusCode != http.StatusServiceUnavailable {
-			t.Errorf("%q: %d %s", raw, got.StatusCode, w.Body)
+			t.Errorf("the request %q got %d %s, want no server error other than 503", raw, got.StatusCode, w.Body)
 		}
 
 		var said bytes.Buffer
 		_ = got.Header.Write(&said)
 		said.Write(w.Body.Bytes())
 		if strings.Contains(said.String(), fuzzMarker) && !strings.Contains(raw, fuzzMarker) {
-			t.Errorf("%q shows %s", raw, said.String())
+			t.Errorf("the request %q revealed the private repository: %s", raw, said.String())
 		}
 		if challenge := got.Header.Get("WWW-Authenticate"); strings.ContainsAny(challenge, "\r\n") {
-			t.Errorf("%q: the challenge is %q", raw, challenge)
+			t.Errorf("the request %q got a challenge with a line break: %q", raw, challenge)
 		}
 
 		repos, _, err := n.State.Repositories("", "", 100)
@@ -163,28 +163,28 @@ func FuzzRequest(f *testing.F) {
 		}
 		tags, _, err := n.State.Tags("secret/app", "", 10)
 		if err != nil || !slices.Equal(tags, []oci.Tag{"1", fuzzMarker}) {
-			t.Errorf("%q: the tags of secret/app are %v, %v", raw, tags, err)
+			t.Errorf("after the request %q: the tags of secret/app are %v, %v, want them unchanged", raw, tags, err)
 		}
 
 		for _, repo := range repos {
 			if repo != "secret/app" && repo != "public/x" && !strings.HasPrefix(string(repo), "team/") {
-				t.Errorf("%q created %s", raw, repo)
+				t.Errorf("the request %q created the repository %s without permission", raw, repo)
 			}
 		}
 		if who%4 == 0 || who%4 == 3 {
 			if tags, _, err := n.State.Tags("public/x", "", 10); err != nil || len(tags) != 1 {
-				t.Errorf("%q: the tags of public/x are %v, %v", raw, tags, err)
+				t.Errorf("after the request %q: the tags of public/x are %v, %v, want one tag", raw, tags, err)
 			}
 		}
 	})
 }
 
-// brief is a connection without deadlines.
-type brief struct{ *httptest.ResponseRecorder }
+// deadlineRecorder is a ResponseRecorder that accepts deadlines and ignores them.
+type deadlineRecorder struct{ *httptest.ResponseRecorder }
 
-func (*brief) SetReadDeadline(time.Time) error { return nil }
+func (*deadlineRecorder) SetReadDeadline(time.Time) error { return nil }
 
-func (*brief) SetWriteDeadline(time.Time) error { return nil }
+func (*deadlineRecorder) SetWriteDeadline(time.Time) error { return nil }
 
 // serveAborting serves a request and recovers from http.ErrAbortHandler, as a server does.
 func serveAborting(h http.Handler, w http.ResponseWriter, r *http.Request) {

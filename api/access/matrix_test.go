@@ -67,7 +67,7 @@ type actor struct {
 	header func(repo string) string
 	// rights has the letters r(ead), w(rite) and d(elete) for each repository.
 	rights map[string]string
-	// refused is the expected status without the right; 0 accepts any refusal, for callers that are slowed down.
+	// refused is the expected status without the permission. Zero accepts any refusal, for rate-limited callers.
 	refused int
 	// out reports that the credentials are invalid, so that every request is refused.
 	out bool
@@ -85,6 +85,7 @@ const (
 	oddRepo2 = "v2/manifests"
 )
 
+// newAccessMatrix starts the cluster, and creates its repositories, users and grants.
 func newAccessMatrix(t *testing.T) *accessMatrix {
 	s := &accessMatrix{
 		repos: []string{"team/app", "team/none", "public/x", "other", "none", oddRepo, oddRepo2},
@@ -114,6 +115,7 @@ func newAccessMatrix(t *testing.T) *accessMatrix {
 	return s
 }
 
+// change edits a stored user or robot.
 func change(f *apitest.Fixture, name string, edit func(p *fsm.Principal)) {
 	f.Helper()
 	a, err := f.Nodes[0].State.Access()
@@ -136,8 +138,10 @@ func (s *accessMatrix) robot(name string, life time.Duration, grants ...string) 
 	return text
 }
 
+// always returns an actor's header function that uses the same header for every repository.
 func always(header string) func(string) string { return func(string) string { return header } }
 
+// login returns the value of an Authorization header for Basic authentication.
 func login(name, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
 }
@@ -247,10 +251,11 @@ func TestPermissionMatrix(t *testing.T) {
 					tried++
 					if refused := got.StatusCode == 401 || got.StatusCode == 403 || got.StatusCode == 429; refused == may ||
 						refused && a.refused != 0 && letters[needs] != "" && got.StatusCode != a.refused {
-						t.Errorf("%s: %s %s: %d %s", a.name, e.method, e.path, got.StatusCode, got.Content)
+						t.Errorf("%s: %s %s = %d %s, want allowed = %v (status of a refusal: %d)",
+							a.name, e.method, e.path, got.StatusCode, got.Content, may, a.refused)
 					}
 					if got.StatusCode >= 500 {
-						t.Errorf("%s: %s %s: %d %s", a.name, e.method, e.path, got.StatusCode, got.Content)
+						t.Errorf("%s: %s %s = %d %s, want no server error", a.name, e.method, e.path, got.StatusCode, got.Content)
 					}
 
 					if got.StatusCode != 401 && got.StatusCode != 403 || repo != "other" && repo != "none" {
@@ -287,10 +292,11 @@ func TestOperatorMayDoAll(t *testing.T) {
 						r.Header.Set("Authorization", header)
 					}
 
-					w := &brief{httptest.NewRecorder()}
+					w := &deadlineRecorder{httptest.NewRecorder()}
 					s.Nodes[i%3].API.Control().ServeHTTP(w, r)
 					if w.Code == 401 || w.Code == 403 || w.Code >= 500 {
-						t.Errorf("%s %s with %.20q: %d %s", e.method, e.path, header, w.Code, w.Body)
+						t.Errorf("the operator's %s %s with %.20q = %d %s, want neither a refusal nor a server error",
+							e.method, e.path, header, w.Code, w.Body)
 					}
 				}
 			}
@@ -298,7 +304,7 @@ func TestOperatorMayDoAll(t *testing.T) {
 	})
 }
 
-// Every route outside /v2, taken from the router itself, with the callers that may use it.
+// Every route outside /v2 refuses callers without permission. The routes are taken from the router itself.
 func TestAdminAPIPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
@@ -314,7 +320,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 			})
 		s.Must(routes, err)
 		if len(routes) < 20 {
-			t.Fatalf("only %v", routes)
+			t.Fatalf("the router's routes = %v, want at least 20", routes)
 		}
 
 		before := s.Nodes[0].State.AccessVersion()
@@ -352,7 +358,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 					isOpenToThem := row == anyToken || row == accounts || isReport
 					may := isOpenToThem && header != "" && who != "a guess" || row == users && who == "alice"
 					if refused := got.StatusCode == 401 || got.StatusCode == 403; refused == may {
-						t.Errorf("%s: %s %s: %d %s", who, method, path, got.StatusCode, got.Content)
+						t.Errorf("caller %q: %s %s = %d %s, want allowed = %v", who, method, path, got.StatusCode, got.Content, may)
 					}
 				}
 			}
@@ -367,7 +373,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 			"Authorization: Bearer "+s.Token(s.Nodes[0], "root", "repository:a:pull")), 401, apierr.Unauthorized)
 		if said := got.Header.Get("WWW-Authenticate"); !strings.HasSuffix(said,
 			`,scope="cluster:pier:admin",error="insufficient_scope"`) {
-			t.Errorf("the challenge for a token with another scope is %q", said)
+			t.Errorf("the challenge for a token with another scope is %q, want insufficient_scope with the admin scope", said)
 		}
 
 		s.Want(s.Do("GET", "/api/v1/access", nil, "Authorization: Bearer "+s.Token(s.Nodes[0], "chief", "repository:a:pull")),
@@ -375,7 +381,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 
 		got = s.Want(s.Do("GET", "/api/v1/access", nil, "Authorization: Bearer "+admin), 200, "")
 		if strings.Contains(string(got.Content), "eve") {
-			t.Errorf("%s", got.Content)
+			t.Errorf("a refused request added eve to the access list: %s", got.Content)
 		}
 	})
 }

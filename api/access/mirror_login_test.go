@@ -32,6 +32,7 @@ func withMirror(t *testing.T, change func(*api.Config)) *apitest.Fixture {
 	return f
 }
 
+// tokenHeader returns the Authorization header for the token in a response of the token service.
 func tokenHeader(f *apitest.Fixture, a apitest.Answer) string {
 	f.Helper()
 	return "Authorization: Bearer " + f.IssuedToken(a).Token
@@ -56,7 +57,7 @@ func TestMirrorNeedsPullOnTheResolvedName(t *testing.T) {
 			}
 		}
 
-		// Docker asks for the name that it knows, and containerd also for that of the challenge.
+		// Docker requests a token for the upstream's repository name. containerd also requests the name in the challenge.
 		for _, scope := range []string{"acme/private", "docker.io/acme/private"} {
 			ask := "/token?ns=docker.io&scope=repository:" + scope + ":pull"
 			f.Want(f.Do("GET", private, nil, tokenHeader(f, f.Do("GET", ask, nil, f.As("alice")))), 200, "")
@@ -71,7 +72,7 @@ func TestMirrorNeedsPullOnTheResolvedName(t *testing.T) {
 func TestMirrorIgnoresTheLoginForTheMirroredRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withMirror(t, apitest.Audits(t, false))
-		for i := range 50 { // more than an address may guess
+		for i := range 50 { // more than the limit of failed logins per address
 			hub := apitest.BasicOf(fmt.Sprint("hub-user-", i), "dckr_pat_secret")
 			f.Want(f.Do("GET", alpine, nil, hub), 200, "")
 			f.Want(f.Do("GET", alpine, nil, tokenHeader(f, f.Do("GET", pullAlpine, nil, hub))), 200, "")
@@ -85,19 +86,21 @@ func TestMirrorIgnoresTheLoginForTheMirroredRegistry(t *testing.T) {
 			token := tokenHeader(f, f.Do("POST", "/token?ns=docker.io", []byte(form.Encode())))
 			f.Want(f.Do("GET", alpine, nil, token), 200, "")
 		}
-		f.Want(f.Do("GET", private, nil, f.As("alice")), 200, "") // the address has no pause
+		f.Want(f.Do("GET", private, nil, f.As("alice")), 200, "") // the address isn't rate-limited
 		if slices.ContainsFunc(f.Nodes[0].AuditLines(), func(l client.AuditLine) bool { return l.Status == 401 }) {
 			t.Error("the audit log has a failed login")
 		}
 
-		// Where no login isn't enough, and outside the mirror, the login fails as always.
+		// The wrong password is still reported where anonymous access isn't enough, and for requests that don't use the
+		// mirror.
 		hub := apitest.BasicOf("hub-user", "dckr_pat_secret")
 		for _, path := range []string{
 			private, "/token?ns=docker.io&scope=repository:acme/private:pull", "/token?ns=docker.io",
 			"/v2/docker.io/library/alpine/manifests/1", "/token?ns=quay.io&scope=repository:docker.io/library/alpine:pull",
 		} {
 			if got := f.Do("GET", path, nil, hub); !strings.Contains(string(got.Content), "wrong password") {
-				t.Errorf("%s: %d %s", path, got.StatusCode, got.Content)
+				t.Errorf("GET %s with Docker Hub credentials = %d %s, want a \"wrong password\" error",
+					path, got.StatusCode, got.Content)
 			}
 		}
 	})

@@ -36,7 +36,7 @@ func TestChooseNamespace(t *testing.T) {
 			got = refused
 		}
 		if string(got) != c.want {
-			t.Errorf("%+v: got %q, %v", c, got, err)
+			t.Errorf("ChooseNamespace for %+v = %q, %v, want %q", c, got, err, c.want)
 		}
 	}
 }

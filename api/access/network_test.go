@@ -14,7 +14,7 @@ import (
 )
 
 // An open registry rejects a web page whose host name resolves to this machine.
-func TestForeignNamesOfAnOpenRegistry(t *testing.T) {
+func TestOpenRegistryRejectsUnknownHostNames(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for host, status := range map[string]int{
@@ -25,7 +25,7 @@ func TestForeignNamesOfAnOpenRegistry(t *testing.T) {
 			r.Host = host
 			w := httptest.NewRecorder()
 			if f.Nodes[0].API.Handler().ServeHTTP(w, r); w.Code != status {
-				t.Errorf("%s: %d %s", host, w.Code, w.Body)
+				t.Errorf("GET /v2/ with the host %s = %d %s, want %d", host, w.Code, w.Body, status)
 			}
 		}
 	})
@@ -82,7 +82,7 @@ func TestTrustedProxy(t *testing.T) {
 
 		r.RemoteAddr = "192.0.2.9:5"
 		if got := f.Nodes[0].Access.Address(r); got != "192.0.2.9" {
-			t.Errorf("the source is %s: the header of an untrusted client counts", got)
+			t.Errorf("address of an untrusted client that sends X-Forwarded-For = %s, want 192.0.2.9", got)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestNoPasswordIsAskedInPlaintext(t *testing.T) {
 			f.As("root")}, {"POST", "/token"}} {
 			got := f.Want(f.Do(r[0], r[1], nil, append(r[2:], away)...), 426, apierr.Denied)
 			if got.Header.Get("WWW-Authenticate") != "" {
-				t.Errorf("%v is asked for a login", r)
+				t.Errorf("the plaintext request %v got a login challenge, want none", r)
 			}
 		}
 		f.Want(f.Do("GET", "/v2/public/app/manifests/1", nil, away), 404, apierr.ManifestUnknown)
@@ -110,7 +110,7 @@ func TestNoPasswordIsAskedInPlaintext(t *testing.T) {
 
 // The host name of a web page may resolve to the proxy, which forwards that name. The node rejects such requests, also
 // if the proxy is not a trusted one, or adds the name to a header that the page has set.
-func TestForeignNamesBehindAProxy(t *testing.T) {
+func TestUnknownHostNamesAreRejectedBehindAProxy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, proxies := range []string{"127.0.0.0/8", "192.0.2.0/24"} {
 			f := apitest.New(t, 1, func(c *api.Config) { c.Access.Proxies = apitest.Prefixes(proxies) })
@@ -125,7 +125,7 @@ func TestForeignNamesBehindAProxy(t *testing.T) {
 				resp, err := f.Client.Do(r)
 				f.Must(resp, err)
 				if _ = resp.Body.Close(); resp.StatusCode != 403 {
-					t.Errorf("Host %s, forwarded %s: %d", x.host, x.forwarded, resp.StatusCode)
+					t.Errorf("status with Host %s and X-Forwarded-Host %s = %d, want 403", x.host, x.forwarded, resp.StatusCode)
 				}
 			}
 		}

@@ -45,7 +45,7 @@ func browser(f *apitest.Fixture, n *apitest.Node) url.Values {
 	back, err := url.Parse(resp.Header.Get("Location"))
 	f.Must(back, err)
 	if back.Query().Get("code") == "" {
-		f.Fatalf("the issuer sends the browser to %q: %s", back, resp.Status)
+		f.Fatalf("the issuer redirected the browser to %q (%s), want a URL with a code", back, resp.Status)
 	}
 
 	return url.Values{
@@ -55,13 +55,14 @@ func browser(f *apitest.Fixture, n *apitest.Node) url.Values {
 	}
 }
 
+// with sets a field of the form and returns the form.
 func with(form url.Values, name, value string) url.Values {
 	form.Set(name, value)
 	return form
 }
 
 // A user of a provider logs in with a browser. The resulting tokens are valid on every node.
-func TestPeople(t *testing.T) {
+func TestBrowserLoginWorksOnEveryNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, _ := apitest.WithOIDCUsers(t, 3, nil)
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
@@ -95,7 +96,7 @@ func TestPeople(t *testing.T) {
 }
 
 // A login fails if its code was used before, or if its code, nonce or verifier is wrong.
-func TestWrongLogins(t *testing.T) {
+func TestInvalidBrowserLoginsAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 2, nil)
 
@@ -123,7 +124,7 @@ func TestWrongLogins(t *testing.T) {
 			}
 		}
 		if !slowed {
-			t.Error("forty wrong codes without a 429")
+			t.Error("none of 40 logins with a wrong code got a 429")
 		}
 
 		f.Want(f.Do("GET", "/v2/", nil, f.As("root")), 200, "")
@@ -131,7 +132,7 @@ func TestWrongLogins(t *testing.T) {
 }
 
 // A login ends when its provider is removed or changed, or its user is disabled.
-func TestPeopleEnd(t *testing.T) {
+func TestProviderAndUserChangesRevokeLogins(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 2, nil)
 		login := func() (bearer string, refresh url.Values) {
@@ -161,20 +162,20 @@ func TestPeopleEnd(t *testing.T) {
 
 			end()
 			if got := f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, bearer); got.StatusCode != 401 {
-				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("%s: upload with the old token = %d %s, want 401", name, got.StatusCode, got.Content)
 			}
 			if got := f.PostToken(f.Nodes[1], refresh); got.StatusCode != 401 {
-				t.Errorf("%s, again: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("%s: refreshing the old token = %d %s, want 401", name, got.StatusCode, got.Content)
 			}
 
 			if strings.Contains(name, "provider") {
 				continue
 			}
 			if got := f.PostToken(f.Nodes[1], browser(f, f.Nodes[1])); got.StatusCode != 401 {
-				t.Errorf("%s, another login: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("%s: new login = %d %s, want 401", name, got.StatusCode, got.Content)
 			}
 
-			if strings.Contains(name, "kept out") { // without the entry she could log in again
+			if strings.Contains(name, "kept out") { // Removing a disabled user would let her log in again.
 				f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 409, "CONFLICT")
 				f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "jane.doe", Disabled: new(bool)}), 200, "")
 			}
@@ -195,7 +196,7 @@ func TestPeopleEnd(t *testing.T) {
 }
 
 // A user's ID token is exchanged like a CI job's, if the provider's settings accept it.
-func TestIDTokensOfPeople(t *testing.T) {
+func TestUsersCanExchangeIDTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
 		token := func(changes jwt.MapClaims) string {
@@ -208,18 +209,19 @@ func TestIDTokensOfPeople(t *testing.T) {
 			return i.Token(time.Now(), c)
 		}
 
-		// the settings don't accept them yet
+		// The provider's settings don't accept ID tokens yet.
 		f.Want(f.PostToken(f.Nodes[0], exchangeForm(token(nil))), 401, apierr.Unauthorized)
 
 		takes := func(o *client.OIDC) { o.IDTokens = true }
 		f.Provide(i, takes)
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token(nil), "access_type", "offline")))
 		if got.RefreshToken == "" || got.IssuedType != typeAccess {
-			t.Errorf("%+v", got)
+			t.Errorf("token exchange = %+v, want an access token and a refresh token", got)
 		}
 		if user, ends := (client.Login{Token: got.RefreshToken}).User(); user != "jane.doe" ||
 			time.Until(ends) > oidcLoginLife || time.Until(ends) < oidcLoginLife-time.Minute {
-			t.Errorf("%s until %s", user, ends)
+			t.Errorf("the refresh token belongs to %s and expires at %s, want jane.doe and a lifetime of %s",
+				user, ends, oidcLoginLife)
 		}
 
 		f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+got.Token), 202, "")
@@ -239,7 +241,7 @@ func TestIDTokensOfPeople(t *testing.T) {
 			"expired":                      {"exp": time.Now().Add(-time.Minute).Unix()},
 		} {
 			if got := f.PostToken(f.Nodes[0], exchangeForm(token(changes))); got.StatusCode != 401 {
-				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("exchange of an invalid ID token (%s) = %d %s, want 401", name, got.StatusCode, got.Content)
 			}
 		}
 
@@ -250,14 +252,14 @@ func TestIDTokensOfPeople(t *testing.T) {
 		for _, verified := range []any{nil, false, "no", 1} {
 			if got := f.PostToken(f.Nodes[0],
 				exchangeForm(token(jwt.MapClaims{"email_verified": verified}))); got.StatusCode != 401 {
-				t.Errorf("an e-mail address that is verified %v: %d", verified, got.StatusCode)
+				t.Errorf("status of a login with email_verified = %v is %d, want 401", verified, got.StatusCode)
 			}
 		}
 
 		got = f.IssuedToken(f.PostToken(f.Nodes[0],
 			exchangeForm(token(jwt.MapClaims{"email_verified": true, "sub": "3"}), "access_type", "offline")))
 		if user, _ := (client.Login{Token: got.RefreshToken}).User(); user != "jane@example.org" {
-			t.Error(user)
+			t.Errorf("user name from the email claim = %q, want jane@example.org", user)
 		}
 	})
 }
@@ -274,7 +276,7 @@ func TestOnlyTheNamedProviderIsAsked(t *testing.T) {
 		for name, status := range map[string]int{"": 200, "corp": 200, "directory": 401, "other": 401} {
 			form := exchangeForm(token, "provider", name, "subject_token_type", typeJWT, "requested_token_type", typeAccess)
 			if got := f.PostToken(f.Nodes[0], form); got.StatusCode != status {
-				t.Errorf("a token at %q: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("token exchange with the provider %q = %d %s, want %d", name, got.StatusCode, got.Content, status)
 			}
 		}
 		f.Want(f.Do("GET", "/api/v1/login", nil), 200, "") // only one provider supports browser logins
@@ -283,7 +285,7 @@ func TestOnlyTheNamedProviderIsAsked(t *testing.T) {
 }
 
 // After a browser login, the provider's ID token must be valid and belong to that login.
-func TestCodeForABadToken(t *testing.T) {
+func TestBrowserLoginRejectsInvalidIDTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
 		other := f.NewIssuer()
@@ -307,14 +309,14 @@ func TestCodeForABadToken(t *testing.T) {
 				`{"access_token":"x","token_type":"Bearer","id_token":"`+x.by.Token(time.Now(), all)+`"}`)
 
 			if got := f.PostToken(f.Nodes[0], form); got.StatusCode != x.status {
-				t.Errorf("%s: %d %s", x.name, got.StatusCode, got.Content)
+				t.Errorf("login with an ID token (%s) = %d %s, want %d", x.name, got.StatusCode, got.Content, x.status)
 			}
 		}
 	})
 }
 
 // The groups of a provider's users are mapped as its settings say.
-func TestGroupsOfPeople(t *testing.T) {
+func TestProviderGroupsAreMapped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
 		may := func(repo string) bool {
@@ -336,7 +338,8 @@ func TestGroupsOfPeople(t *testing.T) {
 		} {
 			f.Provide(i, x.change)
 			if team, design := may("team/app"), may("design/app"); team != x.team || design != x.design {
-				t.Errorf("%s: team %v, design %v", name, team, design)
+				t.Errorf("group mapping %q: may push to team = %v and to design = %v, want %v and %v",
+					name, team, design, x.team, x.design)
 			}
 		}
 	})
@@ -363,7 +366,7 @@ func TestProviderDown(t *testing.T) {
 		f.Want(f.PostToken(f.Nodes[1], form), 503, apierr.Unavailable)
 		f.Want(f.PostToken(f.Nodes[0], form), 503, apierr.Unavailable)
 		if level := f.Doctor()["node-1 issuer "+i.Issuer()]; level != client.LevelWarning {
-			t.Errorf("the doctor reports %q for a node that never reached the issuer", level)
+			t.Errorf("the doctor reports %q for a node that never reached the issuer, want a warning", level)
 		}
 
 		for _, n := range f.Nodes {
@@ -375,7 +378,7 @@ func TestProviderDown(t *testing.T) {
 }
 
 // The start of a login is public, and the client secret isn't part of it.
-func TestHowToLogIn(t *testing.T) {
+func TestLoginSettingsArePublicWithoutTheClientSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
 
@@ -384,7 +387,8 @@ func TestHowToLogIn(t *testing.T) {
 		f.Must(nil, json.Unmarshal(got.Content, &start))
 		if start.Authorization != i.AuthorizationEndpoint() || start.ClientID != i.ClientID || start.Issuer != i.Issuer() ||
 			strings.Join(start.Scopes, " ") != "openid profile groups" {
-			t.Errorf("%+v", start)
+			t.Errorf("login settings = %+v, want the issuer's URLs and client ID, and the scopes openid, profile and groups",
+				start)
 		}
 
 		list := f.Want(f.Do("GET", "/api/v1/access/providers", nil, f.As("root")), 200, "")

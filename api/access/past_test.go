@@ -16,7 +16,7 @@ import (
 
 // A deleted and a replaced image share a layer with a current one, and are signed. No list or page may tell their
 // digests to a caller that can't restore them.
-func TestOnlyPushersSeeThePast(t *testing.T) {
+func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root")
@@ -49,10 +49,10 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 			"/api/v1/why?digest=" + apitest.DigestOf(base): replaced,
 		} {
 			if a := f.Do("GET", path, nil, alice); !bytes.Contains(a.Content, []byte(shows[7:])) {
-				t.Errorf("%s hides the past from alice: %s", path, a.Content)
+				t.Errorf("%s hides a deleted or replaced image from alice, who may push: %s", path, a.Content)
 			}
 			if a := f.Do("GET", path, nil, stranger); bytes.Contains(a.Content, []byte(shows[7:])) {
-				t.Errorf("%s shows the past to a stranger: %s", path, a.Content)
+				t.Errorf("%s shows a deleted or replaced image to an anonymous caller: %s", path, a.Content)
 			}
 		}
 
@@ -65,7 +65,7 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 				"/api/v1/tags?repository=public/app&fold=true", "/api/v1/tag/history?repository=public/app&tag=latest",
 			} {
 				if a := f.Do("GET", path, nil, bob); bytes.Contains(a.Content, []byte(past[19:])) {
-					t.Errorf("%s shows the past to a caller that may only pull: %s", path, a.Content)
+					t.Errorf("%s shows a deleted or replaced image to a caller that may only pull: %s", path, a.Content)
 				}
 			}
 		}
@@ -79,13 +79,14 @@ func TestOnlyPushersSeeThePast(t *testing.T) {
 		for _, path := range []string{"/-/trash", "/public/app", "/public/app:latest", "/public/app?filter=sha", "/?q=sha"} {
 			page := string(f.See(f.Nodes[0], path, 200, "").Content)
 			if strings.Contains(page, deleted[7:15]) || strings.Contains(page, replaced[7:15]) {
-				t.Errorf("the page %s shows the past to a stranger", path)
+				t.Errorf("the page %s shows a deleted or replaced image to an anonymous visitor", path)
 			}
 		}
 
 		if a := f.Do("GET", "/v2/public/app/tags/list?n=2", nil); !bytes.Contains(a.Content, []byte(signature(current))) ||
 			a.Header.Get("Link") != "" {
-			t.Errorf("a stranger's tags are %s, with the link %q", a.Content, a.Header.Get("Link"))
+			t.Errorf("anonymous tag list = %s with the link %q, want the current image's signature and no link",
+				a.Content, a.Header.Get("Link"))
 		}
 
 		f.Want(f.Do("GET", "/v2/public/app/manifests/"+replaced, nil), 200, "") // a deployment goes on working
@@ -133,7 +134,7 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 				f.Want(f.Do("GET", "/v2/team/app/manifests/latest", nil, f.As("mallory")), 200, "")
 
 				if a := f.Do(r.method, r.path, r.body, f.As("owner")); a.StatusCode >= 300 {
-					t.Errorf("the repository's administrator gets %d %s", a.StatusCode, a.Content)
+					t.Errorf("the repository's administrator got %d %s, want success", a.StatusCode, a.Content)
 				}
 				f.Want(f.Do("GET", "/v2/team/app/manifests/v1", nil, f.As("owner")), 404, "MANIFEST_UNKNOWN")
 			})

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+// prefixes parses networks in CIDR notation.
 func prefixes(all ...string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, s := range all {
@@ -16,18 +17,18 @@ func prefixes(all ...string) []netip.Prefix {
 }
 
 // quote removes characters that could end the quoted string.
-func TestQuote(t *testing.T) {
+func TestQuoteRemovesUnsafeCharacters(t *testing.T) {
 	for s, want := range map[string]string{
 		"": `""`, "a b~!": `"a b~!"`, "a\"b": `"ab"`, `a\b`: `"ab"`, "a\r\nb\x00\x1f\x7f": `"ab"`, "über": `"ber"`,
 	} {
 		if got := quote(s); got != want {
-			t.Errorf("%q is quoted as %s", s, got)
+			t.Errorf("quote(%q) = %s, want %s", s, got, want)
 		}
 	}
 }
 
 // The X-Forwarded-* headers count only in requests from a trusted proxy.
-func TestOrigin(t *testing.T) {
+func TestForwardedHeadersNeedATrustedProxy(t *testing.T) {
 	proxied := Network{Proxies: prefixes("10.0.0.0/8", "2001:db8::/32")}
 	public := Network{PublicURL: "https://registry.example/"}
 
@@ -63,7 +64,7 @@ func TestOrigin(t *testing.T) {
 		}
 
 		if origin, source := x.network.origin(r), x.network.Address(r); origin != x.origin || source != x.source {
-			t.Errorf("%s, TLS %v, %q: %s from %s, want %s from %s",
+			t.Errorf("request from %s (TLS %v, headers %q): origin and address = %s, %s, want %s, %s",
 				x.remote, x.tls, x.headers, origin, source, x.origin, x.source)
 		}
 	}
@@ -100,7 +101,7 @@ func TestPlaintextLogins(t *testing.T) {
 		}
 
 		if got := plain.isExposed(r); got != x.exposed {
-			t.Errorf("%+v: exposed %v", x, got)
+			t.Errorf("isExposed for %+v = %v, want %v", x, got, x.exposed)
 		}
 	}
 }

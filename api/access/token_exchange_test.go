@@ -36,6 +36,7 @@ func robot(f *apitest.Fixture, name string, grants ...string) {
 	f.Grant(name, grants...)
 }
 
+// trust adds a trust rule through the admin API.
 func trust(f *apitest.Fixture, rule client.TrustRule) {
 	f.Helper()
 	f.Want(f.Admin("/access/trust/add", client.TrustRequest{Rule: rule}), 200, "")
@@ -54,6 +55,7 @@ func withJobs(t *testing.T, n int, change func(*api.Config)) (*apitest.Fixture, 
 	return f, i
 }
 
+// exchangeForm returns the form that exchanges an ID token. more holds further field names and values in pairs.
 func exchangeForm(token string, more ...string) url.Values {
 	form := url.Values{"grant_type": {grantExchange}, "subject_token": {token}, "subject_token_type": {
 		typeIDToken,
@@ -65,7 +67,7 @@ func exchangeForm(token string, more ...string) url.Values {
 }
 
 // A CI job logs in with its ID token in every way that clients use. The tokens that it gets work on every node.
-func TestJobs(t *testing.T) {
+func TestCIJobsLogInWithIDTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 3, nil)
 		token := i.Token(time.Now(), nil)
@@ -73,7 +75,7 @@ func TestJobs(t *testing.T) {
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token, "access_type", "offline")))
 		if got.IssuedType != typeAccess || got.Type != "Bearer" || got.AccessToken == "" || got.RefreshToken != "" ||
 			got.ExpiresIn != 270 {
-			t.Errorf("%+v", got)
+			t.Errorf("token exchange = %+v, want a Bearer access token for 270 seconds and no refresh token", got)
 		}
 
 		bearer := "Authorization: Bearer " + got.AccessToken
@@ -83,7 +85,7 @@ func TestJobs(t *testing.T) {
 			"")
 		if pulled := f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/team/app/blobs/"+apitest.DigestOf(blob), nil, bearer), 200,
 			""); string(pulled.Content) != string(blob) {
-			t.Error("other bytes")
+			t.Error("the pulled blob differs from the pushed one")
 		}
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/other/blobs/uploads/", nil, bearer), 403, apierr.Denied)
 
@@ -92,7 +94,7 @@ func TestJobs(t *testing.T) {
 		docker := f.IssuedToken(f.DoOn(f.Nodes[2], "GET",
 			"/token?service=pier&offline_token=true&scope=repository:team/app:push,pull", nil, login))
 		if docker.RefreshToken != "" || docker.Type != "" {
-			t.Errorf("%+v", docker)
+			t.Errorf("token response for Docker = %+v, want no refresh token and no token type", docker)
 		}
 
 		f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+docker.Token), 202, "")
@@ -111,7 +113,7 @@ func TestJobs(t *testing.T) {
 }
 
 // Invalid ID tokens are rejected by the token exchange and as a password.
-func TestWrongJobs(t *testing.T) {
+func TestInvalidCIJobTokensAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 2, nil)
 		stranger, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -160,7 +162,7 @@ func TestWrongJobs(t *testing.T) {
 
 			if got := f.DoOn(f.Nodes[1], "GET", "/token?account=ci", nil,
 				apitest.BasicOf("ci", token)); got.StatusCode != 401 && got.StatusCode != 429 && got.StatusCode != 431 {
-				t.Errorf("%s as a password: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("invalid ID token (%s) as a password = %d %s, want 401, 429 or 431", name, got.StatusCode, got.Content)
 			}
 		}
 
@@ -171,14 +173,14 @@ func TestWrongJobs(t *testing.T) {
 			"an actor":        exchangeForm(good, "actor_token", good),
 		} {
 			if got := f.PostToken(f.Nodes[0], form); got.StatusCode != 400 {
-				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("unsupported token exchange (%s) = %d %s, want 400", name, got.StatusCode, got.Content)
 			}
 		}
 	})
 }
 
 // A job's tokens become invalid at once when its trust rule is changed or removed, or its robot disabled or removed.
-func TestJobsEnd(t *testing.T) {
+func TestRuleAndRobotChangesRevokeJobTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 2, nil)
 		rule := client.TrustRule{
@@ -221,11 +223,11 @@ func TestJobsEnd(t *testing.T) {
 			x.end()
 			for _, header := range []string{bearer, apitest.BasicOf("ci", token)} {
 				if got := f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, header); got.StatusCode != 401 {
-					t.Errorf("%s: %.30s…: %d %s", name, header, got.StatusCode, got.Content)
+					t.Errorf("%s: upload with %.30s… = %d %s, want 401", name, header, got.StatusCode, got.Content)
 				}
 			}
 			if got := f.PostToken(f.Nodes[1], exchangeForm(token)); got.StatusCode != 401 {
-				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("%s: token exchange = %d %s, want 401", name, got.StatusCode, got.Content)
 			}
 
 			x.begin()
@@ -245,13 +247,13 @@ func TestJobsEnd(t *testing.T) {
 }
 
 // A token expires no later than the ID token that it was issued for.
-func TestJobsEndWithTheirToken(t *testing.T) {
+func TestJobTokensExpireWithTheirIDToken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
 		token := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(2 * time.Minute).Unix()})
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token)))
 		if got.ExpiresIn < 80 || got.ExpiresIn > 90 {
-			t.Errorf("%d seconds", got.ExpiresIn)
+			t.Errorf("the token expires in %d seconds, want 80 to 90", got.ExpiresIn)
 		}
 		time.Sleep(2*time.Minute + time.Second)
 		f.Want(f.Do("GET", "/v2/team/app/tags/list", nil, "Authorization: Bearer "+got.Token), 401, apierr.Unauthorized)
@@ -260,7 +262,7 @@ func TestJobsEndWithTheirToken(t *testing.T) {
 	})
 }
 
-// Without the issuer's keys a node answers 503, with known keys it continues, and other requests don't wait.
+// While the issuer is down, a node returns 503 unless it has cached the issuer's keys. Other logins keep working.
 func TestIssuerDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 2, nil)
@@ -268,7 +270,7 @@ func TestIssuerDown(t *testing.T) {
 		i.Down(true)
 		got := f.Want(f.PostToken(f.Nodes[0], exchangeForm(token)), 503, apierr.Unavailable)
 		if got.Header.Get("Retry-After") == "" {
-			t.Error("there is no Retry-After")
+			t.Error("the 503 response has no Retry-After header")
 		}
 		f.Want(f.Do("GET", "/token?scope=repository:team/app:push", nil, apitest.BasicOf("ci", token)), 503,
 			apierr.Unavailable)
@@ -303,13 +305,13 @@ func TestUnmatchedTokensContactNoIssuer(t *testing.T) {
 		}
 
 		if n := i.Asked(""); n != 2 || other.Asked("") != 0 {
-			t.Errorf("the issuer got %d requests, and one without a rule %d", n, other.Asked(""))
+			t.Errorf("the trusted issuer got %d requests and the untrusted one %d, want 2 and 0", n, other.Asked(""))
 		}
 	})
 }
 
 // If a token matches the rules of two robots, the request must name one of them.
-func TestTwoRobots(t *testing.T) {
+func TestTokenMatchingTwoRobotsNeedsARobotName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
 		robot(f, "deploy", "pull:team/app")
@@ -326,7 +328,7 @@ func TestTwoRobots(t *testing.T) {
 			got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token, "username", name)))
 			if a := f.Do("POST", "/v2/team/app/blobs/uploads/", nil,
 				"Authorization: Bearer "+got.Token); a.StatusCode != status {
-				t.Errorf("%s: %d %s", name, a.StatusCode, a.Content)
+				t.Errorf("upload as the robot %s = %d %s, want %d", name, a.StatusCode, a.Content, status)
 			}
 		}
 	})
@@ -351,7 +353,7 @@ func TestTrustRules(t *testing.T) {
 			r := good
 			change(&r)
 			if got := f.Admin("/access/trust/add", client.TrustRequest{Rule: r}); got.StatusCode != 400 {
-				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("adding an invalid trust rule (%s) = %d %s, want 400", name, got.StatusCode, got.Content)
 			}
 		}
 
@@ -364,7 +366,7 @@ func TestTrustRules(t *testing.T) {
 		var rules []client.TrustRule
 		f.Must(nil, json.Unmarshal(list.Content, &rules))
 		if len(rules) != 1 || rules[0].Robot != "ci" || len(rules[0].Claims) != 2 {
-			t.Errorf("%+v", rules)
+			t.Errorf("trust rules = %+v, want one rule for the robot ci with two claims", rules)
 		}
 
 		f.User("alice", "push:**")
@@ -378,13 +380,13 @@ func TestTrustRules(t *testing.T) {
 			client.TrustTest{Token: i.Token(time.Now(), jwt.MapClaims{"ref": "x"})}), 200, "").Content, &results))
 		if len(results) != 1 || results[0].Admits ||
 			!strings.Contains(results[0].Reason, "ref does not match refs/heads/main") {
-			t.Errorf("%+v", results)
+			t.Errorf("trust test of a token with the wrong ref = %+v, want one refusal that names the claim", results)
 		}
 
 		f.Must(nil, json.Unmarshal(f.Want(f.Admin("/access/trust/test", client.TrustTest{Token: i.Token(time.Now(), nil)}),
 			200, "").Content, &results))
 		if len(results) != 1 || !results[0].Admits {
-			t.Errorf("%+v", results)
+			t.Errorf("trust test of a valid token = %+v, want one rule that admits it", results)
 		}
 
 		f.Want(f.Admin("/access/trust/test", client.TrustTest{Token: "x"}), 400, apierr.Invalid)
@@ -415,7 +417,7 @@ func TestTrustRulesAreBounded(t *testing.T) {
 }
 
 // Removing a robot also removes its trust rules, and no others.
-func TestRulesGoWithTheirRobot(t *testing.T) {
+func TestRemovingARobotRemovesItsTrustRules(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
 		robot(f, "deploy")
@@ -429,7 +431,7 @@ func TestRulesGoWithTheirRobot(t *testing.T) {
 }
 
 // A trust rule with fields of a later version accepts no token, because an unknown field may restrict it.
-func TestRuleOfALaterVersion(t *testing.T) {
+func TestTrustRuleWithUnknownFieldsAcceptsNoToken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
 		f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(i.Token(time.Now(), nil))))
@@ -442,7 +444,7 @@ func TestRuleOfALaterVersion(t *testing.T) {
 }
 
 // Each node finds a new key of the issuer.
-func TestIssuerRotates(t *testing.T) {
+func TestNodesFollowIssuerKeyRotation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 2, nil)
 		old := i.Token(time.Now(), nil)

@@ -24,8 +24,9 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// A thief of an old secret makes a refresh token with it. All that he gets for it ends with that secret.
-func TestTokensEndWithAnOldSecret(t *testing.T) {
+// An attacker forges a refresh token with a stolen old cluster secret. Every token obtained with it becomes invalid
+// when that secret is dropped.
+func TestDroppingAClusterSecretRevokesItsTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		old, err := auth.NewKeys([][]byte{make([]byte, 32)})
 		if err != nil {
@@ -82,7 +83,7 @@ func TestTokensEndWithAnOldSecret(t *testing.T) {
 
 // A form stays in memory while its login waits, and many short values take much more memory than their text. So the
 // number of values is limited, also if they share a name.
-func TestAFormHasFewValues(t *testing.T) {
+func TestNumberOfFormValuesIsLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -97,7 +98,7 @@ func TestAFormHasFewValues(t *testing.T) {
 }
 
 // Requests with a token don't wait for the password checks of other requests.
-func TestLoginsDelayNoTokens(t *testing.T) {
+func TestPasswordChecksDontDelayRequestsWithTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -131,7 +132,7 @@ func TestLoginsDelayNoTokens(t *testing.T) {
 		<-answered
 		for range 5 {
 			if status := get(ctx, "/v2/a/tags/list", "Bearer "+token); status != 404 {
-				t.Errorf("a request with a token got %d", status)
+				t.Errorf("a request with a token got %d, want 404", status)
 			}
 		}
 		if n := done.Load(); n == logins {
@@ -141,7 +142,7 @@ func TestLoginsDelayNoTokens(t *testing.T) {
 }
 
 // A refresh token is issued only to a client that logs in with a password and asks for it.
-func TestRefreshTokensAreAskedFor(t *testing.T) {
+func TestRefreshTokensAreIssuedOnlyOnRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -171,18 +172,18 @@ func TestRefreshTokensAreAskedFor(t *testing.T) {
 			"a robot":   {f.Do("GET", "/token?offline_token=true", nil, apitest.BasicOf("ci", ci.Secret)), false},
 		} {
 			if got := f.IssuedToken(x.got); (got.RefreshToken != "") != x.want {
-				t.Errorf("%s: a refresh token comes: %v", name, !x.want)
+				t.Errorf("token request %q: refresh token issued = %v, want %v", name, !x.want, x.want)
 			}
 		}
 
 		if offline.RefreshToken == "" {
-			t.Error("no refresh token for a form")
+			t.Error("a password login that asked for offline access got no refresh token")
 		}
 	})
 }
 
 // The challenge names the token service and the scope that the request needs.
-func TestChallenge(t *testing.T) {
+func TestChallengeNamesTokenServiceAndScope(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.Want(f.Do("GET", "/v2/", nil), 200, "") // open until the first user exists
@@ -224,13 +225,13 @@ func TestChallenge(t *testing.T) {
 		f.Must(resp, err)
 		_ = resp.Body.Close()
 		if resp.StatusCode != 400 {
-			t.Errorf("two Authorization headers: %d", resp.StatusCode)
+			t.Errorf("status with two Authorization headers = %d, want 400", resp.StatusCode)
 		}
 	})
 }
 
 // A token stops working on every node when it expires, when its grant is removed, and when its user is disabled.
-func TestTokensEnd(t *testing.T) {
+func TestExpiredAndRevokedTokensAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
@@ -241,18 +242,18 @@ func TestTokensEnd(t *testing.T) {
 		}
 
 		if got := get(); got != 404 {
-			t.Fatalf("a good token: %d", got)
+			t.Fatalf("status with a valid token = %d, want 404", got)
 		}
 
 		time.Sleep(6 * time.Minute)
 		if got := get(); got != 401 {
-			t.Errorf("an old token: %d", got)
+			t.Errorf("status with an expired token = %d, want 401", got)
 		}
 
 		token = f.Token(f.Nodes[0], "alice", "repository:a:pull")
 		f.Propose(fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}})
 		if got := get(); got != 403 {
-			t.Errorf("a token after its grant was revoked: %d", got)
+			t.Errorf("status with a token whose grant was revoked = %d, want 403", got)
 		}
 
 		f.Grant("alice", "pull:a")
@@ -267,14 +268,14 @@ func TestTokensEnd(t *testing.T) {
 		}
 
 		if got := get(); got != 401 {
-			t.Errorf("a disabled user's token: %d", got)
+			t.Errorf("status with a disabled user's token = %d, want 401", got)
 		}
 		f.Want(f.Do("GET", "/v2/a/tags/list", nil, f.As("alice")), 401, apierr.Unauthorized)
 	})
 }
 
 // The token service also accepts OAuth2 forms, with a password or with a refresh token.
-func TestTokenForms(t *testing.T) {
+func TestTokenServiceAcceptsOAuth2Forms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
@@ -289,7 +290,7 @@ func TestTokenForms(t *testing.T) {
 		var first, second apitest.TokenAnswer
 		f.Must(nil, json.Unmarshal(f.Want(post(form), 200, "").Content, &first))
 		if first.RefreshToken == "" {
-			t.Fatal("no refresh token")
+			t.Fatal("a password login that asked for offline access got no refresh token")
 		}
 
 		form = url.Values{"grant_type": {"refresh_token"}, "refresh_token": {first.RefreshToken}, "service": {
@@ -305,7 +306,7 @@ func TestTokenForms(t *testing.T) {
 			"access token":   {"grant_type": {"refresh_token"}, "refresh_token": {first.Token}},
 		} {
 			if got := post(bad); got.StatusCode != 401 {
-				t.Errorf("%s: %d %s", name, got.StatusCode, got.Content)
+				t.Errorf("token request (%s) = %d %s, want 401", name, got.StatusCode, got.Content)
 			}
 		}
 
@@ -331,12 +332,12 @@ func TestTokensDontOutliveTheirSecret(t *testing.T) {
 		secret := url.Values{"grant_type": {"password"}, "username": {"ci"}, "password": {text}, "access_type": {"offline"},
 			"client_id": {"pier"}}
 		if first := f.IssuedToken(f.PostToken(f.Nodes[0], secret)); first.ExpiresIn != 270 || first.RefreshToken != "" {
-			t.Errorf("%+v", first)
+			t.Errorf("the robot's token = %+v, want a lifetime of 270 seconds and no refresh token", first)
 		}
 
 		time.Sleep(58 * time.Minute)
 		if second := f.IssuedToken(f.PostToken(f.Nodes[0], secret)); second.ExpiresIn > 90 || second.ExpiresIn < 80 {
-			t.Errorf("two minutes before the end: %+v", second)
+			t.Errorf("token issued two minutes before the secret expires = %+v, want a lifetime of 80 to 90 seconds", second)
 		}
 
 		time.Sleep(3 * time.Minute)
@@ -365,14 +366,14 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 		said := func(a apitest.Answer, what string) {
 			t.Helper()
 			if f.Want(a, 401, apierr.Unauthorized); !strings.Contains(string(a.Content), what) {
-				t.Errorf("the answer is %s", a.Content)
+				t.Errorf("refusal = %s, want it to contain %q", a.Content, what)
 			}
 		}
 
 		said(f.Do("GET", "/v2/", nil, apitest.BasicOf("root", first.RefreshToken)), "another user")
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("alice", first.Token)), 401, apierr.Unauthorized)
 		if docker.RefreshToken != "" {
-			t.Error("Docker would drop the token from the field that other programs read")
+			t.Error("Docker got a refresh token, want none so that it keeps the stored password")
 		}
 
 		// A form gets the same refresh token again. A new one would outlive a secret of the cluster that was replaced.

@@ -92,7 +92,7 @@ func TestDerivedNamesTakeOverNoAccount(t *testing.T) {
 
 		derived := logIn("1", "jürgen")
 		if !strings.HasPrefix(derived, "jurgen--") {
-			t.Fatalf("jürgen is named %q", derived)
+			t.Fatalf("jürgen is named %q, want the prefix jurgen--", derived)
 		}
 
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: derived, Unbind: true}), 200, "")
@@ -100,7 +100,7 @@ func TestDerivedNamesTakeOverNoAccount(t *testing.T) {
 			t.Errorf("another account has become %s", derived)
 		}
 		if again := logIn("1", "jürgen"); again != derived {
-			t.Errorf("%s has become %s", derived, again)
+			t.Errorf("name at the second login = %s, want %s again", again, derived)
 		}
 	})
 }
