@@ -46,10 +46,10 @@ func TestExplainRevealsNothingOutside(t *testing.T) {
 		}
 
 		if got := explain("bob", "bob push merger/plans"); got.Reason != "group:merger push merger/**" {
-			t.Errorf("bob about himself: %+v", got)
+			t.Errorf("explanation of bob's own push = %+v, want the grant of group:merger as the reason", got)
 		}
 		if got := explain("bob", "bob push payments/api"); got.NearMiss == nil || got.NearMiss.Subject != "group:merger" {
-			t.Errorf("bob must see only his own grants: %+v", got.NearMiss)
+			t.Errorf("closest grant shown to bob = %+v, want that of his own group, group:merger", got.NearMiss)
 		}
 		if got := explain("root", "bob push payments/api"); got.Suggestion != "group:merger" {
 			t.Errorf("the administrator isn't told about the misspelled group: %+v", got)
@@ -65,7 +65,7 @@ func TestExplainRevealsNothingOutside(t *testing.T) {
 		}
 		got := explain("olga", "bob pull payments/api")
 		if !got.Allowed || got.Grant != nil || strings.Contains(got.Reason, "merger") {
-			t.Errorf("the owner about a grant from outside: %+v", got)
+			t.Errorf("the owner's explanation of a grant outside her namespace = %+v, want it allowed without details", got)
 		}
 		if got := explain("olga", "bob push payments/api"); got != explain("olga", "bobb push payments/api") {
 			t.Errorf("the denial for an existing user differs from that for an unknown one: %+v", got)
@@ -98,14 +98,14 @@ func TestGrantsThatMatchNothingGetWarnings(t *testing.T) {
 
 		got := apitest.Decode[[]client.GrantWarning](f, f.Do("GET", "/api/v1/access/check?subject=bob", nil, f.As("olga")))
 		if !slices.Equal(got, []client.GrantWarning{{Pattern: "payments/aip", Suggestion: "payments/api"}}) {
-			t.Errorf("the owner sees the warnings %v", got)
+			t.Errorf("the owner sees the warnings %v, want only the one about payments/aip", got)
 		}
 
 		for caller, wantsName := range map[string]bool{"root": true, "olga": false} {
 			body := `{"subject":"rooot","right":"pull","pattern":"payments/**"}`
 			refusal := f.Want(f.Do("POST", "/api/v1/access/grant", body, f.As(caller)), 404, apierr.NameUnknown)
 			if strings.Contains(string(refusal.Content), "did you mean root") != wantsName {
-				t.Errorf("%s is told: %s", caller, refusal.Content)
+				t.Errorf("refusal for %s = %s, want a suggested user name: %v", caller, refusal.Content, wantsName)
 			}
 		}
 	})
@@ -150,12 +150,12 @@ func TestRobotOfNamespaceKnowsItsLimits(t *testing.T) {
 
 		identity := apitest.Decode[client.Identity](f, f.Do("GET", "/api/v1/access/whoami", nil, robot))
 		if identity.Kind != "robot" || identity.Namespace != "payments" {
-			t.Errorf("the robot is described as %+v", identity)
+			t.Errorf("the robot is described as %+v, want a robot of the namespace payments", identity)
 		}
 
 		got := apitest.Decode[client.Explanation](f, askAccess(f, robot, "payments-ci push sandbox/app"))
 		if got.Allowed || !strings.Contains(got.Reason, "outside its namespace") {
-			t.Errorf("the robot about a push outside: %+v", got)
+			t.Errorf("explanation of the robot's push to sandbox/app = %+v, want it denied as outside its namespace", got)
 		}
 
 		join := client.MembersRequest{Group: "merger", Members: []string{"payments-ci"}}

@@ -72,7 +72,7 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 			f.Must(nil, json.Unmarshal(got.Content, &all))
 			if len(all) != 1 || all[0].LDAP == nil || all[0].LDAP.BindDN != "cn=pier" ||
 				all[0].LDAP.Groups.Map["cn=devs,dc=x"] != "dev" {
-				t.Errorf("%s", got.Content)
+				t.Errorf("providers = %s, want one LDAP provider with its bind DN and group mapping", got.Content)
 			}
 			said = append(said, string(got.Content))
 		}
@@ -94,13 +94,13 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 
 		for _, text := range said {
 			if strings.Contains(text, apitest.BindSecret) || strings.Contains(text, "alice's own") {
-				t.Errorf("a secret is in %s", text)
+				t.Errorf("a response reveals a password: %s", text)
 			}
 		}
 	})
 }
 
-// The record of an external user has no password, and has the name that a login there returns.
+// An external user's record has no password, and its name must be the one that the provider returns at login.
 func TestRecordsOfExternalUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -123,7 +123,7 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 		}, "/access/grant": client.Grant{Subject: "bob", Right: "pull", Pattern: "a"}} {
 			if got := f.Want(f.Admin(path, in), 404, apierr.NameUnknown); !strings.Contains(string(got.Content),
 				"pier user add bob --provider") {
-				t.Errorf("%s: %s", path, got.Content)
+				t.Errorf("%s for an unknown user = %s, want a hint to add the user with --provider", path, got.Content)
 			}
 		}
 
@@ -136,13 +136,13 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 		got := f.Want(f.Do("GET", "/api/v1/access", nil, f.As("root")), 200, "")
 		if !strings.Contains(string(got.Content),
 			`{"name":"bob","kind":"user","provider":"corp","groups":["dev"],"disabled":false,"state":"active"}`) {
-			t.Errorf("%s", got.Content)
+			t.Errorf("access list = %s, want bob as an active user of corp in the group dev", got.Content)
 		}
 	})
 }
 
 // While a provider doesn't answer, its users get a 503 and all others continue.
-func TestProviderThatIsDead(t *testing.T) {
+func TestUnreachableProviderAffectsOnlyItsUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
@@ -159,7 +159,8 @@ func TestProviderThatIsDead(t *testing.T) {
 				f.Want(got, 503, apierr.Unavailable)
 				if got.Header.Get("Retry-After") == "" || strings.Contains(string(got.Content), "corp") ||
 					strings.Contains(string(got.Content), "ldap") {
-					t.Errorf("%s", got.Content)
+					t.Errorf("the 503 has the body %s and the headers %v, want Retry-After and no provider details",
+						got.Content, got.Header)
 				}
 			}
 
@@ -167,7 +168,7 @@ func TestProviderThatIsDead(t *testing.T) {
 			f.Want(f.DoOn(n, "GET", "/v2/a/tags/list", nil, "Authorization: Bearer "+token), 404, apierr.NameUnknown)
 			f.Want(f.DoOn(n, "GET", "/v2/", nil, "Authorization: "+apitest.BasicOf("alice", "wrong")), 401, apierr.Unauthorized)
 			if got := f.Doctor()[n.Config.Name+" provider corp"]; got != client.LevelWarning {
-				t.Errorf("the doctor says %q of %s", got, n.Config.Name)
+				t.Errorf("the doctor reports the level %q for the provider on %s, want a warning", got, n.Config.Name)
 			}
 		}
 	})
@@ -175,7 +176,7 @@ func TestProviderThatIsDead(t *testing.T) {
 
 // Tokens for a provider's user become invalid when the provider is changed or removed, or when the name gets a record
 // in Pier.
-func TestTokensOfExternalUsersEnd(t *testing.T) {
+func TestProviderAndAccountChangesRevokeExternalTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for what, change := range map[string]func(f *apitest.Fixture){
 			"the provider goes": func(f *apitest.Fixture) {
@@ -219,7 +220,7 @@ func TestTokensOfExternalUsersEnd(t *testing.T) {
 				apierr.Unauthorized)
 			f.Want(f.PostToken(f.Nodes[1], form), 401, apierr.Unauthorized)
 			if t.Failed() {
-				t.Fatal(what)
+				t.Fatalf("the checks above failed in the case %q", what)
 			}
 		}
 	})

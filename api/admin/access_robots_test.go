@@ -12,7 +12,7 @@ import (
 )
 
 // A robot is added with all of its grants or not at all. After a failure its name is still free.
-func TestRobotsComeWhole(t *testing.T) {
+func TestRobotAndItsGrantsAreAddedAtomically(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -30,7 +30,7 @@ func TestRobotsComeWhole(t *testing.T) {
 		a, err := f.Nodes[0].State.Access()
 		f.Must(a, err)
 		if len(a.Grants) != 3 || len(a.Principals) != 2 {
-			t.Errorf("%+v", a)
+			t.Errorf("access state after adding the robot = %+v, want 2 accounts and 3 grants", a)
 		}
 	})
 }
@@ -51,14 +51,14 @@ func TestRobotSecretsRotate(t *testing.T) {
 			t.Helper()
 			for i, s := range secrets {
 				if got := f.Do("GET", "/v2/", nil, apitest.BasicOf("ci", s.Secret)).StatusCode == 200; got != want {
-					t.Errorf("%s: secret %d is accepted: %v", when, i, got)
+					t.Errorf("%s: secret %d accepted = %v, want %v", when, i, got, want)
 				}
 			}
 		}
 
 		first := made("/access/robot/add", client.RobotRequest{Name: "ci"})
 		second := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "1h"})
-		good("beside each other", true, first, second)
+		good("during the grace period", true, first, second)
 
 		time.Sleep(time.Hour)
 		good("after an hour", false, first)
@@ -66,19 +66,19 @@ func TestRobotSecretsRotate(t *testing.T) {
 
 		third := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "10h"})
 		fourth := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "1h"})
-		good("three", true, second, third, fourth)
+		good("with three secrets", true, second, third, fourth)
 
 		fifth := made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "10h"})
-		good("one too many", false, second)
-		good("one too many", true, third, fourth, fifth)
+		good("after a fourth secret was added", false, second)
+		good("after a fourth secret was added", true, third, fourth, fifth)
 
 		time.Sleep(time.Hour)
 		good("a later rotation doesn't extend an earlier grace period", false, third)
 		good("a later rotation doesn't extend an earlier grace period", true, fourth, fifth)
 
 		sixth := made("/access/robot/rotate", client.RotateRequest{Name: "ci"})
-		good("at once", false, fourth, fifth)
-		good("at once", true, sixth)
+		good("after a rotation without a grace period", false, fourth, fifth)
+		good("after a rotation without a grace period", true, sixth)
 
 		made("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "0"})
 		good("with a grace period of 0", false, sixth)
@@ -91,7 +91,7 @@ func TestRobotSecretsRotate(t *testing.T) {
 	})
 }
 
-// A push under way goes on when its robot gets a new secret, unless the old one ends at once.
+// A push in progress survives the rotation of its robot's secret, unless the rotation has no grace period.
 func TestRotationDuringAPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -113,7 +113,7 @@ func TestRotationDuringAPush(t *testing.T) {
 }
 
 // A robot expires after its TTL, and can be created without a secret.
-func TestRobotsEnd(t *testing.T) {
+func TestRobotsExpireAfterTheirTTL(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -127,15 +127,16 @@ func TestRobotsEnd(t *testing.T) {
 			var out client.RobotSecret
 			f.Must(nil, json.Unmarshal(f.Want(f.Admin("/access/robot/add", x.in), 200, "").Content, &out))
 			if (out.Secret != "") != x.secret || out.Expires.IsZero() == x.ends {
-				t.Errorf("%+v gives %+v", x.in, out)
+				t.Errorf("adding the robot %+v returned %+v, want a secret: %v, and an expiry time: %v",
+					x.in, out, x.secret, x.ends)
 			}
 
 			in := func() bool { return f.Do("GET", "/v2/", nil, apitest.BasicOf(x.in.Name, out.Secret)).StatusCode == 200 }
 			if in() != x.secret {
-				t.Errorf("%s can log in: %v", x.in.Name, !x.secret)
+				t.Errorf("the new robot %s can log in = %v, want %v", x.in.Name, !x.secret, x.secret)
 			}
 			if time.Sleep(time.Hour); in() != (x.secret && !x.ends) {
-				t.Errorf("%s: the login after an hour has the wrong result", x.in.Name)
+				t.Errorf("after an hour, %s can log in = %v, want %v", x.in.Name, !x.secret || x.ends, x.secret && !x.ends)
 			}
 		}
 

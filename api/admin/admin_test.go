@@ -34,7 +34,7 @@ func TestEachCallHasAHandler(t *testing.T) {
 		for _, m := range declaration.FindAllStringSubmatch(string(source), -1) {
 			call, path := m[1], m[2]
 			if n := handlers[path]; n != 1 {
-				t.Errorf("client.%s with the path %q has %d handlers, want 1 in the routes of its noun", call, path, n)
+				t.Errorf("client.%s with the path %q has %d handlers, want 1", call, path, n)
 			}
 			delete(handlers, path)
 		}

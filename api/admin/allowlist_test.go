@@ -11,6 +11,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
+// allowed returns an allowlist entry for a vulnerability ID.
 func allowed(id, pattern, expires string) client.AllowlistEntry {
 	key := client.AllowlistKey{ID: id, Pattern: pattern}
 	return client.AllowlistEntry{AllowlistKey: key, Reason: "unused", Expires: expires}
@@ -23,7 +24,7 @@ func TestOwnersManageTheirAllowlist(t *testing.T) {
 		wantEntries := func(want int) {
 			t.Helper()
 			if rules, err := f.Nodes[0].State.ScanRules("pay/app"); err != nil || len(rules.Allowlist) != want {
-				t.Fatalf("got %d entries, want %d: %v", len(rules.Allowlist), want, err)
+				t.Fatalf("the allowlist of pay/app has %d entries, want %d (error: %v)", len(rules.Allowlist), want, err)
 			}
 		}
 
@@ -65,7 +66,7 @@ func TestOwnersOnlyTightenScanRules(t *testing.T) {
 		wantAge := func(want time.Duration) {
 			t.Helper()
 			if rules, err := f.Nodes[0].State.ScanRules("pay/app"); err != nil || rules.MaxAge != want {
-				t.Fatalf("got %v, want %v: %v", rules.MaxAge, want, err)
+				t.Fatalf("maximum scan age of pay/app = %v, want %v (error: %v)", rules.MaxAge, want, err)
 			}
 		}
 
@@ -88,7 +89,8 @@ func TestOwnersOnlyTightenScanRules(t *testing.T) {
 
 		gates, err := f.Nodes[0].State.ScanGates("pay/app")
 		if err != nil || len(gates) != 2 || gates[0].FailOn != "high" || gates[1].Namespace != "pay" {
-			t.Fatalf("got %+v, %v", gates, err)
+			t.Fatalf("scan gates of pay/app = %+v, %v, want the administrator's gate for high, then the owner's gate",
+				gates, err)
 		}
 
 		rename := client.RepositoryRequest{Repository: "pay/app", To: "pay/web"}

@@ -87,8 +87,8 @@ func (c *recordingCluster) DropSecret(context.Context) (client.SecretStatus, err
 	return client.SecretStatus{Step: "keep"}, c.err
 }
 
-// control serves the first node's control socket until the test ends, and returns a client for it.
-func control(f *apitest.Fixture, cluster admin.Cluster) *client.Client {
+// serveControlSocket serves the first node's control socket until the test ends, and returns a client for it.
+func serveControlSocket(f *apitest.Fixture, cluster admin.Cluster) *client.Client {
 	f.Helper()
 	n := f.Nodes[0]
 	n.Cluster = cluster
@@ -100,25 +100,25 @@ func control(f *apitest.Fixture, cluster admin.Cluster) *client.Client {
 	return client.New(client.Options{Socket: path, Dial: f.Net.DialContext})
 }
 
-func TestControl(t *testing.T) {
+func TestControlSocketForwardsClusterCalls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		cluster := &recordingCluster{}
-		c := control(f, cluster)
+		c := serveControlSocket(f, cluster)
 
 		if s, err := client.GetStatus.Do(t.Context(), c, client.None{}); err != nil || s.ClusterID != "c" || !s.Quorum ||
 			len(s.Nodes) != 1 || s.Nodes[0].Blobs != 7 {
-			t.Errorf("status: %+v, %v", s, err)
+			t.Errorf("GetStatus = %+v, %v, want the cluster c with a quorum and one node with 7 blobs", s, err)
 		}
 
 		if i, err := client.CreateInvite.Do(t.Context(), c, client.InviteRequest{TTL: "2h"}); err != nil ||
 			i.Token != "token" || i.Expires.Unix() != 1 {
-			t.Errorf("invite: %+v, %v", i, err)
+			t.Errorf("CreateInvite = %+v, %v, want the fake cluster's token and expiry time", i, err)
 		}
 
 		if j, err := client.JoinCluster.Do(t.Context(), c, client.JoinRequest{Token: "x", Discard: true}); err != nil ||
 			j.ID != "i" || j.ClusterID != "c" {
-			t.Errorf("join: %+v, %v", j, err)
+			t.Errorf("JoinCluster = %+v, %v, want the node ID i and the cluster ID c", j, err)
 		}
 
 		for _, call := range []struct {
@@ -155,30 +155,30 @@ func TestControl(t *testing.T) {
 		} {
 			cluster.heard, cluster.err = nil, nil
 			if err := call.do(); err != nil || cluster.heard != call.want {
-				t.Errorf("the cluster heard %+v (%v), want %+v", cluster.heard, err, call.want)
+				t.Errorf("the cluster received %+v (error: %v), want %+v", cluster.heard, err, call.want)
 			}
 
 			var got *client.Error
 			cluster.err = apierr.New(409, "LAST_COPY", "no: it has the last copy")
 			if err := call.do(); !errors.As(err, &got) ||
 				*got != (client.Error{Status: 409, Code: "LAST_COPY", Message: "no: it has the last copy"}) {
-				t.Errorf("%+v: a refusal arrives as %v", call.want, err)
+				t.Errorf("error of the refused call %+v = %v, want 409 LAST_COPY with the cluster's message", call.want, err)
 			}
 
 			cluster.err = &model.UnavailableError{Reason: "no quorum"}
 			if err := call.do(); !errors.As(err, &got) || got.Status != 503 || got.Message != "no quorum" {
-				t.Errorf("%+v: no quorum arrives as %v", call.want, err)
+				t.Errorf("error of the call %+v without a quorum = %v, want 503 \"no quorum\"", call.want, err)
 			}
 		}
 
 		if err := c.Health(t.Context(), true); err != nil {
-			t.Error(err)
+			t.Errorf("the health check on the control socket failed: %v", err)
 		}
 	})
 }
 
 // On the public port of an open registry every client can read the status and change nothing.
-func TestControlOverPublicPort(t *testing.T) {
+func TestOpenRegistryRefusesClusterChangesOnPublicPort(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		cluster := &recordingCluster{}
@@ -190,7 +190,7 @@ func TestControlOverPublicPort(t *testing.T) {
 		}
 		f.Want(f.Do("POST", "/api/v1/acme/renew", "{}"), 403, apierr.Denied)
 		if cluster.heard != nil {
-			t.Errorf("the cluster heard %v", cluster.heard)
+			t.Errorf("the cluster received %v from the public port, want no call", cluster.heard)
 		}
 	})
 }
@@ -220,7 +220,8 @@ func TestClusterCallsUseLatestPermissions(t *testing.T) {
 		for i, call := range calls {
 			if got := f.DoOn(f.Nodes[i+1], "POST", "/api/v1/cluster/"+call, "{}", chief); got.StatusCode != 401 ||
 				cluster.heard != nil {
-				t.Errorf("%s: %d %s, and the cluster heard %v", call, got.StatusCode, got.Content, cluster.heard)
+				t.Errorf("%s by a former administrator = %d %s, and the cluster received %v, want 401 and no call",
+					call, got.StatusCode, got.Content, cluster.heard)
 			}
 		}
 	})
@@ -260,18 +261,18 @@ func TestControlBadRequests(t *testing.T) {
 		f.Want(f.DoOn(socket, "POST", "/api/v1/cluster/join", `{"token":"`+strings.Repeat("x", 512<<10)+`"}`), 413,
 			apierr.Unsupported)
 		if cluster.heard != nil {
-			t.Errorf("the cluster heard %v", cluster.heard)
+			t.Errorf("the cluster received %v from an invalid request, want no call", cluster.heard)
 		}
 	})
 }
 
-// An admin call may take longer than a client may pause, for example to copy blobs before a node leaves.
-func TestControlMayTakeLong(t *testing.T) {
+// An admin call may take longer than the idle timeout, for example to copy blobs before a node leaves.
+func TestAdminCallsMayOutlastTheIdleTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		c := control(f, &recordingCluster{takes: 6 * request.BodyIdle})
+		c := serveControlSocket(f, &recordingCluster{takes: 6 * request.BodyIdle})
 		if err := client.LeaveCluster.Run(t.Context(), c, client.LeaveRequest{}); err != nil {
-			t.Errorf("a long call: %v", err)
+			t.Errorf("a call that takes longer than the idle timeout failed: %v", err)
 		}
 	})
 }

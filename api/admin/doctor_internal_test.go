@@ -10,7 +10,7 @@ import (
 )
 
 // compareClocks reports a clock that is off, unless the duration of the request explains the difference.
-func TestClocks(t *testing.T) {
+func TestDoctorReportsClockSkew(t *testing.T) {
 	now := time.Now()
 	for off, want := range map[time.Duration]string{
 		0: client.LevelOK, 4 * time.Second: client.LevelOK, 6 * time.Second: client.LevelWarning,
@@ -18,23 +18,23 @@ func TestClocks(t *testing.T) {
 	} {
 		if f := compareClocks("a", now.Add(off), now.Add(-time.Millisecond), now); f.Level != want ||
 			!strings.Contains(f.Message, "a") {
-			t.Errorf("%v: %+v", off, f)
+			t.Errorf("finding for a clock that is off by %v = %+v, want the level %s and the node's name", off, f, want)
 		}
 	}
 	// The request took a minute, which explains the difference.
 	if f := compareClocks("a", now.Add(-50*time.Second), now.Add(-time.Minute), now); f.Level != client.LevelOK {
-		t.Errorf("within the time that the answer took: %+v", f)
+		t.Errorf("finding for a clock difference shorter than the request = %+v, want OK", f)
 	}
 }
 
 // A rotation that waits for a node is a warning. One that makes progress is fine.
 func TestRotationFinding(t *testing.T) {
 	if f := rotationFinding(client.SecretStatus{Step: "keep"}); f.Level != client.LevelOK {
-		t.Errorf("%+v", f)
+		t.Errorf("finding for a rotation that waits for no node = %+v, want OK", f)
 	}
 	if f := rotationFinding(client.SecretStatus{Step: "roll", Waiting: []string{"n2"}}); f.Level != client.LevelWarning ||
 		!strings.Contains(f.Message, "n2") || f.Remedy == "" {
-		t.Errorf("%+v", f)
+		t.Errorf("finding for a rotation that waits for n2 = %+v, want a warning with that name and a remedy", f)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestZoneOfNonVotingCacheRequiresNoOtherZones(t *testing.T) {
 
 		warns := slices.ContainsFunc(findings, func(f client.Finding) bool { return f.Check == "zone" })
 		if warns != test.wantsWarning {
-			t.Errorf("with the node %+v, the findings are %+v", test.node, findings)
+			t.Errorf("with the node %+v, the findings are %+v, want a zone warning: %v", test.node, findings, test.wantsWarning)
 		}
 	}
 }

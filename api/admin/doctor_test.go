@@ -37,7 +37,7 @@ func TestFindingsAreInOrder(t *testing.T) {
 			}
 		}
 		if len(said) != 6 || !slices.IsSorted(said) {
-			t.Errorf("%q", said)
+			t.Errorf("provider checks = %q, want 6 in sorted order", said)
 		}
 	})
 }
@@ -70,7 +70,7 @@ func TestDoctorAsksAllNodes(t *testing.T) {
 
 			for x, level := range want {
 				if got[x] != level {
-					t.Errorf("%s is %q, not %q", x, got[x], level)
+					t.Errorf("level of the finding %q = %q, want %q", x, got[x], level)
 				}
 				delete(got, x)
 			}
@@ -104,10 +104,10 @@ func TestDoctorAsksAllNodes(t *testing.T) {
 	})
 }
 
-// expecting is a cluster with a member that has never started.
-type expecting struct{ apitest.NoCluster }
+// clusterWithNewcomer is a cluster with a member that has never started.
+type clusterWithNewcomer struct{ apitest.NoCluster }
 
-func (expecting) Status(context.Context) (client.Status, error) {
+func (clusterWithNewcomer) Status(context.Context) (client.Status, error) {
 	return client.Status{Nodes: []client.NodeStatus{
 		{ID: "node-0", Name: "node-0"}, {ID: "newcomer", Cluster: "127.0.0.1:7000"},
 	}}, nil
@@ -119,12 +119,12 @@ func TestDoctorReportsMemberThatNeverStarted(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		if got := f.Doctor(); got["newcomer reach"] != "" {
-			t.Errorf("before: %v", got)
+			t.Errorf("findings before the member is added = %v, want none about newcomer", got)
 		}
-		f.Nodes[0].Cluster = expecting{}
+		f.Nodes[0].Cluster = clusterWithNewcomer{}
 		f.Nodes[0].Renew()
 		if got := f.Doctor(); got["newcomer reach"] != client.LevelWarning || got["node-0 reach"] != "" {
-			t.Errorf("%v", got)
+			t.Errorf("findings = %v, want a reachability warning for newcomer and none for node-0", got)
 		}
 	})
 }

@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Calls of the admin API take little memory while they wait: for the rest of a long request, which is refused if there
-// are too many, or for the calls before them. A list of empty entries takes ten times as much when it is decoded.
+// Waiting admin calls use little memory, whether they wait for the rest of their body or for earlier calls. The bodies
+// are lists of empty entries, which grow tenfold when they are decoded.
 func TestWaitingCallsAreBounded(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -40,7 +40,8 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 			time.Sleep(15 * time.Second) // longer than a request waits for memory
 			now, grown := f.BusyRequests()-busy, apitest.Heap()-before
 			if now < c.least || now > c.most || grown > 100<<20 {
-				t.Errorf("%d requests are under way, and the heap grew by %d MiB", now, grown>>20)
+				t.Errorf("%d requests are in flight and the heap grew by %d MiB, want %d to %d requests and at most 100 MiB",
+					now, grown>>20, c.least, c.most)
 			}
 		}
 	})
@@ -88,7 +89,7 @@ func TestWaitingCallsMakeRoomForOtherRequests(t *testing.T) {
 		calls.Wait()
 
 		if dropped.Load() != 1 {
-			t.Errorf("%d waiting calls have made room, want 1", dropped.Load())
+			t.Errorf("%d waiting calls were dropped with a 429, want 1", dropped.Load())
 		}
 	})
 }

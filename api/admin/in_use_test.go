@@ -35,7 +35,7 @@ func TestReportsOfImagesInUse(t *testing.T) {
 		got := apitest.Decode[client.InUseList](f, report(prod, "", "team/app:1", "team/app:2", "secret/app:1", "Typo"))
 		if got.Name != "prod" || !slices.Equal(got.Images, []string{"team/app:1"}) ||
 			!slices.Equal(got.Missing, []string{"team/app:2", "secret/app:1", "Typo"}) {
-			t.Errorf("the answer is %+v", got)
+			t.Errorf("in-use list = %+v, want the list prod with team/app:1, and the other three images missing", got)
 		}
 
 		var large []string
@@ -50,7 +50,7 @@ func TestReportsOfImagesInUse(t *testing.T) {
 		f.Want(report(anonymous, "prod", "team/app:3"), 401, "UNAUTHORIZED")
 		lists, err := images.InUseLists(f.Nodes[0].State.State)
 		if err != nil || len(lists) != 1 || fmt.Sprint(lists[0].References()) != "[team/app:1 team/app:2]" {
-			t.Errorf("after the refused reports, the lists are %v: %v", lists, err)
+			t.Errorf("in-use lists after the refused reports = %v, %v, want one with team/app:1 and team/app:2", lists, err)
 		}
 		f.Want(f.Do("GET", client.Prefix+"/why?repository=secret/app&tag=1", nil, prod), 404, "MANIFEST_UNKNOWN")
 
@@ -88,10 +88,10 @@ func TestInUseListsHaveOwners(t *testing.T) {
 			}
 		}
 
-		// An account can neither replace nor take along the administrators' list of the same name.
+		// An account can't replace an administrators' list that has its name, and removing the account keeps that list.
 		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", Images: []string{"team/app:1"}}), 200, "")
 		if got := report("prod"); got.StatusCode != 409 {
-			t.Errorf("replacing the administrators' list: %d %s", got.StatusCode, got.Content)
+			t.Errorf("replacing the administrators' list: %d %s, want 409", got.StatusCode, got.Content)
 		}
 		f.Propose(fsm.DeletePrincipal{Name: "prod"})
 		wantLists("prod")
@@ -104,10 +104,10 @@ func TestInUseListsHaveOwners(t *testing.T) {
 		wantLists("edge", "prod")
 		f.Grant("edge", "report:team/**")
 		if got := apitest.Decode[client.InUseList](f, report("edge")); got.Owner != "edge" {
-			t.Errorf("the list is %+v", got)
+			t.Errorf("in-use list = %+v, want the owner edge", got)
 		}
 
-		// The list ends with its owner, even if the name is used again.
+		// The list is removed with its owner, even if the account's name is used again.
 		f.Propose(fsm.DeletePrincipal{Name: "edge"})
 		f.User("edge", "report:team/**")
 		wantLists("prod")
@@ -130,7 +130,7 @@ func TestInUseListsIncludeImagesOfUpstreams(t *testing.T) {
 		const want = "[docker.io/library/nginx:1 docker.io/team/app:2]"
 		lists, err := images.InUseLists(f.Nodes[0].State.State)
 		if err != nil || len(lists) != 1 || fmt.Sprint(lists[0].References()) != want {
-			t.Errorf("the lists are %v: %v", lists, err)
+			t.Errorf("in-use lists = %v, %v, want one with %s", lists, err, want)
 		}
 	})
 }

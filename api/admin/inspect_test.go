@@ -19,10 +19,10 @@ func TestInspectSelectsAPlatform(t *testing.T) {
 		for query, architecture := range map[string]string{"": "amd64", "&platform=linux/arm64": "arm64"} {
 			got := apitest.Decode[client.Image](f, f.Do("GET", path+query, nil))
 			if got.Digest != index.Digest.String() || len(got.Platforms) != 2 || len(got.Layers) != 1 {
-				t.Errorf("the index is described as %+v", got)
+				t.Errorf("the index is described as %+v, want its digest, 2 platforms and 1 layer", got)
 			}
 			if !slices.Equal(got.Config.Cmd, []string{"run-on-" + architecture}) {
-				t.Errorf("%s has the command %q", architecture, got.Config.Cmd)
+				t.Errorf("%s has the command %q, want run-on-%s", architecture, got.Config.Cmd, architecture)
 			}
 		}
 

@@ -16,7 +16,7 @@ func TestInventoryClassifiesTheState(t *testing.T) {
 	tables := []string{
 		// The inventory lists these.
 		"policies", "nodes", "invites", "settings", "principals", "grants", "documents",
-		// These describe images, which the inventory says that it doesn't list.
+		// These tables describe images, which the inventory explicitly leaves out.
 		"descriptions", "uploaded", "objects", "retired", "notices",
 		"names", "deleted", "repos", "manifests", "bodies", "tags", "moves", "tagged", "history", "unwanted", "pulls",
 		"blobs", "links", "needs", "referrers", "orphaned", "kinds", "leases", "due", "events", "large",
@@ -46,6 +46,7 @@ func TestInventoryClassifiesTheState(t *testing.T) {
 	}
 }
 
+// readStateSource returns the source code of package fsm, without its tests.
 func readStateSource(t *testing.T) string {
 	t.Helper()
 

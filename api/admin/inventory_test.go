@@ -43,6 +43,7 @@ func plantEntries(f *apitest.Fixture) {
 	f.Propose(fsm.SetSetting{Key: "novel", Value: "hush"})
 }
 
+// readInventory fetches the inventory, and checks that it reveals no secret.
 func readInventory(f *apitest.Fixture) client.Inventory {
 	f.Helper()
 
@@ -53,7 +54,7 @@ func readInventory(f *apitest.Fixture) client.Inventory {
 	return apitest.Decode[client.Inventory](f, response)
 }
 
-func TestInventory(t *testing.T) {
+func TestInventoryListsEverythingThatConfersTrust(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, func(cfg *api.Config) {
 			cfg.Options.TrustSettings = func() map[string]string { return map[string]string{"open": "true"} }

@@ -76,7 +76,7 @@ func TestAddNamespace(t *testing.T) {
 			f.post(status, "root", client.AddNamespace.Path, request)
 		}
 		if after := f.listings(); after != before {
-			t.Errorf("refused requests have left %s", after)
+			t.Errorf("refused requests changed the listings to %s, want %s", after, before)
 		}
 
 		request := client.NamespaceRequest{Name: "web", Owner: "bob", Quota: "1KiB"}
@@ -88,7 +88,7 @@ func TestAddNamespace(t *testing.T) {
 
 		list := apitest.Decode[[]client.Namespace](f.Fixture, f.Do("GET", "/api/v1/namespaces", nil, f.As("bob")))
 		if got := fmt.Sprint(list); got != "[{shop [bob] 0 0 0} {web [alice bob] 0 1024 0}]" {
-			t.Errorf("bob's namespaces are %s", got)
+			t.Errorf("bob's namespaces are %s, want shop, and web with two owners and a quota of 1024", got)
 		}
 	})
 }
@@ -123,10 +123,10 @@ func TestRemoveNamespace(t *testing.T) {
 		}
 
 		if after := f.listings(); after != before {
-			t.Errorf("the registry has\n%swant\n%s", after, before)
+			t.Errorf("after removing the namespace, the registry has\n%swant\n%s", after, before)
 		}
 		if lists, err := images.InUseLists(n.State.State); err != nil || len(lists) > 0 {
-			t.Errorf("the in-use lists are %v, %v", lists, err)
+			t.Errorf("in-use lists after removing the namespace = %v, %v, want none", lists, err)
 		}
 	})
 }
@@ -218,7 +218,7 @@ func TestRobotLifetimeLimit(t *testing.T) {
 		f.post(400, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ci", TTL: "31d"})
 		response := f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "pay-ci", Namespace: "pay"})
 		if robot := apitest.Decode[client.RobotSecret](f.Fixture, response); time.Until(robot.Expires) < 719*time.Hour {
-			t.Errorf("by default, a robot expires at %v", robot.Expires)
+			t.Errorf("by default, a robot expires at %v, want in 30 days", robot.Expires)
 		}
 
 		for ttl, status := range map[string]int{"30d": 200, "31d": 400, "never": 400, "2100-01-01T00:00:00Z": 400} {

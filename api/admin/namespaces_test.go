@@ -14,6 +14,7 @@ import (
 	"pier/test/kit/cosign"
 )
 
+// allowLoopback lets the webhooks and trust rules of namespace owners use 127.0.0.1.
 func (f payAndShop) allowLoopback() {
 	f.Helper()
 	f.post(200, "root", client.SetOwnerLimits.Path, client.OwnerLimitsChange{AllowHosts: []string{"127.0.0.1"}})
@@ -50,7 +51,7 @@ func TestNamesBelongToTheLongestNamespace(t *testing.T) {
 			f.post(status, "alice", client.AddWebhook.Path, loopbackHook(name))
 		}
 
-		// A namespace that an owner has made up in version 0.2.0 neither wins a name nor blocks it.
+		// A sub-namespace that an owner created in version 0.2.0 can't claim a name, and doesn't keep others from using it.
 		f.Propose(fsm.PutDelegatedGrant{Grant: fsm.Grant{Subject: "alice", Right: "owner", Pattern: "pay/ments/a/**"}})
 		f.post(409, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ments-a-ci", Namespace: "pay/ments/a"})
 		f.post(200, "carol", client.AddRobot.Path, client.RobotRequest{Name: "pay-ments-a-ci", Namespace: "pay-ments"})
@@ -125,6 +126,7 @@ func TestTeamsWithACommonPrefixCountTheirOwnLists(t *testing.T) {
 	})
 }
 
+// wantWarning checks for a 200 with a warning that contains want, or without warnings if want is empty.
 func wantWarning(t *testing.T, response apitest.Answer, want string) {
 	t.Helper()
 
@@ -186,7 +188,7 @@ func TestWhoAmIShowsWhatANamespacesRobotMayDo(t *testing.T) {
 			{Subject: "authenticated", Right: "push", Pattern: "pay/cache"},
 		}
 		if !slices.Equal(got.Grants, want) {
-			t.Errorf("the robot is told that it has %v", got.Grants)
+			t.Errorf("the robot's grants according to whoami = %v, want %v", got.Grants, want)
 		}
 	})
 }

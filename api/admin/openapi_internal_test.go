@@ -128,7 +128,7 @@ func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
 
 func (g *generator) document() object {
 	routes := newUnconnected().routes
-	for _, e := range routes { // first, so that a type of both requests and answers requires no field
+	for _, e := range routes { // Requests come first, so types shared with responses have no required fields.
 		if e.handle != nil && e.method == http.MethodPost {
 			g.schema(reflect.TypeOf(e.handle).In(2), false)
 		}
@@ -183,6 +183,7 @@ func parameter(name, in, description string, schema object) object {
 	return described(object{"name": name, "in": in, "required": in == "path", "schema": schema}, description)
 }
 
+// described adds a description to o, unless the description is empty.
 func described(o object, description string) object {
 	if description != "" {
 		o["description"] = description

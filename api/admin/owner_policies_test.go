@@ -59,12 +59,13 @@ func TestOwnersOnlyTightenPolicies(t *testing.T) {
 		for _, path := range []string{"/policies", "/policy/explain?repository=" + api} {
 			policies := apitest.Decode[[]client.Policy](f, f.Do("GET", client.Prefix+path, nil, f.As("olga")))
 			if len(policies) != 3 {
-				t.Errorf("%s lists %+v", path, policies)
+				t.Errorf("%s lists %+v, want 3 policies", path, policies)
 			}
 
 			for _, policy := range policies {
 				if showsUsage := policy.Used > 0; showsUsage != (policy.Pattern == all) {
-					t.Errorf("%s shows a usage of %d for %s", path, policy.Used, policy.Pattern)
+					t.Errorf("%s shows a usage of %d for %s, want a usage for payments/** and for no other pattern",
+						path, policy.Used, policy.Pattern)
 				}
 			}
 		}
@@ -93,7 +94,7 @@ func TestOnlyGrantsOfAdministratorsRenamePastAPolicy(t *testing.T) {
 			policy.Pattern = folder + "/**"
 			f.Propose(fsm.PutPolicy{Policy: policy})
 
-			// The owner's copy of the rule is no substitute.
+			// An identical rule that the owner sets on the new name doesn't make up for the administrator's rule.
 			policy.Pattern = "payments/api"
 			f.Propose(fsm.EditPolicy{Put: fsm.PutPolicy{Policy: policy}, Namespace: "payments"})
 

@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Otherwise a restored tag would count as the newest, and retention would delete a newer one in its place.
+// A restored tag keeps its push time. Otherwise retention would treat it as the newest, and delete a newer tag instead.
 func TestRestoredTagKeepsItsAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -38,11 +38,11 @@ func TestRestoredTagKeepsItsAge(t *testing.T) {
 			want("new")
 			f.Propose(fsm.RestoreManifest{Repo: "a", Digest: old.Digest, Tags: []oci.Tag{"old"}})
 			if got := want("new", "old")[1]; !got.Pushed.Equal(old.Pushed) {
-				t.Errorf("the tag was pushed at %v, and now says %v", old.Pushed, got.Pushed)
+				t.Errorf("push time of the restored tag = %v, want the original %v", got.Pushed, old.Pushed)
 			}
 		}
 
-		// A tag that is moved is in use now, and must not be the next to go.
+		// A tag that is moved counts as new, so that retention doesn't delete it next.
 		f.Propose(fsm.RestoreManifest{Repo: "a", Digest: newer.Digest, Tags: []oci.Tag{"old"}, Replace: true})
 		want("old", "new")
 	})

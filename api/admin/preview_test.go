@@ -12,6 +12,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
+// preview fetches the deletion preview of team/app as a user.
 func preview(f *apitest.Fixture, user, query string) client.Preview {
 	f.Helper()
 
@@ -46,12 +47,12 @@ func TestPreviewCountsWhatItOmits(t *testing.T) {
 			summary := fmt.Sprintln(len(got.Affected), got.Omitted, got.InUse, got.Immutable, got.Locked,
 				got.Affected[0].Tag, got.Affected[1].Tag, got.Affected[2].Tag)
 			if summary != "1000 201 1 1 true pr-1199 v1 pr-0000\n" {
-				t.Errorf("the preview for %q: %s", query, summary)
+				t.Errorf("summary of the preview for %q = %q, want 1000 201 1 1 true pr-1199 v1 pr-0000", query, summary)
 			}
 		}
 
 		if got := preview(f, "alice", "&tag=pr-00*"); len(got.Affected) != 100 || got.NeedsWarning() || got.Locked {
-			t.Errorf("the preview of harmless tags: %+v", got)
+			t.Errorf("preview of unprotected tags = %+v, want 100 tags, no warning and no lock", got)
 		}
 	})
 }

@@ -80,6 +80,7 @@ func (op apiOperation) String() string {
 	return text + item("response", op.Responses["200"], "")
 }
 
+// item formats a field or parameter as a Markdown list item.
 func item(name string, typ fmt.Stringer, description string) string {
 	return strings.TrimSuffix(fmt.Sprintf("- %s: %s — %s", name, typ, description), " — ") + "\n"
 }

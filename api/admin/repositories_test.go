@@ -14,8 +14,9 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// An image names its platforms itself. They can't forge lines in a terminal, and many of them can't keep a node busy.
-func TestPlatformsOfAnAttacker(t *testing.T) {
+// The pusher chooses an image's platform names. They must not inject lines into a terminal, and a huge index must not
+// keep a node busy.
+func TestPlatformNamesAreSanitizedAndBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d, _ := f.PushImage(f.Nodes[0], "a", "image", "")
@@ -33,14 +34,14 @@ func TestPlatformsOfAnAttacker(t *testing.T) {
 
 		for i, want := range [][]string{nil, {"linux v2 root/amd64"}} {
 			if !slices.Equal(got.Tags[i].Platforms, want) {
-				t.Errorf("%s is for %q", got.Tags[i].Name, got.Tags[i].Platforms)
+				t.Errorf("platforms of the tag %s = %q, want %q", got.Tags[i].Name, got.Tags[i].Platforms, want)
 			}
 		}
 	})
 }
 
-// An index can name any blob as its config. It shows nothing of one in another repository.
-func TestPlatformsOfAnotherRepository(t *testing.T) {
+// An index can name any blob as its config. The tag list must not reveal the content of a blob in another repository.
+func TestPlatformsRevealNoBlobOfAnotherRepository(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		hidden := f.PushBlob(f.Nodes[0], "hidden", []byte(`{"os":"secret"}`))
@@ -48,12 +49,12 @@ func TestPlatformsOfAnotherRepository(t *testing.T) {
 		f.Want(f.Do("PUT", "/v2/a/manifests/1", index, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		body := f.Want(f.Do("GET", "/api/v1/tags?repository=a&platforms=true", nil), 200, "").Content
 		if bytes.Contains(body, []byte("secret")) {
-			t.Errorf("the list of tags is %s", body)
+			t.Errorf("the tag list reveals another repository's blob: %s", body)
 		}
 	})
 }
 
-// Layers such as an empty one are in most repositories. To ask why costs no more than a page.
+// Some layers, such as the empty one, are in most repositories. /why returns at most one page of reasons for them.
 func TestWhyIsCheapForACommonBlob(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -64,7 +65,7 @@ func TestWhyIsCheapForACommonBlob(t *testing.T) {
 		var got []client.Reason
 		body := f.Want(f.Do("GET", "/api/v1/why?digest="+common.String(), nil), 200, "").Content
 		if err := json.Unmarshal(body, &got); err != nil || len(got) != 1000 {
-			t.Errorf("%d reasons, %v", len(got), err)
+			t.Errorf("/why returned %d reasons (error: %v), want 1000", len(got), err)
 		}
 	})
 }

@@ -62,14 +62,15 @@ func TestPagesRevealNoHiddenTag(t *testing.T) {
 				}
 
 				if len(tags) != limit || strings.Contains(next, "hidden") {
-					t.Fatalf("pattern %q, limit %d: %d tags, and the cursor %q", glob, limit, len(tags), next)
+					t.Fatalf("pattern %q, limit %d: %d tags, and the cursor %q, want a full page and no hidden tag in the cursor",
+						glob, limit, len(tags), next)
 				}
 				cursor = next
 			}
 
 			slices.Sort(listed)
 			if !slices.Equal(listed, []oci.Tag{"a", "d", "e"}) {
-				t.Errorf("pattern %q, limit %d: listed %v", glob, limit, listed)
+				t.Errorf("pattern %q, limit %d: listed %v, want [a d e]", glob, limit, listed)
 			}
 		}
 	}

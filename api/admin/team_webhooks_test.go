@@ -24,6 +24,7 @@ func newPayAndShop(t *testing.T) payAndShop {
 	return payAndShop{f}
 }
 
+// post sends an admin request as a user, and checks the status.
 func (f payAndShop) post(status int, user, path string, request any) {
 	f.Helper()
 

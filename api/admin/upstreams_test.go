@@ -39,7 +39,7 @@ func TestUpstreamInMetricsAndDoctor(t *testing.T) {
 		want := func(level string, metrics ...string) {
 			t.Helper()
 			if got := f.Doctor()["node-0 upstream "+name]; got != level {
-				t.Errorf("doctor says %q, want %s", got, level)
+				t.Errorf("the doctor reports the level %q for the upstream, want %s", got, level)
 			}
 			page := string(f.Do("GET", "/metrics", nil, f.As("root")).Content)
 			for _, m := range metrics {
@@ -55,7 +55,7 @@ func TestUpstreamInMetricsAndDoctor(t *testing.T) {
 		hitBytes := fmt.Sprint("hit_bytes_total ", 2*len(apitest.EmptyIndex()))
 		want(client.LevelOK, "hits_total 2", "misses_total 1", hitBytes, "remaining_pulls 76", "up 1")
 
-		status.Store(429) // it still passes a test
+		status.Store(429) // The upstream still passes the health check on /v2/.
 		f.Want(f.Do("GET", "/v2/hub/app/manifests/2", nil, f.As("root")), 503, apierr.Unavailable)
 		want(client.LevelWarning, "up 1", "failing_repositories 1")
 		time.Sleep(time.Hour)
@@ -68,8 +68,8 @@ func TestUpstreamInMetricsAndDoctor(t *testing.T) {
 	})
 }
 
-// The upstream would move the tag again.
-func TestCopiesRefuseRollbacks(t *testing.T) {
+// A tag in a mirrored repository can't be rolled back, because the upstream would move it again.
+func TestMirroredRepositoriesRefuseRollbacks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, _, _ := withUpstream(t)
 		f.Want(f.Do("GET", "/v2/hub/app/manifests/1", nil, f.As("root")), 200, "")
