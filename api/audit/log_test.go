@@ -23,6 +23,7 @@ import (
 	"pier/test/kit/stranger"
 )
 
+// open opens an audit log in dir that also records pulls.
 func open(dir string) *Log {
 	return Open(Config{
 		Dir: dir, ID: "n", Name: "n", Pulls: true, Space: func(int64) error {
@@ -41,7 +42,8 @@ func read(t testing.TB, l *Log, r client.AuditRequest) ([]client.AuditLine, stri
 	return page.Lines, page.Next
 }
 
-func everything(t testing.TB, l *Log) []client.AuditLine {
+// allLines returns all lines of the log.
+func allLines(t testing.TB, l *Log) []client.AuditLine {
 	t.Helper()
 	lines, _ := read(t, l, client.AuditRequest{Limit: maxLimit})
 	return lines
@@ -58,7 +60,7 @@ func TestRefusalsAreLimited(t *testing.T) {
 			l.allowRefusal(fmt.Sprint("u", i))
 		}
 		if n := len(l.refusals); n > maxCallers {
-			t.Errorf("%d callers are remembered", n)
+			t.Errorf("the log tracks %d callers, want at most %d", n, maxCallers)
 		}
 
 		refuse := func(name, claimed string) {
@@ -75,7 +77,7 @@ func TestRefusalsAreLimited(t *testing.T) {
 		refuse("alice", "alice")
 		refuse("", "eve")
 		if len(l.lines) != 6 || l.Dropped() != 6 {
-			t.Errorf("%d lines are written and %d dropped", len(l.lines), l.Dropped())
+			t.Errorf("%d refusals were queued and %d dropped, want 6 of each", len(l.lines), l.Dropped())
 		}
 	})
 }
@@ -99,13 +101,13 @@ func TestPullsDisplaceNoChanges(t *testing.T) {
 			record(http.MethodPut)
 		}
 		if n := l.Dropped() - dropped; n > 0 {
-			t.Errorf("%d changes were dropped", n)
+			t.Errorf("%d changes were dropped after a flood of pulls, want none", n)
 		}
 	})
 }
 
 // After a restart the log continues, even if a crash left an incomplete line.
-func TestRestart(t *testing.T) {
+func TestLogContinuesAfterACrash(t *testing.T) {
 	dir := t.TempDir()
 	l := open(dir)
 	for i := range 10 {
@@ -118,23 +120,23 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := f.WriteString(`{"status":99`); err != nil || f.Close() != nil {
-		t.Fatal(err)
+		t.Fatalf("writing an incomplete line or closing the file failed (write error: %v)", err)
 	}
 
 	if lines, _ := read(t, l, client.AuditRequest{Limit: 7}); len(lines) != 7 || lines[0].Status != 203 ||
 		lines[6].Status != 209 {
-		t.Errorf("%+v", lines)
+		t.Errorf("newest lines = %+v, want 7 with the statuses 203 to 209", lines)
 	}
 	if info, err := os.Stat(l.file.path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the log's mode: %v, %v", info, err)
+		t.Errorf("Stat of the log file = %v, %v, want mode 0600", info, err)
 	}
 
 	again := open(dir)
 	again.write(client.AuditLine{Time: time.Unix(10, 0), Action: "PUT", Status: 210})
 	again.write(client.AuditLine{Time: time.Unix(11, 0), Action: "PUT", Status: 211})
-	if lines := everything(t, again); len(lines) != 12 || lines[10].Status != 210 || lines[11].Seq != 12 ||
+	if lines := allLines(t, again); len(lines) != 12 || lines[10].Status != 210 || lines[11].Seq != 12 ||
 		lines[11].Status != 211 {
-		t.Errorf("after a restart: %+v", lines)
+		t.Errorf("lines after a restart = %+v, want 12, ending with the statuses 210 and 211", lines)
 	}
 }
 
@@ -149,23 +151,24 @@ func TestFloodDisplacesNoChange(t *testing.T) {
 		l.write(client.AuditLine{Time: time.Unix(2, int64(i)), Action: "GET blob", Status: 200})
 		if i%100 == 0 {
 			if info, err := os.Stat(l.file.path); err != nil || info.Size() > l.file.max {
-				t.Fatalf("after %d lines: %+v, %v", 2*i, info, err)
+				t.Fatalf("Stat of the log after %d lines = %+v, %v, want at most %d bytes", 2*i, info, err, l.file.max)
 			}
 		}
 	}
 
-	lines := everything(t, l)
+	lines := allLines(t, l)
 	last := lines[len(lines)-1]
 	if lines[0].Status != 202 || len(lines) < 200 || last.Seq != 4001 {
-		t.Errorf("%d lines are left, from %+v to %+v", len(lines), lines[0], last)
+		t.Errorf("%d lines are left, from %+v to %+v, want at least 200, from the deletion to line 4001",
+			len(lines), lines[0], last)
 	}
 
 	if lines, _ := read(t, l, client.AuditRequest{Principal: "eve", Limit: 3}); len(lines) != 3 || lines[2].Status != 403 {
-		t.Errorf("eve: %+v", lines)
+		t.Errorf("eve's newest lines = %+v, want 3 refusals", lines)
 	}
 }
 
-// Lines don't wait while the file is shortened, and none of them is lost.
+// Writes don't block while the file is shortened, and no line is lost.
 func TestWritesWhileShortening(t *testing.T) {
 	l := open(t.TempDir())
 	l.file.max = 100_000
@@ -184,20 +187,21 @@ func TestWritesWhileShortening(t *testing.T) {
 	l.file.done <- <-copied
 	write()
 
-	lines := everything(t, l)
+	lines := allLines(t, l)
 	if l.file.done != nil || l.Dropped() > 0 || lines[0].Seq == 1 || lines[len(lines)-1].Seq != before+11 {
-		t.Errorf("%d lines, from %+v to %+v", len(lines), lines[0], lines[len(lines)-1])
+		t.Errorf("the log has %d lines, from %+v to %+v, want it shortened, with no drops and %d as the last line",
+			len(lines), lines[0], lines[len(lines)-1], before+11)
 	}
 	for i, line := range lines {
 		if line.Seq != lines[0].Seq+uint64(i) {
-			t.Fatalf("line %d follows %d others", line.Seq, i)
+			t.Fatalf("sequence number = %d at index %d, want consecutive numbers", line.Seq, i)
 		}
 	}
 }
 
 // A reader that follows the log gets each line once, also while the file is shortened. If a new log was begun, the
 // reader gets it from the beginning.
-func TestFollow(t *testing.T) {
+func TestFollowingReaderGetsEachLineOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := open(t.TempDir())
 		l.file.max = 400_000
@@ -228,20 +232,20 @@ func TestFollow(t *testing.T) {
 			}
 		}
 
-		if lines, _ := read(t, l, client.AuditRequest{After: `{"n":10000}`, Limit: 200}); len(lines) != len(everything(t,
+		if lines, _ := read(t, l, client.AuditRequest{After: `{"n":10000}`, Limit: 200}); len(lines) != len(allLines(t,
 			l)) {
-			t.Errorf("got %d lines of a new log", len(lines))
+			t.Errorf("reading from a position beyond the log's end returned %d lines, want the whole log", len(lines))
 		}
 
 		if lines, _ := read(t, l, client.AuditRequest{Since: time.Now().Add(-90 * time.Minute),
 			Limit: 200}); len(lines) != 2 {
-			t.Errorf("got %d lines of the last 90 minutes", len(lines))
+			t.Errorf("got %d lines of the last 90 minutes, want 2", len(lines))
 		}
 	})
 }
 
-// One call may name thousands of tags, and one client may make a thousand such calls.
-func TestLongLines(t *testing.T) {
+// Pages stay small even if lines are long. A call may name thousands of tags, and a client may make many such calls.
+func TestPagesOfLongLinesAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := open(t.TempDir())
 		_, next := read(t, l, client.AuditRequest{})
@@ -252,14 +256,15 @@ func TestLongLines(t *testing.T) {
 		}
 
 		if newest, _ := read(t, l, client.AuditRequest{Limit: 1000}); len(newest) != lines || len(newest[0].Target) > 2<<10 {
-			t.Errorf("got %d lines, the first with %d bytes", len(newest), len(newest[0].Target))
+			t.Errorf("the newest page has %d lines, and its first target %d bytes, want 500 lines and at most 2 KiB",
+				len(newest), len(newest[0].Target))
 		}
 
 		for seen := 0; seen < lines; {
 			var page []client.AuditLine
 			page, next = read(t, l, client.AuditRequest{After: next, Limit: 1000})
 			if len(page) == 0 || len(page) > 200 || len(page[0].Target) != 32<<10 {
-				t.Fatalf("after %d lines the log goes on with %d", seen, len(page))
+				t.Fatalf("the page after %d lines has %d lines, want 1 to 200 with complete targets", seen, len(page))
 			}
 			seen += len(page)
 		}
@@ -267,7 +272,7 @@ func TestLongLines(t *testing.T) {
 }
 
 // Readers can go back in the log, and choose one kind of line.
-func TestOlderLinesOfAKind(t *testing.T) {
+func TestPagingBackwardsWithAFilter(t *testing.T) {
 	l := open(t.TempDir())
 	for i := range 3000 {
 		l.write(client.AuditLine{
@@ -291,12 +296,12 @@ func TestOlderLinesOfAKind(t *testing.T) {
 		}
 
 		if count != 10 {
-			t.Errorf("%s have %d pages", only, count)
+			t.Errorf("the filter %q returned %d pages, want 10", only, count)
 		}
 	}
 
 	if _, err := l.Read(client.AuditRequest{Only: "all"}); err == nil {
-		t.Error("the kind all is accepted")
+		t.Error("Read accepted the invalid filter \"all\"")
 	}
 }
 
@@ -326,21 +331,22 @@ func TestDropsAreCounted(t *testing.T) {
 		l.add(client.AuditLine{Action: http.MethodPut}, true)
 	}
 	if l.Dropped() != 7 {
-		t.Errorf("%d lines dropped, not 7", l.Dropped())
+		t.Errorf("a full queue dropped %d lines, want 7", l.Dropped())
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := l.Run(ctx); err != nil || l.Dropped() != queueSize+7 {
-		t.Errorf("%d lines dropped, %v", l.Dropped(), err)
+		t.Errorf("Run with an unwritable file dropped %d lines and returned %v, want %d and no error",
+			l.Dropped(), err, queueSize+7)
 	}
 	if n := strings.Count(log.String(), "can't write"); n != 1 {
-		t.Errorf("the fault is logged %d times: %s", n, log.String())
+		t.Errorf("the write error was logged %d times, want once: %s", n, log.String())
 	}
 }
 
 // On a full disk refusals and pulls are dropped, but changes are recorded: they may free space. The file stays below
 // its maximum.
-func TestFullDisk(t *testing.T) {
+func TestFullDiskRecordsOnlyChanges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := open(t.TempDir())
 		l.file.space = func(int64) error { return errors.New("full") }
@@ -350,18 +356,19 @@ func TestFullDisk(t *testing.T) {
 		for range 1000 {
 			l.write(client.AuditLine{Time: time.Now(), Action: "DELETE manifest", Status: 202})
 		}
-		lines := everything(t, l)
+		lines := allLines(t, l)
 		if len(lines) == 0 || lines[0].Action != "DELETE manifest" || lines[len(lines)-1].Seq != 1000 || l.Dropped() != 2 {
-			t.Errorf("%+v, %d dropped", lines, l.Dropped())
+			t.Errorf("lines on a full disk = %+v with %d dropped, want only deletions up to line 1000, and 2 dropped",
+				lines, l.Dropped())
 		}
 		if info, err := os.Stat(l.file.path); err != nil || info.Size() > l.file.max {
-			t.Errorf("%+v, %v", info, err)
+			t.Errorf("Stat of the log on a full disk = %+v, %v, want at most %d bytes", info, err, l.file.max)
 		}
 	})
 }
 
 // Overlong and invalid lines don't hide the lines after them.
-func TestDamagedLines(t *testing.T) {
+func TestDamagedLinesAreSkipped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := open(t.TempDir())
 		l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 201})
@@ -369,8 +376,8 @@ func TestDamagedLines(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 202})
-		if lines := everything(t, l); len(lines) != 2 || lines[1].Status != 202 {
-			t.Errorf("%+v", lines)
+		if lines := allLines(t, l); len(lines) != 2 || lines[1].Status != 202 {
+			t.Errorf("lines of a damaged log = %+v, want the two valid ones", lines)
 		}
 	})
 }
@@ -384,8 +391,8 @@ func TestShorteningKeepsLinkedFiles(t *testing.T) {
 			l.write(client.AuditLine{Time: time.Unix(1, 0), Action: "GET blob", Status: 200})
 		}
 		l.file.end()
-		if n := len(everything(t, l)); n == 0 || n == 500 {
-			t.Errorf("%d lines are left", n)
+		if n := len(allLines(t, l)); n == 0 || n == 500 {
+			t.Errorf("%d of 500 lines are left after shortening, want some but not all", n)
 		}
 	}
 }

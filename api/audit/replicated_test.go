@@ -18,11 +18,13 @@ import (
 
 const someGrant = `{"subject":"root","right":"push","pattern":"b"}`
 
+// post sends an admin request as a user, and expects a 200.
 func post(f *apitest.Fixture, user, path, body string) {
 	f.Helper()
 	f.Want(f.Do("POST", client.Prefix+path, []byte(body), f.As(user)), 200, "")
 }
 
+// readAs waits for pending writes, and reads the audit log as a user.
 func readAs(f *apitest.Fixture, user string) client.AuditPage {
 	f.Helper()
 	synctest.Wait()
@@ -57,13 +59,15 @@ func TestRecordTravelsWithItsChange(t *testing.T) {
 			post(f, "root", "/access/grant", someGrant)
 			lines := readAs(f, "root").Lines
 			if len(log.commands) != 1 || len(lines) != 1 || lines[0].Replicated != (level == 2) {
-				t.Errorf("level %d: %d log entries, and the lines %+v", level, len(log.commands), lines)
+				t.Errorf("level %d: got %d Raft entries and the audit lines %+v, want one of each, replicated only at level 2",
+					level, len(log.commands), lines)
 			}
 
 			f.Do("POST", "/api/v1/access/revoke", []byte(strings.Replace(someGrant, "push", "pull", 1)), f.As("root"))
 			lines = readAs(f, "root").Lines
 			if len(lines) != 2 || lines[1].Replicated || lines[1].Status < 400 {
-				t.Errorf("level %d: after a refused command, the lines are %+v", level, lines)
+				t.Errorf("level %d: after a refused command, the lines are %+v, want a second, unreplicated error line",
+					level, lines)
 			}
 		}
 	})
@@ -94,7 +98,7 @@ func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
 			"secret": false, "127.0.0.1": false,
 		} {
 			if strings.Contains(body, text) != want {
-				t.Errorf("want %q to be visible: %v, in %s", text, want, body)
+				t.Errorf("the owner sees %q = %v, want %v; audit log: %s", text, !want, want, body)
 			}
 		}
 
@@ -106,7 +110,8 @@ func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
 	})
 }
 
-// An owner's flood doesn't displace the record of a purge, and is reported to those whom it concerns.
+// An owner who floods the audit log can't displace the record of a purge. Only that namespace's owners and the
+// administrators see the resulting gap.
 func TestOwnerCannotFlushAPurge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -129,7 +134,8 @@ func TestOwnerCannotFlushAPurge(t *testing.T) {
 		for user, concerned := range map[string]bool{"root": true, "alice": true, "bob": false} {
 			page := readAs(f, user)
 			if slices.ContainsFunc(page.Lines, isPurge) != concerned || (len(page.Gaps) == 1) != concerned {
-				t.Errorf("%s sees %d lines and the gaps %v", user, len(page.Lines), page.Gaps)
+				t.Errorf("%s sees %d lines and the gaps %v, want the purge and one gap to be visible: %v",
+					user, len(page.Lines), page.Gaps, concerned)
 			}
 		}
 	})

@@ -24,7 +24,7 @@ import (
 )
 
 // The log has the changes and refused requests of all nodes with their users, and no secrets.
-func TestAudit(t *testing.T) {
+func TestAuditRecordsChangesAndRefusalsOfAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
 		f.User("root")
@@ -61,7 +61,7 @@ func TestAudit(t *testing.T) {
 				said = append(said, fmt.Sprintf("%s %s %d", l.Principal, l.Action, l.Status))
 			}
 			if !slices.Equal(said, want) {
-				return fmt.Errorf("the log says %q", said)
+				return fmt.Errorf("audit log = %q, want %q", said, want)
 			}
 			if strings.Contains(string(got.Content), "password") || strings.Contains(string(got.Content), root) {
 				t.Errorf("a secret is in the log: %s", got.Content)
@@ -71,7 +71,7 @@ func TestAudit(t *testing.T) {
 
 		l := lines[1]
 		if l.Repository != "a" || l.Reference != "1" || l.Address != "127.0.0.1" || l.Request == "" || l.Node != "node-1" {
-			t.Errorf("a refusal: %+v", l)
+			t.Errorf("audit line of the refusal = %+v, want a:1 from 127.0.0.1 on node-1, with a request ID", l)
 		}
 
 		for query, want := range map[string]int{
@@ -80,12 +80,12 @@ func TestAudit(t *testing.T) {
 			"since=" + lines[1].Time.Format(time.RFC3339Nano): 2, "since=" + lines[3].Time.Format(time.RFC3339Nano): 0,
 		} {
 			if read("?" + query); len(lines) != want {
-				t.Errorf("%s: %+v", query, lines)
+				t.Errorf("audit lines for the query %s = %+v, want %d lines", query, lines, want)
 			}
 		}
 
 		if read("?limit=1"); len(lines) != 1 || lines[0].Status != 403 {
-			t.Errorf("the newest: %+v", lines)
+			t.Errorf("audit lines with limit=1 = %+v, want only the last refusal", lines)
 		}
 
 		read("") // a failed login is recorded under its name if a user has that name
@@ -98,16 +98,16 @@ func TestAudit(t *testing.T) {
 		apitest.Eventually(t, func() error {
 			read("?after=" + url.QueryEscape(after))
 			if said := names(lines); said != "alice alice  " {
-				return fmt.Errorf("the failed logins have the names %q: %+v", said, lines)
+				return fmt.Errorf("the failed logins have the names %q, want alice twice and one without a name: %+v", said, lines)
 			}
 			return nil
 		})
 
 		if read("?after=" + url.QueryEscape(page.Next)); len(lines) != 0 {
-			t.Errorf("lines after the last one: %+v", lines)
+			t.Errorf("lines after the last one: %+v, want none", lines)
 		}
 		if read("?principal=alice"); len(lines) != 4 {
-			t.Errorf("alice's requests and failed logins: %+v", lines)
+			t.Errorf("alice's requests and failed logins: %+v, want 4 lines", lines)
 		}
 	})
 }
@@ -138,7 +138,7 @@ func TestAuditHasCopiesOfTheState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
-		// a state without one can't be copied
+		// A state without a Raft configuration can't be copied.
 		f.Nodes[0].State.StoreConfiguration(f.Nodes[0].Log.NextIndex(), raft.Configuration{})
 		f.Want(f.Do("GET", "/api/v1/backup/state", nil, f.As("root")), 200, "")
 		apitest.Eventually(t, func() error {
@@ -146,7 +146,7 @@ func TestAuditHasCopiesOfTheState(t *testing.T) {
 			f.Must(nil,
 				json.Unmarshal(f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("root")), 200, "").Content, &page))
 			if len(page.Lines) != 1 || page.Lines[0].Principal != "root" || page.Lines[0].Action != "GET /api/v1/backup/state" {
-				return fmt.Errorf("the log has %+v", page.Lines)
+				return fmt.Errorf("the log has %+v, want only root's download of the state", page.Lines)
 			}
 			return nil
 		})
@@ -173,7 +173,7 @@ func TestAuditNamesUnreachableNodes(t *testing.T) {
 
 		f.Nodes[1].Down()
 		if got := silent(); !slices.Equal(got, []string{"node-1"}) {
-			t.Errorf("node-1 is down, but these are unreachable: %q", got)
+			t.Errorf("unreachable nodes = %q, want only node-1", got)
 		}
 	})
 }
@@ -210,7 +210,7 @@ func TestAuditOfPulls(t *testing.T) {
 					}
 				}
 				if got := strings.Join(said, ", "); got != want {
-					return fmt.Errorf("with pulls %v the logs say %s", pulls, got)
+					return fmt.Errorf("audit logs with pull logging set to %v = %s, want %s", pulls, got, want)
 				}
 				return nil
 			})
@@ -261,7 +261,7 @@ func TestAuditOfUnknownClients(t *testing.T) {
 				said = append(said, fmt.Sprintf("%s %s %s %d", cmp.Or(l.Principal, l.Kind), l.Action, l.Target, l.Status))
 			}
 			if !slices.Equal(said, want) {
-				return fmt.Errorf("the log says %q", said)
+				return fmt.Errorf("audit log = %q, want %q", said, want)
 			}
 			return nil
 		})
@@ -333,7 +333,7 @@ func TestAuditOfTagParameters(t *testing.T) {
 		apitest.Eventually(t, func() error {
 			lines := f.Nodes[0].AuditLines()
 			if text := fmt.Sprintf("%+v", lines); !strings.Contains(text, "prod") || !strings.Contains(text, "latest") {
-				return fmt.Errorf("no tags in %s", text)
+				return fmt.Errorf("audit lines = %s, want the tags prod and latest", text)
 			}
 			return nil
 		})
