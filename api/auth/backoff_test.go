@@ -14,10 +14,10 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Each pause lets one guess through, however many arrive at its end.
-func TestOneGuessForEachPause(t *testing.T) {
+// Only one guess is checked after each backoff period, however many arrive at once.
+func TestOneGuessIsCheckedPerBackoffPeriod(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l, c := logins(t)
+		l, c := newTestAuthenticator(t)
 		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 		guess := func(i int) error {
 			_, err := l.Login(t.Context(), d, "alice", "guess "+strconv.Itoa(i), "198.51.100."+strconv.Itoa(i))
@@ -54,7 +54,7 @@ func TestOneGuessForEachPause(t *testing.T) {
 		all.Wait()
 
 		if n := checked.Load(); n != 1 {
-			t.Errorf("%d guesses are checked after one pause", n)
+			t.Errorf("%d guesses were checked after one backoff period, want 1", n)
 		}
 	})
 }
@@ -69,13 +69,14 @@ func TestOldFailuresStayForgotten(t *testing.T) {
 	f.restart("alice", now)
 	f.recordFailure("alice", now)
 	if wait := f.remaining("alice", now); wait > 0 {
-		t.Errorf("one failure after a long time causes a pause of %s", wait)
+		t.Errorf("backoff after one new failure and many expired ones = %s, want none", wait)
 	}
 }
 
-// Names that fail more often than an account must not displace its failures, or its cached login would confirm guesses.
+// Failed logins under many other names must not evict an account's failure count. Otherwise the login cache would
+// confirm a correct guess.
 func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
-	l, _ := logins(t)
+	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 	login := func(name, password string) error {
 		_, err := l.Login(t.Context(), d, name, password, "192.0.2.1")
@@ -98,6 +99,6 @@ func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
 
 	var slowed *TooManyLoginsError
 	if err := login("alice", "right one"); !errors.As(err, &slowed) {
-		t.Errorf("a correct guess after many wrong ones is accepted: %v", err)
+		t.Errorf("correct guess after many wrong ones = %v, want a TooManyLoginsError", err)
 	}
 }

@@ -18,10 +18,10 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 	c, ok := d.WorkloadCaller(rule, now.Add(time.Minute), now)
 	if !ok || c.Name != "ci" || c.Kind != KindRobot || !c.isWorkload() || c.Until != now.Add(time.Minute) ||
 		len(c.Groups) != 1 {
-		t.Fatalf("%+v %v", c, ok)
+		t.Fatalf("WorkloadCaller = %+v, %v, want the robot ci with its group, valid for a minute", c, ok)
 	}
 	if again, ok := d.Renew(c, now); !ok || !again.isWorkload() || again.Until != c.Until {
-		t.Errorf("%+v %v", again, ok)
+		t.Errorf("Renew of a job = %+v, %v, want a job with the same expiry time", again, ok)
 	}
 
 	for name, rule := range map[string]Provider{
@@ -30,12 +30,12 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 		"an expired robot's": Rule("late", "late", 5), "a provider": {Name: "corp", Generation: 5, Robot: "ci"},
 	} {
 		if c, ok := d.WorkloadCaller(rule, now.Add(time.Minute), now); ok {
-			t.Errorf("%s: %+v", name, c)
+			t.Errorf("WorkloadCaller with an invalid rule (%s) = %+v, want a refusal", name, c)
 		}
 	}
 
 	if got, ok := d.Renew(Caller{Kind: KindRobot, Name: "ci", Provider: "rule:gone"}, now); ok {
-		t.Errorf("a job of a missing rule: %+v", got)
+		t.Errorf("Renew of a job whose rule is missing = %+v, want a refusal", got)
 	}
 
 	for name, change := range map[string]func(c *Caller){
@@ -47,7 +47,7 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 		other := c
 		change(&other)
 		if got, ok := d.Renew(other, now); ok {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("Renew of an altered job (%s) = %+v, want a refusal", name, got)
 		}
 	}
 
@@ -62,6 +62,6 @@ func TestTrustRulesAuthenticateRobots(t *testing.T) {
 	}
 	if back, err := keys.Verify(UseAccess, token.Text, now); err != nil || !back.isWorkload() ||
 		back.Provider != rule.Name {
-		t.Errorf("%+v %v", back, err)
+		t.Errorf("Verify of a job's token = %+v, %v, want a job of the rule %s", back, err, rule.Name)
 	}
 }

@@ -28,13 +28,14 @@ func signed(by *testca.Pair, subject pkix.Name, life time.Duration) *testca.Pair
 	return by.Sign(&x509.Certificate{Subject: subject, NotAfter: time.Now().Add(life)})
 }
 
-func clientsOf(t testing.TB, bundle string) (*ClientCertVerifier, string) {
+// verifierFor writes a CA bundle to a file, and returns a verifier for it and the file's path.
+func verifierFor(t testing.TB, bundle string) (*ClientCertVerifier, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "clients.crt")
 	if err := os.WriteFile(path, []byte(bundle), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c, err := ClientsFromFile(path, silent())
+	c, err := ClientsFromFile(path, discardLogger())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,39 +50,39 @@ func TestLoginExpiresWithItsChain(t *testing.T) {
 		BasicConstraintsValid: true,
 	})
 	leaf := signed(between, pkix.Name{CommonName: "alice"}, 5*time.Hour)
-	c, _ := clientsOf(t, root.PEM())
+	c, _ := verifierFor(t, root.PEM())
 	chain := []*x509.Certificate{leaf.Certificate, between.Certificate}
 
 	if _, _, err := c.Verify(t.Context(), chain[:1], "", time.Now()); !errors.Is(err, ErrCertificate) {
-		t.Errorf("without the intermediate CA: %v", err)
+		t.Errorf("Verify without the intermediate CA: %v, want ErrCertificate", err)
 	}
 
 	for range 2 {
 		if name, until, err := c.Verify(t.Context(), chain, "", time.Now()); name != "alice" ||
 			!until.Equal(between.NotAfter) || err != nil {
-			t.Errorf("%q until %v, %v; want alice until %v", name, until, err, between.NotAfter)
+			t.Errorf("Verify = %q until %v, %v; want alice until %v", name, until, err, between.NotAfter)
 		}
 	}
 
 	if _, _, err := c.Verify(t.Context(), chain, "", time.Now().Add(3*time.Hour)); !errors.Is(err, ErrCertificate) ||
 		!strings.Contains(err.Error(), "an intermediate CA") {
-		t.Errorf("after the intermediate CA expired: %v", err)
+		t.Errorf("Verify after the intermediate CA expired: %v, want an ErrCertificate that blames that CA", err)
 	}
 
 	for len(chain) < maxChainLength {
 		chain = append(chain, between.Certificate)
 	}
 	if _, _, err := c.Verify(t.Context(), chain, "", time.Now()); err != nil {
-		t.Errorf("with the maximum number of certificates: %v", err)
+		t.Errorf("Verify with the maximum number of certificates: %v, want success", err)
 	}
 
 	if _, _, err := c.Verify(t.Context(), append(chain, between.Certificate), "", time.Now()); !errors.Is(err,
 		ErrCertificate) {
-		t.Errorf("with one more: %v", err)
+		t.Errorf("Verify of a chain that is too long = %v, want ErrCertificate", err)
 	}
 
 	if _, _, err := c.Verify(t.Context(), nil, "", time.Now()); !errors.Is(err, ErrCertificate) {
-		t.Errorf("without any: %v", err)
+		t.Errorf("Verify of an empty chain = %v, want ErrCertificate", err)
 	}
 }
 
@@ -89,7 +90,7 @@ func TestLoginExpiresWithItsChain(t *testing.T) {
 func TestCertificateValidityPeriod(t *testing.T) {
 	root := testca.NewCA("root", 2*time.Hour)
 	leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
-	c, _ := clientsOf(t, root.PEM())
+	c, _ := verifierFor(t, root.PEM())
 	begins := leaf.NotBefore
 	for _, x := range []struct {
 		at   time.Time
@@ -101,7 +102,7 @@ func TestCertificateValidityPeriod(t *testing.T) {
 		_, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "", x.at)
 		if x.want == "" && err != nil ||
 			x.want != "" && (!errors.Is(err, ErrCertificate) || !strings.Contains(err.Error(), x.want)) {
-			t.Errorf("at %s: %v", x.at.Sub(begins), err)
+			t.Errorf("Verify %s after NotBefore = %v, want the error text %q (empty for success)", x.at.Sub(begins), err, x.want)
 		}
 	}
 }
@@ -109,7 +110,7 @@ func TestCertificateValidityPeriod(t *testing.T) {
 // Only the common name identifies the caller. Without exactly one valid common name, a certificate is refused.
 func TestOnlyTheCommonNameCounts(t *testing.T) {
 	root := testca.NewCA("root", time.Hour)
-	c, _ := clientsOf(t, root.PEM())
+	c, _ := verifierFor(t, root.PEM())
 
 	for _, x := range []struct {
 		subject pkix.Name
@@ -125,18 +126,18 @@ func TestOnlyTheCommonNameCounts(t *testing.T) {
 		leaf := signed(root, x.subject, time.Hour)
 		if name, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "", time.Now()); name != x.want ||
 			(err == nil) != (x.want != "") {
-			t.Errorf("%s: %q, %v", leaf.Subject, name, err)
+			t.Errorf("Verify of the subject %s = %q, %v, want the name %q (empty for an error)", leaf.Subject, name, err, x.want)
 		}
 	}
 }
 
 // A file that isn't a valid list of CAs is rejected as a whole, and the error names the file.
-func TestBundles(t *testing.T) {
+func TestInvalidCABundlesAreRejected(t *testing.T) {
 	one, two := testca.NewCA("one", time.Hour), testca.NewCA("two", time.Hour)
 	client := signed(one, pkix.Name{CommonName: "alice"}, time.Hour)
-	c, path := clientsOf(t, "A comment.\n"+one.PEM()+"Another.\n"+two.PEM()+"\n")
+	c, path := verifierFor(t, "A comment.\n"+one.PEM()+"Another.\n"+two.PEM()+"\n")
 	if c.Fault() != nil {
-		t.Error(c.Fault())
+		t.Errorf("Fault with a valid bundle = %v, want nil", c.Fault())
 	}
 
 	key := string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: one.Raw}))
@@ -147,14 +148,15 @@ func TestBundles(t *testing.T) {
 		if err := os.WriteFile(path, []byte(bad), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ClientsFromFile(path, silent()); err == nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("%s: %v", name, err)
+		if _, err := ClientsFromFile(path, discardLogger()); err == nil || !strings.Contains(err.Error(), path) {
+			t.Errorf("loading an invalid bundle (%s) = %v, want an error that names the file", name, err)
 		}
 
 		before := c.Current()
 		c.Refresh()
 		if c.Fault() == nil || c.Current() != before {
-			t.Errorf("%s: fault %v", name, c.Fault())
+			t.Errorf("Fault after reloading an invalid bundle (%s) = %v, want an error, with the old CAs still in use",
+				name, c.Fault())
 		}
 	}
 
@@ -162,17 +164,17 @@ func TestBundles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Refresh(); c.Fault() == nil || c.Current() == nil {
-		t.Error("a missing file has no fault")
+		t.Errorf("Fault after the file was removed = %v, want an error, with the old CAs still in use", c.Fault())
 	}
-	if _, err := ClientsFromFile(path, silent()); err == nil {
-		t.Error("started without the file")
+	if _, err := ClientsFromFile(path, discardLogger()); err == nil {
+		t.Error("ClientsFromFile accepted a missing file")
 	}
 
 	if err := os.WriteFile(path, []byte(two.PEM()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if c.Refresh(); c.Fault() != nil {
-		t.Error(c.Fault())
+		t.Errorf("Fault after the bundle was repaired = %v, want nil", c.Fault())
 	}
 	if _, _, err := c.Verify(t.Context(), []*x509.Certificate{client.Certificate}, "", time.Now()); err == nil {
 		t.Error("a CA that was removed from the file is still trusted")
@@ -186,17 +188,17 @@ func TestBundles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Refresh(); c.Fault() != nil {
-		t.Errorf("a fault although the file is back: %v", c.Fault())
+		t.Errorf("Fault after the file is back = %v, want nil", c.Fault())
 	}
 }
 
 // Ends returns the earliest expiry date in the file. An unchanged file isn't read again.
-func TestBundleThatIsGood(t *testing.T) {
+func TestValidCABundleReportsExpiryAndIsNotReloaded(t *testing.T) {
 	long, short := testca.NewCA("long", 2*time.Hour), testca.NewCA("short", time.Hour)
 	text := long.PEM() + short.PEM() + long.PEM()
-	c, _ := clientsOf(t, text)
+	c, _ := verifierFor(t, text)
 	if !c.Ends().Equal(short.NotAfter) {
-		t.Errorf("it ends %v", c.Ends())
+		t.Errorf("Ends = %v, want the earliest expiry time, %v", c.Ends(), short.NotAfter)
 	}
 	before := c.Current()
 	if c.Refresh(); c.Current() != before {
@@ -204,12 +206,11 @@ func TestBundleThatIsGood(t *testing.T) {
 	}
 }
 
-// Strangers can send chains that take a tenth of a second each. Only some are checked at a time, and known ones don't
-// wait.
+// Anyone can send chains that take a tenth of a second to verify, so the number of concurrent checks is limited.
 func TestCertificateChecksAreLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		root := testca.NewCA("root", 2*time.Hour)
-		c, _ := clientsOf(t, root.PEM())
+		c, _ := verifierFor(t, root.PEM())
 		check := func(name string) error {
 			leaf := signed(root, pkix.Name{CommonName: name}, time.Hour)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
@@ -228,7 +229,7 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 		}
 
 		if err := check("alice"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a certificate is checked beyond the limit: %v", err)
+			t.Errorf("Verify while all slots are taken = %v, want a timeout", err)
 		}
 
 		for _, lease := range held {
@@ -236,7 +237,7 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 		}
 		leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
 		if _, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now()); err != nil {
-			t.Error(err)
+			t.Errorf("Verify after the slots were released = %v, want success", err)
 		}
 	})
 }
@@ -257,7 +258,7 @@ func TestManyExtensionsAreRefused(t *testing.T) {
 func BenchmarkClientCertificate(b *testing.B) {
 	root := testca.NewCA("root", time.Hour)
 	leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
-	c, _ := clientsOf(b, root.PEM())
+	c, _ := verifierFor(b, root.PEM())
 	now := time.Now()
 	b.ReportAllocs()
 	for b.Loop() {
@@ -271,7 +272,7 @@ func BenchmarkClientCertificate(b *testing.B) {
 func TestLargeChainsAreNotParsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca := testca.NewCA("root", time.Hour)
-		c, _ := clientsOf(t, ca.PEM())
+		c, _ := verifierFor(t, ca.PEM())
 
 		lan := faultnet.New().Of("test")
 		plain, err := lan.Listen("127.0.0.1:0")
@@ -302,7 +303,7 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := conn.(*tls.Conn).Handshake(); !errors.Is(err, want) {
-				t.Errorf("%d certificates: %v, want %v", copies, err, want)
+				t.Errorf("handshake with %d certificates: %v, want %v", copies, err, want)
 			}
 
 			_ = conn.Close()
@@ -311,4 +312,4 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 	})
 }
 
-func silent() *slog.Logger { return slog.New(slog.DiscardHandler) }
+func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }

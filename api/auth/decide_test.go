@@ -13,7 +13,7 @@ import (
 	"pier/internal/pattern"
 )
 
-func TestPatterns(t *testing.T) {
+func TestGrantPatternsMatchRepositories(t *testing.T) {
 	for _, c := range []struct {
 		pattern string
 		yes, no []string
@@ -31,27 +31,27 @@ func TestPatterns(t *testing.T) {
 		{"a*b*c", []string{"abc", "aXbYc", "abbc"}, []string{"ab", "acb"}},
 	} {
 		if err := checkPattern(c.pattern); err != nil {
-			t.Error(err)
+			t.Errorf("the valid pattern %q was rejected: %v", c.pattern, err)
 		}
 
 		d := NewPermissions(true, nil, []Grant{allow("u", Pull, c.pattern)})
 		caller := Caller{Kind: KindUser, Name: "u"}
 		for _, repo := range c.yes {
 			if g, ok := d.Decide(caller, Pull, repo); !ok || g.Pattern != c.pattern {
-				t.Errorf("%s does not match %s", c.pattern, repo)
+				t.Errorf("a grant on %s doesn't apply to %s, but should", c.pattern, repo)
 			}
 		}
 
 		for _, repo := range c.no {
 			if _, ok := d.Decide(caller, Pull, repo); ok {
-				t.Errorf("%s matches %s", c.pattern, repo)
+				t.Errorf("a grant on %s applies to %s, but shouldn't", c.pattern, repo)
 			}
 		}
 	}
 }
 
 // Patterns with common segments decide the same together as each one alone.
-func TestPatternsTogether(t *testing.T) {
+func TestOverlappingPatternsMatchIndependently(t *testing.T) {
 	patterns := []string{"a-*/x", "a-*/y", "a-b*/z", "a-*c/w", "**/deep", "**/deep/**", "a-*/**/v", "plain/x", "plain/*"}
 	var grants []Grant
 	for _, p := range patterns {
@@ -72,14 +72,15 @@ func TestPatternsTogether(t *testing.T) {
 		for _, p := range patterns {
 			_, ok := alone.Decide(Caller{Kind: KindUser, Name: p}, Pull, repo)
 			if slow := slowMatch(strings.Split(p, "/"), strings.Split(repo, "/")); ok != slow {
-				t.Errorf("%s matches %s: %v", p, repo, ok)
+				t.Errorf("the pattern %s matches %s = %v, want %v", p, repo, ok, slow)
 			}
 			want = want || ok
 		}
 
 		if g, ok := together.Decide(Caller{Kind: KindUser, Name: "u"}, Pull, repo); ok != want ||
 			ok && !slowMatch(strings.Split(g.Pattern, "/"), strings.Split(repo, "/")) {
-			t.Errorf("%s among others: %v by %q", repo, ok, g.Pattern)
+			t.Errorf("Decide for %s with all patterns = %v through %q, want %v, and only through a matching pattern",
+				repo, ok, g.Pattern, want)
 		}
 	}
 }
@@ -91,20 +92,20 @@ func TestNamesAndPatterns(t *testing.T) {
 	for c := range 256 {
 		for _, s := range []string{string([]byte{byte(c)}), string([]byte{'x', byte(c)})} {
 			if got := CheckName(s) == nil; got != name.MatchString(s) {
-				t.Errorf("the name %q is accepted: %v", s, got)
+				t.Errorf("the name %q is accepted: %v, want %v", s, got, !got)
 			}
 			if got := checkPattern(s) == nil; got != segment.MatchString(s) {
-				t.Errorf("the pattern %q is accepted: %v", s, got)
+				t.Errorf("the pattern %q is accepted: %v, want %v", s, got, !got)
 			}
 		}
 	}
 
 	if err := errors.Join(CheckName(strings.Repeat("x", maxName)),
 		checkPattern(strings.Repeat("x", maxPattern))); err != nil {
-		t.Error(err)
+		t.Errorf("a name or pattern of the maximum length was rejected: %v", err)
 	}
 	if r, err := ParseRight("write"); err == nil {
-		t.Errorf("a right to %s", r)
+		t.Errorf("ParseRight(\"write\") = %s, want an error", r)
 	}
 }
 
@@ -120,19 +121,19 @@ func TestBadGrants(t *testing.T) {
 		allow("a", Pull, strings.Repeat("a", 256)), allow("a\x00", Pull, "a"),
 	} {
 		if g.Validate() == nil {
-			t.Errorf("%q is accepted", g)
+			t.Errorf("the invalid grant %q was accepted", g)
 		}
 	}
 	for _, g := range []Grant{allow("alice", Admin, "**"), allow("group:dev", Delete, "team/*"),
 		allow("anonymous", Push, "public/**")} {
 		if err := g.Validate(); err != nil {
-			t.Error(err)
+			t.Errorf("the valid grant %v was rejected: %v", g, err)
 		}
 	}
 }
 
-// directories returns two policies with the same principals and grants: with access control, and without.
-func directories() (on, off *Permissions) {
+// samplePermissions returns two policies with the same principals and grants: with access control, and without.
+func samplePermissions() (on, off *Permissions) {
 	principals := []Principal{
 		{Name: "alice", Kind: KindUser, Groups: []string{"dev"}, Generation: 1}, {Name: "root", Kind: KindUser},
 		{Name: "ci", Kind: KindRobot}, {Name: "sweep", Kind: KindRobot},
@@ -146,6 +147,7 @@ func directories() (on, off *Permissions) {
 	return NewPermissions(true, principals, grants), NewPermissions(false, principals, grants)
 }
 
+// active returns the caller for an account, which must be active.
 func active(t *testing.T, d *Permissions, name string) Caller {
 	t.Helper()
 	c, ok := d.Active(name, time.Now())
@@ -155,9 +157,9 @@ func active(t *testing.T, d *Permissions, name string) Caller {
 	return c
 }
 
-// All decisions in one table: for each caller, the rights on three repositories.
+// The table lists the permissions that each kind of caller has on four repositories.
 func TestDecide(t *testing.T) {
-	d, off := directories()
+	d, off := samplePermissions()
 	alice, ci, root, sweep := active(t, d, "alice"), active(t, d, "ci"), active(t, d, "root"), active(t, d, "sweep")
 	limited := alice
 	limited.Scope = tokenScopeOf([]Scope{{"repository", "team/app", []string{"pull"}}})
@@ -186,7 +188,7 @@ func TestDecide(t *testing.T) {
 			for j, right := range []Right{Pull, Push, Delete, Admin} {
 				_, got := c.d.Decide(c.caller, right, repo)
 				if want := strings.Contains(c.want[i], string("pPda"[j])); got != want {
-					t.Errorf("%s, %s on %s: %v", c.name, right, repo, got)
+					t.Errorf("caller %q: Decide(%s, %s) = %v, want %v", c.name, right, repo, got, want)
 				}
 			}
 		}
@@ -197,9 +199,9 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// Permissions on all repositories, and on the cluster.
+// This test covers the permissions that apply to all repositories or to the whole cluster.
 func TestDecideOnAll(t *testing.T) {
-	d, off := directories()
+	d, off := samplePermissions()
 	alice, ci, root := active(t, d, "alice"), active(t, d, "ci"), active(t, d, "root")
 
 	for _, c := range []struct {
@@ -207,7 +209,7 @@ func TestDecideOnAll(t *testing.T) {
 		want   bool
 	}{{root, true}, {alice, false}, {ci, false}, {AnonymousCaller(), false}, {Operator(), true}, {Caller{}, false}} {
 		if d.IsAdmin(c.caller) != c.want {
-			t.Errorf("%v administers: %v", c.caller, !c.want)
+			t.Errorf("IsAdmin(%v) = %v, want %v", c.caller, !c.want, c.want)
 		}
 	}
 
@@ -218,7 +220,7 @@ func TestDecideOnAll(t *testing.T) {
 	}{{ci, Pull, true}, {ci, Push, false}, {alice, Pull, false}, {AnonymousCaller(), Pull, false}, {Operator(), Admin,
 		true}, {root, Delete, true}} {
 		if d.HasOnAll(c.caller, c.right) != c.want {
-			t.Errorf("%v has %s everywhere: %v", c.caller, c.right, !c.want)
+			t.Errorf("HasOnAll(%v, %s) = %v, want %v", c.caller, c.right, !c.want, c.want)
 		}
 	}
 
@@ -254,7 +256,7 @@ func TestActivePrincipals(t *testing.T) {
 		"gone": false, "lost": false, "kept": true, "over": false, "soon": true, "who": false, "": false,
 	} {
 		if _, ok := d.Active(name, now); ok != want {
-			t.Errorf("%q is active: %v", name, ok)
+			t.Errorf("Active(%q) = %v, want %v", name, ok, want)
 		}
 	}
 }
@@ -275,12 +277,12 @@ func FuzzPattern(f *testing.F) {
 
 		permissions := NewPermissions(true, nil, []Grant{allow("u", Pull, text)})
 		if _, got := permissions.Decide(Caller{Kind: KindUser, Name: "u"}, Pull, repo); got != want {
-			t.Errorf("a grant on %q applies to %q: %v", text, repo, got)
+			t.Errorf("a grant on %q applies to %q: %v, want %v", text, repo, got, want)
 		}
 
 		// Match is defined only for repository names, which have no empty segment.
 		if got := parsed.Match(repo); got != want && !slices.Contains(segments, "") {
-			t.Errorf("%q matches %q: %v", text, repo, got)
+			t.Errorf("the pattern %q matches %q: %v, want %v", text, repo, got, want)
 		}
 	})
 }
@@ -345,7 +347,7 @@ func BenchmarkDecide(b *testing.B) {
 					b.ReportAllocs()
 					for b.Loop() {
 						if _, ok := d.Decide(c, Pull, repo); ok != want {
-							b.Fatal(ok)
+							b.Fatalf("Decide for %s = %v, want %v", repo, ok, want)
 						}
 					}
 				})
@@ -360,7 +362,7 @@ func TestDecidingAllocatesNothing(t *testing.T) {
 		d := population(10_000, pattern)
 		c, _ := d.Active("user5", time.Now())
 		if n := testing.AllocsPerRun(100, func() { d.Decide(c, Pull, "team5/a/b/c/app-5x") }); n != 0 {
-			t.Errorf("%s: %v allocations", kind, n)
+			t.Errorf("Decide with the grant set %q made %v allocations, want 0", kind, n)
 		}
 	}
 }
@@ -373,7 +375,7 @@ func BenchmarkDirectory(b *testing.B) {
 }
 
 // Every repository on which a caller has the right begins with one of the prefixes.
-func TestPrefixes(t *testing.T) {
+func TestPrefixesCoverAllPermittedRepositories(t *testing.T) {
 	grants := []Grant{
 		{Subject: "al", Right: Pull, Pattern: "team/app"}, {Subject: "al", Right: Push, Pattern: "x*/a"},
 		{Subject: "al", Right: Delete, Pattern: "old/**"}, {Subject: "group:dev", Right: Pull, Pattern: "dev/**/base"},
@@ -383,19 +385,19 @@ func TestPrefixes(t *testing.T) {
 	al := Caller{Kind: KindUser, Name: "al", Groups: []string{"dev"}}
 
 	if got, want := d.Prefixes(al, Pull), []string{"dev/", "old/", "public/", "team/app", "x"}; !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
+		t.Errorf("Prefixes = %q, want %q", got, want)
 	}
 
 	for _, repo := range []string{"dev/base", "dev/a/b/base", "public/a", "team/app", "x1/a", "x/a"} {
 		if _, ok := d.Decide(al, Pull, repo); !ok ||
 			!slices.ContainsFunc(d.Prefixes(al, Pull), func(p string) bool { return strings.HasPrefix(repo, p) }) {
-			t.Errorf("%s is left out", repo)
+			t.Errorf("%s is denied or matches none of the prefixes, want it allowed and matched", repo)
 		}
 	}
 
 	for _, c := range []Caller{Operator(), {Kind: KindUser, Name: "bo"}} {
 		if got := d.Prefixes(c, Pull); !slices.Equal(got, []string{""}) {
-			t.Errorf("%s: %q", c.Name, got)
+			t.Errorf("Prefixes for %s = %q, want only the empty prefix", c.Name, got)
 		}
 	}
 }

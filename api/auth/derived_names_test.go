@@ -13,12 +13,13 @@ func TestNamespacesRobotDoesNotHideADirectoryUser(t *testing.T) {
 
 	caller, err := l.Login(t.Context(), perms, "team-x", text, "192.0.2.1")
 	if asked := directory.takeCalls(); err != nil || caller.Kind != KindRobot || len(asked) > 0 {
-		t.Fatalf("the robot is %+v, %v, after the directory was asked %q", caller, err, asked)
+		t.Fatalf("login with the robot's secret = %+v, %v with the directory calls %q, want the robot and no calls",
+			caller, err, asked)
 	}
 
 	user, err := l.Login(t.Context(), perms, "team-x", "right one", "192.0.2.1")
 	if err != nil || user.Kind != KindUser || !IsDerivedName(user.Name) || user.ExternalName != "team-x" {
-		t.Fatalf("the user is %+v, %v", user, err)
+		t.Fatalf("login with the directory password = %+v, %v, want a user with a name derived from team-x", user, err)
 	}
 	if _, ok := perms.Renew(user, l.now()); !ok {
 		t.Error("the user's token is refused")
@@ -30,6 +31,6 @@ func TestNamespacesRobotDoesNotHideADirectoryUser(t *testing.T) {
 	disabled := Principal{Name: user.Name, Kind: KindUser, Provider: "corp", Disabled: true}
 	withoutRobot := NewPermissions(true, []Principal{disabled}, nil, corp())
 	if _, err := l.Login(t.Context(), withoutRobot, "team-x", "right one", "192.0.2.1"); !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("after the robot was removed, the disabled user gets %v", err)
+		t.Errorf("after the robot was removed, the disabled user gets %v, want ErrWrongLogin", err)
 	}
 }

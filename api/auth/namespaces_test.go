@@ -28,7 +28,7 @@ func TestWhoOwnsANamespace(t *testing.T) {
 	} {
 		c.caller.Kind = KindUser
 		if got := perms.Owns(c.caller, c.namespace); got != c.want {
-			t.Errorf("Owns(%+v, %q) = %t", c.caller, c.namespace, got)
+			t.Errorf("Owns(%+v, %q) = %t, want %t", c.caller, c.namespace, got, c.want)
 		}
 	}
 }
@@ -50,7 +50,7 @@ func TestNoGrantWidensANamespacesRobot(t *testing.T) {
 
 			_, got := perms.Decide(robot, right, repo)
 			if !right.IsClusterWide() && got != (allowed&right != 0) {
-				t.Errorf("%s on %s: %t", right, repo, got)
+				t.Errorf("the robot has %s on %s: %t, want %t", right, repo, got, !got)
 			}
 		}
 	}
@@ -74,7 +74,7 @@ func TestOwnersGroupsDontDisplaceOthers(t *testing.T) {
 	perms := NewPermissions(true, nil, grants).WithDelegatedGroups(delegated)
 	kept := boundGroups(perms.SortByGrants(groups))
 	if kept[0] != "z" || !slices.Contains(kept, "y") {
-		t.Errorf("the token has the groups %v", kept)
+		t.Errorf("the token has the groups %v, want z first, and y included", kept)
 	}
 }
 

@@ -37,6 +37,7 @@ func (c *clock) pass(d time.Duration) {
 	c.at = c.at.Add(d)
 }
 
+// cheapHash hashes a password with the lowest bcrypt cost.
 func cheapHash(t *testing.T, password string) []byte {
 	t.Helper()
 	h, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
@@ -46,18 +47,19 @@ func cheapHash(t *testing.T, password string) []byte {
 	return h
 }
 
-func logins(t *testing.T) (*Authenticator, *clock) {
+// newTestAuthenticator returns an Authenticator with a cheap dummy hash, and its fake clock.
+func newTestAuthenticator(t *testing.T) (*Authenticator, *clock) {
 	t.Helper()
 	c := &clock{at: time.Unix(1_000_000, 0)}
 	l := NewAuthenticator(c.now, nil)
 	if cost, err := bcrypt.Cost(l.dummy); cost != bcryptCost {
-		t.Errorf("an unknown name costs %d, not %d: %v", cost, bcryptCost, err)
+		t.Errorf("bcrypt cost for an unknown name = %d, want %d (error: %v)", cost, bcryptCost, err)
 	}
 	l.dummy = cheapHash(t, "nobody's")
 	return l, c
 }
 
-// fill takes all places of a pool until release is called.
+// fill occupies all slots of a pool until release is called.
 func fill(t *testing.T, p *limits.Pool) (release func()) {
 	t.Helper()
 	var leases []*limits.Permit
@@ -75,8 +77,8 @@ func fill(t *testing.T, p *limits.Pool) (release func()) {
 	}
 }
 
-func TestLogin(t *testing.T) {
-	l, c := logins(t)
+func TestLoginAcceptsOnlyValidCredentials(t *testing.T) {
+	l, c := newTestAuthenticator(t)
 	text, secret := NewSecret()
 	oldText, old := NewSecret()
 	old.Expires = c.now()
@@ -103,14 +105,15 @@ func TestLogin(t *testing.T) {
 	} {
 		got, err := l.Login(t.Context(), d, x.name, x.password, "192.0.2.1")
 		if x.ok && (err != nil || got.Name != x.name) || !x.ok && !errors.Is(err, ErrWrongLogin) {
-			t.Errorf("%.20q with %.20q: %v, %v", x.name, x.password, got, err)
+			t.Errorf("Login(%.20q, %.20q) = %v, %v, want success: %v (otherwise ErrWrongLogin)",
+				x.name, x.password, got, err, x.ok)
 		}
 	}
 }
 
 // Failed logins delay an account and an address, but not a cached login.
 func TestGuessingIsSlowedDown(t *testing.T) {
-	l, c := logins(t)
+	l, c := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
 		Name: "bob", Kind: KindUser, Password: cheapHash(t, "bob's own"),
 	}}, nil)
@@ -128,11 +131,11 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 	for i := range 12 {
 		err := login("alice", "guess", "192.0.2.1")
 		if i < 5 && !errors.Is(err, ErrWrongLogin) {
-			t.Fatalf("guess %d: %v", i, err)
+			t.Fatalf("login with guess %d: %v, want ErrWrongLogin", i, err)
 		}
 		if errors.As(err, &slowed) {
 			if slowed.RetryAfter < last || slowed.RetryAfter > 10*time.Second {
-				t.Errorf("guess %d waits %s after %s", i, slowed.RetryAfter, last)
+				t.Errorf("backoff at guess %d = %s, want between the previous %s and 10s", i, slowed.RetryAfter, last)
 			}
 			last = slowed.RetryAfter
 			c.pass(slowed.RetryAfter)
@@ -140,7 +143,7 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 	}
 
 	if last < time.Second {
-		t.Errorf("the pauses grow to %s only", last)
+		t.Errorf("the longest backoff = %s, want at least 1s", last)
 	}
 
 	_ = login("alice", "guess", "192.0.2.1")
@@ -148,20 +151,20 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 		t.Errorf("a cached login is locked out: %v", err)
 	}
 	if err := login("bob", "bob's own", "192.0.2.1"); err != nil {
-		t.Errorf("another account from that address: %v", err)
+		t.Errorf("login to another account from the guessing address = %v, want success", err)
 	}
 
 	for i := range 40 {
 		_ = login("user"+string(rune('a'+i)), "guess", "192.0.2.1")
 	}
 	if err := login("carol", "guess", "192.0.2.1"); !errors.As(err, &slowed) {
-		t.Errorf("an address that tries many names: %v", err)
+		t.Errorf("login from an address that tries many names: %v, want a TooManyLoginsError", err)
 	}
 }
 
 // The cache must not let a correct guess skip the wait: an attacker would recognize the password by it.
 func TestLoginCacheKeepsBackoff(t *testing.T) {
-	l, _ := logins(t)
+	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 	login := func(password, source string) error {
 		_, err := l.Login(t.Context(), d, "alice", password, source)
@@ -178,25 +181,25 @@ func TestLoginCacheKeepsBackoff(t *testing.T) {
 	}
 	var slowed *TooManyLoginsError
 	if err := login("right one", "192.0.2.1"); !errors.As(err, &slowed) {
-		t.Errorf("a correct guess from an address that has to wait: %v", err)
+		t.Errorf("correct guess from a throttled address = %v, want a TooManyLoginsError", err)
 	}
 
 	for i := range maxMisses - 1 {
 		_ = login(fmt.Sprint("guess ", i), home)
 	}
 	if err := login("right one", home); err != nil {
-		t.Errorf("after a few failures from the same address: %v", err)
+		t.Errorf("cached login after a few failures from the same address: %v, want success", err)
 	}
 
 	_ = login("guess", home)
 	if err := login("right one", home); !errors.As(err, &slowed) {
-		t.Errorf("after many failures: %v", err)
+		t.Errorf("cached login after many failures: %v, want a TooManyLoginsError", err)
 	}
 }
 
 // A failed login leaves only a short copy of the name in memory, and nothing of the password.
-func TestWrongLoginsLeaveLittle(t *testing.T) {
-	l, _ := logins(t)
+func TestFailedLoginsRetainLittleMemory(t *testing.T) {
+	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, nil, nil)
 	came := "mallory:" + strings.Repeat("secret", 1000)
 	name, password, _ := strings.Cut(came, ":")
@@ -205,23 +208,23 @@ func TestWrongLoginsLeaveLittle(t *testing.T) {
 		{name, "192.0.2.1"}, {came, "2001:db8:1:2::3"}, {came + "x", "2001:db8:1:2:ffff::4"}, {name, "::ffff:192.0.2.1"},
 	} {
 		if _, err := l.Login(t.Context(), d, x.name, password, x.source); !errors.Is(err, ErrWrongLogin) {
-			t.Fatal(err)
+			t.Fatalf("login with an unknown name = %v, want ErrWrongLogin", err)
 		}
 	}
 
 	for kept := range l.accounts.seen {
 		if len(kept) > maxName || kept != "" && unsafe.StringData(kept) == unsafe.StringData(came) {
-			t.Errorf("%.80q is too long, or keeps the request in memory", kept)
+			t.Errorf("the stored name %.80q is too long, or keeps the request in memory", kept)
 		}
 	}
 	if n := l.sources.seen["2001:db8:1:2::/64"].count; len(l.accounts.seen) != 2 || n != 2 {
-		t.Errorf("%d names, and %d failures of the IPv6 network", len(l.accounts.seen), n)
+		t.Errorf("recorded %d names and %d failures of the IPv6 network, want 2 of each", len(l.accounts.seen), n)
 	}
 }
 
 // A disabled user and an imported hash take as long as an unknown name.
 func TestWrongLoginsCostTheSame(t *testing.T) {
-	l, _ := logins(t)
+	l, _ := newTestAuthenticator(t)
 	dear, err := bcrypt.GenerateFromPassword([]byte("nobody's"), bcrypt.MinCost+2)
 	if err != nil {
 		t.Fatal(err)
@@ -248,10 +251,10 @@ func TestWrongLoginsCostTheSame(t *testing.T) {
 	} {
 		work = 0
 		if _, err := l.Login(t.Context(), d, x.name, x.password, "x"); !errors.Is(err, ErrWrongLogin) {
-			t.Errorf("%s: %v", x.name, err)
+			t.Errorf("login as %s: %v, want ErrWrongLogin", x.name, err)
 		}
 		if work < 1<<6 || work > x.most {
-			t.Errorf("%s costs %d, an unknown name %d", x.name, work, 1<<6)
+			t.Errorf("a failed login as %s took %d bcrypt rounds, want %d to %d", x.name, work, 1<<6, x.most)
 		}
 	}
 
@@ -262,7 +265,7 @@ func TestWrongLoginsCostTheSame(t *testing.T) {
 
 // A correct password is cached for a week, and the cache has a maximum size.
 func TestVerifiedLoginsAreRemembered(t *testing.T) {
-	l, c := logins(t)
+	l, c := newTestAuthenticator(t)
 	runs := 0
 	l.compare = func(hash, password []byte) error {
 		runs++
@@ -273,7 +276,7 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 	login := func(want int) {
 		t.Helper()
 		if _, err := l.Login(t.Context(), d, "alice", "right one", "x"); err != nil || runs != want {
-			t.Errorf("%d bcrypts, want %d: %v", runs, want, err)
+			t.Errorf("bcrypt ran %d times, want %d (login error: %v)", runs, want, err)
 		}
 	}
 
@@ -288,20 +291,20 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 		l.cacheLogin([sha256.Size]byte{}, strconv.Itoa(i), "b", Caller{})
 	}
 	if n := len(l.verified); n != maxCachedLogins {
-		t.Errorf("%d logins are cached", n)
+		t.Errorf("%d logins are cached, want %d", n, maxCachedLogins)
 	}
 
 	c.pass(1)
 	l.cacheLogin([sha256.Size]byte{}, "bob", "c", Caller{})
 	if n := len(l.verified); n > 11 { // a full cache may also have dropped some of the eleven
-		t.Errorf("%d logins are cached; only 11 haven't expired", n)
+		t.Errorf("%d logins are cached, want at most the 11 that haven't expired", n)
 	}
 	login(2)
 }
 
 // A cached login ends when the password changes, and after a week.
 func TestVerifiedLoginsAreForgotten(t *testing.T) {
-	l, c := logins(t)
+	l, c := newTestAuthenticator(t)
 	alice := Principal{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one"), Generation: 1}
 	seen := l.digest(alice, "right one", "x")
 
@@ -317,7 +320,7 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 	changed.Password = cheapHash(t, "a new one")
 	if _, err := l.Login(t.Context(), NewPermissions(true, []Principal{changed}, nil), "alice", "right one",
 		"x"); !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("the old password: %v", err)
+		t.Errorf("login with the old password: %v, want ErrWrongLogin", err)
 	}
 
 	c.pass(loginCacheTTL)
@@ -343,11 +346,11 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 
 		for _, name := range []string{"alice", "bob"} {
 			if who, err := l.Login(gone, d, name, "right one", "x"); !errors.Is(err, context.Canceled) {
-				t.Errorf("%s cancelled the login: %+v, %v", name, who, err)
+				t.Errorf("cancelled login of %s = %+v, %v, want context.Canceled", name, who, err)
 			}
 		}
 		if who, err := l.Revalidate(gone, d, bob, "x"); !errors.Is(err, context.Canceled) {
-			t.Errorf("bob's token, after a cancelled request: %+v, %v", who, err)
+			t.Errorf("cancelled Revalidate = %+v, %v, want context.Canceled", who, err)
 		}
 
 		for range 5 {
@@ -357,7 +360,7 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 		var slowed *TooManyLoginsError
 		for _, name := range []string{"alice", "bob"} {
 			if _, err := l.Login(gone, d, name, "right one", "x"); !errors.As(err, &slowed) {
-				t.Errorf("%s entered the queue in spite of the failures: %v", name, err)
+				t.Errorf("login of %s after five failures = %v, want a TooManyLoginsError", name, err)
 			}
 		}
 	})
@@ -367,7 +370,7 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 // loses one.
 func TestLoginsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l, _ := logins(t)
+		l, _ := newTestAuthenticator(t)
 		fill(t, &l.bcryptPool)
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -384,18 +387,18 @@ func TestLoginsAreBounded(t *testing.T) {
 			go login("the flood's")
 		}
 		if err := <-answers; !errors.As(err, &slowed) {
-			t.Errorf("one too many: %v", err)
+			t.Errorf("login with a full queue = %v, want a TooManyLoginsError", err)
 		}
 
 		go login("another")
 		if err := <-answers; !errors.As(err, &slowed) {
-			t.Errorf("one too many of the flood: %v", err)
+			t.Errorf("login displaced by one from another address = %v, want a TooManyLoginsError", err)
 		}
 
 		cancel()
 		for range maxQueue {
 			if err := <-answers; !errors.Is(err, context.Canceled) {
-				t.Errorf("one that waits: %v", err)
+				t.Errorf("cancelled login in the queue = %v, want context.Canceled", err)
 			}
 		}
 	})
@@ -404,7 +407,7 @@ func TestLoginsAreBounded(t *testing.T) {
 // Attackers from many addresses fill the queue for bcrypt. A cached login doesn't wait in it.
 func TestCachedLoginSkipsFullQueue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l, c := logins(t)
+		l, c := newTestAuthenticator(t)
 		d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 		login := func(ctx context.Context, name, password, source string) error {
 			_, err := l.Login(ctx, d, name, password, source)
@@ -425,13 +428,13 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 
 		var slowed *TooManyLoginsError
 		if err := <-ended; !errors.As(err, &slowed) {
-			t.Errorf("one too many: %v", err)
+			t.Errorf("login with a full queue = %v, want a TooManyLoginsError", err)
 		}
 		if err := login(t.Context(), "alice", "right one", "192.0.2.9"); err != nil {
-			t.Errorf("alice from the address of an earlier login: %v", err)
+			t.Errorf("login of alice from the address of an earlier login: %v, want success", err)
 		}
 		if err := login(t.Context(), "alice", "right one", "203.0.113.1"); !errors.As(err, &slowed) {
-			t.Errorf("alice from a new address: %v", err)
+			t.Errorf("login of alice from a new address: %v, want a TooManyLoginsError", err)
 		}
 
 		cancel()
@@ -443,7 +446,7 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 
 // Attackers that guess an account's password, or that share its proxy, don't lock out a cached login.
 func TestGuessersDontKeepOthersOut(t *testing.T) {
-	l, c := logins(t)
+	l, c := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
 		Name: "bob", Kind: KindUser, Password: cheapHash(t, "bob's own"),
 	}}, nil)
@@ -467,13 +470,13 @@ func TestGuessersDontKeepOthersOut(t *testing.T) {
 
 	for _, source := range []string{home, proxy} {
 		if err := login("alice", "right one", source); err != nil {
-			t.Errorf("alice at %s: %v", source, err)
+			t.Errorf("alice's cached login from %s = %v, want success", source, err)
 		}
 	}
 
 	var slowed *TooManyLoginsError
 	if err := login("bob", "bob's own", proxy); !errors.As(err, &slowed) {
-		t.Errorf("a login from there that isn't cached: %v", err)
+		t.Errorf("uncached login from the attackers' proxy = %v, want a TooManyLoginsError", err)
 	}
 
 	c.pass(loginCacheTTL + time.Second)
@@ -481,7 +484,7 @@ func TestGuessersDontKeepOthersOut(t *testing.T) {
 		_ = login("alice", "guess", "198.51.100."+strconv.Itoa(i))
 	}
 	if err := login("alice", "right one", home); !errors.As(err, &slowed) {
-		t.Errorf("after a week: %v", err)
+		t.Errorf("login after the cache entry expired = %v, want a TooManyLoginsError", err)
 	}
 }
 
@@ -496,11 +499,11 @@ func TestFailuresStayBounded(t *testing.T) {
 	for i := range 3*maxBackoffEntries + 10 {
 		f.recordFailure(strconv.Itoa(i), now)
 		if len(f.seen) > maxBackoffEntries {
-			t.Fatalf("%d are kept", len(f.seen))
+			t.Fatalf("the backoff table has %d entries, want at most %d", len(f.seen), maxBackoffEntries)
 		}
 	}
 	if n := f.count("guessed at", now); n != 3 {
-		t.Errorf("%d of 3 failures are known", n)
+		t.Errorf("failure count after a flood of other names = %d, want 3", n)
 	}
 
 	later := now.Add(failureWindow + 1)
@@ -515,14 +518,14 @@ func TestFailuresStayBounded(t *testing.T) {
 	}
 }
 
-// Pauses double up to a maximum, and start again after the failures are forgotten.
-func TestPauses(t *testing.T) {
+// The backoff doubles up to a maximum, and starts over once the failures have expired.
+func TestBackoffDoublesUpToAMaximum(t *testing.T) {
 	f, now := newLoginBackoff(5, 10*time.Second), time.Unix(1_000_000, 0)
 
 	for i, want := range []time.Duration{0, 0, 0, 0, 500, 1000, 2000, 4000, 8000, 10_000, 10_000} {
 		f.recordFailure("x", now)
 		if got := f.remaining("x", now); got != want*time.Millisecond {
-			t.Errorf("after %d: %s, want %d ms", i+1, got, want)
+			t.Errorf("backoff after %d failures = %s, want %d ms", i+1, got, want)
 		}
 	}
 
@@ -530,7 +533,7 @@ func TestPauses(t *testing.T) {
 		f.recordFailure("x", now)
 	}
 	if got := f.remaining("x", now.Add(9*time.Second)); got != time.Second {
-		t.Errorf("9 s after a thousand failures the pause is %s", got)
+		t.Errorf("remaining backoff 9s after a thousand failures = %s, want 1s", got)
 	}
 	if f.remaining("x", now.Add(10*time.Second)) != 0 || f.remaining("y", now) != 0 {
 		t.Error("an expired pause continues, or a new name has to wait")
@@ -544,22 +547,22 @@ func TestPauses(t *testing.T) {
 	}
 }
 
-func TestHashes(t *testing.T) {
+func TestPasswordLengthAndHashCostAreLimited(t *testing.T) {
 	for n, want := range map[int]bool{
 		0: false, minPassword - 1: false, minPassword: true, maxPassword: true, maxPassword + 1: false,
 	} {
 		hash, err := HashPassword(strings.Repeat("x", n))
 		if (err == nil) != want {
-			t.Errorf("a password of %d bytes: %v", n, err)
+			t.Errorf("HashPassword of %d bytes = %v, want success: %v", n, err, want)
 		}
 		if cost, _ := bcrypt.Cost(hash); err == nil && cost != bcryptCost {
-			t.Errorf("a hash of cost %d", cost)
+			t.Errorf("bcrypt cost of a new hash = %d, want %d", cost, bcryptCost)
 		}
 	}
 
 	for cost, want := range map[int]bool{bcryptCost + 4: true, bcryptCost + 5: false} {
 		if err := CheckHash(fmt.Appendf(nil, "$2y$%d$%s", cost, strings.Repeat("a", 53))); (err == nil) != want {
-			t.Errorf("a hash of cost %d: %v", cost, err)
+			t.Errorf("CheckHash with the cost %d = %v, want success: %v", cost, err, want)
 		}
 	}
 
@@ -567,13 +570,13 @@ func TestHashes(t *testing.T) {
 		t.Error("a hash that can't be used is accepted")
 	}
 	if err := CheckHash(cheapHash(t, "x")); err != nil {
-		t.Error(err)
+		t.Errorf("CheckHash rejected a valid bcrypt hash: %v", err)
 	}
 }
 
 // The failures of a name from a shared address aren't forgotten because of other users' logins there.
-func TestMissesAreNotForgotten(t *testing.T) {
-	l, _ := logins(t)
+func TestFailureCountSurvivesAFloodOfOtherNames(t *testing.T) {
+	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
 		Name: "bob", Kind: KindUser, Password: cheapHash(t, "bob's own"),
 	}}, nil)
@@ -597,10 +600,10 @@ func TestMissesAreNotForgotten(t *testing.T) {
 	}
 
 	if err := login("bob", "bob's own"); err != nil {
-		t.Errorf("a login of bob, without failures before: %v", err)
+		t.Errorf("login of bob, who has no failures = %v, want success", err)
 	}
 	var slowed *TooManyLoginsError
 	if err := login("alice", "right one"); !errors.As(err, &slowed) {
-		t.Errorf("a correct guess after many wrong ones is accepted: %v", err)
+		t.Errorf("correct guess after many wrong ones = %v, want a TooManyLoginsError", err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // fakeProvider is a provider with names and passwords. It records its calls.
 type fakeProvider struct {
 	mu     sync.Mutex
-	pages  map[string]string // NAME → PASSWORD
+	pages  map[string]string // passwords by user name
 	groups []string
 	as     string // the user's name at the provider, if it differs
 	silent bool
@@ -71,11 +71,13 @@ func (b *fakeProvider) takeCalls() []string {
 	return out
 }
 
+// corp returns a provider named corp that checks passwords.
 func corp() Provider { return Provider{Name: "corp", Generation: 5, Passwords: true} }
 
+// withFakeProvider returns an Authenticator whose provider knows the given NAME:PASSWORD pairs.
 func withFakeProvider(t *testing.T, pages ...string) (*Authenticator, *clock, *fakeProvider) {
 	t.Helper()
-	l, c := logins(t)
+	l, c := newTestAuthenticator(t)
 	b := &fakeProvider{pages: map[string]string{}, groups: []string{"dev"}}
 	for _, p := range pages {
 		name, password, _ := strings.Cut(p, ":")
@@ -104,7 +106,7 @@ func TestLoginSelectsProvider(t *testing.T) {
 	}{
 		{"alice", "right one", "check  alice",
 			Caller{Name: "alice", Groups: []string{"dev"}, Provider: "corp", ProviderGeneration: 5}},
-		// from the cache
+		// This login is served from the cache.
 		{"Alice", "right one", "", Caller{Name: "alice", Groups: []string{"dev"}, Provider: "corp", ProviderGeneration: 5}},
 		{"bob", "right one", "check corp bob",
 			Caller{Name: "bob", Groups: []string{"dev", "ops"}, Generation: 9, Provider: "corp", ProviderGeneration: 5}},
@@ -121,16 +123,16 @@ func TestLoginSelectsProvider(t *testing.T) {
 		b.takeCalls()
 		c, err := l.Login(t.Context(), d, x.name, x.password, "192.0.2.1")
 		if got := strings.Join(b.takeCalls(), ","); got != x.asked {
-			t.Errorf("%s: asked %q, want %q", x.name, got, x.asked)
+			t.Errorf("provider calls for the login of %s = %q, want %q", x.name, got, x.asked)
 		}
 
 		if x.want.Name == "" && !errors.Is(err, ErrWrongLogin) {
-			t.Errorf("%s with %q: %+v, %v", x.name, x.password, c, err)
+			t.Errorf("login as %s with %q: %+v, %v, want ErrWrongLogin", x.name, x.password, c, err)
 		}
 
 		x.want.Kind = c.Kind
 		if fmt.Sprint(c) != fmt.Sprint(x.want) {
-			t.Errorf("%s: %+v, want %+v", x.name, c, x.want)
+			t.Errorf("caller after the login of %s: %+v, want %+v", x.name, c, x.want)
 		}
 	}
 
@@ -140,7 +142,7 @@ func TestLoginSelectsProvider(t *testing.T) {
 	} {
 		if _, err := l.Login(t.Context(), d, "alice", "right one", "x"); !errors.Is(err, ErrWrongLogin) ||
 			b.takeCalls() != nil {
-			t.Errorf("no provider: %v", err)
+			t.Errorf("login without a password provider = %v, want ErrWrongLogin and no provider call", err)
 		}
 	}
 }
@@ -156,7 +158,7 @@ func TestProviderCantClaimOtherNames(t *testing.T) {
 	for _, as := range []string{"local", "off", "bob", "anonymous", "group:x", ""} {
 		b.as = as
 		if c, err := l.Login(t.Context(), d, "al", "right one", "x"+as); as != "" && !errors.Is(err, ErrWrongLogin) {
-			t.Errorf("as %s: %+v, %v", as, c, err)
+			t.Errorf("login for which the provider returns the name %s = %+v, %v, want ErrWrongLogin", as, c, err)
 		}
 	}
 }
@@ -171,28 +173,28 @@ func TestExternalLoginsAreCached(t *testing.T) {
 
 	d := NewPermissions(true, nil, nil, corp())
 	if err := errors.Join(login(d), login(d)); err != nil || len(b.takeCalls()) != 1 {
-		t.Fatalf("twice: %v", err)
+		t.Fatalf("two identical logins = %v, want success with a single provider call", err)
 	}
 
 	b.silent = true
 	if err := login(d); err != nil {
-		t.Errorf("a cached login while the provider doesn't answer: %v", err)
+		t.Errorf("a cached login while the provider doesn't answer: %v, want success", err)
 	}
 
 	changed := corp()
 	changed.Generation++
 	if err := login(NewPermissions(true, nil, nil, changed)); !errors.Is(err, ErrNoAnswer) {
-		t.Errorf("the provider has changed: %v", err)
+		t.Errorf("login after the provider has changed: %v, want ErrNoAnswer", err)
 	}
 
 	if err := login(NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Provider: "corp", Disabled: true}},
 		nil, corp())); !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("disabled: %v", err)
+		t.Errorf("cached login of a disabled user = %v, want ErrWrongLogin", err)
 	}
 
 	c.pass(providerCacheTTL)
 	if err := login(d); !errors.Is(err, ErrNoAnswer) {
-		t.Errorf("after a minute: %v", err)
+		t.Errorf("login after the cache entry expired = %v, want ErrNoAnswer", err)
 	}
 }
 
@@ -208,12 +210,12 @@ func TestAProviderThatChecksNoPasswordsAnyMore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := login(Provider{Name: "corp", Generation: 6}); !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("the provider of that name checks no passwords: %v", err)
+		t.Errorf("login after the provider stopped checking passwords = %v, want ErrWrongLogin", err)
 	}
 }
 
 // Wrong passwords at a provider count as failures. A provider that doesn't answer causes none.
-func TestGuessingAtAProvider(t *testing.T) {
+func TestWrongProviderPasswordsAreRateLimited(t *testing.T) {
 	l, _, b := withFakeProvider(t, "alice:right one")
 	d := NewPermissions(true, nil, nil, corp())
 	login := func(name, password string) error {
@@ -224,7 +226,7 @@ func TestGuessingAtAProvider(t *testing.T) {
 	b.silent = true
 	for range 10 {
 		if err := login("alice", "guess"); !errors.Is(err, ErrNoAnswer) {
-			t.Fatal(err)
+			t.Fatalf("login while the provider is down = %v, want ErrNoAnswer", err)
 		}
 	}
 
@@ -233,24 +235,24 @@ func TestGuessingAtAProvider(t *testing.T) {
 	var slowed *TooManyLoginsError
 	for i := range 5 { // upper and lower case don't matter
 		if err := login([]string{"alice", "Alice", "ALICE", "aLICE", "alicE"}[i], "guess"); !errors.Is(err, ErrWrongLogin) {
-			t.Fatal(err)
+			t.Fatalf("login with a wrong password = %v, want ErrWrongLogin", err)
 		}
 	}
 	if err := login("alice", "right one"); !errors.As(err, &slowed) || len(b.takeCalls()) != 5 {
-		t.Errorf("after five failures: %v", err)
+		t.Errorf("login after five failures: %v, want a TooManyLoginsError and five provider calls in total", err)
 	}
 
 	for i := range 20 {
 		_ = login(fmt.Sprint("user", i), "guess")
 	}
 	if err := login("another", "guess"); !errors.As(err, &slowed) {
-		t.Errorf("an address that tries many names: %v", err)
+		t.Errorf("login from an address that tries many names: %v, want a TooManyLoginsError", err)
 	}
 }
 
 // After a successful login, failures from other addresses don't delay logins from the same address. Many failures from
 // that address do.
-func TestKnownAtAProvider(t *testing.T) {
+func TestProviderLoginFromKnownAddressSkipsBackoff(t *testing.T) {
 	l, c, b := withFakeProvider(t, "alice:right one")
 	d := NewPermissions(true, nil, nil, corp())
 	login := func(password, source string) error {
@@ -269,11 +271,11 @@ func TestKnownAtAProvider(t *testing.T) {
 	}
 	var slowed *TooManyLoginsError
 	if err := login("right one", "192.0.2.1"); !errors.As(err, &slowed) {
-		t.Errorf("the attacker's address doesn't have to wait: %v", err)
+		t.Errorf("login from the attacker's address = %v, want a TooManyLoginsError", err)
 	}
 
 	if err := login("right one", home); err != nil {
-		t.Errorf("alice from her usual address: %v", err)
+		t.Errorf("login of alice from her usual address: %v, want success", err)
 	}
 
 	for range maxMisses {
@@ -281,7 +283,7 @@ func TestKnownAtAProvider(t *testing.T) {
 	}
 	b.takeCalls()
 	if err := login("right one", home); !errors.As(err, &slowed) || b.takeCalls() != nil {
-		t.Errorf("after many failures the cache is still used: %v", err)
+		t.Errorf("login after many failures from the usual address = %v, want a TooManyLoginsError and no provider call", err)
 	}
 }
 
@@ -302,20 +304,20 @@ func TestKnownUsersDontWaitForGuesses(t *testing.T) {
 		defer cancel()
 
 		if _, err := l.Revalidate(ctx, d, alice, "elsewhere"); err != nil {
-			t.Errorf("with a token: %v", err)
+			t.Errorf("Revalidate while the LDAP pool is full = %v, want success", err)
 		}
 		if _, err := l.Login(ctx, d, "alice", "right one", "home"); err != nil {
-			t.Errorf("with the password: %v", err)
+			t.Errorf("login from a known address while the LDAP pool is full = %v, want success", err)
 		}
 
 		if n := len(b.takeCalls()); n != 2 {
-			t.Errorf("the provider was asked %d times", n)
+			t.Errorf("the provider was asked %d times, want 2", n)
 		}
 	})
 }
 
 // Simultaneous guesses don't get around the limit for failures.
-func TestGuessesAllAtOnce(t *testing.T) {
+func TestConcurrentGuessesAreRateLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t, "alice:right one")
 		b.stuck, b.after = make(chan struct{}), ErrWrongLogin
@@ -332,7 +334,7 @@ func TestGuessesAllAtOnce(t *testing.T) {
 
 		var slowed *TooManyLoginsError
 		if err := <-answers; !errors.As(err, &slowed) { // now all the others are running or waiting
-			t.Errorf("one too many: %v", err)
+			t.Errorf("login with a full queue = %v, want a TooManyLoginsError", err)
 		}
 
 		close(b.stuck)
@@ -340,7 +342,7 @@ func TestGuessesAllAtOnce(t *testing.T) {
 			<-answers
 		}
 		if n := len(b.takeCalls()); n > 2*maxProviderRequests {
-			t.Errorf("%d guesses were tried", n)
+			t.Errorf("%d guesses reached the provider, want at most %d", n, 2*maxProviderRequests)
 		}
 	})
 }
@@ -365,18 +367,18 @@ func TestAProviderThatHangs(t *testing.T) {
 		var slowed *TooManyLoginsError
 		for range 10 {
 			if err := <-answers; !errors.As(err, &slowed) {
-				t.Errorf("one too many: %v", err)
+				t.Errorf("login with a full queue = %v, want a TooManyLoginsError", err)
 			}
 		}
 
 		if _, err := l.Login(t.Context(), d, "local", "its own", "192.0.2.1"); err != nil {
-			t.Errorf("a local user meanwhile: %v", err)
+			t.Errorf("local user's login while the provider hangs = %v, want success", err)
 		}
 
 		close(b.stuck)
 		for range many - 10 {
 			if err := <-answers; !errors.Is(err, ErrNoAnswer) {
-				t.Errorf("one that waited: %v", err)
+				t.Errorf("login that waited for the hanging provider = %v, want ErrNoAnswer", err)
 			}
 		}
 		if len(b.takeCalls()) != many-10 {
@@ -396,38 +398,38 @@ func TestRevalidate(t *testing.T) {
 	}
 	got, err := l.Revalidate(t.Context(), d, alice, "x")
 	if err != nil || !slices.Equal(got.Groups, []string{"dev"}) || !got.Until.Equal(end) {
-		t.Errorf("alice: %+v, %v", got, err)
+		t.Errorf("Revalidate of alice: %+v, %v, want the group dev and the same expiry time", got, err)
 	}
 
 	bob := Caller{Kind: KindUser, Name: "bob", Generation: 9, Provider: "corp", ProviderGeneration: 5}
 	if got, err := l.Revalidate(t.Context(), d, bob, "x"); err != nil ||
 		!slices.Equal(got.Groups, []string{"dev", "ops"}) || got.Generation != 9 {
-		t.Errorf("bob: %+v, %v", got, err)
+		t.Errorf("Revalidate of bob: %+v, %v, want the groups dev and ops, and generation 9", got, err)
 	}
 
 	b.takeCalls()
 	if _, err := l.Revalidate(t.Context(), d, Caller{Kind: KindUser, Name: "local", Generation: 3}, "x"); err != nil ||
 		b.takeCalls() != nil {
-		t.Errorf("a local user: %v", err)
+		t.Errorf("Revalidate of a local user: %v, want success and no provider call", err)
 	}
 
 	for _, b.as = range []string{"bob", "carol"} {
 		if got, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrWrongLogin) {
-			t.Errorf("the provider returned %s: %+v, %v", b.as, got, err)
+			t.Errorf("Revalidate of alice when the provider returned %s: %+v, %v, want ErrWrongLogin", b.as, got, err)
 		}
 	}
 	if got, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("the provider still returns another user: %+v, %v", got, err)
+		t.Errorf("Revalidate of alice when the provider still returns another user: %+v, %v, want ErrWrongLogin", got, err)
 	}
 
 	b.as, b.silent = "", true
 	if _, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrNoAnswer) {
-		t.Errorf("silent: %v", err)
+		t.Errorf("Revalidate while the provider is down = %v, want ErrNoAnswer", err)
 	}
 
 	b.silent, b.pages = false, nil
 	if _, err := l.Revalidate(t.Context(), d, alice, "x"); !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("gone: %v", err)
+		t.Errorf("Revalidate of a user whom the provider has removed = %v, want ErrWrongLogin", err)
 	}
 }
 
@@ -447,18 +449,18 @@ func TestRevalidateWithoutDirectory(t *testing.T) {
 		}, Provider: "sso", ProviderGeneration: 6, Until: time.Now().Add(time.Hour)}
 		if got, err := l.Revalidate(ctx, d, c, "x"); err != nil || got.Name != "alice" || len(got.Groups) != 1 ||
 			!got.Until.Equal(c.Until) || b.takeCalls() != nil {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("Revalidate of an OpenID user = %+v, %v, want alice unchanged and no provider call", got, err)
 		}
 
 		c.ProviderGeneration = 5
 		if got, err := l.Revalidate(ctx, d, c, "x"); !errors.Is(err, ErrWrongLogin) {
-			t.Errorf("after a change of the provider: %+v, %v", got, err)
+			t.Errorf("Revalidate after a change of the provider: %+v, %v, want ErrWrongLogin", got, err)
 		}
 
 		soon, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if _, err := l.LoginExternal(soon, "x", func() (Caller, error) { return c, nil }); err != nil {
-			t.Errorf("a login that was verified elsewhere: %v", err)
+			t.Errorf("LoginExternal while the LDAP pools are full = %v, want success", err)
 		}
 	})
 }
@@ -475,7 +477,7 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 
 	c, err := k.Verify(UseAccess, token.Text, now)
 	if err != nil || c.Provider != "corp" || c.ProviderGeneration != 5 || !slices.Equal(c.Groups, alice.Groups) {
-		t.Fatalf("the token says %+v, %v", c, err)
+		t.Fatalf("Verify = %+v, %v, want the provider corp at generation 5, and alice's groups", c, err)
 	}
 
 	record := Principal{Name: "alice", Kind: KindUser, Provider: "corp", Groups: []string{"more"}, Generation: 9}
@@ -505,7 +507,8 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 		got, ok := d.Renew(x.c, now)
 		if ok != x.ok || ok && (got.Kind != KindUser || !slices.Contains(got.Groups, "dev") ||
 			slices.Contains(got.Groups, "more") != (x.c.Generation == 9)) {
-			t.Errorf("%s: %+v, %v", what, got, ok)
+			t.Errorf("case %q: Renew = %+v, %v, want %v, and on success the groups of the token and the record",
+				what, got, ok, x.ok)
 		}
 	}
 
@@ -520,11 +523,11 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 	}
 
 	if got := d.Granted([]string{"ops", "dev"}); !slices.Equal(got, []string{"dev"}) {
-		t.Errorf("the groups with grants are %v", got)
+		t.Errorf("the groups with grants are %v, want [dev]", got)
 	}
 	if got := d.SortByGrants([]string{"ops", "sre", "zoo", "dev", "all"}); !slices.Equal(got,
 		[]string{"dev", "sre", "all", "ops", "zoo"}) {
-		t.Errorf("the sorted groups are %v", got)
+		t.Errorf("the sorted groups are %v, want [dev sre all ops zoo]", got)
 	}
 }
 
@@ -543,7 +546,7 @@ func TestTokensStayShort(t *testing.T) {
 		maxTokenGroups + 1, 1, maxTokenGroups,
 	}, {16, maxTokenGroupBytes / 16, 16}, {17, maxTokenGroupBytes/16 - 1, 16}, {16, maxTokenGroupBytes/16 + 1, 15}} {
 		if got := boundGroups(slices.Repeat([]string{strings.Repeat("g", x.size)}, x.groups)); len(got) != x.want {
-			t.Errorf("%d groups of %d bytes: %d are kept", x.groups, x.size, len(got))
+			t.Errorf("%d groups of %d bytes: %d are kept, want %d", x.groups, x.size, len(got), x.want)
 		}
 	}
 
@@ -557,24 +560,26 @@ func TestTokensStayShort(t *testing.T) {
 	token, err := k.Issue(UseRefresh, Caller{Kind: KindUser, Name: "alice", Groups: many, Provider: "corp"}, nil, now,
 		time.Minute)
 	if err != nil || len(token.Text) > maxCachedTokenSize {
-		t.Errorf("%d bytes, %v", len(token.Text), err)
+		t.Errorf("a token for 5000 groups has %d bytes (error: %v), want at most %d",
+			len(token.Text), err, maxCachedTokenSize)
 	}
 
 	c, err := k.Verify(UseRefresh, token.Text, now)
 	if err != nil || len(c.Groups) == 0 || c.Groups[0] != many[0] || len(c.Groups) > maxTokenGroups {
-		t.Errorf("%d groups, %v", len(c.Groups), err)
+		t.Errorf("the token has %d groups (error: %v), want the first ones, and at most %d",
+			len(c.Groups), err, maxTokenGroups)
 	}
 }
 
 // Wrong passwords for an invalid name must not count for the OpenID logins of another address.
 func TestNameCantPauseAnotherAddress(t *testing.T) {
-	l, _ := logins(t)
+	l, _ := newTestAuthenticator(t)
 	const office = "192.0.2.9"
 	for range accountFailures {
 		_, _ = l.Login(t.Context(), NewPermissions(true, nil, nil), "\x00"+office, "guess", "192.0.2.1")
 	}
 	if _, err := l.LoginExternal(t.Context(), office, func() (Caller, error) { return Caller{}, nil }); err != nil {
-		t.Error(err)
+		t.Errorf("OpenID login from an address without failures = %v, want success", err)
 	}
 }
 
@@ -590,7 +595,7 @@ func TestHasAccountAsksTheDirectory(t *testing.T) {
 	d := NewPermissions(true, []Principal{{Name: "off", Kind: KindUser, Disabled: true}}, nil, corp())
 	for name, want := range map[string]bool{"alice": true, "Alice": true, "off": true, "hub-user": false, "a b": false} {
 		if got, err := l.HasAccount(t.Context(), d, name, "192.0.2.1", find); got != want || err != nil {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("HasAccount(%q) = %v, %v, want %v", name, got, err, want)
 		}
 	}
 }

@@ -15,9 +15,9 @@ import (
 )
 
 // A fleet that logs in at once with one password needs one check, even if the first client gives up.
-func TestSameLoginsAtOnce(t *testing.T) {
+func TestIdenticalConcurrentLoginsShareOneCheck(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l, _ := logins(t)
+		l, _ := newTestAuthenticator(t)
 		d := NewPermissions(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 
 		var checks atomic.Int64
@@ -35,7 +35,7 @@ func TestSameLoginsAtOnce(t *testing.T) {
 		for i := range 4 * maxQueue {
 			fleet.Go(func() {
 				if _, err := l.Login(t.Context(), d, "ci", "right one", strconv.Itoa(i)); err != nil {
-					t.Error(err)
+					t.Errorf("one of the identical concurrent logins failed: %v", err)
 				}
 			})
 		}
@@ -47,16 +47,17 @@ func TestSameLoginsAtOnce(t *testing.T) {
 		fleet.Wait()
 
 		if n := checks.Load(); n != 1 {
-			t.Errorf("the logins cost %d checks", n)
+			t.Errorf("the identical logins caused %d password checks, want 1", n)
 		}
 	})
 }
 
-// A client that repeats an old password doesn't lock out the rest of its fleet. Different guesses end the sharing for
-// their address, even if their clients don't wait for the answer. Only many addresses end it for all, and not for long.
+// A verified password is accepted from other addresses without a new check, even if one client keeps sending an old
+// password. An address that tries different passwords loses this shortcut, even if it cancels its requests. Guesses
+// from many addresses turn the shortcut off for everyone, but only temporarily.
 func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l, _ := logins(t)
+		l, _ := newTestAuthenticator(t)
 		now := time.Now()
 		l.now = func() time.Time { return now }
 		d := NewPermissions(true, []Principal{{Name: "ci", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
@@ -72,7 +73,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 			_, _ = l.Login(gone, d, "ci", "the old one", "stale")
 		}
 		if _, err := l.Login(t.Context(), d, "ci", "right one", "second"); err != nil {
-			t.Errorf("beside a client with an old password: %v", err)
+			t.Errorf("login while another client repeats an old password = %v, want success", err)
 		}
 
 		guess := func(n int, from string) {
@@ -90,7 +91,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 			t.Error("a correct guess skips the queue")
 		}
 		if !shared("third") {
-			t.Error("a scanner ends the sharing for others")
+			t.Error("guesses from one address disabled the shared login for other addresses")
 		}
 
 		for i := range sharedGuesses {
@@ -105,7 +106,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 			now = now.Add(failureWindow/2 + time.Second)
 		}
 		if !shared("fourth") {
-			t.Error("a few more guesses keep the sharing off")
+			t.Error("occasional guesses kept the shared login disabled beyond the failure window")
 		}
 	})
 }

@@ -17,8 +17,10 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 )
 
+// seed returns an Ed25519 seed that repeats one byte.
 func seed(b byte) []byte { return bytes.Repeat([]byte{b}, ed25519.SeedSize) }
 
+// keys returns token keys for the given seeds. The first one signs.
 func keys(t testing.TB, seeds ...byte) *Keys {
 	t.Helper()
 	var all [][]byte
@@ -42,7 +44,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// this node, another node, and a node with a newer secret
+	// The token is valid on this node, on another node, and on a node with a newer secret.
 	for _, other := range []*Keys{k, keys(t, 1), keys(t, 2, 1)} {
 		c, err := other.Verify(UseAccess, token.Text, now.Add(time.Minute))
 		if err != nil {
@@ -50,7 +52,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 		}
 		if c.Name != "alice" || c.Generation != 7 || c.Scope.Repositories["team/app"] != Pull|Push || !c.Scope.Catalog ||
 			c.Scope.Cluster {
-			t.Errorf("the token says %+v", c)
+			t.Errorf("verified caller = %+v, want alice at generation 7 with only the catalog, and pull and push on team/app", c)
 		}
 	}
 
@@ -66,7 +68,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Generation: 7, Groups: []string{"x"}}}, nil)
 	if c, ok := d.Renew(alice, now); !ok || !slices.Equal(c.Groups, []string{"x"}) {
-		t.Errorf("renewed to %+v, %v", c, ok)
+		t.Errorf("Renew = %+v, %v, want alice with the group x", c, ok)
 	}
 	for what, p := range map[string]Principal{
 		"changed":      {Name: "alice", Kind: KindUser, Generation: 8},
@@ -95,11 +97,11 @@ func TestCachedTokensKeepNoRequest(t *testing.T) {
 	}
 
 	if k.seen.Len() != 1 {
-		t.Errorf("%d tokens are cached", k.seen.Len())
+		t.Errorf("%d tokens are cached, want 1", k.seen.Len())
 	}
 	for _, text := range k.seen.Keys() {
 		if unsafe.StringData(text) == unsafe.StringData(part) {
-			t.Error("the cache keeps the form")
+			t.Error("the cached token shares memory with the request's form, want a copy")
 		}
 	}
 }
@@ -107,7 +109,7 @@ func TestCachedTokensKeepNoRequest(t *testing.T) {
 func TestKeysNeedSeeds(t *testing.T) {
 	for _, seeds := range [][][]byte{nil, {seed(1)[1:]}, {seed(1), nil}} {
 		if _, err := NewKeys(seeds); err == nil {
-			t.Errorf("keys come from %x", seeds)
+			t.Errorf("NewKeys accepted the invalid seeds %x", seeds)
 		}
 	}
 }
@@ -135,14 +137,14 @@ func TestTokenValidityPeriod(t *testing.T) {
 	} {
 		for _, k := range []*Keys{k, keys(t, 1)} {
 			if _, err := k.Verify(UseAccess, token.Text, now.Add(x.at)); !errors.Is(err, x.want) {
-				t.Errorf("after %s: %v", x.at, err)
+				t.Errorf("Verify %s after the token was issued = %v, want %v", x.at, err, x.want)
 			}
 		}
 	}
 }
 
-// A token that replaces another one ends with the same key.
-func TestTokensEndWithTheirKey(t *testing.T) {
+// A token issued in exchange for another is signed with the same key, so dropping that key revokes both.
+func TestDroppingAKeyRevokesDerivedTokens(t *testing.T) {
 	now := time.Now()
 	old, err := keys(t, 1).Issue(UseRefresh, Caller{Kind: KindUser, Name: "alice"}, nil, now, time.Hour)
 	if err != nil {
@@ -154,10 +156,10 @@ func TestTokensEndWithTheirKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := keys(t, 2, 1).Verify(UseAccess, token.Text, now); err != nil {
-		t.Errorf("while the key is valid: %v", err)
+		t.Errorf("Verify while the key is valid: %v, want success", err)
 	}
 	if _, err := keys(t, 2).Verify(UseAccess, token.Text, now); !errors.Is(err, ErrTokenInvalid) {
-		t.Errorf("after that: %v", err)
+		t.Errorf("Verify after the key was dropped = %v, want ErrTokenInvalid", err)
 	}
 }
 
@@ -177,16 +179,16 @@ func TestLargeTokensAreNotKept(t *testing.T) {
 
 	for range 2 {
 		if c, err := k.Verify(UseAccess, large.Text, now); err != nil || c.Scope.Repositories[scopes[0].Name] != Pull {
-			t.Errorf("%+v, %v", c, err)
+			t.Errorf("Verify of a large token = %+v, %v, want the pull scope", c, err)
 		}
 	}
 	if k.seen.Len() != 0 {
-		t.Errorf("%d bytes are kept", len(large.Text))
+		t.Errorf("a token of %d bytes was cached, want large tokens left out", len(large.Text))
 	}
 
 	usual, err := k.Issue(UseAccess, AnonymousCaller(), scopes[:1], now, time.Minute)
 	if _, verifyErr := k.Verify(UseAccess, usual.Text, now); err != nil || verifyErr != nil || k.seen.Len() != 1 {
-		t.Errorf("a usual one is not kept: %v, %v", err, verifyErr)
+		t.Errorf("a token of normal size wasn't cached (Issue: %v, Verify: %v)", err, verifyErr)
 	}
 }
 
@@ -238,29 +240,29 @@ func TestForgedTokens(t *testing.T) {
 		"padded":        good.Text + "=",
 	} {
 		if _, err := k.Verify(UseAccess, text, now); !errors.Is(err, ErrTokenInvalid) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("Verify of a forged token (%s) = %v, want ErrTokenInvalid", what, err)
 		}
 	}
 
 	for _, k := range []*Keys{k, keys(t, 1)} { // a node that has seen the token, and one that hasn't
 		if _, err := k.Verify(UseAccess, good.Text, good.Expiry); !errors.Is(err, ErrTokenExpired) {
-			t.Errorf("at its end: %v", err)
+			t.Errorf("Verify at the expiry time = %v, want ErrTokenExpired", err)
 		}
 	}
 
 	if left := good.Expiry.Sub(good.Issued) - good.Lasts(); left != maxClockSkew {
-		t.Errorf("a client asks for the next token %s before the end", left)
+		t.Errorf("the announced lifetime ends %s before the token expires, want %s", left, maxClockSkew)
 	}
 
 	if _, err := k.Verify(UseRefresh, good.Text, now); !errors.Is(err, ErrTokenInvalid) {
-		t.Errorf("access token as refresh token: %v", err)
+		t.Errorf("Verify of an access token as a refresh token = %v, want ErrTokenInvalid", err)
 	}
 	if c, err := k.Verify(UseRefresh, refresh.Text, now); err != nil || c.Name != "alice" {
-		t.Errorf("refresh: %v %v", c, err)
+		t.Errorf("Verify of a refresh token = %v, %v, want alice", c, err)
 	}
 }
 
-func TestGrantable(t *testing.T) {
+func TestOnlyPermittedScopesAreGranted(t *testing.T) {
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser}},
 		[]Grant{allow("alice", Pull, "a/*"), allow("alice", Delete, "a/b")})
 	alice, _ := d.Active("alice", time.Now())
@@ -278,7 +280,7 @@ func TestGrantable(t *testing.T) {
 	}
 	want := []string{"repository:a/b:pull", "repository:a/b:pull,delete", "registry:catalog:*"}
 	if !slices.Equal(got, want) {
-		t.Errorf("granted %q, want %q", got, want)
+		t.Errorf("granted scopes = %q, want %q", got, want)
 	}
 
 	asked, err = ParseScopes([]string{
@@ -286,7 +288,7 @@ func TestGrantable(t *testing.T) {
 	})
 	all := NewPermissions(true, nil, []Grant{allow(Anonymous, Pull, "**")})
 	if got := all.FilterScopes(AnonymousCaller(), asked); err != nil || len(got) != 1 {
-		t.Errorf("an anonymous caller gets %d scopes, %v", len(got), err)
+		t.Errorf("an anonymous caller gets %d scopes, %v, want 1", len(got), err)
 	}
 
 	root := Caller{Kind: KindUser, Name: "root"}
@@ -300,7 +302,7 @@ func TestGrantable(t *testing.T) {
 	}
 	if want := []string{"registry:catalog:*", "cluster:pier:admin", "repository:" + longest + ":pull"}; err != nil ||
 		!slices.Equal(got, want) {
-		t.Errorf("an administrator gets %q, %v", got, err)
+		t.Errorf("an administrator's scopes = %q, %v, want %q", got, err, want)
 	}
 
 	if got := chief.FilterScopes(root,
@@ -311,11 +313,11 @@ func TestGrantable(t *testing.T) {
 	l := tokenScopeOf([]Scope{{"strange", "catalog", []string{"*"}}, {"registry", "other", []string{"*"}}, {"strange",
 		"pier", []string{"admin"}}, {"repository", "a", []string{"pull", "later"}}})
 	if l.Catalog || l.Cluster || len(l.Repositories) != 1 || l.Repositories["a"] != Pull {
-		t.Errorf("strange scopes allow %+v", l)
+		t.Errorf("token scope built from mostly unknown scopes = %+v, want only pull on the repository a", l)
 	}
 
 	if _, err := ParseScopes([]string{strings.Repeat("repository:a:pull ", maxScopes)}); err != nil {
-		t.Error(err)
+		t.Errorf("the maximum number of scopes was rejected: %v", err)
 	}
 	if _, err := ParseScopes([]string{strings.Repeat("repository:a:pull ", maxScopes+1)}); err == nil {
 		t.Error("too many scopes are accepted")
@@ -332,31 +334,31 @@ func TestOlderFormsOfScopes(t *testing.T) {
 		"openid repository:a:pull":                        "[repository:a:pull]",
 	} {
 		if got, err := ParseScopes([]string{text}); err != nil || fmt.Sprint(got) != want {
-			t.Errorf("%s: %v, %v, want %s", text, got, err, want)
+			t.Errorf("ParseScopes(%q) = %v, %v, want %s", text, got, err, want)
 		}
 	}
 }
 
 // Unknown actions of a scope are dropped, so that thousands of them cost little.
-func TestMadeUpActions(t *testing.T) {
+func TestUnknownScopeActionsAreDropped(t *testing.T) {
 	var actions []string
 	for i := range 10_000 {
 		actions = append(actions, strconv.Itoa(i))
 	}
 	asked, err := ParseScopes([]string{"repository:a:push," + strings.Join(actions, ",") + ",pull,push"})
 	if err != nil || len(asked) != 1 || !slices.Equal(asked[0].Actions, []string{"push", "pull"}) {
-		t.Errorf("%d actions are kept, %v", len(asked[0].Actions), err)
+		t.Errorf("ParseScopes kept %d actions (error: %v), want only push and pull", len(asked[0].Actions), err)
 	}
 	d := NewPermissions(true, []Principal{{Name: "root", Kind: KindUser}}, []Grant{allow("root", Admin, Everything)})
 	root, _ := d.Active("root", time.Now())
 	if got := d.FilterScopes(root, []Scope{{"cluster", "made up", []string{"admin", "more"}}}); len(got) != 1 ||
 		got[0].String() != ClusterScope().String() {
-		t.Errorf("granted %v", got)
+		t.Errorf("granted scopes = %v, want only the cluster scope", got)
 	}
 }
 
 // Even the largest token that can be issued is accepted.
-func TestTheLargestToken(t *testing.T) {
+func TestLargestPossibleTokenIsAccepted(t *testing.T) {
 	var asked []Scope
 	for i := range maxScopes {
 		asked = append(asked, Scope{"repository", strings.Repeat("a", maxPattern-2) + strconv.Itoa(10+i), []string{"*"}})
@@ -379,7 +381,8 @@ func TestTheLargestToken(t *testing.T) {
 
 	c, err := k.Verify(UseAccess, token.Text, now)
 	if err != nil || len(c.Scope.Repositories) != maxScopes {
-		t.Errorf("a token of %d bytes for %d repositories: %v", len(token.Text), maxScopes, err)
+		t.Errorf("Verify of a token of %d bytes for %d repositories: %v, want success with all repositories",
+			len(token.Text), maxScopes, err)
 	}
 }
 
@@ -393,7 +396,7 @@ func FuzzScope(f *testing.F) {
 		d := NewPermissions(true, nil, []Grant{allow(Anonymous, Pull, "public/**")})
 		for _, s := range d.FilterScopes(AnonymousCaller(), scopes) {
 			if s.Type == "repository" && (!strings.HasPrefix(s.Name, "public/") || !slices.Equal(s.Actions, []string{"pull"})) {
-				t.Errorf("%q was granted for %q", s, text)
+				t.Errorf("%q was granted for %q, want only pull below public/", s, text)
 			}
 		}
 	})
@@ -423,7 +426,7 @@ func FuzzToken(f *testing.F) {
 		signature, err := base64.RawURLEncoding.DecodeString(parts[len(parts)-1])
 		if err != nil ||
 			!ed25519.Verify(k.sign.Public().(ed25519.PublicKey), []byte(strings.Join(parts[:len(parts)-1], ".")), signature) {
-			t.Errorf("%q is taken for a token of %+v", text, c)
+			t.Errorf("%q was accepted as a token of %+v without a valid signature", text, c)
 		}
 	})
 }
@@ -443,7 +446,7 @@ func BenchmarkVerify(b *testing.B) {
 	check := func(b *testing.B) {
 		c, err := k.Verify(UseAccess, token.Text, now)
 		if _, ok := d.Renew(c, now); err != nil || !ok {
-			b.Fatal(err, ok)
+			b.Fatalf("Verify = %v and Renew = %v, want nil and true", err, ok)
 		}
 	}
 
