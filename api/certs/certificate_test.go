@@ -17,10 +17,11 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-func silent() *slog.Logger { return slog.New(slog.DiscardHandler) }
+func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 func seed(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
 
+// authority returns the CA for a seed that repeats the byte b.
 func authority(t *testing.T, b byte) *CA {
 	t.Helper()
 	a, err := NewCA(seed(b))
@@ -77,19 +78,19 @@ func TestCAIsTheSameOnAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		one, two, other := authority(t, 1), authority(t, 1), authority(t, 2)
 		if !bytes.Equal(one.PEM(), two.PEM()) || bytes.Equal(one.PEM(), other.PEM()) {
-			t.Error("the CA isn't a function of the secret")
+			t.Error("equal secrets gave different CAs, or different secrets the same CA")
 		}
 
 		c, err := FromCA(func() (*CA, error) { return two, nil }, func() []string {
 			return []string{"registry.lan", "127.0.0.1"}
-		}, time.Now, silent())
+		}, time.Now, discardLogger())
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		for _, name := range []string{"registry.lan", "127.0.0.1"} {
 			if _, err := dial(t, c, one, name); err != nil {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("the handshake for %s with another node's CA failed: %v", name, err)
 			}
 		}
 
@@ -97,7 +98,7 @@ func TestCAIsTheSameOnAllNodes(t *testing.T) {
 			t.Error("a client that trusts another cluster's CA accepts the certificate")
 		}
 		if _, err := dial(t, c, one, "elsewhere.lan"); err == nil {
-			t.Error("the certificate is good for any name")
+			t.Error("the certificate was accepted for a name that it wasn't issued for")
 		}
 	})
 }
@@ -122,14 +123,14 @@ func TestCARotation(t *testing.T) {
 
 		c, err := FromCA(func() (*CA, error) { return next, nil }, func() []string {
 			return []string{"a.lan"}
-		}, time.Now, silent())
+		}, time.Now, discardLogger())
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		for name, a := range map[string]*CA{"old": old, "older": older, "new": next} {
 			if _, err := dial(t, c, a, "a.lan"); err != nil {
-				t.Errorf("a client that trusts the %s CA alone: %v", name, err)
+				t.Errorf("the handshake of a client that trusts only the %s CA failed: %v", name, err)
 			}
 		}
 		if _, err := dial(t, c, authority(t, 4), "a.lan"); err == nil {
@@ -149,18 +150,18 @@ func TestCARotation(t *testing.T) {
 	})
 }
 
-func TestCARefuses(t *testing.T) {
+func TestCARejectsInvalidInput(t *testing.T) {
 	for _, seeds := range [][][]byte{{seed(1)[1:]}, {nil}, {seed(1), seed(2)[1:]}} {
 		if _, err := NewCA(seeds[0], seeds[1:]...); err == nil {
-			t.Errorf("a CA comes from a short seed: %x", seeds)
+			t.Errorf("NewCA accepted a seed that is too short: %x", seeds)
 		}
 	}
 	if _, err := authority(t, 1).Issue(nil, time.Now()); err == nil {
-		t.Error("a certificate for no host")
+		t.Error("Issue accepted an empty list of hosts")
 	}
 	none := func() (*CA, error) { return nil, errors.New("no secret yet") }
-	if c, err := FromCA(none, func() []string { return []string{"a.lan"} }, time.Now, silent()); err == nil {
-		t.Errorf("certificates without a CA: %v", c)
+	if c, err := FromCA(none, func() []string { return []string{"a.lan"} }, time.Now, discardLogger()); err == nil {
+		t.Errorf("FromCA without a CA = %v, want an error", c)
 	}
 }
 
@@ -168,7 +169,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		at := &clock{at: time.Now()}
 		hosts, by := []string{"a.lan"}, authority(t, 1)
-		c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string { return hosts }, at.now, silent())
+		c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string { return hosts }, at.now, discardLogger())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,7 +184,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 		c.Refresh()
 		renewed := c.Current()
 		if renewed == first || !renewed.Leaf.NotAfter.After(first.Leaf.NotAfter) {
-			t.Error("the certificate isn't renewed before it ends")
+			t.Error("the certificate wasn't renewed before its expiry")
 		}
 
 		hosts = []string{"a.lan", "b.lan"}
@@ -197,7 +198,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 		at.pass(renewBeforeExpiry - certificateLifetime - time.Hour)
 		c.Refresh()
 		if _, err := dial(t, c, by, "b.lan"); err != nil {
-			t.Errorf("after the secret has changed: %v", err)
+			t.Errorf("the handshake with the new CA failed after the secret changed: %v", err)
 		}
 	})
 }
@@ -212,7 +213,7 @@ func TestCertificateFollowsTheClock(t *testing.T) {
 			by := authority(t, 1)
 			c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string {
 				return []string{"a.lan"}
-			}, at.now, silent())
+			}, at.now, discardLogger())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -220,12 +221,14 @@ func TestCertificateFollowsTheClock(t *testing.T) {
 			at.pass(-wrong)
 			c.Refresh()
 			if _, err := dial(t, c, by, "a.lan"); err != nil || c.Fault() != nil {
-				t.Errorf("after the clock was wrong by %s: %v, %v", wrong, err, c.Fault())
+				t.Errorf("after correcting a clock that was off by %s: handshake = %v, Fault = %v, want no errors",
+					wrong, err, c.Fault())
 			}
 		}
 	})
 }
 
+// writePair writes a certificate and its key to dir, and returns their paths.
 func writePair(t *testing.T, dir string, c *tls.Certificate) (cert, key string) {
 	t.Helper()
 	cert, key = filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
@@ -248,7 +251,7 @@ func writePair(t *testing.T, dir string, c *tls.Certificate) (cert, key string) 
 func TestFilesAreReloaded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a, dir := authority(t, 1), t.TempDir()
-		if _, err := FromFiles(filepath.Join(dir, "no"), filepath.Join(dir, "no"), time.Now, silent()); err == nil {
+		if _, err := FromFiles(filepath.Join(dir, "no"), filepath.Join(dir, "no"), time.Now, discardLogger()); err == nil {
 			t.Error("missing files are accepted")
 		}
 
@@ -256,7 +259,7 @@ func TestFilesAreReloaded(t *testing.T) {
 		if err := os.WriteFile(empty, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := FromFiles(empty, empty, time.Now, silent()); err == nil {
+		if _, err := FromFiles(empty, empty, time.Now, discardLogger()); err == nil {
 			t.Error("empty files are accepted")
 		}
 
@@ -274,7 +277,7 @@ func TestFilesAreReloaded(t *testing.T) {
 
 		c.Refresh()
 		if said.Len() != 0 {
-			t.Errorf("logged without a change: %s", said.String())
+			t.Errorf("log after refreshing unchanged files = %s, want it empty", said.String())
 		}
 
 		if err := os.WriteFile(key, []byte("broken"), 0o600); err != nil {
@@ -283,7 +286,8 @@ func TestFilesAreReloaded(t *testing.T) {
 		c.Refresh()
 		c.Refresh()
 		if c.Fault() == nil || strings.Count(said.String(), "is unusable") != 1 {
-			t.Errorf("the log about a broken key: %q", said.String())
+			t.Errorf("log after loading a broken key twice = %q, Fault = %v, want one warning and an error",
+				said.String(), c.Fault())
 		}
 		if _, err := dial(t, c, a, "a.lan"); err != nil {
 			t.Errorf("after a broken change the old certificate is gone: %v", err)
@@ -301,7 +305,7 @@ func TestFilesAreReloaded(t *testing.T) {
 
 		c.Refresh()
 		if strings.Count(said.String(), "loaded a new") != 1 || strings.Count(said.String(), "\n") != 2 {
-			t.Errorf("the log after two changes: %q", said.String())
+			t.Errorf("the log after two changes: %q, want one warning and one line about the new certificate", said.String())
 		}
 	})
 }
@@ -309,7 +313,7 @@ func TestFilesAreReloaded(t *testing.T) {
 // New files don't replace a valid certificate if theirs has expired, isn't valid yet, or doesn't match its key. A
 // certificate that isn't valid yet is used as soon as it is. At the start an expired one is used too, because there is
 // no better one.
-func TestNewPairIsNotGood(t *testing.T) {
+func TestUnusableFilesDontReplaceAValidCertificate(t *testing.T) {
 	a, dir, at := authority(t, 1), t.TempDir(), &clock{at: time.Now()}
 	issue := func(host string, when time.Duration) *tls.Certificate {
 		t.Helper()
@@ -322,7 +326,7 @@ func TestNewPairIsNotGood(t *testing.T) {
 	}
 
 	cert, key := writePair(t, dir, issue("good.lan", 0))
-	c, err := FromFiles(cert, key, at.now, silent())
+	c, err := FromFiles(cert, key, at.now, discardLogger())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -337,10 +341,10 @@ func TestNewPairIsNotGood(t *testing.T) {
 		for range 2 {
 			c.Refresh()
 			if err := c.Fault(); err == nil || !strings.Contains(err.Error(), name) {
-				t.Errorf("%s: the fault is %v", name, err)
+				t.Errorf("Fault = %v, want it to contain %q", err, name)
 			}
 			if c.Current().Leaf.VerifyHostname("good.lan") != nil {
-				t.Errorf("%s: it replaces the good one", name)
+				t.Errorf("an unusable certificate (%s) replaced the valid one", name)
 			}
 		}
 	}
@@ -353,12 +357,12 @@ func TestNewPairIsNotGood(t *testing.T) {
 
 	at.pass(2 * certificateLifetime)
 	if c.Refresh(); c.Fault() == nil {
-		t.Error("the certificate in use has expired without a fault")
+		t.Error("Fault = nil although the certificate in use has expired")
 	}
 
 	writePair(t, dir, over)
-	if c, err = FromFiles(cert, key, at.now, silent()); err != nil || c.Fault() == nil {
-		t.Errorf("want a start with an expired certificate, and a fault: %v", err)
+	if c, err = FromFiles(cert, key, at.now, discardLogger()); err != nil || c.Fault() == nil {
+		t.Errorf("FromFiles with an expired certificate = %v, want it to succeed and Fault to report the expiry", err)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 func TestClientTLSWithoutSecret(t *testing.T) {
 	var a Set
 	if ca, err := a.CA(); err == nil {
-		t.Errorf("a CA without a secret: %v", ca)
+		t.Errorf("CA without a secret = %v, want an error", ca)
 	}
 	if err := a.SetSeeds(transport.Secrets{transport.NewSecret()}.AuthoritySeeds()); err != nil {
 		t.Fatal(err)

@@ -142,31 +142,31 @@ func TestOneNodeOrdersAtATime(t *testing.T) {
 
 		first := claim(t, a)
 		if first == nil {
-			t.Fatal("a can't order")
+			t.Fatal("node a couldn't claim an order that no node holds")
 		}
 		if claim(t, b) != nil {
-			t.Error("b orders at the same time")
+			t.Error("node b claimed the order while node a holds it")
 		}
 		if attempt, err := b.claim(t.Context(), other); attempt == nil || err != nil {
-			t.Errorf("b can't order for another name: %v", err)
+			t.Errorf("node b couldn't claim an order for another name (error: %v)", err)
 		}
 
 		if claim(t, newManager(t, store, "a")) == nil {
-			t.Error("a can't continue after a restart")
+			t.Error("node a couldn't resume its order after a restart")
 		}
 
 		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(-time.Second)})
 		if claim(t, b) == nil {
-			t.Error("b can't take over after the lease")
+			t.Error("node b couldn't take over the order after the lease expired")
 		}
 		if err := first.save(t.Context()); !errors.Is(err, ErrChanged) {
-			t.Errorf("a continues after b took over: %v", err)
+			t.Errorf("saving node a's order after node b took over = %v, want ErrChanged", err)
 		}
 
 		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(time.Minute)})
 		b.cfg.Gone = func(node string) bool { return node == "a" }
 		if claim(t, b) == nil {
-			t.Error("b waits for a node that is gone")
+			t.Error("node b couldn't take over the order of a node that is gone")
 		}
 	})
 }
@@ -178,11 +178,11 @@ func TestClaimWithOldRecord(t *testing.T) {
 	store.write(t, m.recordName(host), selfSigned(t, host, time.Hour))
 	store.hide(m.recordName(host), document{})
 	if claim(t, m) != nil {
-		t.Error("ordered without the latest record")
+		t.Error("the node claimed an order although its record was outdated")
 	}
 	store.WaitLatest(t.Context())
 	if claim(t, m) != nil {
-		t.Error("ordered a certificate that exists")
+		t.Error("the node claimed an order although a valid certificate exists")
 	}
 }
 
@@ -192,7 +192,7 @@ func TestFailuresAreShared(t *testing.T) {
 			1: time.Minute, 2: 4 * time.Minute, 3: 16 * time.Minute, 4: time.Hour, 5: time.Hour, 1000: time.Hour,
 		} {
 			if got := retryDelay(n); got != want {
-				t.Errorf("after %d failures: %v, want %v", n, got, want)
+				t.Errorf("retryDelay(%d) = %v, want %v", n, got, want)
 			}
 		}
 
@@ -210,14 +210,14 @@ func TestFailuresAreShared(t *testing.T) {
 
 		r := b.load(host).record
 		if r.Failures != 1 || time.Until(r.RetryAt) < 119*time.Minute || strings.Contains(r.Error, "\n") {
-			t.Errorf("the record after a rate limit: %+v", r)
+			t.Errorf("the record after a rate limit: %+v, want 1 failure, a retry in 2 hours and a one-line error", r)
 		}
 		for _, m := range []*Manager{a, b} {
 			if claim(t, m) != nil {
-				t.Error("ordered again at once")
+				t.Error("a node claimed a new order right after the rate limit")
 			}
 			if fault := fmt.Sprint(m.Fault()); !strings.Contains(fault, "node a could not get a new certificate: 429") {
-				t.Errorf("fault: %s", fault)
+				t.Errorf("Fault after a rate limit = %s, want it to report node a's 429", fault)
 			}
 		}
 
@@ -226,7 +226,7 @@ func TestFailuresAreShared(t *testing.T) {
 		late := newManager(t, store, "c")
 		time.Sleep(time.Second)
 		if attempt = claim(t, late); attempt == nil {
-			t.Fatal("a restarted node waits")
+			t.Fatal("a node that started after the failure couldn't claim an order")
 		}
 
 		attempt.record.fail(errors.New("again"))
@@ -242,7 +242,7 @@ func TestFailuresAreShared(t *testing.T) {
 		r.Failed, r.RetryAt = r.Failed.AddDate(1, 0, 0), r.RetryAt.AddDate(1, 0, 0)
 		store.write(t, late.recordName(host), r)
 		if claim(t, a) == nil {
-			t.Error("a failure next year stops all orders")
+			t.Error("a failure dated next year blocks new orders, want it ignored")
 		}
 	})
 }
@@ -262,24 +262,24 @@ func (s *brokenStore) Put(ctx context.Context, name string, body []byte, generat
 }
 
 // Without a quorum a node can't start an order, and doesn't lose the certificate of a finished one.
-func TestNoQuorum(t *testing.T) {
+func TestQuorumLossBlocksOrdersButLosesNoCertificate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := &brokenStore{memoryStore: newStore(), refuse: 1}
 		m := newManager(t, store, "a")
 		m.order(t.Context(), host)
 		if fault := m.Fault(); fault == nil || !strings.Contains(fault.Error(), "can't order a certificate: no quorum") {
-			t.Errorf("fault: %v", fault)
+			t.Errorf("Fault after an order without a quorum = %v, want it to report the missing quorum", fault)
 		}
 		attempt := claim(t, m)
 		attempt.record, store.refuse = *selfSigned(t, host, time.Hour), 1
 		if err := attempt.saveResult(t.Context()); err != nil || m.load(host).certificate == nil {
-			t.Errorf("the certificate is lost: %v", err)
+			t.Errorf("the certificate was lost after one failed write (error: %v)", err)
 		}
 	})
 }
 
-// A node that stops in the middle of an order gives it back. That is no failure.
-func TestStoppedOrder(t *testing.T) {
+// A node that stops in the middle of an order releases it, and no failure is recorded.
+func TestCancelledOrderIsReleased(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newStore()
 		a, b := newManager(t, store, "a"), newManager(t, store, "b")
@@ -287,10 +287,10 @@ func TestStoppedOrder(t *testing.T) {
 		cancel()
 		a.order(ctx, host)
 		if r := b.load(host).record; r.Node != "a" || r.Failures != 0 {
-			t.Errorf("the record: %+v", r)
+			t.Errorf("record after a cancelled order = %+v, want node a and no failures", r)
 		}
 		if claim(t, b) == nil {
-			t.Error("b can't take over the order")
+			t.Error("node b can't take over the order")
 		}
 	})
 }
@@ -304,10 +304,10 @@ func TestRenewBeforeExpiry(t *testing.T) {
 		store.write(t, a.recordName(host), old)
 
 		if _, err := a.Renew(t.Context(), []string{"evil.example.org"}); !errors.Is(err, ErrUnknownName) {
-			t.Errorf("an unknown name: %v", err)
+			t.Errorf("Renew of an unknown name: %v, want ErrUnknownName", err)
 		}
 		if claim(t, b) != nil {
-			t.Fatal("the certificate is due without a request")
+			t.Fatal("a node ordered a fresh certificate again although no renewal was requested")
 		}
 
 		renew := func() {
@@ -331,10 +331,10 @@ func TestRenewBeforeExpiry(t *testing.T) {
 
 		_, err := a.waitRenewed(t.Context(), host)
 		if !errors.Is(err, ErrNotIssued) || !strings.Contains(err.Error(), "node b: no, really") {
-			t.Errorf("after a failed order: %v", err)
+			t.Errorf("waitRenewed after a failed order: %v, want ErrNotIssued with node b's error", err)
 		}
 		if fault := a.Fault(); fault == nil || !strings.Contains(fault.Error(), "the certificate expires on") {
-			t.Errorf("fault: %v", fault)
+			t.Errorf("Fault after a failed renewal = %v, want it to give the expiry date", fault)
 		}
 		if !b.load(host).due(time.Now()) {
 			t.Error("the renewal is forgotten after a failure")
@@ -351,7 +351,8 @@ func TestRenewBeforeExpiry(t *testing.T) {
 
 		expiry, err := a.waitRenewed(t.Context(), host)
 		if err != nil || time.Until(expiry) < 90*time.Minute || a.load(host).due(time.Now()) {
-			t.Errorf("the new certificate expires at %v (%v), or is due", expiry, err)
+			t.Errorf("the renewed certificate expires at %v (error: %v), want it valid for 2 hours and not due for renewal",
+				expiry, err)
 		}
 	})
 }
@@ -371,7 +372,7 @@ func TestRenewAll(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // don't wait for the orders
 		if _, err := a.Renew(ctx, nil); !errors.Is(err, context.Canceled) {
-			t.Fatal(err)
+			t.Fatalf("cancelled Renew = %v, want context.Canceled", err)
 		}
 
 		for _, name := range []string{host, other} {
@@ -380,7 +381,7 @@ func TestRenewAll(t *testing.T) {
 			}
 		}
 		if err := before.save(t.Context()); !errors.Is(err, ErrChanged) {
-			t.Errorf("the order of the old account goes on: %v", err)
+			t.Errorf("saving an order of the old account = %v, want ErrChanged", err)
 		}
 	})
 }
@@ -399,7 +400,7 @@ func TestExpiresSoon(t *testing.T) {
 		} {
 			leaf := &x509.Certificate{NotBefore: now.Add(-c.age), NotAfter: now.Add(c.lifetime - c.age)}
 			if got := expiresSoon(leaf, now); got != c.want {
-				t.Errorf("after %v of %v: %v", c.age, c.lifetime, got)
+				t.Errorf("expiresSoon at the age %v with a lifetime of %v = %v, want %v", c.age, c.lifetime, got, c.want)
 			}
 		}
 	})
@@ -435,13 +436,13 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 		store.write(t, name, record{Node: "b", Token: "old"})
 		old := store.docs[name]
 		if code, body := get(challengePath+"old", host); code != http.StatusOK || body != want("old") {
-			t.Errorf("a known challenge: %d %s", code, body)
+			t.Errorf("response to a known challenge: %d %s, want 200 with the key authorization", code, body)
 		}
 
 		store.write(t, name, record{Node: "b", Token: "new"})
 		store.hide(name, old)
 		if code, body := get(challengePath+"new", "REGISTRY.example.org:80"); code != http.StatusOK || body != want("new") {
-			t.Errorf("a new challenge: %d %s", code, body)
+			t.Errorf("response to a new challenge: %d %s, want 200 with the key authorization", code, body)
 		}
 
 		for _, c := range [][2]string{
@@ -449,7 +450,7 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 			{"new", "evil.example.org"}, {"new", other}, {"", other},
 		} {
 			if code, body := get(challengePath+c[0], c[1]); code != http.StatusNotFound {
-				t.Errorf("%v: %d %s", c, code, body)
+				t.Errorf("response to the unknown token and host %q = %d %s, want 404", c, code, body)
 			}
 		}
 
@@ -470,7 +471,7 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 
 		hello.ServerName = other
 		if _, err := m.TLS().GetCertificate(hello); err == nil {
-			t.Error("a tls-alpn-01 answer without a challenge")
+			t.Error("GetCertificate answered tls-alpn-01 for a name without a challenge")
 		}
 	})
 }
@@ -487,7 +488,7 @@ func acmeExtension(t *testing.T, certificate *tls.Certificate) string {
 			return string(extension.Value)
 		}
 	}
-	t.Fatal("no ACME extension")
+	t.Fatal("the certificate has no ACME extension")
 	return ""
 }
 
@@ -501,7 +502,7 @@ func TestDamagedRecords(t *testing.T) {
 	hello := &tls.ClientHelloInfo{ServerName: host}
 	before, err := m.TLS().GetCertificate(hello)
 	if err != nil || before == m.placeholder {
-		t.Fatalf("no certificate: %v", err)
+		t.Fatalf("GetCertificate didn't return the stored certificate (error: %v)", err)
 	}
 
 	for i, bad := range []any{
@@ -511,25 +512,25 @@ func TestDamagedRecords(t *testing.T) {
 	} {
 		store.write(t, m.recordName(host), bad)
 		if after, err := m.TLS().GetCertificate(hello); err != nil || after != before {
-			t.Errorf("%d: the last good certificate isn't used: %v", i, err)
+			t.Errorf("damaged record %d: the last good certificate isn't used: %v", i, err)
 		}
 
 		fault := fmt.Sprint(m.Fault())
 		if !strings.Contains(fault, "state") {
-			t.Errorf("%d: %s", i, fault)
+			t.Errorf("damaged record %d: Fault = %s, want it to mention the state", i, fault)
 		}
 		if strings.Contains(fault, "secret") || strings.Contains(fault, "PRIVATE") {
-			t.Errorf("%d: the fault quotes the record: %s", i, fault)
+			t.Errorf("damaged record %d: the fault quotes the record: %s", i, fault)
 		}
 
 		if claim(t, m) != nil {
-			t.Errorf("%d: ordered while the last good certificate is used", i)
+			t.Errorf("damaged record %d: the node ordered a certificate although the last good one is in use", i)
 		}
 	}
 
 	store.write(t, "account"+m.suffix, "secret")
 	if _, err := m.accountKey(t.Context()); err == nil || strings.Contains(err.Error(), "secret") {
-		t.Errorf("a damaged account key: %v", err)
+		t.Errorf("accountKey with a damaged record = %v, want an error that doesn't quote the record", err)
 	}
 }
 
@@ -546,12 +547,12 @@ func TestNodesShareOneAccount(t *testing.T) {
 		}
 		again, err := newManager(t, store, "b").accountKey(t.Context())
 		if err != nil || !again.Public().(*ecdsa.PublicKey).Equal(first.Public()) {
-			t.Errorf("another account, with the latest state: %v (%v)", latest, err)
+			t.Errorf("node b (up to date: %v) didn't get node a's account key (error: %v)", latest, err)
 		}
 	}
 }
 
-func TestServersShareNothing(t *testing.T) {
+func TestACMEServersUseSeparateDocuments(t *testing.T) {
 	m := newManager(t, newStore(), "a")
 	m.cfg.Directory += "2"
 	second, err := New(m.cfg)
@@ -562,7 +563,7 @@ func TestServersShareNothing(t *testing.T) {
 		t.Error("two ACME servers share documents")
 	}
 	if name := m.recordName(strings.Repeat("a", 200)); len(name) > 255 {
-		t.Errorf("the name of a record has %d bytes", len(name))
+		t.Errorf("the name of a record has %d bytes, want at most 255", len(name))
 	}
 }
 
@@ -575,7 +576,7 @@ func TestIsHostname(t *testing.T) {
 		"*.example.org": false, "Registry.lan": false, "büro.example": false, "192.0.2.1": false, "2001:db8::1": false,
 	} {
 		if IsHostname(name) != want {
-			t.Errorf("%q: %v", name, !want)
+			t.Errorf("IsHostname(%q) = %v, want %v", name, !want, want)
 		}
 	}
 }
