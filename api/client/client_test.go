@@ -37,7 +37,7 @@ func TestStatusShape(t *testing.T) {
 		`"blobs_missing":4,"bytes":5,"disk_free":6,"disk_full":false,"version":"v","started":"2026-01-02T03:04:05Z",` +
 		`"capacity":0}]}`
 	if err != nil || string(got) != want {
-		t.Errorf("%s (%v), want %s", got, err, want)
+		t.Errorf("JSON of the status = %s (%v), want %s", got, err, want)
 	}
 }
 
@@ -46,18 +46,18 @@ func TestInviteLifetime(t *testing.T) {
 		"": 0, "30m": 30 * time.Minute, "720h": 720 * time.Hour, "7d": 168 * time.Hour,
 	} {
 		if got, err := (InviteRequest{TTL: ttl}).Lifetime(); got != want || err != nil {
-			t.Errorf("%q: %v, %v", ttl, got, err)
+			t.Errorf("Lifetime for the TTL %q = %v, %v, want %v", ttl, got, err, want)
 		}
 	}
 	for _, ttl := range []string{"0s", "-1h", "721h", "31d", "soon", "7"} {
 		if got, err := (InviteRequest{TTL: ttl}).Lifetime(); err == nil {
-			t.Errorf("%q is taken for %v", ttl, got)
+			t.Errorf("Lifetime for the invalid TTL %q = %v, want an error", ttl, got)
 		}
 	}
 }
 
 // Any error answer becomes a readable message. For a 500 it includes the request ID, to find it in the server's log.
-func TestRefusals(t *testing.T) {
+func TestErrorResponsesBecomeReadableErrors(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := faultnet.New().Of("test")
 		answer, status := "", http.StatusConflict
@@ -78,19 +78,19 @@ func TestRefusals(t *testing.T) {
 			answer = body
 			var got *Error
 			if err := LeaveCluster.Run(t.Context(), c, LeaveRequest{}); !errors.As(err, &got) || *got != want {
-				t.Errorf("%q: %v, want %v", body, err, want)
+				t.Errorf("error for the response body %q: %v, want %v", body, err, want)
 			}
 		}
 
 		status = http.StatusInternalServerError
 		if err := LeaveCluster.Run(t.Context(), c, LeaveRequest{}); err == nil || !strings.HasSuffix(err.Error(), ": 0123") {
-			t.Errorf("a fault of the server's own: %v", err)
+			t.Errorf("error for a 500 = %v, want it to end with the request ID", err)
 		}
 	})
 }
 
 // Only a 401 leads to the advice to log in again.
-func TestLoginIsOver(t *testing.T) {
+func TestOnly401AdvisesLoggingIn(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := faultnet.New().Of("test")
 		status := 0
@@ -106,14 +106,14 @@ func TestLoginIsOver(t *testing.T) {
 			status = code
 			if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil || strings.Contains(err.Error(),
 				"pier login") != want {
-				t.Errorf("%d: %v", code, err)
+				t.Errorf("error for the status %d = %v, want advice to log in: %v", code, err, want)
 			}
 		}
 
 		stop()
 		if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil ||
 			!strings.HasPrefix(err.Error(), "no answer from the node") {
-			t.Errorf("no server: %v", err)
+			t.Errorf("error for a stopped server = %v, want \"no answer from the node\"", err)
 		}
 	})
 }
@@ -122,20 +122,20 @@ func TestNoNodeAtTheSocket(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "none.sock")
 	_, err := GetStatus.Do(t.Context(), New(Options{Socket: socket}), None{})
 	if err == nil || !strings.Contains(err.Error(), socket) || !strings.Contains(err.Error(), "--data-dir") {
-		t.Errorf("no node: %v", err)
+		t.Errorf("error for a missing socket = %v, want it to name the socket and --data-dir", err)
 	}
 }
 
 // Without permission for the socket, the error says which user may use it, and not that no node is running.
-func TestSocketOfAnother(t *testing.T) {
+func TestSocketPermissionErrorIsExplained(t *testing.T) {
 	c := New(Options{Socket: "pier.sock"})
 	refused := &url.Error{Err: &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.EACCES)}}
 	if err := c.connectionError(refused); !strings.Contains(err.Error(), "the user that runs the node may use pier.sock") {
-		t.Error(err)
+		t.Errorf("error for EACCES = %v, want it to say which user may use the socket", err)
 	}
 }
 
-func TestAnswersThatAreNoJSON(t *testing.T) {
+func TestNonJSONResponseIsAnError(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := faultnet.New().Of("test")
 		server, _ := serve(t, lan, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -143,7 +143,7 @@ func TestAnswersThatAreNoJSON(t *testing.T) {
 		}))
 		if _, err := GetStatus.Do(t.Context(), New(Options{Dial: lan.DialContext, Server: server}), None{}); err == nil ||
 			!strings.Contains(err.Error(), "decode") {
-			t.Errorf("a page: %v", err)
+			t.Errorf("error for an HTML response = %v, want a decoding error", err)
 		}
 	})
 }
@@ -164,12 +164,12 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 		_, status := GetStatus.Do(t.Context(), c, None{})
 		for _, err := range []error{err, status} {
 			if err == nil || !strings.Contains(err.Error(), "the server redirects to "+thief) {
-				t.Errorf("%v", err)
+				t.Errorf("error for a redirect = %v, want it to name the target %s", err, thief)
 			}
 		}
 
 		if n := seen.Load(); n != 0 {
-			t.Errorf("%d requests followed the redirect", n)
+			t.Errorf("%d requests followed the redirect, want none", n)
 		}
 	})
 }

@@ -97,7 +97,8 @@ func TestAuditLogRecordsEveryField(t *testing.T) {
 			isRecorded := recordsField(t, target, field, false) || recordsField(t, target, field, true)
 
 			if isExempt := slices.Contains(unrecorded, field); isRecorded == isExempt {
-				t.Errorf("%s: recorded in the audit log: %t; listed in unrecorded: %t", field, isRecorded, isExempt)
+				t.Errorf("%s: recorded in the audit log: %t; listed in unrecorded: %t; want exactly one to be true",
+					field, isRecorded, isExempt)
 			}
 		}
 	}
@@ -210,6 +211,6 @@ func TestAuditLogOmitsCredentialsInAddresses(t *testing.T) {
 	}}
 
 	if got, want := request.target(), "ci issuer=ci.lan ca claims=sub=repo:a@main insecure"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("audit target = %q, want %q", got, want)
 	}
 }
