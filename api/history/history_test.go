@@ -7,7 +7,7 @@ import (
 	"pier/internal/disk"
 )
 
-func TestDay(t *testing.T) {
+func TestMergeSumsTheLastDayAndForecastsFullDisks(t *testing.T) {
 	var filling, steady Recorder
 	now := time.Date(2026, 1, 1, 0, 5, 0, 0, time.UTC)
 	for i := range int64(2 * Points) {
@@ -20,20 +20,20 @@ func TestDay(t *testing.T) {
 	}
 
 	if n := len(filling.Points()); n != Points {
-		t.Errorf("a node keeps %d points", n)
+		t.Errorf("a node keeps %d points, want %d", n, Points)
 	}
 
 	nodes := map[string][]Point{"filling": filling.Points(), "steady": steady.Points(), "new": nil}
 	day := Merge(now, nodes)
 	last := Points - 1
 	if day.Pushes[0] != 3 || day.Pulls[last] != int64(2*Points-1) || day.DiskUse[0] != 75 || day.DiskUse[last] != 80 {
-		t.Errorf("the day is %+v", day)
+		t.Errorf("merged day = %+v, want 3 pushes at first, %d pulls at last, and disk use from 75 to 80", day, 2*Points-1)
 	}
 	if day.FullNode != "filling" || day.FullIn.Round(time.Minute) != 200*Step {
-		t.Errorf("%q is full in %v", day.FullNode, day.FullIn)
+		t.Errorf("the forecast says that %q is full in %v, want \"filling\" in %v", day.FullNode, day.FullIn, 200*Step)
 	}
 
 	if day := Merge(now.Add(24*time.Hour-2*Step), nodes); day.FullNode != "" || day.Pushes[1] != 3 || day.Pushes[2] != 0 {
-		t.Errorf("a day later it is %+v", day)
+		t.Errorf("merged history a day later = %+v, want no forecast, 3 pushes at point 1 and none at point 2", day)
 	}
 }
