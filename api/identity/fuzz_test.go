@@ -22,9 +22,9 @@ func FuzzIDToken(f *testing.F) {
 			c, err := issuers.Verify(t.Context(), from, token)
 			switch {
 			case err == nil && token != good:
-				t.Errorf("%q is accepted: %+v", token, c)
+				t.Errorf("the invalid token %q is accepted: %+v", token, c)
 			case err != nil && !isRejected(err):
-				t.Error(err)
+				t.Errorf("Verify of an invalid token = %v, want a RejectedError", err)
 			}
 		}
 	})
@@ -45,11 +45,11 @@ func FuzzClaim(f *testing.F) {
 		head, tail, stars := strings.Cut(pattern, "*")
 		switch {
 		case !stars && got != (value == pattern):
-			t.Errorf("%q for %q: %v", pattern, value, got)
+			t.Errorf("the literal pattern %q matches %q = %v, want %v", pattern, value, got, !got)
 		case got && !strings.HasPrefix(value, head):
-			t.Errorf("%q matches %q", pattern, value)
+			t.Errorf("the pattern %q matches %q, which has a different prefix", pattern, value)
 		case tail == "" && stars && got != strings.HasPrefix(value, head):
-			t.Errorf("%q for %q: %v", pattern, value, got)
+			t.Errorf("the prefix pattern %q matches %q = %v, want %v", pattern, value, got, !got)
 		case got && stars && !strings.HasSuffix(pattern, "*") &&
 			strings.Count(value, ":")+strings.Count(value, "/") != strings.Count(pattern, ":")+strings.Count(pattern, "/"):
 			t.Errorf("a star of %q matches a separator in %q", pattern, value)
@@ -86,7 +86,7 @@ func BenchmarkVerify(b *testing.B) {
 func BenchmarkForeignPassword(b *testing.B) {
 	for b.Loop() {
 		if _, ok := IssuerOf("correct horse battery staple"); ok {
-			b.Fatal("it has an issuer")
+			b.Fatal("IssuerOf found an issuer in an ordinary password")
 		}
 	}
 }

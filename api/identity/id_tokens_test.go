@@ -38,7 +38,7 @@ func isUnreachable(err error) bool {
 	return errors.As(err, &u)
 }
 
-func TestGoodToken(t *testing.T) {
+func TestValidIDTokenYieldsItsClaims(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -47,7 +47,7 @@ func TestGoodToken(t *testing.T) {
 		text := i.Token(time.Now(),
 			jwt.MapClaims{"groups": []string{"dev", "ops"}, "aud": []string{"other", "registry"}, "email_verified": "true"})
 		if iss, ok := IssuerOf(text); !ok || iss != i.Issuer() {
-			t.Errorf("the token's issuer is %q", iss)
+			t.Errorf("the token's issuer is %q, want %q", iss, i.Issuer())
 		}
 
 		c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
@@ -56,16 +56,16 @@ func TestGoodToken(t *testing.T) {
 		}
 		if c.Text("sub") != "repo:team/app:ref:refs/heads/main" || strings.Join(c.texts("groups"), " ") != "dev ops" ||
 			!c.isFor("registry") || c.isFor("regis") || !c.isTrue("email_verified") {
-			t.Errorf("%+v", c)
+			t.Errorf("verified claims = %+v, want the token's subject, groups, audiences and email_verified", c)
 		}
 		if d := time.Until(c.Expires); d < 9*time.Minute || d > 10*time.Minute {
-			t.Errorf("it ends in %s", d)
+			t.Errorf("the token expires in %s, want 9 to 10 minutes", d)
 		}
 	})
 }
 
 // Invalid tokens are rejected with a short error, and cause no more requests to the issuer.
-func TestBadTokens(t *testing.T) {
+func TestInvalidIDTokensAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -93,7 +93,7 @@ func TestBadTokens(t *testing.T) {
 			"not yet valid":       i.Token(now, jwt.MapClaims{"nbf": now.Add(2 * time.Minute).Unix()}),
 			"issued tomorrow":     i.Token(now, jwt.MapClaims{"iat": now.Add(24 * time.Hour).Unix()}),
 			"another issuer":      i.Token(now, jwt.MapClaims{"iss": "https://issuer.example"}),
-			// encoding/json accepts this as iss
+			// encoding/json matches the key with the long s (U+017F) to the field iss.
 			"another under its fold": i.Token(now, jwt.MapClaims{"iss": "https://issuer.example", "i\u017fs": i.Issuer()}),
 			"no issuer":              i.Token(now, jwt.MapClaims{"iss": nil}),
 			"an issuer's list":       i.Token(now, jwt.MapClaims{"iss": []string{i.Issuer()}}),
@@ -124,19 +124,19 @@ func TestBadTokens(t *testing.T) {
 		for name, text := range tokens {
 			c, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text)
 			if !isRejected(err) {
-				t.Errorf("%s: %v, %+v", name, err, c)
+				t.Errorf("Verify of an invalid token (%s) = %+v, %v, want a RejectedError", name, c, err)
 			} else if len(err.Error()) > 300 || text != "" && strings.Contains(err.Error(), text) {
-				t.Errorf("%s: the refusal is %.400q", name, err)
+				t.Errorf("%s: the refusal is %.400q, want at most 300 bytes that don't quote the token", name, err)
 			}
 		}
 
 		time.Sleep(minRefreshInterval) // another request would be allowed, but the key is known
 		forged := forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil))
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, forged); !isRejected(err) {
-			t.Error(err)
+			t.Errorf("Verify of a forged token with a known key ID = %v, want a RejectedError", err)
 		}
 		if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
-			t.Errorf("the issuer was asked %d times for its keys", n)
+			t.Errorf("the issuer was asked %d times for its keys, want once", n)
 		}
 	})
 }
@@ -179,7 +179,7 @@ func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
 
 // Tokens with unknown key IDs cause at most one request to the issuer per minRefreshInterval. A new key of the issuer
 // is still found.
-func TestRotationAndRandomKeys(t *testing.T) {
+func TestKeyRefreshIsRateLimitedButFindsNewKeys(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -196,9 +196,9 @@ func TestRotationAndRandomKeys(t *testing.T) {
 			for range 200 {
 				all.Go(func() {
 					text := forge(t, jwt.SigningMethodRS256, stranger, rand.Text(), i.Claims(time.Now(), nil))
-					// unreachable if too many wait
+					// Verify returns an UnreachableError if too many callers are waiting for the keys.
 					if _, err := issuers.Verify(t.Context(), from, text); !isRejected(err) && !isUnreachable(err) {
-						t.Errorf("a stranger's token: %v", err)
+						t.Errorf("Verify with an unknown key = %v, want a RejectedError or an UnreachableError", err)
 					}
 				})
 			}
@@ -207,27 +207,27 @@ func TestRotationAndRandomKeys(t *testing.T) {
 
 		flood()
 		if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
-			t.Errorf("200 strangers made the node ask %d times", n)
+			t.Errorf("200 tokens with unknown keys caused %d key requests, want 1", n)
 		}
 
 		old := i.Token(time.Now(), nil)
 		i.Rotate()
 		fresh := i.Token(time.Now(), nil)
 		if _, err := issuers.Verify(t.Context(), from, fresh); !isRejected(err) {
-			t.Errorf("a new key within the pause: %v", err)
+			t.Errorf("Verify with a new key before the next refresh is allowed = %v, want a RejectedError", err)
 		}
 
 		time.Sleep(minRefreshInterval)
 		flood()
 		if n := i.Asked(mockoidc.JWKSEndpoint); n != 2 {
-			t.Errorf("after the pause the node has asked %d times", n)
+			t.Errorf("key requests after the refresh interval = %d, want 2", n)
 		}
 
 		if _, err := issuers.Verify(t.Context(), from, fresh); err != nil {
-			t.Errorf("a token by the new key: %v", err)
+			t.Errorf("Verify of a token signed with the new key = %v, want success", err)
 		}
 		if _, err := issuers.Verify(t.Context(), from, old); !isRejected(err) {
-			t.Errorf("a token by the withdrawn key: %v", err)
+			t.Errorf("Verify of a token signed with the withdrawn key = %v, want a RejectedError", err)
 		}
 	})
 }
@@ -245,7 +245,7 @@ func TestWithdrawnKey(t *testing.T) {
 		i.Rotate()
 		time.Sleep(keyRefreshAge)
 		if _, err := issuers.Verify(t.Context(), from, stolen); !isRejected(err) {
-			t.Errorf("%v", err)
+			t.Errorf("Verify of a token signed with the withdrawn key = %v, want a RejectedError", err)
 		}
 	})
 }
@@ -262,36 +262,36 @@ func TestIssuerDown(t *testing.T) {
 		issuers := lan.newIssuers()
 		for range 3 {
 			if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
-				t.Fatalf("without keys: %v", err)
+				t.Fatalf("Verify without cached keys while the issuer is down = %v, want an UnreachableError", err)
 			}
 		}
 		if n := i.Asked(mockoidc.DiscoveryEndpoint); n != 1 {
-			t.Errorf("an issuer that is down was asked %d times in a row", n)
+			t.Errorf("an issuer that is down was asked %d times in a row, want once", n)
 		}
 
 		i.Down(false)
 		time.Sleep(minRefreshInterval)
 		if _, err := issuers.Verify(t.Context(), from, text); err != nil {
-			t.Fatalf("it is back: %v", err)
+			t.Fatalf("Verify after the issuer is back = %v, want success", err)
 		}
 
 		i.Down(true)
 		for _, d := range []time.Duration{time.Minute, keyRefreshAge, maxKeyAge - 2*keyRefreshAge} {
 			time.Sleep(d)
 			if _, err := issuers.Verify(t.Context(), from, text); err != nil {
-				t.Errorf("%s later: %v", d, err)
+				t.Errorf("Verify with cached keys after another %s of downtime = %v, want success", d, err)
 			}
 		}
 
 		stranger := forge(t, jwt.SigningMethodRS256, i.Keypair.PrivateKey, "new", i.Claims(time.Now(), nil))
 		time.Sleep(minRefreshInterval)
 		if _, err := issuers.Verify(t.Context(), from, stranger); !isUnreachable(err) {
-			t.Errorf("an unknown key while the issuer is down: %v", err)
+			t.Errorf("Verify with an unknown key while the issuer is down: %v, want an UnreachableError", err)
 		}
 
 		time.Sleep(2 * keyRefreshAge)
 		if _, err := issuers.Verify(t.Context(), from, text); !isUnreachable(err) {
-			t.Errorf("keys older than a day: %v", err)
+			t.Errorf("Verify with keys older than a day: %v, want an UnreachableError", err)
 		}
 	})
 }
@@ -324,21 +324,21 @@ func TestIssuerHangs(t *testing.T) {
 
 		for range tokens - maxRefreshWaiters { // tokens beyond the limit are refused at once
 			if err := <-ends; !isUnreachable(err) {
-				t.Error(err)
+				t.Errorf("Verify beyond the limit of waiting callers = %v, want an UnreachableError", err)
 			}
 		}
 
 		cancel()
 		for range maxRefreshWaiters {
 			if err := <-ends; !errors.Is(err, context.Canceled) {
-				t.Error(err)
+				t.Errorf("cancelled Verify = %v, want context.Canceled", err)
 			}
 		}
 
 		time.Sleep(2 * keyRefreshAge)
 		for range 3 {
 			if _, err := known.Verify(t.Context(), from, text); err != nil {
-				t.Errorf("a key that is known: %v", err)
+				t.Errorf("Verify with a cached key while the issuer hangs = %v, want success", err)
 			}
 		}
 
@@ -347,7 +347,7 @@ func TestIssuerHangs(t *testing.T) {
 }
 
 // An unusable answer of an issuer gives a short UnreachableError with the reason.
-func TestStrangeIssuers(t *testing.T) {
+func TestUnusableIssuerResponsesAreReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		discovery, keys := mockoidc.DiscoveryEndpoint, mockoidc.JWKSEndpoint
@@ -375,7 +375,7 @@ func TestStrangeIssuers(t *testing.T) {
 
 			_, err = lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()}, i.Token(time.Now(), nil))
 			if !isUnreachable(err) || !strings.Contains(err.Error(), x.want) || len(err.Error()) > 500 {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("case %q: Verify = %v, want a short UnreachableError that contains %q", name, err, x.want)
 			}
 		}
 	})
@@ -421,7 +421,8 @@ func TestOtherAlgorithms(t *testing.T) {
 			_, err = lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()},
 				forge(t, x.method, x.key, "k", i.Claims(time.Now(), nil)))
 			if (err == nil) != x.good || err != nil && !isRejected(err) {
-				t.Errorf("%s where %s is announced: %v", x.method.Alg(), x.announced, err)
+				t.Errorf("Verify with %s where %s is announced: %v, want success: %v (otherwise a RejectedError)",
+					x.method.Alg(), x.announced, err, x.good)
 			}
 		}
 	})
@@ -439,7 +440,7 @@ func TestKeyOfAnotherAlgorithm(t *testing.T) {
 		i.Answer(mockoidc.JWKSEndpoint, strings.Replace(string(own), `"RS256"`, `"RS512"`, 1))
 		if _, err := lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()},
 			i.Token(time.Now(), nil)); !isRejected(err) {
-			t.Error(err)
+			t.Errorf("Verify of an RS256 token with an RS512 key = %v, want a RejectedError", err)
 		}
 	})
 }
@@ -460,17 +461,17 @@ func TestPrivateCA(t *testing.T) {
 
 		issuers := lan.newIssuers()
 		if _, err := issuers.Verify(t.Context(), from, text); err != nil {
-			t.Error(err)
+			t.Errorf("Verify with the issuer's CA = %v, want success", err)
 		}
 
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, text); !isUnreachable(err) {
-			t.Errorf("without its CA: %v", err)
+			t.Errorf("Verify without the issuer's CA = %v, want an UnreachableError", err)
 		}
 	})
 }
 
 // A caller that goes away doesn't cancel a request that others wait for.
-func TestGoneWhileAsking(t *testing.T) {
+func TestCancelledCallerDoesNotCancelKeyFetch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -481,20 +482,20 @@ func TestGoneWhileAsking(t *testing.T) {
 		if _, err := issuers.Verify(gone, from, i.Token(time.Now(), nil)); err == nil {
 			t.Log("the answer came before the cancellation")
 		} else if !errors.Is(err, context.Canceled) {
-			t.Error(err)
+			t.Errorf("cancelled Verify = %v, want context.Canceled", err)
 		}
 
 		if _, err := issuers.Verify(t.Context(), from, i.Token(time.Now(), nil)); err != nil {
-			t.Error(err)
+			t.Errorf("Verify after another caller cancelled = %v, want success", err)
 		}
 		if n := i.Asked(mockoidc.JWKSEndpoint); n != 1 {
-			t.Errorf("%d requests for keys", n)
+			t.Errorf("the issuer got %d requests for keys, want 1", n)
 		}
 	})
 }
 
 // Unknown kinds of keys don't hide the known ones.
-func TestOddKeysInTheSet(t *testing.T) {
+func TestUnknownKeyTypesAreSkipped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -505,12 +506,12 @@ func TestOddKeysInTheSet(t *testing.T) {
 		i.Answer(mockoidc.JWKSEndpoint, strings.Replace(string(own), `[`,
 			`[{"kty":"OKP","crv":"Ed448","x":"AA"},{"kty":"magic"},7,{"kty":"oct","k":"c2VjcmV0"},`, 1))
 		if _, err := lan.newIssuers().Verify(t.Context(), Issuer{URL: i.Issuer()}, i.Token(time.Now(), nil)); err != nil {
-			t.Error(err)
+			t.Errorf("Verify with unknown key types in the key set = %v, want success", err)
 		}
 	})
 }
 
-func TestIssuerNames(t *testing.T) {
+func TestIssuerURLsAreValidated(t *testing.T) {
 	for name, ok := range map[string]bool{
 		"https://token.actions.githubusercontent.com": true, "https://gitlab.example:8443/x": true,
 		"http://127.0.0.1:9": true, "http://localhost": true,
@@ -520,19 +521,19 @@ func TestIssuerNames(t *testing.T) {
 		"https://" + strings.Repeat("a", maxURL): false, "http://127.0.0.1.evil.example": false,
 	} {
 		if err := (Issuer{URL: name}).Validate(); (err == nil) != ok {
-			t.Errorf("%.80q: %v", name, err)
+			t.Errorf("Validate of the issuer URL %.80q = %v, want success: %v", name, err, ok)
 		}
 	}
 
 	if err := (Issuer{URL: "http://gitlab.lan", Insecure: true}).Validate(); err != nil {
-		t.Error(err)
+		t.Errorf("Validate of an HTTP issuer with Insecure = %v, want success", err)
 	}
 	if err := (Issuer{URL: "https://gitlab.lan", CA: "nonsense"}).Validate(); err == nil {
 		t.Error("an invalid CA is accepted")
 	}
 }
 
-func TestUnverifiedIssuer(t *testing.T) {
+func TestIssuerOfRejectsMalformedTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -543,11 +544,11 @@ func TestUnverifiedIssuer(t *testing.T) {
 			"eyJ9." + base64.RawURLEncoding.EncodeToString([]byte{0, 255, 1}) + ".x", strings.Repeat("a", maxToken) + ".b.c",
 		} {
 			if iss, ok := IssuerOf(text); ok {
-				t.Errorf("%.40q has the issuer %q", text, iss)
+				t.Errorf("IssuerOf(%.40q) = %q, want no issuer", text, iss)
 			}
 		}
 		if iss, ok := IssuerOf(i.Token(time.Now(), nil)); !ok || iss != i.Issuer() {
-			t.Errorf("%q", iss)
+			t.Errorf("IssuerOf(a valid token) = %q, want %q", iss, i.Issuer())
 		}
 	})
 }

@@ -21,7 +21,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func example() client.LDAP {
+// minimalLDAP returns minimal valid LDAP settings.
+func minimalLDAP() client.LDAP {
 	return client.LDAP{URLs: []string{"ldaps://ldap.example.org"}, Base: "ou=people,dc=example,dc=org"}
 }
 
@@ -62,21 +63,21 @@ func TestSettingsOfProviders(t *testing.T) {
 		"of everybody":      {func(l *client.LDAP) { l.Groups.Base, l.Groups.Filter = "dc=x", "(cn=x)" }, "must contain"},
 		"a prefix":          {func(l *client.LDAP) { l.Groups.Prefix = "a:" }, "name"},
 	} {
-		l := example()
+		l := minimalLDAP()
 		x.change(&l)
 		err := Check(client.Provider{Name: "corp", LDAP: &l})
 		if x.fault == "" && err != nil || x.fault != "" && (err == nil || !strings.Contains(err.Error(), x.fault)) {
-			t.Errorf("%s: %v, want %q", name, err, x.fault)
+			t.Errorf("case %q: Check = %v, want the error text %q (empty for success)", name, err, x.fault)
 		}
 	}
 
-	l, o := example(), client.OIDC{Issuer: "https://login.example.org", ClientID: "pier"}
+	l, o := minimalLDAP(), client.OIDC{Issuer: "https://login.example.org", ClientID: "pier"}
 	for name, p := range map[string]client.Provider{
 		"neither": {Name: "corp"}, "both": {Name: "corp", LDAP: &l, OIDC: &o}, "no name": {LDAP: &l},
 		"no client": {Name: "x", OIDC: &client.OIDC{Issuer: o.Issuer}},
 	} {
 		if Check(p) == nil {
-			t.Errorf("%s is accepted", name)
+			t.Errorf("Check accepted an invalid provider (%s)", name)
 		}
 	}
 
@@ -84,13 +85,13 @@ func TestSettingsOfProviders(t *testing.T) {
 		`{"later":1,"ldap":{"urls":["ldaps://x"],"base":"dc=x","groups":{}}}`,
 		`{"ldap":{"urls":["ldaps://x"],"base":"dc=x","later":1,"groups":{}}}`} {
 		if p, err := Decode("corp", []byte(body), 1); err == nil {
-			t.Errorf("%s is %+v", body, p)
+			t.Errorf("Decode(%q) = %+v, want an error", body, p)
 		}
 	}
 
 	if p, err := Decode("corp", []byte(`{"name":"other","ldap":{"urls":["ldaps://x"],"base":"dc=x","groups":{}}}`),
 		3); err != nil || p.Name != "corp" || p.Generation != 3 {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("Decode of a valid provider = %+v, %v, want the name corp and generation 3", p, err)
 	}
 }
 
@@ -119,6 +120,7 @@ func (n network) server(serve func(conn net.Conn)) (url string) {
 	return "ldap://" + lis.Addr().String()
 }
 
+// hang reads from a connection and never responds.
 func hang(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
 
 // With a broken server, a login ends in time with ErrNoAnswer. The bubble checks that it leaves no goroutines.
@@ -147,14 +149,14 @@ func TestBrokenServers(t *testing.T) {
 			},
 		} {
 			for _, insecure := range []bool{true, false} { // without TLS, and with StartTLS
-				l := example()
+				l := minimalLDAP()
 				l.URLs, l.Insecure = []string{lan.server(serve)}, insecure
 				d := newLDAPProvider(l, lan.DialContext)
 
 				began := time.Now()
 				_, err := d.login(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 				if !errors.Is(err, auth.ErrNoAnswer) || time.Since(began) > 5*time.Second {
-					t.Errorf("%s: %v after %s", name, err, time.Since(began))
+					t.Errorf("login at a broken server (%s) = %v after %s, want ErrNoAnswer within 5s", name, err, time.Since(began))
 				}
 			}
 		}
@@ -165,7 +167,7 @@ func TestBrokenServers(t *testing.T) {
 func TestAnswersAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
-		l := example()
+		l := minimalLDAP()
 		l.Insecure = true
 		l.URLs = []string{lan.server(func(conn net.Conn) {
 			_, _ = conn.Write([]byte{0x30, 0x84, 0x7f, 0xff, 0xff, 0xff})
@@ -174,7 +176,7 @@ func TestAnswersAreBounded(t *testing.T) {
 		d := newLDAPProvider(l, lan.DialContext)
 		_, err := d.login(t.Context(), loginRequest{user: "alice", password: "x", note: func(string, ...any) {}})
 		if !errors.Is(err, auth.ErrNoAnswer) || !strings.Contains(err.Error(), "more than") {
-			t.Errorf("%v", err)
+			t.Errorf("login with an endless response = %v, want an ErrNoAnswer about the size limit", err)
 		}
 	})
 }
@@ -195,45 +197,46 @@ func TestUnreachableServersBackOff(t *testing.T) {
 		silent := lan.server(func(conn net.Conn) { tries.Store(conn.RemoteAddr().String(), true) })
 		count := func() (n int) { tries.Range(func(any, any) bool { n++; return true }); return n }
 
-		l := example()
+		l := minimalLDAP()
 		l.URLs, l.Insecure = []string{silent, silent}, true
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
 
 		if _, err := p.Check(t.Context(), "", "alice", ""); !errors.Is(err, auth.ErrWrongLogin) || count() != 0 {
-			t.Errorf("an empty password: %v, after %d connections", err, count())
+			t.Errorf("login with an empty password: %v, after %d connections, want ErrWrongLogin without connecting",
+				err, count())
 		}
 
 		for range 5 {
 			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) ||
 				!strings.Contains(err.Error(), "corp") {
-				t.Errorf("%v", err)
+				t.Errorf("login while no server responds = %v, want an ErrNoAnswer that names corp", err)
 			}
 		}
 		if n := count(); n != 2 {
-			t.Errorf("%d connections for five logins; two servers were asked once", n)
+			t.Errorf("five logins made %d connections, want 2, one for each server", n)
 		}
 
-		// the same settings don't end the pause
+		// Setting the same configuration again doesn't end the backoff.
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
 		_, _ = p.Check(t.Context(), "", "alice", "x")
 		if n := count(); n != 2 {
-			t.Errorf("%d connections after the same settings again", n)
+			t.Errorf("%d connections after the same settings again, want still 2", n)
 		}
 
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 2}})
 		_, _ = p.Check(t.Context(), "", "alice", "x")
 		if n := count(); n != 4 {
-			t.Errorf("%d connections after new settings", n)
+			t.Errorf("%d connections after new settings, want 4", n)
 		}
 	})
 }
 
-// Servers that hang don't hide the ones behind them for ever.
-func TestServersBehindSilentOnes(t *testing.T) {
+// A working server is eventually reached, even if the servers listed before it hang.
+func TestLoginFailsOverPastHangingServers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
-		l := example()
+		l := minimalLDAP()
 		l.Insecure = true
 		live, _ := lan.answering(nil)
 		l.URLs = append(slices.Repeat([]string{lan.server(hang)}, 4), live)
@@ -242,13 +245,13 @@ func TestServersBehindSilentOnes(t *testing.T) {
 
 		for range 2 { // each login has time for three servers, and begins one server later
 			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
-				t.Fatalf("a server that hangs: %v", err)
+				t.Fatalf("login at hanging servers = %v, want ErrNoAnswer", err)
 			}
 			time.Sleep(ldapBackoff)
 		}
 
 		if _, err := p.Check(t.Context(), "", "alice", "x"); err != nil {
-			t.Errorf("the last server: %v", err)
+			t.Errorf("the third login = %v, want it to succeed at the last server", err)
 		}
 	})
 }
@@ -257,7 +260,7 @@ func TestServersBehindSilentOnes(t *testing.T) {
 func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
-		first, second := example(), client.OIDC{Issuer: "https://x", ClientID: "x"}
+		first, second := minimalLDAP(), client.OIDC{Issuer: "https://x", ClientID: "x"}
 		first.URLs = []string{lan.server(func(net.Conn) {})}
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{
@@ -265,21 +268,21 @@ func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 		})
 
 		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
-			t.Errorf("%v", err)
+			t.Errorf("login with an unreachable provider = %v, want ErrNoAnswer", err)
 		}
 		if _, err := p.Check(t.Context(), "a", "alice", "x"); !errors.Is(err, auth.ErrWrongLogin) {
-			t.Errorf("at a provider that checks no passwords: %v", err)
+			t.Errorf("login at a provider that checks no passwords: %v, want ErrWrongLogin", err)
 		}
 
 		for _, name := range []string{"a", "none", ""} {
 			if _, err := p.Revalidate(t.Context(), auth.Caller{Name: "alice", Provider: name}); !errors.Is(err,
 				auth.ErrWrongLogin) {
-				t.Errorf("at %q: %v", name, err)
+				t.Errorf("Revalidate at the provider %q = %v, want ErrWrongLogin", name, err)
 			}
 		}
 
 		if _, ok := p.Try(context.Background(), client.ProviderTest{Name: "none"}); ok {
-			t.Error("a missing provider is tried")
+			t.Error("Try found a provider that doesn't exist")
 		}
 	})
 }
@@ -346,7 +349,7 @@ func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
 			ldap.LDAPResultUnavailable: 3,
 		} {
 			for _, others := range [][]string{nil, {silent}} {
-				l := example()
+				l := minimalLDAP()
 				l.Insecure, l.Groups = true, client.LDAPGroups{
 					Base: "ou=groups,dc=example,dc=org", Filter: "(member={dn})", All: true,
 				}
@@ -358,11 +361,12 @@ func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
 
 				for range 2 {
 					if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
-						t.Errorf("%d: %v", code, err)
+						t.Errorf("login with the LDAP result code %d = %v, want ErrNoAnswer", code, err)
 					}
 				}
 				if n := binds.Load(); n != want {
-					t.Errorf("%d, behind %d silent servers: %d binds for two logins, want %d", code, len(others), n, want)
+					t.Errorf("LDAP result code %d, behind %d silent servers: %d binds for two logins, want %d",
+						code, len(others), n, want)
 				}
 			}
 		}
@@ -373,7 +377,7 @@ func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
 func TestInvalidPasswordsAreNotSent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
-		l := example()
+		l := minimalLDAP()
 		l.Insecure = true
 		url, binds := lan.answering(nil)
 		l.URLs = []string{url}
@@ -381,14 +385,14 @@ func TestInvalidPasswordsAreNotSent(t *testing.T) {
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
 
 		if c, err := p.Check(t.Context(), "", "alice", "x"); err != nil || c.Name != "alice" {
-			t.Fatalf("%+v, %v", c, err)
+			t.Fatalf("login with a valid password = %+v, %v, want alice", c, err)
 		}
 
 		had := binds.Load()
 		for _, password := range []string{"", "\x00", "\x00x", "x\x00", strings.Repeat("x", maxLDAPPassword+1)} {
 			if _, err := p.Check(t.Context(), "", "alice", password); !errors.Is(err, auth.ErrWrongLogin) ||
 				binds.Load() != had {
-				t.Errorf("%.10q: %v", password, err)
+				t.Errorf("login with the password %.10q = %v, want ErrWrongLogin without a bind", password, err)
 			}
 		}
 	})
@@ -398,18 +402,18 @@ func TestInvalidPasswordsAreNotSent(t *testing.T) {
 func TestGroupsThatLookAlike(t *testing.T) {
 	m := newGroupMap(client.LDAPGroups{Base: "ou=groups,dc=x", All: true, Prefix: "Corp-"})
 	if got := m.translate("cn=DEV,ou=groups,dc=x"); len(got) != 1 || got[0] != "Corp-dev" {
-		t.Errorf("%q", got)
+		t.Errorf("groups for cn=DEV = %q, want only Corp-dev", got)
 	}
 	if got := m.translate("cn=\u212aernel,ou=groups,dc=x"); got != nil { // the Kelvin sign
-		t.Errorf("%q", got)
+		t.Errorf("groups for a name with the Kelvin sign = %q, want none", got)
 	}
 }
 
 // Names from a directory can't control the administrator's terminal.
-func TestStepsArePlain(t *testing.T) {
+func TestProviderReportHasNoControlCharacters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
-		l := example()
+		l := minimalLDAP()
 		l.Insecure, l.Base = true, "ou=\x1b[2Jpeople\r\n,dc=x"
 		url, _ := lan.answering(nil)
 		l.URLs = []string{url}
@@ -418,7 +422,7 @@ func TestStepsArePlain(t *testing.T) {
 		report, ok := p.Try(t.Context(), client.ProviderTest{Name: "corp", User: "alice", LookupOnly: true})
 		said := strings.Join(report.Steps, "")
 		if !ok || !report.OK || !strings.Contains(said, "[2Jpeople") || strings.ContainsAny(said, "\x1b\r\n") {
-			t.Errorf("%+v, %t", report, ok)
+			t.Errorf("Try = %+v, %t, want a successful report that shows the base DN without control characters", report, ok)
 		}
 	})
 }

@@ -25,10 +25,10 @@ func TestAccountNames(t *testing.T) {
 	} {
 		got := accountName(name, "1")
 		if got != want {
-			t.Errorf("%q is named %q, want %q", name, got, want)
+			t.Errorf("accountName(%q) = %q, want %q", name, got, want)
 		}
 		if err := auth.CheckName(got); err != nil {
-			t.Error(err)
+			t.Errorf("the account name %q is invalid: %v", got, err)
 		}
 	}
 }

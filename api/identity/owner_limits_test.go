@@ -15,11 +15,11 @@ func TestNamespaceFetchesKeysOnlyFromAllowedHosts(t *testing.T) {
 
 	issuers := NewIssuers(time.Now)
 	issuers.Dial = func(_ context.Context, _, address string) (net.Conn, error) {
-		t.Errorf("the node connects to %s", address)
+		t.Errorf("the node connected to %s, which isn't an allowed host", address)
 		return nil, net.ErrClosed
 	}
 
 	if _, err := issuers.cacheFor(rule.TokenIssuer()).fetchKeys(t.Context(), "https://vault.lan/keys"); err == nil {
-		t.Error("the keys were fetched")
+		t.Error("the keys were fetched from a host that isn't allowed")
 	}
 }

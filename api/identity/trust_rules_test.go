@@ -72,12 +72,12 @@ func TestClaimPatterns(t *testing.T) {
 		}
 
 		if got := rule.Admits(c) == nil; got != x.want {
-			t.Errorf("%s for %s: %v", x.pattern, x.value, got)
+			t.Errorf("the claim pattern %s matches %s = %v, want %v", x.pattern, x.value, got, x.want)
 		}
 	}
 }
 
-func TestAdmits(t *testing.T) {
+func TestRuleChecksIssuerAudienceAndClaims(t *testing.T) {
 	good, err := ParseRule(client.TrustRule{Issuer: "https://a", Audience: "r", Claims: []string{"sub=x:*", "ref=main"}},
 		1)
 	if err != nil {
@@ -105,7 +105,7 @@ func TestAdmits(t *testing.T) {
 
 		err = good.Admits(c)
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
-			t.Errorf("%s: %v", payload, err)
+			t.Errorf("Admits(%s) = %v, want the error text %q (empty for success)", payload, err, want)
 		}
 	}
 }
@@ -139,7 +139,7 @@ func TestTrustRulesThatAreRefused(t *testing.T) {
 		rule := good
 		x.change(&rule)
 		if _, err := ParseRule(rule, 1); (err == nil) != x.ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("case %q: ParseRule = %v, want success: %v", name, err, x.ok)
 		}
 	}
 
@@ -157,7 +157,7 @@ func TestTrustRulesThatAreRefused(t *testing.T) {
 	}
 
 	if rule.Admits(c) == nil {
-		t.Error("a nasty pattern matches")
+		t.Error("the worst-case pattern, which ends in a, matched a value that ends in b")
 	}
 }
 
@@ -188,7 +188,7 @@ func TestRuleWithKeys(t *testing.T) {
 
 	issuers := NewIssuers(time.Now)
 	issuers.Dial = func(context.Context, string, string) (net.Conn, error) {
-		t.Error("the issuer was contacted")
+		t.Error("the issuer was contacted although the rule has its own keys")
 		return nil, net.ErrClosed
 	}
 
@@ -201,7 +201,7 @@ func TestRuleWithKeys(t *testing.T) {
 			_, err = issuers.Verify(t.Context(), rule.TokenIssuer(), token)
 		}
 		if !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: got %v, want %s", keys, err, want)
+			t.Errorf("verifying with the keys %s: got %v, want %s", keys, err, want)
 		}
 	}
 }
