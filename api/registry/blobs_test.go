@@ -32,7 +32,7 @@ func TestBlobReads(t *testing.T) {
 
 		got := f.Want(f.Do("GET", path, nil), 200, "")
 		if !bytes.Equal(got.Content, content) {
-			t.Error("GET sends other bytes")
+			t.Error("the downloaded blob differs from the pushed one")
 		}
 		f.WantHeader(got, "Content-Type: application/octet-stream", "Content-Length: 2000", "Accept-Ranges: bytes",
 			"Docker-Content-Digest: "+d.String(), `ETag: "`+d.String()+`"`,
@@ -88,7 +88,8 @@ func TestBlobRanges(t *testing.T) {
 
 			f.Want(got, c.status, "")
 			if !bytes.Equal(got.Content, content[c.start:c.end+1]) {
-				t.Errorf("%s sends %d other bytes", c.header, len(got.Content))
+				t.Errorf("the range %s returned %d bytes that differ from the blob's bytes %d-%d",
+					c.header, len(got.Content), c.start, c.end)
 			}
 		}
 
@@ -101,7 +102,7 @@ func TestBlobRanges(t *testing.T) {
 
 		for _, header := range []string{"bytes=0-", "bytes=-5", "bytes=0-10"} {
 			if got := f.Want(f.Do("GET", "/v2/a/blobs/"+empty.String(), nil, "Range: "+header), 200, ""); len(got.Content) != 0 {
-				t.Errorf("the empty blob has %d bytes", len(got.Content))
+				t.Errorf("a range of the empty blob returned %d bytes, want 0", len(got.Content))
 			}
 		}
 	})
@@ -118,7 +119,7 @@ func TestBlobInSeveralRanges(t *testing.T) {
 			got := f.DoOn(node, "GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=0-9,1048570-2097160,-5")
 			f.Want(got, 206, "")
 			if len(got.Content) > 1<<20+2000 {
-				t.Errorf("the answer has %d bytes", len(got.Content))
+				t.Errorf("the multipart response has %d bytes, want about 1 MiB", len(got.Content))
 			}
 
 			_, params, err := mime.ParseMediaType(got.Header.Get("Content-Type"))
@@ -139,12 +140,13 @@ func TestBlobInSeveralRanges(t *testing.T) {
 				f.Must(body, err)
 
 				if part.Header.Get("Content-Range") != want.stretch || !bytes.Equal(body, want.content) {
-					t.Errorf("%s: %d other bytes, %v", want.stretch, len(body), part.Header)
+					t.Errorf("the part for %s has the wrong content or range: %d bytes, headers %v",
+						want.stretch, len(body), part.Header)
 				}
 			}
 
 			if _, err := parts.NextPart(); err != io.EOF {
-				t.Errorf("after the last part: %v", err)
+				t.Errorf("NextPart after the last part: %v, want io.EOF", err)
 			}
 		}
 	})
@@ -163,7 +165,8 @@ func TestBlobInManyRanges(t *testing.T) {
 			got := f.Do("GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes="+strings.Join(ranges, ","))
 			if sent := bytes.Count(got.Content, []byte("Content-Range: ")); got.StatusCode != status || status == 206 &&
 				sent != n {
-				t.Errorf("%d ranges: %s with %d", n, got.Status, sent)
+				t.Errorf("a request for %d ranges got %s with %d parts, want %d, and on success all parts",
+					n, got.Status, sent, status)
 			}
 		}
 	})
@@ -182,7 +185,7 @@ func TestRangeDoesNotWaitForTheBlob(t *testing.T) {
 		n.UseStore(n.Store)
 		got := f.Want(f.DoOn(n, "GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=900000-900099"), 206, "")
 		if !bytes.Equal(got.Content, content[900000:900100]) {
-			t.Errorf("%d other bytes came", len(got.Content))
+			t.Errorf("the range returned %d bytes that differ from the blob's bytes 900000-900099", len(got.Content))
 		}
 	})
 }
@@ -199,7 +202,7 @@ func loseBlob(f *apitest.Fixture, d digest.Digest) {
 }
 
 // A node has the first half of a blob from an unfinished download, and no node has the rest. GET must answer 503.
-func TestHalfOfABlobIsNoAnswer(t *testing.T) {
+func TestPartialBlobIsNotServed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		content := apitest.RandomBytes(1 << 20)
@@ -232,7 +235,7 @@ func TestBlobDelete(t *testing.T) {
 
 // A blob on another node is served through this one. If no node has it, HEAD answers 404, so that clients push it
 // again, and GET answers 503.
-func TestBlobElsewhere(t *testing.T) {
+func TestBlobIsServedFromAnotherNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		content := apitest.RandomBytes(300 << 10)
@@ -241,14 +244,14 @@ func TestBlobElsewhere(t *testing.T) {
 
 		f.Want(f.DoOn(f.Nodes[1], "HEAD", path, nil), 200, "")
 		if got := f.Want(f.DoOn(f.Nodes[1], "GET", path, nil), 200, ""); !bytes.Equal(got.Content, content) {
-			t.Error("the other node sends other bytes")
+			t.Error("the blob from the other node differs from the pushed one")
 		}
 
 		loseBlob(f, d)
 		f.Want(f.Do("HEAD", path, nil), 404, "")
 		got := f.Want(f.Do("GET", path, nil), 503, apierr.Unavailable)
 		if got.Header.Get("Retry-After") == "" {
-			t.Error("no Retry-After")
+			t.Error("the 503 for a lost blob has no Retry-After header")
 		}
 		f.WantHeader(got, "Cache-Control: ", "ETag: ", "Docker-Content-Digest: ", "Accept-Ranges: ")
 
@@ -332,7 +335,7 @@ func TestBlobOnLaggingNode(t *testing.T) {
 		content := []byte("fresh")
 		d := f.PushBlob(f.Nodes[0], "a", content)
 		if _, err := late.State.Blob("a", d); err == nil {
-			t.Fatal("the node does not lag")
+			t.Fatal("the node that should lag already knows the new blob")
 		}
 		f.Want(f.DoOn(late, "HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "")
 
@@ -343,7 +346,7 @@ func TestBlobOnLaggingNode(t *testing.T) {
 		f.Want(f.DoOn(late, "HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "")
 		var repos []oci.Repo
 		if repos, _, _ = late.State.Repositories("", "", 10); len(repos) != 1 {
-			t.Errorf("repositories: %v", repos)
+			t.Errorf("repositories on the lagging node = %v, want one", repos)
 		}
 	})
 }

@@ -51,10 +51,10 @@ func TestHiddenRepositoriesCostNothing(t *testing.T) {
 		}
 
 		if got := f.Want(f.Do("GET", "/v2/_catalog", nil, token), 200, ""); string(got.Content) != want {
-			t.Errorf("the list is %s", got.Content)
+			t.Errorf("pat's catalog = %s, want %s", got.Content, want)
 		}
 		if after := cost(); after > 2*before+100 {
-			t.Errorf("with 2000 more repositories that pat can't see, the list takes %.0f allocations; it was %.0f",
+			t.Errorf("the catalog takes %.0f allocations with 2000 more hidden repositories, want at most about twice %.0f",
 				after, before)
 		}
 	})

@@ -38,7 +38,7 @@ func TestUploadSessionsAreBounded(t *testing.T) {
 		}
 
 		if open := n.Store.Uploads.Open(); open > 1100 {
-			t.Errorf("%d uploads are open", open)
+			t.Errorf("%d uploads are open, want at most 1100", open)
 		}
 
 		f.Want(f.Do("GET", first, nil), 404, apierr.UploadUnknown)
@@ -47,8 +47,8 @@ func TestUploadSessionsAreBounded(t *testing.T) {
 	})
 }
 
-// To store a manifest that names thousands of layers takes as long as hundreds of small changes. One client has only
-// one of them in the log's queue.
+// Storing a manifest with thousands of layers takes as long as hundreds of small changes, so each client may have only
+// one such manifest in the log's queue.
 func TestManyLayersDelayNoOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
@@ -62,7 +62,7 @@ func TestManyLayersDelayNoOthers(t *testing.T) {
 }
 
 // Hundreds of small changes by one client leave room in the log's queue for other clients.
-func TestManySmallChanges(t *testing.T) {
+func TestManySmallChangesDontBlockOtherClients(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
 		f.FillQueue(200, 33, func(from string, i int) {
@@ -78,7 +78,8 @@ func TestManySmallChanges(t *testing.T) {
 	})
 }
 
-// While a push waits for copies, what its manifest names takes many times the manifest's size.
+// Pushes that wait for replication use bounded memory, although a parsed list of blobs is many times larger than its
+// manifest.
 func TestWaitingPushesAreBounded(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 3, nil)
@@ -102,13 +103,14 @@ func TestWaitingPushesAreBounded(t *testing.T) {
 
 		f.AwaitBusy(pushes / 2)
 		if grown := apitest.Heap() - before; grown > 100<<20 {
-			t.Errorf("the heap grew by %d MiB", grown>>20)
+			t.Errorf("the heap grew by %d MiB, want at most 100", grown>>20)
 		}
 	})
 }
 
-// Manifests share bounded memory, and one address gets at most half. Then it waits until it loses a stalled push.
-func TestManifestMemory(t *testing.T) {
+// Manifest pushes share a memory budget, of which one address gets at most half. Beyond that, its pushes wait until one
+// of its stalled pushes is evicted.
+func TestOneAddressGetsHalfOfTheManifestMemory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
 		manifest := func(headers ...string) apitest.Answer {
@@ -125,12 +127,12 @@ func TestManifestMemory(t *testing.T) {
 		began := time.Now()
 		f.Want(manifest("X-Forwarded-For: 192.0.2.7"), 400, apierr.ManifestInvalid)
 		if time.Since(began) > time.Second {
-			t.Error("another address has to wait")
+			t.Error("a push from another address waited for more than a second, want no wait")
 		}
 
 		got := f.Want(manifest(), 400, apierr.ManifestInvalid)
 		if time.Since(began) < request.Patience-time.Second {
-			t.Error("an address gets more than half")
+			t.Error("a push didn't wait although its address already holds half of the memory")
 		}
 
 		for _, conn := range held {
@@ -138,7 +140,7 @@ func TestManifestMemory(t *testing.T) {
 		}
 		apitest.Eventually(t, func() error {
 			if got = manifest(); got.StatusCode != 400 {
-				return fmt.Errorf("%d after the memory was released", got.StatusCode)
+				return fmt.Errorf("status after the memory was released = %d, want 400", got.StatusCode)
 			}
 			return nil
 		})
@@ -192,7 +194,7 @@ func TestManyTagsDelayNoOthers(t *testing.T) {
 		f.Want(f.Do("PUT", "/v2/b/manifests/1", apitest.Image("", config), "Content-Type: "+oci.TypeOCIManifest,
 			"X-Forwarded-For: 198.51.100.1"), 201, "")
 		if waited := log.done.Load() - before; waited > 40 {
-			t.Errorf("a push waited for %d pushes of another client, with %d tags each", waited, maxTags)
+			t.Errorf("a push waited for %d pushes of another client, with %d tags each, want at most 40 pushes", waited, maxTags)
 		}
 
 		all.Wait()

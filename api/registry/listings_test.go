@@ -17,8 +17,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// follow reads all pages of a listing by their links, and returns the items and the number of pages.
-func follow(f *apitest.Fixture, path string, items func(body []byte) []string) (all []string, pages int) {
+// readAllPages reads all pages of a listing by their links, and returns the items and the number of pages.
+func readAllPages(f *apitest.Fixture, path string, items func(body []byte) []string) (all []string, pages int) {
 	f.Helper()
 	for path != "" {
 		got := f.Want(f.Do("GET", path, nil), 200, "")
@@ -30,7 +30,7 @@ func follow(f *apitest.Fixture, path string, items func(body []byte) []string) (
 		}
 		rest, ok := strings.CutSuffix(strings.TrimPrefix(link, "<"), `>; rel="next"`)
 		if !ok || !strings.HasPrefix(rest, "/v2/") {
-			f.Fatalf("Link is %q", link)
+			f.Fatalf("Link = %q, want a /v2/ path with rel=\"next\"", link)
 		}
 		path = rest
 	}
@@ -49,7 +49,7 @@ func reposOf(body []byte) []string {
 	return l.Repositories
 }
 
-func TestTags(t *testing.T) {
+func TestTagListIsPaginated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		_, body := f.PushImage(f.Nodes[0], "a", "t00", "")
@@ -60,14 +60,14 @@ func TestTags(t *testing.T) {
 			f.Want(f.Do("PUT", "/v2/a/manifests/"+tag, body, apitest.TypeManifest), 201, "")
 		}
 
-		all, pages := follow(f, "/v2/a/tags/list", tagsOf)
+		all, pages := readAllPages(f, "/v2/a/tags/list", tagsOf)
 		if !slices.Equal(all, want) || pages != 1 {
-			t.Errorf("in one: %v on %d pages", all, pages)
+			t.Errorf("tags without a page size = %v on %d pages, want %v on 1 page", all, pages, want)
 		}
 
-		all, pages = follow(f, "/v2/a/tags/list?n=10", tagsOf)
+		all, pages = readAllPages(f, "/v2/a/tags/list?n=10", tagsOf)
 		if !slices.Equal(all, want) || pages != 3 {
-			t.Errorf("in tens: %v on %d pages", all, pages)
+			t.Errorf("tags with n=10 = %v on %d pages, want %v on 3 pages", all, pages, want)
 		}
 
 		f.Want(f.Do("DELETE", "/v2/a/manifests/t10", nil), 202, "")
@@ -91,11 +91,11 @@ func TestTags(t *testing.T) {
 			}
 
 			if f.Want(got, 200, ""); string(got.Content) != expect {
-				t.Errorf("%s: %s, want %s", query, got.Content, expect)
+				t.Errorf("tag list for %s: %s, want %s", query, got.Content, expect)
 			}
 			f.WantHeader(got, "Content-Type: application/json")
 			if (got.Header.Get("Link") != "") != (strings.HasPrefix(query, "?n=2")) {
-				t.Errorf("%s: Link %q", query, got.Header.Get("Link"))
+				t.Errorf("Link for the query %s = %q, want a link exactly when more tags follow", query, got.Header.Get("Link"))
 			}
 		}
 
@@ -116,16 +116,16 @@ func TestTagsAreCapped(t *testing.T) {
 		}
 		f.Propose(fsm.PutManifest{Repo: "a", Digest: d, MediaType: oci.TypeOCIManifest, Body: body, Tags: tags})
 		for _, path := range []string{"/v2/a/tags/list?n=1000000000", "/v2/a/tags/list"} {
-			all, pages := follow(f, path, tagsOf)
+			all, pages := readAllPages(f, path, tagsOf)
 			if len(all) != 10_000+6 || pages != 2 {
-				t.Errorf("%s: %d tags on %d pages", path, len(all), pages)
+				t.Errorf("%s returned %d tags on %d pages, want 10006 on 2", path, len(all), pages)
 			}
 		}
 	})
 }
 
 // Without a quorum, a node answers 503 and not 404 for an unknown repository, because other nodes may have it.
-func TestTagsOfUnheardRepository(t *testing.T) {
+func TestUnknownRepositoryWithoutQuorumIsUnavailable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.Nodes[0].Log.SetAlone(true)
@@ -134,11 +134,11 @@ func TestTagsOfUnheardRepository(t *testing.T) {
 	})
 }
 
-func TestCatalog(t *testing.T) {
+func TestCatalogIsPaginated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		if got := f.Do("GET", "/v2/_catalog", nil); string(got.Content) != `{"repositories":[]}` {
-			t.Errorf("empty: %s", got.Content)
+			t.Errorf("catalog of an empty registry = %s, want an empty list", got.Content)
 		}
 
 		var want []string
@@ -148,14 +148,14 @@ func TestCatalog(t *testing.T) {
 			f.PushBlob(f.Nodes[0], repo, []byte("x"))
 		}
 
-		all, pages := follow(f, "/v2/_catalog?n=3", reposOf)
+		all, pages := readAllPages(f, "/v2/_catalog?n=3", reposOf)
 		if !slices.Equal(all, want) || pages != 3 {
-			t.Errorf("%v on %d pages", all, pages)
+			t.Errorf("catalog with n=3 = %v on %d pages, want %v on 3 pages", all, pages, want)
 		}
 
 		if got := f.Do("GET", "/v2/_catalog?n=0", nil); string(got.Content) != `{"repositories":[]}` ||
 			got.Header.Get("Link") != "" {
-			t.Errorf("n=0: %s", got.Content)
+			t.Errorf("catalog with n=0 = %s, want an empty list and no link", got.Content)
 		}
 
 		// The next page is right even if the last repository of the previous page was deleted.
@@ -163,13 +163,13 @@ func TestCatalog(t *testing.T) {
 		for _, path := range []string{"/v2/_catalog?n=2&last=team/app3", "/v2/_catalog?n=2&last=team%2Fapp3"} {
 			got := f.Want(f.Do("GET", path, nil), 200, "")
 			if string(got.Content) != `{"repositories":["team/app4","team/app5"]}` || got.Header.Get("Link") == "" {
-				t.Errorf("%s: %s, Link %q", path, got.Content, got.Header.Get("Link"))
+				t.Errorf("GET %s: %s, Link %q, want team/app4, team/app5 and a link", path, got.Content, got.Header.Get("Link"))
 			}
 		}
 
 		got := f.Want(f.Do("GET", "/v2/_catalog?n=1000000000&last=team/app5", nil), 200, "")
 		if string(got.Content) != `{"repositories":["team/app6"]}` || got.Header.Get("Link") != "" {
-			t.Errorf("a huge n: %s, Link %q", got.Content, got.Header.Get("Link"))
+			t.Errorf("catalog with a huge n: %s, Link %q, want only team/app6 and no link", got.Content, got.Header.Get("Link"))
 		}
 
 		f.Want(f.Do("GET", "/v2/_catalog?n=-1", nil), 400, apierr.PageInvalid)
@@ -185,7 +185,7 @@ func TestNoReferrers(t *testing.T) {
 			got := f.Want(f.Do("GET", p, nil), 200, "")
 			f.WantHeader(got, "Content-Type: "+oci.TypeOCIIndex, "OCI-Filters-Applied: ")
 			if string(got.Content) != noReferrers {
-				t.Errorf("none: %s", got.Content)
+				t.Errorf("GET %s = %s, want an empty index", p, got.Content)
 			}
 		}
 		f.Want(f.Do("GET", "/v2/a/referrers/nonsense", nil), 400, apierr.DigestInvalid)
@@ -194,7 +194,7 @@ func TestNoReferrers(t *testing.T) {
 
 const noReferrers = `{"schemaVersion":2,"mediaType":"` + oci.TypeOCIIndex + `","manifests":[]}`
 
-func TestReferrers(t *testing.T) {
+func TestReferrersAreFilteredAndPaginated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		subject, manifest := f.PushImage(f.Nodes[0], "a", "t", "")
@@ -225,47 +225,49 @@ func TestReferrers(t *testing.T) {
 			var out []string
 			for _, m := range l.Manifests {
 				if m.Annotations["i"] == "" || m.ArtifactType == "" || m.MediaType != oci.TypeOCIManifest {
-					t.Errorf("descriptor %+v", m)
+					t.Errorf("referrer = %+v, want an OCI manifest with its annotations and artifact type", m)
 				}
 				out = append(out, m.Digest.String())
 			}
 			return out
 		}
 
-		all, _ := follow(f, path, digests)
-		paged, pages := follow(f, path+"?n=4", digests)
+		all, _ := readAllPages(f, path, digests)
+		paged, pages := readAllPages(f, path+"?n=4", digests)
 		if len(all) != 9 || pages != 3 || !slices.Equal(all, paged) {
-			t.Errorf("%d in one, %d on %d pages", len(all), len(paged), pages)
+			t.Errorf("got %d referrers without paging and %d on %d pages, want the same 9 on 3 pages",
+				len(all), len(paged), pages)
 		}
 
 		sbom := path + "?artifactType=" + url.QueryEscape("example/sbom+json")
 		f.WantHeader(f.Do("GET", sbom, nil), "OCI-Filters-Applied: artifactType")
-		if found, pages := follow(f, sbom+"&n=2", digests); len(found) != 5 || pages != 3 {
-			t.Errorf("filtered: %d on %d pages", len(found), pages)
+		if found, pages := readAllPages(f, sbom+"&n=2", digests); len(found) != 5 || pages != 3 {
+			t.Errorf("the SBOM filter found %d referrers on %d pages, want 5 on 3", len(found), pages)
 		}
 
-		if found, _ := follow(f, path+"?artifactType=example/sbom+json&n=2", digests); len(found) != 5 {
-			t.Errorf("a filter with an unescaped plus sign finds %d referrers", len(found))
+		if found, _ := readAllPages(f, path+"?artifactType=example/sbom+json&n=2", digests); len(found) != 5 {
+			t.Errorf("a filter with an unescaped plus sign finds %d referrers, want 5", len(found))
 		}
 
 		for query, status := range map[string]int{
 			"?n=-1": 400, "?n=x": 400, "?n=1000000000": 200, "?last=gone": 200, "?last=%00%ff": 200,
 		} {
 			if got := f.Do("GET", path+query, nil); got.StatusCode != status {
-				t.Errorf("%s: %s", query, got.Status)
+				t.Errorf("status of the referrers query %s = %s, want %d", query, got.Status, status)
 			}
 		}
 
 		if got := f.Do("GET", path+"?n=0", nil); string(got.Content) != noReferrers || got.Header.Get("Link") != "" {
-			t.Errorf("n=0: %s", got.Content)
+			t.Errorf("referrers with n=0 = %s, want an empty index and no link", got.Content)
 		}
 
 		// A deleted referrer isn't listed any more, but the next page can still begin after it.
 		f.Want(f.Do("DELETE", "/v2/a/manifests/"+all[3], nil), 202, "")
-		rest, _ := follow(f, path+"?last="+all[3], digests)
-		if left, _ := follow(f, path, digests); len(left) != 8 || slices.Contains(left, all[3]) ||
+		rest, _ := readAllPages(f, path+"?last="+all[3], digests)
+		if left, _ := readAllPages(f, path, digests); len(left) != 8 || slices.Contains(left, all[3]) ||
 			!slices.Equal(rest, all[4:]) {
-			t.Errorf("after a delete: %d, behind it %d", len(left), len(rest))
+			t.Errorf("after a deletion, %d referrers are left and %d follow the deleted one, want the other 8 and the last 5",
+				len(left), len(rest))
 		}
 
 		// Pages with large annotations have fewer items, so that clients can read them.
@@ -273,19 +275,19 @@ func TestReferrers(t *testing.T) {
 			attach(i, "example/large", strings.Repeat("z", 1<<20))
 		}
 
-		found, pages := follow(f, path+"?artifactType=example/large", func(body []byte) []string {
+		found, pages := readAllPages(f, path+"?artifactType=example/large", func(body []byte) []string {
 			if len(body) > oci.MaxManifest {
-				t.Errorf("a page of %d bytes", len(body))
+				t.Errorf("a page of referrers has %d bytes, want at most %d", len(body), oci.MaxManifest)
 			}
 			return digests(body)
 		})
 		if len(found) != 4 || pages != 2 {
-			t.Errorf("large: %d on %d pages", len(found), pages)
+			t.Errorf("got %d large referrers on %d pages, want 4 on 2", len(found), pages)
 		}
 	})
 }
 
-// A client that is told that a layer is there can rely on it, though no image has the layer yet.
+// A successful HEAD renews a blob's lease, so the client can rely on the blob even though no image refers to it yet.
 func TestHeadRenewsALease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)

@@ -48,7 +48,7 @@ func TestReplacedBlobDuringAPush(t *testing.T) {
 		n.UseLog(log)
 		f.Want(f.Do("PUT", "/v2/a/manifests/x", apitest.Image("", layer), apitest.TypeManifest), 201, "")
 		if log.came != 2 {
-			t.Errorf("the manifest was proposed %d times", log.came)
+			t.Errorf("the manifest was proposed %d times, want 2", log.came)
 		}
 	})
 }
@@ -61,7 +61,7 @@ func TestManifestPushAndPull(t *testing.T) {
 			path := "/v2/a/b/manifests/" + ref
 			got := f.Want(f.Do("GET", path, nil), 200, "")
 			if !bytes.Equal(got.Content, body) {
-				t.Errorf("%s has other bytes", ref)
+				t.Errorf("the manifest pulled as %s differs from the pushed one", ref)
 			}
 			cache := "public, max-age=31536000, immutable"
 			if ref == "latest" {
@@ -162,7 +162,8 @@ func TestManifestRefusals(t *testing.T) {
 		} {
 			if got := f.Do("PUT", "/v2/a/manifests/"+c.ref, c.body, "Content-Type: "+c.mediaType); got.StatusCode != c.status ||
 				got.Code() != c.code {
-				t.Errorf("%s: got %d %s, want %d %s", name, got.StatusCode, got.Content, c.status, c.code)
+				t.Errorf("push of an invalid manifest (%s) = %d %s, want %d %s",
+					name, got.StatusCode, got.Content, c.status, c.code)
 			}
 		}
 
@@ -195,7 +196,7 @@ func TestManifestSizes(t *testing.T) {
 			201, "")
 
 		if got := f.Do("GET", "/v2/a/manifests/max", nil); len(got.Content) != oci.MaxManifest {
-			t.Errorf("the largest manifest comes back with %d bytes", len(got.Content))
+			t.Errorf("the largest manifest comes back with %d bytes, want %d", len(got.Content), oci.MaxManifest)
 		}
 	})
 }
@@ -262,7 +263,8 @@ func TestManifestOnLaggingNode(t *testing.T) {
 		f.Want(f.Do("DELETE", "/v2/a/manifests/t", nil), 202, "")
 		got := f.Want(f.DoOn(late, "GET", "/v2/a/manifests/t", nil), 200, "")
 		if w := got.Header.Get("Warning"); !strings.HasPrefix(w, `299 - "`) || !bytes.Equal(got.Content, body) {
-			t.Errorf("own state: Warning %q, body %s", w, got.Content)
+			t.Errorf("a pull without a quorum got the Warning %q and the body %s, want a 299 warning and the manifest",
+				w, got.Content)
 		}
 		f.WantHeader(f.Want(f.DoOn(late, "GET", "/v2/a/manifests/"+d.String(), nil), 200, ""), "Warning: ")
 		for _, ref := range []string{"unheard", apitest.SomeDigest} {
@@ -275,13 +277,13 @@ func TestManifestOnLaggingNode(t *testing.T) {
 		for _, path := range []string{"/v2/_catalog", "/v2/a/tags/list", "/v2/a/referrers/" + apitest.SomeDigest} {
 			got := f.Want(f.DoOn(late, "GET", path, nil), 200, "")
 			if !strings.HasPrefix(got.Header.Get("Warning"), `299 - "`) {
-				t.Errorf("%s has no Warning", path)
+				t.Errorf("GET %s without a quorum has no Warning header", path)
 			}
 		}
 	})
 }
 
-// A push that waits for copies of its blobs ends with a 503 if there is no quorum.
+// A push that waits for its blobs to be replicated gets a 503 if there is no quorum.
 func TestManifestPushLosesQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 3, nil)
@@ -307,7 +309,7 @@ func (l failingLog) Propose(context.Context, fsm.Command) (fsm.Result, error) { 
 func (l failingLog) Current(context.Context) error { return l.err }
 
 // Errors inside a node are answered with a 503 and not a 4xx: docker retries after a 503, and gives up after a 4xx.
-func TestTroubleInsideIsUnavailable(t *testing.T) {
+func TestInternalErrorsReturn503(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for _, err := range []error{
@@ -325,7 +327,8 @@ func TestTroubleInsideIsUnavailable(t *testing.T) {
 			} {
 				got := f.Want(f.Do(c.method, c.path, nil), 503, apierr.Unavailable)
 				if got.Header.Get("Retry-After") == "" || got.Header.Get("Content-Type") != "application/json" {
-					t.Errorf("%v: %s %s: %v", err, c.method, c.path, got.Header)
+					t.Errorf("with the log error %q, %s %s has the headers %v, want Retry-After and a JSON content type",
+						err, c.method, c.path, got.Header)
 				}
 			}
 		}
@@ -333,7 +336,7 @@ func TestTroubleInsideIsUnavailable(t *testing.T) {
 }
 
 // A request that still runs after the state was closed gets a 503, so that its client can try another node.
-func TestStateClosed(t *testing.T) {
+func TestClosedStateReturns503(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.Must(nil, f.Nodes[0].State.Close())
@@ -377,7 +380,7 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 			damage(damaged)
 			got := f.Want(f.DoOn(damaged, "GET", "/v2/a"+path, nil), 200, "")
 			if strings.Contains(path, "manifests") && digest.FromBytes(got.Content) != want {
-				t.Errorf("%s: %s", path, got.Content)
+				t.Errorf("GET %s on the damaged node = %s, want the intact manifest", path, got.Content)
 			}
 
 			m, err := damaged.State.Manifest("a", want)
@@ -386,19 +389,20 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 
 		damage(damaged)
 		if n, err := damaged.Images.Manifests.Check(t.Context()); n != 1 || err != nil {
-			t.Errorf("%d damaged manifests, %v", n, err)
+			t.Errorf("Check = %d damaged manifests, %v, want 1 and no error", n, err)
 		}
 
 		damage(damaged)
 		damage(f.Nodes[0])
 		if n, err := damaged.Images.Manifests.Check(t.Context()); n != 1 || err == nil {
-			t.Errorf("%d damaged manifests without a good copy, %v", n, err)
+			t.Errorf("Check without an intact replica = %d damaged manifests, %v, want 1 and an error", n, err)
 		}
 		f.Want(f.DoOn(damaged, "GET", "/v2/a/manifests/1", nil), 503, apierr.Unavailable)
 	})
 }
 
-// Docker and containerd pull an image that they have with a HEAD alone. A policy must not delete it as unused.
+// Docker and containerd send only a HEAD when they pull an image that they already have. That must count as a pull, or
+// a retention policy would delete the image as unused.
 func TestHeadIsAPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -412,7 +416,7 @@ func TestHeadIsAPull(t *testing.T) {
 		n.Log.SetAlone(false)
 		f.Must(nil, n.Images.Leases.ReportPulls(t.Context()))
 		if tags, _, err := n.State.TagsByTime("a", "", 1); err != nil || len(tags) != 1 || tags[0].Pulled.IsZero() {
-			t.Errorf("%+v, %v", tags, err)
+			t.Errorf("tags after a HEAD = %+v, %v, want one tag with a pull time", tags, err)
 		}
 	})
 }

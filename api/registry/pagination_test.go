@@ -22,7 +22,7 @@ type currentLog struct{ propose.Log }
 func (currentLog) Current(context.Context) error { return nil }
 
 // A node builds only one page at a time for each client.
-func TestManyLists(t *testing.T) {
+func TestOneListPageIsBuiltAtATimePerClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &base{
 			memory: limits.Pool{Size: maxMemory, Queue: maxWaiting, Wait: time.Minute},
@@ -50,7 +50,7 @@ func TestManyLists(t *testing.T) {
 
 			all.Go(func() {
 				if err := list(httptest.NewRecorder(), r, route{}, s); err != nil {
-					t.Error(err)
+					t.Errorf("building a page failed: %v", err)
 				}
 			})
 		}
@@ -59,7 +59,7 @@ func TestManyLists(t *testing.T) {
 		if len(made) != 2 {
 			t.Errorf("%d pages are made at a time, want one for each client", len(made))
 		} else if first, second := <-made, <-made; first == second {
-			t.Errorf("two pages are made at a time, both for %s", first)
+			t.Errorf("two pages were built at once for the client %q, want one for each client", first)
 		}
 
 		close(open)

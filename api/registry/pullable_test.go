@@ -18,6 +18,7 @@ import (
 
 const typeIndex = "Content-Type: " + oci.TypeOCIIndex
 
+// descriptor returns the JSON descriptor of content, with a size that is off by sizeError.
 func descriptor(mediaType string, content []byte, sizeError int) string {
 	return fmt.Sprintf(`{"mediaType":%q,"digest":%q,"size":%d}`, mediaType, apitest.DigestOf(content),
 		len(content)+sizeError)
@@ -27,8 +28,8 @@ func indexOf(descriptors ...string) string {
 	return `{"schemaVersion":2,"manifests":[` + strings.Join(descriptors, ",") + `]}`
 }
 
-// A generic Content-Type skips no check, and doesn't stand in the way of the right push.
-func TestContentTellsTheType(t *testing.T) {
+// A manifest pushed with a generic Content-Type is fully validated, and can be pushed again with its proper type.
+func TestMediaTypeIsDetectedFromContent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for i, generic := range []string{
@@ -83,7 +84,7 @@ func TestManifestsThatNoClientCouldPull(t *testing.T) {
 		} {
 			got := f.Do("PUT", "/v2/a/manifests/bad", c.body, "Content-Type: "+c.mediaType)
 			if got.StatusCode != 400 || !strings.Contains(string(got.Content), c.says) {
-				t.Errorf("%s as %s: %s %s, want %q", c.body, c.mediaType, got.Status, got.Content, c.says)
+				t.Errorf("push of %s as %s = %s %s, want 400 with %q", c.body, c.mediaType, got.Status, got.Content, c.says)
 			}
 		}
 	})

@@ -15,7 +15,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestRoot(t *testing.T) {
+func TestBaseEndpointAnnouncesTheAPIVersion(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for _, path := range []string{"/v2", "/v2/"} {
@@ -32,7 +32,7 @@ func TestRoot(t *testing.T) {
 }
 
 // Every endpoint with a repository name rejects invalid names.
-func TestBadNames(t *testing.T) {
+func TestInvalidRepositoryNamesAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for _, name := range []string{
@@ -70,7 +70,7 @@ func TestMirrorRequestsOfOtherRegistries(t *testing.T) {
 				"/v2/team/app/manifests/1", "/v2/team/app/manifests/" + digest.FromBytes(apitest.EmptyIndex()).String(),
 			} {
 				if got := f.Do("GET", path+"?ns="+url.QueryEscape(ns), nil); got.StatusCode != status {
-					t.Errorf("%s for %q: %d %s", path, ns, got.StatusCode, got.Content)
+					t.Errorf("GET %s with ns=%q = %d %s, want %d", path, ns, got.StatusCode, got.Content, status)
 				}
 			}
 		}

@@ -40,7 +40,7 @@ func TestBrokenChunks(t *testing.T) {
 			f.Must(nil, conn.(*faultnet.Conn).CloseWrite())
 			if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 400 ") || !strings.Contains(got,
 				apierr.SizeInvalid) {
-				t.Errorf("a stream that ends without its last chunk: %s", got)
+				t.Errorf("response to a stream that ends without its last chunk: %s, want 400 with %s", got, apierr.SizeInvalid)
 			}
 			if n == f.Nodes[1] {
 				f.WantHeader(f.Do("GET", loc, nil), "Range: 0-5")
@@ -89,7 +89,7 @@ func TestRelayWholeUpload(t *testing.T) {
 
 // A node authorizes a request before it relays it, so the relayed request has no password. Nor can the client close the
 // connection between the nodes.
-func TestRelayKeepsCredentials(t *testing.T) {
+func TestRelayStripsCredentials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
@@ -108,7 +108,7 @@ func TestRelayKeepsCredentials(t *testing.T) {
 
 		f.Want(f.Do("GET", loc, nil, root, "Connection: close"), 204, "")
 		if relayed == nil || relayed.Get("Authorization") != "" {
-			t.Errorf("relayed with %v", relayed)
+			t.Errorf("headers of the relayed request = %v, want a request without Authorization", relayed)
 		}
 	})
 }
@@ -140,7 +140,7 @@ func TestRelayWholeBlobWithOldPermissions(t *testing.T) {
 	})
 }
 
-// Without the node that has the upload, the answer makes clients start the blob again.
+// If the node that owns an upload is down, the response tells clients to restart the upload.
 func TestRelayOwnerGone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
@@ -153,7 +153,7 @@ func TestRelayOwnerGone(t *testing.T) {
 	})
 }
 
-// A node may die while another one sends it a small blob.
+// If an upload's owner dies while a small blob is relayed to it, the relaying node stores the blob itself.
 func TestRelaySmallBlobToADyingOwner(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
@@ -167,7 +167,7 @@ func TestRelaySmallBlobToADyingOwner(t *testing.T) {
 		put := func(d digest.Digest) apitest.Answer {
 			return f.Do("PUT", f.Begin(f.Nodes[1], "a", "")+"?digest="+d.String(), content)
 		}
-		f.Want(put(digest.FromString("more than {}")), 404, apierr.UploadInvalid) // its beginning is lost
+		f.Want(put(digest.FromString("more than {}")), 404, apierr.UploadInvalid) // the earlier chunks are lost
 		f.Want(put(digest.FromBytes(content)), 201, "")
 		f.WantBlob(n, "a", content, digest.FromBytes(content))
 	})
@@ -249,7 +249,7 @@ func TestRelayEarlyAnswer(t *testing.T) {
 			"PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\nContent-Range: 5-1000004\r\n\r\nabc")
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 416 ") || !strings.Contains(got,
 			"Connection: close") {
-			t.Errorf("answer: %s", got)
+			t.Errorf("response to a wrong range = %s, want 416 with Connection: close", got)
 		}
 	})
 }
@@ -263,7 +263,7 @@ func TestRelayClientBreaksOff(t *testing.T) {
 			"PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n"+strings.Repeat("x", 5000))
 		apitest.Eventually(t, func() error {
 			if got := f.Do("GET", loc, nil).Header.Get("Range"); got != "0-4999" {
-				return errors.New("Range is " + got)
+				return errors.New("the upload's Range = " + got + ", want 0-4999")
 			}
 			return nil
 		})
@@ -273,7 +273,7 @@ func TestRelayClientBreaksOff(t *testing.T) {
 }
 
 // A body that arrives too slowly gets a 408 through a relay too.
-func TestRelayDrippingBody(t *testing.T) {
+func TestSlowRelayedBodyTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		loc := f.Begin(f.Nodes[1], "a", "")
@@ -281,7 +281,7 @@ func TestRelayDrippingBody(t *testing.T) {
 		time.Sleep(request.BodyIdle)
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 408 ") || !strings.Contains(got,
 			apierr.UploadInvalid) {
-			t.Errorf("answer: %s", got)
+			t.Errorf("response to a slow relayed body = %s, want 408 with %s", got, apierr.UploadInvalid)
 		}
 		f.Want(f.Do("PATCH", loc, []byte("more")), 202, "")
 	})
@@ -300,7 +300,7 @@ func TestRelayKeepsRequestID(t *testing.T) {
 			for _, n := range f.Nodes {
 				if line := fmt.Sprintf("msg=request node=%s request=%s method=PATCH ",
 					n.ID, id); !strings.Contains(log.String(), line) {
-					return fmt.Errorf("no %q in\n%s", line, log.String())
+					return fmt.Errorf("the access log lacks %q:\n%s", line, log.String())
 				}
 			}
 			return nil

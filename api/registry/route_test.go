@@ -44,7 +44,7 @@ func TestParseRoute(t *testing.T) {
 	} {
 		rt, err := parseRoute(c.path)
 		if err != nil {
-			t.Errorf("%s: %v", c.path, err)
+			t.Errorf("parseRoute(%q) failed: %v", c.path, err)
 			continue
 		}
 
@@ -59,7 +59,8 @@ func TestParseRoute(t *testing.T) {
 		}
 
 		if rt.kind != c.kind || string(rt.repo) != c.repo || ref != c.ref {
-			t.Errorf("%s is %v of %q at %q, want %v of %q at %q", c.path, rt.kind, rt.repo, ref, c.kind, c.repo, c.ref)
+			t.Errorf("parseRoute(%q) = kind %v, repository %q, reference %q, want %v, %q, %q",
+				c.path, rt.kind, rt.repo, ref, c.kind, c.repo, c.ref)
 		}
 	}
 }
@@ -96,7 +97,7 @@ func TestParseRouteRefuses(t *testing.T) {
 		"/v2/a/referrers/x":                                  oci.ErrDigestInvalid,
 	} {
 		if rt, err := parseRoute(path); !errors.Is(err, want) {
-			t.Errorf("%s: got %+v, %v, want %v", path, rt, err, want)
+			t.Errorf("parseRoute(%q) = %+v, %v, want %v", path, rt, err, want)
 		}
 	}
 
@@ -104,7 +105,7 @@ func TestParseRouteRefuses(t *testing.T) {
 		"/v2/a/blobs/uploads/x", "/v2/a/blobs/uploads/..", "/v2/a/blobs/uploads/n.", "/v2/a/blobs/uploads/n.x.y",
 	} {
 		if _, err := parseRoute(path); apierr.From(err).Code != apierr.UploadUnknown {
-			t.Errorf("%s: got %v, want %s", path, err, apierr.UploadUnknown)
+			t.Errorf("parseRoute(%q) = %v, want %s", path, err, apierr.UploadUnknown)
 		}
 	}
 }
@@ -127,20 +128,21 @@ func FuzzParseRoute(f *testing.F) {
 		rt, err := parseRoute(path)
 		if err != nil {
 			if apierr.From(err).Status >= 500 {
-				t.Fatalf("%q: %v is not an answer for a client", path, err)
+				t.Fatalf("parseRoute(%q) = %v, want a client error", path, err)
 			}
 			return
 		}
 
 		if rt.kind != kindRoot && rt.kind != kindCatalog {
 			if _, err := oci.ParseRepo(string(rt.repo)); err != nil {
-				t.Fatalf("%q has the repository %q", path, rt.repo)
+				t.Fatalf("parseRoute(%q) returned the invalid repository name %q", path, rt.repo)
 			}
 		}
 
 		again, err := parseRoute(rt.path())
 		if err != nil || again != rt {
-			t.Fatalf("%q is %+v, but its path %q is %+v (%v)", path, rt, rt.path(), again, err)
+			t.Fatalf("parseRoute(%q) = %+v, but its path %q parses to %+v (%v), want the same route",
+				path, rt, rt.path(), again, err)
 		}
 	})
 }

@@ -20,10 +20,11 @@ func FuzzRanges(f *testing.F) {
 		switch {
 		case err != nil:
 			if apierr.From(err).Status != http.StatusBadRequest {
-				t.Fatalf("%q: %v", header, err)
+				t.Fatalf("parseChunk with Content-Range %q = %v, want a 400", header, err)
 			}
 		case header != "" && (at < 0 || length < 1 || at+length < at):
-			t.Fatalf("%q is %d bytes at %d", header, length, at)
+			t.Fatalf("parseChunk with Content-Range %q = %d bytes at offset %d, want a valid, non-empty range",
+				header, length, at)
 		}
 	})
 }

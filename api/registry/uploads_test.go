@@ -34,7 +34,7 @@ func TestShortBody(t *testing.T) {
 			f.Must(nil, conn.(*faultnet.Conn).CloseWrite())
 			if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 400 ") || !strings.Contains(got,
 				apierr.SizeInvalid) {
-				t.Errorf("%s: %s", request, got)
+				t.Errorf("%s with a short body = %s, want 400 with %s", request, got, apierr.SizeInvalid)
 			}
 		}
 		f.WantHeader(f.Do("GET", loc, nil), "Range: 0-4") // The PUT has resent the bytes of the PATCH.
@@ -51,14 +51,14 @@ func TestExpectContinue(t *testing.T) {
 			_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
 			line, err := bufio.NewReader(conn).ReadString('\n')
 			if err != nil || !strings.HasPrefix(line, want) {
-				t.Errorf("%s: %q (%v), want %s", path, line, err, want)
+				t.Errorf("status line for PATCH %s: %q (%v), want %s", path, line, err, want)
 			}
 			_ = conn.Close()
 		}
 	})
 }
 
-func TestUploadWays(t *testing.T) {
+func TestMonolithicStreamedAndChunkedUploads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
@@ -102,8 +102,9 @@ func TestUploadWays(t *testing.T) {
 	})
 }
 
-// Uploads are refused while they arrive, since all together could fill the disk before one of their blobs counts.
-func TestUploadsKeepQuotas(t *testing.T) {
+// Quotas are enforced while uploads arrive. Otherwise unfinished uploads could fill the disk before any blob is
+// counted.
+func TestUploadsRespectQuotas(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
@@ -117,7 +118,7 @@ func TestUploadsKeepQuotas(t *testing.T) {
 		f.Want(f.Do("POST", "/v2/team/c/blobs/uploads/?digest="+digest.FromBytes(content).String(), content), 403,
 			apierr.Denied)
 		if _, bytes := n.Store.Count(); bytes != 0 {
-			t.Errorf("refused uploads left %d bytes", bytes)
+			t.Errorf("refused uploads left %d bytes, want 0", bytes)
 		}
 		f.Want(f.Do("PATCH", f.Begin(n, "other", ""), content), 202, "")
 		f.Want(f.Do("PUT", first+"?digest="+digest.FromBytes(content).String(), nil), 201, "")
@@ -127,14 +128,15 @@ func TestUploadsKeepQuotas(t *testing.T) {
 		f.Want(f.Do("POST", "/v2/team/c/blobs/uploads/?digest="+d, last), 403, apierr.Denied)
 		f.Want(f.Do("PUT", f.Begin(n, "team/c", "")+"?digest="+d, last), 403, apierr.Denied)
 		if blobs, _ := n.Store.Count(); blobs != 1 {
-			t.Errorf("%d blobs are on the disk, though one fits into the quota", blobs)
+			t.Errorf("%d blobs are on the disk, want only the one that fits into the quota", blobs)
 		}
 		f.Want(f.Do("PUT", f.Begin(n, "team/c", "")+"?digest="+digest.FromBytes(last[1:]).String(), last[1:]), 201, "")
 	})
 }
 
-// A repeated PUT protects the file of a deleted blob for minutes. Such files would count in no quota.
-func TestRepeatedPutKeepsQuotas(t *testing.T) {
+// A repeated PUT that exceeds the quota must not protect a deleted blob's file from garbage collection, because that
+// file counts against no quota.
+func TestRepeatedPutRespectsQuotas(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
@@ -156,7 +158,7 @@ func TestRepeatedPutKeepsQuotas(t *testing.T) {
 
 		if freed, err := n.Store.Aside.Settle(func(digest.Digest) bool { return false }); err != nil ||
 			freed != int64(len(deleted)) {
-			t.Errorf("a collection freed %d bytes of the deleted blob: %v", freed, err)
+			t.Errorf("garbage collection freed %d bytes of the deleted blob (error: %v), want %d", freed, err, len(deleted))
 		}
 	})
 }
@@ -225,7 +227,7 @@ func TestUploadRefusals(t *testing.T) {
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/?digest=sha256:1", content), 400, apierr.DigestInvalid)
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/?digest-algorithm=md5", nil), 400, apierr.DigestInvalid)
 		if left := n.Uploads(); len(left) != 0 {
-			t.Errorf("refused uploads leave %v", left)
+			t.Errorf("refused uploads left the files %v, want none", left)
 		}
 
 		loc := f.Begin(n, "a", "")
@@ -277,7 +279,7 @@ func TestUploadGoesOnWithoutClient(t *testing.T) {
 
 			apitest.Eventually(t, func() error {
 				if got := f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil); got.StatusCode != 200 {
-					return fmt.Errorf("blob %d, %.20s: %s", i, request, got.Status)
+					return fmt.Errorf("HEAD of blob %d, pushed with %.20s = %s, want 200", i, request, got.Status)
 				}
 				return nil
 			})
@@ -286,7 +288,7 @@ func TestUploadGoesOnWithoutClient(t *testing.T) {
 }
 
 // Stored blobs are linked even if their clients disconnect while the changes wait for their turn.
-func TestLinksWaitWithoutClient(t *testing.T) {
+func TestBlobsAreLinkedAfterClientDisconnects(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
@@ -314,13 +316,13 @@ func TestLinksWaitWithoutClient(t *testing.T) {
 		for _, conn := range conns {
 			f.Must(nil, conn.Close())
 		}
-		time.Sleep(time.Second) // the node notices that
+		time.Sleep(time.Second) // Let the node notice the closed connections.
 
 		close(log.Open)
 		apitest.Eventually(t, func() error {
 			for i, d := range blobs {
 				if got := f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil); got.StatusCode != 200 {
-					return fmt.Errorf("blob %d: %s", i, got.Status)
+					return fmt.Errorf("HEAD of blob %d: %s, want 200", i, got.Status)
 				}
 			}
 			return nil
@@ -330,7 +332,7 @@ func TestLinksWaitWithoutClient(t *testing.T) {
 
 // An upload has one writer. The next one waits for a short time, because the previous client has often just
 // disconnected.
-func TestUploadBusy(t *testing.T) {
+func TestUploadHasOneWriterAtATime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
@@ -338,7 +340,7 @@ func TestUploadBusy(t *testing.T) {
 		conn := f.Dial(f.Nodes[0], "PATCH "+loc+" HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\nhello")
 		apitest.Eventually(t, func() error {
 			if got := f.Do("GET", loc, nil).Header.Get("Range"); got != "0-4" {
-				return fmt.Errorf("Range is %s", got)
+				return fmt.Errorf("the upload's Range = %s, want 0-4", got)
 			}
 			return nil
 		})
@@ -381,12 +383,12 @@ func TestUploadUnknown(t *testing.T) {
 			f.Want(f.Do(method, loc, nil), 404, apierr.UploadUnknown)
 		}
 		if left := f.Nodes[0].Uploads(); len(left) != 0 {
-			t.Errorf("a cancelled upload leaves %v", left)
+			t.Errorf("a cancelled upload left the files %v, want none", left)
 		}
 	})
 }
 
-func TestMount(t *testing.T) {
+func TestMountLinksBlobOrStartsUpload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		content := []byte("shared")
@@ -412,7 +414,7 @@ func TestMount(t *testing.T) {
 				f.WantBlob(f.Nodes[0], repo, content, d)
 			case 202:
 				if !strings.HasPrefix(got.Header.Get("Location"), "/v2/"+repo+"/blobs/uploads/") {
-					t.Errorf("%s: Location %q", c.query, got.Header.Get("Location"))
+					t.Errorf("Location after the failed mount %s = %q, want a new upload", c.query, got.Header.Get("Location"))
 				}
 			}
 		}
@@ -445,7 +447,8 @@ func TestUploadOnFullDisk(t *testing.T) {
 		} {
 			got := f.Want(f.Do(c.method, c.path, []byte("more")), 408, apierr.Unavailable)
 			if !bytes.Contains(got.Content, []byte("full")) || got.Header.Get("Retry-After") == "" {
-				t.Errorf("%s %s: %s", c.method, c.path, got.Content)
+				t.Errorf("%s %s on a full disk = %s, want an error about the full disk, with Retry-After",
+					c.method, c.path, got.Content)
 			}
 		}
 
