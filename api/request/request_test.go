@@ -15,7 +15,7 @@ import (
 )
 
 // LimitBody sets a time limit for the whole body, which progress doesn't extend.
-func TestBodyWithinATime(t *testing.T) {
+func TestLimitBodyIsNotExtendedByProgress(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
 		r := httptest.NewRequest("PUT", "/", slowReader{strings.NewReader(strings.Repeat("x", 3*minProgress))})
@@ -26,7 +26,8 @@ func TestBodyWithinATime(t *testing.T) {
 			t.Fatal(err)
 		}
 		if last := w.set[len(w.set)-1]; x.body.left >= time.Minute || last.After(began.Add(2*time.Minute)) {
-			t.Errorf("after progress %v are left, until %v", x.body.left, last)
+			t.Errorf("after progress, the body has %v left and the deadline is %v, want the one-minute limit not extended",
+				x.body.left, last)
 		}
 		x, _ = New(w, httptest.NewRequest("GET", "/", nil), time.Hour, false)
 		x.LimitBody(time.Minute) // has no effect without a body
@@ -41,7 +42,7 @@ func (r slowReader) Read(p []byte) (int, error) {
 	return r.Reader.Read(p)
 }
 
-func TestBodyStopsTheClockAtTheEnd(t *testing.T) {
+func TestReadDeadlineIsClearedAfterTheBody(t *testing.T) {
 	w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
 	r := httptest.NewRequest("PUT", "/", strings.NewReader(strings.Repeat("x", 3*minProgress)))
 	x, r := New(w, r, time.Minute, false)
@@ -50,18 +51,19 @@ func TestBodyStopsTheClockAtTheEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b.left != time.Minute || len(w.set) < 2 {
-		t.Errorf("after progress %v are left, the deadline was set %d times", b.left, len(w.set))
+		t.Errorf("after progress, the body has %v left and the deadline was set %d times, want 1m and at least 2",
+			b.left, len(w.set))
 	}
 	if _, err := io.Copy(io.Discard, r.Body); err != nil || b.count.Load() != 3*minProgress {
-		t.Fatalf("read %d: %v", b.count.Load(), err)
+		t.Fatalf("read %d bytes of the body (error: %v), want %d", b.count.Load(), err, 3*minProgress)
 	}
 	if !w.set[len(w.set)-1].IsZero() {
 		t.Error("a deadline is left after the end of the body")
 	}
 }
 
-// Only a client that takes pieces of a file quickly gets larger ones.
-func TestPiecesOfFiles(t *testing.T) {
+// A file is sent in larger chunks only while the client reads quickly.
+func TestFileChunkSizeAdaptsToClientSpeed(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "blob"))
 	if err != nil {
 		t.Fatal(err)
@@ -72,19 +74,19 @@ func TestPiecesOfFiles(t *testing.T) {
 		x, _ := New(c, httptest.NewRequest("GET", "/", nil), time.Hour, false)
 		const size = pieceSize + 2*firstPiece + 3*maxPiece
 		if n, err := x.ReadFrom(io.LimitReader(f, size)); n != size || err != nil {
-			t.Fatal(n, err)
+			t.Fatalf("ReadFrom = %d, %v, want %d bytes", n, err, size)
 		}
 		if want := []int64{firstPiece, maxPiece, maxPiece, pieceSize, firstPiece, maxPiece}; !slices.Equal(c.pieces, want) {
-			t.Errorf("pieces of %d, want %d", c.pieces, want)
+			t.Errorf("chunk sizes = %d, want %d", c.pieces, want)
 		}
 	})
 }
 
-// fileClient takes files without reading them. It is slow once.
+// fileClient records the size of each chunk of a file without reading it. It delays one of the chunks.
 type fileClient struct {
 	*httptest.ResponseRecorder
 	pieces []int64
-	slow   int // the index of the piece
+	slow   int // the index of the delayed chunk
 }
 
 func (c *fileClient) ReadFrom(src io.Reader) (int64, error) {
