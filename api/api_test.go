@@ -64,7 +64,7 @@ func TestRequestID(t *testing.T) {
 		for _, bad := range []string{"two words", "a\"b", strings.Repeat("x", 65)} {
 			got := f.Do("GET", "/v2/", nil, "X-Request-Id: "+bad).Header.Get("X-Request-Id")
 			if got == bad || !request.IsToken(got, 64) {
-				t.Errorf("%q became %q", bad, got)
+				t.Errorf("the invalid request ID %q became %q, want a new, valid ID", bad, got)
 			}
 		}
 	})
@@ -84,7 +84,7 @@ func TestAccessLog(t *testing.T) {
 		})
 		if line.Request != "one" || line.Method != "POST" || line.Path != "/v2/a/blobs/uploads/" || line.Status != 400 ||
 			line.Received != 4 {
-			t.Errorf("access log: %s", log.String())
+			t.Errorf("access log = %s, want the POST with its request ID, path, status 400 and 4 received bytes", log.String())
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestAccessLogOfTraces(t *testing.T) {
 			var line map[string]any
 			apitest.Eventually(t, func() error { return json.Unmarshal([]byte(log.String()), &line) })
 			if got, ok := line["trace_id"]; ok != valid || valid && got != trace {
-				t.Errorf("%s: %s", header, log.String())
+				t.Errorf("access log for the traceparent %s = %s, want its trace ID logged: %v", header, log.String(), valid)
 			}
 		}
 	})
@@ -130,7 +130,7 @@ func TestAccessLogOfTokens(t *testing.T) {
 		apitest.Eventually(t, func() error {
 			if got := strings.Count(log.String(), "path=/token status=200"); got != 2 ||
 				strings.Count(log.String(), "user=root") != 2 {
-				return errors.New(log.String())
+				return fmt.Errorf("access log = %s, want two successful token requests by root", log.String())
 			}
 			return nil
 		})
@@ -138,7 +138,7 @@ func TestAccessLogOfTokens(t *testing.T) {
 }
 
 // A panic in a handler ends the request and not the process.
-func TestPanic(t *testing.T) {
+func TestHandlerPanicEndsOnlyItsRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		begin := false
@@ -163,14 +163,14 @@ func TestPanic(t *testing.T) {
 			_ = resp.Body.Close()
 		}
 		if err == nil {
-			t.Error("a broken answer looks whole")
+			t.Error("the client read a response that a panic cut short without getting an error")
 		}
 
 		f.Want(f.Do("GET", "/v2/", nil), 200, "")
 	})
 }
 
-func TestHealth(t *testing.T) {
+func TestHealthAndReadinessEndpoints(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.Ready = func(push bool) error {
@@ -189,12 +189,12 @@ func TestHealth(t *testing.T) {
 		got := f.Want(f.Do("GET", "/readyz?for=push", nil), 503, apierr.Unavailable)
 		f.WantHeader(got, "Retry-After: 3")
 		if !bytes.Contains(got.Content, []byte("no leader")) {
-			t.Errorf("the reason is missing: %s", got.Content)
+			t.Errorf("/readyz?for=push = %s, want the reason \"no leader\"", got.Content)
 		}
 	})
 }
 
-func TestMetrics(t *testing.T) {
+func TestMetricsReportRequestsAndNodeStats(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.NodeStats = func() api.NodeStats {
@@ -233,7 +233,7 @@ func TestMetrics(t *testing.T) {
 			"pier_raft_apply_seconds_total 16",
 		} {
 			if !strings.Contains(got, "\n"+line+"\n") {
-				t.Errorf("no %s", line)
+				t.Errorf("the metrics lack the line %s", line)
 			}
 		}
 
@@ -242,7 +242,7 @@ func TestMetrics(t *testing.T) {
 			`pier_http_request_duration_seconds_bucket{method="PUT",route="manifest",le="0.5"}`,
 		} {
 			if !strings.Contains(got, "\n"+name+" ") {
-				t.Errorf("no %s", name)
+				t.Errorf("the metrics lack %s", name)
 			}
 		}
 
@@ -270,7 +270,7 @@ func TestMetricsCountBytes(t *testing.T) {
 		d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(300000))
 		apitest.Eventually(t, func() error {
 			if n := counted("in"); n != 300000 {
-				return fmt.Errorf("%v of 300000 bytes in", n)
+				return fmt.Errorf("the metrics count %v received bytes, want 300000", n)
 			}
 			return nil
 		})
@@ -280,14 +280,14 @@ func TestMetricsCountBytes(t *testing.T) {
 		f.Do("GET", "/v2/a/blobs/"+d.String(), nil)
 		apitest.Eventually(t, func() error {
 			if n := counted("out") - before; n < 300000 {
-				return fmt.Errorf("%v of 300000 bytes out", n)
+				return fmt.Errorf("the metrics count %v sent bytes, want at least 300000", n)
 			}
 			return nil
 		})
 
 		x, _ := request.New(httptest.NewRecorder(), httptest.NewRequest("HEAD", "/", nil), time.Minute, false)
 		if _, err := x.Write([]byte("unsent")); err != nil || x.Sent() != 0 {
-			t.Errorf("an answer to HEAD counts %d bytes (%v)", x.Sent(), err)
+			t.Errorf("a HEAD response counts %d sent bytes (error: %v), want 0", x.Sent(), err)
 		}
 	})
 }
@@ -296,7 +296,7 @@ func TestConfigValidate(t *testing.T) {
 	t.Parallel()
 	if _, err := api.New(api.Config{Node: access.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
 		!strings.Contains(err.Error(), "node ID") {
-		t.Errorf("%v", err)
+		t.Errorf("New with an invalid node ID = %v, want an error about the node ID", err)
 	}
 }
 
@@ -307,7 +307,7 @@ func TestOnlySessionsPropose(t *testing.T) {
 
 	files, err := filepath.Glob("*/*.go")
 	if err != nil || len(files) == 0 {
-		t.Fatal(files, err)
+		t.Fatalf("source files = %v, %v, want at least one", files, err)
 	}
 
 	allowed := []string{"access/log.go", "access/admin_user_setting.go", "certs/acme.go"} // the last two answer no request
@@ -323,7 +323,7 @@ func TestOnlySessionsPropose(t *testing.T) {
 		}
 		if !slices.Contains(allowed, name) && !strings.HasSuffix(name, "_test.go") &&
 			strings.Contains(strings.ToLower(string(text)), call) {
-			t.Errorf("%s proposes a command by itself", name)
+			t.Errorf("%s proposes a command directly, want it to use a Session or package images", name)
 		}
 	}
 }

@@ -49,13 +49,13 @@ func bigManifest(f *apitest.Fixture, size int) string {
 }
 
 // Stalled pulls from 40 addresses don't block other clients.
-func TestStuckPullsLeaveRoom(t *testing.T) {
+func TestStalledPullsDontBlockOtherClients(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.MaxInFlight, c.Access.Proxies = 64, apitest.Prefixes("127.0.0.0/8")
 		})
 		path := bigManifest(f, oci.MaxManifest)
-		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		for i := range 40 {
 			stuckPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, 10)
 		}
@@ -72,13 +72,13 @@ func TestUnreadManifestsAreBounded(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
 		path := bigManifest(f, oci.MaxManifest)
-		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		before := apitest.Heap()
 		stuckPulls(f, address, trust, "192.0.2.1", path, 400)
 		f.AwaitBusy(400)
 		f.Want(f.Do("GET", path, nil, "X-Forwarded-For: 198.51.100.1"), 200, "")
 		if grown := apitest.Heap() - before; grown > 300<<20 {
-			t.Errorf("the heap grew by %d MiB", grown>>20)
+			t.Errorf("the heap grew by %d MiB, want at most 300", grown>>20)
 		}
 	})
 }
@@ -101,20 +101,21 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 			}
 			f.Propose(put)
 
-			address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+			address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 			before := apitest.Heap()
 			stuckPulls(f, address, trust, "", path, n)
 			time.Sleep(15 * time.Second) // longer than an answer waits for memory
 
 			now, grown := f.BusyRequests(), apitest.Heap()-before
 			if now == 0 || now > n/2 || grown > 100<<20 {
-				t.Errorf("%s: %d requests are under way, and the heap grew by %d MiB", path, now, grown>>20)
+				t.Errorf("%s: %d requests are in flight and the heap grew by %d MiB, want 1 to %d and at most 100 MiB",
+					path, now, grown>>20, n/2)
 			}
 		})
 	}
 }
 
-// A compressor takes a megabyte. So it must be free before a client reads the answer.
+// A gzip compressor takes a megabyte, so the node must release it without waiting for the client to read the response.
 func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
@@ -137,13 +138,13 @@ func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
 
 		time.Sleep(time.Second)
 		if grown := apitest.Heap() - before; grown > 60<<20 {
-			t.Errorf("the heap grew by %d MiB", grown>>20)
+			t.Errorf("the heap grew by %d MiB, want at most 60", grown>>20)
 		}
 	})
 }
 
 // Header fields with the same name count separately, because each of them takes memory.
-func TestAHeaderHasFewValues(t *testing.T) {
+func TestRepeatedHeaderFieldsAreLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for n, status := range map[int]int{request.MaxValues / 2: 200, request.MaxValues + 1: 431} {
@@ -154,7 +155,7 @@ func TestAHeaderHasFewValues(t *testing.T) {
 			f.Must(resp, err)
 			f.Must(nil, resp.Body.Close())
 			if resp.StatusCode != status {
-				t.Errorf("%d fields of one name: %s, not %d", n, resp.Status, status)
+				t.Errorf("status with %d header fields of the same name = %s, want %d", n, resp.Status, status)
 			}
 		}
 	})
@@ -170,11 +171,11 @@ func TestManyHeaderFields(t *testing.T) {
 		}
 		f.Want(f.Do("GET", "/v2/", nil, fields...), 431, apierr.Unsupported)
 		f.Want(f.Do("GET", "/v2/", nil, fields[:request.MaxValues/2]...), 200, "")
-		names := strings.ReplaceAll(strings.Join(fields, ","), ": 1", "") // of fields behind the body
+		names := strings.ReplaceAll(strings.Join(fields, ","), ": 1", "") // the names of trailer fields
 		conn := f.Dial(f.Nodes[0],
 			"POST /token HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nTrailer: "+names+"\r\n\r\n")
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 431 ") {
-			t.Errorf("announced trailers: %s", got)
+			t.Errorf("response to too many announced trailers = %s, want 431", got)
 		}
 	})
 }
@@ -200,14 +201,14 @@ func TestLogLinesAreShort(t *testing.T) {
 
 		apitest.Eventually(t, func() error {
 			if n := strings.Count(log.String(), `"msg":"request"`); n < 3 {
-				return fmt.Errorf("%d requests are logged", n)
+				return fmt.Errorf("%d requests are logged, want at least 3", n)
 			}
 			return nil
 		})
 
 		for line := range strings.Lines(log.String()) {
 			if len(line) > 1000 {
-				t.Errorf("a line of %d bytes: %.1000s", len(line), line)
+				t.Errorf("a log line has %d bytes, want at most 1000: %.1000s", len(line), line)
 			}
 			for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
 				if strings.Contains(line, path) {
@@ -218,8 +219,8 @@ func TestLogLinesAreShort(t *testing.T) {
 	})
 }
 
-// Slow token requests from many addresses take all places, but make room for other clients.
-func TestSlowFormsMakeRoom(t *testing.T) {
+// Slow token requests from many addresses occupy all request slots, but are evicted when other clients need one.
+func TestSlowTokenRequestsAreEvicted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) {
 			c.MaxInFlight, c.Access.Proxies = 16,
@@ -230,7 +231,7 @@ func TestSlowFormsMakeRoom(t *testing.T) {
 			f.Dial(f.Nodes[0], fmt.Sprintf("POST /token HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: 192.0.2.%d\r\n"+
 				"Content-Type: application/x-www-form-urlencoded\r\nContent-Length: 100\r\n\r\ngrant_type=", i))
 		}
-		f.AwaitBusy(16) // the first ones may have made room already
+		f.AwaitBusy(16) // the first requests may already have been evicted
 		const other = "X-Forwarded-For: 198.51.100.1"
 		f.Want(f.Do("GET", "/token", nil, f.As("root"), other), 200, "")
 		form := []byte("grant_type=password&username=root&password=root's-password")
@@ -239,7 +240,7 @@ func TestSlowFormsMakeRoom(t *testing.T) {
 }
 
 // The log says why clients behind a proxy that isn't in trusted-proxies are refused.
-func TestProxyHint(t *testing.T) {
+func TestLogHintsAtUntrustedProxy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -255,12 +256,12 @@ func TestProxyHint(t *testing.T) {
 		guess(1, forwarded) // one failure isn't delayed yet
 		guess(12)           // without a proxy
 		if strings.Contains(log.String(), "trusted-proxies") {
-			t.Errorf("logged without a reason: %s", log.String())
+			t.Errorf("the trusted-proxies hint was logged although no proxied client was rate-limited: %s", log.String())
 		}
 
 		guess(12, forwarded)
 		if n := strings.Count(log.String(), "trusted-proxies"); n != 1 {
-			t.Errorf("the hint is logged %d times: %s", n, log.String())
+			t.Errorf("the trusted-proxies hint was logged %d times, want once: %s", n, log.String())
 		}
 	})
 }
@@ -277,14 +278,14 @@ func TestProxyHintForLogins(t *testing.T) {
 		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.1"), 426, apierr.Denied)
 		f.Want(f.Do("GET", "/v2/", nil), 401, apierr.Unauthorized)
 		if n := strings.Count(log.String(), "trusted-proxies"); n != 1 {
-			t.Errorf("the hint is logged %d times: %s", n, log.String())
+			t.Errorf("the trusted-proxies hint was logged %d times, want once: %s", n, log.String())
 		}
 	})
 }
 
-// A push that waits long for copies ends when other clients need its place, also if its client has already sent the
-// beginning of another request. The connection can still be used.
-func TestLongPushesMakeRoom(t *testing.T) {
+// A push that waits a long time for replication is aborted when other clients need its slot, even if its client has
+// already begun to send another request. The connection stays usable.
+func TestPushesWaitingForReplicasAreEvicted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, func(c *api.Config) {
 			c.MaxInFlight, c.Access.Proxies = 1, apitest.Prefixes("127.0.0.0/8")
@@ -309,7 +310,7 @@ func TestLongPushesMakeRoom(t *testing.T) {
 			read := func() {
 				resp, err := http.ReadResponse(answers, nil)
 				if err != nil {
-					t.Error(err)
+					t.Errorf("reading the response failed: %v", err)
 					ended <- 0
 					return
 				}
@@ -323,7 +324,7 @@ func TestLongPushesMakeRoom(t *testing.T) {
 				select {
 				case status := <-ended:
 					if status != 503 {
-						t.Errorf("the push got %d", status)
+						t.Errorf("status of the evicted push = %d, want 503", status)
 					}
 					return nil
 				default:
@@ -340,7 +341,7 @@ func TestLongPushesMakeRoom(t *testing.T) {
 	})
 }
 
-// slowPeer replaces a node by one that never finishes its copies.
+// slowPeer replaces a node with one that never finishes replicating a blob.
 func slowPeer(f *apitest.Fixture, id model.NodeID) {
 	f.Helper()
 	growing := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

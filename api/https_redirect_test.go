@@ -59,7 +59,8 @@ func TestRedirectSendsBrowsersToHTTPS(t *testing.T) {
 				want = http.StatusUpgradeRequired
 			}
 			if w.Code != want || w.Header().Get("Location") != c.want {
-				t.Errorf("%s %s of %q: %d %q, not %q", method, c.target, c.host, w.Code, w.Header().Get("Location"), c.want)
+				t.Errorf("%s %s with the host %q = %d to %q, want %d to %q",
+					method, c.target, c.host, w.Code, w.Header().Get("Location"), want, c.want)
 			}
 		}
 	}
@@ -87,10 +88,10 @@ func TestRedirectRefusesRegistryClients(t *testing.T) {
 		h := w.Header()
 		if w.Code != http.StatusUpgradeRequired || err != nil || len(body.Errors) != 1 ||
 			!strings.Contains(body.Errors[0].Message, "https://registry.lan:5000") {
-			t.Errorf("%v: %d %s", c, w.Code, w.Body)
+			t.Errorf("response to %v = %d %s, want 426 with the HTTPS URL", c, w.Code, w.Body)
 		}
 		if h.Get("WWW-Authenticate")+h.Get("Location") != "" || h.Get("Connection") != "close" || h.Get("Upgrade") == "" {
-			t.Errorf("%v: %v", c, h)
+			t.Errorf("response headers for %v = %v, want Upgrade and Connection: close, and no challenge or redirect", c, h)
 		}
 	}
 }
@@ -107,7 +108,7 @@ func TestRedirectServesHealthAndChallenges(t *testing.T) {
 		w := httptest.NewRecorder()
 		s.ServeHTTP(w, r)
 		if w.Code != 200 || w.Body.String() != want {
-			t.Errorf("%s: %d %s", target, w.Code, w.Body)
+			t.Errorf("GET %s = %d %s, want 200 %s", target, w.Code, w.Body, want)
 		}
 	}
 
@@ -116,6 +117,6 @@ func TestRedirectServesHealthAndChallenges(t *testing.T) {
 	r := httptest.NewRequest("GET", challengePath+"abc", nil)
 	r.Host = "registry.lan"
 	if s.ServeHTTP(w, r); w.Code != http.StatusPermanentRedirect {
-		t.Errorf("without ACME: %d", w.Code)
+		t.Errorf("status of a challenge path without ACME = %d, want 308", w.Code)
 	}
 }

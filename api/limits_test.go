@@ -26,7 +26,7 @@ import (
 
 // Clients may be slow. If one machine is slow on all its connections, other clients are still served, and so are the
 // small requests of that machine.
-func TestSlowClientsLeaveRoom(t *testing.T) {
+func TestSlowClientsDontBlockOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.MaxInFlight, c.Resources.Files = 2, 128
@@ -44,7 +44,7 @@ func TestSlowClientsLeaveRoom(t *testing.T) {
 		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-For: 192.0.2.1"), 200, "")
 		f.Want(f.Do("GET", large, nil, "X-Forwarded-For: 192.0.2.2"), 200, "")
 		if u := n.API.Transfers().Usage(); u.Used != 32 || u.Ended != 0 {
-			t.Errorf("transfers: %+v", u)
+			t.Errorf("usage of the transfer pool = %+v, want 32 used and none ended", u)
 		}
 	})
 }
@@ -81,7 +81,7 @@ func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFlee
 				_, err = io.CopyN(io.Discard, resp.Body, speed)
 			}
 			if err != nil {
-				f.Error(err)
+				f.Errorf("a slow download failed: %v", err)
 			}
 		})
 	}
@@ -89,9 +89,10 @@ func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFlee
 	return fleet
 }
 
+// fewFiles lowers the node's limit of open files, and with it the number of connections.
 func fewFiles(c *api.Config) { c.Resources.Files = 64 }
 
-// Slow downloads fill the pool. They all end well, and so do those that had to wait, for a place or for a connection.
+// Slow downloads fill the pool. All of them succeed, including those that had to wait for a slot or a connection.
 func TestSlowDownloadsAreNotEnded(t *testing.T) {
 	for clients, each := range map[int]time.Duration{24: 6 * time.Minute, 100: 50 * time.Second} {
 		t.Run(fmt.Sprint(clients, " clients"), func(t *testing.T) {
@@ -99,14 +100,14 @@ func TestSlowDownloadsAreNotEnded(t *testing.T) {
 				fleet := newSlowFleet(apitest.New(t, 1, fewFiles), clients, each)
 				fleet.Wait()
 				if n := fleet.refused.Load(); n > 0 {
-					t.Errorf("%d clients were refused", n)
+					t.Errorf("%d clients were refused, want none", n)
 				}
 			})
 		})
 	}
 }
 
-// If transfers have all connections and none of them ends, one that waits makes room for a new client.
+// If long transfers hold all connections, a transfer that is still waiting is refused so that a new client can connect.
 func TestWaitingTransfersMakeRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, fewFiles)
@@ -116,19 +117,19 @@ func TestWaitingTransfersMakeRoom(t *testing.T) {
 			began := time.Now()
 			got := apitest.ReadAll(t, f.Dial(fleet.server, "GET /v2/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
 			if !strings.HasPrefix(got, "HTTP/1.1 200 ") || time.Since(began) > time.Second {
-				t.Errorf("after %v: %q", time.Since(began), got)
+				t.Errorf("after %v, a new client got %q, want 200 within a second", time.Since(began), got)
 			}
 			time.Sleep(time.Second)
 		}
 		fleet.Wait()
 		if n := fleet.refused.Load(); n != 1 {
-			t.Errorf("%d clients were refused", n)
+			t.Errorf("%d clients were refused, want 1", n)
 		}
 	})
 }
 
-// After a login, a client's share is that of its account, wherever it comes from.
-func TestSharesAreByAccount(t *testing.T) {
+// An authenticated client's requests count against its account's share of the pool, whatever address they come from.
+func TestRequestLimitAppliesPerAccount(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) {
 			c.MaxInFlight, c.Access.Proxies = 4, apitest.Prefixes("127.0.0.0/8")
@@ -170,8 +171,7 @@ func (i idleHolder) Idle(time.Time) time.Duration { return time.Duration(i) }
 
 func (idleHolder) End() {}
 
-// If there are too many connections, a new one closes one that is idle after an answer, and never one with a running
-// request.
+// At the connection limit, a new connection evicts an idle keep-alive connection, but never one with a running request.
 func TestIdleConnectionsMakeRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -181,7 +181,7 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 			"PATCH "+f.Begin(f.Nodes[0], "a", "")+" HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 2\r\n\r\n1")
 		apitest.Eventually(t, func() error { // the request must have begun
 			if n := f.BusyRequests(); n != 1 {
-				return fmt.Errorf("%d requests are under way", n)
+				return fmt.Errorf("%d requests are in flight, want 1", n)
 			}
 			return nil
 		})
@@ -192,25 +192,25 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 			f.Must(resp, err)
 			if resp.StatusCode != 200 {
-				t.Error(resp.Status)
+				t.Errorf("status on a new connection at the limit = %s, want 200", resp.Status)
 			}
 		}
 
 		f.Must(io.WriteString(silent, "GET /v2/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
 		if got := apitest.ReadAll(t, silent); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
-			t.Errorf("a connection that had no answer yet gets %q", got)
+			t.Errorf("the first request on a so far unused connection got %q, want 200", got)
 		}
 
 		_, err := io.WriteString(busy, "2")
 		f.Must(nil, err)
 		if got := apitest.ReadAll(t, busy); !strings.HasPrefix(got, "HTTP/1.1 202 ") {
-			t.Errorf("the upload got %q", got)
+			t.Errorf("the upload got %q, want 202", got)
 		}
 	})
 }
 
 // The whole header must arrive within a time limit, even if the client keeps sending.
-func TestDrippingHeader(t *testing.T) {
+func TestSlowHeaderTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		conn := f.Dial(f.Nodes[0], "GET /v2/ HTTP/1.1\r\nX-Endless: ")
@@ -219,12 +219,12 @@ func TestDrippingHeader(t *testing.T) {
 				return
 			}
 		}
-		t.Error("the server doesn't close the connection")
+		t.Error("the connection is still open after the header timeout")
 	})
 }
 
 // A body that arrives too slowly gets a 408. The upload can continue.
-func TestDrippingBody(t *testing.T) {
+func TestSlowBodyTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
@@ -253,7 +253,7 @@ func TestDrippingBody(t *testing.T) {
 		time.Sleep(request.BodyIdle)
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 408 ") || !strings.Contains(got,
 			apierr.UploadInvalid) {
-			t.Errorf("answer: %s", got)
+			t.Errorf("response to a slow body = %s, want 408 with %s", got, apierr.UploadInvalid)
 		}
 
 		f.Want(f.Do("PATCH", loc, []byte("more")), 202, "")
@@ -261,7 +261,7 @@ func TestDrippingBody(t *testing.T) {
 }
 
 // A body that arrives fast enough has no time limit as a whole.
-func TestSlowButLivingBody(t *testing.T) {
+func TestSteadyBodyHasNoOverallTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		r, w := io.Pipe()
@@ -281,7 +281,7 @@ func TestSlowButLivingBody(t *testing.T) {
 }
 
 // If a client stops reading, its connection and the blob's file are closed.
-func TestStuckReader(t *testing.T) {
+func TestStalledDownloadIsClosed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(64<<20))
@@ -292,7 +292,7 @@ func TestStuckReader(t *testing.T) {
 		time.Sleep(request.BodyIdle)
 		f.Nodes[0].AwaitClosedFiles()
 		if n, _ := io.Copy(io.Discard, conn); n >= 64<<20 {
-			t.Error("a stuck client got everything")
+			t.Error("a stalled client received the whole blob, want its connection closed")
 		}
 	})
 }
@@ -304,18 +304,18 @@ func TestHeaderLimits(t *testing.T) {
 		// The server may answer and close before all of it is sent.
 		_, _ = io.WriteString(conn, "GET /v2/ HTTP/1.1\r\nHost: x\r\nX-Large: "+strings.Repeat("x", 1<<20)+"\r\n\r\n")
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 431 ") {
-			t.Errorf("a header of 1 MB: %.200s", got)
+			t.Errorf("response to a header of 1 MB: %.200s, want 431", got)
 		}
 		s := api.NewServer(http.NotFoundHandler(), slog.New(slog.DiscardHandler))
 		if s.ReadHeaderTimeout == 0 || s.IdleTimeout == 0 || s.ReadTimeout != 0 || s.WriteTimeout != 0 {
-			t.Errorf("timeouts: header %v, idle %v, read %v, write %v",
+			t.Errorf("timeouts: header %v, idle %v, read %v, write %v, want only the first two set",
 				s.ReadHeaderTimeout, s.IdleTimeout, s.ReadTimeout, s.WriteTimeout)
 		}
 	})
 }
 
 // Five hundred uploads that stall don't stop other pushes and pulls, and can be finished.
-func TestManyPushes(t *testing.T) {
+func TestStalledUploadsDontBlockOtherRequests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
@@ -346,7 +346,7 @@ func TestManyPushes(t *testing.T) {
 		}
 		for _, conn := range conns {
 			if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 201 ") {
-				t.Fatalf("a push ended with %s", got)
+				t.Fatalf("a push ended with %s, want 201", got)
 			}
 		}
 
@@ -356,7 +356,7 @@ func TestManyPushes(t *testing.T) {
 
 // Clients disconnect at many points of a request. No goroutine, open file (the fixture checks both) or temporary file
 // may be left, and no request may be answered with a 5xx.
-func TestHangUps(t *testing.T) {
+func TestClientDisconnectsLeakNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.New(t, 2, func(c *api.Config) {
@@ -413,7 +413,7 @@ func TestHangUps(t *testing.T) {
 			}
 
 			if got := f.Do("GET", "/v2/", nil); got.StatusCode != 200 {
-				t.Errorf("after %s: %s", name, got.Status)
+				t.Errorf("GET /v2/ after aborted %q requests = %s, want 200", name, got.Status)
 			}
 		}
 
@@ -421,7 +421,7 @@ func TestHangUps(t *testing.T) {
 			apitest.Eventually(t, func() error {
 				for _, name := range f.Nodes[i].Uploads() {
 					if id, _, _ := strings.Cut(name, "."); !strings.HasSuffix(loc, id) {
-						return fmt.Errorf("%s is left, beside the upload of %s", name, loc)
+						return fmt.Errorf("the file %s was left behind, want only the files of the upload %s", name, loc)
 					}
 				}
 				return nil
@@ -436,13 +436,13 @@ func TestHangUps(t *testing.T) {
 		}
 
 		if strings.Contains(log.String(), "panicked") {
-			t.Error(log.String())
+			t.Errorf("a disconnected client caused a panic: %s", log.String())
 		}
 	})
 }
 
-// TestSearchesLeaveRoom checks that pages that read all names wait for one another, and that others don't.
-func TestSearchesLeaveRoom(t *testing.T) {
+// Search pages, which read all names, share a limited pool. Other pages still work while that pool is full.
+func TestSearchesDontBlockOtherPages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.PushImage(f.Nodes[0], "team/app", "1", "")
@@ -456,7 +456,7 @@ func TestSearchesLeaveRoom(t *testing.T) {
 	})
 }
 
-// TestPackageSearchesDoNotHoldUpLists fills the pool for searches of reports, which lists of names must not need.
+// Searches for repository names still work while the pool for package searches is full.
 func TestPackageSearchesDoNotHoldUpLists(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

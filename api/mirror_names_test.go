@@ -43,14 +43,14 @@ func TestEachFormOfAMirroredName(t *testing.T) {
 			get(get(form.prefix + "/blobs/" + layer.String() + "?" + form.query).Header.Get("Location"))
 			link, _, _ := strings.Cut(get(form.prefix+"/tags/list?n=1&"+form.query).Header.Get("Link"), ">")
 			if page := get(strings.TrimPrefix(link, "<")); !strings.Contains(string(page.Content), `["2"]`) {
-				t.Errorf("%+v: the next page is %s", form, page.Content)
+				t.Errorf("second page of tags for %+v = %s, want only the tag 2", form, page.Content)
 			}
 		}
 
 		for _, path := range []string{"/v2/library/alpine/manifests/1?ns=quay.io", "/quay.io/v2/library/alpine/manifests/1"} {
 			got := f.Want(f.Do("GET", path, nil), 404, apierr.NameUnknown)
 			if !strings.Contains(string(got.Content), "pier upstream add quay.io") {
-				t.Errorf("%s: %s", path, got.Content)
+				t.Errorf("GET %s = %s, want a hint to add the upstream quay.io", path, got.Content)
 			}
 		}
 		f.Want(f.DoOn(hub, "POST", "/v2/library/alpine/blobs/uploads/", nil), 405, apierr.Unsupported)

@@ -11,7 +11,7 @@ import (
 
 // Ollama needs a whole URL for an upload, and a Location for a blob. Other clients get paths, which work behind any
 // proxy.
-func TestLocations(t *testing.T) {
+func TestUploadAndBlobLocationsSuitOllama(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		for origin, headers := range map[string][]string{
@@ -31,7 +31,7 @@ func TestLocations(t *testing.T) {
 	})
 }
 
-func TestUploadsInWrongForms(t *testing.T) {
+func TestMalformedUploadRequestsAreTolerated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		d := apitest.DigestOf([]byte("x"))
@@ -43,7 +43,7 @@ func TestUploadsInWrongForms(t *testing.T) {
 	})
 }
 
-func TestOtherOrigins(t *testing.T) {
+func TestCORSAllowsOnlyListedOrigins(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.CORSOrigins = []string{"https://UI.lan:443/"} })
 		f.User("root")
@@ -62,13 +62,13 @@ func TestOtherOrigins(t *testing.T) {
 		f.WantHeader(f.Do("GET", "/v2/", nil, other, site), refused)
 		f.WantHeader(f.Do("GET", "/api/v1/cluster/status", nil, listed, site, f.As("root")), refused)
 		if got := f.Do("POST", "/v2/a/blobs/uploads/", nil, other, site, f.As("root")); got.StatusCode != 403 {
-			t.Errorf("an upload from another site: %s", got.Status)
+			t.Errorf("status of an upload from another site: %s, want 403", got.Status)
 		}
 	})
 }
 
 // The origin * doesn't let a page use the password that the browser remembers.
-func TestAnyOrigin(t *testing.T) {
+func TestWildcardCORSOriginAllowsNoCredentials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.CORSOrigins = []string{"*"} })
 		f.User("root")
@@ -76,7 +76,7 @@ func TestAnyOrigin(t *testing.T) {
 			f.As("root"))
 		f.WantHeader(got, "Access-Control-Allow-Origin: *", "Access-Control-Allow-Credentials: ")
 		if got.StatusCode != 403 {
-			t.Errorf("an upload from another site: %s", got.Status)
+			t.Errorf("status of an upload from another site: %s, want 403", got.Status)
 		}
 	})
 }

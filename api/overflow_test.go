@@ -15,7 +15,8 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-// hog is a way to hold a connection: the client sends first, then repeats again twice a second, and never reads.
+// hog describes a client that ties up a connection. It sends the text in first once and the text in again twice a
+// second, and never reads.
 type hog struct{ name, first, again string }
 
 func TestNoClientStarvesTheProbes(t *testing.T) {
@@ -43,12 +44,12 @@ func TestNoClientStarvesTheProbes(t *testing.T) {
 			for _, h := range hogs {
 				for _, addresses := range []int{1, 100} {
 					if addresses > 1 && port != "metrics" {
-						continue // On the ports for pulls, these clients are a fleet, and keep their places in the queue.
+						continue // On the ports for pulls, clients from many addresses are legitimate and stay queued.
 					}
 
 					server, listener := open(node.API, f.Listen())
 					if got := h.probeDuring(f, f.Serve(server, listener), addresses); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
-						t.Errorf("%s port, %s, %d addresses: the probe got %q", port, h.name, addresses, got)
+						t.Errorf("%s port, %s, %d addresses: the probe got %q, want 200", port, h.name, addresses, got)
 					}
 					f.Must(nil, server.Close())
 				}

@@ -17,7 +17,7 @@ import (
 )
 
 // Requests in unusual forms that HTTP allows work.
-func TestRequestForms(t *testing.T) {
+func TestUnusualButValidHTTPRequestsWork(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d := f.PushBlob(f.Nodes[0], "a", []byte("hello"))
@@ -42,17 +42,18 @@ func TestRequestForms(t *testing.T) {
 		} {
 			got := f.Want(f.Raw(f.Nodes[0], c.text), 200, "")
 			if string(got.Content) != c.body || got.Close != c.closes {
-				t.Errorf("%q: %q, closes: %v", c.text, got.Content, got.Close)
+				t.Errorf("the request %q got the body %q and close = %v, want %q and %v",
+					c.text, got.Content, got.Close, c.body, c.closes)
 			}
 			if strings.Contains(c.text, blob) && got.ContentLength != 5 {
-				t.Errorf("%q: Content-Length %d", c.text, got.ContentLength)
+				t.Errorf("the request %q got Content-Length %d, want 5", c.text, got.ContentLength)
 			}
 		}
 	})
 }
 
 // An unsupported method gets a 405 that lists the supported ones, whether HTTP defines the method or not.
-func TestMethods(t *testing.T) {
+func TestUnsupportedMethodsGet405WithAllow(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for path, allow := range map[string]string{
@@ -80,8 +81,8 @@ func TestMethods(t *testing.T) {
 	})
 }
 
-// Clients join and escape paths in wrong ways. The meaning counts, but dots never lead to another path.
-func TestPathsInWrongForms(t *testing.T) {
+// Paths with extra slashes or double escaping are accepted, because clients send them. Dot segments are rejected.
+func TestMalformedPathsAreNormalized(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d, _ := f.PushImage(f.Nodes[0], "a/b", "t", "")
@@ -97,7 +98,7 @@ func TestPathsInWrongForms(t *testing.T) {
 		} {
 			for _, path := range paths {
 				if got := f.Raw(f.Nodes[0], "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n"); got.StatusCode != status {
-					t.Errorf("%s: %s %s", path, got.Status, got.Content)
+					t.Errorf("GET %s = %s %s, want %d", path, got.Status, got.Content, status)
 				}
 			}
 		}
@@ -156,7 +157,7 @@ func TestBlobsLeaveBySendfile(t *testing.T) {
 		got := f.Want(f.DoOn(spied, "GET", path, nil, header), 206, "")
 		apitest.Eventually(t, func() error { // the client has the last bytes before they are counted
 			if n := lis.files.Load(); n != got.ContentLength-first {
-				return fmt.Errorf("%d of %d bytes went as a file", n, got.ContentLength)
+				return fmt.Errorf("%d of %d bytes were sent from the file, want all but the first 512", n, got.ContentLength)
 			}
 			return nil
 		})

@@ -27,14 +27,14 @@ import (
 // connections is the limit of the servers in these tests.
 const connections = 2048
 
-// encrypted runs a server with TLS until the test ends.
-func encrypted(f *apitest.Fixture, server *http.Server) (address string, trust *tls.Config) {
+// serveTLS runs a server with TLS until the test ends.
+func serveTLS(f *apitest.Fixture, server *http.Server) (address string, trust *tls.Config) {
 	f.Helper()
-	return encryptedOn(f, server, f.Listen())
+	return serveTLSOn(f, server, f.Listen())
 }
 
-// encryptedOn is like encrypted, with the given listener.
-func encryptedOn(f *apitest.Fixture, server *http.Server, l net.Listener) (address string, trust *tls.Config) {
+// serveTLSOn is like serveTLS, with the given listener.
+func serveTLSOn(f *apitest.Fixture, server *http.Server, l net.Listener) (address string, trust *tls.Config) {
 	f.Helper()
 
 	authority, err := certs.NewCA(make([]byte, 32))
@@ -73,7 +73,7 @@ func halfHello() string { return "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03ha
 func TestHalfOpenHandshakes(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 
 		client := func() *http.Client {
 			transport := &http.Transport{DialContext: f.Net.DialContext, TLSClientConfig: trust.Clone(), ForceAttemptHTTP2: true}
@@ -87,7 +87,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 			f.Must(resp, err)
 			_ = resp.Body.Close()
 			if resp.StatusCode != 200 || resp.ProtoMajor != 1 {
-				t.Fatal(resp.Proto, resp.Status)
+				t.Fatalf("GET /v2/ over TLS = %s %s, want HTTP/1.x 200", resp.Proto, resp.Status)
 			}
 		}
 
@@ -100,7 +100,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 			c, err := f.Net.Dial(f.Context(), address)
 			f.Must(c, err)
 			t.Cleanup(func() { _ = c.Close() })
-			_, _ = io.WriteString(c, halfHello()) // the oldest are closed by now, or this one waits
+			_, _ = io.WriteString(c, halfHello()) // The write may fail on an overloaded server.
 			if i%500 == 0 {
 				begun := time.Now()
 				ask(client())
@@ -123,7 +123,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 		grown := apitest.Heap() - before
 		t.Logf("%d goroutines and %d MiB more", runtime.NumGoroutine()-goroutines, grown>>20)
 		if grown > 64<<20 {
-			t.Errorf("the heap grew by %d MiB", grown>>20)
+			t.Errorf("the heap grew by %d MiB, want at most 64", grown>>20)
 		}
 	})
 }
@@ -136,7 +136,7 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 		counting := &countingListener{Listener: lis}
 		server := api.NewServer(http.NotFoundHandler(), nil)
 		var work sync.WaitGroup
-		const places = 50 // without them, the headers below would take 500 MiB
+		const places = 50 // Without this limit, the headers below would take 500 MiB.
 		limited, _ := api.LimitHeaders(counting, places)
 		work.Go(func() { _ = server.Serve(limited) })
 		defer work.Wait()
@@ -157,12 +157,12 @@ func TestUnfinishedHeadersAreBounded(t *testing.T) {
 		}
 		apitest.Eventually(t, func() error {
 			if n := counting.read.Load(); n < int64(places*len(header)) {
-				return fmt.Errorf("the server has read %d bytes", n)
+				return fmt.Errorf("the server has read %d bytes, want at least %d", n, places*len(header))
 			}
 			return nil
 		})
 		if grown := (apitest.Heap() - before) >> 20; grown > 300 {
-			t.Errorf("the heap grew by %d MiB", grown)
+			t.Errorf("the heap grew by %d MiB, want at most 300", grown)
 		} else {
 			t.Logf("the heap grew by %d MiB", grown)
 		}
@@ -192,10 +192,10 @@ func (c countingConn) Read(p []byte) (int, error) {
 }
 
 // A handshake that takes too long is cut off, even if there are only a few.
-func TestHandshakesEnd(t *testing.T) {
+func TestStalledHandshakesTimeOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		address, _ := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		address, _ := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		for _, sent := range []string{"", halfHello()} {
 			c, err := f.Net.Dial(f.Context(), address)
 			f.Must(c, err)
@@ -203,18 +203,18 @@ func TestHandshakesEnd(t *testing.T) {
 			f.Must(nil, err)
 			f.Must(nil, c.SetReadDeadline(time.Now().Add(api.HeaderTimeout+time.Second)))
 			if _, err := io.Copy(io.Discard, c); err != nil {
-				t.Errorf("after %q: %v", sent, err)
+				t.Errorf("reading from a handshake that stalled after %q = %v, want the server to close the connection", sent, err)
 			}
 			_ = c.Close()
 		}
 	})
 }
 
-// In a crowd, a handshake and the first request can each wait for a CPU for a long time.
+// Under heavy load, the handshake and the first request can each wait a long time for a CPU. Both must still succeed.
 func TestLateHandshakeSucceeds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 
 		raw, err := f.Net.Dial(f.Context(), address)
 		f.Must(raw, err)
@@ -227,16 +227,16 @@ func TestLateHandshakeSucceeds(t *testing.T) {
 		time.Sleep(90 * time.Second)
 		f.Must(io.WriteString(conn, "GET /v2/ HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"))
 		if response, err := io.ReadAll(conn); !bytes.HasPrefix(response, []byte("HTTP/1.1 200 ")) {
-			t.Errorf("got %q: %v", response, err)
+			t.Errorf("response after a late handshake = %q, %v, want 200", response, err)
 		}
 	})
 }
 
-// Old versions of TLS are rejected, and plain HTTP gets an explanation.
-func TestOldVersionsAreRefused(t *testing.T) {
+// TLS versions before 1.2 are rejected.
+func TestOldTLSVersionsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		for version, fine := range map[uint16]bool{
 			tls.VersionTLS10: false, tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true,
 		} {
@@ -244,7 +244,7 @@ func TestOldVersionsAreRefused(t *testing.T) {
 			cfg.MinVersion, cfg.MaxVersion = version, version
 			c, err := dialTLS(f, address, cfg)
 			if (err == nil) != fine {
-				t.Errorf("%s: %v", tls.VersionName(version), err)
+				t.Errorf("handshake with %s = %v, want success: %v", tls.VersionName(version), err, fine)
 			}
 			_ = c.Close()
 		}
@@ -280,18 +280,18 @@ func TestMissingBodiesAreBounded(t *testing.T) {
 		}
 		apitest.Eventually(t, func() error {
 			if n := closed.Load(); n < more {
-				return fmt.Errorf("the server has closed %d connections", n)
+				return fmt.Errorf("the server has closed %d connections, want at least %d", n, more)
 			}
 			return nil
 		})
 	})
 }
 
-// Chunks of a body may be larger than what a client may send at once before HTTP gets a part of it.
+// A body's chunks may exceed the limit on the bytes that TLS buffers before it passes data to HTTP.
 func TestLargeChunksOverTLS(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		address, trust := encrypted(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
+		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		c, err := dialTLS(f, address, trust)
 		f.Must(c, err)
 		defer func() { _ = c.Close() }()
@@ -302,7 +302,8 @@ func TestLargeChunksOverTLS(t *testing.T) {
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 		f.Must(resp, err)
 		if resp.StatusCode != 202 || resp.Header.Get("Range") != fmt.Sprintf("0-%d", size-1) {
-			t.Error(resp.Status, resp.Header.Get("Range"))
+			t.Errorf("PATCH with a 1 MiB chunk = %s with Range %q, want 202 with 0-%d",
+				resp.Status, resp.Header.Get("Range"), size-1)
 		}
 	})
 }
@@ -319,7 +320,7 @@ func TestHandshakesAreNotIdle(t *testing.T) {
 				time.Sleep(8 * time.Second)
 				_, _ = io.WriteString(conn, "Host: x\r\n\r\n")
 				if _, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil {
-					t.Error(err)
+					t.Errorf("a client with a slow header got no response: %v", err)
 				}
 			})
 		}
@@ -327,8 +328,8 @@ func TestHandshakesAreNotIdle(t *testing.T) {
 	})
 }
 
-// An address that stalls on all connections, with ten times as many in the kernel's queue, delays others once for the
-// time of a handshake. From then on its queue moves quickly.
+// One address stalls on every connection, and has ten times as many in the kernel's accept queue. It delays other
+// clients by one handshake timeout at first. After that, its connections are dropped quickly.
 func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 	for name, sent := range map[string]string{
 		"nothing": "", "one byte": "G", "no body": "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n",
@@ -347,12 +348,12 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 					conn, err := f.Net.From("127.0.1.1").Dial(t.Context(), crowded.Address())
 					f.Must(conn, err)
 					f.Must(io.WriteString(conn, "GET / HTTP/1.1\r\n"))
-					time.Sleep(limit - time.Second) // it keeps its own patience
+					time.Sleep(limit - time.Second) // The other address still gets the normal timeout.
 					f.Must(io.WriteString(conn, "Host: x\r\n\r\n"))
 					f.Must(http.ReadResponse(bufio.NewReader(conn), nil))
 
 					if took := time.Since(began); took > limit {
-						t.Errorf("another address waited for %v", took)
+						t.Errorf("another address waited for %v, want at most %v", took, limit)
 					}
 					f.Must(nil, conn.Close())
 				}
@@ -361,9 +362,9 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 	}
 }
 
-// A connection needs no place for a header until its next request begins, however much it has sent before. That
-// request may have arrived together with the last one.
-func TestIdleConnectionsNeedNoHeader(t *testing.T) {
+// A connection holds no header permit until its next request begins, however much it has sent before. That request may
+// have arrived together with the previous one.
+func TestIdleConnectionsHoldNoHeaderPermit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)
 		lis, headers := api.LimitHeaders(f.Listen(), 2)
@@ -384,7 +385,7 @@ func TestIdleConnectionsNeedNoHeader(t *testing.T) {
 		f.Must(io.WriteString(open[0], large+"GET / HTTP/1.1\r\n"))
 		time.Sleep(time.Second)
 		if u := headers.Usage(); u.Used != 1 || u.Ended != 0 {
-			t.Errorf("headers: %+v", u)
+			t.Errorf("usage of the header pool = %+v, want 1 used and none ended", u)
 		}
 	})
 }
@@ -418,7 +419,7 @@ func TestPullOverTLSWritesLargePieces(t *testing.T) {
 
 		var writes atomic.Int64
 		server := api.NewServer(f.Nodes[0].API.Handler(), nil)
-		address, trust := encryptedOn(f, server, writeCountingListener{Listener: f.Listen(), writes: &writes})
+		address, trust := serveTLSOn(f, server, writeCountingListener{Listener: f.Listen(), writes: &writes})
 
 		conn, err := dialTLS(f, address, trust)
 		f.Must(conn, err)
@@ -430,9 +431,9 @@ func TestPullOverTLSWritesLargePieces(t *testing.T) {
 		got, err := io.ReadAll(resp.Body)
 		f.Must(got, errors.Join(err, resp.Body.Close()))
 
-		// The blob has 256 records.
+		// The blob fills 256 TLS records, so each write must carry several of them.
 		if !bytes.Equal(got, content) || writes.Load() > 40 {
-			t.Errorf("received %d bytes in %d writes", len(got), writes.Load())
+			t.Errorf("received %d bytes in %d writes, want the intact 4 MiB blob in at most 40 writes", len(got), writes.Load())
 		}
 	})
 }

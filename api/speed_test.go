@@ -41,7 +41,7 @@ func (v *discardWriter) Write(p []byte) (int, error) {
 func (v *discardWriter) ReadFrom(src io.Reader) (int64, error) {
 	l, ok := src.(*io.LimitedReader)
 	if !ok {
-		return 0, fmt.Errorf("a %T", src)
+		return 0, fmt.Errorf("ReadFrom got a %T, want an *io.LimitedReader", src)
 	}
 	n := l.N
 	l.N = 0
@@ -78,7 +78,7 @@ func BenchmarkPull(b *testing.B) {
 				w := &discardWriter{header: http.Header{}}
 				h.ServeHTTP(w, r)
 				if w.status != http.StatusOK || w.body != int64(len(content)) {
-					b.Fatal(w.status, w.body)
+					b.Fatalf("pull = status %d with %d bytes, want 200 with %d", w.status, w.body, len(content))
 				}
 			}
 		})
@@ -121,7 +121,7 @@ func BenchmarkPage(b *testing.B) {
 		f.Want(f.Do("PUT", fmt.Sprintf("/v2/team/app/manifests/1.%d", i), index, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 	}
 
-	million(f, n, config)
+	addMillionTags(f, n, config)
 	for name, path := range map[string]string{"tags": "/team/app", "search": "/?q=nothing", "repositories": "/"} {
 		b.Run(name, func(b *testing.B) {
 			r, err := http.NewRequestWithContext(b.Context(), "GET", path, nil)
@@ -133,15 +133,15 @@ func BenchmarkPage(b *testing.B) {
 			for b.Loop() {
 				w := &discardWriter{header: http.Header{}}
 				if h.ServeHTTP(w, r); w.status != http.StatusOK {
-					b.Fatal(w.status)
+					b.Fatalf("status of GET %s = %d, want 200", path, w.status)
 				}
 			}
 		})
 	}
 }
 
-// million adds 1,000 repositories with 1,000 tags each, whose images have a configuration.
-func million(f *apitest.Fixture, n *apitest.Node, config []byte) {
+// addMillionTags adds 1,000 repositories with 1,000 tags each, whose images have a configuration.
+func addMillionTags(f *apitest.Fixture, n *apitest.Node, config []byte) {
 	f.Helper()
 
 	for r := range 1000 {
@@ -199,7 +199,7 @@ func BenchmarkSignedPull(b *testing.B) {
 			for b.Loop() {
 				resp, err := server.Client().Do(r)
 				if err != nil || resp.StatusCode != http.StatusOK {
-					b.Fatal(resp, err)
+					b.Fatalf("manifest pull = %v, %v, want 200", resp, err)
 				}
 				_, _ = io.Copy(io.Discard, resp.Body)
 				_ = resp.Body.Close()

@@ -17,7 +17,7 @@ import (
 	"pier/internal/oci"
 )
 
-func TestEveryErrorHasAnAnswer(t *testing.T) {
+func TestKnownErrorsMapToHTTPResponses(t *testing.T) {
 	for _, err := range []error{
 		oci.ErrNameInvalid, oci.ErrTagInvalid, oci.ErrDigestInvalid, fsm.ErrNameUnknown, fsm.ErrManifestUnknown,
 		oci.ErrManifestTooBig,
@@ -31,7 +31,7 @@ func TestEveryErrorHasAnAnswer(t *testing.T) {
 	} {
 		p := From(fmt.Errorf("wrapped: %w", err))
 		if p.Status == 500 || p.Message == "" || strings.Contains(p.Message, "wrapped") {
-			t.Errorf("%v is answered by %v", err, p)
+			t.Errorf("From(%v) = %v, want a status other than 500, and a message without the wrapper's text", err, p)
 		}
 		if p.Status == 503 && p.RetryAfter == 0 {
 			t.Errorf("%v: a 503 without Retry-After", err)
@@ -39,13 +39,13 @@ func TestEveryErrorHasAnAnswer(t *testing.T) {
 	}
 
 	if p := From(errors.New("secret path")); p.Status != 500 || strings.Contains(p.Message, "secret") {
-		t.Errorf("an unknown error is answered by %v", p)
+		t.Errorf("From(an unknown error) = %v, want a 500 that hides the error's text", p)
 	}
 }
 
 // A removed node refuses reads with a status that makes clients try another node.
 func TestRemovedNodeIsUnavailable(t *testing.T) {
 	if got := From(cluster.ErrNotMember); got.Status != 503 {
-		t.Errorf("got %v", got)
+		t.Errorf("From(ErrNotMember) = %v, want status 503", got)
 	}
 }
