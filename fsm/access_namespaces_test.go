@@ -10,7 +10,7 @@ func TestOwnerAndScanGrantsNeedLevelTwo(t *testing.T) {
 		grant := Grant{Subject: "a", Right: right, Pattern: "team/**"}
 		for _, cmd := range []Command{PutGrant{Grant: grant}, PutPrincipal{Grants: []Grant{grant}}} {
 			if got := LevelOf(Guarded{Command: cmd}); got != want {
-				t.Errorf("%+v has level %d", cmd, got)
+				t.Errorf("level of %+v = %d, want %d", cmd, got, want)
 			}
 		}
 	}
@@ -26,6 +26,6 @@ func TestRemovedNamespaceRobotLeavesNothing(t *testing.T) {
 	must(t, s, DeletePrincipal{Name: "team-ci"})
 
 	if documents, err := s.AllDocuments(); err != nil || len(documents) > 0 {
-		t.Errorf("the state still has %+v, %v", documents, err)
+		t.Errorf("documents after deleting the robot = %+v, %v; want none", documents, err)
 	}
 }

@@ -22,7 +22,7 @@ func (s accessState) access() Access {
 		s.Fatal(err)
 	}
 	if v := s.state.AccessVersion(); v != a.Version {
-		s.Errorf("version %d of %d", v, a.Version)
+		s.Errorf("AccessVersion = %d, want %d as in Access", v, a.Version)
 	}
 	return a
 }
@@ -32,16 +32,17 @@ func (s accessState) changes(c Command) Result {
 	s.Helper()
 	answer := must(s.T, s.state, c)
 	if v := s.access().Version; v != s.state.AppliedIndex() {
-		s.Errorf("after %+v at %d the version is %d still", c, s.state.AppliedIndex(), v)
+		s.Errorf("access version after %+v: want the applied index %d, got %d", c, s.state.AppliedIndex(), v)
 	}
 	return answer
 }
 
+// refused applies a command that must fail with want and leave the version of Access unchanged.
 func (s accessState) refused(c Command, want error) {
 	s.Helper()
 	before := s.access().Version
 	if _, err := do(s.T, s.state, c); !errors.Is(err, want) {
-		s.Errorf("%T: %v, want %v", c, err, want)
+		s.Errorf("%T returned %v, want %v", c, err, want)
 	}
 	if s.access().Version != before {
 		s.Errorf("%T was refused and changed something", c)
@@ -49,10 +50,10 @@ func (s accessState) refused(c Command, want error) {
 }
 
 // The first user turns access control on. A change of a principal needs its current generation.
-func TestPrincipals(t *testing.T) {
+func TestAddChangeAndDeletePrincipals(t *testing.T) {
 	s := accessState{t, open(t, filepath.Join(t.TempDir(), "state.db"))}
 	if s.access().Mode != "" {
-		t.Error("an empty state is open")
+		t.Error("an empty state has an access mode, want none")
 	}
 
 	s.changes(BootNode{ID: "n1", Epoch: 1})
@@ -66,12 +67,13 @@ func TestPrincipals(t *testing.T) {
 	a := s.access()
 	if !first.First || a.Mode != AccessOn || len(a.Principals) != 2 || len(a.Grants) != 1 ||
 		a.Grants[0] != firstGrant("root") {
-		t.Errorf("after the first user: %+v, %+v", first, a)
+		t.Errorf("after the first user: result %+v, access %+v; want First, access control on, 2 principals and root's grant",
+			first, a)
 	}
 
 	second := s.changes(PutPrincipal{Principal: Principal{Name: "alice"}}).(PrincipalResult)
 	if second.First || len(s.access().Grants) != 1 {
-		t.Error("the second user is called the first")
+		t.Error("the second user was treated as the first one")
 	}
 
 	s.refused(PutPrincipal{Principal: Principal{Name: "alice"}}, ErrPrincipalExists)
@@ -110,7 +112,7 @@ func TestPrincipals(t *testing.T) {
 
 	s.changes(DeletePrincipal{Name: "alice"})
 	s.refused(DeletePrincipal{Name: "alice"}, ErrPrincipalUnknown)
-	s.refused(PutGrant{Grant: grant}, ErrPrincipalUnknown) // the next alice must not have it
+	s.refused(PutGrant{Grant: grant}, ErrPrincipalUnknown) // A later user named alice must not inherit the grant.
 	if a := s.access(); len(a.Grants) != 2 || len(a.Principals) != 2 {
 		t.Errorf("want alice's grants deleted and no others: %+v", a)
 	}
@@ -127,7 +129,7 @@ func TestPrincipals(t *testing.T) {
 	s.changes(SetSetting{Key: SettingAccess, Value: AccessOpen})
 	s.changes(PutPrincipal{Principal: Principal{Name: "root"}})
 	if s.access().Mode != AccessOpen {
-		t.Error("a new user closed a registry that was opened by hand")
+		t.Error("adding a user turned access control on, although it was explicitly turned off")
 	}
 }
 
@@ -144,7 +146,7 @@ func TestAccessVersionNeverLags(t *testing.T) {
 		for {
 			a, err := s.Access()
 			if v := s.AccessVersion(); err != nil || v < a.Version {
-				t.Errorf("version %d after an answer of %d, %v", v, a.Version, err)
+				t.Errorf("AccessVersion = %d after Access returned version %d, %v; want at least that version", v, a.Version, err)
 				return
 			}
 			select {
@@ -180,6 +182,6 @@ func TestAccessVersionNeverLags(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := open(t, path).AccessVersion(); v != last || v <= 1000 {
-		t.Errorf("version %d before a restart, %d after it", last, v)
+		t.Errorf("version %d before a restart, %d after it; want the same version, above 1000", last, v)
 	}
 }

@@ -27,12 +27,12 @@ func TestPendingBlobsNeedNoCommit(t *testing.T) {
 		defer cancel()
 		time.AfterFunc(time.Second, func() { s.ApplyBatch(log[:3]) })
 		if err := s.WaitApplied(ctx, 4); err != nil || s.AppliedIndex() != 1 {
-			t.Fatalf("the state is committed up to entry %d: %v", s.AppliedIndex(), err)
+			t.Fatalf("after WaitApplied: committed index %d, error %v; want index 1 and no error", s.AppliedIndex(), err)
 		}
 
 		for repo, want := range map[oci.Repo]int{"a": 1, "b": 1, "refused": 0} {
 			if pending, index := s.PendingBlobs(repo); len(pending) != want || index != 4 {
-				t.Errorf("%s has %v up to entry %d", repo, pending, index)
+				t.Errorf("pending blobs of %s = %v up to entry %d, want %d blobs up to entry 4", repo, pending, index, want)
 			}
 		}
 
@@ -41,7 +41,7 @@ func TestPendingBlobsNeedNoCommit(t *testing.T) {
 		}
 		found, err := references(1)
 		if err != nil || len(found.Blobs) != 1 || found.Blobs[0].Since != 2 || found.Index != 4 {
-			t.Errorf("the references are %+v: %v", found, err)
+			t.Errorf("References = %+v, %v; want one blob from entry 2, read at entry 4", found, err)
 		}
 		if _, err := references(2); err == nil {
 			t.Error("a descriptor with the wrong size was accepted")
@@ -50,7 +50,7 @@ func TestPendingBlobsNeedNoCommit(t *testing.T) {
 		s.ApplyBatch(log[3:])
 		_, err = references(1)
 		if _, isMissing := errors.AsType[*MissingError](err); !isMissing {
-			t.Errorf("after the deletion: %v", err)
+			t.Errorf("References after deleting the blob = %v, want a MissingError", err)
 		}
 	})
 }
@@ -63,6 +63,7 @@ func TestOnlyPushesArePending(t *testing.T) {
 
 	s.ApplyBatch(entries(t, SetSetting{Key: "k", Value: "v"}, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1}))
 	if pending, index := s.PendingBlobs("a"); len(pending) != 0 || index != 3 || s.AppliedIndex() != 3 {
-		t.Errorf("%v is pending up to entry %d, and entry %d is committed", pending, index, s.AppliedIndex())
+		t.Errorf("pending blobs = %v up to entry %d, committed index = %d; want no blobs, and 3 for both indexes",
+			pending, index, s.AppliedIndex())
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"pier/internal/oci"
 )
 
-// entries returns the log entries of commands, beginning behind the one of configure.
+// entries encodes commands as log entries. They start at index 2, after the entry that configure stores.
 func entries(t *testing.T, commands ...Command) (log []*raft.Log) {
 	t.Helper()
 	for i, c := range commands {
@@ -31,23 +31,24 @@ func entries(t *testing.T, commands ...Command) (log []*raft.Log) {
 	return log
 }
 
-// Pushes have their answers before they can be read. A crash in between loses nothing, since the log has them.
-func TestAnswersBeforeTheCommit(t *testing.T) {
+// A push gets its result before its transaction is committed. A crash in between loses nothing, because the entry is
+// still in the Raft log.
+func TestPushGetsItsResultBeforeTheCommit(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, filepath.Join(dir, "s"))
 	configure(s)
-	s.commitQueued.Store(true) // so the timer commits nothing
+	s.commitQueued.Store(true) // This keeps the timer from committing.
 	one, two := image("a", []digest.Digest{blobDigest(0)}, "", "1"), image("a", []digest.Digest{blobDigest(0)}, "", "2")
 	log := entries(t, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1}, one, two)
 	s.ApplyBatch(log[:1])
 	for i := range log[1:] {
 		answer, _ := s.ApplyBatch(log[i+1 : i+2])[0].([]byte)
 		if got, err := DecodeResult(answer); got != (PutManifestResult{Digest: one.Digest}) || err != nil {
-			t.Fatalf("the answer is %v, %v", got, err)
+			t.Fatalf("result of the push = %v, %v; want the manifest's digest", got, err)
 		}
 	}
 	if c, err := s.Counts(); c.Tags != 0 || err != nil || s.AppliedIndex() != 1 {
-		t.Errorf("%d tags can be read before the commit, up to entry %d: %v", c.Tags, s.AppliedIndex(), err)
+		t.Errorf("before the commit: %d tags at entry %d, error %v; want 0 tags at entry 1", c.Tags, s.AppliedIndex(), err)
 	}
 	file, err := os.ReadFile(filepath.Join(dir, "s"))
 	if err == nil {
@@ -66,13 +67,13 @@ func TestAnswersBeforeTheCommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c, err := s.Counts(); c.Tags != 2 || err != nil {
-		t.Errorf("%d tags can be read after the commit: %v", c.Tags, err)
+		t.Errorf("tags after the commit = %d, %v; want 2", c.Tags, err)
 	}
 	compare(t, "applied after a crash", content(t, s), content(t, crashed))
 }
 
-// What isn't a push must work on every node at once. Raft shortens its log after a snapshot. And a node that lags far
-// behind isn't healthy.
+// The state commits without waiting for a reader in three cases: after a command other than a push, which must take
+// effect at once; for a snapshot, because Raft then truncates its log; and when too many entries are pending.
 func TestCommitsWithoutAReader(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
@@ -89,7 +90,7 @@ func TestCommitsWithoutAReader(t *testing.T) {
 
 	for _, step := range []struct {
 		what  string
-		upTo  int // in log
+		upTo  int // the number of log entries to apply
 		wants uint64
 	}{
 		{"a layer", 1, 1}, {"a manifest", 2, 1}, {"a snapshot", 2, 3}, {"another manifest", 3, 3}, {"a setting", 4, 5},
@@ -101,11 +102,11 @@ func TestCommitsWithoutAReader(t *testing.T) {
 				t.Error(err)
 			}
 		} else {
-			s.ApplyBatch(log[:step.upTo]) // it skips what it has
+			s.ApplyBatch(log[:step.upTo]) // Entries that were already applied are skipped.
 		}
 
 		if at := s.AppliedIndex(); at != step.wants {
-			t.Errorf("after %s, entry %d is the last that can be read, not %d", step.what, at, step.wants)
+			t.Errorf("committed index after %s = %d, want %d", step.what, at, step.wants)
 		}
 	}
 }
@@ -146,11 +147,11 @@ func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
 	}
 
 	s.ApplyBatch(log)
-	if n := transactions() - before; n < 3 { // the large ones alone need one, and so do those with many references
-		t.Errorf("20 deletions took %d transactions", n)
+	if n := transactions() - before; n < 3 { // The large manifests fill one transaction, and the references another.
+		t.Errorf("20 deletions took %d transactions, want at least 3", n)
 	}
 	if c, err := s.Counts(); err != nil || c.Manifests != 0 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("counts after the deletions = %+v, %v; want no manifests", c, err)
 	}
 }
 
@@ -177,6 +178,6 @@ func TestNothingIsAppliedAfterAFailedCommit(t *testing.T) {
 
 	s = open(t, path)
 	if c, err := s.Counts(); err != nil || s.AppliedIndex() != 1 {
-		t.Errorf("the state is at entry %d with %d manifests, %v", s.AppliedIndex(), c.Manifests, err)
+		t.Errorf("the state is at entry %d with %d manifests, %v; want entry 1", s.AppliedIndex(), c.Manifests, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+// auditedIDs returns the IDs of all records in the audit log.
 func auditedIDs(t *testing.T, s *Machine) map[string]bool {
 	t.Helper()
 
@@ -21,8 +22,9 @@ func auditedIDs(t *testing.T, s *Machine) map[string]bool {
 	return ids
 }
 
-// A flood displaces only itself, even if it is spread over nested namespaces, and its drops are counted.
-func TestAuditShares(t *testing.T) {
+// A flood of audit records displaces only records from the same source, even if it is spread over nested namespaces.
+// The dropped records are counted.
+func TestAuditFloodDisplacesOnlyItsOwnRecords(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	add := func(id string, size int, share ...string) {
 		must(t, s, Audited{Record: AuditRecord{ID: id, Share: share, Scope: share[1], Body: make([]byte, size)}})
@@ -46,7 +48,7 @@ func TestAuditShares(t *testing.T) {
 
 	stats, err := s.AuditStats()
 	if err != nil || stats.Bytes[AuditOwners] > 2<<20+201_000 || stats.Bytes[AuditUsers] > 8<<20 {
-		t.Errorf("the classes take %v: %v", stats.Bytes, err)
+		t.Errorf("audit bytes by class = %v, %v; want at most about 2 MiB for owners and 8 MiB for users", stats.Bytes, err)
 	}
 
 	total := len(ids)
@@ -54,7 +56,7 @@ func TestAuditShares(t *testing.T) {
 		total += int(drop.Count)
 	}
 	if total != 84 {
-		t.Errorf("%d of 84 records are kept or counted as dropped", total)
+		t.Errorf("%d of 84 records are kept or counted as dropped, want all", total)
 	}
 }
 
@@ -69,6 +71,6 @@ func TestAuditedUnknownCommand(t *testing.T) {
 	data[len(data)-len(inner)] = 255
 	_, _, err = Decode(data)
 	if _, unknown := errors.AsType[*UnknownCommandError](err); !unknown {
-		t.Errorf("Decode returned %v", err)
+		t.Errorf("Decode returned %v, want an UnknownCommandError", err)
 	}
 }

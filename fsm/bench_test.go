@@ -17,9 +17,9 @@ import (
 	"pier/internal/oci"
 )
 
-// million makes a state with a million tags, 100,000 manifests and 1,000 repositories. It applies real commands, but in
-// large transactions without fsync, since only reading is measured.
-func million(b *testing.B) string {
+// writeMillionTags creates a state with a million tags, 100,000 manifests and 1,000 repositories. It applies real
+// commands, but in large transactions without fsync, since only reading is measured.
+func writeMillionTags(b *testing.B) string {
 	path := filepath.Join(b.TempDir(), "s")
 	s := open(b, path)
 	configure(s)
@@ -54,7 +54,7 @@ func million(b *testing.B) string {
 		b.Fatal(err)
 	}
 	if c, err := s.Counts(); err != nil || c.Tags != 1e6 {
-		b.Fatal(c, err)
+		b.Fatalf("counts = %+v, %v; want a million tags", c, err)
 	}
 
 	if err := errors.Join(s.db.Sync(), s.Close()); err != nil {
@@ -66,7 +66,7 @@ func million(b *testing.B) string {
 // BenchmarkMillionTags measures a registry with a million tags. The budgets: a page in 10 ms at the 99th percentile, a
 // start in 5 s, 100 MB of heap.
 func BenchmarkMillionTags(b *testing.B) {
-	path := million(b)
+	path := writeMillionTags(b)
 
 	b.Run("open", func(b *testing.B) {
 		for b.Loop() {
@@ -80,29 +80,29 @@ func BenchmarkMillionTags(b *testing.B) {
 		}
 	})
 
-	before := heap()
+	before := liveHeapBytes()
 	s := open(b, path)
 	b.Run("tags", func(b *testing.B) {
-		pages(b, func(repo, tag string) (int, error) {
+		benchmarkPages(b, func(repo, tag string) (int, error) {
 			got, _, err := s.Tags(oci.Repo(repo), tag, 100)
 			return len(got), err
 		})
-		b.ReportMetric(max(heap()-before, 0)/1e6, "MB-heap")
+		b.ReportMetric(max(liveHeapBytes()-before, 0)/1e6, "MB-heap")
 	})
 
 	b.Run("catalog", func(b *testing.B) {
-		pages(b, func(repo, _ string) (int, error) {
+		benchmarkPages(b, func(repo, _ string) (int, error) {
 			got, _, err := s.Repositories("", repo, 100)
 			return len(got), err
 		})
 	})
 
-	b.Run("retention", func(b *testing.B) { // what a policy for all repositories costs each hour
+	b.Run("retention", func(b *testing.B) { // This is the hourly cost of a policy for all repositories.
 		for b.Loop() {
-			retain(b, s)
+			readAllTags(b, s)
 		}
 		info, err := os.Stat(path)
-		b.ReportMetric(float64(info.Size())/1e5, "B/image") // each has ten tags
+		b.ReportMetric(float64(info.Size())/1e5, "B/image") // Each image has ten tags.
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -116,8 +116,8 @@ func BenchmarkMillionTags(b *testing.B) {
 	})
 }
 
-// retain reads every tag, as a run of the retention policies does.
-func retain(b *testing.B, s *Machine) {
+// readAllTags reads every tag, as a run of the retention policies does.
+func readAllTags(b *testing.B, s *Machine) {
 	for r := range 1000 {
 		for after, more := "", true; more; more = after != "" {
 			_, next, err := s.TagsByTime(oci.Repo(fmt.Sprintf("team/repo-%04d", r)), after, 1000)
@@ -129,15 +129,15 @@ func retain(b *testing.B, s *Machine) {
 	}
 }
 
-// pages reads pages from random positions and reports the 99th percentile.
-func pages(b *testing.B, read func(repo, tag string) (int, error)) {
+// benchmarkPages reads pages from random positions and reports the 99th percentile.
+func benchmarkPages(b *testing.B, read func(repo, tag string) (int, error)) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	var took []time.Duration
 	for b.Loop() {
 		repo, tag := fmt.Sprintf("team/repo-%04d", rnd.IntN(899)), fmt.Sprintf("v%04d", rnd.IntN(899))
 		start := time.Now()
 		if n, err := read(repo, tag); err != nil || n != 100 {
-			b.Fatal(n, err)
+			b.Fatalf("page size = %d, %v; want 100", n, err)
 		}
 		took = append(took, time.Since(start))
 	}
@@ -145,7 +145,7 @@ func pages(b *testing.B, read func(repo, tag string) (int, error)) {
 	b.ReportMetric(float64(took[len(took)*99/100].Microseconds())/1000, "ms-p99")
 }
 
-func heap() float64 {
+func liveHeapBytes() float64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

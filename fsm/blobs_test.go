@@ -13,7 +13,8 @@ import (
 	"pier/internal/oci"
 )
 
-// Copies that a push has counted may be gone if the blob was deleted meanwhile, also if somebody uploaded it again.
+// If a blob is deleted after a push has counted its replicas, they may be gone. The push has to count them again, even
+// if the blob has been uploaded again since.
 func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, deleted := range []bool{false, true} {
@@ -27,14 +28,15 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 		}
 		must(t, s, blob)
 		if _, err := do(t, s, put); errors.Is(err, ErrBlobReplaced) != deleted {
-			t.Errorf("uploaded again, deleted before: %t: %v", deleted, err)
+			t.Errorf("push after a second upload (blob deleted in between: %t) = %v, want ErrBlobReplaced only if deleted",
+				deleted, err)
 		}
 
 		put.Counted = s.AppliedIndex()
 		must(t, s, put)
 	}
 
-	// Others may upload a manifest's bytes as a blob, and that holds up no index.
+	// Uploading a manifest's bytes as a blob must not block the push of an index that lists the manifest.
 	listed := image("a", []digest.Digest{blobDigest(0)}, "", "x")
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[{"mediaType":%q,"digest":%q,"size":%d}]}`,
 		oci.TypeOCIManifest, listed.Digest, len(listed.Body))
@@ -46,8 +48,8 @@ func TestReplacedBlobsAreCountedAgain(t *testing.T) {
 	must(t, s, index)
 }
 
-// Somebody may have made a million repositories before a policy for all of them is set.
-func TestUsageHoldsNoRepositories(t *testing.T) {
+// Recounting a policy's usage must not keep the repositories in memory, because there may be a million of them.
+func TestRecountingUsageCachesNoRepositories(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i := range 20 {
 		must(t, s, LinkBlob{Repo: oci.Repo(string(rune('a' + i))), Digest: blobDigest(i), Size: 1})
@@ -56,17 +58,18 @@ func TestUsageHoldsNoRepositories(t *testing.T) {
 	err := s.db.Update(func(tx *bolt.Tx) error {
 		c := newChange(tx)
 		if used := c.recountUsage(Policy{Pattern: "**"}); used != 20*(1+EntrySize) || len(c.repos) > 0 {
-			t.Errorf("20 repositories have %d bytes, and %d of them are held", used, len(c.repos))
+			t.Errorf("the recount found %d bytes and cached %d repositories, want %d bytes and none cached",
+				used, len(c.repos), 20*(1+EntrySize))
 		}
 		return undone
 	})
 	if !errors.Is(err, undone) {
-		t.Error(err)
+		t.Errorf("Update = %v, want the error that rolls it back", err)
 	}
 }
 
-// A blob is needed if any repository has a manifest that names it, also a deleted one.
-func TestNeeded(t *testing.T) {
+// A blob is needed if a manifest in any repository references it, even a manifest in the trash.
+func TestBlobIsNeededWhileAManifestReferencesIt(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 
 	tagged := image("a", []digest.Digest{blobDigest(0)}, "", "t")
@@ -87,7 +90,7 @@ func TestNeeded(t *testing.T) {
 		for i := range 5 {
 			got, err := s.Needed([]digest.Digest{blobDigest(i)})
 			if err != nil || len(got) > 0 != slices.Contains(blobs, i) {
-				t.Errorf("%s, blob %d: %v, %v", when, i, got, err)
+				t.Errorf("%s: Needed(blob %d) = %v, %v; want exactly the blobs %v to be needed", when, i, got, err, blobs)
 			}
 		}
 	}
@@ -95,7 +98,7 @@ func TestNeeded(t *testing.T) {
 	check("after the pushes", 0, 1, 2)
 
 	passHours(t, s, uploadLease)
-	for i := range 3 { // a client pushes them again, and no manifest
+	for i := range 3 { // A client uploads the blobs again, but pushes no manifest.
 		must(t, s, LinkBlob{Repo: "c", Digest: blobDigest(i), Size: 1})
 	}
 	check("after a day", 0, 1, 2)

@@ -21,7 +21,8 @@ func openWithBucket(t *testing.T) (*Machine, StoreObjects) {
 	return s, StoreObjects{Uploads: []Uploaded{{Object: object, Began: s.AppliedIndex()}}}
 }
 
-// Rule 2.
+// In whichever order the commands arrive, a stored object isn't retired, and a retired one isn't stored (rule 2 of the
+// bucket design).
 func TestKeyIsNeverBothStoredAndDeletable(t *testing.T) {
 	for order, want := range map[string]model.ObjectStatus{
 		"store store":         model.ObjectStored,
@@ -44,13 +45,14 @@ func TestKeyIsNeverBothStoredAndDeletable(t *testing.T) {
 		}
 
 		if _, got, err := s.Object(blobDigest(0)); err != nil || got.Status != want {
-			t.Errorf("after %s, the object is %+v: %v", order, got, err)
+			t.Errorf("object after %s = %+v, %v; want the status %v", order, got, err, want)
 		}
 		checkWhole(t, s)
 	}
 }
 
-// Rule 4.
+// A push must not rely on an object that became suspect after the push counted its replicas (rule 4 of the bucket
+// design).
 func TestPushCountsAgainAfterASuspicion(t *testing.T) {
 	s, store := openWithBucket(t)
 	must(t, s, store)
@@ -60,11 +62,11 @@ func TestPushCountsAgainAfterASuspicion(t *testing.T) {
 	must(t, s, SuspectObjects{Keys: []model.ObjectKey{store.Uploads[0].Object.Key}})
 
 	if _, err := do(t, s, put); !errors.Is(err, ErrBlobReplaced) {
-		t.Errorf("the push relies on the suspect object: %v", err)
+		t.Errorf("push that counted a suspect object = %v, want ErrBlobReplaced", err)
 	}
 }
 
-// Rule 5.
+// A retired object may be deleted only after the retirement period and a later snapshot (rule 5 of the bucket design).
 func TestObjectIsDueOnlyAfterAWeekAndASnapshot(t *testing.T) {
 	s, store := openWithBucket(t)
 	must(t, s, store)
@@ -83,6 +85,6 @@ func TestObjectIsDueOnlyAfterAWeekAndASnapshot(t *testing.T) {
 
 	retired := s.AppliedIndex()
 	if isDue(retirementHours, retired) || isDue(retirementHours+1, retired-1) || !isDue(retirementHours+1, retired) {
-		t.Error("the object is due at the wrong time")
+		t.Error("the object is due at the wrong time, want it due only after both the retirement period and a snapshot")
 	}
 }

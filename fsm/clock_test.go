@@ -24,6 +24,7 @@ func openClocked(t *testing.T) clockedState {
 	return clockedState{open(t, filepath.Join(t.TempDir(), "s")), t}
 }
 
+// at applies a command with the given time stamp.
 func (s clockedState) at(stamp time.Time, c Command) error {
 	data, err := Encode(CommandID{}, c)
 	if err != nil {
@@ -42,25 +43,26 @@ func (s clockedState) push(stamp time.Time, tag oci.Tag) {
 	}
 }
 
-// The clocks of leaders differ a little. Times still rise, so that a page of the history can begin at one.
-func TestSlightlyDifferentClocks(t *testing.T) {
+// The clocks of successive leaders differ slightly. The times in a tag's history must still increase, because they
+// serve as pagination cursors.
+func TestHistoryTimesIncreaseDespiteClockSkew(t *testing.T) {
 	s, now := openClocked(t), time.UnixMilli(1e12)
 	for _, stamp := range []time.Time{now, now.Add(-time.Minute), {}} {
 		s.push(stamp, "t")
 	}
 	h, err := s.History("a", "t", 10)
 	if err != nil || len(h) != 3 {
-		t.Fatal(h, err)
+		t.Fatalf("history = %v, %v; want 3 entries", h, err)
 	}
 	for i, e := range h {
 		if want := now.Add(time.Duration(2-i) * time.Millisecond); !e.Time.Equal(want) {
-			t.Errorf("entry %d is of %s, not %s", i, e.Time, want)
+			t.Errorf("time of history entry %d = %s, want %s", i, e.Time, want)
 		}
 	}
 }
 
-// A wrong clock dates only the changes that it was used for, and never changes which tag is the newest.
-func TestWrongClock(t *testing.T) {
+// A wrong clock affects only the time stamps of the changes made meanwhile, and never the order of the tags.
+func TestWrongClockKeepsTheOrderOfTags(t *testing.T) {
 	for _, off := range []time.Duration{365 * 24 * time.Hour, -365 * 24 * time.Hour} {
 		s, now := openClocked(t), time.UnixMilli(1e12)
 		s.push(now, "before")
@@ -77,19 +79,20 @@ func TestWrongClock(t *testing.T) {
 			order = append(order, info.Tag)
 		}
 		if err != nil || !slices.Equal(order, []oci.Tag{"after", "moved", "during", "before"}) {
-			t.Fatalf("off by %s: the order is %v: %v", off, order, err)
+			t.Fatalf("clock off by %s: tags = %v, %v; want [after moved during before]", off, order, err)
 		}
 
 		for _, info := range tags[:2] {
 			if !info.Pushed.Equal(now) || !info.Time.Equal(now) {
-				t.Errorf("off by %s: %s was pushed at %s, and moved at %s", off, info.Tag, info.Pushed, info.Time)
+				t.Errorf("clock off by %s: %s was pushed at %s and moved at %s, want %s for both",
+					off, info.Tag, info.Pushed, info.Time, now)
 			}
 		}
 	}
 }
 
 // An invite is valid for its lifetime, whatever the clock has said before.
-func TestInviteAndClocks(t *testing.T) {
+func TestInviteExpiresDespiteClockJumps(t *testing.T) {
 	s, now, year := openClocked(t), time.UnixMilli(1e12), 365*24*time.Hour
 
 	for _, c := range []struct {
@@ -101,13 +104,13 @@ func TestInviteAndClocks(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := s.at(now.Add(c.redeemed), RedeemInvite{Hash: hash}); !errors.Is(err, c.want) {
-			t.Errorf("created at %s, redeemed at %s: %v", c.created, c.redeemed, err)
+			t.Errorf("invite created at %s and redeemed at %s: got %v, want %v", c.created, c.redeemed, err, c.want)
 		}
 
 		// Creating an invite removes the expired ones.
 		err := s.at(now.Add(c.redeemed), CreateInvite{Hash: []byte("next")})
 		if expires, failed := s.InviteExpiry(hash); !expires.IsZero() || errors.Join(err, failed) != nil {
-			t.Errorf("the invite is kept: %v, %v", err, failed)
+			t.Errorf("the used or expired invite wasn't removed (errors: %v, %v)", err, failed)
 		}
 	}
 }

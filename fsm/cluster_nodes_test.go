@@ -20,7 +20,7 @@ func TestDefaultCapacityIsRecordedAfterALargeChange(t *testing.T) {
 		})
 		nodes, err := s.Nodes()
 		if err != nil || nodes[0].Capacity != step.want || nodes[0].Zone != "a" || !nodes[0].NonVoter {
-			t.Fatalf("after %+v: %+v, %v", step, nodes, err)
+			t.Fatalf("nodes after %+v = %+v, %v; want a non-voter in zone a with capacity %d", step, nodes, err, step.want)
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"github.com/vmihailenco/msgpack/v5"
+
+	"pier/test/kit/diff"
 )
 
 // OldRule and oldCommand stand for released types, and NewRule and newCommand for the same types two releases later.
@@ -95,8 +97,8 @@ func TestOptionalFieldsNeedTheirLevel(t *testing.T) {
 			data := mustEncode(t, c.cmd)
 			reused := newCommand{NewRule: tagged, Extra: tagged}
 			succeed(t, decode(data, &reused))
-			if !reflect.DeepEqual(reused, c.cmd) {
-				t.Errorf("decoded command = %+v, want %+v", reused, c.cmd)
+			if d := diff.Of(c.cmd, reused); d != "" {
+				t.Errorf("the decoded command differs %s", d)
 			}
 
 			if err := decode(data, new(oldCommand)); err == nil {

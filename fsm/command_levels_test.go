@@ -21,12 +21,12 @@ func TestLevelTwoRaisesTheFormat(t *testing.T) {
 
 	must(t, s, put)
 	if got := format(); got != "" {
-		t.Errorf("a command of level 1 has recorded the format %q", got)
+		t.Errorf("a command of level 1 has recorded the format %q, want none", got)
 	}
 
 	must(t, s, EditPolicy{Put: put, Namespace: "team"})
 	if got := format(); got != string(number(2)) {
-		t.Errorf("a command of level 2 has recorded the format %q", got)
+		t.Errorf("a command of level 2 has recorded the format %q, want 2", got)
 	}
 }
 

@@ -117,7 +117,7 @@ func goldens() []Command {
 }
 
 // Logs outlive the process that wrote them, so the encoding of commands must not change.
-func TestGoldenBytes(t *testing.T) {
+func TestCommandEncodingsMatchGoldenFiles(t *testing.T) {
 	covered := map[reflect.Type]bool{}
 	for _, cmd := range goldens() {
 		covered[reflect.TypeOf(cmd)] = true
@@ -132,7 +132,7 @@ func TestGoldenBytes(t *testing.T) {
 		succeed(t, err)
 
 		if !bytes.Equal(again, encoded) {
-			t.Errorf("%T is decoded as %+v with the ID %+v", cmd, decoded, id)
+			t.Errorf("%T is decoded as %+v with the ID %+v, which encodes to different bytes", cmd, decoded, id)
 		}
 	}
 
@@ -172,6 +172,6 @@ func TestClusterIDIsSetOnce(t *testing.T) {
 	id, err := s.Setting(SettingClusterID)
 	other, otherErr := s.Setting("other")
 	if id != "first" || other != "second" || errors.Join(err, otherErr) != nil {
-		t.Errorf("the cluster is %q, the other setting %q, %v, %v", id, other, err, otherErr)
+		t.Errorf("cluster ID = %q, other setting = %q (errors: %v, %v); want first and second", id, other, err, otherErr)
 	}
 }

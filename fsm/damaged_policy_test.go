@@ -27,6 +27,6 @@ func TestDamagedPolicyStopsTheNode(t *testing.T) {
 	s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Term: 1, Data: data})
 
 	if *fatal == nil {
-		t.Error("the node has applied a command without the policy")
+		t.Error("the node applied a command despite a damaged policy, want a fatal error")
 	}
 }

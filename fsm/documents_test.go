@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestDocumentConditions(t *testing.T) {
+func TestDocumentCommandsRefuseOutdatedGenerations(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	first := must(t, s, AddDocument{Document: Document{Kind: KindWebhook, Name: "a"}}).(DocumentResult).Generation
 	second := Document{Kind: KindWebhook, Name: "b"}
@@ -27,20 +27,20 @@ func TestDocumentConditions(t *testing.T) {
 
 // A change of a document needs its current generation, or Overwrite. Changes of providers and trust rules change the
 // version of Access.
-func TestDocuments(t *testing.T) {
+func TestPutAndDeleteDocuments(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	version := s.AccessVersion
 	refused := func(c Command, want error) {
 		t.Helper()
 		if _, err := do(t, s, c); !errors.Is(err, want) {
-			t.Errorf("%+v: %v, want %v", c, err, want)
+			t.Errorf("%+v returned %v, want %v", c, err, want)
 		}
 	}
 	doc := func(kind, name, body string) Document { return Document{Kind: kind, Name: name, Body: []byte(body)} }
 
 	first := must(t, s, PutDocument{Document: doc(KindProvider, "corp", "1")}).(DocumentResult).Generation
 	if v := version(); v == 0 || v != first {
-		t.Errorf("the version of access is %d after a provider at %d", v, first)
+		t.Errorf("access version after adding a provider = %d, want its nonzero generation %d", v, first)
 	}
 	must(t, s, PutDocument{Document: doc(KindACME, "corp", "x"), Overwrite: true})
 	must(t, s, PutDocument{Document: doc(KindACME, "account", "y"), Overwrite: true})
@@ -60,25 +60,26 @@ func TestDocuments(t *testing.T) {
 
 	d, ok, err := s.Document(KindProvider, "corp")
 	if err != nil || !ok || string(d.Body) != "2" || d.Generation != second {
-		t.Errorf("document %+v, %v, %v", d, ok, err)
+		t.Errorf("Document = %+v, %v, %v; want the body 2 and generation %d", d, ok, err, second)
 	}
 	if all, err := s.Documents(KindACME); err != nil || len(all) != 2 || all[0].Name != "account" ||
 		string(all[1].Body) != "x" {
-		t.Errorf("documents %+v, %v", all, err)
+		t.Errorf("ACME documents = %+v, %v; want account and corp", all, err)
 	}
 	if a, err := s.Access(); err != nil || len(a.Providers) != 1 || len(a.Trusts) != 0 {
-		t.Errorf("access has %+v, %v", a.Providers, err)
+		t.Errorf("providers = %+v, %v; want one provider and no trust rules", a.Providers, err)
 	}
 	refused(DeleteDocument{Kind: KindProvider, Name: "corp", Expected: first}, ErrDocumentChanged)
 	must(t, s, DeleteDocument{Kind: KindProvider, Name: "corp", Expected: second})
 	if version() <= second {
-		t.Error("the deletion of a provider left the version of Access")
+		t.Error("deleting a provider didn't raise the version of Access")
 	}
 	refused(DeleteDocument{Kind: KindProvider, Name: "corp"}, ErrDocumentUnknown)
 	must(t, s, PutDocument{Document: doc(KindTrust, "ci", "1")})
 	trusts := version()
 	if a, err := s.Access(); err != nil || len(a.Trusts) != 1 || trusts != s.AppliedIndex() {
-		t.Errorf("access of version %d has %+v, %v", trusts, a.Trusts, err)
+		t.Errorf("access version %d has the trust rules %+v, %v; want one rule, and the applied index as the version",
+			trusts, a.Trusts, err)
 	}
 	must(t, s, DeleteDocument{Kind: KindACME, Name: "corp"})
 	if version() != trusts {

@@ -35,7 +35,7 @@ func checkEvents(t *testing.T, s *Machine) {
 			last := len(deleted[e.Repo]) - 1
 			live[e.To], deleted[e.Repo] = deleted[e.Repo][last], deleted[e.Repo][:last]
 		case e.Tag != "" && now[e.Tag] != e.Previous:
-			t.Errorf("%+v follows an event with %q", e, now[e.Tag])
+			t.Errorf("event %+v has the wrong previous digest, want %q", e, now[e.Tag])
 		case e.Type == EventTagDeleted:
 			delete(now, e.Tag)
 		case e.Tag != "":

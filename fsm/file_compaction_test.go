@@ -28,6 +28,7 @@ func duringCopy(s *Machine, fn func()) {
 	}
 }
 
+// succeed ends the test if err isn't nil.
 func succeed(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -61,7 +62,7 @@ func TestCompactionKeepsConcurrentChanges(t *testing.T) {
 	info, err := os.Stat(s.cfg.Path)
 	succeed(t, err)
 	if info.Mode() != 0o640 {
-		t.Errorf("the file's mode is %v", info.Mode())
+		t.Errorf("mode of the compacted file = %v, want 0640", info.Mode())
 	}
 
 	_, snapshot := snapshotOf(t, s)
@@ -101,10 +102,10 @@ func TestAbandonedCompactionChangesNothing(t *testing.T) {
 		t.Helper()
 		duringCopy(s, fault)
 		if err := s.CompactOnline(t.Context()); !errors.Is(err, reason) {
-			t.Errorf("got %v, want %v", err, reason)
+			t.Errorf("CompactOnline = %v, want %v", err, reason)
 		}
 		if _, err := os.Stat(s.cfg.Path + compactingSuffix); err == nil {
-			t.Error("the copy is left behind")
+			t.Error("the abandoned compaction left its temporary file behind")
 		}
 	}
 
@@ -164,7 +165,7 @@ func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 		expect(1)
 
 		if remaining := int64(keys / 4 * (valueSize + len(blobDigest(0)))); s.Size() > 2*remaining {
-			t.Errorf("the file has %d bytes for %d bytes of content", s.Size(), remaining)
+			t.Errorf("the file has %d bytes for %d bytes of content, want at most twice as many", s.Size(), remaining)
 		}
 	}
 }
@@ -187,7 +188,7 @@ func TestCompactionTakesNoSpaceFromPushes(t *testing.T) {
 
 	expectOneByte := func() {
 		if one, two := space.Check(1), space.Check(2); one != nil || two == nil {
-			t.Errorf("one byte: %v; two bytes: %v", one, two)
+			t.Errorf("space check for one byte = %v, for two bytes = %v; want only the second to fail", one, two)
 		}
 	}
 

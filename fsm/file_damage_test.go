@@ -34,8 +34,8 @@ func zeroPages(t *testing.T, path string) {
 	}
 }
 
-// large fills a state with many pages.
-func large(t *testing.T, s *Machine) {
+// fillManyPages fills a state with many pages.
+func fillManyPages(t *testing.T, s *Machine) {
 	t.Helper()
 	configure(s)
 	for i := range 50 {
@@ -46,14 +46,14 @@ func large(t *testing.T, s *Machine) {
 func TestDamagedFileIsRefused(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s := open(t, path)
-	large(t, s)
+	fillManyPages(t, s)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	zeroPages(t, path)
 	var damaged *boltfile.DamagedError
 	if _, err := Open(Config{Path: path}); !errors.As(err, &damaged) || damaged.Path != path {
-		t.Errorf("opened with damaged pages: %v", err)
+		t.Errorf("Open with damaged pages = %v, want a DamagedError that names the file", err)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestLaterDamageIsFound(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
 			s, _ := stopping(t, path)
-			large(t, s)
+			fillManyPages(t, s)
 
 			zeroPages(t, path)
 			if err := use(s); err == nil {
@@ -110,12 +110,12 @@ func TestRestoringADamagedManifestIsFatal(t *testing.T) {
 	s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Term: 1, Type: raft.LogCommand, Data: data})
 	var damaged *DamagedManifestError
 	if !errors.As(*fatal, &damaged) || damaged.Digest != d {
-		t.Errorf("fatal: %v", *fatal)
+		t.Errorf("fatal error = %v, want a DamagedManifestError for the restored manifest", *fatal)
 	}
 }
 
-// unreadable pushes a manifest that the disk can't read to its end.
-func unreadable(t *testing.T, s *Machine, path string) PutManifest {
+// pushUnreadableManifest pushes a manifest that the disk can't read to its end.
+func pushUnreadableManifest(t *testing.T, s *Machine, path string) PutManifest {
 	t.Helper()
 	m := attachment(1, 100<<10)
 	must(t, s, m)
@@ -123,7 +123,7 @@ func unreadable(t *testing.T, s *Machine, path string) PutManifest {
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := bytes.Index(data, m.Body) - len(largeKey) - 4 // the body's size, before the key; now it ends behind the file
+	at := bytes.Index(data, m.Body) - len(largeKey) - 4 // The body's size precedes the key. Make it exceed the file.
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err == nil {
 		_, err = f.WriteAt(binary.NativeEndian.AppendUint32(nil, uint32(len(data)+1<<20)), int64(at))
@@ -138,10 +138,11 @@ func unreadable(t *testing.T, s *Machine, path string) PutManifest {
 func TestUnreadableManifestCanBeDeleted(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s, fatal := stopping(t, path)
-	m := unreadable(t, s, path)
+	m := pushUnreadableManifest(t, s, path)
 	must(t, s, DeleteManifest{Repo: m.Repo, Digest: m.Digest})
 	if _, err := s.StatManifest(m.Repo, m.Digest); !errors.Is(err, ErrManifestUnknown) || *fatal != nil {
-		t.Errorf("%v, fatal: %v", err, *fatal)
+		t.Errorf("StatManifest after the deletion = %v, fatal error = %v; want ErrManifestUnknown and no fatal error",
+			err, *fatal)
 	}
 }
 
@@ -149,14 +150,15 @@ func TestUnreadableManifestCanBeDeleted(t *testing.T) {
 func TestUnreadableManifestIsReplaced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s, fatal := stopping(t, path)
-	m := unreadable(t, s, path)
+	m := pushUnreadableManifest(t, s, path)
 	found := 0
 	err := s.DamagedManifests(t.Context(), true, func(damaged *DamagedManifestError) error {
 		found++
 		return s.RepairManifest(damaged.Digest, m.Body)
 	})
 	if _, failed := s.Manifest(m.Repo, m.Digest); found != 1 || errors.Join(err, failed, *fatal) != nil {
-		t.Errorf("%d damaged manifests, %v, %v, fatal: %v", found, err, failed, *fatal)
+		t.Errorf("found %d damaged manifests (check: %v, read: %v, fatal: %v), want 1 and no errors",
+			found, err, failed, *fatal)
 	}
 	checkWhole(t, s)
 }
@@ -169,28 +171,28 @@ func TestCheckOfManifestsIsNotFatal(t *testing.T) {
 	zeroPages(t, path)
 	err := s.DamagedManifests(t.Context(), true, func(*DamagedManifestError) error { return nil })
 	if err == nil || *fatal != nil {
-		t.Errorf("%v, fatal: %v", err, *fatal)
+		t.Errorf("DamagedManifests = %v, fatal error = %v; want an error that isn't fatal", err, *fatal)
 	}
 }
 
 // Terms never fall along a log. So an entry with an applied index and a higher term than the last applied entry
 // replaces an applied entry.
-func TestContradictionIsFatal(t *testing.T) {
+func TestOverwritingAnAppliedEntryIsFatal(t *testing.T) {
 	s, fatal := stopping(t, filepath.Join(t.TempDir(), "s"))
 	for i := range uint64(5) {
 		s.Apply(&raft.Log{Index: i + 1, Term: 2, Type: raft.LogConfiguration})
 	}
 	s.Apply(&raft.Log{Index: 3, Term: 2, Type: raft.LogConfiguration}) // Raft replays its log after a start
 	if *fatal != nil {
-		t.Fatal(*fatal)
+		t.Fatalf("replaying an applied entry stopped the state: %v", *fatal)
 	}
 	if _, ok := s.Apply(&raft.Log{Index: 4, Term: 3, Type: raft.LogConfiguration}).(error); !ok ||
 		!errors.Is(*fatal, ErrOverwritten) {
-		t.Errorf("an applied entry was replaced; fatal: %v", *fatal)
+		t.Errorf("replacing an applied entry: fatal error = %v, want a refusal and ErrOverwritten", *fatal)
 	}
 }
 
-// A leader with an older state than this node's was elected without a node that acknowledged the rest.
+// A snapshot that is older than this node's state means that the leader has lost committed entries.
 func TestOlderSnapshotIsFatal(t *testing.T) {
 	dir := t.TempDir()
 	old := open(t, filepath.Join(dir, "old"))
@@ -201,7 +203,7 @@ func TestOlderSnapshotIsFatal(t *testing.T) {
 		s.Apply(&raft.Log{Index: i + 1, Term: 1, Type: raft.LogConfiguration})
 	}
 	if err := install(s, data); !errors.Is(err, ErrOverwritten) || !errors.Is(*fatal, ErrOverwritten) {
-		t.Errorf("an older snapshot: %v, fatal: %v", err, *fatal)
+		t.Errorf("installing an older snapshot = %v, fatal error = %v; want ErrOverwritten for both", err, *fatal)
 	}
 }
 
@@ -224,6 +226,6 @@ func TestCheckFindsALostReference(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.Check(); !strings.Contains(fmt.Sprint(err), "the index of references lacks") {
-		t.Errorf("got %v", err)
+		t.Errorf("Check = %v, want it to report the missing reference", err)
 	}
 }

@@ -18,14 +18,14 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-func TestInstall(t *testing.T) {
+func TestInstalledSnapshotReplacesTheState(t *testing.T) {
 	dir := t.TempDir()
 	leader, follower := open(t, filepath.Join(dir, "l")), open(t, filepath.Join(dir, "f"))
 	configure(leader)
 	must(t, leader, SetSetting{Key: "k", Value: "v"})
 	meta, data := snapshotOf(t, leader)
 	if int64(len(data)) != meta.Size {
-		t.Errorf("%d bytes of %d", len(data), meta.Size)
+		t.Errorf("the snapshot has %d bytes, want %d as in its metadata", len(data), meta.Size)
 	}
 
 	before := follower.Installs()
@@ -34,10 +34,11 @@ func TestInstall(t *testing.T) {
 	}
 	if v, _ := follower.Setting("k"); v != "v" || follower.Installs() != before+1 ||
 		follower.AppliedIndex() != meta.Index {
-		t.Errorf("%q at %d", v, follower.AppliedIndex())
+		t.Errorf("setting = %q at index %d, want v at index %d after exactly one install",
+			v, follower.AppliedIndex(), meta.Index)
 	}
 	if info, err := os.Stat(filepath.Join(dir, "f")); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the installed file, with the hashes of passwords in it, has the mode %v, %v", info.Mode(), err)
+		t.Errorf("mode of the installed file = %v, %v; want 0600, because it contains password hashes", info.Mode(), err)
 	}
 }
 
@@ -55,11 +56,11 @@ func TestReopenKeepsEverything(t *testing.T) {
 	again := open(t, path)
 	compare(t, "reopened", want, content(t, again))
 	if again.AppliedIndex() != index {
-		t.Errorf("applied %d, not %d", again.AppliedIndex(), index)
+		t.Errorf("applied index after reopening = %d, want %d", again.AppliedIndex(), index)
 	}
 	blobs, _, err := again.Blobs("", 10)
 	if err != nil || len(blobs) != 1 || blobs[0].Size != 5 || blobs[0].Since != index {
-		t.Errorf("blobs %v, %v", blobs, err)
+		t.Errorf("blobs after reopening = %v, %v; want one of 5 bytes from entry %d", blobs, err, index)
 	}
 }
 
@@ -155,18 +156,18 @@ func TestFailedInstallsLeaveNothing(t *testing.T) {
 			t.Fatal("a damaged snapshot was installed")
 		}
 		if all := files(t, dir); len(all) != 1 {
-			t.Fatalf("after a failed install: %v", all)
+			t.Fatalf("files after a failed install = %v, want only the state file", all)
 		}
 	}
 	if v, err := follower.Setting("k"); err != nil || v != "old" {
-		t.Errorf("%q, %v", v, err)
+		t.Errorf("setting after the failed installs = %q, %v; want old", v, err)
 	}
 
 	if err := install(follower, data); err != nil {
 		t.Fatal(err)
 	}
 	if all := files(t, dir); len(all) != 1 {
-		t.Errorf("after an install: %v", all)
+		t.Errorf("files after an install = %v, want only the state file", all)
 	}
 }
 
@@ -180,7 +181,7 @@ func TestOwnSnapshotWritesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all := files(t, dir); len(all) != 1 {
-		t.Errorf("%v", all)
+		t.Errorf("files during a local snapshot = %v, want only the state file", all)
 	}
 	snap, err := s.Snapshot()
 	if err := errors.Join(err, snap.Persist(sink), sink.Close()); err != nil {
@@ -188,7 +189,7 @@ func TestOwnSnapshotWritesNothing(t *testing.T) {
 	}
 }
 
-func TestReadsEndOnTheOldFile(t *testing.T) {
+func TestRunningQueryKeepsTheOldStateDuringAnInstall(t *testing.T) {
 	leader, follower := open(t, filepath.Join(t.TempDir(), "l")), open(t, filepath.Join(t.TempDir(), "f"))
 	configure(leader)
 	must(t, leader, SetSetting{Key: "k", Value: "new"})
@@ -201,10 +202,10 @@ func TestReadsEndOnTheOldFile(t *testing.T) {
 		go func() { installed <- install(follower, data) }()
 		<-next
 		if v, err := follower.Setting("k"); err != nil || v != "new" {
-			t.Errorf("a query after the install: %q, %v", v, err)
+			t.Errorf("setting after the install = %q, %v; want new", v, err)
 		}
 		if v := tx.Bucket(tableSettings).Get([]byte("k")); string(v) != "old" {
-			t.Errorf("the running query sees %q", v)
+			t.Errorf("the running query sees %q, want old", v)
 		}
 		return nil
 	})
@@ -244,7 +245,7 @@ func TestCrashLeftoversAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Files as a crash leaves them while the next file is written.
+	// Create the files that a crash during a snapshot transfer leaves behind.
 	left, err := os.ReadFile(path)
 	if err := errors.Join(err, s.Close(), os.WriteFile(path, left, 0o600),
 		os.WriteFile(path+nextSuffix, data[:100], 0o600),
@@ -254,10 +255,10 @@ func TestCrashLeftoversAreRemoved(t *testing.T) {
 
 	again := open(t, path)
 	if v, err := again.Setting("k"); err != nil || v != "v" {
-		t.Errorf("%q, %v", v, err)
+		t.Errorf("setting after the crash = %q, %v; want v", v, err)
 	}
 	if all := files(t, dir); len(all) != 1 {
-		t.Errorf("%v", all)
+		t.Errorf("files after reopening = %v, want only the state file", all)
 	}
 }
 
@@ -266,7 +267,7 @@ func TestSnapshotsKeepOtherFiles(t *testing.T) {
 	configure(leader)
 	_, data := snapshotOf(t, leader)
 	for _, link := range stranger.Links() {
-		dir := filepath.Join(t.TempDir(), "x[1") // not a pattern
+		dir := filepath.Join(t.TempDir(), "x[1") // The name must not be treated as a glob pattern.
 		stranger.Files(t, dir, "s.received-by-mail", "s"+nextSuffix+".bak", "s"+sentSuffix+"monday")
 		follower := open(t, filepath.Join(dir, "s"))
 		link(t, filepath.Join(dir, "s"+nextSuffix))

@@ -117,7 +117,7 @@ func must(t testing.TB, s *Machine, c Command) Result {
 	t.Helper()
 	a, err := do(t, s, c)
 	if err != nil {
-		t.Fatalf("%T: %v", c, err)
+		t.Fatalf("%T was refused: %v", c, err)
 	}
 	return a
 }
@@ -193,7 +193,7 @@ func compare(t *testing.T, how string, want, got map[string]string) {
 	t.Helper()
 	for k, v := range want {
 		if got[k] != v {
-			t.Errorf("%s: %q is %q, not %q", how, k, got[k], v)
+			t.Errorf("%s: value of %q = %q, want %q", how, k, got[k], v)
 		}
 	}
 	for k := range got {

@@ -33,7 +33,7 @@ func TestManifestNeedsItsBlobs(t *testing.T) {
 	must(t, s, MountBlob{Repo: "team/app", From: "other", Digest: blobDigest(2)})
 	must(t, s, put)
 	if d, err := s.ResolveTag("team/app", "latest"); err != nil || d != put.Digest {
-		t.Errorf("latest is %s, %v", d, err)
+		t.Errorf("tag latest = %s, %v; want %s", d, err, put.Digest)
 	}
 
 	var needed *ReferencedError
@@ -60,11 +60,11 @@ func TestManifestNeedsItsBlobs(t *testing.T) {
 	}
 	if h, err := s.History("team/app", "latest", 10); err != nil || len(h) != 2 || h[0].Digest != "" ||
 		h[1].Digest != put.Digest {
-		t.Errorf("history %v, %v", h, err)
+		t.Errorf("history = %v, %v; want the deletion and then the push", h, err)
 	}
 }
 
-// The state remembers the answer, so its size must be bounded.
+// The state stores each command's result, so the list of missing digests must be bounded.
 func TestMissingDigestsAreBounded(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	var blobs []digest.Digest
@@ -75,7 +75,7 @@ func TestMissingDigestsAreBounded(t *testing.T) {
 	var missing *MissingError
 	if !errors.As(err, &missing) || len(missing.Digests) != maxMissing ||
 		len(slices.Compact(slices.Clone(missing.Digests))) != maxMissing {
-		t.Errorf("%v", err)
+		t.Errorf("push without its blobs = %v, want a MissingError with %d distinct digests", err, maxMissing)
 	}
 }
 
@@ -93,19 +93,19 @@ func TestHistoryKeepsWhatCanBeUndone(t *testing.T) {
 		push(t, s, "a", []int{i}, "", "t")
 	}
 	if n := length(); n != 130 {
-		t.Errorf("%d entries for 130 images", n)
+		t.Errorf("history entries after 130 pushes = %d, want 130", n)
 	}
 
 	for i := range 300 {
 		push(t, s, "a", []int{200 + i%2}, "", "t")
 	}
 	if n := length(); n != 130+recentMoves {
-		t.Errorf("%d entries after 300 moves between two more images", n)
+		t.Errorf("history entries after 300 moves between two more images = %d, want %d", n, 130+recentMoves)
 	}
 
 	passHours(t, s, defaultUndo-1)
 	if push(t, s, "a", []int{300}, "", "t"); length() < 130+recentMoves {
-		t.Errorf("only %d entries within the time to undo", length())
+		t.Errorf("history entries within the undo period = %d, want at least %d", length(), 130+recentMoves)
 	}
 
 	passHours(t, s, 2)
@@ -137,20 +137,20 @@ func TestFindTags(t *testing.T) {
 
 	if err := s.FindTags("Rc", shown, visit); err != nil ||
 		!slices.Equal(found, []string{"a:1.0-RC1", "a:old-rc2", "b:1.0-RC1"}) {
-		t.Errorf("found %v, %v", found, err)
+		t.Errorf("FindTags(Rc) = %v, %v; want [a:1.0-RC1 a:old-rc2 b:1.0-RC1]", found, err)
 	}
 
 	if err := s.FindTags("", shown, visit); err != nil || len(found) != 4 {
-		t.Errorf("the search went on: %v, %v", found, err)
+		t.Errorf("tags visited = %v, %v; want the search to stop at the fourth", found, err)
 	}
 
 	tags, err := s.TagsOf("a", image("a", []digest.Digest{blobDigest(0)}, "").Digest, 2)
 	if err != nil || !slices.Equal(tags, []oci.Tag{"1.0", "1.0-RC1"}) {
-		t.Errorf("the image has %v, %v", tags, err)
+		t.Errorf("TagsOf = %v, %v; want [1.0 1.0-RC1]", tags, err)
 	}
 }
 
-func TestPages(t *testing.T) {
+func TestTagsAndRepositoriesAreListedInPages(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	must(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "A", "b", "a", "a-1", "a.1"))
@@ -162,27 +162,27 @@ func TestPages(t *testing.T) {
 		var got []oci.Tag
 		var err error
 		if got, more, err = s.Tags("a", after, 2); err != nil || len(got) == 0 {
-			t.Fatal(got, err)
+			t.Fatalf("page of tags = %v, %v; want at least one tag", got, err)
 		}
 		all, after = append(all, got...), string(got[len(got)-1])
 	}
 	if want := []oci.Tag{"A", "a", "a-1", "a.1", "b"}; !slices.Equal(all, want) {
-		t.Errorf("%v, not %v", all, want)
+		t.Errorf("tags of all pages = %v, want %v", all, want)
 	}
 
 	if got, more, err := s.Tags("a", "aa", 10); err != nil || more || !slices.Equal(got, []oci.Tag{"b"}) {
-		t.Errorf("after a tag that isn't there: %v %v %v", got, more, err)
+		t.Errorf("page after a nonexistent tag = %v, more: %v, %v; want only b", got, more, err)
 	}
 	if _, _, err := s.Tags("nobody", "", 10); !errors.Is(err, ErrNameUnknown) {
-		t.Error(err)
+		t.Errorf("tags of an unknown repository: got %v, want ErrNameUnknown", err)
 	}
 
 	if got, _, err := s.Repositories("", "", 10); err != nil || !slices.Equal(got, []oci.Repo{"a", "a/b"}) {
-		t.Error(got, err)
+		t.Errorf("repositories = %v, %v; want [a a/b]", got, err)
 	}
 }
 
-func TestReferrersHoweverPushed(t *testing.T) {
+func TestReferrersComeFromSubjectsAndFallbackTags(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	base := image("a", []digest.Digest{blobDigest(0)}, "", "v1")
@@ -190,7 +190,7 @@ func TestReferrersHoweverPushed(t *testing.T) {
 
 	own := image("a", []digest.Digest{blobDigest(0)}, base.Digest)
 	if got := must(t, s, own).(PutManifestResult); got.Subject != base.Digest {
-		t.Errorf("subject %s", got.Subject)
+		t.Errorf("subject in the result = %s, want %s", got.Subject, base.Digest)
 	}
 
 	plain := image("a", []digest.Digest{blobDigest(0), blobDigest(0)}, "")
@@ -204,24 +204,25 @@ func TestReferrersHoweverPushed(t *testing.T) {
 
 	list := func(kind string) []oci.Descriptor { return referrers(t, s, base.Digest, kind) }
 	if got := list(""); len(got) != 2 {
-		t.Errorf("%d referrers: %v", len(got), got)
+		t.Errorf("got %d referrers, want 2: %v", len(got), got)
 	}
 	if got := list("x/y"); len(got) != 1 || got[0].Digest != plain.Digest {
-		t.Errorf("filtered: %v", got)
+		t.Errorf("referrers of type x/y = %v, want only the manifest that the index lists with that type", got)
 	}
 
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: fallback}}})
 	if got := list(""); len(got) != 1 || got[0].Digest != own.Digest || got[0].Annotations["a"] != "1" {
-		t.Errorf("after the deletion of the fallback tag: %v", got)
+		t.Errorf("referrers after deleting the fallback tag = %v, want only the manifest with a subject, "+
+			"with its annotations", got)
 	}
 
 	must(t, s, DeleteManifest{Repo: "a", Digest: own.Digest})
 	if got := list(""); len(got) != 0 {
-		t.Errorf("after the deletion of the manifest: %v", got)
+		t.Errorf("referrers after deleting the manifest = %v, want none", got)
 	}
 }
 
-// A deleted manifest is no referrer any more, even if an index still lists it.
+// A deleted manifest is no longer a referrer, even if an index still lists it.
 func TestDeletedReferrerIsNotListed(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
@@ -245,19 +246,18 @@ func TestDeletedReferrerIsNotListed(t *testing.T) {
 	} {
 		must(t, s, step.c)
 		if got := referrers(t, s, blobDigest(9), ""); len(got) != step.want {
-			t.Errorf("after %T: %v", step.c, got)
+			t.Errorf("referrers after %T = %v, want %d", step.c, got, step.want)
 		}
 	}
 
 	if got := referrers(t, s, blobDigest(9), "x/y"); len(got) != 1 || got[0].Digest != plain.Digest {
-		t.Errorf("by type: %v", got)
+		t.Errorf("referrers of type x/y = %v, want only %s", got, plain.Digest)
 	}
 }
 
-// A body without a mediaType field can have several types. The first one stays: otherwise any user with push could
-// make an image unusable for clients that have its digest, or make a sweep remove what only its type says that it
-// needs.
-func TestMediaTypeStays(t *testing.T) {
+// A manifest without a mediaType field can be pushed with several types, and keeps the first. Otherwise, anyone who can
+// push could break the image for clients, or make garbage collection remove blobs that only the first type references.
+func TestManifestKeepsItsFirstMediaType(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	body := fmt.Appendf(nil, `{"artifactType":"c","base":%q,"subject":{"digest":%q}}`, blobDigest(0), blobDigest(9))
@@ -266,13 +266,13 @@ func TestMediaTypeStays(t *testing.T) {
 
 	put.MediaType = "x/z"
 	if _, err := do(t, s, put); !errors.Is(err, ErrMediaType) {
-		t.Errorf("another type: %v", err)
+		t.Errorf("push with another media type = %v, want ErrMediaType", err)
 	}
 
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 	must(t, s, put)
 	if m, err := s.StatManifest("a", put.Digest); err != nil || m.MediaType != "x/z" {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("manifest after a deletion and a new push = %+v, %v; want the type x/z", m, err)
 	}
 
 	var needed *ReferencedError
@@ -280,10 +280,10 @@ func TestMediaTypeStays(t *testing.T) {
 		t.Errorf("a referenced blob was deleted: %v", err)
 	}
 	if got := referrers(t, s, blobDigest(9), "c"); len(got) != 1 || got[0].MediaType != "x/z" {
-		t.Errorf("referrers: %+v", got)
+		t.Errorf("referrers = %+v, want one of type x/z", got)
 	}
 	if c, err := s.Counts(); err != nil || c.Manifests != 1 || c.Tags != 1 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("counts = %+v, %v; want 1 manifest and 1 tag", c, err)
 	}
 
 	checkWhole(t, s)
@@ -318,10 +318,10 @@ func TestReferrersByTypeInPages(t *testing.T) {
 	}
 
 	if !slices.Equal(got, want) {
-		t.Errorf("%v, not %v", got, want)
+		t.Errorf("referrers of all pages = %v, want %v", got, want)
 	}
 	if got := referrers(t, s, blobDigest(9), "no/such"); len(got) != 0 {
-		t.Errorf("%v", got)
+		t.Errorf("referrers of an unknown type = %v, want none", got)
 	}
 }
 
@@ -343,37 +343,37 @@ func TestRepeatedCommandGetsTheFirstAnswer(t *testing.T) {
 
 	for i := range uint64(3) {
 		if err := apply(2+i, CommandID{Node: "n", Epoch: 1, Seq: 2}, invite); err != nil {
-			t.Errorf("time %d: %v", i, err)
+			t.Errorf("attempt %d of the same command = %v, want success", i, err)
 		}
 	}
 
 	if err := apply(5, CommandID{Node: "n", Epoch: 1, Seq: 3, Done: 2}, invite); !errors.Is(err, ErrInviteUnknown) {
-		t.Errorf("a second use: %v", err)
+		t.Errorf("redeeming the invite with a new command = %v, want ErrInviteUnknown", err)
 	}
 	if err := apply(6, CommandID{Node: "n", Epoch: 1, Seq: 2}, invite); !errors.Is(err, ErrStale) {
-		t.Errorf("a command that was given up: %v", err)
+		t.Errorf("repeating a command that its sender has finished = %v, want ErrStale", err)
 	}
 
 	if err := apply(7, CommandID{Node: "n", Epoch: 2, Seq: 1}, SetSetting{Key: "k", Value: "v"}); err != nil {
-		t.Errorf("a new boot: %v", err)
+		t.Errorf("first command of a new epoch = %v, want success", err)
 	}
 
 	late := SetSetting{Key: "k", Value: "old"}
 	if err := apply(8, CommandID{Node: "n", Epoch: 1, Seq: 9}, late); !errors.Is(err, ErrStale) {
-		t.Errorf("a command of the boot before: %v", err)
+		t.Errorf("command from the previous epoch = %v, want ErrStale", err)
 	}
 }
 
-func TestBootEpochs(t *testing.T) {
+func TestBootRefusesAReusedOrOlderEpoch(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, BootNode{ID: "n", Epoch: 3, Nonce: "a"})
 	must(t, s, BootNode{ID: "n", Epoch: 3, Nonce: "a"})
 	var used *EpochError
 	if _, err := do(t, s, BootNode{ID: "n", Epoch: 3, Nonce: "b"}); !errors.As(err, &used) || used.Known != 3 {
-		t.Error(err)
+		t.Errorf("boot with the same epoch and another nonce = %v, want an EpochError with epoch 3", err)
 	}
 	if _, err := do(t, s, BootNode{ID: "n", Epoch: 2, Nonce: "a"}); !errors.As(err, &used) {
-		t.Error(err)
+		t.Errorf("boot with an older epoch = %v, want an EpochError", err)
 	}
 }
 
@@ -386,7 +386,7 @@ func TestTooManyTagsToDelete(t *testing.T) {
 	}
 	must(t, s, put)
 	if _, err := do(t, s, DeleteManifest{Repo: "a", Digest: put.Digest}); !errors.Is(err, ErrTooManyTags) {
-		t.Errorf("all at once: %v", err)
+		t.Errorf("deleting a manifest with too many tags = %v, want ErrTooManyTags", err)
 	}
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "t0"}}})
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
@@ -399,7 +399,7 @@ func TestUnknownCommandStops(t *testing.T) {
 	s.Apply(&raft.Log{Index: before + 1, Type: raft.LogCommand, Data: []byte{200, 1, 2}})
 	var unknown *UnknownCommandError
 	if !errors.As(*fatal, &unknown) || unknown.Type != 200 {
-		t.Errorf("fatal: %v", *fatal)
+		t.Errorf("fatal error = %v, want an UnknownCommandError for type 200", *fatal)
 	}
 	// The next entry is committed too. It must get an error, because bytes would count as a successful answer.
 	answer := s.Apply(&raft.Log{Index: before + 2, Type: raft.LogCommand})
@@ -407,7 +407,7 @@ func TestUnknownCommandStops(t *testing.T) {
 		t.Errorf("a stopped state applied an entry: %v", answer)
 	}
 	if _, err := s.Snapshot(); !errors.Is(err, ErrHalted) {
-		t.Errorf("a stopped state has a snapshot: %v", err)
+		t.Errorf("Snapshot of a halted state = %v, want ErrHalted", err)
 	}
 }
 
@@ -428,14 +428,14 @@ func TestFailedWriteLosesNothing(t *testing.T) {
 	}
 	l := &raft.Log{Index: 2, Term: 1, Type: raft.LogCommand, Data: data}
 	if _, ok := s.Apply(l).(error); !ok || *fatal == nil {
-		t.Errorf("an answer without a write, fatal: %v", *fatal)
+		t.Errorf("Apply with a failed disk: fatal error = %v, want both an error result and a fatal error", *fatal)
 	}
 
 	again := open(t, path)
 	compare(t, "reopened", want, content(t, again))
 	again.Apply(l)
 	if v, err := again.Setting("k"); err != nil || v != "w" {
-		t.Errorf("%q, %v", v, err)
+		t.Errorf("setting after applying the entry again = %q, %v; want w", v, err)
 	}
 }
 
@@ -461,12 +461,12 @@ func TestNewerStateIsRefused(t *testing.T) {
 	}
 
 	if _, err := Open(Config{Path: path}); !errors.Is(err, ErrNewerState) {
-		t.Errorf("opened: %v", err)
+		t.Errorf("opening a newer state = %v, want ErrNewerState", err)
 	}
 
 	s, fatal := stopping(t, filepath.Join(t.TempDir(), "s"))
 	if err := install(s, data); !errors.Is(err, ErrNewerState) ||
 		!errors.Is(*fatal, ErrNewerState) {
-		t.Errorf("installed: %v, fatal: %v", err, *fatal)
+		t.Errorf("installing a newer state = %v, fatal error = %v; want ErrNewerState for both", err, *fatal)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"pier/internal/oci"
 )
 
+// openForSweeps opens a configured state that skips fsync, for tests with many commands.
 func openForSweeps(t *testing.T) *Machine {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
@@ -104,7 +105,7 @@ func TestForecastEqualsWhatIsFreed(t *testing.T) {
 	}
 }
 
-func TestForecastDates(t *testing.T) {
+func TestForecastPredictsWhenSpaceIsFreed(t *testing.T) {
 	s := openForSweeps(t)
 	must(t, s, setPolicy(Policy{Pattern: "a", Undo: 24}))
 	subject := push(t, s, "a", []int{0}, "", "t")
@@ -114,7 +115,7 @@ func TestForecastDates(t *testing.T) {
 
 	why, err := s.WhyIn("a", blobDigest(1))
 	if err != nil || time.Until(why[0].Until).Round(time.Hour) != 74*time.Hour {
-		t.Errorf("the attachment's layer is kept by %v, %v", why, err)
+		t.Errorf("the attachment's layer is kept by %v, %v; want it kept for 74 hours", why, err)
 	}
 
 	var want []int64
@@ -130,7 +131,7 @@ func TestForecastDates(t *testing.T) {
 	}
 }
 
-func TestForecastCache(t *testing.T) {
+func TestForecastIsCachedUntilARelevantChange(t *testing.T) {
 	s := openForSweeps(t)
 	expect := func(want int64) *repoForecast {
 		t.Helper()
@@ -163,7 +164,7 @@ func TestForecastCache(t *testing.T) {
 	expect(8)
 }
 
-func TestSweepBatchesFollowTheChange(t *testing.T) {
+func TestSweepBatchCountScalesWithTheGarbage(t *testing.T) {
 	measure := func(images int) (small, large int) {
 		s := openForSweeps(t)
 		for i := range images {
@@ -178,20 +179,21 @@ func TestSweepBatchesFollowTheChange(t *testing.T) {
 		}
 
 		if _, batches := sweepInBatches(t, s, Sweep{Trash: true}); batches != 2*images/readsPerRemoval {
-			t.Errorf("skipping the leases of %d images took %d batches", images, batches)
+			t.Errorf("skipping the leases of %d images took %d batches, want %d", images, batches, 2*images/readsPerRemoval)
 		}
 
 		must(t, s, DeleteRepository{Repo: "large"})
 		_, large = sweepInBatches(t, s, Sweep{Repo: "large", Trash: true})
 		if counts, _ := s.Counts(); counts.Blobs != 0 {
-			t.Errorf("%d blobs remain", counts.Blobs)
+			t.Errorf("%d blobs remain after the sweeps, want 0", counts.Blobs)
 		}
 		return small, large
 	}
 
 	small, large := measure(20)
 	if gotSmall, gotLarge := measure(80); gotSmall != small || gotLarge > 4*large {
-		t.Errorf("the batches grew from %d to %d, and from %d to %d", small, gotSmall, large, gotLarge)
+		t.Errorf("batches with 4x the images: small sweeps %d to %d, want no change; large sweep %d to %d, want at most 4x",
+			small, gotSmall, large, gotLarge)
 	}
 }
 

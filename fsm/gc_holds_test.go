@@ -9,14 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Each backup has its own hold. A new cluster has none.
-func TestHolds(t *testing.T) {
+// Each backup places its own hold on garbage collection. A cluster restored from a backup starts without holds.
+func TestEachBackupHoldsGarbageCollection(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, Hold{Backup: "one", Hours: 2})
 	must(t, s, Hold{Backup: "two", Hours: 2})
 	must(t, s, Hold{Backup: "one"})
 	if _, err := do(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1})); !errors.Is(err, ErrHeld) {
-		t.Errorf("a sweep during the second backup: %v", err)
+		t.Errorf("sweep during the second backup = %v, want ErrHeld", err)
 	}
 
 	passHours(t, s, 2)
@@ -60,11 +60,11 @@ func TestHoldEndsWithoutRenewals(t *testing.T) {
 		s.Apply(&raft.Log{Index: s.AppliedIndex() + 1, Type: raft.LogCommand, Data: renew, AppendedAt: now})
 		now = now.Add(9 * time.Minute)
 		if err := sweepAt(now); !errors.Is(err, ErrHeld) {
-			t.Errorf("a sweep during the backup: %v", err)
+			t.Errorf("sweep during the backup = %v, want ErrHeld", err)
 		}
 	}
 
 	if err := sweepAt(now.Add(time.Minute)); err != nil {
-		t.Errorf("ten minutes after the last renewal: %v", err)
+		t.Errorf("sweep ten minutes after the last renewal = %v, want success", err)
 	}
 }

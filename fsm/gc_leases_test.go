@@ -10,7 +10,7 @@ import (
 	"pier/internal/oci"
 )
 
-// An image without a tag stays while it is pulled every day, also if deleted images are kept for only a day.
+// An untagged image is kept as long as it is pulled daily, even if the undo period is only one day.
 func TestPulledImageStaysWithAShortUndo(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, setPolicy(Policy{Pattern: "**", Undo: 24}))
@@ -26,15 +26,15 @@ func TestPulledImageStaysWithAShortUndo(t *testing.T) {
 		}
 		_, err := s.StatManifest("a", put.Digest)
 		if hour < 100 && err != nil {
-			t.Fatalf("hour %d: %v", hour, err)
+			t.Fatalf("the image is gone at hour %d, although it is pulled daily: %v", hour, err)
 		}
 		if hour == 200 && err == nil {
-			t.Error("it stays for ever")
+			t.Error("the image still exists more than 100 hours after its last pull")
 		}
 	}
 }
 
-// An image of one platform may be deployed by its digest. It must not go with the index that its tag has left.
+// A platform's image may be deployed by digest. While it is pulled, it must outlive its untagged index.
 func TestPulledPlatformStays(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
@@ -53,7 +53,7 @@ func TestPulledPlatformStays(t *testing.T) {
 			must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: child.Digest, Pull: true}}})
 		}
 		if _, err := s.StatManifest("a", child.Digest); err != nil {
-			t.Fatalf("hour %d: %v", hour, err)
+			t.Fatalf("the platform's image is gone at hour %d, although it is pulled weekly: %v", hour, err)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func sweepAll(t *testing.T, s *Machine, sweep Sweep) {
 	}
 }
 
-func TestPurgeRemovesAllThatOnlyTheImageKept(t *testing.T) {
+func TestPurgeRemovesWhatOnlyThatImageReferenced(t *testing.T) {
 	removals := map[string]func(*testing.T, *Machine, digest.Digest){
 		"purge": func(t *testing.T, s *Machine, d digest.Digest) {
 			must(t, s, Purge{Repo: "a", Digest: d})
@@ -62,36 +62,36 @@ func TestPurgeRemovesAllThatOnlyTheImageKept(t *testing.T) {
 
 			remove(t, s, leak)
 			if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 4, 5}) {
-				t.Errorf("the blobs %v are left", got)
+				t.Errorf("remaining blobs = %v, want [0 4 5]", got)
 			}
 			if info, _ := s.RepoInfo("a"); info.Manifests != 2 || info.Tags != 1 {
-				t.Errorf("%+v is left", info)
+				t.Errorf("repository = %+v, want 2 manifests and 1 tag", info)
 			}
 			if left, _, _ := s.Trash("a", "", 10); len(left) > 0 {
-				t.Errorf("the trash has %v", left)
+				t.Errorf("the trash has %v, want it empty", left)
 			}
 		})
 	}
 }
 
-func TestPurgedTagCanGoBack(t *testing.T) {
+func TestPurgedTagCanBeRestoredToItsPreviousImage(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	good := push(t, s, "a", []int{0}, "", "latest")
 	leak := push(t, s, "a", []int{1}, "", "latest")
 
 	must(t, s, Hold{Hours: 1, Backup: "b"})
 	if _, err := do(t, s, Purge{Repo: "a", Digest: leak}); !errors.Is(err, ErrHeld) {
-		t.Errorf("during a backup: %v", err)
+		t.Errorf("purge during a backup = %v, want ErrHeld", err)
 	}
 
 	must(t, s, Hold{Backup: "b"})
 	must(t, s, Purge{Repo: "a", Digest: leak})
 	sweepAll(t, s, Sweep{Repo: "a", Revoked: true})
 	if left, _, _ := s.Trash("a", "", 10); len(left) != 1 || left[0].Digest != good {
-		t.Errorf("the trash has %v", left)
+		t.Errorf("the trash has %v, want only the tag's previous image", left)
 	}
 	if _, err := do(t, s, RestoreManifest{Repo: "a", Digest: leak}); !errors.Is(err, ErrManifestUnknown) {
-		t.Errorf("restore the purged image: %v", err)
+		t.Errorf("restoring the purged image = %v, want ErrManifestUnknown", err)
 	}
 
 	must(t, s, RestoreManifest{Repo: "a", Digest: good, Tags: []oci.Tag{"latest"}})
@@ -107,7 +107,7 @@ func TestEmptyTrashOfDeletedRepositories(t *testing.T) {
 	sweepAll(t, s, Sweep{Repo: "a", Trash: true})
 	left, _, _ := s.DeletedRepositories("**", "", 10, func(oci.Repo) bool { return true })
 	if counts, _ := s.Counts(); len(left) != 1 || left[0].Repo != "b" || counts.Blobs != 1 {
-		t.Errorf("%v and %d blobs are left", left, counts.Blobs)
+		t.Errorf("the deleted repositories %v and %d blobs are left, want only b and 1 blob", left, counts.Blobs)
 	}
 }
 
@@ -119,6 +119,6 @@ func TestEmptyTrashKeepsSignaturesOfOtherImages(t *testing.T) {
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "list"}}})
 	sweepAll(t, s, Sweep{Repo: "a", Trash: true})
 	if got := referrersOf(t, s, "a", signed); len(got) != 1 {
-		t.Errorf("the referrers are %v", got)
+		t.Errorf("the referrers are %v, want the signature", got)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // A command that was authorized with outdated permissions changes nothing. If it is repeated it gets the same answer,
 // whatever has changed since.
-func TestGuarded(t *testing.T) {
+func TestGuardedCommandNeedsTheCurrentAccessVersion(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	put := func(access uint64) error {
 		t.Helper()
@@ -20,20 +20,20 @@ func TestGuarded(t *testing.T) {
 	}
 	version := s.AccessVersion
 	if err := put(0); err != nil {
-		t.Fatalf("with the current version: %v", err)
+		t.Fatalf("command with the current access version = %v, want success", err)
 	}
 	must(t, s, PutPrincipal{Principal: Principal{Name: "root"}})
 	must(t, s, SetSetting{Key: "k"})
 	for _, old := range []uint64{0, version() - 1, version() + 1} {
 		if err := put(old); !errors.Is(err, ErrAccessChanged) {
-			t.Errorf("with version %d of %d: %v", old, version(), err)
+			t.Errorf("command with access version %d instead of %d = %v, want ErrAccessChanged", old, version(), err)
 		}
 	}
 	if v, err := s.Setting("k"); err != nil || v != "" {
 		t.Errorf("the refused command changed the state: %q, %v", v, err)
 	}
 	if err := put(version()); err != nil {
-		t.Errorf("with the new version: %v", err)
+		t.Errorf("command with the new access version = %v, want success", err)
 	}
 
 	data, err := Encode(CommandID{Node: "n", Epoch: 1, Seq: 1}, Guarded{Access: version(),
@@ -49,15 +49,15 @@ func TestGuarded(t *testing.T) {
 	first := apply()
 	must(t, s, PutPrincipal{Principal: Principal{Name: "bob"}})
 	if again := apply(); !bytes.Equal(first, again) {
-		t.Errorf("first %x, again %x", first, again)
+		t.Errorf("first result = %x, result of the repeated command = %x; want them equal", first, again)
 	}
 }
 
-// Only a plain command can be guarded, and a part of an entry can't be read.
+// Guarded can't wrap nil or another Guarded, and a truncated entry can't be decoded.
 func TestGuardedHoldsAPlainCommand(t *testing.T) {
 	for _, bad := range []Command{nil, Guarded{Command: DeleteTags{}}} {
 		if _, err := Encode(CommandID{}, Guarded{Command: bad}); err == nil {
-			t.Errorf("%T can be guarded", bad)
+			t.Errorf("encoding a Guarded around %T succeeded, want an error", bad)
 		}
 	}
 	good, err := Encode(CommandID{}, Guarded{Access: 7, Command: DeleteRepository{Repo: "a"}})
@@ -66,7 +66,7 @@ func TestGuardedHoldsAPlainCommand(t *testing.T) {
 	}
 	for n := range good {
 		if _, c, err := Decode(good[:n]); err == nil {
-			t.Errorf("the first %d bytes are read as %+v", n, c)
+			t.Errorf("the first %d bytes decode as %+v, want an error", n, c)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func TestPrincipalWithGrants(t *testing.T) {
 	for _, bad := range [][]Grant{{{Subject: "other", Right: "pull", Pattern: "a"}},
 		{{Subject: "ci", Right: "pull", Pattern: "a"}, {Subject: "ci"}}} {
 		if _, err := do(t, s, PutPrincipal{Principal: robot, Grants: bad}); err == nil {
-			t.Errorf("%+v", bad)
+			t.Errorf("adding a robot with the invalid grants %+v succeeded, want an error", bad)
 		}
 	}
 	if a, err := s.Access(); err != nil || a.Version != 0 || len(a.Principals)+len(a.Grants) != 0 {
@@ -86,6 +86,6 @@ func TestPrincipalWithGrants(t *testing.T) {
 	}
 	must(t, s, PutPrincipal{Principal: robot, Grants: []Grant{{Subject: "ci", Right: "pull", Pattern: "a"}}})
 	if a, err := s.Access(); err != nil || len(a.Grants) != 1 || len(a.Principals) != 1 {
-		t.Errorf("%+v, %v", a, err)
+		t.Errorf("access = %+v, %v; want 1 principal and 1 grant", a, err)
 	}
 }

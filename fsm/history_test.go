@@ -48,7 +48,7 @@ func newHistory(seed uint64, n int) *history {
 			}
 		}
 
-		if h.rnd.IntN(20) == 0 { // a new boot counts anew
+		if h.rnd.IntN(20) == 0 { // After a restart, the sequence numbers start over.
 			*id = CommandID{Node: node, Epoch: id.Epoch + 1}
 		}
 		if h.rnd.IntN(20) == 0 {
@@ -59,6 +59,7 @@ func newHistory(seed uint64, n int) *history {
 	return h
 }
 
+// one returns one of the values at random.
 func one[T any](h *history, of ...T) T { return of[h.rnd.IntN(len(of))] }
 
 func (h *history) add(id *CommandID, c Command) {
@@ -128,7 +129,7 @@ func (h *history) command(node model.NodeID) Command {
 	if h.rnd.IntN(2) == 0 {
 		return h.maintenanceCommand(repo, tag)
 	}
-	return one(h, hostile()...)
+	return one(h, invalidCommands()...)
 }
 
 // maintenanceCommand generates a command that deletes, restores, renames or sweeps.
@@ -220,8 +221,8 @@ func (h *history) manifest(repo oci.Repo, blob digest.Digest, tag oci.Tag) Comma
 	return p
 }
 
-// hostile returns commands that must be refused. An entry that can't be applied would stop every node for good.
-func hostile() []Command {
+// invalidCommands returns commands that must be refused. An entry that can't be applied would stop every node for good.
+func invalidCommands() []Command {
 	long := strings.Repeat("x", 40000)
 	return []Command{
 		BootNode{}, BootNode{ID: "a\x00b"}, BootNode{ID: model.NodeID(long)}, ForgetNode{}, MarkNode{ID: model.NodeID(long)},
@@ -271,7 +272,7 @@ func FuzzHistory(f *testing.F) {
 	for i := range uint64(8) {
 		f.Add(i, uint8(100), uint8(17*i))
 	}
-	f.Add(uint64(50563), uint8(108), uint8(9)) // a manifest under another type, which names less
+	f.Add(uint64(50563), uint8(108), uint8(9)) // pushes a manifest again with a type that references fewer blobs
 	f.Fuzz(func(t *testing.T, seed uint64, length, cut uint8) {
 		n := int(length)%120 + 2
 		checkHistory(t, newHistory(seed, n), Level, cut)
@@ -298,7 +299,7 @@ func checkHistory(t *testing.T, h *history, level int, cut uint8) {
 	configure(batched)
 	for done := 0; done < len(logs); {
 		next := min(done+1+h.rnd.IntN(10), len(logs))
-		batched.ApplyBatch(logs[done/2 : next]) // what is there already is passed over
+		batched.ApplyBatch(logs[done/2 : next]) // Entries that were already applied are skipped.
 		done = next
 		if done%3 == 0 { // the batches in between share a transaction
 			if err := batched.Commit(); err != nil {
@@ -328,14 +329,14 @@ func checkHistory(t *testing.T, h *history, level int, cut uint8) {
 	got := content(t, repeated)
 	for _, m := range []map[string]string{got, want} {
 		delete(m, string(tableMeta)+"/"+string(keyApplied))  // the last entry may be a repetition
-		delete(m, string(tableMeta)+"/"+string(keyChecksum)) // it covers that index
+		delete(m, string(tableMeta)+"/"+string(keyChecksum)) // the checksum covers the applied index
 	}
 	compare(t, "repeated", want, got)
 }
 
 func TestFromMillis(t *testing.T) {
 	if !FromMillis(uint64(0)).IsZero() || !FromMillis(int64(1_000_000)).Equal(time.UnixMilli(1_000_000)) {
-		t.Error("FromMillis returns another time")
+		t.Error("FromMillis is wrong: want the zero time for 0, and the result of time.UnixMilli otherwise")
 	}
 }
 

@@ -23,7 +23,8 @@ func index(repo oci.Repo, mediaType string, list []digest.Digest, tags ...oci.Ta
 	return PutManifest{Repo: repo, Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body, Tags: tags}
 }
 
-// An index that lists large indexes costs no more than its own size, since all other changes wait for it.
+// The cost of pushing an index must not depend on the size of the indexes that it lists, because all other changes wait
+// for it.
 func TestIndexOfLargeIndexes(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
@@ -40,13 +41,13 @@ func TestIndexOfLargeIndexes(t *testing.T) {
 
 	info, err := s.StatManifest("a", last)
 	if err != nil || info.ImageSize != maxImageSize {
-		t.Errorf("its size is %d, %v", info.ImageSize, err)
+		t.Errorf("image size of the outermost index = %d, %v; want maxImageSize", info.ImageSize, err)
 	}
 
 	err = s.view(func(tx *bolt.Tx) error {
 		c, r := newChange(tx), findRepo(tx, "a")
 		if n := testing.AllocsPerRun(10, func() { c.imageSize(r, hashOf(last)) }); n > 20 {
-			t.Errorf("to read the size of an index takes %v allocations", n)
+			t.Errorf("reading the size of an index takes %v allocations, want at most 20", n)
 		}
 		return c.err
 	})
@@ -57,9 +58,9 @@ func TestIndexOfLargeIndexes(t *testing.T) {
 	checkWhole(t, s)
 }
 
-// What an index lists may be manifests of types that Pier doesn't know. They can be deleted with it, or before it if
-// they are attached to another one. Then the state is still whole.
-func TestDeletedPartsOfOtherTypes(t *testing.T) {
+// An index may list manifests of unknown types. If such a manifest has a subject, it can be deleted before the index,
+// and the state stays consistent.
+func TestDeletingAListedManifestOfUnknownType(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
 	body := []byte(`{"subject":{"mediaType":"m","digest":"` + string(blobDigest(1)) + `","size":1}}`)

@@ -77,6 +77,6 @@ func TestIteratorYieldsItsErrorOnce(t *testing.T) {
 	}
 
 	if len(errs) != 1 || !errors.Is(errs[0], ErrNameUnknown) {
-		t.Errorf("got %v", errs)
+		t.Errorf("errors from the iterator = %v, want ErrNameUnknown once", errs)
 	}
 }

@@ -12,14 +12,15 @@ import (
 	"pier/internal/oci"
 )
 
-// attachment returns a manifest without blobs that refers to a subject. Its annotations have a number of bytes.
+// attachment returns a manifest that has a subject, no blobs, and an annotation of the given size.
 func attachment(i, size int) PutManifest {
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"subject":{"digest":%q},"annotations":{"n":"%d","x":%q}}`,
 		blobDigest(0), i, strings.Repeat("x", size))
 	return PutManifest{Repo: "team/app", Digest: digest.FromBytes(body), MediaType: oci.TypeOCIIndex, Body: body}
 }
 
-// A tiny manifest costs little, also next to large ones: many of them would take gigabytes of memory at once.
+// Storing a tiny manifest must not rewrite the large ones next to it, or a batch of pushes would take gigabytes of
+// memory.
 func TestTinyManifestsNextToLargeOnes(t *testing.T) {
 	t.Parallel()
 
@@ -41,14 +42,14 @@ func TestTinyManifestsNextToLargeOnes(t *testing.T) {
 	before := written()
 	push(40, 40, 1)
 	if each := (written() - before) / 40; each > 256<<10 {
-		t.Errorf("a tiny manifest writes %d KiB", each>>10)
+		t.Errorf("a tiny manifest writes %d KiB, want at most 256", each>>10)
 	}
 
 	checkWhole(t, s)
 }
 
-// Large manifests come and go as a whole.
-func TestLargeManifests(t *testing.T) {
+// A large manifest survives a restore and a restart, and leaves no keys behind once it is collected.
+func TestLargeManifestIsStoredAndRemovedCompletely(t *testing.T) {
 	t.Parallel()
 
 	path := filepath.Join(t.TempDir(), "s")
@@ -60,7 +61,7 @@ func TestLargeManifests(t *testing.T) {
 		RestoreManifest{Repo: large.Repo, Digest: large.Digest},
 	} {
 		if _, err := do(t, s, c); err != nil {
-			t.Fatalf("%T: %v", c, err)
+			t.Fatalf("%T was refused: %v", c, err)
 		}
 		checkWhole(t, s)
 	}
@@ -71,7 +72,7 @@ func TestLargeManifests(t *testing.T) {
 
 	s = open(t, path)
 	if _, err := s.ManifestBody("other", large.Digest); !errors.Is(err, ErrManifestUnknown) {
-		t.Errorf("the body in another repository: %v", err)
+		t.Errorf("reading the manifest from another repository = %v, want ErrManifestUnknown", err)
 	}
 	if m, err := s.Manifest(large.Repo, large.Digest); err != nil || string(m.Body) != string(large.Body) {
 		t.Errorf("the manifest has %d bytes, %v; want %d", len(m.Body), err, len(large.Body))
@@ -93,7 +94,7 @@ func TestLargeManifests(t *testing.T) {
 	checkWhole(t, s)
 	for k := range content(t, s) {
 		if strings.HasPrefix(k, string(tableBodies)) || strings.HasPrefix(k, string(tableLarge)) {
-			t.Errorf("%q is left of it", k)
+			t.Errorf("the key %q remains after the manifest was collected", k)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-func TestUploadNeverCountsAsTheUpstreams(t *testing.T) {
+func TestUploadedBlobNeverCountsAsFromUpstream(t *testing.T) {
 	s := openForSweeps(t)
 	must(t, s, PutDocument{Document: Document{Kind: KindUpstream, Name: "hub", Body: []byte("{}")}})
 
@@ -15,7 +15,7 @@ func TestUploadNeverCountsAsTheUpstreams(t *testing.T) {
 	wantDelivered := func(what string, blob LinkBlob, want bool) {
 		t.Helper()
 		if got, err := s.HasFromUpstream("hub", "hub", blob.Digest); got != want || err != nil {
-			t.Errorf("%s: got %v, %v, want %v", what, got, err, want)
+			t.Errorf("HasFromUpstream for %s = %v, %v; want %v", what, got, err, want)
 		}
 	}
 

@@ -27,8 +27,8 @@ func referrers(t *testing.T, s *Machine, subject digest.Digest, artifactType str
 	return out
 }
 
-// Moving a fallback tag must cost as much as moving any tag. The index under it is read when referrers are listed: with
-// a record for each entry, one client could stop the writes of all.
+// Moving a fallback tag must cost no more than moving any other tag, so its index is read only when referrers are
+// listed. If each entry got a record, one client could block all writes.
 func TestFallbackTagWritesNoReferrers(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
@@ -48,16 +48,16 @@ func TestFallbackTagWritesNoReferrers(t *testing.T) {
 
 	for k := range content(t, s) {
 		if strings.HasPrefix(k, string(tableReferrers)) {
-			t.Errorf("a tag wrote %q", k)
+			t.Errorf("pushing a fallback tag wrote the referrer record %q, want none", k)
 		}
 	}
 	if got := referrers(t, s, blobDigest(3), ""); len(got) != 20 {
-		t.Errorf("%d referrers", len(got))
+		t.Errorf("got %d referrers, want 20", len(got))
 	}
 }
 
-// A list for people needs no annotations that take megabytes.
-func TestBriefReferrers(t *testing.T) {
+// A brief listing is meant for display, so it leaves out large annotations.
+func TestBriefReferrersOmitLargeAnnotations(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	for n, want := range map[int]int{10: 1, briefSize: 0} {
@@ -66,7 +66,8 @@ func TestBriefReferrers(t *testing.T) {
 		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body})
 		err := s.Referrers("a", blobDigest(n), ReferrerQuery{Brief: true}, func(d oci.Descriptor) bool {
 			if len(d.Annotations) != want || d.ArtifactType != "a/b" || d.MediaType != "x/y" || d.Size != int64(len(body)) {
-				t.Errorf("with %d bytes of annotations: %d, %s, %s, %d", n, len(d.Annotations), d.ArtifactType, d.MediaType, d.Size)
+				t.Errorf("referrer with a %d-byte annotation: %d annotations, types %s and %s, size %d; want %d, a/b and x/y, %d",
+					n, len(d.Annotations), d.ArtifactType, d.MediaType, d.Size, want, len(body))
 			}
 			return true
 		})
@@ -107,7 +108,7 @@ func TestListedReferrerCantBeDeleted(t *testing.T) {
 			Tags: []oci.Tag{"1"}})
 	for _, d := range []digest.Digest{img, attestation} {
 		if _, err := do(t, s, DeleteManifest{Repo: "a", Digest: d}); !errors.As(err, new(*ReferencedError)) {
-			t.Errorf("deleted %s: %v", d, err)
+			t.Errorf("deleting the listed manifest %s = %v, want a ReferencedError", d, err)
 		}
 	}
 }

@@ -52,6 +52,7 @@ func openWithBug(t *testing.T, cfg Config) (*Machine, []*raft.Log) {
 	return s, entries
 }
 
+// wantTagsOfA checks the tags of repository a, and that the state file is intact.
 func wantTagsOfA(t *testing.T, s *Machine, want ...oci.Tag) {
 	t.Helper()
 

@@ -42,7 +42,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 			}
 
 			if days, err := s.Reclaimable("a"); err != nil || (tt.stays && len(days) > 0) {
-				t.Errorf("reclaimable: %v, %v", days, err)
+				t.Errorf("Reclaimable = %v, %v; want no error, and nothing while the image is pinned", days, err)
 			}
 
 			for range 3 {
@@ -52,7 +52,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 
 			reasons, err := s.WhyIn("a", layers[0])
 			if pinned := len(reasons) == 1 && reasons[0].Pinned; pinned != tt.stays || err != nil {
-				t.Errorf("the layer is kept by %+v, %v", reasons, err)
+				t.Errorf("the layer is kept by %+v, %v; want pinned: %t", reasons, err, tt.stays)
 			}
 
 			hasLease, err := query(s.State, func(tx *bolt.Tx) (bool, error) {
@@ -60,7 +60,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 				return first != nil, nil
 			})
 			if hasLease != tt.stays || err != nil {
-				t.Errorf("a lease is left: %v, %v", hasLease, err)
+				t.Errorf("a lease exists = %v, %v; want %t", hasLease, err, tt.stays)
 			}
 		})
 	}

@@ -13,9 +13,10 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
+	"pier/test/kit/diff"
 )
 
-// A check of a quota looks at each upload on the node. Uploads to repositories with many folders must not slow it down.
+// A quota check looks at every upload on the node. Deeply nested repository names must not slow it down.
 func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	deep := oci.Repo(strings.Repeat("a/", 127) + "a")
@@ -31,11 +32,11 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 		err := s.CheckQuota(in, false, func(to func(oci.Repo) bool) int64 {
 			for repo, matches := range want {
 				if to(repo) != matches {
-					t.Errorf("%s: the quota of %s counts uploads to %.10s: %t", in, pattern, repo, !matches)
+					t.Errorf("%s: the quota of %s counts uploads to %.10s: %t, want %t", in, pattern, repo, !matches, matches)
 				}
 			}
 			if n := testing.AllocsPerRun(10, func() { to(deep) }); n > 0 {
-				t.Errorf("%s: it takes %v allocations to look at an upload", pattern, n)
+				t.Errorf("%s: matching an upload takes %v allocations, want 0", pattern, n)
 			}
 			return 0
 		})
@@ -65,7 +66,7 @@ func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
 		return after.Mallocs - before.Mallocs
 	}
 	if short, deep := allocations("a"), allocations(oci.Repo(strings.Repeat("a/", 126)+"a")); deep > 2*short {
-		t.Errorf("%d allocations with a deep name, %d with a short one", deep, short)
+		t.Errorf("%d allocations with a deep name, %d with a short one; want at most twice as many", deep, short)
 	}
 }
 
@@ -78,16 +79,16 @@ func TestTagsCountInQuotas(t *testing.T) {
 	var err error
 	for i := 0; err == nil; i++ {
 		if i == 20 {
-			t.Fatal("the quota takes any number of tags")
+			t.Fatal("20 new tags were accepted, want the quota to refuse one")
 		}
 		_, err = do(t, s, RestoreManifest{Repo: "a", Digest: first, Tags: []oci.Tag{oci.Tag(fmt.Sprint("t", i))}})
 	}
 	if !errors.Is(err, ErrQuota) {
-		t.Fatal(err)
+		t.Fatalf("adding tags until the quota is full = %v, want ErrQuota", err)
 	}
 
 	if _, err := do(t, s, image("a", []digest.Digest{blobDigest(0)}, "", "new")); !errors.Is(err, ErrQuota) {
-		t.Errorf("a push with a new tag: %v", err)
+		t.Errorf("pushing a new tag with a full quota = %v, want ErrQuota", err)
 	}
 
 	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []oci.Tag{"one"}, Replace: true})
@@ -103,7 +104,7 @@ func TestDeletedBlobCountsUntilASweep(t *testing.T) {
 	must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(0)})
 	next := LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 9 << 20}
 	if _, err := do(t, s, next); !errors.Is(err, ErrQuota) {
-		t.Errorf("beside the deleted blob: %v", err)
+		t.Errorf("upload before the deleted blob is collected = %v, want ErrQuota", err)
 	}
 	checkWhole(t, s)
 	passHours(t, s, 2)
@@ -126,10 +127,11 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		must(t, s, EditPolicy{Put: cmd})
 		all, err := s.Policies()
 		if err != nil || len(all) != 1 {
-			t.Fatal(all, err)
+			t.Fatalf("policies = %+v, %v; want one", all, err)
 		}
-		if want.Generation = all[0].Generation; !reflect.DeepEqual(all[0].Policy, want) {
-			t.Errorf("after %+v the policy is %+v", cmd, all[0].Policy)
+		want.Generation = all[0].Generation
+		if d := diff.Of(want, all[0].Policy); d != "" {
+			t.Errorf("after %+v, the policy differs %s", cmd, d)
 		}
 	}
 
@@ -161,12 +163,12 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 
 	mistyped := PutPolicy{Policy: full, Unset: []string{"typo"}}
 	if _, err := do(t, s, EditPolicy{Put: mistyped}); !errors.Is(err, ErrPolicyInvalid) {
-		t.Errorf("an unknown rule was dropped: %v", err)
+		t.Errorf("unsetting an unknown rule = %v, want ErrPolicyInvalid", err)
 	}
 
 	must(t, s, EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a"}, Unset: names}})
 	if all, err := s.Policies(); err != nil || len(all) > 0 {
-		t.Errorf("a policy without rules stays: %+v, %v", all, err)
+		t.Errorf("policies after unsetting every rule = %+v, %v; want none", all, err)
 	}
 }
 
@@ -179,16 +181,17 @@ func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	applied, rules, err := s.PoliciesOf("team/a")
 	want := Policy{Undo: 7, Immutable: []string{"v*"}, KeepVersions: 9, SparseIndexes: true}
 	want.Signers, want.SignedTags = []string{"a"}, []string{"s*"}
-	if err != nil || !reflect.DeepEqual(rules, want) {
-		t.Errorf("the rules are %+v, %v", rules, err)
+	if d := diff.Of(want, rules); err != nil || d != "" {
+		t.Errorf("PoliciesOf failed (%v), or the effective rules differ %s", err, d)
 	}
 
 	for i, want := range []Policy{
 		{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
 		{Pattern: "**", Immutable: []string{"v*"}, Quota: 1 << 30, SparseIndexes: true, SignedTags: []string{"s*"}},
 	} {
-		if want.Generation = applied[i].Generation; !reflect.DeepEqual(applied[i].Policy, want) {
-			t.Errorf("%+v applies, want %+v", applied[i].Policy, want)
+		want.Generation = applied[i].Generation
+		if d := diff.Of(want, applied[i].Policy); d != "" {
+			t.Errorf("applied policy %d differs %s", i, d)
 		}
 	}
 }

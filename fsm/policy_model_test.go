@@ -14,7 +14,7 @@ import (
 
 func anyOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
-// After any sequence of changes, the effective rules are at least as strict as each layer with those around it.
+// After any sequence of edits, the policies of a nested namespace never loosen the rules of the namespaces around it.
 func TestInnerLayersNeverLoosen(t *testing.T) {
 	const repo = "a/b/c"
 	random := rand.New(rand.NewPCG(3, 4))
@@ -33,7 +33,7 @@ func TestInnerLayersNeverLoosen(t *testing.T) {
 
 		_, err := do(t, s, edit)
 		if !edit.Remove && (err == nil) != edit.Namespace.Contains(policy.Pattern) {
-			t.Fatalf("%+v: %v", edit, err)
+			t.Fatalf("edit %+v returned %v, want success exactly if the pattern is within the namespace", edit, err)
 		}
 
 		if i%20 == 0 {
@@ -97,7 +97,7 @@ func TestPolicyRecordBytes(t *testing.T) {
 		"\x92\xa1a\x91\x95\x91\xa2p*\x01\x02\xce\x00\x00\x00\x03\xc0": extended,
 	} {
 		if got, err := encodePolicy(record); err != nil || string(got) != string(plain)+suffix {
-			t.Errorf("%+v is stored as %q, %v", record, got, err)
+			t.Errorf("%+v is stored as %q, %v; want %q", record, got, err, string(plain)+suffix)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func TestStoredFieldsAreValid(t *testing.T) {
 	for _, example := range storedExamples() {
 		visitFields(reflect.TypeOf(example), func(parent reflect.Type, field reflect.StructField) {
 			if err := checkField(parent, field); err != nil {
-				t.Errorf("%s.%s: %v", parent, field.Name, err)
+				t.Errorf("the field %s.%s is invalid: %v", parent, field.Name, err)
 			}
 		})
 	}

@@ -173,6 +173,7 @@ func TestReleasedLevel3(t *testing.T) {
 	pinValues(t, "level-3", pinned)
 }
 
+// pinValues compares named values with a golden file.
 func pinValues(t *testing.T, file string, values map[string]any) {
 	var lines []string
 	for _, name := range slices.Sorted(maps.Keys(values)) {

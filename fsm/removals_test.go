@@ -15,7 +15,7 @@ func TestRemovalsAreListedOrReportedAsIncomplete(t *testing.T) {
 	s.noteRemovals(20, []hash{hashOf(want[0])})
 
 	if got, _, complete := s.Removals(10); !complete || !slices.Equal(got, want) {
-		t.Errorf("got %v, complete: %v; want %v", got, complete, want)
+		t.Errorf("Removals = %v, complete: %v; want the complete list %v", got, complete, want)
 	}
 
 	s.noteRemovals(30, make([]hash, 2*maxRemovals))

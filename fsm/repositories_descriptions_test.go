@@ -9,6 +9,7 @@ import (
 	"pier/internal/oci"
 )
 
+// wantTexts checks a repository's description and README.
 func wantTexts(t *testing.T, s *Machine, repo oci.Repo, description, readme string) {
 	t.Helper()
 
@@ -67,7 +68,7 @@ func TestRefusedDescriptions(t *testing.T) {
 		{Repo: "a", Readme: new(strings.Repeat("x", MaxReadme+1))}:         ErrCommandInvalid,
 	} {
 		if _, err := do(t, s, cmd); !errors.Is(err, want) {
-			t.Errorf("got %v, want %v", err, want)
+			t.Errorf("DescribeRepository = %v, want %v", err, want)
 		}
 	}
 	wantTexts(t, s, "a", "", "")

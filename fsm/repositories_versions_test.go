@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestContentVersion(t *testing.T) {
+func TestContentVersionChangesWithItsRepository(t *testing.T) {
 	s := openForSweeps(t)
 	d := push(t, s, "app", []int{1}, "", "v1")
 
@@ -44,7 +44,7 @@ func TestContentVersion(t *testing.T) {
 	wantChange("a snapshot", true)
 }
 
-func TestImageStamp(t *testing.T) {
+func TestImageStampChangesWithTagsAndAttachments(t *testing.T) {
 	s := openForSweeps(t)
 	d := push(t, s, "app", []int{1}, "", "v1")
 

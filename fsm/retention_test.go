@@ -25,10 +25,11 @@ func TestPulledTagsAreInUse(t *testing.T) {
 
 		tags, _, err := s.TagsByTime("a", "", 1)
 		if err != nil || len(tags) != 1 {
-			t.Fatal(tags, err)
+			t.Fatalf("tags = %v, %v; want one", tags, err)
 		}
 		if keeps := tags[0].Unused < rules.KeepUsed; keeps != test.keeps {
-			t.Errorf("after %d more hours, the tag has been unused for %d hours", test.hours, tags[0].Unused)
+			t.Errorf("after %d more hours, the tag has been unused for %d hours; want it kept: %t",
+				test.hours, tags[0].Unused, test.keeps)
 		}
 	}
 }
@@ -47,10 +48,10 @@ func TestPushingAgainKeepsATag(t *testing.T) {
 	push(t, s, "a", []int{1}, "", "again")
 	tags, _, err := s.TagsByTime("a", "", 10)
 	if err != nil || len(tags) != 2 || tags[0].Tag != "again" || tags[0].Unused != 0 || tags[1].Unused != 4 {
-		t.Errorf("%+v, %v", tags, err)
+		t.Errorf("tags = %+v, %v; want the re-pushed tag first and in use, and the other unused for 4 hours", tags, err)
 	}
 	if moves, err := s.History("a", "again", 10); err != nil || len(moves) != 1 || moves[0] != before[0] {
-		t.Errorf("its history: %+v, %v", moves, err)
+		t.Errorf("history of the re-pushed tag = %+v, %v; want it unchanged", moves, err)
 	}
 
 	if err := s.Check(); err != nil {

@@ -63,8 +63,10 @@ func newFullHistory(seed uint64, level, count int) *history {
 	return h.history
 }
 
+// oneIn returns true with a probability of 1/n.
 func (h *fullHistory) oneIn(n int) bool { return h.rnd.IntN(n) == 0 }
 
+// word returns one of the choices at random.
 func (h *fullHistory) word(choices ...string) string { return one(h.history, choices...) }
 
 func (h *fullHistory) tags() []oci.Tag {

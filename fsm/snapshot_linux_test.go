@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// A node with a full disk that is far behind learns only by a snapshot which images were deleted. It must not keep the
-// space for that to itself.
+// A node that is far behind learns only from a snapshot which images were deleted. If its disk is full, it must release
+// its reserved space to receive that snapshot.
 func TestSnapshotOnAFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	leader := open(t, filepath.Join(dir, "l"))
@@ -30,13 +30,13 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	}
 	first := &sink{state: follower.applier, file: full, writer: follower.budget.Writer(full, 0)}
 	if _, err := first.Write(snapshot); err == nil || rooms != 1 {
-		t.Errorf("made room %d times, %v", rooms, err)
+		t.Errorf("writing to a full disk called MakeRoom %d times and returned %v, want one call and an error", rooms, err)
 	}
 	if err := first.Cancel(); err != nil {
 		t.Error(err)
 	}
 
 	if err := install(follower, snapshot); err != nil {
-		t.Errorf("the next try: %v", err)
+		t.Errorf("second attempt to install the snapshot = %v, want success", err)
 	}
 }

@@ -13,6 +13,6 @@ func TestPublicPositionNamesNoItem(t *testing.T) {
 
 	public := Sweep{Repo: "app"}.PublicPosition(position)
 	if bytes.Contains(public, []byte("secret")) || !bytes.HasPrefix(position, public) {
-		t.Errorf("the position %q became %q", position, public)
+		t.Errorf("the position %q became %q, want a prefix without the tag's name", position, public)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"pier/internal/oci"
 )
 
-// What a tag leads to stays, and the rest goes when its time is over.
-func TestSweep(t *testing.T) {
+// Garbage collection keeps everything that is reachable from a tag, and removes the rest when its lease expires.
+func TestSweepRemovesOnlyUnreachableContent(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	old := push(t, s, "a", []int{0, 1}, "", "latest")
 	signature := push(t, s, "a", []int{2}, old)
@@ -27,26 +27,26 @@ func TestSweep(t *testing.T) {
 
 	passHours(t, s, uploadLease+1)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1, 2, 3}) {
-		t.Errorf("a day after the push the repository has %v", got)
+		t.Errorf("blobs a day after the push = %v, want [0 1 2 3]", got)
 	}
 
 	now := push(t, s, "a", []int{1, 5}, "", "latest")
 	passHours(t, s, defaultUndo-1)
 	for _, d := range []digest.Digest{old, signature, cosign, now} {
 		if _, err := s.StatManifest("a", d); err != nil {
-			t.Errorf("before the time to undo is over: %v", err)
+			t.Errorf("a manifest is gone before the end of the undo period: %v", err)
 		}
 	}
 
 	passHours(t, s, 2*defaultUndo+2*uploadLease)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{1, 5}) {
-		t.Errorf("in the end the repository has %v", got)
+		t.Errorf("blobs after all leases have expired = %v, want [1 5]", got)
 	}
 	if c, err := s.Counts(); err != nil || c.Manifests != 1 || c.Tags != 1 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("counts = %+v, %v; want 1 manifest and 1 tag", c, err)
 	}
 	if c, err := s.GCStats(); err != nil || c.TotalFreed != 1+1+4+8 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("garbage collection statistics = %+v, %v; want 14 bytes freed in total", c, err)
 	}
 }
 
@@ -73,12 +73,12 @@ func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
 
 	passHours(t, s, 2*defaultUndo)
 	if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1, 2}) {
-		t.Errorf("it has %v", got)
+		t.Errorf("blobs after garbage collection = %v, want [0 1 2]", got)
 	}
 }
 
-// A client that was told that a layer is there can push the manifest for half a day.
-func TestRenewedLease(t *testing.T) {
+// Once a client has been told that a layer exists, it has at least half a day to push the manifest.
+func TestRenewedLeaseKeepsAnUnreferencedBlob(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	passHours(t, s, uploadLease/2)
@@ -91,30 +91,30 @@ func TestRenewedLease(t *testing.T) {
 		return soon
 	}
 	if soon() {
-		t.Error("renewed too early")
+		t.Error("EndsSoon halfway through the lease = true, want false")
 	}
 
 	passHours(t, s, 1)
 	if !soon() {
-		t.Error("not renewed")
+		t.Error("EndsSoon in the second half of the lease = false, want true")
 	}
 
 	must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: blobDigest(0), Blob: true}}})
 	passHours(t, s, uploadLease-1)
 	if got := blobs(t, s, "a"); soon() != true || len(got) != 1 {
-		t.Errorf("it has %v", got)
+		t.Errorf("blobs in the last hour of the renewed lease = %v, want one whose lease ends soon", got)
 	}
 
 	if passHours(t, s, 1); len(blobs(t, s, "a")) != 0 {
-		t.Error("it stays without a use")
+		t.Error("the unreferenced blob has outlived its lease")
 	}
 	if r, _, err := s.Repositories("", "", 10); err != nil || len(r) != 0 {
-		t.Errorf("the empty repository stays: %v, %v", r, err)
+		t.Errorf("repositories = %v, %v; want the empty repository removed", r, err)
 	}
 }
 
-// A leader's clock that jumps by years removes nothing. Nor do hours that another leader has counted already.
-func TestClocksRemoveNothing(t *testing.T) {
+// Nothing expires when the leader's clock jumps by years, or when a new leader repeats the sweep for an hour.
+func TestClockJumpsRemoveNothing(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{0}, "", "t")
 	push(t, s, "a", []int{1}, "", "t")
@@ -128,13 +128,13 @@ func TestClocksRemoveNothing(t *testing.T) {
 	}
 
 	if _, err := do(t, s, firstBatch(Sweep{Hour: 9999})); !errors.Is(err, ErrConditionFailed) {
-		t.Errorf("a leap of hours: %v", err)
+		t.Errorf("sweep that skips hours = %v, want ErrConditionFailed", err)
 	}
 	if got := blobs(t, s, "a"); len(got) != 2 {
-		t.Errorf("the repository has %v", got)
+		t.Errorf("blobs = %v, want both", got)
 	}
 	if hour, err := s.Hour(); err != nil || hour != 1 {
-		t.Errorf("hour %d, %v", hour, err)
+		t.Errorf("cluster hour = %d, %v; want 1", hour, err)
 	}
 }
 
@@ -239,8 +239,8 @@ func deletions(t *testing.T) map[string]deletion {
 	}
 }
 
-// Each kind of deletion can be undone until its time is over, with all that belongs to it.
-func TestUndo(t *testing.T) {
+// Every kind of deletion can be undone completely until the undo period ends.
+func TestDeletionsCanBeUndoneWithinTheUndoPeriod(t *testing.T) {
 	for name, test := range deletions(t) {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -260,7 +260,7 @@ func TestUndo(t *testing.T) {
 				t.Fatal(err)
 			}
 			if now := visibleState(t, s, "a"); !maps.Equal(now, before) {
-				t.Errorf("restored %v\nnot %v", now, before)
+				t.Errorf("restored repository = %v\nwant %v", now, before)
 			}
 			checkWhole(t, s)
 
@@ -269,14 +269,14 @@ func TestUndo(t *testing.T) {
 			}
 			passHours(t, s, defaultUndo+1)
 			if err := test.restore(s, d); err == nil {
-				t.Error("restored after its time")
+				t.Error("the restore succeeded after the undo period, want an error")
 			}
 		})
 	}
 }
 
-// A deleted repository goes in steps that leave time for other commands.
-func TestLargeRepositoryGoesInSteps(t *testing.T) {
+// A deleted repository is removed in batches, so that other commands can run in between.
+func TestLargeRepositoryIsRemovedInBatches(t *testing.T) {
 	t.Parallel()
 
 	s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -291,17 +291,17 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 
 	all := RestoreManifest{Repo: "a", Digest: put.Digest, Tags: put.Tags}
 	if _, err := do(t, s, all); !errors.Is(err, ErrTooManyTags) {
-		t.Errorf("one command set %d tags: %v", tags, err)
+		t.Errorf("restoring %d tags in one command = %v, want ErrTooManyTags", tags, err)
 	}
 
 	must(t, s, DeleteRepository{Repo: "a"})
 	if c, err := s.Counts(); err != nil || c.Tags+c.Manifests+c.Repositories != 0 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("counts after the deletion = %+v, %v; want no tags, manifests or repositories", c, err)
 	}
 
 	must(t, s, RestoreRepository{Repo: "a", As: "b"})
 	if c, err := s.Counts(); err != nil || c.Tags != tags {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("counts after the restore = %+v, %v; want %d tags", c, err, tags)
 	}
 
 	must(t, s, DeleteRepository{Repo: "b"})
@@ -309,21 +309,22 @@ func TestLargeRepositoryGoesInSteps(t *testing.T) {
 	for more := true; more; steps++ {
 		more = must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1, Trash: true})).(SweepBatchResult).Swept.More
 		if _, err := do(t, s, RestoreRepository{Repo: "b", As: "b"}); !errors.Is(err, ErrNameUnknown) {
-			t.Fatalf("what was left of a repository came back: %v", err)
+			t.Fatalf("restoring a partly removed repository = %v, want ErrNameUnknown", err)
 		}
 		all := func(oci.Repo) bool { return true }
 		if list, _, err := s.DeletedRepositories("**", "", 10, all); err != nil || len(list) > 0 {
-			t.Fatalf("it is in the trash: %v, %v", list, err)
+			t.Fatalf("deleted repositories during the removal = %v, %v; want none", list, err)
 		}
 	}
 
 	if c, err := s.Counts(); err != nil || c != (Counts{}) || steps < tags/sweepSize {
-		t.Errorf("%+v after %d steps, %v", c, steps, err)
+		t.Errorf("counts = %+v, %v after %d batches; want zero after at least %d", c, err, steps, tags/sweepSize)
 	}
 	checkWhole(t, s)
 }
 
-// Whoever may delete a repository can do so a million times, and all other changes wait for a restore.
+// The trash may hold a million repositories of the same name. A restore must not read them all, because all other
+// changes wait for it.
 func TestRestoreReadsFewDeletedRepositories(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i := range 200 {
@@ -335,16 +336,16 @@ func TestRestoreReadsFewDeletedRepositories(t *testing.T) {
 		c := newChange(tx)
 		_, err := RestoreRepository{Repo: "a", As: "a"}.apply(c)
 		if err != nil || len(c.repos) > 1 {
-			t.Errorf("it read %d repositories, %v", len(c.repos), err)
+			t.Errorf("the restore read %d repositories and returned %v, want at most one and no error", len(c.repos), err)
 		}
 		return undone
 	})
 	if !errors.Is(err, undone) {
-		t.Error(err)
+		t.Errorf("Update = %v, want the error that rolls it back", err)
 	}
 }
 
-// What is in a deleted repository may go before the repository's own lease ends.
+// The content of a deleted repository may expire before the repository's own lease does.
 func TestDeletedRepositoryBecomesEmpty(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "b", []int{1}, "", "x")
@@ -352,11 +353,11 @@ func TestDeletedRepositoryBecomesEmpty(t *testing.T) {
 	must(t, s, DeleteRepository{Repo: "a"})
 	passHours(t, s, defaultUndo+2)
 	if c, err := s.Counts(); err != nil || c.Repositories != 1 || c.Blobs != 1 {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("counts = %+v, %v; want 1 repository and 1 blob", c, err)
 	}
 }
 
-// Numbers of repositories don't say which one was deleted last, since they can be renamed.
+// Repositories can be renamed, so their internal numbers don't tell which one was deleted last.
 func TestRestoreTheLastRepositoryOfAName(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	last := push(t, s, "a", []int{0}, "", "x")
@@ -371,8 +372,8 @@ func TestRestoreTheLastRepositoryOfAName(t *testing.T) {
 	}
 }
 
-// The same bytes name more digests as a manifest of an unknown type than as an index.
-func TestSameBytesUnderAnotherType(t *testing.T) {
+// The same bytes reference more blobs as a manifest of an unknown type than as an index.
+func TestPushWithAnotherMediaTypeLeaksNoBlobs(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
@@ -383,7 +384,7 @@ func TestSameBytesUnderAnotherType(t *testing.T) {
 		passHours(t, s, uploadLease+1)
 	}
 	if got := blobs(t, s, "a"); len(got) > 0 {
-		t.Errorf("it has %v", got)
+		t.Errorf("blobs after garbage collection = %v, want none", got)
 	}
 }
 
@@ -403,7 +404,7 @@ func TestBackupKeepsDeletedBlobs(t *testing.T) {
 		must(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(i)})
 	}
 
-	put.MediaType = oci.TypeOCIIndex // by which it doesn't name the blob
+	put.MediaType = oci.TypeOCIIndex // As an index, the manifest doesn't reference the blob.
 	must(t, s, put)
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 	other := fmt.Appendf(nil, `{"base":%q}`, blobDigest(2))
@@ -412,23 +413,23 @@ func TestBackupKeepsDeletedBlobs(t *testing.T) {
 	passHours(t, s, 1)
 	for i := range 3 {
 		if _, err := s.BlobByDigest(blobDigest(i)); err != nil {
-			t.Errorf("during the backup: %v", err)
+			t.Errorf("a deleted blob was removed during the backup: %v", err)
 		}
 	}
 	if got := blobs(t, s, "a"); len(got) > 0 {
-		t.Errorf("clients still see %v", got)
+		t.Errorf("clients still see the deleted blobs %v", got)
 	}
 
 	must(t, s, Hold{})
 	passHours(t, s, 1)
 	for i := range 3 {
 		if _, err := s.BlobByDigest(blobDigest(i)); !errors.Is(err, ErrBlobUnknown) {
-			t.Errorf("after the backup: %v", err)
+			t.Errorf("looking up a deleted blob after the backup = %v, want ErrBlobUnknown", err)
 		}
 	}
 }
 
-// An index can be pushed long after its images, also where deleted images go soon.
+// An index can be pushed long after its images, even if the undo period is short.
 func TestShortUndoKeepsPartsOfAPush(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, setPolicy(Policy{Pattern: "**", Undo: 1}))
@@ -436,11 +437,11 @@ func TestShortUndoKeepsPartsOfAPush(t *testing.T) {
 	passHours(t, s, uploadLease-1)
 	soon, err := s.EndsSoon("a", image, false)
 	if _, gone := s.StatManifest("a", image); gone != nil || !soon || err != nil {
-		t.Errorf("the image: %v; renewed for who asks: %t, %v", gone, soon, err)
+		t.Errorf("StatManifest = %v, EndsSoon = %t, %v; want an existing image whose lease ends soon", gone, soon, err)
 	}
 }
 
-func TestPolicies(t *testing.T) {
+func TestPoliciesEnforceImmutabilityQuotasAndUndo(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, setPolicy(Policy{Pattern: "**", Immutable: []string{"v*"}, Quota: 4_000_000}))
 	must(t, s, setPolicy(Policy{Pattern: "team/**", Undo: 1, Quota: 2_000_000}))
@@ -456,12 +457,12 @@ func TestPolicies(t *testing.T) {
 
 	must(t, s, LinkBlob{Repo: "team/b", Digest: blobDigest(4), Size: 1_600_000})
 	if _, err := do(t, s, LinkBlob{Repo: "team/c", Digest: blobDigest(3), Size: 800_000}); !errors.Is(err, ErrQuota) {
-		t.Errorf("above the quota: %v", err)
+		t.Errorf("upload above the quota = %v, want ErrQuota", err)
 	}
 	if _, err := do(t, s, MountBlob{Repo: "team/a", From: "team/b", Digest: blobDigest(4)}); !errors.Is(err, ErrQuota) {
-		t.Errorf("mounted above the quota: %v", err)
+		t.Errorf("mount above the quota = %v, want ErrQuota", err)
 	}
-	must(t, s, LinkBlob{Repo: "team/b", Digest: blobDigest(4), Size: 1_600_000}) // it is there already
+	must(t, s, LinkBlob{Repo: "team/b", Digest: blobDigest(4), Size: 1_600_000}) // The blob is already counted.
 	must(t, s, LinkBlob{Repo: "c", Digest: blobDigest(3), Size: 800_000})
 	must(t, s, RenameRepository{Repo: "team/b", To: "b"})
 	must(t, s, LinkBlob{Repo: "team/a", Digest: blobDigest(3), Size: 800_000})
@@ -474,7 +475,7 @@ func TestPolicies(t *testing.T) {
 		"renamed":  RenameRepository{Repo: "c", To: "team/c"},
 	} {
 		if _, err := do(t, s, c); !errors.Is(err, ErrQuota) {
-			t.Errorf("%s above the quota: %v", name, err)
+			t.Errorf("%s above the quota: got %v, want ErrQuota", name, err)
 		}
 	}
 	must(t, s, RestoreRepository{Repo: "b", As: "b"})
@@ -486,13 +487,13 @@ func TestPolicies(t *testing.T) {
 	for _, bad := range []Policy{{}, {Pattern: "a*"}, {Pattern: "/**"}, {Pattern: "a", Quota: -1},
 		{Pattern: "a", Immutable: []string{"["}}} {
 		if _, err := do(t, s, setPolicy(bad)); !errors.Is(err, ErrPolicyInvalid) {
-			t.Errorf("%+v: %v", bad, err)
+			t.Errorf("setting the policy %+v = %v, want ErrPolicyInvalid", bad, err)
 		}
 	}
 }
 
-// A client may nest manifests as deeply as it likes. Why shows a part of the chain.
-func TestDeepManifests(t *testing.T) {
+// A client may nest manifests to any depth. The Why query returns only a part of the chain.
+func TestQueriesHandleDeeplyNestedManifests(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
@@ -503,15 +504,15 @@ func TestDeepManifests(t *testing.T) {
 		must(t, s, PutManifest{Repo: "a", Digest: d, MediaType: "application/x", Body: body})
 	}
 	if why, err := s.Why(blobDigest(0)); err != nil || len(why) != 1 || len(why[0].Path) != maxNested {
-		t.Errorf("%v, %v", why, err)
+		t.Errorf("Why = %v, %v; want one reason with a path of %d manifests", why, err, maxNested)
 	}
 	if days, err := s.Reclaimable("a"); err != nil || len(days) != 1 {
-		t.Errorf("%v, %v", days, err)
+		t.Errorf("Reclaimable = %v, %v; want one entry", days, err)
 	}
 }
 
-// Manifests may name what the repository lacks. That takes no memory when somebody asks what goes.
-func TestReclaimableNeedsLittle(t *testing.T) {
+// Manifests may reference blobs that the repository lacks. Reclaimable must not allocate memory for each of them.
+func TestReclaimableAllocatesLittleForMissingBlobs(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 7})
@@ -527,6 +528,7 @@ func TestReclaimableNeedsLittle(t *testing.T) {
 	var err error
 	allocations := testing.AllocsPerRun(1, func() { days, err = s.Reclaimable("a") })
 	if err != nil || len(days) != 1 || days[0].Bytes != 7 || allocations > oci.MaxReferences {
-		t.Errorf("%v, %v, with %.0f allocations", days, err, allocations)
+		t.Errorf("Reclaimable = %v, %v with %.0f allocations; want one entry of 7 bytes with at most %d",
+			days, err, allocations, oci.MaxReferences)
 	}
 }

@@ -23,7 +23,7 @@ func TestTagLookupsReadOnlyWhatCanMatch(t *testing.T) {
 		for glob, want := range keysRead {
 			found, next, err := s.MatchingTags("a", glob, "", want)
 			if err != nil || len(found) != want || next != "" {
-				t.Errorf("%s: got %v, next %q, %v", glob, found, next, err)
+				t.Errorf("tags matching %s = %v, next %q, %v; want %d on a single page", glob, found, next, err, want)
 			}
 		}
 
@@ -33,13 +33,13 @@ func TestTagLookupsReadOnlyWhatCanMatch(t *testing.T) {
 		for glob, want := range keysRead {
 			found, next, err := s.TrashedTags("a", glob, "", want)
 			if err != nil || len(found) != want || next != "" {
-				t.Errorf("%s in the trash: got %v, next %q, %v", glob, found, next, err)
+				t.Errorf("deleted tags matching %s = %v, next %q, %v; want %d on a single page", glob, found, next, err, want)
 			}
 		}
 
 		found, err := s.TrashedImages("a", ShortDigest{digits: d.Encoded()[:12]})
 		if err != nil || len(found) != 1 || found[0].Tag != "v" {
-			t.Errorf("by digest: got %v, %v", found, err)
+			t.Errorf("deleted images with the short digest = %v, %v; want one with the tag v", found, err)
 		}
 	}
 }
@@ -62,7 +62,7 @@ func TestTaggedImagesAppearUnderTheirFirstTag(t *testing.T) {
 		}
 
 		if !slices.Equal(got, want) {
-			t.Errorf("after %q: got %q, want %q", after, got, want)
+			t.Errorf("tagged images after %q = %q, want %q", after, got, want)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func TestBusyTeamDisplacesOnlyItsOwnEvents(t *testing.T) {
 	events, stored, err := s.Events(0, 4)
 	succeed(t, err)
 	if events[2].Repo != "base" || events[3].Sequence != lastDropped+1 {
-		t.Errorf("the oldest events are %+v", events)
+		t.Errorf("the oldest events are %+v, want the 3 quiet events and then the busy team's first remaining one", events)
 	}
 
 	for text, want := range map[string]uint64{
@@ -85,7 +85,7 @@ func TestBusyTeamDisplacesOnlyItsOwnEvents(t *testing.T) {
 		}
 	}
 	if lost, err := s.CountDiscardedEvents(0, lastDropped); lost != trimInterval {
-		t.Errorf("%d events count as discarded: %v", lost, err)
+		t.Errorf("discarded events = %d, %v; want %d", lost, err, trimInterval)
 	}
 
 	// The loss stays known when the namespace is gone.
@@ -95,7 +95,7 @@ func TestBusyTeamDisplacesOnlyItsOwnEvents(t *testing.T) {
 	_, stored, err = s.Events(0, 0)
 	succeed(t, err)
 	if stored.CompleteAfter("org/busy/") < lastDropped || stored.CompleteAfter("org/quiet/") != 0 {
-		t.Errorf("after the removal of a namespace, the range is %+v", stored)
+		t.Errorf("after the removal of a namespace, the range is %+v; want a gap only for org/busy", stored)
 	}
 }
 
@@ -174,12 +174,12 @@ func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
 	sweep := Sweep{Before: s.AppliedIndex() + 1, Trash: true}
 	must(t, s, SweepBatch{Sweep: sweep, Size: sweepSize})
 	if got := length(); got == 0 || got >= maxSweptMoves {
-		t.Errorf("one batch has left %d entries", got)
+		t.Errorf("one batch has left %d history entries, want some, but fewer than %d", got, maxSweptMoves)
 	}
 
 	finishSweep(t, s, sweep)
 	if got := length(); got != 0 {
-		t.Errorf("the sweep has left %d entries", got)
+		t.Errorf("the sweep has left %d history entries, want 0", got)
 	}
 	checkWhole(t, s)
 }
@@ -231,7 +231,7 @@ func TestLargeDocumentsAreDecodedOnce(t *testing.T) {
 		for range 2 {
 			sizes, err := DecodeDocuments(s.State, KindInUse, measure)
 			if err != nil || sizes[0] != size || decodings != i+1 {
-				t.Errorf("got %v after %d decodings, want %d: %v", sizes, decodings, size, err)
+				t.Errorf("document sizes = %v, %v after %d decodings; want %d after %d", sizes, err, decodings, size, i+1)
 			}
 		}
 	}

@@ -18,18 +18,18 @@ func TestEmptyTrashKeepsUntaggedImages(t *testing.T) {
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "1"}}})
 	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1, Trash: true}))
 	if deleted, _, err := s.Trash("a", "", 10); len(deleted) != 0 || err != nil {
-		t.Errorf("the trash has %v, %v", deleted, err)
+		t.Errorf("the trash has %v, %v; want it empty", deleted, err)
 	}
 	if _, err := s.StatManifest("a", pushed); err != nil {
 		t.Error(err)
 	}
 	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 	if _, err := s.StatManifest("a", pushed); !errors.Is(err, ErrManifestUnknown) {
-		t.Errorf("after a whole collection the image is still there: %v", err)
+		t.Errorf("StatManifest after a full garbage collection = %v, want ErrManifestUnknown", err)
 	}
 }
 
-// Somebody may have deleted a million repositories before a collection is needed at once.
+// A forced garbage collection must cope with a trash that holds very many repositories.
 func TestSweepRemovesManyRepositories(t *testing.T) {
 	const repositories = 100
 	sweep := Sweep{Before: math.MaxUint64}
@@ -72,23 +72,23 @@ func TestRestoredRepositoryHasNotAged(t *testing.T) {
 		passHours(t, s, days*24)
 		must(t, s, RestoreRepository{Repo: "a", As: "a"})
 		if _, err := s.StatManifest("a", untagged); err != nil {
-			t.Errorf("an image without a tag: %v", err)
+			t.Errorf("the untagged image is gone after the restore: %v", err)
 		}
 		if got := blobs(t, s, "a"); !slices.Equal(got, []int{0, 1}) {
-			t.Errorf("the repository has the layers %v", got)
+			t.Errorf("the repository has the layers %v, want [0 1]", got)
 		}
 		if tags, _, err := s.TagsByTime("a", "", 10); err != nil || len(tags) != 1 || tags[0].Unused != 0 {
-			t.Errorf("%+v, %v", tags, err)
+			t.Errorf("tags after the restore = %+v, %v; want one that has been unused for 0 hours", tags, err)
 		}
 
 		passHours(t, s, 5*24) // clients pull it once a week
 		if _, err := s.StatManifest("a", untagged); err != nil {
-			t.Errorf("an image without a tag, later: %v", err)
+			t.Errorf("the untagged image is gone five days after the restore: %v", err)
 		}
 
 		passHours(t, s, 3*defaultUndo)
 		if _, err := s.StatManifest("a", untagged); !errors.Is(err, ErrManifestUnknown) {
-			t.Errorf("an image that nobody has used since stays: %v", err)
+			t.Errorf("StatManifest of the long unused image = %v, want ErrManifestUnknown", err)
 		}
 	}
 }
