@@ -46,6 +46,7 @@ func startOnLoopback(b *testing.B) []*testNode {
 	return h.nodes
 }
 
+// runInFlight calls do b.N times from n goroutines, and reports the rate.
 func runInFlight(b *testing.B, n int, do func(i int64) error) {
 	var next atomic.Int64
 	var all sync.WaitGroup

@@ -24,14 +24,14 @@ func TestPreviewKeepsTheInviteAndTheSecret(t *testing.T) {
 
 		reply, _, err := previewAt(t.Context(), cfg.Network, member.address, invite)
 		if err != nil || len(reply.Secrets) > 0 {
-			t.Fatalf("the preview returns %+v, %v", reply, err)
+			t.Fatalf("the preview returns %+v, %v; want a reply without secrets", reply, err)
 		}
 
 		if err := guest.use(text); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := PreviewInvite(t.Context(), cfg); !errors.Is(err, ErrTokenUsed) {
-			t.Errorf("the preview of a used invite returns %v", err)
+			t.Errorf("the preview of a used invite returns %v, want ErrTokenUsed", err)
 		}
 
 		time.Sleep(2 * time.Minute)
@@ -59,7 +59,7 @@ func TestExpiredInviteHasNoPreview(t *testing.T) {
 
 		cfg := JoinConfig{Token: forged.String(), Network: h.net.Of(guest.name)}
 		if _, err := PreviewInvite(t.Context(), cfg); !errors.Is(err, ErrTokenExpired) {
-			t.Errorf("the preview of an expired invite returns %v", err)
+			t.Errorf("the preview of an expired invite returns %v, want ErrTokenExpired", err)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func waitHealthy(t *testing.T, nodes []*testNode) {
 			unheard := slices.ContainsFunc(m.cluster.Members(), func(o Member) bool { return o.State != gossip.Alive })
 			if s := status(t, m); !s.Healthy || len(s.Nodes) != len(nodes) || unheard ||
 				len(m.cluster.UDPUnreachable(t.Context())) > 0 {
-				return fmt.Errorf("%s: %+v", m.name, m.cluster.Members())
+				return fmt.Errorf("%s isn't healthy or doesn't reach all members: %+v", m.name, m.cluster.Members())
 			}
 		}
 		return nil
@@ -65,13 +65,13 @@ func TestClusterWorksWithoutDNS(t *testing.T) {
 			began := time.Now()
 			startAll(nodes...)
 			if took := time.Since(began); took > 15*time.Second {
-				t.Errorf("the start took %s", took)
+				t.Errorf("the start without DNS took %s, want at most 15s", took)
 			}
 
 			nodes[0].mustGet("a", "n3")
 			waitHealthy(t, nodes)
 			if names := nodes[0].cluster.Unresolved(t.Context()); !slices.Equal(names, []string{"n1", "n2", "n3"}) {
-				t.Errorf("unresolved: %v", names)
+				t.Errorf("unresolved names = %v, want [n1 n2 n3]", names)
 			}
 		})
 	}
@@ -87,10 +87,10 @@ func TestNodesFollowDNS(t *testing.T) {
 		startAll(nodes[2])
 		waitHealthy(t, nodes)
 		if names := nodes[0].cluster.Unresolved(t.Context()); len(names) > 0 || nodes[2].cluster.Addr() != "10.0.0.33:7000" {
-			t.Errorf("unresolved: %v; n3 listens at %s", names, nodes[2].cluster.Addr())
+			t.Errorf("unresolved names = %v, address of n3 = %s; want none and 10.0.0.33:7000", names, nodes[2].cluster.Addr())
 		}
 
-		h.net.SetName("n3", "10.0.0.99") // a wrong answer
+		h.net.SetName("n3", "10.0.0.99") // DNS now returns a wrong address.
 		time.Sleep(2 * time.Second)
 		nodes[0].kill()
 		startAll(nodes[0])
@@ -98,7 +98,8 @@ func TestNodesFollowDNS(t *testing.T) {
 	})
 }
 
-// The name in join has the node's own address, IPv6 addresses on which no node listens, and at first too few nodes.
+// The name in --join resolves to the node's own address, to IPv6 addresses on which no node listens, and at first to
+// too few nodes.
 func TestNameInJoinStandsForAllItsAddresses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -135,13 +136,13 @@ func TestSilentAddressesCannotFormASecondCluster(t *testing.T) {
 		}
 
 		if got := silentIn(all, 3); len(got) > 0 != blocks {
-			t.Errorf("%s waits for %v", seeds, got)
+			t.Errorf("with the seeds %q, the bootstrap waits for %v; want it to wait: %t", seeds, got, blocks)
 		}
 	}
 }
 
-// Machines with one host name all advertise it. No node gives a vote until the addresses are right.
-func TestWrongAdvertisedAddresses(t *testing.T) {
+// Machines that share a host name all advertise the same address. No cluster forms until the addresses are corrected.
+func TestWrongAdvertisedAddressesBlockTheBootstrap(t *testing.T) {
 	t.Parallel()
 
 	for name, wrong := range map[string][]int{"all": {0, 1, 2}, "first": {0}, "last": {2}} {
@@ -163,7 +164,8 @@ func TestWrongAdvertisedAddresses(t *testing.T) {
 				fault := fmt.Sprint(m.cluster.JoinFault())
 				if told := strings.Contains(fault, "--cluster-advertise"); len(m.cluster.Members()) > 0 ||
 					!told && !slices.Equal(wrong, []int{i}) {
-					t.Errorf("%s has %d members, and waits for %s", m.name, len(m.cluster.Members()), fault)
+					t.Errorf("%s has %d members and the join fault %q, want no members and advice about --cluster-advertise",
+						m.name, len(m.cluster.Members()), fault)
 				}
 				m.stop()
 				m.cfg = right

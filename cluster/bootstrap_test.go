@@ -35,7 +35,7 @@ func TestSingleNodeFormsACluster(t *testing.T) {
 }
 
 // Raft stores the first term before the first configuration. A process may die in between.
-func TestKilledWhileItFormsACluster(t *testing.T) {
+func TestNodeKilledDuringBootstrapStartsAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newTestCluster(t).newNode(nil)
 		log, err := openLog(filepath.Join(m.dir, logFile))
@@ -77,7 +77,7 @@ func TestThreeNodesFormInAnyOrder(t *testing.T) {
 			eventually(t, func() error {
 				s := status(t, nodes[0])
 				if !s.Quorum || !s.Healthy || len(s.Nodes) != 3 || s.ClusterID == "" {
-					return fmt.Errorf("status: %+v", s)
+					return fmt.Errorf("status = %+v, want 3 healthy nodes with a quorum and a cluster ID", s)
 				}
 				return nil
 			})
@@ -95,13 +95,13 @@ func TestTwoOfThreeNodesWait(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, nodes[0].cluster, command{Op: "put", Key: "a"}); err == nil {
-			t.Fatal("two of three took a write before the cluster was formed")
+			t.Fatal("two of three nodes accepted a write before the cluster was formed")
 		}
 
 		for _, m := range nodes[:2] {
 			select {
 			case <-m.cluster.Ready():
-				t.Fatalf("%s is ready without the third", m.name)
+				t.Fatalf("%s became ready before the third node started", m.name)
 			default:
 			}
 		}
@@ -157,7 +157,7 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 		nodes[2].waitReady()
 
 		if nodes[2].cluster.ID() == old {
-			t.Fatal("an empty disk kept its ID")
+			t.Fatal("the node kept its ID after its disk was wiped")
 		}
 		nodes[2].mustGet("a", "1")
 
@@ -165,11 +165,11 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 		eventually(t, func() error {
 			s := status(t, nodes[0])
 			if len(s.Nodes) != 3 || !s.Healthy {
-				return fmt.Errorf("status: %+v", s)
+				return fmt.Errorf("status = %+v, want 3 healthy nodes", s)
 			}
 			for _, n := range s.Nodes {
 				if n.ID == old || n.Role == "nonvoter" {
-					return fmt.Errorf("status: %+v", s)
+					return fmt.Errorf("status = %+v, want only voters, without the old ID", s)
 				}
 			}
 			return nil
@@ -181,8 +181,9 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 	})
 }
 
-// Fewer nodes than join lists form no cluster, even if all run: the others could form a second one.
-func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
+// No cluster forms if --bootstrap-expect is lower than the number of nodes in --join, because the remaining nodes could
+// form a second one.
+func TestTooLowBootstrapExpectFormsNoCluster(t *testing.T) {
 	t.Parallel()
 
 	for expect := range 3 {
@@ -198,7 +199,7 @@ func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
 			for _, m := range nodes {
 				eventually(t, func() error {
 					if err := m.cluster.JoinFault(); err == nil || !strings.Contains(err.Error(), "bootstrap-expect") {
-						return fmt.Errorf("%s waits for %w", m.name, err)
+						return fmt.Errorf("join fault of %s = %w, want advice about bootstrap-expect", m.name, err)
 					}
 					return nil
 				})
@@ -212,14 +213,14 @@ func TestSomeOfTheNodesFormNoCluster(t *testing.T) {
 			startAll(nodes...)
 
 			if s := status(t, nodes[0]); len(s.Nodes) != 3 {
-				t.Errorf("status: %+v", s)
+				t.Errorf("status = %+v, want 3 nodes", s)
 			}
 		})
 	}
 }
 
 // A node that was reset doesn't form a cluster of its own, which would have no users and so be open to everyone.
-func TestForgottenNodeWaits(t *testing.T) {
+func TestResetNodeFormsNoClusterOfItsOwn(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.newNode(func(c *Config) { c.BootstrapExpect = 1 })
@@ -239,13 +240,13 @@ func TestForgottenNodeWaits(t *testing.T) {
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := m.cluster.bootstrap.formOrJoin(ended); err == nil {
-			t.Errorf("it formed a cluster of %v", m.cluster.raft.Servers())
+			t.Errorf("the reset node formed a cluster of %v, want it to wait", m.cluster.raft.Servers())
 		}
 	})
 }
 
-// Nodes that were reset form no cluster together either, while the one that they belong to is down.
-func TestForgottenNodesFormNoCluster(t *testing.T) {
+// Several reset nodes don't form a cluster together while the cluster that they should join is down.
+func TestResetNodesFormNoClusterTogether(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		member := h.newNode(func(c *Config) { c.BootstrapExpect = 1 })
@@ -269,7 +270,7 @@ func TestForgottenNodesFormNoCluster(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, reset[0].cluster, command{Op: "put", Key: "b"}); err == nil {
-			t.Fatal("they formed a cluster")
+			t.Fatal("the reset nodes formed their own cluster and accepted a write")
 		}
 
 		member.start()
@@ -288,7 +289,7 @@ func TestLostLogAndStateAreRefused(t *testing.T) {
 		m := nodes[0]
 		eventually(t, func() error {
 			if !m.cluster.memberInfo().Member {
-				return errors.New("it doesn't know yet that it is a member")
+				return errors.New("the node doesn't know yet that it is a member")
 			}
 			return nil
 		})
@@ -304,13 +305,13 @@ func TestLostLogAndStateAreRefused(t *testing.T) {
 				m.cluster.Close()
 				m.cluster = nil
 			}
-			t.Fatalf("a node without its log and its state: %v", err)
+			t.Fatalf("start without the log and the state = %v, want ErrStateLost", err)
 		}
 	})
 }
 
-// A hanging disk under the log hangs Raft too. The process must end all the same.
-func TestNodeEndsWithAHungLog(t *testing.T) {
+// Raft blocks when the disk with its log hangs. The node must still be able to stop.
+func TestNodeStopsDespiteAHungLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.newNode(nil)
@@ -327,7 +328,7 @@ func TestNodeEndsWithAHungLog(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, m.cluster, command{Op: "put", Key: "a"}); err == nil {
-			t.Fatal("a write went through a disk that hangs")
+			t.Fatal("a write succeeded although the disk hangs")
 		}
 
 		m.kill()
@@ -355,10 +356,10 @@ func TestQueuedCommandsEndWithRaft(t *testing.T) {
 			select {
 			case err := <-answers:
 				if err == nil {
-					t.Error("a command went through a disk that hangs")
+					t.Error("a queued command succeeded although the disk hangs")
 				}
 			case <-time.After(testTimeout):
-				t.Fatal("a command waits for ever")
+				t.Fatal("a queued command didn't return after Raft had stopped")
 			}
 		}
 	})
@@ -388,7 +389,7 @@ func TestNodeWipedDuringBootstrap(t *testing.T) {
 
 		nodes[0].mustPut("a", "1")
 		if s := status(t, nodes[2]); len(s.Nodes) != 3 {
-			t.Fatalf("status: %+v", s)
+			t.Fatalf("status = %+v, want 3 nodes", s)
 		}
 	})
 }
@@ -403,14 +404,14 @@ func TestUnspecifiedAddressIsAdvertisedByName(t *testing.T) {
 		"[::]:7000": name + ":7000", "0.0.0.0:7000": name + ":7000", "10.0.0.1:7000": "10.0.0.1:7000",
 	} {
 		if got := Reachable(bound, ""); got != want {
-			t.Errorf("%s is announced as %s", bound, got)
+			t.Errorf("Reachable(%s) = %s, want %s", bound, got, want)
 		}
 	}
 }
 
-// Nodes have voted for one that lost its disk while the cluster formed, or for two different ones. Each node that can't
-// take part says what to do, and then they form one cluster.
-func TestBootstrapVotesThatBlock(t *testing.T) {
+// The bootstrap is stuck if nodes have voted for a founder that lost its disk, or for two different founders. Each
+// blocked node tells the operator what to do, and following that advice yields one cluster.
+func TestAdviceResolvesConflictingBootstrapVotes(t *testing.T) {
 	t.Parallel()
 
 	ids := []model.NodeID{"00000000", "10000000", "20000000"}
@@ -460,7 +461,7 @@ func TestBootstrapVotesThatBlock(t *testing.T) {
 			})
 
 			if s := status(t, nodes[0]); len(s.Nodes) != 3 {
-				t.Errorf("status: %+v", s)
+				t.Errorf("status = %+v, want 3 nodes", s)
 			}
 		})
 	}
@@ -516,6 +517,6 @@ func TestRepeatedFailuresAreLoggedOnce(t *testing.T) {
 	}
 	once.info("no secret", "a", syscall.ECONNREFUSED)
 	if n := strings.Count(log.String(), "\n"); n != 3 {
-		t.Errorf("%d lines:\n%s", n, log.String())
+		t.Errorf("the log has %d lines, want 3:\n%s", n, log.String())
 	}
 }

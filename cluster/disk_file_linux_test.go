@@ -37,7 +37,7 @@ func withoutStatx(f func() error) error {
 	return <-done
 }
 
-// A disk isn't outdated because the kernel is older or newer than at the last start. A copy of a file still is.
+// A change of the kernel version must not make the identity file look copied. A real copy is still detected.
 func TestIdentityWithoutStatx(t *testing.T) {
 	withStatx := func(f func() error) error { return f() }
 
@@ -51,14 +51,14 @@ func TestIdentityWithoutStatx(t *testing.T) {
 			write := func() error { return writeIdentity(dir, id) }
 			read := func() (err error) { id, err = loadIdentity(dir); return err }
 			if err := errors.Join(kernels[0](write), kernels[1](read)); err != nil || id.copied {
-				t.Errorf("%+v, %v", id, err)
+				t.Errorf("identity = %+v, %v; want it not marked as copied", id, err)
 			}
 
 			path := filepath.Join(dir, identityFile)
 			data, err := os.ReadFile(path)
 			err = errors.Join(err, os.WriteFile(path+".copy", data, 0o600), os.Rename(path+".copy", path), kernels[1](read))
 			if err != nil || !id.copied {
-				t.Errorf("with a copy of the file: %+v, %v", id, err)
+				t.Errorf("identity from a copied file = %+v, %v; want it marked as copied", id, err)
 			}
 		})
 	}

@@ -106,9 +106,9 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			absent.start()
 			absent.checkRefuses("a disk that has forgotten an acknowledged write helped to elect a leader")
 
-			forgets.kill() // it remembers that its disk is outdated
+			forgets.kill() // The node must remember that its disk is outdated.
 			forgets.start()
-			absent.checkRefuses("after a restart it helped")
+			absent.checkRefuses("after a restart, the node with the outdated disk helped to elect a leader")
 
 			ldr.start()
 			for _, m := range nodes {
@@ -124,8 +124,9 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 	}
 }
 
-// An old disk continues with epochs that were used, and lacks the nonce of a later boot that the others know.
-func TestDiskFromAnEarlierBoot(t *testing.T) {
+// A node on an old disk reuses boot epochs, and doesn't know the nonce of its latest boot. Its peers notice that, and
+// it stops voting until it has caught up.
+func TestDiskFromAnEarlierBootIsDetected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -151,12 +152,12 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 		}
 
 		absent := others(nodes, leader(t, others(nodes, old)), old)[0]
-		h.cut([]*testNode{old}, []*testNode{absent}) // and the leader keeps its majority
+		h.cut([]*testNode{old}, []*testNode{absent}) // The leader keeps its majority.
 		startAll(old)
 		old.mustPut("a", "1")
 		eventually(t, func() error {
 			if !old.cluster.identity.get().outdated() || old.cluster.Voting() {
-				return errors.New("it has not been told yet")
+				return errors.New("the node doesn't know yet that its disk is outdated")
 			}
 			return nil
 		})
@@ -165,7 +166,7 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 		old.waitVoting()
 		eventually(t, func() error {
 			if s := status(t, old); !s.Healthy {
-				return fmt.Errorf("status: %+v", s)
+				return fmt.Errorf("status = %+v, want a healthy cluster", s)
 			}
 			return nil
 		})
@@ -173,7 +174,7 @@ func TestDiskFromAnEarlierBoot(t *testing.T) {
 }
 
 // Starts that fail, for example because of a wrong setting, don't make a disk look outdated, however many there are.
-func TestFailedStarts(t *testing.T) {
+func TestFailedStartsDoNotOutdateTheDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -187,13 +188,13 @@ func TestFailedStarts(t *testing.T) {
 		}
 		startAll(m)
 		if m.cluster.identity.get().outdated() {
-			t.Error("the disk counts as outdated")
+			t.Error("the disk counts as outdated, although only starts have failed")
 		}
 	})
 }
 
 // All nodes are moved to copies of their disks. One copy is older.
-func TestCopiedCluster(t *testing.T) {
+func TestClusterRestartsFromCopiedDisks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -214,7 +215,7 @@ func TestCopiedCluster(t *testing.T) {
 }
 
 // A copy of a data directory is refused while the original runs: the two would vote twice.
-func TestCopyRunsBesideOriginal(t *testing.T) {
+func TestCopyIsRefusedWhileTheOriginalRuns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -225,7 +226,7 @@ func TestCopyRunsBesideOriginal(t *testing.T) {
 		case err := <-second.done:
 			second.done <- err
 			if !errors.Is(err, ErrCopied) {
-				t.Error(err)
+				t.Errorf("the copy stopped with %v, want ErrCopied", err)
 			}
 		case <-time.After(testTimeout):
 			t.Error("two nodes run with one identity")
@@ -234,7 +235,7 @@ func TestCopyRunsBesideOriginal(t *testing.T) {
 }
 
 // A node was moved to a copy of its disk. Its old machine comes back, with a disk that looks like the node's own.
-func TestOriginalRunsBesideItsCopy(t *testing.T) {
+func TestOriginalIsRefusedWhileItsCopyRuns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -247,7 +248,7 @@ func TestOriginalRunsBesideItsCopy(t *testing.T) {
 		moved.waitVoting()
 		moved.mustPut("a", "1")
 
-		eventually(t, func() error { // until then the original has the member's address, and the copy would end
+		eventually(t, func() error { // Until the address is updated, the copy would be the one to stop.
 			for _, m := range others(h.nodes, original) {
 				if s, _ := m.cluster.raft.Server(moved.cluster.ID()); string(s.Address) != moved.address {
 					return fmt.Errorf("%s has the old address", m.name)
@@ -261,7 +262,7 @@ func TestOriginalRunsBesideItsCopy(t *testing.T) {
 		case err := <-original.done:
 			original.done <- err
 			if !errors.Is(err, ErrCopied) {
-				t.Error(err)
+				t.Errorf("the original stopped with %v, want ErrCopied", err)
 			}
 		case <-time.After(testTimeout):
 			t.Error("two nodes run with one identity")
@@ -291,7 +292,8 @@ func TestCopiedNodeWithAnotherName(t *testing.T) {
 	}
 }
 
-// After a power cut one machine stays dead. A torn last record costs no vote. Earlier damage does, and status says so.
+// After a power cut, one machine stays dead. A node whose last journal record is torn can still vote. A node with
+// earlier damage can't, and the status says why.
 func TestDamagedJournalAndADeadNode(t *testing.T) {
 	t.Parallel()
 
@@ -326,7 +328,8 @@ func TestDamagedJournalAndADeadNode(t *testing.T) {
 				other.checkRefuses("a node with a damaged journal has voted")
 				for _, n := range status(t, other).Nodes {
 					if strings.HasPrefix(n.NotVoting, faultDamaged) != (n.ID == harmed.cluster.ID()) {
-						t.Errorf("%s does not vote: %q", n.Name, n.NotVoting)
+						t.Errorf("reason why %s doesn't vote = %q, want damage reported for exactly the damaged node",
+							n.Name, n.NotVoting)
 					}
 				}
 				dead.start()

@@ -248,7 +248,7 @@ func (m *testNode) waitReady() {
 	case <-m.cluster.Ready():
 	case err := <-m.done:
 		m.done <- err
-		m.t.Fatalf("%s ended: %v", m.name, err)
+		m.t.Fatalf("%s stopped before it was ready: %v", m.name, err)
 	case <-time.After(testTimeout):
 		m.t.Fatalf("%s is not ready after %s: role %s", m.name, testTimeout, m.cluster.Role())
 	}
@@ -388,6 +388,7 @@ func others(nodes []*testNode, but ...*testNode) []*testNode {
 	return slices.DeleteFunc(slices.Clone(nodes), func(m *testNode) bool { return slices.Contains(but, m) })
 }
 
+// status returns the cluster's status as the node sees it.
 func status(t testing.TB, m *testNode) Status {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)

@@ -11,9 +11,9 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestTransitions(t *testing.T) {
+func TestIdentityPhaseTransitions(t *testing.T) {
 	phases := []phase{phaseNew, phaseJoining, phaseMember, phaseOutdated, phaseRecovered, phaseLeft}
-	want := map[event]string{ // what follows each of the phases
+	want := map[event]string{ // the next phase for each entry of phases
 		eventJoined:    "member    member    member    outdated  member     left",
 		eventOutdated:  "outdated  outdated  outdated  outdated  outdated   left",
 		eventCaughtUp:  "new       joining   member    member    recovered  left",
@@ -26,13 +26,13 @@ func TestTransitions(t *testing.T) {
 	for e := range transitions {
 		for i, p := range phases {
 			if got := p.after(e); string(got) != strings.Fields(want[e])[i] {
-				t.Errorf("%s, then %s, is %s", p, e, got)
+				t.Errorf("phase %s after the event %s = %s, want %s", p, e, got, strings.Fields(want[e])[i])
 			}
 
-			// P10: an outdated node keeps its ID and votes again only by catching up.
+			// An outdated node that keeps its ID may vote again only after it has caught up (promise P10).
 			newID := e == eventReset || e == eventDissolved
 			if next := p.after(e); p == phaseOutdated && next != p && next != phaseLeft && e != eventCaughtUp && !newID {
-				t.Errorf("%s ends the phase outdated", e)
+				t.Errorf("the event %s ends the outdated phase without catching up", e)
 			}
 		}
 	}
@@ -42,14 +42,14 @@ func TestTransitions(t *testing.T) {
 	}
 }
 
-func TestDamagedIdentity(t *testing.T) {
+func TestDamagedIdentityIsRefused(t *testing.T) {
 	for _, text := range []string{"{}", `{"id":"a","phase":"outdatee"}`, `{"file":"1","boot":{"epoch":1}}`} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, identityFile), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := loadIdentity(dir); err == nil {
-			t.Errorf("%s is accepted", text)
+			t.Errorf("loading the identity %s succeeded, want an error", text)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func TestLostIdentityIsRefused(t *testing.T) {
 			m.cluster = nil
 		}
 		if err == nil || !strings.Contains(err.Error(), RepairAdvice) {
-			t.Errorf("a start without the identity: %v", err)
+			t.Errorf("start without the identity file = %v, want an error with the repair advice", err)
 		}
 	})
 }
@@ -99,7 +99,7 @@ func (m *testNode) wantEnd(want error) {
 }
 
 // The machine was cloned while its node waited for others.
-func TestClonesOfAWaitingNode(t *testing.T) {
+func TestClonesOfAWaitingNodeFormACluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).newNodes(3)
 		nodes[0].start()
@@ -109,13 +109,13 @@ func TestClonesOfAWaitingNode(t *testing.T) {
 		nodes[2].cloneFrom(nodes[0])
 		startAll(nodes...)
 		if s := status(t, nodes[0]); len(s.Nodes) != 3 {
-			t.Errorf("status: %+v", s)
+			t.Errorf("status = %+v, want 3 nodes", s)
 		}
 	})
 }
 
-// The clone of a member ends, and takes neither the address nor the vote of the original.
-func TestCloneOfAMember(t *testing.T) {
+// The clone of a member stops itself, and takes neither the address nor the vote of the original.
+func TestCloneOfAMemberIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -125,12 +125,12 @@ func TestCloneOfAMember(t *testing.T) {
 		clone.wantEnd(ErrCopied)
 		time.Sleep(5 * time.Second)
 		if s := status(t, leader(t, nodes)); !s.Healthy || original.cluster.identity.get().Phase != phaseMember {
-			t.Errorf("status: %+v", s)
+			t.Errorf("status = %+v, want a healthy cluster in which the original is still a member", s)
 		}
 	})
 }
 
-func TestWantsOthers(t *testing.T) {
+func TestWantsOthersDetectsNewJoinSettings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		h.net.SetName("self", "127.0.0.1", "::1")
@@ -142,7 +142,7 @@ func TestWantsOthers(t *testing.T) {
 			cfg := m.config().withDefaults()
 			defer cfg.Resolver.Close()
 			if cfg.Join, cfg.BootstrapExpect = join, expect; WantsOthers(t.Context(), cfg) != want {
-				t.Errorf("with join %v and bootstrap-expect %d, want %t", join, expect, want)
+				t.Errorf("WantsOthers with join %v and bootstrap-expect %d = %t, want %t", join, expect, !want, want)
 			}
 		}
 		h.net.SetName("always", "127.0.0.1")

@@ -11,14 +11,14 @@ import (
 	"pier/test/kit/stranger"
 )
 
-// Requests ask whether this node was removed. They don't wait while the disk stores a change.
+// Every request checks whether this node was removed. That check must not wait while the identity file is written.
 func TestSlowDiskHoldsUpNoRequest(t *testing.T) {
 	s := &identityStore{dir: t.TempDir(), makeRoom: func(bool) bool { return false }}
 	done := make(chan error)
 	go func() {
 		done <- s.update(func(*identity) {
 			if !s.mu.TryLock() { // the test keeps the lock that requests need, until the file is written
-				t.Error("a request would wait")
+				t.Error("update holds the lock that requests need")
 			}
 		})
 	}()

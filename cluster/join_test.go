@@ -51,7 +51,7 @@ func TestSilentConnectionsDontBlockJoins(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := json.NewDecoder(guest).Decode(&reply); err != nil || reply.ClusterID != "guest" {
-			t.Errorf("the guest gets %+v, %v", reply, err)
+			t.Errorf("reply to the invited node = %+v, %v; want the cluster ID guest", reply, err)
 		}
 
 		for _, c := range silent {

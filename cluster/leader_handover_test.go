@@ -45,6 +45,7 @@ func (c trio) keepWriting(duration time.Duration) (longest time.Duration, terms 
 	return longest, c.a.cluster.Term() - term
 }
 
+// moveAway adds network latency between a node and all others.
 func (c trio) moveAway(m *testNode) {
 	for _, other := range others(c.nodes, m) {
 		c.net.RoundTrip(m.name, other.name, 40*time.Millisecond)
@@ -69,7 +70,8 @@ func TestSickLeaderHandsOverOnce(t *testing.T) {
 			inject(c)
 			longest, terms := c.keepWriting(20 * time.Second)
 			if longest > 4*time.Second || terms != 1 {
-				t.Errorf("the longest write took %s on the fake clock, with %d new terms", longest, terms)
+				t.Errorf("the longest write took %s on the fake clock, with %d new terms; want at most 4s and 1 term",
+					longest, terms)
 			}
 
 			if successor := leader(t, []*testNode{c.a, c.b}); strings.HasSuffix(name, "link") && successor != c.a {
@@ -87,7 +89,7 @@ func TestElectionDoesNotWaitForRandomTimers(t *testing.T) {
 			defer c.net.Heal()
 
 			if longest, _ := c.keepWriting(time.Second); longest > 1800*time.Millisecond {
-				t.Errorf("a write took %s on the fake clock", longest)
+				t.Errorf("a write took %s on the fake clock, want at most 1.8s", longest)
 			}
 		})
 	}
@@ -123,7 +125,7 @@ func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
 			c.keepWriting(20 * time.Second)
 
 			if now := c.leader.cluster.Term(); now != term {
-				t.Errorf("the term went from %d to %d", term, now)
+				t.Errorf("the term went from %d to %d, want no election", term, now)
 			}
 		})
 	}
@@ -151,7 +153,7 @@ func TestLeadershipDoesNotFlap(t *testing.T) {
 	})
 }
 
-func TestPauseDoesNotBlockAnotherReason(t *testing.T) {
+func TestHandoverPauseDoesNotDelayHandoverForAnotherFault(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
 		c.leader.logDelay.Store(int64(300 * time.Millisecond))
@@ -179,7 +181,7 @@ func TestOneSlowWriteCausesNoHandover(t *testing.T) {
 		})
 
 		if _, terms := c.keepWriting(5 * time.Second); terms != 0 || leader(t, c.nodes) != c.leader {
-			t.Error("the leader has changed")
+			t.Error("the leader changed after a single slow write")
 		}
 	})
 }
@@ -195,7 +197,7 @@ func TestOperatorMayChooseADistantLeader(t *testing.T) {
 		c.keepWriting(20 * time.Second)
 
 		if leader(t, c.nodes) != c.b {
-			t.Error("the transfer was undone")
+			t.Error("the distant node that the operator chose is no longer the leader")
 		}
 	})
 }
@@ -220,7 +222,7 @@ func TestStatusNamesTheGrayFailure(t *testing.T) {
 }
 
 // The two followers can't form a majority without the leader, which is the only node that both of them reach.
-func TestStopOfTheBridgeIsRefused(t *testing.T) {
+func TestStoppingTheOnlyConnectingNodeIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
 		time.Sleep(2 * busyTime)
@@ -234,12 +236,13 @@ func TestStopOfTheBridgeIsRefused(t *testing.T) {
 
 			namesLink := strings.Contains(fmt.Sprint(reasons), "can't reach")
 			if isBridge := m == c.leader; namesLink != isBridge || (len(reasons) > 0) != isBridge {
-				t.Errorf("stopping %s, with %s as the bridge: %q", m.name, c.leader.name, reasons)
+				t.Errorf("reasons against stopping %s (only %s reaches both peers) = %q, want the broken link for that node alone",
+					m.name, c.leader.name, reasons)
 			}
 		}
 
 		if s := status(t, c.leader); s.CanFail != 0 {
-			t.Errorf("the status says that %d nodes can fail", s.CanFail)
+			t.Errorf("the status says that %d nodes can fail, want 0", s.CanFail)
 		}
 	})
 }

@@ -47,17 +47,17 @@ func TestTransferToADeadNode(t *testing.T) {
 		dead.kill()
 		first.mustPut("a", "1")
 		if err := first.cluster.Transfer(t.Context(), id); !errors.Is(err, ErrCantLead) {
-			t.Errorf("transfer: %v", err)
+			t.Errorf("transfer to a dead node = %v, want ErrCantLead", err)
 		}
 		first.mustPut("a", "2")
 	})
 }
 
-// When the leader's process has ended, the others don't wait until its silence is long enough.
-func TestKilledLeader(t *testing.T) {
+// When the leader's process exits, the followers start an election without waiting for the heartbeat timeout.
+func TestKilledLeaderIsReplacedWithoutATimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
-		h.raftTimeout = 2 * time.Second // limits how long they look at a dying process
+		h.raftTimeout = 2 * time.Second // This limits how long the followers probe the exiting leader.
 		nodes := h.startNodes(3)
 		first := leader(t, nodes)
 		left := others(nodes, first)
@@ -74,7 +74,7 @@ func TestKilledLeader(t *testing.T) {
 }
 
 // If the leader's disk is full, a node with disk space becomes the leader.
-func TestLeaderWithoutRoom(t *testing.T) {
+func TestLeaderWithAFullDiskHandsOver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -86,15 +86,15 @@ func TestLeaderWithoutRoom(t *testing.T) {
 			go func() { _ = first.put("a", "0") }()
 		}
 		eventually(t, func() error { return others(nodes, first)[0].put("a", "1") })
-		// a majority runs, but this node has old tags
+		// The cluster has a quorum, but this node's state is stale.
 		if err := first.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) {
-			t.Errorf("a read on the node without room: %v", err)
+			t.Errorf("read on the node with the full disk = %v, want ErrBehind", err)
 		}
 	})
 }
 
 // A node whose state waits for disk space goes on voting and storing entries, however many come.
-func TestFollowerWithoutRoom(t *testing.T) {
+func TestFollowerWithAFullDiskKeepsVoting(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -114,15 +114,16 @@ func TestFollowerWithoutRoom(t *testing.T) {
 		rest[0].state.room.Store(nil)
 		eventually(t, func() error {
 			if v := rest[0].state.value("a"); v != "last" {
-				return fmt.Errorf("it has %q", v)
+				return fmt.Errorf("the follower has the value %q, want last", v)
 			}
 			return nil
 		})
 	})
 }
 
-// A change that waits for a leader goes to the next one after an election, though nothing says that the first is dead.
-func TestSilentLeader(t *testing.T) {
+// A write that was forwarded to a frozen leader is sent to the new leader after the election, even though its
+// connection reports no error.
+func TestWriteToAFrozenLeaderMovesToItsSuccessor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -142,8 +143,8 @@ func TestSilentLeader(t *testing.T) {
 	})
 }
 
-// A leader sends fewer heartbeats than Raft would. After that it waits for the next leader as long as the others do.
-func TestHeartbeatsOfTheLeader(t *testing.T) {
+// A leader doubles its Raft timeouts to send fewer heartbeats, and restores them when it steps down.
+func TestRaftTimeoutsAreDoubledOnlyWhileLeading(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startWithoutTimeouts(3)

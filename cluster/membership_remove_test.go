@@ -38,7 +38,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			for _, m := range rest {
 				s := status(t, m)
 				if len(s.Nodes) != 3 || !s.Healthy {
-					return fmt.Errorf("%s: %+v", m.name, s)
+					return fmt.Errorf("status on %s = %+v, want 3 healthy nodes", m.name, s)
 				}
 			}
 			return nil
@@ -53,13 +53,13 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			short, stop := context.WithTimeout(ctx, 500*time.Millisecond)
 			defer stop()
 			if _, err := propose(short, ldr.cluster, command{Op: "put", Key: "a"}); !errors.Is(err, ErrNotMember) {
-				return fmt.Errorf("a removed node's write: %v", err)
+				return fmt.Errorf("write on a removed node = %v, want ErrNotMember", err)
 			}
 			return nil
 		})
 
 		if err := ldr.cluster.MembershipError(); !errors.Is(err, ErrNotMember) {
-			t.Fatalf("a removed node's standing: %v", err)
+			t.Fatalf("MembershipError of a removed node = %v, want ErrNotMember", err)
 		}
 		if ldr.cluster.Voting() {
 			t.Fatal("a removed node takes part in elections")
@@ -67,13 +67,13 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 
 		ldr.stop()
 		if err := ldr.open(); !errors.Is(err, ErrLeft) {
-			t.Fatalf("a removed node starts again: %v", err)
+			t.Fatalf("restart of a removed node = %v, want ErrLeft", err)
 		}
 
 		eventually(t, func() error { // each node looks for removals from time to time
 			for _, m := range rest {
 				if err := m.cluster.admit(transport.ProtoRaft, gone); !errors.Is(err, ErrNotMember) {
-					return fmt.Errorf("%s hears a removed node: %v", m.name, err)
+					return fmt.Errorf("admitting the removed node on %s = %v, want ErrNotMember", m.name, err)
 				}
 			}
 			return nil
@@ -81,7 +81,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 	})
 }
 
-func TestRemoveRefuses(t *testing.T) {
+func TestUnsafeRemovalsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -89,7 +89,7 @@ func TestRemoveRefuses(t *testing.T) {
 		defer cancel()
 
 		if err := nodes[0].cluster.Remove(ctx, "unknown", false); !errors.Is(err, ErrNodeUnknown) {
-			t.Fatalf("remove an unknown node: %v", err)
+			t.Fatalf("removing an unknown node = %v, want ErrNodeUnknown", err)
 		}
 
 		victim := others(nodes, leader(t, nodes))[0]
@@ -99,7 +99,7 @@ func TestRemoveRefuses(t *testing.T) {
 		h.replicas.mu.Unlock()
 		err := nodes[0].cluster.Remove(ctx, id, false)
 		if !errors.Is(err, ErrLastReplica) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
-			t.Fatalf("last copies: %v", err)
+			t.Fatalf("removing a node with the last replicas = %v, want ErrLastReplica that names both blobs", err)
 		}
 
 		h.replicas.mu.Lock()
@@ -111,7 +111,7 @@ func TestRemoveRefuses(t *testing.T) {
 		rest := others(nodes, dead)
 		eventually(t, func() error {
 			if err := rest[0].cluster.Remove(ctx, id, false); !errors.Is(err, ErrWouldLoseQuorum) {
-				return fmt.Errorf("a majority would be lost: %v", err)
+				return fmt.Errorf("removing one of the two live voters = %v, want ErrWouldLoseQuorum", err)
 			}
 			return nil
 		})
@@ -120,7 +120,7 @@ func TestRemoveRefuses(t *testing.T) {
 		h.replicas.only[id] = []digest.Digest{"sha256:1"}
 		h.replicas.mu.Unlock()
 		if err := victim.cluster.Leave(ctx, false, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
-			t.Fatalf("a node leaves, and a majority would be lost: %v", err)
+			t.Fatalf("Leave on one of the two live voters = %v, want ErrWouldLoseQuorum", err)
 		}
 
 		h.replicas.mu.Lock()
@@ -138,7 +138,7 @@ func TestRemoveRefuses(t *testing.T) {
 
 		rest[1].mustPut("a", "1")
 		if s := status(t, rest[1]); len(s.Nodes) != 2 {
-			t.Fatalf("status: %+v", s)
+			t.Fatalf("status = %+v, want 2 nodes", s)
 		}
 	})
 }
@@ -155,13 +155,13 @@ func TestRemovedNodeLearnsOfItByReading(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := gone.cluster.reader.readIndex(ctx); !errors.Is(err, ErrNotMember) {
-			t.Fatalf("a removed node reads: %v", err)
+			t.Fatalf("read on a removed node = %v, want ErrNotMember", err)
 		}
 	})
 }
 
-// Of two removals that are each safe, both may be one too many. A removed node no longer counts as a holder of blobs,
-// also if its removal was interrupted.
+// Two removals that are each safe can together cost the quorum, so only one may succeed. The record of a removed node
+// is deleted even if its removal was interrupted.
 func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -182,7 +182,7 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 
 		eventually(t, func() error {
 			if s := status(t, ldr); len(s.Nodes) != 3 || !s.Quorum {
-				return fmt.Errorf("after two removals (%v): %+v", errs, s)
+				return fmt.Errorf("status after two removals (errors: %v) = %+v, want 3 nodes with a quorum", errs, s)
 			}
 			return nil
 		})
@@ -196,7 +196,7 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 		eventually(t, func() error {
 			known, err := records.Nodes()
 			if err != nil || slices.ContainsFunc(known, func(r model.Node) bool { return r.ID == ghost.ID }) {
-				return fmt.Errorf("a node that is no member is still on record, %v", err)
+				return fmt.Errorf("the record of a non-member hasn't been deleted (error: %v)", err)
 			}
 			return nil
 		})
@@ -220,28 +220,28 @@ func TestLeaveUnderLoad(t *testing.T) {
 		stop()
 
 		if h.replicas.mu.Lock(); !h.replicas.leaving {
-			t.Error("pushes went on counting copies on a node that has left")
+			t.Error("the node left without telling pushes to stop counting its replicas")
 		}
 		h.replicas.mu.Unlock()
 
 		select {
 		case err := <-goes.done:
 			if !errors.Is(err, ErrLeft) {
-				t.Fatalf("a node that left ends with %v", err)
+				t.Fatalf("Run of the node that left = %v, want ErrLeft", err)
 			}
 			goes.done <- err
 		case <-ctx.Done():
-			t.Fatal("a node that left goes on")
+			t.Fatal("the node is still running after it has left")
 		}
 
 		goes.stop()
 		if err := goes.open(); !errors.Is(err, ErrLeft) {
-			t.Fatalf("a node that left starts again: %v", err)
+			t.Fatalf("restart of the node that left = %v, want ErrLeft", err)
 		}
 
 		eventually(t, func() error {
 			if s := status(t, rest[0]); len(s.Nodes) != 3 || !s.Healthy {
-				return fmt.Errorf("status: %+v", s)
+				return fmt.Errorf("status = %+v, want 3 healthy nodes", s)
 			}
 			return nil
 		})
@@ -262,7 +262,7 @@ func TestLeaveGossipAfterKill(t *testing.T) {
 	})
 }
 
-// A removed node can't join again, also if the leader doesn't remember the removal.
+// A removed node can't join again, even if the leader doesn't remember the removal.
 func TestRemovedNodeCantJoinAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -296,7 +296,7 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 		gone.start()
 		eventually(t, func() error {
 			if !gone.cluster.identity.isRemoved() {
-				return errors.New("a removed node doesn't know it")
+				return errors.New("the node doesn't know yet that it was removed")
 			}
 			return nil
 		})
@@ -315,7 +315,7 @@ func TestRemovalDuringAbsence(t *testing.T) {
 		ldr := leader(t, nodes)
 		gone, away := others(nodes, ldr)[0], others(nodes, ldr)[1]
 		id := gone.cluster.ID()
-		eventually(t, func() error { // only a member that it has seen can be missed later
+		eventually(t, func() error { // A node can only notice the removal of a member that it has seen.
 			if !away.cluster.identity.get().Members[id] {
 				return errors.New("a member doesn't know another one")
 			}
@@ -332,7 +332,7 @@ func TestRemovalDuringAbsence(t *testing.T) {
 		away.start()
 		eventually(t, func() error {
 			if !away.cluster.identity.wasRemoved(id) {
-				return errors.New("a removed node passes for a stranger")
+				return errors.New("the returning node hasn't learned of the removal")
 			}
 			return nil
 		})
@@ -349,13 +349,13 @@ func TestDeposedLeaderRemovesNoNode(t *testing.T) {
 		h.cut([]*testNode{old}, others(nodes, old))
 		joined := memberInfo{ID: "joined-meanwhile", Address: h.net.Address(), Member: true}
 		if err := old.cluster.addOrMoveMember(t.Context(), joined); err == nil || errors.Is(err, ErrNotMember) {
-			t.Errorf("a leader without a majority says: %v", err)
+			t.Errorf("addOrMoveMember on a leader without a quorum = %v, want an error other than ErrNotMember", err)
 		}
 	})
 }
 
 // A removal that isn't committed is undone when another node leads. The node must be let in again.
-func TestUndoneRemoval(t *testing.T) {
+func TestUncommittedRemovalIsUndone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -379,7 +379,7 @@ func TestUndoneRemoval(t *testing.T) {
 			t.Fatal(err)
 		}
 		if old.cluster.identity.wasRemoved(kept.cluster.ID()) {
-			t.Error("a node counts as removed, and its removal isn't committed")
+			t.Error("a node counts as removed, although its removal isn't committed")
 		}
 
 		kept.mustPut("another", "leader")
@@ -407,7 +407,7 @@ func TestOldStateRemovesNoNode(t *testing.T) {
 
 		eventually(t, func() error {
 			if known := old.cluster.identity.get().Members; len(known) != 3 {
-				return fmt.Errorf("the first node has stored %v", known)
+				return fmt.Errorf("the first node has stored the members %v, want 3", known)
 			}
 			return nil
 		})
@@ -441,7 +441,7 @@ func TestLeaderThatJoinedDuringAbsence(t *testing.T) {
 		late := h.newNode(func(c *Config) { c.Join = []string{rest[0].address} })
 		startAll(late)
 		eventually(t, func() error { return rest[0].cluster.Transfer(t.Context(), late.cluster.ID()) })
-		for range 200 { // until the leader before it no longer tries to reach the absent node
+		for range 200 { // Write until the previous leader stops trying to reach the absent node.
 			late.mustPut("new", "leader")
 		}
 		startAll(away)
@@ -470,7 +470,7 @@ func TestRemovalOfDeadNodeMentionsNoLastReplica(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !seen[waitForReplicaCheck] || strings.Contains(fmt.Sprint(seen), "last replica") {
-			t.Errorf("the removal waited for %v", seen)
+			t.Errorf("the removal waited for %v, want the replica check and no mention of a last replica", seen)
 		}
 	})
 }

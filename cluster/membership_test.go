@@ -59,7 +59,7 @@ func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 	return stop
 }
 
-// join lets a stopped node join with an invite of by.
+// join makes a stopped node join the cluster, with an invite that the given member creates.
 func (m *testNode) join(by *testNode) error {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
@@ -71,6 +71,7 @@ func (m *testNode) join(by *testNode) error {
 	return m.use(token)
 }
 
+// use redeems an invite token for a stopped node.
 func (m *testNode) use(token string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
@@ -87,9 +88,10 @@ func (m *testNode) use(token string) error {
 	return nil
 }
 
-// keepData is for FinishJoin if there is no old data.
+// keepData is a callback for FinishJoin that deletes nothing.
 func keepData() error { return nil }
 
+// roles counts the nodes in each role.
 func roles(s Status) map[string]int {
 	out := map[string]int{}
 	for _, n := range s.Nodes {
@@ -124,7 +126,7 @@ func TestJoinByInviteUnderLoad(t *testing.T) {
 		eventually(t, func() error {
 			s := status(t, nodes[4])
 			if r := roles(s); r["leader"] != 1 || r["voter"] != 4 || !s.Healthy {
-				return fmt.Errorf("status: %+v", s)
+				return fmt.Errorf("status = %+v, want a healthy cluster with a leader and 4 other voters", s)
 			}
 			return nil
 		})
@@ -158,7 +160,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 		startAll(a)
 
 		if err := b.use(token); !errors.Is(err, ErrTokenUsed) {
-			t.Fatalf("a second use: %v", err)
+			t.Fatalf("second use of an invite = %v, want ErrTokenUsed", err)
 		}
 
 		stale, _, err := first.cluster.Invite(ctx, -time.Second, model.Inviter{})
@@ -166,7 +168,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := b.use(stale); !errors.Is(err, ErrTokenExpired) {
-			t.Fatalf("an expired invite: %v", err)
+			t.Fatalf("use of an expired invite = %v, want ErrTokenExpired", err)
 		}
 
 		before := first.state.tries()
@@ -176,14 +178,14 @@ func TestInvitesWorkOnce(t *testing.T) {
 			time.Now().Add(time.Minute),
 		).String()
 		if err := b.use(guess); !errors.Is(err, ErrTokenUsed) {
-			t.Fatalf("a guess: %v", err)
+			t.Fatalf("use of a guessed token = %v, want ErrTokenUsed", err)
 		}
 		if after := first.state.tries(); after != before {
-			t.Fatal("a stranger's guess went through the log")
+			t.Fatal("a guessed token caused a Raft log entry")
 		}
 
 		if err := b.use("pier-nonsense"); !errors.Is(err, ErrTokenInvalid) {
-			t.Fatalf("nonsense: %v", err)
+			t.Fatalf("use of a malformed token = %v, want ErrTokenInvalid", err)
 		}
 		if _, err := os.Stat(filepath.Join(b.dir, secretFile)); !errors.Is(err, os.ErrNotExist) {
 			t.Fatal("a refused node got the secret")
@@ -191,7 +193,7 @@ func TestInvitesWorkOnce(t *testing.T) {
 	})
 }
 
-// An invited node that the others can't reach is no member yet. It joins when it starts with the right address.
+// An invited node that the others can't reach doesn't become a member. It joins once it starts with the right address.
 func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -207,7 +209,8 @@ func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 
 		err := first.cluster.addOrMoveMember(t.Context(), guest.cluster.memberInfo())
 		if !strings.Contains(fmt.Sprint(err), "a node advertises "+wrong) || len(first.cluster.Members()) != 1 {
-			t.Errorf("a node with a wrong address: %v, %+v", err, first.cluster.Members())
+			t.Errorf("adding a node with a wrong address = %v, members = %+v; want an error that names the "+
+				"address, and 1 member", err, first.cluster.Members())
 		}
 
 		guest.stop()
@@ -256,14 +259,15 @@ func TestCrashDuringJoin(t *testing.T) {
 
 		id, err := loadIdentity(dir)
 		if err != nil || id.ID != want {
-			t.Fatalf("after step %d the node is %s, %v", crash, id.ID, err)
+			t.Fatalf("node ID after a crash at step %d = %s, %v; want %s", crash, id.ID, err, want)
 		}
 
 		secrets, err := transport.LoadSecrets(filepath.Join(dir, secretFile))
 		_, logErr := os.Stat(filepath.Join(dir, logFile))
 		if fresh := err == nil && bytes.Equal(secrets[0], next.Secrets[0]); fresh != (want == "new") ||
 			errors.Is(logErr, os.ErrNotExist) != fresh {
-			t.Fatalf("after step %d: new secret %t, log %v, %v", crash, fresh, logErr, err)
+			t.Fatalf("crash at step %d: new secret: %t (%v), stat of the old log: %v; want the files of the %s node",
+				crash, fresh, err, logErr, want)
 		}
 	}
 }
@@ -274,7 +278,7 @@ func TestThreeOfSevenNodesCanFail(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(7)
 		eventually(t, func() error {
 			if s := status(t, nodes[0]); s.CanFail != 3 {
-				return fmt.Errorf("status: %+v", s)
+				return fmt.Errorf("status = %+v, want CanFail 3", s)
 			}
 			return nil
 		})
@@ -298,7 +302,7 @@ func TestMembershipChangesNeedAMajority(t *testing.T) {
 			"leave": last.cluster.Leave(ctx, false, func() {}),
 		} {
 			if !errors.Is(err, ErrNoQuorum) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s without a quorum: got %v, want ErrNoQuorum", what, err)
 			}
 		}
 	})
@@ -319,7 +323,7 @@ func TestNodeComesBackAtAnotherAddress(t *testing.T) {
 			for _, m := range nodes {
 				s, ok := m.cluster.raft.Server(moved.cluster.ID())
 				if !ok || string(s.Address) != moved.address {
-					return fmt.Errorf("%s has it at %s", m.name, s.Address)
+					return fmt.Errorf("%s still has the old address %s for the moved node", m.name, s.Address)
 				}
 			}
 			return nil
@@ -339,7 +343,7 @@ func TestMemberTakesAnotherAddress(t *testing.T) {
 		startAll(moved)
 		eventually(t, func() error {
 			if s, ok := nodes[2].cluster.raft.Server(moved.cluster.ID()); !ok || string(s.Address) != moved.address {
-				return fmt.Errorf("it is at %s", s.Address)
+				return fmt.Errorf("the moved node's address is still %s", s.Address)
 			}
 			return nil
 		})
@@ -380,7 +384,7 @@ func TestGossipHalvesMeetAgain(t *testing.T) {
 			for _, m := range nodes {
 				for _, o := range nodes {
 					if hint, _ := m.cluster.gossip.Hint(o.cluster.ID()); hint.State != gossip.Alive {
-						return fmt.Errorf("for %s %s is %q", m.name, o.name, hint.State)
+						return fmt.Errorf("%s sees %s as %q, want alive", m.name, o.name, hint.State)
 					}
 				}
 			}
@@ -400,7 +404,7 @@ func TestUDPIsNotNeeded(t *testing.T) {
 		nodes[1].mustGet("a", "1")
 		eventually(t, func() error {
 			if s := status(t, nodes[2]); !s.Healthy || len(s.Nodes) != 3 {
-				return fmt.Errorf("status: %+v", s)
+				return fmt.Errorf("status = %+v, want 3 healthy nodes", s)
 			}
 			return nil
 		})
@@ -425,10 +429,10 @@ func TestNonMembersAreRefused(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := stranger.cluster.reader.readIndex(ctx); err == nil {
-			t.Fatal("a stranger reads")
+			t.Fatal("a read succeeded on a node with another secret")
 		}
 		if s := status(t, nodes[0]); len(s.Nodes) != 3 {
-			t.Fatalf("a stranger got in: %+v", s)
+			t.Fatalf("status = %+v, want 3 nodes without the one that has another secret", s)
 		}
 
 		conn, err := h.net.Of("stranger").Dial(t.Context(), nodes[0].address)

@@ -79,7 +79,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 				want += fmt.Sprintf("%d,", i)
 			}
 			if got != want {
-				t.Fatalf("writer %d: %s", w, got)
+				t.Fatalf("applied writes of writer %d = %s, want %s", w, got, want)
 			}
 		}
 
@@ -120,7 +120,7 @@ func TestProposeDialsAgain(t *testing.T) {
 		nodes := h.startNodes(3)
 		ldr := leader(t, nodes)
 		m := others(nodes, ldr)[0]
-		m.cluster.gossip.Kill() // it would dial first
+		m.cluster.gossip.Kill() // Otherwise, gossip would dial first.
 		n := networks[m.name]
 
 		for _, key := range []string{"a", "b"} { // the first dial may be for another call
@@ -135,7 +135,7 @@ func TestProposeDialsAgain(t *testing.T) {
 			case <-n.dialed:
 				n.silent.Store(false)
 				err = <-put
-			case err = <-put: // over a connection that was being opened
+			case err = <-put: // The write used a connection that was already being opened.
 			}
 
 			if err != nil {
@@ -236,18 +236,19 @@ func TestReadsAreLinearizable(t *testing.T) {
 		all.Wait()
 
 		if reads.Load() < 100 {
-			t.Fatalf("only %d reads", reads.Load())
+			t.Fatalf("%d reads succeeded, want at least 100", reads.Load())
 		}
 	})
 }
 
-// In a cluster of three, the leader asks no other node for a voter that is in its term. For all others it does.
+// In a cluster of three, the leader and a voter in the same term are a quorum, so that voter's reads need no further
+// round trip. For any other caller, the leader has to confirm its leadership.
 func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		alone, cancel := context.WithCancel(t.Context())
-		cancel() // the leader can't ask with it
+		cancel() // With a canceled context, the leader can't contact other nodes.
 
 		eventually(t, func() error {
 			ldr := leader(t, nodes)
@@ -258,7 +259,7 @@ func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
 			asks, term := others(nodes, ldr)[0].cluster, ldr.cluster.Term()
 			index, err := ldr.cluster.reader.serveIndex(alone, asks.ID(), asks.reader.votingTerm())
 			if err != nil || index == 0 {
-				return fmt.Errorf("a voter in term %d reads %d: %w", term, index, err)
+				return fmt.Errorf("read index for a voter in term %d = %d, %w; want a nonzero index", term, index, err)
 			}
 
 			for _, other := range []uint64{0, term - 1, term + 1} {
@@ -272,7 +273,7 @@ func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
 }
 
 // A leader that is cut off refuses reads and writes, and follows the new one later.
-func TestMinorityRefuses(t *testing.T) {
+func TestIsolatedLeaderRefusesReadsAndWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -287,25 +288,25 @@ func TestMinorityRefuses(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		if err := alone.cluster.reader.readIndex(ctx); !errors.Is(err, ErrNoQuorum) && !errors.Is(err, model.ErrUnavailable) {
-			t.Fatalf("the minority's read: %v", err)
+			t.Fatalf("read on the isolated node = %v, want ErrNoQuorum or ErrUnavailable", err)
 		}
 
 		short, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		if _, err := propose(short, alone.cluster, command{Op: "put", Key: "a", Value: "3"}); err == nil {
-			t.Fatal("the minority took a write")
+			t.Fatal("the isolated node accepted a write")
 		}
 
 		s := status(t, alone)
 		if s.Quorum || s.Healthy {
-			t.Fatalf("the minority's status: %+v", s)
+			t.Fatalf("status of the isolated node = %+v, want unhealthy and without a quorum", s)
 		}
 
 		h.net.Heal()
 		eventually(t, func() error {
 			v, err := alone.get("a")
 			if err != nil || v != "2" {
-				return fmt.Errorf("healed: a = %q, %v", v, err)
+				return fmt.Errorf("value after the partition has healed = %q, %v; want 2", v, err)
 			}
 			return nil
 		})
@@ -313,8 +314,8 @@ func TestMinorityRefuses(t *testing.T) {
 	})
 }
 
-// startBehindLog forms a cluster of three. One node is away, and the log no longer reaches back to it. The others have
-// the keys 0 to 199.
+// startBehindLog forms a cluster of three and kills one node. The other two then store the keys 0 to 199, and truncate
+// their logs beyond that node's position.
 func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 	h.t.Helper()
 
@@ -343,7 +344,7 @@ func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 	return away, rest
 }
 
-// A node that the log no longer reaches gets the state.
+// A node that needs entries from before the truncated log receives a snapshot.
 func TestNodeBehindTheLogGetsTheState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		away, _ := newTestCluster(t).startBehindLog()
@@ -355,12 +356,12 @@ func TestNodeBehindTheLogGetsTheState(t *testing.T) {
 	})
 }
 
-// A state that was lost or is an old copy can't be completed from a log that was cut. The error says what to do.
+// A lost state can't be rebuilt from a truncated log, so the node refuses to start.
 func TestLostStateIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		_, rest := newTestCluster(t).startBehindLog()
 		m := rest[0]
-		m.mustPut("large", strings.Repeat("x", 1<<20)) // empties the journal, from which a restart would take cut entries
+		m.mustPut("large", strings.Repeat("x", 1<<20)) // Flush the journal, which still holds truncated entries.
 		m.stop()
 		m.state = newMapState()
 		err := m.open()
@@ -368,7 +369,7 @@ func TestLostStateIsRefused(t *testing.T) {
 			m.cluster.Close()
 		}
 		if m.cluster = nil; !errors.Is(err, ErrStateLost) {
-			t.Errorf("a node without its state: %v", err)
+			t.Errorf("start without the state = %v, want ErrStateLost", err)
 		}
 	})
 }
@@ -408,7 +409,7 @@ func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
 
 		n := uint64(copies.Load())
 		if terms := max(rest[0].cluster.Term(), rest[1].cluster.Term()) - term + 1; n > terms { // each leader tries once
-			t.Errorf("the state was copied %d times in %d terms for a node that is away", n, terms)
+			t.Errorf("the state was copied %d times in %d terms for a node that is away, want at most once per term", n, terms)
 		}
 
 		h.net.Heal()
@@ -496,7 +497,7 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 		}))
 		eventually(t, func() error {
 			if campaigns.Load() < 2 {
-				return errors.New("the deaf node hasn't tried twice to become the leader")
+				return errors.New("the unreachable node hasn't tried twice to become the leader")
 			}
 			return nil
 		})
@@ -509,7 +510,7 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 				t.Fatalf("the unreachable node forced an election: term %d, was %d", now, term)
 			}
 			if v := deaf.state.value("a"); v != "1" {
-				return fmt.Errorf("the deaf node has %q", v)
+				return fmt.Errorf("the formerly unreachable node has the value %q, want 1", v)
 			}
 			return nil
 		})
@@ -532,7 +533,7 @@ func TestLeaderThatReachesNoNodeIsReplaced(t *testing.T) {
 
 		eventually(t, func() error { // the new leader still reaches it
 			if v := ldr.state.value("a"); v != "2" {
-				return fmt.Errorf("the former leader has %q", v)
+				return fmt.Errorf("the former leader has the value %q, want 2", v)
 			}
 			return nil
 		})
@@ -563,7 +564,7 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 			}
 
 			if last < 60 || last-first > 40 {
-				return fmt.Errorf("the log holds %d to %d", first, last)
+				return fmt.Errorf("the log holds the entries %d to %d, want about 40 at most, ending at 60 or later", first, last)
 			}
 			return nil
 		})
@@ -588,7 +589,7 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 			}
 
 			if size > limit+limit/4+len(large) { // the log grows by a quarter between snapshots
-				return fmt.Errorf("after restarts the log holds %d bytes", size)
+				return fmt.Errorf("after restarts the log holds %d bytes, want about %d at most", size, limit)
 			}
 			return errors.Join(err, err2)
 		})

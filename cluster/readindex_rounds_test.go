@@ -34,7 +34,8 @@ func TestRoundsOverlapOnlyIfTheyAreSlow(t *testing.T) {
 					callers.Go(func() {
 						called := clock.Add(1)
 						if began, err := b.wait(t.Context()); err != nil || began < called {
-							t.Errorf("a caller at %d got the round of %d: %v", called, began, err)
+							t.Errorf("a caller at tick %d got the round from tick %d, %v; want a round that began after the call",
+								called, began, err)
 						}
 					})
 					time.Sleep(c.between)

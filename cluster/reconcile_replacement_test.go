@@ -15,13 +15,13 @@ func waitReplaced(t *testing.T, nodes []*testNode) {
 	eventually(t, func() error {
 		s := status(t, nodes[0])
 		if len(s.Nodes) != len(nodes) || !s.Healthy || s.CanFail != 1 {
-			return fmt.Errorf("status: %+v", s)
+			return fmt.Errorf("status = %+v, want %d healthy nodes of which 1 can fail", s, len(nodes))
 		}
 		return nil
 	})
 }
 
-// The leader has given the old member its placeholder, but the new node restarts before it is added.
+// The leader has already marked the old member as replaced, but the new node restarts before it is added.
 func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)

@@ -11,6 +11,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
+// up describes a member that is alive and has caught up.
 func up(id model.NodeID, voter bool) memberHealth {
 	return memberHealth{
 		id: id, voter: voter, alive: true, aliveFor: time.Minute, caughtUp: true, recorded: true,
@@ -18,6 +19,7 @@ func up(id model.NodeID, voter bool) memberHealth {
 	}
 }
 
+// down describes a member that has been dead for the given time.
 func down(id model.NodeID, voter bool, dead time.Duration) memberHealth {
 	return memberHealth{id: id, voter: voter, deadFor: dead, recorded: true, address: string(id) + ":7000"}
 }
@@ -28,6 +30,8 @@ func draining(m memberHealth) memberHealth                  { m.draining = true;
 func away(m memberHealth) memberHealth                      { m.away = true; return m }
 func unrecorded(m memberHealth) memberHealth                { m.recorded = false; return m }
 func self(m memberHealth) memberHealth                      { m.self = true; return m }
+
+// replaced marks a member whose address another node has taken over.
 func replaced(m memberHealth, by model.NodeID) memberHealth {
 	m.lastAddress = m.address
 	m.address = string(replacedBy(by))
@@ -39,7 +43,7 @@ func at(address string, m memberHealth) memberHealth {
 	return m
 }
 
-func TestDecide(t *testing.T) {
+func TestReconcilerDecidesTheNextMembershipChange(t *testing.T) {
 	a, b, c, d := up("a", true), up("b", true), up("c", true), up("d", true)
 	dead := down("c", true, time.Minute)
 
@@ -107,7 +111,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// With more nodes than votes, another node takes the vote of one that is down, which is still a member when it is back.
+// A spare node takes over the vote of a node that is down. When that node returns, it is still a member.
 func TestAnotherNodeTakesTheVote(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -123,7 +127,7 @@ func TestAnotherNodeTakesTheVote(t *testing.T) {
 		down.kill()
 		eventually(t, func() error {
 			if now := votersOf(ldr.cluster.raft.Servers()); len(now) != 3 || slices.Contains(now, id) {
-				return fmt.Errorf("%v vote", now)
+				return fmt.Errorf("voters = %v, want 3 without the dead node", now)
 			}
 			return nil
 		})
@@ -132,7 +136,7 @@ func TestAnotherNodeTakesTheVote(t *testing.T) {
 		down.waitReady()
 		eventually(t, func() error {
 			if s := status(t, down); len(s.Nodes) != 4 || !s.Healthy {
-				return fmt.Errorf("status: %+v", s)
+				return fmt.Errorf("status = %+v, want 4 healthy nodes", s)
 			}
 			return nil
 		})

@@ -29,7 +29,7 @@ func parseMembers(text string) (members []memberHealth) {
 	return members
 }
 
-// settle does what decide says until it says nothing, and returns the voters.
+// settle applies the actions of decide until there are no more, and returns the voters.
 func settle(t *testing.T, members []memberHealth, maxVoters int) string {
 	t.Helper()
 
@@ -55,11 +55,11 @@ func settle(t *testing.T, members []memberHealth, maxVoters int) string {
 
 		before := hasLiveMajority(members)
 		if m.voter = next.kind == "promote"; m.voter && m.NonVoter || before && !hasLiveMajority(members) {
-			t.Fatalf("%v is wrong for %+v", next, members)
+			t.Fatalf("the action %v gives a vote to a non-voter or loses the live majority: %+v", next, members)
 		}
 	}
 
-	t.Fatalf("the votes move for ever: %+v", members)
+	t.Fatalf("the voters haven't settled after 100 actions: %+v", members)
 	return ""
 }
 
@@ -103,7 +103,7 @@ func TestChoiceOfVoters(t *testing.T) {
 		{"caches vote if no other node may", 7, "x1LC x2C x3C x4N", "x1 x2 x3"},
 	} {
 		if got := settle(t, parseMembers(c.members), c.max); got != c.want {
-			t.Errorf("%s: %s vote, want %s", c.name, got, c.want)
+			t.Errorf("%s: voters = %s, want %s", c.name, got, c.want)
 		}
 	}
 }
@@ -130,7 +130,8 @@ func TestVotersSettleAndSurviveEachZone(t *testing.T) {
 		voters := settle(t, members, maxVoters)
 		for zone := range zones {
 			if len(zones) >= 3 && 2*strings.Count(voters, zone) >= len(strings.Fields(voters)) {
-				t.Fatalf("%s, at most %d voters: %s vote", text, maxVoters, voters)
+				t.Fatalf("members %s with at most %d voters: voters = %s, want fewer than half in each zone",
+					text, maxVoters, voters)
 			}
 		}
 	}
@@ -156,7 +157,7 @@ func waitVoters(t *testing.T, want ...*testNode) {
 		got := votersOf(want[0].cluster.raft.Servers())
 		lacks := func(m *testNode) bool { return !slices.Contains(got, m.cluster.ID()) }
 		if len(got) != len(want) || slices.ContainsFunc(want, lacks) {
-			return fmt.Errorf("%v vote", got)
+			return fmt.Errorf("voters = %v, want exactly the %d given nodes", got, len(want))
 		}
 		return nil
 	})
@@ -183,7 +184,7 @@ func TestNonVoterNeverVotesOrLeads(t *testing.T) {
 		nodes[1].stop()
 		nodes[1].set(nonVoter)
 		if err := nodes[1].open(); err == nil || !strings.Contains(err.Error(), "must vote") {
-			t.Errorf("the last voter starts with --voter=false: %v", err)
+			t.Errorf("start of the last voter with --voter=false = %v, want an error that it must vote", err)
 		}
 	})
 }
@@ -203,7 +204,7 @@ func TestOnlyVoterHandsOverAfterItsRestart(t *testing.T) {
 	})
 }
 
-// Gossip takes the killed voter for alive. Without the vote of the restarted node, the cluster would stop.
+// Gossip still reports the killed voter as alive. Demoting the restarted node would cost the cluster its quorum.
 func TestNoDemotionThatLosesTheMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
@@ -239,14 +240,14 @@ func TestVoteReturnsToItsZone(t *testing.T) {
 			voters := votersOf(nodes[2].cluster.raft.Servers())
 			if len(voters) != 3 || !slices.Contains(voters, nodes[2].cluster.ID()) ||
 				!slices.Contains(voters, nodes[3].cluster.ID()) {
-				return fmt.Errorf("%v vote", voters)
+				return fmt.Errorf("voters = %v, want one in each of the 3 zones", voters)
 			}
 			return nil
 		})
 	})
 }
 
-func TestSettingsThatCantBeMet(t *testing.T) {
+func TestImpossibleSettingsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		refused := func(m *testNode, want string, edit func(*Config)) {
@@ -254,7 +255,7 @@ func TestSettingsThatCantBeMet(t *testing.T) {
 			before := m.cfg
 			m.set(edit)
 			if err := m.open(); err == nil || !strings.Contains(err.Error(), want) {
-				t.Fatalf("got %v, want %q", err, want)
+				t.Fatalf("starting the node = %v, want an error containing %q", err, want)
 			}
 			m.cfg = before
 		}
@@ -273,7 +274,7 @@ func TestSettingsThatCantBeMet(t *testing.T) {
 		}
 		eventually(t, func() error {
 			if err := pair[0].cluster.JoinFault(); !strings.Contains(fmt.Sprint(err), "all nodes run with --voter=false") {
-				return fmt.Errorf("the fault is %v", err)
+				return fmt.Errorf("join fault = %v, want it to say that all nodes run with --voter=false", err)
 			}
 			return nil
 		})

@@ -46,7 +46,7 @@ func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
 		}
 
 		if n := buffer.Load(); n == 0 || n > 128<<10 {
-			t.Errorf("a relayed upload takes a buffer of %d bytes", n)
+			t.Errorf("a relayed upload takes a buffer of %d bytes, want 1 byte to 128 KiB", n)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestRequestGetsItsOwnConnection(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := resp.Body.Close(); err != nil || resp.Proto != protocol {
-				t.Errorf("got %s, want %s: %v", resp.Proto, protocol, err)
+				t.Errorf("protocol = %s, want %s (error: %v)", resp.Proto, protocol, err)
 			}
 		}
 	})
@@ -112,7 +112,8 @@ func TestDedicatedConnectionIsReused(t *testing.T) {
 
 		reusing, concurrent := send(), send()
 		if a, b := connectionOf(reusing), connectionOf(concurrent); a != first || b == first {
-			t.Errorf("the first request came from %s, and the next two from %s and %s", first, a, b)
+			t.Errorf("the first request came from %s, and the next two from %s and %s; want only the second "+
+				"to reuse the connection", first, a, b)
 		}
 	})
 }

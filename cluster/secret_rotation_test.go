@@ -40,7 +40,7 @@ func (h *testCluster) waitConnected(nodes []*testNode) {
 			}
 			for _, other := range s.Nodes {
 				if !other.Done {
-					return fmt.Errorf("%s: %s", other.Name, other.Fault)
+					return fmt.Errorf("%s isn't ready for a rotation: %s", other.Name, other.Fault)
 				}
 			}
 		}
@@ -73,7 +73,7 @@ func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 			var err error
 			own := m.cluster.ownReport()
 			if r, _, err = m.cluster.rotator.State(); err != nil || r.Step != step || !r.SatisfiedBy(own.Secrets) {
-				return fmt.Errorf("%s is at %q, not %s: %v %+v", m.name, r.Step, step, err, own)
+				return fmt.Errorf("%s is at the step %q, want %s finished (error: %v, report: %+v)", m.name, r.Step, step, err, own)
 			}
 		}
 		return nil
@@ -89,7 +89,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 	r := waitStep(h.t, rotation.StepDone, nodes...)
 	if len(r.Secrets) != 1 || r.Secrets[0].Fingerprint == transport.Fingerprint(before) ||
 		!slices.Contains(r.Dropped, transport.Fingerprint(before)) {
-		h.t.Fatalf("the rotation ended with %+v", r)
+		h.t.Fatalf("the rotation ended with %+v, want one new secret and the old one dropped", r)
 	}
 
 	stranger, err := transport.New(
@@ -108,24 +108,24 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 	for _, m := range nodes {
 		stored, err := transport.LoadSecrets(m.secretFile(m.config()))
 		if err != nil || len(stored) != 1 || transport.Fingerprint(stored[0]) != r.Secrets[0].Fingerprint {
-			h.t.Errorf("%s: the file has %v, %v", m.name, stored.Fingerprints(), err)
+			h.t.Errorf("secret file of %s = %v, %v; want only the new secret", m.name, stored.Fingerprints(), err)
 		}
 		if n := m.cluster.port.ConnectionsUsing(transport.Fingerprint(before)); n != 0 {
-			h.t.Errorf("%s: %d connections live on under the old secret", m.name, n)
+			h.t.Errorf("%s has %d connections that use the old secret, want 0", m.name, n)
 		}
 		if keys := m.cluster.gossip.Keys(); len(keys) != 1 || !bytes.Equal(keys[0], stored.GossipKeys()[0]) {
-			h.t.Errorf("%s: gossip has %d keys", m.name, len(keys))
+			h.t.Errorf("%s: gossip has %d keys, want only the new one", m.name, len(keys))
 		}
 
 		if c, err := stranger.Dial(h.t.Context(), transport.ProtoPeer, "", m.address); !errors.Is(
 			err,
 			transport.ErrOtherSecret,
 		) {
-			h.t.Errorf("%s: a stranger with the old secret: %v, %v", m.name, c, err)
+			h.t.Errorf("dialing %s with the old secret = %v, %v; want ErrOtherSecret", m.name, c, err)
 		}
 		if _, err := transport.DialJoin(h.t.Context(), h.net.Of("stranger"), m.address,
 			transport.Fingerprint(before)); err == nil {
-			h.t.Errorf("%s shows the old authority", m.name)
+			h.t.Errorf("%s still presents the old CA certificate", m.name)
 		}
 	}
 
@@ -133,7 +133,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 	eventually(h.t, func() error {
 		for _, m := range nodes {
 			if s := status(h.t, m); !s.Healthy || len(s.Nodes) != len(nodes) {
-				return fmt.Errorf("%s: %+v", m.name, s)
+				return fmt.Errorf("status on %s = %+v, want all nodes healthy", m.name, s)
 			}
 		}
 		return nil
@@ -178,7 +178,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 		ctx := t.Context()
 
 		if err := nodes[0].cluster.rotator.Drop(ctx); !errors.Is(err, rotation.ErrSecretAlone) {
-			t.Fatalf("there is nothing to drop: %v", err)
+			t.Fatalf("Drop with only one secret = %v, want ErrSecretAlone", err)
 		}
 
 		if err := nodes[0].rotate(time.Hour); err != nil {
@@ -186,7 +186,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 		}
 		first := waitStep(t, rotation.StepKeep, nodes...)
 		if left := time.Until(time.UnixMilli(first.Secrets[1].Until)); left < 59*time.Minute || left > time.Hour {
-			t.Errorf("the old secret ends in %s", left)
+			t.Errorf("the old secret expires in %s, want about an hour", left)
 		}
 
 		eventually(t, func() error { // connections move to the new secret long before the old one expires
@@ -200,11 +200,11 @@ func TestOldSecretsAreKept(t *testing.T) {
 
 		for _, m := range nodes {
 			if got := m.cluster.rotator.Secrets(); len(got) != 2 || !bytes.Equal(got[1], h.secrets[0]) {
-				t.Errorf("%s accepts %v", m.name, got.Fingerprints())
+				t.Errorf("%s accepts %v, want the new and the old secret", m.name, got.Fingerprints())
 			}
 			if s, err := m.cluster.rotator.Status(ctx); err != nil || s.Step != rotation.StepKeep || len(s.Nodes) != 3 ||
 				!s.Nodes[2].Done {
-				t.Errorf("status: %+v, %v", s, err)
+				t.Errorf("rotation status = %+v, %v; want the keep step finished on 3 nodes", s, err)
 			}
 		}
 
@@ -213,14 +213,14 @@ func TestOldSecretsAreKept(t *testing.T) {
 		}
 		eventually(t, func() error {
 			if r := waitStep(t, rotation.StepKeep, nodes...); len(r.Secrets) != 3 {
-				return fmt.Errorf("kept: %+v", r)
+				return fmt.Errorf("rotation = %+v, want 3 secrets", r)
 			}
 			return nil
 		})
 
 		said := h.pingWithOldKey(nodes[0])
 		if err := said(); err != nil {
-			t.Errorf("gossip under the old key, while it is accepted: %v", err)
+			t.Errorf("ping with the old key before it is dropped = %v, want success", err)
 		}
 
 		if err := nodes[2].cluster.rotator.Drop(ctx); err != nil {
@@ -228,7 +228,7 @@ func TestOldSecretsAreKept(t *testing.T) {
 		}
 		h.checkReplaced(nodes, h.secrets[0])
 		if err := said(); err == nil {
-			t.Error("gossip under the old key is heard after its end")
+			t.Error("a ping with the old key succeeded after the key was dropped")
 		}
 	})
 }
@@ -304,7 +304,7 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 					return nil
 				})
 				if r, _, err := ldr.cluster.rotator.State(); err != nil || r.Step != step {
-					t.Fatalf("it went on to %s without a member, %v", r.Step, err)
+					t.Fatalf("rotation step while a member is absent = %s, %v; want %s", r.Step, err, step)
 				}
 			}
 
@@ -325,7 +325,7 @@ func TestReplayOfOldRotations(t *testing.T) {
 		follows := func(secrets int) {
 			eventually(t, func() error {
 				if r := waitStep(t, rotation.StepKeep, behind); len(r.Secrets) != secrets {
-					return fmt.Errorf("it follows %+v", r)
+					return fmt.Errorf("rotation = %+v, want %d secrets", r, secrets)
 				}
 				return nil
 			})
@@ -350,7 +350,7 @@ func TestReplayOfOldRotations(t *testing.T) {
 
 		eventually(t, func() error {
 			if !behind.cluster.Alone() {
-				return errors.New("it still hopes for a leader")
+				return errors.New("the node hasn't noticed yet that it is alone")
 			}
 			return nil
 		})
@@ -361,7 +361,7 @@ func TestReplayOfOldRotations(t *testing.T) {
 	})
 }
 
-// rotateWithout lets a rotation begin, and kills a node before that knows of it.
+// rotateWithout starts a rotation, and kills a node before it learns of the rotation.
 func (h *testCluster) rotateWithout(away *testNode, nodes []*testNode) {
 	h.t.Helper()
 	fresh := transport.NewSecret()
@@ -392,7 +392,7 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 
 		h.rotateWithout(gone, nodes)
 		if err := rest[1].rotate(0); !strings.Contains(fmt.Sprint(err), gone.name+": the node doesn't answer") {
-			t.Errorf("another rotation without one of the members: %v", err)
+			t.Errorf("second rotation with an absent member = %v, want an error that names the member", err)
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -435,7 +435,7 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 			}
 			h.proposed.Store(&proposed)
 
-			if err := by.rotate(0); err != nil { // also if the leader dies before it answers
+			if err := by.rotate(0); err != nil { // This must succeed even if the leader dies before it responds.
 				t.Fatal(err)
 			}
 
@@ -465,7 +465,7 @@ func TestConcurrentRotations(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := <-second; err != nil && !errors.Is(err, rotation.ErrRotating) && !errors.Is(err, rotation.ErrNotReady) {
-			t.Errorf("the second of two: %v", err)
+			t.Errorf("concurrent rotation = %v, want success, ErrRotating or ErrNotReady", err)
 		}
 
 		h.checkReplaced(nodes, h.secrets[0])
@@ -486,15 +486,15 @@ func TestRotationThatNeverBegan(t *testing.T) {
 
 		// Another node may lead by now, and its errors come as text.
 		if err := by.rotate(0); !errors.Is(err, rotation.ErrNotReady) {
-			t.Fatal(err)
+			t.Fatalf("rotation whose proposal fails = %v, want ErrNotReady", err)
 		}
 		h.proposing.Store(nil)
 
 		by.kill()
 		startAll(by)
 		unused := by.cluster.rotator.Secrets()
-		if len(unused) < 2 || !bytes.Equal(unused[0], h.secrets[0]) { // one for each try, and a new leader tries again
-			t.Fatalf("the file has %v", unused.Fingerprints())
+		if len(unused) < 2 || !bytes.Equal(unused[0], h.secrets[0]) { // Each attempt adds a secret, and a new leader retries.
+			t.Fatalf("secrets = %v, want the original one followed by at least one unused", unused.Fingerprints())
 		}
 
 		by.mustPut("still", "a member")
@@ -527,7 +527,7 @@ func TestSingleNodeWithANewSecret(t *testing.T) {
 	})
 }
 
-// A rotation doesn't begin without a member, and changes nothing.
+// While a member is absent, a rotation is refused and changes nothing.
 func TestRotationNeedsAllMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -537,11 +537,11 @@ func TestRotationNeedsAllMembers(t *testing.T) {
 		away.kill()
 		err := rest[0].rotate(0)
 		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), away.name+": the node doesn't answer") {
-			t.Errorf("without %s: %v", away.name, err)
+			t.Errorf("rotation without %s = %v, want ErrNotReady that names the node", away.name, err)
 		}
 		for _, m := range rest {
 			if r, _, err := m.cluster.rotator.State(); err != nil || r.Step != "" || len(m.cluster.rotator.Secrets()) != 1 {
-				t.Errorf("%s: something was changed: %+v, %v", m.name, r, err)
+				t.Errorf("rotation state on %s = %+v, %v; want no rotation and one secret", m.name, r, err)
 			}
 		}
 	})
@@ -561,12 +561,12 @@ func TestRotationNeedsReplaceableFiles(t *testing.T) {
 
 		err := nodes[0].rotate(0)
 		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), nodes[1].name+": the node's secret file") {
-			t.Fatalf("the rotation began: %v", err)
+			t.Fatalf("rotation = %v, want ErrNotReady that names the node's secret file", err)
 		}
 
 		rotator := nodes[0].cluster.rotator
 		if _, at, _ := rotator.State(); at != 0 || !bytes.Equal(rotator.Secrets()[0], h.secrets[0]) {
-			t.Error("the rotation began")
+			t.Error("the rotation began although a secret file can't be replaced")
 		}
 	})
 }

@@ -35,20 +35,20 @@ func TestOnlyMembersGiveSecrets(t *testing.T) {
 
 		err = restoreError(rpcClient(caller).Call(t.Context(), "peer", "secret", transport.NewSecret(), nil))
 		if !errors.Is(err, ErrNotMember) {
-			t.Errorf("a node that is no member: %v", err)
+			t.Errorf("sending a secret as a non-member = %v, want ErrNotMember", err)
 		}
 
 		if err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil, nil); err == nil {
 			t.Error("an empty secret was accepted")
 		}
 		if got := nodes[1].cluster.rotator.Secrets(); len(got) != 1 {
-			t.Errorf("it accepts %v", got.Fingerprints())
+			t.Errorf("the node accepts the secrets %v, want only the original one", got.Fingerprints())
 		}
 	})
 }
 
-// An older invite or secret lets no node in during and after a rotation.
-func TestInvitesEndWithTheSecret(t *testing.T) {
+// Once a rotation has begun, no node can join with an earlier invite or with only the old secret.
+func TestRotationInvalidatesInvites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
@@ -65,10 +65,10 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		h.rotateWithout(away, nodes)
 		guest := h.newNode(nil)
 		if err := guest.use(token); err == nil {
-			t.Fatal("an invite from before is good while the secret is replaced")
+			t.Fatal("an earlier invite was accepted during the rotation")
 		}
 		if _, _, err := rest[1].cluster.Invite(ctx, time.Hour, model.Inviter{}); !errors.Is(err, rotation.ErrRotating) {
-			t.Fatalf("an invite while the secret is replaced: %v", err)
+			t.Fatalf("creating an invite during the rotation = %v, want ErrRotating", err)
 		}
 
 		// A node with only the old secret must wait. A node with all secrets is added, and the rotation waits for it.
@@ -79,7 +79,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 			if errors.Is(err, rotation.ErrRotating) {
 				return nil
 			}
-			return fmt.Errorf("a node with only the old secret, during the rotation: %v", err)
+			return fmt.Errorf("adding a node with only the old secret during the rotation = %v, want ErrRotating", err)
 		})
 
 		late.stop()
@@ -90,17 +90,17 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		nodes = append(nodes, late)
 		waitStep(t, rotation.StepKeep, nodes...)
 		if err := guest.use(token); err == nil {
-			t.Fatal("an invite from before the rotation is good after it")
+			t.Fatal("an earlier invite was accepted after the rotation")
 		}
 
-		// Also not if the new node doesn't check the fingerprint.
+		// The old invite must also fail if its holder puts the new fingerprint into it.
 		forged, err := parseToken(token, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
 		forged.Fingerprint = transport.Fingerprint(ldr.cluster.rotator.Secrets()[0])
 		if err := guest.use(forged.String()); !errors.Is(err, ErrTokenUsed) {
-			t.Fatalf("an invite from before, with the new authority's name: %v", err)
+			t.Fatalf("old invite with the new fingerprint = %v, want ErrTokenUsed", err)
 		}
 
 		fresh, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
@@ -114,7 +114,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		startAll(guest)
 		waitStep(t, rotation.StepKeep, append(nodes, guest)...)
 		if got := guest.cluster.rotator.Secrets(); len(got) != 2 || transport.Fingerprint(got[0]) != forged.Fingerprint {
-			t.Errorf("the newcomer has %v", got.Fingerprints())
+			t.Errorf("secrets of the new node = %v, want two, with the new one first", got.Fingerprints())
 		}
 
 		// A thief of the old secret can make an invite until the secret is dropped.
@@ -128,7 +128,7 @@ func TestInvitesEndWithTheSecret(t *testing.T) {
 		}
 		h.checkReplaced(append(nodes, guest), h.secrets[0])
 		if err := h.newNode(nil).use(stolen); !errors.Is(err, ErrTokenUsed) {
-			t.Errorf("an invite from before the old secret was dropped: %v", err)
+			t.Errorf("invite from before the old secret was dropped = %v, want ErrTokenUsed", err)
 		}
 	})
 }

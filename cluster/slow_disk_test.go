@@ -11,12 +11,13 @@ import (
 	"pier/test/kit/bubble"
 )
 
+// wantRunning fails the test if one of the nodes has reported a fatal error.
 func wantRunning(t *testing.T, nodes ...*testNode) {
 	t.Helper()
 	for _, m := range nodes {
 		select {
 		case err := <-m.fatal:
-			t.Fatalf("a node has ended: %v", err)
+			t.Fatalf("a node has stopped unexpectedly: %v", err)
 		default:
 		}
 	}
@@ -26,8 +27,8 @@ func without(nodes []*testNode, m *testNode) []*testNode {
 	return slices.DeleteFunc(slices.Clone(nodes), func(x *testNode) bool { return x == m })
 }
 
-// No node ends if no other node can take over, or if the disks of the others hang too.
-func TestAllDisksHang(t *testing.T) {
+// A node with a hung disk keeps running if no other node can take over, or if the other disks hang too.
+func TestNodesKeepRunningWhenAllDisksHang(t *testing.T) {
 	t.Parallel()
 
 	for _, size := range []int{1, 2, 3} {
@@ -46,7 +47,7 @@ func TestAllDisksHang(t *testing.T) {
 			time.Sleep(3 * deadDiskSeconds * time.Second)
 			wantRunning(t, nodes...)
 			if err := m.cluster.cfg.Disk.Hang(); !errors.Is(err, disk.ErrHangs) {
-				t.Errorf("the node doesn't report the disk: %v", err)
+				t.Errorf("Hang while the disk hangs = %v, want disk.ErrHangs", err)
 			}
 
 			for _, release := range releases {
@@ -55,13 +56,14 @@ func TestAllDisksHang(t *testing.T) {
 			m.mustPut("a", "1")
 			time.Sleep(time.Second)
 			if err := m.cluster.cfg.Disk.Hang(); err != nil {
-				t.Errorf("the node still reports the disk: %v", err)
+				t.Errorf("Hang after the disk has recovered = %v, want nil", err)
 			}
 		})
 	}
 }
 
-// The others go on when the leader's log hangs. Its node ends only when no other write ends either.
+// When the leader's log hangs, the other nodes take over. The former leader exits only once no write to its disk
+// completes any more.
 func TestLeaderWithAHangingDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
@@ -86,7 +88,7 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 		select {
 		case err := <-m.fatal:
 			if !errors.Is(err, disk.ErrHangs) {
-				t.Error(err)
+				t.Errorf("fatal error = %v, want disk.ErrHangs", err)
 			}
 		case <-time.After(2 * deadDiskSeconds * time.Second):
 			t.Error("the node runs although every write hangs")
@@ -94,8 +96,9 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 	})
 }
 
-// A read that fails only because of slow disks must not look like a lost majority, after which tags may be old.
-func TestSlowDiskIsNoLostMajority(t *testing.T) {
+// A read that fails only because of slow disks must not look like a lost quorum, which would allow stale tags to be
+// served.
+func TestSlowDiskIsNotReportedAsLostQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		m := leader(t, nodes)
@@ -106,14 +109,14 @@ func TestSlowDiskIsNoLostMajority(t *testing.T) {
 		time.Sleep(8 * time.Second)
 		for _, x := range without(nodes, m) {
 			if err := x.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) || errors.Is(err, ErrNoQuorum) {
-				t.Errorf("ReadIndex: %v", err)
+				t.Errorf("read while the disks hang = %v, want ErrBehind and not ErrNoQuorum", err)
 			}
 		}
 	})
 }
 
 // After its disk has refused a write, a node keeps running and knows the leader. It neither leads nor votes.
-func TestReadOnlyDisk(t *testing.T) {
+func TestNodeWithAReadOnlyDiskNeitherLeadsNorVotes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		m := leader(t, nodes)
@@ -124,10 +127,10 @@ func TestReadOnlyDisk(t *testing.T) {
 		next.mustPut("a", "2")
 
 		if err := m.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) || !errors.Is(err, disk.ErrFaulty) {
-			t.Errorf("ReadIndex: %v", err)
+			t.Errorf("read on the node with the read-only disk = %v, want ErrBehind and disk.ErrFaulty", err)
 		}
 		if status(t, next).Healthy {
-			t.Error("the cluster counts as healthy")
+			t.Error("the cluster counts as healthy, although a disk is read-only")
 		}
 
 		m.readOnly.Store(false) // the log may have lost what it was writing

@@ -24,7 +24,7 @@ func checksums(text string) []model.StateChecksum {
 	return history
 }
 
-func TestTally(t *testing.T) {
+func TestMajorityOfChecksumsDecides(t *testing.T) {
 	cases := map[string]struct {
 		own    string
 		voters []string

@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestBehind(t *testing.T) {
+func TestStatusDetectsALaggingNode(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		node NodeStatus
@@ -27,7 +27,7 @@ func TestBehind(t *testing.T) {
 		{"log that doesn't come", NodeStatus{AppliedIndex: 999 - raftnet.MaxAppend}, true},
 	} {
 		if got := c.node.lag(1000) != ""; got != c.want {
-			t.Errorf("%s: behind is %v", c.name, got)
+			t.Errorf("%s: the node lags = %v, want %v", c.name, got, c.want)
 		}
 	}
 }
@@ -71,13 +71,13 @@ func TestHealthyMeansOneNodeCanFail(t *testing.T) {
 		s.now = newScenario(s.Nodes, model.Replication{})
 		s.summarize()
 		if s.CanFail != c.canFail || s.Healthy != c.healthy {
-			t.Errorf("%s: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
+			t.Errorf("%s: CanFail = %d, Healthy = %t; want %d, %t", name, s.CanFail, s.Healthy, c.canFail, c.healthy)
 		}
 
 		s.Quorum = false
 		s.summarize()
 		if s.CanFail != -1 || s.Healthy {
-			t.Errorf("%s, without a quorum: %d can fail, healthy is %t", name, s.CanFail, s.Healthy)
+			t.Errorf("%s, without a quorum: CanFail = %d, Healthy = %t; want -1, false", name, s.CanFail, s.Healthy)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
 
 			for _, asked := range nodes[:2] {
 				if got := status(t, asked).Nodes[2].State; got != step.want {
-					t.Errorf("%s calls it %s, want %s", asked.name, got, step.want)
+					t.Errorf("%s reports the third node as %s, want %s", asked.name, got, step.want)
 				}
 			}
 
@@ -125,7 +125,7 @@ func TestEmptyRegistryLacksNoReplicas(t *testing.T) {
 			t.Errorf("with %d blobs, the problems are %q, want %q", blobs, s.Problems, want)
 		}
 		if s.UnderReplicated != (blobs > 0) {
-			t.Errorf("with %d blobs, UnderReplicated is %t", blobs, s.UnderReplicated)
+			t.Errorf("with %d blobs, UnderReplicated = %t, want %t", blobs, s.UnderReplicated, blobs > 0)
 		}
 	}
 }

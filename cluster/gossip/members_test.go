@@ -59,9 +59,9 @@ func TestNodeWhoseNameIsUnknownAtTheStart(t *testing.T) {
 	a, _ := start(t, "a", secrets, "127.0.0.1", "127.0.0.1")
 	b, address := start(t, "b", secrets, "127.0.0.2", "no such host")
 	a.Join([]string{address})
-	wait.Until(t, time.Minute, "both to meet", func() error {
+	wait.Until(t, time.Minute, "the two nodes to discover each other", func() error {
 		if _, ok := a.Hint("b"); !ok || b.Alone() {
-			return fmt.Errorf("b is known: %t", ok)
+			return fmt.Errorf("the nodes haven't met yet (a knows b: %t)", ok)
 		}
 		return nil
 	})

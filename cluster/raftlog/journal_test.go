@@ -81,7 +81,7 @@ func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 			want = want[drop+1:]
 		case n == 2:
 			s = crashCopy(t, s, nil)
-			if first, _ := s.FirstIndex(); first > 0 && first <= applied { // the front of the journal is back
+			if first, _ := s.FirstIndex(); first > 0 && first <= applied { // The crash has brought truncated entries back.
 				err = s.DeleteRange(first, applied)
 			}
 		default:
@@ -98,7 +98,7 @@ func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 		}
 
 		if err != nil {
-			t.Fatalf("step %d: %v", step, err)
+			t.Fatalf("random step %d failed: %v", step, err)
 		}
 		wantEntries(t, s, want)
 	}
@@ -154,7 +154,7 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 			again := crashCopy(t, crashCopy(t, s, test.change), nil) // reading doesn't hide the damage
 			wantEntries(t, again, all[:test.left])
 			if whole, err := again.CheckComplete(); whole || err != nil || again.Damage() == nil {
-				t.Errorf("whole is %t, %v; damage: %v", whole, err, again.Damage())
+				t.Errorf("CheckComplete = %t, %v and Damage = %v; want false and reported damage", whole, err, again.Damage())
 			}
 
 			next := &raft.Log{Index: uint64(test.left) + 1, Term: 2}
@@ -165,7 +165,7 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 			again = crashCopy(t, again, nil)
 			wantEntries(t, again, append(all[:test.left:test.left], next))
 			if whole, err := again.CheckComplete(); !whole || err != nil {
-				t.Errorf("after an append, whole is %t, %v", whole, err)
+				t.Errorf("CheckComplete after an append = %t, %v; want true", whole, err)
 			}
 		})
 	}
@@ -195,7 +195,8 @@ func TestTornLastRecord(t *testing.T) {
 			s.cfg.Snapshot = func() (uint64, uint64) { return test.applied, test.term }
 			again := crashCopy(t, s, func(b []byte) []byte { clear(b[2*blockSize:]); return b })
 			if whole, err := again.CheckComplete(); whole != test.whole || err != nil || !again.Torn() || again.Damage() != nil {
-				t.Fatalf("whole is %t, %v; torn is %t; damage: %v", whole, err, again.Torn(), again.Damage())
+				t.Fatalf("CheckComplete = %t, %v, Torn = %t, Damage = %v; want %t, a torn record and no damage",
+					whole, err, again.Torn(), again.Damage(), test.whole)
 			}
 
 			if !test.whole {
@@ -216,14 +217,14 @@ func TestTornLastRecord(t *testing.T) {
 	}
 }
 
-// An old bbolt file may still have the journal's ID, but lacks the votes since.
+// An outdated bbolt file may match the journal's ID, but lack the votes that the node has cast since.
 func TestOldVotesAreNoticed(t *testing.T) {
 	s := open(t, 0, 0, nil)
 	if err := errors.Join(s.SetTerm(1), s.StoreLog(&raft.Log{Index: 1, Term: 2})); err != nil {
 		t.Fatal(err)
 	}
 	if whole, err := crashCopy(t, s, nil).CheckComplete(); whole || err != nil {
-		t.Errorf("whole is %t, %v", whole, err)
+		t.Errorf("CheckComplete with an entry newer than the stored term = %t, %v; want false", whole, err)
 	}
 }
 
@@ -240,7 +241,7 @@ func TestDeletionDoesNotMoveEntriesToBolt(t *testing.T) {
 			t.Fatal(err)
 		}
 		if info, err := os.Stat(s.cfg.Path); err != nil || info.Size() > journalSize/8 {
-			t.Errorf("deleting %v: %v, %v", r, info, err)
+			t.Errorf("bbolt file after the deletion %+v = %v, %v; want at most %d bytes", r, info, err, journalSize/8)
 		}
 	}
 }

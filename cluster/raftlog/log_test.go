@@ -15,6 +15,7 @@ import (
 	"pier/internal/disk"
 )
 
+// open opens an empty log whose state machine is at the given index and term.
 func open(t *testing.T, applied, term uint64, fatal func(error)) *Store {
 	t.Helper()
 	s, err := Open(Config{
@@ -48,16 +49,16 @@ func TestFailedWriteIsFatalOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := errors.Join(s.StoreLog(&raft.Log{Index: 2}), s.SetUint64([]byte("k"), 1)); err == nil {
-		t.Error("a write to a closed file went well")
+		t.Error("writes to a closed log succeeded, want an error")
 	}
 	if err := <-fatal; err == nil || len(fatal) != 0 {
-		t.Errorf("fatal: %v, and %d more", err, len(fatal))
+		t.Errorf("Fatal was called with %v and %d more times, want one call with an error", err, len(fatal))
 	}
 }
 
 // After a failed fsync the contents of the files are unknown, so the log takes no more writes, and can still be read.
 func TestRefusedWriteEndsAllWrites(t *testing.T) {
-	s := open(t, 0, 0, func(err error) { t.Error("fatal:", err) })
+	s := open(t, 0, 0, func(err error) { t.Errorf("unexpected fatal error: %v", err) })
 	fill(t, s, 2)
 
 	s.cfg.BeforeWrite = func() error { return syscall.EIO }
@@ -69,15 +70,15 @@ func TestRefusedWriteEndsAllWrites(t *testing.T) {
 		s.SetUint64([]byte("LastVoteTerm"), 2),
 	} {
 		if !errors.Is(err, disk.ErrFaulty) {
-			t.Errorf("a write after the fault: %v", err)
+			t.Errorf("write after an I/O error = %v, want disk.ErrFaulty", err)
 		}
 	}
 
 	if err := s.SetTerm(2); err != nil {
-		t.Errorf("Raft would panic at %v", err)
+		t.Errorf("SetTerm = %v, want nil because Raft panics on this error", err)
 	}
 	if last, err := s.LastIndex(); last != 2 || errors.Join(err, s.GetLog(2, new(raft.Log))) != nil {
-		t.Errorf("the log ends at %d: %v", last, err)
+		t.Errorf("LastIndex = %d, %v; want 2 and a readable entry", last, err)
 	}
 }
 
@@ -85,10 +86,10 @@ func TestSnapshotIndexHasATerm(t *testing.T) {
 	s := open(t, 7, 3, func(err error) { t.Error(err) })
 	var l raft.Log
 	if err := s.GetLog(7, &l); err != nil || l.Term != 3 || l.Index != 7 {
-		t.Errorf("%+v, %v", l, err)
+		t.Errorf("entry at the snapshot's index = %+v, %v; want index 7 and term 3", l, err)
 	}
 	if err := s.GetLog(8, &l); !errors.Is(err, raft.ErrLogNotFound) {
-		t.Error(err)
+		t.Errorf("GetLog after the snapshot's index = %v, want raft.ErrLogNotFound", err)
 	}
 }
 
@@ -108,7 +109,7 @@ func TestOpenReportsStoredEntries(t *testing.T) {
 		}
 
 		if uint64(len(found)) != life {
-			t.Errorf("Open reported %v at start %d", found, life)
+			t.Errorf("Open reported the entries %v, want %d", found, life)
 		}
 		if err := errors.Join(s.StoreLog(&raft.Log{Index: life + 1, Term: 1, Data: make([]byte, 5000)}),
 			s.Close()); err != nil {
@@ -117,7 +118,7 @@ func TestOpenReportsStoredEntries(t *testing.T) {
 	}
 
 	if len(found) != 2 || found[1] < 5000 || found[1] > 6000 || found[2] != 5000 {
-		t.Errorf("found %v", found)
+		t.Errorf("reported entry sizes = %v, want about 5000 bytes for each of the entries 1 and 2", found)
 	}
 }
 
@@ -128,13 +129,13 @@ func TestDeleteRangeKeepsEntriesAfterTheState(t *testing.T) {
 		t.Fatal(err)
 	}
 	if first, err := s.FirstIndex(); err != nil || first != 6 {
-		t.Errorf("first %d, %v", first, err)
+		t.Errorf("FirstIndex = %d, %v; want 6", first, err)
 	}
 	if err := s.DeleteRange(9, 10); err != nil {
 		t.Fatal(err)
 	}
 	if last, err := s.LastIndex(); err != nil || last != 8 {
-		t.Errorf("last %d, %v", last, err)
+		t.Errorf("LastIndex = %d, %v; want 8", last, err)
 	}
 }
 
@@ -144,10 +145,10 @@ func TestOverwritingTheStateIsFatal(t *testing.T) {
 	s := open(t, 5, 1, func(err error) { fatal <- err })
 	fill(t, s, 8)
 	if err := s.DeleteRange(5, 8); !errors.Is(err, ErrOverwritten) || !errors.Is(<-fatal, ErrOverwritten) {
-		t.Errorf("entries that are applied were replaced: %v", err)
+		t.Errorf("deleting applied entries = %v, want ErrOverwritten, also as the fatal error", err)
 	}
 	if last, err := s.LastIndex(); err != nil || last != 8 {
-		t.Errorf("last %d, %v", last, err)
+		t.Errorf("LastIndex = %d, %v; want 8", last, err)
 	}
 }
 
@@ -156,10 +157,10 @@ func TestLogThatEndsBeforeTheStateIsEmptied(t *testing.T) {
 	s := open(t, 5, 1, func(err error) { t.Error(err) })
 	fill(t, s, 4)
 	if whole, err := s.CheckComplete(); whole || err != nil {
-		t.Errorf("a log that lacks an entry: whole is %t, %v", whole, err)
+		t.Errorf("CheckComplete of a log that lacks an entry = %t, %v; want false", whole, err)
 	}
 	if last, err := s.LastIndex(); err != nil || last != 0 {
-		t.Errorf("last %d, %v", last, err)
+		t.Errorf("LastIndex = %d, %v; want 0", last, err)
 	}
 }
 
@@ -171,15 +172,15 @@ func TestSnapshotReplacesTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	if whole, err := s.CheckComplete(); !whole || err != nil {
-		t.Errorf("whole is %t, %v", whole, err)
+		t.Errorf("CheckComplete after a snapshot = %t, %v; want true", whole, err)
 	}
 	s.cfg.Snapshot = func() (uint64, uint64) { return 6, 1 }
 	if whole, err := s.CheckComplete(); whole || err != nil {
-		t.Errorf("without the entry after the snapshot, whole is %t, %v", whole, err)
+		t.Errorf("CheckComplete without the entry after the snapshot = %t, %v; want false", whole, err)
 	}
 }
 
-func TestFullDisk(t *testing.T) {
+func TestWriteToAFullDiskIsRetriedIfSpaceIsFreed(t *testing.T) {
 	s := open(t, 0, 0, func(err error) { t.Error(err) })
 	full := fmt.Errorf("wrapped: %w", &os.PathError{Op: "write", Err: syscall.ENOSPC})
 	room, tries := 0, 0
@@ -191,10 +192,10 @@ func TestFullDisk(t *testing.T) {
 		return nil
 	}
 	if err := s.write("write", false, write); !errors.Is(err, full) || tries != 1 {
-		t.Errorf("without room: %v after %d tries", err, tries)
+		t.Errorf("write when no space can be freed = %v after %d tries, want ENOSPC after 1", err, tries)
 	}
 	if room, tries = 5, 0; s.write("write", false, write) != nil || tries != 3 {
-		t.Errorf("with room: %d tries", tries)
+		t.Errorf("write when space can be freed took %d tries, want success on the third", tries)
 	}
 }
 
@@ -226,7 +227,7 @@ func TestDamageIsAnError(t *testing.T) {
 		_ = again.Close()
 	}
 	if damaged := new(boltfile.DamagedError); !errors.As(err, &damaged) || damaged.Path != s.cfg.Path {
-		t.Errorf("opened with damaged pages: %v", err)
+		t.Errorf("Open with damaged pages = %v, want a DamagedError that names the file", err)
 	}
 }
 
@@ -255,21 +256,21 @@ func TestChangedEntryIsDamage(t *testing.T) {
 
 		damaged := new(boltfile.DamagedError)
 		if err := again.GetLog(1, new(raft.Log)); !errors.As(err, &damaged) {
-			t.Errorf("%q: a changed entry was read: %v", change, err)
+			t.Errorf("GetLog after the corruption %q = %v, want a DamagedError", change, err)
 		}
 
 		again.cfg.Fatal, again.cfg.Leads = func(err error) { t.Error(err) }, func() bool { return true }
 		again.cfg.Snapshot = func() (uint64, uint64) { return 2, 1 }
 		if err := again.GetLog(1, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
-			t.Errorf("%q: the state has the entry, and the leader reads it from the log: %v", change, err)
+			t.Errorf("leader's GetLog of an applied entry with the corruption %q = %v, want raft.ErrLogNotFound", change, err)
 		}
 		if err := again.Close(); err != nil {
 			t.Fatal(err)
 		}
 
 		s.cfg.Fatal = func(error) {}
-		if _, err := Open(s.cfg); !errors.As(err, &damaged) { // Raft would read the entry before anybody hears of Fatal
-			t.Errorf("%q: a running node opened the log: %v", change, err)
+		if _, err := Open(s.cfg); !errors.As(err, &damaged) { // Raft would read the entry before Fatal takes effect.
+			t.Errorf("Open after the corruption %q = %v, want a DamagedError", change, err)
 		}
 	}
 }

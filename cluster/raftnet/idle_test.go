@@ -26,14 +26,16 @@ type trio struct {
 // interval is a node's default time between repeated appends.
 const interval = time.Second
 
-// talk is one server's transport.
-type talk struct {
+// countingTransport is one server's transport.
+type countingTransport struct {
 	*raft.InmemTransport
 	trio      *trio
 	pipelines *pipelines
 }
 
-func (k *talk) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func (k *countingTransport) AppendEntriesPipeline(
+	id raft.ServerID, target raft.ServerAddress,
+) (raft.AppendPipeline, error) {
 	p, err := k.InmemTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
@@ -71,20 +73,22 @@ func (l notifyingLog) StoreLogs(logs []*raft.Log) error {
 
 func (l notifyingLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
-// startTrio starts the servers. The function stops them.
+// startTrio starts the servers, and returns a function that stops them.
 func startTrio(t *testing.T) (*trio, func()) {
 	s := new(trio)
-	var talks [3]*talk
+	var transports [3]*countingTransport
 	var servers raft.Configuration
-	for i := range talks {
+	for i := range transports {
 		id := fmt.Sprint("n", i)
 		address, transport := raft.NewInmemTransport(raft.ServerAddress(id))
-		talks[i] = &talk{InmemTransport: transport, trio: s, pipelines: newPipelines(new(lastIndex), interval)}
+		transports[i] = &countingTransport{
+			InmemTransport: transport, trio: s, pipelines: newPipelines(new(lastIndex), interval),
+		}
 		servers.Servers = append(servers.Servers, raft.Server{ID: raft.ServerID(id), Address: address})
 	}
 
-	for i, k := range talks {
-		for _, other := range talks {
+	for i, k := range transports {
+		for _, other := range transports {
 			k.Connect(other.LocalAddr(), other.InmemTransport)
 		}
 
@@ -111,7 +115,7 @@ func startTrio(t *testing.T) (*trio, func()) {
 	}
 
 	return s, func() {
-		for i, k := range talks {
+		for i, k := range transports {
 			k.pipelines.end()
 			if err := s.rafts[i].Shutdown().Error(); err != nil {
 				t.Error(err)
@@ -146,12 +150,12 @@ func TestIdleLeaderSleeps(t *testing.T) {
 			t.Errorf("%d appends a minute were sent to two followers, want %d", sent, most)
 		}
 		if asked > sent+2 {
-			t.Errorf("raft made %d appends in vain", asked-sent)
+			t.Errorf("Raft produced %d appends that weren't sent, want at most 2", asked-sent)
 		}
 	})
 }
 
-// However long the leader was idle, both followers have the next entry after two commit pauses.
+// However long the leader was idle, both followers apply the next entry within two commit timeouts.
 func TestSleepEndsWithTheNextEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, end := startTrio(t)
@@ -166,21 +170,21 @@ func TestSleepEndsWithTheNextEntry(t *testing.T) {
 				t.Fatal(err)
 			}
 			if took := time.Since(began); took > 0 {
-				t.Errorf("entry %d was committed after %s", i, took)
+				t.Errorf("entry %d was committed after %s, want no delay", i, took)
 			}
 
 			<-time.After(2 * commitTimeout)
 			synctest.Wait()
 			for _, r := range s.rafts {
 				if r.AppliedIndex() < f.Index() {
-					t.Fatalf("entry %d isn't everywhere after two commit pauses", i)
+					t.Fatalf("entry %d isn't applied on all servers after two commit timeouts", i)
 				}
 			}
 		}
 	})
 }
 
-// What a node writes to its log on disk wakes its own pipelines.
+// Writing an entry to the log wakes the node's replication pipelines.
 func TestLogWakesPipelines(t *testing.T) {
 	r := openRaft(t)
 	woken := r.written.after(0)

@@ -10,7 +10,7 @@ import (
 )
 
 // The cache is bounded by bytes, and never answers with an entry that was replaced or deleted.
-func TestLogCache(t *testing.T) {
+func TestLogCacheIsBoundedAndNeverStale(t *testing.T) {
 	store, err := raftlog.Open(raftlog.Config{
 		Path: filepath.Join(t.TempDir(), "raft.db"), Fatal: func(err error) { t.Error(err) },
 		Snapshot: func() (index, term uint64) { return 0, 0 },
@@ -59,7 +59,7 @@ func TestLogCache(t *testing.T) {
 	put(2, 10, 4)
 	want(1, 1, 1, 1, 2)
 	if err := c.GetLog(5, new(raft.Log)); err != raft.ErrLogNotFound {
-		t.Errorf("a deleted entry: %v", err)
+		t.Errorf("GetLog of a deleted entry = %v, want raft.ErrLogNotFound", err)
 	}
 
 	put(2, 2*cacheSize, 5)

@@ -60,7 +60,7 @@ func startPeer(t *testing.T, n *faultnet.Net, yes bool, seen func(*raft.AppendEn
 	return tr
 }
 
-// Appends to a pipeline end after a refusal and when the node stops, also when nothing reads the answers.
+// A blocked append returns when the peer rejects an append or the node stops, even if nothing reads the responses.
 func TestPipelineWithoutReaderEnds(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -91,14 +91,14 @@ func TestPipelineWithoutReaderEnds(t *testing.T) {
 				tr.cancelRetries()
 				_, err := tr.AppendEntriesPipeline("x", startPeer(t, n, true, nil).LocalAddr())
 				if !errors.Is(err, raft.ErrPipelineShutdown) {
-					t.Errorf("a pipeline is opened while the node stops: %v", err)
+					t.Errorf("opening a pipeline during shutdown = %v, want raft.ErrPipelineShutdown", err)
 				}
 			}
 
 			select {
 			case <-ended:
 			case <-time.After(time.Minute):
-				t.Fatal("the append waits for ever")
+				t.Fatal("AppendEntries is still blocked after a minute")
 			}
 			_ = p.Close()
 		})
@@ -131,7 +131,7 @@ func TestPipelineSkipsRedundantAppends(t *testing.T) {
 	} {
 		now = now.Add(step.after)
 		if got := p.redundant(&step.request, now); got != step.stale {
-			t.Errorf("step %d: stale %v, want %v", i, got, step.stale)
+			t.Errorf("step %d: redundant = %v, want %v", i, got, step.stale)
 		}
 
 		if !step.stale {
@@ -140,9 +140,9 @@ func TestPipelineSkipsRedundantAppends(t *testing.T) {
 	}
 }
 
-// A waiting pipeline wakes for the next entry, also for one that was written a moment before, after a refusal, and when
-// it is closed. It doesn't wait while an entry may still be committed.
-func TestWaitForNewsEnds(t *testing.T) {
+// An idle pipeline wakes when an entry is written or has just been written, when an append is rejected, and when it is
+// closed. It doesn't sleep while an entry is uncommitted.
+func TestIdlePipelineWakesWhenNeeded(t *testing.T) {
 	told := raft.AppendEntriesRequest{Term: 1, PrevLogEntry: 7, PrevLogTerm: 1, LeaderCommitIndex: 7}
 	open := told
 	open.LeaderCommitIndex = 6
@@ -186,7 +186,8 @@ func TestWaitForNewsEnds(t *testing.T) {
 				}
 
 				if rested := time.Since(began) == time.Second; rested != c.rested || peer.sent != c.sent {
-					t.Errorf("%d were sent in %s", peer.sent, time.Since(began))
+					t.Errorf("%d appends were sent in %s, want %d (after a whole interval: %t)",
+						peer.sent, time.Since(began), c.sent, c.rested)
 				}
 			})
 		})

@@ -11,9 +11,8 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-// Wait returns only when heartbeats are answered: their handler may have to write to the log, which is closed after
-// that.
-func TestWaitForHeartbeats(t *testing.T) {
+// Shutdown waits for running heartbeat handlers, because they may write to the log, which is closed next.
+func TestShutdownWaitsForHeartbeatHandlers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := openRaft(t)
 		n := faultnet.New()
@@ -112,7 +111,7 @@ func TestVoteRequestsReachARestartedPeer(t *testing.T) {
 		for range 3 {
 			err := candidate.RequestVote("x", to, &raft.RequestVoteRequest{Term: 1}, new(raft.RequestVoteResponse))
 			if err != nil {
-				t.Errorf("vote: %v", err)
+				t.Errorf("RequestVote = %v, want success", err)
 			}
 			peer.CloseStreams()
 		}
@@ -120,7 +119,7 @@ func TestVoteRequestsReachARestartedPeer(t *testing.T) {
 		for range 3 {
 			err := candidate.RequestPreVote("x", to, &raft.RequestPreVoteRequest{}, new(raft.RequestPreVoteResponse))
 			if err != nil {
-				t.Errorf("pre-vote: %v", err)
+				t.Errorf("RequestPreVote = %v, want success", err)
 			}
 			peer.CloseStreams()
 		}

@@ -29,7 +29,7 @@ func TestRotationSteps(t *testing.T) {
 		was := fmt.Sprint(r)
 		next, ok := r.next(now)
 		if is := fmt.Sprint(r); is != was {
-			t.Errorf("the step before was %s and is %s", was, is)
+			t.Errorf("next modified its receiver from %s to %s", was, is)
 		}
 
 		if !ok || next.Step != want || !slices.Equal(fingerprints(next), order) {
@@ -41,16 +41,16 @@ func TestRotationSteps(t *testing.T) {
 	step(StepKeep, "new", "old", "older")
 	if r.Secrets[0].Until != 0 || r.Secrets[1].Until != now.Add(time.Hour).UnixMilli() ||
 		r.Secrets[2].Until != now.Add(time.Minute).UnixMilli() {
-		t.Errorf("the ends are %+v", r.Secrets)
+		t.Errorf("secrets = %+v, want them to expire never, in an hour and in a minute", r.Secrets)
 	}
 	if _, due := r.next(now.Add(time.Second)); due {
-		t.Error("a secret is dropped before its date")
+		t.Error("a secret is dropped before it expires")
 	}
 
 	now = now.Add(time.Minute)
 	step(StepKeep, "new", "old")
 	if !slices.Equal(r.Dropped, []string{"older"}) {
-		t.Errorf("dropped %v", r.Dropped)
+		t.Errorf("dropped secrets = %v, want [older]", r.Dropped)
 	}
 
 	r.expireOld(now)
@@ -71,7 +71,7 @@ func TestRotationSteps(t *testing.T) {
 		{nil, false},
 	} {
 		if got := r.SatisfiedBy(c.have); got != c.want {
-			t.Errorf("with %v the rotation is fulfilled: %t", c.have, got)
+			t.Errorf("SatisfiedBy(%v) = %t, want %t", c.have, got, c.want)
 		}
 	}
 }
@@ -83,6 +83,6 @@ func TestDroppedSecretsAreBounded(t *testing.T) {
 	}
 	next, ok := r.next(time.UnixMilli(1))
 	if !ok || len(next.Dropped) != maxDropped || next.Dropped[0] != "1" || next.Dropped[maxDropped-1] != "old" {
-		t.Errorf("%t, %v", ok, next.Dropped)
+		t.Errorf("step due: %t, dropped secrets = %v; want true and the newest %d", ok, next.Dropped, maxDropped)
 	}
 }

@@ -52,14 +52,14 @@ func TestRecordsAreWrittenTogether(t *testing.T) {
 		data := make([]byte, 256<<10)
 		_, _ = rand.Read(data)
 		if _, err := out.Write(data); err != nil || counted.writes != 1 {
-			t.Errorf("%d writes: %v", counted.writes, err)
+			t.Errorf("sending 256 KiB took %d writes (error: %v), want 1", counted.writes, err)
 		}
 
 		if err := out.Close(); err != nil {
 			t.Error(err)
 		}
 		if got := <-received; !bytes.Equal(got, data) {
-			t.Errorf("received %d other bytes", len(got))
+			t.Errorf("the %d received bytes differ from those that were sent", len(got))
 		}
 
 		if _, err := out.Write(data); err == nil {

@@ -62,7 +62,7 @@ func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 
 			c, err := DialJoin(t.Context(), network, lis.Addr().String(), Fingerprint(secret))
 			if (err == nil) != x.good {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("DialJoin with the certificate chain %q = %v, want success: %t", name, err, x.good)
 			}
 			if err == nil {
 				_ = c.Close()
@@ -81,7 +81,7 @@ func (noTickets) Get(string) (*tls.ClientSessionState, bool) { return nil, false
 
 func (n noTickets) Put(_ string, s *tls.ClientSessionState) {
 	if s != nil {
-		n.t.Error("there is a ticket with which the next handshake could be cut short")
+		n.t.Error("the server issued a session ticket, want none")
 	}
 }
 
@@ -119,7 +119,7 @@ func TestNoSessionIsResumed(t *testing.T) {
 		if _, err := in.Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(c, make([]byte, 1)); err != nil { // a ticket would come before
+		if _, err := io.ReadFull(c, make([]byte, 1)); err != nil { // A session ticket would arrive before this byte.
 			t.Fatal(err)
 		}
 
@@ -129,7 +129,7 @@ func TestNoSessionIsResumed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c := tls.Client(raw, old); c.Handshake() == nil {
-			t.Errorf("it speaks %x", c.ConnectionState().Version)
+			t.Errorf("the handshake succeeded with TLS version %x, want only TLS 1.3 accepted", c.ConnectionState().Version)
 		}
 	})
 }
@@ -157,14 +157,14 @@ func TestConnectionEndsWithEitherSecret(t *testing.T) {
 					t.Fatal(err)
 				}
 				if under := in.(*trackedConn).signers; under != [2]string{Fingerprint(two), Fingerprint(one)} {
-					t.Fatalf("it is under %q", under)
+					t.Fatalf("the connection uses the secrets %q, want the server's and then the client's", under)
 				}
 			}
 
 			if b.ConnectionsUsing(Fingerprint(one)) != 20 || b.ConnectionsUsing(Fingerprint(two)) != 20 ||
 				b.ConnectionsUsing("another") != 0 {
 				t.Errorf(
-					"under the one %d, the other %d, none %d",
+					"connections using the first, the second and an unknown secret = %d, %d, %d; want 20, 20, 0",
 					b.ConnectionsUsing(Fingerprint(one)),
 					b.ConnectionsUsing(Fingerprint(two)),
 					b.ConnectionsUsing("another"),
@@ -175,18 +175,18 @@ func TestConnectionEndsWithEitherSecret(t *testing.T) {
 				t.Fatal(err)
 			}
 			if n := b.ConnectionsUsing(Fingerprint(two)); (n == 0) != x.ends {
-				t.Errorf("%d of 20 go on", n)
+				t.Errorf("%d of 20 connections are open after the swap, want them closed: %t", n, x.ends)
 			}
 
 			_ = in.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 			if _, err := in.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) == x.ends {
-				t.Errorf("it is read with %v", err)
+				t.Errorf("read after the swap = %v, want a closed connection: %t", err, x.ends)
 			}
 		}
 	})
 }
 
-// Connections under a secret that is kept stay open.
+// A connection stays open as long as its secret is still accepted.
 func TestSwapKeepsConnections(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
@@ -209,14 +209,14 @@ func TestSwapKeepsConnections(t *testing.T) {
 		}
 
 		if b.ConnectionsUsing(Fingerprint(secrets[0])) != 2 {
-			t.Errorf("a guest and a member under the only secret: %d", b.ConnectionsUsing(Fingerprint(secrets[0])))
+			t.Errorf("connections using the only secret = %d, want 2", b.ConnectionsUsing(Fingerprint(secrets[0])))
 		}
 
 		if err := b.Swap(append(Secrets{NewSecret()}, secrets...)); err != nil {
 			t.Fatal(err)
 		}
 		if n := b.ConnectionsUsing(Fingerprint(secrets[0])); n != 2 {
-			t.Errorf("%d are left", n)
+			t.Errorf("connections after adding a secret = %d, want 2", n)
 		}
 	})
 }
@@ -241,13 +241,15 @@ func TestDropEndsBothSides(t *testing.T) {
 
 		a.Drop("a")
 		if a.ConnectionsUsing(own) != 2 || b.ConnectionsUsing(own) != 2 {
-			t.Errorf("%d and %d connections", a.ConnectionsUsing(own), b.ConnectionsUsing(own))
+			t.Errorf("after dropping an unconnected ID, a has %d connections and b has %d; want 2 each",
+				a.ConnectionsUsing(own), b.ConnectionsUsing(own))
 		}
 
 		a.Drop("b")
 		b.Drop("a")
 		if a.ConnectionsUsing(own) != 0 || b.ConnectionsUsing(own) != 0 {
-			t.Errorf("%d and %d connections are left", a.ConnectionsUsing(own), b.ConnectionsUsing(own))
+			t.Errorf("after Drop, a has %d connections and b has %d; want none",
+				a.ConnectionsUsing(own), b.ConnectionsUsing(own))
 		}
 	})
 }
@@ -287,7 +289,7 @@ func TestHandshakesThatEndTooLate(t *testing.T) {
 			x.late(a)
 			k := a.track(c, "b", shook)
 			if _, err := k.Write([]byte("x")); (err == nil) != (name == "nothing") {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("write after removing %s during the handshake = %v, want success only if nothing was removed", name, err)
 			}
 		}
 	})

@@ -41,12 +41,13 @@ func (l *log) String() string {
 	return l.b.String()
 }
 
-// running is a port that runs.
+// running is a started port, with a function that stops it.
 type running struct {
 	*Port
 	close func() error
 }
 
+// start runs a port until the test ends, and returns it with its log.
 func start(
 	t *testing.T, network Network, id model.NodeID, secrets Secrets, admit func(string, model.NodeID) error,
 ) (running, *log) {
@@ -93,7 +94,7 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 		for _, proto := range []string{ProtoRaft, ProtoPeer, ProtoGossip} {
 			c, err := a.Dial(t.Context(), proto, "b", b.Addr())
 			if err != nil {
-				t.Fatal(proto, err)
+				t.Fatalf("dialing with the protocol %s failed: %v", proto, err)
 			}
 			if _, err := c.Write([]byte("hello")); err != nil {
 				t.Fatal(err)
@@ -104,22 +105,22 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 				t.Fatal(err)
 			}
 			if id, ok := PeerID(in); !ok || id != "a" {
-				t.Errorf("%s: the peer is %q", proto, id)
+				t.Errorf("%s: the peer is %q, want a", proto, id)
 			}
 
 			buf := make([]byte, 5)
 			if _, err := io.ReadFull(in, buf); err != nil || string(buf) != "hello" {
-				t.Errorf("%s: %q %v", proto, buf, err)
+				t.Errorf("read over %s = %q, %v; want hello", proto, buf, err)
 			}
 
 			b.Drop("a")
 			if _, err := c.Read(buf); err == nil {
-				t.Error("a dropped connection lives")
+				t.Error("a read from a dropped connection succeeded")
 			}
 		}
 
 		if _, err := a.Dial(t.Context(), ProtoPeer, "c", b.Addr()); !errors.Is(err, errOtherNode) {
-			t.Errorf("b answered for c: %v", err)
+			t.Errorf("dialing node c at the address of b = %v, want errOtherNode", err)
 		}
 	})
 }
@@ -132,7 +133,7 @@ func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
 
 		for range 3 {
 			if c, err := other.Dial(t.Context(), ProtoPeer, "a", p.Addr()); err == nil {
-				t.Error("a wrong secret got in")
+				t.Error("a node with a wrong secret could connect")
 				_ = c.Close()
 			}
 
@@ -153,7 +154,7 @@ func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := strings.Count(out.String(), "refused a connection"); n != 1 {
-			t.Errorf("logged %d times: %s", n, out)
+			t.Errorf("the refusals were logged %d times, want once: %s", n, out)
 		}
 	})
 }
@@ -183,14 +184,14 @@ func TestLargeCertificatesAreNotParsed(t *testing.T) {
 
 		wait.Until(t, 20*time.Second, "the refusal", func() error {
 			if said := out.String(); !strings.Contains(said, limits.ErrHandshake.Error()) {
-				return fmt.Errorf("the log says %q", said)
+				return fmt.Errorf("the log says %q, want a handshake error", said)
 			}
 			return nil
 		})
 	})
 }
 
-func TestJoinIsPinned(t *testing.T) {
+func TestJoinChecksTheClusterFingerprint(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret(), NewSecret()}
@@ -206,17 +207,17 @@ func TestJoinIsPinned(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, ok := PeerID(in); ok {
-			t.Error("a guest has an ID")
+			t.Error("a join connection has a peer ID, want none")
 		}
 		_ = c.Close()
 
 		if _, err := DialJoin(t.Context(), network, p.Addr(), Fingerprint(NewSecret())); err == nil {
-			t.Error("another cluster was taken for ours")
+			t.Error("DialJoin with another cluster's fingerprint succeeded, want an error")
 		}
 	})
 }
 
-func TestSecretRotates(t *testing.T) {
+func TestNodesConnectWithSecretsInEitherOrder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		before, after := NewSecret(), NewSecret()
@@ -277,7 +278,7 @@ func TestSecretsAreSwapped(t *testing.T) {
 			swap(a, s)
 			swap(b, s)
 			if !lives(out, in) || !lives(raftOut, raftIn) {
-				t.Fatal("a connection ended before its secret")
+				t.Fatal("a connection was closed although its secret is still accepted")
 			}
 		}
 
@@ -288,7 +289,7 @@ func TestSecretsAreSwapped(t *testing.T) {
 
 		old := Fingerprint(before)
 		if a.ConnectionsUsing(old) != 1 {
-			t.Errorf("%d connections are under the old secret", a.ConnectionsUsing(old))
+			t.Errorf("connections using the old secret = %d, want 1", a.ConnectionsUsing(old))
 		}
 
 		swap(a, Secrets{after})
@@ -308,16 +309,16 @@ func TestSecretsAreSwapped(t *testing.T) {
 			}
 		}
 		if _, err := b.Dial(t.Context(), ProtoPeer, "late", late.Addr()); !errors.Is(err, ErrOtherSecret) {
-			t.Errorf("b accepts a node with only the old secret: %v", err)
+			t.Errorf("dialing a node with only the old secret = %v, want ErrOtherSecret", err)
 		}
 
 		if err := a.Swap(nil); err == nil {
-			t.Error("a port without a secret")
+			t.Error("Swap without any secret succeeded, want an error")
 		}
 	})
 }
 
-func TestAdmitDecides(t *testing.T) {
+func TestAdmitCanRefuseASingleProtocol(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
@@ -332,7 +333,7 @@ func TestAdmitDecides(t *testing.T) {
 		c, err := a.Dial(t.Context(), ProtoRaft, "b", b.Addr())
 		if err == nil {
 			if _, err = c.Read(make([]byte, 1)); err == nil {
-				t.Error("it was admitted")
+				t.Error("a Raft connection works although Admit refused it")
 			}
 		}
 
@@ -362,7 +363,7 @@ func TestSilentHandshakeBlocksNoOther(t *testing.T) {
 	})
 }
 
-func TestSecretsFile(t *testing.T) {
+func TestSaveAndLoadSecrets(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	secrets := Secrets{NewSecret(), NewSecret()}
 	if err := SaveSecrets(path, secrets); err != nil {
@@ -370,11 +371,11 @@ func TestSecretsFile(t *testing.T) {
 	}
 
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v, %v", info.Mode(), err)
+		t.Errorf("mode of the secret file = %v, %v; want 0600", info.Mode(), err)
 	}
 	got, err := LoadSecrets(path)
 	if err != nil || len(got) != 2 || !bytes.Equal(got[1], secrets[1]) {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("LoadSecrets = %v, %v; want the two saved secrets", got, err)
 	}
 
 	link := filepath.Join(t.TempDir(), "link")
@@ -386,13 +387,13 @@ func TestSecretsFile(t *testing.T) {
 	}
 
 	if info, err := os.Lstat(link); err != nil || info.Mode().Type() != os.ModeSymlink {
-		t.Errorf("the link became %v, %v", info.Mode(), err)
+		t.Errorf("mode of the link after saving = %v, %v; want it still a symlink", info.Mode(), err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o640 {
-		t.Errorf("the mode or owner of the file has changed: %v, %v", info.Mode(), err)
+		t.Errorf("mode of the file after saving = %v, %v; want it still 0640", info.Mode(), err)
 	}
 	if got, err := LoadSecrets(path); err != nil || len(got) != 1 {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("LoadSecrets after saving through the link = %v, %v; want one secret", got, err)
 	}
 
 	prints := secrets.Fingerprints()
@@ -410,15 +411,15 @@ func TestSecretsFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := LoadSecrets(path); err != nil || len(got) != want {
-			t.Errorf("%q: %d, %v", text, len(got), err)
+			t.Errorf("loading %q returned %d secrets, %v; want %d", text, len(got), err, want)
 		}
 	}
 
 	if err := SaveSecrets(filepath.Join(t.TempDir(), "none", "secret"), secrets); err == nil {
-		t.Error("it is written where there is no folder")
+		t.Error("SaveSecrets into a missing directory succeeded, want an error")
 	}
 	if _, err := LoadSecrets(filepath.Join(t.TempDir(), "none")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("no file: %v", err)
+		t.Errorf("loading a missing file = %v, want os.ErrNotExist", err)
 	}
 
 	for _, bad := range []string{
@@ -428,7 +429,7 @@ func TestSecretsFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := LoadSecrets(path); err == nil {
-			t.Errorf("%q was taken", bad)
+			t.Errorf("loading the invalid file %q succeeded, want an error", bad)
 		}
 	}
 }

@@ -61,7 +61,7 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 		posing := &tls.Certificate{
 			Certificate: append(append([][]byte{}, other.Certificate[0]), member.Certificate[1]),
 			PrivateKey:  other.PrivateKey,
-		} // our CA behind it
+		} // a foreign leaf certificate, followed by this cluster's CA
 
 		for name, cert := range map[string]*tls.Certificate{
 			"nothing": nil, "another cluster's certificate": other, "another's with our CA": posing,
@@ -69,29 +69,29 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 			for _, protos := range [][]string{{ProtoRaft}, {ProtoPeer}, {ProtoGossip}, nil, {"none"}, {"h2"}, {ProtoJoin,
 				ProtoPeer}, {ProtoPeer, ProtoJoin}, {ProtoJoin, "none"}} {
 				if err := tryHandshake(t, network, b.Addr(), cert, protos); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Errorf("with %s for %v: %v", name, protos, err)
+					t.Errorf("handshake with %s for the protocols %v = %v, want a refusal", name, protos, err)
 				}
 			}
 		}
 
 		for _, protos := range [][]string{nil, {"none"}, {"h2", "http/1.1"}} {
 			if err := tryHandshake(t, network, b.Addr(), member, protos); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Errorf("a member for %v: %v", protos, err)
+				t.Errorf("member's handshake for the unknown protocols %v = %v, want a refusal", protos, err)
 			}
 		}
 
 		if n := admitted.Load(); n != 0 {
-			t.Errorf("%d came to be decided on", n)
+			t.Errorf("Admit was called %d times, want 0", n)
 		}
 		for proto, l := range b.listeners {
 			if n := len(l.conns); n != 0 {
-				t.Errorf("%d connections wait for %q", n, proto)
+				t.Errorf("%d connections wait for %q, want 0", n, proto)
 			}
 		}
 
 		_ = b.close()
 		if n := len(b.conns); n != 0 {
-			t.Errorf("%d connections are kept", n)
+			t.Errorf("the closed port tracks %d connections, want 0", n)
 		}
 	})
 }
@@ -144,7 +144,7 @@ func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
 
 		t.Logf("%d goroutines more; the slowest member took %v", most, slowest)
 		if most > 4*maxHandshakes {
-			t.Errorf("%d goroutines more", most)
+			t.Errorf("the handshakes added %d goroutines, want at most %d", most, 4*maxHandshakes)
 		}
 	})
 }

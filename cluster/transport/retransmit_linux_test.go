@@ -37,7 +37,7 @@ func TestBothEndsRetransmitPromptly(t *testing.T) {
 			option, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_THIN_LINEAR_TIMEOUTS)
 		})
 		if option != 1 {
-			t.Errorf("the %s connection has the option %d: %v", end, option, err)
+			t.Errorf("TCP_THIN_LINEAR_TIMEOUTS of the %s connection = %d, %v; want 1", end, option, err)
 		}
 	}
 }
