@@ -57,7 +57,8 @@ func (f *folder) put(t *testing.T, d digest.Digest, data []byte) {
 
 func (f *folder) fail(err error) { f.fault.Store(&err) }
 
-// No node has a blob. Each can send it at once, and they copy it from each other instead of all reading the source.
+// Only the backup has the blob. Every node can serve it at once, and the nodes copy it from each other instead of all
+// reading the backup.
 func TestBlobsComeFromTheSource(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
@@ -68,12 +69,12 @@ func TestBlobsComeFromTheSource(t *testing.T) {
 		b := g.link(model.Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
 		for _, x := range g.nodes {
 			if got, err := x.read(b); err != nil || !bytes.Equal(got, data) {
-				t.Errorf("%s reads %d bytes, %v", x.id, len(got), err)
+				t.Errorf("%s reads %d bytes, %v; want the whole blob", x.id, len(got), err)
 			}
 			x.arrives(b)
 		}
 		if n := backup.reads.Load(); n == 3 { // a node that waits too long for another one reads it, too
-			t.Errorf("the source was read %d times", n)
+			t.Errorf("the source was read %d times, want fewer than once per node", n)
 		}
 	})
 }
@@ -103,7 +104,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 		}
 		wait.Until(t, 30*time.Second, "as many downloads as clients may start", func() error {
 			if n := downloads(); n < downloadLimitForPulls {
-				return fmt.Errorf("%d are under way", n)
+				return fmt.Errorf("%d downloads are running, want %d", n, downloadLimitForPulls)
 			}
 			return nil
 		})
@@ -148,7 +149,7 @@ func TestOneNodeHasASource(t *testing.T) {
 	})
 }
 
-// A client that asks whether a blob exists hears so only after the blob was checked.
+// A blob in the source is reported as existing only after its digest has been verified.
 func TestReachableThroughTheSource(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
@@ -166,14 +167,14 @@ func TestReachableThroughTheSource(t *testing.T) {
 			backup.put(t, b.Digest, data)
 
 			if got := g.nodes[0].Reachable(t.Context(), b); got != good || g.nodes[0].holds(b) != good {
-				t.Errorf("good %t: reachable %t", good, got)
+				t.Errorf("intact source file: %t, Reachable = %t; want the blob reachable and stored only if intact", good, got)
 			}
 		}
 	})
 }
 
 // Damaged and short files of the source reach no client and no disk, and aren't read again and again.
-func TestDamagedSource(t *testing.T) {
+func TestDamagedSourceFilesAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
@@ -191,35 +192,35 @@ func TestDamagedSource(t *testing.T) {
 		for _, b := range blobs {
 			b = g.link(b)
 			if got, err := x.read(b); err == nil || len(got) == int(b.Size) {
-				t.Errorf("a client got %d bytes, %v", len(got), err)
+				t.Errorf("reading a damaged blob returned %d bytes, %v; want an error before the end", len(got), err)
 			}
 
 			wait.Until(t, 3*compareInterval, "the blob counts as lost", func() error {
 				if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
-					return errors.New("it is still wanted")
+					return errors.New("the state still has the blob")
 				}
 				return nil
 			})
 			if x.holds(b) {
-				t.Error("wrong bytes became a blob")
+				t.Error("the node stored the damaged blob")
 			}
 		}
 
 		if n := backup.reads.Load(); n != 2 {
-			t.Errorf("the source was read %d times for two blobs", n)
+			t.Errorf("the source was read %d times for two blobs, want 2", n)
 		}
 	})
 }
 
 // A source that sends nothing ends a pull with an error.
-func TestSilentSource(t *testing.T) {
+func TestPullFromASilentSourceFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		backup.silent.Store(true)
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
 		b := model.Blob{Digest: digest.FromString("silent"), Size: 6, Origin: "gone"}
 		if got, err := g.nodes[0].read(b); !errors.Is(err, ErrNoHolder) || !errors.Is(err, errIdle) {
-			t.Errorf("%d bytes, %v", len(got), err)
+			t.Errorf("read from a silent source = %d bytes, %v; want ErrNoHolder and errIdle", len(got), err)
 		}
 	})
 }
@@ -243,7 +244,7 @@ func TestBlobsOfTheSourceAreKept(t *testing.T) {
 			from := g.nodes[0].nodesCalls.Load()
 			time.Sleep(5 * compareInterval)
 			if _, err := g.Blob(b.Digest); err != nil {
-				t.Fatalf("dropped: %v", err)
+				t.Fatalf("the blob was dropped although the source may have it: %v", err)
 			}
 			if g.nodes[0].nodesCalls.Load() < from+n {
 				t.Fatal("the node doesn't try again often enough")
@@ -259,7 +260,7 @@ func TestBlobsOfTheSourceAreKept(t *testing.T) {
 		backup.fail(fs.ErrNotExist)
 		wait.Until(t, 3*compareInterval, "the blob is dropped", func() error {
 			if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
-				return errors.New("it is still wanted")
+				return errors.New("the state still has the blob")
 			}
 			return nil
 		})

@@ -27,7 +27,8 @@ func (b *switchedBucket) ObjectState(digest.Digest) model.ObjectState {
 	return object
 }
 
-// Rule 3.
+// Before a node releases a replica, it hides the replica from pushes, and checks in the latest state that the bucket
+// still has the blob (rule 3 of the bucket design).
 func TestReplicaIsHiddenWhileTheLatestStateDecides(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var bucket switchedBucket
@@ -49,13 +50,14 @@ func TestReplicaIsHiddenWhileTheLatestStateDecides(t *testing.T) {
 			x.surplus.release(t.Context(), []model.Blob{blob})
 
 			if isReleased := x.store.Cache.Has(blob.Digest); isReleased != isStillStored {
-				t.Errorf("stored in the latest state: %t, released: %t", isStillStored, isReleased)
+				t.Errorf("stored in the latest state: %t, released: %t; want both the same", isStillStored, isReleased)
 			}
 		}
 	})
 }
 
-// Rule 3.
+// With a bucket, a holder may release its replica, so a push can't rely on an earlier confirmation (rule 3 of the
+// bucket design).
 func TestPushAsksAgainAboutAReplicaThatMayBeReleased(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Bucket: &switchedBucket{}}, 0)

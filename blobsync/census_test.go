@@ -25,7 +25,7 @@ func (x *testNode) census() placement.Census {
 	return x.Census(x.cluster.t.Context(), x.layoutOf(nodes), backlogs)
 }
 
-// withholdBlobs makes a node answer questions, but send no blob.
+// withholdBlobs makes a node's blob downloads hang, while it still responds to other requests.
 func (x *testNode) withholdBlobs() {
 	x.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 		isDownload := r.Method == http.MethodGet || r.URL.Path == "/blobs/batch"
@@ -67,7 +67,7 @@ func TestCensusOfALargeBacklog(t *testing.T) {
 	})
 }
 
-func TestCensusCountsOnlyBlobsThatWerePromised(t *testing.T) {
+func TestCensusCountsOnlyBlobsThatImagesNeed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		lost := g.link(model.Blob{Digest: digest.FromString("lost"), Size: 1})

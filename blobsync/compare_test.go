@@ -27,7 +27,7 @@ func TestOnlyAChangedPlacementListsAllBlobs(t *testing.T) {
 		time.Sleep(compareInterval)
 
 		if n := g.fullListings.Load() - before; n != 0 {
-			t.Errorf("restarts caused %d listings of all blobs", n)
+			t.Errorf("restarts caused %d listings of all blobs, want 0", n)
 		}
 		if err := x.CheckCaughtUp(); err != nil {
 			t.Error(err)

@@ -23,16 +23,16 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 		blobs := []model.Blob{g.nodes[0].push(payload(100, "a")), g.nodes[0].push(payload(1<<20, "b"))}
 
 		if err := g.nodes[1].Ensure(t.Context(), blobs); err != nil {
-			t.Fatalf("two nodes are not enough: %v", err)
+			t.Fatalf("Ensure with two of three nodes up = %v, want success", err)
 		}
 		for _, b := range blobs {
 			if !g.nodes[1].holds(b) {
-				t.Error("the copy was counted before it existed")
+				t.Error("Ensure returned before the second replica existed")
 			}
 		}
 		for _, x := range g.nodes[:2] {
 			if files, err := os.ReadDir(x.dir + "/unsynced"); err != nil || len(files) > 0 {
-				t.Errorf("%s: copies were counted before their sync: %v, %v", x.id, files, err)
+				t.Errorf("unsynced files on %s after Ensure = %v, %v; want none", x.id, files, err)
 			}
 		}
 
@@ -42,7 +42,7 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 		if err := g.nodes[0].Ensure(context.Background(), []model.Blob{b}); !errors.As(err, &short) ||
 			len(short.Digests) != 1 ||
 			short.Need != 2 {
-			t.Errorf("one copy of three was enough: %v", err)
+			t.Errorf("Ensure with one of three nodes up = %v, want a TooFewReplicasError for 1 blob that needs 2 replicas", err)
 		}
 	})
 }
@@ -54,12 +54,12 @@ func TestEnsureWaitsWhileBytesArrive(t *testing.T) {
 		began := time.Now()
 		err := g.nodes[0].Ensure(t.Context(), []model.Blob{g.nodes[0].push(payload(8<<20, "large"))})
 		if took := time.Since(began); err != nil || took < ensureTimeout {
-			t.Errorf("after %s: %v", took, err)
+			t.Errorf("Ensure of a slow transfer = %v after %s, want success after at least %s", err, took, ensureTimeout)
 		}
 	})
 }
 
-// A push doesn't wait for ever for a copy that has stopped growing.
+// A push gives up on a transfer that has stalled.
 func TestEnsureEndsWhenNoBytesArrive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 1<<20)
@@ -78,7 +78,7 @@ func TestEnsureEndsWhenNoBytesArrive(t *testing.T) {
 
 		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{g.nodes[0].push(data)}); !errors.As(err, &short) {
-			t.Errorf("a copy got stuck in the middle: %v", err)
+			t.Errorf("Ensure with a stalled transfer = %v, want a TooFewReplicasError", err)
 		}
 	})
 }
@@ -111,14 +111,14 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 			})
 		}
 		if err := ensure(); err != nil {
-			t.Errorf("it asked again: %v", err)
+			t.Errorf("Ensure of a just confirmed blob = %v, want success without asking the peers again", err)
 		}
 
 		for _, x := range g.nodes[1:] {
 			x.silent.Store(true)
 		}
 		if err := ensure(); err == nil {
-			t.Error("it trusted answers of nodes that are down now")
+			t.Error("Ensure relied on confirmations from nodes that are now down")
 		}
 
 		for _, x := range g.nodes[1:] {
@@ -126,13 +126,13 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		}
 		g.nodes[0].view.Store(&map[model.NodeID]model.Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
 		if err := ensure(); err == nil {
-			t.Error("it trusted answers from before the nodes started again")
+			t.Error("Ensure relied on confirmations from before the nodes restarted")
 		}
 
 		g.nodes[0].view.Store(nil)
 		b.Since++
 		if err := ensure(); err == nil {
-			t.Error("it trusted an answer from before the last upload")
+			t.Error("Ensure relied on a confirmation from before the blob's latest upload")
 		}
 	})
 }
@@ -158,15 +158,15 @@ func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
 	})
 }
 
-// A node that is about to leave has told the others which blobs they must copy. Those that arrive later don't count,
-// even if the pushing node doesn't know yet that it leaves.
+// A leaving node has already handed over its blobs, so replicas that reach it later don't count, even if the pushing
+// node doesn't know yet that it is leaving.
 func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		x := g.nodes[0]
 
 		var b model.Blob
-		for i := 0; ; i++ { // until x and another node should hold it
+		for i := 0; ; i++ { // Find a blob for which x is one of the holders.
 			b = x.push(payload(100, fmt.Sprint(i)))
 			if holders := place(b.Digest, x.Nodes(), 2); slices.Contains(holders, x.id) {
 				break
@@ -177,7 +177,7 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 			y.view.Store(&map[model.NodeID]model.Node{y.id: {Draining: true}})
 		}
 		if err := x.Ensure(t.Context(), []model.Blob{b}); err == nil {
-			t.Error("a push counts the copy of a node that leaves")
+			t.Error("Ensure counted a replica on a draining node")
 		}
 
 		// With three of four nodes drained, pushes need their copies, until a node is about to leave.
@@ -185,7 +185,8 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 			x.view.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
 			x.SetLeaving(leaving)
 			if here, _ := x.counted([]model.Blob{b}); len(here) > 0 == leaving {
-				t.Errorf("leaving: %t, and pushes count %v", leaving, here)
+				t.Errorf("leaving: %t, counted replicas = %v; want the replica counted only while the node isn't leaving",
+					leaving, here)
 			}
 		}
 	})

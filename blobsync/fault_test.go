@@ -23,8 +23,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// ordered returns a payload of n bytes whose chain has the nodes in the listed order.
-func ordered(t *testing.T, n int, order ...model.NodeID) []byte {
+// payloadWithChain returns a payload of n bytes that the nodes replicate in the listed order.
+func payloadWithChain(t *testing.T, n int, order ...model.NodeID) []byte {
 	t.Helper()
 	var nodes []model.Node
 	for _, id := range order {
@@ -44,6 +44,7 @@ func ordered(t *testing.T, n int, order ...model.NodeID) []byte {
 	return nil
 }
 
+// named returns the node with the given ID.
 func (g *testCluster) named(id model.NodeID) *testNode {
 	for _, x := range g.members() {
 		if x.id == id {
@@ -68,14 +69,14 @@ func TestCorruptPeerIsTriedLast(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, size := range []int{1000, 1 << 20} {
 			g := newTestCluster(t, 2, Config{}, 0)
-			data := ordered(t, size, "n1", "n2", "late")
+			data := payloadWithChain(t, size, "n1", "n2", "late")
 			b := g.nodes[0].push(data)
 			g.nodes[1].arrives(b)
 			g.nodes[1].corrupts.Store(true)
 			late := g.newcomer("late", Config{})
 			if size <= withheldBytes { // verified before the client gets any of it
 				if got, err := late.read(b); err != nil || !bytes.Equal(got, data) {
-					t.Errorf("%d bytes, %v", len(got), err)
+					t.Errorf("read with a corrupt peer = %d bytes, %v; want the original content", len(got), err)
 				}
 			}
 			late.arrives(b)
@@ -86,7 +87,7 @@ func TestCorruptPeerIsTriedLast(t *testing.T) {
 func TestSlowPeerIsGivenUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
-		b := g.nodes[0].push(ordered(t, 1<<20, "n1", "n2", "late"))
+		b := g.nodes[0].push(payloadWithChain(t, 1<<20, "n1", "n2", "late"))
 		g.nodes[1].arrives(b)
 		g.nodes[1].drips.Store(true)
 		g.newcomer("late", Config{}).arrivesWithin(2*idleTimeout, b)
@@ -97,7 +98,7 @@ func TestSlowPeerIsGivenUp(t *testing.T) {
 func TestAnswerFromAnotherOffsetIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
-		b := g.nodes[0].push(ordered(t, 1<<20, "n1", "n2", "late"))
+		b := g.nodes[0].push(payloadWithChain(t, 1<<20, "n1", "n2", "late"))
 		g.nodes[1].arrives(b)
 		g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 			w.Header().Set("Content-Range", fmt.Sprintf("bytes 7-%d/%d", b.Size-1, b.Size))
@@ -108,7 +109,7 @@ func TestAnswerFromAnotherOffsetIsRefused(t *testing.T) {
 		late := g.newcomer("late", Config{})
 		late.arrives(b)
 		if n := late.Stats().FetchedBytes; n != b.Size {
-			t.Errorf("%d bytes were fetched for %d", n, b.Size)
+			t.Errorf("fetched %d bytes, want the blob's size of %d", n, b.Size)
 		}
 	})
 }
@@ -119,7 +120,7 @@ func TestNodesDontWaitForEachOther(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{}, 0)
 		g.nodes[0].down.Store(true)
-		data := ordered(t, 1<<20, "n1", "n2", "n3", "n4")
+		data := payloadWithChain(t, 1<<20, "n1", "n2", "n3", "n4")
 		b := model.Blob{Digest: digest.FromBytes(data), Size: int64(len(data)), Origin: "n1"}
 
 		u, err := g.nodes[3].Uploads.New("r", "")
@@ -181,7 +182,7 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 
 		var sending atomic.Int64
 		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-			if !r.Close { // else the request has a connection of its own
+			if !r.Close { // With Close set, the request has a connection of its own.
 				sending.Add(1)
 				defer sending.Add(-1)
 			}
@@ -214,14 +215,14 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 
 		wait.Until(t, 5*time.Second, "the holder has sent what it was asked for", func() error {
 			if n := sending.Load(); n > 0 {
-				return fmt.Errorf("%d answers aren't read to their end", n)
+				return fmt.Errorf("%d responses on the shared connection are still unread, want 0", n)
 			}
 			return nil
 		})
 	})
 }
 
-func TestEnsureAsksAgain(t *testing.T) {
+func TestEnsureRetriesAfterAnAbortedRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		g.nodes[2].down.Store(true)
@@ -253,7 +254,7 @@ func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 		for !g.nodes[1].PeerStats().Of("n1").Avoided {
 			select {
 			case err := <-done:
-				t.Fatal(err)
+				t.Fatalf("Ensure returned %v while the only holder was down, want it to wait", err)
 			case <-time.After(time.Millisecond):
 			}
 		}
@@ -265,7 +266,7 @@ func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 	})
 }
 
-func TestNodeCountsAsOneCopy(t *testing.T) {
+func TestRepeatedConfirmationsCountAsOneReplica(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(0, 3)}, 0)
 		g.nodes[2].down.Store(true)
@@ -279,7 +280,7 @@ func TestNodeCountsAsOneCopy(t *testing.T) {
 		b := g.nodes[0].push(data)
 		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) {
-			t.Errorf("two nodes counted as three copies: %v", err)
+			t.Errorf("Ensure with two nodes and a write quorum of 3 = %v, want a TooFewReplicasError", err)
 		}
 	})
 }
@@ -300,13 +301,14 @@ func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 			b := g.nodes[0].push(payload(1000, "majority"))
 			var short *TooFewReplicasError
 			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != need {
-				t.Errorf("%d replicas, %d copies: %v", replicas, need-1, err)
+				t.Errorf("replicas=%d: Ensure with %d nodes up = %v, want a TooFewReplicasError that needs %d",
+					replicas, need-1, err, need)
 			}
 
 			g.nodes[need-1].down.Store(false)
 			g.nodes[need-1].arrives(b)
 			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
-				t.Errorf("a push with %d copies: %v", need, err)
+				t.Errorf("Ensure with %d replicas = %v, want success", need, err)
 			}
 		}
 	})
@@ -334,20 +336,20 @@ func TestLostBlobIsDropped(t *testing.T) {
 		b := g.link(model.Blob{Digest: digest.FromString("lost"), Size: 4, Origin: "n1"})
 		time.Sleep(5 * compareInterval)
 		if _, err := g.Blob(b.Digest); err != nil {
-			t.Fatalf("dropped though a node didn't answer: %v", err)
+			t.Fatalf("the blob was dropped although a node didn't respond: %v", err)
 		}
 		if n := asked.Load(); n < 6 {
-			t.Errorf("the silent node was asked %d times", n)
+			t.Errorf("the silent node was asked %d times, want at least 6", n)
 		}
 
 		silent.Store(false)
 		wait.Until(t, 3*compareInterval, "the blob is dropped", func() error {
 			if _, err := g.Blob(b.Digest); !errors.Is(err, ErrUnwanted) {
-				return fmt.Errorf("still wanted: %v", err)
+				return fmt.Errorf("looking up the lost blob = %v, want ErrUnwanted", err)
 			}
 			for _, x := range g.nodes {
 				if f := x.Stats(); f.Missing > 0 {
-					return fmt.Errorf("%s still misses it", x.id)
+					return fmt.Errorf("%s still counts the blob as missing", x.id)
 				}
 			}
 			return nil
@@ -368,7 +370,7 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 
 		var both sync.WaitGroup
 		for _, x := range g.nodes {
-			x.answerWith(func(w http.ResponseWriter, r *http.Request) bool { // the questions cross on their way
+			x.answerWith(func(w http.ResponseWriter, r *http.Request) bool { // Delay the requests so that they overlap.
 				time.Sleep(time.Millisecond)
 				x.Handler().ServeHTTP(w, r)
 				time.Sleep(time.Millisecond)
@@ -413,7 +415,7 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 
 		before.comparer.compareOne(before.layout(), b, overdue())
 		if before.surplus.release(t.Context(), []model.Blob{b}); !before.holds(b) {
-			t.Error("a node released its copy though the other one wants two")
+			t.Error("a node released its replica although the other node is configured for two replicas")
 		}
 	})
 }
@@ -445,7 +447,7 @@ func TestAwayNodeReleasesBlobs(t *testing.T) {
 func TestPullWithAFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
-		data := ordered(t, 2<<20, "n1", "n2", "full")
+		data := payloadWithChain(t, 2<<20, "n1", "n2", "full")
 		b := g.nodes[0].push(data)
 		g.nodes[1].arrives(b)
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
@@ -454,7 +456,7 @@ func TestPullWithAFullDisk(t *testing.T) {
 		full.run()
 		g.nodes[1].breaks.Store(1 << 20)
 		if got, err := full.read(b); err != nil || !bytes.Equal(got, data) {
-			t.Fatalf("%d bytes, %v", len(got), err)
+			t.Fatalf("read on a node with a full disk = %d bytes, %v; want the whole blob", len(got), err)
 		}
 		if full.holds(b) {
 			t.Error("the blob was written to a full disk")
@@ -466,7 +468,7 @@ func TestPullWithAFullDisk(t *testing.T) {
 func TestTheRateLimitIsNotIdleTime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Rate: 1 << 10}, 0)
-		g.nodes[1].down.Store(true) // until all is there to be fetched at once
+		g.nodes[1].down.Store(true) // Keep the node down until all blobs have been pushed.
 		var blobs []model.Blob
 		for i := range 4 {
 			blobs = append(blobs, g.nodes[0].push(payload(400<<10, fmt.Sprint(i))))
@@ -478,13 +480,13 @@ func TestTheRateLimitIsNotIdleTime(t *testing.T) {
 			g.nodes[1].arrivesWithin(time.Hour, b)
 		}
 		if n := g.nodes[0].gets.Load() - before; n > int64(len(blobs)) {
-			t.Errorf("%d requests for %d blobs", n, len(blobs))
+			t.Errorf("got %d requests for %d blobs, want at most one each", n, len(blobs))
 		}
 	})
 }
 
-// A tick reads only what changed.
-func TestTickReadsOnlyChanges(t *testing.T) {
+// The periodic comparison of the disk with the state reads only what has changed, and only rarely lists all blobs.
+func TestPeriodicComparisonReadsOnlyChanges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		x := g.nodes[0]
@@ -494,10 +496,10 @@ func TestTickReadsOnlyChanges(t *testing.T) {
 		before, looks := g.fullListings.Load(), x.nodesCalls.Load()
 		time.Sleep(compareAllIntervals / 2 * compareInterval)
 		if x.nodesCalls.Load() < looks+compareAllIntervals/2 {
-			t.Fatal("compare does not run")
+			t.Fatal("the periodic comparison didn't run at every interval")
 		}
 		if n := g.fullListings.Load() - before; n > 1 {
-			t.Errorf("everything was read %d times", n)
+			t.Errorf("all blobs were listed %d times, want at most once", n)
 		}
 
 		// A missing file is found after compareAllIntervals ticks.
@@ -506,7 +508,7 @@ func TestTickReadsOnlyChanges(t *testing.T) {
 		}
 		wait.Until(t, compareAllIntervals*compareInterval, "the missing blob is found", func() error {
 			if n := x.Stats().Missing; n != 1 {
-				return fmt.Errorf("%d blobs are missing", n)
+				return fmt.Errorf("%d blobs are missing, want 1", n)
 			}
 			return nil
 		})
@@ -543,7 +545,7 @@ func mustRequest(t *testing.T, url string) *http.Request {
 }
 
 // The smallest blob is downloaded first. After a failure it is queued again.
-func TestQueueOrder(t *testing.T) {
+func TestSmallestMissingBlobIsFetchedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		x := g.nodes[0].Sync
@@ -559,7 +561,7 @@ func TestQueueOrder(t *testing.T) {
 		for _, n := range []int64{10, 20, 30} {
 			p := m.next(t.Context())
 			if p.blob.Size != n {
-				t.Fatalf("%d in place of %d", p.blob.Size, n)
+				t.Fatalf("size of the next queued blob = %d, want %d", p.blob.Size, n)
 			}
 			first = cmp.Or(first, p)
 		}
@@ -570,18 +572,18 @@ func TestQueueOrder(t *testing.T) {
 		g.link(first.blob)
 		m.fetch(t.Context(), first)
 		if again := m.next(t.Context()); again != first || again.backoff != 2*minBackoff {
-			t.Errorf("%v was not retried", first)
+			t.Errorf("the failed download %v wasn't queued again with a doubled backoff", first)
 		}
 
 		var stats Stats
 		if m.count(&stats); stats.Missing != 3 {
-			t.Errorf("%d are missing", stats.Missing)
+			t.Errorf("missing blobs = %d, want 3", stats.Missing)
 		}
 	})
 }
 
-// The beginning of an unfinished fetch is damaged, and the next fetch breaks off. A client that has got the beginning
-// never gets what looks like the whole blob.
+// A partial download has a damaged beginning, and its continuation is interrupted. A client that has received the
+// damaged bytes must get an error.
 func TestUnverifiedBeginningIsNotCompleted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 1<<20)

@@ -52,7 +52,7 @@ func TestSmallBlobsAreCopiedInOneRequest(t *testing.T) {
 			time.Sleep(time.Second)
 
 			if copied := len(joiner.have(blobs)); copied != n || requests.Load() != 1 {
-				t.Errorf("copied %d of %d blobs in %d requests", copied, n, requests.Load())
+				t.Errorf("copied %d of %d blobs in %d requests, want all in one request", copied, n, requests.Load())
 			}
 		})
 	}
@@ -103,7 +103,7 @@ func TestBlobsBeyondTheQueueLimitAreCountedAndCopied(t *testing.T) {
 
 			listed := len(joiner.missing.all)
 			if missing := joiner.Stats().Missing; listed != 4 || missing != int64(n) {
-				t.Errorf("of %d blobs, %d are listed and %d count as missing", n, listed, missing)
+				t.Errorf("of %d blobs, %d are listed and %d count as missing; want 4 listed and all missing", n, listed, missing)
 			}
 
 			request := inventoryRequest{Placement: joiner.layout().Fingerprint()}
@@ -116,7 +116,7 @@ func TestBlobsBeyondTheQueueLimitAreCountedAndCopied(t *testing.T) {
 
 			copied := len(joiner.have(blobs))
 			if err := joiner.CheckCaughtUp(); err != nil || copied != n {
-				t.Errorf("copied %d of %d blobs: %v", copied, n, err)
+				t.Errorf("copied %d of %d blobs, CheckCaughtUp = %v; want all blobs and no error", copied, n, err)
 			}
 		})
 	}

@@ -85,6 +85,7 @@ type testNode struct {
 // answerFunc intercepts a request to a node. It returns true if it has handled the request in the node's place.
 type answerFunc func(w http.ResponseWriter, r *http.Request) bool
 
+// answerWith makes f intercept the requests to this node.
 func (x *testNode) answerWith(f answerFunc) { x.answer.Store(&f) }
 
 // newTestCluster starts n nodes without zones. Each can send bps bytes per second, or any amount if bps is 0.
@@ -197,7 +198,7 @@ func (x *testNode) run() {
 		x.fetches.mu.Lock()
 		defer x.fetches.mu.Unlock()
 		if x.fetches.running == nil {
-			return errors.New("not yet")
+			return errors.New("the fetcher isn't running yet")
 		}
 		return nil
 	})
@@ -478,6 +479,7 @@ func (x *testNode) read(b model.Blob) ([]byte, error) {
 	return data, errors.Join(err, r.Close())
 }
 
+// named returns nodes that have only an ID.
 func named(ids ...model.NodeID) []model.Node {
 	var nodes []model.Node
 	for _, id := range ids {

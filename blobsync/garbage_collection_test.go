@@ -20,8 +20,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Only files that the latest state doesn't want go.
-func TestFilesOfDeletedBlobsGo(t *testing.T) {
+// Garbage collection removes only the files of blobs that the latest state doesn't contain.
+func TestCollectRemovesOnlyFilesOfDeletedBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		kept, deleted, relinked := g.nodes[0].push(payload(1000, "kept")), g.nodes[0].push(payload(2000, "deleted")),
@@ -37,42 +37,43 @@ func TestFilesOfDeletedBlobsGo(t *testing.T) {
 
 		g.catchUp = func() error { return errors.New("no majority") }
 		if freed, err := x.Collect(t.Context()); err == nil || freed != 0 || !x.holds(deleted) {
-			t.Fatalf("without a majority: %d bytes, %v", freed, err)
+			t.Fatalf("Collect without a quorum = %d bytes, %v; want an error and nothing removed", freed, err)
 		}
 		calls := 0
 		g.catchUp = func() error {
 			calls++
-			if calls == 1 { // first it learns of a deletion, and then, with the files hidden, of a new link
+			if calls == 1 { // The first call reveals a deletion. The second, with the files hidden, reveals a new link.
 				return g.Drop(t.Context(), late)
 			}
 			if calls > 2 {
 				return nil
 			}
 			if x.holds(relinked) {
-				t.Error("a push could count a copy that is about to go")
+				t.Error("a push could count a replica that is about to be removed")
 			}
 			if lacks, err := g.nodes[0].missing.askLacks(t.Context(), x.id, []model.Blob{relinked}); err != nil ||
 				len(lacks) > 0 {
-				t.Errorf("a copy that will be put back counts as lost: %v", err)
+				t.Errorf("a hidden replica that will be restored is reported as missing (error: %v)", err)
 			}
 			g.link(relinked)
 			return nil
 		}
 		if freed, err := x.Collect(t.Context()); err != nil || freed != deleted.Size+late.Size {
-			t.Errorf("%d bytes, %v", freed, err)
+			t.Errorf("Collect = %d bytes, %v; want %d", freed, err, deleted.Size+late.Size)
 		}
 		if !x.holds(kept) || !x.holds(relinked) || x.holds(deleted) {
-			t.Errorf("kept %t, linked again %t, deleted %t", x.holds(kept), x.holds(relinked), x.holds(deleted))
+			t.Errorf("the node holds the kept blob: %t, the relinked one: %t, the deleted one: %t; want true, true, false",
+				x.holds(kept), x.holds(relinked), x.holds(deleted))
 		}
 		for _, folder := range []string{"aside", "removed"} {
 			if left, err := os.ReadDir(filepath.Join(x.dir, folder)); err != nil || len(left) != 0 {
-				t.Errorf("%s has %v, %v", folder, left, err)
+				t.Errorf("files in %s = %v, %v; want none", folder, left, err)
 			}
 		}
 	})
 }
 
-// The next collection may be an hour away, and until then a full disk takes no pushes.
+// A node with a full disk doesn't wait for the hourly garbage collection, because it refuses pushes in the meantime.
 func TestFullDiskCollectsSooner(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
@@ -87,16 +88,16 @@ func TestFullDiskCollectsSooner(t *testing.T) {
 		}
 
 		full.run()
-		wait.Until(t, collectInterval/30, "the file goes", func() error {
+		wait.Until(t, collectInterval/30, "the deleted blob's file is removed", func() error {
 			if full.store.Has(d, int64(len("deleted"))) {
-				return errors.New("it is there")
+				return errors.New("the file still exists")
 			}
 			return nil
 		})
 	})
 }
 
-// The link of an upload that has just ended may be on its way.
+// Garbage collection keeps the file of a finished upload, because the command that links it may still be pending.
 func TestFileOfAnUploadStays(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
@@ -108,16 +109,16 @@ func TestFileOfAnUploadStays(t *testing.T) {
 		_, err = u.Append(-1, bytes.NewReader(data))
 		d := digest.FromBytes(data)
 		if committed := u.Commit(d); err != nil || committed != nil {
-			t.Fatal(err, committed)
+			t.Fatalf("the upload failed: Append = %v, Commit = %v", err, committed)
 		}
 		if freed, err := x.Collect(t.Context()); err != nil || freed != 0 || !x.holds(model.Blob{Digest: d}) {
-			t.Errorf("%d bytes went, %v", freed, err)
+			t.Errorf("Collect = %d bytes, %v; want 0, with the uploaded file kept", freed, err)
 		}
 	})
 }
 
-// A disk returns wrong bytes for some time. On a full disk, too, a damaged file stays if it may be the only copy, and
-// comes back when its bytes are right again.
+// A disk may return wrong bytes only temporarily. A damaged file that may be the last replica therefore stays in
+// quarantine, even on a full disk, and is restored once it reads correctly.
 func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
@@ -132,7 +133,7 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 			path := store.Path(full.dir, b.Digest)
 			err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, payload(1000, "hurt"), 0o600))
 			if scrubbed := full.store.Scrub(b.Digest); err != nil || !isDamaged(scrubbed) {
-				t.Fatal(err, scrubbed)
+				t.Fatalf("writing a damaged file = %v, Scrub = %v; want nil and a report of damage", err, scrubbed)
 			}
 		}
 		g.link(only)
@@ -142,12 +143,12 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := full.store.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) {
-			t.Fatal(err)
+			t.Fatalf("Space.Ensure on a full disk = %v, want disk.ErrNoSpace", err)
 		}
 
 		left, err := filepath.Glob(filepath.Join(full.dir, "quarantine", "*"))
 		if err != nil || len(left) != 1 || !strings.HasSuffix(left[0], only.Digest.Encoded()) {
-			t.Fatalf("the quarantine has %v, %v", left, err)
+			t.Fatalf("the quarantine has %v, %v; want only the blob that has no other replica", left, err)
 		}
 
 		if err := os.WriteFile(left[0], data, 0o600); err != nil {
@@ -157,7 +158,8 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 	})
 }
 
-// A link is answered before the state has it. So an upload can end after a collection has read the latest state.
+// A link is acknowledged before it is visible in the state, so an upload can finish after garbage collection has read
+// the latest state.
 func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
@@ -175,12 +177,12 @@ func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
 			return nil
 		}
 		if _, err := x.collector.collect(t.Context(), 0); err != nil || !x.store.Has(d, 0) {
-			t.Errorf("the file is gone: %v", err)
+			t.Errorf("garbage collection failed or removed the file of the new upload: %v", err)
 		}
 	})
 }
 
-// The file of a blob whose removal the state has forgotten shows whether a node has walked all its files.
+// One blob is missing from the state's list of removals, so its file is removed only if the node walks all its files.
 func TestPurgeWalksFilesOnlyIfRemovalsAreUnknown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)

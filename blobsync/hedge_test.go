@@ -27,7 +27,8 @@ func within(t *testing.T, limit time.Duration, do func() error) {
 
 	start := time.Now()
 	if err := do(); err != nil || time.Since(start) > limit {
-		t.Fatalf("after %s, with a limit of %s: %v", time.Since(start), limit, err)
+		t.Fatalf("the operation took %s (limit: %s) and returned %v, want success within the limit",
+			time.Since(start), limit, err)
 	}
 }
 
@@ -74,7 +75,7 @@ func TestHedgeIgnoresTheLayersThatAreStored(t *testing.T) {
 	})
 }
 
-func TestNoSubstituteThatWouldNotHelp(t *testing.T) {
+func TestHedgeSkipsASubstituteInTheOriginsZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{Replication: replication(2, 0)}, 1<<20, "a", "a", "b", "c", "d")
 		g.nodes[3].down.Store(true)
@@ -121,13 +122,13 @@ func TestHealthyClusterMakesNoExtraReplicas(t *testing.T) {
 			within(t, time.Minute, origin.ensure(b))
 
 			if sent := origin.Stats().ServedBytes - before; sent != b.Size || g.nodes[2].IsArriving(b) {
-				t.Errorf("the origin sent %d bytes for a blob of %d", sent, b.Size)
+				t.Errorf("the origin sent %d bytes for a blob of %d, want exactly one transfer", sent, b.Size)
 			}
 		})
 	}
 }
 
-func TestReadLeavesASickHolder(t *testing.T) {
+func TestReadSwitchesAwayFromAFaultyHolder(t *testing.T) {
 	faults := map[string]func(*testNode){
 		"hangs": (*testNode).hang,
 		"drips": func(x *testNode) { x.drips.Store(true) },
@@ -150,7 +151,7 @@ func TestReadLeavesASickHolder(t *testing.T) {
 				within(t, time.Second, func() error {
 					got, err := g.nodes[2].read(b)
 					if err == nil && !bytes.Equal(got, data) {
-						t.Error("the content is wrong")
+						t.Error("the blob that was read differs from the one that was pushed")
 					}
 					return err
 				})
@@ -178,12 +179,12 @@ func TestDownloadsThatShareALinkKeepTheirSupplier(t *testing.T) {
 			g.nodes[2].arrives(b)
 		}
 		if requests := g.nodes[0].gets.Load() + g.nodes[1].gets.Load(); requests != 16 {
-			t.Errorf("two replicas of eight blobs took %d requests", requests)
+			t.Errorf("two replicas of eight blobs took %d requests, want 16", requests)
 		}
 	})
 }
 
-func TestRangeReadLeavesAHolderThatHangs(t *testing.T) {
+func TestRangeReadSwitchesAwayFromAHungHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
 		b := g.nodes[0].push(g.placedOn(1000, "n1", "n2"))
@@ -222,13 +223,13 @@ func TestChainSkipsADistantOrUnusableNode(t *testing.T) {
 
 			g.nodes[2].arrives(g.nodes[0].push(g.placedOn(1000, "n1", "n2", "n3")))
 			if requests := g.nodes[1].gets.Load(); requests > 0 {
-				t.Errorf("the blob was requested through n2")
+				t.Errorf("the blob was requested through n2, want that node skipped")
 			}
 
 			a := &announcer{fetcher: g.nodes[0].fetches}
 			for _, upload := range []string{"a", "b", "c", "d", "e", "f"} {
 				if tailers := a.chooseTailers(upload, map[model.NodeID]int{}, a.lastResorts()); tailers[0] != "n3" {
-					t.Errorf("the tailers are %v", tailers)
+					t.Errorf("the tailers are %v, want n3 first", tailers)
 				}
 			}
 		})

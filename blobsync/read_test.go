@@ -43,7 +43,7 @@ func TestRangesComeFromHolders(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := io.ReadFull(r, got); err != nil || !bytes.Equal(got, data[at:at+int64(len(got))]) {
-				t.Errorf("other bytes from %d on, %v", at, err)
+				t.Errorf("the read from offset %d failed or returned wrong bytes: %v", at, err)
 			}
 		}
 
@@ -66,7 +66,7 @@ func TestRangesComeFromAHolderThatSeemsDown(t *testing.T) {
 		}
 		got := make([]byte, 100)
 		if _, err := io.ReadFull(r, got); err != nil || !bytes.Equal(got, data[:100]) {
-			t.Errorf("other bytes, %v", err)
+			t.Errorf("the read of the first 100 bytes failed or returned wrong bytes: %v", err)
 		}
 		if err := r.Close(); err != nil {
 			t.Error(err)
@@ -82,8 +82,8 @@ func hang(w http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 }
 
-// Clients can ask for any number of layers and hang up, and each download would go on alone. Beyond
-// downloadLimitForPulls of them, a client gets its layer without a download.
+// A download continues after its client disconnects, so their number must be limited. Beyond downloadLimitForPulls, a
+// layer is streamed to the client without being stored.
 func TestDownloadsOfClientsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
@@ -107,7 +107,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 				continue
 			}
 			if _, err := reader.Open(hungUp, holder.push(data), false); err == nil {
-				t.Fatal("a client that hung up gets a layer")
+				t.Fatal("Open with a canceled context succeeded, want an error")
 			}
 			last = data
 			n++
@@ -115,7 +115,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 
 		reader.fetches.mu.Lock()
 		if n := len(reader.fetches.downloads); n > downloadLimitForPulls {
-			t.Errorf("%d downloads are under way", n)
+			t.Errorf("%d downloads are running, want at most %d", n, downloadLimitForPulls)
 		}
 		reader.fetches.mu.Unlock()
 
@@ -124,12 +124,12 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := reader.read(b); err != nil || !bytes.Equal(got, last) {
-			t.Errorf("read %d bytes: %v", len(got), err)
+			t.Errorf("read beyond the download limit = %d bytes, %v; want the whole blob", len(got), err)
 		}
 	})
 }
 
-// Pushes can name any number of blobs that a node doesn't have yet, and give up.
+// Canceled pushes must not leave an unlimited number of downloads running.
 func TestDownloadsOfPushesAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
@@ -164,12 +164,12 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 		fetches.mu.Lock()
 		defer fetches.mu.Unlock()
 		if n := len(fetches.downloads); n > downloadLimitForPushes+pushSlots {
-			t.Errorf("%d downloads are under way", n)
+			t.Errorf("%d downloads are running, want at most %d", n, downloadLimitForPushes+pushSlots)
 		}
 	})
 }
 
-// A file may be there, but the file system can't open it.
+// If a blob's file exists but can't be opened, the node reads the blob from a peer.
 func TestBlobWhoseFileCannotBeOpened(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
@@ -177,21 +177,22 @@ func TestBlobWhoseFileCannotBeOpened(t *testing.T) {
 		b := g.nodes[0].push(data)
 		g.nodes[1].arrives(b)
 		path := store.Path(g.nodes[1].dir, b.Digest)
-		if err := errors.Join(os.Remove(path), os.Symlink(path, path)); err != nil { // it leads to itself
+		if err := errors.Join(os.Remove(path), os.Symlink(path, path)); err != nil { // a symlink loop
 			t.Fatal(err)
 		}
 		if got, err := g.nodes[1].read(b); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("read %d bytes, %v", len(got), err)
+			t.Errorf("read of a blob whose file can't be opened = %d bytes, %v; want the whole blob", len(got), err)
 		}
 	})
 }
 
-// A node with a slow link passes a blob on as slowly as it gets it. The node behind it then asks the first one.
+// A node with a slow link forwards a blob as slowly as it receives it. The next node in the chain then switches to the
+// origin.
 func TestSlowNodeHoldsUpNoPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		g.newcomer("slow", Config{Rate: 1 << 20})
-		b := g.nodes[0].push(ordered(t, 64<<20, "n1", "slow", "n2"))
+		b := g.nodes[0].push(payloadWithChain(t, 64<<20, "n1", "slow", "n2"))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		if err := g.nodes[0].Ensure(ctx, []model.Blob{b}); err != nil {
@@ -200,8 +201,8 @@ func TestSlowNodeHoldsUpNoPush(t *testing.T) {
 	})
 }
 
-// A node releases its copy and needs the space, while a client still reads it.
-func TestDownloadGoesOnWhenItsFileGoes(t *testing.T) {
+// A node releases its replica and frees the space while a client is still reading the blob.
+func TestReadContinuesAfterItsFileIsRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		data := payload(8<<20, "long")
@@ -225,12 +226,13 @@ func TestDownloadGoesOnWhenItsFileGoes(t *testing.T) {
 
 		rest, err := io.ReadAll(r)
 		if err != nil || !bytes.Equal(append(first, rest...), data) {
-			t.Errorf("%d of %d bytes, %v", len(first)+len(rest), len(data), err)
+			t.Errorf("read %d of %d bytes, %v; want the original content", len(first)+len(rest), len(data), err)
 		}
 	})
 }
 
-// Only a client wanted a layer on a node that shouldn't hold it. The node doesn't keep the beginning for good.
+// A pull can leave a partial download on a node that isn't one of the blob's holders. The node removes that file unless
+// the download is still running.
 func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replication: replication(1, 0), Rate: 1}, 0)
@@ -259,10 +261,10 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 
 		n2.fetches.dropUnwanted()
 		if _, err := os.Stat(current); err != nil {
-			t.Errorf("a download under way: %v", err)
+			t.Errorf("the file of a running download was removed: %v", err)
 		}
 		if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("the beginning of a layer is still there: %v", err)
+			t.Errorf("stat of the abandoned partial download = %v, want os.ErrNotExist", err)
 		}
 	})
 }
@@ -278,7 +280,7 @@ func TestUnfinishedDownloadOfAStoredBlobIsRemoved(t *testing.T) {
 		}
 		n.fetches.dropUnwanted()
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("the beginning of the blob is still there: %v", err)
+			t.Errorf("stat of the obsolete partial download = %v, want os.ErrNotExist", err)
 		}
 	})
 }

@@ -11,7 +11,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// A pass that was asked for takes longer than the pause between two folders. It stays complete during the next pause.
+// A manually started scrub may take longer than the pause between two directories. It must still be reported as
+// complete during the next pause.
 func TestScrubStaysComplete(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, err := store.Open(store.Config{Dir: t.TempDir()})
@@ -32,18 +33,17 @@ func TestScrubStaysComplete(t *testing.T) {
 		go x.scrubber.run(t.Context())
 
 		if before := x.Scrub(true); !before.Checked.IsZero() {
-			t.Errorf("before the pass: %+v", before)
+			t.Errorf("status before the first scrub = %+v, want no completion time", before)
 		}
 
 		time.Sleep(2*pause + pause/4)
 		if after := x.Scrub(false); after.Done != 1 || after.Checked.IsZero() {
-			t.Errorf("after the pass: %+v", after)
+			t.Errorf("status after the scrub = %+v, want Done 1 and a completion time", after)
 		}
 	})
 }
 
-// After a check that left damage behind, the node doesn't report that it has checked everything. After the next, it
-// does.
+// A scrub that couldn't repair all damage records no completion time. The next successful one does.
 func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, err := store.Open(store.Config{Dir: t.TempDir()})
@@ -64,7 +64,8 @@ func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 			x.Scrub(true)
 			synctest.Wait()
 			if after := x.Scrub(false); after.Done != 1 || after.Checked.IsZero() != (failure != nil) {
-				t.Errorf("after a check with the error %v: %+v", failure, after)
+				t.Errorf("status after a scrub with the error %v = %+v, want Done 1, and a completion time only without an error",
+					failure, after)
 			}
 		}
 	})

@@ -32,13 +32,13 @@ func TestEveryNodeGetsEveryBlob(t *testing.T) {
 		}
 		for _, x := range g.nodes {
 			if f := x.Stats(); f.Blobs != 4 {
-				t.Errorf("%s: %+v", x.id, f)
+				t.Errorf("statistics of %s = %+v, want 4 blobs", x.id, f)
 			}
 		}
 	})
 }
 
-func TestReadThroughWhileItComes(t *testing.T) {
+func TestConcurrentReadersShareOneDownload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 20<<20)
 		data := payload(4<<20, "through")
@@ -47,18 +47,18 @@ func TestReadThroughWhileItComes(t *testing.T) {
 		for range 5 {
 			readers.Go(func() {
 				if got, err := g.nodes[1].read(b); err != nil || !bytes.Equal(got, data) {
-					t.Errorf("%d bytes, %v", len(got), err)
+					t.Errorf("read during the download = %d bytes, %v; want the whole blob", len(got), err)
 				}
 			})
 		}
 		readers.Wait()
 		if n := g.nodes[1].Stats().FetchedBytes; n != int64(len(data)) {
-			t.Errorf("five readers and the feed fetched %d bytes, not %d", n, len(data))
+			t.Errorf("five readers and the replication together fetched %d bytes, want %d", n, len(data))
 		}
 	})
 }
 
-func TestBrokenTransferGoesOnElsewhere(t *testing.T) {
+func TestBrokenTransferResumesFromAnotherPeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		data := payload(2<<20, "broken")
@@ -73,29 +73,29 @@ func TestBrokenTransferGoesOnElsewhere(t *testing.T) {
 		late.run()
 		late.arrives(b)
 		if n := late.Stats().FetchedBytes; n > int64(len(data)) {
-			t.Errorf("%d bytes were fetched for %d", n, len(data))
+			t.Errorf("fetched %d bytes, want at most the blob's size of %d", n, len(data))
 		}
 	})
 }
 
-func TestWrongBytesAreNoBlob(t *testing.T) {
+func TestCorruptDownloadIsNeitherCompletedNorStored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		g.nodes[0].corrupts.Store(true)
 		data := payload(1<<20, "true")
 		b := g.nodes[0].push(data)
 		if got, err := g.nodes[1].read(b); err == nil || bytes.Equal(got, data) || len(got) == len(data) {
-			t.Errorf("a whole body of %d bytes came, err %v", len(got), err)
+			t.Errorf("read from a corrupt peer = %d bytes, %v; want an error before the end", len(got), err)
 		}
 		if g.nodes[1].holds(b) {
-			t.Error("wrong bytes became a blob")
+			t.Error("the node stored the corrupt download")
 		}
 		g.nodes[0].corrupts.Store(false)
 		g.nodes[1].arrives(b)
 	})
 }
 
-// The disk damages a verified blob, also while a client reads it. The client gets the rest from a peer.
+// The disk damages a verified blob while a client is reading it. The client gets the rest from a peer.
 func TestDamageIsRepairedFromAPeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
@@ -117,7 +117,7 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 
 			x.damage(b)
 			if _, err := io.ReadFull(r, got[before:]); err != nil || !bytes.Equal(got, data) {
-				t.Errorf("damaged after %d bytes: other bytes, %v", before, err)
+				t.Errorf("with damage after %d bytes, the read failed or returned wrong bytes: %v", before, err)
 			}
 			if err := r.Close(); err != nil {
 				t.Error(err)
@@ -128,15 +128,15 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 	})
 }
 
-func TestNoHolder(t *testing.T) {
+func TestBlobThatNoNodeHasIsUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		b := model.Blob{Digest: digest.FromString("nowhere"), Size: 7, Origin: "n1"}
 		if _, err := g.nodes[1].Open(context.Background(), b, false); !errors.Is(err, ErrNoHolder) {
-			t.Error(err)
+			t.Errorf("opening a blob that no node has = %v, want ErrNoHolder", err)
 		}
 		if g.nodes[1].Reachable(context.Background(), b) {
-			t.Error("it is reachable")
+			t.Error("a blob that no node has is reported as reachable")
 		}
 	})
 }
@@ -155,14 +155,14 @@ func TestOriginReleasesSurplusBlobs(t *testing.T) {
 
 			wait.Until(t, 2*compareInterval, "the origin releases the blob", func() error {
 				if !slices.Contains(holders, "n1") && g.nodes[0].holds(b) {
-					return errors.New("it has the blob")
+					return errors.New("the origin still has the blob")
 				}
 				return nil
 			})
 
 			for _, x := range g.nodes {
 				if data, err := x.read(b); err != nil || len(data) != 1000 {
-					t.Errorf("%s reads %d bytes, %v", x.id, len(data), err)
+					t.Errorf("%s reads %d bytes, %v; want 1000", x.id, len(data), err)
 				}
 			}
 		}
@@ -203,7 +203,7 @@ func (x *testNode) strandedWithout(id model.NodeID, successor *placement.Layout)
 	return stranded
 }
 
-func TestStranded(t *testing.T) {
+func TestStrandedCountsBlobsWithoutAnotherReplica(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		shared := g.nodes[0].push(payload(10, "s"))
@@ -218,17 +218,18 @@ func TestStranded(t *testing.T) {
 
 		g.link(model.Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
 		if got := g.nodes[1].strandedWithout("n2", nil); got.Blobs != 0 {
-			t.Errorf("n2 alone holds %+v", got)
+			t.Errorf("blobs stranded without n2 = %+v, want none", got)
 		}
 
 		g.nodes[1].down.Store(true)
 		if got := g.nodes[0].strandedWithout("n1", nil); got.Blobs != 2 {
-			t.Errorf("with n2 down n1 alone holds %+v", got)
+			t.Errorf("blobs stranded without n1 while n2 is down = %+v, want 2", got)
 		}
 	})
 }
 
-// A dead node can be removed although it took layers of an interrupted push with it, but not with layers of an image.
+// Blobs that only a dead node has prevent its removal if they belong to an image, but not if they are left over from an
+// interrupted push.
 func TestStrandedOnADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
@@ -237,7 +238,7 @@ func TestStrandedOnADeadNode(t *testing.T) {
 		g.link(model.Blob{Digest: digest.FromString("of an interrupted push"), Size: 1})
 		g.needed = []digest.Digest{image.Digest}
 		if got := g.nodes[0].strandedWithout("n2", nil); !slices.Equal(got.Examples, g.needed) {
-			t.Errorf("the dead node alone has %+v", got)
+			t.Errorf("blobs stranded on the dead node = %+v, want only the image's blob", got)
 		}
 	})
 }
@@ -256,7 +257,7 @@ func TestStrandedByLeaving(t *testing.T) {
 		only := leaver.strandedWithout(leaver.id, nil).Blobs
 		short := leaver.strandedWithout(leaver.id, successor).Blobs
 		if only != 0 || short != 1 {
-			t.Errorf("a blob has one other copy: %d have none, %d too few", only, short)
+			t.Errorf("without the leaving node, %d blobs have no replica and %d have too few; want 0 and 1", only, short)
 		}
 
 		for _, x := range g.nodes {
@@ -265,7 +266,7 @@ func TestStrandedByLeaving(t *testing.T) {
 		err := leaver.Ensure(t.Context(), []model.Blob{b})
 		g.link(model.Blob{Digest: digest.FromString("on its way between others"), Size: 1})
 		if got := leaver.strandedWithout(leaver.id, successor); got.Blobs != 0 || err != nil {
-			t.Errorf("with two other copies, %+v have too few; %v", got, err)
+			t.Errorf("stranded blobs after the handover = %+v (Ensure: %v), want none", got, err)
 		}
 	})
 }
@@ -281,13 +282,13 @@ func TestPushWithADrainedAndADeadNode(t *testing.T) {
 			b := g.nodes[0].push(payload(100, "b"))
 			g.nodes[1].down.Store(true)
 			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
-				t.Errorf("%d nodes: %v", size, err)
+				t.Errorf("Ensure with %d nodes, one drained and one dead = %v, want success", size, err)
 			}
 		}
 	})
 }
 
-// A push must not wait until a node that fails counts as away. Another node keeps a copy meanwhile.
+// A push doesn't wait until a failed holder is marked as away. A substitute keeps a replica in the meantime.
 func TestPushWithADeadHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)},
@@ -305,16 +306,16 @@ func TestPushWithADeadHolder(t *testing.T) {
 
 		b := origin.push(data)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil || !next.holds(b) {
-			t.Fatalf("with one of two holders down: %v", err)
+			t.Fatalf("Ensure with one of two holders down = %v, want success and a replica on the substitute", err)
 		}
 
 		time.Sleep(time.Second) // The canceled requests mark the node as down.
 		dead.answer.Store(nil)
 		dead.down.Store(false)
 		dead.arrives(b)
-		wait.Until(t, 2*compareInterval, "only the holders keep it", func() error {
+		wait.Until(t, 2*compareInterval, "the substitute releases its replica", func() error {
 			if next.holds(b) {
-				return errors.New("it is still there")
+				return errors.New("the substitute still has the blob")
 			}
 			return nil
 		})
@@ -331,16 +332,16 @@ func TestPushWithAHolderThatStopsAnswering(t *testing.T) {
 		blocked.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
 		b := origin.push(data)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil {
-			t.Errorf("a substitute is not enough: %v", err)
+			t.Errorf("Ensure with an unresponsive holder = %v, want success through a substitute", err)
 		}
 		if !next.holds(b) {
-			t.Error("the substitute has no copy")
+			t.Error("the substitute has no replica")
 		}
 	})
 }
 
-// One full disk must not stop the pushes of all layers that its node should hold. Another node keeps a copy meanwhile,
-// also of a layer that has lost its other copy.
+// A full disk must not block the pushes of the layers that are placed on its node. A substitute stores them instead,
+// even if no push is waiting for the replica.
 func TestPushWithAFullHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := Config{Replication: replication(2, 0)}
@@ -360,7 +361,7 @@ func TestPushWithAFullHolder(t *testing.T) {
 
 		b := push(1000)
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || !g.nodes[1].holds(b) {
-			t.Fatalf("with one of two holders full: %v", err)
+			t.Fatalf("Ensure with one of two holders full = %v, want success and a replica on the substitute", err)
 		}
 
 		g.nodes[1].arrives(push(2000))
@@ -381,14 +382,14 @@ func TestPlaceMovesOnlyWhatMustMove(t *testing.T) {
 		after := place(d, nodes[:4], 2)
 		for _, id := range before {
 			if id != "e" && !slices.Contains(after, id) {
-				t.Fatalf("%s moved off %s because e went", d, id)
+				t.Fatalf("blob %s moved off node %s, although only node e was removed", d, id)
 			}
 		}
 	}
 
 	for id, n := range count {
 		if n < 600 || n > 1000 {
-			t.Errorf("%s holds %d of 4000", id, n)
+			t.Errorf("%s holds %d of 4000 replicas, want 600 to 1000", id, n)
 		}
 	}
 }
@@ -418,21 +419,21 @@ func BenchmarkFanout(b *testing.B) {
 	}
 }
 
-// A clock that is set back must not keep an old answer about full disks for as long.
-func TestFullNodesWithAWrongClock(t *testing.T) {
+// Setting the clock back must not extend the time for which a cached report of full disks is used.
+func TestFullDisksArePolledAgainAfterAClockJump(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, 3, Config{}, 0).nodes[0]
 		s.full.all.Store(model.NodeID("n2"), true)
 		s.full.all.Store(model.NodeID("n3"), true)
 		s.full.asked.Store(time.Now().Add(time.Hour).UnixNano())
 		if err := s.EnsureSpace(t.Context(), 1); err != nil {
-			t.Errorf("no disk is full any more: %v", err)
+			t.Errorf("EnsureSpace when no disk is full any more = %v, want nil", err)
 		}
 	})
 }
 
 // A burst of manifests causes a new poll of the other nodes' disks, even if the last one was a moment ago.
-func TestFullNodesAfterManyBytes(t *testing.T) {
+func TestFullDisksArePolledAgainAfterManyBytes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, Config{}, 0)
 		s := c.nodes[0]
@@ -448,7 +449,7 @@ func TestFullNodesAfterManyBytes(t *testing.T) {
 			t.Errorf("the nodes were polled too early: %v", err)
 		}
 		if err := s.EnsureSpace(t.Context(), 1); !errors.Is(err, ErrNodesFull) {
-			t.Errorf("two of three disks are full: %v", err)
+			t.Errorf("EnsureSpace with two of three disks full = %v, want ErrNodesFull", err)
 		}
 	})
 }
@@ -463,8 +464,8 @@ func reportFullDisk(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// A client that hangs up doesn't make the other nodes' disks look free to the next ones.
-func TestFullNodesOfAClientThatHangsUp(t *testing.T) {
+// A canceled request must not make full disks look free to later requests.
+func TestCanceledRequestDoesNotHideFullDisks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, Config{}, 0)
 		for _, n := range c.nodes[1:] {
@@ -474,14 +475,14 @@ func TestFullNodesOfAClientThatHangsUp(t *testing.T) {
 		hangUp()
 		_ = c.nodes[0].EnsureSpace(gone, 1)
 		if err := c.nodes[0].EnsureSpace(t.Context(), 1); !errors.Is(err, ErrNodesFull) {
-			t.Errorf("two of three disks are full: %v", err)
+			t.Errorf("EnsureSpace with two of three disks full = %v, want ErrNodesFull", err)
 		}
 	})
 }
 
-// With one of three nodes down or with a full disk, pushes work. With one down and another full, they wait for copies
-// in vain, and the node must say so.
-func TestCheckPush(t *testing.T) {
+// Pushes work if one of three nodes is down or full. If one is down and another is full, they can't get enough
+// replicas, and CheckPush must report that.
+func TestCheckPushFailsWithTooFewUsableNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
@@ -495,7 +496,7 @@ func TestCheckPush(t *testing.T) {
 			wait.Until(t, 30*time.Second, when, func() error {
 				g.nodes[0].full.asked.Store(0) // ask the others again
 				if err := g.nodes[0].CheckPush(t.Context()); (err == nil) != works {
-					return fmt.Errorf("pushes work: %v, CheckPush: %v", works, err)
+					return fmt.Errorf("CheckPush = %v, want success: %v", err, works)
 				}
 				return nil
 			})
@@ -512,7 +513,8 @@ func TestCheckPush(t *testing.T) {
 	})
 }
 
-// The blobs that a new node lacks aren't on their way as those of a push are. The cluster must not count as healthy.
+// The old blobs that a new node lacks count as overdue at once, unlike those of a recent push, so that the cluster
+// isn't reported as healthy.
 func TestNewNodeLacksOldBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
@@ -527,9 +529,9 @@ func TestNewNodeLacksOldBlobs(t *testing.T) {
 		g.join(x)
 		x.run()
 
-		wait.Until(t, 30*time.Second, "it lacks an old blob", func() error {
+		wait.Until(t, 30*time.Second, "the new node reports an overdue blob", func() error {
 			if s := x.Stats(); s.Missing != 1 || s.OldestMissing < 20*time.Second {
-				return fmt.Errorf("%+v", s)
+				return fmt.Errorf("statistics = %+v, want 1 blob missing for at least 20s", s)
 			}
 			return nil
 		})

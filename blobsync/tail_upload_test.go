@@ -32,6 +32,7 @@ type largeUpload struct {
 
 const firstPart, largeSize = 300_000, 500_000
 
+// testLargeUpload starts a cluster and an empty upload to its first node, and runs the test in a bubble.
 func testLargeUpload(t *testing.T, nodes int, cfg Config, alg digest.Algorithm, test func(u *largeUpload)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
@@ -57,11 +58,12 @@ func (u *largeUpload) send(data []byte) {
 	}
 }
 
+// until waits for a condition, for less time than a tailer's lease lasts.
 func (u *largeUpload) until(what string, ok func() bool) {
 	u.t.Helper()
 	wait.Until(u.t, tailLease/2, what, func() error {
 		if !ok() {
-			return errors.New("not yet")
+			return errors.New("the condition isn't met yet")
 		}
 		return nil
 	})
@@ -88,13 +90,13 @@ func (u *largeUpload) commit(alg digest.Algorithm) model.Blob {
 	return b
 }
 
-// wantKept checks that a node gets the blob by continuing its copy.
+// wantKept checks that a node completes the blob from the bytes that it has tailed, without fetching them again.
 func (u *largeUpload) wantKept(x *testNode, b model.Blob) {
 	u.t.Helper()
 	x.arrives(b)
 	u.wantNoFiles(x)
 	if s := x.Stats(); s.FetchedBytes != b.Size || s.Tailed.Kept != 1 {
-		u.t.Errorf("%s has fetched %d of %d bytes: %+v", x.id, s.FetchedBytes, b.Size, s.Tailed)
+		u.t.Errorf("%s has fetched %d bytes, want %d and one tailed file kept: %+v", x.id, s.FetchedBytes, b.Size, s.Tailed)
 	}
 }
 
@@ -106,7 +108,7 @@ func (u *largeUpload) wantNoFiles(x *testNode) {
 	})
 }
 
-// ignore makes a node leave requests without an answer if their path has that part.
+// ignore makes a node abort the requests whose path contains the given text.
 func (x *testNode) ignore(part string) {
 	x.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
 		if strings.Contains(r.URL.Path, part) {
@@ -125,7 +127,8 @@ func TestTailersFormAChain(t *testing.T) {
 			testLargeUpload(t, 5, Config{}, c.begin, func(u *largeUpload) {
 				u.sendFirstPart()
 				if len(u.tailers) != 2 || u.origin.Stats().ServedBytes != firstPart {
-					u.t.Fatalf("the origin has sent %d bytes to %d nodes", u.origin.Stats().ServedBytes, len(u.tailers))
+					u.t.Fatalf("the origin has sent %d bytes for %d tailers, want the first part once, for 2 tailers",
+						u.origin.Stats().ServedBytes, len(u.tailers))
 				}
 				b := u.commit(c.commit)
 				for _, x := range u.tailers {
@@ -140,7 +143,7 @@ func TestSmallUploadIsNotTailed(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		u.send(u.data[:99_999])
 		if time.Sleep(noticeInterval); u.tailers[0].Stats().Tailed.Open != 0 {
-			u.t.Error("a node tails")
+			u.t.Error("a node tails an upload that is below the size threshold")
 		}
 	})
 }
@@ -194,7 +197,7 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 				end(u)
 
 				if u.wantNoFiles(u.tailers[0]); u.tailers[0].Stats().Blobs != 0 {
-					u.t.Error("the tailer has a blob")
+					u.t.Error("the tailer has stored a blob, want none")
 				}
 			})
 		})
@@ -219,7 +222,7 @@ func TestTailerChecksTheDigest(t *testing.T) {
 		x, b := u.tailers[0], u.origin.cluster.link(u.commit(digest.SHA256))
 		x.arrives(b)
 		if got, err := os.ReadFile(store.Path(x.dir, b.Digest)); err != nil || !bytes.Equal(got, u.data) {
-			u.t.Errorf("the tailer has other bytes: %v", err)
+			u.t.Errorf("the tailer's file is unreadable or differs from the upload: %v", err)
 		}
 	})
 }
@@ -264,7 +267,7 @@ func TestHungTailerDelaysNothing(t *testing.T) {
 		began := time.Now()
 		b := u.commit(digest.SHA256)
 		if time.Since(began) > 0 {
-			u.t.Error("the upload has waited")
+			u.t.Error("the commit waited for the hung tailer")
 		}
 		u.tailers[0].arrivesWithin(noticeTimeout/2, b)
 	})
@@ -278,7 +281,7 @@ func TestTailerKeepsTheRateLimit(t *testing.T) {
 		}
 		u.send(u.data)
 		if time.Sleep(10 * time.Second); x.Stats().Tailed.Open != 1 || x.Stats().Tailed.Bytes > copyBuffer {
-			u.t.Errorf("%+v", x.Stats().Tailed)
+			u.t.Errorf("tailing statistics = %+v, want 1 open upload with at most %d bytes", x.Stats().Tailed, copyBuffer)
 		}
 	})
 }

@@ -25,13 +25,13 @@ func received(nodes []*testNode) (bytes int64) {
 	return bytes
 }
 
-// readAtOnce lets a client of each node read a blob.
+// readAtOnce reads a blob through all given nodes concurrently.
 func readAtOnce(t *testing.T, nodes []*testNode, b model.Blob) {
 	var clients sync.WaitGroup
 	for _, x := range nodes {
 		clients.Go(func() {
 			if got, err := x.read(b); err != nil || int64(len(got)) != b.Size {
-				t.Errorf("%s has sent %d bytes: %v", x.id, len(got), err)
+				t.Errorf("read through %s = %d bytes, %v; want %d", x.id, len(got), err, b.Size)
 			}
 		})
 	}
@@ -56,11 +56,11 @@ func TestPushWaitsForAnotherZone(t *testing.T) {
 		}
 		b := g.nodes[0].push(payload(1000, "zones"))
 		if _, short := errors.AsType[*TooFewReplicasError](g.nodes[0].Ensure(t.Context(), []model.Blob{b})); !short {
-			t.Error("two copies in a zone that the cluster would survive were enough")
+			t.Error("Ensure with only the minority zone up didn't return a TooFewReplicasError")
 		}
 		g.nodes[4].down.Store(false)
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || !g.nodes[4].holds(b) {
-			t.Errorf("the other zone has no copy: %v", err)
+			t.Errorf("Ensure with a second zone up = %v, want success and a replica in that zone", err)
 		}
 	})
 }
@@ -75,7 +75,7 @@ func TestNewBlobEntersAZoneOnce(t *testing.T) {
 			x.arrivesWithin(time.Minute, b)
 		}
 		if got := received(far); got > b.Size+b.Size/10 {
-			t.Errorf("%d bytes have entered the zone for a blob of %d", got, b.Size)
+			t.Errorf("%d bytes have entered the zone for a blob of %d, want about one transfer", got, b.Size)
 		}
 	})
 }
@@ -91,10 +91,10 @@ func TestReadsEnterAZoneOnce(t *testing.T) {
 		time.Sleep(2 * referralTime)
 		readAtOnce(t, branch, b)
 		if got := received(branch); got != b.Size {
-			t.Errorf("%d bytes have entered the zone for a blob of %d", got, b.Size)
+			t.Errorf("%d bytes have entered the zone for a blob of %d, want exactly one transfer", got, b.Size)
 		}
 		if got := g.holding(b); len(got) != 3 {
-			t.Errorf("%v have copies", got)
+			t.Errorf("nodes with a replica = %v, want 3", got)
 		}
 	})
 }
@@ -109,7 +109,7 @@ func TestHotBlobSpreadsAsATree(t *testing.T) {
 		before := make([]int64, len(g.nodes))
 		for i, x := range g.nodes {
 			if before[i] = x.Stats().ServedBytes; before[i] > 4*b.Size {
-				t.Errorf("%s has sent %d copies", x.id, before[i]/b.Size)
+				t.Errorf("%s has sent the blob %d times, want at most 4", x.id, before[i]/b.Size)
 			}
 		}
 
@@ -117,13 +117,13 @@ func TestHotBlobSpreadsAsATree(t *testing.T) {
 		readAtOnce(t, g.nodes, b)
 		for i, x := range g.nodes {
 			if x.Stats().ServedBytes > before[i] {
-				t.Errorf("%s has sent the blob again", x.id)
+				t.Errorf("%s has sent the blob again, want every node to read it locally", x.id)
 			}
 		}
 	})
 }
 
-func TestReferredNodeIsGone(t *testing.T) {
+func TestReadSucceedsWhenTheReferredNodeFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{}, 0, "a", "cache", "cache")
 		b := g.nodes[0].push(payload(1000, "gone"))
@@ -133,7 +133,7 @@ func TestReferredNodeIsGone(t *testing.T) {
 	})
 }
 
-func TestCachedBlobIsNoCopyUntilItIsKept(t *testing.T) {
+func TestCachedBlobIsNotAReplicaUntilItIsKept(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "b", "c", "cache")
 		origin, other, substitute, cache := g.nodes[0], g.nodes[1], g.nodes[2], g.nodes[3]
@@ -142,21 +142,22 @@ func TestCachedBlobIsNoCopyUntilItIsKept(t *testing.T) {
 
 		readAtOnce(t, g.nodes, b)
 		if s := cache.Stats(); s.Blobs != 0 || s.CacheBytes != b.Size || len(g.holding(b)) != 2 {
-			t.Fatalf("%v have copies, and the cache has %+v", g.holding(b), s)
+			t.Fatalf("nodes with a replica = %v, cache node = %+v; want 2 replicas, and the blob only cached there",
+				g.holding(b), s)
 		}
 
 		other.down.Store(true)
 		substitute.down.Store(true)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err == nil {
-			t.Error("the cache has counted as a copy")
+			t.Error("Ensure counted a cached blob as a replica")
 		}
 
 		substitute.down.Store(false)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil || !substitute.holds(b) {
-			t.Errorf("the substitute doesn't keep its file: %v", err)
+			t.Errorf("Ensure = %v, want success and the substitute's cached file kept as a replica", err)
 		}
 		if got := substitute.Stats().FetchedBytes; got != b.Size {
-			t.Errorf("the substitute has fetched %d bytes", got)
+			t.Errorf("the substitute has fetched %d bytes, want %d", got, b.Size)
 		}
 	})
 }
@@ -168,30 +169,30 @@ func TestUploadToACacheStaysUntilItsHoldersHaveIt(t *testing.T) {
 		cache.down.Store(true)
 		b := cache.push(payload(1000, "upload"))
 		if time.Sleep(30 * time.Second); !cache.holds(b) {
-			t.Fatal("the only copy may be evicted")
+			t.Fatal("the cache node released the only replica")
 		}
 		cache.down.Store(false)
 		if time.Sleep(5 * time.Minute); cache.holds(b) || !holder.holds(b) || cache.Stats().Surplus != 0 {
-			t.Errorf("%v have copies", g.holding(b))
+			t.Errorf("nodes with a replica = %v, want only n1 and no surplus on the cache node", g.holding(b))
 		}
 	})
 }
 
-func TestCachesLeaveTooFewHolders(t *testing.T) {
+func TestPushIsRefusedIfAllNodesAreCaches(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		err := newZones(t, Config{Replication: replication(3, 0)}, 0, "a", "b", "cache").nodes[0].EnsureSpace(t.Context(), 0)
 		if err != nil {
-			t.Errorf("with two nodes that store blobs, a push gets %v", err)
+			t.Errorf("EnsureSpace with two nodes that store blobs = %v, want nil", err)
 		}
 
 		err = newZones(t, Config{Replication: replication(3, 0)}, 0, "cache", "cache").nodes[0].EnsureSpace(t.Context(), 0)
 		if few, ok := errors.AsType[*FewHoldersError](err); !ok || *few != (FewHoldersError{Nodes: 0, Replicas: 3}) {
-			t.Errorf("a push gets %v", err)
+			t.Errorf("EnsureSpace with only cache nodes = %v, want a FewHoldersError with 0 nodes and 3 replicas", err)
 		}
 	})
 }
 
-// The origin, n4, is last in the order. It releases its copy although a holder never gets one.
+// The origin, n4, ranks last for the blob. It releases its replica although the full holder never gets one.
 func TestFullHolderHandsItsShareToItsZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := Config{Replication: replication(3, 0)}
@@ -203,7 +204,7 @@ func TestFullHolderHandsItsShareToItsZone(t *testing.T) {
 		b := g.nodes[3].push(g.placedOn(1000, "n1", "full", "n2"))
 		time.Sleep(time.Minute)
 		if got, s := g.holding(b), full.Stats(); fmt.Sprint(got) != "[n1 n2 n3]" || s.Missing != 0 || s.Displaced != 1 {
-			t.Errorf("%v have copies, and the full node has %+v", got, s)
+			t.Errorf("nodes with a replica = %v, full node = %+v; want [n1 n2 n3], 0 missing and 1 displaced", got, s)
 		}
 		g.nodes[2].down.Store(true)
 		if time.Sleep(displacedPause + time.Minute); !g.nodes[3].holds(b) {
@@ -225,7 +226,7 @@ func TestOriginOfALargeBlobCounts(t *testing.T) {
 		}
 		b, began := g.nodes[0].push(g.placedOn(largeBlob, "n2", "n3", "n4")), time.Now()
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || time.Since(began) > 2*lostCheckDelay {
-			t.Errorf("after %v: %v", time.Since(began), err)
+			t.Errorf("Ensure = %v after %v, want success within %v", err, time.Since(began), 2*lostCheckDelay)
 		}
 	})
 }
@@ -251,16 +252,16 @@ func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
 		_, _ = r.Seek(1, io.SeekStart)
 		_, err = r.Send(&got, b.Size-2)
 		if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[1:b.Size-1]) {
-			t.Errorf("got %d bytes: %v", got.Len(), err)
+			t.Errorf("range read = %d bytes, %v; want the requested range", got.Len(), err)
 		}
 
-		for i, want := range []int64{0, 2, 0, 0, 0} { // the question, and the read
+		for i, want := range []int64{0, 2, 0, 0, 0} { // One request locates the blob, and one reads it.
 			if n := requests[i].Load(); n != want {
-				t.Errorf("%s has got %d requests", g.nodes[i].id, n)
+				t.Errorf("%s received %d requests, want %d", g.nodes[i].id, n, want)
 			}
 		}
 		if n := g.nodes[3].fetches.streams.Load(); n != 0 {
-			t.Errorf("%d streams stay open", n)
+			t.Errorf("%d streams stay open, want 0", n)
 		}
 	})
 }
@@ -284,12 +285,12 @@ func TestRangeFillsACache(t *testing.T) {
 			_, _ = r.Seek(c.from, io.SeekStart)
 			_, err = r.Send(&got, c.n)
 			if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[c.from:][:c.n]) {
-				t.Errorf("got %d bytes: %v", got.Len(), err)
+				t.Errorf("range read = %d bytes, %v; want the requested range", got.Len(), err)
 			}
 
 			time.Sleep(time.Minute)
 			if s := cache.Stats(); s.CacheBytes != b.Size || s.FetchedBytes != b.Size+c.twice {
-				t.Errorf("the cache has %+v", s)
+				t.Errorf("statistics of the cache node = %+v, want %d bytes cached and %d fetched", s, b.Size, b.Size+c.twice)
 			}
 		})
 	}
@@ -305,16 +306,16 @@ func TestPushWithHalfOfTheNodesDown(t *testing.T) {
 		}
 		var short *TooFewReplicasError
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.As(err, &short) || short.Need != 2 {
-			t.Errorf("one copy was enough: %v", err)
+			t.Errorf("Ensure with one node up = %v, want a TooFewReplicasError that needs 2 replicas", err)
 		}
 		g.nodes[1].down.Store(false)
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
-			t.Errorf("a holder and a substitute are not enough: %v", err)
+			t.Errorf("Ensure with a holder and a substitute up = %v, want success", err)
 		}
 	})
 }
 
-func TestPushWithoutRoomSaysSo(t *testing.T) {
+func TestPushReportsFullDisks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
@@ -323,7 +324,7 @@ func TestPushWithoutRoomSaysSo(t *testing.T) {
 		full.run()
 		b := g.nodes[0].push([]byte("x"))
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); !errors.Is(err, ErrNodesFull) {
-			t.Errorf("the push gets %v", err)
+			t.Errorf("Ensure with a full holder = %v, want ErrNodesFull", err)
 		}
 	})
 }

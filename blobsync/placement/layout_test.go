@@ -96,17 +96,18 @@ func TestHoldersAreInAsManyZonesAsPossible(t *testing.T) {
 
 		holders := l.Holders(d)
 		if len(holders) != want || zonesOf(l, holders) != min(want, zonesOf(l, l.Storing())) || !l.Durable(holders) {
-			t.Fatalf("%+v, %+v: holders are %v", nodes, s, holders)
+			t.Fatalf("nodes %+v with %+v: holders = %v, want %d durable ones in as many zones as possible",
+				nodes, s, holders, want)
 		}
 		for _, n := range nodes {
 			if holds := slices.Contains(holders, n.ID); holds != l.Holds(n.ID, d) || holds && n.Capacity == 0 {
-				t.Fatalf("%+v is wrongly among %v, or isn't", n, holders)
+				t.Fatalf("node %+v with the holders %v: Holds disagrees with Holders, or a holder has no capacity", n, holders)
 			}
 		}
 
 		r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 		if again := New(nodes, s).Holders(d); !slices.Equal(holders, again) {
-			t.Fatalf("the order of the list changes %v to %v", holders, again)
+			t.Fatalf("shuffling the nodes changed the holders from %v to %v", holders, again)
 		}
 	})
 }
@@ -116,21 +117,22 @@ func TestChangeMovesOnlyCopiesOfThatNode(t *testing.T) {
 		changed, resized := nodes[0].ID, slices.Clone(nodes)
 		resized[0].Capacity = randomNode(r).Capacity
 		before := New(nodes, s)
-		for _, after := range []*Layout{New(nodes[1:], s), New(resized, s)} { // a join is a leave backwards
+		for _, after := range []*Layout{New(nodes[1:], s), New(resized, s)} { // Removing a node also covers adding one.
 			for i := range 20 {
 				old, now := before.Holders(nthDigest(i)), after.Holders(nthDigest(i))
 				lost := slices.DeleteFunc(slices.Clone(old), func(id model.NodeID) bool { return slices.Contains(now, id) })
 				got := slices.DeleteFunc(slices.Clone(now), func(id model.NodeID) bool { return slices.Contains(old, id) })
 				if moves := slices.Concat(lost, got); len(lost) > 1 || len(got) > 1 ||
 					len(moves) > 0 && !slices.Contains(moves, changed) {
-					t.Fatalf("%+v, %+v: a change of %s moves %v to %v", nodes, s, changed, old, now)
+					t.Fatalf("nodes %+v with %+v: changing %s moved the holders from %v to %v, want only that node's replica moved",
+						nodes, s, changed, old, now)
 				}
 			}
 		}
 	})
 }
 
-func TestGolden(t *testing.T) {
+func TestPlacementMatchesGoldenFile(t *testing.T) {
 	const path = "testdata/holders.golden"
 	nodes := inZones("aaabbcdd")
 	nodes[6].Zone, nodes[7].Zone = "", ""
@@ -166,7 +168,7 @@ func TestMinusLog(t *testing.T) {
 	}
 }
 
-func TestDurable(t *testing.T) {
+func TestDurableNeedsEnoughReplicasAndZones(t *testing.T) {
 	witness := inZones("aabbc")
 	witness[4].Capacity = 0
 	alone := inZones("aabcd")
@@ -193,7 +195,7 @@ func TestDurable(t *testing.T) {
 		"absent nodes count":         {away, Settings{}, []model.NodeID{"a0", "b1"}, false},
 	} {
 		if got := New(c.nodes, c.s).Durable(c.copies); got != c.want {
-			t.Errorf("%s: Durable(%v) = %v", name, c.copies, got)
+			t.Errorf("%s: Durable(%v) = %v, want %v", name, c.copies, got, c.want)
 		}
 	}
 }
@@ -210,7 +212,7 @@ func TestTargetsAreDurableIfAnyNodesAre(t *testing.T) {
 		l := New(nodes, s)
 		targets := l.Targets(nthDigest(0), func(n model.Node) bool { return n.Up })
 		if l.Durable(targets) != l.Durable(up) {
-			t.Fatalf("%+v, %+v: targets are %v", nodes, s, targets)
+			t.Fatalf("nodes %+v with %+v: targets = %v, want them durable exactly if the live nodes are", nodes, s, targets)
 		}
 	})
 }
@@ -220,7 +222,7 @@ func TestChainEntersEachZoneOnce(t *testing.T) {
 		l, b := New(nodes, s), model.Blob{Digest: nthDigest(r.Int()), Origin: nodes[0].ID}
 		tailers := append([]model.NodeID{b.Origin}, l.Tailers(string(b.Digest), b.Origin)...)
 		if !l.Durable(tailers) || len(tailers) > l.Quorum()+1 {
-			t.Fatalf("%+v, %+v: the tailers are %v", nodes, s, tailers)
+			t.Fatalf("nodes %+v with %+v: tailers = %v, want a durable set of at most the quorum plus one", nodes, s, tailers)
 		}
 
 		holders := ids(chain(l.find(b.Origin), l.holders(b.Digest)))
@@ -233,7 +235,7 @@ func TestChainEntersEachZoneOnce(t *testing.T) {
 			}
 
 			if order[0] != b.Origin || entries != zonesOf(l, order) {
-				t.Fatalf("%+v, %+v: the chain is %v", nodes, s, order)
+				t.Fatalf("nodes %+v with %+v: chain = %v, want it to start at the origin and enter each zone once", nodes, s, order)
 			}
 		}
 	})
@@ -246,7 +248,7 @@ func TestNoTwoNodesWaitForEachOther(t *testing.T) {
 			ahead, rest := l.Sources(n.ID, b)
 			all := slices.Sorted(slices.Values(slices.Concat(ahead, rest, []model.NodeID{n.ID})))
 			if len(all) != len(nodes) || len(slices.Compact(all)) != len(nodes) {
-				t.Fatalf("%s asks %v and %v", n.ID, ahead, rest)
+				t.Fatalf("sources of %s = %v and %v, want every other node exactly once", n.ID, ahead, rest)
 			}
 			for _, id := range ahead {
 				if its, _ := l.Sources(id, b); slices.Contains(its, n.ID) {

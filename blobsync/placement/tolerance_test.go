@@ -76,7 +76,7 @@ func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]He
 	return out
 }
 
-func TestToleranceAgainstAllFailures(t *testing.T) {
+func TestToleranceMatchesBruteForce(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 5))
 	for range 600 {
 		l := smallLayout(random)
@@ -92,7 +92,8 @@ func TestToleranceAgainstAllFailures(t *testing.T) {
 
 			got := l.Tolerance(survivors, Census{})
 			if want := tryAllFailures(l, sets, health, zone); got != want {
-				t.Fatalf("%+v, %+v, %+v, without zone %s: %+v, want %+v", l.Nodes(), l.settings, health, zone, got, want)
+				t.Fatalf("nodes %+v with %+v and health %+v, without zone %s: Tolerance = %+v, want %+v",
+					l.Nodes(), l.settings, health, zone, got, want)
 			}
 		}
 	}
@@ -114,7 +115,7 @@ func mostBlobs(sets [][]model.NodeID, free map[model.NodeID]int64) int64 {
 	return most
 }
 
-func TestRoomAgainstAllPlacements(t *testing.T) {
+func TestFreeSpaceMatchesBruteForce(t *testing.T) {
 	random := rand.New(rand.NewPCG(8, 13))
 	for range 300 {
 		l, free := smallLayout(random), map[model.NodeID]int64{}
@@ -122,7 +123,7 @@ func TestRoomAgainstAllPlacements(t *testing.T) {
 			free[n.ID] = random.Int64N(4)
 		}
 		if got, want := l.FreeSpace(free), mostBlobs(holderSets(l), free); got != want {
-			t.Fatalf("%+v, %+v, %v: room for %d, want %d", l.Nodes(), l.settings, free, got, want)
+			t.Fatalf("nodes %+v with %+v: FreeSpace(%v) = %d, want %d", l.Nodes(), l.settings, free, got, want)
 		}
 	}
 }
@@ -138,7 +139,7 @@ func TestLimitingZone(t *testing.T) {
 			nodes = append(nodes, model.Node{ID: id, Zone: string(id[:1]), Capacity: 100})
 		}
 		if got := New(nodes, Settings{Replicas: c.replicas}).LimitingZone(); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("LimitingZone with %d replicas and capacity %d in zone c = %q, want %q", c.replicas, c.last, got, c.want)
 		}
 	}
 }
@@ -154,6 +155,6 @@ func TestPushesNeedASecondZone(t *testing.T) {
 		health[n.ID] = Health{Serves: true, Stores: true, Elects: true}
 	}
 	if got := New(nodes, Settings{Replicas: 3}).Tolerance(health, Census{}); got != (Tolerance{Pushes: 0, Pulls: 2}) {
-		t.Errorf("got %+v", got)
+		t.Errorf("Tolerance = %+v, want 0 failures for pushes and 2 for pulls", got)
 	}
 }

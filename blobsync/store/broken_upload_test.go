@@ -20,7 +20,7 @@ func breakOff(t *testing.T, u *Upload, data []byte) {
 	}
 }
 
-// finish sends the last request of an upload, which then has to be exactly the blob whole.
+// finish appends the last body to an upload, and commits it. The upload's content must then equal whole.
 func finish(t *testing.T, u *Upload, body, whole []byte) {
 	t.Helper()
 

@@ -24,7 +24,7 @@ func cacheBlobs(t *testing.T, s *Store, n int) (blobs []digest.Digest) {
 	return blobs
 }
 
-// reclaimTo lets the store make space on a disk that has room for so many bytes of blobs.
+// reclaimTo makes the store free space as if its disk could hold only the given number of bytes.
 func reclaimTo(s *Store, room int64) {
 	s.reclaim(func(n int64) bool {
 		_, used := s.Count()
@@ -50,16 +50,16 @@ func TestCacheEvictsTheLeastRecentlyUsed(t *testing.T) {
 		reclaimTo(s, 350)
 		for i, evicted := range []bool{false, false, true, false} {
 			if s.isMissing(blobs[i]) != evicted {
-				t.Errorf("blob %d: evicted is %v", i, !evicted)
+				t.Errorf("blob %d: evicted = %v, want %v", i, !evicted, evicted)
 			}
 		}
 		if marks, err := s.list("cached"); len(marks) != 2 || err != nil {
-			t.Errorf("the marks are %v: %v", marks, err)
+			t.Errorf("cache markers = %v, %v; want 2", marks, err)
 		}
 	})
 }
 
-func TestCachedBlobIsNoCopy(t *testing.T) {
+func TestCachedBlobIsNotAReplica(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		s := open(t, dir)
@@ -76,11 +76,11 @@ func TestCachedBlobIsNoCopy(t *testing.T) {
 		for _, s := range []*Store{s, open(t, dir)} {
 			for i, want := range []bool{false, true, true} {
 				if s.HasReplica(blobs[i], 100) != want {
-					t.Errorf("blob %d: HasReplica is %v", i, !want)
+					t.Errorf("HasReplica(blob %d) = %v, want %v", i, !want, want)
 				}
 			}
 			if n, size := s.Cache.Count(); n != 1 || size != 100 {
-				t.Errorf("the cache has %d blobs with %d bytes", n, size)
+				t.Errorf("the cache has %d blobs with %d bytes, want 1 with 100", n, size)
 			}
 		}
 	})

@@ -23,10 +23,10 @@ func TestAGoodUploadReplacesADamagedFile(t *testing.T) {
 	}
 	upload(t, s, []byte("hello"))
 	if got := read(t, s, d); string(got) != "hello" || leftovers(t, s, "quarantine") != 1 {
-		t.Errorf("%q, %d in quarantine", got, leftovers(t, s, "quarantine"))
+		t.Errorf("content = %q with %d files in quarantine, want hello and 1", got, leftovers(t, s, "quarantine"))
 	}
 	if blobs, size := s.Count(); blobs != 1 || size != 5 {
-		t.Errorf("%d blobs, %d bytes", blobs, size)
+		t.Errorf("Count = %d blobs, %d bytes; want 1, 5", blobs, size)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := u.Commit(d); !errors.Is(err, ErrDigestMismatch) {
-		t.Errorf("the upload was committed: %v", err)
+		t.Errorf("Commit of an upload with lost bytes = %v, want ErrDigestMismatch", err)
 	}
 
 	p, err := s.Partials.New(d, 5)
@@ -86,7 +86,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	}
 	var damaged *DamagedError
 	if err := errors.Join(p.Resume(t.Context()), p.Finish()); !errors.As(err, &damaged) {
-		t.Errorf("the download was finished: %v", err)
+		t.Errorf("finishing a download with lost bytes = %v, want a DamagedError", err)
 	}
 	if err := p.Close(); err != nil {
 		t.Error(err)
@@ -112,12 +112,12 @@ func TestRemovedFilesAreKept(t *testing.T) {
 
 		time.Sleep(removedTTL - time.Minute)
 		if s.Removed.expire(); leftovers(t, s, "removed") != 1 {
-			t.Fatal("removed too early")
+			t.Fatal("the released file was deleted before removedTTL had passed")
 		}
 
 		time.Sleep(2 * time.Minute)
 		if s.Removed.expire(); leftovers(t, s, "removed") != 0 {
-			t.Error("not removed")
+			t.Error("the released file still exists after removedTTL")
 		}
 	})
 }
@@ -128,11 +128,11 @@ func TestFullDiskPurgesRemovedFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.Space.Ensure(1); err != nil || leftovers(t, s, "removed") != 1 {
-		t.Fatalf("with enough space: %v", err)
+		t.Fatalf("Space.Ensure with enough space = %v, want nil and the released file kept", err)
 	}
 	s.Space.MinReserve = func(int64) int64 { return 1 << 62 }
 	if err := s.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "removed") != 0 {
-		t.Errorf("without space: %v, and removed/ is not empty", err)
+		t.Errorf("Space.Ensure on a full disk = %v, want disk.ErrNoSpace and the released file deleted", err)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestRepeatedCommitNeedsTheBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
-		t.Errorf("committed a missing blob: %v", err)
+		t.Errorf("repeated Commit of a released blob = %v, want ErrUploadUnknown", err)
 	}
 }
 
@@ -169,6 +169,6 @@ func TestUnwantedPartialsAreRemoved(t *testing.T) {
 	}
 	if err := s.Partials.Remove(func(d digest.Digest) bool { return d == keep }); err != nil ||
 		leftovers(t, s, "fetches") != 1 {
-		t.Errorf("%v, %d fetches", err, leftovers(t, s, "fetches"))
+		t.Errorf("Partials.Remove = %v and left %d files, want nil and 1", err, leftovers(t, s, "fetches"))
 	}
 }

@@ -36,7 +36,7 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// flipByte changes a byte of a file, but not its time.
+// flipByte changes a byte of a file, but keeps its modification time.
 func flipByte(t *testing.T, path string, at int64) {
 	t.Helper()
 	info, err := os.Stat(path)
@@ -63,20 +63,20 @@ func TestStoredChecksumsReplaceTheFirstHash(t *testing.T) {
 	s.inPageCache = func(*os.File, int64, int64) bool { return true }
 	flipByte(t, s.blobPath(d), 2*pieceSize)
 	if !s.HasReplica(d, int64(len(data))) {
-		t.Fatal("HasReplica has read the file")
+		t.Fatal("HasReplica = false, want it to trust the stored checksums without reading the file")
 	}
 	f, err := s.Open(d)
 	must(t, err)
 	got, err := readAll(f)
 	if must(t, f.Close()); !isDamaged(err) || !bytes.Equal(got, data[:2*pieceSize]) {
-		t.Errorf("%d bytes, %v", len(got), err)
+		t.Errorf("read = %d bytes, %v; want the two intact pieces and a DamagedError", len(got), err)
 	}
 	if leftovers(t, s, "quarantine") != 1 || leftovers(t, s, "checksums") != 0 {
-		t.Error("the file or its checksums stay")
+		t.Error("the damaged file isn't in quarantine, or its checksums weren't removed")
 	}
 }
 
-func TestBadChecksumsDecideNothing(t *testing.T) {
+func TestInvalidChecksumFilesAreIgnored(t *testing.T) {
 	data, other := randomBytes(pieceSize+5, 1), randomBytes(pieceSize+5, 2)
 	d := digest.FromBytes(data)
 
@@ -107,9 +107,9 @@ func TestBadChecksumsDecideNothing(t *testing.T) {
 
 			spoil(s.pathIn("checksums", d), record)
 			if good && (!bytes.Equal(read(t, s, d), data) || s.loadChecksums(d, version) == nil) {
-				t.Errorf("%s: wrong bytes, or no new checksums", name)
+				t.Errorf("checksum file %s: the intact blob was read incorrectly, or its checksums weren't rebuilt", name)
 			} else if _, err := s.Open(d); !good && !isDamaged(err) {
-				t.Errorf("%s: a damaged file was opened: %v", name, err)
+				t.Errorf("checksum file %s: opening the damaged blob = %v, want a DamagedError", name, err)
 			}
 		}
 	}
@@ -127,7 +127,7 @@ func TestWrongChecksumsKeepAGoodBlob(t *testing.T) {
 	_, _ = readAll(f) // the reader has to open the blob again
 	must(t, f.Close())
 	if !bytes.Equal(read(t, openLarge(t, dir), d), data) {
-		t.Error("wrong bytes")
+		t.Error("the blob's content has changed after a read with wrong checksums")
 	}
 }
 
@@ -137,24 +137,25 @@ func TestUploadReplacesADamagedFileWithChecksums(t *testing.T) {
 	s := openLarge(t, dir)
 	flipByte(t, s.blobPath(d), pieceSize)
 	if upload(t, s, data); !bytes.Equal(read(t, s, d), data) {
-		t.Error("wrong bytes")
+		t.Error("the blob is still damaged after a new upload")
 	}
 }
 
-func TestChecksumsGoWithTheirBlob(t *testing.T) {
+func TestChecksumsAreRemovedWithTheirBlob(t *testing.T) {
 	dir := t.TempDir()
 	s := openLarge(t, dir)
 	released, deleted := upload(t, s, randomBytes(pieceSize, 1)), upload(t, s, randomBytes(pieceSize, 2))
 	upload(t, s, []byte("small"))
 	stranger.HardLink(t, s.pathIn("checksums", released))
 	if must(t, s.Release(released), os.Remove(s.blobPath(deleted))); leftovers(t, s, "checksums") != 1 {
-		t.Error("the checksums of a released blob stay")
+		t.Error("the checksums of a released blob weren't removed")
 	}
 	if leftovers(t, openLarge(t, dir), "checksums") != 0 {
-		t.Error("the checksums of a deleted file stay")
+		t.Error("the checksums of a deleted file weren't removed at the next start")
 	}
 }
 
+// startUpload creates an upload and appends the bodies to it.
 func startUpload(t *testing.T, s *Store, alg digest.Algorithm, bodies ...[]byte) *Upload {
 	t.Helper()
 	u, err := s.Uploads.New("r", alg)
@@ -171,6 +172,7 @@ func appendAll(t *testing.T, u *Upload, bodies ...[]byte) {
 	}
 }
 
+// afterRestart reopens the store, and returns the same upload from it.
 func afterRestart(t *testing.T, u *Upload) *Upload {
 	t.Helper()
 	u, err := openLarge(t, u.s.cfg.Dir).Uploads.Find("r", u.ID())
@@ -192,24 +194,24 @@ func TestStoredHashStateCoversOnlySyncedBytes(t *testing.T) {
 
 			u := startUpload(t, s, alg, data[:2*pieceSize+5])
 			if synced != 2*pieceSize {
-				t.Errorf("%d bytes were synced", synced)
+				t.Errorf("%d bytes were synced, want %d", synced, 2*pieceSize)
 			}
 
 			flipByte(t, u.path(), at)
 			u = afterRestart(t, u)
 			appendAll(t, u, data[2*pieceSize+5:])
 			if err := u.Commit(alg.FromBytes(data)); !errors.Is(err, want) {
-				t.Fatalf("%s, byte %d: %v", alg, at, err)
+				t.Fatalf("Commit with %s after changing byte %d = %v, want %v", alg, at, err, want)
 			}
 
 			if f, err := u.s.Open(alg.FromBytes(data)); err == nil {
 				if got, err := readAll(f); !isDamaged(errors.Join(err, f.Close())) || len(got) != pieceSize {
-					t.Errorf("read %d bytes of a damaged file: %v", len(got), err)
+					t.Errorf("read of a damaged file = %d bytes, %v; want one piece and a DamagedError", len(got), err)
 				}
 			}
 
 			if _ = u.Cancel(); leftovers(t, s, "uploads") != 0 {
-				t.Error("files stay")
+				t.Error("files remain in uploads/ after Cancel")
 			}
 		}
 	}
@@ -220,7 +222,8 @@ func TestFailedFsyncStoresNoHashState(t *testing.T) {
 	s.fsync = func(*os.File) error { return syscall.EIO }
 	_, err := startUpload(t, s, "").Append(-1, bytes.NewReader(randomBytes(pieceSize, 1)))
 	if !errors.Is(err, ErrLost) || leftovers(t, s, "uploads") != 0 {
-		t.Errorf("%d files, %v", leftovers(t, s, "uploads"), err)
+		t.Errorf("Append with a failing fsync left %d files and returned %v, want none and ErrLost",
+			leftovers(t, s, "uploads"), err)
 	}
 }
 
@@ -240,18 +243,19 @@ func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old[:pieceSize/2], data)
 		must(t, u.Commit(digest.FromBytes(data)))
 		if state := u.State(); state.Open || state.Digest != "" {
-			t.Errorf("tailers would keep their bytes: %+v", state)
+			t.Errorf("upload state = %+v, want it closed without a digest, so that tailers discard their bytes", state)
 		}
 	})
 
 	t.Run("the upload is gone", func(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old)
 		if must(t, os.Remove(u.path())); leftovers(t, open(t, u.s.cfg.Dir), "uploads") != 0 {
-			t.Error("the state stays")
+			t.Error("the hash state of a deleted upload wasn't removed")
 		}
 	})
 }
 
+// tail creates a local copy of another node's running upload, with the given data.
 func tail(t *testing.T, s *Store, data []byte) *TailedFile {
 	t.Helper()
 	name := uploadName("r", "6ba7b810-9dad-11d1-80b4-00c04fd430c8")
@@ -270,27 +274,28 @@ func TestDownloadAdoptsATailedFile(t *testing.T) {
 		p, err := s.Partials.New(d, 5)
 		must(t, err)
 		if p.Adopt(tail(t, s, []byte("too long"))) || !p.Adopt(tail(t, s, []byte("hel"))) {
-			t.Fatal("adopted the wrong file")
+			t.Fatal("Adopt accepted a file that is longer than the blob, or refused a prefix of it")
 		}
 		must(t, p.Resume(t.Context()))
 		_, err = p.Write([]byte("lo"))
 		must(t, err, p.Finish(), p.Close())
 		if string(read(t, s, d)) != "hello" || reads != wantReads || leftovers(t, s, "followed") != 0 {
-			t.Errorf("%s: the file was read %d times", alg, reads)
+			t.Errorf("%s: the adopted file was read %d times, want %d, the content hello and no leftover file",
+				alg, reads, wantReads)
 		}
 	}
 }
 
-func TestTailedFilesGoAtAStartAndOnAFullDisk(t *testing.T) {
+func TestTailedFilesAreRemovedAtStartAndOnAFullDisk(t *testing.T) {
 	s := open(t, t.TempDir())
 	if tail(t, s, []byte("layer")); leftovers(t, open(t, s.cfg.Dir), "followed") != 0 {
-		t.Error("the file outlives a restart")
+		t.Error("the tailed file still exists after a restart")
 	}
 	f := tail(t, s, []byte("layer"))
 	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "followed") != 0 {
-		t.Errorf("the file stays on a full disk: %v", err)
+		t.Errorf("Space.Ensure on a full disk = %v, want disk.ErrNoSpace and the tailed file removed", err)
 	}
 	if _, err := f.Write([]byte("more")); !errors.Is(err, ErrUploadUnknown) {
-		t.Errorf("the removed file grows: %v", err)
+		t.Errorf("write to a removed tailed file = %v, want ErrUploadUnknown", err)
 	}
 }

@@ -29,7 +29,7 @@ func TestResidentPagesWithoutCachestat(t *testing.T) {
 		t.Error("data that was just written isn't resident")
 	}
 	if isResident(f, 0, 64*pieceSize) || isResident(f, 63*pieceSize, pieceSize) {
-		t.Error("a hole is resident")
+		t.Error("isResident of a hole in the file = true, want false")
 	}
 }
 
@@ -46,7 +46,7 @@ func TestResidentPagesOfAnotherUser(t *testing.T) {
 	}()
 
 	if <-result {
-		t.Error("a hole is resident")
+		t.Error("isResident of a hole in another user's file = true, want false")
 	}
 }
 
@@ -67,6 +67,6 @@ func TestDamageIsFoundWithoutCachestat(t *testing.T) {
 	must(t, unix.Fallocate(int(file.Fd()), punch, 2*pieceSize, pieceSize), file.Close())
 
 	if got, err := readAll(f); !isDamaged(err) || len(got) != 2*pieceSize {
-		t.Errorf("read %d bytes: %v", len(got), err)
+		t.Errorf("read = %d bytes, %v; want the two intact pieces and a DamagedError", len(got), err)
 	}
 }

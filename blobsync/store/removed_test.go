@@ -31,17 +31,17 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 		t.Error("a blob that was set aside is listed")
 	}
 
-	upload(t, s, []byte("two")) // it has come back already
+	upload(t, s, []byte("two")) // This blob is uploaded again before the restart.
 	if err := os.WriteFile(filepath.Join(dir, "aside", ".nfs01"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
 	s = open(t, dir)
 	if !bytes.Equal(read(t, s, one), []byte("one")) || !bytes.Equal(read(t, s, two), []byte("two")) {
-		t.Error("other bytes came back")
+		t.Error("the blobs restored from aside/ have the wrong content")
 	}
 	if blobs, size := s.Count(); blobs != 2 || size != 6 {
-		t.Errorf("%d blobs with %d bytes", blobs, size)
+		t.Errorf("Count = %d blobs, %d bytes; want 2, 6", blobs, size)
 	}
 }
 
@@ -65,14 +65,15 @@ func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
 	}
 
 	if n := len(s.Uploads.all); n > maxCommitted {
-		t.Errorf("%d uploads that ended are in memory", n)
+		t.Errorf("%d finished uploads are in memory, want at most %d", n, maxCommitted)
 	}
 	if found, err := s.Uploads.Find("a", last.ID()); found != last || err != nil {
-		t.Errorf("the last upload is forgotten: %v", err)
+		t.Errorf("Find didn't return the most recent upload: %v", err)
 	}
 }
 
-// A commit is repeated while other uploads push its upload out of the memory. Its file has to stay until it is linked.
+// An upload whose commit was repeated must not be evicted from memory, because it protects its file until the blob is
+// linked.
 func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 	s := open(t, t.TempDir())
 	u, err := s.Uploads.New("a", "")
@@ -89,17 +90,18 @@ func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 	}
 
 	if s.Uploads.forget(u); !s.Uploads.unlinkedDigests()[d] {
-		t.Error("no upload protects the file")
+		t.Error("the upload was forgotten before its blob was linked")
 	}
 
 	u.Linked()
 	s.Uploads.forget(u)
 	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
-		t.Errorf("a forgotten upload is committed again: %v", err)
+		t.Errorf("Commit of a forgotten upload = %v, want ErrUploadUnknown", err)
 	}
 }
 
-// A client repeats the end of an upload after its blob was deleted. It can rely on the answer.
+// If a client repeats a commit after the blob was deleted, and the commit succeeds, garbage collection must keep the
+// file.
 func TestRepeatedCommitKeepsTheFile(t *testing.T) {
 	s := open(t, t.TempDir())
 	u, err := s.Uploads.New("a", "")
@@ -121,15 +123,15 @@ func TestRepeatedCommitKeepsTheFile(t *testing.T) {
 
 	err = s.Aside.Hide(t.Context(), func(digest.Digest) bool { return true })
 	if _, settled := s.Aside.Settle(func(digest.Digest) bool { return false }); err != nil || settled != nil {
-		t.Fatal(err, settled)
+		t.Fatalf("Hide = %v, Settle = %v; want no errors", err, settled)
 	}
 	if _, err := s.Stat(d); err != nil {
 		t.Error(err)
 	}
 }
 
-// Several users can empty removed/ at the same time.
-func TestPurgeRemovedTogether(t *testing.T) {
+// Several goroutines can empty removed/ at the same time.
+func TestConcurrentPurgesEmptyTheRemovedDirectory(t *testing.T) {
 	s := open(t, t.TempDir())
 	for i := range 2000 {
 		if err := os.WriteFile(s.movedPath("removed", digest.FromString(fmt.Sprint(i))), nil, 0o600); err != nil {
@@ -141,7 +143,7 @@ func TestPurgeRemovedTogether(t *testing.T) {
 		group.Go(s.Removed.Purge)
 	}
 	if err := group.Wait(); err != nil || leftovers(t, s, "removed") != 0 {
-		t.Errorf("files stay: %v", err)
+		t.Errorf("concurrent purges = %v, want no error and no files left", err)
 	}
 }
 
@@ -149,7 +151,7 @@ func TestPurgeRemovedTogether(t *testing.T) {
 func TestRemovedFilesTakeNoSpace(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, bytes.Repeat([]byte("x"), 2*smallSize))
-	s.syncAll() // removes the second name
+	s.syncAll() // This removes the hard link in unsynced/.
 	f, err := s.Open(d)
 	if err != nil {
 		t.Fatal(err)
@@ -159,6 +161,6 @@ func TestRemovedFilesTakeNoSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info, err := f.file.Stat(); err != nil || info.Size() != 0 {
-		t.Errorf("the file still has %d bytes, %v", info.Size(), err)
+		t.Errorf("size of the purged open file = %d, %v; want 0", info.Size(), err)
 	}
 }

@@ -30,6 +30,7 @@ func open(t testing.TB, dir string) *Store {
 	return s
 }
 
+// upload stores data as a blob, and returns its digest.
 func upload(t testing.TB, s *Store, data []byte) digest.Digest {
 	t.Helper()
 	u, err := s.Uploads.New("repo", "")
@@ -95,32 +96,32 @@ func TestUploadInPieces(t *testing.T) {
 
 	broken := io.MultiReader(strings.NewReader("hel"), iotest.ErrReader(io.ErrUnexpectedEOF))
 	if n, err := u.Append(0, broken); n != 3 || !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Fatalf("%d bytes, %v", n, err)
+		t.Fatalf("Append of a broken body = %d, %v; want 3, io.ErrUnexpectedEOF", n, err)
 	}
 
 	if _, err := u.Append(1, strings.NewReader("x")); !errors.Is(err, ErrOffset) || u.Size() != 3 {
-		t.Errorf("a chunk in the wrong place: %v", err)
+		t.Errorf("Append at a wrong offset = %v, want ErrOffset and an unchanged size", err)
 	}
 	if _, err := u.Append(3, strings.NewReader("lo")); err != nil {
 		t.Fatal(err)
 	}
 
 	if err := u.Commit(digest.FromString("other")); !errors.Is(err, ErrDigestMismatch) {
-		t.Errorf("a wrong digest: %v", err)
+		t.Errorf("Commit with a wrong digest = %v, want ErrDigestMismatch", err)
 	}
 
 	d := digest.SHA512.FromString("hello") // another algorithm than the session's
 	for range 2 {
 		if err := u.Commit(d); err != nil || u.Size() != 5 {
-			t.Fatalf("commit: %d, %v", u.Size(), err)
+			t.Fatalf("after Commit: size %d, error %v; want 5 and no error", u.Size(), err)
 		}
 	}
 
 	if got := read(t, s, d); string(got) != "hello" {
-		t.Errorf("%q", got)
+		t.Errorf("content of the blob = %q, want hello", got)
 	}
 	if blobs, size := s.Count(); blobs != 1 || size != 5 || s.Uploads.Open() != 0 {
-		t.Errorf("%d blobs, %d bytes, %d uploads", blobs, size, s.Uploads.Open())
+		t.Errorf("the store has %d blobs, %d bytes and %d open uploads; want 1, 5 and 0", blobs, size, s.Uploads.Open())
 	}
 }
 
@@ -136,7 +137,7 @@ func TestWrongDigestsReadOnce(t *testing.T) {
 	}
 	for range 2 {
 		if err := u.Commit(digest.SHA512.FromString("other")); !errors.Is(err, ErrDigestMismatch) {
-			t.Errorf("a wrong digest: %v", err)
+			t.Errorf("Commit with a wrong digest = %v, want ErrDigestMismatch", err)
 		}
 		if err := os.Truncate(u.path(), 0); err != nil {
 			t.Fatal(err)
@@ -156,7 +157,7 @@ func TestUploadOutlivesARestart(t *testing.T) {
 
 	s := open(t, dir)
 	if _, err := s.Uploads.Find("other/app", u.ID()); !errors.Is(err, ErrUploadUnknown) {
-		t.Errorf("another label's upload was found: %v", err)
+		t.Errorf("Find with another repository's name = %v, want ErrUploadUnknown", err)
 	}
 
 	if u, err = s.Uploads.Find("team/app", u.ID()); err != nil {
@@ -166,7 +167,7 @@ func TestUploadOutlivesARestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := u.Commit(digest.FromString("hello")); err != nil || u.Size() != 5 {
-		t.Fatalf("%d, %v", u.Size(), err)
+		t.Fatalf("after Commit: size %d, error %v; want 5 and no error", u.Size(), err)
 	}
 }
 
@@ -202,7 +203,7 @@ func TestCancelWhileARequestWrites(t *testing.T) {
 		_, err := u.Append(-1, r)
 		done <- errors.Join(err, r.CloseWithError(err))
 	}()
-	for range 2 { // the second is read when the first is written
+	for range 2 { // The second write returns only after the first byte has been consumed.
 		if _, err := w.Write([]byte("x")); err != nil {
 			t.Fatal(err)
 		}
@@ -216,7 +217,8 @@ func TestCancelWhileARequestWrites(t *testing.T) {
 	}
 
 	if err := <-done; !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
-		t.Errorf("the writer got %v, %d files are left", err, leftovers(t, s, "uploads"))
+		t.Errorf("Append to a canceled upload = %v with %d files left, want ErrUploadUnknown and none",
+			err, leftovers(t, s, "uploads"))
 	}
 }
 
@@ -244,14 +246,15 @@ func TestOneWriterAtATime(t *testing.T) {
 		}
 
 		if err := u.Lock(t.Context(), time.Millisecond); !errors.Is(err, ErrUploadBusy) {
-			t.Errorf("a second writer: %v", err)
+			t.Errorf("Lock by a second writer = %v, want ErrUploadBusy", err)
 		}
 
 		if err := errors.Join(w.Close(), u.Lock(t.Context(), time.Minute), <-done, u.Cancel()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
-			t.Errorf("after cancelling: %v, %d files", err, leftovers(t, s, "uploads"))
+			t.Errorf("Find after Cancel = %v with %d files left, want ErrUploadUnknown and none",
+				err, leftovers(t, s, "uploads"))
 		}
 	})
 }
@@ -271,18 +274,18 @@ func TestDamageIsFoundBeforeItIsServed(t *testing.T) {
 
 	var damaged *DamagedError
 	if _, err := s.Open(d); !errors.As(err, &damaged) || damaged.Digest != d {
-		t.Fatalf("the damaged file was opened: %v", err)
+		t.Fatalf("opening a damaged blob = %v, want a DamagedError with its digest", err)
 	}
 	if _, err := s.Stat(d); !errors.Is(err, ErrUnknown) || leftovers(t, s, "quarantine") != 1 {
-		t.Errorf("not in quarantine: %v", err)
+		t.Errorf("Stat of the damaged blob = %v, want ErrUnknown and the file in quarantine", err)
 	}
 	if blobs, size := s.Count(); blobs != 0 || size != 0 {
-		t.Errorf("still counted: %d, %d", blobs, size)
+		t.Errorf("Count after the quarantine = %d blobs, %d bytes; want 0, 0", blobs, size)
 	}
 
 	upload(t, s, []byte("hello"))
 	if got := read(t, open(t, dir), d); string(got) != "hello" {
-		t.Errorf("%q", got)
+		t.Errorf("content after a new upload = %q, want hello", got)
 	}
 }
 
@@ -299,7 +302,7 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := readAll(f); err != nil || !bytes.Equal(got, data) {
-			t.Fatalf("%d bytes, %v", len(got), err)
+			t.Fatalf("read of the intact blob = %d bytes, %v; want the original content", len(got), err)
 		}
 		if err := f.Close(); err != nil {
 			t.Error(err)
@@ -323,11 +326,11 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 		}
 
 		var damaged *DamagedError
-		f, err = s.Open(d) // which finds damage in a small blob
+		f, err = s.Open(d) // For a small blob, Open already finds the damage.
 		if err == nil {
 			var got []byte
 			if got, err = readAll(f); len(got) != size/pieceSize*pieceSize {
-				t.Errorf("%d of %d bytes were given", len(got), size)
+				t.Errorf("read %d of %d bytes, want only the pieces before the damage", len(got), size)
 			}
 			if err := f.Close(); err != nil {
 				t.Error(err)
@@ -335,15 +338,15 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 		}
 
 		if !errors.As(err, &damaged) {
-			t.Errorf("a damaged blob of %d bytes: %v", size, err)
+			t.Errorf("reading a damaged blob of %d bytes = %v, want a DamagedError", size, err)
 		}
 		if _, err := s.Stat(d); !errors.Is(err, ErrUnknown) {
-			t.Errorf("it is still there: %v", err)
+			t.Errorf("Stat of the damaged blob = %v, want ErrUnknown", err)
 		}
 	}
 }
 
-func TestFullDisk(t *testing.T) {
+func TestFullDiskRefusesWritesUntilSpaceIsFreed(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	u, err := s.Uploads.New("r", "")
@@ -353,10 +356,10 @@ func TestFullDisk(t *testing.T) {
 
 	s.Space.MinReserve = func(int64) int64 { return math.MaxInt64 / 2 }
 	if _, err := s.Uploads.New("r", ""); !errors.Is(err, disk.ErrNoSpace) {
-		t.Errorf("begun on a full disk: %v", err)
+		t.Errorf("starting an upload on a full disk = %v, want disk.ErrNoSpace", err)
 	}
 	if _, err := u.Append(-1, strings.NewReader("hello")); !errors.Is(err, disk.ErrNoSpace) {
-		t.Errorf("went on on a full disk: %v", err)
+		t.Errorf("Append on a full disk = %v, want disk.ErrNoSpace", err)
 	}
 
 	p, err := s.Partials.New(digest.FromString("hello"), 5)
@@ -365,12 +368,13 @@ func TestFullDisk(t *testing.T) {
 	}
 	_, err = p.Write([]byte("hello"))
 	if p.End(err); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "fetches") != 0 {
-		t.Errorf("fetched onto a full disk: %v, %d left", err, leftovers(t, s, "fetches"))
+		t.Errorf("download onto a full disk = %v with %d files left, want disk.ErrNoSpace and none",
+			err, leftovers(t, s, "fetches"))
 	}
 
 	s.Space.MinReserve = nil
 	if _, err := u.Append(0, strings.NewReader("hello")); err != nil {
-		t.Errorf("after space was made: %v", err)
+		t.Errorf("Append after space was freed = %v, want success", err)
 	}
 	if err := u.Commit(digest.FromString("hello")); err != nil {
 		t.Error(err)
@@ -381,7 +385,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-func TestFetchGoesOnAndIsChecked(t *testing.T) {
+func TestPartialDownloadIsResumedAndVerified(t *testing.T) {
 	dir := t.TempDir()
 	d := digest.FromString("hello")
 	p, err := open(t, dir).Partials.New(d, 5)
@@ -395,7 +399,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 
 	again, err := p.s.Partials.New(d, 5)
 	if err != nil || again.Size() != 3 {
-		t.Fatalf("the hash state is lost: %d bytes, %v", again.Size(), err)
+		t.Fatalf("size of the reopened download = %d, %v; want 3", again.Size(), err)
 	}
 	if err := errors.Join(p.Close(), again.Close()); err != nil {
 		t.Fatal(err)
@@ -406,7 +410,7 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.Resume(t.Context()); err != nil || p.Size() != 3 {
-		t.Fatalf("resumed at %d, %v", p.Size(), err)
+		t.Fatalf("size after Resume = %d, %v; want 3", p.Size(), err)
 	}
 
 	waited := make(chan int64, 1)
@@ -418,11 +422,11 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	if size := <-waited; size != 5 {
-		t.Errorf("a reader saw %d bytes", size)
+		t.Errorf("WaitFor returned the size %d, want 5", size)
 	}
 
 	if _, err := p.Write([]byte("!")); err == nil {
-		t.Error("more bytes than the blob has were taken")
+		t.Error("a write beyond the blob's size succeeded, want an error")
 	}
 
 	if err := p.Finish(); err != nil {
@@ -430,10 +434,10 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 	}
 	p.End(nil)
 	if _, done, err := p.WaitFor(t.Context(), 5); !done || err != nil {
-		t.Errorf("not done: %v", err)
+		t.Errorf("WaitFor after the download: done = %t, %v; want true", done, err)
 	}
 	if got := read(t, s, d); string(got) != "hello" || leftovers(t, s, "fetches") != 0 {
-		t.Errorf("%q, %d files", got, leftovers(t, s, "fetches"))
+		t.Errorf("content = %q with %d partial files left, want hello and none", got, leftovers(t, s, "fetches"))
 	}
 
 	bad, err := s.Partials.New(digest.FromString("other"), 5)
@@ -446,13 +450,13 @@ func TestFetchGoesOnAndIsChecked(t *testing.T) {
 
 	var damaged *DamagedError
 	if err := bad.Finish(); !errors.As(err, &damaged) || leftovers(t, s, "fetches") != 0 {
-		t.Errorf("wrong bytes: %v", err)
+		t.Errorf("Finish with the wrong content = %v, want a DamagedError and the file removed", err)
 	}
 }
 
-func TestNothingIsOverwritten(t *testing.T) {
+func TestRepeatedUploadKeepsTheExistingFile(t *testing.T) {
 	s := open(t, t.TempDir())
-	d := upload(t, s, nil) // zero bytes are a blob
+	d := upload(t, s, nil) // An empty blob is valid.
 	before, err := os.Stat(s.blobPath(d))
 	if err != nil {
 		t.Fatal(err)
@@ -463,10 +467,10 @@ func TestNothingIsOverwritten(t *testing.T) {
 		t.Errorf("the file was replaced: %v", err)
 	}
 	if blobs, _ := s.Count(); blobs != 1 {
-		t.Errorf("%d blobs", blobs)
+		t.Errorf("the store counts %d blobs, want 1", blobs)
 	}
 	if err := s.Release(d); err != nil || leftovers(t, s, "removed") != 1 {
-		t.Errorf("released: %v", err)
+		t.Errorf("Release = %v, want nil and one file in removed/", err)
 	}
 }
 
@@ -484,21 +488,21 @@ func FuzzPaths(f *testing.F) {
 		s := open(t, filepath.Join(dir, "store"))
 
 		if _, err := s.Stat(digest.Digest(name)); !errors.Is(err, ErrUnknown) {
-			t.Errorf("%q is there: %v", name, err)
+			t.Errorf("Stat(%q) = %v, want ErrUnknown", name, err)
 		}
 		if f, err := s.Open(digest.Digest(name)); err == nil {
 			_ = f.Close()
-			t.Errorf("%q opens", name)
+			t.Errorf("Open(%q) succeeded, want an error", name)
 		}
 		if _, err := s.Uploads.Find("r", name); !errors.Is(err, ErrUploadUnknown) {
-			t.Errorf("%q is an upload: %v", name, err)
+			t.Errorf("Uploads.Find(%q) = %v, want ErrUploadUnknown", name, err)
 		}
 	})
 }
 
 func BenchmarkCommit(b *testing.B) {
 	for _, size := range []int{4 << 10, 64 << 20} {
-		b.Run(digestSize(size), func(b *testing.B) {
+		b.Run(sizeLabel(size), func(b *testing.B) {
 			s := open(b, b.TempDir())
 			data := bytes.Repeat([]byte("pier"), size/4)
 			b.SetBytes(int64(size))
@@ -510,7 +514,7 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-func digestSize(n int) string {
+func sizeLabel(n int) string {
 	if n < 1<<20 {
 		return "4KiB"
 	}
@@ -565,18 +569,18 @@ func TestDamagedFileThatStaysFailsAnUpload(t *testing.T) {
 	}
 
 	if err = u.Commit(d); err == nil {
-		t.Error("the upload was taken, and the damaged file is still there")
+		t.Error("Commit succeeded although the damaged file couldn't be replaced")
 	}
 }
 
-// Clients can push any number of tiny blobs, and a quota counts only bytes.
+// The checksums in memory must be bounded, because clients can push any number of tiny blobs.
 func TestChecksumsTakeBoundedMemory(t *testing.T) {
 	s := open(t, t.TempDir())
 	for i := range maxVerified + 1000 {
 		s.remember(digest.FromString(strconv.Itoa(i)), fileVersion{}, []uint32{0})
 	}
 	if n := s.verified.Len(); n > maxVerified {
-		t.Errorf("%d blobs have checksums in memory", n)
+		t.Errorf("%d blobs have checksums in memory, want at most %d", n, maxVerified)
 	}
 }
 

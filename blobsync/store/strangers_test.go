@@ -13,7 +13,7 @@ import (
 
 func never(digest.Digest) bool { return false }
 
-// No cleanup touches a name that the store could not have made in that folder.
+// Cleanups leave a file alone unless its name is one that the store itself uses in that directory.
 func TestCleanupsKeepOtherFiles(t *testing.T) {
 	dir, hex := t.TempDir(), digest.FromString("other").Encoded()
 	const moved, id = "00000000000000000001-", "6ba7b810-9dad-11d1-80b4-00c04fd430c8"
@@ -36,10 +36,10 @@ func TestCleanupsKeepOtherFiles(t *testing.T) {
 	}
 
 	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
-		t.Error(err)
+		t.Errorf("Space.Ensure of an impossible size = %v, want disk.ErrNoSpace", err)
 	}
 	if n := s.Uploads.Open(); n != 0 {
-		t.Errorf("%d other files count as uploads", n)
+		t.Errorf("%d foreign files count as uploads, want 0", n)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestDownloadsKeepLinkedFiles(t *testing.T) {
 				}
 				_, err = p.Write([]byte("new"))
 				if p.End(err); errors.Is(err, disk.ErrNoSpace) != (size > 3) || p.Close() != nil {
-					t.Error(err)
+					t.Errorf("Write = %v, want disk.ErrNoSpace only on a full disk, and Close to succeed", err)
 				}
 			})
 		}
@@ -88,6 +88,6 @@ func TestRepeatedBodyKeepsCopiesOfTheUpload(t *testing.T) {
 	stranger.HardLink(t, u.path())
 	d := digest.FromString("whole")
 	if err := u.Commit(d); err != nil || string(read(t, s, d)) != "whole" {
-		t.Error(err)
+		t.Errorf("Commit after a repeated body = %v, want success and only the last body as the content", err)
 	}
 }

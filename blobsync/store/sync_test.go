@@ -36,10 +36,11 @@ func TestNewBlobsAreSyncedTogether(t *testing.T) {
 	syncs := countSyncs(s)
 	a, b := upload(t, s, []byte("hello")), upload(t, s, []byte("world"))
 	if got := read(t, s, a); string(got) != "hello" || len(syncs()) != 0 || leftovers(t, s, "unsynced") != 2 {
-		t.Fatalf("before a copy is needed: %q, fsyncs %v", got, syncs())
+		t.Fatalf("before a replica is needed: content %q, fsyncs %v; want hello, no fsyncs and two unsynced blobs",
+			got, syncs())
 	}
 	if !s.HasReplica(a, 5) || !s.HasReplica(b, 5) || leftovers(t, s, "unsynced") != 0 {
-		t.Fatal("the blobs aren't copies")
+		t.Fatal("the blobs aren't synced replicas after HasReplica")
 	}
 	want := map[string]int{s.path("blobs", "sha256"): 1}
 	for _, d := range []digest.Digest{a, b} {
@@ -57,12 +58,12 @@ func TestLargeBlobLeavesDirectoriesToTheBatch(t *testing.T) {
 
 	d := upload(t, s, make([]byte, maxUnsyncedSize+1))
 	if len(syncs()) != 1 || leftovers(t, s, "unsynced") != 1 {
-		t.Errorf("before a replica is needed: fsyncs %v", syncs())
+		t.Errorf("fsyncs before a replica is needed = %v, want one, with the blob still marked as unsynced", syncs())
 	}
 
 	isReplica := s.HasReplica(d, maxUnsyncedSize+1)
 	if !isReplica || syncs()[filepath.Dir(s.blobPath(d))] != 1 || syncs()[s.path("blobs", "sha256")] != 1 {
-		t.Errorf("replica: %t, fsyncs %v", isReplica, syncs())
+		t.Errorf("HasReplica = %t with the fsyncs %v, want true and one fsync of each parent directory", isReplica, syncs())
 	}
 }
 
@@ -73,11 +74,11 @@ func TestUnsyncedBlobsAreBounded(t *testing.T) {
 		upload(t, s, fmt.Append(nil, i))
 	}
 	if n := leftovers(t, s, "unsynced"); n != 0 {
-		t.Errorf("%d blobs wait", n)
+		t.Errorf("%d blobs are unsynced after the limit was exceeded, want 0", n)
 	}
 }
 
-// A file that replaces a blob's file during its fsync needs its own.
+// If a blob's file is replaced during its fsync, the new file needs another fsync.
 func TestReplacedFileIsSyncedAgain(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, []byte("hello"))
@@ -105,10 +106,11 @@ func TestPowerCutLosesOnlyUnsyncedBytes(t *testing.T) {
 	}
 	s = open(t, dir)
 	if !s.HasReplica(kept, 5) || s.Has(lost, 5) || s.Has(gone, 5) || leftovers(t, s, "unsynced") != 0 {
-		t.Errorf("kept %v, lost %v, gone %v", s.Has(kept, 5), s.Has(lost, 5), s.Has(gone, 5))
+		t.Errorf("the store has the intact blob: %v, the zeroed one: %v, the deleted one: %v; want only the first, synced",
+			s.Has(kept, 5), s.Has(lost, 5), s.Has(gone, 5))
 	}
 	if blobs, size := s.Count(); blobs != 1 || size != 5 {
-		t.Errorf("%d blobs, %d bytes", blobs, size)
+		t.Errorf("Count = %d blobs, %d bytes; want 1, 5", blobs, size)
 	}
 }
 
@@ -129,16 +131,16 @@ func TestFailedFsyncLosesASmallBlob(t *testing.T) {
 		}
 
 		if s.HasReplica(d, 5) {
-			t.Errorf("%s: a copy without an fsync", broken)
+			t.Errorf("the blob counts as a replica although the fsync of %s failed", broken)
 		}
 
 		countSyncs(s) // the kernel has dropped the pages, and says so only once
 		if s.HasReplica(d, 5) || s.Has(d, 5) {
-			t.Errorf("%s: the store has what the disk lost", broken)
+			t.Errorf("the store still has the blob after the fsync of %s failed", broken)
 		}
 
 		if upload(t, s, []byte("hello")); !s.HasReplica(d, 5) {
-			t.Errorf("%s: no copy after another upload", broken)
+			t.Errorf("a new upload isn't a replica after the earlier fsync of %s failed", broken)
 		}
 	}
 }
@@ -153,7 +155,7 @@ func TestFailedFsyncIsRemembered(t *testing.T) {
 	}
 	s.syncAll()
 	if countSyncs(s); s.HasReplica(d, 5) {
-		t.Error("a second fsync made a copy")
+		t.Error("the blob counts as a replica after a second fsync, although the first one failed")
 	}
 	if err := s.makeFolders(); err != nil {
 		t.Fatal(err)
@@ -180,23 +182,24 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 
 	_, appended := u.Append(-1, bytes.NewReader(data))
 	if _, err := p.Write(data); err != nil || appended != nil {
-		t.Fatal(err, appended)
+		t.Fatalf("Write = %v, Append = %v; want no errors", err, appended)
 	}
 
 	s.fsync = func(*os.File) error { return syscall.EIO }
 	if err := p.Finish(); !errors.Is(err, ErrLost) || leftovers(t, s, "fetches") != 0 {
-		t.Errorf("the download: %v, %d left", err, leftovers(t, s, "fetches"))
+		t.Errorf("Finish with a failing fsync = %v with %d files left, want ErrLost and none",
+			err, leftovers(t, s, "fetches"))
 	}
 	if err := u.Commit(d); !errors.Is(err, ErrLost) || !errors.Is(err, syscall.EIO) {
-		t.Errorf("the upload: %v", err)
+		t.Errorf("Commit with a failing fsync = %v, want ErrLost and EIO", err)
 	}
 
 	countSyncs(s) // the kernel has dropped the pages, and says so only once
 	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
-		t.Errorf("committed what the disk lost: %v", err)
+		t.Errorf("second Commit of the lost upload = %v, want ErrUploadUnknown", err)
 	}
 	if !s.isMissing(d) || leftovers(t, s, "uploads") != 0 {
-		t.Error("the blob or the upload exists")
+		t.Error("the blob or its upload still exists after the failed fsync")
 	}
 }
 
@@ -222,6 +225,6 @@ func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 	})
 
 	if err != nil || s.Aside.Has(d) {
-		t.Errorf("%v; set aside: %v", err, s.Aside.Has(d))
+		t.Errorf("Hide = %v, unsynced blob set aside: %v; want nil, false", err, s.Aside.Has(d))
 	}
 }

@@ -29,13 +29,13 @@ func TestIdleUploadsExpire(t *testing.T) {
 		time.Sleep(59 * time.Minute)
 		s.Uploads.expire(s.cfg.UploadTTL)
 		if _, err := s.Uploads.Find("r", u.ID()); err != nil {
-			t.Fatal("removed too early")
+			t.Fatal("the idle upload was removed before its TTL had passed")
 		}
 
 		time.Sleep(2 * time.Minute)
 		s.Uploads.expire(s.cfg.UploadTTL)
 		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
-			t.Errorf("it stays: %v", err)
+			t.Errorf("Find of an expired upload = %v, want ErrUploadUnknown and its file removed", err)
 		}
 	})
 }
@@ -61,18 +61,18 @@ func TestFullDiskRemovesIdleUploads(t *testing.T) {
 
 		time.Sleep(time.Second)
 		if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
-			t.Fatal(err)
+			t.Fatalf("Space.Ensure of an impossible size = %v, want disk.ErrNoSpace", err)
 		}
 
 		_, gone := s.Uploads.Find("r", idle.ID())
 		if _, err := s.Uploads.Find("r", recent.ID()); err != nil || !errors.Is(gone, ErrUploadUnknown) {
-			t.Errorf("the idle one: %v, the other: %v", gone, err)
+			t.Errorf("Find of the idle upload = %v, of the recent one = %v; want ErrUploadUnknown and nil", gone, err)
 		}
 	})
 }
 
 // An interrupted upload must not use up a quota until it expires. It counts again when a client continues it.
-func TestIdleUploadsDontCount(t *testing.T) {
+func TestIdleUploadsDontCountTowardQuotas(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s, err := Open(Config{Dir: t.TempDir()})
 		if err != nil {
@@ -86,7 +86,7 @@ func TestIdleUploadsDontCount(t *testing.T) {
 		want := func(n int64, when string) {
 			t.Helper()
 			if got := s.Uploads.Bytes(func(label string) bool { return label == "r" }); got != n {
-				t.Errorf("%s, %d bytes count, not %d", when, got, n)
+				t.Errorf("%s, %d bytes count toward the quota, want %d", when, got, n)
 			}
 		}
 
@@ -107,7 +107,7 @@ func TestIdleUploadsDontCount(t *testing.T) {
 }
 
 // After a body that broke off, some clients send the whole blob to the same upload.
-func TestRepeatedBody(t *testing.T) {
+func TestUploadAcceptsTheWholeBlobAfterAPartialBody(t *testing.T) {
 	dir := t.TempDir()
 	whole := strings.Repeat("0123456789", 100_000)
 	u, err := open(t, dir).Uploads.New("r", "")
@@ -130,10 +130,10 @@ func TestRepeatedBody(t *testing.T) {
 
 	d := digest.FromString(whole)
 	if err := u.Commit(d); err != nil || u.Size() != int64(len(whole)) {
-		t.Fatalf("%d bytes, %v", u.Size(), err)
+		t.Fatalf("after Commit: size %d, error %v; want %d and no error", u.Size(), err, len(whole))
 	}
 	if got := read(t, s, d); string(got) != whole {
-		t.Errorf("the blob has %d other bytes", len(got))
+		t.Errorf("the blob's %d bytes differ from the uploaded content", len(got))
 	}
 }
 
@@ -156,7 +156,7 @@ func TestUploadFillsItsBuffer(t *testing.T) {
 
 			time.Sleep(time.Second)
 			if u.Size() != stallAt {
-				t.Errorf("a stalled upload has %d of %d bytes", u.Size(), stallAt)
+				t.Errorf("size of the stalled upload = %d, want %d", u.Size(), stallAt)
 			}
 
 			_, _ = client.Write(data[stallAt : stallAt+100])
@@ -165,13 +165,13 @@ func TestUploadFillsItsBuffer(t *testing.T) {
 
 		n, err := u.Append(0, body)
 		if n != stallAt+100 || writes != 4 || !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Fatalf("%d bytes in %d writes: %v", n, writes, err)
+			t.Fatalf("Append = %d, %v in %d writes; want %d, io.ErrUnexpectedEOF in 4", n, err, writes, stallAt+100)
 		}
 
 		appendAll(t, u, data[n:])
 		must(t, u.Commit(digest.FromBytes(data)))
 		if !bytes.Equal(read(t, s, digest.FromBytes(data)), data) {
-			t.Error("the blob has other content")
+			t.Error("the blob differs from the uploaded content")
 		}
 	})
 }
@@ -185,9 +185,9 @@ func TestQuotaChecksSkipFinishedUploads(t *testing.T) {
 	running := startUpload(t, s, "", []byte("running"))
 
 	if visited := slices.Collect(s.Uploads.eachUnlinked); !slices.Equal(visited, []*Upload{running}) {
-		t.Errorf("a check visits %d uploads", len(visited))
+		t.Errorf("a quota check visits %d uploads, want only the running one", len(visited))
 	}
 	if n := s.Uploads.Bytes(func(string) bool { return true }); n != running.Size() {
-		t.Errorf("%d bytes count toward the quota", n)
+		t.Errorf("%d bytes count toward the quota, want %d", n, running.Size())
 	}
 }
