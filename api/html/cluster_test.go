@@ -32,7 +32,7 @@ func TestMissingBackupNeedsAttention(t *testing.T) {
 
 		_, section, _ := strings.Cut(string(page.Body), "Needs attention")
 		if strings.Contains(section, "No backup") != test.warns || strings.Contains(section, "No problems") == test.warns {
-			t.Errorf("%s: the page says %s", name, section)
+			t.Errorf("%s: the Needs attention section = %s, want a backup warning: %t", name, section, test.warns)
 		}
 	}
 }

@@ -10,6 +10,6 @@ func TestChartsHaveRoundAxes(t *testing.T) {
 	}
 
 	if got := (Series{0, 50}).Percentages().Bars(); got != "M1 40v-20h.8v20z" {
-		t.Errorf("50 percent is drawn as %q", got)
+		t.Errorf("50 percent is drawn as %q, want a bar of half the chart's height", got)
 	}
 }

@@ -29,7 +29,7 @@ func loadKorean(t *testing.T) *locale {
 	return korean
 }
 
-// formatOf returns the text that an expression makes, with %s for each value.
+// formatOf returns the string that an expression produces, with %s in place of each variable part.
 func formatOf(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BasicLit:
@@ -43,8 +43,8 @@ func formatOf(e ast.Expr) string {
 	return "%s"
 }
 
-// TestMessagesHaveKorean reads the source of the messages. All texts of findings need Korean, and no others may be left
-// in the table. Findings of `pier fsck` are on no page.
+// TestMessagesHaveKorean scans the Go source for messages. Every text of a doctor finding needs a Korean translation,
+// and every translation must be in use. The findings of `pier fsck` are exempt, because no page shows them.
 func TestMessagesHaveKorean(t *testing.T) {
 	korean := loadKorean(t)
 	used := map[string]bool{}
@@ -84,7 +84,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 			format := formatOf(n.(ast.Expr))
 			used[format] = true
 			if finds && prose.MatchString(format) && korean.Messages[format] == "" {
-				t.Errorf("%s: %q has no Korean", path, format)
+				t.Errorf("%s: %q has no Korean translation", path, format)
 			}
 			return false
 		})
@@ -99,7 +99,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 
 	for format, translation := range korean.Messages {
 		if !used[format] {
-			t.Errorf("nothing says %q", format)
+			t.Errorf("the message %q has a Korean translation, but no code uses it", format)
 		}
 
 		values := []any{"1", "2", "3", "4"}[:strings.Count(format, "%s")]
@@ -129,7 +129,7 @@ func TestFindingsAreTranslatedFromTheirValues(t *testing.T) {
 	}
 
 	if got := l.translateFinding("a fails: b", nil); got != "b (a)" {
-		t.Errorf("the finding of an older node was translated to %q", got)
+		t.Errorf("the finding of an older node was translated to %q, want \"b (a)\"", got)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestSettingErrorsNameTheirField(t *testing.T) {
 
 	got := korean.settingError("limit: " + units.ErrSize.Error())
 	if want := korean.Texts["Size limit"] + ": " + korean.Messages[units.ErrSize.Error()]; got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("the Korean error for an invalid size limit = %q, want %q", got, want)
 	}
 
 	for setting, label := range settingLabels {

@@ -10,10 +10,11 @@ import (
 	"testing"
 )
 
-// TestEveryTextHasKorean finds the texts in the templates and in this package, and the Korean ones that nothing uses.
+// TestEveryTextHasKorean checks that every text in the templates and in this package has a Korean translation, and that
+// no translation is unused.
 func TestEveryTextHasKorean(t *testing.T) {
 	used, korean := map[string]bool{}, loadKorean(t).Texts
-	for _, name := range []string{ // texts that templates get as values
+	for _, name := range []string{ // Templates receive these texts as values, so the search below can't find them.
 		"Command", "User", "Ports", "Directory", "Volumes", "Signature", "SBOM", "Attestation", "Other",
 		"behind", "draining", "left", "not voting", "warning", "problem", "Wrong name or password.",
 		"Users", "Robots", "Groups", "Public", "Providers", "Other accounts",
@@ -42,7 +43,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 	call := regexp.MustCompile(`\bt ("(?:[^"\\]|\\.)*")|\bcount .*? ("(?:[^"\\]|\\.)*") ("(?:[^"\\]|\\.)*")`)
 	names, err := fs.Glob(files, "files/*.html")
 	if err != nil || len(names) == 0 {
-		t.Fatal(names, err)
+		t.Fatalf("listing the templates = %v, %v, want at least one file", names, err)
 	}
 
 	for _, name := range names {
@@ -73,21 +74,21 @@ func TestEveryTextHasKorean(t *testing.T) {
 
 	for text := range used {
 		if korean[text] == "" {
-			t.Errorf("%q has no Korean", text)
+			t.Errorf("%q has no Korean translation", text)
 		}
 	}
 
 	for _, text := range slices.Sorted(maps.Keys(korean)) {
 		if !used[text] {
-			t.Errorf("nothing uses %q", text)
+			t.Errorf("the text %q has a Korean translation, but no page uses it", text)
 		}
 		if !slices.Equal(verbs(text), verbs(korean[text])) {
-			t.Errorf("%q and %q have different values", text, korean[text])
+			t.Errorf("%q and its translation %q have different placeholders", text, korean[text])
 		}
 	}
 }
 
-// TestTemplatesHaveNoInlineCode checks what the Content-Security-Policy forbids.
+// The Content-Security-Policy forbids inline scripts, inline styles and external URLs, so templates must not use them.
 func TestTemplatesHaveNoInlineCode(t *testing.T) {
 	names, err := fs.Glob(files, "files/*.html")
 	if err != nil {
@@ -100,7 +101,7 @@ func TestTemplatesHaveNoInlineCode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if found := inline.FindString(string(body)); found != "" {
-			t.Errorf("%s has %q", name, strings.TrimSpace(found))
+			t.Errorf("the template %s contains %q, want no inline code or external URL", name, strings.TrimSpace(found))
 		}
 	}
 }

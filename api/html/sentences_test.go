@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestEveryCallHasASentence reads the declarations of the admin calls.
+// Every admin API call that changes something needs a sentence that describes it on the Activity page.
 func TestEveryCallHasASentence(t *testing.T) {
 	names, _ := filepath.Glob("../client/*.go")
 	declaration, found := regexp.MustCompile(`= Call\[[^{]*\{\s*Path: "([^"]+)"([^}]*)\}`), 0
@@ -22,12 +22,12 @@ func TestEveryCallHasASentence(t *testing.T) {
 		}
 		for _, m := range declaration.FindAllStringSubmatch(string(source), -1) {
 			if found++; !strings.Contains(m[2], "Read: true") && predicates[m[1]].verb == "" {
-				t.Errorf("%s has no line in predicates", m[1])
+				t.Errorf("the admin call %s has no entry in the predicates table", m[1])
 			}
 		}
 	}
 	if found < 40 {
-		t.Errorf("found only %d calls", found)
+		t.Errorf("found %d admin calls in api/client, want at least 40", found)
 	}
 
 	translations := loadKorean(t).Predicates
@@ -41,7 +41,7 @@ func TestEveryCallHasASentence(t *testing.T) {
 	for key, p := range predicates {
 		english, korean := strings.Split(p.object, "|"), strings.Split(translations[key], "|")
 		if len(english) != len(korean) {
-			t.Fatalf("%s has other alternatives in Korean", key)
+			t.Fatalf("the predicate %s has a different number of alternatives in Korean than in English", key)
 		}
 		for i := range english {
 			rest := korean[i]
@@ -49,13 +49,13 @@ func TestEveryCallHasASentence(t *testing.T) {
 				rest = strings.Replace(rest, v, "", 1)
 			}
 			if strings.Contains(rest, "`") || strings.Count(english[i], "`") != strings.Count(korean[i], "`") {
-				t.Errorf("%q and %q have different values", english[i], korean[i])
+				t.Errorf("%q and its translation %q have different placeholders", english[i], korean[i])
 			}
 		}
 	}
 }
 
-func TestSentences(t *testing.T) {
+func TestAuditEventsAreRenderedAsSentences(t *testing.T) {
 	rd, err := New()
 	if err != nil {
 		t.Fatal(err)
@@ -94,16 +94,16 @@ func TestSentences(t *testing.T) {
 		"A retention policy deleted a:1, 2":          {Action: "DELETE retention", Repository: "a", Tags: []string{"1", "2"}},
 	} {
 		if e.Who = "bob"; say("en", e) != want {
-			t.Errorf("got %q, want %q", say("en", e), want)
+			t.Errorf("the English sentence = %q, want %q", say("en", e), want)
 		}
 	}
 
 	refused := Event{Who: "bob", Action: call + "/access/change", Status: 403, Times: 2}
 	if got := say("ko", refused); got != "bob 님이 계정을 변경하지 못했습니다 (2회)" {
-		t.Errorf("got %q", got)
+		t.Errorf("the Korean sentence = %q, want it to say that bob twice failed to change an account", got)
 	}
 
-	// No sentence has a gap, whatever the log lacks.
+	// A sentence must be complete even if fields of its audit event are empty.
 	for key := range predicates {
 		for _, e := range []Event{{}, {Status: 403}, {Repository: "a"}, {Target: " "}, {Target: "a b c d"}} {
 			if e.Who, e.Node, e.Action = "bob", "fir", key; key[0] == '/' {
@@ -111,7 +111,7 @@ func TestSentences(t *testing.T) {
 			}
 			for _, got := range []string{say("en", e), say("ko", e)} {
 				if strings.Contains(got, "  ") || strings.Contains(got, "`") || strings.HasSuffix(got, " ") {
-					t.Errorf("%+v is %q", e, got)
+					t.Errorf("the sentence for %+v = %q, want no gaps or unfilled placeholders", e, got)
 				}
 			}
 		}

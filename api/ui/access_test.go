@@ -20,12 +20,13 @@ func secretOf(f *apitest.Fixture, a apitest.Answer) string {
 	f.Helper()
 	found := regexp.MustCompile(`class="command secret"><code>([^<]+)<`).FindSubmatch(a.Content)
 	if found == nil || a.Header.Get("Cache-Control") != "no-store" {
-		f.Fatalf("%d %v shows no secret: %s", a.StatusCode, a.Header, a.Content)
+		f.Fatalf("the response has status %d and headers %v, want a no-store page that shows a secret: %s",
+			a.StatusCode, a.Header, a.Content)
 	}
 	return string(found[1])
 }
 
-func TestPageOfAccess(t *testing.T) {
+func TestAccessPageManagesAccountsAndGrants(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 2, apitest.Audits(t, false))
 		n, other := f.Nodes[0], f.Nodes[1]
@@ -43,14 +44,14 @@ func TestPageOfAccess(t *testing.T) {
 		// A new user gets a password, and can use it at once at each node.
 		password := secretOf(f, submit(f, n, "/-/access/user", root, rootPassword, "name=bob", "groups=dev, ops"))
 		if a := submit(f, other, "/-/login", "", "name=bob", "password="+password); a.StatusCode != http.StatusSeeOther {
-			t.Errorf("the new user can't log in: %d", a.StatusCode)
+			t.Errorf("logging in as the new user returned status %d, want 303", a.StatusCode)
 		}
 		f.See(n, "/-/access/bob", 200, root, "No grants.", `href="/-/access/group:dev"`)
 		f.See(n, "/-/access/group:ops", 200, root, `href="/-/access/bob"`)
 		f.Seen(submit(f, n, "/-/access/user", root, rootPassword, "name=bob"), 409)
 		f.See(n, "/-/access/nobody", 404, root, "No such user", "!Image not found")
 
-		// Grants count at once. The page explains them.
+		// Grants take effect immediately, and the page explains which grant allows an action.
 		question := "/-/access?right=push&repository=team/app&who="
 		f.See(n, question+"bob", 200, root, "no grant allows it")
 		grant := []string{"subject=group:dev", "right=push", "pattern=team/*", "to=/-/access/group:dev"}
@@ -83,7 +84,7 @@ func TestPageOfAccess(t *testing.T) {
 		f.See(n, "/-/access?kind=robot", 200, root, "No robots yet")
 		f.See(n, "/-/access?kind=provider", 200, root, "pier provider add")
 
-		// The audit log has changes as those of the admin API, without secrets.
+		// The audit log records a change made on a page as the equivalent admin API call.
 		apitest.Eventually(t, func() error {
 			for _, l := range n.AuditLines() {
 				if l.Action == "POST /api/v1/access/grant" && l.Principal == "root" && l.Target == "group:dev push team/*" &&
@@ -101,8 +102,8 @@ func TestPageOfAccess(t *testing.T) {
 	})
 }
 
-// Only administrators change anything, and only from these pages.
-func TestPageOfAccessRefusesChanges(t *testing.T) {
+// Only administrators may submit the forms of the Access page, and cross-site requests are refused.
+func TestAccessPageRefusesUnauthorizedChanges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

@@ -12,7 +12,7 @@ import (
 )
 
 // Older pages continue where the newer ones end, so that each event is on one of them.
-func TestEvents(t *testing.T) {
+func TestActivityPagesListEachEventOnce(t *testing.T) {
 	var lines []client.AuditLine
 	now := time.Now()
 	for i := range 300 {
@@ -28,17 +28,17 @@ func TestEvents(t *testing.T) {
 		events, rest := eventsOf(lines)
 		for _, e := range events {
 			if want--; e.Repository != fmt.Sprint("app", want) || strings.Join(e.Tags, " ") != "1.0 latest" || e.Refused() {
-				t.Fatalf("event %d: %+v", want, e)
+				t.Fatalf("event %d = %+v, want a successful push of 1.0 and latest to the repository with that number", want, e)
 			}
 		}
 
 		if lines = rest; len(events) != PageRows {
-			t.Fatalf("a page has %d events", len(events))
+			t.Fatalf("a page has %d events, want %d", len(events), PageRows)
 		}
 	}
 
 	if events, _ := eventsOf(lines); len(events) != 0 {
-		t.Errorf("more events: %+v", events)
+		t.Errorf("events after the last page = %+v, want none", events)
 	}
 }
 
@@ -49,11 +49,11 @@ func TestMergeTagsMarksOnlyOmittedTags(t *testing.T) {
 	}
 
 	if got := mergeTags(full, full); !slices.Equal(got, full) {
-		t.Errorf("with duplicates: got %q, want %q", got, full)
+		t.Errorf("merging duplicate tags into a full list = %q, want %q", got, full)
 	}
 
 	want := slices.Concat(full, []string{"…"})
 	if got := mergeTags(full, []string{"new"}); !slices.Equal(got, want) {
-		t.Errorf("with a new tag: got %q, want %q", got, want)
+		t.Errorf("merging a new tag into a full list = %q, want %q", got, want)
 	}
 }

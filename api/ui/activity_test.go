@@ -13,7 +13,7 @@ import (
 	"pier/test/kit/cosign"
 )
 
-func TestPageOfActivity(t *testing.T) {
+func TestActivityPageListsAndFiltersEventsOfAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 2, apitest.Audits(t, false))
 		f.See(f.Nodes[0], "/-/activity", 403, "", "Access control is off")
@@ -71,7 +71,8 @@ func TestPageOfActivity(t *testing.T) {
 		a := f.Do("GET", "/-/activity.csv?who=root", nil, "Cookie: "+root)
 		rows, err := csv.NewReader(strings.NewReader(string(a.Content))).ReadAll()
 		if err != nil || len(rows) < 4 || !strings.HasPrefix(a.Header.Get("Content-Type"), "text/csv") {
-			t.Errorf("the table: %v %v %q", err, a.Header, rows)
+			t.Errorf("the CSV export has error %v, headers %v and rows %q, want text/csv with at least 4 rows",
+				err, a.Header, rows)
 		}
 		f.Nodes[1].Down()
 		f.See(f.Nodes[0], "/-/activity", 200, root, "are missing: node-1")
@@ -85,7 +86,7 @@ func TestActivityNamesAttachmentsAndFiltersByDate(t *testing.T) {
 		first, second := f.push("app", "1"), f.push("app", "2")
 		signature := "sha256-" + first.Encoded() + ".sig"
 		f.PushArtifact("app", cosign.NewKey().SignWithTag(first))
-		f.push("app", "sha256-"+second.Encoded()+".sig") // an ordinary image in disguise
+		f.push("app", "sha256-"+second.Encoded()+".sig") // This is an ordinary image with the tag of a signature.
 		f.addAdministrator()
 		f.scan("app", first, "report")
 		f.scan("app", second, "report")

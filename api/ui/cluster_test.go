@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestLastDayAndLastBackup(t *testing.T) {
+func TestClusterPageShowsRecentTrafficAndLastBackup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

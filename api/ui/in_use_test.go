@@ -12,7 +12,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestInUsePage(t *testing.T) {
+func TestInUsePageShowsAndRemovesLists(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

@@ -30,7 +30,7 @@ func TestImportedTagsShowTheirAge(t *testing.T) {
 		response := f.Do("GET", "/api/v1"+client.ListRepositories.Path, nil, f.As("root"))
 		list := apitest.Decode[client.Repositories](f, response)
 		if len(list.Repositories) != 1 || !list.Repositories[0].Pushed.Equal(pushed) {
-			t.Errorf("got %+v, want a last push at %s", list, pushed)
+			t.Errorf("the repository list = %+v, want one repository with a last push at %s", list, pushed)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestTotalsSayWhatTheyCount(t *testing.T) {
 	})
 }
 
-func TestAccessNamesOnlyWhatExists(t *testing.T) {
+func TestRobotListMentionsGroupsAndTrustRulesOnlyIfTheyApply(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root", "admin:**")

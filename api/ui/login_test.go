@@ -15,7 +15,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestPageSessions(t *testing.T) {
+func TestSessionCookieAuthenticatesOnlyPagesOnEveryNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 2, func(c *api.Config) { c.Access.Proxies = apitest.Prefixes("127.0.0.1/32") })
 		first, second := f.Nodes[0], f.Nodes[1]
@@ -43,7 +43,7 @@ func TestPageSessions(t *testing.T) {
 		f.Seen(f.Do("GET", "/team/app", nil, "Authorization: Bearer "+bearer), 401, `action="/-/login"`)
 		f.See(first, "/team/app", 401, "pier="+bearer)
 
-		// A visitor who logs in returns to the page, but to no other site.
+		// After logging in, a visitor is redirected to the original page, but never to another site.
 		f.See(first, "/-/login?to=%2Fteam%2Fapp%3Ffilter%3D1", 200, "", `value="/team/app?filter=1"`)
 		f.See(first, "/-/login?to=%2F%2Fother.example", 200, "", `name="to" value="/"`)
 
@@ -68,15 +68,15 @@ func TestPageSessions(t *testing.T) {
 			}
 		}
 		if a := f.See(second, "/team/app", 401, alice); len(a.Cookies()) != 1 || a.Cookies()[0].MaxAge >= 0 {
-			t.Errorf("the session of a disabled user stays: %v", a.Cookies())
+			t.Errorf("cookies sent to a disabled user = %v, want one that deletes the session", a.Cookies())
 		}
 
-		// HTTPS, here in front of a proxy, has a cookie of its own.
+		// Over HTTPS, which a proxy terminates here, the session uses a separate, secure cookie.
 		a := f.Do("POST", "/-/login", "name=root&password=root's-password&to=//other.example/", "X-Forwarded-Proto: https",
 			"Content-Type: application/x-www-form-urlencoded")
 		if c := a.Cookies(); len(c) != 1 || c[0].Name != "__Host-pier" || !c[0].Secure || !c[0].HttpOnly ||
 			c[0].SameSite != http.SameSiteLaxMode {
-			t.Errorf("over HTTPS, the cookies are %v", c)
+			t.Errorf("over HTTPS, the cookies are %v, want one __Host-pier cookie with Secure, HttpOnly and SameSite=Lax", c)
 		}
 		f.WantHeader(a, "Location: /")
 		f.Seen(f.Do("POST", "/-/login", "name=root&password=root's-password", "Sec-Fetch-Site: cross-site",
@@ -109,7 +109,7 @@ func TestPageLoginsAreLimited(t *testing.T) {
 				return
 			}
 		}
-		t.Error("a hundred wrong passwords were checked")
+		t.Error("100 logins with a wrong password never got status 429, want them to be rate limited")
 	})
 }
 
@@ -125,19 +125,20 @@ func TestPageLoginAtProvider(t *testing.T) {
 		f.See(first, "/-/login?to=/-/trash", 200, "", "Log in with corp",
 			`href="/-/login/provider?provider=corp&amp;to=%2f-%2ftrash"`)
 
-		// away returns where the issuer sends the browser, and the cookie that it has then.
+		// away starts a login at the provider, and returns the callback path and the browser's login cookie.
 		away := func() (back, cookie string) {
 			t.Helper()
 			a := f.Do("GET", start, nil)
 			if a.StatusCode != http.StatusSeeOther || len(a.Cookies()) != 1 || !a.Cookies()[0].HttpOnly {
-				t.Fatalf("the login starts with %d %v", a.StatusCode, a.Header)
+				t.Fatalf("starting the login returned status %d and headers %v, want 303 and one HttpOnly cookie",
+					a.StatusCode, a.Header)
 			}
 			resp, err := f.Client.Get(a.Header.Get("Location"))
 			f.Must(resp, err)
 			_ = resp.Body.Close()
 			back, found := strings.CutPrefix(resp.Header.Get("Location"), first.URL)
 			if !found {
-				t.Fatalf("the issuer sends the browser to %q", resp.Header.Get("Location"))
+				t.Fatalf("the issuer sends the browser to %q, want a URL of the first node", resp.Header.Get("Location"))
 			}
 			return back, a.Cookies()[0].Name + "=" + a.Cookies()[0].Value
 		}
@@ -149,7 +150,7 @@ func TestPageLoginAtProvider(t *testing.T) {
 			if c.Name == "pier" {
 				session = c.Name + "=" + c.Value
 			} else if c.MaxAge >= 0 {
-				t.Errorf("the cookie %s stays", c.Name)
+				t.Errorf("the temporary cookie %s wasn't deleted after the login", c.Name)
 			}
 		}
 		f.See(first, "/-/trash", 200, session, "jane.doe")
@@ -162,11 +163,11 @@ func TestPageLoginAtProvider(t *testing.T) {
 			logins = append(logins, line.Principal+" "+line.Action)
 		}
 		if got := strings.Join(logins, ", "); got != "jane.doe GET login, root POST login" {
-			t.Errorf("the audit log has %q", got)
+			t.Errorf("the audit log has %q, want the logins of jane.doe and root", got)
 		}
 		f.See(second, "/-/activity", 200, root, "logged in")
 
-		f.Seen(f.DoOn(second, "GET", back, nil, "Cookie: "+cookie), 401, `action="/-/login"`) // the code was used
+		f.Seen(f.DoOn(second, "GET", back, nil, "Cookie: "+cookie), 401, `action="/-/login"`) // A code works only once.
 		f.Seen(f.DoOn(second, "GET", back, nil), 400, "This login attempt has expired")
 		other, _ := away()
 		f.Seen(f.DoOn(second, "GET", other, nil, "Cookie: "+cookie), 400, "This login attempt has expired")
@@ -187,6 +188,7 @@ func TestPageLoginAtProvider(t *testing.T) {
 	})
 }
 
+// queryOf returns the query parameters of a URL.
 func queryOf(t *testing.T, address string) url.Values {
 	t.Helper()
 	u, err := url.Parse(address)

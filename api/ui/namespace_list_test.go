@@ -8,7 +8,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestTeamsComeAndGo(t *testing.T) {
+func TestNamespacePagesManageOwnersAndLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, olga := withOwner(t)
 		f.Propose(fsm.Finalize{To: fsm.Level})

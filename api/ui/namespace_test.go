@@ -16,7 +16,7 @@ func TestNamespacePageGathersItsSettings(t *testing.T) {
 		add := func(path string, fields ...string) {
 			t.Helper()
 			if a := submit(f, n, path, root, append(fields, "current=root's-password")...); a.StatusCode >= 400 {
-				t.Fatalf("%s: %s", path, a.Content)
+				t.Fatalf("submitting the form %s failed: %s", path, a.Content)
 			}
 		}
 		add("/-/limits", "allow=ci.test")

@@ -67,6 +67,7 @@ func BenchmarkOverviewPages(b *testing.B) {
 	}
 }
 
+// measureLoads loads a page repeatedly, each time after a push, and checks the CPU time per load.
 func measureLoads(b *testing.B, f *apitest.Fixture, path, session string) {
 	n := f.Nodes[0]
 	f.See(n, path, 200, session)
@@ -84,6 +85,7 @@ func measureLoads(b *testing.B, f *apitest.Fixture, path, session string) {
 	}
 }
 
+// usedCPU returns the CPU time that this process has used so far.
 func usedCPU(b *testing.B) time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
@@ -126,6 +128,7 @@ func fillRepository(f *apitest.Fixture, repo string) {
 	f.Must(nil, n.State.Commit())
 }
 
+// notedImage returns an image manifest that an annotation makes unique.
 func notedImage(note string) image.Blob {
 	return image.Manifest{Config: image.Describe(imageConfig, []byte("{}")), Annotations: image.Note(note)}.Build()
 }

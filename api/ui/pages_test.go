@@ -41,7 +41,8 @@ func logIn(f *apitest.Fixture, n *apitest.Node, name string) string {
 	f.Helper()
 	a := submit(f, n, "/-/login", "", "name="+name, "password="+name+"'s-password", "to=/team/app")
 	if a.StatusCode != http.StatusSeeOther || a.Header.Get("Location") != "/team/app" || len(a.Cookies()) != 1 {
-		f.Fatalf("login: %d %v", a.StatusCode, a.Header)
+		f.Fatalf("logging in returned status %d and headers %v, want 303 to /team/app with one cookie",
+			a.StatusCode, a.Header)
 	}
 	return a.Cookies()[0].Name + "=" + a.Cookies()[0].Value
 }
@@ -51,7 +52,7 @@ const (
 	chartConfig = "application/vnd.cncf.helm.config.v1+json"
 )
 
-func TestPagesOfImages(t *testing.T) {
+func TestPagesListSearchAndDescribeImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -95,7 +96,7 @@ func TestPagesOfImages(t *testing.T) {
 			"!<script>", "!<b>sig", "!\" onfocus")
 		if csp := page.Header.Get("Content-Security-Policy"); !strings.Contains(csp, "default-src 'none'") ||
 			strings.Contains(csp, "unsafe") {
-			t.Errorf("the page has the policy %q", csp)
+			t.Errorf("the Content-Security-Policy = %q, want default-src 'none' and no unsafe source", csp)
 		}
 		f.See(n, "/team/app@"+old.String(), 200, "", "linux/amd64", `href="/team/app:1.0"`)
 		f.See(n, `/?q=%3Cscript%3Ealert(1)%3C/script%3E`, 200, "", "!<script>alert")
@@ -113,8 +114,8 @@ func TestPagesOfImages(t *testing.T) {
 	})
 }
 
-// TestSignedImagesStay checks that images are listed though cosign has set newer tags for their signatures.
-func TestSignedImagesStay(t *testing.T) {
+// Images must still be listed after cosign has pushed more than a page of newer tags for signatures.
+func TestSignatureTagsDoNotPushImagesOffLists(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.PushConfigured("a", "1.0", imageConfig, `{"os":"linux","architecture":"arm","variant":"v7"}`, "x")
@@ -127,8 +128,8 @@ func TestSignedImagesStay(t *testing.T) {
 	})
 }
 
-// TestListsReadLittle checks that a list doesn't read megabytes for each of its images, which took seconds.
-func TestListsReadLittle(t *testing.T) {
+// A list must not read megabytes of manifests for each of its images, because that would take seconds.
+func TestListsSkipOversizedManifests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -152,8 +153,8 @@ func TestListsReadLittle(t *testing.T) {
 	})
 }
 
-// TestPageOfAnOddManifest checks that a page takes little memory for a manifest with hundreds of thousands of entries.
-func TestPageOfAnOddManifest(t *testing.T) {
+// A page must use little memory even for a manifest with hundreds of thousands of entries.
+func TestPageOfHugeManifestUsesLittleMemory(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		body := []byte(`{"mediaType":"x/y","manifests":[{}` + strings.Repeat(",{}", 300<<10) + `]}`)
@@ -162,14 +163,13 @@ func TestPageOfAnOddManifest(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		f.See(f.Nodes[0], "/a:1", 200, "")
 		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 32<<20 {
-			t.Errorf("the page took %d MiB", (after.TotalAlloc-before.TotalAlloc)>>20)
+			t.Errorf("rendering the page allocated %d MiB, want at most 32", (after.TotalAlloc-before.TotalAlloc)>>20)
 		}
 	})
 }
 
-// TestListsDoWithoutOtherNodes checks that a node that doesn't answer delays a list once, and not for each image.
-// The type of an attachment may be as long as a manifest.
-func TestPageOfLongTypes(t *testing.T) {
+// The artifact type of an attachment can be as long as a manifest, so a page must not show it in full.
+func TestPageStaysSmallWithLongArtifactTypes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
 		d, _ := f.PushImage(f.Nodes[0], "a", "x", "")
@@ -178,12 +178,12 @@ func TestPageOfLongTypes(t *testing.T) {
 			f.Want(f.Do("PUT", fmt.Sprintf("/v2/a/manifests/a%d", i), attached, "Content-Type: x/y"), 201, "")
 		}
 		if page := f.Want(f.Do("GET", "/a:x", nil), 200, ""); len(page.Content) > 64<<10 {
-			t.Errorf("the page has %d bytes", len(page.Content))
+			t.Errorf("the page has %d bytes, want at most 64 KiB", len(page.Content))
 		}
 	})
 }
 
-func TestListsDoWithoutOtherNodes(t *testing.T) {
+func TestUnresponsiveNodeDelaysAListOnlyOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -205,7 +205,7 @@ func TestListsDoWithoutOtherNodes(t *testing.T) {
 		}
 
 		for _, path := range []string{"/app", "/api/v1/tags?repository=app&platforms=true"} {
-			ctx, cancel := context.WithTimeout(f.Context(), 30*time.Second) // one image could take 20 s
+			ctx, cancel := context.WithTimeout(f.Context(), 30*time.Second) // Waiting for a single image can take 20 s.
 			defer cancel()
 
 			r, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL+path, nil)
@@ -218,8 +218,8 @@ func TestListsDoWithoutOtherNodes(t *testing.T) {
 	})
 }
 
-// TestPagesLeaveEndpoints checks that the UI changes no answer to programs.
-func TestPagesLeaveEndpoints(t *testing.T) {
+// Enabling the web UI must not change the responses of the registry, admin and health endpoints.
+func TestPagesDoNotShadowAPIEndpoints(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.Want(f.Do("GET", "/v2/", nil), 200, "")
@@ -230,7 +230,7 @@ func TestPagesLeaveEndpoints(t *testing.T) {
 		f.Want(f.Do("POST", "/team/app", nil), 404, apierr.Unsupported)
 		for _, path := range []string{"/healthz", "/readyz", "/metrics", "/token?service=pier"} {
 			if a := f.Do("GET", path, nil); a.StatusCode != 200 || strings.Contains(a.Header.Get("Content-Type"), "html") {
-				t.Errorf("%s answers %d %s", path, a.StatusCode, a.Content)
+				t.Errorf("GET %s = %d %s, want status 200 and no HTML", path, a.StatusCode, a.Content)
 			}
 		}
 	})
@@ -249,13 +249,13 @@ func TestFirstVisitIsSmall(t *testing.T) {
 			total += len(f.Do("GET", path, nil, "Accept-Encoding: gzip").Content)
 		}
 		if t.Logf("%d bytes", total); total > 20_000 {
-			t.Errorf("a first visit takes %d bytes", total)
+			t.Errorf("a first visit downloads %d bytes, want at most 20,000", total)
 		}
 	})
 }
 
-// TestFirstPage checks that an empty registry names a repository that the visitor may push to.
-func TestFirstPage(t *testing.T) {
+// The home page of an empty registry suggests a repository that the visitor may push to.
+func TestEmptyRegistrySuggestsAnAllowedPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root", "admin:**")
@@ -272,7 +272,7 @@ func TestFirstPage(t *testing.T) {
 	})
 }
 
-func TestPageChanges(t *testing.T) {
+func TestTagFormsNeedPermissionAndQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -309,7 +309,7 @@ func TestPageChanges(t *testing.T) {
 			"Sec-Fetch-Site: cross-site", "Content-Type: application/x-www-form-urlencoded"), 403)
 		pointsTo(one)
 
-		// Without a majority, pages stay readable and say so.
+		// Without a quorum, pages stay readable and show a warning, but changes are refused.
 		n.Log.SetAlone(true)
 		f.See(n, "/team/app:1", 200, root, "can&#39;t reach a quorum", "!Delete tag")
 		f.Seen(submit(f, n, "/-/tag/delete", root, rollBack...), 503)
@@ -317,7 +317,7 @@ func TestPageChanges(t *testing.T) {
 	})
 }
 
-func TestPagePreferences(t *testing.T) {
+func TestPagesFollowThemeAndLanguagePreferences(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		a := submit(f, f.Nodes[0], "/-/preferences", "", "theme=dark", "language=ko", "to=/?q=a")
@@ -331,13 +331,14 @@ func TestPagePreferences(t *testing.T) {
 		f.Seen(f.Do("GET", "/", nil, "Accept-Language: fr, en;q=0.5"), 200, `lang="en"`)
 		for _, asset := range []string{"pier.css", "pier.js", "icon.svg"} {
 			if a := f.Do("GET", "/-/assets/"+asset, nil); a.StatusCode != 200 || a.Header.Get("Cache-Control") != "no-cache" {
-				t.Errorf("%s: %d %v", asset, a.StatusCode, a.Header)
+				t.Errorf("the asset %s has status %d and headers %v, want 200 and Cache-Control: no-cache",
+					asset, a.StatusCode, a.Header)
 			}
 		}
 	})
 }
 
-func TestPageOfCluster(t *testing.T) {
+func TestClusterPageShowsNodeStatesAndFindings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -383,7 +384,7 @@ func (noLeader) Status(context.Context) (client.Status, error) {
 	}}, nil
 }
 
-func TestPageOfPolicies(t *testing.T) {
+func TestSettingsTabShowsThePoliciesThatApply(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -401,9 +402,9 @@ func TestPageOfPolicies(t *testing.T) {
 	})
 }
 
-// Four visitors who announce a body and don't send it hold no turn: net/http waits for the body before it sends an
-// error.
-func TestUnfinishedRequestsHoldNoTurn(t *testing.T) {
+// Requests that announce a body but never send it must not use up the slots for rendering pages. This could happen
+// because net/http waits for the body before it sends an error response.
+func TestUnfinishedRequestsDoNotBlockOtherPages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
 		for range ui.MaxPages {

@@ -35,7 +35,7 @@ func TestAllViewsAgreeOnPlatforms(t *testing.T) {
 		list := apitest.Decode[client.Tags](f, f.Do("GET", "/api/v1/tags?repository=app&platforms=true", nil))
 		for _, tag := range list.Tags {
 			if !slices.Equal(tag.Platforms, []string{"linux/arm64"}) {
-				t.Errorf("the tag %s has the platforms %q", tag.Name, tag.Platforms)
+				t.Errorf("the tag %s has the platforms %q, want only linux/arm64", tag.Name, tag.Platforms)
 			}
 		}
 

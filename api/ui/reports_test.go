@@ -22,13 +22,14 @@ import (
 
 const cycloneDX = "application/vnd.cyclonedx+json"
 
+// document returns the content of a file in the testdata of package report.
 func document(f *apitest.Fixture, name string) []byte {
 	data, err := os.ReadFile("../../images/report/testdata/" + name)
 	f.Must(data, err)
 	return data
 }
 
-func TestPagesOfReports(t *testing.T) {
+func TestPagesShowScanReportsAndSBOMs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -91,13 +92,14 @@ func TestDismissedFindingsStayVisible(t *testing.T) {
 		response := f.Want(f.Do("GET", client.Prefix+"/images/inspect?repository=app&tag=1", nil), 200, "")
 		findings := apitest.Decode[client.Image](f, response).Findings
 		if findings == nil || !findings.Scanned || len(findings.Counts) != 2 || len(findings.Dismissed) != 1 {
-			t.Errorf("the API describes the findings as %+v", findings)
+			t.Errorf("the API describes the findings as %+v, want a scanned image with two severities and one dismissal",
+				findings)
 		}
 	})
 }
 
 // Documents are also found under cosign's tag, and in the attestation manifests that BuildKit adds to an index.
-func TestReportsOfAnIndex(t *testing.T) {
+func TestPagesFindTheReportsOfEachPlatform(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -175,7 +177,7 @@ func TestChartsAndDownloads(t *testing.T) {
 		f.WantHeader(got, "Content-Type: application/octet-stream", `Content-Disposition: attachment; filename="a b.html"`,
 			"X-Content-Type-Options: nosniff", "Content-Security-Policy: default-src 'none'; sandbox")
 		if !bytes.Equal(got.Content, content) {
-			t.Errorf("got %d other bytes", len(got.Content))
+			t.Errorf("the download (%d bytes) differs from the pushed file", len(got.Content))
 		}
 		f.See(n, address, 401, "")
 		f.See(n, address, 403, bob)
@@ -186,7 +188,7 @@ func TestChartsAndDownloads(t *testing.T) {
 }
 
 // A manifest can name a blob of another repository. The cache has that report, but must not reveal it.
-func TestReportOfAnotherRepository(t *testing.T) {
+func TestPageDoesNotRevealTheReportOfAnotherRepository(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n, scan := f.Nodes[0], document(f, "grype.cdx.json")

@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestReadmeForm(t *testing.T) {
+func TestReadmeFormValidatesAndSavesTheText(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

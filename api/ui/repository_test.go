@@ -27,20 +27,21 @@ func pushVersions(f *apitest.Fixture, repo string, tags ...string) map[string]st
 	return digests
 }
 
-// follow opens the page that a form's answer leads to, as a browser does.
+// follow follows the redirect after a form submission, as a browser does, and checks the texts on the next page.
 func follow(f *apitest.Fixture, a apitest.Answer, session string, texts ...string) {
 	f.Helper()
 	if a.StatusCode != 303 || len(a.Cookies()) != 1 {
-		f.Fatalf("got %d with the cookies %v: %s", a.StatusCode, a.Cookies(), a.Content)
+		f.Fatalf("the form returned status %d and cookies %v, want 303 and one notice cookie: %s",
+			a.StatusCode, a.Cookies(), a.Content)
 	}
 	notice := a.Cookies()[0].Name + "=" + a.Cookies()[0].Value
 	page := f.See(f.Nodes[0], a.Header.Get("Location"), 200, strings.TrimPrefix(session+"; "+notice, "; "), texts...)
 	if c := page.Cookies(); len(c) != 1 || c[0].MaxAge >= 0 {
-		f.Errorf("the notice stays for the next page: %v", c)
+		f.Errorf("cookies after showing the notice = %v, want one that deletes the notice", c)
 	}
 }
 
-func TestSortedTags(t *testing.T) {
+func TestRepositoryPageSortsAndPaginatesTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		pushVersions(f, "app", "1.10", "main", "1.9", "2.0", "2.0-rc.1")
@@ -60,7 +61,7 @@ func TestSortedTags(t *testing.T) {
 			"sort=version&filter=1.": "1.10 1.9", "sort=size": "big ", "sort=nonsense": "big 2.0-rc.1 2.0 1.9 main 1.10",
 		} {
 			if got := order("/app?" + query); got != want && (query != "sort=size" || !strings.HasPrefix(got, want)) {
-				t.Errorf("%s gives %q, want %q", query, got, want)
+				t.Errorf("the tags listed for ?%s = %q, want %q", query, got, want)
 			}
 		}
 
@@ -71,10 +72,10 @@ func TestSortedTags(t *testing.T) {
 		f.See(f.Nodes[0], "/long?sort=name", 200, "", "<b>1.7</b>", "!<b>1.8</b>", "last=1.7")
 
 		if got := order("/long?sort=name&last=1.7"); got != "1.8 1.9" {
-			t.Errorf("the second page by name has %q", got)
+			t.Errorf("the second page by name has %q, want 1.8 and 1.9", got)
 		}
 		if got := order("/long?sort=version&from=50"); got != "1.1 1.0" {
-			t.Errorf("the second page has %q", got)
+			t.Errorf("the second page by version has %q, want 1.1 and 1.0", got)
 		}
 	})
 }
@@ -96,7 +97,7 @@ func TestRiskyRenameAsksFirst(t *testing.T) {
 	})
 }
 
-func TestFormsOfARepository(t *testing.T) {
+func TestRepositoryFormsRollBackDeleteAndRename(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -140,7 +141,7 @@ func TestFormsOfARepository(t *testing.T) {
 	})
 }
 
-func TestFormsThatRemoveForGood(t *testing.T) {
+func TestPurgeAndEmptyTrashFormsNeedTheAdminPermission(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -178,7 +179,7 @@ func TestFormsThatRemoveForGood(t *testing.T) {
 	})
 }
 
-func TestNamesDescriptionsAndManifests(t *testing.T) {
+func TestPagesShowNamespacesDescriptionsAndRawManifests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -193,13 +194,13 @@ func TestNamesDescriptionsAndManifests(t *testing.T) {
 		f.See(n, "/team/app/", 200, "", "1 repository", `href="/team/app/cache"`)
 		f.See(n, "/team", 200, "", "3 repositories", "!teams")
 		f.See(n, "/tea", 404, "")
-		f.See(n, "/team/app@"+d.Encoded()[:12], 200, "", "/team/app@"+d.String()) // as pages print it
+		f.See(n, "/team/app@"+d.Encoded()[:12], 200, "", "/team/app@"+d.String()) // Pages show digests in this short form.
 		raw := "/team/app@" + d.String() + "?manifest"
 		f.See(n, "/team/app:1", 200, "", `href="`+raw+`"`)
 		a := f.Do("GET", raw, nil)
 		f.WantHeader(a, "Content-Type: application/json")
 		if string(a.Content) != string(body) {
-			t.Errorf("the manifest is %s", a.Content)
+			t.Errorf("the raw manifest = %s, want %s", a.Content, body)
 		}
 
 		f.User("root", "admin:**")
@@ -207,14 +208,15 @@ func TestNamesDescriptionsAndManifests(t *testing.T) {
 		bob := logIn(f, n, "bob")
 		f.See(n, "/team", 200, bob, "1 repository", "!secret", "!cache")
 		f.See(n, raw, 401, "")
-		for _, path := range []string{"/hidden", "/hidden/", "/hidden/app", "/nothing"} { // they must look alike
+		// Hidden and missing repositories must look alike.
+		for _, path := range []string{"/hidden", "/hidden/", "/hidden/app", "/nothing"} {
 			f.See(n, path, 403, bob)
 			f.See(n, path, 401, "")
 		}
 	})
 }
 
-func TestPagesOfPolicies(t *testing.T) {
+func TestPolicyPagesPreviewAndSaveChanges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -249,7 +251,8 @@ func TestPagesOfPolicies(t *testing.T) {
 		_, got, err := n.State.PoliciesOf("team/app")
 		all, _ := n.State.Policies()
 		if err != nil || got.KeepVersions != 2 || !got.SparseIndexes || len(got.Immutable) > 0 || all[0].Quota != 1<<30+7 {
-			t.Errorf("the policy is %+v: %v", all, err)
+			t.Errorf("the policies = %+v, %v, want keep-versions 2, sparse indexes, no immutable tags and the old quota",
+				all, err)
 		}
 		f.See(n, "/team/app?tab=settings", 200, alice, "the 2 highest versions", "may lack platforms", "!Edit the policy")
 		follow(f, submit(f, n, "/-/policy", root, "pattern=team/**", "keep-versions=", "sparse-indexes=", "quota=",

@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestPagesShowLogins(t *testing.T) {
+func TestPagesShowTheLoginNameOfARobot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root")

@@ -33,6 +33,7 @@ const (
 // securityFixture is a node with web pages, and helpers for the Security pages.
 type securityFixture struct{ *apitest.Fixture }
 
+// testSecurity runs a test against a new securityFixture in a synctest bubble.
 func testSecurity(t *testing.T, test func(securityFixture)) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
@@ -49,13 +50,14 @@ func (f securityFixture) attach(repo string, d digest.Digest, content string) di
 	return f.PushFile(repo, apitest.File{Type: cycloneDX, Content: []byte(content), Subject: d})
 }
 
+// pushCritical pushes an image, and attaches a report with one critical finding.
 func (f securityFixture) pushCritical(repo, tag string) digest.Digest {
 	d := f.push(repo, tag)
 	f.attach(repo, d, criticalScan)
 	return d
 }
 
-// scan attaches a report or the mark of a failure, as `pier scan` does.
+// scan attaches a scan report or a record of a failed scan, as `pier scan` does.
 func (f securityFixture) scan(repo string, d digest.Digest, role string) {
 	mediaType, content := cycloneDX, criticalScan
 	annotations := map[string]string{model.AnnotationScanTool: "grype", model.AnnotationScanRole: role}
@@ -77,10 +79,12 @@ func (f securityFixture) addAdministrator() {
 	f.Grant("anonymous", "pull:**")
 }
 
+// use reports images as being in use.
 func (f securityFixture) use(names ...string) {
 	f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", Images: names}), 200, "")
 }
 
+// see loads a page anonymously, checks its texts as Fixture.See does, and returns its HTML.
 func (f securityFixture) see(path string, texts ...string) string {
 	f.Helper()
 	return string(f.See(f.Nodes[0], path, 200, "", texts...).Content)
@@ -166,7 +170,7 @@ func TestSecurityPagesRespectPermissions(t *testing.T) {
 	})
 }
 
-func TestVulnerabilityPage(t *testing.T) {
+func TestVulnerabilityPageListsAffectedAndDismissedImages(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		const path = "/-/vulnerability?id=cve-2026-1234"
 		d := f.pushCritical("app", "1")
@@ -261,14 +265,14 @@ func TestSecurityPageRetriesUnavailableReports(t *testing.T) {
 	})
 }
 
-func TestMonitoringOfScans(t *testing.T) {
+func TestMetricsAndDoctorReportOldAndFailedScans(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		want := func(text string, isPresent bool) {
 			f.Helper()
 			findings := f.Want(f.Do("GET", client.Prefix+client.Diagnose.Path, nil, f.As("root")), 200, "")
 			output := string(f.Do("GET", "/metrics", nil, f.As("root")).Content) + string(findings.Content)
 			if strings.Contains(output, text) != isPresent {
-				f.Errorf("want %q in the metrics or the findings: %v", text, isPresent)
+				f.Errorf("the metrics or doctor findings contain %q = %t, want %t", text, !isPresent, isPresent)
 			}
 		}
 

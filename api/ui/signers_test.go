@@ -21,7 +21,7 @@ func TestCheckMarkMeansVerified(t *testing.T) {
 			for _, path := range []string{"/team/app", "/team/app:1"} {
 				page := f.See(f.Nodes[0], path, 200, "", text)
 				if strings.Contains(string(page.Content), `href="#signature"`) != marked {
-					t.Errorf("%s: want a check mark: %v", path, marked)
+					t.Errorf("the page %s has a check mark = %t, want %t", path, !marked, marked)
 				}
 			}
 		}

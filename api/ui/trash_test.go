@@ -12,7 +12,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestPageOfTrash(t *testing.T) {
+func TestTrashPageListsAndRestoresDeletedItems(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -52,12 +52,12 @@ func TestPageOfTrash(t *testing.T) {
 		f.See(n, "/team/old", 404, alice)
 		f.WantHeader(submit(f, n, restore, alice, "repository=team/old", "to=/-/trash"), "Location: /-/trash")
 
-		// Who may not delete a repository can't take it away from others by giving it a new name.
+		// Restoring a repository under a new name takes it away from its users, so it needs the delete permission.
 		carol := logIn(f, n, "carol")
 		f.See(n, "/-/trash", 200, carol, `aria-label="Restore team/app 1"`, `!name="name"`)
 		f.Seen(submit(f, n, restore, carol, "repository=team/new", "name=carol/new"), 403, "no delete permission on team/new")
 
-		// A name that is in use again needs another one.
+		// If the original name has been reused, the item must be restored under a new name.
 		f.See(n, "/-/trash", 200, alice, `name="tag" value="1-old"`, `name="name" value="team/new-old"`)
 		submit(f, n, restore, alice, "repository=team/new", "name=team/new-old")
 		submit(f, n, "/-/tag/set", alice, "repository=team/app", "tag=1-old", "digest="+one.String())
@@ -74,8 +74,8 @@ func TestPageOfTrash(t *testing.T) {
 	})
 }
 
-// TestLongTrash checks that a list of the trash comes in pages, and that deleting a lot hides nothing of others.
-func TestLongTrash(t *testing.T) {
+// The trash is listed in pages, so that many deletions in one namespace don't hide those in another.
+func TestLargeTrashIsListedCompletely(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -104,7 +104,7 @@ func TestLongTrash(t *testing.T) {
 			var page client.Trash
 			f.Must(nil, json.Unmarshal(f.Want(f.Do("GET", "/api/v1/trash?after="+after, nil), 200, "").Content, &page))
 			if len(page.Deleted) == 0 || len(page.Deleted) > 1000 {
-				t.Fatalf("page %d has %d items", pages, len(page.Deleted))
+				t.Fatalf("page %d has %d items, want 1 to 1000", pages, len(page.Deleted))
 			}
 			for _, item := range page.Deleted {
 				found[client.Deleted{Repository: item.Repository, Tag: item.Tag, Digest: item.Digest}] = true

@@ -7,7 +7,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestUpstreamPages(t *testing.T) {
+func TestUpstreamPagesNeedAnAdministratorAndHidePasswords(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -28,7 +28,7 @@ func TestUpstreamPages(t *testing.T) {
 			f.See(n, path, 403, alice, "!acme")
 			f.See(n, path, 200, root, name, "!"+secret)
 		}
-		f.See(n, "/", 200, alice, "!docker push") // all her names are copies now
+		f.See(n, "/", 200, alice, "!docker push") // Every repository that alice may push to is now a read-only mirror.
 
 		set := func(url string) apitest.Answer {
 			return submit(f, n, "/-/upstream/set", root, "name="+name, "user=acme", "password=", "delay=3d", "url="+url)
