@@ -48,7 +48,7 @@ func TestMirroredImageTakesAttachments(t *testing.T) {
 			"read-only mirror": tagged, "could be run": runnable, "stored here": harness.NewReport(uncached),
 		} {
 			if err := s.Nodes[1].Push(refused); !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("got %v, want %q", err, want)
+				t.Errorf("pushing a forbidden attachment = %v, want an error with %q", err, want)
 			}
 		}
 
@@ -98,7 +98,7 @@ func TestLocalAttachmentStaysUntilItsSubjectGoes(t *testing.T) {
 
 		s.Must(x.PullDigests(report))
 		if n := s.hub.Count("manifests/" + report.Digest.String()); n > 0 {
-			t.Errorf("the upstream got %d requests for the report", n)
+			t.Errorf("the upstream got %d requests for the report, want none", n)
 		}
 
 		noProgress := func(int64, int64) {}
@@ -130,7 +130,7 @@ func TestScanFetchesNothing(t *testing.T) {
 		page, err := client.ListScanTargets.Do(t.Context(), x.Control(), client.ScanTargetsRequest{Tool: "grype"})
 		s.Must(err)
 		if len(page.Targets) != 1 || page.Targets[0].Platform != "linux/amd64" || page.NotStored == 0 {
-			t.Fatalf("got %+v", page)
+			t.Fatalf("scan targets = %+v, want only linux/amd64, and the others counted as not stored", page)
 		}
 
 		for path, status := range map[string]int{
@@ -149,7 +149,7 @@ func TestScanFetchesNothing(t *testing.T) {
 		s.Must(err)
 
 		if n := s.hub.Count() - requests; n > 0 {
-			t.Errorf("the scan has caused %d requests to the upstream", n)
+			t.Errorf("the scan has caused %d requests to the upstream, want none", n)
 		}
 	})
 }
@@ -177,7 +177,8 @@ func TestSyncRemovesReplacedReports(t *testing.T) {
 		expire()
 		s.sync()
 		if s.has(old) || !s.has(next) || !s.has(other) || !s.has(local) {
-			t.Errorf("stored: old %v, next %v, other %v, local %v", s.has(old), s.has(next), s.has(other), s.has(local))
+			t.Errorf("stored reports: old %v, next %v, other %v, local %v; want all but the old one",
+				s.has(old), s.has(next), s.has(other), s.has(local))
 		}
 	})
 }

@@ -15,16 +15,18 @@ import (
 
 const delay = 5 * time.Minute
 
+// delayed configures an upstream to delay the updates of tags.
 func delayed(u *mirror.Upstream) { u.Delay = delay }
 
-func TestDelay(t *testing.T) {
+func TestTagUpdateIsServedOnlyAfterTheDelay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, delayed)
 		old := s.publish("app", "latest", 1000)
-		s.Must(s.Nodes[0].Pull(old)) // a new tag doesn't wait
+		s.Must(s.Nodes[0].Pull(old)) // The first pull of a tag isn't delayed.
 
 		next := s.put(edit(harness.NewImage("app", "latest", 1000), func(m *v1.Manifest) {
-			m.Annotations = map[string]string{v1.AnnotationCreated: "1999-01-01T00:00:00Z"} // the image's date doesn't count
+			// An old creation date doesn't shorten the delay.
+			m.Annotations = map[string]string{v1.AnnotationCreated: "1999-01-01T00:00:00Z"}
 		}))
 		expire()
 		seen := time.Now()
@@ -33,17 +35,17 @@ func TestDelay(t *testing.T) {
 			s.Must(x.Pull(old))
 			_, resp, err := x.Want(http.StatusOK, http.MethodHead, tagPath(old), nil)
 			if s.Must(err); resp.Header.Get("Docker-Content-Digest") != old.Digest.String() {
-				t.Errorf("%s answers a HEAD with %v", x.Name, resp.Header)
+				t.Errorf("%s answers a HEAD with %v, want the digest of the old image", x.Name, resp.Header)
 			}
-			s.Must(x.PullDigests(next)) // a digest doesn't wait, and doesn't move the tag
+			s.Must(x.PullDigests(next)) // A pull by digest isn't delayed, and doesn't move the tag.
 		}
 
 		moves, err := s.Leader().Mirror().Updates.List(hubName)
 		if s.Must(err); len(moves) != 1 || moves[0].To != next.Digest || moves[0].Tag != "latest" {
-			t.Fatalf("waiting: %+v", moves)
+			t.Fatalf("pending updates = %+v, want one that moves latest to the new image", moves)
 		}
 
-		for _, x := range s.Nodes { // the wait survives restarts
+		for _, x := range s.Nodes { // The pending update survives restarts.
 			x.Stop()
 			x.Start()
 			s.WaitReady()
@@ -55,12 +57,12 @@ func TestDelay(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.Must(s.Nodes[1].Pull(next))
 		if n := s.status().Waiting; n != 0 {
-			t.Errorf("%d moves still wait", n)
+			t.Errorf("%d updates are pending after the delay, want none", n)
 		}
 	})
 }
 
-func TestImageThatIsTakenBackNeverArrives(t *testing.T) {
+func TestImageWithdrawnDuringTheDelayIsNeverServed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, delayed)
 		good := harness.NewImage("app", "latest", 1000)
@@ -75,7 +77,7 @@ func TestImageThatIsTakenBackNeverArrives(t *testing.T) {
 	})
 }
 
-func TestAcceptEndsTheWait(t *testing.T) {
+func TestAcceptingAnUpdateEndsItsDelay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, delayed)
 		old := s.publish("app", "latest", 1000)
@@ -83,7 +85,7 @@ func TestAcceptEndsTheWait(t *testing.T) {
 
 		moves := s.Nodes[1].Mirror().Updates
 		if _, err := moves.Accept(t.Context(), admin(), "hub/app", "latest", ""); !errors.Is(err, mirror.ErrNotWaiting) {
-			t.Errorf("before the move: %v", err)
+			t.Errorf("Accept without a pending update = %v, want ErrNotWaiting", err)
 		}
 
 		next := s.publish("app", "latest", 1000)
@@ -92,7 +94,7 @@ func TestAcceptEndsTheWait(t *testing.T) {
 			s.Must(x.Pull(old))
 		}
 
-		s.publish("app", "latest", 1000) // the administrator hasn't seen this one
+		s.publish("app", "latest", 1000) // The administrator hasn't seen this image, so Accept must not pick it.
 		_, err := moves.Accept(t.Context(), admin(), "hub/app", "latest", "")
 		s.Must(err)
 		for _, x := range s.Nodes {
@@ -101,7 +103,7 @@ func TestAcceptEndsTheWait(t *testing.T) {
 
 		fix := s.publish("other", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(fix))
-		fix = s.publish("other", "latest", 1000) // no client asks for it
+		fix = s.publish("other", "latest", 1000) // Accept must find this update although no client has requested it.
 		expire()
 		_, err = moves.Accept(t.Context(), admin(), "hub/other", "latest", "")
 		s.Must(errors.Join(err, s.Nodes[0].Pull(fix)))
@@ -118,13 +120,13 @@ func TestDelayHoldsForSyncs(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(old))
 		time.Sleep(delay)
 		if s.sync(); !s.has(next) {
-			t.Error("the image hasn't arrived")
+			t.Error("the sync run after the delay didn't copy the new image")
 		}
 		s.Must(s.Nodes[0].Pull(next))
 	})
 }
 
-// A client that has the image asks only by HEAD.
+// A client that already has the image sends only a HEAD request.
 func TestDelayHoldsForTagsThatWereOnlyChecked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, delayed)

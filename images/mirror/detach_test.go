@@ -90,13 +90,13 @@ func TestRestoreWarnsAboutMissingLayers(t *testing.T) {
 		s.Must(client.DeleteRepository.Run(t.Context(), operator, client.RepositoryRequest{Repository: img.Repo}))
 		s.Must(client.RestoreRepository.Run(t.Context(), operator, client.RepositoryRequest{Repository: img.Repo, To: "a"}))
 		if !strings.Contains(warning, "a:1 can't be pulled") {
-			t.Errorf("restoring the repository warned %q", warning)
+			t.Errorf("restoring the repository warned %q, want a warning that a:1 can't be pulled", warning)
 		}
 
 		tag := client.SetTagsRequest{Repository: "a", Digest: img.Digest.String(), Tags: []string{"2"}}
 		s.Must(client.SetTags.Run(t.Context(), operator, tag))
 		if !strings.Contains(warning, "a:2 can't be pulled") {
-			t.Errorf("setting a tag warned %q", warning)
+			t.Errorf("setting a tag warned %q, want a warning that a:2 can't be pulled", warning)
 		}
 	})
 }

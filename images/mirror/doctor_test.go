@@ -26,13 +26,14 @@ func TestScrapesRarelyReachTheUpstream(t *testing.T) {
 		}
 
 		if first, next, later := scrapeFor(2), scrapeFor(10), scrapeFor(6); first == 0 || next > 0 || later == 0 {
-			t.Errorf("the upstream got %d requests in two minutes, %d in the next ten, and then %d", first, next, later)
+			t.Errorf("the upstream got %d requests in two minutes, %d in the next ten, and then %d, want some, none and some",
+				first, next, later)
 		}
 
 		before := s.hub.Count()
 		_, err := client.Diagnose.Do(t.Context(), s.Nodes[0].Control(), client.None{})
 		if s.Must(err); s.hub.Count() < before+len(s.Nodes) {
-			t.Errorf("pier doctor has sent %d requests to the upstream", s.hub.Count()-before)
+			t.Errorf("pier doctor has sent %d requests to the upstream, want at least one per node", s.hub.Count()-before)
 		}
 	})
 }

@@ -20,7 +20,8 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// passDays lets the leader apply the policies, and then begins the hours of some days at once, so that leases end.
+// passDays lets the leader apply the retention policies, and then advances the cluster hour by the given number of
+// days, so that leases expire.
 func (s *site) passDays(days int) {
 	s.T.Helper()
 	time.Sleep(time.Hour + 2*time.Minute)
@@ -32,7 +33,7 @@ func (s *site) passDays(days int) {
 	}
 }
 
-// pullInOrder pulls the images, with a pause after each: the state knows the time of a pull to the minute.
+// pullInOrder pulls the images a minute apart, because pull times are recorded only to the minute.
 func (s *site) pullInOrder(all ...harness.Image) {
 	s.T.Helper()
 	for i, img := range all {
@@ -58,9 +59,9 @@ func TestLimitEvictsLeastRecentlyPulled(t *testing.T) {
 			t.Error("an image was evicted while the upstream fails")
 		}
 		s.hub.Fail(nil)
-		s.Within(10*time.Minute, "the copies fit", func() bool { return s.status().Bytes <= 450_000 })
+		s.Within(10*time.Minute, "the cached images fit the limit", func() bool { return s.status().Bytes <= 450_000 })
 		if s.has(idle) || !s.has(pinned) || !s.has(deleted) || !s.has(busy) || !s.has(recent) {
-			t.Errorf("still here: idle %v, pinned %v, deleted %v, busy %v, recent %v",
+			t.Errorf("cached images: idle %v, pinned %v, deleted %v, busy %v, recent %v; want all but idle",
 				s.has(idle), s.has(pinned), s.has(deleted), s.has(busy), s.has(recent))
 		}
 		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
@@ -88,7 +89,7 @@ func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
 
 		err := s.Nodes[0].Mirror().Remove(t.Context(), admin(), hubName, false)
 		if err == nil || !strings.Contains(err.Error(), "hub/app:1 have no layers") {
-			t.Fatalf("removal with an evicted image: %v", err)
+			t.Fatalf("removing an upstream with an evicted image = %v, want a refusal that names hub/app:1", err)
 		}
 
 		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
@@ -105,7 +106,7 @@ func TestNothingIsEvictedDuringBackup(t *testing.T) {
 		s.Must(client.HoldImages.Run(t.Context(), s.Nodes[0].Control(), client.HoldRequest{Backup: "b", Hours: 1}))
 		s.set(func(u *mirror.Upstream) { u.Limit = 1000 })
 		if expire(); !s.has(img) {
-			t.Error("the image was evicted, although that frees nothing")
+			t.Error("the image was evicted during a backup, when eviction can't free any space")
 		}
 	})
 }
@@ -135,7 +136,7 @@ func TestCollectionKeepsMirroredImagesUntilAPolicyDeletesThem(t *testing.T) {
 		s.Must(err)
 		for _, f := range findings {
 			if strings.Contains(f.Message, "lost") || strings.Contains(f.Message, "missing") {
-				t.Errorf("doctor takes a partial copy for damage: %+v", f)
+				t.Errorf("pier doctor reports a partly cached image as damaged: %+v", f)
 			}
 		}
 	})
@@ -149,10 +150,10 @@ func TestQuotaAndImmutableTagsHoldForMirroredImages(t *testing.T) {
 		old, large := s.publish("app", "v1", 1000), s.publish("app", "large", 200_000)
 		s.Must(s.Nodes[0].Pull(old))
 		if err := s.Nodes[0].Pull(large); err == nil || !strings.Contains(err.Error(), "quota") {
-			t.Errorf("above the quota: %v", err)
+			t.Errorf("pulling an image above the quota = %v, want a quota error", err)
 		}
 		if n := s.hub.Count("GET", largest(large).String()); n > 0 {
-			t.Errorf("%d downloads of a layer above the quota", n)
+			t.Errorf("a layer above the quota was downloaded %d times, want 0", n)
 		}
 		s.publish("app", "v1", 1000)
 		expire()
@@ -175,7 +176,7 @@ func TestBackupHasMirroredImagesAndUpstreams(t *testing.T) {
 		point, err := target.Run(t.Context(), x.Control(), quiet)
 		s.Must(err)
 		if found, err := target.Verify(t.Context()); err != nil || len(found.Faults) > 0 {
-			t.Errorf("verify: %v, %v", found.Faults, err)
+			t.Errorf("verifying the backup = %v, %v, want no faults", found.Faults, err)
 		}
 
 		x.Kill()
@@ -183,7 +184,7 @@ func TestBackupHasMirroredImagesAndUpstreams(t *testing.T) {
 		s.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 			lost, err := target.Restore(t.Context(), point, state, blob, quiet)
 			if len(lost) > 0 {
-				t.Errorf("lost: %v", lost)
+				t.Errorf("the restore reports %v as lost, want nothing lost", lost)
 			}
 			return err
 		}))
@@ -235,7 +236,7 @@ func TestEvictionKeepsReportsAndTakesImagesInUseLast(t *testing.T) {
 	})
 }
 
-func TestFullCacheRemembersWhatIsGone(t *testing.T) {
+func TestEvictionRemembersImagesThatTheUpstreamDeleted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, func(u *mirror.Upstream) { u.Limit = 150_000 })
 		s.pullInOrder(s.publish("gone", "1", 100))

@@ -18,7 +18,7 @@ import (
 	"pier/test/kit/upstream"
 )
 
-func TestUpstreamSays404(t *testing.T) {
+func TestUpstream404KeepsCachedTagsAndIsRememberedBriefly(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img := s.publish("app", "1", 1000)
@@ -37,14 +37,14 @@ func TestUpstreamSays404(t *testing.T) {
 		late := s.publish("app", "2", 1000)
 		s.get(tagPath(late), http.StatusNotFound, "MANIFEST_UNKNOWN")
 		if n := s.hub.Count("GET", "/manifests/2"); n != 1 {
-			t.Errorf("the upstream was asked %d times within a minute", n)
+			t.Errorf("the upstream got %d requests for a missing tag within a minute, want 1", n)
 		}
 		expire()
 		s.Must(s.Nodes[0].Pull(late))
 	})
 }
 
-func TestUpstreamFails(t *testing.T) {
+func TestFailingUpstreamCausesStaleResponsesAndBackoff(t *testing.T) {
 	hangUp := func(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
 	for name, tc := range map[string]struct {
 		fault   upstream.Fault
@@ -68,8 +68,8 @@ func TestUpstreamFails(t *testing.T) {
 			s.hub.Fail(tc.fault)
 			began := time.Now()
 			s.wantStale(known, tc.reason)
-			if took := time.Since(began); took > 4*time.Second { // on the fake clock
-				t.Errorf("three pulls took %s", took)
+			if took := time.Since(began); took > 4*time.Second { // This is measured on the fake clock.
+				t.Errorf("three pulls took %s, want at most 4s", took)
 			}
 
 			asked := s.hub.Count()
@@ -77,20 +77,20 @@ func TestUpstreamFails(t *testing.T) {
 				t.Error("the 503 has no Retry-After")
 			}
 			if failure := s.status().Contact.Failure; !strings.Contains(failure, tc.reason) {
-				t.Errorf("the status says %q", failure)
+				t.Errorf("the upstream's status has the failure %q, want it to contain %q", failure, tc.reason)
 			}
 
 			s.hub.Fail(nil)
 			time.Sleep(tc.backoff - 2*time.Second)
 			s.get(tagPath(unknown), http.StatusServiceUnavailable, tc.reason)
 			if n := s.hub.Count() - asked; n > 0 {
-				t.Errorf("%d requests during the backoff", n)
+				t.Errorf("the upstream got %d requests during the backoff, want none", n)
 			}
 
 			time.Sleep(3 * time.Second)
 			s.Must(s.Nodes[0].Pull(unknown))
 			if failure := s.status().Contact.Failure; failure != "" {
-				t.Errorf("afterwards the status says %q", failure)
+				t.Errorf("after the recovery, the upstream's status has the failure %q, want none", failure)
 			}
 		})
 	}
@@ -130,14 +130,14 @@ func TestFailingRepositoryIsReported(t *testing.T) {
 		s.get("/-/upstream?name="+hubName, http.StatusOK, "429 Too Many Requests")
 		findings, err := client.Diagnose.Do(t.Context(), s.Nodes[0].Control(), client.None{})
 		if !strings.Contains(fmt.Sprint(findings), "such as hub/busy") {
-			t.Errorf("pier doctor says %v and %v", findings, err)
+			t.Errorf("pier doctor = %v, %v, want a finding that names hub/busy", findings, err)
 		}
 
 		s.hub.Fail(nil)
 		time.Sleep(2 * time.Second)
 		s.Must(s.Nodes[0].Pull(busy))
 		if failing := s.status().Failing; len(failing) > 0 {
-			t.Errorf("after a successful pull, the status lists %v", failing)
+			t.Errorf("after a successful pull, the status lists %v, want no failing repositories", failing)
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestRefusedNameStopsNoOtherPull(t *testing.T) {
 	})
 }
 
-func TestTagMovesJustBeforeUpstreamDies(t *testing.T) {
+func TestOldImageIsServedIfTheUpstreamFailsDuringAnUpdate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		old := s.publish("app", "latest", 1000)
@@ -172,7 +172,7 @@ func TestTagMovesJustBeforeUpstreamDies(t *testing.T) {
 			s.Must(err)
 		}
 
-		s.wantStale(old, "502") // although the answer about the tag is still fresh
+		s.wantStale(old, "502") // The old image is served although the cached tag lookup hasn't expired.
 		expire()
 		s.wantStale(old, "502")
 
@@ -206,16 +206,16 @@ func TestMirroredImagesAreServedWithoutMajority(t *testing.T) {
 	})
 }
 
-// replace is the fault that answers a GET with other content.
-func replace(body []byte, parts ...string) upstream.Fault {
+// respondWithBody returns a fault that responds to matching GET requests with the given body.
+func respondWithBody(body []byte, parts ...string) upstream.Fault {
 	return upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		w.Header().Set("Content-Type", oci.TypeOCIManifest)
 		_, _ = w.Write(body)
 	}, append(parts, "GET")...)
 }
 
-// endless is the fault that answers a GET with a body that begins with head, and repeats more.
-func endless(head, more string, pause time.Duration, parts ...string) upstream.Fault {
+// respondEndlessly returns a fault that responds to matching GET requests with head, and then repeats more forever.
+func respondEndlessly(head, more string, pause time.Duration, parts ...string) upstream.Fault {
 	return upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 		w.Header().Set("Content-Type", oci.TypeOCIIndex)
 		_, err := fmt.Fprint(w, head)
@@ -226,7 +226,7 @@ func endless(head, more string, pause time.Duration, parts ...string) upstream.F
 	}, append(parts, "GET")...)
 }
 
-func TestHostileManifestsAndLists(t *testing.T) {
+func TestHostileManifestsAndListsAreRejected(t *testing.T) {
 	pages := upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 		w.Header().Set("Link", fmt.Sprintf(`<%s?last=x>; rel="next"`, r.URL.Path))
 		_, _ = fmt.Fprint(w, `{"tags":[`+strings.Repeat(`"a",`, 9999)+`"a"]}`)
@@ -240,11 +240,11 @@ func TestHostileManifestsAndLists(t *testing.T) {
 		fault        upstream.Fault
 		path, reason string
 	}{
-		"wrong manifest":   {replace([]byte("{}"), "/manifests/"), "manifests/1", "wrong bytes"},
-		"endless manifest": {endless("{", kilobytes, 0, "/manifests/"), "manifests/1", "larger than 4 MiB"},
-		"dripping":         {endless("{", " ", 2*time.Second, "/manifests/"), "manifests/1", "doesn't end"},
+		"wrong manifest":   {respondWithBody([]byte("{}"), "/manifests/"), "manifests/1", "wrong bytes"},
+		"endless manifest": {respondEndlessly("{", kilobytes, 0, "/manifests/"), "manifests/1", "larger than 4 MiB"},
+		"dripping":         {respondEndlessly("{", " ", 2*time.Second, "/manifests/"), "manifests/1", "doesn't end"},
 		"not a manifest":   {nil, "manifests/junk", "unusable content"},
-		"endless tags":     {endless(`{"tags":[`, kilobytes, 0, "/tags/"), "tags/list", "larger than 8 MiB"},
+		"endless tags":     {respondEndlessly(`{"tags":[`, kilobytes, 0, "/tags/"), "tags/list", "larger than 8 MiB"},
 		"endless pages":    {pages, "tags/list", "more than 100000 entries"},
 		"redirect loop":    {loop, "manifests/1", "redirects"},
 	} {
@@ -256,7 +256,7 @@ func TestHostileManifestsAndLists(t *testing.T) {
 			s.hub.Fail(tc.fault)
 			s.get("/v2/hub/app/"+tc.path, http.StatusServiceUnavailable, tc.reason)
 			if _, err := s.Nodes[0].State().RepoInfo("hub/app"); !errors.Is(err, fsm.ErrNameUnknown) {
-				t.Errorf("the repository exists: %v", err)
+				t.Errorf("looking up the repository after a hostile response = %v, want ErrNameUnknown", err)
 			}
 
 			s.hub.Fail(nil)
@@ -266,11 +266,11 @@ func TestHostileManifestsAndLists(t *testing.T) {
 	}
 }
 
-func TestHostileLayers(t *testing.T) {
+func TestHostileLayersAreNeitherServedNorStored(t *testing.T) {
 	for name, fault := range map[string]func(size int) upstream.Fault{
-		"wrong":   func(size int) upstream.Fault { return replace(bytes.Repeat([]byte("x"), size), "/blobs/") },
-		"short":   func(int) upstream.Fault { return replace([]byte("x"), "/blobs/") },
-		"endless": func(int) upstream.Fault { return endless("", strings.Repeat("x", 64<<10), 0, "/blobs/") },
+		"wrong":   func(size int) upstream.Fault { return respondWithBody(bytes.Repeat([]byte("x"), size), "/blobs/") },
+		"short":   func(int) upstream.Fault { return respondWithBody([]byte("x"), "/blobs/") },
+		"endless": func(int) upstream.Fault { return respondEndlessly("", strings.Repeat("x", 64<<10), 0, "/blobs/") },
 	} {
 		for _, size := range []int{1000, 1 << 20} {
 			bubble.Run(t, fmt.Sprint(name, " ", size), func(t *testing.T) {
@@ -282,12 +282,12 @@ func TestHostileLayers(t *testing.T) {
 				for _, x := range s.Nodes {
 					resp, got, err := x.Do(http.MethodGet, blobPath(img, layer), nil)
 					if err == nil && resp.StatusCode != http.StatusServiceUnavailable {
-						t.Errorf("%s answers %s with %d bytes", x.Name, resp.Status, len(got))
+						t.Errorf("%s answers %s with %d bytes, want 503 or an aborted response", x.Name, resp.Status, len(got))
 					}
-					// A client that has got a part learns the reason when it tries again.
+					// A client whose download was aborted learns the reason when it retries.
 					got, _, err = x.Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(img, layer), nil)
 					if err != nil || !bytes.Contains(got, []byte("the upstream hub.example fails")) {
-						t.Errorf("%s: %.200s, %v", x.Name, got, err)
+						t.Errorf("retrying the layer on %s = %.200s, %v, want a 503 that blames the upstream", x.Name, got, err)
 					}
 				}
 
@@ -312,9 +312,9 @@ func TestShortAnswerBreaksNoLaterPull(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 4<<20)
 		path := blobPath(img, largest(img))
-		s.hub.Fail(replace([]byte("under maintenance"), "/blobs/"))
+		s.hub.Fail(respondWithBody([]byte("under maintenance"), "/blobs/"))
 		if resp, _, err := s.Nodes[0].Do(http.MethodGet, path, nil); err == nil && resp.StatusCode == http.StatusOK {
-			t.Fatal("the page was served as the layer")
+			t.Fatal("the upstream's maintenance page was served as the layer")
 		}
 		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 			_, _ = fmt.Fprint(w, "still under maintenance")
@@ -338,7 +338,7 @@ func TestBrokenRepositoryDoesNotEndASyncRun(t *testing.T) {
 
 		s.set(copyAll)
 		if last := s.sync(); last.Error != "" || last.Failed != 40 || !s.has(working) {
-			t.Errorf("the sync run: %+v", last)
+			t.Errorf("the sync run = %+v, want it to finish with 40 failures and copy the working image", last)
 		}
 	})
 }

@@ -45,6 +45,7 @@ func start(t *testing.T, n int, change func(*mirror.Upstream)) *site {
 // idle minutes. A longer one delays the first election, until which the nodes keep opening TLS connections.
 func calm(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 2 * time.Second }
 
+// withHub starts the upstream hub.example, and adds it to a running cluster.
 func withHub(c *harness.Cluster, change func(*mirror.Upstream)) *site {
 	s := &site{Cluster: c, hub: &upstream.Registry{}}
 	s.url = s.serve(s.hub)
@@ -92,6 +93,7 @@ func (s *site) publish(repo, tag string, sizes ...int) harness.Image {
 	return s.put(harness.NewImage(repo, tag, sizes...))
 }
 
+// put stores an image in the upstream, and returns it under its mirrored name.
 func (s *site) put(img harness.Image) harness.Image {
 	s.hub.Put(img.Repo, img.Tag, img.Manifest, img.Blobs)
 	img.Repo = "hub/" + img.Repo
@@ -186,6 +188,7 @@ func (s *site) has(img harness.Image) bool {
 	return s.Leader().State().IsComplete(oci.Repo(img.Repo), img.Digest)
 }
 
+// status returns the leader's status of the upstream.
 func (s *site) status() mirror.Status {
 	all, err := s.Leader().Mirror().Status(s.T.Context())
 	s.Must(err)

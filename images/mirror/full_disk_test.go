@@ -57,6 +57,7 @@ func (s *site) cacheImages(n, size int) []harness.Image {
 	return cached
 }
 
+// fillDisks leaves only the given number of free bytes on the nodes with the given indexes.
 func (s *site) fillDisks(free int64, nodes ...int) {
 	for _, i := range nodes {
 		s.Nodes[i].Disk.Fill(free)
@@ -140,7 +141,7 @@ func TestFullNodeDelegatesDownloads(t *testing.T) {
 		leader.Disk.Fill(0)
 		cache.Disk.Fill(0)
 
-		// With this many repositories, the full leader is almost certainly in charge of some.
+		// With this many repositories, the leader is almost certainly responsible for downloading some of them.
 		for i := range 16 {
 			img := s.publish(fmt.Sprint("app", i), "1", 300_000)
 			through := []*harness.Node{leader, cache}[i%2]

@@ -9,6 +9,7 @@ import (
 	"pier/test/kit/upstream"
 )
 
+// head sends a HEAD request for an image's tag to a node, and expects status 200.
 func (s *site) head(x *harness.Node, img harness.Image) {
 	s.T.Helper()
 	_, _, err := x.Want(http.StatusOK, http.MethodHead, tagPath(img), nil)
@@ -23,7 +24,7 @@ func (s *site) wantDownloads(img harness.Image, want int) {
 }
 
 // A client that already has an index never fetches it (goharbor/harbor#19910).
-func TestPulledPlatformBringsItsCheckedIndex(t *testing.T) {
+func TestPullingAPlatformCachesAnIndexSeenOnlyByHEAD(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		var indexes []harness.Image

@@ -14,7 +14,7 @@ func TestOtherNameOfDockerHubFindsItsUpstream(t *testing.T) {
 
 		repo, ok := all.Resolve(ns, "team/app")
 		if !ok || string(repo) != name+"/team/app" || !all.Mirrors(ns) {
-			t.Errorf("with the upstream %s: got %q, %v", name, repo, ok)
+			t.Errorf("with the upstream %s, Resolve = %q, %v, want team/app to be mirrored under that name", name, repo, ok)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestPrefetchStopsAtAnOutage(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(img))
 		s.Eventually("the prefetch has failed", func() bool { return s.Nodes[0].Logged("can't fetch the rest") > 0 })
 		if n := s.hub.Count("/manifests/sha256-"); n > 0 {
-			t.Errorf("%d requests for attachment tags followed the outage", n)
+			t.Errorf("%d requests for attachment tags followed the outage, want none", n)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func TestAllowPatternThatBeginsWithThePrefixIsRefused(t *testing.T) {
 		} {
 			u.Allow = []string{text}
 			if err := m.Check(u); (err != nil) != wantRefusal {
-				t.Errorf("%s: got %v, want a refusal: %t", text, err, wantRefusal)
+				t.Errorf("checking the allow pattern %s = %v, want a refusal: %t", text, err, wantRefusal)
 			}
 		}
 	})

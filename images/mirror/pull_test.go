@@ -23,10 +23,10 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// expire waits until no answer of the upstream is remembered.
+// expire waits until all cached responses of the upstream have expired.
 func expire() { time.Sleep(time.Minute + time.Second) }
 
-// slow is the fault that sends 64 KiB every 50 ms, and counts the bytes.
+// slow returns a fault that sends blobs at 64 KiB every 50 ms, and adds the number of bytes to sent.
 func slow(sent *atomic.Int64) upstream.Fault {
 	return upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		right := httptest.NewRecorder()
@@ -52,7 +52,7 @@ func slow(sent *atomic.Int64) upstream.Fault {
 	}, "GET", "/blobs/")
 }
 
-// open begins a GET at a node.
+// open sends a GET request to a node, and returns the unread response body.
 func (s *site) open(ctx context.Context, x *harness.Node, path string) io.ReadCloser {
 	s.T.Helper()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, x.URL()+path, nil)
@@ -85,13 +85,13 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 
 			for d := range img.Blobs {
 				if n := s.hub.Count("GET", d.String()); n != 1 {
-					t.Errorf("a layer of %d bytes was downloaded %d times", len(img.Blobs[d]), n)
+					t.Errorf("a layer of %d bytes was downloaded %d times, want once", len(img.Blobs[d]), n)
 				}
 			}
 
 			missingAttachments := s.hub.Count("GET", "/manifests/sha256-")
 			if n := s.hub.Count("GET", "/manifests/") - missingAttachments; n != 1 {
-				t.Errorf("the manifest was fetched %d times", n)
+				t.Errorf("the manifest was fetched %d times, want once", n)
 			}
 
 			s.hub.Fail(upstream.Status(http.StatusBadGateway))
@@ -123,12 +123,13 @@ func TestFirstPullStreams(t *testing.T) {
 			first := make([]byte, 1)
 			_, err := io.ReadFull(body, first)
 			if s.Must(err); sent.Load() > 4<<20/10 {
-				t.Errorf("%s sent the first byte after %d of the upstream", x.Name, sent.Load())
+				t.Errorf("%s sent its first byte after the upstream had sent %d bytes, want at most a tenth of the layer",
+					x.Name, sent.Load())
 			}
 
 			rest, err := io.ReadAll(body)
 			if s.Must(err); !bytes.Equal(append(first, rest...), img.Blobs[largest(img)]) {
-				t.Errorf("%s sent other bytes", x.Name)
+				t.Errorf("the layer that %s served differs from the upstream's", x.Name)
 			}
 		}
 	})
@@ -152,16 +153,16 @@ func TestPullsSurviveKilledNode(t *testing.T) {
 				pulls.Go(func() {
 					got, _, err := x.Want(http.StatusOK, http.MethodGet, blobPath(img, layer), nil)
 					if err != nil || digest.FromBytes(got) != layer {
-						t.Errorf("%s sent %d bytes: %v", x.Name, len(got), err)
+						t.Errorf("%s sent %d bytes with error %v, want the intact layer", x.Name, len(got), err)
 					}
 				})
 			}
 
-			s.Eventually("half of the layer is here", func() bool { return sent.Load() >= 2<<20 })
+			s.Eventually("half of the layer is downloaded", func() bool { return sent.Load() >= 2<<20 })
 			s.Nodes[victim].Kill()
 			pulls.Wait()
 			if sent.Load() > 5<<20 {
-				t.Errorf("the upstream sent %d bytes for a layer of 4 MiB", sent.Load())
+				t.Errorf("the upstream sent %d bytes for a layer of 4 MiB, want at most 5 MiB", sent.Load())
 			}
 
 			s.Nodes[victim].Start()
@@ -170,7 +171,7 @@ func TestPullsSurviveKilledNode(t *testing.T) {
 	}
 }
 
-func TestDownloadOutlivesClientAndCuts(t *testing.T) {
+func TestDownloadSurvivesClientAndUpstreamDisconnects(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 2<<20)
@@ -187,14 +188,15 @@ func TestDownloadOutlivesClientAndCuts(t *testing.T) {
 		s.open(ctx, s.Nodes[0], blobPath(img, largest(img)))
 		leave()
 
-		s.Eventually("the image is whole", func() bool { return s.has(img) })
+		s.Eventually("the image is completely stored", func() bool { return s.has(img) })
 		if s.hub.Count("bytes=") < 2 || sent.Load() > 2<<20+1000 {
-			t.Errorf("%d requests had a range, and the upstream sent %d bytes", s.hub.Count("bytes="), sent.Load())
+			t.Errorf("%d requests had a range, and the upstream sent %d bytes, want at least 2 and about 2 MiB",
+				s.hub.Count("bytes="), sent.Load())
 		}
 	})
 }
 
-func TestRangeOfNewLayer(t *testing.T) {
+func TestRangeOfAnUncachedLayerIsServed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		for i, x := range s.Nodes {
@@ -202,13 +204,13 @@ func TestRangeOfNewLayer(t *testing.T) {
 			got, _, err := x.Want(http.StatusPartialContent, http.MethodGet, blobPath(img, largest(img)), nil,
 				"Range", "bytes=700000-700099")
 			if s.Must(err); !bytes.Equal(got, img.Blobs[largest(img)][700_000:700_100]) {
-				t.Errorf("%s sent other bytes", x.Name)
+				t.Errorf("the range that %s served differs from that part of the layer", x.Name)
 			}
 		}
 	})
 }
 
-// Docker Hub counts each GET of a manifest, and no HEAD.
+// Docker Hub's rate limit counts GET requests for manifests, but not HEAD requests.
 func TestTagIsCheckedOnceAMinute(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
@@ -222,18 +224,18 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 			s.Must(x.Pull(old))
 		}
 		if n := s.hub.Count("/manifests/latest"); n != 1 {
-			t.Errorf("the tag was asked for %d times", n)
+			t.Errorf("the upstream got %d requests for the tag within a minute, want 1", n)
 		}
 
 		expire()
 		for _, x := range s.Nodes {
 			_, resp, err := x.Want(http.StatusOK, http.MethodHead, tagPath(next), nil)
 			if s.Must(err); resp.Header.Get("Docker-Content-Digest") != next.Digest.String() {
-				t.Errorf("%s answers a HEAD with %v", x.Name, resp.Header)
+				t.Errorf("%s answers a HEAD with %v, want the digest of the new image", x.Name, resp.Header)
 			}
 		}
 		if n := s.hub.Count("GET", "/manifests/"+next.Digest.String()); n != 1 {
-			t.Errorf("the new manifest was downloaded %d times", n)
+			t.Errorf("the new manifest was downloaded %d times, want once", n)
 		}
 
 		// containerd asks for the tag by HEAD, and then for the digest.
@@ -245,7 +247,7 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 	})
 }
 
-func TestOneLayerBringsItsImageAndSignatures(t *testing.T) {
+func TestPullingOneLayerPrefetchesItsImageAndSignatures(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, parts := s.publishIndex("app", "1", "amd64", "arm64")
@@ -265,12 +267,12 @@ func TestOneLayerBringsItsImageAndSignatures(t *testing.T) {
 		s.get("/v2/hub/app/referrers/"+parts[0].Digest.String(), http.StatusOK, sbom.Digest.String())
 
 		if n := s.hub.Count(parts[1].Digest.String()); n > 0 {
-			t.Errorf("%d requests for a platform that no client has pulled", n)
+			t.Errorf("the upstream got %d requests for a platform that no client has pulled, want none", n)
 		}
 	})
 }
 
-func TestListsMergeBothSides(t *testing.T) {
+func TestListsMergeCachedAndUpstreamEntries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		gone, there := s.publish("app", "a", 10), s.publish("app", "b", 10)
@@ -311,22 +313,22 @@ func TestMirroredRepositoriesTakeNoPushes(t *testing.T) {
 		s.Must(s.Nodes[0].Push(harness.NewImage("hub/ours", "2", 10)))
 		s.get("/v2/hub/other/manifests/1", http.StatusNotFound, "")
 		if n := s.hub.Count(); n > 0 {
-			t.Errorf("%d requests for names that don't belong to the upstream", n)
+			t.Errorf("the upstream got %d requests for repositories that it doesn't mirror, want none", n)
 		}
 
 		err := s.Nodes[0].Push(harness.NewImage("hub/team/app", "1", 10))
 		if err == nil || !strings.Contains(err.Error(), "405") || !strings.Contains(err.Error(), "hub.example/team/app") {
-			t.Errorf("a push to a copy: %v", err)
+			t.Errorf("pushing to a mirrored repository = %v, want a 405 that names the upstream repository", err)
 		}
 
 		names, err := s.Nodes[0].Mirror().Collisions(t.Context(), s.status().Upstream, 10)
 		if s.Must(err); len(names) != 1 || names[0] != oci.Repo(ours.Repo) {
-			t.Errorf("collisions: %v", names)
+			t.Errorf("local repositories that collide with the upstream = %v, want only hub/ours", names)
 		}
 	})
 }
 
-func TestCounters(t *testing.T) {
+func TestStatusReportsHitsMissesAndRateLimit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img := s.publish("app", "1", 300_000)
@@ -348,15 +350,16 @@ func TestCounters(t *testing.T) {
 
 		got := s.status()
 		if got.Misses != 2 || got.Hits != 4 || got.FetchedBytes != size || got.Images != 1 || got.Bytes != size {
-			t.Errorf("%+v, %d images, %d bytes; the image has %d", got.Counters, got.Images, got.Bytes, size)
+			t.Errorf("the status has %+v, %d images and %d bytes, want 2 misses, 4 hits, 1 image and %d bytes",
+				got.Counters, got.Images, got.Bytes, size)
 		}
 		if l := got.RateLimit; l.Remaining != 143 || l.Limit != 200 || l.Window != 6*time.Hour {
-			t.Errorf("%+v", l)
+			t.Errorf("the rate limit = %+v, want 143 of 200 remaining in a window of 6h", l)
 		}
 	})
 }
 
-func TestTagsOfOneImageAllArrive(t *testing.T) {
+func TestAllCheckedTagsOfAnImageAreCached(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := harness.NewImage("app", "3", 10)

@@ -19,7 +19,7 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// quarantine is a site with a gate for the tags v*. Anyone may pull from it.
+// quarantine is a site whose policy requires a scan before it serves the tags v*. Anyone may pull from it.
 type quarantine struct {
 	*site
 	scanner *harness.Client
@@ -60,7 +60,7 @@ func (q quarantine) scan(all ...harness.Image) {
 	}
 }
 
-// wantRefused checks that all nodes refuse a tag by HEAD and GET, and that the refusal names the image in the way.
+// wantRefused checks that all nodes refuse a tag, and that the refusal names the image that needs a scan.
 func (q quarantine) wantRefused(img harness.Image) {
 	q.T.Helper()
 

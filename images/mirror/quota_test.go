@@ -25,7 +25,7 @@ func TestFullQuotaEvictsCachedImages(t *testing.T) {
 		s.setPolicy(client.Policy{Pattern: "**", Quota: 500_000})
 		cached := s.cacheImages(8, 100_000)
 		if s.has(cached[0]) || !s.has(cached[7]) {
-			t.Error("the oldest image didn't make way for the newest")
+			t.Error("the full quota didn't evict the oldest image and keep the newest")
 		}
 
 		// Only a walk of all files can find a file that the state has never listed.
@@ -69,10 +69,10 @@ func TestContentThatCannotBeEvictedStopsNoPush(t *testing.T) {
 		wantQuotaError("a push above the quota", node.Push(harness.NewImage("team/app", "2", 200_000)))
 		wantQuotaError("a pull of a new image", node.Pull(s.publish("junk", "2", 1000)))
 		if full := node.Mirror().FullQuotas(time.Minute); !slices.Equal(full, []string{"**"}) {
-			t.Errorf("the full quotas are %q", full)
+			t.Errorf("the full quotas are %q, want only **", full)
 		}
 
-		// Content counts as soon as it stops being mirrored.
+		// Content counts against the quota for pushes as soon as it stops being mirrored.
 		_, err := node.Images().Repositories.Rename(t.Context(), admin(), "hub/junk", "team/junk")
 		wantQuotaError("a rename", err)
 

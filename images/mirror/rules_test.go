@@ -71,7 +71,7 @@ func TestDeletionDoesNotEndTheDelay(t *testing.T) {
 			time.Sleep(delay)
 			s.Must(s.Nodes[0].Pull(hijacked))
 			if n := s.status().Waiting; n != 0 {
-				t.Errorf("%d updates are still pending", n)
+				t.Errorf("%d updates are still pending, want none", n)
 			}
 		})
 	}
@@ -117,7 +117,7 @@ func TestRefusedPurgeBlocksNothing(t *testing.T) {
 
 		_, err := s.Leader().Images().Repositories.Purge(t.Context(), admin(), "hub/app", platforms[1].Digest)
 		if !errors.Is(err, fsm.ErrManifestUnknown) {
-			t.Fatalf("purging an image that isn't stored: %v", err)
+			t.Fatalf("purging an image that isn't stored = %v, want ErrManifestUnknown", err)
 		}
 		s.pullPlatforms(index, platforms[1])
 	})
@@ -150,7 +150,7 @@ func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
 			"remove the upstream": node.Mirror().Remove(t.Context(), admin(), hubName, false),
 		} {
 			if err == nil {
-				t.Errorf("it is possible to %s", action)
+				t.Errorf("%q succeeded despite the excluded repository, want a refusal", action)
 			}
 		}
 
@@ -195,7 +195,7 @@ func TestExcludedRepositoryGetsNoNewNameThroughTheTrash(t *testing.T) {
 
 		_, err := repositories.Restore(t.Context(), admin(), "hub/private", "mine")
 		if _, isRefused := errors.AsType[*images.RequestError](err); !isRefused {
-			t.Fatalf("restoring an excluded repository under another name: %v", err)
+			t.Fatalf("restoring an excluded repository under another name = %v, want a RequestError", err)
 		}
 
 		s.set(func(u *mirror.Upstream) { u.Allow = nil })

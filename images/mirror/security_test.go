@@ -37,7 +37,7 @@ func TestPrivateLayerStaysPrivate(t *testing.T) {
 
 		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
 		if last := s.sync(); last.Failed != 1 {
-			t.Errorf("the sync run: %+v", last)
+			t.Errorf("the sync run = %+v, want one failure for the image with the private layer", last)
 		}
 		s.get(blobPath(bait, largest(private)), http.StatusNotFound, "BLOB_UNKNOWN")
 
@@ -57,7 +57,7 @@ func TestLayerIsDownloadedOnceFromEachUpstream(t *testing.T) {
 		}
 
 		if n := s.hub.Count("GET", largest(img).String()); n != 1 {
-			t.Errorf("got %d downloads, want 1", n)
+			t.Errorf("the shared layer was downloaded %d times, want once", n)
 		}
 	})
 }
@@ -114,6 +114,7 @@ func (a *tokenService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(map[string]any{"token": token, "expires_in": 300})
 }
 
+// guard is an upstream.Fault that challenges every request without a valid token.
 func (a *tokenService) guard(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	if _, ok := a.valid.Load(r.Header.Get("Authorization")); ok {
 		next.ServeHTTP(w, r)
@@ -132,7 +133,7 @@ func TestTokensAreReusedUntilTheyExpire(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 10, 20, 30)))
 		s.Must(s.Nodes[0].Pull(s.publish("app", "2", 10, 20, 30)))
 		if n := tokens.issued.Load(); n != 1 {
-			t.Errorf("%d tokens for two pulls", n)
+			t.Errorf("%d tokens were issued for two pulls, want 1", n)
 		}
 		tokens.valid.Clear()
 		s.Must(s.Nodes[0].Pull(s.publish("app", "3", 10)))
@@ -140,7 +141,7 @@ func TestTokensAreReusedUntilTheyExpire(t *testing.T) {
 		s.set(func(u *mirror.Upstream) { u.Password = "hunter3" })
 		body, _, err := s.Nodes[0].Want(http.StatusServiceUnavailable, http.MethodGet, "/v2/hub/app/manifests/4", nil)
 		if s.Must(err); !strings.Contains(string(body), "401") || strings.Contains(string(body), "hunter") {
-			t.Errorf("with a wrong password: %s", body)
+			t.Errorf("the response with a wrong upstream password = %s, want it to mention 401 but not the password", body)
 		}
 		if s.Nodes[0].Logged("hunter") > 0 {
 			t.Error("the log has the password")
@@ -159,7 +160,7 @@ func TestCredentialsFollowNoRedirect(t *testing.T) {
 			var storage string
 			storage = s.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if login := r.Header.Get("Authorization"); login != "" {
-					t.Errorf("%s: another server got %q at %s", scheme, login, r.URL.Path)
+					t.Errorf("%s: the redirect target received the credentials %q at %s, want none", scheme, login, r.URL.Path)
 				}
 				if challenge.Load() {
 					w.Header().Set("WWW-Authenticate", fmt.Sprintf(`%s realm="%s/token"`, scheme, storage))
@@ -194,7 +195,7 @@ func TestCredentialsFollowNoRedirect(t *testing.T) {
 	}
 }
 
-func TestRedirectsToInsideAreRefused(t *testing.T) {
+func TestRedirectsToInternalAddressesAreRefused(t *testing.T) {
 	for _, target := range []string{"http://169.254.169.254/latest/meta-data", "http://[fd00:ec2::254]/"} {
 		bubble.Run(t, target, func(t *testing.T) {
 			s := start(t, 1, nil)
@@ -207,7 +208,8 @@ func TestRedirectsToInsideAreRefused(t *testing.T) {
 	}
 }
 
-// An upstream that is removed while it fetches, or one that meets a pushed repository, changes nothing.
+// The state refuses mirrored content if its upstream was removed during the fetch, or if the repository holds pushed
+// images.
 func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -228,29 +230,30 @@ func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 				}
 
 				if _, err := propose(t.Context(), admin(), cmd); !errors.Is(err, fsm.ErrNotMirrored) {
-					t.Errorf("%T of %s in %s: %v", cmd, name, repo, err)
+					t.Errorf("%T from the upstream %s in %s = %v, want ErrNotMirrored", cmd, name, repo, err)
 				}
 			}
 		}
 	})
 }
 
-// Clients must not take a pushed image for one of the upstream.
+// Clients must not be able to mistake a pushed image for one that came from the upstream.
 func TestNamesOutsideAllowCannotBeForged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
 		x := s.Nodes[0]
-		s.Must(x.Push(harness.NewImage("hub/team/redis", "1", 10))) // the administrator has chosen this prefix
+		// This is allowed, because the administrator chose the prefix hub.
+		s.Must(x.Push(harness.NewImage("hub/team/redis", "1", 10)))
 		s.get("/v2/team/redis/manifests/1?ns=hub.example", http.StatusNotFound, "")
 
 		u := mirror.NewUpstream(mirror.DockerHub)
 		u.URL, u.Network, u.Allow = s.url, egress.Loopback, []string{"library/*"}
 		s.Must(x.Mirror().Put(t.Context(), admin(), u))
 		if err := x.Push(harness.NewImage("docker.io/team/redis", "1", 10)); !strings.Contains(fmt.Sprint(err), "405") {
-			t.Errorf("a push to a name of Docker Hub: %v", err)
+			t.Errorf("pushing to a name under docker.io = %v, want status 405", err)
 		}
 		if u.As = ""; u.Check() == nil {
-			t.Error("bare names may be looked for on Docker Hub")
+			t.Error("Check accepts Docker Hub as an upstream without a prefix, want an error")
 		}
 	})
 }

@@ -15,7 +15,8 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// demandSignatures lets anonymous clients pull the copies that the returned key has signed.
+// demandSignatures sets a policy under which anonymous clients can pull only the mirrored images that the returned key
+// has signed.
 func (s *site) demandSignatures() cosign.Key {
 	key, ctx, control := cosign.NewKey(), s.T.Context(), s.Leader().Control()
 	s.Must(client.AddUser.Run(ctx, control, client.UserRequest{Name: "root", Password: "a long password"}))
@@ -58,7 +59,7 @@ func TestMirroredImagesNeedSignatures(t *testing.T) {
 		asked := s.hub.Count()
 		s.wantStatus(403, unsigned, unsigned.Digest.String())
 		if more := s.hub.Count() - asked; more > 0 {
-			t.Errorf("refused pulls have caused %d more requests to the upstream", more)
+			t.Errorf("refused pulls have caused %d more requests to the upstream, want none", more)
 		}
 
 		s.putArtifact("app", key.Sign(unsigned.Digest))

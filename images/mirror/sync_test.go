@@ -21,6 +21,7 @@ import (
 	"pier/test/kit/upstream"
 )
 
+// copyAll configures an upstream to sync all of its repositories.
 func copyAll(u *mirror.Upstream) { u.Ahead = []string{"**"} }
 
 // sync asks for a sync run, and returns its result.
@@ -32,7 +33,7 @@ func (s *site) sync() mirror.Progress {
 	return s.status().Sync.Last
 }
 
-// tags returns the tags of a repository here, the newest first.
+// tags returns the locally stored tags of a repository, the newest first.
 func (s *site) tags(repo oci.Repo) (names []string) {
 	tags, _, err := s.Leader().State().TagsByTime(repo, "", 100)
 	s.Must(err)
@@ -42,7 +43,7 @@ func (s *site) tags(repo oci.Repo) (names []string) {
 	return names
 }
 
-func TestMigration(t *testing.T) {
+func TestSyncMigratesAWholeRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, parts := s.publishIndex("team/app", "1", "amd64", "arm64")
@@ -56,17 +57,17 @@ func TestMigration(t *testing.T) {
 		copyAll(&u)
 		plan := s.Nodes[1].Mirror().Syncer.Plan(t.Context(), u)
 		if plan.Repositories != 3 || plan.Tags != 4 || plan.Bytes < 306_000 || plan.Bytes > 310_000 {
-			t.Errorf("the plan: %+v", plan)
+			t.Errorf("the sync plan = %+v, want 3 repositories, 4 tags and 306,000 to 310,000 bytes", plan)
 		}
 		if s.status().Repositories > 0 || s.hub.Count("GET", "/blobs/") > 0 {
-			t.Error("the plan has copied something")
+			t.Error("planning the sync copied content, want a dry run")
 		}
 
 		s.set(copyAll)
 		last := s.sync()
 		if last.Failed != 1 || last.Failures[0].Image != "hub/team/old:1" ||
 			!strings.Contains(last.Failures[0].Reason, "lacks the layer") {
-			t.Errorf("the sync run: %+v", last)
+			t.Errorf("the sync run = %+v, want one failure for the missing layer of hub/team/old:1", last)
 		}
 		downloads := s.hub.Count("GET", "/team/app/blobs/") + s.hub.Count("GET", "/team/app/manifests/")
 		if again := s.sync(); again.Changed > 0 || again.Bytes > 0 ||
@@ -75,7 +76,7 @@ func TestMigration(t *testing.T) {
 		}
 		m := s.Nodes[0].Mirror()
 		if err := m.Remove(t.Context(), admin(), hubName, false); err == nil || !strings.Contains(err.Error(), "--force") {
-			t.Errorf("removal with a missing image: %v", err)
+			t.Errorf("removing the upstream while an image is missing = %v, want an error that suggests --force", err)
 		}
 		s.Must(m.Remove(t.Context(), admin(), hubName, true))
 		s.hub.Fail(upstream.Silence)
@@ -104,10 +105,10 @@ func TestSyncedTagsKeepTheirAge(t *testing.T) {
 		s.set(copyAll)
 		s.sync()
 		if got := s.tags("hub/dated"); !slices.Equal(got, []string{"a", "z", "m"}) {
-			t.Errorf("by the images' times: %v", got)
+			t.Errorf("the tags of dated images = %v, want [a z m], in the order of their creation times", got)
 		}
 		if got := s.tags("hub/undated"); !slices.Equal(got, []string{"1.11", "1.10", "1.9", "1.8"}) {
-			t.Errorf("without times: %v", got)
+			t.Errorf("the tags of undated images = %v, want 1.11 down to 1.8", got)
 		}
 
 		s.hub.Delete("broken", largest(s.publish("broken", "1", 1000)).String())
@@ -125,7 +126,7 @@ func TestSyncedTagsKeepTheirAge(t *testing.T) {
 	})
 }
 
-func TestTagsAndPlatformsNarrow(t *testing.T) {
+func TestSyncCopiesOnlySelectedTagsAndPlatforms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		index, parts := s.publishIndex("app", "v1", "amd64", "arm64")
@@ -134,24 +135,24 @@ func TestTagsAndPlatformsNarrow(t *testing.T) {
 		devSignature := s.publish("app", "sha256-"+dev.Digest.Encoded()+".sig", 10)
 		other := s.publish("other", "v1", 10)
 
-		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "_catalog")) // as Docker Hub
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "_catalog")) // Docker Hub refuses its catalog too.
 		s.set(func(u *mirror.Upstream) {
 			u.Ahead, u.Tags, u.Platforms = []string{"app"}, []string{"v*"}, []string{"linux/arm64"}
 		})
 		if last := s.sync(); last.Failed > 0 || last.Error != "" {
-			t.Errorf("%+v", last)
+			t.Errorf("the filtered sync run = %+v, want no failures", last)
 		}
 
 		if !s.has(index) || !s.has(parts[1]) || !s.has(signature) {
-			t.Error("something that was selected is missing")
+			t.Error("the selected index, its arm64 image or its signature wasn't copied")
 		}
 		if s.has(parts[0]) || s.has(dev) || s.has(devSignature) || s.has(other) {
-			t.Error("something that wasn't selected was copied")
+			t.Error("the sync run copied a platform, tag or repository that wasn't selected")
 		}
 
 		s.set(copyAll)
 		if last := s.sync(); !strings.Contains(last.Error, "name each of them") {
-			t.Errorf("without a catalog: %+v", last)
+			t.Errorf("the sync run without a catalog = %+v, want an error that advises naming each repository", last)
 		}
 	})
 }
@@ -163,19 +164,19 @@ func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		s.set(func(u *mirror.Upstream) { u.Ahead, u.Every = []string{"**"}, 3*time.Minute })
 		if last := s.sync(); !strings.Contains(last.Error, "502") {
-			t.Errorf("during the outage: %+v", last)
+			t.Errorf("the sync run during the outage = %+v, want an error with status 502", last)
 		}
 
 		var sent atomic.Int64
 		s.hub.Fail(slow(&sent))
-		s.Within(time.Minute, "half of the layer is here", func() bool { return sent.Load() >= 2<<20 })
+		s.Within(time.Minute, "half of the layer is downloaded", func() bool { return sent.Load() >= 2<<20 })
 		if s.status().Copying == nil {
-			t.Error("the status shows no copy")
+			t.Error("the status doesn't show the download that is in progress")
 		}
 
 		leader := s.Leader()
 		leader.Kill()
-		s.Eventually("the image is here", func() bool { return s.has(large) })
+		s.Eventually("the image is completely stored", func() bool { return s.has(large) })
 		leader.Start()
 
 		later := s.publish("new", "1", 10)
@@ -183,11 +184,11 @@ func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 	})
 }
 
-func TestSyncResumesByByte(t *testing.T) {
+func TestSyncResumesAPartialLayerDownload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		large := s.publish("app", "1", 12<<20)
-		time.Sleep(55 * time.Minute) // once an hour a node removes the parts that it doesn't need
+		time.Sleep(55 * time.Minute) // This makes the hourly cleanup of partial downloads run during the outage.
 
 		var sent atomic.Int64
 		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -200,13 +201,13 @@ func TestSyncResumesByByte(t *testing.T) {
 
 		s.set(copyAll)
 		if last := s.sync(); last.Failed == 0 && last.Error == "" {
-			t.Fatalf("the outage had no effect: %+v", last)
+			t.Fatalf("the sync run during the outage = %+v, want a failure", last)
 		}
 
 		time.Sleep(10 * time.Minute)
 		s.hub.Fail(slow(&sent))
 		if s.sync(); !s.has(large) || sent.Load() > 13<<20 {
-			t.Errorf("the upstream sent %d bytes for a layer of 12 MiB", sent.Load())
+			t.Errorf("the upstream sent %d bytes for a layer of 12 MiB, want it stored after at most 13 MiB", sent.Load())
 		}
 	})
 }
@@ -219,17 +220,17 @@ func TestDeletedTagDoesNotComeBackWithEachSync(t *testing.T) {
 		}
 		s.sync()
 		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "hub/**", KeepVersions: 2}))
-		s.passDays(30) // longer than the time to undo
+		s.passDays(30) // This is longer than the undo period.
 		if s.sync(); !slices.Equal(s.tags("hub/app"), []string{"1.3", "1.2"}) {
-			t.Errorf("tags: %v", s.tags("hub/app"))
+			t.Errorf("the tags after retention and another sync run = %v, want [1.3 1.2]", s.tags("hub/app"))
 		}
 		if moved := s.publish("app", "1.0", 10); s.sync().Changed != 1 || !s.has(moved) {
-			t.Error("a deleted tag doesn't come back with a new image")
+			t.Error("a deleted tag wasn't synced again after the upstream moved it to a new image")
 		}
 	})
 }
 
-func TestTwoSitesFollowEachOther(t *testing.T) {
+func TestTwoClustersCanMirrorEachOther(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := harness.Start(t, 1)
 		sites := map[string]*harness.Node{"a": a.Nodes[0], "b": a.StartAlone()}
@@ -256,14 +257,14 @@ func TestTwoSitesFollowEachOther(t *testing.T) {
 	})
 }
 
-func TestBrokenSignatureLeavesItsImage(t *testing.T) {
+func TestImageIsSyncedDespiteABrokenSignature(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, copyAll)
 		img := s.publish("app", "1", 10)
 		signature := s.attach(img)
 		s.hub.Delete("app", largest(signature).String())
 		if last := s.sync(); last.Failed != 1 || last.Failures[0].Image != "hub/app@"+signature.Digest.String() {
-			t.Errorf("%+v", last)
+			t.Errorf("the sync run = %+v, want one failure that names the signature", last)
 		}
 		s.hub.Fail(upstream.Status(http.StatusNotFound))
 		s.wantStale(img, "no longer")
@@ -281,7 +282,7 @@ func TestRemovalNeedsForceIfImagesMayBeMissing(t *testing.T) {
 			s.sync()
 			err := s.Nodes[0].Mirror().Remove(t.Context(), admin(), hubName, false)
 			if err == nil || !strings.Contains(err.Error(), why) {
-				t.Fatalf("want %q: %v", why, err)
+				t.Fatalf("removing the upstream = %v, want an error with %q", err, why)
 			}
 		}
 
@@ -314,7 +315,7 @@ func TestSyncKeepsItsProgressUnderARateLimit(t *testing.T) {
 		s.hub.Fail(nil)
 		s.Within(2*time.Minute, "the retry has set both tags", func() bool { return len(s.tags("hub/app")) == 2 })
 		if n := s.hub.Count("GET", "/manifests/"+finished.Digest.String()); n != 1 {
-			t.Errorf("the manifest of the finished image was downloaded %d times", n)
+			t.Errorf("the manifest of the finished image was downloaded %d times, want once", n)
 		}
 	})
 }
@@ -328,16 +329,16 @@ func TestSyncRequestsNothingOfOtherPlatforms(t *testing.T) {
 
 		s.set(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/arm64"} })
 		if last := s.sync(); last.Tags != 2 || last.Failed > 0 || !s.has(signature) {
-			t.Errorf("want the index and one signature: %+v", last)
+			t.Errorf("the sync run = %+v, want it to copy the index and one signature", last)
 		}
 		if n := s.hub.Count(parts[0].Digest.Encoded()); n > 0 {
-			t.Errorf("%d requests for the other platform or its signature", n)
+			t.Errorf("the upstream got %d requests for the other platform or its signature, want none", n)
 		}
 
 		for _, mistyped := range [][]string{{"linux/amr64"}, {"linux/arm64", "linux/amr64"}} {
 			s.set(func(u *mirror.Upstream) { u.Platforms = mistyped })
 			if last := s.sync(); last.Failed != 1 || !strings.Contains(fmt.Sprint(last.Failures), "linux/amr64") {
-				t.Errorf("%v: %+v", mistyped, last)
+				t.Errorf("the sync run for the platforms %v = %+v, want one failure that names linux/amr64", mistyped, last)
 			}
 		}
 	})
@@ -387,7 +388,7 @@ func TestPlanCountsOnlyHostedForeignLayers(t *testing.T) {
 		u := s.status().Upstream
 		copyAll(&u)
 		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), u); plan.Bytes < 10_000 || plan.Bytes > 11_000 {
-			t.Errorf("the plan: %+v", plan)
+			t.Errorf("the sync plan = %+v, want 10,000 to 11,000 bytes", plan)
 		}
 	})
 }
@@ -402,11 +403,11 @@ func TestSyncDownloadsAnIndexOfOtherPlatformsOnce(t *testing.T) {
 		for range 2 {
 			last := s.sync()
 			if last.Failed > 0 || last.Done != last.Tags || !strings.Contains(fmt.Sprint(last.Notes), "hub/app:1") {
-				t.Errorf("want only a note: %+v", last)
+				t.Errorf("the sync run = %+v, want a note about hub/app:1 and no failures", last)
 			}
 		}
 		if n := s.hub.Count("GET", other.Digest.String()); n != 1 {
-			t.Errorf("the index was downloaded %d times", n)
+			t.Errorf("the index was downloaded %d times, want once", n)
 		}
 
 		s.set(func(u *mirror.Upstream) { u.Platforms = []string{"linux/amd64"} })
@@ -431,12 +432,12 @@ func TestSyncMovesATagWithAllPlatformsInUse(t *testing.T) {
 
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), largest(platforms[1]).String()))
 		if last := s.sync(); last.Changed > 0 || last.Failed != 1 {
-			t.Errorf("the tag didn't wait for arm64: %+v", last)
+			t.Errorf("the sync run while arm64 fails = %+v, want one failure and no moved tag", last)
 		}
 
 		s.hub.Fail(nil)
 		if last := s.sync(); last.Changed != 1 || !s.has(platforms[1]) || s.has(platforms[2]) {
-			t.Errorf("want the tag to move with arm64, and without s390x: %+v", last)
+			t.Errorf("the sync run = %+v, want the tag to move with arm64, and without s390x", last)
 		}
 	})
 }
@@ -451,13 +452,13 @@ func TestPlanCountsLayersThatCameFromElsewhere(t *testing.T) {
 		u := s.status().Upstream
 		copyAll(&u)
 		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), u); plan.Bytes < 1000 {
-			t.Errorf("before the sync: %+v", plan)
+			t.Errorf("the plan before the sync = %+v, want at least 1000 bytes", plan)
 		}
 
 		s.set(copyAll)
 		s.sync()
 		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), u); plan.Bytes > 0 {
-			t.Errorf("after the sync: %+v", plan)
+			t.Errorf("the plan after the sync = %+v, want 0 bytes", plan)
 		}
 	})
 }

@@ -20,7 +20,8 @@ func TestChangeLocatesAnUnresolvedUpstream(t *testing.T) {
 
 		located, err := m.Prepare(t.Context(), stored, stored)
 		if err != nil || located.Unresolved || located.Network == egress.Public {
-			t.Errorf("unresolved: %v, network: %v, error: %v", located.Unresolved, located.Network, err)
+			t.Errorf("Prepare returned unresolved %v, network %v and error %v, want a resolved, non-public upstream",
+				located.Unresolved, located.Network, err)
 		}
 	})
 }

@@ -51,7 +51,7 @@ func TestOldImageIsServedUntilAllPlatformsInUseArrive(t *testing.T) {
 			s.hub.Fail(upstream.Status(http.StatusBadGateway))
 			s.pullPlatforms(next, platforms[1])
 			if n := s.hub.Count(platforms[2].Digest.String()); n > 0 {
-				t.Errorf("got %d requests for a platform that nobody uses", n)
+				t.Errorf("got %d requests for a platform that nobody uses, want none", n)
 			}
 		})
 	}
@@ -81,7 +81,7 @@ func TestNewImageIsServedWhileItsLayersArrive(t *testing.T) {
 	})
 }
 
-func TestMissingPlatformHoldsBackNoOther(t *testing.T) {
+func TestMissingPlatformDoesNotBlockAnUpdate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		old, oldPlatforms := s.publishIndex("app", "1", "amd64", "arm64")
