@@ -34,8 +34,8 @@ func TestMountedBlobOutlivesItsSource(t *testing.T) {
 	})
 }
 
-// Docker asks for each blob before and after its upload. Neither those requests, a mount nor the manifest waits for the
-// state file.
+// Docker checks for each blob before and after uploading it. These checks, blob mounts and the manifest push must not
+// force a commit of the state file.
 func TestPushForcesNoCommit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, ctx, caller := harness.Start(t, 1), t.Context(), propose.Internal("a test")
@@ -53,11 +53,11 @@ func TestPushForcesNoCommit(t *testing.T) {
 		img := harness.NewImage("app", "1", 100, 200, 300)
 		for d, content := range img.Blobs {
 			if _, err := blobs.Confirm(ctx, caller, "app", d); !images.IsUnknown(err) {
-				t.Fatalf("before the upload: %v", err)
+				t.Fatalf("Confirm before the upload = %v, want an unknown blob", err)
 			}
 			c.Must(blobs.Put(ctx, caller, "app", d, bytes.NewReader(content)))
 			if blob, err := blobs.Confirm(ctx, caller, "app", d); err != nil || blob.Size != int64(len(content)) {
-				t.Fatalf("after the upload: %+v, %v", blob, err)
+				t.Fatalf("Confirm after the upload = %+v, %v, want a blob of %d bytes", blob, err, len(content))
 			}
 		}
 

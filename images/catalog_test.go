@@ -19,7 +19,7 @@ func tagNames(tags []fsm.TagInfo) []oci.Tag {
 	return names
 }
 
-func TestTagLists(t *testing.T) {
+func TestCatalogSortsFiltersAndFindsTags(t *testing.T) {
 	withRegistry(t, func(_ context.Context, r registry) {
 		catalog := r.all.Catalog
 		r.push("1.9")

@@ -58,6 +58,7 @@ func (r registry) expect(got, want any) {
 	}
 }
 
+// expectRefusal checks that err is a RequestError with the given reason.
 func (r registry) expectRefusal(err error, want images.Refusal) {
 	r.Helper()
 

@@ -8,7 +8,7 @@ import (
 	"pier/images"
 )
 
-func TestCollectInSteps(t *testing.T) {
+func TestGarbageCollectionInStepsFreesTheForecastBytes(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.push("latest")
 		r.push("latest")
@@ -28,7 +28,8 @@ func TestCollectInSteps(t *testing.T) {
 		}
 
 		if steps < 2 || freed != days[0].Bytes {
-			t.Errorf("%d steps freed %d bytes, but the forecast was %v", steps, freed, days)
+			t.Errorf("garbage collection took %d steps and freed %d bytes, want at least 2 steps and the forecast %v",
+				steps, freed, days)
 		}
 	})
 }

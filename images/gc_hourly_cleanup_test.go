@@ -20,7 +20,7 @@ import (
 
 var errRefused = errors.New("the test refuses it")
 
-// leaderLog is the log of a leader, and fails the commands that refuses returns an error for.
+// leaderLog is a log that always claims to be the leader's. A command fails if the refuses function returns an error.
 type leaderLog struct {
 	propose.Log
 	refuses func(fsm.Command) error
@@ -35,8 +35,8 @@ func (l leaderLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, er
 	return l.Log.Propose(ctx, cmd)
 }
 
-// lead does the leader's regular work for a little more than an hour, and returns its log.
-func lead(t *testing.T, n *apitest.Node, refuses func(fsm.Command) error) string {
+// runHourlyCleanup runs the leader's periodic cleanup for just over an hour, and returns the logged warnings.
+func runHourlyCleanup(t *testing.T, n *apitest.Node, refuses func(fsm.Command) error) string {
 	var said strings.Builder
 	ctx, cancel := context.WithTimeout(t.Context(), 61*time.Minute+time.Second)
 	defer cancel()
@@ -50,9 +50,9 @@ func lead(t *testing.T, n *apitest.Node, refuses func(fsm.Command) error) string
 
 func TestFailedSweepIsAWarning(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		said := lead(t, apitest.New(t, 1, nil).Nodes[0], func(fsm.Command) error { return errRefused })
+		said := runHourlyCleanup(t, apitest.New(t, 1, nil).Nodes[0], func(fsm.Command) error { return errRefused })
 		if !strings.Contains(said, "can't remove deleted images") || !strings.Contains(said, errRefused.Error()) {
-			t.Errorf("the warnings are %q", said)
+			t.Errorf("the warnings are %q, want one about the failed sweep and its cause", said)
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 			}
 			f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1}})
 
-			said := lead(t, n, func(cmd fsm.Command) error {
+			said := runHourlyCleanup(t, n, func(cmd fsm.Command) error {
 				guarded, _ := cmd.(fsm.Guarded)
 				if deletion, _ := guarded.Command.(fsm.DeleteTags); deletion.Repo == "b" {
 					return failure
@@ -87,7 +87,7 @@ func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 			}
 			if strings.Count(said, "\n") != 1 || !strings.Contains(said, failure.Error()) ||
 				strings.Contains(said, "repository=b") != (failure == errRefused) {
-				t.Errorf("the warnings are %q", said)
+				t.Errorf("the warnings are %q, want one about %q that names repository b only if b alone failed", said, failure)
 			}
 		})
 	}

@@ -74,7 +74,7 @@ func TestPushPullAndDelete(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 100, 2<<20)
 		origin := c.Follower()
 		c.Must(push(ctx, origin.Images(), who, img))
-		origin.Kill() // the push has waited for a second copy
+		origin.Kill() // The image survives, because the push waited for a second replica.
 		for _, x := range c.Others(origin) {
 			c.Must(pull(ctx, x.Images(), who, img))
 		}
@@ -83,20 +83,21 @@ func TestPushPullAndDelete(t *testing.T) {
 		c.Must(pull(ctx, origin.Images(), who, img))
 		moves, err := origin.State().History("team/app", "1", 10)
 		if err != nil || len(moves) != 1 || moves[0].By != who.Name {
-			t.Errorf("the tag's history is %+v, %v", moves, err)
+			t.Errorf("the tag's history is %+v, %v, want one entry by the caller who pushed", moves, err)
 		}
 
 		c.Must(origin.Images().Manifests.Delete(ctx, who, reference(img)))
 		for _, x := range c.Nodes {
 			if err := pull(ctx, x.Images(), who, img); !images.IsUnknown(err) {
-				t.Errorf("%s, after the deletion: %v", x.Name, err)
+				t.Errorf("pulling the deleted image from %s = %v, want it to be unknown", x.Name, err)
 			}
 		}
 	})
 }
 
-// Without a majority a tag is resolved by the local state, something unknown isn't "not found", and pushes are refused.
-func TestWithoutMajority(t *testing.T) {
+// Without a quorum, a node resolves known tags from its local state, reports unknown tags as unavailable rather than
+// missing, and refuses pushes.
+func TestNodeWithoutQuorumServesOnlyKnownTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		last, ctx, who := c.Nodes[0].Images(), t.Context(), propose.Internal("a test")
@@ -108,15 +109,15 @@ func TestWithoutMajority(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		if found, err := last.Manifests.Resolve(ctx, who, reference(img)); err != nil || found.Stale == nil {
-			t.Errorf("a known tag: %+v, %v", found, err)
+			t.Errorf("resolving a known tag = %+v, %v, want a result that is marked as stale", found, err)
 		}
 
 		other := harness.NewImage(img.Repo, "other", 10)
 		if err := pull(ctx, last, who, other); !errors.Is(err, model.ErrUnavailable) {
-			t.Errorf("an unknown tag: %v", err)
+			t.Errorf("pulling an unknown tag = %v, want ErrUnavailable", err)
 		}
 		if err := push(ctx, last, who, other); !errors.Is(err, images.ErrNoMajority) {
-			t.Errorf("a push: %v", err)
+			t.Errorf("pushing without a quorum = %v, want ErrNoMajority", err)
 		}
 
 		for _, x := range c.Nodes[1:] {
@@ -126,7 +127,7 @@ func TestWithoutMajority(t *testing.T) {
 	})
 }
 
-// revoked are rights that older permissions have given, and the current ones don't.
+// revoked stands for permissions that were valid when a request began, but have been revoked since.
 type revoked struct{ propose.Permissions }
 
 var errRevoked = errors.New("revoked")
@@ -139,16 +140,16 @@ func TestRevokedCallerChangesNothing(t *testing.T) {
 		x := harness.Start(t, 1).Nodes[0]
 		who := propose.Caller{Name: "mallory", Permissions: revoked{propose.Internal("a test").Permissions}}
 		if err := push(t.Context(), x.Images(), who, harness.NewImage("a", "1", 10)); !errors.Is(err, errRevoked) {
-			t.Errorf("got %v", err)
+			t.Errorf("pushing with revoked permissions = %v, want errRevoked", err)
 		}
 		if counts, err := x.State().Counts(); err != nil || counts != (fsm.Counts{}) {
-			t.Errorf("the state has %+v, %v", counts, err)
+			t.Errorf("the state's counts after the refused push = %+v, %v, want all zero", counts, err)
 		}
 	})
 }
 
-// No parser stands between these calls and their callers.
-func TestArguments(t *testing.T) {
+// These methods can be called without the HTTP layer's parsing, so they must validate their own arguments.
+func TestPutValidatesDigestsAndAcceptsExtraTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x, ctx, who := c.Nodes[0], t.Context(), propose.Internal("a test")
@@ -156,7 +157,7 @@ func TestArguments(t *testing.T) {
 			_, err := x.Images().Manifests.Put(ctx, who, images.Reference{Repo: "a", Digest: d}, images.Push{})
 			for _, err := range []error{err, x.Images().Blobs.Put(ctx, who, "a", d, bytes.NewReader(nil))} {
 				if !errors.Is(err, oci.ErrDigestInvalid) {
-					t.Errorf("the digest %q: %v", d, err)
+					t.Errorf("Put with the digest %q = %v, want ErrDigestInvalid", d, err)
 				}
 			}
 		}

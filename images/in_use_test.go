@@ -20,7 +20,7 @@ import (
 	"pier/test/kit/image"
 )
 
-// leadFor does the leader's regular work for a while.
+// leadFor runs the leader's periodic cleanup for the given duration.
 func leadFor(t *testing.T, n *apitest.Node, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
@@ -31,8 +31,9 @@ func leadFor(t *testing.T, n *apitest.Node, d time.Duration) {
 	}
 }
 
-// The images of a list outlive a policy by a month without a new report. They go when the list is removed.
-func TestImagesInUseStay(t *testing.T) {
+// Images on an in-use list are exempt from retention policies, even if the list isn't updated for a month. They are
+// deleted once the list is removed.
+func TestRetentionKeepsImagesInUse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.StopCopying()
@@ -63,7 +64,7 @@ func TestImagesInUseStay(t *testing.T) {
 			}
 			for name, d := range pushed {
 				if whole := n.State.IsComplete("app", d); whole != slices.Contains(names, name) {
-					t.Errorf("the image %s is there: %v", name, whole)
+					t.Errorf("the image %s is completely stored = %t, want %t", name, whole, !whole)
 				}
 			}
 		}

@@ -19,7 +19,7 @@ func TestManifestNeedsItsBlobsInItsOwnRepository(t *testing.T) {
 
 		err := s.put(latest, manifest)
 		if _, isMissing := errors.AsType[*fsm.MissingError](err); !isMissing {
-			t.Errorf("got %v, want an error about the missing configuration", err)
+			t.Errorf("pushing a manifest without its blobs = %v, want an error about the missing configuration", err)
 		}
 
 		s.must(s.put(images.Reference{Repo: "other", Tag: "latest"}, manifest))
@@ -32,7 +32,7 @@ func TestManifestMustMatchTheDigestOfItsReference(t *testing.T) {
 
 		err := s.put(images.Reference{Repo: "app", Digest: digest.FromString("something else")}, manifest)
 		if mismatch, ok := errors.AsType[*images.DigestError](err); !ok || mismatch.Actual != manifest.Digest {
-			t.Errorf("got %v, want an error that names the digest %s", err, manifest.Digest)
+			t.Errorf("pushing under a wrong digest = %v, want an error that names the digest %s", err, manifest.Digest)
 		}
 	})
 }
@@ -45,7 +45,7 @@ func TestFailedPreconditionLeavesTheTagAlone(t *testing.T) {
 		isAbsent := func(current digest.Digest) bool { return current == "" }
 		_, err := s.Manifests.Put(ctx, s.caller, latest, images.Push{Body: s.upload("app").Body, If: isAbsent})
 		if !errors.Is(err, fsm.ErrConditionFailed) {
-			t.Errorf("got %v, want a failed precondition", err)
+			t.Errorf("a conditional push to an existing tag = %v, want a failed precondition", err)
 		}
 
 		found, err := s.Manifests.Resolve(ctx, s.caller, latest)

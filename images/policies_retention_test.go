@@ -27,7 +27,7 @@ func (r registry) pushTags(repo oci.Repo, count int) {
 	r.Propose(push)
 }
 
-func TestRetentionInSteps(t *testing.T) {
+func TestRetentionResumesWhereTheLastStepEnded(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.pushTags("all-kept", 300)
 		r.pushTags("app", 300)

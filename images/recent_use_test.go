@@ -49,6 +49,7 @@ func waitUntilShortlyBefore(c *harness.Cluster, hour uint32) {
 	time.Sleep(shortHour - shortMinute*3/4)
 }
 
+// waitForCleanup waits until a cluster hour has started and its cleanup has had time to run.
 func waitForCleanup(c *harness.Cluster, hour uint32) {
 	waitForHour(c, hour)
 	time.Sleep(4 * shortMinute)
@@ -241,7 +242,7 @@ func TestPolicyRunSkipsOnlyRulesThatNeedUnknownPulls(t *testing.T) {
 		result, err := leader.Images().ApplyRetention(t.Context(), images.Step{})
 		c.Must(err)
 		if result.Deleted != 1 || result.Failed != 1 {
-			t.Errorf("got %+v, want one deleted tag and one failed repository", result)
+			t.Errorf("ApplyRetention = %+v, want one deleted tag and one failed repository", result)
 		}
 		wantTag(c, img, true)
 	})

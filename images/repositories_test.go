@@ -50,7 +50,7 @@ func TestEveryPushedImageCanBeRestored(t *testing.T) {
 	})
 }
 
-func TestRollBack(t *testing.T) {
+func TestSetTagsRollsBackOnlyWithReplace(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		old := r.push("latest")
 		current := r.push("latest")

@@ -45,12 +45,12 @@ func TestFullQuotaAdmitsScanResults(t *testing.T) {
 		s.propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", Quota: 1}})
 		s.mustAttach(s.scanner, "grype", model.ScanReport)
 		if s.ci.Push(harness.NewReport(s.app)) == nil {
-			t.Error("an ordinary push has used the allowance")
+			t.Error("an ordinary push succeeded above the quota, want only scan results to be admitted")
 		}
 	})
 }
 
-func TestOnlyAFewMarksExceedTheScanAllowance(t *testing.T) {
+func TestOnlyAFewFailureRecordsMayExceedTheScanAllowance(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
 		s.Must(s.ci.Push(harness.NewAttachment(s.app, "text/plain", make([]byte, 33<<20))))
@@ -58,7 +58,7 @@ func TestOnlyAFewMarksExceedTheScanAllowance(t *testing.T) {
 
 		wantRefusal := func(account scanAccount, role string) {
 			if _, err := s.attach(account, "grype", role); !strings.Contains(fmt.Sprint(err), "quota") {
-				t.Errorf("a %s beyond the allowance: %v", role, err)
+				t.Errorf("attaching a %s beyond the scan allowance = %v, want a quota error", role, err)
 			}
 		}
 		wantRefusal(s.scanner, model.ScanReport)
@@ -66,7 +66,7 @@ func TestOnlyAFewMarksExceedTheScanAllowance(t *testing.T) {
 		deleted := s.mustAttach(s.ci, "one", model.ScanFailure)
 		s.propose(fsm.DeleteManifest{Repo: "team/app", Digest: deleted})
 		if _, err := s.node.State().IntactManifest(deleted); err == nil {
-			t.Error("a free mark stays in the trash")
+			t.Error("a deleted failure record that was exempt from the quota is in the trash, want it removed at once")
 		}
 
 		s.mustAttach(s.ci, "one", model.ScanFailure)
@@ -101,7 +101,8 @@ func TestUnchangedScanAddsNoEvent(t *testing.T) {
 			after, _, _ := s.node.State().Events(0, 100)
 			newStamp, _ := s.node.State().ImageStamp("team/app", s.app.Digest)
 			if len(after)-len(before) != step.events || newStamp == stamp {
-				t.Errorf("scan %d added %d events; its stamp has changed: %v", i, len(after)-len(before), newStamp != stamp)
+				t.Errorf("scan %d added %d events, and the image's stamp changed = %t, want %d and true",
+					i, len(after)-len(before), newStamp != stamp, step.events)
 			}
 		}
 	})
@@ -132,7 +133,7 @@ func TestSearchCoversVisibleAliases(t *testing.T) {
 			found, err := client.Find.Do(t.Context(), s.ci.api, client.FindRequest{Text: id})
 			s.Must(err)
 			if got := fmt.Sprint(len(found.Matches), found.Aliases); got != want {
-				t.Errorf("%s: got %s, want %s", id, got, want)
+				t.Errorf("the number of matches and the aliases for %s = %s, want %s", id, got, want)
 			}
 		}
 	})

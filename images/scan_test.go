@@ -76,6 +76,7 @@ func (s *scanSite) propose(cmd fsm.Command) {
 	s.Must(err)
 }
 
+// passHours advances the cluster hour one hour at a time, and sweeps after each.
 func (s *scanSite) passHours(hours int) {
 	for range hours {
 		hour, err := s.node.State().Hour()
@@ -90,7 +91,7 @@ func (s *scanSite) target(account scanAccount, tool string) client.ScanTarget {
 	page, err := client.ListScanTargets.Do(s.T.Context(), account.api, client.ScanTargetsRequest{Tool: tool})
 	s.Must(err)
 	if len(page.Targets) != 1 {
-		s.T.Fatalf("got the targets %+v", page.Targets)
+		s.T.Fatalf("scan targets = %+v, want exactly one", page.Targets)
 	}
 	return page.Targets[0]
 }
@@ -124,6 +125,7 @@ func (s *scanSite) wantReferrers(want ...digest.Digest) {
 	}
 }
 
+// wasPulled reports whether a pull of the site's image has been recorded.
 func (s *scanSite) wasPulled() bool {
 	s.Must(s.node.Images().Leases.ReportPulls(s.T.Context()))
 	info, err := s.node.State().StatManifest("team/app", s.app.Digest)
@@ -147,7 +149,7 @@ func TestScanReplacesOnlyItsOwnResults(t *testing.T) {
 		listed := s.target(s.scanner, "grype")
 		got := []string{listed.SBOM.Manifest, listed.Report.Manifest, listed.Failure.Manifest}
 		if !slices.Equal(got, []string{sbom.String(), first.String(), failure.String()}) {
-			t.Errorf("the scanner's results are %v", got)
+			t.Errorf("the scanner's SBOM, report and failure = %v, want %s, %s and %s", got, sbom, first, failure)
 		}
 		if s.target(s.ci, "grype").SBOM != nil {
 			t.Error("an account is offered another account's SBOM")
@@ -231,7 +233,7 @@ func TestScanPermissionIsNarrow(t *testing.T) {
 			s.mustAttach(s.scanner, fmt.Sprint("tool", i), model.ScanReport)
 		}
 		if _, err := s.attach(s.scanner, "another", model.ScanReport); !strings.Contains(fmt.Sprint(err), "already has") {
-			t.Errorf("a scanner that keeps changing its name: %v", err)
+			t.Errorf("attaching reports of too many different tools = %v, want an \"already has\" error", err)
 		}
 		s.mustAttach(s.scanner, "tool0", model.ScanReport)
 	})
@@ -254,10 +256,10 @@ func TestScanReadsUnsignedImagesWithoutUsingThem(t *testing.T) {
 		}
 
 		if _, _, err := puller.api.ScanManifest(ctx, s.app.Repo, s.app.Digest); err == nil {
-			t.Error("the header lifts the signature policy without the permission")
+			t.Error("the scan header let an account without the scan permission read an unsigned image")
 		}
 		if client.ListScanTargets.Run(ctx, puller.api, client.ScanTargetsRequest{Tool: "grype"}) == nil {
-			t.Error("an account that may not scan gets no error")
+			t.Error("an account without the scan permission could list the scan targets")
 		}
 
 		// An account that may also pull has to say which of its reads are scans.
@@ -271,7 +273,7 @@ func TestScanReadsUnsignedImagesWithoutUsingThem(t *testing.T) {
 		_, _, err = s.ci.api.PullManifest(ctx, s.app.Repo, s.app.Digest)
 		s.Must(err)
 		if !s.wasPulled() {
-			t.Error("an ordinary pull doesn't count")
+			t.Error("an ordinary pull wasn't recorded as a pull")
 		}
 	})
 }
@@ -346,7 +348,7 @@ func TestRepeatedScansNeitherGrowNorKeepAnImage(t *testing.T) {
 		counts, err := s.node.State().Counts()
 		s.Must(err)
 		if counts.Manifests != 1 || int(counts.Blobs) != len(next.Blobs) {
-			t.Errorf("more than the new image is left: %+v", counts)
+			t.Errorf("the state's counts = %+v, want only the manifest and blobs of the new image", counts)
 		}
 		if files, _ := s.blobsOnDisk(); files != len(next.Blobs) {
 			t.Errorf("the disk has %d blobs, want only the %d of the new image", files, len(next.Blobs))
@@ -374,7 +376,7 @@ func listTargets(f *apitest.Fixture, query string) (targets map[digest.Digest]cl
 	return targets, pages
 }
 
-func TestScanTargets(t *testing.T) {
+func TestScanTargetsAreFilteredAndPaginated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		amd, arm := f.PushPlatform("team/app", "amd64"), f.PushPlatform("team/app", "arm64")
@@ -398,10 +400,10 @@ func TestScanTargets(t *testing.T) {
 
 		all, pages := listTargets(f, "")
 		if len(all) != 203 || pages != 2 {
-			t.Errorf("got %d targets on %d pages", len(all), pages)
+			t.Errorf("got %d targets on %d pages, want 203 on 2", len(all), pages)
 		}
 		if got := all[amd.Digest]; len(got.Tags) != 2 || got.Platform != "linux/amd64" || !got.InUse {
-			t.Errorf("the platform of two indexes is listed as %+v", got)
+			t.Errorf("the platform of two indexes is listed as %+v, want linux/amd64, in use and with two tags", got)
 		}
 
 		for query, want := range map[string][]v1.Descriptor{
@@ -417,7 +419,7 @@ func TestScanTargets(t *testing.T) {
 			got, _ := listTargets(f, query)
 			isMissing := func(d v1.Descriptor) bool { return got[d.Digest].Digest == "" }
 			if len(got) != len(want) || slices.ContainsFunc(want, isMissing) {
-				t.Errorf("%s: got %+v", query, got)
+				t.Errorf("scan targets for %s = %+v, want %+v", query, got, want)
 			}
 		}
 
@@ -427,7 +429,7 @@ func TestScanTargets(t *testing.T) {
 		} {
 			path := client.Prefix + client.ListScanTargets.Path + "?tool=grype&pattern=" + query
 			if got := f.Do("GET", path, nil, f.As("scanner")); got.StatusCode != want {
-				t.Errorf("%s: got %d %s, want %d", query, got.StatusCode, got.Content, want)
+				t.Errorf("listing the scan targets for %s = %d %s, want status %d", query, got.StatusCode, got.Content, want)
 			}
 		}
 	})

@@ -32,6 +32,7 @@ type signing struct {
 
 const prodManifests = "/v2/prod/app/manifests/"
 
+// withSigner runs a test against a registry whose policy requires signatures in prod/**.
 func withSigner(t *testing.T, nodes int, test func(f signing)) {
 	bubble.Test(t, func(t *testing.T) {
 		f := signing{Fixture: apitest.WithAccess(t, nodes, nil)}
@@ -72,23 +73,24 @@ func (f signing) pushIndex(tag string, subject digest.Digest, parts ...digest.Di
 	return built.Digest
 }
 
-// pull checks the status that a caller without the right to push gets at the last node, for HEAD and for GET.
+// pull sends HEAD and GET for a manifest to the last node as a pull-only user, and checks the status.
 func (f signing) pull(ref any, status int) apitest.Answer {
 	f.Helper()
 	var got apitest.Answer
 	for _, method := range []string{"HEAD", "GET"} {
 		got = f.DoOn(f.Nodes[len(f.Nodes)-1], method, fmt.Sprint(prodManifests, ref), nil, f.As("kubelet"))
 		if got.StatusCode != status {
-			f.Fatalf("%s %s: %d %s, want %d", method, ref, got.StatusCode, got.Content, status)
+			f.Fatalf("%s of the manifest %s = %d %s, want status %d", method, ref, got.StatusCode, got.Content, status)
 		}
 	}
 	return got
 }
 
+// says checks that a response body contains the text.
 func (f signing) says(a apitest.Answer, text string) {
 	f.Helper()
 	if !strings.Contains(string(a.Content), text) {
-		f.Errorf("want %q in %.500s", text, a.Content)
+		f.Errorf("the response body doesn't contain %q: %.500s", text, a.Content)
 	}
 }
 
@@ -108,7 +110,8 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 				token := "Authorization: Bearer " + f.Token(f.Nodes[0], "ci", "repository:prod/app:pull")
 				got := f.Want(f.Do("GET", prodManifests+"1", nil, token), 200, "")
 				if !strings.Contains(got.Header.Get("Warning"), "not signed by release") {
-					f.Errorf("the warning is %q", got.Header.Get("Warning"))
+					f.Errorf("the Warning header = %q, want it to say that the image is not signed by release",
+						got.Header.Get("Warning"))
 				}
 				f.Nodes[1].Log.Lag()
 				signature := sign(f.release, d)
@@ -177,8 +180,8 @@ func TestSignedIndexCoversItsPlatforms(t *testing.T) {
 // attack returns a reference that must not be served. signed is an image with signatures in both formats.
 type attack func(f signing, signed digest.Digest) any
 
-// dressed returns an attack that dresses an image as an attachment.
-func dressed(change func(a *cosign.Artifact, signed digest.Digest)) attack {
+// disguisedAsAttachment returns an attack that disguises a runnable image as an attachment.
+func disguisedAsAttachment(change func(a *cosign.Artifact, signed digest.Digest)) attack {
 	return func(f signing, signed digest.Digest) any {
 		a := apitest.Runnable("").AttachedTo(signed)
 		change(&a, signed)
@@ -213,15 +216,15 @@ var attacks = map[string]attack{
 		f.pull(f.push(f.release.Attest(d, "https://cyclonedx.org/bom")), 200)
 		return d
 	},
-	"an image with a subject": dressed(func(*cosign.Artifact, digest.Digest) {}),
-	"an image with the tag of an attachment": dressed(func(a *cosign.Artifact, signed digest.Digest) {
+	"an image with a subject": disguisedAsAttachment(func(*cosign.Artifact, digest.Digest) {}),
+	"an image with the tag of an attachment": disguisedAsAttachment(func(a *cosign.Artifact, signed digest.Digest) {
 		a.Tag, a.Manifest.Subject = "sha256-"+signed.Encoded()+".att", nil
 	}),
-	"an image with the media types of a signature": dressed(func(a *cosign.Artifact, _ digest.Digest) {
+	"an image with the media types of a signature": disguisedAsAttachment(func(a *cosign.Artifact, _ digest.Digest) {
 		a.Manifest.Config.MediaType = v1.MediaTypeEmptyJSON
 		a.Manifest.Layers[0].MediaType = "application/vnd.dev.cosign.simplesigning.v1+json"
 	}),
-	"an archive that begins with a brace": dressed(func(a *cosign.Artifact, signed digest.Digest) {
+	"an archive that begins with a brace": disguisedAsAttachment(func(a *cosign.Artifact, signed digest.Digest) {
 		*a = cosign.New(v1.MediaTypeImageConfig, []byte("{}"), "application/json", []byte("{}\x00")).AttachedTo(signed)
 	}),
 	"an artifact with a subject under an ordinary tag": func(f signing, signed digest.Digest) any {
@@ -254,7 +257,7 @@ var attacks = map[string]attack{
 	"1,000 junk signatures": func(f signing, _ digest.Digest) any {
 		d := f.push(apitest.Runnable(""))
 		a, junk := f.release.SignWithTag(d), cosign.NewKey()
-		for range 1000 { // they hide the valid one, which shows that not all are read
+		for range 1000 { // The junk hides the valid signature, which proves that only a limited number are read.
 			a.Manifest.Layers = append(a.Manifest.Layers, junk.SignWithTag(d).Manifest.Layers...)
 		}
 		f.push(a)
@@ -262,7 +265,7 @@ var attacks = map[string]attack{
 	},
 }
 
-func TestAttacksOnSignatures(t *testing.T) {
+func TestAttacksCannotBypassTheSignaturePolicy(t *testing.T) {
 	for name, attack := range attacks {
 		t.Run(name, func(t *testing.T) {
 			withSigner(t, 1, func(f signing) {
@@ -313,10 +316,10 @@ func TestAttachmentsCannotBorrowLayersOrStartCommands(t *testing.T) {
 	})
 }
 
-func TestUnreadableSignatureIsNoRefusal(t *testing.T) {
+func TestUnreadableSignatureMakesAPullUnavailableNotDenied(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
 		a := f.release.Sign(f.push(apitest.Runnable("1")))
-		for d, content := range a.Blobs { // no node has their files
+		for d, content := range a.Blobs { // Link the blobs without storing their files on any node.
 			f.Propose(fsm.LinkBlob{Repo: "prod/app", Digest: d, Size: int64(len(content)), Origin: f.Nodes[0].ID})
 		}
 		f.Propose(fsm.PutManifest{Repo: "prod/app", Digest: a.Digest(), MediaType: oci.TypeOCIManifest, Body: a.Body()})
@@ -351,7 +354,7 @@ func TestRelayedPullsNeedSignatures(t *testing.T) {
 	})
 }
 
-func TestSignedTags(t *testing.T) {
+func TestSignedTagsAcceptOnlySignedImages(t *testing.T) {
 	withSigner(t, 2, func(f signing) {
 		f.setPolicy(client.Policy{SignedTags: []string{"v*", "s*"}})
 		image := apitest.Runnable("candidate")
@@ -370,13 +373,14 @@ func TestSignedTags(t *testing.T) {
 			body, _ := json.Marshal(in)
 			got := f.Do("POST", client.Prefix+client.SetTags.Path+"?repository=prod/app", body, f.As("ci"))
 			if (got.StatusCode == 200) != (status == 201) {
-				f.Fatalf("/tag/set: %d %s", got.StatusCode, got.Content)
+				f.Fatalf("setting a tag through the admin API = %d %s, want success: %t",
+					got.StatusCode, got.Content, status == 201)
 			}
 		}
 
 		tag(403, "DENIED")
 
-		f.push(f.release.SignWithTag(d)) // its tag matches s*
+		f.push(f.release.SignWithTag(d)) // The signature's own tag matches s*, but needs no signature.
 		tag(201, "")
 		f.pull("v3", 200)
 	})

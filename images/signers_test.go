@@ -10,7 +10,7 @@ import (
 	"pier/test/kit/cosign"
 )
 
-func TestSignerRules(t *testing.T) {
+func TestInvalidOrConflictingSignerChangesAreRefused(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		signers := r.all.Signers
 		key := []string{cosign.NewKey().Public()}
@@ -44,7 +44,7 @@ func TestSignerRules(t *testing.T) {
 	})
 }
 
-func TestForecast(t *testing.T) {
+func TestForecastCountsDeletedAndBlockedTags(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.push("2.0")
 		r.push("1.0")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -16,17 +15,19 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/oci"
+	"pier/test/kit/diff"
 )
 
+// expect reports the differences if got doesn't equal want.
 func expect[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
 
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("%s: got %+v, want %+v", what, got, want)
+	if d := diff.Of(want, got); d != "" {
+		t.Errorf("the result for %q differs %s", what, d)
 	}
 }
 
-func TestKind(t *testing.T) {
+func TestManifestKindFollowsMediaTypes(t *testing.T) {
 	for body, want := range map[string]inspect.Kind{
 		`{"layers":[{"mediaType":"x/tar"}]}`:                                  inspect.KindImage,
 		`{"layers":[{"mediaType":"x/json"}]}`:                                 inspect.KindFile,
@@ -45,7 +46,7 @@ const multiPlatform = `{"manifests":[
 	{"digest":"proof","platform":{"os":"unknown"},"annotations":{"vnd.docker.reference.digest":"amd"}},
 	{"digest":"readme"}]}`
 
-func TestExcluded(t *testing.T) {
+func TestPlatformFiltersExcludeOtherIndexEntries(t *testing.T) {
 	index := inspect.DecodeManifest([]byte(multiPlatform))
 
 	for filters, want := range map[string][]digest.Digest{
@@ -59,7 +60,7 @@ func TestExcluded(t *testing.T) {
 	}
 }
 
-func TestCreated(t *testing.T) {
+func TestCreationTimeComesFromAnnotationOrConfig(t *testing.T) {
 	const annotated, configured = "2026-01-02T00:00:00Z", "2025-01-02T00:00:00Z"
 	never := time.Time{}.Format(time.RFC3339)
 
@@ -96,7 +97,7 @@ func TestCreated(t *testing.T) {
 	}
 }
 
-func TestSteps(t *testing.T) {
+func TestBuildStepsPairHistoryWithLayers(t *testing.T) {
 	layer := oci.Descriptor{MediaType: "x/tar", Size: 7}
 	manifest := inspect.Manifest{Layers: []oci.Descriptor{layer}}
 	config := inspect.Config{History: []inspect.BuildStep{
@@ -105,10 +106,11 @@ func TestSteps(t *testing.T) {
 		{CreatedBy: "EXPOSE map[80/tcp:{}]", EmptyLayer: true},
 	}}
 
-	expect(t, "with a history", manifest.Steps(config, 10), []inspect.Step{
+	expect(t, "steps with a history", manifest.Steps(config, 10), []inspect.Step{
 		{Instruction: "USER 1"}, {Instruction: "RUN make", Layer: layer}, {Instruction: "EXPOSE 80/tcp"},
 	})
-	expect(t, "without", manifest.Steps(inspect.Config{}, 10), []inspect.Step{{Instruction: "x/tar", Layer: layer}})
+	expect(t, "steps without a history", manifest.Steps(inspect.Config{}, 10),
+		[]inspect.Step{{Instruction: "x/tar", Layer: layer}})
 }
 
 func FuzzDecode(f *testing.F) {

@@ -13,7 +13,7 @@ import (
 	"pier/test/kit/cosign"
 )
 
-func TestPlatforms(t *testing.T) {
+func TestPlatformsAreFoundInSparseAndNestedIndexes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", SparseIndexes: true}})
@@ -51,10 +51,10 @@ func TestPlatforms(t *testing.T) {
 
 		nested := arm
 		for range inspect.MaxDepth + 1 {
-			expect(t, "names", reader.PlatformNames(t.Context(), "app", nested.Digest), []string{"linux/arm64"})
+			expect(t, "platform names", reader.PlatformNames(t.Context(), "app", nested.Digest), []string{"linux/arm64"})
 			nested = f.PushIndex("app", "", nested)
 		}
-		expect(t, "names below MaxDepth", reader.PlatformNames(t.Context(), "app", nested.Digest), nil)
+		expect(t, "platform names below MaxDepth", reader.PlatformNames(t.Context(), "app", nested.Digest), nil)
 	})
 }
 
@@ -72,7 +72,7 @@ func TestAttachmentsAndDescription(t *testing.T) {
 		sbom := f.PushFile("app", apitest.File{Type: "application/spdx+json", Content: []byte("{}"), Subject: d})
 
 		attachments, more := reader.Inspect(t.Context(), "app").Attachments(d)
-		expect(t, "more", more, false)
+		expect(t, "has more attachments", more, false)
 		expect(t, "attachments", attachments, []inspect.Attachment{
 			{Kind: "Signature", Type: "cosign", Digest: signature.Digest(), Subject: d, Role: inspect.RoleSignature},
 			{Kind: "SBOM", Type: "SPDX", Digest: sbom, Subject: d, Declared: " application/spdx+json"},

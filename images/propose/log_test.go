@@ -13,7 +13,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// lateLog fails to become current until a time.
+// lateLog is a log whose Current method fails until the given time.
 type lateLog struct {
 	propose.Log
 	leading bool
@@ -30,8 +30,8 @@ func (l lateLog) Current(context.Context) error {
 	return nil
 }
 
-// A tag is answered from old state only if no node can be asked for a newer one.
-func TestFreshnessOfTags(t *testing.T) {
+// A tag is resolved from stale state only if no other node can be asked for the current state.
+func TestStaleReadsAreOnlyALastResort(t *testing.T) {
 	behind := func(leader model.NodeID, err error) error { return &cluster.BehindError{Leader: leader, Err: err} }
 	slow := context.DeadlineExceeded
 
@@ -52,7 +52,7 @@ func TestFreshnessOfTags(t *testing.T) {
 			log, _ := propose.NewGuardedLog(lateLog{leading: c.leading, err: c.err, until: time.Now().Add(c.lasts)})
 			stale, err := log.Wait(t.Context(), propose.Internal("test"), propose.LatestUnlessCutOff)
 			if (stale != nil) != c.stale || errors.Is(err, cluster.ErrBehind) != c.behind {
-				t.Errorf("stale: %v, error: %v", stale, err)
+				t.Errorf("Wait = stale %v, error %v, want stale: %t, ErrBehind: %t", stale, err, c.stale, c.behind)
 			}
 		})
 	}

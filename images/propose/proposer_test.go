@@ -8,14 +8,14 @@ import (
 	"pier/internal/model"
 )
 
-// Without a quorum a node answers reads from its own state. One that hears that it was removed must not: its users may
-// have been removed too.
+// A node without a quorum serves reads from its own state. A node that was removed from the cluster must not, because
+// the accounts that it knows may have been removed too.
 func TestARemovedNodeAnswersNothing(t *testing.T) {
 	if err := readError(cluster.ErrNoQuorum); !errors.Is(err, model.ErrUnavailable) {
-		t.Errorf("without a quorum: %v", err)
+		t.Errorf("the read error without a quorum = %v, want ErrUnavailable", err)
 	}
 	err := readError(cluster.ErrNotMember)
 	if errors.Is(err, model.ErrUnavailable) || !errors.Is(err, cluster.ErrNotMember) {
-		t.Errorf("after its removal: %v", err)
+		t.Errorf("the read error of a removed node = %v, want ErrNotMember and not ErrUnavailable", err)
 	}
 }

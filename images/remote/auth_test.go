@@ -48,7 +48,7 @@ func TestRefusedTokenIsReplaced(t *testing.T) {
 		}
 
 		if err := f.Ping(t.Context()); err != nil {
-			t.Errorf("without a token for /v2/: %v", err)
+			t.Errorf("Ping when no token is issued for /v2/ = %v, want success", err)
 		}
 	})
 }
@@ -68,7 +68,7 @@ func TestTokenIsUsedUntilItExpires(t *testing.T) {
 	})
 }
 
-// writeHelper returns a helper for a host, and the path of its program, which runs a shell script.
+// writeHelper creates a credential helper for a host from a shell script, and returns it with the script's path.
 func writeHelper(t *testing.T, host, script string) (remote.Helpers, string) {
 	program := filepath.Join(t.TempDir(), "helper")
 	if err := os.WriteFile(program, []byte("#!/bin/sh\n"+script), 0o700); err != nil {
@@ -85,6 +85,7 @@ func writeHelper(t *testing.T, host, script string) (remote.Helpers, string) {
 // countingHelper returns the password x in its first run, xx in its second, and so on.
 const countingHelper = `printf x >>"$0.runs"; printf '{"Username":"AWS","Secret":"%s"}' "$(cat "$0.runs")"`
 
+// requirePassword returns a fault that requires basic authentication, and responds to wrong passwords with status.
 func requirePassword(password string, status int) upstream.Fault {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		switch _, sent, _ := r.BasicAuth(); sent {
@@ -119,7 +120,8 @@ func TestHelperRunsAgainAfterARefusalOrTenMinutes(t *testing.T) {
 		f.hub.Fail(upstream.Only(requirePassword("other", http.StatusForbidden), "/bad"))
 		f.ask(t, 30)
 		if runs, err := os.ReadFile(program + ".runs"); err != nil || len(runs) > 10 {
-			t.Errorf("after many bad names, the helper has run %d times (%v)", len(runs), err)
+			t.Errorf("after 30 refused repositories, the credential helper has run %d times (%v), want at most 10",
+				len(runs), err)
 		}
 	})
 }
@@ -155,14 +157,14 @@ func TestHungHelperIsKilled(t *testing.T) {
 	defer cancel()
 
 	if helpers.For("https://hub.example").Check(ctx) == nil {
-		t.Error("the check has succeeded")
+		t.Error("checking a credential helper that hangs succeeded, want an error")
 	}
 }
 
 func TestInvalidHelperSettings(t *testing.T) {
 	for _, settings := range []string{"gcr.io", "=a", "https://gcr.io=a", "*.gcr.io=a", "gcr.io=a GCR.io:443=b"} {
 		if _, err := remote.ParseHelpers(strings.Fields(settings)); err == nil {
-			t.Errorf("%q was accepted", settings)
+			t.Errorf("ParseHelpers(%q) succeeded, want an error", settings)
 		}
 	}
 }

@@ -32,6 +32,7 @@ type fixture struct {
 	hub    upstream.Registry
 }
 
+// start starts the registry and its client. The changes adjust the client's configuration.
 func start(t *testing.T, changes ...func(*remote.Config)) *fixture {
 	f := &fixture{}
 	f.hub.Put("team/app", "1", []byte(manifest), map[digest.Digest][]byte{digest.FromString(layer): []byte(layer)})
@@ -62,6 +63,7 @@ func start(t *testing.T, changes ...func(*remote.Config)) *fixture {
 	return f
 }
 
+// respond returns a fault that responds to every request with the given body.
 func respond(body string) upstream.Fault {
 	return func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		_, _ = io.WriteString(w, body)
@@ -83,17 +85,18 @@ func TestStatManifestDownloadsOnlyIfHeadersAreMissing(t *testing.T) {
 			f.hub.Fail(fault)
 			m, err := f.StatManifest(t.Context(), "app", "1")
 			if err != nil || m.Digest != digest.FromString(manifest) || f.hub.Count("GET") != wantGETs {
-				t.Errorf("got %+v and %v after %d GETs, want %d", m, err, f.hub.Count("GET"), wantGETs)
+				t.Errorf("StatManifest = %+v, %v after %d GETs, want the manifest's digest after %d",
+					m, err, f.hub.Count("GET"), wantGETs)
 			}
 		}
 
 		if _, err := f.StatManifest(t.Context(), "app", "2"); !errors.Is(err, remote.ErrNotFound) {
-			t.Errorf("an unknown tag: %v", err)
+			t.Errorf("StatManifest of an unknown tag = %v, want ErrNotFound", err)
 		}
 	})
 }
 
-func TestBackoff(t *testing.T) {
+func TestBackoffDependsOnTheKindOfFailure(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault      upstream.Fault
 		background bool
@@ -128,7 +131,7 @@ func TestBackoff(t *testing.T) {
 
 			f.hub.Fail(nil)
 			if _, err := f.StatBlob(t.Context(), "app", digest.FromString(layer)); err != nil {
-				t.Errorf("blobs are affected too: %v", err)
+				t.Errorf("StatBlob after a failed manifest request = %v, want success", err)
 			}
 
 			if test.backoff > 0 {
@@ -137,13 +140,13 @@ func TestBackoff(t *testing.T) {
 				wantFailure(t, err, test.reason)
 
 				if contact := f.health.Contact(); !strings.Contains(contact.Failure, test.reason) {
-					t.Errorf("during the backoff, the latest contact is %+v", contact)
+					t.Errorf("during the backoff, the latest contact is %+v, want a failure with %q", contact, test.reason)
 				}
 				time.Sleep(time.Second)
 			}
 
 			if _, err := f.GetManifest(t.Context(), "app", "1"); err != nil {
-				t.Errorf("after %s: %v", test.backoff, err)
+				t.Errorf("GetManifest after a backoff of %s = %v, want success", test.backoff, err)
 			}
 		})
 	}
@@ -163,12 +166,12 @@ func TestPingEndsTheBackoff(t *testing.T) {
 		wantFailure(t, err, "429")
 		wantFailure(t, f.health.CheckRateLimit(remote.Manifests, ""), "429")
 		if limit := f.health.RateLimit(); !limit.Applies() || limit.Limit != 100 || limit.Window != 6*time.Hour {
-			t.Errorf("the rate limit is %+v", limit)
+			t.Errorf("the rate limit is %+v, want an active limit of 100 in 6h", limit)
 		}
 
 		f.hub.Fail(nil)
 		if err := errors.Join(f.Ping(t.Context()), f.health.CheckBackoff(remote.Manifests, "")); err != nil {
-			t.Error(err)
+			t.Errorf("pinging the recovered registry and checking the backoff = %v, want no error", err)
 		}
 	})
 }
@@ -186,7 +189,7 @@ func TestOpenBlobAtAnOffset(t *testing.T) {
 
 			got, err := io.ReadAll(content)
 			if err := errors.Join(err, content.Close()); err != nil || string(got) != layer[4:] || remaining != 6 {
-				t.Errorf("%s: got %q, the size %d and %v", name, got, remaining, err)
+				t.Errorf("%s: OpenBlob at offset 4 = %q, size %d, error %v, want the last 6 bytes", name, got, remaining, err)
 			}
 		}
 		if got := f.health.FetchedBytes(); got != 6+10 {
@@ -205,10 +208,10 @@ func TestListsAreValidatedAndBounded(t *testing.T) {
 
 		f.hub.Fail(respond(`{"tags":["b","../a","a","b"],"repositories":["team/app","team/../x","other/app"]}`))
 		if tags, err := f.Tags(t.Context(), "app"); !slices.Equal(tags, []oci.Tag{"a", "b"}) {
-			t.Errorf("got the tags %v and %v", tags, err)
+			t.Errorf("Tags = %v, %v, want [a b]", tags, err)
 		}
 		if names, err := f.Catalog(t.Context()); !slices.Equal(names, []string{"app"}) {
-			t.Errorf("got the repositories %v and %v", names, err)
+			t.Errorf("Catalog = %v, %v, want [app]", names, err)
 		}
 
 		f.hub.Fail(respond(`{"tags":[` + strings.Repeat(`"a",`, 100_000) + `"a"]}`))
@@ -227,13 +230,13 @@ func TestReferrerFinderTriesAMissingAPIOnce(t *testing.T) {
 		finder := remote.ReferrerFinder{Client: f.Client}
 		found, err := finder.Find(t.Context(), "app", subject)
 		if !slices.Equal(found, []digest.Digest{digest.FromString(referrer)}) {
-			t.Errorf("got %v and %v", found, err)
+			t.Errorf("Find = %v, %v, want the image's only referrer", found, err)
 		}
 
 		f.hub.Fail(upstream.Status(404))
 		for range 3 {
 			if found, err := finder.Find(t.Context(), "app", subject); err != nil || len(found) > 0 {
-				t.Errorf("without the API: got %v and %v", found, err)
+				t.Errorf("Find without the referrers API = %v, %v, want no referrers and no error", found, err)
 			}
 		}
 		if n := f.hub.Count(); n != 2 {
@@ -245,11 +248,11 @@ func TestReferrerFinderTriesAMissingAPIOnce(t *testing.T) {
 func TestDescribeHidesSignedURLs(t *testing.T) {
 	got := remote.Describe(errors.New("redirect to https://s3/layer?signature=secret\nfailed"))
 	if want := "redirect to https://s3/layer failed"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("Describe = %q, want %q", got, want)
 	}
 }
 
-func TestLocate(t *testing.T) {
+func TestLocateDetectsTheSchemeAndRefusesBadAddresses(t *testing.T) {
 	plain := httptest.NewServer(&upstream.Registry{})
 	defer plain.Close()
 	host := plain.Listener.Addr().String()
@@ -268,12 +271,12 @@ func TestLocate(t *testing.T) {
 		}
 
 		if !strings.Contains(got, want) {
-			t.Errorf("%s: got %q, want %q", address, got, want)
+			t.Errorf("Locate(%s) = %q, want it to contain %q", address, got, want)
 		}
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestParseNameDerivesURLAndPrefix(t *testing.T) {
 	for text, want := range map[string][3]string{
 		"Docker.io":                               {"https://registry-1.docker.io", "docker.io", "library/app"},
 		"http://old.lan:5000/":                    {"http://old.lan:5000", "old.lan-5000", "app"},
@@ -283,13 +286,13 @@ func TestNames(t *testing.T) {
 	} {
 		name, address := remote.ParseName(text)
 		if got := [3]string{address, name.LocalPrefix(), name.Absolute("app")}; got != want || name.Check() != nil {
-			t.Errorf("%s: got %q and %v, want %q", text, got, name.Check(), want)
+			t.Errorf("the URL, prefix and repository for %s = %q, %v, want %q", text, got, name.Check(), want)
 		}
 	}
 
 	for _, name := range []remote.Name{"", "user:secret@hq.lan", "hq.lan/../team"} {
 		if name.Check() == nil {
-			t.Errorf("%q was accepted", name)
+			t.Errorf("the invalid upstream name %q was accepted", name)
 		}
 	}
 }

@@ -37,13 +37,13 @@ func (f *fixture) wantImage(t *testing.T) {
 	t.Helper()
 
 	if m, err := f.StatManifest(t.Context(), "app", "1"); m.Digest != digest.FromString(manifest) {
-		t.Fatalf("got the manifest %+v and %v", m, err)
+		t.Fatalf("StatManifest = %+v, %v, want the digest of team/app:1", m, err)
 	}
 	if size, err := f.StatBlob(t.Context(), "app", digest.FromString(layer)); size != int64(len(layer)) {
-		t.Fatalf("got the size %d and %v", size, err)
+		t.Fatalf("StatBlob = %d, %v, want the size %d", size, err, len(layer))
 	}
 	if tags, err := f.Tags(t.Context(), "app"); len(tags) == 0 {
-		t.Fatalf("got no tags and %v", err)
+		t.Fatalf("Tags returned no tags and the error %v, want at least one tag", err)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestPingFallsBackToAManifest(t *testing.T) {
 			upstream.Status(404, "Content-Type", "application/json")(w, r, next)
 		})
 		if err := f.Ping(t.Context()); err != nil {
-			t.Error(err)
+			t.Errorf("Ping when only /v2/ fails = %v, want success", err)
 		}
 	})
 }
@@ -99,14 +99,14 @@ func TestReferrersFallBackToTheTag(t *testing.T) {
 
 		isUnsupported := name == "200" || name == "404" || name == "405"
 		if _, err := f.Referrers(t.Context(), "app", subject); errors.Is(err, remote.ErrReferrersUnknown) == isUnsupported {
-			t.Errorf("without the tag: %v", err)
+			t.Errorf("Referrers without the fallback tag = %v, want ErrReferrersUnknown: %t", err, !isUnsupported)
 		}
 		f.wantImage(t)
 
 		index := image.Index{Manifests: []v1.Descriptor{image.Describe(oci.TypeOCIManifest, []byte("{}"))}}
 		f.hub.Put("team/app", "sha256-"+subject.Encoded(), index.Build().Body, nil)
 		if found, err := f.Referrers(t.Context(), "app", subject); err != nil || len(found) != 1 {
-			t.Errorf("with the tag: got %v and %v", found, err)
+			t.Errorf("Referrers with the fallback tag = %v, %v, want one referrer", found, err)
 		}
 	})
 }
@@ -118,7 +118,7 @@ func (f *fixture) ask(t *testing.T, n int) {
 	}
 }
 
-func TestBadNamesStopNoOtherRepository(t *testing.T) {
+func TestFailingRepositoriesDoNotBlockOthers(t *testing.T) {
 	eachFault(t, func(t *testing.T, _ string, fault upstream.Fault) {
 		f := start(t)
 		f.hub.Fail(upstream.Only(fault, "/bad"))
@@ -155,7 +155,7 @@ func TestWholeRegistryBacksOffWhenKnownManifestsFail(t *testing.T) {
 		f.hub.Fail(upstream.Only(upstream.Status(503), "/manifests/"))
 		f.ask(t, 10)
 		if n := f.hub.Count("/bad"); n != 3 || f.health.Contact().Failure == "" {
-			t.Errorf("%d repositories were tried, and the latest contact is %+v", n, f.health.Contact())
+			t.Errorf("%d repositories were tried, and the latest contact is %+v, want 3 and a failure", n, f.health.Contact())
 		}
 	})
 }

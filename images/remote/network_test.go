@@ -13,7 +13,7 @@ import (
 )
 
 // A public name can lead to an internal address at any time, so the check is on each real connection.
-func TestDialerRefusesInsideNames(t *testing.T) {
+func TestDialerRefusesNamesOfInternalAddresses(t *testing.T) {
 	var requests atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	defer server.Close()
@@ -23,7 +23,8 @@ func TestDialerRefusesInsideNames(t *testing.T) {
 		err := c.ping(t.Context())
 		c.CloseIdleConnections()
 		if got := requests.Swap(0); got != want || (want == 0 && !strings.Contains(Describe(err), "internal address")) {
-			t.Errorf("network %d: %d requests, %v", network, got, err)
+			t.Errorf("network %d: the server got %d requests (error %v), want %d, or an internal address error for 0",
+				network, got, err, want)
 		}
 	}
 }
@@ -32,7 +33,7 @@ func TestDialerRefusesInsideNames(t *testing.T) {
 func TestProxyApplies(t *testing.T) {
 	if os.Getenv("PIER_TEST_PROXY") != "" {
 		_, url := ParseName(DockerHub)
-		_ = New(Config{URL: url, Timeout: LongTimeout}, &Health{}).ping(t.Context()) // the proxy refuses
+		_ = New(Config{URL: url, Timeout: LongTimeout}, &Health{}).ping(t.Context()) // The proxy refuses the request.
 		return
 	}
 	var asked atomic.Value
@@ -44,6 +45,6 @@ func TestProxyApplies(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestProxyApplies$")
 	cmd.Env = []string{"PIER_TEST_PROXY=1", "HTTPS_PROXY=" + proxy.URL}
 	if out, err := cmd.CombinedOutput(); err != nil || asked.Load() != "CONNECT registry-1.docker.io:443" {
-		t.Errorf("the proxy was asked %v: %v\n%s", asked.Load(), err, out)
+		t.Errorf("the proxy got the request %v, want a CONNECT to Docker Hub (child process: %v)\n%s", asked.Load(), err, out)
 	}
 }

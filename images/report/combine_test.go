@@ -59,6 +59,7 @@ func (u upload) as(role string) upload {
 	return u
 }
 
+// scanBy returns a CycloneDX report in which the tool lists the given vulnerabilities.
 func scanBy(tool string, flaws ...string) upload {
 	return upload{content: fmt.Sprintf(`{"bomFormat":"CycloneDX","metadata":{"tools":[{"name":%q}]},
 		"components":[{"bom-ref":"a","name":"openssl","version":"1.0","purl":"pkg:deb/debian/openssl@1.0?arch=amd64"}],
@@ -77,9 +78,10 @@ func sbomNamed(name, pkg string) upload {
 	return upload{mediaType: "application/spdx+json", content: content}
 }
 
+// attachAll attaches the documents to a manifest in the repository app.
 func attachAll(f *apitest.Fixture, subject digest.Digest, uploads ...upload) {
 	f.Helper()
-	f.LogEpoch = time.Now().UnixMilli() // A report is no younger than its arrival.
+	f.LogEpoch = time.Now().UnixMilli() // A report's date is capped at the time of its push.
 
 	for _, u := range uploads {
 		mediaType := cmp.Or(u.mediaType, "application/vnd.cyclonedx+json")
@@ -105,7 +107,8 @@ func attachAll(f *apitest.Fixture, subject digest.Digest, uploads ...upload) {
 	}
 }
 
-// wantSummary compares the severities of an image's findings, followed by a word for each further fact.
+// wantSummary checks an image's summary. want lists the severity of each finding, followed by the words that apply out
+// of clean, failed, dismissed, unreadable and omitted.
 func wantSummary(f *apitest.Fixture, what string, d digest.Digest, want string) {
 	f.Helper()
 	summary := report.Combine(f.Nodes[0].Images.Reports.Summarize(f.TB.Context(), "app", d))
@@ -125,11 +128,11 @@ func wantSummary(f *apitest.Fixture, what string, d digest.Digest, want string) 
 	got.WriteString(strings.Repeat("omitted ", summary.OmittedCount()))
 
 	if strings.TrimSpace(got.String()) != want {
-		f.Errorf("%s: got %q, want %q", what, got.String(), want)
+		f.Errorf("%s: the image's summary = %q, want %q", what, got.String(), want)
 	}
 }
 
-func TestWhichDocumentsCount(t *testing.T) {
+func TestSummaryCombinesTheLatestDocumentOfEachSource(t *testing.T) {
 	critical := scanBy("grype", criticalFlaw)
 	dismissal := verdictOn("", "not_affected")
 	linter := upload{
@@ -228,7 +231,7 @@ func TestVEXAppliesOnlyToItsProducts(t *testing.T) {
 	})
 }
 
-func TestPlatformsAndTheirIndex(t *testing.T) {
+func TestSummaryCombinesReportsOfAnIndexAndItsPlatforms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		amd := f.PushPlatform("app", "amd64")
@@ -272,7 +275,7 @@ func TestDailyReportsCrowdOutNothingElse(t *testing.T) {
 			t.Error("the reports have crowded out the VEX document")
 		}
 		if found, _ := findAll(f, "text=openssl"); found.Searched.OmittedReports != 2 {
-			t.Errorf("the search covered %+v", found.Searched)
+			t.Errorf("the search covered %+v, want 2 omitted reports", found.Searched)
 		}
 	})
 }
@@ -328,7 +331,7 @@ func TestFindWithFilters(t *testing.T) {
 				}
 			}
 			if strings.Join(got, " ") != want {
-				t.Errorf("%s: got %q, want %q", query, got, want)
+				t.Errorf("the search for %s found %q, want %q", query, got, want)
 			}
 		}
 	})

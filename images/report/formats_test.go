@@ -3,10 +3,11 @@ package report
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"pier/test/kit/diff"
 )
 
 // These documents are written by hand, to cover what the recorded output of the scanners lacks.
@@ -68,7 +69,7 @@ func parseSample(t *testing.T, document string) *Report {
 
 	report, err := Parse([]byte(document))
 	if err != nil {
-		t.Fatalf("%.200s: %v", document, err)
+		t.Fatalf("parsing %.200s failed: %v", document, err)
 	}
 	return report
 }
@@ -128,8 +129,9 @@ func TestParseFindings(t *testing.T) {
 		attested := envelope(statement("vuln", `{"scanner":{"result":`+c.document+`}}`))
 		for _, document := range []string{c.document, attested} {
 			got := parseSample(t, document)
-			if !got.Scanned || got.Counts != c.counts || !reflect.DeepEqual(got.Findings, c.want) {
-				t.Errorf("%.80s\n got %+v\nwant %v, %+v", document, got, c.counts, c.want)
+			if d := diff.Of(c.want, got.Findings); !got.Scanned || got.Counts != c.counts || d != "" {
+				t.Errorf("parsing %.80s: scanned = %t and counts = %v, want true, %v and the expected findings %s",
+					document, got.Scanned, got.Counts, c.counts, d)
 			}
 		}
 	}
@@ -137,8 +139,8 @@ func TestParseFindings(t *testing.T) {
 
 func TestTrivyPackagesHaveFullVersions(t *testing.T) {
 	want := []Package{{Name: "a", Version: "1:2-3"}}
-	if got := parseSample(t, trivySample).Packages; !reflect.DeepEqual(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+	if d := diff.Of(want, parseSample(t, trivySample).Packages); d != "" {
+		t.Errorf("the packages of the Trivy report differ %s", d)
 	}
 }
 
@@ -164,13 +166,14 @@ func TestParseStatements(t *testing.T) {
 			},
 		},
 	} {
-		if got := parseSample(t, document); len(got.Findings) > 0 || !reflect.DeepEqual(got.Statements, want) {
-			t.Errorf("%.80s\n got %+v\nwant %+v", document, got, want)
+		got := parseSample(t, document)
+		if d := diff.Of(want, got.Statements); len(got.Findings) > 0 || d != "" {
+			t.Errorf("parsing %.80s: got %d findings, want none and the expected statements %s", document, len(got.Findings), d)
 		}
 	}
 }
 
-func TestParseKinds(t *testing.T) {
+func TestParseDetectsTheKindOfDocument(t *testing.T) {
 	const empty = `"results":[]`
 	triaged := func(tool, state string) string {
 		return fmt.Sprintf(`{"bomFormat":"CycloneDX","metadata":{"tools":[{"name":%q}]},"components":[{"name":"a"}],
@@ -205,7 +208,7 @@ func TestParseKinds(t *testing.T) {
 		{cycloneDXVEXSample, KindVEX, false, "urn:uuid:1"},
 	} {
 		if got := parseSample(t, c.document); got.Kind != c.kind || got.Scanned != c.scanned || got.Name != c.name {
-			t.Errorf("got %+v\nwant %+v", got, c)
+			t.Errorf("the parsed report = %+v\nwant the kind, scanned flag and name of %+v", got, c)
 		}
 	}
 }
@@ -228,7 +231,7 @@ func TestParseRefusesLookalikes(t *testing.T) {
 		{strings.ReplaceAll(oldOpenVEXSample, `["pkg`, many+`"pkg`), errTooMany},
 	} {
 		if _, err := Parse([]byte(c.document)); !errors.Is(err, c.want) {
-			t.Errorf("%.80s: got %v, want %v", c.document, err, c.want)
+			t.Errorf("Parse(%.80s) = %v, want %v", c.document, err, c.want)
 		}
 	}
 }

@@ -8,13 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"reflect"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+
+	"pier/test/kit/diff"
 )
 
+// file returns the content of a file in testdata.
 func file(t testing.TB, name string) string {
 	t.Helper()
 	data, err := os.ReadFile("testdata/" + name)
@@ -24,11 +26,13 @@ func file(t testing.TB, name string) string {
 	return string(data)
 }
 
+// statement wraps a predicate in an in-toto statement.
 func statement(predicateType, predicate string) string {
 	return fmt.Sprintf(`{"_type":"https://in-toto.io/Statement/v1","predicateType":%q,"predicate":%s}`,
 		predicateType, predicate)
 }
 
+// envelope wraps a payload in an unsigned DSSE envelope.
 func envelope(payload string) string {
 	return fmt.Sprintf(`{"payloadType":"application/vnd.in-toto+json","payload":%q,"signatures":[]}`,
 		base64.StdEncoding.EncodeToString([]byte(payload)))
@@ -47,7 +51,7 @@ const (
 		"runDetails":{"builder":{"id":"ci"}}}`
 )
 
-func TestParse(t *testing.T) {
+func TestParseReadsPlainAndWrappedDocuments(t *testing.T) {
 	packages := []Package{
 		{"flask", "2.3.2", "BSD-3-Clause"}, {"pyopenssl", "24.0.0", "Apache-2.0"}, {"requests", "2.31.0", "Apache-2.0"},
 	}
@@ -115,16 +119,16 @@ func TestParse(t *testing.T) {
 		for _, document := range []string{c.document, wrapped, envelope(wrapped)} {
 			got, err := Parse([]byte(document))
 			if err == nil {
-				c.want.Timestamp = got.Timestamp // TestVerdict covers the times.
+				c.want.Timestamp = got.Timestamp // Timestamps are tested in verdict_test.go.
 			}
-			if err != nil || !reflect.DeepEqual(*got, c.want) {
-				t.Errorf("%.200s\n got %+v, %v\nwant %+v", document, got, err, c.want)
+			if d := diff.Of(&c.want, got); err != nil || d != "" {
+				t.Errorf("parsing %.200s: error = %v, want no error and the expected report %s", document, err, d)
 			}
 		}
 	}
 }
 
-func TestHostileDocuments(t *testing.T) {
+func TestHostileDocumentsAreRejectedWithBoundedMemory(t *testing.T) {
 	many := func(element string, n int) string { return "[" + strings.Repeat(element+",", n) + element + "]" }
 	for document, want := range map[string]error{
 		`{"name":"other"}`: ErrFormat,
@@ -144,11 +148,12 @@ func TestHostileDocuments(t *testing.T) {
 		_, err := Parse(data)
 		runtime.ReadMemStats(&after)
 		if used := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, want) || used > 2*MaxSize {
-			t.Errorf("%.60s: got %v after allocating %d bytes, want %v", document, err, used, want)
+			t.Errorf("Parse(%.60s) = %v after allocating %d bytes, want %v and at most twice MaxSize", document, err, used, want)
 		}
 	}
 }
 
+// archive returns a gzipped tar archive. The arguments are pairs of a file name and its content.
 func archive(t *testing.T, files ...string) []byte {
 	var out bytes.Buffer
 	packed := gzip.NewWriter(&out)
@@ -156,7 +161,7 @@ func archive(t *testing.T, files ...string) []byte {
 	for f := range slices.Chunk(files, 2) {
 		err := w.WriteHeader(&tar.Header{Name: f[0], Size: int64(len(f[1]))})
 		if _, failed := w.Write([]byte(f[1])); err != nil || failed != nil {
-			t.Fatal(err, failed)
+			t.Fatalf("writing %s to the archive failed: %v", f[0], errors.Join(err, failed))
 		}
 	}
 	if err := errors.Join(w.Close(), packed.Close()); err != nil {
@@ -174,7 +179,7 @@ func TestChartArchiveName(t *testing.T) {
 		{Name: "web", Version: `..\1`}:        "",
 	} {
 		if got := chart.ArchiveName(); got != want {
-			t.Errorf("%+v: got %q, want %q", chart, got, want)
+			t.Errorf("the archive name of %+v = %q, want %q", chart, got, want)
 		}
 	}
 }
@@ -185,13 +190,13 @@ func TestParseChart(t *testing.T) {
 		Readme: "# Web\n\nSet `replicas` to <b>2</b> or more.\n", Values: "replicas: 1\n",
 	}
 	if r, err := ParseChart([]byte(file(t, "chart.tgz"))); err != nil || *r.Chart != want {
-		t.Errorf("got %+v, %v", r, err)
+		t.Errorf("ParseChart = %+v, %v, want the chart %+v", r, err, want)
 	}
 
 	r, err := ParseChart(archive(t, "a/charts/b/values.yaml", "of another chart",
 		"a/Chart.yaml", strings.Repeat("a: 1\n", 2000), "a/README.md", strings.Repeat("x", 2*maxChartFile)))
 	if err != nil || r.Chart.Values != "" || r.Chart.Readme != strings.Repeat("x", maxChartFile)+"…" {
-		t.Errorf("a dependency, duplicate keys and a long README: %v", err)
+		t.Errorf("parsing a chart with a dependency and a long README: error %v, want no values and a truncated README", err)
 	}
 
 	for name, data := range map[string][]byte{
@@ -199,7 +204,7 @@ func TestParseChart(t *testing.T) {
 		"bomb": archive(t, "a/Chart.yaml", "name: a", "a/zeros", string(make([]byte, MaxSize))),
 	} {
 		if _, err := ParseChart(data); !errors.Is(err, ErrInvalid) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: ParseChart = %v, want ErrInvalid", name, err)
 		}
 	}
 }
@@ -207,7 +212,7 @@ func TestParseChart(t *testing.T) {
 func TestCachedSizeIncludesTexts(t *testing.T) {
 	result := parsed{report: &Report{Chart: &Chart{Readme: strings.Repeat("x", 5000)}}}
 	if size := result.size(); size < 5000 {
-		t.Errorf("a chart with a README of 5000 bytes counts as %d bytes", size)
+		t.Errorf("a chart with a README of 5000 bytes counts as %d bytes, want at least 5000", size)
 	}
 }
 
@@ -221,7 +226,7 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 		if errors.Is(err, ErrFormat) || errors.Is(err, ErrInvalid) {
 			return
 		} else if err != nil {
-			t.Fatal(err)
+			t.Fatalf("the parser returned %v, want ErrFormat, ErrInvalid or no error", err)
 		}
 		if r.Kind == "" || (r.Scanned && (r.Kind != KindScan || r.Failed)) {
 			t.Errorf("the kind is missing or contradicts Scanned: %+v", r)
@@ -242,7 +247,7 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 			}
 
 			if scheme, _, _ := strings.Cut(found.URL, "://"); found.URL != "" && scheme != "http" && scheme != "https" {
-				t.Errorf("finding %d links to %q", i, found.URL)
+				t.Errorf("finding %d links to %q, want an HTTP or HTTPS URL", i, found.URL)
 			}
 			if i > 0 && found.Severity > r.Findings[i-1].Severity {
 				t.Errorf("finding %d is worse than the one before it", i)
@@ -252,7 +257,7 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 			texts = append(texts, p.Name, p.Version, p.License)
 		}
 		if counts != r.Counts || slices.ContainsFunc(texts, func(s string) bool { return len(s) > maxText+len("…") }) {
-			t.Errorf("wrong counts or a long text: %+v", r)
+			t.Errorf("the report = %+v, want counts that match its findings, and no text longer than maxText", r)
 		}
 	})
 }

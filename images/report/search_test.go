@@ -50,7 +50,7 @@ func scanOf(serial, n int) []byte {
 		{"id":"CVE-2026-1234","affects":[{"ref":"0"}]}]}`, strings.Join(packages, ","))
 }
 
-func TestFind(t *testing.T) {
+func TestFindSearchesOnlyImagesThatTheCallerMayPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		read := func(name string) []byte {
@@ -82,7 +82,7 @@ func TestFind(t *testing.T) {
 				got += fmt.Sprintf("%s%v %s %s %s; ", m.Repository, m.Tags, m.Package, m.Severity, m.Fixed)
 			}
 			if got += fmt.Sprint(found.Searched); got != want {
-				t.Errorf("%s: got %q, want %q", query, got, want)
+				t.Errorf("the search for %s found %q, want %q", query, got, want)
 			}
 		}
 		for _, query := range []string{"text=+", "text=a&pattern=Team"} {
@@ -115,7 +115,7 @@ func TestFindDoesNotCountArtifactsAsUnscanned(t *testing.T) {
 	})
 }
 
-func TestFindInPages(t *testing.T) {
+func TestFindPaginatesAndLimitsMatchesPerImage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for i := range 12 {
@@ -123,12 +123,14 @@ func TestFindInPages(t *testing.T) {
 		}
 		found, pages := findAll(f, "text=package")
 		if len(found.Matches) != 1200 || pages != 3 || found.Searched != (client.Searched{Images: 12, Cut: 12}) {
-			t.Errorf("%d matches on %d pages, %+v", len(found.Matches), pages, found.Searched)
+			t.Errorf("the search found %d matches on %d pages and covered %+v, want 1200 on 3 and 12 truncated images",
+				len(found.Matches), pages, found.Searched)
 		}
 
 		found, _ = findAll(f, "text=package&complete=true")
 		if len(found.Matches) != 1212 || found.Searched.Cut != 0 {
-			t.Errorf("a complete search has %d matches, %+v", len(found.Matches), found.Searched)
+			t.Errorf("a complete search found %d matches and covered %+v, want 1212 and no truncated images",
+				len(found.Matches), found.Searched)
 		}
 	})
 }
@@ -147,7 +149,8 @@ func BenchmarkFind(b *testing.B) {
 					f.Nodes[0].Renew()
 				}
 				if found, _ := findAll(f, "text=CVE-2026-1234"); len(found.Matches) != images {
-					b.Fatalf("%d matches, %+v", len(found.Matches), found.Searched)
+					b.Fatalf("the search found %d matches and covered %+v, want one match per image",
+						len(found.Matches), found.Searched)
 				}
 			}
 		})

@@ -27,11 +27,11 @@ func TestSummariesOfAnIndex(t *testing.T) {
 
 		summaries := node.Images.Reports.Summarize(t.Context(), "app", index.Digest)
 		if whole := report.Combine(summaries); len(whole.Findings) != 1 || whole.Scanned {
-			t.Errorf("the summary is %+v", whole)
+			t.Errorf("the summary of a partly scanned index = %+v, want one finding and Scanned = false", whole)
 		}
 		for platform, want := range map[digest.Digest]bool{amd.Digest: false, arm.Digest: true} {
 			if scanned := report.ForPlatform(summaries, platform).Scanned; scanned != want {
-				t.Errorf("%s has a scan: %v", platform, scanned)
+				t.Errorf("the platform %s is scanned = %t, want %t", platform, scanned, want)
 			}
 		}
 
@@ -39,7 +39,7 @@ func TestSummariesOfAnIndex(t *testing.T) {
 		f.Must(info, err)
 		manifest := node.Images.Inspector.Manifest("app", scan, inspect.MaxListed)
 		if artifact := node.Images.Reports.ReadArtifact(t.Context(), "app", info, manifest); len(artifact.Documents) != 1 {
-			t.Errorf("the scan's artifact is %+v", artifact)
+			t.Errorf("the scan's artifact is %+v, want one document", artifact)
 		}
 	})
 }

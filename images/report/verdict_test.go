@@ -27,7 +27,7 @@ func grypeScan(fields, matches string) upload {
 	return upload{mediaType: "application/vnd.grype.report+json", content: content}
 }
 
-func TestVerdict(t *testing.T) {
+func TestVerdictIsCleanOnlyAfterARecentCompleteScan(t *testing.T) {
 	const image = "container_image"
 	const flaw = `"Vulnerabilities":[{"VulnerabilityID":"CVE-2026-1001","PkgName":"a","Severity":"HIGH"}],`
 	ofSource := trivyScan("filesystem", "", "")
@@ -66,7 +66,7 @@ func TestVerdict(t *testing.T) {
 
 			verdict, caveats := report.Combine(f.Nodes[0].Images.Reports.Summarize(t.Context(), "app", d)).Verdict()
 			if got := fmt.Sprintf("%s %s", verdict, caveats); got != c.want {
-				t.Errorf("case %d: got %q, want %q", i, got, c.want)
+				t.Errorf("case %d: the verdict and its caveats = %q, want %q", i, got, c.want)
 			}
 		}
 	})
@@ -86,7 +86,7 @@ func TestSeverityIsDerivedFromCVSS(t *testing.T) {
 
 		parsed, err := report.Parse([]byte(scan.content))
 		if err != nil || parsed.Findings[0].Severity != want {
-			t.Errorf("%s: got %+v and %v, want %s", rating, parsed, err, want)
+			t.Errorf("parsing the rating %s = %+v, %v, want the severity %s", rating, parsed, err, want)
 		}
 	}
 }
@@ -143,7 +143,7 @@ func TestStatementNamesAProgramOrAnImage(t *testing.T) {
 	})
 }
 
-func TestDisguisedPlatformCounts(t *testing.T) {
+func TestPlatformDisguisedAsAnAttestationNeedsAScan(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		clean := f.PushPlatform("app", "arm64")

@@ -14,7 +14,7 @@ import (
 	"pier/internal/pattern"
 )
 
-func TestRetention(t *testing.T) {
+func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 	tag := func(name string, image int, unused uint32) fsm.TagInfo {
 		return fsm.TagInfo{
 			Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.FromString(fmt.Sprint(image))}, Unused: 24 * unused,
@@ -39,7 +39,7 @@ func TestRetention(t *testing.T) {
 		{tag("old", 1, 99), true, "one of the 2 newest images"},
 	} {
 		if keeps, why := keep.Keeps(test.TagInfo); keeps != test.keeps || why != test.why {
-			t.Errorf("%s: %t, %s", test.Tag, keeps, why)
+			t.Errorf("Keeps(%s) = %t, %q, want %t, %q", test.Tag, keeps, why, test.keeps, test.why)
 		}
 	}
 	for why, p := range map[string]fsm.Policy{
@@ -50,11 +50,11 @@ func TestRetention(t *testing.T) {
 		rules := newEvaluator(p, nil)
 		rules.Keeps(tag("latest", 1, 40))
 		if keeps, got := rules.Keeps(tag("pr-1", 2, 40)); keeps || got != why {
-			t.Errorf("%t, %s; want %s", keeps, got, why)
+			t.Errorf("Keeps(pr-1) = %t, %q, want false, %q", keeps, got, why)
 		}
 	}
 	if keeps, _ := newEvaluator(fsm.Policy{}, nil).Keeps(tag("x", 1, 9999)); !keeps {
-		t.Error("a tag goes without a policy")
+		t.Error("an empty policy deletes a tag, want it kept")
 	}
 }
 
@@ -93,7 +93,8 @@ func TestRetentionOfVersions(t *testing.T) {
 			inversion = fmt.Sprint(higher, " ", lower)
 		}
 		if strings.Join(kept, " ") != test.kept || inversion != test.inversion {
-			t.Errorf("%+v keeps %q of %q, with the inversion %q", test.policy, kept, test.images, inversion)
+			t.Errorf("%+v keeps %q of %q with the inversion %q, want %q and %q",
+				test.policy, kept, test.images, inversion, test.kept, test.inversion)
 		}
 	}
 }

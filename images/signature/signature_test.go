@@ -17,7 +17,8 @@ import (
 	"pier/test/kit/cosign"
 )
 
-// file returns a file that cosign 3.1.1 wrote for an image. The file "image" has that digest.
+// file returns a file from testdata, which cosign 3.1.1 wrote when it signed an image. The file named "image" holds the
+// digest of that image.
 func file(t testing.TB, name string) []byte {
 	data, err := os.ReadFile("testdata/" + name)
 	if err != nil {
@@ -26,15 +27,16 @@ func file(t testing.TB, name string) []byte {
 	return data
 }
 
+// key parses a single PEM-encoded public key.
 func key(t testing.TB, text string) Key {
 	keys, err := ParseKeys(text)
 	if err != nil || len(keys) != 1 || keys[0].PEM() != text {
-		t.Fatal(keys, err)
+		t.Fatalf("ParseKeys = %v, %v, want one key that encodes to the same PEM text", keys, err)
 	}
 	return keys[0]
 }
 
-func TestOutputOfCosign(t *testing.T) {
+func TestRealCosignSignaturesAreVerified(t *testing.T) {
 	image, own, other := digest.Digest(file(t, "image")), key(t, string(file(t, "cosign.pub"))),
 		key(t, cosign.NewKey().Public())
 
@@ -44,11 +46,11 @@ func TestOutputOfCosign(t *testing.T) {
 		layer := file(t, name)
 		found := Read(image, layer, annotations)
 		if len(found) != 1 || !own.Verifies(found[0]) || other.Verifies(found[0]) {
-			t.Errorf("%s: want one signature, of the right key only: %v", name, found)
+			t.Errorf("the signatures in %s = %v, want one that only the signer's key verifies", name, found)
 		}
 
 		if found := Read(digest.FromString("another image"), layer, annotations); len(found) > 0 {
-			t.Errorf("%s signs another image", name)
+			t.Errorf("%s was accepted as the signature of a different image", name)
 		}
 		if found := Read(image, append(layer, bytes.Repeat([]byte(" "), MaxSize)...), annotations); len(found) > 0 {
 			t.Errorf("%s is read although it is too large", name)
@@ -60,7 +62,7 @@ func TestOutputOfCosign(t *testing.T) {
 	}
 }
 
-func TestWrongKeys(t *testing.T) {
+func TestParseKeysExplainsUnusableKeys(t *testing.T) {
 	large, _ := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	der, _ := x509.MarshalPKIXPublicKey(&large.PublicKey)
 	encode := func(kind string, b []byte) string {
@@ -72,7 +74,7 @@ func TestWrongKeys(t *testing.T) {
 		encode("ENCRYPTED SIGSTORE PRIVATE KEY", der): "private key",
 	} {
 		if _, err := ParseKeys(text); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
+			t.Errorf("ParseKeys(%q) = %v, want an error with %q", text, err, want)
 		}
 	}
 }
@@ -90,7 +92,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(file(f, "cosign.pub"), "")
 
 	f.Fuzz(func(t *testing.T, layer []byte, value string) {
-		_, _ = ParseKeys(string(layer)) // must not panic
+		_, _ = ParseKeys(string(layer)) // This call only has to return without a panic.
 		annotations := map[string]string{}
 		if value != "" {
 			annotations[valueAnnotation] = value
@@ -98,7 +100,7 @@ func FuzzRead(f *testing.F) {
 
 		for _, s := range Read(image, layer, annotations) {
 			if own.Verifies(s) && !slices.ContainsFunc(signed, func(real Signature) bool { return real.hash == s.hash }) {
-				t.Fatalf("%q has a valid signature", layer)
+				t.Fatalf("the layer %q verifies, although cosign never signed its content", layer)
 			}
 		}
 	})

@@ -177,7 +177,7 @@ func TestOnlyDeletedContentMayBeMissing(t *testing.T) {
 	})
 }
 
-func TestRefusedReferrersAreOneNote(t *testing.T) {
+func TestRefusedReferrerListsProduceOneNote(t *testing.T) {
 	bothWays(t, func(m *migration) {
 		m.publish("1", index(image(2020), image(2021), image(2022), image(2023)))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"))
@@ -187,7 +187,7 @@ func TestRefusedReferrersAreOneNote(t *testing.T) {
 		wantFailures(m.T, result)
 		wantNote(m.T, result.Omissions, "app the source refuses to list referrers")
 		if len(result.Notes) != 1 {
-			m.T.Errorf("want one note: %v", result.Notes)
+			m.T.Errorf("the notes = %v, want exactly one", result.Notes)
 		}
 
 		// A refusal is a failure if the API works for other manifests, or if the fallback tag can't be read either.

@@ -16,6 +16,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/test/kit/diff"
 )
 
 // readCompressed returns the content of the only file in an archive from testdata/compressed. Each of those archives
@@ -57,12 +58,12 @@ func TestCompressedArchives(t *testing.T) {
 		sources := map[string]*os.File{"file": openCompressed(t, name), "pipe": pipeOf(t, openCompressed(t, name), 1000)}
 		for kind, f := range sources {
 			if got, err := readCompressed(t, f); got != "hello\n" || err != nil {
-				t.Errorf("%s from a %s: got %q, %v", name, kind, got, err)
+				t.Errorf("reading a %s archive from a %s = %q, %v, want hello", name, kind, got, err)
 			}
 		}
 
 		if _, err := readCompressed(t, pipeOf(t, openCompressed(t, name), 60)); !errors.Is(err, errTruncated) {
-			t.Errorf("truncated %s: got %v", name, err)
+			t.Errorf("reading a truncated %s archive = %v, want errTruncated", name, err)
 		}
 	}
 }
@@ -71,7 +72,7 @@ func TestDecoderMemoryIsBounded(t *testing.T) {
 	for _, tool := range []string{"zstd", "xz"} {
 		_, err := readCompressed(t, openCompressed(t, tool+"-large-window"))
 		if err == nil || !strings.Contains(err.Error(), tool+" -d") {
-			t.Errorf("%s: got %v", tool, err)
+			t.Errorf("reading a %s archive with a large window = %v, want advice to decompress it first", tool, err)
 		}
 	}
 }
@@ -161,8 +162,8 @@ func TestLargeListSurvivesARoundTrip(t *testing.T) {
 	if err := decodeList(bytes.NewReader(data), int64(len(data)), got.decode); err != nil {
 		t.Fatal(err)
 	}
-	if !reflect.DeepEqual(got, want) {
-		t.Error("the decoded list differs")
+	if differences := diff.Of(want, got); differences != "" {
+		t.Errorf("the decoded list differs %s", differences)
 	}
 }
 
@@ -217,14 +218,14 @@ func TestStreamedListKeepsItsFormat(t *testing.T) {
 	})
 	must(t, err)
 	if !bytes.Equal(got, want) {
-		t.Errorf("got  %s\nwant %s", got, want)
+		t.Errorf("the encoded list differs:\n got %s\nwant %s", got, want)
 	}
 }
 
 func TestMalformedListsAreRefused(t *testing.T) {
 	for _, text := range []string{``, `[]`, `{}{}`, `{"manifests":{}}`, `{"manifests":[{}`, `{"manifests":[{}]`} {
 		if err := decodeList(strings.NewReader(text), int64(len(text)), new(index).decode); err == nil {
-			t.Errorf("%q was accepted", text)
+			t.Errorf("the malformed list %q was accepted", text)
 		}
 	}
 }

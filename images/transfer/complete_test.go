@@ -23,7 +23,7 @@ import (
 func wantNote(t testing.TB, r transfer.Omissions, text string) {
 	t.Helper()
 	if !strings.Contains(fmt.Sprint(r.Notes), text) {
-		t.Errorf("notes: %v\nwant %q", r.Notes, text)
+		t.Errorf("the transfer's notes = %v\nwant one that contains %q", r.Notes, text)
 	}
 }
 
@@ -40,7 +40,7 @@ func (s site) keeps(repo string, o object, want bool) {
 	}
 }
 
-func TestOverwrittenTagSuggestsNoDatabase(t *testing.T) {
+func TestOverwrittenTagIsImportedWithoutANote(t *testing.T) {
 	old := image(2020)
 	files := tree{}.distribution("app", map[string]object{"1": image(2021), "@": old})
 	files[top+"repositories/app/_manifests/tags/1/index/sha256/"+old.Digest.Encoded()+"/link"] = []byte(old.Digest)
@@ -75,7 +75,7 @@ func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
 
 		result := s.imports(dir, transfer.Options{})
 		if result.Untagged != 2 || !slices.Equal(result.UntaggedImages, planned.UntaggedImages) {
-			t.Errorf("%+v\nthe dry run: %+v", result, planned)
+			t.Errorf("the import = %+v\nwant the same 2 untagged images as in the dry run: %+v", result, planned)
 		}
 		wantNote(t, result.Omissions, "Harbor")
 		check("app")

@@ -28,45 +28,46 @@ func (s site) exports(dir, name, since string, failures ...string) (string, tran
 	s.Must(err)
 	wantFailures(s.T, out.Result, failures...)
 	if len(failures) == 0 && (planned.Bytes != out.Bytes || planned.Referrers != out.Referrers) {
-		s.T.Errorf("%s: %+v\nthe dry run: %+v", name, out, planned)
+		s.T.Errorf("the export of %s = %+v\nwant the same bytes and referrers as in the dry run: %+v", name, out, planned)
 	}
 	return file, out
 }
 
-func TestBundlesCarryChanges(t *testing.T) {
+func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
 	inBubble(t, func(t *testing.T, home site) {
 		away, dir, images := site{harness.Start(t, 1)}, t.TempDir(), sample()
 		home.imports(tree{}.layout("", images).write(t), selecting("factory/app"))
 		home.push("office", map[string]object{"1": image(2020, layer())})
 		monday, out := home.exports(dir, "monday.tar", "")
 		if out.Added != 4 || out.Referrers != 3 || out.Blobs != 12 || out.After != "" {
-			t.Errorf("monday: %+v", out)
+			t.Errorf("the export of monday.tar = %+v, want 4 added tags, 3 referrers, 12 blobs and no predecessor", out)
 		}
 
-		// A moved tag, a second tag for an index, and an old image in a new repository.
+		// Tuesday's changes are a moved tag, a second tag for an index, and an old image in a new repository.
 		images["1.9"], images["latest"] = image(2022, images["1.9"].parts[0], layer()), images["1.10"]
 		home.push("factory/app", map[string]object{"1.9": images["1.9"], "latest": images["latest"]})
 		released := map[string]object{"1": images["1.10"]}
 		home.push("factory/released", released)
 		tuesday, out := home.exports(dir, "tuesday.tar", monday)
 		if out.Added != 2 || out.Moved != 1 || out.Referrers != 0 || out.Blobs != 2 || out.After != "monday.tar" {
-			t.Errorf("tuesday: %+v", out)
+			t.Errorf("the export of tuesday.tar = %+v, want 2 added tags, 1 moved, no referrers and 2 blobs after monday.tar",
+				out)
 		}
 		quiet, _ := home.exports(dir, "quiet.tar", tuesday)
 
-		// Only a signature of an old platform.
+		// Friday's only change is a new signature for a platform image that was already exported.
 		images["@new"] = signature(images["amd64"])
 		home.push("factory/app", map[string]object{"@": images["@new"]})
 		friday, out := home.exports(dir, "friday.tar", quiet)
 		if out.Added+out.Moved != 0 || out.Referrers != 1 || out.Blobs != 1 || out.After != "tuesday.tar" {
-			t.Errorf("friday: %+v", out)
+			t.Errorf("the export of friday.tar = %+v, want only 1 referrer and 1 blob after tuesday.tar", out)
 		}
 
 		refused := func(file, needs string) {
 			t.Helper()
 			_, err := away.tryImport(file, transfer.ImportOptions{})
 			if order, ok := errors.AsType[*transfer.OrderError](err); !ok || order.Needs != needs {
-				t.Errorf("%s needs %s: %v", file, needs, err)
+				t.Errorf("importing %s out of order = %v, want an OrderError that asks for %s", file, err, needs)
 			}
 		}
 		refused(tuesday, "monday.tar")
@@ -92,8 +93,8 @@ func TestBundlesCarryChanges(t *testing.T) {
 	})
 }
 
-// A policy of the receiver may have deleted tags of the predecessor.
-func TestBundleAfterAPartialOne(t *testing.T) {
+// A retention policy at the destination may have deleted tags that the previous bundle delivered.
+func TestImportWarnsIfThePreviousBundleIsIncomplete(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir := t.TempDir()
 		s.push("factory/app", map[string]object{"1": image(2020, layer()), "2": image(2020, layer())})
@@ -110,7 +111,7 @@ func TestBundleAfterAPartialOne(t *testing.T) {
 			monday = ""
 		}})
 		if err != nil || monday != "" {
-			t.Errorf("no warning; %v", err)
+			t.Errorf("importing tuesday.tar = %v, warned = %t, want success with a warning", err, monday == "")
 		}
 
 		s.hasTags("away/factory/app", "3=2030 2=2030")
@@ -133,7 +134,7 @@ func TestExportOfADamagedImage(t *testing.T) {
 	})
 }
 
-func TestUnfinishedBundles(t *testing.T) {
+func TestInterruptedExportsAndTruncatedBundlesFail(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir := t.TempDir()
 		s.push("factory/app", sample())
@@ -145,7 +146,7 @@ func TestUnfinishedBundles(t *testing.T) {
 		}}
 		_, err := transfer.Export(ctx, s.Nodes[0].Control(), filepath.Join(dir, "monday.tar"), o)
 		if left, _ := os.ReadDir(dir); !errors.Is(err, context.Canceled) || len(left) > 0 {
-			t.Errorf("an interrupted export left %v; %v", left, err)
+			t.Errorf("an interrupted export left the files %v and returned %v, want no files and context.Canceled", left, err)
 		}
 
 		monday, _ := s.exports(dir, "monday.tar", "")
@@ -154,7 +155,7 @@ func TestUnfinishedBundles(t *testing.T) {
 		wantError(t, err, "can't replace it")
 		data, err := os.ReadFile(monday)
 		s.Must(err)
-		for size := len(data) - 1024 - 512; size > 512; size -= 256 { // the end is empty
+		for size := len(data) - 1024 - 512; size > 512; size -= 256 { // The end of a tar archive is only padding.
 			s.Must(os.Truncate(monday, int64(size)))
 			_, err := s.tryImport(monday, transfer.ImportOptions{})
 			wantError(t, err, "truncated")
@@ -162,7 +163,8 @@ func TestUnfinishedBundles(t *testing.T) {
 	})
 }
 
-// A manifest can name the digest of a layer that its repository doesn't have. No copy must give it that layer.
+// A manifest can name the digest of a layer that its repository doesn't have. Neither an import nor an export may add
+// that layer to the repository.
 func TestPrivateLayersStayPrivate(t *testing.T) {
 	secret := layer()
 	private := map[string]object{"1": image(2020, secret)}
@@ -172,7 +174,7 @@ func TestPrivateLayersStayPrivate(t *testing.T) {
 	public := map[string]object{"1": thief}
 
 	files := tree{}.distribution("factory/private", private)
-	for i := range 10 { // more than are copied at a time, so that some come after the private one
+	for i := range 10 { // These are more repositories than are copied in parallel, so some follow the private one.
 		files.distribution(fmt.Sprint("factory/public", i), public)
 	}
 	dir := files.write(t)
@@ -238,7 +240,8 @@ func TestIncrementalExportDoesNotCheckDeliveredBlobs(t *testing.T) {
 				out, err := transfer.Export(t.Context(), source, file, transfer.ExportOptions{Since: since})
 				s.Must(err)
 				if checks := source.checks.Load(); checks != 0 || out.Blobs != 0 || out.After != "full.tar" {
-					t.Errorf("%s checked %d blobs: %+v", name, checks, out)
+					t.Errorf("exporting %s checked %d blobs and returned %+v, want no checks and no blobs after full.tar",
+						name, checks, out)
 				}
 				since = file
 			}

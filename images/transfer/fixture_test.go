@@ -38,10 +38,11 @@ func blob(mediaType string, data []byte) object {
 	return object{Descriptor: testimage.Describe(mediaType, data), data: data}
 }
 
+// layer returns a layer with random content.
 func layer() object { return blob(v1.MediaTypeImageLayer, []byte(strings.Repeat(rand.Text(), 100))) }
 
 func marshal(v any) []byte {
-	data, _ := json.Marshal(v) // maps, strings and numbers
+	data, _ := json.Marshal(v) // The tests pass only values that can be encoded.
 	return data
 }
 
@@ -75,6 +76,7 @@ func index(images ...object) object {
 	return manifest(testimage.Index{Manifests: descriptors(images)}.Build(), images...)
 }
 
+// signature returns a referrer of the subject with random content.
 func signature(subject object) object {
 	c := blob("application/example.signature", []byte(rand.Text()))
 	return manifest(testimage.Manifest{Config: c.Descriptor, Subject: &subject.Descriptor}.Build(), c)
@@ -113,6 +115,7 @@ func (files tree) layout(dir string, images map[string]object) tree {
 
 const top = "docker/registry/v2/"
 
+// dataFile returns the path of an object's content in distribution's storage format.
 func dataFile(o object) string {
 	return top + "blobs/sha256/" + o.Digest.Encoded()[:2] + "/" + o.Digest.Encoded() + "/data"
 }
@@ -214,7 +217,7 @@ func wantFailures(t testing.TB, r transfer.Result, failures ...string) {
 		image, reason, _ := strings.Cut(want, " ")
 		return got.Image == image && strings.Contains(got.Reason, reason)
 	}) {
-		t.Errorf("failures: %v\nwant %q", r.Failures, failures)
+		t.Errorf("the transfer's failures = %v\nwant %q", r.Failures, failures)
 	}
 }
 
@@ -231,7 +234,7 @@ func (s site) has(repo string, images map[string]object) {
 	get := func(path string, want object) {
 		s.T.Helper()
 		if got, _, err := s.Nodes[0].Want(200, "GET", "/v2/"+repo+path, nil); err != nil || !bytes.Equal(got, want.data) {
-			s.T.Errorf("%s%s has other bytes: %v", repo, path, err)
+			s.T.Errorf("GET %s%s didn't return the expected content (error: %v)", repo, path, err)
 		}
 	}
 	for tag, image := range images {
@@ -259,6 +262,7 @@ func (s site) hasTags(repo, want string) {
 	}
 }
 
+// lacks checks that a repository doesn't have a manifest.
 func (s site) lacks(repo string, o object) {
 	s.T.Helper()
 	if _, _, err := s.Nodes[0].Want(404, "GET", "/v2/"+repo+"/manifests/"+o.Digest.String(), nil); err != nil {
@@ -287,6 +291,7 @@ func (s site) push(repo string, images map[string]object) {
 	}
 }
 
+// selecting returns options that select images by patterns, and store them under the name as.
 func selecting(as string, patterns ...string) transfer.Options {
 	return transfer.Options{Selection: transfer.Selection{Patterns: patterns, As: as}}
 }

@@ -67,20 +67,22 @@ func TestImportEachFormat(t *testing.T) {
 			o.DryRun = false
 			r := s.imports(test.source, o)
 			if r.Added != 4 || r.Referrers != 3 || r.Blobs != 12 || fmt.Sprint(r) != fmt.Sprint(planned) {
-				t.Errorf("%s: %+v\nthe dry run: %+v", test.as, r, planned)
+				t.Errorf("the import as %s = %+v\nwant 4 added tags, 3 referrers and 12 blobs, equal to the dry run: %+v",
+					test.as, r, planned)
 			}
 			s.has(test.repo, images)
 			s.hasTags(test.repo, test.tags)
 
 			if r := s.imports(test.source, o); r.Unchanged != 4 || r.Added+r.Referrers > 0 || r.Bytes > 0 {
-				t.Errorf("%s again: %+v", test.as, r)
+				t.Errorf("the repeated import as %s = %+v, want 4 unchanged tags and nothing copied", test.as, r)
 			}
 			s.hasTags(test.repo, test.tags)
 		}
 	})
 }
 
-// The image keeps its ID. Docker writes a layer that it has twice as a link, and Crane compresses layers.
+// An image from `docker save` keeps its ID. The archive covers two quirks: Docker stores a duplicate layer as a
+// symbolic link, and Crane compresses layers.
 func TestImportDockerSave(t *testing.T) {
 	plain, packed := layer(), layer()
 	config := image(2020, plain, plain, packed).parts[3]
@@ -110,7 +112,7 @@ func TestImportDockerSave(t *testing.T) {
 	})
 }
 
-func TestImportSelects(t *testing.T) {
+func TestImportSelectsAndRenamesImagesByPattern(t *testing.T) {
 	images := sample()
 	dir := tree{}.distribution("team/app", images).distribution("other", images).write(t)
 	inBubble(t, func(t *testing.T, s site) {
@@ -130,7 +132,7 @@ func TestImportSelects(t *testing.T) {
 	})
 }
 
-// A layer of several repositories is sent once, also if an interrupted import has sent it.
+// A layer that several repositories share is uploaded only once, even if the import is interrupted and restarted.
 func TestImportCanBeInterrupted(t *testing.T) {
 	base, files := layer(), tree{}
 	all := map[string]map[string]object{}
@@ -152,11 +154,12 @@ func TestImportCanBeInterrupted(t *testing.T) {
 			}
 		}})
 		if s.Must(source.Close()); !errors.Is(err, context.Canceled) || first.Failed > 0 || first.Added == 40 {
-			t.Fatalf("%+v, %v", first, err)
+			t.Fatalf("the interrupted import = %+v, %v, want a partial result without failures, and context.Canceled",
+				first, err)
 		}
 
 		if r := s.imports(dir, transfer.Options{}); r.Added+r.Unchanged != 40 || first.Blobs+r.Blobs > 82 {
-			t.Errorf("%+v\nafter %+v", r, first)
+			t.Errorf("the second import = %+v\nafter %+v\nwant all 40 tags, and at most 82 blobs in both together", r, first)
 		}
 
 		for repo, images := range all {
@@ -177,7 +180,7 @@ func TestImportKeepsNewerTags(t *testing.T) {
 	})
 }
 
-// Reproducible builds date their images 1970.
+// Reproducible builds set the creation date of their images to 1970.
 func TestImageWithoutDateMovesNoTag(t *testing.T) {
 	theirs, ours := map[string]object{"1": image(1970, layer())}, map[string]object{"1": image(2020, layer())}
 	dir := tree{}.distribution("app", theirs).write(t)
@@ -207,7 +210,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 	})
 }
 
-// Each bad image is named and gets no tag. The others arrive, and nothing outside the directory is read.
+// Each broken image is reported and gets no tag. The others are imported, and no file outside the directory is read.
 func TestImportFromABrokenDirectory(t *testing.T) {
 	images := map[string]object{}
 	for _, tag := range strings.Fields("good link missing other pipe short wrong wrong-manifest") {
@@ -234,7 +237,7 @@ func TestImportFromABrokenDirectory(t *testing.T) {
 	files[layerOf("short")], files[layerOf("wrong")] = []byte("short"), bytes.ToLower(files[layerOf("wrong")])
 	files[dataFile(images["wrong-manifest"])] = images["good"].data
 	files[tagFile("app", "path")] = []byte("sha256:../../../../../../etc/passwd")
-	files[layerOf("link")+"x"], files[layerOf("pipe")+"x"] = nil, nil // for their directories
+	files[layerOf("link")+"x"], files[layerOf("pipe")+"x"] = nil, nil // These files create the parent directories.
 
 	dir, outside := files.write(t), writeFile(t, images["link"].parts[0].data)
 	must(t, os.Symlink(outside, filepath.Join(dir, layerOf("link"))))

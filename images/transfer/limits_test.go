@@ -43,7 +43,7 @@ func TestTransferKeepsItsProgressUnderARateLimit(t *testing.T) {
 			next.ServeHTTP(w, r)
 		}, "GET", "/manifests/"))
 
-		// There are 21 manifests. The second period is only enough if the first has kept its progress.
+		// There are 21 manifests. The second run's allowance is only enough if the first run's progress was kept.
 		allowance.Store(17)
 		result, err := m.attempt("*")
 		wantError(m.T, err, "429")

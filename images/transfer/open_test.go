@@ -11,8 +11,8 @@ import (
 	"pier/internal/model"
 )
 
-// FuzzImport replaces one file of a source, or with an empty name all bytes of an archive. A dry run reads all that the
-// source then names.
+// FuzzImport replaces one file of an import source, or the whole archive if the name is empty. It then reads everything
+// that the source refers to in a dry run.
 func FuzzImport(f *testing.F) {
 	empty := digest.FromString("{}")
 	config := `{"rootfs":{"diff_ids":["` + string(empty) + `"]}}`
@@ -64,7 +64,8 @@ func TestDockerHubIsAValidSource(t *testing.T) {
 	for _, host := range []string{"docker.io", "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"} {
 		cfg, err := registryConfig("https://"+host+"/team", OpenOptions{})
 		if err != nil || cfg.Name != "docker.io/team" || cfg.URL != "https://registry-1.docker.io" {
-			t.Errorf("%s: got the name %q, the URL %q and the error %v", host, cfg.Name, cfg.URL, err)
+			t.Errorf("%s: got the name %q, the URL %q and the error %v, want docker.io/team at registry-1.docker.io",
+				host, cfg.Name, cfg.URL, err)
 		}
 	}
 }

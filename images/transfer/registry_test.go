@@ -60,7 +60,7 @@ func hostileRegistry(img object) http.HandlerFunc {
 	}
 }
 
-// The test runs on the real clock, since the guard for addresses needs real sockets.
+// The test runs on the real clock, because the check for internal addresses needs real sockets.
 func TestImportFromARegistry(t *testing.T) {
 	start := func() site { return site{harness.StartWith(t, 1, harness.Options{Loopback: true})} }
 	from, to, images := start(), start(), sample()
@@ -83,6 +83,6 @@ func TestImportFromARegistry(t *testing.T) {
 	to.has("good", map[string]object{"1": img})
 	_, err := to.tryImport(hostile.URL, transfer.ImportOptions{Options: selecting("", "limited")})
 	if !errors.Is(err, transfer.ErrSourceDown) {
-		t.Errorf("a registry that limits requests: %v", err)
+		t.Errorf("importing from a rate-limited registry = %v, want ErrSourceDown", err)
 	}
 }

@@ -28,7 +28,7 @@ func breakDownloads(limit int) upstream.Fault {
 	}
 }
 
-// The test runs on the real clock, since the guard for addresses needs real sockets.
+// The test runs on the real clock, because the check for internal addresses needs real sockets.
 func TestImportResumesABrokenDownload(t *testing.T) {
 	s := site{harness.StartWith(t, 1, harness.Options{Loopback: true})}
 	img := harness.NewImage("app", "1", 100_000)

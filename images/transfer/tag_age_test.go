@@ -15,8 +15,8 @@ import (
 	testimage "pier/test/kit/image"
 )
 
-// A tag gets the time that its push names, but none in the future, and none before the time that the tag has. Its
-// history and its time without use begin now.
+// A push can set a tag's push time with a header, but not to the future, or to before the tag's current push time. The
+// tag's history and its idle time still start at the real time of the push.
 func TestTagsKeepTheirAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -45,7 +45,7 @@ func TestTagsKeepTheirAge(t *testing.T) {
 			got = append(got, fmt.Sprint(tag.Tag, " ", tag.Pushed.UTC().Year(), " ", tag.Time.UTC().Year(), " ", tag.Unused))
 		}
 		if want := "future 2025 2025 0, moved 1990 2025 0, old 1980 2025 0"; strings.Join(got, ", ") != want {
-			t.Errorf("got %q, want %q; %v", got, want, err)
+			t.Errorf("the tags with their push year, history year and idle time = %q, want %q (error: %v)", got, want, err)
 		}
 	})
 }

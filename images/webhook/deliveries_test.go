@@ -15,7 +15,7 @@ func (r *receiver) deliveries(x *harness.Node) client.WebhookDeliveries {
 	return list
 }
 
-func TestDeliveriesSayWhatIsMissing(t *testing.T) {
+func TestDeliveryListReportsItsGaps(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
@@ -28,18 +28,18 @@ func TestDeliveriesSayWhatIsMissing(t *testing.T) {
 
 		list := r.deliveries(c.Follower())
 		if len(list.Deliveries) != 2 || list.MissingNodes != 0 {
-			t.Fatalf("a follower lists %+v", list)
+			t.Fatalf("a follower lists %+v, want 2 deliveries and no missing nodes", list)
 		}
 
 		accepted, failed := list.Deliveries[0], list.Deliveries[1]
 		if accepted.Subject != "app:1" || accepted.Failure != "" || failed.Status != http.StatusBadGateway {
-			t.Errorf("the attempts are %+v", list.Deliveries)
+			t.Errorf("the attempts are %+v, want a successful delivery of app:1 after a 502", list.Deliveries)
 		}
 
 		former := c.Leader()
 		former.Stop()
 		if list := r.deliveries(c.Leader()); list.MissingNodes != 1 {
-			t.Errorf("without the former leader: %+v", list)
+			t.Errorf("the deliveries while the former leader is down = %+v, want 1 missing node", list)
 		}
 
 		former.Start()
@@ -61,7 +61,7 @@ func TestNewWebhookInheritsNoDeliveries(t *testing.T) {
 		r = addWebhook(c, client.WebhookRequest{Name: "ci"})
 
 		if list := r.deliveries(c.Leader()); len(list.Deliveries) > 0 {
-			t.Errorf("the new webhook has %+v", list.Deliveries)
+			t.Errorf("the new webhook has the deliveries %+v, want none", list.Deliveries)
 		}
 	})
 }

@@ -50,28 +50,28 @@ func TestGoldenFormats(t *testing.T) {
 			}
 		}
 		if want, err := os.ReadFile(path); err != nil || text != string(want) {
-			t.Errorf("%s has changed (%v):\n%s", format, err, text)
+			t.Errorf("the %s payloads differ from their golden file (read error: %v):\n%s", format, err, text)
 		}
 	}
 }
 
 // The dialer checks real connections, so this test needs a real socket.
-func TestNameMayNotLeadToThisMachine(t *testing.T) {
+func TestReceiverHostMayNotResolveToLoopback(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	for host, want := range map[string]string{"127.0.0.1": "", "localhost": "", "LOCALHOST": "internal address"} {
 		w := Webhook{URL: strings.Replace(server.URL, "127.0.0.1", host, 1), Secret: "secret"}
 		got := New(Config{}).Test(t.Context(), w, fsm.Event{}).Failure
 		if !strings.Contains(got, want) || want == "" && got != "" {
-			t.Errorf("%s: %q", host, got)
+			t.Errorf("a test delivery to %s has the failure %q, want %q", host, got, want)
 		}
 	}
 	if got := (Webhook{URL: "http://8.8.8.8/"}).network(); got != egress.Private {
-		t.Errorf("a public receiver is in the network %d", got)
+		t.Errorf("the network allowed for a public receiver = %d, want egress.Private", got)
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckRejectsInvalidWebhooksWithoutRevealingSecrets(t *testing.T) {
 	for want, change := range map[string]func(*Webhook){
 		"lower-case":      func(w *Webhook) { w.Name = "https://x/hunter2" },
 		"needs a URL":     func(w *Webhook) { w.URL = "x.lan/hunter2" },
@@ -87,12 +87,12 @@ func TestCheck(t *testing.T) {
 	} {
 		w := NewWebhook("argo")
 		if w.URL, w.Registry = "https://argocd.lan/hunter2", "https://r.lan"; w.Check() != nil {
-			t.Fatal(w.Check())
+			t.Fatalf("Check of a valid webhook = %v, want no error", w.Check())
 		}
 
 		change(&w)
 		if got := fmt.Sprint(w.Check()); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
-			t.Errorf("want %q: %s", want, got)
+			t.Errorf("Check = %s, want an error with %q and without the secret", got, want)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestNamespaceGetsOnlyItsEvents(t *testing.T) {
 		r := addWebhook(c, client.WebhookRequest{Name: "pay-ci", Namespace: "pay", Types: &[]string{"all"}})
 		r.answers(func(_ http.ResponseWriter, req *http.Request) {
 			if body, _ := io.ReadAll(req.Body); strings.Contains(string(body), "outside") {
-				t.Errorf("the receiver got %s", body)
+				t.Errorf("the receiver got %s, want nothing about repositories outside its namespace", body)
 			}
 		})
 

@@ -16,6 +16,7 @@ import (
 	"pier/test/kit/ociclient"
 )
 
+// describe summarizes events in one line, so that tests can compare them.
 func describe(all []client.Event) string {
 	var lines []string
 	for _, e := range all {
@@ -28,7 +29,7 @@ func describe(all []client.Event) string {
 	return strings.Join(lines, ", ")
 }
 
-// addRobot adds a robot with a right, and returns its credentials.
+// addRobot adds a robot with one permission, and returns its credentials.
 func addRobot(c *harness.Cluster, name, right, pattern string) string {
 	added, err := client.AddRobot.Do(c.T.Context(), c.Leader().Control(), client.RobotRequest{
 		Name: name, Grants: []client.Grant{{Right: right, Pattern: pattern}},
@@ -37,7 +38,8 @@ func addRobot(c *harness.Cluster, name, right, pattern string) string {
 	return ociclient.Basic(name, added.Secret)
 }
 
-func closeRegistry(c *harness.Cluster) {
+// requireAuthentication turns access control on by adding the first user.
+func requireAuthentication(c *harness.Cluster) {
 	c.Must(client.AddUser.Run(c.T.Context(), c.Leader().Control(), client.UserRequest{Name: "root", Password: "password"}))
 }
 
@@ -57,7 +59,7 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 		c.Must(client.RenameRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{
 			Repository: "secret/app", To: "team/new",
 		}))
-		closeRegistry(c)
+		requireAuthentication(c)
 
 		attached := "attachment.pushed " + strings.Replace(sbom, ":", " ", 1)
 		for right, want := range map[string]string{
@@ -71,7 +73,8 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 			c.Must(err)
 			c.Must(json.Unmarshal(body, &page))
 			if got := describe(page.Events); got != want || !strings.HasSuffix(page.Next, "-9") {
-				t.Errorf("with %s: %s, then %s", right, got, page.Next)
+				t.Errorf("events with the %s permission = %q with the cursor %s, want %q and a cursor at 9",
+					right, got, page.Next, want)
 			}
 			for _, img := range []harness.Image{leaked, replaced} {
 				if right == "pull" && strings.Contains(string(body), img.Digest.Encoded()) {
@@ -82,10 +85,10 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 	})
 }
 
-func TestStreamEndsWithTheGrant(t *testing.T) {
+func TestEventStreamEndsWhenItsGrantIsRevoked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 3)
-		closeRegistry(c)
+		requireAuthentication(c)
 		reader, pusher := addRobot(c, "reader", "pull", "team/**"), addRobot(c, "pusher", "push", "**")
 		x, control := c.Follower(), c.Leader().Control()
 
@@ -107,12 +110,12 @@ func TestStreamEndsWithTheGrant(t *testing.T) {
 
 		if text := string(body); !strings.Contains(text, `"seen"`) || strings.Contains(text, "hidden") ||
 			!strings.Contains(text, "\n: still here\n") {
-			t.Errorf("the stream:\n%s", text)
+			t.Errorf("the event stream is:\n%s\nwant the tag seen, a keep-alive comment, and no tag hidden", text)
 		}
 	})
 }
 
-func TestStreamGoesOnAtAnotherNode(t *testing.T) {
+func TestEventStreamResumesOnAnotherNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		push(c, "app:before")
@@ -137,7 +140,7 @@ func TestStreamGoesOnAtAnotherNode(t *testing.T) {
 
 			x.Stop()
 			if reading.Wait(); err != nil {
-				t.Errorf("a node that stops doesn't end its stream: %v", err)
+				t.Errorf("the stream of a stopping node ended with %v, want no error", err)
 			}
 
 			push(c, fmt.Sprint("app:missed", i))
@@ -146,7 +149,7 @@ func TestStreamGoesOnAtAnotherNode(t *testing.T) {
 		}
 
 		if got := strings.ReplaceAll(describe(got), "image.pushed app ", ""); got != "live0, missed0, live1, missed1, live2" {
-			t.Errorf("events: %s", got)
+			t.Errorf("the streamed events = %s, want live0, missed0, live1, missed1, live2", got)
 		}
 	})
 }

@@ -31,7 +31,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// start starts nodes that are cheap while minutes pass.
+// start starts n nodes with a long Raft timeout, so that idle minutes on the fake clock take little CPU time.
 func start(t *testing.T, n int) *harness.Cluster {
 	return harness.StartConfigured(t, n, func(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 5 * time.Second })
 }
@@ -54,7 +54,8 @@ type receiver struct {
 	attempts []attempt
 }
 
-// addWebhook starts a receiver that accepts all, and adds its webhook. Its URL has the secret path /hooks/hunter2.
+// addWebhook starts a receiver that accepts every request, and adds a webhook for it. The webhook's URL has the secret
+// path /hooks/hunter2.
 func addWebhook(c *harness.Cluster, in client.WebhookRequest) *receiver {
 	c.T.Helper()
 	r := &receiver{c: c, name: in.Name}
@@ -75,6 +76,7 @@ func status(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
+// answers sets the handler that responds to the following deliveries.
 func (r *receiver) answers(h http.HandlerFunc) { r.answer.Store(&h) }
 
 func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
@@ -112,6 +114,7 @@ func (r *receiver) subjects() string {
 	return strings.Join(names, " ")
 }
 
+// await waits until the receiver has accepted exactly these space-separated subjects.
 func (r *receiver) await(subjects string) {
 	r.c.T.Helper()
 	r.c.Within(6*time.Minute, "the receiver has "+subjects, func() bool { return len(r.subjects()) >= len(subjects) })
@@ -126,7 +129,7 @@ func (r *receiver) state() client.Webhook {
 	return all[slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == r.name })]
 }
 
-// warning returns what the doctor warns of for the webhook.
+// warning returns the warning of `pier doctor` about the webhook, or "" if there is none.
 func (r *receiver) warning() string {
 	findings, err := client.Diagnose.Do(r.c.T.Context(), r.c.Leader().Control(), client.None{})
 	r.c.Must(err)
@@ -138,6 +141,7 @@ func (r *receiver) warning() string {
 	return ""
 }
 
+// push pushes a new image for each REPOSITORY:TAG name, and returns the last one.
 func push(c *harness.Cluster, names ...string) (last harness.Image) {
 	c.T.Helper()
 	for _, name := range names {
@@ -148,7 +152,7 @@ func push(c *harness.Cluster, names ...string) (last harness.Image) {
 	return last
 }
 
-func TestLibrariesAcceptDeliveries(t *testing.T) {
+func TestCloudEventsAndStandardWebhooksLibrariesAcceptDeliveries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 3)
 		push(c, "team/app:before")
@@ -161,34 +165,34 @@ func TestLibrariesAcceptDeliveries(t *testing.T) {
 			req.Body = io.NopCloser(bytes.NewReader(body))
 			e, err := cehttp.NewEventFromHTTPRequest(req)
 			if err != nil || e.Validate() != nil || e.ID() != req.Header.Get("webhook-id") || e.Type() != "pier.image.pushed" {
-				t.Errorf("as a CloudEvent: %v, %v", e, err)
+				t.Errorf("the delivery as a CloudEvent = %v, %v, want a valid pier.image.pushed event with the webhook-id", e, err)
 				return
 			}
 			if err := verifier.Verify(body, req.Header); err != nil || verifier.Verify(append(body, ' '), req.Header) == nil {
-				t.Errorf("the signature: %v", err)
+				t.Errorf("verifying the signature = %v, want it to be valid for the original body only", err)
 			}
 
 			var data struct{ Tag, Digest string }
 			_ = e.DataAs(&data)
-			for _, x := range c.Nodes { // the receiver can pull at once, at any node
+			for _, x := range c.Nodes { // The receiver can immediately pull the image from any node.
 				_, resp, err := x.Want(http.StatusOK, http.MethodGet, "/v2/team/app/manifests/"+data.Tag, nil)
 				if err != nil || resp.Header.Get("Docker-Content-Digest") != data.Digest {
-					t.Errorf("a pull from the handler: %v", err)
+					t.Errorf("pulling the tag during the delivery didn't return the event's digest (error: %v)", err)
 				}
 			}
 		})
 
 		img := push(c, "other:v1", "team/app:dev", "team/app:v1")
-		c.Must(c.Nodes[1].Push(img)) // a repeated push is no event
+		c.Must(c.Nodes[1].Push(img)) // Pushing the same image to the same tag again creates no event.
 		push(c, "team/app:v2")
 		r.await("team/app:v1 team/app:v2")
 		if got := r.state(); got.Waiting != 0 || got.Delivered != 5 {
-			t.Errorf("%+v", got)
+			t.Errorf("the webhook's state = %+v, want Waiting = 0 and Delivered = 5", got)
 		}
 	})
 }
 
-func TestFailuresAreRepeatedWithLongerPauses(t *testing.T) {
+func TestFailedDeliveriesAreRetriedWithBackoff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci", Headers: &map[string]string{"X-Token": "hunter3"}})
@@ -203,11 +207,12 @@ func TestFailuresAreRepeatedWithLongerPauses(t *testing.T) {
 			pauses = append(pauses, int(a.at.Sub(r.all()[i].at).Seconds()))
 		}
 		if want := []int{1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300}; !slices.Equal(pauses, want) {
-			t.Errorf("pauses: %v", pauses)
+			t.Errorf("the seconds between attempts = %v, want %v", pauses, want)
 		}
 		state := r.state()
 		if state.Waiting != 2 || !strings.Contains(r.warning(), "302 Found") || len(state.Failure) > 250 {
-			t.Errorf("%+v, %q", state, r.warning())
+			t.Errorf("the webhook = %+v with the warning %q, want 2 waiting events, a short failure and a warning about 302",
+				state, r.warning())
 		}
 		metrics, _, err := c.Nodes[0].Want(http.StatusOK, http.MethodGet, "/metrics", nil)
 		if c.Must(err); !bytes.Contains(metrics, []byte(`pier_webhook_lag_seconds{webhook="ci"} 12`)) ||
@@ -218,7 +223,7 @@ func TestFailuresAreRepeatedWithLongerPauses(t *testing.T) {
 		c.Must(err)
 		for _, secret := range []string{"hunter", r.secret, "\x1b"} {
 			if strings.Contains(fmt.Sprint(state, audit, r.warning()), secret) || c.Nodes[0].Logged(secret) > 0 {
-				t.Errorf("an answer or a log has %q: %+v", secret, state)
+				t.Errorf("the webhook's state, the doctor's warning or a log reveals %q: %+v", secret, state)
 			}
 		}
 
@@ -231,10 +236,10 @@ func TestFailuresAreRepeatedWithLongerPauses(t *testing.T) {
 		r.await("app:1 app:2")
 		all := r.all()
 		if pause := all[len(all)-2].at.Sub(all[len(all)-3].at); pause.Round(time.Second) != 10*time.Minute {
-			t.Errorf("after Retry-After it waited %s", pause)
+			t.Errorf("the pause after Retry-After: 600 = %s, want 10m", pause)
 		}
 		if r.warning() != "" || r.state().Failure != "" {
-			t.Errorf("afterwards: %+v", r.state())
+			t.Errorf("the webhook's state after the recovery = %+v, want no failure and no warning", r.state())
 		}
 	})
 }
@@ -255,14 +260,16 @@ func TestRejectedEventIsSkippedAndCanBeReplayed(t *testing.T) {
 			push(c, "app:bad", "app:good")
 			r.await("app:good")
 			if len(r.all()) != 4 || r.state().Skipped != 1 || !strings.Contains(r.warning(), "skipped 1") {
-				t.Errorf("%d requests, %+v", len(r.all()), r.state())
+				t.Errorf("the receiver got %d requests, and the webhook = %+v, want 4, and a warning about 1 skipped event",
+					len(r.all()), r.state())
 			}
 
 			r.answers(status(http.StatusOK))
 			c.Must(client.ReplayWebhook.Run(t.Context(), c.Leader().Control(), client.ReplayRequest{Name: "ci", Since: "1m"}))
 			r.await("app:good app:bad app:good")
 			if all := r.all(); all[0].ID != all[4].ID || r.warning() != "" {
-				t.Errorf("%v, %q", all, r.warning())
+				t.Errorf("after the replay, the attempts = %v and the warning = %q, want the original event ID and no warning",
+					all, r.warning())
 			}
 		})
 	}
@@ -280,12 +287,12 @@ func TestHangingReceiverDelaysNothing(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if got := hangs.state().Failure; got != "no answer within 60 s" {
-			t.Errorf("the failure is %q", got)
+			t.Errorf("the failure of the hanging webhook = %q, want a timeout after 60 s", got)
 		}
 	})
 }
 
-func TestEventsSurviveLeaders(t *testing.T) {
+func TestEventsSurviveLeaderCrashes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
@@ -308,17 +315,19 @@ func TestEventsSurviveLeaders(t *testing.T) {
 		ids, all := map[uint64]string{}, r.all()
 		for _, a := range all {
 			if id, again := ids[a.Data.Sequence]; again && id != a.ID || !again && int(a.Data.Sequence) != len(ids)+1 {
-				t.Fatalf("%s follows the event %d", a.ID, len(ids))
+				t.Fatalf("the event %s arrived after event %d, want the next in sequence or a retry with the same ID",
+					a.ID, len(ids))
 			}
 			ids[a.Data.Sequence] = a.ID
 		}
 		if len(ids) != rounds*each || len(all) > rounds*each+rounds*6 {
-			t.Errorf("%d events came in %d requests", len(ids), len(all))
+			t.Errorf("%d events came in %d requests, want %d in at most %d",
+				len(ids), len(all), rounds*each, rounds*each+rounds*6)
 		}
 	})
 }
 
-func TestPauseAndChangeLoseNothing(t *testing.T) {
+func TestPausingAndEditingAWebhookLosesNoEvents(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		r, control, name := addWebhook(c, client.WebhookRequest{Name: "ci"}), c.Leader().Control(), "ci"
@@ -329,7 +338,7 @@ func TestPauseAndChangeLoseNothing(t *testing.T) {
 		c.Must(client.SetWebhook.Run(t.Context(), control, client.WebhookRequest{Name: name, Repositories: &[]string{"app"}}))
 		c.Must(client.ReplayWebhook.Run(t.Context(), control, client.ReplayRequest{Name: name, After: client.CursorNow}))
 		if r.await("app:1"); r.state().Waiting != 1 {
-			t.Errorf("%+v", r.state())
+			t.Errorf("the paused webhook = %+v, want 1 waiting event", r.state())
 		}
 		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
 		r.await("app:1 app:2")
@@ -337,7 +346,8 @@ func TestPauseAndChangeLoseNothing(t *testing.T) {
 		c.Must(client.PauseWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
 		c.Must(client.RemoveWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
 		push(c, "app:3")
-		next := addWebhook(c, client.WebhookRequest{Name: name}) // it inherits neither the pause nor the position
+		// The new webhook inherits neither the old one's pause nor its position.
+		next := addWebhook(c, client.WebhookRequest{Name: name})
 		push(c, "app:4")
 		next.await("app:4")
 		r.await("app:1 app:2")
@@ -359,7 +369,7 @@ func flood(c *harness.Cluster, repo string) {
 	}
 }
 
-func TestEventsThatLeaveTheListAreCounted(t *testing.T) {
+func TestEventsDroppedBeforeDeliveryAreCountedAsLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci", Repositories: &[]string{"app"}})
@@ -371,13 +381,13 @@ func TestEventsThatLeaveTheListAreCounted(t *testing.T) {
 
 		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: "ci"}))
 		if r.await("app:kept"); r.state().Lost != 5000 || !strings.Contains(r.warning(), "lost 5000") {
-			t.Errorf("%+v", r.state())
+			t.Errorf("the webhook's state = %+v, want 5000 lost events and a warning about them", r.state())
 		}
 
 		_, err := client.ListEvents.Do(t.Context(), control, client.EventsRequest{After: "3"})
 		refusal, _ := err.(*client.Error)
 		if refusal == nil || refusal.Status != 410 || !strings.HasSuffix(err.Error(), "-5000") {
-			t.Errorf("an old cursor: %v", err)
+			t.Errorf("listing events after an expired cursor = %v, want a 410 that names the cursor at 5000", err)
 		}
 	})
 }
@@ -404,28 +414,29 @@ func TestRestorePausesWebhooks(t *testing.T) {
 			return err
 		}))
 		if paused, err := repair.PausedWebhooks(x.Dir); err != nil || strings.Join(paused, " ") != "ci" {
-			t.Errorf("the restore has paused %q, %v", paused, err)
+			t.Errorf("the webhooks paused by the restore = %q, %v, want only ci", paused, err)
 		}
 
 		r.answers(status(http.StatusOK))
 		x.Start()
 		c.WaitReady()
 		if time.Sleep(time.Minute); r.subjects() != "" || !r.state().Paused {
-			t.Errorf("after the restore: %q, %+v", r.subjects(), r.state())
+			t.Errorf("after the restore, the receiver has %q and the webhook = %+v, want no deliveries and a paused webhook",
+				r.subjects(), r.state())
 		}
 
 		for _, wantWarning := range []bool{true, false} {
 			findings, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
 			c.Must(err)
 			if strings.Contains(fmt.Sprint(findings), "paused when the cluster was restored") != wantWarning {
-				t.Errorf("want a warning about the restore: %t, got %v", wantWarning, findings)
+				t.Errorf("the doctor's findings = %v, want a warning about the restore: %t", findings, wantWarning)
 			}
 			c.Must(client.PauseWebhook.Run(t.Context(), x.Control(), client.WebhookName{Name: "ci"}))
 		}
 
 		_, err = client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{After: before.Next})
 		if !strings.Contains(fmt.Sprint(err), "before a restore") {
-			t.Errorf("a cursor of the old cluster: %v", err)
+			t.Errorf("listing events with a cursor from before the restore = %v, want an error that mentions the restore", err)
 		}
 
 		c.Must(client.ResumeWebhook.Run(t.Context(), x.Control(), client.WebhookName{Name: "ci"}))
