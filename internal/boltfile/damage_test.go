@@ -75,7 +75,7 @@ func written(t *testing.T) []byte {
 	return data
 }
 
-// use opens a file with these bytes and reads all of it.
+// use writes data to path, opens it as a database, and reads every key and value.
 func use(t *testing.T, path string, data []byte) error {
 	t.Helper()
 	_ = os.Remove(path)
@@ -101,7 +101,7 @@ func readAll(b *bolt.Bucket) error {
 	})
 }
 
-func TestDamageIsAnError(t *testing.T) {
+func TestDamagedFileReturnsDamagedError(t *testing.T) {
 	sound, path := written(t), filepath.Join(t.TempDir(), "db")
 	if err := use(t, path, sound); err != nil {
 		t.Fatal(err)
@@ -114,13 +114,13 @@ func TestDamageIsAnError(t *testing.T) {
 		case errors.As(err, &damaged):
 			refused++
 		case err != nil:
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("reading a damaged file (%s) = %v, want a DamagedError or success", what, err)
 		}
 	}
 	for _, size := range []int{1, 100, page, 2*page + 1, len(sound) / 2, len(sound)/2 + 17} {
 		before := refused
 		if check(fmt.Sprintf("%d bytes", size), sound[:size]); refused == before {
-			t.Errorf("a file with %d of its %d bytes is used", size, len(sound))
+			t.Errorf("a file truncated to %d of its %d bytes wasn't reported as damaged", size, len(sound))
 		}
 	}
 	for at := 2 * page; at < len(sound); at += page {
@@ -142,12 +142,12 @@ func TestDamageIsAnError(t *testing.T) {
 		check(fmt.Sprintf("byte %d has changed", at), data)
 	}
 	if refused < flips/30 {
-		t.Errorf("only %d damaged files were refused", refused)
+		t.Errorf("%d damaged files were refused, want at least %d", refused, flips/30)
 	}
 }
 
 // A page that is in use and in the list of free pages would be overwritten.
-func TestUsedPageIsNotFree(t *testing.T) {
+func TestFreelistWithAUsedPageIsRefused(t *testing.T) {
 	data, path := written(t), filepath.Join(t.TempDir(), "db")
 	page, found := os.Getpagesize(), 0
 
@@ -167,11 +167,11 @@ func TestUsedPageIsNotFree(t *testing.T) {
 	}
 
 	if found < 10 {
-		t.Errorf("%d wrong lists were found", found)
+		t.Errorf("%d freelists with a used page were refused, want at least 10", found)
 	}
 }
 
-func TestRecoverCatchesFaults(t *testing.T) {
+func TestGuardTurnsMemoryFaultsIntoErrors(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	if err := os.WriteFile(path, written(t), 0o600); err != nil {
 		t.Fatal(err)
@@ -194,15 +194,15 @@ func TestRecoverCatchesFaults(t *testing.T) {
 	})
 	var damaged *DamagedError
 	if !errors.As(err, &damaged) || damaged.Path != path {
-		t.Errorf("a read beyond the file: %v", err)
+		t.Errorf("reading beyond the end of the file = %v, want a DamagedError with the file's path", err)
 	}
 }
 
-// bbolt has a text instead of the cause when a file can't grow.
+// When a file can't grow, bbolt includes the cause only as text, and doesn't wrap it.
 func TestFullDiskWhenAFileGrows(t *testing.T) {
 	grow := &os.PathError{Op: "truncate", Path: "state.db", Err: syscall.ENOSPC}
 	if !IsFull(fmt.Errorf("file resize error: %s", grow)) || IsFull(errors.New("file resize error: other")) ||
 		IsFull(nil) {
-		t.Error("a full disk isn't recognized")
+		t.Error("IsFull misjudges an error, want true only for the resize error that mentions ENOSPC")
 	}
 }

@@ -35,7 +35,7 @@ func TestEstimateReadsFewPages(t *testing.T) {
 				t.Errorf("%d keys: estimated %d bytes, want about %d", keys, got, want)
 			}
 			if s.visited > 2*samplesPerBucket {
-				t.Errorf("%d keys: read %d pages", keys, s.visited)
+				t.Errorf("the estimate for %d keys read %d pages, want at most %d", keys, s.visited, 2*samplesPerBucket)
 			}
 			return nil
 		})

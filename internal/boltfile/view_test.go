@@ -12,7 +12,7 @@ import (
 )
 
 // A child process that starts during View doesn't keep the file locked.
-func TestViewUnlocks(t *testing.T) {
+func TestViewReleasesTheFileLock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	if err := os.WriteFile(path, written(t), 0o600); err != nil {
 		t.Fatal(err)

@@ -18,7 +18,7 @@ func TestEvictsLeastRecentlyUsed(t *testing.T) {
 	wantKeys(t, c, "abc")
 
 	if value, ok := c.Get('a'); !ok || !value {
-		t.Errorf("Get = %v, %v", value, ok)
+		t.Errorf("Get of a cached key = %v, %v, want true, true", value, ok)
 	}
 
 	c.Add('d', true, 70)

@@ -8,7 +8,7 @@ import (
 	"pier/internal/cafile"
 )
 
-func TestCheck(t *testing.T) {
+func TestCheckAcceptsOnlyWellFormedCertificates(t *testing.T) {
 	server := httptest.NewTLSServer(nil)
 	server.Close()
 	encode := func(der []byte) string {
@@ -28,7 +28,7 @@ func TestCheck(t *testing.T) {
 		"not a certificate": good + encode([]byte("junk")),
 	} {
 		if cafile.Check(text) == nil {
-			t.Errorf("%s: the file was accepted", name)
+			t.Errorf("%s: the malformed CA file was accepted", name)
 		}
 	}
 }

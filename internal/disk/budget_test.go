@@ -35,8 +35,9 @@ func (q *queue) write(b *Budget, n int64) (took time.Duration) {
 	return time.Since(began)
 }
 
-// The same budget meets a fast disk, which turns slow as a cloud disk does when its credits are spent, and fast again.
-func TestBudgetFollowsTheDisk(t *testing.T) {
+// One budget must adapt as a fast disk becomes slow, like a cloud disk that has spent its burst credits, and then
+// becomes fast again.
+func TestBudgetAdaptsToTheDiskSpeed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var b Budget
 		for _, speed := range []int64{1000e6, 10e6, 2e6, 1000e6} {
@@ -65,13 +66,14 @@ func TestBudgetFollowsTheDisk(t *testing.T) {
 				sum += n
 			}
 			if slowest > 2*queueTime || sum < 45*speed {
-				t.Errorf("at %d bytes a second: the log waited for %s, and uploads wrote %d bytes", speed, slowest, sum)
+				t.Errorf("at %d bytes/s, a log write waited %s and uploads wrote %d bytes, want at most %s and at least %d",
+					speed, slowest, sum, 2*queueTime, 45*speed)
 			}
 		}
 	})
 }
 
-func TestLoad(t *testing.T) {
+func TestLoadReportsSlowWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var b Budget
 		go func() { _ = b.Do(0, func() error { time.Sleep(20 * time.Second); return nil }) }()
@@ -79,11 +81,11 @@ func TestLoad(t *testing.T) {
 		_ = b.Do(0, func() error { return nil })
 		time.Sleep(3 * time.Second)
 		if l := b.Load(); l.Waiting != 8*time.Second || l.Stalled != 3*time.Second || !l.Slow {
-			t.Errorf("during a slow write: %+v", l)
+			t.Errorf("the load during a slow write = %+v, want Slow, waiting for 8s and stalled for 3s", l)
 		}
 		time.Sleep(time.Minute)
 		if l := b.Load(); l != (Load{Limit: firstBudget / 2}) {
-			t.Errorf("long after it: %+v", l)
+			t.Errorf("the load a minute after a slow write = %+v, want an idle disk with half of the initial limit", l)
 		}
 	})
 }
@@ -112,12 +114,13 @@ func TestWriterWaitsForTheBudget(t *testing.T) {
 
 		time.Sleep(time.Millisecond)
 		if info, err := f.Stat(); err != nil || info.Size() > 2*b.Piece()+100_000 {
-			t.Errorf("%d bytes wait for a busy disk: %v", info.Size(), err)
+			t.Errorf("%d bytes were written while the disk was busy (error: %v), want at most about two pieces",
+				info.Size(), err)
 		}
 
 		err = <-done
 		if got, _ := os.ReadFile(f.Name()); err != nil || !bytes.Equal(got, content) {
-			t.Errorf("the file has other bytes: %v", err)
+			t.Errorf("the file differs from what was written, or writing failed (error: %v)", err)
 		}
 	})
 }

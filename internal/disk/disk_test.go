@@ -49,7 +49,8 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 			err := d.Check(t.Context())
 			if !errors.Is(err, ErrFaulty) || !strings.Contains(err.Error(), "/data/uploads") ||
 				!strings.Contains(err.Error()+Remedy(err), want) {
-				t.Errorf("%v: got %v; %s", cause, err, Remedy(err))
+				t.Errorf("Check after %q = %v with the remedy %q, want ErrFaulty with the path and %q",
+					cause, err, Remedy(err), want)
 			}
 		}
 
@@ -67,7 +68,7 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 	})
 }
 
-func TestRecoveryAfterFail(t *testing.T) {
+func TestRecoveryIsReportedButTheFaultStays(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var fault atomic.Pointer[error]
 		var recovered atomic.Bool
@@ -86,23 +87,23 @@ func TestRecoveryAfterFail(t *testing.T) {
 
 		time.Sleep(2 * recoveryTime)
 		if err := d.Fault(); !recovered.Load() || !errors.Is(err, syscall.EROFS) {
-			t.Errorf("recovered: %t; the fault, which must stay until a restart: %v", recovered.Load(), err)
+			t.Errorf("recovered = %t with the fault %v, want true, and EROFS to stay until a restart", recovered.Load(), err)
 		}
 	})
 }
 
-func TestProbeFolders(t *testing.T) {
+func TestProbeFoldersNamesAMissingFolderAndLeavesNoFiles(t *testing.T) {
 	a, b := t.TempDir(), t.TempDir()
 	if err := ProbeFolders(a, b); err != nil {
 		t.Error(err)
 	}
 	missing := filepath.Join(b, "missing")
 	if err := ProbeFolders(a, b, missing); err == nil || !strings.Contains(err.Error(), missing) {
-		t.Errorf("with a missing folder: %v", err)
+		t.Errorf("ProbeFolders with a missing folder = %v, want an error that names it", err)
 	}
 	for _, dir := range []string{a, b} {
 		if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
-			t.Errorf("the probe has left %v: %v", left, err)
+			t.Errorf("the files left by the probe = %v, %v, want none", left, err)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"pier/test/kit/stranger"
 )
 
-func TestClaim(t *testing.T) {
+func TestClaimRefusesDirectoriesWithForeignFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		files   []string
 		refused string // the file that the error names
@@ -44,7 +44,7 @@ func TestClaim(t *testing.T) {
 			}
 
 			if foreign, ok := errors.AsType[*ForeignError](err); !ok || foreign.File != c.refused || DataMark.IsIn(dir) {
-				t.Fatalf("%v, want an error about %s and no mark", err, c.refused)
+				t.Fatalf("Claim = %v, want an error about %s and no marker file", err, c.refused)
 			}
 			if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "; choose ") {
 				t.Errorf("the error doesn't say what to do: %v", err)
@@ -53,8 +53,8 @@ func TestClaim(t *testing.T) {
 	}
 }
 
-// A process doesn't mistake the first files of another process for a stranger's.
-func TestClaimTogether(t *testing.T) {
+// When several processes claim a directory at once, none mistakes the files of another for foreign files.
+func TestConcurrentClaimsSucceed(t *testing.T) {
 	for range 20 {
 		dir := filepath.Join(t.TempDir(), "a", "b")
 		var group errgroup.Group

@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-func TestReserve(t *testing.T) {
+func TestReserveFollowsShareBytesAndMinimum(t *testing.T) {
 	dir := t.TempDir()
 	all, err := NewSpace(dir, Reserve{}, nil).Usage()
 	if err != nil || all.Reserve != 0 || all.Free <= 0 || all.Free > all.Size {
-		t.Fatalf("without a reserve: %+v, %v", all, err)
+		t.Fatalf("the usage without a reserve = %+v, %v, want no reserve, and free space within the disk's size", all, err)
 	}
 
 	for _, c := range []struct {
@@ -23,13 +23,13 @@ func TestReserve(t *testing.T) {
 		s := NewSpace(dir, c.reserve, nil)
 		s.MinReserve = func(int64) int64 { return c.min }
 		if u, err := s.Usage(); err != nil || u.Reserve != c.want {
-			t.Errorf("%+v: %+v, %v", c, u, err)
+			t.Errorf("the usage for %+v = %+v, %v, want a reserve of %d", c, u, err, c.want)
 		}
 	}
 }
 
 // Only Ensure reclaims space, and only if a write doesn't fit.
-func TestEnsureReclaims(t *testing.T) {
+func TestEnsureReclaimsSpaceOnlyWhenNeeded(t *testing.T) {
 	s := NewSpace(t.TempDir(), Reserve{}, nil)
 	needed, calls := int64(1<<60), 0
 	s.MinReserve = func(int64) int64 { return needed }
@@ -39,12 +39,12 @@ func TestEnsureReclaims(t *testing.T) {
 		}
 	}
 	if err := s.Check(1); !errors.Is(err, ErrNoSpace) || calls != 0 {
-		t.Errorf("Check: %v after %d calls", err, calls)
+		t.Errorf("Check on a full disk = %v after %d calls of Reclaim, want ErrNoSpace and no calls", err, calls)
 	}
 	if err := errors.Join(s.Ensure(1), s.Ensure(1)); err != nil || calls != 1 {
-		t.Errorf("Ensure: %v after %d calls", err, calls)
+		t.Errorf("Ensure on a full disk = %v after %d calls of Reclaim, want success after one call", err, calls)
 	}
 	if err := s.Ensure(1 << 60); !errors.Is(err, ErrNoSpace) {
-		t.Errorf("more than the disk has: %v", err)
+		t.Errorf("Ensure for more than the disk's size = %v, want ErrNoSpace", err)
 	}
 }

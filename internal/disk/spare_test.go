@@ -15,7 +15,7 @@ func TestSpareKeepsLinkedFiles(t *testing.T) {
 		link(t, path)
 		link(t, path+TempSuffix)
 		if !s.MakeRoom(false) {
-			t.Error("the file isn't deleted")
+			t.Error("MakeRoom = false, want it to delete the spare file")
 		}
 		if err := s.makeSpare(); err != nil {
 			t.Error(err)

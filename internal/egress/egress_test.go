@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestNetworkOf(t *testing.T) {
+func TestNetworkOfClassifiesAddresses(t *testing.T) {
 	for want, addrs := range map[Network]string{
 		Public:   "8.8.8.8 2001:4860:4860::8888 64:ff9b::808:808",
 		Private:  "10.0.0.1 172.16.0.1 192.168.1.1 100.64.0.1 fc00::1 ::ffff:10.0.0.1 64:ff9b::a00:1",

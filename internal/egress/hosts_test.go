@@ -2,7 +2,7 @@ package egress
 
 import "testing"
 
-func TestHostsAllow(t *testing.T) {
+func TestHostsAllowOnlyMatchingURLs(t *testing.T) {
 	hosts := Hosts{"argocd.lan", "*.ci.lan:443", "[::1]:8080", "10.0.0.1", "*.0.0.2"}
 	if err := hosts.Validate(); err != nil {
 		t.Fatal(err)
@@ -24,7 +24,7 @@ func TestHostsAllow(t *testing.T) {
 		"":                             false,
 	} {
 		if got := hosts.Allows(address); got != want {
-			t.Errorf("Allows(%q) = %t", address, got)
+			t.Errorf("Allows(%q) = %t, want %t", address, got, want)
 		}
 	}
 }
@@ -32,7 +32,7 @@ func TestHostsAllow(t *testing.T) {
 func TestMalformedHosts(t *testing.T) {
 	for _, entry := range []string{"", "*", "*lan", "a.*.lan", "https://a", "a/b", "u@a", "a b", "a:70000", "::1"} {
 		if (Hosts{entry}).Validate() == nil {
-			t.Errorf("%q is accepted", entry)
+			t.Errorf("the malformed host %q was accepted", entry)
 		}
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// The other side can send more only when it may.
-func TestBoundedConn(t *testing.T) {
+// Once the limit is reached, reads fail until Allow permits more bytes.
+func TestBoundedConnReadsOnlyTheAllowedBytes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		here, there := net.Pipe()
 		defer here.Close()
@@ -24,13 +24,13 @@ func TestBoundedConn(t *testing.T) {
 		c := NewBoundedConn(here, 10)
 		for range 3 {
 			if got, err := io.ReadAll(c); len(got) != 10 || !errors.Is(err, ErrHandshake) {
-				t.Fatalf("%d bytes, %v", len(got), err)
+				t.Fatalf("reading past the limit = %d bytes, %v, want 10 bytes and ErrHandshake", len(got), err)
 			}
 			c.Allow(10)
 		}
 
 		if got, err := io.ReadAll(c); len(got) > 0 || err != nil {
-			t.Errorf("%d bytes, %v", len(got), err)
+			t.Errorf("reading after the peer has closed = %d bytes, %v, want no bytes and no error", len(got), err)
 		}
 	})
 }
@@ -46,7 +46,7 @@ func TestNoWriteAfterATimeout(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := c.Write([]byte("x")); !errors.Is(err, want) {
-				t.Errorf("got %v, want %v", err, want)
+				t.Errorf("writing to a peer that doesn't read = %v, want %v", err, want)
 			}
 		}
 	})

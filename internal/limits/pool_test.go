@@ -23,6 +23,7 @@ type holder struct {
 func (h *holder) Idle(time.Time) time.Duration { return h.idle }
 func (h *holder) End()                         { h.ended = true }
 
+// busy returns a holder that is never idle.
 func busy() *holder { return &holder{idle: -1} }
 
 func acquire(t *testing.T, p *Pool, name string, n int64, h Holder) *Permit {
@@ -43,6 +44,7 @@ func (p *Pool) waitFor(n int) {
 	}
 }
 
+// check checks the number of used units and of callers in the pool.
 func (p *Pool) check(t *testing.T, used int64, callers int) {
 	t.Helper()
 	p.mu.Lock()
@@ -52,7 +54,7 @@ func (p *Pool) check(t *testing.T, used int64, callers int) {
 	}
 }
 
-// Leases can be released in any order, and twice, and leave nothing behind.
+// Permits can be released in any order, and even twice, without leaving state in the pool.
 func TestReleaseLeavesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 100}
@@ -72,13 +74,13 @@ func TestReleaseLeavesNothing(t *testing.T) {
 		(*Permit)(nil).Release()
 		acquire(t, p, "nothing", 0, busy()).Release()
 		if p.check(t, 0, 0); len(p.permits) != 0 {
-			t.Errorf("%d permits are left", len(p.permits))
+			t.Errorf("%d permits are left, want none", len(p.permits))
 		}
 	})
 }
 
-// A caller with a permit of nothing, such as the push of an empty body, can't have more than its share.
-func TestEmptyLeaseKeepsTheShare(t *testing.T) {
+// A permit for zero units, such as that for a push with an empty body, must not let a caller exceed its share.
+func TestEmptyPermitDoesNotRaiseACallersShare(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 100}
 		first, second := acquire(t, p, "greedy", 0, busy()), acquire(t, p, "greedy", 0, busy())
@@ -86,7 +88,7 @@ func TestEmptyLeaseKeepsTheShare(t *testing.T) {
 		acquire(t, p, "greedy", 50, busy())
 		first.Release()
 		if _, err := p.Acquire(t.Context(), "greedy", 50, busy()); !errors.Is(err, ErrFlood) {
-			t.Errorf("a caller with half of the pool gets the other half: %v", err)
+			t.Errorf("acquiring the second half of the pool = %v, want ErrFlood", err)
 		}
 		p.check(t, 50, 1)
 	})
@@ -111,16 +113,16 @@ func TestSmallestCallerIsServedFirst(t *testing.T) {
 			p.waitFor(i + 1)
 		}
 
-		for i, want := range []string{"newcomer", "greedy"} { // greedy holds nothing by then
+		for i, want := range []string{"newcomer", "greedy"} { // After the second release, greedy holds no permits.
 			greedy[i].Release()
 			if got := <-served; got != want {
-				t.Errorf("%s is served before %s", got, want)
+				t.Errorf("the caller %q was served next, want %q", got, want)
 			}
 		}
 
 		second.Release()
 		if got := <-served; got != "second" {
-			t.Errorf("%s is served last", got)
+			t.Errorf("the caller %q was served last, want \"second\"", got)
 		}
 	})
 }
@@ -146,15 +148,15 @@ func TestNewcomersAreServedFirst(t *testing.T) {
 
 		first.Release()
 		if got := <-served; got != "newcomer" {
-			t.Errorf("%s is served first", got)
+			t.Errorf("the caller %q was served first, want \"newcomer\"", got)
 		}
 		<-served
 	})
 }
 
-// Of the holders that have been idle for the patience, the idlest one of the caller that holds most makes room.
-// Finished holders go first.
-func TestIdlestMakesRoom(t *testing.T) {
+// A full pool evicts finished holders first. Then, among the holders that have been idle for at least Patience, it
+// evicts the longest-idle one of the caller that holds the most units.
+func TestFullPoolEvictsTheLongestIdleHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 8, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
 		order := []*holder{{idle: Ended}, {idle: 2 * time.Second}, {idle: time.Second}, {idle: time.Hour}}
@@ -172,15 +174,15 @@ func TestIdlestMakesRoom(t *testing.T) {
 				t.Errorf("holder %d was ended too early", i)
 			}
 			if acquire(t, p, fmt.Sprint("newcomer ", i), 1, busy()); !h.ended {
-				t.Errorf("holder %d made no room", i)
+				t.Errorf("holder %d wasn't evicted for the new caller", i)
 			}
 		}
 
 		if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
-			t.Errorf("while no holder is idle: %v", err)
+			t.Errorf("Acquire while no holder is idle = %v, want ErrBusy", err)
 		}
 		if slices.ContainsFunc(kept, func(h *holder) bool { return h.ended }) {
-			t.Error("a holder was ended within the patience")
+			t.Error("a holder was evicted before it had been idle for Patience")
 		}
 
 		if got, want := p.Usage(), (Usage{Size: 8, Used: 8, Ended: 4, Refused: 1}); got != want {
@@ -189,7 +191,7 @@ func TestIdlestMakesRoom(t *testing.T) {
 	})
 }
 
-// A caller that holds half of the pool ends its own idlest holder, and none of others.
+// A caller that already holds half of the pool evicts one of its own idle holders, and never another caller's.
 func TestCallerWithHalfEndsItsOwnHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 4}
@@ -200,19 +202,21 @@ func TestCallerWithHalfEndsItsOwnHolder(t *testing.T) {
 			acquire(t, p, "one", 1, h)
 		}
 		if other.ended || own[0].ended == own[1].ended {
-			t.Errorf("%v made room, other: %v", own, other)
+			t.Errorf("the caller's holders = %v and the other's = %v, want only one of the caller's first two evicted",
+				own, other)
 		}
 		acquire(t, p, "one", 100, &holder{})
 		if other.ended || !own[2].ended {
-			t.Errorf("a large one got its half from %v, other: %v", own, other)
+			t.Errorf("after a large request, the caller's holders = %v and the other's = %v, want only the caller's evicted",
+				own, other)
 		}
 		p.check(t, 3, 2)
 	})
 }
 
-// A full queue refuses the newest request of the caller that has most of them in it. A request that gives up leaves
-// nothing behind.
-func TestQueueIsShared(t *testing.T) {
+// A full queue refuses the newest request of the caller with the most queued requests. A canceled request leaves no
+// state in the pool.
+func TestFullQueueRefusesTheBusiestCaller(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 1, Queue: 3, Wait: time.Minute}
 		served := acquire(t, p, "served", 1, busy())
@@ -230,18 +234,18 @@ func TestQueueIsShared(t *testing.T) {
 			p.waitFor(i + 1)
 		}
 		if _, err := p.Acquire(ctx, "crowd", 1, busy()); !errors.Is(err, ErrFlood) {
-			t.Errorf("one more of the crowd: %v", err)
+			t.Errorf("another request by the caller that fills the queue = %v, want ErrFlood", err)
 		}
 
 		wait("other")
 		if err := <-ended; !errors.Is(err, ErrFlood) {
-			t.Errorf("the crowd keeps its places in the queue: %v", err)
+			t.Errorf("the request displaced by another caller = %v, want ErrFlood", err)
 		}
 
 		cancel()
 		for range 3 {
 			if err := <-ended; !errors.Is(err, context.Canceled) {
-				t.Error(err)
+				t.Errorf("a canceled request = %v, want context.Canceled", err)
 			}
 		}
 
@@ -251,14 +255,14 @@ func TestQueueIsShared(t *testing.T) {
 }
 
 // A holder that becomes idle makes room for requests that are already waiting.
-func TestWaitingEndsWithPatience(t *testing.T) {
+func TestWaitingRequestEvictsAHolderThatBecomesIdle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 1, Patience: time.Second, Queue: 1, Wait: time.Minute}
 		since := time.Now()
 		acquire(t, p, "slow", 1, stuck(since))
 		acquire(t, p, "other", 1, busy())
 		if took := time.Since(since); took < p.Patience {
-			t.Errorf("a holder is ended after %s", took)
+			t.Errorf("the idle holder was evicted after %s, want at least %s", took, p.Patience)
 		}
 	})
 }
@@ -290,7 +294,7 @@ func TestSmallRequestIsServedFirst(t *testing.T) {
 
 		full[0].Shrink(3)
 		if got := <-served; got != 1 {
-			t.Errorf("a request for %d is served first", got)
+			t.Errorf("a request for %d units was served first, want the request for 1", got)
 		}
 
 		full[1].Release()
@@ -312,8 +316,8 @@ func TestWaitingIsCheap(t *testing.T) {
 			waiting.Go(func() { _, _ = p.Acquire(ctx, fmt.Sprint(i), 1, busy()) })
 		}
 		waiting.Wait()
-		if n := looks.Load(); n > 2000 { // about one for each new request
-			t.Errorf("%d looks at the holder in a second", n)
+		if n := looks.Load(); n > 2000 { // Each new request should cause about one check.
+			t.Errorf("the pool checked the holder %d times in a second, want at most 2000", n)
 		}
 	})
 }
@@ -327,7 +331,7 @@ func (c *counter) Idle(time.Time) time.Duration {
 }
 func (*counter) End() {}
 
-// slowUpload moves its next 64 KiB just before the patience ends.
+// slowUpload is a holder that always makes progress just before it would count as idle.
 type slowUpload struct{ began time.Time }
 
 func (u slowUpload) Idle(now time.Time) time.Duration {
@@ -335,7 +339,7 @@ func (u slowUpload) Idle(now time.Time) time.Duration {
 }
 func (slowUpload) End() {}
 
-// When slow uploads fill the pool, those that wait don't replace the others. A newcomer gets the next free place.
+// When slow uploads fill the pool, waiting uploads don't evict running ones. A new caller gets the next free slot.
 func TestSlowUploadsDontReplaceEachOther(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 64, Patience: 5 * time.Second, Queue: 4096, Wait: time.Hour}
@@ -356,12 +360,12 @@ func TestSlowUploadsDontReplaceEachOther(t *testing.T) {
 		began := time.Now()
 		acquire(t, p, "newcomer", 1, nil).Release()
 		if waited := time.Since(began); waited > time.Second {
-			t.Errorf("a newcomer waited for %s", waited)
+			t.Errorf("a newcomer waited for %s, want at most 1s", waited)
 		}
 
 		uploads.Wait()
 		if n := p.Usage().Ended; n > 0 {
-			t.Errorf("%d uploads were replaced", n)
+			t.Errorf("%d uploads were evicted, want none", n)
 		}
 	})
 }

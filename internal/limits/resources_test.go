@@ -6,7 +6,7 @@ import (
 	"testing/fstest"
 )
 
-func TestMemoryOf(t *testing.T) {
+func TestMemoryLimitComesFromCgroupsOrMeminfo(t *testing.T) {
 	const machine = "MemTotal:        1048576 kB\nMemFree: 1 kB\n"
 	for name, x := range map[string]struct {
 		files map[string]string
@@ -29,12 +29,12 @@ func TestMemoryOf(t *testing.T) {
 		}
 
 		if got := memoryOf(root); got != x.want {
-			t.Errorf("%s: %d bytes, want %d", name, got, x.want)
+			t.Errorf("%s: the memory limit = %d bytes, want %d", name, got, x.want)
 		}
 	}
 }
 
-func TestConnections(t *testing.T) {
+func TestConnectionLimitFollowsFilesAndMemory(t *testing.T) {
 	for r, want := range map[Resources]int64{
 		{}: 16384, {Files: 1024}: 384, {Files: 20_000}: 8976, {Files: 65536, Memory: 256 << 20}: 2048, {Memory: 1}: 16,
 	} {

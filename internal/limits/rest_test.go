@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestOnlyTheRestingCallerWaits(t *testing.T) {
+func TestReleaseAndRestDelaysOnlyItsOwnCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pool := Pool{Size: 1, Queue: 10, Wait: 2 * time.Second}
 		acquire := func(name string, want error) *Permit {
@@ -15,7 +15,7 @@ func TestOnlyTheRestingCallerWaits(t *testing.T) {
 
 			permit, err := pool.Acquire(t.Context(), name, 1, nil)
 			if !errors.Is(err, want) {
-				t.Fatalf("%s got %v, want %v", name, err, want)
+				t.Fatalf("Acquire for the caller %q = %v, want %v", name, err, want)
 			}
 			return permit
 		}
@@ -29,7 +29,7 @@ func TestOnlyTheRestingCallerWaits(t *testing.T) {
 		acquire("busy", nil).Release()
 
 		if len(pool.callers) != 0 || pool.Usage().Used != 0 {
-			t.Errorf("the idle pool has the callers %v, and the usage %+v", pool.callers, pool.Usage())
+			t.Errorf("the idle pool has the callers %v, and the usage %+v, want both empty", pool.callers, pool.Usage())
 		}
 	})
 }

@@ -12,7 +12,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// reader is the other end of a log.
+// reader stands for the process that consumes the log. It can stall or fail.
 type reader struct {
 	bytes.Buffer
 	awake chan struct{} // writes wait until it is closed
@@ -26,7 +26,8 @@ func (r *reader) Write(p []byte) (int, error) {
 	return r.Buffer.Write(p)
 }
 
-// While the reader stalls or fails, lines are accepted. Each is written or counted, and the log says how many it lost.
+// The queue accepts lines even while its reader stalls or fails. Each line is either written or counted as lost, and
+// the log reports that count.
 func TestLostLinesAreCounted(t *testing.T) {
 	for _, failure := range []error{nil, syscall.EPIPE} {
 		bubble.Serial(t, func(t *testing.T) {
@@ -49,10 +50,12 @@ func TestLostLinesAreCounted(t *testing.T) {
 
 			log := r.String()
 			if written := int64(strings.Count(log, "line\n")); q.Lost() == 0 || written+q.Lost() != lines {
-				t.Errorf("%v: %d lines were written and %d lost, of %d", failure, written, q.Lost(), lines)
+				t.Errorf("with the write error %v, %d lines were written and %d lost, want some lost and %d in total",
+					failure, written, q.Lost(), lines)
 			}
 			if !strings.Contains(log, fmt.Sprintf("lost %d\n", q.Lost())) || !strings.Contains(log, "last\n") {
-				t.Errorf("%v: the log ends with %q", failure, log[max(0, len(log)-40):])
+				t.Errorf("with the write error %v, the log ends with %q, want the number of lost lines and the last line",
+					failure, log[max(0, len(log)-40):])
 			}
 		})
 	}

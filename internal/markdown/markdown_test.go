@@ -25,7 +25,7 @@ var examples = map[string]string{
 	"a <img src=x onerror=alert(1)>":     "<p>a <!--",
 }
 
-func TestRender(t *testing.T) {
+func TestRenderProducesSafeHTML(t *testing.T) {
 	for source, want := range examples {
 		if got := Render(source); !strings.Contains(string(got), want) {
 			t.Errorf("%q becomes %q, which lacks %q", source, got, want)
@@ -48,7 +48,7 @@ func TestPathologicalInputIsRefused(t *testing.T) {
 		"a repeated address":  "[a]: https://" + many("a") + strings.Repeat("\n\n[a]", 100),
 	} {
 		if got := Render(source); got != "" {
-			t.Errorf("%s: got %d bytes of HTML", name, len(got))
+			t.Errorf("rendering %s produced %d bytes of HTML, want none", name, len(got))
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestLongChartReadmeIsRendered(t *testing.T) {
 	source := "| Name | Description | Value |\n|---|---|---|\n" + strings.Repeat(row, 1000)
 
 	if rows := strings.Count(string(Render(source)), "<tr>"); rows != 1001 {
-		t.Errorf("got %d rows", rows)
+		t.Errorf("the rendered table has %d rows, want 1001", rows)
 	}
 }
 
@@ -79,7 +79,7 @@ func FuzzRender(f *testing.F) {
 			}
 
 			if !slices.Contains(elements, token.Data) || slices.ContainsFunc(token.Attr, isUnsafe) {
-				t.Errorf("the output has %s", token)
+				t.Errorf("the HTML contains %s, want only allowed elements and attributes", token)
 			}
 		}
 	})

@@ -8,8 +8,9 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// Caches keep names for long. They must not keep the request that the names are a part of.
-func TestNamesKeepNoRequest(t *testing.T) {
+// Parsed names stay in caches for a long time. They must be copies, because a substring would keep the whole request in
+// memory.
+func TestParsedNamesDoNotRetainTheRequest(t *testing.T) {
 	hash := digest.FromString("x").String()
 	request := "POST /v2/team/app/blobs/uploads/?tag=latest&digest=" + hash + "&pad=" + strings.Repeat("x", 7000)
 	part := func(text string) string { return request[strings.Index(request, text):][:len(text)] }
@@ -21,7 +22,7 @@ func TestNamesKeepNoRequest(t *testing.T) {
 		err  error
 	}{{string(repo), repoErr}, {string(tag), tagErr}, {string(d), digestErr}} {
 		if name.err != nil || unsafe.StringData(name.text) == unsafe.StringData(part(name.text)) {
-			t.Errorf("%s keeps the request, %v", name.text, name.err)
+			t.Errorf("the parsed name = %q, %v, want a copy that shares no memory with the request", name.text, name.err)
 		}
 	}
 }

@@ -28,24 +28,26 @@ func TestParsingStaysTheSame(t *testing.T) {
 		mediaType, typeErr := strconv.Unquote(lines[1])
 		body, bodyErr := strconv.Unquote(lines[2])
 		if typeErr != nil || bodyErr != nil {
-			t.Fatalf("%s: %v, %v", lines[0], typeErr, bodyErr)
+			t.Fatalf("%s: can't unquote the media type (%v) or the body (%v)", lines[0], typeErr, bodyErr)
 		}
 
 		result := "invalid"
 		if p, err := ParseManifest(mediaType, []byte(body)); err == nil {
 			result = fmt.Sprintf("type %q, blobs %q, manifests %q, others %q, needs %q, subject %q, artifact type %q, "+
-				"annotations %q", p.MediaType, listed(p.Blobs), listed(p.Manifests), listed(p.Others), p.Needs, p.Subject,
+				"annotations %q", p.MediaType, digestsOf(p.Blobs), digestsOf(p.Manifests), digestsOf(p.Others), p.Needs, p.Subject,
 				p.ArtifactType, p.Annotations)
 		} else if !errors.Is(err, ErrManifestInvalid) {
-			t.Errorf("%s: the state would remember another error than ErrManifestInvalid: %v", lines[0], err)
+			t.Errorf("%s: ParseManifest = %v, want ErrManifestInvalid, because the error becomes replicated state",
+				lines[0], err)
 		}
 		if result != lines[3] {
-			t.Errorf("%s: now %s\nwas %s", lines[0], result, lines[3])
+			t.Errorf("%s: ParseManifest = %s\nwant the recorded result %s", lines[0], result, lines[3])
 		}
 	}
 }
 
-func listed(list []Descriptor) []digest.Digest {
+// digestsOf returns the digests of the descriptors.
+func digestsOf(list []Descriptor) []digest.Digest {
 	out := make([]digest.Digest, 0, len(list))
 	for _, d := range list {
 		out = append(out, d.Digest)

@@ -25,7 +25,7 @@ func imageBody(blobs []digest.Digest) []byte {
 	return fmt.Appendf(nil, `{"schemaVersion":2,"config":%s,"layers":[%s]}`, descriptors[0], layers)
 }
 
-func TestBadManifests(t *testing.T) {
+func TestInvalidManifestsAreRejected(t *testing.T) {
 	config := fmt.Sprintf(`"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1}`, digestOf(0))
 	deep, nines := bytes.Repeat([]byte("["), 100), strings.Repeat("9", 1<<20)
 
@@ -51,7 +51,7 @@ func TestBadManifests(t *testing.T) {
 		"no colon":      `{"a" 1,` + config + `}`,
 		"not UTF-8": `{` + config + `,"subject":{"digest":"` + string(digestOf(1)) + `"},"annotations":{"a":"` +
 			"\xff" + `"}}`,
-		// Clients written in Go read these keys, others don't. A digest must mean the same to all.
+		// Go clients match these keys case-insensitively, and others don't. A manifest must mean the same to all clients.
 		"LAYERS":           `{` + config + `,"LAYERS":[]}`,
 		"layers, Layers":   `{` + config + `,"layers":[],"Layers":[{"digest":"` + string(digestOf(1)) + `"}]}`,
 		"layerſ":           `{` + config + `,"layerſ":[]}`,
@@ -60,25 +60,25 @@ func TestBadManifests(t *testing.T) {
 	} {
 		_, err := ParseManifest(TypeOCIManifest, []byte(body))
 		if !errors.Is(err, ErrManifestInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: ParseManifest = %v, want ErrManifestInvalid", name, err)
 		} else if len(err.Error()) > 1000 {
-			t.Errorf("%s: a reason of %d bytes", name, len(err.Error()))
+			t.Errorf("%s: the error message has %d bytes, want at most 1000", name, len(err.Error()))
 		}
 	}
 
 	for _, kind := range []string{"", "x/y\n", "x/é", "x/" + strings.Repeat("y", 300)} {
 		if p, err := ParseManifest(kind, []byte(`{}`)); !errors.Is(err, ErrManifestInvalid) {
-			t.Errorf("media type %.80q: %.80q, %v", kind, p.MediaType, err)
+			t.Errorf("parsing with the media type %.80q = %.80q, %v, want ErrManifestInvalid", kind, p.MediaType, err)
 		}
 	}
 
 	if _, err := ParseManifest(TypeOCIManifest, make([]byte, MaxManifest+1)); !errors.Is(err, ErrManifestTooBig) {
-		t.Error(err)
+		t.Errorf("parsing an oversized manifest = %v, want ErrManifestTooBig", err)
 	}
 }
 
 // A manifest of an unknown type may be any JSON object. Its subject counts if it has a valid digest.
-func TestOtherTypesAreTakenAsTheyAre(t *testing.T) {
+func TestUnknownMediaTypesAcceptAnyJSONObject(t *testing.T) {
 	subject := fmt.Sprintf(`"subject":{"digest":%q,"size":3}`, digestOf(1))
 	for body, want := range map[string]digest.Digest{
 		`{}`: "",
@@ -91,16 +91,16 @@ func TestOtherTypesAreTakenAsTheyAre(t *testing.T) {
 	} {
 		p, err := ParseManifest("application/vnd.example+json", []byte(body))
 		if err != nil || p.Subject != want || len(p.Blobs)+len(p.Manifests) > 0 {
-			t.Errorf("%s: %+v, %v", body, p, err)
+			t.Errorf("ParseManifest(%s) = %+v, %v, want the subject %q and no references", body, p, err, want)
 		}
 	}
 }
 
-func TestOtherTypesAreObjects(t *testing.T) {
+func TestUnknownMediaTypesMustBeValidJSONObjects(t *testing.T) {
 	for _, body := range []string{`[]`, `"{"`, `1`, ` `, `{"a":{"\u0062":1,"b":2}}`,
 		`{"a":` + strings.Repeat("[", 70) + strings.Repeat("]", 70) + `}`} {
 		if _, err := ParseManifest("application/vnd.example+json", []byte(body)); !errors.Is(err, ErrManifestInvalid) {
-			t.Errorf("%s: %v", body, err)
+			t.Errorf("ParseManifest(%s) = %v, want ErrManifestInvalid", body, err)
 		}
 	}
 }
@@ -112,11 +112,11 @@ func TestUnknownFieldsOfImages(t *testing.T) {
 			{"mediaType":"l","digest":%q,"size":1,"urls":["x"]}],
 		"x":{"Layers":[],"layers":[]}}`, digestOf(0), digestOf(1), digestOf(2))
 	if _, err := ParseManifest(TypeOCIManifest, []byte(body)); !errors.Is(err, ErrManifestInvalid) {
-		t.Errorf("a size in a form that not all clients accept: %v", err)
+		t.Errorf("parsing a manifest with the size 1e0 = %v, want ErrManifestInvalid", err)
 	}
 	p, err := ParseManifest(TypeOCIManifest, []byte(strings.ReplaceAll(body, "1e0", "1")))
 	if err != nil || len(p.Blobs) != 2 || len(p.Annotations) != 2 || p.ArtifactType != "c" {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("parsing a manifest with unknown fields = %+v, %v, want 2 blobs, 2 annotations and artifact type c", p, err)
 	}
 }
 
@@ -131,14 +131,14 @@ func FuzzParseManifest(f *testing.F) {
 		}
 		for _, d := range slices.Concat(p.Blobs, p.Manifests, p.Others) {
 			if _, err := ParseDigest(string(d.Digest)); err != nil {
-				t.Error(err)
+				t.Errorf("an accepted manifest references an invalid digest: %v", err)
 			}
 		}
 	})
 }
 
 func TestManifestWithTooManyLayers(t *testing.T) {
-	layers := make([]digest.Digest, MaxReferences) // the first is the config
+	layers := make([]digest.Digest, MaxReferences) // The first digest is that of the configuration.
 	for i := range layers {
 		layers[i] = digestOf(i)
 	}
@@ -147,29 +147,29 @@ func TestManifestWithTooManyLayers(t *testing.T) {
 	}
 	_, err := ParseManifest(TypeOCIManifest, imageBody(append(layers, digestOf(0))))
 	if err == nil || !strings.Contains(err.Error(), "more than 12000 layers") {
-		t.Errorf("one more: %v", err)
+		t.Errorf("parsing a manifest with one layer too many = %v, want an error that names the limit", err)
 	}
 }
 
-// A manifest of 4 MiB of empty descriptors would take half a gigabyte of memory on every node. It is refused before it
-// is decoded, and of unknown types only the common fields are decoded.
-func TestManifestsThatNeedMuchMemory(t *testing.T) {
+// A 4 MiB manifest of empty descriptors would take half a gigabyte of memory on every node, so it is refused before it
+// is decoded. For unknown media types, only the common fields are decoded.
+func TestManifestParsingUsesBoundedMemory(t *testing.T) {
 	many := func(n int) []byte { return []byte(`{"config":{},"layers":[` + strings.Repeat("{},", n) + `{}]}`) }
 	for _, kind := range []string{TypeOCIManifest, TypeOCIIndex, TypeDockerManifest, TypeDockerList, ""} {
 		if _, err := ParseManifest(kind, many(MaxObjects)); err == nil || !strings.Contains(err.Error(), "objects") {
-			t.Errorf("%q: %v", kind, err)
+			t.Errorf("parsing too many objects as %q = %v, want an error about objects", kind, err)
 		}
 	}
 
 	_, err := ParseManifest(TypeOCIManifest, []byte(`{"config":{"urls":[`+strings.Repeat(`"",`, MaxValues+1)+`""]}}`))
 	if err == nil || !strings.Contains(err.Error(), "values") {
-		t.Errorf("too many URLs: %v", err)
+		t.Errorf("parsing too many URLs = %v, want an error about values", err)
 	}
 
 	p, err := ParseManifest(TypeOCIManifest,
 		[]byte(`{"schemaVersion":2,"config":{"digest":"`+string(digestOf(0))+`","annotations":{"a":"b"}}}`))
 	if err != nil || p.Blobs[0].Annotations != nil {
-		t.Errorf("a push waits for copies with %+v, %v", p.Blobs, err)
+		t.Errorf("the parsed blobs = %+v, %v, want their annotations dropped to save memory", p.Blobs, err)
 	}
 
 	keys := []byte("{")
@@ -178,7 +178,7 @@ func TestManifestsThatNeedMuchMemory(t *testing.T) {
 	}
 	keys[len(keys)-1] = '}'
 	if _, err := ParseManifest("application/x", keys); err == nil || !strings.Contains(err.Error(), "keys") {
-		t.Errorf("too many keys: %v", err)
+		t.Errorf("parsing too many keys = %v, want an error about keys", err)
 	}
 
 	body := bytes.Replace(many(MaxManifest/3-100), []byte(`"config":{},`), nil, 1)
@@ -189,6 +189,6 @@ func TestManifestsThatNeedMuchMemory(t *testing.T) {
 	}
 	runtime.ReadMemStats(&after)
 	if made := (after.TotalAlloc - before.TotalAlloc) >> 20; made > 400 {
-		t.Errorf("%d MiB were allocated for a manifest of an unknown type", made)
+		t.Errorf("%d MiB were allocated for a manifest of an unknown type, want at most 400", made)
 	}
 }

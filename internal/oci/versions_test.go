@@ -11,13 +11,13 @@ func TestOrderOfVersions(t *testing.T) {
 		"v1.0.1 1.9-alpine 1.10b1 1.10 v2") {
 		v, ok := ParseVersion(Tag(tag))
 		if !ok || i > 0 && (v.Compare(last) <= 0 || last.Compare(v) >= 0) {
-			t.Errorf("%s is not above the version before it", tag)
+			t.Errorf("%s doesn't parse as a higher version than the previous tag", tag)
 		}
 		last = v
 	}
 	for _, tag := range []Tag{"latest", "v", "3f2a1bc", "pr-12", "1.99999999999999999999"} {
 		if _, ok := ParseVersion(tag); ok {
-			t.Errorf("%s is a version", tag)
+			t.Errorf("ParseVersion(%s) succeeded, want the tag not to count as a version", tag)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestCheckCost(t *testing.T) {
+func TestCheckCostRefusesExpensivePatterns(t *testing.T) {
 	honest := []string{"v[0-9]*.[0-9]*.[0-9]*", "*-SNAPSHOT", "*-rc*", "*.*.*", "team/*/cache"}
 	honest = append(honest, slices.Repeat([]string{"release-candidate-*"}, 90)...)
 	if err := CheckCost(honest...); err != nil {
@@ -20,7 +20,7 @@ func TestCheckCost(t *testing.T) {
 		slices.Repeat([]string{strings.Repeat("a", 100)}, 21),
 	} {
 		if CheckCost(costly...) == nil {
-			t.Errorf("%d patterns like %s are accepted", len(costly), costly[0])
+			t.Errorf("%d patterns like %s are accepted, want them refused as too expensive", len(costly), costly[0])
 		}
 	}
 }
@@ -38,7 +38,7 @@ func FuzzMatchSegment(f *testing.F) {
 		}
 
 		if want, _ := path.Match(glob, segment); MatchSegment(glob, segment) != want {
-			t.Errorf("MatchSegment(%q, %q) isn't %t", glob, segment, want)
+			t.Errorf("MatchSegment(%q, %q) = %t, want %t like path.Match", glob, segment, !want, want)
 		}
 	})
 }

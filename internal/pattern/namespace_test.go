@@ -9,7 +9,7 @@ func TestParseNamespace(t *testing.T) {
 	} {
 		got, err := ParseNamespace(text)
 		if got != want || (err != nil) != (want == "") {
-			t.Errorf("ParseNamespace(%q) = %q, %v", text, got, err)
+			t.Errorf("ParseNamespace(%q) = %q, %v, want %q, with an error only if that is empty", text, got, err, want)
 		}
 	}
 
@@ -26,21 +26,21 @@ func TestNamespaceContains(t *testing.T) {
 		"": false, "team": false, "team/": false, "teams/app": false, "team*/**": false, "**": false, "**/team/a": false,
 	} {
 		if got := team.Contains(text); got != want {
-			t.Errorf("Contains(%q) = %t", text, got)
+			t.Errorf("Contains(%q) = %t, want %t", text, got, want)
 		}
 	}
 
 	for other, want := range map[Namespace]bool{"team": true, "team/web": true, "team-web": false, "": false} {
 		if got := team.Includes(other); got != want {
-			t.Errorf("Includes(%q) = %t", other, got)
+			t.Errorf("Includes(%q) = %t, want %t", other, got, want)
 		}
 	}
 }
 
-func TestNamesInNamespace(t *testing.T) {
+func TestNamesMustStartWithTheirNamespace(t *testing.T) {
 	for name, valid := range map[string]bool{"a-b-ci": true, "a-ci": false, "a-b": false, "ci": false} {
 		if err := Namespace("a/b").CheckName(name); (err == nil) != valid {
-			t.Errorf("CheckName(%q) = %v", name, err)
+			t.Errorf("CheckName(%q) = %v, want valid = %t", name, err, valid)
 		}
 	}
 }

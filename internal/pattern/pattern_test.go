@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestMatch(t *testing.T) {
+func TestPatternsMatchRepositoryNames(t *testing.T) {
 	for _, test := range []struct{ pattern, matches, others string }{
 		{"team/app", "team/app", "team team/apps team/app/x"},
 		{"team/*", "team/app", "team team/a/b"},
@@ -32,7 +32,7 @@ func TestMatch(t *testing.T) {
 
 		for name := range strings.FieldsSeq(test.others) {
 			if p.Match(name) {
-				t.Errorf("%s matches %s", p, name)
+				t.Errorf("the pattern %s matches %s, want no match", p, name)
 			}
 		}
 	}
@@ -43,21 +43,21 @@ func TestParseRefusesInvalidPatterns(t *testing.T) {
 
 	for _, text := range []string{"", "/a", "a/", "a//b", "**/**", "a**/b", "a**b", "aBc", "a?b", "a:1", tooLong} {
 		if _, err := Parse(text); err == nil {
-			t.Errorf("Parse accepts %q", text)
+			t.Errorf("Parse accepts %q, want an error", text)
 		}
 	}
 
 	if _, err := ParseStrict("team**"); err == nil {
-		t.Error("ParseStrict accepts team**")
+		t.Error("ParseStrict accepts team**, want an error")
 	}
 }
 
-func TestTags(t *testing.T) {
+func TestTagPatternsAreValidatedAndMatched(t *testing.T) {
 	if CheckTag("") == nil || CheckTag("v[") == nil {
-		t.Error("an invalid pattern is accepted")
+		t.Error("CheckTag accepts the empty pattern or v[, want an error for both")
 	}
 
 	if !MatchTag("1.2", "v*", "1.[0-9]") || MatchTag("1.22", "v*", "1.[0-9]") || MatchTag("1.2") {
-		t.Error("the patterns select the wrong tags")
+		t.Error("MatchTag is wrong: want 1.[0-9] to match 1.2 but not 1.22, and an empty list to match nothing")
 	}
 }

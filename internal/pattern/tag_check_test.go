@@ -18,7 +18,7 @@ func TestPatternsThatMatchNoTagAreRefused(t *testing.T) {
 		"-rc*": "doesn't begin", "v[#%]": "letters", strings.Repeat("?", 129): "128",
 	} {
 		if err := CheckTag(text); err == nil || !strings.Contains(err.Error(), advice) {
-			t.Errorf("%s: got %v, want advice with %q", text, err, advice)
+			t.Errorf("CheckTag(%s) = %v, want advice with %q", text, err, advice)
 		}
 		if err := CheckTagSyntax(text); err != nil {
 			t.Errorf("the replicated state must still accept %s: %v", text, err)
@@ -29,13 +29,13 @@ func TestPatternsThatMatchNoTagAreRefused(t *testing.T) {
 func TestGlobsThatLookLikeRegularExpressionsGetAWarning(t *testing.T) {
 	for text, glob := range map[string]string{"v.*": "v*", "release-.*": "release-*", "v.*-rc.*": "v*-rc*"} {
 		if warning := TagWarning(text); !strings.HasSuffix(warning, "did you mean "+glob+"?") {
-			t.Errorf("%s: got %q, want the suggestion %s", text, warning, glob)
+			t.Errorf("TagWarning(%s) = %q, want the suggestion %s", text, warning, glob)
 		}
 	}
 
 	for _, text := range strings.Fields(`v* 1.* v1.* v*.* v[0-9].* *-rc.* v[.]*`) {
 		if warning := TagWarning(text); warning != "" {
-			t.Errorf("%s: got %q, want no warning", text, warning)
+			t.Errorf("TagWarning(%s) = %q, want no warning", text, warning)
 		}
 	}
 }

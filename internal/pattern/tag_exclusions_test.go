@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// packed returns the stored form of a space-separated list of tag patterns.
 func packed(list string) []string { return PackTags(strings.Fields(list)) }
 
 func TestExclusionsAffectOnlyTheirOwnList(t *testing.T) {
@@ -19,7 +20,7 @@ func TestExclusionsAffectOnlyTheirOwnList(t *testing.T) {
 		{packed("v* !v1"), false},
 		{append(packed("* !latest"), "l*"), true},
 		{append(packed("* !latest"), packed("* !dev")...), true},
-		{[]string{"*", "!latest"}, true}, // as version 0.1.0 has stored it
+		{[]string{"*", "!latest"}, true}, // Version 0.1.0 stored lists in this form.
 		{PackTags(UnpackTags("*", "!latest")), true},
 	} {
 		if got := MatchTag("latest", test.stored...); got != test.want {

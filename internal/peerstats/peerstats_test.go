@@ -8,7 +8,7 @@ import (
 	"pier/internal/model"
 )
 
-func TestAvoidanceGrowsWhileAPeerKeepsDisappointing(t *testing.T) {
+func TestPeerIsAvoidedLongerAfterEachFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table Table
 		avoid := func() time.Duration {
@@ -27,12 +27,12 @@ func TestAvoidanceGrowsWhileAPeerKeepsDisappointing(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		if got := avoid(); got != time.Second {
-			t.Errorf("after a good minute, the peer was avoided for %s", got)
+			t.Errorf("after a minute without failures, the peer was avoided for %s, want 1s", got)
 		}
 	})
 }
 
-func TestOnlyALaterProbeAlerts(t *testing.T) {
+func TestAfterUnusableFiresOnlyForALaterProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table Table
 		table.NoteSilence("a")
@@ -43,7 +43,8 @@ func TestOnlyALaterProbeAlerts(t *testing.T) {
 		table.NoteResponse("a", time.Millisecond, false)
 		synctest.Wait()
 		if peer := table.Of("a"); len(alerts) > 0 || !table.Usable(model.Node{ID: "a", Up: true}) || !peer.Shaky {
-			t.Fatalf("after a recovery: %d alerts, %+v", len(alerts), peer)
+			t.Fatalf("after a recovery, there are %d alerts and the peer = %+v, want none, and a usable but shaky peer",
+				len(alerts), peer)
 		}
 
 		table.NoteResponse("a", time.Millisecond, true)
@@ -51,7 +52,7 @@ func TestOnlyALaterProbeAlerts(t *testing.T) {
 	})
 }
 
-func TestOutliersDoNotDefineAPeer(t *testing.T) {
+func TestPeerStatisticsResistOutliers(t *testing.T) {
 	var table Table
 	for _, milliseconds := range []time.Duration{900, 2, 1, 3, 700} {
 		table.NoteResponse("a", milliseconds*time.Millisecond, false)
@@ -63,7 +64,7 @@ func TestOutliersDoNotDefineAPeer(t *testing.T) {
 
 	peer := table.Of("a")
 	if peer.Distance != time.Millisecond || peer.RoundTrip != 3*time.Millisecond || int(peer.Speed)>>20 != 13 {
-		t.Errorf("got %+v", peer)
+		t.Errorf("the peer's statistics = %+v, want a distance of 1ms, a round trip of 3ms and 13 MiB/s", peer)
 	}
 }
 

@@ -2,7 +2,7 @@ package spelling
 
 import "testing"
 
-func TestCorrect(t *testing.T) {
+func TestCorrectSuggestsOnlySimilarNames(t *testing.T) {
 	for name, want := range map[string]string{
 		"paymnets": "payments", "taem": "team", "devs": "dev", "qb": "qa", "ops": "", "payroll": "", "": "",
 	} {

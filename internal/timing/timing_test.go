@@ -15,7 +15,8 @@ func TestHistogramBucketsAreCumulative(t *testing.T) {
 
 	count, sum, buckets := h.Read()
 	if count != 3 || sum != 61.001 || buckets[.0005] != 0 || buckets[.001] != 1 || buckets[10] != 2 {
-		t.Errorf("got %d durations with the sum %v, and the buckets %v", count, sum, buckets)
+		t.Errorf("the histogram has count %d, sum %v and buckets %v, want 3, 61.001 and cumulative buckets",
+			count, sum, buckets)
 	}
 }
 
@@ -32,7 +33,7 @@ func TestPhasesAddUp(t *testing.T) {
 		Track(t.Context(), Disk)()
 
 		if got := fmt.Sprint(phases.Summary()); got != "[commit=2s upstream=1s] 3s" {
-			t.Error(got)
+			t.Errorf("the summary of the phases = %s, want [commit=2s upstream=1s] 3s", got)
 		}
 	})
 }

@@ -42,6 +42,7 @@ type pair struct {
 	raw            *countingConn
 }
 
+// connect returns an in-memory TLS connection that has completed its handshake.
 func connect(t *testing.T, pool *Pool) pair {
 	t.Helper()
 
@@ -81,7 +82,7 @@ func (p pair) transfer(t *testing.T) int {
 	receiving.Wait()
 
 	if err != nil || n != 1<<20 || !bytes.Equal(got, data) {
-		t.Fatalf("sent %d bytes: %v", n, err)
+		t.Fatalf("Copy = %d bytes, %v, want 1 MiB to arrive intact", n, err)
 	}
 	return p.raw.writes
 }
@@ -91,7 +92,7 @@ func TestStalledReceiversTakeLimitedBuffers(t *testing.T) {
 		pool := new(Pool)
 		fast := connect(t, pool)
 		if writes := fast.transfer(t); writes != 4 {
-			t.Errorf("%d writes with a buffer", writes)
+			t.Errorf("sending 1 MiB with a buffer took %d writes, want 4", writes)
 		}
 
 		var stalled []pair
@@ -108,7 +109,7 @@ func TestStalledReceiversTakeLimitedBuffers(t *testing.T) {
 		synctest.Wait()
 
 		if writes := fast.transfer(t); writes < 64 {
-			t.Errorf("%d writes while all buffers are in use", writes)
+			t.Errorf("sending 1 MiB while all buffers are in use took %d writes, want at least 64", writes)
 		}
 
 		// Closing a TLS connection writes an alert, which must not wait for the stalled batch.
@@ -119,7 +120,8 @@ func TestStalledReceiversTakeLimitedBuffers(t *testing.T) {
 		copies.Wait()
 
 		if writes := fast.transfer(t); writes != 4 || time.Since(began) > 0 {
-			t.Errorf("%d writes, %s after the stalled connections were closed", writes, time.Since(began))
+			t.Errorf("after closing the stalled connections, a transfer took %d writes and %s, want 4 and no delay",
+				writes, time.Since(began))
 		}
 	})
 }
@@ -131,7 +133,7 @@ func TestFailedBatchClosesTheConnection(t *testing.T) {
 		_ = p.server.SetWriteDeadline(time.Now().Add(time.Second))
 
 		if n, err := p.out.Copy(p.server, rand.Reader); n != 0 || err == nil {
-			t.Errorf("sent %d bytes: %v", n, err)
+			t.Errorf("Copy to a peer that doesn't read = %d bytes, %v, want 0 and an error", n, err)
 		}
 		if _, err := p.client.Read(make([]byte, 1)); err == nil {
 			t.Error("the connection is still open")

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-func TestSizes(t *testing.T) {
+func TestSizesAreParsedAndFormatted(t *testing.T) {
 	for text, want := range map[string]int64{"0 B": 0, "1.5 GiB": 3 << 29, "2.0 TB": 2e12, "1048577 B": 1<<20 + 1} {
 		if got, err := ParseSize(text); err != nil || got != want {
-			t.Errorf("ParseSize(%q) = %d, %v", text, got, err)
+			t.Errorf("ParseSize(%q) = %d, %v, want %d", text, got, err, want)
 		}
 		if got := FormatExactSize(want); got != text {
 			t.Errorf("FormatExactSize(%d) = %q, want %q", want, got, text)
@@ -18,17 +18,17 @@ func TestSizes(t *testing.T) {
 
 	for _, text := range []string{"", "-1", "much", "5 apples", "5EiB"} {
 		if _, err := ParseSize(text); !errors.Is(err, ErrSize) {
-			t.Errorf("ParseSize(%q) returns %v", text, err)
+			t.Errorf("ParseSize(%q) returns %v, want ErrSize", text, err)
 		}
 	}
 }
 
-func TestDurations(t *testing.T) {
+func TestDurationsAreParsedAndFormatted(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"0s": 0, "1.5s": 1500 * time.Millisecond, "90m": 90 * time.Minute, "36h": 36 * time.Hour, "2d": 48 * time.Hour,
 	} {
 		if got, err := ParseDuration(text); err != nil || got != want {
-			t.Errorf("ParseDuration(%q) = %v, %v", text, got, err)
+			t.Errorf("ParseDuration(%q) = %v, %v, want %v", text, got, err, want)
 		}
 		if got := FormatDuration(want); got != text {
 			t.Errorf("FormatDuration(%v) = %q, want %q", want, got, text)
@@ -37,13 +37,13 @@ func TestDurations(t *testing.T) {
 
 	for text, want := range map[string]time.Duration{"4w": 28 * Day, "1y": 365 * Day, "100y": maxDays * Day} {
 		if got, err := ParseDuration(text); err != nil || got != want {
-			t.Errorf("ParseDuration(%q) = %v, %v", text, got, err)
+			t.Errorf("ParseDuration(%q) = %v, %v, want %v", text, got, err, want)
 		}
 	}
 
 	for _, text := range []string{"", "w", "-1w", "101y", "5", "0", "0d", "-1h", "-1d", "1.5d", "999999d"} {
 		if _, err := ParsePositiveDuration(text); !errors.Is(err, ErrDuration) {
-			t.Errorf("ParsePositiveDuration(%q) returns %v", text, err)
+			t.Errorf("ParsePositiveDuration(%q) returns %v, want ErrDuration", text, err)
 		}
 	}
 }
@@ -55,13 +55,13 @@ func FuzzRoundTrip(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		if duration, err := ParseDuration(text); err == nil {
 			if again, err := ParseDuration(FormatDuration(duration)); err != nil || again != duration {
-				t.Errorf("%v comes back as %v, %v", duration, again, err)
+				t.Errorf("formatting and parsing %v = %v, %v, want the same duration", duration, again, err)
 			}
 		}
 
 		if size, err := ParseSize(text); err == nil {
 			if again, err := ParseSize(FormatExactSize(size)); err != nil || again != size {
-				t.Errorf("%d bytes come back as %d, %v", size, again, err)
+				t.Errorf("formatting and parsing %d bytes = %d, %v, want the same size", size, again, err)
 			}
 		}
 	})
