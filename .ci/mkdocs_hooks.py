@@ -2,7 +2,7 @@
 
 The pages use ordinary relative links, so that they can be read in the repository. On the site, the Markdown files in
 PAGES become pages, and the files below deploy/ are served as plain text. A link to any other source file is reduced to
-its label. TestLinks in the test folder checks that all these targets exist.
+its label. TestMarkdownLinksResolve in test/repo checks that all these targets exist.
 """
 
 import json

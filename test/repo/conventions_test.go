@@ -116,7 +116,7 @@ func TestConventions(t *testing.T) {
 	check := func(name string, rule func([]source) []string) {
 		t.Run(name, func(t *testing.T) {
 			for _, violation := range rule(all) {
-				t.Error(violation)
+				t.Errorf("a convention is violated: %s", violation)
 			}
 		})
 	}
@@ -140,7 +140,7 @@ func TestBinaryHasNoTests(t *testing.T) {
 
 	for dependency := range strings.FieldsSeq(string(out)) {
 		if strings.HasPrefix(dependency, "pier/test") {
-			t.Errorf("cmd/pier depends on %s", dependency)
+			t.Errorf("cmd/pier depends on %s, want no test package in the binary", dependency)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestExampleConfiguration(t *testing.T) {
 	must(t, flags.Parse([]string{"--config", path}))
 
 	if _, err := config.Load(flags, nil); err != nil {
-		t.Errorf("the example with all settings uncommented: %v", err)
+		t.Errorf("loading the example with all settings uncommented failed: %v", err)
 	}
 }
 
@@ -123,7 +123,8 @@ func TestKubernetesExampleCanStart(t *testing.T) {
 
 	discoverable := service.ClusterIP == "None" && service.PublishNotReadyAddresses
 	if pods.PodManagementPolicy != "Parallel" || !discoverable {
-		t.Errorf("the pods wait for the first one to be ready (%+v, %+v)", pods, service)
+		t.Errorf("the StatefulSet = %+v and its Service = %+v, want parallel pods, discoverable before they are ready",
+			pods, service)
 	}
 
 	for _, c := range pods.Template.Spec.Containers {
@@ -172,6 +173,7 @@ func TestKubernetesExampleSettings(t *testing.T) {
 		t.Errorf("want a cluster of three nodes that requires authentication, got the settings %+v", cfg)
 	}
 	if cfg.InitialSecretFile != mounts["secret"]+"/cluster.secret" {
-		t.Errorf("the nodes read their secret from %q, and the volumes are at %v", cfg.InitialSecretFile, mounts)
+		t.Errorf("the nodes read their secret from %q, and the volumes are at %v, want cluster.secret in the secret volume",
+			cfg.InitialSecretFile, mounts)
 	}
 }

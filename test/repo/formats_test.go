@@ -31,7 +31,7 @@ func TestEveryDocumentKindHasGoldenFile(t *testing.T) {
 		}
 	}
 	if len(kinds) <= len(notJSON) {
-		t.Fatalf("found only the kinds %v in package fsm", kinds)
+		t.Fatalf("found only the document kinds %v in package fsm, want more than those in notJSON", kinds)
 	}
 
 	for _, kind := range kinds {

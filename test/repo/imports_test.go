@@ -164,8 +164,8 @@ var tools = []string{
 	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
 }
 
-// TestArrowsPointDown checks the table itself, so that a new entry can't allow an import from a higher layer.
-func TestArrowsPointDown(t *testing.T) {
+// This test checks the table of allowed imports itself, so that a new entry can't allow an import from a higher layer.
+func TestAllowedImportsNeverPointToAHigherLayer(t *testing.T) {
 	depth := func(dir string) int {
 		top, _, _ := strings.Cut(dir, "/")
 		return slices.Index(floors, top)

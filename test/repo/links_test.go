@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestLinks checks that every relative link in a Markdown file leads to an existing file and heading.
-func TestLinks(t *testing.T) {
+// Every relative link in a Markdown file must lead to an existing file and heading.
+func TestMarkdownLinksResolve(t *testing.T) {
 	pages := findFiles(t, "../..", ".md", "data")
 	if len(pages) == 0 {
 		t.Fatal("found no Markdown files")
@@ -48,7 +48,7 @@ func checkLink(t *testing.T, page, file, anchor string) {
 	}
 
 	if _, err := os.Stat(target); err != nil {
-		t.Errorf("%s: %v", page, err)
+		t.Errorf("%s has a broken link: %v", page, err)
 		return
 	}
 

@@ -43,7 +43,7 @@ var panels = []panel{
 	{"Memory", "bytes", "{{instance}}", `process_resident_memory_bytes{job="$job"}`},
 }
 
-func TestDashboard(t *testing.T) {
+func TestDashboardFileIsUpToDate(t *testing.T) {
 	source := common.DataSourceRef{Type: new("prometheus"), Uid: new("${datasource}")}
 	//nolint:staticcheck // Grafana before version 12 can't import the newer format.
 	b := dashboard.NewDashboardBuilder("Pier").Uid("pier").Refresh("30s").Time("now-24h", "now").

@@ -34,7 +34,7 @@ func declaredMetrics(t *testing.T) map[string]string {
 	return help
 }
 
-func TestReferenceOfMetrics(t *testing.T) {
+func TestMetricsReferenceIsUpToDate(t *testing.T) {
 	var page strings.Builder
 	page.WriteString("# Metrics\n\n[Monitoring](../guides/monitoring.md) says how to collect them. " +
 		"Names that end in `_total` are " +
@@ -52,7 +52,7 @@ func TestAlertsUseRealMetrics(t *testing.T) {
 	help := declaredMetrics(t)
 	for _, name := range metricName.FindAllString(readFile(t, alertsFile), -1) {
 		if help[name] == "" {
-			t.Errorf("there is no metric %s", name)
+			t.Errorf("an alert uses the metric %s, which Pier doesn't declare", name)
 		}
 	}
 }

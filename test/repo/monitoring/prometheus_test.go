@@ -35,12 +35,12 @@ func must(t *testing.T, err error) {
 
 func TestAlertRules(t *testing.T) {
 	if out, err := exec.Command("promtool", "test", "rules", "testdata/alerts.yaml").CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("promtool test rules failed: %v\n%s", err, out)
 	}
 }
 
 // A real Prometheus scrapes three nodes while a client pushes.
-func TestPrometheus(t *testing.T) {
+func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 	var claim ports.Claim
 	t.Cleanup(claim.Release)
 	address := func() string {
@@ -74,7 +74,7 @@ func TestPrometheus(t *testing.T) {
 	resp, err := http.Get("http://" + targets[0] + "/v2/")
 	must(t, err)
 	if must(t, resp.Body.Close()); resp.StatusCode != http.StatusNotFound {
-		t.Errorf("the port of the metrics answers /v2/ with %s", resp.Status)
+		t.Errorf("the metrics port answers /v2/ with %s, want 404", resp.Status)
 	}
 
 	stopped := `ALERTS{alertname="PierNodeDown", alertstate="firing", instance="` + targets[2] + `"}`
@@ -101,11 +101,11 @@ func startPrometheus(t *testing.T, address string, targets []string) string {
 		"--web.listen-address="+address, "--log.level=error")
 	server.Dir, server.Stderr = dir, t.Output()
 	must(t, server.Start())
-	t.Cleanup(func() { _ = server.Wait() }) // it was killed
+	t.Cleanup(func() { _ = server.Wait() }) // Wait returns an error, because the test's context has killed the server.
 	return "http://" + address
 }
 
-// push pushes a small image, and lets a second pass, so that the client leaves the processors to other tests.
+// push pushes a small image. It takes at least a second, so that a loop of pushes leaves CPU time for other tests.
 func push(registry string) error {
 	paced := time.After(time.Second)
 	defer func() { <-paced }()

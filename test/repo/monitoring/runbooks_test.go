@@ -14,7 +14,7 @@ type alertRule struct {
 }
 
 // TestEachAlertHasRunbook checks that each alert names a runbook that exists and mentions the alert. The monitoring
-// guide must link to the same place, so TestLinks in pier/test also verifies the anchor.
+// guide must link to the same place, so TestMarkdownLinksResolve in test/repo also verifies the anchor.
 func TestEachAlertHasRunbook(t *testing.T) {
 	guide := readFile(t, "../../../docs/guides/monitoring.md")
 
