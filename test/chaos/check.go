@@ -318,7 +318,8 @@ func (w *workload) checkLeftovers() {
 	for _, x := range w.cluster.nodes {
 		fetches, _ := os.ReadDir(filepath.Join(x.DataDir, "fetches"))
 		if len(fetches) > maxFetches {
-			w.violate("%s has %d unfinished fetches, although no blob is missing", x.Name, len(fetches))
+			w.violate("%s has %d unfinished fetches although no blob is missing, want at most %d",
+				x.Name, len(fetches), maxFetches)
 		}
 
 		for _, pattern := range []string{"*.next", "*.received-*", "*.sent-*", "*.tmp"} {
@@ -330,11 +331,11 @@ func (w *workload) checkLeftovers() {
 	}
 }
 
-// checkAlarms records a violation for each node that has wrongly taken its state for damaged or disputed.
+// checkAlarms records a violation for each node that has wrongly reported that its state is damaged or has diverged.
 func (w *workload) checkAlarms() {
 	for _, x := range w.cluster.nodes {
 		if alarm := x.StateAlarm(); alarm != "" && !x.mayReportDamage {
-			w.violate("%s has raised a false alarm: %s", x.Name, alarm)
+			w.violate("%s raised a false alarm about its state: %s", x.Name, alarm)
 		}
 	}
 }

@@ -248,7 +248,7 @@ func (c *cluster) close(keepDisks bool) {
 		_ = shell("ip netns del %s", x.namespace)
 
 		if err := x.unmountDisk(); err != nil {
-			report("%v", err)
+			report("unmount a node's disk: %v", err)
 		}
 		if !keepDisks {
 			_ = shell("rm -rf %s %s", x.diskImage, x.mount)

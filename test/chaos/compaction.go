@@ -81,7 +81,7 @@ func (w *workload) compactWithPowerCuts() {
 
 	report("%d power cuts interrupted a compaction", hits)
 	if hits < wantedHits {
-		w.violate("only %d power cuts interrupted a compaction, so the scenario proves too little", hits)
+		w.violate("only %d power cuts interrupted a compaction, want at least %d", hits, wantedHits)
 	}
 
 	w.must(each(w.cluster.nodes, (*node).compact))

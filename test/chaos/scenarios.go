@@ -376,7 +376,8 @@ func rottenState(w *workload) {
 	for _, x := range []*node{leader, wiped} {
 		for _, reference := range []string{"1", img.digest.String()} {
 			if resp := x.getManifest(requestTimeout, "team/app", reference); !resp.serves(img.digest) {
-				w.violate("%s serves %.19s as %s; the manifest was damaged on %s", x.Name, reference, resp, leader.Name)
+				w.violate("%s serves %.19s as %s, want the intact manifest; it was damaged on %s",
+					x.Name, reference, resp, leader.Name)
 			}
 		}
 	}
@@ -478,7 +479,7 @@ func lostBlob(w *workload) {
 	}
 
 	if resp := victim.headBlob(requestTimeout, "team/app", b.digest); !resp.hasStatus(404) {
-		w.violate("want 404 for a blob whose only replica is lost, got %s", resp)
+		w.violate("HEAD of a blob whose only replica is lost = %s, want 404", resp)
 	}
 }
 
@@ -644,7 +645,8 @@ func brokenFiles(w *workload) {
 
 		for _, img := range run.images {
 			if resp := run.victim.getManifest(requestTimeout, img.repo, img.digest.String()); !resp.serves(img.digest) {
-				w.violate("%s: LOST at %s: %s: %s", b.name, run.victim.Name, img.digest, resp)
+				w.violate("LOST: after a start with %s, %s doesn't serve the acknowledged manifest %s: %s",
+					b.name, run.victim.Name, img.digest, resp)
 			}
 		}
 	}

@@ -141,7 +141,7 @@ func (c *cache) pull(x *node, tag int) *trackedImage {
 
 	forgotten := isCached && resp.hasStatus(404)
 	if forgotten || resp.hasStatus(429) {
-		c.w.violate("%s responds with %s for the cached tag of %s", x.Name, resp, repo)
+		c.w.violate("%s responds with %s for the cached tag of %s, want the cached manifest", x.Name, resp, repo)
 	}
 	if !resp.hasStatus(200) {
 		return nil
@@ -178,7 +178,7 @@ func (c *cache) pullBlob(x *node, repo string, d digest.Digest) bool {
 
 	wrongBytes := resp.hasStatus(200) && !resp.serves(d)
 	if wrongBytes || resp.hasStatus(429) {
-		c.w.violate("%s responds with %s for the cached blob %s", x.Name, resp, d)
+		c.w.violate("%s responds with %s for the cached blob %s, want neither wrong bytes nor a 429", x.Name, resp, d)
 	}
 	return resp.hasStatus(200)
 }

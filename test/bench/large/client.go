@@ -120,7 +120,7 @@ func (c *client) upload(ctx context.Context, repo string, blobs []image.Blob) er
 	return nil
 }
 
-// pull downloads an image of the large repository. Of an index, it takes the first platform.
+// pull downloads an image of the large repository. If the image is an index, pull takes its first platform.
 func (c *client) pull(ctx context.Context, reference string) error {
 	var manifest struct {
 		Config            v1.Descriptor

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// pushInterval is a client's rest between two images. It keeps the pushes from refilling the registry.
+	// pushInterval is how long a client pauses between two images, so that the pushes don't refill the registry.
 	pushInterval = 50 * time.Millisecond
 	// aftermath is how long the pushes continue after a phase's commands, to cover the work that these leave behind.
 	aftermath = 5 * time.Second

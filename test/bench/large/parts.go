@@ -150,7 +150,7 @@ func (t *trial) retentionCommand(ctx context.Context) (name string, args []strin
 	return "retention of 3/4 of the tags", []string{"policy", "run", "--yes"}
 }
 
-// measureCollection deletes three quarters of the images, and follows them until their space is free.
+// measureCollection deletes three quarters of the images, and measures each step until their disk space is free.
 func measureCollection(ctx context.Context, t *trial) error {
 	twice := func(command string) step {
 		return sequence(

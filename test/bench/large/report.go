@@ -52,7 +52,8 @@ func (r *report) add(c column, operation string, values ...value) {
 	fmt.Printf("%-44s %s\n", operation, strings.Join(texts, ", "))
 }
 
-// print writes a Markdown table. Growth compares the last size with the first, and builds are compared at the last.
+// print writes a Markdown table. The growth column compares the last size with the first. The builds are compared with
+// each other at the last size.
 func (r *report) print(w io.Writer, builds []build, sizes []int) {
 	lines := make([]string, len(r.rows))
 	header := fmt.Sprintf("| %-64s |", "")

@@ -39,8 +39,9 @@ type machinePlan struct {
 
 // pullResult is the outcome of one machine's pull.
 type pullResult struct {
-	Took  time.Duration
-	Error string // is empty if the pull has succeeded
+	Took time.Duration
+	// Error is empty if the pull has succeeded.
+	Error string
 }
 
 // runInProcess runs the group in a new process of this program, and returns its results. The process lives until ctx

@@ -31,7 +31,7 @@ type work struct {
 	units float64
 	// clients overrides the default number of concurrent clients, unless it is 0.
 	clients int
-	// pause is how long a single client rests before each operation. That time isn't measured.
+	// pause is how long a single client waits before each operation. That time isn't measured.
 	pause time.Duration
 	// prepare pushes what the operations need, before the measurement begins. It may be nil.
 	prepare func(r repository) error

@@ -10,8 +10,8 @@ import (
 	"pier/test/kit/image"
 )
 
-// addHostileImages stores the images that use up each part of an inspection's budget, and returns the calls that
-// inspect them.
+// addHostileImages pushes images that are crafted to exhaust each of Pier's limits on inspecting an image. It returns
+// the calls that make Pier inspect them.
 func (b *bench) addHostileImages() []load {
 	const repo = "a/hostile"
 

@@ -18,7 +18,7 @@ import (
 	"pier/test/kit/image"
 )
 
-// repositories is the number of the busy team's repositories, which only its quota limits.
+// repositories is how many repositories the busy team creates. Pier limits that number only through the quota.
 const repositories = 1000
 
 var (
@@ -79,7 +79,7 @@ func numberedIndex(n int) image.Blob {
 	return image.Index{Annotations: image.Note(fmt.Sprint(n))}.Build()
 }
 
-// setTags points the 100 longest tags of a batch at a numbered index.
+// setTags points a batch of 100 tags, each of the maximum length, at numberedIndex(n).
 func setTags(c *harness.Client, n, batch int) error {
 	tags := url.Values{}
 	for i := range images.MaxTags {
@@ -90,6 +90,7 @@ func setTags(c *harness.Client, n, batch int) error {
 	return c.PutManifest(deepRepo, index.Digest.String()+"?"+tags.Encode(), index.MediaType, index.Body)
 }
 
+// deleteCrowdedImage gives an image 500 tags, and then deletes it.
 func deleteCrowdedImage(c *harness.Client, n int) error {
 	for batch := range 5 {
 		if err := setTags(c, -n, 5*n+batch); err != nil {

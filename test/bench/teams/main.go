@@ -1,6 +1,7 @@
-// Command teams measures how much one team can slow down another. A quiet team pushes, pulls and lists, first beside a
-// team that pushes as fast as it can. That team then goes to every limit, and repeats each of its costliest calls with
-// the same number of clients. The table shows the quiet team's median times as multiples of the first ones.
+// Command teams measures how much one team can slow down another. A quiet team pushes, pulls and lists. For the
+// baseline, a busy team meanwhile pushes as fast as it can. The busy team then stores as much as every limit allows,
+// and repeats each of its costliest calls with the same number of clients. The table shows the quiet team's median
+// times as multiples of the baseline.
 //
 // The command fails if one of the quiet team's requests fails. Run it with `make bench-teams`.
 package main
@@ -56,6 +57,7 @@ func must(err error) {
 	}
 }
 
+// check returns value, or ends the benchmark if err isn't nil.
 func check[T any](value T, err error) T {
 	must(err)
 	return value
@@ -78,7 +80,8 @@ func newBench(cluster *process.Cluster, duration time.Duration) *bench {
 		HTTP:        &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}, Timeout: time.Minute},
 		Credentials: ociclient.Basic("root", password),
 	}}}
-	_ = wait.Sleep(context.Background(), time.Second) // The other nodes learn of the user.
+	// Give the other nodes time to learn of the new user.
+	_ = wait.Sleep(context.Background(), time.Second)
 
 	for _, namespace := range []string{"a", "a/a", "a/a/a", "quiet"} {
 		must(post(b.admin, client.AddGrant, client.Grant{Subject: "group:leads", Right: "owner", Pattern: namespace + "/**"}))
@@ -202,7 +205,7 @@ func (b *bench) measure(l load) []time.Duration {
 
 	must(all.Wait())
 	if succeeded.Load() == 0 {
-		must(fmt.Errorf("the row %q proves nothing: %w", l.name, *lastErr.Load()))
+		must(fmt.Errorf("none of the busy team's calls succeeded in the row %q: %w", l.name, *lastErr.Load()))
 	}
 	fmt.Printf("%-22s %7d", l.name, succeeded.Load())
 
