@@ -22,8 +22,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// One pod with a certificate from a Secret grows into three zones, and moves its layers to a bucket. Then one pod is
-// repaired in maintenance mode, and the backup job runs.
+// A single pod with a certificate from a Secret is scaled to three pods in three zones, and its layers move to a
+// bucket. Then one pod is repaired in maintenance mode, and the backup job runs.
 func TestCompanyPodsInDocker(t *testing.T) {
 	with := func(values string) objects {
 		return decode(t, render(t, chart, company, "--set=image.tag=latest,"+values))

@@ -23,20 +23,24 @@ import (
 )
 
 const (
-	network  = "pierchart" // also the prefix of containers
+	// network names the Docker network, and is also the prefix of the containers' names.
+	network  = "pierchart"
 	password = "a password for the test"
 )
 
-// kubelet runs the pods of the StatefulSet as containers, and is its Service.
+// kubelet runs the pods of the StatefulSet as Docker containers, and also stands in for their Service.
 type kubelet struct {
-	t      *testing.T
-	pod    corev1.PodSpec
-	files  string // has a folder for each volume
+	t   *testing.T
+	pod corev1.PodSpec
+	// files is a directory with a subdirectory for each volume.
+	files  string
 	starts int
-	tls    *tls.Config // for clients
+	// tls is the TLS configuration of the clients.
+	tls *tls.Config
 
-	mu    sync.Mutex
-	ready map[int]string // pod → its address
+	mu sync.Mutex
+	// ready maps the number of each ready pod to its IP address.
+	ready map[int]string
 }
 
 func newKubelet(t *testing.T, o objects) *kubelet {
@@ -52,7 +56,8 @@ func newKubelet(t *testing.T, o objects) *kubelet {
 				logs, _ := exec.Command("docker", "logs", "--tail", "15", container(i)).CombinedOutput()
 				t.Logf("%s:\n%s", container(i), logs)
 			}
-			_ = exec.Command("docker", "rm", "-fv", container(i)).Run() // it may never have started
+			// Ignore the error, because the container may never have started.
+			_ = exec.Command("docker", "rm", "-fv", container(i)).Run()
 		}
 		run(t, "docker", "network", "rm", network)
 	})
@@ -102,7 +107,8 @@ func (k *kubelet) dockerArgs(pod corev1.PodSpec, name, zone string) []string {
 
 		claim := filepath.Join(k.files, name, m.Name)
 		must(k.t, os.MkdirAll(claim, 0o777))
-		must(k.t, os.Chmod(claim, 0o777)) // as k3s makes it
+		// k3s creates volumes with this mode.
+		must(k.t, os.Chmod(claim, 0o777))
 		args = append(args, "-v", claim+":"+m.MountPath)
 	}
 
@@ -137,7 +143,7 @@ func get(url string) error {
 		return err
 	}
 	if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", url, resp.Status)
+		return fmt.Errorf("GET %s = %s, want 200", url, resp.Status)
 	}
 	return nil
 }

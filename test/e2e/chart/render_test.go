@@ -5,12 +5,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -46,7 +46,7 @@ func run(t *testing.T, program string, args ...string) string {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s %v: %v\n%s%s", program, args, err, out, &stderr)
+		t.Fatalf("%s %v failed: %v\n%s%s", program, args, err, out, &stderr)
 	}
 	return strings.TrimSpace(string(out))
 }
@@ -75,7 +75,8 @@ type objects struct {
 	pods     []corev1.PodTemplateSpec
 }
 
-// decode refuses unknown kinds and unknown fields. Kubernetes has no types for custom resources.
+// decode parses a rendered chart, and fails the test on unknown kinds and fields. It doesn't check the fields of custom
+// resources, because Kubernetes has no Go types for them.
 func decode(t *testing.T, rendered string) (o objects) {
 	t.Helper()
 
@@ -94,7 +95,7 @@ func decode(t *testing.T, rendered string) (o objects) {
 			"Certificate": custom,
 		}[head.Kind]
 		if err := yaml.UnmarshalStrict([]byte(document), into); err != nil || into == nil {
-			t.Fatalf("%v in\n%s", err, document)
+			t.Fatalf("the chart rendered an invalid object or an unknown kind (error: %v):\n%s", err, document)
 		}
 
 		if head.Kind == "Deployment" {
@@ -109,7 +110,7 @@ func decode(t *testing.T, rendered string) (o objects) {
 	return o
 }
 
-func TestExamples(t *testing.T) {
+func TestExamplesRenderValidObjects(t *testing.T) {
 	examples, err := filepath.Glob(chart + "/examples/*.yaml")
 	must(t, err)
 
@@ -126,20 +127,22 @@ func TestExamples(t *testing.T) {
 
 			rendered := render(t, chart, values)
 			if render(t, chart, values) != rendered {
-				t.Error("two renders differ")
+				t.Error("rendering the chart twice with the same values gave different output")
 			}
 
 			o := decode(t, rendered)
 			for _, pod := range o.pods {
 				result := policy.AggregateCheckResults(checks.EvaluatePod(restricted, &pod.ObjectMeta, &pod.Spec))
 				if !result.Allowed || len(pod.Spec.Containers) != 1 {
-					t.Errorf("a pod isn't restricted: %s", result.ForbiddenDetail())
+					t.Errorf("a pod has %d containers and the Pod Security violations %q, want one container and no violations",
+						len(pod.Spec.Containers), result.ForbiddenDetail())
 				}
 			}
 
 			next := decode(t, render(t, filepath.Join(dir, "pier-9.0.0.tgz"), values)).nodes.Spec
-			if next.Template = o.nodes.Spec.Template; !reflect.DeepEqual(next, o.nodes.Spec) {
-				t.Errorf("another version changes an immutable field: %+v", next)
+			next.Template = o.nodes.Spec.Template
+			if d := cmp.Diff(o.nodes.Spec, next); d != "" {
+				t.Errorf("a new chart version changes an immutable field of the StatefulSet (-want +got):\n%s", d)
 			}
 		})
 	}
@@ -159,7 +162,7 @@ func TestNetworkPolicyOpensOnlyPublicPorts(t *testing.T) {
 	}
 
 	if !slices.Equal(public, []int{5000, 5001}) {
-		t.Errorf("the ports %v are open to everyone", public)
+		t.Errorf("ports that are open to everyone = %v, want 5000 and 5001", public)
 	}
 }
 
@@ -199,27 +202,27 @@ func TestChartAsDependency(t *testing.T) {
 	for enabled, want := range map[string]bool{"true": true, "false": false} {
 		rendered := render(t, parent, values, "--set=pier.enabled="+enabled)
 		if got := strings.Contains(rendered, "kind: StatefulSet"); got != want {
-			t.Errorf("with pier.enabled=%s, the parent chart renders:\n%s", enabled, rendered)
+			t.Errorf("with pier.enabled=%s, the parent chart has a StatefulSet: %t, want %t\n%s", enabled, got, want, rendered)
 		}
 	}
 }
 
 func TestScalingRestartsNoPod(t *testing.T) {
 	three, five := decode(t, render(t, chart, threeNodes)), decode(t, render(t, chart, threeNodes, "--set=replicas=5"))
-	if !reflect.DeepEqual(three.nodes.Spec.Template, five.nodes.Spec.Template) {
-		t.Error("the pods of five nodes differ from those of three")
+	if d := cmp.Diff(three.nodes.Spec.Template, five.nodes.Spec.Template); d != "" {
+		t.Errorf("scaling from three to five nodes changes the pod template (-want +got):\n%s", d)
 	}
 }
 
 func TestMaintenanceRestartsNoPod(t *testing.T) {
 	before := decode(t, render(t, chart, threeNodes))
 	during := decode(t, render(t, chart, threeNodes, "--set=settings.maintenance={pier-1}"))
-	if !reflect.DeepEqual(before.nodes, during.nodes) {
-		t.Error("the maintenance of one pod changes the StatefulSet")
+	if d := cmp.Diff(before.nodes, during.nodes); d != "" {
+		t.Errorf("putting one pod into maintenance changes the StatefulSet (-want +got):\n%s", d)
 	}
 }
 
-func TestEachPodTakesTheCustomaryValues(t *testing.T) {
+func TestStandardPodValuesReachOnlyTheirPod(t *testing.T) {
 	keys := strings.Fields(`extraEnv[0].name extraVolumes[0].name extraVolumeMounts[0].name podAnnotations.a podLabels.a
 		priorityClassName serviceAccount.name nodeSelector.a tolerations[0].key hostAliases[0].ip
 		resources.claims[0].name securityContext.seLinuxOptions.level containerSecurityContext.seLinuxOptions.level
@@ -241,7 +244,7 @@ func TestEachPodTakesTheCustomaryValues(t *testing.T) {
 		}
 
 		if len(got) != 1 || got[name] != len(keys) {
-			t.Errorf("the %d values for %s appear in these pods: %v", len(keys), name, got)
+			t.Errorf("number of values that reached each pod = %v, want %d in %s and none elsewhere", got, len(keys), name)
 		}
 	}
 }
@@ -271,7 +274,7 @@ func TestValuesReachTheirObjects(t *testing.T) {
 		decode(t, rendered)
 
 		if !strings.Contains(rendered, want) {
-			t.Errorf("%s doesn't produce %s", value, want)
+			t.Errorf("with --set=%s, the rendered chart lacks %s", value, want)
 		}
 	}
 }
@@ -283,7 +286,7 @@ func TestOverriddenNameIsUsedEverywhere(t *testing.T) {
 
 		instance := regexp.MustCompile(`(instance"?: ?"?)other`)
 		if instance.ReplaceAllString(renamed, "${1}pier") != render(t, chart, values) {
-			t.Errorf("%s still uses the release's name", values)
+			t.Errorf("with %s, the chart uses the release's name despite fullnameOverride", values)
 		}
 	}
 }
@@ -291,7 +294,7 @@ func TestOverriddenNameIsUsedEverywhere(t *testing.T) {
 func TestOpenShiftChoosesTheUser(t *testing.T) {
 	for _, value := range []string{"openshift=true", "userID=null"} {
 		if strings.Contains(render(t, chart, everything, "--set="+value), "65532") {
-			t.Errorf("with %s, a pod has a fixed user or group", value)
+			t.Errorf("with %s, a pod has the fixed user or group 65532, want the platform to choose it", value)
 		}
 	}
 }
@@ -322,12 +325,12 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		out, err := exec.Command("helm", "template", "pier", chart, oldestKubernetes, "-f", threeNodes, "--set", value).
 			CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {
-			t.Errorf("%s: %v: %.300s", value, err, out)
+			t.Errorf("helm template --set %s = %v, %.300q, want an error that contains %q", value, err, out, want)
 		}
 	}
 }
 
-func TestCopiesAreUpToDate(t *testing.T) {
+func TestGeneratedFilesAreUpToDate(t *testing.T) {
 	const manifest = "../../../deploy/kubernetes.yaml"
 	lines := strings.Split(render(t, chart, threeNodes, "--set=image.tag=latest"), "\n")
 	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" || strings.HasPrefix(line, "# Source:") })
