@@ -59,7 +59,7 @@ docs-screenshots: ## regenerate the manual's screenshots in docs/images from `pi
 .PHONY: screenshots
 screenshots: ## save pictures of every page of the web UI in .build/screenshots
 	rm -rf .build/screenshots && mkdir -p .build/screenshots
-	PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots $(E2E_TEST) -run '^TestPages$$' ./test/e2e/browser
+	PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots $(E2E_TEST) -run '^TestPagesAreAccessible$$' ./test/e2e/browser
 
 .PHONY: ci
 ci: ## run the checks that CI runs for each change, as root
@@ -129,7 +129,7 @@ test-disks: ## run the tests that mount small disks, as root
 
 .PHONY: test-image
 test-image: image ## push to and pull from Pier's container image with Docker, as root
-	$(E2E_TEST) -timeout 5m -run '^TestClassicSteps$$' ./test/e2e/docker
+	$(E2E_TEST) -timeout 5m -run '^TestSingleContainerPushAndPull$$' ./test/e2e/docker
 
 # Compose builds the image from source. Beside other tests that would take too long, so the first stage is built ahead.
 .PHONY: test-docker

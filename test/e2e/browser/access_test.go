@@ -12,14 +12,14 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 )
 
-// TestAccess lets a user push, and takes the right away again. Then it reads what the user did, and adds a robot.
-func TestAccess(t *testing.T) {
+// An administrator grants a user the push permission and revokes it again, reads the user's activity, and adds a robot.
+func TestGrantAndRevokeAccess(t *testing.T) {
 	t.Parallel()
-	c := start(t)
-	alice, first, second := as(c, "alice"), c.Nodes[0], c.Nodes[1]
+	c := startCluster(t)
+	alice, first, second := asUser(c, "alice"), c.Nodes[0], c.Nodes[1]
 	content, err := random.Image(1<<10, 1)
 	c.Must(err)
-	b := open(t)
+	b := openBrowser(t)
 	for _, scripts := range []bool{true, false} {
 		repo := map[bool]string{true: "shop/app", false: "shop/plain"}[scripts]
 		image := host(second) + "/" + repo + ":1"
@@ -65,14 +65,14 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// TestTrash restores a tag whose name is in use again.
-func TestTrash(t *testing.T) {
+// If a deleted tag's name is in use again, the Trash page restores the tag with the suffix "-old".
+func TestRestoreTagWhoseNameIsTaken(t *testing.T) {
 	t.Parallel()
 
-	c := start(t)
-	x, root := c.Nodes[0], as(c, "root")
+	c := startCluster(t)
+	x, root := c.Nodes[0], asUser(c, "root")
 	var digests [2]v1.Hash
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(x, "root")
 
 	for i := range digests {
@@ -88,7 +88,7 @@ func TestTrash(t *testing.T) {
 	b.follow("Restore team/app 1")
 	for tag, want := range map[string]v1.Hash{"1": digests[1], "1-old": digests[0]} {
 		if got := root.digest(host(x) + "/team/app:" + tag); got != want {
-			t.Errorf("after the restore, %s is %s, not %s", tag, got, want)
+			t.Errorf("after the restore, the tag %s points to %s, want %s", tag, got, want)
 		}
 	}
 }

@@ -11,18 +11,18 @@ import (
 	"pier/api/client"
 )
 
-// TestAccount makes and revokes a personal token, and changes the password, as a user without admin.
-func TestAccount(t *testing.T) {
+// A user without the admin permission creates and revokes a personal token, and changes their password.
+func TestUserManagesTokensAndPassword(t *testing.T) {
 	t.Parallel()
-	c := start(t)
-	x, alice := c.Nodes[0], as(c, "alice")
+	c := startCluster(t)
+	x, alice := c.Nodes[0], asUser(c, "alice")
 	image := host(x) + "/team/app:1"
 	alice.pushRandom(image)
 	pulls := func(password string) bool {
 		_, err := remote.Head(alice.reference(image), remote.WithAuth(&authn.Basic{Username: "alice", Password: password}))
 		return err == nil
 	}
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(x, "alice")
 	b.press("Account and settings")
 	b.follow("Password and tokens")
@@ -66,10 +66,10 @@ func TestAccount(t *testing.T) {
 	}
 }
 
-// TestExtendAndRevoke extends a robot, and revokes an invite.
-func TestExtendAndRevoke(t *testing.T) {
+// An administrator postpones the expiry of a robot, and revokes a cluster invite.
+func TestExtendRobotAndRevokeInvite(t *testing.T) {
 	t.Parallel()
-	c := start(t)
+	c := startCluster(t)
 	x, ctx := c.Nodes[0], t.Context()
 	_, err := client.AddRobot.Do(ctx, x.Control(), client.RobotRequest{Name: "ci", TTL: "1h"})
 	c.Must(err)
@@ -78,7 +78,7 @@ func TestExtendAndRevoke(t *testing.T) {
 	invites, err := client.ListInvites.Do(ctx, x.Control(), client.None{})
 	c.Must(err)
 
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(x, "root")
 	b.visit(x.URL() + "/-/access/ci")
 	b.press("Extend…")
@@ -86,11 +86,11 @@ func TestExtendAndRevoke(t *testing.T) {
 	b.follow("Extend")
 	if all, err := client.ListAccess.Do(ctx, x.Control(), client.None{}); err != nil ||
 		all.Principals[1].Name != "ci" || all.Principals[1].State != client.StateActive {
-		t.Errorf("after the extension: %+v, %v", all, err)
+		t.Errorf("accounts after extending the robot = %+v, %v, want ci to be active", all, err)
 	}
 	b.follow("Cluster")
 	b.follow("Revoke " + invites[0].ID)
 	if left, err := client.ListInvites.Do(ctx, x.Control(), client.None{}); err != nil || len(left) > 0 {
-		t.Errorf("after the revocation: %+v, %v", left, err)
+		t.Errorf("invites after the revocation = %+v, %v, want none", left, err)
 	}
 }

@@ -23,24 +23,26 @@ import (
 	"pier/test/kit/wait"
 )
 
-// patience is how long a test waits for the browser.
-const patience = 60 * time.Second
+// waitTimeout is how long a test waits for the browser.
+const waitTimeout = 60 * time.Second
 
 // tab is the only tab of a browser.
 type tab struct {
 	testing.TB
 	ctx context.Context
 
-	mu     sync.Mutex
-	faults []string // errors of scripts, and what the pages' security policy refused
+	mu sync.Mutex
+	// faults holds script errors, and violations of the pages' Content Security Policy.
+	faults []string
 }
 
-// open starts a browser. When the test ends, the browser must have reported no fault.
-func open(t testing.TB) *tab {
+// openBrowser starts a browser. The test fails if the browser has reported any error by the time the test ends.
+func openBrowser(t testing.TB) *tab {
 	t.Helper()
 
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium-headless-shell"),
-		chromedp.NoSandbox, // which root can't have
+		// Chromium's sandbox doesn't work for root.
+		chromedp.NoSandbox,
 		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP registry.test 127.0.0.1"))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
 	ctx, cancel := chromedp.NewContext(allocator)
@@ -58,7 +60,8 @@ func open(t testing.TB) *tab {
 		}
 	})
 
-	b.must(chromedp.Do(ctx)) // not with a timeout, which would end the browser
+	// Start the browser without a timeout, because it exits when the context of this first call ends.
+	b.must(chromedp.Do(ctx))
 	b.must(chromedp.Listen(ctx, b.listen))
 	call(b, log.Enable, cdp.Empty{})
 
@@ -83,7 +86,8 @@ func (b *tab) listen(event any) {
 	fault := ""
 	switch e := event.(type) {
 	case *log.EventEntryAdded:
-		if e.Entry.Source != log.EntrySourceNetwork { // such as an answer with status 401
+		// Ignore network errors, such as a response with status 401.
+		if e.Entry.Source != log.EntrySourceNetwork {
 			fault = e.Entry.Text
 		}
 	case *runtime.EventExceptionThrown:
@@ -92,7 +96,8 @@ func (b *tab) listen(event any) {
 		fault = "a script wrote to the console"
 	case *page.EventJavascriptDialogOpening:
 		fault = "a script opened a dialog"
-		go func() { // the page waits for an answer
+		// Dismiss the dialog, because it blocks the page.
+		go func() {
 			_, _ = chromedp.Call(b.ctx, page.HandleJavaScriptDialog, page.HandleJavaScriptDialogParams{})
 		}()
 	}
@@ -107,11 +112,11 @@ func (b *tab) listen(event any) {
 // run runs an action of the browser, and ends the test if it fails or takes too long.
 func run[T any](b *tab, what string, action chromedp.Action[T]) T {
 	b.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, waitTimeout)
 	defer cancel()
 	out, err := chromedp.Run(ctx, action)
 	if err != nil {
-		b.Fatalf("%s: %v", what, err)
+		b.Fatalf("the browser action %q failed: %v", what, err)
 	}
 	return out
 }
@@ -124,6 +129,7 @@ func call[P, R any](b *tab, command cdp.Command[P, R], params P) R {
 	})
 }
 
+// evaluate runs JavaScript in the page, and returns the result.
 func evaluate[T any](b *tab, script string) T {
 	b.Helper()
 	return run(b, script, chromedp.Evaluate[T](script, chromedp.EvalAwaitPromise))
@@ -131,13 +137,13 @@ func evaluate[T any](b *tab, script string) T {
 
 // text returns the text that is visible. It is empty while the browser loads a page.
 func (b *tab) text() string {
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, waitTimeout)
 	defer cancel()
 	text, _ := chromedp.Run(ctx, chromedp.Evaluate[string]("document.body.innerText"))
 	return text
 }
 
-// visit opens an address, and returns the status of the answer.
+// visit opens a URL, and returns the HTTP status of the response.
 func (b *tab) visit(url string) int {
 	b.Helper()
 	return int(run(b, "open "+url, chromedp.NavigateResponse(url)).Status)
@@ -160,7 +166,7 @@ func (b *tab) press(name string) {
 	run(b, "press "+name, chromedp.Click(named(name)))
 }
 
-// follow clicks a link or a button that opens a page, and returns the status of the answer.
+// follow clicks a link or a button that opens a page, and returns the HTTP status of the response.
 func (b *tab) follow(name string) int {
 	b.Helper()
 	return b.load("follow "+name, chromedp.Click(named(name)))
@@ -178,24 +184,25 @@ func (b *tab) enter(label, text string) int {
 	return b.load("enter "+label, chromedp.SendKeys(field(label), text+"\r"))
 }
 
+// load runs an action that opens a page, and returns the HTTP status of the response.
 func (b *tab) load(what string, action chromedp.Action[chromedp.Void]) int {
 	b.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, waitTimeout)
 	defer cancel()
 	answer, err := chromedp.RunResponse(ctx, action)
 	if err != nil {
-		b.Fatalf("%s: %v", what, err)
+		b.Fatalf("the browser action %q didn't load a page: %v", what, err)
 	}
 	return int(answer.Status)
 }
 
-// see waits until the page has all texts.
+// see waits until the page shows all of the given texts.
 func (b *tab) see(texts ...string) {
 	b.Helper()
 	for _, text := range texts {
-		wait.Until(b, patience, "the page has "+text, func() error {
+		wait.Until(b, waitTimeout, "the page has "+text, func() error {
 			if !strings.Contains(b.text(), text) {
-				return errors.New("it does not")
+				return errors.New("the text isn't visible")
 			}
 			return nil
 		})

@@ -21,8 +21,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// start starts three nodes with two users: root, an administrator, and alice, who may push to team/**.
-func start(t *testing.T) *harness.Cluster {
+// startCluster starts three nodes with two users: root, an administrator, and alice, who may push to team/**.
+func startCluster(t *testing.T) *harness.Cluster {
 	t.Helper()
 	c := harness.StartWith(t, 3, harness.Options{Loopback: true})
 	ctl := c.Nodes[0].Control()
@@ -41,17 +41,18 @@ func (b *tab) logIn(x *harness.Node, name string) {
 	b.visit(x.URL() + "/-/login")
 	b.fill("Name", name)
 	if status := b.enter("Password", passwordOf(name)); status != http.StatusOK {
-		b.Fatalf("%s can't log in at %s: %d", name, x.Name, status)
+		b.Fatalf("login of %s at %s: status = %d, want 200", name, x.Name, status)
 	}
 }
 
-// account pushes and pulls as a user, with the library of crane.
+// account pushes and pulls as a user, with go-containerregistry.
 type account struct {
 	*harness.Cluster
 	user remote.Option
 }
 
-func as(c *harness.Cluster, user string) account {
+// asUser returns a registry client with a user's credentials.
+func asUser(c *harness.Cluster, user string) account {
 	return account{c, remote.WithAuth(&authn.Basic{Username: user, Password: passwordOf(user)})}
 }
 
@@ -79,7 +80,7 @@ func (c account) pushRandom(image string) v1.Hash {
 	return c.push(image, content)
 }
 
-// attach pushes an artifact of a type that refers to an image.
+// attach pushes an artifact of the given type as a referrer of an image.
 func (c account) attach(image string, subject v1.Image, artifact types.MediaType) {
 	c.T.Helper()
 	to, err := partial.Descriptor(subject)

@@ -22,7 +22,7 @@ func TestDemoScreenshots(t *testing.T) {
 	directory := cmp.Or(os.Getenv("PIER_TEST_PICTURES"), t.TempDir())
 	site, password := startDemo(t)
 
-	b := open(t)
+	b := openBrowser(t)
 	run(b, "resize", chromedp.EmulateViewport(1200, 640, chromedp.EmulateScale(1.5)))
 
 	b.visit(site + "/-/login")
@@ -37,7 +37,7 @@ func TestDemoScreenshots(t *testing.T) {
 		{"ui-cluster.png", "/-/cluster", "node3"},
 	} {
 		if status := b.visit(site + page.path); status != http.StatusOK {
-			t.Fatalf("%s has the status %d", page.path, status)
+			t.Fatalf("GET %s: status = %d, want 200", page.path, status)
 		}
 		b.see(page.text)
 

@@ -3,6 +3,6 @@
 // browser_test.go, which drives the browser.
 //
 // The tests have the build tag e2e, so that `go test ./...` needs nothing but Go. They fail if Chromium isn't
-// installed. TestOwner also needs a Docker engine on the same machine, and the test of the manual's site needs
-// MkDocs with the Material theme.
+// installed. TestOwnerManagesNamespace also needs a Docker engine on the same machine, and the test of the manual's
+// site needs MkDocs with the Material theme.
 package browser

@@ -16,7 +16,7 @@ import (
 	"pier/api/html"
 )
 
-// example is a page with the contents of a busy registry, of which a test can't push all gigabytes and wait all weeks.
+// example is a page with invented data, because a test can't build up the gigabytes and the history of a busy registry.
 type example struct {
 	name   string
 	body   html.Body
@@ -57,14 +57,14 @@ func examples() []example {
 		{"activity", activity(), nil},
 		{"activity-pulls", html.Activity{Only: "pulls", Unreachable: []string{"fir"}}, nil},
 		{"access", access("user"), nil},
-		{"access-allowed", asked(html.Question{
+		{"access-allowed", accessWithCheck(html.Question{
 			Subject: "mira", Right: "push", Repository: "platform/api",
 			Explanation: client.Explanation{
 				Allowed: true,
 				Grant:   &client.Grant{Subject: "group:platform", Right: "push", Pattern: "platform/**"},
 			},
 		}), nil},
-		{"access-refused", asked(html.Question{
+		{"access-refused", accessWithCheck(html.Question{
 			Subject: "ci-web", Right: "push", Repository: "platform/api",
 			Explanation: client.Explanation{Reason: "no grant allows it"},
 		}), nil},
@@ -136,7 +136,8 @@ func repositories() (out []html.Repository) {
 func tags() (out []html.Tag) {
 	all := []string{"linux/amd64", "linux/arm64", "linux/arm/v7"}
 	for _, t := range []struct {
-		names     string // the first is the newest
+		// names lists the image's tags, newest first.
+		names     string
 		platforms int
 		signed    bool
 		bytes     float64
@@ -318,7 +319,7 @@ func subjects() []html.Subject {
 	return out
 }
 
-// access returns the page about permissions with one kind of subjects.
+// access returns the tab of the Access page that lists one kind of subject.
 func access(kind string) html.Access {
 	out := html.Access{
 		MayChange: true, Kind: kind, Question: html.Question{Right: "push"}, Rights: client.RightNames,
@@ -339,8 +340,8 @@ func access(kind string) html.Access {
 	return out
 }
 
-// asked returns the page about permissions with the answer to a question.
-func asked(q html.Question) html.Access {
+// accessWithCheck returns the Access page with the result of a permission check.
+func accessWithCheck(q html.Question) html.Access {
 	out := access("user")
 	out.Question, out.Question.Asked = q, true
 	return out
@@ -397,7 +398,7 @@ func healthyNodes(names ...string) []client.NodeStatus {
 	return nodes
 }
 
-// serve serves each example at its name.
+// serve starts a server that renders each example at the path /NAME.
 func serve(t *testing.T, all []example) *httptest.Server {
 	t.Helper()
 

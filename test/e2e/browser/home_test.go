@@ -10,19 +10,19 @@ import (
 	"pier/api/client"
 )
 
-// TestHomeAndNamespace lets an owner find their namespace on a phone, visit its tabs, and add a robot there.
-func TestHomeAndNamespace(t *testing.T) {
+// The test lets an owner find their namespace on a phone, visit its tabs, and add a robot there.
+func TestOwnerFindsNamespaceOnAPhone(t *testing.T) {
 	t.Parallel()
-	c := start(t)
+	c := startCluster(t)
 	x := c.Nodes[0]
 
 	owner := client.Grant{Subject: "alice", Right: "owner", Pattern: "pay/**"}
 	c.Must(client.AddGrant.Run(t.Context(), x.Control(), owner))
 	for _, repo := range []string{"pay/api", "team/app"} {
-		as(c, "alice").pushRandom(host(x) + "/" + repo + ":1")
+		asUser(c, "alice").pushRandom(host(x) + "/" + repo + ":1")
 	}
 
-	b := open(t)
+	b := openBrowser(t)
 	run(b, "resize", chromedp.EmulateViewport(390, 800))
 	b.logIn(x, "alice")
 	b.follow("Name")

@@ -14,14 +14,14 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// TestHostileContent pushes markup and scripts wherever an image can have text, and opens all pages that show it. A
+// The test pushes markup and scripts wherever an image can have text, and opens all pages that show it. A
 // script that ran, or that the security policy refused, fails the test.
-func TestHostileContent(t *testing.T) {
+func TestHostileContentIsEscaped(t *testing.T) {
 	t.Parallel()
 	const attack = `"'><img class=attack src=x onerror=console.log(1)><script class=attack>console.log(1)</script>` +
 		`<a class=attack href="javascript:console.log(1)">x</a>{{.}}</style>`
-	c := start(t)
-	x, root := c.Nodes[0], as(c, "root")
+	c := startCluster(t)
+	x, root := c.Nodes[0], asUser(c, "root")
 	layer, err := random.Layer(1<<10, types.OCILayer)
 	c.Must(err)
 	image, err := mutate.Append(empty.Image,
@@ -33,7 +33,7 @@ func TestHostileContent(t *testing.T) {
 	root.push(host(x)+"/team/app:1", image)
 	root.attach(host(x)+"/team/app:1", image, types.MediaType("application/"+attack))
 
-	b := open(t)
+	b := openBrowser(t)
 	run(b, "resize", chromedp.EmulateViewport(390, 800))
 	b.logIn(x, "root")
 	for _, path := range []string{
@@ -45,15 +45,16 @@ func TestHostileContent(t *testing.T) {
 		b.visit(x.URL() + path)
 		b.see("Served by")
 		if n := evaluate[int](b, "document.querySelectorAll('.attack').length"); n > 0 {
-			t.Errorf("%s: pushed text became %d elements", path, n)
+			t.Errorf("%s: the injected markup created %d elements, want it to be escaped", path, n)
 		}
 		b.check(path)
 	}
 }
 
-// config returns the configuration of an image with a text in all its fields.
+// config returns an image's configuration, with its text fields set to text.
 func config(image v1.Image, text string) *v1.ConfigFile {
-	c, _ := image.ConfigFile() // of an image in memory
+	// This can't fail, because the image is in memory.
+	c, _ := image.ConfigFile()
 	c = c.DeepCopy()
 	c.Architecture, c.OS, c.Author = text, "linux", text
 	c.Config = v1.Config{

@@ -19,16 +19,16 @@ func (b *tab) wantOnFirstScreen(name string) {
 	script := fmt.Sprintf(`(box => scrollY === 0 && box.top >= 0 && box.bottom <= innerHeight &&
 		box.left >= 0 && box.right <= innerWidth)(%s.getBoundingClientRect())`, named(name))
 	if !evaluate[bool](b, script) {
-		b.Errorf("%q isn't on the first screen", name)
+		b.Errorf("%q isn't visible without scrolling", name)
 	}
 }
 
-// TestImages pushes with a real client. Then it finds, copies, rolls back, deletes and restores tags in the browser.
-func TestImages(t *testing.T) {
+// After a real client has pushed images, a user finds, copies, rolls back, deletes and restores tags in the browser.
+func TestRollBackDeleteAndRestoreTags(t *testing.T) {
 	t.Parallel()
-	c := start(t)
-	alice, first, second := as(c, "alice"), c.Nodes[0], c.Nodes[1]
-	b := open(t)
+	c := startCluster(t)
+	alice, first, second := asUser(c, "alice"), c.Nodes[0], c.Nodes[1]
+	b := openBrowser(t)
 	for _, scripts := range []bool{true, false} {
 		repo := map[bool]string{true: "team/app", false: "team/plain"}[scripts]
 		var images [2]v1.Image
@@ -55,7 +55,7 @@ func TestImages(t *testing.T) {
 			b.see("Copied")
 			pulled := strings.TrimPrefix(b.clipboard(), "docker pull ")
 			if alice.digest(pulled) != now {
-				t.Errorf("the copied command pulls %s", pulled)
+				t.Errorf("the copied command pulls %s, want an image with the digest %s", pulled, now)
 			}
 		}
 
@@ -68,7 +68,7 @@ func TestImages(t *testing.T) {
 		b.follow("Roll back latest")
 		b.see("Rolled back " + repo + ":latest")
 		if got := alice.digest(host(second) + "/" + repo + ":latest"); got != old {
-			t.Errorf("after the rollback, latest is %s, not %s", got, old)
+			t.Errorf("after the rollback, latest points to %s, want %s", got, old)
 		}
 
 		run(b, "resize", chromedp.EmulateViewport(1280, 800))
@@ -77,11 +77,11 @@ func TestImages(t *testing.T) {
 		b.follow("Delete")
 		b.followTab("history")
 		if got := alice.digest(host(second) + "/" + repo + ":1.1"); got != (v1.Hash{}) {
-			t.Errorf("the deleted tag is %s", got)
+			t.Errorf("the deleted tag still points to %s", got)
 		}
 		b.follow("Restore")
 		if got := alice.digest(host(second) + "/" + repo + ":1.1"); got != now {
-			t.Errorf("the restored tag is %s, not %s", got, now)
+			t.Errorf("the restored tag points to %s, want %s", got, now)
 		}
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// TestKeys uses the list of repositories without a mouse.
-func TestKeys(t *testing.T) {
+// The list of repositories can be used without a mouse.
+func TestKeyboardShortcuts(t *testing.T) {
 	t.Parallel()
 
 	site := serve(t, examples())
-	b := open(t)
+	b := openBrowser(t)
 	b.visit(site.URL + "/repositories")
 
 	for _, step := range []struct{ keys, focused string }{
@@ -22,14 +22,14 @@ func TestKeys(t *testing.T) {
 	} {
 		run(b, "press "+step.keys, chromedp.KeyEvent(step.keys))
 		if got := evaluate[string](b, "document.activeElement.innerText"); got != step.focused {
-			t.Errorf("after %s, the focus is on %q, not on %s", step.keys, got, step.focused)
+			t.Errorf("after pressing %s, the focus is on %q, want %q", step.keys, got, step.focused)
 		}
 	}
 
 	run(b, "press y", chromedp.KeyEvent("y"))
 	b.see("Copied")
 	if got := b.clipboard(); got != "docker pull registry.lan/web/storefront:2026.12.17-3" {
-		t.Errorf("y copied %q", got)
+		t.Errorf("pressing y copied %q, want the pull command for web/storefront", got)
 	}
 
 	run(b, "press ?", chromedp.KeyEvent("?"))
@@ -37,23 +37,23 @@ func TestKeys(t *testing.T) {
 
 	b.load("press g c", chromedp.KeyEvent("gc"))
 	if got := run(b, "location", chromedp.Location()); !strings.HasSuffix(got, "/-/cluster") {
-		t.Errorf("g c opens %s", got)
+		t.Errorf("pressing g and c opened %s, want the Cluster page", got)
 	}
 }
 
-// TestCopyOverHTTP copies at an address where browsers don't offer navigator.clipboard.
-func TestCopyOverHTTP(t *testing.T) {
+// The Copy button also works over plain HTTP, where browsers don't offer navigator.clipboard.
+func TestCopyButtonWorksOverHTTP(t *testing.T) {
 	t.Parallel()
 	site := serve(t, examples())
-	b := open(t)
+	b := openBrowser(t)
 	b.visit(strings.Replace(site.URL, "127.0.0.1", "registry.test", 1) + "/image")
 	if evaluate[bool](b, "'clipboard' in navigator") {
-		t.Fatal("the browser offers navigator.clipboard")
+		t.Fatal("the browser offers navigator.clipboard over plain HTTP, so the fallback can't be tested")
 	}
 	b.press("Copy")
 	b.see("Copied")
 	b.visit(site.URL + "/image")
 	if got := b.clipboard(); got != "docker pull registry.lan/platform/api:2.14.0" {
-		t.Errorf("copied was %q", got)
+		t.Errorf("the Copy button copied %q, want the pull command for platform/api:2.14.0", got)
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"testing"
 )
 
-// TestLostMajority stops two of three nodes, and starts them again while a page is open.
+// The test stops two of three nodes, and starts them again while a page is open.
 // The test isn't parallel: a program that another test starts would hold the ports of the stopped nodes for a moment.
-func TestLostMajority(t *testing.T) {
+func TestPagesAreReadOnlyWithoutQuorum(t *testing.T) {
 	const banner = "This node can't reach a quorum."
 
-	c := start(t)
-	x, root := c.Nodes[0], as(c, "root")
+	c := startCluster(t)
+	x, root := c.Nodes[0], asUser(c, "root")
 	tag := host(x) + "/team/app:1"
 	digest := root.pushRandom(tag)
 
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(x, "root")
 	b.visit(x.URL() + "/team/app:1")
 	b.press("Delete tag…")
@@ -27,20 +27,20 @@ func TestLostMajority(t *testing.T) {
 		other.Stop()
 	}
 	if status := b.follow("Delete"); status != http.StatusServiceUnavailable {
-		t.Errorf("without a majority, a deletion has status %d", status)
+		t.Errorf("status of a deletion without a quorum = %d, want 503", status)
 	}
 	b.see("reaches no majority")
 
 	if got := root.digest(tag); got != digest {
-		t.Errorf("without a majority, the tag is %s", got)
+		t.Errorf("after the refused deletion, the tag points to %s, want %s", got, digest)
 	}
 
 	if status := b.visit(x.URL() + "/team/app:1"); status != http.StatusOK {
-		t.Errorf("without a majority, an image's page has status %d", status)
+		t.Errorf("status of an image's page without a quorum = %d, want 200", status)
 	}
 	b.see(banner, "docker pull "+tag)
 	if strings.Contains(b.text(), "Delete tag") {
-		t.Error("the page offers a change that can't be made")
+		t.Error("the page offers to delete the tag although there is no quorum")
 	}
 
 	b.visit(x.URL() + "/-/cluster")

@@ -17,7 +17,7 @@ import (
 // A search of the manual's site for a standard term lists the page about that term first.
 func TestManualSearch(t *testing.T) {
 	site := serveManual(t)
-	b := open(t)
+	b := openBrowser(t)
 
 	for term, want := range map[string]string{
 		"retention":          "/guides/retention/",
@@ -28,7 +28,7 @@ func TestManualSearch(t *testing.T) {
 	} {
 		b.visit(site + "/?q=" + url.QueryEscape(term))
 
-		wait.Until(t, patience, "the search for "+term+" finds "+want, func() error {
+		wait.Until(t, waitTimeout, "the search for "+term+" finds "+want, func() error {
 			first := evaluate[string](b, `document.querySelector(".md-search-result__link")?.pathname ?? ""`)
 			if !strings.HasPrefix(first, want) {
 				return fmt.Errorf("the first result is %q", first)

@@ -21,11 +21,11 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestOwner lets the owner of a namespace create a robot, a grant, a webhook and a retention rule, and checks that
-// each takes effect on the images that Docker pushes with the robot.
-func TestOwner(t *testing.T) {
+// The owner of a namespace creates a robot, a grant, a webhook and a retention rule. Each of them must take effect on
+// the images that Docker pushes with the robot's credentials.
+func TestOwnerManagesNamespace(t *testing.T) {
 	t.Parallel()
-	c := start(t)
+	c := startCluster(t)
 	x := c.Nodes[0]
 	app := host(x) + "/payments/app"
 
@@ -41,7 +41,7 @@ func TestOwner(t *testing.T) {
 	}))
 	t.Cleanup(receiver.Close)
 
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(x, "root")
 	b.grant("olga", "owner", "payments/**")
 	b.follow("Settings")
@@ -75,9 +75,9 @@ func TestOwner(t *testing.T) {
 		t.Error("the robot can push outside its namespace")
 	}
 
-	wait.Until(t, patience, "the webhook reports a push", func() error {
+	wait.Until(t, waitTimeout, "the webhook reports a push", func() error {
 		if !delivered.Load() {
-			return errors.New("nothing has arrived")
+			return errors.New("the receiver got no event for payments/app")
 		}
 		return nil
 	})
@@ -94,7 +94,7 @@ func TestOwner(t *testing.T) {
 
 	c.Must(client.RunPolicies.Run(t.Context(), x.Control(), client.PolicyRunRequest{}))
 	for tag, want := range map[string]bool{"v1": true, "pr-1": false, "pr-2": true} {
-		if got := as(c, "quinn").digest(app+":"+tag).Hex != ""; got != want {
+		if got := asUser(c, "quinn").digest(app+":"+tag).Hex != ""; got != want {
 			t.Errorf("quinn can pull %s: %t, want %t", tag, got, want)
 		}
 	}
@@ -112,7 +112,7 @@ func (b *tab) grant(subject, right, pattern string) {
 	evaluate[string](b, fmt.Sprintf("%s.value = %q", visible("select", "Permission"), right))
 
 	if status := b.enter("Repositories", pattern); status != http.StatusOK {
-		b.Fatalf("granting %s to %s: status %d", right, subject, status)
+		b.Fatalf("granting %s to %s: status = %d, want 200", right, subject, status)
 	}
 }
 

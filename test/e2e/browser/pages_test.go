@@ -20,15 +20,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// TestPages checks the accessibility of every page on a desk and on a phone, light and dark, in English and Korean. It
-// saves pictures of them in the directory PIER_SCREENSHOTS.
-func TestPages(t *testing.T) {
+// The test checks every page at desktop and phone widths, in the light and dark themes, and in English and Korean. If
+// PIER_SCREENSHOTS names a directory, the test saves screenshots there.
+func TestPagesAreAccessible(t *testing.T) {
 	t.Parallel()
 
 	pictures := os.Getenv("PIER_SCREENSHOTS")
 	all := examples()
 	site := serve(t, all)
-	b := open(t)
+	b := openBrowser(t)
 
 	for _, language := range []string{"en", "ko"} {
 		call(b, network.SetExtraHTTPHeaders,
@@ -52,7 +52,7 @@ func TestPages(t *testing.T) {
 			}
 
 			for _, fault := range append(b.unnamedControls(), b.focusFaults()...) {
-				t.Errorf("%s-%s: %s", e.name, language, fault)
+				t.Errorf("page %s in the language %s has an accessibility problem: %s", e.name, language, fault)
 			}
 		}
 	}
@@ -77,13 +77,13 @@ func (b *tab) savePictures(directory, page, screen string) {
 	}
 }
 
-// check fails the test if the page is hard to read or to use.
+// check fails the test if check.js finds an accessibility problem on the page.
 func (b *tab) check(name string) {
 	b.Helper()
 	script, err := os.ReadFile("check.js")
 	b.must(err)
 	for _, fault := range evaluate[[]string](b, string(script)) {
-		b.Errorf("%s: %s", name, fault)
+		b.Errorf("page %s has an accessibility problem: %s", name, fault)
 	}
 }
 
@@ -104,8 +104,8 @@ func (b *tab) unnamedControls() (faults []string) {
 	return faults
 }
 
-// focusFaults presses Tab until the focus has been everywhere. It must visit all visible controls in their order, and
-// show where it is.
+// focusFaults tabs through the whole page, and returns the problems that it finds. Every visible control must get the
+// focus in document order, and must show a focus outline.
 func (b *tab) focusFaults() []string {
 	b.Helper()
 	stops := evaluate[int](b, `(() => {

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 )
 
+// tick clicks the checkbox with the given label.
 func (b *tab) tick(label string) {
 	b.Helper()
 	run(b, "tick "+label, chromedp.Click(field(label)))
@@ -24,25 +25,26 @@ func (b *tab) followTab(name string) {
 	b.load("open the tab "+name, chromedp.Click(link))
 }
 
-// TestRepository uses the forms for a repository, its policy and its trash. At last it stops a node.
-func TestRepository(t *testing.T) {
+// The test uses the forms for a repository, its policy and its trash. Finally, it checks that pages report a stopped
+// node.
+func TestRepositoryFormsApplyChanges(t *testing.T) {
 	t.Parallel()
-	c := start(t)
-	alice, first := as(c, "alice"), c.Nodes[0]
+	c := startCluster(t)
+	alice, first := asUser(c, "alice"), c.Nodes[0]
 	for _, tag := range []string{"1.10", "1.11", "1.7", "1.8", "1.9"} {
 		image, err := random.Image(1<<10, 1)
 		c.Must(err)
 		about := map[string]string{"org.opencontainers.image.description": "The shop's API"}
 		alice.push(host(first)+"/team/app:"+tag, mutate.Annotations(image, about).(v1.Image))
 	}
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(first, "root")
 	b.visit(first.URL() + "/team")
 	b.follow("team/app")
 	b.see("The shop's API")
 	b.follow("Version")
 	if got := evaluate[string](b, "document.querySelector('tbody b').innerText"); got != "1.11" {
-		t.Errorf("the highest version is %s", got)
+		t.Errorf("first tag after sorting by version = %s, want 1.11", got)
 	}
 
 	b.tick("Select all")
@@ -67,7 +69,7 @@ func TestRepository(t *testing.T) {
 	b.see("2 of 3 tags would be deleted", "lower version 1.9 kept")
 	b.fill("Keep the highest versions", "2")
 	if strings.Contains(b.text(), "would be deleted") {
-		t.Error("an outdated preview can be saved")
+		t.Error("the outdated preview is still shown after the policy was edited")
 	}
 	b.tick("Accept indexes that lack some platforms")
 	b.follow("Preview")
@@ -86,7 +88,7 @@ func TestRepository(t *testing.T) {
 	b.follow("Delete permanently")
 	b.see("Earlier backups")
 	if got := alice.digest(host(first) + "/team/app:1.9"); got != (v1.Hash{}) {
-		t.Errorf("the purged tag is %s", got)
+		t.Errorf("the purged tag still points to %s", got)
 	}
 
 	b.press("Add tag…")

@@ -11,11 +11,11 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 )
 
-// TestSecurity follows a critical finding from the Security page to its vulnerability, and on to the image.
-func TestSecurity(t *testing.T) {
+// A user follows a critical finding from the Security page to its vulnerability, and on to the image.
+func TestSecurityPageLeadsToAffectedImage(t *testing.T) {
 	t.Parallel()
-	c := start(t)
-	alice, node := as(c, "alice"), c.Nodes[0]
+	c := startCluster(t)
+	alice, node := asUser(c, "alice"), c.Nodes[0]
 
 	scan, err := os.ReadFile("../../../images/report/testdata/grype.sarif.json")
 	c.Must(err)
@@ -26,7 +26,7 @@ func TestSecurity(t *testing.T) {
 	alice.push(host(node)+"/team/app:sha256-"+scanned.Hex+".att", attachment)
 	alice.pushRandom(host(node) + "/team/new:1.0")
 
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(node, "root")
 	b.follow("Security")
 	b.follow("2 images have no complete scan, and may be affected.")
@@ -39,7 +39,7 @@ func TestSecurity(t *testing.T) {
 	b.follow("team/app:1.0")
 	b.see("1 critical")
 
-	// If a name matches too, the browser loads the packages after the page.
+	// If a repository's name matches the search too, the browser loads the matching packages in a second request.
 	alice.pushRandom(host(node) + "/team/flask:1.0")
 	b.enter("Search repositories, tags, digests, packages and vulnerabilities", "flask")
 	b.see("team/flask", "Images searched: 3.", "team/app:1.0")

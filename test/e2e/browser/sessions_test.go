@@ -14,48 +14,48 @@ import (
 	"pier/test/kit/ociclient"
 )
 
-// TestSessions logs in at one node and continues at the others. Failed logins of clients don't end the session;
-// disabling the user does.
-func TestSessions(t *testing.T) {
+// A session from one node works at the others. It survives failed logins by registry clients, and ends when the user is
+// disabled.
+func TestSessionWorksOnEveryNode(t *testing.T) {
 	t.Parallel()
 
-	c := start(t)
-	b := open(t)
+	c := startCluster(t)
+	b := openBrowser(t)
 	if status := b.visit(c.Nodes[0].URL()); status != http.StatusUnauthorized {
-		t.Errorf("without a login, the first page has status %d", status)
+		t.Errorf("status of the home page without a login = %d, want 401", status)
 	}
 
 	b.logIn(c.Nodes[0], "alice")
 	for _, x := range c.Nodes[1:] {
 		if status := b.visit(x.URL()); status != http.StatusOK {
-			t.Errorf("%s doesn't accept the session: %d", x.Name, status)
+			t.Errorf("%s: status of the home page with another node's session = %d, want 200", x.Name, status)
 		}
 
 		_, _, err := x.As(ociclient.Basic("alice", "wrong")).Want(http.StatusUnauthorized, "GET", "/v2/", nil)
 		c.Must(err)
 		if status := evaluate[int](b, "fetch('/v2/').then(answer => answer.status)"); status != http.StatusUnauthorized {
-			t.Errorf("%s accepts the session for /v2/: %d", x.Name, status)
+			t.Errorf("%s: status of /v2/ with a browser session = %d, want 401", x.Name, status)
 		}
 
 		if status := b.follow("Repositories"); status != http.StatusOK {
-			t.Errorf("%s ended the session after a failed login to /v2/: %d", x.Name, status)
+			t.Errorf("%s: status of a page after a failed login to /v2/ = %d, want 200", x.Name, status)
 		}
 	}
 
 	c.Must(client.ChangePrincipal.Run(t.Context(), c.Nodes[0].Control(),
 		client.PrincipalChange{Name: "alice", Disabled: new(true)}))
 	if status := b.follow("Repositories"); status != http.StatusUnauthorized {
-		t.Errorf("a disabled user gets a page with status %d", status)
+		t.Errorf("status of a page for a disabled user = %d, want 401", status)
 	}
 	b.see("Password")
 }
 
-// TestOtherSites submits a form to delete a tag from other sites, while an administrator is logged in.
-func TestOtherSites(t *testing.T) {
+// While an administrator is logged in, other sites submit a form that would delete a tag.
+func TestCrossSiteFormsAreRefused(t *testing.T) {
 	t.Parallel()
 
-	c := start(t)
-	x, root := c.Nodes[0], as(c, "root")
+	c := startCluster(t)
+	x, root := c.Nodes[0], asUser(c, "root")
 	tag := host(x) + "/team/app:1"
 	digest := root.pushRandom(tag)
 
@@ -68,17 +68,18 @@ func TestOtherSites(t *testing.T) {
 	}))
 	defer site.Close()
 
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(x, "root")
 
-	// The cookie has SameSite=Lax. Browsers send it from the first address, because ports don't make a site.
+	// The cookie has SameSite=Lax. Browsers still send it from the first address, because an address that differs only in
+	// its port counts as the same site.
 	for _, address := range []string{site.URL, strings.Replace(site.URL, "127.0.0.1", "localhost", 1)} {
 		b.visit(address)
 		if status := b.follow("Win"); status != http.StatusForbidden {
-			t.Errorf("a form of %s gets status %d", address, status)
+			t.Errorf("status of a form submitted from %s = %d, want 403", address, status)
 		}
 		if got := root.digest(tag); got != digest {
-			t.Fatalf("a form of %s changed the tag to %s", address, got)
+			t.Fatalf("a form submitted from %s changed the tag to %s", address, got)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"pier/api/html"
 )
 
-// upstreamExamples are the pages about upstreams, and that of a copy.
+// upstreamExamples are the pages about upstreams, and the page of a mirrored repository.
 func upstreamExamples() []example {
 	hub := client.Upstream{
 		Name: "docker.io", Repositories: 61, Tags: 212, Bytes: 31 << 30,

@@ -15,12 +15,13 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestUpstream adds another cluster as an upstream with a delay, accepts a move, and moves its images in.
-func TestUpstream(t *testing.T) {
+// An administrator adds another cluster as an upstream with an update delay, accepts a pending tag update, and then
+// migrates the upstream's images and removes it.
+func TestAddSyncAndRemoveUpstream(t *testing.T) {
 	t.Parallel()
-	c, other := start(t), harness.StartWith(t, 1, harness.Options{Loopback: true})
+	c, other := startCluster(t), harness.StartWith(t, 1, harness.Options{Loopback: true})
 	first, there := c.Nodes[0], host(other.Nodes[0])
-	b := open(t)
+	b := openBrowser(t)
 	b.logIn(first, "root")
 	b.follow("Add upstream")
 	b.fill("Registry", there)
@@ -32,17 +33,17 @@ func TestUpstream(t *testing.T) {
 	b.enter("Delay", "3d")
 	b.see("Saved the upstream "+there, "reachable")
 
-	root := as(c, "root")
-	as(other, "root").pushRandom(there + "/app:1")
+	root := asUser(c, "root")
+	asUser(other, "root").pushRandom(there + "/app:1")
 	pull := func() v1.Hash {
 		got, err := remote.Get(root.reference(host(first)+"/hq/app:1"), root.user)
 		c.Must(err)
 		return got.Digest
 	}
 	old := pull()
-	moved := as(other, "root").pushRandom(there + "/app:1")
+	moved := asUser(other, "root").pushRandom(there + "/app:1")
 	if got := pull(); got != old {
-		t.Errorf("the tag has moved to %s without a delay", got)
+		t.Errorf("the mirrored tag moved to %s at once, want it to stay at %s during the delay", got, old)
 	}
 	b.follow("Test")
 	b.see("responded in", "Pending updates", moved.Hex[:12])
@@ -55,12 +56,12 @@ func TestUpstream(t *testing.T) {
 
 	b.follow("Edit")
 	b.enter("Scheduled sync", "**")
-	as(other, "root").pushRandom(there + "/late:1")
+	asUser(other, "root").pushRandom(there + "/late:1")
 	b.follow("Remove…")
-	wait.Until(t, time.Minute, "the last pass has ended", func() error {
+	wait.Until(t, time.Minute, "the final sync run has ended", func() error {
 		u, err := client.GetUpstream.Do(t.Context(), first.Control(), client.NameRequest{Name: there})
 		if err == nil && u.Due {
-			err = fmt.Errorf("it is at %+v", u.Copying)
+			err = fmt.Errorf("the sync is still due, and its progress is %+v", u.Copying)
 		}
 		return err
 	})

@@ -9,7 +9,7 @@ import (
 	"pier/api/html"
 )
 
-// zonedCluster has three racks and a cache. One node has just got a larger disk.
+// zonedCluster returns the Cluster page for three racks and a cache node. One node has just got a larger disk.
 func zonedCluster() html.Cluster {
 	status := client.Status{
 		TakesPushes:     true,

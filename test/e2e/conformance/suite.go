@@ -204,7 +204,7 @@ func (o outcome) check(accessControl bool) error {
 	case o.failed+o.skipped+o.disabled > 0 || len(o.problems) > 0:
 		return fmt.Errorf("%d tests failed, %d were skipped and %d were disabled", o.failed, o.skipped, o.disabled)
 	case o.passed < minimumTests:
-		return fmt.Errorf("only %d tests ran", o.passed)
+		return fmt.Errorf("only %d tests ran, want at least %d", o.passed, minimumTests)
 	case accessControl && o.expectedSkips == 0:
 		return errors.New("a blob was mounted from a repository that the token isn't valid for")
 	}

@@ -17,9 +17,9 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// Clients pull twice as much as a disk holds. The cache makes room, and keeps what was pushed and what the
-// upstream has deleted.
-func TestFullDiskEvictsCopies(t *testing.T) {
+// Clients pull twice as much as the disk holds. The pull-through cache evicts mirrored images to free space, but keeps
+// pushed images and those that the upstream has deleted.
+func TestFullDiskEvictsMirroredImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 96<<20, 16<<20, harness.Options{})
 		x, hub := c.Nodes[0], &upstream.Registry{}
@@ -57,9 +57,10 @@ func TestFullDiskEvictsCopies(t *testing.T) {
 		huge := harness.NewImage("hub/app", "huge", 70<<20)
 		hub.Put("app", huge.Tag, huge.Manifest, huge.Blobs)
 		if err := x.Pull(huge); err == nil || !strings.Contains(err.Error(), "full") {
-			t.Errorf("a layer that fits only on an empty disk: %v", err)
+			t.Errorf("pull of a layer that fits only on an empty disk: error = %v, want a full disk", err)
 		}
 		hub.Fail(upstream.Status(http.StatusBadGateway))
-		c.Must(x.PullDigests(all[1])) // it wasn't evicted in vain
+		// The failed pull must not have evicted this image.
+		c.Must(x.PullDigests(all[1]))
 	})
 }

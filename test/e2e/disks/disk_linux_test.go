@@ -26,7 +26,7 @@ import (
 
 // A node with a full disk refuses uploads with a clear error, and still serves pulls. When there is space again, it
 // accepts pushes.
-func TestFullDisk(t *testing.T) {
+func TestFullDiskRefusesPushesButServesPulls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 64<<20, 8<<20, harness.Options{})
 		x := c.Nodes[0]
@@ -38,7 +38,7 @@ func TestFullDisk(t *testing.T) {
 		more := harness.NewImage("team/app", "2", 8<<20)
 		if err := x.Push(more); err == nil || !strings.Contains(err.Error(), ": 408 ") ||
 			!strings.Contains(err.Error(), "disk") {
-			t.Errorf("a push onto a full disk: %v", err)
+			t.Errorf("push to a full disk: error = %v, want a 408 that mentions the disk", err)
 		}
 
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil); err != nil {
@@ -46,7 +46,7 @@ func TestFullDisk(t *testing.T) {
 		}
 		if s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || s.Healthy ||
 			!s.Nodes[0].DiskFull {
-			t.Errorf("status with a full disk: %+v, %v", s, err)
+			t.Errorf("status with a full disk = %+v, %v, want an unhealthy cluster with DiskFull set", s, err)
 		}
 		c.Must(x.Pull(img))
 
@@ -56,9 +56,9 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// A backup to a full disk succeeds if there is room without the old backups that needn't be kept. The disk may also
-// have the temporary files.
-func TestFullDiskOfBackups(t *testing.T) {
+// A backup to a full disk succeeds if deleting the expired backups frees enough space, even if the temporary directory
+// is on the same disk.
+func TestFullDiskExpiresOldBackups(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		path := filepath.Join(t.TempDir(), "saved")
@@ -82,13 +82,13 @@ func TestFullDiskOfBackups(t *testing.T) {
 		c.Must(err)
 		err = os.WriteFile(filepath.Join(points[0], "state.zst"), make([]byte, 16<<20), 0o600)
 		if !errors.Is(err, syscall.ENOSPC) {
-			t.Fatalf("the disk isn't full: %v", err)
+			t.Fatalf("filling the disk: error = %v, want ENOSPC", err)
 		}
 
 		c.Must(x.Push(harness.NewImage("team/app", "1", 8<<20)))
 		_, err = saved.RunAndExpire(t.Context(), x.Control(), backup.Keep{}, noProgress)
 		if !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("a backup to a full disk: %v", err)
+			t.Errorf("backup to a full disk without a retention rule: error = %v, want ENOSPC", err)
 		}
 
 		keep, err := backup.ParseKeep("1d")
@@ -96,7 +96,7 @@ func TestFullDiskOfBackups(t *testing.T) {
 		_, err = saved.RunAndExpire(t.Context(), x.Control(), keep, noProgress)
 		c.Must(err)
 		if points, err := saved.Points(t.Context()); err != nil || len(points) != 1 || points[0].Tags != 1 {
-			t.Errorf("the backups are %v, %v", points, err)
+			t.Errorf("remaining backups = %v, %v, want one backup with one tag", points, err)
 		}
 	})
 }
@@ -112,7 +112,8 @@ func TestFullDiskDuringAFetch(t *testing.T) {
 
 		x := c.Follower()
 		filler := filepath.Join(x.Dir, "filler")
-		c.Must(os.WriteFile(filler, bytes.Repeat([]byte{1}, 48<<20), 0o600)) // the rest is for the state and the log
+		// Leave some space for the state and the Raft log.
+		c.Must(os.WriteFile(filler, bytes.Repeat([]byte{1}, 48<<20), 0o600))
 
 		more := harness.NewImage("team/app", "2", 4<<20)
 		c.Must(c.Others(x)[0].PushPatiently(more))
@@ -121,16 +122,17 @@ func TestFullDiskDuringAFetch(t *testing.T) {
 
 		for d, data := range more.Blobs {
 			if len(data) > 1<<20 && x.Holds(d) {
-				t.Error("the blob was kept on a full disk, so this tested nothing")
+				t.Error("the node stored the large blob although its disk should be full")
 			}
 		}
 
-		c.Must(x.PushBlob("team/app", digest.FromString("elsewhere"), []byte("elsewhere"))) // another node takes the upload
+		// The full node relays this upload to another node.
+		c.Must(x.PushBlob("team/app", digest.FromString("elsewhere"), []byte("elsewhere")))
 		c.Must(os.Remove(filler))
 		c.Whole(img, more)
 
 		if x.Logged("msg=ready") != 1 {
-			t.Error("the node was restarted")
+			t.Error("the node didn't log its readiness exactly once, want it to recover without a restart")
 		}
 	})
 }
@@ -149,7 +151,8 @@ func fillUp(c *harness.Cluster, x *harness.Node, name string) (filler string) {
 	return filler
 }
 
-// fillBesideSpare fills the node's disk, but not the space of its spare file, which the node may release meanwhile.
+// fillBesideSpare fills the node's disk while its spare file, which reserves emergency space, still exists. It starts
+// over if the node deletes that file in the meantime.
 func fillBesideSpare(c *harness.Cluster, x *harness.Node) (filler string) {
 	for {
 		c.Eventually("there is a spare file", func() bool { return hasSpare(x) })
@@ -185,7 +188,8 @@ func TestFullDiskInARaftWrite(t *testing.T) {
 			images = append(images, img)
 		}
 
-		for i := 0; hasSpare(x); i++ { // the log and the state grow until they need its space
+		// Grow the Raft log and the state until the node has to delete its spare file.
+		for i := 0; hasSpare(x); i++ {
 			push(fmt.Sprint("a", i), 10)
 		}
 
@@ -198,7 +202,8 @@ func TestFullDiskInARaftWrite(t *testing.T) {
 		c.Must(x.PushPatiently(relayed))
 		images = append(images, relayed)
 
-		pull := func() error { // by digest, since this node may not know the current tags
+		// Pull by digest, because this node may not know the current tags.
+		pull := func() error {
 			_, _, err := x.Want(http.StatusOK, http.MethodGet,
 				"/v2/team/app/manifests/"+digest.FromBytes(before.Manifest).String(), nil)
 			return err
@@ -207,7 +212,7 @@ func TestFullDiskInARaftWrite(t *testing.T) {
 
 		x.Kill()
 		x.Start()
-		c.Eventually("it serves again", func() bool { return pull() == nil })
+		c.Eventually("the restarted node serves pulls again", func() bool { return pull() == nil })
 		push("c", 10)
 
 		for _, filler := range fillers {
@@ -279,23 +284,23 @@ func TestFullDisksOnAMajorityRefuseManifests(t *testing.T) {
 			_, _, err := x.Want(http.StatusCreated, "PUT", path, []byte(body), "Content-Type",
 				"application/vnd.oci.image.manifest.v1+json")
 			if full = err != nil; full && !strings.Contains(err.Error(), "disks are full") {
-				t.Errorf("after %d manifests: %v", i, err)
+				t.Errorf("push after %d manifests: error = %v, want it to say that the disks are full", i, err)
 			}
 		}
 		if !full {
-			t.Error("40 manifests were accepted")
+			t.Error("all 40 large manifests were accepted, want a refusal because two disks are full")
 		}
 
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil); err != nil {
-			t.Errorf("the node with space says that it takes pushes: %v", err)
+			t.Errorf("the node with free space doesn't report that pushes have stopped: %v", err)
 		}
 
 		c.Must(harness.DeleteImage(x, img))
 	})
 }
 
-// A full disk takes pushes again after a deletion, without a restart.
-func TestFullDiskAfterADeletion(t *testing.T) {
+// A node with a full disk accepts pushes again after a deletion, without a restart.
+func TestFullDiskRecoversAfterADeletion(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 64<<20, 8<<20, harness.Options{})
 		x := c.Nodes[0]
@@ -305,7 +310,7 @@ func TestFullDiskAfterADeletion(t *testing.T) {
 			img := harness.NewImage("team/app", fmt.Sprint(len(images)), 4<<20)
 			if err := x.Push(img); err != nil {
 				if !strings.Contains(err.Error(), ": 408 ") {
-					t.Fatal(err)
+					t.Fatalf("push that fills the disk: error = %v, want a 408", err)
 				}
 				break
 			}
@@ -339,7 +344,8 @@ func TestFullDiskAllowsDeletingManyTags(t *testing.T) {
 			d := digest.FromString(body)
 			path := "/v2/team/app/manifests/" + d.String() + "?"
 			for j := range 100 {
-				tag := digest.FromString(fmt.Sprint(i, j)).Encoded()[:20] // in no order, as hashes of commits
+				// The tags arrive in no particular order, like commit hashes.
+				tag := digest.FromString(fmt.Sprint(i, j)).Encoded()[:20]
 				path += "&tag=" + tag
 				tags = append(tags, client.TagAt{Tag: tag, Digest: d.String()})
 			}
@@ -351,7 +357,7 @@ func TestFullDiskAllowsDeletingManyTags(t *testing.T) {
 		for full := false; !full; {
 			err := x.Push(harness.NewImage("team/large", "1", 1<<20))
 			if full = err != nil; full && !strings.Contains(err.Error(), ": 408 ") {
-				t.Fatal(err)
+				t.Fatalf("push that fills the disk: error = %v, want a 408", err)
 			}
 		}
 		for batch := range slices.Chunk(tags, 1000) {
@@ -373,7 +379,8 @@ func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 		x := c.Nodes[0]
 		img := harness.NewImage("team/app", "1", 10)
 		c.Must(x.Push(img))
-		var padding []client.TagAt // tags that don't exist
+		// These tags don't exist. They only make each deletion request larger.
+		var padding []client.TagAt
 		for i := range 250 {
 			padding = append(padding, client.TagAt{Tag: fmt.Sprintf("%0100d", i)})
 		}
@@ -390,7 +397,7 @@ func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 		for full := false; !full; {
 			err := x.Push(harness.NewImage("team/large", "1", 1<<20))
 			if full = err != nil; full && !strings.Contains(err.Error(), ": 408 ") {
-				t.Fatal(err)
+				t.Fatalf("push that fills the disk: error = %v, want a 408", err)
 			}
 		}
 		for i := range 2000 {
@@ -399,7 +406,7 @@ func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 			time.Sleep(100 * time.Millisecond) // the node checks the size of its log every 3 s
 		}
 		if !hasSpare(x) {
-			t.Error("the disk was full")
+			t.Error("the node deleted its spare file, so the logs must have filled the disk")
 		}
 
 		// Deleting the layers frees the disk. The harness needs that space too, because its final check copies the state.
@@ -411,8 +418,9 @@ func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 	})
 }
 
-// A node was away for longer than the log covers. Its disk has space for one more copy of the state, but not for two.
-func TestFullDiskReceivesTheState(t *testing.T) {
+// A node was down for so long that it needs a Raft snapshot. Its disk has space for one more copy of the state, but not
+// for two.
+func TestFullDiskStillInstallsASnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, 256<<20, 1, harness.Options{TrailingLogs: harness.ShortLog})
 		img := harness.NewImage("team/app", "1", 10)
@@ -445,10 +453,10 @@ func TestFullDiskReceivesTheState(t *testing.T) {
 	})
 }
 
-// turnover is how many times the size of the disks TestFullDiskIsAvoidedByRetention pushes.
+// turnover is how much TestFullDiskIsAvoidedByRetention pushes, as a multiple of the disk size.
 var turnover = flag.Int("turnover", 5, "how many times the size of the disks is pushed")
 
-// Far more is pushed than the disks can hold, while old tags go by a policy. No push is refused.
+// Clients push far more than the disks can hold, while a retention policy deletes old tags. No push is refused.
 func TestFullDiskIsAvoidedByRetention(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const disk, layer = 64 << 20, 512 << 10
@@ -460,13 +468,14 @@ func TestFullDiskIsAvoidedByRetention(t *testing.T) {
 		total := int64(0)
 		for n := range *turnover * disk / layer {
 			counts, err := c.Nodes[n%3].State().Counts()
-			if c.Must(err); counts.Bytes >= disk/3 { // a day's pushes must fit
+			// Let retention run early enough that another day's pushes still fit.
+			if c.Must(err); counts.Bytes >= disk/3 {
 				harness.PassTwoDays(c)
 			}
 
 			img := harness.NewImage("ci/app", fmt.Sprint("t", n), layer)
 			if err := c.Nodes[n%3].Push(img); err != nil {
-				t.Fatalf("push %d: %v", n, err)
+				t.Fatalf("push number %d failed despite the retention policy: %v", n, err)
 			}
 
 			for _, data := range img.Blobs {
@@ -485,7 +494,7 @@ func TestFullDiskIsAvoidedByRetention(t *testing.T) {
 			}
 		}
 		if done, err := c.Nodes[0].State().GCStats(); err != nil || done.TotalFreed != total {
-			t.Errorf("%d bytes were freed, not %d, %v", done.TotalFreed, total, err)
+			t.Errorf("garbage collection freed %d bytes, want %d (error: %v)", done.TotalFreed, total, err)
 		}
 	})
 }

@@ -21,8 +21,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// A disk that is mounted on blobs/ alone can't take a push, and the node says so before a client tries.
-func TestHostWithAMountOnBlobs(t *testing.T) {
+// Pushes can't work if blobs/ is a separate mount, and the node reports that before any client tries to push.
+func TestSeparateMountOnBlobsIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
@@ -38,8 +38,9 @@ func TestHostWithAMountOnBlobs(t *testing.T) {
 	})
 }
 
-// The blobs fill their own disk, which is larger than that of the data directory.
-func TestHostWithTwoDisks(t *testing.T) {
+// The blob directory is on its own disk, which is larger than that of the data directory. The node notices when that
+// disk is full or read-only.
+func TestBlobDiskBecomesFullOrReadOnly(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		large := t.TempDir()
 		harness.SmallDisk(t, large, 256<<20)
@@ -50,24 +51,25 @@ func TestHostWithTwoDisks(t *testing.T) {
 		c.Must(x.Push(img))
 		err := x.Push(harness.NewImage("team/app", "2", 80<<20))
 		if err == nil || !strings.Contains(err.Error(), "is full") {
-			t.Errorf("a push into the reserve: %v", err)
+			t.Errorf("push that would use the disk reserve: error = %v, want a full disk", err)
 		}
 		c.Must(x.Pull(img))
 
-		c.Must(syscall.Mount(large, large, "", syscall.MS_BIND, "")) // the first mount has files that are open for writing
+		// Use a bind mount, because the original mount has files open for writing and can't become read-only.
+		c.Must(syscall.Mount(large, large, "", syscall.MS_BIND, ""))
 		defer func() { c.Must(syscall.Unmount(large, syscall.MNT_DETACH)) }()
 		c.Must(syscall.Mount("", large, "", syscall.MS_REMOUNT|syscall.MS_BIND|syscall.MS_RDONLY, ""))
 		time.Sleep(time.Minute)
 		body, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil)
 		if err != nil || !strings.Contains(string(body), large) || !strings.Contains(string(body), "read-only") {
-			t.Errorf("readyz: %s, %v", body, err)
+			t.Errorf("/readyz = %s, %v, want a 503 that names the blob directory as read-only", body, err)
 		}
 		c.Must(x.Pull(img))
 	})
 }
 
-// What root runs in the directories of the service's user leaves no file that this user can't use.
-func TestHostWhereRootRunsCommands(t *testing.T) {
+// When root runs commands in the directories of the service's user, all new files belong to that user.
+func TestCommandsAsRootKeepFileOwnership(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const user = 65534
 		c, _ := harness.StartWithImage(t, 1)
@@ -91,7 +93,7 @@ func TestHostWhereRootRunsCommands(t *testing.T) {
 		for _, dir := range []string{x.Dir, backups} {
 			c.Must(filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
 				if err == nil && (info.Sys().(*syscall.Stat_t).Uid == 0) != (path == key) {
-					t.Errorf("%s has the wrong owner", path)
+					t.Errorf("%s has the wrong owner, want root to own only %s", path, key)
 				}
 				return err
 			}))
@@ -101,8 +103,8 @@ func TestHostWhereRootRunsCommands(t *testing.T) {
 	})
 }
 
-// The owner of a directory gets no other file of root by changing links or names while root's command runs.
-func TestHostWhereAUserTricksRoot(t *testing.T) {
+// The owner of a directory can't gain ownership of root's files by changing links or names while root's command runs.
+func TestUserCannotTakeOverFilesOfRoot(t *testing.T) {
 	mine, roots, link := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "link")
 	secret, old := filepath.Join(roots, "secret"), filepath.Join(mine, "old")
 	err := errors.Join(os.Chown(mine, 65534, 65534), os.Symlink(mine, link), os.WriteFile(secret, nil, 0o600),
@@ -115,7 +117,7 @@ func TestHostWhereAUserTricksRoot(t *testing.T) {
 	}
 	for path, want := range map[string]int{roots: 0, secret: 0, old + "-renamed": 0, filepath.Join(mine, "new"): 65534} {
 		if got := disk.Owner(path); got != want {
-			t.Errorf("%s belongs to %d", path, got)
+			t.Errorf("owner of %s = %d, want %d", path, got, want)
 		}
 	}
 }

@@ -27,8 +27,10 @@ type deployment struct {
 	dir     string
 }
 
-// nodes returns the services of docker-compose.yml, and ports the addresses that they publish.
+// nodes returns the services of docker-compose.yml.
 func nodes() []string { return []string{"node1", "node2", "node3"} }
+
+// ports returns the addresses that the services publish.
 func ports() []string { return []string{"127.0.0.1:5001", "127.0.0.1:5002", "127.0.0.1:5003"} }
 
 // cleanTree copies the tracked files to a new directory, like a fresh clone but with uncommitted changes.
@@ -60,7 +62,7 @@ func (d deployment) container(t *testing.T, node string) string {
 	return id
 }
 
-// waitHealthy also waits until the engine reports every node as healthy. The engine checks that every five seconds.
+// waitHealthy is like waitAllNodes, but first waits for Docker's health checks, which run every five seconds.
 func (d deployment) waitHealthy(t *testing.T) {
 	t.Helper()
 	for _, node := range nodes() {
@@ -104,7 +106,7 @@ func (s status) check() error {
 	for _, n := range s.Nodes {
 		names = append(names, n.Name)
 		if n.State != "alive" {
-			return fmt.Errorf("%s is %s", n.Name, n.State)
+			return fmt.Errorf("the state of %s is %s, want alive", n.Name, n.State)
 		}
 		if n.Role == "leader" && n.ID == s.Leader {
 			leads++
@@ -112,7 +114,7 @@ func (s status) check() error {
 	}
 	slices.Sort(names)
 	if !s.Quorum || !s.Healthy || leads != 1 || !slices.Equal(names, nodes()) {
-		return fmt.Errorf("%+v", s)
+		return fmt.Errorf("status = %+v, want three healthy nodes with one leader", s)
 	}
 	return nil
 }
@@ -178,8 +180,8 @@ func oldCompose(t *testing.T) string {
 	return program
 }
 
-func TestCompose(t *testing.T) {
-	forgetStages(t)
+func TestComposeClusterSurvivesFailures(t *testing.T) {
+	cleanUpBuildStages(t)
 	dir := cleanTree(t)
 	built := buildAhead(t, dir)
 
@@ -207,7 +209,7 @@ func TestCompose(t *testing.T) {
 			c.scenario(t, d)
 			if !t.Failed() {
 				<-built
-				t.Run("the image is absent", func(t *testing.T) { builds(t, d) })
+				t.Run("the image is absent", func(t *testing.T) { checkComposeBuilds(t, d) })
 			}
 		})
 	}
@@ -231,8 +233,8 @@ func buildAhead(t *testing.T, dir string) <-chan struct{} {
 	return done
 }
 
-// builds starts a deployment without an image, so Compose has to build one. Then it removes both.
-func builds(t *testing.T, d deployment) {
+// checkComposeBuilds starts a deployment without an image, so Compose has to build one. Then it removes both.
+func checkComposeBuilds(t *testing.T, d deployment) {
 	d.compose(t, "down", "--volumes", "--timeout", "20")
 	kept := renameImage(t)
 	t.Cleanup(func() {
@@ -244,7 +246,7 @@ func builds(t *testing.T, d deployment) {
 	d.waitHealthy(t)
 	built := docker(t, "inspect", "--format", "{{.Id}}", "pier")
 	if old := docker(t, "inspect", "--format", "{{.Id}}", kept); built == old {
-		t.Errorf("it runs the old image %s", old)
+		t.Errorf("the image is still %s, want Compose to have built a new one", old)
 	}
 	for _, node := range nodes() {
 		d.wantHardened(t, node, built)
@@ -261,8 +263,8 @@ func renameImage(t *testing.T) string {
 	return kept
 }
 
-// forgetStages removes the unnamed images of build stages when the test ends.
-func forgetStages(t *testing.T) {
+// cleanUpBuildStages removes the unnamed images of build stages when the test ends.
+func cleanUpBuildStages(t *testing.T) {
 	dangling := func() []string {
 		return strings.Fields(docker(t, "images", "-q", "--no-trunc", "--filter", "dangling=true"))
 	}
@@ -283,11 +285,11 @@ func (d deployment) wantHardened(t *testing.T, node, image string) {
 	got := docker(t, "inspect",
 		"--format", "{{.Image}} {{.HostConfig.ReadonlyRootfs}} {{.Config.User}} {{.Config.Healthcheck.Test}}", id)
 	if want := image + " true 65532:65532 [CMD /pier health]"; got != want {
-		t.Errorf("%s is %q, want %q", node, got, want)
+		t.Errorf("image, read-only flag, user and health check of %s = %q, want %q", node, got, want)
 	}
 	status, err := os.ReadFile(filepath.Join("/proc", docker(t, "inspect", "--format", "{{.State.Pid}}", id), "status"))
 	if err != nil || !strings.Contains(string(status), "\nUid:\t65532\t65532\t65532\t65532\n") {
-		t.Errorf("%s runs as (%v):\n%s", node, err, status)
+		t.Errorf("the process of %s doesn't run as user 65532 (error: %v):\n%s", node, err, status)
 	}
 }
 
@@ -305,16 +307,16 @@ func runParts(t *testing.T, parts ...part) {
 	}
 }
 
-// shortScenario leaves out what depends on Docker and Pier, but not on Compose.
+// shortScenario runs only the parts whose outcome depends on the version of Compose.
 func shortScenario(t *testing.T, d deployment) {
-	runParts(t, d.starts(), d.moves(layered(t, 10, 300<<10)))
+	runParts(t, d.startPart(), d.pushAndPullPart(layered(t, 10, 300<<10)))
 }
 
 func fullScenario(t *testing.T, d deployment) {
 	small, large := layered(t, 10, 300<<10), layered(t, 1, 40<<20)
 	runParts(t,
 		part{"the commands of the README", d.followReadme},
-		d.starts(), d.moves(large), d.moves(small),
+		d.startPart(), d.pushAndPullPart(large), d.pushAndPullPart(small),
 		part{"every request to a random node", func(t *testing.T) { throughProxy(t, layered(t, 10, 300<<10), debian(t)) }},
 		part{"the node that took the push dies at once", func(t *testing.T) {
 			d.dieAfterPush(t, layered(t, 10, 300<<10))
@@ -350,19 +352,19 @@ func fullScenario(t *testing.T, d deployment) {
 		part{"the secret that they share is replaced", func(t *testing.T) {
 			out := docker(t, "exec", d.container(t, "node2"), "pier", "cluster", "secret", "rotate")
 			if !strings.Contains(out, "every node uses the new secret") {
-				t.Error(out)
+				t.Errorf("pier cluster secret rotate printed %q, want it to say that every node uses the new secret", out)
 			}
 			d.waitHealthy(t)
 		}},
-		d.restarts(small),
+		d.restartPart(small),
 	)
 }
 
-func (d deployment) starts() part {
+func (d deployment) startPart() part {
 	return part{"the nodes start from last to first, with the image there", d.startBackwards}
 }
 
-func (d deployment) moves(i image) part {
+func (d deployment) pushAndPullPart(i image) part {
 	return part{"push to one, pull from the others", func(t *testing.T) {
 		i.push(t, ports()[0], repo("kept:1"))
 		i.forget(t)
@@ -371,8 +373,8 @@ func (d deployment) moves(i image) part {
 	}}
 }
 
-// restarts pulls an image that was pushed as kept:1.
-func (d deployment) restarts(kept image) part {
+// restartPart restarts all nodes in two ways, and checks that they still serve the image that was pushed as kept:1.
+func (d deployment) restartPart(kept image) part {
 	return part{"restart of all, and down and up with other addresses", func(t *testing.T) {
 		for _, restart := range []func(){
 			func() { d.compose(t, "restart", "--timeout", "20"); d.waitAllNodes(t) },
@@ -408,7 +410,7 @@ func (d deployment) startBackwards(t *testing.T) {
 		d.wantHardened(t, node, image)
 	}
 	if now := docker(t, "inspect", "--format", "{{.Id}}", "pier"); now != image {
-		t.Errorf("an image was built: %s, there was %s", now, image)
+		t.Errorf("Compose built the image %s, want it to use the existing image %s", now, image)
 	}
 }
 
@@ -431,7 +433,8 @@ func (d deployment) dieAfterPush(t *testing.T, i image) {
 func (d deployment) changeAddresses(t *testing.T) {
 	before := d.addresses(t)
 	d.compose(t, "down", "--timeout", "20")
-	docker(t, "network", "create", prefix()+"-taken") // takes the addresses that are free now
+	// This network occupies the subnet that the nodes have just released.
+	docker(t, "network", "create", prefix()+"-taken")
 	t.Cleanup(func() { docker(t, "network", "rm", prefix()+"-taken") })
 	d.compose(t, "up", "-d")
 	d.waitHealthy(t)
@@ -452,6 +455,7 @@ func (d deployment) addresses(t *testing.T) []string {
 	return all
 }
 
+// throughProxy pushes and pulls images through a proxy that sends each request to a random node.
 func throughProxy(t *testing.T, all ...image) {
 	var urls []string
 	for _, p := range ports() {
@@ -474,6 +478,6 @@ func throughProxy(t *testing.T, all ...image) {
 	}
 
 	if s := p.Stats(); s.Backend[0] == 0 || s.Backend[1] == 0 || s.Backend[2] == 0 || s.Failed > 0 || s.Retries > 0 {
-		t.Errorf("the proxy saw %+v", s)
+		t.Errorf("proxy statistics = %+v, want requests to all three nodes, without failures or retries", s)
 	}
 }

@@ -26,7 +26,8 @@ func interruptChildren(t *testing.T, pid int) {
 		t.Fatal(err)
 	}
 	for _, list := range lists {
-		children, _ := os.ReadFile(list) // a thread may have ended
+		// Ignore the error, because the thread may have exited.
+		children, _ := os.ReadFile(list)
 		for _, child := range strings.Fields(string(children)) {
 			if _, err := try("", nil, "kill", "-INT", child); err != nil {
 				t.Error(err)
@@ -35,9 +36,9 @@ func interruptChildren(t *testing.T, pid int) {
 	}
 }
 
-// TestDev starts `pier dev` in a fresh clone, in each way that a user might. It runs the printed commands as a second
+// The test starts `pier dev` in a fresh clone, in each way that a user might. It runs the printed commands as a second
 // terminal would, in a new shell and in another directory.
-func TestDev(t *testing.T) {
+func TestDevPrintsWorkingCommands(t *testing.T) {
 	clone := cleanTree(t)
 	if _, err := try(clone, nil, "go", "build", "-o", "bin/pier", "./cmd/pier"); err != nil {
 		t.Fatal(err)
@@ -126,7 +127,7 @@ func startDev(t *testing.T, dir string, env []string, command string) []string {
 
 		readUntil(t, lines, "stopped")
 		if err := cmd.Wait(); err != nil {
-			t.Errorf("%s ended with %v", command, err)
+			t.Errorf("%s exited with %v after an interrupt, want exit code 0", command, err)
 		}
 	})
 

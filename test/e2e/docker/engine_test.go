@@ -81,7 +81,7 @@ func processOf(t *testing.T, container string) int {
 	t.Helper()
 	pid, err := strconv.Atoi(docker(t, "inspect", "--format", "{{.State.Pid}}", container))
 	if err != nil || pid <= 1 {
-		t.Fatalf("%s has process %d: %v", container, pid, err)
+		t.Fatalf("process ID of the container %s = %d, %v, want a number above 1", container, pid, err)
 	}
 	return pid
 }
@@ -120,7 +120,7 @@ func layered(t *testing.T, n int64, size int64) image {
 		t.Fatal(err)
 	}
 	docker(t, "load", "-q", "-i", file)
-	return known(t, ref)
+	return trackImage(t, ref)
 }
 
 // debian creates a Debian image that shares no layer with any other. So the engine keeps nothing of it after its names
@@ -140,10 +140,11 @@ func debian(t *testing.T) image {
 	if _, err := try(dir, nil, "sh", "-ec", "docker export "+container+" | docker import - "+ref); err != nil {
 		t.Fatal(err)
 	}
-	return known(t, ref)
+	return trackImage(t, ref)
 }
 
-func known(t *testing.T, name string) image {
+// trackImage looks up an image in the engine, and removes it when the test ends.
+func trackImage(t *testing.T, name string) image {
 	t.Helper()
 	t.Cleanup(func() { _, _ = try("", nil, "docker", "rmi", "-f", name) })
 	return image{name: name, id: docker(t, "inspect", "--format", "{{.Id}}", name)}
@@ -174,7 +175,7 @@ func (i image) pull(t *testing.T, registry, ref string) {
 	docker(t, "pull", "-q", full)
 	defer docker(t, "rmi", full)
 	if id := docker(t, "inspect", "--format", "{{.Id}}", full); id != i.id {
-		t.Fatalf("%s is %s, pushed was %s", full, id, i.id)
+		t.Fatalf("ID of the pulled image %s = %s, want %s", full, id, i.id)
 	}
 }
 

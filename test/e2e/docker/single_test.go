@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestClassicSteps follows the usual tutorial for private registries: start a container, push, pull.
-func TestClassicSteps(t *testing.T) {
+// The test follows the usual tutorial for private registries: start a container, push, pull.
+func TestSingleContainerPushAndPull(t *testing.T) {
 	name := prefix() + "-single-" + unique(t)
 	docker(t, "volume", "create", name)
 	t.Cleanup(func() { docker(t, "volume", "rm", name) })
@@ -39,7 +39,7 @@ func TestClassicSteps(t *testing.T) {
 	} {
 		got, err := get("http://" + registry + path)
 		if err != nil || got != want {
-			t.Errorf("%s says %q, %v; want %q", path, got, err, want)
+			t.Errorf("GET %s = %q, %v, want %q", path, got, err, want)
 		}
 	}
 	i.forget(t)
@@ -54,12 +54,12 @@ func TestClassicSteps(t *testing.T) {
 	})
 	i.pull(t, docker(t, "port", name, "5000/tcp"), "mydocker:0.1")
 	if out := docker(t, "exec", name, "pier", "cluster", "status"); !strings.Contains(out, "leader") {
-		t.Errorf("cluster status prints %q", out)
+		t.Errorf("pier cluster status printed %q, want it to show a leader", out)
 	}
 	// The image has no shell, so a user couldn't correct the mode of the data directory.
 	if out := docker(t, "exec", name, "pier", "doctor", "--all"); !strings.Contains(out,
 		"the directory is not world-readable") {
-		t.Errorf("the doctor says %s", out)
+		t.Errorf("pier doctor printed %q, want it to confirm that the data directory isn't world-readable", out)
 	}
 
 	// After a restart, a registry with users still accepts logins and pushes from its own machine.

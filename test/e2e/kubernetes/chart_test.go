@@ -32,7 +32,8 @@ func TestRolloutAndDrain(t *testing.T) {
 	})
 }
 
-// installCA is a pod that runs `pier ca install` for a machine. It takes the machine, the image and the arguments.
+// installCA is the template of a pod that runs `pier ca install` on a machine. Its arguments are the machine, the
+// image, the registry's address and the CA's fingerprint.
 const installCA = `
 apiVersion: v1
 kind: Pod
@@ -88,8 +89,8 @@ func TestKubeletPulls(t *testing.T) {
 	})
 }
 
-// Automation replaces each volume in turn, and waits only for the disruption budget. A low replication rate stands in
-// for a large registry, so that each copy takes longer than the minute after which version 0.3.0 was ready.
+// Automation replaces each volume in turn, and waits only for the disruption budget. A low replication rate simulates a
+// large registry, so that refilling a volume takes more than a minute. Version 0.3.0 reported readiness after a minute.
 func TestReplaceAllVolumes(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
@@ -143,7 +144,7 @@ func TestUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-func TestScaling(t *testing.T) {
+func TestScalingUpAndDownKeepsImages(t *testing.T) {
 	// This affinity lets five pods run on three machines.
 	const anywhere = `--set-json=affinity={"podAntiAffinity":{"preferredDuringSchedulingIgnoredDuringExecution":[]}}`
 

@@ -24,7 +24,7 @@ type client struct {
 	ociclient.Client
 	t       *testing.T
 	address string
-	// layers has the only layer of each pushed image. The images' tags are the indexes.
+	// layers holds the single layer of each pushed image. An image's tag is its position in this slice.
 	layers []image.Blob
 }
 

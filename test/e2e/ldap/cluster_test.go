@@ -64,7 +64,7 @@ func startRegistry(t testing.TB) *registry {
 	g.Must(g.Nodes[0].As(basic("root")).Push(g.img))
 	g.everywhere("alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
 
-	t.Cleanup(g.noSecrets)
+	t.Cleanup(g.wantNoLeakedPasswords)
 	return g
 }
 
@@ -77,6 +77,7 @@ func (g *registry) pull(x *harness.Node, credentials string) int {
 	return resp.StatusCode
 }
 
+// everywhere waits until a condition holds on every running node.
 func (g *registry) everywhere(what string, ok func(x *harness.Node) bool) {
 	g.T.Helper()
 	for _, x := range g.Nodes {
@@ -103,13 +104,14 @@ func (g *registry) tokens(x *harness.Node, form url.Values) (status int, access,
 	return resp.StatusCode, out.Access, out.Refresh
 }
 
+// logIn exchanges a user's password for an access token and a refresh token.
 func (g *registry) logIn(x *harness.Node, name string) (access, refresh string) {
 	g.T.Helper()
 	status, access, refresh := g.tokens(x,
 		url.Values{"grant_type": {"password"}, "username": {name}, "password": {secretOf(name)}, "access_type": {"offline"},
 			"client_id": {"pier"}})
 	if status != http.StatusOK || refresh == "" {
-		g.T.Fatalf("%s gets no tokens: %d", name, status)
+		g.T.Fatalf("login of %s: status = %d, want 200 and a refresh token", name, status)
 	}
 	return access, refresh
 }
@@ -119,13 +121,13 @@ func (g *registry) refresh(x *harness.Node, token string) (status int, access st
 	return status, access
 }
 
-// noSecrets checks that the nodes' logs and files contain no passwords.
-func (g *registry) noSecrets() {
+// wantNoLeakedPasswords checks that the nodes' logs and files contain no passwords.
+func (g *registry) wantNoLeakedPasswords() {
 	for _, x := range g.Nodes {
 		secrets := []string{secretOf("alice"), secretOf("carol"), secretOf("dora"), Secret}
 		for _, s := range secrets {
 			if n := x.Logged(s); n > 0 {
-				g.T.Errorf("%s has %q in %d lines of its log", x.Name, s, n)
+				g.T.Errorf("%s leaked the password %q in %d lines of its log", x.Name, s, n)
 			}
 		}
 
@@ -138,7 +140,7 @@ func (g *registry) noSecrets() {
 			for _, s := range secrets {
 				// The state and its log contain the bind user's password, as documented.
 				if bytes.Contains(data, []byte(s)) && (s != Secret || strings.Contains(d.Name(), "audit")) {
-					g.T.Errorf("%s has %q on its disk, in %s", x.Name, s, path)
+					g.T.Errorf("%s leaked the password %q to the file %s", x.Name, s, path)
 				}
 			}
 			return nil
@@ -146,8 +148,8 @@ func (g *registry) noSecrets() {
 	}
 }
 
-// Users of the directory can log in at every node. They have the rights of their groups, and no others.
-func TestPeopleOfTheDirectory(t *testing.T) {
+// Users of the directory can log in at every node. They have the permissions of their groups, and no others.
+func TestDirectoryUsersLogInAtEveryNode(t *testing.T) {
 	t.Parallel()
 
 	g := startRegistry(t)
@@ -158,7 +160,8 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 		t.Errorf("the token should list only the groups that have grants: %s", payload)
 	}
 
-	var work sync.WaitGroup // wrong logins take half a second each
+	// Run the cases in parallel, because each failed login takes half a second.
+	var work sync.WaitGroup
 	for _, x := range g.Nodes {
 		for what, c := range map[string]struct {
 			credentials string
@@ -174,14 +177,14 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 		} {
 			work.Go(func() {
 				if got := g.pull(x, c.credentials); got != c.status {
-					t.Errorf("%s: %s: %d, want %d", x.Name, what, got, c.status)
+					t.Errorf("%s: status of a pull in the case %q = %d, want %d", x.Name, what, got, c.status)
 				}
 			})
 		}
 
 		if resp, body, err := x.As(basic("alice")).Do("POST", "/v2/team/app/blobs/uploads/", nil); err != nil ||
 			resp.StatusCode != 403 {
-			t.Errorf("%s: alice pushes: %s, %v", x.Name, body, err)
+			t.Errorf("%s: push by alice, who may only pull = %s, %v, want status 403", x.Name, body, err)
 		}
 	}
 	work.Wait()
@@ -196,14 +199,14 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 		answers = append(answers, string(body))
 	}
 	if len(slices.Compact(answers)) != 1 {
-		t.Errorf("wrong logins are answered with %q", answers)
+		t.Errorf("responses to failed logins = %q, want them all to be the same", answers)
 	}
 
 	ctl := g.Nodes[1].Control()
 	report, err := client.TestProvider.Do(t.Context(), ctl,
 		client.ProviderTest{Name: "corp", User: "alice", Password: secretOf("alice")})
 	if err != nil || !report.OK || !slices.Equal(report.Groups, []string{"developers", "staff"}) {
-		t.Errorf("%+v, %v", report, err)
+		t.Errorf("provider test for alice = %+v, %v, want success with the groups developers and staff", report, err)
 	}
 
 	findings, err := client.Diagnose.Do(t.Context(), ctl, client.None{})
@@ -215,17 +218,17 @@ func TestPeopleOfTheDirectory(t *testing.T) {
 		}
 	}
 	if found != len(g.Nodes) {
-		t.Errorf("%d nodes report that they can reach the directory: %+v", found, findings)
+		t.Errorf("%d nodes report that they can reach the directory, want all of them: %+v", found, findings)
 	}
 
 	e, err := client.ExplainAccess.Do(t.Context(), ctl,
 		client.ExplainRequest{Subject: "alice", Right: "pull", Repository: "team/app"})
 	if err != nil || !e.Allowed || e.Reason != "group:developers pull team/**" {
-		t.Errorf("%+v, %v", e, err)
+		t.Errorf("explanation of alice's pull = %+v, %v, want it allowed by the grant to group:developers", e, err)
 	}
 }
 
-// A new entry with the name of a removed one is another person.
+// A new directory entry that reuses the name of a removed entry counts as a different user.
 func TestUsersAreBoundToTheirEntry(t *testing.T) {
 	t.Parallel()
 	g := startRegistry(t)
@@ -243,13 +246,14 @@ func TestUsersAreBoundToTheirEntry(t *testing.T) {
 	g.ahead.Add(int64(time.Minute))
 	for _, x := range g.Nodes {
 		if newcomer, old := g.pull(x, basic("alice")), g.pull(x, token); newcomer != 401 || old != 401 {
-			t.Errorf("%s: the new alice gets %d, and the token of the old one %d", x.Name, newcomer, old)
+			t.Errorf("%s: pull status = %d for the new alice, and %d with the old alice's token, want 401 for both",
+				x.Name, newcomer, old)
 		}
 	}
 	g.Must(client.ChangePrincipal.Run(ctx, x.Control(), client.PrincipalChange{Name: "alice", Unbind: true}))
 	g.everywhere("the new alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
 	if got := g.pull(x, token); got != 401 {
-		t.Errorf("the token of the old alice, after the new one has logged in: %d", got)
+		t.Errorf("status of a pull with the old alice's token after the new alice has logged in = %d, want 401", got)
 	}
 }
 
@@ -283,32 +287,32 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 	_, alice := g.logIn(g.Nodes[0], "alice")
 	status, access := g.refresh(g.Nodes[1], alice)
 	if status != 200 || g.pull(g.Nodes[2], "Bearer "+access) != 200 {
-		t.Fatalf("a refresh token at another node: %d", status)
+		t.Fatalf("token refresh at another node: status = %d, want 200 and a token that can pull", status)
 	}
 
 	dora := "uid=dora," + People
 	g.dir.Set(g.devs, "member", dora)
 	if status, access := g.refresh(g.Nodes[1], alice); status != 200 || g.pull(g.Nodes[1], "Bearer "+access) != 403 {
-		t.Errorf("out of the group: %d", status)
+		t.Errorf("token refresh after leaving the group: status = %d, want 200 and a token whose pull gets 403", status)
 	}
 
 	g.ahead.Add(int64(time.Minute))
 	if got := g.pull(g.Nodes[0], basic("alice")); got != 403 {
-		t.Errorf("out of the group, with the password: %d", got)
+		t.Errorf("status of a pull with a password after leaving the group = %d, want 403", got)
 	}
 
 	token, refresh := g.logIn(g.Nodes[0], "dora")
 	g.dir.Set(dora, "employeeType", "disabled")
 	if status, _ := g.refresh(g.Nodes[2], refresh); status != 401 {
-		t.Errorf("disabled there: %d", status)
+		t.Errorf("status of a token refresh by a user who is disabled in the directory = %d, want 401", status)
 	}
 
 	g.ahead.Add(int64(time.Minute))
 	if got := g.pull(g.Nodes[0], basic("dora")); got != 401 {
-		t.Errorf("disabled there, with the password: %d", got)
+		t.Errorf("status of a pull with the password of a user who is disabled in the directory = %d, want 401", got)
 	}
 	if got := g.pull(g.Nodes[0], "Bearer "+token); got != 200 {
-		t.Errorf("disabled there, with a token that has not ended: %d", got)
+		t.Errorf("status of a pull with the unexpired token of a user who is disabled in the directory = %d, want 200", got)
 	}
 
 	g.dir.Set(dora, "employeeType")
@@ -331,7 +335,7 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 
 // If the directory is down or hangs, requests with tokens and by local users stay fast. Logins of its own users get a
 // 503.
-func TestWithoutTheDirectory(t *testing.T) {
+func TestOutageAffectsOnlyDirectoryLogins(t *testing.T) {
 	g := startRegistry(t)
 
 	// others sends requests that don't need the directory, and returns the time of the slowest.
@@ -341,7 +345,7 @@ func TestWithoutTheDirectory(t *testing.T) {
 				for who, credentials := range map[string]string{"a token": "Bearer " + token, "a local user": basic("root")} {
 					began := time.Now()
 					if got := g.pull(x, credentials); got != 200 {
-						t.Errorf("%s, the directory %s: %s: %d", x.Name, what, who, got)
+						t.Errorf("%s: while the directory is %s, status of a pull with %s = %d, want 200", x.Name, what, who, got)
 					}
 					slowest = max(slowest, time.Since(began))
 				}
@@ -367,20 +371,22 @@ func TestWithoutTheDirectory(t *testing.T) {
 		}
 
 		slowest := others(what, token)
-		t.Logf("the directory %s: a token and a local user within %s, at most; %s with it", what, slowest, usual)
+		t.Logf("while the directory is %s, the slowest pull with a token or a local user takes %s, and normally %s",
+			what, slowest, usual)
 		if slowest > 3*time.Second+4*usual {
-			t.Errorf("requests that don't need the directory wait for it")
+			t.Errorf("requests that don't need the directory took up to %s while it was %s, want about the usual %s",
+				slowest, what, usual)
 		}
 
 		for range cap(waiting) {
 			if got := <-waiting; got != 503 {
-				t.Errorf("the directory %s: alice's password: %d", what, got)
+				t.Errorf("while the directory is %s, status of a pull with alice's password = %d, want 503", what, got)
 			}
 		}
 
 		for _, x := range g.Nodes {
 			if status, _ := g.refresh(x, refresh); status != 503 {
-				t.Errorf("the directory %s: a refresh token: %d", what, status)
+				t.Errorf("while the directory is %s, status of a token refresh = %d, want 503", what, status)
 			}
 			if x.Logged("provider corp") == 0 {
 				t.Errorf("%s doesn't log the provider's name", x.Name)
@@ -390,7 +396,7 @@ func TestWithoutTheDirectory(t *testing.T) {
 		fault.end()
 		g.everywhere("alice can log in again", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
 		if status, _ := g.refresh(g.Nodes[1], refresh); status != 200 {
-			t.Errorf("a refresh token again: %d", status)
+			t.Errorf("status of a token refresh after the directory has recovered = %d, want 200", status)
 		}
 	}
 }
@@ -403,7 +409,7 @@ func TestLastNodeAsksTheDirectory(t *testing.T) {
 	g.Nodes[1].Kill()
 	for name, want := range map[string]int{"dora": 200, "carol": 403, "nobody": 401} {
 		if got := g.pull(g.Nodes[2], basic(name)); got != want {
-			t.Errorf("%s: %d, want %d", name, got, want)
+			t.Errorf("status of a pull by %s from the last node = %d, want %d", name, got, want)
 		}
 	}
 	g.Nodes[0].Start()
@@ -426,16 +432,17 @@ func BenchmarkLogin(b *testing.B) {
 	} {
 		b.Run(x.name, func(b *testing.B) {
 			for b.Loop() {
-				g.ahead.Add(int64(20 * time.Minute)) // forget cached logins and counted failures
+				// Advance the clock, so that cached logins and the counts of failed logins expire.
+				g.ahead.Add(int64(20 * time.Minute))
 				if got := g.pull(g.Nodes[0], x.credentials); got != x.want {
-					b.Fatalf("%d, want %d", got, x.want)
+					b.Fatalf("status of the pull = %d, want %d", got, x.want)
 				}
 			}
 		})
 	}
 }
 
-func TestRequiredGroups(t *testing.T) {
+func TestRequiredGroupsLockOutNonMembers(t *testing.T) {
 	t.Parallel()
 
 	g := startRegistry(t)

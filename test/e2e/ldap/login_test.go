@@ -31,7 +31,7 @@ func (s *Server) provider(groups ...string) client.LDAP {
 	return l
 }
 
-// people returns providers with l as the only one.
+// providers returns a set of identity providers that contains only l, under the name corp.
 func providers(t *testing.T, l client.LDAP) *identity.Providers {
 	t.Helper()
 	p := client.Provider{Name: "corp", LDAP: &l}
@@ -43,7 +43,7 @@ func providers(t *testing.T, l client.LDAP) *identity.Providers {
 	return out
 }
 
-func TestLogin(t *testing.T) {
+func TestLoginAcceptsOnlyValidCredentials(t *testing.T) {
 	s := Start(t)
 	alice := s.Person("Alice", "alice's password", "mail=alice@example.org")
 	bob := s.Person("bob", "bob's password", "employeeType=disabled")
@@ -88,10 +88,11 @@ func TestLogin(t *testing.T) {
 		c, err := p.Check(t.Context(), "corp", x.name, x.password)
 		switch {
 		case x.who == "" && (!errors.Is(err, auth.ErrWrongLogin) || c.Name != ""):
-			t.Errorf("%.20q with %.20q: %+v, %v", x.name, x.password, c, err)
+			t.Errorf("login of %.20q with the password %.20q = %+v, %v, want ErrWrongLogin", x.name, x.password, c, err)
 		case x.who != "" && (err != nil || c.Name != x.who || !slices.Equal(c.Groups, x.groups) || c.Provider != "corp" ||
 			c.ProviderGeneration != 7):
-			t.Errorf("%.20q: %+v, %v; want %v", x.name, c, err, x.groups)
+			t.Errorf("login of %.20q = %+v, %v, want %s with the groups %v, from generation 7 of the provider corp",
+				x.name, c, err, x.who, x.groups)
 		}
 	}
 
@@ -106,8 +107,8 @@ func TestLogin(t *testing.T) {
 	})
 }
 
-// A user stays logged in until the directory refuses it, and always has its current groups.
-func TestRevalidate(t *testing.T) {
+// Users stay logged in until the directory rejects them, and always have their current groups.
+func TestRevalidateFollowsDirectoryChanges(t *testing.T) {
 	s := Start(t)
 	alice, carol := s.Person("alice", "alice's password"), s.Person("carol", "carol's password")
 	devs := s.Group("devs", alice, carol)
@@ -117,42 +118,42 @@ func TestRevalidate(t *testing.T) {
 
 	c, err := p.Check(t.Context(), "", "alice", "alice's password")
 	if err != nil || !slices.Equal(c.Groups, []string{"developers"}) {
-		t.Fatalf("%+v, %v", c, err)
+		t.Fatalf("login of alice = %+v, %v, want the group developers", c, err)
 	}
 
 	again := func() (auth.Caller, error) { return p.Revalidate(t.Context(), c) }
 	if c, err := again(); err != nil || !slices.Equal(c.Groups, []string{"developers"}) {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("Revalidate of an unchanged user = %+v, %v, want the group developers", c, err)
 	}
 
 	s.Set(devs, "member", carol)
 	if c, err := again(); err != nil || len(c.Groups) != 0 {
-		t.Errorf("out of the group: %+v, %v", c, err)
+		t.Errorf("Revalidate after leaving the group = %+v, %v, want no groups", c, err)
 	}
 
 	s.Set(alice, "employeeType", "disabled")
 	if c, err := again(); !errors.Is(err, auth.ErrWrongLogin) {
-		t.Errorf("disabled there: %+v, %v", c, err)
+		t.Errorf("Revalidate of a disabled user = %+v, %v, want ErrWrongLogin", c, err)
 	}
 
 	s.Set(alice, "employeeType")
 	if _, err := again(); err != nil {
-		t.Errorf("enabled again: %v", err)
+		t.Errorf("Revalidate of a user who was enabled again failed: %v", err)
 	}
 
 	s.Remove(alice)
 	if c, err := again(); !errors.Is(err, auth.ErrWrongLogin) {
-		t.Errorf("gone: %+v, %v", c, err)
+		t.Errorf("Revalidate of a removed user = %+v, %v, want ErrWrongLogin", c, err)
 	}
 
 	s.Person("alice", "another's password")
 	if c, err := again(); !errors.Is(err, auth.ErrWrongLogin) {
-		t.Errorf("another user with the name: %+v, %v", c, err)
+		t.Errorf("Revalidate after another user took the name = %+v, %v, want ErrWrongLogin", c, err)
 	}
 }
 
 // If two directories have a user with the same name, the first directory's user can log in.
-func TestTwoDirectories(t *testing.T) {
+func TestFirstDirectoryWithTheUserWins(t *testing.T) {
 	first, second := Start(t), Start(t)
 	first.Person("alice", "alice's password")
 	second.Person("alice", "another's password")
@@ -171,13 +172,14 @@ func TestTwoDirectories(t *testing.T) {
 	} {
 		c, err := p.Check(t.Context(), x.provider, x.name, x.password)
 		if c.Provider != x.from || (err == nil) != (x.from != "") || err != nil && !errors.Is(err, auth.ErrWrongLogin) {
-			t.Errorf("%s at %q: %+v, %v", x.name, x.provider, c, err)
+			t.Errorf("login of %s at the provider %q = %+v, %v, want a user of %q, or ErrWrongLogin if that is empty",
+				x.name, x.provider, c, err, x.from)
 		}
 	}
 }
 
-// Each way to find a user's groups gives the right ones.
-func TestGroups(t *testing.T) {
+// Each way of looking up groups returns the expected groups, both at login and on revalidation.
+func TestEachGroupLookupFindsTheGroups(t *testing.T) {
 	s := Start(t)
 	alice := s.Person("alice", "alice's password")
 	s.Group("Devs", alice)
@@ -211,17 +213,17 @@ func TestGroups(t *testing.T) {
 
 		c, err := p.Check(t.Context(), "corp", "alice", "alice's password")
 		if got := strings.Join(c.Groups, " "); err != nil || got != x.want {
-			t.Errorf("%s: %q, %v; want %q", name, got, err, x.want)
+			t.Errorf("%s: groups at login = %q, %v, want %q", name, got, err, x.want)
 		}
 
 		if c, err := p.Revalidate(t.Context(), c); err != nil || strings.Join(c.Groups, " ") != x.want {
-			t.Errorf("%s, again: %q, %v", name, c.Groups, err)
+			t.Errorf("%s: groups after Revalidate = %q, %v, want %q", name, c.Groups, err, x.want)
 		}
 	}
 }
 
 // A login with wrong settings fails with ErrNoAnswer, not as a wrong password.
-func TestConnections(t *testing.T) {
+func TestBadSettingsAreNotAWrongPassword(t *testing.T) {
 	s, other := Start(t), Start(t)
 	s.Person("alice", "alice's password")
 	dead := "ldaps://" + ports.Address(t)
@@ -257,15 +259,15 @@ func TestConnections(t *testing.T) {
 
 		_, err := p.Check(t.Context(), "corp", "alice", "alice's password")
 		if x.ok && err != nil || !x.ok && !errors.Is(err, auth.ErrNoAnswer) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: login error = %v, want success = %t, and ErrNoAnswer for a failure", name, err, x.ok)
 		}
 		if err != nil && (strings.Contains(err.Error(), "alice's password") || strings.Contains(err.Error(), Secret)) {
-			t.Errorf("%s: a secret is in %v", name, err)
+			t.Errorf("%s: the login error reveals a password: %v", name, err)
 		}
 
 		report, ok := p.Try(t.Context(), client.ProviderTest{Name: "corp", User: "alice", Password: "alice's password"})
 		if !ok || report.OK != x.ok || len(report.Steps) == 0 {
-			t.Errorf("%s: %+v", name, report)
+			t.Errorf("%s: provider test = %+v, want at least one step and OK = %t", name, report, x.ok)
 		}
 	}
 }
@@ -289,11 +291,11 @@ func TestCancelledLoginIsNoServerFailure(t *testing.T) {
 
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
-		t.Errorf("%v", err)
+		t.Errorf("error of a canceled login = %v, want context.Canceled", err)
 	}
 
 	proxy.Stick(false)
 	if _, err := p.Check(t.Context(), "corp", "alice", "alice's password"); err != nil {
-		t.Errorf("after it: %v", err)
+		t.Errorf("the login after a canceled login failed: %v", err)
 	}
 }

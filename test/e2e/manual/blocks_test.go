@@ -26,8 +26,9 @@ type page struct {
 type block struct {
 	heading  string
 	commands []command
-	reason   string   // why the block, or a part of it, doesn't run
-	standIns []string // the programs that don't run
+	reason   string // why the block, or a part of it, doesn't run
+	// standIns names the programs that are replaced by stubs.
+	standIns []string
 }
 
 func (b block) runs() bool { return b.reason == "" || len(b.standIns) > 0 }
@@ -93,7 +94,8 @@ func parseBlocks(text string) (blocks []block) {
 			continue
 		}
 		body := lines[i+1:][:slices.Index(lines[i+1:], "```")]
-		if !slices.Contains(otherLanguages, language) && !strings.HasPrefix(body[0], "#!") { // a script is a file
+		// A block with a shebang shows the content of a file, so it isn't run.
+		if !slices.Contains(otherLanguages, language) && !strings.HasPrefix(body[0], "#!") {
 			b := block{heading: heading, commands: parseCommands(body, i+2)}
 			if m := exception.FindStringSubmatch(lines[i-1]); m != nil {
 				b.standIns, b.reason = strings.Fields(strings.ReplaceAll(m[1], ",", "")), m[2]
@@ -107,7 +109,7 @@ func parseBlocks(text string) (blocks []block) {
 	return blocks
 }
 
-// parseCommands splits a block that begins at the line first of its page.
+// parseCommands splits a block into commands. first is the line number at which the block begins on its page.
 func parseCommands(lines []string, first int) (all []command) {
 	showsOutput := strings.HasPrefix(lines[0], "$ ")
 	for i, line := range lines {

@@ -34,19 +34,19 @@ func TestManual(t *testing.T) {
 			}
 
 			if len(r.hooks) > 0 {
-				t.Errorf("testdata/%s.sh: no command is left for %q", p.name, r.hooks[0].heading)
+				t.Errorf("testdata/%s.sh: the section %q matches no remaining command of the page", p.name, r.hooks[0].heading)
 			}
 		})
 	}
 }
 
-// programs returns the paths of the programs that the system doesn't have.
+// programs builds or finds the binaries that the sandbox needs besides the system's own, and returns their paths.
 func programs(t *testing.T) []string {
 	dir := t.TempDir()
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "pier/cmd/pier", "filippo.io/age/cmd/age-keygen")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("building pier and age-keygen failed: %v: %s", err, out)
 	}
 
 	paths := []string{filepath.Join(dir, "pier"), filepath.Join(dir, "age-keygen")}
@@ -64,7 +64,7 @@ func programs(t *testing.T) []string {
 	return paths
 }
 
-// hook is a part of a page's setup. The package's comment explains the headings.
+// hook is a section of a page's setup script. The package comment explains the headings.
 type hook struct{ heading, script string }
 
 func readSetup(t *testing.T, page string) (first string, hooks []hook) {
@@ -76,7 +76,7 @@ func readSetup(t *testing.T, page string) (first string, hooks []hook) {
 	return parts[0], hooks
 }
 
-// reader follows one page.
+// reader runs the commands of one page, as a reader of the manual would.
 type reader struct {
 	*testing.T
 	shell *shell
@@ -88,7 +88,7 @@ type reader struct {
 func (r *reader) prepare(what, script string) string {
 	out, err := r.shell.run("set -e\n" + script + "\nset +e")
 	if err != nil {
-		r.Fatalf("testdata/%s.sh: %s: %v\n%s", r.page, what, err, out)
+		r.Fatalf("testdata/%s.sh: the section %q failed: %v\n%s", r.page, what, err, out)
 	}
 	return out
 }
@@ -110,7 +110,7 @@ func (r *reader) runBlock(b block) {
 		}
 		out, err := r.runCommand(c)
 		if err != nil {
-			r.Fatalf("docs/%s.md:%d: %s: %v\n%s", r.page, c.line, c.text, err, out)
+			r.Fatalf("docs/%s.md:%d: %s failed: %v\n%s", r.page, c.line, c.text, err, out)
 		}
 		r.Logf("$ %s\n%s", c.text, out)
 		if word := missingWord(c.output, out); word != "" {

@@ -22,11 +22,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// patience limits one script. It is longer than the limit of `await` in testdata/shell.sh.
-const patience = 4 * time.Minute
+// waitTimeout is how long one script may run. It is longer than the timeout of `await` in testdata/shell.sh.
+const waitTimeout = 4 * time.Minute
 
-// shell is testdata/shell.sh on a machine of its own. Its standard input is a terminal, so commands ask their
-// questions. Its output is a pipe, so they draw no progress bars.
+// shell runs testdata/shell.sh in a sandbox. Its standard input is a terminal, so commands prompt for confirmation. Its
+// output is a pipe, so they draw no progress bars.
 type shell struct {
 	scripts io.Writer
 	pipe    *os.File
@@ -51,12 +51,14 @@ func startShell(t *testing.T, programs []string) *shell {
 	}, programs...)...)
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = terminal, outputW, outputW, []*os.File{scriptsR, keyboard}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that no program finds the terminal of go test
+	// Start a new session, so that no program can reach the terminal of go test.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	must(t, errors.Join(cmd.Start(), scriptsR.Close(), outputW.Close(), terminal.Close(), keyboard.Close()))
 
 	s := &shell{scripts: scriptsW, pipe: outputR, output: bufio.NewReader(outputR)}
 	t.Cleanup(func() {
-		_ = scriptsW.Close() // the shell prints the servers' logs, and ends
+		// Closing the pipe makes the shell print the servers' logs and exit.
+		_ = scriptsW.Close()
 		_ = outputR.SetReadDeadline(time.Now().Add(time.Minute))
 		if logs, _ := io.ReadAll(s.output); t.Failed() {
 			t.Logf("%s", logs)
@@ -82,7 +84,7 @@ func must(t *testing.T, err error) {
 // run runs a script in the shell, and returns its output.
 func (s *shell) run(script string) (string, error) {
 	_, err := io.WriteString(s.scripts, script+"\x00")
-	if err = errors.Join(err, s.pipe.SetReadDeadline(time.Now().Add(patience))); err != nil {
+	if err = errors.Join(err, s.pipe.SetReadDeadline(time.Now().Add(waitTimeout))); err != nil {
 		return "", err
 	}
 

@@ -53,12 +53,13 @@ func TestMembershipUnderPushes(t *testing.T) {
 		t.Fatal(err)
 	}
 	rest := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *process.Node) bool { return n == leader })
-	p.stop(leader) // clients of the leaving node first move to another
+	// Clients stop using a node before it is removed.
+	p.stop(leader)
 	pier(ctx, t, rest[0], "cluster", "remove", leader.Name, "--yes")
 	waitStatus(ctx, t, rest)
-	wantOutside(ctx, t, leader)
+	wantRemoved(ctx, t, leader)
 	if err := leader.Stop(); err != nil {
-		t.Errorf("the removed node: %v", err)
+		t.Errorf("the removed node didn't stop cleanly: %v", err)
 	}
 
 	leaver := rest[1]
@@ -66,7 +67,7 @@ func TestMembershipUnderPushes(t *testing.T) {
 	p.stop(leaver)
 	pier(ctx, t, leaver, "cluster", "leave")
 	if err := leaver.WaitEnd(ctx); err != nil {
-		t.Errorf("the node that left: %v", err)
+		t.Errorf("the node that left didn't exit cleanly: %v", err)
 	}
 	waitStatus(ctx, t, rest)
 
@@ -77,7 +78,7 @@ func TestMembershipUnderPushes(t *testing.T) {
 	for _, img := range p.images {
 		for _, n := range rest {
 			if err := pull(ctx, n, img); err != nil {
-				t.Errorf("%s from %s: %v", img.ref, n.Name, err)
+				t.Errorf("the pull of the acknowledged image %s from %s failed: %v", img.ref, n.Name, err)
 			}
 		}
 	}
@@ -104,7 +105,7 @@ func waitStatus(ctx context.Context, t *testing.T, members []*process.Node, more
 		for _, n := range members {
 			s, err := n.Status(ctx)
 			if err == nil {
-				err = check(s, members)
+				err = checkStatus(s, members)
 			}
 			for _, f := range more {
 				err = errors.Join(err, f(s))
@@ -125,7 +126,8 @@ func waitStatus(ctx context.Context, t *testing.T, members []*process.Node, more
 	}
 }
 
-func check(s client.Status, members []*process.Node) error {
+// checkStatus returns an error unless the status shows a healthy cluster in which exactly these members vote.
+func checkStatus(s client.Status, members []*process.Node) error {
 	var want, got []string
 	for _, m := range members {
 		want = append(want, m.Name+" "+m.URL)
@@ -137,17 +139,17 @@ func check(s client.Status, members []*process.Node) error {
 		if m.Role == "leader" && m.ID == s.Leader {
 			leads++
 		} else if m.Role != "voter" {
-			return fmt.Errorf("%s is %s", m.Name, m.Role)
+			return fmt.Errorf("the role of %s is %s, want voter", m.Name, m.Role)
 		}
 		if m.State != "alive" {
-			return fmt.Errorf("%s is %s", m.Name, m.State)
+			return fmt.Errorf("the state of %s is %s, want alive", m.Name, m.State)
 		}
 	}
 
 	slices.Sort(want)
 	slices.Sort(got)
 	if !slices.Equal(got, want) || leads != 1 || !s.Quorum || !s.Healthy {
-		return fmt.Errorf("want %v, the status is %+v", want, s)
+		return fmt.Errorf("status = %+v, want a healthy cluster of %v with one leader", s, want)
 	}
 	return nil
 }
@@ -155,19 +157,19 @@ func check(s client.Status, members []*process.Node) error {
 func nothingMissing(s client.Status) error {
 	for _, m := range s.Nodes {
 		if m.BlobsMissing > 0 {
-			return fmt.Errorf("%s misses %d blobs", m.Name, m.BlobsMissing)
+			return fmt.Errorf("%s is missing %d blobs", m.Name, m.BlobsMissing)
 		}
 	}
 	return nil
 }
 
-// wantOutside checks that a removed node knows that it was removed: it reports no healthy cluster, and accepts no push.
-func wantOutside(ctx context.Context, t *testing.T, n *process.Node) {
+// wantRemoved checks that a removed node knows that it was removed: it reports no healthy cluster, and accepts no push.
+func wantRemoved(ctx context.Context, t *testing.T, n *process.Node) {
 	t.Helper()
 	err := process.Poll(ctx, func() error {
 		var exit *exec.ExitError
 		if s, err := n.Status(ctx); !errors.As(err, &exit) || s.Healthy || s.Quorum {
-			return fmt.Errorf("the removed node reports %+v (%v)", s, err)
+			return fmt.Errorf("status of the removed node = %+v, %v, want a failure without a quorum", s, err)
 		}
 		return nil
 	})
@@ -190,7 +192,7 @@ func (p pushed) in(n *process.Node) (name.Tag, error) {
 	return name.NewTag(strings.TrimPrefix(n.URL, "http://")+"/"+p.ref.RepositoryStr()+":"+p.ref.TagStr(), name.Insecure)
 }
 
-// push pushes a new image through a node, with the same library as crane and only its retries.
+// push pushes a new image through a node with go-containerregistry. It adds no retries to those of the library.
 func push(ctx context.Context, n *process.Node, number int) (pushed, error) {
 	img, err := random.Image(20<<10, 3)
 	if err != nil {
@@ -219,7 +221,7 @@ func pull(ctx context.Context, n *process.Node, p pushed) error {
 		return err
 	}
 	if got, err := img.Digest(); err != nil || got != p.digest {
-		return fmt.Errorf("it has %s (%v), pushed was %s", got, err, p.digest)
+		return fmt.Errorf("digest of the pulled image = %s, %v, want %s", got, err, p.digest)
 	}
 	return validate.Image(img)
 }
@@ -230,7 +232,8 @@ type pusher struct {
 	t     *testing.T
 	stops map[*process.Node]func()
 
-	mu     sync.Mutex // guards what follows
+	// mu guards images.
+	mu     sync.Mutex
 	images []pushed
 }
 
@@ -259,7 +262,7 @@ func (p *pusher) start(n *process.Node) {
 
 			img, err := push(p.ctx, n, i)
 			if err != nil {
-				p.t.Errorf("push %d through %s: %v", i, n.Name, err)
+				p.t.Errorf("push number %d through %s failed: %v", i, n.Name, err)
 				return
 			}
 

@@ -30,8 +30,8 @@ func startARM(t *testing.T) string {
 	return strings.TrimPrefix(c.URLs()[0], "http://")
 }
 
-// The image goes through a node for arm64, so this also tests pushes and pulls with that binary.
-func TestImage(t *testing.T) {
+// The image is pushed to and pulled from an arm64 node, so this also tests the arm64 binary.
+func TestReleasedImageRuns(t *testing.T) {
 	image := startARM(t) + "/" + uniqueName() + ":v0.3.0"
 	run(t, "skopeo", "copy", "--all", "--dest-tls-verify=false", "oci-archive:dist/pier-image.tar", "docker://"+image)
 	contains(t, run(t, "skopeo", "inspect", "--raw", "--tls-verify=false", "docker://"+image), `"amd64"`, `"arm64"`)
@@ -48,11 +48,12 @@ func TestImage(t *testing.T) {
 	run(t, "make", "image", "VERSION=v0.3.0", "IMAGE="+local)
 	t.Cleanup(func() { run(t, "docker", "rmi", local) })
 	if got, want := describe(t, image), describe(t, local); got != want {
-		t.Errorf("the released image:\n%s\nthe image of deploy/Dockerfile.local:\n%s", got, want)
+		t.Errorf("the released image has these settings and files:\n%s\nwant those of deploy/Dockerfile.local:\n%s",
+			got, want)
 	}
 }
 
-func TestChart(t *testing.T) {
+func TestReleasedChartRenders(t *testing.T) {
 	const helm, chart = ".build/bin/helm", "dist/pier-0.3.0.tgz"
 	repository, dir := "oci://"+startARM(t)+"/charts", t.TempDir()
 	run(t, helm, "push", "--plain-http", chart, repository)

@@ -19,7 +19,7 @@ func run(t *testing.T, name string, args ...string) string {
 	cmd.Dir, cmd.Stderr = "../../..", &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+		t.Fatalf("%s failed: %v\n%s%s", cmd, err, out, &stderr)
 	}
 	return string(out)
 }
@@ -28,7 +28,7 @@ func contains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
-			t.Errorf("%q is missing in:\n%s", part, text)
+			t.Errorf("the output lacks %q:\n%s", part, text)
 		}
 	}
 }
@@ -59,25 +59,25 @@ func TestSecondRunIsEqualAndSigned(t *testing.T) {
 
 	run(t, "sh", "-c", "umask 077 && TZ=Asia/Seoul make release VERSION=v0.3.0 GPG_KEY=release-test")
 	if second := run(t, "cat", "dist/SHA256SUMS"); second != first {
-		t.Errorf("first run:\n%ssecond run:\n%s", first, second)
+		t.Errorf("two builds of the release have different checksums; first:\n%ssecond:\n%s", first, second)
 	}
 	run(t, "gpg", "--verify", signature, "dist/SHA256SUMS")
 	run(t, "sh", "-c", "chmod -R go+rX dist && cd dist && sha256sum --check --strict SHA256SUMS")
 }
 
-func TestDeb(t *testing.T) {
+func TestDebianPackageInstalls(t *testing.T) {
 	container := create(t, "debian:bookworm-slim", "sh", "/deb.sh")
 	run(t, "docker", "cp", "dist/pier_0.3.0_amd64.deb", container+":/pier.deb")
 	run(t, "docker", "cp", "test/e2e/release/testdata/deb.sh", container+":/deb.sh")
 	run(t, "docker", "start", "--attach", container)
 }
 
-func TestLintian(t *testing.T) {
+func TestDebianPackagePassesLintian(t *testing.T) {
 	t.Log(run(t, "lintian", "--fail-on", "error", "dist/pier_0.3.0_amd64.deb"))
 	contains(t, run(t, "dpkg-deb", "--field", "dist/pier_0.3.0_arm64.deb"), "Architecture: arm64")
 }
 
-func TestRPM(t *testing.T) {
+func TestRPMsContainTheExpectedFiles(t *testing.T) {
 	for _, arch := range []string{"x86_64", "aarch64"} {
 		name := "pier-0.3.0-1." + arch
 		path := "dist/" + name + ".rpm"

@@ -39,7 +39,7 @@ func backUpAndRestore(t *testing.T, location string) {
 	point, err := target.Run(t.Context(), node.Control(), noProgress)
 	c.Must(err)
 	if point.NewFiles != 0 {
-		t.Errorf("the second backup copied %d files again", point.NewFiles)
+		t.Errorf("the second backup copied %d files, want none because nothing has changed", point.NewFiles)
 	}
 
 	keep, err := backup.ParseKeep("1d")
@@ -49,7 +49,8 @@ func backUpAndRestore(t *testing.T, location string) {
 	verified, err := target.Verify(t.Context())
 	c.Must(err)
 	if len(verified.Faults) > 0 || verified.Files != len(image.Blobs) {
-		t.Errorf("verified %d of %d files, with the faults %q", verified.Files, len(image.Blobs), verified.Faults)
+		t.Errorf("Verify checked %d of %d files and found the faults %q, want all files and no faults",
+			verified.Files, len(image.Blobs), verified.Faults)
 	}
 
 	node.Kill()
@@ -57,7 +58,7 @@ func backUpAndRestore(t *testing.T, location string) {
 	c.Must(repair.Restore(node.Dir, "", func(state string, blobs backup.Paths) error {
 		lost, err := target.Restore(t.Context(), point, state, blobs, noProgress)
 		if len(lost) > 0 {
-			t.Errorf("the restore lacks %v", lost)
+			t.Errorf("the restore reports %v as lost, want nothing lost", lost)
 		}
 		return err
 	}))

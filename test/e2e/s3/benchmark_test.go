@@ -40,11 +40,11 @@ storage:
 type contender struct {
 	client *harness.Client
 	pid    func() int
-	// settle waits for the uploads in the background, and cool empties the cache.
-	settle, cool func()
+	// settle waits for the background uploads, and emptyCache removes the blobs from the local disk.
+	settle, emptyCache func()
 }
 
-// cost is what a registry has needed for some work. Only the duration leaves out its work in the background.
+// cost holds the resources that a registry has used for an operation. All fields but duration include background work.
 type cost struct {
 	duration, cpu    time.Duration
 	requests, memory int64
@@ -85,7 +85,7 @@ func compareCosts(b *testing.B, push func(*harness.Client, harness.Image) error)
 	compare("push 8 × 32 MiB", push, large)
 	compare("push 100 MiB", push, harness.NewImage("huge", "1", 100<<20))
 
-	pier.cool()
+	pier.emptyCache()
 	for _, cache := range []string{"cold", "cached"} {
 		compare("pull 5 × 1 MiB "+cache, pullBlobs, small)
 		compare("pull 8 × 32 MiB "+cache, pullBlobs, large)
@@ -157,7 +157,8 @@ func (s *site) startPier(endpoint string) contender {
 	s.pier("bucket", "sync")
 
 	settle := func() {
-		// Right after a push, the metric may not include its blobs yet. After a start, the leader writes a notice.
+		// Wait until the node is idle. Right after a push, the metric may not include its blobs yet, and after a start, the
+		// leader still has to write to the bucket.
 		_, err := process.WaitIdle(s.t.Context(), node.PID(), 3*time.Second)
 		s.must(err)
 
@@ -172,7 +173,7 @@ func (s *site) startPier(endpoint string) contender {
 		})
 	}
 
-	cool := func() {
+	emptyCache := func() {
 		s.must(node.Stop())
 		s.must(os.RemoveAll(filepath.Join(node.DataDir, "blobs")))
 		s.must(node.Start())
@@ -180,9 +181,9 @@ func (s *site) startPier(endpoint string) contender {
 		settle()
 	}
 
-	// The first scrape after a start runs the doctor's checks, whose two requests belong to no row.
+	// The first scrape after a start runs the doctor's checks. Trigger it now, so that their two requests aren't measured.
 	settle()
-	return contender{client: clientOf(node), pid: node.PID, settle: settle, cool: cool}
+	return contender{client: clientOf(node), pid: node.PID, settle: settle, emptyCache: emptyCache}
 }
 
 func (s *site) startDistribution(endpoint string) contender {

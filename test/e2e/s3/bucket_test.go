@@ -24,9 +24,11 @@ const layersURL = "s3://" + bucket + "/pier"
 // site is a cluster of real processes that keeps its layers in Ceph.
 type site struct {
 	*ceph
-	prefix string // of the keys, in tests that share a bucket
+	// prefix begins every object key, in tests that share a bucket.
+	prefix string
 	nodes  []*process.Node
-	images []harness.Image // all that were acknowledged
+	// images holds every image whose push was acknowledged.
+	images []harness.Image
 }
 
 func TestLayersInCeph(t *testing.T) {
@@ -97,7 +99,7 @@ func (s *site) loseAllNodes() {
 	s.pier("restore", layersURL+"/snapshots", "--identity", s.path("pier.key"))
 
 	if copied, _ := filepath.Glob(filepath.Join(node.DataDir, "blobs", "*", "*", "*")); len(copied) > 0 {
-		s.t.Errorf("the restore has copied %q", copied)
+		s.t.Errorf("the restore copied the blobs %q to the disk, want them to stay only in the bucket", copied)
 	}
 
 	s.must(node.Start())
@@ -105,7 +107,7 @@ func (s *site) loseAllNodes() {
 	s.pullAll()
 
 	if output := s.pier("bucket", "resume", "--yes"); strings.Contains(output, "incomplete") {
-		s.t.Error("the takeover finds incomplete images")
+		s.t.Error("pier bucket resume reports incomplete images after the restore, want none")
 	}
 }
 
@@ -136,7 +138,7 @@ func clientOf(node *process.Node) *harness.Client {
 	return &harness.Client{Client: ociclient.Client{Name: node.Name, BaseURL: url, HTTP: http.DefaultClient}}
 }
 
-// push retries, because the nodes may be electing a leader.
+// push pushes an image with layers of the given sizes. It retries, because the nodes may be electing a leader.
 func (s *site) push(sizes ...int) {
 	image := harness.NewImage("team/app", fmt.Sprint(len(s.images)), sizes...)
 	wait.Until(s.t, stepTimeout, "a push succeeds", func() error { return clientOf(s.nodes[0]).Push(image) })

@@ -156,7 +156,7 @@ func (c *ceph) run(name string, args ...string) {
 	defer cancel()
 
 	if output, err := c.command(ctx, name, args...).Output(); err != nil {
-		c.t.Fatalf("%s %q: %v\n%s", name, args, err, output)
+		c.t.Fatalf("%s %q failed: %v\n%s", name, args, err, output)
 	}
 }
 

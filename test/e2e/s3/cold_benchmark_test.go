@@ -21,7 +21,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// These resemble one connection to Amazon S3.
+// This latency and speed resemble those of one connection to Amazon S3.
 const (
 	linkLatency = 30 * time.Millisecond
 	linkSpeed   = 80_000_000 // in bytes per second
@@ -95,7 +95,7 @@ func BenchmarkColdPulls(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			var seconds, read [2]float64
 			for b.Loop() {
-				pier.cool()
+				pier.emptyCache()
 				for i, c := range []contender{pier, distribution} {
 					network.read.Store(0)
 					began := time.Now()

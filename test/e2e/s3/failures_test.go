@@ -24,20 +24,20 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Each failure meets a new node with a prefix of its own, and with one image that is only in the bucket.
+// Each failure is tested on a new node with its own key prefix, and with one image that is stored only in the bucket.
 func TestFailuresOfCeph(t *testing.T) {
 	shared := startCeph(t)
 	t.Setenv("AWS_ENDPOINT_URL_S3", "https://"+shared.httpsAddress)
 
 	for _, failure := range []struct {
-		name string
-		meet func(*site)
+		name   string
+		inject func(*site)
 	}{
 		{"credentials", (*site).loseCredentials},
 		{"quota", (*site).exceedQuota},
 		{"damage", (*site).damageObjects},
 		{"crash", (*site).crashDuringUpload},
-		{"used-prefix", (*site).meetEmptyNode},
+		{"used-prefix", (*site).refuseUsedPrefix},
 		{"rollback", (*site).rollBackDisk},
 		{"destruction", (*site).loseBucket},
 		{"move", (*site).changeProviders},
@@ -52,10 +52,10 @@ func TestFailuresOfCeph(t *testing.T) {
 			s.startNodes(1)
 			s.push(0, 1000)
 			s.pier("bucket", "set", s.url(), "--in-clear")
-			s.cool()
+			s.emptyCache()
 
-			failure.meet(s)
-			s.cool()
+			failure.inject(s)
+			s.emptyCache()
 			s.pullAll()
 		})
 	}
@@ -111,7 +111,7 @@ func (s *site) damageObjects() {
 		}
 
 		if _, _, err := registry.Want(http.StatusOK, "GET", "/v2/team/app/blobs/"+d.String(), nil); err == nil {
-			s.t.Errorf("%s was served", key)
+			s.t.Errorf("the node served the damaged or deleted object %s", key)
 		}
 	}
 
@@ -134,7 +134,7 @@ func (s *site) crashDuringUpload() {
 	s.must(s.nodes[0].Kill())
 	s.must(findUpload())
 
-	// The daily listing takes this step after a week.
+	// In production, the daily listing of the bucket aborts such an upload after a week.
 	s.folder().AbortUploads(s.t.Context(), "blobs", func(_ string, began time.Time) bool { return !began.IsZero() })
 	if findUpload() == nil {
 		s.t.Error("the interrupted upload is still there")
@@ -144,7 +144,8 @@ func (s *site) crashDuringUpload() {
 	s.restart(keepDisk)
 }
 
-func (s *site) meetEmptyNode() {
+// refuseUsedPrefix checks that an empty node can't adopt a prefix that is in use, and is told to restore from it.
+func (s *site) refuseUsedPrefix() {
 	stranger := &site{ceph: s.ceph}
 	stranger.startNodes(1)
 	stranger.awaitOutput("pier restore "+s.url()+"/snapshots", "bucket", "set", s.url(), "--in-clear")
@@ -191,7 +192,8 @@ func (s *site) changeProviders() {
 	s.emptyPrefix()
 }
 
-// A listing that looked complete would make a takeover suspect good objects, and a leader miss a notice.
+// cancelListing checks that a canceled listing returns an error. If it looked complete, a cluster that takes over the
+// bucket would consider good objects missing, and a leader could overlook a notice in the bucket.
 func (s *site) cancelListing() {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	defer cancel()
@@ -203,11 +205,12 @@ func (s *site) cancelListing() {
 		}
 
 		if !errors.Is(last, context.Canceled) {
-			s.t.Errorf("a listing that is canceled %s ends with %v", when, last)
+			s.t.Errorf("a listing that is canceled %s ends with %v, want context.Canceled", when, last)
 		}
 	}
 }
 
+// addHazards checks that the doctor warns about a lifecycle rule and about versioning on the bucket.
 func (s *site) addHazards() {
 	expiry := lifecycle.Rule{ID: "expiry", Status: "Enabled", Expiration: lifecycle.Expiration{Days: 30}}
 	s.must(s.owner.SetBucketLifecycle(s.t.Context(), bucket, &lifecycle.Configuration{Rules: []lifecycle.Rule{expiry}}))
@@ -217,7 +220,7 @@ func (s *site) addHazards() {
 	s.awaitOutput("has versioning", "doctor")
 }
 
-// An import of 1 GB outruns the uploads of three nodes with disks of 200 MB.
+// Three nodes with 200 MB disks import 1 GB, which arrives faster than they can upload it to the bucket.
 func TestImportOutgrowsTheDisks(t *testing.T) {
 	source := &site{ceph: startCeph(t)}
 	source.startNodes(1)
@@ -244,7 +247,7 @@ func TestImportOutgrowsTheDisks(t *testing.T) {
 	s.pier("gc", "--now", "--yes")
 	wait.Until(t, stepTimeout, "the objects are deleted", func() error {
 		if keys := s.keys("blobs/"); len(keys) > 0 {
-			return fmt.Errorf("%d are left: %q", len(keys), keys)
+			return fmt.Errorf("%d objects are left: %q", len(keys), keys)
 		}
 		return nil
 	})
@@ -285,8 +288,8 @@ func (s *site) restart(whileStopped func(*process.Node) error) {
 	s.must(node.WaitReady(s.t.Context()))
 }
 
-// cool leaves the blobs of a single node only in the bucket.
-func (s *site) cool() {
+// emptyCache uploads a single node's blobs to the bucket, and removes them from its disk.
+func (s *site) emptyCache() {
 	s.pier("bucket", "sync")
 	s.restart(func(node *process.Node) error { return os.RemoveAll(filepath.Join(node.DataDir, "blobs")) })
 }

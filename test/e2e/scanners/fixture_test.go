@@ -41,6 +41,7 @@ func addUpstream(t *testing.T, node *harness.Node) *upstream.Registry {
 	return hub
 }
 
+// recorded returns a scanner's recorded output from testdata.
 func recorded(t *testing.T, name string) []byte {
 	t.Helper()
 

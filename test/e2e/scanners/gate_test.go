@@ -11,7 +11,8 @@ import (
 	"pier/test/kit/ociclient"
 )
 
-// pushRefused sets a gate, and pushes an image that stays without its tag.
+// pushRefused sets a policy that requires scans, and pushes an unscanned image. The image is stored, but its tag is
+// refused.
 func (s *site) pushRefused() harness.Image {
 	must(s.t, client.AddUser.Run(s.t.Context(), s.api, client.UserRequest{Name: "root", Password: "correct horse"}))
 	gate := client.Policy{Pattern: "team/**", ScannedTags: []string{"v*"}, FailOn: "critical"}

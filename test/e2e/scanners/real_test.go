@@ -34,8 +34,10 @@ var update = flag.Bool("update", false, "record the scanners' output in testdata
 type realScanner struct {
 	name          string
 	buildDatabase func(*testing.T)
-	args          string   // These scan the layout named image, and lack only the format.
-	formats       []string // in the order of extensions
+	// args make the scanner read the OCI layout in ./image. The caller appends the output format.
+	args string
+	// formats holds the scanner's name for each format in extensions.
+	formats []string
 }
 
 var realScanners = []realScanner{
@@ -90,7 +92,7 @@ func (s realScanner) test(t *testing.T, pier string) {
 	for _, isSecond := range []bool{false, true} {
 		lines := slices.Collect(bytes.Lines(run(t, pier, "scan", "**", "--with", s.name, "-o", "json")))
 		if len(lines) != len(want) {
-			t.Fatalf("want %d results, got %s", len(want), lines)
+			t.Fatalf("pier scan printed %s, want %d results", lines, len(want))
 		}
 
 		for _, line := range lines {
@@ -99,21 +101,22 @@ func (s realScanner) test(t *testing.T, pier string) {
 
 			hasMisleadingSBOM := s.name == "grype" && result.Repository == patched.Repo
 			if result.FromSBOM != (isSecond && !hasMisleadingSBOM) {
-				t.Errorf("the wrong input was scanned (second scan: %t): %s", isSecond, line)
+				t.Errorf("FromSBOM = %t, want %t (second scan: %t): %s", result.FromSBOM, !result.FromSBOM, isSecond, line)
 			}
 			compare(t, node, result, want[result.Repository])
 		}
 	}
 
 	if requests := hub.Count() - earlierRequests; requests > 0 {
-		t.Errorf("the scans caused %d requests to the upstream", requests)
+		t.Errorf("the scans caused %d requests to the upstream, want none", requests)
 	}
 }
 
 // compare checks the counts that `pier scan` has printed, and the findings that a search returns.
 func compare(t *testing.T, node *harness.Node, result scan.Result, want map[finding]int) {
 	if tallyOf(result.Findings) != countsOf(want) {
-		t.Errorf("%s: Pier counts %+v, and the scanner %+v", result.Repository, *result.Findings, countsOf(want))
+		t.Errorf("%s: Pier counts %+v, want the scanner's own counts %+v",
+			result.Repository, *result.Findings, countsOf(want))
 	}
 
 	got := map[finding]int{}
@@ -131,7 +134,7 @@ func compare(t *testing.T, node *harness.Node, result scan.Result, want map[find
 
 	// A search may list a package only once, even if it is installed in several places.
 	if !maps.EqualFunc(got, want, func(listed, installed int) bool { return listed <= installed }) {
-		t.Errorf("%s: Pier finds\n%v, and the scanner\n%v", result.Repository, got, want)
+		t.Errorf("%s: Pier's search finds\n%v, want the scanner's own findings\n%v", result.Repository, got, want)
 	}
 }
 
@@ -170,7 +173,7 @@ func outputOf(t *testing.T, cmd *exec.Cmd) []byte {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%.200s: %v\n%s%s", cmd, err, out, &stderr)
+		t.Fatalf("%.200s failed: %v\n%s%s", cmd, err, out, &stderr)
 	}
 	return out
 }

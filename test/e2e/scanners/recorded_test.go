@@ -8,13 +8,13 @@ import (
 	"pier/images/report"
 )
 
-// exampleCounts is what the advisories amount to in the example image.
+// exampleCounts is the number of findings of each severity in the example image.
 var exampleCounts = tally{Critical: 2, High: 2, Medium: 1, Low: 2, Unknown: 1}
 
-// extensions are those of the recorded formats: the scanner's own, CycloneDX and SARIF.
+// extensions are the file extensions of the recorded formats: the scanner's own, CycloneDX and SARIF.
 var extensions = []string{".json", ".cdx.json", ".sarif.json"}
 
-func TestRecordedOutput(t *testing.T) {
+func TestRecordedScannerOutputIsParsed(t *testing.T) {
 	for _, tool := range scan.Tools {
 		want := ownFindings(t, recorded(t, tool+".json"))
 		if counts := countsOf(want); counts != exampleCounts {
@@ -40,14 +40,15 @@ func TestRecordedOutput(t *testing.T) {
 					t.Errorf("Pier reads\n%v, but the scanner has found\n%v", got, want)
 				}
 				if !parsed.Scanned || parsed.ToolName != tool {
-					t.Errorf("Pier takes it for a document of the kind %q by %q", parsed.Kind, parsed.ToolName)
+					t.Errorf("the output was parsed as the kind %q by the tool %q, want a scan by %q",
+						parsed.Kind, parsed.ToolName, tool)
 				}
 			})
 		}
 	}
 }
 
-// unknownAsLow does what Grype 0.121.3 does when it writes SARIF.
+// unknownAsLow changes the severity unknown to low, as Grype 0.121.3 does when it writes SARIF.
 func unknownAsLow(findings map[finding]int) map[finding]int {
 	rated := map[finding]int{}
 	for f, count := range findings {

@@ -74,7 +74,7 @@ func (s *site) want(o scan.Options, counts tally) []scan.Result {
 	}
 	for _, result := range results {
 		if result.Findings == nil || tallyOf(result.Findings) != counts {
-			s.t.Fatalf("got %+v with %+v, want %+v", result, result.Findings, counts)
+			s.t.Fatalf("scan result = %+v with the findings %+v, want the findings %+v", result, result.Findings, counts)
 		}
 	}
 	return results
@@ -122,15 +122,15 @@ func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
 		}
 
 		if result := s.run(o)[0]; result.Status != scan.Failed || !strings.Contains(result.Error, want) {
-			t.Errorf("%s: got %+v, want the error %q", command, result, want)
+			t.Errorf("scan with the command %q = %+v, want a failure that contains %q", command, result, want)
 		}
 
 		target := s.target()
 		if target.Report.Manifest != old || target.Failure == nil {
-			t.Fatalf("%s: want the old report and a failure, got %+v", command, target)
+			t.Fatalf("scan target after the command %q = %+v, want the old report and a recorded failure", command, target)
 		}
 		if reason := target.Failure.Annotations[model.AnnotationScanError]; strings.Contains(reason, "secret") {
-			t.Errorf("the scanner's output was published: %s", reason)
+			t.Errorf("the recorded failure reveals the scanner's output: %s", reason)
 		}
 	}
 
@@ -140,7 +140,7 @@ func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
 
 	s.want(s.options(replay), exampleCounts)
 	if s.target().Failure != nil {
-		t.Error("the failure outlives a successful scan")
+		t.Error("the failure is still recorded after a successful scan")
 	}
 }
 
@@ -169,7 +169,7 @@ func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
 
 	s.want(unnamed(replay), exampleCounts)
 	if result := s.run(unnamed("cat testdata/trivy-clean.json"))[0]; !strings.Contains(result.Error, "would replace") {
-		t.Errorf("another tool: got %+v", result)
+		t.Errorf("unnamed scan with another tool = %+v, want a refusal to replace the report", result)
 	}
 	s.want(unnamed("cat testdata/grype-clean.json"), tally{})
 }
@@ -186,7 +186,7 @@ func TestNamesKeepReportsApart(t *testing.T) {
 	first.Every = time.Hour
 	first.Gate = true
 	if result := s.want(first, exampleCounts)[0]; result.Status != scan.Current {
-		t.Errorf("the first report is gone: %+v", result)
+		t.Errorf("result of the first scanner after the second has run = %+v, want its report to be still current", result)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestOnlyOwnFaithfulSBOMsAreReused(t *testing.T) {
 		t.Helper()
 		t.Setenv("GRYPE_REPORT_FOR_SBOM", reportForSBOM)
 		if got := s.want(o, exampleCounts)[0].FromSBOM; got != want {
-			t.Errorf("%s: FromSBOM is %t", when, got)
+			t.Errorf("%s: FromSBOM = %t, want %t", when, got, want)
 		}
 	}
 
@@ -234,7 +234,7 @@ func TestOnlyOwnFaithfulSBOMsAreReused(t *testing.T) {
 
 	referrers, _, err := s.api.Referrers(t.Context(), s.image.Repo, s.image.Digest)
 	if err != nil || len(referrers) != 4 {
-		t.Errorf("want one SBOM and one report for each account, got %v, %v", referrers, err)
+		t.Errorf("referrers = %v, %v, want one SBOM and one report for each of the two accounts", referrers, err)
 	}
 }
 
@@ -294,15 +294,15 @@ func TestEachDigestIsScannedOnceAndThoseInUseFirst(t *testing.T) {
 		got = append(got, result.Repository+" "+string(result.Status))
 	}
 	if !slices.Equal(got, []string{"team/web failed", "hub/app scanned", "team/app scanned"}) {
-		t.Errorf("got %+v", results)
+		t.Errorf("scan results = %+v, want team/web to fail first, and then hub/app and team/app to be scanned", results)
 	}
 
 	if scanned, _ := os.ReadFile(log); len(strings.Fields(string(scanned))) != 2 {
-		t.Errorf("the scanner ran for %s", scanned)
+		t.Errorf("the scanner ran for the digests %q, want two runs", scanned)
 	}
 }
 
-func TestFollow(t *testing.T) {
+func TestFollowScansPushesAndRenewsReports(t *testing.T) {
 	follow := func(s *site, every time.Duration, afterFirst func()) (second scan.Result) {
 		ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer stop()
@@ -320,7 +320,7 @@ func TestFollow(t *testing.T) {
 		}
 
 		if err := scan.Follow(ctx, s.api, o); !errors.Is(err, context.Canceled) {
-			t.Fatal(err)
+			t.Fatalf("Follow = %v, want context.Canceled after the second scan", err)
 		}
 		return second
 	}
@@ -328,7 +328,7 @@ func TestFollow(t *testing.T) {
 	s := newSite(t)
 	push := func() { must(t, s.Push(harness.NewImage("team/new", "1", 100))) }
 	if result := follow(s, time.Hour, push); result.Repository != "team/new" {
-		t.Errorf("after a push, got %+v", result)
+		t.Errorf("scan result after a push = %+v, want a result for team/new", result)
 	}
 
 	// A report that expires is renewed, even if the registry has restarted in the meantime.
@@ -344,13 +344,13 @@ func TestOnlyAbandonedDirectoriesAreRemoved(t *testing.T) {
 	temporary := t.TempDir()
 	t.Setenv("TMPDIR", temporary)
 
-	// The copy has the mark of a scan's directory, but nobody has locked it.
+	// The scanner copies its directory. The copy looks like that of a killed scan: it has the marker file, but no lock.
 	must(t, os.Mkdir(filepath.Join(temporary, "pier-scan-notes"), 0o700))
 	s.want(s.options(`cp -R "$TMPDIR" "$TMPDIR-killed" && `+replay), exampleCounts)
 	s.want(s.options(replay), exampleCounts)
 
 	if left, _ := os.ReadDir(temporary); len(left) != 1 || left[0].Name() != "pier-scan-notes" {
-		t.Errorf("the temporary directory has %v", left)
+		t.Errorf("the temporary directory contains %v, want only the unrelated pier-scan-notes", left)
 	}
 }
 
@@ -363,6 +363,6 @@ func TestWarningsArePassedOn(t *testing.T) {
 	s.run(o)
 
 	if len(warnings) != 20 || !strings.HasSuffix(warnings[0], `"old\x1b[2J"`) || !strings.HasSuffix(warnings[1], `"1"`) {
-		t.Errorf("got the warnings %q", warnings)
+		t.Errorf("warnings = %q, want 20, without duplicates and with control characters escaped", warnings)
 	}
 }

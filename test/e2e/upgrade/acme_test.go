@@ -14,7 +14,7 @@ import (
 )
 
 // This version serves the certificate that the previous version has stored, even while the ACME server is down.
-func TestACME(t *testing.T) {
+func TestUpgradeKeepsACMECertificate(t *testing.T) {
 	const host = "registry.example.org"
 	t.Setenv("PEBBLE_VA_NOSLEEP", "1") // otherwise Pebble waits up to 5 s before each challenge
 
@@ -31,7 +31,7 @@ func TestACME(t *testing.T) {
 		n.SetBinary(p.path)
 		must(t, n.Start())
 
-		wait.Until(t, patience, "the "+p.version+" version serves a valid certificate", func() error {
+		wait.Until(t, waitTimeout, "the "+p.version+" version serves a valid certificate", func() error {
 			conn, err := tls.Dial("tcp", address, &tls.Config{ServerName: host, RootCAs: server.Roots})
 			if err != nil {
 				return err
@@ -45,6 +45,6 @@ func TestACME(t *testing.T) {
 	stored := certificateOf(previous)
 	server.SetDown(true)
 	if !certificateOf(current).Equal(stored) {
-		t.Error("the upgraded node serves another certificate")
+		t.Error("the upgraded node serves a different certificate, want the one that the previous version stored")
 	}
 }

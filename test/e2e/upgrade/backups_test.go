@@ -17,12 +17,12 @@ import (
 
 var update = flag.Bool("update", false, "record this version's backup, and the previous version's metrics")
 
-// firstBackup predates createRecords.
+// firstBackup is the oldest backup. It lacks the records that createRecords adds.
 const firstBackup = "c7a92af4dbe6.tar"
 
 // This version restores the backup of each release. VERSION.tar is the backup, and VERSION.id names its image. Before
 // 0.3.0, the files were named after the release's commit.
-func TestBackups(t *testing.T) {
+func TestReleasedBackupsRestore(t *testing.T) {
 	current := buildCurrent(t)
 
 	newest := filepath.Join("testdata", chartVersion(t)+".tar")
@@ -107,12 +107,12 @@ func testRestore(t *testing.T, p program, archive string) {
 	must(t, repeat(ctx, func(ctx context.Context) error { return alice.pull(ctx, n, "v1", id) }))
 	err = repeat(ctx, func(ctx context.Context) error { return login{}.pull(ctx, n, "v1", id) })
 	if !hasStatus(err, http.StatusUnauthorized) {
-		t.Errorf("a pull without a login: %v", err)
+		t.Errorf("anonymous pull from the restored registry: error = %v, want a 401", err)
 	}
 	other, _, err := newImage()
 	must(t, err)
 	must(t, repeat(ctx, func(ctx context.Context) error { return alice.push(ctx, n, "v2", other) }))
 	if alice.push(ctx, n, "v1", other) == nil {
-		t.Error("the policy doesn't keep v1 from moving")
+		t.Error("the tag v1 could be overwritten, want the restored policy to keep it immutable")
 	}
 }

@@ -33,7 +33,7 @@ const repository = "team/app"
 // pushFunc pushes an image through a node.
 type pushFunc func(ctx context.Context, n *process.Node, tag string, img v1.Image) error
 
-// login pushes and pulls with the same library as crane.
+// login holds credentials, and pushes and pulls with them through go-containerregistry.
 type login struct{ user, secret string }
 
 func (l login) options(ctx context.Context) []remote.Option {
@@ -100,9 +100,9 @@ func hasStatus(err error, statuses ...int) bool {
 	return ok && slices.Contains(statuses, refusal.StatusCode)
 }
 
-// repeat repeats a failed request, as clients do. No client repeats a request after its login was refused.
+// repeat retries a failed request until it times out. Like real clients, it gives up after a 401 or 403.
 func repeat(ctx context.Context, request func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for {
 		err := request(ctx)
@@ -119,9 +119,10 @@ func repeat(ctx context.Context, request func(context.Context) error) error {
 
 // pusher is a client that pushes new images through each node in turn.
 type pusher struct {
-	name   string
-	push   pushFunc
-	images map[string]string // the ID of each acknowledged tag
+	name string
+	push pushFunc
+	// images maps each acknowledged tag to the ID of its image.
+	images map[string]string
 }
 
 func newPusher(name string, push pushFunc) *pusher {
@@ -162,26 +163,28 @@ func (p *pusher) pushNext(ctx context.Context, nodes ...*process.Node) error {
 	return nil
 }
 
-// receiver keeps the requests of a webhook.
+// receiver is a webhook endpoint that records the bodies of its requests.
 type receiver struct {
 	mu     sync.Mutex
 	bodies strings.Builder
 }
 
 func (r *receiver) ServeHTTP(_ http.ResponseWriter, req *http.Request) {
-	body, _ := io.ReadAll(req.Body) // the sender repeats a broken request
+	// Ignore the error, because Pier retries an interrupted delivery.
+	body, _ := io.ReadAll(req.Body)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.bodies.Write(body)
 }
 
+// await waits until an event for the tag has arrived.
 func (r *receiver) await(t *testing.T, tag string) {
 	t.Helper()
-	wait.Until(t, patience, "the event of "+tag, func() error {
+	wait.Until(t, waitTimeout, "the event of "+tag, func() error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if !strings.Contains(r.bodies.String(), `"`+tag+`"`) {
-			return errors.New("the webhook has not sent it")
+			return errors.New("the webhook hasn't delivered the event")
 		}
 		return nil
 	})

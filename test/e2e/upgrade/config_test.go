@@ -21,7 +21,7 @@ import (
 var settingRow = regexp.MustCompile("(?m)^\\| `(--.+?)` \\| `(.+?)` \\| `(.+?)` \\| (.*?) \\|")
 
 // Every setting of every release still has its default, and works as a flag, as a variable and as a YAML key.
-func TestReleasedSettings(t *testing.T) {
+func TestReleasedSettingsStillWork(t *testing.T) {
 	for _, r := range releases(t) {
 		page := r.readReference(t, "configuration.md")
 		rows := settingRow.FindAllStringSubmatch(page, -1)
@@ -48,7 +48,7 @@ func TestReleasedSettings(t *testing.T) {
 	}
 }
 
-func TestSettingsComparison(t *testing.T) {
+func TestSettingsComparisonFindsBreakingChanges(t *testing.T) {
 	for planted, want := range map[setting]string{
 		{"--upload-ttl", "PIER_UPLOAD_TTL", "upload-ttl", "1440m"}: "",
 		{"--gone", "PIER_UI", "ui", "true"}:                        "--gone is refused",

@@ -4,7 +4,8 @@
 //
 // The settings, metrics and OpenAPI description of every release must stay supported, not only those of the previous
 // one. Each release has a file testdata/COMMIT.metrics, which TestRollingUpgrade compares with real scrapes.
-// TestReleasedSettings and TestReleasedAPI read the references of the same commits from the history.
+// TestReleasedSettingsStillWork and TestReleasedAPIsStayCompatible read the references of the same commits from the
+// history.
 //
 // The file named "previous" holds the commit of the last release, which the tests extract with `git archive` and build.
 // The tests have the build tag e2e, because they need the repository's history.

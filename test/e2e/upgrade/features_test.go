@@ -60,10 +60,10 @@ func (r *rollout) useClusterSettings(current program) {
 	first, last := r.nodes[0], r.nodes[len(r.nodes)-1]
 
 	change(r.t, first, "", "cluster set --replicas 2 --no-wait")
-	wait.Until(r.t, patience, "the cluster keeps two replicas", func() error {
+	wait.Until(r.t, waitTimeout, "the cluster keeps two replicas", func() error {
 		status, err := client.GetStatus.Do(r.t.Context(), control(last), client.None{})
 		if err == nil && status.Replicas != 2 {
-			return fmt.Errorf("the status is %+v", status)
+			return fmt.Errorf("status = %+v, want 2 replicas", status)
 		}
 		return err
 	})
@@ -126,7 +126,7 @@ func (r *rollout) useScanner(p program, vendor *upstream.Registry) {
 	wantRecords(r.t, last, map[string]string{"tag ls vendor.example.org/db -o json": moved.String()})
 }
 
-// teamRecords are those of useNamespace, in the format of wantRecords.
+// teamRecords lists the records that useNamespace creates, in the format of wantRecords.
 var teamRecords = map[string]string{
 	"access inventory":          "lead owner group:reviewers vendor.example.org",
 	"audit --user lead":         "group:reviewers",
@@ -152,13 +152,13 @@ func (r *rollout) addRobot(name, grant string) login {
 func (r *rollout) runAs(p program, robot login, args ...string) {
 	r.t.Helper()
 
-	wait.Until(r.t, patience, strings.Join(args, " "), func() error {
+	wait.Until(r.t, waitTimeout, strings.Join(args, " "), func() error {
 		_, err := p.run(r.t.Context(), robot.secret, append(args, "--server", r.nodes[0].URL)...)
 		return err
 	})
 }
 
-// wantPullsOfAllNodes checks that a node can gather the pulls of its peers. Otherwise, a --keep-used rule fails to run.
+// wantPullsOfAllNodes checks that a node can collect the pull times from its peers, which a --keep-used rule needs.
 func wantPullsOfAllNodes(t *testing.T, n *process.Node) {
 	change(t, n, "", "policy set "+repository+" --keep-used 30d")
 	change(t, n, "", "policy run")

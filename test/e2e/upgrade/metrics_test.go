@@ -23,7 +23,7 @@ var (
 	labelPair = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 )
 
-func TestMetricsComparison(t *testing.T) {
+func TestMetricsComparisonFindsBreakingChanges(t *testing.T) {
 	const released = `# TYPE pier_pulls counter
 pier_pulls{node="a",zone="b"} 1
 `
@@ -53,7 +53,7 @@ func wantPreviousMetrics(t *testing.T, nodes []*process.Node) {
 	}
 
 	var list string
-	wait.Until(t, patience, "the previous version exports all its metrics", func() error {
+	wait.Until(t, waitTimeout, "the previous version exports all its metrics", func() error {
 		list = strings.Join(scrape(t, nodes), "\n") + "\n"
 		for _, row := range documented {
 			if !strings.Contains(list, row[1]+" ") {
@@ -86,7 +86,7 @@ func wantReleasedMetrics(t *testing.T, nodes []*process.Node) {
 		released := strings.Split(strings.TrimSpace(string(saved)), "\n")
 
 		// The first scrape only starts the computation of some metrics.
-		wait.Until(t, patience, "the nodes export the metrics of release "+string(r), func() error {
+		wait.Until(t, waitTimeout, "the nodes export the metrics of release "+string(r), func() error {
 			return compareMetrics(released, scrape(t, nodes))
 		})
 	}
@@ -108,13 +108,13 @@ func scrape(t *testing.T, nodes []*process.Node) []string {
 
 	var text strings.Builder
 	for _, n := range nodes {
-		response, err := (&http.Client{Timeout: patience}).Get(n.URL + "/metrics")
+		response, err := (&http.Client{Timeout: waitTimeout}).Get(n.URL + "/metrics")
 		must(t, err)
 
 		_, err = io.Copy(&text, response.Body)
 		must(t, errors.Join(err, response.Body.Close()))
 		if response.StatusCode != http.StatusOK {
-			t.Fatalf("scrape %s: %s", n.Name, response.Status)
+			t.Fatalf("GET /metrics from %s = %s, want 200", n.Name, response.Status)
 		}
 	}
 	return parseMetrics(text.String())

@@ -16,7 +16,7 @@ import (
 )
 
 // A client that was generated from the OpenAPI description of any release still fits the current description.
-func TestReleasedAPI(t *testing.T) {
+func TestReleasedAPIsStayCompatible(t *testing.T) {
 	const file = "api/admin/openapi.json"
 
 	current, err := os.ReadFile("../../../" + file)
@@ -24,7 +24,7 @@ func TestReleasedAPI(t *testing.T) {
 
 	for _, r := range releases(t) {
 		if err := compareAPIs(parseAPI(t, r.read(t, file)), parseAPI(t, string(current))); err != nil {
-			t.Errorf("release %s:\n%v", r, err)
+			t.Errorf("the current API is incompatible with release %s:\n%v", r, err)
 		}
 	}
 }
@@ -51,7 +51,7 @@ const exampleAPI = `{
 	}}}
 }}`
 
-func TestAPIComparison(t *testing.T) {
+func TestAPIComparisonFindsBreakingChanges(t *testing.T) {
 	for _, planted := range []struct{ from, to, want string }{
 		{`Image"`, `Renamed"`, ""},
 		{`"properties": {`, `"properties": {"new": {},`, ""},

@@ -17,8 +17,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// patience limits each wait. Only a failing test reaches it.
-const patience = 2 * time.Minute
+// waitTimeout limits each wait. Only a failing test reaches it.
+const waitTimeout = 2 * time.Minute
 
 // program is a build of pier.
 type program struct{ version, path string }
@@ -72,7 +72,7 @@ func unpack(t *testing.T, archive, dir string) {
 
 // run runs a command without the caller's variables and saved logins. token is for --server, and may be empty.
 func (p program) run(ctx context.Context, token string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, p.path, args...)
 	cmd.Env = []string{"HOME=" + filepath.Dir(p.path), "TMPDIR=" + filepath.Dir(p.path), "PIER_TOKEN=" + token}
@@ -93,18 +93,18 @@ func (p program) run(ctx context.Context, token string, args ...string) (string,
 func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Host) *process.Cluster {
 	t.Helper()
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	c, err := process.Start(ctx, process.Config{Binary: p.path, Dir: dir, Nodes: nodes, Hosts: hosts})
 	must(t, err)
 
 	t.Cleanup(func() {
 		if err := c.Stop(); err != nil {
-			t.Error(err)
+			t.Errorf("the cluster didn't stop cleanly: %v", err)
 		}
 		for _, n := range c.Nodes {
 			for _, crash := range n.TakeCrashes() {
-				t.Error(crash)
+				t.Errorf("%s crashed: %v", n.Name, crash)
 			}
 			if t.Failed() {
 				t.Logf("the log of %s ends with: %s", n.Name, n.LastLines(10))
@@ -118,8 +118,8 @@ func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Hos
 // password is the password of all users, also in the backups of testdata.
 const password = "correct horse battery"
 
-// confirming runs a command, and adds --yes only if the program asks for it, because earlier versions refuse that flag.
-func confirming(t *testing.T, n *process.Node, input, command string) (string, error) {
+// runConfirmed runs a command. It adds --yes only if the binary asks for it, because earlier versions refuse that flag.
+func runConfirmed(t *testing.T, n *process.Node, input, command string) (string, error) {
 	t.Helper()
 
 	out, err := n.PierWithInput(t.Context(), input, strings.Fields(command)...)
@@ -141,12 +141,13 @@ func configure(t *testing.T, n *process.Node, webhookURL string) (secret string)
 		"webhook add deploy " + webhookURL + " --registry registry.example.org",
 		"robot add ci --grant admin:** --grant push:**",
 	} {
-		wait.Until(t, patience, line, func() (err error) {
+		wait.Until(t, waitTimeout, line, func() (err error) {
 			secret, err = n.PierWithInput(t.Context(), password, strings.Fields(line)...)
 			if err != nil && strings.Contains(err.Error(), "already") && !strings.HasPrefix(line, "robot") {
-				return nil // an attempt that timed out had its effect
+				// An earlier attempt timed out, but still took effect.
+				return nil
 			} else if err != nil && strings.Contains(err.Error(), "already") {
-				secret, err = confirming(t, n, "", "robot rotate ci")
+				secret, err = runConfirmed(t, n, "", "robot rotate ci")
 			}
 			return err
 		})

@@ -24,8 +24,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// createRecords adds every kind of stored record that configure doesn't add, except for those of TestACME and
-// TestUpgradeWithBucket. The robot must be an administrator.
+// createRecords adds every kind of stored record that configure doesn't add, except for those of
+// TestUpgradeKeepsACMECertificate and TestUpgradeWithBucket. The robot must be an administrator.
 func createRecords(t *testing.T, n *process.Node, robot login) {
 	t.Helper()
 
@@ -81,7 +81,7 @@ func createAccessRecords(t *testing.T, n *process.Node) {
 	job := login{"ci", issuer.Token(time.Now(), map[string]any{"repository": "team/app", "repository_id": "4711"})}
 	img, _, err := newImage()
 	must(t, err)
-	wait.Until(t, patience, "the trust rule is bound", func() error {
+	wait.Until(t, waitTimeout, "the trust rule is bound", func() error {
 		if err := job.push(t.Context(), n, "job", img); err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func createUpstreamRecords(t *testing.T, n *process.Node) {
 	change(t, n, "", "upstream sync hub.example.org")
 
 	publish("base", "second")
-	wait.Until(t, patience, "an update is pending", func() error {
+	wait.Until(t, waitTimeout, "an update is pending", func() error {
 		_, _ = n.Pier(t.Context(), "upstream", "sync", "hub.example.org") // the check below tells whether it worked
 		return checkOutput(t.Context(), n, "upstream ls hub.example.org", "base:stable")
 	})
@@ -126,8 +126,8 @@ func change(t *testing.T, n *process.Node, input, command string) {
 	t.Helper()
 
 	repeated := false
-	wait.Until(t, patience, command, func() error {
-		_, err := confirming(t, n, input, command)
+	wait.Until(t, waitTimeout, command, func() error {
+		_, err := runConfirmed(t, n, input, command)
 		if err == nil {
 			return nil
 		}
@@ -143,7 +143,7 @@ func change(t *testing.T, n *process.Node, input, command string) {
 
 // These tables map commands to the words that they must print.
 var (
-	// configuredRecords are those of configure.
+	// configuredRecords lists the records that configure creates.
 	configuredRecords = map[string]string{
 		"user ls":    "root alice dev",
 		"robot ls":   "ci",
@@ -152,7 +152,7 @@ var (
 		"webhook ls": "deploy",
 	}
 
-	// lastingRecords are those of createRecords that a backup restores, however old it is.
+	// lastingRecords lists the records from createRecords that never expire, so that even an old backup restores them.
 	lastingRecords = map[string]string{
 		"in-use ls production":        "team/app running",
 		"provider ls":                 "sso 127.0.0.1:1",
@@ -163,10 +163,10 @@ var (
 		"webhook ls":                  "chat paused",
 	}
 
-	// gateRecords are the lasting records that backups have from version 0.3.0 on.
+	// gateRecords lists the release gate's policy, which backups contain from version 0.3.0 on.
 	gateRecords = map[string]string{"policy ls": "gated/** release-*"}
 
-	// expiringRecords are those of createRecords that expire, or that belong to one cluster.
+	// expiringRecords lists the records from createRecords that expire, or that belong to one particular cluster.
 	expiringRecords = map[string]string{
 		"allowlist ls":                "CVE-2026-1234",
 		"cluster invite ls -o json":   "expires",
@@ -177,7 +177,7 @@ var (
 	}
 )
 
-// wantRecords checks that a node's program shows the records in the given tables.
+// wantRecords runs each command of the tables on a node, and checks that it prints the listed words.
 func wantRecords(t *testing.T, n *process.Node, tables ...map[string]string) {
 	t.Helper()
 
@@ -212,12 +212,13 @@ func wantEveryKind(t *testing.T, n *process.Node) {
 	kinds, err := os.ReadFile("../../../fsm/testdata/formats/kinds.txt")
 	must(t, err)
 	for kind := range strings.FieldsSeq(string(kinds) + " robot-namespace delegated limits purged robot-use allowlist") {
-		if kind != "acme" { // see TestACME
+		// TestUpgradeKeepsACMECertificate covers the acme documents.
+		if kind != "acme" {
 			prefixes = append(prefixes, "/documents/"+kind+"\x00")
 		}
 	}
 
-	wait.Until(t, patience, n.Name+" has every kind of record", func() error { return checkKeys(t, n, prefixes...) })
+	wait.Until(t, waitTimeout, n.Name+" has every kind of record", func() error { return checkKeys(t, n, prefixes...) })
 }
 
 // checkKeys returns an error unless a node's state has a key with each of the prefixes.

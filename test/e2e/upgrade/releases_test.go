@@ -63,8 +63,8 @@ func wantProblem(t *testing.T, planted string, err error, want string) {
 
 	switch {
 	case want == "" && err != nil:
-		t.Errorf("%s: a compatible change was reported: %v", planted, err)
+		t.Errorf("%s: a compatible change was reported as incompatible: %v", planted, err)
 	case want != "" && (err == nil || !strings.Contains(err.Error(), want)):
-		t.Errorf("%s: got %v, want %q", planted, err, want)
+		t.Errorf("%s: error = %v, want one that contains %q", planted, err, want)
 	}
 }

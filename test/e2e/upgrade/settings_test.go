@@ -12,8 +12,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// The nodes of version 0.1.0 disagree about the replicas. A cluster that starts on their data directories doesn't call
-// that healthy while one of them is missing. At the end, the safest values win.
+// Nodes of version 0.1.0 run with different replication flags. After the upgrade, the status reports the disagreement
+// while one node is still down. Once all nodes are up, the cluster adopts the safest values.
 func TestUpgradeWithDisagreeingFlags(t *testing.T) {
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 
@@ -31,10 +31,10 @@ func TestUpgradeWithDisagreeingFlags(t *testing.T) {
 	}
 
 	await := func(command, want string) {
-		wait.Until(t, patience, command, func() error {
+		wait.Until(t, waitTimeout, command, func() error {
 			out, err := nodes[0].Pier(t.Context(), strings.Fields(command)...)
 			if said := fmt.Sprint(out, err); !strings.Contains(said, want) {
-				return fmt.Errorf("it says %q, want %q", said, want)
+				return fmt.Errorf("the command printed %q, want it to contain %q", said, want)
 			}
 			return nil
 		})

@@ -19,9 +19,10 @@ import (
 	"pier/test/kit/wait"
 )
 
-// indexKey has the index of the last log entry that a state contains.
+// indexKey is the key under which a state stores the index of its last applied log entry.
 const indexKey = "/meta/applied"
 
+// control returns a client for a node's control socket.
 func control(n *process.Node) *client.Client {
 	return client.New(client.Options{Socket: datadir.Socket(n.DataDir)})
 }
@@ -32,7 +33,7 @@ func wantEqualStates(t *testing.T, nodes []*process.Node) {
 
 	file := filepath.Join(t.TempDir(), "state.db")
 	states := make([]map[string]string, len(nodes))
-	wait.Until(t, patience, "all nodes are at the same index", func() (err error) {
+	wait.Until(t, waitTimeout, "all nodes are at the same index", func() (err error) {
 		for i, n := range nodes {
 			if states[i], err = readState(t.Context(), n, file); err != nil {
 				return fmt.Errorf("%s: %w", n.Name, err)
@@ -45,7 +46,8 @@ func wantEqualStates(t *testing.T, nodes []*process.Node) {
 	})
 
 	for i, state := range states {
-		next := (i + 1) % len(nodes) // around the ring, so that no node can have an extra key
+		// Compare each node with the next, and the last with the first, so that an extra key on any node is found.
+		next := (i + 1) % len(nodes)
 		for key, value := range state {
 			if other, ok := states[next][key]; !ok || other != value {
 				t.Fatalf("the states differ at the same index: %q is %x on %s, and %x on %s (exists: %t)",

@@ -30,9 +30,9 @@ var (
 	alice = login{"alice", password}
 )
 
-// The grants and policies of version 0.1.0 keep their meaning, except that an unknown version suffix no longer
-// displaces a release. A member that never starts with the new version can be removed, which makes owners, scoped
-// retention and the replicated audit log available.
+// The grants and policies of version 0.1.0 keep their meaning, except that --keep-versions no longer counts a tag with
+// an unknown version suffix as a release. A member that never starts with the new version can be removed, which makes
+// owners, scoped retention and the replicated audit log available.
 func TestUpgradeToTeams(t *testing.T) {
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 	nodes := previous.start(t, t.TempDir(), 3).Nodes
@@ -63,7 +63,7 @@ func TestUpgradeToTeams(t *testing.T) {
 	wantAudited(t, last, client.AddGrant.Path, "during/upgrade", false)
 	wantAudited(t, last, client.AddRobot.Path, "team-ci", true)
 
-	// Now that the namespace has an owner, its admin still isn't one.
+	// Even after the namespace has got an owner, the admin permission on it doesn't give chief an owner's powers.
 	wantOwnerPowers(t, last, chief, http.StatusForbidden)
 	wantOwnerPowers(t, last, login{"olga", password}, http.StatusOK)
 	wantExpired(t, last, "1.2 build-1 pr-1")
@@ -90,8 +90,8 @@ func teamCommands(t *testing.T) []string {
 func wantNeedsUpgrade(t *testing.T, n *process.Node, command string) {
 	t.Helper()
 
-	wait.Until(t, patience, command+" is refused", func() error {
-		_, err := confirming(t, n, "", command)
+	wait.Until(t, waitTimeout, command+" is refused", func() error {
+		_, err := runConfirmed(t, n, "", command)
 		if err == nil {
 			t.Fatalf("pier %s succeeds although a node runs the previous version", command)
 		}
@@ -148,10 +148,10 @@ func wantOldRules(t *testing.T, n *process.Node) {
 		{alice, "team/sandbox:v1", ""},
 		{alice, "team/small:dev", "quota"},
 	} {
-		wait.Until(t, patience, fmt.Sprintf("%s pushes %s", push.caller.user, push.image), func() error {
+		wait.Until(t, waitTimeout, fmt.Sprintf("%s pushes %s", push.caller.user, push.image), func() error {
 			err := push.caller.pushNew(t.Context(), n, push.image)
 			if err == nil && push.refusal != "" {
-				t.Fatalf("%s lets %s push %s", n.Name, push.caller.user, push.image)
+				t.Fatalf("%s lets %s push %s, want a refusal that contains %q", n.Name, push.caller.user, push.image, push.refusal)
 			}
 			if push.refusal != "" && strings.Contains(err.Error(), push.refusal) {
 				return nil
@@ -220,13 +220,13 @@ func wantAudited(t *testing.T, n *process.Node, path, target string, replicated 
 		return isCall && line.Status == http.StatusOK && line.Replicated == replicated
 	}
 
-	wait.Until(t, patience, "the audit log has "+path+" "+target, func() error {
+	wait.Until(t, waitTimeout, "the audit log has "+path+" "+target, func() error {
 		page, err := client.ReadAudit.Do(t.Context(), control(n), client.AuditRequest{Only: "changes", Limit: 1000})
 		if err != nil {
 			return err
 		}
 		if len(page.Unreachable) > 0 || !slices.ContainsFunc(page.Lines, matches) {
-			return fmt.Errorf("the log is %+v", page)
+			return fmt.Errorf("audit log = %+v, want a matching entry and no unreachable nodes", page)
 		}
 		return nil
 	})
@@ -249,7 +249,7 @@ func (l login) wantStatus(t *testing.T, n *process.Node, want int, text string) 
 	method, rest, _ := strings.Cut(text, " ")
 	path, body, _ := strings.Cut(rest, " ")
 
-	wait.Until(t, patience, text, func() error {
+	wait.Until(t, waitTimeout, text, func() error {
 		request, err := http.NewRequestWithContext(t.Context(), method, n.URL+path, strings.NewReader(body))
 		must(t, err)
 		request.SetBasicAuth(l.user, l.secret)

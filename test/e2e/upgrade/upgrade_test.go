@@ -18,9 +18,10 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Three nodes of the previous version are upgraded one by one, rolled back, upgraded again, and finalized. Meanwhile
-// the commands of both versions and a common library push. Each version leads the other. After each step all states are
-// equal. At the end, the cluster still exports all released metrics, and every node serves every acknowledged image.
+// Three nodes of the previous version are upgraded one by one, rolled back, upgraded again, and finalized. Meanwhile,
+// `pier import` of both versions and go-containerregistry keep pushing. A node of each version takes a turn as the
+// leader. After each step, all nodes must have the same state. At the end, the cluster still exports all released
+// metrics, and every node serves every acknowledged image.
 func TestRollingUpgrade(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	events := &receiver{}
@@ -98,8 +99,8 @@ func TestRollingUpgrade(t *testing.T) {
 	wantRecords(t, current.restore(t, backup), configuredRecords, lastingRecords, teamRecords, gateRecords)
 }
 
-// wantPendingUpgrade checks that the status succeeds, and that it names the remaining step, as does the doctor. The
-// doctor's exit code isn't checked, because the test's identity provider is unreachable.
+// wantPendingUpgrade checks that the cluster is healthy, and that both the status and the doctor ask for finalization.
+// The doctor's exit code isn't checked, because the test's identity provider is unreachable.
 func wantPendingUpgrade(t *testing.T, n *process.Node) {
 	t.Helper()
 	wantRecords(t, n, map[string]string{"cluster status": "healthy finalize"})
@@ -109,12 +110,12 @@ func wantPendingUpgrade(t *testing.T, n *process.Node) {
 	}
 }
 
-// wantNoAlarm checks that a node has never taken its state for damaged or disputed.
+// wantNoAlarm checks that a node has never reported that its state is damaged or has diverged.
 func wantNoAlarm(t *testing.T, n *process.Node) {
 	t.Helper()
 
 	if alarm := n.StateAlarm(); alarm != "" {
-		t.Errorf("%s has raised a false alarm: %s", n.Name, alarm)
+		t.Errorf("%s raised a false alarm about its state: %s", n.Name, alarm)
 	}
 }
 
@@ -134,7 +135,8 @@ func (r *rollout) step(what string, change func()) {
 	r.t.Log(what)
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var pushes errgroup.Group
-	defer func() { cancel(); _ = pushes.Wait() }() // for a change that fails the test
+	// Stop the clients even if change fails the test.
+	defer func() { cancel(); _ = pushes.Wait() }()
 	done := make(chan struct{})
 	for _, p := range r.pushers {
 		pushes.Go(func() error { return p.run(ctx, r.nodes, done) })
@@ -162,9 +164,9 @@ func (r *rollout) replace(n *process.Node, p program) {
 	n.SetBinary(p.path)
 	must(r.t, n.Start())
 
-	wait.Until(r.t, patience, n.Name+" runs the "+p.version+" version in a healthy cluster", func() error {
+	wait.Until(r.t, waitTimeout, n.Name+" runs the "+p.version+" version in a healthy cluster", func() error {
 		if crashes := n.TakeCrashes(); len(crashes) > 0 {
-			r.t.Fatal(crashes)
+			r.t.Fatalf("%s crashed with the %s version: %v", n.Name, p.version, crashes)
 		}
 		if err := n.CheckReady(r.t.Context()); err != nil {
 			return err
@@ -173,7 +175,7 @@ func (r *rollout) replace(n *process.Node, p program) {
 		s, err := client.GetStatus.Do(r.t.Context(), control(n), client.None{})
 		replaced := func(m client.NodeStatus) bool { return m.Name == n.Name && m.Version == p.version }
 		if err == nil && (!s.Healthy || !slices.ContainsFunc(s.Nodes, replaced)) {
-			return fmt.Errorf("the status is %+v", s)
+			return fmt.Errorf("status = %+v, want a healthy cluster in which %s runs the %s version", s, n.Name, p.version)
 		}
 		return err
 	})
@@ -210,7 +212,7 @@ func (r *rollout) lead(n *process.Node) {
 	}
 
 	p := newPusher("leader-"+n.Name, r.robot.push)
-	wait.Until(r.t, patience, n.Name+" leads during a push", func() error {
+	wait.Until(r.t, waitTimeout, n.Name+" leads during a push", func() error {
 		before, err := term()
 		if err != nil {
 			return err
@@ -240,7 +242,8 @@ func (r *rollout) useCommands(p program, n *process.Node) {
 	image := fmt.Sprintf("preview/app:%d", len(r.granted))
 	must(r.t, repeat(r.t.Context(), func(ctx context.Context) error { return r.robot.pushNew(ctx, n, image) }))
 	if preview := run("rm", "--purge", "--dry-run", image); !strings.Contains(preview, "1 image would be removed") {
-		r.t.Fatalf("the %s version previews a purge at %s as:\n%s", p.version, n.Name, preview)
+		r.t.Fatalf("the %s version's preview of a purge at %s doesn't say that 1 image would be removed:\n%s",
+			p.version, n.Name, preview)
 	}
 
 	pattern := fmt.Sprintf("project%d/**", len(r.granted))

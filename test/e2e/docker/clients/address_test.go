@@ -15,17 +15,16 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Each name of docs/guides/clients.md leads to all nodes, but in a different way.
+// These are the three kinds of registry name in docs/guides/clients.md. Each reaches all nodes in a different way.
 const (
 	severalAddresses = "several.lan:5000"
 	virtualAddress   = "virtual.lan:5000"
 	listOfNodes      = "list.lan:5000"
 )
 
-// TestOneAddress checks that clients can push and pull by the same name after a node has died, for each way that
-// docs/guides/clients.md describes. The node that dies is the first one that the name leads to. The log says how long
-// each client took.
-func TestOneAddress(t *testing.T) {
+// Clients can push and pull by the same name after a node has died, with each setup in docs/guides/clients.md. The node
+// that dies is the first one that the name resolves to. The log says how long each client took.
+func TestOneNameSurvivesNodeLoss(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -34,7 +33,7 @@ func TestOneAddress(t *testing.T) {
 	nodes := initNodes(t, severalAddresses, virtualAddress, listOfNodes)
 	must(attempt("/", nil, virtualIP+" virtual.lan\n10.99.0.12 list.lan\n", "sh",
 		"-c", "cat >>/etc/hosts && cp /etc/hosts /etc/hosts.before"))
-	first := holder(t)
+	first := virtualIPHolder(t)
 	resolve(t, first)
 	must(attempt("/", nil, "", "pier", append([]string{
 		"ca", "install", severalAddresses, virtualAddress, listOfNodes, "--fingerprint", fingerprint(t),
@@ -59,23 +58,25 @@ func TestOneAddress(t *testing.T) {
 	}
 	all := func(when string) {
 		t.Helper()
-		try(when, "docker", docker, virtualAddress) // first, because only the first client waits until the address moves
+		// Docker goes first, because only the first client has to wait for the virtual IP address to move.
+		try(when, "docker", docker, virtualAddress)
 		try(when, "podman", podman, virtualAddress)
 		try(when, "containerd", ctr, virtualAddress)
 		try(when, "docker", docker, severalAddresses)
 		try(when, "podman", podman, severalAddresses)
 		try(when, "containerd", ctr, severalAddresses)
-		began := time.Now() // containerd pushes only to the first node of a list, but pulls from all
+		// containerd pushes only to the first node of a list, but pulls from any of them.
+		began := time.Now()
 		must(ctr.pull(listOfNodes, "team/containerd"))
 		t.Logf("%s, containerd at %s: pull %.1f s", when, listOfNodes, time.Since(began).Seconds())
 	}
 	all("all nodes are up")
-	dead := holder(t)
+	dead := virtualIPHolder(t)
 	signal(t, nodes[dead], syscall.SIGKILL)
 	all("the process on " + dead + " is dead")
 
 	serve(t, dead)
-	dead = holder(t)
+	dead = virtualIPHolder(t)
 	resolve(t, dead)
 	list(t, dead)
 	must(attempt("/", nil, "", "ip", "link", "set", "port"+strings.TrimPrefix(dead, "node"), "down"))
@@ -107,13 +108,15 @@ func list(t *testing.T, first string) {
 	}
 }
 
+// startingWith returns all machines, with the given one first.
 func startingWith(first string) []string {
 	return append([]string{first}, slices.DeleteFunc(machines(), func(m string) bool { return m == first })...)
 }
 
+// fingerprint returns the fingerprint of the cluster's CA.
 func fingerprint(t *testing.T) string {
 	t.Helper()
-	out := must(t)(on("node1", "pier", "ca", "-o", "json"))
+	out := must(t)(runOn("node1", "pier", "ca", "-o", "json"))
 	_, rest, _ := strings.Cut(out, `"fingerprint": "`)
 	print, _, ok := strings.Cut(rest, `"`)
 	if !ok {
@@ -122,19 +125,19 @@ func fingerprint(t *testing.T) string {
 	return print
 }
 
-// holder returns the machine that has the virtual address.
-func holder(t *testing.T) string {
+// virtualIPHolder returns the machine that has the virtual address.
+func virtualIPHolder(t *testing.T) string {
 	t.Helper()
 	var found string
 	wait.Until(t, 60*time.Second, "one machine has the virtual address", func() error {
 		var have []string
 		for _, m := range machines() {
-			if out, err := on(m, "ip", "addr", "show", "eth0"); err == nil && strings.Contains(out, virtualIP) {
+			if out, err := runOn(m, "ip", "addr", "show", "eth0"); err == nil && strings.Contains(out, virtualIP) {
 				have = append(have, m)
 			}
 		}
 		if len(have) != 1 {
-			return fmt.Errorf("%v have it", have)
+			return fmt.Errorf("the machines %v have the address, want exactly one", have)
 		}
 		found = have[0]
 		return nil

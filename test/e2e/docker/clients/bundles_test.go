@@ -12,8 +12,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// TestAirGap follows docs/guides/air-gap.md: three bundles carry images and signatures from one cluster to another.
-func TestAirGap(t *testing.T) {
+// The test follows docs/guides/air-gap.md: three bundles carry images and signatures from one cluster to another.
+func TestBundlesCrossAnAirGap(t *testing.T) {
 	dir, base := t.TempDir(), baseLayer(t)
 	office, factory := startCluster(t, 1).Nodes[0], startCluster(t, 3).Nodes
 	from, to := newAccount(t, office.URL), newAccount(t, factory[2].URL)
@@ -25,20 +25,21 @@ func TestAirGap(t *testing.T) {
 	}
 	check(t, from.push("factory/app:latest", release(t, base, 11)))
 	from.sign(dir, "factory/app:1.10", true)
-	want(t, pier(t, office, 0, "export", bundle("monday"), "factory/**"), "5 tags and 1 referrer")
+	wantOutput(t, pier(t, office, 0, "export", bundle("monday"), "factory/**"), "5 tags and 1 referrer")
 	monday := from.digests()
 
 	check(t, from.push("factory/app:latest", release(t, base, 13)))
 	check(t, from.push("factory/robot:1", release(t, base, 20)))
-	want(t, pier(t, office, 0, "export", bundle("tuesday"), "factory/**", "--since", bundle("monday")), "2 tags changed")
+	wantOutput(t, pier(t, office, 0, "export", bundle("tuesday"), "factory/**", "--since", bundle("monday")),
+		"2 tags changed")
 
 	from.sign(dir, "factory/app:1.1", true)
 	from.sign(dir, "factory/app:1.2", false)
-	want(t, pier(t, office, 0, "export", bundle("wednesday"), "factory/**", "--since", bundle("tuesday")),
+	wantOutput(t, pier(t, office, 0, "export", bundle("wednesday"), "factory/**", "--since", bundle("tuesday")),
 		"1 tag and 1 referrer changed")
 
 	pier(t, factory[0], 0, "import", bundle("monday"))
-	want(t, pier(t, factory[0], 1, "import", bundle("wednesday")), "import tuesday.tar first")
+	wantOutput(t, pier(t, factory[0], 1, "import", bundle("wednesday")), "import tuesday.tar first")
 	wantDigests(t, to.digests(), monday)
 	pier(t, factory[1], 0, "import", bundle("tuesday"))
 	pier(t, factory[0], 0, "import", bundle("wednesday"))
@@ -49,16 +50,18 @@ func TestAirGap(t *testing.T) {
 
 	for _, tag := range []string{"1.1", "1.10"} {
 		image := "oci-archive:" + bundle("monday") + ":factory/app:" + tag
-		run(t, nil, "skopeo", "copy", "--all", image, "oci:"+t.TempDir()) // reads and checks all layers
+		// Copying the image makes Skopeo read and verify all layers.
+		run(t, nil, "skopeo", "copy", "--all", image, "oci:"+t.TempDir())
 		got := digest.FromString(run(t, nil, "skopeo", "inspect", "--raw", image))
 		if !strings.HasPrefix(monday["factory/app:"+tag], got.String()) {
-			t.Errorf("Skopeo has read %s as factory/app:%s", got, tag)
+			t.Errorf("Skopeo read the digest %s for factory/app:%s from the bundle, want the digest of the exported image",
+				got, tag)
 		}
 	}
 }
 
-// The files of Docker, Skopeo and Crane can be imported, and the image keeps its ID.
-func TestImportFilesOfClients(t *testing.T) {
+// Image archives that Docker, Skopeo and crane have written can be imported, and the image keeps its ID.
+func TestImportArchivesFromClients(t *testing.T) {
 	node, dir := startCluster(t, 1).Nodes[0], t.TempDir()
 	here, image := newAccount(t, node.URL), dockerImage(t, "saved")
 	file := func(name string) string { return filepath.Join(dir, name) }

@@ -75,8 +75,8 @@ func startCluster(t *testing.T, nodes int) *process.Cluster {
 	return process.StartForTest(t, process.Config{Nodes: nodes})
 }
 
-// sample writes an image of five layers as an OCI layout with the tag 1 and returns its directory and digest.
-func sample(t *testing.T) (string, string) {
+// sampleLayout writes an image of five layers as an OCI layout with the tag 1 and returns its directory and digest.
+func sampleLayout(t *testing.T) (string, string) {
 	t.Helper()
 
 	img := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
@@ -160,11 +160,12 @@ func wantLayout(t *testing.T, dir, digest string) {
 		got, _, err := v1.SHA256(blob)
 		_ = blob.Close()
 		if err != nil || got != want {
-			t.Errorf("a layer has %v, want %v (%v)", got, want, err)
+			t.Errorf("digest of a pulled layer = %v, want %v (error: %v)", got, want, err)
 		}
 	}
 }
 
+// Each client pushes to one node, and must get the same bytes back from the others.
 func TestClients(t *testing.T) {
 	nodes := registries(t)
 	t.Run("skopeo", func(t *testing.T) { skopeo(t, nodes) })
@@ -175,7 +176,7 @@ func TestClients(t *testing.T) {
 }
 
 func skopeo(t *testing.T, nodes []string) {
-	dir, digest := sample(t)
+	dir, digest := sampleLayout(t)
 	back := t.TempDir()
 	run(t, nil, "skopeo", "copy", "--dest-tls-verify=false", "oci:"+dir+":1", "docker://"+nodes[0]+"/clients/skopeo:1")
 	run(t, nil, "skopeo", "copy", "--src-tls-verify=false", "docker://"+nodes[1]+"/clients/skopeo:1", "oci:"+back+":1")
@@ -183,19 +184,19 @@ func skopeo(t *testing.T, nodes []string) {
 	got := run(t, nil, "skopeo", "inspect", "--tls-verify=false", "--format", "{{.Digest}}",
 		"docker://"+nodes[2]+"/clients/skopeo:1")
 	if got != digest {
-		t.Errorf("the third node says %s, pushed was %s", got, digest)
+		t.Errorf("digest from skopeo inspect at the third node = %s, want %s", got, digest)
 	}
 	run(t, nil, "skopeo", "copy", "--src-tls-verify=false", "--dest-tls-verify=false",
 		"docker://"+nodes[2]+"/clients/skopeo:1", "docker://"+nodes[0]+"/clients/skopeo-copy:2")
 	list := run(t, nil, "skopeo", "list-tags", "--tls-verify=false", "docker://"+nodes[1]+"/clients/skopeo-copy")
 	if !strings.Contains(list, `"2"`) {
-		t.Errorf("the copy's tags: %s", list)
+		t.Errorf("skopeo list-tags of the copy = %s, want the tag 2", list)
 	}
 	run(t, nil, "skopeo", "delete", "--tls-verify=false", "docker://"+nodes[1]+"/clients/skopeo-copy:2")
 }
 
 func podman(t *testing.T, nodes []string) {
-	dir, _ := sample(t)
+	dir, _ := sampleLayout(t)
 	store := t.TempDir()
 
 	pod := func(args ...string) string {
@@ -212,7 +213,7 @@ func podman(t *testing.T, nodes []string) {
 
 	for _, node := range nodes[1:] {
 		if got := lastLine(pod("pull", "--tls-verify=false", node+"/clients/podman:1")); got != id {
-			t.Errorf("%s gave image %s, pushed was %s", node, got, id)
+			t.Errorf("ID of the image that Podman pulled from %s = %s, want %s", node, got, id)
 		}
 		pod("rmi", "-f", id)
 	}
@@ -221,7 +222,7 @@ func podman(t *testing.T, nodes []string) {
 func lastLine(s string) string { return s[strings.LastIndexByte(s, '\n')+1:] }
 
 func crane(t *testing.T, nodes []string) {
-	dir, digest := sample(t)
+	dir, digest := sampleLayout(t)
 	bin := program(t, "crane")
 	run(t, nil, bin, "push", "--insecure", dir, nodes[0]+"/clients/crane:1")
 	back := t.TempDir()
@@ -230,10 +231,10 @@ func crane(t *testing.T, nodes []string) {
 	run(t, nil, bin, "validate", "--insecure", "--remote", nodes[2]+"/clients/crane:1")
 	run(t, nil, bin, "copy", "--insecure", nodes[1]+"/clients/crane:1", nodes[2]+"/clients/crane-copy:1")
 	if got := run(t, nil, bin, "digest", "--insecure", nodes[0]+"/clients/crane-copy:1"); got != digest {
-		t.Errorf("the copy is %s, want %s", got, digest)
+		t.Errorf("digest of crane's copy = %s, want %s", got, digest)
 	}
 	if got := run(t, nil, bin, "ls", "--insecure", nodes[1]+"/clients/crane-copy"); got != "1" {
-		t.Errorf("crane ls says %q", got)
+		t.Errorf("crane ls of the copy = %q, want only the tag 1", got)
 	}
 }
 
@@ -261,21 +262,21 @@ func oras(t *testing.T, nodes []string) {
 	}
 	out := in("discover", "--plain-http", "--format", "json", nodes[2]+"/clients/oras:1")
 	if err := json.Unmarshal([]byte(out), &found); err != nil {
-		t.Fatalf("%v in %s", err, out)
+		t.Fatalf("oras discover printed invalid JSON: %v\n%s", err, out)
 	}
 	if len(found.Referrers) != 1 || found.Referrers[0].ArtifactType != "application/vnd.example.sbom" {
-		t.Errorf("discover says %s", out)
+		t.Errorf("oras discover = %s, want the SBOM as the only referrer", out)
 	}
 
 	back := t.TempDir()
 	in("pull", "--plain-http", "-o", back, nodes[1]+"/clients/oras:1")
 	if got, err := os.ReadFile(filepath.Join(back, "hello.txt")); err != nil || string(got) != "hello\n" {
-		t.Errorf("pulled %q, %v", got, err)
+		t.Errorf("the file from oras pull = %q, %v, want the line hello", got, err)
 	}
 }
 
 func regctl(t *testing.T, nodes []string) {
-	dir, digest := sample(t)
+	dir, digest := sampleLayout(t)
 	bin := program(t, "regctl")
 	env := []string{"REGCTL_CONFIG=" + filepath.Join(t.TempDir(), "config.json")}
 	for _, n := range nodes {
@@ -289,7 +290,7 @@ func regctl(t *testing.T, nodes []string) {
 
 	run(t, env, bin, "image", "copy", nodes[2]+"/clients/regctl:1", nodes[0]+"/clients/regctl-copy:1")
 	if got := run(t, env, bin, "image", "digest", nodes[1]+"/clients/regctl-copy:1"); got != digest {
-		t.Errorf("the copy is %s, want %s", got, digest)
+		t.Errorf("digest of regctl's copy = %s, want %s", got, digest)
 	}
 
 	put := exec.Command(bin, "artifact", "put", "--artifact-type", "application/vnd.example.note",
@@ -300,6 +301,6 @@ func regctl(t *testing.T, nodes []string) {
 	}
 
 	if got := run(t, env, bin, "artifact", "get", nodes[2]+"/clients/regctl-artifact:1"); got != "a note" {
-		t.Errorf("artifact get says %q", got)
+		t.Errorf("regctl artifact get = %q, want %q", got, "a note")
 	}
 }

@@ -2,19 +2,21 @@
 // TestClients, in which each client pushes to one node and must get the same bytes back from another. The parent
 // package covers Docker with a registry that requires no authentication.
 //
-// TestSecure repeats this with access control and HTTPS. It first adds users and connects a client, as described in
-// docs/guides/install.md and docs/guides/access.md. It uses its own namespaces to simulate three servers and a client
-// machine with its own Docker engine and containerd, so `pier ca install` can write to /etc without leaving anything
-// behind. The clients' output is in the test's log.
+// TestClientsWithTLSAndLogin repeats this with access control and HTTPS. It first adds users and connects a client, as
+// described in docs/guides/install.md and docs/guides/access.md. It uses its own namespaces to simulate three servers
+// and a client machine with its own Docker engine and containerd, so `pier ca install` can write to /etc without
+// leaving anything behind. The clients' output is in the test's log.
 //
-// TestVirtualIP sets up the nodes with `pier init --virtual-ip`, runs keepalived, and makes the node behind the address
-// hang, fill up or lose its cluster port. TestOneAddress compares the other ways to reach all nodes by one name.
+// TestVirtualIPFailsOver sets up the nodes with `pier init --virtual-ip`, runs keepalived, and makes the node behind
+// the address hang, fill up or lose its cluster port. TestOneNameSurvivesNodeLoss compares the other ways to reach all
+// nodes by one name.
 //
-// TestMoveIn and TestAirGap follow the manual's guides to migration and to air-gapped sites, with distribution, cosign,
-// Helm and Skopeo.
+// TestMigrateFromDistribution and TestBundlesCrossAnAirGap follow the manual's guides to migration and to air-gapped
+// sites, with distribution, cosign, Helm and Skopeo.
 //
-// TestMirror tests the pull-through cache, in namespaces like those of TestSecure. Docker, containerd and Podman use
-// the configuration files from `pier setup` to pull from a real distribution registry through the cluster.
+// TestPullThroughCache tests the pull-through cache, in namespaces like those of TestClientsWithTLSAndLogin. Docker,
+// containerd and Podman use the configuration files from `pier setup` to pull from a real distribution registry through
+// the cluster.
 //
 // The tests have the build tag e2e. They need root, the system's skopeo, podman, containerd and iproute2, and the
 // programs that `make clients` installs. To find out whether a client or Pier is at fault, run TestClients against

@@ -28,7 +28,8 @@ import (
 // These addresses are in the network of testdata/lan.sh.
 const hubAddress, behindHub = "10.99.0.1:5100", "127.0.0.1:5101"
 
-// hub is a real distribution behind a proxy that counts the downloads of blobs, and can hold one back.
+// hub stands in for Docker Hub. It is a real distribution registry behind a proxy, which counts blob downloads and can
+// slow them down.
 type hub struct {
 	stop func()
 	// While limited is set, the hub refuses GET requests for manifests, as Docker Hub does at its rate limit.
@@ -40,14 +41,15 @@ type hub struct {
 }
 
 type blobTraffic struct {
-	machines []string // one for each download
+	// machines names the machine that made each download.
+	machines []string
 	bytes    int64
-	// Until released is closed, the blob only trickles once free bytes were sent. It is nil for most blobs.
+	// After the first free bytes, downloads are throttled until released is closed. If released is nil, they never are.
 	released chan struct{}
 	free     int64
 }
 
-// hubImage is an image at the hub. Its first blob is its largest layer, with that size.
+// hubImage is an image at the hub. blobs[0] is its largest layer, and size is the size of that layer.
 type hubImage struct {
 	name  string
 	blobs []string
@@ -174,7 +176,8 @@ func (w *blobWriter) Write(p []byte) (written int, err error) {
 		w.hub.mu.Unlock()
 
 		if b.released != nil && b.bytes >= b.free {
-			_ = http.NewResponseController(w.ResponseWriter).Flush() // Write reports a broken connection
+			// If the connection is broken, the Write below reports it.
+			_ = http.NewResponseController(w.ResponseWriter).Flush()
 			select {
 			case <-b.released:
 			case <-time.After(100 * time.Millisecond):

@@ -18,7 +18,7 @@ import (
 	"pier/test/kit/wait"
 )
 
-// insideLAN is set if a test runs on the client of the network that testdata/lan.sh creates.
+// insideLAN names the environment variable that is set on the client machine of the network from testdata/lan.sh.
 const insideLAN = "PIER_TEST_LAN"
 
 // inLAN runs the calling test again, on the client of a new network, and reports whether this is already that second
@@ -49,14 +49,16 @@ func inLAN(t *testing.T) bool {
 	out, err := cmd.CombinedOutput()
 	t.Logf("on the client:\n%s", out)
 	if err != nil {
-		t.Errorf("on the client: %v", err)
+		t.Errorf("the test failed on the client machine: %v", err)
 	}
 
 	return false
 }
 
-// machines returns the machines that nodes run on, and names the addresses that clients use for them.
+// machines returns the machines that run nodes.
 func machines() []string { return []string{"node1", "node2", "node3"} }
+
+// names returns the addresses by which clients reach the machines.
 func names() []string {
 	return []string{"registry1.lan:5000", "registry2.lan:5000", "registry3.lan:5000"}
 }
@@ -104,8 +106,8 @@ func startEngines(t *testing.T) {
 // home returns the working directory on a machine. pier serve keeps ./data there, and the other commands find it.
 func home(machine string) string { return filepath.Join("/run", machine+".home") }
 
-// on runs a command on a machine, in its working directory.
-func on(machine string, args ...string) (string, error) {
+// runOn runs a command on a machine, in its working directory.
+func runOn(machine string, args ...string) (string, error) {
 	return attempt(home(machine), nil, "", "ip", append([]string{"netns", "exec", machine}, args...)...)
 }
 
@@ -134,8 +136,8 @@ func attempt(dir string, env []string, stdin string, name string, args ...string
 	return text, err
 }
 
-// typed runs a command line at a terminal, and types one answer at each prompt.
-func typed(dir string, line string, answers ...string) (string, error) {
+// runAtTerminal runs a command line at a terminal, and types one answer at each prompt.
+func runAtTerminal(dir string, line string, answers ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
@@ -165,7 +167,8 @@ func typed(dir string, line string, answers ...string) (string, error) {
 			faults, answers = append(faults, writeErr), answers[1:]
 		}
 		if err != nil {
-			break // the end of the output, or an error that Wait returns too
+			// The output has ended. Wait reports any real error.
+			break
 		}
 	}
 

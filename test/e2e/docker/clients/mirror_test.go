@@ -22,10 +22,10 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestMirror pulls images of a distribution, which stands for Docker Hub, through three nodes with HTTPS and access
-// control. The clients have the files of `pier setup`. No name outside the test's network resolves, so a client that
-// bypasses the mirror fails.
-func TestMirror(t *testing.T) {
+// Clients pull images from a distribution registry, which stands in for Docker Hub, through three nodes with HTTPS and
+// access control. They use the configuration from `pier setup`. No name outside the test's network resolves, so a
+// client that bypasses the mirror fails.
+func TestPullThroughCache(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -35,8 +35,9 @@ func TestMirror(t *testing.T) {
 	startNodes(t)
 	hub := startHub(t)
 	must(t)(attempt(home("node1"), nil, rootPassword+"\n", "pier", "user", "add", "root", "--password-stdin"))
-	must(t)(on("node1", "pier", "access", "grant", "anonymous", "pull", "docker.io/**"))
-	t.Log(must(t)(on("node1", "pier", "upstream", "add", "docker.io", "--url", "http://"+hubAddress, "--timeout", "30s")))
+	must(t)(runOn("node1", "pier", "access", "grant", "anonymous", "pull", "docker.io/**"))
+	t.Log(must(t)(runOn("node1", "pier", "upstream", "add", "docker.io",
+		"--url", "http://"+hubAddress, "--timeout", "30s")))
 	setUpClient(t)
 	t.Run("each form of a name", func(t *testing.T) { pullByEachName(t, hub) })
 	t.Run("nine pulls at once", func(t *testing.T) { pullAtOnce(t, hub) })
@@ -48,7 +49,8 @@ func TestMirror(t *testing.T) {
 // once for all its pulls. Docker and Podman get a login for Docker Hub, which Pier doesn't know.
 func setUpClient(t *testing.T) {
 	must := must(t)
-	print := regexp.MustCompile(`"fingerprint": "(\w+)"`).FindStringSubmatch(must(on("node1", "pier", "ca", "-o", "json")))
+	print := regexp.MustCompile(`"fingerprint": "(\w+)"`).
+		FindStringSubmatch(must(runOn("node1", "pier", "ca", "-o", "json")))
 	printed := must(attempt("/", nil, "", "pier", slices.Concat([]string{"setup"}, names(),
 		[]string{"--mirror", "docker.io", "--mirror-port", "5001", "--fingerprint", print[1]})...))
 	t.Log(printed)
@@ -98,7 +100,8 @@ func pullWith(program, store, image string, flags ...string) error {
 }
 
 func pullByEachName(t *testing.T, hub *hub) {
-	withPath := t.TempDir() // as Docker asks from 24.0.8 on
+	// This mirror URL has a path, to imitate the requests of Docker 24.0.8 and later.
+	withPath := t.TempDir()
 	writeFile(t, filepath.Join(withPath, "docker.io/hosts.toml"), fmt.Sprintf("[host.%q]\nca = %q\n",
 		"https://"+names()[0]+"/docker.io", "/etc/pier/certs.d/"+names()[0]+"/ca.crt"))
 
@@ -106,19 +109,22 @@ func pullByEachName(t *testing.T, hub *hub) {
 		program, prefix string
 		flags           []string
 	}{
-		{"docker", "", nil}, // at the port of mirror-listen
+		// Docker uses the port of --mirror-listen.
+		{"docker", "", nil},
 		{"docker", names()[0] + "/docker.io/library/", nil},
 		{"docker", names()[1] + "/docker.io/", nil},
-		{"ctr", "docker.io/library/", nil}, // with ns
+		// containerd names the upstream in the ns query parameter.
+		{"ctr", "docker.io/library/", nil},
 		{"ctr", "docker.io/library/", []string{"--user", hubLogin}},
 		{"ctr", "docker.io/library/", []string{"--user", hubLogin, "--hosts-dir", withPath}},
 		{"ctr", names()[1] + "/docker.io/library/", nil},
-		{"podman", "docker.io/library/", nil}, // with a prefix from registries.conf
+		// Podman adds a prefix from registries.conf.
+		{"podman", "docker.io/library/", nil},
 		{"podman", names()[2] + "/docker.io/library/", nil},
 	} {
 		image := hub.push(t, fmt.Sprint("form", i), 100<<10)
 		if err := pullWith(form.program, "node1", form.prefix+image.name, form.flags...); err != nil {
-			t.Error(err)
+			t.Errorf("the pull through the mirror failed: %v", err)
 		}
 		hub.wantOneDownload(t, image)
 	}
@@ -139,11 +145,11 @@ func startPulls(t *testing.T, image hubImage, through []string) *errgroup.Group 
 			metrics, err := io.ReadAll(getFrom(t, m, "/metrics"))
 			used := regexp.MustCompile(`pier_limit_used{pool="transfers"} (\d+)`).FindSubmatch(metrics)
 			if err != nil || used == nil {
-				return fmt.Errorf("no metric: %w", err)
+				return fmt.Errorf("/metrics lacks the number of transfers: %w", err)
 			}
 
 			if n, _ := strconv.Atoi(string(used[1])); n < 1+len(pullers()) {
-				return fmt.Errorf("it has %d transfers", n)
+				return fmt.Errorf("the node has %d transfers, want at least %d", n, 1+len(pullers()))
 			}
 			return nil
 		})
@@ -159,7 +165,7 @@ func getFrom(t *testing.T, machine, path string) io.Reader {
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
 	resp, err := (&http.Client{Transport: transport, Timeout: time.Minute}).Get("https://" + addressOf(machine) + path)
 	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatalf("GET %s from %s: %v, %v", path, machine, resp, err)
+		t.Fatalf("GET %s from %s = %v, %v, want status 200", path, machine, resp, err)
 	}
 	t.Cleanup(func() { _ = resp.Body.Close() })
 	return resp.Body
@@ -183,12 +189,13 @@ func pullAtOnce(t *testing.T, hub *hub) {
 		readSlowLayer(t, m, image, 1)
 	}
 	if sent := hub.traffic(image.blobs[0]).bytes; sent >= image.size/10 {
-		t.Errorf("the first byte came after %d of %d bytes", sent, image.size)
+		t.Errorf("clients got their first byte after the upstream had sent %d of %d bytes, want less than a tenth",
+			sent, image.size)
 	}
 	pulls := startPulls(t, image, machines())
 	release()
 	if err := pulls.Wait(); err != nil {
-		t.Error(err)
+		t.Errorf("one of the concurrent pulls failed: %v", err)
 	}
 	hub.wantOneDownload(t, image)
 }
@@ -201,7 +208,7 @@ func pullUnderRateLimit(t *testing.T, hub *hub) {
 	for i, first := range pullers() {
 		// Changing a setting also ends the backoff from the previous round.
 		hub.limited.Store(false)
-		must(t)(on("node1", "pier", "upstream", "set", "docker.io", "--fresh", fmt.Sprint(i+1, "ms")))
+		must(t)(runOn("node1", "pier", "upstream", "set", "docker.io", "--fresh", fmt.Sprint(i+1, "ms")))
 
 		name := "docker.io/library/" + hub.push(t, "limited-"+first, 10<<10).name
 		if err := pullWith(first, "node1", name); err != nil {
@@ -213,19 +220,20 @@ func pullUnderRateLimit(t *testing.T, hub *hub) {
 
 		// These stores don't have the image yet.
 		if err := pullWith(first, "node2", name); err != nil {
-			t.Error(err)
+			t.Errorf("the pull by the upstream's name failed under the rate limit: %v", err)
 		}
 		if err := pullWith(first, "node3", addressOf("node3")+"/"+name); err != nil {
-			t.Error(err)
+			t.Errorf("the pull by the node's name failed under the rate limit: %v", err)
 		}
 		if hub.refusals.Swap(0) == 0 {
 			t.Errorf("the pulls of %s never reached the rate limit", first)
 		}
 	}
 
-	must(t)(on("node1", "pier", "upstream", "set", "docker.io", "--fresh", "1m"))
+	must(t)(runOn("node1", "pier", "upstream", "set", "docker.io", "--fresh", "1m"))
 }
 
+// killFetcher kills the node that is downloading a layer from the upstream. Another node must resume the download.
 func killFetcher(t *testing.T, hub *hub) {
 	image := hub.push(t, "killed", 16<<20)
 	release := hub.hold(image, image.size/2)
@@ -237,28 +245,28 @@ func killFetcher(t *testing.T, hub *hub) {
 	others := slices.DeleteFunc(machines(), func(m string) bool { return m == fetcher })
 	pulls := startPulls(t, image, others)
 	must(t)(attempt("/", nil, "", "sh", "-c", "kill -KILL $(ip netns pids "+fetcher+")"))
-	wait.Until(t, time.Minute, "another node goes on", func() error {
+	wait.Until(t, time.Minute, "another node resumes the download", func() error {
 		if got := hub.traffic(image.blobs[0]); len(got.machines) < 2 {
-			return fmt.Errorf("the upstream has seen %+v", got)
+			return fmt.Errorf("the upstream's traffic for the layer = %+v, want a second download", got)
 		}
 		return nil
 	})
 	release()
 	if err := pulls.Wait(); err != nil {
-		t.Error(err)
+		t.Errorf("a pull failed after the fetching node was killed: %v", err)
 	}
 	got := hub.traffic(image.blobs[0])
 	t.Logf("%v downloaded %d bytes of a layer of %d", got.machines, got.bytes, image.size)
 	if got.bytes >= image.size*3/2 {
-		t.Error("the download began again")
+		t.Error("the second node restarted the layer's download, want it to resume")
 	}
 
-	// The clients find the nodes that live, and those need no upstream.
+	// The clients fail over to the surviving nodes, which serve the image without the upstream.
 	hub.stop()
 	for _, program := range pullers() {
 		if err := pullWith(program, fetcher, "docker.io/library/"+image.name); err != nil {
-			t.Error(err)
+			t.Errorf("a pull failed with one node and the upstream down: %v", err)
 		}
 	}
-	t.Log(must(t)(on(others[0], "pier", "upstream", "ls")))
+	t.Log(must(t)(runOn(others[0], "pier", "upstream", "ls")))
 }

@@ -50,7 +50,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// account is a registry with the login of alice.
+// account is a client for one registry, with alice's credentials.
 type account struct {
 	t       *testing.T
 	address string
@@ -147,14 +147,14 @@ func (a account) pullBlob(repo string, d v1.Hash) error {
 	return errors.Join(err, content.Close())
 }
 
-// wantDigests compares two results of digests. Broken images must be missing.
+// wantDigests compares two results of account.digests. Images that are broken in want must be absent from got.
 func wantDigests(t *testing.T, got, want map[string]string) {
 	t.Helper()
 	want = maps.Clone(want)
 	maps.DeleteFunc(want, func(_, digests string) bool { return digests == "broken" })
 	for image := range want {
 		if got[image] != want[image] {
-			t.Errorf("%s has %q, want %q", image, got[image], want[image])
+			t.Errorf("digests of %s = %q, want %q", image, got[image], want[image])
 		}
 	}
 	if len(got) != len(want) {
@@ -162,8 +162,8 @@ func wantDigests(t *testing.T, got, want map[string]string) {
 	}
 }
 
-// tool runs cosign or helm with the login, and with a home directory that has cosign's key. They can't reach other
-// machines.
+// tool runs cosign or helm with alice's credentials, and with a home directory that holds cosign's key. A dead proxy
+// keeps them from reaching other machines.
 func (a account) tool(home, name string, args ...string) string {
 	a.t.Helper()
 	config := fmt.Sprintf(`{"auths":{%q:{"auth":%q}}}`, a.address,
@@ -203,7 +203,8 @@ func smallImage(t *testing.T, base v1.Layer, version int, architecture string) v
 	return img
 }
 
-// release returns version 1.N of an application. Every tenth has two platforms, and every third Docker's media type.
+// release returns version 1.N of an application. Every tenth version has two platforms, and every third of the others
+// uses Docker's media types.
 func release(t *testing.T, base v1.Layer, version int) remote.Taggable {
 	if img := smallImage(t, base, version, "amd64"); version%10 != 0 && version%3 == 0 {
 		return mutate.ConfigMediaType(mutate.MediaType(img, types.DockerManifestSchema2), types.DockerConfigJSON)
@@ -299,8 +300,9 @@ func pier(t *testing.T, node *process.Node, code int, args ...string) string {
 	return out
 }
 
-// newHome starts a cluster with the users of the old registry. It returns the first node, and a login at the last.
-func newHome(t *testing.T, dir string, nodes int) (*process.Node, account) {
+// startMigrationTarget starts a cluster with the users of the old registry. It returns the first node, and a client for
+// the last one.
+func startMigrationTarget(t *testing.T, dir string, nodes int) (*process.Node, account) {
 	c := startCluster(t, nodes)
 	node := c.Nodes[0]
 	_, err := node.PierWithInput(t.Context(), rootPassword, "user", "add", "root", "--password-stdin")
@@ -310,8 +312,8 @@ func newHome(t *testing.T, dir string, nodes int) (*process.Node, account) {
 	return node, newAccount(t, c.Nodes[nodes-1].URL)
 }
 
-// wantMovedIn checks what must hold after each kind of move.
-func wantMovedIn(t *testing.T, node *process.Node, here account, dir string, digests map[string]string) {
+// wantMigrated checks that a migration has preserved the images, signatures, charts and the order of the versions.
+func wantMigrated(t *testing.T, node *process.Node, here account, dir string, digests map[string]string) {
 	wantDigests(t, here.digests(), digests)
 	here.verify(dir, "team/app1:1.19", false)
 	here.verify(dir, "team/app1:1.20", true)
@@ -331,46 +333,47 @@ func wantMovedIn(t *testing.T, node *process.Node, here account, dir string, dig
 
 	for n := range oldRepositories {
 		if got := kept[fmt.Sprint("team/app", n)]; !slices.Equal(got, []string{"1.20", "1.19", "1.18"}) {
-			t.Errorf("--keep-last 3 keeps %v of team/app%d", got, n)
+			t.Errorf("--keep-last 3 keeps %v of team/app%d, want 1.20, 1.19 and 1.18", got, n)
 		}
 	}
 
 	check(t, here.push("team/app1:new", release(t, baseLayer(t), 1)))
 }
 
-// TestMoveIn follows docs/guides/migrate-from-distribution.md. It imports a distribution registry with 1,000 tags,
+// The test follows docs/guides/migrate-from-distribution.md. It imports a distribution registry with 1,000 tags,
 // first from its directory and then over the network.
-func TestMoveIn(t *testing.T) {
+func TestMigrateFromDistribution(t *testing.T) {
 	dir := t.TempDir()
 	old := startDistribution(t, dir)
 	fill(old, dir)
 	digests := old.digests()
 	if len(digests) != oldRepositories*oldVersions+4 || digests[brokenImage] != "broken" {
-		t.Fatalf("the old registry has %d tags, and %s is %q", len(digests), brokenImage, digests[brokenImage])
+		t.Fatalf("the old registry has %d tags, and %s is %q; want %d tags, and that image broken",
+			len(digests), brokenImage, digests[brokenImage], oldRepositories*oldVersions+4)
 	}
 
 	t.Run("from its directory", func(t *testing.T) {
-		node, here := newHome(t, dir, 1)
+		node, here := startMigrationTarget(t, dir, 1)
 		data := filepath.Join(dir, "data")
 		list := func() string { return run(t, nil, "find", data, "-printf", `%p %s %T@ %C@\n`) }
 		before := list()
 		pier(t, node, 1, "import", data, "--dry-run")
-		want(t, pier(t, node, 1, "import", data),
+		wantOutput(t, pier(t, node, 1, "import", data),
 			`^51 repositories: 1,003 tags added.*\n1 could not be copied:\n  `+brokenImage+`: the source lacks the layer`)
-		want(t, pier(t, node, 1, "import", data), `0 tags added, 1,003 unchanged; 0 B copied`)
+		wantOutput(t, pier(t, node, 1, "import", data), `0 tags added, 1,003 unchanged; 0 B copied`)
 		if list() != before {
 			t.Error("the import has changed its source")
 		}
-		wantMovedIn(t, node, here, dir, digests)
+		wantMigrated(t, node, here, dir, digests)
 	})
 
 	t.Run("live", func(t *testing.T) {
-		node, here := newHome(t, dir, 3)
+		node, here := startMigrationTarget(t, dir, 3)
 		pushing, stop := context.WithCancel(t.Context())
 		defer stop()
 		var pushes errgroup.Group
 		pushes.Go(func() (err error) {
-			// The last image arrives after the first copy has ended.
+			// Push one more image after the first sync run has ended.
 			for n, base, last := 0, baseLayer(t), false; !last && err == nil; n++ {
 				last = pushing.Err() != nil
 				img := release(t, base, n%oldVersions+1)
@@ -381,14 +384,14 @@ func TestMoveIn(t *testing.T) {
 		pier(t, node, 0, "upstream", "add", old.address, "--as", "/", "--ahead", "**", "--user", "alice",
 			"--password-file", filepath.Join(dir, "password"))
 		if got, err := here.pull("team/app49", ":1.20"); strings.Join(got, " ") != digests["team/app49:1.20"] || err != nil {
-			t.Errorf("a pull during the copy: %v, %v", got, err)
+			t.Errorf("digests from a pull during the migration = %v, %v, want those of the old registry", got, err)
 		}
 		pier(t, node, 0, "upstream", "ls")
 		pier(t, node, 1, "upstream", "sync", old.address)
 		stop()
 		check(t, pushes.Wait())
-		want(t, pier(t, node, 1, "upstream", "rm", old.address, "--yes"), brokenImage)
-		want(t, pier(t, node, 0, "upstream", "rm", old.address, "--force", "--yes"), brokenImage)
-		wantMovedIn(t, node, here, dir, old.digests())
+		wantOutput(t, pier(t, node, 1, "upstream", "rm", old.address, "--yes"), brokenImage)
+		wantOutput(t, pier(t, node, 0, "upstream", "rm", old.address, "--force", "--yes"), brokenImage)
+		wantMigrated(t, node, here, dir, old.digests())
 	})
 }

@@ -11,9 +11,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestNoFallback checks that clients fetch an image that Pier refuses from its upstream, until the machine has the
-// files of `pier setup --no-fallback`.
-func TestNoFallback(t *testing.T) {
+// If Pier refuses an image, clients fall back to its upstream, unless `pier setup --no-fallback` has configured them.
+func TestSetupBlocksUpstreamFallback(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -29,10 +28,10 @@ func TestNoFallback(t *testing.T) {
 	prefix := strings.ReplaceAll(hubAddress, ":", "-")
 	writeFile(t, "/run/release.pub", cosign.NewKey().Public())
 	must(attempt(home("node1"), nil, rootPassword+"\n", "pier", "user", "add", "root", "--password-stdin"))
-	must(on("node1", "pier", "access", "grant", "anonymous", "pull", prefix+"/**"))
-	must(on("node1", "pier", "upstream", "add", "http://"+hubAddress, "--timeout", "30s"))
-	must(on("node1", "pier", "signer", "add", "release", "--key", "/run/release.pub"))
-	must(on("node1", "pier", "policy", "set", prefix+"/library/unsigned", "--signers", "release", "--yes"))
+	must(runOn("node1", "pier", "access", "grant", "anonymous", "pull", prefix+"/**"))
+	must(runOn("node1", "pier", "upstream", "add", "http://"+hubAddress, "--timeout", "30s"))
+	must(runOn("node1", "pier", "signer", "add", "release", "--key", "/run/release.pub"))
+	must(runOn("node1", "pier", "policy", "set", prefix+"/library/unsigned", "--signers", "release", "--yes"))
 
 	wait.Until(t, time.Minute, "containerd answers", func() error {
 		_, err := attempt("/", nil, "", "ctr", "version")

@@ -26,6 +26,7 @@ type plaintextRecorder struct {
 	lines []string
 }
 
+// before returns a handler that records each request, and then passes it to next.
 func (o *plaintextRecorder) before(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // no password is longer than that
@@ -78,18 +79,19 @@ func TestPasswordsStayAwayFromHTTP(t *testing.T) {
 		cancel()
 
 		if err == nil || !strings.Contains(string(out), c.says) {
-			t.Errorf("%s %s: %v\n%s", filepath.Base(c.args[0]), c.args[1], err, out)
+			t.Errorf("%s %s over HTTP: error = %v, want a failure that says %q\n%s",
+				filepath.Base(c.args[0]), c.args[1], err, c.says, out)
 		}
 	}
 
 	heard.mu.Lock()
 	defer heard.mu.Unlock()
 	if len(heard.lines) < 9 {
-		t.Errorf("the server got only %d requests", len(heard.lines))
+		t.Errorf("the server got %d requests, want at least 9, one for each command", len(heard.lines))
 	}
 	for _, line := range heard.lines {
 		if strings.Contains(line, password) || strings.Contains(line, known) || strings.Contains(line, "Authorization") {
-			t.Errorf("sent without encryption: %s", line)
+			t.Errorf("a client sent credentials without encryption: %s", line)
 		}
 	}
 }

@@ -23,6 +23,7 @@ type client interface {
 	pull(node, repo string) (string, error)
 }
 
+// all returns the constructor of each client program, by name.
 func all() map[string]func(*testing.T, kit) client {
 	return map[string]func(*testing.T, kit) client{
 		"docker": newDocker, "podman": newPodman, "skopeo": newSkopeo, "ctr": newCtr,
@@ -35,20 +36,20 @@ func passwordOf(name string) string { return name + " pass:word" }
 // programs tests each client with its own user in the group dev.
 func programs(t *testing.T) {
 	must := must(t)
-	must(on("node1", "pier", "access", "grant", "group:dev", "push", "team/**"))
+	must(runOn("node1", "pier", "access", "grant", "group:dev", "push", "team/**"))
 	for name, c := range all() {
 		password := passwordOf(name)
 		must(attempt(home("node2"), nil, password+"\n", "ip", "netns", "exec", "node2", "pier", "user", "add", name,
 			"--group", "dev", "--password-stdin"))
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			may(t, name, password, c(t, newKit(t)))
+			checkPermissions(t, name, password, c(t, newKit(t)))
 		})
 	}
 }
 
-// may checks that a client can do what its user may do, and nothing else.
-func may(t *testing.T, name, password string, c client) {
+// checkPermissions checks that a client can do what its user may do, and nothing else.
+func checkPermissions(t *testing.T, name, password string, c client) {
 	must := func(out string, err error) string {
 		t.Helper()
 		if err != nil {
@@ -60,10 +61,10 @@ func may(t *testing.T, name, password string, c client) {
 		return func(out string, err error) {
 			t.Helper()
 			if err == nil {
-				t.Errorf("%s: it worked, and printed %q", what, out)
+				t.Errorf("%s: the command succeeded and printed %q, want a refusal", what, out)
 				return
 			}
-			want(t, out, pattern)
+			wantOutput(t, out, pattern)
 			t.Logf("message: %s, %s: %s", name, what, errorLines(out))
 		}
 	}
@@ -78,7 +79,8 @@ func may(t *testing.T, name, password string, c client) {
 	}
 
 	refused("push without a login", unauthorized)(c.push(node[0], ours))
-	wrong := node[len(name)%3] // spread the failures: nodes count them by address, and all clients have the same
+	// Spread the failed logins over the nodes, because each node counts them by IP address, which all clients share.
+	wrong := node[len(name)%3]
 	refused("wrong password", unauthorized)(func() (string, error) {
 		if out, err := c.login(wrong, name, "wrong"); err != nil {
 			return out, err
@@ -87,10 +89,10 @@ func may(t *testing.T, name, password string, c client) {
 	}())
 	t.Logf("message: %s, login: %s", name, must(c.login(node[0], name, password)))
 	t.Logf("message: %s, push: %s", name, must(c.push(node[0], ours)))
-	refused("push where it may not", denied)(c.push(node[0], private))
+	refused("push without permission", denied)(c.push(node[0], private))
 	must(c.login(node[1], name, password))
 	t.Logf("message: %s, pull from another node: %s", name, must(c.pull(node[1], ours)))
-	refused("pull where it may not", denied)(c.pull(node[1], private))
+	refused("pull without permission", denied)(c.pull(node[1], private))
 	if err := errors.Join(c.logout(node[0]), c.logout(node[1])); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +100,7 @@ func may(t *testing.T, name, password string, c client) {
 	t.Logf("message: %s, pull of public/** without a login: %s", name, must(c.pull(node[1], public)))
 }
 
-// What clients print if Pier refuses a request: their own message, or Pier's.
+// These patterns match what clients print if Pier refuses a request, which is either their own message or Pier's.
 const (
 	unauthorized = `(?i)unauthorized|invalid username/password|denied|insufficient_scope`
 	denied       = `(?i)denied|forbidden`
@@ -115,10 +117,11 @@ type kit struct {
 
 func newKit(t *testing.T) kit {
 	home := t.TempDir()
-	if err := os.WriteFile(filepath.Join(home, "auth.json"), []byte("{}"), 0o600); err != nil { // Podman wants the file
+	// Podman needs this file to exist.
+	if err := os.WriteFile(filepath.Join(home, "auth.json"), []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	dir, digest := sample(t)
+	dir, digest := sampleLayout(t)
 	return kit{t: t, home: home, layout: dir, digest: digest, env: []string{
 		"HOME=" + home, "DOCKER_CONFIG=" + filepath.Join(home, ".docker"),
 		"REGISTRY_AUTH_FILE=" + filepath.Join(home, "auth.json"), "STORAGE_DRIVER=vfs",
@@ -145,18 +148,19 @@ func (k kit) all(commands ...[]string) (out string, err error) {
 	return out, nil
 }
 
-// enter runs a login command with the password on standard input.
-func (k kit) enter(password, name string, args ...string) (string, error) {
+// runLogin runs a login command with the password on standard input.
+func (k kit) runLogin(password, name string, args ...string) (string, error) {
 	return attempt(k.home, k.env, password, name, args...)
 }
 
-func (k kit) leave(name string, args ...string) error {
+// runLogout runs a logout command.
+func (k kit) runLogout(name string, args ...string) error {
 	_, err := k.run(name, args...)
 	return err
 }
 
-// back creates an empty directory for a pulled image.
-func (k kit) back() string {
+// newPullDir creates an empty directory for a pulled image.
+func (k kit) newPullDir() string {
 	dir, err := os.MkdirTemp(k.home, "back")
 	if err != nil {
 		k.t.Fatal(err)
@@ -164,8 +168,8 @@ func (k kit) back() string {
 	return dir
 }
 
-// returned checks an image that was pulled as an OCI layout.
-func (k kit) returned(dir, out string, err error) (string, error) {
+// verifyPulled checks an image that was pulled as an OCI layout.
+func (k kit) verifyPulled(dir, out string, err error) (string, error) {
 	if err == nil {
 		wantLayout(k.t, dir, k.digest)
 	}
@@ -192,10 +196,10 @@ func newPodman(t *testing.T, k kit) client {
 }
 
 func (e *engine) login(node, user, password string) (string, error) {
-	return e.enter(password, e.program, "login", "-u", user, "--password-stdin", node)
+	return e.runLogin(password, e.program, "login", "-u", user, "--password-stdin", node)
 }
 
-func (e *engine) logout(node string) error { return e.leave(e.program, "logout", node) }
+func (e *engine) logout(node string) error { return e.runLogout(e.program, "logout", node) }
 
 func (e *engine) push(node, repo string) (string, error) {
 	ref := node + "/" + repo + ":1"
@@ -204,14 +208,15 @@ func (e *engine) push(node, repo string) (string, error) {
 
 func (e *engine) pull(node, repo string) (string, error) {
 	ref := node + "/" + repo + ":1"
-	_, _ = e.run(e.program, "image", "rm", "-f", e.id) // with all its tags; fails if it isn't there
+	// Remove the image with all its tags. The error for a missing image doesn't matter.
+	_, _ = e.run(e.program, "image", "rm", "-f", e.id)
 	out, err := e.run(e.program, "pull", ref)
 	if err != nil {
 		return out, err
 	}
 	id, err := e.run(e.program, "inspect", "--format", "{{.Id}}", ref)
 	if err == nil && id != e.id {
-		err = fmt.Errorf("%s is %s, pushed was %s", ref, id, e.id)
+		err = fmt.Errorf("ID of the pulled image %s = %s, want %s", ref, id, e.id)
 	}
 	return out, err
 }
@@ -221,22 +226,22 @@ type skopeoClient struct{ kit }
 func newSkopeo(_ *testing.T, k kit) client { return skopeoClient{k} }
 
 func (s skopeoClient) login(node, user, password string) (string, error) {
-	return s.enter(password, "skopeo", "login", "-u", user, "--password-stdin", node)
+	return s.runLogin(password, "skopeo", "login", "-u", user, "--password-stdin", node)
 }
 
-func (s skopeoClient) logout(node string) error { return s.leave("skopeo", "logout", node) }
+func (s skopeoClient) logout(node string) error { return s.runLogout("skopeo", "logout", node) }
 
 func (s skopeoClient) push(node, repo string) (string, error) {
 	return s.run("skopeo", "copy", "oci:"+s.layout+":1", "docker://"+node+"/"+repo+":1")
 }
 
 func (s skopeoClient) pull(node, repo string) (string, error) {
-	back := s.back()
+	back := s.newPullDir()
 	out, err := s.run("skopeo", "copy", "docker://"+node+"/"+repo+":1", "oci:"+back+":1")
-	return s.returned(back, out, err)
+	return s.verifyPulled(back, out, err)
 }
 
-// ctr has no login: the password goes with each command.
+// ctr is containerd's client. It has no login command, so the password is passed to each command.
 type ctr struct {
 	kit
 	passwords map[string]string
@@ -281,16 +286,17 @@ func (c *ctr) push(node, repo string) (string, error) {
 }
 
 func (c *ctr) pull(node, repo string) (string, error) {
-	ref, tar, back := node+"/"+repo+":1", filepath.Join(c.home, "back.tar"), c.back()
+	ref, tar, back := node+"/"+repo+":1", filepath.Join(c.home, "back.tar"), c.newPullDir()
 	for _, other := range names() {
-		_, _ = c.run("ctr", "images", "rm", "--sync", other+"/"+repo+":1") // if it is there
+		// The error for a missing image doesn't matter.
+		_, _ = c.run("ctr", "images", "rm", "--sync", other+"/"+repo+":1")
 	}
 	out, err := c.images("pull", node, ref)
 	if err != nil {
 		return out, err
 	}
 	_, err = c.all([]string{"ctr", "images", "export", tar, ref}, []string{"tar", "-C", back, "-xf", tar})
-	return c.returned(back, out, err)
+	return c.verifyPulled(back, out, err)
 }
 
 type craneClient struct{ kit }
@@ -298,19 +304,19 @@ type craneClient struct{ kit }
 func newCrane(_ *testing.T, k kit) client { return craneClient{k.trusting()} }
 
 func (c craneClient) login(node, user, password string) (string, error) {
-	return c.enter(password, "crane", "auth", "login", node, "-u", user, "--password-stdin")
+	return c.runLogin(password, "crane", "auth", "login", node, "-u", user, "--password-stdin")
 }
 
-func (c craneClient) logout(node string) error { return c.leave("crane", "auth", "logout", node) }
+func (c craneClient) logout(node string) error { return c.runLogout("crane", "auth", "logout", node) }
 
 func (c craneClient) push(node, repo string) (string, error) {
 	return c.run("crane", "push", c.layout, node+"/"+repo+":1")
 }
 
 func (c craneClient) pull(node, repo string) (string, error) {
-	back := c.back()
+	back := c.newPullDir()
 	out, err := c.run("crane", "pull", "--format=oci", node+"/"+repo+":1", back)
-	return c.returned(back, out, err)
+	return c.verifyPulled(back, out, err)
 }
 
 type orasClient struct{ kit }
@@ -323,20 +329,20 @@ func newOras(t *testing.T, k kit) client {
 }
 
 func (o orasClient) login(node, user, password string) (string, error) {
-	return o.enter(password, "oras", "login", node, "-u", user, "--password-stdin")
+	return o.runLogin(password, "oras", "login", node, "-u", user, "--password-stdin")
 }
 
-func (o orasClient) logout(node string) error { return o.leave("oras", "logout", node) }
+func (o orasClient) logout(node string) error { return o.runLogout("oras", "logout", node) }
 
 func (o orasClient) push(node, repo string) (string, error) {
 	return o.run("oras", "push", node+"/"+repo+":1", "hello.txt:text/plain")
 }
 
 func (o orasClient) pull(node, repo string) (string, error) {
-	back := o.back()
+	back := o.newPullDir()
 	out, err := o.run("oras", "pull", "-o", back, node+"/"+repo+":1")
 	if err == nil {
-		err = same(filepath.Join(o.home, "hello.txt"), filepath.Join(back, "hello.txt"))
+		err = compareFiles(filepath.Join(o.home, "hello.txt"), filepath.Join(back, "hello.txt"))
 	}
 	return out, err
 }
@@ -346,11 +352,11 @@ type regctlClient struct{ kit }
 func newRegctl(_ *testing.T, k kit) client { return regctlClient{k.trusting()} }
 
 func (r regctlClient) login(node, user, password string) (string, error) {
-	return r.enter(password, "regctl", "registry", "login", node, "-u", user, "--pass-stdin")
+	return r.runLogin(password, "regctl", "registry", "login", node, "-u", user, "--pass-stdin")
 }
 
 func (r regctlClient) logout(node string) error {
-	return r.leave("regctl", "registry", "logout", node)
+	return r.runLogout("regctl", "registry", "logout", node)
 }
 
 func (r regctlClient) push(node, repo string) (string, error) {
@@ -358,9 +364,9 @@ func (r regctlClient) push(node, repo string) (string, error) {
 }
 
 func (r regctlClient) pull(node, repo string) (string, error) {
-	back := r.back()
+	back := r.newPullDir()
 	out, err := r.run("regctl", "image", "copy", node+"/"+repo+":1", "ocidir://"+back+":1")
-	return r.returned(back, out, err)
+	return r.verifyPulled(back, out, err)
 }
 
 type helmClient struct {
@@ -375,10 +381,10 @@ func newHelm(t *testing.T, k kit) client {
 }
 
 func (h helmClient) login(node, user, password string) (string, error) {
-	return h.enter(password, "helm", "registry", "login", node, "-u", user, "--password-stdin")
+	return h.runLogin(password, "helm", "registry", "login", node, "-u", user, "--password-stdin")
 }
 
-func (h helmClient) logout(node string) error { return h.leave("helm", "registry", "logout", node) }
+func (h helmClient) logout(node string) error { return h.runLogout("helm", "registry", "logout", node) }
 
 // push pushes the chart. Helm adds the chart's name to the address, so it must be the last part of the repository.
 func (h helmClient) push(node, repo string) (string, error) {
@@ -386,15 +392,16 @@ func (h helmClient) push(node, repo string) (string, error) {
 }
 
 func (h helmClient) pull(node, repo string) (string, error) {
-	back := h.back()
+	back := h.newPullDir()
 	out, err := h.run("helm", "pull", "oci://"+node+"/"+repo, "--version", "0.1.0", "-d", back)
 	if err == nil {
-		err = same(h.chart, filepath.Join(back, "helm-0.1.0.tgz"))
+		err = compareFiles(h.chart, filepath.Join(back, "helm-0.1.0.tgz"))
 	}
 	return out, err
 }
 
-func same(a, b string) error {
+// compareFiles returns an error unless two files have the same content.
+func compareFiles(a, b string) error {
 	x, err := os.ReadFile(a)
 	y, errY := os.ReadFile(b)
 	if err = errors.Join(err, errY); err == nil && !bytes.Equal(x, y) {

@@ -14,9 +14,9 @@ import (
 	"pier/test/kit/wait"
 )
 
-// TestSecure follows "Secure the registry" and "Connect a client" in docs/guides/install.md, on three machines and a
+// The test follows "Secure the registry" and "Connect a client" in docs/guides/install.md, on three machines and a
 // separate client. Then it tests each client program with the secured cluster.
-func TestSecure(t *testing.T) {
+func TestClientsWithTLSAndLogin(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -24,13 +24,13 @@ func TestSecure(t *testing.T) {
 	startNodes(t)
 	person := t.TempDir()
 	t.Setenv("HOME", person)
-	t.Run("the operator", operator)
+	t.Run("the operator", addUsersAndGrants)
 	t.Run("the client", firstSteps)
-	t.Run("a robot", robot)
-	t.Run("a disabled user", disabled)
-	t.Run("from elsewhere", elsewhere)
+	t.Run("a robot", checkRobot)
+	t.Run("a disabled user", checkDisabledUser)
+	t.Run("from elsewhere", checkRemoteLogin)
 	t.Run("programs", programs)
-	t.Run("a new secret", rotated)
+	t.Run("a new secret", checkSecretRotation)
 }
 
 const (
@@ -38,15 +38,18 @@ const (
 	alicePassword = "battery: staple"
 )
 
-func operator(t *testing.T) {
+// addUsersAndGrants creates the first users at a terminal, and gives them permissions.
+func addUsersAndGrants(t *testing.T) {
 	must := must(t)
-	want(t, must(typed(home("node1"), "ip netns exec node1 pier user add root", rootPassword, rootPassword)),
+	wantOutput(t, must(runAtTerminal(home("node1"), "ip netns exec node1 pier user add root", rootPassword, rootPassword)),
 		"administrator")
-	want(t, must(typed(home("node2"), "ip netns exec node2 pier user add alice", alicePassword, alicePassword)),
+	wantOutput(t,
+		must(runAtTerminal(home("node2"), "ip netns exec node2 pier user add alice", alicePassword, alicePassword)),
 		"added alice")
-	must(on("node3", "pier", "access", "grant", "alice", "push", "team/**"))
-	must(on("node1", "pier", "access", "grant", "anonymous", "pull", "public/**"))
-	want(t, must(on("node2", "pier", "access", "explain", "alice", "push", "team/app")), `^yes: alice push team/\*\*$`)
+	must(runOn("node3", "pier", "access", "grant", "alice", "push", "team/**"))
+	must(runOn("node1", "pier", "access", "grant", "anonymous", "pull", "public/**"))
+	wantOutput(t, must(runOn("node2", "pier", "access", "explain", "alice", "push", "team/app")),
+		`^yes: alice push team/\*\*$`)
 }
 
 // firstSteps does what a person does on a new machine with Docker: trust the CA, log in, push. Without the CA, a push
@@ -59,47 +62,48 @@ func firstSteps(t *testing.T) {
 	refused(t, "docker, CA not trusted", "x509", "docker", "push", remote)
 
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
-		FindStringSubmatch(must(on("node3", "pier", "ca", "-o", "json")))
+		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
 	if print == nil {
-		t.Fatal("pier ca has no fingerprint")
+		t.Fatal("the output of pier ca contains no fingerprint")
 	}
-	shown := must(typed("/", "pier ca install "+names()[0], "yes"))
-	want(t, shown, "fingerprint "+print[1])
+	shown := must(runAtTerminal("/", "pier ca install "+names()[0], "yes"))
+	wantOutput(t, shown, "fingerprint "+print[1])
 	must(attempt("/", nil, "", "pier", "ca", "install", names()[1], names()[2], "--fingerprint", print[1]))
 
-	want(t, must(typed("/", "docker login "+names()[0], "alice", alicePassword)), "Login Succeeded")
+	wantOutput(t, must(runAtTerminal("/", "docker login "+names()[0], "alice", alicePassword)), "Login Succeeded")
 	must(attempt("/", nil, "", "docker", "push", remote))
-	want(t, must(typed("/", "docker login "+names()[1], "alice", alicePassword)), "Login Succeeded")
+	wantOutput(t, must(runAtTerminal("/", "docker login "+names()[1], "alice", alicePassword)), "Login Succeeded")
 	pulled := names()[1] + "/team/app:1"
 	must(attempt("/", nil, "", "docker", "rmi", local, remote))
 	must(attempt("/", nil, "", "docker", "pull", pulled))
 	must(attempt("/", nil, "", "docker", "rmi", pulled))
 }
 
-// robot checks that a new robot can push with its secret to its own repository, and to no other.
-func robot(t *testing.T) {
+// checkRobot checks that a new robot can push with its secret to its own repository, and to no other.
+func checkRobot(t *testing.T) {
 	must := must(t)
-	secret := must(on("node1", "pier", "robot", "add", "ci", "--grant", "push:team/app", "--expires", "90d"))
+	secret := must(runOn("node1", "pier", "robot", "add", "ci", "--grant", "push:team/app", "--expires", "90d"))
 	env := []string{"DOCKER_CONFIG=" + t.TempDir()}
-	want(t, must(attempt("/", env, secret, "docker", "login", "-u", "ci", "--password-stdin", names()[2])),
+	wantOutput(t, must(attempt("/", env, secret, "docker", "login", "-u", "ci", "--password-stdin", names()[2])),
 		"Login Succeeded")
 	local := dockerImage(t, "robot")
 	for _, to := range []string{names()[2] + "/team/app:2", names()[2] + "/team/other:1"} {
 		must(attempt("/", nil, "", "docker", "tag", local, to))
 	}
 	must(attempt("/", env, "", "docker", "push", names()[2]+"/team/app:2"))
-	must(on("node2", "pier", "robot", "rotate", "ci", "--grace", "1h")) // the old secret stays valid for an hour
+	must(runOn("node2", "pier", "robot", "rotate", "ci", "--grace", "1h")) // the old secret stays valid for an hour
 	must(attempt("/", env, "", "docker", "push", names()[2]+"/team/app:2"))
 	refusedWith(t, env, "robot, another repository", "ci has no push permission on team/other", "docker", "push",
 		names()[2]+"/team/other:1")
 }
 
-// disabled checks that a disabled user's tokens and password are refused on all nodes, and that the audit log shows it.
-func disabled(t *testing.T) {
+// checkDisabledUser checks that a disabled user's tokens and password are refused on all nodes, and that the audit log
+// shows it.
+func checkDisabledUser(t *testing.T) {
 	must := must(t)
-	follow := follower(t)
+	follow := followAuditLog(t)
 
-	must(on("node1", "pier", "user", "disable", "alice"))
+	must(runOn("node1", "pier", "user", "disable", "alice"))
 	wait.Until(t, 30*time.Second, "node2 refuses alice's token", func() error {
 		if out, err := attempt("/", nil, "", "docker", "pull", names()[1]+"/team/app:1"); err == nil {
 			return &missing{out}
@@ -117,11 +121,11 @@ func disabled(t *testing.T) {
 		wait.Until(t, 30*time.Second, "the audit log has "+line, func() error { return follow(line) })
 	}
 
-	must(on("node2", "pier", "user", "enable", "alice"))
+	must(runOn("node2", "pier", "user", "enable", "alice"))
 }
 
-// follower runs pier audit --follow. The returned function returns an error until the output has a matching line.
-func follower(t *testing.T) func(string) error {
+// followAuditLog runs pier audit --follow. The returned function returns an error until the output has a matching line.
+func followAuditLog(t *testing.T) func(string) error {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "audit")
 	background(t, home("node2"), "pier audit", "sh", "-c", "exec ip netns exec node2 pier audit -f -o wide >"+path)
@@ -136,26 +140,27 @@ func follower(t *testing.T) func(string) error {
 
 type missing struct{ text string }
 
-func (m *missing) Error() string { return "it is not in:\n" + m.text }
+func (m *missing) Error() string { return "unexpected output:\n" + m.text }
 
-// elsewhere checks that an administrator can log in from the client.
-func elsewhere(t *testing.T) {
+// checkRemoteLogin checks that an administrator can log in from the client.
+func checkRemoteLogin(t *testing.T) {
 	must := must(t)
 	server := "https://" + names()[1]
-	want(t, must(typed("/", "pier --server "+server+" login", "root", rootPassword)), "logged in to "+server+" as root")
-	want(t, must(attempt("/", nil, "", "pier", "--server", server, "user", "ls")), `alice +active`)
+	wantOutput(t, must(runAtTerminal("/", "pier --server "+server+" login", "root", rootPassword)),
+		"logged in to "+server+" as root")
+	wantOutput(t, must(attempt("/", nil, "", "pier", "--server", server, "user", "ls")), `alice +active`)
 }
 
-// rotated replaces the cluster's secret, and with it the CA. Every program must work with the old CA, and with the new
-// CA after its installation.
-func rotated(t *testing.T) {
+// checkSecretRotation replaces the cluster's secret, and with it the CA. Every program must work with the old CA, and
+// with the new CA after its installation.
+func checkSecretRotation(t *testing.T) {
 	must := must(t)
-	want(t, must(on("node2", "pier", "cluster", "secret", "rotate")), "every node uses the new secret")
+	wantOutput(t, must(runOn("node2", "pier", "cluster", "secret", "rotate")), "every node uses the new secret")
 	t.Run("with the old CA", func(t *testing.T) { everyProgram(t, "old") })
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
-		FindStringSubmatch(must(on("node3", "pier", "ca", "-o", "json")))
+		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
 	if print == nil {
-		t.Fatal("pier ca has no fingerprint")
+		t.Fatal("the output of pier ca contains no fingerprint")
 	}
 	must(attempt("/", nil, "", "pier", "ca", "install", names()[0], names()[1], names()[2], "--fingerprint", print[1]))
 	t.Run("with the new CA", func(t *testing.T) { everyProgram(t, "new") })
@@ -167,7 +172,8 @@ func everyProgram(t *testing.T, tag string) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			must, c := must(t), c(t, newKit(t))
-			repo := "team/" + tag + "/" + name // Helm needs the chart's name as the last part
+			// Helm needs the repository's name to end with the chart's name.
+			repo := "team/" + tag + "/" + name
 			must(c.login(names()[0], name, passwordOf(name)))
 			must(c.push(names()[0], repo))
 			must(c.login(names()[1], name, passwordOf(name)))
@@ -181,7 +187,8 @@ func dockerImage(t *testing.T, name string) string {
 	t.Helper()
 	dir := t.TempDir()
 	noise := make([]byte, 200<<10)
-	_, _ = rand.Read(noise) // never fails
+	// crypto/rand.Read never fails.
+	_, _ = rand.Read(noise)
 	if err := os.WriteFile(filepath.Join(dir, "noise"), noise, 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -189,11 +196,11 @@ func dockerImage(t *testing.T, name string) string {
 	return "local/" + name + ":1"
 }
 
-// want checks what a program printed.
-func want(t *testing.T, printed, pattern string) {
+// wantOutput checks that a program's output matches a regular expression.
+func wantOutput(t *testing.T, printed, pattern string) {
 	t.Helper()
 	if !regexp.MustCompile(pattern).MatchString(strings.ReplaceAll(printed, "\r", "")) {
-		t.Errorf("it printed %q; want %s", printed, pattern)
+		t.Errorf("the command printed %q, want a match for %s", printed, pattern)
 	}
 }
 
@@ -207,10 +214,10 @@ func refusedWith(t *testing.T, env []string, what, pattern, name string, args ..
 	t.Helper()
 	out, err := attempt("/", env, "", name, args...)
 	if err == nil {
-		t.Errorf("%s: it worked, and printed %q", what, out)
+		t.Errorf("%s: the command succeeded and printed %q, want a refusal", what, out)
 		return
 	}
-	want(t, out, pattern)
+	wantOutput(t, out, pattern)
 	t.Logf("message: %s: %s", what, errorLines(out))
 }
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestSignatures follows docs/guides/signatures.md. Cosign signs at one node, in both formats. Docker and Podman
+// The test follows docs/guides/signatures.md. Cosign signs at one node, in both formats. Docker and Podman
 // pull at another one, as a user that may not push.
-func TestSignatures(t *testing.T) {
+func TestOnlySignedImagesArePulled(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -22,20 +22,20 @@ func TestSignatures(t *testing.T) {
 		must(attempt(home("node1"), nil, passwordOf(user)+"\n", "ip", "netns", "exec", "node1", "pier", "user", "add", user,
 			"--password-stdin"))
 	}
-	must(on("node1", "pier", "access", "grant", "kubelet", "pull", "prod/**"))
+	must(runOn("node1", "pier", "access", "grant", "kubelet", "pull", "prod/**"))
 	trustNodes(t)
 	ci := newKit(t).trusting()
 	ci.env = append(ci.env, "COSIGN_PASSWORD=")
 	for _, signer := range []string{"release", "checked"} {
 		must(ci.run("cosign", "generate-key-pair", "--output-key-prefix", signer))
-		must(on("node1", "pier", "signer", "add", signer, "--key", filepath.Join(ci.home, signer+".pub")))
+		must(runOn("node1", "pier", "signer", "add", signer, "--key", filepath.Join(ci.home, signer+".pub")))
 	}
-	must(on("node1", "pier", "policy", "set", "prod/**", "--signers", "release", "--yes"))
-	must(on("node1", "pier", "policy", "set", "prod/checked", "--signers", "release,checked", "--yes"))
-	must(ci.enter(passwordOf("root"), "crane", "auth", "login", node[0], "-u", "root", "--password-stdin"))
+	must(runOn("node1", "pier", "policy", "set", "prod/**", "--signers", "release", "--yes"))
+	must(runOn("node1", "pier", "policy", "set", "prod/checked", "--signers", "release,checked", "--yes"))
+	must(ci.runLogin(passwordOf("root"), "crane", "auth", "login", node[0], "-u", "root", "--password-stdin"))
 	cluster := newKit(t).trusting()
 	cluster.env = append(cluster.env, "REGISTRY_AUTH_FILE="+filepath.Join(cluster.home, ".docker", "config.json"))
-	must(cluster.enter(passwordOf("kubelet"), "docker", "login", "-u", "kubelet", "--password-stdin", node[1]))
+	must(cluster.runLogin(passwordOf("kubelet"), "docker", "login", "-u", "kubelet", "--password-stdin", node[1]))
 
 	sign := func(signer, image string, bundle bool) {
 		must(ci.run("cosign", "sign", "--key", signer+".key", "--yes", "--tlog-upload=false", "--use-signing-config=false",
@@ -58,13 +58,13 @@ func TestSignatures(t *testing.T) {
 		}
 		must(cluster.run("cosign", "verify", "--key", filepath.Join(ci.home, signer+".pub"), "--insecure-ignore-tlog",
 			fmt.Sprint("--new-bundle-format=", bundle), node[1]+"/"+image))
-		want(t, must(on("node3", "pier", "verify", image)), "is signed by "+signer)
+		wantOutput(t, must(runOn("node3", "pier", "verify", image)), "is signed by "+signer)
 	}
 }
 
 // trustNodes installs the cluster's CA on the client.
 func trustNodes(t *testing.T) {
 	var ca struct{ Fingerprint string }
-	check(t, json.Unmarshal([]byte(must(t)(on("node1", "pier", "ca", "-o", "json"))), &ca))
+	check(t, json.Unmarshal([]byte(must(t)(runOn("node1", "pier", "ca", "-o", "json"))), &ca))
 	must(t)(attempt("/", nil, "", "pier", "ca", "install", names()[0], names()[1], "--fingerprint", ca.Fingerprint))
 }

@@ -23,13 +23,13 @@ import (
 
 const (
 	virtualIP = "10.99.0.100"
-	// byIP is the registry's name in TestVirtualIP. It works only if every node's certificate covers the address.
+	// byIP is the registry's name in TestVirtualIPFailsOver. It works only if every node's certificate covers the address.
 	byIP = virtualIP + ":5000"
 )
 
-// TestVirtualIP checks that Docker pushes and pulls the current image after the node behind the virtual IP address has
+// The test checks that Docker pushes and pulls the current image after the node behind the virtual IP address has
 // become sick. The log says how long that took.
-func TestVirtualIP(t *testing.T) {
+func TestVirtualIPFailsOver(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -91,20 +91,20 @@ func initNodes(t *testing.T, others ...string) map[string]*os.Process {
 			"--hostnames", strings.ReplaceAll(strings.Join(hostnames, ","), ":5000", ""),
 		}
 		if m == "node1" {
-			_, err := on(m, append(command, "--virtual-ip", "10.99.0.1")...)
-			want(t, fmt.Sprint(err), "another machine already has the address")
+			_, err := runOn(m, append(command, "--virtual-ip", "10.99.0.1")...)
+			wantOutput(t, fmt.Sprint(err), "another machine already has the address")
 			command = append(command, "--virtual-ip", virtualIP)
 		} else {
 			var invite api.Invite
-			decode(t, must(on("node1", "pier", "cluster", "invite", "-o", "json")), &invite)
+			decode(t, must(runOn("node1", "pier", "cluster", "invite", "-o", "json")), &invite)
 			command = append(command, "--invite", invite.Token)
 		}
 
-		must(on(m, command...))
+		must(runOn(m, command...))
 		nodes[m] = serve(t, m)
 
 		file := filepath.Join(home(m), "keepalived.conf")
-		must(on(m, "keepalived", "--config-test", "--use-file", file))
+		must(runOn(m, "keepalived", "--config-test", "--use-file", file))
 		background(t, home(m), "keepalived on "+m, "ip", "netns", "exec", m, "keepalived", "--dont-fork", "--log-console",
 			"--vrrp", "--use-file", file, "--pid", "/run/"+m+".pid", "--vrrp_pid", "/run/"+m+".vrrp.pid")
 	}
@@ -123,7 +123,7 @@ func serve(t *testing.T, m string) *os.Process {
 func waitForPushes(t *testing.T, m string) {
 	t.Helper()
 	wait.Until(t, time.Minute, m+" accepts pushes", func() error {
-		_, err := on(m, "pier", "health", "--push")
+		_, err := runOn(m, "pier", "health", "--push")
 		return err
 	})
 }
@@ -138,16 +138,16 @@ func signal(t *testing.T, process *os.Process, sig syscall.Signal) {
 func decode(t *testing.T, text string, into any) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(text[max(0, strings.Index(text, "{")):]), into); err != nil {
-		t.Fatalf("%v in %s", err, text)
+		t.Fatalf("the command printed invalid JSON: %v\n%s", err, text)
 	}
 }
 
 // fillDisk leaves no free byte on a machine's disk.
 func fillDisk(t *testing.T, m string) (end func()) {
-	_, err := on(m, "dd", "if=/dev/zero", "of=filler", "bs=1M")
-	want(t, fmt.Sprint(err), "No space left")
+	_, err := runOn(m, "dd", "if=/dev/zero", "of=filler", "bs=1M")
+	wantOutput(t, fmt.Sprint(err), "No space left")
 
-	return func() { must(t)(on(m, "rm", "filler")) }
+	return func() { must(t)(runOn(m, "rm", "filler")) }
 }
 
 // dropInput makes a machine drop the packets that have the cluster port in one of the given fields.
@@ -156,13 +156,15 @@ func dropInput(t *testing.T, m string, fields ...string) (end func()) {
 	for _, field := range fields {
 		rules += "meta l4proto { tcp, udp } th " + field + " 7000 drop; "
 	}
-	must(t)(on(m, "nft", rules+"}; }"))
+	must(t)(runOn(m, "nft", rules+"}; }"))
 
-	return func() { must(t)(on(m, "nft", "delete table inet fault")) }
+	return func() { must(t)(runOn(m, "nft", "delete table inet fault")) }
 }
 
+// checkHolder returns an error unless machine m has the virtual IP address or, if holds is false, another machine has
+// it.
 func checkHolder(t *testing.T, m string, holds bool) error {
-	if current := holder(t); (current == m) != holds {
+	if current := virtualIPHolder(t); (current == m) != holds {
 		return errors.New(current + " has the address")
 	}
 	return nil
@@ -177,8 +179,8 @@ func holderWithRole(t *testing.T, role string) string {
 
 	var found string
 	wait.Until(t, time.Minute, "the holder of the address is a "+role, func() error {
-		found = holder(t)
-		out, err := on(found, "pier", "cluster", "status", "-o", "json")
+		found = virtualIPHolder(t)
+		out, err := runOn(found, "pier", "cluster", "status", "-o", "json")
 		if err != nil {
 			return err
 		}
@@ -195,8 +197,8 @@ func holderWithRole(t *testing.T, role string) string {
 		if role != "leader" {
 			leader = startingWith(found)[1]
 		}
-		_, err = on(found, "pier", "cluster", "transfer", leader)
-		return errors.Join(errors.New("the leader had to change"), err)
+		_, err = runOn(found, "pier", "cluster", "transfer", leader)
+		return errors.Join(errors.New("the machine had the wrong role, so a leadership transfer was requested"), err)
 	})
 
 	return found
@@ -231,8 +233,8 @@ func prepareNextImage(t *testing.T) string {
 	return next
 }
 
-// pushAndPull moves the tag "current" to the next image through a healthy node. It returns when that succeeded, when
-// Docker first pushed a new image to the virtual IP address, and when it first pulled the next image from there.
+// pushAndPull moves the tag "current" to the next image through a healthy node. It returns three times: when the tag
+// moved, when Docker first pushed to the virtual IP address, and when Docker first pulled the next image from there.
 func pushAndPull(t *testing.T, healthy, next string) (moved, pushed, pulled time.Time) {
 	t.Helper()
 

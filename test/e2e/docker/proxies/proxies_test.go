@@ -33,11 +33,11 @@ import (
 )
 
 const (
-	password = "a password for the test"
-	patience = 3 * time.Minute
+	password    = "a password for the test"
+	waitTimeout = 3 * time.Minute
 )
 
-// proxies have what each program needs around the manual's text, which takes the place of %s.
+// proxies lists each proxy's command and configuration file. The configuration from the manual replaces the %s.
 var proxies = []struct{ heading, file, command string }{
 	{"nginx", "daemon off; pid pid; events {} http { access_log off; %s }", "/usr/sbin/nginx -e stderr -p . -c config"},
 	{"Caddy", "{\nadmin off\nauto_https disable_redirects\n}\n%s", "caddy run --adapter caddyfile --config config"},
@@ -53,7 +53,7 @@ func must(t *testing.T, err error) {
 
 // Each proxy carries a login, a push and a pull, and still serves pulls with two of the three nodes down. The test
 // changes only addresses and paths in the manual's text.
-func TestProxies(t *testing.T) {
+func TestDocumentedProxiesWork(t *testing.T) {
 	manual, err := os.ReadFile("../../../../docs/guides/proxies.md")
 	must(t, err)
 
@@ -68,7 +68,7 @@ func TestProxies(t *testing.T) {
 			block := regexp.MustCompile("(?s)### " + p.heading + "\n.*?```\\w*\n(.*?)```").FindSubmatch(manual)
 			port, err := claim.Take()
 			if must(t, err); block == nil {
-				t.Fatal("the manual has no configuration")
+				t.Fatal("docs/guides/proxies.md has no configuration for this proxy")
 			}
 
 			nodes := startNodes(t)
@@ -103,7 +103,8 @@ func startNodes(t *testing.T) []*process.Node {
 func startProxy(t *testing.T, dir string, command []string) {
 	proxy := exec.CommandContext(t.Context(), command[0], command[1:]...)
 	proxy.Dir, proxy.Stderr, proxy.Env = dir, t.Output(), append(os.Environ(), "HOME="+dir)
-	proxy.Cancel = func() error { return proxy.Process.Signal(syscall.SIGTERM) } // so that nginx ends its workers
+	// SIGTERM lets nginx stop its worker processes.
+	proxy.Cancel = func() error { return proxy.Process.Signal(syscall.SIGTERM) }
 	proxy.WaitDelay = time.Minute
 	must(t, proxy.Start())
 	t.Cleanup(func() { _ = proxy.Wait() })
@@ -120,13 +121,13 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process
 		},
 	}
 
-	wait.Until(t, patience, "the proxy", func() error {
+	wait.Until(t, waitTimeout, "the proxy is ready", func() error {
 		resp, err := (&http.Client{Transport: transport}).Get("https://registry.lan/readyz")
 		if err != nil {
 			return err
 		}
 		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
-			return fmt.Errorf("it answers %s", resp.Status)
+			return fmt.Errorf("GET /readyz = %s, want 200", resp.Status)
 		}
 		return nil
 	})
@@ -150,7 +151,7 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process
 	}
 	pull()
 
-	wait.Until(t, patience, "all replicas", func() error {
+	wait.Until(t, waitTimeout, "all blobs are replicated", func() error {
 		status, err := nodes[0].Status(t.Context())
 		if status.Copying != nil {
 			return errors.New("the nodes are still copying")
@@ -162,14 +163,14 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process
 	// The node sends this error only after ten seconds, by which time the proxy needs its fallback to reach the node.
 	layer, err := random.Layer(1, types.OCILayer)
 	must(t, err)
-	wait.Until(t, patience, "the last node refuses pushes", func() error {
+	wait.Until(t, waitTimeout, "the last node refuses pushes", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 
 		err := remote.WriteLayer(ref.Context(), layer, remote.WithTransport(transport), login,
 			remote.WithContext(ctx), remote.WithRetryBackoff(remote.Backoff{Steps: 1}))
 		if !strings.Contains(fmt.Sprint(err), "this node reaches no majority") {
-			return errors.Join(errors.New("the push has another result"), err)
+			return errors.Join(errors.New("the push wasn't refused for the lack of a quorum"), err)
 		}
 		return nil
 	})

@@ -16,7 +16,7 @@ import (
 	"pier/test/kit/ports"
 )
 
-// hooks makes the program create a file that is named after the tag, if X-Signature is right.
+// hooks configures the receiver to create a file that is named after the tag, if the X-Signature header is valid.
 const hooks = `[{
 	"id": "deploy", "execute-command": "/usr/bin/touch", "command-working-directory": %q,
 	"pass-arguments-to-command": [{"source": "payload", "name": %q}],
@@ -41,13 +41,13 @@ func TestDebianWebhookChecksTheSignature(t *testing.T) {
 			Name: format, URL: new("http://" + address + "/hooks/deploy"), Format: &format, Secret: new("wrong"),
 			Registry: new("registry.lan"),
 		}))
-		c.Eventually("the program refuses a wrong secret", func() bool {
+		c.Eventually("the receiver refuses a wrong secret", func() bool {
 			result, err := client.TestWebhook.Do(t.Context(), x.Control(), client.WebhookTestRequest{Name: format})
 			return err == nil && strings.Contains(result.Failure, "evaluating hook rules")
 		})
 		c.Must(client.SetWebhook.Run(t.Context(), x.Control(), client.WebhookRequest{Name: format, Secret: new("right")}))
 		c.Must(x.Push(harness.NewImage("team/app", format, 10)))
-		c.Eventually("the program has run its command", func() bool {
+		c.Eventually("the receiver has run its command", func() bool {
 			_, err := os.Stat(filepath.Join(dir, format))
 			return err == nil
 		})

@@ -1,5 +1,6 @@
 engine
-pier_image # The sandbox has no internet access, so TestCompose covers the build from source.
+# The sandbox has no internet access, so TestComposeClusterSurvivesFailures covers the build from source.
+pier_image
 mkdir -p .docker/cli-plugins pier
 ln -s /run/bin/compose-v5 .docker/cli-plugins/docker-compose
 cd pier
