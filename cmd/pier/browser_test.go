@@ -69,13 +69,13 @@ func withProvider(t *testing.T) (server string, provider *oidc.Server) {
 		"--client-id", provider.ClientID, "--client-secret-file", secret,
 		"--scope", "profile", "--scope", "groups", "--all-groups",
 	}, &out, &out) != 0 {
-		t.Fatal(out.String())
+		t.Fatalf("pier provider add failed: %s", out.String())
 	}
 
 	return n.URL(), provider
 }
 
-// startLogin starts `pier login --oidc`. It returns the printed URL, and a function that waits for the end.
+// startLogin starts `pier login --oidc`. It returns the printed URL, and a function that waits for the command to exit.
 func startLogin(t *testing.T, ctx context.Context, args ...string) (address string, end func() (int, string)) {
 	t.Helper()
 
@@ -95,7 +95,7 @@ func startLogin(t *testing.T, ctx context.Context, args ...string) (address stri
 		text.Write(buf[:n])
 		address = found.FindString(text.String())
 		if err != nil && address == "" {
-			t.Fatalf("no address to open: %s", text.String())
+			t.Fatalf("pier login printed no URL to open: %s", text.String())
 		}
 	}
 
@@ -126,6 +126,7 @@ func visit(t *testing.T, address string) (status int, page string) {
 	return resp.StatusCode, string(data)
 }
 
+// query returns the value of a query parameter in a URL.
 func query(t *testing.T, address, name string) string {
 	t.Helper()
 	u, err := url.Parse(address)
@@ -141,7 +142,7 @@ func TestBrowserLogin(t *testing.T) {
 	address, end := startLogin(t, t.Context(), "--server", server)
 	if query(t, address, "code_challenge_method") != "S256" || query(t, address, "state") == "" ||
 		query(t, address, "nonce") == "" {
-		t.Errorf("the browser is sent to %s", address)
+		t.Errorf("the login URL = %s, want an S256 challenge, a state and a nonce", address)
 	}
 
 	back := query(t, address, "redirect_uri")
@@ -152,24 +153,24 @@ func TestBrowserLogin(t *testing.T) {
 		"another path":     strings.TrimSuffix(back, "/callback") + "/",
 	} {
 		if status, page := visit(t, stranger); status/100 != 4 {
-			t.Errorf("%s: %d %s", name, status, page)
+			t.Errorf("a callback with %s = %d %s, want a 4xx status", name, status, page)
 		}
 	}
 
 	if status, page := visit(t, address); status != 200 {
-		t.Errorf("%d %s", status, page)
+		t.Errorf("visiting the login URL = %d %s, want 200", status, page)
 	}
 	if code, said := end(); code != 0 || !strings.Contains(said, "logged in to "+server+" as jane.doe") {
-		t.Fatalf("%d: %s", code, said)
+		t.Fatalf("pier login exited with %d and printed %s, want a login as jane.doe", code, said)
 	}
 
 	var out bytes.Buffer
 	if code := run(t.Context(), []string{"token", "--server", server, "-o", "json"}, &out, &out); code != 0 {
-		t.Fatal(out.String())
+		t.Fatalf("pier token failed: %s", out.String())
 	}
 	var token struct{ User, Token string }
 	if err := json.Unmarshal(out.Bytes(), &token); err != nil || token.User != "jane.doe" {
-		t.Fatalf("%s (%v)", out.String(), err)
+		t.Fatalf("pier token printed %s (%v), want JSON with the user jane.doe", out.String(), err)
 	}
 
 	r, err := http.NewRequestWithContext(t.Context(), "GET", server+"/token?service=pier", nil)
@@ -184,7 +185,7 @@ func TestBrowserLogin(t *testing.T) {
 	}
 	_ = resp.Body.Close()
 	if resp.StatusCode != 200 {
-		t.Errorf("the token as a password: %s", resp.Status)
+		t.Errorf("logging in with the token as the password = %s, want 200", resp.Status)
 	}
 }
 
@@ -199,7 +200,8 @@ func TestBrowserLoginOpensOnlyWebPages(t *testing.T) {
 		var out bytes.Buffer
 		if code := run(t.Context(), []string{"login", "--server", server.URL, "--oidc"}, &out, &out); code != 1 ||
 			!strings.Contains(out.String(), "no valid URL") {
-			t.Errorf("%q: %d %s", page, code, out.String())
+			t.Errorf("with the login page %q, pier exited with %d and printed %s, want 1 and an invalid URL error",
+				page, code, out.String())
 		}
 		server.Close()
 	}
@@ -212,23 +214,23 @@ func TestBrowserLoginFails(t *testing.T) {
 	address, end := startLogin(t, t.Context(), "--server", server, "corp")
 	denied := "?error=access_denied&error_description=not+today&state=" + query(t, address, "state")
 	if status, _ := visit(t, query(t, address, "redirect_uri")+denied); status != 400 {
-		t.Errorf("%d", status)
+		t.Errorf("the callback of a denied login = %d, want 400", status)
 	}
 	if code, said := end(); code != 1 || !strings.Contains(said, "not today") {
-		t.Errorf("%d: %s", code, said)
+		t.Errorf("a denied login exited with %d and printed %s, want 1 and the provider's reason", code, said)
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	_, end = startLogin(t, ctx, "--server", server, "corp")
 	cancel()
 	if code, said := end(); code != cli.ExitInterrupted {
-		t.Errorf("%d: %s", code, said)
+		t.Errorf("an interrupted login exited with %d and printed %s, want ExitInterrupted", code, said)
 	}
 
 	address, end = startLogin(t, t.Context(), "--server", server, "corp")
 	_, _ = visit(t, query(t, address, "redirect_uri")+"?code=stolen&state="+query(t, address, "state"))
 	if code, said := end(); code != 1 || !strings.Contains(said, "log in again") {
-		t.Errorf("%d: %s", code, said)
+		t.Errorf("a login with an invalid code exited with %d and printed %s, want 1 and advice to log in again", code, said)
 	}
 
 	var out bytes.Buffer
@@ -241,7 +243,7 @@ func TestBrowserLoginFails(t *testing.T) {
 	} {
 		out.Reset()
 		if code := run(t.Context(), args, &out, &out); code == 0 || !strings.Contains(out.String(), want) {
-			t.Errorf("%v: %d %s", args, code, out.String())
+			t.Errorf("pier %v exited with %d and printed %q, want a failure with %q", args, code, out.String(), want)
 		}
 	}
 }

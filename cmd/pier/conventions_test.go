@@ -68,7 +68,7 @@ func TestCommandsFollowTheConventions(t *testing.T) {
 			code, _, stderr := runWords(t, path+" nonsense --nonsense")
 			blamesVerb := strings.Contains(stderr, `unknown command "nonsense"`)
 			if code != cli.ExitUsage || blamesVerb != cli.TakesOnlyCommands(cmd) {
-				t.Errorf("an invalid command line exits with %d: %s", code, stderr)
+				t.Errorf("an invalid command line exits with %d, want a usage error that names the mistake: %s", code, stderr)
 			}
 		})
 	}
@@ -142,7 +142,7 @@ func TestConventionTablesNameCommands(t *testing.T) {
 	}
 }
 
-func TestSuggestions(t *testing.T) {
+func TestMistypedCommandsGetSuggestions(t *testing.T) {
 	for line, want := range map[string]string{
 		"cache":                          "did you mean upstream?",
 		"mirrors add --url x":            "did you mean upstream?",

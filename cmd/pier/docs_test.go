@@ -18,12 +18,12 @@ var (
 	flags = regexp.MustCompile(`--[a-z][a-z-]*`)
 )
 
-// known adds the flags of all commands to a set.
-func known(cmd *cobra.Command, into map[string]bool) map[string]bool {
+// collectFlags adds the flags of all commands to a set.
+func collectFlags(cmd *cobra.Command, into map[string]bool) map[string]bool {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { into["--"+f.Name] = true })
 	cmd.PersistentFlags().VisitAll(func(f *pflag.Flag) { into["--"+f.Name] = true })
 	for _, c := range cmd.Commands() {
-		known(c, into)
+		collectFlags(c, into)
 	}
 	return into
 }
@@ -32,7 +32,7 @@ func TestSynonymsNameCommands(t *testing.T) {
 	for word, suggestion := range cli.Synonyms {
 		for other := range strings.SplitSeq(suggestion, " or ") {
 			if _, rest, err := newRoot().Find(strings.Fields(other)); err != nil || len(rest) > 0 {
-				t.Errorf("%s: there is no %q", word, other)
+				t.Errorf("the synonym %s suggests the unknown command %q", word, other)
 			}
 		}
 	}
@@ -41,7 +41,7 @@ func TestSynonymsNameCommands(t *testing.T) {
 // The documents name only commands and flags that exist.
 func TestDocumentedCommandsExist(t *testing.T) {
 	root := newRoot()
-	all, found := known(root, map[string]bool{"--help": true}), 0
+	all, found := collectFlags(root, map[string]bool{"--help": true}), 0
 
 	// The documents name these flags of other programs without their commands.
 	foreign := map[string]bool{
@@ -79,20 +79,20 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			unknown := group && len(rest) > 0 && rest[0] == strings.ToLower(rest[0]) &&
 				!strings.ContainsAny(rest[0], "-…|/[>")
 			if err != nil || unknown {
-				t.Errorf("%s: there is no %q", path, span)
+				t.Errorf("%s mentions the unknown command %q", path, span)
 				continue
 			}
 
 			cmd.InitDefaultHelpFlag()
 			for _, f := range flags.FindAllString(span, -1) {
 				if !group && cmd.Flags().Lookup(f[2:]) == nil && cmd.InheritedFlags().Lookup(f[2:]) == nil || !all[f] {
-					t.Errorf("%s: %q: there is no %s", path, span, f)
+					t.Errorf("%s: %q uses the unknown flag %s", path, span, f)
 				}
 			}
 		}
 	}
 
 	if found < 50 {
-		t.Errorf("only %d commands and flags were found", found)
+		t.Errorf("only %d commands and flags were found in the documents, want at least 50", found)
 	}
 }

@@ -33,7 +33,7 @@ func TestControlCharactersAreRemoved(t *testing.T) {
 		var out bytes.Buffer
 		run(t.Context(), append(args, "--server", server.URL), &out, &out)
 		if !strings.Contains(out.String(), "ünd") || strings.ContainsAny(out.String(), "\x1b\a\r\u009b\u202e\x7f") {
-			t.Errorf("%v shows %q", args, out.String())
+			t.Errorf("pier %v printed %q, want the server's text without control characters", args, out.String())
 		}
 	}
 }

@@ -110,7 +110,7 @@ func setPorts(e *testscript.Env) error {
 
 // await implements the script command `await DIR`, which waits until the node in that data directory accepts pushes.
 func await(ts *testscript.TestScript, _ bool, args []string) {
-	poll(ts, "the node of "+args[0]+" does not get ready", func() bool {
+	poll(ts, "the node of "+args[0]+" didn't become ready", func() bool {
 		// The command runs in this process, because starting one for each attempt would starve the node of CPU time.
 		health := []string{"health", "--push", "--data-dir", ts.MkAbs(args[0])}
 		return run(context.Background(), health, io.Discard, io.Discard) == 0
@@ -145,14 +145,14 @@ func exitCode(ts *testscript.TestScript, _ bool, args []string) {
 		}
 	}
 	if got != want {
-		ts.Fatalf("exit code %s (%v), not %s", got, err, want)
+		ts.Fatalf("pier's exit code = %s (%v), want %s", got, err, want)
 	}
 }
 
 // awaitFile implements the script command `await-file PATH`, which waits until the file exists. Negated with !, the
 // command waits until the file is gone.
 func awaitFile(ts *testscript.TestScript, gone bool, args []string) {
-	poll(ts, args[0]+" does not come", func() bool {
+	poll(ts, "timed out waiting for "+args[0]+" to appear or disappear", func() bool {
 		_, err := os.Stat(ts.MkAbs(args[0]))
 		return (err != nil) == gone
 	})
@@ -163,7 +163,7 @@ func setURL(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(ts.Exec("pier", "cluster", "status", "-o", "json", "--data-dir", args[0]))
 	found := regexp.MustCompile(`"api": "([^"]+)"`).FindStringSubmatch(ts.ReadFile("stdout"))
 	if found == nil {
-		ts.Fatalf("status names no address")
+		ts.Fatalf("the output of pier cluster status contains no API address")
 	}
 	ts.Setenv("URL", args[1]+"://"+found[1])
 	ts.Setenv("ADDRESS", found[1])
@@ -210,7 +210,7 @@ func TestAuditPrintsAllLines(t *testing.T) {
 	var out, warned strings.Builder
 	if code := run(t.Context(), []string{"audit", "--server", server.URL, "-o", "json"}, &out, &warned); code != 0 ||
 		strings.Count(out.String(), "\n") != 2 {
-		t.Errorf("%d: %s", code, out.String())
+		t.Errorf("pier audit exited with %d and printed %s, want 0 and two lines", code, out.String())
 	}
 	if !strings.Contains(warned.String(), "no answer from b, c;") {
 		t.Errorf("no warning of unreachable nodes: %s", warned.String())

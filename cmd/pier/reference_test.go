@@ -15,7 +15,7 @@ var update = flag.Bool("update", false, "write the reference of the commands")
 
 // docs/reference/commands.md is generated: go test ./cmd/pier -run Reference -update
 func TestReferenceIsUpToDate(t *testing.T) {
-	// Some defaults come from variables.
+	// Clear Pier's environment variables, because some defaults come from them.
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "PIER_") {
 			t.Setenv(name, "")
@@ -76,7 +76,7 @@ func (r *reference) writeCommand(cmd *cobra.Command, heading string) {
 	}
 
 	own, common := pflag.NewFlagSet("own", pflag.ContinueOnError), []string{}
-	cmd.InheritedFlags() // adds them to Flags
+	cmd.InheritedFlags() // As a side effect, this call adds the inherited flags to cmd.Flags.
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if c := r.common.Lookup(f.Name); c != nil && c.Usage == f.Usage {
 			common = append(common, "`--"+f.Name+"`")

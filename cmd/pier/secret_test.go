@@ -33,7 +33,7 @@ func TestSecretRotateOutput(t *testing.T) {
 			{Fingerprint: "oldsecretprint", Until: until}},
 	}
 
-	var asked atomic.Int64 // the command asks every 300 ms, and names the nodes after 2 s
+	var asked atomic.Int64 // The command polls every 300 ms, and names the pending nodes after 2 s.
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s := waiting
 		if r.URL.Path == "/api/v1/cluster/secret/status" && asked.Add(1) > 10 {
@@ -53,30 +53,30 @@ func TestSecretRotateOutput(t *testing.T) {
 		t.Helper()
 		for _, line := range lines {
 			if !strings.Contains(out, line) {
-				t.Errorf("%q isn't in\n%s", line, out)
+				t.Errorf("the output lacks %q:\n%s", line, out)
 			}
 		}
 	}
 
 	code, out := pier("cluster", "secret", "status")
 	if code != cli.ExitDegraded {
-		t.Errorf("exit code %d while it waits", code)
+		t.Errorf("the status command exited with %d during a rotation, want ExitDegraded", code)
 	}
 	says(out, "every node has the new secret; switching to it", "waiting for b: it doesn't answer: connection refused",
 		"`pier cluster remove NODE` and erase its disk", "oldsecre  newsecre  done")
 
 	code, out = pier("cluster", "secret", "rotate")
 	if code != 0 {
-		t.Errorf("exit code %d: %s", code, out)
+		t.Errorf("the rotate command exited with %d, want 0: %s", code, out)
 	}
 	says(out, "waiting for b: it",
 		"every node uses the new secret; existing invites are invalid",
 		"the old secret oldsecre is valid until 2026-12-26", "must log in again", "SHA-256 fingerprint\n  cafe")
 	if strings.Contains(out, "waiting for a") || strings.Count(out, "waiting for b") != 1 {
-		t.Errorf("it says too much:\n%s", out)
+		t.Errorf("the output should mention waiting for b once, and never for a:\n%s", out)
 	}
 
 	if code, out = pier("cluster", "secret", "status"); code != 0 {
-		t.Errorf("exit code %d: %s", code, out)
+		t.Errorf("the status command exited with %d after the rotation, want 0: %s", code, out)
 	}
 }

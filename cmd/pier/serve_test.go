@@ -14,7 +14,7 @@ import (
 	"pier/cmd/pier/datadir"
 )
 
-// listener calls heard when a text is written.
+// listener is a log buffer that calls heard once it contains text.
 type listener struct {
 	bytes.Buffer
 	text  string
@@ -53,18 +53,18 @@ func TestServeAfterLeaving(t *testing.T) {
 	select {
 	case <-said:
 	case code := <-ended:
-		t.Fatalf("it ended with code %d, having said:\n%s", code, log)
+		t.Fatalf("pier serve exited with %d, want it to keep running; its log:\n%s", code, log)
 	case <-time.After(time.Minute):
-		t.Fatalf("it doesn't print how to use the node again")
+		t.Fatalf("pier serve didn't print how to rejoin the cluster")
 	}
 
 	select {
 	case code := <-ended:
-		t.Errorf("it ended by itself with code %d", code)
+		t.Errorf("pier serve exited with %d, want it to keep running", code)
 	case <-time.After(200 * time.Millisecond):
 		cancel()
 		if code := <-ended; code != 1 {
-			t.Errorf("told to end, it did with code %d", code)
+			t.Errorf("the interrupted pier serve exited with %d, want 1", code)
 		}
 	}
 }
@@ -77,11 +77,11 @@ func (w stalledWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A node that fails ends, even if nothing reads its log.
+// A node that fails to start exits, even if nothing reads its log.
 func TestExitWithStalledLog(t *testing.T) {
 	stalled := make(stalledWriter)
 	defer close(stalled)
 	if code := run(t.Context(), []string{"serve", "--data-dir", os.DevNull}, io.Discard, stalled); code != 1 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("pier serve with an invalid data directory exited with %d, want 1", code)
 	}
 }

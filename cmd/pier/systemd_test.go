@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// `systemctl start pier` must end, also without a majority, and the next command must find the node. The watchdog
-// must be fed in either case.
-func TestSystemdHearsOfTheStart(t *testing.T) {
+// `systemctl start pier` must return even without a quorum, and the next command must be able to reach the node. The
+// node must also notify systemd's watchdog, with or without a quorum.
+func TestSystemdIsNotifiedOfTheStart(t *testing.T) {
 	for name, flags := range map[string]string{
 		"alone":          "",
 		"first of three": "--join 127.0.0.1:1 --bootstrap-expect 3 --cluster-secret-file secret",
@@ -40,7 +40,7 @@ func TestSystemdHearsOfTheStart(t *testing.T) {
 
 			var out, errs strings.Builder
 			if run(ctx, []string{"cluster", "status", "--data-dir", "data"}, &out, &errs); out.Len() == 0 {
-				t.Errorf("pier cluster status: %s", &errs)
+				t.Errorf("pier cluster status printed no status: %s", &errs)
 			}
 		})
 	}
@@ -55,7 +55,7 @@ func awaitMessage(t *testing.T, systemd net.PacketConn, want string) {
 	for {
 		n, _, err := systemd.ReadFrom(message)
 		if err != nil {
-			t.Fatalf("systemd hasn't heard %s: %v", want, err)
+			t.Fatalf("systemd didn't receive %s: %v", want, err)
 		}
 		if string(message[:n]) == want {
 			return

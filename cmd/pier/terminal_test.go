@@ -62,7 +62,7 @@ func listsFit(ts *testscript.TestScript, _ bool, _ []string) {
 	fit := func(args []string) string {
 		shown := terminalOutput(ts, args)
 		if text.LongestLineLen(shown) > terminalWidth {
-			ts.Fatalf("%v wraps:\n%s", args, shown)
+			ts.Fatalf("the output of pier %v is wider than the terminal:\n%s", args, shown)
 		}
 		return shown
 	}
@@ -91,7 +91,7 @@ func listsFit(ts *testscript.TestScript, _ bool, _ []string) {
 		args := append(strings.Fields(cmd.CommandPath())[1:], arguments[cmd.CommandPath()]...)
 		hasRows := strings.Count(fit(args), "\n") > 1
 		if names := fit(append(args, "-q")); hasRows != (names != "") || strings.ContainsAny(names, " \x1b") {
-			ts.Fatalf("%v -q prints %q", args, names)
+			ts.Fatalf("pier %v -q prints %q, want plain names exactly when the list has rows", args, names)
 		}
 	}
 	visit(newRoot())
@@ -123,13 +123,13 @@ func TestTerminalGetsOnlyOurEscapes(t *testing.T) {
 		shown, err := runInTerminal("cluster", "ls")
 		isClean := strings.Contains(shown, "a forged b") && strings.Contains(shown, "dead?[8m??")
 		if err != nil || !isClean || strings.Count(shown, "\x1b") != c.escapes {
-			t.Errorf("%+v: got %q, %v", c, shown, err)
+			t.Errorf("%+v: output = %q, %v, want sanitized names and %d escape sequences", c, shown, err, c.escapes)
 		}
 	}
 
 	var names strings.Builder
 	if code := run(t.Context(), []string{"cluster", "ls", "-q"}, &names, io.Discard); code != 1 || names.Len() > 0 {
-		t.Errorf("-q exits with %d, and prints %q", code, names.String())
+		t.Errorf("-q with an unsafe name exits with %d and prints %q, want 1 and no output", code, names.String())
 	}
 }
 
@@ -140,7 +140,7 @@ func TestTerminalMeasuresWideCharacters(t *testing.T) {
 		"결제팀  0             -      " + strings.Repeat("가", 25) + "…\n" +
 		"(shortened; -o wide shows everything)\n"
 	if shown, err := runInTerminal("namespace", "ls"); shown != want {
-		t.Errorf("got %v and\n%swant\n%s", err, shown, want)
+		t.Errorf("pier namespace ls (error: %v) printed\n%swant\n%s", err, shown, want)
 	}
 }
 
@@ -152,6 +152,6 @@ func TestQuietIgnoresTheDefaultLimit(t *testing.T) {
 	respondWith(t, page)
 
 	if shown, err := runInTerminal("tag", "ls", "app", "-q"); strings.Count(shown, "app:") != 60 {
-		t.Errorf("got %q, %v", shown, err)
+		t.Errorf("pier tag ls -q printed %q, %v, want all 60 tags", shown, err)
 	}
 }

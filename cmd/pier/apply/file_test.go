@@ -29,7 +29,7 @@ func TestBadFilesAreRefused(t *testing.T) {
 	check := func(text, want string) {
 		_, err := Parse(strings.NewReader(text))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
-			t.Errorf("%.60q: got %v, want %q", text, err, want)
+			t.Errorf("Parse(%.60q) = %v, want an error that contains %q and no secret", text, err, want)
 		}
 	}
 	for text, want := range badFiles {
@@ -39,7 +39,7 @@ func TestBadFilesAreRefused(t *testing.T) {
 	check(strings.Repeat("[", 100_000), "depth")
 }
 
-// A file that is accepted has the same values after it was written and read again.
+// Writing an accepted file and parsing it again preserves its values.
 func FuzzParse(f *testing.F) {
 	for text := range badFiles {
 		f.Add(text)
@@ -61,7 +61,7 @@ func FuzzParse(f *testing.F) {
 
 		again, err := Parse(strings.NewReader(written.String()))
 		if err != nil {
-			t.Fatalf("%v in\n%s", err, &written)
+			t.Fatalf("the written file can't be parsed again: %v\n%s", err, &written)
 		}
 
 		wantSame(t, file.Trust, again.Trust)
@@ -71,8 +71,9 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
+// wantSame checks that the original entries a equal the entries b, which were written and parsed again.
 func wantSame[T any](t *testing.T, a, b []T) {
 	if !slices.EqualFunc(a, b, func(a, b T) bool { return len(differences(a, b)) == 0 }) {
-		t.Errorf("%+v became %+v", a, b)
+		t.Errorf("writing and parsing changed %+v to %+v", a, b)
 	}
 }

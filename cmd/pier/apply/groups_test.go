@@ -23,7 +23,7 @@ func TestCallerStaysInTheAdminGroup(t *testing.T) {
 
 		p.Prune = true
 		if planned := p.groups(); !errors.Is(errors.Join(p.errs...), errOwnAdmin) {
-			t.Errorf("%+v leaves the admin group: got %v, %v", who, planned, p.errs)
+			t.Errorf("%+v leaves the admin group: got %v, %v, want errOwnAdmin", who, planned, p.errs)
 		}
 	}
 }

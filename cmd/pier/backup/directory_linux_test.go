@@ -13,7 +13,7 @@ import (
 )
 
 // The error for a directory that the user can't write to names the user and the remedy.
-func TestUnwritableDirectory(t *testing.T) {
+func TestUnwritableDirectoryErrorNamesTheRemedy(t *testing.T) {
 	empty, used := t.TempDir(), t.TempDir()
 	if err := directory(used).claim(); err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestUnwritableDirectory(t *testing.T) {
 		want := fmt.Sprintf("the user with the ID %d needs to write to %s: .*`chown -R %[1]d ",
 			os.Geteuid(), regexp.QuoteMeta(dir))
 		if err := <-result; !errors.Is(err, fs.ErrPermission) || !regexp.MustCompile(want).MatchString(err.Error()) {
-			t.Errorf("got %v, want %s", err, want)
+			t.Errorf("locking an unwritable directory = %v, want a permission error that matches %s", err, want)
 		}
 	}
 }

@@ -25,6 +25,7 @@ func writePoint(t *testing.T, at files, folder, date string) string {
 	return blobFile(blob)
 }
 
+// wantFiles checks that the named files can still be read.
 func wantFiles(t *testing.T, at files, names ...string) {
 	t.Helper()
 
@@ -47,7 +48,7 @@ func TestUnreadableListOfARenamedBackupStopsExpiry(t *testing.T) {
 
 			err := (&Target{files: at}).Expire(t.Context(), Keep{days: 1}, "")
 			if err == nil || !strings.Contains(err.Error(), "points/audit") {
-				t.Errorf("got %v, want an error that names the folder", err)
+				t.Errorf("Expire = %v, want an error that names the folder points/audit", err)
 			}
 			wantFiles(t, at, blob, old+summaryFile)
 		}

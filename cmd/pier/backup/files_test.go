@@ -24,8 +24,8 @@ import (
 	"pier/internal/disk"
 )
 
-// newBucket returns a path in a bucket of an S3 server that runs until the test ends, and the server's clock. The
-// S3 client finds it through the environment, at a real socket. No test waits for time to pass.
+// newBucket starts an S3 server for the duration of the test, and returns a prefix in its bucket and its clock. The
+// server listens on a real socket, whose address the S3 client reads from the environment.
 func newBucket(t *testing.T) (*bucket, gofakes3.TimeSourceAdvancer) {
 	t.Helper()
 	clock := gofakes3.FixedTimeSource(time.Now())
@@ -46,8 +46,8 @@ func newBucket(t *testing.T) (*bucket, gofakes3.TimeSourceAdvancer) {
 	return b, clock
 }
 
-// Files are whole or absent wherever they are.
-func TestFiles(t *testing.T) {
+// On every kind of backup target, a file is stored either completely or not at all.
+func TestFilesAreWrittenAtomically(t *testing.T) {
 	inBucket, _ := newBucket(t)
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -75,15 +75,16 @@ func TestFiles(t *testing.T) {
 	}
 }
 
+// testFiles checks locking, writing, listing and removal on one backup target.
 func testFiles(t *testing.T, at files) {
 	ctx := t.Context()
 	locked, unlock, err := at.lock(ctx)
 	if err != nil || locked.Err() != nil {
-		t.Fatal(err, locked.Err())
+		t.Fatalf("lock = %v with the context error %v, want neither error", err, locked.Err())
 	}
 
 	if _, _, err := at.lock(ctx); err == nil || !strings.Contains(err.Error(), "another backup is writing to") {
-		t.Errorf("a second writer: %v", err)
+		t.Errorf("locking a locked target = %v, want an error about another backup", err)
 	}
 
 	broken := errors.New("broken")
@@ -99,7 +100,7 @@ func testFiles(t *testing.T, at files) {
 				t.Errorf("write %d bytes: %v, want an error", size, err)
 			}
 			if _, err := read(ctx, at, "blobs/sha256/broken"); !errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("read %d bytes that weren't stored: %v", size, err)
+				t.Errorf("reading after a failed write of %d bytes = %v, want fs.ErrNotExist", size, err)
 			}
 		}
 
@@ -107,7 +108,7 @@ func testFiles(t *testing.T, at files) {
 			t.Fatal(err)
 		}
 		if got, err := read(ctx, at, "blobs/sha256/whole"); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("read %d of %d bytes: %v", len(got), size, err)
+			t.Errorf("read %d bytes, want the %d that were written (error: %v)", len(got), size, err)
 		}
 		if got, err := listFolder(ctx, at, "blobs/sha256"); err != nil || got["whole"] != int64(size) {
 			t.Errorf("a file of %d bytes is listed as %v: %v", size, got, err)
@@ -115,7 +116,7 @@ func testFiles(t *testing.T, at files) {
 	}
 
 	if got, err := listFolder(ctx, at, "blobs"); err != nil || len(got) == 0 {
-		t.Errorf("the folders are %v, %v", got, err)
+		t.Errorf("the listing of blobs = %v, %v, want at least one folder", got, err)
 	}
 
 	if err := at.remove(ctx, "blobs/sha256/"); err != nil {
@@ -129,7 +130,7 @@ func testFiles(t *testing.T, at files) {
 		t.Error(err)
 	}
 	if _, err := read(ctx, at, "blobs/sha256/whole"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a removed file: %v", err)
+		t.Errorf("reading a removed file = %v, want fs.ErrNotExist", err)
 	}
 
 	if err := unlock(); err != nil {
@@ -143,8 +144,8 @@ func testFiles(t *testing.T, at files) {
 	}
 }
 
-// A killed writer to a bucket blocks others for some minutes. One that was paused for so long stops.
-func TestBucketAfterAKill(t *testing.T) {
+// The bucket lock of a killed backup expires after lockTTL. A backup that was only paused can't renew it afterwards.
+func TestBucketLockOfKilledBackupExpires(t *testing.T) {
 	b, clock := newBucket(t)
 	killed, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -154,7 +155,7 @@ func TestBucketAfterAKill(t *testing.T) {
 
 	left, err := listFolder(t.Context(), b, locksFolder)
 	if err != nil || len(left) != 1 {
-		t.Fatalf("the writers are %v, %v", left, err)
+		t.Fatalf("lock files = %v, %v, want one", left, err)
 	}
 
 	key := b.Key(blobFile(digest.FromString("x")))
@@ -171,16 +172,16 @@ func TestBucketAfterAKill(t *testing.T) {
 
 	for own := range left {
 		if b.renew(t.Context(), locksFolder+"/"+own) == nil {
-			t.Error("a paused writer goes on")
+			t.Error("a paused backup renewed its expired lock")
 		}
 	}
 	for upload := range b.ListIncompleteUploads(t.Context(), b.Bucket, b.Path, true) {
-		t.Errorf("an upload is left: %v", upload)
+		t.Errorf("the incomplete upload %v wasn't aborted", upload)
 	}
 }
 
-// Whoever else can write to the directory can't lead a backup, which may run as root, to other files.
-func TestLinksOutOfADirectory(t *testing.T) {
+// A backup may run as root, so it must not follow symbolic links that another user has placed in its directory.
+func TestLinksOutOfTheDirectoryAreNotFollowed(t *testing.T) {
 	ctx, at, outside := t.Context(), directory(t.TempDir()), directory(t.TempDir())
 	_, unlock, err := at.lock(ctx)
 	err = errors.Join(err, unlock(), write(ctx, outside, "file", []byte("kept")), at.remove(ctx, "points/"),
@@ -195,11 +196,11 @@ func TestLinksOutOfADirectory(t *testing.T) {
 		"remove a file of another folder": at.remove(ctx, "points/file"),
 	} {
 		if err == nil {
-			t.Errorf("%s: it succeeded", what)
+			t.Errorf("%s: succeeded, want an error", what)
 		}
 	}
 
-	if err := write(ctx, at, "blobs/sha256/a", nil); err != nil { // it replaces the link
+	if err := write(ctx, at, "blobs/sha256/a", nil); err != nil { // The write replaces the link.
 		t.Error(err)
 	}
 
@@ -212,33 +213,34 @@ func TestLinksOutOfADirectory(t *testing.T) {
 
 	files, err := listFolder(ctx, outside, ".")
 	if err != nil || len(files) != 1 || files["file"] != 4 {
-		t.Errorf("the other folder has %v, %v", files, err)
+		t.Errorf("the outside directory contains %v, %v, want only its original file of 4 bytes", files, err)
 	}
 }
 
-// endless has files without an end.
+// endless is a backup target in which every file is infinitely long.
 type endless struct{ files }
 
 func (endless) open(context.Context, string) (io.ReadCloser, error) { return os.Open("/dev/zero") }
 
-// A node reads its blob source's list of recipients. The server can't fill the node's memory with it.
-func TestEndlessFiles(t *testing.T) {
+// A node reads the list of recipients from its blob source. A malicious server must not exhaust its memory that way.
+func TestEndlessRecipientsFileIsRefused(t *testing.T) {
 	err := (&Target{files: endless{}}).ReadBlob(t.Context(), "", io.Discard)
 	if err == nil || !strings.Contains(err.Error(), "recipients is too large") {
-		t.Error(err)
+		t.Errorf("ReadBlob = %v, want an error that the list of recipients is too large", err)
 	}
 }
 
 // A file with an unreadable sector counts as damaged, so that the next backup replaces it and a restore leaves it out.
-func TestUnreadableFile(t *testing.T) {
+func TestUnreadableFileCountsAsDamaged(t *testing.T) {
 	_, err := read(t.Context(), directory("/proc/self"), "mem") // Linux can't read its first page
 	if !errors.Is(err, syscall.EIO) || !errors.Is(err, ErrDamaged) {
-		t.Error(err)
+		t.Errorf("reading an unreadable file = %v, want both EIO and ErrDamaged", err)
 	}
 }
 
-// Old backups make room in a target that has reached a quota, wherever it is.
-func TestFullTargets(t *testing.T) {
+// Quota errors from both file systems and S3 mean that the target is full, so that old backups are deleted to free
+// space.
+func TestQuotaErrorsCountAsFull(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 		_, _ = io.WriteString(w, "<Error><Code>QuotaExceeded</Code></Error>")
@@ -256,7 +258,7 @@ func TestFullTargets(t *testing.T) {
 
 	for _, err := range []error{&fs.PathError{Err: syscall.EDQUOT}, write(t.Context(), b, "file", []byte("content"))} {
 		if !isFull(fmt.Errorf("copy a layer: %w", err)) {
-			t.Errorf("%v doesn't count as full", err)
+			t.Errorf("isFull(%v) = false, want true", err)
 		}
 	}
 }

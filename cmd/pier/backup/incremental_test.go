@@ -20,6 +20,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// applyCommands applies commands to the state as one batch, and commits them.
 func applyCommands(t *testing.T, state *fsm.Machine, commands ...fsm.Command) {
 	t.Helper()
 
@@ -36,6 +37,7 @@ func applyCommands(t *testing.T, state *fsm.Machine, commands ...fsm.Command) {
 	must(t, state.Commit())
 }
 
+// numberedManifest returns a command that pushes a distinct manifest with the tag n.
 func numberedManifest(n int) fsm.PutManifest {
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"manifests":[],"annotations":{"n":"%d"}}`, n)
 	tags := []oci.Tag{oci.Tag(strconv.Itoa(n))}
@@ -48,7 +50,7 @@ func numberedManifest(n int) fsm.PutManifest {
 // A layout is reused only while both its repository and its files are unchanged.
 func TestLayoutReuse(t *testing.T) {
 	for _, manifests := range []int{2, 10} {
-		dir, state := begin(t)
+		dir, state := newDirAndState(t)
 		for n := range manifests {
 			applyCommands(t, state, numberedManifest(n))
 		}
@@ -66,7 +68,8 @@ func TestLayoutReuse(t *testing.T) {
 			must(t, r.writeLayouts(t.Context(), state.State, dir))
 
 			if reused != wantReuse || r.point.NewFiles != wantNewFiles {
-				t.Errorf("after %s: reused is %t, with %d new files", after, reused, r.point.NewFiles)
+				t.Errorf("after %s: layout reused = %t with %d new files, want %t with %d",
+					after, reused, r.point.NewFiles, wantReuse, wantNewFiles)
 			}
 			for n := range manifests {
 				if !r.known.get(numberedManifest(n).Digest).listed {

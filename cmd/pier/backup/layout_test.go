@@ -20,8 +20,8 @@ import (
 	"pier/test/kit/image"
 )
 
-// begin returns a locked directory for backups, and an empty state.
-func begin(t *testing.T) (directory, *fsm.Machine) {
+// newDirAndState returns a locked directory for backups, and an empty state.
+func newDirAndState(t *testing.T) (directory, *fsm.Machine) {
 	t.Helper()
 	dir := directory(t.TempDir())
 	_, unlock, err := dir.lock(t.Context())
@@ -38,10 +38,10 @@ func begin(t *testing.T) (directory, *fsm.Machine) {
 }
 
 // A client may nest indexes as deeply as it likes. That must not stop a backup, or keep other images out of the layout.
-func TestDeepManifests(t *testing.T) {
-	defer debug.SetMaxStack(debug.SetMaxStack(256 << 10)) // a recursion ends the test
+func TestDeeplyNestedIndexesDoNotStopABackup(t *testing.T) {
+	defer debug.SetMaxStack(debug.SetMaxStack(256 << 10)) // Unbounded recursion overflows this small stack.
 
-	dir, state := begin(t)
+	dir, state := newDirAndState(t)
 	const depth = 2000
 	var d digest.Digest
 	var entries []*raft.Log
@@ -70,16 +70,16 @@ func TestDeepManifests(t *testing.T) {
 	top, _ := state.ResolveTag("a", "within-the-limit")
 	r.known.set(top, fileStatus{size: 1, listed: true}) // A client has also pushed this index as a blob.
 	if err := r.writeLayouts(t.Context(), state.State, dir); err != nil || len(r.known.binary) != inspect.MaxDepth+1 {
-		t.Errorf("it has %d manifests: %v", len(r.known.binary), err)
+		t.Errorf("writeLayouts saw %d manifests (error: %v), want %d", len(r.known.binary), err, inspect.MaxDepth+1)
 	}
 	if got := strings.Join(r.notInLayouts, " "); got != "a:1" {
 		t.Errorf("reported %q as left out, want a:1", got)
 	}
 }
 
-// An index may list a signature that was deleted. Another repository with the same index keeps it.
-func TestDeletedSignature(t *testing.T) {
-	dir, state := begin(t)
+// Two repositories share an index that lists a signature. If one deletes the signature, the other's is still backed up.
+func TestSignatureDeletedInOneRepositoryIsBackedUp(t *testing.T) {
+	dir, state := newDirAndState(t)
 	put := func(repo oci.Repo, mediaType, body string) fsm.PutManifest {
 		return fsm.PutManifest{
 			Repo: repo, Digest: digest.FromString(body), MediaType: mediaType, Body: []byte(body), Tags: []oci.Tag{"1"},
@@ -110,7 +110,7 @@ func TestDeletedSignature(t *testing.T) {
 
 // `oras cp --recursive` finds only the referrers that index.json lists.
 func TestLayoutHasReferrers(t *testing.T) {
-	dir, state := begin(t)
+	dir, state := newDirAndState(t)
 
 	// Each manifest refers to the one before it, and only the first one has a tag.
 	var chain []v1.Descriptor

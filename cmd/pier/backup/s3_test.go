@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Each part of an S3 address is used or refused.
+// No part of an S3 address is silently ignored: it either takes effect or causes an error.
 func TestS3Address(t *testing.T) {
 	for _, x := range []struct{ target, general, forS3, want string }{
 		{"s3://b/p", "", "", "https://s3.amazonaws.com"},
@@ -29,7 +29,7 @@ func TestS3Address(t *testing.T) {
 		}
 
 		if !strings.HasPrefix(got, x.want) || strings.Contains(got, "secret@") {
-			t.Errorf("%+v: %s", x, got)
+			t.Errorf("openBucket for %+v = %q, want the prefix %q and no password", x, got, x.want)
 		}
 	}
 }

@@ -75,7 +75,7 @@ func TestUploadOfTheWrongSizeLeavesNothing(t *testing.T) {
 
 	for _, size := range []int64{0, s3.MinPart, s3.MinPart + 2} {
 		if err := b.write(t.Context(), "file", size, fill); !errors.Is(err, s3.ErrSize) {
-			t.Errorf("size %d: got %v, want %v", size, err, s3.ErrSize)
+			t.Errorf("writing with the wrong size %d = %v, want %v", size, err, s3.ErrSize)
 		}
 	}
 
@@ -83,6 +83,6 @@ func TestUploadOfTheWrongSizeLeavesNothing(t *testing.T) {
 		t.Errorf("read the file: got %v, want %v", err, fs.ErrNotExist)
 	}
 	for upload := range b.ListIncompleteUploads(t.Context(), b.Bucket, b.Path, true) {
-		t.Errorf("an upload is left: %v", upload)
+		t.Errorf("the incomplete upload %v wasn't aborted", upload)
 	}
 }

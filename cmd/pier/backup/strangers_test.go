@@ -29,6 +29,7 @@ func eachTarget(t *testing.T, test func(t *testing.T, at files)) {
 	}
 }
 
+// writeAll writes the same content to each of the named files.
 func writeAll(t *testing.T, at files, content string, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -38,6 +39,7 @@ func writeAll(t *testing.T, at files, content string, names ...string) {
 	}
 }
 
+// claim marks a target as Pier's by locking and unlocking it.
 func claim(t *testing.T, at files) error {
 	_, unlock, err := at.lock(t.Context())
 	if err != nil {
@@ -51,12 +53,12 @@ func TestTargetWithOtherFilesIsRefused(t *testing.T) {
 		writeAll(t, at, stranger.Content, "images/vm.qcow2")
 		err := claim(t, at)
 		if foreign, ok := errors.AsType[*disk.ForeignError](err); !ok || foreign.File != "images/vm.qcow2" {
-			t.Errorf("%v, want an error that names the file", err)
+			t.Errorf("claiming a target with a foreign file = %v, want a ForeignError that names the file", err)
 		}
 		if names, err := listFolder(t.Context(), at, ""); err != nil || len(names) != 1 {
-			t.Errorf("the refused target has %v, %v", names, err)
+			t.Errorf("the refused target has %v, %v, want only the foreign folder", names, err)
 		}
-		writeAll(t, at, "", string(disk.BackupMark)) // as the error advises
+		writeAll(t, at, "", string(disk.BackupMark)) // Create the marker file, as the error advises.
 		if err := claim(t, at); err != nil {
 			t.Error(err)
 		}
@@ -71,7 +73,7 @@ func TestNeighboursOfAPrefixDontCount(t *testing.T) {
 	}
 }
 
-// The folder blobs may be a link to another disk. Other programs have blobs with the same names.
+// The blobs folder may be a symbolic link, but not to another program's blobs, whose names look the same.
 func TestLinkToOtherBlobsIsRefused(t *testing.T) {
 	at, other := directory(t.TempDir()), t.TempDir()
 	stranger.Files(t, other, "sha256/"+digest.FromString("other").Encoded())
@@ -79,11 +81,11 @@ func TestLinkToOtherBlobsIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, ok := errors.AsType[*disk.ForeignError](claim(t, at)); !ok {
-		t.Error("the link is accepted")
+		t.Error("a link to another program's blobs didn't cause a ForeignError")
 	}
 }
 
-// A second target gets the blobs of the first neither by a link nor as the directory above them.
+// A second backup target can't share the first one's blobs folder, either by linking to it or by being its parent.
 func TestLinkedBlobsHaveOneOwner(t *testing.T) {
 	first, second, above := directory(t.TempDir()), directory(t.TempDir()), directory(t.TempDir())
 	blobs := above.at("blobs")
@@ -94,7 +96,7 @@ func TestLinkedBlobsHaveOneOwner(t *testing.T) {
 	}
 	for _, at := range []directory{second, above} {
 		if _, ok := errors.AsType[*disk.ForeignError](claim(t, at)); !ok {
-			t.Errorf("%s is accepted", at)
+			t.Errorf("claiming %s, which shares another target's blobs, didn't cause a ForeignError", at)
 		}
 	}
 }
@@ -140,16 +142,16 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 
 		for _, name := range own {
 			if _, err := read(t.Context(), at, name); !errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("%s stays: %v", name, err)
+				t.Errorf("reading the expired file %s = %v, want fs.ErrNotExist", name, err)
 			}
 		}
 		for _, name := range others {
 			if got, err := read(t.Context(), at, name); string(got) != stranger.Content {
-				t.Errorf("%s has %q, %v", name, got, err)
+				t.Errorf("the foreign file %s = %q, %v, want it unchanged", name, got, err)
 			}
 		}
 		if names, err := listFolder(t.Context(), at, "points"); err != nil || len(names) != 5 {
-			t.Errorf("points has %v, want all but the unfinished one; %v", names, err)
+			t.Errorf("the points folder contains %v (error: %v), want everything but the unfinished backup", names, err)
 		}
 	})
 }
@@ -174,12 +176,12 @@ func TestLockKeepsOtherObjectsAndUploads(t *testing.T) {
 		t.Error(err)
 	}
 	if left, err := b.ListMultipartUploads(t.Context(), b.Bucket, b.Path, "", "", "", 10); len(left.Uploads) != 1 {
-		t.Errorf("the uploads are %v, %v", left.Uploads, err)
+		t.Errorf("incomplete uploads = %v, %v, want the foreign upload to remain", left.Uploads, err)
 	}
 }
 
 func TestLayoutsKeepOtherFiles(t *testing.T) {
-	dir, state := begin(t)
+	dir, state := newDirAndState(t)
 	stranger.Files(t, dir.at("images"), "vm.qcow2", "holidays/1.jpg", "exported/index.json", "exported/oci-layout")
 	for _, name := range []string{"deleted", "annotated", "exported", "vm.qcow2"} {
 		if err := dir.layout(t.Context(), path.Join("images", name), []byte("old")); err != nil {
@@ -199,25 +201,25 @@ func TestLayoutsKeepOtherFiles(t *testing.T) {
 
 	for _, name := range []string{"images/deleted", "images/annotated/index.json"} {
 		if _, err := os.Lstat(dir.at(name)); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%s stays: %v", name, err)
+			t.Errorf("Lstat of the obsolete %s = %v, want fs.ErrNotExist", name, err)
 		}
 	}
 }
 
-// A user's copy of a layout has the mark too. It is neither replaced nor removed.
+// A user's copy of a layout also contains Pier's marker file, but it must be neither replaced nor removed.
 func TestCopyOfALayoutStays(t *testing.T) {
-	dir, state := begin(t)
+	dir, state := newDirAndState(t)
 	err := errors.Join(dir.layout(t.Context(), "images/app", []byte("old")),
 		os.Rename(dir.at("images/app"), dir.at("images/saved")),
 		dir.layout(t.Context(), "images/saved", []byte("new")), (&run{to: dir}).writeLayouts(t.Context(), state.State, dir))
 	if index, failed := read(t.Context(), dir, "images/saved/index.json"); err != nil || string(index) != "old" {
-		t.Errorf("the index is %q: %v, %v", index, err, failed)
+		t.Errorf("the copy's index = %q (errors: %v, %v), want it unchanged", index, err, failed)
 	}
 }
 
 func TestWritesKeepLinkedFiles(t *testing.T) {
 	for _, link := range stranger.Links() {
-		dir, _ := begin(t)
+		dir, _ := newDirAndState(t)
 		link(t, dir.at("blobs/sha256/a"))
 		link(t, dir.at("blobs/sha256/a"+disk.TempSuffix))
 		writeAll(t, dir, "new", "blobs/sha256/a")

@@ -37,7 +37,8 @@ func TestConfirmationWithoutATerminal(t *testing.T) {
 		code, _ := ExitStatus(t.Context(), err)
 
 		if proceeds != test.proceeds || code != test.code || !strings.HasSuffix(out.String(), test.printed) {
-			t.Errorf("%s: got %t and the exit code %d after %q", name, proceeds, code, out.String())
+			t.Errorf("%s: Confirm = %t with exit code %d and output %q, want %t, %d and the suffix %q",
+				name, proceeds, code, out.String(), test.proceeds, test.code, test.printed)
 		}
 	}
 }

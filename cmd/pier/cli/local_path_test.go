@@ -19,7 +19,7 @@ func TestDestinationIsNotGuessed(t *testing.T) {
 		"pier-2026-12-29T03:00", "2026-12-29T03:00:00+01:00",
 	} {
 		if err := CheckDestination(path); err != nil {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("CheckDestination(%s) = %v, want no error", path, err)
 		}
 	}
 }

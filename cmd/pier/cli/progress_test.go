@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestProgress(t *testing.T) {
+func TestProgressFitsTheTerminalWidth(t *testing.T) {
 	for columns, want := range map[int]string{
 		0: " 25 %  1 of 4 tags?[2J\n100 %  all\n",
 		40: "\r[=====               ]  25 %  1 of 4 ta\r[====================] 100 %  all      \r" +
@@ -19,7 +19,7 @@ func TestProgress(t *testing.T) {
 		p.Update(5, 4, "all")
 		p.Clear()
 		if out.String() != want {
-			t.Errorf("%d columns: got %q, want %q", columns, out.String(), want)
+			t.Errorf("progress output with %d columns = %q, want %q", columns, out.String(), want)
 		}
 	}
 }
@@ -34,7 +34,7 @@ func TestProgressOfUnknownLength(t *testing.T) {
 		stop()
 
 		if want := "searching (10s)\nsearching (20s)\n"; out.String() != want {
-			t.Errorf("got %q, want %q", out.String(), want)
+			t.Errorf("progress output = %q, want %q", out.String(), want)
 		}
 	})
 }
@@ -51,7 +51,7 @@ func TestProgressEstimatesEachStep(t *testing.T) {
 		}
 
 		if want := " 50 %  x\n 60 %  x, 40s left\n 10 %  x\n 20 %  x, 1m20s left\n100 %  x\n"; out.String() != want {
-			t.Errorf("got %q, want %q", out.String(), want)
+			t.Errorf("progress output = %q, want %q", out.String(), want)
 		}
 	})
 }

@@ -36,7 +36,7 @@ func TestSchemeOfABareHost(t *testing.T) {
 
 		s := &Session{Output: Output{Cmd: cmd}, Server: test.host}
 		if err := s.prepareServer(); err != nil || s.Server != test.want+"://"+test.host {
-			t.Errorf("%s: got %s, %v", test.name, s.Server, err)
+			t.Errorf("%s: server URL = %s, %v, want the scheme %s", test.name, s.Server, err, test.want)
 		}
 	}
 }

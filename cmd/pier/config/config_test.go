@@ -14,6 +14,7 @@ import (
 
 var update = flag.Bool("update", false, "write the reference of the settings")
 
+// load calls Load with the given YAML text, environment variables and command-line arguments.
 func load(t *testing.T, file string, env []string, args ...string) (Config, error) {
 	t.Helper()
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
@@ -31,7 +32,7 @@ func load(t *testing.T, file string, env []string, args ...string) (Config, erro
 	return Load(flags, env)
 }
 
-func TestPrecedence(t *testing.T) {
+func TestFlagsOverrideVariablesWhichOverrideTheFile(t *testing.T) {
 	file := "name: file\nreplicas: 3\nlisten: 127.0.0.1:1\njoin:\n  - a:1\n  - b:2\ndisk-reserve: 10GiB\n"
 	cfg, err := load(t, file, []string{"PIER_NAME=variable", "PIER_REPLICAS=2", "HOME=/x"}, "--name", "flag")
 	if err != nil {
@@ -39,26 +40,26 @@ func TestPrecedence(t *testing.T) {
 	}
 	if cfg.Name != "flag" || cfg.Replicas != 2 || cfg.Listen != "127.0.0.1:1" || len(cfg.Join) != 2 ||
 		cfg.DiskReserve.Bytes != 10<<30 {
-		t.Errorf("%+v", cfg)
+		t.Errorf("config = %+v, want the name from the flag, replicas from the variable and the rest from the file", cfg)
 	}
 	if cfg.RepairDelay != 15*time.Minute {
-		t.Errorf("the default is gone: %v", cfg.RepairDelay)
+		t.Errorf("repair-delay = %v, want the default of 15m", cfg.RepairDelay)
 	}
 }
 
 func TestKeysMayHaveUnderscores(t *testing.T) {
 	if cfg, err := load(t, "data_dir: /a\n", nil); err != nil || cfg.DataDir != "/a" {
-		t.Errorf("got %q, %v", cfg.DataDir, err)
+		t.Errorf("the data directory from data_dir = %q, %v, want /a", cfg.DataDir, err)
 	}
 
 	_, err := load(t, "data_dir: /a\ndata-dir: /b\n", nil)
 	if err == nil || !strings.Contains(err.Error(), "already set") {
-		t.Errorf("both spellings in one file: %v", err)
+		t.Errorf("both spellings in one file: %v, want an error that the key is already set", err)
 	}
 }
 
-// Values of the file that a variable or a flag changes are reported.
-func TestOverrides(t *testing.T) {
+// Load reports each value in the file that a variable or a flag overrides.
+func TestOverriddenValuesAreReported(t *testing.T) {
 	cfg, err := load(t, "name: file\ndata-dir: /large\nreplicas: 3\n",
 		[]string{"PIER_DATA_DIR=/small", "PIER_REPLICAS=3", "PIER_UI=false"}, "--name", "flag")
 	var got []string
@@ -66,12 +67,12 @@ func TestOverrides(t *testing.T) {
 		got = append(got, o.By+" "+o.Ignored+" "+o.Value)
 	}
 	if err != nil || strings.Join(got, ", ") != "--name file flag, PIER_DATA_DIR /large /small" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("overrides = %q, %v, want those by --name and PIER_DATA_DIR", got, err)
 	}
 }
 
 // A setting that would have no effect is refused.
-func TestNothingIsIgnored(t *testing.T) {
+func TestIneffectiveSettingsAreRefused(t *testing.T) {
 	for _, variable := range []string{
 		"PIER_PUBLIC_URL=https://a.lan/registry", "PIER_PUBLIC_URL=https://a.lan?x", "PIER_PUBLIC_URL=https://a.lan/#x",
 		"PIER_ACME_EMAIL=me@a.example", "PIER_ACME_CA_FILE=ca", "PIER_ACME_DIRECTORY=https://ca.lan",
@@ -79,7 +80,7 @@ func TestNothingIsIgnored(t *testing.T) {
 	} {
 		name, _, _ := strings.Cut(variable, "=")
 		if _, err := load(t, "", []string{variable}); err == nil || !strings.HasPrefix(err.Error(), name+": ") {
-			t.Errorf("%s: %v", variable, err)
+			t.Errorf("Load with %s = %v, want an error that starts with the variable's name", variable, err)
 		}
 	}
 
@@ -88,7 +89,7 @@ func TestNothingIsIgnored(t *testing.T) {
 		"hostnames: [a.lan, '2001:db8::1']\n": true,
 	} {
 		if _, err := load(t, file, nil); (err == nil) != valid {
-			t.Errorf("%q: %v", file, err)
+			t.Errorf("Load of the file %q = %v, want success: %t", file, err, valid)
 		}
 	}
 }
@@ -97,22 +98,22 @@ func TestInvalidSettings(t *testing.T) {
 	_, err := load(t, "colour: blue\nmax-voters: many\n", []string{"PIER_REPLICASS=3", "PIER_UPLOAD_TTL=soon"},
 		"--replication-rate", "fast")
 	if err == nil {
-		t.Fatal("it was taken")
+		t.Fatal("Load accepted unknown and malformed settings")
 	}
 	for _, want := range []string{"colour", "max-voters", "PIER_REPLICASS", "PIER_UPLOAD_TTL", "--replication-rate"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in:\n%v", want, err)
+			t.Errorf("the error doesn't mention %s:\n%v", want, err)
 		}
 	}
 
 	_, err = load(t, "", nil, "--listen", "5000", "--bootstrap-expect", "3", "--write-quorum", "3", "--replicas", "2",
 		"--log-level", "loud", "--max-voters", "0")
 	if err == nil {
-		t.Fatal("it was taken")
+		t.Fatal("Load accepted invalid settings")
 	}
 	for _, want := range []string{"listen:", "bootstrap-expect:", "write-quorum:", "log-level:", "max-voters:"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in:\n%v", want, err)
+			t.Errorf("the error doesn't mention %s:\n%v", want, err)
 		}
 	}
 }
@@ -124,7 +125,7 @@ func TestAllProblemsAtOnce(t *testing.T) {
 		"--max-voters", "0", "--disk-reserve", "NaN%", "--replication-rate", "15EiB",
 		"--bootstrap-expect", "9", "--cluster-listen", "a:b", "--repair-delay", "-1s")
 	if err == nil {
-		t.Fatal("it was taken")
+		t.Fatal("Load accepted invalid settings")
 	}
 
 	wants := []string{
@@ -140,13 +141,13 @@ func TestAllProblemsAtOnce(t *testing.T) {
 	}
 	for _, want := range wants {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing of %q in:\n%v", want, err)
+			t.Errorf("the error doesn't contain %q:\n%v", want, err)
 		}
 	}
 
-	// bootstrap-expect has two problems
+	// The extra line is a second problem with bootstrap-expect.
 	if got := strings.Count(err.Error(), "\n") + 1; got != len(wants)+1 {
-		t.Errorf("%d problems, not %d:\n%v", got, len(wants)+1, err)
+		t.Errorf("Load reported %d problems, want %d:\n%v", got, len(wants)+1, err)
 	}
 }
 
@@ -193,17 +194,17 @@ func TestSettingsRoundTrip(t *testing.T) {
 	cfg := Default()
 	for _, s := range cfg.Settings() {
 		if err := s.Set(s.String()); err != nil {
-			t.Errorf("%s: %v", s.Name, err)
+			t.Errorf("the setting %s rejects its own default: %v", s.Name, err)
 		}
 		if seen[s.Name] || s.Help == "" {
-			t.Errorf("%s: twice, or without help", s.Name)
+			t.Errorf("the setting %s is defined twice or has no help text", s.Name)
 		}
 		seen[s.Name] = true
 	}
 	cfg = Default()
 	if err := cfg.DiskReserve.UnmarshalText([]byte("7%")); err != nil || cfg.DiskReserve.Share != 0.07 ||
 		cfg.DiskReserve.String() != "7%" {
-		t.Errorf("%+v %v", cfg.DiskReserve, err)
+		t.Errorf("parsing a disk reserve of 7%% = %+v, %v, want a share of 0.07 that prints as 7%%", cfg.DiskReserve, err)
 	}
 }
 
@@ -217,7 +218,7 @@ func TestFlagSyntax(t *testing.T) {
 	}
 	if !cfg.Access.InsecureHTTP || !cfg.Access.MetricsPublic || cfg.AccessLog || cfg.Listen != "0.0.0.0:2" ||
 		len(cfg.Access.Hostnames) != 3 {
-		t.Errorf("%+v", cfg)
+		t.Errorf("config = %+v, want the three booleans as given, the last --listen and three host names", cfg)
 	}
 
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
@@ -238,7 +239,7 @@ func TestServiceDataDir(t *testing.T) {
 		{example, "PIER_DATA_DIR=data", ""}, {example, "PIER_CONFIG=", ""},
 	} {
 		if got := ServiceDataDir(c.file, []string{c.variable}); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("ServiceDataDir(%s) with %s = %q, want %q", c.file, c.variable, got, c.want)
 		}
 	}
 }

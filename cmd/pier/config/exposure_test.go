@@ -9,7 +9,7 @@ func TestIsLoopback(t *testing.T) {
 		"10.0.0.1:5000": false, "registry.lan:5000": false, "localhost.evil:5000": false,
 	} {
 		if IsLoopback(address) != want {
-			t.Errorf("%q is this machine's alone: %v", address, !want)
+			t.Errorf("IsLoopback(%q) = %t, want %t", address, !want, want)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"pier/api/certs"
 )
 
-// Invalid combinations of access settings are refused under the right name.
+// Invalid combinations of access settings are refused, and the error names the setting at fault.
 func TestAccessSettings(t *testing.T) {
 	acme := Access{TLS: certs.ModeACME, Hostnames: []string{"registry.example"}, ACMEDirectory: LetsEncrypt,
 		ACMEEmail: "ops@example.org", HTTPListen: ":80"}
@@ -20,7 +20,7 @@ func TestAccessSettings(t *testing.T) {
 
 	for name, x := range map[string]struct {
 		access Access
-		bad    string // the refused setting, or none
+		bad    string // the setting at fault, or "" if the combination is valid
 	}{
 		"nothing": {Access{}, ""},
 		"auto":    {Access{TLS: "auto", TLSClientCA: "ca", HTTPListen: "127.0.0.1:80"}, ""},
@@ -71,21 +71,21 @@ func TestAccessSettings(t *testing.T) {
 			want = nil
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("%s: problems of %q, want %q", name, got, want)
+			t.Errorf("%s: refused settings = %q, want %q", name, got, want)
 		}
 	}
 
 	if got := (Access{TrustedProxies: []string{"10.0.0.0/8", "bad", "192.0.2.0/24"}}).Proxies(); len(got) != 2 ||
 		got[1].String() != "192.0.2.0/24" {
-		t.Errorf("proxies %v", got)
+		t.Errorf("Proxies = %v, want the two valid networks", got)
 	}
 
 	if (Access{}).Secure() || !(Access{TLS: "auto"}).Secure() || !(Access{TLSCert: "cert"}).Secure() {
-		t.Error("secure returns the wrong result")
+		t.Error("Secure must be true with tls or tls-cert, and false without them")
 	}
 }
 
-// The settings of the HTTP port and of ACME need each other.
+// The HTTP port requires TLS, and ACME requires valid host names, an HTTPS directory and a valid email address.
 func TestHTTPAndACMESettings(t *testing.T) {
 	for _, args := range [][]string{
 		{"--http-listen", "127.0.0.1:0"}, {"--http-listen", "80", "--tls", "auto"}, {"--tls", "acme"},
@@ -95,7 +95,7 @@ func TestHTTPAndACMESettings(t *testing.T) {
 		{"--tls", "acme", "--hostnames", "a.example", "--acme-email", "me"},
 	} {
 		if cfg, err := load(t, "", nil, args...); err == nil {
-			t.Errorf("%v was taken: %+v", args, cfg.Access)
+			t.Errorf("the invalid flags %v were accepted as %+v", args, cfg.Access)
 		}
 	}
 	if _, err := load(t, "", nil, "--tls", "acme", "--hostnames", "a.example,b", "--acme-email", "me@a.example",
@@ -104,8 +104,8 @@ func TestHTTPAndACMESettings(t *testing.T) {
 	}
 }
 
-// The certificate of --tls auto covers the setting hostnames and the names of the machine.
-func TestHostnames(t *testing.T) {
+// The certificate of --tls auto covers the names in --hostnames and the machine's own names.
+func TestCertificateCoversAllHostNames(t *testing.T) {
 	cfg := Default()
 	cfg.Access.Hostnames = []string{"registry.lan", "localhost"}
 	own, err := os.Hostname()
@@ -118,11 +118,11 @@ func TestHostnames(t *testing.T) {
 		hosts := cfg.CertificateNames()
 		for _, want := range []string{"registry.lan", "localhost", own, "127.0.0.1", more} {
 			if slices.Contains(hosts, want) != (want != "") {
-				t.Errorf("advertising %q: %q is there or missing in %q", advertise, want, hosts)
+				t.Errorf("certificate names when advertising %q = %q, want %q included: %t", advertise, hosts, want, want != "")
 			}
 		}
 		if !slices.IsSorted(hosts) || len(slices.Compact(slices.Clone(hosts))) != len(hosts) {
-			t.Errorf("%q", hosts)
+			t.Errorf("certificate names = %q, want them sorted and unique", hosts)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestMirrorPortBeyondLoopbackStartsClosed(t *testing.T) {
 	for address, want := range map[string]bool{"": false, "127.0.0.1:5001": false, "0.0.0.0:5001": true} {
 		c := Default()
 		if c.MirrorListen = address; c.StartsClosed() != want {
-			t.Errorf("mirror-listen %q: closed is %v", address, !want)
+			t.Errorf("StartsClosed with mirror-listen %q = %t, want %t", address, !want, want)
 		}
 	}
 }
@@ -144,21 +144,21 @@ func TestZoneNames(t *testing.T) {
 		cfg := Default()
 		cfg.Zone = zone
 		if err := cfg.Validate(); (err == nil) != valid {
-			t.Errorf("zone %q: %v", zone, err)
+			t.Errorf("validating the zone %q = %v, want success: %t", zone, err, valid)
 		}
 	}
 }
 
-func TestCapacity(t *testing.T) {
+func TestCapacityParsing(t *testing.T) {
 	for text, want := range map[string]Capacity{"auto": {}, "0": {0, true}, "2TiB": {2 << 40, true}} {
 		got := Capacity{1, true}
 		if err := got.UnmarshalText([]byte(text)); err != nil || got != want {
-			t.Errorf("%s: %+v, %v", text, got, err)
+			t.Errorf("parsing the capacity %s = %+v, %v, want %+v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "-1", "500", "50%"} {
 		if new(Capacity).UnmarshalText([]byte(text)) == nil {
-			t.Errorf("%q was accepted", text)
+			t.Errorf("the invalid capacity %q was accepted", text)
 		}
 	}
 }

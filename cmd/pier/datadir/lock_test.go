@@ -8,8 +8,8 @@ import (
 	"pier/test/kit/stranger"
 )
 
-// A directory has one user at a time. A child process that starts meanwhile doesn't keep it locked.
-func TestLock(t *testing.T) {
+// Only one process can lock a directory. A child process that inherits the lock file doesn't keep it locked.
+func TestLockIsExclusiveAndNotInherited(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
 		unlock, err := Lock(dir)
@@ -17,7 +17,7 @@ func TestLock(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := Lock(dir); err == nil || !strings.Contains(err.Error(), "another pier process") {
-			t.Errorf("a second lock: %v", err)
+			t.Errorf("locking a locked directory = %v, want an error about another pier process", err)
 		}
 		stranger.Inherit(t, filepath.Join(dir, "lock"))
 		if err := unlock(); err != nil {

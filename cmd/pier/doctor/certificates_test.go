@@ -13,7 +13,7 @@ func TestCertificateForUnknownName(t *testing.T) {
 		{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, os.ErrNotExist }},
 	} {
 		if certificateFor(cfg, "a.lan") != nil {
-			t.Error("a certificate for a name that has none")
+			t.Error("certificateFor returned a certificate for an unknown name, want nil")
 		}
 	}
 }

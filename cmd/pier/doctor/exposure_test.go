@@ -20,11 +20,11 @@ func TestRegistryIsClosedBeforeTheClusterForms(t *testing.T) {
 	cfg := config.Default()
 	cfg.Listen = "0.0.0.0:5000"
 	if problem, _ := Exposure(cfg, state.State); problem != "" {
-		t.Errorf("a node without a cluster reports %q", problem)
+		t.Errorf("a node without a cluster reports %q, want no exposure", problem)
 	}
 
 	d := &Doctor{Config: cfg, State: state.State}
 	if finding := d.checkExposure(); finding.Level != client.LevelOK || !strings.Contains(finding.Message, "closed") {
-		t.Errorf("got %+v, want a closed registry", finding)
+		t.Errorf("the exposure finding = %+v, want OK for a closed registry", finding)
 	}
 }

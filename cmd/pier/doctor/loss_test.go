@@ -19,15 +19,15 @@ func TestLossIsNotUnderstated(t *testing.T) {
 
 	loss, isLost := describeLoss(make([]digest.Digest, 250), tagged)
 	if !isLost || loss.String() != "layers that no node has: 250; the first 100 belong to team/app:1" {
-		t.Errorf("with many lost layers: %v, %q", isLost, loss)
+		t.Errorf("describeLoss of 250 layers = %v, %q, want a loss with the full count and the affected tag", isLost, loss)
 	}
 
 	loss, isLost = describeLoss(make([]digest.Digest, 1), unreadable)
 	if !isLost || !strings.Contains(loss.String(), "bad page") {
-		t.Errorf("with an unreadable state: %v, %q", isLost, loss)
+		t.Errorf("describeLoss with an unreadable state = %v, %q, want a loss that mentions the read error", isLost, loss)
 	}
 
 	if loss, isLost := describeLoss(nil, unreadable); isLost {
-		t.Errorf("without lost layers: %q", loss)
+		t.Errorf("describeLoss without lost layers = %q, want no loss", loss)
 	}
 }

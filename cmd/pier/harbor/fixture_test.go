@@ -36,7 +36,7 @@ type migration struct {
 	warnings  string
 }
 
-// replay runs a test on the day after the recording.
+// replay runs a test against the Harbor responses recorded for an account, with the clock set to the following day.
 func replay(t *testing.T, account string, test func(*testing.T, *migration)) {
 	t.Run(account, func(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {

@@ -9,12 +9,12 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestACMEStore(t *testing.T) {
+func TestACMEStoreRefusesStaleWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(*config.Config) {})
 		store := n.parts.certsConfig(nil).ACME.Records
 		if _, generation, err := store.Get("x"); generation != 0 || err != nil {
-			t.Errorf("a document before Put: generation %d, %v", generation, err)
+			t.Errorf("Get before any Put = generation %d, %v, want generation 0", generation, err)
 		}
 
 		first, err := store.Put(t.Context(), "x", []byte("1"), 0)
@@ -24,30 +24,30 @@ func TestACMEStore(t *testing.T) {
 
 		for name, generation := range map[string]uint64{"x": 0, "y": first} {
 			if _, err := store.Put(t.Context(), name, []byte("2"), generation); !errors.Is(err, acme.ErrChanged) {
-				t.Errorf("put generation %d of %s: %v", generation, name, err)
+				t.Errorf("Put with the wrong generation %d of %s = %v, want ErrChanged", generation, name, err)
 			}
 		}
 		if _, err := store.Put(t.Context(), "x", []byte("2"), first+1); !errors.Is(err, acme.ErrChanged) {
-			t.Errorf("put an unknown generation: %v", err)
+			t.Errorf("Put with an unknown generation = %v, want ErrChanged", err)
 		}
 
 		store.WaitLatest(t.Context())
 		if body, generation, err := store.Get("x"); err != nil || string(body) != "1" || generation != first {
-			t.Errorf("got %s, generation %d, %v", body, generation, err)
+			t.Errorf("Get after refused writes = %s, generation %d, %v, want 1, generation %d", body, generation, err, first)
 		}
 
 		if second, err := store.Put(t.Context(), "x", []byte("2"), first); err != nil || second == first {
-			t.Errorf("replace a document: generation %d, %v", second, err)
+			t.Errorf("replacing a document = generation %d, %v, want a new generation", second, err)
 		}
 	})
 }
 
-func TestGone(t *testing.T) {
+func TestACMEStoreReportsNonMembersAsGone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(*config.Config) {})
 		for node, want := range map[string]bool{"node " + n.ID(): false, "node another": true, "": false} {
 			if n.parts.certsConfig(nil).ACME.Records.Gone(node) != want {
-				t.Errorf("gone(%q) is not %v", node, want)
+				t.Errorf("Gone(%q) = %t, want %t", node, !want, want)
 			}
 		}
 	})

@@ -48,7 +48,8 @@ type certNode struct {
 	roots   *x509.CertPool
 }
 
-func startCertified(t *testing.T) *certNode {
+// startCertNode starts a certNode, and creates its users and grants.
+func startCertNode(t *testing.T) *certNode {
 	t.Helper()
 
 	c := &certNode{T: t, ca: newTestCA(t), bundle: filepath.Join(t.TempDir(), "clients.crt")}
@@ -113,7 +114,7 @@ func (c *certNode) ask(client *http.Client, method, path, body string, headers .
 	}
 	resp, err := client.Do(r)
 	if err != nil {
-		c.Fatalf("%s %s: %v", method, path, err)
+		c.Fatalf("%s %s failed: %v", method, path, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
@@ -121,11 +122,12 @@ func (c *certNode) ask(client *http.Client, method, path, body string, headers .
 	return testResponse{resp, string(text)}
 }
 
+// want checks a response's status, that its body contains the texts, and that a 401 comes with a challenge.
 func (c *certNode) want(got testResponse, status int, texts ...string) {
 	c.Helper()
 	for _, text := range texts {
 		if !strings.Contains(got.body, text) {
-			c.Errorf("%s %s says %q, not %q", got.Request.Method, got.Request.URL.Path, got.body, text)
+			c.Errorf("%s %s returned %q, want it to contain %q", got.Request.Method, got.Request.URL.Path, got.body, text)
 		}
 	}
 	if got.StatusCode != status {
@@ -136,16 +138,17 @@ func (c *certNode) want(got testResponse, status int, texts ...string) {
 	}
 }
 
+// password returns the Authorization header line with a user's password.
 func password(name string) string {
 	r := &http.Request{Header: http.Header{}}
 	r.SetBasicAuth(name, name+"'s-password")
 	return "Authorization: " + r.Header.Get("Authorization")
 }
 
-// A certificate has the rights of its user on every endpoint.
+// A client certificate has the permissions of its user on every endpoint.
 func TestCertificateHasUsersRights(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		anonymous, alice, root := c.as(nil), c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
 		c.want(c.ask(anonymous, "GET", "/v2/", ""), 401, "client certificate of a CA")
 		c.want(c.ask(anonymous, "GET", "/v2/public/x/tags/list", ""), 404)
@@ -161,15 +164,15 @@ func TestCertificateHasUsersRights(t *testing.T) {
 		c.must(err)
 		c.want(c.ask(c.as(issue(c.ca, robot.Name, nil)), "GET", "/v2/", ""), 200)
 
-		// Shared caches must not store answers for alice.
+		// Shared caches must not store the responses to alice.
 		blob := digest.FromString("alice's own").String()
 		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/?digest="+blob, "alice's own"), 201)
 		if got := c.ask(alice, "GET", "/v2/team/app/blobs/"+blob, ""); got.StatusCode != 200 ||
 			!strings.HasPrefix(got.Header.Get("Cache-Control"), "private") {
-			t.Errorf("%s, Cache-Control %q", got.Status, got.Header.Get("Cache-Control"))
+			t.Errorf("a blob pull = %s with Cache-Control %q, want 200 and private", got.Status, got.Header.Get("Cache-Control"))
 		}
 
-		// A token for a certificate has the user's rights, and can't be renewed.
+		// A token that was issued for a certificate has the user's permissions, and can't be renewed.
 		got := c.ask(alice, "GET", "/token?service=pier&offline_token=true&scope=repository:team/app:push", "")
 		c.want(got, 200)
 		var token struct {
@@ -178,16 +181,17 @@ func TestCertificateHasUsersRights(t *testing.T) {
 		}
 		c.must(json.Unmarshal([]byte(got.body), &token))
 		if token.Refresh != "" {
-			t.Error("a certificate was changed for a refresh token")
+			t.Error("a client certificate was exchanged for a refresh token")
 		}
 		c.want(c.ask(anonymous, "POST", "/v2/team/app/blobs/uploads/", "", "Authorization: Bearer "+token.Token), 202)
 	})
 }
 
-// The answer says why a certificate is refused, even for anonymous pulls. The handshake succeeds.
+// The TLS handshake succeeds with an invalid certificate, and the response explains the refusal, even for public
+// images.
 func TestInvalidClientCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		hour := func(from, to int) func(*x509.Certificate) {
 			return func(x *x509.Certificate) {
 				x.NotBefore = time.Now().Add(time.Duration(from) * time.Hour)
@@ -228,10 +232,10 @@ func TestInvalidClientCertificates(t *testing.T) {
 	})
 }
 
-// A connection keeps the client's certificates and what came with them. Strangers can't fill the memory with it.
+// A connection keeps the client's certificates in memory, so oversized certificates and extensions are refused.
 func TestLargeClientCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		large := issue(c.ca, "alice", func(x *x509.Certificate) {
 			x.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Value: make([]byte, 32<<10)}}
 		})
@@ -256,10 +260,11 @@ func TestLargeClientCertificates(t *testing.T) {
 	})
 }
 
-// A client with large certificates would fail at the next node with a ticket of this one, since it sends both.
+// Sessions with client certificates aren't resumed. A client would send both its session ticket and its certificates to
+// the next node, and the handshake would fail if the certificates are large.
 func TestNoTicketsForClientCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		h := c.as(issue(c.ca, "alice", nil))
 		h.Transport.(*http.Transport).TLSClientConfig.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 		for range 2 {
@@ -268,7 +273,7 @@ func TestNoTicketsForClientCertificates(t *testing.T) {
 			_, err = io.Copy(io.Discard, resp.Body)
 			c.must(errors.Join(err, resp.Body.Close()))
 			if resp.TLS.DidResume {
-				t.Error("the session was resumed")
+				t.Error("a TLS session with a client certificate was resumed")
 			}
 			h.CloseIdleConnections()
 		}
@@ -278,7 +283,7 @@ func TestNoTicketsForClientCertificates(t *testing.T) {
 // With an Authorization header, the certificate is ignored.
 func TestAuthorizationOverridesCertificate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
 		c.want(c.ask(alice, "GET", "/api/v1/access", "", password("root")), 200)
 		c.want(c.ask(root, "GET", "/api/v1/access", "", password("alice")), 403)
@@ -286,14 +291,14 @@ func TestAuthorizationOverridesCertificate(t *testing.T) {
 			"Authorization: Digest x"} {
 			c.want(c.ask(root, "GET", "/v2/", "", header), 401)
 		}
-		c.want(c.ask(root, "GET", "/v2/", "", "Authorization: "), 200) // an empty header is none
+		c.want(c.ask(root, "GET", "/v2/", "", "Authorization: "), 200) // An empty header counts as absent.
 	})
 }
 
 // A disabled or removed user is refused at once, even on an open connection.
 func TestDisabledUserWithCertificate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		alice := c.as(issue(c.ca, "alice", nil))
 		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
 		change := func(disabled bool) {
@@ -313,7 +318,7 @@ func TestDisabledUserWithCertificate(t *testing.T) {
 // The CA file is reloaded when it changes. If it is broken, the old CAs stay valid.
 func TestClientCAsAreReloaded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		other := newTestCA(t)
 		alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(other, "root", nil))
 		until := func(withCert *http.Client, status int) {
@@ -355,7 +360,7 @@ func (c *certNode) eventually(ok func() bool) {
 // Web pages of other sites can't use the browser's certificate to change something.
 func TestCrossSiteRequestsWithCertificate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startCertified(t)
+		c := startCertNode(t)
 		root := c.as(issue(c.ca, "root", nil))
 		body := `{"subject":"eve","right":"admin","pattern":"**"}`
 		for _, header := range []string{"Sec-Fetch-Site: cross-site", "Origin: https://evil.example"} {

@@ -12,7 +12,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// A new registry that others can reach answers 401 with the remedy, unless it is opened. Its first user closes it.
+// A new registry that is reachable from other machines responds with 401 and setup advice, unless it runs with --open.
+// Once it has a user, it always requires authentication.
 func TestNewRegistryStartsClosed(t *testing.T) {
 	for name, x := range map[string]struct {
 		listen string
@@ -46,14 +47,15 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 				for _, path := range []string{"/v2/", "/v2/_catalog", "/"} {
 					resp, body := get(host, path)
 					if (resp.StatusCode == 401) != x.closed || strings.Contains(body, "--open") != x.closed {
-						t.Errorf("%s: %s%s: %s: %.200s", name, host, path, resp.Status, body)
+						t.Errorf("%s: GET %s%s = %s: %.200s, want a 401 that mentions --open: %t",
+							name, host, path, resp.Status, body, x.closed)
 					}
 					if x.closed && path != "/" && resp.Header.Get("WWW-Authenticate") == "" {
 						t.Errorf("%s: %s%s has no challenge, so clients won't show the remedy", name, host, path)
 					}
 				}
 				if resp, _ := get(host, "/readyz"); resp.StatusCode != 200 {
-					t.Errorf("%s: /readyz: %s", name, resp.Status)
+					t.Errorf("%s: GET /readyz = %s, want 200", name, resp.Status)
 				}
 			}
 
@@ -62,7 +64,8 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 				t.Fatal(err)
 			}
 			if resp, body := get("localhost", "/v2/"); resp.StatusCode != 401 || strings.Contains(body, "--open") {
-				t.Errorf("%s, with a user: %s: %s", name, resp.Status, body)
+				t.Errorf("%s: GET /v2/ after adding a user = %s: %s, want a 401 that doesn't mention --open",
+					name, resp.Status, body)
 			}
 			if resp, _ := get("192.0.2.1", "/v2/"); resp.Header.Get("WWW-Authenticate") != "" {
 				t.Errorf("%s: a registry with a user asks for a password over HTTP", name)

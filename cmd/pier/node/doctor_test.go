@@ -94,7 +94,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 				all := faults()
 				if len(all) != 1 || all[0].Check != step.check || all[0].Level != step.level ||
 					!strings.Contains(all[0].Message, step.says) || all[0].Remedy == "" || all[0].Node != n.Name() {
-					return fmt.Errorf("%+v", all)
+					return fmt.Errorf("findings = %+v, want one %s with %q and a remedy", all, step.level, step.says)
 				}
 				return nil
 			})
@@ -105,7 +105,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 	}
 }
 
-// An open registry is a warning until it has a user.
+// The doctor warns about a registry without authentication until a user is added.
 func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(cfg *config.Config) {
@@ -130,7 +130,7 @@ func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 
 		if f := exposure(); f.Level != client.LevelWarning || !strings.Contains(f.Message, "REGISTRY IS OPEN") ||
 			f.Remedy == "" {
-			t.Errorf("an open registry: %+v", f)
+			t.Errorf("the finding for an open registry = %+v, want a warning with a remedy", f)
 		}
 
 		if _, err := client.AddUser.Do(t.Context(), control,
@@ -138,7 +138,7 @@ func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 			t.Fatal(err)
 		}
 		if f := exposure(); f.Level != client.LevelOK {
-			t.Errorf("a closed one: %+v", f)
+			t.Errorf("the exposure finding after adding a user = %+v, want OK", f)
 		}
 	})
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // The exposure depends on the address, TLS, and whether the registry has users.
-func TestExposure(t *testing.T) {
+func TestExposureDependsOnAddressTLSAndUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		inner := run(t, func(*config.Config) {})
 
@@ -51,7 +51,7 @@ func TestExposure(t *testing.T) {
 				said, remedy := doctor.Exposure(x.cfg, inner.parts.state.State)
 				if (said == "") != (x.exposed == "") || (remedy == "") != (said == "") ||
 					!strings.HasPrefix(said, x.exposed) {
-					t.Errorf("%s, %d: said %q (%s), want %q", when, i, said, remedy, x.exposed)
+					t.Errorf("%s, case %d: Exposure = %q (remedy: %s), want %q", when, i, said, remedy, x.exposed)
 				}
 			}
 		}
@@ -81,8 +81,8 @@ func TestExposure(t *testing.T) {
 	})
 }
 
-// A node doesn't start with unusable files, and names them.
-func TestUnusableFiles(t *testing.T) {
+// A node refuses to start with missing or invalid certificate files, and the error says which.
+func TestUnusableCertificateFilesPreventTheStart(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		none, text := filepath.Join(dir, "none"), filepath.Join(dir, "text")
@@ -107,7 +107,7 @@ func TestUnusableFiles(t *testing.T) {
 				n.Close()
 			}
 			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v", want, err)
+				t.Errorf("New = %v, want an error with %q", err, want)
 			}
 		}
 	})
@@ -119,47 +119,47 @@ func TestLoadSecrets(t *testing.T) {
 	cfg.DataDir = t.TempDir()
 	made, err := loadSecrets(cfg, false)
 	if err != nil || len(made) != 1 {
-		t.Fatalf("%d, %v", len(made), err)
+		t.Fatalf("the first loadSecrets = %d secrets, %v, want one", len(made), err)
 	}
 
 	if again, err := loadSecrets(cfg, false); err != nil || !bytes.Equal(again[0], made[0]) {
-		t.Errorf("another one: %v", err)
+		t.Errorf("the second loadSecrets didn't return the same secret (error: %v)", err)
 	}
 
 	path := filepath.Join(cfg.DataDir, datadir.SecretFile)
 	if left, err := os.ReadDir(cfg.DataDir); err != nil || len(left) != 1 {
-		t.Errorf("%v, %v", left, err)
+		t.Errorf("the data directory contains %v, %v, want only the secret file", left, err)
 	}
 
 	var said bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&said, nil))
 	if warnReadable(cfg, logger); said.Len() != 0 {
-		t.Errorf("a warning about a protected file: %s", said.String())
+		t.Errorf("a protected secret file caused the warning %s, want none", said.String())
 	}
 
 	if err := os.Chmod(path, 0o604); err != nil {
 		t.Fatal(err)
 	}
 	if warnReadable(cfg, logger); !strings.Contains(said.String(), "SECRET IS NOT PROTECTED") {
-		t.Errorf("the warning about a file that everyone can read: %s", said.String())
+		t.Errorf("the log for a world-readable secret file = %s, want a warning", said.String())
 	}
 
 	if err := os.WriteFile(path, []byte("cut o"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := loadSecrets(cfg, false); err == nil {
-		t.Error("a file that is broken is replaced")
+		t.Error("loadSecrets succeeded with a corrupt secret file, want an error")
 	}
 
 	cfg.ClusterSecretFile = filepath.Join(cfg.DataDir, "none", "secret")
 	if _, err := loadSecrets(cfg, false); err == nil || !strings.Contains(err.Error(), "is missing") {
-		t.Errorf("with a missing folder: %v", err)
+		t.Errorf("loadSecrets with a missing folder = %v, want an error that the file is missing", err)
 	}
 }
 
-// The first user becomes the administrator, so it can't be one from an imported file. The answer warns about a node
-// without TLS.
-func TestFirstUser(t *testing.T) {
+// The first user becomes the administrator, so that user can't come from an import. The response warns if the node has
+// no TLS.
+func TestFirstUserCannotBeImported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(c *config.Config) { c.Listen = "0.0.0.0:0" })
 		control := controlOf(n)
@@ -171,17 +171,17 @@ func TestFirstUser(t *testing.T) {
 		imported := client.UserRequest{Name: "intern", Hash: string(hash)}
 		if _, err := client.AddUser.Do(t.Context(), control, imported); err == nil ||
 			!strings.Contains(err.Error(), "administrator first") {
-			t.Errorf("an import into a new registry: %v", err)
+			t.Errorf("importing a user into a new registry = %v, want advice to add an administrator first", err)
 		}
 
 		added, err := client.AddUser.Do(t.Context(), control, client.UserRequest{Name: "root", Password: "correct horse"})
 		if err != nil || !strings.Contains(added.Warning, "only clients on this machine can log in") {
-			t.Errorf("%+v, %v", added, err)
+			t.Errorf("adding the first user = %+v, %v, want a warning that only local clients can log in", added, err)
 		}
 
 		err = client.DisableAccess.Run(t.Context(), control, client.None{})
 		if _, importErr := client.AddUser.Do(t.Context(), control, imported); err != nil || importErr != nil {
-			t.Error("an import while access control is off:", err, importErr)
+			t.Errorf("disabling access control = %v, and importing a user = %v, want both to succeed", err, importErr)
 		}
 	})
 }

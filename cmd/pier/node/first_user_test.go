@@ -37,10 +37,10 @@ func TestFirstUserRetries(t *testing.T) {
 		u := newFirstUser(t, n)
 		u.Log = &failingLog{Log: u.Log, refusals: []error{&model.UnavailableError{Reason: "no leader"}}}
 		if err := u.Run(t.Context()); err != nil {
-			t.Errorf("the node would end: %v", err)
+			t.Errorf("Run after a temporary failure = %v, want a successful retry", err)
 		}
 		if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 || a.Mode != fsm.AccessOn {
-			t.Errorf("%+v, %v", a, err)
+			t.Errorf("access state = %+v, %v, want one user and access control on", a, err)
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestFirstUserIsAddedOnce(t *testing.T) {
 				t.Error(err)
 			}
 			if a, err := n.State().Access(); err != nil || len(a.Principals) != 1 {
-				t.Errorf("access is %s, and a user was added: %+v, %v", set, a.Principals, err)
+				t.Errorf("users with the access mode %s = %+v, %v, want only the first user", set, a.Principals, err)
 			}
 		}
 	})
@@ -95,12 +95,12 @@ func TestInvalidFirstUser(t *testing.T) {
 			u := newFirstUser(t, n)
 			edit(&u)
 			if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v", want, err)
+				t.Errorf("Run = %v, want an error with %q", err, want)
 			}
 		}
 
 		if a, err := n.State().Access(); err != nil || len(a.Principals) != 0 || a.Mode != fsm.AccessNew {
-			t.Errorf("a user was added: %+v, %v", a, err)
+			t.Errorf("access state after invalid settings = %+v, %v, want a new registry without users", a, err)
 		}
 	})
 }
@@ -140,7 +140,7 @@ func TestFirstUserWhileStopping(t *testing.T) {
 		u := newFirstUser(t, n)
 		u.Log = stoppingLog{u.Log, cancel}
 		if err := u.Run(ctx); err != nil {
-			t.Errorf("a polite stop ends with %v", err)
+			t.Errorf("Run during a graceful shutdown = %v, want no error", err)
 		}
 	})
 }

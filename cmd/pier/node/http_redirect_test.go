@@ -23,12 +23,12 @@ func rawRequest(t *testing.T, n *Node, address, request string) string {
 	go func() { _, _ = io.WriteString(conn, request) }()
 	answer, err := io.ReadAll(conn)
 	if err != nil {
-		t.Errorf("after %.40q: %v; got %q", request, err, answer)
+		t.Errorf("reading the response to %.40q failed with %v after %q", request, err, answer)
 	}
 	return string(answer)
 }
 
-// The HTTP port redirects browsers to HTTPS, and the HTTPS port explains HTTP requests.
+// The HTTP port redirects browsers to HTTPS, and the HTTPS port responds to plain HTTP with an explanation.
 func TestHTTPRedirect(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(c *config.Config) {
@@ -41,21 +41,21 @@ func TestHTTPRedirect(t *testing.T) {
 
 		if got := get("/some/page"); !strings.HasPrefix(got, "HTTP/1.1 308 ") ||
 			!strings.Contains(got, "\r\nLocation: https://registry.lan:"+port+"/some/page\r\n") {
-			t.Errorf("a page: %s", got)
+			t.Errorf("GET of a page over HTTP = %s, want a 308 redirect to HTTPS", got)
 		}
 
 		if got := get("/v2/"); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||
 			!strings.Contains(got, "use https://registry.lan:"+port) {
-			t.Errorf("the registry: %s", got)
+			t.Errorf("GET /v2/ over HTTP = %s, want 426 with the HTTPS URL", got)
 		}
 
 		if got := get("/healthz"); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
-			t.Errorf("health: %s", got)
+			t.Errorf("GET /healthz over HTTP = %s, want 200", got)
 		}
 
 		long := strings.Repeat("x", 30<<10)
 		if got := get("/?" + long + long + long); !strings.HasPrefix(got, "HTTP/1.1 431 ") {
-			t.Errorf("a header of 90 KiB: %.100s", got)
+			t.Errorf("the response to a header of 90 KiB = %.100s, want 431", got)
 		}
 
 		// The body of a push isn't read.
@@ -63,12 +63,12 @@ func TestHTTPRedirect(t *testing.T) {
 			"Authorization: Basic YWxpY2U6cGFzc3dvcmQ=\r\n\r\n" + long
 		if got := rawRequest(t, n, n.HTTPAddress(), push); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||
 			strings.Contains(strings.ToLower(got), "www-authenticate") {
-			t.Errorf("a push: %s", got)
+			t.Errorf("a push over HTTP = %s, want 426 without an authentication challenge", got)
 		}
 
 		if got := rawRequest(t, n, n.Address(), "GET /v2/ HTTP/1.1\r\nHost: registry.lan\r\n\r\n"); !strings.Contains(got,
 			"HTTP request to an HTTPS server") {
-			t.Errorf("HTTP at the port for HTTPS: %s", got)
+			t.Errorf("plain HTTP on the HTTPS port = %s, want an explanation of the mistake", got)
 		}
 	})
 }

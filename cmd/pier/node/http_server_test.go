@@ -24,10 +24,10 @@ func TestSocketPermissions(t *testing.T) {
 	runOn(t, nil, func(c *config.Config) { path = filepath.Join(c.DataDir, datadir.SocketFile) })
 	info, err := os.Stat(path)
 	if err != nil || info.Mode() != os.ModeSocket|0o600 {
-		t.Errorf("%s is %v (%v)", path, info.Mode(), err)
+		t.Errorf("the mode of %s = %v (%v), want a socket with 0600", path, info.Mode(), err)
 	}
 	if dir, err := os.Stat(filepath.Dir(path)); err != nil || dir.Mode().Perm() != 0o700 {
-		t.Errorf("its directory is %v (%v)", dir.Mode(), err)
+		t.Errorf("the mode of the socket's directory = %v (%v), want 0700", dir.Mode(), err)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestWithoutControlSocket(t *testing.T) {
 			c.Access = config.Access{AdminUser: "root", AdminPasswordFile: password}
 		})
 		if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("the socket: %v", err)
+			t.Errorf("Lstat of the stale control socket = %v, want os.ErrNotExist", err)
 		}
 
 		as := func(login client.Login) *client.Client {
@@ -63,18 +63,18 @@ func TestWithoutControlSocket(t *testing.T) {
 		})
 
 		if _, err := client.ListAccess.Do(t.Context(), as(login), client.None{}); err != nil {
-			t.Errorf("the administrator over the network: %v", err)
+			t.Errorf("the administrator's request over the network failed: %v", err)
 		}
 
 		var refused *client.Error
 		if _, err := client.ListAccess.Do(t.Context(), as(client.Login{}),
 			client.None{}); !errors.As(err, &refused) || refused.Status != 401 {
-			t.Errorf("a stranger: %v", err)
+			t.Errorf("an anonymous admin request = %v, want 401", err)
 		}
 	})
 }
 
-// A client that doesn't read leaves little of its answers in the kernel's memory.
+// The kernel buffers only a small part of the response for a client that doesn't read.
 // The test needs a real socket, and so the real clock.
 func TestUnreadBytesAreBounded(t *testing.T) {
 	lis, err := listenTCP("127.0.0.1:0")
@@ -83,7 +83,8 @@ func TestUnreadBytesAreBounded(t *testing.T) {
 	}
 	defer func() { _ = lis.Close() }()
 
-	small := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error { // else the client's side takes megabytes
+	// Without a small receive buffer, the client's socket would accept megabytes.
+	small := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, 4<<10) })
 	}}
 	client, err := small.DialContext(t.Context(), "tcp", lis.Addr().String())
@@ -109,6 +110,6 @@ func TestUnreadBytesAreBounded(t *testing.T) {
 		taken += n
 	}
 	if !errors.Is(err, os.ErrDeadlineExceeded) || taken > 2*unsentBytes {
-		t.Errorf("the kernel took %d KiB, and then: %v", taken>>10, err)
+		t.Errorf("the kernel buffered %d KiB before %v, want at most %d KiB and a timeout", taken>>10, err, 2*unsentBytes>>10)
 	}
 }

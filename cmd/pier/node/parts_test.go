@@ -16,7 +16,7 @@ import (
 )
 
 // The metrics of a node match its content.
-func TestMetrics(t *testing.T) {
+func TestMetricsMatchTheNodesContent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := config.Default()
 		cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = "one", t.TempDir(), "127.0.0.1:0", "127.0.0.1:0"
@@ -49,7 +49,7 @@ func TestMetrics(t *testing.T) {
 
 			data, err := io.ReadAll(resp.Body)
 			if err != nil || resp.StatusCode >= 300 {
-				t.Fatalf("%s %s: %s %s (%v)", method, path, resp.Status, data, err)
+				t.Fatalf("%s %s = %s %s (%v), want success", method, path, resp.Status, data, err)
 			}
 			return string(data)
 		}
@@ -59,12 +59,12 @@ func TestMetrics(t *testing.T) {
 			got := do("GET", "/metrics", "")
 			for _, line := range want {
 				if !strings.Contains(got, "\n"+line+"\n") {
-					t.Errorf("no line %q", line)
+					t.Errorf("the metrics lack the line %q", line)
 				}
 			}
 			for _, name := range []string{"pier_raft_term", "pier_raft_applied_index", "pier_disk_free_bytes"} {
 				if strings.Contains(got, fmt.Sprintf("\n%s 0\n", name)) || !strings.Contains(got, "\n"+name+" ") {
-					t.Errorf("%s is missing or 0", name)
+					t.Errorf("the metric %s is missing or 0", name)
 				}
 			}
 		}
@@ -75,7 +75,7 @@ func TestMetrics(t *testing.T) {
 		for _, content := range []string{"one", "three"} {
 			do("POST", "/v2/a/blobs/uploads/?digest="+digest.FromString(content).String(), content)
 		}
-		do("GET", "/v2/a/tags/list", "") // waits for the latest state, which /metrics doesn't
+		do("GET", "/v2/a/tags/list", "") // Unlike /metrics, this request waits for the latest state.
 		check("pier_uploads_in_progress 1", "pier_blobs_wanted 2", "pier_blobs_missing 0", "pier_blobs 2",
 			"pier_blobs_bytes 8", "pier_replication_lag_seconds 0")
 

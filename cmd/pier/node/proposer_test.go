@@ -25,7 +25,7 @@ type extendedCommand struct {
 	Comment string `level:"99"`
 }
 
-// A command of a higher level waits for the finalization, which waits until every member has recorded that level.
+// A command from a newer release is refused until the upgrade is finalized, which requires every member to be upgraded.
 func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		a := run(t, func(cfg *config.Config) { cfg.Name = "a" }).parts
@@ -43,7 +43,7 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 			t.Helper()
 			for _, cmd := range []fsm.Command{command, fsm.Guarded{Command: command}} {
 				if _, err := a.proposer.Propose(t.Context(), cmd); !strings.Contains(fmt.Sprint(err), text) {
-					t.Errorf("%T: %v, want %q", cmd, err, text)
+					t.Errorf("proposing %T = %v, want an error with %q", cmd, err, text)
 				}
 			}
 		}
@@ -56,7 +56,7 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 		wantError(finalize, "on node a; upgrade")
 		nodes, err := a.state.Nodes()
 		if err != nil || len(nodes) != 2 || nodes[0].Level != fsm.Level || nodes[1].Level != fsm.Level {
-			t.Fatalf("the nodes have recorded %+v, %v", nodes, err)
+			t.Fatalf("node records = %+v, %v, want two at the current level", nodes, err)
 		}
 		slices.SortFunc(nodes, func(x, y model.Node) int { return strings.Compare(x.Name, y.Name) })
 		upgrade(nodes[0])

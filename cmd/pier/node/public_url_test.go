@@ -21,7 +21,7 @@ func TestPublicURL(t *testing.T) {
 		{config.Access{PublicURL: "https://p.lan/", TrustedProxies: proxies}, "http://[::]:5000", "https://p.lan"},
 	} {
 		if got := publicURL(test.settings, test.listen); got != test.want {
-			t.Errorf("%+v at %s: got %q, want %q", test.settings, test.listen, got, test.want)
+			t.Errorf("publicURL(%+v, %s) = %q, want %q", test.settings, test.listen, got, test.want)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 			return client.Finding{}
 		}
 		if f := checkRotation(); f.Check != "" {
-			t.Errorf("without a rotation: %+v", f)
+			t.Errorf("the finding without a rotation = %+v, want none", f)
 		}
 
 		stored, err := transport.LoadSecrets(filepath.Join(dir, datadir.SecretFile))
@@ -79,7 +79,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 				}
 				select {
 				case <-deadline:
-					t.Fatalf("%s: %+v", c.name, f)
+					t.Fatalf("%s: finding = %+v, want the level %s and %q", c.name, f, c.level, c.says)
 				case <-time.After(20 * time.Millisecond):
 				}
 			}
@@ -88,7 +88,7 @@ func TestDoctorChecksRotation(t *testing.T) {
 		s, err := client.RotateSecret.Do(t.Context(), controlOf(n),
 			client.RotateSecretRequest{})
 		if err != nil || len(s.Secrets) != 2 {
-			t.Errorf("a rotation after that: %+v, %v", s, err)
+			t.Errorf("starting another rotation = %+v, %v, want two secrets", s, err)
 		}
 	})
 }

@@ -3,13 +3,13 @@ package node
 import (
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
+	"pier/test/kit/diff"
 )
 
 // loadSecrets copies initial-secret-file only if its data directory has no secret, so that a rotation lasts.
@@ -17,7 +17,7 @@ func TestInitialSecretFile(t *testing.T) {
 	cfg := config.Default()
 	cfg.DataDir, cfg.InitialSecretFile = t.TempDir(), filepath.Join(t.TempDir(), "secret")
 	if _, err := loadSecrets(cfg, false); err == nil || !strings.Contains(err.Error(), "initial-secret-file") {
-		t.Errorf("without the file: %v", err)
+		t.Errorf("loadSecrets with a missing file = %v, want an error that names initial-secret-file", err)
 	}
 
 	for _, path := range []string{cfg.InitialSecretFile, cfg.SecretFile()} { // the first start, and after a rotation
@@ -29,17 +29,18 @@ func TestInitialSecretFile(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if got, err := loadSecrets(cfg, true); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("the node doesn't use the secrets of %s: %v", path, err)
+		got, err := loadSecrets(cfg, true)
+		if d := diff.Of(want, got); err != nil || d != "" {
+			t.Errorf("the node's secrets (error: %v) differ from those in %s %s", err, path, d)
 		}
 		if info, err := os.Stat(cfg.SecretFile()); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("the copy is %v: %v", info, err)
+			t.Errorf("Stat of the copied secret file = %v, %v, want the mode 0600", info, err)
 		}
 	}
 
 	cfg.ClusterSecretFile = "other"
 	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "use either initial-secret-file") {
-		t.Errorf("with cluster-secret-file: %v", err)
+		t.Errorf("Validate with both secret file settings = %v, want advice to use only one", err)
 	}
 }
 
@@ -67,8 +68,9 @@ func TestCorrectedInitialSecret(t *testing.T) {
 			})
 		})
 
-		if got, err := transport.LoadSecrets(cfg.SecretFile()); err != nil || !reflect.DeepEqual(got, corrected) {
-			t.Errorf("after start %d, the node doesn't have the corrected secret (%v)", start+1, err)
+		got, err := transport.LoadSecrets(cfg.SecretFile())
+		if d := diff.Of(corrected, got); err != nil || d != "" {
+			t.Errorf("after start %d, the node's secret (error: %v) differs from the corrected one %s", start+1, err, d)
 		}
 	}
 }

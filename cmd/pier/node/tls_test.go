@@ -74,14 +74,15 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 
 		if resp := ask(n.URL(), ""); resp.StatusCode != 401 ||
 			!strings.Contains(resp.Header.Get("WWW-Authenticate"), `realm="https://`) || resp.ProtoMajor != 1 {
-			t.Errorf("without a login: %s %s %v", resp.Proto, resp.Status, resp.Header)
+			t.Errorf("an anonymous request = %s %s %v, want HTTP/1 and 401 with an HTTPS realm",
+				resp.Proto, resp.Status, resp.Header)
 		}
 		if resp := ask(n.URL(), "root"); resp.StatusCode != 200 {
-			t.Errorf("the administrator: %s", resp.Status)
+			t.Errorf("the administrator's request = %s, want 200", resp.Status)
 		}
 
 		if resp := ask(strings.Replace(n.URL(), "https", "http", 1), "root"); resp.StatusCode != 400 {
-			t.Errorf("plain HTTP: %s", resp.Status)
+			t.Errorf("a request over plain HTTP = %s, want 400", resp.Status)
 		}
 	})
 }
@@ -148,7 +149,7 @@ func TestLoginsThroughAProxy(t *testing.T) {
 			_, _ = asked.Body.Close(), login.Body.Close()
 
 			if got := asked.Header.Get("WWW-Authenticate"); got != x.challenge || login.StatusCode != x.login {
-				t.Errorf("%s: the challenge is %q, and the login gets %s", x.url, got, login.Status)
+				t.Errorf("%s: challenge = %q and login = %s, want %q and %d", x.url, got, login.Status, x.challenge, x.login)
 			}
 		}
 	})
@@ -187,7 +188,7 @@ func TestUsersWithoutTLS(t *testing.T) {
 			_ = resp.Body.Close()
 
 			if resp.StatusCode != http.StatusOK {
-				t.Errorf("a login on the node's machine after the %s start: %s", start, resp.Status)
+				t.Errorf("a login on the node's machine after the %s start: %s, want 200", start, resp.Status)
 			}
 		})
 	}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"encoding/json"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"pier/cluster"
 	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
+	"pier/test/kit/diff"
 )
 
 // A peer must be able to tell a node without the setting from a node of version 0.3.0, which reports nothing.
@@ -24,8 +24,9 @@ func TestVirtualIPAsPeersSeeIt(t *testing.T) {
 		message, _ := json.Marshal(cluster.Stats{VirtualIPs: reportVirtualIP(setting)})
 
 		var got cluster.Stats
-		if err := json.Unmarshal(message, &got); err != nil || !reflect.DeepEqual(got.VirtualIPs, want) {
-			t.Errorf("the report for %q = %#v, %v, want %#v", setting, got.VirtualIPs, err, want)
+		err := json.Unmarshal(message, &got)
+		if d := diff.Of(want, got.VirtualIPs); err != nil || d != "" {
+			t.Errorf("the decoded report for %q (error: %v) differs %s", setting, err, d)
 		}
 	}
 }

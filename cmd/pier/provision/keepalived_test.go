@@ -30,6 +30,7 @@ func newKeepalivedMachine(t *testing.T) *keepalivedMachine {
 	return &keepalivedMachine{t: t, file: filepath.Join(dir, "etc", "keepalived.conf")}
 }
 
+// set plans and applies a change of the virtual IP address, and records the systemctl commands.
 func (m *keepalivedMachine) set(address string) error {
 	m.commands = nil
 	systemctl := func(_ context.Context, args ...string) (string, error) {
@@ -52,6 +53,7 @@ func (m *keepalivedMachine) set(address string) error {
 	return p.applyKeepalived(m.t.Context())
 }
 
+// text returns the content of keepalived.conf, or "" if the file is missing.
 func (m *keepalivedMachine) text() string {
 	data, _ := os.ReadFile(m.file)
 	return string(data)
@@ -68,16 +70,16 @@ func TestKeepalivedFollowsTheSetting(t *testing.T) {
 		}
 	}
 	if !slices.Equal(m.commands, []string{"enable", "reload-or-restart"}) {
-		t.Errorf("systemctl got the commands %v", m.commands)
+		t.Errorf("systemctl got the commands %v, want enable and reload-or-restart", m.commands)
 	}
 
 	must(t, m.set(""))
 	if m.text() != "" || !slices.Equal(m.commands, []string{"disable"}) {
-		t.Errorf("without an address, systemctl got %v, and the file has:\n%s", m.commands, m.text())
+		t.Errorf("without an address, systemctl got %v, want disable and no file; the file has:\n%s", m.commands, m.text())
 	}
 }
 
-func TestKeepalivedOfOthersIsKept(t *testing.T) {
+func TestForeignKeepalivedConfigurationIsKept(t *testing.T) {
 	m := newKeepalivedMachine(t)
 	must(t, m.set("127.0.0.100"))
 
@@ -95,7 +97,7 @@ func TestKeepalivedOfOthersIsKept(t *testing.T) {
 	wantError(t, m.set("127.0.0.100"), "has another configuration")
 	must(t, m.set(""))
 	if m.text() != foreign || len(m.commands) > 0 {
-		t.Errorf("systemctl got %v, and the file has:\n%s", m.commands, m.text())
+		t.Errorf("systemctl got %v, want no commands and the foreign file unchanged; the file has:\n%s", m.commands, m.text())
 	}
 }
 
@@ -125,7 +127,7 @@ func TestWhoInheritsTheVirtualIP(t *testing.T) {
 		p.inheritVirtualIP(cluster)
 		must(t, inherit(p.values, cluster))
 		if got := p.values["virtual-ip"]; got != test.want {
-			t.Errorf("%+v: the node has the address %q", test, got)
+			t.Errorf("%+v: the node's virtual IP = %q, want %q", test, got, test.want)
 		}
 	}
 }

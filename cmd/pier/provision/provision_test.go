@@ -93,6 +93,7 @@ func (m *machine) systemctl(_ context.Context, args ...string) (string, error) {
 	return "", nil
 }
 
+// succeeds provisions the machine, and fails the test on an error.
 func (m *machine) succeeds() Result {
 	m.t.Helper()
 	result, err := Run(m.t.Context(), m.Options)
@@ -100,6 +101,7 @@ func (m *machine) succeeds() Result {
 	return result
 }
 
+// fails provisions the machine, and expects an error that contains text.
 func (m *machine) fails(text string) {
 	m.t.Helper()
 	_, err := Run(m.t.Context(), m.Options)
@@ -124,10 +126,10 @@ func TestOneInviteSurvivesFailures(t *testing.T) {
 
 	second := b.succeeds()
 	if second.ClusterID != first.ClusterID || second.CAFingerprint != first.CAFingerprint || second.Nodes != 2 {
-		t.Errorf("the nodes report %+v and %+v", first, second)
+		t.Errorf("the nodes report %+v and %+v, want one cluster of two nodes with the same CA", first, second)
 	}
 	if cfg := b.config(); len(cfg.Access.Hostnames) != 1 || cfg.Zone != "" {
-		t.Errorf("the second node has the settings %+v", cfg)
+		t.Errorf("the second node has the settings %+v, want it to inherit the host name but not the zone", cfg)
 	}
 	b.succeeds()
 
@@ -165,7 +167,7 @@ func TestShortPasswordChangesNothing(t *testing.T) {
 	m.fails("a password must have")
 
 	if files, _ := os.ReadDir(filepath.Dir(m.File)); len(files) > 0 {
-		t.Errorf("the command has created %v", files)
+		t.Errorf("the refused command has created %v, want no files", files)
 	}
 }
 

@@ -21,7 +21,7 @@ func values(text string) config.Values {
 	return result
 }
 
-func TestInherit(t *testing.T) {
+func TestJoiningNodeInheritsSharedSettings(t *testing.T) {
 	const acme = "tls=acme acme-email=ops@example.org listen=:443"
 
 	for _, test := range []struct{ given, cluster, want string }{
@@ -33,7 +33,7 @@ func TestInherit(t *testing.T) {
 	} {
 		got := values(test.given)
 		if err := inherit(got, values(test.cluster)); err != nil || !maps.Equal(got, values(test.want)) {
-			t.Errorf("%+v: got %v, %v", test, got, err)
+			t.Errorf("inheriting %q with %q given = %v, %v, want %q", test.cluster, test.given, got, err, test.want)
 		}
 	}
 
@@ -58,7 +58,7 @@ func TestChooseAddress(t *testing.T) {
 	} {
 		got, err := chooseAddress(parse(test.own), parse(test.likely))
 		if !got.Equal(net.ParseIP(test.want)) || (err != nil) != (test.want == "") {
-			t.Errorf("%+v: got %v, %v", test, got, err)
+			t.Errorf("chooseAddress(%q, %q) = %v, %v, want %q", test.own, test.likely, got, err, test.want)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestFileKeepsExactValues(t *testing.T) {
 
 	got, err := readConfigFile(path)
 	if err != nil || got.isEdited || !maps.Equal(got.values, want) {
-		t.Errorf("got %+v, %v", got, err)
+		t.Errorf("readConfigFile = %+v, %v, want an unedited file with %v", got, err, want)
 	}
 }
 

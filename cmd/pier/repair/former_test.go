@@ -31,8 +31,9 @@ func stateWith(t *testing.T, path string, commands ...fsm.Command) *fsm.Machine 
 	return state
 }
 
-// A former state with images goes only if the node is back in the same cluster. Two clusters without an ID may differ.
-func TestDropFormer(t *testing.T) {
+// A former state file with images is deleted only if the node has rejoined the same cluster. Two clusters without an ID
+// don't count as the same.
+func TestFormerStateIsDroppedOnlyInTheSameCluster(t *testing.T) {
 	blob := fsm.LinkBlob{Repo: "a", Digest: digest.FromString("a"), Size: 1}
 	named := func(id string) []fsm.Command {
 		if id == "" {
@@ -51,7 +52,8 @@ func TestDropFormer(t *testing.T) {
 
 		err := errors.Join(former.Close(), DropFormer(dir, latest.State), latest.Close())
 		if !errors.Is(err, want) || datadir.HasFormer(dir) != (want != nil) {
-			t.Errorf("the IDs %q: %v, want %v; kept: %v", ids, err, want, datadir.HasFormer(dir))
+			t.Errorf("DropFormer with the cluster IDs %q = %v, want %v; the file was kept: %v",
+				ids, err, want, datadir.HasFormer(dir))
 		}
 	}
 }
@@ -69,6 +71,6 @@ func TestUnreadableFormerStateIsKeptInAnEmptyCluster(t *testing.T) {
 
 	err = errors.Join(DropFormer(dir, empty.State), empty.Close())
 	if !errors.Is(err, cluster.ErrNewCluster) || !datadir.HasFormer(dir) {
-		t.Errorf("got %v, want ErrNewCluster and the file to be kept", err)
+		t.Errorf("DropFormer = %v, want ErrNewCluster and the file to be kept", err)
 	}
 }

@@ -25,7 +25,7 @@ func TestNamespacesTakeTurns(t *testing.T) {
 		}
 
 		if i := slices.IndexFunc(scanned, func(t client.ScanTarget) bool { return t.Repository == victim }); i != maxCopies {
-			t.Errorf("with a flood in %s, %s is at position %d", flood, victim, i)
+			t.Errorf("with many images queued in %s, %s is at position %d, want %d", flood, victim, i, maxCopies)
 		}
 	}
 }

@@ -21,6 +21,7 @@ const pods = `{"apiVersion":"v1","kind":"List","metadata":{"resourceVersion":"",
  "status":{"containerStatuses":[{"image":"sha256:00","imageID":"docker-pullable://r.lan:5000/app@sha256:aa"}]}},
 {"kind":"ControllerRevision","data":{"spec":{"template":{"spec":{"containers":[{"image":"q.io/db:2@sha256:bb"}]}}}}}]}`
 
+// names formats images as a sorted, comma-separated list.
 func names(all Images) string {
 	var out []string
 	for i := range all {
@@ -30,7 +31,7 @@ func names(all Images) string {
 	return strings.Join(out, ", ")
 }
 
-func TestRead(t *testing.T) {
+func TestReadFindsImagesInJSONAndPlainLists(t *testing.T) {
 	const inPods = "docker.io library/nginx:1, " +
 		"q.io db:2, q.io db@sha256:bb, r.lan:5000 app@sha256:aa, r.lan:5000 init:latest, r.lan:5000 model:7"
 	for input, want := range map[string]string{
@@ -39,7 +40,7 @@ func TestRead(t *testing.T) {
 			"r.lan team/app:1",
 	} {
 		if all, err := Read(strings.NewReader(input)); err != nil || names(all) != want {
-			t.Errorf("%.40q has %s: %v", input, names(all), err)
+			t.Errorf("Read(%.40q) = %s, %v, want %s", input, names(all), err, want)
 		}
 	}
 }
@@ -75,13 +76,13 @@ func TestWrongListsAreRefused(t *testing.T) {
 		many.String():                                                 "more than 100000 images",
 	} {
 		if _, err := Read(strings.NewReader(input)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.40q: %v, want %q", input, err, want)
+			t.Errorf("Read(%.40q) = %v, want an error with %q", input, err, want)
 		}
 	}
 
 	for end := 1; end < len(pods); end++ {
 		if _, err := Read(strings.NewReader(pods[:end])); err == nil {
-			t.Fatalf("the first %d bytes pass as a whole list", end)
+			t.Fatalf("a list that was truncated to %d bytes was accepted", end)
 		}
 	}
 }
@@ -93,13 +94,13 @@ func FuzzRead(f *testing.F) {
 		all, _ := Read(strings.NewReader(input))
 		for i := range all {
 			if i.Host == "" || !strings.ContainsAny(i.Name, ":@") || len(i.Name) > maxName+len(":latest") {
-				t.Errorf("%q has the image %q", input, i)
+				t.Errorf("Read(%q) returned the malformed image %q", input, i)
 			}
 		}
 	})
 }
 
-func TestCluster(t *testing.T) {
+func TestClusterReadListsAllWorkloadsOrFails(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token, kind := r.Header.Get("Authorization"), filepath.Base(r.URL.Path)
 		switch {
@@ -126,11 +127,11 @@ func TestCluster(t *testing.T) {
 	want := "r.lan controllerrevisions:1, r.lan cronjobs:1, r.lan first:1, r.lan jobs:1, " +
 		"r.lan pods:1a+b, r.lan replicasets:1"
 	if all, err := c.Read(t.Context()); err != nil || names(all) != want {
-		t.Errorf("the cluster has %s: %v", names(all), err)
+		t.Errorf("the cluster's images = %s, %v, want %s", names(all), err, want)
 	}
 
 	write("token", []byte("pods"))
 	if all, err := c.Read(t.Context()); all != nil || err == nil || !strings.Contains(err.Error(), "ClusterRole") {
-		t.Errorf("with the right to list only pods: %s, %v", names(all), err)
+		t.Errorf("Read with permission to list only pods = %s, %v, want only an error about the ClusterRole", names(all), err)
 	}
 }

@@ -18,7 +18,7 @@ func TestStatusAdvisesRecoveryOnlyIfNodesAreDown(t *testing.T) {
 		var out strings.Builder
 		writeStatus(t, &out, client.Status{Nodes: []client.NodeStatus{{State: "alive"}, {State: state}}})
 		if got := strings.Contains(out.String(), model.MajorityRemedy); got != want {
-			t.Errorf("with a node that is %s:\n%s", state, &out)
+			t.Errorf("with a node that is %s, the status advises recovery: %t, want %t:\n%s", state, got, want, &out)
 		}
 	}
 }
@@ -28,7 +28,7 @@ func TestStatusNamesVotersThatDoNotVote(t *testing.T) {
 	writeStatus(t, &out, client.Status{Nodes: []client.NodeStatus{{Name: "a"}, {Name: "b", NotVoting: "its log is lost"}}})
 	got := out.String()
 	if !strings.Contains(got, "\nb does not vote: its log is lost\n") || strings.Contains(got, "a does") {
-		t.Error(got)
+		t.Errorf("the status should name only b as not voting, but is:\n%s", got)
 	}
 }
 
@@ -44,7 +44,7 @@ func TestStatusText(t *testing.T) {
 
 	for _, c := range []struct {
 		status client.Status
-		want   []string // ! means absent
+		want   []string // A leading ! marks a text that must be absent.
 	}{
 		{plain, []string{
 			"and 1 before pulls stop\nspace for 1.0 MiB more, with 2 replicas of each layer\n\nNAME",
@@ -63,7 +63,7 @@ func TestStatusText(t *testing.T) {
 
 		for _, want := range c.want {
 			if text, absent := strings.CutPrefix(want, "!"); strings.Contains(out.String(), text) == absent {
-				t.Errorf("want %q in:\n%s", want, &out)
+				t.Errorf("the status doesn't satisfy %q (a leading ! means absent):\n%s", want, &out)
 			}
 		}
 	}
@@ -72,7 +72,7 @@ func TestStatusText(t *testing.T) {
 func TestStatusLineWithoutQuorum(t *testing.T) {
 	want := "NO QUORUM, term 2: pulls work but tags may be old, and pushes fail"
 	if got := describeHealth(client.Status{Term: 2}); got != want {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("the status line = %q, want %q", got, want)
 	}
 }
 

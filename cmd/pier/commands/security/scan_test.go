@@ -55,7 +55,7 @@ func TestThresholdDecidesTheExitCode(t *testing.T) {
 		o.judge(&test.findings)
 
 		if code, err := cli.ExitStatus(t.Context(), o.verdict(scan.Skipped{})); code != test.code {
-			t.Errorf("%+v: the exit code is %d (%v)", test, code, err)
+			t.Errorf("%+v: the exit code is %d (%v), want %d", test, code, err, test.code)
 		}
 	}
 }

@@ -28,6 +28,7 @@ func listenAsSystemd(t *testing.T) net.PacketConn {
 	return systemd
 }
 
+// startFeeding runs feedWatchdog in the background until stop is called.
 func startFeeding(t *testing.T) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var feeder sync.WaitGroup
@@ -47,7 +48,7 @@ func TestWatchdogIsFedDuringAStart(t *testing.T) {
 	_ = systemd.SetReadDeadline(time.Now().Add(time.Minute))
 	message := make([]byte, 100)
 	if n, _, err := systemd.ReadFrom(message); err != nil || string(message[:n]) != alive {
-		t.Errorf("systemd has heard %q: %v", message[:n], err)
+		t.Errorf("systemd received %q, %v, want %q", message[:n], err, alive)
 	}
 }
 
@@ -71,6 +72,6 @@ func TestWatchdogIsNotFedWhileTheNodeHangs(t *testing.T) {
 
 	_ = systemd.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 	if _, _, err := systemd.ReadFrom(make([]byte, 100)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the watchdog was fed: %v", err)
+		t.Errorf("waiting for a watchdog message from a hung node = %v, want a timeout", err)
 	}
 }

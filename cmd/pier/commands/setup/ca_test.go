@@ -9,6 +9,7 @@ import (
 	"pier/test/kit/testca"
 )
 
+// sign creates a certificate for name. It is self-signed if by is nil.
 func sign(by *testca.Pair, name string, isCA bool) *testca.Pair {
 	return by.Sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: isCA, BasicConstraintsValid: true,
@@ -41,12 +42,12 @@ func TestFindCA(t *testing.T) {
 	} {
 		got, err := findCA(c.chain, "registry.lan:443", "registry.lan", c.system)
 		if (err != nil) != c.fails || !got.Equal(c.want) {
-			t.Errorf("%s: %v (%v)", name, got, err)
+			t.Errorf("%s: findCA = %v, %v, want %v (error expected: %t)", name, got, err, c.want, c.fails)
 		}
 	}
 
 	if _, err := findCA([]*x509.Certificate{short, root.Certificate}, "other.lan:443", "other.lan", system); err == nil {
-		t.Error("a certificate for another name will do")
+		t.Error("findCA accepted a certificate for another host name")
 	}
 }
 

@@ -60,10 +60,10 @@ func TestSetupKeepsExistingSettings(t *testing.T) {
 
 			for _, noFallback := range []bool{false, true} {
 				if err := setUpMirror(t, root, noFallback); err == nil || !strings.Contains(err.Error(), c.problem) {
-					t.Errorf("got %v, want an error with %q", err, c.problem)
+					t.Errorf("setup = %v, want an error with %q", err, c.problem)
 				}
 				if data, _ := os.ReadFile(filepath.Join(root, c.skipped)); strings.Contains(string(data), "a.lan") {
-					t.Errorf("%s contains:\n%s", c.skipped, data)
+					t.Errorf("%s must not mention the node a.lan, but contains:\n%s", c.skipped, data)
 				}
 			}
 		})
@@ -82,7 +82,7 @@ func TestSetupReportsTablesThatBypassPier(t *testing.T) {
 		}
 
 		if err := setUpMirror(t, root, true); err == nil || !strings.Contains(err.Error(), file+" instead") {
-			t.Errorf("%s: got %v", file, err)
+			t.Errorf("setup with a conflicting table in %s = %v, want an error that names the file", file, err)
 		}
 	}
 }

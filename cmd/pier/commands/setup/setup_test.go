@@ -14,13 +14,13 @@ func TestMachinesTryNodesInDifferentOrders(t *testing.T) {
 		order := orderFor(fmt.Sprint("worker", i), nodes)
 		again := orderFor(fmt.Sprint("worker", i), reversed)
 		if len(order) != 3 || !slices.EqualFunc(order, again, func(a, b endpoint) bool { return a.address == b.address }) {
-			t.Fatalf("one machine got %v and %v", order, again)
+			t.Fatalf("one machine got the node orders %v and %v, want the same order of all three nodes", order, again)
 		}
 		first[order[0].address]++
 	}
 	for _, n := range nodes {
 		if first[n.address] < 70 {
-			t.Errorf("%s is first on %d of 300 machines", n.address, first[n.address])
+			t.Errorf("%s is first on %d of 300 machines, want at least 70", n.address, first[n.address])
 		}
 	}
 }
