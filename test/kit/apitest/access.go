@@ -106,7 +106,7 @@ func (f *Fixture) Token(n *Node, name string, scopes ...string) string {
 
 	issued := f.IssuedToken(resp)
 	if issued.Token == "" || issued.Token != issued.AccessToken || issued.ExpiresIn < 60 {
-		f.Fatalf("invalid token response: %s", resp.Content)
+		f.Fatalf("token response = %s, want equal token and access_token fields that last at least 60 seconds", resp.Content)
 	}
 	return issued.Token
 }

@@ -18,7 +18,7 @@ import (
 
 // Fixture is a cluster of nodes for one test.
 type Fixture struct {
-	// LogEpoch is the time of log entry 0, in Unix milliseconds. Each further entry is a millisecond younger.
+	// LogEpoch is the time of log entry 0, in Unix milliseconds. Each further entry is one millisecond later.
 	LogEpoch int64
 
 	testing.TB

@@ -58,7 +58,7 @@ func (f *Fixture) AwaitBusy(n int) {
 	f.Helper()
 	Eventually(f, func() error {
 		if busy := f.BusyRequests(); busy < n {
-			return fmt.Errorf("only %d requests are in flight", busy)
+			return fmt.Errorf("%d requests are in flight, want at least %d", busy, n)
 		}
 		return nil
 	})
@@ -84,7 +84,7 @@ func (f *Fixture) FillQueue(n int, queued int32, send func(from string, i int)) 
 	clients.Go(func() { send("192.0.2.2", n) })
 	Eventually(f, func() error {
 		if got := log.Came.Load(); got < queued {
-			return fmt.Errorf("only %d proposals have reached the log", got)
+			return fmt.Errorf("%d proposals have reached the log, want %d", got, queued)
 		}
 		return nil
 	})

@@ -57,7 +57,7 @@ func (f *Fixture) DoOn(n *Node, method, path string, body any, headers ...string
 
 	resp, err := f.Client.Do(req)
 	if err != nil {
-		f.Fatalf("%s %s: %v", method, path, err)
+		f.Fatalf("%s %s failed: %v", method, path, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 
@@ -213,7 +213,7 @@ func (f *Fixture) Begin(n *Node, repo, query string) string {
 	location := resp.Header.Get("Location")
 	namesNode := strings.HasPrefix(location, uploads+string(n.ID)+".")
 	if !namesNode || strings.Contains(location, "?") {
-		f.Fatalf("unexpected upload location %q", location)
+		f.Fatalf("upload location = %q, want one with the node's ID and no query", location)
 	}
 	return location
 }

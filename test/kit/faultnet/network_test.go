@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// pair returns a connection from node a to node b. Reads and writes fail after a minute.
-func pair(t *testing.T) (n *Net, a, b *Conn) {
+// connectedPair returns a connection from node a to node b. Reads and writes fail after a minute.
+func connectedPair(t *testing.T) (n *Net, a, b *Conn) {
 	t.Helper()
 	n = New()
 	lis, err := n.Of("b").Listen(":0")
@@ -32,7 +32,7 @@ func pair(t *testing.T) (n *Net, a, b *Conn) {
 func wantError(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
-		t.Fatalf("error %v, want %v", got, want)
+		t.Fatalf("got the error %v, want %v", got, want)
 	}
 }
 
@@ -46,11 +46,11 @@ func send(from, to *Conn) (time.Duration, error) {
 	return time.Since(began), err
 }
 
-func TestConnection(t *testing.T) {
+func TestConnectionDeliversDataAndBlocksWhenFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		_, a, b := pair(t)
+		_, a, b := connectedPair(t)
 		if ip := b.RemoteAddr().(*net.TCPAddr).IP.String(); ip != "192.0.2.1" {
-			t.Errorf("the connection comes from %s", ip)
+			t.Errorf("the connection comes from %s, want 192.0.2.1", ip)
 		}
 
 		sent := make([]byte, 10*bufferSize+1)
@@ -60,7 +60,8 @@ func TestConnection(t *testing.T) {
 
 		got, err := io.ReadAll(b)
 		if err != nil || !bytes.Equal(got, sent) || time.Since(began) != Latency {
-			t.Errorf("%d of %d bytes after %s: %v", len(got), len(sent), time.Since(began), err)
+			t.Errorf("read %d bytes in %s (error: %v), want the %d sent bytes in %s",
+				len(got), time.Since(began), err, len(sent), Latency)
 		}
 
 		_, err = send(b, a)
@@ -68,12 +69,12 @@ func TestConnection(t *testing.T) {
 
 		n, err := b.Write(sent)
 		if wantError(t, err, os.ErrDeadlineExceeded); n != bufferSize {
-			t.Errorf("an end that doesn't read took %d bytes", n)
+			t.Errorf("wrote %d bytes to a peer that doesn't read, want %d", n, bufferSize)
 		}
 	})
 }
 
-func TestFaults(t *testing.T) {
+func TestFaultsDelayOrBreakConnections(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(n *Net, b *Conn)
 		took  time.Duration
@@ -90,18 +91,18 @@ func TestFaults(t *testing.T) {
 		"freeze":     {func(n *Net, _ *Conn) { n.Freeze("b"); time.AfterFunc(time.Second, n.Heal) }, time.Second, nil},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
-			n, a, b := pair(t)
+			n, a, b := connectedPair(t)
 			c.fault(n, b)
 
 			took, err := send(a, b)
 			if wantError(t, err, c.err); took != c.took {
-				t.Errorf("took %s, want %s", took, c.took)
+				t.Errorf("sending a byte took %s, want %s", took, c.took)
 			}
 		})
 	}
 }
 
-func TestAddresses(t *testing.T) {
+func TestListenAndDialFailLikeRealSockets(t *testing.T) {
 	for _, address := range []string{"localhost:80", "[::1]:80", "/run/pier.sock"} {
 		bubble.Run(t, address, func(t *testing.T) {
 			v := New().Of("a")
@@ -119,7 +120,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-func TestPackets(t *testing.T) {
+func TestPacketsAreLostWhileALinkIsCut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := New()
 		a, errA := n.Of("a").ListenPacket(n.Address())
@@ -131,7 +132,7 @@ func TestPackets(t *testing.T) {
 		_, _ = a.WriteTo([]byte("sent"), b.LocalAddr())
 		got := make([]byte, 4)
 		if _, from, err := b.ReadFrom(got); err != nil || string(got) != "sent" || from != a.LocalAddr() {
-			t.Errorf("%q from %s: %v", got, from, err)
+			t.Errorf("received %q from %s (error: %v), want the packet that node a sent after Heal", got, from, err)
 		}
 	})
 }

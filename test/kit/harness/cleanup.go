@@ -18,17 +18,17 @@ import (
 
 // The helpers in this file test how a cluster frees space. Those that let time pass need the fake clock of a bubble.
 
-// ShortLog is a number of log entries that a few pushes exceed.
+// ShortLog is a value for Options.TrailingLogs that is so small that a few pushes exceed it.
 const ShortLog = 16
 
-// CutLog waits until the nodes have cut their logs. Raft does that within twice its snapshot interval.
+// CutLog waits until the nodes have truncated their Raft logs, which takes up to twice the snapshot interval.
 func CutLog() { <-time.After(time.Minute) }
 
-// Calm makes an idle cluster cheaper, for tests in which hours pass.
+// Calm raises the Raft timeout, so that an idle cluster uses less CPU time in tests that simulate hours.
 func Calm(_ *Node, cfg *config.Config) { cfg.RaftTimeout = 10 * time.Second }
 
-// BeginHour begins a cluster hour, and removes what has expired, with the commands that the leader would propose. It
-// returns fsm.ErrConditionFailed unless the hour is the current or the next one, and the errors of Propose.
+// BeginHour advances the cluster's hour counter and removes expired content, with the commands that the leader would
+// propose. It returns fsm.ErrConditionFailed unless hour is the current or the next one, and any error of Propose.
 func (x *Node) BeginHour(ctx context.Context, hour uint32) error {
 	batch := fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour}, Size: 250}
 	for {
@@ -45,8 +45,8 @@ func (x *Node) BeginHour(ctx context.Context, hour uint32) error {
 	}
 }
 
-// SkipHour begins the next hour of leases at once, as the leader does after an hour. Then it lets the other nodes
-// remove files, as they do once an hour. It is for tests that need days of leases. Without a leader it does nothing.
+// SkipHour advances the hour counter by which leases expire, without waiting for an hour. It does so through a random
+// node, and then triggers garbage collection on the others. Without a leader it does nothing.
 func SkipHour(c *Cluster) {
 	c.T.Helper()
 
@@ -69,8 +69,8 @@ func SkipHour(c *Cluster) {
 	}
 }
 
-// PassTwoDays waits until the leader has applied the policies, which it does when it begins an hour. Then it skips
-// hours until all leases have ended.
+// PassTwoDays waits for the leader's hourly run of the retention policies, and then skips 47 hours so that leases
+// expire.
 func PassTwoDays(c *Cluster) {
 	c.T.Helper()
 	<-time.After(time.Hour + 2*time.Minute)
@@ -90,7 +90,7 @@ func HoldsExactly(c *Cluster, images ...Image) {
 	}
 	for _, x := range c.Nodes {
 		var have map[digest.Digest]bool
-		c.Eventually(x.Name+" holds exactly what tags lead to", func() bool {
+		c.Eventually(x.Name+" holds exactly the blobs of the expected images", func() bool {
 			have = x.Files()
 			return maps.Equal(have, want)
 		})
@@ -112,24 +112,25 @@ func DeleteImage(x *Node, img Image) error {
 	return nil
 }
 
-// WantFault checks that readiness, status, doctor, the metrics and the cluster's page all report a node's disk.
+// WantFault checks that the readiness probe, the Cluster page, the status and the doctor all report a node's disk
+// fault.
 func WantFault(c *Cluster, x *Node, cause string) {
 	c.T.Helper()
 
 	body, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil)
 	if err != nil || !strings.Contains(string(body), cause) {
-		c.T.Errorf("readyz: %s, %v", body, err)
+		c.T.Errorf("push readiness = %s, %v, want 503 with %q", body, err, cause)
 	}
 
 	for path, want := range map[string]string{"/readyz": "ready", "/-/cluster": "disk fault"} {
 		if body, _, err := x.Want(http.StatusOK, "GET", path, nil); err != nil || !strings.Contains(string(body), want) {
-			c.T.Errorf("%s lacks %q: %v", path, want, err)
+			c.T.Errorf("the response to GET %s lacks %q (error: %v)", path, want, err)
 		}
 	}
 
 	s, err := client.GetStatus.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
 	if err != nil || s.Healthy || !strings.Contains(s.Nodes[slices.Index(c.Nodes, x)].DiskFault, cause) {
-		c.T.Errorf("status: %+v, %v", s, err)
+		c.T.Errorf("status = %+v, %v, want an unhealthy cluster with the disk fault %q", s, err, cause)
 	}
 
 	found, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
@@ -137,6 +138,6 @@ func WantFault(c *Cluster, x *Node, cause string) {
 		return f.Node == x.Name && f.Level == client.LevelProblem && strings.Contains(f.Message, cause) &&
 			strings.Contains(f.Message, x.Dir)
 	}) {
-		c.T.Errorf("doctor: %+v, %v", found, err)
+		c.T.Errorf("the doctor's findings = %+v, %v, want a problem with %q in %s", found, err, cause, x.Dir)
 	}
 }

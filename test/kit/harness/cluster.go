@@ -273,7 +273,7 @@ func (c *Cluster) peers(name string) []string {
 func (x *Node) Start() {
 	x.cluster.T.Helper()
 	if err := x.TryStart(); err != nil {
-		x.cluster.T.Fatalf("%s: %v", x.Name, err)
+		x.cluster.T.Fatalf("%s failed to start: %v", x.Name, err)
 	}
 }
 
@@ -511,7 +511,7 @@ func (c *Cluster) WaitReady() {
 		select {
 		case <-x.Ready():
 		case err := <-x.done:
-			c.T.Fatalf("%s ended: %v", x.Name, err)
+			c.T.Fatalf("%s exited before it was ready: %v", x.Name, err)
 		case <-time.After(waitTimeout):
 			c.T.Fatalf("timed out waiting for %s to become ready", x.Name)
 		}

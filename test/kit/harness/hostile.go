@@ -2,7 +2,7 @@ package harness
 
 import "pier/test/kit/image"
 
-// PushHostile builds and pushes an image that is costly to inspect, and returns the index that has got the tag.
+// PushHostile builds and pushes an image that is costly to inspect, and returns its tagged top-level index.
 func (c *Client) PushHostile(repo, tag string, shape image.Hostile) (image.Blob, error) {
 	blobs, manifests, root := shape.Build()
 

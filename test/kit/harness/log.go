@@ -83,8 +83,8 @@ func (x *Node) SetBug(hasBug bool) {
 	x.log.hasBug = hasBug
 }
 
-// TriggerBug proposes a log entry that changes nothing, but that makes the nodes with a bug panic. The entry is a
-// truncated command, because the state logs those while it applies them, which gives the test a way in.
+// TriggerBug proposes a log entry that changes nothing, but that makes the nodes panic on which SetBug is enabled. The
+// entry is a truncated command: applying it logs a message, and the harness's logger panics on that message.
 func (x *Node) TriggerBug() {
 	command, err := fsm.Encode(fsm.CommandID{}, fsm.SetSetting{Key: "bug", Value: "truncated"})
 	x.cluster.Must(err)

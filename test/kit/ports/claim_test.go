@@ -6,7 +6,7 @@ import (
 )
 
 // Tests never get the same port, even if nothing listens on it.
-func TestTake(t *testing.T) {
+func TestTakeNeverReservesAPortTwice(t *testing.T) {
 	var one, other Claim
 	t.Cleanup(one.Release)
 	t.Cleanup(other.Release)
@@ -39,7 +39,7 @@ func TestTake(t *testing.T) {
 }
 
 // Released ports can be reserved again. Other tests may take some of them first, but not all.
-func TestRelease(t *testing.T) {
+func TestReleasedPortsCanBeReservedAgain(t *testing.T) {
 	var c Claim
 	var numbers []int
 	for range 10 {

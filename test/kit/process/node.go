@@ -184,7 +184,7 @@ func (n *Node) Kill() error {
 	return err
 }
 
-// Stop sends SIGTERM, and kills the node if it hasn't exited after 20 seconds. Stop returns an error if the node had to
+// Stop sends SIGTERM, and kills the node if it hasn't exited after a minute. Stop returns an error if the node had to
 // be killed or exited with an error, even if that exit happened before the call. After Kill, Stop does nothing.
 func (n *Node) Stop() error {
 	r, err := n.signal(syscall.SIGTERM)
@@ -198,7 +198,7 @@ func (n *Node) Stop() error {
 			return fmt.Errorf("%s exited with an error: %w", n.Name, r.err)
 		}
 		return nil
-	case <-time.After(time.Minute): // as in the systemd unit
+	case <-time.After(time.Minute): // This is the timeout of the systemd unit.
 		return errors.Join(fmt.Errorf("%s did not exit within a minute of SIGTERM", n.Name), n.Kill())
 	}
 }

@@ -16,8 +16,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// front serves p, and returns its URL and a client that closes its connections when the test ends.
-func front(t *testing.T, p *Proxy) (string, *http.Client) {
+// serveProxy serves p, and returns its URL and a client that closes its connections when the test ends.
+func serveProxy(t *testing.T, p *Proxy) (string, *http.Client) {
 	t.Helper()
 	srv := httptest.NewServer(p)
 	client := &http.Client{Transport: &http.Transport{}}
@@ -29,6 +29,7 @@ func front(t *testing.T, p *Proxy) (string, *http.Client) {
 	return srv.URL, client
 }
 
+// backend starts a server for the duration of the test, and returns its URL.
 func backend(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	srv := httptest.NewServer(h)
@@ -36,6 +37,7 @@ func backend(t *testing.T, h http.HandlerFunc) string {
 	return srv.URL
 }
 
+// deadAddress returns a URL at which nothing listens.
 func deadAddress(t *testing.T) string {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -56,7 +58,7 @@ func TestEveryBackendGetsRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url, client := front(t, p)
+	url, client := serveProxy(t, p)
 
 	for range 60 {
 		resp, err := client.Get(url + "/v2/")
@@ -72,7 +74,7 @@ func TestEveryBackendGetsRequests(t *testing.T) {
 	}
 	for i, n := range s.Backend {
 		if n < 5 {
-			t.Errorf("backend %d got %d of 60 requests", i, n)
+			t.Errorf("backend %d got %d of 60 requests, want at least 5", i, n)
 		}
 	}
 }
@@ -92,7 +94,7 @@ func TestRequestArrivesAsItWasSent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		url, client := front(t, p)
+		url, client := serveProxy(t, p)
 
 		req, _ := http.NewRequest("PATCH", url+"/v2/a%2Fb/x?digest=sha256:1", strings.NewReader("hello"))
 		req.Header.Set("Content-Type", "application/octet-stream")
@@ -107,7 +109,7 @@ func TestRequestArrivesAsItWasSent(t *testing.T) {
 			t.Errorf("backend saw %+v, want %+v", g, want)
 		}
 		if l := resp.Header.Get("Location"); l != "/v2/a/blobs/uploads/7" || resp.StatusCode != http.StatusAccepted {
-			t.Errorf("client got %d with Location %q", resp.StatusCode, l)
+			t.Errorf("client got %d with Location %q, want 202 and the backend's Location", resp.StatusCode, l)
 		}
 	}
 }
@@ -128,12 +130,12 @@ func TestBodyStreamsBothWays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url, client := front(t, p)
+	url, client := serveProxy(t, p)
 
 	pr, pw := io.Pipe()
 	go func() {
 		_, _ = io.WriteString(pw, "first")
-		if got := <-arrived; got != "first" { // before the rest is sent
+		if got := <-arrived; got != "first" { // The backend must get this part before the body ends.
 			_ = pw.CloseWithError(fmt.Errorf("the backend read %q", got))
 		}
 		_ = pw.Close()
@@ -146,7 +148,7 @@ func TestBodyStreamsBothWays(t *testing.T) {
 
 	close(release)
 	if rest, err := io.ReadAll(resp.Body); err != nil || string(rest) != "begun" {
-		t.Fatalf("read %q, %v", rest, err)
+		t.Fatalf("the response body = %q, %v, want %q", rest, err, "begun")
 	}
 	_ = resp.Body.Close()
 }
@@ -159,7 +161,7 @@ func TestRetryPassesOverBusyBackends(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url, client := front(t, p)
+	url, client := serveProxy(t, p)
 
 	for range 30 {
 		resp, err := client.Post(url, "text/plain", strings.NewReader("again"))
@@ -170,7 +172,7 @@ func TestRetryPassesOverBusyBackends(t *testing.T) {
 		body, _ := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
 		if resp.StatusCode != http.StatusOK || string(body) != "again" {
-			t.Fatalf("got %d %q", resp.StatusCode, body)
+			t.Fatalf("the response with retries = %d %q, want 200 and the echoed body", resp.StatusCode, body)
 		}
 	}
 
@@ -185,7 +187,7 @@ func TestADeadBackendIsNoReasonToRetry(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url, client := front(t, p)
+	url, client := serveProxy(t, p)
 
 	seen := map[int]uint64{}
 	for range 20 {
@@ -198,7 +200,7 @@ func TestADeadBackendIsNoReasonToRetry(t *testing.T) {
 	}
 
 	if s := p.Stats(); seen[502] == 0 || seen[200] == 0 || s.Failed != seen[502] || s.Retries != 0 {
-		t.Errorf("answers %v, stats %+v", seen, s)
+		t.Errorf("status counts = %v and stats = %+v, want both 200 and 502, a failure for each 502, and no retries", seen, s)
 	}
 }
 
@@ -211,7 +213,7 @@ func TestNoRetryUnlessAsked(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		url, client := front(t, p)
+		url, client := serveProxy(t, p)
 
 		seen := map[int]int{}
 		for range 20 {
@@ -226,12 +228,12 @@ func TestNoRetryUnlessAsked(t *testing.T) {
 	}
 
 	if s := status(Config{Backends: []string{busy, good}, Seed: 1}, "x"); s[503] == 0 || s[200] == 0 {
-		t.Errorf("without Retry: %v, want both answers", s)
+		t.Errorf("status counts without Retry = %v, want both 200 and 503", s)
 	}
 
 	cfg := Config{Backends: []string{busy, good}, Seed: 1, Retry: time.Minute, Spool: 4}
 	if s := status(cfg, "longer than the spool"); s[503] == 0 || s[200] == 0 {
-		t.Errorf("with a body over the spool: %v, want both answers", s)
+		t.Errorf("status counts for a body larger than Spool = %v, want both 200 and 503", s)
 	}
 }
 
@@ -248,7 +250,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.paused[1] = true
-	url, client := front(t, p)
+	url, client := serveProxy(t, p)
 
 	done := make(chan error, 1)
 	go func() {
@@ -293,7 +295,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 	}
 
 	if s := p.Stats(); s.Backend[0] != 1 {
-		t.Errorf("the resting backend got %d requests, want the first only", s.Backend[0])
+		t.Errorf("the paused backend got %d requests, want only the first", s.Backend[0])
 	}
 }
 
@@ -301,9 +303,9 @@ func TestValidateNamesEveryFault(t *testing.T) {
 	err := Config{Backends: []string{"nonsense"}, Retry: -1}.Validate()
 	var joined interface{ Unwrap() []error }
 	if !errors.As(err, &joined) || len(joined.Unwrap()) != 2 {
-		t.Errorf("got %v, want two faults", err)
+		t.Errorf("Validate = %v, want two errors", err)
 	}
 	if (Config{}).Validate() == nil {
-		t.Error("no backends were accepted")
+		t.Error("a configuration without backends was accepted")
 	}
 }

@@ -8,7 +8,7 @@ type Ruin struct {
 	Apply func(path string) error
 }
 
-// Ruins lists what power cuts, file system checks and operators do to files.
+// Ruins lists the kinds of damage that power cuts, file system checks and operators cause.
 var Ruins = []Ruin{
 	{"missing", os.Remove},
 	{"empty", func(path string) error { return os.Truncate(path, 0) }},
