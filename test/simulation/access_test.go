@@ -12,7 +12,7 @@ import (
 // a read against their own state.
 const propagationTime = 300 * time.Millisecond
 
-// guest models a robot whose permission to pull the base images comes and goes.
+// guest models a robot whose permission to pull the base images is repeatedly granted and revoked.
 type guest struct {
 	credentials string
 	mayPull     bool
@@ -36,6 +36,7 @@ func (s *simulation) addAccounts() {
 	}
 }
 
+// addRobot creates a robot, waits until all nodes know it, and returns its Authorization header value.
 func (s *simulation) addRobot(name string, grants ...client.Grant) (credentials string) {
 	request := client.RobotRequest{Name: name, Grants: grants}
 	robot, err := query(s.nodes[0], client.AddRobot, request)
@@ -64,7 +65,7 @@ func toggleGrant(s *simulation) bool {
 	return true
 }
 
-// checkGuest checks that those of the nodes that are up to date enforce the guest's permission.
+// checkGuest checks that the given nodes enforce the guest's permission. It skips nodes that aren't up to date.
 func (s *simulation) checkGuest(nodes ...*node) {
 	if s.guest.inDoubt {
 		return

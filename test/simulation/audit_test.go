@@ -35,8 +35,8 @@ type auditModel struct {
 
 // expectRecord tells the model that Pier has acknowledged a call.
 func expectRecord[In, Out any](s *simulation, endpoint client.Call[In, Out], request In, byOwner bool) {
-	// These calls may propose no command that could carry the record, and Pier doesn't let them fail for the lack of a
-	// separate one. Their records are certain only in a step that has healed the cluster.
+	// An audit record normally travels with the call's Raft command. These calls may have no such command, and succeed
+	// even if their separate record can't be stored. Expect their records only if this step has healed the cluster.
 	isMaintenance := endpoint.Path == client.Collect.Path || endpoint.Path == client.CompactState.Path
 	isSeparate := endpoint.Audit == client.AuditAhead || isMaintenance
 	if endpoint.Read || endpoint.Audit == client.AuditLocally || isSeparate && s.healedInStep != s.step {
@@ -81,12 +81,12 @@ func (s *simulation) checkAudit() {
 
 	for _, line := range owned.Lines {
 		if !strings.HasPrefix(line.Namespace, namespace) && !strings.HasPrefix(line.Repository, namespace+"/") {
-			s.failf("the owner sees %+v", line)
+			s.failf("the owner's audit log contains %+v, which is outside the namespace", line)
 		}
 	}
 }
 
-// checkRecords checks that each change has at least as many records as it was made.
+// checkRecords checks that the log has at least one record for each time that a change was made.
 func (s *simulation) checkRecords(log string, lines []client.AuditLine, changes []change) {
 	for _, c := range changes {
 		made := len(filter(changes, func(other change) bool { return other == c }))

@@ -15,6 +15,7 @@ func (s *simulation) openBackups(dir string) *backup.Target {
 	return target
 }
 
+// verifyBackups reports a violation if any backup in the target is damaged.
 func (s *simulation) verifyBackups(target *backup.Target) {
 	verified, err := target.Verify(s.t.Context())
 	s.must("verify a backup", err)

@@ -12,13 +12,13 @@ import (
 	"pier/test/kit/fakes3"
 )
 
-// hasIntactObject looks at the store instead of asking Pier.
+// hasIntactObject reports whether the bucket has an undamaged copy of a blob. It reads the S3 store directly.
 func (s *simulation) hasIntactObject(d digest.Digest) bool {
 	isIntact := func(key string) bool { return d.Algorithm().FromBytes(s.bucket.Get(key)) == d }
 	return slices.ContainsFunc(s.bucket.Keys(objectsOf(d)), isIntact)
 }
 
-// ruinObject pushes an image, and then deletes or damages the object of its layer, which the caches still have.
+// ruinObject pushes an image, and then deletes or corrupts its layer in the bucket. The nodes' caches still have it.
 func (s *simulation) ruinObject() image {
 	img := s.mustPush(newImage(s.repo, s.newName("ruined")))
 	s.syncBucket()
@@ -39,7 +39,8 @@ func (s *simulation) ruinObject() image {
 	return img
 }
 
-// uploadOverRuinedObject gives Pier a reason to doubt an object. From then on, a disk or the store must have the layer.
+// uploadOverRuinedObject uploads a layer again whose object in the bucket is missing or corrupt. Pier must keep the
+// layer on a disk until it has replaced the object.
 func uploadOverRuinedObject(s *simulation) bool {
 	img := s.ruinObject()
 	layer := layerOf(img)
@@ -55,7 +56,7 @@ func uploadOverRuinedObject(s *simulation) bool {
 		isHeld := slices.ContainsFunc(s.nodes, func(x *node) bool { return x.Holds(layer) })
 		isReplaced := s.hasIntactObject(layer)
 		if !isHeld && !isReplaced {
-			s.failf("all nodes have released %s, although its object is ruined", layer)
+			s.failf("all nodes have released %s, although its object in the bucket is missing or corrupt", layer)
 		}
 		return isReplaced
 	})
@@ -64,7 +65,7 @@ func uploadOverRuinedObject(s *simulation) bool {
 	return true
 }
 
-// scrubRuinedObject checks that a scrub finds the object, and that the caches replace it.
+// scrubRuinedObject checks that a scrub detects a missing or corrupt object, and that it is replaced from a cache.
 func scrubRuinedObject(s *simulation) bool {
 	layer := layerOf(s.ruinObject())
 
@@ -73,7 +74,7 @@ func scrubRuinedObject(s *simulation) bool {
 	return true
 }
 
-// throttleBucket refuses every third request. Uploads and snapshots must get through, and no object is to blame.
+// throttleBucket makes the bucket refuse every third request. Uploads and snapshots must still complete.
 func throttleBucket(s *simulation) bool {
 	s.notef("the bucket throttles")
 
@@ -106,7 +107,7 @@ func backUpWithBucket(s *simulation) bool {
 	return isDone
 }
 
-// recoverWithBucket loses the majority while the survivors may have none of the layers.
+// recoverWithBucket recovers from the loss of a majority while the layers may exist only in the bucket.
 func recoverWithBucket(s *simulation) bool {
 	s.syncBucket()
 	return recoverFromLostMajority(s)
@@ -119,7 +120,7 @@ func (s *simulation) setBucket() {
 
 // resumeBucket takes over the bucket of a restored or recovered cluster, if it has one.
 func (s *simulation) resumeBucket(founder *node) {
-	s.require(retryTimeout, "the takeover fails", func() error {
+	s.require(retryTimeout, "the restored cluster can't take over its bucket", func() error {
 		if bucket, err := query(founder, client.GetBucket, client.BucketQuery{}); bucket.Mode != "paused" {
 			return err
 		}

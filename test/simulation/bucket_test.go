@@ -88,8 +88,10 @@ func (s *simulation) runBucketRound(choices []operation) {
 	s.checkRound()
 }
 
+// objectsOf returns the key prefix of a blob's objects in the bucket.
 func objectsOf(d digest.Digest) string { return blobKeys + d.Algorithm().String() + "/" + d.Encoded() }
 
+// awaitBucket waits until the bucket's status meets a condition, and reports the violation after a timeout.
 func (s *simulation) awaitBucket(violation string, isMet func(client.Bucket) bool) {
 	s.require(healTimeout, violation, func() error {
 		bucket, err := query(s.anyNode(), client.GetBucket, client.BucketQuery{})
@@ -100,6 +102,7 @@ func (s *simulation) awaitBucket(violation string, isMet func(client.Bucket) boo
 	})
 }
 
+// syncBucket requests a snapshot in the bucket, and waits until it has been taken.
 func (s *simulation) syncBucket() {
 	asked, err := query(s.anyNode(), client.SyncBucket, client.None{})
 	s.must("ask for a snapshot", err)
@@ -120,7 +123,7 @@ func failBucket(s *simulation) bool {
 	return true
 }
 
-// loseObject removes the object of a cached layer. A takeover must notice that, and the caches must replace it.
+// loseObject deletes a cached layer from the bucket. After the bucket is paused and resumed, Pier must upload it again.
 func loseObject(s *simulation) bool {
 	objects := objectsOf(layerOf(s.mustPush(newImage(s.repo, s.newName("lost")))))
 	s.syncBucket()
@@ -167,7 +170,7 @@ func takeOverBucket(s *simulation) bool {
 	return true
 }
 
-// meetRivalCluster checks that the notice of another cluster pauses this one.
+// meetRivalCluster simulates a second cluster that announces itself in the bucket. This cluster must pause the bucket.
 func meetRivalCluster(s *simulation) bool {
 	s.notef("another cluster writes a notice")
 	s.bucket.Put("pier/notices/"+rand.Text(), nil)
@@ -179,8 +182,8 @@ func meetRivalCluster(s *simulation) bool {
 	return true
 }
 
-// isolateHolderBeforeRelease cuts off a node that has just learned of an object, and then pauses the bucket. The node's
-// own state says that the object counts, but the node has to keep its replica.
+// isolateHolderBeforeRelease cuts off a node that has just learned that a blob is in the bucket, and then pauses the
+// bucket. The node's outdated state allows it to release its replica, but it must keep that replica.
 func isolateHolderBeforeRelease(s *simulation) bool {
 	if !s.toleratesFailure() {
 		return false
@@ -205,7 +208,7 @@ func isolateHolderBeforeRelease(s *simulation) bool {
 	s.isolate(x)
 	s.sleep(200 * time.Millisecond) // The leader's answer may already have been on its way to the node.
 
-	// Look before the pause, because that call waits for the isolated node for longer than a wrong release takes.
+	// Check for the replica first, because pausing takes so long that the node could wrongly release it in the meantime.
 	hadReplica := x.Holds(layer)
 
 	s.require(retryTimeout, "the bucket can't be paused", func() error {

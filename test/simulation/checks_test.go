@@ -13,7 +13,7 @@ import (
 // minWriteQuorum is the lowest number of replicas that a push waits for in any of the simulation's clusters.
 const minWriteQuorum = 2
 
-// checkStep checks what must hold whatever faults there are.
+// checkStep checks the invariants that must hold even during faults.
 func (s *simulation) checkStep() {
 	s.supervise()
 
@@ -25,7 +25,7 @@ func (s *simulation) checkStep() {
 	_ = s.pull(s.anyNode(), pick(s, s.tags.names())) // the node may be unavailable
 }
 
-// checkRound checks what must hold in a healthy cluster.
+// checkRound checks the invariants of a healthy cluster at the end of a round.
 func (s *simulation) checkRound() {
 	s.tags.endDoubts()
 	s.trash.inDoubt = false
@@ -88,12 +88,13 @@ func (s *simulation) checkStates() {
 
 	for _, x := range s.nodes {
 		if x.stateAlarms() > x.justifiedAlarms {
-			s.failf("%s has reported damage to its state", x)
+			s.failf("%s has reported damage to its state that the simulation didn't cause", x)
 		}
 	}
 }
 
-// must ends the test if an action has failed that has to succeed at the first attempt.
+// must reports a violation and ends the test if err isn't nil. Use it for actions that must succeed at the first
+// attempt.
 func (s *simulation) must(action string, err error) {
 	s.t.Helper()
 
@@ -103,7 +104,7 @@ func (s *simulation) must(action string, err error) {
 	}
 }
 
-// await is like require, for a condition.
+// await is like require, but polls a boolean condition.
 func (s *simulation) await(timeout time.Duration, violation string, isMet func() bool) {
 	s.t.Helper()
 
@@ -159,9 +160,9 @@ func holders(img image, nodes []*node) []*node {
 	return fewest
 }
 
-// keeps reports whether a node has a replica on its disk. Garbage collection hides a new replica for a moment if the
-// node's state doesn't list it yet. The file may move back between two looks, so keeps ends with a second look.
-// An object in the bucket stands in for every node's replica.
+// keeps reports whether a node has a replica on its disk, or the bucket has the blob. Garbage collection briefly moves
+// a new replica aside if the node's state doesn't list it yet. The file may move back at any time, so keeps checks its
+// usual place both before and after the aside folder.
 func (x *node) keeps(d digest.Digest) bool {
 	if x.Holds(d) || x.bucket != nil && len(x.bucket.Keys(objectsOf(d))) > 0 {
 		return true

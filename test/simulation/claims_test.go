@@ -8,9 +8,9 @@ import (
 	"pier/api/client"
 )
 
-// The operations in this file take Pier at its word: when it says that nodes can fail, they fail.
+// The operations in this file test Pier's claims about fault tolerance, by killing the nodes that it says can fail.
 
-// status asks a node for the status. If that fails, it returns the zero value, which claims nothing.
+// status asks a node for the cluster status. On an error it returns the zero value, which allows no node to fail.
 func (s *simulation) status(via *node) client.Status {
 	status, err := query(via, client.GetStatus, client.None{})
 	if err != nil {
@@ -22,13 +22,14 @@ func (s *simulation) status(via *node) client.Status {
 	return status
 }
 
-// loseToleratedNodes takes away as many nodes as the status says can fail.
+// loseToleratedNodes kills as many nodes as the status says can fail.
 func loseToleratedNodes(s *simulation) bool {
 	repairNetwork(s)
 	return s.loseNodes(s.status(s.anyNode()), len(s.nodes))
 }
 
-// loseNodes takes away the nodes that matter most, as many as the status allows for pushes or for pulls, up to limit.
+// loseNodes kills as many nodes as the status tolerates for pushes or for pulls, up to limit. It starts with the
+// holders of the least replicated blob.
 func (s *simulation) loseNodes(status client.Status, limit int) bool {
 	count := min(limit, pick(s, []int{status.CanFail, status.PullsCanFail, status.PullsCanFail}))
 	if count < 1 {
@@ -57,7 +58,7 @@ func (s *simulation) mostNeededFirst() []*node {
 	return slices.Concat(fewest, without(nodes, fewest...))
 }
 
-// loseToleratedZone takes away the largest zone that the status says can fail.
+// loseToleratedZone kills the nodes of the largest zone that the status says can fail.
 func loseToleratedZone(s *simulation) bool {
 	repairNetwork(s)
 	status := s.status(s.anyNode())
@@ -79,7 +80,8 @@ func loseToleratedZone(s *simulation) bool {
 	return true
 }
 
-// lose kills nodes, and checks what Pier said would survive. If that is everything, their disks are destroyed too.
+// lose kills nodes, and checks that pushes and pulls survive as promised. If both were promised, it also erases the
+// nodes' disks. Otherwise it restarts the nodes.
 func (s *simulation) lose(victims []*node, pushesSurvive, pullsSurvive bool) {
 	s.crash(victims...)
 
@@ -128,8 +130,8 @@ func loseNodesWithFullDisk(s *simulation) bool {
 	return loseToleratedZone(s)
 }
 
-// loseNodesAfterPartition believes the status of a node that has only just come back from a partition, and has missed
-// a push or a part of one.
+// loseNodesAfterPartition kills nodes based on the status from a node that has only just returned from a partition, and
+// has missed all or part of a push.
 func loseNodesAfterPartition(s *simulation) bool {
 	lagging := s.anyNode()
 	clients := s.startClients()

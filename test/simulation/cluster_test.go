@@ -31,7 +31,7 @@ const (
 	shortLog = 16
 	// longLog is how many entries the other seeds start with. It exceeds what a leader sends at once.
 	longLog = 2 * raftnet.MaxAppend
-	// tailedSize is the size from which nodes replicate an upload while it arrives.
+	// tailedSize is the minimum size of an upload that nodes replicate while it is still arriving.
 	tailedSize = largeLayer / 4
 
 	nonVoter        = " --voter=false"
@@ -39,7 +39,7 @@ const (
 	slowReplication = " --replication-rate=96KiB"
 )
 
-// topology is the shape in which a cluster starts.
+// topology describes a cluster's initial nodes and replica count.
 type topology struct {
 	name     string
 	replicas int
@@ -55,7 +55,7 @@ var topologies = []topology{
 	{"five nodes in three zones", 3, []string{"--zone=a", "--zone=a", "--zone=b", "--zone=b", "--zone=c"}},
 }
 
-// node is a machine, and what the simulation has done to it.
+// node is a cluster node, together with the faults that the simulation has injected into it.
 type node struct {
 	*harness.Node
 	registry *harness.Client // may push to and pull from all repositories
@@ -143,7 +143,7 @@ func (s *simulation) growLog(entries int) {
 	for range entries {
 		proposals.Go(func() {
 			if _, _, err := leader.Cluster().Append(s.t.Context(), command); err != nil {
-				s.failf("a working majority refuses an entry: %v", err)
+				s.failf("appending to the Raft log failed although a majority is up: %v", err)
 			}
 		})
 	}
@@ -264,6 +264,7 @@ func (s *simulation) heal() {
 	}
 }
 
+// undrainAndCheckHealth undrains a drained node, if any, and returns an error until the cluster has fully recovered.
 func (s *simulation) undrainAndCheckHealth() error {
 	via := s.nodes[0]
 	status, err := query(via, client.GetStatus, client.None{})

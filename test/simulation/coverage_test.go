@@ -21,7 +21,7 @@ const (
 	uploadTailed      = "a node copies an upload while it arrives"
 )
 
-// rareBranch is a path through Pier that the simulation could stop reaching without any check failing.
+// rareBranch is a rarely taken code path. It is counted because no other check would notice if it were never reached.
 type rareBranch struct {
 	name    string
 	message string // a part of the log message that proves the branch, if there is one
@@ -94,7 +94,7 @@ func (c *coverage) check(t *testing.T) {
 
 	for _, name := range names {
 		if isLong && c.counts[name] == 0 {
-			t.Errorf("%d seeds never got as far as %q; find out what prevents it", c.seeds, name)
+			t.Errorf("none of the %d seeds reached %q; find out what prevents it", c.seeds, name)
 		}
 		if testing.Verbose() {
 			t.Logf("%5d times: %s", c.counts[name], name)

@@ -15,8 +15,8 @@ const lateRejoin = 70 * time.Second
 
 func ignoreProgress(_, _ int64) {}
 
-// backUpAndRestore takes a backup whatever faults there are. If Pier says that it is complete, it must verify,
-// and must be able to replace the whole cluster.
+// backUpAndRestore takes a backup without healing the cluster first. If Pier reports the backup as complete, it must
+// pass verification, and restoring it must bring back the whole cluster.
 func backUpAndRestore(s *simulation) bool {
 	target, err := backup.Open(s.t.TempDir(), backup.Options{})
 	s.cluster.Must(err)

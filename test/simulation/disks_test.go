@@ -148,7 +148,7 @@ func hangDisk(s *simulation) bool {
 	return true
 }
 
-// refuseWrites fills or breaks a disk.
+// refuseWrites makes a node's disk unwritable, by filling it or by injecting an I/O error.
 func refuseWrites(s *simulation) bool {
 	if !s.toleratesFailure() {
 		return false

@@ -48,6 +48,7 @@ func partitionNetwork(s *simulation) bool {
 	return true
 }
 
+// separate cuts all links between two groups of nodes.
 func (s *simulation) separate(some, others []*node) {
 	s.notef("the network separates %v from %v", some, others)
 	for _, a := range some {
@@ -65,7 +66,7 @@ func cutLink(s *simulation) bool {
 	return true
 }
 
-// slowDownLinks puts a node far away from the others, so that its state and its blobs lag behind.
+// slowDownLinks adds latency to all links of one node, so that its state and its blobs lag behind.
 func slowDownLinks(s *simulation) bool {
 	distant := s.anyNode()
 	roundTrip := pick(s, []time.Duration{40 * time.Millisecond, 200 * time.Millisecond})
@@ -96,6 +97,7 @@ func fillDisk(s *simulation) bool {
 	return true
 }
 
+// fill makes a node run out of either disk space or inodes.
 func (s *simulation) fill(x *node) {
 	if s.oneIn(3) {
 		s.notef("%s runs out of inodes", x)
@@ -119,7 +121,7 @@ func (s *simulation) remoteNode() *node {
 	return s.anyNode()
 }
 
-// freeDisks deletes the other program's files from all disks.
+// freeDisks frees the space and the inodes of all disks that were filled.
 func freeDisks(s *simulation) bool {
 	for _, x := range s.nodes {
 		if x.full {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// These are the longest times for which a push or a pull through a healthy node may take while another node is sick.
+// These constants limit how long a push or a pull through a healthy node may take while another node partly fails.
 const (
 	sickFollowerLimit = time.Second
 	sickLeaderLimit   = 4 * time.Second
@@ -18,7 +18,8 @@ const (
 	handoverLog   = "handing leadership to another node"
 )
 
-// grayFault makes a node fail in an unclean way. It lasts until the network is healed and ended is closed.
+// grayFault is a partial failure of a running node. It lasts until the network is healed and the ended channel is
+// closed.
 type grayFault struct {
 	name   string
 	inject func(s *simulation, sick *node, ended <-chan struct{})
@@ -41,8 +42,8 @@ var grayFaults = []grayFault{
 	}},
 }
 
-// failGray makes one node sick, while clients push and pull through all others. No request may fail or take long, and
-// no healthy node may call the cluster healthy.
+// failGray injects a partial failure into one node, while clients push and pull through all others. No request may fail
+// or be slow, and the other nodes must report the cluster as unhealthy.
 func failGray(s *simulation) bool {
 	if status := s.status(s.anyNode()); status.CanFail < 1 || status.PullsCanFail < 1 {
 		return false
@@ -116,7 +117,8 @@ func (s *simulation) timeClients(nodes []*node, earlier image, limit time.Durati
 	timed := func(via *node, what string, do func() error) {
 		start := time.Now()
 		if err := do(); err != nil || time.Since(start) > limit {
-			s.failf("a %s via %s took %s, with a limit of %s: %s", what, via, time.Since(start), limit, outcome(err))
+			s.failf("a %s via %s took %s, want success within %s; outcome: %s",
+				what, via, time.Since(start), limit, outcome(err))
 		}
 	}
 

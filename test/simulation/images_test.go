@@ -65,7 +65,7 @@ func (s *simulation) pushBaseImages() {
 	s.cluster.Must(s.tryPush())
 }
 
-// nextImage returns a new image for one of a few tags, so that operations often meet at the same tag.
+// nextImage returns a new image for one of a few tags, so that operations often conflict on the same tag.
 func (s *simulation) nextImage() image {
 	return s.anyImage(s.repo, pick(s, []string{"dev", "test", "prod"}))
 }
@@ -199,7 +199,8 @@ func undoBulkDeletion(s *simulation) bool {
 
 	isReused := func(failed client.FailedTag) bool { return failed.Tag == "reused" }
 	if result.Restored != 2 || !slices.ContainsFunc(result.Failed, isReused) {
-		s.failf("undoing the deletion in %s returns %+v", repo, result)
+		s.failf("undoing the deletion in %s returns %+v, want two restored tags and a failure for the reused one",
+			repo, result)
 	}
 	expectRecord(s, client.RestoreTags, client.RestoreTagsRequest{Repository: repo, Tags: tags[1:]}, false)
 	return true
@@ -228,7 +229,7 @@ func deleteAndRestoreRepository(s *simulation) bool {
 	})
 }
 
-// moveRepository models a function that moves all tags of the working repository to a new one.
+// moveRepository calls move to transfer all tags of the working repository to a new one, and updates the model.
 func (s *simulation) moveRepository(move func(client.RepositoryRequest) error) bool {
 	from, to := s.repo, s.newName("team/app")
 
@@ -365,7 +366,7 @@ func rollBackTag(s *simulation) bool {
 	want := []string{first.Digest.String(), "", second.Digest.String(), first.Digest.String()}
 	isComplete := slices.EqualFunc(moves, want, func(move client.Move, d string) bool { return move.Digest == d })
 	if !isComplete || moves[2].By != "ci" || moves[3].By != "ci" {
-		s.failf("the history of %s is %+v", nameOf(first), moves)
+		s.failf("the history of %s is %+v, want two pushes by ci, a deletion and a rollback", nameOf(first), moves)
 	}
 	return true
 }

@@ -51,6 +51,7 @@ func (s *simulation) takeOut(requests ...stopRequest) bool {
 	return true
 }
 
+// drainRequest returns a request to drain a node and then stop it.
 func (s *simulation) drainRequest(x *node) stopRequest {
 	via := s.anyNode()
 	return stopRequest{
@@ -59,7 +60,8 @@ func (s *simulation) drainRequest(x *node) stopRequest {
 	}
 }
 
-// leaveRequest falls back to a drain if the cluster is too small to shrink.
+// leaveRequest returns a request for a node to leave the cluster, or to be drained if the cluster is too small to
+// shrink.
 func (s *simulation) leaveRequest(x *node) stopRequest {
 	if !s.canShrink(x) {
 		return s.drainRequest(x)
@@ -72,7 +74,7 @@ func (s *simulation) leaveRequest(x *node) stopRequest {
 		ask: func() error { return call(s, x, client.LeaveCluster, client.LeaveRequest{}) },
 		carryOut: func() {
 			s.stop(x)
-			x.Wipe() // this is no lost disk, because the node has handed its replicas over
+			x.Wipe() // This doesn't count as a lost disk, because the node has handed its replicas over.
 		},
 	}
 }
@@ -123,7 +125,7 @@ func drainNodes(s *simulation) bool {
 	return first || second
 }
 
-// stopIfOK asks whether one or two nodes can be stopped together.
+// stopIfOK asks whether one or two nodes can be stopped together, and kills them if Pier approves.
 func stopIfOK(s *simulation) bool {
 	if s.oneIn(3) {
 		s.heal()
@@ -295,7 +297,7 @@ func changeAddress(s *simulation) bool {
 	return true
 }
 
-// transferLeadership asks for another leader.
+// transferLeadership asks the cluster to make a random node the leader.
 func transferLeadership(s *simulation) bool {
 	return call(s, s.anyNode(), client.TransferLeadership, client.TransferRequest{Node: s.anyNode().Name}) == nil
 }

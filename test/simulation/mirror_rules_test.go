@@ -16,7 +16,7 @@ import (
 // freshness is how long the upstreams of this file serve a tag before they ask the hub again.
 const freshness = time.Second
 
-// withheldImage is an image at the hub that a rule keeps from the guest for the rest of the run.
+// withheldImage is an upstream image that Pier must not serve to the guest robot for the rest of the run.
 type withheldImage struct {
 	image
 	reason string
@@ -74,6 +74,7 @@ func (s *simulation) requireGuestPulls(img image, violation string) {
 	}
 }
 
+// servesToGuest reports whether a node resolves the image's tag to that image for the guest robot.
 func (s *simulation) servesToGuest(via *node, method string, img image) bool {
 	guest := via.registry.As(s.guest.credentials)
 	_, response, err := guest.Want(http.StatusOK, method, "/v2/"+img.Repo+"/manifests/"+img.Tag, nil)
@@ -166,7 +167,7 @@ func fillQuotaByPulls(s *simulation) bool {
 	if !exists(s.hub.neighbor) {
 		s.hub.neighbor = harness.NewImage("ruled/quota/app", "latest", quota/3)
 	}
-	s.require(retryTimeout, "pulls have stopped a push", func() error { return via.registry.Push(s.hub.neighbor) })
+	s.require(retryTimeout, "pulls have used up the quota", func() error { return via.registry.Push(s.hub.neighbor) })
 	return true
 }
 
@@ -211,7 +212,7 @@ func outliveUpstream(s *simulation) bool {
 	})
 	defer s.hub.Fail(nil)
 
-	// Each fault meets another node, because a node backs off after the first one.
+	// Use a different node for each fault, because a node backs off after its first upstream error.
 	for i, x := range s.nodes {
 		s.hub.Fail(faults[i])
 		s.sleep(2 * freshness)

@@ -38,7 +38,7 @@ const never moment = math.MaxInt
 type write struct {
 	value    image
 	began    moment
-	ended    moment // never while it is in doubt: a request that has failed may still take effect
+	ended    moment // stays at never until the outcome is known, because a failed request may still take effect
 	replaced moment // from then on, no new read may return the value
 }
 
@@ -46,7 +46,7 @@ type write struct {
 type tagModel struct {
 	mu     sync.Mutex
 	clock  moment
-	writes map[string][]*write // by nameOf
+	writes map[string][]*write // keyed by REPOSITORY:TAG
 }
 
 func newTagModel() *tagModel { return &tagModel{writes: map[string][]*write{}} }
@@ -174,7 +174,7 @@ func (m *tagModel) certain(prefix string) []image {
 	return images
 }
 
-func TestTagModel(t *testing.T) {
+func TestTagModelAllowsOnlyLinearizableReads(t *testing.T) {
 	m := newTagModel()
 	old, current, failed := newImage("app", "1"), newImage("app", "1"), newImage("app", "1")
 	read := func(what string, img image, began moment, want bool) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// operation is something that a client, an operator or bad luck does to the cluster.
+// operation is one step of the simulation: a client's request, an operator's action or a fault.
 type operation struct {
 	name   string
 	weight int // how often it is chosen, relative to the others

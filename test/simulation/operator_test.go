@@ -71,6 +71,7 @@ func (s *simulation) replaceDisk(x *node) {
 	}
 }
 
+// disturbReplacement injects a random fault while a replacement node is copying blobs.
 func (s *simulation) disturbReplacement(replacement *node) {
 	switch s.random.IntN(5) {
 	case 0:
@@ -90,13 +91,14 @@ func (s *simulation) disturbReplacement(replacement *node) {
 	s.boot(s.nodes...)
 }
 
+// awaitRestartProbes waits until /readyz?for=restart succeeds on all the given nodes.
 func (s *simulation) awaitRestartProbes(nodes ...*node) {
 	s.require(replacementTimeout, "the restart probe fails", func() error {
 		s.supervise()
 
 		for _, x := range nodes {
 			if _, _, err := x.registry.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil); err != nil {
-				return fmt.Errorf("%s: %w", x, err)
+				return fmt.Errorf("the restart probe of %s: %w", x, err)
 			}
 		}
 		return nil

@@ -147,7 +147,7 @@ func (s *simulation) checkDissolved(via *node) error {
 	return errors.Join(accountsErr, policiesErr)
 }
 
-// overstepNamespace lets the owner try what no node may allow, however outdated its state is.
+// overstepNamespace lets the owner attempt forbidden changes. Every node must refuse them, even with an outdated state.
 func overstepNamespace(s *simulation) bool {
 	forbidOwner(s, client.AddGrant, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"})
 	forbidOwner(s, client.RotateRobot, client.RotateRequest{Name: "ci"})
@@ -239,7 +239,7 @@ func (r teamRobot) checkPermissions(via *node) error {
 			return err
 		}
 		if allowed := response.StatusCode == http.StatusOK; allowed != want {
-			return fmt.Errorf("%s answers %s with %s for %s", via, r.name, response.Status, repo)
+			return fmt.Errorf("%s responds to %s with %s for %s, want access: %t", via, r.name, response.Status, repo, want)
 		}
 	}
 	return nil

@@ -48,6 +48,7 @@ func pushThroughLoadBalancer(s *simulation) bool {
 	return true
 }
 
+// tailedBytes returns how many bytes the nodes have replicated from uploads that were still in progress.
 func (s *simulation) tailedBytes() int64 {
 	var total int64
 	for _, x := range s.nodes {
@@ -214,7 +215,8 @@ func (s *simulation) list(caller *harness.Client, path string, pageSize int) []s
 		entries := slices.Concat(page.Tags, page.Repositories)
 		repeats := len(entries) > 0 && slices.Contains(names, entries[0])
 		if repeats || len(entries) > pageSize {
-			s.failf("%s returns the page %v after %v, with a page size of %d", path, entries, names, pageSize)
+			s.failf("%s returns the page %v after %v, with a page size of %d, want no repeats and no oversized page",
+				path, entries, names, pageSize)
 		}
 		names = append(names, entries...)
 	}

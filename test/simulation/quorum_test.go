@@ -58,7 +58,7 @@ func changeLeaderDuringPush(s *simulation) bool {
 
 	moves, err := query(via, client.TagHistory, client.TagRequest{Repository: repo, Tag: "latest"})
 	if err == nil && len(moves) != pushes {
-		s.failf("%d pushes have left the history %+v", pushes, moves)
+		s.failf("%d pushes have left the history %+v, want one entry for each push", pushes, moves)
 	}
 	return true
 }
@@ -93,7 +93,7 @@ func isolateNode(s *simulation) bool {
 	}
 
 	if status := s.status(x); status.Healthy || status.Quorum || status.TakesPushes {
-		s.failf("%s is cut off, but reports %+v", x, status)
+		s.failf("%s is cut off, but reports %+v, want it unhealthy, without a quorum and refusing pushes", x, status)
 	}
 	if s.status(other).Healthy {
 		s.failf("%s calls the cluster healthy while %s is cut off", other, x)
@@ -109,8 +109,8 @@ func isolateNode(s *simulation) bool {
 	return true
 }
 
-// voteWithOutdatedDisk pushes to a bare majority, and lets one of its nodes forget the push while the rest are down.
-// That node must not help the voters that missed the push to elect a leader.
+// voteWithOutdatedDisk sets a tag on a bare majority, crashes all nodes, and gives one node of that majority an old or
+// empty disk. That node must not help the voters that missed the change to elect a leader.
 func voteWithOutdatedDisk(s *simulation) bool {
 	voters := shuffled(s, s.voters())
 	minority := (len(voters) - 1) / 2

@@ -11,7 +11,7 @@ import (
 // The model of retention follows docs/guides/retention.md and docs/reference/policies.md, and shares no code with Pier.
 // Each tag has its own image.
 
-// branchBuild has an unknown suffix, and is higher than all releases.
+// branchBuild is a version tag with an unknown suffix, whose number is higher than that of every release.
 const branchBuild = "2.0-next.1"
 
 var (

@@ -84,7 +84,7 @@ func repeatRefusedRelease(s *simulation) bool {
 		func() error { return s.push(s.anyNode(), img) })
 }
 
-// pullThroughQuarantine pulls a tag through a gated cache, which must serve it after the scan, and not before.
+// pullThroughQuarantine pulls a mirrored tag that requires a scan. Pier must serve the tag only after the scan.
 func pullThroughQuarantine(s *simulation) bool {
 	img := newImage(s.newName("hub/quarantined"), "v1")
 	s.hub.publish(img)
@@ -96,8 +96,8 @@ func pullThroughQuarantine(s *simulation) bool {
 	return s.passGate(img, pull, pull)
 }
 
-// passGate sets a gate, and asks for the tag of a new image before and after its scan. Faults may fail any step, but
-// the gate itself must refuse the first attempt and no other.
+// passGate sets a policy that requires scans, and requests a new image's tag before and after its scan. Faults may make
+// any step fail, but the policy must refuse only the first request.
 func (s *simulation) passGate(img image, first, retry func() error) bool {
 	gate := client.Policy{Pattern: img.Repo, ScannedTags: []string{"v*"}, FailOn: "critical"}
 	if call(s, s.anyNode(), client.SetPolicy, gate) != nil {

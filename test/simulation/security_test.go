@@ -46,7 +46,7 @@ func (s *simulation) checkTokenExpiry() {
 	}
 }
 
-// trespass lets strangers, and a robot with few permissions, try to reach what isn't theirs.
+// trespass checks that anonymous clients and a robot with few permissions can't access other repositories.
 func trespass(s *simulation) bool {
 	via, name := s.anyNode(), s.newName("visitor")
 	readable := s.mustPush(newImage(name+"/docs", "latest"))
@@ -65,7 +65,7 @@ func trespass(s *simulation) bool {
 		s.checkConfined(caller, readable, writable, private)
 	}
 	if slices.Contains(s.list(robot, "/v2/_catalog", 10), private.Repo) {
-		s.failf("the catalog reveals %s", private.Repo)
+		s.failf("the catalog reveals the private repository %s", private.Repo)
 	}
 
 	narrow := via.registry.As("Bearer " + s.requestToken(robot, readable))
@@ -164,7 +164,7 @@ func (s *simulation) checkConfined(caller *harness.Client, readable, writable, p
 
 	for _, path := range []string{client.ListRepositories.Path, client.ListEvents.Path} {
 		if body, _ := get(caller, client.Prefix+path); bytes.Contains(body, []byte(private.Repo)) {
-			s.failf("%s reveals %s", path, private.Repo)
+			s.failf("%s reveals the private repository %s", path, private.Repo)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func (s *simulation) checkClusterPort(x *node) {
 
 	// In TLS 1.3, a client learns only from its first read that its certificate was refused.
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		s.failf("%s lets a stranger connect to its cluster port", x)
+		s.failf("%s accepts a self-signed certificate on its cluster port", x)
 	}
 }
 
@@ -256,6 +256,7 @@ func requireSignatures(s *simulation) bool {
 	return true
 }
 
+// attach pushes a signature or an attestation to a repository.
 func (s *simulation) attach(via *node, repo string, artifact cosign.Artifact) {
 	reference := cmp.Or(artifact.Tag, artifact.Digest().String())
 	img := image{Repo: repo, Tag: reference, Manifest: artifact.Body(), Blobs: artifact.Blobs}

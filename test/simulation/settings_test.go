@@ -116,6 +116,7 @@ func setReplication(s *simulation) bool {
 	return true
 }
 
+// mustSet changes the replication settings of the cluster and of the model.
 func (s *simulation) mustSet(settings client.Replication) {
 	request := client.ReplicationRequest{Replicas: &settings.Replicas, WriteQuorum: &settings.WriteQuorum}
 	s.require(retryTimeout, "a healthy cluster refuses valid settings", func() error {
@@ -171,7 +172,7 @@ func keepOneReplicaOfDamagedBlob(s *simulation) bool {
 		s.failf("the intact replica of %s was given up for a damaged one", nameOf(img))
 	}
 
-	// The other checks take every file for intact.
+	// Purge the image, because the other checks assume that every blob file is intact.
 	s.require(retryTimeout, "a healthy cluster refuses a purge", func() error { return s.purge(s.anyNode(), img) })
 	s.mustSet(settings)
 	s.heal()

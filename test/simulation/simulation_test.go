@@ -49,7 +49,7 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// seedRange parses the variable SEEDS. The default is one seed for each topology.
+// seedRange parses the SEEDS variable. The default is two seeds, or one for each topology if long tests are enabled.
 func seedRange(t *testing.T) (first, last uint64) {
 	seeds := os.Getenv("SEEDS")
 	if seeds == "" && long.Enabled() {
@@ -82,7 +82,7 @@ type simulation struct {
 	receiver *receiver
 	bucket   *fakes3.Gateway // nil before the round with a bucket
 
-	// What the simulation expects of them.
+	// The model of what the cluster should contain.
 	tags      *tagModel
 	trash     trash
 	guest     guest
@@ -91,12 +91,12 @@ type simulation struct {
 	owner     owner
 	audit     auditModel
 	settings  client.Replication
-	lostDisks int // since the cluster was last healthy
+	lostDisks int // how many disks were erased since the cluster was last healthy
 
 	repo         string    // the repository that most operations work on
 	replicasFlag int       // the value of --replicas that all nodes last had in common
 	healedInStep int       // the last step that has healed the cluster
-	skippedHours int       // see skipHours
+	skippedHours int       // how many cluster hours skipHours has skipped
 	truncatesLog bool      // whether the Raft log keeps only shortLog entries
 	disksFreed   time.Time // when a disk last stopped being full
 	handovers    int       // how often leaders had handed over by the last gray failure

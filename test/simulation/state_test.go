@@ -40,7 +40,7 @@ func (s *simulation) finishUpgrade() {
 	s.reach(upgradeFinalized)
 }
 
-// flipStateBit flips any bit in the state of a crashed node, which may start while its repair is impossible.
+// flipStateBit flips a random bit in a crashed node's state file. The node may restart while all its peers are down.
 func flipStateBit(s *simulation) bool {
 	return s.damageState(func(x *node) {
 		s.crash(x)
@@ -114,7 +114,7 @@ func (s *simulation) damageState(damage func(*node)) bool {
 	clients.Wait()
 	s.heal()
 
-	// The other nodes may have seen a dispute, until a third node caught up.
+	// The other nodes may rightly have reported differing states, until a third node caught up and broke the tie.
 	for _, x := range s.nodes {
 		x.justifiedAlarms = x.stateAlarms()
 	}
@@ -162,7 +162,8 @@ func repairBehindLog(s *simulation) bool {
 
 		received := s.cluster.Net.Received(x.Name) - before
 		if size := x.State().Size(); received > 2*size+otherTraffic {
-			s.failf("%s has received %d bytes to repair a state of %d bytes", x, received, size)
+			s.failf("%s has received %d bytes to repair a state of %d bytes, want at most two snapshots and 1 MiB",
+				x, received, size)
 		}
 	})
 }

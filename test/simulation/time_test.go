@@ -224,8 +224,8 @@ func pushForHours(s *simulation) bool {
 	return true
 }
 
-// reviveGarbage uploads an expired blob again while a node is cut off. That node takes its file for garbage and hides
-// it, but must put it back.
+// reviveGarbage uploads an expired blob again while a node is cut off. That node considers its replica garbage and
+// moves it aside, but must move it back after the partition.
 func reviveGarbage(s *simulation) bool {
 	x, via := s.anyFollower(), s.leader()
 	if !s.toleratesFailure() {

@@ -54,7 +54,8 @@ func (s *simulation) addUpstreams() {
 	s.addMirrorRules(url)
 }
 
-// cache publishes an image at the hub, pulls it through the cluster, and waits for its replicas, which a pull doesn't.
+// cache publishes an image at the hub, and pulls it through the cluster. Unlike a plain pull, it waits for the
+// replicas.
 func (s *simulation) cache(img image) error {
 	s.hub.publish(img)
 

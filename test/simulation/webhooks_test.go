@@ -19,8 +19,8 @@ type receiver struct {
 
 	mu        sync.Mutex
 	expected  []string        // acknowledged moves, as REPOSITORY:TAG@DIGEST; a deletion has no digest
-	announced map[string]bool // in the same form
-	sequence  uint64          // the highest one so far
+	announced map[string]bool // the moves that the webhook has delivered, in the same form
+	sequence  uint64          // the highest event sequence number so far
 }
 
 func (s *simulation) addWebhook() {
@@ -59,6 +59,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	r.sequence = max(r.sequence, event.Data.Sequence)
 }
 
+// expect records that the webhook must announce the push or deletion of an image.
 func (r *receiver) expect(img image) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,7 +82,7 @@ func (r *receiver) checkComplete() error {
 
 	for _, push := range r.expected {
 		if !r.announced[push] {
-			return fmt.Errorf("%s is missing", push)
+			return fmt.Errorf("no event for %s has arrived", push)
 		}
 	}
 	return nil
@@ -98,7 +99,8 @@ func failReceiver(s *simulation) bool {
 func (s *simulation) checkWebhook() {
 	wasDown := s.receiver.outage.Swap(0) != 0
 	if wasDown {
-		_ = call(s, s.anyNode(), client.SetWebhook, client.WebhookRequest{Name: webhookName}) // only cuts the backoff short
+		// Updating the webhook ends its backoff early.
+		_ = call(s, s.anyNode(), client.SetWebhook, client.WebhookRequest{Name: webhookName})
 	}
 
 	s.require(healTimeout, "the webhook doesn't announce every push", s.receiver.checkComplete)
