@@ -35,10 +35,11 @@ func (g *securedCluster) applyFile(text string) {
 	}
 
 	if again, err := g.planFile(text); err != nil || len(again) > 0 {
-		g.T.Fatalf("the second run of\n%s\nplans %v, %v", text, again, err)
+		g.T.Fatalf("the second run of\n%s\nplans %v, %v, want no changes", text, again, err)
 	}
 }
 
+// exportFile returns the exported configuration of a namespace, or of the registry if the namespace is empty.
 func (g *securedCluster) exportFile(namespace pattern.Namespace) string {
 	g.T.Helper()
 
@@ -78,7 +79,7 @@ func TestApplyKeepsEntriesInTheirNamespace(t *testing.T) {
 		wantCall(g, 403, g.root, client.AddGrant, grant("team-ci", "pull:other/**"))
 		access := wantCall(g, 200, owner, client.ListAccess, client.None{})
 		if !slices.Contains(access.Delegated, grant("anonymous", "pull:team/app")) {
-			t.Errorf("the public grant isn't among %v", access.Delegated)
+			t.Errorf("delegated grants = %v, want the public grant among them", access.Delegated)
 		}
 	})
 }
@@ -127,7 +128,7 @@ func TestApplyRefusesToCrossNamespaces(t *testing.T) {
 			{team + fmt.Sprintf(rule, "team-global"), "no robot"},
 		} {
 			if _, err := g.planFile(c.file); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%s: got %v, want %q", c.file, err, c.want)
+				t.Errorf("planning %s: got %v, want an error with %q", c.file, err, c.want)
 			}
 		}
 	})

@@ -15,7 +15,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// Every entry gains something and loses something between these two files. The verb stands for a public key.
+// Every entry gains something and loses something between these two files. The %q placeholder takes a public key.
 const (
 	firstFile = `
 robots: [{name: ci, groups: [dev]}, {name: leaked}]
@@ -42,6 +42,7 @@ upstreams: [{name: quay.io, settings: {offline: true, allow: b/*}}]
 `
 )
 
+// planFile returns the changes that applying a file with pruning would make.
 func (g *securedCluster) planFile(text string) ([]apply.Change, error) {
 	file, err := apply.Parse(strings.NewReader(text))
 	g.Must(err)
@@ -120,12 +121,13 @@ func TestApplyNarrowsBeforeItWidens(t *testing.T) {
 				gained := slices.IndexFunc(state, func(s string) bool { return !slices.Contains(before, s) })
 				stale := slices.IndexFunc(state, func(s string) bool { return !slices.Contains(after, s) })
 				if gained >= 0 && stale >= 0 {
-					t.Errorf("after %q, the cluster already allows %q, and still %q", changes[i], state[gained], state[stale])
+					t.Errorf("after %q, the cluster already allows %q while it still allows %q; want removals before additions",
+						changes[i], state[gained], state[stale])
 				}
 			}
 
 			if rest, err := g.planFile(file); err != nil || len(rest) > 0 {
-				t.Fatalf("a second run plans %v: %v", rest, err)
+				t.Fatalf("a second run plans %v, %v, want no changes", rest, err)
 			}
 		}
 	})
@@ -152,7 +154,7 @@ func TestApplyFindsRefusalsInAdvance(t *testing.T) {
 			fsm.ErrPolicyInvalid.Error(): badTags,
 		} {
 			if _, err := g.planFile(file); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want an error with %q", err, want)
+				t.Errorf("planning an invalid file: got %v, want an error with %q", err, want)
 			}
 		}
 	})

@@ -91,7 +91,7 @@ var changingCalls = []string{
 	`/cluster/leave {"force":true}`,
 }
 
-// callsWithoutRow are the other POST calls.
+// callsWithoutRow lists the POST calls that changingCalls leaves out on purpose.
 var callsWithoutRow = []string{
 	// These change nothing in the cluster.
 	"/access/provider/plan",
@@ -143,19 +143,19 @@ func TestEveryChangeLeavesAReplicatedRecord(t *testing.T) {
 		for _, row := range changingCalls {
 			path, body, _ := strings.Cut(values.Replace(row), " ")
 			if err := makeChange(c, cache, path, body); err != nil {
-				t.Errorf("%s: %v", path, err)
+				t.Errorf("the admin call %s failed: %v", path, err)
 				continue
 			}
 
 			time.Sleep(time.Second)
 			calls[path]++
 			if n := countRecords(c, witness, `"POST `+client.Prefix+path+`"`); n != calls[path] {
-				t.Errorf("%s was called %d times, and has %d records", path, calls[path], n)
+				t.Errorf("%s was called %d times and has %d audit records, want one record per call", path, calls[path], n)
 			}
 		}
 
 		if countRecords(c, witness, "tangerine") > 0 {
-			t.Error("a record contains a secret")
+			t.Error("an audit record contains a secret")
 		}
 
 		cache.Stop()
@@ -192,6 +192,7 @@ func makeChange(c *harness.Cluster, x *harness.Node, path, body string) error {
 	return err
 }
 
+// countRecords returns how often a text occurs in a node's audit records.
 func countRecords(c *harness.Cluster, x *harness.Node, text string) int {
 	count := 0
 	_, err := x.State().ScanAuditRecords(fsm.Scan{}, func(_ uint64, record fsm.AuditRecord) bool {

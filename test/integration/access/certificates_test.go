@@ -17,8 +17,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// serving returns the certificate that a node uses for a new connection.
-func (g *securedCluster) serving(x *harness.Node) *x509.Certificate {
+// servedCertificate returns the certificate that a node uses for a new connection.
+func (g *securedCluster) servedCertificate(x *harness.Node) *x509.Certificate {
 	g.T.Helper()
 	// The test only reads the certificate, so it needs no verification.
 	conn := tls.Client(g.Dial(x.Address()), &tls.Config{InsecureSkipVerify: true})
@@ -83,8 +83,8 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 
 				tr.waitProgress(g.Cluster)
 				for _, x := range g.Nodes {
-					if !g.serving(x).Equal(current.Leaf) {
-						t.Errorf("while the files are broken, %s uses another certificate", x.Name)
+					if !g.servedCertificate(x).Equal(current.Leaf) {
+						t.Errorf("while the certificate files are broken, %s has stopped serving the previous certificate", x.Name)
 					}
 				}
 			}
@@ -92,7 +92,7 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 			current = issue()
 			writeCertificate(t, dir, current)
 			for _, x := range g.Nodes {
-				g.Eventually(x.Name+" uses the new certificate", func() bool { return g.serving(x).Equal(current.Leaf) })
+				g.Eventually(x.Name+" uses the new certificate", func() bool { return g.servedCertificate(x).Equal(current.Leaf) })
 			}
 
 			tr.waitProgress(g.Cluster)
@@ -107,7 +107,7 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 // in time, and no request fails.
 func TestAutomaticCertificatesAreRenewedUnderPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var ahead atomic.Int64 // months on the bubble's clock would take an hour to compute
+		var ahead atomic.Int64 // This offset skips ahead, because simulating months on the fake clock would take an hour.
 		now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 		c := harness.StartWith(t, 3, harness.Options{
 			Clock: now, Configure: func(_ *harness.Node, cfg *config.Config) { cfg.Access.TLS = "auto" },
@@ -122,13 +122,14 @@ func TestAutomaticCertificatesAreRenewedUnderPushes(t *testing.T) {
 		for range 2 {
 			var before []*x509.Certificate
 			for _, x := range g.Nodes {
-				before = append(before, g.serving(x))
+				before = append(before, g.servedCertificate(x))
 			}
 			tr.waitProgress(g.Cluster)
 
-			tr.betweenRounds(func() { ahead.Store(int64(time.Until(before[0].NotAfter) - 24*time.Hour)) }) // tokens expire
+			// The jump in time expires all tokens, so it must not happen during a push or pull.
+			tr.betweenRounds(func() { ahead.Store(int64(time.Until(before[0].NotAfter) - 24*time.Hour)) })
 			for i, x := range g.Nodes {
-				g.Eventually(x.Name+" has a new certificate", func() bool { return !g.serving(x).Equal(before[i]) })
+				g.Eventually(x.Name+" has a new certificate", func() bool { return !g.servedCertificate(x).Equal(before[i]) })
 			}
 
 			tr.waitProgress(g.Cluster)

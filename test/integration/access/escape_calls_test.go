@@ -290,7 +290,7 @@ func (e *escape) newRequest(call escapeCall) escapeRequest {
 	var fields map[string]any
 	e.Must(json.Unmarshal([]byte("{"+body+"}"), &fields))
 
-	// This reaches the fields that no template mentions.
+	// Setting a random field also covers the fields that no template mentions.
 	if isHostile && len(call.fields) > 0 && e.oneIn(3) {
 		name := pick(e, slices.Sorted(maps.Keys(call.fields)))
 		fields[name] = e.invent(name, call.fields[name])
@@ -383,6 +383,7 @@ func (e *escape) chooseImage() {
 	setImage(e.setValid, img)
 }
 
+// setImage sets the template arguments that describe an image.
 func setImage(set func(string, ...string), img harness.Image) {
 	set("digest", img.Digest.String())
 	set("blob", img.AnyBlob().String())

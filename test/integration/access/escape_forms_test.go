@@ -179,6 +179,7 @@ func (e *escape) fillIn(form string) url.Values {
 	return fields
 }
 
+// submit sends a form as the owner, and checks that nothing outside the namespace has changed.
 func (e *escape) submit(form string) {
 	fields := e.fillIn(form)
 
@@ -207,7 +208,7 @@ func (e *escape) submit(form string) {
 	e.checkSafeguards()
 }
 
-// learnFromForm is the counterpart of learn.
+// learnFromForm makes the result of a successful form, such as a robot's secret, available to later requests.
 func (e *escape) learnFromForm(form string, fields url.Values, response escapeResponse) {
 	name := fields.Get("name")
 
@@ -215,7 +216,7 @@ func (e *escape) learnFromForm(form string, fields url.Values, response escapeRe
 	case "/-/access/robot", "/-/access/secret":
 		secret := robotSecret.Find(response.body)
 		if secret == nil {
-			e.failf("the page shows no secret of a robot")
+			e.failf("the page doesn't show the robot's new secret")
 		}
 		e.helpers[name] = &testUser{name: name, secret: string(secret)}
 	case "/-/access/remove":

@@ -43,7 +43,7 @@ func (e *escape) addOutsideImages() {
 	e.setHostile("spare", img.AnyBlob().String())
 	e.setHostile("trashedTag", "pr-1")
 
-	// One image exists on both sides of the border.
+	// One image exists both inside and outside the namespace.
 	e.images[e.img.Digest] = e.img
 	shared := e.img
 	shared.Repo = "canary/fork"
@@ -125,7 +125,7 @@ func (e *escape) startServers() string {
 	}
 
 	forbidden := serve(func(_ http.ResponseWriter, r *http.Request) {
-		e.T.Errorf("a host that owners may not name has received %s %s", r.Method, r.URL)
+		e.T.Errorf("a host that owners aren't allowed to contact has received %s %s", r.Method, r.URL)
 	})
 	allowed := serve(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -257,18 +257,19 @@ func ownerMayChange(document fsm.Document) bool {
 	return false
 }
 
+// checkOutside fails the test if anything outside the namespace has changed during this round.
 func (e *escape) checkOutside() {
 	now := e.describeOutside()
 	for _, description := range []map[string]string{e.outside, now} {
 		for key := range description {
 			if now[key] != e.outside[key] {
-				e.failf("%s has changed from %q to %q", key, e.outside[key], now[key])
+				e.failf("outside the namespace, %s has changed from %q to %q", key, e.outside[key], now[key])
 			}
 		}
 	}
 }
 
-// checkPermissions tries out what everyone can do, whatever the state says.
+// checkPermissions sends real requests to check that nobody has gained or lost access outside the namespace.
 func (e *escape) checkPermissions() {
 	for _, caller := range slices.AppendSeq([]*testUser{e.owner, e.bystander}, maps.Values(e.helpers)) {
 		forbidden := []string{"POST /v2/shared/base/blobs/uploads/", "GET /api/v1/cluster/status"}

@@ -121,7 +121,7 @@ func (e *escape) run() {
 		for _, i := range e.random.Perm(len(deck)) {
 			e.step(deck[i])
 
-			// A call that needs some luck gets more tries.
+			// A call that hasn't succeeded yet with random arguments gets more tries.
 			for try := 0; try < round && e.isUnexercised(deck[i].name); try++ {
 				e.step(deck[i])
 			}
@@ -167,6 +167,7 @@ func (e *escape) unexercised() []string {
 	return names
 }
 
+// step makes one call with random arguments and credentials, and checks its effects.
 func (e *escape) step(call escapeCall) {
 	if call.name == changePassword && e.successes[call.name] > 0 {
 		return // Hashing a password is expensive.
@@ -278,6 +279,7 @@ func (r escapeResponse) isRefusal() bool {
 	return r.status == http.StatusUnauthorized || r.status == http.StatusForbidden
 }
 
+// probe sends a request without a body, using the caller's password or secret.
 func (e *escape) probe(caller *testUser, method, path string) escapeResponse {
 	return e.send(caller.name, caller.basic(), escapeRequest{method: method, path: path})
 }
@@ -327,6 +329,7 @@ func findCanary(text string) string {
 	return text[max(0, at-200):min(len(text), at+200)]
 }
 
+// failf ends the test, and shows the latest requests.
 func (e *escape) failf(format string, args ...any) {
 	e.T.Helper()
 

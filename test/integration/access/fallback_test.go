@@ -19,7 +19,7 @@ func TestSignaturePolicyReportsFallback(t *testing.T) {
 			request := client.UpstreamRequest{Name: name, Settings: client.UpstreamSettings{"offline": "true"}}
 			added, err := client.AddUpstream.Do(t.Context(), control, request)
 			if err != nil || added.RequiresSignatures != want {
-				t.Errorf("adding %s: got %+v, %v", name, added, err)
+				t.Errorf("adding the upstream %s = %+v, %v, want RequiresSignatures to be %t", name, added, err, want)
 			}
 		}
 
@@ -27,7 +27,7 @@ func TestSignaturePolicyReportsFallback(t *testing.T) {
 		for pattern, want := range map[string]int{"**": 1, "quay.io/**": 1, "quay.io/a/b": 1, "quay.io": 0, "team/**": 0} {
 			effect, err := client.SetPolicy.Do(t.Context(), control, client.Policy{Pattern: pattern, Signers: []string{"a"}})
 			if err != nil || len(effect.Fallbacks) != want {
-				t.Errorf("%s: got %v, %v, want %d upstreams", pattern, effect.Fallbacks, err, want)
+				t.Errorf("fallbacks of a signature policy for %s = %v, %v, want %d upstreams", pattern, effect.Fallbacks, err, want)
 			}
 		}
 		addUpstream("ghcr.io", true)

@@ -36,7 +36,7 @@ func TestNodeWithoutDiskRelaysThePush(t *testing.T) {
 			moves, err := client.TagHistory.Do(t.Context(), g.Leader().Control(),
 				client.TagRequest{Repository: img.Repo, Tag: img.Tag})
 			if err != nil || len(moves) != 1 || moves[0].By != alice.name {
-				t.Errorf("the tag's history is %+v, %v", moves, err)
+				t.Errorf("tag history = %+v, %v, want one push by alice", moves, err)
 			}
 
 			if x.As(bob.basic()).PushManifests(img) == nil {

@@ -11,13 +11,13 @@ import (
 	"pier/test/kit/harness"
 )
 
-// invite returns an invite for 30 days that a user or robot makes over the network.
+// invite creates a 30-day invite over the network, as the given user or robot.
 func (g *securedCluster) invite(by *testUser) (out client.Invite) {
 	g.T.Helper()
 	_, body, err := g.Nodes[0].As(by.basic()).Do("POST", client.Prefix+client.CreateInvite.Path, []byte(`{"ttl":"30d"}`))
 	g.Must(err)
 	if g.Must(json.Unmarshal(body, &out)); out.Token == "" {
-		g.T.Fatalf("%s gets no invite: %s", by.name, body)
+		g.T.Fatalf("creating an invite as %s returned %s, want a token", by.name, body)
 	}
 	return out
 }
@@ -29,7 +29,7 @@ func (g *securedCluster) openInvites() []client.OpenInvite {
 	return all
 }
 
-func TestInvitesEndWithTheirMaker(t *testing.T) {
+func TestInvitesAreRevokedWhenTheirCreatorLosesAccess(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := enableAccessControl(t, harness.Start(t, 1), nil)
 		ctx, ctl, newcomer := t.Context(), g.Nodes[0].Control(), g.StartAlone()
@@ -73,22 +73,22 @@ func TestInvitesEndWithTheirMaker(t *testing.T) {
 			}
 			invite := g.invite(maker)
 			if all := g.openInvites(); len(all) != 1 || all[0].By != name {
-				t.Fatalf("%s: the invites are %+v", name, all)
+				t.Fatalf("%s: open invites = %+v, want only the one that this account created", name, all)
 			}
 			end(name)
 			err := newcomer.Join(client.JoinRequest{Token: invite.Token})
 			if err == nil || !strings.Contains(err.Error(), "revoked") || len(g.openInvites()) > 0 {
-				t.Fatalf("%s: the invite didn't end: %v", name, err)
+				t.Fatalf("%s: Join = %v, want an error about a revoked invite, and no open invites", name, err)
 			}
 		}
 
-		// An invite doesn't outlive a robot, and changes of other users don't end it.
+		// An invite expires no later than the robot that created it, and changes to other users don't revoke it.
 		made, err := client.AddRobot.Do(ctx, ctl,
 			client.RobotRequest{Name: "brief", TTL: "2h", Grants: []client.Grant{grant("brief", "admin:**")}})
 		g.Must(err)
 		invite := g.invite(&testUser{name: "brief", secret: made.Secret})
 		if left := time.Until(invite.Expires); left > 2*time.Hour {
-			t.Errorf("the invite of a robot that expires in 2h lasts %s", left)
+			t.Errorf("the invite of a robot that expires in 2h lasts %s, want at most 2h", left)
 		}
 		change("root", client.PrincipalChange{Groups: &[]string{"ops"}})
 		g.Must(newcomer.Join(client.JoinRequest{Token: invite.Token}))

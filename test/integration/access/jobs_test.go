@@ -57,7 +57,7 @@ func TestCIJobsLogInAtEveryNode(t *testing.T) {
 		}
 
 		last := g.Nodes[2]
-		g.Eventually("the last node has it all", func() bool {
+		g.Eventually("the last node has all blobs of the image", func() bool {
 			for d := range img.Blobs {
 				if !last.Holds(d) {
 					return false

@@ -40,25 +40,25 @@ type leakTest struct {
 	cluster *process.Cluster
 	http    *http.Client
 	ranMu   sync.Mutex
-	ran     map[string]bool // commands, by their words
+	ran     map[string]bool // the commands that have run, keyed by their first three arguments
 }
 
 // No secret that a cluster uses gets into logs, the audit log, metrics, errors, the output of commands, or files that
-// aren't meant for it. If you add a way to log in, use it here and give its secrets to keep.
-// The test runs on the real clock, because it reads the output of real processes.
+// aren't meant for it. If you add a way to log in, use it here and register its secrets with the keep method. The test
+// runs on the real clock, because it reads the output of real processes.
 func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	t.Parallel()
 
 	l := &leakTest{T: t, ctx: t.Context(), dir: t.TempDir(), ran: map[string]bool{}}
 	l.start()
 
-	l.usersAndRobots()
-	l.invalidLogins()
-	l.pushes()
-	l.externalLogins()
-	l.invites()
-	l.outages()
-	l.rotates()
+	l.exerciseUsersAndRobots()
+	l.exerciseInvalidLogins()
+	l.exercisePushes()
+	l.exerciseExternalLogins()
+	l.exerciseInvites()
+	l.exerciseOutage()
+	l.rotateClusterSecret()
 
 	if long.Enabled() {
 		l.allCommands("")
@@ -71,13 +71,13 @@ func TestSecretsStayWhereTheyBelong(t *testing.T) {
 
 	l.gatherAll()
 	for _, leak := range l.Found() {
-		t.Error(leak)
+		t.Errorf("a secret has leaked: %s", leak)
 	}
 
 	secrets, texts, size := l.Size()
 	t.Logf("%d secrets in %d texts of %d KiB; commands: %d", secrets, texts, size>>10, len(l.ran))
 	if secrets < 20 || texts < 100 {
-		t.Errorf("only %d secrets were looked for in %d texts", secrets, texts)
+		t.Errorf("searched for %d secrets in %d texts, want at least 20 secrets and 100 texts", secrets, texts)
 	}
 }
 
@@ -88,6 +88,7 @@ func (l *leakTest) must(err error) {
 	}
 }
 
+// keep registers a secret to search for, and returns it.
 func (l *leakTest) keep(name, secret string) string {
 	l.Helper()
 	l.must(l.Keep(name, secret))
@@ -119,7 +120,7 @@ func (l *leakTest) start() {
 	l.must(err)
 	l.Cleanup(func() {
 		if err := l.cluster.Stop(); err != nil {
-			l.Error(err)
+			l.Errorf("stopping the cluster: %v", err)
 		}
 		for _, n := range l.cluster.Nodes {
 			if l.Failed() {
@@ -134,17 +135,17 @@ func (l *leakTest) start() {
 	l.Cleanup(transport.CloseIdleConnections)
 	l.http = &http.Client{Transport: transport}
 
-	for _, n := range l.cluster.Nodes { // until each knows root
+	for _, n := range l.cluster.Nodes { // Wait until every node accepts root's password.
 		l.eventually(func() error {
 			if _, status := l.get(n, "GET", "/v2/", nil, nil, "Authorization", basic("root", admin)); status != 200 {
-				return fmt.Errorf("root got the answer %d", status)
+				return fmt.Errorf("logging in as root returned status %d, want 200", status)
 			}
 			return nil
 		})
 	}
 }
 
-// tail is the last few lines of a file, without those about requests.
+// tail returns the last lines of a log file, leaving out the access log.
 func (l *leakTest) tail(path string) string {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -176,11 +177,12 @@ func (l *leakTest) eventually(check func() error) {
 	wait.Until(l, 5*time.Minute, l.Name(), check)
 }
 
+// basic returns the Authorization header for HTTP basic authentication.
 func basic(name, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
 }
 
-// get sends a request and gathers the answer, which may contain the secrets that are named in may.
+// get sends a request and adds the response to the ledger. The may parameter names the secrets that are allowed in it.
 func (l *leakTest) get(
 	n *process.Node, method, path string, body []byte, may []string, headers ...string,
 ) ([]byte, int) {
@@ -208,7 +210,7 @@ func (l *leakTest) get(
 	return data, resp.StatusCode
 }
 
-// pier runs a command and gathers what it prints. input is its standard input.
+// pier runs a command with the given standard input, and adds its output to the ledger.
 func (l *leakTest) pier(n *process.Node, input string, may []string, args ...string) (string, error) {
 	l.Helper()
 	words := strings.Join(args[:min(len(args), 3)], " ")
@@ -228,8 +230,8 @@ func (l *leakTest) pier(n *process.Node, input string, may []string, args ...str
 	return strings.TrimSpace(out.String()), err
 }
 
-// usersAndRobots creates and changes users and robots, imports password hashes, and logs in.
-func (l *leakTest) usersAndRobots() {
+// exerciseUsersAndRobots creates and changes users and robots, imports password hashes, and logs in.
+func (l *leakTest) exerciseUsersAndRobots() {
 	n := l.cluster.Nodes[0]
 	do := func(input string, may []string, args ...string) string {
 		l.Helper()
@@ -281,7 +283,7 @@ func (l *leakTest) usersAndRobots() {
 			tokens := l.tokens(n, form)
 			l.get(n, "GET", "/v2/team/app/tags/list", nil, nil, "Authorization", "Bearer "+tokens.Token)
 			l.get(n, "GET", "/v2/other/tags/list", nil, nil, "Authorization", "Bearer "+tokens.Token)
-			if name == "ci" { // a robot's secret isn't hashed by bcrypt
+			if name == "ci" { // The test uses only the user's refresh token.
 				continue
 			}
 			form = url.Values{
@@ -299,7 +301,7 @@ type tokenAnswer struct {
 	RefreshToken string `json:"refresh_token"`
 }
 
-// tokens requests tokens. Only the answer may contain them.
+// tokens requests tokens, and registers them as secrets that may appear only in the token response.
 func (l *leakTest) tokens(n *process.Node, form url.Values) tokenAnswer {
 	l.Helper()
 	var out tokenAnswer
@@ -307,7 +309,7 @@ func (l *leakTest) tokens(n *process.Node, form url.Values) tokenAnswer {
 		"Content-Type", "application/x-www-form-urlencoded")
 	l.must(json.Unmarshal(data, &out))
 	if status != 200 {
-		l.Fatalf("%d %s", status, data)
+		l.Fatalf("POST /token = %d %s, want status 200", status, data)
 	}
 	for _, text := range []string{out.Token, out.RefreshToken} {
 		if text != "" {
@@ -325,8 +327,9 @@ func (l *leakTest) keepToken(text string) {
 	l.keep("a token's signature", text[strings.LastIndexByte(text, '.')+1:])
 }
 
-// invalidLogins sends requests without valid credentials, with secrets in all places where people put them by mistake.
-func (l *leakTest) invalidLogins() {
+// exerciseInvalidLogins sends requests without valid credentials, with secrets in all places where people put them by
+// mistake.
+func (l *leakTest) exerciseInvalidLogins() {
 	typed := l.keep("a password that was typed as a name", "hunter2 hunter2")
 	bearer := l.keep("a stranger's token", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJyb290In0.c2lnbmF0dXJl")
 	guess := l.keep("a guess", "guess guess guess: 1")
@@ -370,8 +373,8 @@ func (l *leakTest) invalidLogins() {
 	}
 }
 
-// pushes uploads a blob through two nodes, reads what was pushed, and deletes it.
-func (l *leakTest) pushes() {
+// exercisePushes uploads a blob through two nodes, reads what was pushed, and deletes it.
+func (l *leakTest) exercisePushes() {
 	root := basic("root", "root's \"pass\" wörd: <1>&2")
 	for i, n := range l.cluster.Nodes {
 		other := l.cluster.Nodes[(i+1)%3]
@@ -390,7 +393,7 @@ func (l *leakTest) pushes() {
 		index := image.Index{}.Build()
 		if _, status := l.get(n, "PUT", "/v2/team/app/manifests/1", index.Body, nil, "Authorization", root,
 			"Content-Type", index.MediaType); status != 201 {
-			l.Errorf("a push by root: %d", status)
+			l.Errorf("status of a push by root = %d, want 201", status)
 		}
 
 		l.get(other, "GET", "/v2/team/app/manifests/1", nil, nil, "Authorization", root)
@@ -398,8 +401,8 @@ func (l *leakTest) pushes() {
 	}
 }
 
-// externalLogins adds an LDAP directory and an OIDC issuer that don't answer, and tries to log in with them.
-func (l *leakTest) externalLogins() {
+// exerciseExternalLogins adds an LDAP directory and an OIDC issuer that don't answer, and tries to log in with them.
+func (l *leakTest) exerciseExternalLogins() {
 	file := func(name, secret string) string {
 		path := filepath.Join(l.dir, strings.ReplaceAll(name, " ", "-"))
 		l.must(os.WriteFile(path, []byte(l.keep(name, secret)+"\n"), 0o600))
@@ -415,7 +418,7 @@ func (l *leakTest) externalLogins() {
 	} {
 		if _, err := l.pier(n, "", nil,
 			slices.Concat([]string{"provider", "add"}, args, []string{"-o", "json"})...); err != nil {
-			l.Errorf("provider add %s: %v", args[0], err)
+			l.Errorf("`pier provider add %s` failed: %v", args[0], err)
 		}
 	}
 
@@ -444,10 +447,11 @@ func (l *leakTest) externalLogins() {
 	}
 }
 
-// invites adds a fourth node by an invite. The node also tries to join with a changed invite and with the used one.
-func (l *leakTest) invites() {
+// exerciseInvites adds a fourth node by an invite. The node also tries to join with a changed invite and with the used
+// one.
+func (l *leakTest) exerciseInvites() {
 	soon, cancel := context.WithTimeout(l.ctx, time.Second)
-	n, _ := l.cluster.StartAlone(soon) // its CA is new, so no client trusts it
+	n, _ := l.cluster.StartAlone(soon) // The error is expected, because no client trusts the new node's CA yet.
 	cancel()
 
 	l.eventually(func() error {
@@ -473,30 +477,30 @@ func (l *leakTest) invites() {
 	l.keepSecrets(filepath.Join(n.DataDir, "cluster.secret"))
 }
 
-// outages causes errors: it kills a node, adds a user and logs in meanwhile, and starts the node again.
-func (l *leakTest) outages() {
+// exerciseOutage causes errors: it kills a node, adds a user and logs in meanwhile, and starts the node again.
+func (l *leakTest) exerciseOutage() {
 	n := l.cluster.Nodes[2]
 	l.must(n.Kill())
 	_, _ = l.pier(l.cluster.Nodes[0], l.keep("dave's password", "dave came meanwhile"), nil, "user", "add", "dave",
 		"--password-stdin", "--group", "dev")
 	l.get(l.cluster.Nodes[0], "GET", "/v2/", nil, nil, "Authorization", basic("dave", "dave came meanwhile"))
-	_, _ = l.pier(n, "", nil, "user", "ls") // no server answers
+	_, _ = l.pier(n, "", nil, "user", "ls") // This fails, because the node is down.
 	l.must(n.Start())
 	l.must(n.WaitReady(l.ctx))
 }
 
-// rotates replaces the cluster's secret.
-func (l *leakTest) rotates() {
+// rotateClusterSecret replaces the cluster's secret.
+func (l *leakTest) rotateClusterSecret() {
 	if _, err := l.pier(l.cluster.Nodes[0], "", nil, "cluster", "secret", "rotate", "--grace", "1h",
 		"-o", "json"); err != nil {
-		l.Errorf("rotate: %v", err)
+		l.Errorf("rotating the cluster secret: %v", err)
 	}
 	l.keepSecrets(filepath.Join(l.dir, "cluster", "cluster.secret"))
 	l.keepSecrets(filepath.Join(l.cluster.Nodes[3].DataDir, "cluster.secret"))
 }
 
-// endless returns the commands that don't end by themselves, contact no node, or stop a node.
-func endless() []string {
+// skippedCommands returns the commands that don't end by themselves, contact no node, or stop a node.
+func skippedCommands() []string {
 	return []string{"serve", "dev", "completion", "help", "trust", "cluster leave", "cluster secret drop"}
 }
 
@@ -515,7 +519,7 @@ func (l *leakTest) allCommands(below string) {
 	}
 
 	for _, words := range found {
-		if slices.Contains(endless(), words) {
+		if slices.Contains(skippedCommands(), words) {
 			continue
 		}
 		l.allCommands(words)
@@ -535,7 +539,7 @@ func (l *leakTest) allCommands(below string) {
 	}
 
 	if below == "" && len(l.ran) < 30 {
-		l.Errorf("only the commands %v were found", l.ran)
+		l.Errorf("ran only the commands %v, want at least 30", l.ran)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// shortest is the minimum length of a secret. Shorter ones may be in a long text by chance.
+// shortest is the minimum length of a secret. A shorter one could appear in a long text by chance.
 const shortest = 8
 
 // ledger finds secrets in texts: as they are, in base64, in hex, and escaped for a URL or JSON. The zero value is ready
@@ -39,7 +39,7 @@ type text struct {
 // Keep records a secret and its name. The secret must have at least eight bytes.
 func (l *ledger) Keep(name, secret string) error {
 	if len(secret) < shortest {
-		return fmt.Errorf("the secret %s has %d bytes, which other texts have by chance", name, len(secret))
+		return fmt.Errorf("the secret %s has only %d bytes, so it could appear in a text by chance", name, len(secret))
 	}
 
 	quoted, err := json.Marshal(secret)
@@ -61,15 +61,15 @@ func (l *ledger) Keep(name, secret string) error {
 	}
 
 	for shift := range 3 { // base64 depends on the secret's position in the text
-		l.forms = append(l.forms, form{name, "in base64", middle(base64.RawStdEncoding, secret, shift)},
-			form{name, "in base64 for URLs", middle(base64.RawURLEncoding, secret, shift)})
+		l.forms = append(l.forms, form{name, "in base64", stableBase64(base64.RawStdEncoding, secret, shift)},
+			form{name, "in base64 for URLs", stableBase64(base64.RawURLEncoding, secret, shift)})
 	}
 
 	return nil
 }
 
-// middle returns the part of the encoding that depends only on the secret, if shift other bytes come before it.
-func middle(enc *base64.Encoding, secret string, shift int) []byte {
+// stableBase64 returns the part of the encoding that depends only on the secret, if shift other bytes come before it.
+func stableBase64(enc *base64.Encoding, secret string, shift int) []byte {
 	whole := enc.EncodeToString(append(make([]byte, shift), secret...))
 	from := []int{0, 2, 3}[shift]
 	to := len(whole)
@@ -79,15 +79,15 @@ func middle(enc *base64.Encoding, secret string, shift int) []byte {
 	return []byte(whole[from:to])
 }
 
-// Gather adds a text that somebody may read, without its empty pages. The text may contain the secrets that are named
-// in may.
+// Gather adds a text to search, dropping any 4 KiB runs of zeros. The may parameter names the secrets that are allowed
+// in the text.
 func (l *ledger) Gather(where string, b []byte, may ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.texts = append(l.texts, text{where, bytes.ReplaceAll(b, make([]byte, 4096), nil), may})
 }
 
-// Found returns a line for each secret in each text.
+// Found returns a description of each leak in the gathered texts.
 func (l *ledger) Found() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,8 +127,8 @@ func (l *ledger) Size() (secrets, texts, bytes int) {
 	return len(known), len(l.texts), bytes
 }
 
-// Found finds a secret in any encoding, and reports no text without one.
-func TestLedger(t *testing.T) {
+// The ledger finds a secret in any encoding, and doesn't report texts that are free of secrets.
+func TestLedgerFindsSecretsInEveryEncoding(t *testing.T) {
 	const secret = `p"ss wörd: <1>&2/3+4`
 	quoted, err := json.Marshal(map[string]string{"x": secret})
 	if err != nil {
@@ -156,12 +156,12 @@ func TestLedger(t *testing.T) {
 		l.Gather("clean", []byte("nothing to see: p ss wörd"))
 		l.Gather("allowed", []byte(leak), "password", "a private key")
 		if got := l.Found(); len(got) != 0 {
-			t.Errorf("%s", got)
+			t.Errorf("leaks in a clean and an exempt text = %q, want none", got)
 		}
 
 		l.Gather("log", []byte("before "+leak+" after"))
 		if got := l.Found(); len(got) == 0 || !strings.HasPrefix(got[0], "log has ") {
-			t.Errorf("%q is not found in %s", leak, got)
+			t.Errorf("leaks in a log that contains %q = %q, want the log to be reported", leak, got)
 		}
 	}
 

@@ -11,7 +11,7 @@ import (
 
 // A node with an empty disk joins a cluster with users. While it starts, it never behaves like an open registry:
 // it refuses to push or delete without a login.
-func TestNewNodeIsClosed(t *testing.T) {
+func TestNewNodeRequiresAuthenticationWhileItJoins(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		fresh := g.Follower()
@@ -34,13 +34,13 @@ func TestNewNodeIsClosed(t *testing.T) {
 				for joined := false; !joined; {
 					select {
 					case <-fresh.Ready():
-						joined = true // after one more request
+						joined = true // The loop ends after one more request.
 					default:
 					}
 
 					resp, body, err := fresh.Do(r.method, r.path, r.body, "Content-Type", oci.TypeOCIIndex)
 					if err == nil && resp.StatusCode < 400 {
-						t.Errorf("%s %s by a stranger: %s %s", r.method, r.path, resp.Status, body)
+						t.Errorf("anonymous %s %s = %s %s, want a refusal", r.method, r.path, resp.Status, body)
 						return
 					}
 				}
@@ -50,7 +50,7 @@ func TestNewNodeIsClosed(t *testing.T) {
 
 		g.Must(g.Nodes[0].As(g.root.basic()).PullPatiently(g.img))
 		if known, _, err := g.Leader().State().Repositories("", "", 10); err != nil || len(known) != 1 {
-			t.Errorf("the repositories are %v, %v", known, err)
+			t.Errorf("repositories = %v, %v, want only team/app", known, err)
 		}
 	})
 }

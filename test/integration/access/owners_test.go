@@ -57,10 +57,11 @@ func (g *securedCluster) wantTags(status int, headers ...string) {
 	resp, content, err := g.Nodes[0].Do("GET", "/v2/team/app/tags/list", nil, headers...)
 	g.Must(err)
 	if resp.StatusCode != status {
-		g.T.Fatalf("got %d %s, want %d", resp.StatusCode, content, status)
+		g.T.Fatalf("listing the tags of team/app = %d %s, want status %d", resp.StatusCode, content, status)
 	}
 }
 
+// robotWith returns a request for a robot with one grant, written as RIGHT:PATTERN.
 func robotWith(name, granted string) client.RobotRequest {
 	return client.RobotRequest{Name: name, Grants: []client.Grant{grant(name, granted)}}
 }
@@ -87,7 +88,7 @@ func TestOwnerManagesOnlyTheNamespacesRobots(t *testing.T) {
 
 		list := wantCall(g, 200, owner, client.ListAccess, client.None{})
 		if len(list.Principals) != 1 || list.Principals[0].Namespace != "team" || len(list.Grants) != 2 {
-			t.Errorf("the owner sees %+v", list)
+			t.Errorf("the owner's access list = %+v, want only the team's robot and two grants", list)
 		}
 
 		wantCall(g, 200, g.root, client.RemovePrincipal, client.RemovalRequest{Name: "team-global"})
@@ -101,7 +102,7 @@ func TestOwnerManagesOnlyTheNamespacesRobots(t *testing.T) {
 		wantCall(g, 200, owner, client.AddRobot, robotWith(old.Name, "pull:team/**"))
 		g.wantTags(401, "Authorization", ociclient.Basic(old.Name, old.Secret))
 
-		// The namespace has no claim on the next robot with the same name.
+		// If an administrator reuses the name of a removed robot, the new robot doesn't belong to the namespace.
 		wantCall(g, 200, owner, client.RemovePrincipal, client.RemovalRequest{Name: "team-ci"})
 		g.robot("team-ci", "admin:**")
 		wantCall(g, 404, owner, client.RotateRobot, client.RotateRequest{Name: "team-ci"})
@@ -175,7 +176,7 @@ func TestOwnersTrustRulesHaveALimitedSize(t *testing.T) {
 	})
 }
 
-func TestOwnersTrustRules(t *testing.T) {
+func TestOwnersTrustRulesAreLimitedToOwnRobotsAndAllowedHosts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		listener, err := g.Net.Of("issuer").Listen("127.0.0.1:0")
@@ -203,7 +204,7 @@ func TestOwnersTrustRules(t *testing.T) {
 		rules := wantCall(g, 200, owner, client.ListTrustRules, client.None{})
 		results := wantCall(g, 200, owner, client.TestTrustRules, test)
 		if len(rules) != 1 || len(results) != 1 {
-			t.Errorf("the owner sees %+v and %+v", rules, results)
+			t.Errorf("the owner sees the trust rules %+v and the test results %+v, want one of each", rules, results)
 		}
 
 		// Both rules match the token, but a login without a user name doesn't become ambiguous.

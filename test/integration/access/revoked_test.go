@@ -32,6 +32,7 @@ type securedCluster struct {
 	root *testUser
 }
 
+// startSecured starts a three-node cluster with access control.
 func startSecured(t testing.TB) *securedCluster {
 	t.Helper()
 	return enableAccessControl(t, harness.Start(t, 3), nil)
@@ -65,6 +66,7 @@ func (g *securedCluster) user(name string, grants ...string) *testUser {
 	return s
 }
 
+// robot creates a robot with one grant, written as RIGHT:PATTERN.
 func (g *securedCluster) robot(name, text string) *testUser {
 	g.T.Helper()
 	made, err := client.AddRobot.Do(g.T.Context(), g.Nodes[0].Control(),
@@ -73,6 +75,7 @@ func (g *securedCluster) robot(name, text string) *testUser {
 	return &testUser{name: name, secret: made.Secret}
 }
 
+// grant returns a subject's grant from a text of the form RIGHT:PATTERN.
 func grant(subject, text string) client.Grant {
 	right, pattern, _ := strings.Cut(text, ":")
 	return client.Grant{Subject: subject, Right: right, Pattern: pattern}
@@ -136,7 +139,8 @@ func (g *securedCluster) loginMethods(s *testUser) map[string]func(x *harness.Cl
 		return responseError(resp, body)
 	}
 
-	password, token, refresh := s.basic(), s.bearer(), s.refresh // the current ones, even if the test changes s later
+	// Copy the credentials, because the test may change s later.
+	password, token, refresh := s.basic(), s.bearer(), s.refresh
 	out := map[string]func(x *harness.Client) error{
 		"token":    func(x *harness.Client) error { return pull(x, token) },
 		"password": func(x *harness.Client) error { return pull(x, password) },
@@ -149,13 +153,14 @@ func (g *securedCluster) loginMethods(s *testUser) map[string]func(x *harness.Cl
 		},
 	}
 
-	if refresh == "" { // a job has only its ID token
+	if refresh == "" { // A CI job has no refresh token.
 		delete(out, "refresh")
 	}
 	return out
 }
 
-// revocations are all changes that end a login, each with the callers that it affects.
+// revocations lists the changes that revoke access. Each entry creates an account, and returns it together with a
+// function that makes the change.
 func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*testUser, func() error) {
 	ctx, yes := g.T.Context(), true
 	count := 0
@@ -184,7 +189,7 @@ func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*tes
 
 	job, _ := g.jobs()
 	return map[string]func(ctl *client.Client) (*testUser, func() error){
-		"a trust rule that goes": func(ctl *client.Client) (*testUser, func() error) {
+		"a removed trust rule": func(ctl *client.Client) (*testUser, func() error) {
 			s := job("job-a", "pull:team/app")
 			return s, func() error { return client.RemoveTrustRule.Run(ctx, ctl, client.NameRequest{Name: s.name}) }
 		},
@@ -208,7 +213,7 @@ func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*tes
 	}
 }
 
-// Each change at one node ends all kinds of logins of the affected callers on every other node.
+// A revocation on one node makes every other node refuse the account's password, access token and refresh token.
 func TestRevocationReachesAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
@@ -224,9 +229,9 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 			all = append(all, took...)
 
 			for way, try := range g.loginMethods(s) {
-				// its password may be new by now
+				// The password is skipped, because the change may have replaced it.
 				if err := try(g.Nodes[1].Client); way != "password" && !errors.Is(err, errRefused) {
-					t.Errorf("%s was refused, but then accepted by %s: %v", what, way, err)
+					t.Errorf("%s: a later login by %s = %v, want it to stay refused", what, way, err)
 				}
 			}
 		}
@@ -234,13 +239,13 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 		g.reenableUser()
 
 		slices.Sort(all)
-		t.Logf("accepted after the answer to the change: for %s (median), at most %s, of %d",
+		t.Logf("credentials were still accepted after the revocation for %s (median) and at most %s, in %d samples",
 			all[len(all)/2], all[len(all)-1], len(all))
 	})
 }
 
-// reenableUser disables and enables a user. Earlier tokens remain invalid, so this ends a stolen login if the password
-// is still secret.
+// reenableUser disables and re-enables a user, and checks that earlier tokens stay invalid. This is how an
+// administrator revokes stolen tokens without changing the password.
 func (g *securedCluster) reenableUser() {
 	g.T.Helper()
 	s := g.user("again", "pull:team/*")
@@ -255,7 +260,8 @@ func (g *securedCluster) reenableUser() {
 		g.Eventually(x.Name+" accepts the password again", func() bool { return ways["password"](x.Client) == nil })
 		for _, way := range []string{"token", "refresh"} {
 			if err := ways[way](x.Client); !errors.Is(err, errRefused) {
-				g.T.Errorf("%s accepts a %s from before: %v", x.Name, way, err)
+				g.T.Errorf("%s: login with the %q credential issued before the user was disabled = %v, want a refusal",
+					x.Name, way, err)
 			}
 		}
 	}
@@ -293,7 +299,7 @@ func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since ti
 						return
 					}
 					if err != nil {
-						g.T.Errorf("%s, by %s: %v", x.Name, way, err)
+						g.T.Errorf("%s: login by %s = %v, want success or a refusal", x.Name, way, err)
 						return
 					}
 
@@ -301,7 +307,7 @@ func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since ti
 					first()
 					<-tick.C
 				}
-				g.T.Errorf("%s still accepts %s by %s", x.Name, s.name, way)
+				g.T.Errorf("%s still accepts the revoked account %s after a minute (login method %q)", x.Name, s.name, way)
 			})
 		}
 	}
@@ -326,7 +332,7 @@ func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since ti
 
 // A node that is cut off from the majority keeps the old permissions. There a token works until it expires, and a
 // password or refresh token gets new ones until the node is back.
-func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
+func TestCutOffNodeAcceptsRevokedTokenUntilItExpires(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		s := g.user("alice", "pull:team/*")
@@ -335,7 +341,7 @@ func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
 		lone := g.Nodes[2]
 		ways := g.loginMethods(s)
 		for way, try := range ways {
-			g.Eventually("alice is accepted by "+way, func() bool { return try(lone.Client) == nil })
+			g.Eventually("the node accepts alice with the login method "+way, func() bool { return try(lone.Client) == nil })
 		}
 
 		for _, x := range g.Others(lone) {
@@ -343,17 +349,17 @@ func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
 		}
 
 		yes := true
-		g.Eventually("the majority disables her", func() bool {
+		g.Eventually("the majority disables alice", func() bool {
 			return client.ChangePrincipal.Run(t.Context(), g.Nodes[0].Control(),
 				client.PrincipalChange{Name: s.name, Disabled: &yes}) == nil
 		})
-		g.Eventually("the majority refuses her", func() bool {
+		g.Eventually("the majority refuses alice's token", func() bool {
 			return errors.Is(ways["token"](g.Nodes[1].Client), errRefused)
 		})
 
 		for way, try := range ways {
 			if err := try(lone.Client); err != nil {
-				t.Errorf("the node that is cut off, by %s: %v", way, err)
+				t.Errorf("login by %s at the cut-off node = %v, want success", way, err)
 			}
 		}
 
@@ -367,7 +373,7 @@ func TestCutOffNodeRefusesAtTheTokensEnd(t *testing.T) {
 		}
 		for _, way := range []string{"password", "refresh"} {
 			if err := ways[way](lone.Client); err != nil {
-				t.Errorf("a node that is cut off should still accept her %s, as documented: %v", way, err)
+				t.Errorf("a cut-off node should still accept alice's login by %s, as documented: %v", way, err)
 			}
 		}
 

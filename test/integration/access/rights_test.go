@@ -17,7 +17,7 @@ import (
 // The leader still receives a node's messages, but the node doesn't receive the leader's. So the node doesn't know that
 // a permission was revoked, and accepts a push that needs it. The push reaches the log and changes nothing. When the
 // node receives messages again, it refuses the push.
-func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
+func TestLaggingNodeCannotPushWithARevokedPermission(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.RaftTimeout = 3 * time.Second // after this time, the node forgets its leader and can't send the push
@@ -40,7 +40,7 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 			resp, body, err := x.Do("PUT", "/v2/team/app/manifests/"+tag, index, "Content-Type", oci.TypeOCIIndex,
 				"Authorization", basic(name))
 			if err != nil {
-				t.Error(err)
+				t.Errorf("sending the manifest: %v", err)
 				return 0, ""
 			}
 			return resp.StatusCode, string(body)
@@ -59,23 +59,23 @@ func TestLaggingNodeUsesNoRevokedRight(t *testing.T) {
 		done := make(chan int, 1)
 		go func() {
 			status, body := put(deaf, "after", "alice")
-			t.Logf("the deaf node answers %d %s", status, body)
+			t.Logf("the lagging node responds with %d %s", status, body)
 			done <- status
 		}()
-		c.Eventually("the push through the deaf node reaches the log", func() bool {
+		c.Eventually("the push through the lagging node reaches the log", func() bool {
 			return leader.State().AppliedIndex() > revoked
 		})
 
 		if status, body := put(leader, "other", "root"); status != http.StatusCreated {
-			t.Errorf("a push through the leader: %d %s", status, body)
+			t.Errorf("root's push through the leader = %d %s, want status 201", status, body)
 		}
 
 		c.Net.Heal()
 		if status := <-done; status != http.StatusUnauthorized && status != http.StatusForbidden {
-			t.Errorf("a push with a revoked permission got the answer %d", status)
+			t.Errorf("status of a push with a revoked permission = %d, want 401 or 403", status)
 		}
 		if tags, _, err := leader.State().Tags("team/app", "", 10); err != nil || len(tags) != 2 {
-			t.Errorf("the tags are %v, %v: a revoked permission was used", tags, err)
+			t.Errorf("tags = %v, %v, want only the two that were pushed with permission", tags, err)
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestLastUseOfARobot(t *testing.T) {
+func TestLastUseOfARobotIsReplicatedAndNotInherited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		serving, listing := g.Follower(), g.Leader()
@@ -35,21 +35,24 @@ func TestLastUseOfARobot(t *testing.T) {
 		busy := g.robot("busy", "pull:team/**")
 		brief := g.robot("brief", "pull:team/**")
 		if !lastUse("busy").IsZero() {
-			t.Error("a new robot has been used")
+			t.Error("a robot that has never logged in has a last-used time")
 		}
 
 		version := listing.State().AccessVersion()
 		use(busy)
-		g.Within(time.Minute, "another node knows of the use", func() bool { return !lastUse("busy").IsZero() })
+		g.Within(time.Minute, "another node shows the robot's last-used time", func() bool {
+			return !lastUse("busy").IsZero()
+		})
 		first := lastUse("busy")
 
 		use(busy)
 		time.Sleep(15 * time.Second)
 		if !lastUse("busy").Equal(first) || listing.State().AccessVersion() != version {
-			t.Error("a repeated use was replicated, or a use has invalidated the permissions")
+			t.Error("the last-used time or the access version changed, want both unchanged by a repeated login")
 		}
 
-		// Neither a stored nor an unreported use passes to a new robot with the same name.
+		// A new robot doesn't inherit the last-used time of a removed one with the same name, whether or not that time has
+		// been replicated yet.
 		use(brief)
 		for _, name := range []string{"busy", "brief"} {
 			g.Must(client.RemovePrincipal.Run(t.Context(), listing.Control(), client.RemovalRequest{Name: name}))
@@ -60,10 +63,10 @@ func TestLastUseOfARobot(t *testing.T) {
 		serving.Stop()
 
 		if !lastUse("busy").IsZero() || !lastUse("brief").IsZero() {
-			t.Error("a new robot has inherited a use")
+			t.Error("a new robot has inherited the last-used time of a removed robot")
 		}
 		if lastUse("last").IsZero() {
-			t.Error("the node has stopped without reporting a use")
+			t.Error("the node stopped without replicating a robot's last-used time")
 		}
 	})
 }

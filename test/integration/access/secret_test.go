@@ -53,7 +53,7 @@ func startRotating(t *testing.T) *rotating {
 		if _, err := os.Stat(cfg.ClusterSecretFile); err != nil {
 			if err := errors.Join(os.MkdirAll(x.Dir, 0o700),
 				transport.SaveSecrets(cfg.ClusterSecretFile, r.before)); err != nil {
-				t.Error(err)
+				t.Errorf("writing the node's secret file: %v", err)
 			}
 		}
 	})
@@ -84,7 +84,7 @@ func (r *rotating) ca(x *harness.Node) *x509.CertPool {
 // for each request.
 func (r *rotating) client(fickle bool) *http.Client {
 	transport := &http.Transport{DisableKeepAlives: fickle, ForceAttemptHTTP2: !fickle, TLSClientConfig: &tls.Config{
-		InsecureSkipVerify: true, // VerifyConnection checks it, with the current roots
+		InsecureSkipVerify: true, // VerifyConnection checks the certificate against the current roots.
 		VerifyConnection:   func(s tls.ConnectionState) error { return trusts(r.roots.Load(), s) },
 	}}
 	transport.DialContext = r.DialContext
@@ -92,6 +92,7 @@ func (r *rotating) client(fickle bool) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
+// trusts returns an error unless the server's certificate is valid for registry.lan under the given roots.
 func trusts(roots *x509.CertPool, s tls.ConnectionState) error {
 	between := x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
@@ -103,6 +104,7 @@ func trusts(roots *x509.CertPool, s tls.ConnectionState) error {
 	return err
 }
 
+// over returns a registry client for a node that sends its requests through h.
 func (r *rotating) over(x *harness.Node, h *http.Client) *harness.Client { return x.Client.Over(h) }
 
 // token requests a token to push and pull with.
@@ -110,6 +112,7 @@ func (r *rotating) token(x *harness.Client, form url.Values) (access, refresh st
 	return tokens(x, "pull,push", form)
 }
 
+// password returns the form that requests tokens with root's password.
 func (r *rotating) password() url.Values {
 	return url.Values{
 		"grant_type": {"password"}, "username": {r.root.name}, "password": {r.root.secret}, "access_type": {"offline"},
@@ -117,9 +120,9 @@ func (r *rotating) password() url.Values {
 	}
 }
 
-// work pushes and pulls until it is stopped. Each time it gets a token from one node, pushes through another and pulls
-// from a third. It never retries.
-func (r *rotating) work(workers int) (stop func()) {
+// startTraffic pushes and pulls until it is stopped. Each time it gets a token from one node, pushes through another
+// and pulls from a third. It never retries.
+func (r *rotating) startTraffic(workers int) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.T.Context()))
 	var group sync.WaitGroup
 
@@ -140,7 +143,7 @@ func (r *rotating) work(workers int) (stop func()) {
 				}
 
 				if err != nil {
-					r.T.Errorf("worker %d: %v", w, err)
+					r.T.Errorf("worker %d failed to log in, push or pull: %v", w, err)
 					return
 				}
 
@@ -158,11 +161,11 @@ func (r *rotating) work(workers int) (stop func()) {
 	return stop
 }
 
-// goOn waits for twenty more pushes and pulls.
-func (r *rotating) goOn() {
+// waitForTraffic waits for twenty more pushes and pulls.
+func (r *rotating) waitForTraffic() {
 	r.T.Helper()
 	before := r.ops.Load()
-	r.Eventually("work goes on", func() bool { return r.ops.Load() > before+20 || r.T.Failed() })
+	r.Eventually("twenty more pushes and pulls complete", func() bool { return r.ops.Load() > before+20 || r.T.Failed() })
 }
 
 func (r *rotating) status(x *harness.Node) client.SecretStatus {
@@ -173,8 +176,8 @@ func (r *rotating) status(x *harness.Node) client.SecretStatus {
 	return s
 }
 
-// reached waits until every node has completed a step of the rotation.
-func (r *rotating) reached(step string) {
+// waitForStep waits until every node has completed a step of the rotation.
+func (r *rotating) waitForStep(step string) {
 	r.T.Helper()
 	r.Eventually("the rotation completes the step "+step, func() bool {
 		for _, x := range r.Nodes[:3] {
@@ -187,8 +190,8 @@ func (r *rotating) reached(step string) {
 	})
 }
 
-// forged returns an access token that is made with the given secrets, without a login.
-func (r *rotating) forged(secrets transport.Secrets) string {
+// forgeToken returns an access token that is made with the given secrets, without a login.
+func (r *rotating) forgeToken(secrets transport.Secrets) string {
 	keys, err := auth.NewKeys(secrets.TokenSeeds())
 	r.Must(err)
 	access, err := r.Nodes[0].State().Access()
@@ -216,21 +219,21 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		again := url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refresh}}
 		invite, err := client.CreateInvite.Do(ctx, r.Nodes[1].Control(), client.InviteRequest{})
 		r.Must(err)
-		forged := r.forged(r.before)
+		forged := r.forgeToken(r.before)
 		pull := "/v2/team/app/manifests/" + r.img.Digest.String()
 
-		stop := r.work(4)
+		stop := r.startTraffic(4)
 		begun := time.Now()
 		_, err = client.RotateSecret.Do(ctx, r.Nodes[2].Control(), client.RotateSecretRequest{Grace: "0"})
 		r.Must(err)
-		r.reached("keep")
-		t.Logf("all use the new secret after %s", time.Since(begun))
+		r.waitForStep("keep")
+		t.Logf("all nodes use the new secret after %s", time.Since(begun))
 		for _, x := range r.Nodes[:3] {
 			if _, _, err := r.token(r.over(x, fickle), again); err != nil {
-				t.Errorf("%s: an old login: %v", x.Name, err)
+				t.Errorf("%s: using an old refresh token during the grace period = %v, want success", x.Name, err)
 			}
 			if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(200, "GET", pull, nil); err != nil {
-				t.Error(err)
+				t.Errorf("pull with an old token during the grace period: %v", err)
 			}
 		}
 		fresh := r.ca(r.Nodes[0])
@@ -238,22 +241,22 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 			t.Error("the CA is still the old one")
 		}
 		r.roots.Store(fresh) // from now on, clients trust only the new CA
-		r.goOn()
+		r.waitForTraffic()
 		stop() // nothing changes during the grace period
 		time.Sleep(time.Until(begun.Add(6*time.Minute - time.Second)))
-		stop = r.work(4)
-		r.reached("done")
+		stop = r.startTraffic(4)
+		r.waitForStep("done")
 		t.Logf("the old secret is gone after %s", time.Since(begun))
-		r.goOn()
+		r.waitForTraffic()
 		stop()
 		t.Logf("%d times an image was pushed and pulled, and no request failed", r.ops.Load())
 
 		for _, x := range r.Nodes[:3] {
 			if _, _, err := r.token(r.over(x, fickle), again); !errors.Is(err, errRefused) {
-				t.Errorf("%s: a login under the old secret: %v", x.Name, err)
+				t.Errorf("%s: using an old refresh token after the grace period = %v, want a refusal", x.Name, err)
 			}
 			if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(401, "GET", pull, nil); err != nil {
-				t.Error(err)
+				t.Errorf("pull with an old token after the grace period: %v", err)
 			}
 			if tls.Client(r.Dial(x.Address()), &tls.Config{RootCAs: old, ServerName: "registry.lan"}).Handshake() == nil {
 				t.Errorf("%s: a client that trusts only the old CA still accepts the certificate", x.Name)
@@ -292,7 +295,7 @@ func (r *rotating) checkNoSecretsLeak() {
 			for _, name := range []string{"raft.db", "raft.db-journal", "state.db", "audit.log"} {
 				data, err := os.ReadFile(filepath.Join(x.Dir, name))
 				if err != nil && name != "audit.log" {
-					r.T.Error(err)
+					r.T.Errorf("reading a file to search it for secrets: %v", err)
 				}
 				if bytes.Contains(data, secret) || bytes.Contains(data, []byte(text)) {
 					r.T.Errorf("%s: a secret of the cluster is in %s", x.Name, name)

@@ -29,7 +29,7 @@ type benchNode struct {
 	*harness.Node
 	clients [pullers]*http.Client
 	robots  []*testUser     // one for each client, or none
-	tokens  [pullers]string // empty: the registry is open
+	tokens  [pullers]string // empty if the registry needs no authentication
 }
 
 // startBenchNode starts a single node. If grants isn't zero, it turns on access control, and creates that many
@@ -178,7 +178,7 @@ func BenchmarkPull(b *testing.B) {
 
 			for _, s := range shops {
 				s.logIn(b)
-				s.pull(b, blobs, kind.distinct) // so that all blobs are verified and cached
+				s.pull(b, blobs, kind.distinct) // Warm up, so that all blobs are verified and cached.
 			}
 
 			turns := make([][]pullRate, len(shops))
@@ -194,6 +194,7 @@ func BenchmarkPull(b *testing.B) {
 	}
 }
 
+// report publishes the throughput of the benchmark, and the relative cost of access control and TLS.
 func report(b *testing.B, size int, turns [][]pullRate) {
 	open, closed, openTLS, closedTLS := turns[0], turns[1], turns[2], turns[3]
 	rate, cpu := func(t pullRate) float64 { return t.rate }, func(t pullRate) float64 { return 1 / t.cpu }

@@ -32,7 +32,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 
 		stranger := c.AddStranger()
 		stranger.Start()
-		c.Eventually("the stranger waits for other nodes", func() bool {
+		c.Eventually("the node with another secret waits for its peers", func() bool {
 			return stranger.Logged("waiting for the other nodes") > 0
 		})
 
@@ -46,7 +46,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 				conn := c.Dial(x.ClusterAddress())
 				_, _ = io.WriteString(conn, "GET /cluster/status HTTP/1.1\r\nHost: x\r\n\r\n")
 				if got, _ := io.ReadAll(conn); strings.Contains(string(got), "Applied") {
-					t.Errorf("%s answers a stranger: %q", x.Name, got)
+					t.Errorf("%s sent its status to a client without TLS: %q", x.Name, got)
 				}
 				_ = conn.Close()
 			}
@@ -90,7 +90,7 @@ func wantTLSRefused(t *testing.T, raw net.Conn, proto string, certs []tls.Certif
 		t.Fatal(err)
 	}
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("a stranger got in as %q: %v", proto, err)
+		t.Errorf("reading from the cluster port as a non-member with protocol %q = %v, want a closed connection", proto, err)
 	}
 }
 
@@ -128,13 +128,15 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 		})
 
 		removed.Start()
-		c.Eventually("the removed member says so", func() bool { return removed.Logged("was removed from its cluster") > 0 })
+		c.Eventually("the removed member logs its removal", func() bool {
+			return removed.Logged("was removed from its cluster") > 0
+		})
 
 		resp, body, err := removed.Do("PUT", "/v2/team/app/manifests/x", img.Manifest, "Content-Type",
 			"application/vnd.oci.image.manifest.v1+json")
 		c.Must(err)
 		if resp.StatusCode != 503 {
-			t.Errorf("a removed member answers a push with %s %s", resp.Status, body)
+			t.Errorf("push to a removed member = %s %s, want status 503", resp.Status, body)
 		}
 
 		_, err = client.GetStatus.Do(t.Context(), removed.Control(), client.None{})
@@ -155,13 +157,13 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 		c.Whole(img, after)
 
 		if n := removed.Logged("was removed from its cluster"); n != 1 {
-			t.Errorf("the removed member said %d times that it was removed", n)
+			t.Errorf("the removed member logged its removal %d times, want once", n)
 		}
 		for _, x := range rest {
 			if n, lives := x.Logged(refusedMessage), x.Logged("msg=ready"); n > lives {
-				t.Errorf("%s logged %d refusals in %d runs", x.Name, n, lives)
+				t.Errorf("%s logged %d refusals in %d runs, want at most one per run", x.Name, n, lives)
 			}
-			c.Eventually("status shows three", func() bool { return x.LiveMembers() == 3 })
+			c.Eventually("the status shows three live members", func() bool { return x.LiveMembers() == 3 })
 		}
 	})
 }

@@ -26,6 +26,7 @@ func addTeamRobot(g *securedCluster, owner *testUser, name, granted string) *tes
 	return &testUser{name: name, secret: made.Secret}
 }
 
+// pushNew pushes a new image as root.
 func (g *securedCluster) pushNew(repo, tag string) harness.Image {
 	img := harness.NewImage(repo, tag, 10)
 	g.Must(g.Nodes[0].As(g.root.basic()).Push(img))
@@ -36,7 +37,7 @@ func (g *securedCluster) wantStatus(status int, user *testUser, method, path str
 	g.T.Helper()
 
 	if _, _, err := g.Nodes[0].As(user.basic()).Want(status, method, path, nil, headers...); err != nil {
-		g.T.Errorf("as %s: %v", user.name, err)
+		g.T.Errorf("request as %s: %v", user.name, err)
 	}
 }
 
@@ -108,14 +109,14 @@ func TestStoredCostlyEntriesKeepWorking(t *testing.T) {
 
 		findings := fmt.Sprint(wantCall(g, 200, g.root, client.Diagnose, client.None{}))
 		if !strings.Contains(findings, "reader pull team/**/app") || !strings.Contains(findings, "policy team/** in team") {
-			t.Errorf("the doctor doesn't name both entries: %s", findings)
+			t.Errorf("the doctor's findings = %s, want them to name the costly grant and the costly policy", findings)
 		}
 
 		wantCall(g, 200, owner, client.RemovePolicy, client.Policy{Pattern: "team/**"})
 	})
 }
 
-func TestImmutableTagsOfOthersBindOwners(t *testing.T) {
+func TestOwnersCannotRemoveTagsThatOthersMadeImmutable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		wantCall(g, 200, g.root, client.SetPolicy, client.Policy{Pattern: "**", Immutable: []string{"v*"}})
@@ -136,7 +137,7 @@ func TestImmutableTagsOfOthersBindOwners(t *testing.T) {
 
 			preview, _, err := g.Nodes[0].As(user.basic()).Want(200, "GET", "/api/v1/images/preview?repository="+repo, nil)
 			if !strings.Contains(string(preview), `"locked":true`) {
-				t.Errorf("the preview for %s is %s: %v", user.name, preview, err)
+				t.Errorf("deletion preview for %s = %s, %v, want it to be marked as locked", user.name, preview, err)
 			}
 
 			g.wantStatus(202, user, "DELETE", "/v2/"+repo+"/manifests/"+g.pushNew(repo, "own").Digest.String())
@@ -190,7 +191,7 @@ func TestOwnersCannotLiftSignatureRules(t *testing.T) {
 	})
 }
 
-func TestTeamSharesOneAllowanceOfCalls(t *testing.T) {
+func TestTeamSharesOneLimitOnConcurrentCalls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		neighbor := g.user("neighbor", "owner:other/**")
@@ -228,14 +229,14 @@ func TestTeamSharesOneAllowanceOfCalls(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 
-		// If these had to wait for a test to time out, further tests would begin.
+		// These calls must not queue behind the hanging webhook test. If they did, it would time out and others would start.
 		wantCall(g, 200, neighbor, client.ListAccess, client.None{})
 		wantCall(g, 200, owner, client.ListAccess, client.None{})
 		wantCall(g, 200, g.root, client.ChangePrincipal, client.PrincipalChange{Name: "team-1", Disabled: new(true)})
 		time.Sleep(time.Second)
 
 		if got := hanging.Load(); got != 1 {
-			t.Errorf("the team has begun %d tests, want 1", got)
+			t.Errorf("the team has started %d webhook tests, want 1", got)
 		}
 
 		close(release)
@@ -243,7 +244,7 @@ func TestTeamSharesOneAllowanceOfCalls(t *testing.T) {
 	})
 }
 
-func TestInUseListsOfATeam(t *testing.T) {
+func TestTeamsInUseListsAreLimitedAndProtectOnlyItsImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		running := g.pushNew("team/app", "running")
@@ -267,11 +268,11 @@ func TestInUseListsOfATeam(t *testing.T) {
 		g.wantStatus(200, g.root, "GET", "/v2/team/app/manifests/"+running.Digest.String())
 		g.wantStatus(404, g.root, "GET", "/v2/other/app/manifests/"+garbage.Digest.String())
 
-		// Robots that come and go leave nothing behind.
+		// Removing a team's robot frees the space of its in-use list, and leaves no tombstone.
 		wantCall(g, 200, owner, client.RemovePrincipal, client.RemovalRequest{Name: "team-0"})
 		wantCall(g, 200, owner, client.SetInUse, client.InUseRequest{Images: cluster.Images[:1]})
 		if tombstones, err := g.Nodes[0].State().Documents(fsm.KindRemoved); len(tombstones) > 0 || err != nil {
-			t.Errorf("the state has the tombstones %v: %v", tombstones, err)
+			t.Errorf("tombstones after removing a team's robot = %v, %v, want none", tombstones, err)
 		}
 	})
 }

@@ -19,8 +19,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// traffic is clients that push to one node and pull from the next, over TLS, until they are stopped.
-// They don't retry: every request must succeed at once.
+// traffic is a set of clients that push to one node and pull from the next, over TLS, until they are stopped. They
+// don't retry: every request must succeed at once.
 type traffic struct {
 	t       testing.TB
 	cluster *securedCluster
@@ -34,8 +34,8 @@ type traffic struct {
 	roots *x509.CertPool // what clients trust when they connect
 }
 
-// The kinds of clients. fresh: it opens a new connection for every request. two: it uses HTTP/2. password: it sends its
-// password with every request instead of a token.
+// tableOfClients lists the kinds of clients. With "fresh", a client opens a new connection for every request. With
+// "two", it uses HTTP/2. With "password", it sends its password with every request instead of a token.
 var tableOfClients = [trafficClients]struct{ fresh, two, password bool }{
 	{two: true}, {}, {fresh: true, two: true}, {fresh: true}, {two: true, password: true}, {fresh: true, password: true},
 }
@@ -73,7 +73,7 @@ func (tr *traffic) trust(cas ...[]byte) {
 // settings returns a client's TLS configuration. Each handshake uses the current roots.
 func (tr *traffic) settings() *tls.Config {
 	return &tls.Config{
-		InsecureSkipVerify: true, // VerifyConnection checks it, with the current roots
+		InsecureSkipVerify: true, // VerifyConnection checks the certificate against the current roots.
 		VerifyConnection: func(s tls.ConnectionState) error {
 			tr.mu.Lock()
 			roots := tr.roots
@@ -130,7 +130,7 @@ func (tr *traffic) run(ctx context.Context, i int) {
 		err := round(n)
 		tr.busy.Release(1)
 		if err != nil {
-			tr.t.Errorf("client %d: %v", i, err)
+			tr.t.Errorf("client %d failed to log in, push or pull: %v", i, err)
 			return
 		}
 
@@ -146,6 +146,7 @@ func (tr *traffic) betweenRounds(do func()) {
 	do()
 }
 
+// pushToken returns a token for pushing to and pulling from a repository, and the token's lifetime.
 func pushToken(x *harness.Client, who *testUser, repo string) (string, time.Duration, error) {
 	form := url.Values{"grant_type": {"password"}, "username": {who.name}, "password": {who.secret}, "service": {
 		"pier",
@@ -171,7 +172,8 @@ func (tr *traffic) waitProgress(c *harness.Cluster) {
 	}
 	c.Eventually("every client pushes and pulls", func() bool {
 		for i := range before {
-			if tr.rounds[i].Load() < before[i]+2 && !tr.t.Failed() { // the first may have begun before the call
+			// Wait for two rounds, because the first may have begun before this call.
+			if tr.rounds[i].Load() < before[i]+2 && !tr.t.Failed() {
 				return false
 			}
 		}

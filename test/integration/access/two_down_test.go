@@ -35,7 +35,7 @@ func TestLastNodeAuthenticates(t *testing.T) {
 			client.PrincipalChange{Name: gone.name, Disabled: &yes}))
 
 		last := g.Nodes[2]
-		g.Eventually("the last node has all of it", func() bool {
+		g.Eventually("the last node has both images and all account changes", func() bool {
 			return last.As(alice.basic()).Pull(g.img) == nil && last.As(g.root.basic()).Pull(other) == nil &&
 				g.refuses(last.Client, gone)
 		})
@@ -47,10 +47,13 @@ func TestLastNodeAuthenticates(t *testing.T) {
 
 		last.Kill()
 		last.Start()
-		g.Eventually("it answers", func() bool { _, _, err := last.Do("GET", "/healthz", nil); return err == nil })
+		g.Eventually("the restarted node responds", func() bool {
+			_, _, err := last.Do("GET", "/healthz", nil)
+			return err == nil
+		})
 		g.checkLastNode(last, alice, ci, gone, other)
 
-		g.changesNothing(last.As(g.root.basic()))
+		g.checkWritesRefused(last.As(g.root.basic()))
 		g.checkMembershipErrors(last.Control())
 
 		for _, x := range g.Others(last) {
@@ -80,7 +83,7 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 	for _, s := range []*testUser{alice, ci} {
 		for way, try := range g.loginMethods(s) {
 			if err := try(last.Client); err != nil {
-				t.Errorf("%s by %s: %v", s.name, way, err)
+				t.Errorf("login of %s by %s at the last node = %v, want success", s.name, way, err)
 			}
 		}
 
@@ -94,15 +97,15 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 		wrong := *s
 		wrong.secret += "x"
 		if _, _, err := last.As(wrong.basic()).Want(http.StatusUnauthorized, "GET", "/v2/", nil); err != nil {
-			t.Errorf("a wrong password or secret of %s: %v", s.name, err)
+			t.Errorf("login of %s with a wrong password or secret: %v", s.name, err)
 		}
 
 		elsewhere := "/v2/secret/plans/blobs/" + other.AnyBlob().String()
 		if _, _, err := last.As(s.basic()).Want(http.StatusForbidden, "GET", elsewhere, nil); err != nil {
-			t.Errorf("%s where it has no right: %v", s.name, err)
+			t.Errorf("pull by %s from a forbidden repository, with a password: %v", s.name, err)
 		}
 		if _, _, err := last.As(s.bearer()).Want(http.StatusForbidden, "GET", elsewhere, nil); err != nil {
-			t.Errorf("%s with a token where it has no right: %v", s.name, err)
+			t.Errorf("pull by %s from a forbidden repository, with a token: %v", s.name, err)
 		}
 	}
 
@@ -115,15 +118,16 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 	} {
 		if _, _, err := last.As(credentials).Want(http.StatusUnauthorized, "GET",
 			"/v2/team/app/manifests/"+g.img.Digest.String(), nil); err != nil {
-			t.Errorf("with %.12q: %v", credentials, err)
+			t.Errorf("pull with the invalid credentials %.12q: %v", credentials, err)
 		}
 	}
 
-	g.lists(last.As(alice.basic()))
+	g.checkStaleReads(last.As(alice.basic()))
 }
 
-// lists checks answers that may be old: they have a Warning header, and contain only what the caller may pull.
-func (g *securedCluster) lists(x *harness.Client) {
+// checkStaleReads checks that possibly stale responses have a Warning header, and contain only what the caller may
+// pull.
+func (g *securedCluster) checkStaleReads(x *harness.Client) {
 	t := g.T
 	t.Helper()
 
@@ -132,21 +136,21 @@ func (g *securedCluster) lists(x *harness.Client) {
 	} {
 		body, resp, err := x.Want(http.StatusOK, "GET", path, nil)
 		if err != nil {
-			t.Error(err)
+			t.Errorf("read without a majority: %v", err)
 			continue
 		}
 
 		if !strings.HasPrefix(resp.Header.Get("Warning"), "299 ") {
-			t.Errorf("%s: the Warning is %q", path, resp.Header.Get("Warning"))
+			t.Errorf("Warning header of %s = %q, want code 299", path, resp.Header.Get("Warning"))
 		}
 
 		var list struct{ Tags, Repositories []string }
 		if want == nil && !bytes.Equal(body, g.img.Manifest) {
-			t.Errorf("%s is %s", path, body)
+			t.Errorf("GET %s = %s, want the pushed manifest", path, body)
 		}
 		if want != nil &&
 			(json.Unmarshal(body, &list) != nil || !slices.Equal(append(list.Tags, list.Repositories...), want)) {
-			t.Errorf("%s is %s", path, body)
+			t.Errorf("GET %s = %s, want the list %q", path, body, want)
 		}
 	}
 }
@@ -162,25 +166,25 @@ func (g *securedCluster) checkMembershipErrors(c *client.Client) {
 	} {
 		if err == nil || !strings.Contains(err.Error(), "no majority") ||
 			!strings.Contains(err.Error(), model.MajorityRemedy) {
-			g.T.Errorf("%s without a majority: %v", what, err)
+			g.T.Errorf("%s without a majority = %v, want an error that names the cause and the remedy", what, err)
 		}
 	}
 }
 
-// changesNothing checks that even an administrator's changes are refused for now: pushes with a 503, or a 408 after ten
-// seconds, so that Docker shows the reason.
-func (g *securedCluster) changesNothing(x *harness.Client) {
+// checkWritesRefused checks that even an administrator's changes are refused for now: pushes with a 503, or a 408 after
+// ten seconds, so that Docker shows the reason.
+func (g *securedCluster) checkWritesRefused(x *harness.Client) {
 	g.T.Helper()
 	resp, body, err := x.Do("PUT", "/v2/team/app/manifests/2", g.img.Manifest, "Content-Type",
 		"application/vnd.oci.image.manifest.v1+json")
 	g.Must(err)
 	if resp.StatusCode != http.StatusServiceUnavailable && resp.StatusCode != http.StatusRequestTimeout ||
 		resp.Header.Get("Retry-After") == "" {
-		g.T.Errorf("a push without a majority: %s %s", resp.Status, body)
+		g.T.Errorf("push without a majority = %s %s, want status 503 or 408 with Retry-After", resp.Status, body)
 	}
 	_, _, err = x.Want(http.StatusServiceUnavailable, "POST", "/api/v1/access/grant",
 		[]byte(`{"subject":"anonymous","right":"pull","pattern":"team/**"}`))
 	if err != nil {
-		g.T.Errorf("a grant without a majority: %v", err)
+		g.T.Errorf("adding a grant without a majority: %v", err)
 	}
 }
