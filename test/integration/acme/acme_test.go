@@ -36,7 +36,7 @@ const (
 
 func TestMain(m *testing.M) {
 	wait.SetParallel(10)
-	_ = os.Setenv("PEBBLE_VA_NOSLEEP", "1") // otherwise it waits up to 5 s before each challenge
+	_ = os.Setenv("PEBBLE_VA_NOSLEEP", "1") // Otherwise Pebble waits up to 5 s before each challenge.
 	os.Exit(m.Run())
 }
 
@@ -133,7 +133,7 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 	}
 
 	if len(secrets) < 3 {
-		t.Errorf("found %d keys", len(secrets)-1)
+		t.Errorf("found %d private keys in the state, want at least 2", len(secrets)-1)
 	}
 
 	for _, x := range c.Nodes {
@@ -149,7 +149,7 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 		} {
 			body, _, err := admin.Want(http.StatusOK, http.MethodGet, path, nil)
 			if err != nil {
-				t.Error(err)
+				t.Errorf("reading a response to search it for keys: %v", err)
 			}
 			answers += string(body)
 		}
@@ -163,9 +163,9 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// One order for each name serves all nodes. The server asks each of them, so two of three answer for another node's
-// order.
-func TestOneOrderForAllNodes(t *testing.T) {
+// The cluster orders one certificate per host name, and all nodes serve it. The ACME server sends challenges to every
+// node, so two of the three respond for an order that another node has placed.
+func TestAllNodesShareOneCertificateOrderPerName(t *testing.T) {
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -174,33 +174,33 @@ func TestOneOrderForAllNodes(t *testing.T) {
 		waitServed(t, c, server, name, c.Nodes...)
 	}
 	if n := server.Orders(); n != 2 {
-		t.Errorf("%d orders for two names", n)
+		t.Errorf("certificate orders for two names = %d, want 2", n)
 	}
 
 	used := server.TLS.Used()
 	for _, x := range c.Nodes {
 		if !slices.Contains(used, x.Address()) {
-			t.Errorf("%s got no challenge: %v", x.Name, used)
+			t.Errorf("%s received no tls-alpn-01 challenge; the challenges went to %v", x.Name, used)
 		}
-		c.Eventually(x.Name+" has no fault left from its start", func() bool { return x.CertificateFault() == nil })
+		c.Eventually(x.Name+" reports no certificate fault", func() bool { return x.CertificateFault() == nil })
 	}
 	if len(server.HTTP.Used()) != 0 {
-		t.Error("http-01 was used without need")
+		t.Error("http-01 was used although tls-alpn-01 works")
 	}
 
 	// Other names get no certificate and cause no order.
 	for _, name := range []string{"evil.example.org", "org", "registry.example.org.evil.net"} {
 		_, err := served(server, c.Nodes[0], name)
 		if err == nil || !strings.Contains(err.Error(), "unrecognized name") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("TLS handshake for the unknown name %s = %v, want an unrecognized name error", name, err)
 		}
 	}
 
 	if _, err := served(server, c.Nodes[0], "REGISTRY.example.org"); err != nil {
-		t.Errorf("in upper case: %v", err)
+		t.Errorf("TLS handshake for the host name in upper case = %v, want success", err)
 	}
 	if n := server.Orders(); n != 2 {
-		t.Errorf("%d orders after other names", n)
+		t.Errorf("certificate orders after handshakes for unknown names = %d, want still 2", n)
 	}
 
 	// A client that connects to an address gets the certificate of the first name.
@@ -210,14 +210,14 @@ func TestOneOrderForAllNodes(t *testing.T) {
 	}
 	defer func() { _ = conn.Close() }()
 	if err := conn.ConnectionState().PeerCertificates[0].VerifyHostname(host); err != nil {
-		t.Error(err)
+		t.Errorf("a client without SNI didn't get the certificate of the first name: %v", err)
 	}
 
 	checkKeysAreSecret(t, c)
 }
 
 // If port 443 leads elsewhere, http-01 succeeds at any node, and a renewal tries it first.
-func TestHTTP01(t *testing.T) {
+func TestOrderFallsBackToHTTP01(t *testing.T) {
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -229,7 +229,7 @@ func TestHTTP01(t *testing.T) {
 	waitServed(t, c, server, host, c.Nodes...)
 	for _, x := range c.Nodes {
 		if !slices.Contains(server.HTTP.Used(), x.HTTPAddress()) {
-			t.Errorf("%s got no challenge: %v", x.Name, server.HTTP.Used())
+			t.Errorf("%s received no http-01 challenge; the challenges went to %v", x.Name, server.HTTP.Used())
 		}
 	}
 
@@ -239,7 +239,7 @@ func TestHTTP01(t *testing.T) {
 	}
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusNotFound {
-		t.Errorf("an unknown challenge: %s", resp.Status)
+		t.Errorf("status for an unknown challenge = %s, want 404", resp.Status)
 	}
 
 	server.TLS.SetTargets(elsewhere)
@@ -248,12 +248,12 @@ func TestHTTP01(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, used := server.Orders()-orders, len(server.TLS.Used()); n != 1 || used != 0 {
-		t.Errorf("the renewal took %d orders and %d tls-alpn-01 requests", n, used)
+		t.Errorf("the renewal took %d orders and %d tls-alpn-01 requests, want 1 and 0", n, used)
 	}
 }
 
 // A certificate is replaced before it expires.
-func TestExpiry(t *testing.T) {
+func TestExpiringCertificateIsReplaced(t *testing.T) {
 	t.Parallel()
 	server := Start(t, 15*time.Second)
 	c := start(t, server, 1, host)
@@ -272,7 +272,7 @@ func renew(t *testing.T, x *harness.Node, names ...string) (client.Renewed, erro
 
 // `pier acme renew` replaces a certificate and its key on all nodes with one order. It reports a failure, and can be
 // repeated at once.
-func TestRenewCommand(t *testing.T) {
+func TestRenewCommandReplacesCertificateAndKey(t *testing.T) {
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -284,10 +284,10 @@ func TestRenewCommand(t *testing.T) {
 	var refused *client.Error
 	_, err := renew(t, c.Nodes[1], host)
 	if !errors.As(err, &refused) || !strings.Contains(refused.Message, "reach the ACME server") {
-		t.Errorf("while the server is down: %v", err)
+		t.Errorf("renewal while the ACME server is down = %v, want an error that says it is unreachable", err)
 	}
 	if now := waitServed(t, c, server, host, c.Nodes...); !now.Equal(before) {
-		t.Error("the old certificate is no longer used")
+		t.Error("the nodes stopped serving the old certificate after a failed renewal")
 	}
 
 	server.SetDown(false)
@@ -302,18 +302,19 @@ func TestRenewCommand(t *testing.T) {
 		return !after.Equal(before)
 	})
 	if !renewed.Ends[host].Equal(after.NotAfter) || after.PublicKey.(*ecdsa.PublicKey).Equal(before.PublicKey) {
-		t.Errorf("the answer was %v for a certificate until %v, or the key is the old one", renewed, after.NotAfter)
+		t.Errorf("the renewal returned %v, want the served certificate's expiry %v, and a certificate with a new key",
+			renewed, after.NotAfter)
 	}
 	if now := waitServed(t, c, server, mirror, c.Nodes...); !now.Equal(kept) || server.Orders() != 3 {
-		t.Errorf("the other name's certificate was replaced too, or there were %d orders", server.Orders())
+		t.Errorf("renewing one name should keep the other name's certificate; orders = %d, want 3", server.Orders())
 	}
 
 	checkKeysAreSecret(t, c)
 }
 
-// After a theft of the state, `pier acme renew` ends the use of the account's key: with it, a thief could order
+// `pier acme renew` deactivates the ACME account. Otherwise someone who has stolen the account key could order
 // certificates without a challenge.
-func TestRenewEndsAccount(t *testing.T) {
+func TestRenewDeactivatesTheOldAccount(t *testing.T) {
 	t.Parallel()
 	server := Start(t, time.Hour)
 	c := start(t, server, 1, host)
@@ -327,11 +328,11 @@ func TestRenewEndsAccount(t *testing.T) {
 	}
 	var refused *acme.Error
 	if _, err := thief.AuthorizeOrder(t.Context(), acme.DomainIDs(host)); !errors.As(err, &refused) {
-		t.Errorf("an order with the old key: %v", err)
+		t.Errorf("order with the old account key = %v, want the ACME server to refuse it", err)
 	}
 }
 
-// openOrder leaves an order as a node does that dies during a challenge, and waits until all nodes have it.
+// openOrder stores an unfinished order, as if a node had died during a challenge, and waits until all nodes have it.
 func openOrder(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 
@@ -385,10 +386,10 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 	alone.Start()
 	after := waitServed(t, c, server, host, alone)
 	if !after.Equal(before) || server.Orders() != 1 {
-		t.Errorf("another certificate, after %d orders", server.Orders())
+		t.Errorf("after a restart: same certificate = %t, orders = %d, want true and 1", after.Equal(before), server.Orders())
 	}
 
-	// It also answers the challenge that it knows, after waiting for a quorum.
+	// The node also responds to the challenge of the unfinished order, once its wait for a quorum has timed out.
 	conn, err := tls.Dial("tcp", alone.Address(), &tls.Config{
 		ServerName: host, NextProtos: []string{"acme-tls/1"}, InsecureSkipVerify: true,
 	})
@@ -411,7 +412,7 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 		}
 		_ = resp.Body.Close()
 		if resp.StatusCode != want {
-			t.Errorf("the challenge %s: %s", token, resp.Status)
+			t.Errorf("status for the challenge %q = %s, want %d", token, resp.Status, want)
 		}
 	}
 
@@ -422,7 +423,7 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 }
 
 // Another node takes over the order of a node that dies.
-func TestNodeDiesDuringOrder(t *testing.T) {
+func TestOrderOfADeadNodeIsTakenOver(t *testing.T) {
 	t.Parallel()
 	server := Start(t, time.Hour)
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and never answers
@@ -444,7 +445,7 @@ func TestNodeDiesDuringOrder(t *testing.T) {
 		}
 	}
 	if len(left) != 2 {
-		t.Fatalf("%d nodes are left", len(left))
+		t.Fatalf("%d nodes are left after killing those that placed an order, want 2", len(left))
 	}
 	server.TLS.SetTargets(left[0].Address(), left[1].Address())
 	waitServed(t, c, server, host, left...)
@@ -455,12 +456,12 @@ func TestNodeDiesDuringOrder(t *testing.T) {
 	}
 	waitServed(t, c, server, host, c.Nodes...)
 	if n := server.Orders(); n != 2 {
-		t.Errorf("%d orders", n)
+		t.Errorf("certificate orders = %d, want 2: the dead node's and its replacement", n)
 	}
 }
 
 // A node without a certificate runs and reports the reason. After a restart it orders at once.
-func TestNoCertificate(t *testing.T) {
+func TestNodeWithoutACertificateReportsWhy(t *testing.T) {
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -473,13 +474,13 @@ func TestNoCertificate(t *testing.T) {
 		return fault != nil && strings.Contains(fault.Error(), "reach the ACME server")
 	})
 	if x.Logged("could not get a certificate") == 0 {
-		t.Error("the failure is not in the log")
+		t.Error("the node didn't log that it could not get a certificate")
 	}
 
 	_, err := served(server, x, host)
 	var wrong x509.HostnameError
 	if !errors.As(err, &wrong) || !strings.Contains(err.Error(), "no-certificate-yet.see-the-log-of-pier.invalid") {
-		t.Errorf("the error of a client: %v", err)
+		t.Errorf("TLS handshake without a certificate = %v, want a host name error that points to the node's log", err)
 	}
 
 	resp, err := http.Get("http://" + x.HTTPAddress() + "/healthz")
@@ -495,7 +496,7 @@ func TestNoCertificate(t *testing.T) {
 	c.Eventually("the fault is gone", func() bool { return x.CertificateFault() == nil })
 }
 
-// Pushes and pulls succeed while a certificate is replaced. Each uses new connections.
+// Pushes and pulls succeed while a certificate is replaced. Every request uses a new connection.
 func TestRenewalUnderLoad(t *testing.T) {
 	t.Parallel()
 
@@ -518,28 +519,29 @@ func TestRenewalUnderLoad(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			done = true // after one more push and pull
+			done = true // The loop ends after one more push and pull.
 		default:
 		}
 
 		image := harness.NewImage("team/app", fmt.Sprintf("t%d", i), 1000)
 		if err := c.Nodes[i%3].Over(fresh).Push(image); err != nil {
-			t.Fatalf("push %d: %v", i, err)
+			t.Fatalf("push %d during the renewal failed: %v", i, err)
 		}
 		if err := c.Nodes[(i+1)%3].Over(fresh).Pull(image); err != nil {
-			t.Fatalf("pull %d: %v", i, err)
+			t.Fatalf("pull %d during the renewal failed: %v", i, err)
 		}
 	}
 
 	if after := waitServed(t, c, server, host, c.Nodes...); after.Equal(before) || server.Orders() != 2 {
-		t.Errorf("the certificate is the same: %v, after %d orders", after.Equal(before), server.Orders())
+		t.Errorf("after the renewal: same certificate = %v, orders = %d, want false and 2",
+			after.Equal(before), server.Orders())
 	}
 
 	checkKeysAreSecret(t, c)
 }
 
-// A backup may have an account that was deactivated since.
-func TestRestoredAccount(t *testing.T) {
+// A restored backup may contain an ACME account that has since been deactivated. Renewals must recover from that.
+func TestRenewalRecoversFromADeactivatedAccount(t *testing.T) {
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -559,7 +561,7 @@ func TestRestoredAccount(t *testing.T) {
 		c.Must(err)
 	}
 
-	_, _ = renew(t, x, host) // it learns that the server refuses the account
+	_, _ = renew(t, x, host) // This attempt shows the node that the server refuses the account.
 	_, err = renew(t, x, host)
 	c.Must(err)
 }
