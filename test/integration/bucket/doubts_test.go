@@ -24,7 +24,7 @@ var losses = map[string]func(s *site, key string){
 	"deleted":   func(s *site, key string) { s.s3.Delete(key) },
 	"truncated": func(s *site, key string) { s.s3.Put(key, s.s3.Get(key)[:10]) },
 	"damaged":   func(s *site, key string) { s.flipBits(key, 1) },
-	// Adding the generator polynomial leaves a CRC-32C as it is.
+	// XORing the content with the generator polynomial changes it without changing its CRC-32C.
 	"forged": func(s *site, key string) { s.flipBits(key, 0xF1, 0x76, 0xEC, 0x05, 0x01) },
 	"archived": func(s *site, key string) {
 		s.s3.Intercept("GET /images/"+key, fakes3.Refuse(http.StatusForbidden, "InvalidObjectState"))
@@ -100,7 +100,7 @@ func TestPullMakesALostObjectSuspect(t *testing.T) {
 			withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
 				lose(s, s.objectsOfLayer(img)[0])
 				if s.Nodes[0].Pull(img) == nil {
-					t.Error("the pull succeeded, want an error")
+					t.Error("pulling an image whose object is lost succeeded, want an error")
 				}
 				s.await("the object is suspect", func(b client.Bucket) bool { return b.Suspect.Count == 1 })
 
@@ -112,6 +112,7 @@ func TestPullMakesALostObjectSuspect(t *testing.T) {
 	}
 }
 
+// scrub runs a scrub, which also reads the objects if reads is true, and returns its result for the bucket.
 func (s *site) scrub(reads bool) client.BucketScrub {
 	call(s, client.StartScrub, client.ScrubRequest{ReadBucket: reads})
 	pass(2 * time.Minute)
@@ -137,7 +138,7 @@ func TestScrubReplacesLostObjectsFromTheCache(t *testing.T) {
 	}
 }
 
-func TestScrubAdmitsWhatItSkipped(t *testing.T) {
+func TestScrubReportsObjectsThatItCouldNotRead(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("GET /images/"+s.objectsOfLayer(img)[0], fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		defer s.s3.Heal()
@@ -148,7 +149,7 @@ func TestScrubAdmitsWhatItSkipped(t *testing.T) {
 	})
 }
 
-func TestOneLostObjectSavesTheCachedOnes(t *testing.T) {
+func TestLostObjectStopsTheEvictionOfCachedLayers(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
 		cached := s.push("cached", 5000)
 		s.sync()
@@ -171,7 +172,7 @@ func TestClusterMovesOnFromALostBucket(t *testing.T) {
 				s.s3.Delete("pier/")
 				pass(2 * time.Minute)
 
-				// An outage on top of the loss must not make the caches look dispensable again.
+				// If the bucket also becomes unreachable, the nodes must still keep their cached layers.
 				s.s3.Intercept("", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 				s.evict()
 				s.s3.Heal()
@@ -204,7 +205,7 @@ func TestColdImageGetsATagDuringAnOutage(t *testing.T) {
 	})
 }
 
-func TestCacheNodeNeedsNoAccess(t *testing.T) {
+func TestCacheNodeNeedsNoAccessToTheBucket(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New()
 		s := &site{s3: fakes3.New(t).Serve(network, fakes3.Address)}
@@ -232,7 +233,7 @@ func TestCacheNodeNeedsNoAccess(t *testing.T) {
 	})
 }
 
-func TestUncheckedObjectStopsNoSnapshot(t *testing.T) {
+func TestSnapshotReliesOnAnUncheckedObject(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		img := s.push("large", 17*mib)
 		s.sync()

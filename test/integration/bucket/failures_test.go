@@ -33,6 +33,7 @@ func TestOutageLosesNothing(t *testing.T) {
 	}
 }
 
+// surviveOutage makes all S3 requests fail, and checks the cluster during and after the outage.
 func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 	cached := s.push("cached", 5000)
 	s.sync()
@@ -48,10 +49,10 @@ func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 	s.wantFinding("can't use the bucket")
 	s.evict()
 	if status := call(s, client.GetStatus, client.None{}); status.Healthy || !status.LacksLayers || !status.TakesPushes {
-		s.T.Errorf("the status is %+v", status)
+		s.T.Errorf("status during the outage = %+v, want unhealthy and lacking layers, but accepting pushes", status)
 	}
 	if call(s, client.CheckStop, client.StopRequest{Nodes: s.Nodes[2].Name}).OK {
-		s.T.Error("a node may stop, although its cache may have the only readable copies")
+		s.T.Error("CheckStop allows a node to stop, although its cache may have the only readable copies")
 	}
 
 	s.Nodes[0].Kill()
@@ -61,7 +62,7 @@ func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 	s.pull(fresh)
 
 	s.s3.Heal()
-	s.await("the faults end", func(b client.Bucket) bool { return len(b.Faults) == 0 })
+	s.await("the bucket reports no faults", func(b client.Bucket) bool { return len(b.Faults) == 0 })
 	s.cool()
 	s.pull(cold, cached, fresh)
 }
@@ -80,7 +81,7 @@ func TestPushRepairsLostAndDamagedObjects(t *testing.T) {
 				harm(s, s.s3.Keys(blobKeys + "sha256/" + digest.FromBytes(content).Encoded())[0])
 
 				if _, _, err := s.Nodes[0].Want(http.StatusOK, "GET", path, nil); err == nil {
-					t.Error("the object was served")
+					t.Error("a layer was served although its object is lost or damaged")
 				}
 				s.await("the object is suspect", func(b client.Bucket) bool { return b.Suspect.Count == 1 })
 				s.wantFinding("missing or damaged: 1")
@@ -135,7 +136,8 @@ func TestRefusedBucketChangesNothing(t *testing.T) {
 		s.wantText(err, "--encrypt-to")
 
 		if after := s.s3.Keys(""); !slices.Equal(before, after) || s.bucket().Mode != "" {
-			t.Errorf("the keys %q became %q, and the bucket is %+v", before, after, s.bucket())
+			t.Errorf("after refused requests, the keys %q became %q and the bucket is %+v; want the same keys and no bucket",
+				before, after, s.bucket())
 		}
 	})
 }
@@ -167,7 +169,7 @@ func TestFailingDeletionsLeaveFewNotices(t *testing.T) {
 	})
 }
 
-func TestQuestionDoesNotMakeASlowBucketFail(t *testing.T) {
+func TestStatusCheckDoesNotMarkASlowBucketAsFailed(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("prefix=pier%2Fnotices", func(w http.ResponseWriter, r *http.Request) {
 			select {
@@ -196,7 +198,7 @@ func TestMistakenTakeoverKeepsTheNewerSnapshot(t *testing.T) {
 		outdated.awaitDeletions()
 
 		if after := s.s3.Keys("pier/snapshots/points/"); len(after) != 2*len(before) || after[0] != before[0] {
-			t.Errorf("the snapshots %q became %q", before, after)
+			t.Errorf("the snapshot files %q became %q, want them kept beside one new snapshot", before, after)
 		}
 	})
 }
@@ -238,7 +240,7 @@ func TestDailyListingFindsLossesAndOnlyPiersOrphans(t *testing.T) {
 		s.discard(img)
 		s.awaitDeletions()
 		if left := append(s.s3.Keys(blobKeys), s.s3.Keys("pier2/")...); !slices.Equal(left, foreign) {
-			t.Errorf("these keys are left: %q", left)
+			t.Errorf("keys after the cleanup = %q, want only those that aren't Pier's: %q", left, foreign)
 		}
 	})
 }

@@ -63,10 +63,12 @@ func withColdImage(t *testing.T, nodes int, test func(*testing.T, *site, harness
 	})
 }
 
+// try makes an admin call on the first node.
 func try[In, Out any](s *site, endpoint client.Call[In, Out], request In) (Out, error) {
 	return endpoint.Do(s.T.Context(), s.Nodes[0].Control(), request)
 }
 
+// call makes an admin call on the first node, and ends the test if it fails.
 func call[In, Out any](s *site, endpoint client.Call[In, Out], request In) Out {
 	s.T.Helper()
 
@@ -77,12 +79,13 @@ func call[In, Out any](s *site, endpoint client.Call[In, Out], request In) Out {
 
 func (s *site) bucket() client.Bucket { return call(s, client.GetBucket, client.BucketQuery{}) }
 
+// await waits until the bucket's status meets a condition.
 func (s *site) await(what string, ok func(client.Bucket) bool) {
 	s.T.Helper()
 
 	for began := time.Now(); !ok(s.bucket()); time.Sleep(time.Second) {
 		if time.Since(began) > 20*time.Minute {
-			s.T.Fatalf("never happened: %s; the bucket is %+v", what, s.bucket())
+			s.T.Fatalf("timed out waiting until %s; the bucket's status is %+v", what, s.bucket())
 		}
 	}
 }
@@ -92,6 +95,7 @@ func (s *site) awaitMode(mode string) {
 	s.await("the mode is "+mode, func(b client.Bucket) bool { return b.Mode == mode })
 }
 
+// sync requests a snapshot in the bucket, and waits for it.
 func (s *site) sync() {
 	s.T.Helper()
 
@@ -107,6 +111,7 @@ func (s *site) push(repo string, sizes ...int) harness.Image {
 	return img
 }
 
+// pull pulls the images from every node.
 func (s *site) pull(images ...harness.Image) {
 	s.T.Helper()
 
@@ -134,7 +139,7 @@ func (s *site) evict() {
 	time.Sleep(5 * time.Second)
 }
 
-// cool leaves all blobs only in the bucket.
+// cool uploads all blobs to the bucket and evicts them from the disks, so that only the bucket has them.
 func (s *site) cool() {
 	s.T.Helper()
 
@@ -156,12 +161,14 @@ func (s *site) awaitDeletions() {
 	s.await("the objects are deleted", func(b client.Bucket) bool { return b.Retired.Count == 0 })
 }
 
+// kill kills all nodes.
 func (s *site) kill() {
 	for _, x := range s.Nodes {
 		x.Kill()
 	}
 }
 
+// open opens a backup target that trusts this cluster's snapshots.
 func (s *site) open(target string) *backup.Target {
 	return s.openWith(target, backup.Trust{SnapshotKeys: s.SnapshotKeys()})
 }
@@ -190,7 +197,7 @@ func (s *site) restoreFrom(target string) *site {
 	s.Must(repair.Restore(x.Dir, "", func(state string, blobs backup.Paths) error {
 		lost, err := backups.Restore(s.T.Context(), point, state, blobs, noProgress)
 		if len(lost) > 0 {
-			s.T.Errorf("the restore lacks %v", lost)
+			s.T.Errorf("blobs missing from the restore = %v, want none", lost)
 		}
 		return err
 	}))
@@ -202,6 +209,7 @@ func (s *site) restoreFrom(target string) *site {
 
 func noProgress(int64, int64) {}
 
+// resume makes the cluster take over its paused bucket.
 func (s *site) resume() client.Takeover {
 	s.T.Helper()
 	return call(s, client.ResumeBucket, client.BucketLocation{})
@@ -212,20 +220,23 @@ func (s *site) wantText(value any, text string) {
 	s.T.Helper()
 
 	if got := fmt.Sprint(value); !strings.Contains(got, text) {
-		s.T.Errorf("want %q in %s", text, got)
+		s.T.Errorf("the result is %s, want it to contain %q", got, text)
 	}
 }
 
+// wantFinding checks that the doctor's findings contain a text.
 func (s *site) wantFinding(text string) {
 	s.T.Helper()
 	s.wantText(call(s, client.Diagnose, client.None{}), text)
 }
 
+// wantRequests checks an upper limit on the recorded S3 requests that match a pattern.
 func (s *site) wantRequests(pattern string, most int) {
 	s.T.Helper()
 
 	if requests := s.s3.TakeRequests(pattern); len(requests) > most {
-		s.T.Errorf("want at most %d requests, got %d:\n%s", most, len(requests), strings.Join(requests, "\n"))
+		s.T.Errorf("S3 requests that match %q = %d, want at most %d:\n%s",
+			pattern, len(requests), most, strings.Join(requests, "\n"))
 	}
 }
 

@@ -23,14 +23,16 @@ func TestDisputedNodeNeitherDeletesNorTakesSnapshots(t *testing.T) {
 			Name: "hook", URL: new("http://127.0.0.1:903"), Registry: new("registry.lan"),
 		})
 
-		// A deletion is due when the dispute begins, and a snapshot becomes due later.
+		// A deletion is pending when the nodes' states diverge, and a snapshot is requested afterwards.
 		s.s3.Intercept("PUT .*/notices/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		s.discard(img)
 
 		s.Quiesce()
 		leader := s.Leader()
 		s.Must(leader.State().PauseWebhooks())
-		s.Within(5*time.Minute, "the dispute begins", func() bool { return leader.State().Dispute() != nil })
+		s.Within(5*time.Minute, "the leader notices that the states differ", func() bool {
+			return leader.State().Dispute() != nil
+		})
 
 		s.s3.Heal()
 		s.s3.TakeRequests("")
@@ -61,7 +63,7 @@ func TestIncompleteSnapshotSparesThePreviousOne(t *testing.T) {
 		s.sync()
 		s.wantFinding("missing from the newest snapshot: 1")
 		if after := s.s3.Keys("pier/snapshots/points/"); !slices.Contains(after, before[0]) {
-			t.Errorf("the snapshots %q became %q", before, after)
+			t.Errorf("the snapshot files %q became %q, want the last complete snapshot kept", before, after)
 		}
 
 		s.s3.Heal()
@@ -168,12 +170,13 @@ func TestSingleNodeIsDestroyedDuringPushes(t *testing.T) {
 		}
 
 		if promised == 0 || kept == promised || lost == 0 {
-			t.Errorf("the pushes didn't surround the snapshot: %d before it, %d in it, %d after it", promised, kept, lost)
+			t.Errorf("%d pushes preceded the sync, %d were restored and %d lost; "+
+				"want pushes before, during and after the snapshot", promised, kept, lost)
 		}
 	})
 }
 
-func TestNewBucketAsksNodesThatGossipHasGivenUp(t *testing.T) {
+func TestSettingABucketAlsoChecksNodesThatSeemDead(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSite(t, 3, fakes3.New(t))
 		s.Net.Freeze(s.Nodes[2].Name)

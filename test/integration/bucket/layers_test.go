@@ -31,7 +31,7 @@ func TestLayersMoveInAndOutAcrossRestarts(t *testing.T) {
 
 		s.cool()
 		if status := call(s, client.GetStatus, client.None{}); !status.Healthy {
-			t.Errorf("with empty disks, the status is %+v", status)
+			t.Errorf("status with all layers only in the bucket = %+v, want healthy", status)
 		}
 		s.pull(first, second)
 		s.cool()
@@ -70,12 +70,12 @@ func TestRegistryOutgrowsItsDisks(t *testing.T) {
 		}
 		s.awaitDeletions()
 		if keys := s.s3.Keys(blobKeys); len(keys) > 0 {
-			t.Errorf("these objects are left: %q", keys)
+			t.Errorf("objects after deleting all images = %q, want none", keys)
 		}
 	})
 }
 
-func TestNumbersOfRequests(t *testing.T) {
+func TestOperationsStayWithinTheirS3RequestBudgets(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, _ harness.Image) {
 		s.s3.TakeRequests("")
 		img := s.push("app", mib, mib, mib, mib, mib)
@@ -113,13 +113,13 @@ func TestClientsShareOneDownload(t *testing.T) {
 		for i := range 50 {
 			clients.Go(func() {
 				if got, _, err := s.Nodes[i%3].Want(http.StatusOK, "GET", path, nil); !bytes.Equal(got, want) {
-					t.Errorf("got %d bytes: %v", len(got), err)
+					t.Errorf("concurrent GET of a layer = %d bytes, %v, want the %d pushed bytes", len(got), err, len(want))
 				}
 			})
 		}
 
 		clients.Wait()
-		s.wantRequests("/blobs/", 2) // one for each piece
+		s.wantRequests("/blobs/", 2) // The layer is read in two pieces, with one request each.
 	})
 }
 
@@ -139,13 +139,13 @@ func TestRangeDoesNotWaitForTheWholeLayer(t *testing.T) {
 		for _, x := range s.Nodes {
 			got, _, err := x.Want(http.StatusPartialContent, "GET", path, nil, "Range", "bytes=5000000-5000009")
 			if !bytes.Equal(got, want[5000000:5000010]) {
-				t.Errorf("%s sent %x: %v", x.Name, got, err)
+				t.Errorf("range request to %s = %x, %v, want %x", x.Name, got, err, want[5000000:5000010])
 			}
 		}
 	})
 }
 
-func TestRedirects(t *testing.T) {
+func TestOnlyLargeDownloadsAreRedirectedToTheBucket(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("app", 2*mib)
 		call(s, client.SetBucket, client.BucketRequest{BucketLocation: client.BucketLocation{URL: bucketURL, Redirect: "on"}})

@@ -22,7 +22,7 @@ import (
 
 const objectReads = "GET .*/blobs/"
 
-// coldLayer is a layer that only the bucket has. So has the image small.
+// coldLayer is a layer that is stored only in the bucket. The same is true of the image in the small field.
 type coldLayer struct {
 	*site
 	small   harness.Image
@@ -30,6 +30,7 @@ type coldLayer struct {
 	content []byte
 }
 
+// withColdLayer runs a test on a cluster with a layer of the given size that is stored only in the bucket.
 func withColdLayer(t *testing.T, nodes, size int, test func(*testing.T, coldLayer)) {
 	withColdImage(t, nodes, func(t *testing.T, s *site, small harness.Image) {
 		path, content := largestLayer(s.push("app", size))
@@ -65,7 +66,7 @@ func (l coldLayer) wantBytes(ranges string, want []byte) {
 	l.T.Helper()
 
 	if got := l.get(ranges); !bytes.Equal(got, want) {
-		l.T.Errorf("GET with the range %q = %d bytes, want %d right ones", ranges, len(got), len(want))
+		l.T.Errorf("GET with the range %q = %d bytes, want the matching %d bytes of the layer", ranges, len(got), len(want))
 	}
 }
 
@@ -156,7 +157,7 @@ func TestStalledClientsKeepNoPieces(t *testing.T) {
 		l.Nodes[0].Disk.Fill(0)
 		defer l.Nodes[0].Disk.Free()
 
-		// How many clients have to wait depends on the read-ahead, but none waits for more than one other's turn.
+		// The read-ahead decides how many clients have to wait, but no client waits for more than one stalled client.
 		var stalled []io.ReadCloser
 		for i := range 34 {
 			began := time.Now()
@@ -173,7 +174,7 @@ func TestStalledClientsKeepNoPieces(t *testing.T) {
 		}
 
 		if got, err := io.ReadAll(stalled[0]); !bytes.Equal(got, l.content[:16000000]) {
-			t.Errorf("a client that continues got %d bytes and %v, want its range", len(got), err)
+			t.Errorf("a stalled client that resumed reading got %d bytes and %v, want its whole range", len(got), err)
 		}
 		for _, body := range stalled {
 			_ = body.Close()
@@ -181,7 +182,7 @@ func TestStalledClientsKeepNoPieces(t *testing.T) {
 	})
 }
 
-func TestSmallBlobsPassLargeDownloads(t *testing.T) {
+func TestSmallBlobsDoNotWaitForLargeDownloads(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("large", slices.Repeat([]int{4 * mib}, 32)...)
 		s.cool()
@@ -226,7 +227,7 @@ func pullWhileTheDiskFills(t *testing.T, isForged bool) {
 			return
 		}
 
-		// Adding the generator polynomial leaves the CRC as it is.
+		// XORing the content with the generator polynomial changes it without changing its CRC.
 		forged := slices.Clone(l.content)
 		for i, b := range []byte{0xf1, 0x76, 0xec, 0x05, 0x01} {
 			forged[i] ^= b

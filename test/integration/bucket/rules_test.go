@@ -17,7 +17,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// delayDeletions acknowledges the deletions of blobs, but carries them out only when its result is called.
+// delayDeletions acknowledges the deletions of blobs, but carries them out only when the returned function is called.
 func (s *site) delayDeletions() (deliver func()) {
 	s.s3.Intercept("DELETE /images/"+blobKeys, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
@@ -26,7 +26,7 @@ func (s *site) delayDeletions() (deliver func()) {
 	return func() {
 		requests := s.s3.TakeRequests("DELETE /images/" + blobKeys)
 		if len(requests) == 0 {
-			s.T.Error("no deletion was delayed")
+			s.T.Error("the bucket received no DELETE request to delay, want at least one")
 		}
 
 		for _, request := range requests {
@@ -35,7 +35,8 @@ func (s *site) delayDeletions() (deliver func()) {
 	}
 }
 
-// delayNotices holds back the site's notices. It returns functions that wait for the first one, and let them all pass.
+// delayNotices holds back the notices with which a cluster announces deletions and takeovers in the bucket. The
+// returned functions wait for the first notice, and release all of them.
 func (s *site) delayNotices() (await, deliver func()) {
 	arrived := make(chan struct{})
 	delivered := make(chan struct{})
@@ -49,7 +50,7 @@ func (s *site) delayNotices() (await, deliver func()) {
 	return func() { <-arrived }, func() { close(delivered) }
 }
 
-// Rule 1.
+// Rule 1: a delayed DELETE request can't remove a blob that has been uploaded again since.
 func TestLateDeletionSparesTheNextUpload(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		deliver := s.delayDeletions()
@@ -63,7 +64,7 @@ func TestLateDeletionSparesTheNextUpload(t *testing.T) {
 	})
 }
 
-// Rule 5.
+// Rule 5: a snapshot includes the blobs that haven't been uploaded to the bucket yet.
 func TestSnapshotContainsBlobsWithoutAnObject(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
 		s.s3.Intercept("PUT /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
@@ -73,13 +74,13 @@ func TestSnapshotContainsBlobsWithoutAnObject(t *testing.T) {
 
 		restored := s.restore()
 		if restored.Nodes[0].Holds(cold.AnyBlob()) {
-			t.Error("the restore has copied a stored blob")
+			t.Error("the restore copied a blob to the disk although the bucket already stores it")
 		}
 		restored.pull(cold, waiting)
 	})
 }
 
-// Rule 5.
+// Rule 5: an object isn't deleted while the newest snapshot still needs it.
 func TestDeletionWaitsForASnapshot(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("PUT .*/snapshots/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
@@ -90,7 +91,8 @@ func TestDeletionWaitsForASnapshot(t *testing.T) {
 	})
 }
 
-// Rule 6: the old cluster writes its notice before it lists the others, and an unknown one stops it.
+// Rule 6: before it deletes objects, a cluster writes a notice to the bucket and then lists all notices. If it finds
+// one from another cluster, it stops.
 func TestTakeoverStopsADeletionThatHasBegun(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, old *site, img harness.Image) {
 		restored := old.restore()
@@ -135,7 +137,7 @@ func TestRolledBackDiskPausesTheBucket(t *testing.T) {
 	})
 }
 
-// Rule 7: a restored cluster is paused, and its objects don't count.
+// Rule 7: a restored cluster starts with its bucket paused, and doesn't count the bucket's objects as replicas.
 func TestRehearsalNeitherChangesNorTrustsTheBucket(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, old *site, img harness.Image) {
 		rehearsal := old.restore()
@@ -152,7 +154,8 @@ func TestRehearsalNeitherChangesNorTrustsTheBucket(t *testing.T) {
 	})
 }
 
-// Rule 7: a takeover writes its notice before it lists the others, and distrusts the keys in them.
+// Rule 7: a cluster that takes over a bucket writes its notice first, and then lists the other notices. It doesn't rely
+// on any object whose deletion they announce.
 func TestTakeoverSeesADeletionThatOvertakesIt(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, old *site, img harness.Image) {
 		restored := old.restore()
@@ -162,7 +165,7 @@ func TestTakeoverSeesADeletionThatOvertakesIt(t *testing.T) {
 		takeover.Go(func() {
 			found, err := try(restored, client.ResumeBucket, client.BucketLocation{})
 			if !slices.Equal(found.Incomplete, []string{"cold:1"}) {
-				t.Errorf("the takeover finds %+v: %v", found, err)
+				t.Errorf("ResumeBucket = %+v, %v, want cold:1 as the only incomplete image", found, err)
 			}
 		})
 		await()
@@ -206,7 +209,8 @@ func TestRepeatedRequestsLoseNothing(t *testing.T) {
 	})
 }
 
-// Rule 2: a node stalls between its upload and its command, until the key has been deleted as an orphan.
+// Rule 2: a node stalls between uploading an object and recording it in the state. Meanwhile, the object is deleted as
+// an orphan.
 func TestStalledUploadIsNotStoredAfterItsDeletion(t *testing.T) {
 	for name, isForgotten := range map[string]bool{"retired": false, "forgotten": true} {
 		t.Run(name, func(t *testing.T) {
@@ -230,7 +234,7 @@ func TestStalledUploadIsNotStoredAfterItsDeletion(t *testing.T) {
 	}
 }
 
-// deleteAsOrphan takes the steps for which the leader needs a week.
+// deleteAsOrphan immediately deletes an object as an orphan, which would take the leader a week.
 func (s *site) deleteAsOrphan(key model.ObjectKey, forget bool) {
 	commands := []fsm.Command{fsm.RetireObjects{Objects: []fsm.Object{{Key: key}}}}
 	if forget {
@@ -239,7 +243,7 @@ func (s *site) deleteAsOrphan(key model.ObjectKey, forget bool) {
 
 	for _, command := range commands {
 		if _, err := s.Nodes[0].Log().Propose(s.T.Context(), command); err != nil {
-			s.T.Error(err)
+			s.T.Errorf("proposing the deletion of an orphan: %v", err)
 		}
 	}
 	s.s3.Delete("pier/" + string(key))

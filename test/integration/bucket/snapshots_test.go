@@ -31,6 +31,7 @@ func (s *site) wantSnapshotFaults(count int) {
 	s.wantText(result.Unchecked, "weren't read")
 }
 
+// wantKeys checks that the bucket still has the given objects.
 func (s *site) wantKeys(keys []string) {
 	s.T.Helper()
 
@@ -177,7 +178,7 @@ func TestOnlyAuthenticSnapshotsAreRestored(t *testing.T) {
 		check("no secret", backup.Trust{}, backup.ErrUnauthenticated)
 		check("another secret", backup.Trust{SnapshotKeys: [][]byte{{1}}}, backup.ErrUnauthenticated)
 
-		const state, summary = 1, 2 // the order of a snapshot's files
+		const state, summary = 1, 2 // positions in the list of a snapshot's files
 		oldState := s.s3.Get(s.s3.Keys(pointKeys)[state])
 		s.sync()
 		s.s3.Put(s.s3.Keys(pointKeys)[state], oldState)
@@ -190,7 +191,7 @@ func TestOnlyAuthenticSnapshotsAreRestored(t *testing.T) {
 		s.Must(err)
 		s.s3.Delete("pier/pier-bucket.mark")
 		check("a planted full backup", own, backup.ErrUnauthenticated)
-		check("the flag", backup.Trust{Unauthenticated: true}, nil)
+		check("authentication turned off", backup.Trust{Unauthenticated: true}, nil)
 	})
 }
 

@@ -28,7 +28,7 @@ func TestSlowUploadHoldsUpNothingAndIsSentOnce(t *testing.T) {
 		large := s.push("large", 17*mib)
 		pass(5 * time.Second)
 		if parts := s.s3.TakeRequests("partNumber"); len(parts) != 2 {
-			t.Errorf("running parts = %q, want both", parts)
+			t.Errorf("part uploads in progress = %q, want 2", parts)
 		}
 
 		small := s.push("small", 100, 200, 300, 400, 500, 600)
