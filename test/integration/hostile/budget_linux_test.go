@@ -60,7 +60,7 @@ func (h meteredHash) Write(data []byte) (int, error) {
 
 // measure returns how many bytes of manifests and of blobs are read during a call.
 func (m *meter) measure(t *testing.T, call func()) (manifestBytes, blobBytes int64) {
-	time.Sleep(time.Second) // The background work for earlier requests ends.
+	time.Sleep(time.Second) // Let the background work for earlier requests finish.
 
 	m.manifestBytes.Store(0)
 	before := bytesReadFromFiles(t)
@@ -154,7 +154,7 @@ func TestNoRequestExceedsTheBudget(t *testing.T) {
 		c.Must(client.AddUser.Run(t.Context(), operator, client.UserRequest{Name: "root", Password: "a long password"}))
 		admin := node.As(ociclient.Basic("root", "a long password"))
 
-		// Pages take no password.
+		// The web pages don't accept basic authentication, so the test reads them anonymously.
 		c.Must(client.AddGrant.Run(t.Context(), operator, client.Grant{Subject: "anonymous", Right: "pull", Pattern: "**"}))
 
 		signer := client.Signer{Name: "release", Keys: []string{cosign.NewKey().Public()}}
@@ -212,6 +212,7 @@ func (r request) send(t *testing.T, c *harness.Client) {
 	}
 }
 
+// checkHangUp checks that no manifest is read for a request that has been canceled.
 func checkHangUp(t *testing.T, m *meter) {
 	f := apitest.New(t, 1, nil)
 	index := f.PushIndex("app", "", f.PushPlatform("app", "amd64"))
@@ -229,8 +230,8 @@ func checkHangUp(t *testing.T, m *meter) {
 	}
 }
 
-// checkTurns pushes an image while two other clients' pushes are being inspected. Those set so many tags that their
-// turns would leave no space for another.
+// checkTurns checks that a push succeeds while two slow pushes are being inspected. The slow pushes set so many tags
+// that they would block all other writes if they kept their write slots during the inspection.
 func checkTurns(c *harness.Cluster, admin *harness.Client, m *meter) {
 	root, err := admin.PushHostile("team/slow", "1", image.Hostile{Width: 1, Depth: 1, Repeats: 100, Attachments: 1})
 	c.Must(err)
