@@ -25,7 +25,7 @@ type refusal struct {
 	img harness.Image
 	// attempt is the request. By default, it pushes img with a release tag.
 	attempt func() error
-	// culprit is what the latest refusal has named.
+	// culprit is the image that the latest refusal has named.
 	culprit harness.Image
 	huge    []harness.Image
 }
@@ -80,7 +80,7 @@ func TestAdviceOfEachRefusalWorks(t *testing.T) {
 	}
 }
 
-// scanListed attaches a clean report to each image that the scanner's listing of a repository has.
+// scanListed attaches a clean report to each image of a repository that is listed as needing a scan.
 func (g gatedSite) scanListed(repo string) {
 	request := client.ScanTargetsRequest{Tool: "grype", Pattern: repo}
 	page, err := client.ListScanTargets.Do(g.T.Context(), g.scanner.api, request)
@@ -234,7 +234,7 @@ func (r *refusal) requireSignatures() {
 	r.Must(client.SetPolicy.Run(r.T.Context(), r.operator, policy))
 }
 
-// sign fails unless the image is stored, as cosign does.
+// sign signs an image. Like cosign, it fails unless the registry has the image.
 func (r *refusal) sign(img harness.Image) {
 	request := client.InspectRequest{Repository: img.Repo, Digest: img.Digest.String()}
 	r.Must(client.InspectImage.Run(r.T.Context(), r.lead.api, request))
@@ -292,7 +292,7 @@ func TestRepositoryIsRestoredIntoARuleThroughARename(t *testing.T) {
 	}
 }
 
-func TestUnreadSBOMLeavesTheGateOpen(t *testing.T) {
+func TestSBOMInAnUnsupportedFormatDoesNotBlockARelease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
 

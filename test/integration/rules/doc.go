@@ -7,5 +7,5 @@
 // The words in the table are functions: states_test.go has the initial states and the rules, and actions_test.go has
 // the actions. rules_test.go runs the table, with one node for each row. To run a single row:
 //
-//	go test ./test/integration/rules -run TestRules/quota
+//	go test ./test/integration/rules -run TestEveryRuleHoldsOnEveryPath/quota
 package rules

@@ -85,7 +85,7 @@ func TestRobotsCannotCreateLongerLivedRobots(t *testing.T) {
 			wantCallRefused(t, "outlive", git, client.ChangePrincipal, client.PrincipalChange{Name: "pay-new", TTL: &ttl})
 		}
 
-		// Shortening a life is always allowed.
+		// Shortening a robot's lifetime is always allowed.
 		s.Must(client.ChangePrincipal.Run(t.Context(), git, client.PrincipalChange{Name: "pay-ci", TTL: new("2h")}))
 	})
 }

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-func TestTableIsComplete(t *testing.T) {
+func TestTableCoversEveryRuleAndPath(t *testing.T) {
 	for _, r := range table {
 		for _, p := range paths {
 			isTested := slices.ContainsFunc(r.tests, func(c testCase) bool { return c.path == p })
@@ -26,7 +26,7 @@ func TestTableIsComplete(t *testing.T) {
 	}
 }
 
-func TestRules(t *testing.T) {
+func TestEveryRuleHoldsOnEveryPath(t *testing.T) {
 	for _, r := range table {
 		bubble.Run(t, r.name, func(t *testing.T) {
 			s := startSite(t)
@@ -50,13 +50,14 @@ func (r row) runControl(tr *trial, c testCase) {
 	}
 
 	if err := c.action(tr); err != nil {
-		tr.errorf("%v", err)
+		tr.errorf("the action failed, want success: %v", err)
 	}
 
 	settle()
 	removeUpstream(tr)
 }
 
+// runWithRule checks that the rule refuses the action, and that the action neither changes nor reveals anything.
 func (r row) runWithRule(tr *trial, c testCase) {
 	c.state(tr)
 	settle()
@@ -65,22 +66,22 @@ func (r row) runWithRule(tr *trial, c testCase) {
 
 	err := c.action(tr)
 	if err == nil || !regexp.MustCompile("(?s)"+c.refusal).MatchString(err.Error()) {
-		tr.errorf("got the error %v, want %q", err, c.refusal)
+		tr.errorf("the action returned %v, want an error that matches %q", err, c.refusal)
 	}
 
 	for _, secret := range [][]byte{tr.image.Manifest, tr.layer(), digestHeader(tr.image.Digest.String())} {
 		if bytes.Contains(tr.received, secret) {
-			tr.errorf("the user has received %.100q", secret)
+			tr.errorf("the refused action revealed a part of the image: %.100q", secret)
 		}
 	}
 
 	settle()
 	after := tr.snapshot()
 	if !slices.Equal(after.tags, tr.before.tags) {
-		tr.errorf("the tags have changed from %q to %q", tr.before.tags, after.tags)
+		tr.errorf("the refused action changed the tags from %q to %q", tr.before.tags, after.tags)
 	}
 	if !r.allowsUntagged && !slices.Equal(after.sizes, tr.before.sizes) {
-		tr.errorf("the content has changed from %q to %q", tr.before.sizes, after.sizes)
+		tr.errorf("the refused action changed the content from %q to %q", tr.before.sizes, after.sizes)
 	}
 
 	removeUpstream(tr)

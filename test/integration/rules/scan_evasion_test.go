@@ -80,7 +80,7 @@ func TestVulnerableImageNeverLooksSafe(t *testing.T) {
 				}
 			}
 
-			// The opposite must hold too, or a gate that refuses everything would pass.
+			// Clean images must get through, or a gate that refuses everything would pass this test.
 			for _, way := range slices.Sorted(maps.Keys(arrivals)) {
 				e.checkArrival(way)
 			}
@@ -137,7 +137,7 @@ func (e *evasion) check(repo string) {
 
 		err := e.pusher.PutManifest(repo, "v1", manifest.MediaType, manifest.Body)
 		if !strings.Contains(fmt.Sprint(err), "(policy prod/**)") {
-			e.T.Fatalf("the release of %s in %s returned %v", manifest.Body, repo, err)
+			e.T.Fatalf("releasing the vulnerable manifest %s in %s = %v, want a refusal by the policy", manifest.Body, repo, err)
 		}
 
 		if i < len(manifests) {
@@ -152,7 +152,7 @@ func (e *evasion) checkVerdict(repo string, d digest.Digest) {
 	e.Must(err)
 
 	if findings := inspected.Findings; findings.Verdict == "clean" && len(findings.Dismissed) == 0 {
-		e.T.Fatalf("%s@%s is shown as clean", repo, d)
+		e.T.Fatalf("the vulnerable image %s@%s is shown as clean", repo, d)
 	}
 }
 
@@ -173,7 +173,7 @@ func (e *evasion) copyWithReferrers(img harness.Image) error {
 	return err
 }
 
-// exportAndImport acts as an administrator, whose name must not lend weight to the pusher's documents.
+// exportAndImport copies the image as an administrator, which must not make the pusher's reports trusted.
 func (e *evasion) exportAndImport(img harness.Image) error {
 	file := filepath.Join(e.T.TempDir(), "bundle.tar")
 	_, err := transfer.Export(e.T.Context(), e.operator, file, transfer.ExportOptions{Patterns: []string{img.Repo}})
@@ -253,7 +253,7 @@ func (e *evasion) mirrorAndEvict(img harness.Image) error {
 	return nil
 }
 
-// scanWithFullQuota starts from a clean result in a new repository.
+// scanWithFullQuota gives the image a clean scan in a new repository, and reports the finding once the quota is full.
 func (e *evasion) scanWithFullQuota(img harness.Image) error {
 	img.Repo = e.newRepo()
 	e.Must(e.pusher.Push(img))
@@ -264,7 +264,7 @@ func (e *evasion) scanWithFullQuota(img harness.Image) error {
 	return client.RemovePolicy.Run(e.T.Context(), e.operator, client.Policy{Pattern: img.Repo})
 }
 
-// attachCleanReport imitates the scanner, with any date.
+// attachCleanReport makes the pusher attach a report that looks like the scanner's, with a random date.
 func (e *evasion) attachCleanReport(img harness.Image) error {
 	fields := oneOf(e, "", `"ignoredMatches":[`+flaw+`],`, `"source":{"type":"directory"},`)
 
@@ -284,6 +284,7 @@ func (e *evasion) attachDismissal(img harness.Image) error {
 	return e.attach(e.pusher, vex)
 }
 
+// buryReport attaches more reports, in an attempt to crowd out the scanner's.
 func (e *evasion) buryReport(img harness.Image) (err error) {
 	for range oneOf(e, 2, 2, 2, 55) {
 		err = errors.Join(err, e.attach(e.pusher, harness.NewReport(img)))

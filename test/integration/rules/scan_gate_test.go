@@ -54,7 +54,7 @@ func (s *site) addAccount(creator *client.Client, name, namespace string, grants
 	}
 }
 
-// gatedSite has an administrators' gate for the tags v* in prod/**.
+// gatedSite is a site where an administrator's policy requires a passing scan for the tags v* in prod/**.
 type gatedSite struct {
 	*site
 	scanner, lead account
@@ -117,7 +117,7 @@ func (g gatedSite) wantRelease(img harness.Image, refusal string) {
 
 	err := g.lead.Push(named(img, img.Repo, fmt.Sprintf("v%x", image.RandomBytes(4))))
 	if (err == nil) != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
-		g.T.Errorf("the release returned %v, want %q", err, refusal)
+		g.T.Errorf("pushing a release tag = %v, want the refusal %q (empty for success)", err, refusal)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestGateNeedsAnIndependentScanner(t *testing.T) {
 			g.wantRelease(g.candidate(scanner, ""), "the administrators' scanner")
 		}
 
-		// The team's own gate takes the word of the team's scanner.
+		// A gate that the team has set up itself trusts the team's scanner.
 		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.Policy{Pattern: "prod/**"}))
 		own := client.Policy{Pattern: "prod/**", ScannedTags: []string{"v*"}, FailOn: "high"}
 		g.Must(client.SetPolicy.Run(t.Context(), g.lead.api, own))
@@ -182,7 +182,7 @@ func TestGateHonorsOnlyTrustedDismissals(t *testing.T) {
 	})
 }
 
-func TestChoicesOfAGate(t *testing.T) {
+func TestGateOptionsAdmitUnfixedUnknownAndOlderScans(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
 		unfixed := g.candidate(g.scanner, "", flaw)
@@ -227,7 +227,7 @@ func TestOwnerCannotGoBackToAnOlderScan(t *testing.T) {
 		deletion := client.DeleteRequest{Repository: img.Repo, Digest: latest.Digest.String()}
 		err := client.DeleteImages.Run(t.Context(), g.lead.api, deletion)
 		if !strings.Contains(fmt.Sprint(err), "relies on") {
-			t.Errorf("deleting the scanner's report returned %v", err)
+			t.Errorf("deleting the scanner's report as the owner = %v, want a refusal because the gate relies on it", err)
 		}
 
 		g.Must(client.DeleteImages.Run(t.Context(), g.operator, deletion))

@@ -61,12 +61,12 @@ func TestGateTrustsAccountsAndNotNames(t *testing.T) {
 		time.Sleep(time.Second)
 		g.Must(client.RemovePrincipal.Run(t.Context(), g.operator, client.RemovalRequest{Name: name}))
 		g.wantRelease(img, flawID)
-		g.setGate(policy) // The stored name may stay.
+		g.setGate(policy) // A policy may keep naming an account that has been removed.
 
 		byTeam := g.dismissedCandidate(g.addAccount(g.operator, name, "prod", "push:prod/**"))
 		g.wantRelease(byTeam, flawID)
 
-		// Only the team's own gate can trust its robot, and that doesn't revive the words of the earlier account.
+		// Only the team's own gate can trust the team's robot. Dismissals by the earlier account of that name stay invalid.
 		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.Policy{Pattern: "prod/**"}))
 		wantCallRefused(t, "robot of a team", g.operator, client.SetPolicy, policy)
 		g.Must(client.SetPolicy.Run(t.Context(), g.lead.api, policy))

@@ -10,12 +10,13 @@ import (
 
 func empty(*trial) {}
 
-// pushed gives the image the tag. A second image keeps the repository from disappearing together with the first.
+// pushed pushes the image with its tag. A second image keeps the repository alive if the first is deleted.
 func pushed(tr *trial) {
 	tr.must(tr.owner.Push(named(tr.old, tr.repo, "old")))
 	tr.must(tr.owner.Push(tr.image))
 }
 
+// untagged pushes the image by its digest only.
 func untagged(tr *trial) {
 	tr.must(tr.owner.Push(named(tr.image, tr.repo, tr.image.Digest.String())))
 }
@@ -31,6 +32,7 @@ func replaced(tr *trial) {
 	tagTaken(tr)
 }
 
+// trashed pushes the image, and then moves it to the trash.
 func trashed(tr *trial) {
 	pushed(tr)
 
@@ -119,6 +121,7 @@ func publishedForAdmin(tr *trial) {
 	tr.must(client.AddGrant.Run(tr.T.Context(), tr.operator, grant))
 }
 
+// cached puts the image into the upstream, and pulls it through Pier.
 func cached(tr *trial) {
 	published(tr)
 	tr.must(tr.owner.Pull(tr.image))
@@ -190,6 +193,7 @@ func immutable(tr *trial) { tr.setPolicy(client.Policy{Immutable: []string{tag}}
 // fullQuota sets a quota that is too small even for a tag.
 func fullQuota(tr *trial) { tr.setPolicy(client.Policy{Quota: 1000}) }
 
+// signers requires the vendor's signature for pulls.
 func signers(tr *trial) { tr.setPolicy(client.Policy{Signers: []string{"vendor"}}) }
 
 func signedTags(tr *trial) {
@@ -205,6 +209,7 @@ func (tr *trial) setPolicy(policy client.Policy) {
 	tr.must(client.SetPolicy.Run(tr.T.Context(), tr.operator, policy))
 }
 
+// delayed makes Pier wait a day before it follows a tag that has moved at the upstream.
 func delayed(tr *trial) {
 	request := client.UpstreamRequest{Name: hubName, Settings: client.UpstreamSettings{"delay": "1d"}}
 	tr.must(client.SetUpstream.Run(tr.T.Context(), tr.operator, request))

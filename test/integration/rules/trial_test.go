@@ -181,11 +181,11 @@ func (tr *trial) errorf(format string, args ...any) {
 	tr.T.Errorf("%s: %s", tr.label, fmt.Sprintf(format, args...))
 }
 
-// must ends the row if a step fails that isn't under test.
+// must ends the test of the current rule if a set-up step fails.
 func (tr *trial) must(err error) {
 	tr.T.Helper()
 	if err != nil {
-		tr.T.Fatalf("%s: %v", tr.label, err)
+		tr.T.Fatalf("%s: a set-up step failed: %v", tr.label, err)
 	}
 }
 
