@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-func TestRegistries(t *testing.T) {
+func TestEveryRegistryWorksWithEveryMethod(t *testing.T) {
 	for _, p := range profiles() {
 		withEachMethod(t, p, checkContract)
 	}
@@ -88,8 +88,8 @@ func checkTagList(s *site, r release) {
 	}
 }
 
-// TestFallbacks uses invented registries in which the ping, HEAD and the referrers API all fail with one status.
-func TestFallbacks(t *testing.T) {
+// These invented registries fail the ping, HEAD requests and the referrers API, all with the same status.
+func TestTransfersWorkWithoutPingHeadOrReferrersAPI(t *testing.T) {
 	for _, status := range []int{401, 403, 404, 405, 429, 500} {
 		isTemporary := status == http.StatusTooManyRequests || status == http.StatusInternalServerError
 		p := profile{name: strconv.Itoa(status), fallbackTags: true, referrersUncertain: isTemporary}
@@ -119,7 +119,7 @@ func TestUnlistedReferrersAreReported(t *testing.T) {
 }
 
 // GitHub limits requests by owner, so one popular repository can get 429 while the others work (trivy-db#442).
-func TestBusyRepository(t *testing.T) {
+func TestRateLimitedRepositoryDoesNotAffectOthers(t *testing.T) {
 	p := github()
 	p.traits = append(p.traits, at("/v2/scanner/db/manifests/latest", fail(http.StatusTooManyRequests)))
 
@@ -129,7 +129,7 @@ func TestBusyRepository(t *testing.T) {
 	})
 }
 
-func TestPullRateLimit(t *testing.T) {
+func TestOldImageIsServedWhileThePullLimitIsUsedUp(t *testing.T) {
 	withEachMethod(t, dockerHub(), func(s *site) {
 		old := s.publishIndex("library/app", "latest")
 		s.mustTransfer(old.Repo)
@@ -144,7 +144,7 @@ func TestPullRateLimit(t *testing.T) {
 		current := s.publishIndex("library/app", "latest")
 		result := s.transfer(current.Repo)
 		if s.method != pullThrough && len(result.failures) == 0 {
-			s.fatalf("the transfer reports no failure: %s", result.text)
+			s.fatalf("the rate-limited transfer reported %s, want a failure", result.text)
 		}
 		s.wantServed(old)
 

@@ -66,7 +66,7 @@ func (s *site) fatalf(format string, args ...any) {
 func (s *site) must(err error) {
 	s.t.Helper()
 	if err != nil {
-		s.fatalf("%v", err)
+		s.fatalf("unexpected error: %v", err)
 	}
 }
 
@@ -170,7 +170,7 @@ func (s *site) mustTransfer(patterns ...string) {
 
 	for _, failure := range s.transfer(patterns...).failures {
 		if !s.referrersUncertain || !strings.Contains(failure, "referrers") {
-			s.fatalf("%s", failure)
+			s.fatalf("the transfer failed: %s", failure)
 		}
 	}
 }
@@ -229,7 +229,7 @@ func (s *site) wantServed(r release) {
 		s.must(err)
 
 		if got := response.Header.Get("Docker-Content-Digest"); got != r.Digest.String() {
-			s.fatalf("%s %s:%s: got %s, want %s; warning: %q",
+			s.fatalf("digest from %s %s:%s = %s, want %s; warning: %q",
 				verb, r.Repo, r.Tag, got, r.Digest, response.Header.Get("Warning"))
 		}
 	}

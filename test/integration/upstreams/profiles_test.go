@@ -66,7 +66,7 @@ func github() profile {
 		on(referrers, redirectToPage("/-/packages")),
 		// meziantou/Meziantou.Framework#2190
 		on(tagList, pages{cursor: "last"}.serve),
-		// Inferred
+		// The redirect is inferred.
 		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
@@ -78,7 +78,7 @@ func quay() profile {
 		bearer{realm: "/v2/auth", service: "quay.io", omitsUnknown: true}.authenticate,
 		// deitch/docker_registry2#56. By 2024, quay.io had switched to "last" (deitch/docker_registry2#106).
 		on(tagList, pages{cursor: "next_page"}.serve),
-		// Inferred
+		// The redirect is inferred.
 		on(blobGet, redirectToStorage(http.StatusFound)),
 	}}
 }
@@ -115,7 +115,7 @@ func publicECR() profile {
 		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 		// aws/containers-roadmap#1931
 		on(manifestGet, omitDigestHeader),
-		// Inferred
+		// The missing catalog is inferred.
 		on(catalog, fail(http.StatusNotFound)),
 	}}
 }
@@ -131,7 +131,7 @@ func privateECR() profile {
 		on(manifestGet, omitDigestHeader),
 		// deitch/docker_registry2#34
 		on(tagList, pages{cursor: "last", absolute: true}.serve),
-		// Inferred
+		// The redirect is inferred.
 		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
@@ -144,7 +144,7 @@ func google() profile {
 		storage,
 		// containers/image#211. The 403 for unknown names is inferred from docker/hub-feedback#1771.
 		bearer{realm: "/v2/token", service: "gcr.io", deniesUnknown: true}.authenticate,
-		// Inferred
+		// The redirect is inferred.
 		on(blobGet, redirectToStorage(http.StatusFound)),
 	}}
 }
@@ -193,9 +193,9 @@ func gitlab() profile {
 		storage,
 		// oci/private/authn.bzl in bazel-contrib/rules_oci. The 401 for unknown names is inferred.
 		bearer{realm: "/jwt/auth", onOtherHost: true, service: "container_registry", omitsUnknown: true}.authenticate,
-		// Inferred
+		// The missing referrers API is inferred.
 		on(referrers, fail(http.StatusNotFound)),
-		// Inferred
+		// The redirect is inferred.
 		on(blobs, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
@@ -221,7 +221,7 @@ func artifactory() profile {
 		storage,
 		// regclient#792
 		on(catalog, fail(http.StatusNotFound)),
-		// Inferred
+		// The token service is inferred.
 		bearer{realm: "/v2/token", service: "artifactory"}.authenticate,
 		// google/go-containerregistry#2026
 		on(referrers, fail(http.StatusNotAcceptable)),
@@ -239,7 +239,7 @@ func artifactoryAPI() profile {
 	p.apiPath = "/artifactory/api/docker/docker-local"
 	p.traits = []trait{
 		belowAPIPath,
-		// Inferred
+		// The token service is inferred.
 		bearer{realm: "/v2/token", service: "artifactory"}.authenticate,
 		// google/go-containerregistry#2026
 		on(referrers, fail(http.StatusNotAcceptable)),
@@ -256,7 +256,7 @@ func nexus() profile {
 		on(manifestHead, fail(http.StatusNotFound)),
 		// sonatype/nexus-public#1011
 		on(tagList, brokenLinks),
-		// Inferred
+		// The status of the referrers API is inferred.
 		on(referrers, fail(http.StatusBadRequest)),
 	}}
 }
