@@ -68,7 +68,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 		defer cancel()
 		ask := func(x *harness.Node, path string) (int, string) { return askAs(ctx, thief, x, path) }
 		if status, body := ask(rest[0], "/cluster/status?{}"); status != http.StatusOK {
-			t.Fatalf("a member got the answer %d %s", status, body)
+			t.Fatalf("status request with a current member's certificate = %d %s, want 200", status, body)
 		}
 
 		removed.Kill()
@@ -79,7 +79,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 		const refusal = `{"error":"the calling node was removed from the cluster","kind":2}`
 		blob := "/blobs/" + img.AnyBlob().String()
 		for _, x := range rest {
-			c.Eventually(x.Name+" has heard of it", func() bool {
+			c.Eventually(x.Name+" knows about the removal", func() bool {
 				status, _ := ask(x, "/cluster/status")
 				return status == http.StatusGone
 			})
@@ -88,7 +88,8 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 				blob, "/audit", "/doctor", "/cluster/hello", "/cluster/secret", "/relay/v2/", "/v2/", "/",
 			} {
 				if status, body := ask(x, path); status != http.StatusGone || strings.TrimSpace(body) != refusal {
-					t.Errorf("%s answers a removed member's %s with %d %s", x.Name, path, status, body)
+					t.Errorf("%s responds to a removed member's request for %s with %d %s, want 410 and the removal error",
+						x.Name, path, status, body)
 				}
 			}
 
@@ -100,7 +101,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 					_ = conn.Close()
 				}
 				if err == nil || strings.Contains(err.Error(), "timeout") {
-					t.Errorf("%s lets a removed member in by %s: %v", x.Name, proto, err)
+					t.Errorf("%s: a removed member's %s connection returned %v, want it to be closed", x.Name, proto, err)
 				}
 			}
 
@@ -112,7 +113,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 			_ = guest.SetReadDeadline(time.Now().Add(20 * time.Second))
 			if said, err := io.ReadAll(guest); strings.Contains(string(said), "secrets") ||
 				!strings.Contains(string(said), "error") {
-				t.Errorf("%s answers a join without an invite with %q %v", x.Name, said, err)
+				t.Errorf("%s responds to a join without an invite with %q, %v, want an error and no secrets", x.Name, said, err)
 			}
 			_ = guest.Close()
 		}
@@ -126,7 +127,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 // An attacker has recorded the gossip packets of a member's death, its return and another member's removal. Replayed
 // whole, truncated or with flipped bits, they neither stop a node nor interrupt pushes and pulls, and false news
 // about members doesn't last.
-func TestReplayedGossip(t *testing.T) {
+func TestReplayedGossipDoesNoHarm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 4)
 		c.Net.Record()
@@ -134,7 +135,7 @@ func TestReplayedGossip(t *testing.T) {
 		rest := c.Nodes[:3]
 
 		back.Kill()
-		c.Eventually("gossip calls it dead", func() bool { return stateOf(rest[0], back.Name) == "dead" })
+		c.Eventually("gossip reports the killed node as dead", func() bool { return stateOf(rest[0], back.Name) == "dead" })
 		back.Start()
 		c.WaitReady()
 
@@ -142,9 +143,9 @@ func TestReplayedGossip(t *testing.T) {
 		c.Eventually("the member is removed", func() bool {
 			return client.RemoveNode.Run(t.Context(), rest[0].Control(), client.RemoveRequest{Node: removed.Name}) == nil
 		})
-		c.Eventually("three are left", func() bool { return rest[0].LiveMembers() == 3 })
+		c.Eventually("three live members are left", func() bool { return rest[0].LiveMembers() == 3 })
 
-		c.Eventually("some packets have passed", func() bool { return len(c.Net.Recorded()) >= 20 })
+		c.Eventually("twenty gossip packets have been recorded", func() bool { return len(c.Net.Recorded()) >= 20 })
 		tape := c.Net.Recorded()
 
 		stranger, err := c.Net.Of("stranger").ListenPacket("127.0.0.1:0")
@@ -170,7 +171,7 @@ func TestReplayedGossip(t *testing.T) {
 				}
 			}
 
-			time.Sleep(10 * time.Millisecond) // else the sockets overflow
+			time.Sleep(10 * time.Millisecond) // Without a pause, the socket buffers would overflow.
 			if i%10 == 0 {
 				img := harness.NewImage("team/app", fmt.Sprint(i), 10)
 				c.Must(rest[i/10%3].PushPatiently(img))
@@ -201,7 +202,7 @@ func stateOf(x *harness.Node, name string) string {
 
 // The cluster works without UDP, and doctor reports that UDP is blocked. It also reports which nodes don't answer, and
 // when everything works again.
-func TestDoctorSeesTheNetwork(t *testing.T) {
+func TestDoctorReportsBlockedUDPAndUnreachableNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		found := func(check, level string) []string {
@@ -294,12 +295,12 @@ func TestBusyUploadHoldsUpNoOther(t *testing.T) {
 		for range 8 {
 			patch(relay, busy, bytes.NewReader(data[:5<<20]))
 		}
-		time.Sleep(time.Second) // they wait at the owner by now
+		time.Sleep(time.Second) // Let the relayed requests reach the upload's node and block there.
 
 		began := time.Now()
 		c.Must(<-patch(relay, other, bytes.NewReader(data)))
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("another upload got its data after %s", took)
+			t.Errorf("an unrelated relayed upload took %s, want at most 1s", took)
 		}
 	})
 }

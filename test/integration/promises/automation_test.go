@@ -18,7 +18,7 @@ import (
 
 // These tests cover what automation relies on: the restart probe (P30), and the order in which a node stops.
 
-// crawl makes a node need several minutes for a few large layers.
+// crawl is a flag that slows replication, so that a node needs several minutes for a few large layers.
 const crawl = " --replication-rate=4KiB"
 
 func replaceDisk(x *harness.Node) {
@@ -38,6 +38,7 @@ func awaitRestartProbes(c *harness.Cluster, timeout time.Duration, nodes ...*har
 	}
 }
 
+// wantUnready checks that a readiness probe fails with the given reason.
 func wantUnready(t *testing.T, x *harness.Node, path, reason string) {
 	t.Helper()
 
@@ -47,6 +48,7 @@ func wantUnready(t *testing.T, x *harness.Node, path, reason string) {
 	}
 }
 
+// wantWaiting checks that the restart probe fails with the given reason.
 func wantWaiting(t *testing.T, x *harness.Node, reason string) {
 	t.Helper()
 	wantUnready(t, x, "/readyz?for=restart", reason)
@@ -73,7 +75,7 @@ func TestNodeThatIsBehindStaysUnready(t *testing.T) {
 				t.Error("the log doesn't say that the node is waiting")
 			}
 
-			// Neither a restart nor a lost majority opens a way around the rule.
+			// The node stays unready even after a restart without a majority.
 			for _, each := range c.Nodes {
 				each.Kill()
 			}
@@ -89,7 +91,7 @@ func TestNodeThatIsBehindStaysUnready(t *testing.T) {
 	}
 }
 
-func TestNodeWithANewBlobStoreDoesNotStandIn(t *testing.T) {
+func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, image := harness.StartWithImage(t, 3)
 		awaitRestartProbes(c, time.Minute, c.Nodes...)
@@ -167,7 +169,7 @@ func TestReplacementDoesNotWaitForALostLayer(t *testing.T) {
 	})
 }
 
-// Each of the two leaves a replica missing for good, but neither is a copy that the replacement could wait for.
+// A lost layer and a full disk both leave replicas missing indefinitely. A replacement node must not wait for them.
 func TestReplacementWithALostLayerAndAFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, lost := harness.StartWithImage(t, 4)

@@ -23,7 +23,7 @@ func pushMany(c *harness.Cluster, x *harness.Node, n int) (images []harness.Imag
 
 // A node was away for longer than the log covers. During pushes, it gets the state as a snapshot and then the blobs. It
 // doesn't bring back images that were deleted meanwhile.
-func TestAwayBeyondTheLog(t *testing.T) {
+func TestNodeBehindTheLogCatchesUpFromASnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		gone := harness.NewImage("team/app", "gone", 10)
@@ -67,7 +67,8 @@ func TestKillDuringSnapshotInstall(t *testing.T) {
 
 		for range 2 {
 			for _, x := range c.Others(away) {
-				c.Net.Delay(x.Name, away.Name, 150*time.Millisecond) // per write, and the state needs many writes
+				// The delay applies to each write, and sending a snapshot takes many writes.
+				c.Net.Delay(x.Name, away.Name, 150*time.Millisecond)
 			}
 
 			away.Start()
@@ -88,12 +89,12 @@ func TestKillDuringSnapshotInstall(t *testing.T) {
 			t.Error("no snapshot was installed, so this tested nothing")
 		}
 		if left, _ := filepath.Glob(filepath.Join(away.Dir, "state.db.received-*")); len(left) > 0 {
-			t.Errorf("the broken installs left %v", left)
+			t.Errorf("files left by the interrupted snapshot installs = %v, want none", left)
 		}
 
 		checkStaysDeleted(c, gone)
 		if _, err := away.State().ResolveTag(oci.Repo("team/app"), oci.Tag("19")); err != nil {
-			t.Error(err)
+			t.Errorf("resolving the newest tag after the snapshot install: %v", err)
 		}
 	})
 }

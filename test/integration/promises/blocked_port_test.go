@@ -15,7 +15,7 @@ import (
 )
 
 // A leader that accepts no connections is replaced, though its heartbeats arrive.
-func TestLeaderWithABlockedPort(t *testing.T) {
+func TestLeaderWithABlockedPortIsReplaced(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		c.Eventually("all nodes vote", func() bool {
@@ -30,8 +30,9 @@ func TestLeaderWithABlockedPort(t *testing.T) {
 	})
 }
 
-// A node that gossip calls alive accepts no connections. Other nodes hold its blobs until it has them.
-func TestHolderWithABlockedPort(t *testing.T) {
+// A node accepts no connections, although gossip reports it as alive. Other nodes store its replicas until it is
+// reachable again.
+func TestAnotherNodeStoresTheReplicasOfABlockedNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 2 })
 		blocked := c.Follower()
@@ -51,11 +52,11 @@ func TestHolderWithABlockedPort(t *testing.T) {
 		c.Net.BlockTCP(blocked.Name)
 		c.Must(holder.PushPatiently(img))
 		if !substitute.Holds(blob) {
-			t.Error("the push returned with one copy")
+			t.Error("the push was acknowledged before the substitute node had a replica")
 		}
 
 		c.Net.Heal()
-		c.Eventually("only the holders have the blob", func() bool {
+		c.Eventually("only the two assigned nodes have the blob", func() bool {
 			return blocked.Holds(blob) && holder.Holds(blob) && !substitute.Holds(blob)
 		})
 	})
@@ -128,11 +129,13 @@ func TestBlockedVoterIsReplaced(t *testing.T) {
 		followers[0].Start()
 		time.Sleep(time.Minute)
 		if got := countLogged(c, "action=back peer="+blocked.ID()); got != 0 {
-			t.Errorf("the blocked node counted as back %d times, want 0", got)
+			t.Errorf("the blocked node was logged as having returned %d times, want 0", got)
 		}
 
 		c.Net.Heal()
-		c.Within(10*time.Second, "the node counts again", func() bool { return !memberOf(c, blocked).Away })
+		c.Within(10*time.Second, "the unblocked node is no longer marked as away", func() bool {
+			return !memberOf(c, blocked).Away
+		})
 	})
 }
 

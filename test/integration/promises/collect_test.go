@@ -15,9 +15,9 @@ import (
 	"pier/test/kit/harness"
 )
 
-// Images are replaced and deleted while their layers are mounted elsewhere, nodes are killed and the leader is cut off.
-// No push fails, and in the end the disks hold exactly what tags lead to.
-func TestCollectionUnderPushes(t *testing.T) {
+// Images are pushed and deleted while the leader is killed and cut off. No push fails, and in the end the disks hold
+// exactly the blobs of the tagged images.
+func TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, harness.Calm)
 		control := c.Nodes[0].Control()
@@ -35,13 +35,14 @@ func TestCollectionUnderPushes(t *testing.T) {
 					img := harness.NewImage(repo, fmt.Sprint("t", n), 1000)
 					x := c.Nodes[(i+n)%3]
 					if err := x.PushPatiently(img); err != nil {
-						t.Errorf("push %d of client %d: %v", n, i, err)
+						t.Errorf("push %d of client %d failed: %v", n, i, err)
 						return
 					}
 					if last[i] = append(last[i], img); len(last[i]) > 3 {
 						last[i] = last[i][1:]
 					}
-					_, _, _ = x.Do("DELETE", fmt.Sprintf("/v2/%s/manifests/t%d", repo, n-5), nil) // the policy deletes the rest
+					// If this request fails, the retention policy deletes the tag.
+					_, _, _ = x.Do("DELETE", fmt.Sprintf("/v2/%s/manifests/t%d", repo, n-5), nil)
 					time.Sleep(rand.N(100 * time.Millisecond))
 				}
 			})
@@ -67,7 +68,7 @@ func TestCollectionUnderPushes(t *testing.T) {
 			before, err := c.Nodes[0].State().GCStats()
 			c.Must(err)
 			fault(c.Leader())
-			c.Eventually("more is removed", func() bool {
+			c.Eventually("garbage collection makes progress", func() bool {
 				harness.SkipHour(c)
 				now, err := c.Leader().State().GCStats()
 				return err == nil && now.TotalRemoved > before.TotalRemoved+20
@@ -84,9 +85,9 @@ func TestCollectionUnderPushes(t *testing.T) {
 	})
 }
 
-// A node that was away while images were removed removes their files too when it is back. What was mounted elsewhere
-// stays, though its first repository is gone.
-func TestCollectionAfterAnAbsence(t *testing.T) {
+// A node that was down while images were deleted removes their files when it returns. Blobs that were mounted into
+// another repository stay, although their original repository is gone.
+func TestReturningNodeCollectsTheGarbageThatItMissed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, harness.Calm)
 		x := c.Follower()
@@ -122,7 +123,7 @@ func TestCollectionAfterAnAbsence(t *testing.T) {
 	})
 }
 
-// A deletion is undone, then made for good, which frees the disks at once.
+// A deleted image can be restored. Deleting it again and collecting garbage frees the disk space immediately.
 func TestDeletionFreesTheDisks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
@@ -152,7 +153,7 @@ func TestDeletionFreesTheDisks(t *testing.T) {
 			size += int64(len(data))
 		}
 		if done.Freed != size || len(done.Waiting) > 0 {
-			t.Errorf("%+v, not %d bytes on each node", done, size)
+			t.Errorf("garbage collection = %+v, want %d bytes freed and no node pending", done, size)
 		}
 		harness.HoldsExactly(c, kept)
 

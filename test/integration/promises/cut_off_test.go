@@ -14,7 +14,7 @@ import (
 
 // A Kubernetes Service keeps sending clients to a node that is cut off, and chooses a node for each connection. That
 // node must therefore end the connection at whichever request of a push reaches it.
-func TestCutOffNodeSendsPushesAway(t *testing.T) {
+func TestCutOffNodeClosesTheConnectionsOfPushes(t *testing.T) {
 	for kind, flags := range map[string]string{"storage node": "", "cache node": "--capacity=0"} {
 		t.Run(kind, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) { testSendsPushesAway(t, flags) })
@@ -61,7 +61,7 @@ func testSendsPushesAway(t *testing.T, flags string) {
 		resp, _, err := lone.Do(want.method, want.path, nil)
 		c.Must(err)
 		if resp.StatusCode != want.status || resp.Close != want.closes {
-			t.Errorf("got status %d and closes:%t, want %+v", resp.StatusCode, resp.Close, want)
+			t.Errorf("the cut-off node responded with status %d and closes:%t, want %+v", resp.StatusCode, resp.Close, want)
 		}
 	}
 
@@ -85,7 +85,7 @@ func TestLayerStrandedOnACutOffNode(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 
-		// Removing the other replicas stands for a cut just before they were made.
+		// Removing the other replicas simulates a partition that began just before they were made.
 		stranded := img.AnyBlob()
 		for _, x := range c.Others(lone) {
 			c.Net.Cut(lone.Name, x.Name)

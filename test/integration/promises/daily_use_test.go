@@ -10,7 +10,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// A list on one node has the push and the pull that other nodes have just answered, also if they aren't the first.
+// The listings on one node show the times of the latest push and pull, even if other nodes have just served them.
 func TestListsShowTheLastPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
@@ -25,7 +25,7 @@ func TestListsShowTheLastPull(t *testing.T) {
 			repos, err := client.ListRepositories.Do(t.Context(), control, client.ListRequest{})
 			c.Must(err)
 			if r := repos.Repositories[0]; r.Pushed.Before(began) || r.Pulled.Before(began) {
-				t.Errorf("after %v the list has %+v", began, r)
+				t.Errorf("want push and pull times from %v on, but the repository listing has %+v", began, r)
 			}
 
 			time.Sleep(2 * time.Minute)
@@ -33,7 +33,7 @@ func TestListsShowTheLastPull(t *testing.T) {
 			tags, err := client.ListTags.Do(t.Context(), control, client.ListRequest{Repository: "team/app"})
 			c.Must(err)
 			if got := tags.Tags[0]; got.Pulled.Before(began.Add(time.Minute)) {
-				t.Errorf("two minutes after %v the list has %+v", began, got)
+				t.Errorf("want a pull time at least a minute after %v, but the tag listing has %+v", began, got)
 			}
 		}
 	})
@@ -52,7 +52,7 @@ func TestRetentionIsInTheAuditLog(t *testing.T) {
 		c.Must(err)
 		lines := slices.DeleteFunc(page.Lines, func(l client.AuditLine) bool { return l.Action != client.ActionRetention })
 		if len(lines) != 1 || lines[0].Target != "team/app:1.8" {
-			t.Errorf("the audit log has %+v", lines)
+			t.Errorf("retention entries in the audit log = %+v, want one for team/app:1.8", lines)
 		}
 	})
 }

@@ -19,22 +19,23 @@ import (
 // breakUploads makes each upload to a node's disk fail, until the returned function is called.
 func breakUploads(c *harness.Cluster, x *harness.Node) (mend func()) {
 	uploads := filepath.Join(x.Dir, "uploads")
-	c.Eventually("a file in place of the folder", func() bool { // a probe makes the folder again
+	// This may take several attempts, because the disk probe recreates the directory.
+	c.Eventually("a file replaces the uploads directory", func() bool {
 		return os.RemoveAll(uploads) == nil && os.WriteFile(uploads, nil, 0o600) == nil
 	})
 	time.Sleep(time.Minute)
 	return func() { c.Must(os.Remove(uploads)) }
 }
 
-// restartsByItself waits until a node ends after Disk.Fail, since its probes succeed. It starts the node again, as
-// `pier serve` does.
+// restartsByItself waits until a node exits after Disk.Fail, which it does once its disk probes succeed again. It then
+// starts the node again, as `pier serve` does.
 func restartsByItself(c *harness.Cluster, x *harness.Node) {
-	c.Within(3*time.Minute, "the restart", x.Ended)
+	c.Within(3*time.Minute, "the node exits in order to restart", x.Ended)
 	x.Start()
 	c.WaitReady()
 }
 
-// A probe finds a disk that takes no blobs before any client does. Other nodes then take its uploads.
+// The disk probe notices that blobs can't be written before any client does. Other nodes then handle the uploads.
 func TestProbeFindsADiskFault(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, old := harness.StartWithImage(t, 3)
@@ -61,7 +62,7 @@ func TestPullsFromAReadOnlyDisk(t *testing.T) {
 		x.Node.Disk().Fail(syscall.EROFS)
 		if err := x.Push(harness.NewImage("team/app", "2", 1000)); err == nil ||
 			!strings.Contains(err.Error(), "refuses writes") {
-			t.Errorf("a push: %v", err)
+			t.Errorf("push to a read-only disk = %v, want an error that says the disk refuses writes", err)
 		}
 		for range 3 {
 			_, _, err := x.Want(http.StatusOK, "GET", "/v2/team/app/manifests/1", nil)
@@ -85,10 +86,10 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 		for _, path := range []string{"manifests/1", "tags/list", "blobs/" + moved.AnyBlob().String()} {
 			_, resp, err := x.Want(http.StatusOK, "HEAD", "/v2/team/app/"+path, nil)
 			if err != nil || resp.Header.Get("Warning") != "" || strings.Contains(resp.Header.Get("Cache-Control"), "public") {
-				t.Errorf("%s: %v, %v", path, resp, err)
+				t.Errorf("HEAD %s = %v, %v, want status 200 without a warning or public caching", path, resp, err)
 			}
 		}
-		// The node doesn't learn that the registry is closed now, so it must not hand out newer images.
+		// The node can't learn that the registry now requires authentication, so it must not serve newer images.
 		_, err := client.AddUser.Do(t.Context(), c.Others(x)[0].Control(),
 			client.UserRequest{Name: "root", Password: "long-password"})
 		c.Must(err)
@@ -101,18 +102,18 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 		_, _, err = x.Want(http.StatusOK, "GET", "/v2/_catalog", nil)
 		c.Must(err)
 		if s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || !s.Quorum {
-			t.Errorf("status: %+v, %v", s, err)
+			t.Errorf("status on the lagging node = %+v, %v, want a quorum", s, err)
 		}
 		found, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
 		if advice := fmt.Sprint(found); err != nil || strings.Contains(advice, "that are down") {
-			t.Errorf("doctor blames other nodes: %s, %v", advice, err)
+			t.Errorf("the doctor's findings = %s, %v, want none that say other nodes are down", advice, err)
 		}
 		restartsByItself(c, x)
 	})
 }
 
 // If a power cut has lost a layer, the manifest is refused at once. The client then sends the layer again.
-func TestManifestOfALostLayer(t *testing.T) {
+func TestManifestIsRefusedIfItsLayerWasLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000)
@@ -121,7 +122,7 @@ func TestManifestOfALostLayer(t *testing.T) {
 		}
 
 		x.Stop()
-		// A file system without a journal may keep the name, and lose the bytes and the second name in unsynced/.
+		// A file system without a journal may keep the blob's file, but lose its content and its hard link in unsynced/.
 		lost := img.AnyBlob()
 		c.Must(os.WriteFile(x.BlobPath(lost), make([]byte, len(img.Blobs[lost])), 0o600))
 		c.Must(os.RemoveAll(filepath.Join(x.Dir, "unsynced")))
@@ -131,7 +132,7 @@ func TestManifestOfALostLayer(t *testing.T) {
 		body, _, err := x.Want(http.StatusBadRequest, "PUT", "/v2/team/app/manifests/1", img.Manifest,
 			"Content-Type", "application/vnd.oci.image.manifest.v1+json")
 		if err != nil || !strings.Contains(string(body), "MANIFEST_BLOB_UNKNOWN") {
-			t.Errorf("%s, %v", body, err)
+			t.Errorf("pushing the manifest of a lost layer = %s, %v, want MANIFEST_BLOB_UNKNOWN", body, err)
 		}
 
 		c.Must(x.Push(img))

@@ -12,7 +12,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// All addresses in the settings are names, and DNS stops answering. Nodes restart, take pushes and copy layers.
+// All configured addresses are host names, and DNS stops responding. Nodes still restart, accept pushes and replicate.
 func TestPushesAndPullsNeedNoDNS(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New()
@@ -48,7 +48,7 @@ func TestPushesAndPullsNeedNoDNS(t *testing.T) {
 		found, err := client.Diagnose.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 		c.Must(err)
 		if found = slices.DeleteFunc(found, func(f client.Finding) bool { return f.Check != "dns" }); len(found) != 3 {
-			t.Errorf("the doctor finds %+v", found)
+			t.Errorf("the doctor's DNS findings = %+v, want 3", found)
 		}
 	})
 }

@@ -13,9 +13,9 @@ import (
 	"pier/test/kit/harness"
 )
 
-// Each layer is on one node. One that is drained can be stopped, though it led and had the only copies, and it still
-// has them when it is back.
-func TestDrain(t *testing.T) {
+// Each layer has a single replica. After a drain, the leader can be stopped without breaking any pull, and it still has
+// its layers when it returns.
+func TestDrainedNodeCanStopWithoutBreakingPulls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 1 })
 		var images []harness.Image
@@ -32,7 +32,7 @@ func TestDrain(t *testing.T) {
 
 		drain(false)
 		if x == c.Leader() {
-			t.Error("the drained node leads")
+			t.Error("the drained node is still the leader")
 		}
 
 		had := len(x.Files())
@@ -44,7 +44,7 @@ func TestDrain(t *testing.T) {
 		x.Start()
 		c.WaitReady()
 		if got := len(x.Files()); got < had || had == 0 {
-			t.Errorf("it kept %d layers of %d", got, had)
+			t.Errorf("the drained node has %d of its %d layers after a restart, want all of them, and at least one", got, had)
 		}
 
 		drain(true)
@@ -55,7 +55,7 @@ func TestDrain(t *testing.T) {
 }
 
 // One of three nodes can't leave while another one is drained, since the drained node may be stopped at any time.
-func TestLeaveWithADrainedNode(t *testing.T) {
+func TestLeaveIsRefusedWhileAnotherNodeIsDrained(t *testing.T) {
 	t.Parallel()
 	for _, replicas := range []int{0, 2} {
 		bubble.Run(t, fmt.Sprint(replicas), func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestLeaveWithADrainedNode(t *testing.T) {
 			drain(false)
 			err := client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{})
 			if err == nil || !strings.Contains(err.Error(), "pier cluster undrain") {
-				t.Fatalf("leave: %v", err)
+				t.Fatalf("leaving while another node is drained = %v, want the advice to undrain it", err)
 			}
 
 			drain(true)

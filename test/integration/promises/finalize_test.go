@@ -50,7 +50,7 @@ func skipClusterHours(c *harness.Cluster, hours int) {
 func wantLevel(c *harness.Cluster, when string, want int) {
 	c.T.Helper()
 	if got := c.Leader().State().Level(); got != want {
-		c.T.Fatalf("%s, the cluster has the level %d, want %d", when, got, want)
+		c.T.Fatalf("%s, the cluster's feature level = %d, want %d", when, got, want)
 	}
 }
 

@@ -28,14 +28,14 @@ import (
 // Two thousand idle connections, 500 concurrent pushes and a list of 10,000 tags: memory stays bounded, nothing
 // fails, and other clients don't wait. The test measures the heap of the whole process, so no other test runs beside
 // it.
-func TestFlood(t *testing.T) {
+func TestFloodOfClientsKeepsMemoryBoundedAndReadsWorking(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
 		x.Client = x.Over(smallBuffers(c))
 		first := harness.NewImage("team/app", "first", 100<<10)
 		c.Must(x.Push(first))
-		manyTags(c, x, first)
+		addManyTags(c, x, first)
 		for range 2000 {
 			c.Dial(x.Address())
 		}
@@ -62,7 +62,7 @@ func TestFlood(t *testing.T) {
 			flood.Go(func() {
 				<-start
 				if err := c.Patiently(func() error { return pushShared(x, fmt.Sprintf("flood/%d", i), shared) }); err != nil {
-					t.Errorf("push %d: %v", i, err)
+					t.Errorf("concurrent push %d failed: %v", i, err)
 				}
 			})
 		}
@@ -75,7 +75,7 @@ func TestFlood(t *testing.T) {
 		}
 		const bound = 256 << 20 // all bodies together have 500 MiB, and the clients' memory counts too
 		if peak := heap(); peak > bound {
-			t.Errorf("the heap grew to %d MiB, more than %d", peak>>20, bound>>20)
+			t.Errorf("the heap grew by %d MiB, want at most %d MiB", peak>>20, bound>>20)
 		} else {
 			t.Logf("heap: %d MiB at most; another client was served %d times", peak>>20, served.Load())
 		}
@@ -94,8 +94,8 @@ func smallBuffers(c *harness.Cluster) *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: dial}}
 }
 
-// manyTags gives the image 10,000 more tags.
-func manyTags(c *harness.Cluster, x *harness.Node, img harness.Image) {
+// addManyTags gives the image 10,000 more tags.
+func addManyTags(c *harness.Cluster, x *harness.Node, img harness.Image) {
 	c.T.Helper()
 	const all, batch = 10000, 100
 	for i := range all / batch {
@@ -124,7 +124,7 @@ func readAsOtherClient(x *harness.Node, img harness.Image) error {
 		}
 		var list struct{ Tags []string }
 		if path == "tags/list" && (json.Unmarshal(body, &list) != nil || len(list.Tags) != 10000) {
-			return fmt.Errorf("the listing has %d tags", len(list.Tags))
+			return fmt.Errorf("the listing has %d tags, want 10000", len(list.Tags))
 		}
 	}
 	return nil
@@ -174,7 +174,7 @@ func watchHeap(ctx context.Context) func() uint64 {
 		for {
 			var now runtime.MemStats
 			runtime.ReadMemStats(&now)
-			if now.HeapAlloc > most+most/4 { // it may be garbage
+			if now.HeapAlloc > most+most/4 { // The growth may be garbage, so collect it and measure again.
 				runtime.GC()
 				runtime.ReadMemStats(&now)
 				most = max(most, now.HeapAlloc)

@@ -41,13 +41,14 @@ func TestHungLeaderServesNothingStale(t *testing.T) {
 					case resp.Header.Get("Docker-Content-Digest") == fresh.Digest.String():
 						right.Add(1)
 					default:
-						t.Errorf("an old image without a warning: %s %.100s", resp.Status, body)
+						t.Errorf("the hung leader responded with %s %.100s, want the new image, a warning or status 503",
+							resp.Status, body)
 					}
 				}
 			})
 		}
 		c.Eventually("the hung node answers with a warning or an error", func() bool { return marked.Load() > 0 })
-		time.Sleep(time.Second) // so that the node thaws during reads in every phase
+		time.Sleep(time.Second) // Let the readers spread out, so that the node resumes with reads in every phase.
 		c.Net.Thaw(hung.Name)
 		c.Eventually("the node serves the newest image again", func() bool { return right.Load() > 20 })
 		stop()

@@ -24,10 +24,10 @@ func TestPushesResumeWhenAnotherProgramFreesTheDisk(t *testing.T) {
 			exhaust(x.Disk)
 			err := x.Push(img)
 			if err == nil || !strings.Contains(err.Error(), "full") {
-				t.Fatalf("a push to a full disk returned %v", err)
+				t.Fatalf("push to a full disk = %v, want an error that says the disk is full", err)
 			}
 			if strings.Contains(err.Error(), "inodes") != (name == "inodes") {
-				t.Errorf("the disk lacks %s, but the push returned %v", name, err)
+				t.Errorf("the disk has run out of %s, but the push error names the other cause: %v", name, err)
 			}
 			c.Must(x.Pull(stored))
 

@@ -16,7 +16,7 @@ import (
 
 // A push that ends while its node joins another cluster either fails or isn't lost: joining without --discard keeps
 // everything that was acknowledged.
-func TestPushThatEndsDuringAJoin(t *testing.T) {
+func TestPushAcknowledgedDuringAJoinIsNotLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.StartAlone()
@@ -29,7 +29,7 @@ func TestPushThatEndsDuringAJoin(t *testing.T) {
 		c.Must(err)
 		r.ContentLength = int64(len(index))
 		r.Header.Set("Content-Type", oci.TypeOCIIndex)
-		r.Header.Set("Expect", "100-continue") // the body begins when the node reads it
+		r.Header.Set("Expect", "100-continue") // The client sends the body only once the node starts reading it.
 
 		transport := &http.Transport{DialContext: c.DialContext, ExpectContinueTimeout: time.Minute}
 		pushed := make(chan int, 1)

@@ -42,6 +42,7 @@ func newKiller(moment string, victim *harness.Node) *killer {
 	return &killer{moment: moment, victim: victim, done: make(chan struct{})}
 }
 
+// at kills the node the first time that the push reaches the chosen step.
 func (k *killer) at(moment string) {
 	if moment == k.moment && !k.begun.Swap(true) {
 		k.victim.Kill()
@@ -66,6 +67,7 @@ type docker struct {
 	again   func(func() error) error
 }
 
+// once runs a step without retrying it.
 func once(do func() error) error { return do() }
 
 func (d docker) push(img harness.Image) error {
@@ -100,6 +102,7 @@ func (d docker) manifest(img harness.Image) error {
 	return err
 }
 
+// blob uploads one blob, and gives the killer its chance at each step.
 func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 	begin := d.begin
 	if d.hasKilled() && begin == d.victim {
@@ -115,7 +118,7 @@ func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 	location := resp.Header.Get("Location")
 	half := len(data) / 2
 	body := io.MultiReader(bytes.NewReader(data[:half]), pause{func() {
-		time.Sleep(10 * time.Millisecond) // until the first half has arrived
+		time.Sleep(10 * time.Millisecond) // Wait until the first half has arrived.
 		d.at(midPatch)
 	}}, bytes.NewReader(data[half:]))
 
@@ -173,7 +176,8 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 				img := harness.NewImage("team/app", fmt.Sprint(i), 300<<10)
 				k := newKiller(moment, victim)
 				if err := (docker{k, begin, through, c.Patiently}).push(img); err != nil || !k.hasKilled() {
-					t.Fatalf("%s was killed %s: %v: %v", victim.Name, moment, k.hasKilled(), err)
+					t.Fatalf("killing %s %s: killed = %v, push error = %v; want a kill and a successful push",
+						victim.Name, moment, k.hasKilled(), err)
 				}
 
 				images = append(images, img)
@@ -204,7 +208,8 @@ func TestKillTheNodeThatIsPushedTo(t *testing.T) {
 			k := newKiller(moment, victim)
 			err := docker{k, victim, victim, once}.push(img)
 			if !k.hasKilled() || (err == nil) != (moment == afterManifest) {
-				t.Fatalf("%s was killed %s: %v: %v", victim.Name, moment, k.hasKilled(), err)
+				t.Fatalf("killing %s %s: killed = %v, push error = %v; want a kill, and success only if it follows the manifest",
+					victim.Name, moment, k.hasKilled(), err)
 			}
 
 			images = append(images, img)

@@ -23,7 +23,7 @@ func TestStatusCountsThePushThatANodeHasMissed(t *testing.T) {
 			if knowsBlob {
 				pushBlob()
 			}
-			time.Sleep(time.Second) // until all nodes have applied the same entries
+			time.Sleep(time.Second) // Wait until all nodes have applied the same entries.
 
 			c.Net.Refuse(leader.Name, lagging.Name)
 			if !knowsBlob {
@@ -36,7 +36,8 @@ func TestStatusCountsThePushThatANodeHasMissed(t *testing.T) {
 				status, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
 				c.Must(err)
 				if status.PullsCanFail > 1 {
-					t.Errorf("%s says that pulls survive %d failures while %s lags", x.Name, status.PullsCanFail, lagging.Name)
+					t.Errorf("%s says that pulls survive %d failures while %s lags, want at most 1",
+						x.Name, status.PullsCanFail, lagging.Name)
 				}
 			}
 			lagging.Disk.Free()

@@ -44,7 +44,8 @@ func TestLargeLayerIsCopiedWhileItArrives(t *testing.T) {
 			return err == nil && copied.Size() == first
 		})
 
-		held, err := os.Open(filepath.Join(follower.Dir, "followed", copied.Name())) // keeps its inode from reuse
+		// Keeping the file open prevents the reuse of its inode.
+		held, err := os.Open(filepath.Join(follower.Dir, "followed", copied.Name()))
 		c.Must(err)
 
 		origin.Kill()
@@ -58,13 +59,13 @@ func TestLargeLayerIsCopiedWhileItArrives(t *testing.T) {
 		c.Must(err)
 
 		if blob, err := os.Stat(follower.BlobPath(d)); err != nil || !os.SameFile(blob, copied) {
-			t.Errorf("the other node hasn't kept its copy: %v", err)
+			t.Errorf("the follower's blob isn't the file that it copied during the upload (stat error: %v)", err)
 		}
 		c.Must(held.Close())
 
 		got, _, err := follower.Want(206, "GET", "/v2/models/large/blobs/"+d.String(), nil, "Range", "bytes=0-999")
 		if c.Must(err); !bytes.Equal(got, data[:1000]) {
-			t.Error("wrong bytes")
+			t.Error("the first 1000 bytes that the follower serves differ from the pushed layer")
 		}
 	})
 }

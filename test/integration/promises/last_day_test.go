@@ -11,8 +11,9 @@ import (
 	"pier/test/kit/harness"
 )
 
-// The charts of the web UI keep the last day over a restart. A damaged file costs only the charts.
-func TestLastDaySurvivesARestart(t *testing.T) {
+// The web UI's charts of the last 24 hours survive a restart. If their file is damaged, the node starts with empty
+// charts.
+func TestChartHistorySurvivesARestart(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -24,7 +25,7 @@ func TestLastDaySurvivesARestart(t *testing.T) {
 			c.WaitReady()
 			page, _, err := x.Want(200, "GET", "/-/cluster", nil, "Accept", "text/html")
 			if c.Must(err); !bytes.Contains(page, []byte(text)) {
-				t.Errorf("the page lacks %q:\n%s", text, page)
+				t.Errorf("the Cluster page lacks %q:\n%s", text, page)
 			}
 		}
 

@@ -51,7 +51,7 @@ func TestLeaveFinishesRequests(t *testing.T) {
 			if interrupt {
 				cancel()
 				if err := <-left; !errors.Is(err, context.Canceled) {
-					t.Fatalf("the interrupted command returned %v", err)
+					t.Fatalf("the interrupted leave command returned %v, want context.Canceled", err)
 				}
 			}
 			_, err = rest.Write(layer[half:])

@@ -77,12 +77,12 @@ func (tc *tagClients) write(ctx context.Context, id int) {
 		resp, _, err := tc.pick().Send(context.Background(), http.MethodPut, "/v2/team/app/manifests/latest",
 			bytes.NewReader(tc.manifests[n]), "Content-Type", oci.TypeOCIManifest)
 		if errors.Is(err, syscall.ECONNREFUSED) {
-			rest(ctx)
+			throttle(ctx)
 			continue // the request was never sent
 		}
 		tc.rec.add(id*100000+i, pushOf(digest.FromBytes(tc.manifests[n]).String()), call, "",
 			err == nil && resp.StatusCode == http.StatusCreated)
-		rest(ctx)
+		throttle(ctx)
 	}
 }
 
@@ -93,12 +93,12 @@ func (tc *tagClients) read(ctx context.Context, id int) {
 		if err == nil && resp.Header.Get("Warning") == "" && resp.StatusCode != http.StatusServiceUnavailable {
 			tc.rec.add(id*100000+i, tagmodel.Input{Kind: tagmodel.Read}, call, resp.Header.Get("Docker-Content-Digest"), true)
 		}
-		rest(ctx)
+		throttle(ctx)
 	}
 }
 
-// rest slows a client down, so that the checker doesn't get too many operations.
-func rest(ctx context.Context) {
+// throttle slows a client down, so that the checker doesn't get too many operations.
+func throttle(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(5 * time.Millisecond):
@@ -107,7 +107,7 @@ func rest(ctx context.Context) {
 
 func (tc *tagClients) pick() *harness.Node { return tc.nodes[rand.IntN(len(tc.nodes))] }
 
-// Tags are linearizable: pushes and reads through all nodes, while leaders are killed, cut off and hung.
+// Pushes and reads of a tag through all nodes stay linearizable while leaders are killed, cut off and frozen.
 func TestTagsAreLinearizable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
@@ -124,7 +124,7 @@ func TestTagsAreLinearizable(t *testing.T) {
 
 		progress := func() {
 			before := tc.rec.answered()
-			c.Eventually("clients are answered", func() bool { return tc.rec.answered() >= before+30 })
+			c.Eventually("thirty more requests get a response", func() bool { return tc.rec.answered() >= before+30 })
 		}
 
 		for _, fault := range []func(leader *harness.Node) (mend func()){
@@ -154,13 +154,13 @@ func TestTagsAreLinearizable(t *testing.T) {
 		case porcupine.Illegal:
 			t.Errorf("%d operations on a tag are not linearizable", len(tc.rec.ops))
 		case porcupine.Unknown:
-			t.Errorf("the check of %d operations took too long", len(tc.rec.ops))
+			t.Errorf("the linearizability check of %d operations timed out", len(tc.rec.ops))
 		}
 	})
 }
 
-// The checker finds a read that is too old, so that the test above can fail.
-func TestRegisterFindsAStaleRead(t *testing.T) {
+// The checker must reject a stale read, or TestTagsAreLinearizable could never fail.
+func TestLinearizabilityCheckerRejectsAStaleRead(t *testing.T) {
 	t.Parallel()
 	ops := []porcupine.Operation{
 		{ClientId: 1, Input: pushOf("old"), Call: 0, Output: "", Return: 10},

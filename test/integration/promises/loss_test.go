@@ -15,7 +15,7 @@ import (
 )
 
 // An image isn't lost if the node that accepted the push dies right after it.
-func TestOriginDiesAfterPush(t *testing.T) {
+func TestImageSurvivesTheNodeThatAcceptedIt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		img := harness.NewImage("team/app", "1", 1<<20, 2<<20)
@@ -26,7 +26,7 @@ func TestOriginDiesAfterPush(t *testing.T) {
 }
 
 // All nodes lose power at once during pushes. No acknowledged image is lost, and pushes work again after the restart.
-func TestAllKilledAtOnce(t *testing.T) {
+func TestKillingAllNodesLosesNoAcknowledgedImage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		gone := pushAndDelete(c, c.Nodes[0])
@@ -55,7 +55,7 @@ func TestAllKilledAtOnce(t *testing.T) {
 
 // All copies of some layers are lost. Pier forgets the layer that no image needs. For the others, doctor names the
 // images until they are pushed again or deleted.
-func TestLayersWithoutACopy(t *testing.T) {
+func TestDoctorNamesImagesWithLostLayers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		img, unused := harness.NewImage("team/app", "1", 1000), harness.NewImage("team/app", "2", 1000)
@@ -114,13 +114,13 @@ func TestLayersWithoutACopy(t *testing.T) {
 		c.Whole(img)
 
 		_, err := client.Collect.Do(t.Context(), c.Nodes[0].Control(), client.CollectRequest{Trash: true})
-		c.Must(err) // else the test waits at its end for the layers of the deleted image
+		c.Must(err) // Without this collection, the final checks would wait for the layers of the deleted image.
 	})
 }
 
 // A node's disk is replaced by an empty one during pushes. It becomes a new node, gets all images back, and doesn't
 // bring back deleted ones.
-func TestWipedDisk(t *testing.T) {
+func TestNodeWithAWipedDiskRejoinsAndGetsAllImages(t *testing.T) {
 	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
 		bubble.Run(t, role, func(t *testing.T) {
@@ -141,7 +141,7 @@ func TestWipedDisk(t *testing.T) {
 			x.Start()
 			c.WaitReady()
 			if x.ID() == was {
-				t.Error("an empty disk has the ID of the old one")
+				t.Error("the node kept its old ID although its disk was wiped")
 			}
 
 			after := harness.NewImage("team/app", "2", 10)
@@ -156,7 +156,7 @@ func TestWipedDisk(t *testing.T) {
 
 // A node starts with an old copy of its disk. Newer changes are neither lost nor undone, and the node becomes a full
 // member again by itself.
-func TestOldDiskComesBack(t *testing.T) {
+func TestNodeWithAnOutdatedDiskUndoesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		old := harness.NewImage("team/app", "latest", 10)
@@ -180,17 +180,18 @@ func TestOldDiskComesBack(t *testing.T) {
 		x.RestoreDisk(disk)
 		x.Start()
 
-		again := harness.NewImage("team/app", "3", 10) // the others must not take its commands for repeated ones
+		// The other nodes must not mistake this node's new commands for duplicates.
+		again := harness.NewImage("team/app", "3", 10)
 		c.Must(x.PushPatiently(again))
 		for _, y := range c.Others(x) {
 			c.Must(y.PullPatiently(fresh))
 		}
 
-		c.Eventually("the old disk catches up", func() bool { return x.Pull(fresh) == nil })
+		c.Eventually("the node with the old disk catches up", func() bool { return x.Pull(fresh) == nil })
 		checkStaysDeleted(c, gone)
 		c.Whole(again)
 
-		c.Eventually("it votes again", x.Cluster().Voting)
+		c.Eventually("the node with the old disk votes again", x.Cluster().Voting)
 		if x.Logged("does not vote until all other voters have answered") != 1 {
 			t.Error("the node with the old disk doesn't log that it can't vote yet")
 		}
@@ -205,7 +206,7 @@ func TestOldDiskComesBack(t *testing.T) {
 
 		third[0].Kill()
 		third[0].Start()
-		c.Eventually("the others go on", func() bool { return third[0].Pull(fresh) == nil })
+		c.Eventually("the restarted node serves the newest image", func() bool { return third[0].Pull(fresh) == nil })
 		checkStaysDeleted(c, gone)
 	})
 }
@@ -230,12 +231,12 @@ func TestDamagedBlobIsHealed(t *testing.T) {
 			got, err := os.ReadFile(x.BlobPath(d))
 			c.Must(err)
 			if string(got) != string(data) {
-				t.Errorf("%s is not healed", d)
+				t.Errorf("the blob %s is still damaged after a pull", d)
 			}
 		}
 
 		if found, err := os.ReadDir(x.Dir + "/quarantine"); err != nil || len(found) != len(img.Blobs) {
-			t.Errorf("the quarantine holds %d files, err %v", len(found), err)
+			t.Errorf("files in the quarantine = %d, %v, want %d", len(found), err, len(img.Blobs))
 		}
 	})
 }

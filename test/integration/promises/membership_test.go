@@ -53,7 +53,7 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 			}
 			return err == nil
 		})
-		c.Eventually("status shows four", func() bool { return other.LiveMembers() == 4 })
+		c.Eventually("the status shows four live members", func() bool { return other.LiveMembers() == 4 })
 
 		if resp, body, err := leader.Do("PUT", "/v2/a/manifests/x", []byte(`{}`), "Content-Type",
 			"application/json"); err == nil && resp.StatusCode < 400 {
@@ -63,7 +63,7 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 
 		pushes.stopOn(leaver)
 		c.Must(client.LeaveCluster.Run(ctx, leaver.Control(), client.LeaveRequest{}))
-		c.Eventually("status shows three", func() bool { return other.LiveMembers() == 3 })
+		c.Eventually("the status shows three live members", func() bool { return other.LiveMembers() == 3 })
 		leaver.Kill()
 
 		c.Whole(pushes.stop()...)
@@ -80,13 +80,13 @@ func TestJoinKeepsUsers(t *testing.T) {
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "users") {
-			t.Fatalf("it joins: %v", err)
+			t.Fatalf("joining from a node with users = %v, want a refusal that mentions the users", err)
 		}
 	})
 }
 
 // A node that joins with --discard forgets its images, and moves their blobs to the trash, which frees space.
-func TestJoinDiscards(t *testing.T) {
+func TestJoinWithDiscardDropsTheNodesImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		ctx := t.Context()
@@ -103,16 +103,16 @@ func TestJoinDiscards(t *testing.T) {
 		}
 
 		c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
-		c.Eventually("it has the cluster's image, and nothing else", func() bool {
+		c.Eventually("the joined node has the cluster's image, and nothing else", func() bool {
 			s, err := client.GetStatus.Do(ctx, x.Control(), client.None{})
 			return err == nil && len(s.Nodes) == 2 && s.Healthy && s.Nodes[0].Blobs == s.Nodes[1].Blobs && x.Pull(after) == nil
 		})
 
 		if _, _, err := x.Want(http.StatusNotFound, "GET", "/v2/old/app/manifests/1", nil); err != nil {
-			t.Error(err)
+			t.Errorf("pulling a discarded image: %v", err)
 		}
 		if left, err := filepath.Glob(filepath.Join(x.Dir, "state.db.*")); err != nil || len(left) > 0 {
-			t.Errorf("left over: %v, %v", left, err)
+			t.Errorf("leftover state files after the join = %v, %v, want none", left, err)
 		}
 		c.Whole(after)
 	})

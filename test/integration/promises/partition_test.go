@@ -42,7 +42,7 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 	}
 
 	c.Must(lone.PullDigests(before))
-	c.Eventually("the minority marks what may be old", func() bool {
+	c.Eventually("the cut-off node adds a warning to possibly stale responses", func() bool {
 		for _, path := range []string{"/v2/team/app/manifests/latest", "/v2/team/app/tags/list", "/v2/_catalog"} {
 			resp, _, err := lone.Do("GET", path, nil)
 			if err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Warning") == "" {
@@ -52,7 +52,7 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 		return true
 	})
 
-	refusesWrites(t, lone, before, begun.Header.Get("Location"))
+	checkWritesRefused(t, lone, before, begun.Header.Get("Location"))
 
 	after := harness.NewImage("team/app", "latest", 100<<10)
 	c.Must(c.Others(lone)[0].PushPatiently(after))
@@ -62,8 +62,8 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 	c.Whole(after)
 }
 
-// refusesWrites tries every kind of write at once. Each must be refused within 15 s, with a time to try again.
-func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload string) {
+// checkWritesRefused tries every kind of write at once. Each must be refused within 15 s, with a Retry-After header.
+func checkWritesRefused(t *testing.T, x *harness.Node, known harness.Image, upload string) {
 	t.Helper()
 
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
@@ -77,7 +77,8 @@ func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload st
 		body         []byte
 	}{
 		{"PUT", manifest + "other", known.Manifest},
-		{"PUT", manifest + "other", harness.NewImage("team/app", "other").Manifest}, // and its config is unknown
+		// This manifest refers to an unknown config blob.
+		{"PUT", manifest + "other", harness.NewImage("team/app", "other").Manifest},
 		{"PUT", upload + "?digest=" + digest.FromBytes(fresh).String(), fresh},
 		{"POST", "/v2/team/app/blobs/uploads/?digest=" + digest.FromString("x").String(), []byte("x")},
 		{"POST", "/v2/team/new/blobs/uploads/?from=team/app&mount=" + known.AnyBlob().String(), nil},
@@ -88,17 +89,17 @@ func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload st
 		writes.Go(func() {
 			resp, body, err := x.Send(ctx, w.method, w.path, bytes.NewReader(w.body), "Content-Type", oci.TypeOCIManifest)
 			if err != nil {
-				t.Errorf("%s %s without quorum: %v", w.method, w.path, err)
+				t.Errorf("%s %s without a quorum got no response: %v", w.method, w.path, err)
 				return
 			}
 
 			if seconds, err := strconv.Atoi(resp.Header.Get("Retry-After")); resp.StatusCode != 503 && resp.StatusCode != 408 ||
 				err != nil || seconds < 1 {
-				t.Errorf("%s %s without quorum: %s, Retry-After %q: %s",
+				t.Errorf("%s %s without a quorum = %s, Retry-After %q, body %s; want 503 or 408 and a delay in seconds",
 					w.method, w.path, resp.Status, resp.Header.Get("Retry-After"), body)
 			}
 			if !strings.Contains(string(body), "UNAVAILABLE") {
-				t.Errorf("%s %s without quorum: %s", w.method, w.path, body)
+				t.Errorf("%s %s without a quorum = %s, want the code UNAVAILABLE", w.method, w.path, body)
 			}
 		})
 	}
@@ -107,7 +108,7 @@ func refusesWrites(t *testing.T, x *harness.Node, known harness.Image, upload st
 }
 
 // A network link that loses all packets in one direction doesn't stop the majority, whichever link it is.
-func TestOneWayCuts(t *testing.T) {
+func TestOneWayLinkFailureDoesNotStopTheMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		var images []harness.Image
@@ -116,7 +117,7 @@ func TestOneWayCuts(t *testing.T) {
 			for _, to := range c.Others(from) {
 				c.Net.CutOneWay(from.Name, to.Name)
 
-				// One end may be cut off from the majority while the other leads, and the leader can change any time.
+				// If one end of the link is the leader, the other end may be unable to push. The leader can change at any time.
 				apart := func(x *harness.Node) bool {
 					leader := c.Leader()
 					return x != leader && (x == from || x == to) && (leader == from || leader == to)
@@ -131,7 +132,8 @@ func TestOneWayCuts(t *testing.T) {
 						return x.Push(img)
 					})
 					if err != nil {
-						t.Fatalf("%s is deaf to %s, %s leads, push to %s: %v", to.Name, from.Name, c.Leader().Name, x.Name, err)
+						t.Fatalf("while %s receives nothing from %s and %s is the leader, a push to %s failed: %v",
+							to.Name, from.Name, c.Leader().Name, x.Name, err)
 					}
 
 					if !skipped {
@@ -154,7 +156,7 @@ func TestOneWayCuts(t *testing.T) {
 // Two halves of a cluster can't reach each other, but both can reach one more node, the bridge. The half with the
 // leader continues with the help of the bridge. The other half serves what it has, without disturbing the first.
 // Afterwards all nodes have the same data.
-func TestBridge(t *testing.T) {
+func TestPartitionWithABridgeNodeKeepsAcceptingPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 5)
 		before := harness.NewImage("team/app", "latest", 10)
@@ -182,13 +184,13 @@ func TestBridge(t *testing.T) {
 			c.Must(err)
 			if resp.Header.Get("Docker-Content-Digest") != after.Digest.String() && resp.Header.Get("Warning") == "" &&
 				resp.StatusCode == 200 {
-				t.Errorf("%s serves an old tag as a fresh one", x.Name)
+				t.Errorf("%s serves a stale tag without a warning", x.Name)
 			}
 		}
 
 		c.Net.Heal()
 		for _, x := range theirs {
-			c.Eventually("the far half catches up", func() bool { return x.Pull(after) == nil })
+			c.Eventually("the half without the leader catches up", func() bool { return x.Pull(after) == nil })
 		}
 		c.Whole(after)
 	})

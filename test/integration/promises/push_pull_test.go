@@ -40,27 +40,28 @@ func TestUploadThroughEveryNode(t *testing.T) {
 			c.Must(err)
 			location := resp.Header.Get("Location")
 			if resp.StatusCode != 202 || location == "" {
-				t.Fatalf("%s %s", resp.Status, body)
+				t.Fatalf("starting an upload = %s %s, want 202 with a Location header", resp.Status, body)
 			}
 
 			half := len(data) / 2
 			resp, body, err = c.Nodes[1].Do("PATCH", location, data[:half], "Content-Range", fmt.Sprintf("0-%d", half-1))
 			c.Must(err)
 			if resp.StatusCode != 202 || resp.Header.Get("Range") != fmt.Sprintf("0-%d", half-1) {
-				t.Fatalf("%s %v %s", resp.Status, resp.Header, body)
+				t.Fatalf("PATCH through the second node = %s %v %s, want 202 with the range of the first half",
+					resp.Status, resp.Header, body)
 			}
 
 			resp, body, err = c.Nodes[2].Do("PUT", resp.Header.Get("Location")+"?digest="+d.String(), data[half:])
 			c.Must(err)
 			if resp.StatusCode != 201 {
-				t.Fatalf("%s %s", resp.Status, body)
+				t.Fatalf("PUT through the third node = %s %s, want 201", resp.Status, body)
 			}
 
-			for range 2 { // and the last request may be repeated
+			for range 2 { // The final request may be repeated.
 				resp, body, err = c.Nodes[1].Do("PUT", location+"?digest="+d.String(), nil)
 				c.Must(err)
 				if resp.StatusCode != 201 {
-					t.Fatalf("%s %s", resp.Status, body)
+					t.Fatalf("repeating the final PUT = %s %s, want 201", resp.Status, body)
 				}
 			}
 		}
@@ -70,8 +71,8 @@ func TestUploadThroughEveryNode(t *testing.T) {
 	})
 }
 
-// A push waits for copies of everything that the manifest names and the repository has: also of foreign layers, and of
-// what a manifest of an unknown type names.
+// A push waits for replicas of every blob that the manifest refers to and the repository has. That includes foreign
+// layers, and the blobs of manifests with an unknown media type.
 func TestOptionalLayersHaveCopies(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
@@ -102,7 +103,7 @@ func TestOptionalLayersHaveCopies(t *testing.T) {
 				}
 			}
 			if copies < 2 {
-				t.Errorf("%s: %d copies after the push", mediaType, copies)
+				t.Errorf("%s: the layer has %d replicas after the push, want at least 2", mediaType, copies)
 			}
 		}
 	})
@@ -110,7 +111,7 @@ func TestOptionalLayersHaveCopies(t *testing.T) {
 
 // A push counts all members of the cluster, also those without a record in the state. Otherwise one copy would be
 // enough for the first pushes to a new cluster.
-func TestMembersWithoutRecordCount(t *testing.T) {
+func TestWriteQuorumCountsMembersWithoutARecord(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.ReplicationRate = 1 << 20
@@ -128,11 +129,12 @@ func TestMembersWithoutRecordCount(t *testing.T) {
 		c.Must(x.Push(img))
 		for d := range img.Blobs {
 			if !c.Nodes[1].Holds(d) && !c.Nodes[2].Holds(d) {
-				t.Errorf("only one node has %s after the push", d)
+				t.Errorf("only one node has %s after the push, want at least 2", d)
 			}
 		}
 
-		// A node without a record copies only what a push waits for. A start records it, and then it copies the rest.
+		// A node without a record fetches only the blobs that a push waits for. A restart recreates its record, and it then
+		// fetches the rest.
 		for _, y := range c.Nodes[1:] {
 			y.Stop()
 			y.Start()
@@ -152,7 +154,7 @@ func TestDeleteIsImmediateEverywhere(t *testing.T) {
 		resp, body, err := c.Nodes[1].Do("DELETE", "/v2/team/app/manifests/"+img.Digest.String(), nil)
 		c.Must(err)
 		if resp.StatusCode != 202 {
-			t.Fatalf("%s %s", resp.Status, body)
+			t.Fatalf("deleting the manifest = %s %s, want 202", resp.Status, body)
 		}
 
 		for _, x := range c.Nodes {
@@ -160,7 +162,7 @@ func TestDeleteIsImmediateEverywhere(t *testing.T) {
 				resp, _, err := x.Do("GET", "/v2/team/app/manifests/"+ref, nil)
 				c.Must(err)
 				if resp.StatusCode != 404 {
-					t.Errorf("%s still answers %s for %s", x.Name, resp.Status, ref)
+					t.Errorf("%s responds with %s for the deleted manifest %s, want 404", x.Name, resp.Status, ref)
 				}
 			}
 		}

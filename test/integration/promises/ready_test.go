@@ -21,7 +21,7 @@ func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
 
 		c.Net.Refuse(x.Name, c.Leader().Name)
 		if err := x.Control().Health(t.Context(), true); err == nil || !strings.Contains(err.Error(), "keep up") {
-			t.Errorf("the probe for pushes returned %v", err)
+			t.Errorf("push readiness probe = %v, want an error that says the node can't keep up", err)
 		}
 		c.Must(x.Control().Health(t.Context(), false))
 
@@ -35,7 +35,7 @@ func TestClientChoosesAWorkingNode(t *testing.T) {
 		c := harness.Start(t, 3)
 		first, second, third := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 
-		// The name has an address for each node. Without a choice, it leads to the first one.
+		// The host name resolves to all three nodes. A client that simply dials the name reaches the first one.
 		nodes := map[string]*harness.Node{"registry.lan": first, "10.0.0.1": first, "10.0.0.2": second, "10.0.0.3": third}
 		status := func() (client.Status, error) {
 			byName := client.New(client.Options{
@@ -56,18 +56,18 @@ func TestClientChoosesAWorkingNode(t *testing.T) {
 		c.Net.Cut(first.Name, third.Name)
 		time.Sleep(10 * time.Second)
 		if s, err := status(); err != nil || !s.Quorum {
-			t.Errorf("with the first node cut off, the quorum is %v: %v", s.Quorum, err)
+			t.Errorf("with the first node cut off, quorum = %v, %v, want true", s.Quorum, err)
 		}
 
 		c.Net.Freeze(first.Name)
 		if s, err := status(); err != nil || !s.Quorum {
-			t.Errorf("with the first node hung, the quorum is %v: %v", s.Quorum, err)
+			t.Errorf("with the first node hung, quorum = %v, %v, want true", s.Quorum, err)
 		}
 
 		second.Kill()
 		time.Sleep(10 * time.Second)
 		if s, err := status(); err != nil || s.Quorum {
-			t.Errorf("with no node ready, the quorum is %v: %v", s.Quorum, err)
+			t.Errorf("with no node ready, quorum = %v, %v, want false and no error", s.Quorum, err)
 		}
 
 		c.Net.Thaw(first.Name)

@@ -14,7 +14,7 @@ import (
 
 // The nodes are restarted one after the other, during pushes and pulls through all of them. After the usual retries of
 // clients no request fails, and nothing is lost.
-func TestRollingRestart(t *testing.T) {
+func TestRollingRestartFailsNoRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		first := harness.NewImage("team/app", "1", 50<<10)
@@ -52,21 +52,21 @@ func TestRollingRestart(t *testing.T) {
 		pulls.Wait()
 
 		if len(images) < 3 {
-			t.Errorf("only %d pushes went through", len(images))
+			t.Errorf("%d pushes succeeded during the restarts, want at least 3", len(images))
 		}
 		c.Whole(append(images, first)...)
 	})
 }
 
 // All nodes get new addresses, as after docker compose down and up. They find each other, and no image is lost.
-func TestAddressesChange(t *testing.T) {
+func TestNodesFindEachOtherAtNewAddresses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		img := harness.NewImage("team/app", "1", 50<<10)
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
 
-		one := c.Leader() // at first only one, while the others run
+		one := c.Leader() // First, only the leader moves while the other nodes keep running.
 		one.Stop()
 		one.Move()
 		one.Start()
@@ -107,6 +107,7 @@ func TestAddressesChange(t *testing.T) {
 	})
 }
 
+// atNewAddress reports whether some node currently has both addresses.
 func atNewAddress(c *harness.Cluster, cluster, api string) bool {
 	for _, x := range c.Nodes {
 		if x.ClusterAddress() == cluster && x.Address() == api {
@@ -118,7 +119,7 @@ func atNewAddress(c *harness.Cluster, cluster, api string) bool {
 
 // After a restart, /readyz?for=restart holds up a rollout until the node has caught up. Without a majority it does so
 // for only a minute, so that the node gets clients for pulls.
-func TestReadyForRestart(t *testing.T) {
+func TestRestartProbeWaitsOneMinuteForAMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		x := c.Nodes[0]

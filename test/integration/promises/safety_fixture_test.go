@@ -12,7 +12,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// slowly makes a node take about a minute to fetch one of the layers that pushLarge pushes.
+// slowly is a flag that makes a node take about a minute to fetch one of the layers that pushLarge pushes.
 const slowly = " --replication-rate=2KiB"
 
 func status(c *harness.Cluster, x *harness.Node) client.Status {
@@ -27,8 +27,8 @@ func status(c *harness.Cluster, x *harness.Node) client.Status {
 func settle(c *harness.Cluster) client.Status {
 	c.T.Helper()
 
-	// A status collects the nodes' counts before its census waits for them to notice the latest uploads, so the first
-	// one after a push may overlook a surplus replica.
+	// A status request reads the nodes' blob counts before it waits for the nodes to notice the latest uploads. The first
+	// status after a push may therefore overlook a surplus replica.
 	s := status(c, c.Nodes[0])
 	c.Within(time.Minute, "the cluster settles", func() bool {
 		s = status(c, c.Nodes[0])
@@ -108,7 +108,7 @@ func wantFinding(c *harness.Cluster, text string) {
 	c.Must(err)
 
 	if !slices.ContainsFunc(findings, func(f client.Finding) bool { return strings.Contains(f.Message, text) }) {
-		c.T.Errorf("no finding says %q: %+v", text, findings)
+		c.T.Errorf("none of the doctor's findings contains %q: %+v", text, findings)
 	}
 }
 
@@ -120,6 +120,7 @@ func remove(c *harness.Cluster, x *harness.Node) error {
 	return client.RemoveNode.Run(c.T.Context(), c.Nodes[0].Control(), client.RemoveRequest{Node: x.Name})
 }
 
+// okToStop reports whether the cluster considers it safe to stop the comma-separated nodes.
 func okToStop(c *harness.Cluster, nodes string) bool {
 	c.T.Helper()
 
@@ -128,6 +129,7 @@ func okToStop(c *harness.Cluster, nodes string) bool {
 	return verdict.OK
 }
 
+// set changes the cluster's replication settings.
 func set(c *harness.Cluster, request client.ReplicationRequest) error {
 	return client.SetReplication.Run(c.T.Context(), c.Nodes[0].Control(), request)
 }

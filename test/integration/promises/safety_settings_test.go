@@ -21,7 +21,7 @@ func TestSetReplicasOnline(t *testing.T) {
 
 		restart(c, "", c.Nodes...)
 		if s := settle(c); s.Replicas != 3 {
-			t.Errorf("a restart with the old flags has changed the replicas to %d", s.Replicas)
+			t.Errorf("replicas after a restart with the old flags = %d, want still 3", s.Replicas)
 		}
 
 		restart(c, "--replicas=1", c.Nodes...)
@@ -68,7 +68,7 @@ func TestSettingsThatCantWorkAreRefused(t *testing.T) {
 
 		c.Must(set(c, client.ReplicationRequest{Replicas: new(4), Force: true}))
 		if s := status(c, c.Nodes[0]); *s.Settings != (client.Replication{Replicas: 4}) || s.MissingNodes != 1 {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("status after forcing 4 replicas = %+v, want that setting and one missing node", s)
 		}
 	})
 }

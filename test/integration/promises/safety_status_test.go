@@ -12,7 +12,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-func TestStatusRightAfterARemoval(t *testing.T) {
+func TestStatusReportsUnderReplicationAfterARemoval(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "", "--capacity=900TiB")
 		first, survivors, lost := c.Nodes[0], c.Nodes[:3], c.Nodes[3]
@@ -25,10 +25,10 @@ func TestStatusRightAfterARemoval(t *testing.T) {
 
 		s := status(c, first)
 		if s.Healthy || !s.UnderReplicated || s.PullsCanFail != 0 || s.LacksLayers {
-			t.Errorf("while layers have one replica, the status is %+v", s)
+			t.Errorf("status while layers have one replica = %+v, want unhealthy and under-replicated, with PullsCanFail 0", s)
 		}
 		if okToStop(c, "n1") && okToStop(c, "n2") && okToStop(c, "n3") {
-			t.Error("a node with the last replica of a layer may be stopped")
+			t.Error("CheckStop allows stopping a node that has the last replica of a layer")
 		}
 
 		wantText(c, first, "/metrics",
@@ -38,15 +38,15 @@ func TestStatusRightAfterARemoval(t *testing.T) {
 
 		restart(c, "--replication-rate=0", survivors...)
 		if s := settle(c); s.PullsCanFail != 1 {
-			t.Errorf("after the repair, the status is %+v", s)
+			t.Errorf("status after the repair = %+v, want pulls to tolerate one failure", s)
 		}
 		wantReplicas(c, images, 2)
 	})
 }
 
-// nearlyFill leaves a node enough free space for manifests, but so little that it leaves layers to other nodes.
+// nearlyFill fills a node's disk so far that it can still store manifests, but other nodes have to store the layers.
 func nearlyFill(x *harness.Node) {
-	const reserve = 272 << 20 // what the logs may take on a disk of this size
+	const reserve = 272 << 20 // the space reserved for logs on a disk of this size
 
 	x.Disk.Resize(10 << 30)
 	x.Disk.Fill(reserve + 50<<20)
@@ -61,24 +61,25 @@ func TestStatusOfAFullSecondSite(t *testing.T) {
 		time.Sleep(15 * time.Second)
 
 		if s := status(c, c.Nodes[0]); s.Healthy || s.Zones[0].PullsSurvive || s.PullsCanFail != 2 {
-			t.Errorf("with all replicas at the main site, the status is %+v", s)
+			t.Errorf("status with all replicas in one zone = %+v, "+
+				"want unhealthy, with pulls surviving two nodes but not the zone", s)
 		}
 
 		second.Disk.Free()
 		if s := settle(c); !s.Zones[0].PullsSurvive {
-			t.Errorf("after the second site has got free space, the status is %+v", s)
+			t.Errorf("status after freeing the second site's disk = %+v, want pulls to survive the loss of the main site", s)
 		}
 	})
 }
 
-func TestSmallDiskIsNoFault(t *testing.T) {
+func TestNearlyFullDiskKeepsTheClusterHealthy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "--capacity=900TiB")
 		nearlyFill(c.Nodes[2])
 		images := push(c, 3, 1000)
 
 		if s := settle(c); s.PullsCanFail != 1 || s.CanFail != 0 {
-			t.Errorf("while only two nodes take layers, the status is %+v", s)
+			t.Errorf("status while only two nodes accept layers = %+v, want PullsCanFail 1 and CanFail 0", s)
 		}
 		wantReplicas(c, images, 2)
 	})
@@ -92,13 +93,13 @@ func TestPushesDontMakeTheStatusFlap(t *testing.T) {
 		for range 15 {
 			pushLarge(c, 1)
 			if s := status(c, c.Nodes[1]); !s.Healthy || s.CanFail != 1 || s.PullsCanFail != 2 {
-				t.Fatalf("right after a push, the status is %+v", s)
+				t.Fatalf("status right after a push = %+v, want healthy with CanFail 1 and PullsCanFail 2", s)
 			}
 		}
 	})
 }
 
-// The grace period of a new upload keeps the cluster healthy, but promises no replica that doesn't exist.
+// During a new upload's grace period, the cluster stays healthy, but its fault tolerance counts only existing replicas.
 func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--write-quorum=1", "", slowly, slowly)
@@ -106,12 +107,12 @@ func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
 		pushLarge(c, 1)
 
 		if s := status(c, c.Nodes[1]); !s.Healthy || s.PullsCanFail != 0 || okToStop(c, "n1") {
-			t.Errorf("right after the push, the status is %+v", s)
+			t.Errorf("status right after the push = %+v, want healthy with PullsCanFail 0, and n1 unsafe to stop", s)
 		}
 
 		time.Sleep(model.UploadGrace)
 		if s := status(c, c.Nodes[1]); s.Healthy {
-			t.Errorf("after the grace period, the status is %+v", s)
+			t.Errorf("status after the grace period = %+v, want unhealthy", s)
 		}
 
 		restart(c, "--replication-rate=0", c.Nodes[1:]...)
@@ -167,7 +168,7 @@ func TestDoctorAgreesThatADiskIsFull(t *testing.T) {
 		c.Nodes[0].Disk.Fill(10 << 20) // 6 MiB above the reserve, which is a quarter of this disk
 
 		if !status(c, c.Nodes[0]).Nodes[0].DiskFull {
-			t.Fatal("the status doesn't call the disk full")
+			t.Fatal("the status doesn't report the disk as full")
 		}
 		wantFinding(c, "the disk is full")
 	})

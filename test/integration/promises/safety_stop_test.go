@@ -19,7 +19,7 @@ func TestSecondDrainIsRefused(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		first := c.Nodes[0]
 		if !okToStop(c, "n2") || !okToStop(c, "n3") || okToStop(c, "n2,n3") {
-			t.Error("exactly one of three nodes should be free to stop")
+			t.Error("CheckStop should allow stopping n2 or n3, but not both")
 		}
 
 		c.Must(drain(c, first, c.Nodes[1]))
@@ -37,7 +37,7 @@ func TestSecondDrainIsRefused(t *testing.T) {
 	})
 }
 
-func TestOneOfThreeOperatorsMayStopANode(t *testing.T) {
+func TestOnlyOneOfThreeConcurrentDrainsIsApproved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 
@@ -98,12 +98,15 @@ func TestLeaveSaysWhatItIsWaitingFor(t *testing.T) {
 			return strings.Contains(status(c, c.Nodes[0]).Nodes[2].WaitingFor, "copy 1 blob (12 MiB); n2 has only")
 		})
 
-		for _, through := range c.Nodes { // the interrupted leave would take a second command's reservation back
+		// A drain must be refused now, because interrupting the leave would undo that drain too.
+		for _, through := range c.Nodes {
 			wantRefusal(t, drain(c, through, leaver), "under way")
 		}
 
 		interrupt()
-		c.Eventually("the reservation ends", func() bool { return !status(c, c.Nodes[0]).Nodes[2].Draining })
+		c.Eventually("the interrupted node is no longer draining", func() bool {
+			return !status(c, c.Nodes[0]).Nodes[2].Draining
+		})
 
 		c.Must(client.LeaveCluster.Run(t.Context(), leaver.Control(), client.LeaveRequest{Force: true}))
 		leaver.Kill()
@@ -159,7 +162,7 @@ func TestRestartProbeWaitsForNoOtherNode(t *testing.T) {
 
 		for _, x := range c.Nodes[2:] {
 			if !isReadyForRestart(x) {
-				t.Errorf("%s isn't ready", x.Name)
+				t.Errorf("the restart probe of %s fails while another node is down, want it to pass", x.Name)
 			}
 		}
 	})
@@ -170,7 +173,7 @@ func TestDrainWithAWriteQuorumOfAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--write-quorum=3", "", "", "")
 		if okToStop(c, "n3") {
-			t.Error("a node may stop although pushes wait for it")
+			t.Error("CheckStop allows stopping a node that the write quorum needs")
 		}
 
 		c.Must(drain(c, c.Nodes[0], c.Nodes[2]))
@@ -179,7 +182,7 @@ func TestDrainWithAWriteQuorumOfAllNodes(t *testing.T) {
 	})
 }
 
-func TestDrainOfADeadNodeEnds(t *testing.T) {
+func TestDrainOfADeadNodeNeedsForce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=1", "--capacity=900TiB", "--capacity=1MB", "--capacity=1MB")
 		dead, through := c.Nodes[0], c.Nodes[1]
@@ -199,7 +202,7 @@ func TestDrainedNodeStandsInForAFullOne(t *testing.T) {
 		c.Nodes[2].Disk.Fill(0)
 
 		if s := status(c, c.Nodes[0]); !s.TakesPushes {
-			t.Fatalf("the status is %+v", s)
+			t.Fatalf("status with one drained and one full node = %+v, want pushes to be accepted", s)
 		}
 		c.Must(c.Nodes[0].Push(harness.NewImage("team/app", "1", 1000)))
 	})

@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// skipToScrubOf waits until the nodes have read the folder of a blob. They read one folder after the other in 30 days,
-// and the clock says which one. So they are stopped for most of that time.
+// skipToScrubOf advances the clock until the background scrub has checked a blob's directory. The scrub visits each
+// directory at a fixed time in a 30-day cycle, so the nodes can be stopped until then.
 func skipToScrubOf(c *harness.Cluster, d digest.Digest) {
 	const month = 30 * 24 * time.Hour
 	const turn = month / store.Folders
@@ -31,8 +31,8 @@ func skipToScrubOf(c *harness.Cluster, d digest.Digest) {
 	time.Sleep(turn)
 }
 
-// A node finds a damaged layer that nobody pulls, and replaces it: when it is asked to look, and by itself.
-func TestScrub(t *testing.T) {
+// Both a manual and a background scrub find and replace a damaged layer that nobody pulls.
+func TestScrubReplacesADamagedLayer(t *testing.T) {
 	t.Parallel()
 	for name, now := range map[string]bool{"now": true, "by itself": false} {
 		bubble.Run(t, name, func(t *testing.T) {
@@ -50,20 +50,20 @@ func TestScrub(t *testing.T) {
 			if now {
 				all, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.ScrubRequest{})
 				if c.Must(err); len(all) != 2 || all[0].Node != c.Nodes[0].Name || all[0].Done+all[1].Done != 0 {
-					t.Errorf("at the beginning, the nodes report %+v", all)
+					t.Errorf("StartScrub = %+v, want both nodes in order, without any progress yet", all)
 				}
 			} else {
 				skipToScrubOf(c, d)
 			}
 
-			c.Eventually("the layer is whole again", func() bool {
+			c.Eventually("the layer is repaired", func() bool {
 				got, err := os.ReadFile(c.Nodes[1].BlobPath(d))
 				return err == nil && string(got) == string(good)
 			})
 
 			nodes, err := client.GetScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 			if c.Must(err); len(nodes) != 2 || nodes[0].Damaged+nodes[1].Damaged != 1 {
-				t.Errorf("the nodes report %+v", nodes)
+				t.Errorf("scrub results = %+v, want two nodes with one damaged blob in total", nodes)
 			}
 
 			if now {
@@ -76,12 +76,12 @@ func TestScrub(t *testing.T) {
 	}
 }
 
-// A restart doesn't end a check that the operator has started, and its end is remembered too.
+// A manual scrub resumes after a restart. Once it has finished, another restart doesn't repeat it.
 func TestScrubGoesOnAfterARestart(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
-		c.Must(x.Push(harness.NewImage("team/app", "1", 4<<20))) // takes 80 ms to check
+		c.Must(x.Push(harness.NewImage("team/app", "1", 4<<20))) // Scrubbing this layer takes 80 ms.
 
 		restart := func() {
 			x.Kill()
@@ -98,7 +98,7 @@ func TestScrubGoesOnAfterARestart(t *testing.T) {
 			restart()
 			nodes, err := client.GetScrub.Do(t.Context(), x.Control(), client.None{})
 			if err != nil || nodes[0].Checked.IsZero() || read != (nodes[0].Files > 0) {
-				t.Errorf("%+v, %v", nodes, err)
+				t.Errorf("scrub status after a restart = %+v, %v, want a finished scrub with (Files > 0) = %t", nodes, err, read)
 			}
 		}
 	})

@@ -53,7 +53,7 @@ func TestDoctorNamesABrokenLink(t *testing.T) {
 			return f.Node == ends[0].Name && f.Level == client.LevelProblem && strings.HasSuffix(f.Message, ends[1].Name)
 		}
 		if !slices.ContainsFunc(findings, namesLink) {
-			t.Errorf("no finding names the link: %+v", findings)
+			t.Errorf("none of the doctor's findings names the broken link: %+v", findings)
 		}
 	})
 }

@@ -21,7 +21,7 @@ import (
 
 // The same requests to the whole API get the same answers from one node, from three nodes through one of them, and from
 // three nodes with a random one for each request.
-func TestAPI(t *testing.T) {
+func TestRegistryAPIBehavesTheSameThroughAnyNode(t *testing.T) {
 	t.Parallel()
 
 	for _, c := range []struct {
@@ -35,12 +35,12 @@ func TestAPI(t *testing.T) {
 			for range 2 {
 				s.round++
 				s.pushInEveryWay()
-				s.refusedUploads()
-				s.mounts()
-				s.manifests()
-				s.lists()
-				s.referrers()
-				s.deletes()
+				s.checkRefusedUploads()
+				s.checkMounts()
+				s.checkManifests()
+				s.checkListings()
+				s.checkReferrers()
+				s.checkDeletes()
 			}
 		})
 	}
@@ -67,7 +67,7 @@ func (s *suite) do(status int, method, path string, body []byte, header ...strin
 		s.Fatal(err)
 	}
 	if resp.StatusCode != status {
-		s.Fatalf("%s: %s %s: %s, want %d: %.300s", x.Name, method, path, resp.Status, status, answer)
+		s.Fatalf("%s: %s %s = %s, want status %d; body: %.300s", x.Name, method, path, resp.Status, status, answer)
 	}
 	if status >= 400 && method != "HEAD" && !strings.Contains(string(answer), `{"errors":[{"code":"`) {
 		s.Fatalf("%s %s: %s without an OCI error: %.300s", method, path, resp.Status, answer)
@@ -75,12 +75,14 @@ func (s *suite) do(status int, method, path string, body []byte, header ...strin
 	return resp.Header, answer
 }
 
+// begin starts an upload, and returns its location.
 func (s *suite) begin(repo string) string {
 	s.Helper()
 	h, _ := s.do(202, "POST", "/v2/"+repo+"/blobs/uploads/", nil)
 	return h.Get("Location")
 }
 
+// blob uploads a blob in a single request, and returns its digest.
 func (s *suite) blob(repo string, data []byte) digest.Digest {
 	s.Helper()
 	d := digest.FromBytes(data)
@@ -88,21 +90,22 @@ func (s *suite) blob(repo string, data []byte) digest.Digest {
 	return d
 }
 
-// holds pulls a blob whole, in part and conditionally.
-func (s *suite) holds(repo string, d digest.Digest, data []byte) {
+// checkBlobServed pulls a blob whole, in part and conditionally.
+func (s *suite) checkBlobServed(repo string, d digest.Digest, data []byte) {
 	s.Helper()
 	path := "/v2/" + repo + "/blobs/" + d.String()
 	h, body := s.do(200, "GET", path, nil)
 	if !bytes.Equal(body, data) || h.Get("Docker-Content-Digest") != d.String() {
-		s.Fatalf("%s: other bytes, digest %s", path, h.Get("Docker-Content-Digest"))
+		s.Fatalf("GET %s: the content or the digest header %q differs from the pushed blob",
+			path, h.Get("Docker-Content-Digest"))
 	}
 	if h, _ := s.do(200, "HEAD", path, nil); h.Get("Content-Length") != fmt.Sprint(len(data)) {
-		s.Errorf("HEAD says %s of %d bytes", h.Get("Content-Length"), len(data))
+		s.Errorf("Content-Length of a blob's HEAD = %s, want %d", h.Get("Content-Length"), len(data))
 	}
 	s.do(304, "GET", path, nil, "If-None-Match", h.Get("ETag"))
 	if len(data) > 10 {
 		if _, part := s.do(206, "GET", path, nil, "Range", "bytes=3-9"); !bytes.Equal(part, data[3:10]) {
-			s.Errorf("a range has other bytes")
+			s.Errorf("bytes 3-9 of the blob = %q, want %q", part, data[3:10])
 		}
 		s.do(416, "GET", path, nil, "Range", fmt.Sprintf("bytes=%d-", len(data)))
 	}
@@ -119,7 +122,7 @@ func (s *suite) pushInEveryWay() {
 			at := s.begin(repo)
 			s.do(202, "PATCH", at, data)
 			s.do(201, "PUT", at+"?digest="+d.String(), nil)
-			s.do(201, "PUT", at+"?digest="+d.String(), nil) // as after a lost answer
+			s.do(201, "PUT", at+"?digest="+d.String(), nil) // A client repeats the request if the response was lost.
 		},
 		func(data []byte, d digest.Digest) {
 			at := s.begin(repo)
@@ -128,7 +131,7 @@ func (s *suite) pushInEveryWay() {
 			s.do(202, "PATCH", at, data[:third], "Content-Range", fmt.Sprintf("0-%d", third-1))
 			s.do(416, "PATCH", at, data[third+5:], "Content-Range", fmt.Sprintf("%d-%d", third+5, len(data)-1))
 			if h, _ := s.do(204, "GET", at, nil); h.Get("Range") != fmt.Sprintf("0-%d", third-1) {
-				s.Errorf("the upload says it has %s", h.Get("Range"))
+				s.Errorf("range of the upload after a refused chunk = %s, want 0-%d", h.Get("Range"), third-1)
 			}
 
 			s.do(202, "PATCH", at, data[third:2*third], "Content-Range", fmt.Sprintf("%d-%d", third, 2*third-1))
@@ -140,13 +143,13 @@ func (s *suite) pushInEveryWay() {
 			own := append([]byte(fmt.Sprint(i, algorithm)), data...)
 			if d := algorithm.FromBytes(own); i > 0 || algorithm == digest.SHA256 {
 				way(own, d)
-				s.holds(repo, d, own)
+				s.checkBlobServed(repo, d, own)
 			}
 		}
 	}
 }
 
-func (s *suite) refusedUploads() {
+func (s *suite) checkRefusedUploads() {
 	repo := s.repo("refused")
 	wrong := digest.FromString("wrong").String()
 	at := s.begin(repo)
@@ -162,7 +165,7 @@ func (s *suite) refusedUploads() {
 	s.do(400, "POST", "/v2/Upper/blobs/uploads/", nil)
 }
 
-func (s *suite) mounts() {
+func (s *suite) checkMounts() {
 	data := []byte("mounted in round " + fmt.Sprint(s.round))
 	from, to := s.repo("from"), s.repo("to")
 	d := s.blob(from, data)
@@ -170,7 +173,7 @@ func (s *suite) mounts() {
 	s.do(404, "HEAD", "/v2/"+to+"/blobs/"+d.String(), nil)
 	s.do(202, "POST", uploads+"&from="+s.repo("elsewhere"), nil)
 	s.do(201, "POST", uploads+"&from="+from, nil)
-	s.holds(to, d, data)
+	s.checkBlobServed(to, d, data)
 }
 
 // image uploads the blobs of an image, and returns its manifest and the manifest's digest.
@@ -189,7 +192,7 @@ func (s *suite) uploadBlobs(repo, note string) image.Manifest {
 	return image.Manifest{Config: config.Descriptor, Layers: image.Descriptors(layer)}
 }
 
-func (s *suite) manifests() {
+func (s *suite) checkManifests() {
 	repo := s.repo("images")
 	path := "/v2/" + repo + "/manifests/"
 	kind := []string{"Content-Type", oci.TypeOCIManifest}
@@ -203,7 +206,8 @@ func (s *suite) manifests() {
 			h, body := s.do(200, "GET", path+ref, nil)
 			if !bytes.Equal(body, m) || h.Get("Docker-Content-Digest") != d.String() ||
 				h.Get("Content-Type") != oci.TypeOCIManifest || h.Get("Warning") != "" {
-				s.Fatalf("%s: %v %s", ref, h, body)
+				s.Fatalf("GET of the manifest %s = %v %s, want the pushed content, digest and media type, without a warning",
+					ref, h, body)
 			}
 			s.do(200, "HEAD", path+ref, nil)
 		}
@@ -218,7 +222,7 @@ func (s *suite) manifests() {
 	s.do(413, "PUT", path+"big", bytes.Repeat([]byte(" "), 5<<20), kind...)
 }
 
-func (s *suite) lists() {
+func (s *suite) checkListings() {
 	repo := s.repo("lists")
 	m, _ := s.image(repo, "")
 
@@ -232,26 +236,26 @@ func (s *suite) lists() {
 	s.do(202, "DELETE", "/v2/"+repo+"/manifests/v3", nil)
 	want = slices.Delete(want, 3, 4)
 
-	if got := s.follow("/v2/"+repo+"/tags/list?n=2", "tags"); !slices.Equal(got, want) {
+	if got := s.readAllPages("/v2/"+repo+"/tags/list?n=2", "tags"); !slices.Equal(got, want) {
 		s.Errorf("tags: %v, want %v", got, want)
 	}
-	if got := s.follow("/v2/_catalog?n=3", "repositories"); !slices.Contains(got, repo) || !slices.IsSorted(got) {
-		s.Errorf("catalog: %v", got)
+	if got := s.readAllPages("/v2/_catalog?n=3", "repositories"); !slices.Contains(got, repo) || !slices.IsSorted(got) {
+		s.Errorf("catalog = %v, want a sorted list that contains %s", got, repo)
 	}
 
 	s.do(404, "GET", "/v2/"+s.repo("none")+"/tags/list", nil)
 	s.do(400, "GET", "/v2/"+repo+"/tags/list?n=-1", nil)
 }
 
-// follow reads a listing page by page.
-func (s *suite) follow(path, field string) (all []string) {
+// readAllPages reads a listing page by page.
+func (s *suite) readAllPages(path, field string) (all []string) {
 	s.Helper()
 	for path != "" {
 		h, body := s.do(200, "GET", path, nil)
 		var list map[string]json.RawMessage
 		var page []string
 		if json.Unmarshal(body, &list) != nil || json.Unmarshal(list[field], &page) != nil {
-			s.Fatalf("%s: %s", path, body)
+			s.Fatalf("GET %s = %s, want a JSON list in the field %q", path, body, field)
 		}
 		all = append(all, page...)
 		path, _, _ = strings.Cut(strings.TrimPrefix(h.Get("Link"), "<"), ">")
@@ -259,13 +263,13 @@ func (s *suite) follow(path, field string) (all []string) {
 	return all
 }
 
-func (s *suite) referrers() {
+func (s *suite) checkReferrers() {
 	repo := s.repo("referrers")
 	m, subject := s.image(repo, "")
 	path := "/v2/" + repo + "/referrers/" + subject.String()
 	s.do(200, "GET", path, nil)
 	var want []string
-	for i := range 3 { // the first one comes before its subject
+	for i := range 3 { // The first referrer is pushed before its subject.
 		artifactType := fmt.Sprint("a/b", i%2)
 		referrer := s.uploadBlobs(repo, artifactType)
 		referrer.ArtifactType = artifactType
@@ -274,7 +278,7 @@ func (s *suite) referrers() {
 
 		h, _ := s.do(201, "PUT", "/v2/"+repo+"/manifests/"+built.Digest.String(), built.Body, "Content-Type", built.MediaType)
 		if h.Get("OCI-Subject") != subject.String() {
-			s.Errorf("OCI-Subject is %q", h.Get("OCI-Subject"))
+			s.Errorf("OCI-Subject header = %q, want %s", h.Get("OCI-Subject"), subject)
 		}
 		want = append(want, built.Digest.String())
 		if i == 0 {
@@ -283,25 +287,25 @@ func (s *suite) referrers() {
 		h, body := s.do(200, "GET", path, nil)
 		for _, d := range want {
 			if !bytes.Contains(body, []byte(d)) {
-				s.Errorf("after %d: no %s in %s", i+1, d, body)
+				s.Errorf("after pushing %d referrers, %s is missing from the list %s", i+1, d, body)
 			}
 		}
 		if h.Get("Content-Type") != oci.TypeOCIIndex {
-			s.Errorf("referrers come as %s", h.Get("Content-Type"))
+			s.Errorf("Content-Type of the referrers list = %s, want an OCI index", h.Get("Content-Type"))
 		}
 	}
 	if _, body := s.do(200, "GET", path+"?artifactType=a/b1", nil); bytes.Count(body, []byte(`"digest"`)) != 1 {
-		s.Errorf("filtered: %s", body)
+		s.Errorf("referrers filtered by artifact type = %s, want exactly one", body)
 	}
 }
 
-func (s *suite) deletes() {
+func (s *suite) checkDeletes() {
 	repo := s.repo("deletes")
 	m, d := s.image(repo, "")
 	layer := digest.FromString("layer of " + repo)
 	at := func(what string, ref any) string { return fmt.Sprintf("/v2/%s/%s/%s", repo, what, ref) }
 
-	for range 2 { // and what was deleted can be pushed again
+	for range 2 { // The second round checks that deleted content can be pushed again.
 		s.image(repo, "")
 		s.do(201, "PUT", at("manifests", "one"), m, "Content-Type", oci.TypeOCIManifest)
 		s.do(201, "PUT", at("manifests", "two"), m, "Content-Type", oci.TypeOCIManifest)

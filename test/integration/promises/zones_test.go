@@ -28,7 +28,7 @@ func TestNodesKnowEachOthersSettings(t *testing.T) {
 				"n3": n.Zone == "" && n.Capacity == 0 && n.NonVoter && n.Up,
 			}
 			if !right[n.Name] {
-				t.Errorf("n1 knows %+v", n)
+				t.Errorf("n1's view of a node = %+v, want it to be up, with the zone, capacity and vote from its flags", n)
 			}
 		}
 	})
@@ -50,7 +50,7 @@ func wantWarnings(c *harness.Cluster, want ...string) {
 	})
 }
 
-func TestStatusOfZones(t *testing.T) {
+func TestStatusMetricsAndDoctorReportZones(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=3 --capacity=10MB",
 			"--zone=c", "--zone=b", "--zone=a", "--zone=office --capacity=0 --voter=false")
@@ -61,7 +61,8 @@ func TestStatusOfZones(t *testing.T) {
 		zone := client.ZoneStatus{Name: "a", Nodes: 1, Capacity: 10e6, PushesSurvive: true, PullsSurvive: true}
 		if !s.TakesPushes || s.CanFail != 1 || s.PullsCanFail != 2 || s.Room <= 0 || s.Zones[0] != zone ||
 			s.Nodes[0].Name != "n3" || !s.Nodes[3].NeverVotes {
-			t.Errorf("without the cache: %+v", s)
+			t.Errorf("status with the cache node down = %+v, want CanFail 1, PullsCanFail 2, free space, and first the zone %+v",
+				s, zone)
 		}
 		metrics, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/metrics", nil)
 		c.Must(err)
@@ -70,14 +71,14 @@ func TestStatusOfZones(t *testing.T) {
 			`pier_zone_failure_tolerated{operation="push",zone="b"} 1`, "pier_cache_bytes 0",
 		} {
 			if !strings.Contains(string(metrics), line+"\n") {
-				t.Errorf("no metric %s", line)
+				t.Errorf("the metrics lack the line %s", line)
 			}
 		}
 		page, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/-/cluster", nil)
 		c.Must(err)
 		for _, text := range []string{"If this zone fails, pushes and pulls keep working.", "non-voter", "loss of 2 of 4"} {
 			if !strings.Contains(string(page), text) {
-				t.Errorf("the page lacks %q", text)
+				t.Errorf("the Cluster page lacks %q", text)
 			}
 		}
 
@@ -100,7 +101,7 @@ func TestStatusOfZones(t *testing.T) {
 		restart(c.Nodes[0], "--zone=c")
 		setReplicas(4)
 		if s := status(c, c.Nodes[0]); !s.TakesPushes || s.Replicas != 3 || s.MissingNodes != 1 {
-			t.Errorf("with too few nodes: %+v", s)
+			t.Errorf("status with too few nodes = %+v, want pushes accepted, 3 replicas and 1 missing node", s)
 		}
 		wantWarnings(c, "capacity", "replicas", "zone", "zones")
 	})
@@ -127,18 +128,20 @@ func imageAtRisk(zone []*harness.Node) harness.Image {
 }
 
 // P21: an acknowledged push survives the loss of any zone, disks included.
-func TestPushSurvivesItsZone(t *testing.T) {
+func TestPushSurvivesTheLossOfItsZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		const slow = " --replication-rate=300kB" // so copies inside zone a would be the first ones
+		// The other zones are slow, so that replicas within zone a would be complete first.
+		const slow = " --replication-rate=300kB"
 		c := harness.StartWithFlags(t, "--replicas=3",
 			"--zone=a", "--zone=a", "--zone=b"+slow, "--zone=b"+slow, "--zone=c"+slow, "--zone=c"+slow)
 		var pushed []harness.Image
 		for zone := range slices.Chunk(c.Nodes, 2) {
 			others := slices.DeleteFunc(slices.Clone(c.Nodes), func(x *harness.Node) bool { return slices.Contains(zone, x) })
-			c.Must(zone[0].Cluster().ReadIndex(t.Context())) // it knows all capacities
+			c.Must(zone[0].Cluster().ReadIndex(t.Context())) // Catch up, so that the node knows the capacities of all nodes.
 			img := imageAtRisk(zone)
 			c.Must(zone[0].PushPatiently(img))
-			for d := range img.Blobs { // a pull might also succeed with bytes that are only in a receiver's buffer now
+			// Check the disks, because a pull could succeed with bytes that are still in a receiver's buffer.
+			for d := range img.Blobs {
 				if !slices.ContainsFunc(others, func(x *harness.Node) bool { return x.Holds(d) }) {
 					t.Fatalf("the push has returned, but only the zone of %s has %s", zone[0].Name, d)
 				}

@@ -36,15 +36,15 @@ func wantAudit(c *harness.Cluster, x *harness.Node, want []string, lostNodes int
 	}
 	for _, change := range want {
 		if n := strings.Count(log.String(), change); n != 1 {
-			c.T.Fatalf("%s has %q %d times in:\n%s", x.Name, change, n, &log)
+			c.T.Fatalf("the audit log on %s has %q %d times, want once:\n%s", x.Name, change, n, &log)
 		}
 	}
 
 	if !slices.IsSortedFunc(lines, func(a, b client.AuditLine) int { return a.Time.Compare(b.Time) }) {
-		c.T.Errorf("the lines are out of order: %+v", lines)
+		c.T.Errorf("the audit log isn't sorted by time: %+v", lines)
 	}
 	if len(page.Gaps) != lostNodes || strings.Count(log.String(), client.ActionNodeLeft) != lostNodes {
-		c.T.Errorf("want %d lost nodes, got %v and:\n%s", lostNodes, page.Gaps, &log)
+		c.T.Errorf("want %d lost nodes in the audit log, got the gaps %v and the entries:\n%s", lostNodes, page.Gaps, &log)
 	}
 }
 

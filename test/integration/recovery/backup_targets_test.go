@@ -47,8 +47,9 @@ func newKey(t testing.TB) (recipient, file string) {
 	return key.Recipient().String(), file
 }
 
-// An encrypted backup can be restored with each of its keys, and with no other. No run mixes in files for other keys.
-func TestEncryptedBackup(t *testing.T) {
+// An encrypted backup can be restored with each of its keys, and with no other. A run with different recipients is
+// refused.
+func TestEncryptedBackupOpensOnlyWithItsKeys(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 0, 1, 64<<10, 200_000)
@@ -64,26 +65,27 @@ func TestEncryptedBackup(t *testing.T) {
 				noProgress)
 			c.Must(err)
 			if p.NewFiles != want {
-				t.Errorf("run %d copied %d files, want %d", i, p.NewFiles, want)
+				t.Errorf("backup run %d copied %d files, want %d", i, p.NewFiles, want)
 			}
 		}
 
 		for _, to := range [][]string{nil, {alice}, {alice, bob, eve}} {
 			_, err := open(c, path, backup.Options{EncryptTo: to}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
 			if err == nil || !strings.Contains(err.Error(), "is encrypted to") {
-				t.Errorf("a run for %q: %v", to, err)
+				t.Errorf("backup for the different recipients %q = %v, want an error that names the existing ones", to, err)
 			}
 		}
 
 		points, err := open(c, path, backup.Options{}).Points(t.Context())
 		if err != nil || len(points) != 2 {
-			t.Fatalf("the backups without a key: %v, %v", points, err)
+			t.Fatalf("listing the backups without a key = %v, %v, want 2 backups", points, err)
 		}
 
 		for _, key := range []string{aliceKey, bobKey} {
 			from := open(c, path, backup.Options{Identity: key})
 			if found, err := from.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
-				t.Errorf("it read %d files: %q, %v", found.Files, found.Faults, err)
+				t.Errorf("Verify = %d files, faults %q, %v, want %d files and no faults",
+					found.Files, found.Faults, err, len(img.Blobs))
 			}
 
 			dir := t.TempDir()
@@ -91,17 +93,17 @@ func TestEncryptedBackup(t *testing.T) {
 				return store.Path(dir, d)
 			}, noProgress)
 			if err != nil || len(lost) > 0 {
-				t.Errorf("the restore lacks %v: %v", lost, err)
+				t.Errorf("blobs missing from the restore = %v, %v, want none", lost, err)
 			}
 
 			for d, want := range img.Blobs {
 				var got bytes.Buffer
 				if err := from.ReadBlob(t.Context(), d, &got); err != nil || !bytes.Equal(got.Bytes(), want) {
-					t.Errorf("read %s: %d bytes, %v", d, got.Len(), err)
+					t.Errorf("ReadBlob(%s) = %d bytes, %v, want the %d pushed bytes", d, got.Len(), err, len(want))
 				}
 			}
 			if err := from.ReadBlob(t.Context(), digest.FromString("absent"), nil); !errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("read an absent blob: %v", err)
+				t.Errorf("ReadBlob of an absent blob = %v, want fs.ErrNotExist", err)
 			}
 		}
 
@@ -109,17 +111,19 @@ func TestEncryptedBackup(t *testing.T) {
 			for _, key := range keys {
 				_, err := open(c, path, backup.Options{Identity: key}).Verify(t.Context())
 				if err == nil || !strings.Contains(err.Error(), "add --identity") {
-					t.Errorf("with the key %q: %v", key, err)
+					t.Errorf("Verify with the wrong key %q = %v, want the advice to add --identity", key, err)
 				}
 			}
 		}
 		wrongKeys("", eveKey)
 
-		for _, damaged := range []string{"", eve} { // the key is enough to read the backups
+		// The key is enough to read the backups, even if the recipients file is damaged.
+		for _, damaged := range []string{"", eve} {
 			c.Must(os.WriteFile(filepath.Join(path, "recipients"), []byte(damaged), 0o600))
 			found, err := open(c, path, backup.Options{Identity: bobKey}).Verify(t.Context())
 			if err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
-				t.Errorf("with the recipients %q, it read %d files: %q, %v", damaged, found.Files, found.Faults, err)
+				t.Errorf("Verify with the recipients file %q = %d files, faults %q, %v, want all files and no faults",
+					damaged, found.Files, found.Faults, err)
 			}
 		}
 
@@ -128,7 +132,7 @@ func TestEncryptedBackup(t *testing.T) {
 	})
 }
 
-// serveS3 runs a server, and makes it the one for S3 in the environment. It returns the server's address.
+// serveS3 starts a server, points AWS_ENDPOINT_URL at it, and returns its address.
 func serveS3(t *testing.T, n *faultnet.Net, h http.Handler) string {
 	t.Helper()
 	lis, err := n.Of("s3").Listen("127.0.0.1:0")
@@ -189,10 +193,11 @@ func TestBackupToABucketOverItsQuota(t *testing.T) {
 
 			_, err := open(c, "s3://backups", backup.Options{}).RunAndExpire(t.Context(), c.Nodes[0].Control(), keep, noProgress)
 			if err == nil || !strings.Contains(err.Error(), "raise the bucket's quota") {
-				t.Errorf("with room for %d files: %v", room, err)
+				t.Errorf("backup with space for %d files = %v, want the advice to raise the quota", room, err)
 			}
 			if after := objects(c, s3, ""); !maps.EqualFunc(before, after, bytes.Equal) {
-				t.Errorf("with room for %d files, %d objects became %d", room, len(before), len(after))
+				t.Errorf("a failed backup with space for %d files changed the bucket: %d objects before, %d after",
+					room, len(before), len(after))
 			}
 		}
 	})
@@ -212,9 +217,9 @@ func objects(c *harness.Cluster, s3 *minio.Client, prefix string) map[string][]b
 	return out
 }
 
-// A backup to S3 that was interrupted goes on where it was. The next one repairs a flipped bit and a missing object.
-// Then a new cluster can be made from it.
-func TestBackupToS3(t *testing.T) {
+// An interrupted backup to S3 resumes where it stopped. The next backup repairs a flipped bit and a missing object, and
+// a new cluster can be restored from it.
+func TestBackupToS3ResumesRepairsAndRestores(t *testing.T) {
 	for _, encrypted := range []bool{false, true} {
 		bubble.Serial(t, func(t *testing.T) {
 			t.Log("encrypted:", encrypted)
@@ -236,9 +241,9 @@ func TestBackupToS3(t *testing.T) {
 			copied := objects(c, s3, folder+"/blobs/")
 			p, err := saved.Run(t.Context(), x.Control(), noProgress)
 			c.Must(err)
-			// the server may still store one after the interruption
+			// The sum may be lower, because the server can still store a file after the interruption.
 			if len(copied) == 0 || len(copied)+p.NewFiles > len(img.Blobs) {
-				t.Errorf("of %d files, it copied %d before an interruption and %d after it",
+				t.Errorf("of %d files, %d were copied before the interruption and %d after; want some before, and none twice",
 					len(img.Blobs), len(copied), p.NewFiles)
 			}
 			all := objects(c, s3, folder+"/")
@@ -259,22 +264,23 @@ func TestBackupToS3(t *testing.T) {
 			c.Must(err)
 			c.Must(s3.RemoveObject(t.Context(), "backups", names[1], minio.RemoveObjectOptions{}))
 			if found, err := saved.Verify(t.Context()); err != nil || len(found.Faults) != 2 {
-				t.Errorf("with two faults: %q, %v", found.Faults, err)
+				t.Errorf("Verify with a damaged and a missing object = %q, %v, want 2 faults", found.Faults, err)
 			}
 			p, err = saved.Run(t.Context(), x.Control(), noProgress)
 			c.Must(err)
 			if p.NewFiles != 2 {
-				t.Errorf("the next backup copied %d files", p.NewFiles)
+				t.Errorf("the backup after the damage copied %d files, want 2", p.NewFiles)
 			}
 			keep, err := backup.ParseKeep("1m")
 			c.Must(err)
 			c.Must(saved.Expire(t.Context(), keep, p.Cluster))
 			if found, err := saved.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
-				t.Errorf("after the next backup: %d files, %q, %v", found.Files, found.Faults, err)
+				t.Errorf("Verify after the repair = %d files, faults %q, %v, want all files and no faults",
+					found.Files, found.Faults, err)
 			}
 			if points, err := saved.Points(t.Context()); err != nil || len(points) != 1 ||
 				len(objects(c, s3, folder+"/")) > len(all) {
-				t.Errorf("the points are %v, %v, and the objects %v",
+				t.Errorf("backups after expiry = %v, %v, with the objects %v; want one backup and no extra objects",
 					points, err, slices.Collect(maps.Keys(objects(c, s3, folder+"/"))))
 			}
 
@@ -283,7 +289,7 @@ func TestBackupToS3(t *testing.T) {
 			c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
 				lost, err := saved.Restore(t.Context(), p, state, blob, noProgress)
 				if len(lost) > 0 {
-					t.Errorf("it lacks %v", lost)
+					t.Errorf("blobs missing from the restore = %v, want none", lost)
 				}
 				return err
 			}))

@@ -20,6 +20,7 @@ import (
 
 func noProgress(int64, int64) {}
 
+// open opens a backup target over the cluster's network.
 func open(c *harness.Cluster, target string, o backup.Options) *backup.Target {
 	o.Dial = c.DialContext
 	t, err := backup.Open(target, o)
@@ -56,14 +57,14 @@ func TestBackupAndRestore(t *testing.T) {
 		p, err := dir.Run(t.Context(), c.Nodes[2].Control(), noProgress)
 		c.Must(err)
 		if p.NewBytes < 50_000 || p.NewBytes > 100_000 {
-			t.Errorf("the second backup copied %d bytes", p.NewBytes)
+			t.Errorf("the second backup copied %d bytes, want between 50,000 and 100,000", p.NewBytes)
 		}
 		stop()
 		pushing.Wait()
 		found, err := dir.Verify(t.Context())
 		c.Must(err)
 		if len(found.Faults) > 0 {
-			t.Errorf("faults: %v", found.Faults)
+			t.Errorf("faults in the backup = %v, want none", found.Faults)
 		}
 
 		for _, x := range c.Nodes {
@@ -82,9 +83,9 @@ func TestBackupAndRestore(t *testing.T) {
 	})
 }
 
-// Verify finds a flipped bit and a missing file. A restore leaves these layers out and reports them. The next backup
-// repairs them from the cluster. Old backups go, and the last one stays whole, also if its blobs are on another disk.
-func TestBackupDamage(t *testing.T) {
+// Verify finds a flipped bit and a missing file. A restore leaves these layers out and reports them, and the next
+// backup repairs them. Expiring old backups leaves the newest intact, even if its blobs are behind a symbolic link.
+func TestDamagedBackupIsReportedAndRepaired(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 1000, 2000)
@@ -95,7 +96,8 @@ func TestBackupDamage(t *testing.T) {
 		dir := open(c, path, backup.Options{})
 		p, err := dir.Run(t.Context(), c.Nodes[0].Control(), func(int64, int64) {
 			if found, err := filepath.Glob(filepath.Join(path, "*/state.db")); err != nil || len(found) > 0 {
-				t.Errorf("whoever can write to the backup can replace %v by a link: %v", found, err)
+				t.Errorf("temporary state files in the target = %v, %v, want none, since others could replace them with links",
+					found, err)
 			}
 		})
 		c.Must(err)
@@ -116,29 +118,30 @@ func TestBackupDamage(t *testing.T) {
 			return store.Path(restored, d)
 		}, noProgress)
 		if err != nil || len(lost) != 2 {
-			t.Errorf("the restore lacks %v: %v", lost, err)
+			t.Errorf("blobs missing from the restore = %v, %v, want the 2 damaged ones", lost, err)
 		}
 		if left, err := filepath.Glob(filepath.Join(restored, "blobs/*/*/*")); err != nil || len(left) != len(img.Blobs)-2 {
-			t.Errorf("it restored %v: %v", left, err)
+			t.Errorf("restored blobs = %v, %v, want all but the 2 damaged ones", left, err)
 		}
 
 		found, err := dir.Verify(t.Context())
 		c.Must(err)
 		if len(found.Faults) != 2 || found.Files != 4 {
-			t.Errorf("it read %d files and found %q", found.Files, found.Faults)
+			t.Errorf("Verify read %d files and found the faults %q, want 4 files and 2 faults", found.Files, found.Faults)
 		}
 
 		p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
 		c.Must(err)
 		if p.NewFiles != 2 {
-			t.Errorf("the next backup copied %d files", p.NewFiles)
+			t.Errorf("the backup after the damage copied %d files, want 2", p.NewFiles)
 		}
 
 		keep, err := backup.ParseKeep("1m")
 		c.Must(err)
 		c.Must(dir.Expire(t.Context(), keep, p.Cluster))
 		if found, err = dir.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != 4 {
-			t.Errorf("after the next backup: %v, %d files, %q", err, found.Files, found.Faults)
+			t.Errorf("Verify after the repair = %v, %d files, faults %q, want 4 files and no faults",
+				err, found.Files, found.Faults)
 		}
 
 		p, err = dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
@@ -146,7 +149,7 @@ func TestBackupDamage(t *testing.T) {
 		folder := "points/" + p.Time.Format("2006-01-02T150405Z")
 		c.Must(os.WriteFile(filepath.Join(path, folder, "blobs.zst"), []byte("damaged"), 0o600))
 		if err := dir.Expire(t.Context(), keep, p.Cluster); err == nil || !strings.Contains(err.Error(), "delete "+folder) {
-			t.Errorf("with a damaged list: %v", err)
+			t.Errorf("Expire with a damaged blob list = %v, want the advice to delete that backup", err)
 		}
 
 		c.Must(os.RemoveAll(filepath.Join(path, folder)))
@@ -155,7 +158,7 @@ func TestBackupDamage(t *testing.T) {
 }
 
 // A backup from a day when the clock was wrong doesn't spoil the dates of all later ones.
-func TestBackupFromTheFuture(t *testing.T) {
+func TestBackupDatedInTheFutureIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		path := t.TempDir()
@@ -167,11 +170,12 @@ func TestBackupFromTheFuture(t *testing.T) {
 		c.Must(err)
 		future := filepath.Join(path, "points", "2999"+filepath.Base(points[0])[4:])
 		c.Must(os.Rename(points[0], future))
-		c.Must(os.WriteFile(filepath.Join(future, "summary.json"), nil, 0o600)) // so its time is that of its name
+		// Without a summary, the backup's time comes from its directory name.
+		c.Must(os.WriteFile(filepath.Join(future, "summary.json"), nil, 0o600))
 
 		if _, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress); err == nil ||
 			!strings.Contains(err.Error(), filepath.Base(future)) {
-			t.Fatalf("after a backup from the future: %v", err)
+			t.Fatalf("backup after one that is dated in the future = %v, want an error that names it", err)
 		}
 
 		c.Must(os.RemoveAll(future))
@@ -180,8 +184,8 @@ func TestBackupFromTheFuture(t *testing.T) {
 	})
 }
 
-// Two clusters that use one target by mistake don't remove each other's backups. Each has its own rule.
-func TestBackupsOfTwoClusters(t *testing.T) {
+// Two clusters that share a target by mistake don't remove each other's backups. Each has its own retention rule.
+func TestClustersDoNotExpireEachOthersBackups(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		c.StartAlone()
@@ -208,16 +212,16 @@ func TestBackupsOfTwoClusters(t *testing.T) {
 		points, err := target.Points(t.Context())
 		c.Must(err)
 		if len(points) != 3 || points[0].Cluster != points[1].Cluster || points[1].Cluster == points[2].Cluster {
-			t.Errorf("the target has %+v", points)
+			t.Errorf("backups = %+v, want two of the first cluster and one of the second", points)
 		}
 		if found, err := target.Verify(t.Context()); err != nil || len(found.Faults) > 0 {
-			t.Errorf("they have %q, %v", found.Faults, err)
+			t.Errorf("faults in the shared target = %q, %v, want none", found.Faults, err)
 		}
 	})
 }
 
 // A layer that no node has doesn't keep the others out of the backup. It is reported if an image needs it.
-func TestBackupWithoutALayer(t *testing.T) {
+func TestBackupReportsALostLayerAndSavesTheRest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000)
@@ -235,13 +239,13 @@ func TestBackupWithoutALayer(t *testing.T) {
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
 		if len(p.Missing) != 1 || p.Missing[0] != lost {
-			t.Errorf("it lacks %v, not %v", p.Missing, lost)
+			t.Errorf("blobs missing from the backup = %v, want only %v", p.Missing, lost)
 		}
 		if found, err := dir.Verify(t.Context()); err != nil || found.Files != len(img.Blobs) || len(found.Faults) != 1 {
-			t.Errorf("the backup has %+v, %v", found, err)
+			t.Errorf("Verify = %+v, %v, want %d files and one fault", found, err, len(img.Blobs))
 		}
 
-		c.Must(x.Push(img)) // else the test waits at its end until the node drops what is lost
+		c.Must(x.Push(img)) // Push the lost blobs again, or the final checks would wait until the node gives up on them.
 		c.Must(x.PushBlob("team/app", digest.FromBytes(unfinished), unfinished))
 	})
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // An operator moves the blobs of a node to another directory, and back. Each mistake on the way is refused.
-func TestBlobDir(t *testing.T) {
+func TestBlobDirectoryCanBeMovedAndMistakesAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		large, setting := filepath.Join(t.TempDir(), "large"), ""
 		c := harness.StartConfigured(t, 1, func(_ *harness.Node, cfg *config.Config) { cfg.BlobDir = setting })
@@ -29,7 +29,7 @@ func TestBlobDir(t *testing.T) {
 		refused := func(dataDir, blobDir, want string) {
 			t.Helper()
 			if _, err := datadir.ClaimBlobDir(dataDir, blobDir); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %q", err, want)
+				t.Errorf("ClaimBlobDir = %v, want an error with %q", err, want)
 			}
 		}
 		refused(x.Dir, large, "move its folders")
@@ -43,7 +43,7 @@ func TestBlobDir(t *testing.T) {
 		c.Must(x.Push(img))
 		c.Must(x.Pull(old))
 
-		// The probe doesn't make the folders again on the disk below the mount point.
+		// While the disk is unmounted, the disk probe must not recreate the directories in the empty mount point.
 		c.Must(os.Rename(large, large+".unmounted"))
 		c.Must(os.Mkdir(large, 0o700))
 		time.Sleep(time.Minute)
@@ -52,15 +52,16 @@ func TestBlobDir(t *testing.T) {
 		c.Must(os.Rename(large+".unmounted", large))
 		x.Stop()
 		if _, err := os.Stat(store.Path(large, img.AnyBlob())); err != nil || store.HasBlobs(x.Dir) {
-			t.Errorf("the new blob isn't in the blob directory alone: %v", err)
+			t.Errorf("want the new blob in the blob directory (stat error: %v), and no blobs in the data directory", err)
 		}
 		found, err := doctor.Fsck(t.Context(), x.Dir, func(_, _ int64, _ string) {})
 		if last := found[len(found)-1]; err != nil || last.Level != client.LevelOK || !strings.HasPrefix(last.Message, "4 ") {
-			t.Errorf("fsck: %+v, %v", found, err)
+			t.Errorf("Fsck = %+v, %v, want it to end with 4 intact blobs", found, err)
 		}
 
 		refused(x.Dir, "", "start it with --blob-dir "+large)
-		refused(t.TempDir(), large, "belongs to another data directory") // its empty state would remove all blobs
+		// A node with an empty state would delete all the blobs as garbage.
+		refused(t.TempDir(), large, "belongs to another data directory")
 		c.Must(os.Rename(large, large+".unmounted"))
 		refused(x.Dir, large, "mount its disk")
 

@@ -30,8 +30,8 @@ func startWithSource(t *testing.T, n *faultnet.Net, target, identity string) *ha
 	}})
 }
 
-// Every copy of an image's layers is lost. The image can be pulled from each node again, and each has its copies again.
-func TestBlobSourceHeals(t *testing.T) {
+// All replicas of an image's layers are lost. Each node fetches them from the backup, and serves the image again.
+func TestLostLayersAreFetchedFromTheBlobSource(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		n := faultnet.New()
 		startS3(t, n)

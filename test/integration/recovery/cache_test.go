@@ -9,7 +9,7 @@ import (
 )
 
 // The only voter has lost its state, and a cache that never votes has the other copy of it.
-func TestRecoverOnACache(t *testing.T) {
+func TestClusterCanBeRecoveredFromACacheNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "--capacity=0 --voter=false")
 		storing, cache := c.Nodes[0], c.Nodes[1]
@@ -20,11 +20,11 @@ func TestRecoverOnACache(t *testing.T) {
 		storing.Kill()
 		cache.Kill()
 		if s, err := repair.Recover(cache.Dir, false); err != nil || !s.Cache || !s.NonVoter || s.Tags != 1 {
-			t.Fatalf("recovered %+v: %v", s, err)
+			t.Fatalf("Recover = %+v, %v, want a non-voting cache node with one tag", s, err)
 		}
 
 		if cache.TryStart() == nil {
-			t.Fatal("it started alone, though it may neither vote nor store")
+			t.Fatal("the recovered cache node started alone, although it may neither vote nor store blobs")
 		}
 
 		c.Must(repair.Rejoin(storing.Dir))

@@ -16,7 +16,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// Pier has run once in the template of three machines, which then get the setting join.
+// Three machines are cloned from a template in which Pier has already run once. They then start with --join.
 func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		template := harness.Start(t, 1).Nodes[0]
@@ -32,7 +32,7 @@ func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
 		for _, x := range c.Nodes {
 			x.Start()
 		}
-		template.Start() // without join, it stays what it was
+		template.Start() // Without --join, the template keeps its identity.
 		c.WaitReady()
 
 		img := harness.NewImage("team/app", "1", 1000)
@@ -41,13 +41,14 @@ func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
 
 		for _, x := range c.Nodes {
 			if template.ID() != founder || x.ID() == founder || x.LiveMembers() != 3 {
-				t.Errorf("%s has the ID %s and %d members", x.Name, x.ID(), x.LiveMembers())
+				t.Errorf("%s has the ID %s and %d members, want 3 members and a new ID; the template has %s, want %s",
+					x.Name, x.ID(), x.LiveMembers(), template.ID(), founder)
 			}
 		}
 	})
 }
 
-// A founder refuses the setting join if it has something to lose, even if that is only in its Raft log.
+// A node that has founded its own cluster refuses --join if it would lose data, even data that is only in its Raft log.
 func TestFounderWithDataRefusesToJoin(t *testing.T) {
 	t.Parallel()
 
@@ -78,12 +79,12 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 				if err == nil {
 					n.Close()
 				}
-				t.Fatalf("with join: %v", err)
+				t.Fatalf("starting with --join = %v, want ErrFoundedAlone", err)
 			}
 
 			x.Start()
 			if c.WaitReady(); x.ID() != id {
-				t.Error("without join, it is another node")
+				t.Error("the node's ID changed after a restart without --join")
 			}
 		})
 	}
@@ -97,14 +98,17 @@ func TestCloneJoinsByInvite(t *testing.T) {
 		first.Stop()
 		clone.Stop()
 		clone.RestoreDisk(first.SaveDisk())
-		clone.Start() // its files look copied, so it would stop if the original ran
+		// The clone starts first, because it notices that it was copied, and would stop if the original were running.
+		clone.Start()
 		c.WaitReady()
 		first.Start()
 		c.WaitReady()
 		invite, err := client.CreateInvite.Do(t.Context(), first.Control(), client.InviteRequest{})
 		c.Must(err)
 		c.Must(clone.Join(client.JoinRequest{Token: invite.Token}))
-		c.Eventually("they are one cluster", func() bool { return first.LiveMembers() == 2 && clone.LiveMembers() == 2 })
+		c.Eventually("the original and the clone form one cluster", func() bool {
+			return first.LiveMembers() == 2 && clone.LiveMembers() == 2
+		})
 	})
 }
 
@@ -117,7 +121,7 @@ func faults(c *harness.Cluster, x *harness.Node) []client.Finding {
 }
 
 // A node that is in no cluster isn't told to recover one, or to remove other nodes.
-func TestDoctorOutsideTheCluster(t *testing.T) {
+func TestDoctorAdvisesNodesThatAreNotMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		x := c.Follower()
@@ -126,7 +130,7 @@ func TestDoctorOutsideTheCluster(t *testing.T) {
 		c.Must(err)
 		time.Sleep(5 * time.Second)
 		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "pier cluster rejoin") {
-			t.Errorf("on a removed node: %+v", all)
+			t.Errorf("findings on a removed node = %+v, want only the advice to rejoin", all)
 		}
 
 		for _, y := range c.Nodes {
@@ -140,12 +144,12 @@ func TestDoctorOutsideTheCluster(t *testing.T) {
 		x.Start()
 		time.Sleep(5 * time.Second)
 		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "no answer from") {
-			t.Errorf("on a node that waits for others: %+v", all)
+			t.Errorf("findings on a node that waits for its peers = %+v, want only one about the unreachable peers", all)
 		}
 
 		_, err = client.AddUser.Do(t.Context(), x.Control(), client.UserRequest{Name: "ann", Password: "correct horse"})
 		if err == nil || !strings.Contains(err.Error(), "no answer from") {
-			t.Errorf("a change on a node that waits for others: %v", err)
+			t.Errorf("AddUser on a node that waits for its peers = %v, want an error about the unreachable peers", err)
 		}
 
 		for _, y := range c.Others(x) {
@@ -180,7 +184,7 @@ func TestDoctorFindsSettingsWithoutEffect(t *testing.T) {
 			"3 nodes vote", "the node was started with --replicas 2", "the setting max-voters is 1",
 		} {
 			if !strings.Contains(messages, x.Name+": "+want) {
-				t.Errorf("no %q in\n%s", want, messages)
+				t.Errorf("the doctor's findings lack %q:\n%s", want, messages)
 			}
 		}
 	})

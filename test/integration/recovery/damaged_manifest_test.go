@@ -15,7 +15,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// The only node of a registry gets a damaged manifest back from a new push and from a backup.
+// On a single node, a damaged manifest is repaired by pushing the image again, or by restoring it from a backup.
 func TestAPushReplacesADamagedManifest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -32,12 +32,12 @@ func TestAPushReplacesADamagedManifest(t *testing.T) {
 		} {
 			x.DamageManifest(img)
 			if err := x.Pull(img); err == nil {
-				t.Fatalf("%s: the manifest isn't damaged", name)
+				t.Fatalf("before the %s, pulling the damaged manifest succeeded, want an error", name)
 			}
 
 			c.Must(push())
 			if err := x.Pull(img); err != nil {
-				t.Errorf("after a %s: %v", name, err)
+				t.Errorf("pull after the %s = %v, want the manifest to be repaired", name, err)
 			}
 		}
 	})
@@ -53,19 +53,19 @@ func TestScrubReplacesADamagedManifest(t *testing.T) {
 		x := c.Nodes[1]
 		x.DamageManifest(img)
 		if _, err := x.State().Manifest("team/app", img.Digest); err == nil {
-			t.Fatal("the manifest isn't damaged")
+			t.Fatal("reading the damaged manifest succeeded, want an error")
 		}
 		_, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.ScrubRequest{})
 		c.Must(err)
-		c.Eventually("the manifest is whole again", func() bool {
+		c.Eventually("the manifest is repaired", func() bool {
 			_, err := x.State().Manifest("team/app", img.Digest)
 			return err == nil
 		})
 	})
 }
 
-// A backup gets a damaged manifest from another node. If no node has it, the backup and its restores report the image,
-// and have all others.
+// A backup fetches an intact copy of a damaged manifest from another node. If there is none, the backup and its
+// restores report that image as lost, and still contain all other images.
 func TestBackupWithADamagedManifest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, nodes := range []int{1, 2} {
@@ -99,15 +99,16 @@ func TestBackupWithADamagedManifest(t *testing.T) {
 			}
 			r, err := saved.RestoreRepositories(t.Context(), p, "team/**", "", x.Control(), noProgress)
 			if err != nil || len(r.Lost) != len(missing) || r.Repositories != 2 {
-				t.Errorf("%d nodes: restored %+v, %v", nodes, r, err)
+				t.Errorf("%d nodes: RestoreRepositories = %+v, %v, want 2 repositories and %d lost images",
+					nodes, r, err, len(missing))
 			}
 			c.Must(x.Pull(good))
 		}
 	})
 }
 
-// If no node has a manifest any more, an earlier backup in the same directory does.
-func TestBackupWithAManifestOfAnEarlierOne(t *testing.T) {
+// If no node has an intact copy of a manifest, the backup takes it from an earlier backup in the same directory.
+func TestBackupTakesADamagedManifestFromAnEarlierBackup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		img, dir := harness.NewImage("team/a", "1", 1000), t.TempDir()
@@ -115,7 +116,7 @@ func TestBackupWithAManifestOfAnEarlierOne(t *testing.T) {
 		save(c, dir)
 		c.Nodes[0].DamageManifest(img)
 		if _, p := save(c, dir); len(p.Missing) > 0 {
-			t.Errorf("the backup lacks %v", p.Missing)
+			t.Errorf("digests missing from the second backup = %v, want none", p.Missing)
 		}
 	})
 }
@@ -143,7 +144,7 @@ func TestRestoreOfADamagedManifest(t *testing.T) {
 			return client.SetTags.Run(t.Context(), x.Control(), request)
 		}
 		if err := restore(bad); err == nil || !strings.Contains(err.Error(), "through another node") {
-			t.Fatalf("through the node with the damaged copy: %v", err)
+			t.Fatalf("restoring through the node with the damaged copy = %v, want the advice to use another node", err)
 		}
 
 		c.Eventually("the other node restores the image", func() bool { return restore(good) == nil })

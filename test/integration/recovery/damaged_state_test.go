@@ -114,10 +114,12 @@ func wantStatusProblem(c *harness.Cluster, x *harness.Node, text string) {
 	}
 }
 
+// damageReports returns how often a node has logged damage to its state.
 func damageReports(x *harness.Node) int {
 	return x.Logged(logStateDamaged) + x.Logged(logManifestDamaged)
 }
 
+// flipCount returns the number of random bit flips that a test tries.
 func flipCount() int {
 	if long.Enabled() {
 		return 200
@@ -177,7 +179,7 @@ func TestSingleNodeNoticesEveryFlippedBit(t *testing.T) {
 	})
 }
 
-// Whatever would spread or hide the damage must find it first, even if it has only just happened.
+// Every operation that could spread or hide damage to the state must detect it first, however recent it is.
 func TestDamagedLeaderDoesNoHarm(t *testing.T) {
 	actions := map[string]func(*harness.Cluster, *harness.Node) error{
 		"retention": func(c *harness.Cluster, x *harness.Node) error {
@@ -196,7 +198,7 @@ func TestDamagedLeaderDoesNoHarm(t *testing.T) {
 
 			_, err = x.Blobs().Collect(c.T.Context())
 			if !maps.Equal(x.Files(), before) {
-				c.T.Error("the node has removed a blob")
+				c.T.Error("the node removed a blob although its state is damaged")
 			}
 			return err
 		},
@@ -252,7 +254,7 @@ func TestMajorityOutvotesABusyLeader(t *testing.T) {
 		c.Quiesce()
 		c.Must(leader.State().PauseWebhooks())
 
-		c.Eventually("the leader finds that it differs", func() bool {
+		c.Eventually("the leader notices that its state differs", func() bool {
 			c.Must(other.PushPatiently(harness.NewImage("busy", "latest", 10)))
 			return leader.Logged(logStateDamaged) > 0
 		})
@@ -273,7 +275,7 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		intact, differing, absent := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 
-		// An unreachable node alone is no disagreement.
+		// An unreachable node doesn't count as disagreeing about the state.
 		absent.Stop()
 		waitForAgreement(c, intact)
 
@@ -312,8 +314,8 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 	})
 }
 
-// The leader can still confirm reads with the outvoted node's help, so only the comparison keeps it from sending a
-// state that no second node vouches for any more.
+// A diverged state is replaced only by one that a majority agrees on. With the third node down, the leader still has a
+// Raft quorum, so only the comparison of checksums stops it from sending its unconfirmed state.
 func TestStateThatDiffersIsReplacedOnlyByAMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := startPopulated(t, 3)
@@ -324,7 +326,7 @@ func TestStateThatDiffersIsReplacedOnlyByAMajority(t *testing.T) {
 		c.Must(c.Leader().Push(harness.NewImage("app", "later", 100)))
 		for deadline := time.Now().Add(time.Minute); differing.State().Damage() == nil; time.Sleep(time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatal("the node that differs isn't outvoted")
+				t.Fatal("the diverged node didn't mark its state as damaged within a minute")
 			}
 		}
 
@@ -410,7 +412,7 @@ func TestRepairedNodeDropsItsUncommittedEntries(t *testing.T) {
 		}
 		c.WaitReady()
 
-		// An earlier start ended right after it had replaced the file.
+		// Simulate a start that crashed right after it had replaced the state file.
 		snapshot, err := c.Leader().State().OpenSnapshot()
 		c.Must(err)
 		c.Must(fsm.StageRepair(leader.StatePath(), snapshot))

@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/statefile"
 )
 
-func TestForcedRecovery(t *testing.T) {
+func TestForcedRecoveryAcceptsADamagedButConsistentState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		img := harness.NewImage("app", "release", 100)

@@ -19,7 +19,7 @@ import (
 
 // fsck reports each kind of damage to a stopped node's files, and nothing about a healthy node. If it advises to
 // recover the node, that repairs the damage.
-func TestFsck(t *testing.T) {
+func TestFsckReportsEachKindOfDamage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 1, func(x *harness.Node, cfg *config.Config) {
 			cfg.ClusterSecretFile = ""
@@ -83,17 +83,17 @@ func TestFsck(t *testing.T) {
 			c.Must(os.CopyFS(dir, os.DirFS(x.Dir)))
 			c.Must(test.damage(dir))
 
-			found := check(t, test.name, dir)
+			found := runFsck(t, test.name, dir)
 			reported := false
 			for _, f := range found {
 				if f.Level != client.LevelOK && (f.Check != test.check || f.Level != test.level) {
-					t.Errorf("%s: %+v", test.name, f)
+					t.Errorf("%s: fsck reported %+v, want only the check %q at level %q", test.name, f, test.check, test.level)
 				}
 				reported = reported || f.Level != client.LevelOK
 			}
 
 			if reported != (test.check != "") {
-				t.Errorf("%s: %+v", test.name, found)
+				t.Errorf("%s: fsck findings = %+v, want damage reported: %t", test.name, found, test.check != "")
 			}
 
 			if slices.ContainsFunc(found, func(f client.Finding) bool { return strings.Contains(f.Remedy, "cluster recover") }) {
@@ -126,23 +126,24 @@ func flip(name string, at float64) func(dir string) error {
 	}
 }
 
-// wantRepaired recovers a node, and wants fsck to find nothing then.
+// wantRepaired recovers a node, and checks that fsck then finds no damage.
 func wantRepaired(t *testing.T, name, dir string) {
 	t.Helper()
 	if _, err := repair.Recover(dir, false); err != nil {
-		t.Errorf("%s: the advice fails: %v", name, err)
+		t.Errorf("%s: the recovery that fsck advises failed: %v", name, err)
 	}
-	found := check(t, name, dir)
+	found := runFsck(t, name, dir)
 	if slices.ContainsFunc(found, func(f client.Finding) bool { return f.Level != client.LevelOK }) {
-		t.Errorf("%s: after the recovery: %+v", name, found)
+		t.Errorf("%s: fsck findings after the recovery = %+v, want no damage", name, found)
 	}
 }
 
-func check(t *testing.T, name, dir string) []client.Finding {
+// runFsck returns the findings of fsck for a data directory.
+func runFsck(t *testing.T, name, dir string) []client.Finding {
 	t.Helper()
 	found, err := doctor.Fsck(t.Context(), dir, func(_, _ int64, _ string) {})
 	if err != nil {
-		t.Errorf("%s: %v", name, err)
+		t.Errorf("%s: fsck failed: %v", name, err)
 	}
 	return found
 }

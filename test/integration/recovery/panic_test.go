@@ -19,7 +19,7 @@ func wantProbe(c *harness.Cluster, x *harness.Node, path string, status int) {
 	c.Must(err)
 }
 
-// wantOnlyPulls checks that a node serves an image with a warning, leads nobody, and blames no disk.
+// wantOnlyPulls checks that a halted node serves an image with a warning, isn't the leader, and reports no damage.
 func wantOnlyPulls(t *testing.T, c *harness.Cluster, x *harness.Node, img harness.Image) {
 	t.Helper()
 
@@ -33,7 +33,7 @@ func wantOnlyPulls(t *testing.T, c *harness.Cluster, x *harness.Node, img harnes
 	}
 }
 
-func TestCommandPanicsOnTheLeader(t *testing.T) {
+func TestCommandThatPanicsOnTheLeaderHaltsOnlyThatNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		halted, other := c.Leader(), c.Follower()
@@ -66,7 +66,7 @@ func TestCommandPanicsOnTheLeader(t *testing.T) {
 	})
 }
 
-func TestCommandPanicsEverywhere(t *testing.T) {
+func TestClusterRecoversFromACommandThatPanicsEverywhere(t *testing.T) {
 	for name, size := range map[string]int{"one node": 1, "three nodes": 3} {
 		bubble.Run(t, name, func(t *testing.T) {
 			c, _ := startPopulated(t, size)
@@ -101,7 +101,7 @@ func TestCommandPanicsEverywhere(t *testing.T) {
 	}
 }
 
-func TestQueryPanics(t *testing.T) {
+func TestQueryThatPanicsDoesNotHaltTheNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		query := func(x *harness.Node) {

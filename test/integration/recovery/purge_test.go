@@ -27,7 +27,7 @@ func filesWith(c *harness.Cluster, dir string, text []byte) (found []string) {
 	defer z.Close()
 	c.Must(filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
-			return nil // running nodes remove files
+			return nil // A running node may remove files during the walk.
 		}
 		data, _ := os.ReadFile(path)
 		if plain, err := z.DecodeAll(data, nil); err == nil {
@@ -66,12 +66,12 @@ func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
 		done, err := client.Purge.Do(t.Context(), c.Follower().Control(), in)
 		c.Must(err)
 		if len(done.Shared) != 1 || done.Shared[0] != shared.String() || len(done.Waiting) > 0 {
-			t.Errorf("the answer is %+v", done)
+			t.Errorf("Purge = %+v, want one shared blob kept and no node pending", done)
 		}
 
 		for _, x := range c.Nodes {
 			if found := filesWith(c, x.Dir, layer); len(found) > 0 {
-				t.Errorf("the layer is still in %v", found)
+				t.Errorf("the purged layer is still in %v", found)
 			}
 			_, _, err := x.Want(404, "GET", "/v2/"+kept.Repo+"/manifests/"+in.Digest, nil)
 			c.Must(err)

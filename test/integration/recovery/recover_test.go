@@ -50,7 +50,7 @@ func TestRecoverALostMajority(t *testing.T) {
 		before, err := repair.Examine(first.Dir, false)
 		c.Must(err)
 		if before.Tags != 1 {
-			t.Errorf("it has %+v", before)
+			t.Errorf("Examine = %+v, want one tag", before)
 		}
 		recoverNode(c, first)
 		c.Must(repair.Rejoin(second.Dir))
@@ -60,7 +60,7 @@ func TestRecoverALostMajority(t *testing.T) {
 		status, err := first.Cluster().Status(t.Context())
 		c.Must(err)
 		if got := status.Nodes[0].Cluster; got != first.Cluster().Advertised() {
-			t.Errorf("the status says that the recovered node is at %s", got)
+			t.Errorf("address of the recovered node in the status = %s, want its advertised address", got)
 		}
 		second.Start()
 		c.WaitReady()
@@ -71,11 +71,11 @@ func TestRecoverALostMajority(t *testing.T) {
 		c.Must(err)
 		if got := regexp.MustCompile(`(?m)^pier_replication_fetched_bytes_total (\S+)$`).FindSubmatch(metrics); got == nil ||
 			len(got[1]) > 4 {
-			t.Errorf("the node that joined again copied its layers: %q bytes", got)
+			t.Errorf("bytes fetched by the rejoined node = %q, want under 10,000 because it kept its layers", got)
 		}
 
 		lost := c.Nodes[2:]
-		for _, x := range lost { // they are a majority of the old cluster
+		for _, x := range lost { // The lost nodes form a majority of the old cluster.
 			x.Start()
 		}
 		c.Eventually("the lost nodes have a leader", func() bool {
@@ -99,9 +99,9 @@ func TestRecoverALostMajority(t *testing.T) {
 	})
 }
 
-// A node that was recovered or restored while its cluster runs would be a second cluster, with other images behind the
-// same names. So it doesn't start. Of several that start at once, only one goes on.
-func TestRecoverASecondCluster(t *testing.T) {
+// A node that was recovered while its cluster is still running would form a second cluster, so it refuses to start. If
+// several recovered nodes start at once, only one keeps running.
+func TestRecoveredNodeRefusesToFormASecondCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		early := c.Nodes[0]
@@ -109,7 +109,7 @@ func TestRecoverASecondCluster(t *testing.T) {
 		recoverNode(c, early)
 		c.Leader()
 		early.Start()
-		c.Eventually("the recovered node ends", early.Ended)
+		c.Eventually("the recovered node exits", early.Ended)
 		c.Must(repair.Rejoin(early.Dir))
 		early.Start()
 		c.WaitReady()
@@ -123,8 +123,8 @@ func TestRecoverASecondCluster(t *testing.T) {
 		for _, x := range c.Nodes {
 			x.Start()
 		}
-		c.Eventually("all but one end", func() bool { return len(ended(c)) == 2 })
-		for _, x := range ended(c) {
+		c.Eventually("all but one of the recovered nodes exit", func() bool { return len(exitedNodes(c)) == 2 })
+		for _, x := range exitedNodes(c) {
 			c.Must(repair.Rejoin(x.Dir))
 			x.Start()
 		}
@@ -135,7 +135,7 @@ func TestRecoverASecondCluster(t *testing.T) {
 
 // The operator recovers a node, finds one with a newer state, and recovers that instead. When the first one starts
 // again, it would be a second cluster.
-func TestRecoverAnotherNodeInstead(t *testing.T) {
+func TestEarlierRecoveredNodeYieldsToTheLaterOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		for _, x := range c.Nodes {
@@ -153,7 +153,7 @@ func TestRecoverAnotherNodeInstead(t *testing.T) {
 		second.Start()
 		c.WaitReady()
 		first.Start()
-		c.Eventually("the node that was recovered first ends", first.Ended)
+		c.Eventually("the node that was recovered first exits", first.Ended)
 
 		c.Must(repair.Rejoin(first.Dir))
 		first.Start()
@@ -161,7 +161,7 @@ func TestRecoverAnotherNodeInstead(t *testing.T) {
 		c.Whole(img)
 
 		second.Stop()
-		second.Start() // it is a member of a larger cluster now
+		second.Start() // The recovered node must also restart now that its cluster has grown.
 		c.WaitReady()
 	})
 }
@@ -176,7 +176,7 @@ func TestDoctorFindsASecondCluster(t *testing.T) {
 		recoverNode(c, c.Nodes[0])
 		for _, x := range c.Nodes {
 			x.Start()
-			if x != c.Nodes[1] { // the third is needed for a majority
+			if x != c.Nodes[1] { // The second node can't become ready until the third gives it a majority.
 				c.WaitReady()
 			}
 		}
@@ -191,12 +191,12 @@ func wantOtherClusterFinding(c *harness.Cluster, x *harness.Node) {
 	found, err := client.Diagnose.Do(c.T.Context(), x.Control(), client.None{})
 	c.Must(err)
 	if !slices.ContainsFunc(found, func(f client.Finding) bool { return f.Check == "other-cluster" }) {
-		c.T.Errorf("%s says nothing about the other nodes: %+v", x.Name, found)
+		c.T.Errorf("the doctor on %s doesn't report the other cluster: %+v", x.Name, found)
 	}
 }
 
 // The operator first runs `pier cluster recover` on a new machine that waits to replace a lost one.
-func TestRecoverTheWrongNode(t *testing.T) {
+func TestRecoveryRefusesAnEmptyNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		for _, x := range c.Nodes {
@@ -211,7 +211,7 @@ func TestRecoverTheWrongNode(t *testing.T) {
 		fresh := c.Nodes[1]
 		fresh.Stop()
 		if _, err := repair.Recover(fresh.Dir, false); err == nil {
-			t.Error("a new node was recovered")
+			t.Error("recovering a node without any state succeeded, want an error")
 		}
 		fresh.Start()
 
@@ -223,7 +223,7 @@ func TestRecoverTheWrongNode(t *testing.T) {
 }
 
 // A node that joined by an invite has no --join, but it remembers where its cluster was.
-func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
+func TestRecoveredInvitedNodeRefusesToFormASecondCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
 
@@ -240,20 +240,20 @@ func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
 		recoverNode(c, x)
 		c.Leader()
 		x.Start()
-		c.Eventually("the recovered node ends", x.Ended)
+		c.Eventually("the recovered node exits", x.Ended)
 
 		for _, other := range c.Nodes[:2] {
 			other.Stop()
 		}
 
-		cfg := config.Default() // a service manager starts it again while the cluster is down
+		cfg := config.Default() // A service manager restarts the recovered node while the cluster is down.
 		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
 		n, err := node.New(t.Context(), cfg, node.Options{Network: c.Net.Of(x.Name)})
 		if err == nil {
 			n.Close()
 		}
 		if !errors.Is(err, node.ErrLeft) {
-			t.Errorf("the recovered node starts after all: %v", err)
+			t.Errorf("restarting the recovered node = %v, want ErrLeft", err)
 		}
 
 		for _, other := range c.Nodes[:2] {
@@ -267,7 +267,7 @@ func TestRecoverASecondClusterAfterAnInvite(t *testing.T) {
 	})
 }
 
-// A new machine that will replace a lost one is no other cluster, though it has another secret.
+// A recovered node doesn't mistake an empty replacement machine for another cluster, even if its secret differs.
 func TestRecoverBesideANewMachine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
@@ -295,7 +295,7 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 		before, err := repair.Examine(x.Dir, false)
 		c.Must(err)
 		if before.Tags != 1 {
-			t.Errorf("it has %+v", before)
+			t.Errorf("Examine with a damaged log = %+v, want one tag", before)
 		}
 		recoverNode(c, x)
 		x.Start()
@@ -304,8 +304,8 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 	})
 }
 
-// The power fails right after a recovery, and the state doesn't have its name yet. Without users, a new cluster would
-// be open to everyone, so the node waits until the recovery is repeated.
+// The power fails right after a recovery, before the state file has been renamed. A new, empty cluster would have no
+// users and be open to everyone, so the node waits until the recovery is repeated.
 func TestRecoverAgainAfterAPowerFailure(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
@@ -315,7 +315,7 @@ func TestRecoverAgainAfterAPowerFailure(t *testing.T) {
 		recoverNode(c, x)
 		c.Must(os.Rename(filepath.Join(x.Dir, "state.db"), filepath.Join(x.Dir, "state.former")))
 		x.Start()
-		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
+		c.Eventually("the node logs that it knows no cluster", func() bool { return x.Logged("knows no cluster") > 0 })
 		x.Stop()
 		recoverNode(c, x)
 		x.Start()
@@ -324,8 +324,8 @@ func TestRecoverAgainAfterAPowerFailure(t *testing.T) {
 	})
 }
 
-// To examine a stopped node changes nothing, so it can go on in its cluster. A deposed leader has entries that only it
-// knows. Its state is older than that of the others, which have a newer leader.
+// Examining a stopped node changes nothing, so the node can return to its cluster. A deposed leader may have extra log
+// entries, but its lower term shows that its state is older than that of the other nodes.
 func TestExamineADeposedLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
@@ -355,7 +355,8 @@ func TestExamineADeposedLeader(t *testing.T) {
 		for _, x := range rest {
 			x.Kill()
 			if s, err := repair.Examine(x.Dir, false); err != nil || s.Term <= alone.Term || s.Tags != 2 {
-				t.Errorf("%s has %+v, %v; the deposed leader has %+v", x.Name, s, err, alone)
+				t.Errorf("Examine(%s) = %+v, %v, want two tags and a later term than the deposed leader's %+v",
+					x.Name, s, err, alone)
 			}
 			x.Start()
 		}
@@ -366,8 +367,8 @@ func TestExamineADeposedLeader(t *testing.T) {
 	})
 }
 
-// ended returns the nodes that don't run.
-func ended(c *harness.Cluster) (out []*harness.Node) {
+// exitedNodes returns the nodes that don't run.
+func exitedNodes(c *harness.Cluster) (out []*harness.Node) {
 	for _, x := range c.Nodes {
 		if x.Ended() {
 			out = append(out, x)
@@ -387,7 +388,7 @@ func (s detachThenDie) Detach(server raft.Server) (uint64, error) {
 }
 
 // A recovery is interrupted. The node doesn't start half recovered: it would tell the others that they were removed.
-func TestInterruptedRecover(t *testing.T) {
+func TestNodeDoesNotStartAfterAnInterruptedRecovery(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		x := c.Follower()
@@ -396,17 +397,17 @@ func TestInterruptedRecover(t *testing.T) {
 		state, err := fsm.Open(fsm.Config{Path: filepath.Join(x.Dir, "state.db")})
 		c.Must(err)
 		if err := cluster.Recover(x.Dir, detachThenDie{state}); !errors.Is(err, errKilled) {
-			t.Fatal(err)
+			t.Fatalf("interrupted Recover = %v, want errKilled", err)
 		}
 		c.Must(state.Close())
 
 		cfg := config.Default()
 		cfg.DataDir, cfg.Listen, cfg.ClusterListen = x.Dir, "127.0.0.1:0", "127.0.0.1:0"
 		if _, err := node.New(t.Context(), cfg, node.Options{Network: c.Net.Of(x.Name)}); !errors.Is(err, node.ErrLeft) {
-			t.Fatalf("it starts: %v", err)
+			t.Fatalf("starting a half-recovered node = %v, want ErrLeft", err)
 		}
 
-		c.Must(repair.Rejoin(x.Dir)) // as the error advises
+		c.Must(repair.Rejoin(x.Dir)) // This is what the error message advises.
 		x.Start()
 		c.WaitReady()
 		c.Whole(img)
@@ -414,7 +415,7 @@ func TestInterruptedRecover(t *testing.T) {
 }
 
 // The last image before a crash may be in the log only. A reset keeps it for `pier cluster recover`.
-func TestResetAfterACrash(t *testing.T) {
+func TestResetAfterACrashKeepsTheLastPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -441,12 +442,12 @@ func TestResetNodeKeepsItsImages(t *testing.T) {
 		x.Stop()
 		c.Must(repair.Rejoin(x.Dir))
 		x.Start()
-		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
+		c.Eventually("the reset node logs that it knows no cluster", func() bool { return x.Logged("knows no cluster") > 0 })
 
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "recover") {
-			t.Fatalf("it joins: %v", err)
+			t.Fatalf("joining another registry from a reset node = %v, want a refusal that advises a recovery", err)
 		}
 
 		x.Stop()
@@ -457,7 +458,7 @@ func TestResetNodeKeepsItsImages(t *testing.T) {
 	})
 }
 
-// Once its operator gives up the images, such a node joins another registry for good.
+// With --discard, a reset node gives up its images and joins another registry.
 func TestResetNodeJoinsAnotherRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -466,11 +467,11 @@ func TestResetNodeJoinsAnotherRegistry(t *testing.T) {
 		x.Stop()
 		c.Must(repair.Rejoin(x.Dir))
 		x.Start()
-		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster") > 0 })
+		c.Eventually("the reset node logs that it knows no cluster", func() bool { return x.Logged("knows no cluster") > 0 })
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
-		c.Eventually("it is a member", func() bool {
+		c.Eventually("the reset node is a member of a healthy cluster", func() bool {
 			s, err := client.GetStatus.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 			return err == nil && len(s.Nodes) == 2 && s.Healthy
 		})
@@ -522,7 +523,7 @@ func TestRecoverFromADamagedState(t *testing.T) {
 		s, err := repair.Recover(x.Dir, false)
 		c.Must(err)
 		if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
-			t.Errorf("it left out %q", s.LeftOut)
+			t.Errorf("commands left out by the recovery = %q, want only the one for the damaged manifest", s.LeftOut)
 		}
 
 		x.Start()
@@ -552,7 +553,7 @@ func TestRecoveredNodeHasNotJoined(t *testing.T) {
 		recoverNode(c, x)
 
 		if joined, err := cluster.HasJoined(cfg); joined || err != nil {
-			t.Errorf("after the recovery, HasJoined returns %t, %v", joined, err)
+			t.Errorf("HasJoined after the recovery = %t, %v, want false", joined, err)
 		}
 	})
 }

@@ -90,10 +90,10 @@ func TestRestoreOneRepository(t *testing.T) {
 		}
 
 		if r := restore("team/app", "team/app-old"); r.SentBlobs != 0 || r.Tags != 3 {
-			t.Errorf("the cluster has all layers, but the answer is %+v", r)
+			t.Errorf("restore under a new name = %+v, want 3 tags and no blobs sent", r)
 		}
 		if got := images(c, "team/app-old"); !maps.Equal(got, want) {
-			t.Errorf("restored %v\nwant %v", got, want)
+			t.Errorf("content restored under a new name = %v\nwant %v", got, want)
 		}
 
 		_, err := client.DeleteImages.Do(t.Context(), admin, client.DeleteRequest{
@@ -102,26 +102,26 @@ func TestRestoreOneRepository(t *testing.T) {
 		c.Must(err)
 		restore("team/app", "")
 		if got := images(c, "team/app"); !maps.Equal(got, want) {
-			t.Errorf("restored the oldest tag: %v\nwant %v", got, want)
+			t.Errorf("content after restoring the oldest tag = %v\nwant %v", got, want)
 		}
 
 		for _, name := range []string{"team/app", "team/app-old"} {
 			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
 		}
 		if r := restore("team/**", ""); r.SentBlobs != int64(len(first.Blobs)+len(second.Blobs)) || r.Repositories != 1 {
-			t.Errorf("the repository was deleted, but the answer is %+v", r)
+			t.Errorf("restore of a deleted repository = %+v, want one repository with all its blobs sent", r)
 		}
 		if got := images(c, "team/app"); !maps.Equal(got, want) {
-			t.Errorf("restored %v\nwant %v", got, want)
+			t.Errorf("content after restoring the deleted repository = %v\nwant %v", got, want)
 		}
 		if r := restore("team/app", ""); r.SentBlobs != 0 || r.Tags != 3 {
-			t.Errorf("restored again: %+v", r)
+			t.Errorf("repeated restore = %+v, want 3 tags and no blobs sent", r)
 		}
 		c.Whole(first, second)
 	})
 }
 
-// A restore moves no tag, and adds nothing if it would have to.
+// A restore never moves a tag. If it would have to, it fails without restoring anything.
 func TestRestoreMovesNoTag(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -139,17 +139,17 @@ func TestRestoreMovesNoTag(t *testing.T) {
 
 		_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "", admin, noProgress)
 		if err == nil || !strings.Contains(err.Error(), "team/app:latest") {
-			t.Errorf("a tag that has moved: %v", err)
+			t.Errorf("restore over a moved tag = %v, want an error that names team/app:latest", err)
 		}
 
 		c.Must(c.Nodes[0].Pull(moved))
 		if _, _, err := c.Nodes[0].Want(http.StatusNotFound, "GET", "/v2/team/app/manifests/other", nil); err != nil {
-			t.Error(err)
+			t.Errorf("the deleted tag should still be absent after a refused restore: %v", err)
 		}
 	})
 }
 
-// Images with a damaged or missing layer are left out and reported. The others arrive.
+// Images with a damaged or missing layer are left out and reported. The other images are restored.
 func TestRestoreRepositoryFromDamagedBackup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -172,13 +172,13 @@ func TestRestoreRepositoryFromDamagedBackup(t *testing.T) {
 
 		r, err := saved.RestoreRepositories(t.Context(), p, "app", "", admin, noProgress)
 		if err != nil || r.Tags != 1 || len(r.Lost) != 2 {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("restore from a damaged backup = %+v, %v, want 1 tag and 2 lost images", r, err)
 		}
 		c.Must(c.Nodes[0].Pull(whole))
 	})
 }
 
-// An index stays when a signature that it lists is deleted, but can't be pushed again. The other images arrive.
+// An index that lists a deleted signature can't be pushed again, so a restore skips it and restores the other images.
 func TestRestoreLeavesOutWhatCannotBePushed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -200,14 +200,14 @@ func TestRestoreLeavesOutWhatCannotBePushed(t *testing.T) {
 
 		r, err := saved.RestoreRepositories(t.Context(), p, "**", "", admin, noProgress)
 		if err != nil || r.Tags != 2 || !slices.Equal(r.Lost, []string{"a:index"}) {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("RestoreRepositories = %+v, %v, want 2 tags, and only a:index lost", r, err)
 		}
 		c.Whole(first, last)
 	})
 }
 
-// No node has the layers of an image any more. Restoring its repository mends it.
-func TestRestoreMendsAnImage(t *testing.T) {
+// Restoring a repository repairs an image whose layers all nodes have lost.
+func TestRestoreRepairsAnImageWithLostLayers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 1000, 2000)
@@ -218,14 +218,14 @@ func TestRestoreMendsAnImage(t *testing.T) {
 		}
 		r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", c.Nodes[0].Control(), noProgress)
 		if err != nil || r.SentBlobs != 3 {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("restore of an image with lost layers = %+v, %v, want 3 blobs sent", r, err)
 		}
 		c.Must(c.Nodes[0].Pull(img))
 	})
 }
 
-// Rights and quotas of the cluster hold. A login without rights on other repositories is enough.
-func TestRestoreRepositoryNeedsRights(t *testing.T) {
+// A restore obeys the cluster's permissions and quotas. It needs permissions only for the target repository.
+func TestRepositoryRestoreObeysPermissionsAndQuotas(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 50_000)
@@ -245,18 +245,18 @@ func TestRestoreRepositoryNeedsRights(t *testing.T) {
 		})
 
 		if _, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", ci, noProgress); err == nil {
-			t.Error("restored without the right to push")
+			t.Error("a restore succeeded without the push permission")
 		}
 
 		r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "restored/app", ci, noProgress)
 		if err != nil || r.SentBlobs != 2 {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("restore with the push permission = %+v, %v, want 2 blobs sent", r, err)
 		}
 
 		c.Must(client.SetPolicy.Run(t.Context(), admin, client.Policy{Pattern: "small/**", Quota: 1000}))
 		_, err = saved.RestoreRepositories(t.Context(), p, "team/app", "small/app", admin, noProgress)
 		if err == nil || !strings.Contains(err.Error(), "quota") {
-			t.Errorf("a restore into a full quota: %v", err)
+			t.Errorf("restore beyond the quota = %v, want a quota error", err)
 		}
 	})
 }
@@ -284,12 +284,12 @@ func TestRestoreSparseAndUntaggedImages(t *testing.T) {
 
 		verified, err := saved.Verify(t.Context())
 		if err != nil || len(verified.Faults) > 0 || !slices.Equal(verified.Incomplete, []string{"app:empty"}) {
-			t.Errorf("%+v, %v", verified, err)
+			t.Errorf("Verify = %+v, %v, want no faults, and only app:empty incomplete", verified, err)
 		}
 
 		r, err := saved.RestoreRepositories(t.Context(), p, "app", "new", admin, noProgress)
 		if err != nil || r.Tags != 2 || len(r.Notes) != 1 || !slices.Equal(r.Lost, []string{"app:empty"}) {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("RestoreRepositories = %+v, %v, want 2 tags, one note, and only app:empty lost", r, err)
 		}
 
 		c.Eventually("the untagged image is kept", func() bool {
@@ -326,7 +326,8 @@ func TestRestoreOfACacheNotesImagesWithoutLayers(t *testing.T) {
 		r, err := saved.RestoreRepositories(t.Context(), p, "hub/app", "new", admin, noProgress)
 		isNoted := strings.Contains(fmt.Sprint(r.Notes), uncached.Digest.String())
 		if err != nil || r.Tags != 1 || r.Failed > 0 || !isNoted {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("restore of a mirrored repository = %+v, %v, want 1 tag, no failures, and a note on the uncached image",
+				r, err)
 		}
 	})
 }

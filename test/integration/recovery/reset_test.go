@@ -24,7 +24,7 @@ import (
 
 // A node that can't start can be reset with `pier cluster rejoin`, as the error messages advise. It finds its cluster
 // again, also if it once joined by an invite, and keeps its layers.
-func TestStartingAnew(t *testing.T) {
+func TestResetNodeRejoinsItsCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
 
@@ -48,7 +48,8 @@ func TestStartingAnew(t *testing.T) {
 	})
 }
 
-// A node that was reset and finds no cluster is not a new registry that is open to all. It waits, also for an invite.
+// A reset node that finds no cluster must not become a new registry without authentication. It waits, and can still
+// join by invite.
 func TestResetNodeServesNoClient(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
@@ -57,9 +58,11 @@ func TestResetNodeServesNoClient(t *testing.T) {
 		c.Must(repair.Rejoin(x.Dir))
 		before := x.Logged("msg=ready")
 		x.Start()
-		c.Eventually("it waits", func() bool { return x.Logged("knows no cluster")+x.Logged("msg=ready") > before })
+		c.Eventually("the reset node has started", func() bool {
+			return x.Logged("knows no cluster")+x.Logged("msg=ready") > before
+		})
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/v2/", nil); err != nil {
-			t.Error(err)
+			t.Errorf("request to a reset node without a cluster: %v", err)
 		}
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
@@ -69,8 +72,7 @@ func TestResetNodeServesNoClient(t *testing.T) {
 	})
 }
 
-// A reset that was a mistake can be undone: the only node of a registry, or all nodes of a cluster, have what no other
-// node could give them.
+// A mistaken reset can be undone. This matters when all nodes were reset, because no other node has their state.
 func TestUndoAReset(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
@@ -81,14 +83,16 @@ func TestUndoAReset(t *testing.T) {
 
 		first := c.Nodes[0]
 		first.Start()
-		c.Eventually("it waits", func() bool { return first.Logged("waiting for the other nodes") > 0 })
+		c.Eventually("the reset node waits for its peers", func() bool {
+			return first.Logged("waiting for the other nodes") > 0
+		})
 
 		first.Stop()
-		c.Must(repair.Rejoin(first.Dir)) // another try
+		c.Must(repair.Rejoin(first.Dir)) // A second reset must not lose the saved state.
 		before, err := repair.Examine(first.Dir, false)
 		c.Must(err)
 		if before.Tags != 1 {
-			t.Errorf("it has %+v", before)
+			t.Errorf("Examine after two resets = %+v, want one tag", before)
 		}
 
 		recoverNode(c, first)
@@ -97,9 +101,10 @@ func TestUndoAReset(t *testing.T) {
 		}
 		c.WaitReady()
 
-		for _, x := range c.Nodes { // before any request: a later Recover would go back to the old state
+		// The old files must be gone before the first request, or a later Recover would return to the old state.
+		for _, x := range c.Nodes {
 			if old, err := filepath.Glob(filepath.Join(x.Dir, "*.former")); len(old) > 0 || err != nil {
-				t.Errorf("%s still has %v, %v", x.Name, old, err)
+				t.Errorf("files from before the reset on %s = %v, %v, want none", x.Name, old, err)
 			}
 		}
 
@@ -182,7 +187,7 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 		for name, state := range map[string][]byte{"old state": before, "damaged state": before[:9000]} {
 			c.Must(os.WriteFile(file, state, 0o600))
 			if s, err := repair.Examine(x.Dir, false); err != nil || s.Entry >= damaged || s.Tags != 1 {
-				t.Errorf("%s: entry %d is damaged, but the node has %+v, %v", name, damaged, s, err)
+				t.Errorf("%s: with entry %d damaged, Examine = %+v, %v, want an earlier entry and one tag", name, damaged, s, err)
 			}
 			_ = os.Remove(filepath.Join(x.Dir, "state.former"))
 		}
@@ -194,8 +199,8 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 	})
 }
 
-// New machines replace most nodes, and form an empty registry while the others are stopped. A node that is reset then
-// doesn't give up its images for that.
+// New machines replace most nodes, and form an empty registry while the remaining node is stopped. If that node is
+// reset, it doesn't give up its images to join the empty registry.
 func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		replaced := false
@@ -227,7 +232,7 @@ func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
 		c.Must(err)
 
 		first.Start()
-		c.Eventually("the reset node ends", first.Ended)
+		c.Eventually("the reset node exits", first.Ended)
 
 		for _, x := range fresh {
 			x.Kill()
@@ -249,7 +254,7 @@ func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
 
 // A data directory was copied without the cluster's secret. With a new secret the node would reach no other one, and
 // `pier doctor` would advise to recover it, which makes a second cluster.
-func TestLostSecret(t *testing.T) {
+func TestMemberDoesNotStartWithoutTheClusterSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
 		x := c.Nodes[0]
@@ -262,7 +267,7 @@ func TestLostSecret(t *testing.T) {
 			n.Close()
 		}
 		if err == nil || !strings.Contains(err.Error(), "copy it from another node") {
-			t.Errorf("without a secret it starts, or doesn't say why not: %v", err)
+			t.Errorf("starting without the cluster secret = %v, want the advice to copy it from another node", err)
 		}
 		x.Start()
 		c.WaitReady()

@@ -21,7 +21,7 @@ import (
 	"pier/test/kit/ociclient"
 )
 
-// ofTheCluster are the parts of a state that a new cluster doesn't take over.
+// ofTheCluster lists the prefixes of the state keys that a restored cluster doesn't inherit.
 var ofTheCluster = []string{
 	"nodes ", "proposers ", "answers ", "invites ", "meta ", "settings cluster_id",
 	"audit ", // The backup and the restore add records. TestAuditOutlivesAllNodes checks the others.
@@ -61,7 +61,8 @@ func testRestoreIsComplete(t *testing.T, size int) {
 	c.Must(client.SetPolicy.Run(t.Context(), admin,
 		client.Policy{Pattern: "team/**", Undo: "7d", Immutable: []string{"v*"}}))
 	c.Must(client.SetReplication.Run(t.Context(), admin, client.ReplicationRequest{Replicas: new(2)}))
-	c.Eventually("the second node turns access control on", func() bool { // it refuses a push that began before
+	// Wait first, because the node would refuse a push that began before access control was on.
+	c.Eventually("the second node turns access control on", func() bool {
 		_, _, err := c.Nodes[1].Want(401, "GET", "/v2/", nil)
 		return err == nil
 	})
@@ -97,11 +98,11 @@ func testRestoreIsComplete(t *testing.T, size int) {
 		got := content(c, x)
 		for k := range want {
 			if got[k] != want[k] {
-				t.Errorf("%s has another value for %q", x.Name, k)
+				t.Errorf("restored state of %s: key %q = %q, want %q", x.Name, k, got[k], want[k])
 			}
 		}
 		if len(got) != len(want) {
-			t.Errorf("%s has %d keys, want %d", x.Name, len(got), len(want))
+			t.Errorf("the restored state of %s has %d keys, want %d", x.Name, len(got), len(want))
 		}
 	}
 	last := c.Nodes[size-1]
@@ -124,7 +125,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 }
 
 // A restore that was interrupted at its end can be repeated.
-func TestRestoreAgain(t *testing.T) {
+func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -141,7 +142,7 @@ func TestRestoreAgain(t *testing.T) {
 			return errors.Join(err, os.MkdirAll(obstacle, 0o700))
 		})
 		if err == nil {
-			t.Error("a restore succeeded without a log")
+			t.Error("a restore succeeded although it couldn't create the Raft log")
 		}
 
 		c.Must(os.Remove(obstacle))
@@ -178,21 +179,21 @@ func TestExpireWithADamagedList(t *testing.T) {
 		for _, content := range []string{"damaged", ""} {
 			c.Must(os.WriteFile(lists[1], []byte(content), 0o600))
 			if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 1 {
-				t.Errorf("the faults of the list %q are %q, %v", content, found.Faults, err)
+				t.Errorf("Verify with the blob list %q = %q, %v, want one fault", content, found.Faults, err)
 			}
 			if dir.Expire(t.Context(), keep, p.Cluster) == nil {
-				t.Errorf("the list %q isn't reported", content)
+				t.Errorf("Expire with the blob list %q succeeded, want an error", content)
 			}
 		}
 
 		if points, err := dir.Points(t.Context()); err != nil || len(points) != 2 {
-			t.Errorf("the backups are %v, %v", points, err)
+			t.Errorf("backups after the failed expiry = %v, %v, want both kept", points, err)
 		}
 	})
 }
 
-// New machines that will replace the lost ones have the cluster's old secret. A restored node has a new one, so it
-// can't know whether they are another cluster. With their secret it can, and they join it.
+// A restored node exits if its peers have a different secret, because it can't tell whether they are empty replacement
+// machines or another cluster. Once it has their secret, it starts and they join it.
 func TestRestoreBesideANewMachine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
@@ -211,7 +212,7 @@ func TestRestoreBesideANewMachine(t *testing.T) {
 		fresh := c.AddStranger()
 		fresh.Start()
 		x.Start()
-		c.Eventually("the restored node ends", x.Ended)
+		c.Eventually("the restored node exits", x.Ended)
 
 		secret, err := os.ReadFile(fresh.SecretFile())
 		c.Must(err)
@@ -244,13 +245,13 @@ func TestRestoreForgetsTheRotation(t *testing.T) {
 		x.Start()
 		c.WaitReady()
 		if s, err := client.GetSecretStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || s.Step != "" {
-			t.Errorf("the restored node follows %+v, %v", s, err)
+			t.Errorf("secret status of the restored node = %+v, %v, want no rotation", s, err)
 		}
 	})
 }
 
 // A backup with a damaged summary can still be restored. It blocks no other backup, and never expires.
-func TestDamagedSummary(t *testing.T) {
+func TestBackupWithADamagedSummaryCanBeRestored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x, path := c.Nodes[0], filepath.Join(t.TempDir(), "saved")
@@ -267,7 +268,7 @@ func TestDamagedSummary(t *testing.T) {
 		}
 
 		if found, err := dir.Verify(t.Context()); err != nil || len(found.Faults) != 2 {
-			t.Errorf("the faults are %q, %v", found.Faults, err)
+			t.Errorf("Verify with two damaged summaries = %q, %v, want 2 faults", found.Faults, err)
 		}
 		p, err := dir.Find(t.Context(), time.Time{})
 		c.Must(err)

@@ -93,7 +93,7 @@ func TestRecoverWithoutTheSecret(t *testing.T) {
 
 // The secret was replaced after the copies of the data directories were made, but the secret files are current. The
 // recovered cluster uses the new secret, and the old ones can be dropped.
-func TestRecoverOlderCopiesThanTheSecret(t *testing.T) {
+func TestRecoveryFromOldDisksKeepsTheNewerSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, secretFile := startRotated(t)
 		first, second := c.Nodes[0], c.Nodes[1]

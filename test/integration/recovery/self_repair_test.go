@@ -32,7 +32,7 @@ func cutLogs(c *harness.Cluster, img harness.Image) {
 }
 
 func TestMemberHealsEveryDamagedFile(t *testing.T) {
-	// The loss of both files needs a majority, which the other one of two nodes isn't.
+	// Repairing both files needs a majority of intact nodes, so the two-node cluster skips the last set.
 	fileSets := [][]string{{"state.db"}, {"raft.db"}, {"raft.db-journal"}, {"state.db", "raft.db"}}
 
 	for _, setup := range []struct {
@@ -81,6 +81,7 @@ type lastWitness struct {
 	image                    harness.Image
 }
 
+// stopAfterMissedPush pushes an image while one follower is down, and then kills the other two nodes.
 func stopAfterMissedPush(c *harness.Cluster) lastWitness {
 	leader := c.Leader()
 	w := lastWitness{leader, c.Others(leader)[0], c.Others(leader)[1], harness.NewImage("app", "missed", 100)}
@@ -167,7 +168,7 @@ func TestRepairDoesNotHideAShortenedJournal(t *testing.T) {
 }
 
 // The damaged node's log begins after the end of the only intact state.
-func TestOnePeerMustReachTheLog(t *testing.T) {
+func TestRepairRefusesAPeerStateOlderThanTheLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		c.Quiesce()
@@ -189,7 +190,8 @@ func TestOnePeerMustReachTheLog(t *testing.T) {
 	})
 }
 
-// wantNoElectionWithoutLeader checks that the other two nodes wait for the former leader, and that all is well then.
+// wantNoElectionWithoutLeader checks that the other two nodes elect no leader until the former leader returns, and that
+// the image is intact afterwards.
 func wantNoElectionWithoutLeader(c *harness.Cluster, w lastWitness) {
 	c.T.Helper()
 
@@ -239,7 +241,7 @@ func TestPullsByDigestContinueWithoutAnyIntactState(t *testing.T) {
 	})
 }
 
-func TestRepairLeavesAPeerWhoseDiskHangs(t *testing.T) {
+func TestRepairGivesUpOnAPeerWhoseDiskHangs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 5)
 		sick, damaged := c.Nodes[0], c.Nodes[4] // The first node has the first address.

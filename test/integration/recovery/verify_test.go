@@ -56,7 +56,7 @@ func TestVerifyFailsWhereRestoreFails(t *testing.T) {
 
 			target := open(c, dir, backup.Options{})
 			if found, err := target.Verify(t.Context()); err == nil && len(found.Faults) == 0 {
-				t.Errorf("%s: Verify finds nothing", name)
+				t.Errorf("backup with %s: Verify found no fault, want at least one", name)
 			}
 
 			p, err := target.Find(t.Context(), time.Time{})
@@ -65,7 +65,7 @@ func TestVerifyFailsWhereRestoreFails(t *testing.T) {
 			blob := func(d digest.Digest) string { return store.Path(to, d) }
 			if lost, err := target.Restore(t.Context(), p, filepath.Join(to, "state"), blob, noProgress); err == nil &&
 				len(lost) == 0 {
-				t.Errorf("%s: Restore succeeds", name)
+				t.Errorf("backup with %s: Restore succeeded, want an error or lost blobs", name)
 			}
 		}
 	})
