@@ -125,7 +125,7 @@ func poll(ts *testscript.TestScript, failure string, ok func() bool) {
 	for !ok() {
 		select {
 		case <-deadline:
-			ts.Fatalf("%s", failure)
+			ts.Fatalf("gave up waiting: %s", failure)
 		case <-tick.C:
 		}
 	}

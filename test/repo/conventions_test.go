@@ -27,6 +27,11 @@ type source struct {
 	text []byte
 }
 
+// isTestCode reports whether the file holds tests or their helpers.
+func (s source) isTestCode() bool {
+	return s.test || strings.HasPrefix(s.path, "test/")
+}
+
 // line formats a position as "path:line".
 func (s source) line(pos token.Pos) string {
 	return s.path + ":" + strconv.Itoa(s.fset.Position(pos).Line)
@@ -123,6 +128,7 @@ func TestConventions(t *testing.T) {
 
 	check("imports", importViolations)
 	check("tests", testViolations)
+	check("messages", messageViolations)
 	check("corpora", func(all []source) []string { return corpusViolations(root, all) })
 }
 
@@ -184,8 +190,7 @@ func (s source) uses(qualifiers []string, names ...string) []string {
 func testViolations(all []source) []string {
 	var violations []string
 	for _, s := range all {
-		isTestCode := s.test || strings.HasPrefix(s.path, "test/")
-		if !isTestCode {
+		if !s.isTestCode() {
 			continue
 		}
 

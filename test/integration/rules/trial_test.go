@@ -178,7 +178,7 @@ func (s *site) newTrial(label string) *trial {
 
 func (tr *trial) errorf(format string, args ...any) {
 	tr.T.Helper()
-	tr.T.Errorf("%s: %s", tr.label, fmt.Sprintf(format, args...))
+	tr.T.Errorf("case %s: %s", tr.label, fmt.Sprintf(format, args...))
 }
 
 // must ends the test of the current rule if a set-up step fails.

@@ -60,7 +60,7 @@ func withEachMethod(t *testing.T, p profile, check func(*site)) {
 
 func (s *site) fatalf(format string, args ...any) {
 	s.t.Helper()
-	s.t.Fatalf("%s: %s", s.method, fmt.Sprintf(format, args...))
+	s.t.Fatalf("method %s: %s", s.method, fmt.Sprintf(format, args...))
 }
 
 func (s *site) must(err error) {

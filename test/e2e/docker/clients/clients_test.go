@@ -50,7 +50,7 @@ func run(t *testing.T, env []string, name string, args ...string) string {
 	var out, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &stderr
 	if err := cmd.Run(); err != nil {
-		t.Fatalf("%s %s: %v\n%s%s", name, strings.Join(args, " "), err, out.String(), stderr.String())
+		t.Fatalf("%s %s failed: %v\n%s%s", name, strings.Join(args, " "), err, out.String(), stderr.String())
 	}
 	return strings.TrimSpace(out.String())
 }
@@ -297,7 +297,7 @@ func regctl(t *testing.T, nodes []string) {
 		nodes[1]+"/clients/regctl-artifact:1")
 	put.Env, put.Stdin = append(os.Environ(), env...), strings.NewReader("a note")
 	if out, err := put.CombinedOutput(); err != nil {
-		t.Fatal(fmt.Errorf("artifact put: %w\n%s", err, out))
+		t.Fatalf("regctl artifact put failed: %v\n%s", err, out)
 	}
 
 	if got := run(t, env, bin, "artifact", "get", nodes[2]+"/clients/regctl-artifact:1"); got != "a note" {
