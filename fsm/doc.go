@@ -5,7 +5,8 @@
 //
 // A [Machine] applies each [Command], and [State] answers queries. Start reading at blobs.go, a typical file with
 // the records, commands and queries for one topic. Then see file_keys.go for the layout of the file, and apply.go and
-// apply_change.go for how log entries become transactions. DESIGN.md explains garbage collection.
+// apply_change.go for how log entries become transactions. DESIGN.md explains garbage collection. The files
+// legacy_*.go apply the commands that occur only in old logs.
 //
 // # Terms
 //

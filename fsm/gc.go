@@ -197,10 +197,10 @@ func isReferenced(tx *bolt.Tx, it item) bool {
 	return isNeeded(tx, it.repo, hash(it.name))
 }
 
-// Sweep runs one step of garbage collection: it removes about a thousand unreferenced items whose leases have expired.
-// Leases are measured in cluster hours, the hours that the cluster has been running, so that a wrong clock can't make
-// them expire. The command returns a SweepResult. It may read all leases, so SweepBatch replaces it once all nodes
-// support that command.
+// Sweep describes one step of garbage collection, which removes unreferenced items whose leases have expired. Leases
+// are measured in cluster hours, the hours that the cluster has been running, so that a wrong clock can't make them
+// expire. Nodes propose it inside a SweepBatch. As a command by itself, it occurs only in old logs, and returns a
+// SweepResult; see legacy_sweep.go.
 //
 // The command is refused with:
 //   - ErrConditionFailed if Before is 0 and Hour is neither the current nor the next cluster hour
@@ -225,10 +225,6 @@ type SweepResult struct {
 	Removed int   // number of removed items
 	Freed   int64 // total size of the blobs that left the registry, in bytes
 	More    bool  // whether another Sweep is needed to finish the work
-}
-
-func (s Sweep) apply(c *change) (Result, error) {
-	return s.run(c, s.removeDueItems)
 }
 
 // run advances the cluster hour, calls remove unless a backup is running, and updates the statistics.
@@ -271,44 +267,6 @@ func (s Sweep) run(c *change, remove func(*change) (SweepResult, error)) (Result
 	stats.TotalFreed += result.Freed
 	c.putRecord(tableMeta, keyCollection, &stats)
 
-	return result, nil
-}
-
-// removeDueItems expires the items that the sweep selects, until it has removed about sweepSize records.
-func (s Sweep) removeDueItems(c *change) (SweepResult, error) {
-	items, more, err := c.dueItems(s)
-	if err != nil {
-		return SweepResult{}, err
-	}
-
-	result := SweepResult{More: more}
-	bytesBefore := c.counts.Bytes
-	budget := sweepSize
-
-	for _, it := range items {
-		if budget <= 0 {
-			result.More = true
-			break
-		}
-
-		// Removing an earlier item may have ended or renewed this item's lease.
-		lease := leaseOf(c.tx, it)
-		if lease == nil || !s.endsLease(lease, c.hour) {
-			continue
-		}
-
-		cost, gone := c.expire(it, budget, s.modeFor(c.tx, it))
-		budget -= cost
-
-		if gone {
-			result.Removed++
-		} else if it.kind == kindRepo {
-			// The repository was too large to remove in one sweep.
-			result.More = true
-		}
-	}
-
-	result.Freed = bytesBefore - c.counts.Bytes
 	return result, nil
 }
 
@@ -377,32 +335,6 @@ func (s Sweep) stopsAt(lease []byte, hour uint32) bool {
 	}
 
 	return s.Before == 0 && !s.endsLease(lease, hour)
-}
-
-// dueItems lists up to sweepSize items whose leases the sweep ends, and reports whether there are more.
-func (c *change) dueItems(s Sweep) (items []item, more bool, err error) {
-	repos, err := s.selectRepos(c.tx)
-	if err != nil {
-		return nil, false, err
-	}
-
-	cursor := c.tx.Bucket(tableDue).Cursor()
-	for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
-		it, lease := parseLeased(stageDue, k, nil)
-		if s.stopsAt(lease, c.hour) {
-			break
-		}
-		if !s.selects(it, lease, c.hour, repos) {
-			continue
-		}
-
-		if len(items) == sweepSize {
-			return items, true, nil
-		}
-		items = append(items, it)
-	}
-
-	return items, false, nil
 }
 
 // expire ends an item's lease, and removes the item unless it is still referenced. It returns roughly how many records

@@ -279,6 +279,8 @@ func matchesTag(patterns []string, t oci.Tag) bool {
 // PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyResult. It first clears the rules
 // named in Unset, then applies the rules that Policy sets, and leaves all other rules unchanged. If no rules remain,
 // the policy is removed. The command is refused with ErrPolicyInvalid if a pattern or a rule is invalid.
+//
+// Nodes propose it inside an EditPolicy. As a command by itself, it occurs only in old logs; see legacy_policies.go.
 type PutPolicy struct {
 	Policy Policy
 	Unset  []string // names of the rules to clear, such as keep-last
@@ -297,20 +299,6 @@ func (cmd PutPolicy) update(policy Policy) (Policy, error) {
 	}
 
 	return policy.with(cmd.Policy), nil
-}
-
-func (cmd PutPolicy) apply(c *change) (Result, error) {
-	return c.editPolicy(EditPolicy{Put: cmd})
-}
-
-// DeletePolicy removes a policy, and returns a PolicyResult. The command is refused with ErrPolicyUnknown if no policy
-// has this pattern.
-type DeletePolicy struct {
-	Pattern string
-}
-
-func (cmd DeletePolicy) apply(c *change) (Result, error) {
-	return c.editPolicy(EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: cmd.Pattern}}, Remove: true})
 }
 
 // Policies returns all policies, sorted by pattern and namespace. It fails only if the state can't be read.
