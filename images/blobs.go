@@ -42,7 +42,7 @@ func (b *Blobs) Stat(ctx context.Context, caller propose.Caller, repo oci.Repo, 
 func (b *Blobs) find(ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest) (model.Blob, error) {
 	// A missing blob isn't checked for a purge, because a newer state may have another image that shares it.
 	blob, lookupErr := b.state.Blob(repo, d)
-	if _, err := b.gate.Leave(ctx, caller, Content{Repo: repo, Blob: blob.Digest}); err != nil {
+	if _, err := b.gate.CheckRead(ctx, caller, Content{Repo: repo, Blob: blob.Digest}); err != nil {
 		return model.Blob{}, err
 	}
 	return blob, lookupErr
@@ -64,7 +64,7 @@ func (b *Blobs) Confirm(
 			return b.find(ctx, caller, repo, d)
 		}
 
-		_, err := b.gate.Leave(ctx, caller, Content{Repo: repo, Blob: d})
+		_, err := b.gate.CheckRead(ctx, caller, Content{Repo: repo, Blob: d})
 		return blob, err
 	})
 	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
@@ -156,7 +156,7 @@ func (b *Blobs) Mount(ctx context.Context, caller propose.Caller, to, from oci.R
 		if from == "" {
 			return b.state.BlobByDigest(d)
 		}
-		if _, err := b.gate.Leave(ctx, caller, Content{Repo: from, Blob: d}); err != nil {
+		if _, err := b.gate.CheckRead(ctx, caller, Content{Repo: from, Blob: d}); err != nil {
 			return model.Blob{}, fsm.ErrBlobUnknown
 		}
 		return b.state.Blob(from, d)

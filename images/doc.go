@@ -12,7 +12,7 @@
 // Package propose repeats the authorization when permissions change, so no change is based on outdated permissions.
 //
 // Invariants:
-//   - Content enters a repository only through Gate.Enter, and reaches a client only through Gate.Leave.
+//   - Content enters a repository only through Gate.ProposeContent, and reaches a client only after Gate.CheckRead.
 //   - A manifest enters the Raft log only after enough nodes have synced its blobs to disk.
 //   - A proposed change continues even if its caller disconnects, so that its outcome is known.
 //   - Without a quorum, pulling something that this node doesn't know fails with model.ErrUnavailable, never with "not

@@ -45,8 +45,8 @@ type Mirrors interface {
 	Stranded(name oci.Repo) ([]string, error)
 }
 
-// Gate applies the rules about content. Whatever the path, content enters a repository through Enter, and leaves it
-// through Leave. A Gate is safe for concurrent use.
+// Gate applies the rules about content. Whatever the path, content enters a repository through ProposeContent, and
+// leaves it only after CheckRead. A Gate is safe for concurrent use.
 type Gate struct {
 	*shared
 	signatures     *Signatures
@@ -64,28 +64,28 @@ func (g *Gate) UseMirrors(m Mirrors) { g.upstreams.Store(&m) }
 
 func (g *Gate) mirrors() Mirrors { return *g.upstreams.Load() }
 
-// Enter proposes a command that adds content to a repository, if all rules allow it. GuardedLog.Propose refuses such
-// commands, so no caller can skip a rule.
+// ProposeContent proposes a command that adds content to a repository, if all rules allow it. GuardedLog.Propose
+// refuses such commands, so no caller can skip a rule.
 //
-// Enter itself checks read-only mirrored repositories, signed and scanned tags, purged images, free space, and renames
-// that would loosen a policy. The state machine checks immutable tags and quotas. It also rejects the command if
-// permissions or upstreams have changed in the meantime, and Enter then repeats its checks.
+// ProposeContent itself checks read-only mirrored repositories, signed and scanned tags, purged images, free space, and
+// renames that would loosen a policy. The state machine checks immutable tags and quotas. It also rejects the command
+// if permissions or upstreams have changed in the meantime, and ProposeContent then repeats its checks.
 //
-// Enter returns an *UnsignedError, a *ScanGateError, a *RequestError, disk.ErrNoSpace or blobsync.ErrNodesFull, and the
-// errors of Mirrors, GuardedLog and the command.
-func (g *Gate) Enter(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
-	return g.enterInTurn(ctx, caller, cmd, 0)
+// ProposeContent returns an *UnsignedError, a *ScanGateError, a *RequestError, disk.ErrNoSpace or
+// blobsync.ErrNodesFull, and the errors of Mirrors, GuardedLog and the command.
+func (g *Gate) ProposeContent(ctx context.Context, caller propose.Caller, cmd fsm.Command) (fsm.Result, error) {
+	return g.proposeInTurn(ctx, caller, cmd, 0)
 }
 
 // errRulesChanged means that the policies for tags have changed since an image was inspected.
 var errRulesChanged = errors.New("the policies have changed")
 
-// enterInTurn is like Enter, but the proposal also occupies cost bytes of the changes pool.
-func (g *Gate) enterInTurn(
+// proposeInTurn is like ProposeContent, but the proposal also occupies cost bytes of the changes pool.
+func (g *Gate) proposeInTurn(
 	ctx context.Context, caller propose.Caller, cmd fsm.Command, cost int64,
 ) (fsm.Result, error) {
 	for range maxInspections {
-		result, err := g.tryEnter(ctx, caller, cmd, cost)
+		result, err := g.tryPropose(ctx, caller, cmd, cost)
 		if !errors.Is(err, errRulesChanged) {
 			return result, err
 		}
@@ -93,9 +93,9 @@ func (g *Gate) enterInTurn(
 	return nil, fsm.ErrAccessChanged
 }
 
-// tryEnter inspects the command's images first, and only then waits for its turn. An inspection can take long, and
+// tryPropose inspects the command's images first, and only then waits for its turn. An inspection can take long, and
 // other clients need those turns.
-func (g *Gate) tryEnter(ctx context.Context, caller propose.Caller, cmd fsm.Command, cost int64) (fsm.Result, error) {
+func (g *Gate) tryPropose(ctx context.Context, caller propose.Caller, cmd fsm.Command, cost int64) (fsm.Result, error) {
 	inner := fsm.Unwrap(cmd)
 	added := additionOf(inner)
 
@@ -290,17 +290,19 @@ type Content struct {
 	Upstream Upstream
 }
 
-// Leave decides whether content may be sent to a caller that has the pull permission. It returns a warning if an image
-// lacks a required signature, and may be sent only because the caller may push or is scanning.
+// CheckRead decides whether content may be sent to a caller that has the pull permission. It returns a warning if an
+// image lacks a required signature, and may be sent only because the caller may push or is scanning.
 //
-// Leave returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist but
-// can't be read now, ErrBehind, and the errors of Mirrors.CheckPull and Mirrors.CheckBlocked.
-func (g *Gate) Leave(ctx context.Context, caller propose.Caller, content Content) (warning *UnsignedError, err error) {
+// CheckRead returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist
+// but can't be read now, ErrBehind, and the errors of Mirrors.CheckPull and Mirrors.CheckBlocked.
+func (g *Gate) CheckRead(
+	ctx context.Context, caller propose.Caller, content Content,
+) (warning *UnsignedError, err error) {
 	if err := g.mirrors().CheckPull(content.Repo); err != nil {
 		return nil, err
 	}
 
-	// A fetch can pass Enter just before a purge, and be committed after it.
+	// A fetch can pass ProposeContent just before a purge, and be committed after it.
 	if d := cmp.Or(content.Manifest, content.Blob); d != "" {
 		if err := g.mirrors().CheckBlocked(ctx, content.Repo, d); err != nil {
 			return nil, err

@@ -98,8 +98,8 @@ func (g *Gate) currentTagRules(ctx context.Context, caller propose.Caller, added
 	return g.tagRulesFor(added)
 }
 
-// CheckTags returns the error with which Enter would refuse a command because of a signed or scanned tag. It changes
-// nothing. A pull-through cache needs it, because it serves a tag's new image before it moves the stored tag.
+// CheckTags returns the error with which ProposeContent would refuse a command because of a signed or scanned tag. It
+// changes nothing. A pull-through cache needs it, because it serves a tag's new image before it moves the stored tag.
 func (g *Gate) CheckTags(ctx context.Context, caller propose.Caller, cmd fsm.Command) error {
 	rules, err := g.currentTagRules(ctx, caller, additionOf(cmd))
 	if err != nil {

@@ -237,7 +237,7 @@ func (s *shared) commit(ctx context.Context, caller propose.Caller, cmd fsm.Comm
 	}
 
 	if propose.AddsContent(cmd) {
-		return s.gate.Enter(ctx, caller, cmd)
+		return s.gate.ProposeContent(ctx, caller, cmd)
 	}
 	return s.log.Propose(ctx, caller, cmd)
 }

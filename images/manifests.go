@@ -91,14 +91,14 @@ func (m *Manifests) Find(ctx context.Context, caller propose.Caller, ref Referen
 	return Resolved{ManifestInfo: info}, nil
 }
 
-// Admit passes the manifest that was found for ref through Gate.Leave, whose errors it returns, and then records a
+// Admit passes the manifest that was found for ref through Gate.CheckRead, whose errors it returns, and then records a
 // pull. Pulls are recorded here because a client that already has the image makes no further requests. upstream is nil
 // unless the repository is mirrored.
 func (m *Manifests) Admit(
 	ctx context.Context, caller propose.Caller, ref Reference, found Resolved, upstream Upstream,
 ) (Resolved, error) {
 	content := Content{Repo: ref.Repo, Manifest: found.Digest, Tag: ref.Tag, Upstream: upstream}
-	warning, err := m.gate.Leave(ctx, caller, content)
+	warning, err := m.gate.CheckRead(ctx, caller, content)
 	if err != nil {
 		return Resolved{}, err
 	}

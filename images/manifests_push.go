@@ -381,17 +381,17 @@ func (m *Manifests) store(
 	cost := size + tagCost*int64(len(cmd.Tags)) + referenceCost*int64(references)
 
 	ctx = inspect.WithBudget(ctx)
-	result, err := m.gate.enterInTurn(ctx, caller, wrap(cmd), cost)
+	result, err := m.gate.proposeInTurn(ctx, caller, wrap(cmd), cost)
 	if lacksEvidence(err) && !m.inspector.Has(cmd.Repo, cmd.Digest) {
 		untagged := cmd
 		untagged.Tags = nil
 		untagged.If = fsm.Condition{}
-		if _, err := m.gate.enterInTurn(ctx, caller, wrap(untagged), cost); err != nil {
+		if _, err := m.gate.proposeInTurn(ctx, caller, wrap(untagged), cost); err != nil {
 			return fsm.PutManifestResult{}, err
 		}
 
 		// A chart passes now, and so does a new index of scanned images.
-		result, err = m.gate.enterInTurn(ctx, caller, wrap(cmd), cost)
+		result, err = m.gate.proposeInTurn(ctx, caller, wrap(cmd), cost)
 	}
 	if err != nil {
 		return fsm.PutManifestResult{}, err

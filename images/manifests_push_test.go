@@ -63,7 +63,7 @@ func TestContentEntersOnlyThroughTheGate(t *testing.T) {
 			t.Error("the log has accepted a blob that didn't pass the Gate")
 		}
 
-		_, err := s.Gate.Enter(ctx, s.caller, link)
+		_, err := s.Gate.ProposeContent(ctx, s.caller, link)
 		s.must(err)
 	})
 }

@@ -273,7 +273,7 @@ func resultsOf(inspection *inspect.Inspection, image digest.Digest, author strin
 
 // RemoveReplaced removes the scan results of a mirrored image that its upstream has replaced. listed holds the image's
 // referrers at the upstream. Nothing is removed until all of them are stored, because the copies don't show whose
-// result has replaced which. RemoveReplaced returns the errors of Gate.Enter.
+// result has replaced which. RemoveReplaced returns the errors of Gate.ProposeContent.
 func (s *Scans) RemoveReplaced(
 	ctx context.Context, upstream propose.Caller, image Reference, listed []digest.Digest,
 ) error {
@@ -304,7 +304,7 @@ func (s *Scans) RemoveReplaced(
 		}
 
 		put := fsm.PutManifest{Repo: image.Repo, Digest: result.Digest, MediaType: result.MediaType, Body: body}
-		if _, err := s.gate.Enter(ctx, upstream, fsm.Attach{Put: put, Replaces: replaced}); err != nil {
+		if _, err := s.gate.ProposeContent(ctx, upstream, fsm.Attach{Put: put, Replaces: replaced}); err != nil {
 			return err
 		}
 	}

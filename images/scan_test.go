@@ -166,7 +166,7 @@ func TestScanReplacesOnlyItsOwnResults(t *testing.T) {
 		// The state machine checks the author and the subject again.
 		put := fsm.PutManifest{Repo: "team/app", Digest: one.Digest, Body: one.Manifest}
 		forged := fsm.Attach{Put: put, Replaces: []digest.Digest{second, s.app.Digest}}
-		_, err := s.node.Images().Gate.Enter(t.Context(), propose.Internal("ci"), forged)
+		_, err := s.node.Images().Gate.ProposeContent(t.Context(), propose.Internal("ci"), forged)
 		s.Must(err)
 		s.wantReferrers(ofCI, ofTrivy, sbom, second, one.Digest, another.Digest)
 	})

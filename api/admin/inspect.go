@@ -25,7 +25,7 @@ func (rs Repositories) inspectImage(
 	ctx context.Context, s *access.Session, in client.InspectRequest,
 ) (client.Image, error) {
 	repo := oci.Repo(in.Repository)
-	if _, err := rs.images.Gate.Leave(ctx, s.Who(), images.Content{Repo: repo}); err != nil {
+	if _, err := rs.images.Gate.CheckRead(ctx, s.Who(), images.Content{Repo: repo}); err != nil {
 		return client.Image{}, err
 	}
 

@@ -62,7 +62,7 @@ func (h *base) pages(mediaType string, limit int, collect collector) handler {
 		}
 
 		if rt.repo != "" {
-			if _, err := h.images.Gate.Leave(r.Context(), s.Who(), images.Content{Repo: rt.repo}); err != nil {
+			if _, err := h.images.Gate.CheckRead(r.Context(), s.Who(), images.Content{Repo: rt.repo}); err != nil {
 				return err
 			}
 		}

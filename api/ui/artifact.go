@@ -138,7 +138,7 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *acces
 	}
 
 	artifact := images.Content{Repo: repo, Manifest: digest.Digest(manifestDigest)}
-	if _, err := p.images.gate.Leave(r.Context(), s.Who(), artifact); err != nil {
+	if _, err := p.images.gate.CheckRead(r.Context(), s.Who(), artifact); err != nil {
 		return err
 	}
 

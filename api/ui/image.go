@@ -51,7 +51,7 @@ func (im imageViews) image(r *http.Request, s *access.Session, ref reference) (h
 	if wantsManifest {
 		content.Manifest = d
 	}
-	if _, err := im.gate.Leave(r.Context(), s.Who(), content); err != nil {
+	if _, err := im.gate.CheckRead(r.Context(), s.Who(), content); err != nil {
 		return nil, err
 	}
 

@@ -216,7 +216,7 @@ func (r *Repository) fill(ctx context.Context, b model.Blob) error {
 	if _, err := r.m.cfg.State.Blob(r.name, b.Digest); err == nil {
 		return nil // Another node has linked the blob in the meantime.
 	}
-	return r.enter(ctx, fsm.CopyBlob{Upstream: r.Upstream(), Link: link})
+	return r.proposeContent(ctx, fsm.CopyBlob{Upstream: r.Upstream(), Link: link})
 }
 
 // fillOnce calls fill, or waits for a call that is already running for the same blob.

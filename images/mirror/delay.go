@@ -164,8 +164,8 @@ func (p *PendingUpdates) List(upstream string) ([]PendingUpdate, error) {
 // expected, which may be empty. That protects a caller who has reviewed an image from accepting a newer one.
 //
 // Accept fails with ErrNotWaiting if the tag has no pending update, with a *model.SettingError if the digest differs,
-// with a *remote.Error if the image can't be fetched, or with an error of images.Gate.Enter. The update stays pending
-// if a release gate refuses it.
+// with a *remote.Error if the image can't be fetched, or with an error of images.Gate.ProposeContent. The update stays
+// pending if a release gate refuses it.
 func (p *PendingUpdates) Accept(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, tag oci.Tag, expected digest.Digest,
 ) (PendingUpdate, error) {

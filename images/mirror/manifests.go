@@ -305,7 +305,8 @@ func (r *Repository) store(
 	}
 	defer release()
 
-	if err := r.enter(ctx, fsm.CopyManifest{Upstream: r.Upstream(), Put: put, Cached: keepUntagged}); err != nil {
+	cmd := fsm.CopyManifest{Upstream: r.Upstream(), Put: put, Cached: keepUntagged}
+	if err := r.proposeContent(ctx, cmd); err != nil {
 		return err
 	}
 	return r.m.Updates.finish(ctx, r.name, move.tag, m.digest)

@@ -279,10 +279,10 @@ func (c *client) caller() propose.Caller {
 	return propose.Internal(fsm.ByUpstream + c.Name)
 }
 
-// enter commits a command that adds the upstream's content to the repository.
-func (r *Repository) enter(ctx context.Context, cmd fsm.Command) error {
+// proposeContent commits a command that adds the upstream's content to the repository.
+func (r *Repository) proposeContent(ctx context.Context, cmd fsm.Command) error {
 	ctx = context.WithValue(ctx, syncStartKey{}, r.syncStart)
-	_, err := r.m.cfg.Images.Gate.Enter(ctx, r.upstream.caller(), cmd)
+	_, err := r.m.cfg.Images.Gate.ProposeContent(ctx, r.upstream.caller(), cmd)
 	return err
 }
 

@@ -224,7 +224,7 @@ func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 				fsm.CopyBlob{Upstream: name, Link: fsm.LinkBlob{Repo: repo, Digest: largest(img)}},
 				fsm.EvictBlobs{Upstream: name, Repo: repo, Digests: []digest.Digest{largest(img)}},
 			} {
-				propose := s.Nodes[0].Images().Gate.Enter
+				propose := s.Nodes[0].Images().Gate.ProposeContent
 				if _, removes := cmd.(fsm.EvictBlobs); removes {
 					propose = s.Nodes[0].Images().Log.Propose
 				}

@@ -71,7 +71,7 @@ func (g *GuardedLog) Leaderless() time.Duration { return g.log.Leaderless() }
 //
 // Propose returns the errors of Log.Propose and Permissions. It gives up with fsm.ErrAccessChanged if permissions keep
 // changing for ten seconds. For a relayed request, it returns that error without retrying. It refuses commands that add
-// content to a repository, because those must pass Gate.Enter.
+// content to a repository, because those must pass Gate.ProposeContent.
 func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command) (fsm.Result, error) {
 	return g.ProposeIf(ctx, caller, cmd, func() error { return nil })
 }
@@ -81,7 +81,7 @@ func (g *GuardedLog) ProposeIf(
 	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
 ) (fsm.Result, error) {
 	if AddsContent(cmd) {
-		return nil, fmt.Errorf("the command %T must be proposed with Gate.Enter", cmd)
+		return nil, fmt.Errorf("the command %T must be proposed with Gate.ProposeContent", cmd)
 	}
 	return g.proposeChecked(ctx, caller, cmd, check)
 }

@@ -199,7 +199,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 		s.Must(client.AddUpstream.Run(t.Context(), x.Control(), client.UpstreamRequest{
 			Name: "hub", Settings: client.UpstreamSettings{"offline": "true"},
 		}))
-		_, err := x.Images().Gate.Enter(t.Context(), propose.Internal("test"), fsm.CopyManifest{
+		_, err := x.Images().Gate.ProposeContent(t.Context(), propose.Internal("test"), fsm.CopyManifest{
 			Upstream: "hub", Put: fsm.PutManifest{
 				Repo: "hub/app", Digest: img.Digest, MediaType: img.MediaType, Body: img.data, Tags: []oci.Tag{"1"},
 			},

@@ -362,7 +362,7 @@ func flood(c *harness.Cluster, repo string) {
 		tags = append(tags, oci.Tag(fmt.Sprint(i)))
 	}
 	for i := range (fsm.MaxEvents + 6000) / len(tags) {
-		_, err := c.Leader().Images().Gate.Enter(c.T.Context(), propose.Internal("test"), fsm.RestoreManifest{
+		_, err := c.Leader().Images().Gate.ProposeContent(c.T.Context(), propose.Internal("test"), fsm.RestoreManifest{
 			Repo: oci.Repo(repo), Digest: both[i%2].Digest, Tags: tags, Replace: true,
 		})
 		c.Must(err)
