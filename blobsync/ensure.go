@@ -18,6 +18,12 @@ import (
 	"pier/internal/wait"
 )
 
+// Ensure consists of three nested loops, from the outside in:
+//
+//  1. awaitSpace may repeat the whole request while uploads to a bucket free up space on full nodes.
+//  2. replicationRequest.run makes attempts. Each attempt chooses its nodes from the current layout.
+//  3. ensureOn repeats the call to one node until that node has confirmed its blobs or the attempt ends.
+
 // Ensure waits until each blob has enough verified and fsynced replicas for a push to be acknowledged, as defined by
 // placement.Layout.Durable. A blob whose object counts needs no replicas.
 //
@@ -32,10 +38,11 @@ func (s *Sync) Ensure(ctx context.Context, blobs []model.Blob) error {
 	defer timing.Track(ctx, timing.Replicas)()
 
 	request := &replicationRequest{
-		s:       s,
-		blobs:   blobs,
-		hedging: newHedging(len(blobs)),
-		full:    make(map[model.NodeID]bool),
+		s:                 s,
+		blobs:             blobs,
+		replacesLateNodes: true,
+		hedging:           newHedging(len(blobs)),
+		full:              make(map[model.NodeID]bool),
 		enough: func(layout *placement.Layout, _, replicas []model.NodeID) bool {
 			return layout.Durable(replicas)
 		},
@@ -88,8 +95,12 @@ type replicationRequest struct {
 	full    map[model.NodeID]bool // the nodes that had no space for one of the blobs
 	timeout *time.Timer           // ends the request, and is reset whenever a node reports progress
 
-	began   time.Time
-	hedging *hedging // is nil if the request waits for late nodes, instead of replacing them
+	began time.Time
+
+	// replacesLateNodes makes the request ask a substitute for each node that fails or is late, because a client is
+	// waiting. Otherwise, the request waits for the nodes that it has chosen.
+	replacesLateNodes bool
+	hedging           hedging
 }
 
 // run makes attempts until the blobs have enough replicas, or the request fails or times out.
@@ -162,9 +173,7 @@ func (a *replicationAttempt) choose() {
 		// Also ask holders that seem to be down, because gossip may be wrong, and full nodes, because they may already
 		// have the blob.
 		asked := slices.AppendSeq(slices.Concat(targets, a.layout.Holders(b.Digest)), maps.Keys(a.full))
-		if a.hedging != nil {
-			asked = append(asked, a.hedging.substitutes[b.Digest]...)
-		}
+		asked = append(asked, a.hedging.substitutes[b.Digest]...)
 		slices.Sort(asked)
 
 		a.short[b.Digest] = &shortBlob{Blob: b, targets: targets, asked: slices.Compact(asked)}
@@ -226,7 +235,7 @@ func (a *replicationAttempt) ask(ctx context.Context, endpoint string, nodesOf f
 // wait collects the nodes' responses until every blob has enough replicas, or the attempt fails.
 func (a *replicationAttempt) wait(ctx context.Context) error {
 	var checkHedge <-chan time.Time
-	if a.hedging != nil {
+	if a.replacesLateNodes {
 		checkHedge = time.After(peerstats.MinHedgeDelay)
 	}
 
@@ -267,23 +276,23 @@ func (a *replicationAttempt) wait(ctx context.Context) error {
 
 // record updates the attempt with one response from a node.
 func (a *replicationAttempt) record(ctx context.Context, response ensureResponse) {
-	switch response.digest {
-	case growingResponse:
+	switch response.kind {
+	case downloadGrowing:
 		a.timeout.Reset(ensureTimeout)
 
-	case failedResponse:
-		if a.hedging != nil {
+	case nodeFailed:
+		if a.replacesLateNodes {
 			a.replaceFailed(ctx, response.node)
 		}
 
-	case fullResponse:
+	case diskFull:
 		// End the attempt, so that the next one chooses a substitute for the node.
 		if !a.full[response.node] {
 			a.full[response.node] = true
 			a.cancel()
 		}
 
-	default:
+	case replicaConfirmed:
 		b := a.short[response.digest]
 		if b == nil {
 			return
@@ -352,18 +361,42 @@ const (
 // lostCheckDelay is how long a push waits for replicas before it checks whether any node has its blobs at all.
 const lostCheckDelay = time.Second
 
-// growingResponse is the line that a node sends in place of a digest to tell a waiting push that a download is making
-// progress.
-const growingResponse = "growing"
+// responseKind says what a waiting push has learned about a node.
+type responseKind string
 
-// failedResponse takes the place of a digest when a request to a node has failed, or the node has become unusable.
-// Nodes never send it.
-const failedResponse = "failed"
+// Nodes send the values of downloadGrowing and diskFull to each other, so those must not change.
+const (
+	replicaConfirmed responseKind = "confirmed" // the node has a replica that the push may count
+	downloadGrowing  responseKind = "growing"   // one of the node's downloads is making progress
+	diskFull         responseKind = "full"      // the node's disk has refused a blob
+	nodeFailed       responseKind = "failed"    // a request has failed, or the node has become unusable; never sent
+)
 
-// ensureResponse is one line of a node's response to a waiting push.
+// ensureResponse is one piece of news about a node for a waiting push.
 type ensureResponse struct {
-	node   model.NodeID
-	digest digest.Digest // the blob whose replica the node confirms, or one of the three special responses
+	kind   responseKind
+	digest digest.Digest // set only for replicaConfirmed
+	node   model.NodeID  // filled in by ensureOn
+}
+
+func confirmReplica(d digest.Digest) ensureResponse {
+	return ensureResponse{kind: replicaConfirmed, digest: d}
+}
+
+// line returns the response as nodes send it: the digest for a confirmation, and otherwise the kind.
+func (r ensureResponse) line() string {
+	if r.kind == replicaConfirmed {
+		return string(r.digest)
+	}
+	return string(r.kind)
+}
+
+// parseEnsureResponse is the inverse of ensureResponse.line. The caller must ignore digests that it hasn't asked for.
+func parseEnsureResponse(line string) ensureResponse {
+	if kind := responseKind(line); kind == downloadGrowing || kind == diskFull {
+		return ensureResponse{kind: kind}
+	}
+	return confirmReplica(digest.Digest(line))
 }
 
 // ensureOn asks a node, possibly this one, to replicate the blobs, and sends the node's replies to the responses
@@ -377,22 +410,23 @@ func (s *Sync) ensureOn(
 		unconfirmed[b.Digest] = true
 	}
 
-	send := func(d digest.Digest) {
+	send := func(response ensureResponse) {
+		response.node = id
 		select {
-		case responses <- ensureResponse{node: id, digest: d}:
+		case responses <- response:
 		case <-ctx.Done():
 		}
 	}
 
 	// Forward each digest only once, so that the node's replica can't be counted twice.
-	report := func(d digest.Digest) {
-		if d == fullResponse || d == growingResponse || unconfirmed[d] {
-			delete(unconfirmed, d)
-			send(d)
+	report := func(response ensureResponse) {
+		if response.kind != replicaConfirmed || unconfirmed[response.digest] {
+			delete(unconfirmed, response.digest)
+			send(response)
 		}
 	}
 
-	stop := s.cfg.PeerStats.AfterUnusable(id, func() { send(failedResponse) })
+	stop := s.cfg.PeerStats.AfterUnusable(id, func() { send(ensureResponse{kind: nodeFailed}) })
 	defer stop()
 
 	_ = wait.Backoff(ctx, minBackoff, maxEnsureBackoff, func() bool {
@@ -410,7 +444,7 @@ func (s *Sync) ensureOn(
 
 		blobs = slices.DeleteFunc(blobs, func(b model.Blob) bool { return !unconfirmed[b.Digest] })
 		if len(blobs) > 0 && endpoint == ensureEndpoint {
-			send(failedResponse)
+			send(ensureResponse{kind: nodeFailed})
 		}
 
 		return len(blobs) == 0
@@ -442,7 +476,7 @@ const (
 // node is up, blobs that it has confirmed recently are reported without asking it again.
 func (s *Sync) ensureOnPeer(
 	ctx context.Context, layout *placement.Layout, id model.NodeID, endpoint string, blobs []model.Blob,
-	report func(digest.Digest),
+	report func(ensureResponse),
 ) error {
 	node := layout.Node(id)
 
@@ -453,7 +487,7 @@ func (s *Sync) ensureOnPeer(
 	for _, b := range blobs {
 		confirmedAt, cached := s.confirmed.Get(newConfirmation(node, b))
 		if cached && trustsCache && time.Since(confirmedAt) < confirmationTTL {
-			report(b.Digest)
+			report(confirmReplica(b.Digest))
 		} else {
 			unconfirmed[b.Digest] = b
 		}
@@ -470,14 +504,14 @@ func (s *Sync) ensureOnPeer(
 
 	lines := bufio.NewScanner(body)
 	for lines.Scan() {
-		d := digest.Digest(lines.Text())
+		response := parseEnsureResponse(lines.Text())
 
 		// Cache only the confirmations of holders. Any other node may release its replica at any time.
-		if b, asked := unconfirmed[d]; asked && layout.Holds(id, d) {
+		if b, asked := unconfirmed[response.digest]; asked && layout.Holds(id, b.Digest) {
 			s.confirmed.Add(newConfirmation(node, b), time.Now())
 		}
 
-		report(d)
+		report(response)
 	}
 
 	return lines.Err()

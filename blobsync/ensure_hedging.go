@@ -28,8 +28,8 @@ type hedging struct {
 	progress time.Time // when that number last fell, or nodes were last overdue
 }
 
-func newHedging(blobs int) *hedging {
-	return &hedging{
+func newHedging(blobs int) hedging {
+	return hedging{
 		substitutes: make(map[digest.Digest][]model.NodeID),
 		failed:      make(map[model.NodeID]bool),
 		short:       blobs,
@@ -37,9 +37,9 @@ func newHedging(blobs int) *hedging {
 	}
 }
 
-// noteProgress records how many blobs still lack replicas. It does nothing if h is nil.
+// noteProgress records how many blobs still lack replicas.
 func (h *hedging) noteProgress(short int) {
-	if h != nil && short < h.short {
+	if short < h.short {
 		h.short = short
 		h.progress = time.Now()
 	}

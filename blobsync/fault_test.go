@@ -475,7 +475,7 @@ func TestTheRateLimitIsNotIdleTime(t *testing.T) {
 		}
 		g.nodes[1].down.Store(false)
 		before := g.nodes[0].gets.Load()
-		g.nodes[1].fetches.fetchForPush(t.Context(), blobs, func(digest.Digest) {})
+		g.nodes[1].fetches.fetchForPush(t.Context(), blobs, func(ensureResponse) {})
 		for _, b := range blobs {
 			g.nodes[1].arrivesWithin(time.Hour, b)
 		}

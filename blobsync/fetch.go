@@ -213,17 +213,17 @@ func (f *fetcher) fetch(ctx context.Context, b model.Blob, onProgress func()) er
 	return err
 }
 
-// fetchForPush downloads the blobs of a push that this node lacks, smallest first. It calls report with the digest of
-// each blob once the push may count this node's replica. It also reports growingResponse while data arrives, and
-// fullResponse if the disk refuses a blob. The calls of report never overlap.
-func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report func(digest.Digest)) {
+// fetchForPush downloads the blobs of a push that this node lacks, smallest first. It reports replicaConfirmed for
+// each blob once the push may count this node's replica. It also reports downloadGrowing while data arrives, and
+// diskFull if the disk refuses a blob. The calls of report never overlap.
+func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report func(ensureResponse)) {
 	present, missing := f.counted(blobs)
 	for _, d := range present {
-		report(d)
+		report(confirmReplica(d))
 	}
 
 	var mu sync.Mutex
-	reportSerially := func(response digest.Digest) {
+	reportSerially := func(response ensureResponse) {
 		mu.Lock()
 		defer mu.Unlock()
 		report(response)
@@ -240,17 +240,17 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report f
 		}
 
 		work.Go(func() {
-			err := f.fetch(ctx, b, func() { reportSerially(growingResponse) })
+			err := f.fetch(ctx, b, func() { reportSerially(ensureResponse{kind: downloadGrowing}) })
 			releaseSlot()
 
 			if disk.IsRefused(err) {
-				reportSerially(fullResponse)
+				reportSerially(ensureResponse{kind: diskFull})
 				return
 			}
 
 			stored := err == nil && f.store.HasReplica(b.Digest, b.Size)
 			if stored && f.countsHere(f.layout(), b.Digest) {
-				reportSerially(b.Digest)
+				reportSerially(confirmReplica(b.Digest))
 			}
 		})
 	}

@@ -152,11 +152,11 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 		fetches := g.nodes[1].fetches
 		for range 2 * downloadLimitForPushes / pushSlots {
 			ctx, giveUp := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			fetches.fetchForPush(ctx, blobs, func(digest.Digest) {})
+			fetches.fetchForPush(ctx, blobs, func(ensureResponse) {})
 			giveUp()
 		}
 
-		fetches.fetchForPush(t.Context(), []model.Blob{small}, func(digest.Digest) {}) // it doesn't wait for the others
+		fetches.fetchForPush(t.Context(), []model.Blob{small}, func(ensureResponse) {}) // it doesn't wait for the others
 		if !g.nodes[1].holds(small) {
 			t.Error("a small blob wasn't copied")
 		}

@@ -71,7 +71,7 @@ func (s server) serveLacks(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveEnsure replicates the listed blobs to this node for a push. It streams a line with each blob's digest as soon as
-// the replica is durable. A line may also be growingResponse or fullResponse.
+// the replica is durable. A line may also report progress or a full disk; see ensureResponse.line.
 //
 // With the parameter arrived=1, serveEnsure starts no downloads, and considers only the blobs that this node already
 // has or is downloading.
@@ -98,8 +98,8 @@ func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 	controller := http.NewResponseController(w)
 	_ = controller.Flush()
 
-	s.fetches.fetchForPush(ctx, missing, func(d digest.Digest) {
-		_, _ = fmt.Fprintln(w, d)
+	s.fetches.fetchForPush(ctx, missing, func(response ensureResponse) {
+		_, _ = fmt.Fprintln(w, response.line())
 		_ = controller.Flush()
 	})
 }
