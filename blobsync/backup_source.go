@@ -24,9 +24,6 @@ type Source interface {
 }
 
 const (
-	// sourceID represents the Source in a list of suppliers. No real node has this ID.
-	sourceID model.NodeID = "blob-source"
-
 	// distrustTime is how long a node stops asking the Source for a blob that turned out to be damaged there.
 	distrustTime = time.Hour
 

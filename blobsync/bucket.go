@@ -50,8 +50,6 @@ func (noBucket) ObjectState(digest.Digest) model.ObjectState { return model.Obje
 func (noBucket) Progress() (int64, bool)                     { return 0, false }
 
 const (
-	// bucketID represents the Bucket in a list of suppliers. No real node has this ID.
-	bucketID model.NodeID = "the bucket"
 	// maxSpaceWait ends the wait of a layer that will never fit on the disk, even while other layers make progress.
 	maxSpaceWait = 10 * time.Minute
 	// maxColdBlobs is for how many blobs a node counts the ranges that it reads from the bucket.

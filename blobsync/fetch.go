@@ -20,6 +20,7 @@ import (
 	"pier/internal/cache"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/peerstats"
 	"pier/internal/wait"
 )
 
@@ -70,6 +71,8 @@ type fetcher struct {
 	distrusted sync.Map
 	// sourceFailed rate-limits the warnings that Config.Source can't be read.
 	sourceFailed rate.Sometimes
+	// backupPenalty is active after Config.Source has disappointed a download.
+	backupPenalty peerstats.Penalty
 
 	mu        sync.Mutex
 	running   context.Context // the context of all downloads, or nil before start and after stop
@@ -110,7 +113,7 @@ type download struct {
 	done    chan struct{}
 	err     error // the download's result, set before done is closed
 
-	supplier atomic.Pointer[model.NodeID] // the supplier that was asked last, or nil before the first one
+	supplier atomic.Pointer[model.NodeID] // the id of the supplier that was asked last, or nil before the first one
 
 	mu    sync.Mutex
 	users int
@@ -399,15 +402,12 @@ func (f *fetcher) run(ctx context.Context, d *download) {
 }
 
 // fail ends a download with an error. senders are the suppliers that contributed data to it.
-func (f *fetcher) fail(ctx context.Context, d *download, senders []model.NodeID, err error) {
+func (f *fetcher) fail(ctx context.Context, d *download, senders []supplier, err error) {
 	fromUpstream := isUnlinked(d.blob)
 
 	// Peers aren't to blame for damage if they have only relayed what an upstream sent.
 	if isDamaged(err) && !fromUpstream {
-		f.penalizeSenders(d, senders)
-		if slices.Contains(senders, bucketID) {
-			f.cfg.Bucket.Suspect(ctx, d.blob.Digest)
-		}
+		f.penalizeSenders(ctx, d, senders)
 	}
 
 	// A short response may be the upstream's error page. Resuming after it would break the next client's pull.
@@ -425,14 +425,18 @@ func (f *fetcher) fail(ctx context.Context, d *download, senders []model.NodeID,
 }
 
 // penalizeSenders makes later downloads avoid the suppliers that contributed to a download with the wrong digest.
-func (f *fetcher) penalizeSenders(d *download, senders []model.NodeID) {
-	for _, id := range senders {
-		f.cfg.Logger.Warn("a downloaded blob doesn't match its digest", "digest", d.blob.Digest, "peer", id)
-		f.cfg.PeerStats.Avoid(id)
+func (f *fetcher) penalizeSenders(ctx context.Context, d *download, senders []supplier) {
+	for _, src := range senders {
+		f.cfg.Logger.Warn("a downloaded blob doesn't match its digest", "digest", d.blob.Digest, "peer", src.name())
+		f.avoid(src)
+
+		if src.kind == bucketSupplier {
+			f.cfg.Bucket.Suspect(ctx, d.blob.Digest)
+		}
 	}
 
 	// The backup is known to be damaged only if every byte came from it.
-	allFromSource := d.partial.Found() == 0 && slices.Equal(senders, []model.NodeID{sourceID})
+	allFromSource := d.partial.Found() == 0 && len(senders) == 1 && senders[0].kind == backupSupplier
 	if allFromSource {
 		f.distrustSource(d.blob)
 	}
@@ -477,7 +481,7 @@ func (f *fetcher) finish(layout *placement.Layout, d *download) error {
 
 // receive completes a download's file, reusing any data that is already on this disk. It returns the suppliers that
 // sent data, even if it fails.
-func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *download) ([]model.NodeID, error) {
+func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *download) ([]supplier, error) {
 	if d.claim == noClaim {
 		f.tailed.continueDownload(ctx, d)
 	}
@@ -502,8 +506,8 @@ func (f *fetcher) receive(ctx context.Context, layout *placement.Layout, d *down
 
 // trySuppliers asks one supplier after another for the rest of a blob, until the download is complete. It returns the
 // suppliers that sent data, even if it fails.
-func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d *download) ([]model.NodeID, error) {
-	var senders []model.NodeID
+func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d *download) ([]supplier, error) {
+	var senders []supplier
 	var failures []error
 
 	plan := &supplierPlan{queue: f.suppliers(layout, d.blob)}
@@ -516,7 +520,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 
 		received := d.partial.Size() - sizeBefore
 		if received > 0 {
-			senders = append(senders, src.id)
+			senders = append(senders, src)
 		}
 		if err == nil {
 			for _, id := range without(plan.left, []model.NodeID{src.id}) {
@@ -540,16 +544,16 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 			// The problem is on this node, so another supplier wouldn't help.
 			return senders, err
 
-		case src.id == upstreamID && received >= minProgress:
+		case src.kind == upstreamSupplier && received >= minProgress:
 			// The connection to the upstream broke after making progress, so ask it for the rest.
 			plan.tryNext(src)
 
 		default:
 			lacksBlob := errors.Is(err, errNotHeld) || errors.Is(err, io.EOF)
 			if !lacksBlob && !d.isRelayed() {
-				f.cfg.PeerStats.Avoid(src.id)
+				f.avoid(src)
 			}
-			failures = append(failures, fmt.Errorf("%s: %w", src.id, err))
+			failures = append(failures, fmt.Errorf("%s: %w", src.name(), err))
 		}
 	}
 
@@ -559,10 +563,10 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 // receiveFrom downloads the rest of a blob from one supplier. If the supplier has a pace, receiveFrom returns errSlow
 // when the supplier misses it, or turns out to be unusable.
 func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) error {
-	if src.id == sourceID {
+	if src.kind == backupSupplier {
 		return f.receiveFromSource(ctx, d)
 	}
-	if src.id == bucketID {
+	if src.kind == bucketSupplier {
 		return f.receiveFromBucket(ctx, d)
 	}
 
@@ -584,7 +588,7 @@ func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) er
 	defer func() {
 		_ = body.Close()
 
-		if !d.isRelayed() {
+		if src.kind == peerSupplier && !d.isRelayed() {
 			f.cfg.PeerStats.NoteTransfer(src.id, d.partial.Size()-startOffset, body.waited)
 		}
 	}()

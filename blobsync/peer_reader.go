@@ -105,7 +105,7 @@ func (r *peerReader) checkPace() {
 // read requests the byte range [offset, end) of a blob from a peer or an upstream. It returns errNotHeld if a peer
 // lacks the blob, and a *referral if the peer names another node to ask.
 func (c *cluster) read(ctx context.Context, src supplier, b model.Blob, offset, end int64) (*peerReader, error) {
-	if src.id == upstreamID {
+	if src.kind == upstreamSupplier {
 		return c.readUpstream(ctx, b, offset)
 	}
 

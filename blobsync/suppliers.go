@@ -1,6 +1,7 @@
 package blobsync
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -30,9 +31,20 @@ const (
 	referralDelay = 2 * time.Second
 )
 
-// supplier is a place to download a blob from: a peer, the backup in Config.Source, or an upstream registry.
+// supplierKind distinguishes peers from the suppliers outside the cluster. Its values name the latter in messages.
+type supplierKind string
+
+const (
+	peerSupplier     supplierKind = ""
+	bucketSupplier   supplierKind = "the bucket"
+	backupSupplier   supplierKind = "blob-source" // Config.Source, which is named after its flag
+	upstreamSupplier supplierKind = "the upstream"
+)
+
+// supplier is a place to download a blob from.
 type supplier struct {
-	id model.NodeID
+	kind supplierKind
+	id   model.NodeID // empty unless the supplier is a peer
 
 	// join allows a peer that lacks the blob to relay its own download of it. A peer that should hold the blob starts
 	// that download if necessary.
@@ -49,6 +61,9 @@ type supplier struct {
 	pace pace
 }
 
+// name identifies the supplier in errors and in the log.
+func (s supplier) name() string { return cmp.Or(string(s.id), string(s.kind)) }
+
 // suppliers returns the suppliers of a blob in the order in which to try them: the peers as Layout.Sources orders them,
 // then the bucket, the backup, and the upstream. Suppliers that aren't preferred are moved to the end, and so are
 // those that are much farther away than a peer earlier in the blob's chain.
@@ -64,10 +79,10 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 		all = append(all, supplier{id: id, join: i < len(ahead), refer: refer, near: layout.SameZone(self, id)})
 	}
 	if f.objectState(b).Status != model.NoObject {
-		all = append(all, supplier{id: bucketID})
+		all = append(all, supplier{kind: bucketSupplier})
 	}
 	if f.usesSource(b.Digest) {
-		all = append(all, supplier{id: sourceID})
+		all = append(all, supplier{kind: backupSupplier})
 	}
 	all = f.withUpstream(layout, b, all)
 
@@ -75,7 +90,7 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 
 	var preferred, doubtful []supplier
 	for _, src := range all {
-		if f.isPreferred(layout, src.id) && !(src.join && f.isFar(src.id, nearest)) {
+		if f.prefers(layout, src) && !(src.join && f.isFar(src.id, nearest)) {
 			preferred = append(preferred, src)
 		} else {
 			doubtful = append(doubtful, src)
@@ -85,17 +100,30 @@ func (f *fetcher) suppliers(layout *placement.Layout, b model.Blob) []supplier {
 	return append(preferred, doubtful...)
 }
 
-// isPreferred reports whether a supplier is usable, and hasn't recently disappointed a download.
+// isPreferred reports whether a peer is usable, and hasn't recently disappointed a download.
 func (c *cluster) isPreferred(layout *placement.Layout, id model.NodeID) bool {
-	stats := c.cfg.PeerStats.Of(id)
+	return !c.cfg.PeerStats.Of(id).Avoided && c.cfg.PeerStats.Usable(layout.Node(id))
+}
 
-	switch id {
-	case upstreamID, bucketID:
-		return true
-	case sourceID:
-		return !stats.Avoided
+// prefers is like isPreferred, for any kind of supplier.
+func (f *fetcher) prefers(layout *placement.Layout, src supplier) bool {
+	switch src.kind {
+	case peerSupplier:
+		return f.isPreferred(layout, src.id)
+	case backupSupplier:
+		return !f.backupPenalty.Active()
 	default:
-		return !stats.Avoided && c.cfg.PeerStats.Usable(layout.Node(id))
+		return true
+	}
+}
+
+// avoid makes downloads prefer other suppliers for a while. The bucket and the upstream always keep their places.
+func (f *fetcher) avoid(src supplier) {
+	switch src.kind {
+	case peerSupplier:
+		f.cfg.PeerStats.Avoid(src.id)
+	case backupSupplier:
+		f.backupPenalty.Impose()
 	}
 }
 
@@ -166,7 +194,7 @@ func (f *fetcher) nextSupplier(
 	plan.fallback = slices.IndexFunc(plan.queue, func(other supplier) bool {
 		isLikely := other.join || layout.Holds(other.id, d.blob.Digest)
 		isUsable := f.cfg.PeerStats.Usable(layout.Node(other.id))
-		isOrigin := other.id == bucketID || (other.id == upstreamID && isUnlinked(d.blob))
+		isOrigin := other.kind == bucketSupplier || (other.kind == upstreamSupplier && isUnlinked(d.blob))
 		return (isLikely && isUsable && other.id != src.id) || isOrigin
 	})
 

@@ -29,9 +29,6 @@ type Upstreams interface {
 	UpstreamOf(repository string) string
 }
 
-// upstreamID represents the upstream registry in a list of suppliers. No real node has this ID.
-const upstreamID model.NodeID = "the upstream"
-
 // resumeTime is how long the partial file of a large, failed download from an upstream is kept for a retry.
 const resumeTime = time.Hour
 
@@ -186,7 +183,7 @@ func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, suppliers
 	}
 
 	if b.CopyIn != "" && f.upstreams.Load() != nil {
-		suppliers = append(suppliers, supplier{id: upstreamID})
+		suppliers = append(suppliers, supplier{kind: upstreamSupplier})
 	}
 
 	return suppliers
@@ -194,7 +191,7 @@ func (f *fetcher) withUpstream(layout *placement.Layout, b model.Blob, suppliers
 
 // readUpstream requests a blob from its upstream, starting at offset. Reads have the same idle timeout as for a peer.
 func (c *cluster) readUpstream(ctx context.Context, b model.Blob, offset int64) (*peerReader, error) {
-	r := c.newPeerReader(ctx, supplier{id: upstreamID, dedicated: true})
+	r := c.newPeerReader(ctx, supplier{kind: upstreamSupplier, dedicated: true})
 	r.timer.Stop() // OpenBlob has its own timeout.
 
 	upstreams := *c.upstreams.Load()

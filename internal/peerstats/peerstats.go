@@ -82,8 +82,7 @@ type record struct {
 	recovered  time.Time
 	roundTrips timing.Window
 
-	avoidUntil time.Time
-	avoidTime  time.Duration
+	penalty Penalty
 
 	received atomic.Int64
 
@@ -125,7 +124,7 @@ func (t *Table) Of(id model.NodeID) (peer Peer) {
 		peer.Silent = r.silent
 		peer.Shaky = r.silent || time.Since(r.recovered) < recoveryTime
 		peer.slowDisk = r.slowDisk
-		peer.Avoided = time.Now().Before(r.avoidUntil)
+		peer.Avoided = r.penalty.Active()
 
 		peer.Distance, peer.RoundTrip, _ = r.roundTrips.Summary()
 		if r.secondsPerByte > 0 {
@@ -203,19 +202,39 @@ func (t *Table) NoteTransfer(id model.NodeID, bytes int64, elapsed time.Duration
 	})
 }
 
-// Avoid makes downloads prefer other peers for a second. While the peer keeps disappointing, that time doubles up to 30
-// seconds. A single hiccup therefore shifts little traffic to other nodes.
+// Avoid makes downloads prefer other peers for the time of a Penalty.
 func (t *Table) Avoid(id model.NodeID) {
-	t.with(id, func(r *record) {
-		sinceLast := time.Since(r.avoidUntil)
-		if sinceLast < 0 {
-			return
-		}
-		if sinceLast > maxAvoidTime {
-			r.avoidTime = 0
-		}
+	t.with(id, func(r *record) { r.penalty.Impose() })
+}
 
-		r.avoidTime = min(max(2*r.avoidTime, minAvoidTime), maxAvoidTime)
-		r.avoidUntil = time.Now().Add(r.avoidTime)
-	})
+// Penalty is the time for which downloads avoid a supplier. The zero value is inactive, and safe for concurrent use.
+type Penalty struct {
+	mu     sync.Mutex
+	until  time.Time
+	length time.Duration
+}
+
+// Impose starts a penalty of a second, unless one is active. While the supplier keeps disappointing, that time doubles
+// up to 30 seconds. A single hiccup therefore shifts little traffic to other suppliers.
+func (p *Penalty) Impose() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	sinceLast := time.Since(p.until)
+	if sinceLast < 0 {
+		return
+	}
+	if sinceLast > maxAvoidTime {
+		p.length = 0
+	}
+
+	p.length = min(max(2*p.length, minAvoidTime), maxAvoidTime)
+	p.until = time.Now().Add(p.length)
+}
+
+// Active reports whether downloads should still avoid the supplier.
+func (p *Penalty) Active() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Now().Before(p.until)
 }
