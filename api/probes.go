@@ -19,7 +19,12 @@ var ErrStarting = errors.New("this node has not joined its cluster yet")
 func (a *API) checkReady() error { return a.cfg.Ready(false) }
 
 // checkIntact is like checkReady, but also fails on a node that still serves pulls from a damaged state.
-func (a *API) checkIntact() error { return cmp.Or(a.state.Damage(), a.checkReady()) }
+func (a *API) checkIntact() error {
+	if err := a.state.Damage(); err != nil {
+		return err
+	}
+	return a.checkReady()
+}
 
 // require is middleware that responds with status 503 while check fails. The control socket stays open on a node with a
 // damaged state, so that the operator can export the images.
@@ -55,7 +60,9 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	case "", "push":
 		err = a.cfg.Ready(purpose == "push")
 	case "restart":
-		err = cmp.Or(a.checkReady(), a.cfg.CaughtUp())
+		readyErr := a.checkReady()
+		catchUpErr := a.cfg.CaughtUp()
+		err = cmp.Or(readyErr, catchUpErr)
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported,
 			`the "for" parameter must be push or restart, or be omitted`)

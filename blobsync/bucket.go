@@ -139,8 +139,9 @@ func (f *fetcher) receiveFromBucket(ctx context.Context, d *download) error {
 			return err
 		}
 
-		n, err := part.Read(buf)
-		if err := cmp.Or(err, f.add(ctx, d, buf[:n])); err != nil {
+		n, readErr := part.Read(buf)
+		writeErr := f.add(ctx, d, buf[:n])
+		if err := cmp.Or(readErr, writeErr); err != nil {
 			return err
 		}
 	}

@@ -333,8 +333,12 @@ func (f *fetcher) waitToPull(ctx context.Context, b model.Blob) error {
 		limit += limit / 2
 	}
 
+	if err := f.waitToStart(ctx, b.Digest, limit); err != nil {
+		return err
+	}
+
 	// A client that has hung up must not use up that headroom.
-	return cmp.Or(f.waitToStart(ctx, b.Digest, limit), ctx.Err())
+	return ctx.Err()
 }
 
 // joinOrStart returns the running download of a blob, and starts one if there is none. The caller must release the

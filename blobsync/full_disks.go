@@ -68,10 +68,12 @@ func (f *fullNodes) split(nodes []model.NodeID) (notFull, writable []model.NodeI
 // otherwise. It uses the results of the last probes, and never blocks.
 func (s *Sync) Fault() error {
 	// Ask both disks even if the first has failed, because asking also schedules a disk's next probe.
-	blobDisk := s.store.Disk
-	stateDisk := s.cfg.StateDisk
+	blobFault := s.store.Disk.Fault()
+	stateFault := s.cfg.StateDisk.Fault()
+	blobHang := s.store.Disk.Hang()
+	stateHang := s.cfg.StateDisk.Hang()
 
-	return cmp.Or(blobDisk.Fault(), stateDisk.Fault(), blobDisk.Hang(), stateDisk.Hang())
+	return cmp.Or(blobFault, stateFault, blobHang, stateHang)
 }
 
 // CheckDisks returns nil if this node's disks can accept a push, and otherwise disk.ErrNoSpace, disk.ErrFaulty or
@@ -92,8 +94,9 @@ func (s *Sync) checkDisks() error {
 	// All checks run even if the first fails, because they also reclaim space and schedule probes.
 	blobSpace := s.store.Space.Ensure(store.UploadSpace)
 	stateSpace := s.cfg.StateSpace.Ensure(0)
+	fault := s.Fault()
 
-	return cmp.Or(blobSpace, stateSpace, s.Fault())
+	return cmp.Or(blobSpace, stateSpace, fault)
 }
 
 // EnsureSpace checks that the cluster has space for a push that adds n bytes to the replicated state. A node with a

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,7 +76,10 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 		}
 	}
 
-	result := assessment{status: status, pushes: cmp.Or(status.checkPushesWithout(d), status.checkBucket(d))}
+	result := assessment{status: status, pushes: status.checkPushesWithout(d)}
+	if result.pushes == nil {
+		result.pushes = status.checkBucket(d)
+	}
 	if check.skip || (result.pushes != nil && !d.Force) {
 		return result, ctx.Err()
 	}

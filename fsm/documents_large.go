@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"math"
 	"sync"
 
@@ -20,7 +19,10 @@ type PutLargeDocument struct {
 
 func (cmd PutLargeDocument) apply(c *change) (Result, error) {
 	doc := cmd.Document
-	if err := cmp.Or(checkID(doc.Kind), checkID(doc.Name)); err != nil {
+	if err := checkID(doc.Kind); err != nil {
+		return nil, err
+	}
+	if err := checkID(doc.Name); err != nil {
 		return nil, err
 	}
 	if len(doc.Body) <= maxDocument || len(doc.Body) > MaxLargeDocument {

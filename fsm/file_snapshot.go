@@ -129,7 +129,8 @@ func (s snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 // time.
 func (a *applier) openOwn(checksum Checksum) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	// Damage must not spread to other nodes or into a backup.
-	if err := cmp.Or(a.check.finish(), a.damageError(), a.disputeError()); err != nil {
+	checkErr := a.check.finish()
+	if err := cmp.Or(checkErr, a.damageError(), a.disputeError()); err != nil {
 		return nil, nil, err
 	}
 

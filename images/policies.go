@@ -1,7 +1,6 @@
 package images
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -61,7 +60,10 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 	if err := checkUnset(edit, change.Was, matching); err != nil {
 		return PolicyPlan{}, err
 	}
-	if err := cmp.Or(checkTightens(requested, matching), checkScanGate(change.Now.Scan.Gate)); err != nil {
+	if err := checkTightens(requested, matching); err != nil {
+		return PolicyPlan{}, err
+	}
+	if err := checkScanGate(change.Now.Scan.Gate); err != nil {
 		return PolicyPlan{}, err
 	}
 
@@ -154,7 +156,10 @@ func CheckPolicyCost(policy fsm.Policy) error {
 		return fmt.Errorf("the policy has %d tag patterns, and the limit is %d; use * to combine some",
 			len(patterns), MaxTeamPatterns)
 	}
-	return cmp.Or(pattern.Pattern(policy.Pattern).CheckShallow(), pattern.CheckCost(patterns...))
+	if err := pattern.Pattern(policy.Pattern).CheckShallow(); err != nil {
+		return err
+	}
+	return pattern.CheckCost(patterns...)
 }
 
 // checkPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.

@@ -110,7 +110,10 @@ func (s *session) check(ctx context.Context) error {
 		return err
 	}
 
-	return cmp.Or(s.giveWay(ctx), errContested)
+	if err := s.giveWay(ctx); err != nil {
+		return err
+	}
+	return errContested
 }
 
 func (s *session) setHealth(next health) {

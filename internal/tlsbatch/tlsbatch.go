@@ -111,7 +111,8 @@ func (b batcher) Write(p []byte) (sent int, err error) {
 		b.below.mu.Unlock()
 
 		_, writeErr := b.above.Write(data)
-		if err := cmp.Or(b.below.flush(), writeErr); err != nil {
+		flushErr := b.below.flush()
+		if err := cmp.Or(flushErr, writeErr); err != nil {
 			return sent, err
 		}
 		sent += len(data)

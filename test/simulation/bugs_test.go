@@ -55,7 +55,7 @@ var bugs = []bug{
 		{"cluster/status.go", "status.now.census = m.replicas.Census(", "_ = m.replicas.Census("},
 	}},
 	{"stop-is-approved-although-pushes-fail", []edit{
-		{"cluster/membership_ok_to_stop.go", "cmp.Or(status.checkPushesWithout(d),", "cmp.Or(nil,"},
+		{"cluster/membership_ok_to_stop.go", "pushes: status.checkPushesWithout(d)", "pushes: nil"},
 	}},
 	{"one-full-disk-evicts-everywhere", []edit{
 		{"images/mirror/evict.go", "extent := e.m.measureShortage(ctx, size)", "extent := totalShortage"},

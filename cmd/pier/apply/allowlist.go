@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -48,7 +47,10 @@ func (p *planner) allowlist() changes {
 
 func (p *planner) putAllowlistEntry(c *Change, old *client.AllowlistEntry, entry client.AllowlistEntry) error {
 	expires, err := entry.Check(time.Now())
-	if err := cmp.Or(err, images.CheckAllowlistPattern(entry.Pattern)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := images.CheckAllowlistPattern(entry.Pattern); err != nil {
 		return err
 	}
 	if _, err := units.ParseDuration(entry.Expires); err == nil {

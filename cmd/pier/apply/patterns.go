@@ -16,7 +16,9 @@ func (p *planner) checkPatterns() {
 
 	check := func(kind, name string, patterns ...string) {
 		reachErr := p.Namespace.CheckWithin(patterns...)
-		if err := cmp.Or(reachErr, planned.CheckPatterns(patterns...), present.CheckPatterns(patterns...)); err != nil {
+		plannedErr := planned.CheckPatterns(patterns...)
+		presentErr := present.CheckPatterns(patterns...)
+		if err := cmp.Or(reachErr, plannedErr, presentErr); err != nil {
 			p.reject(Change{Kind: kind, Name: name}, err)
 		}
 	}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -175,9 +174,12 @@ func (p *parts) consultMembers(ctx context.Context) {
 		}
 	}
 
-	check := status.CheckCopied
-	if c.behind {
-		check = status.CheckReplicated
+	switch {
+	case ownErr != nil:
+		c.replicas = ownErr
+	case c.behind:
+		c.replicas = status.CheckReplicated()
+	default:
+		c.replicas = status.CheckCopied()
 	}
-	c.replicas = cmp.Or(ownErr, check())
 }
