@@ -46,7 +46,7 @@ type Setting struct {
 }
 
 // IsSecret reports whether the value must never be shown.
-func (s Setting) IsSecret() bool { return s.Syntax >= SecretText }
+func (s Setting) IsSecret() bool { return s.Syntax == SecretText || s.Syntax == HeaderFile }
 
 // Get returns the value, and whether the request has one. If it has none, the value is the zero of its type.
 func (s Setting) Get() (value any, isSet bool) {
