@@ -3,7 +3,6 @@ package apply
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -73,11 +72,8 @@ func (p *planner) putAllowlistEntry(c *Change, old *client.AllowlistEntry, entry
 	return nil
 }
 
-// readAllowlist returns the entries that haven't expired. A node of version 0.2.0 has none, and doesn't know the call.
+// readAllowlist returns the entries that haven't expired.
 func readAllowlist(ctx context.Context, c *client.Client) ([]client.AllowlistEntry, error) {
 	entries, err := list(ctx, c, client.ListAllowlist, unchanged)
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
-		return nil, nil
-	}
 	return slices.DeleteFunc(entries, func(entry client.AllowlistEntry) bool { return entry.Expired }), err
 }

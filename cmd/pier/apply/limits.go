@@ -61,17 +61,12 @@ func (p *planner) limits() []Change {
 }
 
 func limitsRequest(from, to client.OwnerLimits) client.OwnerLimitsChange {
-	request := client.OwnerLimitsChange{
-		Public:      &to.Public,
-		AllowHosts:  missing(to.Hosts, from.Hosts),
-		RemoveHosts: missing(from.Hosts, to.Hosts),
+	return client.OwnerLimitsChange{
+		Public:        &to.Public,
+		AllowHosts:    missing(to.Hosts, from.Hosts),
+		RemoveHosts:   missing(from.Hosts, to.Hosts),
+		RobotLifetime: cmp.Or(to.RobotLifetime, "unlimited"),
 	}
-
-	// Version 0.2.0 refuses requests with this field.
-	if to.RobotLifetime != from.RobotLifetime {
-		request.RobotLifetime = cmp.Or(to.RobotLifetime, "unlimited")
-	}
-	return request
 }
 
 // checkHost returns an error if the file is for a namespace, and the limits for owners forbid the host of a URL.

@@ -245,6 +245,9 @@ func (r *runner) withCounts(ctx context.Context, result Result, attachment strin
 		}
 		err = report.ErrNoScan
 	}
+	if err == nil && r.Gate && findings.Gate == nil {
+		err = errors.New("the node is too old for --fail-on; upgrade it")
+	}
 	if err != nil {
 		result.Status = Failed
 		result.Error = "the report is attached, but its findings can't be counted: " + err.Error()
@@ -252,10 +255,8 @@ func (r *runner) withCounts(ctx context.Context, result Result, attachment strin
 	}
 
 	result.Findings = findings.Counts
-	if r.Gate && findings.Gate != nil {
+	if r.Gate {
 		result.Findings = findings.Gate
-	} else if r.Gate {
-		r.Warn("this node runs version 0.2.0, so everyone's VEX statements count, and so do findings without a fix")
 	}
 	return result
 }

@@ -1,11 +1,7 @@
 package images
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"net/http"
-	"slices"
 	"strings"
 
 	"pier/api/client"
@@ -38,9 +34,6 @@ func (s sample) String() string {
 // add fetches the preview for a selection. It warns about the images in use, and notes the immutable tags for summary.
 func (m *impact) add(selected client.PreviewRequest) (client.Preview, error) {
 	preview, err := cli.Call(m.session, client.PreviewChange, selected)
-	if isUnknownCall(err) {
-		preview, err = previewFromListings(m.session, selected)
-	}
 	if err != nil {
 		return preview, fmt.Errorf("%s: %w", selected.Repository, err)
 	}
@@ -104,41 +97,4 @@ func (m *impact) summary(outcome string) string {
 	}
 
 	return outcome
-}
-
-// isUnknownCall reports whether a node has refused a call that its version doesn't have.
-func isUnknownCall(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Status == http.StatusNotFound && refusal.Code == "UNSUPPORTED"
-}
-
-// previewFromListings stands in for client.PreviewChange on a node that runs version 0.2.0. It finds an untagged image
-// in use only if that image alone is selected.
-func previewFromListings(s *cli.Session, selected client.PreviewRequest) (client.Preview, error) {
-	var preview client.Preview
-	digests := strings.Fields(selected.Digests)
-
-	request := client.ListRequest{Repository: selected.Repository, Tag: cmp.Or(selected.Tag, "*"), InUse: true}
-	for page, err := range cli.Pages(s, client.ListTags, request, cli.NextTags) {
-		if err != nil {
-			return preview, err
-		}
-
-		for _, tag := range page.Tags {
-			if len(digests) == 0 || slices.Contains(digests, tag.Digest) {
-				preview.Add(client.Affected{Tag: tag.Name, Digest: tag.Digest, InUse: tag.InUse, Immutable: tag.Immutable})
-				preview.Locked = preview.Locked || tag.Locked
-			}
-		}
-	}
-
-	if len(preview.Affected) > 0 || len(digests) != 1 {
-		return preview, nil
-	}
-
-	reasons, err := cli.Call(s, client.Why, client.WhyRequest{Repository: selected.Repository, Digest: digests[0]})
-	if len(reasons) > 0 {
-		preview.Add(client.Affected{Digest: digests[0], InUse: reasons[0].InUse})
-	}
-	return preview, err
 }

@@ -239,8 +239,7 @@ func (o *scanOptions) record(result scan.Result) {
 // judge applies --fail-on to the findings of one image.
 func (o *scanOptions) judge(findings *client.ScanCounts) {
 	for i, count := range bySeverity(findings) {
-		// Version 0.2.0 gives no verdict, and doesn't count the fixable findings.
-		isFixable := findings.Fixable[fsm.Severities[i]] > 0 || findings.Verdict == ""
+		isFixable := findings.Fixable[fsm.Severities[i]] > 0
 		if count > 0 && o.threshold.Rejects(report.Critical-report.Severity(i), isFixable) {
 			o.rejected++
 			return
