@@ -179,6 +179,7 @@ func (a *API) Peer() http.Handler {
 	relayed := a.require(a.checkReady, request.Handle(a.serveRelayed))
 
 	mux := http.NewServeMux()
+	mux.HandleFunc("GET /manifests/{digest}", a.registry.ServeIntactManifest)
 	mux.Handle("/relay/", http.StripPrefix("/relay", tracked(relayed)))
 	mux.Handle("/", tracked(request.Handle(a.admin.Peer)))
 	return mux

@@ -85,7 +85,7 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 
 // ManifestFetcher returns a function for images.Config.FetchManifest, which downloads a manifest from another node in
 // order to repair a damaged one. The function fails if that node is unreachable or can't supply the manifest. The other
-// node serves the request with ServePeer.
+// node serves the request with ServeIntactManifest.
 func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, oci.Repo, digest.Digest) ([]byte, error) {
 	peers := self.RPC()
 	peers.Limit = oci.MaxManifest
@@ -101,6 +101,17 @@ func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, oci.R
 		err := peers.Call(ctx, from, "/relay"+manifest.path(), nil, &body)
 		return body, err
 	}
+}
+
+// ServeIntactManifest sends the body of a manifest to another node, whose own copy is damaged.
+func (h *Registry) ServeIntactManifest(w http.ResponseWriter, r *http.Request) {
+	body, err := h.state.IntactManifest(digest.Digest(r.PathValue("digest")))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusNotFound)
+		return
+	}
+
+	_, _ = w.Write(body)
 }
 
 // put stores a manifest and sets its tags. This is the last request of a push.

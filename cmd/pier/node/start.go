@@ -78,7 +78,6 @@ func (p *parts) open(ctx context.Context, n *Node) error {
 	}
 
 	peerMux.Handle("/blobs/", p.blobs.Handler())
-	peerMux.HandleFunc("GET /manifests/{digest}", p.serveIntactManifest)
 	peerMux.Handle(mirror.PeerPrefix, p.mirror.Handler())
 	peerMux.Handle("/", p.api.Peer())
 	return nil

@@ -5,11 +5,8 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/http"
 	"path/filepath"
 	"time"
-
-	"github.com/opencontainers/go-digest"
 
 	"pier/cluster"
 	"pier/cmd/pier/datadir"
@@ -207,15 +204,4 @@ func (p *parts) repairState(ctx context.Context) error {
 			return err
 		}
 	}
-}
-
-// serveIntactManifest sends the body of a manifest to another node, whose own copy is damaged.
-func (p *parts) serveIntactManifest(w http.ResponseWriter, r *http.Request) {
-	body, err := p.state.IntactManifest(digest.Digest(r.PathValue("digest")))
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusNotFound)
-		return
-	}
-
-	_, _ = w.Write(body)
 }
