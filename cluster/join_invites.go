@@ -218,16 +218,15 @@ type joinRequest struct {
 	Preview []byte `json:"preview,omitempty"`
 }
 
-// joinReply is the response to a joinRequest. If Refused is set, the other fields except Previewed are empty.
+// joinReply is the response to a joinRequest. If Refused is set, the other fields are empty.
 type joinReply struct {
 	Refused   *remoteError `json:"refused,omitempty"`
 	Secrets   [][]byte     `json:"secrets,omitempty"`
 	ClusterID string       `json:"cluster_id,omitempty"`
 	Peers     []string     `json:"peers,omitempty"`
 
-	// Previewed confirms joinRequest.Preview to version 0.2.0. Settings is the response to that request.
-	Previewed bool              `json:"previewed,omitempty"`
-	Settings  map[string]string `json:"settings,omitempty"`
+	// Settings is the response to joinRequest.Preview.
+	Settings map[string]string `json:"settings,omitempty"`
 }
 
 // redeem presents an invite to the member at address, and returns the member's response. It runs on the new node.
@@ -333,6 +332,5 @@ func answerInvite(ctx context.Context, conn net.Conn, request joinRequest, redee
 		reply = joinReply{Refused: newRemoteError(err)}
 	}
 
-	reply.Previewed = len(request.Preview) > 0
 	_ = json.NewEncoder(conn).Encode(reply)
 }

@@ -78,13 +78,6 @@ func (h *handover) register(mux *http.ServeMux) {
 		}
 		return struct{}{}, nil
 	})
-
-	// Version 0.2.0 pings the leader, and polls the other voters before it replaces a leader that doesn't respond.
-	handle(mux, "ping", func(context.Context, model.NodeID, struct{}) (struct{}, error) { return struct{}{}, nil })
-	handle(mux, "supports", func(_ context.Context, candidate, leader model.NodeID) (bool, error) {
-		stats := h.node.cfg.PeerStats
-		return h.node.Voting() && stats.Of(leader).Silent && !stats.Of(candidate).Silent, nil
-	})
 }
 
 // run compares the leader with the other voters until ctx is canceled. On a follower, it hastens elections.
@@ -259,7 +252,7 @@ func (c contest) advantageOf(id model.NodeID) handoverReason {
 		return noReason
 	case leader.WaitsForSpace || (leader.DiskHangs && c.outpacesLeader(id)):
 		return cantWrite
-	case voter.Traits.NonVoter || voter.Links == nil || c.cutOff(id) > c.cutOff(c.leader):
+	case voter.Traits.NonVoter || c.cutOff(id) > c.cutOff(c.leader):
 		return noReason
 	case c.cutOff(id) < c.cutOff(c.leader):
 		return linkIsBroken

@@ -86,7 +86,7 @@ type report struct {
 	LastIndex     uint64 // index of the last entry in the node's Raft log
 	Traits        traits
 
-	// Links describes the node's connections to the voters and the storage nodes. Version 0.2.0 doesn't report them.
+	// Links describes the node's connections to the voters and the storage nodes.
 	Links map[model.NodeID]peerstats.Link `json:",omitempty"`
 	// LostLeader is true if the node hasn't heard from a leader for a whole Raft timeout.
 	LostLeader bool `json:",omitempty"`

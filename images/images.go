@@ -42,7 +42,7 @@ type Config struct {
 	Blobs *blobsync.Sync
 	Log   propose.Log
 	// FetchManifest downloads a manifest from another node, to repair a damaged one. It need not verify the digest.
-	FetchManifest func(ctx context.Context, from model.NodeID, repo oci.Repo, d digest.Digest) ([]byte, error)
+	FetchManifest func(ctx context.Context, from model.NodeID, d digest.Digest) ([]byte, error)
 	// RequestPulls makes another node call Leases.ReportPulls. If it is nil, only this node's pulls are gathered.
 	RequestPulls func(ctx context.Context, from model.NodeID) error
 	// AuditRetention writes the tags that a retention policy has deleted to the audit log.

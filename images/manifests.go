@@ -21,7 +21,7 @@ type Manifests struct {
 	parsing    *limits.Pool
 	signatures *Signatures
 	scans      *Scans
-	fetch      func(context.Context, model.NodeID, oci.Repo, digest.Digest) ([]byte, error)
+	fetch      func(context.Context, model.NodeID, digest.Digest) ([]byte, error)
 }
 
 // Reference names a manifest of a repository: by Tag, or by Digest if Tag is empty.

@@ -74,7 +74,7 @@ func (m *Manifests) replace(ctx context.Context, damaged *fsm.DamagedManifestErr
 
 // replaceFrom overwrites a damaged manifest with the peer's copy, provided that the copy matches the digest.
 func (m *Manifests) replaceFrom(ctx context.Context, peer model.NodeID, damaged *fsm.DamagedManifestError) error {
-	body, err := m.fetch(ctx, peer, damaged.Repo, damaged.Digest)
+	body, err := m.fetch(ctx, peer, damaged.Digest)
 	if err != nil {
 		return err
 	}

@@ -87,7 +87,7 @@ func (o ownerLimits) set(
 		return client.OwnerLimits{}, invalid(err)
 	}
 
-	// Nodes of version 0.2.0 would ignore the lifetime.
+	// After a rollback to version 0.2.0, the lifetime would be ignored.
 	if limits.RobotLifetime > 0 && o.state.Level() < fsm.FirstFinalizedLevel {
 		return client.OwnerLimits{}, model.ErrNotFinalized
 	}

@@ -86,19 +86,13 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *acc
 // ManifestFetcher returns a function for images.Config.FetchManifest, which downloads a manifest from another node in
 // order to repair a damaged one. The function fails if that node is unreachable or can't supply the manifest. The other
 // node serves the request with ServeIntactManifest.
-func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, oci.Repo, digest.Digest) ([]byte, error) {
+func ManifestFetcher(self access.Node) func(context.Context, model.NodeID, digest.Digest) ([]byte, error) {
 	peers := self.RPC()
 	peers.Limit = oci.MaxManifest
 
-	return func(ctx context.Context, from model.NodeID, repo oci.Repo, d digest.Digest) ([]byte, error) {
+	return func(ctx context.Context, from model.NodeID, d digest.Digest) ([]byte, error) {
 		var body []byte
-		if err := peers.Call(ctx, from, "/manifests/"+d.String(), nil, &body); err == nil {
-			return body, nil
-		}
-
-		// Version 0.2.0 only answers a relayed pull, which doesn't find deleted manifests.
-		manifest := route{kind: kindManifest, repo: repo, digest: d}
-		err := peers.Call(ctx, from, "/relay"+manifest.path(), nil, &body)
+		err := peers.Call(ctx, from, "/manifests/"+d.String(), nil, &body)
 		return body, err
 	}
 }

@@ -10,10 +10,6 @@ import (
 	"pier/fsm"
 )
 
-// relayManifestLevel is the command level from which all nodes know who has pushed a relayed manifest. Version 0.2.0
-// would store the manifest without its pusher's name, on which the tag history and the rules for scanners depend.
-const relayManifestLevel = 3
-
 // relayManifest lets another node handle the push of a manifest, because this node's disk is full or failing, or its
 // state lags behind. The other node applies all rules, and checks its own free space.
 //
@@ -21,7 +17,7 @@ const relayManifestLevel = 3
 func (h *base) relayManifest(
 	w http.ResponseWriter, r *http.Request, rt route, s *access.Session, manifest []byte, localErr error,
 ) error {
-	if s.IsRelayed() || h.state.Level() < relayManifestLevel {
+	if s.IsRelayed() {
 		return localErr
 	}
 

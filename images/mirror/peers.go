@@ -30,7 +30,6 @@ func (m *Mirror) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+PeerPrefix+"manifest", peerrpc.Handler(maxMessage, m.serveManifest))
 	mux.HandleFunc("POST "+PeerPrefix+"activity", m.serveActivity)
-	mux.HandleFunc("POST "+PeerPrefix+"pulls", m.servePulls)
 	mux.HandleFunc("POST "+PeerPrefix+"space", m.serveSpace)
 	mux.HandleFunc("POST "+PeerPrefix+"blob", peerrpc.Handler(maxMessage, m.serveBlob))
 	mux.HandleFunc("POST "+PeerPrefix+"evicted", m.serveEvicted)
@@ -53,13 +52,6 @@ func (m *Mirror) serveManifest(ctx context.Context, request resolveRequest) (res
 
 func (m *Mirror) serveActivity(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(m.Activity())
-}
-
-// servePulls records this node's recent pulls in the state, and responds with whether that succeeded. Only nodes up to
-// version 0.2.0 send this request.
-func (m *Mirror) servePulls(w http.ResponseWriter, r *http.Request) {
-	err := m.cfg.Images.Leases.ReportPulls(r.Context())
-	_ = json.NewEncoder(w).Encode(err == nil)
 }
 
 func (m *Mirror) serveSpace(w http.ResponseWriter, r *http.Request) {

@@ -22,8 +22,7 @@ type resolveRequest struct {
 	Repo   oci.Repo      `json:"repo"`
 	Tag    oci.Tag       `json:"tag,omitempty"`
 	Digest digest.Digest `json:"digest,omitempty"`
-	// Fetch asks the owner to store the manifest. It is always set together with Tag, because an owner that runs
-	// version 0.2.0 would otherwise not store a new tag.
+	// Fetch asks the owner to store the manifest. The manifest of a tag is stored in any case.
 	Fetch bool `json:"fetch,omitempty"`
 }
 
