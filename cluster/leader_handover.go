@@ -242,24 +242,35 @@ func (c contest) decide() (successor model.NodeID, reason handoverReason) {
 }
 
 // advantageOf says why a voter would be a clearly better leader. A voter that is worse by one criterion can't win
-// by a less important one.
+// by a less important one, or the two nodes would hand leadership back and forth.
+//
+// The cases therefore come in pairs, from the most important reason to the least. The first case of a pair rules the
+// voter out for this reason and all later ones, and the second tests the reason itself.
 func (c contest) advantageOf(id model.NodeID) handoverReason {
 	leader := c.reports[c.leader]
 	voter := c.reports[id]
 
 	switch {
+	// A leader that can't write stops all changes, so any voter that is able to lead is better.
 	case !voter.canLead(c.commitIndex):
 		return noReason
 	case leader.WaitsForSpace || (leader.DiskHangs && c.outpacesLeader(id)):
 		return cantWrite
+
+	// A broken link stops the changes of only some nodes. That doesn't justify a successor that is about to give up its
+	// vote, or one that would cut off even more nodes.
 	case voter.Traits.NonVoter || c.cutOff(id) > c.cutOff(c.leader):
 		return noReason
 	case c.cutOff(id) < c.cutOff(c.leader):
 		return linkIsBroken
+
+	// A slow disk only delays changes. That doesn't justify a drained successor, which the operator is about to stop.
 	case c.isDrained(id):
 		return noReason
 	case c.outpacesLeader(id):
 		return diskIsSlow
+
+	// Distance costs the least. It doesn't justify a slower disk or a cache node, or overriding an operator's choice.
 	case voter.hasSlowDisk() || voter.DiskWorst > leader.DiskLatency+diskMargin || voter.Traits.Cache:
 		return noReason
 	case c.distance(id) > 0 && peerstats.IsMuchFarther(c.distance(c.leader), c.distance(id)) && !c.wasRequested():
