@@ -125,6 +125,8 @@ type transferTriggers struct {
 
 // observe records the trigger channel of a follower whose replication has just started. It uses reflection, because the
 // library doesn't export the channel. It must run in Raft's own goroutine, because no lock guards the leader's state.
+//
+// TestTransferTriggersMatchRaft fails if another version of the library changes these private fields.
 func (t *transferTriggers) observe(r *raft.Raft, change raft.PeerObservation) {
 	if change.Removed {
 		t.channels.Delete(change.Peer.ID)
