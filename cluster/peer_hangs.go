@@ -6,15 +6,15 @@ import (
 	"io"
 	"net/http"
 	"sync/atomic"
-	"time"
 
+	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
 
 // hangCheckInterval is how often a request that receives nothing asks its peer whether to give up. The first check
 // comes late enough for the requests that need no disk, such as those of `pier doctor`, to finish.
-const hangCheckInterval = 5 * time.Second
+const hangCheckInterval = disk.HangTime / 2
 
 // errPeerHangs deliberately doesn't match disk.ErrHangs, which callers take for a fault of their own disk.
 var errPeerHangs = errors.New("the other node's disk hangs")

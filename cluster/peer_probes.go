@@ -27,7 +27,7 @@ const (
 	// node with a silent peer, because the leader would replace a peer whose return goes unnoticed.
 	watchfulProbeInterval = time.Second
 	// idleProbeInterval is short enough to keep the connections open.
-	idleProbeInterval = 20 * time.Second
+	idleProbeInterval = idleConnTimeout * 2 / 3
 )
 
 // prober regularly asks the voters and the storage nodes for their reports, and notes in Config.PeerStats how they

@@ -21,6 +21,9 @@ import (
 const (
 	maxResponseSize = 16 << 20
 	headerTimeout   = 10 * time.Second
+
+	// idleConnTimeout is how long an unused HTTP/2 connection to a peer stays open.
+	idleConnTimeout = 30 * time.Second
 )
 
 // sharedErrors lists the errors that errors.Is can still match after an RPC has carried them to another node. Nodes
@@ -277,7 +280,7 @@ func newHTTPTransport(dial func(ctx context.Context, network, address string) (n
 	return &http.Transport{
 		Protocols:           protocols,
 		DialContext:         dial,
-		IdleConnTimeout:     30 * time.Second,
+		IdleConnTimeout:     idleConnTimeout,
 		MaxIdleConnsPerHost: 4,
 		// A relayed request may have to wait for an earlier request to the same upload.
 		ExpectContinueTimeout: time.Minute,
