@@ -41,7 +41,7 @@ const (
 	attempts = 3
 )
 
-// Snapshots writes snapshots of the state. Package cmd/pier/backup implements it, and documents the methods.
+// Snapshots writes snapshots of the state. Package api/backup implements it, and documents the methods.
 type Snapshots interface {
 	Check(ctx context.Context, folder *s3.Folder, encryptTo []string) error
 	Take(

@@ -9,8 +9,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/images/mirror"
 	"pier/internal/model"
 	"pier/test/kit/bubble"

@@ -93,14 +93,14 @@ var arrows = map[string][]string{
 		"images/bucket",
 		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
 		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
-		"cluster/transport", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
+		"cluster/transport", "api/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/repair", "fsm", "images", "images/mirror", "images/overview", "images/propose", "images/remote",
 		"images/webhook",
 	},
 	"cmd/pier/apply": {
 		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/webhook",
 	},
-	"cmd/pier/backup":  {"api/client", "fsm", "images/inspect", "images/transfer"},
+	"api/backup":       {"api/client", "fsm", "images/inspect", "images/transfer"},
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir", "images/remote"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
@@ -119,7 +119,7 @@ var arrows = map[string][]string{
 		"api/auth", "api/client", "cmd/pier/apply", "fsm", "images", "images/remote", "images/transfer", "images/webhook",
 	},
 	"cmd/pier/cli": {
-		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/config", "cmd/pier/datadir", "images/transfer",
+		"api/client", "cmd/pier/apply", "api/backup", "cmd/pier/config", "cmd/pier/datadir", "images/transfer",
 	},
 	"cmd/pier/commands/access":  {"api/client", "api/identity", "cmd/pier/cli", "cmd/pier/config"},
 	"cmd/pier/commands/cluster": {"api/client", "cmd/pier/cli", "cmd/pier/doctor", "cmd/pier/repair"},
@@ -130,7 +130,7 @@ var arrows = map[string][]string{
 	"cmd/pier/commands/mirror":   {"api/client", "cmd/pier/cli", "cmd/pier/harbor", "images/remote", "images/transfer"},
 	"cmd/pier/commands/security": {"api/client", "cmd/pier/cli", "cmd/pier/scan", "fsm", "images/report"},
 	"cmd/pier/commands/server": {
-		"api/client", "cmd/pier/apply", "cmd/pier/backup", "cmd/pier/cli", "cmd/pier/config", "cmd/pier/datadir",
+		"api/client", "cmd/pier/apply", "api/backup", "cmd/pier/cli", "cmd/pier/config", "cmd/pier/datadir",
 		"cmd/pier/demo", "cmd/pier/node", "cmd/pier/provision", "cmd/pier/repair", "cluster/transport",
 	},
 	"cmd/pier/commands/setup": {"api/client", "cmd/pier/cli"},

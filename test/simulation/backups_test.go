@@ -4,8 +4,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/test/kit/stranger"
 )
 

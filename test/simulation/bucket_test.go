@@ -9,9 +9,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/backup"
 	"pier/api/client"
 	"pier/cluster/transport"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/internal/model"
 	"pier/test/kit/fakes3"

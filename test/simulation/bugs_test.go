@@ -142,7 +142,7 @@ var bugs = []bug{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
 	}},
 	{"backup-hides-a-missing-layer", []edit{
-		{"cmd/pier/backup/backup.go", "if needed {", "if needed && false {"},
+		{"api/backup/backup.go", "if needed {", "if needed && false {"},
 	}},
 	{"sweep-ignores-trashed-parents", []edit{
 		{
@@ -196,7 +196,7 @@ var bugs = []bug{
 		},
 	}},
 	{"incremental-backup-omits-reused-blobs", []edit{
-		{"cmd/pier/backup/backup.go", "\tstatus.listed = true\n", "\tstatus.stored = true\n"},
+		{"api/backup/backup.go", "\tstatus.listed = true\n", "\tstatus.stored = true\n"},
 	}},
 	{"checksum-is-not-verified", []edit{
 		{

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 )
 

@@ -10,7 +10,7 @@ import (
 	pretty "github.com/jedib0t/go-pretty/v6/text"
 	"github.com/spf13/cobra"
 
-	"pier/cmd/pier/backup"
+	"pier/api/backup"
 )
 
 const (

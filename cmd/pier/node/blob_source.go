@@ -7,8 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/backup"
 	"pier/blobsync"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
 )
 

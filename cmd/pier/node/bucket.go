@@ -9,9 +9,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
+	"pier/api/backup"
 	"pier/api/client"
 	"pier/cluster"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/datadir"
 	"pier/images/bucket"
 	"pier/images/propose"

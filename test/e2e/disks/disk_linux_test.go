@@ -18,8 +18,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/cmd/pier/backup"
+	"pier/api/backup"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/internal/disk"

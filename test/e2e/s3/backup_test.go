@@ -5,7 +5,7 @@ package s3
 import (
 	"testing"
 
-	"pier/cmd/pier/backup"
+	"pier/api/backup"
 	"pier/cmd/pier/repair"
 	"pier/test/kit/harness"
 )

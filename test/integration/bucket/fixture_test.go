@@ -9,8 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/test/kit/bubble"
 	"pier/test/kit/fakes3"

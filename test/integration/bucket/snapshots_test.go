@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"

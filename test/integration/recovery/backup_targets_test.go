@@ -25,8 +25,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/backup"
 	"pier/blobsync/store"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"

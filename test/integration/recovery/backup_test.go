@@ -10,8 +10,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/backup"
 	"pier/blobsync/store"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/test/kit/bubble"

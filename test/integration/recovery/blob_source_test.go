@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"pier/cmd/pier/backup"
+	"pier/api/backup"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/test/kit/bubble"

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/internal/oci"

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/repair"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"

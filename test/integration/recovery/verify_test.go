@@ -9,8 +9,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/backup"
 	"pier/blobsync/store"
-	"pier/cmd/pier/backup"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/internal/oci"

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/cli"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/spf13/cobra"
 
+	"pier/api/backup"
 	"pier/cluster/transport"
-	"pier/cmd/pier/backup"
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
