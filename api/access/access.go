@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/api/accounts"
 	"pier/api/auth"
 	"pier/api/identity"
 	"pier/fsm"
@@ -52,23 +53,8 @@ type Control struct {
 	compiled map[string]identity.Rule
 }
 
-// Snapshot is an immutable view of the permissions, identity providers and trust rules at one version of the state.
-type Snapshot struct {
-	Permissions *auth.Permissions
-	Providers   []identity.Provider
-	Rules       []identity.Rule
-	OwnerLimits images.OwnerLimits
-	// Stored holds the records from which the snapshot was built.
-	Stored fsm.Access
-	// NoUser is true if the registry requires authentication, but its first user hasn't been added yet.
-	NoUser bool
-
-	// empty is true if NoUser is set and there are no robots, grants, providers or trust rules either.
-	empty   bool
-	version uint64
-	// removed maps an account name to the last time that a user or robot with that name was removed.
-	removed map[string]time.Time
-}
+// Snapshot holds the permissions at one version of the state. Control builds it, and package accounts reads it too.
+type Snapshot = accounts.Snapshot
 
 // New returns a Control that reads the permissions from state, and proposes changes through log.
 func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Logger) *Control {
@@ -98,7 +84,7 @@ func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Log
 // cached until the permissions change. Snapshot fails only if the state can't be read.
 func (c *Control) Snapshot() (*Snapshot, error) {
 	cached := c.current.Load()
-	if cached != nil && cached.version == c.state.AccessVersion() {
+	if cached != nil && cached.Stored.Version == c.state.AccessVersion() {
 		return cached, nil
 	}
 
@@ -107,7 +93,7 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 
 	// Another goroutine may have rebuilt the snapshot while this one waited for the lock.
 	cached = c.current.Load()
-	if cached != nil && cached.version == c.state.AccessVersion() {
+	if cached != nil && cached.Stored.Version == c.state.AccessVersion() {
 		return cached, nil
 	}
 
@@ -117,7 +103,7 @@ func (c *Control) Snapshot() (*Snapshot, error) {
 	}
 
 	// AccessVersion advances shortly before Access returns the new data, so there may be nothing to rebuild yet.
-	if cached != nil && cached.version == stored.Version {
+	if cached != nil && cached.Stored.Version == stored.Version {
 		return cached, nil
 	}
 
@@ -151,15 +137,14 @@ func (c *Control) buildSnapshot(stored fsm.Access) *Snapshot {
 		Providers:   providers,
 		Rules:       rules,
 		NoUser:      noUser,
-		empty:       noUser && !stored.HasRules(),
-		version:     stored.Version,
-		removed:     stored.RemovedAt(),
+		Empty:       noUser && !stored.HasRules(),
+		Removed:     stored.RemovedAt(),
 	}
 	for i := range snap.Rules {
-		snap.confineRule(&snap.Rules[i])
+		snap.ConfineRule(&snap.Rules[i])
 	}
 
-	snap.Permissions = snap.newPermissions(closed)
+	snap.Permissions = newPermissions(snap, closed)
 	return snap
 }
 
@@ -199,7 +184,7 @@ func decodeAll[T any](
 }
 
 // newPermissions converts the stored access records to the form in which package auth makes its decisions.
-func (snap *Snapshot) newPermissions(closed bool) *auth.Permissions {
+func newPermissions(snap *Snapshot, closed bool) *auth.Permissions {
 	stored := snap.Stored
 
 	principals := make([]auth.Principal, 0, len(stored.Principals))

@@ -244,7 +244,7 @@ func (a *authenticator) byCertificate(info *request.Info, r *http.Request, snap 
 
 	// The certificate of a removed account must not give access to a new account with the same name.
 	leaf := r.TLS.PeerCertificates[0]
-	removedAt := snap.removed[name]
+	removedAt := snap.Removed[name]
 	if leaf.NotBefore.Before(removedAt.Truncate(time.Second)) {
 		return auth.Caller{}, unauthorized("the client certificate is for an earlier account named %s, "+
 			"which was removed at %s; get a newly issued certificate", name, removedAt.UTC().Format(time.RFC3339))

@@ -89,7 +89,7 @@ func (c *Control) authorize(
 		return nil, err
 	}
 	s.snapshot = snap
-	s.version = snap.version
+	s.version = snap.Stored.Version
 
 	if !snap.Permissions.On() {
 		s.caller = auth.AnonymousCaller()
@@ -133,6 +133,12 @@ func (c *Control) authorize(
 
 // Caller returns the identity of whoever sent the request.
 func (s *Session) Caller() auth.Caller { return s.caller }
+
+// Warn adds a warning for the user to the response.
+func (s *Session) Warn(text string) { s.Request.Warn(text) }
+
+// Advise tells the user what a change leaves to do. See [request.Info.Advise].
+func (s *Session) Advise(steps []string, listings string) { s.Request.Advise(steps, listings) }
 
 // IsOperator reports whether the request arrived through the local Unix socket of this node or of the relaying node.
 // Such requests have every permission.
@@ -305,7 +311,7 @@ func (s *Session) AuthorizeRelayed(r *http.Request, needs Permission) error {
 	s.caller = caller
 	s.needs = needs
 	s.snapshot = snap
-	s.version = snap.version
+	s.version = snap.Stored.Version
 	return nil
 }
 

@@ -13,7 +13,7 @@ import (
 // removed or disabled since, or the permissions can't be read, the caller has no permissions.
 func (c *Control) author(name string, at time.Time) (*auth.Permissions, auth.Caller) {
 	snap, err := c.Snapshot()
-	if err != nil || snap.removed[name].After(at) {
+	if err != nil || snap.Removed[name].After(at) {
 		return new(auth.Permissions), auth.Caller{}
 	}
 

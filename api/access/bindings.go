@@ -43,7 +43,7 @@ func (b bindings) record(ctx context.Context, name string, nextCommand func(*Sna
 			return nil
 		}
 
-		session.version = latest.version
+		session.version = latest.Stored.Version
 		_, err = session.Propose(ctx, cmd)
 		if err != nil && !errors.Is(err, fsm.ErrAccessChanged) {
 			return err

@@ -107,7 +107,7 @@ func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 	// point clients to the token service even over plain HTTP, as long as the registry has no accounts whose
 	// credentials could be exposed.
 	isTokenService := p == Permission{}
-	if snap.empty && response.Challenge == "" && !isTokenService {
+	if snap.Empty && response.Challenge == "" && !isTokenService {
 		response.Challenge = c.bearerChallenge(r, p)
 	}
 

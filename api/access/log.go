@@ -117,7 +117,7 @@ func (s rights) Recheck() error {
 
 	s.caller = caller
 	s.snapshot = latest
-	s.version = latest.version
+	s.version = latest.Stored.Version
 	s.Request.Caller = caller
 	return nil
 }

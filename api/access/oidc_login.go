@@ -107,7 +107,7 @@ func nameTaken(snap *Snapshot, user auth.Caller) error {
 func (a *authenticator) byCode(
 	ctx context.Context, info *request.Info, snap *Snapshot, form url.Values,
 ) (auth.Caller, error) {
-	provider, err := snap.openIDProvider(form.Get("provider"))
+	provider, err := openIDProvider(snap, form.Get("provider"))
 	if err != nil {
 		return auth.Caller{}, err
 	}
@@ -199,7 +199,7 @@ func (a *authenticator) redeem(
 }
 
 // openIDProvider returns the OpenID provider with the given name. The name may be empty if there is only one provider.
-func (snap *Snapshot) openIDProvider(name string) (identity.Provider, error) {
+func openIDProvider(snap *Snapshot, name string) (identity.Provider, error) {
 	var found []identity.Provider
 	var names []string
 	for _, p := range snap.Providers {
@@ -233,7 +233,7 @@ func (c *Control) StartLogin(ctx context.Context, source string, req client.Logi
 		return client.LoginStart{}, err
 	}
 
-	provider, err := snap.openIDProvider(req.Provider)
+	provider, err := openIDProvider(snap, req.Provider)
 	if err != nil {
 		return client.LoginStart{}, err
 	}

@@ -3,42 +3,13 @@ package access
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
-	"pier/api/apierr"
 	"pier/api/auth"
-	"pier/api/identity"
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/internal/pattern"
 )
-
-// CheckOwnersGrant returns an *apierr.Error with status 403 if the limits for owners forbid a grant.
-func (snap *Snapshot) CheckOwnersGrant(grant fsm.Grant) error {
-	if err := auth.CheckOwnersGrant(grant.Subject, grant.Right, snap.OwnerLimits.Public); err != nil {
-		return apierr.New(403, apierr.Denied, "%v", err)
-	}
-	return nil
-}
-
-// IsSuspended reports whether a grant has no effect, because an owner made it and the limits now forbid it.
-func (snap *Snapshot) IsSuspended(grant fsm.Grant) bool {
-	return snap.CheckOwnersGrant(grant) != nil && snap.Stored.IsDelegated(grant)
-}
-
-// confineRule applies the limits for owners to a trust rule, and suspends the rule if it may not be used.
-func (snap *Snapshot) confineRule(rule *identity.Rule) {
-	if rule.Namespace != snap.Stored.RobotNamespaces[rule.Robot] {
-		rule.Suspended = fmt.Errorf("the rule was made for an earlier robot named %s", rule.Robot)
-		return
-	}
-
-	if rule.Namespace != "" {
-		rule.Hosts = snap.OwnerLimits.Hosts
-		rule.Suspended = snap.OwnerLimits.CheckURL(rule.Issuer)
-	}
-}
 
 // delegatedGroups returns the argument for auth.Permissions.WithDelegatedGroups.
 func delegatedGroups(stored fsm.Access) map[string][]pattern.Namespace {

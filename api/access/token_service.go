@@ -112,7 +112,7 @@ func (c *Control) tokenCaller(
 	if err != nil {
 		return auth.Caller{}, nil, err
 	}
-	if snap.empty {
+	if snap.Empty {
 		// The registry has no accounts or grants, so a token would be useless. Fail here, where clients print the error.
 		return auth.Caller{}, nil, ErrLogin
 	}

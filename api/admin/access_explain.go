@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/images/mirror"
 	"pier/internal/oci"
 )
 
@@ -20,10 +20,7 @@ var errExplainsOthers error = apierr.New(403, apierr.Denied, "you can check your
 	"others needs the admin permission on **, or the owner permission on the repository's namespace")
 
 // explainer tells callers who they are, and why a subject has or lacks a permission.
-type explainer struct {
-	accessGuard
-	mirror *mirror.Mirror
-}
+type explainer struct{ accessGuard }
 
 func (e explainer) routes() []route {
 	return []route{
@@ -72,7 +69,7 @@ func grantsTo(caller auth.Caller, snapshot *access.Snapshot) []client.Grant {
 	subjects := caller.Subjects()
 	for _, grant := range snapshot.Stored.Grants {
 		if slices.Contains(subjects, grant.Subject) && !snapshot.IsSuspended(grant) {
-			applying = append(applying, confineGrant(describeGrant(grant), account.Namespace)...)
+			applying = append(applying, accounts.ConfineGrant(accounts.DescribeGrant(grant), account.Namespace)...)
 		}
 	}
 	return applying
@@ -165,14 +162,14 @@ func (e explainer) explainToAdmin(
 	if !isActive {
 		explanation := client.Explanation{Reason: whyInactive(perms, q.subject, e.access.Now())}
 		if _, exists := perms.Find(q.subject); !exists {
-			explanation.Suggestion = similarSubject(s, q.snapshot.Stored, q.subject)
+			explanation.Suggestion = accounts.SimilarSubject(s, q.snapshot.Stored, q.subject)
 		}
 		return explanation, nil
 	}
 
 	explanation := explainDecision(perms, subject, q.right, q.repo)
 	if !explanation.Allowed {
-		all := managedGrants(s, q.snapshot.Stored)
+		all := accounts.ManagedGrants(s, q.snapshot.Stored)
 		explanation.NearMiss, explanation.Suggestion = nearMiss(all, subject, q.right, q.repo)
 	}
 	return explanation, nil
@@ -204,7 +201,7 @@ func (e explainer) explainToOwner(
 		return explanation, nil
 	}
 
-	visible := managedGrants(s, q.snapshot.Stored)
+	visible := accounts.ManagedGrants(s, q.snapshot.Stored)
 	granted := convertAll(visible, func(grant client.Grant) string { return grant.Subject })
 	isHidden := func(group string) bool { return !slices.Contains(granted, auth.GroupSubject(group)) }
 	subject.Groups = slices.DeleteFunc(slices.Clone(subject.Groups), isHidden)

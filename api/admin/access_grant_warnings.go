@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -27,10 +28,7 @@ const maxWiderGrants = 3
 
 // grantChecker finds the groups and patterns in grants that match nothing. Such grants are valid, because permissions
 // are often granted before a team's first push.
-type grantChecker struct {
-	accessGuard
-	mirror *mirror.Mirror
-}
+type grantChecker struct{ accessGuard }
 
 func (c grantChecker) routes() []route {
 	return []route{callRoute(client.CheckGrants, latest(c.checkStored))}
@@ -45,15 +43,15 @@ func (c grantChecker) checkStored(
 	}
 
 	isForOther := func(grant client.Grant) bool { return grant.Subject != in.Subject }
-	return c.check(ctx, s, slices.DeleteFunc(managedGrants(s, stored), isForOther))
+	return c.check(ctx, s, slices.DeleteFunc(accounts.ManagedGrants(s, stored), isForOther))
 }
 
 // warn adds the warnings about one subject's new grants to the response. The grants are already stored, so a failed
 // check doesn't fail the request.
 func (c grantChecker) warn(ctx context.Context, s *access.Session, added ...fsm.Grant) {
-	warnings, _ := c.check(ctx, s, convertAll(added, describeGrant))
+	warnings, _ := c.check(ctx, s, convertAll(added, accounts.DescribeGrant))
 	for _, warning := range warnings {
-		s.Request.Warn(warning.String())
+		s.Warn(warning.String())
 	}
 
 	for _, grant := range added {
@@ -69,11 +67,11 @@ func (c grantChecker) warnOfNewNamespace(ctx context.Context, s *access.Session,
 	warnings, _ := c.check(ctx, s, []client.Grant{owner})
 	for _, warning := range warnings {
 		if warning.Group != "" {
-			s.Request.Warn(warning.String())
+			s.Warn(warning.String())
 		}
 	}
 
-	c.warnOfExistingAccess(s, storedGrant(owner))
+	c.warnOfExistingAccess(s, accounts.StoredGrant(owner))
 }
 
 // warnOfExistingAccess says who else can get into a new owner's namespace. An earlier team may have left credentials.
@@ -83,7 +81,7 @@ func (c grantChecker) warnOfExistingAccess(s *access.Session, owner fsm.Grant) {
 	// A grant on behalf of the current owners doesn't hand the namespace over.
 	if s.Request.Object.Namespace == "" {
 		namespace, _ := pattern.Pattern(owner.Pattern).Namespace()
-		c.adviseOnCredentials(s, nil, namespace)
+		c.accounts.AdviseOnCredentials(s, nil, namespace)
 	}
 }
 
@@ -103,7 +101,7 @@ func (c grantChecker) warnOfWiderGrants(s *access.Session, owner fsm.Grant) {
 	if more := len(wider) - maxWiderGrants; more > 0 {
 		wider = append(wider[:maxWiderGrants], fmt.Sprintf("and %d more", more))
 	}
-	s.Request.Warn(fmt.Sprintf("wider grants also apply in %s: %s; review them with `pier access ls`",
+	s.Warn(fmt.Sprintf("wider grants also apply in %s: %s; review them with `pier access ls`",
 		owner.Pattern, strings.Join(wider, ", ")))
 }
 
@@ -138,7 +136,7 @@ func (c grantChecker) check(
 	}
 
 	if name, isGroup := strings.CutPrefix(checked[0].Subject, fsm.SubjectGroup); isGroup {
-		all, err := groups{c.accessGuard}.list(ctx)
+		all, err := c.accounts.Groups(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -156,7 +154,7 @@ func (c grantChecker) check(
 func warnOfUnmatched(ctx context.Context, s *access.Session, upstreams mirror.Upstreams, patterns ...string) {
 	warnings, _ := unmatchedPatterns(ctx, s, upstreams, patterns)
 	for _, warning := range warnings {
-		s.Request.Warn(warning.String())
+		s.Warn(warning.String())
 	}
 }
 

@@ -4,66 +4,12 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/pattern"
 	"pier/internal/spelling"
 )
-
-// errUnknownAccount returns the error for an unknown user or robot. It suggests a similar name if it can.
-func (g accessGuard) errUnknownAccount(s *access.Session, name string) error {
-	stored, err := g.state.Access()
-	if err != nil {
-		return err
-	}
-
-	if similar := similarSubject(s, stored, name); similar != "" {
-		return apierr.New(404, apierr.NameUnknown, "no such user or robot %.80q; did you mean %s?", name, similar)
-	}
-	if s.IsAdmin() && len(stored.Providers) > 0 {
-		return errNoPrincipal(g.state, name)
-	}
-	return apierr.New(404, apierr.NameUnknown, "no such user or robot %.80q; check the spelling, or add the account", name)
-}
-
-// similarSubject returns the account or group that the name of an unknown account was probably meant to be, or "". To
-// an owner, it suggests only subjects that have a grant in the owner's namespaces.
-func similarSubject(s *access.Session, stored fsm.Access, name string) string {
-	if auth.CheckName(name) != nil {
-		return ""
-	}
-
-	subjects := []string{auth.Anonymous, auth.Authenticated}
-	for _, grant := range managedGrants(s, stored) {
-		subjects = append(subjects, grant.Subject)
-	}
-
-	if s.IsAdmin() {
-		for _, account := range stored.Principals {
-			subjects = append(subjects, account.Name)
-			subjects = append(subjects, convertAll(account.Groups, auth.GroupSubject)...)
-		}
-	}
-
-	if group := auth.GroupSubject(name); slices.Contains(subjects, group) {
-		return group
-	}
-	return spelling.Correct(name, subjects...)
-}
-
-// managedGrants returns all grants for an administrator, and those within an owner's namespaces for an owner.
-func managedGrants(s *access.Session, stored fsm.Access) []client.Grant {
-	var managed []client.Grant
-	for _, grant := range stored.Grants {
-		if s.Manages(grant.Pattern) {
-			managed = append(managed, describeGrant(grant))
-		}
-	}
-	return managed
-}
 
 // otherWildcards returns the patterns that people confuse with the given one: team, team/* and team/**.
 func otherWildcards(text string) []string {

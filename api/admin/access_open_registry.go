@@ -4,7 +4,9 @@ import (
 	"context"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/fsm"
+	"pier/images/mirror"
 	"pier/images/propose"
 )
 
@@ -12,10 +14,12 @@ import (
 const openNotice = "access control is off, so every client can pull, push and delete"
 
 // accessGuard rejects or warns about changes to permissions while access control is off. Otherwise a successful change
-// could make an administrator believe that the registry is protected.
+// could make an administrator believe that the registry is protected. The handlers that embed it share its fields.
 type accessGuard struct {
-	state  *fsm.State
-	access *access.Control
+	state    *fsm.State
+	access   *access.Control
+	accounts *accounts.Accounts
+	mirror   *mirror.Mirror
 }
 
 // enableCommand returns the pier command that would turn access control on, or "" if it is already on.
@@ -60,6 +64,6 @@ func enforced[In, Out any](guard accessGuard, handle handler[In, Out]) handler[I
 // an administrator can repair accounts and revoke permissions before turning access control back on.
 func (g accessGuard) warnIfOpen(s *access.Session) {
 	if command, _ := g.enableCommand(); command != "" {
-		s.Request.Warn(openNotice + "; " + command + " turns it on")
+		s.Warn(openNotice + "; " + command + " turns it on")
 	}
 }

@@ -2,18 +2,16 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
 	"pier/images/webhook"
-	"pier/internal/model"
 )
 
 // ownerLimits shows and changes what the owners of namespaces may do.
@@ -51,7 +49,7 @@ func (o ownerLimits) warn(s *access.Session) {
 
 	var longLived []string
 	for _, robot := range snapshot.Stored.Principals {
-		namespace := namespaceOfAccount(snapshot.Stored, robot.Name)
+		namespace := accounts.NamespaceOfAccount(snapshot.Stored, robot.Name)
 		if namespace == "" || !s.Owns(namespace) {
 			continue
 		}
@@ -62,7 +60,7 @@ func (o ownerLimits) warn(s *access.Session) {
 				robot.Name, robot.Name, images.FormatRobotLifetime(snapshot.OwnerLimits.RobotLifetime)))
 		}
 	}
-	s.Request.Advise(longLived, "`pier robot ls`")
+	s.Advise(longLived, "`pier robot ls`")
 }
 
 func describeOwnerLimits(limits images.OwnerLimits) client.OwnerLimits {
@@ -76,27 +74,8 @@ func describeOwnerLimits(limits images.OwnerLimits) client.OwnerLimits {
 func (o ownerLimits) set(
 	ctx context.Context, s *access.Session, in client.OwnerLimitsChange,
 ) (client.OwnerLimits, error) {
-	document, _, err := o.state.Document(fsm.KindLimits, fsm.OwnerLimitsName)
+	limits, err := o.accounts.SetOwnerLimits(ctx, s, in)
 	if err != nil {
-		return client.OwnerLimits{}, err
-	}
-
-	// Limits that can't be decoded allow nothing, and this call is the way to replace them.
-	limits, _ := images.DecodeOwnerLimits(document.Body)
-	if err := changeOwnerLimits(&limits, in); err != nil {
-		return client.OwnerLimits{}, invalid(err)
-	}
-
-	// After a rollback to version 0.2.0, the lifetime would be ignored.
-	if limits.RobotLifetime > 0 && o.state.Level() < fsm.FirstFinalizedLevel {
-		return client.OwnerLimits{}, model.ErrNotFinalized
-	}
-
-	body, err := json.Marshal(limits)
-	if err != nil {
-		return client.OwnerLimits{}, err
-	}
-	if _, err := s.Propose(ctx, fsm.SetOwnerLimits{Body: body, Expected: document.Generation}); err != nil {
 		return client.OwnerLimits{}, err
 	}
 
@@ -105,31 +84,4 @@ func (o ownerLimits) set(
 		o.warn(s)
 	}
 	return describeOwnerLimits(limits), nil
-}
-
-func changeOwnerLimits(limits *images.OwnerLimits, in client.OwnerLimitsChange) error {
-	if in.Public != nil {
-		limits.Public = *in.Public
-	}
-
-	if in.RobotLifetime != "" {
-		lifetime, err := images.ParseRobotLifetime(in.RobotLifetime)
-		if err != nil {
-			return err
-		}
-		limits.RobotLifetime = lifetime
-	}
-
-	for _, host := range in.RemoveHosts {
-		i := slices.Index(limits.Hosts, strings.ToLower(host))
-		if i < 0 {
-			return fmt.Errorf("%.80q is not among the allowed hosts; `pier access limits` lists them", host)
-		}
-		limits.Hosts = slices.Delete(limits.Hosts, i, i+1)
-	}
-
-	limits.Hosts = append(limits.Hosts, convertAll(in.AllowHosts, strings.ToLower)...)
-	slices.Sort(limits.Hosts)
-	limits.Hosts = slices.Compact(limits.Hosts)
-	return limits.Hosts.Validate()
 }

@@ -89,7 +89,7 @@ func (p providers) withStoredSecret(
 ) (client.Provider, error) {
 	hasSecret := !reflect.DeepEqual(in.Provider, in.Provider.Shown())
 	if hasSecret || !in.Replace {
-		return client.Provider{}, invalid(errors.New("--keep-secret needs --replace, and no new secret"))
+		return client.Provider{}, invalidf("--keep-secret needs --replace, and no new secret")
 	}
 
 	if err := s.Wait(ctx, propose.Latest); err != nil {
@@ -144,7 +144,7 @@ func (p providers) addProvider(ctx context.Context, s *access.Session, in client
 	}
 
 	if len(effect.Users) > 0 {
-		s.Request.Warn(fmt.Sprintf("%d of the users of %s must log in again, and make new personal tokens, because %s",
+		s.Warn(fmt.Sprintf("%d of the users of %s must log in again, and make new personal tokens, because %s",
 			len(effect.Users), in.Provider.Name, effect.Reason))
 	}
 	return client.None{}, nil

@@ -11,6 +11,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/audit"
 	"pier/api/certs"
 	"pier/api/client"
@@ -96,10 +97,16 @@ func New(
 	control *access.Control,
 	cluster Cluster,
 ) *Admin {
+	guard := accessGuard{
+		state:    state,
+		access:   control,
+		accounts: accounts.New(state, m, control.Snapshot, control.Now),
+		mirror:   m,
+	}
 	changes := all.Repositories
 	pulls := Pulls{leases: all.Leases}
 	signers := signers{state: state, images: all}
-	inUse := inUse{accessGuard: accessGuard{state: state, access: control}, mirror: m, images: all}
+	inUse := inUse{accessGuard: guard, images: all}
 	hooks := webhooks{
 		node: node, all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL,
 		tests: &limits.Pool{Size: maxCalls, Share: 1},
@@ -128,7 +135,7 @@ func New(
 			remote:    new(atomic.Pointer[remoteFindings]),
 		},
 		access: control,
-		guard:  accessGuard{state: state, access: control},
+		guard:  guard,
 		slots:  limits.Pool{Size: maxCalls, Share: callsPerClient, Queue: maxWaiting, Wait: maxWait},
 
 		auditor: auditor{own: o.Audit, log: all.Log},
@@ -139,7 +146,7 @@ func New(
 		a.Finder.routes(),
 		a.Doctor.routes(),
 		a.History.routes(),
-		accounts{state: state, now: control.Now}.routes(),
+		ownAccount{guard}.routes(),
 		inventory{node: node, state: state, cluster: cluster, options: o}.routes(),
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),
 		auditLog{node: node, state: state, own: o.Audit}.routes(),
@@ -148,30 +155,28 @@ func New(
 		garbageCollection{
 			node: node, state: state, catalog: all.Catalog, changes: changes, blobs: blobs, buckets: buckets,
 		}.routes(),
-		grants{accessGuard: a.guard, mirror: m}.routes(),
-		grantChecker{accessGuard: a.guard, mirror: m}.routes(),
-		namespaces{grants{accessGuard: a.guard, mirror: m}}.routes(),
-		groups{a.guard}.routes(),
-		explainer{accessGuard: a.guard, mirror: m}.routes(),
+		grants{guard}.routes(),
+		grantChecker{guard}.routes(),
+		namespaces{guard}.routes(),
+		explainer{guard}.routes(),
 		names{state: state, catalog: all.Catalog, access: control}.routes(),
-		policies{accessGuard: a.guard, mirror: m, pulls: pulls, images: all}.routes(),
+		policies{accessGuard: guard, pulls: pulls, images: all}.routes(),
 		signers.routes(),
-		allowlist{accessGuard: a.guard, mirror: m}.routes(),
+		allowlist{guard}.routes(),
 		inUse.routes(),
 		pulls.routes(),
-		robots{accessGuard: a.guard, mirror: m, now: control.Now}.routes(),
 		scanTargets{state: state, scans: all.Scans}.routes(),
 		scrub{node: node, state: state, blobs: blobs, bucket: buckets.bucket}.routes(),
 		compaction{node: node, state: state}.routes(),
-		ownerLimits{accessGuard: a.guard, webhooks: o.Webhooks}.routes(),
-		trustRules{a.guard}.routes(),
+		ownerLimits{accessGuard: guard, webhooks: o.Webhooks}.routes(),
+		trustRules{guard}.routes(),
 		upstreams.routes(),
-		users{accessGuard: a.guard, now: control.Now, exposure: o.Exposure}.routes(),
+		principals{accessGuard: guard, exposure: o.Exposure}.routes(),
 		hooks.routes(),
 		newEvents(state, m, a.takeSlot).routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster),
-		providers{a.guard}.routes(),
+		providers{guard}.routes(),
 		[]route{openAPIRoute()},
 	)
 	return a

@@ -6,18 +6,15 @@ import (
 	"time"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
-	"pier/images/mirror"
 )
 
 // allowlist serves the calls that dismiss vulnerabilities for whole repositories and namespaces.
-type allowlist struct {
-	accessGuard
-	mirror *mirror.Mirror
-}
+type allowlist struct{ accessGuard }
 
 func (a allowlist) routes() []route {
 	return []route{
@@ -71,10 +68,10 @@ func (a allowlist) add(
 		return client.AllowlistEntry{}, invalid(err)
 	}
 	if !expires.After(a.access.Now()) {
-		return client.AllowlistEntry{}, invalid(errors.New("the entry would already have expired; choose a later date"))
+		return client.AllowlistEntry{}, invalidf("the entry would already have expired; choose a later date")
 	}
 
-	team, err := teamOf(ctx, s, namespace)
+	team, err := accounts.TeamOf(ctx, s, namespace)
 	if err != nil {
 		return client.AllowlistEntry{}, err
 	}
@@ -104,11 +101,7 @@ func (a allowlist) remove(ctx context.Context, s *access.Session, in client.Allo
 func summarizeAllowlistEntry(body []byte) (documentSummary, error) {
 	entry, err := fsm.DecodeAllowlistEntry(body)
 	return documentSummary{
-		name:    allowlistLabel(entry),
+		name:    accounts.AllowlistLabel(entry),
 		details: details{"by": entry.By, "reason": entry.Reason, "expires": entry.Expires.UTC().Format(time.RFC3339)},
 	}, err
-}
-
-func allowlistLabel(entry fsm.AllowlistEntry) string {
-	return entry.ID + " " + fsm.Policy{Pattern: entry.Pattern, Namespace: entry.Namespace}.Key()
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -226,7 +225,7 @@ func (b Buckets) inspectPrefix(
 	prefix, err := b.bucket.InspectPrefix(ctx, settings)
 	if err == nil && in.Redirect == "on" {
 		prefix.Record.Settings.Redirect = prefix.Record.Settings.Endpoint
-		s.Request.Warn("clients must be able to reach " + prefix.Record.Settings.Endpoint + ", and trust its certificate")
+		s.Warn("clients must be able to reach " + prefix.Record.Settings.Endpoint + ", and trust its certificate")
 	}
 	return prefix, err
 }
@@ -271,7 +270,7 @@ func (b Buckets) set(ctx context.Context, s *access.Session, in client.BucketReq
 	}
 
 	for _, finding := range b.checkUpstreams() {
-		s.Request.Warn(finding.Message + "; " + finding.Remedy)
+		s.Warn(finding.Message + "; " + finding.Remedy)
 	}
 	return b.Describe()
 }
@@ -281,7 +280,7 @@ func checkBucketRequest(old fsm.Bucket, in client.BucketRequest) error {
 	encrypts := len(in.EncryptTo) > 0
 
 	if encrypts == in.InClear && (isNew || encrypts) {
-		return invalid(errors.New("snapshots contain credentials, so choose either --encrypt-to or --in-clear"))
+		return invalidf("snapshots contain credentials, so choose either --encrypt-to or --in-clear")
 	}
 
 	differs := func(given, stored string) bool { return given != "" && strings.TrimSuffix(given, "/") != stored }
@@ -427,10 +426,10 @@ func (b Buckets) hurry(ctx context.Context, s *access.Session, after uint64, isL
 		return err == nil && len(progress.DeleteEarly) == 0
 	}
 	if !now || !b.bucket.Report(ctx).CanRead || wait.Retry(ctx, 100*time.Millisecond, isDone) != nil {
-		s.Request.Warn("the layers are still in the bucket; if it is active and its snapshot is complete, " +
+		s.Warn("the layers are still in the bucket; if it is active and its snapshot is complete, " +
 			"Pier deletes them within about an hour")
 	}
 
-	s.Request.Warn("the bucket's snapshots can hold removed manifests and layers for seven more days")
+	s.Warn("the bucket's snapshots can hold removed manifests and layers for seven more days")
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/request"
@@ -114,7 +115,7 @@ func receive[In, Out any](
 		return zero, err
 	}
 	if call.Repo != nil && call.Repo(in) != string(repo) {
-		return zero, apierr.New(400, apierr.Invalid, "the query and the body name different repositories")
+		return zero, invalidf("the query and the body name different repositories")
 	}
 	return perform(r.Context(), a, s, call, handle, in)
 }
@@ -269,6 +270,13 @@ func run[In any](f func(context.Context, In) error) handler[In, client.None] {
 	}
 }
 
+// action builds a handler from a function of package accounts that has no result.
+func action[In any](f func(context.Context, accounts.Session, In) error) handler[In, client.None] {
+	return func(ctx context.Context, s *access.Session, in In) (client.None, error) {
+		return client.None{}, f(ctx, s, in)
+	}
+}
+
 // get builds a handler from a function that needs neither a session nor a request.
 func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out] {
 	return func(ctx context.Context, _ *access.Session, _ client.None) (Out, error) {
@@ -342,14 +350,19 @@ func decode(data []byte, in any) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(in); err != nil {
-		return apierr.New(400, apierr.Invalid, "invalid request: %v", err)
+		return invalidf("invalid request: %v", err)
 	}
 	return nil
 }
 
+// invalidf returns an API error with status 400 and a formatted message.
+func invalidf(format string, args ...any) error {
+	return apierr.New(400, apierr.Invalid, format, args...)
+}
+
 // invalid turns err into an API error with status 400.
 func invalid(err error) error {
-	return apierr.New(400, apierr.Invalid, "%v", err)
+	return invalidf("%v", err)
 }
 
 // convertAll converts each element of a list. The result is never nil, so that an empty list is [] in JSON.

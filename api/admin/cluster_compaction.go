@@ -2,10 +2,8 @@ package admin
 
 import (
 	"context"
-	"net/http"
 
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 )
@@ -37,7 +35,7 @@ func (c compaction) compact(ctx context.Context, _ *access.Session, _ client.Non
 	}
 
 	if err := c.state.CompactOnline(ctx); err != nil {
-		return client.Compaction{}, apierr.New(http.StatusConflict, apierr.Conflict,
+		return client.Compaction{}, Conflict(
 			"can't compact the state file of %s: %v", result.Node, err)
 	}
 

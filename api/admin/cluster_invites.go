@@ -60,7 +60,7 @@ func (v invites) create(ctx context.Context, s *access.Session, in client.Invite
 	allowed := v.capLifetime(requested, caller, snapshot.Permissions)
 	if allowed < requested {
 		in.TTL = allowed.String()
-		s.Request.Warn("the invite lasts only " + in.TTL + ", since your own credentials may expire by then")
+		s.Warn("the invite lasts only " + in.TTL + ", since your own credentials may expire by then")
 	}
 
 	return v.cluster.Invite(ctx, in, model.Inviter{

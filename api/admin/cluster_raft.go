@@ -109,7 +109,7 @@ func (c RaftCluster) Drain(ctx context.Context, r client.DrainRequest) error {
 // with status 400 if the list is empty, and with status 404 if a node is unknown.
 func (c RaftCluster) CheckStop(ctx context.Context, r client.StopRequest) (client.StopVerdict, error) {
 	if r.Nodes == "" {
-		return client.StopVerdict{}, invalid(errors.New("name at least one node"))
+		return client.StopVerdict{}, invalidf("name at least one node")
 	}
 
 	var ids []model.NodeID
@@ -133,7 +133,7 @@ func (c RaftCluster) CheckStop(ctx context.Context, r client.StopRequest) (clien
 // fails with status 400 if the values are invalid, and with status 409 if the change is unsafe and r.Force isn't set.
 func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationRequest) (client.Replication, error) {
 	if r.Replicas == nil && r.WriteQuorum == nil {
-		return client.Replication{}, invalid(errors.New("specify the number of replicas, the write quorum, or both"))
+		return client.Replication{}, invalidf("specify the number of replicas, the write quorum, or both")
 	}
 
 	var options model.ReplicationOptions

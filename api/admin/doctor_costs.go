@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/images"
@@ -24,9 +25,9 @@ func (d Doctor) checkCosts(snapshot *access.Snapshot) []client.Finding {
 
 	for _, grant := range snapshot.Stored.Grants {
 		owned, _ := auth.OwnedNamespace(grant.Right, grant.Pattern)
-		err := checkNamespaceDepth(owned)
+		err := accounts.CheckNamespaceDepth(owned)
 		if snapshot.Stored.IsDelegated(grant) {
-			err = cmp.Or(err, pattern.Pattern(grant.Pattern).CheckShallow(), checkSharedWildcards(snapshot, grant))
+			err = cmp.Or(err, pattern.Pattern(grant.Pattern).CheckShallow(), accounts.CheckSharedWildcards(snapshot, grant))
 		}
 		warn("the grant %s can slow down other teams: %v",
 			strings.Join([]string{grant.Subject, grant.Right, grant.Pattern}, " "), err)
@@ -40,7 +41,7 @@ func (d Doctor) checkCosts(snapshot *access.Snapshot) []client.Finding {
 
 	policies, _ := d.state.Policies()
 	for _, policy := range policies {
-		err := cmp.Or(checkNamespaceDepth(policy.Namespace), images.CheckPolicyCost(policy.Policy))
+		err := cmp.Or(accounts.CheckNamespaceDepth(policy.Namespace), images.CheckPolicyCost(policy.Policy))
 		warn("the policy %s can slow down other teams: %v", policy.Key(), err)
 	}
 

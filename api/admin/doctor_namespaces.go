@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -57,10 +58,10 @@ func warnOfSuspended(s *access.Session, findings []client.Finding) {
 
 	for i, finding := range findings {
 		if i == maxWarnings {
-			s.Request.Warn("more grants, trust rules or webhooks have no effect; `pier doctor` lists them all")
+			s.Warn("more grants, trust rules or webhooks have no effect; `pier doctor` lists them all")
 			return
 		}
-		s.Request.Warn(finding.Message)
+		s.Warn(finding.Message)
 	}
 }
 
@@ -96,7 +97,7 @@ func (d Doctor) checkOwners(stored fsm.Access) []client.Finding {
 	unowned := d.namespacesInUse(stored)
 	for _, grant := range stored.Grants {
 		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
-		if ok && namespaceOfAccount(stored, grant.Subject) == "" {
+		if ok && accounts.NamespaceOfAccount(stored, grant.Subject) == "" {
 			maps.DeleteFunc(unowned, func(namespace pattern.Namespace, _ bool) bool { return owned.Includes(namespace) })
 		}
 	}

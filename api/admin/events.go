@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -90,7 +89,7 @@ func eventsAfter(
 
 	age, err := units.ParsePositiveDuration(since)
 	if err != nil {
-		return 0, invalid(errors.New("--since: want a duration such as 10m, 12h or 3d"))
+		return 0, invalidf("--since: want a duration such as 10m, 12h or 3d")
 	}
 
 	after, err := state.LastEventBefore(time.Now().Add(-age))
@@ -103,7 +102,7 @@ func parseEventCursor(cursor, prefix string, oldest uint64) (uint64, error) {
 	prefixLen := strings.LastIndexByte(cursor, '-') + 1
 	sequence, err := strconv.ParseUint(cursor[prefixLen:], 10, 63)
 	if err != nil {
-		return 0, invalid(fmt.Errorf("%.40q is not the ID of an event", cursor))
+		return 0, invalidf("%.40q is not the ID of an event", cursor)
 	}
 
 	if prefixLen > 0 && cursor[:prefixLen] != prefix {

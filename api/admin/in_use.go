@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
-	"pier/images/mirror"
 	"pier/internal/oci"
 )
 
@@ -20,7 +20,6 @@ import (
 // that retention policies and garbage collection keep those images.
 type inUse struct {
 	accessGuard
-	mirror *mirror.Mirror
 	images *images.Images
 }
 
@@ -96,10 +95,10 @@ func (u inUse) newReport(s *access.Session, requested string) (images.InUseRepor
 
 	switch {
 	case report.Name == "":
-		return report, invalid(errors.New("the list needs a name, such as that of the cluster; add --name"))
+		return report, invalidf("the list needs a name, such as that of the cluster; add --name")
 	case report.Name == own:
 		report.Owner = own
-		report.Team = snapshot.Permissions.TeamOf(namespaceOfAccount(snapshot.Stored, own))
+		report.Team = snapshot.Permissions.TeamOf(accounts.NamespaceOfAccount(snapshot.Stored, own))
 		return report, nil
 	case !report.ByAdmin:
 		return report, apierr.New(403, apierr.Denied,

@@ -2,16 +2,14 @@ package admin
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
-	"pier/images/mirror"
 	"pier/images/propose"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -20,7 +18,6 @@ import (
 // policies lists, changes and tests the policies for retention, immutable tags, quotas and signatures.
 type policies struct {
 	accessGuard
-	mirror *mirror.Mirror
 	pulls  Pulls
 	images *images.Images
 }
@@ -75,7 +72,7 @@ func (ps policies) plan(
 		}
 		edit.CountWithin = snapshot.Permissions.TeamOf(namespace)
 
-		if err := checkNamespaceExists(s, snapshot, namespace); err != nil && setsRules {
+		if err := accounts.CheckNamespaceExists(s, snapshot, namespace); err != nil && setsRules {
 			return images.PolicyPlan{}, err
 		}
 	}
@@ -96,7 +93,7 @@ func (ps policies) plan(
 func warnOfRegularExpressions(s *access.Session, edit fsm.EditPolicy) {
 	for _, text := range edit.Requested().TagPatterns() {
 		if warning := pattern.TagWarning(text); warning != "" {
-			s.Request.Warn(warning)
+			s.Warn(warning)
 		}
 	}
 }
@@ -111,7 +108,7 @@ func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
 
 		changesNothing := !put.Policy.HasRetention() && len(rule.Unset) == 0
 		if len(rule.Tags) == 0 || changesNothing {
-			return nil, invalid(errors.New("a retention rule needs tags, and a positive value such as keep-last"))
+			return nil, invalidf("a retention rule needs tags, and a positive value such as keep-last")
 		}
 
 		// The set of patterns identifies the rule, and the state can't sort a packed list.
@@ -138,7 +135,7 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 	for _, name := range in.Unset {
 		if !slices.Contains(ruleNames, name) {
 			known := strings.Join(ruleNames, ", ")
-			return fsm.PutPolicy{}, invalid(fmt.Errorf("unknown rule %.40q; the rules are %s", name, known))
+			return fsm.PutPolicy{}, invalidf("unknown rule %.40q; the rules are %s", name, known)
 		}
 	}
 
@@ -261,7 +258,7 @@ func (ps policies) explainPolicy(_ context.Context, s *access.Session, in client
 	// The name can't simply be resolved, because the caller was authorized for the name in the request. Nor can it be
 	// refused, because a repository may have been pushed under that name before the upstream was added.
 	if err := ps.mirror.Upstreams().CheckPatterns(in.Repository); err != nil {
-		s.Request.Warn(err.Error())
+		s.Warn(err.Error())
 	}
 
 	all, _, err := ps.state.PoliciesOf(oci.Repo(in.Repository))
@@ -370,7 +367,7 @@ func (ps policies) effect(
 
 	fallbacks := ps.mirror.Upstreams().SignedUnder(change.Now)
 	if len(fallbacks) > 0 {
-		s.Request.Warn(client.FallbackWarning(fallbacks...))
+		s.Warn(client.FallbackWarning(fallbacks...))
 	}
 
 	return client.PolicyEffect{

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -76,7 +75,7 @@ func parsePreviewedImages(list string) ([]digest.Digest, error) {
 	}
 
 	if len(digests) > client.MaxPreviewedImages {
-		return nil, invalid(fmt.Errorf("select at most %d images at a time", client.MaxPreviewedImages))
+		return nil, invalidf("select at most %d images at a time", client.MaxPreviewedImages)
 	}
 	return digests, nil
 }

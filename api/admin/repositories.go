@@ -172,7 +172,7 @@ func warnIfStranded(s *access.Session, stranded images.Stranded) {
 		return
 	}
 
-	s.Request.Warn("images such as " + strings.Join(stranded, ", ") +
+	s.Warn("images such as " + strings.Join(stranded, ", ") +
 		" can't be pulled, because they lack layers and have no upstream; push or import them again")
 }
 

@@ -86,9 +86,9 @@ func (st scanTargets) checkRequest(s *access.Session, in client.ScanTargetsReque
 	isOneRepository := selected.IsLiteral()
 	switch {
 	case in.Tool == "":
-		return "", invalid(errors.New("tool is missing; name the scanner, such as grype"))
+		return "", invalidf("tool is missing; name the scanner, such as grype")
 	case in.Reference != "" && !isOneRepository:
-		return "", invalid(errors.New("a tag or a digest needs the name of one repository, not a pattern"))
+		return "", invalidf("a tag or a digest needs the name of one repository, not a pattern")
 	case !s.MayScanAny() || (isOneRepository && !s.MayScan(oci.Repo(selected))):
 		return "", apierr.New(403, apierr.Denied,
 			"scanning %s needs the scan or push permission; `pier access grant NAME scan '%[1]s'` grants it", selected)

@@ -3,13 +3,13 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
+	"pier/api/accounts"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
@@ -75,7 +75,7 @@ func actOnSigner(s *access.Session, requested, name string) (string, error) {
 		return "", err
 	}
 	if strings.Contains(name, "/") && (named == "" || named != namespace) {
-		return "", invalid(errors.New("the signer's name doesn't match its namespace; give the name without a slash"))
+		return "", invalidf("the signer's name doesn't match its namespace; give the name without a slash")
 	}
 
 	return images.FullSignerName(namespace, name), nil
@@ -95,7 +95,7 @@ func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 		}
 		s.Request.Object.Target += " " + strings.Join(signer.Fingerprints, ",")
 
-		team, err := teamOf(ctx, s, signer.Namespace())
+		team, err := accounts.TeamOf(ctx, s, signer.Namespace())
 		if err != nil {
 			return client.Signer{}, err
 		}
@@ -111,7 +111,7 @@ func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 		}
 
 		for _, other := range saved.SharesKeyWith {
-			s.Request.Warn(other + " has the same key, so one signature counts for both signers")
+			s.Warn(other + " has the same key, so one signature counts for both signers")
 		}
 		return clientSigner(saved.Signer), nil
 	}

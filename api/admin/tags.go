@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"math"
 	"slices"
 	"strings"
@@ -177,7 +176,7 @@ func attachedKinds(attachments []inspect.Attachment) []string {
 
 func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {
 	if in.Skip < 0 || in.Skip > math.MaxInt-client.HistoryPageSize {
-		return nil, invalid(errors.New("skip: want the number of entries that you have already read"))
+		return nil, invalidf("skip: want the number of entries that you have already read")
 	}
 
 	moves, err := rs.images.Catalog.HistoryPage(oci.Repo(in.Repository), oci.Tag(in.Tag), in.Skip, client.HistoryPageSize)

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"net/http"
 
 	"pier/api/access"
 	"pier/api/apierr"
@@ -54,7 +53,7 @@ func (rs Repositories) restoreTags(
 
 func parseDeletedTags(in []client.TagAt) ([]fsm.TagAt, error) {
 	if len(in) == 0 || len(in) > client.MaxRestoredTags {
-		return nil, apierr.New(http.StatusBadRequest, apierr.Invalid, "name 1 to %d tags", client.MaxRestoredTags)
+		return nil, invalidf("name 1 to %d tags", client.MaxRestoredTags)
 	}
 
 	var tags []fsm.TagAt
@@ -66,7 +65,7 @@ func parseDeletedTags(in []client.TagAt) ([]fsm.TagAt, error) {
 			return nil, err
 		}
 		if seen[tag] {
-			return nil, apierr.New(http.StatusBadRequest, apierr.Invalid, "name the tag %s only once", tag)
+			return nil, invalidf("name the tag %s only once", tag)
 		}
 		seen[tag] = true
 

@@ -9,7 +9,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/images/mirror"
 	"pier/images/remote"
@@ -220,7 +219,7 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 		}
 
 		if unmatched := us.rules.check(); isNew && len(unmatched) > 0 {
-			s.Request.Warn(unmatched[0].Message + "; " + unmatched[0].Remedy + ". `pier doctor` lists all such rules")
+			s.Warn(unmatched[0].Message + "; " + unmatched[0].Remedy + ". `pier doctor` lists all such rules")
 		}
 
 		// Test the upstream as it was stored, with its new version number. Only then is the result recorded as the
@@ -320,7 +319,7 @@ func (us upstreams) test(ctx context.Context, in client.UpstreamName) (client.Up
 	case !ok:
 		return client.UpstreamTest{}, mirror.ErrUnknown
 	case u.Offline:
-		return client.UpstreamTest{}, apierr.New(400, apierr.Invalid,
+		return client.UpstreamTest{}, invalidf(
 			"the upstream %s is offline according to its settings, so Pier never contacts it", u.Name)
 	}
 	return us.ping(ctx, u), nil

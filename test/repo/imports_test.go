@@ -38,8 +38,12 @@ var arrows = map[string][]string{
 	"api/identity":       {"api/auth", "api/client"},
 	"api/apierr":         {"blobsync", "cluster", "fsm", "images", "images/mirror", "images/webhook"},
 	"api/request":        {"api/apierr", "api/auth"},
+	"api/accounts": {
+		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/propose", "images/webhook",
+	},
 	"api/access": {
-		"api/apierr", "api/auth", "api/client", "api/identity", "api/request", "fsm", "images", "images/propose",
+		"api/accounts", "api/apierr", "api/auth", "api/client", "api/identity", "api/request", "fsm", "images",
+		"images/propose",
 	},
 	"api/audit": {"api/apierr", "api/client", "api/request", "fsm"},
 	"api/registry": {
@@ -47,7 +51,7 @@ var arrows = map[string][]string{
 		"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror", "images/propose",
 	},
 	"api/admin": {
-		"images/bucket",
+		"api/accounts", "images/bucket",
 		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client", "api/history",
 		"api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images", "images/inspect",
 		"images/mirror", "images/overview", "images/propose", "images/remote", "images/report", "images/webhook",

@@ -1,4 +1,4 @@
-package admin
+package accounts
 
 import (
 	"cmp"
@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -17,38 +15,26 @@ import (
 	"pier/images/mirror"
 )
 
-// robots serves the calls that create robot accounts and rotate their secrets. Robots are changed and removed by the
-// same calls as users; see access_users.go.
-type robots struct {
-	accessGuard
-	mirror *mirror.Mirror
-	now    func() time.Time
-}
-
-func (r robots) routes() []route {
-	return []route{
-		callRoute(client.AddRobot, enforced(r.accessGuard, r.addRobot)),
-		callRoute(client.RotateRobot, r.rotateRobot),
-	}
-}
-
-func (r robots) addRobot(ctx context.Context, s *access.Session, in client.RobotRequest) (client.RobotSecret, error) {
+// AddRobot creates a robot, and returns its secret and the grants that were stored with it.
+func (a *Accounts) AddRobot(
+	ctx context.Context, s Session, in client.RobotRequest,
+) (client.RobotSecret, []fsm.Grant, error) {
 	lifetime, lifetimeErr := parseLifetime("expires", in.TTL)
-	grants, grantsErr := parseRobotGrants(in, r.mirror.Upstreams())
+	grants, grantsErr := parseRobotGrants(in, a.mirror.Upstreams())
 	if err := errors.Join(auth.CheckName(in.Name), lifetimeErr, grantsErr); err != nil {
-		return client.RobotSecret{}, invalid(err)
+		return client.RobotSecret{}, nil, invalid(err)
 	}
 
 	robot := fsm.Principal{Name: in.Name, Robot: true}
 	if lifetime > 0 {
-		robot.Expires = r.now().Add(lifetime).UnixMilli()
+		robot.Expires = a.now().Add(lifetime).UnixMilli()
 	}
 
 	if in.NoSecret && in.Secret != nil {
-		return client.RobotSecret{}, invalid(errors.New("supply a secret or ask for no secret, not both"))
+		return client.RobotSecret{}, nil, invalidf("supply a secret or ask for no secret, not both")
 	}
 	if err := importCredentials(s, &robot, in.Login, in.Secret); err != nil {
-		return client.RobotSecret{}, err
+		return client.RobotSecret{}, nil, err
 	}
 
 	response := client.RobotSecret{Name: in.Name}
@@ -58,24 +44,23 @@ func (r robots) addRobot(ctx context.Context, s *access.Session, in client.Robot
 		response.Secret = plaintext
 	}
 
-	if err := r.create(ctx, s, in.Namespace, &robot, grants); err != nil {
-		return client.RobotSecret{}, err
+	if err := a.createRobot(ctx, s, in.Namespace, &robot, grants); err != nil {
+		return client.RobotSecret{}, nil, err
 	}
 	response.Expires = fsm.FromMillis(robot.Expires)
 
-	grantChecker{accessGuard: r.accessGuard, mirror: r.mirror}.warn(ctx, s, grants...)
-	return response, nil
+	return response, grants, nil
 }
 
 // importCredentials gives a robot the login and the secret that it had elsewhere. A nil argument changes nothing.
-func importCredentials(s *access.Session, robot *fsm.Principal, login, secret *string) error {
+func importCredentials(s Session, robot *fsm.Principal, login, secret *string) error {
 	switch {
 	case login == nil && secret == nil:
 		return nil
 	case !s.IsAdmin():
-		return apierr.New(403, apierr.Denied, "%v", auth.ErrImportNeedsAdmin)
+		return forbidden("%v", auth.ErrImportNeedsAdmin)
 	case !robot.Robot:
-		return invalid(errors.New("this account is a user; only a robot can have a secret or a second login"))
+		return invalidf("this account is a user; only a robot can have a secret or a second login")
 	}
 
 	if login != nil {
@@ -95,9 +80,9 @@ func importCredentials(s *access.Session, robot *fsm.Principal, login, secret *s
 	return nil
 }
 
-// create stores a new robot, in the requested namespace or in the one that Session.ChooseNamespace infers.
-func (r robots) create(
-	ctx context.Context, s *access.Session, requested string, robot *fsm.Principal, grants []fsm.Grant,
+// createRobot stores a new robot, in the requested namespace or in the one that Session.ChooseNamespace infers.
+func (a *Accounts) createRobot(
+	ctx context.Context, s Session, requested string, robot *fsm.Principal, grants []fsm.Grant,
 ) error {
 	patterns := convertAll(grants, func(grant fsm.Grant) string { return grant.Pattern })
 	namespace, err := s.ChooseNamespace(requested, patterns...)
@@ -106,26 +91,26 @@ func (r robots) create(
 	}
 
 	if namespace == "" {
-		mayCreate := func(snapshot *access.Snapshot) error { return checkNewNamespace(s, snapshot, grants...) }
+		mayCreate := func(snapshot *Snapshot) error { return checkNewNamespace(s, snapshot, grants...) }
 		_, err = s.ProposeIf(ctx, fsm.PutPrincipal{Principal: *robot, Grants: grants}, mayCreate)
 		return err
 	}
 
-	if err := checkRobotName(ctx, s, r.state, namespace, robot.Name); err != nil {
+	if err := checkRobotName(ctx, s, a.state, namespace, robot.Name); err != nil {
 		return err
 	}
 
 	if robot.Expires == 0 {
-		if err := r.setDefaultExpiry(s, robot); err != nil {
+		if err := a.setDefaultExpiry(s, robot); err != nil {
 			return err
 		}
 	}
 
 	cmd := fsm.AddNamespaceRobot{Namespace: string(namespace), Robot: *robot, Grants: grants}
-	_, err = s.ProposeIf(ctx, cmd, func(snapshot *access.Snapshot) error {
+	_, err = s.ProposeIf(ctx, cmd, func(snapshot *Snapshot) error {
 		stored := snapshot.Stored
 
-		if err := snapshot.OwnerLimits.CheckRobotExpiry(fsm.FromMillis(robot.Expires), r.now()); err != nil {
+		if err := snapshot.OwnerLimits.CheckRobotExpiry(fsm.FromMillis(robot.Expires), a.now()); err != nil {
 			return invalid(err)
 		}
 
@@ -134,10 +119,10 @@ func (r robots) create(
 			return errNameUnavailable(robot.Name)
 		}
 
-		if err := checkNamespaceExists(s, snapshot, namespace); err != nil {
+		if err := CheckNamespaceExists(s, snapshot, namespace); err != nil {
 			return err
 		}
-		if err := checkLongestPrefix(stored, namespace, robot.Name); err != nil {
+		if err := CheckLongestPrefix(stored, namespace, robot.Name); err != nil {
 			return err
 		}
 
@@ -151,20 +136,20 @@ func (r robots) create(
 }
 
 // setDefaultExpiry gives a namespace's new robot the latest expiry that the caller may choose.
-func (r robots) setDefaultExpiry(s *access.Session, robot *fsm.Principal) error {
-	snapshot, err := r.access.Snapshot()
+func (a *Accounts) setDefaultExpiry(s Session, robot *fsm.Principal) error {
+	snapshot, err := a.snapshot()
 	if err != nil {
 		return err
 	}
 
 	if lifetime := snapshot.OwnerLimits.RobotLifetime; lifetime > 0 {
-		robot.Expires = r.now().Add(lifetime).UnixMilli()
-		s.Request.Warn("the robots of namespaces expire after " + images.FormatRobotLifetime(lifetime))
+		robot.Expires = a.now().Add(lifetime).UnixMilli()
+		s.Warn("the robots of namespaces expire after " + images.FormatRobotLifetime(lifetime))
 	}
 
 	if latest := latestExpiry(s, snapshot.Stored); outlasts(robot.Expires, latest) {
 		robot.Expires = latest
-		s.Request.Warn(robot.Name + " gets the expiry of the robot that creates it; a user can extend it")
+		s.Warn(robot.Name + " gets the expiry of the robot that creates it; a user can extend it")
 	}
 	return nil
 }
@@ -186,10 +171,8 @@ func parseRobotGrants(in client.RobotRequest, upstreams mirror.Upstreams) ([]fsm
 // maxSecrets is how many valid secrets a robot may have: the newest one, and two older ones until they expire.
 const maxSecrets = 3
 
-// rotateRobot gives a robot a new secret. Its previous secrets stay valid for at most the requested grace period.
-func (r robots) rotateRobot(
-	ctx context.Context, s *access.Session, in client.RotateRequest,
-) (client.RobotSecret, error) {
+// RotateRobot gives a robot a new secret. Its previous secrets stay valid for at most the requested grace period.
+func (a *Accounts) RotateRobot(ctx context.Context, s Session, in client.RotateRequest) (client.RobotSecret, error) {
 	if in.Grace == "0" {
 		in.Grace = ""
 	}
@@ -199,10 +182,18 @@ func (r robots) rotateRobot(
 	}
 
 	plaintext, secret := auth.NewSecret()
-	now := r.now()
+	now := a.now()
+
+	stored, err := a.latestAccess(ctx, s)
+	if err != nil {
+		return client.RobotSecret{}, err
+	}
+	if err := actOnAccount(s, stored, in.Name); err != nil {
+		return client.RobotSecret{}, err
+	}
 
 	var expires time.Time
-	err = managePrincipal(ctx, s, r.state, in.Name, func(p *fsm.Principal) error {
+	err = a.replacePrincipal(ctx, s, stored, in.Name, func(p *fsm.Principal) error {
 		if !p.Robot {
 			return errors.New("this account is a user, not a robot; change its password with `pier user password`")
 		}
@@ -220,7 +211,7 @@ func (r robots) rotateRobot(
 
 	expiry := auth.Principal{Name: in.Name, Expires: expires}.Expiry()
 	if expiry.IsNear(now) {
-		s.Request.Warn("a new secret doesn't extend a robot's lifetime: " + expiry.Notice(now))
+		s.Warn("a new secret doesn't extend a robot's lifetime: " + expiry.Notice(now))
 	}
 	return client.RobotSecret{Name: in.Name, Secret: plaintext, Expires: expires}, nil
 }

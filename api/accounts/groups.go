@@ -1,14 +1,11 @@
-package admin
+package accounts
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
 
-	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -16,20 +13,9 @@ import (
 	"pier/internal/spelling"
 )
 
-// groups lists groups and changes their members.
-type groups struct{ accessGuard }
-
-func (g groups) routes() []route {
-	return []route{
-		callRoute(client.ListGroups, latest(get(g.list))),
-		callRoute(client.AddMembers, g.addMembers),
-		callRoute(client.RemoveMembers, offboarding(g.accessGuard, g.removeMembers)),
-	}
-}
-
-// list returns all groups, sorted by name. Groups have no records, so it collects them from whatever names them.
-func (g groups) list(context.Context) ([]client.Group, error) {
-	snapshot, err := g.access.Snapshot()
+// Groups returns all groups, sorted by name. Groups have no records, so it collects them from whatever names them.
+func (a *Accounts) Groups(context.Context) ([]client.Group, error) {
+	snapshot, err := a.snapshot()
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +31,7 @@ func (g groups) list(context.Context) ([]client.Group, error) {
 	granted := make(map[string][]client.Grant)
 	for _, grant := range snapshot.Stored.Grants {
 		if name, isGroup := strings.CutPrefix(grant.Subject, fsm.SubjectGroup); isGroup {
-			granted[name] = append(granted[name], describeGrant(grant))
+			granted[name] = append(granted[name], DescribeGrant(grant))
 			names = append(names, name)
 		}
 	}
@@ -58,7 +44,7 @@ func (g groups) list(context.Context) ([]client.Group, error) {
 	return convertAll(slices.Compact(names), func(name string) client.Group {
 		return client.Group{
 			Name:      name,
-			Members:   toStrings(slices.Compact(members[name])),
+			Members:   append([]string{}, slices.Compact(members[name])...),
 			Providers: providersOfGroup(snapshot, name),
 			Grants:    append([]client.Grant{}, granted[name]...),
 		}
@@ -66,7 +52,7 @@ func (g groups) list(context.Context) ([]client.Group, error) {
 }
 
 // providersOfGroup returns the names of the identity providers that can put users in a group.
-func providersOfGroup(snapshot *access.Snapshot, group string) []string {
+func providersOfGroup(snapshot *Snapshot, group string) []string {
 	names := []string{}
 	for _, provider := range snapshot.Providers {
 		if provider.MayAssign(group) {
@@ -77,14 +63,12 @@ func providersOfGroup(snapshot *access.Snapshot, group string) []string {
 }
 
 // findAccounts validates a request, and returns the accounts that it names.
-func (g groups) findAccounts(
-	ctx context.Context, s *access.Session, in client.MembersRequest,
-) ([]auth.Principal, error) {
+func (a *Accounts) findAccounts(ctx context.Context, s Session, in client.MembersRequest) ([]auth.Principal, error) {
 	if err := auth.CheckName(in.Group); err != nil {
 		return nil, invalid(err)
 	}
 	if len(in.Members) == 0 {
-		return nil, invalid(errors.New("name at least one member"))
+		return nil, invalidf("name at least one member")
 	}
 
 	snapshot, err := s.Snapshot(ctx, propose.Latest)
@@ -96,7 +80,7 @@ func (g groups) findAccounts(
 	for _, name := range in.Members {
 		account, found := snapshot.Permissions.Find(name)
 		if !found {
-			return nil, g.errUnknownAccount(s, name)
+			return nil, a.errUnknownAccount(s, name)
 		}
 		accounts = append(accounts, account)
 	}
@@ -104,34 +88,35 @@ func (g groups) findAccounts(
 	return accounts, nil
 }
 
-func (g groups) addMembers(ctx context.Context, s *access.Session, in client.MembersRequest) (client.None, error) {
-	if _, err := g.findAccounts(ctx, s, in); err != nil {
-		return client.None{}, err
+// AddMembers adds accounts to a group, and warns if the name of a new group looks misspelled.
+func (a *Accounts) AddMembers(ctx context.Context, s Session, in client.MembersRequest) error {
+	if _, err := a.findAccounts(ctx, s, in); err != nil {
+		return err
 	}
 
-	existing, err := g.list(ctx)
+	existing, err := a.Groups(ctx)
 	if err != nil {
-		return client.None{}, err
+		return err
 	}
 
-	mayJoin := func(snapshot *access.Snapshot) error { return checkMayJoinGroups(snapshot.Stored, in.Members...) }
+	mayJoin := func(snapshot *Snapshot) error { return checkMayJoinGroups(snapshot.Stored, in.Members...) }
 	if _, err := s.ProposeIf(ctx, fsm.ChangeGroup{Group: in.Group, Members: in.Members}, mayJoin); err != nil {
-		return client.None{}, err
+		return err
 	}
 
 	names := convertAll(existing, func(group client.Group) string { return group.Name })
 	if similar := spelling.Correct(in.Group, names...); similar != "" && similar != in.Group {
-		s.Request.Warn("the group " + in.Group + " is new; did you mean " + similar + "?")
+		s.Warn("the group " + in.Group + " is new; did you mean " + similar + "?")
 	}
 
-	return client.None{}, nil
+	return nil
 }
 
 // checkMayJoinGroups refuses the robots of namespaces, because a group's grants could reach outside the namespace.
 func checkMayJoinGroups(stored fsm.Access, names ...string) error {
 	for _, name := range names {
-		if namespace := namespaceOfAccount(stored, name); namespace != "" {
-			return apierr.New(403, apierr.Denied,
+		if namespace := NamespaceOfAccount(stored, name); namespace != "" {
+			return forbidden(
 				"the robot %s belongs to the namespace %s, and can't join groups; grant it permissions directly",
 				name, namespace)
 		}
@@ -139,29 +124,29 @@ func checkMayJoinGroups(stored fsm.Access, names ...string) error {
 	return nil
 }
 
-// removeMembers refuses accounts that aren't members, so that a misspelled group doesn't look like revoked access.
-func (g groups) removeMembers(ctx context.Context, s *access.Session, in client.MembersRequest) (client.None, error) {
-	accounts, err := g.findAccounts(ctx, s, in)
+// RemoveMembers refuses accounts that aren't members, so that a misspelled group doesn't look like revoked access.
+func (a *Accounts) RemoveMembers(ctx context.Context, s Session, in client.MembersRequest) error {
+	accounts, err := a.findAccounts(ctx, s, in)
 	if err != nil {
-		return client.None{}, err
+		return err
 	}
 
-	snapshot, err := g.access.Snapshot()
+	snapshot, err := a.snapshot()
 	if err != nil {
-		return client.None{}, err
+		return err
 	}
 	providers := providersOfGroup(snapshot, in.Group)
 
 	for _, account := range accounts {
 		if slices.Contains(providers, account.Provider) {
-			s.Request.Warn("if " + account.Provider + " puts " + account.Name + " in this group, remove the user there")
+			s.Warn("if " + account.Provider + " puts " + account.Name + " in this group, remove the user there")
 		}
 		if !slices.Contains(account.Groups, in.Group) {
-			return client.None{}, Conflict("%s hasn't been added to the group %s; `pier group ls` lists the members",
+			return conflict("%s hasn't been added to the group %s; `pier group ls` lists the members",
 				account.Name, in.Group)
 		}
 	}
 
 	_, err = s.Propose(ctx, fsm.ChangeGroup{Group: in.Group, Members: in.Members, Remove: true})
-	return client.None{}, err
+	return err
 }

@@ -1,4 +1,4 @@
-package admin
+package accounts
 
 import (
 	"encoding/json"
@@ -21,12 +21,12 @@ type namespaceEntry struct {
 
 // entriesOf returns the entries of a namespace and of those nested in it. They are in a safe order for removal: access
 // ends before the policies that restrict it, and an entry comes before those that it refers to.
-func (g accessGuard) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, error) {
-	snapshot, accessErr := g.access.Snapshot()
-	hooks, hooksErr := g.state.Documents(fsm.KindWebhook)
-	allPolicies, policiesErr := g.state.Policies()
-	ownSigners, signersErr := g.state.DocumentsWithPrefix(fsm.KindSigner, images.FullSignerName(namespace, ""))
-	allowed, allowlistErr := g.state.Allowlist()
+func (a *Accounts) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, error) {
+	snapshot, accessErr := a.snapshot()
+	hooks, hooksErr := a.state.Documents(fsm.KindWebhook)
+	allPolicies, policiesErr := a.state.Policies()
+	ownSigners, signersErr := a.state.DocumentsWithPrefix(fsm.KindSigner, images.FullSignerName(namespace, ""))
+	allowed, allowlistErr := a.state.Allowlist()
 	if err := errors.Join(accessErr, hooksErr, policiesErr, signersErr, allowlistErr); err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (g accessGuard) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, e
 	}
 
 	for _, robot := range snapshot.Stored.Principals {
-		if namespace.Includes(namespaceOfAccount(snapshot.Stored, robot.Name)) {
+		if namespace.Includes(NamespaceOfAccount(snapshot.Stored, robot.Name)) {
 			advice := "the robot %s remains; replace its secret with `pier robot rotate %s`"
 			if len(robot.Secrets) == 0 {
 				advice = "the robot %s remains without a secret; if it is unused, run `pier robot rm %s`"
@@ -73,7 +73,7 @@ func (g accessGuard) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, e
 
 	for _, entry := range allowed {
 		if namespace.Contains(entry.Pattern) {
-			add("allowlist entry", allowlistLabel(entry), entry.Removal(), "")
+			add("allowlist entry", AllowlistLabel(entry), entry.Removal(), "")
 		}
 	}
 
@@ -95,4 +95,9 @@ func (g accessGuard) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, e
 // grantArguments formats a grant as the arguments of `pier access revoke`.
 func grantArguments(grant fsm.Grant) string {
 	return fmt.Sprintf("%s %s '%s'", grant.Subject, grant.Right, grant.Pattern)
+}
+
+// AllowlistLabel returns the name under which an allowlist entry is shown.
+func AllowlistLabel(entry fsm.AllowlistEntry) string {
+	return entry.ID + " " + fsm.Policy{Pattern: entry.Pattern, Namespace: entry.Namespace}.Key()
 }

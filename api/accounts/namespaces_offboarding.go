@@ -1,40 +1,14 @@
-package admin
+package accounts
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 
-	"pier/api/access"
 	"pier/api/auth"
 	"pier/fsm"
-	"pier/images/propose"
 	"pier/internal/pattern"
 )
-
-// offboarding wraps a handler that can end someone's ownership. It compares the owners before and after the change, and
-// tells the caller how each former owner could still get in.
-func offboarding[In, Out any](guard accessGuard, handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *access.Session, in In) (response Out, err error) {
-		before, err := s.Snapshot(ctx, propose.Latest)
-		if err != nil {
-			return response, err
-		}
-
-		response, err = handle(ctx, s, in)
-		if err != nil {
-			return response, err
-		}
-
-		// The change is stored, so the call succeeds even if the caller has just given up their own access.
-		_ = s.Wait(ctx, propose.LatestOrStale)
-		if after, err := guard.access.Snapshot(); err == nil {
-			guard.adviseOnFormerOwners(s, before, after)
-		}
-		return response, nil
-	}
-}
 
 // ownership says that an account or a group owns a namespace through a grant to subject.
 type ownership struct {
@@ -43,7 +17,7 @@ type ownership struct {
 }
 
 // ownerships returns the ownerships that are in effect and that the caller may see.
-func ownerships(s *access.Session, snapshot *access.Snapshot) map[ownership]bool {
+func ownerships(s Session, snapshot *Snapshot) map[ownership]bool {
 	members := map[string][]string{}
 	if s.IsAdmin() {
 		for _, account := range snapshot.Stored.Principals {
@@ -70,7 +44,8 @@ func ownerships(s *access.Session, snapshot *access.Snapshot) map[ownership]bool
 	return all
 }
 
-func (g accessGuard) adviseOnFormerOwners(s *access.Session, before, after *access.Snapshot) {
+// AdviseOnFormerOwners tells the caller how each owner who lost a namespace between two snapshots could still get in.
+func (a *Accounts) AdviseOnFormerOwners(s Session, before, after *Snapshot) {
 	var steps []string
 	var affected []pattern.Namespace
 
@@ -84,12 +59,12 @@ func (g accessGuard) adviseOnFormerOwners(s *access.Session, before, after *acce
 
 	slices.Sort(steps)
 	slices.Sort(affected)
-	g.adviseOnCredentials(s, slices.Compact(steps), slices.Compact(affected)...)
+	a.AdviseOnCredentials(s, slices.Compact(steps), slices.Compact(affected)...)
 }
 
 // remainingGrants says how to revoke each grant that a former owner still has in the namespace. Only administrators
 // learn about the grants of that person's groups.
-func remainingGrants(s *access.Session, snapshot *access.Snapshot, former ownership) []string {
+func remainingGrants(s Session, snapshot *Snapshot, former ownership) []string {
 	account, _ := snapshot.Permissions.Find(former.holder)
 	reported := strings.Fields(snapshot.Stored.LoginGroups[former.holder])
 
@@ -115,8 +90,8 @@ func remainingGrants(s *access.Session, snapshot *access.Snapshot, former owners
 	return steps
 }
 
-// adviseOnCredentials adds the given steps to the response, followed by one for each credential in the namespaces.
-func (g accessGuard) adviseOnCredentials(s *access.Session, steps []string, affected ...pattern.Namespace) {
+// AdviseOnCredentials adds the given steps to the response, followed by one for each credential in the namespaces.
+func (a *Accounts) AdviseOnCredentials(s Session, steps []string, affected ...pattern.Namespace) {
 	var previous pattern.Namespace
 	for _, namespace := range affected {
 		if previous != "" && previous.Includes(namespace) {
@@ -124,9 +99,9 @@ func (g accessGuard) adviseOnCredentials(s *access.Session, steps []string, affe
 		}
 		previous = namespace
 
-		entries, err := g.entriesOf(namespace)
+		entries, err := a.entriesOf(namespace)
 		if err != nil {
-			s.Request.Warn("can't list the credentials of " + string(namespace) + "; run `pier doctor`")
+			s.Warn("can't list the credentials of " + string(namespace) + "; run `pier doctor`")
 		}
 
 		for _, entry := range entries {
@@ -136,6 +111,6 @@ func (g accessGuard) adviseOnCredentials(s *access.Session, steps []string, affe
 		}
 	}
 
-	s.Request.Advise(steps,
+	s.Advise(steps,
 		"`pier access ls`, `pier robot trust ls`, `pier robot ls`, `pier webhook ls`, `pier signer ls`")
 }

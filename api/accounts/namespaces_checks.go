@@ -1,4 +1,4 @@
-package admin
+package accounts
 
 import (
 	"cmp"
@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/access"
-	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
@@ -18,9 +16,9 @@ import (
 	"pier/internal/pattern"
 )
 
-// teamOf returns the namespace against whose limits a new object counts, which is empty for the administrators'
-// objects. It also returns the error of checkNamespaceExists.
-func teamOf(ctx context.Context, s *access.Session, namespace pattern.Namespace) (pattern.Namespace, error) {
+// TeamOf returns the namespace against whose limits a new object counts, which is empty for the administrators'
+// objects. It also returns the error of CheckNamespaceExists.
+func TeamOf(ctx context.Context, s Session, namespace pattern.Namespace) (pattern.Namespace, error) {
 	if namespace == "" {
 		return "", nil
 	}
@@ -29,22 +27,22 @@ func teamOf(ctx context.Context, s *access.Session, namespace pattern.Namespace)
 	if err != nil {
 		return "", err
 	}
-	return snapshot.Permissions.TeamOf(namespace), checkNamespaceExists(s, snapshot, namespace)
+	return snapshot.Permissions.TeamOf(namespace), CheckNamespaceExists(s, snapshot, namespace)
 }
 
-// checkNamespaceExists keeps owners from making up nested namespaces.
-func checkNamespaceExists(s *access.Session, snapshot *access.Snapshot, namespace pattern.Namespace) error {
+// CheckNamespaceExists keeps owners from making up nested namespaces.
+func CheckNamespaceExists(s Session, snapshot *Snapshot, namespace pattern.Namespace) error {
 	if !s.IsTenant() || snapshot.Permissions.IsNamespace(namespace) {
 		return nil
 	}
-	return apierr.New(403, apierr.Denied,
+	return forbidden(
 		"there is no namespace %s; use your own namespace, or ask an administrator to run `pier namespace add`", namespace)
 }
 
 // checkCount returns an error if adding objects would exceed one of a namespace's limits. existing holds the namespace
 // or pattern of each object that counts.
 func checkCount(
-	snapshot *access.Snapshot, namespace pattern.Namespace, existing []string, added, limit int, what string,
+	snapshot *Snapshot, namespace pattern.Namespace, existing []string, added, limit int, what string,
 ) error {
 	outer := snapshot.Permissions.TeamOf(namespace)
 
@@ -56,30 +54,31 @@ func checkCount(
 	}
 
 	if added > 0 && count > limit {
-		return Conflict("the namespace %s can have at most %d %s; remove some first", outer, limit, what)
+		return conflict("the namespace %s can have at most %d %s; remove some first", outer, limit, what)
 	}
 	return nil
 }
 
 // checkNewNamespace refuses a grant that would create a namespace, unless the caller may create that namespace.
-func checkNewNamespace(s *access.Session, snapshot *access.Snapshot, grants ...fsm.Grant) error {
+func checkNewNamespace(s Session, snapshot *Snapshot, grants ...fsm.Grant) error {
 	for _, grant := range grants {
 		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
 		if !ok || snapshot.Permissions.IsNamespace(owned) {
 			continue
 		}
 
-		if err := checkNamespaceExists(s, snapshot, owned); err != nil {
+		if err := CheckNamespaceExists(s, snapshot, owned); err != nil {
 			return err
 		}
-		if err := checkNamespaceDepth(owned); err != nil {
+		if err := CheckNamespaceDepth(owned); err != nil {
 			return invalid(err)
 		}
 	}
 	return nil
 }
 
-func checkNamespaceDepth(namespace pattern.Namespace) error {
+// CheckNamespaceDepth returns an error if a namespace has more than auth.MaxNamespaceDepth segments.
+func CheckNamespaceDepth(namespace pattern.Namespace) error {
 	if strings.Count(string(namespace), "/") >= auth.MaxNamespaceDepth {
 		return fmt.Errorf("the namespace %s is nested too deeply; use at most %d segments", namespace, auth.MaxNamespaceDepth)
 	}
@@ -88,13 +87,11 @@ func checkNamespaceDepth(namespace pattern.Namespace) error {
 
 // checkOwnersGrants returns an error unless the caller may add grants on behalf of a namespace. The grants that
 // administrators have made don't count toward its limit.
-func checkOwnersGrants(
-	s *access.Session, snapshot *access.Snapshot, namespace pattern.Namespace, added ...fsm.Grant,
-) error {
+func checkOwnersGrants(s Session, snapshot *Snapshot, namespace pattern.Namespace, added ...fsm.Grant) error {
 	for _, grant := range added {
 		// Such a grant would outlive the membership that has made the caller an owner.
 		if grant.Subject == s.Caller().Name && s.IsTenant() {
-			return apierr.New(403, apierr.Denied,
+			return forbidden(
 				"owners can't grant permissions to their own account; as an owner, you already have them all")
 		}
 		if err := pattern.Pattern(grant.Pattern).CheckShallow(); err != nil {
@@ -115,11 +112,11 @@ func checkOwnersGrants(
 	return checkCount(snapshot, namespace, patterns, len(added), auth.MaxNamespaceGrants, "grants")
 }
 
-// checkSharedWildcards returns an error if an owner's grant, which may already be stored, has wildcards that exceed
+// CheckSharedWildcards returns an error if an owner's grant, which may already be stored, has wildcards that exceed
 // auth.MaxSharedWildcards.
-func checkSharedWildcards(snapshot *access.Snapshot, grant fsm.Grant) error {
+func CheckSharedWildcards(snapshot *Snapshot, grant fsm.Grant) error {
 	wildcardsOf := func(g fsm.Grant) int {
-		if namespaceOfAccount(snapshot.Stored, g.Subject) != "" {
+		if NamespaceOfAccount(snapshot.Stored, g.Subject) != "" {
 			return 0
 		}
 		return pattern.Pattern(g.Pattern).Wildcards()
@@ -133,7 +130,7 @@ func checkSharedWildcards(snapshot *access.Snapshot, grant fsm.Grant) error {
 	// The text between two wildcards has to be searched for in each name of another team's listing.
 	for segment := range strings.SplitSeq(grant.Pattern, "/") {
 		if pattern.Pattern(segment).Wildcards() > 1 {
-			return invalid(errors.New("use * only once in each segment, unless the grant is for one of the team's robots"))
+			return invalidf("use * only once in each segment, unless the grant is for one of the team's robots")
 		}
 	}
 
@@ -145,21 +142,21 @@ func checkSharedWildcards(snapshot *access.Snapshot, grant fsm.Grant) error {
 	}
 
 	if count > auth.MaxSharedWildcards {
-		return Conflict("the grants of %s can use * at most %d times, apart from those to its own robots; "+
+		return conflict("the grants of %s can use * at most %d times, apart from those to its own robots; "+
 			"name a repository, or use PREFIX/**", team, auth.MaxSharedWildcards)
 	}
 	return nil
 }
 
-// namespaceOfAccount returns the namespace of a robot. It is empty for users, administrators' robots and unknown names.
-func namespaceOfAccount(stored fsm.Access, name string) pattern.Namespace {
+// NamespaceOfAccount returns the namespace of a robot. It is empty for users, administrators' robots and unknown names.
+func NamespaceOfAccount(stored fsm.Access, name string) pattern.Namespace {
 	return pattern.Namespace(stored.RobotNamespaces[name])
 }
 
 // actOnAccount declares that a request changes a user or robot. To an owner, every account other than the robots of
 // their namespaces looks like one that doesn't exist. A robot may not change an owner.
-func actOnAccount(s *access.Session, stored fsm.Access, name string) error {
-	namespace := namespaceOfAccount(stored, name)
+func actOnAccount(s Session, stored fsm.Access, name string) error {
+	namespace := NamespaceOfAccount(stored, name)
 	if !s.Owns(namespace) {
 		return fsm.ErrPrincipalUnknown
 	}
@@ -167,8 +164,8 @@ func actOnAccount(s *access.Session, stored fsm.Access, name string) error {
 }
 
 // checkRobotReach refuses a grant that would give a namespace's robot a permission outside the namespace.
-func checkRobotReach(s *access.Session, stored fsm.Access, grant fsm.Grant) error {
-	home := namespaceOfAccount(stored, grant.Subject)
+func checkRobotReach(s Session, stored fsm.Access, grant fsm.Grant) error {
+	home := NamespaceOfAccount(stored, grant.Subject)
 	switch {
 	case home.Contains(grant.Pattern):
 		return nil
@@ -176,13 +173,13 @@ func checkRobotReach(s *access.Session, stored fsm.Access, grant fsm.Grant) erro
 		return fsm.ErrPrincipalUnknown
 	}
 
-	return apierr.New(403, apierr.Denied,
+	return forbidden(
 		"the robot %s belongs to the namespace %s, and can't have permissions outside %s; use another robot",
 		grant.Subject, home, home.Pattern())
 }
 
-// confineGrant describes what a grant allows an account that belongs to the namespace home, which may be empty.
-func confineGrant(grant client.Grant, home pattern.Namespace) []client.Grant {
+// ConfineGrant describes what a grant allows an account that belongs to the namespace home, which may be empty.
+func ConfineGrant(grant client.Grant, home pattern.Namespace) []client.Grant {
 	if home.Contains(grant.Pattern) {
 		return []client.Grant{grant}
 	}
@@ -206,9 +203,7 @@ func confineGrant(grant client.Grant, home pattern.Namespace) []client.Grant {
 }
 
 // checkRobotName refuses names that a new robot of a namespace could take away from someone else.
-func checkRobotName(
-	ctx context.Context, s *access.Session, state *fsm.State, namespace pattern.Namespace, name string,
-) error {
+func checkRobotName(ctx context.Context, s Session, state *fsm.State, namespace pattern.Namespace, name string) error {
 	if err := auth.CheckRobotName(namespace, name); err != nil {
 		return invalid(err)
 	}
@@ -226,10 +221,10 @@ func checkRobotName(
 	return nil
 }
 
-// checkLongestPrefix refuses a name for a new robot, trust rule or webhook if another owned namespace has a longer
+// CheckLongestPrefix refuses a name for a new robot, trust rule or webhook if another owned namespace has a longer
 // prefix of it. For example, pay-ments-ci belongs to the namespace pay-ments rather than to pay. Only the namespaces
 // that administrators have assigned count, because an owner could make up pay/ments.
-func checkLongestPrefix(stored fsm.Access, namespace pattern.Namespace, name string) error {
+func CheckLongestPrefix(stored fsm.Access, namespace pattern.Namespace, name string) error {
 	if namespace == "" {
 		return nil
 	}
@@ -256,5 +251,5 @@ func checkLongestPrefix(stored fsm.Access, namespace pattern.Namespace, name str
 
 // errNameUnavailable doesn't say what has the name, because that may lie outside the caller's namespace.
 func errNameUnavailable(name string) error {
-	return Conflict("the name %s is already taken or reserved; choose another one", name)
+	return conflict("the name %s is already taken or reserved; choose another one", name)
 }

@@ -1,0 +1,54 @@
+package admin
+
+import (
+	"context"
+
+	"pier/api/access"
+	"pier/api/accounts"
+	"pier/api/client"
+)
+
+// principals serves the calls that manage users and robots, and the groups that they belong to.
+type principals struct {
+	accessGuard
+	exposure func() string
+}
+
+func (p principals) routes() []route {
+	return []route{
+		callRoute(client.AddUser, p.addUser),
+		callRoute(client.ChangePrincipal, offboarding(p.accessGuard, action(p.accounts.ChangePrincipal))),
+		callRoute(client.RemovePrincipal, offboarding(p.accessGuard, action(accounts.RemovePrincipal))),
+		callRoute(client.AddRobot, enforced(p.accessGuard, p.addRobot)),
+		callRoute(client.RotateRobot, p.rotateRobot),
+		callRoute(client.ListGroups, latest(get(p.accounts.Groups))),
+		callRoute(client.AddMembers, action(p.accounts.AddMembers)),
+		callRoute(client.RemoveMembers, offboarding(p.accessGuard, action(p.accounts.RemoveMembers))),
+	}
+}
+
+func (p principals) addUser(ctx context.Context, s *access.Session, in client.UserRequest) (client.UserAdded, error) {
+	isFirst, err := p.accounts.AddUser(ctx, s, in)
+	if err != nil || !isFirst {
+		return client.UserAdded{}, err
+	}
+	return client.UserAdded{First: true, Warning: p.exposure()}, nil
+}
+
+func (p principals) addRobot(
+	ctx context.Context, s *access.Session, in client.RobotRequest,
+) (client.RobotSecret, error) {
+	secret, granted, err := p.accounts.AddRobot(ctx, s, in)
+	if err != nil {
+		return client.RobotSecret{}, err
+	}
+
+	grantChecker{p.accessGuard}.warn(ctx, s, granted...)
+	return secret, nil
+}
+
+func (p principals) rotateRobot(
+	ctx context.Context, s *access.Session, in client.RotateRequest,
+) (client.RobotSecret, error) {
+	return p.accounts.RotateRobot(ctx, s, in)
+}
