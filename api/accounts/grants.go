@@ -1,7 +1,6 @@
 package accounts
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -71,7 +70,10 @@ func putGrant(ctx context.Context, s Session, requested string, grant fsm.Grant)
 
 	if namespace == "" {
 		_, err = s.ProposeIf(ctx, fsm.PutGrant{Grant: grant}, func(snapshot *Snapshot) error {
-			return cmp.Or(checkNewNamespace(s, snapshot, grant), checkRobotReach(s, snapshot.Stored, grant))
+			if err := checkNewNamespace(s, snapshot, grant); err != nil {
+				return err
+			}
+			return checkRobotReach(s, snapshot.Stored, grant)
 		})
 		return err
 	}
@@ -86,7 +88,10 @@ func putGrant(ctx context.Context, s Session, requested string, grant fsm.Grant)
 		if err := checkOwnersGrants(s, snapshot, namespace, grant); err != nil {
 			return err
 		}
-		return cmp.Or(checkRobotReach(s, snapshot.Stored, grant), CheckSharedWildcards(snapshot, grant))
+		if err := checkRobotReach(s, snapshot.Stored, grant); err != nil {
+			return err
+		}
+		return CheckSharedWildcards(snapshot, grant)
 	})
 	return err
 }

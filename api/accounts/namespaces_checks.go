@@ -1,7 +1,6 @@
 package accounts
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,7 +98,10 @@ func checkOwnersGrants(s Session, snapshot *Snapshot, namespace pattern.Namespac
 		}
 	}
 
-	if err := cmp.Or(checkNewNamespace(s, snapshot, added...), checkKeepsOwners(s, added...)); err != nil {
+	if err := checkNewNamespace(s, snapshot, added...); err != nil {
+		return err
+	}
+	if err := checkKeepsOwners(s, added...); err != nil {
 		return err
 	}
 
@@ -160,7 +162,10 @@ func actOnAccount(s Session, stored fsm.Access, name string) error {
 	if !s.Owns(namespace) {
 		return fsm.ErrPrincipalUnknown
 	}
-	return cmp.Or(s.ActIn(namespace), checkMayChangeRobots(s, stored, name))
+	if err := s.ActIn(namespace); err != nil {
+		return err
+	}
+	return checkMayChangeRobots(s, stored, name)
 }
 
 // checkRobotReach refuses a grant that would give a namespace's robot a permission outside the namespace.

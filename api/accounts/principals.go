@@ -1,7 +1,6 @@
 package accounts
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -242,7 +241,10 @@ func RemovePrincipal(ctx context.Context, s Session, in client.RemovalRequest) e
 
 	mayRemove := func(current *Snapshot) error {
 		account, _ := FindPrincipal(current.Stored, in.Name)
-		return cmp.Or(actOnAccount(s, current.Stored, in.Name), checkUnlocked(s, account))
+		if err := actOnAccount(s, current.Stored, in.Name); err != nil {
+			return err
+		}
+		return checkUnlocked(s, account)
 	}
 	if err := mayRemove(snapshot); err != nil {
 		return err

@@ -1,7 +1,6 @@
 package accounts
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -130,7 +129,10 @@ func (a *Accounts) createRobot(
 		if err := checkCount(snapshot, namespace, existing, 1, auth.MaxNamespaceRobots, "robots"); err != nil {
 			return err
 		}
-		return cmp.Or(checkOwnersGrants(s, snapshot, namespace, grants...), checkExpiresWithCaller(s, stored, robot.Expires))
+		if err := checkOwnersGrants(s, snapshot, namespace, grants...); err != nil {
+			return err
+		}
+		return checkExpiresWithCaller(s, stored, robot.Expires)
 	})
 	return err
 }

@@ -1,7 +1,6 @@
 package accounts
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -99,7 +98,10 @@ func checkTrustRule(s Session, snapshot *Snapshot, rule client.TrustRule) error 
 	if rule.Overrides() != "" && !s.IsAdmin() {
 		return forbidden("%v", auth.ErrTrustOverrides)
 	}
-	return cmp.Or(checkMayChangeRobots(s, snapshot.Stored, rule.Robot, replaced.Robot), checkRuleCount(snapshot, rule))
+	if err := checkMayChangeRobots(s, snapshot.Stored, rule.Robot, replaced.Robot); err != nil {
+		return err
+	}
+	return checkRuleCount(snapshot, rule)
 }
 
 // checkRuleCount limits the number of trust rules, separately for the administrators and for each namespace.
@@ -142,7 +144,10 @@ func RemoveTrustRule(ctx context.Context, s Session, in client.NameRequest) erro
 		if !s.Owns(namespace) {
 			return fsm.ErrDocumentUnknown
 		}
-		return cmp.Or(s.ActIn(namespace), checkMayChangeRobots(s, snapshot.Stored, rule.Robot))
+		if err := s.ActIn(namespace); err != nil {
+			return err
+		}
+		return checkMayChangeRobots(s, snapshot.Stored, rule.Robot)
 	})
 	return err
 }

@@ -27,7 +27,9 @@ func (d Doctor) checkCosts(snapshot *access.Snapshot) []client.Finding {
 		owned, _ := auth.OwnedNamespace(grant.Right, grant.Pattern)
 		err := accounts.CheckNamespaceDepth(owned)
 		if snapshot.Stored.IsDelegated(grant) {
-			err = cmp.Or(err, pattern.Pattern(grant.Pattern).CheckShallow(), accounts.CheckSharedWildcards(snapshot, grant))
+			patternErr := pattern.Pattern(grant.Pattern).CheckShallow()
+			wildcardsErr := accounts.CheckSharedWildcards(snapshot, grant)
+			err = cmp.Or(err, patternErr, wildcardsErr)
 		}
 		warn("the grant %s can slow down other teams: %v",
 			strings.Join([]string{grant.Subject, grant.Right, grant.Pattern}, " "), err)
@@ -41,8 +43,9 @@ func (d Doctor) checkCosts(snapshot *access.Snapshot) []client.Finding {
 
 	policies, _ := d.state.Policies()
 	for _, policy := range policies {
-		err := cmp.Or(accounts.CheckNamespaceDepth(policy.Namespace), images.CheckPolicyCost(policy.Policy))
-		warn("the policy %s can slow down other teams: %v", policy.Key(), err)
+		depthErr := accounts.CheckNamespaceDepth(policy.Namespace)
+		costErr := images.CheckPolicyCost(policy.Policy)
+		warn("the policy %s can slow down other teams: %v", policy.Key(), cmp.Or(depthErr, costErr))
 	}
 
 	hooks, _ := d.webhooks.all.Status()

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -54,7 +53,10 @@ func (rs Repositories) Preview(
 	case len(digests) > 0:
 		err = p.addImages(digests)
 	default:
-		err = cmp.Or(p.addTags(ctx, "*", nil), p.addUntagged())
+		if err := p.addTags(ctx, "*", nil); err != nil {
+			return client.Preview{}, err
+		}
+		err = p.addUntagged()
 	}
 
 	return p.result, err

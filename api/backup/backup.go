@@ -448,7 +448,8 @@ func eachBlob(
 		}
 		if err := ctx.Err(); err != nil {
 			// Report the failed copy that canceled the context, if there is one.
-			return cmp.Or(group.Wait(), err)
+			copyErr := group.Wait()
+			return cmp.Or(copyErr, err)
 		}
 
 		group.Go(func() error {

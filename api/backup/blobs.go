@@ -54,9 +54,11 @@ func (r *run) copyBlobs(ctx context.Context, from Source, state *fsm.State, prog
 	kept := 0
 
 	for blob, err := range state.BlobsOutsideBucket("") {
-		if err := cmp.Or(err, ctx.Err()); err != nil {
+		canceledErr := ctx.Err()
+		if err := cmp.Or(err, canceledErr); err != nil {
 			// Report the failed copy that canceled the context, if there is one.
-			return cmp.Or(group.Wait(), err)
+			copyErr := group.Wait()
+			return cmp.Or(copyErr, err)
 		}
 
 		switch {

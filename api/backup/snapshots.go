@@ -159,7 +159,11 @@ func (r *run) copyOrLeaveOut(ctx context.Context, state *fsm.State, blob model.B
 			return nil
 		}
 	}
-	return cmp.Or(ctx.Err(), r.leaveOut(state, blob.Digest))
+
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return r.leaveOut(state, blob.Digest)
 }
 
 // supersedes reports whether p is from the same cluster and day as previous, and lacks nothing that previous has.
