@@ -43,7 +43,13 @@ test-full: ## also run the integration suites and a few seeds of the simulation
 .PHONY: lint
 lint: tool-golangci-lint ## run the linters of .golangci.yml, also on the tests behind build tags
 	GOGC=300 $(BIN)/golangci-lint run
+	cd test/e2e/browser && GOGC=300 $(abspath $(BIN))/golangci-lint run
+	cd test/repo/dashboard && GOGC=300 $(abspath $(BIN))/golangci-lint run
 	cd test/e2e/chart && $(abspath $(BIN))/golangci-lint fmt --diff
+
+.PHONY: tidy
+tidy: ## tidy go.mod and the modules of the tests, after a change of dependencies
+	for module in . test/e2e/browser test/e2e/chart test/repo/dashboard; do go mod tidy -C $$module || exit 1; done
 
 .PHONY: check
 check: lint test ## run the linters and the quick tests, before each commit
@@ -54,12 +60,12 @@ docs: ## build the manual as a searchable site in .build/site; needs Debian's mk
 
 .PHONY: docs-screenshots
 docs-screenshots: ## regenerate the manual's screenshots in docs/images from `pier dev --demo`
-	PIER_TEST_PICTURES=$(CURDIR)/docs/images $(E2E_TEST) -run '^TestDemoScreenshots$$' ./test/e2e/browser
+	cd test/e2e/browser && PIER_TEST_PICTURES=$(CURDIR)/docs/images $(E2E_TEST) -run '^TestDemoScreenshots$$' .
 
 .PHONY: screenshots
 screenshots: ## save pictures of every page of the web UI in .build/screenshots
 	rm -rf .build/screenshots && mkdir -p .build/screenshots
-	PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots $(E2E_TEST) -run '^TestPagesAreAccessible$$' ./test/e2e/browser
+	cd test/e2e/browser && PIER_SCREENSHOTS=$(CURDIR)/.build/screenshots $(E2E_TEST) -run '^TestPagesAreAccessible$$' .
 
 .PHONY: ci
 ci: ## run the checks that CI runs for each change, as root
@@ -74,6 +80,10 @@ clean: ## remove the build results and the installed tools
 .PHONY: test-long
 test-long: ## run all regular tests with all their repetitions, on a real disk
 	LONG_TESTS=1 $(GO_TEST) -timeout 15m ./...
+
+.PHONY: test-dashboard
+test-dashboard: ## check that the Grafana dashboard is up to date; ARGS=-update regenerates it
+	cd test/repo/dashboard && $(GO_TEST) -count=1 . $(ARGS)
 
 .PHONY: race-core
 race-core: ## run the race detector on the four core packages
@@ -144,7 +154,7 @@ test-manual: clients ## run the manual's command blocks, as root
 
 .PHONY: test-browser
 test-browser: ## test the web UI in Debian's chromium-headless-shell; needs Docker and MkDocs
-	$(E2E_TEST) -timeout 5m ./test/e2e/browser
+	cd test/e2e/browser && $(E2E_TEST) -timeout 5m .
 
 .PHONY: test-chart
 test-chart: image tool-helm tool-helm3/helm ## check the chart with Helm 3 and 4, and run its pods with Docker, as root

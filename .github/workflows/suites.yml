@@ -27,7 +27,7 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: |
-            go.sum
+            **/go.sum
             Makefile
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: echo "$SUITES" | xargs .ci/run

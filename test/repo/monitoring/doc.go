@@ -1,6 +1,5 @@
-// Package monitoring generates the Grafana dashboard in deploy/monitoring/dashboard.json and the reference page
-// docs/reference/metrics.md, and tests that both are up to date. Start reading in dashboard_test.go. To regenerate the
-// files, run:
+// Package monitoring generates the reference page docs/reference/metrics.md, and tests that it is up to date. Start
+// reading in metrics_test.go. To regenerate the page, run:
 //
 //	go test ./test/repo/monitoring -update
 //

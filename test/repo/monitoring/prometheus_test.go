@@ -66,9 +66,9 @@ func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 	})
 	wait.Until(t, patience, "three scraped nodes", func() error { return hasData(server, "count(pier_build_info) == 3") })
 
-	for _, p := range panels {
-		query := strings.NewReplacer("$job", "pier", "$__rate_interval", "1m").Replace(p.query)
-		wait.Until(t, patience, p.title, func() error { return errors.Join(push(hosts[0].Listen), hasData(server, query)) })
+	for _, p := range readPanels(t) {
+		query := strings.NewReplacer("$job", "pier", "$__rate_interval", "1m").Replace(p.Targets[0].Expr)
+		wait.Until(t, patience, p.Title, func() error { return errors.Join(push(hosts[0].Listen), hasData(server, query)) })
 	}
 
 	resp, err := http.Get("http://" + targets[0] + "/v2/")
@@ -139,4 +139,21 @@ func hasData(server, query string) error {
 		}
 	}
 	return fmt.Errorf("%s has no data %s", query, answer.Error)
+}
+
+// panel is a panel of the Grafana dashboard. Each panel has one target, which holds its query.
+type panel struct {
+	Title   string
+	Targets []struct{ Expr string }
+}
+
+func readPanels(t *testing.T) []panel {
+	t.Helper()
+
+	var dashboard struct{ Panels []panel }
+	must(t, json.Unmarshal([]byte(readFile(t, "../../../deploy/monitoring/dashboard.json")), &dashboard))
+	if len(dashboard.Panels) == 0 {
+		t.Fatal("the dashboard has no panels, want at least one")
+	}
+	return dashboard.Panels
 }

@@ -1,4 +1,4 @@
-package monitoring
+package dashboard
 
 import (
 	"encoding/json"
@@ -13,7 +13,7 @@ import (
 	"github.com/grafana/grafana-foundation-sdk/go/timeseries"
 )
 
-var update = flag.Bool("update", false, "rewrite the generated files")
+var update = flag.Bool("update", false, "rewrite the dashboard")
 
 // panel is a panel with one query. Without a legend it shows a single number.
 type panel struct{ title, unit, legend, query string }
@@ -73,27 +73,19 @@ func TestDashboardFileIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	wantFile(t, "../../../deploy/monitoring/dashboard.json", string(text)+"\n")
-}
-
-// wantFile checks that a generated file is up to date. With -update, it writes the file first.
-func wantFile(t *testing.T, path, want string) {
-	t.Helper()
+	const path = "../../../deploy/monitoring/dashboard.json"
+	want := string(text) + "\n"
 	if *update {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if readFile(t, path) != want {
-		t.Errorf("%s is out of date; run go test ./test/repo/monitoring -update", path)
-	}
-}
 
-func readFile(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
+	got, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(text)
+	if string(got) != want {
+		t.Errorf("%s is out of date; run make test-dashboard ARGS=-update", path)
+	}
 }
