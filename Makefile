@@ -33,12 +33,12 @@ dev: ## run a three-node cluster on 127.0.0.1:5001-5003
 	go run ./cmd/pier dev
 
 .PHONY: test
-test: ## run the tests of single packages and of the repository
-	$(GO_TEST) $$(go list ./... | grep -vE '^pier/test/(integration|simulation|e2e)')
+test: ## run the quick tier of the tests
+	go test ./...
 
 .PHONY: test-full
-test-full: ## also run the integration suites and a few seeds of the simulation
-	$(GO_TEST) ./...
+test-full: ## also run the repetitions, the exhaustive tables and the slow variations
+	FULL_TESTS=1 $(GO_TEST) ./...
 
 .PHONY: lint
 lint: tool-golangci-lint ## run the linters of .golangci.yml, also on the tests behind build tags
@@ -78,7 +78,7 @@ clean: ## remove the build results and the installed tools
 ##@ Longer checks
 
 .PHONY: test-long
-test-long: ## run all regular tests with all their repetitions, on a real disk
+test-long: ## run the full tier with still more repetitions, on a real disk
 	LONG_TESTS=1 $(GO_TEST) -timeout 15m ./...
 
 .PHONY: test-dashboard

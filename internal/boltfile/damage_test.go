@@ -14,7 +14,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"pier/test/kit/long"
+	"pier/test/kit/tier"
 )
 
 func options() *bolt.Options {
@@ -130,7 +130,7 @@ func TestDamagedFileReturnsDamagedError(t *testing.T) {
 	}
 
 	flips := 600
-	if long.Enabled() {
+	if tier.IsLong() {
 		flips = 3000
 	}
 

@@ -200,8 +200,11 @@ func testViolations(all []source) []string {
 			}
 		}
 
+		if path.Dir(s.path) == "test/kit/tier" {
+			continue // CI runs the full tier, in which this package skips nothing.
+		}
 		for _, line := range s.uses([]string{"t", "b", "f", "tb"}, "Skip", "Skipf", "SkipNow") {
-			violations = append(violations, line+": a test must not skip itself; use a build tag or make it run")
+			violations = append(violations, line+": a test must not skip itself; use tier.Full or a build tag")
 		}
 	}
 

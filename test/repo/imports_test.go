@@ -163,7 +163,7 @@ var arrows = map[string][]string{
 
 // tools are the packages below test/ that every test may use. They import nothing of Pier itself.
 var tools = []string{
-	"test/kit/diff", "test/kit/long", "test/kit/ramdisk", "test/kit/statefile",
+	"test/kit/diff", "test/kit/tier", "test/kit/ramdisk", "test/kit/statefile",
 	"test/kit/bubble", "test/kit/testca", "test/kit/faultnet", "test/kit/image", "test/kit/oidc", "test/kit/ports",
 	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
 }

@@ -17,8 +17,8 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
-	"pier/test/kit/long"
 	"pier/test/kit/ramdisk"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -52,7 +52,7 @@ func TestSimulation(t *testing.T) {
 // seedRange parses the SEEDS variable. The default is two seeds, or one for each topology if long tests are enabled.
 func seedRange(t *testing.T) (first, last uint64) {
 	seeds := os.Getenv("SEEDS")
-	if seeds == "" && long.Enabled() {
+	if seeds == "" && tier.IsLong() {
 		return 1, uint64(len(topologies))
 	}
 	if seeds == "" {

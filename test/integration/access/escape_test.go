@@ -24,7 +24,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
-	"pier/test/kit/long"
+	"pier/test/kit/tier"
 )
 
 // A round makes every call at least once. A run continues past minRounds until every call that is open to owners has
@@ -47,7 +47,7 @@ func attemptEscapes(t *testing.T, attempt func(*escape)) {
 	}
 
 	last := first
-	if long.Enabled() {
+	if tier.IsLong() {
 		last += 4
 	}
 

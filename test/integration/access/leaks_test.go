@@ -25,8 +25,8 @@ import (
 
 	"pier/cluster/transport"
 	"pier/test/kit/image"
-	"pier/test/kit/long"
 	"pier/test/kit/process"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -60,7 +60,7 @@ func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	l.exerciseOutage()
 	l.rotateClusterSecret()
 
-	if long.Enabled() {
+	if tier.IsLong() {
 		l.allCommands("")
 	} else {
 		// Trying every command starts some 700 processes. These groups list the records that have secrets.

@@ -14,7 +14,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
-	"pier/test/kit/long"
+	"pier/test/kit/tier"
 )
 
 func TestNodesKnowEachOthersSettings(t *testing.T) {
@@ -166,7 +166,7 @@ func TestPushSurvivesTheLossOfItsZone(t *testing.T) {
 			})
 
 			// The first zone is the hardest case, because its nodes copy faster than the others.
-			if !long.Enabled() {
+			if !tier.IsLong() {
 				break
 			}
 		}

@@ -20,8 +20,8 @@ import (
 	"pier/internal/boltfile"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
-	"pier/test/kit/long"
 	"pier/test/kit/statefile"
+	"pier/test/kit/tier"
 )
 
 // These are the messages with which a node reports damage.
@@ -121,7 +121,7 @@ func damageReports(x *harness.Node) int {
 
 // flipCount returns the number of random bit flips that a test tries.
 func flipCount() int {
-	if long.Enabled() {
+	if tier.IsLong() {
 		return 200
 	}
 	return 20

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/test/kit/long"
+	"pier/test/kit/tier"
 )
 
 const path = "/dev/shm"
@@ -19,7 +19,7 @@ const path = "/dev/shm"
 func Use() {
 	// The flags can't be parsed here, because some test binaries also run as the pier command.
 	benchmarking := slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasPrefix(arg, "-test.bench") })
-	if os.Getenv("TMPDIR") != "" || long.Enabled() || benchmarking {
+	if os.Getenv("TMPDIR") != "" || tier.IsLong() || benchmarking {
 		return
 	}
 
