@@ -12,10 +12,10 @@ import (
 	"github.com/go-chi/chi/v5"
 	"golang.org/x/time/rate"
 
-	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/history"
+	"pier/api/httpauth"
 	"pier/api/registry"
 	"pier/api/request"
 	"pier/api/ui"
@@ -33,9 +33,9 @@ const maxNodeID = 64
 
 // Config configures an API.
 type Config struct {
-	access.Node
+	httpauth.Node
 	admin.Options
-	Access access.Config
+	Access httpauth.Config
 
 	// Resources describes the memory and the file descriptors of the process. The limits for clients are derived from it.
 	Resources limits.Resources
@@ -72,7 +72,7 @@ type Config struct {
 // API provides the HTTP handlers and servers of one node. It is safe for concurrent use.
 type API struct {
 	cfg      Config
-	access   *access.Control
+	access   *httpauth.Control
 	registry *registry.Registry
 	state    *fsm.State
 	admin    *admin.Admin
@@ -99,8 +99,8 @@ func New(
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
 
-	cfg.Access.Namespaces = func() access.Namespaces { return m.Upstreams() }
-	control := access.New(cfg.Access, state, imgs.Log, cfg.Logger)
+	cfg.Access.Namespaces = func() httpauth.Namespaces { return m.Upstreams() }
+	control := httpauth.New(cfg.Access, state, imgs.Log, cfg.Logger)
 	imgs.Scans.UseAuthors(control)
 	cfg.History = history.Load(cfg.HistoryFile, time.Now())
 
@@ -215,8 +215,8 @@ func (a *API) router(operator bool) http.Handler {
 	}
 
 	token := route("token", a.require(a.checkReady, a.limitConcurrency(request.Handle(a.access.ServeToken))))
-	r.Method(http.MethodGet, access.TokenPath, token)
-	r.Method(http.MethodPost, access.TokenPath, token)
+	r.Method(http.MethodGet, httpauth.TokenPath, token)
+	r.Method(http.MethodPost, httpauth.TokenPath, token)
 
 	v2 := a.require(a.checkReady, a.limitConcurrency(request.Handle(a.registry.Serve)))
 	r.Handle(registry.Prefix, v2)

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"pier/api"
-	"pier/api/access"
 	"pier/api/apierr"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/test/kit/apitest"
@@ -294,7 +294,7 @@ func TestMetricsCountBytes(t *testing.T) {
 
 func TestConfigValidate(t *testing.T) {
 	t.Parallel()
-	if _, err := api.New(api.Config{Node: access.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
+	if _, err := api.New(api.Config{Node: httpauth.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
 		!strings.Contains(err.Error(), "node ID") {
 		t.Errorf("New with an invalid node ID = %v, want an error about the node ID", err)
 	}

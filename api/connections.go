@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pier/api/access"
+	"pier/api/httpauth"
 	"pier/internal/limits"
 	"pier/internal/tlsbatch"
 )
@@ -131,7 +131,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 
-	address := access.HostOf(raw.RemoteAddr().String())
+	address := httpauth.HostOf(raw.RemoteAddr().String())
 	conn := &connection{
 		Conn:     raw,
 		out:      tlsbatch.Writer{Conn: raw, Pool: &l.limits.batches},

@@ -10,10 +10,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"pier/api/access"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/history"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -172,7 +172,7 @@ func (a *API) authorizeMetrics(info *request.Info, r *http.Request) error {
 	if a.cfg.MetricsPublic || info.Operator() {
 		return nil
 	}
-	if access.IsLocal(r) && a.access.CheckHost(r) == nil {
+	if httpauth.IsLocal(r) && a.access.CheckHost(r) == nil {
 		return nil
 	}
 
@@ -181,7 +181,7 @@ func (a *API) authorizeMetrics(info *request.Info, r *http.Request) error {
 		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}
 
-	permission := access.Permission{Need: access.PullAll}
+	permission := httpauth.Permission{Need: httpauth.PullAll}
 	_, err := a.access.Authorize(info, r, permission)
 	return a.access.Challenge(r, err, permission)
 }
@@ -204,7 +204,7 @@ func poolCollector(name string, pool *limits.Pool) collectorFunc {
 
 // expiryCollector counts the credentials that have expired or will expire soon. It doesn't export their names, because
 // the metrics may be public.
-func expiryCollector(control *access.Control) collectorFunc {
+func expiryCollector(control *httpauth.Control) collectorFunc {
 	return func(out metricWriter) {
 		snapshot, err := control.Snapshot()
 		if err != nil {

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/internal/limits"
 )
@@ -89,7 +89,7 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 		a.trustHint.Do(func() {
 			a.cfg.Logger.Warn("refused a request from a proxy; add the proxy's address to trusted-proxies, and let it set "+
 				"X-Forwarded-For and X-Forwarded-Proto",
-				"address", access.HostOf(r.RemoteAddr), "status", info.Status(), "request", info.ID)
+				"address", httpauth.HostOf(r.RemoteAddr), "status", info.Status(), "request", info.ID)
 		})
 	}
 
@@ -143,7 +143,7 @@ func (a *API) suggestsUntrustedProxy(r *http.Request, status int) bool {
 	case http.StatusTooManyRequests:
 		return forwarded && !a.access.IsProxy(r.RemoteAddr)
 	case http.StatusUpgradeRequired:
-		return forwarded || access.IsLocal(r)
+		return forwarded || httpauth.IsLocal(r)
 	default:
 		return false
 	}

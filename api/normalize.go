@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/access"
+	"pier/api/httpauth"
 	"pier/api/registry"
 )
 
@@ -41,7 +41,7 @@ func normalizeURL(u *url.URL) {
 
 // normalizeAuthorization removes Authorization headers that are repeated or contain empty credentials.
 func normalizeAuthorization(header http.Header) {
-	values := slices.DeleteFunc(header["Authorization"], access.IsEmptyLogin)
+	values := slices.DeleteFunc(header["Authorization"], httpauth.IsEmptyLogin)
 	if len(values) == 0 {
 		delete(header, "Authorization")
 		return

@@ -13,7 +13,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// Session is an authorized request. *access.Session implements it, and documents the methods.
+// Session is an authorized request. *httpauth.Session implements it, and documents the methods.
 type Session interface {
 	// These methods say who the caller is, and what the caller manages.
 	Caller() auth.Caller

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"pier/api/access"
 	"pier/api/accounts"
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/internal/oci"
 )
@@ -29,7 +29,7 @@ func (e explainer) routes() []route {
 	}
 }
 
-func (e explainer) whoAmI(_ context.Context, s *access.Session, _ client.None) (client.Identity, error) {
+func (e explainer) whoAmI(_ context.Context, s *httpauth.Session, _ client.None) (client.Identity, error) {
 	snapshot, err := e.access.Snapshot()
 	if err != nil {
 		return client.Identity{}, err
@@ -59,7 +59,7 @@ func (e explainer) whoAmI(_ context.Context, s *access.Session, _ client.None) (
 }
 
 // grantsTo returns the grants that apply to a user or robot. The result is never nil.
-func grantsTo(caller auth.Caller, snapshot *access.Snapshot) []client.Grant {
+func grantsTo(caller auth.Caller, snapshot *httpauth.Snapshot) []client.Grant {
 	applying := []client.Grant{}
 	if !caller.IsLoggedIn() {
 		return applying
@@ -81,12 +81,12 @@ type accessQuestion struct {
 	right   auth.Right
 	repo    string
 
-	snapshot *access.Snapshot
+	snapshot *httpauth.Snapshot
 }
 
 // explainAccess reports whether a subject has a permission on a repository, and why.
 func (e explainer) explainAccess(
-	ctx context.Context, s *access.Session, in client.ExplainRequest,
+	ctx context.Context, s *httpauth.Session, in client.ExplainRequest,
 ) (client.Explanation, error) {
 	q, err := e.parseQuestion(in)
 	if err != nil {
@@ -105,7 +105,7 @@ func (e explainer) explainAccess(
 
 	perms := q.snapshot.Permissions
 	if lacksScope := perms.OwnsAny(caller) && !perms.OwnsAny(s.Caller()); lacksScope {
-		return client.Explanation{}, access.ErrLogin
+		return client.Explanation{}, httpauth.ErrLogin
 	}
 	return client.Explanation{}, errExplainsOthers
 }
@@ -151,7 +151,7 @@ func (q accessQuestion) explainToSelf(caller auth.Caller) client.Explanation {
 }
 
 func (e explainer) explainToAdmin(
-	ctx context.Context, s *access.Session, q accessQuestion,
+	ctx context.Context, s *httpauth.Session, q accessQuestion,
 ) (client.Explanation, error) {
 	subject, isActive, err := e.callerFor(ctx, q.snapshot, q.subject)
 	if err != nil {
@@ -178,7 +178,7 @@ func (e explainer) explainToAdmin(
 // explainToOwner answers a question about a repository in one of the caller's namespaces. The answer names no grant or
 // group from outside those namespaces, and a denial doesn't say whether the account exists or is disabled.
 func (e explainer) explainToOwner(
-	ctx context.Context, s *access.Session, q accessQuestion,
+	ctx context.Context, s *httpauth.Session, q accessQuestion,
 ) (client.Explanation, error) {
 	denial := client.Explanation{Reason: "no grant allows it, or no such account can log in"}
 
@@ -213,7 +213,7 @@ func (e explainer) explainToOwner(
 // callerFor returns a caller that stands for the subject of a grant. isActive is false if the subject names a user or
 // robot that can't log in.
 func (e explainer) callerFor(
-	ctx context.Context, snapshot *access.Snapshot, subject string,
+	ctx context.Context, snapshot *httpauth.Snapshot, subject string,
 ) (caller auth.Caller, isActive bool, err error) {
 	group, isGroup := strings.CutPrefix(subject, fsm.SubjectGroup)
 	switch {

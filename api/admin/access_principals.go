@@ -3,9 +3,9 @@ package admin
 import (
 	"context"
 
-	"pier/api/access"
 	"pier/api/accounts"
 	"pier/api/client"
+	"pier/api/httpauth"
 )
 
 // principals serves the calls that manage users and robots, and the groups that they belong to.
@@ -27,7 +27,7 @@ func (p principals) routes() []route {
 	}
 }
 
-func (p principals) addUser(ctx context.Context, s *access.Session, in client.UserRequest) (client.UserAdded, error) {
+func (p principals) addUser(ctx context.Context, s *httpauth.Session, in client.UserRequest) (client.UserAdded, error) {
 	isFirst, err := p.accounts.AddUser(ctx, s, in)
 	if err != nil || !isFirst {
 		return client.UserAdded{}, err
@@ -36,7 +36,7 @@ func (p principals) addUser(ctx context.Context, s *access.Session, in client.Us
 }
 
 func (p principals) addRobot(
-	ctx context.Context, s *access.Session, in client.RobotRequest,
+	ctx context.Context, s *httpauth.Session, in client.RobotRequest,
 ) (client.RobotSecret, error) {
 	secret, granted, err := p.accounts.AddRobot(ctx, s, in)
 	if err != nil {
@@ -48,7 +48,7 @@ func (p principals) addRobot(
 }
 
 func (p principals) rotateRobot(
-	ctx context.Context, s *access.Session, in client.RotateRequest,
+	ctx context.Context, s *httpauth.Session, in client.RotateRequest,
 ) (client.RobotSecret, error) {
 	return p.accounts.RotateRobot(ctx, s, in)
 }

@@ -8,8 +8,8 @@ import (
 	"reflect"
 	"slices"
 
-	"pier/api/access"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/api/identity"
 	"pier/fsm"
 	"pier/images/propose"
@@ -31,14 +31,16 @@ func (p providers) routes() []route {
 }
 
 func (p providers) startLogin(
-	ctx context.Context, s *access.Session, in client.LoginRequest,
+	ctx context.Context, s *httpauth.Session, in client.LoginRequest,
 ) (client.LoginStart, error) {
 	return p.access.StartLogin(ctx, s.Request.Address, in)
 }
 
 // removeProvider removes an identity provider and its users, so that another provider can reuse their names. Users who
 // are disabled, have grants or belong to groups are kept.
-func (p providers) removeProvider(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
+func (p providers) removeProvider(
+	ctx context.Context, s *httpauth.Session, in client.NameRequest,
+) (client.None, error) {
 	if _, err := removeDocument(fsm.KindProvider)(ctx, s, in); err != nil {
 		return client.None{}, err
 	}
@@ -59,7 +61,7 @@ func (p providers) removeProvider(ctx context.Context, s *access.Session, in cli
 		}
 
 		_, err := s.Propose(ctx, fsm.DeletePrincipal{Name: user.Name})
-		if errors.Is(err, access.ErrLogin) {
+		if errors.Is(err, httpauth.ErrLogin) {
 			break // The caller had logged in through the removed provider, and can make no further changes.
 		}
 		if err != nil && !errors.Is(err, fsm.ErrPrincipalUnknown) {
@@ -70,7 +72,7 @@ func (p providers) removeProvider(ctx context.Context, s *access.Session, in cli
 }
 
 // listProviders returns the settings of all identity providers, without their secrets.
-func listProviders(ctx context.Context, s *access.Session, _ client.None) ([]client.Provider, error) {
+func listProviders(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.Provider, error) {
 	snapshot, err := s.Snapshot(ctx, propose.LatestOrStale)
 	if err != nil {
 		return nil, err
@@ -85,7 +87,7 @@ func listProviders(ctx context.Context, s *access.Session, _ client.None) ([]cli
 
 // withStoredSecret returns the provider in a request, with the secret of the provider that it replaces.
 func (p providers) withStoredSecret(
-	ctx context.Context, s *access.Session, in client.ProviderRequest,
+	ctx context.Context, s *httpauth.Session, in client.ProviderRequest,
 ) (client.Provider, error) {
 	hasSecret := !reflect.DeepEqual(in.Provider, in.Provider.Shown())
 	if hasSecret || !in.Replace {
@@ -116,7 +118,9 @@ func (p providers) withStoredSecret(
 	return kept, nil
 }
 
-func (p providers) addProvider(ctx context.Context, s *access.Session, in client.ProviderRequest) (client.None, error) {
+func (p providers) addProvider(
+	ctx context.Context, s *httpauth.Session, in client.ProviderRequest,
+) (client.None, error) {
 	if in.KeepSecret {
 		kept, err := p.withStoredSecret(ctx, s, in)
 		if err != nil {
@@ -151,7 +155,7 @@ func (p providers) addProvider(ctx context.Context, s *access.Session, in client
 }
 
 func (p providers) planProvider(
-	ctx context.Context, s *access.Session, in client.Provider,
+	ctx context.Context, s *httpauth.Session, in client.Provider,
 ) (client.ProviderEffect, error) {
 	effect, _, err := p.plan(ctx, s, in)
 	return effect, err
@@ -160,7 +164,7 @@ func (p providers) planProvider(
 // plan works out whose logins a provider's new settings revoke. It also returns the command that keeps the other
 // logins, or nil if there are none to keep.
 func (p providers) plan(
-	ctx context.Context, s *access.Session, settings client.Provider,
+	ctx context.Context, s *httpauth.Session, settings client.Provider,
 ) (effect client.ProviderEffect, edit *fsm.EditProvider, err error) {
 	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
@@ -201,7 +205,7 @@ func (p providers) plan(
 }
 
 // putDocument stores the settings of an identity provider or a trust rule in the replicated state, as JSON.
-func putDocument(ctx context.Context, s *access.Session, kind, name string, settings any, replace bool) error {
+func putDocument(ctx context.Context, s *httpauth.Session, kind, name string, settings any, replace bool) error {
 	body, err := json.Marshal(settings)
 	if err != nil {
 		return err
@@ -215,7 +219,7 @@ func putDocument(ctx context.Context, s *access.Session, kind, name string, sett
 // removeDocument returns a handler that deletes a named configuration record of the given kind, such as a trust rule,
 // from the replicated state.
 func removeDocument(kind string) handler[client.NameRequest, client.None] {
-	return func(ctx context.Context, s *access.Session, in client.NameRequest) (client.None, error) {
+	return func(ctx context.Context, s *httpauth.Session, in client.NameRequest) (client.None, error) {
 		_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: kind, Name: in.Name})
 		return client.None{}, err
 	}

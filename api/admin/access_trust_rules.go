@@ -3,9 +3,9 @@ package admin
 import (
 	"context"
 
-	"pier/api/access"
 	"pier/api/accounts"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/api/identity"
 	"pier/images/propose"
 	"pier/internal/pattern"
@@ -23,7 +23,7 @@ func (t trustRules) routes() []route {
 	}
 }
 
-func listTrustRules(ctx context.Context, s *access.Session, _ client.None) ([]client.TrustRule, error) {
+func listTrustRules(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.TrustRule, error) {
 	snapshot, err := s.Snapshot(ctx, propose.LatestOrStale)
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func listTrustRules(ctx context.Context, s *access.Session, _ client.None) ([]cl
 
 // testTrustRules checks an ID token against each trust rule for its issuer, and reports the reason for each rejection.
 func (t trustRules) testTrustRules(
-	ctx context.Context, s *access.Session, in client.TrustTest,
+	ctx context.Context, s *httpauth.Session, in client.TrustTest,
 ) ([]client.TrustResult, error) {
 	snapshot, err := t.access.Snapshot()
 	if err != nil {

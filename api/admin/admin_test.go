@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"testing"
 
-	"pier/api/access"
+	"pier/api/httpauth"
 	"pier/images"
 )
 
@@ -48,5 +48,5 @@ func TestEachCallHasAHandler(t *testing.T) {
 // newUnconnected returns an Admin without a node behind it, which is enough to list its routes.
 func newUnconnected() *Admin {
 	all := images.New(images.Config{})
-	return New(access.Node{}, Options{}, nil, nil, all, nil, &access.Control{}, struct{ Cluster }{})
+	return New(httpauth.Node{}, Options{}, nil, nil, all, nil, &httpauth.Control{}, struct{ Cluster }{})
 }

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pier/api/access"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/overview"
 	"pier/internal/model"
@@ -39,9 +39,9 @@ type remoteFindings struct {
 
 // Doctor runs the checks of `pier doctor`.
 type Doctor struct {
-	node      access.Node
+	node      httpauth.Node
 	state     *fsm.State
-	access    *access.Control
+	access    *httpauth.Control
 	cluster   Cluster
 	upstreams upstreams
 	signers   signers
@@ -115,7 +115,7 @@ func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
 //
 // A node that was removed from its cluster, or has not joined yet, checks only itself, because all other nodes would
 // appear to be down.
-func (d Doctor) Findings(ctx context.Context, s *access.Session, _ client.None) ([]client.Finding, error) {
+func (d Doctor) Findings(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.Finding, error) {
 	return d.findings(ctx, s.Request.ID, func(ctx context.Context) []client.Finding {
 		if d.state.Halted() != nil {
 			return nil // This node can't tell whether the others have a quorum.

@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
-	"pier/api/access"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/images/propose"
 )
 
@@ -24,7 +24,7 @@ func (ns namespaces) routes() []route {
 	}
 }
 
-func (ns namespaces) list(ctx context.Context, s *access.Session, _ client.None) ([]client.Namespace, error) {
+func (ns namespaces) list(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.Namespace, error) {
 	owners, ownersErr := ns.accounts.Owners()
 	allPolicies, policiesErr := ns.state.Policies()
 	if err := errors.Join(ownersErr, policiesErr); err != nil {
@@ -56,19 +56,19 @@ func (ns namespaces) list(ctx context.Context, s *access.Session, _ client.None)
 	return list, nil
 }
 
-func (ns namespaces) add(ctx context.Context, s *access.Session, in client.NamespaceRequest) (client.None, error) {
+func (ns namespaces) add(ctx context.Context, s *httpauth.Session, in client.NamespaceRequest) (client.None, error) {
 	warn := func(owner client.Grant) { grantChecker(ns).warnOfNewNamespace(ctx, s, owner) }
 	return client.None{}, ns.accounts.AddNamespace(ctx, s, in, warn)
 }
 
-func (ns namespaces) previewRemoval(ctx context.Context, s *access.Session, in client.NameRequest) ([]string, error) {
+func (ns namespaces) previewRemoval(ctx context.Context, s *httpauth.Session, in client.NameRequest) ([]string, error) {
 	return ns.accounts.PreviewNamespaceRemoval(ctx, s, in)
 }
 
 // offboarding wraps a handler that can end someone's ownership. It compares the owners before and after the change, and
 // tells the caller how each former owner could still get in.
 func offboarding[In, Out any](guard accessGuard, handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *access.Session, in In) (response Out, err error) {
+	return func(ctx context.Context, s *httpauth.Session, in In) (response Out, err error) {
 		before, err := s.Snapshot(ctx, propose.Latest)
 		if err != nil {
 			return response, err

@@ -7,9 +7,9 @@ import (
 	"errors"
 	"strings"
 
-	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
@@ -50,9 +50,9 @@ func (rs Repositories) routes() []route {
 }
 
 // List returns one page of the repositories that match a pattern and that the caller may pull, sorted by name. List
-// fails if access.Session.EachRepository does, for example because the pattern is invalid.
+// fails if httpauth.Session.EachRepository does, for example because the pattern is invalid.
 func (rs Repositories) List(
-	ctx context.Context, s *access.Session, in client.ListRequest,
+	ctx context.Context, s *httpauth.Session, in client.ListRequest,
 ) (client.Repositories, error) {
 	page := client.Repositories{Repositories: []client.Repository{}}
 
@@ -76,7 +76,7 @@ func (rs Repositories) List(
 	return page, err
 }
 
-func (rs Repositories) describe(s *access.Session, name oci.Repo, withReclaimable bool) (client.Repository, error) {
+func (rs Repositories) describe(s *httpauth.Session, name oci.Repo, withReclaimable bool) (client.Repository, error) {
 	listed, err := rs.state.ListedRepos(name)
 	if err != nil {
 		return client.Repository{}, err
@@ -126,13 +126,13 @@ func (rs Repositories) Origin(repo oci.Repo) (upstream, home string) {
 }
 
 func (rs Repositories) deleteRepository(
-	ctx context.Context, s *access.Session, in client.RepositoryRequest,
+	ctx context.Context, s *httpauth.Session, in client.RepositoryRequest,
 ) (client.None, error) {
 	return client.None{}, rs.changes.Delete(ctx, s.Who(), oci.Repo(in.Repository))
 }
 
 func (rs Repositories) renameRepository(
-	ctx context.Context, s *access.Session, in client.RepositoryRequest,
+	ctx context.Context, s *httpauth.Session, in client.RepositoryRequest,
 ) (client.RuleChange, error) {
 	if err := authorizeRename(s, in); err != nil {
 		return client.RuleChange{}, err
@@ -148,7 +148,7 @@ func (rs Repositories) renameRepository(
 }
 
 func (rs Repositories) restoreRepository(
-	ctx context.Context, s *access.Session, in client.RepositoryRequest,
+	ctx context.Context, s *httpauth.Session, in client.RepositoryRequest,
 ) (client.RuleChange, error) {
 	in.To = cmp.Or(in.To, in.Repository)
 	if in.To != in.Repository {
@@ -167,7 +167,7 @@ func (rs Repositories) restoreRepository(
 }
 
 // warnIfStranded warns the caller about formerly mirrored images whose missing layers can no longer be fetched.
-func warnIfStranded(s *access.Session, stranded images.Stranded) {
+func warnIfStranded(s *httpauth.Session, stranded images.Stranded) {
 	if len(stranded) == 0 {
 		return
 	}
@@ -179,17 +179,17 @@ func warnIfStranded(s *access.Session, stranded images.Stranded) {
 // authorizeRename checks the permissions for renaming a repository. The caller needs the push permission on the new
 // name. It also needs the delete permission on the old name, because other users can no longer pull from there. A
 // rename is refused if it would give the caller the admin permission on the images, which allows purging them.
-func authorizeRename(s *access.Session, in client.RepositoryRequest) error {
+func authorizeRename(s *httpauth.Session, in client.RepositoryRequest) error {
 	from := oci.Repo(in.Repository)
 	to, err := oci.ParseRepo(in.To)
 	if err != nil {
 		return err
 	}
 
-	if err := s.Also(access.Delete, from); err != nil {
+	if err := s.Also(httpauth.Delete, from); err != nil {
 		return err
 	}
-	if err := s.Also(access.Push, to); err != nil {
+	if err := s.Also(httpauth.Push, to); err != nil {
 		return err
 	}
 
@@ -200,7 +200,9 @@ func authorizeRename(s *access.Session, in client.RepositoryRequest) error {
 	return nil
 }
 
-func (rs Repositories) listTrash(ctx context.Context, s *access.Session, in client.ListRequest) (client.Trash, error) {
+func (rs Repositories) listTrash(
+	ctx context.Context, s *httpauth.Session, in client.ListRequest,
+) (client.Trash, error) {
 	cursor, err := decodeCursor(in.After)
 	if err != nil {
 		return client.Trash{}, err
@@ -216,7 +218,7 @@ func (rs Repositories) listTrash(ctx context.Context, s *access.Session, in clie
 }
 
 func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
-	selected, err := access.ParsePattern(in.Pattern)
+	selected, err := httpauth.ParsePattern(in.Pattern)
 	if err != nil {
 		return images.TrashFilter{}, err
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/access"
 	"pier/api/client"
+	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -29,7 +29,7 @@ const (
 	kindScanFailed = "scan-failed"
 )
 
-func (rs Repositories) listTags(ctx context.Context, s *access.Session, in client.ListRequest) (client.Tags, error) {
+func (rs Repositories) listTags(ctx context.Context, s *httpauth.Session, in client.ListRequest) (client.Tags, error) {
 	cursor, err := decodeCursor(in.After)
 	if err != nil {
 		return client.Tags{}, err
@@ -174,7 +174,7 @@ func attachedKinds(attachments []inspect.Attachment) []string {
 	return kinds
 }
 
-func (rs Repositories) tagHistory(_ context.Context, _ *access.Session, in client.TagRequest) ([]client.Move, error) {
+func (rs Repositories) tagHistory(_ context.Context, _ *httpauth.Session, in client.TagRequest) ([]client.Move, error) {
 	if in.Skip < 0 || in.Skip > math.MaxInt-client.HistoryPageSize {
 		return nil, invalidf("skip: want the number of entries that you have already read")
 	}
@@ -196,7 +196,9 @@ func clientMove(move images.Move) client.Move {
 	}
 }
 
-func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client.SetTagsRequest) (client.None, error) {
+func (rs Repositories) setTags(
+	ctx context.Context, s *httpauth.Session, in client.SetTagsRequest,
+) (client.None, error) {
 	d, err := oci.ParseDigest(in.Digest)
 	if err != nil {
 		return client.None{}, err
@@ -215,7 +217,7 @@ func (rs Repositories) setTags(ctx context.Context, s *access.Session, in client
 
 // deleteImages moves an image, or a list of tags, to the trash.
 func (rs Repositories) deleteImages(
-	ctx context.Context, s *access.Session, in client.DeleteRequest,
+	ctx context.Context, s *httpauth.Session, in client.DeleteRequest,
 ) (client.DeleteAnswer, error) {
 	repo := oci.Repo(in.Repository)
 	if in.Digest != "" {

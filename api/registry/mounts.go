@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"pier/api/access"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images/propose"
@@ -15,7 +15,9 @@ import (
 // mount attempts a cross-repository mount, which adds a blob from another repository without an upload. If it returns
 // false and no error, the client has to upload the blob. A missing permission looks the same as a missing blob, so the
 // response doesn't reveal what other repositories contain.
-func (h *uploads) mount(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) (mounted bool, err error) {
+func (h *uploads) mount(
+	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session,
+) (mounted bool, err error) {
 	d, err := digestParameter(r, "mount")
 	if err != nil {
 		return false, nil
@@ -33,7 +35,7 @@ func (h *uploads) mount(w http.ResponseWriter, r *http.Request, rt route, s *acc
 
 	err = h.images.Blobs.Mount(r.Context(), mountSession.Who(), rt.repo, from, d)
 	switch {
-	case errors.Is(err, access.ErrLogin):
+	case errors.Is(err, httpauth.ErrLogin):
 		// A permission has just been revoked. If the caller has only lost access to the source repository, Wait returns
 		// nil, and the client falls back to an upload.
 		return false, s.Wait(r.Context(), propose.Latest)

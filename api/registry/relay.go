@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pier/api/access"
 	"pier/api/apierr"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -79,7 +79,7 @@ func (h *Registry) isElsewhere(rt route) bool {
 //
 // If the owner is gone and the request contains the whole of a small blob, this node stores the blob instead. An
 // image's config often arrives in a single request, and many clients wouldn't send it a second time.
-func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
 	mayBeSmallBlob := r.Method == http.MethodPut && r.ContentLength > 0 && r.ContentLength <= maxBufferedBlob
 	if !mayBeSmallBlob {
 		return h.relay(w, r, rt, s)
@@ -116,7 +116,7 @@ func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route,
 // Uploads survive a restart, so relay waits a short time for an unreachable owner to return, provided that none of the
 // body has been consumed. If the owner doesn't return in time, relay returns errOwnerLost, which makes the client
 // restart the upload.
-func (h *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *access.Session) error {
+func (h *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
 	ctx := r.Context()
 	if !h.isMember(ctx, s, rt.owner) {
 		return blobsync.ErrUploadUnknown
@@ -172,7 +172,7 @@ func withoutBody(r *http.Request) *http.Request {
 }
 
 // isMember reports whether a node belongs to the cluster.
-func (h *base) isMember(ctx context.Context, s *access.Session, id model.NodeID) bool {
+func (h *base) isMember(ctx context.Context, s *httpauth.Session, id model.NodeID) bool {
 	inLocalState := func() bool {
 		nodes, err := h.state.Nodes()
 		if err != nil {
@@ -196,7 +196,7 @@ func (h *base) isMember(ctx context.Context, s *access.Session, id model.NodeID)
 // relayOnce makes one attempt to relay a request. If bodyConsumed is true, part of the body may have been read, so the
 // request can't be sent again as it is.
 func (h *base) relayOnce(
-	w http.ResponseWriter, r *http.Request, rt route, s *access.Session,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session,
 ) (bodyConsumed bool, err error) {
 	// The owner should finish the request even if the client disconnects after sending its whole body.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
@@ -246,7 +246,7 @@ func (h *base) relayOnce(
 		return abortRelay(w, body, err)
 	}
 
-	if resp.Header.Get(access.HeaderVersion) != "" {
+	if resp.Header.Get(httpauth.HeaderVersion) != "" {
 		body.stop(w)
 		return true, fsm.ErrAccessChanged
 	}
@@ -268,7 +268,7 @@ func abortRelay(w http.ResponseWriter, body *relayBody, cause error) (bodyConsum
 
 // relayRequest builds the request that is sent to rt.owner on the client's behalf.
 func (h *base) relayRequest(
-	ctx context.Context, r *http.Request, rt route, s *access.Session, body *relayBody,
+	ctx context.Context, r *http.Request, rt route, s *httpauth.Session, body *relayBody,
 ) *http.Request {
 	out := r.Clone(ctx)
 	out.URL = &url.URL{Scheme: "http", Host: string(rt.owner), Path: "/relay" + rt.path(), RawQuery: r.URL.RawQuery}

@@ -16,8 +16,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api"
-	"pier/api/access"
 	"pier/api/apierr"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync/store"
 	"pier/fsm"
@@ -231,7 +231,7 @@ func TestRelayOnlyOnce(t *testing.T) {
 		loc := f.Begin(f.Nodes[0], "a", "")
 		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://node-1/relay"+loc, nil)
 		f.Must(r, err)
-		r.Header.Set(access.HeaderVersion, "operator")
+		r.Header.Set(httpauth.HeaderVersion, "operator")
 		resp, err := f.Nodes[0].Transport.RoundTrip(r)
 		f.Must(resp, err)
 		body, _ := io.ReadAll(resp.Body)

@@ -5,11 +5,11 @@ import (
 	"net/url"
 	"slices"
 
-	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/api/request"
 )
 
@@ -17,7 +17,7 @@ import (
 type accountPage struct{ *UI }
 
 func (p accountPage) route() {
-	p.mux.Handle("GET /-/account", p.page(needs(access.Account), p.account))
+	p.mux.Handle("GET /-/account", p.page(needs(httpauth.Account), p.account))
 	p.mux.Handle("POST /-/account/password", p.form(p.changePassword))
 	p.mux.Handle("POST /-/account/token", p.form(p.addToken))
 	p.mux.Handle("POST /-/account/token/revoke", submit(p.UI, client.RevokeToken, parseName))
@@ -28,7 +28,7 @@ func parseName(form url.Values) client.NameRequest {
 }
 
 // account shows the visitor's own groups, permissions and personal tokens.
-func (p accountPage) account(r *http.Request, s *access.Session) (html.Body, error) {
+func (p accountPage) account(r *http.Request, s *httpauth.Session) (html.Body, error) {
 	user, err := admin.CallFromPage(p.admin, s.Request, r, client.GetAccount, client.None{})
 	if err != nil {
 		return nil, err

@@ -5,12 +5,12 @@ import (
 	"net/url"
 	"strings"
 
-	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/api/request"
 )
 
@@ -18,7 +18,7 @@ import (
 // If the change leaves something to do, a page says so first.
 func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		if err := access.ReadForm(w, r); err != nil {
+		if err := httpauth.ReadForm(w, r); err != nil {
 			return p.failForm(w, r, err)
 		}
 		if err := submit(w, r); err != nil {
@@ -63,7 +63,7 @@ func (p *UI) isCorrectable(info *request.Info, status int) bool {
 }
 
 // mayChangeSettings reports whether a page offers the forms that owners and administrators share.
-func mayChangeSettings(s *access.Session) bool {
+func mayChangeSettings(s *httpauth.Session) bool {
 	return s.Stale == nil && (s.IsAdmin() || len(s.Namespaces()) > 0)
 }
 

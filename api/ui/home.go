@@ -6,9 +6,9 @@ import (
 	"net/url"
 	"strings"
 
-	"pier/api/access"
 	"pier/api/auth"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/internal/oci"
 )
@@ -23,12 +23,12 @@ type homePage struct {
 }
 
 func (p homePage) route() {
-	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(access.Catalog), p.repositories)))
+	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(httpauth.Catalog), p.repositories)))
 }
 
 // repositories lists the repositories that the visitor may pull, grouped by namespace. If there are none, the
 // visitor gets the welcome page.
-func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, error) {
+func (p homePage) repositories(r *http.Request, s *httpauth.Session) (html.Body, error) {
 	if len(s.PullPrefixes()) == 0 {
 		return p.welcome(r, s)
 	}
@@ -60,7 +60,7 @@ func (p homePage) repositories(r *http.Request, s *access.Session) (html.Body, e
 
 // findDigest returns up to maxFound images whose digest starts with short, from the repositories that the visitor may
 // pull. It costs one index lookup for each repository.
-func (p homePage) findDigest(ctx context.Context, s *access.Session, short fsm.ShortDigest) ([]html.Tag, error) {
+func (p homePage) findDigest(ctx context.Context, s *httpauth.Session, short fsm.ShortDigest) ([]html.Tag, error) {
 	var rows []html.Tag
 	err := s.EachRepository(ctx, "", "", func(repo oci.Repo) (bool, error) {
 		// Layers and deleted images have digests too, but no page.
@@ -74,7 +74,7 @@ func (p homePage) findDigest(ctx context.Context, s *access.Session, short fsm.S
 }
 
 // findTags returns the rows for tags that contain text, in the repositories that the visitor may pull.
-func (p homePage) findTags(ctx context.Context, s *access.Session, text string) ([]html.Tag, error) {
+func (p homePage) findTags(ctx context.Context, s *httpauth.Session, text string) ([]html.Tag, error) {
 	found, err := p.catalog.FindTags(s, text, maxFound)
 	if err != nil {
 		return nil, err
@@ -108,13 +108,13 @@ func (p homePage) findTags(ctx context.Context, s *access.Session, text string) 
 
 // welcome explains how to push a first image, for visitors who can't see any repository. If access control is on,
 // anonymous visitors are asked to log in instead.
-func (p homePage) welcome(r *http.Request, s *access.Session) (html.Body, error) {
+func (p homePage) welcome(r *http.Request, s *httpauth.Session) (html.Body, error) {
 	snapshot, err := p.access.Snapshot()
 	if err != nil {
 		return nil, err
 	}
 	if snapshot.Permissions.On() && s.Caller().Kind == auth.KindAnonymous {
-		return nil, access.ErrLogin
+		return nil, httpauth.ErrLogin
 	}
 
 	scheme, _ := p.access.Origin(r)

@@ -6,8 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/access"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/internal/oci"
 )
@@ -55,12 +55,12 @@ func parseReference(name string) (reference, error) {
 // needsForPath returns the permission needed to view a URL path, which is the pull permission if the path names an
 // image. A name without a tag or digest may be just a prefix of other repositories, so in that case
 // repositoryPages.named checks the pull permission itself.
-func needsForPath(r *http.Request) (access.Permission, error) {
+func needsForPath(r *http.Request) (httpauth.Permission, error) {
 	ref, err := parseReference(strings.TrimSuffix(r.PathValue("name"), "/"))
 	if err != nil || !ref.isImage() {
-		return access.Permission{Need: access.Catalog}, err
+		return httpauth.Permission{Need: httpauth.Catalog}, err
 	}
-	return access.Permission{Need: access.Pull, Repo: ref.repo}, nil
+	return httpauth.Permission{Need: httpauth.Pull, Repo: ref.repo}, nil
 }
 
 // openPasted redirects visitors straight to an image when they paste its full name or its pull command into the search

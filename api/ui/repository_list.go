@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"strings"
 
-	"pier/api/access"
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/overview"
 	"pier/images/report"
@@ -75,14 +75,14 @@ func parseListView(path string, query url.Values) (html.ListView, error) {
 // repositoryList builds one page of a list of repositories for one visitor.
 type repositoryList struct {
 	homePage
-	session     *access.Session
+	session     *httpauth.Session
 	permissions *auth.Permissions
 	page        html.Repositories
 }
 
 // list returns one page of the repositories in a namespace that the visitor may pull.
 func (p homePage) list(
-	ctx context.Context, s *access.Session, namespace pattern.Namespace, view html.ListView,
+	ctx context.Context, s *httpauth.Session, namespace pattern.Namespace, view html.ListView,
 ) (html.Repositories, error) {
 	snapshot, err := p.access.Snapshot()
 	if err != nil {

@@ -5,12 +5,12 @@ import (
 	"net/http"
 	"strings"
 
-	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/oci"
@@ -27,7 +27,7 @@ const (
 )
 
 // addTab adds the content of the page's selected tab, if the visitor may see it.
-func (p repositoryPages) addTab(r *http.Request, s *access.Session, page *html.Tags) error {
+func (p repositoryPages) addTab(r *http.Request, s *httpauth.Session, page *html.Tags) error {
 	repo := oci.Repo(page.Name)
 
 	var err error
@@ -48,9 +48,9 @@ func (p repositoryPages) addTab(r *http.Request, s *access.Session, page *html.T
 }
 
 // addHistory adds the recently deleted tags, and the history of the chosen tag or else of the recently moved ones.
-func (p repositoryPages) addHistory(s *access.Session, page *html.Tags, chosen string) error {
+func (p repositoryPages) addHistory(s *httpauth.Session, page *html.Tags, chosen string) error {
 	repo := oci.Repo(page.Name)
-	if err := s.Also(access.Push, repo); err != nil {
+	if err := s.Also(httpauth.Push, repo); err != nil {
 		return err
 	}
 
@@ -80,7 +80,7 @@ func (p repositoryPages) addHistory(s *access.Session, page *html.Tags, chosen s
 }
 
 // rollbacks returns what `pier tag rollback` would do to each of the recently moved tags.
-func (p repositoryPages) rollbacks(s *access.Session, repo oci.Repo) ([]html.Rollback, error) {
+func (p repositoryPages) rollbacks(s *httpauth.Session, repo oci.Repo) ([]html.Rollback, error) {
 	tags, err := p.catalog.MovedTags(repo, maxMovedTags)
 	if err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func (p repositoryPages) rollbacks(s *access.Session, repo oci.Repo) ([]html.Rol
 }
 
 // accessTo says who may access a repository. As on the Access page, owners see no grant from outside their namespaces.
-func (p repositoryPages) accessTo(s *access.Session, repo oci.Repo) (html.RepositoryAccess, error) {
+func (p repositoryPages) accessTo(s *httpauth.Session, repo oci.Repo) (html.RepositoryAccess, error) {
 	var view html.RepositoryAccess
 	if !s.Manages(string(repo)) {
 		return view, apierr.New(http.StatusForbidden, apierr.Denied,
@@ -165,7 +165,7 @@ func (p repositoryForms) saveTexts(w http.ResponseWriter, r *http.Request) error
 
 func (p repositoryForms) submitTexts(w http.ResponseWriter, r *http.Request) error {
 	// Strangers must not make the node wait for a form of this size, so the URL names the repository too.
-	need, err := needsOnRepository(access.Push)(r)
+	need, err := needsOnRepository(httpauth.Push)(r)
 	if err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (p repositoryForms) submitTexts(w http.ResponseWriter, r *http.Request) err
 	}
 	defer memory.Release()
 
-	if err := access.ReadLargeForm(w, r, maxTextsForm); err != nil {
+	if err := httpauth.ReadLargeForm(w, r, maxTextsForm); err != nil {
 		return err
 	}
 

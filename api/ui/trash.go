@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"net/url"
 
-	"pier/api/access"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/internal/oci"
 )
 
@@ -16,7 +16,7 @@ import (
 type trashPage struct{ *UI }
 
 func (p trashPage) route() {
-	p.mux.Handle("GET /-/trash", p.page(needs(access.Catalog), p.list))
+	p.mux.Handle("GET /-/trash", p.page(needs(httpauth.Catalog), p.list))
 	p.mux.Handle("POST /-/repository/restore",
 		submitWithNotice(p.UI, client.RestoreRepository, parseRepository, restoredNotice))
 	p.mux.Handle("POST /-/tag/restore", submitWithNotice(p.UI, client.RestoreTags, parseDeletedTag, tagRestoredNotice))
@@ -25,9 +25,9 @@ func (p trashPage) route() {
 }
 
 // list shows what was deleted in the repositories that the visitor may push to.
-func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
+func (p trashPage) list(r *http.Request, s *httpauth.Session) (html.Body, error) {
 	if s.Caller().Kind == auth.KindAnonymous && !p.access.HasPublic() {
-		return nil, access.ErrLogin
+		return nil, httpauth.ErrLogin
 	}
 
 	query := r.URL.Query()
@@ -55,7 +55,7 @@ func (p trashPage) list(r *http.Request, s *access.Session) (html.Body, error) {
 
 // mayEmptyTrash reports whether the page offers to empty the trash. That is possible for the whole registry or for a
 // single repository, but not for a pattern with wildcards.
-func mayEmptyTrash(s *access.Session, pattern string) bool {
+func mayEmptyTrash(s *httpauth.Session, pattern string) bool {
 	if s.Stale != nil {
 		return false
 	}
@@ -68,7 +68,7 @@ func mayEmptyTrash(s *access.Session, pattern string) bool {
 }
 
 // item returns the row for an entry in the trash, with the actions that the visitor may take.
-func (p trashPage) item(s *access.Session, deleted client.Deleted) html.TrashItem {
+func (p trashPage) item(s *httpauth.Session, deleted client.Deleted) html.TrashItem {
 	repo := oci.Repo(deleted.Repository)
 
 	// A repository whose name has been reused must be restored under a new name, which requires the delete permission.

@@ -7,13 +7,13 @@ import (
 	"strings"
 	"time"
 
-	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/certs"
 	"pier/api/client"
 	"pier/api/html"
+	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
@@ -40,7 +40,7 @@ const (
 
 // Config holds what the UI needs to know about its node.
 type Config struct {
-	access.Node
+	httpauth.Node
 	// Version is the version of Pier, which appears in the footer of the pages.
 	Version string
 	// Ready returns nil if this node can serve pulls, and otherwise an error that gives the reason.
@@ -65,7 +65,7 @@ type UI struct {
 
 	cfg     Config
 	catalog *images.Catalog
-	access  *access.Control
+	access  *httpauth.Control
 	admin   *admin.Admin
 	views   *html.Renderer
 	mux     *http.ServeMux
@@ -76,7 +76,7 @@ type UI struct {
 }
 
 // New returns a UI with all of its routes registered. It fails only if html.New can't set up the renderer.
-func New(cfg Config, control *access.Control, calls *admin.Admin) (*UI, error) {
+func New(cfg Config, control *httpauth.Control, calls *admin.Admin) (*UI, error) {
 	views, err := html.New()
 	if err != nil {
 		return nil, err
@@ -166,21 +166,21 @@ func (p *UI) Serve(w http.ResponseWriter, r *http.Request) error {
 
 // permission determines which permission a visitor needs to see the requested page. For a malformed request, it returns
 // an error together with the permission that is needed to see that error.
-type permission func(*http.Request) (access.Permission, error)
+type permission func(*http.Request) (httpauth.Permission, error)
 
 // needs returns a permission function that requires the same permission for every request.
-func needs(need access.Need) permission {
-	return func(*http.Request) (access.Permission, error) {
-		return access.Permission{Need: need}, nil
+func needs(need httpauth.Need) permission {
+	return func(*http.Request) (httpauth.Permission, error) {
+		return httpauth.Permission{Need: need}, nil
 	}
 }
 
 // pageFunc builds the content of a page for a visitor who is already authorized.
-type pageFunc func(*http.Request, *access.Session) (html.Body, error)
+type pageFunc func(*http.Request, *httpauth.Session) (html.Body, error)
 
 // asPage adapts a function whose result the namespace page needs as a specific type.
-func asPage[B html.Body](show func(*http.Request, *access.Session) (B, error)) pageFunc {
-	return func(r *http.Request, s *access.Session) (html.Body, error) { return show(r, s) }
+func asPage[B html.Body](show func(*http.Request, *httpauth.Session) (B, error)) pageFunc {
+	return func(r *http.Request, s *httpauth.Session) (html.Body, error) { return show(r, s) }
 }
 
 // page returns a handler that authorizes the visitor, and then renders and sends the content that show builds. If any
@@ -210,7 +210,7 @@ func (p *UI) page(required permission, show pageFunc) http.Handler {
 
 // render builds and renders a page while holding a render slot. The caller sends the page afterwards, so that a slow
 // client can't tie up a slot.
-func (p *UI) render(w http.ResponseWriter, r *http.Request, s *access.Session, show pageFunc) (html.Page, error) {
+func (p *UI) render(w http.ResponseWriter, r *http.Request, s *httpauth.Session, show pageFunc) (html.Page, error) {
 	slot, err := s.Who().AwaitSlot(r.Context(), &p.renderSlots)
 	if err != nil {
 		return html.Page{}, err
@@ -238,7 +238,7 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *access.Session, s
 }
 
 // write renders and sends a page without taking a render slot. It is meant for small pages, such as errors and forms.
-func (p *UI) write(w http.ResponseWriter, r *http.Request, status int, s *access.Session, body html.Body) error {
+func (p *UI) write(w http.ResponseWriter, r *http.Request, status int, s *httpauth.Session, body html.Body) error {
 	page, err := p.views.Render(p.frame(w, r, s), body)
 	if err != nil {
 		return err
@@ -259,7 +259,7 @@ func (p *UI) send(w http.ResponseWriter, r *http.Request, status int, page html.
 }
 
 // frame returns the data for the header, banners and footer that surround every page. The session may be nil.
-func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *access.Session) html.Frame {
+func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *httpauth.Session) html.Frame {
 	_, host := p.access.Origin(r)
 	frame := html.Frame{
 		Host:        host,
@@ -320,7 +320,7 @@ func returnPath(r *http.Request) string {
 }
 
 // fail responds with an error page, or with the login form if the visitor has to log in. The session may be nil.
-func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *access.Session, err error) error {
+func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpauth.Session, err error) error {
 	info := request.Of(w)
 	response := apierr.From(err)
 	status := response.Status

@@ -41,24 +41,24 @@ var arrows = map[string][]string{
 	"api/accounts": {
 		"api/auth", "api/client", "api/identity", "fsm", "images", "images/mirror", "images/propose", "images/webhook",
 	},
-	"api/access": {
+	"api/httpauth": {
 		"api/accounts", "api/apierr", "api/auth", "api/client", "api/identity", "api/request", "fsm", "images",
 		"images/propose",
 	},
 	"api/audit": {"api/apierr", "api/client", "api/request", "fsm"},
 	"api/registry": {
 		"images/bucket",
-		"api/access", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror", "images/propose",
+		"api/httpauth", "api/apierr", "api/request", "blobsync", "fsm", "images", "images/mirror", "images/propose",
 	},
 	"api/admin": {
 		"api/accounts", "images/bucket",
-		"api/access", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client", "api/history",
+		"api/httpauth", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme", "api/client", "api/history",
 		"api/identity", "api/request", "blobsync", "cluster", "cluster/rotation", "fsm", "images", "images/inspect",
 		"images/mirror", "images/overview", "images/propose", "images/remote", "images/report", "images/webhook",
 	},
 	"api/html": {"api/client"},
 	"api/ui": {
-		"api/access", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request", "fsm",
+		"api/httpauth", "api/admin", "api/apierr", "api/auth", "api/certs", "api/client", "api/html", "api/request", "fsm",
 		"images", "images/inspect", "images/overview", "images/propose", "images/report",
 	},
 	"cluster": {
@@ -69,7 +69,7 @@ var arrows = map[string][]string{
 	"api": {
 		"images/bucket",
 		"api/history",
-		"api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
+		"api/httpauth", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/client", "api/registry",
 		"api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/mirror",
 		"images/overview", "images/webhook",
 	},
@@ -95,7 +95,7 @@ var arrows = map[string][]string{
 	"api/certs":       {"api/auth", "api/certs/acme", "cluster", "fsm", "images", "images/propose"},
 	"cmd/pier/node": {
 		"images/bucket",
-		"api", "api/access", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
+		"api", "api/httpauth", "api/admin", "api/apierr", "api/audit", "api/auth", "api/certs", "api/certs/acme",
 		"api/client", "api/registry", "blobsync", "blobsync/store", "cluster", "cluster/raftlog", "cluster/records",
 		"cluster/transport", "api/backup", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/doctor",
 		"cmd/pier/repair", "fsm", "images", "images/mirror", "images/overview", "images/propose", "images/remote",

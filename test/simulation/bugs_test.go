@@ -133,7 +133,7 @@ var bugs = []bug{
 		{"cluster/leader_handover.go", "2*faster > len(c.voters)", "false"},
 	}},
 	{"owner-overrides-immutable-tags", []edit{
-		{"api/access/policies.go", "return isOwnTeam ||", "return true || isOwnTeam ||"},
+		{"api/httpauth/policies.go", "return isOwnTeam ||", "return true || isOwnTeam ||"},
 	}},
 	{"gate-ignores-findings", []edit{
 		{"images/scan_gate.go", "len(refusal.Findings) > 0", "false"},

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"pier/api/access"
+	"pier/api/httpauth"
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/images/propose"
@@ -83,10 +83,10 @@ func TestInvalidFirstUser(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := run(t, func(*config.Config) {})
 
-		for want, edit := range map[string]func(u *access.FirstUser){
-			"admin-password-file": func(u *access.FirstUser) { u.PasswordFile += ".none" },
-			"admin-user: name":    func(u *access.FirstUser) { u.Name = "a b" },
-			"admin-user: a passw": func(u *access.FirstUser) {
+		for want, edit := range map[string]func(u *httpauth.FirstUser){
+			"admin-password-file": func(u *httpauth.FirstUser) { u.PasswordFile += ".none" },
+			"admin-user: name":    func(u *httpauth.FirstUser) { u.Name = "a b" },
+			"admin-user: a passw": func(u *httpauth.FirstUser) {
 				if err := os.WriteFile(u.PasswordFile, []byte("short\r\n"), 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -106,13 +106,13 @@ func TestInvalidFirstUser(t *testing.T) {
 }
 
 // newFirstUser returns the administrator root for a node.
-func newFirstUser(t *testing.T, n *Node) access.FirstUser {
+func newFirstUser(t *testing.T, n *Node) httpauth.FirstUser {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("long enough"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return access.FirstUser{
+	return httpauth.FirstUser{
 		Name:         "root",
 		PasswordFile: file,
 		State:        n.State().State,

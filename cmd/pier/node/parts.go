@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/api"
-	"pier/api/access"
 	"pier/api/admin"
 	"pier/api/audit"
 	"pier/api/auth"
 	"pier/api/certs"
 	"pier/api/certs/acme"
+	"pier/api/httpauth"
 	"pier/blobsync"
 	"pier/cluster"
 	"pier/cluster/records"
@@ -172,11 +172,11 @@ func (p *parts) trustSettings() map[string]string {
 }
 
 // accessConfig returns the configuration for authenticating clients.
-func (p *parts) accessConfig() access.Config {
+func (p *parts) accessConfig() httpauth.Config {
 	settings := p.cfg.Access
 
-	return access.Config{
-		Network: access.Network{
+	return httpauth.Config{
+		Network: httpauth.Network{
 			PublicURL:    settings.PublicURL,
 			Proxies:      settings.Proxies(),
 			Names:        p.cfg.CertificateNames,
@@ -204,8 +204,8 @@ func (p *parts) sharedSettings() map[string]string {
 }
 
 // self tells the API who this node is and how to reach the other nodes.
-func (p *parts) self() access.Node {
-	return access.Node{
+func (p *parts) self() httpauth.Node {
+	return httpauth.Node{
 		ID:     p.cluster.ID(),
 		Name:   p.cfg.Name,
 		Relay:  p.cluster.Transport(),
@@ -305,7 +305,7 @@ func (p *parts) addFirstUser(ctx context.Context) error {
 	case <-p.cluster.Ready():
 	}
 
-	firstUser := access.FirstUser{
+	firstUser := httpauth.FirstUser{
 		Name:         settings.AdminUser,
 		PasswordFile: settings.AdminPasswordFile,
 		State:        p.state.State,

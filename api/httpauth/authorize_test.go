@@ -1,0 +1,33 @@
+package httpauth
+
+import (
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"pier/api/request"
+	"pier/fsm"
+	"pier/images/propose"
+)
+
+// An operator's call doesn't read the permissions. Otherwise an import would build a new snapshot of them for each
+// user.
+func TestOperatorNeedsNoSnapshot(t *testing.T) {
+	x, r := request.New(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil), time.Minute, true)
+	s, err := new(Control).Authorize(x, r, Permission{Need: Admin}) // would panic without a state
+	if err != nil || !s.IsOperator() {
+		t.Errorf("Authorize on the control socket = %+v, %v, want an operator's session", s, err)
+	}
+}
+
+// A session can't change the state if it was never authorized, or only for reads.
+func TestChangesNeedAPermission(t *testing.T) {
+	for _, s := range []*Session{{}, {control: new(Control)}, {control: new(Control), needs: Permission{Need: Pull}}} {
+		if _, err := s.Propose(t.Context(), fsm.DeletePrincipal{Name: "root"}); err != errNoSession {
+			t.Errorf("Propose in the session %+v = %v, want errNoSession", s, err)
+		}
+	}
+	if err := new(Session).Wait(t.Context(), propose.Latest); err != errNoSession {
+		t.Errorf("Wait in an unauthorized session = %v, want errNoSession", err)
+	}
+}
