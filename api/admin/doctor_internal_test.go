@@ -16,13 +16,13 @@ func TestDoctorReportsClockSkew(t *testing.T) {
 		0: client.LevelOK, 4 * time.Second: client.LevelOK, 6 * time.Second: client.LevelWarning,
 		time.Minute: client.LevelProblem, -6 * time.Second: client.LevelWarning, -time.Minute: client.LevelProblem,
 	} {
-		if f := compareClocks("a", now.Add(off), now.Add(-time.Millisecond), now); f.Level != want ||
-			!strings.Contains(f.Message, "a") {
+		if f := compareClocks("n1", now.Add(off), now.Add(-time.Millisecond), now); f.Level != want ||
+			!strings.Contains(f.Message, "n1") {
 			t.Errorf("finding for a clock that is off by %v = %+v, want the level %s and the node's name", off, f, want)
 		}
 	}
 	// The request took a minute, which explains the difference.
-	if f := compareClocks("a", now.Add(-50*time.Second), now.Add(-time.Minute), now); f.Level != client.LevelOK {
+	if f := compareClocks("n1", now.Add(-50*time.Second), now.Add(-time.Minute), now); f.Level != client.LevelOK {
 		t.Errorf("finding for a clock difference shorter than the request = %+v, want OK", f)
 	}
 }

@@ -226,8 +226,11 @@ func TestFollowingReaderGetsEachLineOnce(t *testing.T) {
 			}
 		}
 
+		if len(seen) != 100 {
+			t.Fatalf("the reader got %d lines, want 100: %v", len(seen), seen)
+		}
 		for i, n := range seen {
-			if len(seen) != 100 || n != (i+1)%100 {
+			if n != (i+1)%100 {
 				t.Fatalf("want 100 lines in order, got %v", seen)
 			}
 		}

@@ -155,10 +155,18 @@ func TestProviderCantClaimOtherNames(t *testing.T) {
 		{Name: "local", Kind: KindUser}, {Name: "off", Kind: KindUser, Provider: "corp", Disabled: true},
 		{Name: "bob", Kind: KindUser, Provider: "other"},
 	}, nil, corp(), Provider{Name: "other", Generation: 1, Passwords: true})
-	for _, as := range []string{"local", "off", "bob", "anonymous", "group:x", ""} {
+	for _, as := range []string{"local", "off", "bob", "anonymous", "group:x"} {
 		b.as = as
-		if c, err := l.Login(t.Context(), d, "al", "right one", "x"+as); as != "" && !errors.Is(err, ErrWrongLogin) {
+		if c, err := l.Login(t.Context(), d, "al", "right one", "x"+as); !errors.Is(err, ErrWrongLogin) {
 			t.Errorf("login for which the provider returns the name %s = %+v, %v, want ErrWrongLogin", as, c, err)
+		}
+	}
+
+	// The fake provider can't return an empty name.
+	for name, want := range map[string]bool{"": false, "al": true} {
+		user := Caller{Name: name, Provider: "corp", ProviderGeneration: corp().Generation}
+		if _, got := d.FromProvider(user, l.now()); got != want {
+			t.Errorf("FromProvider accepts the name %q = %t, want %t", name, got, want)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 		}
 		f.Want(f.Do("DELETE", "/v2/public/app/manifests/2", nil, alice), 202, "")
 
-		stranger := f.Token(f.Nodes[0], "", "registry:catalog:*", "repository:public/app:*")
+		stranger := "Authorization: Bearer " + f.Token(f.Nodes[0], "", "registry:catalog:*", "repository:public/app:*")
 		for path, shows := range map[string]string{
 			"/v2/public/app/tags/list":                             deleted,
 			"/api/v1/tag/history?repository=public/app&tag=latest": replaced,
@@ -52,6 +52,9 @@ func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 				t.Errorf("%s hides a deleted or replaced image from alice, who may push: %s", path, a.Content)
 			}
 			if a := f.Do("GET", path, nil, stranger); bytes.Contains(a.Content, []byte(shows[7:])) {
+				t.Errorf("%s with an anonymous token = %s, want no deleted or replaced image", path, a.Content)
+			}
+			if a := f.Do("GET", path, nil); bytes.Contains(a.Content, []byte(shows[7:])) {
 				t.Errorf("%s shows a deleted or replaced image to an anonymous caller: %s", path, a.Content)
 			}
 		}

@@ -262,9 +262,14 @@ func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 		lan := newNetwork(t)
 		first, second := minimalLDAP(), client.OIDC{Issuer: "https://x", ClientID: "x"}
 		first.URLs = []string{lan.server(func(net.Conn) {})}
+		later := minimalLDAP()
+		later.URLs = []string{lan.server(func(net.Conn) {
+			t.Error("the provider after the unreachable one got a connection, want none")
+		})}
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{
 			{Provider: client.Provider{Name: "a", OIDC: &second}}, {Provider: client.Provider{Name: "b", LDAP: &first}},
+			{Provider: client.Provider{Name: "c", LDAP: &later}},
 		})
 
 		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {

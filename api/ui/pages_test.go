@@ -214,6 +214,9 @@ func TestUnresponsiveNodeDelaysAListOnlyOnce(t *testing.T) {
 			resp, err := f.Client.Do(r)
 			f.Must(resp, err)
 			f.Must(nil, resp.Body.Close())
+			if resp.StatusCode != http.StatusOK {
+				t.Errorf("status of %s with an unresponsive node = %d, want 200", path, resp.StatusCode)
+			}
 		}
 	})
 }
