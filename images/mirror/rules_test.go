@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -144,13 +145,19 @@ func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
 		s.Must(err)
 
 		_, renameErr := node.Images().Repositories.Rename(t.Context(), admin(), "hub/private", "mine")
-		for action, err := range map[string]error{
-			"push":                node.Push(harness.NewImage("hub/private", "1", 1000)),
-			"rename":              renameErr,
-			"remove the upstream": node.Mirror().Remove(t.Context(), admin(), hubName, false),
+		pushErr := node.Push(harness.NewImage("hub/private", "1", 1000))
+		removeErr := node.Mirror().Remove(t.Context(), admin(), hubName, false)
+		for _, refusal := range []struct {
+			action string
+			err    error
+			want   string
+		}{
+			{"rename", renameErr, "allow list now excludes it"},
+			{"push", pushErr, "is a read-only mirror"},
+			{"remove the upstream", removeErr, "repositories that its allow list excludes"},
 		} {
-			if err == nil {
-				t.Errorf("%q succeeded despite the excluded repository, want a refusal", action)
+			if refusal.err == nil || !strings.Contains(refusal.err.Error(), refusal.want) {
+				t.Errorf("%s: got %v, want an error with %q", refusal.action, refusal.err, refusal.want)
 			}
 		}
 

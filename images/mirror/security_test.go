@@ -86,7 +86,11 @@ func TestUpstreamCannotClaimPrivateLayer(t *testing.T) {
 
 			for _, x := range s.Nodes {
 				for _, ranges := range []string{"bytes=0-99", ""} {
-					_, body, _ := x.Do(http.MethodGet, path, nil, "Range", ranges)
+					resp, body, err := x.Do(http.MethodGet, path, nil, "Range", ranges)
+					s.Must(err)
+					if resp.StatusCode != http.StatusNotFound {
+						t.Errorf("%s: status of %s with the range %q = %d, want 404", x.Name, path, ranges, resp.StatusCode)
+					}
 					if bytes.Contains(body, private.Blobs[layer][:100]) {
 						t.Errorf("%s has served a layer of %s with the range %q", x.Name, private.Repo, ranges)
 					}
