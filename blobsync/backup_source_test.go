@@ -73,7 +73,7 @@ func TestBlobsComeFromTheSource(t *testing.T) {
 			}
 			x.arrives(b)
 		}
-		if n := backup.reads.Load(); n == 3 { // a node that waits too long for another one reads it, too
+		if n := backup.reads.Load(); n >= 3 { // a node that waits too long for another one reads it, too
 			t.Errorf("the source was read %d times, want fewer than once per node", n)
 		}
 	})

@@ -79,6 +79,12 @@ func TestCorruptPeerIsTriedLast(t *testing.T) {
 					t.Errorf("read with a corrupt peer = %d bytes, %v; want the original content", len(got), err)
 				}
 			}
+			wait.Until(t, idleTimeout/2, "the corrupt peer is the last supplier", func() error {
+				if got := late.fetches.suppliers(late.layout(), b); len(got) != 2 || got[1].id != "n2" {
+					return fmt.Errorf("suppliers = %+v, want n1 and then n2", got)
+				}
+				return nil
+			})
 			late.arrives(b)
 		}
 	})

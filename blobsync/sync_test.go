@@ -206,14 +206,9 @@ func (x *testNode) strandedWithout(id model.NodeID, successor *placement.Layout)
 func TestStrandedCountsBlobsWithoutAnotherReplica(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
-		shared := g.nodes[0].push(payload(10, "s"))
-		g.nodes[1].arrives(shared)
-
-		g.nodes[1].down.Store(true)
-		alone := g.nodes[0].push(payload(10, "a"))
-		g.nodes[1].down.Store(false)
-		if g.nodes[1].holds(alone) {
-			g.nodes[1].arrives(alone)
+		for _, mark := range []string{"a", "b"} {
+			b := g.nodes[0].push(payload(10, mark))
+			g.nodes[1].arrives(b)
 		}
 
 		g.link(model.Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
