@@ -220,12 +220,18 @@ func TestReadsAreLinearizable(t *testing.T) {
 			})
 		}
 
+		transfers := 0
 		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
 				t.Logf("transfer: %v", err)
+			} else {
+				transfers++
 			}
 			cancel()
+		}
+		if transfers == 0 {
+			t.Error("none of 3 leadership transfers succeeded, want at least one")
 		}
 
 		select {
