@@ -192,7 +192,9 @@ func content(t testing.TB, s *Machine) map[string]string {
 func compare(t *testing.T, how string, want, got map[string]string) {
 	t.Helper()
 	for k, v := range want {
-		if got[k] != v {
+		if _, ok := got[k]; !ok {
+			t.Errorf("%s: key %q is missing, want the value %q", how, k, v)
+		} else if got[k] != v {
 			t.Errorf("%s: value of %q = %q, want %q", how, k, got[k], v)
 		}
 	}

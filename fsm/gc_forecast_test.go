@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
@@ -43,7 +44,12 @@ func sweepInBatches(t *testing.T, s *Machine, sweep Sweep) (freed int64, batches
 
 // forecastBytes returns how many bytes are going to be freed within the given number of hours.
 func forecastBytes(t *testing.T, s *Machine, repo oci.Repo, hours time.Duration) (sum int64) {
-	amounts, _ := s.ReclaimableBySweep(t.Context(), repo, nil)
+	t.Helper()
+	amounts, err := s.ReclaimableBySweep(t.Context(), repo, nil)
+	if err != nil && !errors.Is(err, ErrNameUnknown) { // A random history may lack the repository.
+		t.Fatalf("forecast for %q: got %v, want success or ErrNameUnknown", repo, err)
+	}
+
 	for _, amount := range amounts {
 		if time.Until(amount.When) <= hours*time.Hour {
 			sum += amount.Bytes

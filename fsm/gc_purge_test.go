@@ -17,7 +17,11 @@ func sweepAll(t *testing.T, s *Machine, sweep Sweep) {
 	for {
 		sweep.Before = s.AppliedIndex() + 1
 		answer, err := do(t, s, firstBatch(sweep))
-		if err != nil || answer.(SweepBatchResult).Swept.Removed == 0 {
+		repoIsGone := errors.Is(err, ErrNameUnknown) // A repository is removed once it is empty.
+		if err != nil && !repoIsGone {
+			t.Fatalf("sweep %+v: got %v, want success or ErrNameUnknown", sweep, err)
+		}
+		if repoIsGone || answer.(SweepBatchResult).Swept.Removed == 0 {
 			checkWhole(t, s)
 			return
 		}

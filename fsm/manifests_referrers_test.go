@@ -64,7 +64,9 @@ func TestBriefReferrersOmitLargeAnnotations(t *testing.T) {
 		body := fmt.Appendf(nil, `{"artifactType":"a/b","subject":{"digest":%q},"annotations":{"x":%q}}`,
 			blobDigest(n), strings.Repeat("x", n))
 		must(t, s, PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: "x/y", Body: body})
+		listed := 0
 		err := s.Referrers("a", blobDigest(n), ReferrerQuery{Brief: true}, func(d oci.Descriptor) bool {
+			listed++
 			if len(d.Annotations) != want || d.ArtifactType != "a/b" || d.MediaType != "x/y" || d.Size != int64(len(body)) {
 				t.Errorf("referrer with a %d-byte annotation: %d annotations, types %s and %s, size %d; want %d, a/b and x/y, %d",
 					n, len(d.Annotations), d.ArtifactType, d.MediaType, d.Size, want, len(body))
@@ -73,6 +75,9 @@ func TestBriefReferrersOmitLargeAnnotations(t *testing.T) {
 		})
 		if err != nil {
 			t.Fatal(err)
+		}
+		if listed != 1 {
+			t.Errorf("got %d referrers with a %d-byte annotation, want 1", listed, n)
 		}
 	}
 }

@@ -29,7 +29,9 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 	} {
 		must(t, s, setPolicy(Policy{Pattern: pattern, Quota: 1 << 30}))
 		in := oci.Repo(strings.Replace(pattern, "**", "x/y", 1))
+		calls := 0
 		err := s.CheckQuota(in, false, func(to func(oci.Repo) bool) int64 {
+			calls++
 			for repo, matches := range want {
 				if to(repo) != matches {
 					t.Errorf("%s: the quota of %s counts uploads to %.10s: %t, want %t", in, pattern, repo, !matches, matches)
@@ -42,6 +44,9 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 		})
 		if err != nil {
 			t.Error(err)
+		}
+		if calls != 1 {
+			t.Errorf("%s: the quota check looked at the uploads %d times, want once", pattern, calls)
 		}
 
 		must(t, s, removePolicy(pattern))
