@@ -23,11 +23,19 @@ func TestSocketPermissions(t *testing.T) {
 	var path string
 	runOn(t, nil, func(c *config.Config) { path = filepath.Join(c.DataDir, datadir.SocketFile) })
 	info, err := os.Stat(path)
-	if err != nil || info.Mode() != os.ModeSocket|0o600 {
-		t.Errorf("the mode of %s = %v (%v), want a socket with 0600", path, info.Mode(), err)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if dir, err := os.Stat(filepath.Dir(path)); err != nil || dir.Mode().Perm() != 0o700 {
-		t.Errorf("the mode of the socket's directory = %v (%v), want 0700", dir.Mode(), err)
+	if info.Mode() != os.ModeSocket|0o600 {
+		t.Errorf("the mode of %s = %v, want a socket with 0600", path, info.Mode())
+	}
+
+	dir, err := os.Stat(filepath.Dir(path))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if dir.Mode().Perm() != 0o700 {
+		t.Errorf("the mode of the socket's directory = %v, want 0700", dir.Mode())
 	}
 }
 
