@@ -56,7 +56,7 @@ func TestAddSyncAndRemoveUpstream(t *testing.T) {
 
 	b.follow("Edit")
 	b.enter("Scheduled sync", "**")
-	asUser(other, "root").pushRandom(there + "/late:1")
+	late := asUser(other, "root").pushRandom(there + "/late:1")
 	b.follow("Remove…")
 	wait.Until(t, time.Minute, "the final sync run has ended", func() error {
 		u, err := client.GetUpstream.Do(t.Context(), first.Control(), client.NameRequest{Name: there})
@@ -68,5 +68,7 @@ func TestAddSyncAndRemoveUpstream(t *testing.T) {
 	b.visit(evaluate[string](b, "location.href"))
 	b.follow("Remove")
 	b.see("Removed the upstream", "No upstreams yet.")
-	root.digest(host(first) + "/hq/late:1")
+	if got := root.digest(host(first) + "/hq/late:1"); got != late {
+		t.Errorf("digest of hq/late:1 after the upstream's removal = %s, want %s from the final sync run", got, late)
+	}
 }

@@ -4,7 +4,9 @@ package ldap
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -240,9 +242,6 @@ func TestBadSettingsAreNotAWrongPassword(t *testing.T) {
 		"another CA":           {func(l *client.LDAP) { l.CA = other.CA }, false},
 		"another CA, StartTLS": {func(l *client.LDAP) { l.CA, l.URLs = other.CA, []string{s.Plain()} }, false},
 		"the system's CAs":     {func(l *client.LDAP) { l.CA = "" }, false},
-		"another name": {func(l *client.LDAP) {
-			l.URLs = []string{strings.Replace(s.URL(), "127.0.0.1", "127.0.0.2", 1)}
-		}, false},
 		"no TLS at that port": {func(l *client.LDAP) {
 			l.URLs = []string{strings.Replace(s.Plain(), "ldap:", "ldaps:", 1)}
 		}, false},
@@ -269,6 +268,19 @@ func TestBadSettingsAreNotAWrongPassword(t *testing.T) {
 		if !ok || report.OK != x.ok || len(report.Steps) == 0 {
 			t.Errorf("%s: provider test = %+v, want at least one step and OK = %t", name, report, x.ok)
 		}
+	}
+
+	// The server is reached under a name that its certificate doesn't list.
+	renamed := s.provider()
+	renamed.URLs = []string{"ldaps://other.example.org"}
+	p := &identity.Providers{Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, s.secured)
+	}}
+	p.Set([]identity.Provider{{Provider: client.Provider{Name: "corp", LDAP: &renamed}}})
+
+	_, err := p.Check(t.Context(), "corp", "alice", "alice's password")
+	if _, wrongName := errors.AsType[x509.HostnameError](err); !wrongName || !errors.Is(err, auth.ErrNoAnswer) {
+		t.Errorf("another name: login error = %v, want ErrNoAnswer because of the certificate's names", err)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
 // During pushes, two nodes join by invite, the leader is removed, and another node leaves. No push fails, no blob is
@@ -55,9 +56,9 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 		})
 		c.Eventually("the status shows four live members", func() bool { return other.LiveMembers() == 4 })
 
-		if resp, body, err := leader.Do("PUT", "/v2/a/manifests/x", []byte(`{}`), "Content-Type",
-			"application/json"); err == nil && resp.StatusCode < 400 {
-			t.Errorf("a removed node accepts writes: %s %s", resp.Status, body)
+		index := image.Index{}.Build() // An empty index is valid without any blobs.
+		if err := leader.PutManifest("a", "x", index.MediaType, index.Body); err == nil {
+			t.Error("a push to the removed node succeeded, want an error")
 		}
 		leader.Kill()
 

@@ -271,7 +271,7 @@ func (s *suite) checkReferrers() {
 	var want []string
 	for i := range 3 { // The first referrer is pushed before its subject.
 		artifactType := fmt.Sprint("a/b", i%2)
-		referrer := s.uploadBlobs(repo, artifactType)
+		referrer := s.uploadBlobs(repo, fmt.Sprint("referrer ", i))
 		referrer.ArtifactType = artifactType
 		referrer.Subject = new(image.Describe(oci.TypeOCIManifest, m))
 		built := referrer.Build()

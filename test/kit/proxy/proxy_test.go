@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -285,6 +286,14 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 		}
 		quiet <- nil
 	})
+
+	// Keep the request in flight until Quiet has begun to wait, or has called the function too early.
+	for paused := false; !paused && len(quiet) == 0; {
+		runtime.Gosched()
+		p.mu.Lock()
+		paused = p.paused[0]
+		p.mu.Unlock()
+	}
 
 	close(release)
 	if err := <-quiet; err != nil {
