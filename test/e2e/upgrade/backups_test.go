@@ -23,6 +23,8 @@ const firstBackup = "c7a92af4dbe6.tar"
 // This version restores the backup of each release. VERSION.tar is the backup, and VERSION.id names its image. Before
 // 0.3.0, the files were named after the release's commit.
 func TestReleasedBackupsRestore(t *testing.T) {
+	t.Parallel()
+
 	current := buildCurrent(t)
 
 	newest := filepath.Join("testdata", chartVersion(t)+".tar")

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -35,7 +36,35 @@ func buildPrevious(t *testing.T) program {
 	return buildRelease(t, release(previousCommit(t)))
 }
 
+// The tests share their binaries, so that each version is built only once.
+var (
+	binaryDir string
+	building  sync.Mutex
+)
+
+func TestMain(m *testing.M) {
+	var err error
+	binaryDir, err = os.MkdirTemp("", "pier-upgrade-")
+	if err != nil {
+		panic(err)
+	}
+	defer func() { _ = os.RemoveAll(binaryDir) }()
+
+	m.Run()
+}
+
 func buildRelease(t *testing.T, r release) program {
+	t.Helper()
+	return build(t, string(r), "previous", func() string { return extractRelease(t, r) })
+}
+
+func buildCurrent(t *testing.T) program {
+	t.Helper()
+	return build(t, "current", "current", func() string { return "../../.." })
+}
+
+// extractRelease returns a directory with the source code of a release.
+func extractRelease(t *testing.T, r release) string {
 	t.Helper()
 
 	source, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
@@ -43,24 +72,29 @@ func buildRelease(t *testing.T, r release) program {
 		t.Fatalf("%v\nin a shallow clone, run `git fetch --unshallow` first", err)
 	}
 	unpack(t, archive, source)
-	return build(t, "previous", source)
+	return source
 }
 
-func buildCurrent(t *testing.T) program {
+// build compiles the directory that source returns, unless a binary with that name exists already. It uses -trimpath,
+// so that all versions share their unchanged packages in Go's cache.
+func build(t *testing.T, name, version string, source func() string) program {
 	t.Helper()
-	return build(t, "current", "../../..")
-}
 
-// build uses -trimpath, so that both versions share their unchanged packages in Go's cache.
-func build(t *testing.T, version, source string) program {
-	t.Helper()
+	building.Lock()
+	defer building.Unlock()
+
+	shared := filepath.Join(binaryDir, name)
+	if _, err := os.Stat(shared); err != nil {
+		cmd := exec.CommandContext(t.Context(), "go", "build", "-C", source(), "-trimpath", "-buildvcs=false",
+			"-ldflags", "-s -w -X main.version="+version, "-o", shared, "./cmd/pier")
+		cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local") // the go.mod of 0.1.0 names a toolchain to download
+		_, err := output(cmd)
+		must(t, err)
+	}
+
+	// Each test gets its own link, because the binary's directory is also its home directory.
 	p := program{version: version, path: filepath.Join(t.TempDir(), "pier")}
-
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-C", source, "-trimpath", "-buildvcs=false",
-		"-ldflags", "-s -w -X main.version="+version, "-o", p.path, "./cmd/pier")
-	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local") // the go.mod of 0.1.0 names a toolchain to download
-	_, err := output(cmd)
-	must(t, err)
+	must(t, os.Symlink(shared, p.path))
 	return p
 }
 

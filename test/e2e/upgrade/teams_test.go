@@ -34,6 +34,8 @@ var (
 // an unknown version suffix as a release. A member that never starts with the new version can be removed, which makes
 // owners, scoped retention and the replicated audit log available.
 func TestUpgradeToTeams(t *testing.T) {
+	t.Parallel()
+
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 	nodes := previous.start(t, t.TempDir(), 3).Nodes
 	first, last, lost := nodes[0], nodes[1], nodes[2]
@@ -272,6 +274,8 @@ func (l login) wantStatus(t *testing.T, n *process.Node, want int, text string) 
 
 // This version starts on a data directory of version 0.2.0, and one finalization covers all the levels in between.
 func TestUpgradeWithCostlyEntries(t *testing.T) {
+	t.Parallel()
+
 	old, current := buildRelease(t, secondRelease), buildCurrent(t)
 	n := old.start(t, t.TempDir(), 1).Nodes[0]
 
