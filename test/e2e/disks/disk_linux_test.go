@@ -460,7 +460,7 @@ var turnover = flag.Int("turnover", 5, "how many times the size of the disks is 
 func TestFullDiskIsAvoidedByRetention(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const disk, layer = 64 << 20, 512 << 10
-		c := harness.StartOnDisks(t, 3, disk, 4<<20, harness.Options{Configure: harness.Calm})
+		c := harness.StartOnDisks(t, 3, disk, 4<<20, harness.Options{Configure: harness.Calm, Hour: harness.ShortHour})
 		control := c.Nodes[0].Control()
 		c.Must(client.SetPolicy.Run(t.Context(), control, client.Policy{Pattern: "**", Undo: "1h", KeepLast: 2}))
 

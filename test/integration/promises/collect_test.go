@@ -1,6 +1,7 @@
 package promises
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -13,13 +14,14 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // Images are pushed and deleted while the leader is killed and cut off. No push fails, and in the end the disks hold
 // exactly the blobs of the tagged images.
 func TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartConfigured(t, 3, harness.Calm)
+		c := harness.StartWith(t, 3, harness.Options{Configure: harness.Calm, Hour: harness.ShortHour})
 		control := c.Nodes[0].Control()
 		c.Must(client.SetPolicy.Run(t.Context(), control, client.Policy{Pattern: "**", Undo: "1h", KeepLast: 3}))
 
@@ -89,7 +91,8 @@ func TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages(t *testing.T) {
 // another repository stay, although their original repository is gone.
 func TestReturningNodeCollectsTheGarbageThatItMissed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartConfigured(t, 3, harness.Calm)
+		hour := tier.Pick(harness.ShortHour, 0) // The full tier tests the default.
+		c := harness.StartWith(t, 3, harness.Options{Configure: harness.Calm, Hour: hour})
 		x := c.Follower()
 		here := c.Others(x)[0]
 		old, kept := harness.NewImage("old/app", "1", 20_000, 1000), harness.NewImage("new/app", "1", 3000)
@@ -118,7 +121,7 @@ func TestReturningNodeCollectsTheGarbageThatItMissed(t *testing.T) {
 
 		x.Start()
 		c.WaitReady()
-		time.Sleep(time.Hour) // nodes look for files to remove once an hour
+		time.Sleep(cmp.Or(hour, time.Hour)) // nodes look for files to remove once an hour
 		harness.HoldsExactly(c, mounted, kept)
 	})
 }

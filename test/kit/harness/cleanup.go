@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math/rand/v2"
@@ -20,6 +21,10 @@ import (
 
 // ShortLog is a value for Options.TrailingLogs that is so small that a few pushes exceed it.
 const ShortLog = 16
+
+// ShortHour is a value for Options.Hour in tests that wait for hourly work. Simulating a whole hour costs several
+// seconds of CPU time, even if the cluster is idle. It exceeds the ten minutes for which a store remembers an upload.
+const ShortHour = 12 * time.Minute
 
 // CutLog waits until the nodes have truncated their Raft logs, which takes up to twice the snapshot interval.
 func CutLog() { <-time.After(time.Minute) }
@@ -73,7 +78,9 @@ func SkipHour(c *Cluster) {
 // expire.
 func PassTwoDays(c *Cluster) {
 	c.T.Helper()
-	<-time.After(time.Hour + 2*time.Minute)
+
+	hour := cmp.Or(c.opts.Hour, time.Hour)
+	<-time.After(hour + hour/30)
 	for range 47 {
 		SkipHour(c)
 	}
