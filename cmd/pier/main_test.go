@@ -120,13 +120,11 @@ func await(ts *testscript.TestScript, _ bool, args []string) {
 // poll waits until ok returns true. After 30 seconds, it fails the script with the given message.
 func poll(ts *testscript.TestScript, failure string, ok func() bool) {
 	deadline := time.After(30 * time.Second)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
 	for !ok() {
 		select {
 		case <-deadline:
 			ts.Fatalf("gave up waiting: %s", failure)
-		case <-tick.C:
+		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

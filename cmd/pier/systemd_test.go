@@ -28,7 +28,7 @@ func TestSystemdIsNotifiedOfTheStart(t *testing.T) {
 			}
 			defer systemd.Close()
 			t.Setenv("NOTIFY_SOCKET", "notify")
-			t.Setenv("WATCHDOG_USEC", "3000000")
+			t.Setenv("WATCHDOG_USEC", "600000")
 			args := strings.Fields("serve --data-dir data --listen 127.0.0.1:0 --cluster-listen 127.0.0.1:0 " + flags)
 			ctx, stop := context.WithCancel(t.Context())
 			ended := make(chan int)

@@ -39,7 +39,7 @@
 //
 // # Running it
 //
-//	go test ./test/simulation                  # two seeds, or one for each topology with LONG_TESTS=1
+//	go test ./test/simulation                  # a few steps; two seeds with FULL_TESTS=1, six with LONG_TESTS=1
 //	make simulate SEEDS=1-500                  # a range of seeds, on all cores
 //	make simulate SEEDS=17 COUNT=10            # one seed, ten times
 //	make simulate SEEDS=1-20 ONLY=crash,drain  # only these operations and scenarios

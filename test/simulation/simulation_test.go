@@ -49,11 +49,19 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// seedRange parses the SEEDS variable. The default is two seeds, or one for each topology if long tests are enabled.
+// isQuick reports whether to run only a few steps. A run with SEEDS or ONLY is never shortened, because it has to
+// reproduce failures.
+func isQuick() bool { return !tier.IsFull() && os.Getenv("SEEDS") == "" && os.Getenv("ONLY") == "" }
+
+// seedRange parses the SEEDS variable. The default is one seed in the quick tier, two in the full tier, and one for
+// each topology in the long tier.
 func seedRange(t *testing.T) (first, last uint64) {
 	seeds := os.Getenv("SEEDS")
 	if seeds == "" && tier.IsLong() {
 		return 1, uint64(len(topologies))
+	}
+	if isQuick() {
+		return 0, 0 // This seed has the smallest topology.
 	}
 	if seeds == "" {
 		return 1, 2
@@ -143,8 +151,13 @@ func (s *simulation) run(choices, rotation []operation) {
 	plan := rand.New(rand.NewPCG(s.seed, 1))
 	turn := s.seed * rounds * scenariosPerRound
 
-	for range rounds {
-		for range min(scenariosPerRound, len(rotation)) {
+	roundCount, scenarioCount, stepCount := rounds, scenariosPerRound, stepsPerRound
+	if isQuick() {
+		roundCount, scenarioCount, stepCount = 1, 0, 6
+	}
+
+	for range roundCount {
+		for range min(scenarioCount, len(rotation)) {
 			s.random = rand.New(rand.NewPCG(s.seed, plan.Uint64()))
 			s.heal()
 			s.sleep(time.Until(s.disksFreed.Add(noticeTime))) // Nodes remember full peers for a few seconds.
@@ -152,7 +165,7 @@ func (s *simulation) run(choices, rotation []operation) {
 			turn++
 		}
 
-		for step := 0; step < stepsPerRound && len(choices) > 0; step++ {
+		for step := 0; step < stepCount && len(choices) > 0; step++ {
 			s.random = rand.New(rand.NewPCG(s.seed, plan.Uint64()))
 			s.perform(pick(s, choices))
 		}

@@ -17,6 +17,7 @@ import (
 	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
@@ -95,8 +96,9 @@ func TestRandomRulesNeverDeleteMoreOrProtectLessThanInHarbor(t *testing.T) {
 		}
 		m.addUsers("root")
 
+		seeds := tier.Pick(15, 100)
 		deleted := 0
-		for seed := range uint64(100) {
+		for seed := range uint64(seeds) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			immutability := randomRules(random, random.IntN(3))
 			policy := retentionPolicy{Algorithm: "or", Rules: randomRules(random, 1+random.IntN(3))}
@@ -115,8 +117,8 @@ func TestRandomRulesNeverDeleteMoreOrProtectLessThanInHarbor(t *testing.T) {
 			}
 		}
 
-		if deleted < 200 {
-			t.Errorf("the translated rules delete %d tags, want at least 200 for a meaningful test", deleted)
+		if want := tier.Pick(1, 200); deleted < want {
+			t.Errorf("the translated rules delete %d tags, want at least %d for a meaningful test", deleted, want)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"pier/cmd/pier/commands/images"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // waitWatcher is a standard error stream that calls onWait when the command says that it is waiting.
@@ -69,16 +70,19 @@ func TestTagCommandsWaitOnlyForAScan(t *testing.T) {
 	want("tag add app:other v2 --timeout 1s", false, "needs --wait", never)
 	want("tag add app:other v2 --wait --timeout 10ms", false, "gave up", func() {})
 
-	// A hotfix is released during the wait.
-	want("tag rollback app:v1 --wait", false, "has moved", func() {
-		c.Must(scanner.Push(harness.NewReport(other)))
-		move := client.SetTagsRequest{Repository: "app", Digest: other.Digest.String(), Tags: []string{"v1"}, Replace: true}
-		c.Must(client.SetTags.Run(t.Context(), api, move))
-	})
+	// Each of these commands sleeps for five seconds on the real clock before it tries again.
+	if tier.IsFull() {
+		// A hotfix is released during the wait.
+		want("tag rollback app:v1 --wait", false, "has moved", func() {
+			c.Must(scanner.Push(harness.NewReport(other)))
+			move := client.SetTagsRequest{Repository: "app", Digest: other.Digest.String(), Tags: []string{"v1"}, Replace: true}
+			c.Must(client.SetTags.Run(t.Context(), api, move))
+		})
 
-	want("tag rollback app:v1 --wait", true, current.Digest.Encoded()[:12]+" again", func() {
-		c.Must(scanner.Push(harness.NewReport(current)))
-	})
+		want("tag rollback app:v1 --wait", true, current.Digest.Encoded()[:12]+" again", func() {
+			c.Must(scanner.Push(harness.NewReport(current)))
+		})
+	}
 
 	const report = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-1","severity":"Critical"}}]}`
 	c.Must(scanner.Push(harness.NewAttachment(other, "application/vnd.grype.report+json", []byte(report))))

@@ -15,6 +15,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // servedCertificate returns the certificate that a node uses for a new connection.
@@ -71,7 +72,7 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 		}), ca.PEM())
 
 		tr := startTraffic(g, ca.PEM(), time.Now)
-		for i := range 4 {
+		for i := range tier.Pick(2, 4) {
 			if i%2 == 1 {
 				if err := os.WriteFile(filepath.Join(dir, "tls.key"), []byte("broken"), 0o600); err != nil {
 					t.Fatal(err)

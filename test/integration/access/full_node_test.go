@@ -9,6 +9,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A client that knows only a node without a usable disk can still push, with its own name and permissions.
@@ -20,6 +21,10 @@ func TestNodeWithoutDiskRelaysThePush(t *testing.T) {
 	}
 	for name, breakDisk := range faults {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "full" {
+				tier.Full(t)
+			}
+
 			g := startSecured(t)
 			alice, bob := g.user("alice", "push:team/*"), g.user("bob", "pull:team/*")
 			x := g.Follower()

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/crypto/bcrypt"
+
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -58,8 +60,16 @@ func enableAccessControl(t testing.TB, c *harness.Cluster, ca []byte) *securedCl
 func (g *securedCluster) user(name string, grants ...string) *testUser {
 	g.T.Helper()
 	s := &testUser{name: name, secret: name + "'s password"}
-	_, err := client.AddUser.Do(g.T.Context(), g.Nodes[0].Control(), client.UserRequest{Name: name, Password: s.secret})
-	g.Must(err)
+
+	// With the production cost, bcrypt would take up much of the test's time. But the first user can't be imported.
+	request := client.UserRequest{Name: name, Password: s.secret}
+	if name != "root" {
+		hash, err := bcrypt.GenerateFromPassword([]byte(s.secret), bcrypt.MinCost)
+		g.Must(err)
+		request = client.UserRequest{Name: name, Hash: string(hash)}
+	}
+	g.Must(client.AddUser.Run(g.T.Context(), g.Nodes[0].Control(), request))
+
 	for _, text := range grants {
 		g.Must(client.AddGrant.Run(g.T.Context(), g.Nodes[0].Control(), grant(name, text)))
 	}

@@ -26,6 +26,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // rotating is a cluster with access control, HTTPS with its own CA, and a separate secret file for each node.
@@ -134,7 +135,7 @@ func (r *rotating) startTraffic(workers int) (stop func()) {
 				rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 
 				token, _, err := r.token(r.over(nodes[0], h), r.password())
-				img := harness.NewImage("team/app", fmt.Sprintf("%d-%d", w, i), 1000+rand.IntN(200_000))
+				img := harness.NewImage("team/app", fmt.Sprintf("%d-%d", w, i), 1000+rand.IntN(20_000))
 				if err == nil {
 					err = r.over(nodes[1], h).As("Bearer " + token).Push(img)
 				}
@@ -222,7 +223,7 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		forged := r.forgeToken(r.before)
 		pull := "/v2/team/app/manifests/" + r.img.Digest.String()
 
-		stop := r.startTraffic(4)
+		stop := r.startTraffic(tier.Pick(2, 4))
 		begun := time.Now()
 		_, err = client.RotateSecret.Do(ctx, r.Nodes[2].Control(), client.RotateSecretRequest{Grace: "0"})
 		r.Must(err)
@@ -244,7 +245,7 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		r.waitForTraffic()
 		stop() // nothing changes during the grace period
 		time.Sleep(time.Until(begun.Add(6*time.Minute - time.Second)))
-		stop = r.startTraffic(4)
+		stop = r.startTraffic(tier.Pick(2, 4))
 		r.waitForStep("done")
 		t.Logf("the old secret is gone after %s", time.Since(begun))
 		r.waitForTraffic()

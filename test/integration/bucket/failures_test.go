@@ -17,6 +17,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestOutageLosesNothing(t *testing.T) {
@@ -28,6 +29,10 @@ func TestOutageLosesNothing(t *testing.T) {
 
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
+			if name != "credentials" {
+				tier.Full(t)
+			}
+
 			withColdImage(t, 3, func(_ *testing.T, s *site, cold harness.Image) { s.surviveOutage(cold, fault) })
 		})
 	}

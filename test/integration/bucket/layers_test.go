@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestLayersMoveInAndOutAcrossRestarts(t *testing.T) {
@@ -110,7 +111,7 @@ func TestClientsShareOneDownload(t *testing.T) {
 		s.s3.TakeRequests("")
 
 		var clients sync.WaitGroup
-		for i := range 50 {
+		for i := range tier.Pick(6, 50) {
 			clients.Go(func() {
 				if got, _, err := s.Nodes[i%3].Want(http.StatusOK, "GET", path, nil); !bytes.Equal(got, want) {
 					t.Errorf("concurrent GET of a layer = %d bytes, %v, want the %d pushed bytes", len(got), err, len(want))

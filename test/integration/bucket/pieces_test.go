@@ -18,6 +18,7 @@ import (
 
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 const objectReads = "GET .*/blobs/"
@@ -209,7 +210,10 @@ func TestSmallBlobsDoNotWaitForLargeDownloads(t *testing.T) {
 
 func TestPullContinuesWhenTheDiskFills(t *testing.T) {
 	t.Run("intact", func(t *testing.T) { pullWhileTheDiskFills(t, false) })
-	t.Run("forged", func(t *testing.T) { pullWhileTheDiskFills(t, true) })
+	t.Run("forged", func(t *testing.T) {
+		tier.Full(t)
+		pullWhileTheDiskFills(t, true)
+	})
 }
 
 func pullWhileTheDiskFills(t *testing.T, isForged bool) {

@@ -26,6 +26,7 @@ import (
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // meter counts reads without relying on the budget's own bookkeeping. The state verifies the digest of each manifest
@@ -130,7 +131,7 @@ func hostileImages() []image.Hostile {
 	}
 
 	random := rand.New(rand.NewPCG(75, 0))
-	for range 3 {
+	for range tier.Pick(0, 3) {
 		all = append(all, image.Hostile{
 			Width:       1 + random.IntN(40),
 			Depth:       1 + random.IntN(4),

@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // These tests cover what automation relies on: the restart probe (P30), and the order in which a node stops.
@@ -60,6 +61,10 @@ func TestNodeThatIsBehindStaysUnready(t *testing.T) {
 		"missed pushes": func(*harness.Node) {},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "empty disk" {
+				tier.Full(t)
+			}
+
 			c := harness.Start(t, 3)
 			awaitRestartProbes(c, time.Minute, c.Nodes...)
 			x := c.Nodes[2]

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 const previousLevel = fsm.Level - 1
@@ -99,7 +100,7 @@ func TestUpgradeFinalizesItselfAfterSevenDays(t *testing.T) {
 	const week = 7 * 24
 
 	bubble.Test(t, func(t *testing.T) {
-		for _, size := range []int{1, 3} {
+		for _, size := range tier.Pick([]int{1}, []int{1, 3}) {
 			c := startPreviousVersion(t, size)
 			restartWithLevel(c, fsm.Level, c.Nodes...)
 			skipClusterHours(c, 100)

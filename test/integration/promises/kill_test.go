@@ -16,6 +16,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // The steps of a push at which a node may be killed.
@@ -168,6 +169,10 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 		},
 	} {
 		bubble.Run(t, role, func(t *testing.T) {
+			if role != "leader" {
+				tier.Full(t)
+			}
+
 			c := harness.Start(t, 3)
 			var images []harness.Image
 

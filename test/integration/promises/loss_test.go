@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // An image isn't lost if the node that accepted the push dies right after it.
@@ -124,6 +125,10 @@ func TestNodeWithAWipedDiskRejoinsAndGetsAllImages(t *testing.T) {
 	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
 		bubble.Run(t, role, func(t *testing.T) {
+			if role != "follower" {
+				tier.Full(t)
+			}
+
 			c := harness.Start(t, 3)
 			img := harness.NewImage("team/app", "1", 1<<20)
 			c.Must(c.Nodes[0].Push(img))

@@ -1,3 +1,6 @@
+// The nodes open many connections, and post-quantum key exchanges would only cost CPU time.
+//go:debug tlsmlkem=0
+
 package promises
 
 import (

@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestSecondDrainIsRefused(t *testing.T) {
@@ -133,6 +134,10 @@ func isReadyForRestart(x *harness.Node) bool {
 func TestRestartProbeWaitsForItsVoteAndItsBlobs(t *testing.T) {
 	for name, flags := range map[string]string{"vote": "", "blobs": " --replication-rate=4KiB"} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "blobs" {
+				tier.Full(t)
+			}
+
 			c := harness.Start(t, 3)
 			images := pushLarge(c, 1)
 			replaced := c.Nodes[2]

@@ -12,6 +12,7 @@ import (
 	"pier/blobsync/store"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // skipToScrubOf advances the clock until the background scrub has checked a blob's directory. The scrub visits each
@@ -36,6 +37,10 @@ func TestScrubReplacesADamagedLayer(t *testing.T) {
 	t.Parallel()
 	for name, now := range map[string]bool{"now": true, "by itself": false} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if !now {
+				tier.Full(t)
+			}
+
 			c := harness.StartConfigured(t, 2, harness.Calm)
 			img := harness.NewImage("team/app", "1", 100_000)
 			c.Must(c.Nodes[0].Push(img))

@@ -31,6 +31,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // newKey returns an age recipient, and a file with its identity.
@@ -225,7 +226,7 @@ func TestBackupToS3ResumesRepairsAndRestores(t *testing.T) {
 			t.Log("encrypted:", encrypted)
 			c := harness.Start(t, 1)
 			s3 := startS3(t, c.Net)
-			x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000, 3000, 4000, 5000, 20<<20)
+			x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000, 3000, 4000, 5000, tier.Pick(1<<20, 20<<20))
 			c.Must(x.Push(img))
 			var keys backup.Options
 			if encrypted {

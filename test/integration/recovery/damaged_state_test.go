@@ -124,7 +124,7 @@ func flipCount() int {
 	if tier.IsLong() {
 		return 200
 	}
-	return 20
+	return tier.Pick(3, 20)
 }
 
 func TestClusterRepairsEveryFlippedBit(t *testing.T) {
@@ -209,6 +209,10 @@ func TestDamagedLeaderDoesNoHarm(t *testing.T) {
 
 	for name, action := range actions {
 		t.Run(name, func(t *testing.T) {
+			if name != "garbage collection" {
+				tier.Full(t)
+			}
+
 			bubble.Test(t, func(t *testing.T) {
 				c, pushed := startPopulated(t, 3)
 				leader, other := c.Leader(), c.Follower()

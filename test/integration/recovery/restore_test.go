@@ -19,6 +19,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // ofTheCluster lists the prefixes of the state keys that a restored cluster doesn't inherit.
@@ -44,7 +45,7 @@ func content(c *harness.Cluster, x *harness.Node) map[string]string {
 // policies as the first one, byte for byte. Passwords and secrets work as before.
 func TestRestoreIsComplete(t *testing.T) {
 	t.Parallel()
-	for _, size := range []int{1, 3, 7} {
+	for _, size := range tier.Pick([]int{3}, []int{1, 3, 7}) {
 		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) { testRestoreIsComplete(t, size) })
 	}
 }

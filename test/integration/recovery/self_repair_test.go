@@ -19,6 +19,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/statefile"
+	"pier/test/kit/tier"
 )
 
 // cutLogs makes the nodes with a short log forget their first entries for good. Entries that are deleted from the
@@ -41,6 +42,10 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 		fileSets     int
 	}{{3, 0, 4}, {3, harness.ShortLog, 4}, {2, harness.ShortLog, 3}} {
 		bubble.Run(t, fmt.Sprintf("%+v", setup), func(t *testing.T) {
+			if setup.trailingLogs != 0 {
+				tier.Full(t)
+			}
+
 			c := harness.StartWith(t, setup.nodes, harness.Options{TrailingLogs: setup.trailingLogs})
 			img := harness.NewImage("app", "first", 100)
 			c.Must(c.Leader().Push(img))
@@ -50,7 +55,7 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 			id := x.ID()
 
 			for _, files := range fileSets[:setup.fileSets] {
-				for _, ruin := range statefile.Ruins {
+				for _, ruin := range tier.Pick(statefile.Ruins[:1], statefile.Ruins) {
 					t.Logf("%v: %s", files, ruin.Name)
 					last := harness.NewImage("app", "last", 100)
 					c.Must(x.PushPatiently(last))
@@ -138,6 +143,10 @@ func TestRepairDoesNotHideALostLog(t *testing.T) {
 	for name, damageState := range states {
 		for _, ruin := range statefile.Ruins {
 			bubble.Run(t, name+" state, "+ruin.Name+" log", func(t *testing.T) {
+				if name != "flipped" || ruin.Name != "missing" {
+					tier.Full(t)
+				}
+
 				c, _ := startPopulated(t, 3)
 				w := stopAfterMissedPush(c)
 

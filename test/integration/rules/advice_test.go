@@ -16,6 +16,7 @@ import (
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // refusal is a situation in which a rule refuses a request.
@@ -61,6 +62,10 @@ func TestAdviceOfEachRefusalWorks(t *testing.T) {
 
 	for name, test := range adviceCases {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "never scanned" && name != "finding" && name != "unsigned pull" {
+				tier.Full(t)
+			}
+
 			r := &refusal{gatedSite: startGatedSite(t), key: cosign.NewKey(), img: harness.NewImage("prod/app", "rc", 10)}
 			r.attempt = func() error { return r.lead.Push(named(r.img, r.img.Repo, "v1")) }
 			test.arrange(r)

@@ -10,6 +10,7 @@ import (
 
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
@@ -29,6 +30,10 @@ func TestTableCoversEveryRuleAndPath(t *testing.T) {
 func TestEveryRuleHoldsOnEveryPath(t *testing.T) {
 	for _, r := range table {
 		bubble.Run(t, r.name, func(t *testing.T) {
+			if r.name != "signatures" {
+				tier.Full(t)
+			}
+
 			s := startSite(t)
 
 			// A bubble can't have subtests, so each failure message names its test.

@@ -26,6 +26,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 var evasionSeeds = flag.Int("evasion-seeds", 6, "the number of seeds for TestVulnerableImageNeverLooksSafe")
@@ -64,9 +65,13 @@ var evasionSteps = map[string]func(*evasion, harness.Image) error{
 func TestVulnerableImageNeverLooksSafe(t *testing.T) {
 	for seed := range uint64(*evasionSeeds) {
 		bubble.Run(t, fmt.Sprint(seed), func(t *testing.T) {
+			if seed > 0 {
+				tier.Full(t)
+			}
+
 			e := startEvasion(t, seed)
 
-			names := slices.Repeat(slices.Sorted(maps.Keys(evasionSteps)), 2)
+			names := slices.Repeat(slices.Sorted(maps.Keys(evasionSteps)), tier.Pick(1, 2))
 			e.random.Shuffle(len(names), reflect.Swapper(names))
 
 			// Every step must succeed, so none can go untested.

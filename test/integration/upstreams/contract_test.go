@@ -8,12 +8,13 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
 func TestEveryRegistryWorksWithEveryMethod(t *testing.T) {
-	for _, p := range profiles() {
+	for _, p := range tier.Pick(profiles()[:2], profiles()) {
 		withEachMethod(t, p, checkContract)
 	}
 }
@@ -90,7 +91,7 @@ func checkTagList(s *site, r release) {
 
 // These invented registries fail the ping, HEAD requests and the referrers API, all with the same status.
 func TestTransfersWorkWithoutPingHeadOrReferrersAPI(t *testing.T) {
-	for _, status := range []int{401, 403, 404, 405, 429, 500} {
+	for _, status := range tier.Pick([]int{405}, []int{401, 403, 404, 405, 429, 500}) {
 		isTemporary := status == http.StatusTooManyRequests || status == http.StatusInternalServerError
 		p := profile{name: strconv.Itoa(status), fallbackTags: true, referrersUncertain: isTemporary}
 		p.traits = []trait{

@@ -13,7 +13,9 @@ import (
 // output. It keeps the caller's Go settings, so that it can reuse the packages that were compiled for the tests.
 func Build(ctx context.Context, dir string) (string, error) {
 	binary := filepath.Join(dir, "pier")
-	build := exec.CommandContext(ctx, "go", "build", "-o", binary, "pier/cmd/pier")
+
+	// Linking is faster without DWARF data, which neither stack traces nor profiles need.
+	build := exec.CommandContext(ctx, "go", "build", "-ldflags=-w", "-o", binary, "pier/cmd/pier")
 
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build pier: %w\n%s", err, out)
