@@ -443,7 +443,9 @@ func (s *Sync) ensureOn(
 		}
 
 		blobs = slices.DeleteFunc(blobs, func(b model.Blob) bool { return !unconfirmed[b.Digest] })
-		if len(blobs) > 0 && endpoint == ensureEndpoint {
+
+		// A node hasn't failed if the end of the attempt has cut its request short.
+		if len(blobs) > 0 && endpoint == ensureEndpoint && ctx.Err() == nil {
 			send(ensureResponse{kind: nodeFailed})
 		}
 

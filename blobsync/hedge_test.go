@@ -2,6 +2,7 @@ package blobsync
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net/http"
 	"testing"
@@ -100,6 +101,28 @@ func TestHedgeKeepsTheSecondZone(t *testing.T) {
 
 		if g.nodes[1].holds(b) || g.nodes[3].holds(b) == g.nodes[4].holds(b) {
 			t.Error("the substitute isn't exactly one node in another zone")
+		}
+	})
+}
+
+// A long transfer outlasts an attempt. If that counted as a failure, the next attempt would ask a needless substitute.
+func TestEndOfAnAttemptIsNotAFailureOfTheNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		origin := newTestCluster(t, 2, Config{}, 0).nodes[0]
+		origin.cutFrom.Store(model.NodeID("n2"))
+		b := origin.push(payload(100, "slow"))
+
+		// Once the context has ended, a select delivers only every other response, at random.
+		const attempts = 30
+		responses := make(chan ensureResponse, attempts)
+		for range attempts {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			origin.ensureOn(ctx, origin.layout(), "n2", ensureEndpoint, []model.Blob{b}, responses)
+			cancel()
+		}
+
+		if n := len(responses); n > 0 {
+			t.Errorf("%d of %d attempts that timed out reported a failed node, want none", n, attempts)
 		}
 	})
 }
