@@ -10,6 +10,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // newNamedNodes returns three nodes that know each other, and listen, by names such as n1:7000.
@@ -147,6 +148,10 @@ func TestWrongAdvertisedAddressesBlockTheBootstrap(t *testing.T) {
 
 	for name, wrong := range map[string][]int{"all": {0, 1, 2}, "first": {0}, "last": {2}} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "last" {
+				tier.Full(t)
+			}
+
 			h := newTestCluster(t)
 			h.net.SetName("raspberrypi", "127.0.1.1")
 			nodes := h.newNodes(3)

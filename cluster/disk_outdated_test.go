@@ -14,6 +14,7 @@ import (
 
 	"pier/cluster/raftlog"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // waitVoting waits until a node takes part in elections without conditions.
@@ -78,6 +79,10 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 		},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "a copy from this life" {
+				tier.Full(t)
+			}
+
 			h := newTestCluster(t)
 			nodes := h.startNodes(3)
 			ldr := leader(t, nodes)

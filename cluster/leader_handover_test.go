@@ -9,6 +9,7 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // trio is a cluster of three voters.
@@ -64,6 +65,10 @@ func TestSickLeaderHandsOverOnce(t *testing.T) {
 
 	for name, inject := range faults {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "slow disk" {
+				tier.Full(t)
+			}
+
 			c := startTrio(t)
 			time.Sleep(2 * busyTime) // An idle cluster has to notice the fault too.
 
@@ -82,7 +87,7 @@ func TestSickLeaderHandsOverOnce(t *testing.T) {
 }
 
 func TestElectionDoesNotWaitForRandomTimers(t *testing.T) {
-	for round := range 5 {
+	for round := range tier.Pick(1, 5) {
 		bubble.Run(t, fmt.Sprint(round), func(t *testing.T) {
 			c := startTrio(t)
 			c.net.Freeze(c.leader.name)
@@ -118,6 +123,10 @@ func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
 
 	for name, inject := range faults {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "all disks slow" {
+				tier.Full(t)
+			}
+
 			c := startTrio(t)
 			term := c.leader.cluster.Term()
 

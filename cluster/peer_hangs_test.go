@@ -10,6 +10,7 @@ import (
 	"pier/internal/disk"
 	"pier/internal/wait"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // serveSlowly takes a minute to respond. The path says whether it sends anything in the meantime.
@@ -58,6 +59,10 @@ func TestOnlyAStalledRequestGivesUpOnAHungDisk(t *testing.T) {
 	for _, c := range cases {
 		for _, dedicated := range []bool{false, true} {
 			bubble.Run(t, fmt.Sprintf("%s, dedicated=%t", c.name, dedicated), func(t *testing.T) {
+				if dedicated || c.hungDisks != 1 {
+					tier.Full(t)
+				}
+
 				h := newTestCluster(t)
 				h.cfg = func(cfg *Config) {
 					cfg.PeerHandler = http.HandlerFunc(serveSlowly)

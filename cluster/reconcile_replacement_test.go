@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // waitReplaced waits until the cluster consists of exactly these nodes, and can lose one of them.
@@ -44,6 +45,10 @@ func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
 func TestReplacementLosesItsDiskToo(t *testing.T) {
 	for _, after := range []time.Duration{50 * time.Millisecond, time.Second, 12 * time.Second} {
 		bubble.Run(t, after.String(), func(t *testing.T) {
+			if after != time.Second {
+				tier.Full(t)
+			}
+
 			nodes := newTestCluster(t).startNodes(3)
 			lost := others(nodes, leader(t, nodes))[0]
 

@@ -18,6 +18,7 @@ import (
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -80,6 +81,26 @@ func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 	})
 
 	return r
+}
+
+// skipGrace makes the old secret expire almost one grace period sooner, because idle minutes cost much CPU time.
+func (h *testCluster) skipGrace(nodes []*testNode) {
+	h.t.Helper()
+
+	waitStep(h.t, rotation.StepKeep, nodes...)
+	eventually(h.t, func() error {
+		c := leader(h.t, nodes).cluster
+		state, generation, err := c.rotator.State()
+		if err != nil {
+			return err
+		}
+
+		state.Secrets = slices.Clone(state.Secrets)
+		for i := 1; i < len(state.Secrets); i++ {
+			state.Secrets[i].Until -= (secretGrace - 10*time.Second).Milliseconds()
+		}
+		return c.records.PutRotation(h.t.Context(), state, generation)
+	})
 }
 
 // checkReplaced checks that all nodes have and use the new secret only, and that the old one gives no access.
@@ -145,7 +166,7 @@ func TestRotationUnderLoad(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
 
-		for _, by := range []int{0, 2} { // the second time from another node
+		for _, by := range tier.Pick([]int{0}, []int{0, 2}) { // the second time from another node
 			before := nodes[0].cluster.rotator.Secrets()[0]
 			stop := load(t, 20*time.Millisecond, nodes...)
 			if err := nodes[by].rotate(0); err != nil {
@@ -269,6 +290,10 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 
 	for i, step := range []string{rotation.StepRoll, rotation.StepKeep} {
 		bubble.Run(t, step, func(t *testing.T) {
+			if step != rotation.StepRoll {
+				tier.Full(t)
+			}
+
 			h := newTestCluster(t)
 			nodes := h.startConnected(3)
 			ldr := leader(t, nodes)
@@ -309,6 +334,9 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 			}
 
 			back()
+			if step == rotation.StepRoll {
+				h.skipGrace(nodes)
+			}
 			h.checkReplaced(nodes, h.secrets[0])
 			away.mustPut("after", step)
 		})
@@ -415,6 +443,10 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 
 	for _, step := range []string{rotation.StepRoll, rotation.StepKeep, rotation.StepDone} {
 		bubble.Run(t, step, func(t *testing.T) {
+			if step != rotation.StepRoll {
+				tier.Full(t)
+			}
+
 			h := newTestCluster(t)
 			nodes := h.startConnected(3)
 			by := others(nodes, leader(t, nodes))[0]
@@ -442,6 +474,9 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 			old := <-died
 			others(nodes, old)[0].mustPut("without", "it")
 			startAll(old)
+			if step == rotation.StepRoll {
+				h.skipGrace(nodes)
+			}
 			h.checkReplaced(nodes, h.secrets[0])
 		})
 	}
@@ -468,6 +503,7 @@ func TestConcurrentRotations(t *testing.T) {
 			t.Errorf("concurrent rotation = %v, want success, ErrRotating or ErrNotReady", err)
 		}
 
+		h.skipGrace(nodes)
 		h.checkReplaced(nodes, h.secrets[0])
 	})
 }
@@ -503,6 +539,7 @@ func TestRotationThatNeverBegan(t *testing.T) {
 		if err := nodes[0].rotate(0); err != nil {
 			t.Fatal(err)
 		}
+		h.skipGrace(nodes)
 		h.checkReplaced(nodes, h.secrets[0])
 		if slices.ContainsFunc(unused, func(s []byte) bool { return bytes.Equal(s, by.cluster.rotator.Secrets()[0]) }) {
 			t.Error("a secret that may have leaked from a crash is used")
@@ -585,6 +622,7 @@ func TestRotationWithASharedFile(t *testing.T) {
 		if err := nodes[2].rotate(0); err != nil {
 			t.Fatal(err)
 		}
+		h.skipGrace(nodes)
 		h.checkReplaced(nodes, h.secrets[0])
 	})
 }

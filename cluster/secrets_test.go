@@ -126,6 +126,7 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 		if err := ldr.cluster.rotator.Drop(ctx); err != nil {
 			t.Fatal(err)
 		}
+		h.skipGrace(append(nodes, guest))
 		h.checkReplaced(append(nodes, guest), h.secrets[0])
 		if err := h.newNode(nil).use(stolen); !errors.Is(err, ErrTokenUsed) {
 			t.Errorf("invite from before the old secret was dropped = %v, want ErrTokenUsed", err)

@@ -9,6 +9,7 @@ import (
 
 	"pier/internal/disk"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // wantRunning fails the test if one of the nodes has reported a fatal error.
@@ -33,6 +34,10 @@ func TestNodesKeepRunningWhenAllDisksHang(t *testing.T) {
 
 	for _, size := range []int{1, 2, 3} {
 		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) {
+			if size != 2 {
+				tier.Full(t)
+			}
+
 			nodes := newTestCluster(t).startNodes(size)
 			m := leader(t, nodes)
 
