@@ -24,6 +24,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // stuckPulls sends n GET requests for path on separate connections, and doesn't read the answers.
@@ -57,10 +58,10 @@ func TestStalledPullsDontBlockOtherClients(t *testing.T) {
 		path := bigManifest(f, oci.MaxManifest)
 		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		for i := range 40 {
-			stuckPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, 10)
+			stuckPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, tier.Pick(2, 10))
 		}
 		f.AwaitBusy(64)
-		for i := range 20 {
+		for i := range tier.Pick(2, 20) {
 			f.Want(f.Do("GET", path, nil, fmt.Sprint("X-Forwarded-For: 198.51.100.", i)), 200, "")
 		}
 	})

@@ -19,6 +19,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // post sends in as JSON to a path of the admin API.
@@ -87,6 +88,10 @@ func TestAccountChangesRevokePersonalTokens(t *testing.T) {
 		"new groups": {[]step{edit(client.PrincipalChange{Groups: &[]string{"dev"}})}, 201},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "revoked" && name != "lost grant" {
+				tier.Full(t)
+			}
+
 			bubble.Test(t, func(t *testing.T) {
 				f := apitest.WithAccess(t, 1, nil)
 				f.User("root")

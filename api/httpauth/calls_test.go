@@ -16,6 +16,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // Each constant lists the callers of everyCaller that may make a call. The calls are about the repository team/app.
@@ -311,7 +312,7 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 			}
 
 			for caller, headers := range callers {
-				for _, header := range headers {
+				for _, header := range tier.Pick(headers[len(headers)-1:], headers) {
 					got := f.Do(method, path, "{", header)
 					refused := got.StatusCode == 401 || got.StatusCode == 403 || got.StatusCode == 429
 					broken := got.StatusCode >= 500 && call != client.PathState // the fixture has no Raft snapshot to send

@@ -23,6 +23,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // endpoint is a request to an endpoint of the registry, and the permission that it needs.
@@ -230,10 +231,17 @@ func TestPermissionMatrix(t *testing.T) {
 		letters := map[httpauth.Need]string{httpauth.Pull: "r", httpauth.Push: "w", httpauth.Delete: "d"}
 		tried := 0
 
-		for _, a := range s.actors() {
+		// The quick tier tries only some of the endpoints, and different ones for each caller.
+		stride := tier.Pick(7, 1)
+
+		for offset, a := range s.actors() {
 			said := map[string]string{} // refusals by endpoint and method
 			for r, repo := range s.repos {
 				for i, e := range endpoints(repo) {
+					if (i+offset)%stride != 0 {
+						continue
+					}
+
 					n := s.Nodes[(i+r)%len(s.Nodes)]
 					needs := e.needs
 					var headers []string

@@ -19,6 +19,7 @@ import (
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // minimalLDAP returns minimal valid LDAP settings.
@@ -148,6 +149,10 @@ func TestBrokenServers(t *testing.T) {
 				writeForever(conn, []byte{0x30, 0x0c, 0x02, 0x01, 0x63, 0x61, 0x07, 0x0a, 0x01, 0x00, 0x04, 0x00, 0x04, 0x00})
 			},
 		} {
+			if isCostly := name == "never an end" || name == "another's ID"; isCostly && !tier.IsFull() {
+				continue // The client parses megabytes of tiny packets before it gives up.
+			}
+
 			for _, insecure := range []bool{true, false} { // without TLS, and with StartTLS
 				l := minimalLDAP()
 				l.URLs, l.Insecure = []string{lan.server(serve)}, insecure
@@ -182,6 +187,7 @@ func TestAnswersAreBounded(t *testing.T) {
 }
 
 func writeForever(conn net.Conn, data []byte) {
+	data = bytes.Repeat(data, max(1, 4096/len(data))) // Fewer, larger writes take less CPU time.
 	for {
 		if _, err := conn.Write(data); err != nil {
 			return

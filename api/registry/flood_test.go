@@ -20,6 +20,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // A client that starts too many uploads loses its own oldest ones. Uploads of other clients continue.
@@ -33,7 +34,7 @@ func TestUploadSessionsAreBounded(t *testing.T) {
 		}
 
 		other, first, last := begin("198.51.100.1"), begin("192.0.2.1"), ""
-		for range 3000 {
+		for range tier.Pick(1200, 3000) {
 			last = begin("192.0.2.1")
 		}
 
