@@ -10,6 +10,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // These tests shorten the cluster hour, because idle Raft nodes cost CPU time.
@@ -141,6 +142,10 @@ func TestSweepKeepsAnUntaggedImageThatWasJustPulled(t *testing.T) {
 func TestCleanupGathersThePullsOfOtherNodes(t *testing.T) {
 	for name, flags := range map[string]string{"follower": "", "cache node": "--capacity=0"} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "follower" {
+				tier.Full(t)
+			}
+
 			c, img := startWithPolicy(t, 3, keepUsed)
 			unused := harness.NewImage("app", "unused", 200)
 			c.Must(c.Leader().Push(unused))
@@ -171,6 +176,10 @@ func TestPullsSurviveARestart(t *testing.T) {
 
 	for name, stop := range map[string]func(*harness.Node){"stop": (*harness.Node).Stop, "crash": crashSoon} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "stop" {
+				tier.Full(t)
+			}
+
 			c, img := startWithPolicy(t, 3, keepUsed)
 			node := c.Follower()
 

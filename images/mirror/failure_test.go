@@ -15,6 +15,7 @@ import (
 	"pier/images/mirror"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -60,6 +61,10 @@ func TestFailingUpstreamCausesStaleResponsesAndBackoff(t *testing.T) {
 		"hangs up":        {hangUp, "EOF", 30 * time.Second},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "503 with a time" {
+				tier.Full(t)
+			}
+
 			s := start(t, 3, func(u *mirror.Upstream) { u.Fresh = time.Second })
 			known, unknown := s.publish("app", "1", 1000), s.publish("app", "2", 1000)
 			s.Must(s.Nodes[0].Pull(known))
@@ -274,6 +279,10 @@ func TestHostileLayersAreNeitherServedNorStored(t *testing.T) {
 	} {
 		for _, size := range []int{1000, 1 << 20} {
 			bubble.Run(t, fmt.Sprint(name, " ", size), func(t *testing.T) {
+				if name != "wrong" || size == 1000 {
+					tier.Full(t)
+				}
+
 				s := start(t, 3, nil)
 				img := s.publish("app", "1", size)
 				layer := largest(img)

@@ -10,6 +10,7 @@ import (
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -86,6 +87,10 @@ func TestFullDiskKeepsTheCacheOfOtherNodes(t *testing.T) {
 		}},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "nearly full" {
+				tier.Full(t)
+			}
+
 			s := startInZones(t, test.zones, test.replicas)
 			cached := s.cacheImages(4, 10_000)
 
@@ -114,6 +119,10 @@ func TestClusterOutOfSpaceEvicts(t *testing.T) {
 		}},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "single node" {
+				tier.Full(t)
+			}
+
 			s := startInZones(t, test.zones, 0)
 			cached := s.cacheImages(5, 1<<20)
 

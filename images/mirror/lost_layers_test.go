@@ -10,6 +10,7 @@ import (
 
 	"pier/internal/wait"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -72,7 +73,7 @@ func TestCollectionKeepsLayersThatAwaitTheirLink(t *testing.T) {
 			})
 		}
 
-		for i := range 12 {
+		for i := range tier.Pick(3, 12) {
 			img := s.publish("app", "", 1000)
 			s.Must(s.Nodes[i%3].PullDigests(img))
 			s.hub.Delete("app", largest(img).String())

@@ -20,6 +20,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -66,7 +67,12 @@ func (s *site) open(ctx context.Context, x *harness.Node, path string) io.ReadCl
 func TestNinePullsMakeOneDownload(t *testing.T) {
 	for _, replicas := range []int{0, 1, 2} {
 		bubble.Run(t, fmt.Sprint("replicas ", replicas), func(t *testing.T) {
-			s := withHub(harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
+			if replicas != 2 {
+				tier.Full(t)
+			}
+
+			s := withHub(harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
+				calm(x, cfg)
 				cfg.Replicas = replicas
 			}), nil)
 			img := s.publish("app", "1", 2<<20, 1<<20, 500_000, 100)
@@ -140,6 +146,10 @@ func TestPullsSurviveKilledNode(t *testing.T) {
 	img := harness.NewImage("app", "1", 4<<20)
 	for victim := range 3 {
 		bubble.Run(t, fmt.Sprint(victim), func(t *testing.T) {
+			if victim > 0 {
+				tier.Full(t)
+			}
+
 			s := withHub(harness.Start(t, 3), nil)
 			img, layer := s.put(img), largest(img)
 			s.get(tagPath(img), http.StatusOK, "")

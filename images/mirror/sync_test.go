@@ -186,7 +186,7 @@ func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 
 func TestSyncResumesAPartialLayerDownload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 1, nil)
+		s := withHub(harness.StartConfigured(t, 1, harness.Calm), nil)
 		large := s.publish("app", "1", 12<<20)
 		time.Sleep(55 * time.Minute) // This makes the hourly cleanup of partial downloads run during the outage.
 
@@ -214,7 +214,7 @@ func TestSyncResumesAPartialLayerDownload(t *testing.T) {
 
 func TestDeletedTagDoesNotComeBackWithEachSync(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 1, copyAll)
+		s := withHub(harness.StartConfigured(t, 1, harness.Calm), copyAll)
 		for i := range 4 {
 			s.publish("app", fmt.Sprint("1.", i), 10)
 		}

@@ -9,6 +9,7 @@ import (
 	"pier/images"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -29,6 +30,10 @@ func TestOldImageIsServedUntilAllPlatformsInUseArrive(t *testing.T) {
 		"layer":    func(arm harness.Image) string { return largest(arm).String() },
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
+			if name != "layer" {
+				tier.Full(t)
+			}
+
 			s := start(t, 3, nil)
 			s.setPolicy(client.Policy{Pattern: "**", KeepLast: 5})
 			old, oldPlatforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
