@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
+	"pier/test/kit/tier"
 )
 
 // attachment returns a manifest that has a subject, no blobs, and an annotation of the given size.
@@ -38,10 +39,11 @@ func TestTinyManifestsNextToLargeOnes(t *testing.T) {
 		}
 	}
 
-	push(0, 40, 1<<20)
+	count := tier.Pick(8, 40)
+	push(0, count, 1<<20)
 	before := written()
-	push(40, 40, 1)
-	if each := (written() - before) / 40; each > 256<<10 {
+	push(count, count, 1)
+	if each := (written() - before) / int64(count); each > 256<<10 {
 		t.Errorf("a tiny manifest writes %d KiB, want at most 256", each>>10)
 	}
 

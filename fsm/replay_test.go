@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/test/kit/tier"
 )
 
 var recordLogs = flag.Bool("record", false, "record the replay logs of the command levels that have none yet")
@@ -50,7 +52,7 @@ func TestReplayReleasedLogs(t *testing.T) {
 		logs := readRecordedLogs(t, path)
 		checkEveryCommandSucceeds(t, logs, level)
 
-		for i, log := range logs {
+		for i, log := range tier.Pick(logs[:1], logs) {
 			t.Run(fmt.Sprintf("level %d, log %d", level, i), func(t *testing.T) { replayRecordedLog(t, log) })
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
+	"pier/test/kit/tier"
 )
 
 // Garbage collection keeps everything that is reachable from a tag, and removes the rest when its lease expires.
@@ -516,7 +517,7 @@ func TestReclaimableAllocatesLittleForMissingBlobs(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 7})
-	for i := range 10 {
+	for i := range tier.Pick(2, 10) {
 		body := fmt.Appendf(nil, `{"of":"%s`, blobDigest(0))
 		for n := range oci.MaxReferences - 1 {
 			body = fmt.Appendf(body, " %s", blobDigest(1+i*oci.MaxReferences+n))
