@@ -123,20 +123,22 @@ func TestDamagedFileReturnsDamagedError(t *testing.T) {
 			t.Errorf("a file truncated to %d of its %d bytes wasn't reported as damaged", size, len(sound))
 		}
 	}
-	for at := 2 * page; at < len(sound); at += page {
-		data := bytes.Clone(sound)
+
+	data := make([]byte, len(sound))
+	for at := 2 * page; at < len(sound); at += tier.Pick(5, 1) * page {
+		copy(data, sound)
 		clear(data[at : at+page])
 		check(fmt.Sprintf("page %d is zero", at/page), data)
 	}
 
-	flips := 600
+	flips := tier.Pick(60, 600)
 	if tier.IsLong() {
 		flips = 3000
 	}
 
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range flips { // Most flips hit page headers and elements.
-		data := bytes.Clone(sound)
+		copy(data, sound)
 		at := random.IntN(len(sound)/page)*page + random.IntN(64<<(i%4))
 		data[at] ^= 1 << random.IntN(8)
 		check(fmt.Sprintf("byte %d has changed", at), data)
@@ -150,6 +152,7 @@ func TestDamagedFileReturnsDamagedError(t *testing.T) {
 func TestFreelistWithAUsedPageIsRefused(t *testing.T) {
 	data, path := written(t), filepath.Join(t.TempDir(), "db")
 	page, found := os.Getpagesize(), 0
+	changed := make([]byte, len(data))
 
 	for at := 2 * page; at < len(data); at += page {
 		if binary.NativeEndian.Uint16(data[at+8:]) != freeFlag || binary.NativeEndian.Uint16(data[at+10:]) == 0 {
@@ -157,7 +160,7 @@ func TestFreelistWithAUsedPageIsRefused(t *testing.T) {
 		}
 		for used := 2 * page; used < len(data); used += page {
 			if flags := binary.NativeEndian.Uint16(data[used+8:]); flags == leafFlag && used != at {
-				changed := bytes.Clone(data)
+				copy(changed, data)
 				binary.NativeEndian.PutUint64(changed[at+headerSize:], uint64(used/page))
 				if err := use(t, path, changed); err != nil {
 					found++
