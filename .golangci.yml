@@ -9,7 +9,7 @@ formatters:
 linters:
   # The standard set is errcheck, govet, ineffassign, staticcheck and unused.
   default: standard
-  enable: [forbidigo, gochecknoinits, gocyclo, lll, revive, sloglint]
+  enable: [bodyclose, errorlint, forbidigo, gochecknoinits, gocyclo, lll, revive, sloglint]
 
   settings:
     forbidigo:
@@ -45,6 +45,25 @@ linters:
       # A string on a line of its own stays in one piece, so that a search finds it.
       - source: ^\s*["`].*["`][ ,+)}]*$
         linters: [lll]
+      # The tests' clients read and close each body before they return the response.
+      - path: (^test/|_test\.go$)
+        linters: [bodyclose]
+      # bodyclose can't follow a response into decode, discard and readManifest, or a body into a peerReader.
+      - path: ^(api/client/(client|login|registry|scan)|blobsync/(fetch_batch|peer_reader))\.go$
+        source: c\.(send|sendWithRetries|getManifest)\(|peers\.Transport\(\)
+        linters: [bodyclose]
+      # A test's message also prints errors that are nil.
+      - path: (^test/|_test\.go$)
+        text: non-wrapping format verb
+      # A cause that stands beside a wrapped error, or is shortened, is meant to be only text.
+      - source: '%w.*%v|%\.200s'
+        text: non-wrapping format verb
+      # These errors are signals that count only if they aren't wrapped.
+      - source: = (io\.EOF|http\.ErrAbortHandler)
+        linters: [errorlint]
+      # These places replace or encode the error itself, and would lose whatever wraps it.
+      - path: ^(fsm/command_encoding|internal/boltfile/damage|internal/disk/durable)\.go$
+        text: type (switch|assertion) on error
       # vmihailenco/msgpack v5 reads the tag of this field by reflection.
       - text: field _msgpack is unused
         linters: [unused]

@@ -558,8 +558,11 @@ func (c *checker) records() error {
 
 	for repo, want := range c.repos {
 		rec, err := repoOf(c.tx, repo)
-		if err != nil || rec != *want || rec.isEmpty() {
-			return fmt.Errorf("the record of a repository is %+v, expected %+v (error: %v)", rec, *want, err)
+		if err != nil {
+			return fmt.Errorf("the record of a repository is unreadable: %w", err)
+		}
+		if rec != *want || rec.isEmpty() {
+			return fmt.Errorf("the record of a repository is %+v, expected %+v", rec, *want)
 		}
 	}
 

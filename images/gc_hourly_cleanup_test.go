@@ -86,7 +86,7 @@ func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 				}
 			}
 			if strings.Count(said, "\n") != 1 || !strings.Contains(said, failure.Error()) ||
-				strings.Contains(said, "repository=b") != (failure == errRefused) {
+				strings.Contains(said, "repository=b") != errors.Is(failure, errRefused) {
 				t.Errorf("the warnings are %q, want one about %q that names repository b only if b alone failed", said, failure)
 			}
 		})

@@ -116,8 +116,8 @@ func (s *Signatures) newCheck(ctx context.Context, caller propose.Caller, repo o
 	return &check{Signatures: s, caller: caller, repo: repo, upstream: upstream, inspection: inspection}
 }
 
-// awaitTurn lets a client make only a few uncached checks at a time, with a rest after each, because nothing else limits
-// the CPU time of its pulls. Pages have their own limit, and the checks of a mirror mostly wait for its upstream.
+// awaitTurn lets a client make only a few uncached checks at a time, with a rest after each, because nothing else
+// limits the CPU time of its pulls. Pages have their own limit, and a mirror's checks mostly wait for its upstream.
 func (c *check) awaitTurn(ctx context.Context) (end func(), err error) {
 	if c.caller.Request == nil || c.upstream != nil {
 		return func() {}, nil

@@ -1,6 +1,7 @@
 package httpauth
 
 import (
+	"errors"
 	"net/http/httptest"
 	"testing"
 	"time"
@@ -23,11 +24,11 @@ func TestOperatorNeedsNoSnapshot(t *testing.T) {
 // A session can't change the state if it was never authorized, or only for reads.
 func TestChangesNeedAPermission(t *testing.T) {
 	for _, s := range []*Session{{}, {control: new(Control)}, {control: new(Control), needs: Permission{Need: Pull}}} {
-		if _, err := s.Propose(t.Context(), fsm.DeletePrincipal{Name: "root"}); err != errNoSession {
+		if _, err := s.Propose(t.Context(), fsm.DeletePrincipal{Name: "root"}); !errors.Is(err, errNoSession) {
 			t.Errorf("Propose in the session %+v = %v, want errNoSession", s, err)
 		}
 	}
-	if err := new(Session).Wait(t.Context(), propose.Latest); err != errNoSession {
+	if err := new(Session).Wait(t.Context(), propose.Latest); !errors.Is(err, errNoSession) {
 		t.Errorf("Wait in an unauthorized session = %v, want errNoSession", err)
 	}
 }

@@ -2,6 +2,7 @@ package httpauth_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -297,10 +298,10 @@ func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
 		f.Must(n.Log.Propose(t.Context(), fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}}))
 
 		// only the first request waits for the log
-		if err := other.Wait(t.Context(), propose.SinceStart); err != httpauth.ErrLogin {
+		if err := other.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpauth.ErrLogin) {
 			t.Errorf("Wait of the first request after the revocation = %v, want ErrLogin", err)
 		}
-		if err := early.Wait(t.Context(), propose.SinceStart); err != httpauth.ErrLogin {
+		if err := early.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpauth.ErrLogin) {
 			t.Errorf("Wait of the second request after the revocation = %v, want ErrLogin", err)
 		}
 	})

@@ -1,6 +1,7 @@
 package raftnet
 
 import (
+	"errors"
 	"path/filepath"
 	"testing"
 
@@ -58,7 +59,7 @@ func TestLogCacheIsBoundedAndNeverStale(t *testing.T) {
 	}
 	put(2, 10, 4)
 	want(1, 1, 1, 1, 2)
-	if err := c.GetLog(5, new(raft.Log)); err != raft.ErrLogNotFound {
+	if err := c.GetLog(5, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("GetLog of a deleted entry = %v, want raft.ErrLogNotFound", err)
 	}
 

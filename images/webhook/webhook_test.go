@@ -3,6 +3,7 @@ package webhook_test
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -385,7 +386,7 @@ func TestEventsDroppedBeforeDeliveryAreCountedAsLost(t *testing.T) {
 		}
 
 		_, err := client.ListEvents.Do(t.Context(), control, client.EventsRequest{After: "3"})
-		refusal, _ := err.(*client.Error)
+		refusal, _ := errors.AsType[*client.Error](err)
 		if refusal == nil || refusal.Status != 410 || !strings.HasSuffix(err.Error(), "-5000") {
 			t.Errorf("listing events after an expired cursor = %v, want a 410 that names the cursor at 5000", err)
 		}

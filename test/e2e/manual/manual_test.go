@@ -3,6 +3,7 @@
 package manual
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -133,7 +134,7 @@ func (r *reader) runCommand(c command) (string, error) {
 	}
 	out, err := r.shell.run(line + "'")
 	if h, ok := r.take("fails", c); ok {
-		if _, failed := err.(exitCode); !failed {
+		if _, failed := errors.AsType[exitCode](err); !failed {
 			return out, fmt.Errorf("want an exit code other than 0, got %v", err)
 		}
 		r.prepare(h.heading, h.script)

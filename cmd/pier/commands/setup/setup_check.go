@@ -22,6 +22,7 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 				warnings = append(warnings, n.address+" doesn't answer")
 				break
 			}
+			_ = resp.Body.Close()
 
 			switch {
 			case resp.Header.Get("OCI-Namespace") == "":
@@ -38,7 +39,7 @@ func mirrorWarnings(ctx context.Context, nodes []endpoint, registries []string) 
 }
 
 // probeMirror sends the first request that a client would make when using the node as a mirror of the registry. The
-// body of the returned response is already closed.
+// caller must close the response's body, and can't read it.
 func (e endpoint) probeMirror(ctx context.Context, registry string) (*http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{}}
 	if e.ca != nil {
@@ -54,10 +55,5 @@ func (e endpoint) probeMirror(ctx context.Context, registry string) (*http.Respo
 		return nil, err
 	}
 
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return nil, err
-	}
-
-	return resp, resp.Body.Close()
+	return transport.RoundTrip(req)
 }
