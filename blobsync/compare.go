@@ -215,5 +215,5 @@ func (c *comparer) mayRelease(layout *placement.Layout) bool {
 }
 
 // overdue returns the "missing since" time for a blob that isn't a new upload. The time is backdated beyond the grace
-// period for uploads, so that the cluster's status reports the blob at once, even on nodes that run an older version.
+// period for uploads, so that the cluster's status reports the blob at once.
 func overdue() time.Time { return time.Now().Add(-2 * model.UploadGrace) }

@@ -113,7 +113,7 @@ type download struct {
 	done    chan struct{}
 	err     error // the download's result, set before done is closed
 
-	supplier atomic.Pointer[model.NodeID] // the id of the supplier that was asked last, or nil before the first one
+	supplier atomic.Pointer[supplier] // the supplier that was asked last, or nil before the first one
 
 	mu    sync.Mutex
 	users int
@@ -517,7 +517,7 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 	plan := &supplierPlan{queue: f.suppliers(layout, d.blob)}
 	for len(plan.queue) > 0 {
 		src := f.nextSupplier(ctx, layout, d, plan)
-		d.supplier.Store(&src.id)
+		d.supplier.Store(new(src))
 
 		sizeBefore := d.partial.Size()
 		err := f.receiveFrom(ctx, d, src)
@@ -527,8 +527,10 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 			senders = append(senders, src)
 		}
 		if err == nil {
-			for _, id := range without(plan.left, []model.NodeID{src.id}) {
-				f.cfg.PeerStats.Avoid(id)
+			for _, slow := range plan.left {
+				if slow.name() != src.name() {
+					f.avoid(slow)
+				}
 			}
 			return senders, nil
 		}
@@ -577,7 +579,7 @@ func (f *fetcher) receiveFrom(ctx context.Context, d *download, src supplier) er
 	requestCtx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 
-	if src.pace.delay > 0 {
+	if src.kind == peerSupplier && src.pace.delay > 0 {
 		stop := f.cfg.PeerStats.AfterUnusable(src.id, func() { giveUp(errSlow) })
 		defer stop()
 	}

@@ -137,7 +137,7 @@ func (f *fetcher) groupBySupplier(
 
 	for _, b := range blobs {
 		suppliers := f.suppliers(layout, b)
-		if attempt >= len(suppliers) {
+		if attempt >= len(suppliers) || suppliers[attempt].kind != peerSupplier {
 			continue
 		}
 

@@ -67,7 +67,11 @@ type peerReader struct {
 func (c *cluster) newPeerReader(ctx context.Context, src supplier) *peerReader {
 	r := &peerReader{fill: src.dedicated, window: idleTimeout, quota: minProgress}
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
-	r.fromPeer = c.cfg.PeerStats.Received(src.id)
+
+	r.fromPeer = new(atomic.Int64)
+	if src.kind == peerSupplier {
+		r.fromPeer = c.cfg.PeerStats.Received(src.id)
+	}
 
 	if src.pace.delay == 0 || 2*src.pace.delay >= idleTimeout {
 		r.timer = time.AfterFunc(idleTimeout, func() { r.cancel(errIdle) })

@@ -211,7 +211,7 @@ func (s server) awaitFirstByte(ctx context.Context, dl *download) bool {
 		if ended || err == nil {
 			return err == nil
 		}
-		if id := dl.supplier.Load(); id != nil && s.cfg.PeerStats.Of(*id).Silent {
+		if src := dl.supplier.Load(); src != nil && src.kind == peerSupplier && s.cfg.PeerStats.Of(src.id).Silent {
 			return false
 		}
 	}

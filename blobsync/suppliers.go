@@ -153,8 +153,8 @@ func (c *cluster) isFar(id model.NodeID, distance time.Duration) bool {
 type supplierPlan struct {
 	queue        []supplier
 	tried        []supplier
-	left         []model.NodeID // has an entry for each time that the download has left a slow supplier
-	searchedZone bool           // whether the other nodes of this zone have been asked for the blob
+	left         []supplier // has an entry for each time that the download has left a slow supplier
+	searchedZone bool       // whether the other nodes of this zone have been asked for the blob
 
 	// fallback is the position in queue of the supplier that would replace the current one, if that one has a pace.
 	fallback int
@@ -171,7 +171,7 @@ func (p *supplierPlan) leave(slow supplier) {
 	p.queue = slices.Delete(p.queue, p.fallback, p.fallback+1)
 
 	p.tryNext(fallback, slow)
-	p.left = append(p.left, slow.id)
+	p.left = append(p.left, slow)
 }
 
 // nextSupplier takes the next supplier from the plan's queue, which must not be empty, and sets its pace.
@@ -192,10 +192,12 @@ func (f *fetcher) nextSupplier(
 
 	// A supplier is left only for one that is usable, and is likely to have the blob. The backup is a last resort.
 	plan.fallback = slices.IndexFunc(plan.queue, func(other supplier) bool {
+		if other.kind != peerSupplier {
+			return other.kind == bucketSupplier || (other.kind == upstreamSupplier && isUnlinked(d.blob))
+		}
+
 		isLikely := other.join || layout.Holds(other.id, d.blob.Digest)
-		isUsable := f.cfg.PeerStats.Usable(layout.Node(other.id))
-		isOrigin := other.kind == bucketSupplier || (other.kind == upstreamSupplier && isUnlinked(d.blob))
-		return (isLikely && isUsable && other.id != src.id) || isOrigin
+		return isLikely && other.id != src.id && f.cfg.PeerStats.Usable(layout.Node(other.id))
 	})
 
 	src.pace = pace{}
@@ -222,7 +224,11 @@ func (f *fetcher) paceOf(d *download, src, fallback supplier) pace {
 		return pace{delay: referralDelay}
 	}
 
-	other := f.cfg.PeerStats.Of(fallback.id)
+	var other peerstats.Peer
+	if fallback.kind == peerSupplier {
+		other = f.cfg.PeerStats.Of(fallback.id)
+	}
+
 	required := pace{delay: other.HedgeDelay(), speed: goodSpeed}
 	if other.Speed > 0 {
 		toFinishSoon := float64(d.remaining()) / maxRemainingTime.Seconds()
