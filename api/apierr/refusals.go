@@ -4,7 +4,7 @@ import (
 	"pier/images"
 )
 
-// fromRefusal returns the response to a request that breaks a rule of package images.
+// fromRefusal returns the response to a request that breaks a rule about images or accounts.
 func fromRefusal(refused *images.RequestError) *Error {
 	switch refused.Reason {
 	case images.NotFound:

@@ -71,6 +71,7 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 	}
 
 	// A tag is stored even for a HEAD request, because a client that already has its index may ask only for a platform.
+	// Setting Fetch for both methods lets a HEAD and a GET share one lookup.
 	request := resolveRequest{Repo: r.name, Tag: ref.Tag, Digest: ref.Digest, Fetch: fetch || ref.Tag != ""}
 	result := r.resolveInCluster(ctx, request, local.Digest)
 

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -48,7 +47,10 @@ func (b *bench) reachLimits() []load {
 		}},
 		{"changes grants", func(c *harness.Client, n int) error {
 			grant := client.Grant{Subject: "authenticated", Right: "pull", Pattern: fmt.Sprint("a/changing", n)}
-			return cmp.Or(post(c, client.AddGrant, grant), post(c, client.RevokeGrant, grant))
+			if err := post(c, client.AddGrant, grant); err != nil {
+				return err
+			}
+			return post(c, client.RevokeGrant, grant)
 		}},
 		{"reports 50,000 images", func(_ *harness.Client, n int) error {
 			_, _, err := b.busy[n%2].Want(http.StatusOK, "POST", client.Prefix+client.SetInUse.Path, running)

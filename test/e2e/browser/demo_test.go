@@ -58,7 +58,10 @@ func startDemo(t *testing.T) (site, password string) {
 	demo.Stderr = t.Output()
 
 	output, err := demo.StdoutPipe()
-	if err := cmp.Or(err, demo.Start()); err != nil {
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := demo.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = demo.Wait() }) // The error only says that the demo was interrupted.
