@@ -37,7 +37,8 @@ func TestMetricsRequirePull(t *testing.T) {
 		f.User("prometheus", "pull:**")
 		f.User("alice", "pull:team/**")
 
-		const proxied = "X-Forwarded-For: 192.0.2.1" // without it, the request comes from the node's machine
+		// Without this header, a request counts as coming from the node's own machine.
+		const proxied = "X-Forwarded-For: 192.0.2.1"
 		f.Want(f.Do("GET", "/metrics", nil), 200, "")
 		f.WantHeader(f.Want(f.Do("GET", "/metrics", nil, proxied), 401, apierr.Unauthorized),
 			`WWW-Authenticate: Basic realm="pier"`)
@@ -57,7 +58,7 @@ func TestMetricsRequirePull(t *testing.T) {
 	})
 }
 
-func TestRequestID(t *testing.T) {
+func TestValidRequestIDsAreKeptAndInvalidOnesReplaced(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.WantHeader(f.Do("GET", "/v2/", nil, "X-Request-Id: mine-1"), "X-Request-Id: mine-1")
@@ -70,7 +71,7 @@ func TestRequestID(t *testing.T) {
 	})
 }
 
-func TestAccessLog(t *testing.T) {
+func TestAccessLogRecordsRequestDetails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.New(t, 1, func(c *api.Config) { c.AccessLog = slog.New(slog.NewJSONHandler(&log, nil)) })
@@ -90,7 +91,7 @@ func TestAccessLog(t *testing.T) {
 }
 
 // The access log has the trace ID of a valid traceparent header, and nothing of an invalid one.
-func TestAccessLogOfTraces(t *testing.T) {
+func TestAccessLogRecordsOnlyValidTraceIDs(t *testing.T) {
 	const trace, parent = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 	headers := map[string]bool{
 		"00-" + trace + "-" + parent + "-01":                   true,
@@ -119,7 +120,7 @@ func TestAccessLogOfTraces(t *testing.T) {
 }
 
 // The access log names the user of a token request, however the user logs in.
-func TestAccessLogOfTokens(t *testing.T) {
+func TestAccessLogNamesTheUserOfTokenRequests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.AccessLog = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -153,7 +154,7 @@ func TestHandlerPanicEndsOnlyItsRequest(t *testing.T) {
 
 		got := f.Want(f.DoOn(broken, "GET", "/", nil), 500, apierr.Unknown)
 		if bytes.Contains(got.Content, []byte("oh no")) {
-			t.Errorf("the client sees the panic's text: %s", got.Content)
+			t.Errorf("response of a handler that panicked = %s, want it without the panic's text", got.Content)
 		}
 
 		begin = true
@@ -163,14 +164,14 @@ func TestHandlerPanicEndsOnlyItsRequest(t *testing.T) {
 			_ = resp.Body.Close()
 		}
 		if err == nil {
-			t.Error("the client read a response that a panic cut short without getting an error")
+			t.Error("reading a response that a panic cut short succeeded, want an error")
 		}
 
 		f.Want(f.Do("GET", "/v2/", nil), 200, "")
 	})
 }
 
-func TestHealthAndReadinessEndpoints(t *testing.T) {
+func TestHealthAndReadinessEndpointsReflectNodeState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.Ready = func(push bool) error {
@@ -223,7 +224,7 @@ func TestMetricsReportRequestsAndNodeStats(t *testing.T) {
 			`pier_http_requests_total{method="other",route="root",status="405"} 1`,
 			`pier_http_requests_total{method="GET",route="other",status="404"} 1`,
 			`pier_http_request_duration_seconds_count{method="PUT",route="manifest"} 1`,
-			"pier_http_requests_in_flight 1", // the scrape itself
+			"pier_http_requests_in_flight 1", // The request for /metrics is itself in flight.
 			"pier_uploads_in_progress 3", "pier_blobs_missing 4", "pier_raft_term 5", `pier_raft_role{role="leader"} 1`,
 			"pier_raft_applied_index 6", "pier_replication_lag_seconds 7", "pier_disk_free_bytes 8", "pier_blobs_wanted 9",
 			"pier_blobs 10", "pier_followed_uploads 21", "pier_followed_uploads_bytes_total 22",
@@ -248,7 +249,7 @@ func TestMetricsReportRequestsAndNodeStats(t *testing.T) {
 
 		for _, word := range []string{"secret-name", "secret-path", "BREW", "UPPER"} {
 			if strings.Contains(got, word) {
-				t.Errorf("%s from a request became a label", word)
+				t.Errorf("the metrics contain the text %s from a request, want no labels that a client can choose", word)
 			}
 		}
 	})
@@ -276,7 +277,7 @@ func TestMetricsCountBytes(t *testing.T) {
 		})
 
 		before := counted("out")
-		// Each scrape also counts the previous one, so the test checks only a lower bound.
+		// The response to each scrape of /metrics adds to the sent bytes, so the test checks only a lower bound.
 		f.Do("GET", "/v2/a/blobs/"+d.String(), nil)
 		apitest.Eventually(t, func() error {
 			if n := counted("out") - before; n < 300000 {
@@ -292,7 +293,7 @@ func TestMetricsCountBytes(t *testing.T) {
 	})
 }
 
-func TestConfigValidate(t *testing.T) {
+func TestNewRejectsAnInvalidNodeID(t *testing.T) {
 	t.Parallel()
 	if _, err := api.New(api.Config{Node: httpauth.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
 		!strings.Contains(err.Error(), "node ID") {
@@ -300,8 +301,8 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-// Handlers propose commands only through a Session, because it checks them with the current permissions. Those of /v2
-// propose none: they call package images.
+// This test searches the source code for handlers that propose Raft commands directly. Handlers must use a Session,
+// which checks each command against the current permissions. The handlers of /v2 must call package images instead.
 func TestOnlySessionsPropose(t *testing.T) {
 	t.Parallel()
 
@@ -310,7 +311,8 @@ func TestOnlySessionsPropose(t *testing.T) {
 		t.Fatalf("source files = %v, %v, want at least one", files, err)
 	}
 
-	allowed := []string{"access/log.go", "access/admin_user_setting.go", "certs/acme.go"} // the last two answer no request
+	// These files may propose commands directly. The last two don't act on behalf of a request.
+	allowed := []string{"access/log.go", "access/admin_user_setting.go", "certs/acme.go"}
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {
@@ -328,7 +330,7 @@ func TestOnlySessionsPropose(t *testing.T) {
 	}
 }
 
-func TestLogsBehindAProxy(t *testing.T) {
+func TestLogsShowProxiedClientAndWarnOfInternalHosts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.WithAccess(t, 1, func(c *api.Config) {
@@ -344,7 +346,7 @@ func TestLogsBehindAProxy(t *testing.T) {
 			synctest.Wait()
 
 			if got, want := strings.Contains(log.String(), "url=http://"+host), host != "registry.lan"; got != want {
-				t.Errorf("a warning about the host %s = %t, want %t", host, got, want)
+				t.Errorf("the log warns about the forwarded host %s = %t, want %t", host, got, want)
 			}
 		}
 		if !strings.Contains(log.String(), "remote=192.0.2.1") {

@@ -14,7 +14,7 @@ const (
 	MaxHeader     = maxHeader
 	HeaderTimeout = headerTimeout
 
-	// Overflow is the size of the overflow pool of the listeners below.
+	// Overflow is the number of extra connections that the test listeners accept beyond their regular limit.
 	Overflow = 8
 )
 
@@ -23,8 +23,8 @@ func Limit(l net.Listener, connections int64, withTLS bool) net.Listener {
 	return newConnections(connections, Overflow, maxHeaders).listener(l, withTLS)
 }
 
-// LimitHeaders wraps l so that it has only the given number of header permits, and also returns the pool of those
-// permits.
+// LimitHeaders wraps l so that only the given number of connections may read a request header at once. It also returns
+// the pool that enforces this limit.
 func LimitHeaders(l net.Listener, headers int64) (net.Listener, *limits.Pool) {
 	s := newConnections(maxHeaders, Overflow, headers)
 	return s.listener(l, false), &s.headers
@@ -40,7 +40,8 @@ func (a *API) Scans() *limits.Pool { return &a.ui.Scans }
 
 func (a *API) Finds() *limits.Pool { return &a.ui.Finds }
 
-// NotFoundOnceAdmitted responds with status 404 as soon as the connection has a regular permit.
+// NotFoundOnceAdmitted returns a handler that waits until its connection is admitted within the regular connection
+// limit, and then responds with status 404.
 func NotFoundOnceAdmitted() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if awaitAdmission(r) == nil {

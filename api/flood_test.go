@@ -27,14 +27,15 @@ import (
 	"pier/test/kit/tier"
 )
 
-// stuckPulls sends n GET requests for path on separate connections, and doesn't read the answers.
-func stuckPulls(f *apitest.Fixture, address string, trust *tls.Config, source, path string, n int) {
+// startUnreadPulls sends n GET requests for path on separate connections, and doesn't read the answers.
+func startUnreadPulls(f *apitest.Fixture, address string, trust *tls.Config, source, path string, n int) {
 	f.Helper()
 	for range n {
 		conn, err := f.Net.Dial(f.Context(), address)
 		f.Must(conn, err)
 		f.Cleanup(func() { _ = conn.Close() })
-		f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10)) // enough for a refusal
+		// The small read buffer still has enough space for an error response.
+		f.Must(nil, conn.(*faultnet.Conn).SetReadBuffer(16<<10))
 		_, err = fmt.Fprintf(tls.Client(conn, trust), "GET %s HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: %s\r\n\r\n",
 			path, source)
 		f.Must(nil, err)
@@ -58,7 +59,7 @@ func TestStalledPullsDontBlockOtherClients(t *testing.T) {
 		path := bigManifest(f, oci.MaxManifest)
 		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		for i := range 40 {
-			stuckPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, tier.Pick(2, 10))
+			startUnreadPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, tier.Pick(2, 10))
 		}
 		f.AwaitBusy(64)
 		for i := range tier.Pick(2, 20) {
@@ -75,7 +76,7 @@ func TestUnreadManifestsAreBounded(t *testing.T) {
 		path := bigManifest(f, oci.MaxManifest)
 		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		before := apitest.Heap()
-		stuckPulls(f, address, trust, "192.0.2.1", path, 400)
+		startUnreadPulls(f, address, trust, "192.0.2.1", path, 400)
 		f.AwaitBusy(400)
 		f.Want(f.Do("GET", path, nil, "X-Forwarded-For: 198.51.100.1"), 200, "")
 		if grown := apitest.Heap() - before; grown > 300<<20 {
@@ -84,12 +85,13 @@ func TestUnreadManifestsAreBounded(t *testing.T) {
 	})
 }
 
-// Pages and long lists that a client doesn't read take a limited amount of memory. The rest of its requests is refused.
+// A client requests many web pages and long lists, and never reads the responses. The node must limit the memory for
+// these responses by refusing the excess requests.
 func TestUnreadAnswersAreBounded(t *testing.T) {
 	for path, n := range map[string]int{"/a:big": 60, "/api/v1/tags?repository=a": 400} {
 		bubble.Serial(t, func(t *testing.T) {
 			f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
-			quotes := strings.Repeat("'", 1<<19) // each takes five bytes in HTML
+			quotes := strings.Repeat("'", 1<<19) // Each quote takes five bytes when it is escaped in HTML.
 			f.PushConfigured("a", "big", "application/vnd.oci.image.config.v1+json",
 				`{"os":"linux","config":{"User":"`+quotes+`"}}`, "x")
 
@@ -104,8 +106,9 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 
 			address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 			before := apitest.Heap()
-			stuckPulls(f, address, trust, "", path, n)
-			time.Sleep(15 * time.Second) // longer than an answer waits for memory
+			startUnreadPulls(f, address, trust, "", path, n)
+			// Wait until the responses that are queued for memory have timed out.
+			time.Sleep(15 * time.Second)
 
 			now, grown := f.BusyRequests(), apitest.Heap()-before
 			if now == 0 || now > n/2 || grown > 100<<20 {
@@ -116,7 +119,8 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 	}
 }
 
-// A gzip compressor takes a megabyte, so the node must release it without waiting for the client to read the response.
+// Clients request compressed responses and don't read them. The heap must stay small: a gzip compressor takes a
+// megabyte, so the node must release it without waiting for the client.
 func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
@@ -131,7 +135,8 @@ func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
 			}
 			short, long := strings.Repeat(get("/healthz"), i%30),
 				strings.Repeat(get([]string{"/-/assets/pier.css", "/metrics"}[i%2]), 100)
-			_, err := io.WriteString(conn, short+long) // some connections are stuck within an answer, others after it
+			// Some connections stall in the middle of a response, and others after a complete one.
+			_, err := io.WriteString(conn, short+long)
 			f.Must(nil, err)
 			_, err = conn.Read(make([]byte, 1))
 			f.Must(nil, err)
@@ -144,7 +149,7 @@ func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
 	})
 }
 
-// Header fields with the same name count separately, because each of them takes memory.
+// Header fields with the same name count separately toward the limit on fields, because each of them takes memory.
 func TestRepeatedHeaderFieldsAreLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -163,7 +168,7 @@ func TestRepeatedHeaderFieldsAreLimited(t *testing.T) {
 }
 
 // Requests with thousands of header fields are refused at once, because they would take much memory while they wait.
-func TestManyHeaderFields(t *testing.T) {
+func TestRequestsWithTooManyHeaderFieldsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		fields := make([]string, request.MaxValues+1)
@@ -213,7 +218,7 @@ func TestLogLinesAreShort(t *testing.T) {
 			}
 			for _, path := range []string{"/healthz", "/readyz", "/metrics"} {
 				if strings.Contains(line, path) {
-					t.Errorf("a health check is logged: %s", line)
+					t.Errorf("the log has the line %s, want no lines for successful health checks", line)
 				}
 			}
 		}
@@ -254,8 +259,8 @@ func TestLogHintsAtUntrustedProxy(t *testing.T) {
 		}
 		const forwarded = "X-Forwarded-For: 192.0.2.1"
 
-		guess(1, forwarded) // one failure isn't delayed yet
-		guess(12)           // without a proxy
+		guess(1, forwarded) // A single failed login isn't rate-limited yet.
+		guess(12)           // These failed logins don't come through a proxy.
 		if strings.Contains(log.String(), "trusted-proxies") {
 			t.Errorf("the trusted-proxies hint was logged although no proxied client was rate-limited: %s", log.String())
 		}
@@ -267,8 +272,9 @@ func TestLogHintsAtUntrustedProxy(t *testing.T) {
 	})
 }
 
-// docker login doesn't show why a login without HTTPS is refused, so the log does.
-func TestProxyHintForLogins(t *testing.T) {
+// When a node refuses a login without HTTPS, it logs a hint about the trusted-proxies setting, because docker login
+// doesn't show the reason to the user.
+func TestRefusedPlaintextLoginLogsAProxyHint(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.WithAccess(t, 1, func(c *api.Config) {
@@ -296,7 +302,7 @@ func TestPushesWaitingForReplicasAreEvicted(t *testing.T) {
 		f.PushBlob(n, "a", config)
 
 		f.Nodes[1].Down()
-		slowPeer(f, f.Nodes[1].ID)
+		replaceWithHangingPeer(f, f.Nodes[1].ID)
 
 		m := apitest.Image("", config)
 		push := fmt.Sprintf("PUT /v2/a/manifests/t HTTP/1.1\r\nHost: x\r\n%s\r\nContent-Length: %d\r\n\r\n%s",
@@ -336,14 +342,14 @@ func TestPushesWaitingForReplicasAreEvicted(t *testing.T) {
 			_, err := io.WriteString(conn, next[early:])
 			f.Must(nil, err)
 			if read(); <-ended != 200 {
-				t.Error("the next request on the connection failed")
+				t.Error("the next request on the evicted push's connection failed, want status 200")
 			}
 		}
 	})
 }
 
-// slowPeer replaces a node with one that never finishes replicating a blob.
-func slowPeer(f *apitest.Fixture, id model.NodeID) {
+// replaceWithHangingPeer replaces a node with one that never finishes replicating a blob.
+func replaceWithHangingPeer(f *apitest.Fixture, id model.NodeID) {
 	f.Helper()
 	growing := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, "growing\n")

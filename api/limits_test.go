@@ -49,8 +49,8 @@ func TestSlowClientsDontBlockOthers(t *testing.T) {
 	})
 }
 
-// slowFleet is a node and its clients, which download a blob at the documented minimum speed. The node allows 24
-// connections, and 6 more may wait. One client may use 16 connections for transfers.
+// slowFleet is a node with a group of clients that download a blob at the documented minimum speed. The node allows 24
+// connections, and queues 6 more. One client may use 16 connections for transfers.
 type slowFleet struct {
 	sync.WaitGroup
 	server  *apitest.Node
@@ -81,7 +81,7 @@ func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFlee
 				_, err = io.CopyN(io.Discard, resp.Body, speed)
 			}
 			if err != nil {
-				f.Errorf("a slow download failed: %v", err)
+				f.Errorf("a slow download failed: %v, want it to finish", err)
 			}
 		})
 	}
@@ -89,15 +89,16 @@ func newSlowFleet(f *apitest.Fixture, clients int, each time.Duration) *slowFlee
 	return fleet
 }
 
-// fewFiles lowers the node's limit of open files, and with it the number of connections.
-func fewFiles(c *api.Config) { c.Resources.Files = 64 }
+// lowerFileLimit lowers the node's limit of open files, and with it the number of connections.
+func lowerFileLimit(c *api.Config) { c.Resources.Files = 64 }
 
-// Slow downloads fill the pool. All of them succeed, including those that had to wait for a slot or a connection.
+// Slow downloads take all of the node's transfer slots. All of them must succeed, including those that had to wait for
+// a slot or a connection.
 func TestSlowDownloadsAreNotEnded(t *testing.T) {
 	for clients, each := range map[int]time.Duration{24: 6 * time.Minute, 100: 50 * time.Second} {
 		t.Run(fmt.Sprint(clients, " clients"), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				fleet := newSlowFleet(apitest.New(t, 1, fewFiles), clients, each)
+				fleet := newSlowFleet(apitest.New(t, 1, lowerFileLimit), clients, each)
 				fleet.Wait()
 				if n := fleet.refused.Load(); n > 0 {
 					t.Errorf("%d clients were refused, want none", n)
@@ -110,7 +111,7 @@ func TestSlowDownloadsAreNotEnded(t *testing.T) {
 // If long transfers hold all connections, a transfer that is still waiting is refused so that a new client can connect.
 func TestWaitingTransfersMakeRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := apitest.New(t, 1, fewFiles)
+		f := apitest.New(t, 1, lowerFileLimit)
 		fleet := newSlowFleet(f, 24, 3*time.Minute)
 		time.Sleep(time.Minute + time.Second)
 		for range 3 {
@@ -146,7 +147,7 @@ func TestRequestLimitAppliesPerAccount(t *testing.T) {
 
 // Requests beyond MaxInFlight wait in a queue. When it is full, they get a 429 with Retry-After. /healthz always
 // answers.
-func TestInFlightLimit(t *testing.T) {
+func TestRequestsBeyondTheInFlightLimitAreQueuedOrRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.MaxInFlight = 1 })
 		requests := f.Nodes[0].API.Requests()
@@ -179,7 +180,8 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 
 		busy := f.Dial(crowded,
 			"PATCH "+f.Begin(f.Nodes[0], "a", "")+" HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 2\r\n\r\n1")
-		apitest.Eventually(t, func() error { // the request must have begun
+		// Wait until the node has started to handle the request.
+		apitest.Eventually(t, func() error {
 			if n := f.BusyRequests(); n != 1 {
 				return fmt.Errorf("%d requests are in flight, want 1", n)
 			}
@@ -204,7 +206,7 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 		_, err := io.WriteString(busy, "2")
 		f.Must(nil, err)
 		if got := apitest.ReadAll(t, busy); !strings.HasPrefix(got, "HTTP/1.1 202 ") {
-			t.Errorf("the upload got %q, want 202", got)
+			t.Errorf("response to the upload that was running at the connection limit = %q, want 202", got)
 		}
 	})
 }
@@ -219,7 +221,7 @@ func TestSlowHeaderTimesOut(t *testing.T) {
 				return
 			}
 		}
-		t.Error("the connection is still open after the header timeout")
+		t.Error("the connection is still open after the header timeout, want it closed")
 	})
 }
 
@@ -260,7 +262,7 @@ func TestSlowBodyTimesOut(t *testing.T) {
 	})
 }
 
-// A body that arrives fast enough has no time limit as a whole.
+// A request body may take any total time, as long as its bytes keep arriving fast enough.
 func TestSteadyBodyHasNoOverallTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -297,11 +299,11 @@ func TestStalledDownloadIsClosed(t *testing.T) {
 	})
 }
 
-func TestHeaderLimits(t *testing.T) {
+func TestServerLimitsHeaderSizeAndTime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		conn := f.Dial(f.Nodes[0], "")
-		// The server may answer and close before all of it is sent.
+		// Write errors are ignored, because the server may respond and disconnect before the whole header is sent.
 		_, _ = io.WriteString(conn, "GET /v2/ HTTP/1.1\r\nHost: x\r\nX-Large: "+strings.Repeat("x", 1<<20)+"\r\n\r\n")
 		if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 431 ") {
 			t.Errorf("response to a header of 1 MB: %.200s, want 431", got)
@@ -346,7 +348,7 @@ func TestStalledUploadsDontBlockOtherRequests(t *testing.T) {
 		}
 		for _, conn := range conns {
 			if got := apitest.ReadAll(t, conn); !strings.HasPrefix(got, "HTTP/1.1 201 ") {
-				t.Fatalf("a push ended with %s, want 201", got)
+				t.Fatalf("response to a stalled push that was then completed = %s, want 201", got)
 			}
 		}
 
@@ -430,7 +432,8 @@ func TestClientDisconnectsLeakNothing(t *testing.T) {
 			got := f.DoOn(f.Nodes[i], "GET", "/metrics", nil)
 			for line := range strings.Lines(string(got.Content)) {
 				if strings.Contains(line, `status="5`) {
-					t.Errorf("a disconnected client caused a 5xx answer: %s\n%s", line, log.String())
+					t.Errorf("after clients disconnected, the metrics have the line %s, want no 5xx responses; log:\n%s",
+						line, log.String())
 				}
 			}
 		}
@@ -441,7 +444,8 @@ func TestClientDisconnectsLeakNothing(t *testing.T) {
 	})
 }
 
-// Search pages, which read all names, share a limited pool. Other pages still work while that pool is full.
+// Search pages read all names, so only a limited number of them may run at once. Other pages must still work while that
+// limit is reached.
 func TestSearchesDontBlockOtherPages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

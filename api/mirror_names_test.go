@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestEachFormOfAMirroredName(t *testing.T) {
+func TestMirrorServesEveryFormOfARepositoryName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root", "admin:**")
@@ -59,7 +59,8 @@ func TestEachFormOfAMirroredName(t *testing.T) {
 		f.Want(f.DoOn(hub, "GET", "/", nil), 404, apierr.Unsupported)
 		f.Want(f.DoOn(hub, "GET", "/api/v1/upstreams", nil, f.As("root")), 404, apierr.Unsupported)
 
-		// If a repository's name looks like a mirror's path, its page has another address.
+		// A repository whose name looks like a mirror's API path, such as example.org/v2, has its web page at a different
+		// URL.
 		f.PushImage(node, "example.org/v2", "1", "")
 		f.See(node, "/?q=example.org", 200, "", `href="/-/r/example.org/v2"`)
 	})

@@ -9,8 +9,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Ollama needs a whole URL for an upload, and a Location for a blob. Other clients get paths, which work behind any
-// proxy.
+// Ollama gets an absolute URL for an upload, and a Location header with a blob, because it needs both. Other clients
+// get relative paths, which work behind any proxy.
 func TestUploadAndBlobLocationsSuitOllama(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
@@ -54,7 +54,7 @@ func TestCORSAllowsOnlyListedOrigins(t *testing.T) {
 		challenge := f.Do("GET", "/v2/", nil, listed, site)
 		f.WantHeader(challenge, allowed)
 		if !strings.Contains(challenge.Header.Get("Access-Control-Expose-Headers"), "WWW-Authenticate") {
-			t.Errorf("a script can't read the challenge: %v", challenge.Header)
+			t.Errorf("CORS response headers = %v, want WWW-Authenticate in Access-Control-Expose-Headers", challenge.Header)
 		}
 		f.WantHeader(f.Want(f.Do("GET", "/token", nil, listed, site, f.As("root")), 200, ""), allowed)
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil, listed, site, f.As("root")), 202, "")
@@ -67,7 +67,7 @@ func TestCORSAllowsOnlyListedOrigins(t *testing.T) {
 	})
 }
 
-// The origin * doesn't let a page use the password that the browser remembers.
+// Allowing the CORS origin * must not let other sites send requests with the password that the browser has stored.
 func TestWildcardCORSOriginAllowsNoCredentials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.CORSOrigins = []string{"*"} })

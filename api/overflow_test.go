@@ -19,9 +19,9 @@ import (
 // second, and never reads.
 type hog struct{ name, first, again string }
 
-func TestNoClientStarvesTheProbes(t *testing.T) {
+func TestHealthProbesSucceedWhileClientsHogConnections(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := apitest.New(t, 1, fewFiles)
+		f := apitest.New(t, 1, lowerFileLimit)
 		node := f.Nodes[0]
 		blob := f.PushBlob(node, "a", apitest.RandomBytes(256<<10))
 
@@ -44,12 +44,14 @@ func TestNoClientStarvesTheProbes(t *testing.T) {
 			for _, h := range hogs {
 				for _, addresses := range []int{1, 100} {
 					if addresses > 1 && port != "metrics" {
-						continue // On the ports for pulls, clients from many addresses are legitimate and stay queued.
+						// Skip this case: on the ports that serve pulls, clients from many addresses are legitimate and stay queued.
+						continue
 					}
 
 					server, listener := open(node.API, f.Listen())
 					if got := h.probeDuring(f, f.Serve(server, listener), addresses); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
-						t.Errorf("%s port, %s, %d addresses: the probe got %q, want 200", port, h.name, addresses, got)
+						t.Errorf("health probe on the %s port during the attack %q from %d addresses = %q, want 200",
+							port, h.name, addresses, got)
 					}
 					f.Must(nil, server.Close())
 				}
@@ -58,8 +60,8 @@ func TestNoClientStarvesTheProbes(t *testing.T) {
 	})
 }
 
-// probeDuring opens about twice as many connections as the server allows. It returns the response that a probe in the
-// middle of the waiting connections gets before its timeout.
+// probeDuring opens about twice as many hogging connections as the server allows, and sends a health probe while they
+// are queued. It returns the probe's response, which is empty after a timeout.
 func (h hog) probeDuring(f *apitest.Fixture, server *apitest.Node, addresses int) string {
 	var conns []net.Conn
 	flood := func(count int) {

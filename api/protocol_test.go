@@ -16,7 +16,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Requests in unusual forms that HTTP allows work.
+// The node serves requests that have an unusual form but are valid HTTP.
 func TestUnusualButValidHTTPRequestsWork(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -105,7 +105,7 @@ func TestMalformedPathsAreNormalized(t *testing.T) {
 	})
 }
 
-// spyListener counts the bytes that its connections get from files.
+// spyListener counts the bytes that its connections send directly from files, as sendfile does.
 type spyListener struct {
 	net.Listener
 	files atomic.Int64 // bytes
@@ -124,7 +124,7 @@ type spyConn struct {
 	files *atomic.Int64
 }
 
-// ReadFrom is the method in which package net uses sendfile.
+// ReadFrom counts the bytes that come from a file. Package net uses sendfile in this method.
 func (c *spyConn) ReadFrom(src io.Reader) (int64, error) {
 	n, err := c.TCPConn.ReadFrom(src)
 	for l, ok := src.(*io.LimitedReader); ok; l, ok = src.(*io.LimitedReader) {
@@ -138,10 +138,11 @@ func (c *spyConn) ReadFrom(src io.Reader) (int64, error) {
 
 // A blob reaches the connection as a file in spite of all wrappers, so that sendfile is used. Only real sockets have
 // sendfile, so this test runs on the real clock.
-func TestBlobsLeaveBySendfile(t *testing.T) {
+func TestBlobsAreSentWithSendfile(t *testing.T) {
 	t.Parallel()
 
-	const first = 512 // net/http copies these together with the header
+	// net/http copies this many bytes of the body together with the header, without sendfile.
+	const first = 512
 	f := apitest.New(t, 1, nil)
 	content := apitest.RandomBytes(3 << 20)
 	path := "/v2/a/blobs/" + f.PushBlob(f.Nodes[0], "a", content).String()
@@ -155,7 +156,8 @@ func TestBlobsLeaveBySendfile(t *testing.T) {
 	for _, header := range []string{"Range: bytes=0-", "Range: bytes=1000-2000999"} {
 		lis.files.Store(0)
 		got := f.Want(f.DoOn(spied, "GET", path, nil, header), 206, "")
-		apitest.Eventually(t, func() error { // the client has the last bytes before they are counted
+		// Poll the counter, because the client receives the last bytes before the listener counts them.
+		apitest.Eventually(t, func() error {
 			if n := lis.files.Load(); n != got.ContentLength-first {
 				return fmt.Errorf("%d of %d bytes were sent from the file, want all but the first 512", n, got.ContentLength)
 			}

@@ -24,7 +24,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// connections is the limit of the servers in these tests.
+// connections is the maximum number of connections that the servers in these tests allow.
 const connections = 2048
 
 // serveTLS runs a server with TLS until the test ends.
@@ -68,9 +68,9 @@ func dialTLS(f *apitest.Fixture, address string, cfg *tls.Config) (*tls.Conn, er
 // halfHello returns the beginning of a TLS handshake.
 func halfHello() string { return "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03half" }
 
-// Five thousand connections stop in the middle of a TLS handshake. Their cost is bounded, existing connections stay,
-// and new clients are served.
-func TestHalfOpenHandshakes(t *testing.T) {
+// Five thousand connections stall in the middle of a TLS handshake. The server must limit the memory that they take,
+// keep its established connections, and serve new clients.
+func TestHalfOpenHandshakesDontBlockOtherClients(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
@@ -109,7 +109,7 @@ func TestHalfOpenHandshakes(t *testing.T) {
 		}
 
 		if slices.Sort(waits); waits[len(waits)-1] > 11*time.Second || waits[len(waits)-2] > time.Second {
-			t.Errorf("new clients waited for %v; only one may wait for a whole handshake", waits)
+			t.Errorf("new clients waited for %v, want at most 11s for the slowest and 1s for the others", waits)
 		}
 		ask(first)
 
@@ -191,7 +191,7 @@ func (c countingConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A handshake that takes too long is cut off, even if there are only a few.
+// The server closes a connection whose TLS handshake takes too long, even if it is far from its connection limit.
 func TestStalledHandshakesTimeOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -251,9 +251,9 @@ func TestOldTLSVersionsAreRefused(t *testing.T) {
 	})
 }
 
-// A client can ask for an answer that needs no body, and never send the rest of its request. Its connections count as
-// idle.
-func TestMissingBodiesAreBounded(t *testing.T) {
+// Clients announce a request body that the handler doesn't need, and never send it. The server must treat these
+// connections as idle, and close them when it reaches the connection limit.
+func TestConnectionsWithUnsentBodiesAreEvicted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)
 		lis := f.Listen()
@@ -287,8 +287,8 @@ func TestMissingBodiesAreBounded(t *testing.T) {
 	})
 }
 
-// A body's chunks may exceed the limit on the bytes that TLS buffers before it passes data to HTTP.
-func TestLargeChunksOverTLS(t *testing.T) {
+// An upload over TLS succeeds even if a chunk of its body is larger than the limit on the bytes that TLS may buffer.
+func TestLargeChunksAreAcceptedOverTLS(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
@@ -308,7 +308,8 @@ func TestLargeChunksOverTLS(t *testing.T) {
 	})
 }
 
-// When all connections are in their handshake, further clients wait, and none is closed. One address may have them all.
+// Connections that are still in their handshake aren't evicted as idle, even if they all come from one address. At the
+// connection limit, further clients wait instead.
 func TestHandshakesAreNotIdle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)
@@ -328,8 +329,9 @@ func TestHandshakesAreNotIdle(t *testing.T) {
 	})
 }
 
-// One address stalls on every connection, and has ten times as many in the kernel's accept queue. It delays other
-// clients by one handshake timeout at first. After that, its connections are dropped quickly.
+// An attacker at one address stalls all of the server's connections, and has ten times as many in the kernel's accept
+// queue. Other clients may be delayed once, by one handshake timeout. After that, the server must drop the attacker's
+// connections quickly.
 func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 	for name, sent := range map[string]string{
 		"nothing": "", "one byte": "G", "no body": "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n",
@@ -348,12 +350,13 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 					conn, err := f.Net.From("127.0.1.1").Dial(t.Context(), crowded.Address())
 					f.Must(conn, err)
 					f.Must(io.WriteString(conn, "GET / HTTP/1.1\r\n"))
-					time.Sleep(limit - time.Second) // The other address still gets the normal timeout.
+					// A client that isn't at the attacker's address still gets the normal timeout.
+					time.Sleep(limit - time.Second)
 					f.Must(io.WriteString(conn, "Host: x\r\n\r\n"))
 					f.Must(http.ReadResponse(bufio.NewReader(conn), nil))
 
 					if took := time.Since(began); took > limit {
-						t.Errorf("another address waited for %v, want at most %v", took, limit)
+						t.Errorf("a client at a different address than the attacker waited for %v, want at most %v", took, limit)
 					}
 					f.Must(nil, conn.Close())
 				}
@@ -362,8 +365,8 @@ func TestStallingAddressDoesNotLockOthersOut(t *testing.T) {
 	}
 }
 
-// A connection holds no header permit until its next request begins, however much it has sent before. That request may
-// have arrived together with the previous one.
+// The server limits how many connections may read a request header at once. A keep-alive connection counts toward that
+// limit only when its next request begins, which may arrive together with the previous request.
 func TestIdleConnectionsHoldNoHeaderPermit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)

@@ -49,8 +49,8 @@ func (v *discardWriter) ReadFrom(src io.Reader) (int64, error) {
 	return n, nil
 }
 
-// BenchmarkPull measures a pull of 4 KiB without the connection: from an open registry, and with a token from one with
-// 10,000 grants.
+// BenchmarkPull measures the handler's time for a pull of 4 KiB, without a network connection. It pulls from a registry
+// without authentication, and with a token from a registry with 10,000 grants.
 func BenchmarkPull(b *testing.B) {
 	const path = "team5/a/b/app-7"
 	content := apitest.RandomBytes(4 << 10)
@@ -98,8 +98,8 @@ func addRobots(f *apitest.Fixture, robots, grants int) {
 	}
 }
 
-// BenchmarkPage measures pages without the connection: the newest 50 tags of a repository, each with three platforms,
-// and a search among a million tags of 1,000 repositories that finds nothing.
+// BenchmarkPage measures the rendering of two web pages, without a network connection. One lists the newest 50 tags of
+// a repository, each with three platforms. The other searches a million tags in 1,000 repositories and finds nothing.
 func BenchmarkPage(b *testing.B) {
 	f := apitest.WithPages(b, 1, nil)
 	n := f.Nodes[0]
@@ -159,7 +159,8 @@ func addMillionTags(f *apitest.Fixture, n *apitest.Node, config []byte) {
 			commands = append(commands, put)
 		}
 
-		var logs []*raft.Log // one transaction is faster than one for each command
+		// Apply the commands as a batch, because one transaction is faster than one for each command.
+		var logs []*raft.Log
 		for _, c := range commands {
 			data, err := fsm.Encode(fsm.CommandID{}, c)
 			f.Must(data, err)
@@ -169,8 +170,8 @@ func addMillionTags(f *apitest.Fixture, n *apitest.Node, config []byte) {
 	}
 }
 
-// BenchmarkSignedPull measures the pull of a manifest by its tag over a connection, by a caller that may only pull:
-// without a policy, and with one that demands the signature that the image has in one of the two formats.
+// BenchmarkSignedPull measures what a signature policy adds to pulling a manifest by tag over a real connection. The
+// caller may only pull. The benchmark runs without a policy, and with a policy for each of the two signature formats.
 func BenchmarkSignedPull(b *testing.B) {
 	for _, name := range []string{"no-policy", "bundle", "tag"} {
 		b.Run(name, func(b *testing.B) {
@@ -189,7 +190,8 @@ func BenchmarkSignedPull(b *testing.B) {
 			f.User("root")
 			f.User("puller", "pull:prod/**")
 
-			server := httptest.NewServer(f.Nodes[0].API.Handler()) // the fixture's network has a delay
+			// Use a real server, because the fixture's simulated network adds latency.
+			server := httptest.NewServer(f.Nodes[0].API.Handler())
 			defer server.Close()
 			r, err := http.NewRequestWithContext(b.Context(), "GET", server.URL+"/v2/prod/app/manifests/1", nil)
 			f.Must(r, err)

@@ -13,7 +13,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// withPaymentsTeam starts a registry in which olga owns payments/**, and bob is in a group that she doesn't know.
+// withPaymentsTeam starts a registry in which olga owns payments/**, and bob is in a group that must stay hidden from
+// her.
 func withPaymentsTeam(t *testing.T) *apitest.Fixture {
 	f := apitest.WithAccess(t, 1, nil)
 	for _, repo := range []string{"payments/api", "merger/plans"} {
@@ -29,14 +30,15 @@ func withPaymentsTeam(t *testing.T) *apitest.Fixture {
 	return f
 }
 
-// askAccess asks a question of the form "SUBJECT PERMISSION REPOSITORY" with the given Authorization header.
+// askAccess asks the API to explain an access decision, and returns the response. The question has the form "SUBJECT
+// PERMISSION REPOSITORY", and credentials is the Authorization header.
 func askAccess(f *apitest.Fixture, credentials, question string) apitest.Answer {
 	words := strings.Fields(question)
 	query := url.Values{"subject": {words[0]}, "right": {words[1]}, "repository": {words[2]}}
 	return f.Do("GET", "/api/v1/access/explain?"+query.Encode(), nil, credentials)
 }
 
-func TestExplainRevealsNothingOutside(t *testing.T) {
+func TestExplainHidesGrantsOutsideTheCallersNamespace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withPaymentsTeam(t)
 		f.Grant("group:merger", "pull:**")
@@ -52,7 +54,7 @@ func TestExplainRevealsNothingOutside(t *testing.T) {
 			t.Errorf("closest grant shown to bob = %+v, want that of his own group, group:merger", got.NearMiss)
 		}
 		if got := explain("root", "bob push payments/api"); got.Suggestion != "group:merger" {
-			t.Errorf("the administrator isn't told about the misspelled group: %+v", got)
+			t.Errorf("the administrator's explanation of bob's push = %+v, want the suggestion group:merger", got)
 		}
 
 		f.Want(askAccess(f, f.As("bob"), "olga pull merger/plans"), 403, apierr.Denied)
@@ -61,14 +63,14 @@ func TestExplainRevealsNothingOutside(t *testing.T) {
 		}
 
 		if got := explain("olga", "group:mergre push payments/api"); got.Grant == nil {
-			t.Errorf("the owner doesn't see a grant in her namespace: %+v", got)
+			t.Errorf("the owner's explanation of a push in her namespace = %+v, want it to show the grant", got)
 		}
 		got := explain("olga", "bob pull payments/api")
 		if !got.Allowed || got.Grant != nil || strings.Contains(got.Reason, "merger") {
 			t.Errorf("the owner's explanation of a grant outside her namespace = %+v, want it allowed without details", got)
 		}
 		if got := explain("olga", "bob push payments/api"); got != explain("olga", "bobb push payments/api") {
-			t.Errorf("the denial for an existing user differs from that for an unknown one: %+v", got)
+			t.Errorf("explanation of the denial for an existing user = %+v, want the same as for an unknown user", got)
 		}
 	})
 }
@@ -140,7 +142,7 @@ func TestOwnerGrantWarnsOfWiderGrants(t *testing.T) {
 	})
 }
 
-func TestRobotOfNamespaceKnowsItsLimits(t *testing.T) {
+func TestWhoAmIAndExplainShowARobotsNamespace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withPaymentsTeam(t)
 		f.Grant("authenticated", "push:sandbox/**")

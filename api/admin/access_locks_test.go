@@ -8,7 +8,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestOnlyAdministratorsUndoTheirLocks(t *testing.T) {
+func TestOwnersCantEnableRobotsThatAnAdministratorDisabled(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		f.addRobot("pay", "pay-ci")
@@ -17,7 +17,8 @@ func TestOnlyAdministratorsUndoTheirLocks(t *testing.T) {
 			f.post(status, user, client.ChangePrincipal.Path, client.PrincipalChange{Name: "pay-ci", Disabled: &disabled})
 		}
 
-		// During an upgrade, disabling works as in version 0.3.0.
+		// Until the upgrade is finalized, an owner can enable a robot that an administrator has disabled, as in version
+		// 0.3.0.
 		setDisabled(200, "root", true)
 		setDisabled(200, "alice", false)
 		f.Propose(fsm.Finalize{To: fsm.Level})

@@ -38,7 +38,8 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 			}
 		}
 
-		try(403, apierr.Denied) // an open registry doesn't allow these calls
+		// A registry without access control refuses the calls that manage providers.
+		try(403, apierr.Denied)
 
 		f.User("root")
 		f.User("alice", "admin:team/**")
@@ -52,7 +53,8 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 			apierr.Invalid)
 
 		large := f.DeadProvider()
-		for i := range 1000 { // as many groups as may be mapped
+		// Add the maximum number of group mappings.
+		for i := range 1000 {
 			large.LDAP.Groups.Map[fmt.Sprintf("cn=team-%d,ou=%s,dc=example,dc=org", i, strings.Repeat("unit", 40))] = "dev"
 		}
 		delete(large.LDAP.Groups.Map, "cn=devs,dc=x")
@@ -82,7 +84,8 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 200, "")
 		f.Want(f.Admin("/access/provider/remove", client.NameRequest{Name: "corp"}), 404, apierr.NameUnknown)
 
-		apitest.Eventually(t, func() error { // the log is written a little later
+		// Poll the audit log, because it is written asynchronously.
+		apitest.Eventually(t, func() error {
 			got := f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("root")), 200, "")
 			if !strings.Contains(string(got.Content), `"target":"corp ldap url=`) ||
 				!strings.Contains(string(got.Content), `"target":"corp user=alice"`) {
@@ -94,14 +97,14 @@ func TestProvidersAreSetByAdministrators(t *testing.T) {
 
 		for _, text := range said {
 			if strings.Contains(text, apitest.BindSecret) || strings.Contains(text, "alice's own") {
-				t.Errorf("a response reveals a password: %s", text)
+				t.Errorf("response = %s, want it without the bind password and alice's password", text)
 			}
 		}
 	})
 }
 
 // An external user's record has no password, and its name must be the one that the provider returns at login.
-func TestRecordsOfExternalUsers(t *testing.T) {
+func TestExternalUserRecordsHaveNoPasswordAndUseTheProvidersName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -141,7 +144,7 @@ func TestRecordsOfExternalUsers(t *testing.T) {
 	})
 }
 
-// While a provider doesn't answer, its users get a 503 and all others continue.
+// While a provider is unreachable, its users get a 503, and all other users can still log in.
 func TestUnreachableProviderAffectsOnlyItsUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
@@ -212,7 +215,7 @@ func TestProviderAndAccountChangesRevokeExternalTokens(t *testing.T) {
 			f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/a/tags/list", nil, "Authorization: Bearer "+token.Text), 404,
 				apierr.NameUnknown)
 			f.Want(f.DoOn(f.Nodes[1], "GET", "/v2/b/tags/list", nil, "Authorization: Bearer "+token.Text), 403, apierr.Denied)
-			// the provider must confirm the user, but doesn't answer
+			// Refreshing the token gets a 503, because the provider has to confirm the user and is unreachable.
 			f.Want(f.PostToken(f.Nodes[1], form), 503, apierr.Unavailable)
 
 			change(f)

@@ -92,7 +92,7 @@ func TestRobotSecretsRotate(t *testing.T) {
 }
 
 // A push in progress survives the rotation of its robot's secret, unless the rotation has no grace period.
-func TestRotationDuringAPush(t *testing.T) {
+func TestTokensSurviveSecretRotationOnlyWithAGracePeriod(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -106,7 +106,8 @@ func TestRotationDuringAPush(t *testing.T) {
 		}{{"1h", 200}, {"", 401}} {
 			f.Want(f.Admin("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: c.grace}), 200, "")
 			if got := f.Do("GET", "/v2/", nil, "Authorization: Bearer "+token); got.StatusCode != c.want {
-				t.Errorf("after a rotation with the grace period %q: %s, want %d", c.grace, got.Status, c.want)
+				t.Errorf("status for an earlier token after a secret rotation with the grace period %q = %s, want %d",
+					c.grace, got.Status, c.want)
 			}
 		}
 	})

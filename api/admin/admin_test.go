@@ -41,7 +41,8 @@ func TestEachCallHasAHandler(t *testing.T) {
 	}
 
 	for path := range handlers {
-		t.Errorf("found no declaration in package client that begins with Path: %q", path)
+		t.Errorf("the path %q has a handler but no Call in package client, want a declaration that begins with this Path",
+			path)
 	}
 }
 

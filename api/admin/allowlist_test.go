@@ -11,8 +11,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// allowed returns an allowlist entry for a vulnerability ID.
-func allowed(id, pattern, expires string) client.AllowlistEntry {
+// allowlistEntry returns an allowlist entry for a vulnerability ID.
+func allowlistEntry(id, pattern, expires string) client.AllowlistEntry {
 	key := client.AllowlistKey{ID: id, Pattern: pattern}
 	return client.AllowlistEntry{AllowlistKey: key, Reason: "unused", Expires: expires}
 }
@@ -28,14 +28,14 @@ func TestOwnersManageTheirAllowlist(t *testing.T) {
 			}
 		}
 
-		f.post(200, "root", add, allowed("CVE-1", "pay/**", "1d"))
-		f.post(200, "alice", add, allowed("CVE-1", "pay/**", "1d"))
-		f.post(200, "bob", add, allowed("CVE-2", "shop/**", "1d"))
-		f.post(403, "alice", add, allowed("CVE-1", "**", "1d"))
-		f.post(400, "alice", add, allowed("CVE-*", "pay/**", "1d"))
-		f.post(400, "alice", add, allowed("CVE-1", "pay/*", "1d"))
-		f.post(400, "alice", add, allowed("CVE-1", "pay/**", "1999-01-01"))
-		f.sees("alice", client.ListAllowlist.Path, `"by":"root"`, "CVE-2")
+		f.post(200, "root", add, allowlistEntry("CVE-1", "pay/**", "1d"))
+		f.post(200, "alice", add, allowlistEntry("CVE-1", "pay/**", "1d"))
+		f.post(200, "bob", add, allowlistEntry("CVE-2", "shop/**", "1d"))
+		f.post(403, "alice", add, allowlistEntry("CVE-1", "**", "1d"))
+		f.post(400, "alice", add, allowlistEntry("CVE-*", "pay/**", "1d"))
+		f.post(400, "alice", add, allowlistEntry("CVE-1", "pay/*", "1d"))
+		f.post(400, "alice", add, allowlistEntry("CVE-1", "pay/**", "1999-01-01"))
+		f.wantVisible("alice", client.ListAllowlist.Path, `"by":"root"`, "CVE-2")
 		wantEntries(2)
 
 		f.post(200, "alice", remove, client.AllowlistKey{ID: "cve-1", Pattern: "pay/**"})
@@ -47,11 +47,11 @@ func TestOwnersManageTheirAllowlist(t *testing.T) {
 			entry.ID = fmt.Sprint("GO-", i)
 			f.Propose(fsm.PutAllowlistEntry{Entry: entry, Team: "pay"})
 		}
-		f.post(400, "alice", add, allowed("CVE-3", "pay/app", "1d"))
-		f.post(200, "alice", add, allowed("GO-1", "pay/app", "1d"))
+		f.post(400, "alice", add, allowlistEntry("CVE-3", "pay/app", "1d"))
+		f.post(200, "alice", add, allowlistEntry("GO-1", "pay/app", "1d"))
 
 		f.LogEpoch = entry.Expires.UnixMilli()
-		f.post(200, "alice", add, allowed("CVE-3", "pay/app", "1d"))
+		f.post(200, "alice", add, allowlistEntry("CVE-3", "pay/app", "1d"))
 		wantEntries(3)
 	})
 }

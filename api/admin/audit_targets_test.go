@@ -18,12 +18,12 @@ func TestPaddingHidesNothingFromTheAuditLog(t *testing.T) {
 		grants := slices.Repeat([]client.Grant{{Right: "pull", Pattern: "pay/" + long}}, 300)
 		grants = append(grants, client.Grant{Right: "owner", Pattern: "pay/**"})
 		f.post(413, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ci", Grants: grants})
-		f.sees("root", client.ListAccess.Path, "alice", "pay-ci")
+		f.wantVisible("root", client.ListAccess.Path, "alice", "pay-ci")
 
-		// A large policy stays removable, and its record shows that it doesn't list all the rules.
+		// A very large policy can still be removed, and its audit record shows that the list of rules was truncated.
 		tags := slices.Repeat([]string{long}, 100)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "pay/**", Immutable: tags, KeepTags: tags, SignedTags: tags}})
 		f.post(200, "root", client.RemovePolicy.Path, client.Policy{Pattern: "pay/**"})
-		f.sees("root", client.ReadAudit.Path+"?only=changes", "…")
+		f.wantVisible("root", client.ReadAudit.Path+"?only=changes", "…")
 	})
 }

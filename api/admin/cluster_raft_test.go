@@ -8,7 +8,8 @@ import (
 	"pier/internal/model"
 )
 
-// A drain by name was once approved for the dead member, and the operator then stopped the node that had replaced it.
+// findNode must refuse a name that could mean either a dead member or its replacement. Otherwise a drain could be
+// approved for the dead member, and the operator would then stop the live one.
 func TestNameOfAReplacedNodeIsAmbiguous(t *testing.T) {
 	members := []cluster.Member{
 		{Node: model.Node{ID: "healthy", Name: "n1", Cluster: "10.0.0.1:7000"}},
@@ -18,7 +19,7 @@ func TestNameOfAReplacedNodeIsAmbiguous(t *testing.T) {
 
 	id, err := findNode(members, "n2")
 	if err == nil || !strings.Contains(err.Error(), "use one of the IDs [dead new]") {
-		t.Errorf("the name n2 resolves to %q with the error %v, want a choice between both members", id, err)
+		t.Errorf("findNode(n2) = %q, %v, want an error that lists the IDs of both members", id, err)
 	}
 
 	for nameOrID, want := range map[string]model.NodeID{"n1": "healthy", "dead": "dead", "new": "new"} {

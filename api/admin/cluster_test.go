@@ -177,7 +177,8 @@ func TestControlSocketForwardsClusterCalls(t *testing.T) {
 	})
 }
 
-// On the public port of an open registry every client can read the status and change nothing.
+// On the public port of a registry without authentication, clients can read the cluster's status but can't change the
+// cluster.
 func TestOpenRegistryRefusesClusterChangesOnPublicPort(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -195,8 +196,7 @@ func TestOpenRegistryRefusesClusterChangesOnPublicPort(t *testing.T) {
 	})
 }
 
-// A node hasn't seen yet that an administrator lost the right to manage the cluster. It must refuse their commands all
-// the same.
+// A node must refuse cluster commands from a former administrator, even if it lags and hasn't seen the revocation yet.
 func TestClusterCallsUseLatestPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		calls := []string{"secret/drop", "remove", "leave"}
@@ -210,7 +210,7 @@ func TestClusterCallsUseLatestPermissions(t *testing.T) {
 			n.Cluster = cluster
 			n.Renew()
 			if f.Want(f.DoOn(n, "POST", "/api/v1/cluster/"+call, "{}", chief), 200, ""); cluster.heard == nil {
-				t.Errorf("%s doesn't reach the cluster", call)
+				t.Errorf("the administrator's %s call wasn't passed to the cluster although it returned 200", call)
 			}
 			cluster.heard = nil
 			n.Log.Lag()
@@ -242,13 +242,13 @@ func TestUnfinishedAdminRequestTimesOut(t *testing.T) {
 			f.Must(nil, err)
 			f.Must(nil, conn.SetReadDeadline(time.Now().Add(request.BodyIdle+time.Second)))
 			if _, err := io.Copy(io.Discard, conn); err != nil {
-				t.Errorf("%.20s: the connection doesn't end: %v", text, err)
+				t.Errorf("reading after the unfinished request %.20q = %v, want the server to close the connection", text, err)
 			}
 		}
 	})
 }
 
-func TestControlBadRequests(t *testing.T) {
+func TestControlSocketRejectsInvalidRequests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		cluster := &recordingCluster{}
@@ -272,7 +272,7 @@ func TestAdminCallsMayOutlastTheIdleTimeout(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		c := serveControlSocket(f, &recordingCluster{takes: 6 * request.BodyIdle})
 		if err := client.LeaveCluster.Run(t.Context(), c, client.LeaveRequest{}); err != nil {
-			t.Errorf("a call that takes longer than the idle timeout failed: %v", err)
+			t.Errorf("a call that takes longer than the idle timeout failed: %v, want success", err)
 		}
 	})
 }

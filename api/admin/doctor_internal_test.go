@@ -21,14 +21,15 @@ func TestDoctorReportsClockSkew(t *testing.T) {
 			t.Errorf("finding for a clock that is off by %v = %+v, want the level %s and the node's name", off, f, want)
 		}
 	}
-	// The request took a minute, which explains the difference.
+	// A clock difference of 50 seconds isn't reported if the request that measured it took a minute.
 	if f := compareClocks("n1", now.Add(-50*time.Second), now.Add(-time.Minute), now); f.Level != client.LevelOK {
 		t.Errorf("finding for a clock difference shorter than the request = %+v, want OK", f)
 	}
 }
 
-// A rotation that waits for a node is a warning. One that makes progress is fine.
-func TestRotationFinding(t *testing.T) {
+// The doctor warns about a rotation of the cluster secret that is waiting for a node, but not about one that is making
+// progress.
+func TestDoctorWarnsOfAStalledSecretRotation(t *testing.T) {
 	if f := rotationFinding(client.SecretStatus{Step: "keep"}); f.Level != client.LevelOK {
 		t.Errorf("finding for a rotation that waits for no node = %+v, want OK", f)
 	}

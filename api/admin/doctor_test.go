@@ -16,7 +16,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Findings always have the same order.
+// The doctor always reports its findings in the same order.
 func TestFindingsAreInOrder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -42,7 +42,8 @@ func TestFindingsAreInOrder(t *testing.T) {
 	})
 }
 
-// Each node checks itself. The node that was asked also reports unreachable nodes and differences between the nodes.
+// The doctor collects every node's findings about itself. The node that serves the request adds findings about
+// unreachable nodes and about differences between the nodes.
 func TestDoctorAsksAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		slow := time.Duration(0)
@@ -75,7 +76,7 @@ func TestDoctorAsksAllNodes(t *testing.T) {
 				delete(got, x)
 			}
 			if len(got) > 0 {
-				t.Errorf("unexpected findings: %v", got)
+				t.Errorf("the doctor also reported %v, want no further findings", got)
 			}
 		}
 

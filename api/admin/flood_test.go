@@ -34,10 +34,12 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 			before, busy := apitest.Heap(), f.BusyRequests()
 			for range calls {
 				conn := f.Dial(f.Nodes[0], "")
-				go func() { _, _ = conn.Write(request) }() // the node may not read all of it
+				// Write in the background, because the node may never read the whole request.
+				go func() { _, _ = conn.Write(request) }()
 			}
 
-			time.Sleep(15 * time.Second) // longer than a request waits for memory
+			// Wait until the requests that are queued for memory have timed out.
+			time.Sleep(15 * time.Second)
 			now, grown := f.BusyRequests()-busy, apitest.Heap()-before
 			if now < c.least || now > c.most || grown > 100<<20 {
 				t.Errorf("%d requests are in flight and the heap grew by %d MiB, want %d to %d requests and at most 100 MiB",
@@ -47,8 +49,8 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 	})
 }
 
-// A call to the admin API may change a hundred tags or read a whole repository. Hundreds of them by one client leave
-// room for other clients.
+// Hundreds of admin calls from one client must not block other clients, although each call may be expensive: it can
+// change a hundred tags or read a whole repository.
 func TestManyAdminCallsDelayNoOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)

@@ -19,7 +19,7 @@ func TestAnonymousReadersDoNotSeeTheNamesOfInUseLists(t *testing.T) {
 		f.post(200, "root", client.SetInUse.Path, map[string]any{"name": "prod-seoul", "images": []string{"app:1"}})
 
 		for _, path := range []string{"/tags?repository=app&in_use=true", "/images/preview?repository=app"} {
-			f.sees("alice", path, "prod-seoul")
+			f.wantVisible("alice", path, "prod-seoul")
 
 			got := string(f.Want(f.Do("GET", client.Prefix+path, nil), 200, "").Content)
 			if strings.Contains(got, "prod-seoul") || !strings.Contains(got, "(hidden)") {

@@ -18,7 +18,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestReportsOfImagesInUse(t *testing.T) {
+func TestInUseReportsRecordOnlyPermittedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		for _, repo := range []string{"team/app", "secret/app"} {
@@ -59,7 +59,7 @@ func TestReportsOfImagesInUse(t *testing.T) {
 			client.Prefix + client.Diagnose.Path: "prod has not reported its images since", "/metrics": "pier_in_use_images 2",
 		} {
 			if got := f.Do("GET", path, nil, f.As("root")); !strings.Contains(string(got.Content), text) {
-				t.Errorf("%s lacks %q: %.300s", path, text, got.Content)
+				t.Errorf("GET %s: want a body with %q, got %.300s", path, text, got.Content)
 			}
 		}
 	})
@@ -84,11 +84,12 @@ func TestInUseListsHaveOwners(t *testing.T) {
 			lists, err := images.InUseLists(node.State.State)
 			f.Must(lists, err)
 			if !slices.EqualFunc(lists, want, func(l images.InUseList, name string) bool { return l.Name == name }) {
-				t.Errorf("the lists are %+v, want %v", lists, want)
+				t.Errorf("in-use lists = %+v, want lists with the names %v", lists, want)
 			}
 		}
 
-		// An account can't replace an administrators' list that has its name, and removing the account keeps that list.
+		// An administrator creates an in-use list named prod. The account named prod can't replace the list, and removing the
+		// account doesn't remove it.
 		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", Images: []string{"team/app:1"}}), 200, "")
 		if got := report("prod"); got.StatusCode != 409 {
 			t.Errorf("replacing the administrators' list: %d %s, want 409", got.StatusCode, got.Content)
@@ -96,9 +97,11 @@ func TestInUseListsHaveOwners(t *testing.T) {
 		f.Propose(fsm.DeletePrincipal{Name: "prod"})
 		wantLists("prod")
 
-		// A list of version 0.1.0 stays in effect, and its reporter can continue it once it has the permission.
+		// An in-use list that version 0.1.0 stored stays in effect. The account with the same name can update it after
+		// getting the report permission.
 		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindInUse, Name: "edge", Body: []byte("{}")}})
-		f.Propose(fsm.DeletePrincipal{Name: "edge"}) // The list may just as well have come from an administrator.
+		// Removing the account must keep the old list, because an administrator may have created it.
+		f.Propose(fsm.DeletePrincipal{Name: "edge"})
 		f.User("edge", "push:**")
 		f.Want(report("edge"), 403, "DENIED")
 		wantLists("edge", "prod")
@@ -107,7 +110,7 @@ func TestInUseListsHaveOwners(t *testing.T) {
 			t.Errorf("in-use list = %+v, want the owner edge", got)
 		}
 
-		// The list is removed with its owner, even if the account's name is used again.
+		// An in-use list is removed together with the account that owns it, even if a new account gets the same name.
 		f.Propose(fsm.DeletePrincipal{Name: "edge"})
 		f.User("edge", "report:team/**")
 		wantLists("prod")

@@ -10,17 +10,17 @@ import (
 	"testing"
 )
 
-// TestInventoryClassifiesTheState reads the declarations in package fsm, so that nobody can add a kind of document, a
-// setting or a table without deciding whether it confers trust.
+// Every kind of document, setting and table that package fsm declares must be classified as either relevant to the
+// access inventory or not. The test reads the source code, so that a new one can't be forgotten.
 func TestInventoryClassifiesTheState(t *testing.T) {
 	tables := []string{
-		// The inventory lists these.
+		// The access inventory lists the contents of these tables.
 		"policies", "nodes", "invites", "settings", "principals", "grants", "documents",
 		// These tables describe images, which the inventory explicitly leaves out.
 		"descriptions", "uploaded", "objects", "retired", "notices",
 		"names", "deleted", "repos", "manifests", "bodies", "tags", "moves", "tagged", "history", "unwanted", "pulls",
 		"blobs", "links", "needs", "referrers", "orphaned", "kinds", "leases", "due", "events", "large",
-		// These are the bookkeeping of the log.
+		// These tables hold only bookkeeping data for the Raft log.
 		"meta", "proposers", "answers", "audit",
 	}
 	source := readStateSource(t)
@@ -40,7 +40,8 @@ func TestInventoryClassifiesTheState(t *testing.T) {
 
 		for _, match := range declared {
 			if !slices.Contains(test.classified, match[1]) {
-				t.Errorf("decide whether %q confers trust, and add it to %s", match[1], test.table)
+				t.Errorf("package fsm declares %q, which isn't classified; decide whether it can grant access, and add it to %s",
+					match[1], test.table)
 			}
 		}
 	}

@@ -22,7 +22,8 @@ func (clusterWithStowaway) Status(context.Context) (client.Status, error) {
 	return client.Status{Nodes: []client.NodeStatus{{ID: "stowaway", Cluster: "thief.example:7000"}}}, nil
 }
 
-// plantEntries writes to the state directly, as the thief of a node can. Every secret contains the word "hush".
+// plantEntries writes entries directly to the state, as an attacker who controls a node could. Every secret in them
+// contains the word "hush", so that tests can detect leaks.
 func plantEntries(f *apitest.Fixture) {
 	for kind, body := range map[string]string{
 		fsm.KindUpstream: `{"name":"planted","as":"p","url":"http://127.0.0.1:1","user":"u","password":"hush"}`,
@@ -49,7 +50,7 @@ func readInventory(f *apitest.Fixture) client.Inventory {
 
 	response := f.Want(f.Do("GET", "/api/v1/access/inventory", nil, f.As("root")), 200, "")
 	if text := string(response.Content); strings.Contains(text, "hush") || strings.Contains(text, "$2a$") {
-		f.Errorf("the inventory reveals a secret: %s", text)
+		f.Errorf("inventory = %s, want no secrets or password hashes in it", text)
 	}
 	return apitest.Decode[client.Inventory](f, response)
 }
@@ -70,7 +71,7 @@ func TestInventoryListsEverythingThatConfersTrust(t *testing.T) {
 
 		inventory := readInventory(f)
 		if len(inventory.Missing) > 0 {
-			t.Errorf("the inventory is incomplete: %q", inventory.Missing)
+			t.Errorf("the inventory reports %q as missing, want nothing missing", inventory.Missing)
 		}
 
 		listed := map[string]string{}
@@ -102,7 +103,7 @@ func TestInventoryListsEverythingThatConfersTrust(t *testing.T) {
 			"unknown setting/novel": "map[]",
 		} {
 			if !strings.Contains(listed[entry], want) {
-				t.Errorf("%s is listed as %q, want %q", entry, listed[entry], want)
+				t.Errorf("inventory entry %s = %q, want it to contain %q", entry, listed[entry], want)
 			}
 		}
 
@@ -115,11 +116,11 @@ func TestInventoryListsEverythingThatConfersTrust(t *testing.T) {
 			t.Errorf("the secrets to renew are %q, want %q", toRenew, want)
 		}
 
-		// Neither a damaged record nor a node that is down hides the rest.
+		// With a damaged record and a node that is down, the inventory is still returned, and reports both as missing.
 		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindSigner, Name: "damaged", Body: []byte("hush")}})
 		f.Nodes[1].Down()
 		if missing := readInventory(f).Missing; len(missing) != 2 {
-			t.Errorf("the inventory lacks %q, want the signer and the node", missing)
+			t.Errorf("the inventory reports %q as missing, want the damaged signer and the stopped node", missing)
 		}
 	})
 }

@@ -20,8 +20,8 @@ import (
 	"pier/test/kit/cosign"
 )
 
-// fill gives a namespace one entry of each kind.
-func (f payAndShop) fill(namespace string) {
+// populateNamespace creates one of each kind of resource that can belong to a namespace.
+func (f payAndShop) populateNamespace(namespace string) {
 	f.Helper()
 	name := strings.ReplaceAll(namespace, "/", "-") + "-ci"
 	whole := namespace + "/**"
@@ -41,7 +41,7 @@ func (f payAndShop) fill(namespace string) {
 	f.post(200, "root", client.SetPolicy.Path, policy)
 }
 
-// listings returns all that the administrator can list.
+// listings returns the concatenated responses to the administrator's list calls, so that tests can detect any change.
 func (f payAndShop) listings() (all string) {
 	for _, path := range []string{"/access", "/access/trust", "/webhooks", "/signers", "/policies", "/namespaces"} {
 		all += string(f.Want(f.Do("GET", client.Prefix+path, nil, f.As("root")), 200, "").Content) + "\n"
@@ -62,7 +62,7 @@ func (l interceptedLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Resul
 	return l.Log.Propose(ctx, cmd)
 }
 
-func TestAddNamespace(t *testing.T) {
+func TestAddNamespaceValidatesAndStoresOwnerAndQuota(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		before := f.listings()
@@ -93,21 +93,21 @@ func TestAddNamespace(t *testing.T) {
 	})
 }
 
-func TestRemoveNamespace(t *testing.T) {
+func TestRemoveNamespaceLeavesNothingBehind(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		f.Grant("bob", "owner:web-shop/**", "pull:web", "pull:**")
-		f.fill("web-shop")
+		f.populateNamespace("web-shop")
 		before := f.listings()
 
 		for _, name := range []string{"web", "web/sub"} {
 			f.post(200, "root", client.AddNamespace.Path, client.NamespaceRequest{Name: name, Owner: "bob", Quota: "1GiB"})
-			f.fill(name)
+			f.populateNamespace(name)
 		}
 		list := fsm.Document{Kind: fsm.KindInUse, Name: "web-ci", Body: []byte(`{"owner":"web-ci"}`)}
 		f.Propose(fsm.PutDocument{Document: list})
 
-		// The first attempt fails halfway. During the second one, a new robot appears.
+		// Make the first attempt to remove the namespace fail halfway, and add a robot during the second attempt.
 		n, commands := f.Nodes[0], 0
 		n.UseLog(interceptedLog{n.Log, func() error {
 			switch commands++; commands {
@@ -144,8 +144,8 @@ func TestEndingOwnershipListsWhatRemains(t *testing.T) {
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			f := newPayAndShop(t)
-			f.fill("pay")
-			f.fill("shop")
+			f.populateNamespace("pay")
+			f.populateNamespace("shop")
 			f.User("carol", "owner:pay/**", "pull:shop/**")
 			f.Grant("group:pay", "owner:pay/**")
 			f.Grant("group:qa", "push:**")
@@ -164,7 +164,7 @@ func TestEndingOwnershipListsWhatRemains(t *testing.T) {
 				wantWarning(t, response, "`pier "+command+"`")
 			}
 			if got := fmt.Sprint(response.Header); strings.Contains(got, "shop") {
-				t.Errorf("the advice mentions another namespace: %s", got)
+				t.Errorf("response headers = %s, want no mention of the unrelated namespace shop", got)
 			}
 		})
 	}
@@ -200,12 +200,12 @@ func TestAdviceForOwnersIsPrivateAndBounded(t *testing.T) {
 
 		namesBob := func(warning string) bool { return strings.Contains(warning, "bob") }
 		if warnings := response.Header.Values("Warning"); slices.ContainsFunc(warnings, namesBob) {
-			t.Errorf("an owner learns about groups or wider grants: %q", warnings)
+			t.Errorf("warnings shown to an owner = %q, want none about bob, which would reveal groups or wider grants", warnings)
 		}
 	})
 }
 
-func TestRobotLifetimeLimit(t *testing.T) {
+func TestLifetimeLimitAppliesOnlyToNamespaceRobots(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		f.addRobot("pay", "pay-old")

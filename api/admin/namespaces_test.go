@@ -51,7 +51,8 @@ func TestNamesBelongToTheLongestNamespace(t *testing.T) {
 			f.post(status, "alice", client.AddWebhook.Path, loopbackHook(name))
 		}
 
-		// A sub-namespace that an owner created in version 0.2.0 can't claim a name, and doesn't keep others from using it.
+		// Version 0.2.0 let owners create sub-namespaces. Such a sub-namespace doesn't reserve the names with its prefix, so
+		// other namespaces can still use them.
 		f.Propose(fsm.PutDelegatedGrant{Grant: fsm.Grant{Subject: "alice", Right: "owner", Pattern: "pay/ments/a/**"}})
 		f.post(409, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ments-a-ci", Namespace: "pay/ments/a"})
 		f.post(200, "carol", client.AddRobot.Path, client.RobotRequest{Name: "pay-ments-a-ci", Namespace: "pay-ments"})
@@ -67,14 +68,14 @@ func TestRobotNamesAreCheckedAgainstTheDirectory(t *testing.T) {
 		f.post(200, "root", "/access/provider/add", client.ProviderRequest{Provider: f.DeadProvider()})
 		f.post(200, "root", "/access/user/add", client.UserRequest{Name: "pay-roll", Provider: "corp"})
 
-		// The directory doesn't respond, so nobody can tell whether it has a user named pay-ci.
+		// Adding the robot pay-ci gets a 503, because the LDAP directory is down and might have a user with that name.
 		for name, status := range map[string]int{"pay-roll": 409, "pay-Roll": 409, "pay-ci": 503} {
 			f.post(status, "alice", client.AddRobot.Path, client.RobotRequest{Name: name})
 		}
 	})
 }
 
-func TestNamespacesHaveBoundsOfTheirOwn(t *testing.T) {
+func TestEachNamespaceHasItsOwnResourceLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		f.allowLoopback()
@@ -132,11 +133,12 @@ func wantWarning(t *testing.T, response apitest.Answer, want string) {
 
 	got := strings.Join(response.Header.Values("Warning"), "\n")
 	if response.StatusCode != 200 || !strings.Contains(got, want) || (want == "" && got != "") {
-		t.Errorf("got %d %s with the warnings %q, want %q", response.StatusCode, response.Content, got, want)
+		t.Errorf("response = %d %s with the warnings %q, want 200 and a warning with %q (none if that is empty)",
+			response.StatusCode, response.Content, got, want)
 	}
 }
 
-func TestSuspendedWebhooksAreNamed(t *testing.T) {
+func TestSuspendedWebhooksCauseWarnings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		f.allowLoopback()
@@ -145,7 +147,7 @@ func TestSuspendedWebhooksAreNamed(t *testing.T) {
 		const warning = "the webhook pay-ci sends no events"
 		tighter := client.OwnerLimitsChange{RemoveHosts: []string{"127.0.0.1"}}
 		wantWarning(t, f.Admin(client.SetOwnerLimits.Path, tighter), warning)
-		f.sees("root", client.Diagnose.Path, warning)
+		f.wantVisible("root", client.Diagnose.Path, warning)
 
 		for _, path := range []string{client.GetOwnerLimits.Path, client.ListWebhooks.Path} {
 			wantWarning(t, f.Do("GET", client.Prefix+path, nil, f.As("alice")), warning)
@@ -171,7 +173,7 @@ func TestDoctorFindsNamespacesWithoutAnOwner(t *testing.T) {
 		f.post(200, "root", client.SetPolicy.Path, client.Policy{Pattern: "d/**", Namespace: "d", KeepLast: 1})
 
 		for _, namespace := range []string{"a", "b", "c", "d"} {
-			f.sees("root", client.Diagnose.Path, "the namespace "+namespace+" has", "the namespace pay")
+			f.wantVisible("root", client.Diagnose.Path, "the namespace "+namespace+" has", "the namespace pay")
 		}
 	})
 }
@@ -193,7 +195,7 @@ func TestWhoAmIShowsWhatANamespacesRobotMayDo(t *testing.T) {
 	})
 }
 
-func TestOwnersPoliciesKeepTheirSigners(t *testing.T) {
+func TestSignerUsedByAnOwnersPolicyCantBeRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		f.post(200, "alice", client.AddSigner.Path, client.Signer{Name: "ci", Keys: []string{cosign.NewKey().Public()}})

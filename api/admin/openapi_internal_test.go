@@ -81,9 +81,10 @@ type generator struct {
 	schemas  object            // by the name of the type
 }
 
-// readSource fills comments and names.
+// readSource parses the source code of package client, and stores its doc comments in g.comments and the names of its
+// calls in g.names.
 func (g *generator) readSource() {
-	files, _ := filepath.Glob("../client/*.go") // the pattern is valid
+	files, _ := filepath.Glob("../client/*.go") // Glob fails only for an invalid pattern.
 	for _, name := range files {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
 		if err != nil {
@@ -99,7 +100,8 @@ func (g *generator) readSource() {
 	}
 }
 
-// readSpec reads one type or variable. outer is the comment above its keyword.
+// readSpec records the documentation of one type or variable declaration. outer is the comment above the type or var
+// keyword.
 func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
 	note := func(name string, own, fallback *ast.CommentGroup) {
 		g.comments[name] = strings.Join(strings.Fields(cmp.Or(own, fallback).Text()), " ")
@@ -118,7 +120,7 @@ func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
 		case *ast.KeyValueExpr:
 			key, _ := n.Key.(*ast.Ident)
 			if value, ok := n.Value.(*ast.BasicLit); ok && key.String() == "Path" {
-				path, _ := strconv.Unquote(value.Value) // the parser has checked it
+				path, _ := strconv.Unquote(value.Value) // The parser has already validated the literal.
 				g.names[path] = spec.(*ast.ValueSpec).Names[0].Name
 			}
 		}
@@ -128,7 +130,8 @@ func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
 
 func (g *generator) document() object {
 	routes := newUnconnected().routes
-	for _, e := range routes { // Requests come first, so types shared with responses have no required fields.
+	// Generate the request schemas first, so that types that also appear in responses have no required fields.
+	for _, e := range routes {
 		if e.handle != nil && e.method == http.MethodPost {
 			g.schema(reflect.TypeOf(e.handle).In(2), false)
 		}
@@ -180,18 +183,18 @@ func content(mediaType string, schema object) object {
 }
 
 func parameter(name, in, description string, schema object) object {
-	return described(object{"name": name, "in": in, "required": in == "path", "schema": schema}, description)
+	return withDescription(object{"name": name, "in": in, "required": in == "path", "schema": schema}, description)
 }
 
-// described adds a description to o, unless the description is empty.
-func described(o object, description string) object {
+// withDescription adds a description to o, unless the description is empty.
+func withDescription(o object, description string) object {
 	if description != "" {
 		o["description"] = description
 	}
 	return o
 }
 
-// operation describes a call. text says what the call does, and answer is the response with the status 200.
+// operation returns the OpenAPI operation for an API call. text describes the call, and answer is its 200 response.
 func (g *generator) operation(name, text string, right client.Right, parameters []object, answer object) object {
 	if text == "" || rightTexts[right] == "" {
 		g.Fatalf("%s needs a doc comment, and its right needs a line in rightTexts", name)
@@ -202,7 +205,8 @@ func (g *generator) operation(name, text string, right client.Right, parameters 
 		"operationId": name, "summary": strings.TrimSuffix(summary, "."),
 		"description": strings.TrimSpace(rest + " " + rightTexts[right]),
 		"responses": object{
-			"200": described(answer, "The call has succeeded."), "default": object{"$ref": "#/components/responses/Refusal"},
+			"200":     withDescription(answer, "The call has succeeded."),
+			"default": object{"$ref": "#/components/responses/Refusal"},
 		},
 	}
 
@@ -266,7 +270,7 @@ type jsonField struct {
 	name, comment string
 	typ           reflect.Type
 	optional      bool
-	quoted        bool // the tag has the option string
+	quoted        bool // whether the JSON tag has the ",string" option
 }
 
 func (g *generator) fields(t reflect.Type) (all []jsonField) {
@@ -284,7 +288,7 @@ func (g *generator) fields(t reflect.Type) (all []jsonField) {
 	return all
 }
 
-// query returns the parameters of a request that comes in the query.
+// query returns the OpenAPI query parameters for the fields of the request type t.
 func (g *generator) query(t reflect.Type) (parameters []object) {
 	for _, f := range g.fields(t) {
 		parameters = append(parameters, parameter(f.name, "query", f.comment, g.schema(f.typ, false)))
@@ -320,7 +324,7 @@ func (g *generator) schema(t reflect.Type, answer bool) object {
 		return object{"type": "number", "format": "double"}
 	}
 
-	g.Fatalf("the type %s has no schema", t)
+	g.Fatalf("can't generate a JSON Schema for the type %s; add a case for it to generator.schema", t)
 	return nil
 }
 
@@ -329,18 +333,18 @@ func (g *generator) structSchema(t reflect.Type, answer bool) object {
 	if t.PkgPath() == reflect.TypeFor[apierr.Body]().PkgPath() {
 		name = "Error" + name
 	} else if t.PkgPath() != reflect.TypeFor[client.None]().PkgPath() {
-		g.Fatalf("declare the type %s in package client, with a name", t)
+		g.Fatalf("the API uses the type %s, want a named type that is declared in package client", t)
 	}
 
 	if g.schemas[name] == nil {
 		properties, required := object{}, []string{}
-		s := described(object{"type": "object", "properties": properties}, g.comments[name])
+		s := withDescription(object{"type": "object", "properties": properties}, g.comments[name])
 		g.schemas[name] = s
 		for _, f := range g.fields(t) {
 			if f.quoted {
 				f.typ = reflect.TypeFor[string]()
 			}
-			properties[f.name] = described(g.schema(f.typ, answer), f.comment)
+			properties[f.name] = withDescription(g.schema(f.typ, answer), f.comment)
 			if answer && !f.optional {
 				required = append(required, f.name)
 				s["required"] = required

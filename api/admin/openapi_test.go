@@ -14,7 +14,7 @@ func TestNodeServesOpenAPI(t *testing.T) {
 		got := f.Want(f.Do("GET", "/api/v1/openapi.json", nil), 200, "")
 		f.WantHeader(got, "Content-Type: application/json")
 		if string(got.Content) != admin.OpenAPI {
-			t.Errorf("got %.100s, want openapi.json", got.Content)
+			t.Errorf("the served OpenAPI document = %.100s, want the contents of openapi.json", got.Content)
 		}
 	})
 }

@@ -72,7 +72,7 @@ func TestOwnersOnlyTightenPolicies(t *testing.T) {
 	})
 }
 
-func TestOnlyGrantsOfAdministratorsRenamePastAPolicy(t *testing.T) {
+func TestRenamingOutOfAPolicyNeedsAGrantFromAnAdministrator(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withPaymentsTeam(t)
 		f.User("chief", "admin:payments/**")
@@ -94,7 +94,7 @@ func TestOnlyGrantsOfAdministratorsRenamePastAPolicy(t *testing.T) {
 			policy.Pattern = folder + "/**"
 			f.Propose(fsm.PutPolicy{Policy: policy})
 
-			// An identical rule that the owner sets on the new name doesn't make up for the administrator's rule.
+			// The owner can't escape the administrator's policy through a rename by setting an identical policy on the new name.
 			policy.Pattern = "payments/api"
 			f.Propose(fsm.EditPolicy{Put: fsm.PutPolicy{Policy: policy}, Namespace: "payments"})
 
@@ -107,14 +107,14 @@ func TestOnlyGrantsOfAdministratorsRenamePastAPolicy(t *testing.T) {
 	})
 }
 
-func TestStoredTagPatternThatMatchesNothing(t *testing.T) {
+func TestDoctorReportsStoredTagPatternThatMatchesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withPaymentsTeam(t)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "a", Immutable: []string{"^v.*$"}}})
 
 		f.Want(f.Admin(client.SetPolicy.Path, client.Policy{Pattern: "a", KeepLast: 1}), 200, "")
 		if findings := fmt.Sprint(f.Doctor()); !strings.Contains(findings, "^v.*$") {
-			t.Errorf("the doctor doesn't mention the pattern: %s", findings)
+			t.Errorf("the doctor's findings = %s, want one about the tag pattern ^v.*$", findings)
 		}
 	})
 }

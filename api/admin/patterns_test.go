@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestRulesForShortHubNames(t *testing.T) {
+func TestRulesWithShortDockerHubNamesAreReportedOrRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -23,7 +23,7 @@ func TestRulesForShortHubNames(t *testing.T) {
 			Repositories: &[]string{"team/**", "docker.io/alpine"},
 		}
 
-		// The names are ordinary ones until Docker Hub becomes an upstream.
+		// Rules for names such as docker.io/alpine are accepted as long as Docker Hub isn't an upstream.
 		f.Want(f.Admin(client.AddGrant.Path, grant), 200, "")
 		f.Want(f.Admin(client.SetPolicy.Path, policy), 200, "")
 		f.Want(f.Admin(client.AddWebhook.Path, hook), 200, "")
@@ -34,7 +34,7 @@ func TestRulesForShortHubNames(t *testing.T) {
 		}
 		added := f.Want(f.Admin(client.AddUpstream.Path, hub), 200, "")
 		if warnings := strings.Join(added.Header.Values("Warning"), "\n"); !strings.Contains(warnings, "library/alpine") {
-			t.Errorf("adding the upstream gave the warnings %q, want the full name", warnings)
+			t.Errorf("adding the upstream gave the warnings %q, want one with the full name library/alpine", warnings)
 		}
 
 		reported := 0
@@ -44,7 +44,7 @@ func TestRulesForShortHubNames(t *testing.T) {
 			}
 		}
 		if reported != 3 {
-			t.Errorf("doctor reports %d rules, want 3", reported)
+			t.Errorf("the doctor reported %d rules with noncanonical Docker Hub names, want 3", reported)
 		}
 
 		for path, request := range map[string]any{
@@ -56,7 +56,8 @@ func TestRulesForShortHubNames(t *testing.T) {
 		} {
 			response := f.Admin(path, request)
 			if response.StatusCode != 400 || !strings.Contains(string(response.Content), "write docker.io/library/alpine") {
-				t.Errorf("%s: got %d %s, want a refusal with the full name", path, response.StatusCode, response.Content)
+				t.Errorf("%s with a noncanonical Docker Hub name = %d %s, want 400 with the hint docker.io/library/alpine",
+					path, response.StatusCode, response.Content)
 			}
 		}
 

@@ -20,7 +20,7 @@ func TestRestoredTagKeepsItsAge(t *testing.T) {
 			t.Helper()
 			tags, _, err := n.State.TagsByTime("a", "", 10)
 			if err != nil || !slices.EqualFunc(tags, order, func(a fsm.TagInfo, b oci.Tag) bool { return a.Tag == b }) {
-				t.Fatalf("the tags are %v, want %v: %v", tags, order, err)
+				t.Fatalf("tags by push time = %v, want %v (error: %v)", tags, order, err)
 			}
 			time.Sleep(time.Second)
 			return tags

@@ -22,7 +22,8 @@ func preview(f *apitest.Fixture, user, query string) client.Preview {
 	return result
 }
 
-// The tags that matter sort last by name, behind more tags than a preview lists.
+// A deletion preview lists at most 1,000 tags and counts the rest. Tags that are in use or immutable must come first,
+// even though their names sort last.
 func TestPreviewCountsWhatItOmits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
@@ -70,15 +71,15 @@ func TestPreviewShowsUntaggedImagesOnlyToPushers(t *testing.T) {
 		f.User("bob", "pull:team/**")
 
 		if got := preview(f, "alice", ""); got.InUse != 1 || got.Affected[0].Digest != replaced.String() {
-			t.Errorf("alice's preview lacks the running image: %+v", got)
+			t.Errorf("alice's deletion preview = %+v, want the replaced image listed first and counted as in use", got)
 		}
 		if got := preview(f, "bob", ""); got.InUse != 0 || len(got.Affected) != 1 {
-			t.Errorf("bob's preview has more than the tag: %+v", got)
+			t.Errorf("bob's deletion preview = %+v, want only the tag, and no image in use", got)
 		}
 	})
 }
 
-func TestPreviewKnowsThatADeletedTagStillRuns(t *testing.T) {
+func TestPreviewCountsADeletedImageThatIsStillInUse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		running, _ := f.PushImage(f.Nodes[0], "team/app", "1", "")
@@ -88,7 +89,7 @@ func TestPreviewKnowsThatADeletedTagStillRuns(t *testing.T) {
 		f.User("root", "admin:**")
 
 		if got := preview(f, "root", "&digests="+running.String()); got.InUse != 1 {
-			t.Errorf("the preview of a purge doesn't warn: %+v", got)
+			t.Errorf("preview of purging a running image = %+v, want 1 image in use", got)
 		}
 	})
 }

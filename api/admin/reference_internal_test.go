@@ -19,7 +19,7 @@ An error response is an [ErrorBody](#errorbody). A request may omit any field.
 A response always has the fields in **bold**.
 `
 
-// apiSchema has the parts of a JSON Schema that the reference shows.
+// apiSchema holds the parts of a JSON Schema that appear in docs/reference/api.md.
 type apiSchema struct {
 	Ref                         string `json:"$ref"`
 	Type                        any    // a name, or a list of a name and "null"
@@ -72,16 +72,16 @@ type apiOperation struct {
 func (op apiOperation) String() string {
 	text := fmt.Sprintf("%s. %s\n\n", op.Summary, op.Description)
 	for _, p := range op.Parameters {
-		text += item(fmt.Sprintf("%s `%s`", p.In, p.Name), p.Schema, p.Description)
+		text += markdownItem(fmt.Sprintf("%s `%s`", p.In, p.Name), p.Schema, p.Description)
 	}
 	if op.RequestBody != nil {
-		text += item("body", op.RequestBody, "")
+		text += markdownItem("body", op.RequestBody, "")
 	}
-	return text + item("response", op.Responses["200"], "")
+	return text + markdownItem("response", op.Responses["200"], "")
 }
 
-// item formats a field or parameter as a Markdown list item.
-func item(name string, typ fmt.Stringer, description string) string {
+// markdownItem formats a field or parameter as a Markdown list item.
+func markdownItem(name string, typ fmt.Stringer, description string) string {
 	return strings.TrimSuffix(fmt.Sprintf("- %s: %s — %s", name, typ, description), " — ") + "\n"
 }
 
@@ -95,7 +95,7 @@ func reference(openAPI []byte) (string, error) {
 		return "", err
 	}
 
-	calls := map[string]string{} // by noun
+	calls := map[string]string{} // the Markdown of the calls, by the resource that they act on
 	for _, p := range slices.Sorted(maps.Keys(doc.Paths)) {
 		noun := strings.Split(p, "/")[1]
 		for method, op := range doc.Paths[p] { // a path has one method
@@ -117,7 +117,7 @@ func reference(openAPI []byte) (string, error) {
 			if slices.Contains(s.Required, field) {
 				label = "**" + label + "**"
 			}
-			fields += item(label, s.Properties[field], s.Properties[field].Description)
+			fields += markdownItem(label, s.Properties[field], s.Properties[field].Description)
 		}
 		page += "\n### " + name + "\n\n" + strings.TrimSpace(s.Description+"\n\n"+fields) + "\n"
 	}
@@ -125,7 +125,8 @@ func reference(openAPI []byte) (string, error) {
 	return referenceHead + "\nJump to\n" + index + "or the [types](#types).\n" + page, nil
 }
 
-// singular puts the call that lists a noun beside the noun's other calls.
+// singular maps plural resource names to their singular, so that the API reference shows a resource's list call in the
+// same section as its other calls.
 var singular = map[string]string{
 	"policies": "policy", "repositories": "repository", "signers": "signer", "tags": "tag", "upstreams": "upstream",
 	"webhooks": "webhook",

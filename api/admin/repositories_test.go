@@ -49,7 +49,7 @@ func TestPlatformsRevealNoBlobOfAnotherRepository(t *testing.T) {
 		f.Want(f.Do("PUT", "/v2/a/manifests/1", index, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		body := f.Want(f.Do("GET", "/api/v1/tags?repository=a&platforms=true", nil), 200, "").Content
 		if bytes.Contains(body, []byte("secret")) {
-			t.Errorf("the tag list reveals another repository's blob: %s", body)
+			t.Errorf("tag list = %s, want nothing from the other repository's blob in it", body)
 		}
 	})
 }

@@ -36,17 +36,17 @@ func (f payAndShop) post(status int, user, path string, request any) {
 	}
 }
 
-// sees checks that the response to a query contains one text, and none of the hidden ones.
-func (f payAndShop) sees(user, path, want string, hidden ...string) {
+// wantVisible sends a GET request as user, and checks that the response contains want and none of the hidden texts.
+func (f payAndShop) wantVisible(user, path, want string, hidden ...string) {
 	f.Helper()
 
 	got := string(f.Want(f.Do("GET", client.Prefix+path, nil, f.As(user)), 200, "").Content)
 	if !strings.Contains(got, want) {
-		f.Errorf("%s as %s lacks %s: %s", path, user, want, got)
+		f.Errorf("GET %s as %s: want a body with %q, got %s", path, user, want, got)
 	}
 	for _, text := range hidden {
 		if strings.Contains(got, text) {
-			f.Errorf("%s as %s reveals %s: %s", path, user, text, got)
+			f.Errorf("GET %s as %s: want a body without %q, got %s", path, user, text, got)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func TestOwnersManageTheirWebhooks(t *testing.T) {
 		add(403, "alice", "shop", "shop-ci")
 		add(200, "bob", "", "shop-ci")
 		add(200, "root", "", "pay-audit")
-		f.sees("alice", client.ListWebhooks.Path, "pay-ci", "shop-ci", "pay-audit")
+		f.wantVisible("alice", client.ListWebhooks.Path, "pay-ci", "shop-ci", "pay-audit")
 
 		set := client.SetWebhook.Path
 		f.post(403, "alice", set, client.WebhookRequest{Name: "pay-ci", Repositories: &[]string{"**"}})
@@ -80,7 +80,8 @@ func TestOwnersManageTheirWebhooks(t *testing.T) {
 		for name, status := range map[string]int{"pay-ci": 200, "shop-ci": 404, "pay-audit": 404} {
 			deliveries := f.Do("GET", client.Prefix+client.ListDeliveries.Path+"?name="+name, nil, f.As("alice"))
 			if deliveries.StatusCode != status {
-				t.Errorf("the deliveries of %s have status %d, want %d", name, deliveries.StatusCode, status)
+				t.Errorf("status of listing the deliveries of the webhook %s as alice = %d, want %d",
+					name, deliveries.StatusCode, status)
 			}
 
 			for _, verb := range []string{"set", "test", "pause", "resume", "remove"} {
@@ -134,15 +135,16 @@ func TestOwnersManageTheirSigners(t *testing.T) {
 		f.post(404, "alice", client.SetSigner.Path, signer)
 		f.post(200, "alice", client.AddSigner.Path, signer)
 		f.post(200, "bob", client.AddSigner.Path, signer)
-		f.sees("alice", client.ListSigners.Path, "pay/release", "shop/release", "shop/**")
+		f.wantVisible("alice", client.ListSigners.Path, "pay/release", "shop/release", "shop/**")
 
 		image := f.PushArtifact("pay/app", apitest.Runnable("1"), f.As("alice"))
 		f.PushArtifact("pay/app", key.SignWithTag(image), f.As("alice"))
-		f.sees("alice", client.Verify.Path+"?repository=pay/app&tag=1", `"signers":["pay/release"],"missing":["release"]`)
+		f.wantVisible("alice", client.Verify.Path+"?repository=pay/app&tag=1",
+			`"signers":["pay/release"],"missing":["release"]`)
 
 		f.post(403, "alice", client.RemoveSigner.Path, client.NameRequest{Name: "shop/release"})
 		f.post(400, "alice", client.SetSigner.Path, client.Signer{Name: "shop/release", Namespace: "pay", Keys: signer.Keys})
 		f.post(200, "alice", client.RemoveSigner.Path, client.NameRequest{Name: "release"})
-		f.sees("root", client.ListSigners.Path, `"release"`, "pay/release")
+		f.wantVisible("root", client.ListSigners.Path, `"release"`, "pay/release")
 	})
 }

@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// withUpstream returns a registry with the upstream hub, which has one manifest. While status isn't 0, the upstream
-// answers with it for manifests, and also for /v2/ unless it is 429.
+// withUpstream returns a registry with an upstream named hub, which serves one manifest. Storing a nonzero HTTP status
+// in status makes the upstream return it for manifests and, except for 429, for /v2/.
 func withUpstream(t *testing.T) (f *apitest.Fixture, name string, status *atomic.Int64) {
 	f, status = apitest.WithAccess(t, 1, nil), new(atomic.Int64)
 	f.User("root", "admin:**")
@@ -33,7 +33,7 @@ func withUpstream(t *testing.T) (f *apitest.Fixture, name string, status *atomic
 	return f, name, status
 }
 
-func TestUpstreamInMetricsAndDoctor(t *testing.T) {
+func TestMetricsAndDoctorReportUpstreamHealth(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, name, status := withUpstream(t)
 		want := func(level string, metrics ...string) {

@@ -14,7 +14,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Only one guess is checked after each backoff period, however many arrive at once.
+// After each backoff period, only one password guess is checked, however many guesses arrive at once.
 func TestOneGuessIsCheckedPerBackoffPeriod(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, c := newTestAuthenticator(t)
@@ -26,7 +26,7 @@ func TestOneGuessIsCheckedPerBackoffPeriod(t *testing.T) {
 
 		for i := range 20 {
 			_ = guess(i)
-			c.pass(10 * time.Second)
+			c.advance(10 * time.Second)
 		}
 
 		const guesses = 8
@@ -59,7 +59,7 @@ func TestOneGuessIsCheckedPerBackoffPeriod(t *testing.T) {
 	})
 }
 
-// Failures that are old enough are forgotten, also when a login begins.
+// Expired login failures don't count toward the backoff, even when a new login to the same account begins.
 func TestOldFailuresStayForgotten(t *testing.T) {
 	f, now := newLoginBackoff(accountFailures, 10*time.Second), time.Unix(1_000_000, 0)
 	for range 10 * accountFailures {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A trust rule authenticates only its own robot, at the rule's current generation.
+// A trust rule lets a CI job log in only as the rule's robot, and only as long as the rule is unchanged.
 func TestTrustRulesAuthenticateRobots(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	rule := Rule("ci", "ci", 5)

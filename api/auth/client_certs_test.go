@@ -23,8 +23,8 @@ import (
 	"pier/test/kit/testca"
 )
 
-// signed returns a client's certificate that expires after life.
-func signed(by *testca.Pair, subject pkix.Name, life time.Duration) *testca.Pair {
+// issueClientCert returns a client's certificate that expires after life.
+func issueClientCert(by *testca.Pair, subject pkix.Name, life time.Duration) *testca.Pair {
 	return by.Sign(&x509.Certificate{Subject: subject, NotAfter: time.Now().Add(life)})
 }
 
@@ -49,7 +49,7 @@ func TestLoginExpiresWithItsChain(t *testing.T) {
 		Subject: pkix.Name{CommonName: "between"}, NotAfter: time.Now().Add(2 * time.Hour), IsCA: true,
 		BasicConstraintsValid: true,
 	})
-	leaf := signed(between, pkix.Name{CommonName: "alice"}, 5*time.Hour)
+	leaf := issueClientCert(between, pkix.Name{CommonName: "alice"}, 5*time.Hour)
 	c, _ := verifierFor(t, root.PEM())
 	chain := []*x509.Certificate{leaf.Certificate, between.Certificate}
 
@@ -87,9 +87,9 @@ func TestLoginExpiresWithItsChain(t *testing.T) {
 }
 
 // A certificate is accepted only during its validity. The error says whether it has expired or isn't valid yet.
-func TestCertificateValidityPeriod(t *testing.T) {
+func TestCertificatesAreAcceptedOnlyWhileValid(t *testing.T) {
 	root := testca.NewCA("root", 2*time.Hour)
-	leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
+	leaf := issueClientCert(root, pkix.Name{CommonName: "alice"}, time.Hour)
 	c, _ := verifierFor(t, root.PEM())
 	begins := leaf.NotBefore
 	for _, x := range []struct {
@@ -123,7 +123,7 @@ func TestOnlyTheCommonNameCounts(t *testing.T) {
 			{Type: asn1.ObjectIdentifier{2, 5, 4, 3}, Value: "root"}, {Type: asn1.ObjectIdentifier{2, 5, 4, 3}, Value: "alice"},
 		}}, ""},
 	} {
-		leaf := signed(root, x.subject, time.Hour)
+		leaf := issueClientCert(root, x.subject, time.Hour)
 		if name, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "", time.Now()); name != x.want ||
 			(err == nil) != (x.want != "") {
 			t.Errorf("Verify of the subject %s = %q, %v, want the name %q (empty for an error)", leaf.Subject, name, err, x.want)
@@ -134,7 +134,7 @@ func TestOnlyTheCommonNameCounts(t *testing.T) {
 // A file that isn't a valid list of CAs is rejected as a whole, and the error names the file.
 func TestInvalidCABundlesAreRejected(t *testing.T) {
 	one, two := testca.NewCA("one", time.Hour), testca.NewCA("two", time.Hour)
-	client := signed(one, pkix.Name{CommonName: "alice"}, time.Hour)
+	client := issueClientCert(one, pkix.Name{CommonName: "alice"}, time.Hour)
 	c, path := verifierFor(t, "A comment.\n"+one.PEM()+"Another.\n"+two.PEM()+"\n")
 	if c.Fault() != nil {
 		t.Errorf("Fault with a valid bundle = %v, want nil", c.Fault())
@@ -167,7 +167,7 @@ func TestInvalidCABundlesAreRejected(t *testing.T) {
 		t.Errorf("Fault after the file was removed = %v, want an error, with the old CAs still in use", c.Fault())
 	}
 	if _, err := ClientsFromFile(path, discardLogger()); err == nil {
-		t.Error("ClientsFromFile accepted a missing file")
+		t.Error("ClientsFromFile accepted a missing file, want an error")
 	}
 
 	if err := os.WriteFile(path, []byte(two.PEM()), 0o600); err != nil {
@@ -177,7 +177,7 @@ func TestInvalidCABundlesAreRejected(t *testing.T) {
 		t.Errorf("Fault after the bundle was repaired = %v, want nil", c.Fault())
 	}
 	if _, _, err := c.Verify(t.Context(), []*x509.Certificate{client.Certificate}, "", time.Now()); err == nil {
-		t.Error("a CA that was removed from the file is still trusted")
+		t.Error("Verify accepted a certificate whose CA was removed from the file, want an error")
 	}
 
 	if err := os.Rename(path, path+".away"); err != nil {
@@ -192,7 +192,8 @@ func TestInvalidCABundlesAreRejected(t *testing.T) {
 	}
 }
 
-// Ends returns the earliest expiry date in the file. An unchanged file isn't read again.
+// The verifier's Ends method returns the earliest expiry time in the CA bundle. Refresh doesn't reload an unchanged
+// bundle.
 func TestValidCABundleReportsExpiryAndIsNotReloaded(t *testing.T) {
 	long, short := testca.NewCA("long", 2*time.Hour), testca.NewCA("short", time.Hour)
 	text := long.PEM() + short.PEM() + long.PEM()
@@ -202,7 +203,7 @@ func TestValidCABundleReportsExpiryAndIsNotReloaded(t *testing.T) {
 	}
 	before := c.Current()
 	if c.Refresh(); c.Current() != before {
-		t.Error("an unchanged file is read again, which clears the cache of verified certificates")
+		t.Error("Refresh reloaded an unchanged CA file, want it to keep the CAs and the cache of verified certificates")
 	}
 }
 
@@ -212,7 +213,7 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 		root := testca.NewCA("root", 2*time.Hour)
 		c, _ := verifierFor(t, root.PEM())
 		check := func(name string) error {
-			leaf := signed(root, pkix.Name{CommonName: name}, time.Hour)
+			leaf := issueClientCert(root, pkix.Name{CommonName: name}, time.Hour)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 			defer cancel()
 			_, _, err := c.Verify(ctx, []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now())
@@ -235,14 +236,15 @@ func TestCertificateChecksAreLimited(t *testing.T) {
 		for _, lease := range held {
 			lease.Release()
 		}
-		leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
+		leaf := issueClientCert(root, pkix.Name{CommonName: "alice"}, time.Hour)
 		if _, _, err := c.Verify(t.Context(), []*x509.Certificate{leaf.Certificate}, "192.0.2.1", time.Now()); err != nil {
 			t.Errorf("Verify after the slots were released = %v, want success", err)
 		}
 	})
 }
 
-// Tiny extensions take ninety times their size once they are parsed.
+// A certificate with too many extensions is refused, because tiny extensions take ninety times their size in memory
+// once they are parsed.
 func TestManyExtensionsAreRefused(t *testing.T) {
 	root := testca.NewCA("root", time.Hour)
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "alice"}}
@@ -251,13 +253,13 @@ func TestManyExtensionsAreRefused(t *testing.T) {
 	}
 	shown := tls.ConnectionState{PeerCertificates: []*x509.Certificate{root.Sign(template).Certificate}}
 	if err := checkSize(shown); err == nil {
-		t.Error("a certificate with too many extensions is accepted")
+		t.Error("checkSize accepted a certificate with too many extensions, want an error")
 	}
 }
 
 func BenchmarkClientCertificate(b *testing.B) {
 	root := testca.NewCA("root", time.Hour)
-	leaf := signed(root, pkix.Name{CommonName: "alice"}, time.Hour)
+	leaf := issueClientCert(root, pkix.Name{CommonName: "alice"}, time.Hour)
 	c, _ := verifierFor(b, root.PEM())
 	now := time.Now()
 	b.ReportAllocs()
@@ -285,7 +287,7 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 		defer func() { _ = lis.Close() }()
 
 		for copies, want := range map[int]error{1: nil, 400: limits.ErrHandshake} {
-			cert := signed(ca, pkix.Name{CommonName: "alice"}, time.Hour).TLS()
+			cert := issueClientCert(ca, pkix.Name{CommonName: "alice"}, time.Hour).TLS()
 			cert.Certificate = slices.Repeat(cert.Certificate, copies)
 
 			ended := make(chan struct{})

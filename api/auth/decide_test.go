@@ -50,7 +50,7 @@ func TestGrantPatternsMatchRepositories(t *testing.T) {
 	}
 }
 
-// Patterns with common segments decide the same together as each one alone.
+// Grants whose patterns share path segments must together allow exactly the repositories that they allow one by one.
 func TestOverlappingPatternsMatchIndependently(t *testing.T) {
 	patterns := []string{"a-*/x", "a-*/y", "a-b*/z", "a-*c/w", "**/deep", "**/deep/**", "a-*/**/v", "plain/x", "plain/*"}
 	var grants []Grant
@@ -86,7 +86,7 @@ func TestOverlappingPatternsMatchIndependently(t *testing.T) {
 }
 
 // Names and patterns accept exactly the allowed characters, up to the maximum length.
-func TestNamesAndPatterns(t *testing.T) {
+func TestNamesAndPatternsAcceptOnlyAllowedCharacters(t *testing.T) {
 	name, segment := regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`), regexp.MustCompile(`^[a-z0-9._*-]+$`)
 
 	for c := range 256 {
@@ -109,7 +109,7 @@ func TestNamesAndPatterns(t *testing.T) {
 	}
 }
 
-func TestBadGrants(t *testing.T) {
+func TestInvalidGrantsAreRejected(t *testing.T) {
 	for _, g := range []Grant{
 		allow("", Pull, "a"), allow("a:b", Pull, "a"), allow("group:", Pull, "a"),
 		allow("group:anonymous", Pull, "a"), allow("-a", Pull, "a"),
@@ -121,7 +121,7 @@ func TestBadGrants(t *testing.T) {
 		allow("a", Pull, strings.Repeat("a", 256)), allow("a\x00", Pull, "a"),
 	} {
 		if g.Validate() == nil {
-			t.Errorf("the invalid grant %q was accepted", g)
+			t.Errorf("the invalid grant %q was accepted, want an error", g)
 		}
 	}
 	for _, g := range []Grant{allow("alice", Admin, "**"), allow("group:dev", Delete, "team/*"),
@@ -147,20 +147,23 @@ func samplePermissions() (on, off *Permissions) {
 	return NewPermissions(true, principals, grants), NewPermissions(false, principals, grants)
 }
 
-// active returns the caller for an account, which must be active.
-func active(t *testing.T, d *Permissions, name string) Caller {
+// activeCaller returns the caller for an account, which must be active.
+func activeCaller(t *testing.T, d *Permissions, name string) Caller {
 	t.Helper()
 	c, ok := d.Active(name, time.Now())
 	if !ok {
-		t.Fatalf("%s is not active", name)
+		t.Fatalf("Active(%q) = false, want an active account", name)
 	}
 	return c
 }
 
 // The table lists the permissions that each kind of caller has on four repositories.
-func TestDecide(t *testing.T) {
+func TestDecideGivesEachCallerOnlyItsPermissions(t *testing.T) {
 	d, off := samplePermissions()
-	alice, ci, root, sweep := active(t, d, "alice"), active(t, d, "ci"), active(t, d, "root"), active(t, d, "sweep")
+	alice := activeCaller(t, d, "alice")
+	ci := activeCaller(t, d, "ci")
+	root := activeCaller(t, d, "root")
+	sweep := activeCaller(t, d, "sweep")
 	limited := alice
 	limited.Scope = tokenScopeOf([]Scope{{"repository", "team/app", []string{"pull"}}})
 	repos := []string{"team/app", "public/x", "mine/x", "other"}
@@ -169,7 +172,7 @@ func TestDecide(t *testing.T) {
 		name   string
 		d      *Permissions
 		caller Caller
-		want   [4]string // p(ull), P(ush), d(elete), a(dmin) for each repository
+		want   [4]string // the permissions on each repository: p is pull, P is push, d is delete, and a is admin
 	}{
 		{"nobody", d, Caller{}, [4]string{"", "", "", ""}},
 		{"anybody", d, AnonymousCaller(), [4]string{"", "p", "", ""}},
@@ -195,14 +198,14 @@ func TestDecide(t *testing.T) {
 	}
 
 	if !d.LacksPull(sweep, Delete, "mine/x") || d.LacksPull(sweep, Delete, "other") {
-		t.Error("LacksPull must report only callers that lack nothing but the right to pull")
+		t.Error("LacksPull for a delete is false on mine/x or true on other, want true only where pull alone is missing")
 	}
 }
 
 // This test covers the permissions that apply to all repositories or to the whole cluster.
-func TestDecideOnAll(t *testing.T) {
+func TestGlobalPermissionsNeedGlobalGrantsAndScopes(t *testing.T) {
 	d, off := samplePermissions()
-	alice, ci, root := active(t, d, "alice"), active(t, d, "ci"), active(t, d, "root")
+	alice, ci, root := activeCaller(t, d, "alice"), activeCaller(t, d, "ci"), activeCaller(t, d, "root")
 
 	for _, c := range []struct {
 		caller Caller
@@ -227,25 +230,27 @@ func TestDecideOnAll(t *testing.T) {
 	token := root
 	token.Scope = tokenScopeOf([]Scope{{"repository", "team/app", []string{"*", "admin"}}})
 	if d.IsAdmin(token) || d.HasOnAll(token, Pull) {
-		t.Error("a token for one repository works for the cluster or for all repositories")
+		t.Error("IsAdmin or HasOnAll is true for a token that is scoped to one repository, want both false")
 	}
 	if token.Scope = tokenScopeOf([]Scope{ClusterScope()}); !d.IsAdmin(token) || d.HasOnAll(token, Pull) {
-		t.Error("a token for the cluster doesn't work for it, or works for repositories")
+		t.Error("a token with the cluster scope has the wrong permissions, want IsAdmin true and HasOnAll(Pull) false")
 	}
 
 	public := NewPermissions(true, nil, []Grant{allow(Anonymous, Pull, "**")})
 	if public.HasOnAll(Caller{}, Pull) || !public.HasOnAll(AnonymousCaller(), Pull) ||
 		d.HasOnAll(Caller{Kind: KindAnonymous, Name: "root"}, Pull) {
-		t.Error("a caller without a kind has the grants of anonymous, or an anonymous caller lacks them or has others")
+		t.Error("HasOnAll(Pull) is wrong, want anonymous grants to apply to anonymous callers but not to the " +
+			"zero Caller, and none of root's grants for an anonymous caller named root")
 	}
 
 	if off.IsAdmin(root) || off.IsAdmin(AnonymousCaller()) || off.HasOnAll(AnonymousCaller(), Admin) ||
 		!off.HasOnAll(AnonymousCaller(), Push) {
-		t.Error("an open registry must allow pushes but no administration")
+		t.Error("a registry without access control allowed administration or refused pushes, want pushes but " +
+			"no administration")
 	}
 }
 
-func TestActivePrincipals(t *testing.T) {
+func TestActiveAcceptsOnlyUsableAccounts(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := NewPermissions(true, []Principal{
 		{Name: "gone", Kind: KindUser, Disabled: true}, {Name: "over", Kind: KindRobot, Expires: now},
@@ -261,7 +266,8 @@ func TestActivePrincipals(t *testing.T) {
 	}
 }
 
-// The tree of grants, the matcher that all other features use, and the naive definition must agree.
+// FuzzPattern checks that three implementations agree on whether a pattern matches a repository: Permissions.Decide,
+// the pattern's Match method, and the naive slowMatch.
 func FuzzPattern(f *testing.F) {
 	f.Add("a/**/b*", "a/x/bc")
 	f.Add("**/a/*/**", "a/a/b")
@@ -287,7 +293,8 @@ func FuzzPattern(f *testing.F) {
 	})
 }
 
-// slowMatch defines what a pattern matches, by trying all possibilities.
+// slowMatch reports whether the pattern segments p match the name segments s. It is a reference implementation that
+// tries all possibilities.
 func slowMatch(p, s []string) bool {
 	switch {
 	case len(p) == 0:
@@ -310,8 +317,8 @@ func slowGlob(p, s string) bool {
 	return s != "" && p[0] == s[0] && slowGlob(p[1:], s[1:])
 }
 
-// population returns permissions with grants for 1,000 users, who are all in the same groups.
-func population(grants int, pattern func(i int) Grant) *Permissions {
+// permissionsForManyUsers returns permissions with grants for 1,000 users, who are all in the same groups.
+func permissionsForManyUsers(grants int, pattern func(i int) Grant) *Permissions {
 	var principals []Principal
 	for u := range 1000 {
 		principals = append(principals,
@@ -324,8 +331,8 @@ func population(grants int, pattern func(i int) Grant) *Permissions {
 	return NewPermissions(true, principals, all)
 }
 
-// populations are grants that allow user5 to push to team5/a/b/c/app-5x. In "own" each user has some of them. In the
-// others one group has all of them, which takes the most work.
+// populations holds generators for large sets of grants, each of which lets user5 push to team5/a/b/c/app-5x. The "own"
+// set spreads the grants over the users. The other sets give all grants to one group, which is the slowest case.
 var populations = map[string]func(i int) Grant{
 	"own": func(i int) Grant {
 		return allow(fmt.Sprintf("user%d", i%1000), Push, fmt.Sprintf("team%d/**/app-%d*", i%1000, i))
@@ -340,7 +347,7 @@ var populations = map[string]func(i int) Grant{
 func BenchmarkDecide(b *testing.B) {
 	for _, kind := range slices.Sorted(maps.Keys(populations)) {
 		for _, grants := range []int{10, 1000, 10_000} {
-			d := population(grants, populations[kind])
+			d := permissionsForManyUsers(grants, populations[kind])
 			c, _ := d.Active("user5", time.Now())
 			for repo, want := range map[string]bool{"team5/a/b/c/app-5x": true, "team5/a/b/c/other": false} {
 				b.Run(fmt.Sprintf("%s/%d/%v", kind, grants, want), func(b *testing.B) {
@@ -359,7 +366,7 @@ func BenchmarkDecide(b *testing.B) {
 // Decide allocates no memory, however many grants there are.
 func TestDecidingAllocatesNothing(t *testing.T) {
 	for kind, pattern := range populations {
-		d := population(10_000, pattern)
+		d := permissionsForManyUsers(10_000, pattern)
 		c, _ := d.Active("user5", time.Now())
 		if n := testing.AllocsPerRun(100, func() { d.Decide(c, Pull, "team5/a/b/c/app-5x") }); n != 0 {
 			t.Errorf("Decide with the grant set %q made %v allocations, want 0", kind, n)
@@ -370,11 +377,11 @@ func TestDecidingAllocatesNothing(t *testing.T) {
 // BenchmarkDirectory measures how long a node takes to rebuild the permissions after a change of users or grants.
 func BenchmarkDirectory(b *testing.B) {
 	for b.Loop() {
-		population(10_000, populations["own"])
+		permissionsForManyUsers(10_000, populations["own"])
 	}
 }
 
-// Every repository on which a caller has the right begins with one of the prefixes.
+// Every repository on which a caller has a permission must begin with one of the name prefixes that Prefixes returns.
 func TestPrefixesCoverAllPermittedRepositories(t *testing.T) {
 	grants := []Grant{
 		{Subject: "al", Right: Pull, Pattern: "team/app"}, {Subject: "al", Right: Push, Pattern: "x*/a"},
@@ -402,7 +409,7 @@ func TestPrefixesCoverAllPermittedRepositories(t *testing.T) {
 	}
 }
 
-// allow returns an administrator's grant.
+// allow returns a grant of a permission on a pattern to subject, as an administrator would create it.
 func allow(subject string, right Right, pattern string) Grant {
 	return Grant{Subject: subject, Right: right, Pattern: pattern}
 }

@@ -22,10 +22,10 @@ func TestNamespacesRobotDoesNotHideADirectoryUser(t *testing.T) {
 		t.Fatalf("login with the directory password = %+v, %v, want a user with a name derived from team-x", user, err)
 	}
 	if _, ok := perms.Renew(user, l.now()); !ok {
-		t.Error("the user's token is refused")
+		t.Error("Renew refused the directory user who is named like a robot, want success")
 	}
 	if _, ok := perms.Decide(user, Pull, "team/app"); ok {
-		t.Error("the user has the robot's permissions")
+		t.Error("the directory user may pull team/app like the robot with the same name, want the pull denied")
 	}
 
 	disabled := Principal{Name: user.Name, Kind: KindUser, Provider: "corp", Disabled: true}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestImportedCredentialsStayOutOfDirectories(t *testing.T) {
+func TestImportedCredentialsAreNotSentToLDAP(t *testing.T) {
 	authenticator, _, directory := withFakeProvider(t, "pay-ci:own")
 	text := strings.Repeat("x", minImportedSecret)
 	secret, _ := ImportSecret("pay-ci", text)
@@ -26,7 +26,7 @@ func TestImportedCredentialsStayOutOfDirectories(t *testing.T) {
 	}
 
 	if name := perms.accountNameOf(Caller{Name: robot.Login, Provider: "corp", ExternalID: "1"}); !IsDerivedName(name) {
-		t.Errorf("account of a provider's user who is named like a login = %s, want a derived name", name)
+		t.Errorf("account name of a provider's user who has a robot's login name = %s, want a derived name", name)
 	}
 }
 

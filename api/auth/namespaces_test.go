@@ -9,7 +9,7 @@ import (
 	"pier/internal/pattern"
 )
 
-func TestWhoOwnsANamespace(t *testing.T) {
+func TestOwnsAcceptsOnlyOwnersOfTheNamespace(t *testing.T) {
 	perms := NewPermissions(true, nil, []Grant{allow("olga", Owner, "team/**"), allow("chief", Admin, "team/**")})
 
 	for _, c := range []struct {
@@ -33,7 +33,7 @@ func TestWhoOwnsANamespace(t *testing.T) {
 	}
 }
 
-func TestNoGrantWidensANamespacesRobot(t *testing.T) {
+func TestGrantsCantLiftTheLimitsOfANamespaceRobot(t *testing.T) {
 	accounts := []Principal{{Name: "team-ci", Kind: KindRobot, Namespace: "team", Groups: []string{"ops"}}}
 	perms := NewPermissions(true, accounts, []Grant{
 		allow("team-ci", Push, "team/**"), allow("team-ci", Admin, "**"), allow("team-ci", Owner, "other/**"),
@@ -45,7 +45,7 @@ func TestNoGrantWidensANamespacesRobot(t *testing.T) {
 	for repo, allowed := range map[string]Right{"team/app": Pull | Push, "base/go": Pull, "other/app": 0, "team": 0} {
 		for right := Pull; right <= Owner; right <<= 1 {
 			if perms.HasOnCluster(robot, right) {
-				t.Errorf("the robot has %s on the cluster", right)
+				t.Errorf("HasOnCluster(%s) for a namespace's robot = true, want false", right)
 			}
 
 			_, got := perms.Decide(robot, right, repo)
@@ -56,7 +56,7 @@ func TestNoGrantWidensANamespacesRobot(t *testing.T) {
 	}
 
 	if perms.OwnsAny(robot) {
-		t.Error("the robot owns another namespace")
+		t.Error("OwnsAny for a namespace's robot = true, want false")
 	}
 }
 
@@ -78,7 +78,7 @@ func TestOwnersGroupsDontDisplaceOthers(t *testing.T) {
 	}
 }
 
-func TestWhoSharesATeamsAllowance(t *testing.T) {
+func TestAllowanceIsSharedOnlyWithinATeam(t *testing.T) {
 	perms := NewPermissions(true, nil, []Grant{
 		allow("group:pay", Owner, "pay/**"), allow("bob", Owner, "pay/eu/**"), allow("group:shop", Owner, "shop/**"),
 	})

@@ -31,7 +31,7 @@ func (c *clock) now() time.Time {
 	return c.at
 }
 
-func (c *clock) pass(d time.Duration) {
+func (c *clock) advance(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.at = c.at.Add(d)
@@ -59,8 +59,8 @@ func newTestAuthenticator(t *testing.T) (*Authenticator, *clock) {
 	return l, c
 }
 
-// fill occupies all slots of a pool until release is called.
-func fill(t *testing.T, p *limits.Pool) (release func()) {
+// occupyAllSlots occupies all slots of a pool until release is called.
+func occupyAllSlots(t *testing.T, p *limits.Pool) (release func()) {
 	t.Helper()
 	var leases []*limits.Permit
 	for i := range p.Size {
@@ -111,7 +111,8 @@ func TestLoginAcceptsOnlyValidCredentials(t *testing.T) {
 	}
 }
 
-// Failed logins delay an account and an address, but not a cached login.
+// Repeated wrong passwords cause a backoff for the account and for the client's address. A login that is already cached
+// still succeeds.
 func TestGuessingIsSlowedDown(t *testing.T) {
 	l, c := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
@@ -138,7 +139,7 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 				t.Errorf("backoff at guess %d = %s, want between the previous %s and 10s", i, slowed.RetryAfter, last)
 			}
 			last = slowed.RetryAfter
-			c.pass(slowed.RetryAfter)
+			c.advance(slowed.RetryAfter)
 		}
 	}
 
@@ -148,7 +149,7 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 
 	_ = login("alice", "guess", "192.0.2.1")
 	if err := login("alice", "right one", "192.0.2.9"); err != nil {
-		t.Errorf("a cached login is locked out: %v", err)
+		t.Errorf("alice's cached login after guesses from another address = %v, want success", err)
 	}
 	if err := login("bob", "bob's own", "192.0.2.1"); err != nil {
 		t.Errorf("login to another account from the guessing address = %v, want success", err)
@@ -162,7 +163,8 @@ func TestGuessingIsSlowedDown(t *testing.T) {
 	}
 }
 
-// The cache must not let a correct guess skip the wait: an attacker would recognize the password by it.
+// The login cache must not let a correct guess skip the backoff. Otherwise an attacker could keep testing passwords
+// while being rate-limited.
 func TestLoginCacheKeepsBackoff(t *testing.T) {
 	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
@@ -214,7 +216,7 @@ func TestFailedLoginsRetainLittleMemory(t *testing.T) {
 
 	for kept := range l.accounts.seen {
 		if len(kept) > maxName || kept != "" && unsafe.StringData(kept) == unsafe.StringData(came) {
-			t.Errorf("the stored name %.80q is too long, or keeps the request in memory", kept)
+			t.Errorf("the recorded name %.80q is too long or shares memory with the request, want a short copy", kept)
 		}
 	}
 	if n := l.sources.seen["2001:db8:1:2::/64"].count; len(l.accounts.seen) != 2 || n != 2 {
@@ -222,7 +224,8 @@ func TestFailedLoginsRetainLittleMemory(t *testing.T) {
 	}
 }
 
-// A disabled user and an imported hash take as long as an unknown name.
+// A failed login takes about as much bcrypt work for a disabled user or an imported hash as for an unknown name, so
+// that timing doesn't reveal which accounts exist.
 func TestWrongLoginsCostTheSame(t *testing.T) {
 	l, _ := newTestAuthenticator(t)
 	dear, err := bcrypt.GenerateFromPassword([]byte("nobody's"), bcrypt.MinCost+2)
@@ -259,7 +262,7 @@ func TestWrongLoginsCostTheSame(t *testing.T) {
 	}
 
 	if l.accounts.seen["off"].count != 2 {
-		t.Error("failures of a disabled user aren't counted")
+		t.Error("the number of recorded login failures of the disabled user is wrong, want 2")
 	}
 }
 
@@ -284,7 +287,7 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 	for i := range maxCachedLogins - 1 {
 		l.cacheLogin([sha256.Size]byte{}, strconv.Itoa(i), "a", Caller{})
 	}
-	c.pass(loginCacheTTL - 1)
+	c.advance(loginCacheTTL - 1)
 	login(1)
 
 	for i := range 10 {
@@ -294,16 +297,17 @@ func TestVerifiedLoginsAreRemembered(t *testing.T) {
 		t.Errorf("%d logins are cached, want %d", n, maxCachedLogins)
 	}
 
-	c.pass(1)
+	c.advance(1)
 	l.cacheLogin([sha256.Size]byte{}, "bob", "c", Caller{})
-	if n := len(l.verified); n > 11 { // a full cache may also have dropped some of the eleven
+	// Only eleven logins haven't expired, and the full cache may have evicted some of those too.
+	if n := len(l.verified); n > 11 {
 		t.Errorf("%d logins are cached, want at most the 11 that haven't expired", n)
 	}
 	login(2)
 }
 
 // A cached login ends when the password changes, and after a week.
-func TestVerifiedLoginsAreForgotten(t *testing.T) {
+func TestCachedLoginsEndOnPasswordChangeOrExpiry(t *testing.T) {
 	l, c := newTestAuthenticator(t)
 	alice := Principal{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one"), Generation: 1}
 	seen := l.digest(alice, "right one", "x")
@@ -313,7 +317,7 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, ok := l.cachedLogin(seen, "alice", "x"); !ok {
-		t.Fatal("the login isn't cached")
+		t.Fatal("alice's login isn't cached although it succeeded")
 	}
 
 	changed := alice
@@ -323,14 +327,14 @@ func TestVerifiedLoginsAreForgotten(t *testing.T) {
 		t.Errorf("login with the old password: %v, want ErrWrongLogin", err)
 	}
 
-	c.pass(loginCacheTTL)
+	c.advance(loginCacheTTL)
 	if _, ok := l.cachedLogin(seen, "alice", "x"); ok {
-		t.Error("the cached login doesn't expire")
+		t.Error("the login is still cached after loginCacheTTL, want it expired")
 	}
 }
 
-// A login that has to wait after failures is refused before it enters the queue. A login that is cancelled in the queue
-// fails.
+// A login that is in backoff after failures is refused before it enters the queue for password checks. A login that is
+// cancelled while it is queued fails.
 func TestQueueDoesNotBypassBackoff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, c, _ := withFakeProvider(t, "bob:right one")
@@ -338,9 +342,9 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 			corp())
 		bob := Caller{Kind: KindUser, Name: "bob", Provider: "corp", ProviderGeneration: 5}
 
-		fill(t, &l.bcryptPool)
-		fill(t, &l.ldapPool)
-		fill(t, &l.recheckPool)
+		occupyAllSlots(t, &l.bcryptPool)
+		occupyAllSlots(t, &l.ldapPool)
+		occupyAllSlots(t, &l.recheckPool)
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 
@@ -366,12 +370,12 @@ func TestQueueDoesNotBypassBackoff(t *testing.T) {
 	})
 }
 
-// A few logins may wait while others are checked. When the queue is full, the address with the most waiting logins
-// loses one.
+// The queue for password checks has a maximum length. When it is full, a login from the address with the most queued
+// logins is refused.
 func TestLoginsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _ := newTestAuthenticator(t)
-		fill(t, &l.bcryptPool)
+		occupyAllSlots(t, &l.bcryptPool)
 
 		ctx, cancel := context.WithCancel(t.Context())
 		d := NewPermissions(true, nil, nil)
@@ -418,8 +422,8 @@ func TestCachedLoginSkipsFullQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		c.pass(time.Hour)
-		fill(t, &l.bcryptPool)
+		c.advance(time.Hour)
+		occupyAllSlots(t, &l.bcryptPool)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, maxQueue+1)
 		for i := range maxQueue + 1 {
@@ -462,7 +466,7 @@ func TestGuessersDontKeepOthersOut(t *testing.T) {
 		}
 	}
 
-	c.pass(24 * time.Hour) // within the week for which a login is cached
+	c.advance(24 * time.Hour) // within the week for which a login is cached
 	for i := range 60 {
 		_ = login("alice", "guess", "198.51.100."+strconv.Itoa(i))
 		_ = login("user"+strconv.Itoa(i), "guess", proxy)
@@ -479,7 +483,7 @@ func TestGuessersDontKeepOthersOut(t *testing.T) {
 		t.Errorf("uncached login from the attackers' proxy = %v, want a TooManyLoginsError", err)
 	}
 
-	c.pass(loginCacheTTL + time.Second)
+	c.advance(loginCacheTTL + time.Second)
 	for i := range 60 {
 		_ = login("alice", "guess", "198.51.100."+strconv.Itoa(i))
 	}
@@ -488,7 +492,8 @@ func TestGuessersDontKeepOthersOut(t *testing.T) {
 	}
 }
 
-// The number of recorded names is limited. Expired names are removed first, then those with the fewest failures.
+// The table of failed logins holds a limited number of names. Expired names are evicted first, then those with the
+// fewest failures.
 func TestFailuresStayBounded(t *testing.T) {
 	f := newLoginBackoff(1, time.Second)
 	now := time.Unix(1_000_000, 0)
@@ -514,7 +519,7 @@ func TestFailuresStayBounded(t *testing.T) {
 		f.recordFailure("new "+strconv.Itoa(i), later)
 	}
 	if f.count("new 0", later) != 1 || f.count("guessed at", later) != 0 {
-		t.Error("a new failure is forgotten, or an expired one is kept")
+		t.Error("the failure counts are wrong after old entries expired, want 1 for the new name and 0 for the expired one")
 	}
 }
 
@@ -536,14 +541,14 @@ func TestBackoffDoublesUpToAMaximum(t *testing.T) {
 		t.Errorf("remaining backoff 9s after a thousand failures = %s, want 1s", got)
 	}
 	if f.remaining("x", now.Add(10*time.Second)) != 0 || f.remaining("y", now) != 0 {
-		t.Error("an expired pause continues, or a new name has to wait")
+		t.Error("a backoff remains after 10s, or for a name without failures, want none in both cases")
 	}
 
 	if at := now.Add(failureWindow); f.count("x", at) == 0 || f.count("x", at.Add(1)) != 0 {
-		t.Error("failures are forgotten too early or too late")
+		t.Error("failures expired too early or too late, want them to count for exactly failureWindow")
 	}
 	if f.recordFailure("x", now.Add(failureWindow+1)); f.seen["x"].count != 1 {
-		t.Error("forgotten failures still count")
+		t.Error("the failure count didn't restart after the earlier failures expired, want 1")
 	}
 }
 
@@ -567,14 +572,14 @@ func TestPasswordLengthAndHashCostAreLimited(t *testing.T) {
 	}
 
 	if CheckHash([]byte("{SHA}abc")) == nil {
-		t.Error("a hash that can't be used is accepted")
+		t.Error("CheckHash accepted a {SHA} hash, want an error")
 	}
 	if err := CheckHash(cheapHash(t, "x")); err != nil {
 		t.Errorf("CheckHash rejected a valid bcrypt hash: %v", err)
 	}
 }
 
-// The failures of a name from a shared address aren't forgotten because of other users' logins there.
+// When many users share an address, logins under other names must not evict the count of one user's failed logins.
 func TestFailureCountSurvivesAFloodOfOtherNames(t *testing.T) {
 	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {

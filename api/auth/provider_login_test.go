@@ -87,7 +87,7 @@ func withFakeProvider(t *testing.T, pages ...string) (*Authenticator, *clock, *f
 	return l, c, b
 }
 
-// Login asks the right provider, if any, and returns the right caller.
+// Login asks the provider that is responsible for the user name, if there is one, and returns the matching account.
 func TestLoginSelectsProvider(t *testing.T) {
 	l, _, b := withFakeProvider(t, "alice:right one", "bob:right one", "local:right one", "off:right one", "ci:right one",
 		"single:right one", "carol:right one")
@@ -162,7 +162,7 @@ func TestProviderCantClaimOtherNames(t *testing.T) {
 		}
 	}
 
-	// The fake provider can't return an empty name.
+	// Test the empty user name with FromProvider directly, because the fake provider can't return one.
 	for name, want := range map[string]bool{"": false, "al": true} {
 		user := Caller{Name: name, Provider: "corp", ProviderGeneration: corp().Generation}
 		if _, got := d.FromProvider(user, l.now()); got != want {
@@ -200,14 +200,14 @@ func TestExternalLoginsAreCached(t *testing.T) {
 		t.Errorf("cached login of a disabled user = %v, want ErrWrongLogin", err)
 	}
 
-	c.pass(providerCacheTTL)
+	c.advance(providerCacheTTL)
 	if err := login(d); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("login after the cache entry expired = %v, want ErrNoAnswer", err)
 	}
 }
 
 // When an OpenID provider takes the name of an LDAP directory, passwords cached for the directory become invalid.
-func TestAProviderThatChecksNoPasswordsAnyMore(t *testing.T) {
+func TestCachedPasswordsAreRejectedAfterProviderTypeChanges(t *testing.T) {
 	l, _, _ := withFakeProvider(t, "bob:right one")
 	bob := Principal{Name: "bob", Kind: KindUser, Provider: "corp", Generation: 9}
 	login := func(p Provider) error {
@@ -222,7 +222,7 @@ func TestAProviderThatChecksNoPasswordsAnyMore(t *testing.T) {
 	}
 }
 
-// Wrong passwords at a provider count as failures. A provider that doesn't answer causes none.
+// Passwords that a provider rejects count toward the rate limit. Logins that fail because the provider is down don't.
 func TestWrongProviderPasswordsAreRateLimited(t *testing.T) {
 	l, _, b := withFakeProvider(t, "alice:right one")
 	d := NewPermissions(true, nil, nil, corp())
@@ -241,7 +241,8 @@ func TestWrongProviderPasswordsAreRateLimited(t *testing.T) {
 	b.silent = false
 	b.takeCalls()
 	var slowed *TooManyLoginsError
-	for i := range 5 { // upper and lower case don't matter
+	// Failures count for the same account regardless of the case of its name.
+	for i := range 5 {
 		if err := login([]string{"alice", "Alice", "ALICE", "aLICE", "alicE"}[i], "guess"); !errors.Is(err, ErrWrongLogin) {
 			t.Fatalf("login with a wrong password = %v, want ErrWrongLogin", err)
 		}
@@ -273,7 +274,7 @@ func TestProviderLoginFromKnownAddressSkipsBackoff(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c.pass(providerCacheTTL)
+	c.advance(providerCacheTTL)
 	for range 5 {
 		_ = login("guess", "192.0.2.1")
 	}
@@ -295,7 +296,8 @@ func TestProviderLoginFromKnownAddressSkipsBackoff(t *testing.T) {
 	}
 }
 
-// Users with a token, and those who logged in before from their address, don't wait behind guesses.
+// While password guesses fill the LDAP queue, users are still served if they have a token or have logged in from the
+// same address before.
 func TestKnownUsersDontWaitForGuesses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, c, b := withFakeProvider(t, "alice:right one")
@@ -305,9 +307,9 @@ func TestKnownUsersDontWaitForGuesses(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		c.pass(providerCacheTTL)
+		c.advance(providerCacheTTL)
 		b.takeCalls()
-		fill(t, &l.ldapPool)
+		occupyAllSlots(t, &l.ldapPool)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 
@@ -341,7 +343,8 @@ func TestConcurrentGuessesAreRateLimited(t *testing.T) {
 		}
 
 		var slowed *TooManyLoginsError
-		if err := <-answers; !errors.As(err, &slowed) { // now all the others are running or waiting
+		// Once one login has been refused, all the other logins are running or queued.
+		if err := <-answers; !errors.As(err, &slowed) {
 			t.Errorf("login with a full queue = %v, want a TooManyLoginsError", err)
 		}
 
@@ -356,7 +359,7 @@ func TestConcurrentGuessesAreRateLimited(t *testing.T) {
 }
 
 // A provider that hangs delays a bounded number of its own users and no others.
-func TestAProviderThatHangs(t *testing.T) {
+func TestHangingProviderDelaysOnlyItsOwnUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t, "alice:right one")
 		b.stuck = make(chan struct{})
@@ -390,12 +393,12 @@ func TestAProviderThatHangs(t *testing.T) {
 			}
 		}
 		if len(b.takeCalls()) != many-10 {
-			t.Error("the provider wasn't asked about every waiting login")
+			t.Error("the number of provider calls differs from the number of waiting logins, want one call for each")
 		}
 	})
 }
 
-func TestRevalidate(t *testing.T) {
+func TestRevalidateConfirmsExternalUsersWithTheirProvider(t *testing.T) {
 	l, c, b := withFakeProvider(t, "alice:right one", "bob:right one")
 	record := Principal{Name: "bob", Kind: KindUser, Provider: "corp", Groups: []string{"ops", "dev"}, Generation: 9}
 	d := NewPermissions(true, []Principal{record, {Name: "local", Kind: KindUser, Generation: 3}}, nil, corp())
@@ -442,15 +445,15 @@ func TestRevalidate(t *testing.T) {
 }
 
 // Logins that need no answer from a directory don't wait behind those of a directory that hangs.
-func TestRevalidateWithoutDirectory(t *testing.T) {
+func TestOpenIDLoginsDontWaitForAHangingLDAPServer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _, b := withFakeProvider(t)
 		d := NewPermissions(true, nil, nil, corp(), Provider{Name: "sso", Generation: 6})
 
-		fill(t, &l.ldapPool)
-		fill(t, &l.recheckPool)
+		occupyAllSlots(t, &l.ldapPool)
+		occupyAllSlots(t, &l.recheckPool)
 		ctx, cancel := context.WithCancel(t.Context())
-		cancel() // waiting logins return at once
+		cancel() // With a cancelled context, a login that had to queue would fail at once.
 
 		c := Caller{Kind: KindUser, Name: "alice", Groups: []string{
 			"g",
@@ -473,7 +476,7 @@ func TestRevalidateWithoutDirectory(t *testing.T) {
 	})
 }
 
-// A token's claims about an external user count unless the state contradicts them.
+// Renew trusts what a token says about a provider's user, unless the stored accounts or providers contradict it.
 func TestExternalUsersAreRenewed(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	k := keys(t, 1)
@@ -522,12 +525,12 @@ func TestExternalUsersAreRenewed(t *testing.T) {
 
 	d := NewPermissions(true, nil, []Grant{allow("group:dev", Push, "team/**"), allow("group:sre", Pull, "**")}, corp())
 	if _, ok := d.Decide(c, Push, "team/app"); ok {
-		t.Error("a token without scopes allows a push")
+		t.Error("Decide allowed a push with a token without scopes, want it denied")
 	}
 
 	c.Scope = nil
 	if g, ok := d.Decide(c, Push, "team/app"); !ok || g.Subject != "group:dev" {
-		t.Errorf("the grant of the group isn't used: %v", g)
+		t.Errorf("the grant that Decide found for the push = %v, want the push allowed through group:dev", g)
 	}
 
 	if got := d.Granted([]string{"ops", "dev"}); !slices.Equal(got, []string{"dev"}) {
@@ -579,8 +582,9 @@ func TestTokensStayShort(t *testing.T) {
 	}
 }
 
-// Wrong passwords for an invalid name must not count for the OpenID logins of another address.
-func TestNameCantPauseAnotherAddress(t *testing.T) {
+// An attacker sends wrong passwords under a crafted, invalid user name. These failures must not rate-limit OpenID
+// logins from a different address.
+func TestCraftedUserNameCantRateLimitAnotherAddress(t *testing.T) {
 	l, _ := newTestAuthenticator(t)
 	const office = "192.0.2.9"
 	for range accountFailures {
@@ -591,7 +595,8 @@ func TestNameCantPauseAnotherAddress(t *testing.T) {
 	}
 }
 
-// A name that only the directory knows is an account too, so guesses at its password must count.
+// HasAccount also reports users that exist only in the LDAP directory, so that guesses at their passwords count as
+// failed logins.
 func TestHasAccountAsksTheDirectory(t *testing.T) {
 	l, _, _ := withFakeProvider(t)
 	find := func(_ context.Context, name string) (Caller, error) {

@@ -14,7 +14,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// A fleet that logs in at once with one password needs one check, even if the first client gives up.
+// When many clients log in at once with the same credentials, the password is checked only once, even if the first
+// client cancels its request.
 func TestIdenticalConcurrentLoginsShareOneCheck(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l, _ := newTestAuthenticator(t)
@@ -26,7 +27,7 @@ func TestIdenticalConcurrentLoginsShareOneCheck(t *testing.T) {
 			return bcrypt.CompareHashAndPassword(hash, password)
 		}
 
-		release := fill(t, &l.bcryptPool)
+		release := occupyAllSlots(t, &l.bcryptPool)
 		var fleet sync.WaitGroup
 		first, giveUp := context.WithCancel(t.Context())
 		fleet.Go(func() { _, _ = l.Login(first, d, "ci", "right one", "first") })
@@ -66,7 +67,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		fill(t, &l.bcryptPool)
+		occupyAllSlots(t, &l.bcryptPool)
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
 		for range 50 {
@@ -88,17 +89,17 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 
 		guess(1000, "scanner")
 		if shared("scanner") {
-			t.Error("a correct guess skips the queue")
+			t.Error("the correct password skipped the queue although its address had sent many wrong guesses")
 		}
 		if !shared("third") {
-			t.Error("guesses from one address disabled the shared login for other addresses")
+			t.Error("after guesses from one address, the verified password didn't skip the queue at another, want it to skip")
 		}
 
 		for i := range sharedGuesses {
 			guess(1, strconv.Itoa(i))
 		}
 		if shared("guesser") {
-			t.Error("a correct guess from a new address skips the queue")
+			t.Error("the correct password from a new address skipped the queue although many addresses were guessing")
 		}
 
 		for range 2 {
@@ -106,7 +107,7 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 			now = now.Add(failureWindow/2 + time.Second)
 		}
 		if !shared("fourth") {
-			t.Error("occasional guesses kept the shared login disabled beyond the failure window")
+			t.Error("the verified password didn't skip the queue although the flood of guesses had expired")
 		}
 	})
 }

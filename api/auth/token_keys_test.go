@@ -34,7 +34,7 @@ func keys(t testing.TB, seeds ...byte) *Keys {
 	return k
 }
 
-func TestTokenSaysWhatWasGranted(t *testing.T) {
+func TestVerifyReturnsTheCallerAndScopesOfAToken(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	k := keys(t, 1)
 	alice := Caller{Kind: KindUser, Name: "alice", Generation: 7}
@@ -63,7 +63,7 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 	}
 	_, err = keys(t, 2).Verify(UseAccess, next.Text, now)
 	if _, oldErr := keys(t, 1).Verify(UseAccess, next.Text, now); err != nil || !errors.Is(oldErr, ErrTokenInvalid) {
-		t.Errorf("the token isn't signed with the first key: %v, %v", err, oldErr)
+		t.Errorf("Verify with the new key = %v and with the old key = %v, want nil and ErrTokenInvalid", err, oldErr)
 	}
 
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Generation: 7, Groups: []string{"x"}}}, nil)
@@ -76,12 +76,13 @@ func TestTokenSaysWhatWasGranted(t *testing.T) {
 		"another kind": {Name: "alice", Kind: KindRobot, Generation: 7}, "gone": {Name: "bob", Kind: KindUser, Generation: 7},
 	} {
 		if _, ok := NewPermissions(true, []Principal{p}, nil).Renew(alice, now); ok {
-			t.Errorf("a caller that is %s is renewed", what)
+			t.Errorf("Renew accepted a caller whose account is %s, want a refusal", what)
 		}
 	}
 }
 
-// The cache of tokens must not keep the forms and headers that the tokens came with.
+// The token cache must store a copy of each token, so that it doesn't keep the request's whole form or header in
+// memory.
 func TestCachedTokensKeepNoRequest(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	k := keys(t, 1)
@@ -106,17 +107,17 @@ func TestCachedTokensKeepNoRequest(t *testing.T) {
 	}
 }
 
-func TestKeysNeedSeeds(t *testing.T) {
+func TestNewKeysRejectsInvalidSeeds(t *testing.T) {
 	for _, seeds := range [][][]byte{nil, {seed(1)[1:]}, {seed(1), nil}} {
 		if _, err := NewKeys(seeds); err == nil {
-			t.Errorf("NewKeys accepted the invalid seeds %x", seeds)
+			t.Errorf("NewKeys accepted the invalid seeds %x, want an error", seeds)
 		}
 	}
 }
 
 // A token is valid from its creation, less the tolerated clock difference, until it expires. It makes no difference
 // whether the node has seen the token before.
-func TestTokenValidityPeriod(t *testing.T) {
+func TestTokensAreAcceptedOnlyWhileValid(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	k := keys(t, 1)
 	token, err := k.Issue(UseAccess, Caller{Kind: KindUser, Name: "alice"}, nil, now, time.Minute)
@@ -193,7 +194,7 @@ func TestLargeTokensAreNotKept(t *testing.T) {
 }
 
 // Forged and invalid tokens all get the same error.
-func TestForgedTokens(t *testing.T) {
+func TestVerifyRejectsForgedTokens(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	k := keys(t, 1)
 	alice := Caller{Kind: KindUser, Name: "alice"}
@@ -307,7 +308,7 @@ func TestOnlyPermittedScopesAreGranted(t *testing.T) {
 
 	if got := chief.FilterScopes(root,
 		[]Scope{{"strange", "catalog", []string{"*"}}, {"registry", "other", []string{"*"}}}); len(got) != 0 {
-		t.Errorf("unknown scopes are granted: %v", got)
+		t.Errorf("FilterScopes of unknown scopes = %v, want none", got)
 	}
 
 	l := tokenScopeOf([]Scope{{"strange", "catalog", []string{"*"}}, {"registry", "other", []string{"*"}}, {"strange",
@@ -320,11 +321,11 @@ func TestOnlyPermittedScopesAreGranted(t *testing.T) {
 		t.Errorf("the maximum number of scopes was rejected: %v", err)
 	}
 	if _, err := ParseScopes([]string{strings.Repeat("repository:a:pull ", maxScopes+1)}); err == nil {
-		t.Error("too many scopes are accepted")
+		t.Error("ParseScopes accepted more than maxScopes scopes, want an error")
 	}
 }
 
-func TestOlderFormsOfScopes(t *testing.T) {
+func TestParseScopesAcceptsOlderFormats(t *testing.T) {
 	for text, want := range map[string]string{
 		"repository(plugin):a/b:pull":                     "[repository:a/b:pull]",
 		"repository%3Aa%2Fb%3Apull%2Cpush":                "[repository:a/b:pull,push]",
@@ -431,12 +432,12 @@ func FuzzToken(f *testing.F) {
 	})
 }
 
-// BenchmarkVerify measures the check of a token that a node sees for the first time, and again. It includes the
-// caller's current permissions.
+// BenchmarkVerify measures the verification of a new token and of a cached one, including the lookup of the caller's
+// current permissions.
 func BenchmarkVerify(b *testing.B) {
 	now := time.Unix(1_000_000, 0)
 	k := keys(b, 1)
-	d := population(10_000, populations["own"])
+	d := permissionsForManyUsers(10_000, populations["own"])
 	c, _ := d.Active("user5", now)
 	token, err := k.Issue(UseAccess, c, []Scope{{"repository", "team/app", []string{"pull"}}}, now, time.Minute)
 	if err != nil {

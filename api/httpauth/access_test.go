@@ -21,8 +21,9 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// A caller with delete but without pull can't find out whether a repository exists: the answers are the same.
-func TestDeletingNeedsPulling(t *testing.T) {
+// A caller with the delete permission but without the pull permission can't find out whether a repository exists:
+// DELETE gets the same response for an existing and a missing repository.
+func TestDeletingRequiresThePullPermission(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -83,7 +84,7 @@ func TestBuiltInNamesAreReserved(t *testing.T) {
 func TestFSMAndAuthUseTheSameSubjectNames(t *testing.T) {
 	t.Parallel()
 	if fsm.SubjectAnonymous != auth.Anonymous || fsm.SubjectGroup+"x" != auth.GroupSubject("x") {
-		t.Error("fsm and auth use different subjects")
+		t.Error("the packages fsm and auth name the anonymous or group subjects differently, want the same names")
 	}
 }
 
@@ -156,7 +157,8 @@ func TestLoginIsRequiredBeforeTheFirstUserExists(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Access.Closed = true })
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil), 401, apierr.Unauthorized)
-		f.Want(f.Do("GET", "/token", nil), 401, apierr.Unauthorized) // clients show this answer
+		// The token endpoint must refuse too, because clients show its response to the user.
+		f.Want(f.Do("GET", "/token", nil), 401, apierr.Unauthorized)
 		f.User("root")
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil), 401, apierr.Unauthorized)
 		f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil, f.As("root")), 202, "")
@@ -214,7 +216,7 @@ func TestMissingAuthorizationChangesNothing(t *testing.T) {
 		}
 
 		if _, err := new(httpauth.Session).Propose(t.Context(), fsm.DeletePrincipal{Name: "root"}); err == nil {
-			t.Error("a session that was never authorized changes the state")
+			t.Error("Propose succeeded in a session that was never authorized, want an error")
 		}
 		if repos, _, err := f.Nodes[0].State.Repositories("", "", 1); err != nil || len(repos) != 0 {
 			t.Errorf("repositories after the refused pushes = %v, %v, want none", repos, err)
@@ -254,7 +256,7 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprintf("secret/m%d", i)), Digest: secret})
 		}
 
-		// A full page has no Link if only hidden repositories follow.
+		// A full page of the catalog has no Link header if the caller may not see any of the remaining repositories.
 		f.Propose(fsm.MountBlob{Repo: "zoo", Digest: secret})
 		f.WantHeader(f.Want(f.Do("GET", "/v2/_catalog?n=6", nil, "Authorization: "+alice), 200, ""), "Link: ")
 		f.WantHeader(f.Want(f.Do("GET", "/v2/_catalog?n=5", nil, "Authorization: "+alice), 200, ""),
@@ -268,7 +270,7 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 			seen = append(seen, page.Repositories...)
 			path, _, _ = strings.Cut(strings.TrimPrefix(got.Header.Get("Link"), "<"), ">")
 			if strings.Contains(path, "secret") {
-				t.Fatalf("the Link shows a hidden repository: %s", path)
+				t.Fatalf("the catalog's Link header points to %s, want no name of a hidden repository in it", path)
 			}
 		}
 
@@ -279,7 +281,7 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 }
 
 // A user who removes a blob doesn't learn whether a hidden repository has it too.
-func TestCollectionHidesOthersBlobs(t *testing.T) {
+func TestGarbageCollectionDoesNotRevealBlobsOfHiddenRepositories(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		shared, own := apitest.RandomBytes(100), apitest.RandomBytes(100)

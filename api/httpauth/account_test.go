@@ -46,8 +46,8 @@ func wantPush(f *apitest.Fixture, header string, status int) apitest.Answer {
 	return got
 }
 
-// wantText checks that got contains want.
-func wantText(t *testing.T, got, want string) {
+// wantContains checks that got contains want.
+func wantContains(t *testing.T, got, want string) {
 	t.Helper()
 	if !strings.Contains(got, want) {
 		t.Errorf("got the text %q, want it to contain %q", got, want)
@@ -100,7 +100,7 @@ func TestAccountChangesRevokePersonalTokens(t *testing.T) {
 
 				got := f.IssuedToken(f.Do("GET", "/token?offline_token=true&scope=repository:team/app:*", nil, token))
 				if got.RefreshToken != "" {
-					t.Error("a personal token got a refresh token")
+					t.Error("a login with a personal token returned a refresh token, want none")
 				}
 				wantPush(f, "Authorization: Bearer "+got.Token, 201)
 
@@ -156,24 +156,24 @@ func TestUsersManageTheirOwnTokensAndPassword(t *testing.T) {
 
 // The personal tokens of a provider's user carry the groups of the last login, and are revoked when the provider
 // changes.
-func TestPersonalTokensOfProviderUsers(t *testing.T) {
+func TestPersonalTokensOfProviderUsersFollowTheirLastLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		member := jwt.MapClaims{"groups": []string{"engineering"}}
-		login := bearer(f, logInAs(f, issuer, "1", "jane", member))
+		login := bearerHeader(f, logInAs(f, issuer, "1", "jane", member))
 		f.Want(post(f, client.AddToken.Path, client.TokenRequest{Name: "t", TTL: "31d"}, login), 400, apierr.Invalid)
 		token := personalToken(f, "jane", login, client.TokenRequest{Name: "t"})
 		wantPush(f, token, 201)
-		bearer(f, logInAs(f, issuer, "1", "jane", nil))
+		bearerHeader(f, logInAs(f, issuer, "1", "jane", nil))
 		wantPush(f, token, 403)
-		bearer(f, logInAs(f, issuer, "1", "jane", member))
+		bearerHeader(f, logInAs(f, issuer, "1", "jane", member))
 		wantPush(f, token, 201)
 		f.Provide(issuer, nil)
 		wantPush(f, token, 401)
 	})
 }
 
-func TestExpiryIsAnnounced(t *testing.T) {
+func TestExpiryOfRobotsAndPersonalTokensIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -186,36 +186,37 @@ func TestExpiryIsAnnounced(t *testing.T) {
 			if ci, root := all.Principals[0], all.Principals[1]; ci.State != state || root.Tokens[0].State != state {
 				t.Errorf("accounts = %+v, want the robot and the personal token in the state %s", all, state)
 			}
-			wantText(t, string(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content), doctor)
-			wantText(t, string(f.Do("GET", "/metrics", nil).Content), metric)
+			wantContains(t, string(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content), doctor)
+			wantContains(t, string(f.Do("GET", "/metrics", nil).Content), metric)
 		}
 		want(client.StateActive, "", `pier_credentials_expiring{kind="robot"} 0`)
 		f.WantHeader(wantPush(f, robot, 201), "Warning: ")
 		f.StopCopying()
 		time.Sleep(25 * time.Hour)
 		want(client.StateExpiring, "the personal token root/t expires at", `pier_credentials_expiring{kind="robot"} 1`)
-		wantText(t, f.Do("GET", "/token", nil, robot).Header.Get("Warning"), `299 - "the robot ci expires at 20`)
-		wantText(t, f.Do("GET", "/v2/", nil, token).Header.Get("Warning"), "the personal token t expires at")
+		wantContains(t, f.Do("GET", "/token", nil, robot).Header.Get("Warning"), `299 - "the robot ci expires at 20`)
+		wantContains(t, f.Do("GET", "/v2/", nil, token).Header.Get("Warning"), "the personal token t expires at")
 		time.Sleep(14 * 24 * time.Hour)
 		want(client.StateExpired, "the robot ci expired at", `pier_credentials_expired{kind="token"} 1`)
 		for range 30 { // A correct but expired secret isn't a failed guess, so it causes no backoff.
-			wantText(t, string(wantPush(f, robot, 401).Content), "pier robot extend ci")
+			wantContains(t, string(wantPush(f, robot, 401).Content), "pier robot extend ci")
 		}
-		wantText(t, string(wantPush(f, token, 401).Content), "the personal token t expired at")
-		wantText(t, string(wantPush(f, apitest.BasicOf("ci", "pier_GUESS"), 401).Content), "unknown user or wrong password")
+		wantContains(t, string(wantPush(f, token, 401).Content), "the personal token t expired at")
+		wantContains(t, string(wantPush(f, apitest.BasicOf("ci", "pier_GUESS"), 401).Content),
+			"unknown user or wrong password")
 
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "ci", TTL: new("90d")}), 200, "")
 		f.WantHeader(f.Want(f.Do("GET", "/v2/", nil, robot), 200, ""), "Warning: ")
 		f.Want(f.Admin("/access/robot/rotate", client.RotateRequest{Name: "ci", Grace: "1h"}), 200, "")
-		wantText(t, f.Do("GET", "/v2/", nil, robot).Header.Get("Warning"), "this old secret of ci expires at")
+		wantContains(t, f.Do("GET", "/v2/", nil, robot).Header.Get("Warning"), "this old secret of ci expires at")
 		time.Sleep(time.Hour)
-		wantText(t, string(wantPush(f, robot, 401).Content), "this old secret of ci expired at")
+		wantContains(t, string(wantPush(f, robot, 401).Content), "this old secret of ci expired at")
 	})
 }
 
 // While access control is off, new access rules are refused and changes to users cause a warning. Removing the last
 // user doesn't turn access control off.
-func TestRulesAreEnforcedOrRefused(t *testing.T) {
+func TestAccessRulesAreRefusedWhileAccessControlIsOff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		socket := f.Serve(api.NewServer(f.Nodes[0].API.Control(), nil), f.Listen())
@@ -233,7 +234,7 @@ func TestRulesAreEnforcedOrRefused(t *testing.T) {
 				"/access/provider/add": client.ProviderRequest{Provider: f.DeadProvider()},
 				"/access/trust/add":    client.TrustRequest{},
 			} {
-				wantText(t, string(f.Want(operator(path, in), 409, apierr.Conflict).Content), remedy)
+				wantContains(t, string(f.Want(operator(path, in), 409, apierr.Conflict).Content), remedy)
 			}
 		}
 
@@ -243,7 +244,7 @@ func TestRulesAreEnforcedOrRefused(t *testing.T) {
 		f.Want(operator("/access/disable", client.None{}), 200, "")
 		wantRefusals("pier access enable")
 		got := f.Want(operator("/access/change", client.PrincipalChange{Name: "root", Disabled: new(true)}), 200, "")
-		wantText(t, got.Header.Get("Warning"), "access control is off")
+		wantContains(t, got.Header.Get("Warning"), "access control is off")
 
 		f.Want(operator("/access/enable", client.None{}), 200, "")
 		f.Want(operator("/access/remove", client.RemovalRequest{Name: "root"}), 200, "")
@@ -263,20 +264,21 @@ func TestAddingAProviderEnablesAccessControl(t *testing.T) {
 		f.Must(body, err)
 		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindProvider, Name: "corp", Body: body}})
 		wantPush(f, "Accept: */*", 401)
-		wantPush(f, bearer(f, logInAs(f, issuer, "1", "jane", nil)), 403)
+		wantPush(f, bearerHeader(f, logInAs(f, issuer, "1", "jane", nil)), 403)
 	})
 }
 
-// A robot without a secret expires too, and so do the CAs of providers and trust rules.
-func TestExpiryOfJobsAndCAs(t *testing.T) {
+// A CI job can't log in as an expired robot, even if the robot has no secret. The doctor reports CA certificates of
+// providers and trust rules that expire soon.
+func TestExpiredRobotsRejectJobsAndExpiringCAsAreReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		f.Want(f.Admin("/access/robot/add", client.RobotRequest{Name: "ci", TTL: "1s", NoSecret: true}), 200, "")
 		rule := client.TrustRule{Name: "ci", Robot: "ci", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true}
-		trust(f, rule)
+		addTrustRule(f, rule)
 		time.Sleep(time.Second)
 		job := apitest.BasicOf("ci", issuer.Token(time.Now(), nil))
-		wantText(t, string(wantPush(f, job, 401).Content), "the robot ci expired at")
+		wantContains(t, string(wantPush(f, job, 401).Content), "the robot ci expired at")
 
 		public, key, err := ed25519.GenerateKey(nil)
 		f.Must(key, err)
@@ -284,11 +286,11 @@ func TestExpiryOfJobsAndCAs(t *testing.T) {
 		der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
 		f.Must(der, err)
 		rule.Name, rule.CA = "old", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
-		trust(f, rule)
+		addTrustRule(f, rule)
 		f.Provide(issuer, func(o *client.OIDC) { o.CA = rule.CA })
 		found := string(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content)
-		wantText(t, found, "the CA of the trust rule old expires at")
-		wantText(t, found, "the CA of the provider corp expires at")
+		wantContains(t, found, "the CA of the trust rule old expires at")
+		wantContains(t, found, "the CA of the provider corp expires at")
 	})
 }
 

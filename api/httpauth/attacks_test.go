@@ -28,8 +28,8 @@ import (
 	"pier/test/kit/image"
 )
 
-// resign changes a token's header and claims, and signs it with the given key.
-func resign(
+// editAndSignToken changes a token's header and claims, and signs it with the given key.
+func editAndSignToken(
 	t *testing.T, token string, method jwt.SigningMethod, key any, edit func(head, claims map[string]any),
 ) string {
 	t.Helper()
@@ -49,14 +49,15 @@ func resign(
 }
 
 // Every node rejects tokens that are forged, damaged, expired, or issued for another use or by another cluster.
-func TestForgedTokensOverHTTP(t *testing.T) {
+func TestEveryNodeRejectsForgedTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		now := time.Now()
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
 
 		good := f.Token(f.Nodes[0], "root", "repository:a:*")
-		seed := make([]byte, 32) // the same as in apitest.WithAccess
+		// This is the seed of the signing key that apitest.WithAccess gives the nodes.
+		seed := make([]byte, 32)
 		own := ed25519.NewKeyFromSeed(seed)
 		other := ed25519.NewKeyFromSeed(append([]byte{1}, seed[1:]...))
 		nothing := func(_, _ map[string]any) {}
@@ -75,22 +76,22 @@ func TestForgedTokensOverHTTP(t *testing.T) {
 		head, rest, _ := strings.Cut(good, ".")
 		body, signature, _ := strings.Cut(rest, ".")
 		claim := func(name string, value any) string {
-			return resign(t, good, jwt.SigningMethodEdDSA, own, func(_, c map[string]any) { c[name] = value })
+			return editAndSignToken(t, good, jwt.SigningMethodEdDSA, own, func(_, c map[string]any) { c[name] = value })
 		}
 		kid := func(value any) string {
-			return resign(t, good, jwt.SigningMethodEdDSA, own, func(h, _ map[string]any) { h["kid"] = value })
+			return editAndSignToken(t, good, jwt.SigningMethodEdDSA, own, func(h, _ map[string]any) { h["kid"] = value })
 		}
 
 		forged := map[string]string{
-			"of another key":     resign(t, good, jwt.SigningMethodEdDSA, other, nothing),
+			"of another key":     editAndSignToken(t, good, jwt.SigningMethodEdDSA, other, nothing),
 			"of another cluster": elsewhere.Text,
-			"alg none":           resign(t, good, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, nothing),
+			"alg none":           editAndSignToken(t, good, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, nothing),
 			"alg none with a signature": base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none","typ":"JWT"}`)) + "." +
 				body + "." + signature,
-			"HMAC by the public key": resign(t, good, jwt.SigningMethodHS256, []byte(own.Public().(ed25519.PublicKey)),
+			"HMAC by the public key": editAndSignToken(t, good, jwt.SigningMethodHS256, []byte(own.Public().(ed25519.PublicKey)),
 				nothing),
 			"another kid": kid("x"),
-			"no kid": resign(t, good, jwt.SigningMethodEdDSA, own, func(h, _ map[string]any) {
+			"no kid": editAndSignToken(t, good, jwt.SigningMethodEdDSA, own, func(h, _ map[string]any) {
 				delete(h, "kid")
 			}),
 			"a kid that is a list":    kid([]string{"x"}),
@@ -157,7 +158,8 @@ func wantHugeHeaderRefused(f *apitest.Fixture, n *apitest.Node) {
 	}
 }
 
-// sendRaw sends text without changes. Status 0 means that the connection ended without an answer.
+// sendRaw sends a raw HTTP request to the node, and returns the response's status and text. The status is 0 if the
+// connection ended without a response.
 func sendRaw(f *apitest.Fixture, n *apitest.Node, request string) (int, string) {
 	f.Helper()
 	c, err := f.Net.Dial(f.Context(), n.Address())
@@ -220,7 +222,7 @@ func TestCredentialsWithUnusualCharactersMustMatchExactly(t *testing.T) {
 					x.name, x.password, got.StatusCode, got.Content)
 			}
 			if len(x.password) > 4 && strings.Contains(string(got.Content), x.password) {
-				t.Errorf("the answer has the password in it: %s", got.Content)
+				t.Errorf("response to a failed login = %s, want it without the password", got.Content)
 			}
 		}
 	})
@@ -275,13 +277,13 @@ func TestPathTraversalGrantsNoAccess(t *testing.T) {
 
 		got := f.Want(f.Do("GET", "/v2/secret/app/manifests/1", nil, "Authorization: "+root), 200, "")
 		if string(got.Content) != string(index) {
-			t.Errorf("the manifest was changed to %s", got.Content)
+			t.Errorf("manifest after the path traversal attempts = %s, want it unchanged", got.Content)
 		}
 	})
 }
 
 // A repository may have the name of a route. Its permissions work like those of any other repository.
-func TestRepositoriesNamedLikeRoutes(t *testing.T) {
+func TestRepositoriesNamedLikeRoutesHaveNormalPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")
@@ -373,8 +375,9 @@ func TestCrossSiteWritesAreRejected(t *testing.T) {
 			} {
 				f.Want(f.Do("POST", path, order, "Authorization: "+own, from), 403, apierr.Denied)
 			}
+			// This request must not count as a password guess, which would rate-limit bob.
 			f.Want(f.Do("POST", "/token", "grant_type=password&username=bob&password=guess", from,
-				"Content-Type: application/x-www-form-urlencoded"), 403, apierr.Denied) // a counted guess would throttle bob
+				"Content-Type: application/x-www-form-urlencoded"), 403, apierr.Denied)
 			if i < 2 {
 				f.Want(f.Do("GET", "/v2/", nil, f.As("bob"), from), 200, "")
 			}
@@ -423,7 +426,8 @@ func TestBackupBlobsAreNotServedAsHTML(t *testing.T) {
 	})
 }
 
-// A registry that is open to its own machine rejects web pages in that machine's browser, also after DNS rebinding.
+// A registry that requires no login from its own machine must reject requests that other web sites make through a
+// browser on that machine, even after DNS rebinding.
 func TestOpenRegistryRejectsCrossSiteRequests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.Access.Names = func() []string { return []string{"known.example"} } })
@@ -440,7 +444,7 @@ func TestOpenRegistryRejectsCrossSiteRequests(t *testing.T) {
 			{"GET", "/metrics", "evil.example:5000", browser, 403},
 			{"GET", "/v2/_catalog", "localhost.evil.example", browser, 403},
 			{"GET", "/api/v1/cluster/status", "evil.example:5000", browser, 403},
-			// web pages can set this header too
+			// Docker's User-Agent header must not bypass the check, because web pages can set it too.
 			{"GET", "/v2/_catalog", "evil.example:5000", "User-Agent: docker/29.1\r\n", 403},
 			{"GET", "/v2/_catalog", "known.example:5000", "", 200},
 			{"GET", "/v2/_catalog", "LocalHost:5000", browser, 200},

@@ -11,11 +11,12 @@ import (
 	"pier/images/propose"
 )
 
-// An operator's call doesn't read the permissions. Otherwise an import would build a new snapshot of them for each
-// user.
+// Authorizing a call on the control socket doesn't read the permissions. Otherwise an import of many users would
+// rebuild the permission snapshot for each user.
 func TestOperatorNeedsNoSnapshot(t *testing.T) {
 	x, r := request.New(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil), time.Minute, true)
-	s, err := new(Control).Authorize(x, r, Permission{Need: Admin}) // would panic without a state
+	// This Control has no state, so Authorize would panic if it read the permissions.
+	s, err := new(Control).Authorize(x, r, Permission{Need: Admin})
 	if err != nil || !s.IsOperator() {
 		t.Errorf("Authorize on the control socket = %+v, %v, want an operator's session", s, err)
 	}

@@ -21,7 +21,8 @@ func withAccounts(t *testing.T) (*apitest.Fixture, *oidc.Server) {
 	return f, issuer
 }
 
-// logInAs exchanges an ID token of the account with an ID and a name, at the last node.
+// logInAs sends the last node an ID token for the provider account with the given ID and name, and returns the response
+// of the token exchange.
 func logInAs(f *apitest.Fixture, issuer *oidc.Server, id any, name string, more jwt.MapClaims) apitest.Answer {
 	claims := jwt.MapClaims{"aud": issuer.ClientID, "sub": id, "preferred_username": name}
 	maps.Copy(claims, more)
@@ -30,8 +31,8 @@ func logInAs(f *apitest.Fixture, issuer *oidc.Server, id any, name string, more 
 	return f.PostToken(f.Nodes[len(f.Nodes)-1], form)
 }
 
-// bearer returns the Authorization header for the token in a response of the token service.
-func bearer(f *apitest.Fixture, a apitest.Answer) string {
+// bearerHeader returns the Authorization header for the token in a response of the token service.
+func bearerHeader(f *apitest.Fixture, a apitest.Answer) string {
 	f.Helper()
 	return "Authorization: Bearer " + f.IssuedToken(a).Token
 }
@@ -47,31 +48,31 @@ func TestUsersAreBoundToTheirID(t *testing.T) {
 		f.Grant("jane", "push:team/app")
 		refused(nil, "jane")
 
-		// An account that has logged in before stays the same user, even if it takes a name that isn't bound yet.
-		bearer(f, logInAs(f, issuer, "2", "mallory", nil))
-		wantPush(f, bearer(f, logInAs(f, issuer, "2", "jane", nil)), 403)
+		// A provider account that has logged in before remains the same Pier user, even after it changes to an unused name.
+		bearerHeader(f, logInAs(f, issuer, "2", "mallory", nil))
+		wantPush(f, bearerHeader(f, logInAs(f, issuer, "2", "jane", nil)), 403)
 		refused("3", "mallory")
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "mallory", Disabled: new(true)}), 200, "")
 		refused("2", "innocent")
 
-		jane := bearer(f, logInAs(f, issuer, "1", "jane", nil))
+		jane := bearerHeader(f, logInAs(f, issuer, "1", "jane", nil))
 		wantPush(f, jane, 201)
-		wantText(t, refused("4", "JANE"), "pier user unbind jane")
-		wantPush(f, bearer(f, logInAs(f, issuer, "1", "jane.married", nil)), 201)
+		wantContains(t, refused("4", "JANE"), "pier user unbind jane")
+		wantPush(f, bearerHeader(f, logInAs(f, issuer, "1", "jane.married", nil)), 201)
 
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "jane", Unbind: true}), 200, "")
 		wantPush(f, jane, 401)
-		wantPush(f, bearer(f, logInAs(f, issuer, "4", "jane", nil)), 201)
+		wantPush(f, bearerHeader(f, logInAs(f, issuer, "4", "jane", nil)), 201)
 		refused("1", "jane")
 
-		// IDs are unique only at their issuer.
+		// Switch to a new issuer. The same ID then means a different account, because IDs are unique only within an issuer.
 		issuer = f.NewIssuer()
 		f.Provide(issuer, func(o *client.OIDC) { o.IDTokens = true })
 		refused("4", "jane")
 	})
 }
 
-func TestOneOfTwoFirstLoginsWins(t *testing.T) {
+func TestOnlyOneOfTwoAccountsCanClaimAUserName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		statuses := make(chan int)
@@ -92,9 +93,9 @@ func TestOneOfTwoFirstLoginsWins(t *testing.T) {
 func TestRemovedProviderFreesNames(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
-		bearer(f, logInAs(f, issuer, "1", "jane", nil))
-		bearer(f, logInAs(f, issuer, "2", "joe", nil))
-		// The account that took the name first doesn't get the groups that are meant for jane.
+		bearerHeader(f, logInAs(f, issuer, "1", "jane", nil))
+		bearerHeader(f, logInAs(f, issuer, "2", "joe", nil))
+		// The administrator adds jane to a group. The provider account that used her name earlier must not get that group.
 		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "jane", Provider: "corp", Groups: []string{"admins"}}),
 			409, apierr.Conflict)
 		f.Grant("jane", "push:team/app")
@@ -124,7 +125,7 @@ func TestTrustRulesAreBoundToTheirProject(t *testing.T) {
 		t.Run(claim, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				f, issuer := withAccounts(t)
-				robot(f, "ci", "push:team/app")
+				addRobotWithoutSecret(f, "ci", "push:team/app")
 				rule := client.TrustRequest{Replace: true, Rule: client.TrustRule{
 					Name: "ci", Robot: "ci", Issuer: issuer.Issuer(), Audience: "registry", Claims: []string{claim},
 				}}
@@ -149,9 +150,9 @@ func TestNamespacesRobotDoesNotLockOutAUser(t *testing.T) {
 		f.Want(f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "team-x", Namespace: "team"}), 200, "")
 		f.Grant("team-x", "push:team/app")
 
-		wantPush(f, bearer(f, logInAs(f, issuer, "1", "team-x", nil)), 403)
+		wantPush(f, bearerHeader(f, logInAs(f, issuer, "1", "team-x", nil)), 403)
 
 		accounts := f.Do("GET", client.Prefix+client.ListAccess.Path, nil, f.As("root"))
-		wantText(t, string(accounts.Content), `"team-x--`)
+		wantContains(t, string(accounts.Content), `"team-x--`)
 	})
 }

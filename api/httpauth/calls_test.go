@@ -19,7 +19,7 @@ import (
 	"pier/test/kit/tier"
 )
 
-// Each constant lists the callers of everyCaller that may make a call. The calls are about the repository team/app.
+// Each constant lists the kinds of caller, as everyCaller names them, that may make a call on the repository team/app.
 const (
 	admins     = "root "
 	managers   = admins + "owner other-owner "
@@ -36,7 +36,8 @@ const (
 	everybody  = anyToken + "nobody disabled expired forged "
 )
 
-// calls has a row for each admin call and for each method of each endpoint of /v2. Add a row with each new one.
+// calls maps each admin call, and each method of each /v2 endpoint, to the callers that may use it. Add a row whenever
+// you add a call or an endpoint.
 var calls = map[string]string{
 	"GET root": anyToken, "HEAD root": anyToken,
 	"GET catalog": anyToken, "HEAD catalog": anyToken,
@@ -208,7 +209,7 @@ var registryPaths = map[string]string{
 	"uploads": "/v2/team/app/blobs/uploads/?digest=wrong", "upload": "/v2/team/app/blobs/uploads/node-0.none",
 }
 
-// servedCalls returns the names of all calls that a node serves, as the table calls has them.
+// servedCalls returns the names of all API calls that a node serves, in the format of the keys of the calls table.
 func servedCalls(f *apitest.Fixture) (names []string) {
 	f.Must(nil, chi.Walk(f.Nodes[0].API.Handler().(chi.Routes),
 		func(method, path string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
@@ -264,7 +265,7 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 	} {
 		f.User(name, grants...)
 		if name == "member" {
-			change(f, name, func(p *fsm.Principal) { p.Groups = []string{"engineering"} })
+			editAccount(f, name, func(p *fsm.Principal) { p.Groups = []string{"engineering"} })
 		}
 		out[name] = both(f.As(name))
 	}
@@ -275,19 +276,21 @@ func everyCaller(t *testing.T) (*apitest.Fixture, map[string][]string) {
 	f.Grant(confined.Name, "admin:**", "owner:other/**") // The API refuses these grants, and they have no effect.
 	out[confined.Name] = both(apitest.BasicOf(confined.Name, confined.Secret))
 
-	change(f, "disabled", func(p *fsm.Principal) { p.Disabled = true })
-	trust(f, client.TrustRule{Name: "job", Robot: "robot", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true})
+	editAccount(f, "disabled", func(p *fsm.Principal) { p.Disabled = true })
+	addTrustRule(f,
+		client.TrustRule{Name: "job", Robot: "robot", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true})
 	out["job"] = both(apitest.BasicOf("robot", issuer.Token(time.Now(), nil)))
 
-	person := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+	person := f.IssuedToken(f.PostToken(f.Nodes[0], browserLoginForm(f, f.Nodes[0])))
 	out["person"] = both(apitest.BasicOf("jane.doe", person.RefreshToken))
 
 	time.Sleep(2 * time.Second)
 	return f, out
 }
 
-// The requests of admin calls are invalid, so a call that is allowed fails after its authorization and changes nothing.
-func TestEveryCallAsEveryCaller(t *testing.T) {
+// Every kind of caller tries every API call, and must be refused unless the calls table allows it. The admin requests
+// are deliberately invalid, so an allowed call fails after its authorization and changes nothing.
+func TestEveryCallAdmitsOnlyItsListedCallers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, callers := everyCaller(t)
 		served := servedCalls(f)
@@ -301,7 +304,7 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 		for _, name := range served {
 			allowed, ok := calls[name]
 			if !ok {
-				t.Errorf("%s has no row in the table calls", name)
+				t.Errorf("the node serves %s, but the calls table has no row for it; add one", name)
 				continue
 			}
 
@@ -315,7 +318,8 @@ func TestEveryCallAsEveryCaller(t *testing.T) {
 				for _, header := range tier.Pick(headers[len(headers)-1:], headers) {
 					got := f.Do(method, path, "{", header)
 					refused := got.StatusCode == 401 || got.StatusCode == 403 || got.StatusCode == 429
-					broken := got.StatusCode >= 500 && call != client.PathState // the fixture has no Raft snapshot to send
+					// A server error is tolerated for PathState, because the fixture has no Raft snapshot to send.
+					broken := got.StatusCode >= 500 && call != client.PathState
 					if broken || refused == slices.Contains(strings.Fields(allowed), caller) {
 						t.Errorf("%s as %s (%.21s) = %d %s, want no server error, and access only for: %s",
 							name, caller, header, got.StatusCode, got.Content, allowed)

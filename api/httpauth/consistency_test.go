@@ -22,13 +22,13 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// A change is checked with the latest permissions. It is refused if the caller was removed or the registry was closed,
-// even if the node hasn't seen that yet. An unrelated change of the permissions makes no difference.
+// A write request is checked against the latest permissions. It is refused if the caller was removed or authentication
+// was turned on, even on a node that hasn't seen that yet. Unrelated permission changes don't affect the request.
 func TestChangesUseLatestPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		requests := []struct {
 			method, path string
-			status       int // for a caller that still has the right
+			status       int // the expected status if the caller still has the permission
 		}{
 			{"PUT", "/manifests/2", 201}, {"DELETE", "/manifests/1", 202}, {"DELETE", "/manifests/INDEX", 202},
 			{"DELETE", "/blobs/BLOB", 202},
@@ -87,7 +87,8 @@ func TestChangesUseLatestPermissions(t *testing.T) {
 					t.Errorf("access change %q: %s %s = %d %s, want %d", how, x.method, x.path, got.StatusCode, got.Content, want)
 				}
 				if want == 401 && !strings.Contains(got.Header.Get("WWW-Authenticate"), `scope="repository:team/app:`) {
-					t.Errorf("%s: %s %s: the challenge lacks the scope: %q", how, x.method, x.path, got.Header.Get("WWW-Authenticate"))
+					t.Errorf("access change %q: challenge for %s %s = %q, want the scope of team/app",
+						how, x.method, x.path, got.Header.Get("WWW-Authenticate"))
 				}
 
 				wantUnchanged(f, how, x.method+" "+x.path, how == "given", blob, index)
@@ -113,7 +114,7 @@ func wantUnchanged(f *apitest.Fixture, how, what string, may bool, blob, index d
 }
 
 // If the caller lost only the right to pull the source of a mount, the source is treated as missing.
-func TestMountAfterSourceIsRevoked(t *testing.T) {
+func TestMountTreatsARevokedSourceAsMissing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		blob := f.PushBlob(f.Nodes[0], "secret/app", apitest.RandomBytes(100))
@@ -160,7 +161,8 @@ func TestCatalogUsesLatestPermissions(t *testing.T) {
 	})
 }
 
-// Only peers can say how a request was authorized. The header is ignored in requests of clients.
+// A node that relays a request tells its peer in a header how the request was authorized. That header must be ignored
+// when a client sends it.
 func TestClientsCantForgeRelayedAuthorization(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
@@ -250,7 +252,7 @@ func TestRenameUsesLatestPermissions(t *testing.T) {
 }
 
 // A token for one repository can't rename it or restore it under another name, and can't list other repositories.
-func TestTokenForOneRepository(t *testing.T) {
+func TestTokenForOneRepositoryGivesNoAccessToOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		d, _ := f.PushImage(f.Nodes[0], "team/app", "t", "")
@@ -276,7 +278,7 @@ func TestTokenForOneRepository(t *testing.T) {
 }
 
 // A request that began before the node had the latest state is checked again with the current permissions.
-func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
+func TestRequestsAreReauthorizedAfterTheNodeCatchesUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -297,7 +299,7 @@ func TestRequestsThatBeganBeforeTheNodeCaughtUp(t *testing.T) {
 		early, other := session(), session()
 		f.Must(n.Log.Propose(t.Context(), fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}}))
 
-		// only the first request waits for the log
+		// Only the first request has to wait for the node to catch up with the log, but both must notice the revocation.
 		if err := other.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpauth.ErrLogin) {
 			t.Errorf("Wait of the first request after the revocation = %v, want ErrLogin", err)
 		}

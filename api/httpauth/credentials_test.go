@@ -28,7 +28,8 @@ func TestCredentialsAreAcceptedInNonstandardFields(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
 		f.User("alice", "push:team/*")
-		f.User("oauth2accesstoken") // Others can still use this name as a placeholder.
+		// Clients send this user name as a placeholder. That must still work when a real user has the name.
+		f.User("oauth2accesstoken")
 		secret := apitest.Decode[client.RobotSecret](f, f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "ci"})).Secret
 		f.Grant("ci", "push:team/*")
 		refresh := f.IssuedToken(f.PostToken(f.Nodes[0], url.Values{"username": {"alice"}, "password": {"alice's-password"},
@@ -64,7 +65,7 @@ func TestCredentialsAreAcceptedInNonstandardFields(t *testing.T) {
 }
 
 // Empty credentials count as anonymous, not as a failed login. A wrong password is a failed login wherever it is sent.
-func TestEmptyCredentials(t *testing.T) {
+func TestEmptyCredentialsCountAsAnonymous(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.PushImage(f.Nodes[0], "public", "t", "")
@@ -89,14 +90,15 @@ func TestEmptyCredentials(t *testing.T) {
 
 		for i := 0; f.Do("POST", "/token", nil, apitest.BasicOf("alice", "guess")).StatusCode != 429; i++ {
 			if i == 30 {
-				t.Fatal("guesses in the header of a POST aren't counted")
+				t.Fatal("30 wrong passwords in the Authorization header of POST /token weren't rate-limited, want a 429")
 			}
 		}
 	})
 }
 
-// Docker drops the password from its file if it gets a refresh token.
-func TestOtherClientsKeepTheirPassword(t *testing.T) {
+// Docker and containerd get no refresh token even if they ask for one, because Docker would then remove the password
+// from its configuration file.
+func TestDockerAndContainerdGetNoRefreshToken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -106,13 +108,13 @@ func TestOtherClientsKeepTheirPassword(t *testing.T) {
 				"password": {"root's-password"}, "access_type": {"offline"}, "client_id": {"containerd-client"}}),
 		} {
 			if got := f.IssuedToken(answer); got.RefreshToken != "" {
-				t.Errorf("%s got a refresh token", answer.Request.Method)
+				t.Errorf("%s /token returned a refresh token to Docker or containerd, want none", answer.Request.Method)
 			}
 		}
 	})
 }
 
-func TestTokenTTL(t *testing.T) {
+func TestTokensExpireAfterTheConfiguredTTL(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Access.TokenTTL = 20 * time.Minute })
 		f.User("root")

@@ -9,16 +9,16 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestEarlierSessionsLoseGroups(t *testing.T) {
+func TestEarlierSessionsLoseGroupsThatANewLoginLacks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		logIn := func(groups ...string) string {
-			return bearer(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": append([]string{}, groups...)}))
+			return bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": append([]string{}, groups...)}))
 		}
 
 		old := logIn("engineering")
 		if f.Nodes[1].State.Level() >= 3 {
-			t.Fatal("a login has used a command that version 0.2.0 doesn't know")
+			t.Fatal("a login raised the state's level to 3 or more, want only commands that version 0.2.0 knows")
 		}
 		f.Propose(fsm.Finalize{To: fsm.Level})
 
@@ -26,7 +26,7 @@ func TestEarlierSessionsLoseGroups(t *testing.T) {
 		version := f.Nodes[1].State.AccessVersion()
 		logIn("design", "engineering")
 		if f.Nodes[1].State.AccessVersion() != version {
-			t.Error("an ordinary login has changed the state")
+			t.Error("an ordinary login changed the version of the access state, want it unchanged")
 		}
 		wantPush(f, old, 201)
 
@@ -41,7 +41,7 @@ func TestEarlierSessionsLoseGroups(t *testing.T) {
 
 		f.Propose(fsm.DeletePrincipal{Name: "carol"})
 		if _, found, _ := f.Nodes[1].State.Document(fsm.KindLoginGroups, "carol"); found {
-			t.Error("the groups of a removed user are still stored")
+			t.Error("the groups of a removed user are still stored, want them deleted")
 		}
 	})
 }

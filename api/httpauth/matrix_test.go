@@ -32,7 +32,7 @@ type endpoint struct {
 	needs              httpauth.Need
 }
 
-// endpoints has a request for each endpoint of the registry.
+// endpoints returns one request about repo for each endpoint of the registry.
 func endpoints(repo string) []endpoint {
 	d := "sha256:" + strings.Repeat("0", 64)
 	upload := "/v2/" + repo + "/blobs/uploads/node-1.none"
@@ -66,7 +66,7 @@ type actor struct {
 	name string
 	// header returns the Authorization header for a request about a repository. If it is empty, none is sent.
 	header func(repo string) string
-	// rights has the letters r(ead), w(rite) and d(elete) for each repository.
+	// rights maps each repository to the caller's permissions on it: r for read, w for write and d for delete.
 	rights map[string]string
 	// refused is the expected status without the permission. Zero accepts any refusal, for rate-limited callers.
 	refused int
@@ -112,12 +112,12 @@ func newAccessMatrix(t *testing.T) *accessMatrix {
 
 	s.Grant("anonymous", "pull:public/**")
 	s.Grant("group:dev", "push:team/*")
-	change(s.Fixture, "member", func(p *fsm.Principal) { p.Groups = []string{"dev"} })
+	editAccount(s.Fixture, "member", func(p *fsm.Principal) { p.Groups = []string{"dev"} })
 	return s
 }
 
-// change edits a stored user or robot.
-func change(f *apitest.Fixture, name string, edit func(p *fsm.Principal)) {
+// editAccount edits a stored user or robot.
+func editAccount(f *apitest.Fixture, name string, edit func(p *fsm.Principal)) {
 	f.Helper()
 	a, err := f.Nodes[0].State.Access()
 	f.Must(a, err)
@@ -127,7 +127,7 @@ func change(f *apitest.Fixture, name string, edit func(p *fsm.Principal)) {
 	f.Propose(fsm.PutPrincipal{Principal: p, Expected: p.Generation})
 }
 
-// robot creates a robot whose secret expires.
+// robot creates a robot account with the given grants, and returns its secret, which expires after life.
 func (s *accessMatrix) robot(name string, life time.Duration, grants ...string) string {
 	s.Helper()
 	text, kept := auth.NewSecret()
@@ -139,8 +139,8 @@ func (s *accessMatrix) robot(name string, life time.Duration, grants ...string) 
 	return text
 }
 
-// always returns an actor's header function that uses the same header for every repository.
-func always(header string) func(string) string { return func(string) string { return header } }
+// fixedHeader returns an actor's header function that uses the same header for every repository.
+func fixedHeader(header string) func(string) string { return func(string) string { return header } }
 
 // login returns the value of an Authorization header for Basic authentication.
 func login(name, password string) string {
@@ -166,7 +166,7 @@ func (s *accessMatrix) actors() []actor {
 		all[repo] = "rwd"
 	}
 
-	out := []actor{{"nobody", always(""), on("public/x", "r"), 401, false}}
+	out := []actor{{"nobody", fixedHeader(""), on("public/x", "r"), 401, false}}
 	for name, rights := range map[string]map[string]string{
 		"root": all, "puller": team("r"), "pusher": team("rw"), "deleter": team("rd"), "broom": on("public/x", "r"),
 		"chief":  team("rwd"),
@@ -177,7 +177,7 @@ func (s *accessMatrix) actors() []actor {
 		if name == "" {
 			refused = 401
 		} else {
-			out = append(out, actor{name + " with a password", always(s.Basic(name)), rights, refused, false})
+			out = append(out, actor{name + " with a password", fixedHeader(s.Basic(name)), rights, refused, false})
 		}
 
 		tokens := map[string]string{}
@@ -190,26 +190,27 @@ func (s *accessMatrix) actors() []actor {
 	}
 
 	secret := s.robot("ci", time.Hour, "push:team/app")
-	out = append(out, actor{"a robot", always(login("ci", secret)), on("team/app", "rw", "public/x", "r"), 403, false})
+	out = append(out, actor{"a robot", fixedHeader(login("ci", secret)),
+		on("team/app", "rw", "public/x", "r"), 403, false})
 
 	pull := "Bearer " + s.Token(s.Nodes[1], "root", "repository:team/app:pull", "registry:catalog:*")
 	out = append(out,
-		actor{"root with a token to pull one", always(pull), on("team/app", "r"), 401, false},
-		actor{"root with a token for nothing", always("Bearer " + s.Token(s.Nodes[2], "root")), on(), 401, false})
+		actor{"root with a token to pull one", fixedHeader(pull), on("team/app", "r"), 401, false},
+		actor{"root with a token for nothing", fixedHeader("Bearer " + s.Token(s.Nodes[2], "root")), on(), 401, false})
 
 	old := s.robot("old", time.Minute, "admin:**")
 	oldToken := "Bearer " + s.robotToken("old", old)
 	offToken := "Bearer " + s.Token(s.Nodes[0], "off", "repository:team/app:*")
-	change(s.Fixture, "off", func(p *fsm.Principal) { p.Disabled = true })
+	editAccount(s.Fixture, "off", func(p *fsm.Principal) { p.Disabled = true })
 	time.Sleep(2 * time.Minute)
 
 	return append(out,
-		actor{"a disabled user's token", always(offToken), on(), 401, true},
-		actor{"an expired robot's token", always(oldToken), on(), 401, true},
-		actor{"a wrong password", always(login("wrong", "guess")), on(), 0, true},
-		actor{"a disabled user", always(s.Basic("off")), on(), 0, true},
-		actor{"an expired robot", always(login("old", old)), on(), 0, true},
-		actor{"an unknown name", always(login("who", "guess")), on(), 0, true})
+		actor{"a disabled user's token", fixedHeader(offToken), on(), 401, true},
+		actor{"an expired robot's token", fixedHeader(oldToken), on(), 401, true},
+		actor{"a wrong password", fixedHeader(login("wrong", "guess")), on(), 0, true},
+		actor{"a disabled user", fixedHeader(s.Basic("off")), on(), 0, true},
+		actor{"an expired robot", fixedHeader(login("old", old)), on(), 0, true},
+		actor{"an unknown name", fixedHeader(login("who", "guess")), on(), 0, true})
 }
 
 func (s *accessMatrix) robotToken(name, secret string) string {
@@ -225,7 +226,7 @@ func (s *accessMatrix) robotToken(name, secret string) string {
 
 // Every caller tries every endpoint on every repository, spread over three nodes. A refusal must not show whether the
 // repository exists.
-func TestPermissionMatrix(t *testing.T) {
+func TestEveryEndpointEnforcesRepositoryPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
 		letters := map[httpauth.Need]string{httpauth.Pull: "r", httpauth.Push: "w", httpauth.Delete: "d"}
@@ -275,7 +276,7 @@ func TestPermissionMatrix(t *testing.T) {
 						n.URL, "")
 					words = strings.ReplaceAll(words, repo, "REPO")
 					if other, ok := said[key]; ok && other != words {
-						t.Errorf("%s: %s: an existing and a missing repository get different refusals: %s and %s",
+						t.Errorf("%s: refusals of %s for an existing and a missing repository = %s and %s, want them equal",
 							a.name, key, other, words)
 					}
 					said[key] = words
@@ -313,7 +314,7 @@ func TestOperatorMayDoAll(t *testing.T) {
 }
 
 // Every route outside /v2 refuses callers without permission. The routes are taken from the router itself.
-func TestAdminAPIPermissions(t *testing.T) {
+func TestAdminAPIRefusesCallersWithoutPermission(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
 		open := []string{
@@ -335,7 +336,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 		admin := s.Token(s.Nodes[0], "root", "cluster:pier:admin")
 		for path, methods := range routes {
 			if name := strings.Trim(path, "/*"); !html.IsTaken(name) {
-				t.Errorf("the page of a repository %s can't be reached", name)
+				t.Errorf("html.IsTaken(%q) = false, want true, because a route hides the page of a repository with that name", name)
 			}
 
 			if slices.Contains(open, path) {
@@ -354,7 +355,8 @@ func TestAdminAPIPermissions(t *testing.T) {
 						headers = append(headers, "Authorization: "+header)
 					}
 					if path == client.Prefix+client.PathEventStream {
-						headers = append(headers, "Last-Event-ID: invalid") // else the stream outlasts the tokens
+						// An invalid event ID ends the event stream, which would otherwise run until the tokens expire.
+						headers = append(headers, "Last-Event-ID: invalid")
 					}
 
 					got := s.DoOn(s.Nodes[len(who)%3], method, path,
@@ -376,7 +378,7 @@ func TestAdminAPIPermissions(t *testing.T) {
 			t.Errorf("a caller without permission changed the state from version %d to %d", before, after)
 		}
 
-		// If an administrator's token has the wrong scope, the answer names the right one.
+		// If an administrator's token has the wrong scope, the challenge in the response names the required scope.
 		got := s.Want(s.Do("GET", "/api/v1/access", nil,
 			"Authorization: Bearer "+s.Token(s.Nodes[0], "root", "repository:a:pull")), 401, apierr.Unauthorized)
 		if said := got.Header.Get("WWW-Authenticate"); !strings.HasSuffix(said,

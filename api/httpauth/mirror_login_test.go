@@ -72,7 +72,8 @@ func TestMirrorNeedsPullOnTheResolvedName(t *testing.T) {
 func TestMirrorIgnoresTheLoginForTheMirroredRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withMirror(t, apitest.Audits(t, false))
-		for i := range 50 { // more than the limit of failed logins per address
+		// Send more logins than the limit on failed logins per address allows.
+		for i := range 50 {
 			hub := apitest.BasicOf(fmt.Sprint("hub-user-", i), "dckr_pat_secret")
 			f.Want(f.Do("GET", alpine, nil, hub), 200, "")
 			f.Want(f.Do("GET", alpine, nil, tokenHeader(f, f.Do("GET", pullAlpine, nil, hub))), 200, "")
@@ -88,7 +89,7 @@ func TestMirrorIgnoresTheLoginForTheMirroredRegistry(t *testing.T) {
 		}
 		f.Want(f.Do("GET", private, nil, f.As("alice")), 200, "") // the address isn't rate-limited
 		if slices.ContainsFunc(f.Nodes[0].AuditLines(), func(l client.AuditLine) bool { return l.Status == 401 }) {
-			t.Error("the audit log has a failed login")
+			t.Error("the audit log recorded a failed login, want Docker Hub credentials to be ignored")
 		}
 
 		// The wrong password is still reported where anonymous access isn't enough, and for requests that don't use the
@@ -117,13 +118,13 @@ func TestMirrorCountsWrongPasswordsOfAccounts(t *testing.T) {
 			f.Want(f.Do("GET", path, nil, f.As("alice")), 200, "")
 			failed := func(l client.AuditLine) bool { return l.Status == 401 && l.Claimed == "alice" }
 			if !slices.ContainsFunc(f.Nodes[0].AuditLines(), failed) {
-				t.Errorf("%s: the audit log has no failed login", path)
+				t.Errorf("%s: the audit log has no entry for alice's wrong password, want one with status 401", path)
 			}
 		}
 	})
 }
 
-// A challenge would make Docker send its password for Docker Hub over the network.
+// A mirror without TLS sends no login challenge, because Docker would then send its Docker Hub password in plaintext.
 func TestMirrorWithoutTLSAsksForNoLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withMirror(t, func(c *api.Config) { c.Access.RequireHTTPS = true })

@@ -8,7 +8,7 @@ import (
 	"pier/api/request"
 )
 
-func TestChooseNamespace(t *testing.T) {
+func TestChooseNamespacePicksOnlyNamespacesTheCallerManages(t *testing.T) {
 	snap := &Snapshot{Permissions: auth.NewPermissions(true, nil, []auth.Grant{
 		{Subject: "root", Right: auth.Admin, Pattern: "**"},
 		{Subject: "olga", Right: auth.Owner, Pattern: "a/**"},

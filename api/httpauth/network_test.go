@@ -13,7 +13,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// An open registry rejects a web page whose host name resolves to this machine.
+// A registry without authentication rejects requests for unknown host names. This defeats DNS rebinding, in which an
+// attacker's host name resolves to the registry's machine.
 func TestOpenRegistryRejectsUnknownHostNames(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -31,8 +32,8 @@ func TestOpenRegistryRejectsUnknownHostNames(t *testing.T) {
 	})
 }
 
-// Where anonymous callers can change images, web pages of other sites can't.
-func TestAnonymousChangesFromOtherSites(t *testing.T) {
+// Cross-site write requests from a browser are rejected even if anonymous callers may change images.
+func TestAnonymousCrossSiteWritesAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -50,7 +51,7 @@ func TestAnonymousChangesFromOtherSites(t *testing.T) {
 	})
 }
 
-func TestTrustedProxy(t *testing.T) {
+func TestForwardedHeadersOfTrustedProxiesAreUsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) {
 			c.Access.Proxies = apitest.Prefixes("127.0.0.0/8",
@@ -76,7 +77,7 @@ func TestTrustedProxy(t *testing.T) {
 		} {
 			r.Header.Set("X-Forwarded-For", chain)
 			if got := f.Nodes[0].Access.Address(r); got != want {
-				t.Errorf("the source of %s is %s, want %s", chain, got, want)
+				t.Errorf("client address for X-Forwarded-For %q = %s, want %s", chain, got, want)
 			}
 		}
 
@@ -87,7 +88,7 @@ func TestTrustedProxy(t *testing.T) {
 	})
 }
 
-// If others could read a password on its way, clients aren't asked for one, and none is checked.
+// On an unencrypted connection from another machine, the node neither asks for a password nor checks one.
 func TestNoPasswordIsAskedInPlaintext(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, func(c *api.Config) {
@@ -108,8 +109,8 @@ func TestNoPasswordIsAskedInPlaintext(t *testing.T) {
 	})
 }
 
-// The host name of a web page may resolve to the proxy, which forwards that name. The node rejects such requests, also
-// if the proxy is not a trusted one, or adds the name to a header that the page has set.
+// With DNS rebinding, an attacker's host name resolves to the proxy, which forwards it to the node. The node must
+// reject the unknown name, even if the proxy isn't trusted or appends the name to a header that the attacker has set.
 func TestUnknownHostNamesAreRejectedBehindAProxy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, proxies := range []string{"127.0.0.0/8", "192.0.2.0/24"} {

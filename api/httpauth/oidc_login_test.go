@@ -23,8 +23,9 @@ import (
 
 const loginVerifier = "a-verifier-that-only-the-program-knows-0123456789"
 
-// browser logs in at the issuer, as a user does, and returns the form that the command then sends.
-func browser(f *apitest.Fixture, n *apitest.Node) url.Values {
+// browserLoginForm logs in at the issuer as a user's browser does. It returns the form with the authorization code,
+// which the command line then posts to /token.
+func browserLoginForm(f *apitest.Fixture, n *apitest.Node) url.Values {
 	f.Helper()
 
 	var start client.LoginStart
@@ -55,8 +56,8 @@ func browser(f *apitest.Fixture, n *apitest.Node) url.Values {
 	}
 }
 
-// with sets a field of the form and returns the form.
-func with(form url.Values, name, value string) url.Values {
+// withField sets a field of the form and returns the form.
+func withField(form url.Values, name, value string) url.Values {
 	form.Set(name, value)
 	return form
 }
@@ -65,7 +66,7 @@ func with(form url.Values, name, value string) url.Values {
 func TestBrowserLoginWorksOnEveryNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, _ := apitest.WithOIDCUsers(t, 3, nil)
-		got := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+		got := f.IssuedToken(f.PostToken(f.Nodes[0], browserLoginForm(f, f.Nodes[0])))
 
 		bearer := "Authorization: Bearer " + got.Token
 		blob := apitest.RandomBytes(100)
@@ -79,7 +80,7 @@ func TestBrowserLoginWorksOnEveryNode(t *testing.T) {
 		}
 		f.IssuedToken(f.PostToken(f.Nodes[1], refresh))
 
-		// docker login accepts the output of pier token.
+		// The token that `pier token` prints works as the password for `docker login`.
 		docker := f.IssuedToken(f.DoOn(f.Nodes[2], "GET", "/token?offline_token=true&scope=repository:team/app:push,pull",
 			nil, apitest.BasicOf("jane.doe", got.RefreshToken)))
 		f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+docker.Token), 202, "")
@@ -100,31 +101,33 @@ func TestInvalidBrowserLoginsAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 2, nil)
 
-		form := browser(f, f.Nodes[0])
+		form := browserLoginForm(f, f.Nodes[0])
 		f.IssuedToken(f.PostToken(f.Nodes[0], form))
-		f.Want(f.PostToken(f.Nodes[0], form), 401, apierr.Unauthorized) // the code was used
+		f.Want(f.PostToken(f.Nodes[0], form), 401, apierr.Unauthorized) // The code has already been redeemed.
 		f.Want(f.PostToken(f.Nodes[1], form), 401, apierr.Unauthorized)
 
-		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "nonce", "another")), 401, apierr.Unauthorized)
-		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "code_verifier",
+		f.Want(f.PostToken(f.Nodes[0], withField(browserLoginForm(f, f.Nodes[0]), "nonce", "another")),
+			401, apierr.Unauthorized)
+		f.Want(f.PostToken(f.Nodes[0], withField(browserLoginForm(f, f.Nodes[0]), "code_verifier",
 			"another-verifier-0123456789-0123456789-0123456789")), 401, apierr.Unauthorized)
-		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "code", "x")), 401, apierr.Unauthorized)
+		f.Want(f.PostToken(f.Nodes[0], withField(browserLoginForm(f, f.Nodes[0]), "code", "x")), 401, apierr.Unauthorized)
 
 		for _, missing := range []string{"code", "redirect_uri", "code_verifier", "nonce"} {
-			f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), missing, "")), 400, apierr.Unsupported)
+			f.Want(f.PostToken(f.Nodes[0], withField(browserLoginForm(f, f.Nodes[0]), missing, "")), 400, apierr.Unsupported)
 		}
-		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "provider", "none")), 404, apierr.NameUnknown)
+		f.Want(f.PostToken(f.Nodes[0], withField(browserLoginForm(f, f.Nodes[0]), "provider", "none")),
+			404, apierr.NameUnknown)
 
 		slowed := false
 		for range 40 {
-			got := f.PostToken(f.Nodes[0], with(form, "code", "guess"))
+			got := f.PostToken(f.Nodes[0], withField(form, "code", "guess"))
 			slowed = slowed || got.StatusCode == 429
 			if strings.Contains(string(got.Content), i.ClientSecret) {
-				t.Fatal("the answer has the client secret in it")
+				t.Fatal("the response to a failed login contains the client secret, want it hidden")
 			}
 		}
 		if !slowed {
-			t.Error("none of 40 logins with a wrong code got a 429")
+			t.Error("none of 40 logins with a wrong code got a 429, want them rate-limited")
 		}
 
 		f.Want(f.Do("GET", "/v2/", nil, f.As("root")), 200, "")
@@ -136,7 +139,7 @@ func TestProviderAndUserChangesRevokeLogins(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 2, nil)
 		login := func() (bearer string, refresh url.Values) {
-			got := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+			got := f.IssuedToken(f.PostToken(f.Nodes[0], browserLoginForm(f, f.Nodes[0])))
 			return "Authorization: Bearer " + got.Token, url.Values{
 				"grant_type": {"refresh_token"}, "refresh_token": {got.RefreshToken},
 			}
@@ -171,7 +174,7 @@ func TestProviderAndUserChangesRevokeLogins(t *testing.T) {
 			if strings.Contains(name, "provider") {
 				continue
 			}
-			if got := f.PostToken(f.Nodes[1], browser(f, f.Nodes[1])); got.StatusCode != 401 {
+			if got := f.PostToken(f.Nodes[1], browserLoginForm(f, f.Nodes[1])); got.StatusCode != 401 {
 				t.Errorf("%s: new login = %d %s, want 401", name, got.StatusCode, got.Content)
 			}
 
@@ -182,20 +185,21 @@ func TestProviderAndUserChangesRevokeLogins(t *testing.T) {
 			f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "jane.doe"}), 200, "")
 		}
 
-		// A linked user has her own grants as well as those of her groups.
+		// A provider's user who also has an account in Pier gets that account's grants as well as those of her groups.
 		f.Provide(i, nil)
 		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "jane.doe", Provider: "corp"}), 200, "")
 		f.Grant("jane.doe", "push:own/**")
 
 		bearer := "Authorization: Bearer " + f.IssuedToken(f.PostToken(f.Nodes[0],
-			with(browser(f, f.Nodes[0]), "scope", "repository:own/x:push,pull repository:team/app:push,pull"))).Token
+			withField(browserLoginForm(f, f.Nodes[0]),
+				"scope", "repository:own/x:push,pull repository:team/app:push,pull"))).Token
 		for _, repo := range []string{"own/x", "team/app"} {
 			f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/"+repo+"/blobs/uploads/", nil, bearer), 202, "")
 		}
 	})
 }
 
-// A user's ID token is exchanged like a CI job's, if the provider's settings accept it.
+// A user can exchange an ID token for Pier's tokens, as a CI job does, if the provider's settings allow it.
 func TestUsersCanExchangeIDTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
@@ -225,7 +229,7 @@ func TestUsersCanExchangeIDTokens(t *testing.T) {
 		}
 
 		f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+got.Token), 202, "")
-		// an ID token of a user isn't accepted as a password
+		// A user's ID token isn't accepted as a password.
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("jane.doe", token(nil))), 401, apierr.Unauthorized)
 
 		for name, changes := range map[string]jwt.MapClaims{
@@ -264,7 +268,8 @@ func TestUsersCanExchangeIDTokens(t *testing.T) {
 	})
 }
 
-// If a request names the provider of a token or code, only that one is asked. An LDAP directory accepts neither.
+// If a token request names a provider, only that provider checks the ID token or authorization code. Naming an LDAP
+// provider fails, because LDAP supports neither.
 func TestOnlyTheNamedProviderIsAsked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
@@ -280,7 +285,8 @@ func TestOnlyTheNamedProviderIsAsked(t *testing.T) {
 			}
 		}
 		f.Want(f.Do("GET", "/api/v1/login", nil), 200, "") // only one provider supports browser logins
-		f.Want(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "provider", "directory")), 404, apierr.NameUnknown)
+		f.Want(f.PostToken(f.Nodes[0], withField(browserLoginForm(f, f.Nodes[0]), "provider", "directory")),
+			404, apierr.NameUnknown)
 	})
 }
 
@@ -289,7 +295,8 @@ func TestBrowserLoginRejectsInvalidIDTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
 		other := f.NewIssuer()
-		other.Rotate() // the library gives all servers the same key
+		// Give the second issuer its own signing key, because the mock library starts all servers with the same one.
+		other.Rotate()
 		claims := jwt.MapClaims{"iss": i.Issuer(), "aud": i.ClientID, "preferred_username": "jane", "nonce": "n"}
 
 		for _, x := range []struct {
@@ -302,8 +309,8 @@ func TestBrowserLoginRejectsInvalidIDTokens(t *testing.T) {
 			{"expired", i, jwt.MapClaims{"exp": time.Now().Add(-time.Minute).Unix()}, 401},
 			{"another program's", i, jwt.MapClaims{"aud": "other"}, 401},
 			{"another login's", i, jwt.MapClaims{"nonce": "m"}, 401}, {"no login's", i, jwt.MapClaims{"nonce": nil}, 401},
-		} { // after one more failure, logins would have to wait
-			form, all := browser(f, f.Nodes[0]), maps.Clone(claims)
+		} { // One more failing case in this table would trigger the rate limit on logins.
+			form, all := browserLoginForm(f, f.Nodes[0]), maps.Clone(claims)
 			maps.Copy(all, x.change)
 			i.Answer(mockoidc.TokenEndpoint,
 				`{"access_token":"x","token_type":"Bearer","id_token":"`+x.by.Token(time.Now(), all)+`"}`)
@@ -320,7 +327,8 @@ func TestProviderGroupsAreMapped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
 		may := func(repo string) bool {
-			got := f.IssuedToken(f.PostToken(f.Nodes[0], with(browser(f, f.Nodes[0]), "scope", "repository:"+repo+":pull,push")))
+			got := f.IssuedToken(f.PostToken(f.Nodes[0],
+				withField(browserLoginForm(f, f.Nodes[0]), "scope", "repository:"+repo+":pull,push")))
 			return f.Do("POST", "/v2/"+repo+"/blobs/uploads/", nil, "Authorization: Bearer "+got.Token).StatusCode == 202
 		}
 		f.Grant("group:corp-design", "push:design/**")
@@ -346,11 +354,11 @@ func TestProviderGroupsAreMapped(t *testing.T) {
 }
 
 // A provider that can't be reached affects only its own logins.
-func TestProviderDown(t *testing.T) {
+func TestUnreachableOIDCProviderAffectsOnlyItsOwnLogins(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 2, nil)
-		form := browser(f, f.Nodes[0])
-		got := f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+		form := browserLoginForm(f, f.Nodes[0])
+		got := f.IssuedToken(f.PostToken(f.Nodes[0], browserLoginForm(f, f.Nodes[0])))
 
 		// If the provider rejects the client secret, the user's login isn't counted as failed.
 		f.Provide(i, func(o *client.OIDC) { o.ClientSecret = "that of last year" })
@@ -359,7 +367,7 @@ func TestProviderDown(t *testing.T) {
 		}
 
 		f.Provide(i, nil)
-		got = f.IssuedToken(f.PostToken(f.Nodes[0], browser(f, f.Nodes[0])))
+		got = f.IssuedToken(f.PostToken(f.Nodes[0], browserLoginForm(f, f.Nodes[0])))
 
 		i.Down(true)
 		f.Want(f.DoOn(f.Nodes[1], "GET", "/api/v1/login", nil), 503, apierr.Unavailable)
@@ -377,7 +385,7 @@ func TestProviderDown(t *testing.T) {
 	})
 }
 
-// The start of a login is public, and the client secret isn't part of it.
+// Anyone can read the settings that are needed to start a browser login. They must not include the client secret.
 func TestLoginSettingsArePublicWithoutTheClientSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
@@ -394,7 +402,7 @@ func TestLoginSettingsArePublicWithoutTheClientSecret(t *testing.T) {
 		list := f.Want(f.Do("GET", "/api/v1/access/providers", nil, f.As("root")), 200, "")
 		for _, a := range []apitest.Answer{got, list} {
 			if strings.Contains(string(a.Content), i.ClientSecret) {
-				t.Errorf("the answer has the client secret in it: %s", a.Content)
+				t.Errorf("response = %s, want it without the provider's client secret", a.Content)
 			}
 		}
 
@@ -410,7 +418,7 @@ func TestLoginSettingsArePublicWithoutTheClientSecret(t *testing.T) {
 		f.Want(f.Do("GET", "/api/v1/login", nil), 404, apierr.NameUnknown)
 		if f.PostToken(f.Nodes[0], exchangeForm(i.Token(time.Now(),
 			jwt.MapClaims{"aud": i.ClientID, "preferred_username": "x"}))).StatusCode != http.StatusUnauthorized {
-			t.Error("a login at a removed provider succeeded")
+			t.Error("a token exchange after the provider was removed wasn't refused as unauthorized, want 401")
 		}
 	})
 }

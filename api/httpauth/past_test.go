@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// A deleted and a replaced image share a layer with a current one, and are signed. No list or page may tell their
-// digests to a caller that can't restore them.
+// No list or page may reveal the digest of a deleted or replaced image to a caller that can't restore the image. Both
+// images are signed and share a layer with a current image, which gives their digests more ways to leak.
 func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
@@ -49,13 +49,13 @@ func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 			"/api/v1/why?digest=" + apitest.DigestOf(base): replaced,
 		} {
 			if a := f.Do("GET", path, nil, alice); !bytes.Contains(a.Content, []byte(shows[7:])) {
-				t.Errorf("%s hides a deleted or replaced image from alice, who may push: %s", path, a.Content)
+				t.Errorf("GET %s as alice, who may push = %s, want it to show the deleted or replaced image", path, a.Content)
 			}
 			if a := f.Do("GET", path, nil, stranger); bytes.Contains(a.Content, []byte(shows[7:])) {
 				t.Errorf("%s with an anonymous token = %s, want no deleted or replaced image", path, a.Content)
 			}
 			if a := f.Do("GET", path, nil); bytes.Contains(a.Content, []byte(shows[7:])) {
-				t.Errorf("%s shows a deleted or replaced image to an anonymous caller: %s", path, a.Content)
+				t.Errorf("anonymous GET %s = %s, want no deleted or replaced image", path, a.Content)
 			}
 		}
 
@@ -68,7 +68,7 @@ func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 				"/api/v1/tags?repository=public/app&fold=true", "/api/v1/tag/history?repository=public/app&tag=latest",
 			} {
 				if a := f.Do("GET", path, nil, bob); bytes.Contains(a.Content, []byte(past[19:])) {
-					t.Errorf("%s shows a deleted or replaced image to a caller that may only pull: %s", path, a.Content)
+					t.Errorf("GET %s as bob, who may only pull = %s, want no deleted or replaced image", path, a.Content)
 				}
 			}
 		}
@@ -82,7 +82,7 @@ func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 		for _, path := range []string{"/-/trash", "/public/app", "/public/app:latest", "/public/app?filter=sha", "/?q=sha"} {
 			page := string(f.See(f.Nodes[0], path, 200, "").Content)
 			if strings.Contains(page, deleted[7:15]) || strings.Contains(page, replaced[7:15]) {
-				t.Errorf("the page %s shows a deleted or replaced image to an anonymous visitor", path)
+				t.Errorf("the page %s shows a deleted or replaced image to an anonymous visitor, want it hidden", path)
 			}
 		}
 
@@ -92,7 +92,8 @@ func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 				a.Content, a.Header.Get("Link"))
 		}
 
-		f.Want(f.Do("GET", "/v2/public/app/manifests/"+replaced, nil), 200, "") // a deployment goes on working
+		// The replaced image can still be pulled by digest, so that deployments that use it keep working.
+		f.Want(f.Do("GET", "/v2/public/app/manifests/"+replaced, nil), 200, "")
 		f.Want(f.Do("GET", "/v2/public/app/manifests/"+signature(replaced), nil), 200, "")
 	})
 }
@@ -137,7 +138,8 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 				f.Want(f.Do("GET", "/v2/team/app/manifests/latest", nil, f.As("mallory")), 200, "")
 
 				if a := f.Do(r.method, r.path, r.body, f.As("owner")); a.StatusCode >= 300 {
-					t.Errorf("the repository's administrator got %d %s, want success", a.StatusCode, a.Content)
+					t.Errorf("removing an immutable tag as the repository's administrator = %d %s, want success",
+						a.StatusCode, a.Content)
 				}
 				f.Want(f.Do("GET", "/v2/team/app/manifests/v1", nil, f.As("owner")), 404, "MANIFEST_UNKNOWN")
 			})

@@ -24,7 +24,7 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 			return logInAs(f, issuer, name, name, jwt.MapClaims{"groups": []string{group}})
 		}
 		logIn := func(name, group string) (wantStatus func(int)) {
-			session := bearer(f, try(name, group))
+			session := bearerHeader(f, try(name, group))
 			token := personalToken(f, name, session, client.TokenRequest{Name: "laptop"})
 			return func(status int) {
 				t.Helper()
@@ -41,7 +41,7 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 		}
 
 		carol, dave, guest := logIn("carol", "staff"), logIn("dave", "staff"), logIn("guest", "customers")
-		wantText(t, string(require("staff").Content), "finalize")
+		wantContains(t, string(require("staff").Content), "finalize")
 		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		f.Want(require(), 200, "")
@@ -57,9 +57,9 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 		f.Want(require("staff"), 200, "")
 		carol(201)
 		guest(401)
-		wantText(t, string(try("guest", "customers").Content), "--require-group")
+		wantContains(t, string(try("guest", "customers").Content), "--require-group")
 
-		// A refused login reveals that a user has left the group.
+		// When dave tries to log in without the required group, Pier learns that he has left it, and revokes his tokens.
 		dave(201)
 		try("dave", "alumni")
 		dave(401)
@@ -78,7 +78,7 @@ func TestExplainKnowsTheGroupsOfTheLatestLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		f.Propose(fsm.Finalize{To: fsm.Level})
-		bearer(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": []string{"engineering"}}))
+		bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": []string{"engineering"}}))
 
 		const path = "/api/v1/access/explain?subject=carol&right=push&repository=team/app"
 		if got := apitest.Decode[client.Explanation](f, f.Do("GET", path, nil, f.As("root"))); !got.Allowed {
@@ -87,14 +87,15 @@ func TestExplainKnowsTheGroupsOfTheLatestLogin(t *testing.T) {
 	})
 }
 
-func TestIDTokenAsIdentityToken(t *testing.T) {
+func TestIDTokenIsAcceptedAsARefreshToken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		f.Want(f.Admin("/access/robot/add", client.RobotRequest{Name: "ci", NoSecret: true}), 200, "")
 		f.Grant("ci", "push:team/**")
-		trust(f, client.TrustRule{Name: "ci", Robot: "ci", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true})
+		addTrustRule(f,
+			client.TrustRule{Name: "ci", Robot: "ci", Issuer: issuer.Issuer(), Audience: "registry", AnyJob: true})
 
-		wantPush(f, bearer(f, f.PostToken(f.Nodes[0], url.Values{
+		wantPush(f, bearerHeader(f, f.PostToken(f.Nodes[0], url.Values{
 			"grant_type":    {"refresh_token"},
 			"refresh_token": {issuer.Token(time.Now(), nil)},
 			"scope":         {"repository:team/app:pull,push"},

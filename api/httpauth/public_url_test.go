@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// prefixes parses networks in CIDR notation.
-func prefixes(all ...string) []netip.Prefix {
+// parseCIDRs parses networks in CIDR notation.
+func parseCIDRs(all ...string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, s := range all {
 		out = append(out, netip.MustParsePrefix(s))
@@ -29,14 +29,14 @@ func TestQuoteRemovesUnsafeCharacters(t *testing.T) {
 
 // The X-Forwarded-* headers count only in requests from a trusted proxy.
 func TestForwardedHeadersNeedATrustedProxy(t *testing.T) {
-	proxied := Network{Proxies: prefixes("10.0.0.0/8", "2001:db8::/32")}
+	proxied := Network{Proxies: parseCIDRs("10.0.0.0/8", "2001:db8::/32")}
 	public := Network{PublicURL: "https://registry.example/"}
 
 	for _, x := range []struct {
 		network        Network
 		remote         string
 		tls            bool
-		headers        [3]string // proto, host, for
+		headers        [3]string // X-Forwarded-Proto, X-Forwarded-Host and X-Forwarded-For
 		origin, source string
 	}{
 		{proxied, "192.0.2.1:5", false, [3]string{}, "http://here:5000", "192.0.2.1"},
@@ -72,8 +72,8 @@ func TestForwardedHeadersNeedATrustedProxy(t *testing.T) {
 
 // Over HTTP a client may log in only if the password stays on the node's machine: the client uses a loopback address,
 // perhaps that of a container's published port, and no proxy.
-func TestPlaintextLogins(t *testing.T) {
-	plain := Network{RequireHTTPS: true, Proxies: prefixes("10.0.0.0/8")}
+func TestPlaintextLoginsAreAllowedOnlyOverLoopback(t *testing.T) {
+	plain := Network{RequireHTTPS: true, Proxies: parseCIDRs("10.0.0.0/8")}
 
 	for _, x := range []struct {
 		remote, host, forwarded string

@@ -29,15 +29,15 @@ const (
 	oidcLoginLife = 12 * time.Hour
 )
 
-// robot makes a robot without a secret.
-func robot(f *apitest.Fixture, name string, grants ...string) {
+// addRobotWithoutSecret makes a robot without a secret.
+func addRobotWithoutSecret(f *apitest.Fixture, name string, grants ...string) {
 	f.Helper()
 	f.Propose(fsm.PutPrincipal{Principal: fsm.Principal{Name: name, Robot: true}})
 	f.Grant(name, grants...)
 }
 
-// trust adds a trust rule through the admin API.
-func trust(f *apitest.Fixture, rule client.TrustRule) {
+// addTrustRule adds a trust rule through the admin API.
+func addTrustRule(f *apitest.Fixture, rule client.TrustRule) {
 	f.Helper()
 	f.Want(f.Admin("/access/trust/add", client.TrustRequest{Rule: rule}), 200, "")
 }
@@ -48,8 +48,8 @@ func withJobs(t *testing.T, n int, change func(*api.Config)) (*apitest.Fixture, 
 	f := apitest.WithAccess(t, n, change)
 	i := f.NewIssuer()
 	f.User("root")
-	robot(f, "ci", "push:team/app")
-	trust(f, client.TrustRule{Name: "ci", Robot: "ci", Issuer: i.Issuer(), Audience: "registry", Claims: []string{
+	addRobotWithoutSecret(f, "ci", "push:team/app")
+	addTrustRule(f, client.TrustRule{Name: "ci", Robot: "ci", Issuer: i.Issuer(), Audience: "registry", Claims: []string{
 		"sub=repo:team/app:*", "ref=refs/heads/main",
 	}})
 	return f, i
@@ -156,7 +156,7 @@ func TestInvalidCIJobTokensAreRejected(t *testing.T) {
 
 			for _, hidden := range []string{"team/app", "refs/heads/main", "for another audience"} {
 				if strings.Contains(string(got.Content), hidden) {
-					t.Errorf("%s: the answer shows a part of the rule: %s", name, got.Content)
+					t.Errorf("refusal of an invalid ID token (%s) = %s, want no details of the trust rule", name, got.Content)
 				}
 			}
 
@@ -196,7 +196,7 @@ func TestRuleAndRobotChangesRevokeJobTokens(t *testing.T) {
 		for name, x := range map[string]struct{ end, begin func() }{
 			"the rule goes": {
 				func() { f.Want(f.Admin("/access/trust/remove", client.NameRequest{Name: "ci"}), 200, "") }, func() {
-					trust(f, rule)
+					addTrustRule(f, rule)
 				},
 			},
 			"the rule changes": {
@@ -212,7 +212,7 @@ func TestRuleAndRobotChangesRevokeJobTokens(t *testing.T) {
 			"the robot is disabled": {disabled(true), disabled(false)},
 			"the robot goes": {
 				func() { f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "ci"}), 200, "") },
-				func() { robot(f, "ci", "push:team/app"); trust(f, rule) },
+				func() { addRobotWithoutSecret(f, "ci", "push:team/app"); addTrustRule(f, rule) },
 			},
 		} {
 			bearer := "Authorization: Bearer " + f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token))).Token
@@ -233,7 +233,7 @@ func TestRuleAndRobotChangesRevokeJobTokens(t *testing.T) {
 			x.begin()
 		}
 
-		// Another change of the robot also invalidates its tokens, but its jobs can get new ones.
+		// Other changes to the robot also invalidate the tokens issued so far, but its CI jobs can get new tokens.
 		before := "Authorization: Bearer " + f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token))).Token
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: "ci", Groups: &[]string{"bots"}}), 200, "")
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/", nil, before), 401, apierr.Unauthorized)
@@ -241,7 +241,7 @@ func TestRuleAndRobotChangesRevokeJobTokens(t *testing.T) {
 
 		// A new robot with the name of a removed one doesn't inherit its trust rules.
 		f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "ci"}), 200, "")
-		robot(f, "ci", "push:team/app")
+		addRobotWithoutSecret(f, "ci", "push:team/app")
 		f.Want(f.PostToken(f.Nodes[1], exchangeForm(token)), 401, apierr.Unauthorized)
 	})
 }
@@ -263,14 +263,14 @@ func TestJobTokensExpireWithTheirIDToken(t *testing.T) {
 }
 
 // While the issuer is down, a node returns 503 unless it has cached the issuer's keys. Other logins keep working.
-func TestIssuerDown(t *testing.T) {
+func TestIssuerOutageCauses503UnlessKeysAreCached(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 2, nil)
 		token := i.Token(time.Now(), nil)
 		i.Down(true)
 		got := f.Want(f.PostToken(f.Nodes[0], exchangeForm(token)), 503, apierr.Unavailable)
 		if got.Header.Get("Retry-After") == "" {
-			t.Error("the 503 response has no Retry-After header")
+			t.Error("the 503 response has no Retry-After header, want one")
 		}
 		f.Want(f.Do("GET", "/token?scope=repository:team/app:push", nil, apitest.BasicOf("ci", token)), 503,
 			apierr.Unavailable)
@@ -282,7 +282,8 @@ func TestIssuerDown(t *testing.T) {
 	})
 }
 
-// Tokens without a matching rule cause no request to an issuer, and a flood of forged ones causes one.
+// An ID token that matches no trust rule must not make the node contact an issuer. A flood of forged tokens makes the
+// node fetch the trusted issuer's keys only once.
 func TestUnmatchedTokensContactNoIssuer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
@@ -293,7 +294,7 @@ func TestUnmatchedTokensContactNoIssuer(t *testing.T) {
 		f.Want(f.PostToken(f.Nodes[0], exchangeForm(other.Token(time.Now(), nil))), 401, apierr.Unauthorized)
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("dave", i.Token(time.Now(), nil))), 401, apierr.Unauthorized)
 		if i.Asked("") > 0 {
-			t.Fatal("a token for another name caused a request to the issuer")
+			t.Fatal("the node contacted the issuer for a login name without a trust rule, want no request")
 		}
 
 		for range 50 {
@@ -314,11 +315,11 @@ func TestUnmatchedTokensContactNoIssuer(t *testing.T) {
 func TestTokenMatchingTwoRobotsNeedsARobotName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
-		robot(f, "deploy", "pull:team/app")
-		trust(f, client.TrustRule{
+		addRobotWithoutSecret(f, "deploy", "pull:team/app")
+		addTrustRule(f, client.TrustRule{
 			Name: "deploy", Robot: "deploy", Issuer: i.Issuer(), Audience: "registry", Claims: []string{"ref=refs/heads/main"},
 		})
-		trust(f, client.TrustRule{
+		addTrustRule(f, client.TrustRule{
 			Name: "ci-too", Robot: "ci", Issuer: i.Issuer(), Audience: "registry", Claims: []string{"ref=refs/heads/main"},
 		})
 		token := i.Token(time.Now(), nil)
@@ -335,7 +336,7 @@ func TestTokenMatchingTwoRobotsNeedsARobotName(t *testing.T) {
 }
 
 // Invalid rules and rules that accept too much are refused. Only administrators can read or change rules.
-func TestTrustRules(t *testing.T) {
+func TestTrustRulesAreValidatedAndNeedAnAdministrator(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
 		good := client.TrustRule{Name: "x", Robot: "ci", Issuer: i.Issuer(), Audience: "registry", Claims: []string{"sub=x"}}
@@ -412,7 +413,7 @@ func TestTrustRulesAreBounded(t *testing.T) {
 		rule.Name = "r0"
 		f.Want(f.Admin("/access/trust/add", client.TrustRequest{Rule: rule, Replace: true}), 200, "")
 		f.Want(f.Admin("/access/trust/remove", client.NameRequest{Name: "r0"}), 200, "")
-		trust(f, rule)
+		addTrustRule(f, rule)
 	})
 }
 
@@ -420,8 +421,8 @@ func TestTrustRulesAreBounded(t *testing.T) {
 func TestRemovingARobotRemovesItsTrustRules(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
-		robot(f, "deploy")
-		trust(f, client.TrustRule{
+		addRobotWithoutSecret(f, "deploy")
+		addTrustRule(f, client.TrustRule{
 			Name: "deploy", Robot: "deploy", Issuer: i.Issuer(), Audience: "registry", Claims: []string{"sub=x"},
 		})
 		f.Want(f.Admin("/access/remove", client.RemovalRequest{Name: "deploy"}), 200, "")
@@ -443,7 +444,7 @@ func TestTrustRuleWithUnknownFieldsAcceptsNoToken(t *testing.T) {
 	})
 }
 
-// Each node finds a new key of the issuer.
+// After the issuer rotates its signing key, every node accepts ID tokens that are signed with the new key.
 func TestNodesFollowIssuerKeyRotation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 2, nil)

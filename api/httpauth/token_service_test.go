@@ -72,17 +72,17 @@ func TestDroppingAClusterSecretRevokesItsTokens(t *testing.T) {
 			tokens := f.IssuedToken(got)
 			f.Want(f.DoOn(f.Nodes[0], "GET", "/v2/", nil, "Authorization: Bearer "+tokens.Token), 200, "")
 			if again := f.DoOn(f.Nodes[1], "GET", "/v2/", nil, "Authorization: Bearer "+tokens.Token); again.StatusCode != 401 {
-				t.Errorf("%s: the token is accepted without the old secret: %s", name, again.Status)
+				t.Errorf("%s: status for the token on a node without the old cluster secret = %s, want 401", name, again.Status)
 			}
 			if tokens.RefreshToken != "" && tokens.RefreshToken != forged.Text {
-				t.Errorf("%s gets a new refresh token", name)
+				t.Errorf("the token request %q returned a new refresh token, want none or the one that was sent", name)
 			}
 		}
 	})
 }
 
-// A form stays in memory while its login waits, and many short values take much more memory than their text. So the
-// number of values is limited, also if they share a name.
+// The token endpoint limits the number of values in a form, even if they share a name. A form stays in memory while its
+// login is queued, and many short values take much more memory than their text.
 func TestNumberOfFormValuesIsLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -104,7 +104,8 @@ func TestPasswordChecksDontDelayRequestsWithTokens(t *testing.T) {
 		f.User("root")
 		token := f.Token(f.Nodes[0], "root", "repository:a:pull")
 
-		// The requests skip the network: the fake clock stops while bcrypt runs, so none would arrive meanwhile.
+		// Call the handler directly. The fake clock stops while bcrypt runs, so the simulated network would deliver no
+		// requests during the password checks.
 		handler := f.Nodes[0].API.Handler()
 		get := func(ctx context.Context, path, header string) int {
 			r, w := httptest.NewRequestWithContext(ctx, "GET", path, nil), httptest.NewRecorder()
@@ -113,7 +114,8 @@ func TestPasswordChecksDontDelayRequestsWithTokens(t *testing.T) {
 			return w.Code
 		}
 
-		const logins = 200 // more than may wait; each costs a whole bcrypt
+		// Send more logins than the queue holds. Each of them costs a full bcrypt check.
+		const logins = 200
 		var all sync.WaitGroup
 		var done atomic.Int32
 		answered := make(chan struct{}, logins)
@@ -136,7 +138,7 @@ func TestPasswordChecksDontDelayRequestsWithTokens(t *testing.T) {
 			}
 		}
 		if n := done.Load(); n == logins {
-			t.Error("requests with a token waited until the last wrong login was checked")
+			t.Error("requests with a token waited until the last wrong login was checked, want them served sooner")
 		}
 	})
 }
@@ -153,7 +155,8 @@ func TestRefreshTokensAreIssuedOnlyOnRequest(t *testing.T) {
 			&ci))
 
 		password := url.Values{"grant_type": {"password"}, "username": {"root"}, "password": {"root's-password"}}
-		offline := f.IssuedToken(f.PostToken(f.Nodes[0], with(with(password, "access_type", "offline"), "client_id", "pier")))
+		offline := f.IssuedToken(f.PostToken(f.Nodes[0],
+			withField(withField(password, "access_type", "offline"), "client_id", "pier")))
 		refresh := url.Values{
 			"grant_type": {"refresh_token"}, "refresh_token": {offline.RefreshToken}, "access_type": {"offline"},
 			"client_id": {"pier"},
@@ -166,7 +169,7 @@ func TestRefreshTokensAreIssuedOnlyOnRequest(t *testing.T) {
 			"offline":   {f.Do("GET", "/token?offline_token=true", nil, root), false},
 			"not said":  {f.Do("GET", "/token", nil, root), false},
 			"no":        {f.Do("GET", "/token?offline_token=false", nil, root), false},
-			"a form":    {f.PostToken(f.Nodes[0], with(password, "access_type", "online")), false},
+			"a form":    {f.PostToken(f.Nodes[0], withField(password, "access_type", "online")), false},
 			"by itself": {f.PostToken(f.Nodes[0], refresh), false},
 			"anonymous": {f.Do("GET", "/token?offline_token=true", nil), false},
 			"a robot":   {f.Do("GET", "/token?offline_token=true", nil, apitest.BasicOf("ci", ci.Secret)), false},
@@ -186,7 +189,7 @@ func TestRefreshTokensAreIssuedOnlyOnRequest(t *testing.T) {
 func TestChallengeNamesTokenServiceAndScope(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
-		f.Want(f.Do("GET", "/v2/", nil), 200, "") // open until the first user exists
+		f.Want(f.Do("GET", "/v2/", nil), 200, "") // No login is required until the first user exists.
 
 		f.User("root")
 		host := f.Nodes[0].Address()
@@ -215,7 +218,7 @@ func TestChallengeNamesTokenServiceAndScope(t *testing.T) {
 
 		f.Want(f.Do("GET", "/v2/", nil, "X-Forwarded-Host: evil.example"), 401, apierr.Unauthorized)
 		f.WantHeader(f.Do("GET", "/v2/", nil, "X-Forwarded-Host: evil.example", "X-Forwarded-Proto: https"),
-			"WWW-Authenticate: "+strings.Replace(realm, "http:", "https:", 1)) // from this machine
+			"WWW-Authenticate: "+strings.Replace(realm, "http:", "https:", 1)) // The request comes from the node's machine.
 
 		two, err := http.NewRequestWithContext(t.Context(), "GET", f.Nodes[0].URL+"/v2/", nil)
 		f.Must(two, err)
@@ -346,7 +349,7 @@ func TestTokensDontOutliveTheirSecret(t *testing.T) {
 }
 
 // A refresh token works as its user's password, so that docker login accepts the output of pier token.
-func TestRefreshTokenAsPassword(t *testing.T) {
+func TestRefreshTokenIsAcceptedAsAPassword(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
@@ -376,12 +379,13 @@ func TestRefreshTokenAsPassword(t *testing.T) {
 			t.Error("Docker got a refresh token, want none so that it keeps the stored password")
 		}
 
-		// A form gets the same refresh token again. A new one would outlive a secret of the cluster that was replaced.
+		// A form that sends a refresh token as the password gets the same refresh token back. A new one would stay valid
+		// after the cluster secret that signed the original is replaced.
 		login.Set("password", first.RefreshToken)
 		if form := f.IssuedToken(f.DoOn(f.Nodes[0], "POST", "/token", []byte(login.Encode()),
 			"Content-Type: application/x-www-form-urlencoded",
 			apitest.BasicOf("alice", "unused"))); form.RefreshToken != first.RefreshToken {
-			t.Error("a form exchanges a refresh token for another one")
+			t.Error("a login with a refresh token as the password didn't return that token, want the same refresh token")
 		}
 
 		f.StopCopying()

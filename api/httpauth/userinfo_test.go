@@ -25,7 +25,7 @@ func logInWithClaims(f *apitest.Fixture, issuer *oidc.Server, claims jwt.MapClai
 	issuer.Answer(mockoidc.TokenEndpoint, `{"access_token":"x","token_type":"Bearer","id_token":"`+idToken+`"}`)
 	issuer.Answer(mockoidc.UserinfoEndpoint, userInfo)
 
-	return f.PostToken(f.Nodes[0], browser(f, f.Nodes[0]))
+	return f.PostToken(f.Nodes[0], browserLoginForm(f, f.Nodes[0]))
 }
 
 // loggedInAs returns the name of the user to whom a successful login belongs.
@@ -35,7 +35,7 @@ func loggedInAs(f *apitest.Fixture, login apitest.Answer) string {
 	return name
 }
 
-func TestClaimsFromUserInfo(t *testing.T) {
+func TestMissingClaimsAreFetchedFromUserInfo(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := apitest.WithOIDCUsers(t, 1, nil)
 		want := func(name string, claims jwt.MapClaims, userInfo string) {
@@ -64,7 +64,7 @@ func TestClaimsFromUserInfo(t *testing.T) {
 	})
 }
 
-func TestUnusableUserInfo(t *testing.T) {
+func TestLoginFailsIfUserInfoIsInvalid(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := apitest.WithOIDCUsers(t, 1, nil)
 		ann := jwt.MapClaims{"preferred_username": "ann"}
@@ -73,7 +73,7 @@ func TestUnusableUserInfo(t *testing.T) {
 		f.Want(logInWithClaims(f, issuer, ann, `{"sub":"2","groups":["engineering"]}`), 401, apierr.Unauthorized)
 		f.Want(logInWithClaims(f, issuer, ann, `{"groups":["engineering"]}`), 401, apierr.Unauthorized)
 
-		// The ID token's verification doesn't vouch for an address from UserInfo.
+		// The email_verified claim of the ID token doesn't apply to an email address that comes from UserInfo.
 		f.Provide(issuer, func(o *client.OIDC) { o.NameClaim = "email" })
 		verified := jwt.MapClaims{"email_verified": true}
 		f.Want(logInWithClaims(f, issuer, verified, `{"sub":"1","email":"ceo@example.org"}`), 401, apierr.Unauthorized)
@@ -97,7 +97,7 @@ func TestDerivedNamesTakeOverNoAccount(t *testing.T) {
 
 		f.Want(f.Admin("/access/change", client.PrincipalChange{Name: derived, Unbind: true}), 200, "")
 		if logIn("2", "jürgen") == derived || logIn("3", derived) == derived {
-			t.Errorf("another account has become %s", derived)
+			t.Errorf("a different provider account logged in under jürgen's name %s, want it to get its own name", derived)
 		}
 		if again := logIn("1", "jürgen"); again != derived {
 			t.Errorf("name at the second login = %s, want %s again", again, derived)
