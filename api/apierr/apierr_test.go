@@ -34,7 +34,7 @@ func TestKnownErrorsMapToHTTPResponses(t *testing.T) {
 			t.Errorf("From(%v) = %v, want a status other than 500, and a message without the wrapper's text", err, p)
 		}
 		if p.Status == 503 && p.RetryAfter == 0 {
-			t.Errorf("%v: a 503 without Retry-After", err)
+			t.Errorf("From(%v) has status 503 and no Retry-After, want a retry delay", err)
 		}
 	}
 

@@ -23,8 +23,8 @@ import (
 	"pier/test/kit/stranger"
 )
 
-// open opens an audit log in dir that also records pulls.
-func open(dir string) *Log {
+// openLog opens an audit log in dir that also records pulls.
+func openLog(dir string) *Log {
 	return Open(Config{
 		Dir: dir, ID: "n", Name: "n", Pulls: true, Space: func(int64) error {
 			return nil
@@ -32,7 +32,7 @@ func open(dir string) *Log {
 	})
 }
 
-// read returns the lines that a request selects, and the page's position.
+// read returns the audit lines that a request selects, and the cursor from which the next request continues.
 func read(t testing.TB, l *Log, r client.AuditRequest) ([]client.AuditLine, string) {
 	t.Helper()
 	page, err := l.Read(r)
@@ -49,11 +49,11 @@ func allLines(t testing.TB, l *Log) []client.AuditLine {
 	return lines
 }
 
-// Each caller has its own limit for refusals, and so have the failed logins of each user. Otherwise strangers could
-// hide that they guess passwords. The log remembers a bounded number of callers.
+// The audit log rate-limits refused requests per caller, and failed logins per user, so that an attacker can't hide
+// password guesses in a flood of other refusals. The log tracks a bounded number of callers.
 func TestRefusalsAreLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := open(t.TempDir())
+		l := openLog(t.TempDir())
 		l.rate, l.burst = 0, 2
 
 		for i := range 2 * maxCallers {
@@ -82,10 +82,11 @@ func TestRefusalsAreLimited(t *testing.T) {
 	})
 }
 
-// While the disk is slow, a flood of pulls leaves room in the queue for changes.
+// While the disk is slow, a flood of pull records must not fill the audit log's queue, so that changes are still
+// recorded.
 func TestPullsDisplaceNoChanges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := open(t.TempDir())
+		l := openLog(t.TempDir())
 		record := func(method string) {
 			x, r := request.New(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil), time.Minute, false)
 			x.Object.Action = "manifest"
@@ -109,7 +110,7 @@ func TestPullsDisplaceNoChanges(t *testing.T) {
 // After a restart the log continues, even if a crash left an incomplete line.
 func TestLogContinuesAfterACrash(t *testing.T) {
 	dir := t.TempDir()
-	l := open(dir)
+	l := openLog(dir)
 	for i := range 10 {
 		l.write(client.AuditLine{Time: time.Unix(int64(i), 0), Action: "PUT", Status: 200 + i})
 	}
@@ -131,7 +132,7 @@ func TestLogContinuesAfterACrash(t *testing.T) {
 		t.Errorf("Stat of the log file = %v, %v, want mode 0600", info, err)
 	}
 
-	again := open(dir)
+	again := openLog(dir)
 	again.write(client.AuditLine{Time: time.Unix(10, 0), Action: "PUT", Status: 210})
 	again.write(client.AuditLine{Time: time.Unix(11, 0), Action: "PUT", Status: 211})
 	if lines := allLines(t, again); len(lines) != 12 || lines[10].Status != 210 || lines[11].Seq != 12 ||
@@ -140,9 +141,10 @@ func TestLogContinuesAfterACrash(t *testing.T) {
 	}
 }
 
-// The file has a maximum size. A flood of refusals and of pulls displaces no change.
+// The audit log file has a maximum size. A flood of refused requests and pulls must not push the records of changes out
+// of it.
 func TestFloodDisplacesNoChange(t *testing.T) {
-	l := open(t.TempDir())
+	l := openLog(t.TempDir())
 	l.file.max = 100_000
 	l.write(client.AuditLine{Time: time.Unix(1, 0), Action: "DELETE manifest", Status: 202})
 
@@ -168,9 +170,9 @@ func TestFloodDisplacesNoChange(t *testing.T) {
 	}
 }
 
-// Writes don't block while the file is shortened, and no line is lost.
-func TestWritesWhileShortening(t *testing.T) {
-	l := open(t.TempDir())
+// While old lines are being removed from the audit log file, new writes don't block and no new line is lost.
+func TestWritesDuringLogShorteningAreNotBlockedOrLost(t *testing.T) {
+	l := openLog(t.TempDir())
 	l.file.max = 100_000
 	write := func() { l.write(client.AuditLine{Time: time.Unix(1, 0), Action: "PUT manifest", Status: 201}) }
 
@@ -179,7 +181,7 @@ func TestWritesWhileShortening(t *testing.T) {
 	}
 
 	copied, before := l.file.done, l.last.Load()
-	l.file.done = make(chan error, 1) // the copy takes long
+	l.file.done = make(chan error, 1) // Simulate a shortening of the file that is still running.
 	for range 10 {
 		write()
 	}
@@ -199,11 +201,11 @@ func TestWritesWhileShortening(t *testing.T) {
 	}
 }
 
-// A reader that follows the log gets each line once, also while the file is shortened. If a new log was begun, the
-// reader gets it from the beginning.
+// A reader that polls the audit log gets each line exactly once, even while old lines are being removed. If the log is
+// replaced by a new one, the reader gets the new log from its beginning.
 func TestFollowingReaderGetsEachLineOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := open(t.TempDir())
+		l := openLog(t.TempDir())
 		l.file.max = 400_000
 		l.write(client.AuditLine{Time: time.Now().Add(-101 * time.Hour), Action: "PUT", Status: 200})
 		_, next := read(t, l, client.AuditRequest{})
@@ -231,7 +233,7 @@ func TestFollowingReaderGetsEachLineOnce(t *testing.T) {
 		}
 		for i, n := range seen {
 			if n != (i+1)%100 {
-				t.Fatalf("want 100 lines in order, got %v", seen)
+				t.Fatalf("the reader that followed the log saw the lines %v, want 100 lines in order", seen)
 			}
 		}
 
@@ -247,10 +249,10 @@ func TestFollowingReaderGetsEachLineOnce(t *testing.T) {
 	})
 }
 
-// Pages stay small even if lines are long. A call may name thousands of tags, and a client may make many such calls.
+// A page of audit results stays small even if its lines are long, as they are when API calls name thousands of tags.
 func TestPagesOfLongLinesAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := open(t.TempDir())
+		l := openLog(t.TempDir())
 		_, next := read(t, l, client.AuditRequest{})
 
 		const lines = 500
@@ -275,8 +277,8 @@ func TestPagesOfLongLinesAreBounded(t *testing.T) {
 }
 
 // Readers can go back in the log, and choose one kind of line.
-func TestPagingBackwardsWithAFilter(t *testing.T) {
-	l := open(t.TempDir())
+func TestLogCanBePagedBackwardsAndFiltered(t *testing.T) {
+	l := openLog(t.TempDir())
 	for i := range 3000 {
 		l.write(client.AuditLine{
 			Time: time.Unix(int64(i), 0), Action: []string{"PUT tag", "GET tag", "PUT tag"}[i%3],
@@ -304,13 +306,13 @@ func TestPagingBackwardsWithAFilter(t *testing.T) {
 	}
 
 	if _, err := l.Read(client.AuditRequest{Only: "all"}); err == nil {
-		t.Error("Read accepted the invalid filter \"all\"")
+		t.Error("Read accepted the invalid filter \"all\", want an error")
 	}
 }
 
-// Only the end of a long log is read for the newest lines.
+// BenchmarkRead measures reading the newest lines of a long audit log, which should touch only the end of the file.
 func BenchmarkRead(b *testing.B) {
-	l := open(b.TempDir())
+	l := openLog(b.TempDir())
 	for l.file.size < 64<<20 {
 		l.write(client.AuditLine{
 			Time: time.Now(), Action: "PUT manifest", Status: 201, Principal: "alice", Repository: "team/app",
@@ -325,10 +327,11 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// A log that can't be written delays nothing, counts what it drops, and logs that once.
+// If the audit log can't be written, callers aren't delayed. The dropped lines are counted, and the problem is logged
+// once.
 func TestDropsAreCounted(t *testing.T) {
 	var log bytes.Buffer
-	l := open(filepath.Join(t.TempDir(), "gone"))
+	l := openLog(filepath.Join(t.TempDir(), "gone"))
 	l.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	for range queueSize + 7 {
 		l.add(client.AuditLine{Action: http.MethodPut}, true)
@@ -347,11 +350,11 @@ func TestDropsAreCounted(t *testing.T) {
 	}
 }
 
-// On a full disk refusals and pulls are dropped, but changes are recorded: they may free space. The file stays below
-// its maximum.
+// On a full disk, the audit log drops the records of refusals and pulls, but still records changes, which may free
+// space. The file stays below its maximum size.
 func TestFullDiskRecordsOnlyChanges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := open(t.TempDir())
+		l := openLog(t.TempDir())
 		l.file.space = func(int64) error { return errors.New("full") }
 		l.file.max = 10_000
 		l.write(client.AuditLine{Time: time.Now(), Action: "GET blob", Status: 200})
@@ -373,7 +376,7 @@ func TestFullDiskRecordsOnlyChanges(t *testing.T) {
 // Overlong and invalid lines don't hide the lines after them.
 func TestDamagedLinesAreSkipped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l := open(t.TempDir())
+		l := openLog(t.TempDir())
 		l.write(client.AuditLine{Time: time.Now(), Action: "PUT", Status: 201})
 		if _, err := io.WriteString(l.file.f, strings.Repeat("x", 3*maxLine)+"\nnonsense\n"); err != nil {
 			t.Fatal(err)
@@ -385,9 +388,9 @@ func TestDamagedLinesAreSkipped(t *testing.T) {
 	})
 }
 
-func TestShorteningKeepsLinkedFiles(t *testing.T) {
+func TestShorteningTheLogDoesNotOverwriteLinkedFiles(t *testing.T) {
 	for _, link := range stranger.Links() {
-		l := open(t.TempDir())
+		l := openLog(t.TempDir())
 		l.file.max = 10_000
 		link(t, l.file.path+disk.TempSuffix)
 		for range 500 {

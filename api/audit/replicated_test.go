@@ -31,7 +31,8 @@ func readAs(f *apitest.Fixture, user string) client.AuditPage {
 	return apitest.Decode[client.AuditPage](f, f.Do("GET", "/api/v1/audit", nil, f.As(user)))
 }
 
-// levelLog refuses commands above a level, and remembers the others.
+// levelLog is a replicated log that refuses commands above a given feature level, as a cluster with an older member
+// does. It records the commands that it accepts.
 type levelLog struct {
 	*apitest.Log
 	level    int
@@ -47,8 +48,9 @@ func (l levelLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, err
 	return l.Log.Propose(ctx, cmd)
 }
 
-// A change and its record take one log entry. With an old member, the change succeeds and is logged locally.
-func TestRecordTravelsWithItsChange(t *testing.T) {
+// A change and its audit record are replicated in a single log entry. If a cluster member is too old for that, the
+// change still succeeds and is recorded in the node's local audit log.
+func TestChangeAndAuditRecordShareOneLogEntry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, level := range []int{1, 2} {
 			f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
@@ -104,7 +106,7 @@ func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
 
 		guess := f.Do("GET", "/api/v1/audit?repository=secret/enters", nil, f.As("alice"))
 		if lines := apitest.Decode[client.AuditPage](f, guess).Lines; len(lines) > 0 {
-			t.Errorf("a filter confirms a name outside the namespace: %+v", lines)
+			t.Errorf("alice's audit query for a repository outside her namespace returned %+v, want no lines", lines)
 		}
 		f.Want(f.Do("GET", "/api/v1/audit?namespace=pay,secret", nil, f.As("alice")), 403, apierr.Denied)
 	})
@@ -112,7 +114,7 @@ func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
 
 // An owner who floods the audit log can't displace the record of a purge. Only that namespace's owners and the
 // administrators see the resulting gap.
-func TestOwnerCannotFlushAPurge(t *testing.T) {
+func TestOwnerCannotEvictAPurgeRecordByFlooding(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")

@@ -23,7 +23,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// The log has the changes and refused requests of all nodes with their users, and no secrets.
+// The audit log lists the changes and refused requests of all nodes, names the user of each, and contains no secrets.
 func TestAuditRecordsChangesAndRefusalsOfAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
@@ -31,7 +31,7 @@ func TestAuditRecordsChangesAndRefusalsOfAllNodes(t *testing.T) {
 		f.User("alice", "pull:a")
 
 		upload := f.Do("POST", "/v2/c/blobs/uploads/", nil, f.As("root")).Header.Get("Location")
-		f.Want(f.Do("PATCH", upload, nil, f.As("root")), 202, "") // not recorded: it changes nothing yet
+		f.Want(f.Do("PATCH", upload, nil, f.As("root")), 202, "") // A PATCH changes nothing yet, so it isn't audited.
 		f.Want(f.Do("PUT", upload+"?digest="+apitest.DigestOf(nil), nil, f.As("root")), 201, "")
 
 		f.Want(f.DoOn(f.Nodes[1], "PUT", "/v2/a/manifests/1", apitest.EmptyIndex(), f.As("alice"),
@@ -64,7 +64,7 @@ func TestAuditRecordsChangesAndRefusalsOfAllNodes(t *testing.T) {
 				return fmt.Errorf("audit log = %q, want %q", said, want)
 			}
 			if strings.Contains(string(got.Content), "password") || strings.Contains(string(got.Content), root) {
-				t.Errorf("a secret is in the log: %s", got.Content)
+				t.Errorf("the audit log contains a password or credentials, want no secrets: %s", got.Content)
 			}
 			return nil
 		})
@@ -112,7 +112,7 @@ func TestAuditRecordsChangesAndRefusalsOfAllNodes(t *testing.T) {
 	})
 }
 
-// names returns the name in each line, whether or not its login succeeded.
+// names returns the user names of the audit lines as one string, including the names from failed logins.
 func names(lines []client.AuditLine) (all string) {
 	for _, l := range lines {
 		all += l.Claimed + l.Principal + " "
@@ -133,12 +133,12 @@ func TestAuditRefusesBadRequests(t *testing.T) {
 	})
 }
 
-// A copy of the state has the hashes of all passwords, so the log says who got one.
-func TestAuditHasCopiesOfTheState(t *testing.T) {
+// The audit log records who downloads the replicated state, because the state contains all password hashes.
+func TestStateDownloadsAreAudited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
-		// A state without a Raft configuration can't be copied.
+		// Store a Raft configuration, because the state can't be downloaded without one.
 		f.Nodes[0].State.StoreConfiguration(f.Nodes[0].Log.NextIndex(), raft.Configuration{})
 		f.Want(f.Do("GET", "/api/v1/backup/state", nil, f.As("root")), 200, "")
 		apitest.Eventually(t, func() error {
@@ -153,7 +153,7 @@ func TestAuditHasCopiesOfTheState(t *testing.T) {
 	})
 }
 
-// The answer names the nodes that don't respond, because their lines are missing.
+// The response to an audit query lists the nodes that didn't respond, because their audit lines are missing from it.
 func TestAuditNamesUnreachableNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
@@ -168,7 +168,7 @@ func TestAuditNamesUnreachableNodes(t *testing.T) {
 		}
 
 		if got := silent(); len(got) != 0 {
-			t.Errorf("all nodes respond, but these are unreachable: %q", got)
+			t.Errorf("the audit query lists %q as unreachable although all nodes respond, want none", got)
 		}
 
 		f.Nodes[1].Down()
@@ -180,7 +180,7 @@ func TestAuditNamesUnreachableNodes(t *testing.T) {
 
 // Pulls are logged only if the settings say so. A relayed request is logged only by the node that the client sent it
 // to.
-func TestAuditOfPulls(t *testing.T) {
+func TestPullsAreAuditedOnceAndOnlyIfEnabled(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, pulls := range []bool{true, false} {
 			f := apitest.WithAccess(t, 2, apitest.Audits(t, pulls))
@@ -195,7 +195,7 @@ func TestAuditOfPulls(t *testing.T) {
 			f.Want(f.Do("GET", "/v2/a/manifests/1", nil, alice), 200, "")
 			f.Want(f.Do("HEAD", "/v2/a/blobs/"+apitest.DigestOf(content), nil, alice), 200, "")
 			f.Want(f.Do("GET", "/v2/a/tags/list", nil, alice), 200, "")
-			f.Want(f.Do("DELETE", "/v2/a/manifests/1", nil, alice), 403, apierr.Denied) // the last line
+			f.Want(f.Do("DELETE", "/v2/a/manifests/1", nil, alice), 403, apierr.Denied) // This writes the last audit line.
 
 			want := "0 PUT manifest 201, 0 GET manifest 200, 0 HEAD blob 200, 0 DELETE manifest 403, 1 PUT upload 201"
 			if !pulls {
@@ -218,8 +218,8 @@ func TestAuditOfPulls(t *testing.T) {
 	})
 }
 
-// Unknown clients can't create long or forged lines, or lines under a user's name.
-func TestAuditOfUnknownClients(t *testing.T) {
+// Unauthenticated clients can't create overlong or forged audit lines, or lines that are attributed to a real user.
+func TestUnknownClientsCannotForgeAuditLines(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
@@ -235,7 +235,7 @@ func TestAuditOfUnknownClients(t *testing.T) {
 		for range 5 {
 			f.Want(f.Do("PUT", "/v2/a/manifests/1", nil), 401, apierr.Unauthorized)
 		}
-		for range 5 { // known users have limits of their own
+		for range 5 { // Authenticated users have their own rate limits, so alice's refusals are still recorded.
 			f.Want(f.Do("PUT", "/v2/a/manifests/1", nil, f.As("alice")), 403, apierr.Denied)
 		}
 
@@ -287,9 +287,9 @@ func (l disconnectingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Res
 	return answer, err
 }
 
-// A change is logged as done even if its client disconnects before the answer. Otherwise it would count as a refusal,
-// and of those only ten a second are logged.
-func TestAuditOfChangesWithoutTheirClient(t *testing.T) {
+// A change is audited as successful even if its client disconnects before the response. Otherwise it would count as a
+// refusal and could be dropped, because only ten refusals per second are recorded.
+func TestChangeIsAuditedAsSuccessfulAfterClientDisconnects(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
@@ -317,14 +317,14 @@ func TestAuditOfChangesWithoutTheirClient(t *testing.T) {
 						return nil
 					}
 				}
-				return fmt.Errorf("%s %s was done, but the log says %+v", change.method, change.path, f.Nodes[0].AuditLines())
+				return fmt.Errorf("%s %s was audited as %+v, want a success", change.method, change.path, f.Nodes[0].AuditLines())
 			})
 		}
 	})
 }
 
 // The log names the tags that a push by digest sets.
-func TestAuditOfTagParameters(t *testing.T) {
+func TestAuditListsTagsSetByAPushByDigest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
@@ -340,8 +340,9 @@ func TestAuditOfTagParameters(t *testing.T) {
 	})
 }
 
-// A push that changes nothing must not be mistaken for the earlier push that set the tag.
-func TestAuditOfARepeatedPush(t *testing.T) {
+// Repeating a push changes nothing, but gets its own audit entry. That entry must not be merged with the replicated
+// record of the first push.
+func TestRepeatedPushGetsItsOwnAuditEntry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.LogEpoch = time.Now().UnixMilli() // Lines match only events of about the same time.
@@ -358,13 +359,13 @@ func TestAuditOfARepeatedPush(t *testing.T) {
 		f.Must(response, json.Unmarshal(response.Content, &page))
 
 		if len(page.Lines) != 1 || page.Lines[0].Request != "second" || page.Lines[0].Replicated {
-			t.Errorf("the last entry isn't the second push: %+v", page.Lines)
+			t.Errorf("newest audit entries = %+v, want only the second push, not marked as replicated", page.Lines)
 		}
 	})
 }
 
 // A dangerous grant is logged, however many harmless grants come with it.
-func TestAuditOfManyGrants(t *testing.T) {
+func TestAuditShowsAnAdminGrantAmongManyOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		f.User("root")
@@ -381,7 +382,7 @@ func TestAuditOfManyGrants(t *testing.T) {
 
 		apitest.Eventually(t, func() error {
 			if lines := f.Nodes[0].AuditLines(); len(lines) != 1 || !strings.Contains(lines[0].Target, "admin:**") {
-				return fmt.Errorf("no admin grant in %+v", lines)
+				return fmt.Errorf("audit lines = %+v, want one line that names the grant admin:**", lines)
 			}
 			return nil
 		})

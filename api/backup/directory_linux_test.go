@@ -27,8 +27,8 @@ func TestUnwritableDirectoryErrorNamesTheRemedy(t *testing.T) {
 
 		result := make(chan error)
 		go func() {
-			runtime.LockOSThread()      // the thread ends with the goroutine
-			_ = syscall.Setfsuid(65532) // so that root loses its access; it has no effect for other users
+			runtime.LockOSThread()      // Go discards the locked thread, and its user ID, when the goroutine ends.
+			_ = syscall.Setfsuid(65532) // Drop root's file access. This has no effect for other users.
 			_, _, err := directory(dir).lock(t.Context())
 			result <- err
 		}()

@@ -7,7 +7,7 @@ import (
 )
 
 // A child process that starts during a backup doesn't keep the directory locked.
-func TestDirectoryIsUnlocked(t *testing.T) {
+func TestChildProcessDoesNotKeepTheDirectoryLocked(t *testing.T) {
 	d := directory(t.TempDir())
 	for range 2 {
 		_, unlock, err := d.lock(t.Context())

@@ -9,7 +9,7 @@ import (
 
 // writePoint stores a backup with one blob, and returns the name of that blob's file. The summary has the given date.
 func writePoint(t *testing.T, at files, folder, date string) string {
-	if err := claim(t, at); err != nil {
+	if err := claimTarget(t, at); err != nil {
 		t.Fatal(err)
 	}
 
@@ -31,7 +31,7 @@ func wantFiles(t *testing.T, at files, names ...string) {
 
 	for _, name := range names {
 		if _, err := read(t.Context(), at, name); err != nil {
-			t.Errorf("%s wasn't kept: %v", name, err)
+			t.Errorf("reading %s failed with %v, want the file to have been kept", name, err)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func TestFilesAreWrittenAtomically(t *testing.T) {
 	}, identities: []age.Identity{key}}
 
 	encrypt := func(to files) files {
-		if err := claim(t, to); err != nil {
+		if err := claimTarget(t, to); err != nil {
 			t.Fatal(err)
 		}
 		e, err := (&Target{files: to, keys: k}).encrypted(t.Context())
@@ -97,7 +97,7 @@ func testFiles(t *testing.T, at files) {
 				return errors.Join(fill(w), broken)
 			})
 			if !errors.Is(err, broken) {
-				t.Errorf("write %d bytes: %v, want an error", size, err)
+				t.Errorf("writing %d bytes from a failing source = %v, want the source's error", size, err)
 			}
 			if _, err := read(ctx, at, "blobs/sha256/broken"); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("reading after a failed write of %d bytes = %v, want fs.ErrNotExist", size, err)
@@ -111,7 +111,7 @@ func testFiles(t *testing.T, at files) {
 			t.Errorf("read %d bytes, want the %d that were written (error: %v)", len(got), size, err)
 		}
 		if got, err := listFolder(ctx, at, "blobs/sha256"); err != nil || got["whole"] != int64(size) {
-			t.Errorf("a file of %d bytes is listed as %v: %v", size, got, err)
+			t.Errorf("after writing %d bytes, listFolder = %v, %v; want the file with that size", size, got, err)
 		}
 	}
 
@@ -123,7 +123,7 @@ func testFiles(t *testing.T, at files) {
 		t.Error(err)
 	}
 	if _, err := read(ctx, at, "blobs/sha256/whole"); err != nil {
-		t.Errorf("a file was removed with its folder: %v", err)
+		t.Errorf("reading a file after an attempt to remove its folder = %v, want the file to remain", err)
 	}
 
 	if err := removeFolder(ctx, at, "blobs/sha256", "whole", "whole"+ageSuffix); err != nil {
@@ -172,11 +172,11 @@ func TestBucketLockOfKilledBackupExpires(t *testing.T) {
 
 	for own := range left {
 		if b.renew(t.Context(), locksFolder+"/"+own) == nil {
-			t.Error("a paused backup renewed its expired lock")
+			t.Error("a paused backup renewed its expired lock, want an error")
 		}
 	}
 	for upload := range b.ListIncompleteUploads(t.Context(), b.Bucket, b.Path, true) {
-		t.Errorf("the incomplete upload %v wasn't aborted", upload)
+		t.Errorf("the bucket still has the incomplete upload %v, want it aborted", upload)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestLinksOutOfTheDirectoryAreNotFollowed(t *testing.T) {
 		"remove a file of another folder": at.remove(ctx, "points/file"),
 	} {
 		if err == nil {
-			t.Errorf("%s: succeeded, want an error", what)
+			t.Errorf("%s through a link out of the backup directory succeeded, want an error", what)
 		}
 	}
 
@@ -208,7 +208,7 @@ func TestLinksOutOfTheDirectoryAreNotFollowed(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := listFolder(ctx, at, "blobs/sha512"); err != nil {
-		t.Errorf("a folder was removed as if it were a file: %v", err)
+		t.Errorf("listing a folder after an attempt to remove it as a file = %v, want the folder to remain", err)
 	}
 
 	files, err := listFolder(ctx, outside, ".")
@@ -222,7 +222,8 @@ type endless struct{ files }
 
 func (endless) open(context.Context, string) (io.ReadCloser, error) { return os.Open("/dev/zero") }
 
-// A node reads the list of recipients from its blob source. A malicious server must not exhaust its memory that way.
+// Reading a blob from a backup fails if the file of encryption recipients never ends, so that a malicious backup server
+// can't exhaust a node's memory.
 func TestEndlessRecipientsFileIsRefused(t *testing.T) {
 	err := (&Target{files: endless{}}).ReadBlob(t.Context(), "", io.Discard)
 	if err == nil || !strings.Contains(err.Error(), "recipients is too large") {
@@ -232,7 +233,7 @@ func TestEndlessRecipientsFileIsRefused(t *testing.T) {
 
 // A file with an unreadable sector counts as damaged, so that the next backup replaces it and a restore leaves it out.
 func TestUnreadableFileCountsAsDamaged(t *testing.T) {
-	_, err := read(t.Context(), directory("/proc/self"), "mem") // Linux can't read its first page
+	_, err := read(t.Context(), directory("/proc/self"), "mem") // Reading the start of this file fails with EIO.
 	if !errors.Is(err, syscall.EIO) || !errors.Is(err, ErrDamaged) {
 		t.Errorf("reading an unreadable file = %v, want both EIO and ErrDamaged", err)
 	}

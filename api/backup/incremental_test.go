@@ -47,8 +47,9 @@ func numberedManifest(n int) fsm.PutManifest {
 	}
 }
 
-// A layout is reused only while both its repository and its files are unchanged.
-func TestLayoutReuse(t *testing.T) {
+// A backup reuses the OCI layout of the previous backup only if neither the repository nor the layout's files have
+// changed.
+func TestLayoutIsReusedOnlyIfUnchanged(t *testing.T) {
 	for _, manifests := range []int{2, 10} {
 		dir, state := newDirAndState(t)
 		for n := range manifests {
@@ -73,7 +74,7 @@ func TestLayoutReuse(t *testing.T) {
 			}
 			for n := range manifests {
 				if !r.known.get(numberedManifest(n).Digest).listed {
-					t.Errorf("after %s: the backup doesn't list manifest %d", after, n)
+					t.Errorf("after %s: the backup doesn't list manifest %d, want it listed", after, n)
 				}
 			}
 		}

@@ -104,11 +104,12 @@ func TestSignatureDeletedInOneRepositoryIsBackedUp(t *testing.T) {
 
 	r := &run{to: dir}
 	if err := r.writeLayouts(t.Context(), state.State, dir); err != nil || !r.known.get(signature.Digest).listed {
-		t.Errorf("the signature is missing among %v: %v", r.known, err)
+		t.Errorf("writeLayouts found the files %v (error: %v), want the signature among them", r.known, err)
 	}
 }
 
-// `oras cp --recursive` finds only the referrers that index.json lists.
+// The OCI layout in a backup includes referrers and lists them in index.json, because `oras cp --recursive` finds them
+// only there.
 func TestLayoutHasReferrers(t *testing.T) {
 	dir, state := newDirAndState(t)
 
@@ -146,7 +147,7 @@ func TestLayoutHasReferrers(t *testing.T) {
 	for i, d := range chain {
 		_, err := os.Stat(filepath.Join(layout, "blobs", "sha256", d.Digest.Encoded()))
 		if err != nil || !strings.Contains(string(index), d.Digest.String()) {
-			t.Errorf("manifest %d is missing from the layout: %v\n%s", i, err, index)
+			t.Errorf("manifest %d is missing from the layout (Stat: %v), want it on disk and in this index:\n%s", i, err, index)
 		}
 	}
 }

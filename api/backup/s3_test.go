@@ -6,7 +6,7 @@ import (
 )
 
 // No part of an S3 address is silently ignored: it either takes effect or causes an error.
-func TestS3Address(t *testing.T) {
+func TestNoPartOfAnS3AddressIsIgnored(t *testing.T) {
 	for _, x := range []struct{ target, general, forS3, want string }{
 		{"s3://b/p", "", "", "https://s3.amazonaws.com"},
 		{"s3://b/p", "http://a.lan:9000/", "", "http://a.lan:9000"},

@@ -83,6 +83,6 @@ func TestUploadOfTheWrongSizeLeavesNothing(t *testing.T) {
 		t.Errorf("read the file: got %v, want %v", err, fs.ErrNotExist)
 	}
 	for upload := range b.ListIncompleteUploads(t.Context(), b.Bucket, b.Path, true) {
-		t.Errorf("the incomplete upload %v wasn't aborted", upload)
+		t.Errorf("the bucket still has the incomplete upload %v, want it aborted", upload)
 	}
 }

@@ -39,8 +39,8 @@ func writeAll(t *testing.T, at files, content string, names ...string) {
 	}
 }
 
-// claim marks a target as Pier's by locking and unlocking it.
-func claim(t *testing.T, at files) error {
+// claimTarget marks a target as Pier's by locking and unlocking it.
+func claimTarget(t *testing.T, at files) error {
 	_, unlock, err := at.lock(t.Context())
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func claim(t *testing.T, at files) error {
 func TestTargetWithOtherFilesIsRefused(t *testing.T) {
 	eachTarget(t, func(t *testing.T, at files) {
 		writeAll(t, at, stranger.Content, "images/vm.qcow2")
-		err := claim(t, at)
+		err := claimTarget(t, at)
 		if foreign, ok := errors.AsType[*disk.ForeignError](err); !ok || foreign.File != "images/vm.qcow2" {
 			t.Errorf("claiming a target with a foreign file = %v, want a ForeignError that names the file", err)
 		}
@@ -59,43 +59,44 @@ func TestTargetWithOtherFilesIsRefused(t *testing.T) {
 			t.Errorf("the refused target has %v, %v, want only the foreign folder", names, err)
 		}
 		writeAll(t, at, "", string(disk.BackupMark)) // Create the marker file, as the error advises.
-		if err := claim(t, at); err != nil {
+		if err := claimTarget(t, at); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-func TestNeighboursOfAPrefixDontCount(t *testing.T) {
+func TestFilesOutsideTheBucketPrefixAreIgnored(t *testing.T) {
 	b, _ := newBucket(t)
 	writeAll(t, &bucket{Folder: &s3.Folder{Core: b.Core, Bucket: b.Bucket}}, stranger.Content, b.Path+"2/file", "file")
-	if err := claim(t, b); err != nil {
+	if err := claimTarget(t, b); err != nil {
 		t.Error(err)
 	}
 }
 
-// The blobs folder may be a symbolic link, but not to another program's blobs, whose names look the same.
+// A backup refuses a blobs folder that is a symbolic link to another program's blobs, because their file names look
+// like Pier's own.
 func TestLinkToOtherBlobsIsRefused(t *testing.T) {
 	at, other := directory(t.TempDir()), t.TempDir()
 	stranger.Files(t, other, "sha256/"+digest.FromString("other").Encoded())
 	if err := os.Symlink(other, at.at("blobs")); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := errors.AsType[*disk.ForeignError](claim(t, at)); !ok {
-		t.Error("a link to another program's blobs didn't cause a ForeignError")
+	if _, ok := errors.AsType[*disk.ForeignError](claimTarget(t, at)); !ok {
+		t.Error("claiming a target that links to another program's blobs returned no ForeignError, want one")
 	}
 }
 
 // A second backup target can't share the first one's blobs folder, either by linking to it or by being its parent.
-func TestLinkedBlobsHaveOneOwner(t *testing.T) {
+func TestTwoTargetsCannotShareABlobsFolder(t *testing.T) {
 	first, second, above := directory(t.TempDir()), directory(t.TempDir()), directory(t.TempDir())
 	blobs := above.at("blobs")
 	err := errors.Join(os.Mkdir(blobs, 0o700), os.Symlink(blobs, first.at("blobs")), os.Symlink(blobs, second.at("blobs")),
-		claim(t, first), claim(t, first))
+		claimTarget(t, first), claimTarget(t, first))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, at := range []directory{second, above} {
-		if _, ok := errors.AsType[*disk.ForeignError](claim(t, at)); !ok {
+		if _, ok := errors.AsType[*disk.ForeignError](claimTarget(t, at)); !ok {
 			t.Errorf("claiming %s, which shares another target's blobs, didn't cause a ForeignError", at)
 		}
 	}
@@ -103,7 +104,7 @@ func TestLinkedBlobsHaveOneOwner(t *testing.T) {
 
 func TestExpireKeepsOtherFiles(t *testing.T) {
 	eachTarget(t, func(t *testing.T, at files) {
-		if err := claim(t, at); err != nil {
+		if err := claimTarget(t, at); err != nil {
 			t.Fatal(err)
 		}
 
@@ -158,7 +159,7 @@ func TestExpireKeepsOtherFiles(t *testing.T) {
 
 func TestLockKeepsOtherObjectsAndUploads(t *testing.T) {
 	b, clock := newBucket(t)
-	if err := claim(t, b); err != nil {
+	if err := claimTarget(t, b); err != nil {
 		t.Fatal(err)
 	}
 
@@ -168,7 +169,7 @@ func TestLockKeepsOtherObjectsAndUploads(t *testing.T) {
 	}
 
 	clock.Advance(time.Hour)
-	if err := claim(t, b); err != nil {
+	if err := claimTarget(t, b); err != nil {
 		t.Fatal(err)
 	}
 
@@ -207,7 +208,7 @@ func TestLayoutsKeepOtherFiles(t *testing.T) {
 }
 
 // A user's copy of a layout also contains Pier's marker file, but it must be neither replaced nor removed.
-func TestCopyOfALayoutStays(t *testing.T) {
+func TestUsersCopyOfALayoutIsKept(t *testing.T) {
 	dir, state := newDirAndState(t)
 	err := errors.Join(dir.layout(t.Context(), "images/app", []byte("old")),
 		os.Rename(dir.at("images/app"), dir.at("images/saved")),
@@ -217,7 +218,7 @@ func TestCopyOfALayoutStays(t *testing.T) {
 	}
 }
 
-func TestWritesKeepLinkedFiles(t *testing.T) {
+func TestWritesDoNotOverwriteLinkedFiles(t *testing.T) {
 	for _, link := range stranger.Links() {
 		dir, _ := newDirAndState(t)
 		link(t, dir.at("blobs/sha256/a"))

@@ -21,8 +21,8 @@ func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 func seed(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
 
-// authority returns the CA for a seed that repeats the byte b.
-func authority(t *testing.T, b byte) *CA {
+// caFromSeed returns the CA for a seed that repeats the byte b.
+func caFromSeed(t *testing.T, b byte) *CA {
 	t.Helper()
 	a, err := NewCA(seed(b))
 	if err != nil {
@@ -31,7 +31,8 @@ func authority(t *testing.T, b byte) *CA {
 	return a
 }
 
-// dial does a TLS handshake with a server that uses c, as a client that trusts only a.
+// dial performs a TLS handshake between a server that uses c and a client that trusts only the CA a. It returns the
+// certificate that the server presented.
 func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, error) {
 	t.Helper()
 
@@ -54,7 +55,7 @@ func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, 
 
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(a.PEM()) {
-		t.Fatal("the CA's PEM is no certificate")
+		t.Fatal("the CA's PEM data couldn't be parsed, want a valid certificate")
 	}
 
 	raw, err := lan.Dial(t.Context(), lis.Addr().String())
@@ -76,7 +77,7 @@ func dial(t *testing.T, c *Certificate, a *CA, name string) (*x509.Certificate, 
 // Every node derives the same CA from the same secret, so a client that trusts one node trusts all.
 func TestCAIsTheSameOnAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		one, two, other := authority(t, 1), authority(t, 1), authority(t, 2)
+		one, two, other := caFromSeed(t, 1), caFromSeed(t, 1), caFromSeed(t, 2)
 		if !bytes.Equal(one.PEM(), two.PEM()) || bytes.Equal(one.PEM(), other.PEM()) {
 			t.Error("equal secrets gave different CAs, or different secrets the same CA")
 		}
@@ -95,7 +96,7 @@ func TestCAIsTheSameOnAllNodes(t *testing.T) {
 		}
 
 		if _, err := dial(t, c, other, "registry.lan"); err == nil {
-			t.Error("a client that trusts another cluster's CA accepts the certificate")
+			t.Error("the handshake succeeded although the client trusts only another cluster's CA")
 		}
 		if _, err := dial(t, c, one, "elsewhere.lan"); err == nil {
 			t.Error("the certificate was accepted for a name that it wasn't issued for")
@@ -103,11 +104,11 @@ func TestCAIsTheSameOnAllNodes(t *testing.T) {
 	})
 }
 
-// While the previous CAs are kept, clients that trust any one of them, or only the new CA, accept the certificate.
-// Afterwards only the new CA works. An unrelated CA never does.
-func TestCARotation(t *testing.T) {
+// During a CA rotation, a client accepts the server's certificate if it trusts the new CA or any previous one. Once the
+// previous CAs are dropped, it must trust the new CA. Trusting an unrelated CA never suffices.
+func TestOldCAsWorkUntilTheRotationEnds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		old, older := authority(t, 1), authority(t, 2)
+		old, older := caFromSeed(t, 1), caFromSeed(t, 2)
 		next, err := NewCA(seed(3), seed(1), seed(2))
 		if err != nil {
 			t.Fatal(err)
@@ -115,10 +116,10 @@ func TestCARotation(t *testing.T) {
 
 		twin, err := NewCA(seed(3), seed(1), seed(2))
 		if err != nil || !bytes.Equal(bytes.Join(next.crossSigned, nil), bytes.Join(twin.crossSigned, nil)) {
-			t.Errorf("two nodes cross-sign differently: %v", err)
+			t.Errorf("the same seeds gave different cross-signed certificates (error: %v), want identical ones", err)
 		}
-		if !bytes.Equal(next.PEM(), authority(t, 3).PEM()) {
-			t.Error("the CA depends on the previous CAs")
+		if !bytes.Equal(next.PEM(), caFromSeed(t, 3).PEM()) {
+			t.Error("adding previous CAs changed the new CA's certificate, want it to depend only on its own seed")
 		}
 
 		c, err := FromCA(func() (*CA, error) { return next, nil }, func() []string {
@@ -133,8 +134,8 @@ func TestCARotation(t *testing.T) {
 				t.Errorf("the handshake of a client that trusts only the %s CA failed: %v", name, err)
 			}
 		}
-		if _, err := dial(t, c, authority(t, 4), "a.lan"); err == nil {
-			t.Error("a client that trusts an unrelated CA accepts the certificate")
+		if _, err := dial(t, c, caFromSeed(t, 4), "a.lan"); err == nil {
+			t.Error("the handshake succeeded although the client trusts only an unrelated CA")
 		}
 
 		last := c.Current().Certificate[len(c.Current().Certificate)-1]
@@ -142,10 +143,10 @@ func TestCARotation(t *testing.T) {
 			t.Error("the chain doesn't end with the new CA")
 		}
 
-		next = authority(t, 3)
+		next = caFromSeed(t, 3)
 		c.Refresh()
 		if _, err := dial(t, c, old, "a.lan"); err == nil {
-			t.Error("a client that trusts only the old CA still accepts the certificate")
+			t.Error("a client that trusts only the old CA connected after that CA was dropped, want an error")
 		}
 	})
 }
@@ -156,8 +157,8 @@ func TestCARejectsInvalidInput(t *testing.T) {
 			t.Errorf("NewCA accepted a seed that is too short: %x", seeds)
 		}
 	}
-	if _, err := authority(t, 1).Issue(nil, time.Now()); err == nil {
-		t.Error("Issue accepted an empty list of hosts")
+	if _, err := caFromSeed(t, 1).Issue(nil, time.Now()); err == nil {
+		t.Error("Issue accepted an empty list of hosts, want an error")
 	}
 	none := func() (*CA, error) { return nil, errors.New("no secret yet") }
 	if c, err := FromCA(none, func() []string { return []string{"a.lan"} }, time.Now, discardLogger()); err == nil {
@@ -168,7 +169,7 @@ func TestCARejectsInvalidInput(t *testing.T) {
 func TestCertificateIsRenewed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		at := &clock{at: time.Now()}
-		hosts, by := []string{"a.lan"}, authority(t, 1)
+		hosts, by := []string{"a.lan"}, caFromSeed(t, 1)
 		c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string { return hosts }, at.now, discardLogger())
 		if err != nil {
 			t.Fatal(err)
@@ -177,7 +178,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 		first := c.Current()
 		c.Refresh()
 		if c.Current() != first {
-			t.Error("a good certificate is replaced")
+			t.Error("Refresh replaced a certificate that is still valid, want it kept")
 		}
 
 		at.pass(certificateLifetime - renewBeforeExpiry + time.Hour)
@@ -190,10 +191,10 @@ func TestCertificateIsRenewed(t *testing.T) {
 		hosts = []string{"a.lan", "b.lan"}
 		c.Refresh()
 		if c.Current() == renewed || c.Current().Leaf.VerifyHostname("b.lan") != nil {
-			t.Error("a new name isn't covered")
+			t.Error("after the host b.lan was added, Refresh issued no certificate for it, want a new certificate")
 		}
 
-		by = authority(t, 2)
+		by = caFromSeed(t, 2)
 		// Go back to today, because the TLS client uses the real time.
 		at.pass(renewBeforeExpiry - certificateLifetime - time.Hour)
 		c.Refresh()
@@ -204,13 +205,13 @@ func TestCertificateIsRenewed(t *testing.T) {
 }
 
 // If a node's clock was wrong when it made its certificate, it makes a valid one once the clock is right.
-func TestCertificateFollowsTheClock(t *testing.T) {
+func TestCertificateIsReissuedAfterTheClockIsCorrected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, wrong := range []time.Duration{
 			-30 * 365 * 24 * time.Hour, -12 * time.Hour, 12 * time.Hour, 2 * certificateLifetime,
 		} {
 			at := &clock{at: time.Now().Add(wrong)}
-			by := authority(t, 1)
+			by := caFromSeed(t, 1)
 			c, err := FromCA(func() (*CA, error) { return by, nil }, func() []string {
 				return []string{"a.lan"}
 			}, at.now, discardLogger())
@@ -250,9 +251,9 @@ func writePair(t *testing.T, dir string, c *tls.Certificate) (cert, key string) 
 // files at the start are an error.
 func TestFilesAreReloaded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		a, dir := authority(t, 1), t.TempDir()
+		a, dir := caFromSeed(t, 1), t.TempDir()
 		if _, err := FromFiles(filepath.Join(dir, "no"), filepath.Join(dir, "no"), time.Now, discardLogger()); err == nil {
-			t.Error("missing files are accepted")
+			t.Error("FromFiles succeeded although the files don't exist, want an error")
 		}
 
 		empty := filepath.Join(dir, "empty")
@@ -260,7 +261,7 @@ func TestFilesAreReloaded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := FromFiles(empty, empty, time.Now, discardLogger()); err == nil {
-			t.Error("empty files are accepted")
+			t.Error("FromFiles succeeded although the files are empty, want an error")
 		}
 
 		first, err := a.Issue([]string{"a.lan"}, time.Now())
@@ -290,7 +291,7 @@ func TestFilesAreReloaded(t *testing.T) {
 				said.String(), c.Fault())
 		}
 		if _, err := dial(t, c, a, "a.lan"); err != nil {
-			t.Errorf("after a broken change the old certificate is gone: %v", err)
+			t.Errorf("handshake after the files became invalid = %v, want success with the old certificate", err)
 		}
 
 		second, err := a.Issue([]string{"b.lan"}, time.Now())
@@ -300,7 +301,8 @@ func TestFilesAreReloaded(t *testing.T) {
 		writePair(t, dir, second)
 		c.Refresh()
 		if _, err := dial(t, c, a, "b.lan"); err != nil || c.Fault() != nil || !c.Covers("b.lan") || c.Covers("a.lan") {
-			t.Errorf("the new pair isn't in use: %v, %v", err, c.Fault())
+			t.Errorf("with new files, handshake = %v and Fault = %v; want no errors, and a certificate for b.lan only",
+				err, c.Fault())
 		}
 
 		c.Refresh()
@@ -310,11 +312,11 @@ func TestFilesAreReloaded(t *testing.T) {
 	})
 }
 
-// New files don't replace a valid certificate if theirs has expired, isn't valid yet, or doesn't match its key. A
-// certificate that isn't valid yet is used as soon as it is. At the start an expired one is used too, because there is
-// no better one.
+// Reloading keeps a valid certificate if the new one has expired, isn't valid yet, or doesn't match its key. A
+// certificate that isn't valid yet is adopted once it becomes valid. At startup, even an expired certificate is used,
+// because there is no alternative.
 func TestUnusableFilesDontReplaceAValidCertificate(t *testing.T) {
-	a, dir, at := authority(t, 1), t.TempDir(), &clock{at: time.Now()}
+	a, dir, at := caFromSeed(t, 1), t.TempDir(), &clock{at: time.Now()}
 	issue := func(host string, when time.Duration) *tls.Certificate {
 		t.Helper()
 
@@ -352,7 +354,7 @@ func TestUnusableFilesDontReplaceAValidCertificate(t *testing.T) {
 	writePair(t, dir, early)
 	at.pass(72 * time.Hour)
 	if c.Refresh(); c.Fault() != nil || c.Current().Leaf.VerifyHostname("early.lan") != nil {
-		t.Errorf("a certificate that became valid isn't used: %v", c.Fault())
+		t.Errorf("the new certificate isn't in use although it has become valid (Fault = %v)", c.Fault())
 	}
 
 	at.pass(2 * certificateLifetime)
@@ -366,7 +368,7 @@ func TestUnusableFilesDontReplaceAValidCertificate(t *testing.T) {
 	}
 }
 
-// clock is a time that a test sets.
+// clock is a fake clock that moves only when the test changes it.
 type clock struct{ at time.Time }
 
 func (c *clock) now() time.Time { return c.at }

@@ -6,7 +6,7 @@ import (
 	"pier/cluster/transport"
 )
 
-func TestClientTLSWithoutSecret(t *testing.T) {
+func TestCARequiresANonEmptySecret(t *testing.T) {
 	var a Set
 	if ca, err := a.CA(); err == nil {
 		t.Errorf("CA without a secret = %v, want an error", ca)
@@ -19,9 +19,9 @@ func TestClientTLSWithoutSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := a.SetSeeds([][]byte{nil}); err == nil {
-		t.Error("an empty secret is accepted for the CA")
+		t.Error("SetSeeds accepted an empty secret for the CA, want an error")
 	}
 	if again, err := a.CA(); again != first || err != nil {
-		t.Errorf("a failed change replaced the CA: %v", err)
+		t.Errorf("the CA changed although SetSeeds failed (error: %v), want the previous CA", err)
 	}
 }

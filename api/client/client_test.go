@@ -20,8 +20,8 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-// Programs parse this JSON, so its names and their order must not change.
-func TestStatusShape(t *testing.T) {
+// The field names and their order in the status JSON must not change, because other programs parse it.
+func TestStatusJSONKeepsItsFieldsAndOrder(t *testing.T) {
 	started := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	got, err := json.Marshal(Status{
 		ClusterID: "c", Name: "n", Leader: "l", Term: 1, Quorum: true, Healthy: true,
@@ -41,7 +41,7 @@ func TestStatusShape(t *testing.T) {
 	}
 }
 
-func TestInviteLifetime(t *testing.T) {
+func TestInviteLifetimeMustBePositiveAndAtMost30Days(t *testing.T) {
 	for ttl, want := range map[string]time.Duration{
 		"": 0, "30m": 30 * time.Minute, "720h": 720 * time.Hour, "7d": 168 * time.Hour,
 	} {
@@ -56,7 +56,8 @@ func TestInviteLifetime(t *testing.T) {
 	}
 }
 
-// Any error answer becomes a readable message. For a 500 it includes the request ID, to find it in the server's log.
+// The client turns every error response into a readable message. For status 500, the message includes the request ID,
+// so that the user can find the request in the server's log.
 func TestErrorResponsesBecomeReadableErrors(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := faultnet.New().Of("test")
@@ -118,7 +119,7 @@ func TestOnly401AdvisesLoggingIn(t *testing.T) {
 	})
 }
 
-func TestNoNodeAtTheSocket(t *testing.T) {
+func TestMissingNodeAtTheSocketIsReported(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "none.sock")
 	_, err := GetStatus.Do(t.Context(), New(Options{Socket: socket}), None{})
 	if err == nil || !strings.Contains(err.Error(), socket) || !strings.Contains(err.Error(), "--data-dir") {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// changingCalls lists the calls that change something.
+// changingCalls lists the admin API calls that modify the registry, and must therefore be audited.
 var changingCalls = []any{
 	AddGrant, RevokeGrant, DisableAccess, EnableAccess, ChangePassword, AddToken, RevokeToken, RevokeUserToken,
 	HoldImages, FinishBackup, CreateInvite, RevokeInvite, LeaveCluster, RemoveNode, DrainNode, SetReplication,
@@ -27,7 +27,7 @@ var changingCalls = []any{
 	SetBucket, SyncBucket, PauseBucket, ResumeBucket, RemoveBucket,
 }
 
-// unrecorded lists the fields that a call's Target may omit.
+// unrecorded lists the request fields that may be left out of a call's audit record, which its Target function builds.
 var unrecorded = []string{
 	// The audit line has a field of its own for the namespace.
 	"Grant.Namespace", "Policy.Namespace", "Signer.Namespace", "WebhookRequest.Namespace",
@@ -37,20 +37,21 @@ var unrecorded = []string{
 	"Signer.Fingerprints", "Signer.Policies", "AllowlistEntry.By", "AllowlistEntry.Expired",
 	// The node ignores these fields.
 	"RobotRequest.Grants.Namespace", "RobotRequest.Grants.Subject",
-	// These fields only decide whether the change that the target describes is refused.
+	// These fields are preconditions: they can make a request fail, but don't affect what it changes.
 	"DeleteRequest.Tags.Digest", "RemovalRequest.Kind", "RestoreTagsRequest.Tags.Digest",
 	// These fields divide one piece of work into several requests.
 	"CollectRequest.Resume", "CollectRequest.Stepwise", "PolicyRunRequest.Resume", "PolicyRunRequest.Stepwise",
-	// Every request replaces these values, which are secret or too large, so the action says that they have changed.
+	// These values are secret or too large to record. Every request replaces them, so the name of the audited action
+	// already shows that they changed.
 	"InUseRequest.External", "InUseRequest.Images", "PasswordChange.Current", "PasswordChange.New",
-	// The node adds the fingerprints of the keys to the target.
+	// Instead of the keys themselves, the server adds their fingerprints to the audit record.
 	"Signer.Keys",
 }
 
 // secretField matches the fields whose values must never reach the audit log.
 var secretField = regexp.MustCompile(`(Password|Secret|Hash|Headers|WebhookRequest\.URL)$`)
 
-// longField matches the other fields of which the audit log has only the names.
+// longField matches the fields whose values are too long for the audit log, which records only their names.
 var longField = regexp.MustCompile(`\.(CA|Keys|Map|Description|Readme)$`)
 
 func TestAllChangingCallsAreChecked(t *testing.T) {
@@ -93,7 +94,7 @@ func TestAuditLogRecordsEveryField(t *testing.T) {
 		request := target.Type().In(0)
 
 		for _, field := range fieldsOf(request, request.Name()) {
-			// Some fields count only together with others, and some only without them.
+			// Try each field both alone and with all other fields set, because some are audited in only one of these cases.
 			isRecorded := recordsField(t, target, field, false) || recordsField(t, target, field, true)
 
 			if isExempt := slices.Contains(unrecorded, field); isRecorded == isExempt {
@@ -104,7 +105,8 @@ func TestAuditLogRecordsEveryField(t *testing.T) {
 	}
 }
 
-// recordsField reports whether the result of a call's Target depends on a field. It fails the test if a secret shows.
+// recordsField reports whether changing a request field changes the call's audit record. It fails the test if the
+// record contains the value of a secret field.
 func recordsField(t *testing.T, target reflect.Value, field string, fillsOthers bool) bool {
 	t.Helper()
 
@@ -121,7 +123,7 @@ func recordsField(t *testing.T, target reflect.Value, field string, fillsOthers 
 
 	showsValue := records[1] != records[2]
 	if showsValue && secretField.MatchString(field) && strings.Contains(records[2], "value2") {
-		t.Errorf("the audit log reveals %s: %s", field, records[2])
+		t.Errorf("the audit record contains the secret field %s, want its value omitted: %s", field, records[2])
 	}
 
 	if secretField.MatchString(field) || longField.MatchString(field) {

@@ -15,7 +15,7 @@ func TestMergeSumsTheLastDayAndForecastsFullDisks(t *testing.T) {
 		filling.Count(now, 1, i)
 		filling.Measure(now, disk.Usage{Size: 1100, Reserve: 100, Free: 491 - i})
 		steady.Count(now, 1, 0)
-		steady.Count(now.Add(-time.Hour), 1, 0) // the clock has gone back
+		steady.Count(now.Add(-time.Hour), 1, 0) // Simulate a clock that has jumped back by an hour.
 		steady.Measure(now, disk.Usage{Size: 1000, Free: 250})
 	}
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestListsGiveNoFalseAllClear(t *testing.T) {
+func TestListsSayNoFindingsOnlyIfThatIsCertain(t *testing.T) {
 	renderer, err := New()
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestListsGiveNoFalseAllClear(t *testing.T) {
 			t.Errorf("with %+v, the list doesn't say %q", counts, want)
 		}
 		if want != "no findings" && strings.Contains(text, "no findings") {
-			t.Errorf("with %+v, the list says that there are no findings", counts)
+			t.Errorf("with the counts %+v, the list says \"no findings\", want that text to be absent", counts)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 				return !ok || variable.Name != "check" // The name of a check is not translated.
 			case *ast.CallExpr:
 				f, ok := n.Fun.(*ast.SelectorExpr)
-				return !ok || f.Sel.Name != "Fine" && f.Sel.Name != "Warn" // no page shows these
+				return !ok || f.Sel.Name != "Fine" && f.Sel.Name != "Warn" // No page shows the texts of these calls.
 			case *ast.BinaryExpr:
 				if n.Op != token.ADD {
 					return true

@@ -12,7 +12,7 @@ import (
 )
 
 // Every admin API call that changes something needs a sentence that describes it on the Activity page.
-func TestEveryCallHasASentence(t *testing.T) {
+func TestEveryChangingCallHasAnActivitySentence(t *testing.T) {
 	names, _ := filepath.Glob("../client/*.go")
 	declaration, found := regexp.MustCompile(`= Call\[[^{]*\{\s*Path: "([^"]+)"([^}]*)\}`), 0
 	for _, name := range names {

@@ -22,7 +22,7 @@ func FuzzIDToken(f *testing.F) {
 			c, err := issuers.Verify(t.Context(), from, token)
 			switch {
 			case err == nil && token != good:
-				t.Errorf("the invalid token %q is accepted: %+v", token, c)
+				t.Errorf("Verify accepted the invalid token %q with the claims %+v, want an error", token, c)
 			case err != nil && !isRejected(err):
 				t.Errorf("Verify of an invalid token = %v, want a RejectedError", err)
 			}
@@ -47,12 +47,12 @@ func FuzzClaim(f *testing.F) {
 		case !stars && got != (value == pattern):
 			t.Errorf("the literal pattern %q matches %q = %v, want %v", pattern, value, got, !got)
 		case got && !strings.HasPrefix(value, head):
-			t.Errorf("the pattern %q matches %q, which has a different prefix", pattern, value)
+			t.Errorf("the pattern %q matches %q, which has a different prefix, want no match", pattern, value)
 		case tail == "" && stars && got != strings.HasPrefix(value, head):
 			t.Errorf("the prefix pattern %q matches %q = %v, want %v", pattern, value, got, !got)
 		case got && stars && !strings.HasSuffix(pattern, "*") &&
 			strings.Count(value, ":")+strings.Count(value, "/") != strings.Count(pattern, ":")+strings.Count(pattern, "/"):
-			t.Errorf("a star of %q matches a separator in %q", pattern, value)
+			t.Errorf("the pattern %q matched %q, want no match because an inner * must not match : or /", pattern, value)
 		}
 	})
 }

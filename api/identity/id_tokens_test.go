@@ -130,7 +130,7 @@ func TestInvalidIDTokensAreRejected(t *testing.T) {
 			}
 		}
 
-		time.Sleep(minRefreshInterval) // another request would be allowed, but the key is known
+		time.Sleep(minRefreshInterval) // The rate limit now allows a key fetch, but a known key ID must not cause one.
 		forged := forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil))
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, forged); !isRejected(err) {
 			t.Errorf("Verify of a forged token with a known key ID = %v, want a RejectedError", err)
@@ -150,7 +150,7 @@ func mustPKIX(t *testing.T, key any) []byte {
 	return der
 }
 
-// forgeCritical signs correctly, but with a critical header that Pier doesn't know and must reject.
+// forgeCritical returns a correctly signed token with an unknown critical ("crit") header, which Pier must reject.
 func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
 	t.Helper()
 
@@ -232,8 +232,9 @@ func TestKeyRefreshIsRateLimitedButFindsNewKeys(t *testing.T) {
 	})
 }
 
-// A withdrawn key becomes invalid after keyRefreshAge, even if no token with an unknown key causes a request.
-func TestWithdrawnKey(t *testing.T) {
+// A signing key that the issuer has withdrawn is rejected after keyRefreshAge, even if no token with an unknown key ID
+// triggers a refresh of the cached keys.
+func TestWithdrawnKeyIsRejectedAfterTheRefreshAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -250,8 +251,9 @@ func TestWithdrawnKey(t *testing.T) {
 	})
 }
 
-// If the issuer is unreachable, known keys stay valid for a day. Without keys the answer is an UnreachableError.
-func TestIssuerDown(t *testing.T) {
+// If the issuer is unreachable, its cached keys stay valid for a day. Without cached keys, Verify returns an
+// UnreachableError.
+func TestCachedKeysLastADayWhileTheIssuerIsDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -296,8 +298,9 @@ func TestIssuerDown(t *testing.T) {
 	})
 }
 
-// An issuer that hangs delays a bounded number of tokens, and only briefly those with known keys.
-func TestIssuerHangs(t *testing.T) {
+// If an issuer hangs, only a limited number of verifications wait for it. Tokens that are signed with a cached key wait
+// only briefly.
+func TestHangingIssuerDelaysOnlyALimitedNumberOfTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -382,7 +385,7 @@ func TestUnusableIssuerResponsesAreReported(t *testing.T) {
 }
 
 // Tokens may use other algorithms than RS256 if the issuer announces them.
-func TestOtherAlgorithms(t *testing.T) {
+func TestAlgorithmsThatTheIssuerAnnouncesAreAccepted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 
@@ -429,7 +432,7 @@ func TestOtherAlgorithms(t *testing.T) {
 }
 
 // A key is valid only for the algorithm that its issuer names.
-func TestKeyOfAnotherAlgorithm(t *testing.T) {
+func TestKeyIsRejectedForAnotherAlgorithm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
@@ -446,7 +449,7 @@ func TestKeyOfAnotherAlgorithm(t *testing.T) {
 }
 
 // An issuer with a private CA can be reached only with that CA in its settings.
-func TestPrivateCA(t *testing.T) {
+func TestIssuerWithPrivateCANeedsThatCAConfigured(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		root := testca.NewCA("root", time.Hour)
@@ -470,7 +473,7 @@ func TestPrivateCA(t *testing.T) {
 	})
 }
 
-// A caller that goes away doesn't cancel a request that others wait for.
+// Cancelling one Verify call must not cancel the fetch of the issuer's keys, which other calls are waiting for.
 func TestCancelledCallerDoesNotCancelKeyFetch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
@@ -494,7 +497,7 @@ func TestCancelledCallerDoesNotCancelKeyFetch(t *testing.T) {
 	})
 }
 
-// Unknown kinds of keys don't hide the known ones.
+// If an issuer publishes keys of an unsupported type, those are skipped and its other keys still work.
 func TestUnknownKeyTypesAreSkipped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
@@ -529,7 +532,7 @@ func TestIssuerURLsAreValidated(t *testing.T) {
 		t.Errorf("Validate of an HTTP issuer with Insecure = %v, want success", err)
 	}
 	if err := (Issuer{URL: "https://gitlab.lan", CA: "nonsense"}).Validate(); err == nil {
-		t.Error("an invalid CA is accepted")
+		t.Error("Validate accepted an issuer whose CA isn't a certificate, want an error")
 	}
 }
 

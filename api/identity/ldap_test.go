@@ -27,7 +27,7 @@ func minimalLDAP() client.LDAP {
 	return client.LDAP{URLs: []string{"ldaps://ldap.example.org"}, Base: "ou=people,dc=example,dc=org"}
 }
 
-func TestSettingsOfProviders(t *testing.T) {
+func TestInvalidProviderSettingsAreRejected(t *testing.T) {
 	for name, x := range map[string]struct {
 		change func(l *client.LDAP)
 		fault  string
@@ -78,7 +78,7 @@ func TestSettingsOfProviders(t *testing.T) {
 		"no client": {Name: "x", OIDC: &client.OIDC{Issuer: o.Issuer}},
 	} {
 		if Check(p) == nil {
-			t.Errorf("Check accepted an invalid provider (%s)", name)
+			t.Errorf("Check accepted an invalid provider (%s), want an error", name)
 		}
 	}
 
@@ -96,7 +96,7 @@ func TestSettingsOfProviders(t *testing.T) {
 	}
 }
 
-// server calls serve for each connection, until the test ends.
+// server starts a fake LDAP server that calls serve for each connection until the test ends, and returns its URL.
 func (n network) server(serve func(conn net.Conn)) (url string) {
 	lis := n.listen()
 	var work sync.WaitGroup
@@ -124,8 +124,9 @@ func (n network) server(serve func(conn net.Conn)) (url string) {
 // hang reads from a connection and never responds.
 func hang(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
 
-// With a broken server, a login ends in time with ErrNoAnswer. The bubble checks that it leaves no goroutines.
-func TestBrokenServers(t *testing.T) {
+// A login against a broken LDAP server fails with ErrNoAnswer within the timeout. The synctest bubble also checks that
+// no goroutines leak.
+func TestLoginAtBrokenLDAPServerFailsInTime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		flood := bytes.Repeat([]byte{0}, 64<<10)
@@ -168,8 +169,8 @@ func TestBrokenServers(t *testing.T) {
 	})
 }
 
-// The size of an answer is limited, not only its duration.
-func TestAnswersAreBounded(t *testing.T) {
+// The LDAP client limits how many bytes it reads from a server, in addition to how long it waits.
+func TestLDAPResponseSizeIsLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		l := minimalLDAP()
@@ -244,7 +245,7 @@ func TestLoginFailsOverPastHangingServers(t *testing.T) {
 		lan := newNetwork(t)
 		l := minimalLDAP()
 		l.Insecure = true
-		live, _ := lan.answering(nil)
+		live, _ := lan.startLDAPServer(nil)
 		l.URLs = append(slices.Repeat([]string{lan.server(hang)}, 4), live)
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
@@ -262,7 +263,8 @@ func TestLoginFailsOverPastHangingServers(t *testing.T) {
 	})
 }
 
-// If a provider doesn't answer, a login fails: the same name may be another user at the next provider.
+// If one identity provider doesn't respond, the login fails instead of trying the next provider, where the same name
+// may belong to a different person.
 func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
@@ -298,8 +300,9 @@ func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 	})
 }
 
-// answering starts an LDAP server with one user. It ends each search with the result code for the search's base.
-func (n network) answering(code map[string]int64) (url string, binds *atomic.Int64) {
+// startLDAPServer starts an LDAP server with one user, and returns its URL and a counter of bind requests. The code
+// map gives the result code of a search for each base DN.
+func (n network) startLDAPServer(code map[string]int64) (url string, binds *atomic.Int64) {
 	binds = &atomic.Int64{}
 	str := func(s string) *ber.Packet {
 		return ber.NewString(ber.ClassUniversal, ber.TypePrimitive, ber.TagOctetString, s, "")
@@ -328,10 +331,10 @@ func (n network) answering(code map[string]int64) (url string, binds *atomic.Int
 			}
 
 			switch id, op := p.Children[0].Value, p.Children[1]; op.Tag {
-			case 0: // bind
+			case 0: // This is an LDAP bind request.
 				binds.Add(1)
 				result(id, 1, 0)
-			case 3: // search
+			case 3: // This is an LDAP search request.
 				base, _ := op.Children[0].Value.(string)
 				if code[base] == 0 {
 					values := ber.Encode(ber.ClassUniversal, ber.TypeConstructed, ber.TagSet, nil, "")
@@ -348,8 +351,8 @@ func (n network) answering(code map[string]int64) (url string, binds *atomic.Int
 	}), binds
 }
 
-// If a server can't list the groups of one user, it is still asked about others. Logins pause only after every server
-// was busy or didn't answer.
+// An LDAP server that fails to list one user's groups is still used for later logins. Logins back off only after every
+// server was busy or didn't respond.
 func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
@@ -364,7 +367,7 @@ func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
 				l.Insecure, l.Groups = true, client.LDAPGroups{
 					Base: "ou=groups,dc=example,dc=org", Filter: "(member={dn})", All: true,
 				}
-				url, binds := lan.answering(map[string]int64{l.Groups.Base: code})
+				url, binds := lan.startLDAPServer(map[string]int64{l.Groups.Base: code})
 				l.URLs = append(others, url)
 
 				p := &Providers{Dial: lan.DialContext}
@@ -390,7 +393,7 @@ func TestInvalidPasswordsAreNotSent(t *testing.T) {
 		lan := newNetwork(t)
 		l := minimalLDAP()
 		l.Insecure = true
-		url, binds := lan.answering(nil)
+		url, binds := lan.startLDAPServer(nil)
 		l.URLs = []string{url}
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
@@ -409,8 +412,8 @@ func TestInvalidPasswordsAreNotSent(t *testing.T) {
 	})
 }
 
-// The lower case of some Unicode letters is an ASCII letter. They must not make two group names equal.
-func TestGroupsThatLookAlike(t *testing.T) {
+// A group name with a Unicode letter whose lower case is an ASCII letter must not match the group with the ASCII name.
+func TestUnicodeLookalikeGroupNamesDoNotMatch(t *testing.T) {
 	m := newGroupMap(client.LDAPGroups{Base: "ou=groups,dc=x", All: true, Prefix: "Corp-"})
 	if got := m.translate("cn=DEV,ou=groups,dc=x"); len(got) != 1 || got[0] != "Corp-dev" {
 		t.Errorf("groups for cn=DEV = %q, want only Corp-dev", got)
@@ -420,13 +423,14 @@ func TestGroupsThatLookAlike(t *testing.T) {
 	}
 }
 
-// Names from a directory can't control the administrator's terminal.
+// The report of a provider test contains no control characters, so that LDAP names can't inject escape sequences into
+// the administrator's terminal.
 func TestProviderReportHasNoControlCharacters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		l := minimalLDAP()
 		l.Insecure, l.Base = true, "ou=\x1b[2Jpeople\r\n,dc=x"
-		url, _ := lan.answering(nil)
+		url, _ := lan.startLDAPServer(nil)
 		l.URLs = []string{url}
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})

@@ -7,7 +7,7 @@ import (
 	"pier/api/auth"
 )
 
-func TestAccountNames(t *testing.T) {
+func TestOpenIDNamesBecomeValidAccountNames(t *testing.T) {
 	const suffix = "--6b86b273ff" // The SHA-256 hash of "1" begins with these digits.
 
 	for name, want := range map[string]string{

@@ -20,6 +20,6 @@ func TestNamespaceFetchesKeysOnlyFromAllowedHosts(t *testing.T) {
 	}
 
 	if _, err := issuers.cacheFor(rule.TokenIssuer()).fetchKeys(t.Context(), "https://vault.lan/keys"); err == nil {
-		t.Error("the keys were fetched from a host that isn't allowed")
+		t.Error("the keys were fetched from a host that isn't allowed, want an error")
 	}
 }

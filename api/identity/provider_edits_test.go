@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// layered returns the provider that results from decoding several JSON documents on top of each other.
-func layered(t *testing.T, documents ...string) (p Provider) {
+// providerFrom returns the provider that results from decoding several JSON documents on top of each other.
+func providerFrom(t *testing.T, documents ...string) (p Provider) {
 	t.Helper()
 	for _, document := range documents {
 		if err := json.Unmarshal([]byte(document), &p.Provider); err != nil {
@@ -17,7 +17,7 @@ func layered(t *testing.T, documents ...string) (p Provider) {
 	return p
 }
 
-func TestWhoStaysLoggedIn(t *testing.T) {
+func TestOnlySomeProviderEditsKeepUsersLoggedIn(t *testing.T) {
 	const (
 		mapped    = `{"oidc":{"id_tokens":true,"map":{"A":"a","B":"shared","C":"shared"}}}`
 		automatic = `{"oidc":{"all":true},"require_groups":["a","b"]}`
@@ -51,7 +51,7 @@ func TestWhoStaysLoggedIn(t *testing.T) {
 		{`{"ldap":{"urls":["one"],"groups":{"all":true}}}`, `{"require_groups":["cn=a,o=x"]}`, ""},
 	} {
 		got := "everyone"
-		if reason, spared := Revocation(layered(t, test.old), layered(t, test.old, test.edit)); reason != "" {
+		if reason, spared := Revocation(providerFrom(t, test.old), providerFrom(t, test.old, test.edit)); reason != "" {
 			got = strings.Join(spared, " ")
 		}
 		if got != test.want {
@@ -69,7 +69,7 @@ func TestScopesFollowTheSettings(t *testing.T) {
 		{`{"oidc":{"scopes":["groups"]}}`, "", "openid groups profile"},
 		{`{"oidc":{"all":true,"scopes":["openid","own"]}}`, "groups", "openid own"},
 	} {
-		if got := strings.Join(layered(t, test.settings).scopes([]string{test.announced}), " "); got != test.want {
+		if got := strings.Join(providerFrom(t, test.settings).scopes([]string{test.announced}), " "); got != test.want {
 			t.Errorf("the scopes for %s with %q announced = %q, want %q", test.settings, test.announced, got, test.want)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"pier/api/client"
 )
 
-func TestClaimPatterns(t *testing.T) {
+func TestClaimPatternsMatchOnlyIntendedValues(t *testing.T) {
 	for _, x := range []struct {
 		pattern, value string
 		want           bool
@@ -110,7 +110,7 @@ func TestRuleChecksIssuerAudienceAndClaims(t *testing.T) {
 	}
 }
 
-func TestTrustRulesThatAreRefused(t *testing.T) {
+func TestInvalidTrustRulesAreRefused(t *testing.T) {
 	good := client.TrustRule{Issuer: "https://a", Audience: "r", Claims: []string{"sub=x"}}
 	for name, x := range map[string]struct {
 		change func(r *client.TrustRule)
@@ -161,8 +161,9 @@ func TestTrustRulesThatAreRefused(t *testing.T) {
 	}
 }
 
-// Kubernetes clusters have the same issuer by default, and nodes can't reach it. Only the keys tell them apart.
-func TestRuleWithKeys(t *testing.T) {
+// A trust rule with its own keys verifies tokens without contacting the issuer. Kubernetes needs this: by default all
+// clusters share one unreachable issuer URL, and differ only in their keys.
+func TestRuleWithOwnKeysDoesNotContactTheIssuer(t *testing.T) {
 	const issuer = "https://kubernetes.default.svc.cluster.local"
 	setOf := func(keys ...any) string {
 		var set jose.JSONWebKeySet

@@ -23,7 +23,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestBlobReads(t *testing.T) {
+func TestPushedBlobCanBeReadBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		content := apitest.RandomBytes(2000)
@@ -52,7 +52,7 @@ func TestBlobReads(t *testing.T) {
 	})
 }
 
-func TestBlobRanges(t *testing.T) {
+func TestRangeRequestsReturnTheRequestedBytes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		content := apitest.RandomBytes(2000)
@@ -108,8 +108,9 @@ func TestBlobRanges(t *testing.T) {
 	})
 }
 
-// Clients that pull lazily (zstd:chunked, eStargz, SOCI) ask for several ranges at once.
-func TestBlobInSeveralRanges(t *testing.T) {
+// A request for several ranges of a blob gets a multipart response. Clients that pull lazily (zstd:chunked, eStargz,
+// SOCI) send such requests.
+func TestSeveralRangesGetAMultipartResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		content := apitest.RandomBytes(3 << 20)
@@ -152,15 +153,16 @@ func TestBlobInSeveralRanges(t *testing.T) {
 	})
 }
 
-// Podman asks for up to 1,024 ranges in one request, and after a 400 for half as many.
-func TestBlobInManyRanges(t *testing.T) {
+// A blob request with too many ranges is refused with status 400. Podman asks for up to 1,024 ranges, and retries
+// with half as many after status 400.
+func TestTooManyRangesReturn400(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(3<<20))
 		for n, status := range map[int]int{1024: 400, 512: 400, 256: 400, 128: 206} {
 			var ranges []string
 			for i := range n {
-				ranges = append(ranges, fmt.Sprintf("%010d-%010d", i*3000, i*3000+9)) // as long as those of a layer of 9 GiB
+				ranges = append(ranges, fmt.Sprintf("%010d-%010d", i*3000, i*3000+9)) // Pad offsets as if the layer had 9 GiB.
 			}
 			got := f.Do("GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes="+strings.Join(ranges, ","))
 			if sent := bytes.Count(got.Content, []byte("Content-Range: ")); got.StatusCode != status || status == 206 &&
@@ -181,7 +183,7 @@ func TestRangeDoesNotWaitForTheBlob(t *testing.T) {
 		d := f.PushBlob(f.Nodes[0], "a", content)
 		n := f.Nodes[1]
 		f.Want(f.DoOn(n, "GET", "/v2/a/blobs/"+d.String(), nil), 200, "")
-		apitest.Eventually(t, func() error { return n.Store.Release(d) }) // a file is readable a moment before it is durable
+		apitest.Eventually(t, func() error { return n.Store.Release(d) }) // Retry until the file is durable.
 		n.UseStore(n.Store)
 		got := f.Want(f.DoOn(n, "GET", "/v2/a/blobs/"+d.String(), nil, "Range: bytes=900000-900099"), 206, "")
 		if !bytes.Equal(got.Content, content[900000:900100]) {
@@ -215,14 +217,14 @@ func TestPartialBlobIsNotServed(t *testing.T) {
 	})
 }
 
-func TestBlobDelete(t *testing.T) {
+func TestOnlyUnreferencedBlobsCanBeDeleted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		m, _ := f.PushImage(f.Nodes[0], "a", "latest", "")
 		config := "/v2/a/blobs/" + digest.FromString("{}").String()
 		got := f.Want(f.Do("DELETE", config, nil), 405, apierr.Unsupported)
 		if !bytes.Contains(got.Content, []byte(m)) {
-			t.Errorf("the refusal does not name the manifest: %s", got.Content)
+			t.Errorf("deleting a blob in use returned %s, want the error to name the manifest that uses it", got.Content)
 		}
 		f.WantHeader(got, "Allow: GET, HEAD")
 		f.Want(f.Do("DELETE", "/v2/a/manifests/"+m.String(), nil), 202, "")
@@ -233,8 +235,8 @@ func TestBlobDelete(t *testing.T) {
 	})
 }
 
-// A blob on another node is served through this one. If no node has it, HEAD answers 404, so that clients push it
-// again, and GET answers 503.
+// A node serves a blob that only another node stores. If no node has the blob, HEAD returns 404, so that clients push
+// it again, and GET returns 503.
 func TestBlobIsServedFromAnotherNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
@@ -260,7 +262,7 @@ func TestBlobIsServedFromAnotherNode(t *testing.T) {
 	})
 }
 
-// HEAD waits for the node that has the blob, if that node returns in time.
+// If the node that stores a blob is briefly unavailable, a HEAD request for the blob waits for that node to come back.
 func TestHeadWaitsForHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
@@ -306,7 +308,7 @@ func BenchmarkBlobGet(b *testing.B) {
 	for _, size := range []int{4 << 10, 16 << 20} {
 		b.Run(fmt.Sprintf("%dKiB", size>>10), func(b *testing.B) {
 			f := apitest.New(b, 1, nil)
-			server := httptest.NewServer(f.Nodes[0].API.Handler()) // real sockets, for sendfile
+			server := httptest.NewServer(f.Nodes[0].API.Handler()) // Use real sockets, which sendfile needs.
 			defer server.Close()
 
 			url := server.URL + "/v2/a/blobs/" + f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(size)).String()
@@ -327,7 +329,7 @@ func BenchmarkBlobGet(b *testing.B) {
 }
 
 // A node with an outdated state gets the latest one before it answers that a blob doesn't exist.
-func TestBlobOnLaggingNode(t *testing.T) {
+func TestLaggingNodeCatchesUpBeforeReportingAMissingBlob(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		late := f.Nodes[1]

@@ -16,7 +16,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// The cost of a list depends on the repositories that the caller may see, and not on the others.
+// The cost of listing repositories depends only on those that the caller may see, and not on how many are hidden.
 func TestHiddenRepositoriesCostNothing(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
@@ -60,8 +60,9 @@ func TestHiddenRepositoriesCostNothing(t *testing.T) {
 	})
 }
 
-// A client that follows the links gets each repository once.
-func TestCatalogPagesOfSingleGrants(t *testing.T) {
+// A user with grants for individual repositories gets each repository exactly once by following the catalog's
+// pagination links.
+func TestCatalogPagesListEachGrantedRepositoryOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")
@@ -82,7 +83,7 @@ func TestCatalogPagesOfSingleGrants(t *testing.T) {
 		}
 
 		if want := []string{"a/x", "b/y", "c/z"}; !slices.Equal(all, want) {
-			t.Errorf("the pages have %q, want %q", all, want)
+			t.Errorf("the catalog's pages together list %q, want %q", all, want)
 		}
 	})
 }

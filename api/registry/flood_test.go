@@ -50,7 +50,7 @@ func TestUploadSessionsAreBounded(t *testing.T) {
 
 // Storing a manifest with thousands of layers takes as long as hundreds of small changes, so each client may have only
 // one such manifest in the log's queue.
-func TestManyLayersDelayNoOthers(t *testing.T) {
+func TestManifestsWithManyLayersDoNotDelayOtherClients(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
 		f.FillQueue(10, 2, func(from string, _ int) {
@@ -165,7 +165,7 @@ func (l *slowLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, err
 
 // Pushes that move a hundred tags each are expensive for every node's state. A client that sends hundreds of them at
 // once delays another client's push by only a few of them.
-func TestManyTagsDelayNoOthers(t *testing.T) {
+func TestPushesWithManyTagsBarelyDelayOtherClients(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
 		config := []byte("{}")

@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/image"
 )
 
-func TestImportHeaders(t *testing.T) {
+func TestImportHeadersDependOnPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const keep, sparse = "Pier-Keep: true", "Pier-Sparse: true"
 

@@ -105,7 +105,8 @@ func TestTagListIsPaginated(t *testing.T) {
 	})
 }
 
-// A page has a maximum length, whatever n the client asks for. The Link leads to the rest.
+// A page of the tag list has a maximum length, however many tags the client asks for. The Link header points to the
+// remaining tags.
 func TestTagsAreCapped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -177,7 +178,7 @@ func TestCatalogIsPaginated(t *testing.T) {
 	})
 }
 
-func TestNoReferrers(t *testing.T) {
+func TestSubjectWithoutReferrersGetsAnEmptyIndex(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		subject, _ := f.PushImage(f.Nodes[0], "a", "t", "")
@@ -303,7 +304,7 @@ func TestHeadRenewsALease(t *testing.T) {
 		}
 		f.Want(f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "")
 		if endsSoon() {
-			t.Error("the lease was not renewed")
+			t.Error("the blob's lease still ends soon after a successful HEAD, want it renewed")
 		}
 	})
 }

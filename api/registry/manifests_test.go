@@ -39,7 +39,7 @@ func (l *replacingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result
 	return l.Log.Propose(ctx, cmd)
 }
 
-func TestReplacedBlobDuringAPush(t *testing.T) {
+func TestPushIsRetriedIfABlobIsReplacedMeanwhile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n, layer := f.Nodes[0], []byte("layer")
@@ -53,7 +53,7 @@ func TestReplacedBlobDuringAPush(t *testing.T) {
 	})
 }
 
-func TestManifestPushAndPull(t *testing.T) {
+func TestPushedManifestIsPulledUnchanged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d, body := f.PushImage(f.Nodes[0], "a/b", "latest", `,"unknown":{"x":[1, 2]}`)
@@ -89,7 +89,7 @@ func TestManifestPushAndPull(t *testing.T) {
 	})
 }
 
-func TestManifestByDigestWithTags(t *testing.T) {
+func TestPushByDigestSetsTheRequestedTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		_, body := f.PushImage(f.Nodes[0], "a", "first", "")
@@ -119,7 +119,7 @@ func TestManifestByDigestWithTags(t *testing.T) {
 	})
 }
 
-func TestManifestRefusals(t *testing.T) {
+func TestInvalidManifestRequestsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.PushImage(f.Nodes[0], "a", "ok", "")
@@ -169,14 +169,15 @@ func TestManifestRefusals(t *testing.T) {
 
 		got := f.Do("PUT", "/v2/a/manifests/t", apitest.Image("", config, absent), apitest.TypeManifest)
 		if !bytes.Contains(got.Content, []byte(digest.FromBytes(absent))) {
-			t.Errorf("the refusal doesn't name what is missing: %s", got.Content)
+			t.Errorf("pushing a manifest with a missing layer returned %s, want the error to name the layer's digest",
+				got.Content)
 		}
 
 		f.Want(f.Do("GET", "/v2/a/manifests/t", nil), 404, apierr.ManifestUnknown)
 	})
 }
 
-func TestManifestSizes(t *testing.T) {
+func TestManifestSizeLimitIsEnforced(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		config := []byte("{}")
@@ -201,7 +202,7 @@ func TestManifestSizes(t *testing.T) {
 	})
 }
 
-func TestManifestConditions(t *testing.T) {
+func TestConditionalManifestRequestsAreHonored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		old, body := f.PushImage(f.Nodes[0], "a", "t", "")
@@ -227,7 +228,7 @@ func TestManifestConditions(t *testing.T) {
 	})
 }
 
-func TestManifestDelete(t *testing.T) {
+func TestManifestsCanBeDeleted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d, body := f.PushImage(f.Nodes[0], "a", "x", "")
@@ -245,7 +246,7 @@ func TestManifestDelete(t *testing.T) {
 }
 
 // A node with an outdated state gets the latest one before it answers that something is missing.
-func TestManifestOnLaggingNode(t *testing.T) {
+func TestLaggingNodeCatchesUpBeforeReportingAMissingManifest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		late := f.Nodes[1]
@@ -277,14 +278,14 @@ func TestManifestOnLaggingNode(t *testing.T) {
 		for _, path := range []string{"/v2/_catalog", "/v2/a/tags/list", "/v2/a/referrers/" + apitest.SomeDigest} {
 			got := f.Want(f.DoOn(late, "GET", path, nil), 200, "")
 			if !strings.HasPrefix(got.Header.Get("Warning"), `299 - "`) {
-				t.Errorf("GET %s without a quorum has no Warning header", path)
+				t.Errorf("GET %s without a quorum has no Warning header, want one with code 299", path)
 			}
 		}
 	})
 }
 
 // A push that waits for its blobs to be replicated gets a 503 if there is no quorum.
-func TestManifestPushLosesQuorum(t *testing.T) {
+func TestManifestPushReturns503IfQuorumIsLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 3, nil)
 		config := []byte("{}")
@@ -298,7 +299,7 @@ func TestManifestPushLosesQuorum(t *testing.T) {
 	})
 }
 
-// failingLog is a log that always fails.
+// failingLog is a replicated log whose Propose and Current methods always return err.
 type failingLog struct {
 	*apitest.Log
 	err error
@@ -372,7 +373,7 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 				f.Must(file.WriteAt([]byte{'x'}, int64(at-10)))
 			}
 			if at == 0 {
-				t.Fatal("the manifest isn't in the file")
+				t.Fatal("the manifest that the test wants to damage wasn't found in the state file")
 			}
 		}
 
@@ -403,7 +404,7 @@ func TestDamagedManifestIsReplaced(t *testing.T) {
 
 // Docker and containerd send only a HEAD when they pull an image that they already have. That must count as a pull, or
 // a retention policy would delete the image as unused.
-func TestHeadIsAPull(t *testing.T) {
+func TestManifestHeadCountsAsAPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
@@ -411,7 +412,7 @@ func TestHeadIsAPull(t *testing.T) {
 		f.Want(f.DoOn(n, "HEAD", "/v2/a/manifests/1", nil), 200, "")
 		n.Log.SetAlone(true)
 		if err := n.Images.Leases.ReportPulls(t.Context()); err == nil {
-			t.Error("pulls were reported without a majority")
+			t.Error("ReportPulls succeeded although the node has no quorum, want an error")
 		}
 		n.Log.SetAlone(false)
 		f.Must(nil, n.Images.Leases.ReportPulls(t.Context()))

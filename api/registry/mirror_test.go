@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The leader, which responds on behalf of a lagging node, knows only the resolved repository name. Its links are
-// rewritten to the name that the client requested.
+// When a lagging node relays a request for a mirrored repository to the leader, it rewrites the links in the response
+// to the repository name that the client used. The leader knows only the resolved name.
 func TestRelayedLinksGetTheClientsName(t *testing.T) {
 	rt := route{kind: kindTags, repo: "docker.io/library/alpine", requested: "library/alpine", ns: "docker.io"}
 	h := http.Header{

@@ -21,7 +21,7 @@ type currentLog struct{ propose.Log }
 
 func (currentLog) Current(context.Context) error { return nil }
 
-// A node builds only one page at a time for each client.
+// A node handles concurrent listing requests from the same client one at a time.
 func TestOneListPageIsBuiltAtATimePerClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &base{

@@ -55,7 +55,7 @@ func TestMediaTypeIsDetectedFromContent(t *testing.T) {
 	})
 }
 
-func TestManifestsThatNoClientCouldPull(t *testing.T) {
+func TestManifestsThatNoClientCouldPullAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		_, image := f.PushImage(f.Nodes[0], "a", "t", "")
@@ -90,8 +90,9 @@ func TestManifestsThatNoClientCouldPull(t *testing.T) {
 	})
 }
 
-// With the policy, an index may lack platforms. Those that it has are kept and restored with it.
-func TestSparseIndex(t *testing.T) {
+// If a policy allows sparse indexes, an index may be pushed without the manifests of some platforms. The manifests that
+// are present are kept and restored together with the index.
+func TestPolicyAllowsIndexesWithMissingPlatforms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		_, here := f.PushImage(f.Nodes[0], "a", "amd64", "")

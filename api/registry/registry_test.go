@@ -52,7 +52,7 @@ func TestInvalidRepositoryNamesAreRejected(t *testing.T) {
 
 // containerd asks a mirror for images of other registries. The node must not answer with its own image of the same
 // name.
-func TestMirrorRequestsOfOtherRegistries(t *testing.T) {
+func TestMirrorRequestForAnotherRegistryGetsNoLocalImage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.Access.Names = func() []string { return []string{"registry.lan"} } })
 		f.Propose(fsm.PutManifest{

@@ -29,7 +29,7 @@ import (
 
 // A body with invalid chunked encoding gets a 400, both from the upload's node and through a relay. The upload keeps
 // the bytes before the error.
-func TestBrokenChunks(t *testing.T) {
+func TestInvalidChunkedEncodingReturns400(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		for _, n := range f.Nodes {
@@ -49,8 +49,8 @@ func TestBrokenChunks(t *testing.T) {
 	})
 }
 
-// Each request of an upload may go to another node.
-func TestRelayWholeUpload(t *testing.T) {
+// An upload succeeds even if the client sends each of its requests to a different node.
+func TestUploadSucceedsAcrossDifferentNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 3, nil)
 		a, b, c := f.Nodes[0], f.Nodes[1], f.Nodes[2]
@@ -87,8 +87,8 @@ func TestRelayWholeUpload(t *testing.T) {
 	})
 }
 
-// A node authorizes a request before it relays it, so the relayed request has no password. Nor can the client close the
-// connection between the nodes.
+// A request that is relayed to another node carries no credentials, because the first node has already authorized it.
+// The client also can't make the nodes close the connection between them.
 func TestRelayStripsCredentials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
@@ -100,7 +100,7 @@ func TestRelayStripsCredentials(t *testing.T) {
 		f.Nodes[0].Config.Relay = roundTripper(func(r *http.Request) (*http.Response, error) {
 			relayed = r.Header.Clone()
 			if r.Close {
-				t.Error("the relayed request closes its connection")
+				t.Error("the relayed request asked to close the connection between the nodes, want it kept open")
 			}
 			return f.Nodes[0].Transport.RoundTrip(r)
 		})
@@ -113,8 +113,9 @@ func TestRelayStripsCredentials(t *testing.T) {
 	})
 }
 
-// A node with a full disk relays a whole blob. If permissions have changed meanwhile, the client must send it again.
-func TestRelayWholeBlobWithOldPermissions(t *testing.T) {
+// A node with a full disk relays a single-request blob upload to another node. If permissions have changed in the
+// meantime, the client must send the blob again.
+func TestRelayedBlobMustBeResentAfterPermissionsChange(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)
 		f.User("root")
@@ -141,7 +142,7 @@ func TestRelayWholeBlobWithOldPermissions(t *testing.T) {
 }
 
 // If the node that owns an upload is down, the response tells clients to restart the upload.
-func TestRelayOwnerGone(t *testing.T) {
+func TestUploadMustRestartIfItsNodeIsDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		loc := f.Begin(f.Nodes[1], "a", "")
@@ -154,7 +155,7 @@ func TestRelayOwnerGone(t *testing.T) {
 }
 
 // If an upload's owner dies while a small blob is relayed to it, the relaying node stores the blob itself.
-func TestRelaySmallBlobToADyingOwner(t *testing.T) {
+func TestRelayingNodeStoresSmallBlobIfUploadOwnerDies(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		n := f.Nodes[0]
@@ -173,7 +174,8 @@ func TestRelaySmallBlobToADyingOwner(t *testing.T) {
 	})
 }
 
-// Uploads survive a restart of their node, and a relay waits for that node.
+// An upload survives a restart of the node that stores it. Another node that relays a request for the upload waits
+// until the restart is over.
 func TestRelayWaitsForOwner(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
@@ -200,8 +202,9 @@ func TestRelayWaitsForOwner(t *testing.T) {
 	})
 }
 
-// The owner of an upload dies between the header and the body of its answer. The request is sent again.
-func TestRelayAnswerBreaksOff(t *testing.T) {
+// If the node that stores an upload dies between the header and the body of its response, the relayed request is sent
+// again.
+func TestRelayedRequestIsRetriedAfterATruncatedResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		n, loc := f.Nodes[0], f.Begin(f.Nodes[1], "a", "")
@@ -224,8 +227,9 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// A relayed request isn't relayed again, so an upload on a third node is unknown.
-func TestRelayOnlyOnce(t *testing.T) {
+// A node never forwards a request that was already relayed to it. If the upload belongs to a third node, it reports the
+// upload as unknown.
+func TestRelayedRequestIsNotRelayedAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
@@ -241,7 +245,7 @@ func TestRelayOnlyOnce(t *testing.T) {
 }
 
 // If the upload's node answers before the end of the body, the client gets the answer at once.
-func TestRelayEarlyAnswer(t *testing.T) {
+func TestRelayForwardsAnEarlyResponseImmediately(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		loc := f.Begin(f.Nodes[1], "a", "")
@@ -255,7 +259,7 @@ func TestRelayEarlyAnswer(t *testing.T) {
 }
 
 // If a client disconnects during a relayed request, the upload keeps the received bytes and accepts the next request.
-func TestRelayClientBreaksOff(t *testing.T) {
+func TestRelayedUploadSurvivesAClientDisconnect(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		loc := f.Begin(f.Nodes[1], "a", "")
@@ -272,7 +276,7 @@ func TestRelayClientBreaksOff(t *testing.T) {
 	})
 }
 
-// A body that arrives too slowly gets a 408 through a relay too.
+// An upload whose body arrives too slowly gets status 408, even if the request is relayed to another node.
 func TestSlowRelayedBodyTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)

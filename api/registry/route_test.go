@@ -14,7 +14,7 @@ import (
 
 const someDigest = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 
-func TestParseRoute(t *testing.T) {
+func TestParseRouteRecognizesValidPaths(t *testing.T) {
 	long := strings.Repeat("a", 255)
 	for _, c := range []struct {
 		path string
@@ -65,7 +65,7 @@ func TestParseRoute(t *testing.T) {
 	}
 }
 
-func TestParseRouteRefuses(t *testing.T) {
+func TestParseRouteRefusesInvalidPaths(t *testing.T) {
 	for path, want := range map[string]error{
 		"/v1/":                         ErrNoEndpoint,
 		"/v2x":                         ErrNoEndpoint,
@@ -115,12 +115,12 @@ func TestParseRouteRefuses(t *testing.T) {
 func FuzzParseRoute(f *testing.F) {
 	corpus, err := filepath.Glob("testdata/fuzz/FuzzParseRoute/*")
 	if err != nil || len(corpus) == 0 {
-		f.Fatalf("the corpus is empty (%v)", err)
+		f.Fatalf("found no fuzz corpus files (error: %v), want at least one", err)
 	}
 
 	for _, name := range corpus {
 		if info, err := os.Stat(name); err != nil || info.Size() == 0 {
-			f.Fatalf("%s is empty (%v)", name, err)
+			f.Fatalf("the fuzz corpus file %s is empty or unreadable (error: %v), want it to have content", name, err)
 		}
 	}
 

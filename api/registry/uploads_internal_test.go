@@ -12,7 +12,7 @@ import (
 func FuzzRanges(f *testing.F) {
 	corpus, err := filepath.Glob("testdata/fuzz/FuzzRanges/*")
 	if err != nil || len(corpus) == 0 {
-		f.Fatalf("the corpus is empty (%v)", err)
+		f.Fatalf("found no fuzz corpus files (error: %v), want at least one", err)
 	}
 	f.Fuzz(func(t *testing.T, header string, _ int64) {
 		r := &http.Request{Header: http.Header{"Content-Range": {header}}, ContentLength: -1}

@@ -24,7 +24,7 @@ import (
 )
 
 // A body shorter than its Content-Length gets a 400. The upload keeps the received bytes.
-func TestShortBody(t *testing.T) {
+func TestTruncatedBodyReturns400AndKeepsReceivedBytes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
@@ -42,7 +42,7 @@ func TestShortBody(t *testing.T) {
 }
 
 // With `Expect: 100-continue`, a client is refused or told to continue before it sends the body.
-func TestExpectContinue(t *testing.T) {
+func TestExpectContinueIsAnsweredBeforeTheBodyIsSent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
@@ -108,7 +108,7 @@ func TestUploadsRespectQuotas(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
-		const quota = 3<<20 + 2<<10 // each of two blobs counts 1 KiB beside its content
+		const quota = 3<<20 + 2<<10 // Each of the two blobs is charged 1 KiB in addition to its size.
 		f.Must(n.Log.Propose(t.Context(), fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", Quota: quota}}))
 		content := apitest.RandomBytes(2 << 20)
 		first, second := f.Begin(n, "team/a", ""), f.Begin(n, "team/b", "")
@@ -123,7 +123,7 @@ func TestUploadsRespectQuotas(t *testing.T) {
 		f.Want(f.Do("PATCH", f.Begin(n, "other", ""), content), 202, "")
 		f.Want(f.Do("PUT", first+"?digest="+digest.FromBytes(content).String(), nil), 201, "")
 
-		last := apitest.RandomBytes(1<<20 + 1) // one byte too many
+		last := apitest.RandomBytes(1<<20 + 1) // This blob exceeds the quota by one byte.
 		d := digest.FromBytes(last).String()
 		f.Want(f.Do("POST", "/v2/team/c/blobs/uploads/?digest="+d, last), 403, apierr.Denied)
 		f.Want(f.Do("PUT", f.Begin(n, "team/c", "")+"?digest="+d, last), 403, apierr.Denied)
@@ -164,7 +164,7 @@ func TestRepeatedPutRespectsQuotas(t *testing.T) {
 }
 
 // A client may repeat the final PUT after a lost answer, with or without the body.
-func TestUploadPutRepeated(t *testing.T) {
+func TestFinalPutOfAnUploadCanBeRepeated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		content := apitest.RandomBytes(70000)
@@ -187,7 +187,7 @@ func TestUploadPutRepeated(t *testing.T) {
 }
 
 // Without a quorum an upload can't be finished. Its blob is kept on the disk, and the client's next PUT succeeds.
-func TestUploadWithoutQuorum(t *testing.T) {
+func TestUploadCanBeFinishedOnceQuorumReturns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		content := []byte("patience")
@@ -202,9 +202,9 @@ func TestUploadWithoutQuorum(t *testing.T) {
 	})
 }
 
-// A push that would fail is refused before the client sends a layer. A client that first asks for the layer gets a 404,
-// so it begins the push and can show why that is refused.
-func TestPushWithoutMajority(t *testing.T) {
+// Without a quorum, a push is refused before the client sends a layer. The client's check for an existing layer gets
+// status 404, so that the client starts the upload and shows the reason for the refusal.
+func TestPushWithoutQuorumIsRefusedBeforeLayersAreSent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.Nodes[0].Log.SetAlone(true)
@@ -215,7 +215,7 @@ func TestPushWithoutMajority(t *testing.T) {
 	})
 }
 
-func TestUploadRefusals(t *testing.T) {
+func TestInvalidUploadRequestsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
@@ -287,7 +287,8 @@ func TestUploadGoesOnWithoutClient(t *testing.T) {
 	})
 }
 
-// Stored blobs are linked even if their clients disconnect while the changes wait for their turn.
+// Uploaded blobs are added to their repository even if the clients disconnect while those changes are still queued for
+// replication.
 func TestBlobsAreLinkedAfterClientDisconnects(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -296,7 +297,7 @@ func TestBlobsAreLinkedAfterClientDisconnects(t *testing.T) {
 		var conns []net.Conn
 		var blobs []digest.Digest
 		log := n.BlockLog()
-		for i := range 50 { // more than the changes that one client may have under way
+		for i := range 50 { // This exceeds the number of concurrent changes allowed per client.
 			content := apitest.RandomBytes(100 + i)
 			blobs = append(blobs, digest.FromBytes(content))
 			conns = append(conns,
@@ -330,8 +331,8 @@ func TestBlobsAreLinkedAfterClientDisconnects(t *testing.T) {
 	})
 }
 
-// An upload has one writer. The next one waits for a short time, because the previous client has often just
-// disconnected.
+// Only one request may write to an upload at a time. A second request waits briefly, because the first request's client
+// has often just disconnected.
 func TestUploadHasOneWriterAtATime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
@@ -361,7 +362,7 @@ func TestUploadHasOneWriterAtATime(t *testing.T) {
 	})
 }
 
-func TestUploadUnknown(t *testing.T) {
+func TestRequestsForUnknownUploadsAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		loc := f.Begin(f.Nodes[0], "a", "")
@@ -425,7 +426,7 @@ func TestMountLinksBlobOrStartsUpload(t *testing.T) {
 }
 
 // On a full disk, pushes are refused with the reason, while pulls and deletes still work.
-func TestUploadOnFullDisk(t *testing.T) {
+func TestFullDiskRefusesPushesButAllowsPullsAndDeletes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]

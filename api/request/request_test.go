@@ -58,7 +58,7 @@ func TestReadDeadlineIsClearedAfterTheBody(t *testing.T) {
 		t.Fatalf("read %d bytes of the body (error: %v), want %d", b.count.Load(), err, 3*minProgress)
 	}
 	if !w.set[len(w.set)-1].IsZero() {
-		t.Error("a deadline is left after the end of the body")
+		t.Error("the read deadline is still set after the whole body was read, want it cleared")
 	}
 }
 

@@ -70,7 +70,7 @@ func TestAccessPageManagesAccountsAndGrants(t *testing.T) {
 		f.See(n, "/-/access/bob", 200, root, "No grants.", "!group:dev", "Disable")
 		next := secretOf(f, submit(f, n, "/-/access/secret", root, rootPassword, "name=bob", "kind=user"))
 		if next == password {
-			t.Error("the new password is the old one")
+			t.Error("resetting bob's password returned the old password, want a new one")
 		}
 		f.Seen(submit(f, other, "/-/login", "", "name=bob", "password="+password), 401)
 

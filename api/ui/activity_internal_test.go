@@ -11,7 +11,7 @@ import (
 	"pier/api/client"
 )
 
-// Older pages continue where the newer ones end, so that each event is on one of them.
+// When a visitor pages through the Activity list, each event appears on exactly one page.
 func TestActivityPagesListEachEventOnce(t *testing.T) {
 	var lines []client.AuditLine
 	now := time.Now()

@@ -24,7 +24,7 @@ func TestActivityPageListsAndFiltersEventsOfAllNodes(t *testing.T) {
 		f.See(f.Nodes[0], "/-/activity.csv", 403, alice)
 		f.See(f.Nodes[0], "/-/activity", 401, "")
 
-		// A push is one event, though its requests went to different nodes.
+		// The Activity page shows a push as a single event, even if its requests went to different nodes.
 		push := func(n *apitest.Node, repo string, tags ...string) {
 			as := f.As("alice")
 			for _, tag := range tags {

@@ -55,7 +55,7 @@ func (c *counting) SetReplication(_ context.Context, r client.ReplicationRequest
 	return c.settings, nil
 }
 
-func TestReplicationOnTheClusterPage(t *testing.T) {
+func TestClusterPageShowsAndChangesReplication(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -73,7 +73,7 @@ func TestReplicationOnTheClusterPage(t *testing.T) {
 	})
 }
 
-func TestStateFilesOnTheClusterPage(t *testing.T) {
+func TestClusterPageShowsStateFiles(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

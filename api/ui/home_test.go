@@ -90,7 +90,7 @@ func TestHomeShowsOnlyWhatVisitorsMayPull(t *testing.T) {
 		n := f.Nodes[0]
 
 		image := f.PushArtifact("pay/vault", apitest.Runnable("1"))
-		scan := document(f, "grype.sarif.json")
+		scan := readReportFile(f, "grype.sarif.json")
 		f.PushFile("pay/vault", apitest.File{Type: "application/sarif+json", Name: "a.json", Content: scan, Subject: image})
 		f.PushArtifact("pay/docs", apitest.Runnable("1"))
 		f.PushArtifact("base/go", apitest.Runnable("1"))
@@ -131,7 +131,7 @@ func TestHomeDoesNotCountAttachmentTags(t *testing.T) {
 	})
 }
 
-func TestLongListsOfRepositories(t *testing.T) {
+func TestLongRepositoryListsArePaginated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

@@ -10,7 +10,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestRepositoryPageWithLargeTrash(t *testing.T) {
+func TestHistoryTabOmitsDeletedTagsIfThereAreTooMany(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

@@ -29,7 +29,7 @@ func TestSessionCookieAuthenticatesOnlyPagesOnEveryNode(t *testing.T) {
 		f.Seen(submit(f, first, "/-/login", "", "name=alice", "password=wrong"), 401, "Wrong name or password.")
 		alice, root := logIn(f, first, "alice"), logIn(f, first, "root")
 
-		// All nodes accept the session, for pages only.
+		// Every node accepts the session cookie for web pages, but not for API requests.
 		f.See(second, "/", 200, alice, "/team/app", "!secret", "!/-/cluster")
 		f.See(second, "/?q=1", 200, alice, "/team/app:1", "!secret")
 		f.See(second, "/", 200, root, "/secret/app", "/-/cluster")
@@ -55,10 +55,11 @@ func TestSessionCookieAuthenticatesOnlyPagesOnEveryNode(t *testing.T) {
 		same := strings.NewReplacer("secret/nop", "secret/app", missing.Header.Get("X-Request-Id"),
 			hidden.Header.Get("X-Request-Id"))
 		if same.Replace(string(missing.Content)) != string(hidden.Content) {
-			t.Errorf("a hidden repository differs from a missing one:\n%s\n%s", hidden.Content, missing.Content)
+			t.Errorf("the pages of a hidden and a missing repository differ, want them identical:\n%s\n%s",
+				hidden.Content, missing.Content)
 		}
 
-		// The next click of a disabled user is refused, and ends the session.
+		// After a user is disabled, their next page request is refused and their session ends.
 		now, err := first.State.Access()
 		f.Must(now, err)
 		for _, p := range now.Principals {
@@ -84,8 +85,8 @@ func TestSessionCookieAuthenticatesOnlyPagesOnEveryNode(t *testing.T) {
 	})
 }
 
-// TestPagesWaitForTheCluster checks that a node refuses logins until it serves clients.
-func TestPagesWaitForTheCluster(t *testing.T) {
+// TestLoginIsRefusedUntilTheNodeServesClients checks that a node refuses logins until it serves clients.
+func TestLoginIsRefusedUntilTheNodeServesClients(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.Nodes[0].Config.Ready = func(bool) error { return api.ErrStarting }
@@ -113,8 +114,8 @@ func TestPageLoginsAreLimited(t *testing.T) {
 	})
 }
 
-// TestPageLoginAtProvider starts a login at one node and finishes it at another.
-func TestPageLoginAtProvider(t *testing.T) {
+// TestProviderLoginCanFinishOnAnotherNode starts a login at one node and finishes it at another.
+func TestProviderLoginCanFinishOnAnotherNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, _ := apitest.WithOIDCUsers(t, 2, func(c *api.Config) {
 			c.UI = true

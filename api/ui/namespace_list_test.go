@@ -10,7 +10,7 @@ import (
 
 func TestNamespacePagesManageOwnersAndLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f, n, root, olga := withOwner(t)
+		f, n, root, olga := startWithOwner(t)
 		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		fields := []string{"name=factory", "owner=group:crew", "quota=1GiB", "to=/-/namespaces"}

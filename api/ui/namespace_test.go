@@ -9,7 +9,7 @@ import (
 
 func TestNamespacePageGathersItsSettings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f, n, root, olga := withOwner(t)
+		f, n, root, olga := startWithOwner(t)
 		f.User("quinn", "pull:pay/**", "pull:rival/**")
 		quinn := logIn(f, n, "quinn")
 
@@ -56,7 +56,7 @@ func TestNamespacePageGathersItsSettings(t *testing.T) {
 
 func TestOwnersReachAnEmptyNamespace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f, n, root, olga := withOwner(t)
+		f, n, root, olga := startWithOwner(t)
 		f.User("sam", "owner:shop/**")
 		sam := logIn(f, n, "sam")
 

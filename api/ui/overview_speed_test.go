@@ -74,7 +74,7 @@ func measureLoads(b *testing.B, f *apitest.Fixture, path, session string) {
 
 	before := usedCPU(b)
 	for b.Loop() {
-		f.Propose(putCommand("team0/app0", notedImage(fmt.Sprint("push ", n.State.AppliedIndex())), "latest"))
+		f.Propose(putCommand("team0/app0", annotatedImage(fmt.Sprint("push ", n.State.AppliedIndex())), "latest"))
 		f.See(n, path, 200, session)
 	}
 
@@ -102,7 +102,7 @@ func fillRepository(f *apitest.Fixture, repo string) {
 	var commands []fsm.Command
 	for i := range imagesPerRepository {
 		tag := strconv.Itoa(i)
-		subject := notedImage(tag)
+		subject := annotatedImage(tag)
 		commands = append(commands, putCommand(repo, subject, oci.Tag(tag)))
 		if i < imagesPerRepository-reportsPerRepository {
 			continue
@@ -128,8 +128,8 @@ func fillRepository(f *apitest.Fixture, repo string) {
 	f.Must(nil, n.State.Commit())
 }
 
-// notedImage returns an image manifest that an annotation makes unique.
-func notedImage(note string) image.Blob {
+// annotatedImage returns an image manifest that an annotation makes unique.
+func annotatedImage(note string) image.Blob {
 	return image.Manifest{Config: image.Describe(imageConfig, []byte("{}")), Annotations: image.Note(note)}.Build()
 }
 

@@ -14,8 +14,8 @@ import (
 
 const olgasPassword = "current=olga's-password"
 
-// withOwner starts a node, and returns the sessions of an administrator and of olga, who owns the namespace pay.
-func withOwner(t *testing.T) (f *apitest.Fixture, n *apitest.Node, root, olga string) {
+// startWithOwner starts a node, and returns the sessions of an administrator and of olga, who owns the namespace pay.
+func startWithOwner(t *testing.T) (f *apitest.Fixture, n *apitest.Node, root, olga string) {
 	t.Helper()
 	f = apitest.WithPages(t, 1, nil)
 	n = f.Nodes[0]
@@ -31,7 +31,7 @@ func withOwner(t *testing.T) (f *apitest.Fixture, n *apitest.Node, root, olga st
 // is only for administrators.
 func TestOwnerCanFollowEveryLink(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f, n, root, olga := withOwner(t)
+		f, n, root, olga := startWithOwner(t)
 		f.User("rival-user", "owner:rival/**")
 		f.User("quinn", "pull:pay/**", "pull:rival/**")
 		f.Grant("group:qa", "pull:pay/**")
@@ -78,7 +78,7 @@ func TestOwnerCanFollowEveryLink(t *testing.T) {
 			"/-/trust?name=pay-ci", "/-/webhook/edit?name=pay-ci", "/-/policy?pattern=pay%2fapp",
 		} {
 			if !seen[link] {
-				t.Errorf("no page links to %s", link)
+				t.Errorf("none of the owner's pages links to %s, want at least one link", link)
 			}
 		}
 
@@ -94,7 +94,7 @@ func TestOwnerCanFollowEveryLink(t *testing.T) {
 
 func TestOwnerFormsFollowTheLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f, n, root, olga := withOwner(t)
+		f, n, root, olga := startWithOwner(t)
 		const public, rules = "/-/access/anonymous", "/-/access?kind=trust"
 
 		f.See(n, public, 200, olga, "can&#39;t make images public", "!/-/access/grant")
@@ -129,9 +129,9 @@ func TestOwnerFormsFollowTheLimits(t *testing.T) {
 	})
 }
 
-func TestScopedRetentionForms(t *testing.T) {
+func TestPolicyFormsSaveRetentionRulesPerTagPattern(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f, n, root, olga := withOwner(t)
+		f, n, root, olga := startWithOwner(t)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Undo: 30 * 24}})
 
 		const policy = "/-/policy?pattern=pay/**"
@@ -144,7 +144,7 @@ func TestScopedRetentionForms(t *testing.T) {
 				return submit(f, n, "/-/policy", session, append(fields, "pattern=pay/**", "to=/-/policies")...)
 			}
 
-			// A rule without tags must never turn into a rule for all tags.
+			// The form refuses a retention rule with an empty tags field, instead of applying the rule to all tags.
 			f.See(n, policy+"&preview=yes&tags=&keep-last=1", 200, session, "needs tags", "!>Save<")
 			f.Seen(save("tags=", "keep-last=1"), 400)
 
@@ -173,7 +173,7 @@ func TestOwnerDismissesAFinding(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		d := f.PushConfigured("pay/app", "1", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
-		f.PushFile("pay/app", apitest.File{Type: cycloneDX, Content: document(f, "grype.cdx.json"), Subject: d})
+		f.PushFile("pay/app", apitest.File{Type: cycloneDX, Content: readReportFile(f, "grype.cdx.json"), Subject: d})
 		f.User("root", "admin:**")
 		f.User("olga", "owner:pay/**")
 		f.User("quinn", "push:pay/**")

@@ -24,7 +24,8 @@ import (
 	"pier/test/kit/image"
 )
 
-// submit sends a form as the registry's own page does.
+// submit posts a form with the given session, as a browser on one of the registry's pages would, and returns the
+// response.
 func submit(f *apitest.Fixture, n *apitest.Node, path, session string, fields ...string) apitest.Answer {
 	f.Helper()
 	form := url.Values{}
@@ -128,7 +129,7 @@ func TestSignatureTagsDoNotPushImagesOffLists(t *testing.T) {
 	})
 }
 
-// A list must not read megabytes of manifests for each of its images, because that would take seconds.
+// Pages that list images skip oversized manifests, because reading megabytes for each image would take seconds.
 func TestListsSkipOversizedManifests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
@@ -239,7 +240,7 @@ func TestPagesDoNotShadowAPIEndpoints(t *testing.T) {
 	})
 }
 
-// TestFirstVisitIsSmall adds up what a browser gets for its first page, one with 50 tags.
+// The total download for a browser's first visit, to a page with 50 tags, must stay small.
 func TestFirstVisitIsSmall(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

@@ -11,7 +11,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// The pages, the list of tags and the search all go by the platforms that are present, even in a nested index.
+// The web pages, the tag list and the search all report only the platforms whose manifests are present, even in a
+// nested index.
 func TestAllViewsAgreeOnPlatforms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

@@ -80,7 +80,7 @@ func TestRepositoryPageSortsAndPaginatesTags(t *testing.T) {
 	})
 }
 
-func TestRiskyRenameAsksFirst(t *testing.T) {
+func TestRiskyRenameNeedsConfirmation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
@@ -260,7 +260,7 @@ func TestPolicyPagesPreviewAndSaveChanges(t *testing.T) {
 	})
 }
 
-// brokenCluster has a status that a test chooses.
+// brokenCluster is a fake cluster that reports whatever status the test gives it.
 type brokenCluster struct {
 	apitest.NoCluster
 	nodes *[]client.NodeStatus
@@ -270,7 +270,7 @@ func (c brokenCluster) Status(context.Context) (client.Status, error) {
 	return client.Status{Quorum: true, TakesPushes: !(*c.nodes)[2].DiskFull, Nodes: *c.nodes}, nil
 }
 
-func TestProblemIsOnEveryPage(t *testing.T) {
+func TestClusterProblemIsShownOnEveryPage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := []client.NodeStatus{
 			{Name: "alder", State: "alive"}, {Name: "birch", State: "alive"}, {Name: "cedar", State: "alive"},

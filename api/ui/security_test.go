@@ -144,7 +144,7 @@ func TestSecurityPageListsImagesInUseFirst(t *testing.T) {
 		f.use("web:1")
 		page := f.see("/-/security", `href="/web:1"`, "In use with critical findings: 1.")
 		if strings.Index(page, `href="/web:1"`) > strings.Index(page, `href="/app:00"`) {
-			f.Error("the image in use isn't first")
+			f.Error("the Security page lists the unused app:00 before web:1, want the image in use first")
 		}
 	})
 }
@@ -186,7 +186,8 @@ func TestVulnerabilityPageListsAffectedAndDismissedImages(t *testing.T) {
 	})
 }
 
-// An alias in one report applies to all images, both on the page and in the search behind `pier find`.
+// If one scan report gives a vulnerability an alias, that alias applies to all images, both on the vulnerability's page
+// and in the search that `pier find` uses.
 func TestVulnerabilityPageFollowsAliasesLikeTheSearch(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		const ghsa, cve = "GHSA-aaaa-bbbb-cccc", "CVE-2026-1234"
@@ -316,7 +317,7 @@ func TestSecurityPageHasHighSeverityAndNamespaceTotals(t *testing.T) {
 
 		page := f.see("/-/security?tab=namespaces", "pattern=shop/**", `problem">2<`, "No namespace", "!secret")
 		if strings.Index(page, "<b>shop") > strings.Index(page, "No namespace") {
-			t.Error("the namespace with critical images isn't listed first")
+			t.Error("the Security page lists \"No namespace\" before shop, want shop first because it has critical images")
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/cosign"
 )
 
-func TestCheckMarkMeansVerified(t *testing.T) {
+func TestCheckMarkIsShownOnlyForVerifiedSignatures(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		key := cosign.NewKey()

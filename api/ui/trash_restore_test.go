@@ -10,7 +10,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestRestoreAllTags(t *testing.T) {
+func TestTrashFormRestoresAllTagsOfARepository(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

@@ -112,7 +112,7 @@ func TestLargeTrashIsListedCompletely(t *testing.T) {
 			after = page.Next
 		}
 		if len(found) != want || !found[client.Deleted{Repository: "team/old"}] {
-			t.Errorf("found %d items, want %d with team/old", len(found), want)
+			t.Errorf("the trash pages list %d items in total, want %d including team/old", len(found), want)
 		}
 		f.See(n, "/-/trash?pattern=team/**", 200, "", "whole repository", "team/app", "!big")
 	})

@@ -33,7 +33,7 @@ type memoryStore struct {
 	mu   sync.Mutex
 	next uint64
 	docs map[string]document
-	late map[string]document // visible after WaitLatest
+	late map[string]document // These documents become visible only after a call to WaitLatest.
 }
 
 type document struct {
@@ -92,7 +92,8 @@ func (s *memoryStore) write(t *testing.T, name string, v any) {
 	s.docs[name] = document{[]byte(body), s.next}
 }
 
-// hide makes the latest version of a document visible only after WaitLatest, and shows the given one until then.
+// hide simulates a lagging node: Get returns the older document before, instead of the latest version, until WaitLatest
+// is called.
 func (s *memoryStore) hide(name string, before document) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +126,9 @@ func selfSigned(t *testing.T, name string, lifetime time.Duration) *record {
 	return newRecord([][]byte{pair.Raw}, key)
 }
 
-// claim returns this node's attempt, or nil if it may not order now.
-func claim(t *testing.T, m *Manager) *attempt {
+// claimOrder tries to reserve the certificate order for the manager's node. It returns the order attempt, or nil if
+// the node may not order a certificate now.
+func claimOrder(t *testing.T, m *Manager) *attempt {
 	t.Helper()
 	a, err := m.claim(t.Context(), host)
 	if err != nil {
@@ -140,23 +142,23 @@ func TestOneNodeOrdersAtATime(t *testing.T) {
 		store := newStore()
 		a, b := newManager(t, store, "a"), newManager(t, store, "b")
 
-		first := claim(t, a)
+		first := claimOrder(t, a)
 		if first == nil {
 			t.Fatal("node a couldn't claim an order that no node holds")
 		}
-		if claim(t, b) != nil {
-			t.Error("node b claimed the order while node a holds it")
+		if claimOrder(t, b) != nil {
+			t.Error("node b claimed the order while node a holds it, want the claim refused")
 		}
 		if attempt, err := b.claim(t.Context(), other); attempt == nil || err != nil {
 			t.Errorf("node b couldn't claim an order for another name (error: %v)", err)
 		}
 
-		if claim(t, newManager(t, store, "a")) == nil {
-			t.Error("node a couldn't resume its order after a restart")
+		if claimOrder(t, newManager(t, store, "a")) == nil {
+			t.Error("node a couldn't resume its order after a restart, want it to claim the order again")
 		}
 
 		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(-time.Second)})
-		if claim(t, b) == nil {
+		if claimOrder(t, b) == nil {
 			t.Error("node b couldn't take over the order after the lease expired")
 		}
 		if err := first.save(t.Context()); !errors.Is(err, ErrChanged) {
@@ -165,28 +167,28 @@ func TestOneNodeOrdersAtATime(t *testing.T) {
 
 		store.write(t, a.recordName(host), record{Node: "a", Lease: time.Now().Add(time.Minute)})
 		b.cfg.Gone = func(node string) bool { return node == "a" }
-		if claim(t, b) == nil {
+		if claimOrder(t, b) == nil {
 			t.Error("node b couldn't take over the order of a node that is gone")
 		}
 	})
 }
 
 // A node that doesn't have the latest record yet must not order what another node has just ordered.
-func TestClaimWithOldRecord(t *testing.T) {
+func TestNodeWithOutdatedRecordDoesNotOrder(t *testing.T) {
 	store := newStore()
 	m := newManager(t, store, "a")
 	store.write(t, m.recordName(host), selfSigned(t, host, time.Hour))
 	store.hide(m.recordName(host), document{})
-	if claim(t, m) != nil {
+	if claimOrder(t, m) != nil {
 		t.Error("the node claimed an order although its record was outdated")
 	}
 	store.WaitLatest(t.Context())
-	if claim(t, m) != nil {
+	if claimOrder(t, m) != nil {
 		t.Error("the node claimed an order although a valid certificate exists")
 	}
 }
 
-func TestFailuresAreShared(t *testing.T) {
+func TestFailedOrderMakesAllNodesBackOff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for n, want := range map[int]time.Duration{
 			1: time.Minute, 2: 4 * time.Minute, 3: 16 * time.Minute, 4: time.Hour, 5: time.Hour, 1000: time.Hour,
@@ -199,7 +201,7 @@ func TestFailuresAreShared(t *testing.T) {
 		store := newStore()
 		a, b := newManager(t, store, "a"), newManager(t, store, "b")
 		time.Sleep(time.Second)
-		attempt := claim(t, a)
+		attempt := claimOrder(t, a)
 		attempt.record.fail(&acme.Error{
 			StatusCode: 429, ProblemType: "urn:ietf:params:acme:error:rateLimited", Detail: "too\nmany",
 			Header: http.Header{"Retry-After": {"7200"}},
@@ -213,19 +215,19 @@ func TestFailuresAreShared(t *testing.T) {
 			t.Errorf("the record after a rate limit: %+v, want 1 failure, a retry in 2 hours and a one-line error", r)
 		}
 		for _, m := range []*Manager{a, b} {
-			if claim(t, m) != nil {
-				t.Error("a node claimed a new order right after the rate limit")
+			if claimOrder(t, m) != nil {
+				t.Error("a node claimed a new order right after the rate limit, want it to back off")
 			}
 			if fault := fmt.Sprint(m.Fault()); !strings.Contains(fault, "node a could not get a new certificate: 429") {
 				t.Errorf("Fault after a rate limit = %s, want it to report node a's 429", fault)
 			}
 		}
 
-		// A node that starts later may have better settings, and doesn't wait.
+		// A node that starts after the failed order may order at once, because it may have corrected settings.
 		time.Sleep(time.Second)
 		late := newManager(t, store, "c")
 		time.Sleep(time.Second)
-		if attempt = claim(t, late); attempt == nil {
+		if attempt = claimOrder(t, late); attempt == nil {
 			t.Fatal("a node that started after the failure couldn't claim an order")
 		}
 
@@ -233,21 +235,21 @@ func TestFailuresAreShared(t *testing.T) {
 		if err := attempt.saveResult(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if claim(t, late) != nil || late.load(host).record.Failures != 2 {
-			t.Error("a node doesn't wait after its own failure")
+		if claimOrder(t, late) != nil || late.load(host).record.Failures != 2 {
+			t.Error("after its own failed order, the node claimed again or miscounted; want no claim and 2 failures")
 		}
 
 		// A node whose clock was wrong doesn't keep the others from ordering.
 		r = late.load(host).record
 		r.Failed, r.RetryAt = r.Failed.AddDate(1, 0, 0), r.RetryAt.AddDate(1, 0, 0)
 		store.write(t, late.recordName(host), r)
-		if claim(t, a) == nil {
+		if claimOrder(t, a) == nil {
 			t.Error("a failure dated next year blocks new orders, want it ignored")
 		}
 	})
 }
 
-// brokenStore refuses a number of changes.
+// brokenStore is a Store whose next few writes fail. The refuse field says how many.
 type brokenStore struct {
 	*memoryStore
 	refuse int
@@ -270,10 +272,10 @@ func TestQuorumLossBlocksOrdersButLosesNoCertificate(t *testing.T) {
 		if fault := m.Fault(); fault == nil || !strings.Contains(fault.Error(), "can't order a certificate: no quorum") {
 			t.Errorf("Fault after an order without a quorum = %v, want it to report the missing quorum", fault)
 		}
-		attempt := claim(t, m)
+		attempt := claimOrder(t, m)
 		attempt.record, store.refuse = *selfSigned(t, host, time.Hour), 1
 		if err := attempt.saveResult(t.Context()); err != nil || m.load(host).certificate == nil {
-			t.Errorf("the certificate was lost after one failed write (error: %v)", err)
+			t.Errorf("after one failed write, saveResult = %v or no certificate is stored; want the certificate saved", err)
 		}
 	})
 }
@@ -289,13 +291,13 @@ func TestCancelledOrderIsReleased(t *testing.T) {
 		if r := b.load(host).record; r.Node != "a" || r.Failures != 0 {
 			t.Errorf("record after a cancelled order = %+v, want node a and no failures", r)
 		}
-		if claim(t, b) == nil {
-			t.Error("node b can't take over the order")
+		if claimOrder(t, b) == nil {
+			t.Error("node b couldn't claim the order although node a's attempt was cancelled")
 		}
 	})
 }
 
-func TestRenewBeforeExpiry(t *testing.T) {
+func TestRenewReplacesACertificateThatIsStillValid(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newStore()
 		a, b := newManager(t, store, "a"), newManager(t, store, "b")
@@ -306,7 +308,7 @@ func TestRenewBeforeExpiry(t *testing.T) {
 		if _, err := a.Renew(t.Context(), []string{"evil.example.org"}); !errors.Is(err, ErrUnknownName) {
 			t.Errorf("Renew of an unknown name: %v, want ErrUnknownName", err)
 		}
-		if claim(t, b) != nil {
+		if claimOrder(t, b) != nil {
 			t.Fatal("a node ordered a fresh certificate again although no renewal was requested")
 		}
 
@@ -318,12 +320,12 @@ func TestRenewBeforeExpiry(t *testing.T) {
 		}
 
 		renew()
-		attempt := claim(t, b)
+		attempt := claimOrder(t, b)
 		if attempt == nil {
-			t.Fatal("an earlier failure delays the renewal")
+			t.Fatal("the requested renewal couldn't be claimed, want it to start despite the earlier failure")
 		}
 
-		renew() // must not disturb the order
+		renew() // Another renewal request must not disturb the running order.
 		attempt.record.fail(errors.New("no, really"))
 		if err := attempt.saveResult(t.Context()); err != nil {
 			t.Fatal(err)
@@ -337,12 +339,12 @@ func TestRenewBeforeExpiry(t *testing.T) {
 			t.Errorf("Fault after a failed renewal = %v, want it to give the expiry date", fault)
 		}
 		if !b.load(host).due(time.Now()) {
-			t.Error("the renewal is forgotten after a failure")
+			t.Error("the requested renewal is no longer due after a failed order, want it to stay due")
 		}
 
 		renew()
-		if attempt = claim(t, b); attempt == nil {
-			t.Fatal("a second request waits for the next retry")
+		if attempt = claimOrder(t, b); attempt == nil {
+			t.Fatal("no order could be claimed after another renewal request, want the request to end the backoff")
 		}
 		attempt.record = *selfSigned(t, host, 2*time.Hour)
 		if err := attempt.saveResult(t.Context()); err != nil {
@@ -358,7 +360,7 @@ func TestRenewBeforeExpiry(t *testing.T) {
 }
 
 // A renewal without names also replaces certificates that only other nodes have, and those that are being ordered.
-func TestRenewAll(t *testing.T) {
+func TestRenewWithoutNamesRenewsAllCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newStore()
 		a, b := newManager(t, store, "a"), newManager(t, store, "b")
@@ -367,17 +369,17 @@ func TestRenewAll(t *testing.T) {
 			t.Fatal(err)
 		}
 		store.write(t, a.recordName(other), selfSigned(t, other, time.Hour))
-		before := claim(t, a)
+		before := claimOrder(t, a)
 
 		ctx, cancel := context.WithCancel(t.Context())
-		cancel() // don't wait for the orders
+		cancel() // A cancelled context keeps Renew from waiting for the orders.
 		if _, err := a.Renew(ctx, nil); !errors.Is(err, context.Canceled) {
 			t.Fatalf("cancelled Renew = %v, want context.Canceled", err)
 		}
 
 		for _, name := range []string{host, other} {
 			if attempt, err := b.claim(t.Context(), name); attempt == nil || err != nil {
-				t.Errorf("%s isn't renewed: %v", name, err)
+				t.Errorf("no order for %s could be claimed (error: %v) although all certificates were to be renewed", name, err)
 			}
 		}
 		if err := before.save(t.Context()); !errors.Is(err, ErrChanged) {
@@ -386,7 +388,7 @@ func TestRenewAll(t *testing.T) {
 	})
 }
 
-func TestExpiresSoon(t *testing.T) {
+func TestCertificatesNearExpiryAreDetected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour
 		now := time.Now()
@@ -406,8 +408,8 @@ func TestExpiresSoon(t *testing.T) {
 	})
 }
 
-// The ACME server may ask a node that doesn't have the latest challenge yet.
-func TestChallengesOfOtherNodes(t *testing.T) {
+// A node answers ACME challenges that another node started, even if the challenge hasn't been replicated to it yet.
+func TestNodeAnswersChallengesStartedByOtherNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newStore()
 		m := newManager(t, store, "a")
@@ -471,7 +473,7 @@ func TestChallengesOfOtherNodes(t *testing.T) {
 
 		hello.ServerName = other
 		if _, err := m.TLS().GetCertificate(hello); err == nil {
-			t.Error("GetCertificate answered tls-alpn-01 for a name without a challenge")
+			t.Error("GetCertificate answered tls-alpn-01 for a name without a challenge, want an error")
 		}
 	})
 }
@@ -492,8 +494,9 @@ func acmeExtension(t *testing.T, certificate *tls.Certificate) string {
 	return ""
 }
 
-// A damaged record doesn't end the use of the last good certificate, and its text appears in no error.
-func TestDamagedRecords(t *testing.T) {
+// If the stored certificate record is damaged, the node keeps serving its last good certificate. Errors must not quote
+// the record, which contains the private key.
+func TestDamagedRecordKeepsTheLastGoodCertificateInUse(t *testing.T) {
 	store := newStore()
 	m := newManager(t, store, "a")
 	good := selfSigned(t, host, time.Hour)
@@ -512,7 +515,7 @@ func TestDamagedRecords(t *testing.T) {
 	} {
 		store.write(t, m.recordName(host), bad)
 		if after, err := m.TLS().GetCertificate(hello); err != nil || after != before {
-			t.Errorf("damaged record %d: the last good certificate isn't used: %v", i, err)
+			t.Errorf("damaged record %d: GetCertificate changed its result (error: %v), want the last good one", i, err)
 		}
 
 		fault := fmt.Sprint(m.Fault())
@@ -520,10 +523,10 @@ func TestDamagedRecords(t *testing.T) {
 			t.Errorf("damaged record %d: Fault = %s, want it to mention the state", i, fault)
 		}
 		if strings.Contains(fault, "secret") || strings.Contains(fault, "PRIVATE") {
-			t.Errorf("damaged record %d: the fault quotes the record: %s", i, fault)
+			t.Errorf("damaged record %d: the reported fault is %q, want it not to quote the record", i, fault)
 		}
 
-		if claim(t, m) != nil {
+		if claimOrder(t, m) != nil {
 			t.Errorf("damaged record %d: the node ordered a certificate although the last good one is in use", i)
 		}
 	}
@@ -560,14 +563,14 @@ func TestACMEServersUseSeparateDocuments(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m.suffix == second.suffix {
-		t.Error("two ACME servers share documents")
+		t.Error("the managers for two ACME servers use the same document suffix, want different ones")
 	}
 	if name := m.recordName(strings.Repeat("a", 200)); len(name) > 255 {
 		t.Errorf("the name of a record has %d bytes, want at most 255", len(name))
 	}
 }
 
-func TestIsHostname(t *testing.T) {
+func TestIsHostnameAcceptsOnlyValidNames(t *testing.T) {
 	for name, want := range map[string]bool{
 		"registry.example.org": true, "registry": true, "xn--bcher-kva.example": true, "a-b.c": true,
 		strings.Repeat("a", 63): true, strings.Repeat("a", 64): false, strings.Repeat("a.", 150) + "b": false,
