@@ -41,7 +41,7 @@ func TestBatchDeliversOnlyIntactBlobs(t *testing.T) {
 
 	for length := range len(want) {
 		if ReadResponse(strings.NewReader(want[:length]), digests, receive) == nil {
-			t.Errorf("a response that ends after %d bytes was accepted", length)
+			t.Errorf("ReadResponse accepted a response truncated to %d bytes, want an error", length)
 		}
 	}
 }

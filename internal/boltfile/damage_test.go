@@ -21,9 +21,9 @@ func options() *bolt.Options {
 	return &bolt.Options{NoFreelistSync: true, FreelistType: bolt.FreelistMapType}
 }
 
-// written returns a file with branch pages, values over several pages, nested buckets of different sizes, and a list of
-// free pages.
-func written(t *testing.T) []byte {
+// sampleDatabase returns the bytes of a valid database with branch pages, multi-page values, nested buckets of
+// different sizes, and a freelist.
+func sampleDatabase(t *testing.T) []byte {
 	t.Helper()
 
 	path := filepath.Join(t.TempDir(), "db")
@@ -75,8 +75,8 @@ func written(t *testing.T) []byte {
 	return data
 }
 
-// use writes data to path, opens it as a database, and reads every key and value.
-func use(t *testing.T, path string, data []byte) error {
+// openAndReadAll writes data to path, opens it as a database, and reads every key and value.
+func openAndReadAll(t *testing.T, path string, data []byte) error {
 	t.Helper()
 	_ = os.Remove(path)
 	if err := os.WriteFile(path, data, 0o600); err != nil {
@@ -102,15 +102,15 @@ func readAll(b *bolt.Bucket) error {
 }
 
 func TestDamagedFileReturnsDamagedError(t *testing.T) {
-	sound, path := written(t), filepath.Join(t.TempDir(), "db")
-	if err := use(t, path, sound); err != nil {
+	sound, path := sampleDatabase(t), filepath.Join(t.TempDir(), "db")
+	if err := openAndReadAll(t, path, sound); err != nil {
 		t.Fatal(err)
 	}
 	page := os.Getpagesize()
 	refused := 0
 	check := func(what string, data []byte) {
 		var damaged *DamagedError
-		switch err := use(t, path, data); {
+		switch err := openAndReadAll(t, path, data); {
 		case errors.As(err, &damaged):
 			refused++
 		case err != nil:
@@ -148,9 +148,9 @@ func TestDamagedFileReturnsDamagedError(t *testing.T) {
 	}
 }
 
-// A page that is in use and in the list of free pages would be overwritten.
+// A database whose freelist contains a page that is in use is refused, because bbolt would overwrite that page.
 func TestFreelistWithAUsedPageIsRefused(t *testing.T) {
-	data, path := written(t), filepath.Join(t.TempDir(), "db")
+	data, path := sampleDatabase(t), filepath.Join(t.TempDir(), "db")
 	page, found := os.Getpagesize(), 0
 	changed := make([]byte, len(data))
 
@@ -162,7 +162,7 @@ func TestFreelistWithAUsedPageIsRefused(t *testing.T) {
 			if flags := binary.NativeEndian.Uint16(data[used+8:]); flags == leafFlag && used != at {
 				copy(changed, data)
 				binary.NativeEndian.PutUint64(changed[at+headerSize:], uint64(used/page))
-				if err := use(t, path, changed); err != nil {
+				if err := openAndReadAll(t, path, changed); err != nil {
 					found++
 				}
 			}
@@ -176,7 +176,7 @@ func TestFreelistWithAUsedPageIsRefused(t *testing.T) {
 
 func TestGuardTurnsMemoryFaultsIntoErrors(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
-	if err := os.WriteFile(path, written(t), 0o600); err != nil {
+	if err := os.WriteFile(path, sampleDatabase(t), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
@@ -201,8 +201,9 @@ func TestGuardTurnsMemoryFaultsIntoErrors(t *testing.T) {
 	}
 }
 
-// When a file can't grow, bbolt includes the cause only as text, and doesn't wrap it.
-func TestFullDiskWhenAFileGrows(t *testing.T) {
+// IsFull must recognize a full disk in bbolt's error for a file that can't grow, although that error includes its cause
+// only as text.
+func TestIsFullRecognizesAFailedFileResize(t *testing.T) {
 	grow := &os.PathError{Op: "truncate", Path: "state.db", Err: syscall.ENOSPC}
 	if !IsFull(fmt.Errorf("file resize error: %s", grow)) || IsFull(errors.New("file resize error: other")) ||
 		IsFull(nil) {

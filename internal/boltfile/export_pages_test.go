@@ -44,7 +44,7 @@ func TestExportOmitsDeletedValues(t *testing.T) {
 		}))
 
 		if bytes.Contains(exported, deleted) || !bytes.Contains(exported, kept) {
-			t.Error("the export must contain the current value, and nothing of the deleted one")
+			t.Error("the export contains the deleted value or lacks the current one, want only the current value")
 		}
 
 		check(os.WriteFile(file, exported, 0o600))

@@ -14,7 +14,7 @@ import (
 // A child process that starts during View doesn't keep the file locked.
 func TestViewReleasesTheFileLock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
-	if err := os.WriteFile(path, written(t), 0o600); err != nil {
+	if err := os.WriteFile(path, sampleDatabase(t), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := View(path, 0, func(*bolt.Tx) error { stranger.Inherit(t, path); return nil }); err != nil {

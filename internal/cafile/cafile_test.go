@@ -28,7 +28,7 @@ func TestCheckAcceptsOnlyWellFormedCertificates(t *testing.T) {
 		"not a certificate": good + encode([]byte("junk")),
 	} {
 		if cafile.Check(text) == nil {
-			t.Errorf("%s: the malformed CA file was accepted", name)
+			t.Errorf("%s: the malformed CA file was accepted, want an error", name)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// queue is a disk that does one write at a time.
+// queue simulates a disk that performs one write at a time, at a given speed.
 type queue struct {
 	speed int64 // bytes per second
 	mu    sync.Mutex
@@ -90,7 +90,7 @@ func TestLoadReportsSlowWrites(t *testing.T) {
 	})
 }
 
-// A Writer gets at most two pieces ahead of the disk.
+// A Writer blocks once two chunks of its data are waiting to be flushed to the disk.
 func TestWriterWaitsForTheBudget(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var b Budget

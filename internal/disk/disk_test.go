@@ -57,13 +57,13 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 		fault.Store(nil)
 		time.Sleep(probeInterval + time.Second)
 		if err := d.Fault(); err != nil {
-			t.Errorf("the disk works again, and no regular probe has noticed: %v", err)
+			t.Errorf("Fault = %v one probe interval after the disk recovered, want nil", err)
 		}
 
 		fault.Store(new(error(syscall.EMFILE)))
 		time.Sleep(probeAge)
 		if err := d.Check(t.Context()); err != nil {
-			t.Errorf("too many open files count as a fault of the disk: %v", err)
+			t.Errorf("Check with too many open files = %v, want nil because that isn't a disk fault", err)
 		}
 	})
 }
@@ -82,7 +82,7 @@ func TestRecoveryIsReportedButTheFaultStays(t *testing.T) {
 		fault.Store(nil)
 		time.Sleep(recoveryTime / 2)
 		if recovered.Load() {
-			t.Error("Recovered was called too early")
+			t.Error("the Recovered callback ran after half of recoveryTime, want it to wait for the full time")
 		}
 
 		time.Sleep(2 * recoveryTime)

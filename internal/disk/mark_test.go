@@ -38,7 +38,7 @@ func TestClaimRefusesDirectoriesWithForeignFiles(t *testing.T) {
 			err := Claim(dir, DataMark, "*.key", "x[1")
 			if c.refused == "" {
 				if err != nil || !DataMark.IsIn(dir) {
-					t.Errorf("the directory isn't marked: %v", err)
+					t.Errorf("Claim = %v or wrote no marker file, want success and a marked directory", err)
 				}
 				return
 			}
@@ -47,7 +47,7 @@ func TestClaimRefusesDirectoriesWithForeignFiles(t *testing.T) {
 				t.Fatalf("Claim = %v, want an error about %s and no marker file", err, c.refused)
 			}
 			if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "; choose ") {
-				t.Errorf("the error doesn't say what to do: %v", err)
+				t.Errorf("Claim = %v, want an error that names the directory and advises choosing another", err)
 			}
 		})
 	}

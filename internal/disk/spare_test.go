@@ -8,7 +8,7 @@ import (
 	"pier/test/kit/stranger"
 )
 
-func TestSpareKeepsLinkedFiles(t *testing.T) {
+func TestSpareFileDoesNotOverwriteLinkedFiles(t *testing.T) {
 	for _, link := range stranger.Links() {
 		s := NewSpace(t.TempDir(), Reserve{}, slog.New(slog.DiscardHandler))
 		path := filepath.Join(s.dir, spareFile)

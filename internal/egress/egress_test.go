@@ -15,7 +15,7 @@ func TestNetworkOfClassifiesAddresses(t *testing.T) {
 	} {
 		for addr := range strings.FieldsSeq(addrs) {
 			if got := NetworkOf(netip.MustParseAddr(addr)); got != want {
-				t.Errorf("%s is in network %d, want %d", addr, got, want)
+				t.Errorf("NetworkOf(%s) = %d, want %d", addr, got, want)
 			}
 		}
 	}

@@ -29,10 +29,10 @@ func TestHostsAllowOnlyMatchingURLs(t *testing.T) {
 	}
 }
 
-func TestMalformedHosts(t *testing.T) {
+func TestMalformedHostsAreRejected(t *testing.T) {
 	for _, entry := range []string{"", "*", "*lan", "a.*.lan", "https://a", "a/b", "u@a", "a b", "a:70000", "::1"} {
 		if (Hosts{entry}).Validate() == nil {
-			t.Errorf("the malformed host %q was accepted", entry)
+			t.Errorf("the malformed host %q was accepted, want an error", entry)
 		}
 	}
 }

@@ -35,7 +35,8 @@ func TestBoundedConnReadsOnlyTheAllowedBytes(t *testing.T) {
 	})
 }
 
-// Closing a TLS connection writes to it, with a new deadline.
+// After a write has timed out, later writes must fail even with a new deadline. This matters because closing a TLS
+// connection sets a new deadline and writes to it.
 func TestNoWriteAfterATimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		here, there := net.Pipe()

@@ -23,8 +23,8 @@ type holder struct {
 func (h *holder) Idle(time.Time) time.Duration { return h.idle }
 func (h *holder) End()                         { h.ended = true }
 
-// busy returns a holder that is never idle.
-func busy() *holder { return &holder{idle: -1} }
+// busyHolder returns a holder that is never idle.
+func busyHolder() *holder { return &holder{idle: -1} }
 
 func acquire(t *testing.T, p *Pool, name string, n int64, h Holder) *Permit {
 	t.Helper()
@@ -35,8 +35,8 @@ func acquire(t *testing.T, p *Pool, name string, n int64, h Holder) *Permit {
 	return l
 }
 
-// waitFor returns once n requests wait.
-func (p *Pool) waitFor(n int) {
+// waitForQueueLength blocks until n requests are queued in the pool.
+func (p *Pool) waitForQueueLength(n int) {
 	for waiting := -1; waiting != n; runtime.Gosched() {
 		p.mu.Lock()
 		waiting = len(p.waiting)
@@ -44,8 +44,8 @@ func (p *Pool) waitFor(n int) {
 	}
 }
 
-// check checks the number of used units and of callers in the pool.
-func (p *Pool) check(t *testing.T, used int64, callers int) {
+// wantUsage checks the number of used units and of callers in the pool.
+func (p *Pool) wantUsage(t *testing.T, used int64, callers int) {
 	t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -60,20 +60,20 @@ func TestReleaseLeavesNothing(t *testing.T) {
 		p := &Pool{Size: 100}
 		var permits []*Permit
 		for i := range 10 {
-			permits = append(permits, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busy()))
+			permits = append(permits, acquire(t, p, fmt.Sprint(i%3), int64(i+1), busyHolder()))
 		}
-		p.check(t, 55, 3)
+		p.wantUsage(t, 55, 3)
 
 		permits[9].Shrink(20)
 		permits[9].Shrink(4)
-		p.check(t, 49, 3)
+		p.wantUsage(t, 49, 3)
 
 		for _, i := range []int{9, 0, 5, 5, 1, 8, 2, 7, 3, 6, 4} {
 			permits[i].Release()
 		}
 		(*Permit)(nil).Release()
-		acquire(t, p, "nothing", 0, busy()).Release()
-		if p.check(t, 0, 0); len(p.permits) != 0 {
+		acquire(t, p, "nothing", 0, busyHolder()).Release()
+		if p.wantUsage(t, 0, 0); len(p.permits) != 0 {
 			t.Errorf("%d permits are left, want none", len(p.permits))
 		}
 	})
@@ -83,34 +83,34 @@ func TestReleaseLeavesNothing(t *testing.T) {
 func TestEmptyPermitDoesNotRaiseACallersShare(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 100}
-		first, second := acquire(t, p, "greedy", 0, busy()), acquire(t, p, "greedy", 0, busy())
+		first, second := acquire(t, p, "greedy", 0, busyHolder()), acquire(t, p, "greedy", 0, busyHolder())
 		second.Release()
-		acquire(t, p, "greedy", 50, busy())
+		acquire(t, p, "greedy", 50, busyHolder())
 		first.Release()
-		if _, err := p.Acquire(t.Context(), "greedy", 50, busy()); !errors.Is(err, ErrFlood) {
+		if _, err := p.Acquire(t.Context(), "greedy", 50, busyHolder()); !errors.Is(err, ErrFlood) {
 			t.Errorf("acquiring the second half of the pool = %v, want ErrFlood", err)
 		}
-		p.check(t, 50, 1)
+		p.wantUsage(t, 50, 1)
 	})
 }
 
-// The caller that holds least is served first, even if it came last.
+// Among waiting callers, the pool first serves the one that holds the fewest units, even if it arrived last.
 func TestSmallestCallerIsServedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 4, Queue: 10, Wait: time.Minute}
-		greedy := []*Permit{acquire(t, p, "greedy", 1, busy()), acquire(t, p, "greedy", 1, busy())}
-		second := acquire(t, p, "second", 1, busy())
-		acquire(t, p, "third", 1, busy())
+		greedy := []*Permit{acquire(t, p, "greedy", 1, busyHolder()), acquire(t, p, "greedy", 1, busyHolder())}
+		second := acquire(t, p, "second", 1, busyHolder())
+		acquire(t, p, "third", 1, busyHolder())
 
 		served := make(chan string, 3)
 		for i, name := range []string{"greedy", "second", "newcomer"} {
 			go func() {
-				if _, err := p.Acquire(t.Context(), name, 1, busy()); err != nil {
+				if _, err := p.Acquire(t.Context(), name, 1, busyHolder()); err != nil {
 					t.Error(err)
 				}
 				served <- name
 			}()
-			p.waitFor(i + 1)
+			p.waitForQueueLength(i + 1)
 		}
 
 		for i, want := range []string{"newcomer", "greedy"} { // After the second release, greedy holds no permits.
@@ -131,19 +131,19 @@ func TestSmallestCallerIsServedFirst(t *testing.T) {
 func TestNewcomersAreServedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 1, Queue: 10, Wait: time.Minute}
-		first := acquire(t, p, "greedy", 1, busy())
+		first := acquire(t, p, "greedy", 1, busyHolder())
 
 		served := make(chan string, 2)
 		for i, name := range []string{"greedy", "newcomer"} {
 			go func() {
-				l, err := p.Acquire(t.Context(), name, 1, busy())
+				l, err := p.Acquire(t.Context(), name, 1, busyHolder())
 				if err != nil {
 					t.Error(err)
 				}
 				served <- name
 				l.Release()
 			}()
-			p.waitFor(i + 1)
+			p.waitForQueueLength(i + 1)
 		}
 
 		first.Release()
@@ -160,7 +160,7 @@ func TestFullPoolEvictsTheLongestIdleHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 8, Patience: time.Second, Queue: 1, Wait: time.Millisecond}
 		order := []*holder{{idle: Ended}, {idle: 2 * time.Second}, {idle: time.Second}, {idle: time.Hour}}
-		kept := []*holder{busy(), busy(), {idle: time.Second - 1}, busy()}
+		kept := []*holder{busyHolder(), busyHolder(), {idle: time.Second - 1}, busyHolder()}
 		for name, holders := range map[string][]*holder{
 			"most": {kept[0], order[2], order[1], kept[1]}, "other": {order[3], kept[2]}, "third": {kept[3], order[0]},
 		} {
@@ -171,14 +171,14 @@ func TestFullPoolEvictsTheLongestIdleHolder(t *testing.T) {
 
 		for i, h := range order {
 			if h.ended {
-				t.Errorf("holder %d was ended too early", i)
+				t.Errorf("holder %d was evicted before its turn, want it to still hold its permit", i)
 			}
-			if acquire(t, p, fmt.Sprint("newcomer ", i), 1, busy()); !h.ended {
-				t.Errorf("holder %d wasn't evicted for the new caller", i)
+			if acquire(t, p, fmt.Sprint("newcomer ", i), 1, busyHolder()); !h.ended {
+				t.Errorf("holder %d wasn't evicted although a new caller needed its place in the full pool", i)
 			}
 		}
 
-		if _, err := p.Acquire(t.Context(), "late", 1, busy()); !errors.Is(err, ErrBusy) {
+		if _, err := p.Acquire(t.Context(), "late", 1, busyHolder()); !errors.Is(err, ErrBusy) {
 			t.Errorf("Acquire while no holder is idle = %v, want ErrBusy", err)
 		}
 		if slices.ContainsFunc(kept, func(h *holder) bool { return h.ended }) {
@@ -186,7 +186,7 @@ func TestFullPoolEvictsTheLongestIdleHolder(t *testing.T) {
 		}
 
 		if got, want := p.Usage(), (Usage{Size: 8, Used: 8, Ended: 4, Refused: 1}); got != want {
-			t.Errorf("usage: %+v, want %+v", got, want)
+			t.Errorf("the pool's Usage = %+v, want %+v", got, want)
 		}
 	})
 }
@@ -210,7 +210,7 @@ func TestCallerWithHalfEndsItsOwnHolder(t *testing.T) {
 			t.Errorf("after a large request, the caller's holders = %v and the other's = %v, want only the caller's evicted",
 				own, other)
 		}
-		p.check(t, 3, 2)
+		p.wantUsage(t, 3, 2)
 	})
 }
 
@@ -219,21 +219,21 @@ func TestCallerWithHalfEndsItsOwnHolder(t *testing.T) {
 func TestFullQueueRefusesTheBusiestCaller(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 1, Queue: 3, Wait: time.Minute}
-		served := acquire(t, p, "served", 1, busy())
+		served := acquire(t, p, "served", 1, busyHolder())
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 4)
 		wait := func(name string) {
 			go func() {
-				_, err := p.Acquire(ctx, name, 1, busy())
+				_, err := p.Acquire(ctx, name, 1, busyHolder())
 				ended <- err
 			}()
 		}
 
 		for i := range 3 {
 			wait("crowd")
-			p.waitFor(i + 1)
+			p.waitForQueueLength(i + 1)
 		}
-		if _, err := p.Acquire(ctx, "crowd", 1, busy()); !errors.Is(err, ErrFlood) {
+		if _, err := p.Acquire(ctx, "crowd", 1, busyHolder()); !errors.Is(err, ErrFlood) {
 			t.Errorf("another request by the caller that fills the queue = %v, want ErrFlood", err)
 		}
 
@@ -250,24 +250,24 @@ func TestFullQueueRefusesTheBusiestCaller(t *testing.T) {
 		}
 
 		served.Release()
-		p.check(t, 0, 0)
+		p.wantUsage(t, 0, 0)
 	})
 }
 
-// A holder that becomes idle makes room for requests that are already waiting.
+// When the holder of a permit becomes idle, the pool evicts it in favor of a request that is already waiting.
 func TestWaitingRequestEvictsAHolderThatBecomesIdle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 1, Patience: time.Second, Queue: 1, Wait: time.Minute}
 		since := time.Now()
 		acquire(t, p, "slow", 1, stuck(since))
-		acquire(t, p, "other", 1, busy())
+		acquire(t, p, "other", 1, busyHolder())
 		if took := time.Since(since); took < p.Patience {
 			t.Errorf("the idle holder was evicted after %s, want at least %s", took, p.Patience)
 		}
 	})
 }
 
-// stuck is a holder that has been idle since a time.
+// stuck is a Holder that has been idle since the given time.
 type stuck time.Time
 
 func (s stuck) Idle(now time.Time) time.Duration { return now.Sub(time.Time(s)) }
@@ -277,19 +277,19 @@ func (stuck) End()                               {}
 func TestSmallRequestIsServedFirst(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &Pool{Size: 8, Queue: 10, Wait: time.Minute}
-		full := []*Permit{acquire(t, p, "a", 4, busy()), acquire(t, p, "b", 4, busy())}
+		full := []*Permit{acquire(t, p, "a", 4, busyHolder()), acquire(t, p, "b", 4, busyHolder())}
 
 		served := make(chan int64, 3)
 		for i, n := range []int64{4, 4, 1} {
 			go func() {
-				l, err := p.Acquire(t.Context(), fmt.Sprint(i), n, busy())
+				l, err := p.Acquire(t.Context(), fmt.Sprint(i), n, busyHolder())
 				if err != nil {
 					t.Error(err)
 				}
 				served <- n
 				l.Release()
 			}()
-			p.waitFor(i + 1)
+			p.waitForQueueLength(i + 1)
 		}
 
 		full[0].Shrink(3)
@@ -313,7 +313,7 @@ func TestWaitingIsCheap(t *testing.T) {
 		defer cancel()
 		var waiting sync.WaitGroup
 		for i := range 1000 {
-			waiting.Go(func() { _, _ = p.Acquire(ctx, fmt.Sprint(i), 1, busy()) })
+			waiting.Go(func() { _, _ = p.Acquire(ctx, fmt.Sprint(i), 1, busyHolder()) })
 		}
 		waiting.Wait()
 		if n := looks.Load(); n > 2000 { // Each new request should cause about one check.
@@ -322,7 +322,7 @@ func TestWaitingIsCheap(t *testing.T) {
 	})
 }
 
-// counter is a busy holder that counts how often the pool looks at it.
+// counter is a Holder that is never idle, and counts the pool's calls to Idle.
 type counter struct{ atomic.Int64 }
 
 func (c *counter) Idle(time.Time) time.Duration {
@@ -372,7 +372,7 @@ func TestSlowUploadsDontReplaceEachOther(t *testing.T) {
 
 func BenchmarkAcquire(b *testing.B) {
 	p := &Pool{Size: 1024}
-	h := busy()
+	h := busyHolder()
 	b.ReportAllocs()
 	for b.Loop() {
 		l, _ := p.Acquire(b.Context(), "192.0.2.1", 1, h)

@@ -39,7 +39,7 @@ func TestConnectionLimitFollowsFilesAndMemory(t *testing.T) {
 		{}: 16384, {Files: 1024}: 384, {Files: 20_000}: 8976, {Files: 65536, Memory: 256 << 20}: 2048, {Memory: 1}: 16,
 	} {
 		if got := r.Connections(); got != want {
-			t.Errorf("%+v: %d connections, want %d", r, got, want)
+			t.Errorf("Connections with the resources %+v = %d, want %d", r, got, want)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/net/html"
 )
 
-// examples maps Markdown to a part of its HTML.
+// examples maps Markdown input to a fragment that the rendered HTML must contain.
 var examples = map[string]string{
 	"# Get started!":                     `<h2 id="readme-get-started">Get started!</h2>`,
 	"[up](#get-started)":                 `<a href="#readme-get-started">up</a>`,

@@ -77,7 +77,7 @@ func TestInvalidManifestsAreRejected(t *testing.T) {
 	}
 }
 
-// A manifest of an unknown type may be any JSON object. Its subject counts if it has a valid digest.
+// A manifest of an unknown media type may be any JSON object. Its subject field is used only if it has a valid digest.
 func TestUnknownMediaTypesAcceptAnyJSONObject(t *testing.T) {
 	subject := fmt.Sprintf(`"subject":{"digest":%q,"size":3}`, digestOf(1))
 	for body, want := range map[string]digest.Digest{
@@ -105,7 +105,7 @@ func TestUnknownMediaTypesMustBeValidJSONObjects(t *testing.T) {
 	}
 }
 
-func TestUnknownFieldsOfImages(t *testing.T) {
+func TestUnknownManifestFieldsAreIgnored(t *testing.T) {
 	body := fmt.Sprintf(`{"schemaVersion":2,"config":{"mediaType":"c","digest":%q,"size":1,"platform":{"OS":"x","os":"y"}},
 		"annotations":{"digest":"1","Digest":"2"},
 		"layers":[{"digest":%q,"size":1e0,"blob":"eA==","annotations":{"Size":"1","size":"2"}},
@@ -137,7 +137,7 @@ func FuzzParseManifest(f *testing.F) {
 	})
 }
 
-func TestManifestWithTooManyLayers(t *testing.T) {
+func TestManifestWithTooManyLayersIsRejected(t *testing.T) {
 	layers := make([]digest.Digest, MaxReferences) // The first digest is that of the configuration.
 	for i := range layers {
 		layers[i] = digestOf(i)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOrderOfVersions(t *testing.T) {
+func TestVersionTagsCompareInVersionOrder(t *testing.T) {
 	var last Version
 	for i, tag := range strings.Fields("9 10 20261201 0.1 1.0.0-alpha 1.0-beta.2 1.0-beta.11 1.0-rc9 1.0-rc10 1.0 " +
 		"v1.0.1 1.9-alpine 1.10b1 1.10 v2") {

@@ -2,7 +2,7 @@ package pattern
 
 import "testing"
 
-func TestParseNamespace(t *testing.T) {
+func TestParseNamespaceAcceptsOnlyValidNamespaces(t *testing.T) {
 	for text, want := range map[string]Namespace{
 		"team": "team", "team/**": "team", "a.b/c-d/**": "a.b/c-d",
 		"": "", "**": "", "/**": "", "team/": "", "team/*": "", "te*/**": "", "Team": "", "a/../b": "", "a/**/**": "",
@@ -14,11 +14,11 @@ func TestParseNamespace(t *testing.T) {
 	}
 
 	if _, ok := Pattern("team").Namespace(); ok {
-		t.Error("the pattern for one repository selects a namespace")
+		t.Error("Namespace of the single-repository pattern \"team\" reported a namespace, want none")
 	}
 }
 
-func TestNamespaceContains(t *testing.T) {
+func TestNamespaceContainsOnlyWhatIsInsideIt(t *testing.T) {
 	const team Namespace = "team"
 
 	for text, want := range map[string]bool{

@@ -26,7 +26,7 @@ func TestPatternsMatchRepositoryNames(t *testing.T) {
 
 		for name := range strings.FieldsSeq(test.matches) {
 			if !p.Match(name) || !strings.HasPrefix(name, p.Prefix()) {
-				t.Errorf("%s, with the prefix %q, doesn't select %s", p, p.Prefix(), name)
+				t.Errorf("the pattern %s or its prefix %q didn't match %s, want both to match", p, p.Prefix(), name)
 			}
 		}
 

@@ -21,7 +21,7 @@ func TestPatternsThatMatchNoTagAreRefused(t *testing.T) {
 			t.Errorf("CheckTag(%s) = %v, want advice with %q", text, err, advice)
 		}
 		if err := CheckTagSyntax(text); err != nil {
-			t.Errorf("the replicated state must still accept %s: %v", text, err)
+			t.Errorf("CheckTagSyntax(%s) = %v, want nil because the replicated state must still accept the pattern", text, err)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestExclusionsAffectOnlyTheirOwnList(t *testing.T) {
 	}
 }
 
-func TestCoversAllWithExclusions(t *testing.T) {
+func TestCoversAllRespectsExclusions(t *testing.T) {
 	for lists, want := range map[[2]string]bool{
 		{"*", "* !latest"}: true, {"* !latest", "*"}: false,
 		{"* !v1", "* !v*"}: true, {"* !v*", "* !v1"}: false,
@@ -51,7 +51,7 @@ func FuzzPackTags(f *testing.F) {
 			t.Errorf("unpacked %q = %q, want %q", stored, got, want)
 		}
 		if slices.ContainsFunc(stored, IsPacked) && CheckTagSyntax(stored[0]) == nil {
-			t.Errorf("%q is a valid glob, want one that older versions refuse", stored[0])
+			t.Errorf("the packed tag list %q is a valid glob, want an invalid one so that older versions refuse it", stored[0])
 		}
 	})
 }

@@ -27,7 +27,7 @@ func TestAskAllLeavesOutNodesThatFailOrHang(t *testing.T) {
 		})
 
 		if want := map[model.NodeID]int{"works": 1}; !maps.Equal(got, want) {
-			t.Errorf("results = %v, want %v", got, want)
+			t.Errorf("AskAll = %v, want only the working node's result, %v", got, want)
 		}
 	})
 }

@@ -56,7 +56,7 @@ func TestCallDecodesOnlyACompleteSuccess(t *testing.T) {
 	}
 
 	if got, err := call(http.StatusOK, `"yes"`); got != "yes" || err != nil {
-		t.Errorf("result = %q, %v, want yes", got, err)
+		t.Errorf("a call that got status 200 returned %q, %v; want \"yes\" and no error", got, err)
 	}
 	if got, err := call(http.StatusOK, `"beyond the limit"`); err == nil {
 		t.Errorf("oversized result = %q, want an error", got)

@@ -14,7 +14,7 @@ func TestPeerIsAvoidedLongerAfterEachFailure(t *testing.T) {
 		avoid := func() time.Duration {
 			start := time.Now()
 			for table.Avoid("a"); table.Of("a").Avoided; time.Sleep(time.Second) {
-				table.Avoid("a") // Concurrent downloads that suffer from the same hiccup count once.
+				table.Avoid("a") // A second failure at the same moment must not extend the time for which the peer is avoided.
 			}
 			return time.Since(start)
 		}

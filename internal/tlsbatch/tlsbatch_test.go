@@ -102,7 +102,7 @@ func TestStalledReceiversTakeLimitedBuffers(t *testing.T) {
 			stalled = append(stalled, p)
 			copies.Go(func() {
 				if _, err := p.out.Copy(p.server, rand.Reader); err == nil {
-					t.Error("a copy to a closed connection has succeeded")
+					t.Error("Copy succeeded although the connection was closed, want an error")
 				}
 			})
 		}
@@ -126,7 +126,8 @@ func TestStalledReceiversTakeLimitedBuffers(t *testing.T) {
 	})
 }
 
-// TLS doesn't know that a batch has failed, so later records must not follow the gap.
+// If writing a batch of TLS records fails, the connection is closed. Otherwise the TLS layer, which doesn't see the
+// failure, would send further records after the missing ones.
 func TestFailedBatchClosesTheConnection(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := connect(t, new(Pool))
@@ -136,7 +137,7 @@ func TestFailedBatchClosesTheConnection(t *testing.T) {
 			t.Errorf("Copy to a peer that doesn't read = %d bytes, %v, want 0 and an error", n, err)
 		}
 		if _, err := p.client.Read(make([]byte, 1)); err == nil {
-			t.Error("the connection is still open")
+			t.Error("the client's Read succeeded after a failed batch, want an error because the connection is closed")
 		}
 	})
 }

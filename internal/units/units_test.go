@@ -48,7 +48,7 @@ func TestDurationsAreParsedAndFormatted(t *testing.T) {
 	}
 }
 
-// FuzzRoundTrip checks that a value which a form shows means the same when the form sends it back.
+// FuzzRoundTrip checks that formatting a value and parsing the result gives the same value, which web forms rely on.
 func FuzzRoundTrip(f *testing.F) {
 	f.Add("1.5GiB")
 
