@@ -21,10 +21,10 @@ import (
 	"pier/test/kit/wait"
 )
 
-// folder is a source that keeps blobs as files.
+// folder is a fake backup for Config.Source. It serves blobs from the files in a directory.
 type folder struct {
 	path   string
-	reads  atomic.Int64 // of whole blobs
+	reads  atomic.Int64 // how many blobs were read to the end
 	silent atomic.Bool
 	fault  atomic.Pointer[error]
 }
@@ -71,16 +71,16 @@ func TestBlobsComeFromTheSource(t *testing.T) {
 			if got, err := x.read(b); err != nil || !bytes.Equal(got, data) {
 				t.Errorf("%s reads %d bytes, %v; want the whole blob", x.id, len(got), err)
 			}
-			x.arrives(b)
+			x.waitForBlob(b)
 		}
-		if n := backup.reads.Load(); n >= 3 { // a node that waits too long for another one reads it, too
+		if n := backup.reads.Load(); n >= 3 { // A node that waits too long for a peer also reads the backup.
 			t.Errorf("the source was read %d times, want fewer than once per node", n)
 		}
 	})
 }
 
-// Clients can ask for any number of blobs that only the source has, and hang up. Beyond downloadLimitForPulls downloads
-// they wait.
+// Clients request many blobs that only the backup has, and disconnect. The node must limit the number of downloads that
+// it starts for them, and make further clients wait.
 func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
@@ -119,13 +119,13 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 				if i%3 == 0 {
 					x.Reachable(ctx, b)
 				} else if _, err := x.Open(ctx, b, i%3 == 1); err == nil {
-					t.Error("a client gets a blob from a silent source")
+					t.Error("Open succeeded although the backup never responds, want an error")
 				}
 			})
 		}
 		clients.Wait()
 
-		// Small blobs have headroom, so that they don't wait for large ones.
+		// The download limit is 50% higher for small blobs, so that they don't wait for large ones.
 		const limit = downloadLimitForPulls * 3 / 2
 		if n := downloads(); n < limit || n > limit+workers {
 			t.Errorf("%d downloads of small blobs are under way, want about %d", n, limit)
@@ -133,24 +133,24 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 	})
 }
 
-// Only one node can read the source. The others get the blob from it.
-func TestOneNodeHasASource(t *testing.T) {
+// Only one node can read the backup that contains a blob. The other nodes must get the blob from that node.
+func TestBlobSpreadsFromTheOnlyNodeWithABackup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		g := newTestCluster(t, 2, Config{}, 0)
 		data := payload(1000, "one")
 		d := digest.FromBytes(data)
 		backup.put(t, d, data)
-		g.newcomer("n3", Config{Source: backup})
+		g.startNewNode("n3", Config{Source: backup})
 		b := g.link(model.Blob{Digest: d, Size: int64(len(data)), Origin: "gone"})
 		for _, x := range g.members() {
-			x.arrives(b)
+			x.waitForBlob(b)
 		}
 	})
 }
 
 // A blob in the source is reported as existing only after its digest has been verified.
-func TestReachableThroughTheSource(t *testing.T) {
+func TestBlobInTheBackupIsReachableOnlyIfIntact(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		g := newTestCluster(t, 1, Config{Source: backup}, 0)
@@ -173,7 +173,7 @@ func TestReachableThroughTheSource(t *testing.T) {
 	})
 }
 
-// Damaged and short files of the source reach no client and no disk, and aren't read again and again.
+// A damaged or truncated file in the backup must be neither served completely nor stored, and is read only once.
 func TestDamagedSourceFilesAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
@@ -202,7 +202,7 @@ func TestDamagedSourceFilesAreRejected(t *testing.T) {
 				return nil
 			})
 			if x.holds(b) {
-				t.Error("the node stored the damaged blob")
+				t.Error("the node stored the damaged blob, want it discarded")
 			}
 		}
 
@@ -212,7 +212,7 @@ func TestDamagedSourceFilesAreRejected(t *testing.T) {
 	})
 }
 
-// A source that sends nothing ends a pull with an error.
+// If only the backup could supply a blob, and the backup never responds, the pull fails instead of hanging.
 func TestPullFromASilentSourceFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
@@ -225,8 +225,8 @@ func TestPullFromASilentSourceFails(t *testing.T) {
 	})
 }
 
-// The state doesn't drop a blob while any node's source may have it.
-func TestBlobsOfTheSourceAreKept(t *testing.T) {
+// A blob that no node stores must not be dropped from the cluster's state while any node's backup may still have it.
+func TestMissingBlobIsNotDroppedWhileABackupMayHaveIt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		backup := &folder{path: t.TempDir()}
 		backup.fail(errors.New("unreachable"))
@@ -247,7 +247,7 @@ func TestBlobsOfTheSourceAreKept(t *testing.T) {
 				t.Fatalf("the blob was dropped although the source may have it: %v", err)
 			}
 			if g.nodes[0].nodesCalls.Load() < from+n {
-				t.Fatal("the node doesn't try again often enough")
+				t.Fatal("the node looked for the missing blob too rarely, want it to keep retrying")
 			}
 		}
 

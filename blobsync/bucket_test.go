@@ -29,7 +29,7 @@ func (b *switchedBucket) ObjectState(digest.Digest) model.ObjectState {
 
 // Before a node releases a replica, it hides the replica from pushes, and checks in the latest state that the bucket
 // still has the blob (rule 3 of the bucket design).
-func TestReplicaIsHiddenWhileTheLatestStateDecides(t *testing.T) {
+func TestReplicaIsReleasedOnlyIfTheBucketStillHasTheBlob(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var bucket switchedBucket
 		g := newTestCluster(t, 1, Config{Bucket: &bucket}, 0)
@@ -40,7 +40,7 @@ func TestReplicaIsHiddenWhileTheLatestStateDecides(t *testing.T) {
 		for _, isStillStored := range []bool{false, true} {
 			g.catchUp = func() error {
 				if x.store.HasReplica(blob.Digest, blob.Size) {
-					t.Error("a push could still count the replica")
+					t.Error("HasReplica = true while the replica is being released, want false so that no push counts it")
 				}
 				bucket.isStored.Store(isStillStored)
 				return nil
@@ -50,7 +50,8 @@ func TestReplicaIsHiddenWhileTheLatestStateDecides(t *testing.T) {
 			x.surplus.release(t.Context(), []model.Blob{blob})
 
 			if isReleased := x.store.Cache.Has(blob.Digest); isReleased != isStillStored {
-				t.Errorf("stored in the latest state: %t, released: %t; want both the same", isStillStored, isReleased)
+				t.Errorf("the bucket still has the blob: %t, the replica was released: %t; want both the same",
+					isStillStored, isReleased)
 			}
 		}
 	})
@@ -67,7 +68,7 @@ func TestPushAsksAgainAboutAReplicaThatMayBeReleased(t *testing.T) {
 		for range 2 {
 			err := pusher.Ensure(t.Context(), []model.Blob{blob})
 			if err != nil || !holder.store.HasReplica(blob.Digest, blob.Size) {
-				t.Fatalf("the holder has no replica: %v", err)
+				t.Fatalf("Ensure = %v, want success and a replica on the second node", err)
 			}
 
 			synctest.Wait()

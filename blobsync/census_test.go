@@ -14,7 +14,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// census takes a census of all nodes.
+// census asks all nodes which blobs they lack, and returns the summary of their responses.
 func (x *testNode) census() placement.Census {
 	nodes := x.Nodes()
 	backlogs := make(map[model.NodeID]model.Backlog)
@@ -45,7 +45,7 @@ func wantCensus(t *testing.T, got, want placement.Census) {
 	}
 }
 
-func TestCensusOfALargeBacklog(t *testing.T) {
+func TestCensusCountsALargeBacklogWithoutListingAllBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		origin := g.nodes[0]
@@ -62,7 +62,7 @@ func TestCensusOfALargeBacklog(t *testing.T) {
 		wantCensus(t, origin.census(), placement.Census{Groups: []placement.Group{{Nodes: []model.NodeID{"n1"}}}})
 
 		if g.fullListings.Load() != scans {
-			t.Error("a census has listed all blobs")
+			t.Error("the census listed all blobs in the state, want no full listing")
 		}
 	})
 }
@@ -79,7 +79,7 @@ func TestCensusCountsOnlyBlobsThatImagesNeed(t *testing.T) {
 	})
 }
 
-func TestCensusDistrustsAnotherPlacement(t *testing.T) {
+func TestCensusReportsANodeWithADifferentPlacementAsUnconfirmed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n2": {Draining: true}})

@@ -27,7 +27,7 @@ func TestEnsureNeedsAMajorityAlive(t *testing.T) {
 		}
 		for _, b := range blobs {
 			if !g.nodes[1].holds(b) {
-				t.Error("Ensure returned before the second replica existed")
+				t.Error("Ensure returned before the second replica existed, want it to wait for the replica")
 			}
 		}
 		for _, x := range g.nodes[:2] {
@@ -118,7 +118,7 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 			x.silent.Store(true)
 		}
 		if err := ensure(); err == nil {
-			t.Error("Ensure relied on confirmations from nodes that are now down")
+			t.Error("Ensure relied on confirmations from nodes that are now down, want an error")
 		}
 
 		for _, x := range g.nodes[1:] {
@@ -126,18 +126,19 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		}
 		g.nodes[0].view.Store(&map[model.NodeID]model.Node{"n2": {Epoch: 1}, "n3": {Epoch: 1}})
 		if err := ensure(); err == nil {
-			t.Error("Ensure relied on confirmations from before the nodes restarted")
+			t.Error("Ensure relied on confirmations from before the nodes restarted, want an error")
 		}
 
 		g.nodes[0].view.Store(nil)
 		b.Since++
 		if err := ensure(); err == nil {
-			t.Error("Ensure relied on a confirmation from before the blob's latest upload")
+			t.Error("Ensure relied on a confirmation from before the blob's latest upload, want an error")
 		}
 	})
 }
 
-// A node that stands in for a holder may release its copy at any time, so its answer isn't remembered.
+// A substitute, which stores a blob in place of an unavailable node, may release its replica at any time. Ensure
+// therefore must not cache a substitute's confirmation.
 func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
@@ -152,7 +153,8 @@ func TestAnswersOfSubstitutesAreNotRemembered(t *testing.T) {
 		}
 		for _, y := range g.nodes {
 			if !slices.Contains(holders, y.id) && x.confirmed.Contains(confirmation{y.id, 0, b.Digest, b.Since}) {
-				t.Errorf("the answer of %s is remembered, though only %v should hold the blob", y.id, holders)
+				t.Errorf("Ensure cached the confirmation of the substitute %s, want only those of the holders %v cached",
+					y.id, holders)
 			}
 		}
 	})
@@ -177,10 +179,11 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 			y.view.Store(&map[model.NodeID]model.Node{y.id: {Draining: true}})
 		}
 		if err := x.Ensure(t.Context(), []model.Blob{b}); err == nil {
-			t.Error("Ensure counted a replica on a draining node")
+			t.Error("Ensure counted a replica on a draining node, want an error")
 		}
 
-		// With three of four nodes drained, pushes need their copies, until a node is about to leave.
+		// With three of four nodes draining, a draining node's replica must count for pushes until that node starts to leave
+		// the cluster.
 		for _, leaving := range []bool{false, true} {
 			x.view.Store(&map[model.NodeID]model.Node{"n1": {Draining: true}, "n2": {Draining: true}, "n3": {Draining: true}})
 			x.SetLeaving(leaving)
@@ -192,8 +195,8 @@ func TestCopiesOnALeavingNodeDontCount(t *testing.T) {
 	})
 }
 
-// Gossip never declares a member dead that it hasn't heard of, such as one that crashed while it joined. A push must
-// get past any number of them.
+// A push must succeed even if all nodes chosen for its blob are unresponsive but still considered alive. This happens
+// if a node crashes while joining, because gossip never declares an unknown member dead.
 func TestPushPassesOverManySilentMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
@@ -201,7 +204,7 @@ func TestPushPassesOverManySilentMembers(t *testing.T) {
 			x.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
 		}
 
-		b := g.nodes[0].push(g.placedOn(100, "n3", "n4"))
+		b := g.nodes[0].push(g.payloadPlacedOn(100, "n3", "n4"))
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
 			t.Fatal(err)
 		}

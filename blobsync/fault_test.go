@@ -40,23 +40,23 @@ func payloadWithChain(t *testing.T, n int, order ...model.NodeID) []byte {
 			return data
 		}
 	}
-	t.Fatal("no payload has that chain")
+	t.Fatal("none of 10000 generated payloads is replicated in the requested node order, want one")
 	return nil
 }
 
-// named returns the node with the given ID.
-func (g *testCluster) named(id model.NodeID) *testNode {
+// nodeByID returns the node with the given ID.
+func (g *testCluster) nodeByID(id model.NodeID) *testNode {
 	for _, x := range g.members() {
 		if x.id == id {
 			return x
 		}
 	}
-	g.t.Fatalf("there is no %s", id)
+	g.t.Fatalf("the test cluster has no node with the ID %s", id)
 	return nil
 }
 
-// newcomer adds a node to the running cluster.
-func (g *testCluster) newcomer(id model.NodeID, cfg Config) *testNode {
+// startNewNode adds a node to the running cluster.
+func (g *testCluster) startNewNode(id model.NodeID, cfg Config) *testNode {
 	x := &testNode{id: id, cluster: g}
 	x.build(cfg)
 	g.join(x)
@@ -71,10 +71,10 @@ func TestCorruptPeerIsTriedLast(t *testing.T) {
 			g := newTestCluster(t, 2, Config{}, 0)
 			data := payloadWithChain(t, size, "n1", "n2", "late")
 			b := g.nodes[0].push(data)
-			g.nodes[1].arrives(b)
+			g.nodes[1].waitForBlob(b)
 			g.nodes[1].corrupts.Store(true)
-			late := g.newcomer("late", Config{})
-			if size <= withheldBytes { // verified before the client gets any of it
+			late := g.startNewNode("late", Config{})
+			if size <= withheldBytes { // A blob this small is verified before the client gets any of it.
 				if got, err := late.read(b); err != nil || !bytes.Equal(got, data) {
 					t.Errorf("read with a corrupt peer = %d bytes, %v; want the original content", len(got), err)
 				}
@@ -85,35 +85,35 @@ func TestCorruptPeerIsTriedLast(t *testing.T) {
 				}
 				return nil
 			})
-			late.arrives(b)
+			late.waitForBlob(b)
 		}
 	})
 }
 
-func TestSlowPeerIsGivenUp(t *testing.T) {
+func TestDownloadSwitchesAwayFromASlowPeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		b := g.nodes[0].push(payloadWithChain(t, 1<<20, "n1", "n2", "late"))
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 		g.nodes[1].drips.Store(true)
-		g.newcomer("late", Config{}).arrivesWithin(2*idleTimeout, b)
+		g.startNewNode("late", Config{}).waitForBlobWithin(2*idleTimeout, b)
 	})
 }
 
-// An answer that begins at another offset than requested is refused.
+// A download must discard a peer's response if its Content-Range starts at a different offset than requested.
 func TestAnswerFromAnotherOffsetIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		b := g.nodes[0].push(payloadWithChain(t, 1<<20, "n1", "n2", "late"))
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 		g.nodes[1].answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 			w.Header().Set("Content-Range", fmt.Sprintf("bytes 7-%d/%d", b.Size-1, b.Size))
 			w.WriteHeader(http.StatusPartialContent)
 			_, _ = w.Write(make([]byte, b.Size))
 			return true
 		})
-		late := g.newcomer("late", Config{})
-		late.arrives(b)
+		late := g.startNewNode("late", Config{})
+		late.waitForBlob(b)
 		if n := late.Stats().FetchedBytes; n != b.Size {
 			t.Errorf("fetched %d bytes, want the blob's size of %d", n, b.Size)
 		}
@@ -141,20 +141,20 @@ func TestNodesDontWaitForEachOther(t *testing.T) {
 		}
 
 		g.link(b)
-		g.nodes[1].arrives(b)
-		g.nodes[2].arrives(b)
+		g.nodes[1].waitForBlob(b)
+		g.nodes[2].waitForBlob(b)
 	})
 }
 
-// The previous node of the chain waits for an origin that it can't reach. This node can reach the origin, and doesn't
-// wait.
+// If the previous node in the replication chain hangs, the last node must download the blob directly from the node that
+// received the upload.
 func TestStuckPredecessorIsSkipped(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		data := payload(1<<20, "past the one before")
 		first := g.nodes[0]
 		order := chain(model.Blob{Digest: digest.FromBytes(data), Origin: first.id}, first.Nodes())
-		stuck, last := g.named(order[1]), g.named(order[2])
+		stuck, last := g.nodeByID(order[1]), g.nodeByID(order[2])
 		stuck.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
 			if r.Method != http.MethodGet {
 				return false
@@ -162,7 +162,7 @@ func TestStuckPredecessorIsSkipped(t *testing.T) {
 			<-r.Context().Done()
 			return true
 		})
-		last.arrives(first.push(data))
+		last.waitForBlob(first.push(data))
 	})
 }
 
@@ -178,8 +178,8 @@ func (w *stuck) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// Two nodes share one connection, and unread data holds up everything on it. A client that reads a range slowly must
-// not leave a peer's answer unread: a few such clients would stop all copying between the two nodes.
+// A client that stops reading a range must not leave a peer's response unread on the connection that the two nodes
+// share. Unread data blocks that connection, so a few such clients would stop all replication between the nodes.
 func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
@@ -196,7 +196,7 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 			return true
 		})
 
-		late := &testNode{id: "late", cluster: g} // its fetches don't run
+		late := &testNode{id: "late", cluster: g} // The node isn't started, so it downloads nothing in the background.
 		late.build(Config{})
 		late.fetches.streams.Store(maxConnections - 1) // only the first client gets a connection of its own
 
@@ -247,7 +247,7 @@ func TestEnsureRetriesAfterAnAbortedRequest(t *testing.T) {
 	})
 }
 
-// A blob that can be downloaded only after a while still counts.
+// Ensure must keep waiting while the only node with the blob is down, and succeed once that node is back.
 func TestEnsureWaitsForAHolderThatComesBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
@@ -312,7 +312,7 @@ func TestCopiesAreAMajorityOfAllNodes(t *testing.T) {
 			}
 
 			g.nodes[need-1].down.Store(false)
-			g.nodes[need-1].arrives(b)
+			g.nodes[need-1].waitForBlob(b)
 			if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil {
 				t.Errorf("Ensure with %d replicas = %v, want success", need, err)
 			}
@@ -328,7 +328,7 @@ func TestLostBlobIsDropped(t *testing.T) {
 		var silent atomic.Bool
 		var asked atomic.Int64
 		silent.Store(true)
-		third := &testNode{id: "third", cluster: g} // it doesn't run, so it looks for nothing itself
+		third := &testNode{id: "third", cluster: g} // The node isn't started, so it only responds to requests.
 		third.build(Config{})
 		third.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 			if r.URL.Path == "/blobs/lacks" && silent.Load() {
@@ -371,7 +371,7 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 			x.view.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		}
 		b := g.nodes[0].push(payload(1000, "views"))
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n2": {Away: true}})
 
 		var both sync.WaitGroup
@@ -388,22 +388,22 @@ func TestOneOfTwoNodesKeepsTheBlob(t *testing.T) {
 
 		for _, x := range g.nodes {
 			if !x.holds(b) {
-				t.Errorf("%s released the blob, though the other node was about to", x.id)
+				t.Errorf("%s released the blob while its peer was also trying to release it, want both replicas kept", x.id)
 			}
 		}
 
-		// Once both have the same view, the node that is away releases its copy.
+		// Once both nodes agree that n1 is marked as away, n1 releases its replica.
 		g.nodes[1].view.Store(&map[model.NodeID]model.Node{"n1": {Away: true}})
 		g.nodes[0].surplus.release(t.Context(), []model.Blob{b})
 		if g.nodes[0].holds(b) || !g.nodes[1].holds(b) {
-			t.Error("n1 did not release its copy to n2")
+			t.Error("the wrong nodes hold the blob after n1 was marked as away, want a replica on n2 and none on n1")
 		}
 	})
 }
 
 // While --replicas is raised node by node, a node with the old value must not release a copy that counts with the new
 // one.
-func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
+func TestNoReplicaIsReleasedWhileNodesDisagreeOnTheReplicaCount(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 0, Config{}, 0)
 		for i := range 2 {
@@ -417,7 +417,7 @@ func TestNothingIsReleasedWithDifferentReplicas(t *testing.T) {
 		after.run()
 		before.view.Store(&map[model.NodeID]model.Node{before.id: {Away: true}})
 		b := before.push(payload(1000, "replicas"))
-		after.arrives(b)
+		after.waitForBlob(b)
 
 		before.comparer.compareOne(before.layout(), b, overdue())
 		if before.surplus.release(t.Context(), []model.Blob{b}); !before.holds(b) {
@@ -430,32 +430,32 @@ func TestAwayNodeReleasesBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(1, 0)}, 0)
 		b := g.nodes[0].push(payload(1000, "mark"))
-		holder := place(b.Digest, named("n1", "n2", "n3"), 0)
+		holder := place(b.Digest, nodesWithIDs("n1", "n2", "n3"), 0)
 
 		at := map[model.NodeID]*testNode{}
 		for _, x := range g.nodes {
 			at[x.id] = x
 		}
-		at[holder[0]].arrives(b)
+		at[holder[0]].waitForBlob(b)
 
 		for _, x := range g.nodes {
 			x.view.Store(&map[model.NodeID]model.Node{holder[0]: {Away: true}})
 		}
-		at[holder[1]].arrivesWithin(2*compareInterval, b)
+		at[holder[1]].waitForBlobWithin(2*compareInterval, b)
 		time.Sleep(2 * compareInterval)
 		if at[holder[0]].holds(b) {
-			t.Error("the blob was not released")
+			t.Error("the node that is marked as away still holds the blob, want its replica released")
 		}
 	})
 }
 
 // A node with a full disk still answers every pull.
-func TestPullWithAFullDisk(t *testing.T) {
+func TestPullSucceedsOnANodeWithAFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		data := payloadWithChain(t, 2<<20, "n1", "n2", "full")
 		b := g.nodes[0].push(data)
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
 		full.build(Config{})
 		g.join(full)
@@ -465,12 +465,12 @@ func TestPullWithAFullDisk(t *testing.T) {
 			t.Fatalf("read on a node with a full disk = %d bytes, %v; want the whole blob", len(got), err)
 		}
 		if full.holds(b) {
-			t.Error("the blob was written to a full disk")
+			t.Error("the blob was written to a full disk, want it only streamed to the client")
 		}
 	})
 }
 
-// Waiting for the rate limit doesn't count as the peer's idle time.
+// A download that is slowed by this node's own rate limit must not hit the idle timeout and be requested again.
 func TestTheRateLimitIsNotIdleTime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Rate: 1 << 10}, 0)
@@ -483,7 +483,7 @@ func TestTheRateLimitIsNotIdleTime(t *testing.T) {
 		before := g.nodes[0].gets.Load()
 		g.nodes[1].fetches.fetchForPush(t.Context(), blobs, func(ensureResponse) {})
 		for _, b := range blobs {
-			g.nodes[1].arrivesWithin(time.Hour, b)
+			g.nodes[1].waitForBlobWithin(time.Hour, b)
 		}
 		if n := g.nodes[0].gets.Load() - before; n > int64(len(blobs)) {
 			t.Errorf("got %d requests for %d blobs, want at most one each", n, len(blobs))
@@ -502,7 +502,7 @@ func TestPeriodicComparisonReadsOnlyChanges(t *testing.T) {
 		before, looks := g.fullListings.Load(), x.nodesCalls.Load()
 		time.Sleep(compareAllIntervals / 2 * compareInterval)
 		if x.nodesCalls.Load() < looks+compareAllIntervals/2 {
-			t.Fatal("the periodic comparison didn't run at every interval")
+			t.Fatal("the node compared its disk with the state too rarely, want once per compareInterval")
 		}
 		if n := g.fullListings.Load() - before; n > 1 {
 			t.Errorf("all blobs were listed %d times, want at most once", n)
@@ -521,12 +521,12 @@ func TestPeriodicComparisonReadsOnlyChanges(t *testing.T) {
 	})
 }
 
-// Damage found by a peer's request is repaired without a client.
+// If a node finds a damaged file while serving a peer, it downloads the blob again without waiting for a client's pull.
 func TestDamageFoundByAPeerIsRepaired(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		b := g.nodes[0].push(payload(1000, "peer"))
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 		x := g.nodes[1]
 		x.damage(b)
 		resp, err := g.nodes[0].RoundTrip(mustRequest(t, "http://n2/blobs/"+b.Digest.String()))
@@ -534,10 +534,10 @@ func TestDamageFoundByAPeerIsRepaired(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := io.ReadAll(resp.Body); err == nil && resp.StatusCode == http.StatusOK {
-			t.Error("the damaged file was sent")
+			t.Error("GET of the damaged blob returned status 200 and a complete body, want a failure")
 		}
 		_ = resp.Body.Close()
-		x.arrives(b)
+		x.waitForBlob(b)
 	})
 }
 
@@ -572,7 +572,7 @@ func TestSmallestMissingBlobIsFetchedFirst(t *testing.T) {
 			first = cmp.Or(first, p)
 		}
 		if len(m.queue) > 0 {
-			t.Fatal("a blob was queued twice")
+			t.Fatal("the queue isn't empty after three blobs were taken, want the duplicate blob queued only once")
 		}
 
 		g.link(first.blob)
@@ -590,7 +590,7 @@ func TestSmallestMissingBlobIsFetchedFirst(t *testing.T) {
 
 // A partial download has a damaged beginning, and its continuation is interrupted. A client that has received the
 // damaged bytes must get an error.
-func TestUnverifiedBeginningIsNotCompleted(t *testing.T) {
+func TestReadNeverCompletesWithBytesOfADamagedPartialDownload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 1<<20)
 		data := payload(4<<20, "verify me")
@@ -613,7 +613,7 @@ func TestUnverifiedBeginningIsNotCompleted(t *testing.T) {
 
 		b := g.nodes[0].push(data)
 		if got, err := g.nodes[1].read(b); err == nil && !bytes.Equal(got, data) {
-			t.Errorf("a client got %d wrong bytes without an error", len(got))
+			t.Errorf("a client got %d wrong bytes without an error, want the original content or an error", len(got))
 		}
 	})
 }

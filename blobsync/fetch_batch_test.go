@@ -89,7 +89,7 @@ func TestBlobsArriveFromAPeerWithoutBatches(t *testing.T) {
 		joiner.run()
 
 		for _, b := range blobs {
-			joiner.arrives(b)
+			joiner.waitForBlob(b)
 		}
 	})
 }
@@ -108,7 +108,7 @@ func TestBlobsBeyondTheQueueLimitAreCountedAndCopied(t *testing.T) {
 
 			request := inventoryRequest{Placement: joiner.layout().Fingerprint()}
 			if _, err := joiner.takeInventory(t.Context(), request); err == nil {
-				t.Error("the node has confirmed blobs that it lacks")
+				t.Error("takeInventory succeeded although the node can't list all its missing blobs, want an error")
 			}
 
 			joiner.run()

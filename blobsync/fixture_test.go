@@ -40,7 +40,7 @@ type testCluster struct {
 	needed  []digest.Digest // the blobs that Needed reports as referenced by an image
 	catchUp func() error    // if set, provides the result of Current
 
-	placedTries  int          // how many payloads placedOn has tried
+	placedTries  int          // how many payloads payloadPlacedOn has tried
 	fullListings atomic.Int64 // how many times a node has started to list all blobs
 
 	mu      sync.Mutex
@@ -94,8 +94,8 @@ func newTestCluster(t testing.TB, n int, cfg Config, bps int) *testCluster {
 	return newZones(t, cfg, bps, make([]string, n)...)
 }
 
-// newZones starts one node for each zone in the list, with the IDs n1, n2 and so on. A node whose zone begins with
-// "cache" is a cache node.
+// newZones starts one node for each zone in the list, with the IDs n1, n2 and so on. A node whose zone begins
+// with "cache" is a cache node.
 func newZones(t testing.TB, cfg Config, bps int, zones ...string) *testCluster {
 	t.Helper()
 
@@ -258,6 +258,7 @@ func (w *wire) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
+// members returns a copy of the cluster's list of nodes.
 func (g *testCluster) members() []*testNode {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -452,14 +453,14 @@ func (x *testNode) damage(b model.Blob) {
 	}
 }
 
-// arrives waits until the node has a blob. Its deadline is short enough to fail the test if the blob arrives only after
-// an idle timeout or the next periodic comparison.
-func (x *testNode) arrives(b model.Blob) {
+// waitForBlob waits until the node has a blob. Its deadline is short enough to fail the test if the blob arrives only
+// after an idle timeout or the next periodic comparison.
+func (x *testNode) waitForBlob(b model.Blob) {
 	x.cluster.t.Helper()
-	x.arrivesWithin(idleTimeout/2, b)
+	x.waitForBlobWithin(idleTimeout/2, b)
 }
 
-func (x *testNode) arrivesWithin(limit time.Duration, b model.Blob) {
+func (x *testNode) waitForBlobWithin(limit time.Duration, b model.Blob) {
 	t := x.cluster.t
 	t.Helper()
 	wait.Until(t, limit, string(x.id)+" gets "+b.Digest.String(), func() error {
@@ -470,6 +471,7 @@ func (x *testNode) arrivesWithin(limit time.Duration, b model.Blob) {
 	})
 }
 
+// read returns the content of a blob, as a client that pulls it through this node would receive it.
 func (x *testNode) read(b model.Blob) ([]byte, error) {
 	r, err := x.Open(context.Background(), b, false)
 	if err != nil {
@@ -479,8 +481,8 @@ func (x *testNode) read(b model.Blob) ([]byte, error) {
 	return data, errors.Join(err, r.Close())
 }
 
-// named returns nodes that have only an ID.
-func named(ids ...model.NodeID) []model.Node {
+// nodesWithIDs returns nodes that have only an ID.
+func nodesWithIDs(ids ...model.NodeID) []model.Node {
 	var nodes []model.Node
 	for _, id := range ids {
 		nodes = append(nodes, model.Node{ID: id})
@@ -488,13 +490,13 @@ func named(ids ...model.NodeID) []model.Node {
 	return nodes
 }
 
-// place returns the holders of a digest, the highest-ranking first.
+// place returns the nodes that should store the blob with the given digest, the most preferred node first.
 func place(d digest.Digest, nodes []model.Node, replicas int) []model.NodeID {
 	return placement.New(nodes, placement.Settings{Replicas: replicas}).Holders(d)
 }
 
-// placedOn returns the content of a new blob for which the given nodes rank highest, in the given order.
-func (g *testCluster) placedOn(size int, first ...model.NodeID) []byte {
+// payloadPlacedOn returns the content of a new blob for which the given nodes rank highest, in the given order.
+func (g *testCluster) payloadPlacedOn(size int, first ...model.NodeID) []byte {
 	data := payload(size, "placed")
 	nodes := g.nodes[0].Nodes()
 

@@ -29,7 +29,7 @@ func TestCollectRemovesOnlyFilesOfDeletedBlobs(t *testing.T) {
 		late := g.nodes[0].push(payload(4000, "deleted lately"))
 		x := g.nodes[1]
 		for _, b := range []model.Blob{kept, deleted, relinked, late} {
-			x.arrives(b)
+			x.waitForBlob(b)
 		}
 		if err := errors.Join(g.Drop(t.Context(), deleted), g.Drop(t.Context(), relinked)); err != nil {
 			t.Fatal(err)
@@ -42,18 +42,18 @@ func TestCollectRemovesOnlyFilesOfDeletedBlobs(t *testing.T) {
 		calls := 0
 		g.catchUp = func() error {
 			calls++
-			if calls == 1 { // The first call reveals a deletion. The second, with the files hidden, reveals a new link.
+			if calls == 1 { // The first catch-up deletes one more blob. The second links a deleted blob again.
 				return g.Drop(t.Context(), late)
 			}
 			if calls > 2 {
 				return nil
 			}
 			if x.holds(relinked) {
-				t.Error("a push could count a replica that is about to be removed")
+				t.Error("the replica is visible while garbage collection is about to remove it, want it hidden from pushes")
 			}
 			if lacks, err := g.nodes[0].missing.askLacks(t.Context(), x.id, []model.Blob{relinked}); err != nil ||
 				len(lacks) > 0 {
-				t.Errorf("a hidden replica that will be restored is reported as missing (error: %v)", err)
+				t.Errorf("asking about a temporarily hidden replica failed (%v) or reported it as missing, want neither", err)
 			}
 			g.link(relinked)
 			return nil
@@ -98,7 +98,7 @@ func TestFullDiskCollectsSooner(t *testing.T) {
 }
 
 // Garbage collection keeps the file of a finished upload, because the command that links it may still be pending.
-func TestFileOfAnUploadStays(t *testing.T) {
+func TestCollectKeepsAnUploadThatIsNotLinkedYet(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		x, data := g.nodes[0], payload(1000, "not linked yet")
@@ -119,7 +119,7 @@ func TestFileOfAnUploadStays(t *testing.T) {
 
 // A disk may return wrong bytes only temporarily. A damaged file that may be the last replica therefore stays in
 // quarantine, even on a full disk, and is restored once it reads correctly.
-func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
+func TestLastReplicaIsRestoredFromQuarantineOnceItIsReadable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		full := &testNode{id: "full", cluster: g, reserve: math.MaxInt64 / 2}
@@ -154,12 +154,12 @@ func TestOnlyCopyOutlivesAFailureOfTheDisk(t *testing.T) {
 		if err := os.WriteFile(left[0], data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		full.arrives(only)
+		full.waitForBlob(only)
 	})
 }
 
-// A link is acknowledged before it is visible in the state, so an upload can finish after garbage collection has read
-// the latest state.
+// Garbage collection must keep the file of an upload that finishes after the collector has read the latest state. Such
+// an upload has been acknowledged although its blob isn't visible in the state yet.
 func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
@@ -177,7 +177,7 @@ func TestUploadThatEndsDuringACollectionStays(t *testing.T) {
 			return nil
 		}
 		if _, err := x.collector.collect(t.Context(), 0); err != nil || !x.store.Has(d, 0) {
-			t.Errorf("garbage collection failed or removed the file of the new upload: %v", err)
+			t.Errorf("garbage collection = %v, want success and the new upload's file kept", err)
 		}
 	})
 }
@@ -190,8 +190,8 @@ func TestPurgeWalksFilesOnlyIfRemovalsAreUnknown(t *testing.T) {
 		purged := g.nodes[0].push(payload(20, "purged"))
 
 		x := g.nodes[1]
-		x.arrives(forgotten)
-		x.arrives(purged)
+		x.waitForBlob(forgotten)
+		x.waitForBlob(purged)
 
 		if err := errors.Join(g.Drop(t.Context(), forgotten), g.Drop(t.Context(), purged)); err != nil {
 			t.Fatal(err)
@@ -202,15 +202,16 @@ func TestPurgeWalksFilesOnlyIfRemovalsAreUnknown(t *testing.T) {
 		expectFreed := func(since uint64, want int64) {
 			t.Helper()
 			if freed, err := x.CollectSince(t.Context(), since); err != nil || freed != want {
-				t.Errorf("since index %d: freed %d bytes, %v; want %d", since, freed, err, want)
+				t.Errorf("CollectSince(%d) freed %d bytes, %v; want %d", since, freed, err, want)
 			}
 		}
 		expectFreed(purged.Since, purged.Size)
 		expectFreed(AllRemovals, forgotten.Size)
 
-		// That walk has closed the gap, so the next request for all removals needs none.
+		// The previous collection walked all files. The next one with AllRemovals therefore trusts the list of removals, and
+		// only AllFiles finds a deleted blob that isn't on that list.
 		unlisted := g.nodes[0].push(payload(30, "unlisted"))
-		x.arrives(unlisted)
+		x.waitForBlob(unlisted)
 		if err := g.Drop(t.Context(), unlisted); err != nil {
 			t.Fatal(err)
 		}
@@ -240,7 +241,7 @@ func TestNoBlobIsRemovedBeforeTheStateIsChecked(t *testing.T) {
 
 		x := g.nodes[0]
 		surplus := x.push(payload(10, "surplus"))
-		g.nodes[1].arrives(surplus)
+		g.nodes[1].waitForBlob(surplus)
 
 		deleted := model.Blob{Digest: digest.FromString("deleted")}
 		if err := x.store.AddVerified(deleted.Digest, []byte("deleted")); err != nil {
@@ -251,20 +252,20 @@ func TestNoBlobIsRemovedBeforeTheStateIsChecked(t *testing.T) {
 		defer cancel()
 
 		if _, err := x.Collect(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the garbage collection didn't wait for the check: %v", err)
+			t.Errorf("Collect before the state's integrity check has finished = %v, want context.DeadlineExceeded", err)
 		}
 		if !x.holds(surplus) || !x.holds(deleted) {
-			t.Fatal("a blob was removed before the check")
+			t.Fatal("a blob was removed before the state's integrity check had finished, want both blobs kept")
 		}
 
 		close(checked)
 		if _, err := x.Collect(t.Context()); err != nil || x.holds(deleted) {
-			t.Errorf("the deleted blob remains after the check: %v", err)
+			t.Errorf("Collect after the state's integrity check = %v, want success and the deleted blob removed", err)
 		}
 
 		wait.Until(t, time.Minute, "the surplus replica is released", func() error {
 			if x.holds(surplus) {
-				return errors.New("the node still holds it")
+				return errors.New("the node still holds the surplus replica")
 			}
 			return nil
 		})

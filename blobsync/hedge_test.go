@@ -22,8 +22,8 @@ func (x *testNode) hang() {
 	})
 }
 
-// within fails the test if do fails, or takes longer than limit on the fake clock.
-func within(t *testing.T, limit time.Duration, do func() error) {
+// mustSucceedWithin fails the test if do fails, or takes longer than limit on the fake clock.
+func mustSucceedWithin(t *testing.T, limit time.Duration, do func() error) {
 	t.Helper()
 
 	start := time.Now()
@@ -33,11 +33,12 @@ func within(t *testing.T, limit time.Duration, do func() error) {
 	}
 }
 
+// ensure returns a function that calls Ensure for the blobs on this node.
 func (x *testNode) ensure(blobs ...model.Blob) func() error {
 	return func() error { return x.Ensure(x.cluster.t.Context(), blobs) }
 }
 
-func TestPushDoesNotWaitForASickHolder(t *testing.T) {
+func TestPushDoesNotWaitForAFaultyHolder(t *testing.T) {
 	faults := map[string]func(*testNode){
 		"hangs": (*testNode).hang,
 		"fails": func(x *testNode) {
@@ -53,26 +54,27 @@ func TestPushDoesNotWaitForASickHolder(t *testing.T) {
 			g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
 			inject(g.nodes[1])
 
-			b := g.nodes[0].push(g.placedOn(100_000, "n1", "n2"))
-			within(t, 500*time.Millisecond, g.nodes[0].ensure(b))
+			b := g.nodes[0].push(g.payloadPlacedOn(100_000, "n1", "n2"))
+			mustSucceedWithin(t, 500*time.Millisecond, g.nodes[0].ensure(b))
 
 			if !g.nodes[2].holds(b) {
-				t.Error("the push was acknowledged with one replica")
+				t.Error("n3 has no replica after the push, want it to store one in place of the faulty n2")
 			}
 		})
 	}
 }
 
-// Most pushes add a small layer to a large image. The layers that have their replicas must not lengthen the wait.
-func TestHedgeIgnoresTheLayersThatAreStored(t *testing.T) {
+// A push adds a small layer to a large image, and a node hangs. The delay before the push tries a substitute node must
+// not grow with the size of the layers that are already replicated.
+func TestReplicatedLayersDoNotDelayTheSwitchToASubstitute(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
-		base := g.nodes[0].push(g.placedOn(30<<20, "n1", "n3"))
-		g.nodes[2].arrives(base)
+		base := g.nodes[0].push(g.payloadPlacedOn(30<<20, "n1", "n3"))
+		g.nodes[2].waitForBlob(base)
 
 		g.nodes[1].hang()
-		added := g.nodes[0].push(g.placedOn(1000, "n1", "n2"))
-		within(t, 500*time.Millisecond, g.nodes[0].ensure(base, added))
+		added := g.nodes[0].push(g.payloadPlacedOn(1000, "n1", "n2"))
+		mustSucceedWithin(t, 500*time.Millisecond, g.nodes[0].ensure(base, added))
 	})
 }
 
@@ -82,37 +84,38 @@ func TestHedgeSkipsASubstituteInTheOriginsZone(t *testing.T) {
 		g.nodes[3].down.Store(true)
 		g.nodes[4].down.Store(true)
 
-		b := g.nodes[0].push(g.placedOn(4<<20, "n1", "n3"))
-		within(t, time.Minute, g.nodes[0].ensure(b))
+		b := g.nodes[0].push(g.payloadPlacedOn(4<<20, "n1", "n3"))
+		mustSucceedWithin(t, time.Minute, g.nodes[0].ensure(b))
 
 		if g.nodes[1].IsArriving(b) {
-			t.Error("a second node in the origin's zone was asked in place of the other zone")
+			t.Error("n2, in the uploading node's zone, is downloading the blob; want the second replica only in another zone")
 		}
 	})
 }
 
-func TestHedgeKeepsTheSecondZone(t *testing.T) {
+func TestSubstituteForAHungHolderIsInASecondZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "a", "b", "b", "c")
 		g.nodes[2].hang()
 
-		b := g.nodes[0].push(g.placedOn(1000, "n1", "n3"))
-		within(t, time.Second, g.nodes[0].ensure(b))
+		b := g.nodes[0].push(g.payloadPlacedOn(1000, "n1", "n3"))
+		mustSucceedWithin(t, time.Second, g.nodes[0].ensure(b))
 
 		if g.nodes[1].holds(b) || g.nodes[3].holds(b) == g.nodes[4].holds(b) {
-			t.Error("the substitute isn't exactly one node in another zone")
+			t.Error("the wrong nodes replaced the hung n3, want a replica on exactly one of n4 and n5, and none on n2")
 		}
 	})
 }
 
-// A long transfer outlasts an attempt. If that counted as a failure, the next attempt would ask a needless substitute.
+// A replication request that reaches its own deadline must not report the peer as failed. Otherwise every long transfer
+// would make the push ask a substitute node needlessly.
 func TestEndOfAnAttemptIsNotAFailureOfTheNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		origin := newTestCluster(t, 2, Config{}, 0).nodes[0]
 		origin.cutFrom.Store(model.NodeID("n2"))
 		b := origin.push(payload(100, "slow"))
 
-		// Once the context has ended, a select delivers only every other response, at random.
+		// Repeat the request, because a select on an expired context would deliver a wrong report only half of the time.
 		const attempts = 30
 		responses := make(chan ensureResponse, attempts)
 		for range attempts {
@@ -127,8 +130,8 @@ func TestEndOfAnAttemptIsNotAFailureOfTheNode(t *testing.T) {
 	})
 }
 
-// However slow the links are, a push that all nodes handle equally well makes no additional replica once their speed is
-// known.
+// Once the speed of the links has been measured, a push in a healthy cluster must not create an extra replica on a
+// substitute node, however slow the links are.
 func TestHealthyClusterMakesNoExtraReplicas(t *testing.T) {
 	for name, bytesPerSecond := range map[string]int{"fast": 100 << 20, "slow": 1 << 20} {
 		bubble.Run(t, name, func(t *testing.T) {
@@ -136,13 +139,13 @@ func TestHealthyClusterMakesNoExtraReplicas(t *testing.T) {
 			origin := g.nodes[0]
 
 			for _, holder := range []model.NodeID{"n2", "n3"} {
-				within(t, time.Minute, origin.ensure(origin.push(g.placedOn(4<<20, "n1", holder))))
+				mustSucceedWithin(t, time.Minute, origin.ensure(origin.push(g.payloadPlacedOn(4<<20, "n1", holder))))
 			}
 			time.Sleep(time.Minute)
 
 			before := origin.Stats().ServedBytes
-			b := origin.push(g.placedOn(16<<20, "n1", "n2"))
-			within(t, time.Minute, origin.ensure(b))
+			b := origin.push(g.payloadPlacedOn(16<<20, "n1", "n2"))
+			mustSucceedWithin(t, time.Minute, origin.ensure(b))
 
 			if sent := origin.Stats().ServedBytes - before; sent != b.Size || g.nodes[2].IsArriving(b) {
 				t.Errorf("the origin sent %d bytes for a blob of %d, want exactly one transfer", sent, b.Size)
@@ -163,15 +166,15 @@ func TestReadSwitchesAwayFromAFaultyHolder(t *testing.T) {
 
 			contents := make(map[model.Blob][]byte)
 			for range 8 {
-				data := g.placedOn(200_000, "n1", "n2")
+				data := g.payloadPlacedOn(200_000, "n1", "n2")
 				b := g.nodes[0].push(data)
-				g.nodes[1].arrives(b)
+				g.nodes[1].waitForBlob(b)
 				contents[b] = data
 			}
 
 			inject(g.nodes[1])
 			for b, data := range contents {
-				within(t, time.Second, func() error {
+				mustSucceedWithin(t, time.Second, func() error {
 					got, err := g.nodes[2].read(b)
 					if err == nil && !bytes.Equal(got, data) {
 						t.Error("the blob that was read differs from the one that was pushed")
@@ -181,25 +184,26 @@ func TestReadSwitchesAwayFromAFaultyHolder(t *testing.T) {
 			}
 
 			if !g.nodes[2].PeerStats().Of("n2").Avoided {
-				t.Error("later downloads would ask the sick holder again")
+				t.Error("the faulty peer n2 isn't avoided after the reads, want it avoided")
 			}
 		})
 	}
 }
 
-// Each of these downloads is slow by itself, but only because they share a link that is fast enough.
+// Eight concurrent downloads share one healthy link, which makes each of them slow. They must not switch to another
+// peer because of that.
 func TestDownloadsThatShareALinkKeepTheirSupplier(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 4<<20)
 
 		var blobs []model.Blob
 		for range 8 {
-			blobs = append(blobs, g.nodes[0].push(g.placedOn(2<<20, "n1", "n2", "n3")))
+			blobs = append(blobs, g.nodes[0].push(g.payloadPlacedOn(2<<20, "n1", "n2", "n3")))
 		}
-		within(t, time.Minute, g.nodes[2].ensure(blobs...))
+		mustSucceedWithin(t, time.Minute, g.nodes[2].ensure(blobs...))
 
 		for _, b := range blobs {
-			g.nodes[2].arrives(b)
+			g.nodes[2].waitForBlob(b)
 		}
 		if requests := g.nodes[0].gets.Load() + g.nodes[1].gets.Load(); requests != 16 {
 			t.Errorf("two replicas of eight blobs took %d requests, want 16", requests)
@@ -210,8 +214,8 @@ func TestDownloadsThatShareALinkKeepTheirSupplier(t *testing.T) {
 func TestRangeReadSwitchesAwayFromAHungHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
-		b := g.nodes[0].push(g.placedOn(1000, "n1", "n2"))
-		g.nodes[1].arrives(b)
+		b := g.nodes[0].push(g.payloadPlacedOn(1000, "n1", "n2"))
+		g.nodes[1].waitForBlob(b)
 
 		r, err := g.nodes[2].newRemoteReader(t.Context(), b)
 		if err != nil {
@@ -219,8 +223,8 @@ func TestRangeReadSwitchesAwayFromAHungHolder(t *testing.T) {
 		}
 		defer func() { _ = r.Close() }()
 
-		g.named(r.holder).hang()
-		within(t, time.Second, func() error {
+		g.nodeByID(r.holder).hang()
+		mustSucceedWithin(t, time.Second, func() error {
 			_, _, err := r.Part(0, 10)
 			return err
 		})
@@ -244,7 +248,7 @@ func TestChainSkipsADistantOrUnusableNode(t *testing.T) {
 				g.nodes[2].PeerStats().NoteResponse("n1", time.Millisecond, false)
 			}
 
-			g.nodes[2].arrives(g.nodes[0].push(g.placedOn(1000, "n1", "n2", "n3")))
+			g.nodes[2].waitForBlob(g.nodes[0].push(g.payloadPlacedOn(1000, "n1", "n2", "n3")))
 			if requests := g.nodes[1].gets.Load(); requests > 0 {
 				t.Errorf("the blob was requested through n2, want that node skipped")
 			}
@@ -252,14 +256,15 @@ func TestChainSkipsADistantOrUnusableNode(t *testing.T) {
 			a := &announcer{fetcher: g.nodes[0].fetches}
 			for _, upload := range []string{"a", "b", "c", "d", "e", "f"} {
 				if tailers := a.chooseTailers(upload, map[model.NodeID]int{}, a.lastResorts()); tailers[0] != "n3" {
-					t.Errorf("the tailers are %v, want n3 first", tailers)
+					t.Errorf("the nodes chosen to copy the running upload are %v, want the healthy n3 first", tailers)
 				}
 			}
 		})
 	}
 }
 
-// Only n2 knows that it can't reach the origin. To the nodes behind it in the chain, it looks healthy.
+// A push must not be delayed if n2, the second node in the replication chain, can't reach the uploading node. Only n2
+// knows about the broken link, so it looks healthy to the nodes after it.
 func TestChainSkipsANodeThatIsCutOffFromTheOrigin(t *testing.T) {
 	cases := map[string]struct {
 		zones       []string
@@ -278,8 +283,8 @@ func TestChainSkipsANodeThatIsCutOffFromTheOrigin(t *testing.T) {
 			cutOff.cutFrom.Store(origin.id)
 			time.AfterFunc(c.noticeAfter, func() { cutOff.PeerStats().NoteSilence(origin.id) })
 
-			b := origin.push(g.placedOn(1000, "n1", "n2", "n3", "n4"))
-			within(t, c.noticeAfter+peerstats.MinHedgeDelay/2, origin.ensure(b))
+			b := origin.push(g.payloadPlacedOn(1000, "n1", "n2", "n3", "n4"))
+			mustSucceedWithin(t, c.noticeAfter+peerstats.MinHedgeDelay/2, origin.ensure(b))
 		})
 	}
 }
@@ -289,6 +294,6 @@ func TestSpaceCheckDoesNotWaitForASilentNode(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		g.nodes[1].hang()
 
-		within(t, fullTimeout/10, func() error { return g.nodes[0].EnsureSpace(t.Context(), fullBytes) })
+		mustSucceedWithin(t, fullTimeout/10, func() error { return g.nodes[0].EnsureSpace(t.Context(), fullBytes) })
 	})
 }

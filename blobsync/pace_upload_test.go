@@ -17,7 +17,7 @@ func (u *largeUpload) sendTimed() time.Duration {
 	return time.Since(began)
 }
 
-func TestUploadStaysCloseToASlowQuorum(t *testing.T) {
+func TestUploadIsThrottledWhenReplicationFallsBehind(t *testing.T) {
 	testLargeUpload(t, 3, Config{Rate: pacedRate}, "", func(u *largeUpload) {
 		u.sendTimed()
 
@@ -28,10 +28,10 @@ func TestUploadStaysCloseToASlowQuorum(t *testing.T) {
 	})
 }
 
-func TestOneBadTailerDoesNotSetThePace(t *testing.T) {
+func TestOneSlowOrSilentPeerDoesNotThrottleAnUpload(t *testing.T) {
 	for name, impair := range map[string]func(*testNode){
 		"slow":   func(x *testNode) { x.fetches.limit.SetLimit(pacedRate / 2) },
-		"silent": func(x *testNode) { x.ignore("uploads") },
+		"silent": func(x *testNode) { x.abortRequestsTo("uploads") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			testLargeUpload(t, 3, Config{Rate: 100 * pacedRate}, "", func(u *largeUpload) {

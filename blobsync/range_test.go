@@ -24,7 +24,7 @@ func TestOpenEndedRangeSharesADownloadThatArrivesSoon(t *testing.T) {
 		bubble.Serial(t, func(t *testing.T) {
 			g := newTestCluster(t, 2, Config{Replication: replication(1, 0), Rate: 64 << 10}, 0)
 			data := payload(4<<20, "range")
-			for mark := "x"; place(digest.FromBytes(data), named("n1", "n2"), 1)[0] != "n1"; mark += "y" {
+			for mark := "x"; place(digest.FromBytes(data), nodesWithIDs("n1", "n2"), 1)[0] != "n1"; mark += "y" {
 				data = payload(4<<20, mark)
 			}
 			b := g.nodes[0].push(data)

@@ -20,15 +20,15 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Ranges come from nodes that have the blob, whatever the state of this node's own download.
+// A node that lacks a blob serves range reads from the peers that have it, without depending on a download of its own.
 func TestRangesComeFromHolders(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		data := payload(12<<20, "ranges")
 		b := g.nodes[0].push(data)
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 
-		late := &testNode{id: "late", cluster: g} // its fetches don't run
+		late := &testNode{id: "late", cluster: g} // The node isn't started, so it downloads nothing in the background.
 		late.build(Config{})
 		g.nodes[0].breaks.Store(100 << 10)
 
@@ -53,14 +53,14 @@ func TestRangesComeFromHolders(t *testing.T) {
 	})
 }
 
-// The only holder seems to be down. It is asked anyway.
+// A range read must try the only node that has the blob, even if that node is believed to be down.
 func TestRangesComeFromAHolderThatSeemsDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		data := payload(4<<20, "down")
 		b := g.nodes[0].push(data)
 		g.nodes[0].silent.Store(true)
-		r, err := g.newcomer("late", Config{Rate: 1 << 20}).Open(t.Context(), b, true)
+		r, err := g.startNewNode("late", Config{Rate: 1 << 20}).Open(t.Context(), b, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 		const size = 100_000
 
 		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-			hangs := r.Header.Get("Range") == fmt.Sprintf("bytes=0-%d", size-1) // a download
+			hangs := r.Header.Get("Range") == fmt.Sprintf("bytes=0-%d", size-1) // Only downloads request the whole blob.
 			if hangs {
 				hang(w, r)
 			}
@@ -103,7 +103,7 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 		var last []byte
 		for i, n := 0, 0; n < downloadLimitForPulls+10; i++ {
 			data := payload(size, fmt.Sprint(i, ","))
-			if place(digest.FromBytes(data), named("n1", "n2"), 1)[0] != holder.id {
+			if place(digest.FromBytes(data), nodesWithIDs("n1", "n2"), 1)[0] != holder.id {
 				continue
 			}
 			if _, err := reader.Open(hungUp, holder.push(data), false); err == nil {
@@ -156,9 +156,9 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 			giveUp()
 		}
 
-		fetches.fetchForPush(t.Context(), []model.Blob{small}, func(ensureResponse) {}) // it doesn't wait for the others
+		fetches.fetchForPush(t.Context(), []model.Blob{small}, func(ensureResponse) {}) // This must not wait for large blobs.
 		if !g.nodes[1].holds(small) {
-			t.Error("a small blob wasn't copied")
+			t.Error("the small blob wasn't replicated while the large downloads hung, want it replicated")
 		}
 
 		fetches.mu.Lock()
@@ -170,12 +170,12 @@ func TestDownloadsOfPushesAreBounded(t *testing.T) {
 }
 
 // If a blob's file exists but can't be opened, the node reads the blob from a peer.
-func TestBlobWhoseFileCannotBeOpened(t *testing.T) {
+func TestBlobIsReadFromAPeerIfItsFileCannotBeOpened(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		data := payload(100_000, "whole")
 		b := g.nodes[0].push(data)
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 		path := store.Path(g.nodes[1].dir, b.Digest)
 		if err := errors.Join(os.Remove(path), os.Symlink(path, path)); err != nil { // a symlink loop
 			t.Fatal(err)
@@ -191,7 +191,7 @@ func TestBlobWhoseFileCannotBeOpened(t *testing.T) {
 func TestSlowNodeHoldsUpNoPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
-		g.newcomer("slow", Config{Rate: 1 << 20})
+		g.startNewNode("slow", Config{Rate: 1 << 20})
 		b := g.nodes[0].push(payloadWithChain(t, 64<<20, "n1", "slow", "n2"))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -201,13 +201,13 @@ func TestSlowNodeHoldsUpNoPush(t *testing.T) {
 	})
 }
 
-// A node releases its replica and frees the space while a client is still reading the blob.
+// A client must receive the whole blob even if the node deletes its replica in the middle of the read.
 func TestReadContinuesAfterItsFileIsRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		data := payload(8<<20, "long")
 		b := g.nodes[0].push(data)
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 
 		r, err := g.nodes[1].Open(t.Context(), b, false)
 		if err != nil {
@@ -215,7 +215,7 @@ func TestReadContinuesAfterItsFileIsRemoved(t *testing.T) {
 		}
 		defer func() { _ = r.Close() }()
 
-		first := make([]byte, 2<<20+100) // within a checked piece
+		first := make([]byte, 2<<20+100) // Stop in the middle of a checksummed piece of the file.
 		if _, err := io.ReadFull(r, first); err != nil {
 			t.Fatal(err)
 		}
@@ -269,7 +269,8 @@ func TestUnfinishedDownloadsOfClientsAreRemoved(t *testing.T) {
 	})
 }
 
-// A download was interrupted, and then a client uploaded the blob to this node. No download would ever continue.
+// The file of an interrupted download must be removed if a client has since uploaded the same blob to this node,
+// because the download will never be resumed.
 func TestUnfinishedDownloadOfAStoredBlobIsRemoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := newTestCluster(t, 1, Config{}, 0).nodes[0]
@@ -285,7 +286,7 @@ func TestUnfinishedDownloadOfAStoredBlobIsRemoved(t *testing.T) {
 	})
 }
 
-func TestReadIntoEmptyBuffer(t *testing.T) {
+func TestReadIntoEmptyBufferSucceedsWithoutAccessingTheBlob(t *testing.T) {
 	r := &Reader{from: removedFile{}} // Any access to the content fails.
 	r.blob.Size = 1
 

@@ -13,7 +13,7 @@ import (
 
 // A manually started scrub may take longer than the pause between two directories. It must still be reported as
 // complete during the next pause.
-func TestScrubStaysComplete(t *testing.T) {
+func TestSlowManualScrubIsReportedAsComplete(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		disk, err := store.Open(store.Config{Dir: t.TempDir()})
 		if err != nil {

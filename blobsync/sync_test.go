@@ -27,7 +27,7 @@ func TestEveryNodeGetsEveryBlob(t *testing.T) {
 		for i, size := range []int{0, 1, 70 << 10, 3 << 20} {
 			b := g.nodes[i%3].push(payload(size, fmt.Sprint(i)))
 			for _, x := range g.nodes {
-				x.arrives(b)
+				x.waitForBlob(b)
 			}
 		}
 		for _, x := range g.nodes {
@@ -63,15 +63,15 @@ func TestBrokenTransferResumesFromAnotherPeer(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		data := payload(2<<20, "broken")
 		b := g.nodes[0].push(data)
-		g.nodes[1].arrives(b)
-		g.nodes[2].arrives(b)
+		g.nodes[1].waitForBlob(b)
+		g.nodes[2].waitForBlob(b)
 		late := &testNode{id: "late", cluster: g}
 		g.nodes[0].breaks.Store(600 << 10)
 		g.nodes[1].breaks.Store(600 << 10)
 		late.build(Config{})
 		g.join(late)
 		late.run()
-		late.arrives(b)
+		late.waitForBlob(b)
 		if n := late.Stats().FetchedBytes; n > int64(len(data)) {
 			t.Errorf("fetched %d bytes, want at most the blob's size of %d", n, len(data))
 		}
@@ -88,10 +88,10 @@ func TestCorruptDownloadIsNeitherCompletedNorStored(t *testing.T) {
 			t.Errorf("read from a corrupt peer = %d bytes, %v; want an error before the end", len(got), err)
 		}
 		if g.nodes[1].holds(b) {
-			t.Error("the node stored the corrupt download")
+			t.Error("the node stored the corrupt download, want it discarded")
 		}
 		g.nodes[0].corrupts.Store(false)
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 	})
 }
 
@@ -102,7 +102,7 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 		data := payload(1000, "heal")
 		b := g.nodes[0].push(data)
 		x := g.nodes[1]
-		x.arrives(b)
+		x.waitForBlob(b)
 
 		for _, before := range []int{0, 600} {
 			r, err := x.Open(t.Context(), b, false)
@@ -123,7 +123,7 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 				t.Error(err)
 			}
 
-			x.arrives(b)
+			x.waitForBlob(b)
 		}
 	})
 }
@@ -136,7 +136,7 @@ func TestBlobThatNoNodeHasIsUnreachable(t *testing.T) {
 			t.Errorf("opening a blob that no node has = %v, want ErrNoHolder", err)
 		}
 		if g.nodes[1].Reachable(context.Background(), b) {
-			t.Error("a blob that no node has is reported as reachable")
+			t.Error("Reachable = true for a blob that no node has, want false")
 		}
 	})
 }
@@ -146,10 +146,10 @@ func TestOriginReleasesSurplusBlobs(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		for i := range 6 {
 			b := g.nodes[0].push(payload(1000, fmt.Sprint(i)))
-			holders := place(b.Digest, named("n1", "n2", "n3", "n4"), 2)
+			holders := place(b.Digest, nodesWithIDs("n1", "n2", "n3", "n4"), 2)
 			for _, x := range g.nodes {
 				if slices.Contains(holders, x.id) {
-					x.arrives(b)
+					x.waitForBlob(b)
 				}
 			}
 
@@ -177,14 +177,14 @@ func TestNewNodeGetsOldBlobs(t *testing.T) {
 		newcomer.build(Config{})
 		newcomer.run()
 		before := g.nodes[0].push(payload(1000, "before"))
-		g.nodes[1].arrives(before)
+		g.nodes[1].waitForBlob(before)
 		if newcomer.holds(before) {
-			t.Fatal("a node outside the cluster downloaded a blob")
+			t.Fatal("the new node downloaded a blob before it had joined the cluster, want no download")
 		}
 		g.join(newcomer)
 		after := g.nodes[0].push(payload(1000, "after"))
-		newcomer.arrives(after)
-		newcomer.arrives(before)
+		newcomer.waitForBlob(after)
+		newcomer.waitForBlob(before)
 	})
 }
 
@@ -208,7 +208,7 @@ func TestStrandedCountsBlobsWithoutAnotherReplica(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		for _, mark := range []string{"a", "b"} {
 			b := g.nodes[0].push(payload(10, mark))
-			g.nodes[1].arrives(b)
+			g.nodes[1].waitForBlob(b)
 		}
 
 		g.link(model.Blob{Digest: digest.FromString("lost on all nodes"), Size: 1})
@@ -225,7 +225,7 @@ func TestStrandedCountsBlobsWithoutAnotherReplica(t *testing.T) {
 
 // Blobs that only a dead node has prevent its removal if they belong to an image, but not if they are left over from an
 // interrupted push.
-func TestStrandedOnADeadNode(t *testing.T) {
+func TestOnlyBlobsOfImagesCountAsStrandedOnADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		g.nodes[1].down.Store(true)
@@ -238,15 +238,16 @@ func TestStrandedOnADeadNode(t *testing.T) {
 	})
 }
 
-// A node that leaves must not take one of two copies with it: the other one could be lost before it is copied.
-func TestStrandedByLeaving(t *testing.T) {
+// A blob with one of its two replicas on a leaving node is reported as stranded until another node has copied it.
+// Otherwise a single failure after the departure could lose the blob.
+func TestBlobOfALeavingNodeIsStrandedUntilItIsHandedOver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)}, 0)
 		data := payload(10, "b")
-		holders := place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 2)
-		leaver := g.named(holders[0])
+		holders := place(digest.FromBytes(data), nodesWithIDs("n1", "n2", "n3", "n4"), 2)
+		leaver := g.nodeByID(holders[0])
 		b := leaver.push(data)
-		g.named(holders[1]).arrives(b)
+		g.nodeByID(holders[1]).waitForBlob(b)
 
 		successor := leaver.layoutOf(slices.DeleteFunc(leaver.Nodes(), func(n model.Node) bool { return n.ID == leaver.id }))
 		only := leaver.strandedWithout(leaver.id, nil).Blobs
@@ -266,8 +267,8 @@ func TestStrandedByLeaving(t *testing.T) {
 	})
 }
 
-// With one node drained, another one may still fail.
-func TestPushWithADrainedAndADeadNode(t *testing.T) {
+// A push must succeed while one node is draining and another one is down.
+func TestPushSucceedsWithADrainedAndADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for size := 3; size <= 4; size++ {
 			g := newTestCluster(t, size, Config{}, 0)
@@ -284,15 +285,15 @@ func TestPushWithADrainedAndADeadNode(t *testing.T) {
 }
 
 // A push doesn't wait until a failed holder is marked as away. A substitute keeps a replica in the meantime.
-func TestPushWithADeadHolder(t *testing.T) {
+func TestPushUsesASubstituteForADeadHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(2, 0)},
 			0)
 		data := payload(10, "b")
-		holders := place(digest.FromBytes(data), named("n1", "n2", "n3", "n4"), 3)
-		origin, dead, next := g.named(holders[0]), g.named(holders[1]), g.named(holders[2])
+		holders := place(digest.FromBytes(data), nodesWithIDs("n1", "n2", "n3", "n4"), 3)
+		origin, dead, next := g.nodeByID(holders[0]), g.nodeByID(holders[1]), g.nodeByID(holders[2])
 
-		dead.answerWith(func(_ http.ResponseWriter, r *http.Request) bool { // it fails during the push
+		dead.answerWith(func(_ http.ResponseWriter, r *http.Request) bool { // The node fails during the push.
 			_, _ = io.Copy(io.Discard, r.Body) // else the server doesn't notice that the client is gone
 			<-r.Context().Done()
 			dead.down.Store(true)
@@ -307,7 +308,7 @@ func TestPushWithADeadHolder(t *testing.T) {
 		time.Sleep(time.Second) // The canceled requests mark the node as down.
 		dead.answer.Store(nil)
 		dead.down.Store(false)
-		dead.arrives(b)
+		dead.waitForBlob(b)
 		wait.Until(t, 2*compareInterval, "the substitute releases its replica", func() error {
 			if next.holds(b) {
 				return errors.New("the substitute still has the blob")
@@ -317,27 +318,28 @@ func TestPushWithADeadHolder(t *testing.T) {
 	})
 }
 
-// A holder stops answering after this node last asked for its disk space, and gossip still calls it alive.
-func TestPushWithAHolderThatStopsAnswering(t *testing.T) {
+// A push must store its replica on a substitute node if the intended node aborts all requests while gossip still
+// considers it alive.
+func TestPushUsesASubstituteForAnUnresponsiveHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
 		data := payload(10, "b")
-		order := place(digest.FromBytes(data), named("n1", "n2", "n3"), 0)
-		origin, blocked, next := g.named(order[0]), g.named(order[1]), g.named(order[2])
+		order := place(digest.FromBytes(data), nodesWithIDs("n1", "n2", "n3"), 0)
+		origin, blocked, next := g.nodeByID(order[0]), g.nodeByID(order[1]), g.nodeByID(order[2])
 		blocked.answerWith(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
 		b := origin.push(data)
 		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil {
 			t.Errorf("Ensure with an unresponsive holder = %v, want success through a substitute", err)
 		}
 		if !next.holds(b) {
-			t.Error("the substitute has no replica")
+			t.Error("the substitute node has no replica after Ensure, want one")
 		}
 	})
 }
 
 // A full disk must not block the pushes of the layers that are placed on its node. A substitute stores them instead,
 // even if no push is waiting for the replica.
-func TestPushWithAFullHolder(t *testing.T) {
+func TestPushUsesASubstituteForAHolderWithAFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := Config{Replication: replication(2, 0)}
 		g := newTestCluster(t, 3, cfg, 0)
@@ -359,12 +361,12 @@ func TestPushWithAFullHolder(t *testing.T) {
 			t.Fatalf("Ensure with one of two holders full = %v, want success and a replica on the substitute", err)
 		}
 
-		g.nodes[1].arrives(push(2000))
+		g.nodes[1].waitForBlob(push(2000))
 	})
 }
 
-func TestPlaceMovesOnlyWhatMustMove(t *testing.T) {
-	nodes := named("a", "b", "c", "d", "e")
+func TestPlacementIsBalancedAndMovesOnlyARemovedNodesReplicas(t *testing.T) {
+	nodes := nodesWithIDs("a", "b", "c", "d", "e")
 	count := map[model.NodeID]int{}
 
 	for i := range 2000 {
@@ -403,7 +405,7 @@ func BenchmarkFanout(b *testing.B) {
 
 				began := time.Now()
 				for _, x := range g.nodes {
-					x.arrivesWithin(5*time.Minute, blob)
+					x.waitForBlobWithin(5*time.Minute, blob)
 				}
 				took += time.Since(began)
 			}
@@ -441,7 +443,7 @@ func TestFullDisksArePolledAgainAfterManyBytes(t *testing.T) {
 		}
 
 		if err := s.EnsureSpace(t.Context(), fullBytes-1); err != nil {
-			t.Errorf("the nodes were polled too early: %v", err)
+			t.Errorf("EnsureSpace below the byte threshold for a new poll = %v, want nil from the cached result", err)
 		}
 		if err := s.EnsureSpace(t.Context(), 1); !errors.Is(err, ErrNodesFull) {
 			t.Errorf("EnsureSpace with two of three disks full = %v, want ErrNodesFull", err)
@@ -489,7 +491,7 @@ func TestCheckPushFailsWithTooFewUsableNodes(t *testing.T) {
 			t.Helper()
 
 			wait.Until(t, 30*time.Second, when, func() error {
-				g.nodes[0].full.asked.Store(0) // ask the others again
+				g.nodes[0].full.asked.Store(0) // Force a new poll of the other nodes' disks.
 				if err := g.nodes[0].CheckPush(t.Context()); (err == nil) != works {
 					return fmt.Errorf("CheckPush = %v, want success: %v", err, works)
 				}
@@ -510,7 +512,7 @@ func TestCheckPushFailsWithTooFewUsableNodes(t *testing.T) {
 
 // The old blobs that a new node lacks count as overdue at once, unlike those of a recent push, so that the cluster
 // isn't reported as healthy.
-func TestNewNodeLacksOldBlobs(t *testing.T) {
+func TestNewNodeReportsMissingOldBlobsAsOverdue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		g.nodes[0].push(payload(1000, "old"))

@@ -21,7 +21,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// largeUpload is an upload to the first node of a cluster that tails uploads from 100 kB on.
+// largeUpload is an upload to the first node of a cluster. Once it exceeds 100 kB, other nodes (the tailers) copy its
+// bytes while it is still running.
 type largeUpload struct {
 	*Upload
 	t       *testing.T
@@ -58,8 +59,9 @@ func (u *largeUpload) send(data []byte) {
 	}
 }
 
-// until waits for a condition, for less time than a tailer's lease lasts.
-func (u *largeUpload) until(what string, ok func() bool) {
+// waitUntil waits for ok to return true. It fails the test after half of tailLease, so that an expired lease can't be
+// what satisfies the condition.
+func (u *largeUpload) waitUntil(what string, ok func() bool) {
 	u.t.Helper()
 	wait.Until(u.t, tailLease/2, what, func() error {
 		if !ok() {
@@ -69,14 +71,14 @@ func (u *largeUpload) until(what string, ok func() bool) {
 	})
 }
 
-// sendFirstPart returns when all tailers have the first part.
+// sendFirstPart uploads the first firstPart bytes, and waits until all nodes that tail the upload have received them.
 func (u *largeUpload) sendFirstPart() {
 	u.t.Helper()
 	u.send(u.data[:firstPart])
 	for _, x := range u.tailers {
-		u.until(string(x.id)+" tails", func() bool { return x.Stats().Tailed.Bytes == firstPart })
+		u.waitUntil(string(x.id)+" tails", func() bool { return x.Stats().Tailed.Bytes == firstPart })
 	}
-	time.Sleep(time.Millisecond) // until the bytes are written and counted
+	time.Sleep(time.Millisecond) // Let the nodes write and count the bytes.
 }
 
 // commit sends the rest and commits the upload, but doesn't link the blob.
@@ -90,26 +92,28 @@ func (u *largeUpload) commit(alg digest.Algorithm) model.Blob {
 	return b
 }
 
-// wantKept checks that a node completes the blob from the bytes that it has tailed, without fetching them again.
-func (u *largeUpload) wantKept(x *testNode, b model.Blob) {
+// wantTailedBytesReused checks that a node completes the blob from the bytes that it has tailed, without fetching them
+// again.
+func (u *largeUpload) wantTailedBytesReused(x *testNode, b model.Blob) {
 	u.t.Helper()
-	x.arrives(b)
+	x.waitForBlob(b)
 	u.wantNoFiles(x)
 	if s := x.Stats(); s.FetchedBytes != b.Size || s.Tailed.Kept != 1 {
 		u.t.Errorf("%s has fetched %d bytes, want %d and one tailed file kept: %+v", x.id, s.FetchedBytes, b.Size, s.Tailed)
 	}
 }
 
+// wantNoFiles waits until a node has no temporary files of tailed uploads or partial downloads.
 func (u *largeUpload) wantNoFiles(x *testNode) {
 	u.t.Helper()
-	u.until(string(x.id)+" removes its files", func() bool {
+	u.waitUntil(string(x.id)+" removes its files", func() bool {
 		files, _ := filepath.Glob(x.dir + "/f[oe]*/*") // followed/ and fetches/
 		return len(files) == 0 && x.Stats().Tailed.Open == 0
 	})
 }
 
-// ignore makes a node abort the requests whose path contains the given text.
-func (x *testNode) ignore(part string) {
+// abortRequestsTo makes a node abort the requests whose path contains the given text.
+func (x *testNode) abortRequestsTo(part string) {
 	x.answerWith(func(_ http.ResponseWriter, r *http.Request) bool {
 		if strings.Contains(r.URL.Path, part) {
 			panic(http.ErrAbortHandler)
@@ -118,7 +122,8 @@ func (x *testNode) ignore(part string) {
 	})
 }
 
-// The blob isn't linked, so only the notice of the commit makes the tailers finish.
+// The nodes that copy a running upload forward its bytes to each other, so the origin sends them only once. They must
+// store the blob when the origin announces the commit, even though the test never adds the blob to the state.
 func TestTailersFormAChain(t *testing.T) {
 	for name, c := range map[string]struct{ begin, commit digest.Algorithm }{
 		"sha256": {"", digest.SHA256}, "sha512": {digest.SHA512, digest.SHA512}, "sha512 at the end": {"", digest.SHA512},
@@ -132,7 +137,7 @@ func TestTailersFormAChain(t *testing.T) {
 				}
 				b := u.commit(c.commit)
 				for _, x := range u.tailers {
-					u.wantKept(x, b)
+					u.wantTailedBytesReused(x, b)
 				}
 			})
 		})
@@ -143,30 +148,30 @@ func TestSmallUploadIsNotTailed(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		u.send(u.data[:99_999])
 		if time.Sleep(noticeInterval); u.tailers[0].Stats().Tailed.Open != 0 {
-			u.t.Error("a node tails an upload that is below the size threshold")
+			u.t.Error("a peer is copying a running upload that is below the size threshold, want no copy")
 		}
 	})
 }
 
-func TestLinkArrivesBeforeTheNoticeOfTheCommit(t *testing.T) {
+func TestTailedBytesAreKeptIfTheCommitNoticeIsLost(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		u.sendFirstPart()
-		u.tailers[0].ignore("/follow")
-		u.origin.ignore(u.State().Name)
+		u.tailers[0].abortRequestsTo("/follow")
+		u.origin.abortRequestsTo(u.State().Name)
 		u.tailers[0].fetches.tailed.reconnectAll()
-		u.wantKept(u.tailers[0], u.origin.cluster.link(u.commit(digest.SHA256)))
+		u.wantTailedBytesReused(u.tailers[0], u.origin.cluster.link(u.commit(digest.SHA256)))
 	})
 }
 
-func TestWholeCopyOutlivesItsOrigin(t *testing.T) {
+func TestFullyTailedUploadIsStoredAfterItsOriginFails(t *testing.T) {
 	testLargeUpload(t, 3, Config{}, "", func(u *largeUpload) {
 		x := u.tailers[0]
 		u.send(u.data)
-		u.until("the copy is whole", func() bool { return x.Stats().Tailed.Bytes == largeSize })
+		u.waitUntil("the copy is whole", func() bool { return x.Stats().Tailed.Bytes == largeSize })
 		time.Sleep(growthPause)
-		x.ignore("/follow")
+		x.abortRequestsTo("/follow")
 		u.origin.down.Store(true)
-		u.wantKept(x, u.origin.cluster.link(u.commit(digest.SHA256)))
+		u.wantTailedBytesReused(x, u.origin.cluster.link(u.commit(digest.SHA256)))
 	})
 }
 
@@ -178,7 +183,7 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 			time.Sleep(abandonedAfter)
 		},
 		"the origin is dead": func(u *largeUpload) {
-			u.tailers[0].ignore("/follow")
+			u.tailers[0].abortRequestsTo("/follow")
 			time.Sleep(tailLease)
 		},
 		"the origin dies after the commit": func(u *largeUpload) {
@@ -197,14 +202,14 @@ func TestEndedUploadsLeaveNoCopies(t *testing.T) {
 				end(u)
 
 				if u.wantNoFiles(u.tailers[0]); u.tailers[0].Stats().Blobs != 0 {
-					u.t.Error("the tailer has stored a blob, want none")
+					u.t.Error("the peer stored a blob from its copy of the ended upload, want no blob")
 				}
 			})
 		})
 	}
 }
 
-// reconnectAll breaks the connections, and returns when they are closed.
+// reconnectAll breaks the connections over which this node copies running uploads, and waits for them to close.
 func (t *tailedUploads) reconnectAll() {
 	t.mu.Lock()
 	for _, u := range t.all {
@@ -220,7 +225,7 @@ func TestTailerChecksTheDigest(t *testing.T) {
 		u.sendFirstPart()
 		u.origin.corrupts.Store(false)
 		x, b := u.tailers[0], u.origin.cluster.link(u.commit(digest.SHA256))
-		x.arrives(b)
+		x.waitForBlob(b)
 		if got, err := os.ReadFile(store.Path(x.dir, b.Digest)); err != nil || !bytes.Equal(got, u.data) {
 			u.t.Errorf("the tailer's file is unreadable or differs from the upload: %v", err)
 		}
@@ -230,7 +235,7 @@ func TestTailerChecksTheDigest(t *testing.T) {
 func TestFailedTailerIsReplaced(t *testing.T) {
 	for name, fail := range map[string]func(x *testNode){
 		"down":   func(x *testNode) { x.down.Store(true) },
-		"silent": func(x *testNode) { x.ignore("/") },
+		"silent": func(x *testNode) { x.abortRequestsTo("/") },
 		"full":   func(x *testNode) { _ = x.store.Space.Ensure(1 << 60) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -243,17 +248,18 @@ func TestFailedTailerIsReplaced(t *testing.T) {
 
 				fail(u.tailers[0])
 				u.send(u.data[firstPart : firstPart+1])
-				u.until("another node tails", func() bool { return other.Stats().Tailed.Bytes > firstPart })
+				u.waitUntil("another node tails", func() bool { return other.Stats().Tailed.Bytes > firstPart })
 
-				u.tailers[0].down.Store(false) // it doesn't displace its replacement
+				u.tailers[0].down.Store(false) // The recovered node must not displace its replacement.
 				time.Sleep(2 * noticeInterval)
-				u.wantKept(other, u.commit(digest.SHA256))
+				u.wantTailedBytesReused(other, u.commit(digest.SHA256))
 			})
 		})
 	}
 }
 
-// In a bubble, time passes only if the upload waits for a node.
+// A hung node that is copying the upload must not delay the commit. The fake clock advances only if the commit blocks,
+// so the commit must take no time at all.
 func TestHungTailerDelaysNothing(t *testing.T) {
 	testLargeUpload(t, 5, Config{}, "", func(u *largeUpload) {
 		u.sendFirstPart()
@@ -263,13 +269,13 @@ func TestHungTailerDelaysNothing(t *testing.T) {
 			<-u.t.Context().Done()
 			return true
 		})
-		u.until("a notice hangs", hangs.Load)
+		u.waitUntil("a notice hangs", hangs.Load)
 		began := time.Now()
 		b := u.commit(digest.SHA256)
 		if time.Since(began) > 0 {
-			u.t.Error("the commit waited for the hung tailer")
+			u.t.Error("the commit waited for a hung peer, want it to return immediately")
 		}
-		u.tailers[0].arrivesWithin(noticeTimeout/2, b)
+		u.tailers[0].waitForBlobWithin(noticeTimeout/2, b)
 	})
 }
 

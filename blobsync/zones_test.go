@@ -16,9 +16,9 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// received returns how many bytes the nodes have got from others, less those that they have sent. If they send only to
-// each other, that is what has entered their zone.
-func received(nodes []*testNode) (bytes int64) {
+// netBytesReceived returns the bytes that the nodes have downloaded minus the bytes that they have served. For the
+// nodes of one zone that serve only each other, this is the traffic that has entered the zone.
+func netBytesReceived(nodes []*testNode) (bytes int64) {
 	for _, x := range nodes {
 		bytes += x.Stats().FetchedBytes - x.Stats().ServedBytes
 	}
@@ -38,8 +38,8 @@ func readAtOnce(t *testing.T, nodes []*testNode, b model.Blob) {
 	clients.Wait()
 }
 
-// holding returns the nodes with a copy of a blob.
-func (g *testCluster) holding(b model.Blob) (ids []model.NodeID) {
+// nodesHolding returns the nodes with a copy of a blob.
+func (g *testCluster) nodesHolding(b model.Blob) (ids []model.NodeID) {
 	for _, x := range g.members() {
 		if x.holds(b) {
 			ids = append(ids, x.id)
@@ -65,16 +65,17 @@ func TestPushWaitsForAnotherZone(t *testing.T) {
 	})
 }
 
-// The copying takes so long that the nodes of an unzoned cluster would also try the origin.
+// A new blob must be transferred into another zone only once. The links are so slow that, without zones, the waiting
+// nodes would also download from the origin.
 func TestNewBlobEntersAZoneOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{}, 256<<10, "a", "b", "a", "b", "a", "b")
 		far := []*testNode{g.nodes[1], g.nodes[3], g.nodes[5]}
 		b := g.nodes[0].push(payload(4<<20, "once"))
 		for _, x := range g.nodes {
-			x.arrivesWithin(time.Minute, b)
+			x.waitForBlobWithin(time.Minute, b)
 		}
-		if got := received(far); got > b.Size+b.Size/10 {
+		if got := netBytesReceived(far); got > b.Size+b.Size/10 {
 			t.Errorf("%d bytes have entered the zone for a blob of %d, want about one transfer", got, b.Size)
 		}
 	})
@@ -90,10 +91,10 @@ func TestReadsEnterAZoneOnce(t *testing.T) {
 		readAtOnce(t, branch[:4], b)
 		time.Sleep(2 * referralTime)
 		readAtOnce(t, branch, b)
-		if got := received(branch); got != b.Size {
+		if got := netBytesReceived(branch); got != b.Size {
 			t.Errorf("%d bytes have entered the zone for a blob of %d, want exactly one transfer", got, b.Size)
 		}
-		if got := g.holding(b); len(got) != 3 {
+		if got := g.nodesHolding(b); len(got) != 3 {
 			t.Errorf("nodes with a replica = %v, want 3", got)
 		}
 	})
@@ -137,13 +138,13 @@ func TestCachedBlobIsNotAReplicaUntilItIsKept(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "b", "c", "cache")
 		origin, other, substitute, cache := g.nodes[0], g.nodes[1], g.nodes[2], g.nodes[3]
-		b := origin.push(g.placedOn(1000, "n1", "n2"))
-		other.arrives(b)
+		b := origin.push(g.payloadPlacedOn(1000, "n1", "n2"))
+		other.waitForBlob(b)
 
 		readAtOnce(t, g.nodes, b)
-		if s := cache.Stats(); s.Blobs != 0 || s.CacheBytes != b.Size || len(g.holding(b)) != 2 {
+		if s := cache.Stats(); s.Blobs != 0 || s.CacheBytes != b.Size || len(g.nodesHolding(b)) != 2 {
 			t.Fatalf("nodes with a replica = %v, cache node = %+v; want 2 replicas, and the blob only cached there",
-				g.holding(b), s)
+				g.nodesHolding(b), s)
 		}
 
 		other.down.Store(true)
@@ -173,7 +174,7 @@ func TestUploadToACacheStaysUntilItsHoldersHaveIt(t *testing.T) {
 		}
 		cache.down.Store(false)
 		if time.Sleep(5 * time.Minute); cache.holds(b) || !holder.holds(b) || cache.Stats().Surplus != 0 {
-			t.Errorf("nodes with a replica = %v, want only n1 and no surplus on the cache node", g.holding(b))
+			t.Errorf("nodes with a replica = %v, want only n1 and no surplus on the cache node", g.nodesHolding(b))
 		}
 	})
 }
@@ -192,8 +193,9 @@ func TestPushIsRefusedIfAllNodesAreCaches(t *testing.T) {
 	})
 }
 
-// The origin, n4, ranks last for the blob. It releases its replica although the full holder never gets one.
-func TestFullHolderHandsItsShareToItsZone(t *testing.T) {
+// If a node that should store a blob has a full disk, another node in its zone stores the replica. The uploading node
+// n4 then releases its own replica, although the full node never gets one.
+func TestNodeInTheSameZoneSubstitutesForAFullHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := Config{Replication: replication(3, 0)}
 		g := newZones(t, cfg, 0, "a", "b", "c", "a")
@@ -201,20 +203,21 @@ func TestFullHolderHandsItsShareToItsZone(t *testing.T) {
 		full.build(cfg)
 		g.join(full)
 		full.run()
-		b := g.nodes[3].push(g.placedOn(1000, "n1", "full", "n2"))
+		b := g.nodes[3].push(g.payloadPlacedOn(1000, "n1", "full", "n2"))
 		time.Sleep(time.Minute)
-		if got, s := g.holding(b), full.Stats(); fmt.Sprint(got) != "[n1 n2 n3]" || s.Missing != 0 || s.Displaced != 1 {
+		if got, s := g.nodesHolding(b), full.Stats(); fmt.Sprint(got) != "[n1 n2 n3]" || s.Missing != 0 || s.Displaced != 1 {
 			t.Errorf("nodes with a replica = %v, full node = %+v; want [n1 n2 n3], 0 missing and 1 displaced", got, s)
 		}
 		g.nodes[2].down.Store(true)
 		if time.Sleep(displacedPause + time.Minute); !g.nodes[3].holds(b) {
-			t.Error("no node has replaced the substitute")
+			t.Error("n4 has no replica after the substitute n3 went down, want n4 to replace it")
 		}
 	})
 }
 
-// Only the origin has a large blob, and one holder is fast. The push doesn't wait for the other holders.
-func TestOriginOfALargeBlobCounts(t *testing.T) {
+// For a large blob, the uploading node's own copy counts toward the write quorum. The push therefore needs only one
+// responsive peer, and doesn't wait for the two that hang.
+func TestOriginOfALargeBlobCountsTowardTheQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(3, 0)}, 0)
 		for _, x := range g.nodes[2:] {
@@ -224,7 +227,7 @@ func TestOriginOfALargeBlobCounts(t *testing.T) {
 				return true
 			})
 		}
-		b, began := g.nodes[0].push(g.placedOn(largeBlob, "n2", "n3", "n4")), time.Now()
+		b, began := g.nodes[0].push(g.payloadPlacedOn(largeBlob, "n2", "n3", "n4")), time.Now()
 		if err := g.nodes[0].Ensure(t.Context(), []model.Blob{b}); err != nil || time.Since(began) > 2*lostCheckDelay {
 			t.Errorf("Ensure = %v after %v, want success within %v", err, time.Since(began), 2*lostCheckDelay)
 		}
@@ -234,9 +237,9 @@ func TestOriginOfALargeBlobCounts(t *testing.T) {
 func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{Replication: replication(2, 0)}, 0, "a", "b", "a", "b", "b")
-		data := g.placedOn(2<<20, "n1", "n2")
+		data := g.payloadPlacedOn(2<<20, "n1", "n2")
 		b := g.nodes[0].push(data)
-		g.nodes[1].arrives(b)
+		g.nodes[1].waitForBlob(b)
 
 		var requests [5]atomic.Int64
 		for i, x := range g.nodes {
@@ -266,14 +269,14 @@ func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
 	})
 }
 
-func TestRangeFillsACache(t *testing.T) {
+func TestRangeReadMakesACacheNodeCacheTheWholeBlob(t *testing.T) {
 	for name, c := range map[string]struct{ from, n, twice int64 }{
 		"the rest": {1000, 1<<20 - 1000, 0}, "a piece": {1000, 500, 500},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			g := newZones(t, Config{}, 512<<10, "a", "cache")
 			data, cache := payload(1<<20, "range"), g.nodes[1]
-			g.nodes[0].sent.AllowN(time.Now(), 1<<20) // no burst
+			g.nodes[0].sent.AllowN(time.Now(), 1<<20) // Use up the rate limiter's burst.
 			b := g.nodes[0].push(data)
 
 			r, err := cache.Open(t.Context(), b, true)
@@ -296,11 +299,12 @@ func TestRangeFillsACache(t *testing.T) {
 	}
 }
 
-// Half of the nodes are down, but the others have the votes. A substitute then stands in for the holders.
-func TestPushWithHalfOfTheNodesDown(t *testing.T) {
+// A push must succeed with two of four nodes down, by using a substitute for an unavailable holder. With three nodes
+// down, it must fail.
+func TestPushSucceedsWithHalfOfTheNodesDown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 4, Config{Replication: replication(3, 0)}, 0)
-		b := g.nodes[0].push(g.placedOn(1000, "n2", "n3", "n4"))
+		b := g.nodes[0].push(g.payloadPlacedOn(1000, "n2", "n3", "n4"))
 		for _, x := range g.nodes[1:] {
 			x.down.Store(true)
 		}

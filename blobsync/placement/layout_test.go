@@ -40,7 +40,7 @@ func randomNode(r *rand.Rand) model.Node {
 	return n
 }
 
-// eachCluster calls fn with random clusters. The last node of each has a capacity.
+// eachCluster calls fn with 1000 random clusters. The last node of each always has a nonzero storage capacity.
 func eachCluster(fn func(r *rand.Rand, nodes []model.Node, s Settings)) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 1000 {
@@ -53,8 +53,8 @@ func eachCluster(fn func(r *rand.Rand, nodes []model.Node, s Settings)) {
 	}
 }
 
-// zonesOf returns in how many zones the nodes are.
-func zonesOf(l *Layout, nodes []model.NodeID) int {
+// countZones returns in how many zones the nodes are.
+func countZones(l *Layout, nodes []model.NodeID) int {
 	zones := make(map[string]bool)
 	for _, id := range nodes {
 		if zone := l.Node(id).Zone; zone != "" {
@@ -95,7 +95,7 @@ func TestHoldersAreInAsManyZonesAsPossible(t *testing.T) {
 		}
 
 		holders := l.Holders(d)
-		if len(holders) != want || zonesOf(l, holders) != min(want, zonesOf(l, l.Storing())) || !l.Durable(holders) {
+		if len(holders) != want || countZones(l, holders) != min(want, countZones(l, l.Storing())) || !l.Durable(holders) {
 			t.Fatalf("nodes %+v with %+v: holders = %v, want %d durable ones in as many zones as possible",
 				nodes, s, holders, want)
 		}
@@ -112,7 +112,7 @@ func TestHoldersAreInAsManyZonesAsPossible(t *testing.T) {
 	})
 }
 
-func TestChangeMovesOnlyCopiesOfThatNode(t *testing.T) {
+func TestChangingANodeMovesOnlyItsOwnReplicas(t *testing.T) {
 	eachCluster(func(r *rand.Rand, nodes []model.Node, s Settings) {
 		changed, resized := nodes[0].ID, slices.Clone(nodes)
 		resized[0].Capacity = randomNode(r).Capacity
@@ -159,7 +159,7 @@ func TestPlacementMatchesGoldenFile(t *testing.T) {
 	}
 }
 
-func TestMinusLog(t *testing.T) {
+func TestMinusLogApproximatesTheNegativeLogarithm(t *testing.T) {
 	for u := uint64(1); u < one; u += 1 + min(u, one-u)/100 {
 		got, want := float64(minusLog(uint32(u))), -math.Log(float64(u)/one)*one
 		if math.Abs(got-want) > 3+want/100_000 {
@@ -200,7 +200,7 @@ func TestDurableNeedsEnoughReplicasAndZones(t *testing.T) {
 	}
 }
 
-// Substitutes are found whenever the usable nodes allow a push, also if some of them drain.
+// If the live nodes, including draining ones, are enough to store a blob durably, Targets must return a durable set.
 func TestTargetsAreDurableIfAnyNodesAre(t *testing.T) {
 	eachCluster(func(r *rand.Rand, nodes []model.Node, s Settings) {
 		var up []model.NodeID
@@ -234,7 +234,7 @@ func TestChainEntersEachZoneOnce(t *testing.T) {
 				}
 			}
 
-			if order[0] != b.Origin || entries != zonesOf(l, order) {
+			if order[0] != b.Origin || entries != countZones(l, order) {
 				t.Fatalf("nodes %+v with %+v: chain = %v, want it to start at the origin and enter each zone once", nodes, s, order)
 			}
 		}
@@ -252,7 +252,7 @@ func TestNoTwoNodesWaitForEachOther(t *testing.T) {
 			}
 			for _, id := range ahead {
 				if its, _ := l.Sources(id, b); slices.Contains(its, n.ID) {
-					t.Fatalf("%s and %s wait for each other", n.ID, id)
+					t.Fatalf("%s and %s each precede the other in the replication chain, want no cycle", n.ID, id)
 				}
 			}
 		}

@@ -13,7 +13,8 @@ import (
 	"pier/internal/model"
 )
 
-// smallLayout returns up to six nodes of all kinds. Their capacities are equal, so that all holders occur.
+// smallLayout returns a random layout of up to six nodes. The nodes that store blobs have equal capacities, so that a
+// few hundred blobs cover every possible set of holders.
 func smallLayout(random *rand.Rand) *Layout {
 	nodes := make([]model.Node, 1+random.IntN(6))
 	for i := range nodes {
@@ -25,7 +26,7 @@ func smallLayout(random *rand.Rand) *Layout {
 	return New(nodes, Settings{Replicas: random.IntN(5), WriteQuorum: max(0, random.IntN(6)-3)})
 }
 
-// holderSets returns the holders of many blobs, each set once.
+// holderSets places 400 blobs, and returns each distinct set of nodes that was chosen to store one of them.
 func holderSets(l *Layout) (sets [][]model.NodeID) {
 	for i := range 400 {
 		set := slices.Sorted(slices.Values(l.Holders(digest.Digest(fmt.Sprint(i)))))
@@ -36,7 +37,8 @@ func holderSets(l *Layout) (sets [][]model.NodeID) {
 	return sets
 }
 
-// tryAllFailures finds the Tolerance by failing each subset of the nodes, and always the given zone.
+// tryAllFailures computes by brute force how many node failures pushes and pulls tolerate. It tries every subset of the
+// nodes, and always treats the nodes in the given zone as failed.
 func tryAllFailures(l *Layout, sets [][]model.NodeID, health map[model.NodeID]Health, zone string) Tolerance {
 	nodes := l.Nodes()
 	out := Tolerance{len(nodes), len(nodes)}
@@ -99,7 +101,8 @@ func TestToleranceMatchesBruteForce(t *testing.T) {
 	}
 }
 
-// mostBlobs tries all ways to place blobs of one byte on the sets.
+// mostBlobs returns, by brute force, how many one-byte blobs fit into the nodes' free space if each blob is stored on
+// all nodes of one of the sets.
 func mostBlobs(sets [][]model.NodeID, free map[model.NodeID]int64) int64 {
 	if len(sets) == 0 {
 		return 0
@@ -128,7 +131,7 @@ func TestFreeSpaceMatchesBruteForce(t *testing.T) {
 	}
 }
 
-func TestLimitingZone(t *testing.T) {
+func TestLimitingZoneNamesTheZoneWithTooLittleCapacity(t *testing.T) {
 	for _, c := range []struct {
 		replicas int
 		last     int64 // the capacity of zone c
@@ -144,7 +147,8 @@ func TestLimitingZone(t *testing.T) {
 	}
 }
 
-// Without b1 the voters have a majority, and two copies are possible. But both would be in zone a.
+// Pushes tolerate no failure in this layout. If node b1 fails, Raft still has a majority, but both remaining replicas
+// would be in zone a.
 func TestPushesNeedASecondZone(t *testing.T) {
 	nodes := []model.Node{
 		{ID: "a1", Zone: "a", Capacity: 1, Votes: true}, {ID: "a2", Zone: "a", Capacity: 1},

@@ -11,17 +11,17 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// breakOff sends the beginning of a request, whose connection then breaks.
-func breakOff(t *testing.T, u *Upload, data []byte) {
+// appendInterrupted appends data to an upload through a request body that then fails, as if the connection had broken.
+func appendInterrupted(t *testing.T, u *Upload, data []byte) {
 	t.Helper()
 
 	if _, err := u.Append(-1, io.MultiReader(bytes.NewReader(data), iotest.ErrReader(io.ErrUnexpectedEOF))); err == nil {
-		t.Fatal("a broken request succeeded, want its error")
+		t.Fatal("Append succeeded although reading the body failed, want an error")
 	}
 }
 
-// finish appends the last body to an upload, and commits it. The upload's content must then equal whole.
-func finish(t *testing.T, u *Upload, body, whole []byte) {
+// finishUpload appends the last body to an upload, and commits it. The upload's content must then equal whole.
+func finishUpload(t *testing.T, u *Upload, body, whole []byte) {
 	t.Helper()
 
 	if _, err := u.Append(-1, bytes.NewReader(body)); err != nil || u.Size() != int64(len(whole)) {
@@ -37,24 +37,24 @@ func TestResentBodyIsWrittenOnce(t *testing.T) {
 	whole := randomBytes(1_000_000, 1)
 
 	for _, size := range []int{300_000, 5, 200_000, 400_000} {
-		breakOff(t, u, whole[:size])
+		appendInterrupted(t, u, whole[:size])
 	}
-	finish(t, u, whole, whole)
+	finishUpload(t, u, whole, whole)
 }
 
-func TestResumedBodyMayLookLikeTheBeginning(t *testing.T) {
+func TestResumedBodyIsAppendedEvenIfItMatchesTheUploadsStart(t *testing.T) {
 	u := startUpload(t, open(t, t.TempDir()), "")
 	zeros := make([]byte, 1_000_000)
 
-	breakOff(t, u, zeros[:300_000])
-	finish(t, u, zeros[u.ReportSize():], zeros)
+	appendInterrupted(t, u, zeros[:300_000])
+	finishUpload(t, u, zeros[u.ReportSize():], zeros)
 }
 
 func TestFullDiskRemovesOnlyBrokenUploads(t *testing.T) {
 	s := open(t, t.TempDir())
 	broken, resumed, paused := startUpload(t, s, ""), startUpload(t, s, ""), startUpload(t, s, "")
-	breakOff(t, broken, []byte("data"))
-	breakOff(t, resumed, []byte("data"))
+	appendInterrupted(t, broken, []byte("data"))
+	appendInterrupted(t, resumed, []byte("data"))
 	resumed.ReportSize()
 
 	s.reclaim(func(int64) bool { return true })
@@ -65,15 +65,15 @@ func TestFullDiskRemovesOnlyBrokenUploads(t *testing.T) {
 	}
 }
 
-func TestLargeUploadReplacesItsBlobUnread(t *testing.T) {
+func TestRepeatedLargeUploadReplacesTheExistingFile(t *testing.T) {
 	s := open(t, t.TempDir())
 	s.largeSize = 1 << 20
 	whole := randomBytes(2*maxUnsyncedSize, 1)
 	d := digest.FromBytes(whole)
 
-	finish(t, startUpload(t, s, ""), whole, whole)
+	finishUpload(t, startUpload(t, s, ""), whole, whole)
 	before, _ := os.Stat(s.blobPath(d))
-	finish(t, startUpload(t, s, ""), whole, whole)
+	finishUpload(t, startUpload(t, s, ""), whole, whole)
 
 	if after, _ := os.Stat(s.blobPath(d)); os.SameFile(before, after) {
 		t.Error("the blob still has its old file, want the upload's")

@@ -44,7 +44,7 @@ func TestCacheEvictsTheLeastRecentlyUsed(t *testing.T) {
 		}
 
 		if reclaimTo(s, 50); slices.ContainsFunc(blobs, s.isMissing) {
-			t.Error("blobs were evicted for a write that doesn't fit anyway")
+			t.Error("cached blobs were evicted although that can't free enough space for the write, want all kept")
 		}
 
 		reclaimTo(s, 350)
@@ -66,7 +66,7 @@ func TestCachedBlobIsNotAReplica(t *testing.T) {
 		blobs := cacheBlobs(t, s, 3)
 
 		upload(t, s, read(t, s, blobs[1]))
-		if err := s.Cache.Expect(blobs[1], 100); err != nil { // a download ends after the upload
+		if err := s.Cache.Expect(blobs[1], 100); err != nil { // Simulate a download that ends after the upload.
 			t.Fatal(err)
 		}
 		if err := s.Cache.Keep(blobs[2]); err != nil {

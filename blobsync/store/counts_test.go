@@ -15,7 +15,8 @@ func expectCount(t *testing.T, s *Store, blobs, bytes int64) {
 	}
 }
 
-// Each file grows by one byte while the store is closed, so the total size shows how many files were visited.
+// Open must use the saved blob counts instead of visiting the files. The test grows each file by one byte while the
+// store is closed, so any visit would change the total size.
 func TestOpenWithSavedCountsVisitsNoFile(t *testing.T) {
 	for _, n := range []int64{2, 20} {
 		dir := t.TempDir()

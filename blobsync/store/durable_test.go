@@ -17,20 +17,21 @@ import (
 func TestAGoodUploadReplacesADamagedFile(t *testing.T) {
 	dir := t.TempDir()
 	d := upload(t, open(t, dir), []byte("hello"))
-	s := open(t, dir) // has verified nothing yet
+	s := open(t, dir) // The reopened store hasn't verified any file yet.
 	if err := os.WriteFile(s.blobPath(d), []byte("hellp"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	upload(t, s, []byte("hello"))
-	if got := read(t, s, d); string(got) != "hello" || leftovers(t, s, "quarantine") != 1 {
-		t.Errorf("content = %q with %d files in quarantine, want hello and 1", got, leftovers(t, s, "quarantine"))
+	if got := read(t, s, d); string(got) != "hello" || countFiles(t, s, "quarantine") != 1 {
+		t.Errorf("content = %q with %d files in quarantine, want hello and 1", got, countFiles(t, s, "quarantine"))
 	}
 	if blobs, size := s.Count(); blobs != 1 || size != 5 {
 		t.Errorf("Count = %d blobs, %d bytes; want 1, 5", blobs, size)
 	}
 }
 
-// A reader that opened a damaged file before its repair gets the repaired one.
+// The checksums of a repaired blob must not be applied to the damaged file, which a reader may have opened before the
+// repair.
 func TestOpenDamagedFileIsNotRead(t *testing.T) {
 	dir := t.TempDir()
 	d := upload(t, open(t, dir), []byte("hello"))
@@ -44,15 +45,15 @@ func TestOpenDamagedFileIsNotRead(t *testing.T) {
 	}
 	upload(t, s, []byte("hello"))
 	if s.checksumsOf(d, old) != nil {
-		t.Error("the damaged file was taken for the repaired one")
+		t.Error("checksumsOf returned checksums for the old, damaged file after the repair, want nil")
 	}
 	if err := old.Close(); err != nil {
 		t.Error(err)
 	}
 }
 
-// After a failed write, the page cache has bytes that the disk lacks, and the next fsync succeeds. The process was
-// killed before it removed the file.
+// After a restart, uploads and downloads must be verified against the disk rather than the page cache. A failed write
+// can leave bytes in the page cache that the disk lacks, even though the next fsync succeeds.
 func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 	dir, d := t.TempDir(), digest.FromString("hello")
 	u, err := open(t, dir).Uploads.New("r", "")
@@ -94,7 +95,7 @@ func TestARestartFindsBytesThatTheDiskLost(t *testing.T) {
 }
 
 // A released blob stays in removed/ for removedTTL, however old its file is.
-func TestRemovedFilesAreKept(t *testing.T) {
+func TestReleasedFileIsKeptUntilItsTTLExpires(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s, err := Open(Config{Dir: t.TempDir()})
 		if err != nil {
@@ -111,13 +112,13 @@ func TestRemovedFilesAreKept(t *testing.T) {
 		}
 
 		time.Sleep(removedTTL - time.Minute)
-		if s.Removed.expire(); leftovers(t, s, "removed") != 1 {
+		if s.Removed.expire(); countFiles(t, s, "removed") != 1 {
 			t.Fatal("the released file was deleted before removedTTL had passed")
 		}
 
 		time.Sleep(2 * time.Minute)
-		if s.Removed.expire(); leftovers(t, s, "removed") != 0 {
-			t.Error("the released file still exists after removedTTL")
+		if s.Removed.expire(); countFiles(t, s, "removed") != 0 {
+			t.Error("the released file still exists after removedTTL, want it deleted")
 		}
 	})
 }
@@ -127,11 +128,11 @@ func TestFullDiskPurgesRemovedFiles(t *testing.T) {
 	if err := s.Release(upload(t, s, []byte("hello"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Space.Ensure(1); err != nil || leftovers(t, s, "removed") != 1 {
+	if err := s.Space.Ensure(1); err != nil || countFiles(t, s, "removed") != 1 {
 		t.Fatalf("Space.Ensure with enough space = %v, want nil and the released file kept", err)
 	}
 	s.Space.MinReserve = func(int64) int64 { return 1 << 62 }
-	if err := s.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "removed") != 0 {
+	if err := s.Space.Ensure(1); !errors.Is(err, disk.ErrNoSpace) || countFiles(t, s, "removed") != 0 {
 		t.Errorf("Space.Ensure on a full disk = %v, want disk.ErrNoSpace and the released file deleted", err)
 	}
 }
@@ -168,7 +169,7 @@ func TestUnwantedPartialsAreRemoved(t *testing.T) {
 		}
 	}
 	if err := s.Partials.Remove(func(d digest.Digest) bool { return d == keep }); err != nil ||
-		leftovers(t, s, "fetches") != 1 {
-		t.Errorf("Partials.Remove = %v and left %d files, want nil and 1", err, leftovers(t, s, "fetches"))
+		countFiles(t, s, "fetches") != 1 {
+		t.Errorf("Partials.Remove = %v and left %d files, want nil and 1", err, countFiles(t, s, "fetches"))
 	}
 }

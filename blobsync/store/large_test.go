@@ -15,7 +15,8 @@ import (
 	"pier/test/kit/stranger"
 )
 
-// openLarge opens a store that stores checksums from 256 KiB on, and a hash state after each MiB.
+// openLarge opens a store with low size thresholds: it saves checksum files for blobs of 256 KiB or more, and saves an
+// upload's hash state after each MiB.
 func openLarge(t *testing.T, dir string) *Store {
 	t.Helper()
 	s := open(t, dir)
@@ -29,6 +30,7 @@ func randomBytes(n int, seed byte) []byte {
 	return data
 }
 
+// must ends the test if any of the errors isn't nil.
 func must(t *testing.T, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
@@ -55,8 +57,9 @@ func isDamaged(err error) bool {
 	return ok
 }
 
-// Damage in the last piece shows whether the store has read the whole file.
-func TestStoredChecksumsReplaceTheFirstHash(t *testing.T) {
+// After a restart, the store trusts a blob's saved checksums instead of hashing the whole file. It therefore finds
+// damage in the last piece only when a client reads that piece.
+func TestStoredChecksumsAvoidRehashingAfterARestart(t *testing.T) {
 	dir, data := t.TempDir(), randomBytes(2*pieceSize+5, 1)
 	d := upload(t, openLarge(t, dir), data)
 	s := openLarge(t, dir)
@@ -71,7 +74,7 @@ func TestStoredChecksumsReplaceTheFirstHash(t *testing.T) {
 	if must(t, f.Close()); !isDamaged(err) || !bytes.Equal(got, data[:2*pieceSize]) {
 		t.Errorf("read = %d bytes, %v; want the two intact pieces and a DamagedError", len(got), err)
 	}
-	if leftovers(t, s, "quarantine") != 1 || leftovers(t, s, "checksums") != 0 {
+	if countFiles(t, s, "quarantine") != 1 || countFiles(t, s, "checksums") != 0 {
 		t.Error("the damaged file isn't in quarantine, or its checksums weren't removed")
 	}
 }
@@ -97,7 +100,7 @@ func TestInvalidChecksumFilesAreIgnored(t *testing.T) {
 			s, record := openLarge(t, dir), storedChecksums{}
 			readRecord(s.pathIn("checksums", d), &record)
 			version := record.Version
-			if !good { // the checksums fit the damaged file
+			if !good { // Damage the blob, and store checksums that match the damaged content.
 				flipByte(t, s.blobPath(d), 0)
 				h := newHasher(digest.SHA256)
 				_, _ = h.Write(append([]byte{data[0] ^ 1}, data[1:]...))
@@ -115,7 +118,7 @@ func TestInvalidChecksumFilesAreIgnored(t *testing.T) {
 	}
 }
 
-func TestWrongChecksumsKeepAGoodBlob(t *testing.T) {
+func TestIntactBlobSurvivesWrongStoredChecksums(t *testing.T) {
 	dir, data := t.TempDir(), randomBytes(pieceSize, 1)
 	d := upload(t, openLarge(t, dir), data)
 	s, record := openLarge(t, dir), storedChecksums{}
@@ -124,7 +127,7 @@ func TestWrongChecksumsKeepAGoodBlob(t *testing.T) {
 	must(t, writeRecord(s.pathIn("checksums", d), record))
 	f, err := s.Open(d)
 	must(t, err)
-	_, _ = readAll(f) // the reader has to open the blob again
+	_, _ = readAll(f) // This read may fail because of the wrong checksum.
 	must(t, f.Close())
 	if !bytes.Equal(read(t, openLarge(t, dir), d), data) {
 		t.Error("the blob's content has changed after a read with wrong checksums")
@@ -137,7 +140,7 @@ func TestUploadReplacesADamagedFileWithChecksums(t *testing.T) {
 	s := openLarge(t, dir)
 	flipByte(t, s.blobPath(d), pieceSize)
 	if upload(t, s, data); !bytes.Equal(read(t, s, d), data) {
-		t.Error("the blob is still damaged after a new upload")
+		t.Error("the blob is still damaged after a new upload, want the uploaded content")
 	}
 }
 
@@ -147,10 +150,10 @@ func TestChecksumsAreRemovedWithTheirBlob(t *testing.T) {
 	released, deleted := upload(t, s, randomBytes(pieceSize, 1)), upload(t, s, randomBytes(pieceSize, 2))
 	upload(t, s, []byte("small"))
 	stranger.HardLink(t, s.pathIn("checksums", released))
-	if must(t, s.Release(released), os.Remove(s.blobPath(deleted))); leftovers(t, s, "checksums") != 1 {
+	if must(t, s.Release(released), os.Remove(s.blobPath(deleted))); countFiles(t, s, "checksums") != 1 {
 		t.Error("the checksums of a released blob weren't removed")
 	}
-	if leftovers(t, openLarge(t, dir), "checksums") != 0 {
+	if countFiles(t, openLarge(t, dir), "checksums") != 0 {
 		t.Error("the checksums of a deleted file weren't removed at the next start")
 	}
 }
@@ -180,7 +183,8 @@ func afterRestart(t *testing.T, u *Upload) *Upload {
 	return u
 }
 
-// A changed byte shows whether the store has read it again.
+// After a restart, an upload continues from its saved hash state, and hashes again only the bytes that weren't synced.
+// The test flips a byte on either side of that boundary to see whether Commit reads it.
 func TestStoredHashStateCoversOnlySyncedBytes(t *testing.T) {
 	data := randomBytes(3*pieceSize, 1)
 	for _, alg := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
@@ -210,8 +214,8 @@ func TestStoredHashStateCoversOnlySyncedBytes(t *testing.T) {
 				}
 			}
 
-			if _ = u.Cancel(); leftovers(t, s, "uploads") != 0 {
-				t.Error("files remain in uploads/ after Cancel")
+			if _ = u.Cancel(); countFiles(t, s, "uploads") != 0 {
+				t.Error("files remain in uploads/ after Cancel, want none")
 			}
 		}
 	}
@@ -221,9 +225,9 @@ func TestFailedFsyncStoresNoHashState(t *testing.T) {
 	s := openLarge(t, t.TempDir())
 	s.fsync = func(*os.File) error { return syscall.EIO }
 	_, err := startUpload(t, s, "").Append(-1, bytes.NewReader(randomBytes(pieceSize, 1)))
-	if !errors.Is(err, ErrLost) || leftovers(t, s, "uploads") != 0 {
+	if !errors.Is(err, ErrLost) || countFiles(t, s, "uploads") != 0 {
 		t.Errorf("Append with a failing fsync left %d files and returned %v, want none and ErrLost",
-			leftovers(t, s, "uploads"), err)
+			countFiles(t, s, "uploads"), err)
 	}
 }
 
@@ -234,7 +238,7 @@ func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old)
 		must(t, os.Truncate(u.path(), 0))
 		u = afterRestart(t, u)
-		u.s.largeSize = defaultLargeSize // no new state replaces the old one
+		u.s.largeSize = defaultLargeSize // Keep the store from saving a new hash state over the old one.
 		appendAll(t, u, data)
 		must(t, afterRestart(t, u).Commit(digest.FromBytes(data)))
 	})
@@ -249,14 +253,14 @@ func TestHashStateOfOtherBytesIsIgnored(t *testing.T) {
 
 	t.Run("the upload is gone", func(t *testing.T) {
 		u := startUpload(t, openLarge(t, t.TempDir()), "", old)
-		if must(t, os.Remove(u.path())); leftovers(t, open(t, u.s.cfg.Dir), "uploads") != 0 {
+		if must(t, os.Remove(u.path())); countFiles(t, open(t, u.s.cfg.Dir), "uploads") != 0 {
 			t.Error("the hash state of a deleted upload wasn't removed")
 		}
 	})
 }
 
-// tail creates a local copy of another node's running upload, with the given data.
-func tail(t *testing.T, s *Store, data []byte) *TailedFile {
+// newTailedFile creates a local copy of another node's running upload, with the given data.
+func newTailedFile(t *testing.T, s *Store, data []byte) *TailedFile {
 	t.Helper()
 	name := uploadName("r", "6ba7b810-9dad-11d1-80b4-00c04fd430c8")
 	f, err := s.Tailed.New(UploadState{Name: name, Algorithm: digest.SHA256})
@@ -273,13 +277,13 @@ func TestDownloadAdoptsATailedFile(t *testing.T) {
 		s.dropPageCache = func(*os.File) { reads++ }
 		p, err := s.Partials.New(d, 5)
 		must(t, err)
-		if p.Adopt(tail(t, s, []byte("too long"))) || !p.Adopt(tail(t, s, []byte("hel"))) {
+		if p.Adopt(newTailedFile(t, s, []byte("too long"))) || !p.Adopt(newTailedFile(t, s, []byte("hel"))) {
 			t.Fatal("Adopt accepted a file that is longer than the blob, or refused a prefix of it")
 		}
 		must(t, p.Resume(t.Context()))
 		_, err = p.Write([]byte("lo"))
 		must(t, err, p.Finish(), p.Close())
-		if string(read(t, s, d)) != "hello" || reads != wantReads || leftovers(t, s, "followed") != 0 {
+		if string(read(t, s, d)) != "hello" || reads != wantReads || countFiles(t, s, "followed") != 0 {
 			t.Errorf("%s: the adopted file was read %d times, want %d, the content hello and no leftover file",
 				alg, reads, wantReads)
 		}
@@ -288,11 +292,11 @@ func TestDownloadAdoptsATailedFile(t *testing.T) {
 
 func TestTailedFilesAreRemovedAtStartAndOnAFullDisk(t *testing.T) {
 	s := open(t, t.TempDir())
-	if tail(t, s, []byte("layer")); leftovers(t, open(t, s.cfg.Dir), "followed") != 0 {
-		t.Error("the tailed file still exists after a restart")
+	if newTailedFile(t, s, []byte("layer")); countFiles(t, open(t, s.cfg.Dir), "followed") != 0 {
+		t.Error("the local copy of a peer's running upload still exists after a restart, want it removed")
 	}
-	f := tail(t, s, []byte("layer"))
-	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "followed") != 0 {
+	f := newTailedFile(t, s, []byte("layer"))
+	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) || countFiles(t, s, "followed") != 0 {
 		t.Errorf("Space.Ensure on a full disk = %v, want disk.ErrNoSpace and the tailed file removed", err)
 	}
 	if _, err := f.Write([]byte("more")); !errors.Is(err, ErrUploadUnknown) {

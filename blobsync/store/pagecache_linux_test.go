@@ -22,20 +22,20 @@ func partlyCachedFile(t *testing.T) *os.File {
 	return f
 }
 
-func TestResidentPagesWithoutCachestat(t *testing.T) {
+func TestIsResidentDistinguishesCachedPagesFromHoles(t *testing.T) {
 	f := partlyCachedFile(t)
 
 	if !isResident(f, 0, pieceSize) || !isResident(f, 0, 100) {
-		t.Error("data that was just written isn't resident")
+		t.Error("isResident of data that was just written = false, want true")
 	}
 	if isResident(f, 0, 64*pieceSize) || isResident(f, 63*pieceSize, pieceSize) {
 		t.Error("isResident of a hole in the file = true, want false")
 	}
 }
 
-// For another user's file, mincore claims that all pages are resident. Only root can become another user, so for other
-// users this test repeats the previous one.
-func TestResidentPagesOfAnotherUser(t *testing.T) {
+// isResident must return false for a hole in another user's file, although mincore claims that all pages of such a file
+// are cached. The test can switch users only when it runs as root.
+func TestHoleInAnotherUsersFileIsNotResident(t *testing.T) {
 	f := partlyCachedFile(t)
 
 	result := make(chan bool)

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A process may be killed between Aside.Hide and Settle.
+// If the process is killed between Aside.Hide and Aside.Settle, the next start must restore the hidden blobs.
 func TestBlobsSetAsideComeBack(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
@@ -28,7 +28,7 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := s.Stat(one); err == nil {
-		t.Error("a blob that was set aside is listed")
+		t.Error("Stat succeeded for a blob that Aside.Hide has hidden, want an error")
 	}
 
 	upload(t, s, []byte("two")) // This blob is uploaded again before the restart.
@@ -45,7 +45,8 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 	}
 }
 
-// Clients can push any number of tiny blobs. The latest uploads still answer a repeated commit.
+// The store keeps only a limited number of finished uploads in memory, because clients can push any number of tiny
+// blobs. The most recent upload must remain, so that its commit can be repeated.
 func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
 	s := open(t, t.TempDir())
 	s.fsync = func(*os.File) error { return nil }
@@ -90,7 +91,7 @@ func TestRepeatedCommitIsNotForgotten(t *testing.T) {
 	}
 
 	if s.Uploads.forget(u); !s.Uploads.unlinkedDigests()[d] {
-		t.Error("the upload was forgotten before its blob was linked")
+		t.Error("the upload was forgotten before its blob was linked, want it kept in memory")
 	}
 
 	u.Linked()
@@ -142,12 +143,12 @@ func TestConcurrentPurgesEmptyTheRemovedDirectory(t *testing.T) {
 	for range 4 {
 		group.Go(s.Removed.Purge)
 	}
-	if err := group.Wait(); err != nil || leftovers(t, s, "removed") != 0 {
+	if err := group.Wait(); err != nil || countFiles(t, s, "removed") != 0 {
 		t.Errorf("concurrent purges = %v, want no error and no files left", err)
 	}
 }
 
-// A client may read a deleted layer for hours, and must not keep its space meanwhile.
+// Purging a deleted blob must free its disk space even while a client still has the file open.
 func TestRemovedFilesTakeNoSpace(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, bytes.Repeat([]byte("x"), 2*smallSize))

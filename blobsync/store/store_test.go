@@ -77,8 +77,8 @@ func readAll(f *File) ([]byte, error) {
 	return data, nil
 }
 
-// leftovers counts the files in a folder of the store.
-func leftovers(t testing.TB, s *Store, folder string) int {
+// countFiles counts the files in a folder of the store.
+func countFiles(t testing.TB, s *Store, folder string) int {
 	t.Helper()
 	entries, err := os.ReadDir(s.path(folder))
 	if err != nil {
@@ -87,7 +87,7 @@ func leftovers(t testing.TB, s *Store, folder string) int {
 	return len(entries)
 }
 
-func TestUploadInPieces(t *testing.T) {
+func TestChunkedUploadResumesAndChecksOffsetsAndDigest(t *testing.T) {
 	s := open(t, t.TempDir())
 	u, err := s.Uploads.New("team/app", digest.SHA256)
 	if err != nil {
@@ -110,7 +110,7 @@ func TestUploadInPieces(t *testing.T) {
 		t.Errorf("Commit with a wrong digest = %v, want ErrDigestMismatch", err)
 	}
 
-	d := digest.SHA512.FromString("hello") // another algorithm than the session's
+	d := digest.SHA512.FromString("hello") // The upload was started with SHA-256.
 	for range 2 {
 		if err := u.Commit(d); err != nil || u.Size() != 5 {
 			t.Fatalf("after Commit: size %d, error %v; want 5 and no error", u.Size(), err)
@@ -126,7 +126,7 @@ func TestUploadInPieces(t *testing.T) {
 }
 
 // A client that asks for wrong digests again and again doesn't make the node read the upload each time.
-func TestWrongDigestsReadOnce(t *testing.T) {
+func TestRepeatedCommitsWithAWrongDigestReadTheUploadOnce(t *testing.T) {
 	s := open(t, t.TempDir())
 	u, err := s.Uploads.New("repo", "")
 	if err == nil {
@@ -171,7 +171,7 @@ func TestUploadOutlivesARestart(t *testing.T) {
 	}
 }
 
-// A node may be killed between the answer to a POST and the first byte.
+// An upload must be resumable after a restart even if the node was killed before the first byte arrived.
 func TestUploadWithoutBytesOutlivesARestart(t *testing.T) {
 	dir := t.TempDir()
 	u, err := open(t, dir).Uploads.New("r", "")
@@ -190,7 +190,7 @@ func TestUploadWithoutBytesOutlivesARestart(t *testing.T) {
 	}
 }
 
-func TestCancelWhileARequestWrites(t *testing.T) {
+func TestCancelAbortsARunningAppendAndRemovesItsFile(t *testing.T) {
 	s := open(t, t.TempDir())
 	u, err := s.Uploads.New("r", "")
 	if err != nil {
@@ -216,13 +216,13 @@ func TestCancelWhileARequestWrites(t *testing.T) {
 		_, err = w.Write([]byte("x"))
 	}
 
-	if err := <-done; !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
+	if err := <-done; !errors.Is(err, ErrUploadUnknown) || countFiles(t, s, "uploads") != 0 {
 		t.Errorf("Append to a canceled upload = %v with %d files left, want ErrUploadUnknown and none",
-			err, leftovers(t, s, "uploads"))
+			err, countFiles(t, s, "uploads"))
 	}
 }
 
-func TestOneWriterAtATime(t *testing.T) {
+func TestUploadRefusesASecondConcurrentWriter(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := open(t, t.TempDir())
 		u, err := s.Uploads.New("r", "")
@@ -252,9 +252,9 @@ func TestOneWriterAtATime(t *testing.T) {
 		if err := errors.Join(w.Close(), u.Lock(t.Context(), time.Minute), <-done, u.Cancel()); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
+		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || countFiles(t, s, "uploads") != 0 {
 			t.Errorf("Find after Cancel = %v with %d files left, want ErrUploadUnknown and none",
-				err, leftovers(t, s, "uploads"))
+				err, countFiles(t, s, "uploads"))
 		}
 	})
 }
@@ -276,7 +276,7 @@ func TestDamageIsFoundBeforeItIsServed(t *testing.T) {
 	if _, err := s.Open(d); !errors.As(err, &damaged) || damaged.Digest != d {
 		t.Fatalf("opening a damaged blob = %v, want a DamagedError with its digest", err)
 	}
-	if _, err := s.Stat(d); !errors.Is(err, ErrUnknown) || leftovers(t, s, "quarantine") != 1 {
+	if _, err := s.Stat(d); !errors.Is(err, ErrUnknown) || countFiles(t, s, "quarantine") != 1 {
 		t.Errorf("Stat of the damaged blob = %v, want ErrUnknown and the file in quarantine", err)
 	}
 	if blobs, size := s.Count(); blobs != 0 || size != 0 {
@@ -321,7 +321,7 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 		dropped := true
 		s.inPageCache = func(*os.File, int64, int64) bool {
 			was := !dropped
-			dropped = false // reading one piece brings back all of them
+			dropped = false // Simulate read-ahead: after the first read, all pieces are in the page cache.
 			return was
 		}
 
@@ -367,9 +367,9 @@ func TestFullDiskRefusesWritesUntilSpaceIsFreed(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = p.Write([]byte("hello"))
-	if p.End(err); !errors.Is(err, disk.ErrNoSpace) || leftovers(t, s, "fetches") != 0 {
+	if p.End(err); !errors.Is(err, disk.ErrNoSpace) || countFiles(t, s, "fetches") != 0 {
 		t.Errorf("download onto a full disk = %v with %d files left, want disk.ErrNoSpace and none",
-			err, leftovers(t, s, "fetches"))
+			err, countFiles(t, s, "fetches"))
 	}
 
 	s.Space.MinReserve = nil
@@ -436,8 +436,8 @@ func TestPartialDownloadIsResumedAndVerified(t *testing.T) {
 	if _, done, err := p.WaitFor(t.Context(), 5); !done || err != nil {
 		t.Errorf("WaitFor after the download: done = %t, %v; want true", done, err)
 	}
-	if got := read(t, s, d); string(got) != "hello" || leftovers(t, s, "fetches") != 0 {
-		t.Errorf("content = %q with %d partial files left, want hello and none", got, leftovers(t, s, "fetches"))
+	if got := read(t, s, d); string(got) != "hello" || countFiles(t, s, "fetches") != 0 {
+		t.Errorf("content = %q with %d partial files left, want hello and none", got, countFiles(t, s, "fetches"))
 	}
 
 	bad, err := s.Partials.New(digest.FromString("other"), 5)
@@ -449,7 +449,7 @@ func TestPartialDownloadIsResumedAndVerified(t *testing.T) {
 	}
 
 	var damaged *DamagedError
-	if err := bad.Finish(); !errors.As(err, &damaged) || leftovers(t, s, "fetches") != 0 {
+	if err := bad.Finish(); !errors.As(err, &damaged) || countFiles(t, s, "fetches") != 0 {
 		t.Errorf("Finish with the wrong content = %v, want a DamagedError and the file removed", err)
 	}
 }
@@ -464,12 +464,12 @@ func TestRepeatedUploadKeepsTheExistingFile(t *testing.T) {
 	upload(t, s, nil)
 	after, err := os.Stat(s.blobPath(d))
 	if err != nil || !os.SameFile(before, after) {
-		t.Errorf("the file was replaced: %v", err)
+		t.Errorf("the blob's file was replaced or is missing after a repeated upload (%v), want the same file", err)
 	}
 	if blobs, _ := s.Count(); blobs != 1 {
 		t.Errorf("the store counts %d blobs, want 1", blobs)
 	}
-	if err := s.Release(d); err != nil || leftovers(t, s, "removed") != 1 {
+	if err := s.Release(d); err != nil || countFiles(t, s, "removed") != 1 {
 		t.Errorf("Release = %v, want nil and one file in removed/", err)
 	}
 }
@@ -507,7 +507,7 @@ func BenchmarkCommit(b *testing.B) {
 			data := bytes.Repeat([]byte("pier"), size/4)
 			b.SetBytes(int64(size))
 			for i := 0; b.Loop(); i++ {
-				copy(data, time.Now().String()) // a blob that isn't there yet
+				copy(data, time.Now().String()) // Make each blob unique.
 				upload(b, s, data)
 			}
 		})
@@ -547,8 +547,8 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// A damaged file that can't be moved to quarantine must not take the place of a good upload.
-func TestDamagedFileThatStaysFailsAnUpload(t *testing.T) {
+// An upload must fail if the store has a damaged file for the same blob and can't move that file to quarantine.
+func TestUploadFailsIfTheDamagedFileCannotBeQuarantined(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	data := []byte("good")
@@ -584,7 +584,7 @@ func TestChecksumsTakeBoundedMemory(t *testing.T) {
 	}
 }
 
-// An operator with a full disk may remove a folder while the node runs.
+// Uploads must recreate the blob directory if an operator has removed it while the node is running.
 func TestRemovedFolderIsMadeAgain(t *testing.T) {
 	s := open(t, t.TempDir())
 	for range 2 {

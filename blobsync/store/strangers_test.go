@@ -11,6 +11,7 @@ import (
 	"pier/test/kit/stranger"
 )
 
+// never is a digest filter that matches no digest.
 func never(digest.Digest) bool { return false }
 
 // Cleanups leave a file alone unless its name is one that the store itself uses in that directory.
@@ -43,15 +44,15 @@ func TestCleanupsKeepOtherFiles(t *testing.T) {
 	}
 }
 
-// A copy made with `cp -al` outlives the blob.
-func TestRemovedBlobKeepsItsCopies(t *testing.T) {
+// Removing a blob must not damage other links to its file, such as those of a backup made with `cp -al`.
+func TestRemovingABlobLeavesItsHardLinksIntact(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, []byte("layer"))
 	s.syncAll()
 	stranger.HardLink(t, s.blobPath(d))
 	stranger.Symlink(t, s.movedPath("removed", digest.FromString("other")))
-	if err := errors.Join(s.Release(d), s.Removed.Purge()); err != nil || leftovers(t, s, "removed") != 0 {
-		t.Errorf("the files aren't removed: %v", err)
+	if err := errors.Join(s.Release(d), s.Removed.Purge()); err != nil || countFiles(t, s, "removed") != 0 {
+		t.Errorf("Release and Purge = %v, want success and no files in removed/", err)
 	}
 }
 
@@ -74,7 +75,7 @@ func TestDownloadsKeepLinkedFiles(t *testing.T) {
 	}
 }
 
-func TestRepeatedBodyKeepsCopiesOfTheUpload(t *testing.T) {
+func TestRepeatedBodyLeavesHardLinksToTheUploadIntact(t *testing.T) {
 	s := open(t, t.TempDir())
 	u, err := s.Uploads.New("r", "")
 	if err != nil {

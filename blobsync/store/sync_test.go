@@ -35,12 +35,12 @@ func TestNewBlobsAreSyncedTogether(t *testing.T) {
 	s := open(t, t.TempDir())
 	syncs := countSyncs(s)
 	a, b := upload(t, s, []byte("hello")), upload(t, s, []byte("world"))
-	if got := read(t, s, a); string(got) != "hello" || len(syncs()) != 0 || leftovers(t, s, "unsynced") != 2 {
+	if got := read(t, s, a); string(got) != "hello" || len(syncs()) != 0 || countFiles(t, s, "unsynced") != 2 {
 		t.Fatalf("before a replica is needed: content %q, fsyncs %v; want hello, no fsyncs and two unsynced blobs",
 			got, syncs())
 	}
-	if !s.HasReplica(a, 5) || !s.HasReplica(b, 5) || leftovers(t, s, "unsynced") != 0 {
-		t.Fatal("the blobs aren't synced replicas after HasReplica")
+	if !s.HasReplica(a, 5) || !s.HasReplica(b, 5) || countFiles(t, s, "unsynced") != 0 {
+		t.Fatal("HasReplica returned false or left files in unsynced/, want true for both blobs and no such files")
 	}
 	want := map[string]int{s.path("blobs", "sha256"): 1}
 	for _, d := range []digest.Digest{a, b} {
@@ -52,12 +52,12 @@ func TestNewBlobsAreSyncedTogether(t *testing.T) {
 }
 
 // The data of a large blob is fsynced at once. Its directories wait until the blob has to count as a replica.
-func TestLargeBlobLeavesDirectoriesToTheBatch(t *testing.T) {
+func TestLargeBlobDefersTheFsyncOfItsDirectories(t *testing.T) {
 	s := open(t, t.TempDir())
 	syncs := countSyncs(s)
 
 	d := upload(t, s, make([]byte, maxUnsyncedSize+1))
-	if len(syncs()) != 1 || leftovers(t, s, "unsynced") != 1 {
+	if len(syncs()) != 1 || countFiles(t, s, "unsynced") != 1 {
 		t.Errorf("fsyncs before a replica is needed = %v, want one, with the blob still marked as unsynced", syncs())
 	}
 
@@ -73,7 +73,7 @@ func TestUnsyncedBlobsAreBounded(t *testing.T) {
 	for i := range maxUnsynced + 1 {
 		upload(t, s, fmt.Append(nil, i))
 	}
-	if n := leftovers(t, s, "unsynced"); n != 0 {
+	if n := countFiles(t, s, "unsynced"); n != 0 {
 		t.Errorf("%d blobs are unsynced after the limit was exceeded, want 0", n)
 	}
 }
@@ -92,7 +92,7 @@ func TestReplacedFileIsSyncedAgain(t *testing.T) {
 		return nil
 	}
 	if s.syncAll(); !s.isUnsynced(d) {
-		t.Error("the new file counts as synced")
+		t.Error("the file that replaced the blob during its fsync is marked as synced, want it unsynced")
 	}
 }
 
@@ -105,7 +105,7 @@ func TestPowerCutLosesOnlyUnsyncedBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = open(t, dir)
-	if !s.HasReplica(kept, 5) || s.Has(lost, 5) || s.Has(gone, 5) || leftovers(t, s, "unsynced") != 0 {
+	if !s.HasReplica(kept, 5) || s.Has(lost, 5) || s.Has(gone, 5) || countFiles(t, s, "unsynced") != 0 {
 		t.Errorf("the store has the intact blob: %v, the zeroed one: %v, the deleted one: %v; want only the first, synced",
 			s.Has(kept, 5), s.Has(lost, 5), s.Has(gone, 5))
 	}
@@ -115,7 +115,7 @@ func TestPowerCutLosesOnlyUnsyncedBytes(t *testing.T) {
 }
 
 func TestFailedFsyncLosesASmallBlob(t *testing.T) {
-	for above := range 3 { // the file, its folder, and the folder above
+	for above := range 3 { // Fail the fsync of the file, of its directory, or of that directory's parent.
 		s := open(t, t.TempDir())
 		d := upload(t, s, []byte("hello"))
 		broken := s.blobPath(d)
@@ -134,18 +134,19 @@ func TestFailedFsyncLosesASmallBlob(t *testing.T) {
 			t.Errorf("the blob counts as a replica although the fsync of %s failed", broken)
 		}
 
-		countSyncs(s) // the kernel has dropped the pages, and says so only once
+		countSyncs(s) // Later fsyncs succeed, because the kernel reports a failed write only once.
 		if s.HasReplica(d, 5) || s.Has(d, 5) {
-			t.Errorf("the store still has the blob after the fsync of %s failed", broken)
+			t.Errorf("the store still has the blob after the fsync of %s failed, want it removed", broken)
 		}
 
 		if upload(t, s, []byte("hello")); !s.HasReplica(d, 5) {
-			t.Errorf("a new upload isn't a replica after the earlier fsync of %s failed", broken)
+			t.Errorf("HasReplica = false for a new upload after an earlier fsync of %s failed, want true", broken)
 		}
 	}
 }
 
-// The kernel reports a failed write only once, and the move to quarantine may fail too.
+// A blob whose fsync has failed must not count as a replica, even if it can't be moved to quarantine and a later fsync
+// succeeds. The kernel reports a failed write only once.
 func TestFailedFsyncIsRemembered(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, []byte("hello"))
@@ -161,7 +162,7 @@ func TestFailedFsyncIsRemembered(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.syncAll(); s.Has(d, 5) || s.isUnsynced(d) {
-		t.Error("the file didn't go to quarantine")
+		t.Error("the blob whose fsync failed is still stored or marked as unsynced, want it quarantined")
 	}
 }
 
@@ -186,24 +187,25 @@ func TestFailedFsyncLosesALargeBlob(t *testing.T) {
 	}
 
 	s.fsync = func(*os.File) error { return syscall.EIO }
-	if err := p.Finish(); !errors.Is(err, ErrLost) || leftovers(t, s, "fetches") != 0 {
+	if err := p.Finish(); !errors.Is(err, ErrLost) || countFiles(t, s, "fetches") != 0 {
 		t.Errorf("Finish with a failing fsync = %v with %d files left, want ErrLost and none",
-			err, leftovers(t, s, "fetches"))
+			err, countFiles(t, s, "fetches"))
 	}
 	if err := u.Commit(d); !errors.Is(err, ErrLost) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("Commit with a failing fsync = %v, want ErrLost and EIO", err)
 	}
 
-	countSyncs(s) // the kernel has dropped the pages, and says so only once
+	countSyncs(s) // Later fsyncs succeed, because the kernel reports a failed write only once.
 	if err := u.Commit(d); !errors.Is(err, ErrUploadUnknown) {
 		t.Errorf("second Commit of the lost upload = %v, want ErrUploadUnknown", err)
 	}
-	if !s.isMissing(d) || leftovers(t, s, "uploads") != 0 {
-		t.Error("the blob or its upload still exists after the failed fsync")
+	if !s.isMissing(d) || countFiles(t, s, "uploads") != 0 {
+		t.Error("the blob or its upload still exists after the failed fsync, want both removed")
 	}
 }
 
-// After a crash, a file in aside/ is put back without a check.
+// Aside.Hide must skip a blob that hasn't been synced, because files in aside/ are restored after a crash without being
+// verified.
 func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, []byte("hello"))

@@ -34,7 +34,7 @@ func TestIdleUploadsExpire(t *testing.T) {
 
 		time.Sleep(2 * time.Minute)
 		s.Uploads.expire(s.cfg.UploadTTL)
-		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || leftovers(t, s, "uploads") != 0 {
+		if _, err := s.Uploads.Find("r", u.ID()); !errors.Is(err, ErrUploadUnknown) || countFiles(t, s, "uploads") != 0 {
 			t.Errorf("Find of an expired upload = %v, want ErrUploadUnknown and its file removed", err)
 		}
 	})
@@ -106,7 +106,8 @@ func TestIdleUploadsDontCountTowardQuotas(t *testing.T) {
 	})
 }
 
-// After a body that broke off, some clients send the whole blob to the same upload.
+// After an interrupted request, some clients resend the whole blob to the same upload. The commit must then store the
+// blob without the earlier partial data.
 func TestUploadAcceptsTheWholeBlobAfterAPartialBody(t *testing.T) {
 	dir := t.TempDir()
 	whole := strings.Repeat("0123456789", 100_000)
@@ -138,7 +139,7 @@ func TestUploadAcceptsTheWholeBlobAfterAPartialBody(t *testing.T) {
 }
 
 // Small reads are written together. If the client stalls, the upload's size still includes every byte that has arrived.
-func TestUploadFillsItsBuffer(t *testing.T) {
+func TestUploadCombinesSmallWritesAndFlushesWhenStalled(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := open(t, t.TempDir())
 		writes := 0
