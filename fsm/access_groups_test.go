@@ -6,18 +6,18 @@ import (
 	"testing"
 )
 
-func TestChangeGroup(t *testing.T) {
+func TestChangeGroupAddsAndRemovesMembersAtomically(t *testing.T) {
 	s := accessState{t, open(t, filepath.Join(t.TempDir(), "state.db"))}
-	s.changes(BootNode{ID: "n1", Epoch: 1})
-	s.changes(PutPrincipal{Principal: Principal{Name: "ann", Groups: []string{"dev"}}})
-	s.changes(PutPrincipal{Principal: Principal{Name: "bob", Groups: []string{"ops"}}})
+	s.mustChangeAccess(BootNode{ID: "n1", Epoch: 1})
+	s.mustChangeAccess(PutPrincipal{Principal: Principal{Name: "ann", Groups: []string{"dev"}}})
+	s.mustChangeAccess(PutPrincipal{Principal: Principal{Name: "bob", Groups: []string{"ops"}}})
 	before := s.access().Principals
 
 	wantGroups := func(want ...string) {
 		t.Helper()
 		for i, account := range s.access().Principals {
 			if got := strings.Join(account.Groups, " "); got != want[i] {
-				t.Errorf("%s is in %q, want %q", account.Name, got, want[i])
+				t.Errorf("groups of the account %s = %q, want %q", account.Name, got, want[i])
 			}
 		}
 	}
@@ -25,13 +25,14 @@ func TestChangeGroup(t *testing.T) {
 	s.refused(ChangeGroup{Group: "ops", Members: []string{"ann", "nobody"}}, ErrPrincipalUnknown)
 	wantGroups("dev", "ops")
 
-	s.changes(ChangeGroup{Group: "ops", Members: []string{"ann", "bob", "ann"}})
+	s.mustChangeAccess(ChangeGroup{Group: "ops", Members: []string{"ann", "bob", "ann"}})
 	wantGroups("dev ops", "ops")
 
-	// A concurrent edit can't undo the change, and an account that was already a member keeps its generation.
+	// Joining the group changed ann's generation, so an edit based on her old record is refused. Bob was already a member,
+	// so an edit based on his old record succeeds.
 	s.refused(PutPrincipal{Principal: before[0], Expected: before[0].Generation}, ErrPrincipalChanged)
-	s.changes(PutPrincipal{Principal: before[1], Expected: before[1].Generation})
+	s.mustChangeAccess(PutPrincipal{Principal: before[1], Expected: before[1].Generation})
 
-	s.changes(ChangeGroup{Group: "ops", Members: []string{"ann", "bob"}, Remove: true})
+	s.mustChangeAccess(ChangeGroup{Group: "ops", Members: []string{"ann", "bob"}, Remove: true})
 	wantGroups("dev", "")
 }

@@ -27,8 +27,8 @@ func (s accessState) access() Access {
 	return a
 }
 
-// changes applies a command that must change the version of Access.
-func (s accessState) changes(c Command) Result {
+// mustChangeAccess applies a command that must change the version of Access.
+func (s accessState) mustChangeAccess(c Command) Result {
 	s.Helper()
 	answer := must(s.T, s.state, c)
 	if v := s.access().Version; v != s.state.AppliedIndex() {
@@ -45,25 +45,25 @@ func (s accessState) refused(c Command, want error) {
 		s.Errorf("%T returned %v, want %v", c, err, want)
 	}
 	if s.access().Version != before {
-		s.Errorf("%T was refused and changed something", c)
+		s.Errorf("the refused %T changed the access version, want it unchanged", c)
 	}
 }
 
 // The first user turns access control on. A change of a principal needs its current generation.
-func TestAddChangeAndDeletePrincipals(t *testing.T) {
+func TestPrincipalChangesAreValidatedAndFirstUserEnablesAccessControl(t *testing.T) {
 	s := accessState{t, open(t, filepath.Join(t.TempDir(), "state.db"))}
 	if s.access().Mode != "" {
 		t.Error("an empty state has an access mode, want none")
 	}
 
-	s.changes(BootNode{ID: "n1", Epoch: 1})
-	s.changes(PutPrincipal{Principal: Principal{Name: "ci", Robot: true}})
+	s.mustChangeAccess(BootNode{ID: "n1", Epoch: 1})
+	s.mustChangeAccess(PutPrincipal{Principal: Principal{Name: "ci", Robot: true}})
 	must(t, s.state, BootNode{ID: "n2", Epoch: 1})
 	if s.access().Mode != AccessNew {
-		t.Error("a robot turned access control on")
+		t.Error("adding a robot changed the access mode, want it to stay AccessNew")
 	}
 
-	first := s.changes(PutPrincipal{Principal: Principal{Name: "root"}}).(PrincipalResult)
+	first := s.mustChangeAccess(PutPrincipal{Principal: Principal{Name: "root"}}).(PrincipalResult)
 	a := s.access()
 	if !first.First || a.Mode != AccessOn || len(a.Principals) != 2 || len(a.Grants) != 1 ||
 		a.Grants[0] != firstGrant("root") {
@@ -71,32 +71,32 @@ func TestAddChangeAndDeletePrincipals(t *testing.T) {
 			first, a)
 	}
 
-	second := s.changes(PutPrincipal{Principal: Principal{Name: "alice"}}).(PrincipalResult)
+	second := s.mustChangeAccess(PutPrincipal{Principal: Principal{Name: "alice"}}).(PrincipalResult)
 	if second.First || len(s.access().Grants) != 1 {
-		t.Error("the second user was treated as the first one")
+		t.Error("the second user was marked as First or changed the number of grants, want neither")
 	}
 
 	s.refused(PutPrincipal{Principal: Principal{Name: "alice"}}, ErrPrincipalExists)
 	s.refused(PutPrincipal{Principal: Principal{Name: "bob"}, Expected: 1}, ErrPrincipalUnknown)
 	s.refused(PutPrincipal{Principal: Principal{Name: "alice"}, Expected: second.Generation - 1}, ErrPrincipalChanged)
 
-	changed := s.changes(PutPrincipal{Principal: Principal{Name: "alice", Disabled: true},
+	changed := s.mustChangeAccess(PutPrincipal{Principal: Principal{Name: "alice", Disabled: true},
 		Expected: second.Generation}).(PrincipalResult)
 	if changed.Generation <= second.Generation {
-		t.Error("the generation did not change")
+		t.Error("editing alice didn't increase her generation, want a higher one")
 	}
 
 	grant := Grant{Subject: "alice", Right: "push", Pattern: "team/**"}
-	s.changes(PutGrant{Grant: grant})
-	s.changes(PutGrant{Grant: grant})
-	s.changes(PutGrant{Grant: Grant{Subject: "group:alice", Right: "pull", Pattern: "*"}})
+	s.mustChangeAccess(PutGrant{Grant: grant})
+	s.mustChangeAccess(PutGrant{Grant: grant})
+	s.mustChangeAccess(PutGrant{Grant: Grant{Subject: "group:alice", Right: "pull", Pattern: "*"}})
 
 	everybody := Grant{Subject: SubjectAnonymous, Right: "pull", Pattern: "public/*"}
-	s.changes(PutGrant{Grant: everybody})
-	s.changes(DeleteGrant{Grant: everybody})
+	s.mustChangeAccess(PutGrant{Grant: everybody})
+	s.mustChangeAccess(DeleteGrant{Grant: everybody})
 	s.refused(DeleteGrant{Grant: everybody}, ErrGrantUnknown)
 
-	// A principal with one of these names would have the grants of others.
+	// Empty and reserved names are refused, because such a principal would receive grants that are meant for others.
 	for _, name := range []string{"", SubjectAnonymous, SubjectGroup + "alice"} {
 		s.refused(PutPrincipal{Principal: Principal{Name: name}}, ErrIDInvalid)
 		s.refused(PutPrincipal{Principal: Principal{Name: name, Robot: true}}, ErrIDInvalid)
@@ -110,30 +110,31 @@ func TestAddChangeAndDeletePrincipals(t *testing.T) {
 	}
 	s.refused(DeleteGrant{Grant: Grant{Subject: "alice", Right: "pull", Pattern: "team/**"}}, ErrGrantUnknown)
 
-	s.changes(DeletePrincipal{Name: "alice"})
+	s.mustChangeAccess(DeletePrincipal{Name: "alice"})
 	s.refused(DeletePrincipal{Name: "alice"}, ErrPrincipalUnknown)
 	s.refused(PutGrant{Grant: grant}, ErrPrincipalUnknown) // A later user named alice must not inherit the grant.
 	if a := s.access(); len(a.Grants) != 2 || len(a.Principals) != 2 {
-		t.Errorf("want alice's grants deleted and no others: %+v", a)
+		t.Errorf("access after deleting alice = %+v, want 2 principals and the 2 grants that weren't hers", a)
 	}
 
-	s.changes(DeletePrincipal{Name: "root"})
+	s.mustChangeAccess(DeletePrincipal{Name: "root"})
 	if s.access().Mode != AccessOn {
-		t.Error("access control is off after the deletion of the last user")
+		t.Error("access control is off after the deletion of the last user, want it to stay on")
 	}
 
 	for _, bad := range []string{"", AccessNew, "off"} {
 		s.refused(SetSetting{Key: SettingAccess, Value: bad}, ErrIDInvalid)
 	}
 
-	s.changes(SetSetting{Key: SettingAccess, Value: AccessOpen})
-	s.changes(PutPrincipal{Principal: Principal{Name: "root"}})
+	s.mustChangeAccess(SetSetting{Key: SettingAccess, Value: AccessOpen})
+	s.mustChangeAccess(PutPrincipal{Principal: Principal{Name: "root"}})
 	if s.access().Mode != AccessOpen {
 		t.Error("adding a user turned access control on, although it was explicitly turned off")
 	}
 }
 
-// A reader that has seen a change also sees the new version, immediately and after a snapshot or restart.
+// AccessVersion must never be lower than the version that Access has already returned, even during concurrent changes
+// and snapshot installs. The version must also survive a restart.
 func TestAccessVersionNeverLags(t *testing.T) {
 	t.Parallel()
 

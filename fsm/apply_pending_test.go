@@ -13,11 +13,11 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestPendingBlobsNeedNoCommit(t *testing.T) {
+func TestPendingBlobsAreVisibleBeforeTheCommit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := open(t, filepath.Join(t.TempDir(), "s"))
 		configure(s)
-		s.commitQueued.Store(true) // The timer commits nothing.
+		s.commitQueued.Store(true) // This keeps the timer from committing the transaction.
 
 		d := blobDigest(0)
 		log := entries(t, LinkBlob{Repo: "a", Digest: d, Size: 1}, MountBlob{Repo: "b", From: "a", Digest: d},
@@ -44,7 +44,7 @@ func TestPendingBlobsNeedNoCommit(t *testing.T) {
 			t.Errorf("References = %+v, %v; want one blob from entry 2, read at entry 4", found, err)
 		}
 		if _, err := references(2); err == nil {
-			t.Error("a descriptor with the wrong size was accepted")
+			t.Error("References accepted a descriptor with the wrong size, want an error")
 		}
 
 		s.ApplyBatch(log[3:])
@@ -55,8 +55,9 @@ func TestPendingBlobsNeedNoCommit(t *testing.T) {
 	})
 }
 
-// A reader that accepts pending blobs must still see all changes to permissions.
-func TestOnlyPushesArePending(t *testing.T) {
+// A batch that contains any command other than a push is committed at once. Otherwise a reader that doesn't wait for
+// the commit could miss a change to permissions.
+func TestBatchWithANonPushCommandIsCommittedAtOnce(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
 	s.commitQueued.Store(true)

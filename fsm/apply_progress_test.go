@@ -40,7 +40,7 @@ func TestUploadsAreListedOrReportedAsIncomplete(t *testing.T) {
 	end := many[len(many)-1].Since
 	s.advance(end, many)
 	if _, _, complete := s.Uploads(second); complete {
-		t.Error("the list of uploads is reported as complete after it has overflowed")
+		t.Error("the list of uploads is reported as complete after it has overflowed, want incomplete")
 	}
 	got, last, complete := s.Uploads(end - maxUploads)
 	if len(got) != maxUploads || got[0].Since != end-maxUploads+1 || last != end || !complete {

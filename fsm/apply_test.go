@@ -74,7 +74,7 @@ func TestPushGetsItsResultBeforeTheCommit(t *testing.T) {
 
 // The state commits without waiting for a reader in three cases: after a command other than a push, which must take
 // effect at once; for a snapshot, because Raft then truncates its log; and when too many entries are pending.
-func TestCommitsWithoutAReader(t *testing.T) {
+func TestSnapshotsSettingsAndLongBatchesForceACommit(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
 	s.commitQueued.Store(true)
@@ -111,8 +111,8 @@ func TestCommitsWithoutAReader(t *testing.T) {
 	}
 }
 
-// One deletion can change thousands of records. A transaction with hundreds of deletions would take gigabytes of
-// memory.
+// A batch of expensive deletions must be split into several transactions. One deletion can change thousands of records,
+// so hundreds of them in one transaction would take gigabytes of memory.
 func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
 	t.Parallel()
 
@@ -155,7 +155,8 @@ func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
 	}
 }
 
-// After a failed commit its changes are lost until a restart, so nothing may be applied or stored without them.
+// After a commit fails, no later log entry may be applied or stored, because the failed transaction's changes are
+// missing until a restart replays them.
 func TestNothingIsAppliedAfterAFailedCommit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	s, err := Open(Config{Path: path, MakeRoom: func(bool) bool { return false }})

@@ -42,7 +42,7 @@ func TestAuditFloodDisplacesOnlyItsOwnRecords(t *testing.T) {
 	ids := auditedIDs(t, s)
 	for _, id := range []string{"admin", "purge", "neighbor", "sibling"} {
 		if !ids[id] {
-			t.Errorf("the record %q was displaced", id)
+			t.Errorf("the audit record %q was dropped during a flood from other sources, want it kept", id)
 		}
 	}
 
@@ -61,7 +61,7 @@ func TestAuditFloodDisplacesOnlyItsOwnRecords(t *testing.T) {
 }
 
 // A node must stop at a command that it doesn't know, even inside a wrapper that it knows.
-func TestAuditedUnknownCommand(t *testing.T) {
+func TestDecodeReportsAnUnknownCommandInsideAudited(t *testing.T) {
 	inner, innerErr := Encode(CommandID{}, AuditMembers{})
 	data, err := Encode(CommandID{}, Audited{Command: AuditMembers{}})
 	if err := errors.Join(err, innerErr); err != nil {

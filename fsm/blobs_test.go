@@ -15,7 +15,7 @@ import (
 
 // If a blob is deleted after a push has counted its replicas, they may be gone. The push has to count them again, even
 // if the blob has been uploaded again since.
-func TestReplacedBlobsAreCountedAgain(t *testing.T) {
+func TestPushIsRefusedIfItsBlobWasDeletedAndUploadedAgain(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, deleted := range []bool{false, true} {
 		blob := LinkBlob{Repo: "a", Digest: blobDigest(i), Size: 1}

@@ -47,13 +47,13 @@ func TestKeyIsNeverBothStoredAndDeletable(t *testing.T) {
 		if _, got, err := s.Object(blobDigest(0)); err != nil || got.Status != want {
 			t.Errorf("object after %s = %+v, %v; want the status %v", order, got, err, want)
 		}
-		checkWhole(t, s)
+		checkConsistent(t, s)
 	}
 }
 
 // A push must not rely on an object that became suspect after the push counted its replicas (rule 4 of the bucket
 // design).
-func TestPushCountsAgainAfterASuspicion(t *testing.T) {
+func TestPushIsRefusedIfItsBucketObjectBecameSuspect(t *testing.T) {
 	s, store := openWithBucket(t)
 	must(t, s, store)
 

@@ -91,7 +91,7 @@ func TestWrongClockKeepsTheOrderOfTags(t *testing.T) {
 	}
 }
 
-// An invite is valid for its lifetime, whatever the clock has said before.
+// An invite can be redeemed only within its lifetime, even if the leader's clock was a year ahead earlier.
 func TestInviteExpiresDespiteClockJumps(t *testing.T) {
 	s, now, year := openClocked(t), time.UnixMilli(1e12), 365*24*time.Hour
 

@@ -20,12 +20,13 @@ func parseOptions(text string) model.ReplicationOptions {
 	return model.ReplicationOptions{Replicas: parse(replicas), WriteQuorum: parse(quorum)}
 }
 
-// The cluster has the nodes a, b and c. The step a=3 starts node a with --replicas 3.
+// The cluster's replication settings are derived from the flags of its nodes a, b and c. In the table, the step a=3
+// starts node a with --replicas 3.
 func TestReplicationFollowsFlags(t *testing.T) {
 	for name, test := range map[string]struct {
 		steps    string
 		upgraded bool
-		want     string // empty: not decided
+		want     string // empty if the cluster shouldn't have decided on settings yet
 	}{
 		"waits for all nodes":                {steps: "a=2 b=2"},
 		"no flags":                           {steps: "a=- b=- c=-", want: "0"},

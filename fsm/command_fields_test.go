@@ -49,7 +49,7 @@ func mustEncode(t *testing.T, v any) []byte {
 	return data
 }
 
-func TestEmptyOptionalFieldsChangeNothing(t *testing.T) {
+func TestEmptyOptionalFieldsKeepTheEncodingAndLevel(t *testing.T) {
 	old := OldRule{Name: "a"}
 	want := mustEncode(t, oldCommand{OldRule: old, Nested: old, List: []OldRule{old}, Pointer: &old})
 
@@ -108,7 +108,7 @@ func TestOptionalFieldsNeedTheirLevel(t *testing.T) {
 	}
 }
 
-func TestEmptyFieldBeforeASetOneHasOneEncoding(t *testing.T) {
+func TestNilAndEmptyOptionalSlicesEncodeIdentically(t *testing.T) {
 	want := mustEncode(t, []any{"a", nil, time.Time{}, 1})
 
 	for _, tags := range [][]string{nil, {}} {
@@ -126,8 +126,9 @@ func TestMissingAndUnknownFieldsAreRefused(t *testing.T) {
 	}
 }
 
-// After a restart, a node reads records of types that it has never written.
-func TestTypeIsDecodedBeforeItIsEncoded(t *testing.T) {
+// Decoding must work for a type that this process has never encoded, as happens when a node reads records after a
+// restart.
+func TestDecodingWorksForATypeThatWasNeverEncoded(t *testing.T) {
 	var got []struct {
 		Name    string
 		Comment string `level:"4"`
@@ -139,7 +140,8 @@ func TestTypeIsDecodedBeforeItIsEncoded(t *testing.T) {
 	}
 }
 
-// A struct's first optional field moves it from msgpack's encoder to that of its layout, so the two have to agree.
+// Our encoder for structs with optional fields must produce the same bytes as the msgpack library. Otherwise adding the
+// first optional field to a struct would change its encoding.
 func TestLayoutsEncodeLikeTheLibrary(t *testing.T) {
 	for _, example := range storedExamples() {
 		v := reflect.ValueOf(example)

@@ -13,7 +13,8 @@ import (
 	"pier/internal/pattern"
 )
 
-// Version 0.1.0 refuses a file or a snapshot whose format is above 1.
+// The first command of level 2 must raise the file's format number to 2, so that version 0.1.0 refuses the file and its
+// snapshots.
 func TestLevelTwoRaisesTheFormat(t *testing.T) {
 	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 1)
 	format := func() string { return content(t, s)[string(tableMeta)+"/"+string(keyFormat)] }
@@ -44,7 +45,7 @@ func TestFinalizeRaisesTheLevel(t *testing.T) {
 	next.Index = s.AppliedIndex() + 1
 	s.Apply(next)
 	if !errors.Is(fatal, ErrNewerState) {
-		t.Errorf("the finalization of a later release has stopped the state with %v, want ErrNewerState", fatal)
+		t.Errorf("fatal error after finalizing to an unknown future level = %v, want ErrNewerState", fatal)
 	}
 }
 
@@ -55,7 +56,7 @@ func TestOrdinarySha256TagIsImmutableOnceFinalized(t *testing.T) {
 	const ordinary = "sha256-3f9a1c2"
 	signature := oci.Tag("sha256-" + blobDigest(9).Encoded() + ".sig")
 
-	// Version 0.2.0 moves both tags.
+	// At level 2 (version 0.2.0), both tags can be moved despite the immutability policy.
 	push(t, s, "app", []int{1}, "", ordinary, signature)
 	push(t, s, "app", []int{2}, "", ordinary, signature)
 
@@ -79,7 +80,7 @@ func TestUndecodableCommandIsLogged(t *testing.T) {
 	succeed(t, s.Close())
 
 	if !strings.Contains(log.String(), "SetSetting") {
-		t.Errorf("the log doesn't name the command: %q", log.String())
+		t.Errorf("log after an undecodable command = %q, want it to name SetSetting", log.String())
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 	"pier/test/kit/golden"
 )
 
-// goldens returns one command of each type.
-func goldens() []Command {
+// exampleCommands returns one command of each type.
+func exampleCommands() []Command {
 	d := digest.FromString("x")
 	return []Command{
 		PutManifest{Repo: "team/app", Digest: d, MediaType: oci.TypeOCIManifest, Body: []byte(`{}`),
@@ -119,7 +119,7 @@ func goldens() []Command {
 // Logs outlive the process that wrote them, so the encoding of commands must not change.
 func TestCommandEncodingsMatchGoldenFiles(t *testing.T) {
 	covered := map[reflect.Type]bool{}
-	for _, cmd := range goldens() {
+	for _, cmd := range exampleCommands() {
 		covered[reflect.TypeOf(cmd)] = true
 
 		encoded, err := Encode(CommandID{Node: "n1", Epoch: 2, Seq: 3, Done: 1}, cmd)
@@ -138,13 +138,13 @@ func TestCommandEncodingsMatchGoldenFiles(t *testing.T) {
 
 	for _, k := range commandTypes {
 		if k != nil && !covered[reflect.TypeOf(k)] {
-			t.Errorf("%T has no golden bytes", k)
+			t.Errorf("the command %T has no example for its golden file, want one in exampleCommands", k)
 		}
 	}
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, c := range goldens() {
+	for _, c := range exampleCommands() {
 		data, err := Encode(CommandID{Node: "n"}, c)
 		if err != nil {
 			f.Fatal(err)

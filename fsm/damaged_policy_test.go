@@ -8,9 +8,10 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// The other nodes refuse the blob because of the quota, so this node must not store it.
+// A node that can't decode a quota policy must stop. If it ignored the policy, it would store a blob that the other
+// nodes refuse.
 func TestDamagedPolicyStopsTheNode(t *testing.T) {
-	s, fatal := stopping(t, filepath.Join(t.TempDir(), "state.db"))
+	s, fatal := openExpectingHalt(t, filepath.Join(t.TempDir(), "state.db"))
 	must(t, s, setPolicy(Policy{Pattern: "app", Quota: 1}))
 
 	err := s.db.Update(func(tx *bolt.Tx) error {

@@ -17,7 +17,7 @@ func TestDocumentCommandsRefuseOutdatedGenerations(t *testing.T) {
 		PauseWebhook{Name: "b", Paused: true},
 	} {
 		if _, err := do(t, s, cmd); !errors.Is(err, ErrDocumentChanged) {
-			t.Errorf("%+v: got %v, want %v", cmd, err, ErrDocumentChanged)
+			t.Errorf("applying %+v = %v, want %v", cmd, err, ErrDocumentChanged)
 		}
 	}
 
@@ -27,7 +27,7 @@ func TestDocumentCommandsRefuseOutdatedGenerations(t *testing.T) {
 
 // A change of a document needs its current generation, or Overwrite. Changes of providers and trust rules change the
 // version of Access.
-func TestPutAndDeleteDocuments(t *testing.T) {
+func TestDocumentChangesCheckGenerationsAndUpdateTheAccessVersion(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	version := s.AccessVersion
 	refused := func(c Command, want error) {
@@ -45,7 +45,7 @@ func TestPutAndDeleteDocuments(t *testing.T) {
 	must(t, s, PutDocument{Document: doc(KindACME, "corp", "x"), Overwrite: true})
 	must(t, s, PutDocument{Document: doc(KindACME, "account", "y"), Overwrite: true})
 	if version() != first {
-		t.Error("an ACME document changed the version of Access")
+		t.Error("an ACME document changed the version of Access, want it unchanged")
 	}
 	refused(PutDocument{Document: doc(KindProvider, "corp", "2")}, ErrDocumentExists)
 	refused(PutDocument{Document: doc(KindProvider, "corp", "2"), Expected: first + 1}, ErrDocumentChanged)
@@ -83,9 +83,9 @@ func TestPutAndDeleteDocuments(t *testing.T) {
 	}
 	must(t, s, DeleteDocument{Kind: KindACME, Name: "corp"})
 	if version() != trusts {
-		t.Error("the deletion of an ACME document changed the version of Access")
+		t.Error("the deletion of an ACME document changed the version of Access, want it unchanged")
 	}
 	if _, ok, err := s.Document(KindACME, "corp"); ok || err != nil {
-		t.Errorf("a deleted document still exists: %v", err)
+		t.Errorf("the deleted document was found or its lookup failed (%v), want it absent", err)
 	}
 }

@@ -54,14 +54,14 @@ func checkEvents(t *testing.T, s *Machine) {
 			want[tag], _ = s.ResolveTag(name, tag)
 		}
 		if !maps.Equal(live[name], want) {
-			t.Errorf("the events give %s the tags %v, but it has %v", name, live[name], want)
+			t.Errorf("replaying the events gives repository %s the tags %v, want its actual tags %v", name, live[name], want)
 		}
 		delete(live, name)
 	}
 
 	for name, left := range live {
 		if len(left) > 0 {
-			t.Errorf("the events give %s the tags %v, but it doesn't exist", name, left)
+			t.Errorf("replaying the events gives the nonexistent repository %s the tags %v, want none", name, left)
 		}
 	}
 }

@@ -68,15 +68,15 @@ func TestVerifyFindsDamage(t *testing.T) {
 			damage(t, s)
 
 			if err := s.Verify(t.Context()); !errors.Is(err, ErrChecksum) {
-				t.Errorf("Verify: got %v, want a wrong checksum", err)
+				t.Errorf("Verify of the damaged state = %v, want ErrChecksum", err)
 			}
 			if !errors.Is(s.Commit(), ErrHalted) || len(s.Checksums(0)) > 0 {
-				t.Error("the damaged state still applies entries, or takes part in comparisons")
+				t.Error("the damaged state isn't halted or still reports checksums, want ErrHalted from Commit and no checksums")
 			}
 
 			succeed(t, s.Close())
 			if _, err := Open(s.cfg); !errors.Is(err, ErrChecksum) {
-				t.Errorf("Open: got %v, want a wrong checksum", err)
+				t.Errorf("Open of the damaged state = %v, want ErrChecksum", err)
 			}
 		})
 	}
@@ -98,13 +98,13 @@ func TestFinalizeHidesNoDamage(t *testing.T) {
 			must(t, s, Finalize{To: Level})
 
 			if err := s.Verify(t.Context()); !errors.Is(err, ErrChecksum) {
-				t.Errorf("Verify: got %v, want a wrong checksum", err)
+				t.Errorf("Verify after finalizing a damaged state = %v, want ErrChecksum", err)
 			}
 		})
 	}
 }
 
-func TestDeferredCheckCoversTheRecords(t *testing.T) {
+func TestDeferredCheckFindsADamagedRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFinalized(t)
 		succeed(t, s.Close())
@@ -114,7 +114,7 @@ func TestDeferredCheckCoversTheRecords(t *testing.T) {
 
 		s = closedFile{T: t, path: s.cfg.Path}.open()
 		if err := s.WaitChecked(t.Context()); !errors.Is(err, ErrChecksum) {
-			t.Errorf("got %v, want a wrong checksum", err)
+			t.Errorf("WaitChecked with a damaged setting = %v, want ErrChecksum", err)
 		}
 	})
 }
@@ -131,7 +131,8 @@ func TestIncompleteRepairLeavesNoFile(t *testing.T) {
 		err := StageRepair(filepath.Join(dir, "state.db"), bytes.NewReader(snapshot[:size]))
 
 		if files, _ := os.ReadDir(dir); err == nil || len(files) > 0 {
-			t.Errorf("%d bytes: got %v and the files %v, want an error and no files", size, err, files)
+			t.Errorf("StageRepair with a snapshot truncated to %d bytes = %v and left %v, want an error and no files",
+				size, err, files)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"pier/internal/oci"
 )
 
-// duringCopy calls fn once, in the middle of the next compaction's read transaction.
-func duringCopy(s *Machine, fn func()) {
+// duringCompaction calls fn once, in the middle of the next compaction's read transaction.
+func duringCompaction(s *Machine, fn func()) {
 	calls := 0
 	s.cfg.DiskStats = func(string) (disk.Stats, error) {
 		calls++
@@ -53,7 +53,7 @@ func TestCompactionKeepsConcurrentChanges(t *testing.T) {
 		state.ApplyBatch([]*raft.Log{{Index: state.AppliedIndex() + 1, Term: 1, Data: data}})
 	}
 	write(twin)
-	duringCopy(s, func() { write(s) })
+	duringCompaction(s, func() { write(s) })
 
 	succeed(t, os.Chmod(s.cfg.Path, 0o640))
 	succeed(t, s.CompactOnline(t.Context()))
@@ -72,7 +72,7 @@ func TestCompactionKeepsConcurrentChanges(t *testing.T) {
 
 	compare(t, "after a restart", content(t, twin), content(t, open(t, s.cfg.Path)))
 	if _, err := os.Stat(s.cfg.Path + compactingSuffix); err == nil {
-		t.Error("the leftover of a compaction survived a restart")
+		t.Error("the compaction's temporary file still exists after a restart, want it removed")
 	}
 }
 
@@ -85,7 +85,7 @@ func TestAbandonedCompactionChangesNothing(t *testing.T) {
 	_, snapshot := snapshotOf(t, s)
 	want := content(t, s)
 
-	// interruptWith starts a call that waits for the compaction, and returns once the call has abandoned it.
+	// interruptWith runs call in the background, and returns once call has canceled the running compaction.
 	results := make(chan error, 2)
 	interruptWith := func(call func() error) {
 		abandoned := make(chan struct{})
@@ -100,7 +100,7 @@ func TestAbandonedCompactionChangesNothing(t *testing.T) {
 	}
 	expect := func(reason error, fault func()) {
 		t.Helper()
-		duringCopy(s, fault)
+		duringCompaction(s, fault)
 		if err := s.CompactOnline(t.Context()); !errors.Is(err, reason) {
 			t.Errorf("CompactOnline = %v, want %v", err, reason)
 		}
@@ -174,7 +174,7 @@ func TestCompactionTakesNoSpaceFromPushes(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	configure(s)
 
-	// Without the copy, the disk has space for exactly one more byte.
+	// Simulate a disk that has exactly one byte available, not counting the compaction's temporary file.
 	const reserve = 1 << 30
 	space := disk.NewSpace("", disk.Reserve{Bytes: reserve}, nil)
 	space.Borrowed = s.CompactionSpace
@@ -192,7 +192,7 @@ func TestCompactionTakesNoSpaceFromPushes(t *testing.T) {
 		}
 	}
 
-	duringCopy(s, expectOneByte)
+	duringCompaction(s, expectOneByte)
 	succeed(t, s.CompactOnline(t.Context()))
 	expectOneByte()
 }

@@ -57,7 +57,7 @@ func TestDamagedFileIsRefused(t *testing.T) {
 	}
 }
 
-func TestLaterDamageIsFound(t *testing.T) {
+func TestDamageAfterOpeningFailsReadsAndWrites(t *testing.T) {
 	for name, use := range map[string]func(s *Machine) error{
 		"read": func(s *Machine) error { _, err := s.Setting("k7"); return err },
 		"apply": func(s *Machine) error {
@@ -67,12 +67,12 @@ func TestLaterDamageIsFound(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
-			s, _ := stopping(t, path)
+			s, _ := openExpectingHalt(t, path)
 			fillManyPages(t, s)
 
 			zeroPages(t, path)
 			if err := use(s); err == nil {
-				t.Error("using damaged pages succeeds, want an error")
+				t.Error("the operation succeeded although the file's pages were zeroed, want an error")
 			}
 			if err := s.Verify(t.Context()); s.Damage() == nil {
 				t.Errorf("Verify = %v, want it to mark the state as damaged", err)
@@ -97,9 +97,10 @@ func damageBody(t *testing.T, s *Machine, d digest.Digest, trash bool) {
 	}
 }
 
-// If the command has no body, a node can't restore a damaged manifest as the others do.
+// A node must stop if it has to restore a manifest whose local copy is damaged, and the command doesn't carry the
+// manifest's body. Its state would otherwise differ from that of the other nodes.
 func TestRestoringADamagedManifestIsFatal(t *testing.T) {
-	s, fatal := stopping(t, filepath.Join(t.TempDir(), "s"))
+	s, fatal := openExpectingHalt(t, filepath.Join(t.TempDir(), "s"))
 	d := push(t, s, "a", []int{0}, "")
 	must(t, s, DeleteManifest{Repo: "a", Digest: d})
 	damageBody(t, s, d, true)
@@ -137,7 +138,7 @@ func pushUnreadableManifest(t *testing.T, s *Machine, path string) PutManifest {
 // An image can be deleted though the disk can't read its manifest.
 func TestUnreadableManifestCanBeDeleted(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	s, fatal := stopping(t, path)
+	s, fatal := openExpectingHalt(t, path)
 	m := pushUnreadableManifest(t, s, path)
 	must(t, s, DeleteManifest{Repo: m.Repo, Digest: m.Digest})
 	if _, err := s.StatManifest(m.Repo, m.Digest); !errors.Is(err, ErrManifestUnknown) || *fatal != nil {
@@ -146,10 +147,10 @@ func TestUnreadableManifestCanBeDeleted(t *testing.T) {
 	}
 }
 
-// A check of all manifests reports one that the disk can't read to its end, and the node can replace it.
+// DamagedManifests must report a manifest that can't be read completely, and RepairManifest must be able to replace it.
 func TestUnreadableManifestIsReplaced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	s, fatal := stopping(t, path)
+	s, fatal := openExpectingHalt(t, path)
 	m := pushUnreadableManifest(t, s, path)
 	found := 0
 	err := s.DamagedManifests(t.Context(), true, func(damaged *DamagedManifestError) error {
@@ -160,13 +161,13 @@ func TestUnreadableManifestIsReplaced(t *testing.T) {
 		t.Errorf("found %d damaged manifests (check: %v, read: %v, fatal: %v), want 1 and no errors",
 			found, err, failed, *fatal)
 	}
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
-// A check of all manifests doesn't stop a node whose other pages can still be read.
+// If DamagedManifests runs into damaged pages, it must return an error without stopping the node.
 func TestCheckOfManifestsIsNotFatal(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	s, fatal := stopping(t, path)
+	s, fatal := openExpectingHalt(t, path)
 	must(t, s, attachment(1, 1))
 	zeroPages(t, path)
 	err := s.DamagedManifests(t.Context(), true, func(*DamagedManifestError) error { return nil })
@@ -175,10 +176,10 @@ func TestCheckOfManifestsIsNotFatal(t *testing.T) {
 	}
 }
 
-// Terms never fall along a log. So an entry with an applied index and a higher term than the last applied entry
-// replaces an applied entry.
+// The node must stop if it receives an entry with an already applied index but a higher term. Raft terms never decrease
+// along a log, so such an entry would overwrite an applied one.
 func TestOverwritingAnAppliedEntryIsFatal(t *testing.T) {
-	s, fatal := stopping(t, filepath.Join(t.TempDir(), "s"))
+	s, fatal := openExpectingHalt(t, filepath.Join(t.TempDir(), "s"))
 	for i := range uint64(5) {
 		s.Apply(&raft.Log{Index: i + 1, Term: 2, Type: raft.LogConfiguration})
 	}
@@ -192,13 +193,14 @@ func TestOverwritingAnAppliedEntryIsFatal(t *testing.T) {
 	}
 }
 
-// A snapshot that is older than this node's state means that the leader has lost committed entries.
+// Installing a snapshot that is older than the node's state must stop the node, because it means that the leader has
+// lost committed entries.
 func TestOlderSnapshotIsFatal(t *testing.T) {
 	dir := t.TempDir()
 	old := open(t, filepath.Join(dir, "old"))
 	configure(old)
 	_, data := snapshotOf(t, old)
-	s, fatal := stopping(t, filepath.Join(dir, "s"))
+	s, fatal := openExpectingHalt(t, filepath.Join(dir, "s"))
 	for i := range old.AppliedIndex() + 1 {
 		s.Apply(&raft.Log{Index: i + 1, Term: 1, Type: raft.LogConfiguration})
 	}
@@ -207,16 +209,17 @@ func TestOlderSnapshotIsFatal(t *testing.T) {
 	}
 }
 
-// Check finds a damaged key in the index of references. The layer could be collected while its image exists.
+// Check must report a damaged key in the index of references, because garbage collection could otherwise remove a layer
+// that an image still needs.
 func TestCheckFindsALostReference(t *testing.T) {
-	s, _ := stopping(t, filepath.Join(t.TempDir(), "s"))
+	s, _ := openExpectingHalt(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{0}, "", "1")
 	err := s.db.Update(func(tx *bolt.Tx) error {
 		k, _ := tx.Bucket(tableNeeds).Cursor().First()
 		damaged := bytes.Clone(k)
 		damaged[len(damaged)-1]++
 
-		// The checksum stays right, as it would after a bug.
+		// Change the key through a writer, so that the state's checksum stays valid, as it would after a bug.
 		w := &writer{tx: tx}
 		w.del(tableNeeds, k)
 		w.put(tableNeeds, damaged, nil)

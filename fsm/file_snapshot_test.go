@@ -115,8 +115,9 @@ func install(s *Machine, data []byte) error {
 	return errors.Join(s.Restore(src), src.Close())
 }
 
-// A node with a full disk has space for one more copy of the state, but not for two.
-func TestInstallCopiesNothing(t *testing.T) {
+// Installing a snapshot must rename the received file instead of copying it, because a nearly full disk has space for
+// only one extra copy of the state.
+func TestSnapshotInstallReusesTheReceivedFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	leader, s := open(t, filepath.Join(t.TempDir(), "l")), open(t, path)
 	configure(leader)
@@ -136,11 +137,11 @@ func TestInstallCopiesNothing(t *testing.T) {
 	}
 
 	if now, err := os.Stat(path); err != nil || !os.SameFile(received, now) {
-		t.Errorf("the state isn't the received file, %v", err)
+		t.Errorf("the state file isn't the received snapshot file (Stat: %v), want the same file rather than a copy", err)
 	}
 }
 
-// If the disk fills up during the installation of a snapshot, the partial files are removed.
+// A failed snapshot installation must remove its temporary files, and leave the old state unchanged.
 func TestFailedInstallsLeaveNothing(t *testing.T) {
 	dir := t.TempDir()
 	leader, follower := open(t, filepath.Join(t.TempDir(), "l")), open(t, filepath.Join(dir, "f"))
@@ -153,7 +154,7 @@ func TestFailedInstallsLeaveNothing(t *testing.T) {
 	damaged[len(damaged)/2] ^= 1
 	for range 3 {
 		if err := install(follower, damaged); err == nil {
-			t.Fatal("a damaged snapshot was installed")
+			t.Fatal("installing a damaged snapshot succeeded, want an error")
 		}
 		if all := files(t, dir); len(all) != 1 {
 			t.Fatalf("files after a failed install = %v, want only the state file", all)
@@ -214,8 +215,9 @@ func TestRunningQueryKeepsTheOldStateDuringAnInstall(t *testing.T) {
 	}
 }
 
-// Copying the state for a follower is one long read. Entries are applied meanwhile.
-func TestApplyDuringALongRead(t *testing.T) {
+// Log entries must be applied while a long read transaction is open, such as the one that copies the state for a
+// follower.
+func TestLongReadDoesNotBlockApply(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
 	err := s.view(func(*bolt.Tx) error {

@@ -14,7 +14,7 @@ import (
 	"pier/internal/boltfile"
 )
 
-// closedFile is a state file that is large enough for a deferred check.
+// closedFile is a cleanly closed state file, for tests of the integrity check that Open defers to the background.
 type closedFile struct {
 	*testing.T
 	path string
@@ -109,13 +109,15 @@ func TestCheckIsDeferredOnlyAfterACleanStop(t *testing.T) {
 	}
 }
 
-// Open would fail if it visited the damaged key. The deferred check finds that key even after a write has removed it.
+// Open must succeed on a cleanly closed file with a damaged key, because it defers the integrity check. The deferred
+// check must then find the damage, even after a write has removed the key.
 func TestDeferredCheckFindsDamage(t *testing.T) {
 	for _, keys := range []int{100, 1000} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newClosedFile(t, keys)
 
-			// Renew the marker, because a decaying disk doesn't update the file's change time.
+			// Damage a key, and mark the file as cleanly closed again, because real disk corruption wouldn't update the file's
+			// change time.
 			damaged := bytes.ReplaceAll(f.read(), []byte("filler-0003"), []byte("filler-9999"))
 			f.must(os.WriteFile(f.path, damaged, 0o600))
 			f.must(boltfile.MarkClean(f.path, 1))
@@ -129,7 +131,7 @@ func TestDeferredCheckFindsDamage(t *testing.T) {
 			f.expectDamage("wait for the check", s.WaitChecked(t.Context()))
 
 			if s.Checked() || !errors.Is(s.Commit(), ErrHalted) {
-				t.Error("the damaged state is still in service")
+				t.Error("the damaged state passed its check or isn't halted, want Checked = false and ErrHalted from Commit")
 			}
 			f.must(s.Close())
 

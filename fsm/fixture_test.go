@@ -30,8 +30,9 @@ func openAtLevel(t testing.TB, path string, level int) *Machine {
 	return openWith(t, Config{Path: path, Fatal: func(err error) { t.Error(err) }}, level)
 }
 
-// stopping is like open, but for a state that is expected to stop. The returned pointer receives the fatal error.
-func stopping(t *testing.T, path string) (*Machine, *error) {
+// openExpectingHalt is like open, but for a state that is expected to stop. The returned pointer receives the fatal
+// error.
+func openExpectingHalt(t *testing.T, path string) (*Machine, *error) {
 	t.Helper()
 
 	fatal := new(error)
@@ -122,8 +123,8 @@ func must(t testing.TB, s *Machine, c Command) Result {
 	return a
 }
 
-// checkWhole fails the test if the state is inconsistent.
-func checkWhole(t *testing.T, s *Machine) {
+// checkConsistent fails the test if the state is inconsistent.
+func checkConsistent(t *testing.T, s *Machine) {
 	t.Helper()
 	if err := s.Check(); err != nil {
 		t.Error(err)
@@ -230,10 +231,11 @@ func passHours(t *testing.T, s *Machine, hours int) {
 		finishSweep(t, s, Sweep{Hour: hour + 1})
 	}
 
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
-// finishSweep uses tiny batches, so that even a small test needs several.
+// finishSweep runs a garbage collection sweep to its end. It uses tiny batches, so that even a small test needs
+// several.
 func finishSweep(t *testing.T, s *Machine, sweep Sweep) {
 	batch := SweepBatch{Sweep: sweep, Size: 2}
 	for more := true; more; {

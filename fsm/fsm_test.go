@@ -21,13 +21,13 @@ func TestManifestNeedsItsBlobs(t *testing.T) {
 	_, err := do(t, s, put)
 	var missing *MissingError
 	if !errors.As(err, &missing) || len(missing.Digests) != 2 {
-		t.Fatalf("want two missing digests, got %v", err)
+		t.Fatalf("pushing a manifest without its blobs = %v, want a MissingError with 2 digests", err)
 	}
 
 	must(t, s, LinkBlob{Repo: "team/app", Digest: blobDigest(1), Size: 1, Origin: "n1"})
 	must(t, s, LinkBlob{Repo: "other", Digest: blobDigest(2), Size: 1, Origin: "n1"})
 	if _, err := do(t, s, put); !errors.As(err, &missing) || len(missing.Digests) != 1 {
-		t.Fatalf("a blob of another repository was accepted: %v", err)
+		t.Fatalf("pushing a manifest whose layer is only in another repository = %v, want a MissingError with 1 digest", err)
 	}
 
 	must(t, s, MountBlob{Repo: "team/app", From: "other", Digest: blobDigest(2)})
@@ -39,7 +39,7 @@ func TestManifestNeedsItsBlobs(t *testing.T) {
 	var needed *ReferencedError
 	if _, err := do(t, s, DeleteBlob{Repo: "team/app", Digest: blobDigest(1)}); !errors.As(err, &needed) ||
 		needed.Manifests[0] != put.Digest {
-		t.Errorf("a referenced blob was deleted: %v", err)
+		t.Errorf("deleting a referenced blob = %v, want a ReferencedError that names the manifest", err)
 	}
 
 	must(t, s, DeleteManifest{Repo: "team/app", Digest: put.Digest})
@@ -51,12 +51,12 @@ func TestManifestNeedsItsBlobs(t *testing.T) {
 	drop := DeleteBlob{Repo: "team/app", Digest: blobDigest(1), Since: lost.Since}
 	must(t, s, LinkBlob{Repo: "team/app", Digest: blobDigest(1), Size: 1, Origin: "n2"})
 	if _, err := do(t, s, drop); !errors.Is(err, ErrConditionFailed) {
-		t.Errorf("a blob that was uploaded again was deleted: %v", err)
+		t.Errorf("conditionally deleting a blob that was since uploaded again = %v, want ErrConditionFailed", err)
 	}
 
 	must(t, s, DeleteBlob{Repo: "team/app", Digest: blobDigest(1)})
 	if _, err := s.ResolveTag("team/app", "latest"); !errors.Is(err, ErrManifestUnknown) {
-		t.Errorf("the tag exists without its manifest: %v", err)
+		t.Errorf("resolving the tag of a deleted manifest = %v, want ErrManifestUnknown", err)
 	}
 	if h, err := s.History("team/app", "latest", 10); err != nil || len(h) != 2 || h[0].Digest != "" ||
 		h[1].Digest != put.Digest {
@@ -84,7 +84,7 @@ func TestHistoryKeepsWhatCanBeUndone(t *testing.T) {
 	length := func() int {
 		h, err := s.History("a", "t", 1000)
 		if now, _ := s.ResolveTag("a", "t"); err != nil || h[0].Digest != now {
-			t.Fatalf("the newest entry isn't the first: %v", err)
+			t.Fatalf("History failed (%v) or starts with another digest, want the tag's current digest first", err)
 		}
 		return len(h)
 	}
@@ -110,7 +110,7 @@ func TestHistoryKeepsWhatCanBeUndone(t *testing.T) {
 
 	passHours(t, s, 2)
 
-	// Each move removes only a few of the expired entries.
+	// Move the tag several times, because each move removes only a few expired history entries.
 	for i := range 130/maxExpiredMoves + 1 {
 		push(t, s, "a", []int{301 + i}, "", "t")
 	}
@@ -119,7 +119,7 @@ func TestHistoryKeepsWhatCanBeUndone(t *testing.T) {
 	}
 }
 
-func TestFindTags(t *testing.T) {
+func TestFindTagsIgnoresCaseAndSkipsHiddenAndDeletedTags(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for _, repo := range []oci.Repo{"a", "gone", "hidden", "secret", "b"} {
 		must(t, s, LinkBlob{Repo: repo, Digest: blobDigest(0), Size: 1})
@@ -277,7 +277,7 @@ func TestManifestKeepsItsFirstMediaType(t *testing.T) {
 
 	var needed *ReferencedError
 	if _, err := do(t, s, DeleteBlob{Repo: "a", Digest: blobDigest(0)}); !errors.As(err, &needed) {
-		t.Errorf("a referenced blob was deleted: %v", err)
+		t.Errorf("deleting a referenced blob = %v, want a ReferencedError", err)
 	}
 	if got := referrers(t, s, blobDigest(9), "c"); len(got) != 1 || got[0].MediaType != "x/z" {
 		t.Errorf("referrers = %+v, want one of type x/z", got)
@@ -286,11 +286,11 @@ func TestManifestKeepsItsFirstMediaType(t *testing.T) {
 		t.Errorf("counts = %+v, %v; want 1 manifest and 1 tag", c, err)
 	}
 
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
-// A filtered page must not read all referrers of the subject.
-func TestReferrersByTypeInPages(t *testing.T) {
+// Paging through referrers with an artifact type filter must return exactly the referrers of that type, in order.
+func TestPagedReferrersAreFilteredByArtifactType(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	var want []string
 	for i := range 12 {
@@ -377,7 +377,7 @@ func TestBootRefusesAReusedOrOlderEpoch(t *testing.T) {
 	}
 }
 
-func TestTooManyTagsToDelete(t *testing.T) {
+func TestDeletingAManifestWithTooManyTagsIsRefused(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	put := image("a", []digest.Digest{blobDigest(0)}, "")
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1, Origin: "n"})
@@ -392,8 +392,8 @@ func TestTooManyTagsToDelete(t *testing.T) {
 	must(t, s, DeleteManifest{Repo: "a", Digest: put.Digest})
 }
 
-func TestUnknownCommandStops(t *testing.T) {
-	s, fatal := stopping(t, filepath.Join(t.TempDir(), "s"))
+func TestUnknownCommandHaltsTheState(t *testing.T) {
+	s, fatal := openExpectingHalt(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, BootNode{ID: "n1", Version: "v1.0.0"})
 	before := s.AppliedIndex()
 	s.Apply(&raft.Log{Index: before + 1, Type: raft.LogCommand, Data: []byte{200, 1, 2}})
@@ -401,10 +401,11 @@ func TestUnknownCommandStops(t *testing.T) {
 	if !errors.As(*fatal, &unknown) || unknown.Type != 200 {
 		t.Errorf("fatal error = %v, want an UnknownCommandError for type 200", *fatal)
 	}
-	// The next entry is committed too. It must get an error, because bytes would count as a successful answer.
+	// Raft delivers the next entry even after the state has halted. Apply must return an error for it, because a byte
+	// slice would count as a successful result.
 	answer := s.Apply(&raft.Log{Index: before + 2, Type: raft.LogCommand})
 	if err, ok := answer.(error); !ok || !errors.Is(err, ErrHalted) || s.AppliedIndex() != before {
-		t.Errorf("a stopped state applied an entry: %v", answer)
+		t.Errorf("Apply on a halted state = %v, want ErrHalted and an unchanged applied index", answer)
 	}
 	if _, err := s.Snapshot(); !errors.Is(err, ErrHalted) {
 		t.Errorf("Snapshot of a halted state = %v, want ErrHalted", err)
@@ -414,11 +415,11 @@ func TestUnknownCommandStops(t *testing.T) {
 // A batch that could not be written is applied after a restart.
 func TestFailedWriteLosesNothing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	s, fatal := stopping(t, path)
+	s, fatal := openExpectingHalt(t, path)
 	must(t, s, SetSetting{Key: "k", Value: "v"})
 	want := content(t, s)
 
-	if err := s.db.Close(); err != nil { // the disk is gone
+	if err := s.db.Close(); err != nil { // Closing the database simulates a failed disk.
 		t.Fatal(err)
 	}
 
@@ -464,7 +465,7 @@ func TestNewerStateIsRefused(t *testing.T) {
 		t.Errorf("opening a newer state = %v, want ErrNewerState", err)
 	}
 
-	s, fatal := stopping(t, filepath.Join(t.TempDir(), "s"))
+	s, fatal := openExpectingHalt(t, filepath.Join(t.TempDir(), "s"))
 	if err := install(s, data); !errors.Is(err, ErrNewerState) ||
 		!errors.Is(*fatal, ErrNewerState) {
 		t.Errorf("installing a newer state = %v, fatal error = %v; want ErrNewerState for both", err, *fatal)

@@ -38,7 +38,7 @@ func sweepInBatches(t *testing.T, s *Machine, sweep Sweep) (freed int64, batches
 		}
 	}
 
-	checkWhole(t, s)
+	checkConsistent(t, s)
 	return freed, batches
 }
 
@@ -104,7 +104,8 @@ func TestForecastEqualsWhatIsFreed(t *testing.T) {
 		for _, repo := range []oci.Repo{one(h, oci.Repo("a"), "b", ""), ""} {
 			want := forecastBytes(t, s, repo, allHours)
 			if freed, _ := sweepInBatches(t, s, Sweep{Repo: repo}); freed != want {
-				t.Errorf("seed %d, repository %q: freed the blobs %b, but the forecast was %b", seed, repo, freed, want)
+				t.Errorf("seed %d, repository %q: the sweep freed %b bytes (one bit per blob), want the forecast %b",
+					seed, repo, freed, want)
 			}
 		}
 		_ = s.Close()
@@ -153,7 +154,7 @@ func TestForecastIsCachedUntilARelevantChange(t *testing.T) {
 	push(t, s, "b", []int{2}, "", "t")
 	push(t, s, "c", []int{2}, "", "t")
 	if expect(3) != first {
-		t.Error("pushes to other repositories made the forecast read the repository again")
+		t.Error("the forecast was recomputed after pushes to unrelated repositories, want the cached one")
 	}
 
 	push(t, s, "b", []int{1}, "", "t")

@@ -22,7 +22,7 @@ func TestEachBackupHoldsGarbageCollection(t *testing.T) {
 	passHours(t, s, 2)
 	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 
-	for range maxBackup { // a backup that hangs goes on renewing its hold
+	for range maxBackup { // Simulate a hung backup that renews its hold up to the time limit.
 		must(t, s, Hold{Backup: "endless", Hours: 2})
 		passHours(t, s, 1)
 	}
@@ -37,7 +37,8 @@ func TestEachBackupHoldsGarbageCollection(t *testing.T) {
 	must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 }
 
-// A backup that was killed no longer renews its hold.
+// A backup's hold on garbage collection must expire ten minutes after its last renewal, so that a killed backup doesn't
+// block sweeps.
 func TestHoldEndsWithoutRenewals(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	renew, err := Encode(CommandID{}, Hold{Backup: "a", Hours: 2})

@@ -29,13 +29,13 @@ func TestPulledImageStaysWithAShortUndo(t *testing.T) {
 			t.Fatalf("the image is gone at hour %d, although it is pulled daily: %v", hour, err)
 		}
 		if hour == 200 && err == nil {
-			t.Error("the image still exists more than 100 hours after its last pull")
+			t.Error("the image still exists more than 100 hours after its last pull, want it collected")
 		}
 	}
 }
 
 // A platform's image may be deployed by digest. While it is pulled, it must outlive its untagged index.
-func TestPulledPlatformStays(t *testing.T) {
+func TestPulledPlatformImageOutlivesItsUntaggedIndex(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
 	child := image("a", []digest.Digest{blobDigest(1)}, "")

@@ -22,7 +22,7 @@ func sweepAll(t *testing.T, s *Machine, sweep Sweep) {
 			t.Fatalf("sweep %+v: got %v, want success or ErrNameUnknown", sweep, err)
 		}
 		if repoIsGone || answer.(SweepBatchResult).Swept.Removed == 0 {
-			checkWhole(t, s)
+			checkConsistent(t, s)
 			return
 		}
 	}
@@ -99,10 +99,10 @@ func TestPurgedTagCanBeRestoredToItsPreviousImage(t *testing.T) {
 	}
 
 	must(t, s, RestoreManifest{Repo: "a", Digest: good, Tags: []oci.Tag{"latest"}})
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
-func TestEmptyTrashOfDeletedRepositories(t *testing.T) {
+func TestEmptyingTheTrashRemovesOnlyDeletedRepositoriesOfThatName(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, name := range []oci.Repo{"a", "a", "b"} {
 		push(t, s, name, []int{i}, "", "t")

@@ -53,8 +53,9 @@ func releasedRecords() map[string]any {
 	}
 }
 
-// Records are arrays without field names, so a new field without a level tag makes the released records unreadable.
-func TestReleasedRecords(t *testing.T) {
+// The encoding of each released record must match its golden file. Records are arrays without field names, so a new
+// field without a level tag would make existing records unreadable.
+func TestReleasedRecordEncodingsMatchGoldenFiles(t *testing.T) {
 	for name, record := range releasedRecords() {
 		encoded, err := encode(record)
 		if err != nil {
@@ -64,8 +65,9 @@ func TestReleasedRecords(t *testing.T) {
 	}
 }
 
-// The state remembers the answers to commands, and the leader sends them to other nodes.
-func TestReleasedAnswers(t *testing.T) {
+// The encoding of command results must not change, because the state stores them and the leader sends them to other
+// nodes.
+func TestReleasedResultEncodingsMatchGoldenFile(t *testing.T) {
 	golden.Bytes(t, "answers", slices.Concat(
 		encodeResult(Done{}, nil),
 		encodeResult(PutManifestResult{Digest: "a", Subject: "b"}, nil),
@@ -81,7 +83,7 @@ func TestReleasedAnswers(t *testing.T) {
 	))
 }
 
-func TestReleasedNames(t *testing.T) {
+func TestReleasedSettingAndDocumentKindNamesMatchGoldenFiles(t *testing.T) {
 	golden.Names(t, "settings", SettingAccess, AccessOpen, AccessOn, SettingClusterID, SettingLastBackup)
 	golden.Names(t, "kinds",
 		KindProvider, KindTrust, KindProject, KindRemoved, KindACME, KindUpstream, KindSync, KindWaiting, KindSigner,

@@ -30,7 +30,7 @@ func TestGuardedCommandNeedsTheCurrentAccessVersion(t *testing.T) {
 		}
 	}
 	if v, err := s.Setting("k"); err != nil || v != "" {
-		t.Errorf("the refused command changed the state: %q, %v", v, err)
+		t.Errorf("setting after the refused commands = %q, %v; want it still empty", v, err)
 	}
 	if err := put(version()); err != nil {
 		t.Errorf("command with the new access version = %v, want success", err)
@@ -54,7 +54,7 @@ func TestGuardedCommandNeedsTheCurrentAccessVersion(t *testing.T) {
 }
 
 // Guarded can't wrap nil or another Guarded, and a truncated entry can't be decoded.
-func TestGuardedHoldsAPlainCommand(t *testing.T) {
+func TestInvalidOrTruncatedGuardedCommandIsRefused(t *testing.T) {
 	for _, bad := range []Command{nil, Guarded{Command: DeleteTags{}}} {
 		if _, err := Encode(CommandID{}, Guarded{Command: bad}); err == nil {
 			t.Errorf("encoding a Guarded around %T succeeded, want an error", bad)
@@ -72,7 +72,7 @@ func TestGuardedHoldsAPlainCommand(t *testing.T) {
 }
 
 // A robot is added with all of its grants or not at all.
-func TestPrincipalWithGrants(t *testing.T) {
+func TestRobotIsAddedWithAllItsGrantsOrNotAtAll(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	robot := Principal{Name: "ci", Robot: true}
 	for _, bad := range [][]Grant{{{Subject: "other", Right: "pull", Pattern: "a"}},
@@ -82,7 +82,7 @@ func TestPrincipalWithGrants(t *testing.T) {
 		}
 	}
 	if a, err := s.Access(); err != nil || a.Version != 0 || len(a.Principals)+len(a.Grants) != 0 {
-		t.Errorf("a refused command changed %+v, %v", a, err)
+		t.Errorf("access after the refused commands = %+v, %v; want version 0 and no principals or grants", a, err)
 	}
 	must(t, s, PutPrincipal{Principal: robot, Grants: []Grant{{Subject: "ci", Right: "pull", Pattern: "a"}}})
 	if a, err := s.Access(); err != nil || len(a.Grants) != 1 || len(a.Principals) != 1 {

@@ -15,8 +15,8 @@ import (
 	"pier/internal/oci"
 )
 
-// history generates log entries with the indexes and time stamps of a leader. Every second index is left for a repeated
-// command.
+// history generates a random Raft log. It uses only even indexes, so that a test can insert retried commands at the odd
+// ones.
 type history struct {
 	rnd  *rand.Rand
 	logs []*raft.Log
@@ -41,7 +41,7 @@ func newHistory(seed uint64, n int) *history {
 		id := h.seq[node]
 		h.add(id, c)
 
-		if h.rnd.IntN(30) == 0 { // a day without clients
+		if h.rnd.IntN(30) == 0 { // Occasionally let a day pass with nothing but hourly sweeps.
 			for range uploadLease + 2 {
 				h.hour++
 				h.add(id, firstBatch(Sweep{Hour: h.hour}))
@@ -67,7 +67,7 @@ func (h *history) add(id *CommandID, c Command) {
 	id.Done = max(id.Seq, 4) - 4
 	data, err := Encode(*id, c)
 	if err != nil {
-		panic(err) // only for a command that isn't in the table
+		panic(err) // Encode fails only for an unregistered command type.
 	}
 	h.log(raft.LogCommand, data)
 }
@@ -88,7 +88,8 @@ func (h *history) log(kind raft.LogType, data []byte) {
 	h.logs = append(h.logs, &raft.Log{Index: i, Term: 1 + i/40, Type: kind, Data: data, AppendedAt: stamp})
 }
 
-// command generates a command that often fits the earlier ones, and sometimes one that no node would propose.
+// command returns a random command. Commands share a few names, so that many succeed, but some are deliberately
+// invalid.
 func (h *history) command(node model.NodeID) Command {
 	repo := one(h, oci.Repo("a"), "b", "a/b")
 	tag := one(h, oci.Tag("t"), "u", oci.Tag("sha256-"+blobDigest(0).Encoded()))
@@ -164,7 +165,8 @@ func (h *history) batchSometimes(sweep Sweep) Command {
 	return SweepBatch{Sweep: sweep, Size: 3}
 }
 
-// access generates a command about permissions. Generations are log indexes, so some guesses are right.
+// access returns a random command that changes accounts, grants or documents. Its expected generation is zero or a
+// random log index, so it only sometimes matches the record's.
 func (h *history) access() Command {
 	name, was := one(h, "p", "q"), one(h, 0, 0, uint64(2*h.rnd.IntN(len(h.logs)+1)))
 	grant := Grant{Subject: one(h, name, SubjectAnonymous, SubjectGroup+"g"), Right: one(h, "pull", "push"),
@@ -252,8 +254,8 @@ func invalidCommands() []Command {
 	}
 }
 
-// repeated inserts copies of earlier commands: a node repeats a command whose answer was lost, and old copies may
-// arrive late.
+// repeated returns the log with copies of earlier commands inserted at random, as if nodes had retried commands whose
+// responses were lost.
 func (h *history) repeated() []*raft.Log {
 	var out []*raft.Log
 	for i, l := range h.logs {
@@ -292,7 +294,7 @@ func checkHistory(t *testing.T, h *history, level int, cut uint8) {
 		straight.Apply(l)
 	}
 	want := content(t, straight)
-	checkWhole(t, straight)
+	checkConsistent(t, straight)
 	checkEvents(t, straight)
 
 	batched := openAtLevel(t, filepath.Join(dir, "batched"), level)
@@ -301,7 +303,7 @@ func checkHistory(t *testing.T, h *history, level int, cut uint8) {
 		next := min(done+1+h.rnd.IntN(10), len(logs))
 		batched.ApplyBatch(logs[done/2 : next]) // Entries that were already applied are skipped.
 		done = next
-		if done%3 == 0 { // the batches in between share a transaction
+		if done%3 == 0 { // Commit only occasionally, so that several batches share a transaction.
 			if err := batched.Commit(); err != nil {
 				t.Fatal(err)
 			}
@@ -334,14 +336,14 @@ func checkHistory(t *testing.T, h *history, level int, cut uint8) {
 	compare(t, "repeated", want, got)
 }
 
-func TestFromMillis(t *testing.T) {
+func TestFromMillisConvertsTimestampsAndKeepsZero(t *testing.T) {
 	if !FromMillis(uint64(0)).IsZero() || !FromMillis(int64(1_000_000)).Equal(time.UnixMilli(1_000_000)) {
 		t.Error("FromMillis is wrong: want the zero time for 0, and the result of time.UnixMilli otherwise")
 	}
 }
 
 // An interrupted `pier trash empty` leaves a repository half removed, which `pier fsck` must not report as damage.
-func TestCheckBetweenTheBatchesThatRemoveRepositories(t *testing.T) {
+func TestCheckAcceptsAPartlyRemovedRepository(t *testing.T) {
 	for seed := range uint64(4) {
 		s := open(t, filepath.Join(t.TempDir(), "state"))
 		configure(s)
@@ -358,7 +360,7 @@ func TestCheckBetweenTheBatchesThatRemoveRepositories(t *testing.T) {
 			s.Apply(h.logs[len(h.logs)-1])
 
 			if err := s.Check(); err != nil {
-				t.Errorf("seed %d: %v", seed, err)
+				t.Errorf("seed %d: Check between two sweep batches = %v, want a consistent state", seed, err)
 				break
 			}
 		}

@@ -25,7 +25,7 @@ func index(repo oci.Repo, mediaType string, list []digest.Digest, tags ...oci.Ta
 
 // The cost of pushing an index must not depend on the size of the indexes that it lists, because all other changes wait
 // for it.
-func TestIndexOfLargeIndexes(t *testing.T) {
+func TestSizeOfNestedIndexesIsCappedAndCheapToRead(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(1), Size: 1})
@@ -33,7 +33,7 @@ func TestIndexOfLargeIndexes(t *testing.T) {
 	must(t, s, part)
 
 	last := part.Digest
-	for depth := range 7 { // each one claims to be 1,000 times as large
+	for depth := range 7 { // Each index lists the previous manifest 1,000 times.
 		large := index("a", oci.TypeOCIManifest, slices.Repeat([]digest.Digest{last}, 1000), oci.Tag(fmt.Sprint(depth)))
 		must(t, s, large)
 		last = large.Digest
@@ -55,12 +55,12 @@ func TestIndexOfLargeIndexes(t *testing.T) {
 		t.Error(err)
 	}
 
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
 // An index may list manifests of unknown types. If such a manifest has a subject, it can be deleted before the index,
 // and the state stays consistent.
-func TestDeletingAListedManifestOfUnknownType(t *testing.T) {
+func TestListedManifestOfUnknownTypeCanBeDeletedBeforeItsIndex(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	configure(s)
 	body := []byte(`{"subject":{"mediaType":"m","digest":"` + string(blobDigest(1)) + `","size":1}}`)
@@ -69,7 +69,7 @@ func TestDeletingAListedManifestOfUnknownType(t *testing.T) {
 	list := index("a", "x/y", []digest.Digest{odd.Digest}, "list")
 	must(t, s, list)
 	must(t, s, DeleteManifest{Repo: "a", Digest: odd.Digest})
-	checkWhole(t, s)
+	checkConsistent(t, s)
 	must(t, s, DeleteManifest{Repo: "a", Digest: list.Digest})
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }

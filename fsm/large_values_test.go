@@ -22,7 +22,7 @@ func attachment(i, size int) PutManifest {
 
 // Storing a tiny manifest must not rewrite the large ones next to it, or a batch of pushes would take gigabytes of
 // memory.
-func TestTinyManifestsNextToLargeOnes(t *testing.T) {
+func TestStoringATinyManifestDoesNotRewriteLargeOnes(t *testing.T) {
 	t.Parallel()
 
 	s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -47,7 +47,7 @@ func TestTinyManifestsNextToLargeOnes(t *testing.T) {
 		t.Errorf("a tiny manifest writes %d KiB, want at most 256", each>>10)
 	}
 
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
 // A large manifest survives a restore and a restart, and leaves no keys behind once it is collected.
@@ -65,7 +65,7 @@ func TestLargeManifestIsStoredAndRemovedCompletely(t *testing.T) {
 		if _, err := do(t, s, c); err != nil {
 			t.Fatalf("%T was refused: %v", c, err)
 		}
-		checkWhole(t, s)
+		checkConsistent(t, s)
 	}
 
 	if err := s.Close(); err != nil {
@@ -93,7 +93,7 @@ func TestLargeManifestIsStoredAndRemovedCompletely(t *testing.T) {
 		}
 	}
 
-	checkWhole(t, s)
+	checkConsistent(t, s)
 	for k := range content(t, s) {
 		if strings.HasPrefix(k, string(tableBodies)) || strings.HasPrefix(k, string(tableLarge)) {
 			t.Errorf("the key %q remains after the manifest was collected", k)

@@ -82,7 +82,8 @@ func TestBriefReferrersOmitLargeAnnotations(t *testing.T) {
 	}
 }
 
-// Clients can keep signatures in a repository of their own, without the signed images.
+// Garbage collection must keep a signature whose image is in another repository, because clients can store signatures
+// separately.
 func TestSignatureInAnotherRepositoryStays(t *testing.T) {
 	t.Parallel()
 	s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -92,11 +93,11 @@ func TestSignatureInAnotherRepositoryStays(t *testing.T) {
 	if _, err := s.StatManifest("signatures", signature); err != nil {
 		t.Error(err)
 	}
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
-// An index lists an image and its attestation, as BuildKit's do. Without the attestation, clients couldn't pull the
-// index.
+// If an index lists an image and its attestation, as BuildKit's indexes do, neither can be deleted, because clients
+// could no longer pull the index.
 func TestListedReferrerCantBeDeleted(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	img := push(t, s, "a", []int{0}, "")

@@ -76,7 +76,7 @@ func TestCommandThatPanicsHaltsTheState(t *testing.T) {
 		t.Error("Halted = nil, want an error")
 	}
 
-	// The first push shared the failed transaction, and has been acknowledged.
+	// The push before the panic has been acknowledged, so its tag must exist although it shared the failed transaction.
 	wantTagsOfA(t, s, "before")
 
 	for _, want := range []string{fmt.Sprint("index=", entries[1].Index), "command=fsm.RedeemInvite", "invites.go:"} {
@@ -98,7 +98,7 @@ func TestRecoveryLeavesOutOnlyTheCommandThatPanics(t *testing.T) {
 	wantTagsOfA(t, s, "after", "before")
 }
 
-func TestQueryThatPanicsFailsAlone(t *testing.T) {
+func TestPanickingQueryFailsWithoutHaltingTheState(t *testing.T) {
 	var log strings.Builder
 	panics := 0
 	s, entries := openWithBug(t, Config{
@@ -107,22 +107,23 @@ func TestQueryThatPanicsFailsAlone(t *testing.T) {
 	})
 
 	if _, err := s.Invites(); err == nil || strings.Contains(err.Error(), "damaged") || panics != 1 {
-		t.Errorf("Invites = %v with %d reported panics, want one panic that isn't called damage", err, panics)
+		t.Errorf("Invites = %v with %d reported panics, want one panic and an error that doesn't mention damage", err, panics)
 	}
 	if !strings.Contains(log.String(), "Invites") {
-		t.Errorf("the log lacks the stack: %s", &log)
+		t.Errorf("log after the panic = %s, want a stack trace that includes Invites", &log)
 	}
 
 	s.Apply(entries[0])
 	wantTagsOfA(t, s, "before")
 }
 
-// bbolt keeps a lock when it finds no meta page, so the second query and Close would block forever.
+// If the state file is emptied or zeroed, every query and Close must return ErrUnreadable. They could otherwise block
+// forever, because bbolt keeps a lock when it finds no meta page.
 func TestUnreadableFileIsFatal(t *testing.T) {
 	for name, content := range map[string][]byte{"empty": nil, "zeroed": make([]byte, 1<<20)} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
-			s, fatal := stopping(t, path)
+			s, fatal := openExpectingHalt(t, path)
 			if err := os.WriteFile(path, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -130,15 +131,16 @@ func TestUnreadableFileIsFatal(t *testing.T) {
 			read := func() error { return s.view(func(*bolt.Tx) error { return nil }) }
 			for _, use := range []func() error{read, read, s.Close} {
 				if err := use(); !errors.Is(err, ErrUnreadable) || !errors.Is(*fatal, ErrUnreadable) {
-					t.Errorf("got %v and the fatal error %v, want ErrUnreadable for both", err, *fatal)
+					t.Errorf("reading or closing the destroyed file = %v, fatal error = %v; want ErrUnreadable for both", err, *fatal)
 				}
 			}
 		})
 	}
 }
 
-// The sender's record is written only at the end of the transaction, and its key is taken by a nested table.
-func TestCommitThatFailsCanBeLeftOut(t *testing.T) {
+// An entry that makes the commit fail halts the state, but is skipped in recovery mode. To cause the failure, the test
+// puts a nested table at the key of the sender's record, which is written at the end of the transaction.
+func TestFailingCommitHaltsTheStateUnlessRecoverySkipsItsEntry(t *testing.T) {
 	for _, recovering := range []bool{false, true} {
 		var cfg Config
 		leftOut := 0
@@ -163,7 +165,8 @@ func TestCommitThatFailsCanBeLeftOut(t *testing.T) {
 		s.ApplyBatch(entries)
 		err = s.Commit()
 		if halted := s.Halted() != nil; halted == recovering || (leftOut == 1) != recovering {
-			t.Errorf("recovering=%t: Commit = %v with %d entries left out, want a halt or one entry", recovering, err, leftOut)
+			t.Errorf("recovering=%t: Commit = %v with %d entries skipped, want 1 skipped if recovering, and a halt otherwise",
+				recovering, err, leftOut)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 			for range 3 {
 				must(t, s, firstBatch(Sweep{Before: s.AppliedIndex() + 1}))
 			}
-			checkWhole(t, s)
+			checkConsistent(t, s)
 
 			reasons, err := s.WhyIn("a", layers[0])
 			if pinned := len(reasons) == 1 && reasons[0].Pinned; pinned != tt.stays || err != nil {

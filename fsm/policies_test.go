@@ -53,8 +53,8 @@ func TestQuotasLookAtUploadsCheaply(t *testing.T) {
 	}
 }
 
-// A name with 127 parts matches 128 patterns. To look them up for each of 10,000 tags would hold up all other changes
-// for seconds.
+// Deleting a manifest must look up the repository's policies once, not once per tag. A name with 127 parts matches 128
+// patterns, so lookups for thousands of tags would block all other changes for seconds.
 func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
 	allocations := func(r oci.Repo) uint64 {
 		s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -75,7 +75,7 @@ func TestDeletionLooksUpPoliciesOnce(t *testing.T) {
 	}
 }
 
-// Tags take space on every node. With a full quota, tags can still be moved and restored.
+// Tags count toward a quota, so a full quota refuses new tags. Existing tags can still be moved and restored.
 func TestTagsCountInQuotas(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	first, second := push(t, s, "a", []int{0}, "", "one"), push(t, s, "a", []int{1}, "", "two")
@@ -101,7 +101,8 @@ func TestTagsCountInQuotas(t *testing.T) {
 	must(t, s, RestoreManifest{Repo: "a", Digest: second, Tags: []oci.Tag{"two"}})
 }
 
-// The file of a deleted blob stays for a while. A client that uploads and deletes must not fill the disks.
+// A deleted blob counts toward the quota until garbage collection removes it. Otherwise a client could fill the disks
+// by uploading and deleting blobs.
 func TestDeletedBlobCountsUntilASweep(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, setPolicy(Policy{Pattern: "a", Quota: 10 << 20}))
@@ -111,12 +112,12 @@ func TestDeletedBlobCountsUntilASweep(t *testing.T) {
 	if _, err := do(t, s, next); !errors.Is(err, ErrQuota) {
 		t.Errorf("upload before the deleted blob is collected = %v, want ErrQuota", err)
 	}
-	checkWhole(t, s)
+	checkConsistent(t, s)
 	passHours(t, s, 2)
 	must(t, s, next)
 }
 
-// fullPolicy sets every rule.
+// fullPolicy returns a policy for the pattern in which every rule is set.
 func fullPolicy(pattern string) Policy {
 	return Policy{
 		Pattern: pattern, Undo: 1, Immutable: []string{"v*"}, Quota: 1 << 30, KeepLast: 2, KeepVersions: 3, KeepUsed: 4,
@@ -124,7 +125,8 @@ func fullPolicy(pattern string) Policy {
 	}
 }
 
-// The test goes through the fields of Policy, so it also fails for a new rule that can't be set or dropped alone.
+// Setting or unsetting one rule of a policy must leave the other rules unchanged. The test iterates over the fields of
+// Policy, so it also covers rules that are added later.
 func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	put := func(cmd PutPolicy, want Policy) {
@@ -157,7 +159,7 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		only, without := Policy{Pattern: "a"}, full
 		rule := reflect.ValueOf(&without).Elem().FieldByIndex(field.Index)
 		if rule.IsZero() {
-			t.Fatalf("fullPolicy lacks %s", field.Name)
+			t.Fatalf("fullPolicy leaves the field %s empty, want every rule set", field.Name)
 		}
 		reflect.ValueOf(&only).Elem().FieldByIndex(field.Index).Set(rule)
 		rule.SetZero()

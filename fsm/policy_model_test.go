@@ -15,7 +15,7 @@ import (
 func anyOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
 // After any sequence of edits, the policies of a nested namespace never loosen the rules of the namespaces around it.
-func TestInnerLayersNeverLoosen(t *testing.T) {
+func TestNestedNamespacePoliciesNeverLoosenOuterRules(t *testing.T) {
 	const repo = "a/b/c"
 	random := rand.New(rand.NewPCG(3, 4))
 	layers := []pattern.Namespace{"", "a", "a/b"}
@@ -38,7 +38,7 @@ func TestInnerLayersNeverLoosen(t *testing.T) {
 
 		if i%20 == 0 {
 			push(t, s, repo, []int{i}, "")
-			checkWhole(t, s)
+			checkConsistent(t, s)
 		}
 
 		matching, matchErr := s.MatchingPolicies(repo)
@@ -53,13 +53,14 @@ func TestInnerLayersNeverLoosen(t *testing.T) {
 		for _, layer := range layers {
 			want := Safeguards(matching, func(other pattern.Namespace) bool { return other.Includes(layer) })
 			if rules.undo() < want.undo() || slices.ContainsFunc(slices.Concat(want.Immutable, want.Signers), isLost) {
-				t.Fatalf("the rules %+v are looser than %+v of the layer %q", rules, want, layer)
+				t.Fatalf("effective rules = %+v, want them at least as strict as the rules %+v of the namespace %q",
+					rules, want, layer)
 			}
 		}
 	}
 }
 
-func TestNestingEvadesNoPolicyLimit(t *testing.T) {
+func TestPolicyLimitsAlsoApplyToNestedNamespaces(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	edit := func(i int, immutable ...string) EditPolicy {
 		nested := pattern.Namespace(fmt.Sprint("a/", i))
@@ -75,13 +76,14 @@ func TestNestingEvadesNoPolicyLimit(t *testing.T) {
 	tooLarge := edit(0, slices.Repeat([]string{strings.Repeat("v", 100)}, 100)...)
 	for _, cmd := range []EditPolicy{edit(MaxNamespacePolicies, "v*"), tooLarge} {
 		if _, err := do(t, s, cmd); !errors.Is(err, ErrPolicyLimit) {
-			t.Errorf("%s: got %v, want ErrPolicyLimit", cmd.Namespace, err)
+			t.Errorf("storing a policy beyond the limits in the namespace %s = %v, want ErrPolicyLimit", cmd.Namespace, err)
 		}
 	}
 }
 
-// A policy that version 0.1.0 can express must keep its bytes, and the extension must keep its format too.
-func TestPolicyRecordBytes(t *testing.T) {
+// A policy that uses only the fields of version 0.1.0 must be encoded as in that version. Newer fields are appended as
+// a suffix, whose encoding must not change either.
+func TestPolicyRecordEncodingIsStable(t *testing.T) {
 	policy := PolicyUse{Policy: Policy{Pattern: "a/**", KeepLast: 1}, Used: 2}
 	plain, err := encode(&policy)
 	if err != nil {

@@ -16,7 +16,7 @@ const firstOptionalLevel = 4
 // storedExamples returns a value of each command, result and released record.
 func storedExamples() []any {
 	examples := slices.Concat([]any(resultTypes[1:]), level3Records(), []any{restrictions{}})
-	for _, cmd := range goldens() {
+	for _, cmd := range exampleCommands() {
 		examples = append(examples, cmd)
 	}
 	return slices.AppendSeq(examples, maps.Values(level2Records()))
@@ -98,7 +98,7 @@ func TestInvalidFieldsAreFound(t *testing.T) {
 	}
 }
 
-func TestOnlyOptionalFieldsKeepALayout(t *testing.T) {
+func TestLayoutDescriptionIgnoresOnlyOptionalFields(t *testing.T) {
 	released := layoutOf(reflect.TypeFor[OldRule]())
 
 	if got := layoutOf(reflect.TypeFor[NewRule]()); got != released {
@@ -109,7 +109,8 @@ func TestOnlyOptionalFieldsKeepALayout(t *testing.T) {
 	}
 }
 
-// Once its level is released, an optional field is as fixed as a required one, and no further field can join the level.
+// The optional fields of each released command level must match a golden file, so that none is changed or added after
+// the release.
 func TestReleasedOptionalFields(t *testing.T) {
 	for level := firstOptionalLevel; level <= releasedLevel; level++ {
 		pinned := map[string]any{}

@@ -34,7 +34,8 @@ func layoutOf(t reflect.Type) string {
 	}
 }
 
-// Each level has one golden file, so a command can't join or leave a released level.
+// The numbers and fields of the commands of each released level must match that level's golden file, so that no command
+// is added, removed or changed after the release.
 func TestReleasedCommandNumbersAndLevels(t *testing.T) {
 	for level := 1; level <= releasedLevel; level++ {
 		var lines []string
@@ -68,7 +69,7 @@ func level3Records() []any {
 	return []any{AllowlistEntry{}, Bucket{}, BucketWork{}, ScanPolicy{}, objectRecord{}, retiredRecord{}}
 }
 
-func TestReleasedLayouts(t *testing.T) {
+func TestReleasedRecordLayoutsMatchGoldenFile(t *testing.T) {
 	records := level2Records()
 
 	var lines []string
@@ -78,8 +79,9 @@ func TestReleasedLayouts(t *testing.T) {
 	golden.Names(t, "layouts", lines...)
 }
 
-// The effects of commands depend on these values. The recorded logs are too small to reach most of the limits.
-func TestReleasedConstants(t *testing.T) {
+// The constants that affect the results of commands must keep their released values. The replay test can't ensure this,
+// because its logs are too small to reach most of the limits.
+func TestReleasedConstantsMatchGoldenFile(t *testing.T) {
 	constants := map[string]any{
 		"attachmentSuffixes":      attachmentSuffixes,
 		"auditLimits":             auditLimits,
@@ -137,8 +139,9 @@ func TestReleasedConstants(t *testing.T) {
 	pinValues(t, "constants", constants)
 }
 
-// Each further level has its own golden file, so that the earlier files never change.
-func TestReleasedLevel3(t *testing.T) {
+// The constants and record layouts that command level 3 added must keep their released values. Each level has its own
+// golden file, so that the earlier files never change.
+func TestReleasedLevel3ValuesMatchGoldenFile(t *testing.T) {
 	pinned := map[string]any{
 		"ChecksumLevel":       ChecksumLevel,
 		"DefaultMaxScanAge":   DefaultMaxScanAge,

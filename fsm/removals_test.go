@@ -20,11 +20,11 @@ func TestRemovalsAreListedOrReportedAsIncomplete(t *testing.T) {
 
 	s.noteRemovals(30, make([]hash, 2*maxRemovals))
 	if _, _, complete := s.Removals(20); complete {
-		t.Error("the list is complete after it has overflowed")
+		t.Error("Removals reported a complete list after the list overflowed, want incomplete")
 	}
 
 	s.install(40)
 	if _, _, complete := s.Removals(30); complete {
-		t.Error("the list is complete across a snapshot")
+		t.Error("Removals reported a complete list for an index before an installed snapshot, want incomplete")
 	}
 }

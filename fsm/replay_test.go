@@ -25,7 +25,8 @@ var recordLogs = flag.Bool("record", false, "record the replay logs of the comma
 // releasedLevel is the command level of the latest release. Every level up to this one must have recorded logs.
 const releasedLevel = 3
 
-// recordedLog is a log together with the effects that it had in a release. Its field names are stored.
+// recordedLog is a Raft log together with the effects that it had in a release. Don't rename its fields, because the
+// gob files in testdata contain their names.
 type recordedLog struct {
 	Batches []recordedBatch
 	State   map[string]string
@@ -68,7 +69,7 @@ func replayRecordedLog(t *testing.T, log recordedLog) {
 	for _, want := range log.Batches {
 		got := applyAndRecord(t, s, want.Entries)
 
-		// Later differences are usually consequences of the first one.
+		// Report only the first batch that differs, because later differences usually follow from it.
 		if !t.Failed() {
 			compareBatches(t, got, want)
 		}
@@ -146,7 +147,7 @@ func generateLogs(t *testing.T, level, count int) []recordedLog {
 		generated := newFullHistory(uint64(level*count+seed), level, scenariosPerLog)
 		for batch := range slices.Chunk(generated.logs, batchSize) {
 			log.Batches = append(log.Batches, applyAndRecord(t, s, batch))
-			checkWhole(t, s)
+			checkConsistent(t, s)
 		}
 		log.State = rawContent(t, s)
 	}

@@ -20,9 +20,10 @@ func wantTexts(t *testing.T, s *Machine, repo oci.Repo, description, readme stri
 	}
 
 	if info.Description != description || stored != readme || info.HasReadme != (readme != "") {
-		t.Errorf("got %+v and the README %.20q, want %q and %.20q", info, stored, description, readme)
+		t.Errorf("repository = %+v with the README %.20q, want the description %q and the README %.20q",
+			info, stored, description, readme)
 	}
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
 func TestDescriptionsFollowTheirRepository(t *testing.T) {
@@ -53,12 +54,12 @@ func TestDescriptionsFollowTheirRepository(t *testing.T) {
 
 	for k := range content(t, s) {
 		if strings.Contains(k, string(tableDescriptions)) {
-			t.Errorf("the key %q has outlived its repository", k)
+			t.Errorf("the description key %q remains after its repository was removed, want it deleted", k)
 		}
 	}
 }
 
-func TestRefusedDescriptions(t *testing.T) {
+func TestInvalidDescriptionsAreRefusedAndChangeNothing(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	push(t, s, "a", []int{1}, "", "1")
 

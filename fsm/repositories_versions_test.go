@@ -14,7 +14,7 @@ func TestContentVersionChangesWithItsRepository(t *testing.T) {
 		t.Helper()
 		version, err := s.ContentVersion("app")
 		if err != nil || (version != last) != want {
-			t.Errorf("after %s: got %v, %v, and %v before; want a change: %v", after, version, err, last, want)
+			t.Errorf("ContentVersion after %s = %v, %v (previously %v); want it changed: %v", after, version, err, last, want)
 		}
 		last = version
 	}
@@ -53,7 +53,7 @@ func TestImageStampChangesWithTagsAndAttachments(t *testing.T) {
 		t.Helper()
 		stamp, err := s.ImageStamp("app", d)
 		if err != nil || (stamp != last) != want {
-			t.Errorf("after %s: got %d, %v, and %d before; want a change: %v", after, stamp, err, last, want)
+			t.Errorf("ImageStamp after %s = %d, %v (previously %d); want it changed: %v", after, stamp, err, last, want)
 		}
 		last = stamp
 	}

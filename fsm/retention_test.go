@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Nodes may report pulls late. A policy must not delete an image that clients pull every hour.
+// A pulled tag counts as in use for a day longer than the retention policy says, because nodes may report pulls late.
+// Otherwise the policy could delete an image that clients pull every hour.
 func TestPulledTagsAreInUse(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, setPolicy(Policy{Pattern: "a", KeepUsed: 12}))
@@ -34,7 +35,7 @@ func TestPulledTagsAreInUse(t *testing.T) {
 	}
 }
 
-// A tag that is pushed again with the same image is the newest one, and in use.
+// Pushing the same image to a tag again makes it the newest tag and resets its unused time, but adds no history entry.
 func TestPushingAgainKeepsATag(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "a", []int{1}, "", "again")

@@ -66,8 +66,8 @@ func newFullHistory(seed uint64, level, count int) *history {
 // oneIn returns true with a probability of 1/n.
 func (h *fullHistory) oneIn(n int) bool { return h.rnd.IntN(n) == 0 }
 
-// word returns one of the choices at random.
-func (h *fullHistory) word(choices ...string) string { return one(h.history, choices...) }
+// pickWord returns one of the choices at random.
+func (h *fullHistory) pickWord(choices ...string) string { return one(h.history, choices...) }
 
 func (h *fullHistory) tags() []oci.Tag {
 	return one(h.history, nil, []oci.Tag{"t"}, []oci.Tag{"u"}, []oci.Tag{"v", "t"}, []oci.Tag{"sha256-3f9a1c2"})
@@ -97,7 +97,7 @@ func (h *fullHistory) wrap(cmd Command) Command {
 		cmd = Guarded{Access: one[uint64](h.history, AnyAccess, AnyAccess, AnyAccess, 1), By: "alice", Command: cmd}
 	}
 	if h.level > 1 && h.oneIn(10) {
-		cmd = Audited{Record: h.auditRecord(h.word("{}", "[]")), Command: cmd}
+		cmd = Audited{Record: h.auditRecord(h.pickWord("{}", "[]")), Command: cmd}
 	}
 	return cmd
 }
@@ -157,7 +157,7 @@ func (h *fullHistory) pushAndDelete() {
 	_, replacement := h.newImage("", "t")
 	replacement.If = Condition{Digest: put.Digest}
 	retyped := h.newIndex(nil)
-	retyped.MediaType = h.word(oci.TypeOCIIndex, oci.TypeDockerList)
+	retyped.MediaType = h.pickWord(oci.TypeOCIIndex, oci.TypeDockerList)
 	h.sendSome(replacement, retyped)
 
 	h.deleteAndRestore(put)
@@ -253,7 +253,7 @@ func (h *fullHistory) attach() {
 	subject := h.push("", h.tags()...)
 	fallbackTag := oci.Tag("sha256-" + subject.Digest.Encoded())
 
-	h.push("", fallbackTag+oci.Tag(h.word(".sig", ".att", ".sbom")))
+	h.push("", fallbackTag+oci.Tag(h.pickWord(".sig", ".att", ".sbom")))
 	attachment := h.push(subject.Digest)
 	h.sendSome(h.newIndex([]oci.Tag{fallbackTag}, attachment))
 
@@ -301,7 +301,7 @@ func (h *fullHistory) importImage() {
 
 func (h *fullHistory) changeRepository() {
 	other := one(h.history, h.repo, "a", "c", "a/c")
-	readme := h.word("", "short", strings.Repeat("long ", 2000))
+	readme := h.pickWord("", "short", strings.Repeat("long ", 2000))
 	put := h.push("", h.tags()...)
 
 	h.sendSome(
@@ -319,14 +319,14 @@ func (h *fullHistory) changePolicy() {
 		Policy{Undo: 2},
 		Policy{Undo: 30, SparseIndexes: true},
 		Policy{Quota: int64(10+h.rnd.IntN(40)) * EntrySize},
-		Policy{Immutable: []string{h.word("*", "v")}},
+		Policy{Immutable: []string{h.pickWord("*", "v")}},
 		Policy{Signers: []string{"release"}, SignedTags: []string{"v*"}},
 		Policy{KeepLast: 1, KeepVersions: 2, KeepUsed: 3, KeepTags: []string{"t"}},
 	)
-	policy.Pattern = h.word("**", "a/**", "a/b")
+	policy.Pattern = h.pickWord("**", "a/**", "a/b")
 	put := PutPolicy{Policy: policy, Unset: one(h.history, nil, []string{"quota", "immutable"}, []string{"keep-last"})}
 
-	tags := []string{h.word("t*", "u*")}
+	tags := []string{h.pickWord("t*", "u*")}
 	if h.level >= 4 && h.oneIn(3) {
 		tags = pattern.PackTags([]string{"!t1", "t*"})
 	}
@@ -343,7 +343,7 @@ func (h *fullHistory) changePolicy() {
 		EditPolicy{Put: put, Namespace: namespace, Remove: true},
 		EditPolicy{Put: put, Namespace: namespace, CountWithin: namespace, Retention: []RetentionEdit{edit}},
 		EditScanPolicy{Edit: EditPolicy{Put: put}, Scan: ScanPolicy{Gate: ScanGate{Tags: []string{"v*"}}, MaxAge: 1}},
-		PutAllowlistEntry{Entry: AllowlistEntry{ID: h.word("CVE-1", "CVE-2"), Pattern: policy.Pattern}},
+		PutAllowlistEntry{Entry: AllowlistEntry{ID: h.pickWord("CVE-1", "CVE-2"), Pattern: policy.Pattern}},
 	)
 	h.send(put)
 }
@@ -384,8 +384,8 @@ func (h *fullHistory) passTime() {
 }
 
 func (h *fullHistory) changeUser() {
-	name := h.word("p", "alice")
-	user := Principal{Name: name, Password: []byte("hash"), Expires: 2e12, Provider: h.word("", "p"), ExternalID: "x"}
+	name := h.pickWord("p", "alice")
+	user := Principal{Name: name, Password: []byte("hash"), Expires: 2e12, Provider: h.pickWord("", "p"), ExternalID: "x"}
 	token := PersonalToken{ID: "id", Name: "laptop", Hash: []byte("hash"), Expires: 3e12, Groups: []string{"g"}}
 
 	h.send(DeletePrincipal{Name: name})
@@ -400,23 +400,23 @@ func (h *fullHistory) changeUser() {
 
 	if h.level >= 4 {
 		h.sendSome(
-			RecordLoginGroups{User: name, Groups: h.word("g", "other")},
+			RecordLoginGroups{User: name, Groups: h.pickWord("g", "other")},
 			EditProvider{Name: "p", Body: []byte("{}"), Expected: provider, OnlyGroups: token.Groups},
 			LogOutUser{Name: name},
 		)
 	}
 
-	token.ID = h.word("id", "other")
+	token.ID = h.pickWord("id", "other")
 	token.ReadOnly = true
 	user.Disabled = h.oneIn(3)
-	user.Password = []byte(h.word("hash", "other"))
+	user.Password = []byte(h.pickWord("hash", "other"))
 	h.sendSome(
 		RedeemInvite{Hash: []byte(name)},
 		PutToken{User: name, Token: token, Update: h.oneIn(2)},
 		PutPrincipal{Principal: user, Expected: generation},
 		ChangeGroup{Group: "g", Members: []string{name}},
 		ChangeGroup{Group: "g", Members: []string{name}, Remove: true},
-		PutGrant{Grant: Grant{Subject: name, Right: h.word("pull", "owner", "scan"), Pattern: "a/**"}},
+		PutGrant{Grant: Grant{Subject: name, Right: h.pickWord("pull", "owner", "scan"), Pattern: "a/**"}},
 		DeleteGrant{Grant: firstGrant(name)},
 		DeleteToken{User: name, Name: token.Name},
 		DeleteDocument{Kind: KindProvider, Name: "p", Expected: provider},
@@ -443,13 +443,13 @@ func (h *fullHistory) changeRobot() {
 		one[Command](h.history, PutGrant{Grant: push}, DeleteGrant{Grant: push}),
 		PutDocument{Document: Document{Kind: KindInUse, Name: robot.Name}},
 		SetOwnerLimits{Body: []byte("{}")},
-		RecordLoginGroups{User: h.word(robot.Name, "unknown"), Groups: "dev ops"},
+		RecordLoginGroups{User: h.pickWord(robot.Name, "unknown"), Groups: "dev ops"},
 	)
 }
 
 func (h *fullHistory) changeDocument() {
-	kind := h.word(KindWebhook, KindWebhook, KindWebhook, KindTrust, KindProject, KindSigner, KindUpstream, KindSync)
-	document := Document{Kind: kind, Name: h.word("p", "up"), Body: []byte("{}")}
+	kind := h.pickWord(KindWebhook, KindWebhook, KindWebhook, KindTrust, KindProject, KindSigner, KindUpstream, KindSync)
+	document := Document{Kind: kind, Name: h.pickWord("p", "up"), Body: []byte("{}")}
 
 	h.send(AddDocument{Document: document, Newest: one(h.history, 0, h.next())})
 	generation := h.send(PutDocument{Document: document, Overwrite: true})
@@ -457,9 +457,9 @@ func (h *fullHistory) changeDocument() {
 	h.sendSome(
 		PauseWebhook{Name: document.Name, Expected: generation, Paused: true},
 		PauseWebhook{Name: document.Name, Expected: generation},
-		PutDocument{Document: Document{Kind: h.word(KindDelivery, KindPaused, KindWaiting), Name: document.Name}},
+		PutDocument{Document: Document{Kind: h.pickWord(KindDelivery, KindPaused, KindWaiting), Name: document.Name}},
 		DeleteDocument{Kind: kind, Name: document.Name, Expected: generation},
-		SetSetting{Key: h.word(SettingClusterID, SettingAccess), Value: h.word(AccessNew, AccessOpen, AccessOn)},
+		SetSetting{Key: h.pickWord(SettingClusterID, SettingAccess), Value: h.pickWord(AccessNew, AccessOpen, AccessOn)},
 	)
 }
 
@@ -471,7 +471,7 @@ func (h *fullHistory) changeNode() {
 
 	for _, id := range []model.NodeID{"n2", "n3"} {
 		h.send(BootNode{
-			ID: id, Name: h.word("one", "two"), API: "a:1", Cluster: "a:2", Version: "v1", Epoch: h.next(), Nonce: "x",
+			ID: id, Name: h.pickWord("one", "two"), API: "a:1", Cluster: "a:2", Version: "v1", Epoch: h.next(), Nonce: "x",
 			Level: h.level, Zone: "z", NonVoter: h.oneIn(2),
 			Capacity: one[int64](h.history, 0, 100, 109, 110), DefaultCapacity: h.oneIn(2),
 		})
@@ -487,7 +487,7 @@ func (h *fullHistory) changeNode() {
 }
 
 func (h *fullHistory) auditRecord(body string) AuditRecord {
-	share := []string{AuditUsers, "group", h.word("alice", "bob")}
+	share := []string{AuditUsers, "group", h.pickWord("alice", "bob")}
 	return AuditRecord{ID: fmt.Sprint(h.rnd.IntN(30)), Share: share, Scope: string(h.repo), Body: []byte(body)}
 }
 
@@ -516,7 +516,8 @@ func (h *fullHistory) finalize() {
 	h.useBucket()
 }
 
-// useBucket takes an object through a random part of its life.
+// useBucket activates the bucket, and sends a random subset of the commands that store, confirm, retire and forget an
+// object.
 func (h *fullHistory) useBucket() {
 	setMode := func(mode model.BucketMode) {
 		change := ChangeBucket{Bucket: Bucket{ID: "id", Mode: mode, Since: h.bucketSince}}
@@ -526,7 +527,7 @@ func (h *fullHistory) useBucket() {
 	setMode(model.BucketActive)
 
 	blob := blobDigest(h.rnd.IntN(8))
-	object := Object{Key: model.ObjectKeyOf(blob, "."+strings.Repeat(h.word("A", "B", "C"), 26)), Size: 1}
+	object := Object{Key: model.ObjectKeyOf(blob, "."+strings.Repeat(h.pickWord("A", "B", "C"), 26)), Size: 1}
 	h.send(LinkBlob{Repo: h.repo, Digest: blob, Size: 1})
 
 	h.sendSome(
@@ -538,7 +539,7 @@ func (h *fullHistory) useBucket() {
 		HurryBucket{Now: true, RetiredAfter: 1},
 		RecordSnapshot{Index: h.next()},
 		RecordSnapshot{Index: h.next(), Missing: 1, Incomplete: []string{"app:1"}},
-		RecordNotices{Add: []string{h.word("a", "b")}, Remove: []string{"a"}},
+		RecordNotices{Add: []string{h.pickWord("a", "b")}, Remove: []string{"a"}},
 		ForgetObjects{Keys: []model.ObjectKey{object.Key}},
 		RecordCleanup{Index: h.next()},
 	)

@@ -8,7 +8,7 @@ import (
 
 // A node that is far behind learns only from a snapshot which images were deleted. If its disk is full, it must release
 // its reserved space to receive that snapshot.
-func TestSnapshotOnAFullDisk(t *testing.T) {
+func TestReceivingASnapshotOnAFullDiskReleasesReservedSpace(t *testing.T) {
 	dir := t.TempDir()
 	leader := open(t, filepath.Join(dir, "l"))
 	configure(leader)

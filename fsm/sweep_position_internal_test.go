@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// All repositories share tableDue, so a sweep of one repository can stop at an item of another.
-func TestPublicPositionNamesNoItem(t *testing.T) {
+// The sweep position that clients see must not contain a tag's name. All repositories share tableDue, so a sweep of one
+// repository can stop at a tag that belongs to another.
+func TestPublicSweepPositionDoesNotRevealTagNames(t *testing.T) {
 	key := slices.Concat(make([]byte, leaseBytes), deletedTagItem(2, "secret").key())
 	position := sweepPosition(stageDue, key)
 

@@ -51,7 +51,8 @@ func TestSweepRemovesOnlyUnreachableContent(t *testing.T) {
 	}
 }
 
-// BuildKit's caches are indexes that list layers. Foreign layers and artifacts of other types also keep what they name.
+// Garbage collection must keep the blobs that unusual manifests reference: indexes that list layers (as BuildKit's
+// caches do), images with foreign layers, and artifacts of other media types.
 func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	for i, m := range []struct{ mediaType, body string }{
@@ -65,7 +66,7 @@ func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
 		put := PutManifest{Repo: "a", Digest: digest.FromBytes(body), MediaType: m.mediaType, Body: body,
 			Tags: []oci.Tag{oci.Tag(fmt.Sprint("t", i))}}
 		if _, err := do(t, s, put); err == nil && i < 2 {
-			t.Errorf("%s was stored without its layer", m.mediaType)
+			t.Errorf("pushing a manifest of type %s succeeded although its layer is missing, want an error", m.mediaType)
 		}
 
 		must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(i), Size: 1})
@@ -107,7 +108,7 @@ func TestRenewedLeaseKeepsAnUnreferencedBlob(t *testing.T) {
 	}
 
 	if passHours(t, s, 1); len(blobs(t, s, "a")) != 0 {
-		t.Error("the unreferenced blob has outlived its lease")
+		t.Error("the unreferenced blob still exists after its lease expired, want it removed")
 	}
 	if r, _, err := s.Repositories("", "", 10); err != nil || len(r) != 0 {
 		t.Errorf("repositories = %v, %v; want the empty repository removed", r, err)
@@ -223,7 +224,7 @@ func deletions(t *testing.T) map[string]deletion {
 				var missing *MissingError
 				_, err := do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []oci.Tag{"x"}})
 				if !errors.As(err, &missing) {
-					return fmt.Errorf("an index came back without its image: %w", err)
+					return fmt.Errorf("restoring an index without its image = %w, want a MissingError", err)
 				}
 				must(t, s, RestoreManifest{Repo: "a", Digest: missing.Digests[0]})
 				_, err = do(t, s, RestoreManifest{Repo: "a", Digest: d, Tags: []oci.Tag{"x"}})
@@ -253,7 +254,7 @@ func TestDeletionsCanBeUndoneWithinTheUndoPeriod(t *testing.T) {
 				t.Fatal(err)
 			}
 			if now := visibleState(t, s, "a"); now["tag x"] != "" {
-				t.Error("the image can still be pulled")
+				t.Error("the tag x still resolves after the deletion, want it gone")
 			}
 
 			passHours(t, s, defaultUndo)
@@ -263,7 +264,7 @@ func TestDeletionsCanBeUndoneWithinTheUndoPeriod(t *testing.T) {
 			if now := visibleState(t, s, "a"); !maps.Equal(now, before) {
 				t.Errorf("restored repository = %v\nwant %v", now, before)
 			}
-			checkWhole(t, s)
+			checkConsistent(t, s)
 
 			if err := test.delete(s, d); err != nil {
 				t.Fatal(err)
@@ -321,7 +322,7 @@ func TestLargeRepositoryIsRemovedInBatches(t *testing.T) {
 	if c, err := s.Counts(); err != nil || c != (Counts{}) || steps < tags/sweepSize {
 		t.Errorf("counts = %+v, %v after %d batches; want zero after at least %d", c, err, steps, tags/sweepSize)
 	}
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
 // The trash may hold a million repositories of the same name. A restore must not read them all, because all other
@@ -346,8 +347,8 @@ func TestRestoreReadsFewDeletedRepositories(t *testing.T) {
 	}
 }
 
-// The content of a deleted repository may expire before the repository's own lease does.
-func TestDeletedRepositoryBecomesEmpty(t *testing.T) {
+// The counts must stay correct if the content of a deleted repository expires before the repository itself does.
+func TestCountsStayCorrectWhenADeletedRepositorysContentExpires(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	push(t, s, "b", []int{1}, "", "x")
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
@@ -358,8 +359,9 @@ func TestDeletedRepositoryBecomesEmpty(t *testing.T) {
 	}
 }
 
-// Repositories can be renamed, so their internal numbers don't tell which one was deleted last.
-func TestRestoreTheLastRepositoryOfAName(t *testing.T) {
+// If several deleted repositories have the same name, a restore must pick the one that was deleted last, even if it was
+// created first.
+func TestRestorePicksTheMostRecentlyDeletedRepository(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	last := push(t, s, "a", []int{0}, "", "x")
 	must(t, s, RenameRepository{Repo: "a", To: "b"})
@@ -369,11 +371,12 @@ func TestRestoreTheLastRepositoryOfAName(t *testing.T) {
 	must(t, s, DeleteRepository{Repo: "a"})
 	must(t, s, RestoreRepository{Repo: "a", As: "a"})
 	if d, err := s.ResolveTag("a", "x"); d != last {
-		t.Errorf("an earlier repository came back: %v", err)
+		t.Errorf("tag x has the wrong digest after the restore (error: %v), want that of the repository deleted last", err)
 	}
 }
 
-// The same bytes reference more blobs as a manifest of an unknown type than as an index.
+// A manifest is pushed and deleted twice: first with an unknown media type, under which it references a blob, and then
+// as an index, under which it doesn't. Garbage collection must still remove the blob.
 func TestPushWithAnotherMediaTypeLeaksNoBlobs(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
@@ -389,7 +392,8 @@ func TestPushWithAnotherMediaTypeLeaksNoBlobs(t *testing.T) {
 	}
 }
 
-// A backup copies what was there when it began, whatever clients delete meanwhile.
+// Blobs that clients delete during a backup disappear from their repository, but stay in the state until the backup
+// ends.
 func TestBackupKeepsDeletedBlobs(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	body := fmt.Appendf(nil, `{"schemaVersion":2,"annotations":{"base":%q}}`, blobDigest(1))
@@ -418,7 +422,7 @@ func TestBackupKeepsDeletedBlobs(t *testing.T) {
 		}
 	}
 	if got := blobs(t, s, "a"); len(got) > 0 {
-		t.Errorf("clients still see the deleted blobs %v", got)
+		t.Errorf("blobs visible in the repository after their deletion = %v, want none", got)
 	}
 
 	must(t, s, Hold{})
@@ -450,7 +454,7 @@ func TestPoliciesEnforceImmutabilityQuotasAndUndo(t *testing.T) {
 	must(t, s, LinkBlob{Repo: "team/a", Digest: blobDigest(1), Size: 2})
 	other := image("team/a", []digest.Digest{blobDigest(1)}, "", "v1")
 	if _, err := do(t, s, other); !errors.Is(err, ErrTagImmutable) {
-		t.Errorf("an immutable tag was moved: %v", err)
+		t.Errorf("moving an immutable tag = %v, want ErrTagImmutable", err)
 	}
 	other.Tags = []oci.Tag{oci.Tag("sha256-" + first.Encoded()), "latest"}
 	must(t, s, other)
@@ -480,10 +484,10 @@ func TestPoliciesEnforceImmutabilityQuotasAndUndo(t *testing.T) {
 		}
 	}
 	must(t, s, RestoreRepository{Repo: "b", As: "b"})
-	checkWhole(t, s)
+	checkConsistent(t, s)
 	passHours(t, s, 2+uploadLease)
 	if _, err := s.StatManifest("team/a", first); !errors.Is(err, ErrManifestUnknown) {
-		t.Errorf("a replaced image stays longer than its policy says: %v", err)
+		t.Errorf("StatManifest of a replaced image after its undo period = %v, want ErrManifestUnknown", err)
 	}
 	for _, bad := range []Policy{{}, {Pattern: "a*"}, {Pattern: "/**"}, {Pattern: "a", Quota: -1},
 		{Pattern: "a", Immutable: []string{"["}}} {

@@ -9,7 +9,8 @@ import (
 	"pier/internal/oci"
 )
 
-// The limit of a page counts the keys that are read, so a lookup that ends on its first page has read no more.
+// A tag lookup must read only the keys that can match its pattern. The page limit counts the keys that are read, so the
+// test sets it to the number of matches and expects a single page.
 func TestTagLookupsReadOnlyWhatCanMatch(t *testing.T) {
 	for _, size := range []int{3, 30} {
 		s := open(t, filepath.Join(t.TempDir(), "s"))

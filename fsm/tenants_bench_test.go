@@ -76,7 +76,7 @@ func (c costlyTeam) useManyTags() {
 	_, _ = do(c, c.s, Restricted{Command: DeleteRepository{Repo: c.repo}}) // The search for immutable tags gives up.
 	c.ReportMetric((c.cpuTime() - before).Seconds(), "s/delete-repository")
 
-	// Scattered tags with long histories change the most pages.
+	// Shuffle the tags, because changes to scattered tags with long histories rewrite the most database pages.
 	rand.Shuffle(len(tags), func(i, j int) { tags[i], tags[j] = tags[j], tags[i] })
 
 	var last PutManifest

@@ -88,7 +88,7 @@ func TestBusyTeamDisplacesOnlyItsOwnEvents(t *testing.T) {
 		t.Errorf("discarded events = %d, %v; want %d", lost, err, trimInterval)
 	}
 
-	// The loss stays known when the namespace is gone.
+	// The state must still report the gap in the busy namespace's events after that namespace is removed.
 	must(t, s, DeleteGrant{Grant: busy})
 	addEvents(t, s, "base", trimInterval)
 
@@ -101,7 +101,7 @@ func TestBusyTeamDisplacesOnlyItsOwnEvents(t *testing.T) {
 
 func usedQuota(t *testing.T, s *Machine) int64 {
 	t.Helper()
-	checkWhole(t, s)
+	checkConsistent(t, s)
 
 	policies, err := s.Policies()
 	succeed(t, err)
@@ -134,13 +134,13 @@ func TestHistoriesAndTextsCountAgainstQuotas(t *testing.T) {
 		must(t, s, numberedIndex("app", n%10, "latest"))
 	}
 	if used := usedQuota(t, s); used != full {
-		t.Errorf("rollbacks have changed the usage of a full quota from %d to %d", full, used)
+		t.Errorf("moving a tag back to earlier images changed the quota usage from %d to %d, want no change", full, used)
 	}
 
 	must(t, s, DeleteTags{Repo: "app", Tags: []TagAt{{Tag: "latest"}}})
 	finishSweep(t, s, Sweep{Before: s.AppliedIndex() + 1})
 	if used := usedQuota(t, s); used != 0 {
-		t.Errorf("%d bytes are in use after everything was removed", used)
+		t.Errorf("quota usage after everything was removed = %d bytes, want 0", used)
 	}
 }
 
@@ -181,10 +181,10 @@ func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
 	if got := length(); got != 0 {
 		t.Errorf("the sweep has left %d history entries, want 0", got)
 	}
-	checkWhole(t, s)
+	checkConsistent(t, s)
 }
 
-func TestRestrictedCommands(t *testing.T) {
+func TestRestrictedCommandsCannotDeleteImmutableOrTooManyTags(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	release := numberedIndex("app", 1, "v1")
 	crowded := numberedIndex("app", 2, longTags(maxRestrictedTags+1)...)
@@ -226,7 +226,7 @@ func TestLargeDocumentsAreDecodedOnce(t *testing.T) {
 		} else {
 			must(t, s, PutDocument{Document: doc, Overwrite: true})
 		}
-		checkWhole(t, s)
+		checkConsistent(t, s)
 
 		for range 2 {
 			sizes, err := DecodeDocuments(s.State, KindInUse, measure)
@@ -255,7 +255,7 @@ func TestRestrictedKeepsReferrerThatIsPartOfImmutableImage(t *testing.T) {
 	must(t, s, Restricted{Immutable: []string{"release-*"}, Command: remove})
 }
 
-func TestRestrictedRenameNoticesANewTag(t *testing.T) {
+func TestRestrictedRenameFailsIfATagWasPushedMeanwhile(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	must(t, s, numberedIndex("dev/a", 1, "v1"))
 	must(t, s, numberedIndex("dev/b", 1, "v1"))

@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// Others may rely on an image by its digest, so it stays when its tag is gone for good.
+// Emptying the trash removes a deleted tag but keeps its image, because clients may still pull the image by digest.
 func TestEmptyTrashKeepsUntaggedImages(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
@@ -47,7 +47,7 @@ func TestSweepRemovesManyRepositories(t *testing.T) {
 		t.Errorf("result of one sweep at level 1 = %+v, want nothing left", got)
 	}
 
-	// A batch ends at the first deleted repository that it meets.
+	// Run one sweep batch per repository, because a batch ends at the first deleted repository that it meets.
 	s := fillTrash(Level)
 	batch := firstBatch(sweep)
 	for range repositories {
@@ -58,11 +58,12 @@ func TestSweepRemovesManyRepositories(t *testing.T) {
 	}
 }
 
-// In a deleted repository, nobody can pull an image to keep it. The time in the trash must not count against it.
-func TestRestoredRepositoryHasNotAged(t *testing.T) {
+// The time that a repository spends in the trash must not count toward the expiry of its images, because nobody can
+// pull them meanwhile.
+func TestTimeInTheTrashDoesNotExpireARepositorysImages(t *testing.T) {
 	t.Parallel()
 
-	for _, days := range []int{7, 10} { // the lease ends after the restoration, or before
+	for _, days := range []int{7, 10} { // The image's lease would end after the restore (7), or before it (10).
 		s := open(t, filepath.Join(t.TempDir(), "s"))
 		untagged := push(t, s, "a", []int{0}, "")
 		push(t, s, "a", []int{1}, "", "latest")
@@ -81,7 +82,7 @@ func TestRestoredRepositoryHasNotAged(t *testing.T) {
 			t.Errorf("tags after the restore = %+v, %v; want one that has been unused for 0 hours", tags, err)
 		}
 
-		passHours(t, s, 5*24) // clients pull it once a week
+		passHours(t, s, 5*24) // An image that is pulled only weekly has to survive this long.
 		if _, err := s.StatManifest("a", untagged); err != nil {
 			t.Errorf("the untagged image is gone five days after the restore: %v", err)
 		}
