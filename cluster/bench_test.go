@@ -10,12 +10,13 @@ import (
 	"pier/test/kit/ports"
 )
 
-// BenchmarkPropose measures commands a second through all three nodes with fsynced logs and the given number in flight.
+// BenchmarkPropose measures how many commands per second a cluster of three nodes commits to fsynced logs, for several
+// numbers of concurrent proposals.
 func BenchmarkPropose(b *testing.B) {
 	for _, inFlight := range []int{1, 64, 256} {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {
 			nodes := startOnLoopback(b)
-			leader(b, nodes)
+			waitLeader(b, nodes)
 			runInFlight(b, inFlight, func(i int64) error { return nodes[i%3].put(fmt.Sprint(i%1000), "x") })
 		})
 	}
@@ -26,7 +27,7 @@ func BenchmarkReadIndex(b *testing.B) {
 	for _, inFlight := range []int{1, 64} {
 		b.Run(fmt.Sprintf("inflight=%d", inFlight), func(b *testing.B) {
 			nodes := startOnLoopback(b)
-			follower := others(nodes, leader(b, nodes))[0]
+			follower := nodesExcept(nodes, waitLeader(b, nodes))[0]
 			runInFlight(b, inFlight, func(int64) error { return follower.cluster.reader.readIndex(b.Context()) })
 		})
 	}

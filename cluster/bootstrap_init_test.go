@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestPreviewKeepsTheInviteAndTheSecret(t *testing.T) {
+func TestPreviewNeitherConsumesInviteNorRevealsSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		member := h.startNodes(1)[0]
@@ -27,7 +27,7 @@ func TestPreviewKeepsTheInviteAndTheSecret(t *testing.T) {
 			t.Fatalf("the preview returns %+v, %v; want a reply without secrets", reply, err)
 		}
 
-		if err := guest.use(text); err != nil {
+		if err := guest.redeemInvite(text); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := PreviewInvite(t.Context(), cfg); !errors.Is(err, ErrTokenUsed) {
@@ -36,12 +36,13 @@ func TestPreviewKeepsTheInviteAndTheSecret(t *testing.T) {
 
 		time.Sleep(2 * time.Minute)
 		if joined, err := HasJoined(cfg); !joined {
-			t.Errorf("the node doesn't recognize its expired invite: %v", err)
+			t.Errorf("HasJoined = false, %v after the redeemed invite expired, want true", err)
 		}
 	})
 }
 
-// The holder of an invite can change the expiry time in the token, so the member has to check its own record.
+// Previewing an expired invite must fail even if its holder has forged a later expiry time in the token. The member has
+// to check its own record of the invite.
 func TestExpiredInviteHasNoPreview(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)

@@ -78,7 +78,7 @@ func TestClusterWorksWithoutDNS(t *testing.T) {
 	}
 }
 
-func TestNodesFollowDNS(t *testing.T) {
+func TestClusterStaysHealthyWhenDNSRecordsChange(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.newNamedNodes()
@@ -99,8 +99,8 @@ func TestNodesFollowDNS(t *testing.T) {
 	})
 }
 
-// The name in --join resolves to the node's own address, to IPv6 addresses on which no node listens, and at first to
-// too few nodes.
+// Three nodes must form a cluster from a single DNS name in --join. At first the name resolves to too few nodes. It
+// also resolves to each node's own address, and to IPv6 addresses on which no node listens.
 func TestNameInJoinStandsForAllItsAddresses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -120,7 +120,8 @@ func TestNameInJoinStandsForAllItsAddresses(t *testing.T) {
 }
 
 func TestSilentAddressesCannotFormASecondCluster(t *testing.T) {
-	// Each letter is an address of one seed. 4 and 6 answer; x and y are silent IPv4 and IPv6 addresses.
+	// In the keys, each word is a host name in --join, and each character is one of its addresses: 4 and 6 are IPv4 and
+	// IPv6 addresses that respond, x and y are ones that don't. The value says whether the bootstrap must wait.
 	for seeds, blocks := range map[string]bool{
 		"444": false, "444yyy": false, "xxx666": false, "444xx": false, "4y 4y 4y": false,
 		"444xxx": true, "4x 4x 4x": true, "444 x": true, "444xxx666yyy": true,

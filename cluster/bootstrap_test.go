@@ -34,7 +34,8 @@ func TestSingleNodeFormsACluster(t *testing.T) {
 	})
 }
 
-// Raft stores the first term before the first configuration. A process may die in between.
+// A node must start again after it was killed in the middle of its bootstrap, when Raft had stored the first term but
+// not yet the first configuration.
 func TestNodeKilledDuringBootstrapStartsAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newTestCluster(t).newNode(nil)
@@ -85,7 +86,7 @@ func TestThreeNodesFormInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestTwoOfThreeNodesWait(t *testing.T) {
+func TestBootstrapWaitsForAllExpectedNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.newNodes(3)
@@ -95,13 +96,13 @@ func TestTwoOfThreeNodesWait(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, nodes[0].cluster, command{Op: "put", Key: "a"}); err == nil {
-			t.Fatal("two of three nodes accepted a write before the cluster was formed")
+			t.Fatal("two of three nodes accepted a write before the cluster was formed, want an error")
 		}
 
 		for _, m := range nodes[:2] {
 			select {
 			case <-m.cluster.Ready():
-				t.Fatalf("%s became ready before the third node started", m.name)
+				t.Fatalf("%s became ready before the third node started, want it to wait for all three", m.name)
 			default:
 			}
 		}
@@ -114,7 +115,7 @@ func TestTwoOfThreeNodesWait(t *testing.T) {
 	})
 }
 
-func TestAllNodesRestartAtOnce(t *testing.T) {
+func TestWritesSurviveRestartOfAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -157,11 +158,12 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 		nodes[2].waitReady()
 
 		if nodes[2].cluster.ID() == old {
-			t.Fatal("the node kept its ID after its disk was wiped")
+			t.Fatal("the node kept its ID after its disk was wiped, want a new ID")
 		}
 		nodes[2].mustGet("a", "1")
 
-		// The dead voter is removed once the new one votes. Then the cluster can lose a node again.
+		// Wait until the wiped node votes under its new ID and its old ID is removed. The cluster must then tolerate another
+		// node failure.
 		eventually(t, func() error {
 			s := status(t, nodes[0])
 			if len(s.Nodes) != 3 || !s.Healthy {
@@ -270,7 +272,7 @@ func TestResetNodesFormNoClusterTogether(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := propose(ctx, reset[0].cluster, command{Op: "put", Key: "b"}); err == nil {
-			t.Fatal("the reset nodes formed their own cluster and accepted a write")
+			t.Fatal("the reset nodes formed their own cluster and accepted a write, want them to wait for the existing cluster")
 		}
 
 		member.start()
@@ -336,7 +338,7 @@ func TestNodeStopsDespiteAHungLog(t *testing.T) {
 }
 
 // Commands that are queued when Raft ends return an error.
-func TestQueuedCommandsEndWithRaft(t *testing.T) {
+func TestQueuedCommandsFailWhenRaftStops(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.newNode(nil)
@@ -365,9 +367,9 @@ func TestQueuedCommandsEndWithRaft(t *testing.T) {
 	})
 }
 
-// A node loses its disk while the cluster forms, and comes back with the lowest ID. It follows the node that the others
-// have voted for, since they can't vote again.
-func TestNodeWipedDuringBootstrap(t *testing.T) {
+// The cluster must form even if a node loses its disk during the bootstrap and returns with the lowest ID. That node
+// has to accept the founder that the other nodes have already voted for, because they can't vote again.
+func TestClusterFormsAlthoughNodeIsWipedDuringBootstrap(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.newNodes(3)
@@ -394,7 +396,7 @@ func TestNodeWipedDuringBootstrap(t *testing.T) {
 	})
 }
 
-// An unspecified address is advertised with the machine's name.
+// A node that listens on a wildcard address, such as 0.0.0.0, advertises the machine's host name instead.
 func TestUnspecifiedAddressIsAdvertisedByName(t *testing.T) {
 	name, err := os.Hostname()
 	if err != nil {
@@ -427,7 +429,8 @@ func TestAdviceResolvesConflictingBootstrapVotes(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				if name == "lost" && votes[i] != "" { // it may have voted in Raft's first election too
+				// Store a Raft term too, as if the node had also voted in Raft's first election.
+				if name == "lost" && votes[i] != "" {
 					log, err := openLog(filepath.Join(m.dir, logFile))
 					if err == nil {
 						err = errors.Join(log.SetUint64([]byte("CurrentTerm"), 2), log.Close())
@@ -468,7 +471,7 @@ func TestAdviceResolvesConflictingBootstrapVotes(t *testing.T) {
 }
 
 // A node that restarts between its bootstrap vote and the first election keeps its vote, and the cluster forms.
-func TestRestartAfterBootstrapVote(t *testing.T) {
+func TestClusterFormsAfterRestartFollowingBootstrapVote(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.newNodes(3)
@@ -497,7 +500,7 @@ func TestRestartAfterBootstrapVote(t *testing.T) {
 		nodes[2].mustPut("a", "1")
 		nodes[0].mustGet("a", "1")
 		if s := status(t, nodes[1]); len(s.Nodes) != 3 {
-			t.Fatalf("status: %+v", s)
+			t.Fatalf("cluster status after the restart = %+v, want 3 nodes", s)
 		}
 	})
 }

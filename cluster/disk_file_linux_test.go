@@ -38,7 +38,7 @@ func withoutStatx(f func() error) error {
 }
 
 // A change of the kernel version must not make the identity file look copied. A real copy is still detected.
-func TestIdentityWithoutStatx(t *testing.T) {
+func TestCopiedIdentityIsDetectedWithOrWithoutStatx(t *testing.T) {
 	withStatx := func(f func() error) error { return f() }
 
 	for name, kernels := range map[string][2]func(func() error) error{

@@ -17,7 +17,7 @@ import (
 	"pier/test/kit/tier"
 )
 
-// waitVoting waits until a node takes part in elections without conditions.
+// waitVoting waits until the node votes in elections and no longer considers its disk outdated.
 func (m *testNode) waitVoting() {
 	m.t.Helper()
 	eventually(m.t, func() error {
@@ -28,8 +28,8 @@ func (m *testNode) waitVoting() {
 	})
 }
 
-// checkRefuses fails the test if a write succeeds.
-func (m *testNode) checkRefuses(why string) {
+// wantWriteRefused proposes a write through the node. If the write succeeds, it fails the test with the message why.
+func (m *testNode) wantWriteRefused(why string) {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), 10*m.testCluster.raftTimeout)
 	defer cancel()
@@ -40,8 +40,8 @@ func (m *testNode) checkRefuses(why string) {
 
 const journalFile = logFile + raftlog.JournalSuffix
 
-// overwrite copies files from a directory into the node's own files.
-func (m *testNode) overwrite(dir string, names ...string) {
+// overwriteFiles copies the named files from dir over those in the node's data directory.
+func (m *testNode) overwriteFiles(dir string, names ...string) {
 	m.t.Helper()
 	for _, name := range names {
 		data, err := os.ReadFile(filepath.Join(dir, name))
@@ -64,9 +64,9 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			}
 		},
 		"an old raft log in the same file": func(m *testNode, dir string, _ *mapState) {
-			m.overwrite(dir, logFile, journalFile)
+			m.overwriteFiles(dir, logFile, journalFile)
 		},
-		"an old journal": func(m *testNode, dir string, _ *mapState) { m.overwrite(dir, journalFile) },
+		"an old journal": func(m *testNode, dir string, _ *mapState) { m.overwriteFiles(dir, journalFile) },
 		"no journal, and an old state": func(m *testNode, _ string, state *mapState) {
 			if err := os.Remove(filepath.Join(m.dir, journalFile)); err != nil {
 				m.t.Fatal(err)
@@ -74,7 +74,7 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			m.state = state
 		},
 		"a copy over the newer files": func(m *testNode, dir string, state *mapState) {
-			m.overwrite(dir, logFile, journalFile, identityFile)
+			m.overwriteFiles(dir, logFile, journalFile, identityFile)
 			m.state = state
 		},
 	} {
@@ -85,8 +85,8 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 
 			h := newTestCluster(t)
 			nodes := h.startNodes(3)
-			ldr := leader(t, nodes)
-			forgets, absent := others(nodes, ldr)[0], others(nodes, ldr)[1]
+			ldr := waitLeader(t, nodes)
+			forgets, absent := nodesExcept(nodes, ldr)[0], nodesExcept(nodes, ldr)[1]
 
 			ldr.mustPut("a", "1")
 			forgets.mustGet("a", "1")
@@ -109,11 +109,11 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			lose(forgets, dir, state)
 			forgets.start()
 			absent.start()
-			absent.checkRefuses("a disk that has forgotten an acknowledged write helped to elect a leader")
+			absent.wantWriteRefused("a disk that has forgotten an acknowledged write helped to elect a leader")
 
 			forgets.kill() // The node must remember that its disk is outdated.
 			forgets.start()
-			absent.checkRefuses("after a restart, the node with the outdated disk helped to elect a leader")
+			absent.wantWriteRefused("after a restart, the node with the outdated disk helped to elect a leader")
 
 			ldr.start()
 			for _, m := range nodes {
@@ -129,13 +129,13 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 	}
 }
 
-// A node on an old disk reuses boot epochs, and doesn't know the nonce of its latest boot. Its peers notice that, and
-// it stops voting until it has caught up.
+// A node is restarted from a disk snapshot that predates its last three starts. Its peers must detect this from its
+// boot history, and the node must stop voting until it has caught up.
 func TestDiskFromAnEarlierBootIsDetected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		old := others(nodes, leader(t, nodes))[0]
+		old := nodesExcept(nodes, waitLeader(t, nodes))[0]
 
 		old.stop()
 		dir, state := old.saveDisk()
@@ -149,15 +149,17 @@ func TestDiskFromAnEarlierBootIsDetected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if identity.Log, err = fileID(filepath.Join(dir, logFile)); err != nil { // as after a snapshot of the whole disk
+		// Record the file ID of the copied log, so that the copy looks like a restored snapshot of the whole disk.
+		if identity.Log, err = fileID(filepath.Join(dir, logFile)); err != nil {
 			t.Fatal(err)
 		}
 		if err := writeIdentity(dir, identity); err != nil {
 			t.Fatal(err)
 		}
 
-		absent := others(nodes, leader(t, others(nodes, old)), old)[0]
-		h.cut([]*testNode{old}, []*testNode{absent}) // The leader keeps its majority.
+		absent := nodesExcept(nodes, waitLeader(t, nodesExcept(nodes, old)), old)[0]
+		// Disconnect the two followers from each other. The leader still reaches both, so it keeps its majority.
+		h.cut([]*testNode{old}, []*testNode{absent})
 		startAll(old)
 		old.mustPut("a", "1")
 		eventually(t, func() error {
@@ -183,7 +185,7 @@ func TestFailedStartsDoNotOutdateTheDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		m := others(nodes, leader(t, nodes))[0]
+		m := nodesExcept(nodes, waitLeader(t, nodes))[0]
 		m.stop()
 		for range maxFormerBoots + 1 {
 			if err := m.open(); err != nil {
@@ -198,15 +200,16 @@ func TestFailedStartsDoNotOutdateTheDisk(t *testing.T) {
 	})
 }
 
-// All nodes are moved to copies of their disks. One copy is older.
+// The cluster must keep its latest write when all nodes restart from copies of their disks, even though one copy lacks
+// that write.
 func TestClusterRestartsFromCopiedDisks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
 		nodes[0].mustPut("a", "1")
-		behind := others(nodes, leader(t, nodes))[0]
+		behind := nodesExcept(nodes, waitLeader(t, nodes))[0]
 		behind.kill()
-		others(nodes, behind)[0].mustPut("a", "2")
+		nodesExcept(nodes, behind)[0].mustPut("a", "2")
 		for _, m := range nodes {
 			m.kill()
 			m.dir, m.state = m.saveDisk()
@@ -234,17 +237,18 @@ func TestCopyIsRefusedWhileTheOriginalRuns(t *testing.T) {
 				t.Errorf("the copy stopped with %v, want ErrCopied", err)
 			}
 		case <-time.After(testTimeout):
-			t.Error("two nodes run with one identity")
+			t.Error("the copy of a running node is still running, want it to stop with ErrCopied")
 		}
 	})
 }
 
-// A node was moved to a copy of its disk. Its old machine comes back, with a disk that looks like the node's own.
+// A node is moved to a copy of its disk, and then the original machine starts again. The original must stop with
+// ErrCopied, and the copy must keep working.
 func TestOriginalIsRefusedWhileItsCopyRuns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		original := others(nodes, leader(t, nodes))[0]
+		original := nodesExcept(nodes, waitLeader(t, nodes))[0]
 
 		original.kill()
 		moved := h.newNode(nil)
@@ -253,8 +257,9 @@ func TestOriginalIsRefusedWhileItsCopyRuns(t *testing.T) {
 		moved.waitVoting()
 		moved.mustPut("a", "1")
 
-		eventually(t, func() error { // Until the address is updated, the copy would be the one to stop.
-			for _, m := range others(h.nodes, original) {
+		// Wait until all members know the copy's address. Before that, starting the original would stop the copy.
+		eventually(t, func() error {
+			for _, m := range nodesExcept(h.nodes, original) {
 				if s, _ := m.cluster.raft.Server(moved.cluster.ID()); string(s.Address) != moved.address {
 					return fmt.Errorf("%s has the old address", m.name)
 				}
@@ -270,15 +275,16 @@ func TestOriginalIsRefusedWhileItsCopyRuns(t *testing.T) {
 				t.Errorf("the original stopped with %v, want ErrCopied", err)
 			}
 		case <-time.After(testTimeout):
-			t.Error("two nodes run with one identity")
+			t.Error("the original node is still running beside its copy, want it to stop with ErrCopied")
 		}
 
 		moved.mustPut("a", "2")
 	})
 }
 
-// A node was moved to a copy of its disk and got another name. Its old address still leads to it.
-func TestCopiedNodeWithAnotherName(t *testing.T) {
+// A node must vote again after it was moved to a copy of its disk and given a new advertised address, even though it
+// also still responds at its old address.
+func TestCopiedNodeVotesAgainUnderNewHostName(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 3} {
 		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) {
@@ -299,15 +305,15 @@ func TestCopiedNodeWithAnotherName(t *testing.T) {
 
 // After a power cut, one machine stays dead. A node whose last journal record is torn can still vote. A node with
 // earlier damage can't, and the status says why.
-func TestDamagedJournalAndADeadNode(t *testing.T) {
+func TestNodeVotesWithTornJournalButNotWithDamagedOne(t *testing.T) {
 	t.Parallel()
 
 	const block, header = 4096, 16
 	for _, torn := range []bool{true, false} {
 		bubble.Run(t, fmt.Sprint("torn=", torn), func(t *testing.T) {
 			nodes := newTestCluster(t).startNodes(3)
-			dead := leader(t, nodes)
-			harmed, other := others(nodes, dead)[0], others(nodes, dead)[1]
+			dead := waitLeader(t, nodes)
+			harmed, other := nodesExcept(nodes, dead)[0], nodesExcept(nodes, dead)[1]
 
 			dead.mustPut("a", "1")
 			harmed.mustGet("a", "1")
@@ -318,7 +324,8 @@ func TestDamagedJournalAndADeadNode(t *testing.T) {
 			path := filepath.Join(harmed.dir, journalFile)
 			journal, err := os.ReadFile(path)
 			if torn {
-				last := bytes.LastIndex(journal, journal[:8]) // the journal's ID begins each record
+				// Find the last record. Every record begins with the journal's 8-byte ID.
+				last := bytes.LastIndex(journal, journal[:8])
 				copy(journal[last+block:], journal[last:last+header])
 			} else {
 				journal[block+header]++
@@ -330,7 +337,7 @@ func TestDamagedJournalAndADeadNode(t *testing.T) {
 			harmed.start()
 			other.start()
 			if !torn {
-				other.checkRefuses("a node with a damaged journal has voted")
+				other.wantWriteRefused("a node with a damaged journal has voted")
 				for _, n := range status(t, other).Nodes {
 					if strings.HasPrefix(n.NotVoting, faultDamaged) != (n.ID == harmed.cluster.ID()) {
 						t.Errorf("reason why %s doesn't vote = %q, want damage reported for exactly the damaged node",

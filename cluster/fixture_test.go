@@ -68,9 +68,10 @@ type testNode struct {
 	state       *mapState
 	logReleased atomic.Pointer[chan struct{}] // if set, writes to the Raft log block until the channel is closed
 	full        atomic.Bool                   // whether writes to the Raft log fail for lack of space
-	refusals    atomic.Int64                  // how many writes have failed for that reason
-	logDelay    atomic.Int64                  // how long each write to the Raft log takes, in nanoseconds
-	readOnly    atomic.Bool                   // if true, writes to the Raft log fail as on a read-only disk
+	// refusals counts the writes to the Raft log that have failed for lack of space.
+	refusals atomic.Int64
+	logDelay atomic.Int64 // how long each write to the Raft log takes, in nanoseconds
+	readOnly atomic.Bool  // if true, writes to the Raft log fail as on a read-only disk
 
 	cluster *Cluster
 	cancel  context.CancelFunc
@@ -178,7 +179,7 @@ func (m *testNode) config() Config {
 		Secrets:        m.secrets,
 		Network:        m.testCluster.net.Of(m.name),
 		RaftTimeout:    m.testCluster.raftTimeout,
-		beforeLogWrite: m.waitForLog,
+		beforeLogWrite: m.injectLogFaults,
 		PeerHandler:    http.NotFoundHandler(),
 		Stats:          func() Stats { return Stats{} },
 		MakeRoom:       func(bool) bool { return false },
@@ -270,7 +271,7 @@ func (m *testNode) end(interrupt func()) {
 	select {
 	case <-m.done:
 	case <-time.After(testTimeout):
-		m.t.Errorf("%s doesn't stop", m.name)
+		m.t.Errorf("%s is still running long after it was told to stop, want Run to return", m.name)
 	}
 
 	m.cancel()
@@ -307,9 +308,9 @@ func (m *testNode) hangLog() (release func()) {
 	return sync.OnceFunc(func() { close(released) })
 }
 
-// waitForLog runs before each write to the Raft log, and injects the faults of hangLog, logDelay, full and
-// readOnly.
-func (m *testNode) waitForLog() error {
+// injectLogFaults runs before each write to the Raft log. It blocks, delays or fails the write if the test has asked
+// for a hung, slow, full or read-only disk.
+func (m *testNode) injectLogFaults() error {
 	if released := m.logReleased.Load(); released != nil {
 		<-*released
 	}
@@ -335,7 +336,7 @@ func (m *testNode) put(key, value string) error {
 func (m *testNode) mustPut(key, value string) {
 	m.t.Helper()
 	if err := m.put(key, value); err != nil {
-		m.t.Fatalf("put %s through %s: %v", key, m.name, err)
+		m.t.Fatalf("writing the key %s through %s failed: %v", key, m.name, err)
 	}
 }
 
@@ -367,8 +368,8 @@ func eventually(t testing.TB, check func() error) {
 	wait.Until(t, testTimeout, t.Name(), check)
 }
 
-// leader waits until one of the nodes is the leader, and returns that node.
-func leader(t testing.TB, nodes []*testNode) *testNode {
+// waitLeader waits until one of the nodes is the leader, and returns that node.
+func waitLeader(t testing.TB, nodes []*testNode) *testNode {
 	t.Helper()
 	var found *testNode
 	eventually(t, func() error {
@@ -383,8 +384,8 @@ func leader(t testing.TB, nodes []*testNode) *testNode {
 	return found
 }
 
-// others returns a copy of nodes without the nodes listed in but.
-func others(nodes []*testNode, but ...*testNode) []*testNode {
+// nodesExcept returns a copy of nodes without the nodes listed in but.
+func nodesExcept(nodes []*testNode, but ...*testNode) []*testNode {
 	return slices.DeleteFunc(slices.Clone(nodes), func(m *testNode) bool { return slices.Contains(but, m) })
 }
 

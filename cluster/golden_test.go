@@ -40,7 +40,7 @@ func TestReleasedErrorNumbers(t *testing.T) {
 
 	for want, err := range released {
 		if got := newRemoteError(err).Kind; got != want {
-			t.Errorf("%q is sent as %d, but was released as %d", err, got, want)
+			t.Errorf("the error %q is sent as number %d, want %d as in earlier releases", err, got, want)
 		}
 	}
 }

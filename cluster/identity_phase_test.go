@@ -32,13 +32,13 @@ func TestIdentityPhaseTransitions(t *testing.T) {
 			// An outdated node that keeps its ID may vote again only after it has caught up (promise P10).
 			newID := e == eventReset || e == eventDissolved
 			if next := p.after(e); p == phaseOutdated && next != p && next != phaseLeft && e != eventCaughtUp && !newID {
-				t.Errorf("the event %s ends the outdated phase without catching up", e)
+				t.Errorf("the event %s ended the outdated phase, want the node to stay outdated until it has caught up", e)
 			}
 		}
 	}
 
 	if len(transitions) != len(want) {
-		t.Errorf("%d events, want %d", len(transitions), len(want))
+		t.Errorf("the transition table has %d events, want %d", len(transitions), len(want))
 	}
 }
 
@@ -72,7 +72,8 @@ func TestLostIdentityIsRefused(t *testing.T) {
 	})
 }
 
-// cloneFrom gives a node a copy of a stopped node's disk that looks like the original, as a virtual machine's does.
+// cloneFrom gives the node a copy of a stopped node's disk. As with a cloned virtual machine, the file IDs don't reveal
+// that it is a copy.
 func (m *testNode) cloneFrom(original *testNode) {
 	m.t.Helper()
 	m.dir, m.state = original.saveDisk()
@@ -85,8 +86,8 @@ func (m *testNode) cloneFrom(original *testNode) {
 	}
 }
 
-// wantEnd waits until the node ends by itself with an error.
-func (m *testNode) wantEnd(want error) {
+// wantExitError waits until the node stops by itself, and checks that it stopped with the error want.
+func (m *testNode) wantExitError(want error) {
 	m.t.Helper()
 	select {
 	case err := <-m.done:
@@ -94,11 +95,11 @@ func (m *testNode) wantEnd(want error) {
 			m.t.Errorf("%s ended with %v, want %v", m.name, err, want)
 		}
 	case <-time.After(testTimeout):
-		m.t.Errorf("%s still runs, want %v", m.name, want)
+		m.t.Errorf("%s is still running, want it to stop with %v", m.name, want)
 	}
 }
 
-// The machine was cloned while its node waited for others.
+// A machine is cloned twice while its node is waiting for the bootstrap. The three nodes must still form a cluster.
 func TestClonesOfAWaitingNodeFormACluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).newNodes(3)
@@ -119,12 +120,12 @@ func TestCloneOfAMemberIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		original, clone := others(nodes, leader(t, nodes))[0], h.newNode(nil)
+		original, clone := nodesExcept(nodes, waitLeader(t, nodes))[0], h.newNode(nil)
 		clone.cloneFrom(original)
 		clone.start()
-		clone.wantEnd(ErrCopied)
+		clone.wantExitError(ErrCopied)
 		time.Sleep(5 * time.Second)
-		if s := status(t, leader(t, nodes)); !s.Healthy || original.cluster.identity.get().Phase != phaseMember {
+		if s := status(t, waitLeader(t, nodes)); !s.Healthy || original.cluster.identity.get().Phase != phaseMember {
 			t.Errorf("status = %+v, want a healthy cluster in which the original is still a member", s)
 		}
 	})

@@ -12,13 +12,14 @@ import (
 )
 
 // Every request checks whether this node was removed. That check must not wait while the identity file is written.
-func TestSlowDiskHoldsUpNoRequest(t *testing.T) {
+func TestWritingIdentityFileDoesNotBlockRequests(t *testing.T) {
 	s := &identityStore{dir: t.TempDir(), makeRoom: func(bool) bool { return false }}
 	done := make(chan error)
 	go func() {
 		done <- s.update(func(*identity) {
-			if !s.mu.TryLock() { // the test keeps the lock that requests need, until the file is written
-				t.Error("update holds the lock that requests need")
+			// Take the mutex that requests need, and hold it until the file exists, to show that writing doesn't need it.
+			if !s.mu.TryLock() {
+				t.Error("identityStore.update held the mutex during the update, want it free so that requests aren't blocked")
 			}
 		})
 	}()
@@ -32,7 +33,7 @@ func TestSlowDiskHoldsUpNoRequest(t *testing.T) {
 	}
 }
 
-func TestIdentityKeepsLinkedFiles(t *testing.T) {
+func TestJoinAndForgetLeaveLinkTargetsUntouched(t *testing.T) {
 	for _, link := range stranger.Links() {
 		dir := t.TempDir()
 		stranger.Files(t, dir, logFile+".bak", secretFile+disk.TempSuffix)

@@ -21,17 +21,18 @@ type trio struct {
 func startTrio(t *testing.T) trio {
 	h := newTestCluster(t)
 	nodes := h.startNodes(3)
-	first := leader(t, nodes)
+	first := waitLeader(t, nodes)
 	first.mustPut("first", "1")
 
-	rest := others(nodes, first)
+	rest := nodesExcept(nodes, first)
 	return trio{testCluster: h, leader: first, a: rest[0], b: rest[1]}
 }
 
-// delayLog lets the fake clock advance for the time that a write to the node's log takes.
+// delayLog simulates a slow write to the Raft log by sleeping for the node's logDelay.
 func (m *testNode) delayLog() { time.Sleep(time.Duration(m.logDelay.Load())) }
 
-// keepWriting writes through a and b for the given time. It returns the longest write, and the number of new terms.
+// keepWriting writes through the nodes c.a and c.b for the given duration. It returns the latency of the slowest write,
+// and how many new Raft terms began meanwhile.
 func (c trio) keepWriting(duration time.Duration) (longest time.Duration, terms uint64) {
 	term := c.a.cluster.Term()
 
@@ -46,21 +47,21 @@ func (c trio) keepWriting(duration time.Duration) (longest time.Duration, terms 
 	return longest, c.a.cluster.Term() - term
 }
 
-// moveAway adds network latency between a node and all others.
-func (c trio) moveAway(m *testNode) {
-	for _, other := range others(c.nodes, m) {
+// addLatency adds network latency between a node and all others.
+func (c trio) addLatency(m *testNode) {
+	for _, other := range nodesExcept(c.nodes, m) {
 		c.net.RoundTrip(m.name, other.name, 40*time.Millisecond)
 	}
 }
 
-func TestSickLeaderHandsOverOnce(t *testing.T) {
+func TestFaultyLeaderTransfersLeadershipExactlyOnce(t *testing.T) {
 	faults := map[string]func(trio){
 		"hanging disk": func(c trio) { c.t.Cleanup(c.leader.hangLog()) },
 		"slow disk":    func(c trio) { c.leader.logDelay.Store(int64(300 * time.Millisecond)) },
 		"blocked port": func(c trio) { c.net.BlockTCP(c.leader.name) },
 		"cut link":     func(c trio) { c.net.Cut(c.leader.name, c.b.name) },
 		"refused link": func(c trio) { c.net.Refuse(c.b.name, c.leader.name) },
-		"far away":     func(c trio) { c.moveAway(c.leader) },
+		"far away":     func(c trio) { c.addLatency(c.leader) },
 	}
 
 	for name, inject := range faults {
@@ -70,7 +71,8 @@ func TestSickLeaderHandsOverOnce(t *testing.T) {
 			}
 
 			c := startTrio(t)
-			time.Sleep(2 * busyTime) // An idle cluster has to notice the fault too.
+			// Let the cluster become idle before injecting the fault, because an idle cluster must detect it too.
+			time.Sleep(2 * busyTime)
 
 			inject(c)
 			longest, terms := c.keepWriting(20 * time.Second)
@@ -79,8 +81,8 @@ func TestSickLeaderHandsOverOnce(t *testing.T) {
 					longest, terms)
 			}
 
-			if successor := leader(t, []*testNode{c.a, c.b}); strings.HasSuffix(name, "link") && successor != c.a {
-				t.Error("the new leader is at an end of the broken link")
+			if successor := waitLeader(t, []*testNode{c.a, c.b}); strings.HasSuffix(name, "link") && successor != c.a {
+				t.Error("the new leader is at an end of the broken link, want the node that reaches both peers")
 			}
 		})
 	}
@@ -108,7 +110,7 @@ func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
 			}
 		},
 		"link between the followers": func(c trio) { c.net.Cut(c.a.name, c.b.name) },
-		"distant follower":           func(c trio) { c.moveAway(c.b) },
+		"distant follower":           func(c trio) { c.addLatency(c.b) },
 		"restarted follower": func(c trio) {
 			c.b.kill()
 			time.Sleep(3 * time.Second)
@@ -140,7 +142,8 @@ func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
 	}
 }
 
-// Here each node's disk is slow exactly while that node leads, so every handover looks like an improvement.
+// Leadership must not keep moving when every handover looks like an improvement. To provoke that, the test always slows
+// down the disk of the current leader.
 func TestLeadershipDoesNotFlap(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
@@ -150,7 +153,7 @@ func TestLeadershipDoesNotFlap(t *testing.T) {
 			for _, m := range c.nodes {
 				m.logDelay.Store(0)
 			}
-			leader(t, c.nodes).logDelay.Store(int64(300 * time.Millisecond))
+			waitLeader(t, c.nodes).logDelay.Store(int64(300 * time.Millisecond))
 
 			_, more := c.keepWriting(5 * time.Second)
 			terms += more
@@ -169,12 +172,12 @@ func TestHandoverPauseDoesNotDelayHandoverForAnotherFault(t *testing.T) {
 		c.keepWriting(5 * time.Second)
 		c.leader.logDelay.Store(0)
 
-		// Only the first leader reaches both other nodes.
+		// Cut the link between a and b, so that only the original leader reaches both of its peers.
 		c.net.Cut(c.a.name, c.b.name)
 		c.keepWriting(5 * time.Second)
 
-		if leader(t, c.nodes) != c.leader {
-			t.Error("a node at an end of the broken link leads")
+		if waitLeader(t, c.nodes) != c.leader {
+			t.Error("a node at an end of the broken link leads, want the original leader, which reaches both peers")
 		}
 	})
 }
@@ -189,8 +192,8 @@ func TestOneSlowWriteCausesNoHandover(t *testing.T) {
 			return nil
 		})
 
-		if _, terms := c.keepWriting(5 * time.Second); terms != 0 || leader(t, c.nodes) != c.leader {
-			t.Error("the leader changed after a single slow write")
+		if _, terms := c.keepWriting(5 * time.Second); terms != 0 || waitLeader(t, c.nodes) != c.leader {
+			t.Error("the leader changed after a single slow write, want no handover")
 		}
 	})
 }
@@ -198,26 +201,26 @@ func TestOneSlowWriteCausesNoHandover(t *testing.T) {
 func TestOperatorMayChooseADistantLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
-		c.moveAway(c.b)
+		c.addLatency(c.b)
 
 		if err := c.a.cluster.Transfer(t.Context(), c.b.cluster.ID()); err != nil {
 			t.Fatal(err)
 		}
 		c.keepWriting(20 * time.Second)
 
-		if leader(t, c.nodes) != c.b {
-			t.Error("the distant node that the operator chose is no longer the leader")
+		if waitLeader(t, c.nodes) != c.b {
+			t.Error("the distant node that the operator chose is no longer the leader, want it to stay the leader")
 		}
 	})
 }
 
-func TestStatusNamesTheGrayFailure(t *testing.T) {
+func TestStatusReportsSlowDiskAndBrokenLink(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
 		wantProblem := func(problem string) {
 			t.Helper()
 			if s := status(t, c.leader); s.Healthy || !slices.Contains(s.Problems, problem) {
-				t.Errorf("the problems are %q, want %q", s.Problems, problem)
+				t.Errorf("the status lists the problems %q, want an unhealthy status with %q", s.Problems, problem)
 			}
 		}
 
@@ -230,7 +233,8 @@ func TestStatusNamesTheGrayFailure(t *testing.T) {
 	})
 }
 
-// The two followers can't form a majority without the leader, which is the only node that both of them reach.
+// When the link between the two followers is cut, CheckStop must object to stopping the leader, because the followers
+// can't form a majority without it.
 func TestStoppingTheOnlyConnectingNodeIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)

@@ -12,17 +12,17 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Leadership can be transferred while entries are written: the new leader gets the last ones in time.
-func TestTransferUnderLoad(t *testing.T) {
+// Leadership transfers must succeed while clients keep writing through all nodes.
+func TestLeadershipTransferSucceedsUnderLoad(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		stop := load(t, 0, nodes...)
+		stop := startWriteLoad(t, 0, nodes...)
 
 		failed := 0
 		for i := range 30 {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
+			if err := waitLeader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
 				t.Logf("transfer %d: %v", i, err)
 				failed++
 			}
@@ -31,18 +31,18 @@ func TestTransferUnderLoad(t *testing.T) {
 
 		stop()
 		if failed > 0 {
-			t.Errorf("%d of 30 transfers failed", failed)
+			t.Errorf("%d of 30 leadership transfers under load failed, want none to fail", failed)
 		}
 	})
 }
 
-// A transfer to a node that is down fails, and the leader goes on.
-func TestTransferToADeadNode(t *testing.T) {
+// Transferring leadership to a node that is down fails, and the current leader keeps accepting writes.
+func TestLeadershipTransferToDeadNodeFails(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		first := leader(t, nodes)
-		dead := others(nodes, first)[0]
+		first := waitLeader(t, nodes)
+		dead := nodesExcept(nodes, first)[0]
 		id := dead.cluster.ID()
 		dead.kill()
 		first.mustPut("a", "1")
@@ -59,8 +59,8 @@ func TestKilledLeaderIsReplacedWithoutATimeout(t *testing.T) {
 		h := newTestCluster(t)
 		h.raftTimeout = 2 * time.Second // This limits how long the followers probe the exiting leader.
 		nodes := h.startNodes(3)
-		first := leader(t, nodes)
-		left := others(nodes, first)
+		first := waitLeader(t, nodes)
+		left := nodesExcept(nodes, first)
 		for _, m := range left {
 			cfg := m.cluster.raft.ReloadableConfig()
 			cfg.HeartbeatTimeout, cfg.ElectionTimeout = time.Hour, time.Hour
@@ -78,28 +78,30 @@ func TestLeaderWithAFullDiskHandsOver(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		first := leader(t, nodes)
+		first := waitLeader(t, nodes)
 		room := make(chan struct{})
 		first.state.room.Store(&room)
 		defer close(room)
-		for range 500 { // more than fit in Raft's queue to the state
+		// Propose more writes than fit in Raft's queue of entries that wait to be applied.
+		for range 500 {
 			go func() { _ = first.put("a", "0") }()
 		}
-		eventually(t, func() error { return others(nodes, first)[0].put("a", "1") })
-		// The cluster has a quorum, but this node's state is stale.
+		eventually(t, func() error { return nodesExcept(nodes, first)[0].put("a", "1") })
+		// A read on the node with the full disk must fail: the cluster has a quorum, but the node's state is stale.
 		if err := first.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) {
 			t.Errorf("read on the node with the full disk = %v, want ErrBehind", err)
 		}
 	})
 }
 
-// A node whose state waits for disk space goes on voting and storing entries, however many come.
+// A follower that can't apply entries for lack of disk space must keep voting and appending to its Raft log, however
+// large the backlog gets.
 func TestFollowerWithAFullDiskKeepsVoting(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		first := leader(t, nodes)
-		rest := others(nodes, first)
+		first := waitLeader(t, nodes)
+		rest := nodesExcept(nodes, first)
 
 		room := make(chan struct{})
 		rest[0].state.room.Store(&room)
@@ -127,8 +129,8 @@ func TestWriteToAFrozenLeaderMovesToItsSuccessor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		first := leader(t, nodes)
-		from := others(nodes, first)[0]
+		first := waitLeader(t, nodes)
+		from := nodesExcept(nodes, first)[0]
 		peers := from.cluster.peers
 		peers.control.create = func() *http.Transport {
 			transport := newHTTPTransport(peers.dial)
@@ -160,10 +162,10 @@ func TestRaftTimeoutsAreDoubledOnlyWhileLeading(t *testing.T) {
 			})
 		}
 
-		old := leader(t, nodes)
+		old := waitLeader(t, nodes)
 		wait(old, 2*h.raftTimeout)
 
-		next := others(nodes, old)[0]
+		next := nodesExcept(nodes, old)[0]
 		if err := old.cluster.Transfer(t.Context(), next.cluster.ID()); err != nil {
 			t.Fatal(err)
 		}
@@ -183,9 +185,10 @@ func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 	t.Helper()
 
 	nodes := newTestCluster(t).startNodes(3)
-	eventually(t, func() error { // an election may end the transfer
-		b.leader = leader(t, nodes)
-		rest := others(nodes, b.leader)
+	// Retry until a leadership transfer times out, because an election may abort an attempt early.
+	eventually(t, func() error {
+		b.leader = waitLeader(t, nodes)
+		rest := nodesExcept(nodes, b.leader)
 		b.target, b.third = rest[0], rest[1]
 		c, id := b.leader.cluster, b.target.cluster.ID()
 		term := c.raft.CurrentTerm()
@@ -193,7 +196,8 @@ func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 		b.releaseLog = b.target.hangLog()
 		t.Cleanup(b.releaseLog)
 		b.leader.mustPut("a", "1")
-		c.port.Drop(id) // ends the pipeline: the next append is repeated until it succeeds
+		// Close the connections to the target. Raft then stops pipelining, and retries a single append until it succeeds.
+		c.port.Drop(id)
 
 		err := c.Transfer(t.Context(), id)
 		if errors.As(err, new(*model.UnavailableError)) && c.raft.CurrentTerm() == term {
@@ -206,8 +210,8 @@ func newBlockedTransfer(t *testing.T) (b blockedTransfer) {
 	return b
 }
 
-// After a transfer to a node that takes no entries, the leader accepts changes without that node.
-func TestChangeAfterBlockedTransfer(t *testing.T) {
+// The leader must accept writes again after a leadership transfer to a node with a hung log has timed out.
+func TestLeaderAcceptsWritesAfterTransferTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBlockedTransfer(t)
 		b.leader.mustPut("a", "2")
@@ -215,7 +219,7 @@ func TestChangeAfterBlockedTransfer(t *testing.T) {
 }
 
 // A leader that steps down after a blocked transfer accepts changes when it leads again.
-func TestLeadAgainAfterBlockedTransfer(t *testing.T) {
+func TestReelectedLeaderAcceptsWritesAfterTransferTimedOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newBlockedTransfer(t)
 

@@ -18,13 +18,13 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestRemoveTheLeaderUnderLoad(t *testing.T) {
+func TestRemovingLeaderUnderLoadFailsNoWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
-		ldr := leader(t, nodes)
-		rest := others(nodes, ldr)
-		stop := load(t, 5*time.Millisecond, rest...)
+		ldr := waitLeader(t, nodes)
+		rest := nodesExcept(nodes, ldr)
+		stop := startWriteLoad(t, 5*time.Millisecond, rest...)
 
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
@@ -44,7 +44,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			return nil
 		})
 
-		// The removed node is refused, and reports it.
+		// Reads and writes on the removed node must fail, the writes with ErrNotMember.
 		eventually(t, func() error {
 			if err := ldr.cluster.reader.readIndex(ctx); err == nil {
 				return errors.New("a removed node reads as if it were a member")
@@ -62,7 +62,7 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			t.Fatalf("MembershipError of a removed node = %v, want ErrNotMember", err)
 		}
 		if ldr.cluster.Voting() {
-			t.Fatal("a removed node takes part in elections")
+			t.Fatal("Voting on the removed node = true, want false")
 		}
 
 		ldr.stop()
@@ -70,7 +70,8 @@ func TestRemoveTheLeaderUnderLoad(t *testing.T) {
 			t.Fatalf("restart of a removed node = %v, want ErrLeft", err)
 		}
 
-		eventually(t, func() error { // each node looks for removals from time to time
+		// Wait until all remaining nodes refuse the removed node. They check for removals only periodically.
+		eventually(t, func() error {
 			for _, m := range rest {
 				if err := m.cluster.admit(transport.ProtoRaft, gone); !errors.Is(err, ErrNotMember) {
 					return fmt.Errorf("admitting the removed node on %s = %v, want ErrNotMember", m.name, err)
@@ -92,7 +93,7 @@ func TestUnsafeRemovalsAreRefused(t *testing.T) {
 			t.Fatalf("removing an unknown node = %v, want ErrNodeUnknown", err)
 		}
 
-		victim := others(nodes, leader(t, nodes))[0]
+		victim := nodesExcept(nodes, waitLeader(t, nodes))[0]
 		id := victim.cluster.ID()
 		h.replicas.mu.Lock()
 		h.replicas.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
@@ -106,9 +107,9 @@ func TestUnsafeRemovalsAreRefused(t *testing.T) {
 		clear(h.replicas.only)
 		h.replicas.mu.Unlock()
 
-		dead := others(nodes, leader(t, nodes), victim)[0]
+		dead := nodesExcept(nodes, waitLeader(t, nodes), victim)[0]
 		dead.kill()
-		rest := others(nodes, dead)
+		rest := nodesExcept(nodes, dead)
 		eventually(t, func() error {
 			if err := rest[0].cluster.Remove(ctx, id, false); !errors.Is(err, ErrWouldLoseQuorum) {
 				return fmt.Errorf("removing one of the two live voters = %v, want ErrWouldLoseQuorum", err)
@@ -143,15 +144,15 @@ func TestUnsafeRemovalsAreRefused(t *testing.T) {
 	})
 }
 
-// A removed node that doesn't know of its removal learns of it when it reads.
+// A removed node that hasn't heard of its removal must get ErrNotMember from its next read.
 func TestRemovedNodeLearnsOfItByReading(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		gone := others(nodes, leader(t, nodes))[0]
+		gone := nodesExcept(nodes, waitLeader(t, nodes))[0]
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
-		if err := others(nodes, gone)[0].cluster.Remove(ctx, gone.cluster.ID(), false); err != nil {
+		if err := nodesExcept(nodes, gone)[0].cluster.Remove(ctx, gone.cluster.ID(), false); err != nil {
 			t.Fatal(err)
 		}
 		if err := gone.cluster.reader.readIndex(ctx); !errors.Is(err, ErrNotMember) {
@@ -166,8 +167,8 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
-		ldr := leader(t, nodes)
-		rest := others(nodes, ldr)
+		ldr := waitLeader(t, nodes)
+		rest := nodesExcept(nodes, ldr)
 		rest[2].kill()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
@@ -175,7 +176,8 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 		var both sync.WaitGroup
 		errs := make([]error, 2)
 		ids := []model.NodeID{rest[0].cluster.ID(), rest[1].cluster.ID()}
-		for i := range 2 { // each removes the other
+		// The two live followers try to remove each other at the same time.
+		for i := range 2 {
 			both.Go(func() { errs[i] = rest[i].cluster.Remove(ctx, ids[1-i], false) })
 		}
 		both.Wait()
@@ -203,13 +205,13 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 	})
 }
 
-func TestLeaveUnderLoad(t *testing.T) {
+func TestLeavingUnderLoadFailsNoWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
-		goes := leader(t, nodes)
-		rest := others(nodes, goes)
-		stop := load(t, 5*time.Millisecond, rest...)
+		goes := waitLeader(t, nodes)
+		rest := nodesExcept(nodes, goes)
+		stop := startWriteLoad(t, 5*time.Millisecond, rest...)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 		defer cancel()
 
@@ -220,7 +222,7 @@ func TestLeaveUnderLoad(t *testing.T) {
 		stop()
 
 		if h.replicas.mu.Lock(); !h.replicas.leaving {
-			t.Error("the node left without telling pushes to stop counting its replicas")
+			t.Error("the node left without calling SetLeaving(true), want that call so that pushes stop counting its replicas")
 		}
 		h.replicas.mu.Unlock()
 
@@ -231,7 +233,7 @@ func TestLeaveUnderLoad(t *testing.T) {
 			}
 			goes.done <- err
 		case <-ctx.Done():
-			t.Fatal("the node is still running after it has left")
+			t.Fatal("the node is still running after it has left, want it to stop with ErrLeft")
 		}
 
 		goes.stop()
@@ -252,8 +254,8 @@ func TestLeaveUnderLoad(t *testing.T) {
 	})
 }
 
-// A node is killed while it leaves gossip.
-func TestLeaveGossipAfterKill(t *testing.T) {
+// Calling Leave after gossip was killed must not panic or hang. This happens when a node is killed during shutdown.
+func TestLeavingGossipAfterKillDoesNotPanic(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.startNodes(1)[0]
@@ -267,8 +269,8 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
-		ldr := leader(t, nodes)
-		gone := others(nodes, ldr)[0]
+		ldr := waitLeader(t, nodes)
+		gone := nodesExcept(nodes, ldr)[0]
 		id := gone.cluster.ID()
 		gone.kill()
 
@@ -278,8 +280,9 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		rest := others(nodes, gone)
-		for _, m := range rest { // they forget the removal
+		rest := nodesExcept(nodes, gone)
+		// Erase the list of removed nodes from the identity file of each remaining member.
+		for _, m := range rest {
 			m.kill()
 			edit, err := loadIdentity(m.dir)
 			if err != nil {
@@ -302,18 +305,18 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 		})
 
 		if s := status(t, rest[0]); len(s.Nodes) != 3 {
-			t.Fatalf("a removed node is back: %+v", s)
+			t.Fatalf("status after the removed node restarted = %+v, want 3 nodes without the removed one", s)
 		}
 	})
 }
 
-// A node that was away during a removal learns of it.
-func TestRemovalDuringAbsence(t *testing.T) {
+// A node that was down while another member was removed must learn of the removal when it restarts.
+func TestRestartedNodeLearnsOfRemovalThatItMissed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
-		ldr := leader(t, nodes)
-		gone, away := others(nodes, ldr)[0], others(nodes, ldr)[1]
+		ldr := waitLeader(t, nodes)
+		gone, away := nodesExcept(nodes, ldr)[0], nodesExcept(nodes, ldr)[1]
 		id := gone.cluster.ID()
 		eventually(t, func() error { // A node can only notice the removal of a member that it has seen.
 			if !away.cluster.identity.get().Members[id] {
@@ -339,14 +342,14 @@ func TestRemovalDuringAbsence(t *testing.T) {
 	})
 }
 
-// A leader that was paused or cut off doesn't know the nodes that joined meanwhile. It must not tell one that it was
-// removed: that node would never start again.
+// A leader that has lost its quorum must not tell an unknown node that it was removed. The node may have joined under a
+// newer leader, and would never start again after such a response.
 func TestDeposedLeaderRemovesNoNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		old := leader(t, nodes)
-		h.cut([]*testNode{old}, others(nodes, old))
+		old := waitLeader(t, nodes)
+		h.cut([]*testNode{old}, nodesExcept(nodes, old))
 		joined := memberInfo{ID: "joined-meanwhile", Address: h.net.Address(), Member: true}
 		if err := old.cluster.addOrMoveMember(t.Context(), joined); err == nil || errors.Is(err, ErrNotMember) {
 			t.Errorf("addOrMoveMember on a leader without a quorum = %v, want an error other than ErrNotMember", err)
@@ -354,7 +357,8 @@ func TestDeposedLeaderRemovesNoNode(t *testing.T) {
 	})
 }
 
-// A removal that isn't committed is undone when another node leads. The node must be let in again.
+// An isolated leader begins to remove a node, but can't commit the change. After a new leader is elected, the old
+// leader must still treat that node as a member.
 func TestUncommittedRemovalIsUndone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -363,11 +367,11 @@ func TestUncommittedRemovalIsUndone(t *testing.T) {
 		var old, kept *testNode
 		eventually(t, func() error {
 			h.net.Heal()
-			old = leader(t, nodes)
-			kept = others(nodes, old)[0]
-			h.cut([]*testNode{old}, others(nodes, old))
+			old = waitLeader(t, nodes)
+			kept = nodesExcept(nodes, old)[0]
+			h.cut([]*testNode{old}, nodesExcept(nodes, old))
 			if old.cluster.raft.RemoveServer(raft.ServerID(kept.cluster.ID()), 0, 0).Error() == nil {
-				t.Fatal("a leader removed a node without a majority")
+				t.Fatal("RemoveServer succeeded on a leader without a majority, want an error")
 			}
 			if _, member := old.cluster.raft.Server(kept.cluster.ID()); member {
 				return errors.New("the old leader has stepped down before it could remove a node")
@@ -389,7 +393,7 @@ func TestUncommittedRemovalIsUndone(t *testing.T) {
 	})
 }
 
-// A state that was restored from an older copy doesn't know the nodes that joined later. They weren't removed.
+// A node whose state was restored from an older copy must not treat the members that joined later as removed.
 func TestOldStateRemovesNoNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -399,7 +403,7 @@ func TestOldStateRemovesNoNode(t *testing.T) {
 
 		late := []*testNode{h.newNode(nil), h.newNode(nil)}
 		for _, m := range late {
-			if err := m.join(old); err != nil {
+			if err := m.joinByInvite(old); err != nil {
 				t.Fatal(err)
 			}
 			startAll(m)
@@ -430,14 +434,14 @@ func TestOldStateRemovesNoNode(t *testing.T) {
 	})
 }
 
-// A node that was away follows a leader that joined meanwhile.
-func TestLeaderThatJoinedDuringAbsence(t *testing.T) {
+// A restarted node must accept a leader that joined the cluster while the node was down.
+func TestRestartedNodeAcceptsLeaderThatJoinedMeanwhile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		away := others(nodes, leader(t, nodes))[0]
+		away := nodesExcept(nodes, waitLeader(t, nodes))[0]
 		away.kill()
-		rest := others(nodes, away)
+		rest := nodesExcept(nodes, away)
 		late := h.newNode(func(c *Config) { c.Join = []string{rest[0].address} })
 		startAll(late)
 		eventually(t, func() error { return rest[0].cluster.Transfer(t.Context(), late.cluster.ID()) })
@@ -452,8 +456,8 @@ func TestLeaderThatJoinedDuringAbsence(t *testing.T) {
 func TestRemovalOfDeadNodeMentionsNoLastReplica(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		ldr := leader(t, nodes)
-		dead := others(nodes, ldr)[0]
+		ldr := waitLeader(t, nodes)
+		dead := nodesExcept(nodes, ldr)[0]
 		id := dead.cluster.ID()
 		dead.stop()
 

@@ -19,8 +19,9 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// load writes through the nodes until stop is called, with a pause after each write. Every failed write fails the test.
-func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
+// startWriteLoad writes through the nodes until stop is called, with a pause after each write. Every failed write fails
+// the test.
+func startWriteLoad(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 	t.Helper()
 
 	quit := make(chan struct{})
@@ -34,7 +35,7 @@ func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 				_, err := propose(ctx, c, command{Op: "put", Key: fmt.Sprintf("load-%d-%d", w, i), Value: "x"})
 				cancel()
 				if err != nil {
-					t.Errorf("write through %s: %v", m.name, err)
+					t.Errorf("a background write through %s failed with %v, want all writes to succeed", m.name, err)
 					return
 				}
 
@@ -52,15 +53,15 @@ func load(t *testing.T, pause time.Duration, nodes ...*testNode) (stop func()) {
 		close(quit)
 		writers.Wait()
 		if count.Load() == 0 {
-			t.Error("no write happened under load")
+			t.Error("the background writers completed no write, want at least one")
 		}
 	})
 	t.Cleanup(stop)
 	return stop
 }
 
-// join makes a stopped node join the cluster, with an invite that the given member creates.
-func (m *testNode) join(by *testNode) error {
+// joinByInvite makes a stopped node join the cluster, with an invite that the given member creates.
+func (m *testNode) joinByInvite(by *testNode) error {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
@@ -68,11 +69,11 @@ func (m *testNode) join(by *testNode) error {
 	if err != nil {
 		return err
 	}
-	return m.use(token)
+	return m.redeemInvite(token)
 }
 
-// use redeems an invite token for a stopped node.
-func (m *testNode) use(token string) error {
+// redeemInvite redeems an invite token for a stopped node.
+func (m *testNode) redeemInvite(token string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	_, err := Join(ctx, JoinConfig{
@@ -91,8 +92,8 @@ func (m *testNode) use(token string) error {
 // keepData is a callback for FinishJoin that deletes nothing.
 func keepData() error { return nil }
 
-// roles counts the nodes in each role.
-func roles(s Status) map[string]int {
+// countRoles counts the nodes in each role.
+func countRoles(s Status) map[string]int {
 	out := map[string]int{}
 	for _, n := range s.Nodes {
 		out[n.Role]++
@@ -100,21 +101,22 @@ func roles(s Status) map[string]int {
 	return out
 }
 
-func TestJoinByInviteUnderLoad(t *testing.T) {
+func TestJoiningByInviteUnderLoadFailsNoWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		stop := load(t, 20*time.Millisecond, nodes...)
+		stop := startWriteLoad(t, 20*time.Millisecond, nodes...)
 
 		for range 2 {
 			m := h.newNode(nil)
 			m.secrets = transport.Secrets{transport.NewSecret()}
-			m.start() // a cluster of one
+			// Let the new node first form its own single-node cluster, whose data the join must discard.
+			m.start()
 			m.waitReady()
 			m.mustPut("mine", "gone")
 			m.stop()
 
-			if err := m.join(nodes[1]); err != nil {
+			if err := m.joinByInvite(nodes[1]); err != nil {
 				t.Fatal(err)
 			}
 			startAll(m)
@@ -125,13 +127,13 @@ func TestJoinByInviteUnderLoad(t *testing.T) {
 		stop()
 		eventually(t, func() error {
 			s := status(t, nodes[4])
-			if r := roles(s); r["leader"] != 1 || r["voter"] != 4 || !s.Healthy {
+			if r := countRoles(s); r["leader"] != 1 || r["voter"] != 4 || !s.Healthy {
 				return fmt.Errorf("status = %+v, want a healthy cluster with a leader and 4 other voters", s)
 			}
 			return nil
 		})
 
-		leader(t, nodes).kill()
+		waitLeader(t, nodes).kill()
 		for i, m := range nodes {
 			if m.cluster != nil {
 				m.mustPut(fmt.Sprintf("after-%d", i), "x")
@@ -154,12 +156,12 @@ func TestInvitesWorkOnce(t *testing.T) {
 		}
 
 		a, b := h.newNode(nil), h.newNode(nil)
-		if err := a.use(token); err != nil {
+		if err := a.redeemInvite(token); err != nil {
 			t.Fatal(err)
 		}
 		startAll(a)
 
-		if err := b.use(token); !errors.Is(err, ErrTokenUsed) {
+		if err := b.redeemInvite(token); !errors.Is(err, ErrTokenUsed) {
 			t.Fatalf("second use of an invite = %v, want ErrTokenUsed", err)
 		}
 
@@ -167,34 +169,34 @@ func TestInvitesWorkOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := b.use(stale); !errors.Is(err, ErrTokenExpired) {
+		if err := b.redeemInvite(stale); !errors.Is(err, ErrTokenExpired) {
 			t.Fatalf("use of an expired invite = %v, want ErrTokenExpired", err)
 		}
 
-		before := first.state.tries()
+		before := first.state.redeemAttempts()
 		guess := newToken(
 			[]string{first.address},
 			transport.Fingerprint(h.secrets[0]),
 			time.Now().Add(time.Minute),
 		).String()
-		if err := b.use(guess); !errors.Is(err, ErrTokenUsed) {
+		if err := b.redeemInvite(guess); !errors.Is(err, ErrTokenUsed) {
 			t.Fatalf("use of a guessed token = %v, want ErrTokenUsed", err)
 		}
-		if after := first.state.tries(); after != before {
-			t.Fatal("a guessed token caused a Raft log entry")
+		if after := first.state.redeemAttempts(); after != before {
+			t.Fatal("a guessed token caused a Raft log entry, want it refused without a proposal")
 		}
 
-		if err := b.use("pier-nonsense"); !errors.Is(err, ErrTokenInvalid) {
+		if err := b.redeemInvite("pier-nonsense"); !errors.Is(err, ErrTokenInvalid) {
 			t.Fatalf("use of a malformed token = %v, want ErrTokenInvalid", err)
 		}
 		if _, err := os.Stat(filepath.Join(b.dir, secretFile)); !errors.Is(err, os.ErrNotExist) {
-			t.Fatal("a refused node got the secret")
+			t.Fatal("the node has a secret file although all its invites were refused, want none")
 		}
 	})
 }
 
 // An invited node that the others can't reach doesn't become a member. It joins once it starts with the right address.
-func TestInvitedNodeWithAWrongAddress(t *testing.T) {
+func TestInvitedNodeIsRefusedUntilItsAddressIsCorrected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		first := h.newNode(nil)
@@ -202,7 +204,7 @@ func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 
 		wrong := h.net.Address()
 		guest := h.newNode(func(c *Config) { c.Advertise = wrong })
-		if err := guest.join(first); err != nil {
+		if err := guest.joinByInvite(first); err != nil {
 			t.Fatal(err)
 		}
 		guest.start()
@@ -219,8 +221,9 @@ func TestInvitedNodeWithAWrongAddress(t *testing.T) {
 	})
 }
 
-// After a crash at any step of joining, the node is the old one or the new one, and the next start finishes the join.
-func TestCrashDuringJoin(t *testing.T) {
+// A crash at any step of a join must leave the node with either all its old files or all its new ones, once FinishJoin
+// has run at the next start.
+func TestJoinIsAtomicAcrossCrashes(t *testing.T) {
 	old := identity{ID: "old", Boot: boot{Epoch: 7, Nonce: "x"}, Phase: phaseMember}
 	next := stagedJoin{
 		Identity: identity{ID: "new", Peers: []string{"a:1"}},
@@ -272,7 +275,7 @@ func TestCrashDuringJoin(t *testing.T) {
 	}
 }
 
-// An acknowledged change survives the loss of any minority, so all nodes of the largest usual cluster vote.
+// In a cluster of seven nodes, all must vote, so that the status reports a tolerance of three failures.
 func TestThreeOfSevenNodesCanFail(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(7)
@@ -331,8 +334,9 @@ func TestNodeComesBackAtAnotherAddress(t *testing.T) {
 	})
 }
 
-// After a power cut, a member may get the address of another one, which comes back later.
-func TestMemberTakesAnotherAddress(t *testing.T) {
+// Two members stop, and one restarts at the other's former address, as DHCP can cause after a power cut. Both must be
+// able to rejoin the cluster.
+func TestMemberCanRestartAtAnotherMembersAddress(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -352,8 +356,9 @@ func TestMemberTakesAnotherAddress(t *testing.T) {
 	})
 }
 
-// Two halves with two nodes each find each other again in gossip.
-func TestGossipHalvesMeetAgain(t *testing.T) {
+// Four nodes start in a network that is partitioned into two pairs. After the partition heals, gossip on every node
+// must report all four as alive.
+func TestGossipReconnectsAfterPartitionHeals(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
@@ -409,7 +414,7 @@ func TestUDPIsNotNeeded(t *testing.T) {
 			return nil
 		})
 
-		leader(t, nodes).kill()
+		waitLeader(t, nodes).kill()
 		for _, m := range nodes {
 			if m.cluster != nil {
 				m.mustPut("by "+m.name, "x")
@@ -429,7 +434,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := stranger.cluster.reader.readIndex(ctx); err == nil {
-			t.Fatal("a read succeeded on a node with another secret")
+			t.Fatal("a read succeeded on a node with another secret, want an error")
 		}
 		if s := status(t, nodes[0]); len(s.Nodes) != 3 {
 			t.Fatalf("status = %+v, want 3 nodes without the one that has another secret", s)

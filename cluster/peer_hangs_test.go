@@ -13,7 +13,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// serveSlowly takes a minute to respond. The path says whether it sends anything in the meantime.
+// serveSlowly takes a minute to complete a response. It sends data every second for the path /flows, only once for
+// /stalls, and never for other paths.
 func serveSlowly(w http.ResponseWriter, r *http.Request) {
 	for second := range 60 {
 		if r.URL.Path == "/flows" || (r.URL.Path == "/stalls" && second == 0) {

@@ -8,16 +8,17 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// The leader judges a member by the followers' probes, so their results must not outlast a fault by voterDelay.
+// An idle follower must soon mark a peer as usable when the peer responds again. The leader chooses voters from the
+// followers' probe results, so a stale result could cost a healthy peer its vote.
 func TestIdleFollowerSoonNoticesThatAPeerIsBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		followers := others(nodes, leader(t, nodes))
+		followers := nodesExcept(nodes, waitLeader(t, nodes))
 		idle := followers[0].cluster
 		peer := followers[1].cluster.ID()
 		time.Sleep(2 * busyTime)
 
-		// A regular probe can fall into one of the rounds by chance.
+		// Check twice, because a routine probe could make one check pass by chance.
 		for range 2 {
 			idle.cfg.PeerStats.NoteSilence(peer)
 			time.Sleep(2 * watchfulProbeInterval)

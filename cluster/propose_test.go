@@ -26,8 +26,8 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		ldr := leader(t, nodes)
-		through := others(nodes, ldr)
+		ldr := waitLeader(t, nodes)
+		through := nodesExcept(nodes, ldr)
 
 		var writers sync.WaitGroup
 		var count atomic.Int64
@@ -46,7 +46,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 					_, err := propose(ctx, m.cluster, command{Op: "add", Key: fmt.Sprint(w), Value: fmt.Sprintf("%d,", i)})
 					cancel()
 					if err != nil {
-						t.Errorf("write %d of writer %d: %v", i, w, err)
+						t.Errorf("write %d of writer %d failed with %v, want success despite the leader's death", i, w, err)
 						return
 					}
 					if count.Add(1) == 100 {
@@ -88,7 +88,7 @@ func TestProposeSurvivesLeaderDeath(t *testing.T) {
 	})
 }
 
-// silentNetwork opens no connection while it is silent: Dial waits until its context ends.
+// silentNetwork simulates dropped connection attempts: while silent is true, Dial blocks until its context ends.
 type silentNetwork struct {
 	transport.Network
 	silent atomic.Bool
@@ -107,8 +107,8 @@ func (n *silentNetwork) Dial(ctx context.Context, address string) (net.Conn, err
 	return nil, ctx.Err()
 }
 
-// A command that waits for a connection that never opens tries another one.
-func TestProposeDialsAgain(t *testing.T) {
+// If a follower's attempt to connect to the leader hangs, the follower must dial again and complete the write.
+func TestProposeRedialsIfConnectionAttemptHangs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		networks := map[string]*silentNetwork{}
@@ -118,12 +118,14 @@ func TestProposeDialsAgain(t *testing.T) {
 		}
 
 		nodes := h.startNodes(3)
-		ldr := leader(t, nodes)
-		m := others(nodes, ldr)[0]
-		m.cluster.gossip.Kill() // Otherwise, gossip would dial first.
+		ldr := waitLeader(t, nodes)
+		m := nodesExcept(nodes, ldr)[0]
+		// Stop gossip, so that the hanging dial belongs to the write and not to gossip.
+		m.cluster.gossip.Kill()
 		n := networks[m.name]
 
-		for _, key := range []string{"a", "b"} { // the first dial may be for another call
+		// Write twice, because the first hanging dial may belong to an unrelated RPC.
+		for _, key := range []string{"a", "b"} {
 			n.silent.Store(true)
 			h.cutOneWay([]*testNode{m}, []*testNode{ldr})
 			h.net.Heal()
@@ -145,7 +147,7 @@ func TestProposeDialsAgain(t *testing.T) {
 	})
 }
 
-// A repeated command gets the first answer.
+// A command that is proposed twice with the same ID must be applied only once.
 func TestRepeatedCommandAppliesOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -182,7 +184,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 				}
 
 				if err := nodes[i%3].put("n", fmt.Sprint(i)); err != nil {
-					t.Errorf("write: %v", err)
+					t.Errorf("a write failed with %v, want success despite the leadership transfers", err)
 					return
 				}
 				acked.Store(i)
@@ -203,13 +205,14 @@ func TestReadsAreLinearizable(t *testing.T) {
 					floor := acked.Load()
 					v, err := m.get("n")
 					if err != nil {
-						continue // during an election; only successful reads count
+						// Ignore failed reads, which are expected during an election.
+						continue
 					}
 
 					var got int64
 					_, _ = fmt.Sscan(v, &got)
 					if got < floor {
-						t.Errorf("%s read %d after %d was acknowledged", m.name, got, floor)
+						t.Errorf("%s read %d after %d was acknowledged, want at least the acknowledged value", m.name, got, floor)
 						return
 					}
 
@@ -223,7 +226,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 		transfers := 0
 		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-			if err := leader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
+			if err := waitLeader(t, nodes).cluster.Transfer(ctx, ""); err != nil {
 				t.Logf("transfer: %v", err)
 			} else {
 				transfers++
@@ -249,7 +252,7 @@ func TestReadsAreLinearizable(t *testing.T) {
 
 // In a cluster of three, the leader and a voter in the same term are a quorum, so that voter's reads need no further
 // round trip. For any other caller, the leader has to confirm its leadership.
-func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
+func TestReadByVoterInLeadersTermSkipsQuorumCheck(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -257,12 +260,12 @@ func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
 		cancel() // With a canceled context, the leader can't contact other nodes.
 
 		eventually(t, func() error {
-			ldr := leader(t, nodes)
+			ldr := waitLeader(t, nodes)
 			if err := ldr.cluster.reader.readIndex(t.Context()); err != nil {
 				return err
 			}
 
-			asks, term := others(nodes, ldr)[0].cluster, ldr.cluster.Term()
+			asks, term := nodesExcept(nodes, ldr)[0].cluster, ldr.cluster.Term()
 			index, err := ldr.cluster.reader.serveIndex(alone, asks.ID(), asks.reader.votingTerm())
 			if err != nil || index == 0 {
 				return fmt.Errorf("read index for a voter in term %d = %d, %w; want a nonzero index", term, index, err)
@@ -270,7 +273,8 @@ func TestReadOfAVoterInTheLeadersTerm(t *testing.T) {
 
 			for _, other := range []uint64{0, term - 1, term + 1} {
 				if _, err := ldr.cluster.reader.serveIndex(alone, asks.ID(), other); !errors.Is(err, context.Canceled) {
-					t.Errorf("the leader of term %d answered a voter in term %d without asking others: %v", term, other, err)
+					t.Errorf("read index from the leader of term %d for a voter in term %d: %v, want "+
+						"context.Canceled from a quorum check", term, other, err)
 				}
 			}
 			return nil
@@ -285,10 +289,10 @@ func TestIsolatedLeaderRefusesReadsAndWrites(t *testing.T) {
 		nodes := h.startNodes(3)
 		nodes[0].mustPut("a", "1")
 
-		alone := leader(t, nodes)
-		rest := others(nodes, alone)
+		alone := waitLeader(t, nodes)
+		rest := nodesExcept(nodes, alone)
 		h.cut([]*testNode{alone}, rest)
-		fresh := leader(t, rest)
+		fresh := waitLeader(t, rest)
 		fresh.mustPut("a", "2")
 
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -300,7 +304,7 @@ func TestIsolatedLeaderRefusesReadsAndWrites(t *testing.T) {
 		short, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
 		if _, err := propose(short, alone.cluster, command{Op: "put", Key: "a", Value: "3"}); err == nil {
-			t.Fatal("the isolated node accepted a write")
+			t.Fatal("the isolated node accepted a write, want an error")
 		}
 
 		s := status(t, alone)
@@ -320,22 +324,23 @@ func TestIsolatedLeaderRefusesReadsAndWrites(t *testing.T) {
 	})
 }
 
-// startBehindLog forms a cluster of three and kills one node. The other two then store the keys 0 to 199, and truncate
-// their logs beyond that node's position.
-func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
+// startWithLaggingNode forms a cluster of three and kills one node. The other two then store the keys 0 to 199, and
+// truncate their logs beyond that node's position.
+func (h *testCluster) startWithLaggingNode() (away *testNode, rest []*testNode) {
 	h.t.Helper()
 
 	h.cfg = func(c *Config) { c.TrailingLogs = 10 }
 	nodes := h.startNodes(3)
-	away = others(nodes, leader(h.t, nodes))[0]
+	away = nodesExcept(nodes, waitLeader(h.t, nodes))[0]
 	away.kill()
-	rest = others(nodes, away)
+	rest = nodesExcept(nodes, away)
 
 	for i := range 200 {
 		rest[i%2].mustPut(fmt.Sprint(i), "x")
 	}
 
-	time.Sleep(time.Minute) // Raft takes a snapshot within twice its interval
+	// Wait for Raft to take a snapshot and truncate the log, which takes up to two snapshot intervals.
+	time.Sleep(time.Minute)
 	eventually(h.t, func() error {
 		for _, m := range rest {
 			first, err := m.cluster.raft.Log.FirstIndex()
@@ -351,9 +356,9 @@ func (h *testCluster) startBehindLog() (away *testNode, rest []*testNode) {
 }
 
 // A node that needs entries from before the truncated log receives a snapshot.
-func TestNodeBehindTheLogGetsTheState(t *testing.T) {
+func TestNodeBehindTruncatedLogCatchesUpBySnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		away, _ := newTestCluster(t).startBehindLog()
+		away, _ := newTestCluster(t).startWithLaggingNode()
 		startAll(away)
 		away.mustGet("199", "x")
 		for i := range 20 {
@@ -365,7 +370,7 @@ func TestNodeBehindTheLogGetsTheState(t *testing.T) {
 // A lost state can't be rebuilt from a truncated log, so the node refuses to start.
 func TestLostStateIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		_, rest := newTestCluster(t).startBehindLog()
+		_, rest := newTestCluster(t).startWithLaggingNode()
 		m := rest[0]
 		m.mustPut("large", strings.Repeat("x", 1<<20)) // Flush the journal, which still holds truncated entries.
 		m.stop()
@@ -380,11 +385,11 @@ func TestLostStateIsRefused(t *testing.T) {
 	})
 }
 
-// The state isn't copied again and again for a node that is gone.
+// The leader must not keep creating snapshots for a lagging follower that has become unreachable.
 func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
-		away, rest := h.startBehindLog()
+		away, rest := h.startWithLaggingNode()
 
 		var copies atomic.Int64
 		for _, m := range rest {
@@ -425,15 +430,15 @@ func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
 }
 
 // A leader that hangs while it sends its state to a follower doesn't hold up the others.
-func TestLeaderHangsWhileItSendsItsState(t *testing.T) {
+func TestStalledSnapshotDoesNotBlockFollower(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		hung := leader(t, nodes)
+		hung := waitLeader(t, nodes)
 		id := hung.cluster.ID()
 		hung.kill()
-		rest := others(nodes, hung)
-		follower := others(rest, leader(t, rest))[0]
+		rest := nodesExcept(nodes, hung)
+		follower := nodesExcept(rest, waitLeader(t, rest))[0]
 
 		port, err := transport.New(transport.Config{
 			ID: id, Listen: "127.0.0.1:0", Secrets: h.secrets, Network: h.net.Of("stranger"),
@@ -449,7 +454,7 @@ func TestLeaderHangsWhileItSendsItsState(t *testing.T) {
 		defer func() { _ = sender.Close() }()
 
 		const size = 64 << 20 // more than the buffers of a connection hold
-		// The follower refuses the state if an election comes first.
+		// Send the follower all but the last byte of a snapshot. Retry if an election makes the follower reject it.
 		eventually(t, func() error {
 			data, state := io.Pipe()
 			t.Cleanup(func() { _ = state.Close() })
@@ -484,8 +489,8 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startWithoutTimeouts(3)
-		ldr := leader(t, nodes)
-		deaf, follower := others(nodes, ldr)[0], others(nodes, ldr)[1]
+		ldr := waitLeader(t, nodes)
+		deaf, follower := nodesExcept(nodes, ldr)[0], nodesExcept(nodes, ldr)[1]
 		term := ldr.cluster.Term()
 
 		var campaigns atomic.Int64
@@ -513,7 +518,7 @@ func TestUnreachableFollowerForcesNoElection(t *testing.T) {
 		h.net.Heal()
 		eventually(t, func() error {
 			if now := ldr.cluster.Term(); now != term {
-				t.Fatalf("the unreachable node forced an election: term %d, was %d", now, term)
+				t.Fatalf("the term is %d, want still %d because an unreachable follower must not force an election", now, term)
 			}
 			if v := deaf.state.value("a"); v != "1" {
 				return fmt.Errorf("the formerly unreachable node has the value %q, want 1", v)
@@ -528,16 +533,17 @@ func TestLeaderThatReachesNoNodeIsReplaced(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
-		ldr := leader(t, nodes)
-		rest := others(nodes, ldr)
+		ldr := waitLeader(t, nodes)
+		rest := nodesExcept(nodes, ldr)
 		ldr.mustPut("a", "1")
 
 		h.cutOneWay([]*testNode{ldr}, rest)
-		leader(t, rest)
+		waitLeader(t, rest)
 		rest[0].mustPut("a", "2")
 		rest[1].mustGet("a", "2")
 
-		eventually(t, func() error { // the new leader still reaches it
+		// The former leader must receive the write, because incoming connections to it still work.
+		eventually(t, func() error {
 			if v := ldr.state.value("a"); v != "2" {
 				return fmt.Errorf("the former leader has the value %q, want 2", v)
 			}
@@ -561,7 +567,8 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 			for i := range 20 {
 				m.mustPut(fmt.Sprint(i), large)
 			}
-			time.Sleep(5 * time.Second) // the node checks the size every 3 s
+			// Wait for the node to check the size of its log, which it does every 3 seconds.
+			time.Sleep(5 * time.Second)
 
 			first, err := m.cluster.raft.Log.FirstIndex()
 			last, err2 := m.cluster.raft.Log.LastIndex()
@@ -575,7 +582,7 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 			return nil
 		})
 
-		// Entries from before a restart count too.
+		// The size limit of the log must also cover entries that were written before a restart.
 		for range 3 {
 			m.kill()
 			startAll(m)
@@ -594,7 +601,8 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 				size += len(entry.Data)
 			}
 
-			if size > limit+limit/4+len(large) { // the log grows by a quarter between snapshots
+			// Allow a quarter more than the limit, because the log grows by that much between two snapshots.
+			if size > limit+limit/4+len(large) {
 				return fmt.Errorf("after restarts the log holds %d bytes, want about %d at most", size, limit)
 			}
 			return errors.Join(err, err2)

@@ -43,25 +43,27 @@ func TestRoundsOverlapOnlyIfTheyAreSlow(t *testing.T) {
 				callers.Wait()
 
 				if most.Load() != c.inFlight {
-					t.Errorf("rounds of %s: %d in flight, want %d", c.round, most.Load(), c.inFlight)
+					t.Errorf("with read-index rounds that take %s, up to %d ran concurrently, want %d",
+						c.round, most.Load(), c.inFlight)
 				}
 
 				<-b.tasks.Close()
 				if _, err := b.wait(t.Context()); err == nil {
-					t.Error("a round ran after the shutdown")
+					t.Error("roundBatcher.wait succeeded after the shutdown, want an error")
 				}
 			})
 		})
 	}
 }
 
-// The bubble's clock counts only the network's delays.
-func TestRoundTripsOfReads(t *testing.T) {
+// A linearizable read must take one network round trip on a voter, and two on a non-voter. The fake clock advances only
+// for network delays, so the latency reveals the number of round trips.
+func TestReadTakesOneRoundTripOnVotersAndTwoOnNonVoters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const roundTrip, clients, reads = 100 * time.Millisecond, 8, 5
 		h := newTestCluster(t)
 		nodes := h.newNodes(4)
-		nodes[3].set(nonVoter)
+		nodes[3].editConfig(nonVoter)
 		startAll(nodes...)
 
 		for i, a := range nodes {
@@ -70,9 +72,10 @@ func TestRoundTripsOfReads(t *testing.T) {
 			}
 		}
 
-		ldr := leader(t, nodes)
-		for m, want := range map[*testNode]float64{ldr: 1, others(nodes, ldr)[0]: 1, nodes[3]: 2} {
-			m.mustGet("a", "") // opens the connections
+		ldr := waitLeader(t, nodes)
+		for m, want := range map[*testNode]float64{ldr: 1, nodesExcept(nodes, ldr)[0]: 1, nodes[3]: 2} {
+			// Warm up, so that opening connections isn't part of the measurement.
+			m.mustGet("a", "")
 			m.mustGet("a", "")
 
 			var total atomic.Int64

@@ -22,12 +22,13 @@ func waitReplaced(t *testing.T, nodes []*testNode) {
 	})
 }
 
-// The leader has already marked the old member as replaced, but the new node restarts before it is added.
+// A wiped node must replace its former member entry even if an earlier join was interrupted after the leader had marked
+// that entry as replaced.
 func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		leading := leader(t, nodes)
-		lost := others(nodes, leading)[0]
+		leading := waitLeader(t, nodes)
+		lost := nodesExcept(nodes, leading)[0]
 		server, _ := leading.cluster.raft.Server(lost.cluster.ID())
 		joining := lost.cluster.memberInfo()
 		lost.kill()
@@ -42,7 +43,7 @@ func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
 	})
 }
 
-func TestReplacementLosesItsDiskToo(t *testing.T) {
+func TestNodeWipedTwiceReplacesBothFormerMembers(t *testing.T) {
 	for _, after := range []time.Duration{50 * time.Millisecond, time.Second, 12 * time.Second} {
 		bubble.Run(t, after.String(), func(t *testing.T) {
 			if after != time.Second {
@@ -50,7 +51,7 @@ func TestReplacementLosesItsDiskToo(t *testing.T) {
 			}
 
 			nodes := newTestCluster(t).startNodes(3)
-			lost := others(nodes, leader(t, nodes))[0]
+			lost := nodesExcept(nodes, waitLeader(t, nodes))[0]
 
 			for range 2 {
 				lost.kill()
@@ -64,12 +65,12 @@ func TestReplacementLosesItsDiskToo(t *testing.T) {
 	}
 }
 
-// A crash during its first snapshot leaves the new node with an outdated disk. It then waits for an answer from every
-// voter, which includes the member that it replaces.
-func TestReplacementWithAnOutdatedDisk(t *testing.T) {
+// A wiped node must replace its former member entry even if its new disk is marked as outdated, as after a crash during
+// the first snapshot. Such a node waits to hear from every voter, including the dead member that it replaces.
+func TestReplacementCompletesDespiteOutdatedDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		lost := others(nodes, leader(t, nodes))[0]
+		lost := nodesExcept(nodes, waitLeader(t, nodes))[0]
 
 		lost.kill()
 		lost.wipe()

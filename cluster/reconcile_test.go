@@ -29,7 +29,7 @@ func behind(m memberHealth) memberHealth                    { m.caughtUp = false
 func draining(m memberHealth) memberHealth                  { m.draining = true; return m }
 func away(m memberHealth) memberHealth                      { m.away = true; return m }
 func unrecorded(m memberHealth) memberHealth                { m.recorded = false; return m }
-func self(m memberHealth) memberHealth                      { m.self = true; return m }
+func asLeader(m memberHealth) memberHealth                  { m.self = true; return m }
 
 // replaced marks a member whose address another node has taken over.
 func replaced(m memberHealth, by model.NodeID) memberHealth {
@@ -38,7 +38,7 @@ func replaced(m memberHealth, by model.NodeID) memberHealth {
 	return m
 }
 
-func at(address string, m memberHealth) memberHealth {
+func withAddress(address string, m memberHealth) memberHealth {
 	m.address = address
 	return m
 }
@@ -78,7 +78,7 @@ func TestReconcilerDecidesTheNextMembershipChange(t *testing.T) {
 			members: []memberHealth{a, replaced(down("b", false, time.Minute), "c"), c}, want: action{"retire", "b"},
 		},
 		"the new node has restarted with another ID": {
-			members: []memberHealth{a, b, replaced(dead, "d"), at("c:7000", up("e", false))},
+			members: []memberHealth{a, b, replaced(dead, "d"), withAddress("c:7000", up("e", false))},
 			want:    action{"retire", "c"},
 		},
 		"an interrupted join leaves no member behind": {
@@ -95,7 +95,7 @@ func TestReconcilerDecidesTheNextMembershipChange(t *testing.T) {
 		},
 		"the return too":                {members: []memberHealth{a, b, away(c)}, want: action{"back", "c"}},
 		"not without a record":          {members: []memberHealth{a, b, unrecorded(down("c", true, time.Hour))}},
-		"a leader never demotes itself": {max: 1, members: []memberHealth{self(down("a", true, time.Minute)), b}},
+		"a leader never demotes itself": {max: 1, members: []memberHealth{asLeader(down("a", true, time.Minute)), b}},
 		"live voters are never demoted": {max: 1, members: []memberHealth{a, b, c}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,19 +105,19 @@ func TestReconcilerDecidesTheNextMembershipChange(t *testing.T) {
 
 			got, ok := decide(x.members, x.max, 10*time.Second, 15*time.Minute)
 			if ok != (x.want != action{}) || got != x.want {
-				t.Fatalf("decided %v, want %v", got, x.want)
+				t.Fatalf("decide chose the membership change %v, want %v", got, x.want)
 			}
 		})
 	}
 }
 
 // A spare node takes over the vote of a node that is down. When that node returns, it is still a member.
-func TestAnotherNodeTakesTheVote(t *testing.T) {
+func TestSpareNodeReplacesDeadVoter(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		h.cfg = func(c *Config) { c.MaxVoters = 3 }
 		nodes := h.startNodes(4)
-		ldr := leader(t, nodes)
+		ldr := waitLeader(t, nodes)
 
 		voters := votersOf(ldr.cluster.raft.Servers())
 		i := slices.IndexFunc(nodes, func(m *testNode) bool { return m != ldr && slices.Contains(voters, m.cluster.ID()) })
@@ -143,7 +143,7 @@ func TestAnotherNodeTakesTheVote(t *testing.T) {
 	})
 }
 
-func TestSilenceNeedsAMajorityOfTheOtherVoters(t *testing.T) {
+func TestMemberIsUnreachableOnlyIfMostOtherVotersAgree(t *testing.T) {
 	cases := []struct {
 		voters, cutOff []model.NodeID
 		want           bool
@@ -152,7 +152,8 @@ func TestSilenceNeedsAMajorityOfTheOtherVoters(t *testing.T) {
 		{[]model.NodeID{"a", "b"}, []model.NodeID{"a"}, false},
 		{[]model.NodeID{"a", "b", "c", "d", "sick"}, []model.NodeID{"a", "b"}, false},
 
-		// The verdict holds before, during and after the replacement, although the spare node reaches the member.
+		// The member "sick" must count as unreachable before, while and after "spare" takes over its vote, although "spare"
+		// can reach it.
 		{[]model.NodeID{"a", "b", "sick"}, []model.NodeID{"a", "b"}, true},
 		{[]model.NodeID{"a", "b", "sick", "spare"}, []model.NodeID{"a", "b"}, true},
 		{[]model.NodeID{"a", "b", "spare"}, []model.NodeID{"a", "b"}, true},

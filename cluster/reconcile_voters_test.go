@@ -29,8 +29,9 @@ func parseMembers(text string) (members []memberHealth) {
 	return members
 }
 
-// settle applies the actions of decide until there are no more, and returns the voters.
-func settle(t *testing.T, members []memberHealth, maxVoters int) string {
+// settleVoters applies the membership changes that decide proposes until there are no more. It returns the IDs of the
+// resulting voters, separated by spaces.
+func settleVoters(t *testing.T, members []memberHealth, maxVoters int) string {
 	t.Helper()
 
 	find := func(match func(memberHealth) bool) *memberHealth { return &members[slices.IndexFunc(members, match)] }
@@ -75,7 +76,7 @@ func hasLiveMajority(members []memberHealth) bool {
 	return lead > 0
 }
 
-func TestChoiceOfVoters(t *testing.T) {
+func TestVotersAreChosenByHealthZoneAndSettings(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		max           int
@@ -102,13 +103,14 @@ func TestChoiceOfVoters(t *testing.T) {
 		{"another one if it is dead", 7, "x1L x2* x3*C- x4C", "x1 x2 x4"},
 		{"caches vote if no other node may", 7, "x1LC x2C x3C x4N", "x1 x2 x3"},
 	} {
-		if got := settle(t, parseMembers(c.members), c.max); got != c.want {
+		if got := settleVoters(t, parseMembers(c.members), c.max); got != c.want {
 			t.Errorf("%s: voters = %s, want %s", c.name, got, c.want)
 		}
 	}
 }
 
-// From any start, and after any failures, the voters settle. With three zones, each can then fail.
+// For random clusters with random failures, the choice of voters must converge. With three or more zones, no zone may
+// end up with half of the votes or more.
 func TestVotersSettleAndSurviveEachZone(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
@@ -122,12 +124,12 @@ func TestVotersSettleAndSurviveEachZone(t *testing.T) {
 		}
 
 		members, maxVoters := parseMembers(text), 3+random.IntN(5)
-		settle(t, members, maxVoters)
+		settleVoters(t, members, maxVoters)
 
 		for i := range members {
 			members[i].alive, members[i].aliveFor, members[i].deadFor, members[i].caughtUp = true, time.Minute, 0, true
 		}
-		voters := settle(t, members, maxVoters)
+		voters := settleVoters(t, members, maxVoters)
 		for zone := range zones {
 			if len(zones) >= 3 && 2*strings.Count(voters, zone) >= len(strings.Fields(voters)) {
 				t.Fatalf("members %s with at most %d voters: voters = %s, want fewer than half in each zone",
@@ -137,8 +139,8 @@ func TestVotersSettleAndSurviveEachZone(t *testing.T) {
 	}
 }
 
-// set changes a node's settings for its next start.
-func (m *testNode) set(edit func(*Config)) {
+// editConfig changes a node's settings for its next start.
+func (m *testNode) editConfig(edit func(*Config)) {
 	before := m.cfg
 	m.cfg = func(c *Config) {
 		if before != nil {
@@ -166,23 +168,23 @@ func waitVoters(t *testing.T, want ...*testNode) {
 func TestNonVoterNeverVotesOrLeads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).newNodes(3)
-		nodes[0].set(nonVoter)
-		nodes[2].set(nonVoter)
+		nodes[0].editConfig(nonVoter)
+		nodes[2].editConfig(nonVoter)
 		startAll(nodes...)
 		only := nodes[1].cluster
 
 		time.Sleep(2 * voterDelay)
 		if _, index := only.raft.Committed(); index != 1 {
-			t.Errorf("the first configuration was changed at index %d", index)
+			t.Errorf("the Raft configuration changed at index %d, want the initial one from index 1 unchanged", index)
 		}
 
 		waitVoters(t, nodes[1])
 		if only.Transfer(t.Context(), nodes[0].cluster.ID()) == nil || only.Drain(t.Context(), only.ID(), false) == nil {
-			t.Error("the only voter gave up leadership")
+			t.Error("Transfer or Drain succeeded on the only voter, want both to fail")
 		}
 
 		nodes[1].stop()
-		nodes[1].set(nonVoter)
+		nodes[1].editConfig(nonVoter)
 		if err := nodes[1].open(); err == nil || !strings.Contains(err.Error(), "must vote") {
 			t.Errorf("start of the last voter with --voter=false = %v, want an error that it must vote", err)
 		}
@@ -194,41 +196,42 @@ func TestOnlyVoterHandsOverAfterItsRestart(t *testing.T) {
 		h := newTestCluster(t)
 		h.cfg = func(c *Config) { c.MaxVoters = 1 }
 		nodes := h.startNodes(2)
-		first := leader(t, nodes)
+		first := waitLeader(t, nodes)
 		first.mustPut("a", "1")
 		first.kill()
-		first.set(nonVoter)
+		first.editConfig(nonVoter)
 		startAll(first)
-		waitVoters(t, others(nodes, first)...)
+		waitVoters(t, nodesExcept(nodes, first)...)
 		first.mustGet("a", "1")
 	})
 }
 
-// Gossip still reports the killed voter as alive. Demoting the restarted node would cost the cluster its quorum.
+// A node that restarts with --voter=false must not be demoted while another voter is dead, even if gossip still reports
+// that voter as alive. The demotion would cost the cluster its quorum.
 func TestNoDemotionThatLosesTheMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		ldr := leader(t, nodes)
-		rest := others(nodes, ldr)
+		ldr := waitLeader(t, nodes)
+		rest := nodesExcept(nodes, ldr)
 		rest[0].stop()
-		rest[0].set(nonVoter)
+		rest[0].editConfig(nonVoter)
 		rest[1].kill()
 		startAll(rest[0])
 		time.Sleep(2 * voterDelay)
-		ldr = leader(t, nodes)
+		ldr = waitLeader(t, nodes)
 		ldr.mustPut("a", "1")
 		startAll(rest[1])
-		waitVoters(t, others(nodes, rest[0])...)
+		waitVoters(t, nodesExcept(nodes, rest[0])...)
 	})
 }
 
-func TestVoteReturnsToItsZone(t *testing.T) {
+func TestRecoveredZoneRegainsItsVoter(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		h.cfg = func(c *Config) { c.MaxVoters = 3 }
 		nodes := h.newNodes(4)
 		for i, zone := range []string{"a", "a", "b", "c"} {
-			nodes[i].set(func(c *Config) { c.Zone = zone })
+			nodes[i].editConfig(func(c *Config) { c.Zone = zone })
 		}
 		startAll(nodes...)
 
@@ -253,14 +256,15 @@ func TestImpossibleSettingsAreRefused(t *testing.T) {
 		refused := func(m *testNode, want string, edit func(*Config)) {
 			t.Helper()
 			before := m.cfg
-			m.set(edit)
+			m.editConfig(edit)
 			if err := m.open(); err == nil || !strings.Contains(err.Error(), want) {
 				t.Fatalf("starting the node = %v, want an error containing %q", err, want)
 			}
 			m.cfg = before
 		}
 		alone := h.newNode(nil)
-		for range 2 { // before and after it has formed its cluster
+		// Check the invalid settings twice: before and after the node has formed its cluster.
+		for range 2 {
 			refused(alone, "no node could lead", nonVoter)
 			refused(alone, "no node would store", func(c *Config) { c.Capacity = 0 })
 			startAll(alone)
@@ -269,7 +273,7 @@ func TestImpossibleSettingsAreRefused(t *testing.T) {
 
 		pair := h.newNodes(2)
 		for _, m := range pair {
-			m.set(nonVoter)
+			m.editConfig(nonVoter)
 			m.start()
 		}
 		eventually(t, func() error {
@@ -280,14 +284,14 @@ func TestImpossibleSettingsAreRefused(t *testing.T) {
 		})
 		for _, m := range pair {
 			m.stop()
-			m.set(func(c *Config) { c.NonVoter = false })
+			m.editConfig(func(c *Config) { c.NonVoter = false })
 		}
 		startAll(pair...)
 		pair[0].mustPut("a", "1")
 		pair[0].mustGet("a", "1")
 		pair[0].stop()
 		refused(pair[0], "each blob needs 2", func(c *Config) { c.Capacity, c.ReplicationFlags.Replicas = 0, model.Given(2) })
-		pair[0].set(func(c *Config) { c.Capacity = 0 })
+		pair[0].editConfig(func(c *Config) { c.Capacity = 0 })
 		startAll(pair[0])
 	})
 }

@@ -19,7 +19,8 @@ func (n *largestRead) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// A node can relay a thousand slow uploads, and each takes a buffer.
+// Relaying a request body to a peer must use a buffer of at most 128 KiB, because a node may relay a thousand slow
+// uploads at once.
 func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
@@ -29,7 +30,8 @@ func TestRelayedBodiesTakeSmallBuffers(t *testing.T) {
 		nodes := h.startNodes(2)
 
 		var buffer largestRead
-		for range 2 { // the first answer brings the server's settings
+		// Send two requests, because the client learns the server's HTTP/2 settings only with the first response.
+		for range 2 {
 			url := "http://" + string(nodes[1].cluster.ID()) + "/upload"
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodPatch, url, &buffer)
 			if err != nil {

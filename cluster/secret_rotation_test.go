@@ -22,7 +22,7 @@ import (
 	"pier/test/kit/wait"
 )
 
-// startConnected starts n nodes that can begin a rotation.
+// startConnected starts n nodes, and waits until they all reach each other, which a secret rotation requires.
 func (h *testCluster) startConnected(n int) []*testNode {
 	h.t.Helper()
 	out := h.startNodes(n)
@@ -55,7 +55,8 @@ func (m *testNode) rotate(keep time.Duration) error {
 	return m.cluster.rotator.Rotate(ctx, keep)
 }
 
-// waitStep waits until the running nodes have finished a step.
+// waitStep waits until all running nodes have finished the given step of a secret rotation, and returns the rotation's
+// state.
 func waitStep(t testing.TB, step string, nodes ...*testNode) rotation.State {
 	t.Helper()
 
@@ -89,7 +90,7 @@ func (h *testCluster) skipGrace(nodes []*testNode) {
 
 	waitStep(h.t, rotation.StepKeep, nodes...)
 	eventually(h.t, func() error {
-		c := leader(h.t, nodes).cluster
+		c := waitLeader(h.t, nodes).cluster
 		state, generation, err := c.rotator.State()
 		if err != nil {
 			return err
@@ -103,8 +104,8 @@ func (h *testCluster) skipGrace(nodes []*testNode) {
 	})
 }
 
-// checkReplaced checks that all nodes have and use the new secret only, and that the old one gives no access.
-func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
+// checkSecretReplaced checks that all nodes have and use the new secret only, and that the old one gives no access.
+func (h *testCluster) checkSecretReplaced(nodes []*testNode, before []byte) {
 	h.t.Helper()
 
 	r := waitStep(h.t, rotation.StepDone, nodes...)
@@ -146,7 +147,7 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 		}
 		if _, err := transport.DialJoin(h.t.Context(), h.net.Of("stranger"), m.address,
 			transport.Fingerprint(before)); err == nil {
-			h.t.Errorf("%s still presents the old CA certificate", m.name)
+			h.t.Errorf("DialJoin to %s with the old secret's fingerprint succeeded, want an error", m.name)
 		}
 	}
 
@@ -161,25 +162,27 @@ func (h *testCluster) checkReplaced(nodes []*testNode, before []byte) {
 	})
 }
 
-func TestRotationUnderLoad(t *testing.T) {
+func TestSecretRotationUnderLoadFailsNoWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
 
-		for _, by := range tier.Pick([]int{0}, []int{0, 2}) { // the second time from another node
+		// The full test tier rotates the secret a second time, starting from another node.
+		for _, by := range tier.Pick([]int{0}, []int{0, 2}) {
 			before := nodes[0].cluster.rotator.Secrets()[0]
-			stop := load(t, 20*time.Millisecond, nodes...)
+			stop := startWriteLoad(t, 20*time.Millisecond, nodes...)
 			if err := nodes[by].rotate(0); err != nil {
 				t.Fatal(err)
 			}
 
 			kept := waitStep(t, rotation.StepKeep, nodes...)
 			time.Sleep(time.Second)
-			stop() // nothing changes during the grace period
+			// Pause the writes for the old secret's grace period, during which the rotation does nothing.
+			stop()
 
 			time.Sleep(time.Until(time.UnixMilli(kept.Secrets[1].Until)) - time.Second)
-			stop = load(t, 20*time.Millisecond, nodes...)
-			h.checkReplaced(nodes, before)
+			stop = startWriteLoad(t, 20*time.Millisecond, nodes...)
+			h.checkSecretReplaced(nodes, before)
 			stop()
 		}
 
@@ -247,9 +250,9 @@ func TestOldSecretsAreKept(t *testing.T) {
 		if err := nodes[2].cluster.rotator.Drop(ctx); err != nil {
 			t.Fatal(err)
 		}
-		h.checkReplaced(nodes, h.secrets[0])
+		h.checkSecretReplaced(nodes, h.secrets[0])
 		if err := said(); err == nil {
-			t.Error("a ping with the old key succeeded after the key was dropped")
+			t.Error("a ping with the old key succeeded after the key was dropped, want an error")
 		}
 	})
 }
@@ -284,7 +287,7 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 	return func() error { return g.Ping(id, address) }
 }
 
-// Each step waits for absent members, and goes on when they are back.
+// Each step of a secret rotation waits for an absent member, and continues when the member is back.
 func TestRotationWaitsForAbsentMember(t *testing.T) {
 	t.Parallel()
 
@@ -296,12 +299,13 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 
 			h := newTestCluster(t)
 			nodes := h.startConnected(3)
-			ldr := leader(t, nodes)
-			away := others(nodes, ldr)[0]
-			rest := others(nodes, away)
+			ldr := waitLeader(t, nodes)
+			away := nodesExcept(nodes, ldr)[0]
+			rest := nodesExcept(nodes, away)
 
 			leave, back := away.kill, func() { away.start(); away.waitReady() }
-			if i%2 == 1 { // it runs, and the others can't reach it
+			// In this case, disconnect the member from its peers instead of killing it.
+			if i%2 == 1 {
 				leave, back = func() { h.cut([]*testNode{away}, rest) }, h.net.Heal
 			}
 
@@ -337,14 +341,14 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 			if step == rotation.StepRoll {
 				h.skipGrace(nodes)
 			}
-			h.checkReplaced(nodes, h.secrets[0])
+			h.checkSecretReplaced(nodes, h.secrets[0])
 			away.mustPut("after", step)
 		})
 	}
 }
 
-// A node that replays its log finds older rotations there. It must not drop the secrets that came later.
-func TestReplayOfOldRotations(t *testing.T) {
+// A node that replays an old secret rotation from its Raft log must not drop the secrets of later rotations.
+func TestReplayingOldRotationKeepsNewerSecrets(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
@@ -383,7 +387,7 @@ func TestReplayOfOldRotations(t *testing.T) {
 			return nil
 		})
 
-		startAll(others(nodes, behind)...)
+		startAll(nodesExcept(nodes, behind)...)
 		behind.waitReady()
 		follows(3)
 	})
@@ -402,7 +406,7 @@ func (h *testCluster) rotateWithout(away *testNode, nodes []*testNode) {
 	next := rotation.State{Step: rotation.StepRoll, Keep: time.Hour.Milliseconds(), Secrets: []rotation.WantedSecret{
 		{Fingerprint: transport.Fingerprint(fresh)}, {Fingerprint: transport.Fingerprint(h.secrets[0])},
 	}}
-	rest := others(nodes, away)
+	rest := nodesExcept(nodes, away)
 	if err := rest[0].cluster.records.PutRotation(h.t.Context(), next, 0); err != nil {
 		h.t.Fatal(err)
 	}
@@ -414,8 +418,8 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(4)
-		gone := others(nodes, leader(t, nodes))[0]
-		rest := others(nodes, gone)
+		gone := nodesExcept(nodes, waitLeader(t, nodes))[0]
+		rest := nodesExcept(nodes, gone)
 		id := gone.cluster.ID()
 
 		h.rotateWithout(gone, nodes)
@@ -433,7 +437,7 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 		if err := rest[0].cluster.rotator.Drop(ctx); err != nil {
 			t.Fatal(err)
 		}
-		h.checkReplaced(rest, h.secrets[0])
+		h.checkSecretReplaced(rest, h.secrets[0])
 	})
 }
 
@@ -449,7 +453,7 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 
 			h := newTestCluster(t)
 			nodes := h.startConnected(3)
-			by := others(nodes, leader(t, nodes))[0]
+			by := nodesExcept(nodes, waitLeader(t, nodes))[0]
 
 			died := make(chan *testNode, 1)
 			var once sync.Once
@@ -458,8 +462,9 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 					return
 				}
 				once.Do(func() {
-					old := leader(t, nodes)
-					go func() { // the leader's own loop may be the caller
+					old := waitLeader(t, nodes)
+					// Kill the leader from another goroutine, because this hook may run in a goroutine that kill waits for.
+					go func() {
 						old.kill()
 						died <- old
 					}()
@@ -472,18 +477,18 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 			}
 
 			old := <-died
-			others(nodes, old)[0].mustPut("without", "it")
+			nodesExcept(nodes, old)[0].mustPut("without", "it")
 			startAll(old)
 			if step == rotation.StepRoll {
 				h.skipGrace(nodes)
 			}
-			h.checkReplaced(nodes, h.secrets[0])
+			h.checkSecretReplaced(nodes, h.secrets[0])
 		})
 	}
 }
 
 // Two rotations that begin at once don't mix their secrets. The second may be refused.
-func TestConcurrentRotations(t *testing.T) {
+func TestConcurrentRotationsEndWithOneSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
@@ -504,23 +509,23 @@ func TestConcurrentRotations(t *testing.T) {
 		}
 
 		h.skipGrace(nodes)
-		h.checkReplaced(nodes, h.secrets[0])
+		h.checkSecretReplaced(nodes, h.secrets[0])
 	})
 }
 
-// If the leader dies before its proposal, all nodes accept a secret that none uses. It does no harm, and the next
-// rotation drops it.
-func TestRotationThatNeverBegan(t *testing.T) {
+// If the leader distributes a new secret but dies before proposing the rotation, all nodes accept an unused secret. The
+// cluster must keep working, and the next rotation must drop that secret.
+func TestNextRotationDropsSecretOfAbortedRotation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
-		by := leader(t, nodes)
+		by := waitLeader(t, nodes)
 
 		crash := fmt.Errorf("%w: the power went", rotation.ErrNotReady)
 		proposing := func(rotation.State) error { return crash }
 		h.proposing.Store(&proposing)
 
-		// Another node may lead by now, and its errors come as text.
+		// Match ErrNotReady and not the injected error, which loses its identity if it comes from another leader by RPC.
 		if err := by.rotate(0); !errors.Is(err, rotation.ErrNotReady) {
 			t.Fatalf("rotation whose proposal fails = %v, want ErrNotReady", err)
 		}
@@ -540,15 +545,15 @@ func TestRotationThatNeverBegan(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.skipGrace(nodes)
-		h.checkReplaced(nodes, h.secrets[0])
+		h.checkSecretReplaced(nodes, h.secrets[0])
 		if slices.ContainsFunc(unused, func(s []byte) bool { return bytes.Equal(s, by.cluster.rotator.Secrets()[0]) }) {
-			t.Error("a secret that may have leaked from a crash is used")
+			t.Error("the second rotation chose a secret that existed before it, want a newly generated one")
 		}
 	})
 }
 
-// A single node that has lost its secret goes on with a new one.
-func TestSingleNodeWithANewSecret(t *testing.T) {
+// A single node that is restarted with a new secret must still be able to complete a rotation.
+func TestSingleNodeCanRotateAfterRestartWithNewSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.startConnected(1)[0]
@@ -569,8 +574,8 @@ func TestRotationNeedsAllMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
-		away := others(nodes, leader(t, nodes))[0]
-		rest := others(nodes, away)
+		away := nodesExcept(nodes, waitLeader(t, nodes))[0]
+		rest := nodesExcept(nodes, away)
 		away.kill()
 		err := rest[0].rotate(0)
 		if !errors.Is(err, rotation.ErrNotReady) || !strings.Contains(err.Error(), away.name+": the node doesn't answer") {
@@ -609,7 +614,7 @@ func TestRotationNeedsReplaceableFiles(t *testing.T) {
 }
 
 // Nodes that share a secret file can rotate.
-func TestRotationWithASharedFile(t *testing.T) {
+func TestRotationSucceedsWithSharedSecretFile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		file := filepath.Join(t.TempDir(), "secret")
@@ -623,6 +628,6 @@ func TestRotationWithASharedFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.skipGrace(nodes)
-		h.checkReplaced(nodes, h.secrets[0])
+		h.checkSecretReplaced(nodes, h.secrets[0])
 	})
 }

@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Only members can give the others a new secret.
-func TestOnlyMembersGiveSecrets(t *testing.T) {
+// A node accepts a new cluster secret only from a member of its cluster.
+func TestNewSecretIsAcceptedOnlyFromMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(2)
@@ -39,7 +39,7 @@ func TestOnlyMembersGiveSecrets(t *testing.T) {
 		}
 
 		if err := nodes[0].cluster.peers.send(t.Context(), nodes[1].cluster.ID(), "secret", nil, nil); err == nil {
-			t.Error("an empty secret was accepted")
+			t.Error("sending an empty secret to a peer succeeded, want an error")
 		}
 		if got := nodes[1].cluster.rotator.Secrets(); len(got) != 1 {
 			t.Errorf("the node accepts the secrets %v, want only the original one", got.Fingerprints())
@@ -52,9 +52,9 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
-		ldr := leader(t, nodes)
-		away := others(nodes, ldr)[0]
-		rest := others(nodes, away)
+		ldr := waitLeader(t, nodes)
+		away := nodesExcept(nodes, ldr)[0]
+		rest := nodesExcept(nodes, away)
 		ctx := t.Context()
 
 		token, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
@@ -64,8 +64,8 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 
 		h.rotateWithout(away, nodes)
 		guest := h.newNode(nil)
-		if err := guest.use(token); err == nil {
-			t.Fatal("an earlier invite was accepted during the rotation")
+		if err := guest.redeemInvite(token); err == nil {
+			t.Fatal("an earlier invite was accepted during the rotation, want it refused")
 		}
 		if _, _, err := rest[1].cluster.Invite(ctx, time.Hour, model.Inviter{}); !errors.Is(err, rotation.ErrRotating) {
 			t.Fatalf("creating an invite during the rotation = %v, want ErrRotating", err)
@@ -75,7 +75,7 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 		late := h.newNode(func(c *Config) { c.Join = []string{ldr.address} })
 		late.start()
 		eventually(t, func() error {
-			err := leader(t, rest).cluster.addOrMoveMember(ctx, late.cluster.memberInfo())
+			err := waitLeader(t, rest).cluster.addOrMoveMember(ctx, late.cluster.memberInfo())
 			if errors.Is(err, rotation.ErrRotating) {
 				return nil
 			}
@@ -89,8 +89,8 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 		startAll(away)
 		nodes = append(nodes, late)
 		waitStep(t, rotation.StepKeep, nodes...)
-		if err := guest.use(token); err == nil {
-			t.Fatal("an earlier invite was accepted after the rotation")
+		if err := guest.redeemInvite(token); err == nil {
+			t.Fatal("an earlier invite was accepted after the rotation, want it refused")
 		}
 
 		// The old invite must also fail if its holder puts the new fingerprint into it.
@@ -99,7 +99,7 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 			t.Fatal(err)
 		}
 		forged.Fingerprint = transport.Fingerprint(ldr.cluster.rotator.Secrets()[0])
-		if err := guest.use(forged.String()); !errors.Is(err, ErrTokenUsed) {
+		if err := guest.redeemInvite(forged.String()); !errors.Is(err, ErrTokenUsed) {
 			t.Fatalf("old invite with the new fingerprint = %v, want ErrTokenUsed", err)
 		}
 
@@ -107,7 +107,7 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := guest.use(fresh); err != nil {
+		if err := guest.redeemInvite(fresh); err != nil {
 			t.Fatal(err)
 		}
 
@@ -117,7 +117,8 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 			t.Errorf("secrets of the new node = %v, want two, with the new one first", got.Fingerprints())
 		}
 
-		// A thief of the old secret can make an invite until the secret is dropped.
+		// Dropping the old secret must invalidate existing invites, because someone who stole that secret could have created
+		// them.
 		stolen, _, err := ldr.cluster.Invite(ctx, time.Hour, model.Inviter{})
 		if err != nil {
 			t.Fatal(err)
@@ -127,8 +128,8 @@ func TestRotationInvalidatesInvites(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.skipGrace(append(nodes, guest))
-		h.checkReplaced(append(nodes, guest), h.secrets[0])
-		if err := h.newNode(nil).use(stolen); !errors.Is(err, ErrTokenUsed) {
+		h.checkSecretReplaced(append(nodes, guest), h.secrets[0])
+		if err := h.newNode(nil).redeemInvite(stolen); !errors.Is(err, ErrTokenUsed) {
 			t.Errorf("invite from before the old secret was dropped = %v, want ErrTokenUsed", err)
 		}
 	})

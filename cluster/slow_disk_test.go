@@ -39,7 +39,7 @@ func TestNodesKeepRunningWhenAllDisksHang(t *testing.T) {
 			}
 
 			nodes := newTestCluster(t).startNodes(size)
-			m := leader(t, nodes)
+			m := waitLeader(t, nodes)
 
 			var releases []func()
 			for _, x := range nodes {
@@ -69,10 +69,10 @@ func TestNodesKeepRunningWhenAllDisksHang(t *testing.T) {
 
 // When the leader's log hangs, the other nodes take over. The former leader exits only once no write to its disk
 // completes any more.
-func TestLeaderWithAHangingDisk(t *testing.T) {
+func TestLeaderWithHungDiskIsReplacedAndThenExits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		m := leader(t, nodes)
+		m := waitLeader(t, nodes)
 		defer m.hangLog()()
 		m.cluster.raft.Apply([]byte("{}"), 0)
 
@@ -81,12 +81,12 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 			_ = m.cluster.cfg.Disk.Do(0, func() error { return nil })
 		}
 
-		next := leader(t, without(nodes, m))
+		next := waitLeader(t, without(nodes, m))
 		next.mustPut("a", "1")
 
 		err := m.cluster.reader.readIndex(t.Context())
 		if behind, ok := errors.AsType[*BehindError](err); !ok || behind.Leader != next.cluster.ID() {
-			t.Errorf("the node doesn't name the leader that can answer in its place: %v", err)
+			t.Errorf("read on the node with the hung disk = %v, want a BehindError that names the new leader", err)
 		}
 		wantRunning(t, nodes...)
 
@@ -96,7 +96,7 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 				t.Errorf("fatal error = %v, want disk.ErrHangs", err)
 			}
 		case <-time.After(2 * deadDiskSeconds * time.Second):
-			t.Error("the node runs although every write hangs")
+			t.Error("the node runs although every write hangs, want it to stop with disk.ErrHangs")
 		}
 	})
 }
@@ -106,9 +106,10 @@ func TestLeaderWithAHangingDisk(t *testing.T) {
 func TestSlowDiskIsNotReportedAsLostQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		m := leader(t, nodes)
+		m := waitLeader(t, nodes)
 		m.kill()
-		for _, x := range without(nodes, m) { // the election waits for the disks
+		// Make the logs of both remaining nodes hang, which blocks the election.
+		for _, x := range without(nodes, m) {
 			defer x.hangLog()()
 		}
 		time.Sleep(8 * time.Second)
@@ -124,11 +125,11 @@ func TestSlowDiskIsNotReportedAsLostQuorum(t *testing.T) {
 func TestNodeWithAReadOnlyDiskNeitherLeadsNorVotes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		m := leader(t, nodes)
+		m := waitLeader(t, nodes)
 
 		m.readOnly.Store(true)
 		m.mustPut("a", "1")
-		next := leader(t, without(nodes, m))
+		next := waitLeader(t, without(nodes, m))
 		next.mustPut("a", "2")
 
 		if err := m.cluster.reader.readIndex(t.Context()); !errors.Is(err, ErrBehind) || !errors.Is(err, disk.ErrFaulty) {
@@ -138,12 +139,13 @@ func TestNodeWithAReadOnlyDiskNeitherLeadsNorVotes(t *testing.T) {
 			t.Error("the cluster counts as healthy, although a disk is read-only")
 		}
 
-		m.readOnly.Store(false) // the log may have lost what it was writing
+		// Make the disk writable again. The node must still not vote, because its log may have lost a write.
+		m.readOnly.Store(false)
 		next.kill()
 		time.Sleep(time.Minute)
 		for _, x := range without(nodes, next) {
 			if x.cluster.raft.Leading() {
-				t.Error("a node leads with the vote of a failed disk")
+				t.Error("a leader was elected although the majority needs the node whose disk failed, want no leader")
 			}
 		}
 		wantRunning(t, without(nodes, next)...)
@@ -153,7 +155,7 @@ func TestNodeWithAReadOnlyDiskNeitherLeadsNorVotes(t *testing.T) {
 func TestLeaderBacksOffFromAFullFollower(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		first := leader(t, nodes)
+		first := waitLeader(t, nodes)
 		follower := without(nodes, first)[0]
 
 		follower.full.Store(true)

@@ -53,7 +53,7 @@ func TestMajorityOfChecksumsDecides(t *testing.T) {
 
 		decisive, err := tally(checksums(c.own), reports)
 		if decisive.Index != c.index || !errors.Is(err, c.err) {
-			t.Errorf("%s: got index %d and %v, want %d and %v", name, decisive.Index, err, c.index, c.err)
+			t.Errorf("%s: tally of the checksums = index %d, %v; want %d, %v", name, decisive.Index, err, c.index, c.err)
 		}
 	}
 }

@@ -214,8 +214,8 @@ func (s *mapState) value(key string) string {
 	return s.data.Values[key]
 }
 
-// tries returns how many attempts to redeem an invite have gone through the Raft log.
-func (s *mapState) tries() int {
+// redeemAttempts returns how many attempts to redeem an invite have gone through the Raft log.
+func (s *mapState) redeemAttempts() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.redeems
@@ -419,8 +419,8 @@ func (r *mapRecords) Nodes() ([]model.Node, error) {
 	return slices.Collect(maps.Values(r.state.data.Nodes)), nil
 }
 
-// The tests of this package use the replication settings of their flags. Those in test/integration/promises change
-// them.
+// Replication reports that no replication settings are stored, so the nodes use their flags. Stored settings are tested
+// in test/integration/promises.
 func (r *mapRecords) Replication() (model.Replication, bool) {
 	return model.Replication{}, false
 }
@@ -443,7 +443,8 @@ type fakeReplicas struct {
 	only map[model.NodeID][]digest.Digest
 
 	leaving bool
-	late    int // how often a blob arrives on a leaving node in the last moment
+	// late is how many more times SetLeaving simulates a blob that arrives just as the node begins to leave.
+	late int
 }
 
 func (*fakeReplicas) Census(context.Context, *placement.Layout, map[model.NodeID]model.Backlog) placement.Census {
@@ -474,8 +475,8 @@ func (g *fakeReplicas) SetLeaving(leaving bool) {
 	}
 }
 
-// A mapState has no checksum, so it is never damaged or disputed. test/integration/recovery tests that with real
-// states.
+// The following methods are stubs, because a mapState has no checksums. Damaged and diverged states are tested in
+// test/integration/recovery.
 
 func (s *mapState) Checksums(uint64) []model.StateChecksum { return nil }
 func (s *mapState) Checked() bool                          { return true }

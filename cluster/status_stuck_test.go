@@ -8,11 +8,12 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// The voter responds, may vote, and lacks only a single entry.
+// A voter whose Raft log hangs must not count towards the cluster's fault tolerance, even though it responds to
+// requests and lacks only one entry.
 func TestVoterCountsOnlyWhileItAcceptsEntries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
-		first := leader(t, nodes)
+		first := waitLeader(t, nodes)
 		stuck, other := without(nodes, first)[0], without(nodes, first)[1]
 
 		wantCanFail := func(want int) {

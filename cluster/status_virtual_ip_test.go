@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestVirtualIPProblems(t *testing.T) {
+func TestStatusReportsVirtualIPUnlessOneNodeHoldsIt(t *testing.T) {
 	const (
 		none    = "no responding node holds the virtual IP address 10.0.0.100"
 		several = "several nodes hold the virtual IP address 10.0.0.100: n1, n2"

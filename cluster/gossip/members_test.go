@@ -13,8 +13,9 @@ import (
 	"pier/test/kit/wait"
 )
 
-// start starts gossip at an address of this machine. Other nodes are told the host in advertise.
-func start(
+// startGossip starts a gossip member that listens on ip and advertises the host in advertise. It returns the member and
+// its listening address.
+func startGossip(
 	t *testing.T, id model.NodeID, secrets transport.Secrets, ip, advertise string,
 ) (m *Members, address string) {
 	t.Helper()
@@ -52,12 +53,12 @@ func start(
 	return m, address
 }
 
-// After a power cut, a node may start before the DNS server that knows its name.
-// The test runs on the real clock, because it asks the machine's resolver.
-func TestNodeWhoseNameIsUnknownAtTheStart(t *testing.T) {
+// Gossip must work for a node whose advertised name doesn't resolve at startup, as when a node boots before the DNS
+// server. The test runs on the real clock, because it uses the machine's resolver.
+func TestGossipWorksIfOwnNameDoesNotResolveAtStartup(t *testing.T) {
 	secrets := transport.Secrets{transport.NewSecret()}
-	a, _ := start(t, "a", secrets, "127.0.0.1", "127.0.0.1")
-	b, address := start(t, "b", secrets, "127.0.0.2", "no such host")
+	a, _ := startGossip(t, "a", secrets, "127.0.0.1", "127.0.0.1")
+	b, address := startGossip(t, "b", secrets, "127.0.0.2", "no such host")
 	a.Join([]string{address})
 	wait.Until(t, time.Minute, "the two nodes to discover each other", func() error {
 		if _, ok := a.Hint("b"); !ok || b.Alone() {
@@ -73,21 +74,23 @@ func TestNodeWhoseNameIsUnknownAtTheStart(t *testing.T) {
 	})
 }
 
-// The witness has only ever known the node's new port, and is the one that the observer asks for indirect pings.
-// The test runs on the real clock, because start uses the machine's network.
+// A node restarts on a new port without telling the node "observer", which must still learn the new port. The
+// observer's indirect pings go through a third node, "witness", which knows only the new port. The test runs on the
+// real clock, because it uses the machine's network.
 func TestObserverThatMissedAMoveLearnsTheNewPort(t *testing.T) {
 	secrets := transport.Secrets{transport.NewSecret()}
-	observer, observerAddress := start(t, "observer", secrets, "127.0.0.1", "127.0.0.1")
-	before, oldAddress := start(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
+	observer, observerAddress := startGossip(t, "observer", secrets, "127.0.0.1", "127.0.0.1")
+	before, oldAddress := startGossip(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
 	observer.Join([]string{oldAddress})
 	before.Kill()
 
-	_, newAddress := start(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
-	witness, _ := start(t, "witness", secrets, "127.0.0.1", "127.0.0.1")
+	_, newAddress := startGossip(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
+	witness, _ := startGossip(t, "witness", secrets, "127.0.0.1", "127.0.0.1")
 	witness.Join([]string{newAddress})
 
 	wait.Until(t, time.Minute, "the observer to learn the new port", func() error {
-		witness.Join([]string{observerAddress}) // memberlist would repeat this exchange only every 30 seconds.
+		// Make the witness and the observer exchange their member lists now. memberlist does so only every 30 seconds.
+		witness.Join([]string{observerAddress})
 
 		if hint, _ := observer.Hint("moving"); hint.Cluster != newAddress {
 			return fmt.Errorf("the observer's hint is %+v, want the address %s", hint, newAddress)

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// crashCopy opens a copy of an open log's files, as the next start after a crash would. change may change the journal's
-// bytes.
+// crashCopy simulates a restart after a crash: it copies the files of an open log, and opens the copy. If change isn't
+// nil, it is applied to the bytes of the copied journal.
 func crashCopy(t *testing.T, s *Store, change func(journal []byte) []byte) *Store {
 	t.Helper()
 
@@ -47,21 +47,22 @@ func wantEntries(t *testing.T, s *Store, want []*raft.Log) {
 	first, err := s.FirstIndex()
 	last, lastErr := s.LastIndex()
 	if err := errors.Join(err, lastErr); err != nil || first != wantFirst || last != wantLast {
-		t.Fatalf("the log has %d to %d, want %d to %d: %v", first, last, wantFirst, wantLast, err)
+		t.Fatalf("the log has the entries %d to %d, want %d to %d (error: %v)", first, last, wantFirst, wantLast, err)
 	}
 	for _, w := range want {
 		var l raft.Log
 		if err := s.GetLog(w.Index, &l); err != nil || l.Term != w.Term || !bytes.Equal(l.Data, w.Data) {
-			t.Fatalf("entry %d has term %d, want %d: %v", w.Index, l.Term, w.Term, err)
+			t.Fatalf("GetLog(%d) returned term %d, want term %d and the stored data (error: %v)", w.Index, l.Term, w.Term, err)
 		}
 	}
 }
 
-// Appends of all sizes, deletions at both ends and crashes follow one another at random.
+// The log must hold exactly the expected entries after each step of a random sequence of appends, deletions at either
+// end, and crashes.
 func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	sizes := []int{0, 100, 100, 100, blockSize, 5 * blockSize, journalSize / 5}
-	s := open(t, 0, 0, nil)
+	s := openEmptyLog(t, 0, 0, nil)
 	var want []*raft.Log
 	next, applied := uint64(1), uint64(0)
 	s.cfg.Snapshot = func() (uint64, uint64) { return applied, 0 }
@@ -105,8 +106,8 @@ func TestCrashKeepsExactlyTheEntries(t *testing.T) {
 }
 
 func TestDeletedEntriesStayDeleted(t *testing.T) {
-	s := open(t, 0, 0, nil)
-	fill(t, s, 3)
+	s := openEmptyLog(t, 0, 0, nil)
+	storeEntries(t, s, 3)
 	for _, want := range [][]*raft.Log{{{Index: 1, Term: 1}, {Index: 2, Term: 2}}, {{Index: 1, Term: 3}}} {
 		other := want[len(want)-1]
 		if err := errors.Join(s.DeleteRange(other.Index, 3), s.StoreLog(other)); err != nil {
@@ -116,8 +117,8 @@ func TestDeletedEntriesStayDeleted(t *testing.T) {
 	}
 }
 
-func TestInterruptedCheckpoint(t *testing.T) {
-	s := open(t, 0, 0, nil)
+func TestInterruptedCheckpointLeavesLogConsistent(t *testing.T) {
+	s := openEmptyLog(t, 0, 0, nil)
 	want := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}
 	if err := errors.Join(s.StoreLogs(want), s.db.StoreLogs(want)); err != nil {
 		t.Fatal(err)
@@ -130,9 +131,10 @@ func TestInterruptedCheckpoint(t *testing.T) {
 	wantEntries(t, crashCopy(t, again, nil), nil)
 }
 
-// A node must not vote as if it had never acknowledged the lost entries.
-func TestLogEndsBeforeDamage(t *testing.T) {
-	s := open(t, 0, 0, nil)
+// A log with a damaged journal keeps only the entries before the damage. It must report itself as incomplete, so that
+// the node doesn't vote as if it had never acknowledged the lost entries.
+func TestDamagedJournalIsTruncatedAndReportedIncomplete(t *testing.T) {
+	s := openEmptyLog(t, 0, 0, nil)
 	all := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}, {Index: 3, Term: 1, Data: make([]byte, blockSize)}}
 	if err := errors.Join(s.SetTerm(2), s.StoreLog(all[0]), s.StoreLog(all[1]), s.StoreLog(all[2])); err != nil {
 		t.Fatal(err)
@@ -151,7 +153,8 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 		"last two":       {1, func(b []byte) []byte { b[blockSize+headerSize]++; clear(b[3*blockSize:]); return b }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			again := crashCopy(t, crashCopy(t, s, test.change), nil) // reading doesn't hide the damage
+			// Reopen the log twice, to check that the first opening doesn't erase the evidence of the damage.
+			again := crashCopy(t, crashCopy(t, s, test.change), nil)
 			wantEntries(t, again, all[:test.left])
 			if whole, err := again.CheckComplete(); whole || err != nil || again.Damage() == nil {
 				t.Errorf("CheckComplete = %t, %v and Damage = %v; want false and reported damage", whole, err, again.Damage())
@@ -171,12 +174,14 @@ func TestLogEndsBeforeDamage(t *testing.T) {
 	}
 }
 
-// An invalid last record counts as never acknowledged, unless the state has applied one of its entries.
-func TestTornLastRecord(t *testing.T) {
+// A partly written last record is discarded, and the log still counts as complete. The log is incomplete only if the
+// state machine has already applied an entry from that record.
+func TestTornLastRecordIsHarmlessUnlessApplied(t *testing.T) {
 	old := []*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}
 
 	for name, test := range map[string]struct {
-		index         uint64 // of the torn entry, which has term 2
+		// index is the index of the partly written entry, whose term is 2.
+		index         uint64
 		applied, term uint64
 		whole         bool
 	}{
@@ -186,7 +191,7 @@ func TestTornLastRecord(t *testing.T) {
 		"replacement applied":     {2, 2, 2, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := open(t, 0, 0, nil)
+			s := openEmptyLog(t, 0, 0, nil)
 			last := &raft.Log{Index: test.index, Term: 2, Data: bytes.Repeat([]byte{1}, blockSize)}
 			if err := errors.Join(s.SetTerm(2), s.StoreLogs(old), s.DeleteRange(last.Index, 3), s.StoreLog(last)); err != nil {
 				t.Fatal(err)
@@ -211,15 +216,16 @@ func TestTornLastRecord(t *testing.T) {
 
 			again = crashCopy(t, again, nil)
 			if wantEntries(t, again, append(old[:2:2], next)); again.Torn() {
-				t.Error("the next record has not replaced the torn one")
+				t.Error("Torn = true after another append, want false because the new record replaces the torn one")
 			}
 		})
 	}
 }
 
-// An outdated bbolt file may match the journal's ID, but lack the votes that the node has cast since.
-func TestOldVotesAreNoticed(t *testing.T) {
-	s := open(t, 0, 0, nil)
+// A log must count as incomplete if its journal has an entry newer than the term in the bbolt file. Such a bbolt file
+// is outdated, and may lack votes that the node has cast.
+func TestLogWithOutdatedStoredTermIsIncomplete(t *testing.T) {
+	s := openEmptyLog(t, 0, 0, nil)
 	if err := errors.Join(s.SetTerm(1), s.StoreLog(&raft.Log{Index: 1, Term: 2})); err != nil {
 		t.Fatal(err)
 	}
@@ -228,10 +234,11 @@ func TestOldVotesAreNoticed(t *testing.T) {
 	}
 }
 
-// A node with a full disk must be able to follow a new leader, and to take a snapshot.
+// DeleteRange must not move entries from the journal to the bbolt file. That would need disk space, and a node with a
+// full disk must still be able to truncate its log.
 func TestDeletionDoesNotMoveEntriesToBolt(t *testing.T) {
 	for _, r := range []struct{ applied, first, last uint64 }{{4, 1, 4}, {8, 1, 8}, {4, 7, 8}} {
-		s := open(t, r.applied, 1, nil)
+		s := openEmptyLog(t, r.applied, 1, nil)
 		for i := range uint64(8) {
 			if err := s.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, journalSize/10)}); err != nil {
 				t.Fatal(err)
@@ -247,8 +254,8 @@ func TestDeletionDoesNotMoveEntriesToBolt(t *testing.T) {
 }
 
 func TestNewLogIgnoresAnOldJournal(t *testing.T) {
-	s := open(t, 0, 0, nil)
-	fill(t, s, 3)
+	s := openEmptyLog(t, 0, 0, nil)
+	storeEntries(t, s, 3)
 	cfg := s.cfg
 	cfg.Path += ".new"
 	journal, err := os.ReadFile(s.cfg.Path + JournalSuffix)

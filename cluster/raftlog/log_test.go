@@ -15,8 +15,8 @@ import (
 	"pier/internal/disk"
 )
 
-// open opens an empty log whose state machine is at the given index and term.
-func open(t *testing.T, applied, term uint64, fatal func(error)) *Store {
+// openEmptyLog opens an empty log whose state machine is at the given index and term.
+func openEmptyLog(t *testing.T, applied, term uint64, fatal func(error)) *Store {
 	t.Helper()
 	s, err := Open(Config{
 		Path: filepath.Join(t.TempDir(), "raft.db"), Fatal: fatal,
@@ -29,8 +29,8 @@ func open(t *testing.T, applied, term uint64, fatal func(error)) *Store {
 	return s
 }
 
-// fill stores the entries 1 to n.
-func fill(t *testing.T, s *Store, n uint64) {
+// storeEntries stores the entries 1 to n.
+func storeEntries(t *testing.T, s *Store, n uint64) {
 	t.Helper()
 	for i := range n {
 		if err := s.StoreLog(&raft.Log{Index: i + 1, Term: 1}); err != nil {
@@ -41,11 +41,12 @@ func fill(t *testing.T, s *Store, n uint64) {
 
 func TestFailedWriteIsFatalOnce(t *testing.T) {
 	fatal := make(chan error, 2)
-	s := open(t, 0, 0, func(err error) { fatal <- err })
+	s := openEmptyLog(t, 0, 0, func(err error) { fatal <- err })
 	if err := s.StoreLog(&raft.Log{Index: 1, Term: 1}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Close(); err != nil { // the disk is gone
+	// Close the log to make all further writes fail, as if the disk had disappeared.
+	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(s.StoreLog(&raft.Log{Index: 2}), s.SetUint64([]byte("k"), 1)); err == nil {
@@ -58,8 +59,8 @@ func TestFailedWriteIsFatalOnce(t *testing.T) {
 
 // After a failed fsync the contents of the files are unknown, so the log takes no more writes, and can still be read.
 func TestRefusedWriteEndsAllWrites(t *testing.T) {
-	s := open(t, 0, 0, func(err error) { t.Errorf("unexpected fatal error: %v", err) })
-	fill(t, s, 2)
+	s := openEmptyLog(t, 0, 0, func(err error) { t.Errorf("unexpected fatal error: %v", err) })
+	storeEntries(t, s, 2)
 
 	s.cfg.BeforeWrite = func() error { return syscall.EIO }
 	first := s.StoreLog(&raft.Log{Index: 3, Term: 1})
@@ -83,7 +84,7 @@ func TestRefusedWriteEndsAllWrites(t *testing.T) {
 }
 
 func TestSnapshotIndexHasATerm(t *testing.T) {
-	s := open(t, 7, 3, func(err error) { t.Error(err) })
+	s := openEmptyLog(t, 7, 3, func(err error) { t.Error(err) })
 	var l raft.Log
 	if err := s.GetLog(7, &l); err != nil || l.Term != 3 || l.Index != 7 {
 		t.Errorf("entry at the snapshot's index = %+v, %v; want index 7 and term 3", l, err)
@@ -95,7 +96,8 @@ func TestSnapshotIndexHasATerm(t *testing.T) {
 
 func TestOpenReportsStoredEntries(t *testing.T) {
 	cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), Snapshot: func() (uint64, uint64) { return 0, 0 }}
-	if err := os.WriteFile(cfg.Path, nil, 0o600); err != nil { // an interrupted first start
+	// Create an empty file, as an interrupted first start would leave it.
+	if err := os.WriteFile(cfg.Path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
@@ -123,8 +125,8 @@ func TestOpenReportsStoredEntries(t *testing.T) {
 }
 
 func TestDeleteRangeKeepsEntriesAfterTheState(t *testing.T) {
-	s := open(t, 5, 1, func(err error) { t.Error(err) })
-	fill(t, s, 10)
+	s := openEmptyLog(t, 5, 1, func(err error) { t.Error(err) })
+	storeEntries(t, s, 10)
 	if err := s.DeleteRange(1, 8); err != nil {
 		t.Fatal(err)
 	}
@@ -139,11 +141,12 @@ func TestDeleteRangeKeepsEntriesAfterTheState(t *testing.T) {
 	}
 }
 
-// A leader that replaces applied entries was elected without the nodes that acknowledged them.
-func TestOverwritingTheStateIsFatal(t *testing.T) {
+// Deleting applied entries from the end of the log must be a fatal error. Only a leader that was elected without the
+// nodes that acknowledged those entries would ask for that.
+func TestOverwritingAppliedEntriesIsFatal(t *testing.T) {
 	fatal := make(chan error, 1)
-	s := open(t, 5, 1, func(err error) { fatal <- err })
-	fill(t, s, 8)
+	s := openEmptyLog(t, 5, 1, func(err error) { fatal <- err })
+	storeEntries(t, s, 8)
 	if err := s.DeleteRange(5, 8); !errors.Is(err, ErrOverwritten) || !errors.Is(<-fatal, ErrOverwritten) {
 		t.Errorf("deleting applied entries = %v, want ErrOverwritten, also as the fatal error", err)
 	}
@@ -152,10 +155,11 @@ func TestOverwritingTheStateIsFatal(t *testing.T) {
 	}
 }
 
-// A leader must never send the entry that GetLog invents for the snapshot's index.
+// CheckComplete must empty a log that ends before the state machine's index. Otherwise a leader could replicate the
+// placeholder entry that GetLog returns for that index.
 func TestLogThatEndsBeforeTheStateIsEmptied(t *testing.T) {
-	s := open(t, 5, 1, func(err error) { t.Error(err) })
-	fill(t, s, 4)
+	s := openEmptyLog(t, 5, 1, func(err error) { t.Error(err) })
+	storeEntries(t, s, 4)
 	if whole, err := s.CheckComplete(); whole || err != nil {
 		t.Errorf("CheckComplete of a log that lacks an entry = %t, %v; want false", whole, err)
 	}
@@ -164,10 +168,10 @@ func TestLogThatEndsBeforeTheStateIsEmptied(t *testing.T) {
 	}
 }
 
-// Raft empties the log when it installs a snapshot. No entries are lost.
-func TestSnapshotReplacesTheLog(t *testing.T) {
-	s := open(t, 5, 1, func(err error) { t.Error(err) })
-	fill(t, s, 3)
+// A log that Raft has emptied after installing a snapshot must still count as complete.
+func TestLogEmptiedBySnapshotCountsAsComplete(t *testing.T) {
+	s := openEmptyLog(t, 5, 1, func(err error) { t.Error(err) })
+	storeEntries(t, s, 3)
 	if err := errors.Join(s.SetTerm(1), s.DeleteRange(1, 3)); err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +185,7 @@ func TestSnapshotReplacesTheLog(t *testing.T) {
 }
 
 func TestWriteToAFullDiskIsRetriedIfSpaceIsFreed(t *testing.T) {
-	s := open(t, 0, 0, func(err error) { t.Error(err) })
+	s := openEmptyLog(t, 0, 0, func(err error) { t.Error(err) })
 	full := fmt.Errorf("wrapped: %w", &os.PathError{Op: "write", Err: syscall.ENOSPC})
 	room, tries := 0, 0
 	s.cfg.MakeRoom = func(wait bool) bool { room--; return wait || room >= 0 }
@@ -199,8 +203,8 @@ func TestWriteToAFullDiskIsRetriedIfSpaceIsFreed(t *testing.T) {
 	}
 }
 
-func TestDamageIsAnError(t *testing.T) {
-	s := open(t, 0, 0, func(err error) { t.Error(err) })
+func TestOpenFailsOnDamagedPages(t *testing.T) {
+	s := openEmptyLog(t, 0, 0, func(err error) { t.Error(err) })
 	for i := range uint64(100) {
 		if err := s.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, 1000)}); err != nil {
 			t.Fatal(err)
@@ -231,11 +235,11 @@ func TestDamageIsAnError(t *testing.T) {
 	}
 }
 
-func TestChangedEntryIsDamage(t *testing.T) {
+func TestCorruptedEntryReturnsDamagedError(t *testing.T) {
 	for _, change := range [][2]string{
 		{"a manifest", "A manifest"}, {"\xa4Type\x00", "\xa4Type\x01"}, {"\xa4Data", "\xc1Data"},
 	} {
-		s := open(t, 0, 0, nil)
+		s := openEmptyLog(t, 0, 0, nil)
 		entry := &raft.Log{Index: 1, Term: 1, Data: []byte("a manifest")}
 		if err := errors.Join(s.StoreLog(entry), s.checkpoint(), s.Close()); err != nil {
 			t.Fatal(err)
@@ -243,7 +247,8 @@ func TestChangedEntryIsDamage(t *testing.T) {
 
 		file, err := os.ReadFile(s.cfg.Path)
 		if err != nil || !bytes.Contains(file, []byte(change[0])) {
-			t.Fatalf("the file lacks %q: %v", change[0], err)
+			t.Fatalf("the log file lacks the bytes %q (error: %v), want them present so that the test can corrupt them",
+				change[0], err)
 		}
 		if err := os.WriteFile(s.cfg.Path, bytes.ReplaceAll(file, []byte(change[0]), []byte(change[1])), 0o600); err != nil {
 			t.Fatal(err)
@@ -269,7 +274,8 @@ func TestChangedEntryIsDamage(t *testing.T) {
 		}
 
 		s.cfg.Fatal = func(error) {}
-		if _, err := Open(s.cfg); !errors.As(err, &damaged) { // Raft would read the entry before Fatal takes effect.
+		// Open itself must report the damaged entry, because Raft would read it before the Fatal callback stops the node.
+		if _, err := Open(s.cfg); !errors.As(err, &damaged) {
 			t.Errorf("Open after the corruption %q = %v, want a DamagedError", change, err)
 		}
 	}

@@ -15,18 +15,19 @@ import (
 	"pier/internal/model"
 )
 
-// trio is Raft on three servers in memory, with a node's settings and pipelines. It counts appends, and is for a
-// synctest bubble.
+// trio is an in-memory Raft cluster of three servers with Pier's settings and replication pipelines. It counts
+// AppendEntries requests, and must run in a synctest bubble.
 type trio struct {
 	rafts [3]*raft.Raft
 	asked atomic.Int64 // appends that Raft gave to pipelines
-	sent  atomic.Int64 // and those of them that were sent
+	// sent counts the AppendEntries requests that the pipelines really sent to a follower.
+	sent atomic.Int64
 }
 
 // interval is a node's default time between repeated appends.
 const interval = time.Second
 
-// countingTransport is one server's transport.
+// countingTransport is an in-memory Raft transport that counts the AppendEntries requests in its pipelines.
 type countingTransport struct {
 	*raft.InmemTransport
 	trio      *trio
@@ -59,7 +60,7 @@ func (p counted) AppendEntries(
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
-// notifyingLog reports what is written, as the log on disk does.
+// notifyingLog is an in-memory Raft log that publishes its last index after each write, as the real log does.
 type notifyingLog struct {
 	*raft.InmemStore
 	last *lastIndex
@@ -133,11 +134,11 @@ func (s *trio) leader(t *testing.T) *raft.Raft {
 			return r
 		}
 	}
-	t.Fatal("no server leads")
+	t.Fatal("no server is the leader after a minute, want one")
 	return nil
 }
 
-// An idle leader wakes for a follower once per interval, not once per CommitTimeout.
+// An idle leader must send each follower one AppendEntries request per second, not one per CommitTimeout.
 func TestIdleLeaderSleeps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, end := startTrio(t)
@@ -156,7 +157,7 @@ func TestIdleLeaderSleeps(t *testing.T) {
 }
 
 // However long the leader was idle, both followers apply the next entry within two commit timeouts.
-func TestSleepEndsWithTheNextEntry(t *testing.T) {
+func TestIdleLeaderReplicatesNewEntryWithoutDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, end := startTrio(t)
 		defer end()
@@ -194,7 +195,7 @@ func TestLogWakesPipelines(t *testing.T) {
 	select {
 	case <-woken:
 	default:
-		t.Error("an entry was written, and no pipeline was woken")
+		t.Error("StoreLog didn't wake the waiting replication pipelines, want them woken by every new entry")
 	}
 }
 

@@ -43,7 +43,8 @@ func TestLogCacheIsBoundedAndNeverStale(t *testing.T) {
 		for i, term := range terms {
 			var l raft.Log
 			if err := c.GetLog(uint64(i+1), &l); err != nil || l.Index != uint64(i+1) || l.Term != term {
-				t.Errorf("entry %d: %d of term %d, %v; want term %d", i+1, l.Index, l.Term, err, term)
+				t.Errorf("GetLog(%d) = index %d, term %d, %v; want the requested index and term %d",
+					i+1, l.Index, l.Term, err, term)
 			}
 		}
 	}
@@ -51,10 +52,12 @@ func TestLogCacheIsBoundedAndNeverStale(t *testing.T) {
 	put(1, 10, 1, 2, 3)
 	want(3, 1, 1, 1)
 
-	put(1, cacheSize/2, 4, 5) // with the others, more than fits
+	// Add two large entries that overflow the cache, so that only the newest one stays cached.
+	put(1, cacheSize/2, 4, 5)
 	want(1, 1, 1, 1, 1, 1)
 
-	if err := c.DeleteRange(4, 5); err != nil { // by another leader
+	// Delete the last two entries, as Raft does when a new leader overwrites them.
+	if err := c.DeleteRange(4, 5); err != nil {
 		t.Fatal(err)
 	}
 	put(2, 10, 4)

@@ -25,7 +25,8 @@ func (s plainStream) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn
 	return s.network.Dial(context.Background(), string(address))
 }
 
-// startPeer starts a transport of Raft that answers every append with yes or no. It first calls seen, which may be nil.
+// startPeer starts a Raft transport that accepts every AppendEntries request if yes is true, and rejects it otherwise.
+// It passes each request to seen, unless seen is nil.
 func startPeer(t *testing.T, n *faultnet.Net, yes bool, seen func(*raft.AppendEntriesRequest)) *raft.NetworkTransport {
 	t.Helper()
 
@@ -61,7 +62,7 @@ func startPeer(t *testing.T, n *faultnet.Net, yes bool, seen func(*raft.AppendEn
 }
 
 // A blocked append returns when the peer rejects an append or the node stops, even if nothing reads the responses.
-func TestPipelineWithoutReaderEnds(t *testing.T) {
+func TestBlockedAppendReturnsOnRejectionOrShutdown(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		says bool
@@ -98,14 +99,15 @@ func TestPipelineWithoutReaderEnds(t *testing.T) {
 			select {
 			case <-ended:
 			case <-time.After(time.Minute):
-				t.Fatal("AppendEntries is still blocked after a minute")
+				t.Fatal("AppendEntries is still blocked after a minute, want it to return an error")
 			}
 			_ = p.Close()
 		})
 	}
 }
 
-// An append that repeats the last one is sent once per interval. Any other is sent at once.
+// The pipeline sends an AppendEntries request that only repeats the previous one at most once per interval. It sends
+// all other requests immediately.
 func TestPipelineSkipsRedundantAppends(t *testing.T) {
 	const interval = time.Second
 	p := boundedPipeline{interval: interval}

@@ -41,7 +41,7 @@ func TestShutdownWaitsForHeartbeatHandlers(t *testing.T) {
 		ended := r.Tasks.Close()
 		select {
 		case <-ended:
-			t.Error("the tasks ended before a heartbeat was answered")
+			t.Error("Tasks.Close finished while a heartbeat handler was running, want it to wait for the handler")
 		case <-time.After(time.Second):
 		}
 
@@ -50,7 +50,8 @@ func TestShutdownWaitsForHeartbeatHandlers(t *testing.T) {
 	})
 }
 
-// Large entries go to a follower in several appends. Raft learns from the request which were sent.
+// The transport limits the size of an AppendEntries request by dropping entries from its end. It shortens the caller's
+// request in place, so that Raft knows which entries were sent.
 func TestAppendsAreBoundedByBytes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var got []int

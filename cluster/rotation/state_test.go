@@ -15,7 +15,7 @@ func fingerprints(r State) []string {
 	return out
 }
 
-func TestRotationSteps(t *testing.T) {
+func TestRotationDropsOldSecretsAsTheyExpire(t *testing.T) {
 	now := time.UnixMilli(1_000_000)
 	r := State{
 		Step:    StepRoll,
@@ -29,11 +29,12 @@ func TestRotationSteps(t *testing.T) {
 		was := fmt.Sprint(r)
 		next, ok := r.next(now)
 		if is := fmt.Sprint(r); is != was {
-			t.Errorf("next modified its receiver from %s to %s", was, is)
+			t.Errorf("next modified its receiver from %s to %s, want it unchanged", was, is)
 		}
 
 		if !ok || next.Step != want || !slices.Equal(fingerprints(next), order) {
-			t.Fatalf("after %s comes %s %v, %t; want %s %v", r.Step, next.Step, fingerprints(next), ok, want, order)
+			t.Fatalf("the rotation step after %s = %s with the secrets %v (due: %t); want %s with %v, due now",
+				r.Step, next.Step, fingerprints(next), ok, want, order)
 		}
 		r = next
 	}
@@ -44,7 +45,7 @@ func TestRotationSteps(t *testing.T) {
 		t.Errorf("secrets = %+v, want them to expire never, in an hour and in a minute", r.Secrets)
 	}
 	if _, due := r.next(now.Add(time.Second)); due {
-		t.Error("a secret is dropped before it expires")
+		t.Error("next reported a step as due before any secret had expired, want none")
 	}
 
 	now = now.Add(time.Minute)
@@ -56,7 +57,7 @@ func TestRotationSteps(t *testing.T) {
 	r.expireOld(now)
 	step(StepDone, "new")
 	if _, due := r.next(now.Add(1000 * time.Hour)); due {
-		t.Error("there is a step after the last one")
+		t.Error("next reported a step as due after StepDone, want none")
 	}
 
 	for _, c := range []struct {

@@ -22,12 +22,12 @@ func (c *countingConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func TestRecordsAreWrittenTogether(t *testing.T) {
+func TestTLSRecordsAreBatchedIntoOneWrite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
-		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, nil)
+		a, _ := startPort(t, network, "a", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, nil)
 
 		out, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr())
 		if err != nil {
@@ -63,7 +63,7 @@ func TestRecordsAreWrittenTogether(t *testing.T) {
 		}
 
 		if _, err := out.Write(data); err == nil {
-			t.Error("a write to a closed connection succeeded")
+			t.Error("a write to a closed connection succeeded, want an error")
 		}
 	})
 }

@@ -15,7 +15,8 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-// An invited node accepts only a server with the CA's key. The CA's certificate is public.
+// DialJoin must accept only a server whose certificate is signed by the cluster's CA. Presenting the CA's certificate
+// isn't enough, because that is public.
 func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		secret := NewSecret()
@@ -74,7 +75,7 @@ func TestJoinNeedsTheKeyOfTheCA(t *testing.T) {
 	})
 }
 
-// noTickets is a client's session cache. It must stay empty.
+// noTickets is a TLS client session cache that fails the test if the server issues a session ticket.
 type noTickets struct{ t *testing.T }
 
 func (noTickets) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
@@ -90,7 +91,7 @@ func TestNoSessionIsResumed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
-		b, _ := start(t, network, "b", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, nil)
 
 		member, err := issue("a", secrets[0])
 		if err != nil {
@@ -134,21 +135,23 @@ func TestNoSessionIsResumed(t *testing.T) {
 	})
 }
 
-// A connection uses the secrets of both sides. It ends when either is dropped.
+// The two ends of a connection may authenticate with different cluster secrets. The connection must be closed when
+// either secret is dropped.
 func TestConnectionEndsWithEitherSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		one, two := NewSecret(), NewSecret()
-		a, _ := start(t, network, "a", Secrets{one, two}, nil)
+		a, _ := startPort(t, network, "a", Secrets{one, two}, nil)
 
 		for _, x := range []struct {
 			drop Secrets
 			ends bool
 		}{{Secrets{one}, true}, {Secrets{two}, true}, {Secrets{two, one}, false}} {
-			b, _ := start(t, network, "b", Secrets{two, one}, nil)
+			b, _ := startPort(t, network, "b", Secrets{two, one}, nil)
 
 			var in net.Conn
-			for range 20 { // map order must not matter
+			// Connect many times, to check that the result doesn't depend on Go's random map order.
+			for range 20 {
 				if _, err := a.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err != nil {
 					t.Fatal(err)
 				}
@@ -191,8 +194,8 @@ func TestSwapKeepsConnections(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
-		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, nil)
+		a, _ := startPort(t, network, "a", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, nil)
 
 		if _, err := DialJoin(t.Context(), network, b.Addr(), Fingerprint(secrets[0])); err != nil {
 			t.Fatal(err)
@@ -222,13 +225,13 @@ func TestSwapKeepsConnections(t *testing.T) {
 }
 
 // Drop closes connections in both directions, also those that were dialed without an ID.
-func TestDropEndsBothSides(t *testing.T) {
+func TestDropClosesIncomingAndOutgoingConnections(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
 		own := Fingerprint(secrets[0])
-		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, nil)
+		a, _ := startPort(t, network, "a", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, nil)
 
 		for _, id := range []model.NodeID{"b", ""} {
 			if _, err := a.Dial(t.Context(), ProtoPeer, id, b.Addr()); err != nil {
@@ -254,8 +257,8 @@ func TestDropEndsBothSides(t *testing.T) {
 	})
 }
 
-// A handshake fails if its secret was dropped or the port closed meanwhile.
-func TestHandshakesThatEndTooLate(t *testing.T) {
+// A new connection must be unusable if one of its secrets was dropped, or the port was closed, during the handshake.
+func TestConnectionFailsIfSecretIsDroppedDuringHandshake(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		before, after := NewSecret(), NewSecret()
@@ -270,8 +273,8 @@ func TestHandshakesThatEndTooLate(t *testing.T) {
 			"the port":           {Secrets{after}, Secrets{after}, func(a running) { a.Close() }},
 			"nothing":            {Secrets{after, before}, Secrets{after, before}, drop},
 		} {
-			a, _ := start(t, network, "a", x.own, nil)
-			b, _ := start(t, network, "b", x.others, nil)
+			a, _ := startPort(t, network, "a", x.own, nil)
+			b, _ := startPort(t, network, "b", x.others, nil)
 
 			shook := a.trusted()
 			raw, err := network.Dial(t.Context(), b.Addr())

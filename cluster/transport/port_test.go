@@ -47,8 +47,8 @@ type running struct {
 	close func() error
 }
 
-// start runs a port until the test ends, and returns it with its log.
-func start(
+// startPort runs a port until the test ends, and returns it with its log.
+func startPort(
 	t *testing.T, network Network, id model.NodeID, secrets Secrets, admit func(string, model.NodeID) error,
 ) (running, *log) {
 	t.Helper()
@@ -88,8 +88,8 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
-		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, nil)
+		a, _ := startPort(t, network, "a", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, nil)
 
 		for _, proto := range []string{ProtoRaft, ProtoPeer, ProtoGossip} {
 			c, err := a.Dial(t.Context(), proto, "b", b.Addr())
@@ -115,7 +115,7 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 
 			b.Drop("a")
 			if _, err := c.Read(buf); err == nil {
-				t.Error("a read from a dropped connection succeeded")
+				t.Error("a read from a dropped connection succeeded, want an error")
 			}
 		}
 
@@ -128,12 +128,12 @@ func TestMembersReachEachOtherByProtocol(t *testing.T) {
 func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
-		p, out := start(t, network, "a", Secrets{NewSecret()}, nil)
-		other, _ := start(t, network, "x", Secrets{NewSecret()}, nil)
+		p, out := startPort(t, network, "a", Secrets{NewSecret()}, nil)
+		other, _ := startPort(t, network, "x", Secrets{NewSecret()}, nil)
 
 		for range 3 {
 			if c, err := other.Dial(t.Context(), ProtoPeer, "a", p.Addr()); err == nil {
-				t.Error("a node with a wrong secret could connect")
+				t.Error("a node with a wrong secret could connect, want it refused")
 				_ = c.Close()
 			}
 
@@ -144,13 +144,14 @@ func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
 			c := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{ProtoPeer}})
 			if err := c.Handshake(); err == nil {
 				if _, err = c.Read(make([]byte, 1)); err == nil {
-					t.Error("a stranger without a certificate got in")
+					t.Error("a client without a certificate could read from the peer port, want it refused")
 				}
 			}
 			_ = c.Close()
 		}
 
-		if err := p.close(); err != nil { // every handshake has ended
+		// Close the port first, which waits for all handshakes, so that the log is complete.
+		if err := p.close(); err != nil {
 			t.Fatal(err)
 		}
 		if n := strings.Count(out.String(), "refused a connection"); n != 1 {
@@ -163,7 +164,7 @@ func TestOtherSecretIsRefusedAndLogged(t *testing.T) {
 func TestLargeCertificatesAreNotParsed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
-		p, out := start(t, network, "a", Secrets{NewSecret()}, nil)
+		p, out := startPort(t, network, "a", Secrets{NewSecret()}, nil)
 
 		large, err := issue("x", NewSecret())
 		if err != nil {
@@ -195,7 +196,7 @@ func TestJoinChecksTheClusterFingerprint(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret(), NewSecret()}
-		p, _ := start(t, network, "a", secrets, nil)
+		p, _ := startPort(t, network, "a", secrets, nil)
 
 		c, err := DialJoin(t.Context(), network, p.Addr(), Fingerprint(secrets[0]))
 		if err != nil {
@@ -221,8 +222,8 @@ func TestNodesConnectWithSecretsInEitherOrder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		before, after := NewSecret(), NewSecret()
-		a, _ := start(t, network, "a", Secrets{before, after}, nil)
-		b, _ := start(t, network, "b", Secrets{after, before}, nil)
+		a, _ := startPort(t, network, "a", Secrets{before, after}, nil)
+		b, _ := startPort(t, network, "b", Secrets{after, before}, nil)
 		for _, pair := range [][2]running{{a, b}, {b, a}} {
 			if _, err := pair[0].Dial(t.Context(), ProtoPeer, "", pair[1].Addr()); err != nil {
 				t.Error(err)
@@ -233,13 +234,13 @@ func TestNodesConnectWithSecretsInEitherOrder(t *testing.T) {
 
 // Secrets change while the port runs. Connections under a dropped secret are closed on both sides, and no new ones
 // open.
-func TestSecretsAreSwapped(t *testing.T) {
+func TestSwapClosesOnlyConnectionsOfDroppedSecrets(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		before, after := NewSecret(), NewSecret()
-		a, _ := start(t, network, "a", Secrets{before}, nil)
-		b, _ := start(t, network, "b", Secrets{before}, nil)
-		late, _ := start(t, network, "late", Secrets{before}, nil)
+		a, _ := startPort(t, network, "a", Secrets{before}, nil)
+		b, _ := startPort(t, network, "b", Secrets{before}, nil)
+		late, _ := startPort(t, network, "late", Secrets{before}, nil)
 
 		meet := func(proto string) (out, in net.Conn) {
 			t.Helper()
@@ -284,7 +285,7 @@ func TestSecretsAreSwapped(t *testing.T) {
 
 		a.Renew(ProtoRaft)
 		if lives(raftOut, raftIn) || !lives(out, in) {
-			t.Error("Renew must close the connections of one protocol and no others")
+			t.Error("Renew(ProtoRaft) kept the Raft connection or closed the peer connection, want only the Raft one closed")
 		}
 
 		old := Fingerprint(before)
@@ -294,18 +295,19 @@ func TestSecretsAreSwapped(t *testing.T) {
 
 		swap(a, Secrets{after})
 		if lives(out, in) || a.ConnectionsUsing(old) != 0 {
-			t.Error("a connection outlives its secret")
+			t.Error("a connection is still open after its secret was dropped, want it closed")
 		}
 
-		fresh, freshIn := meet(ProtoPeer) // b still knows both
+		// Connect again while a has only the new secret, and b still accepts both secrets.
+		fresh, freshIn := meet(ProtoPeer)
 		swap(b, Secrets{after})
 		if !lives(fresh, freshIn) {
-			t.Error("a connection under the new secret ended with the old one")
+			t.Error("dropping the old secret closed a connection that uses the new one, want it to stay open")
 		}
 
 		if c, err := late.Dial(t.Context(), ProtoPeer, "b", b.Addr()); err == nil {
 			if _, err := c.Read(make([]byte, 1)); err == nil {
-				t.Error("the old secret still opens the port")
+				t.Error("a node with only the dropped secret could connect, want it refused")
 			}
 		}
 		if _, err := b.Dial(t.Context(), ProtoPeer, "late", late.Addr()); !errors.Is(err, ErrOtherSecret) {
@@ -322,8 +324,8 @@ func TestAdmitCanRefuseASingleProtocol(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
-		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, func(proto string, id model.NodeID) error {
+		a, _ := startPort(t, network, "a", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, func(proto string, id model.NodeID) error {
 			if proto == ProtoRaft {
 				return errors.New("not in the configuration")
 			}
@@ -348,8 +350,8 @@ func TestSilentHandshakeBlocksNoOther(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
-		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, nil)
+		a, _ := startPort(t, network, "a", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, nil)
 		for range 2 * maxHandshakes {
 			c, err := network.Dial(t.Context(), b.Addr())
 			if err != nil {
@@ -398,10 +400,10 @@ func TestSaveAndLoadSecrets(t *testing.T) {
 
 	prints := secrets.Fingerprints()
 	if found, ok := secrets.Find(prints[1]); !ok || !bytes.Equal(found, secrets[1]) {
-		t.Error("a secret isn't found by its fingerprint")
+		t.Error("Find with the second secret's fingerprint didn't return that secret, want it found")
 	}
 	if _, ok := secrets.Find("other"); ok {
-		t.Error("a secret that isn't there is found")
+		t.Error("Find with an unknown fingerprint returned a secret, want none")
 	}
 
 	for text, want := range map[string]int{
@@ -434,7 +436,7 @@ func TestSaveAndLoadSecrets(t *testing.T) {
 	}
 }
 
-// fromIP is a connection from an IP address.
+// fromIP wraps a connection to report ip as its remote address.
 type fromIP struct {
 	net.Conn
 	ip string
@@ -442,11 +444,12 @@ type fromIP struct {
 
 func (c fromIP) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip)} }
 
-// One machine can use any address of its IPv6 network. Its handshakes must not displace those of other machines.
+// A flood of handshakes from many addresses of one IPv6 network must not evict a handshake from another network,
+// because a single machine can use all those addresses.
 func TestHandshakesAreCountedByNetwork(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
-		p, _ := start(t, network, "a", Secrets{NewSecret()}, nil)
+		p, _ := startPort(t, network, "a", Secrets{NewSecret()}, nil)
 
 		admit := func(ip string) net.Conn {
 			conn, _ := net.Pipe()
@@ -461,7 +464,7 @@ func TestHandshakesAreCountedByNetwork(t *testing.T) {
 			admit(fmt.Sprintf("2001:db8:2::%x", i))
 		}
 		if err := member.SetDeadline(time.Time{}); err != nil {
-			t.Errorf("the member's handshake was displaced: %v", err)
+			t.Errorf("the member's connection was closed by a flood from another network (%v), want it to stay open", err)
 		}
 	})
 }

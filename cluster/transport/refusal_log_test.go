@@ -18,7 +18,8 @@ import (
 	"pier/test/kit/wait"
 )
 
-// tryHandshake does a handshake with a certificate for some protocols, and returns its result.
+// tryHandshake connects by TLS with the given client certificate and ALPN protocols. It returns the error of the
+// handshake or of the first read.
 func tryHandshake(t *testing.T, network Network, address string, cert *tls.Certificate, protos []string) error {
 	t.Helper()
 	raw, err := network.Dial(t.Context(), address)
@@ -45,7 +46,7 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
 		var admitted atomic.Int64
-		b, _ := start(t, network, "b", secrets, func(string, model.NodeID) error { admitted.Add(1); return nil })
+		b, _ := startPort(t, network, "b", secrets, func(string, model.NodeID) error { admitted.Add(1); return nil })
 
 		issued := func(secrets Secrets) *tls.Certificate {
 			t.Helper()
@@ -97,12 +98,12 @@ func TestNonMembersAreRefusedOnEveryProtocol(t *testing.T) {
 }
 
 // Thousands of incomplete handshakes use a bounded number of goroutines, and members still connect.
-func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
+func TestMembersConnectDespiteThousandsOfHalfOpenHandshakes(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		network := faultnet.New().Of("a")
 		secrets := Secrets{NewSecret()}
-		a, _ := start(t, network, "a", secrets, nil)
-		b, _ := start(t, network, "b", secrets, nil)
+		a, _ := startPort(t, network, "a", secrets, nil)
+		b, _ := startPort(t, network, "b", secrets, nil)
 		go func() {
 			for in, err := b.Listener(ProtoPeer).Accept(); err == nil; in, err = b.Listener(ProtoPeer).Accept() {
 				_ = in.Close()
@@ -117,14 +118,16 @@ func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { _ = c.Close() })
-			_, _ = io.WriteString(c, "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03half") // the oldest are closed by now
+			// Send an incomplete ClientHello. Ignore errors, because the port closes excess connections.
+			_, _ = io.WriteString(c, "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03half")
 
 			if i%250 != 0 {
 				continue
 			}
 
 			begun := time.Now()
-			wait.Until(t, time.Minute, "a member connects", func() error { // it may lose its place to others
+			// Retry the member's connection, because the flood of handshakes may evict it.
+			wait.Until(t, time.Minute, "a member connects", func() error {
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
 				c, err := a.Dial(ctx, ProtoPeer, "b", b.Addr())
@@ -133,7 +136,8 @@ func TestThousandsOfHalfOpenHandshakes(t *testing.T) {
 				}
 				defer func() { _ = c.Close() }()
 
-				if _, err := c.Read(make([]byte, 1)); !errors.Is(err, io.EOF) { // it was closed before it was accepted
+				// EOF means that the server accepted and closed the connection. Any other error means that it was evicted.
+				if _, err := c.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 					return fmt.Errorf("the connection broke: %w", err)
 				}
 				return nil
