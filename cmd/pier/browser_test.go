@@ -22,8 +22,8 @@ import (
 	"pier/test/kit/oidc"
 )
 
-// withProvider runs a node with an administrator and the OpenID provider corp.
-func withProvider(t *testing.T) (server string, provider *oidc.Server) {
+// startNodeWithOIDCProvider runs a node with an administrator and the OpenID provider corp.
+func startNodeWithOIDCProvider(t *testing.T) (server string, provider *oidc.Server) {
 	t.Helper()
 
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
@@ -126,8 +126,8 @@ func visit(t *testing.T, address string) (status int, page string) {
 	return resp.StatusCode, string(data)
 }
 
-// query returns the value of a query parameter in a URL.
-func query(t *testing.T, address, name string) string {
+// queryParam returns the value of a query parameter in a URL.
+func queryParam(t *testing.T, address, name string) string {
 	t.Helper()
 	u, err := url.Parse(address)
 	if err != nil {
@@ -136,20 +136,20 @@ func query(t *testing.T, address, name string) string {
 	return u.Query().Get(name)
 }
 
-// The command logs in with a browser, and its token works as a password for docker login.
-func TestBrowserLogin(t *testing.T) {
-	server, _ := withProvider(t)
+// `pier login --oidc` logs in through a browser, and the resulting token works as a password for docker login.
+func TestBrowserLoginYieldsTokenThatWorksAsPassword(t *testing.T) {
+	server, _ := startNodeWithOIDCProvider(t)
 	address, end := startLogin(t, t.Context(), "--server", server)
-	if query(t, address, "code_challenge_method") != "S256" || query(t, address, "state") == "" ||
-		query(t, address, "nonce") == "" {
+	if queryParam(t, address, "code_challenge_method") != "S256" || queryParam(t, address, "state") == "" ||
+		queryParam(t, address, "nonce") == "" {
 		t.Errorf("the login URL = %s, want an S256 challenge, a state and a nonce", address)
 	}
 
-	back := query(t, address, "redirect_uri")
+	back := queryParam(t, address, "redirect_uri")
 	for name, stranger := range map[string]string{
 		"another state": back + "?code=x&state=y", "no state": back + "?code=x",
-		"another provider": back + "?code=x&iss=https://issuer.example&state=" + query(t, address, "state"),
-		"no code":          back + "?state=" + query(t, address, "state"),
+		"another provider": back + "?code=x&iss=https://issuer.example&state=" + queryParam(t, address, "state"),
+		"no code":          back + "?state=" + queryParam(t, address, "state"),
 		"another path":     strings.TrimSuffix(back, "/callback") + "/",
 	} {
 		if status, page := visit(t, stranger); status/100 != 4 {
@@ -189,7 +189,7 @@ func TestBrowserLogin(t *testing.T) {
 	}
 }
 
-// The command opens only web pages, even if the server names something else.
+// `pier login --oidc` must refuse to open a login URL from the server unless it is a valid HTTP or HTTPS URL.
 func TestBrowserLoginOpensOnlyWebPages(t *testing.T) {
 	for _, page := range []string{"file:///etc/passwd", "javascript:alert(1)", "--help", "", "https://",
 		"https://a\x1b[2J/"} {
@@ -208,12 +208,12 @@ func TestBrowserLoginOpensOnlyWebPages(t *testing.T) {
 }
 
 // The login fails if the provider refuses it, if the user interrupts it, and for an unknown provider.
-func TestBrowserLoginFails(t *testing.T) {
-	server, _ := withProvider(t)
+func TestFailedBrowserLoginReportsItsCause(t *testing.T) {
+	server, _ := startNodeWithOIDCProvider(t)
 
 	address, end := startLogin(t, t.Context(), "--server", server, "corp")
-	denied := "?error=access_denied&error_description=not+today&state=" + query(t, address, "state")
-	if status, _ := visit(t, query(t, address, "redirect_uri")+denied); status != 400 {
+	denied := "?error=access_denied&error_description=not+today&state=" + queryParam(t, address, "state")
+	if status, _ := visit(t, queryParam(t, address, "redirect_uri")+denied); status != 400 {
 		t.Errorf("the callback of a denied login = %d, want 400", status)
 	}
 	if code, said := end(); code != 1 || !strings.Contains(said, "not today") {
@@ -228,7 +228,7 @@ func TestBrowserLoginFails(t *testing.T) {
 	}
 
 	address, end = startLogin(t, t.Context(), "--server", server, "corp")
-	_, _ = visit(t, query(t, address, "redirect_uri")+"?code=stolen&state="+query(t, address, "state"))
+	_, _ = visit(t, queryParam(t, address, "redirect_uri")+"?code=stolen&state="+queryParam(t, address, "state"))
 	if code, said := end(); code != 1 || !strings.Contains(said, "log in again") {
 		t.Errorf("a login with an invalid code exited with %d and printed %s, want 1 and advice to log in again", code, said)
 	}

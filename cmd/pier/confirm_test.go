@@ -10,9 +10,10 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// These tables map a noun to its verbs. Every command must be in exactly one of them, except for ls and show.
+// These tables classify the commands by whether they ask for confirmation. Each maps a parent command to the names of
+// its subcommands. Every command except ls and show must be in exactly one table.
 var (
-	// askingCommands can delete or block existing images, or can't be undone.
+	// askingCommands must ask for confirmation, because they can delete or block images, or can't be undone.
 	askingCommands = map[string]string{
 		"pier":                "rm gc apply",
 		"pier access":         "disable",
@@ -65,7 +66,7 @@ var (
 		"pier webhook":        "add deliveries pause replay resume set test",
 	}
 
-	// scheduledCommands are made to run unattended, and each run supersedes the data of earlier ones.
+	// scheduledCommands replace the data of earlier runs, but don't ask for confirmation because they run unattended.
 	scheduledCommands = map[string]string{
 		"pier":        "backup scan",
 		"pier in-use": "set",
@@ -76,7 +77,7 @@ func isListedIn(table map[string]string, cmd *cobra.Command) bool {
 	return slices.Contains(strings.Fields(table[cmd.Parent().CommandPath()]), cmd.Name())
 }
 
-func TestEveryCommandDecidesWhetherToAsk(t *testing.T) {
+func TestEveryCommandIsClassifiedByNeedForConfirmation(t *testing.T) {
 	for _, cmd := range commandsBelow(newRoot()) {
 		onlyLists := cmd.Name() == "ls" || cmd.Name() == "show"
 		if !cmd.HasParent() || cmd.Hidden || cli.TakesOnlyCommands(cmd) || onlyLists {
@@ -86,11 +87,12 @@ func TestEveryCommandDecidesWhetherToAsk(t *testing.T) {
 		asks := isListedIn(askingCommands, cmd)
 		neverAsks := isListedIn(harmlessCommands, cmd) || isListedIn(scheduledCommands, cmd)
 		if asks == neverAsks {
-			t.Errorf("add `%s` to exactly one table in this file", cmd.CommandPath())
+			t.Errorf("`%s` is unclassified or classified twice, want it in exactly one of this file's confirmation tables",
+				cmd.CommandPath())
 		}
 
 		if isListedIn(scheduledCommands, cmd) && cmd.Flag("dry-run") == nil {
-			t.Errorf("`%s` lacks --dry-run", cmd.CommandPath())
+			t.Errorf("`%s` lacks --dry-run, want that flag on every command that runs unattended", cmd.CommandPath())
 		}
 
 		hasFlags := cmd.Flag("yes") != nil && cmd.Flag("dry-run") != nil

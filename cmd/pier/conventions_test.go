@@ -27,8 +27,8 @@ func commandsBelow(parent *cobra.Command) []*cobra.Command {
 	return all
 }
 
-// runWords runs a command line, without the leading "pier", in this process.
-func runWords(t *testing.T, line string) (code int, stdout, stderr string) {
+// runCommandLine runs a command line, without the leading "pier", in this process.
+func runCommandLine(t *testing.T, line string) (code int, stdout, stderr string) {
 	t.Helper()
 
 	var out, errOut strings.Builder
@@ -53,19 +53,19 @@ func TestCommandsFollowTheConventions(t *testing.T) {
 	for _, cmd := range commandsBelow(newRoot()) {
 		t.Run(cmd.CommandPath(), func(t *testing.T) {
 			if cmd.Short == "" || !cmd.HasExample() || cmd.Args == nil || cmd.RunE == nil {
-				t.Error("a command needs Short, Example, Args and RunE")
+				t.Error("the command lacks Short, Example, Args or RunE, want all four set")
 			}
 
 			isVerb := cli.StandardVerb(cmd.Name()) != ""
 			if isVerb && cmd.Flag("output") == nil {
-				t.Error("-o json is missing")
+				t.Error("the command has no --output flag, want one on every command with a standard verb")
 			}
 
 			checkVerbConventions(t, cmd)
 			cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) { checkFlagConventions(t, cmd, flag) })
 
 			path := strings.TrimPrefix(cmd.CommandPath(), "pier ")
-			code, _, stderr := runWords(t, path+" nonsense --nonsense")
+			code, _, stderr := runCommandLine(t, path+" nonsense --nonsense")
 			blamesVerb := strings.Contains(stderr, `unknown command "nonsense"`)
 			if code != cli.ExitUsage || blamesVerb != cli.TakesOnlyCommands(cmd) {
 				t.Errorf("an invalid command line exits with %d, want a usage error that names the mistake: %s", code, stderr)
@@ -80,21 +80,22 @@ func checkVerbConventions(t *testing.T, noun *cobra.Command) {
 	for verb, aliases := range cli.VerbAliases {
 		for _, alias := range aliases {
 			if cli.Subcommand(noun, alias) != cli.Subcommand(noun, verb) {
-				t.Errorf("%s and %s differ; use the standard verb, or add the command to standardVerbs", verb, alias)
+				t.Errorf("the verb %s and its alias %s resolve differently, want one command; use the standard "+
+					"verb or extend StandardVerbs", verb, alias)
 			}
 		}
 	}
 
 	for verb, companion := range map[string]string{"add": "rm", "rm": "ls", "ls": "show"} {
 		if cli.Subcommand(noun, verb) != nil && cli.Subcommand(noun, companion) == nil {
-			t.Errorf("a noun with %s also needs %s", verb, companion)
+			t.Errorf("the command has the subcommand %s but not %s, want both", verb, companion)
 		}
 	}
 
 	for _, sub := range noun.Commands() {
 		for _, name := range append([]string{sub.Name()}, sub.Aliases...) {
 			if cli.Subcommand(noun, name) != sub {
-				t.Errorf("%s names two commands", name)
+				t.Errorf("two subcommands have the name or alias %s, want it unique", name)
 			}
 		}
 	}
@@ -137,7 +138,7 @@ func TestConventionTablesNameCommands(t *testing.T) {
 	for _, path := range paths {
 		cmd, _, err := root.Find(strings.Fields(path)[1:])
 		if err != nil || cmd.CommandPath() != path {
-			t.Errorf("there is no command %q", path)
+			t.Errorf("a table in package cli lists the unknown command %q, want only existing commands", path)
 		}
 	}
 }
@@ -163,7 +164,7 @@ func TestMistypedCommandsGetSuggestions(t *testing.T) {
 		"login -p secret":                "did you mean --password-stdin?",
 		"events --since 1h --after 3":    "[after since] were all set",
 	} {
-		if code, _, stderr := runWords(t, line); code != cli.ExitUsage || !strings.Contains(stderr, want) {
+		if code, _, stderr := runCommandLine(t, line); code != cli.ExitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("pier %s exits with %d and prints %q, want %q", line, code, stderr, want)
 		}
 	}
@@ -185,12 +186,13 @@ func TestOnlyTablesHaveADefaultLimit(t *testing.T) {
 	})
 
 	for options, want := range map[string]int{"": 50, "--limit 0": 60, "-o json": 60, "-o json --limit 50": 50} {
-		code, stdout, stderr := runWords(t, "tag ls team/app "+options)
+		code, stdout, stderr := runCommandLine(t, "tag ls team/app "+options)
 
 		got := strings.Count(stdout, "build-")
 		warns := strings.Contains(stderr, "not listed")
 		if code != 0 || got != want || warns != (want < 60) {
-			t.Errorf("%q: exit code %d and %d tags, want %d tags: %s", options, code, got, want, stderr)
+			t.Errorf("pier tag ls with %q exited with %d and listed %d tags, want 0, %d tags and a warning "+
+				"only if truncated: %s", options, code, got, want, stderr)
 		}
 	}
 }
@@ -206,8 +208,9 @@ func TestHistoryContinuesAfterAFullPage(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(page)
 	})
 
-	code, stdout, stderr := runWords(t, "tag history team/app:latest -o json")
+	code, stdout, stderr := runCommandLine(t, "tag history team/app:latest -o json")
 	if code != 0 || strings.Count(stdout, "boundary") != 1 || strings.Count(stdout, "oldest") != 1 {
-		t.Errorf("the history lacks or repeats an entry; exit code %d: %s", code, stderr)
+		t.Errorf("pier tag history exited with %d (stderr: %s), want 0 and the entries \"boundary\" and \"oldest\" once each",
+			code, stderr)
 	}
 }

@@ -45,8 +45,8 @@ func offerDeviceFlow(t *testing.T, provider *oidc.Server, responses ...string) {
 		provider.Issuer(), provider.JWKSEndpoint(), server.URL))
 }
 
-func TestLoginOverSSH(t *testing.T) {
-	server, provider := withProvider(t)
+func TestSSHLoginUsesDeviceFlow(t *testing.T) {
+	server, provider := startNodeWithOIDCProvider(t)
 	t.Setenv("SSH_CONNECTION", "192.0.2.1 1 192.0.2.2 22")
 
 	tokenFor := func(audience string) string {
@@ -67,8 +67,8 @@ func TestLoginOverSSH(t *testing.T) {
 	}
 }
 
-func TestLoginOverSSHWithoutDeviceFlow(t *testing.T) {
-	server, _ := withProvider(t)
+func TestSSHLoginUsesRedirectIfProviderLacksDeviceFlow(t *testing.T) {
+	server, _ := startNodeWithOIDCProvider(t)
 	t.Setenv("SSH_CONNECTION", "192.0.2.1 1 192.0.2.2 22")
 
 	address, end := startLogin(t, t.Context(), "--server", server)

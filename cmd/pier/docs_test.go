@@ -43,7 +43,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	root := newRoot()
 	all, found := collectFlags(root, map[string]bool{"--help": true}), 0
 
-	// The documents name these flags of other programs without their commands.
+	// These flags belong to other programs. The documentation may mention them although pier doesn't have them.
 	foreign := map[string]bool{
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
 		"--insecure": true,
@@ -69,7 +69,8 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			found++
 			if !strings.HasPrefix(span, "pier ") {
 				if f := flags.FindString(span); !all[f] && !foreign[f] {
-					t.Errorf("%s: there is no %s; if another program has it, add it to foreign", path, span)
+					t.Errorf("%s mentions %s, which isn't a flag of pier; if it belongs to another program, add it to the map foreign",
+						path, span)
 				}
 				continue
 			}

@@ -195,7 +195,7 @@ func pullImage(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// The command prints all lines, even with equal request IDs, and names unreachable nodes.
+// `pier audit` prints all audit lines, even those with equal request IDs, and warns about unreachable nodes.
 func TestAuditPrintsAllLines(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -211,6 +211,6 @@ func TestAuditPrintsAllLines(t *testing.T) {
 		t.Errorf("pier audit exited with %d and printed %s, want 0 and two lines", code, out.String())
 	}
 	if !strings.Contains(warned.String(), "no answer from b, c;") {
-		t.Errorf("no warning of unreachable nodes: %s", warned.String())
+		t.Errorf("stderr of pier audit = %q, want a warning that b and c didn't answer", warned.String())
 	}
 }

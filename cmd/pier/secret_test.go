@@ -13,8 +13,8 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// The command prints which nodes a rotation waits for, and later when the old secret expires.
-func TestSecretRotateOutput(t *testing.T) {
+// `pier cluster secret rotate` prints which nodes it is waiting for, and then when the old secret expires.
+func TestSecretRotatePrintsPendingNodesAndExpiry(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 
 	until := time.Date(2026, 12, 26, 12, 0, 0, 0, time.UTC)

@@ -14,7 +14,7 @@ import (
 	"pier/cmd/pier/datadir"
 )
 
-// listener is a log buffer that calls heard once it contains text.
+// listener is a log buffer that calls the function heard as soon as the log contains the string in its text field.
 type listener struct {
 	bytes.Buffer
 	text  string
@@ -31,7 +31,7 @@ func (l *listener) Write(p []byte) (int, error) {
 
 // A node that has left its cluster prints how to use it again and keeps running, because Docker and systemd would
 // restart it again and again.
-func TestServeAfterLeaving(t *testing.T) {
+func TestServeKeepsRunningAndAdvisesRejoinAfterLeaving(t *testing.T) {
 	dir := t.TempDir()
 	if err := datadir.Claim(dir); err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestServeAfterLeaving(t *testing.T) {
 	}
 }
 
-// stalledWriter is a log whose reader doesn't read.
+// stalledWriter simulates a log that nobody reads: Write blocks until the channel is closed.
 type stalledWriter chan struct{}
 
 func (w stalledWriter) Write(p []byte) (int, error) {
@@ -78,7 +78,7 @@ func (w stalledWriter) Write(p []byte) (int, error) {
 }
 
 // A node that fails to start exits, even if nothing reads its log.
-func TestExitWithStalledLog(t *testing.T) {
+func TestFailedServeExitsAlthoughLogOutputBlocks(t *testing.T) {
 	stalled := make(stalledWriter)
 	defer close(stalled)
 	if code := run(t.Context(), []string{"serve", "--data-dir", os.DevNull}, io.Discard, stalled); code != 1 {

@@ -18,7 +18,8 @@ func TestSystemdIsNotifiedOfTheStart(t *testing.T) {
 		"first of three": "--join 127.0.0.1:1 --bootstrap-expect 3 --cluster-secret-file secret",
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Chdir(t.TempDir()) // the path of a socket must be short
+			// Change the directory so that sockets can have relative paths. The length of a Unix socket's path is limited.
+			t.Chdir(t.TempDir())
 			if err := os.WriteFile("secret", []byte("q83vASNFZ4mrze8BI0VniavN7wEjRWeJq83vASNFZ4k="), 0o600); err != nil {
 				t.Fatal(err)
 			}

@@ -38,7 +38,8 @@ func runInTerminal(args ...string) (string, error) {
 		_ = terminal.Close()
 	}()
 
-	received, _ := io.ReadAll(screen) // Linux ends the output with EIO.
+	// Ignore the error, because Linux reports the end of a pseudoterminal's output as EIO.
+	received, _ := io.ReadAll(screen)
 	if code := <-exited; code != 0 {
 		return "", fmt.Errorf("%v exits with %d: %s", args, code, received)
 	}
@@ -107,7 +108,7 @@ func respondWith(t *testing.T, response any) {
 	t.Setenv("PIER_SERVER", server.URL)
 }
 
-func TestTerminalGetsOnlyOurEscapes(t *testing.T) {
+func TestEscapeSequencesFromServerDoNotReachTerminal(t *testing.T) {
 	respondWith(t, client.Status{
 		Quorum: true, Healthy: true, ClusterID: "\x1b[2J",
 		Nodes: []client.NodeStatus{{Name: "a\nforged\tb", State: "dead\x1b[8m\u009b\r"}},

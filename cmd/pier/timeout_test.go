@@ -16,7 +16,7 @@ import (
 func TestListsGiveUpOnAFrozenNode(t *testing.T) {
 	t.Parallel()
 
-	// The kernel accepts connections to the socket of a frozen process, but nothing reads them.
+	// Simulate a frozen node with a control socket that takes connections but never reads from them.
 	dir := t.TempDir()
 	frozen, err := net.Listen("unix", datadir.Socket(dir))
 	if err != nil {
@@ -41,7 +41,8 @@ func TestListsGiveUpOnAFrozenNode(t *testing.T) {
 			code := run(ctx, append(strings.Fields(line), "--data-dir", dir), io.Discard, &stderr)
 
 			if code != cli.ExitFailure || ctx.Err() != nil {
-				t.Errorf("pier %s didn't give up by itself; exit code %d: %s", line, code, &stderr)
+				t.Errorf("pier %s against a frozen node exited with %d, want it to time out by itself with ExitFailure: %s",
+					line, code, &stderr)
 			}
 		})
 	}

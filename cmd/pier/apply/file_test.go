@@ -74,6 +74,6 @@ func FuzzParse(f *testing.F) {
 // wantSame checks that the original entries a equal the entries b, which were written and parsed again.
 func wantSame[T any](t *testing.T, a, b []T) {
 	if !slices.EqualFunc(a, b, func(a, b T) bool { return len(differences(a, b)) == 0 }) {
-		t.Errorf("writing and parsing changed %+v to %+v", a, b)
+		t.Errorf("writing and parsing changed %+v to %+v, want the entries unchanged", a, b)
 	}
 }

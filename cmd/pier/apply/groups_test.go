@@ -18,12 +18,13 @@ func TestCallerStaysInTheAdminGroup(t *testing.T) {
 			caller:  who,
 		}
 		if planned := p.groups(); len(planned) != 1 || planned[0].stage != stageCaller {
-			t.Errorf("%+v joins a group: got %v, want one change in the last stage", who, planned)
+			t.Errorf("the plan that adds the caller %+v to a group = %v, want one change in the last stage", who, planned)
 		}
 
 		p.Prune = true
 		if planned := p.groups(); !errors.Is(errors.Join(p.errs...), errOwnAdmin) {
-			t.Errorf("%+v leaves the admin group: got %v, %v, want errOwnAdmin", who, planned, p.errs)
+			t.Errorf("the plan that removes the caller %+v from the admin group = %v, %v; want errOwnAdmin",
+				who, planned, p.errs)
 		}
 	}
 }

@@ -12,6 +12,6 @@ func TestRegistryPasswordKeepsAllLines(t *testing.T) {
 	}
 
 	if _, err := ReadRegistryPassword(strings.NewReader(strings.Repeat("x", maxSecretSize+1))); err == nil {
-		t.Error("an oversized password was accepted")
+		t.Error("an oversized password was accepted, want an error")
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func TestConfirmationWithoutATerminal(t *testing.T) {
+func TestDestructiveCommandNeedsYesFlagWithoutTerminal(t *testing.T) {
 	loss := Effect{Details: slices.Repeat([]string{"a:1"}, MaxPromptDetails+3), Summary: "gone", Question: "Sure?"}
 
 	for name, test := range map[string]struct {

@@ -5,12 +5,12 @@ import (
 	"testing"
 )
 
-func TestDestinationIsNotGuessed(t *testing.T) {
+func TestDestinationResemblingCommandOrRemoteIsRefused(t *testing.T) {
 	for _, path := range []string{
 		"status", "Status", "stauts", "verfy", "lsit", "rm", "nas:/backup", "me@nas:pier", "10.0.0.12:22/x", "s3:bucket",
 	} {
 		if err := CheckDestination(path); err == nil || !strings.Contains(err.Error(), "./"+path) {
-			t.Errorf("%s: got %v, want the advice to write ./%[1]s", path, err)
+			t.Errorf("CheckDestination(%s) = %v, want the advice to write ./%[1]s", path, err)
 		}
 	}
 

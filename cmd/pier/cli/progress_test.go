@@ -24,7 +24,7 @@ func TestProgressFitsTheTerminalWidth(t *testing.T) {
 	}
 }
 
-func TestProgressOfUnknownLength(t *testing.T) {
+func TestProgressShowsElapsedTimeIfTotalIsUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		p := &Progress{to: &out, interval: lineInterval, shown: time.Now()}
@@ -44,7 +44,8 @@ func TestProgressEstimatesEachStep(t *testing.T) {
 		var out strings.Builder
 		p := &Progress{to: &out}
 
-		// The first step resumes earlier work, which says nothing about the speed.
+		// Each pair is the work done and the total. Progress starts at 50%, as after a resumed transfer, and that initial
+		// amount must not affect the estimated time left.
 		for _, step := range [][2]int64{{50, 100}, {60, 100}, {100, 1000}, {200, 1000}, {1000, 1000}} {
 			p.Update(step[0], step[1], "x")
 			time.Sleep(10 * time.Second)

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func TestSchemeOfABareHost(t *testing.T) {
+func TestBareHostPrefersHTTPSAndFallsBackOnLoopback(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 

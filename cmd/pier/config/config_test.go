@@ -14,8 +14,8 @@ import (
 
 var update = flag.Bool("update", false, "write the reference of the settings")
 
-// load calls Load with the given YAML text, environment variables and command-line arguments.
-func load(t *testing.T, file string, env []string, args ...string) (Config, error) {
+// loadConfig calls Load with the given YAML text, environment variables and command-line arguments.
+func loadConfig(t *testing.T, file string, env []string, args ...string) (Config, error) {
 	t.Helper()
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	AddFlags(flags)
@@ -34,7 +34,7 @@ func load(t *testing.T, file string, env []string, args ...string) (Config, erro
 
 func TestFlagsOverrideVariablesWhichOverrideTheFile(t *testing.T) {
 	file := "name: file\nreplicas: 3\nlisten: 127.0.0.1:1\njoin:\n  - a:1\n  - b:2\ndisk-reserve: 10GiB\n"
-	cfg, err := load(t, file, []string{"PIER_NAME=variable", "PIER_REPLICAS=2", "HOME=/x"}, "--name", "flag")
+	cfg, err := loadConfig(t, file, []string{"PIER_NAME=variable", "PIER_REPLICAS=2", "HOME=/x"}, "--name", "flag")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,11 +48,11 @@ func TestFlagsOverrideVariablesWhichOverrideTheFile(t *testing.T) {
 }
 
 func TestKeysMayHaveUnderscores(t *testing.T) {
-	if cfg, err := load(t, "data_dir: /a\n", nil); err != nil || cfg.DataDir != "/a" {
+	if cfg, err := loadConfig(t, "data_dir: /a\n", nil); err != nil || cfg.DataDir != "/a" {
 		t.Errorf("the data directory from data_dir = %q, %v, want /a", cfg.DataDir, err)
 	}
 
-	_, err := load(t, "data_dir: /a\ndata-dir: /b\n", nil)
+	_, err := loadConfig(t, "data_dir: /a\ndata-dir: /b\n", nil)
 	if err == nil || !strings.Contains(err.Error(), "already set") {
 		t.Errorf("both spellings in one file: %v, want an error that the key is already set", err)
 	}
@@ -60,7 +60,7 @@ func TestKeysMayHaveUnderscores(t *testing.T) {
 
 // Load reports each value in the file that a variable or a flag overrides.
 func TestOverriddenValuesAreReported(t *testing.T) {
-	cfg, err := load(t, "name: file\ndata-dir: /large\nreplicas: 3\n",
+	cfg, err := loadConfig(t, "name: file\ndata-dir: /large\nreplicas: 3\n",
 		[]string{"PIER_DATA_DIR=/small", "PIER_REPLICAS=3", "PIER_UI=false"}, "--name", "flag")
 	var got []string
 	for _, o := range cfg.Overrides {
@@ -79,7 +79,7 @@ func TestIneffectiveSettingsAreRefused(t *testing.T) {
 		"PIER_HOSTNAMES=a.lan:5000", "PIER_HOSTNAMES=https://a.lan", "PIER_PORT=5000", "PIER_CLUSTER_PORT=7000",
 	} {
 		name, _, _ := strings.Cut(variable, "=")
-		if _, err := load(t, "", []string{variable}); err == nil || !strings.HasPrefix(err.Error(), name+": ") {
+		if _, err := loadConfig(t, "", []string{variable}); err == nil || !strings.HasPrefix(err.Error(), name+": ") {
 			t.Errorf("Load with %s = %v, want an error that starts with the variable's name", variable, err)
 		}
 	}
@@ -88,17 +88,17 @@ func TestIneffectiveSettingsAreRefused(t *testing.T) {
 		"name: a\n---\nreplicas: 3\n": false, "name: a\nname: b\n": false, "---\nname: a\n---\n": true, "# empty\n": true,
 		"hostnames: [a.lan, '2001:db8::1']\n": true,
 	} {
-		if _, err := load(t, file, nil); (err == nil) != valid {
+		if _, err := loadConfig(t, file, nil); (err == nil) != valid {
 			t.Errorf("Load of the file %q = %v, want success: %t", file, err, valid)
 		}
 	}
 }
 
-func TestInvalidSettings(t *testing.T) {
-	_, err := load(t, "colour: blue\nmax-voters: many\n", []string{"PIER_REPLICASS=3", "PIER_UPLOAD_TTL=soon"},
+func TestLoadErrorNamesEachInvalidSetting(t *testing.T) {
+	_, err := loadConfig(t, "colour: blue\nmax-voters: many\n", []string{"PIER_REPLICASS=3", "PIER_UPLOAD_TTL=soon"},
 		"--replication-rate", "fast")
 	if err == nil {
-		t.Fatal("Load accepted unknown and malformed settings")
+		t.Fatal("Load accepted unknown and malformed settings, want an error")
 	}
 	for _, want := range []string{"colour", "max-voters", "PIER_REPLICASS", "PIER_UPLOAD_TTL", "--replication-rate"} {
 		if !strings.Contains(err.Error(), want) {
@@ -106,10 +106,10 @@ func TestInvalidSettings(t *testing.T) {
 		}
 	}
 
-	_, err = load(t, "", nil, "--listen", "5000", "--bootstrap-expect", "3", "--write-quorum", "3", "--replicas", "2",
-		"--log-level", "loud", "--max-voters", "0")
+	_, err = loadConfig(t, "", nil, "--listen", "5000", "--bootstrap-expect", "3", "--write-quorum", "3",
+		"--replicas", "2", "--log-level", "loud", "--max-voters", "0")
 	if err == nil {
-		t.Fatal("Load accepted invalid settings")
+		t.Fatal("Load accepted invalid settings, want an error")
 	}
 	for _, want := range []string{"listen:", "bootstrap-expect:", "write-quorum:", "log-level:", "max-voters:"} {
 		if !strings.Contains(err.Error(), want) {
@@ -119,13 +119,13 @@ func TestInvalidSettings(t *testing.T) {
 }
 
 // Load reports all problems at once, each under the name that the user wrote.
-func TestAllProblemsAtOnce(t *testing.T) {
+func TestLoadReportsAllProblemsAtOnce(t *testing.T) {
 	file := "listen: 5000\ncolour: blue\nname: [a, b]\njoin: {a: b}\nlog-format:\nupload-ttl: -5m\n"
-	_, err := load(t, file, []string{"PIER_REPLICAS=x", "PIER_LISTN=1", "PIER_WRITE_QUORUM=-1"},
+	_, err := loadConfig(t, file, []string{"PIER_REPLICAS=x", "PIER_LISTN=1", "PIER_WRITE_QUORUM=-1"},
 		"--max-voters", "0", "--disk-reserve", "NaN%", "--replication-rate", "15EiB",
 		"--bootstrap-expect", "9", "--cluster-listen", "a:b", "--repair-delay", "-1s")
 	if err == nil {
-		t.Fatal("Load accepted invalid settings")
+		t.Fatal("Load accepted invalid settings, want an error")
 	}
 
 	wants := []string{
@@ -145,7 +145,7 @@ func TestAllProblemsAtOnce(t *testing.T) {
 		}
 	}
 
-	// The extra line is a second problem with bootstrap-expect.
+	// Expect one more line than wants has, because --bootstrap-expect causes two problems.
 	if got := strings.Count(err.Error(), "\n") + 1; got != len(wants)+1 {
 		t.Errorf("Load reported %d problems, want %d:\n%v", got, len(wants)+1, err)
 	}
@@ -188,7 +188,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 	}
 }
 
-// Every setting parses its own default, as the help shows it.
+// Every setting must be able to parse the text that the help shows as its default value.
 func TestSettingsRoundTrip(t *testing.T) {
 	seen := map[string]bool{}
 	cfg := Default()
@@ -197,7 +197,7 @@ func TestSettingsRoundTrip(t *testing.T) {
 			t.Errorf("the setting %s rejects its own default: %v", s.Name, err)
 		}
 		if seen[s.Name] || s.Help == "" {
-			t.Errorf("the setting %s is defined twice or has no help text", s.Name)
+			t.Errorf("the setting %s is defined twice or has no help text, want one definition with help", s.Name)
 		}
 		seen[s.Name] = true
 	}
@@ -209,8 +209,8 @@ func TestSettingsRoundTrip(t *testing.T) {
 }
 
 // Boolean flags need no value, lists can be repeated, and the help shows the types of the others.
-func TestFlagSyntax(t *testing.T) {
-	cfg, err := load(t, "", nil, "--insecure-http", "--metrics-public", "--access-log=false", "--hostnames", "a",
+func TestFlagsAcceptBareBooleansAndRepeatedLists(t *testing.T) {
+	cfg, err := loadConfig(t, "", nil, "--insecure-http", "--metrics-public", "--access-log=false", "--hostnames", "a",
 		"--listen", "0.0.0.0:1",
 		"--listen", "0.0.0.0:2", "--hostnames", "b,c")
 	if err != nil {
@@ -227,12 +227,12 @@ func TestFlagSyntax(t *testing.T) {
 	for _, want := range []string{"--insecure-http  ", "--max-voters int  ", "--upload-ttl duration  ",
 		"--join strings  ", "--replication-rate size  ", "--name string  "} {
 		if !strings.Contains(help, want) {
-			t.Errorf("the help has no %q", want)
+			t.Errorf("the help text of the flags lacks %q, want each flag listed with its type", want)
 		}
 	}
 }
 
-func TestServiceDataDir(t *testing.T) {
+func TestServiceDataDirComesFromFileUnlessVariablesAreSet(t *testing.T) {
 	const example = "../../../deploy/pier.yaml"
 	for _, c := range []struct{ file, variable, want string }{
 		{example, "HOME=/root", "/var/lib/pier"}, {"absent.yaml", "HOME=/root", ""},

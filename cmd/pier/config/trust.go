@@ -3,7 +3,7 @@ package config
 import "slices"
 
 // trustSettings names the settings that decide whom a node trusts and who can reach it. None of their values is a
-// secret. TestSettingsAreClassified lists all other settings.
+// secret. TestEverySettingIsInAccessInventoryOrExempt lists all other settings.
 var trustSettings = []string{
 	"listen", "http-listen", "mirror-listen", "metrics-listen", "cluster-listen", "control-socket", "ui", "virtual-ip",
 	"join", "cluster-secret-file", "initial-secret-file", "blob-source-identity",

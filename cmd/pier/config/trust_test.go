@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-func TestSettingsAreClassified(t *testing.T) {
+func TestEverySettingIsInAccessInventoryOrExempt(t *testing.T) {
 	notInInventory := []string{
-		// The inventory takes these from the node's record.
+		// `pier access inventory` reads the following settings from the node's record, so TrustSettings omits them.
 		"name", "cluster-advertise", "zone", "voter",
-		// These confer no trust. Blobs from any source are verified by their digests.
+		// The following settings give nobody access. That includes blob-source, because blobs are verified by digest.
 		"data-dir", "bootstrap-expect", "max-voters", "raft-timeout", "blob-dir", "replicas", "write-quorum",
 		"require-init", "maintenance",
 		"replication-rate", "repair-delay", "disk-reserve", "upload-ttl", "blob-source", "capacity", "acme-email",
@@ -19,7 +19,7 @@ func TestSettingsAreClassified(t *testing.T) {
 	var cfg Config
 	shown := cfg.TrustSettings()
 	if len(shown) != len(trustSettings) {
-		t.Errorf("only %d of the %d names in trustSettings are settings", len(shown), len(trustSettings))
+		t.Errorf("only %d of the %d names in trustSettings are settings, want all of them", len(shown), len(trustSettings))
 	}
 
 	for _, setting := range cfg.Settings() {

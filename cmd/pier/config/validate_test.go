@@ -10,7 +10,7 @@ import (
 )
 
 // Invalid combinations of access settings are refused, and the error names the setting at fault.
-func TestAccessSettings(t *testing.T) {
+func TestInvalidAccessSettingsAreRefusedByName(t *testing.T) {
 	acme := Access{TLS: certs.ModeACME, Hostnames: []string{"registry.example"}, ACMEDirectory: LetsEncrypt,
 		ACMEEmail: "ops@example.org", HTTPListen: ":80"}
 	with := func(a Access, change func(a *Access)) Access {
@@ -86,7 +86,7 @@ func TestAccessSettings(t *testing.T) {
 }
 
 // The HTTP port requires TLS, and ACME requires valid host names, an HTTPS directory and a valid email address.
-func TestHTTPAndACMESettings(t *testing.T) {
+func TestInvalidHTTPAndACMEFlagsAreRefused(t *testing.T) {
 	for _, args := range [][]string{
 		{"--http-listen", "127.0.0.1:0"}, {"--http-listen", "80", "--tls", "auto"}, {"--tls", "acme"},
 		{"--tls", "acme", "--hostnames", "192.0.2.7"},
@@ -94,11 +94,11 @@ func TestHTTPAndACMESettings(t *testing.T) {
 		{"--tls", "acme", "--hostnames", "a.example", "--acme-directory", "http://ca.lan"},
 		{"--tls", "acme", "--hostnames", "a.example", "--acme-email", "me"},
 	} {
-		if cfg, err := load(t, "", nil, args...); err == nil {
-			t.Errorf("the invalid flags %v were accepted as %+v", args, cfg.Access)
+		if cfg, err := loadConfig(t, "", nil, args...); err == nil {
+			t.Errorf("the invalid flags %v were accepted as %+v, want an error", args, cfg.Access)
 		}
 	}
-	if _, err := load(t, "", nil, "--tls", "acme", "--hostnames", "a.example,b", "--acme-email", "me@a.example",
+	if _, err := loadConfig(t, "", nil, "--tls", "acme", "--hostnames", "a.example,b", "--acme-email", "me@a.example",
 		"--http-listen", ":80"); err != nil {
 		t.Error(err)
 	}
@@ -136,7 +136,7 @@ func TestMirrorPortBeyondLoopbackStartsClosed(t *testing.T) {
 	}
 }
 
-func TestZoneNames(t *testing.T) {
+func TestMalformedZoneNamesAreRefused(t *testing.T) {
 	for zone, valid := range map[string]bool{
 		"": true, "a": true, "eu-west-1a": true, "DC_2.rack7": true, strings.Repeat("a", 63): true,
 		"rack 1": false, "-a": false, "a,b": false, "a\n": false, strings.Repeat("a", 64): false,
@@ -149,7 +149,7 @@ func TestZoneNames(t *testing.T) {
 	}
 }
 
-func TestCapacityParsing(t *testing.T) {
+func TestCapacityAcceptsOnlyAutoZeroOrSizeWithUnit(t *testing.T) {
 	for text, want := range map[string]Capacity{"auto": {}, "0": {0, true}, "2TiB": {2 << 40, true}} {
 		got := Capacity{1, true}
 		if err := got.UnmarshalText([]byte(text)); err != nil || got != want {
@@ -158,7 +158,7 @@ func TestCapacityParsing(t *testing.T) {
 	}
 	for _, text := range []string{"", "-1", "500", "50%"} {
 		if new(Capacity).UnmarshalText([]byte(text)) == nil {
-			t.Errorf("the invalid capacity %q was accepted", text)
+			t.Errorf("the invalid capacity %q was accepted, want an error", text)
 		}
 	}
 }

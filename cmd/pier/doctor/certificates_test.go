@@ -7,7 +7,7 @@ import (
 )
 
 // certificateFor returns nil if there is no certificate for a name.
-func TestCertificateForUnknownName(t *testing.T) {
+func TestCertificateForReturnsNilForUnknownName(t *testing.T) {
 	for _, cfg := range []*tls.Config{
 		{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }},
 		{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, os.ErrNotExist }},

@@ -11,7 +11,7 @@ import (
 	"pier/internal/oci"
 )
 
-func TestLossIsNotUnderstated(t *testing.T) {
+func TestDescribeLossReportsFullCountAndReadErrors(t *testing.T) {
 	tagged := func(digest.Digest) ([]fsm.Reason, error) {
 		return []fsm.Reason{{Repo: "team/app", Tags: []oci.Tag{"1"}}}, nil
 	}

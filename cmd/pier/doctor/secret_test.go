@@ -9,7 +9,7 @@ import (
 	"pier/cmd/pier/config"
 )
 
-func TestOutdatedInitialSecret(t *testing.T) {
+func TestDoctorWarnsOfOutdatedInitialSecretFile(t *testing.T) {
 	d := &Doctor{Config: config.Default()}
 	d.Config.DataDir = t.TempDir()
 	d.Config.InitialSecretFile = filepath.Join(t.TempDir(), "secret")

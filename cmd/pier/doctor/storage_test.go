@@ -15,11 +15,12 @@ func TestDiskChecksNameInodes(t *testing.T) {
 		return space
 	}
 	d := &Doctor{DataSpace: withoutInodes(), BlobSpace: withoutInodes()}
-	d.BlobSpace.Cached = func() int64 { return 1 << 28 } // cached bytes count as free, which must not hide the problem
+	// Add cached blobs. Their bytes count as free space, which must not hide the lack of inodes.
+	d.BlobSpace.Cached = func() int64 { return 1 << 28 }
 
 	for _, finding := range []client.Finding{d.checkDataDisk(), d.checkDisk()} {
 		if !strings.Contains(finding.Message, "inodes") {
-			t.Errorf("the finding doesn't name the inodes: %+v", finding)
+			t.Errorf("the finding for a disk without free inodes = %+v, want it to mention inodes", finding)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// recordedResponse is a line of a file in testdata.
+// recordedResponse is an HTTP response that was recorded from Harbor. Each line of testdata/*.jsonl holds one.
 type recordedResponse struct {
 	Request string
 	Status  int

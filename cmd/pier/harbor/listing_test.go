@@ -33,7 +33,7 @@ func TestImportKeepsPushTimesAndUntaggedImages(t *testing.T) {
 		tags, err := m.Nodes[0].Control().Tags(t.Context(), "payments/api")
 		m.Must(err)
 
-		// These images all have the same build date.
+		// The images of the pr-* tags have the same build date, so their order shows that Harbor's push times were kept.
 		var got []string
 		for _, tag := range tags {
 			if strings.HasPrefix(tag.Name, "pr-") {

@@ -42,7 +42,7 @@ func randomRules(random *rand.Rand, count int) []rule {
 	return rules
 }
 
-// selects is a model of Harbor's selectors that shares no code with the translation.
+// selects reports whether Harbor's selector would select name. It shares no code with the translation under test.
 func (s selector) selects(name string) bool {
 	toRegexp := strings.NewReplacer("/**", "/.+", "**/", "(.+/)?", "*", "[^/]*", "?", ".", "{", "(", "}", ")", ",", "|")
 	matches := s.Pattern == "**" || regexp.MustCompile("^"+toRegexp.Replace(s.Pattern)+"$").MatchString(name)
@@ -79,12 +79,13 @@ func harborKeeps(tags []fsm.TagInfo, immutability, rules []rule) map[digest.Dige
 	return kept
 }
 
-// The last two repositories are created only after the translation.
+// testRepositories are the repositories on which the translated rules are checked. The translation is told only of the
+// first four, so the last two stand for repositories that are created later.
 var testRepositories = []string{"app", "app-2", "job/a", "job/deep/b", "app-new", "job/new"}
 
 func TestRandomRulesNeverDeleteMoreOrProtectLessThanInHarbor(t *testing.T) {
 	replay(t, "admin", func(t *testing.T, m *migration) {
-		// One repository supplies the tags to which the rules of all the others are applied.
+		// Push tags to the repository "sample". The rules of every test repository are evaluated against these tags.
 		for i, tag := range strings.Fields("v1 pr-1 pr-2 dev v2 pr-3 pr-4 main1 pr-5 v10 pr-6 latest") {
 			index := image.Index{Annotations: image.Note(fmt.Sprint(i % 8))}
 			if tag == "v2" {

@@ -51,7 +51,7 @@ func TestTranslationAppliesAndKeepsTheRobotsLogins(t *testing.T) {
 			t.Error("the files differ from testdata/translation.golden; run with -update, and read the diff")
 		}
 
-		// These three logins would all become a-b-c.
+		// Each robot must keep access to only its own project, although a naive translation would name all three a-b-c.
 		for login, own := range map[string]string{"robot$a+b-c": "a", "robot$a-b+c": "a-b", "robot$a-b-c": "docs"} {
 			for _, project := range []string{"a", "a-b"} {
 				robot := m.Nodes[0].As(ociclient.Basic(login, secret))
@@ -86,7 +86,7 @@ func TestBrokenResponseWritesNoFiles(t *testing.T) {
 	}
 }
 
-func TestDoubtfulAccountsGetNoGrants(t *testing.T) {
+func TestUntranslatableAccountsGetNoGrants(t *testing.T) {
 	pull := access{Resource: "repository", Action: "pull"}
 	robotWith := func(accesses ...access) robot {
 		granted := permission{Kind: "project", Namespace: "team", Access: accesses}

@@ -54,7 +54,7 @@ func startCertNode(t *testing.T) *certNode {
 
 	c := &certNode{T: t, ca: newTestCA(t), bundle: filepath.Join(t.TempDir(), "clients.crt")}
 	c.write(c.bundle, c.ca.PEM())
-	c.node = run(t, func(cfg *config.Config) {
+	c.node = startNode(t, func(cfg *config.Config) {
 		cfg.Access = config.Access{TLS: "auto", TLSClientCA: c.bundle}
 	})
 	c.control = controlOf(c.node)
@@ -88,8 +88,8 @@ func (c *certNode) write(path, text string) {
 	c.must(os.WriteFile(path, []byte(text), 0o600))
 }
 
-// as returns a client that always sends the certificate, as curl does; nil sends none.
-func (c *certNode) as(cert *tls.Certificate) *http.Client {
+// clientWith returns an HTTP client that always presents cert, as curl does. If cert is nil, it presents none.
+func (c *certNode) clientWith(cert *tls.Certificate) *http.Client {
 	c.Helper()
 	cfg := &tls.Config{RootCAs: c.roots, ClientSessionCache: tls.NewLRUClientSessionCache(0)}
 	if cert != nil {
@@ -103,8 +103,8 @@ type testResponse struct {
 	body string
 }
 
-// ask sends a request with headers such as "Name: value".
-func (c *certNode) ask(client *http.Client, method, path, body string, headers ...string) testResponse {
+// send sends a request to the node, and returns the response with its body. Headers have the form "Name: value".
+func (c *certNode) send(client *http.Client, method, path, body string, headers ...string) testResponse {
 	c.Helper()
 	r, err := http.NewRequestWithContext(c.Context(), method, c.node.URL()+path, strings.NewReader(body))
 	c.must(err)
@@ -134,7 +134,7 @@ func (c *certNode) want(got testResponse, status int, texts ...string) {
 		c.Errorf("%s %s: %s %s, want %d", got.Request.Method, got.Request.URL.Path, got.Status, got.body, status)
 	}
 	if status == http.StatusUnauthorized && got.Header.Get("WWW-Authenticate") == "" {
-		c.Errorf("%s %s: a 401 without WWW-Authenticate", got.Request.Method, got.Request.URL.Path)
+		c.Errorf("%s %s returned 401 without WWW-Authenticate, want that header", got.Request.Method, got.Request.URL.Path)
 	}
 }
 
@@ -149,31 +149,32 @@ func password(name string) string {
 func TestCertificateHasUsersRights(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
-		anonymous, alice, root := c.as(nil), c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
-		c.want(c.ask(anonymous, "GET", "/v2/", ""), 401, "client certificate of a CA")
-		c.want(c.ask(anonymous, "GET", "/v2/public/x/tags/list", ""), 404)
-		c.want(c.ask(anonymous, "GET", "/v2/", "", password("eve")), 200)
-		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-		c.want(c.ask(alice, "GET", "/v2/_catalog", ""), 200)
-		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 202)
-		c.want(c.ask(alice, "POST", "/v2/other/blobs/uploads/", ""), 403, "alice has no push permission on other")
-		c.want(c.ask(alice, "GET", "/api/v1/access", ""), 403, "admin permission on **")
-		c.want(c.ask(root, "GET", "/api/v1/access", ""), 200, `"alice"`)
-		c.want(c.ask(root, "POST", "/api/v1/access/grant", `{"subject":"eve","right":"pull","pattern":"team/**"}`), 200)
+		anonymous := c.clientWith(nil)
+		alice, root := c.clientWith(issue(c.ca, "alice", nil)), c.clientWith(issue(c.ca, "root", nil))
+		c.want(c.send(anonymous, "GET", "/v2/", ""), 401, "client certificate of a CA")
+		c.want(c.send(anonymous, "GET", "/v2/public/x/tags/list", ""), 404)
+		c.want(c.send(anonymous, "GET", "/v2/", "", password("eve")), 200)
+		c.want(c.send(alice, "GET", "/v2/", ""), 200)
+		c.want(c.send(alice, "GET", "/v2/_catalog", ""), 200)
+		c.want(c.send(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 202)
+		c.want(c.send(alice, "POST", "/v2/other/blobs/uploads/", ""), 403, "alice has no push permission on other")
+		c.want(c.send(alice, "GET", "/api/v1/access", ""), 403, "admin permission on **")
+		c.want(c.send(root, "GET", "/api/v1/access", ""), 200, `"alice"`)
+		c.want(c.send(root, "POST", "/api/v1/access/grant", `{"subject":"eve","right":"pull","pattern":"team/**"}`), 200)
 		robot, err := client.AddRobot.Do(t.Context(), c.control, client.RobotRequest{Name: "ci"})
 		c.must(err)
-		c.want(c.ask(c.as(issue(c.ca, robot.Name, nil)), "GET", "/v2/", ""), 200)
+		c.want(c.send(c.clientWith(issue(c.ca, robot.Name, nil)), "GET", "/v2/", ""), 200)
 
 		// Shared caches must not store the responses to alice.
 		blob := digest.FromString("alice's own").String()
-		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/?digest="+blob, "alice's own"), 201)
-		if got := c.ask(alice, "GET", "/v2/team/app/blobs/"+blob, ""); got.StatusCode != 200 ||
+		c.want(c.send(alice, "POST", "/v2/team/app/blobs/uploads/?digest="+blob, "alice's own"), 201)
+		if got := c.send(alice, "GET", "/v2/team/app/blobs/"+blob, ""); got.StatusCode != 200 ||
 			!strings.HasPrefix(got.Header.Get("Cache-Control"), "private") {
 			t.Errorf("a blob pull = %s with Cache-Control %q, want 200 and private", got.Status, got.Header.Get("Cache-Control"))
 		}
 
 		// A token that was issued for a certificate has the user's permissions, and can't be renewed.
-		got := c.ask(alice, "GET", "/token?service=pier&offline_token=true&scope=repository:team/app:push", "")
+		got := c.send(alice, "GET", "/token?service=pier&offline_token=true&scope=repository:team/app:push", "")
 		c.want(got, 200)
 		var token struct {
 			Token   string `json:"token"`
@@ -181,15 +182,15 @@ func TestCertificateHasUsersRights(t *testing.T) {
 		}
 		c.must(json.Unmarshal([]byte(got.body), &token))
 		if token.Refresh != "" {
-			t.Error("a client certificate was exchanged for a refresh token")
+			t.Error("a client certificate was exchanged for a refresh token, want only an access token")
 		}
-		c.want(c.ask(anonymous, "POST", "/v2/team/app/blobs/uploads/", "", "Authorization: Bearer "+token.Token), 202)
+		c.want(c.send(anonymous, "POST", "/v2/team/app/blobs/uploads/", "", "Authorization: Bearer "+token.Token), 202)
 	})
 }
 
 // The TLS handshake succeeds with an invalid certificate, and the response explains the refusal, even for public
 // images.
-func TestInvalidClientCertificates(t *testing.T) {
+func TestInvalidClientCertificateGets401WithReason(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		hour := func(from, to int) func(*x509.Certificate) {
@@ -220,20 +221,21 @@ func TestInvalidClientCertificates(t *testing.T) {
 			}),
 			"not a valid user": issue(c.ca, "anonymous", nil),
 		} {
-			withCert := c.as(cert)
+			withCert := c.clientWith(cert)
 			for _, path := range []string{"/v2/", "/v2/public/x/tags/list", "/token?service=pier",
 				"/api/v1/cluster/status"} {
-				c.want(c.ask(withCert, "GET", path, ""), 401, "UNAUTHORIZED", text)
+				c.want(c.send(withCert, "GET", path, ""), 401, "UNAUTHORIZED", text)
 			}
-			c.want(c.ask(withCert, "GET", "/v2/", "", password("alice")), 200) // a password still works
+			c.want(c.send(withCert, "GET", "/v2/", "", password("alice")), 200) // a password still works
 		}
 
-		c.want(c.ask(c.as(issue(c.ca, "alice", usage())), "GET", "/v2/", ""), 200) // without a list of uses, all are allowed
+		// A certificate without extended key usages is valid for any purpose, so it must be accepted.
+		c.want(c.send(c.clientWith(issue(c.ca, "alice", usage())), "GET", "/v2/", ""), 200)
 	})
 }
 
 // A connection keeps the client's certificates in memory, so oversized certificates and extensions are refused.
-func TestLargeClientCertificates(t *testing.T) {
+func TestOversizedClientCertificatesAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		large := issue(c.ca, "alice", func(x *x509.Certificate) {
@@ -242,7 +244,7 @@ func TestLargeClientCertificates(t *testing.T) {
 		extended := issue(c.ca, "alice", nil)
 		extended.SignedCertificateTimestamps = [][]byte{make([]byte, 32<<10)}
 
-		// In memory, each of these lists takes hundreds of kilobytes.
+		// Issue certificates with thousands of URIs or key usages, which take hundreds of kilobytes once parsed.
 		uris := issue(c.ca, "alice", func(x *x509.Certificate) { x.URIs = slices.Repeat([]*url.URL{{}}, 5000) })
 		usages := issue(c.ca, "alice", func(x *x509.Certificate) {
 			x.UnknownExtKeyUsage = slices.Repeat([]asn1.ObjectIdentifier{{1, 2}}, 5000)
@@ -251,10 +253,10 @@ func TestLargeClientCertificates(t *testing.T) {
 		for name, cert := range map[string]*tls.Certificate{
 			"certificate": large, "extension": extended, "list of URIs": uris, "list of usages": usages,
 		} {
-			resp, err := c.as(cert).Get(c.node.URL() + "/healthz")
+			resp, err := c.clientWith(cert).Get(c.node.URL() + "/healthz")
 			if err == nil {
 				_ = resp.Body.Close()
-				t.Errorf("a connection with a large %s is accepted", name)
+				t.Errorf("a client certificate with an oversized %s was accepted, want the connection refused", name)
 			}
 		}
 	})
@@ -265,7 +267,7 @@ func TestLargeClientCertificates(t *testing.T) {
 func TestNoTicketsForClientCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
-		h := c.as(issue(c.ca, "alice", nil))
+		h := c.clientWith(issue(c.ca, "alice", nil))
 		h.Transport.(*http.Transport).TLSClientConfig.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 		for range 2 {
 			resp, err := h.Get(c.node.URL() + "/healthz")
@@ -273,7 +275,7 @@ func TestNoTicketsForClientCertificates(t *testing.T) {
 			_, err = io.Copy(io.Discard, resp.Body)
 			c.must(errors.Join(err, resp.Body.Close()))
 			if resp.TLS.DidResume {
-				t.Error("a TLS session with a client certificate was resumed")
+				t.Error("a TLS session with a client certificate was resumed, want a full handshake")
 			}
 			h.CloseIdleConnections()
 		}
@@ -284,34 +286,34 @@ func TestNoTicketsForClientCertificates(t *testing.T) {
 func TestAuthorizationOverridesCertificate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
-		alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(c.ca, "root", nil))
-		c.want(c.ask(alice, "GET", "/api/v1/access", "", password("root")), 200)
-		c.want(c.ask(root, "GET", "/api/v1/access", "", password("alice")), 403)
+		alice, root := c.clientWith(issue(c.ca, "alice", nil)), c.clientWith(issue(c.ca, "root", nil))
+		c.want(c.send(alice, "GET", "/api/v1/access", "", password("root")), 200)
+		c.want(c.send(root, "GET", "/api/v1/access", "", password("alice")), 403)
 		for _, header := range []string{"Authorization: Basic cm9vdDp3cm9uZw==", "Authorization: Bearer x.y.z",
 			"Authorization: Digest x"} {
-			c.want(c.ask(root, "GET", "/v2/", "", header), 401)
+			c.want(c.send(root, "GET", "/v2/", "", header), 401)
 		}
-		c.want(c.ask(root, "GET", "/v2/", "", "Authorization: "), 200) // An empty header counts as absent.
+		c.want(c.send(root, "GET", "/v2/", "", "Authorization: "), 200) // An empty header counts as absent.
 	})
 }
 
 // A disabled or removed user is refused at once, even on an open connection.
-func TestDisabledUserWithCertificate(t *testing.T) {
+func TestCertificateOfDisabledUserIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
-		alice := c.as(issue(c.ca, "alice", nil))
-		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		alice := c.clientWith(issue(c.ca, "alice", nil))
+		c.want(c.send(alice, "GET", "/v2/", ""), 200)
 		change := func(disabled bool) {
 			t.Helper()
 			c.must(client.ChangePrincipal.Run(t.Context(), c.control,
 				client.PrincipalChange{Name: "alice", Disabled: &disabled}))
 		}
 		change(true)
-		c.want(c.ask(alice, "GET", "/v2/", ""), 401, "alice")
+		c.want(c.send(alice, "GET", "/v2/", ""), 401, "alice")
 		change(false)
-		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		c.want(c.send(alice, "GET", "/v2/", ""), 200)
 		c.must(client.RemovePrincipal.Run(t.Context(), c.control, client.RemovalRequest{Name: "alice"}))
-		c.want(c.ask(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 401, "alice")
+		c.want(c.send(alice, "POST", "/v2/team/app/blobs/uploads/", ""), 401, "alice")
 	})
 }
 
@@ -320,29 +322,29 @@ func TestClientCAsAreReloaded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		other := newTestCA(t)
-		alice, root := c.as(issue(c.ca, "alice", nil)), c.as(issue(other, "root", nil))
+		alice, root := c.clientWith(issue(c.ca, "alice", nil)), c.clientWith(issue(other, "root", nil))
 		until := func(withCert *http.Client, status int) {
 			t.Helper()
-			c.eventually(func() bool { return c.ask(withCert, "GET", "/v2/", "").StatusCode == status })
+			c.eventually(func() bool { return c.send(withCert, "GET", "/v2/", "").StatusCode == status })
 		}
 
-		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
-		c.want(c.ask(root, "GET", "/v2/", ""), 401)
+		c.want(c.send(alice, "GET", "/v2/", ""), 200)
+		c.want(c.send(root, "GET", "/v2/", ""), 401)
 
 		c.write(c.bundle, c.ca.PEM()+other.PEM())
 		until(root, 200)
-		c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+		c.want(c.send(alice, "GET", "/v2/", ""), 200)
 
 		for _, broken := range []string{"", "broken", c.ca.PEM() + other.PEM()[:200]} {
 			c.write(c.bundle, broken)
 			c.eventually(func() bool { return c.node.parts.certs.Clients.Fault() != nil })
-			c.want(c.ask(root, "GET", "/v2/", ""), 200)
-			c.want(c.ask(alice, "GET", "/v2/", ""), 200)
+			c.want(c.send(root, "GET", "/v2/", ""), 200)
+			c.want(c.send(alice, "GET", "/v2/", ""), 200)
 		}
 
 		c.write(c.bundle, other.PEM())
 		until(alice, 401)
-		c.want(c.ask(root, "GET", "/v2/", ""), 200)
+		c.want(c.send(root, "GET", "/v2/", ""), 200)
 	})
 }
 
@@ -358,15 +360,15 @@ func (c *certNode) eventually(ok func() bool) {
 }
 
 // Web pages of other sites can't use the browser's certificate to change something.
-func TestCrossSiteRequestsWithCertificate(t *testing.T) {
+func TestCrossSiteWritesWithCertificateAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
-		root := c.as(issue(c.ca, "root", nil))
+		root := c.clientWith(issue(c.ca, "root", nil))
 		body := `{"subject":"eve","right":"admin","pattern":"**"}`
 		for _, header := range []string{"Sec-Fetch-Site: cross-site", "Origin: https://evil.example"} {
-			c.want(c.ask(root, "POST", "/api/v1/access/grant", body, header), 403, "another site")
-			c.want(c.ask(root, "POST", "/v2/team/app/blobs/uploads/", "", header), 403, "another site")
+			c.want(c.send(root, "POST", "/api/v1/access/grant", body, header), 403, "another site")
+			c.want(c.send(root, "POST", "/v2/team/app/blobs/uploads/", "", header), 403, "another site")
 		}
-		c.want(c.ask(root, "POST", "/api/v1/access/grant", body, "Origin: "+c.node.URL()), 200)
+		c.want(c.send(root, "POST", "/api/v1/access/grant", body, "Origin: "+c.node.URL()), 200)
 	})
 }

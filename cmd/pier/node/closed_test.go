@@ -27,7 +27,7 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 		"open":            {"0.0.0.0:0", config.Access{Open: true}, false},
 	} {
 		bubble.Serial(t, func(t *testing.T) {
-			n := run(t, func(c *config.Config) { c.Listen, c.Access = x.listen, x.access })
+			n := startNode(t, func(c *config.Config) { c.Listen, c.Access = x.listen, x.access })
 			_, port, _ := net.SplitHostPort(n.Address())
 
 			get := func(host, path string) (*http.Response, string) {
@@ -51,7 +51,8 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 							name, host, path, resp.Status, body, x.closed)
 					}
 					if x.closed && path != "/" && resp.Header.Get("WWW-Authenticate") == "" {
-						t.Errorf("%s: %s%s has no challenge, so clients won't show the remedy", name, host, path)
+						t.Errorf("%s: GET %s%s returned no WWW-Authenticate header, want one so that clients show the setup advice",
+							name, host, path)
 					}
 				}
 				if resp, _ := get(host, "/readyz"); resp.StatusCode != 200 {
@@ -68,7 +69,7 @@ func TestNewRegistryStartsClosed(t *testing.T) {
 					name, resp.Status, body)
 			}
 			if resp, _ := get("192.0.2.1", "/v2/"); resp.Header.Get("WWW-Authenticate") != "" {
-				t.Errorf("%s: a registry with a user asks for a password over HTTP", name)
+				t.Errorf("%s: GET /v2/ for a remote host over plain HTTP returned a login challenge, want none", name)
 			}
 		})
 	}

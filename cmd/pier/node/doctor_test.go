@@ -72,14 +72,14 @@ func TestDoctorFindsProblems(t *testing.T) {
 			goodCert(c, dir)
 			goodCA(c, dir)
 
-			n := run(t, func(cfg *config.Config) {
+			n := startNode(t, func(cfg *config.Config) {
 				cfg.DataDir = in("data")
 				cfg.Access = config.Access{TLSCert: in("tls.crt"), TLSKey: in("tls.key"), TLSClientCA: in("clients.crt"),
 					Hostnames: []string{"registry.lan"}}
 			})
 			control := controlOf(n)
 
-			// With tls-client-ca, a registry without a user is closed, which is a finding too.
+			// Add a user. Otherwise the doctor would also report that the registry is closed because it has no users.
 			_, err := client.AddUser.Do(t.Context(), control, client.UserRequest{Name: "root", Password: "correct horse"})
 			c.must(err)
 
@@ -108,7 +108,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 // The doctor warns about a registry without authentication until a user is added.
 func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(cfg *config.Config) {
+		n := startNode(t, func(cfg *config.Config) {
 			cfg.Listen, cfg.Access.TLS, cfg.Access.Open = "0.0.0.0:0", "auto", true
 		})
 		control := controlOf(n)

@@ -22,7 +22,7 @@ import (
 // The exposure depends on the address, TLS, and whether the registry has users.
 func TestExposureDependsOnAddressTLSAndUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		inner := run(t, func(*config.Config) {})
+		inner := startNode(t, func(*config.Config) {})
 
 		node := func(listen, tls string, edit func(*config.Config)) config.Config {
 			cfg := inner.cfg
@@ -114,7 +114,7 @@ func TestUnusableCertificateFilesPreventTheStart(t *testing.T) {
 }
 
 // loadSecrets keeps an existing file, and creates a missing one.
-func TestLoadSecrets(t *testing.T) {
+func TestLoadSecretsCreatesMissingFileAndKeepsExistingOne(t *testing.T) {
 	cfg := config.Default()
 	cfg.DataDir = t.TempDir()
 	made, err := loadSecrets(cfg, false)
@@ -161,7 +161,7 @@ func TestLoadSecrets(t *testing.T) {
 // no TLS.
 func TestFirstUserCannotBeImported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(c *config.Config) { c.Listen = "0.0.0.0:0" })
+		n := startNode(t, func(c *config.Config) { c.Listen = "0.0.0.0:0" })
 		control := controlOf(n)
 
 		hash, err := auth.HashPassword("imported password")

@@ -33,7 +33,7 @@ func (h *failingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, 
 // The first user is added even if the cluster isn't available at first.
 func TestFirstUserRetries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(*config.Config) {})
+		n := startNode(t, func(*config.Config) {})
 		u := newFirstUser(t, n)
 		u.Log = &failingLog{Log: u.Log, refusals: []error{&model.UnavailableError{Reason: "no leader"}}}
 		if err := u.Run(t.Context()); err != nil {
@@ -48,13 +48,14 @@ func TestFirstUserRetries(t *testing.T) {
 // The first user is added once, by one node, and never after access control was turned on or off.
 func TestFirstUserIsAddedOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(*config.Config) {})
+		n := startNode(t, func(*config.Config) {})
 		u := newFirstUser(t, n)
 
 		for _, err := range []error{fsm.ErrPrincipalExists, nil} {
 			log := &failingLog{Log: n.parts.proposer}
 			if err != nil {
-				log.refusals = []error{err} // another node was faster
+				// Fail the proposal as if another node had added the user first.
+				log.refusals = []error{err}
 			}
 			u.Log = log
 			if err := u.Run(t.Context()); err != nil {
@@ -79,9 +80,9 @@ func TestFirstUserIsAddedOnce(t *testing.T) {
 }
 
 // Invalid settings for the first user stop the node with an error.
-func TestInvalidFirstUser(t *testing.T) {
+func TestInvalidFirstUserSettingsReturnAnError(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(*config.Config) {})
+		n := startNode(t, func(*config.Config) {})
 
 		for want, edit := range map[string]func(u *httpauth.FirstUser){
 			"admin-password-file": func(u *httpauth.FirstUser) { u.PasswordFile += ".none" },
@@ -105,7 +106,7 @@ func TestInvalidFirstUser(t *testing.T) {
 	})
 }
 
-// newFirstUser returns the administrator root for a node.
+// newFirstUser returns a FirstUser that adds the administrator root to the node when it is run.
 func newFirstUser(t *testing.T, n *Node) httpauth.FirstUser {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "password")
@@ -121,7 +122,7 @@ func newFirstUser(t *testing.T, n *Node) httpauth.FirstUser {
 	}
 }
 
-// stoppingLog is the log of a node that stops before a command is answered.
+// stoppingLog simulates a shutdown during a proposal: its Propose calls end, and then fails.
 type stoppingLog struct {
 	propose.Log
 	end func()
@@ -133,9 +134,9 @@ func (p stoppingLog) Propose(context.Context, fsm.Command) (fsm.Result, error) {
 }
 
 // A node that stops while it adds the first user returns no error.
-func TestFirstUserWhileStopping(t *testing.T) {
+func TestShutdownWhileAddingFirstUserIsNoError(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(*config.Config) {})
+		n := startNode(t, func(*config.Config) {})
 		ctx, cancel := context.WithCancel(t.Context())
 		u := newFirstUser(t, n)
 		u.Log = stoppingLog{u.Log, cancel}

@@ -14,15 +14,15 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-// run starts a node on a new in-memory network, and waits until it accepts pushes. edit adjusts the default settings.
-// The node is stopped when the test ends.
-func run(t *testing.T, edit func(*config.Config)) *Node {
+// startNode starts a node on a new in-memory network, and waits until it accepts pushes. edit adjusts the default
+// settings. The node is stopped when the test ends.
+func startNode(t *testing.T, edit func(*config.Config)) *Node {
 	t.Helper()
-	return runOn(t, faultnet.New().Of("node"), edit)
+	return startNodeOn(t, faultnet.New().Of("node"), edit)
 }
 
-// runOn is like run, but uses the given network. If network is nil, the node uses real sockets.
-func runOn(t *testing.T, network transport.Network, edit func(*config.Config)) *Node {
+// startNodeOn is like startNode, but uses the given network. If network is nil, the node uses real sockets.
+func startNodeOn(t *testing.T, network transport.Network, edit func(*config.Config)) *Node {
 	t.Helper()
 
 	cfg := config.Default()

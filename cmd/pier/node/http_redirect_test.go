@@ -29,9 +29,9 @@ func rawRequest(t *testing.T, n *Node, address, request string) string {
 }
 
 // The HTTP port redirects browsers to HTTPS, and the HTTPS port responds to plain HTTP with an explanation.
-func TestHTTPRedirect(t *testing.T) {
+func TestHTTPPortRedirectsPagesAndRefusesRegistryRequests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(c *config.Config) {
+		n := startNode(t, func(c *config.Config) {
 			c.Access = config.Access{TLS: "auto", Hostnames: []string{"registry.lan"}, HTTPListen: "127.0.0.1:0"}
 		})
 		_, port, _ := net.SplitHostPort(n.Address())
@@ -58,7 +58,7 @@ func TestHTTPRedirect(t *testing.T) {
 			t.Errorf("the response to a header of 90 KiB = %.100s, want 431", got)
 		}
 
-		// The body of a push isn't read.
+		// A push over plain HTTP must be refused without waiting for its body, of which only a part is sent here.
 		push := "PATCH /v2/a/blobs/uploads/x HTTP/1.1\r\nHost: registry.lan\r\nContent-Length: 100000000\r\n" +
 			"Authorization: Basic YWxpY2U6cGFzc3dvcmQ=\r\n\r\n" + long
 		if got := rawRequest(t, n, n.HTTPAddress(), push); !strings.HasPrefix(got, "HTTP/1.1 426 ") ||

@@ -19,9 +19,9 @@ import (
 )
 
 // Only the owner of the data directory can use the control socket. The test needs a real socket, and so the real clock.
-func TestSocketPermissions(t *testing.T) {
+func TestControlSocketIsAccessibleOnlyToOwner(t *testing.T) {
 	var path string
-	runOn(t, nil, func(c *config.Config) { path = filepath.Join(c.DataDir, datadir.SocketFile) })
+	startNodeOn(t, nil, func(c *config.Config) { path = filepath.Join(c.DataDir, datadir.SocketFile) })
 	info, err := os.Stat(path)
 	if err != nil {
 		t.Fatal(err)
@@ -39,8 +39,9 @@ func TestSocketPermissions(t *testing.T) {
 	}
 }
 
-// Without a control socket, administrators use the network.
-func TestWithoutControlSocket(t *testing.T) {
+// With the control socket disabled, the node removes a stale socket file, and administrators can still use the admin
+// API over the network.
+func TestAdminAPIWorksOverNetworkWithoutControlSocket(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		password := filepath.Join(t.TempDir(), "password")
 		if err := os.WriteFile(password, []byte("correct horse\n"), 0o600); err != nil {
@@ -48,9 +49,9 @@ func TestWithoutControlSocket(t *testing.T) {
 		}
 
 		var path string
-		n := run(t, func(c *config.Config) {
+		n := startNode(t, func(c *config.Config) {
 			path = filepath.Join(c.DataDir, datadir.SocketFile)
-			// A killed process has left its socket.
+			// Create a stale socket file, as a killed process would leave it.
 			if err := errors.Join(datadir.Claim(c.DataDir), syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)); err != nil {
 				t.Fatal(err)
 			}

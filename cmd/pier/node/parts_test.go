@@ -15,7 +15,7 @@ import (
 	"pier/test/kit/faultnet"
 )
 
-// The metrics of a node match its content.
+// The metrics of a node must reflect its Raft role, its uploads in progress and its stored blobs.
 func TestMetricsMatchTheNodesContent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := config.Default()
@@ -64,7 +64,7 @@ func TestMetricsMatchTheNodesContent(t *testing.T) {
 			}
 			for _, name := range []string{"pier_raft_term", "pier_raft_applied_index", "pier_disk_free_bytes"} {
 				if strings.Contains(got, fmt.Sprintf("\n%s 0\n", name)) || !strings.Contains(got, "\n"+name+" ") {
-					t.Errorf("the metric %s is missing or 0", name)
+					t.Errorf("the metric %s is missing or 0, want a nonzero value", name)
 				}
 			}
 		}

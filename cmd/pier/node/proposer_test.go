@@ -28,8 +28,8 @@ type extendedCommand struct {
 // A command from a newer release is refused until the upgrade is finalized, which requires every member to be upgraded.
 func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		a := run(t, func(cfg *config.Config) { cfg.Name = "a" }).parts
-		runOn(t, a.opts.Network, func(cfg *config.Config) {
+		a := startNode(t, func(cfg *config.Config) { cfg.Name = "a" }).parts
+		startNodeOn(t, a.opts.Network, func(cfg *config.Config) {
 			cfg.Name, cfg.Join = "b", []string{a.cluster.Addr()}
 			cfg.ClusterSecretFile = filepath.Join(a.cfg.DataDir, datadir.SecretFile)
 		})
@@ -61,7 +61,8 @@ func TestNewCommandsNeedUpgradedMembers(t *testing.T) {
 		slices.SortFunc(nodes, func(x, y model.Node) int { return strings.Compare(x.Name, y.Name) })
 		upgrade(nodes[0])
 		wantError(finalize, "on node b; upgrade")
-		propose(fsm.ForgetNode{ID: nodes[1].ID}) // like a member that has only just joined
+		// Delete the record of node b, so that it looks like a member that has just joined and has no known version.
+		propose(fsm.ForgetNode{ID: nodes[1].ID})
 		wantError(finalize, "; upgrade")
 		upgrade(nodes[1])
 		wantError(futureCommand{}, "run `pier cluster finalize`")

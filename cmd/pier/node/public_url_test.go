@@ -6,7 +6,7 @@ import (
 	"pier/cmd/pier/config"
 )
 
-func TestPublicURL(t *testing.T) {
+func TestPublicURLComesFromSettingOrFirstHostName(t *testing.T) {
 	names := []string{"r.lan", "other.lan"}
 	proxies := []string{"10.0.0.0/8"}
 

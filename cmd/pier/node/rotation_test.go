@@ -20,7 +20,7 @@ import (
 func TestDoctorChecksRotation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		n := run(t, func(cfg *config.Config) { cfg.DataDir = dir; cfg.Access.TLS = "auto" })
+		n := startNode(t, func(cfg *config.Config) { cfg.DataDir = dir; cfg.Access.TLS = "auto" })
 		<-n.Ready()
 
 		checkRotation := func() client.Finding {

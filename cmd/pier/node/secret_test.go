@@ -13,14 +13,16 @@ import (
 )
 
 // loadSecrets copies initial-secret-file only if its data directory has no secret, so that a rotation lasts.
-func TestInitialSecretFile(t *testing.T) {
+func TestInitialSecretFileDoesNotOverwriteRotatedSecret(t *testing.T) {
 	cfg := config.Default()
 	cfg.DataDir, cfg.InitialSecretFile = t.TempDir(), filepath.Join(t.TempDir(), "secret")
 	if _, err := loadSecrets(cfg, false); err == nil || !strings.Contains(err.Error(), "initial-secret-file") {
 		t.Errorf("loadSecrets with a missing file = %v, want an error that names initial-secret-file", err)
 	}
 
-	for _, path := range []string{cfg.InitialSecretFile, cfg.SecretFile()} { // the first start, and after a rotation
+	// Save new secrets to the initial file, as before the first start, and then to the node's own file, as a rotation
+	// does. loadSecrets must return the latest ones each time.
+	for _, path := range []string{cfg.InitialSecretFile, cfg.SecretFile()} {
 		want := transport.Secrets{transport.NewSecret(), transport.NewSecret()}
 		if err := transport.SaveSecrets(path, want); err != nil {
 			t.Fatal(err)
@@ -44,8 +46,9 @@ func TestInitialSecretFile(t *testing.T) {
 	}
 }
 
-// A node that couldn't join with a wrong secret takes the corrected one. A member keeps its own, which may be newer.
-func TestCorrectedInitialSecret(t *testing.T) {
+// A node that isn't a member yet adopts a changed initial-secret-file, so that a wrong secret can be corrected. Once it
+// is a member, it keeps its own secret, which a rotation may have renewed.
+func TestChangedInitialSecretIsAdoptedOnlyBeforeJoining(t *testing.T) {
 	cfg := config.Default()
 	cfg.DataDir = t.TempDir()
 	initial := filepath.Join(t.TempDir(), "secret")
@@ -62,7 +65,7 @@ func TestCorrectedInitialSecret(t *testing.T) {
 		}
 
 		synctest.Test(t, func(t *testing.T) {
-			run(t, func(c *config.Config) {
+			startNode(t, func(c *config.Config) {
 				c.DataDir = cfg.DataDir
 				c.InitialSecretFile = initial
 			})

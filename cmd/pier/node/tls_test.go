@@ -22,14 +22,14 @@ import (
 )
 
 // A node with --tls auto and an administrator in its settings is never open and never serves HTTP.
-func TestTLSAutoWithAdministrator(t *testing.T) {
+func TestAutoTLSWithAdminUserRequiresHTTPSAndLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		password := filepath.Join(t.TempDir(), "password")
 		if err := os.WriteFile(password, []byte("correct horse\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 
-		n := run(t, func(c *config.Config) {
+		n := startNode(t, func(c *config.Config) {
 			c.Access = config.Access{TLS: "auto", Hostnames: []string{"registry.lan"}, AdminUser: "root",
 				AdminPasswordFile: password}
 		})
@@ -89,9 +89,9 @@ func TestTLSAutoWithAdministrator(t *testing.T) {
 
 // A proxy on the node's machine forwards HTTP and HTTPS from other machines. Passwords are accepted only over HTTPS,
 // and clients that used HTTPS are never sent to HTTP. Without a proxy, clients on the machine can log in.
-func TestLoginsThroughAProxy(t *testing.T) {
+func TestLoginThroughProxyRequiresHTTPS(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := run(t, func(*config.Config) {})
+		n := startNode(t, func(*config.Config) {})
 		control := controlOf(n)
 		if _, err := client.AddUser.Do(t.Context(), control,
 			client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
@@ -157,11 +157,11 @@ func TestLoginsThroughAProxy(t *testing.T) {
 
 // In a container, a node listens on all addresses but may be reachable only from its machine. With users and without
 // TLS it must start there, and clients on the machine can log in.
-func TestUsersWithoutTLS(t *testing.T) {
+func TestLocalClientsCanLogInWithoutTLS(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	for _, start := range []string{"first", "second"} {
 		bubble.Serial(t, func(t *testing.T) {
-			n := run(t, func(c *config.Config) { c.Listen, c.DataDir = "0.0.0.0:0", dir })
+			n := startNode(t, func(c *config.Config) { c.Listen, c.DataDir = "0.0.0.0:0", dir })
 			if start == "first" {
 				control := controlOf(n)
 				if _, err := client.AddUser.Do(t.Context(), control,

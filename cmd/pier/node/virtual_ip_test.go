@@ -13,8 +13,9 @@ import (
 	"pier/test/kit/diff"
 )
 
-// A peer must be able to tell a node without the setting from a node of version 0.3.0, which reports nothing.
-func TestVirtualIPAsPeersSeeIt(t *testing.T) {
+// A node's report of its virtual IP address must survive JSON encoding. Without --virtual-ip the report must be empty
+// but not nil, so that peers can tell the node from one of version 0.3.0, which reports nothing.
+func TestVirtualIPReportSurvivesJSONEncoding(t *testing.T) {
 	for setting, want := range map[string]map[string]bool{
 		"":              {},
 		"127.0.0.1":     {"127.0.0.1": true},
@@ -34,7 +35,7 @@ func TestVirtualIPAsPeersSeeIt(t *testing.T) {
 func TestMissingVirtualIPIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const address = "203.0.113.100"
-		n := run(t, func(cfg *config.Config) {
+		n := startNode(t, func(cfg *config.Config) {
 			cfg.Listen = "0.0.0.0:0"
 			cfg.VirtualIP = address
 		})

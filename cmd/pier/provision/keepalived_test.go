@@ -30,8 +30,8 @@ func newKeepalivedMachine(t *testing.T) *keepalivedMachine {
 	return &keepalivedMachine{t: t, file: filepath.Join(dir, "etc", "keepalived.conf")}
 }
 
-// set plans and applies a change of the virtual IP address, and records the systemctl commands.
-func (m *keepalivedMachine) set(address string) error {
+// setVirtualIP plans and applies a change of the virtual IP address, and records the systemctl commands.
+func (m *keepalivedMachine) setVirtualIP(address string) error {
 	m.commands = nil
 	systemctl := func(_ context.Context, args ...string) (string, error) {
 		m.commands = append(m.commands, args[0])
@@ -61,19 +61,19 @@ func (m *keepalivedMachine) text() string {
 
 func TestKeepalivedFollowsTheSetting(t *testing.T) {
 	m := newKeepalivedMachine(t)
-	must(t, m.set("127.0.0.100"))
-	must(t, m.set("127.0.0.101"))
+	must(t, m.setVirtualIP("127.0.0.100"))
+	must(t, m.setVirtualIP("127.0.0.101"))
 
 	for _, want := range []string{"virtual_router_id 101", "127.0.0.101\n", "/opt/pier health --data-dir " + DataDir} {
 		if !strings.Contains(m.text(), want) {
-			t.Errorf("the file lacks %q:\n%s", want, m.text())
+			t.Errorf("keepalived.conf lacks %q, want it included:\n%s", want, m.text())
 		}
 	}
 	if !slices.Equal(m.commands, []string{"enable", "reload-or-restart"}) {
 		t.Errorf("systemctl got the commands %v, want enable and reload-or-restart", m.commands)
 	}
 
-	must(t, m.set(""))
+	must(t, m.setVirtualIP(""))
 	if m.text() != "" || !slices.Equal(m.commands, []string{"disable"}) {
 		t.Errorf("without an address, systemctl got %v, want disable and no file; the file has:\n%s", m.commands, m.text())
 	}
@@ -81,21 +81,21 @@ func TestKeepalivedFollowsTheSetting(t *testing.T) {
 
 func TestForeignKeepalivedConfigurationIsKept(t *testing.T) {
 	m := newKeepalivedMachine(t)
-	must(t, m.set("127.0.0.100"))
+	must(t, m.setVirtualIP("127.0.0.100"))
 
 	edited := strings.Replace(m.text(), "priority 50", "priority 60", 1)
 	must(t, os.WriteFile(m.file, []byte(edited), 0o600))
-	must(t, m.set("127.0.0.100"))
-	wantError(t, m.set("127.0.0.101"), "vrrp_instance pier_127.0.0.101 {")
-	wantError(t, m.set(""), "remove the instance pier_127.0.0.100")
+	must(t, m.setVirtualIP("127.0.0.100"))
+	wantError(t, m.setVirtualIP("127.0.0.101"), "vrrp_instance pier_127.0.0.101 {")
+	wantError(t, m.setVirtualIP(""), "remove the instance pier_127.0.0.100")
 	if m.text() != edited {
-		t.Errorf("the edited file has changed:\n%s", m.text())
+		t.Errorf("the manually edited keepalived.conf was modified, want it unchanged:\n%s", m.text())
 	}
 
 	const foreign = "vrrp_instance database {\n}\n"
 	must(t, os.WriteFile(m.file, []byte(foreign), 0o600))
-	wantError(t, m.set("127.0.0.100"), "has another configuration")
-	must(t, m.set(""))
+	wantError(t, m.setVirtualIP("127.0.0.100"), "has another configuration")
+	must(t, m.setVirtualIP(""))
 	if m.text() != foreign || len(m.commands) > 0 {
 		t.Errorf("systemctl got %v, want no commands and the foreign file unchanged; the file has:\n%s", m.commands, m.text())
 	}
@@ -103,17 +103,17 @@ func TestForeignKeepalivedConfigurationIsKept(t *testing.T) {
 
 func TestUnusableVirtualIPIsRefused(t *testing.T) {
 	m := newKeepalivedMachine(t)
-	wantError(t, m.set("127.0.0.1"), "own address")
-	wantError(t, m.set("2001:db8::100"), "subnets")
+	wantError(t, m.setVirtualIP("127.0.0.1"), "own address")
+	wantError(t, m.setVirtualIP("2001:db8::100"), "subnets")
 
 	t.Setenv("PATH", "")
-	wantError(t, m.set("127.0.0.100"), "isn't installed")
+	wantError(t, m.setVirtualIP("127.0.0.100"), "isn't installed")
 
-	newMachine(t, "virtual-ip=10.0.0.100/24").fails("want an unused IP address")
-	newMachine(t, "virtual-ip=10.0.0.100").fails("must listen on all addresses")
+	newMachine(t, "virtual-ip=10.0.0.100/24").wantProvisionError("want an unused IP address")
+	newMachine(t, "virtual-ip=10.0.0.100").wantProvisionError("must listen on all addresses")
 }
 
-func TestWhoInheritsTheVirtualIP(t *testing.T) {
+func TestStorageNodesInSameSubnetInheritVirtualIP(t *testing.T) {
 	for _, test := range []struct{ given, cluster, want string }{
 		{"", "127.0.0.100", "127.0.0.100"},
 		{"voter=false", "127.0.0.100", "127.0.0.100"},

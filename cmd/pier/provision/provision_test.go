@@ -29,12 +29,12 @@ func must(t *testing.T, err error) {
 func wantError(t *testing.T, err error, text string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
-		t.Fatalf("got the error %v, want %q", err, text)
+		t.Fatalf("got the error %v, want one that contains %q", err, text)
 	}
 }
 
-// machine runs a node from a configuration file, as systemd does, which the harness can't. It uses the real clock,
-// because Run checks real ports.
+// machine simulates a host to provision, with a fake systemctl that starts a node from the configuration file. It uses
+// the real clock, because Run checks real ports.
 type machine struct {
 	Options
 	t        *testing.T
@@ -93,58 +93,59 @@ func (m *machine) systemctl(_ context.Context, args ...string) (string, error) {
 	return "", nil
 }
 
-// succeeds provisions the machine, and fails the test on an error.
-func (m *machine) succeeds() Result {
+// mustProvision provisions the machine, and fails the test on an error.
+func (m *machine) mustProvision() Result {
 	m.t.Helper()
 	result, err := Run(m.t.Context(), m.Options)
 	must(m.t, err)
 	return result
 }
 
-// fails provisions the machine, and expects an error that contains text.
-func (m *machine) fails(text string) {
+// wantProvisionError provisions the machine, and expects an error that contains text.
+func (m *machine) wantProvisionError(text string) {
 	m.t.Helper()
 	_, err := Run(m.t.Context(), m.Options)
 	wantError(m.t, err, text)
 }
 
-func TestOneInviteSurvivesFailures(t *testing.T) {
+func TestInviteCanBeRetriedAfterFailedProvisioning(t *testing.T) {
 	t.Parallel()
 	a := newMachine(t, "name=a hostnames=registry.lan zone=rack")
-	first := a.succeeds()
+	first := a.mustProvision()
 
 	b := newMachine(t, "name=b capacity=0 voter=false")
 	b.Invite = first.Invites[0].Token
 
 	b.Settings["metrics-listen"] = a.Settings["listen"]
-	b.fails("choose another port with --metrics-listen")
+	b.wantProvisionError("choose another port with --metrics-listen")
 	delete(b.Settings, "metrics-listen")
 
 	b.startErr = errors.New("the job failed")
-	b.fails("run this command again")
+	b.wantProvisionError("run this command again")
 	b.startErr = nil
 
-	second := b.succeeds()
+	second := b.mustProvision()
 	if second.ClusterID != first.ClusterID || second.CAFingerprint != first.CAFingerprint || second.Nodes != 2 {
 		t.Errorf("the nodes report %+v and %+v, want one cluster of two nodes with the same CA", first, second)
 	}
 	if cfg := b.config(); len(cfg.Access.Hostnames) != 1 || cfg.Zone != "" {
 		t.Errorf("the second node has the settings %+v, want it to inherit the host name but not the zone", cfg)
 	}
-	b.succeeds()
+	b.mustProvision()
 
 	c := newMachine(t, "name=c")
 	c.Invite = b.Invite
-	c.fails("used or revoked")
+	c.wantProvisionError("used or revoked")
 
 	a.Invite = first.Invites[1].Token
-	a.fails("run the command on the new machine")
+	a.wantProvisionError("run the command on the new machine")
 
-	// The failed attempt has left nothing behind. Once c has its own registry, an invite must not replace it.
+	// After its failed join, machine c must still be able to create its own registry. An invite must then be refused,
+	// because joining would replace that registry.
 	c.Invite = ""
-	c.succeeds()
+	c.mustProvision()
 	c.Invite = a.Invite
-	c.fails("another registry")
+	c.wantProvisionError("another registry")
 }
 
 func TestFirstNodeCanCorrectItsAddress(t *testing.T) {
@@ -152,19 +153,19 @@ func TestFirstNodeCanCorrectItsAddress(t *testing.T) {
 	a := newMachine(t, "name=a cluster-advertise=127.0.0.1:1")
 	b := newMachine(t, "name=b")
 
-	b.Invite = a.succeeds().Invites[0].Token
-	b.fails("The invite wasn't used")
+	b.Invite = a.mustProvision().Invites[0].Token
+	b.wantProvisionError("The invite wasn't used")
 
 	a.Settings = config.Values{"cluster-advertise": a.Settings["cluster-listen"]}
 	a.Password = nil
-	b.Invite = a.succeeds().Invites[0].Token
-	b.succeeds()
+	b.Invite = a.mustProvision().Invites[0].Token
+	b.mustProvision()
 }
 
 func TestShortPasswordChangesNothing(t *testing.T) {
 	m := newMachine(t, "")
 	m.Password = func() (string, error) { return "short", nil }
-	m.fails("a password must have")
+	m.wantProvisionError("a password must have")
 
 	if files, _ := os.ReadDir(filepath.Dir(m.File)); len(files) > 0 {
 		t.Errorf("the refused command has created %v, want no files", files)
@@ -174,53 +175,56 @@ func TestShortPasswordChangesNothing(t *testing.T) {
 func TestEditedFileIsKept(t *testing.T) {
 	example, err := readConfigFile("../../../deploy/pier.yaml")
 	if err != nil || example.isEdited {
-		t.Fatalf("the package's example can't be replaced: %v", err)
+		t.Fatalf("deploy/pier.yaml is unreadable or counts as edited (error: %v), want it unedited so "+
+			"that init may replace it", err)
 	}
 
 	m := newMachine(t, "")
 	m.NoStart = true
-	m.succeeds()
+	m.mustProvision()
 
 	written, err := os.ReadFile(m.File)
 	must(t, err)
 	edited := string(written) + "# Ask Alice before you change this.\n"
 	must(t, os.WriteFile(m.File, []byte(edited), 0o600))
 
-	m.succeeds()
+	m.mustProvision()
 	m.Settings["zone"] = "rack"
-	m.fails("zone: rack")
+	m.wantProvisionError("zone: rack")
 	m.Settings["data-dir"] += "2"
-	m.fails("move its data")
+	m.wantProvisionError("move its data")
 
 	if got, _ := os.ReadFile(m.File); string(got) != edited {
-		t.Errorf("the file has changed:\n%s", got)
+		t.Errorf("the manually edited configuration file was modified, want it unchanged:\n%s", got)
 	}
 }
 
-// Two machines have the same secret but separate clusters if a backup was restored on both.
-func TestSameSecretIsNotMembership(t *testing.T) {
+// A machine with its own cluster must refuse an invite from another cluster even if both have the same secret, as they
+// do when one backup was restored on both.
+func TestInviteFromOtherClusterWithSameSecretIsRefused(t *testing.T) {
 	t.Parallel()
 	a := newMachine(t, "name=a")
-	first := a.succeeds()
+	first := a.mustProvision()
 
 	b := newMachine(t, "name=b")
 	b.Settings["initial-secret-file"] = first.SecretFile
-	if second := b.succeeds(); second.CAFingerprint != first.CAFingerprint {
-		t.Fatal("the clusters have different secrets")
+	if second := b.mustProvision(); second.CAFingerprint != first.CAFingerprint {
+		t.Fatal("the two clusters have different CA fingerprints although they were given the same secret")
 	}
 
 	b.Invite = first.Invites[0].Token
-	b.fails("another registry")
+	b.wantProvisionError("another registry")
 }
 
-// A disk with blobs may outlive the data directory, and may hold the last replica of a layer.
+// A machine that has lost its data directory must keep the blobs in its blob directory when it joins a cluster, because
+// one of them may be the last replica of a layer.
 func TestJoinKeepsSurvivingBlobs(t *testing.T) {
 	t.Parallel()
-	first := newMachine(t, "name=a").succeeds()
+	first := newMachine(t, "name=a").mustProvision()
 
 	b := newMachine(t, "name=b")
 	b.Settings["blob-dir"] = filepath.Join(filepath.Dir(b.File), "layers")
-	b.succeeds()
+	b.mustProvision()
 	b.stop()
 	b.stop = nil
 
@@ -230,11 +234,11 @@ func TestJoinKeepsSurvivingBlobs(t *testing.T) {
 	must(t, os.RemoveAll(b.Settings["data-dir"]))
 
 	b.Invite = first.Invites[0].Token
-	b.fails("to let this node take it over")
+	b.wantProvisionError("to let this node take it over")
 	must(t, os.Remove(filepath.Join(b.Settings["blob-dir"], "owner")))
-	b.succeeds()
+	b.mustProvision()
 
 	if _, err := os.Stat(layer); err != nil {
-		t.Errorf("the first start has deleted the layer: %v", err)
+		t.Errorf("Stat of the existing layer after the join = %v, want the layer kept", err)
 	}
 }

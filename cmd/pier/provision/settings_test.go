@@ -42,7 +42,7 @@ func TestJoiningNodeInheritsSharedSettings(t *testing.T) {
 	}
 }
 
-func TestChooseAddress(t *testing.T) {
+func TestChooseAddressPicksLikelyOrOnlyRoutableIP(t *testing.T) {
 	parse := func(text string) (ips []net.IP) {
 		for field := range strings.FieldsSeq(text) {
 			ips = append(ips, net.ParseIP(field))
@@ -74,7 +74,7 @@ func TestFileKeepsExactValues(t *testing.T) {
 	}
 }
 
-func TestUnitMustBeAbleToWrite(t *testing.T) {
+func TestDirectoryOutsideSystemdWritablePathsIsRefused(t *testing.T) {
 	var service Service
 	service.readProperties("ReadWritePaths=/mnt -/srv/pier\nLoadState=loaded\n")
 

@@ -42,6 +42,6 @@ func TestFailOnWorksWithANodeThatCannotSkipUntaggedImages(t *testing.T) {
 	o := Options{Gate: true, Selectors: []Selector{{Pattern: "**"}}}
 	skipped, err := Run(t.Context(), client.New(client.Options{Server: node.URL}), o)
 	if err != nil || skipped.NotStored != 1 {
-		t.Errorf("Run = %+v, %v, want the node's listing", skipped, err)
+		t.Errorf("Run against a node that rejects skip_untagged = %+v, %v; want success with NotStored = 1", skipped, err)
 	}
 }

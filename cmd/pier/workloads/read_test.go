@@ -45,7 +45,8 @@ func TestReadFindsImagesInJSONAndPlainLists(t *testing.T) {
 	}
 }
 
-// A machine that knows one image under two names may report either of them in the pod's status.
+// A running container's digest must also count as used in the repository that the pod's spec names. The pod's status
+// may name another repository if the machine knows the image under two names.
 func TestDigestCountsInTheRequestedRepository(t *testing.T) {
 	const input = `{"items":[
 {"spec":{"containers":[{"name":"a","env":[{"name":"b"}],"image":"r.lan/prod:1"},{"image":"r.lan/side:1","name":"b"}]},
@@ -82,7 +83,7 @@ func TestWrongListsAreRefused(t *testing.T) {
 
 	for end := 1; end < len(pods); end++ {
 		if _, err := Read(strings.NewReader(pods[:end])); err == nil {
-			t.Fatalf("a list that was truncated to %d bytes was accepted", end)
+			t.Fatalf("a list that was truncated to %d bytes was accepted, want an error", end)
 		}
 	}
 }

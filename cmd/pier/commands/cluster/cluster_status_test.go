@@ -12,7 +12,8 @@ import (
 	"pier/internal/model"
 )
 
-// A cluster that has just started has no leader yet. That is no reason to recover it.
+// Without a quorum, the status must advise a recovery only if nodes are down. If all are alive, the cluster may just
+// have started and not yet elected a leader.
 func TestStatusAdvisesRecoveryOnlyIfNodesAreDown(t *testing.T) {
 	for state, want := range map[string]bool{"alive": false, "dead": true} {
 		var out strings.Builder
@@ -32,7 +33,7 @@ func TestStatusNamesVotersThatDoNotVote(t *testing.T) {
 	}
 }
 
-func TestStatusText(t *testing.T) {
+func TestStatusPrintsCapacityZonesAndMissingNodes(t *testing.T) {
 	nodes := []client.NodeStatus{{Name: "n1", Capacity: 1 << 30}, {Name: "n2", Capacity: 1 << 30}}
 	plain := client.Status{Quorum: true, TakesPushes: true, PullsCanFail: 1, Replicas: 2, Room: 1 << 20, Nodes: nodes}
 	zoned := plain
@@ -69,7 +70,7 @@ func TestStatusText(t *testing.T) {
 	}
 }
 
-func TestStatusLineWithoutQuorum(t *testing.T) {
+func TestStatusLineExplainsEffectsOfLostQuorum(t *testing.T) {
 	want := "NO QUORUM, term 2: pulls work but tags may be old, and pushes fail"
 	if got := describeHealth(client.Status{Term: 2}); got != want {
 		t.Errorf("the status line = %q, want %q", got, want)

@@ -15,7 +15,8 @@ import (
 
 // listenAsSystemd returns the socket on which the watchdog's messages arrive.
 func listenAsSystemd(t *testing.T) net.PacketConn {
-	t.Chdir(t.TempDir()) // the path of a socket must be short
+	// Change the directory so that sockets can have relative paths. The length of a Unix socket's path is limited.
+	t.Chdir(t.TempDir())
 	t.Setenv("NOTIFY_SOCKET", "notify")
 	t.Setenv("WATCHDOG_USEC", "600000")
 
@@ -40,7 +41,8 @@ func startFeeding(t *testing.T) (stop func()) {
 	}
 }
 
-// A node that is opening a large state has no control socket yet.
+// systemd's watchdog must be notified while the control socket doesn't exist yet, as when a starting node is still
+// opening a large state file.
 func TestWatchdogIsFedDuringAStart(t *testing.T) {
 	systemd := listenAsSystemd(t)
 	defer startFeeding(t)()
@@ -61,7 +63,7 @@ func TestWatchdogIsNotFedWhileTheNodeHangs(t *testing.T) {
 	defer hung.Close()
 	defer startFeeding(t)()
 
-	// By the time the third check connects, the first two have ended.
+	// Accept three health checks without responding. When the third one connects, the first two have timed out.
 	for range 3 {
 		conn, err := hung.Accept()
 		if err != nil {

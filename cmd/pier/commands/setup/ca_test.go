@@ -9,19 +9,20 @@ import (
 	"pier/test/kit/testca"
 )
 
-// sign creates a certificate for name. It is self-signed if by is nil.
-func sign(by *testca.Pair, name string, isCA bool) *testca.Pair {
+// newCertificate creates a certificate for name. It is self-signed if by is nil.
+func newCertificate(by *testca.Pair, name string, isCA bool) *testca.Pair {
 	return by.Sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: isCA, BasicConstraintsValid: true,
 	})
 }
 
 // `pier ca install` installs only the CA of --tls auto, never an intermediate CA of an ACME server.
-func TestFindCA(t *testing.T) {
-	root := sign(nil, "a root", true)
-	between := sign(root, "an intermediate", true)
-	long, short := sign(between, "registry.lan", false).Certificate, sign(root, "registry.lan", false).Certificate
-	alone := sign(nil, "registry.lan", false).Certificate
+func TestFindCAReturnsOnlyTheRootOfAutoTLS(t *testing.T) {
+	root := newCertificate(nil, "a root", true)
+	between := newCertificate(root, "an intermediate", true)
+	long := newCertificate(between, "registry.lan", false).Certificate
+	short := newCertificate(root, "registry.lan", false).Certificate
+	alone := newCertificate(nil, "registry.lan", false).Certificate
 	system := x509.NewCertPool()
 	system.AddCert(root.Certificate)
 
@@ -47,7 +48,7 @@ func TestFindCA(t *testing.T) {
 	}
 
 	if _, err := findCA([]*x509.Certificate{short, root.Certificate}, "other.lan:443", "other.lan", system); err == nil {
-		t.Error("findCA accepted a certificate for another host name")
+		t.Error("findCA accepted a certificate for another host name, want an error")
 	}
 }
 
@@ -62,7 +63,8 @@ func TestCAFilesCoverTheDefaultPort(t *testing.T) {
 			hasAddress := slices.Contains(paths, "/etc/"+tool+"/certs.d/"+address+"/ca.crt")
 			hasBareHost := slices.Contains(paths, "/etc/"+tool+"/certs.d/registry.lan/ca.crt")
 			if !hasAddress || hasBareHost != wantsBareHost {
-				t.Errorf("%s has the wrong files for %s: %q", address, tool, paths)
+				t.Errorf("CA files of %s for %s = %q, want one under HOST:PORT, and one under the bare host only for port 443",
+					address, tool, paths)
 			}
 		}
 	}

@@ -37,7 +37,8 @@ func TestSetupKeepsExistingSettings(t *testing.T) {
 		server = "server = 'https://corp.lan'"
 	)
 
-	// The file named in skipped must not mention the node.
+	// In each case, file already exists with the given content. Setup must report problem, and must not add the mirror to
+	// the file named in skipped.
 	for name, c := range map[string]struct{ file, content, problem, skipped string }{
 		"blocked":       {conf, table + "blocked = true", "is blocked", ours},
 		"drop-in":       {conf + ".d/10.conf", table + "blocked = true", "is blocked", ours},
