@@ -28,7 +28,7 @@ func TestMountedBlobOutlivesItsSource(t *testing.T) {
 		r.Must(nil, r.all.Blobs.Delete(ctx, r.caller, "source", d))
 
 		_, err := r.all.Blobs.Confirm(ctx, r.caller, "source", d)
-		r.expect(images.IsUnknown(err), true)
+		r.expectEqual(images.IsUnknown(err), true)
 		r.Must(r.all.Blobs.Confirm(ctx, r.caller, "app", d))
 		r.WantBlob(r.Nodes[0], "app", content, d)
 	})
@@ -45,7 +45,7 @@ func TestPushForcesNoCommit(t *testing.T) {
 		base := harness.NewImage("base", "1", 100)
 		c.Must(push(ctx, node.Images(), caller, base))
 		c.Quiesce()
-		state := node.State() // Each call of State commits.
+		state := node.State() // Each call of State commits the pending changes to the state file.
 		committed := state.AppliedIndex()
 
 		c.Must(blobs.Mount(ctx, caller, "app", "base", base.AnyBlob()))
@@ -64,14 +64,14 @@ func TestPushForcesNoCommit(t *testing.T) {
 		_, err := node.Images().Manifests.Put(ctx, caller, reference(img), images.Push{Body: img.Manifest})
 		c.Must(err)
 		if now := state.AppliedIndex(); now != committed {
-			t.Errorf("the push has forced the commit of entries %d to %d", committed+1, now)
+			t.Errorf("the push has forced the commit of entries %d to %d, want no commit", committed+1, now)
 		}
 		c.Must(pull(ctx, node.Images(), caller, img))
 	})
 }
 
-// A blob exists on every node as soon as its upload or mount returns, also on a node that hears of it late.
-func TestConfirmSeesUploadsThroughOtherNodes(t *testing.T) {
+// A blob must be visible on every node as soon as its upload or mount returns, even on a node whose log lags behind.
+func TestUploadedBlobIsVisibleOnOtherNodesAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, ctx, caller := harness.Start(t, 3), t.Context(), propose.Internal("a test")
 		leader, far := c.Leader(), c.Follower()

@@ -26,30 +26,30 @@ func TestCatalogSortsFiltersAndFindsTags(t *testing.T) {
 		r.push("1.10")
 		signed := r.push("SHAKY")
 		signature := r.PushArtifact("app", cosign.NewKey().SignWithTag(signed))
-		r.expect(catalog.Subject(r.viewer, "app", signature, inspect.Manifest{}), signed)
+		r.expectEqual(catalog.Subject(r.viewer, "app", signature, inspect.Manifest{}), signed)
 		r.push("2.0")
 
 		for order, want := range map[images.TagOrder]string{
 			images.ByName:    "[1.10 1.9 2.0 SHAKY]",
 			images.ByVersion: "[2.0 1.10 1.9 SHAKY]",
-			images.BySize:    "[2.0 1.10 1.9 SHAKY]", // The sizes are equal, so the versions decide.
+			images.BySize:    "[2.0 1.10 1.9 SHAKY]", // Tags of equal size are sorted by version.
 		} {
 			sorted, _, err := catalog.SortedTags("app", "", order)
 			r.Must(sorted, err)
-			r.expect(sorted, want)
+			r.expectEqual(sorted, want)
 		}
 
 		newest, _, err := catalog.NewestTags("app", "", 10)
 		r.Must(newest, err)
-		r.expect(tagNames(newest), "[2.0 SHAKY 1.10 1.9]")
+		r.expectEqual(tagNames(newest), "[2.0 SHAKY 1.10 1.9]")
 
 		filtered, err := catalog.FilterTags(r.viewer, "app", "aky", 10)
 		r.Must(filtered, err)
-		r.expect(tagNames(filtered), "[SHAKY]")
+		r.expectEqual(tagNames(filtered), "[SHAKY]")
 
 		found, err := catalog.FindTags(r.viewer, "SHA", 10)
 		r.Must(found, err)
-		r.expect(found, "[app:SHAKY]")
+		r.expectEqual(found, "[app:SHAKY]")
 	})
 }
 
@@ -63,11 +63,11 @@ func TestReplacedImagesAreHiddenFromReaders(t *testing.T) {
 			r.viewer.readOnly = readOnly
 
 			_, err := r.all.Catalog.CompleteDigest(r.viewer, "app", short)
-			r.expect(images.IsUnknown(err), readOnly)
+			r.expectEqual(images.IsUnknown(err), readOnly)
 
 			reasons, err := r.all.Catalog.Why(ctx, r.viewer, "", short, 10)
 			r.Must(reasons, err)
-			r.expect(len(reasons) == 0, readOnly)
+			r.expectEqual(len(reasons) == 0, readOnly)
 
 			r.Must(r.all.Catalog.WhyTag(r.viewer, "app", "latest"))
 		}

@@ -49,8 +49,8 @@ func (r registry) push(tag string) digest.Digest {
 	return r.PushArtifact("app", apitest.Runnable(tag))
 }
 
-// expect compares the printed forms of two values.
-func (r registry) expect(got, want any) {
+// expectEqual fails the test unless got and want look the same when they are printed.
+func (r registry) expectEqual(got, want any) {
 	r.Helper()
 
 	if fmt.Sprint(got) != fmt.Sprint(want) {
@@ -63,7 +63,7 @@ func (r registry) expectRefusal(err error, want images.Refusal) {
 	r.Helper()
 
 	if refused, ok := errors.AsType[*images.RequestError](err); !ok || refused.Reason != want {
-		r.Errorf("got %v, want a refusal with the reason %d", err, want)
+		r.Errorf("the operation returned the error %v, want a refusal with the reason %d", err, want)
 	}
 }
 
@@ -89,5 +89,5 @@ func (v viewer) EachRepository(_ context.Context, _, after string, visit func(oc
 	return nil
 }
 
-// advanceClock lets time pass in the registry's bubble.
+// advanceClock advances the test's fake clock by d.
 func (r registry) advanceClock(d time.Duration) { time.Sleep(d) }

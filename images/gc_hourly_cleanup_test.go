@@ -48,7 +48,7 @@ func runHourlyCleanup(t *testing.T, n *apitest.Node, refuses func(fsm.Command) e
 	return said.String()
 }
 
-func TestFailedSweepIsAWarning(t *testing.T) {
+func TestFailedSweepIsLoggedAsAWarning(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		said := runHourlyCleanup(t, apitest.New(t, 1, nil).Nodes[0], func(fsm.Command) error { return errRefused })
 		if !strings.Contains(said, "can't remove deleted images") || !strings.Contains(said, errRefused.Error()) {
@@ -57,8 +57,9 @@ func TestFailedSweepIsAWarning(t *testing.T) {
 	})
 }
 
-// Retention goes on after a failure in one repository, but not when the cluster is unavailable.
-func TestRetentionOutlivesAFailedRepository(t *testing.T) {
+// If applying a retention policy fails in one repository, the hourly cleanup must continue with the other repositories.
+// It must stop if the cause is that the cluster is unavailable.
+func TestRetentionContinuesAfterOneRepositoryFails(t *testing.T) {
 	t.Parallel()
 
 	all, kept := []oci.Tag{"new", "old"}, []oci.Tag{"new"}
@@ -82,7 +83,7 @@ func TestRetentionOutlivesAFailedRepository(t *testing.T) {
 
 			for repo, want := range map[oci.Repo][]oci.Tag{"a": kept, "b": all, "c": last} {
 				if tags, _, err := n.State.Tags(repo, "", 10); err != nil || !slices.Equal(tags, want) {
-					t.Errorf("%s has the tags %v, want %v: %v", repo, tags, want, err)
+					t.Errorf("after the cleanup, %s has the tags %v, want %v (error: %v)", repo, tags, want, err)
 				}
 			}
 			if strings.Count(said, "\n") != 1 || !strings.Contains(said, failure.Error()) ||

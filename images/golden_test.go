@@ -6,7 +6,7 @@ import (
 	"pier/test/kit/golden"
 )
 
-func TestReleasedFormats(t *testing.T) {
+func TestReleasedFormatsMatchGoldenFiles(t *testing.T) {
 	golden.JSON[OwnerLimits](t, "document-limits")
 	golden.JSON[OwnerLimits](t, "document-limits.robot-lifetime")
 	golden.JSON[InUseList](t, "document-in-use")

@@ -67,8 +67,9 @@ func reference(img harness.Image) images.Reference {
 	return images.Reference{Repo: oci.Repo(img.Repo), Tag: oci.Tag(img.Tag)}
 }
 
-// An image is pushed, pulled and deleted on three nodes without a single request to their API.
-func TestPushPullAndDelete(t *testing.T) {
+// This test pushes, pulls and deletes an image in a three-node cluster by calling package images directly, without
+// HTTP.
+func TestPushPullAndDeleteWorkWithoutTheHTTPAPI(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, ctx, who := harness.Start(t, 3), t.Context(), propose.Internal("a test")
 		img := harness.NewImage("team/app", "1", 100, 2<<20)
@@ -148,7 +149,8 @@ func TestRevokedCallerChangesNothing(t *testing.T) {
 	})
 }
 
-// These methods can be called without the HTTP layer's parsing, so they must validate their own arguments.
+// The methods that push content can be called without the HTTP layer's parsing, so they must validate their own
+// arguments.
 func TestPutValidatesDigestsAndAcceptsExtraTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)

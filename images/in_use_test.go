@@ -20,8 +20,8 @@ import (
 	"pier/test/kit/image"
 )
 
-// leadFor runs the leader's periodic cleanup for the given duration.
-func leadFor(t *testing.T, n *apitest.Node, d time.Duration) {
+// runCleanupFor runs the leader's periodic cleanup for the given duration.
+func runCleanupFor(t *testing.T, n *apitest.Node, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	log := leaderLog{n.Log, func(fsm.Command) error { return nil }}
@@ -60,7 +60,7 @@ func TestRetentionKeepsImagesInUse(t *testing.T) {
 		want := func(tags []oci.Tag, names ...string) {
 			t.Helper()
 			if got, _, err := n.State.Tags("app", "", 10); err != nil || !slices.Equal(got, tags) {
-				t.Errorf("the tags are %v, want %v: %v", got, tags, err)
+				t.Errorf("the tags that retention kept = %v, want %v (error: %v)", got, tags, err)
 			}
 			for name, d := range pushed {
 				if whole := n.State.IsComplete("app", d); whole != slices.Contains(names, name) {
@@ -69,11 +69,11 @@ func TestRetentionKeepsImagesInUse(t *testing.T) {
 			}
 		}
 
-		leadFor(t, n, 31*24*time.Hour)
+		runCleanupFor(t, n, 31*24*time.Hour)
 		want([]oci.Tag{"by-digest", "by-tag", "index", "new"}, "by-tag", "by-digest", "platform", "replaced", "new")
 
 		f.Propose(fsm.DeleteDocument{Kind: fsm.KindInUse, Name: "prod"})
-		leadFor(t, n, 3*24*time.Hour)
+		runCleanupFor(t, n, 3*24*time.Hour)
 		want([]oci.Tag{"new"}, "new")
 	})
 }
@@ -97,7 +97,7 @@ func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
 	return skipped
 }
 
-// laggingLog is the log of a node that learns of a change only when it catches up.
+// laggingLog simulates a node that lags behind the leader: it sees a change only after its Current method is called.
 type laggingLog struct {
 	propose.Log
 	change func()

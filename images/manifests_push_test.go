@@ -55,12 +55,12 @@ func TestFailedPreconditionLeavesTheTagAlone(t *testing.T) {
 	})
 }
 
-func TestContentEntersOnlyThroughTheGate(t *testing.T) {
+func TestLogRefusesBlobsThatBypassTheGate(t *testing.T) {
 	withStandalone(t, func(ctx context.Context, s standalone) {
 		link := fsm.LinkBlob{Repo: "app", Digest: digest.FromString("x"), Size: 1}
 
 		if _, err := s.Log.Propose(ctx, s.caller, link); err == nil {
-			t.Error("the log has accepted a blob that didn't pass the Gate")
+			t.Error("proposing a blob link directly to the log succeeded, want an error because it bypasses the Gate")
 		}
 
 		_, err := s.Gate.ProposeContent(ctx, s.caller, link)

@@ -14,7 +14,7 @@ import (
 	"pier/test/kit/apitest"
 )
 
-// pushTags gives one image many tags with a single command.
+// pushTags creates count tags for a single image in the repository, using one state machine command.
 func (r registry) pushTags(repo oci.Repo, count int) {
 	r.Helper()
 
@@ -47,7 +47,7 @@ func TestRetentionResumesWhereTheLastStepEnded(t *testing.T) {
 		} {
 			result, err := r.all.ApplyRetention(ctx, step)
 			r.Must(result, err)
-			r.expect(result, want)
+			r.expectEqual(result, want)
 			step.Resume = result.Resume
 		}
 
@@ -63,9 +63,9 @@ func TestForecastCountsAllPagesOfTags(t *testing.T) {
 
 		forecast, err := r.all.Forecast(ctx, r.viewer, fsm.Policy{Pattern: "app", KeepLast: 1}, true)
 		r.Must(forecast, err)
-		r.expect(forecast.Tags, 1003)
-		r.expect(forecast.Deletes, 1002)
-		r.expect(len(forecast.Decisions), 1001)
-		r.expect(forecast.Incomplete, false)
+		r.expectEqual(forecast.Tags, 1003)
+		r.expectEqual(forecast.Deletes, 1002)
+		r.expectEqual(len(forecast.Decisions), 1001)
+		r.expectEqual(forecast.Incomplete, false)
 	})
 }

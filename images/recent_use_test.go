@@ -13,7 +13,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// These tests shorten the cluster hour, because idle Raft nodes cost CPU time.
+// These tests shorten the cluster hour, the unit in which retention counts time, because simulating full hours of idle
+// Raft nodes costs CPU time.
 const (
 	shortMinute = 2 * time.Second
 	shortHour   = 60 * shortMinute
@@ -44,7 +45,8 @@ func waitForHour(c *harness.Cluster, hour uint32) {
 	c.Within(10*shortHour, "the cluster hour starts", func() bool { return clusterHour(c) >= hour })
 }
 
-// waitUntilShortlyBefore returns after the leader's last tick before a cluster hour starts.
+// waitUntilShortlyBefore waits until the given cluster hour is about to start: the leader's next periodic tick will
+// start it.
 func waitUntilShortlyBefore(c *harness.Cluster, hour uint32) {
 	waitForHour(c, hour-1)
 	time.Sleep(shortHour - shortMinute*3/4)
@@ -108,7 +110,8 @@ func TestKeepUsedKeepsATagThatWasJustPulled(t *testing.T) {
 	})
 }
 
-// deploymentPermissions may not push, so a pull doesn't renew a lease at once.
+// deploymentPermissions are those of a client that may pull but not push. A pull by such a client doesn't renew the
+// image's garbage collection lease immediately.
 type deploymentPermissions struct{ propose.Permissions }
 
 func (deploymentPermissions) MayPush(oci.Repo) bool { return false }
@@ -150,7 +153,8 @@ func TestCleanupGathersThePullsOfOtherNodes(t *testing.T) {
 			unused := harness.NewImage("app", "unused", 200)
 			c.Must(c.Leader().Push(unused))
 
-			// After this restart, the node's own reports come just after the leader's ticks.
+			// Restart a follower at a moment that makes it report its pulls just after each of the leader's periodic ticks. The
+			// leader then has to ask it for the latest pulls before a cleanup.
 			node := c.Follower()
 			node.Stop()
 			node.Flags = flags
@@ -168,7 +172,7 @@ func TestCleanupGathersThePullsOfOtherNodes(t *testing.T) {
 	}
 }
 
-func TestPullsSurviveARestart(t *testing.T) {
+func TestRecordedPullsSurviveARestart(t *testing.T) {
 	crashSoon := func(node *harness.Node) {
 		time.Sleep(2 * shortMinute)
 		node.Kill()
@@ -206,7 +210,7 @@ func TestCleanupWaitsForANodeThatIsCutOff(t *testing.T) {
 
 		time.Sleep(2 * shortHour)
 		if c.Leader().Logged("postponing cleanup") == 0 {
-			t.Error("the leader doesn't say why it postpones the cleanup")
+			t.Error("the leader didn't log 'postponing cleanup' although a node is cut off, want that message")
 		}
 
 		c.Net.Heal()

@@ -21,7 +21,8 @@ import (
 // Whatever a push accepts can be restored, tagged and renamed, however deep or wide its indexes are.
 func TestEveryPushedImageCanBeRestored(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
-		// The state machine names only 100 missing entries at a time.
+		// Build an index with more than 100 entries, because the state machine reports only 100 missing entries at a time
+		// during a restore.
 		manifests := []v1.Descriptor{r.PushPlatform("app", "amd64")}
 		for i := range 101 {
 			manifests = append(manifests, r.PushBuilt("app", "", image.Index{Annotations: image.Note(fmt.Sprint(i))}.Build()))
@@ -43,7 +44,7 @@ func TestEveryPushedImageCanBeRestored(t *testing.T) {
 		r.Must(nil, r.repos.Delete(ctx, r.caller, "renamed"))
 		r.Must(r.repos.Restore(ctx, r.caller, "renamed", "restored"))
 
-		r.expect(r.all.Catalog.Names("restored", top.Digest), "[back]")
+		r.expectEqual(r.all.Catalog.Names("restored", top.Digest), "[back]")
 		for _, manifest := range manifests {
 			r.Must(r.all.Catalog.Lookup(images.Reference{Repo: "restored", Digest: manifest.Digest}))
 		}
@@ -54,24 +55,24 @@ func TestSetTagsRollsBackOnlyWithReplace(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		old := r.push("latest")
 		current := r.push("latest")
-		r.expect(r.all.Catalog.Previous("app", current, []string{"latest"}), old)
+		r.expectEqual(r.all.Catalog.Previous("app", current, []string{"latest"}), old)
 
 		change := images.TagChange{Repo: "app", Digest: old, Tags: []oci.Tag{"latest", "1.2", "1.2.3"}}
 		_, err := r.repos.SetTags(ctx, r.caller, change)
-		r.expect(err, fsm.ErrTagExists)
+		r.expectEqual(err, fsm.ErrTagExists)
 
 		change.Replace = true
 		r.Must(r.repos.SetTags(ctx, r.caller, change))
-		r.expect(r.all.Catalog.Names("app", old), "[1.2.3 1.2 latest]")
+		r.expectEqual(r.all.Catalog.Names("app", old), "[1.2.3 1.2 latest]")
 
 		moves, err := r.all.Catalog.History("app", "latest", 10)
 		r.Must(moves, err)
-		r.expect(len(moves), 3)
-		r.expect(moves[0].OtherTags, "[1.2 1.2.3]")
+		r.expectEqual(len(moves), 3)
+		r.expectEqual(moves[0].OtherTags, "[1.2 1.2.3]")
 
 		change.Tags = make([]oci.Tag, images.MaxTags+1)
 		_, err = r.repos.SetTags(ctx, r.caller, change)
-		r.expect(err, images.ErrTagLimit)
+		r.expectEqual(err, images.ErrTagLimit)
 	})
 }
 
@@ -90,21 +91,21 @@ func TestTrashIsListedInPages(t *testing.T) {
 		r.Must(first, err)
 		second, cursor, err := r.all.Catalog.Trash(ctx, r.viewer, images.TrashFilter{Repositories: "**"}, cursor, 2)
 		r.Must(second, err)
-		r.expect(cursor, "")
+		r.expectEqual(cursor, "")
 
 		var names []string
 		for _, item := range slices.Concat(first, second) {
 			names = append(names, string(item.Repo)+":"+string(item.Tag))
 		}
-		r.expect(names, "[old: app:1 app:2]")
+		r.expectEqual(names, "[old: app:1 app:2]")
 
 		newest, _, err := r.all.Catalog.DeletedTags("app", 1)
 		r.Must(newest, err)
-		r.expect(newest[0].Tag, "2")
+		r.expectEqual(newest[0].Tag, "2")
 
 		r.push("2")
-		r.expect(r.all.Catalog.IsTaken(images.Reference{Repo: "app", Tag: "2"}), true)
-		r.expect(r.all.Catalog.IsTaken(images.Reference{Repo: "old"}), false)
+		r.expectEqual(r.all.Catalog.IsTaken(images.Reference{Repo: "app", Tag: "2"}), true)
+		r.expectEqual(r.all.Catalog.IsTaken(images.Reference{Repo: "old"}), false)
 	})
 }
 
@@ -115,17 +116,17 @@ func TestCollectSparesImagesInUse(t *testing.T) {
 
 		days, err := r.all.Catalog.Reclaimable(ctx, r.viewer, "")
 		r.Must(days, err)
-		r.expect(days[0].Largest, "app")
+		r.expectEqual(days[0].Largest, "app")
 
 		skipped := reportInUse(r, r.Nodes[0], "app@"+replaced.String(), "secret:1", "?")
-		r.expect(skipped, "[secret:1 ?]")
+		r.expectEqual(skipped, "[secret:1 ?]")
 		_, err = r.repos.Collect(ctx, r.caller, "", false, images.Step{})
 		r.expectRefusal(err, images.Conflict)
 
 		reportInUse(r, r.Nodes[0], "app:latest")
 		r.Must(r.repos.Collect(ctx, r.caller, "", false, images.Step{}))
-		r.expect(r.all.Inspector.Has("app", replaced), false)
-		r.expect(r.all.Inspector.Has("app", current), true)
+		r.expectEqual(r.all.Inspector.Has("app", replaced), false)
+		r.expectEqual(r.all.Inspector.Has("app", current), true)
 	})
 }
 
@@ -137,13 +138,13 @@ func TestPurgeReportsSharedLayers(t *testing.T) {
 
 		collected, err := r.repos.Purge(ctx, r.caller, "app", artifact.Digest())
 		r.Must(collected, err)
-		r.expect(slices.Contains(collected.Shared, artifact.Manifest.Layers[0].Digest), true)
-		r.expect(collected.SharedInRepo, "[]")
-		r.expect(collected.Freed, 0)
+		r.expectEqual(slices.Contains(collected.Shared, artifact.Manifest.Layers[0].Digest), true)
+		r.expectEqual(collected.SharedInRepo, "[]")
+		r.expectEqual(collected.Freed, 0)
 	})
 }
 
-// A deletion can wait for a slow member, and pushes must not queue up behind it.
+// A push must proceed while a deletion is still pending, because a deletion may have to wait for a slow node.
 func TestDeletionDoesNotHoldUpPushes(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.push("old")

@@ -85,7 +85,7 @@ func (s *scanSite) passHours(hours int) {
 	}
 }
 
-// target returns the image as an account sees it when it scans with a tool.
+// target returns the site's only scan target, as it is listed for the given account and scanning tool.
 func (s *scanSite) target(account scanAccount, tool string) client.ScanTarget {
 	s.T.Helper()
 	page, err := client.ListScanTargets.Do(s.T.Context(), account.api, client.ScanTargetsRequest{Tool: tool})
@@ -96,7 +96,7 @@ func (s *scanSite) target(account scanAccount, tool string) client.ScanTarget {
 	return page.Targets[0]
 }
 
-// attach attaches a result with a new digest.
+// attach attaches a new, unique scan result to the site's image, and returns the result's digest.
 func (s *scanSite) attach(account scanAccount, tool, role string) (digest.Digest, error) {
 	return account.api.AttachScanResult(s.T.Context(), s.target(account, tool), client.ScanResult{
 		Tool:        tool,
@@ -152,18 +152,18 @@ func TestScanReplacesOnlyItsOwnResults(t *testing.T) {
 			t.Errorf("the scanner's SBOM, report and failure = %v, want %s, %s and %s", got, sbom, first, failure)
 		}
 		if s.target(s.ci, "grype").SBOM != nil {
-			t.Error("an account is offered another account's SBOM")
+			t.Error("the scan target includes another account's SBOM, want none")
 		}
 
 		second := s.mustAttach(s.scanner, "grype", model.ScanReport)
 		s.wantReferrers(ofCI, ofTrivy, sbom, second)
 
-		// An ordinary push, such as that of an import, replaces nothing.
+		// Reports that arrive by an ordinary push, as in an import, must not replace earlier reports.
 		one, another := harness.NewReport(s.app), harness.NewReport(s.app)
 		s.Must(s.ci.Push(one))
 		s.Must(s.ci.Push(another))
 
-		// The state machine checks the author and the subject again.
+		// Propose a replacement directly, to show that the state machine also checks the report's author and subject.
 		put := fsm.PutManifest{Repo: "team/app", Digest: one.Digest, Body: one.Manifest}
 		forged := fsm.Attach{Put: put, Replaces: []digest.Digest{second, s.app.Digest}}
 		_, err := s.node.Images().Gate.ProposeContent(t.Context(), propose.Internal("ci"), forged)
@@ -185,7 +185,7 @@ func withManifest(img harness.Image, change func(*image.Manifest)) harness.Image
 	return img
 }
 
-func TestScanPermissionIsNarrow(t *testing.T) {
+func TestScanPermissionAllowsPushingOnlyScanResults(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
 		report := harness.NewReport(s.app)
@@ -239,7 +239,7 @@ func TestScanPermissionIsNarrow(t *testing.T) {
 	})
 }
 
-func TestScanReadsUnsignedImagesWithoutUsingThem(t *testing.T) {
+func TestScanReadsUnsignedImagesWithoutRecordingAPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
 		ctx, operator := t.Context(), s.node.Control()
@@ -252,17 +252,17 @@ func TestScanReadsUnsignedImagesWithoutUsingThem(t *testing.T) {
 		_, _, err := s.ci.api.ScanManifest(ctx, s.app.Repo, s.app.Digest)
 		s.Must(err)
 		if s.wasPulled() {
-			t.Error("a scan counts as a pull")
+			t.Error("the scanner's read was recorded as a pull, want no recorded pull")
 		}
 
 		if _, _, err := puller.api.ScanManifest(ctx, s.app.Repo, s.app.Digest); err == nil {
-			t.Error("the scan header let an account without the scan permission read an unsigned image")
+			t.Error("the scan header let an account without the scan permission read an unsigned image, want an error")
 		}
 		if client.ListScanTargets.Run(ctx, puller.api, client.ScanTargetsRequest{Tool: "grype"}) == nil {
-			t.Error("an account without the scan permission could list the scan targets")
+			t.Error("an account without the scan permission could list the scan targets, want an error")
 		}
 
-		// An account that may also pull has to say which of its reads are scans.
+		// Give the puller the scan permission too. Its reads then count as scans only if it marks them as such.
 		s.Must(client.AddGrant.Run(ctx, operator, client.Grant{Subject: "puller", Right: "scan", Pattern: "**"}))
 		const path = "/v2/team/app/manifests/1"
 		_, _, err = puller.Want(http.StatusForbidden, http.MethodGet, path, nil)
@@ -273,7 +273,7 @@ func TestScanReadsUnsignedImagesWithoutUsingThem(t *testing.T) {
 		_, _, err = s.ci.api.PullManifest(ctx, s.app.Repo, s.app.Digest)
 		s.Must(err)
 		if !s.wasPulled() {
-			t.Error("an ordinary pull wasn't recorded as a pull")
+			t.Error("no pull is recorded after an ordinary pull of the image, want one")
 		}
 	})
 }
@@ -293,8 +293,9 @@ func (s *scanSite) blobsOnDisk() (files int, bytes int64) {
 	return files, bytes
 }
 
-// footprint describes all that scans could accumulate. The repository's size and the quota include the trash.
-func (s *scanSite) footprint() string {
+// describeStorageUse returns a description of the registry's storage use, so that a test can check that repeated scans
+// don't increase it. The repository's size and the quota include the trash.
+func (s *scanSite) describeStorageUse() string {
 	state := s.node.State()
 	counts, err := state.Counts()
 	s.Must(err)
@@ -310,7 +311,7 @@ func (s *scanSite) footprint() string {
 		counts, info, policies[0].Used, len(history), bytes, files)
 }
 
-func TestRepeatedScansNeitherGrowNorKeepAnImage(t *testing.T) {
+func TestRepeatedScansNeitherGrowStorageNorPreventCleanup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
 		s.propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", KeepUsed: 48, Undo: 48, Quota: 1 << 20}})
@@ -325,10 +326,10 @@ func TestRepeatedScansNeitherGrowNorKeepAnImage(t *testing.T) {
 			s.passHours(25)
 
 			if day == 0 {
-				afterFirstDay = s.footprint()
+				afterFirstDay = s.describeStorageUse()
 			}
-			if now := s.footprint(); now != afterFirstDay {
-				t.Fatalf("the registry has grown from %s to %s", afterFirstDay, now)
+			if now := s.describeStorageUse(); now != afterFirstDay {
+				t.Fatalf("repeated scans changed the storage use from %s to %s, want no change", afterFirstDay, now)
 			}
 		}
 
@@ -338,7 +339,7 @@ func TestRepeatedScansNeitherGrowNorKeepAnImage(t *testing.T) {
 		_, err := s.node.Images().ApplyRetention(t.Context(), images.Step{})
 		s.Must(err)
 
-		// Even a scanner that goes on reading the untagged image doesn't keep it. Its reads fail once the image is gone.
+		// Keep scanning the untagged image, which must not prevent its removal. The reads fail once the image is gone.
 		for range 8 {
 			_ = s.scanner.PullDigests(s.app)
 			s.Must(s.node.Images().Leases.ReportPulls(t.Context()))
@@ -368,7 +369,7 @@ func listTargets(f *apitest.Fixture, query string) (targets map[digest.Digest]cl
 
 		for _, target := range page.Targets {
 			if _, isRepeated := targets[digest.Digest(target.Digest)]; isRepeated {
-				f.Errorf("%+v is listed twice", target)
+				f.Errorf("the scan target %+v is listed twice, want it once", target)
 			}
 			targets[digest.Digest(target.Digest)] = target
 		}
@@ -400,7 +401,7 @@ func TestScanTargetsAreFilteredAndPaginated(t *testing.T) {
 
 		all, pages := listTargets(f, "")
 		if len(all) != 203 || pages != 2 {
-			t.Errorf("got %d targets on %d pages, want 203 on 2", len(all), pages)
+			t.Errorf("listing the scan targets returned %d on %d pages, want 203 on 2", len(all), pages)
 		}
 		if got := all[amd.Digest]; len(got.Tags) != 2 || got.Platform != "linux/amd64" || !got.InUse {
 			t.Errorf("the platform of two indexes is listed as %+v, want linux/amd64, in use and with two tags", got)

@@ -86,8 +86,8 @@ func (f signing) pull(ref any, status int) apitest.Answer {
 	return got
 }
 
-// says checks that a response body contains the text.
-func (f signing) says(a apitest.Answer, text string) {
+// wantBodyContains checks that a response body contains the text.
+func (f signing) wantBodyContains(a apitest.Answer, text string) {
 	f.Helper()
 	if !strings.Contains(string(a.Content), text) {
 		f.Errorf("the response body doesn't contain %q: %.500s", text, a.Content)
@@ -101,12 +101,12 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withSigner(t, 2, func(f signing) {
 				d := f.push(apitest.Runnable("1"))
-				f.says(f.pull("1", 403), "prod/app:1 is not signed by release (policy prod/**)")
+				f.wantBodyContains(f.pull("1", 403), "prod/app:1 is not signed by release (policy prod/**)")
 				f.pull(d, 403)
 				f.Want(f.Do("GET", prodManifests+"1", nil, f.As("kubelet"), "If-None-Match: *"), 403, "DENIED")
-				f.says(f.DoOn(f.Nodes[1], "GET", "/metrics", nil, f.As("kubelet")), "pier_unsigned_refused_total 4")
+				f.wantBodyContains(f.DoOn(f.Nodes[1], "GET", "/metrics", nil, f.As("kubelet")), "pier_unsigned_refused_total 4")
 
-				// Cosign reads the image with a token for pull only, before it signs.
+				// Request a pull-only token, as cosign does to read an image before signing it.
 				token := "Authorization: Bearer " + f.Token(f.Nodes[0], "ci", "repository:prod/app:pull")
 				got := f.Want(f.Do("GET", prodManifests+"1", nil, token), 200, "")
 				if !strings.Contains(got.Header.Get("Warning"), "not signed by release") {
@@ -139,7 +139,7 @@ func TestEachSignerMustSignWithACurrentKey(t *testing.T) {
 		f.setPolicy(client.Policy{Signers: []string{"release", "checked"}})
 		d := f.push(apitest.Runnable("1"))
 		f.push(f.release.SignWithTag(d))
-		f.says(f.pull("1", 403), "not signed by checked (")
+		f.wantBodyContains(f.pull("1", 403), "not signed by checked (")
 		f.push(checked.Sign(d))
 		f.pull("1", 200)
 		setKeys := func(keys ...string) {
@@ -155,7 +155,8 @@ func TestEachSignerMustSignWithACurrentKey(t *testing.T) {
 		f.Want(f.Admin(client.RemoveSigner.Path, client.NameRequest{Name: "checked"}), 409, "CONFLICT")
 		f.Propose(fsm.DeleteDocument{Kind: fsm.KindSigner, Name: "checked"})
 		f.pull("1", 403)
-		f.says(f.Do("GET", client.Prefix+client.Diagnose.Path, nil, f.As("root")), "its signer checked doesn't exist")
+		f.wantBodyContains(f.Do("GET", client.Prefix+client.Diagnose.Path, nil, f.As("root")),
+			"its signer checked doesn't exist")
 
 		f.PushArtifact("dev/app", apitest.Runnable("1"), f.As("ci"))
 		f.Want(f.Do("GET", "/v2/dev/app/manifests/1", nil, f.As("kubelet")), 200, "")
@@ -177,7 +178,8 @@ func TestSignedIndexCoversItsPlatforms(t *testing.T) {
 	})
 }
 
-// attack returns a reference that must not be served. signed is an image with signatures in both formats.
+// attack tries to bypass the signature policy, and returns the tag or digest that the registry must refuse to serve.
+// The argument signed is an image that has valid signatures in both cosign formats.
 type attack func(f signing, signed digest.Digest) any
 
 // disguisedAsAttachment returns an attack that disguises a runnable image as an attachment.
@@ -292,7 +294,7 @@ func TestAttachmentsCannotBorrowLayersOrStartCommands(t *testing.T) {
 		own := fmt.Sprintf(rootFS, digest.FromBytes(layer))
 		borrowed := fmt.Sprintf(rootFS, runnable.Manifest.Layers[0].Digest)
 
-		// These have the shapes that cosign 2, BuildKit and notation write.
+		// Attachments shaped like those of cosign 2, BuildKit and notation must be served without a signature.
 		f.pull(f.push(attachment(v1.MediaTypeImageConfig, `{"os":"","history":[{}],"config":{},`+own+`}`)), 200)
 		f.pull(f.push(attachment(v1.MediaTypeImageConfig, `{"os":"unknown","config":{},`+own+`}`)), 200)
 		f.pull(f.push(attachment("application/vnd.cncf.notary.signature", `{}`)), 200)
@@ -345,7 +347,7 @@ func TestRelayedPullsNeedSignatures(t *testing.T) {
 		d, late := f.push(apitest.Runnable("1")), f.Nodes[1]
 		late.Log.Lag()
 		late.UseLog(behindLog{late.Log, f.Nodes[0].ID})
-		f.says(f.pull("1", 403), "policy prod/**")
+		f.wantBodyContains(f.pull("1", 403), "policy prod/**")
 		f.pull(d, 403)
 		f.Want(f.DoOn(late, "GET", prodManifests+"1", nil, f.As("ci")), 200, "")
 		f.push(f.release.Sign(d))

@@ -36,7 +36,7 @@ func TestInvalidOrConflictingSignerChangesAreRefused(t *testing.T) {
 		signer.Name = "twin"
 		twin, err := signers.Add(ctx, r.caller, "", signer)
 		r.Must(twin, err)
-		r.expect(twin.SharesKeyWith, "[release]")
+		r.expectEqual(twin.SharesKeyWith, "[release]")
 
 		r.Propose(policy)
 		r.expectRefusal(signers.Remove(ctx, r.caller, "release"), images.Conflict)
@@ -53,9 +53,9 @@ func TestForecastCountsDeletedAndBlockedTags(t *testing.T) {
 		forecast, err := r.all.Forecast(ctx, r.viewer, policy, true)
 		r.Must(forecast, err)
 
-		r.expect(len(forecast.Decisions), 2)
-		r.expect(forecast.Deletes, 1)
-		r.expect(forecast.Blocks, 2)
-		r.expect(forecast.Inversions, []images.Inversion{{Repo: "app", Deleted: "2.0", Kept: "1.0"}})
+		r.expectEqual(len(forecast.Decisions), 2)
+		r.expectEqual(forecast.Deletes, 1)
+		r.expectEqual(forecast.Blocks, 2)
+		r.expectEqual(forecast.Inversions, []images.Inversion{{Repo: "app", Deleted: "2.0", Kept: "1.0"}})
 	})
 }

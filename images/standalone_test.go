@@ -24,8 +24,8 @@ import (
 	"pier/test/kit/image"
 )
 
-// standalone is package images on a real state and a real blob store, without HTTP or Raft. It suits the rules that
-// need only one node. Its methods fail the test if a step that isn't under test fails.
+// standalone is a fixture that runs package images with a real state machine and blob store, but without HTTP or Raft.
+// It is for tests that need only one node. Its methods fail the test if a set-up step fails.
 type standalone struct {
 	*images.Images
 	t      *testing.T
@@ -64,7 +64,7 @@ func withStandalone(t *testing.T, test func(ctx context.Context, s standalone)) 
 			Logger: logger,
 		})
 
-		// A mirror registers itself with the Gate, which needs one even if there is no upstream.
+		// Create a mirror although there is no upstream. The Gate needs a mirror, and mirror.New registers one with it.
 		mirror.New(mirror.Config{State: machine.State, Log: node, Images: s.Images, Blobs: blobs, Logger: logger})
 
 		test(ctx, s)
@@ -95,7 +95,7 @@ func (s standalone) put(ref images.Reference, manifest image.Blob) error {
 	return err
 }
 
-// onlyNode is the log and the peers of a cluster with one node. It applies each command at once.
+// onlyNode implements the replicated log and the peer list for a single-node cluster. It applies each command at once.
 type onlyNode struct {
 	machine *fsm.Machine
 	mu      sync.Mutex

@@ -7,7 +7,7 @@ import (
 	"pier/test/kit/golden"
 )
 
-func TestReleasedFormats(t *testing.T) {
+func TestReleasedFormatsMatchGoldenFiles(t *testing.T) {
 	golden.JSON[Report](t, "message-bucket-report")
 	golden.JSON[fsm.BucketSettings](t, "message-bucket-settings")
 }

@@ -120,14 +120,14 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		for _, entry := range inspect.DecodeManifest(body).Manifests {
 			if name := entry.Platform.String(); strings.ContainsAny(name, "\n\r\x1b") {
-				t.Errorf("the platform %q is not safe to print", name)
+				t.Errorf("the platform name %q contains a line break or an escape character, want neither", name)
 			}
 		}
 		if subject := inspect.Subject(body); subject != "" && subject.Validate() != nil {
-			t.Errorf("the subject %q is invalid", subject)
+			t.Errorf("Subject returned %q, want a valid digest or an empty one", subject)
 		}
 		if layers, _ := inspect.DiffIDs(body); len(layers) > 0 && !inspect.HasRootFS(body) {
-			t.Error("a configuration has layers, but no root file system")
+			t.Error("HasRootFS = false although DiffIDs found layers in the configuration, want true")
 		}
 	})
 }

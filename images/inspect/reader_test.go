@@ -58,7 +58,7 @@ func TestPlatformsAreFoundInSparseAndNestedIndexes(t *testing.T) {
 	})
 }
 
-func TestAttachmentsAndDescription(t *testing.T) {
+func TestInspectorReadsAttachmentsAndDescription(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		reader := f.Nodes[0].Images.Inspector

@@ -27,12 +27,12 @@ func (s *site) cacheWithReport() (img, report harness.Image) {
 	return img, report
 }
 
-func TestMirroredImageTakesAttachments(t *testing.T) {
+func TestMirroredImageAcceptsLocalAttachments(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img, report := s.cacheWithReport()
-		theirs := s.attach(img)
-		expire()
+		theirs := s.publishReferrer(img)
+		waitForCacheExpiry()
 
 		referrers := "/v2/hub/app/referrers/" + img.Digest.String()
 		s.get(referrers, http.StatusOK, report.Digest.String())
@@ -40,7 +40,9 @@ func TestMirroredImageTakesAttachments(t *testing.T) {
 
 		tagged := report
 		tagged.Tag = "sha256-" + img.Digest.Encoded() + ".sig"
-		runnable := edit(harness.NewImage("hub/app", "", 100), func(m *v1.Manifest) { m.Subject = new(describe(img)) })
+		runnable := editManifest(harness.NewImage("hub/app", "", 100), func(m *v1.Manifest) {
+			m.Subject = new(descriptorOf(img))
+		})
 		runnable.Tag = runnable.Digest.String()
 		uncached := s.publish("app", "2", 100)
 
@@ -52,15 +54,16 @@ func TestMirroredImageTakesAttachments(t *testing.T) {
 			}
 		}
 
-		delivered, err := s.Leader().State().HasFromUpstream(hubName, "hub", largest(report))
+		delivered, err := s.Leader().State().HasFromUpstream(hubName, "hub", largestLayer(report))
 		if delivered || err != nil {
-			t.Errorf("the report counts as the upstream's content (error: %v)", err)
+			t.Errorf("the locally pushed report counts as the upstream's content (error: %v), want it to count as local", err)
 		}
 		s.Must(s.Nodes[1].Pull(uncached))
 	})
 }
 
-// A HEAD request finds the blobs of the upstream too, so clients don't upload them.
+// An attachment may refer to a blob that only the upstream has. Clients don't upload such a blob, because their HEAD
+// request to the cache finds it.
 func TestAttachmentMayUseABlobOfTheUpstream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
@@ -73,8 +76,8 @@ func TestAttachmentMayUseABlobOfTheUpstream(t *testing.T) {
 		report := harness.NewReport(img)
 		delete(report.Blobs, digest.FromString("{}"))
 		s.Must(s.Nodes[0].Push(report))
-		if !s.has(report) {
-			t.Error("the report lacks its configuration")
+		if !s.hasWholeImage(report) {
+			t.Error("the pushed report is incomplete, want it stored with the configuration blob from the upstream")
 		}
 	})
 }
@@ -85,10 +88,10 @@ func TestLocalAttachmentStaysUntilItsSubjectGoes(t *testing.T) {
 		x := s.Nodes[0]
 		img, report := s.cacheWithReport()
 
-		s.set(func(u *mirror.Upstream) { u.Limit = 50_000 })
-		s.Eventually("the image is evicted", func() bool { return !s.has(img) })
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 50_000 })
+		s.Eventually("the image is evicted", func() bool { return !s.hasWholeImage(img) })
 
-		s.set(func(u *mirror.Upstream) {
+		s.setUpstream(func(u *mirror.Upstream) {
 			u.Limit = 0
 			u.Ahead = []string{"app"}
 		})
@@ -108,7 +111,7 @@ func TestLocalAttachmentStaysUntilItsSubjectGoes(t *testing.T) {
 		s.Must(err)
 
 		s.purge(img)
-		s.Eventually("the report is gone", func() bool { return !s.has(report) })
+		s.Eventually("the report is gone", func() bool { return !s.hasWholeImage(report) })
 
 		_, err = target.RestoreRepositories(t.Context(), point, img.Repo, "restored", x.Control(), noProgress)
 		s.Must(err)
@@ -117,14 +120,14 @@ func TestLocalAttachmentStaysUntilItsSubjectGoes(t *testing.T) {
 	})
 }
 
-func TestScanFetchesNothing(t *testing.T) {
+func TestScanFetchesNothingFromTheUpstream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		x := s.Nodes[0]
 		index, parts := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
 		s.pullPlatforms(index, parts[0])
 		s.get("/v2/hub/app/manifests/"+parts[1].Digest.String(), http.StatusOK, "")
-		expire()
+		waitForCacheExpiry()
 		requests := s.hub.Count()
 
 		page, err := client.ListScanTargets.Do(t.Context(), x.Control(), client.ScanTargetsRequest{Tool: "grype"})
@@ -134,11 +137,11 @@ func TestScanFetchesNothing(t *testing.T) {
 		}
 
 		for path, status := range map[string]int{
-			tagPath(index):                        200,
-			"/v2/hub/app/tags/list":               200,
-			"/v2/hub/app/manifests/2":             404,
-			blobPath(parts[0], largest(parts[0])): 200,
-			blobPath(parts[1], largest(parts[1])): 404,
+			tagPath(index):                             200,
+			"/v2/hub/app/tags/list":                    200,
+			"/v2/hub/app/manifests/2":                  404,
+			blobPath(parts[0], largestLayer(parts[0])): 200,
+			blobPath(parts[1], largestLayer(parts[1])): 404,
 		} {
 			_, _, err := x.Want(status, http.MethodGet, path, nil, model.HeaderScan, "true")
 			s.Must(err)
@@ -161,24 +164,25 @@ func TestSyncRemovesReplacedReports(t *testing.T) {
 		old := harness.NewReport(img)
 		s.hub.Put("app", "", old.Manifest, old.Blobs)
 		s.sync()
-		expire()
+		waitForCacheExpiry()
 
-		// Another author's report arrives, but the document of the actual replacement doesn't.
+		// The sync run can copy another author's report, but not the document of the report that replaces the old one. The
+		// old report must therefore stay.
 		other, next := harness.NewReport(img), harness.NewReport(img)
 		s.hub.Delete("app", old.Digest.String())
 		s.hub.Put("app", "", other.Manifest, other.Blobs)
 		s.hub.Put("app", "", next.Manifest, nil)
 		s.sync()
-		if !s.has(old) {
-			t.Fatal("a report was removed before its replacement was stored")
+		if !s.hasWholeImage(old) {
+			t.Fatal("a report was removed before its replacement was stored, want it kept until then")
 		}
 
 		s.hub.Put("app", "", next.Manifest, next.Blobs)
-		expire()
+		waitForCacheExpiry()
 		s.sync()
-		if s.has(old) || !s.has(next) || !s.has(other) || !s.has(local) {
+		if s.hasWholeImage(old) || !s.hasWholeImage(next) || !s.hasWholeImage(other) || !s.hasWholeImage(local) {
 			t.Errorf("stored reports: old %v, next %v, other %v, local %v; want all but the old one",
-				s.has(old), s.has(next), s.has(other), s.has(local))
+				s.hasWholeImage(old), s.hasWholeImage(next), s.hasWholeImage(other), s.hasWholeImage(local))
 		}
 	})
 }
@@ -189,7 +193,7 @@ func TestFullQuotaAdmitsScansOfMirroredImages(t *testing.T) {
 		img, _ := s.cacheWithReport()
 		s.setPolicy(client.Policy{Pattern: "hub/**", Quota: 1000})
 
-		subject := describe(img)
+		subject := descriptorOf(img)
 		target := client.ScanTarget{
 			Repository: img.Repo, Digest: img.Digest.String(), MediaType: subject.MediaType, Size: subject.Size,
 		}

@@ -24,11 +24,11 @@ func TestTagUpdateIsServedOnlyAfterTheDelay(t *testing.T) {
 		old := s.publish("app", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(old)) // The first pull of a tag isn't delayed.
 
-		next := s.put(edit(harness.NewImage("app", "latest", 1000), func(m *v1.Manifest) {
-			// An old creation date doesn't shorten the delay.
+		next := s.put(editManifest(harness.NewImage("app", "latest", 1000), func(m *v1.Manifest) {
+			// Give the new image an old creation date, which must not shorten the delay of the tag update.
 			m.Annotations = map[string]string{v1.AnnotationCreated: "1999-01-01T00:00:00Z"}
 		}))
-		expire()
+		waitForCacheExpiry()
 		seen := time.Now()
 
 		for _, x := range s.Nodes {
@@ -89,7 +89,7 @@ func TestAcceptingAnUpdateEndsItsDelay(t *testing.T) {
 		}
 
 		next := s.publish("app", "latest", 1000)
-		expire()
+		waitForCacheExpiry()
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(old))
 		}
@@ -104,13 +104,13 @@ func TestAcceptingAnUpdateEndsItsDelay(t *testing.T) {
 		fix := s.publish("other", "latest", 1000)
 		s.Must(s.Nodes[0].Pull(fix))
 		fix = s.publish("other", "latest", 1000) // Accept must find this update although no client has requested it.
-		expire()
+		waitForCacheExpiry()
 		_, err = moves.Accept(t.Context(), admin(), "hub/other", "latest", "")
 		s.Must(errors.Join(err, s.Nodes[0].Pull(fix)))
 	})
 }
 
-func TestDelayHoldsForSyncs(t *testing.T) {
+func TestUpdateDelayAlsoAppliesToSyncRuns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, func(u *mirror.Upstream) { u.Delay, u.Ahead = delay, []string{"**"} })
 		old := s.publish("app", "latest", 1000)
@@ -119,22 +119,23 @@ func TestDelayHoldsForSyncs(t *testing.T) {
 		s.sync()
 		s.Must(s.Nodes[0].Pull(old))
 		time.Sleep(delay)
-		if s.sync(); !s.has(next) {
-			t.Error("the sync run after the delay didn't copy the new image")
+		if s.sync(); !s.hasWholeImage(next) {
+			t.Error("the sync run after the delay didn't copy the new image, want it copied")
 		}
 		s.Must(s.Nodes[0].Pull(next))
 	})
 }
 
-// A client that already has the image sends only a HEAD request.
-func TestDelayHoldsForTagsThatWereOnlyChecked(t *testing.T) {
+// The update delay must also apply to a tag that was only requested with HEAD, which is all that a client sends if it
+// already has the image.
+func TestUpdateDelayAppliesToTagsRequestedOnlyByHEAD(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, delayed)
 		old := s.publish("app", "latest", 1000)
 		_, _, err := s.Nodes[0].Want(http.StatusOK, http.MethodHead, tagPath(old), nil)
 		s.Must(err)
 		s.publish("app", "latest", 1000)
-		expire()
+		waitForCacheExpiry()
 		s.Must(s.Nodes[0].Pull(old))
 	})
 }

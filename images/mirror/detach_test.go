@@ -18,9 +18,9 @@ func (s *site) evictedImage() harness.Image {
 
 	img := s.publish("team/app", "1", 10_000)
 	s.Must(s.Nodes[0].Pull(img))
-	s.set(func(u *mirror.Upstream) { u.Limit = 5000 })
-	s.Eventually("the image is evicted", func() bool { return !s.has(img) })
-	s.set(func(u *mirror.Upstream) { u.Limit = 0 })
+	s.setUpstream(func(u *mirror.Upstream) { u.Limit = 5000 })
+	s.Eventually("the image is evicted", func() bool { return !s.hasWholeImage(img) })
+	s.setUpstream(func(u *mirror.Upstream) { u.Limit = 0 })
 	return img
 }
 
@@ -53,7 +53,7 @@ func TestDetachingNeedsAllLayers(t *testing.T) {
 
 			err := detach(s)
 			if err == nil || !strings.Contains(err.Error(), "hub/team/app:1 have no layers") {
-				t.Fatalf("got %v, want a refusal that names the evicted image", err)
+				t.Fatalf("detaching returned the error %v, want a refusal that names the evicted image", err)
 			}
 
 			s.Must(s.Nodes[0].Pull(img))
@@ -67,11 +67,11 @@ func TestExcludedRepositoryIsNotEvicted(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.cacheImages(1, 10_000)[0]
 
-		s.set(func(u *mirror.Upstream) { u.Allow = []string{"other"} })
-		s.set(func(u *mirror.Upstream) { u.Limit = 5000 })
+		s.setUpstream(func(u *mirror.Upstream) { u.Allow = []string{"other"} })
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 5000 })
 		time.Sleep(time.Minute)
 
-		if !s.has(img) {
+		if !s.hasWholeImage(img) {
 			t.Error("the image was evicted, although Pier may not ask the upstream whether it still has it")
 		}
 	})

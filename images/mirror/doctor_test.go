@@ -8,8 +8,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Prometheus scrapes all the time, but the checks behind the metrics rarely log in at an upstream. `pier doctor` always
-// does.
+// Prometheus scrapes the metrics frequently, so a scrape must only rarely cause a login at an upstream. In contrast,
+// `pier doctor` must log in on every run.
 func TestScrapesRarelyReachTheUpstream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)

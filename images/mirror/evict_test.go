@@ -39,7 +39,7 @@ func (s *site) pullInOrder(all ...harness.Image) {
 	for i, img := range all {
 		x := s.Nodes[i%len(s.Nodes)]
 		s.Must(errors.Join(x.Pull(img), x.Images().Leases.ReportPulls(s.T.Context())))
-		expire()
+		waitForCacheExpiry()
 	}
 }
 
@@ -53,38 +53,40 @@ func TestLimitEvictsLeastRecentlyPulled(t *testing.T) {
 		s.hub.Delete("deleted", "1")
 
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
-		s.set(func(u *mirror.Upstream) { u.Limit = 450_000 })
-		expire()
-		if !s.has(idle) {
-			t.Error("an image was evicted while the upstream fails")
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 450_000 })
+		waitForCacheExpiry()
+		if !s.hasWholeImage(idle) {
+			t.Error("an image was evicted although the upstream is failing, want it kept")
 		}
 		s.hub.Fail(nil)
 		s.Within(10*time.Minute, "the cached images fit the limit", func() bool { return s.status().Bytes <= 450_000 })
-		if s.has(idle) || !s.has(pinned) || !s.has(deleted) || !s.has(busy) || !s.has(recent) {
+		if s.hasWholeImage(idle) || !s.hasWholeImage(pinned) || !s.hasWholeImage(deleted) || !s.hasWholeImage(busy) ||
+			!s.hasWholeImage(recent) {
 			t.Errorf("cached images: idle %v, pinned %v, deleted %v, busy %v, recent %v; want all but idle",
-				s.has(idle), s.has(pinned), s.has(deleted), s.has(busy), s.has(recent))
+				s.hasWholeImage(idle), s.hasWholeImage(pinned), s.hasWholeImage(deleted),
+				s.hasWholeImage(busy), s.hasWholeImage(recent))
 		}
-		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 0 })
 		s.Must(s.Nodes[1].Pull(idle))
 	})
 }
 
-func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
+func TestEvictionKeepsSharedLayersAndTheUpdateDelay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, delayed)
 		first, second := harness.NewImage("app", "1", 100_000, 50_000), harness.NewImage("app", "2", 50_000)
-		base := largest(first)
+		base := largestLayer(first)
 		second.Blobs[base] = first.Blobs[base]
-		second = s.put(edit(second, func(m *v1.Manifest) {
+		second = s.put(editManifest(second, func(m *v1.Manifest) {
 			m.Layers = append(m.Layers, v1.Descriptor{MediaType: v1.MediaTypeImageLayer, Digest: base, Size: 100_000})
 		}))
 		first = s.put(first)
 		s.pullInOrder(first, second)
 
-		s.set(func(u *mirror.Upstream) { u.Limit = 180_000 })
-		s.Eventually("the first image is evicted", func() bool { return !s.has(first) })
-		if !s.has(second) {
-			t.Error("the second image has lost a layer")
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 180_000 })
+		s.Eventually("the first image is evicted", func() bool { return !s.hasWholeImage(first) })
+		if !s.hasWholeImage(second) {
+			t.Error("the second image is incomplete after the eviction, want its shared layer kept")
 		}
 
 		err := s.Nodes[0].Mirror().Remove(t.Context(), admin(), hubName, false)
@@ -92,7 +94,7 @@ func TestEvictionKeepsSharedLayersAndTheDelay(t *testing.T) {
 			t.Fatalf("removing an upstream with an evicted image = %v, want a refusal that names hub/app:1", err)
 		}
 
-		s.set(func(u *mirror.Upstream) { u.Limit = 0 })
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 0 })
 		s.publish("app", "1", 10)
 		s.Must(s.Nodes[0].Pull(first))
 	})
@@ -104,8 +106,8 @@ func TestNothingIsEvictedDuringBackup(t *testing.T) {
 		img := s.publish("app", "1", 100_000)
 		s.Must(s.Nodes[0].Pull(img))
 		s.Must(client.HoldImages.Run(t.Context(), s.Nodes[0].Control(), client.HoldRequest{Backup: "b", Hours: 1}))
-		s.set(func(u *mirror.Upstream) { u.Limit = 1000 })
-		if expire(); !s.has(img) {
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 1000 })
+		if waitForCacheExpiry(); !s.hasWholeImage(img) {
 			t.Error("the image was evicted during a backup, when eviction can't free any space")
 		}
 	})
@@ -128,15 +130,15 @@ func TestCollectionKeepsMirroredImagesUntilAPolicyDeletesThem(t *testing.T) {
 		for _, img := range []harness.Image{tagged, byDigest, index, parts[0], kept} {
 			s.Must(x.PullDigests(img))
 		}
-		if _, err := x.State().BlobByDigest(largest(expired)); err == nil {
-			t.Error("the layer of an expired image is still here")
+		if _, err := x.State().BlobByDigest(largestLayer(expired)); err == nil {
+			t.Error("the state still lists the layer of an expired image, want it removed")
 		}
 
 		findings, err := client.Diagnose.Do(t.Context(), x.Control(), client.None{})
 		s.Must(err)
 		for _, f := range findings {
 			if strings.Contains(f.Message, "lost") || strings.Contains(f.Message, "missing") {
-				t.Errorf("pier doctor reports a partly cached image as damaged: %+v", f)
+				t.Errorf("pier doctor reports a partly cached image as damaged: %+v, want no such finding", f)
 			}
 		}
 	})
@@ -152,11 +154,11 @@ func TestQuotaAndImmutableTagsHoldForMirroredImages(t *testing.T) {
 		if err := s.Nodes[0].Pull(large); err == nil || !strings.Contains(err.Error(), "quota") {
 			t.Errorf("pulling an image above the quota = %v, want a quota error", err)
 		}
-		if n := s.hub.Count("GET", largest(large).String()); n > 0 {
+		if n := s.hub.Count("GET", largestLayer(large).String()); n > 0 {
 			t.Errorf("a layer above the quota was downloaded %d times, want 0", n)
 		}
 		s.publish("app", "v1", 1000)
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(old, "immutable")
 	})
 }
@@ -196,7 +198,7 @@ func TestBackupHasMirroredImagesAndUpstreams(t *testing.T) {
 		s.Must(x.PullDigests(parts[0]))
 
 		s.hub.Fail(nil)
-		expire()
+		waitForCacheExpiry()
 		s.Must(errors.Join(x.PullDigests(parts[1]), x.Pull(unpulled)))
 	})
 }
@@ -208,7 +210,7 @@ func TestLostLayerComesFromUpstreamAgain(t *testing.T) {
 		x := s.Nodes[0]
 		s.Must(x.Pull(img))
 		x.Stop()
-		s.Must(os.Remove(x.BlobPath(largest(img))))
+		s.Must(os.Remove(x.BlobPath(largestLayer(img))))
 		x.Start()
 		s.WaitReady()
 		s.Must(x.Pull(img))
@@ -225,13 +227,15 @@ func TestEvictionKeepsReportsAndTakesImagesInUseLast(t *testing.T) {
 
 		list := client.InUseRequest{Name: "prod", Images: []string{"hub/app:running"}}
 		s.Must(client.SetInUse.Run(t.Context(), s.Leader().Control(), list))
-		s.set(func(u *mirror.Upstream) { u.Limit = 150_000 })
-		s.Eventually("only the idle image is evicted", func() bool { return !s.has(idle) && s.has(running) })
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 150_000 })
+		s.Eventually("only the idle image is evicted", func() bool {
+			return !s.hasWholeImage(idle) && s.hasWholeImage(running)
+		})
 
-		s.set(func(u *mirror.Upstream) { u.Limit = 1 })
-		s.Eventually("the running image is evicted", func() bool { return !s.has(running) })
-		if !s.has(report) {
-			t.Error("the report was evicted")
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 1 })
+		s.Eventually("the running image is evicted", func() bool { return !s.hasWholeImage(running) })
+		if !s.hasWholeImage(report) {
+			t.Error("the attached report was evicted, want eviction to keep reports")
 		}
 	})
 }
@@ -244,12 +248,12 @@ func TestEvictionRemembersImagesThatTheUpstreamDeleted(t *testing.T) {
 
 		first, second := s.publish("app", "1", 100_000), s.publish("app", "2", 100_000)
 		s.pullInOrder(first, second)
-		s.Eventually("the first image is evicted", func() bool { return !s.has(first) })
+		s.Eventually("the first image is evicted", func() bool { return !s.hasWholeImage(first) })
 
 		s.hub.Fail(upstream.Only(func(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
 			t.Errorf("the next eviction asks for %s, want no request about the image that is gone", r.URL)
 		}, "/gone/"))
 		s.pullInOrder(s.publish("app", "3", 100_000))
-		s.Eventually("the second image is evicted", func() bool { return !s.has(second) })
+		s.Eventually("the second image is evicted", func() bool { return !s.hasWholeImage(second) })
 	})
 }

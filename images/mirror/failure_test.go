@@ -28,7 +28,7 @@ func TestUpstream404KeepsCachedTagsAndIsRememberedBriefly(t *testing.T) {
 		for d := range img.Blobs {
 			s.hub.Delete("app", d.String())
 		}
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(img, "no longer has this tag")
 
 		for _, x := range s.Nodes {
@@ -40,7 +40,7 @@ func TestUpstream404KeepsCachedTagsAndIsRememberedBriefly(t *testing.T) {
 		if n := s.hub.Count("GET", "/manifests/2"); n != 1 {
 			t.Errorf("the upstream got %d requests for a missing tag within a minute, want 1", n)
 		}
-		expire()
+		waitForCacheExpiry()
 		s.Must(s.Nodes[0].Pull(late))
 	})
 }
@@ -79,7 +79,7 @@ func TestFailingUpstreamCausesStaleResponsesAndBackoff(t *testing.T) {
 
 			asked := s.hub.Count()
 			if s.get(tagPath(unknown), http.StatusServiceUnavailable, tc.reason).Header.Get("Retry-After") == "" {
-				t.Error("the 503 has no Retry-After")
+				t.Error("the 503 response for an uncached tag has no Retry-After header, want one")
 			}
 			if failure := s.status().Contact.Failure; !strings.Contains(failure, tc.reason) {
 				t.Errorf("the upstream's status has the failure %q, want it to contain %q", failure, tc.reason)
@@ -116,10 +116,10 @@ func TestTimeoutAppliesOnlyToCachedTags(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s.wantStale(old, "sent nothing for 3s")
 		if n := s.status().Fallbacks; n != 2 {
-			t.Errorf("counted %d fallbacks, want 2", n)
+			t.Errorf("counted %d fallbacks to the cached image, want 2", n)
 		}
 
-		s.Eventually("the new image arrives without another pull", func() bool { return s.has(next) })
+		s.Eventually("the new image arrives without another pull", func() bool { return s.hasWholeImage(next) })
 	})
 }
 
@@ -147,8 +147,9 @@ func TestFailingRepositoryIsReported(t *testing.T) {
 	})
 }
 
-// Docker Hub answers 401 for a repository that doesn't exist.
-func TestRefusedNameStopsNoOtherPull(t *testing.T) {
+// An upstream's 401 for one repository must not block pulls of others, because Docker Hub responds with 401 for any
+// repository that doesn't exist.
+func TestUpstream401ForOneRepositoryDoesNotBlockOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "/typo/"))
@@ -164,7 +165,7 @@ func TestOldImageIsServedIfTheUpstreamFailsDuringAnUpdate(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(old))
 
 		next := s.publish("app", "latest", 1000)
-		expire()
+		waitForCacheExpiry()
 		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 			time.Sleep(2 * time.Second)
 			w.WriteHeader(http.StatusBadGateway)
@@ -173,16 +174,16 @@ func TestOldImageIsServedIfTheUpstreamFailsDuringAnUpdate(t *testing.T) {
 
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		for _, x := range s.Nodes {
-			_, _, err := x.Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(next, largest(next)), nil)
+			_, _, err := x.Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(next, largestLayer(next)), nil)
 			s.Must(err)
 		}
 
 		s.wantStale(old, "502") // The old image is served although the cached tag lookup hasn't expired.
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(old, "502")
 
 		s.hub.Fail(nil)
-		expire()
+		waitForCacheExpiry()
 		s.Must(s.Nodes[1].Pull(next))
 	})
 }
@@ -195,13 +196,13 @@ func TestMirroredImagesAreServedWithoutMajority(t *testing.T) {
 		s.Whole(img)
 
 		s.publish("app", "1", 1000)
-		expire()
+		waitForCacheExpiry()
 		s.hub.Fail(upstream.Only(upstream.Silence, "/blobs/"))
 		s.get(tagPath(img), http.StatusOK, "") // The cluster stores the new manifest, but gets none of its layers.
 
 		s.Nodes[1].Kill()
 		s.Nodes[2].Kill()
-		expire()
+		waitForCacheExpiry()
 		s.get(tagPath(img), http.StatusOK, string(img.Manifest))
 		s.Must(s.Nodes[0].PullDigests(img))
 		s.get(tagPath(other), http.StatusServiceUnavailable, "")
@@ -265,7 +266,7 @@ func TestHostileManifestsAndListsAreRejected(t *testing.T) {
 			}
 
 			s.hub.Fail(nil)
-			expire()
+			waitForCacheExpiry()
 			s.Must(s.Nodes[0].Pull(img))
 		})
 	}
@@ -285,7 +286,7 @@ func TestHostileLayersAreNeitherServedNorStored(t *testing.T) {
 
 				s := start(t, 3, nil)
 				img := s.publish("app", "1", size)
-				layer := largest(img)
+				layer := largestLayer(img)
 
 				s.hub.Fail(fault(size))
 				for _, x := range s.Nodes {
@@ -302,28 +303,28 @@ func TestHostileLayersAreNeitherServedNorStored(t *testing.T) {
 
 				for _, x := range s.Nodes {
 					if _, err := x.State().BlobByDigest(layer); err == nil || x.Holds(layer) {
-						t.Errorf("%s has stored the layer", x.Name)
+						t.Errorf("%s has stored the hostile upstream's layer, want it discarded", x.Name)
 					}
 				}
 
 				s.hub.Fail(nil)
-				expire()
+				waitForCacheExpiry()
 				s.Must(s.Nodes[0].Pull(img))
 			})
 		}
 	}
 }
 
-// The upstream answers with a short page in place of a layer, and recovers. The layer then takes seconds, so the client
-// gets its first bytes before the digest is checked.
-func TestShortAnswerBreaksNoLaterPull(t *testing.T) {
+// The upstream first sends a short maintenance page instead of a layer, and then recovers. The next pull must succeed,
+// even though the download is so slow that the client gets its first bytes before the digest is checked.
+func TestLayerPullSucceedsAfterUpstreamSentAMaintenancePage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 4<<20)
-		path := blobPath(img, largest(img))
+		path := blobPath(img, largestLayer(img))
 		s.hub.Fail(respondWithBody([]byte("under maintenance"), "/blobs/"))
 		if resp, _, err := s.Nodes[0].Do(http.MethodGet, path, nil); err == nil && resp.StatusCode == http.StatusOK {
-			t.Fatal("the upstream's maintenance page was served as the layer")
+			t.Fatal("the upstream's maintenance page was served as the layer, want the request to fail")
 		}
 		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 			_, _ = fmt.Fprint(w, "still under maintenance")
@@ -331,8 +332,8 @@ func TestShortAnswerBreaksNoLaterPull(t *testing.T) {
 			time.Sleep(time.Second)
 		}, "GET", "/blobs/"))
 		s.get(path, http.StatusServiceUnavailable, "didn't send the whole layer")
-		s.hub.Fail(slow(new(atomic.Int64)))
-		s.get(path, http.StatusOK, string(img.Blobs[largest(img)]))
+		s.hub.Fail(throttleBlobs(new(atomic.Int64)))
+		s.get(path, http.StatusOK, string(img.Blobs[largestLayer(img)]))
 	})
 }
 
@@ -345,8 +346,8 @@ func TestBrokenRepositoryDoesNotEndASyncRun(t *testing.T) {
 		working := s.publish("working", "1", 10)
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusInternalServerError), "/broken/manifests/"))
 
-		s.set(copyAll)
-		if last := s.sync(); last.Error != "" || last.Failed != 40 || !s.has(working) {
+		s.setUpstream(copyAll)
+		if last := s.sync(); last.Error != "" || last.Failed != 40 || !s.hasWholeImage(working) {
 			t.Errorf("the sync run = %+v, want it to finish with 40 failures and copy the working image", last)
 		}
 	})
@@ -365,7 +366,7 @@ func TestNewSecretAppliesRightAfterARefusedLogin(t *testing.T) {
 		})
 		s.get(tagPath(img), http.StatusServiceUnavailable, "401")
 
-		s.set(func(u *mirror.Upstream) { u.Password = "renewed" })
+		s.setUpstream(func(u *mirror.Upstream) { u.Password = "renewed" })
 		s.get(tagPath(img), http.StatusOK, "")
 	})
 }

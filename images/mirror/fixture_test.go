@@ -38,18 +38,19 @@ func admin() propose.Caller { return propose.Internal("test") }
 
 // start starts n nodes and an upstream. If change isn't nil, it adjusts the upstream's settings.
 func start(t *testing.T, n int, change func(*mirror.Upstream)) *site {
-	return withHub(harness.StartConfigured(t, n, calm), change)
+	return withHub(harness.StartConfigured(t, n, useCheapRaftTimeout), change)
 }
 
-// calm sets the Raft timeout at which these tests take the least CPU time. A shorter timeout adds heartbeats to their
-// idle minutes. A longer one delays the first election, until which the nodes keep opening TLS connections.
-func calm(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 2 * time.Second }
+// useCheapRaftTimeout sets the Raft timeout at which these tests take the least CPU time. A shorter timeout causes more
+// heartbeats while a test waits. A longer timeout delays the first election, until which the nodes keep opening TLS
+// connections.
+func useCheapRaftTimeout(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 2 * time.Second }
 
 // withHub starts the upstream hub.example, and adds it to a running cluster.
 func withHub(c *harness.Cluster, change func(*mirror.Upstream)) *site {
 	s := &site{Cluster: c, hub: &upstream.Registry{}}
 	s.url = s.serve(s.hub)
-	s.set(change)
+	s.setUpstream(change)
 	return s
 }
 
@@ -63,8 +64,8 @@ func (s *site) serve(h http.Handler) string {
 	return "http://" + listener.Addr().String()
 }
 
-// set adds or changes the upstream, and waits until all nodes have the new settings.
-func (s *site) set(change func(*mirror.Upstream)) {
+// setUpstream adds or changes the upstream, and waits until all nodes have the new settings.
+func (s *site) setUpstream(change func(*mirror.Upstream)) {
 	s.T.Helper()
 
 	m := s.Leader().Mirror()
@@ -100,8 +101,8 @@ func (s *site) put(img harness.Image) harness.Image {
 	return img
 }
 
-// edit changes the manifest of an image.
-func edit(img harness.Image, change func(*v1.Manifest)) harness.Image {
+// editManifest returns a copy of the image whose manifest was modified by change.
+func editManifest(img harness.Image, change func(*v1.Manifest)) harness.Image {
 	var m v1.Manifest
 	_ = json.Unmarshal(img.Manifest, &m)
 	change(&m)
@@ -110,14 +111,16 @@ func edit(img harness.Image, change func(*v1.Manifest)) harness.Image {
 	return img
 }
 
-func describe(img harness.Image) v1.Descriptor {
+func descriptorOf(img harness.Image) v1.Descriptor {
 	return v1.Descriptor{MediaType: oci.TypeOCIManifest, Digest: img.Digest, Size: int64(len(img.Manifest))}
 }
 
-// attach puts a referrer of an image into the upstream.
-func (s *site) attach(subject harness.Image) harness.Image {
+// publishReferrer stores a new referrer of the subject image in the upstream, and returns the referrer.
+func (s *site) publishReferrer(subject harness.Image) harness.Image {
 	img := harness.NewImage(strings.TrimPrefix(subject.Repo, "hub/"), "", 100)
-	return s.put(edit(img, func(m *v1.Manifest) { m.Subject, m.ArtifactType = new(describe(subject)), "text/sbom" }))
+	return s.put(editManifest(img, func(m *v1.Manifest) {
+		m.Subject, m.ArtifactType = new(descriptorOf(subject)), "text/sbom"
+	}))
 }
 
 // publishIndex puts an index with an image for each architecture into the upstream.
@@ -126,7 +129,7 @@ func (s *site) publishIndex(repo, tag string, architectures ...string) (harness.
 	var parts []harness.Image
 	for _, name := range architectures {
 		part := s.publish(repo, "", 1000, 2000)
-		d := describe(part)
+		d := descriptorOf(part)
 		d.Platform = &v1.Platform{OS: "linux", Architecture: name}
 		parts, index.Manifests = append(parts, part), append(index.Manifests, d)
 	}
@@ -140,8 +143,8 @@ func blobPath(img harness.Image, d digest.Digest) string {
 	return "/v2/" + img.Repo + "/blobs/" + d.String()
 }
 
-// largest returns the digest of an image's largest layer.
-func largest(img harness.Image) digest.Digest {
+// largestLayer returns the digest of an image's largest layer.
+func largestLayer(img harness.Image) digest.Digest {
 	return slices.MaxFunc(slices.Collect(maps.Keys(img.Blobs)), func(a, b digest.Digest) int {
 		return len(img.Blobs[a]) - len(img.Blobs[b])
 	})
@@ -153,7 +156,7 @@ func (s *site) get(path string, status int, text string) *http.Response {
 	body, resp, err := s.Nodes[0].Want(status, http.MethodGet, path, nil)
 	s.Must(err)
 	if !strings.Contains(string(body), text) {
-		s.T.Fatalf("GET %s: want %q in %.300s", path, text, body)
+		s.T.Fatalf("GET %s: the response lacks the expected text %q; its body is %.300s", path, text, body)
 	}
 	return resp
 }
@@ -183,12 +186,12 @@ func (s *site) setPolicy(policy client.Policy) {
 	s.Must(client.SetPolicy.Run(s.T.Context(), s.Leader().Control(), policy))
 }
 
-// has reports whether the leader's state has the whole image.
-func (s *site) has(img harness.Image) bool {
+// hasWholeImage reports whether the leader's state has the whole image.
+func (s *site) hasWholeImage(img harness.Image) bool {
 	return s.Leader().State().IsComplete(oci.Repo(img.Repo), img.Digest)
 }
 
-// status returns the leader's status of the upstream.
+// status returns the upstream's status as the leader reports it.
 func (s *site) status() mirror.Status {
 	all, err := s.Leader().Mirror().Status(s.T.Context())
 	s.Must(err)

@@ -21,7 +21,8 @@ const (
 	lowSpace    = diskReserve + store.UploadSpace + diskSize/100
 )
 
-// startInZones starts one node with a small disk for each letter, which names its zone. A "-" is a cache node.
+// startInZones starts a cluster of nodes with small disks. Each letter of zones adds one node in the zone of that name,
+// and each "-" adds a cache node.
 func startInZones(t *testing.T, zones string, replicas int) *site {
 	indexes := make(map[string]int)
 	configure := func(x *harness.Node, cfg *config.Config) {
@@ -29,7 +30,7 @@ func startInZones(t *testing.T, zones string, replicas int) *site {
 			indexes[x.Name] = len(indexes)
 		}
 
-		calm(x, cfg)
+		useCheapRaftTimeout(x, cfg)
 		x.Disk.Resize(diskSize)
 		cfg.DiskReserve = config.Reserve{Bytes: diskReserve}
 		cfg.Replicas = replicas
@@ -105,7 +106,7 @@ func TestFullDiskKeepsTheCacheOfOtherNodes(t *testing.T) {
 	}
 }
 
-func TestClusterOutOfSpaceEvicts(t *testing.T) {
+func TestClusterEvictsCachedImagesWhenOutOfSpace(t *testing.T) {
 	for name, test := range map[string]struct {
 		zones string
 		fault func(*site)
@@ -131,7 +132,7 @@ func TestClusterOutOfSpaceEvicts(t *testing.T) {
 
 			kept := 0
 			for _, img := range cached {
-				if s.has(img) {
+				if s.hasWholeImage(img) {
 					kept++
 				}
 			}
@@ -150,7 +151,7 @@ func TestFullNodeDelegatesDownloads(t *testing.T) {
 		leader.Disk.Fill(0)
 		cache.Disk.Fill(0)
 
-		// With this many repositories, the leader is almost certainly responsible for downloading some of them.
+		// Pull from 16 repositories, so that the leader is almost certainly responsible for downloading some of them.
 		for i := range 16 {
 			img := s.publish(fmt.Sprint("app", i), "1", 300_000)
 			through := []*harness.Node{leader, cache}[i%2]
@@ -158,7 +159,7 @@ func TestFullNodeDelegatesDownloads(t *testing.T) {
 		}
 
 		synced := s.publish("synced", "1", 300_000)
-		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"synced"} })
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead = []string{"synced"} })
 		s.Eventually("the full leader has synced the image", func() bool { return s.status().Sync.Last.Changed == 1 })
 
 		s.hub.Fail(upstream.Status(502))

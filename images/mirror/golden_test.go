@@ -6,7 +6,7 @@ import (
 	"pier/test/kit/golden"
 )
 
-func TestReleasedFormats(t *testing.T) {
+func TestReleasedFormatsMatchGoldenFiles(t *testing.T) {
 	golden.JSON[Upstream](t, "document-upstream")
 	golden.JSON[syncRecord](t, "document-sync")
 	golden.JSON[PendingUpdate](t, "document-waiting")

@@ -16,6 +16,7 @@ func (s *site) head(x *harness.Node, img harness.Image) {
 	s.Must(err)
 }
 
+// wantDownloads checks how often the image was downloaded from the upstream.
 func (s *site) wantDownloads(img harness.Image, want int) {
 	s.T.Helper()
 	if got := s.hub.Count("GET", "/manifests/"+img.Digest.String()); got != want {
@@ -23,7 +24,8 @@ func (s *site) wantDownloads(img harness.Image, want int) {
 	}
 }
 
-// A client that already has an index never fetches it (goharbor/harbor#19910).
+// Pulling a platform's image must also cache its index, even if the index was only requested with HEAD. A client that
+// already has the index never sends a GET for it (goharbor/harbor#19910).
 func TestPullingAPlatformCachesAnIndexSeenOnlyByHEAD(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
@@ -43,27 +45,27 @@ func TestPullingAPlatformCachesAnIndexSeenOnlyByHEAD(t *testing.T) {
 		}
 
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
-		expire()
+		waitForCacheExpiry()
 		for _, index := range indexes {
 			s.wantStale(index, "502")
 		}
 	})
 }
 
-func TestWatchedTagCostsOneDownload(t *testing.T) {
+func TestTagPolledByHEADIsDownloadedOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		watched, platforms := s.publishIndex("app", "watched", "amd64")
 
 		for _, node := range s.Nodes {
 			s.head(node, watched)
-			expire()
+			waitForCacheExpiry()
 		}
 
 		s.wantDownloads(watched, 1)
 		s.wantDownloads(platforms[0], 0)
 		if _, err := s.Leader().State().ResolveTag("hub/app", "watched"); err != nil {
-			t.Errorf("the watched tag wasn't stored: %v", err)
+			t.Errorf("resolving the polled tag in the local state failed: %v, want the tag stored", err)
 		}
 	})
 }

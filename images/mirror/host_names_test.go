@@ -6,7 +6,7 @@ import (
 	"pier/images/mirror"
 )
 
-func TestOtherNameOfDockerHubFindsItsUpstream(t *testing.T) {
+func TestDockerHubAliasResolvesToItsUpstream(t *testing.T) {
 	const ns = "registry.hub.docker.com"
 
 	for _, name := range []string{mirror.DockerHub, ns} {

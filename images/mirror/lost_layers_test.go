@@ -14,13 +14,14 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// After a recovery, a layer can seem lost until another survivor rejoins with it.
+// A cached layer whose files are missing must stay linked to its repository. After a cluster recovery, another
+// surviving node may still rejoin with the layer.
 func TestLostLayerStaysLinked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		x, img := s.Nodes[0], s.cacheImages(1, 10_000)[0]
 		s.hub.Fail(upstream.Status(404))
-		layer, elsewhere := x.BlobPath(largest(img)), filepath.Join(t.TempDir(), "layer")
+		layer, elsewhere := x.BlobPath(largestLayer(img)), filepath.Join(t.TempDir(), "layer")
 
 		x.Stop()
 		s.Must(os.Rename(layer, elsewhere))
@@ -43,7 +44,7 @@ func TestLostLayerIsFetchedWithoutAPull(t *testing.T) {
 		s.hub.Fail(upstream.Status(502))
 		for _, x := range s.Nodes {
 			x.Stop()
-			s.Must(os.Remove(x.BlobPath(largest(img))))
+			s.Must(os.Remove(x.BlobPath(largestLayer(img))))
 		}
 		for _, x := range s.Nodes {
 			x.Start()
@@ -58,7 +59,8 @@ func TestLostLayerIsFetchedWithoutAPull(t *testing.T) {
 	})
 }
 
-// A node that is low on space collects garbage often, also between the download of a layer and its link.
+// Garbage collection must keep a layer that has been downloaded but not yet linked to its repository. A node that is
+// low on space collects garbage often enough to hit that interval.
 func TestCollectionKeepsLayersThatAwaitTheirLink(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
@@ -76,7 +78,7 @@ func TestCollectionKeepsLayersThatAwaitTheirLink(t *testing.T) {
 		for i := range tier.Pick(3, 12) {
 			img := s.publish("app", "", 1000)
 			s.Must(s.Nodes[i%3].PullDigests(img))
-			s.hub.Delete("app", largest(img).String())
+			s.hub.Delete("app", largestLayer(img).String())
 			s.Must(s.Nodes[i%3].PullDigests(img))
 		}
 	})

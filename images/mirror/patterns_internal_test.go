@@ -2,7 +2,7 @@ package mirror
 
 import "testing"
 
-func TestResolvePattern(t *testing.T) {
+func TestResolvePatternNormalizesDockerHubNames(t *testing.T) {
 	hub := Upstreams{{Name: DockerHub, As: DockerHub}}
 	renamed := Upstreams{{Name: DockerHub, As: "hub"}}
 	standIn := Upstreams{{Name: "hq.lan/docker.io", As: DockerHub}}
@@ -26,10 +26,10 @@ func TestResolvePattern(t *testing.T) {
 		{nil, "index.docker.io/**", "index.docker.io/**"},
 	} {
 		if got := test.upstreams.ResolvePattern(test.text); got != test.want {
-			t.Errorf("%s resolves to %s, want %s", test.text, got, test.want)
+			t.Errorf("ResolvePattern(%s) = %s, want %s", test.text, got, test.want)
 		}
 		if err := test.upstreams.CheckPatterns(test.want); err != nil {
-			t.Errorf("the suggested pattern is refused: %v", err)
+			t.Errorf("CheckPatterns of the resolved pattern = %v, want no error", err)
 		}
 	}
 }
@@ -38,12 +38,13 @@ func TestAllowListAcceptsEveryNameOfAnImage(t *testing.T) {
 	for _, text := range []string{"alpine", "library/alpine", "docker.io/alpine", "index.docker.io/library/alpine"} {
 		hub := Upstream{Name: DockerHub, As: DockerHub, Allow: []string{text}}
 		if !hub.allows("docker.io/library/alpine") || hub.allows("docker.io/library/redis") {
-			t.Errorf("%s doesn't select exactly docker.io/library/alpine", text)
+			t.Errorf("the allow pattern %s selects the wrong images, want library/alpine allowed and library/redis refused",
+				text)
 		}
 	}
 }
 
-func TestCoversPattern(t *testing.T) {
+func TestCoversPatternIsTrueOnlyForMirroredNames(t *testing.T) {
 	upstreams := Upstreams{
 		{Name: DockerHub, As: DockerHub, Allow: []string{"library/*"}},
 		{Name: "hq.lan/team", As: "hq.lan/team"},

@@ -16,7 +16,7 @@ func TestPrefetchStopsAtAnOutage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 10)
-		signature := s.attach(img)
+		signature := s.publishReferrer(img)
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), signature.Digest.String()))
 
 		s.Must(s.Nodes[0].Pull(img))
@@ -31,11 +31,11 @@ func TestPrefetchedReferrersShareOneLimit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 10)
-		entry := []v1.Descriptor{describe(s.publish("app", "", 10))}
+		entry := []v1.Descriptor{descriptorOf(s.publish("app", "", 10))}
 		for i := range 23 {
 			index := v1.Index{
 				MediaType: v1.MediaTypeImageIndex,
-				Subject:   new(describe(img)),
+				Subject:   new(descriptorOf(img)),
 				Manifests: slices.Repeat(entry, 900+i),
 			}
 			index.SchemaVersion = 2
@@ -45,7 +45,7 @@ func TestPrefetchedReferrersShareOneLimit(t *testing.T) {
 		}
 
 		s.get(tagPath(img), http.StatusOK, "")
-		s.get(blobPath(img, largest(img)), http.StatusOK, "")
+		s.get(blobPath(img, largestLayer(img)), http.StatusOK, "")
 		s.Eventually("the prefetch has hit the limit", func() bool { return s.Nodes[0].Logged("20000 manifests") > 0 })
 	})
 }

@@ -45,18 +45,18 @@ func TestStoredAmbiguousPatternIsReported(t *testing.T) {
 		_, err = node.Images().Log.Propose(t.Context(), admin(), fsm.PutDocument{Document: document, Overwrite: true})
 		s.Must(err)
 
-		// Other settings can still be changed.
-		s.set(func(u *mirror.Upstream) { u.Limit = 1 << 30 })
+		// The stored ambiguous pattern must not prevent changes to the upstream's other settings.
+		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 1 << 30 })
 
 		findings, err := client.Diagnose.Do(t.Context(), node.Control(), client.None{})
 		s.Must(err)
 		if !strings.Contains(fmt.Sprint(findings), "may allow too much") {
-			t.Errorf("the doctor doesn't report the pattern: %v", findings)
+			t.Errorf("the findings of pier doctor = %v, want one saying that the pattern may allow too much", findings)
 		}
 	})
 }
 
-func TestPushOfANewNameWhileTheUpstreamFails(t *testing.T) {
+func TestPushToANewRepositoryGets503WhileTheUpstreamFails(t *testing.T) {
 	for failure, want := range map[int]int{
 		http.StatusBadGateway:      http.StatusServiceUnavailable,
 		http.StatusTooManyRequests: http.StatusServiceUnavailable,

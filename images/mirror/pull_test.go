@@ -24,11 +24,11 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// expire waits until all cached responses of the upstream have expired.
-func expire() { time.Sleep(time.Minute + time.Second) }
+// waitForCacheExpiry waits until all cached responses of the upstream have expired.
+func waitForCacheExpiry() { time.Sleep(time.Minute + time.Second) }
 
-// slow returns a fault that sends blobs at 64 KiB every 50 ms, and adds the number of bytes to sent.
-func slow(sent *atomic.Int64) upstream.Fault {
+// throttleBlobs returns a fault that sends blobs at 64 KiB every 50 ms, and adds the number of bytes to sent.
+func throttleBlobs(sent *atomic.Int64) upstream.Fault {
 	return upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		right := httptest.NewRecorder()
 		next.ServeHTTP(right, r)
@@ -53,8 +53,8 @@ func slow(sent *atomic.Int64) upstream.Fault {
 	}, "GET", "/blobs/")
 }
 
-// open sends a GET request to a node, and returns the unread response body.
-func (s *site) open(ctx context.Context, x *harness.Node, path string) io.ReadCloser {
+// openDownload sends a GET request to a node, and returns the unread response body.
+func (s *site) openDownload(ctx context.Context, x *harness.Node, path string) io.ReadCloser {
 	s.T.Helper()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, x.URL()+path, nil)
 	s.Must(err)
@@ -72,11 +72,11 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 			}
 
 			s := withHub(harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
-				calm(x, cfg)
+				useCheapRaftTimeout(x, cfg)
 				cfg.Replicas = replicas
 			}), nil)
 			img := s.publish("app", "1", 2<<20, 1<<20, 500_000, 100)
-			s.hub.Fail(slow(new(atomic.Int64)))
+			s.hub.Fail(throttleBlobs(new(atomic.Int64)))
 
 			var pulls sync.WaitGroup
 			for i := range 9 {
@@ -87,7 +87,7 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 				})
 			}
 			pulls.Wait()
-			expire()
+			waitForCacheExpiry()
 
 			for d := range img.Blobs {
 				if n := s.hub.Count("GET", d.String()); n != 1 {
@@ -117,15 +117,15 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 	}
 }
 
-func TestFirstPullStreams(t *testing.T) {
+func TestFirstPullStreamsTheLayerWhileItDownloads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		for i, x := range s.Nodes {
 			img := s.publish("app", fmt.Sprint(i), 4<<20)
 			var sent atomic.Int64
-			s.hub.Fail(slow(&sent))
+			s.hub.Fail(throttleBlobs(&sent))
 
-			body := s.open(t.Context(), x, blobPath(img, largest(img)))
+			body := s.openDownload(t.Context(), x, blobPath(img, largestLayer(img)))
 			first := make([]byte, 1)
 			_, err := io.ReadFull(body, first)
 			if s.Must(err); sent.Load() > 4<<20/10 {
@@ -134,14 +134,15 @@ func TestFirstPullStreams(t *testing.T) {
 			}
 
 			rest, err := io.ReadAll(body)
-			if s.Must(err); !bytes.Equal(append(first, rest...), img.Blobs[largest(img)]) {
-				t.Errorf("the layer that %s served differs from the upstream's", x.Name)
+			if s.Must(err); !bytes.Equal(append(first, rest...), img.Blobs[largestLayer(img)]) {
+				t.Errorf("the layer that %s served differs from the upstream's, want identical bytes", x.Name)
 			}
 		}
 	})
 }
 
-// Each of the three nodes is killed once, so one of them is the node that downloads.
+// Pulls must succeed when a node is killed during a download from the upstream. The test kills each of the three nodes
+// in turn, so that one case hits the downloading node.
 func TestPullsSurviveKilledNode(t *testing.T) {
 	img := harness.NewImage("app", "1", 4<<20)
 	for victim := range 3 {
@@ -151,12 +152,12 @@ func TestPullsSurviveKilledNode(t *testing.T) {
 			}
 
 			s := withHub(harness.Start(t, 3), nil)
-			img, layer := s.put(img), largest(img)
+			img, layer := s.put(img), largestLayer(img)
 			s.get(tagPath(img), http.StatusOK, "")
 
 			var sent atomic.Int64
-			s.hub.Fail(slow(&sent))
-			s.open(t.Context(), s.Nodes[victim], blobPath(img, layer))
+			s.hub.Fail(throttleBlobs(&sent))
+			s.openDownload(t.Context(), s.Nodes[victim], blobPath(img, layer))
 
 			var pulls sync.WaitGroup
 			for _, x := range s.Others(s.Nodes[victim]) {
@@ -191,14 +192,14 @@ func TestDownloadSurvivesClientAndUpstreamDisconnects(t *testing.T) {
 		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			ctx, cut := context.WithTimeout(r.Context(), 420*time.Millisecond)
 			defer cut()
-			slow(&sent)(w, r.WithContext(ctx), next)
+			throttleBlobs(&sent)(w, r.WithContext(ctx), next)
 		})
 
 		ctx, leave := context.WithCancel(t.Context())
-		s.open(ctx, s.Nodes[0], blobPath(img, largest(img)))
+		s.openDownload(ctx, s.Nodes[0], blobPath(img, largestLayer(img)))
 		leave()
 
-		s.Eventually("the image is completely stored", func() bool { return s.has(img) })
+		s.Eventually("the image is completely stored", func() bool { return s.hasWholeImage(img) })
 		if s.hub.Count("bytes=") < 2 || sent.Load() > 2<<20+1000 {
 			t.Errorf("%d requests had a range, and the upstream sent %d bytes, want at least 2 and about 2 MiB",
 				s.hub.Count("bytes="), sent.Load())
@@ -211,16 +212,17 @@ func TestRangeOfAnUncachedLayerIsServed(t *testing.T) {
 		s := start(t, 3, nil)
 		for i, x := range s.Nodes {
 			img := s.publish("app", fmt.Sprint(i), 1<<20)
-			got, _, err := x.Want(http.StatusPartialContent, http.MethodGet, blobPath(img, largest(img)), nil,
+			got, _, err := x.Want(http.StatusPartialContent, http.MethodGet, blobPath(img, largestLayer(img)), nil,
 				"Range", "bytes=700000-700099")
-			if s.Must(err); !bytes.Equal(got, img.Blobs[largest(img)][700_000:700_100]) {
-				t.Errorf("the range that %s served differs from that part of the layer", x.Name)
+			if s.Must(err); !bytes.Equal(got, img.Blobs[largestLayer(img)][700_000:700_100]) {
+				t.Errorf("the byte range that %s served has the wrong content, want bytes 700,000 to 700,099 of the layer", x.Name)
 			}
 		}
 	})
 }
 
-// Docker Hub's rate limit counts GET requests for manifests, but not HEAD requests.
+// The cache must check a tag at the upstream only once a minute, and with HEAD, because Docker Hub's rate limit counts
+// only GET requests for manifests.
 func TestTagIsCheckedOnceAMinute(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
@@ -237,7 +239,7 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 			t.Errorf("the upstream got %d requests for the tag within a minute, want 1", n)
 		}
 
-		expire()
+		waitForCacheExpiry()
 		for _, x := range s.Nodes {
 			_, resp, err := x.Want(http.StatusOK, http.MethodHead, tagPath(next), nil)
 			if s.Must(err); resp.Header.Get("Docker-Content-Digest") != next.Digest.String() {
@@ -248,11 +250,11 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 			t.Errorf("the new manifest was downloaded %d times, want once", n)
 		}
 
-		// containerd asks for the tag by HEAD, and then for the digest.
+		// Pull by digest, as containerd does after it has resolved the tag with a HEAD request.
 		s.Must(s.Nodes[1].PullDigests(next))
 
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(next, "502")
 	})
 }
@@ -261,14 +263,14 @@ func TestPullingOneLayerPrefetchesItsImageAndSignatures(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, parts := s.publishIndex("app", "1", "amd64", "arm64")
-		sbom := s.attach(parts[0])
+		sbom := s.publishReferrer(parts[0])
 		signature := s.publish("app", "sha256-"+index.Digest.Encoded()+".sig", 100)
 
 		s.Must(s.Nodes[0].Pull(index))
 		s.get("/v2/hub/app/manifests/"+parts[0].Digest.String(), http.StatusOK, "")
-		s.get(blobPath(parts[0], largest(parts[0])), http.StatusOK, "")
+		s.get(blobPath(parts[0], largestLayer(parts[0])), http.StatusOK, "")
 
-		expire()
+		waitForCacheExpiry()
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		s.wantStale(index, "502")
 		s.wantStale(signature, "502")
@@ -288,12 +290,12 @@ func TestListsMergeCachedAndUpstreamEntries(t *testing.T) {
 		gone, there := s.publish("app", "a", 10), s.publish("app", "b", 10)
 		s.publish("app", "c", 10)
 		s.publish("unpulled", "1", 10)
-		sbom := s.attach(there)
+		sbom := s.publishReferrer(there)
 		s.Must(s.Nodes[0].Pull(gone))
 		s.hub.Delete("app", "a")
 		s.get("/v2/hub/app/tags/list", http.StatusOK, `["a","b","c"]`)
 		if link := s.get("/v2/hub/app/tags/list?n=1&last=a", http.StatusOK, `["b"]`).Header.Get("Link"); link == "" {
-			t.Error("the page has no link to the next one")
+			t.Error("the page of the tag list has no Link header, want a link to the next page")
 		}
 		s.get("/v2/hub/unpulled/tags/list", http.StatusOK, `["1"]`)
 		s.get("/v2/hub/none/tags/list", http.StatusNotFound, "NAME_UNKNOWN")
@@ -301,15 +303,15 @@ func TestListsMergeCachedAndUpstreamEntries(t *testing.T) {
 		s.get("/v2/_catalog", http.StatusOK, `["hub/app"]`)
 
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
-		expire()
+		waitForCacheExpiry()
 		if s.get("/v2/hub/app/tags/list", http.StatusOK, `["a"]`).Header.Get("Warning") == "" {
-			t.Error("a partial list has no warning")
+			t.Error("the tag list without the upstream's tags has no Warning header, want one")
 		}
 		s.get("/v2/hub/unpulled/tags/list", http.StatusServiceUnavailable, "502")
 	})
 }
 
-func TestMirroredRepositoriesTakeNoPushes(t *testing.T) {
+func TestMirroredRepositoriesRefusePushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		ours := harness.NewImage("hub/ours", "1", 10)
@@ -349,7 +351,7 @@ func TestStatusReportsHitsMissesAndRateLimit(t *testing.T) {
 		})
 
 		s.get(tagPath(img), http.StatusOK, "")
-		s.get(blobPath(img, largest(img)), http.StatusOK, "")
+		s.get(blobPath(img, largestLayer(img)), http.StatusOK, "")
 		time.Sleep(time.Second)
 		s.Must(s.Nodes[1].Pull(img))
 
@@ -382,7 +384,7 @@ func TestAllCheckedTagsOfAnImageAreCached(t *testing.T) {
 		}
 		s.Must(s.Nodes[0].PullDigests(three))
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(three, "502")
 		s.wantStale(latest, "502")
 	})

@@ -16,32 +16,32 @@ import (
 	"pier/test/kit/upstream"
 )
 
-func TestPurgeStopsALayerInFlight(t *testing.T) {
+func TestPurgeAbortsARunningLayerDownload(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 1<<20)
 		s.get(tagPath(img), http.StatusOK, "")
 
-		s.hub.Fail(slow(new(atomic.Int64)))
-		body := s.open(t.Context(), s.Nodes[0], blobPath(img, largest(img)))
+		s.hub.Fail(throttleBlobs(new(atomic.Int64)))
+		body := s.openDownload(t.Context(), s.Nodes[0], blobPath(img, largestLayer(img)))
 		s.purge(img)
 
 		if _, err := io.Copy(io.Discard, body); err == nil {
-			t.Error("the client has received the whole layer")
+			t.Error("the client received the whole layer although the image was purged, want an aborted download")
 		}
-		if _, err := s.Leader().State().BlobByDigest(largest(img)); err == nil {
-			t.Error("the layer was stored after the purge")
+		if _, err := s.Leader().State().BlobByDigest(largestLayer(img)); err == nil {
+			t.Error("the layer was stored after the purge, want it discarded")
 		}
 	})
 }
 
-func TestPurgeStopsAPlatformInFlight(t *testing.T) {
+func TestPurgeAbortsARunningPlatformDownload(t *testing.T) {
 	for name, fetch := range map[string]func(*site, harness.Image){
 		"pull": func(s *site, platform harness.Image) {
 			s.get("/v2/hub/app/manifests/"+platform.Digest.String(), http.StatusForbidden, "was purged")
 		},
 		"sync": func(s *site, _ harness.Image) {
-			s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
+			s.setUpstream(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
 			s.sync()
 		},
 	} {
@@ -58,7 +58,7 @@ func TestPurgeStopsAPlatformInFlight(t *testing.T) {
 
 			fetch(s, platforms[0])
 			if _, err := s.Leader().State().StatManifest("hub/app", platforms[0].Digest); err == nil {
-				t.Error("the platform was stored after the purge")
+				t.Error("the platform's manifest was stored after the purge, want it discarded")
 			}
 		})
 	}
@@ -70,7 +70,7 @@ func TestBlockedImageIsNotServedEvenIfItIsStored(t *testing.T) {
 		img := s.publish("app", "1", 100)
 		s.Must(s.Nodes[0].Pull(img))
 
-		// A fetch that is committed right after a purge leaves the same state.
+		// Block the image without deleting it. This simulates a fetch that is committed right after a purge.
 		_, err := s.Leader().Mirror().Purge(t.Context(), admin(), "hub/app", img.Digest, func() error { return nil })
 		s.Must(err)
 
@@ -86,12 +86,12 @@ func TestSyncFetchesALayerThatAPurgedImageShares(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(bad))
 		s.purge(bad)
 
-		fixed := s.put(edit(harness.NewImage("app", "2", 100), func(m *v1.Manifest) {
-			m.Layers = append(m.Layers, image.Describe(v1.MediaTypeImageLayer, bad.Blobs[largest(bad)]))
+		fixed := s.put(editManifest(harness.NewImage("app", "2", 100), func(m *v1.Manifest) {
+			m.Layers = append(m.Layers, image.Describe(v1.MediaTypeImageLayer, bad.Blobs[largestLayer(bad)]))
 		}))
-		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
-		if last := s.sync(); last.Failed > 0 || !s.has(fixed) {
-			t.Errorf("the sync run didn't copy the new image: %+v", last)
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
+		if last := s.sync(); last.Failed > 0 || !s.hasWholeImage(fixed) {
+			t.Errorf("the sync run = %+v, want no failures and the new image copied", last)
 		}
 	})
 }

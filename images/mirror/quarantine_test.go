@@ -72,13 +72,14 @@ func (q quarantine) wantRefused(img harness.Image) {
 	q.get(tagPath(img), http.StatusForbidden, "try again")
 }
 
+// wantServed checks that the image can be pulled.
 func (q quarantine) wantServed(img harness.Image) {
 	q.T.Helper()
 	q.wantStale(img, "")
 }
 
-// admit takes a new image through the quarantine, as hub/app:v1.
-func (q quarantine) admit() harness.Image {
+// publishAndScan publishes a new image as hub/app:v1, gets it scanned so that it leaves the quarantine, and returns it.
+func (q quarantine) publishAndScan() harness.Image {
 	q.T.Helper()
 
 	img := q.publish("app", "v1", 100_000)
@@ -111,29 +112,29 @@ func TestQuarantineNeedsAScanOfEachPlatform(t *testing.T) {
 func TestQuarantineServesThePreviousImage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 3, nil)
-		old := q.admit()
+		old := q.publishAndScan()
 
 		next := q.publish("app", "v1", 1000)
 		q.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, serve http.Handler) {
 			time.Sleep(1500 * time.Millisecond)
 			serve.ServeHTTP(w, r)
 		}, "/blobs/"))
-		expire()
+		waitForCacheExpiry()
 		q.wantStale(old, next.Digest.String())
 
-		q.Eventually("the new image is complete", func() bool { return q.has(next) })
+		q.Eventually("the new image is complete", func() bool { return q.hasWholeImage(next) })
 		q.hub.Fail(nil)
 		q.wantServed(old)
 		q.scan(next)
 		q.wantServed(next)
 
 		vulnerable := q.publish("app", "v1", 1000)
-		expire()
+		waitForCacheExpiry()
 		q.wantServed(next)
 
 		const report = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-1","severity":"Critical"}}]}`
 		q.Must(q.scanner.Push(harness.NewAttachment(vulnerable, "application/vnd.grype.report+json", []byte(report))))
-		expire()
+		waitForCacheExpiry()
 		q.wantServed(next)
 
 		key := client.AllowlistKey{ID: "CVE-1", Pattern: "hub/**"}
@@ -166,9 +167,9 @@ func TestQuarantineOfASyncIgnoresThePlatformFilter(t *testing.T) {
 func TestAcceptDoesNotSkipTheQuarantine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 1, func(u *mirror.Upstream) { u.Delay = 24 * time.Hour })
-		old := q.admit()
+		old := q.publishAndScan()
 		next := q.publish("app", "v1", 1000)
-		expire()
+		waitForCacheExpiry()
 
 		updates := q.Leader().Mirror().Updates
 		_, err := updates.Accept(t.Context(), admin(), "hub/app", "v1", "")
@@ -187,18 +188,18 @@ func TestAcceptDoesNotSkipTheQuarantine(t *testing.T) {
 func TestQuarantineSurvivesEviction(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 1, nil)
-		old := q.admit()
+		old := q.publishAndScan()
 		next := q.publish("app", "v1", 100_000)
-		expire()
+		waitForCacheExpiry()
 		q.wantServed(old)
 
-		q.set(func(u *mirror.Upstream) { u.Limit = 50_000 })
-		q.Eventually("the waiting image is evicted", func() bool { return !q.has(next) })
-		if !q.has(old) {
+		q.setUpstream(func(u *mirror.Upstream) { u.Limit = 50_000 })
+		q.Eventually("the waiting image is evicted", func() bool { return !q.hasWholeImage(next) })
+		if !q.hasWholeImage(old) {
 			t.Error("the image that the tag still serves was evicted, want it kept")
 		}
 
-		q.set(func(u *mirror.Upstream) { u.Limit = 0 })
+		q.setUpstream(func(u *mirror.Upstream) { u.Limit = 0 })
 		q.wantServed(old)
 		q.scan(next)
 		q.wantServed(next)
@@ -213,7 +214,7 @@ func TestQuarantineNamesAMissingPlatform(t *testing.T) {
 		q.get(tagPath(index), http.StatusForbidden, "download has failed: "+parts[0].Digest.String())
 
 		q.hub.Put("app", "", parts[0].Manifest, parts[0].Blobs)
-		expire()
+		waitForCacheExpiry()
 		q.wantRefused(index)
 		q.scan(parts...)
 		q.wantServed(index)
@@ -223,18 +224,18 @@ func TestQuarantineNamesAMissingPlatform(t *testing.T) {
 func TestChartNeedsNoQuarantine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 1, nil)
-		q.wantServed(q.put(edit(harness.NewImage("chart", "v1", 100), func(m *v1.Manifest) {
+		q.wantServed(q.put(editManifest(harness.NewImage("chart", "v1", 100), func(m *v1.Manifest) {
 			m.Config.MediaType = "application/vnd.cncf.helm.config.v1+json"
 			m.Layers[0].MediaType = "application/vnd.cncf.helm.chart.content.v1.tar+gzip"
 		})))
 	})
 }
 
-func TestReportUnderAGateExpiresAtHalfItsAge(t *testing.T) {
+func TestRequiredScanIsDueAgainAtHalfItsMaximumAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 1, nil)
 		q.setPolicy(client.Policy{Pattern: "hub/**", MaxScanAge: "1h"})
-		q.admit()
+		q.publishAndScan()
 
 		api := q.Leader().Control()
 		list := func() client.ScanTarget {

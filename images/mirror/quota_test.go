@@ -24,11 +24,12 @@ func TestFullQuotaEvictsCachedImages(t *testing.T) {
 		s := start(t, 3, nil)
 		s.setPolicy(client.Policy{Pattern: "**", Quota: 500_000})
 		cached := s.cacheImages(8, 100_000)
-		if s.has(cached[0]) || !s.has(cached[7]) {
-			t.Error("the full quota didn't evict the oldest image and keep the newest")
+		if s.hasWholeImage(cached[0]) || !s.hasWholeImage(cached[7]) {
+			t.Error("the wrong images are cached after the quota filled up, want the oldest evicted and the newest kept")
 		}
 
-		// Only a walk of all files can find a file that the state has never listed.
+		// Plant a blob file that the state doesn't list. Only a walk of all files would delete it, so its survival shows that
+		// the next eviction does no such walk.
 		time.Sleep(15 * time.Second)
 		stray := s.Nodes[0].BlobPath(digest.FromString("stray"))
 		s.Must(os.MkdirAll(filepath.Dir(stray), 0o700))
@@ -38,18 +39,18 @@ func TestFullQuotaEvictsCachedImages(t *testing.T) {
 		time.Sleep(30 * time.Second)
 
 		if _, err := os.Stat(stray); err != nil {
-			t.Errorf("a later eviction has walked all files again: %v", err)
+			t.Errorf("the planted file is gone (%v), want it kept because a later eviction must not walk all files", err)
 		}
 
 		for _, img := range cached {
-			if slices.ContainsFunc(s.Nodes, func(x *harness.Node) bool { return x.Holds(largest(img)) }) {
+			if slices.ContainsFunc(s.Nodes, func(x *harness.Node) bool { return x.Holds(largestLayer(img)) }) {
 				t.Errorf("%s is still on a disk, although a push has taken its space", img.Repo)
 			}
 		}
 	})
 }
 
-func TestContentThatCannotBeEvictedStopsNoPush(t *testing.T) {
+func TestUnevictableMirroredContentDoesNotBlockPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		node := s.Nodes[0]
@@ -93,12 +94,12 @@ func TestRunningDownloadsCountAgainstTheQuota(t *testing.T) {
 		var pulls sync.WaitGroup
 		for i := range 10 {
 			img := s.publish("junk", fmt.Sprint(i), 300_000)
-			pulls.Go(func() { _, _, _ = s.Nodes[0].Do(http.MethodGet, blobPath(img, largest(img)), nil) })
+			pulls.Go(func() { _, _, _ = s.Nodes[0].Do(http.MethodGet, blobPath(img, largestLayer(img)), nil) })
 		}
 		pulls.Wait()
 
 		if n := s.hub.Count("GET", "/blobs/"); n != 2 {
-			t.Errorf("got %d downloads, but the quota has space for 2", n)
+			t.Errorf("the upstream got %d blob downloads, want only the 2 that fit in the quota", n)
 		}
 	})
 }

@@ -15,9 +15,10 @@ func TestOpenEndedRangeStreamsFromTheUpstream(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 4<<20)
 		var sent atomic.Int64
-		s.hub.Fail(slow(&sent))
+		s.hub.Fail(throttleBlobs(&sent))
 
-		request, err := http.NewRequestWithContext(t.Context(), "GET", s.Nodes[0].BaseURL()+blobPath(img, largest(img)), nil)
+		request, err := http.NewRequestWithContext(t.Context(), "GET",
+			s.Nodes[0].BaseURL()+blobPath(img, largestLayer(img)), nil)
 		s.Must(err)
 		request.Header.Set("Range", "bytes=1000-")
 		response, err := (&http.Transport{DialContext: s.DialContext, DisableKeepAlives: true}).RoundTrip(request)
@@ -28,8 +29,9 @@ func TestOpenEndedRangeStreamsFromTheUpstream(t *testing.T) {
 		if _, err := io.CopyN(&got, response.Body, 1); err != nil || sent.Load() > 2<<20 {
 			t.Errorf("the first byte came after %d from the upstream (%v), want less than half of the layer", sent.Load(), err)
 		}
-		if _, err := io.Copy(&got, response.Body); !bytes.Equal(got.Bytes(), img.Blobs[largest(img)][1000:]) {
-			t.Errorf("got %d bytes and %v, want the rest of the layer", got.Len(), err)
+		if _, err := io.Copy(&got, response.Body); !bytes.Equal(got.Bytes(), img.Blobs[largestLayer(img)][1000:]) {
+			t.Errorf("reading the open-ended range returned %d bytes and the error %v, want the rest of the layer",
+				got.Len(), err)
 		}
 	})
 }

@@ -36,12 +36,12 @@ func TestImmutableTagKeepsTheImageOfItsFirstHEAD(t *testing.T) {
 		s.Must(err)
 
 		s.publish("app", "v1", 1000)
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(first, "immutable")
 	})
 }
 
-func TestDeletionDoesNotEndTheDelay(t *testing.T) {
+func TestDeletionDoesNotEndTheUpdateDelay(t *testing.T) {
 	deleteTag := func(s *site) {
 		s.Must(s.Leader().Images().Manifests.Delete(s.T.Context(), admin(), images.Reference{Repo: "hub/app", Tag: "1"}))
 	}
@@ -61,7 +61,7 @@ func TestDeletionDoesNotEndTheDelay(t *testing.T) {
 			good := s.publish("app", "1", 1000)
 			s.Must(s.Nodes[0].Pull(good))
 			hijacked := s.publish("app", "1", 1000)
-			expire()
+			waitForCacheExpiry()
 
 			remove(s)
 			s.Must(s.Nodes[0].Pull(good))
@@ -78,12 +78,12 @@ func TestDeletionDoesNotEndTheDelay(t *testing.T) {
 	}
 }
 
-func TestPurgedImageStaysAwayUntilItIsUnblocked(t *testing.T) {
+func TestPurgedImageIsNotFetchedAgainUntilUnblocked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, platforms := s.publishIndex("app", "1", "amd64", "arm64")
 		s.pullPlatforms(index, platforms[0])
-		layer := largest(platforms[0])
+		layer := largestLayer(platforms[0])
 		s.purge(index)
 
 		s.wantStatus(http.StatusForbidden, index, "1")
@@ -92,16 +92,16 @@ func TestPurgedImageStaysAwayUntilItIsUnblocked(t *testing.T) {
 		}
 		s.get(blobPath(index, layer), http.StatusForbidden, "was purged")
 
-		// Another image may share a layer with the purged one.
-		fixed := edit(harness.NewImage("app", "2", 1000), func(m *v1.Manifest) {
+		// Build another image that shares a layer with the purged image. The purge must not block this new image.
+		fixed := editManifest(harness.NewImage("app", "2", 1000), func(m *v1.Manifest) {
 			m.Layers = append(m.Layers, image.Describe(v1.MediaTypeImageLayer, platforms[0].Blobs[layer]))
 		})
 		fixed.Blobs[layer] = platforms[0].Blobs[layer]
 		s.Must(s.Nodes[1].Pull(s.put(fixed)))
 
-		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
-		if last := s.sync(); last.Failed > 0 || s.has(index) {
-			t.Errorf("the sync run didn't skip the purged image: %+v", last)
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
+		if last := s.sync(); last.Failed > 0 || s.hasWholeImage(index) {
+			t.Errorf("the sync run = %+v, want it to skip the purged image without a failure", last)
 		}
 
 		unblock := client.BlockedImage{Repository: index.Repo, Digest: index.Digest.String()[:19]}
@@ -131,16 +131,17 @@ func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
 		private := s.publish("private", "1", 1000)
 		s.Must(node.Pull(private))
 
-		// An incomplete image must not keep an administrator from narrowing the list.
+		// A partly cached image must not keep an administrator from narrowing the upstream's allow list.
 		incomplete := s.publish("private", "2", 1000)
 		s.get(tagPath(incomplete), http.StatusOK, "")
-		s.set(func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
+		s.setUpstream(func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
 
-		for _, path := range []string{tagPath(private), blobPath(private, largest(private)), "/v2/hub/private/tags/list"} {
+		for _, path := range []string{tagPath(private), blobPath(private, largestLayer(private)),
+			"/v2/hub/private/tags/list"} {
 			s.get(path, http.StatusForbidden, "allow list now excludes it")
 		}
 
-		mount := "/v2/mine/blobs/uploads/?from=hub/private&mount=" + largest(private).String()
+		mount := "/v2/mine/blobs/uploads/?from=hub/private&mount=" + largestLayer(private).String()
 		_, _, err := node.Want(http.StatusAccepted, http.MethodPost, mount, nil)
 		s.Must(err)
 
@@ -161,14 +162,15 @@ func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
 			}
 		}
 
-		s.set(func(u *mirror.Upstream) { u.Allow = nil })
+		s.setUpstream(func(u *mirror.Upstream) { u.Allow = nil })
 		s.Must(node.Pull(private))
 		s.Must(node.Pull(incomplete))
 	})
 }
 
-// The state announces a change before its commit ends. A reader in between must not cache the old settings for good.
-func TestSettingsChangeWhileTheyAreRead(t *testing.T) {
+// New upstream settings must take effect even if they are read during the change. The state announces a change before
+// its commit ends, and a reader in that interval must not cache the old settings forever.
+func TestSettingsChangeTakesEffectDespiteConcurrentReads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		node := s.Nodes[0]
@@ -178,14 +180,15 @@ func TestSettingsChangeWhileTheyAreRead(t *testing.T) {
 
 			var reader sync.WaitGroup
 			reader.Go(func() {
-				// The loop is bounded because it stops the fake clock.
+				// Spin until the state announces the change. The loop needs a limit, because the fake clock can't advance while it
+				// spins.
 				for i := 0; i < 100_000 && node.State().AccessVersion() == before; i++ {
 					runtime.Gosched()
 				}
 				node.Mirror().Upstreams()
 			})
 
-			s.set(func(u *mirror.Upstream) { u.Fresh += time.Second })
+			s.setUpstream(func(u *mirror.Upstream) { u.Fresh += time.Second })
 			reader.Wait()
 		}
 	})
@@ -195,7 +198,7 @@ func TestExcludedRepositoryGetsNoNewNameThroughTheTrash(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		s.Must(s.Nodes[0].Pull(s.publish("private", "1", 1000)))
-		s.set(func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
+		s.setUpstream(func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
 
 		repositories := s.Leader().Images().Repositories
 		s.Must(repositories.Delete(t.Context(), admin(), "hub/private"))
@@ -205,7 +208,7 @@ func TestExcludedRepositoryGetsNoNewNameThroughTheTrash(t *testing.T) {
 			t.Fatalf("restoring an excluded repository under another name = %v, want a RequestError", err)
 		}
 
-		s.set(func(u *mirror.Upstream) { u.Allow = nil })
+		s.setUpstream(func(u *mirror.Upstream) { u.Allow = nil })
 		_, err = repositories.Restore(t.Context(), admin(), "hub/private", "mine")
 		s.Must(err)
 	})

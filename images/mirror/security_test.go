@@ -23,7 +23,8 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// An attacker knows the digest of a private layer, and publishes a manifest with it.
+// An attacker who knows the digest of a private layer publishes a manifest with that digest at the upstream. Mirroring
+// the manifest must not make the layer readable.
 func TestPrivateLayerStaysPrivate(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
@@ -33,13 +34,13 @@ func TestPrivateLayerStaysPrivate(t *testing.T) {
 		bait.Repo, bait.Blobs = "attacker/bait", nil
 		bait = s.put(bait)
 		s.get(tagPath(bait), http.StatusOK, string(private.Manifest))
-		s.get(blobPath(bait, largest(private)), http.StatusNotFound, "BLOB_UNKNOWN")
+		s.get(blobPath(bait, largestLayer(private)), http.StatusNotFound, "BLOB_UNKNOWN")
 
-		s.set(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead = []string{"**"} })
 		if last := s.sync(); last.Failed != 1 {
 			t.Errorf("the sync run = %+v, want one failure for the image with the private layer", last)
 		}
-		s.get(blobPath(bait, largest(private)), http.StatusNotFound, "BLOB_UNKNOWN")
+		s.get(blobPath(bait, largestLayer(private)), http.StatusNotFound, "BLOB_UNKNOWN")
 
 		s.get("/v2/hub/attacker/other/manifests/"+private.Digest.String(), http.StatusNotFound, "")
 	})
@@ -56,13 +57,14 @@ func TestLayerIsDownloadedOnceFromEachUpstream(t *testing.T) {
 			s.Must(s.Nodes[i].Pull(s.put(img)))
 		}
 
-		if n := s.hub.Count("GET", largest(img).String()); n != 1 {
+		if n := s.hub.Count("GET", largestLayer(img).String()); n != 1 {
 			t.Errorf("the shared layer was downloaded %d times, want once", n)
 		}
 	})
 }
 
-// The operator of an upstream knows the digest and the size of a private layer, and confirms a HEAD request for it.
+// A hostile upstream knows the digest and size of a private layer, and claims to have the layer in a HEAD response.
+// Pier must not serve its private copy through the mirrored repository.
 func TestUpstreamCannotClaimPrivateLayer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, func(u *mirror.Upstream) { u.Fresh = 0 })
@@ -81,7 +83,7 @@ func TestUpstreamCannotClaimPrivateLayer(t *testing.T) {
 		s.Must(err)
 
 		for _, private := range []harness.Image{small, large, deleted} {
-			layer := largest(private)
+			layer := largestLayer(private)
 			path := blobPath(s.put(private), layer)
 
 			for _, x := range s.Nodes {
@@ -92,7 +94,8 @@ func TestUpstreamCannotClaimPrivateLayer(t *testing.T) {
 						t.Errorf("%s: status of %s with the range %q = %d, want 404", x.Name, path, ranges, resp.StatusCode)
 					}
 					if bytes.Contains(body, private.Blobs[layer][:100]) {
-						t.Errorf("%s has served a layer of %s with the range %q", x.Name, private.Repo, ranges)
+						t.Errorf("%s has served a layer of %s with the range %q, want the private layer withheld",
+							x.Name, private.Repo, ranges)
 					}
 				}
 			}
@@ -142,18 +145,18 @@ func TestTokensAreReusedUntilTheyExpire(t *testing.T) {
 		tokens.valid.Clear()
 		s.Must(s.Nodes[0].Pull(s.publish("app", "3", 10)))
 
-		s.set(func(u *mirror.Upstream) { u.Password = "hunter3" })
+		s.setUpstream(func(u *mirror.Upstream) { u.Password = "hunter3" })
 		body, _, err := s.Nodes[0].Want(http.StatusServiceUnavailable, http.MethodGet, "/v2/hub/app/manifests/4", nil)
 		if s.Must(err); !strings.Contains(string(body), "401") || strings.Contains(string(body), "hunter") {
 			t.Errorf("the response with a wrong upstream password = %s, want it to mention 401 but not the password", body)
 		}
 		if s.Nodes[0].Logged("hunter") > 0 {
-			t.Error("the log has the password")
+			t.Error("the node's log contains the upstream's password, want it left out")
 		}
 	})
 }
 
-func TestCredentialsFollowNoRedirect(t *testing.T) {
+func TestCredentialsAreNotSentToRedirectTargets(t *testing.T) {
 	for _, scheme := range []string{"Basic", "Bearer"} {
 		bubble.Run(t, scheme, func(t *testing.T) {
 			s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "acme", "hunter2" })
@@ -191,9 +194,10 @@ func TestCredentialsFollowNoRedirect(t *testing.T) {
 
 			challenge.Store(true)
 			other := s.publish("app", "2", 1000)
-			body, _, err := s.Nodes[0].Want(http.StatusServiceUnavailable, http.MethodGet, blobPath(other, largest(other)), nil)
+			body, _, err := s.Nodes[0].Want(http.StatusServiceUnavailable, http.MethodGet,
+				blobPath(other, largestLayer(other)), nil)
 			if s.Must(err); strings.Contains(string(body), "hunter") || s.Nodes[0].Logged("hunter") > 0 {
-				t.Errorf("%s: a secret is in the log or in the answer %s", scheme, body)
+				t.Errorf("%s: a secret is in the log or in the response %s, want it in neither", scheme, body)
 			}
 		})
 	}
@@ -205,7 +209,7 @@ func TestRedirectsToInternalAddressesAreRefused(t *testing.T) {
 			s := start(t, 1, nil)
 			s.hub.Fail(upstream.Status(http.StatusTemporaryRedirect, "Location", target))
 			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "internal address")
-			expire()
+			waitForCacheExpiry()
 			s.hub.Fail(upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", fmt.Sprintf("Bearer realm=%q", target)))
 			s.get("/v2/hub/app/manifests/1", http.StatusServiceUnavailable, "internal address")
 		})
@@ -225,8 +229,8 @@ func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 				fsm.CopyManifest{Upstream: name, Put: fsm.PutManifest{
 					Repo: repo, Digest: img.Digest, MediaType: oci.TypeOCIManifest, Body: img.Manifest, Tags: []oci.Tag{"2"},
 				}},
-				fsm.CopyBlob{Upstream: name, Link: fsm.LinkBlob{Repo: repo, Digest: largest(img)}},
-				fsm.EvictBlobs{Upstream: name, Repo: repo, Digests: []digest.Digest{largest(img)}},
+				fsm.CopyBlob{Upstream: name, Link: fsm.LinkBlob{Repo: repo, Digest: largestLayer(img)}},
+				fsm.EvictBlobs{Upstream: name, Repo: repo, Digests: []digest.Digest{largestLayer(img)}},
 			} {
 				propose := s.Nodes[0].Images().Gate.ProposeContent
 				if _, removes := cmd.(fsm.EvictBlobs); removes {
@@ -242,11 +246,11 @@ func TestStateRefusesMirroredImagesOverOtherContent(t *testing.T) {
 }
 
 // Clients must not be able to mistake a pushed image for one that came from the upstream.
-func TestNamesOutsideAllowCannotBeForged(t *testing.T) {
+func TestPushCannotImitateUpstreamNamesOutsideTheAllowList(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, func(u *mirror.Upstream) { u.Allow = []string{"library/*"} })
 		x := s.Nodes[0]
-		// This is allowed, because the administrator chose the prefix hub.
+		// A push below hub/ is allowed, because hub is a prefix that the administrator chose.
 		s.Must(x.Push(harness.NewImage("hub/team/redis", "1", 10)))
 		s.get("/v2/team/redis/manifests/1?ns=hub.example", http.StatusNotFound, "")
 

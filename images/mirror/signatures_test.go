@@ -16,7 +16,7 @@ import (
 )
 
 // demandSignatures sets a policy under which anonymous clients can pull only the mirrored images that the returned key
-// has signed.
+// hasWholeImage signed.
 func (s *site) demandSignatures() cosign.Key {
 	key, ctx, control := cosign.NewKey(), s.T.Context(), s.Leader().Control()
 	s.Must(client.AddUser.Run(ctx, control, client.UserRequest{Name: "root", Password: "a long password"}))
@@ -29,7 +29,7 @@ func (s *site) demandSignatures() cosign.Key {
 
 func (s *site) putArtifact(repo string, a cosign.Artifact) { s.hub.Put(repo, a.Tag, a.Body(), a.Blobs) }
 
-// wantStatus checks the answers of all nodes to a HEAD and then to a GET.
+// wantStatus checks that every node responds with the given status to a HEAD and then a GET of the manifest ref.
 func (s *site) wantStatus(status int, img harness.Image, ref string) {
 	s.T.Helper()
 	for _, method := range []string{http.MethodHead, http.MethodGet} {
@@ -68,7 +68,8 @@ func TestMirroredImagesNeedSignatures(t *testing.T) {
 	})
 }
 
-// While the upstream fails, a tag falls back to its last whole image. That image needs a signature too.
+// While the upstream is failing, the cache serves the last completely cached image of a tag. The signature policy must
+// apply to that image too.
 func TestFallbackNeedsSignatures(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
@@ -79,7 +80,7 @@ func TestFallbackNeedsSignatures(t *testing.T) {
 		s.putArtifact("app", key.Sign(next.Digest))
 		time.Sleep(2 * time.Minute)
 
-		s.hub.Fail(upstream.Only(upstream.Status(500), largest(next).String()))
+		s.hub.Fail(upstream.Only(upstream.Status(500), largestLayer(next).String()))
 		s.wantStatus(403, unsigned, "1")
 		s.wantStatus(200, next, next.Digest.String())
 	})
@@ -94,20 +95,20 @@ func TestSignedTagKeepsItsImageUntilTheNewOneIsSigned(t *testing.T) {
 		old := s.publish("app", "v1", 100)
 		s.wantStatus(403, old, "v1")
 		s.putArtifact("app", key.Sign(old.Digest))
-		expire()
+		waitForCacheExpiry()
 		s.Must(s.Nodes[0].Pull(old))
 
 		next := s.publish("app", "v1", 100)
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(old, "not signed by vendor")
 
 		s.putArtifact("app", key.SignWithTag(next.Digest))
-		expire()
+		waitForCacheExpiry()
 		s.Must(s.Nodes[1].Pull(next))
 	})
 }
 
-func TestFallbackWhenOnlyTheSignatureIsRateLimited(t *testing.T) {
+func TestOldImageIsServedIfTheNewSignatureIsRateLimited(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		key := s.demandSignatures()
@@ -117,7 +118,7 @@ func TestFallbackWhenOnlyTheSignatureIsRateLimited(t *testing.T) {
 
 		signature := key.SignWithTag(s.publish("app", "1", 100).Digest)
 		s.putArtifact("app", signature)
-		expire()
+		waitForCacheExpiry()
 
 		s.hub.Fail(upstream.Only(upstream.Status(429), signature.Tag))
 		s.wantStale(old, "429")
@@ -138,7 +139,7 @@ func TestSignatureIsServedDuringAnOutage(t *testing.T) {
 	})
 }
 
-func TestUnlistedReferrersDontMeanUnsigned(t *testing.T) {
+func TestFailedReferrerListingIsNotTreatedAsUnsigned(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		key := s.demandSignatures()
@@ -171,7 +172,7 @@ func TestSecondPierRelaysASignatureRefusal(t *testing.T) {
 			body, _, err := second.Want(http.StatusForbidden, http.MethodGet, "/v2/hub/app/manifests/"+ref, nil)
 			s.Must(err)
 			if !strings.Contains(string(body), "is not signed by vendor") {
-				t.Errorf("the response for %s lacks the reason: %s", ref, body)
+				t.Errorf("the response for %s = %s, want it to say that the image is not signed by vendor", ref, body)
 			}
 		}
 	})

@@ -47,11 +47,11 @@ func TestSyncMigratesAWholeRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, parts := s.publishIndex("team/app", "1", "amd64", "arm64")
-		sbom := s.attach(parts[1])
+		sbom := s.publishReferrer(parts[1])
 		signature := s.publish("team/app", "sha256-"+index.Digest.Encoded()+".sig", 100)
-		all := append(parts, index, sbom, s.attach(sbom), signature, s.publish("other", "latest", 300_000))
+		all := append(parts, index, sbom, s.publishReferrer(sbom), signature, s.publish("other", "latest", 300_000))
 		broken := s.publish("team/old", "1", 1000)
-		s.hub.Delete("team/old", largest(broken).String())
+		s.hub.Delete("team/old", largestLayer(broken).String())
 
 		u := s.status().Upstream
 		copyAll(&u)
@@ -63,7 +63,7 @@ func TestSyncMigratesAWholeRegistry(t *testing.T) {
 			t.Error("planning the sync copied content, want a dry run")
 		}
 
-		s.set(copyAll)
+		s.setUpstream(copyAll)
 		last := s.sync()
 		if last.Failed != 1 || last.Failures[0].Image != "hub/team/old:1" ||
 			!strings.Contains(last.Failures[0].Reason, "lacks the layer") {
@@ -72,7 +72,7 @@ func TestSyncMigratesAWholeRegistry(t *testing.T) {
 		downloads := s.hub.Count("GET", "/team/app/blobs/") + s.hub.Count("GET", "/team/app/manifests/")
 		if again := s.sync(); again.Changed > 0 || again.Bytes > 0 ||
 			s.hub.Count("GET", "/team/app/blobs/")+s.hub.Count("GET", "/team/app/manifests/") > downloads {
-			t.Errorf("the next sync run copied again: %+v", again)
+			t.Errorf("the second sync run = %+v, want no changes and no further downloads from team/app", again)
 		}
 		m := s.Nodes[0].Mirror()
 		if err := m.Remove(t.Context(), admin(), hubName, false); err == nil || !strings.Contains(err.Error(), "--force") {
@@ -94,7 +94,7 @@ func TestSyncedTagsKeepTheirAge(t *testing.T) {
 		s := start(t, 1, nil)
 		time.Sleep(time.Minute)
 		for i, tag := range []string{"m", "z", "a"} {
-			s.put(edit(harness.NewImage("dated", tag, 10), func(m *v1.Manifest) {
+			s.put(editManifest(harness.NewImage("dated", tag, 10), func(m *v1.Manifest) {
 				created := time.Now().Add(time.Duration(i-10) * time.Second)
 				m.Annotations = map[string]string{v1.AnnotationCreated: created.Format(time.RFC3339)}
 			}))
@@ -102,7 +102,7 @@ func TestSyncedTagsKeepTheirAge(t *testing.T) {
 		for i := 8; i <= 11; i++ {
 			s.publish("undated", fmt.Sprint("1.", i), 10)
 		}
-		s.set(copyAll)
+		s.setUpstream(copyAll)
 		s.sync()
 		if got := s.tags("hub/dated"); !slices.Equal(got, []string{"a", "z", "m"}) {
 			t.Errorf("the tags of dated images = %v, want [a z m], in the order of their creation times", got)
@@ -111,9 +111,9 @@ func TestSyncedTagsKeepTheirAge(t *testing.T) {
 			t.Errorf("the tags of undated images = %v, want 1.11 down to 1.8", got)
 		}
 
-		s.hub.Delete("broken", largest(s.publish("broken", "1", 1000)).String())
+		s.hub.Delete("broken", largestLayer(s.publish("broken", "1", 1000)).String())
 		s.sync()
-		old := edit(harness.NewImage("dated", "", 10), func(m *v1.Manifest) {
+		old := editManifest(harness.NewImage("dated", "", 10), func(m *v1.Manifest) {
 			m.Annotations = map[string]string{v1.AnnotationCreated: "2020-01-01T00:00:00Z"}
 		})
 		old.Tag = "pulled"
@@ -121,7 +121,7 @@ func TestSyncedTagsKeepTheirAge(t *testing.T) {
 		old.Tag = "copied"
 		s.put(old)
 		if s.sync(); !slices.Equal(s.tags("hub/dated")[2:], []string{"a", "z", "m"}) {
-			t.Errorf("new tags on an old image aren't the newest: %v", s.tags("hub/dated"))
+			t.Errorf("the synced tags, newest first = %v, want the two new tags followed by a, z and m", s.tags("hub/dated"))
 		}
 	})
 }
@@ -136,21 +136,21 @@ func TestSyncCopiesOnlySelectedTagsAndPlatforms(t *testing.T) {
 		other := s.publish("other", "v1", 10)
 
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusUnauthorized), "_catalog")) // Docker Hub refuses its catalog too.
-		s.set(func(u *mirror.Upstream) {
+		s.setUpstream(func(u *mirror.Upstream) {
 			u.Ahead, u.Tags, u.Platforms = []string{"app"}, []string{"v*"}, []string{"linux/arm64"}
 		})
 		if last := s.sync(); last.Failed > 0 || last.Error != "" {
 			t.Errorf("the filtered sync run = %+v, want no failures", last)
 		}
 
-		if !s.has(index) || !s.has(parts[1]) || !s.has(signature) {
-			t.Error("the selected index, its arm64 image or its signature wasn't copied")
+		if !s.hasWholeImage(index) || !s.hasWholeImage(parts[1]) || !s.hasWholeImage(signature) {
+			t.Error("the selected index, its arm64 image or its signature wasn't copied, want all three")
 		}
-		if s.has(parts[0]) || s.has(dev) || s.has(devSignature) || s.has(other) {
-			t.Error("the sync run copied a platform, tag or repository that wasn't selected")
+		if s.hasWholeImage(parts[0]) || s.hasWholeImage(dev) || s.hasWholeImage(devSignature) || s.hasWholeImage(other) {
+			t.Error("the sync run copied a platform, tag or repository that wasn't selected, want it skipped")
 		}
 
-		s.set(copyAll)
+		s.setUpstream(copyAll)
 		if last := s.sync(); !strings.Contains(last.Error, "name each of them") {
 			t.Errorf("the sync run without a catalog = %+v, want an error that advises naming each repository", last)
 		}
@@ -162,25 +162,25 @@ func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 		s := start(t, 3, nil)
 		large := s.publish("app", "1", 4<<20)
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
-		s.set(func(u *mirror.Upstream) { u.Ahead, u.Every = []string{"**"}, 3*time.Minute })
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead, u.Every = []string{"**"}, 3*time.Minute })
 		if last := s.sync(); !strings.Contains(last.Error, "502") {
 			t.Errorf("the sync run during the outage = %+v, want an error with status 502", last)
 		}
 
 		var sent atomic.Int64
-		s.hub.Fail(slow(&sent))
+		s.hub.Fail(throttleBlobs(&sent))
 		s.Within(time.Minute, "half of the layer is downloaded", func() bool { return sent.Load() >= 2<<20 })
 		if s.status().Copying == nil {
-			t.Error("the status doesn't show the download that is in progress")
+			t.Error("the upstream's status has Copying = nil during a sync run, want the running download")
 		}
 
 		leader := s.Leader()
 		leader.Kill()
-		s.Eventually("the image is completely stored", func() bool { return s.has(large) })
+		s.Eventually("the image is completely stored", func() bool { return s.hasWholeImage(large) })
 		leader.Start()
 
 		later := s.publish("new", "1", 10)
-		s.Within(3*time.Minute, "the next sync run has copied a new image", func() bool { return s.has(later) })
+		s.Within(3*time.Minute, "the next sync run has copied a new image", func() bool { return s.hasWholeImage(later) })
 	})
 }
 
@@ -194,19 +194,19 @@ func TestSyncResumesAPartialLayerDownload(t *testing.T) {
 		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			ctx, cut := context.WithTimeout(r.Context(), 8*time.Second)
 			defer cut()
-			if slow(&sent)(w, r.WithContext(ctx), next); ctx.Err() != nil {
+			if throttleBlobs(&sent)(w, r.WithContext(ctx), next); ctx.Err() != nil {
 				s.hub.Fail(upstream.Status(http.StatusBadGateway))
 			}
 		})
 
-		s.set(copyAll)
+		s.setUpstream(copyAll)
 		if last := s.sync(); last.Failed == 0 && last.Error == "" {
 			t.Fatalf("the sync run during the outage = %+v, want a failure", last)
 		}
 
 		time.Sleep(10 * time.Minute)
-		s.hub.Fail(slow(&sent))
-		if s.sync(); !s.has(large) || sent.Load() > 13<<20 {
+		s.hub.Fail(throttleBlobs(&sent))
+		if s.sync(); !s.hasWholeImage(large) || sent.Load() > 13<<20 {
 			t.Errorf("the upstream sent %d bytes for a layer of 12 MiB, want it stored after at most 13 MiB", sent.Load())
 		}
 	})
@@ -220,12 +220,12 @@ func TestDeletedTagDoesNotComeBackWithEachSync(t *testing.T) {
 		}
 		s.sync()
 		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "hub/**", KeepVersions: 2}))
-		s.passDays(30) // This is longer than the undo period.
+		s.passDays(30) // Wait until the deletion can no longer be undone.
 		if s.sync(); !slices.Equal(s.tags("hub/app"), []string{"1.3", "1.2"}) {
 			t.Errorf("the tags after retention and another sync run = %v, want [1.3 1.2]", s.tags("hub/app"))
 		}
-		if moved := s.publish("app", "1.0", 10); s.sync().Changed != 1 || !s.has(moved) {
-			t.Error("a deleted tag wasn't synced again after the upstream moved it to a new image")
+		if moved := s.publish("app", "1.0", 10); s.sync().Changed != 1 || !s.hasWholeImage(moved) {
+			t.Error("a deleted tag wasn't synced again after the upstream moved it to a new image, want it synced")
 		}
 	})
 }
@@ -261,8 +261,8 @@ func TestImageIsSyncedDespiteABrokenSignature(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, copyAll)
 		img := s.publish("app", "1", 10)
-		signature := s.attach(img)
-		s.hub.Delete("app", largest(signature).String())
+		signature := s.publishReferrer(img)
+		s.hub.Delete("app", largestLayer(signature).String())
 		if last := s.sync(); last.Failed != 1 || last.Failures[0].Image != "hub/app@"+signature.Digest.String() {
 			t.Errorf("the sync run = %+v, want one failure that names the signature", last)
 		}
@@ -307,9 +307,9 @@ func TestSyncKeepsItsProgressUnderARateLimit(t *testing.T) {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}, "GET", limited.Digest.String()))
 
-		s.set(copyAll)
+		s.setUpstream(copyAll)
 		if last := s.sync(); !strings.Contains(last.Error, "429") {
-			t.Errorf("the rate limit didn't end the sync run: %+v", last)
+			t.Errorf("the rate-limited sync run = %+v, want it to end with a 429 error", last)
 		}
 
 		s.hub.Fail(nil)
@@ -327,8 +327,8 @@ func TestSyncRequestsNothingOfOtherPlatforms(t *testing.T) {
 		s.publish("app", "sha256-"+parts[0].Digest.Encoded()+".sig", 10)
 		signature := s.publish("app", "sha256-"+parts[1].Digest.Encoded()+".sig", 10)
 
-		s.set(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/arm64"} })
-		if last := s.sync(); last.Tags != 2 || last.Failed > 0 || !s.has(signature) {
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/arm64"} })
+		if last := s.sync(); last.Tags != 2 || last.Failed > 0 || !s.hasWholeImage(signature) {
 			t.Errorf("the sync run = %+v, want it to copy the index and one signature", last)
 		}
 		if n := s.hub.Count(parts[0].Digest.Encoded()); n > 0 {
@@ -336,7 +336,7 @@ func TestSyncRequestsNothingOfOtherPlatforms(t *testing.T) {
 		}
 
 		for _, mistyped := range [][]string{{"linux/amr64"}, {"linux/arm64", "linux/amr64"}} {
-			s.set(func(u *mirror.Upstream) { u.Platforms = mistyped })
+			s.setUpstream(func(u *mirror.Upstream) { u.Platforms = mistyped })
 			if last := s.sync(); last.Failed != 1 || !strings.Contains(fmt.Sprint(last.Failures), "linux/amr64") {
 				t.Errorf("the sync run for the platforms %v = %+v, want one failure that names linux/amr64", mistyped, last)
 			}
@@ -353,24 +353,24 @@ func TestSyncSetsTagsWhileReferrersCannotBeListed(t *testing.T) {
 		}
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), "/referrers/"))
 
-		s.set(copyAll)
+		s.setUpstream(copyAll)
 		last := s.sync()
 		if last.Error != "" || last.Done != last.Tags || len(s.tags("hub/app")) != tags {
-			t.Fatalf("the sync run didn't set all tags: %+v", last)
+			t.Fatalf("the sync run = %+v, want all tags set and no error", last)
 		}
 		if last.Failed >= tags || !strings.Contains(fmt.Sprint(last.Failures), "referrers may be missing") {
-			t.Errorf("the sync run didn't report giving up on referrers: %+v", last)
+			t.Errorf("the sync run = %+v, want fewer failures than tags, and one saying that referrers may be missing", last)
 		}
 
 		requests := s.hub.Count("/referrers/")
 		time.Sleep(70 * time.Second)
 		if s.hub.Count("/referrers/") > requests {
-			t.Error("the next sync run started early")
+			t.Error("the upstream got more referrers requests, want none before the next sync run is due")
 		}
 
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "/referrers/"))
 		if last := s.sync(); last.Error != "" || !strings.Contains(fmt.Sprint(last.Failures), "429") {
-			t.Errorf("the sync run didn't continue and report the referrers: %+v", last)
+			t.Errorf("the sync run = %+v, want it to finish and list the 429 for the referrers as a failure", last)
 		}
 	})
 }
@@ -378,12 +378,12 @@ func TestSyncSetsTagsWhileReferrersCannotBeListed(t *testing.T) {
 func TestPlanCountsOnlyHostedForeignLayers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
-		img := s.put(edit(harness.NewImage("app", "1", 10, 10_000, 50_000), func(m *v1.Manifest) {
+		img := s.put(editManifest(harness.NewImage("app", "1", 10, 10_000, 50_000), func(m *v1.Manifest) {
 			for i := range m.Layers {
 				m.Layers[i].URLs = []string{"https://vendor.example/layer"}
 			}
 		}))
-		s.hub.Delete("app", largest(img).String())
+		s.hub.Delete("app", largestLayer(img).String())
 
 		u := s.status().Upstream
 		copyAll(&u)
@@ -398,7 +398,7 @@ func TestSyncDownloadsAnIndexOfOtherPlatformsOnce(t *testing.T) {
 		s := start(t, 1, nil)
 		other, _ := s.publishIndex("app", "1", "amd64")
 		s.publishIndex("app", "2", "amd64", "arm64")
-		s.set(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/arm64"} })
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/arm64"} })
 
 		for range 2 {
 			last := s.sync()
@@ -410,9 +410,9 @@ func TestSyncDownloadsAnIndexOfOtherPlatformsOnce(t *testing.T) {
 			t.Errorf("the index was downloaded %d times, want once", n)
 		}
 
-		s.set(func(u *mirror.Upstream) { u.Platforms = []string{"linux/amd64"} })
-		if last := s.sync(); !s.has(other) {
-			t.Errorf("the index is still skipped after its platform was selected: %+v", last)
+		s.setUpstream(func(u *mirror.Upstream) { u.Platforms = []string{"linux/amd64"} })
+		if last := s.sync(); !s.hasWholeImage(other) {
+			t.Errorf("the sync run = %+v, want it to copy the index now that its platform is selected", last)
 		}
 	})
 }
@@ -421,22 +421,22 @@ func TestSyncMovesATagWithAllPlatformsInUse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		old, oldPlatforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
-		s.set(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/amd64"} })
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead, u.Platforms = []string{"app"}, []string{"linux/amd64"} })
 		s.sync()
 		s.pullPlatforms(old, oldPlatforms[1])
 
 		_, platforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
 		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), s.status().Upstream); plan.Bytes < 6000 {
-			t.Errorf("the plan doesn't count two platforms: %+v", plan)
+			t.Errorf("the sync plan = %+v, want at least 6000 bytes for two platforms", plan)
 		}
 
-		s.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), largest(platforms[1]).String()))
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), largestLayer(platforms[1]).String()))
 		if last := s.sync(); last.Changed > 0 || last.Failed != 1 {
 			t.Errorf("the sync run while arm64 fails = %+v, want one failure and no moved tag", last)
 		}
 
 		s.hub.Fail(nil)
-		if last := s.sync(); last.Changed != 1 || !s.has(platforms[1]) || s.has(platforms[2]) {
+		if last := s.sync(); last.Changed != 1 || !s.hasWholeImage(platforms[1]) || s.hasWholeImage(platforms[2]) {
 			t.Errorf("the sync run = %+v, want the tag to move with arm64, and without s390x", last)
 		}
 	})
@@ -455,7 +455,7 @@ func TestPlanCountsLayersThatCameFromElsewhere(t *testing.T) {
 			t.Errorf("the plan before the sync = %+v, want at least 1000 bytes", plan)
 		}
 
-		s.set(copyAll)
+		s.setUpstream(copyAll)
 		s.sync()
 		if plan := s.Nodes[0].Mirror().Syncer.Plan(t.Context(), u); plan.Bytes > 0 {
 			t.Errorf("the plan after the sync = %+v, want 0 bytes", plan)

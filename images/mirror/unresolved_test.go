@@ -8,7 +8,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// Version 0.2.0 stored upstreams whose hosts didn't resolve.
+// Version 0.2.0 could store an upstream whose host name didn't resolve. Changing such an upstream must look up its
+// address again.
 func TestChangeLocatesAnUnresolvedUpstream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, func(u *mirror.Upstream) {

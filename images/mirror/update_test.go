@@ -27,7 +27,7 @@ func TestOldImageIsServedUntilAllPlatformsInUseArrive(t *testing.T) {
 	for name, refused := range map[string]func(arm harness.Image) string{
 		"index":    func(harness.Image) string { return "/manifests/" },
 		"platform": func(arm harness.Image) string { return arm.Digest.String() },
-		"layer":    func(arm harness.Image) string { return largest(arm).String() },
+		"layer":    func(arm harness.Image) string { return largestLayer(arm).String() },
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			if name != "layer" {
@@ -38,19 +38,19 @@ func TestOldImageIsServedUntilAllPlatformsInUseArrive(t *testing.T) {
 			s.setPolicy(client.Policy{Pattern: "**", KeepLast: 5})
 			old, oldPlatforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
 			s.pullPlatforms(old, oldPlatforms[:2]...)
-			expire()
+			waitForCacheExpiry()
 
 			next, platforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")
 			s.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "GET", refused(platforms[1])))
 			s.wantStale(old, "429")
 
-			// Not even an immediate garbage collection takes the last complete image.
+			// Run garbage collection now. It must keep the tag's last completely cached image.
 			_, err := s.Leader().Images().Repositories.Collect(t.Context(), admin(), "", false, images.Step{})
 			s.Must(err)
 			s.pullPlatforms(old, oldPlatforms[:2]...)
 
 			s.hub.Fail(nil)
-			expire()
+			waitForCacheExpiry()
 			s.pullPlatforms(next, platforms[0])
 
 			s.hub.Fail(upstream.Status(http.StatusBadGateway))
@@ -66,7 +66,7 @@ func TestNewImageIsServedWhileItsLayersArrive(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		s.Must(s.Nodes[0].Pull(s.publish("app", "1", 1000)))
-		expire()
+		waitForCacheExpiry()
 
 		next := s.publish("app", "1", 1000)
 		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, respond http.Handler) {
@@ -75,13 +75,13 @@ func TestNewImageIsServedWhileItsLayersArrive(t *testing.T) {
 		}, "GET", "/blobs/"))
 
 		s.get(tagPath(next), http.StatusOK, string(next.Manifest))
-		if s.has(next) {
-			t.Error("the manifest was held back until all layers had arrived")
+		if s.hasWholeImage(next) {
+			t.Error("the manifest was held back until all layers had arrived, want it served while they download")
 		}
 
 		time.Sleep(30 * time.Second)
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
-		expire()
+		waitForCacheExpiry()
 		s.wantStale(next, "502")
 	})
 }
@@ -91,7 +91,7 @@ func TestMissingPlatformDoesNotBlockAnUpdate(t *testing.T) {
 		s := start(t, 1, nil)
 		old, oldPlatforms := s.publishIndex("app", "1", "amd64", "arm64")
 		s.pullPlatforms(old, oldPlatforms...)
-		expire()
+		waitForCacheExpiry()
 
 		next, platforms := s.publishIndex("app", "1", "amd64", "arm64")
 		s.hub.Delete("app", platforms[1].Digest.String())
@@ -115,7 +115,7 @@ func TestAbandonedPlatformIsNoLongerFetched(t *testing.T) {
 
 			index, platforms = s.publishIndex("app", "1", "amd64", "arm64")
 			s.pullPlatforms(index, platforms[0])
-			if fetched := s.has(platforms[1]); fetched != wantFetched {
+			if fetched := s.hasWholeImage(platforms[1]); fetched != wantFetched {
 				t.Fatalf("arm64 was fetched: %t, want %t", fetched, wantFetched)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 
 // A node without a quorum serves reads from its own state. A node that was removed from the cluster must not, because
 // the accounts that it knows may have been removed too.
-func TestARemovedNodeAnswersNothing(t *testing.T) {
+func TestRemovedNodeRefusesReads(t *testing.T) {
 	if err := readError(cluster.ErrNoQuorum); !errors.Is(err, model.ErrUnavailable) {
 		t.Errorf("the read error without a quorum = %v, want ErrUnavailable", err)
 	}

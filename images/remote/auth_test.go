@@ -15,8 +15,8 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// requireToken is a registry that issues and accepts one token, for team/app only. It answers other tokens with the
-// given status and a useless challenge.
+// requireToken returns a fault that makes the registry issue and accept a single token, for team/app only. Requests
+// with other tokens get the given status and an unusable authentication challenge.
 func requireToken(token string, status int) upstream.Fault {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		challenge := func(status int, path string) {
@@ -118,7 +118,7 @@ func TestHelperRunsAgainAfterARefusalOrTenMinutes(t *testing.T) {
 		f.wantImage(t)
 
 		f.hub.Fail(upstream.Only(requirePassword("other", http.StatusForbidden), "/bad"))
-		f.ask(t, 30)
+		f.requestManifests(t, 30)
 		if runs, err := os.ReadFile(program + ".runs"); err != nil || len(runs) > 10 {
 			t.Errorf("after 30 refused repositories, the credential helper has run %d times (%v), want at most 10",
 				len(runs), err)
@@ -134,7 +134,7 @@ func TestHelperIsChosenByURL(t *testing.T) {
 	})
 }
 
-func TestFailingHelperIsAnOutage(t *testing.T) {
+func TestFailingCredentialHelperCountsAsAnOutage(t *testing.T) {
 	for script, reason := range map[string]string{"echo secret; exit 3": "exit status 3", "echo secret": "JSON"} {
 		bubble.Run(t, reason, func(t *testing.T) {
 			f := start(t, func(cfg *remote.Config) {
@@ -145,7 +145,7 @@ func TestFailingHelperIsAnOutage(t *testing.T) {
 			_, err := f.GetManifest(t.Context(), "app", "1")
 			wantFailure(t, err, reason)
 			if !remote.IsOutage(err) || strings.Contains(err.Error(), "secret") {
-				t.Errorf("want an outage without the helper's output, got %v", err)
+				t.Errorf("the failing credential helper caused the error %v, want an outage error without the helper's output", err)
 			}
 		})
 	}
@@ -161,7 +161,7 @@ func TestHungHelperIsKilled(t *testing.T) {
 	}
 }
 
-func TestInvalidHelperSettings(t *testing.T) {
+func TestParseHelpersRejectsInvalidSettings(t *testing.T) {
 	for _, settings := range []string{"gcr.io", "=a", "https://gcr.io=a", "*.gcr.io=a", "gcr.io=a GCR.io:443=b"} {
 		if _, err := remote.ParseHelpers(strings.Fields(settings)); err == nil {
 			t.Errorf("ParseHelpers(%q) succeeded, want an error", settings)

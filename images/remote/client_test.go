@@ -70,6 +70,7 @@ func respond(body string) upstream.Fault {
 	}
 }
 
+// wantFailure checks that err is a *remote.Error that mentions the reason.
 func wantFailure(t *testing.T, err error, reason string) {
 	t.Helper()
 	if failure, ok := errors.AsType[*remote.Error](err); !ok || !strings.Contains(failure.Reason, reason) {
@@ -159,7 +160,7 @@ func TestPingEndsTheBackoff(t *testing.T) {
 		f.hub.Fail(upstream.Status(429, "RateLimit-Limit", "100;w=21600", "RateLimit-Remaining", "0;w=21600"))
 		wantFailure(t, f.Ping(t.Context()), "429")
 		if err := f.health.CheckBackoff(remote.Manifests, "app"); err != nil {
-			t.Errorf("the ping alone has started a backoff: %v", err)
+			t.Errorf("CheckBackoff after only a ping = %v, want no backoff", err)
 		}
 
 		_, err := f.GetManifest(t.Context(), "app", "1")
@@ -176,7 +177,7 @@ func TestPingEndsTheBackoff(t *testing.T) {
 	})
 }
 
-func TestOpenBlobAtAnOffset(t *testing.T) {
+func TestOpenBlobReadsFromTheGivenOffset(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := start(t)
 
@@ -193,7 +194,7 @@ func TestOpenBlobAtAnOffset(t *testing.T) {
 			}
 		}
 		if got := f.health.FetchedBytes(); got != 6+10 {
-			t.Errorf("counted %d bytes, want 16", got)
+			t.Errorf("the client counted %d downloaded bytes, want 16", got)
 		}
 
 		f.hub.Fail(upstream.Status(206, "Content-Range", "bytes 0-9/10"))
@@ -292,7 +293,7 @@ func TestParseNameDerivesURLAndPrefix(t *testing.T) {
 
 	for _, name := range []remote.Name{"", "user:secret@hq.lan", "hq.lan/../team"} {
 		if name.Check() == nil {
-			t.Errorf("the invalid upstream name %q was accepted", name)
+			t.Errorf("the invalid upstream name %q was accepted, want an error", name)
 		}
 	}
 }

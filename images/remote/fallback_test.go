@@ -56,7 +56,7 @@ func TestHeadFallsBackToGet(t *testing.T) {
 	})
 }
 
-func TestBlobWithoutRangesOrLength(t *testing.T) {
+func TestBlobIsFoundWithoutRangeSupportOrContentLength(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := start(t)
 		f.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
@@ -75,7 +75,7 @@ func TestPingFallsBackToAManifest(t *testing.T) {
 		f := start(t)
 		f.hub.Fail(fault)
 		if f.Ping(t.Context()) == nil && name != "200" {
-			t.Error("the ping succeeds although all requests fail")
+			t.Error("the ping succeeded although all requests fail, want an error")
 		}
 
 		f.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -111,8 +111,8 @@ func TestReferrersFallBackToTheTag(t *testing.T) {
 	})
 }
 
-// ask requests manifests from n different repositories, whatever the results are.
-func (f *fixture) ask(t *testing.T, n int) {
+// requestManifests requests a manifest from each of n different repositories, and ignores the results.
+func (f *fixture) requestManifests(t *testing.T, n int) {
 	for i := range n {
 		_, _ = f.GetManifest(t.Context(), fmt.Sprint("bad", i), "1")
 	}
@@ -124,7 +124,7 @@ func TestFailingRepositoriesDoNotBlockOthers(t *testing.T) {
 		f.hub.Fail(upstream.Only(fault, "/bad"))
 
 		for range 2 { // In the second round, the client knows a manifest that works.
-			f.ask(t, 5)
+			f.requestManifests(t, 5)
 			if _, err := f.GetManifest(t.Context(), "app", "1"); err != nil {
 				t.Fatal(err)
 			}
@@ -137,10 +137,10 @@ func TestBackoffsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := start(t)
 		f.hub.Fail(upstream.Only(upstream.Status(500), "/bad"))
-		f.ask(t, 1010)
+		f.requestManifests(t, 1010)
 
 		if n := len(f.health.FailingRepositories()); n != 1000 {
-			t.Errorf("%d repositories are remembered, want 1000", n)
+			t.Errorf("the client tracks backoffs for %d repositories, want the limit of 1000", n)
 		}
 	})
 }
@@ -153,14 +153,14 @@ func TestWholeRegistryBacksOffWhenKnownManifestsFail(t *testing.T) {
 		}
 
 		f.hub.Fail(upstream.Only(upstream.Status(503), "/manifests/"))
-		f.ask(t, 10)
+		f.requestManifests(t, 10)
 		if n := f.hub.Count("/bad"); n != 3 || f.health.Contact().Failure == "" {
 			t.Errorf("%d repositories were tried, and the latest contact is %+v, want 3 and a failure", n, f.health.Contact())
 		}
 	})
 }
 
-func TestAPIBelowAPath(t *testing.T) {
+func TestClientReachesARegistryBelowAURLPath(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := start(t, func(cfg *remote.Config) { cfg.URL += "/api/v2" })
 		f.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -178,7 +178,7 @@ func TestErrorNamesBlockedStorage(t *testing.T) {
 		_, err := f.StatBlob(t.Context(), "app", digest.FromString(layer))
 		wantFailure(t, err, "(at 127.0.0.9:1)")
 		if strings.Contains(err.Error(), "secret") {
-			t.Errorf("the error reveals the signed URL: %v", err)
+			t.Errorf("the error reveals the signed URL: %v, want its secret hidden", err)
 		}
 	})
 }

@@ -12,7 +12,8 @@ import (
 	"pier/internal/egress"
 )
 
-// A public name can lead to an internal address at any time, so the check is on each real connection.
+// The dialer must refuse a host name that resolves to an internal address. It checks every connection, because a public
+// name's address can change at any time.
 func TestDialerRefusesNamesOfInternalAddresses(t *testing.T) {
 	var requests atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
@@ -29,8 +30,9 @@ func TestDialerRefusesNamesOfInternalAddresses(t *testing.T) {
 	}
 }
 
-// Go reads the proxy from the environment only once, so the client runs in a process of its own.
-func TestProxyApplies(t *testing.T) {
+// The client must use the proxy that the environment names. The test runs the client in a child process, because Go
+// reads the proxy variables only once.
+func TestClientUsesTheProxyFromTheEnvironment(t *testing.T) {
 	if os.Getenv("PIER_TEST_PROXY") != "" {
 		_, url := ParseName(DockerHub)
 		_ = New(Config{URL: url, Timeout: LongTimeout}, &Health{}).ping(t.Context()) // The proxy refuses the request.
@@ -42,7 +44,7 @@ func TestProxyApplies(t *testing.T) {
 		w.WriteHeader(http.StatusForbidden)
 	}))
 	defer proxy.Close()
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestProxyApplies$")
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestClientUsesTheProxyFromTheEnvironment$")
 	cmd.Env = []string{"PIER_TEST_PROXY=1", "HTTPS_PROXY=" + proxy.URL}
 	if out, err := cmd.CombinedOutput(); err != nil || asked.Load() != "CONNECT registry-1.docker.io:443" {
 		t.Errorf("the proxy got the request %v, want a CONNECT to Docker Hub (child process: %v)\n%s", asked.Load(), err, out)

@@ -26,7 +26,8 @@ const (
 	lowFlaw = `{"id":"CVE-2026-1002","ratings":[{"severity":"low"}],"affects":[{"ref":"a"}]}`
 )
 
-// upload is a document to attach. Its role is that of a result of `pier scan --with trivy`, or empty.
+// upload describes a document that a test attaches to an image. If role isn't empty, the document is marked as a result
+// of `pier scan --with trivy` with that role.
 type upload struct {
 	content, mediaType, user, role string
 
@@ -34,12 +35,12 @@ type upload struct {
 	isUndated, isCopy bool
 }
 
-func (u upload) aged(age time.Duration) upload {
+func (u upload) withAge(age time.Duration) upload {
 	u.age = age
 	return u
 }
 
-func (u upload) copied() upload {
+func (u upload) asCopy() upload {
 	u.isCopy = true
 	return u
 }
@@ -49,12 +50,12 @@ func (u upload) undated() upload {
 	return u
 }
 
-func (u upload) by(user string) upload {
+func (u upload) withAuthor(user string) upload {
 	u.user = user
 	return u
 }
 
-func (u upload) as(role string) upload {
+func (u upload) withRole(role string) upload {
 	u.role = role
 	return u
 }
@@ -66,8 +67,8 @@ func scanBy(tool string, flaws ...string) upload {
 		"vulnerabilities":[%s]}`, tool, strings.Join(flaws, ","))}
 }
 
-// verdictOn returns a VEX document about the critical flaw.
-func verdictOn(product, status string) upload {
+// vexDocument returns a VEX document that gives the tests' critical vulnerability the given status in a product.
+func vexDocument(product, status string) upload {
 	return upload{mediaType: "application/openvex+json", content: fmt.Sprintf(`{"@context":"https://openvex.dev/ns/v0.2.0",
 		"author":"Security","statements":[{"vulnerability":{"name":"CVE-2026-1001"},"products":[%s],"status":%q,
 		"impact_statement":"never called"}]}`, product, status)}
@@ -107,8 +108,8 @@ func attachAll(f *apitest.Fixture, subject digest.Digest, uploads ...upload) {
 	}
 }
 
-// wantSummary checks an image's summary. want lists the severity of each finding, followed by the words that apply out
-// of clean, failed, dismissed, unreadable and omitted.
+// wantSummary checks the summary of an image's reports. The string want lists the severity of each finding, followed by
+// whichever of "clean", "failed", "dismissed", "unreadable" and "omitted" apply.
 func wantSummary(f *apitest.Fixture, what string, d digest.Digest, want string) {
 	f.Helper()
 	summary := report.Combine(f.Nodes[0].Images.Reports.Summarize(f.TB.Context(), "app", d))
@@ -134,32 +135,33 @@ func wantSummary(f *apitest.Fixture, what string, d digest.Digest, want string) 
 
 func TestSummaryCombinesTheLatestDocumentOfEachSource(t *testing.T) {
 	critical := scanBy("grype", criticalFlaw)
-	dismissal := verdictOn("", "not_affected")
+	dismissal := vexDocument("", "not_affected")
 	linter := upload{
 		mediaType: "application/sarif+json",
 		content:   `{"version":"2.1.0","runs":[{"tool":{"driver":{"name":"Hadolint"}},"results":[]}]}`,
 	}
 	failure := upload{mediaType: model.TypeScanFailure, content: "{}", role: model.ScanFailure}
-	finished := scanBy("trivy").as(model.ScanReport)
+	finished := scanBy("trivy").withRole(model.ScanReport)
 
 	cases := map[string]struct {
 		uploads []upload
 		want    string
 	}{
-		"older arrives last":  {[]upload{critical, scanBy("grype").aged(time.Hour)}, "critical"},
-		"newer arrives first": {[]upload{scanBy("grype"), critical.aged(time.Hour)}, "clean"},
+		"older arrives last":  {[]upload{critical, scanBy("grype").withAge(time.Hour)}, "critical"},
+		"newer arrives first": {[]upload{scanBy("grype"), critical.withAge(time.Hour)}, "clean"},
 		"undated":             {[]upload{critical, scanBy("grype").undated()}, "critical"},
-		"postdated":           {[]upload{scanBy("grype").aged(-time.Hour), critical}, "critical"},
-		"copied reports":      {[]upload{critical.copied(), scanBy("grype").copied()}, "critical"},
-		"copied failure":      {[]upload{finished.copied(), failure.copied(), scanBy("grype")}, "clean"},
-		"copied VEX":          {[]upload{verdictOn("", "affected").copied(), verdictOn(`"x"`, "fixed").copied()}, "unknown"},
-		"postdated copy":      {[]upload{scanBy("grype").aged(-time.Hour).copied()}, ""},
-		"postdated last":      {[]upload{critical, scanBy("grype").aged(-time.Hour)}, "critical"},
-		"affected":            {[]upload{scanBy("grype"), verdictOn("", "affected")}, "unknown"},
+		"postdated":           {[]upload{scanBy("grype").withAge(-time.Hour), critical}, "critical"},
+		"copied reports":      {[]upload{critical.asCopy(), scanBy("grype").asCopy()}, "critical"},
+		"copied failure":      {[]upload{finished.asCopy(), failure.asCopy(), scanBy("grype")}, "clean"},
+		"copied VEX": {[]upload{vexDocument("", "affected").asCopy(), vexDocument(`"x"`, "fixed").asCopy()},
+			"unknown"},
+		"postdated copy": {[]upload{scanBy("grype").withAge(-time.Hour).asCopy()}, ""},
+		"postdated last": {[]upload{critical, scanBy("grype").withAge(-time.Hour)}, "critical"},
+		"affected":       {[]upload{scanBy("grype"), vexDocument("", "affected")}, "unknown"},
 
 		"same tool":        {[]upload{critical, scanBy("grype")}, "clean"},
 		"other tool":       {[]upload{critical, scanBy("trivy", lowFlaw)}, "critical low"},
-		"other author":     {[]upload{critical, scanBy("grype").by("alice")}, "critical"},
+		"other author":     {[]upload{critical, scanBy("grype").withAuthor("alice")}, "critical"},
 		"linter":           {[]upload{critical, linter}, "critical"},
 		"only a linter":    {[]upload{linter}, ""},
 		"alias":            {[]upload{critical, scanBy("trivy", aliasOfCritical)}, "critical"},
@@ -168,16 +170,16 @@ func TestSummaryCombinesTheLatestDocumentOfEachSource(t *testing.T) {
 		"clean or not":     {[]upload{scanBy("grype"), {content: "<bom/>"}}, "unreadable"},
 		"unmarked scan":    {[]upload{scanBy("trivy")}, ""},
 		"marked scan":      {[]upload{scanBy("trivy", lowFlaw), finished}, "clean"},
-		"marked SBOM":      {[]upload{critical.as(model.ScanSBOM)}, ""},
+		"marked SBOM":      {[]upload{critical.withRole(model.ScanSBOM)}, ""},
 		"failure":          {[]upload{scanBy("trivy", lowFlaw), failure}, "low failed"},
 		"past failure":     {[]upload{failure, scanBy("trivy", lowFlaw)}, "low"},
 		"failed attempt":   {[]upload{critical, failure}, "critical failed"},
-		"past attempt":     {[]upload{failure, critical.by("alice")}, "critical"},
+		"past attempt":     {[]upload{failure, critical.withAuthor("alice")}, "critical"},
 		"attempt, linter":  {[]upload{failure, linter}, "failed"},
 		"stale report":     {[]upload{finished, failure, critical}, "critical failed"},
 		"only VEX":         {[]upload{dismissal}, ""},
 		"VEX, then a scan": {[]upload{dismissal, scanBy("grype", aliasOfCritical, lowFlaw)}, "low dismissed"},
-		"withdrawn VEX":    {[]upload{critical, dismissal, verdictOn("", "affected").by("alice")}, "critical"},
+		"withdrawn VEX":    {[]upload{critical, dismissal, vexDocument("", "affected").withAuthor("alice")}, "critical"},
 	}
 
 	bubble.Test(t, func(t *testing.T) {
@@ -189,7 +191,7 @@ func TestSummaryCombinesTheLatestDocumentOfEachSource(t *testing.T) {
 		for name, c := range cases {
 			d := f.PushArtifact("app", apitest.Runnable(""), f.As("root"))
 			for _, u := range c.uploads {
-				attachAll(f, d, u.by(cmp.Or(u.user, "root")))
+				attachAll(f, d, u.withAuthor(cmp.Or(u.user, "root")))
 			}
 
 			wantSummary(f, name, d, c.want)
@@ -201,8 +203,8 @@ func TestSummaryCombinesTheLatestDocumentOfEachSource(t *testing.T) {
 func TestVEXAppliesOnlyToItsProducts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		d := pushDescribed(f, "app", "1", nil)
-		other := pushDescribed(f, "app", "2", nil)
+		d := pushWithDocument(f, "app", "1", nil)
+		other := pushWithDocument(f, "app", "2", nil)
 		attachAll(f, d, scanBy("grype", criticalFlaw))
 
 		for want, products := range map[string][]string{
@@ -224,7 +226,7 @@ func TestVEXAppliesOnlyToItsProducts(t *testing.T) {
 			},
 		} {
 			for _, product := range products {
-				attachAll(f, d, verdictOn(product, "fixed"))
+				attachAll(f, d, vexDocument(product, "fixed"))
 				wantSummary(f, product, d, want)
 			}
 		}
@@ -235,7 +237,7 @@ func TestSummaryCombinesReportsOfAnIndexAndItsPlatforms(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		amd := f.PushPlatform("app", "amd64")
-		arm := f.Describe("app", pushDescribed(f, "app", "arm", nil))
+		arm := f.Describe("app", pushWithDocument(f, "app", "arm", nil))
 		arm.Platform = &v1.Platform{OS: "linux", Architecture: "arm64"}
 		index := f.PushIndex("app", "1", amd, arm).Digest
 
@@ -246,12 +248,12 @@ func TestSummaryCombinesReportsOfAnIndexAndItsPlatforms(t *testing.T) {
 		wantSummary(f, "a scan of the index", index, "low")
 		wantSummary(f, "an inherited scan", arm.Digest, "low")
 		if found, _ := findAll(f, "text=CVE-2026-1002"); len(found.Matches) != 2 {
-			t.Errorf("want one match for each of the two tags, got %+v", found.Matches)
+			t.Errorf("the search found %+v, want one match for each of the two tags", found.Matches)
 		}
 
 		attachAll(f, amd.Digest, scanBy("grype", criticalFlaw))
 		attachAll(f, index, scanBy("grype"))
-		attachAll(f, arm.Digest, verdictOn("", "fixed"))
+		attachAll(f, arm.Digest, vexDocument("", "fixed"))
 		wantSummary(f, "later documents about other manifests", index, "critical low")
 
 		f.PushIndex("app", "1", amd)
@@ -259,20 +261,21 @@ func TestSummaryCombinesReportsOfAnIndexAndItsPlatforms(t *testing.T) {
 	})
 }
 
-func TestDailyReportsCrowdOutNothingElse(t *testing.T) {
+func TestManyDailyReportsDoNotDisplaceOtherDocuments(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		d := pushDescribed(f, "app", "1", nil)
+		d := pushWithDocument(f, "app", "1", nil)
 
-		attachAll(f, d, verdictOn("", "fixed"))
+		attachAll(f, d, vexDocument("", "fixed"))
 		for range 51 {
 			attachAll(f, d, scanBy("grype", criticalFlaw, lowFlaw))
 		}
 
-		// One of the documents that weren't read could withdraw the dismissal.
+		// The critical finding must count although a VEX document dismisses it, because one of the omitted documents could
+		// withdraw that dismissal.
 		wantSummary(f, "52 documents", d, "critical low omitted omitted")
 		if summary := f.Nodes[0].Images.Reports.Summarize(t.Context(), "app", d)[0]; summary.Newest(report.KindVEX) == nil {
-			t.Error("the reports have crowded out the VEX document")
+			t.Error("the summary has no VEX document after many reports were attached, want it still included")
 		}
 		if found, _ := findAll(f, "text=openssl"); found.Searched.OmittedReports != 2 {
 			t.Errorf("the search covered %+v, want 2 omitted reports", found.Searched)
@@ -280,7 +283,7 @@ func TestDailyReportsCrowdOutNothingElse(t *testing.T) {
 	})
 }
 
-func TestHugeDocumentsCrowdOutNoOtherAuthor(t *testing.T) {
+func TestHugeDocumentsDoNotDisplaceThoseOfOtherAuthors(t *testing.T) {
 	packages := make([]string, 100_000)
 	for i := range packages {
 		packages[i] = fmt.Sprintf(`{"name":"%05d"}`, i)
@@ -293,7 +296,7 @@ func TestHugeDocumentsCrowdOutNoOtherAuthor(t *testing.T) {
 		f.User("alice", "push:**")
 
 		d := f.PushArtifact("app", apitest.Runnable(""), f.As("root"))
-		attachAll(f, d, scanBy("grype", criticalFlaw).by("root"))
+		attachAll(f, d, scanBy("grype", criticalFlaw).withAuthor("root"))
 		for i := range 4 {
 			content := fmt.Sprintf(`{"spdxVersion":"SPDX-2.3","name":"%d","packages":[%s]}`, i, list)
 			attachAll(f, d, upload{mediaType: "application/spdx+json", content: content, user: "alice"})
@@ -303,13 +306,13 @@ func TestHugeDocumentsCrowdOutNoOtherAuthor(t *testing.T) {
 	})
 }
 
-func TestFindWithFilters(t *testing.T) {
+func TestFindReturnsOnlyMatchesOfItsFilters(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		push := func(tag string, uploads ...upload) { attachAll(f, pushDescribed(f, "app", tag, nil), uploads...) }
+		push := func(tag string, uploads ...upload) { attachAll(f, pushWithDocument(f, "app", tag, nil), uploads...) }
 		push("a", scanBy("grype", criticalFlaw, lowFlaw))
 		push("b", scanBy("grype", aliasOfCritical), sbomNamed("sbom", "nginx"), sbomNamed("sbom-build", "webpack"))
-		push("c", scanBy("grype", criticalFlaw), verdictOn("", "not_affected"))
+		push("c", scanBy("grype", criticalFlaw), vexDocument("", "not_affected"))
 
 		for query, want := range map[string]string{
 			"text=cve-2026-1001":      "a b c Security",

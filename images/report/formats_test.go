@@ -74,12 +74,12 @@ func parseSample(t *testing.T, document string) *Report {
 	return report
 }
 
-// sarifLog returns a log with one run, which has the given rules and further fields.
+// sarifLog returns a SARIF document with one run of the tool. The run has the given rules and additional JSON fields.
 func sarifLog(tool, rules, fields string) string {
 	return fmt.Sprintf(`{"runs":[{"tool":{"driver":{"name":%q,"rules":[%s]}},%s}]}`, tool, rules, fields)
 }
 
-func TestParseFindings(t *testing.T) {
+func TestParseExtractsFindingsFromScanReports(t *testing.T) {
 	unused := &Dismissal{Status: StatusIgnored, Reason: "Unused."}
 	withSecret := sarifLog("Trivy",
 		`{"id":"key","name":"Secret"},{"id":"CVE-1","help":{"text":"Severity: LOW\nLink: a\nSeverity: HIGH"}}`,
@@ -144,7 +144,7 @@ func TestTrivyPackagesHaveFullVersions(t *testing.T) {
 	}
 }
 
-func TestParseStatements(t *testing.T) {
+func TestParseExtractsVEXStatements(t *testing.T) {
 	day := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	pkg := Component{ID: "pkg:npm/a@1"}
 	app := Product{Component: Component{ID: "pkg:oci/app"}, Subcomponents: []Component{pkg}}
@@ -213,7 +213,7 @@ func TestParseDetectsTheKindOfDocument(t *testing.T) {
 	}
 }
 
-func TestParseRefusesLookalikes(t *testing.T) {
+func TestParseRefusesDocumentsThatOnlyResembleReports(t *testing.T) {
 	many := "[" + strings.Repeat(`"a",`, 400)
 
 	for _, c := range []struct {

@@ -184,7 +184,7 @@ func TestChartArchiveName(t *testing.T) {
 	}
 }
 
-func TestParseChart(t *testing.T) {
+func TestParseChartReadsValidChartsAndRejectsInvalidOnes(t *testing.T) {
 	want := Chart{
 		Name: "web", Version: "1.2.3", Description: "The shop's web server", AppVersion: "1.0",
 		Readme: "# Web\n\nSet `replicas` to <b>2</b> or more.\n", Values: "replicas: 1\n",
@@ -216,7 +216,8 @@ func TestCachedSizeIncludesTexts(t *testing.T) {
 	}
 }
 
-// fuzz checks that a parser returns one of its errors, or a report that is sorted, counted and has short texts.
+// fuzz runs a fuzz test of a parser. The parser must return ErrFormat, ErrInvalid, or a report whose findings are
+// sorted by severity, whose counts are right, and whose texts respect the length limit.
 func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 	for _, seed := range seeds {
 		f.Add([]byte(seed))
@@ -229,7 +230,7 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 			t.Fatalf("the parser returned %v, want ErrFormat, ErrInvalid or no error", err)
 		}
 		if r.Kind == "" || (r.Scanned && (r.Kind != KindScan || r.Failed)) {
-			t.Errorf("the kind is missing or contradicts Scanned: %+v", r)
+			t.Errorf("the parsed report = %+v, want a kind, and Scanned only for a scan that didn't fail", r)
 		}
 
 		texts, counts := []string{r.Tool, r.ToolName, r.Name}, Counts{}
@@ -250,7 +251,7 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 				t.Errorf("finding %d links to %q, want an HTTP or HTTPS URL", i, found.URL)
 			}
 			if i > 0 && found.Severity > r.Findings[i-1].Severity {
-				t.Errorf("finding %d is worse than the one before it", i)
+				t.Errorf("finding %d is more severe than the one before it, want the most severe first", i)
 			}
 		}
 		for _, p := range r.Packages {

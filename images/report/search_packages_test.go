@@ -16,7 +16,8 @@ func TestFindCountsImagesWithoutAListOfPackages(t *testing.T) {
 		wantGaps := func(query string, want int) {
 			t.Helper()
 			if found, _ := findAll(f, query); found.Searched.NoPackageList != want || found.Searched.Unknown != want {
-				t.Errorf("%s covered %+v, want %d unknown images without a list", query, found.Searched, want)
+				t.Errorf("the search %s covered %+v, want %d images counted as unknown because they have no package list",
+					query, found.Searched, want)
 			}
 		}
 

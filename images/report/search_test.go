@@ -18,8 +18,8 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// pushDescribed pushes an image, and attaches a document unless it is nil.
-func pushDescribed(f *apitest.Fixture, repo, tag string, document []byte) digest.Digest {
+// pushWithDocument pushes an image, and attaches a document unless it is nil.
+func pushWithDocument(f *apitest.Fixture, repo, tag string, document []byte) digest.Digest {
 	f.Helper()
 	d := f.PushConfigured(repo, tag, "application/vnd.oci.image.config.v1+json", "{}", tag)
 	if document != nil {
@@ -29,7 +29,7 @@ func pushDescribed(f *apitest.Fixture, repo, tag string, document []byte) digest
 	return d
 }
 
-// findAll returns all pages of a search together, and their number.
+// findAll runs a search through all its pages, and returns the combined results and the number of pages.
 func findAll(f *apitest.Fixture, query string, headers ...string) (all client.Found, pages int) {
 	f.Helper()
 	for ; pages == 0 || all.Next != ""; pages++ {
@@ -39,7 +39,8 @@ func findAll(f *apitest.Fixture, query string, headers ...string) (all client.Fo
 	return all, pages
 }
 
-// scanOf returns a scan report with n packages, which is as verbose as that of grype. Its content depends on serial.
+// scanOf returns a scan report with n packages, about as verbose as a real Grype report. Different serial numbers give
+// different reports.
 func scanOf(serial, n int) []byte {
 	var packages []string
 	for i := range n {
@@ -58,13 +59,13 @@ func TestFindSearchesOnlyImagesThatTheCallerMayPull(t *testing.T) {
 			f.Must(data, err)
 			return data
 		}
-		d := pushDescribed(f, "team/app", "1", read("grype.cdx.json"))
+		d := pushWithDocument(f, "team/app", "1", read("grype.cdx.json"))
 		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: d, Tags: []oci.Tag{"latest"}})
 		f.PushFile("team/app", apitest.File{Type: "x/y", Content: []byte("x"), Tag: "sha256-" + d.Encoded() + ".sig"})
-		pushDescribed(f, "team/app", "2", read("syft.cdx.json"))
-		pushDescribed(f, "team/web", "1", nil)
-		pushDescribed(f, "team/web", "2", []byte("{"))
-		pushDescribed(f, "secret/app", "1", read("grype.cdx.json"))
+		pushWithDocument(f, "team/app", "2", read("syft.cdx.json"))
+		pushWithDocument(f, "team/web", "1", nil)
+		pushWithDocument(f, "team/web", "2", []byte("{"))
+		pushWithDocument(f, "secret/app", "1", read("grype.cdx.json"))
 		f.User("root", "admin:**")
 		f.User("alice", "pull:team/**")
 		for query, want := range map[string]string{
@@ -94,7 +95,7 @@ func TestFindSearchesOnlyImagesThatTheCallerMayPull(t *testing.T) {
 func TestFindDoesNotCountArtifactsAsUnscanned(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
-		pushDescribed(f, "app", "image", nil)
+		pushWithDocument(f, "app", "image", nil)
 		f.PushFile("app", apitest.File{Type: "text/plain", Content: []byte("notes"), Tag: "notes"})
 
 		for tag, uploads := range map[string][]upload{
@@ -110,7 +111,7 @@ func TestFindDoesNotCountArtifactsAsUnscanned(t *testing.T) {
 		found, _ := findAll(f, "text=openssl")
 		want := client.Searched{Images: 3, NotScanned: 1, NoReport: 1, Unknown: 1, NoPackageList: 1}
 		if len(found.Matches) != 2 || found.Searched != want {
-			t.Errorf("got %d matches and %+v, want 2 and %+v", len(found.Matches), found.Searched, want)
+			t.Errorf("the search returned %d matches and covered %+v, want 2 and %+v", len(found.Matches), found.Searched, want)
 		}
 	})
 }
@@ -119,7 +120,7 @@ func TestFindPaginatesAndLimitsMatchesPerImage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		for i := range 12 {
-			pushDescribed(f, fmt.Sprint("app", i%2), fmt.Sprint(i), scanOf(i, 101))
+			pushWithDocument(f, fmt.Sprint("app", i%2), fmt.Sprint(i), scanOf(i, 101))
 		}
 		found, pages := findAll(f, "text=package")
 		if len(found.Matches) != 1200 || pages != 3 || found.Searched != (client.Searched{Images: 12, Cut: 12}) {
@@ -140,7 +141,7 @@ func BenchmarkFind(b *testing.B) {
 	const images = 1000
 	f := apitest.New(b, 1, nil)
 	for i := range images {
-		pushDescribed(f, fmt.Sprint("app", i%50), fmt.Sprint(i), scanOf(i, 200))
+		pushWithDocument(f, fmt.Sprint("app", i%50), fmt.Sprint(i), scanOf(i, 200))
 	}
 	for _, cache := range []string{"cold", "warm"} {
 		b.Run(cache, func(b *testing.B) {

@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-func TestSummariesOfAnIndex(t *testing.T) {
+func TestPartlyScannedIndexIsNotSummarizedAsScanned(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		node := f.Nodes[0]

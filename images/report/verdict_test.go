@@ -15,7 +15,8 @@ import (
 
 const day = 24 * time.Hour
 
-// trivyScan returns a report of Trivy with further fields at the top, and in its only result.
+// trivyScan returns a Trivy report with one result. The JSON in fields is added to the top-level object, and the JSON
+// in result is added to the result.
 func trivyScan(artifactType, fields, result string) upload {
 	return upload{mediaType: "application/vnd.trivy.report+json", content: fmt.Sprintf(
 		`{"SchemaVersion":2,"ArtifactName":"app","ArtifactType":%q,%s"Results":[{%s"Target":"app","Class":"os-pkgs"}]}`,
@@ -40,12 +41,12 @@ func TestVerdictIsCleanOnlyAfterARecentCompleteScan(t *testing.T) {
 			uploads []upload
 		}{
 			{"unknown [not scanned]", nil},
-			{"clean []", []upload{scanBy("grype").aged(6 * day)}},
+			{"clean []", []upload{scanBy("grype").withAge(6 * day)}},
 			{"clean []", []upload{trivyScan(image, "", "")}},
-			{"unknown [scan is out of date]", []upload{scanBy("grype").aged(8 * day)}},
+			{"unknown [scan is out of date]", []upload{scanBy("grype").withAge(8 * day)}},
 			{"unknown [scan is out of date]", []upload{trivyScan(image, `"CreatedAt":"1999-01-01T00:00:00Z",`, "")}},
 			{"unknown [scan has no date]", []upload{scanBy("grype").undated()}},
-			{"vulnerable [scan is out of date]", []upload{scanBy("grype", lowFlaw).aged(800 * day)}},
+			{"vulnerable [scan is out of date]", []upload{scanBy("grype", lowFlaw).withAge(800 * day)}},
 			{"unknown [partly scanned]", []upload{ofSource}},
 			{"vulnerable []", []upload{trivyScan(image, "", flaw), ofSource}},
 			{
@@ -101,8 +102,8 @@ func TestAdvisoryNeedsAStatementForEachCVE(t *testing.T) {
 			"trivy": trivyScan("container_image", "", `"Vulnerabilities":[{"VulnerabilityID":"SUSE-SU-2026:1-1",
 				"Severity":"HIGH","Description":"Fixes CVE-2026-1001.","References":["https://suse.example/CVE-2026-1002"]}],`),
 		} {
-			d := pushDescribed(f, "app", tag, nil)
-			statement := verdictOn("", "fixed")
+			d := pushWithDocument(f, "app", tag, nil)
+			statement := vexDocument("", "fixed")
 			attachAll(f, d, scan, statement)
 			wantSummary(f, tag+" with one statement", d, "high")
 
@@ -122,7 +123,7 @@ func TestStatementNamesAProgramOrAnImage(t *testing.T) {
 		"artifact":{"name":"x/net","purl":"pkg:golang/x/net@v1","metadata":{"mainModule":"example.org/app"}}}`)
 
 	aboutProgram := func(name string) upload {
-		return verdictOn(`{"@id":"pkg:golang/example.org/`+name+`","subcomponents":["pkg:golang/x/net"]}`, "fixed")
+		return vexDocument(`{"@id":"pkg:golang/example.org/`+name+`","subcomponents":["pkg:golang/x/net"]}`, "fixed")
 	}
 	aboutImage := func(name string) upload {
 		return upload{content: `{"bomFormat":"CycloneDX","metadata":{"component":{"bom-ref":"i","type":"container",

@@ -58,8 +58,9 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 	}
 }
 
-// In each case, the newest image comes first, and = joins the tags of one image.
-func TestRetentionOfVersions(t *testing.T) {
+// Each case checks which version tags a retention policy keeps. Its tags are listed with the newest image first, and
+// "=" joins tags that point to the same image.
+func TestRetentionKeepsTheVersionsThatThePolicySelects(t *testing.T) {
 	for _, test := range []struct {
 		policy                  fsm.Policy
 		images, kept, inversion string
@@ -110,8 +111,8 @@ func tagsOfImages(images string) []fsm.TagAt {
 	return tags
 }
 
-// Each case checks the reason for the first tag.
-func TestReasonsForPrereleases(t *testing.T) {
+// Each case checks the reason that retention gives for keeping or deleting the first tag in the case's list.
+func TestRetentionExplainsItsDecisionsOnPrereleases(t *testing.T) {
 	for _, test := range []struct {
 		keepVersions int
 		images, want string
@@ -152,7 +153,8 @@ func keptTags(policy fsm.Policy, names []string) []string {
 	return kept
 }
 
-// In the model, each rule runs alone on a repository that has only the tags that the rule selects.
+// Random policies with rules for different tag patterns must keep the same tags as a simple reference model. The model
+// applies each rule separately to only the tags that the rule selects.
 func TestScopedRetentionMatchesModel(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	tags := strings.Fields("pr-1 pr-2 pr-10 pr-11 main-1 main-2 prod v1.0 v1.1 v2.0 v3.0-next.1")

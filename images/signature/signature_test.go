@@ -50,15 +50,15 @@ func TestRealCosignSignaturesAreVerified(t *testing.T) {
 		}
 
 		if found := Read(digest.FromString("another image"), layer, annotations); len(found) > 0 {
-			t.Errorf("%s was accepted as the signature of a different image", name)
+			t.Errorf("%s was accepted as the signature of a different image, want it ignored", name)
 		}
 		if found := Read(image, append(layer, bytes.Repeat([]byte(" "), MaxSize)...), annotations); len(found) > 0 {
-			t.Errorf("%s is read although it is too large", name)
+			t.Errorf("Read found a signature in %s although it was padded beyond MaxSize, want none", name)
 		}
 	}
 
 	if found := Read(image, file(t, "attestation.json"), nil); len(found) > 0 {
-		t.Error("an attestation counts as a signature")
+		t.Error("Read found a signature in an attestation, want none")
 	}
 }
 
@@ -79,7 +79,7 @@ func TestParseKeysExplainsUnusableKeys(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that no change of a layer makes a valid signature for other bytes than those that cosign signed.
+// FuzzRead mutates signature layers, and checks that a signature verifies only for content that cosign really signed.
 func FuzzRead(f *testing.F) {
 	image, own := digest.Digest(file(f, "image")), key(f, string(file(f, "cosign.pub")))
 	value := string(file(f, "simple.sig"))

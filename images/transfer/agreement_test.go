@@ -40,8 +40,9 @@ func newMigration(s site) *migration {
 	return m
 }
 
-// bothWays runs a test once with `pier import` and once with a scheduled sync, which must give the same results.
-func bothWays(t *testing.T, test func(m *migration)) {
+// withImportAndSync runs a test once with `pier import` and once with a scheduled sync, which must give the same
+// results.
+func withImportAndSync(t *testing.T, test func(m *migration)) {
 	t.Parallel()
 
 	for _, way := range []string{"import", "sync"} {
@@ -70,7 +71,8 @@ func (m *migration) publish(tag string, image object) object {
 	return image
 }
 
-// run copies the tags that match a pattern, and checks the failures as site.imports does.
+// run copies the tags that match a pattern, and checks which images fail. Each expected failure is an image name
+// followed by a part of the reason.
 func (m *migration) run(tags string, failures ...string) {
 	m.T.Helper()
 
@@ -79,7 +81,8 @@ func (m *migration) run(tags string, failures ...string) {
 	wantFailures(m.T, result, failures...)
 }
 
-// sync adds the registry as an upstream for one sync run. Removing it again keeps later pulls from filling any gaps.
+// sync adds the source registry as an upstream, and returns the result of one sync run. It removes the upstream
+// afterwards, so that later pulls can't fetch content that the run missed.
 func (m *migration) sync(tags string) (transfer.Result, error) {
 	ctx, node, caller := m.T.Context(), m.Nodes[0].Mirror(), propose.Internal("test")
 
@@ -115,24 +118,24 @@ func (m *migration) sync(tags string) (transfer.Result, error) {
 }
 
 func TestSparseIndexNeedsAPolicy(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		absent, present := image(2019, layer()), image(2020, layer())
 		m.publish("1", index(absent, present))
 		m.hub.Delete("app", absent.Digest.String())
 
 		m.run("*", "app:1 --sparse-indexes")
-		m.hasTags("app", "")
+		m.wantTags("app", "")
 
 		policy := client.Policy{Pattern: "app", SparseIndexes: true}
 		m.Must(client.SetPolicy.Run(m.T.Context(), m.Nodes[0].Control(), policy))
 		m.run("*")
-		m.hasTags("app", "1=2020")
-		m.has("app", map[string]object{"@": present})
+		m.wantTags("app", "1=2020")
+		m.wantImages("app", map[string]object{"@": present})
 	})
 }
 
 func TestNestingLimitCountsOnlyIndexes(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		leaf := image(2020, layer())
 		deep, referrer := leaf, leaf
 		for range inspect.MaxDepth {
@@ -140,19 +143,19 @@ func TestNestingLimitCountsOnlyIndexes(t *testing.T) {
 			referrer = m.publish("", signature(referrer))
 		}
 
-		// The image that is too deep is copied first, and must not spoil the image that it contains.
+		// The index that exceeds the nesting limit is copied first. Its failure must not affect the valid index inside it.
 		m.publish("too-deep", index(deep))
 		m.publish("fits", index(deep.parts[0], leaf))
 		m.hub.Fail(upstream.Only(respondLate, "/manifests/fits"))
 
 		m.run("*", "app:too-deep levels")
-		m.hasTags("app", "fits=2020")
-		m.has("app", map[string]object{"@": referrer})
+		m.wantTags("app", "fits=2020")
+		m.wantImages("app", map[string]object{"@": referrer})
 	})
 }
 
 func TestOnlyDeletedContentMayBeMissing(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		kept := m.publish("kept", image(2020, layer()))
 		m.publish("deleted", image(2020, layer()))
 		m.publish("dangling", image(2020, layer()))
@@ -173,12 +176,12 @@ func TestOnlyDeletedContentMayBeMissing(t *testing.T) {
 		})
 
 		m.run("*", "app:dangling lacks the manifest", "app@"+dangling+" lacks the manifest")
-		m.hasTags("app", "kept=2020")
+		m.wantTags("app", "kept=2020")
 	})
 }
 
 func TestRefusedReferrerListsProduceOneNote(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		m.publish("1", index(image(2020), image(2021), image(2022), image(2023)))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"))
 
@@ -187,10 +190,11 @@ func TestRefusedReferrerListsProduceOneNote(t *testing.T) {
 		wantFailures(m.T, result)
 		wantNote(m.T, result.Omissions, "app the source refuses to list referrers")
 		if len(result.Notes) != 1 {
-			m.T.Errorf("the notes = %v, want exactly one", result.Notes)
+			m.T.Errorf("the transfer's notes = %v, want exactly one for all refused referrer lists", result.Notes)
 		}
 
-		// A refusal is a failure if the API works for other manifests, or if the fallback tag can't be read either.
+		// A refused referrers request must count as a failure if the referrers API works for other manifests, or if the
+		// fallback tag can't be read either.
 		refused := m.publish("2", index(image(2020)))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"+refused.Digest.String()))
 		m.run("2", "app@"+refused.Digest.String()+" 403")
@@ -202,12 +206,12 @@ func TestRefusedReferrerListsProduceOneNote(t *testing.T) {
 }
 
 func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		img := m.publish("1", image(2020, layer()))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusInternalServerError), "/referrers/"))
 
 		m.run("*", "app@"+img.Digest.String()+" 500")
-		m.has("app", map[string]object{"1": img})
+		m.wantImages("app", map[string]object{"1": img})
 
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "/referrers/"))
 		m.run("*", "app@"+img.Digest.String()+" 429")
@@ -215,7 +219,7 @@ func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
 }
 
 func TestAttachmentTagsFollowTheImagesInTheDestination(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		earlier := m.publish("v1", image(2020, layer()))
 		m.run("v1")
 
@@ -228,13 +232,13 @@ func TestAttachmentTagsFollowTheImagesInTheDestination(t *testing.T) {
 		unwanted := sign(unselected)
 
 		m.run("v2")
-		m.has("app", want)
-		m.lacks("app", unwanted)
+		m.wantImages("app", want)
+		m.wantNoManifest("app", unwanted)
 	})
 }
 
 func TestOnlyForeignLayersMayBeMissing(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		hosted, elsewhere, lost := layer(), layer(), layer()
 		hosted.URLs = []string{"https://vendor.example/1"}
 		elsewhere.URLs = []string{"https://vendor.example/2"}
@@ -245,14 +249,15 @@ func TestOnlyForeignLayersMayBeMissing(t *testing.T) {
 		m.hub.Delete("app", lost.Digest.String())
 
 		m.run("*", "app:broken the source lacks the layer")
-		m.hasTags("app", "foreign=2020")
-		m.has("app", map[string]object{"@": hosted})
+		m.wantTags("app", "foreign=2020")
+		m.wantImages("app", map[string]object{"@": hosted})
 	})
 }
 
-// BuildKit's caches list layers in an index, and an artifact's manifest can have any media type.
-func TestIndexEntriesOfUnknownTypes(t *testing.T) {
-	bothWays(t, func(m *migration) {
+// Index entries that aren't image manifests must be copied too. BuildKit's caches list layers in an index, and an
+// artifact's manifest can have any media type.
+func TestIndexEntriesOfUnknownTypesAreCopied(t *testing.T) {
+	withImportAndSync(t, func(m *migration) {
 		data := layer()
 		const mediaType = "application/example+json"
 		body := fmt.Appendf(nil, `{"schemaVersion":2,"mediaType":%q,"data":%q}`, mediaType, data.Digest)
@@ -260,12 +265,12 @@ func TestIndexEntriesOfUnknownTypes(t *testing.T) {
 		mixed := m.publish("1", index(layer(), artifact))
 
 		m.run("*")
-		m.has("app", map[string]object{"1": mixed})
+		m.wantImages("app", map[string]object{"1": mixed})
 	})
 }
 
 func TestTemporaryErrorDoesNotFailLaterTags(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		shared := image(2020, layer())
 		m.publish("early", index(shared))
 		m.publish("late", index(shared))
@@ -287,12 +292,12 @@ func TestTemporaryErrorDoesNotFailLaterTags(t *testing.T) {
 		})
 
 		m.run("*", "app:early 502")
-		m.hasTags("app", "late=2020")
+		m.wantTags("app", "late=2020")
 	})
 }
 
 func TestOnlyForeignLayersMayBeRefused(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		refused := layer()
 		m.publish("ordinary", image(2020, refused))
 		refused.URLs = []string{"https://vendor.example/1"}
@@ -300,12 +305,12 @@ func TestOnlyForeignLayersMayBeRefused(t *testing.T) {
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), refused.Digest.String()))
 
 		m.run("*", "app:ordinary 403")
-		m.hasTags("app", "foreign=2020")
+		m.wantTags("app", "foreign=2020")
 	})
 }
 
 func TestSignedTagsArriveInOneRun(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		ctx, control, key := m.T.Context(), m.Nodes[0].Control(), cosign.NewKey()
 		policy := client.Policy{Pattern: "app", Signers: []string{"release"}, SignedTags: []string{"v*"}}
 		_, err := client.AddUser.Do(ctx, control, client.UserRequest{Name: "root", Password: "root's password"})
@@ -322,6 +327,6 @@ func TestSignedTagsArriveInOneRun(t *testing.T) {
 		}
 
 		m.run("*", "app:v4 release")
-		m.hasTags("app", "v3=2020 v2=2020 v1=2020")
+		m.wantTags("app", "v3=2020 v2=2020 v1=2020")
 	})
 }

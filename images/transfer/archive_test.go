@@ -53,7 +53,7 @@ func pipeOf(t *testing.T, f *os.File, limit int64) *os.File {
 	return r
 }
 
-func TestCompressedArchives(t *testing.T) {
+func TestCompressedArchivesAreDecompressed(t *testing.T) {
 	for _, name := range []string{"gzip", "zstd", "pzstd", "xz", "bzip2"} {
 		sources := map[string]*os.File{"file": openCompressed(t, name), "pipe": pipeOf(t, openCompressed(t, name), 1000)}
 		for kind, f := range sources {
@@ -77,7 +77,7 @@ func TestDecoderMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// A bundle of 150,000 images has about 540,000 files.
+// The archive reader must be able to index a very large bundle. One with 150,000 images has about 540,000 files.
 func TestArchiveIndexesALargeBundle(t *testing.T) {
 	a := archiveOf(nil)
 	for i := range 540_000 {
@@ -114,16 +114,16 @@ func TestExportSharesTheLimitsOfImport(t *testing.T) {
 		t.Error(err)
 	}
 	if err := w.PushBlob(t.Context(), "app", model.Blob{Digest: digest.FromString("2")}, nil); err == nil {
-		t.Error("the export accepted too many files")
+		t.Error("PushBlob succeeded although the bundle's file limit was reached, want an error")
 	}
 
 	w.list.latest.name = strings.Repeat("x", maxEntrySize+1<<20)
 	if err := w.finish(t.Context(), &Exported{}); err == nil {
-		t.Error("the export accepted a list that an import refuses")
+		t.Error("the export finished although its list has an entry too large to import, want an error")
 	}
 }
 
-// The list exceeds both maxEntrySize and freeEntries.
+// A bundle's list of contents must be decoded correctly even if it exceeds both maxEntrySize and freeEntries.
 func TestLargeListSurvivesARoundTrip(t *testing.T) {
 	d := digest.FromString("image")
 	repo := delivered{Tags: map[string]digest.Digest{"1": d}, Lacking: []digest.Digest{d}}
@@ -144,7 +144,8 @@ func TestLargeListSurvivesARoundTrip(t *testing.T) {
 	for _, value := range []any{want, want.delivery, repo} {
 		for field, content := range reflect.ValueOf(value).Fields() {
 			if content.IsZero() {
-				t.Errorf("set %T.%s in this test, to check that it is decoded", value, field.Name)
+				t.Errorf("the test data leaves %T.%s empty, want every field set so that its decoding is checked",
+					value, field.Name)
 			}
 		}
 	}
@@ -154,7 +155,7 @@ func TestLargeListSurvivesARoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// An import keeps only what it needs.
+	// The decoder drops the fields that an import doesn't need, so remove them from the expected list.
 	want.Blobs = nil
 	want.Repositories["app"] = delivered{Lacking: repo.Lacking}
 
@@ -167,7 +168,8 @@ func TestLargeListSurvivesARoundTrip(t *testing.T) {
 	}
 }
 
-// Version 0.1.0 reads and writes a bundleList in one piece, with encoding/json.
+// The streamed encoding of a bundleList must stay compatible with version 0.1.0, which reads and writes the whole list
+// with encoding/json.
 func TestStreamedListKeepsItsFormat(t *testing.T) {
 	const mediaType = "application/vnd.oci.image.manifest.v1+json"
 	config := digest.FromString("{}")
@@ -199,7 +201,7 @@ func TestStreamedListKeepsItsFormat(t *testing.T) {
 		must(t, w.PushManifest(t.Context(), repo, push))
 		must(t, w.finishRepository(repo))
 		if len(w.repos) > 0 {
-			t.Errorf("the finished repository %s is still in memory", repo)
+			t.Errorf("the bundle writer still holds the finished repository %s in memory, want it released", repo)
 		}
 	}
 
@@ -225,7 +227,7 @@ func TestStreamedListKeepsItsFormat(t *testing.T) {
 func TestMalformedListsAreRefused(t *testing.T) {
 	for _, text := range []string{``, `[]`, `{}{}`, `{"manifests":{}}`, `{"manifests":[{}`, `{"manifests":[{}]`} {
 		if err := decodeList(strings.NewReader(text), int64(len(text)), new(index).decode); err == nil {
-			t.Errorf("the malformed list %q was accepted", text)
+			t.Errorf("the malformed list %q was accepted, want an error", text)
 		}
 	}
 }

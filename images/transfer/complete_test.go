@@ -27,16 +27,17 @@ func wantNote(t testing.TB, r transfer.Omissions, text string) {
 	}
 }
 
-// keeps checks whether garbage collection will spare an untagged manifest.
-func (s site) keeps(repo string, o object, want bool) {
+// wantKept checks that an untagged manifest is protected from garbage collection if want is true, and unprotected
+// otherwise.
+func (s site) wantKept(repo string, o object, want bool) {
 	s.T.Helper()
-	s.has(repo, map[string]object{"@": o})
+	s.wantImages(repo, map[string]object{"@": o})
 
 	_, err := s.Nodes[0].Control().Tags(s.T.Context(), repo) // This brings the state up to date.
 	s.Must(err)
 
 	if kept, err := s.Nodes[0].State().IsKept(oci.Repo(repo), o.Digest); kept != want || err != nil {
-		s.T.Errorf("%s@%s: kept is %v, want %v; %v", repo, o.Digest, kept, want, err)
+		s.T.Errorf("%s@%s is protected from garbage collection = %v, want %v (error: %v)", repo, o.Digest, kept, want, err)
 	}
 }
 
@@ -47,11 +48,11 @@ func TestOverwrittenTagIsImportedWithoutANote(t *testing.T) {
 	dir := files.write(t)
 
 	inBubble(t, func(t *testing.T, s site) {
-		result := s.imports(dir, transfer.Options{})
+		result := s.runImport(dir, transfer.Options{})
 		if len(result.Notes) > 0 {
-			t.Errorf("got the notes %v, want none", result.Notes)
+			t.Errorf("the import's notes = %v, want none", result.Notes)
 		}
-		s.keeps("app", old, true)
+		s.wantKept("app", old, true)
 	})
 }
 
@@ -64,26 +65,26 @@ func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		check := func(repo string) {
 			t.Helper()
-			s.keeps(repo, pinned, true)
-			s.keeps(repo, platform, false)
-			s.keeps(repo, images["@3"], false)
+			s.wantKept(repo, pinned, true)
+			s.wantKept(repo, platform, false)
+			s.wantKept(repo, images["@3"], false)
 		}
 
-		wantNote(t, s.imports(dir, transfer.Options{SkipUntagged: true}).Omissions, "bare untagged images were left out")
-		planned := s.imports(dir, transfer.Options{DryRun: true})
-		s.lacks("app", pinned)
+		wantNote(t, s.runImport(dir, transfer.Options{SkipUntagged: true}).Omissions, "bare untagged images were left out")
+		planned := s.runImport(dir, transfer.Options{DryRun: true})
+		s.wantNoManifest("app", pinned)
 
-		result := s.imports(dir, transfer.Options{})
+		result := s.runImport(dir, transfer.Options{})
 		if result.Untagged != 2 || !slices.Equal(result.UntaggedImages, planned.UntaggedImages) {
 			t.Errorf("the import = %+v\nwant the same 2 untagged images as in the dry run: %+v", result, planned)
 		}
 		wantNote(t, result.Omissions, "Harbor")
 		check("app")
-		s.keeps("bare", pinned, true)
+		s.wantKept("bare", pinned, true)
 
-		s.imports(tree{}.layout("", images).write(t), selecting("layout"))
+		s.runImport(tree{}.layout("", images).write(t), selecting("layout"))
 		check("layout")
-		s.imports(tree{}.layout("zot", images).write(t), transfer.Options{})
+		s.runImport(tree{}.layout("zot", images).write(t), transfer.Options{})
 		check("zot")
 
 		fromPier := &migration{site: s, url: s.Nodes[0].URL()}
@@ -91,23 +92,23 @@ func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
 		s.Must(err)
 		check("factory/app")
 
-		file, exported := s.exports(t.TempDir(), "bundle.tar", "")
+		file, exported := s.runExport(t.TempDir(), "bundle.tar", "")
 		wantNote(t, exported.Omissions, "left out (1)")
 		byDigest := transfer.ExportOptions{Patterns: []string{"app@" + pinned.Digest.String()}}
 		_, err = transfer.Export(t.Context(), s.Nodes[0].Control(), file, byDigest)
 		s.Must(err)
-		s.imports(file, selecting("away"))
+		s.runImport(file, selecting("away"))
 		check("away/app")
-		s.hasTags("away/app", "")
+		s.wantTags("away/app", "")
 
 		mixed := tree{}.layout("", map[string]object{"a:1": images["1"], "b:1": images["1"], "@": pinned}).write(t)
-		s.imports(mixed, transfer.Options{}, "(unnamed) --as")
-		s.imports(mixed, selecting("", "c@"+pinned.Digest.String()))
-		s.keeps("c", pinned, true)
+		s.runImport(mixed, transfer.Options{}, "(unnamed) --as")
+		s.runImport(mixed, selecting("", "c@"+pinned.Digest.String()))
+		s.wantKept("c", pinned, true)
 	})
 }
 
-func TestUntaggedImagesOfARegistry(t *testing.T) {
+func TestUntaggedRegistryImagesAreImportedIfNamedOrListed(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		m := newMigration(s)
 		m.publish("1", image(2020))
@@ -119,24 +120,24 @@ func TestUntaggedImagesOfARegistry(t *testing.T) {
 		s.Must(err)
 		wantFailures(t, result, o.Digests[1]+" lacks the manifest")
 		wantNote(t, result.Omissions, "doesn't list untagged images, so only those that you named")
-		s.keeps("app", named, true)
+		s.wantKept("app", named, true)
 
 		m.hub.Fail(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 			fmt.Fprintf(w, `{"child":[],"tags":["1"],"manifest":{%q:{"tag":[],"imageSizeBytes":"1"}}}`, listed.Digest)
 		}, "/tags/list"))
 		m.run("*")
-		s.keeps("app", listed, true)
+		s.wantKept("app", listed, true)
 
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/tags/list"))
 		result, err = m.importWith(selecting("unlisted", "app:1", o.Digests[0]))
 		s.Must(err)
 		wantNote(t, result.Omissions, "refuses to list tags")
-		s.hasTags("unlisted/app", "1=2020")
-		s.keeps("unlisted/app", named, true)
+		s.wantTags("unlisted/app", "1=2020")
+		s.wantKept("unlisted/app", named, true)
 	})
 }
 
-func TestImageWithOnlySomePlatforms(t *testing.T) {
+func TestIndexWithMissingPlatformsCanBeImportedAndExported(t *testing.T) {
 	present, absent, withoutLayer := image(2020, layer()), image(2020, layer()), image(2020, layer())
 	files := tree{"manifest.json": []byte("[]")}.layout("", map[string]object{
 		"factory/app:1": index(absent, present, withoutLayer), "factory/app:empty": index(absent),
@@ -147,35 +148,35 @@ func TestImageWithOnlySomePlatforms(t *testing.T) {
 
 	inBubble(t, func(t *testing.T, s site) {
 		for _, dryRun := range []bool{true, false, false} {
-			result := s.imports(saved, transfer.Options{DryRun: dryRun}, "factory/app:empty only its index")
+			result := s.runImport(saved, transfer.Options{DryRun: dryRun}, "factory/app:empty only its index")
 			wantNote(t, result.Omissions, absent.Digest.String())
 		}
 
 		dir := t.TempDir()
-		monday, _ := s.exports(dir, "monday.tar", "")
-		s.imports(monday, selecting("away"))
-		s.hasTags("away/factory/app", "1=2020")
-		s.has("away/factory/app", map[string]object{"@": present})
+		monday, _ := s.runExport(dir, "monday.tar", "")
+		s.runImport(monday, selecting("away"))
+		s.wantTags("away/factory/app", "1=2020")
+		s.wantImages("away/factory/app", map[string]object{"@": present})
 
 		s.push("factory/app", map[string]object{"@": absent})
-		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
-		s.imports(tuesday, selecting("away"))
-		s.keeps("away/factory/app", absent, false)
+		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
+		s.runImport(tuesday, selecting("away"))
+		s.wantKept("away/factory/app", absent, false)
 	})
 }
 
-func TestBundleBorrowsOnlyFromSelectedRepositories(t *testing.T) {
+func TestBundleReusesLayersOnlyFromSelectedRepositories(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir, images := t.TempDir(), map[string]object{"1": image(2020, layer())}
 		s.push("factory/private", images)
-		monday, _ := s.exports(dir, "monday.tar", "")
+		monday, _ := s.runExport(dir, "monday.tar", "")
 		s.push("factory/public", images)
-		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
-		s.imports(monday, selecting("away", "factory/*"))
+		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
+		s.runImport(monday, selecting("away", "factory/*"))
 
-		s.imports(tuesday, selecting("away", "factory/pub*"), "factory/public:1 no selected repository")
-		s.imports(tuesday, selecting("away", "factory/*"))
-		s.has("away/public", images)
+		s.runImport(tuesday, selecting("away", "factory/pub*"), "factory/public:1 no selected repository")
+		s.runImport(tuesday, selecting("away", "factory/*"))
+		s.wantImages("away/public", images)
 	})
 }
 
@@ -183,21 +184,21 @@ func TestBundleCrossesNamespacesOnlyWithPatterns(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir, private := t.TempDir(), image(2020, layer())
 		s.push("factory/a/app", map[string]object{"1": private})
-		monday, _ := s.exports(dir, "monday.tar", "")
+		monday, _ := s.runExport(dir, "monday.tar", "")
 
 		// The first repository gets the layer legitimately, and must not pass it on to the second.
 		borrowers := []string{"factory/a/web", "factory/b/app"}
 		for _, repo := range borrowers {
 			s.push(repo, map[string]object{"1": private})
 		}
-		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
 		for _, repo := range borrowers {
 			s.Must(client.DeleteRepository.Run(t.Context(), s.Nodes[0].Control(), client.RepositoryRequest{Repository: repo}))
 		}
 
-		s.imports(tuesday, selecting(""), "factory/b/app:1 cross namespaces")
-		s.imports(tuesday, selecting("/"), "factory/b/app:1 cross namespaces")
-		s.imports(tuesday, selecting("", "**"))
+		s.runImport(tuesday, selecting(""), "factory/b/app:1 cross namespaces")
+		s.runImport(tuesday, selecting("/"), "factory/b/app:1 cross namespaces")
+		s.runImport(tuesday, selecting("", "**"))
 	})
 }
 
@@ -220,21 +221,21 @@ func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "bundle.tar")
 		_, err := transfer.Export(t.Context(), s.Nodes[0].Control(), file, transfer.ExportOptions{Patterns: []string{"**"}})
 		s.Must(err)
-		s.imports(file, selecting("away", "factory/app"))
-		s.has("away", map[string]object{"1": img, signatureTag(img): signed, "@": referrer})
-		s.lacks("away", unwanted)
+		s.runImport(file, selecting("away", "factory/app"))
+		s.wantImages("away", map[string]object{"1": img, signatureTag(img): signed, "@": referrer})
+		s.wantNoManifest("away", unwanted)
 
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusBadGateway), "/referrers/"))
 		s.advanceClock(u.Fresh)
-		_, exported := s.exports(t.TempDir(), "unconfirmed.tar", "")
+		_, exported := s.runExport(t.TempDir(), "unconfirmed.tar", "")
 		wantNote(t, exported.Omissions, "may be missing")
 		if exported.Referrers != 1 {
-			t.Errorf("the cached referrer is missing: %+v", exported)
+			t.Errorf("the export = %+v, want it to include the 1 cached referrer", exported)
 		}
 	})
 }
 
-func TestTagPreconditionWithSHA512(t *testing.T) {
+func TestTagPreconditionIsEnforcedWithSHA512(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		current, next := image(2020), image(2021)
 		s.push("app", map[string]object{"1": current, "2": next})
@@ -244,13 +245,13 @@ func TestTagPreconditionWithSHA512(t *testing.T) {
 			MediaType: next.MediaType, Digest: digest.SHA512.FromBytes(next.data), Body: next.data, Tag: "1",
 		}
 		if control.PushManifest(t.Context(), "app", push) == nil {
-			t.Error("the push has replaced a tag that it didn't expect")
+			t.Error("the push succeeded although the tag doesn't match its precondition, want an error")
 		}
 
 		push.Replaces = current.Digest
 		for range 2 {
 			s.Must(control.PushManifest(t.Context(), "app", push))
 		}
-		s.has("app", map[string]object{"1": next})
+		s.wantImages("app", map[string]object{"1": next})
 	})
 }

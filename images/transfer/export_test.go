@@ -16,8 +16,9 @@ import (
 	"pier/test/kit/harness"
 )
 
-// exports writes a bundle of factory/** into a directory.
-func (s site) exports(dir, name, since string, failures ...string) (string, transfer.Exported) {
+// runExport writes a bundle of factory/** into a directory, checks which images fail, and returns the bundle's path and
+// the export's result.
+func (s site) runExport(dir, name, since string, failures ...string) (string, transfer.Exported) {
 	s.T.Helper()
 	o := transfer.ExportOptions{Patterns: []string{"factory/**"}, Since: since, DryRun: true}
 	file := filepath.Join(dir, name)
@@ -35,30 +36,31 @@ func (s site) exports(dir, name, since string, failures ...string) (string, tran
 
 func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
 	inBubble(t, func(t *testing.T, home site) {
-		away, dir, images := site{harness.Start(t, 1)}, t.TempDir(), sample()
-		home.imports(tree{}.layout("", images).write(t), selecting("factory/app"))
+		away, dir, images := site{harness.Start(t, 1)}, t.TempDir(), sampleImages()
+		home.runImport(tree{}.layout("", images).write(t), selecting("factory/app"))
 		home.push("office", map[string]object{"1": image(2020, layer())})
-		monday, out := home.exports(dir, "monday.tar", "")
+		monday, out := home.runExport(dir, "monday.tar", "")
 		if out.Added != 4 || out.Referrers != 3 || out.Blobs != 12 || out.After != "" {
 			t.Errorf("the export of monday.tar = %+v, want 4 added tags, 3 referrers, 12 blobs and no predecessor", out)
 		}
 
-		// Tuesday's changes are a moved tag, a second tag for an index, and an old image in a new repository.
+		// Before the second (Tuesday) export, move a tag, give an index a second tag, and put an old image in a new
+		// repository.
 		images["1.9"], images["latest"] = image(2022, images["1.9"].parts[0], layer()), images["1.10"]
 		home.push("factory/app", map[string]object{"1.9": images["1.9"], "latest": images["latest"]})
 		released := map[string]object{"1": images["1.10"]}
 		home.push("factory/released", released)
-		tuesday, out := home.exports(dir, "tuesday.tar", monday)
+		tuesday, out := home.runExport(dir, "tuesday.tar", monday)
 		if out.Added != 2 || out.Moved != 1 || out.Referrers != 0 || out.Blobs != 2 || out.After != "monday.tar" {
 			t.Errorf("the export of tuesday.tar = %+v, want 2 added tags, 1 moved, no referrers and 2 blobs after monday.tar",
 				out)
 		}
-		quiet, _ := home.exports(dir, "quiet.tar", tuesday)
+		quiet, _ := home.runExport(dir, "quiet.tar", tuesday)
 
-		// Friday's only change is a new signature for a platform image that was already exported.
+		// Before the Friday export, only add a signature to a platform image that was already exported.
 		images["@new"] = signature(images["amd64"])
 		home.push("factory/app", map[string]object{"@": images["@new"]})
-		friday, out := home.exports(dir, "friday.tar", quiet)
+		friday, out := home.runExport(dir, "friday.tar", quiet)
 		if out.Added+out.Moved != 0 || out.Referrers != 1 || out.Blobs != 1 || out.After != "tuesday.tar" {
 			t.Errorf("the export of friday.tar = %+v, want only 1 referrer and 1 blob after tuesday.tar", out)
 		}
@@ -71,38 +73,39 @@ func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
 			}
 		}
 		refused(tuesday, "monday.tar")
-		away.hasTags("factory/app", "")
+		away.wantTags("factory/app", "")
 		early := transfer.ImportOptions{Options: selecting("early", "factory/app:1.9"), AnyOrder: true}
 		r, err := away.tryImport(tuesday, early)
 		away.Must(err)
 		wantFailures(t, r, "factory/app:1.9 came with monday.tar")
-		away.imports(monday, transfer.Options{})
+		away.runImport(monday, transfer.Options{})
 		refused(friday, "tuesday.tar")
 		for _, file := range []string{tuesday, quiet, friday, tuesday} {
-			away.imports(file, transfer.Options{})
+			away.runImport(file, transfer.Options{})
 		}
-		away.has("factory/app", images)
-		away.has("factory/released", released)
-		away.lacks("factory/released", images["@new"])
-		away.hasTags("factory/app", "latest=2030 1.9=2030 amd64=2021 1.10=2021")
-		away.hasTags("office", "")
+		away.wantImages("factory/app", images)
+		away.wantImages("factory/released", released)
+		away.wantNoManifest("factory/released", images["@new"])
+		away.wantTags("factory/app", "latest=2030 1.9=2030 amd64=2021 1.10=2021")
+		away.wantTags("office", "")
 		for _, file := range []string{monday, tuesday, friday} {
-			away.imports(file, selecting("narrow", "factory/app:amd64"))
+			away.runImport(file, selecting("narrow", "factory/app:amd64"))
 		}
-		away.has("narrow", map[string]object{"amd64": images["amd64"], "@": images["@new"]})
+		away.wantImages("narrow", map[string]object{"amd64": images["amd64"], "@": images["@new"]})
 	})
 }
 
-// A retention policy at the destination may have deleted tags that the previous bundle delivered.
+// Importing an incremental bundle must warn if the destination lacks tags that the previous bundle delivered, for
+// example because a retention policy deleted them.
 func TestImportWarnsIfThePreviousBundleIsIncomplete(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir := t.TempDir()
 		s.push("factory/app", map[string]object{"1": image(2020, layer()), "2": image(2020, layer())})
-		monday, _ := s.exports(dir, "monday.tar", "")
+		monday, _ := s.runExport(dir, "monday.tar", "")
 		s.push("factory/app", map[string]object{"3": image(2020, layer())})
-		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
+		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
 
-		s.imports(monday, selecting("away"))
+		s.runImport(monday, selecting("away"))
 		s.Must(client.DeleteImages.Run(t.Context(), s.Nodes[0].Control(),
 			client.DeleteRequest{Repository: "away/factory/app", Tags: []client.TagAt{{Tag: "1"}}}))
 
@@ -114,30 +117,30 @@ func TestImportWarnsIfThePreviousBundleIsIncomplete(t *testing.T) {
 			t.Errorf("importing tuesday.tar = %v, warned = %t, want success with a warning", err, monday == "")
 		}
 
-		s.hasTags("away/factory/app", "3=2030 2=2030")
+		s.wantTags("away/factory/app", "3=2030 2=2030")
 	})
 }
 
-// An image that can't be read is left out, and the next bundle has all of it.
-func TestExportOfADamagedImage(t *testing.T) {
+// An export must leave out an image that it can't read, and the next incremental bundle must contain that whole image.
+func TestDamagedImageIsLeftForTheNextExport(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir := t.TempDir()
 		images := map[string]object{"bad": image(2020, layer(), layer()), "good": image(2020, layer())}
 		s.push("factory/app", images)
 		s.Must(os.Remove(s.Nodes[0].BlobPath(images["bad"].parts[1].Digest)))
-		monday, _ := s.exports(dir, "monday.tar", "", "factory/app:bad ")
+		monday, _ := s.runExport(dir, "monday.tar", "", "factory/app:bad ")
 		s.push("factory/app", map[string]object{"bad": images["bad"]})
-		tuesday, _ := s.exports(dir, "tuesday.tar", monday)
-		s.imports(monday, selecting("away"))
-		s.imports(tuesday, selecting("away"))
-		s.has("away/factory/app", images)
+		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
+		s.runImport(monday, selecting("away"))
+		s.runImport(tuesday, selecting("away"))
+		s.wantImages("away/factory/app", images)
 	})
 }
 
 func TestInterruptedExportsAndTruncatedBundlesFail(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir := t.TempDir()
-		s.push("factory/app", sample())
+		s.push("factory/app", sampleImages())
 		ctx, interrupt := context.WithCancel(t.Context())
 		o := transfer.ExportOptions{Patterns: []string{"**"}, Progress: func(r transfer.Result) {
 			if r.Blobs == 3 {
@@ -149,7 +152,7 @@ func TestInterruptedExportsAndTruncatedBundlesFail(t *testing.T) {
 			t.Errorf("an interrupted export left the files %v and returned %v, want no files and context.Canceled", left, err)
 		}
 
-		monday, _ := s.exports(dir, "monday.tar", "")
+		monday, _ := s.runExport(dir, "monday.tar", "")
 		o.Since = monday
 		_, err = transfer.Export(t.Context(), s.Nodes[0].Control(), monday, o)
 		wantError(t, err, "can't replace it")
@@ -180,12 +183,12 @@ func TestPrivateLayersStayPrivate(t *testing.T) {
 	dir := files.write(t)
 
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(dir, transfer.Options{})
-		monday, _ := s.exports(t.TempDir(), "monday.tar", "")
-		s.imports(monday, selecting("away"))
+		s.runImport(dir, transfer.Options{})
+		monday, _ := s.runExport(t.TempDir(), "monday.tar", "")
+		s.runImport(monday, selecting("away"))
 
 		for _, repo := range []string{"factory/public9", "away/factory/public9"} {
-			s.has(repo, public)
+			s.wantImages(repo, public)
 			_, _, err := s.Nodes[0].Want(404, "HEAD", "/v2/"+repo+"/blobs/"+secret.Digest.String(), nil)
 			s.Must(err)
 		}
@@ -231,7 +234,7 @@ func TestIncrementalExportDoesNotCheckDeliveredBlobs(t *testing.T) {
 
 		for _, tag := range []string{"1", "2"} {
 			s.push("factory/app", map[string]object{tag: image(2020, layer())})
-			since, _ := s.exports(dir, "full.tar", "")
+			since, _ := s.runExport(dir, "full.tar", "")
 
 			for _, name := range []string{"second.tar", "third.tar"} {
 				source := &blobCheckCounter{Cluster: s.Nodes[0].Control()}

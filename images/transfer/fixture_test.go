@@ -61,7 +61,7 @@ func descriptors(all []object) []v1.Descriptor {
 
 func date(year int) time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
 
-// image returns an image that was created in a year. Its last part is its configuration.
+// image returns an image with the given creation year and layers. The last element of its parts is its configuration.
 func image(year int, layers ...object) object {
 	config := v1.Image{Created: new(date(year))}
 	for _, l := range layers {
@@ -158,7 +158,7 @@ func (files tree) write(t testing.TB) string {
 	return dir
 }
 
-// tar returns an archive with the files, and then further entries without content.
+// tar returns a tar archive of the files, followed by an empty entry for each header in more.
 func (files tree) tar(t testing.TB, more ...tar.Header) []byte {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
@@ -181,7 +181,7 @@ func writeFile(t testing.TB, data []byte) string {
 // site is a cluster of one node.
 type site struct{ *harness.Cluster }
 
-// inBubble runs a test with a site in the year 2030.
+// inBubble runs a test against a single-node cluster in a synctest bubble, with the fake clock set to the year 2030.
 func inBubble(t *testing.T, test func(t *testing.T, s site)) {
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(date(2030)))
@@ -189,7 +189,7 @@ func inBubble(t *testing.T, test func(t *testing.T, s site)) {
 	})
 }
 
-// advanceClock lets time pass in the site's bubble.
+// advanceClock advances the test's fake clock by d.
 func (s site) advanceClock(d time.Duration) { time.Sleep(d) }
 
 func (s site) tryImport(name string, o transfer.ImportOptions) (transfer.Result, error) {
@@ -201,9 +201,9 @@ func (s site) tryImport(name string, o transfer.ImportOptions) (transfer.Result,
 	return transfer.Import(s.T.Context(), source, s.Nodes[0].Control(), o)
 }
 
-// imports imports a source and checks which images fail. Each expected failure is written as "IMAGE part of the
+// runImport imports a source and checks which images fail. Each expected failure is written as "IMAGE part of the
 // reason".
-func (s site) imports(name string, o transfer.Options, failures ...string) transfer.Result {
+func (s site) runImport(name string, o transfer.Options, failures ...string) transfer.Result {
 	s.T.Helper()
 	r, err := s.tryImport(name, transfer.ImportOptions{Options: o})
 	s.Must(err)
@@ -224,12 +224,12 @@ func wantFailures(t testing.TB, r transfer.Result, failures ...string) {
 func wantError(t testing.TB, err error, text string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
-		t.Errorf("got the error %v, want %q", err, text)
+		t.Errorf("the operation returned the error %v, want one that contains %q", err, text)
 	}
 }
 
-// has checks that the site serves the images and all their parts. Each key is a tag, unless it begins with @.
-func (s site) has(repo string, images map[string]object) {
+// wantImages checks that the site serves the images and all their parts. Each key is a tag, unless it begins with @.
+func (s site) wantImages(repo string, images map[string]object) {
 	s.T.Helper()
 	get := func(path string, want object) {
 		s.T.Helper()
@@ -247,8 +247,8 @@ func (s site) has(repo string, images map[string]object) {
 	}
 }
 
-// hasTags checks the tags of a repository, the newest first, each with its year. It leaves out signatures.
-func (s site) hasTags(repo, want string) {
+// wantTags checks a repository's tags, apart from signature tags. The string want lists them newest first as TAG=YEAR.
+func (s site) wantTags(repo, want string) {
 	s.T.Helper()
 	tags, err := s.Nodes[0].Control().Tags(s.T.Context(), repo)
 	var got []string
@@ -258,12 +258,12 @@ func (s site) hasTags(repo, want string) {
 		}
 	}
 	if strings.Join(got, " ") != want || err != nil {
-		s.T.Errorf("%s has the tags %q, want %q; %v", repo, got, want, err)
+		s.T.Errorf("the repository %s has the tags %q, want %q (error: %v)", repo, got, want, err)
 	}
 }
 
-// lacks checks that a repository doesn't have a manifest.
-func (s site) lacks(repo string, o object) {
+// wantNoManifest checks that a repository doesn't have a manifest.
+func (s site) wantNoManifest(repo string, o object) {
 	s.T.Helper()
 	if _, _, err := s.Nodes[0].Want(404, "GET", "/v2/"+repo+"/manifests/"+o.Digest.String(), nil); err != nil {
 		s.T.Error(err)

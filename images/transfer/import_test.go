@@ -22,8 +22,9 @@ import (
 	"pier/internal/oci"
 )
 
-// sample has an index, signatures as tags and as referrers, and a referrer of a referrer.
-func sample() map[string]object {
+// sampleImages returns test images that include an index, signatures stored as tags and as referrers, and a referrer of
+// a referrer.
+func sampleImages() map[string]object {
 	base := layer()
 	amd, arm, old := image(2021, base, layer()), image(2021, base, layer()), image(2019, base, layer())
 	multi, sbom := index(amd, arm), signature(arm)
@@ -41,8 +42,8 @@ func gzipped(t testing.TB, data []byte) []byte {
 	return out.Bytes()
 }
 
-func TestImportEachFormat(t *testing.T) {
-	images := sample()
+func TestImportCopiesAllImagesFromEachFormat(t *testing.T) {
+	images := sampleImages()
 	const byImage = "amd64=2021 1.10=2021 1.9=2019"
 	dir, oci := tree{}.distribution("app", images).write(t), tree{}.layout("", images)
 	must(t, os.Chtimes(filepath.Join(dir, tagFile("app", "1.9")), date(2012), date(2012)))
@@ -61,29 +62,29 @@ func TestImportEachFormat(t *testing.T) {
 		} {
 			o := selecting(test.as)
 			o.ByCreation, o.DryRun = test.byCreation, true
-			planned := s.imports(test.source, o)
-			s.hasTags(test.repo, "")
+			planned := s.runImport(test.source, o)
+			s.wantTags(test.repo, "")
 
 			o.DryRun = false
-			r := s.imports(test.source, o)
+			r := s.runImport(test.source, o)
 			if r.Added != 4 || r.Referrers != 3 || r.Blobs != 12 || fmt.Sprint(r) != fmt.Sprint(planned) {
 				t.Errorf("the import as %s = %+v\nwant 4 added tags, 3 referrers and 12 blobs, equal to the dry run: %+v",
 					test.as, r, planned)
 			}
-			s.has(test.repo, images)
-			s.hasTags(test.repo, test.tags)
+			s.wantImages(test.repo, images)
+			s.wantTags(test.repo, test.tags)
 
-			if r := s.imports(test.source, o); r.Unchanged != 4 || r.Added+r.Referrers > 0 || r.Bytes > 0 {
+			if r := s.runImport(test.source, o); r.Unchanged != 4 || r.Added+r.Referrers > 0 || r.Bytes > 0 {
 				t.Errorf("the repeated import as %s = %+v, want 4 unchanged tags and nothing copied", test.as, r)
 			}
-			s.hasTags(test.repo, test.tags)
+			s.wantTags(test.repo, test.tags)
 		}
 	})
 }
 
 // An image from `docker save` keeps its ID. The archive covers two quirks: Docker stores a duplicate layer as a
 // symbolic link, and Crane compresses layers.
-func TestImportDockerSave(t *testing.T) {
+func TestImportOfDockerSaveKeepsTheImageID(t *testing.T) {
 	plain, packed := layer(), layer()
 	config := image(2020, plain, plain, packed).parts[3]
 	name := config.Digest.Encoded() + ".json"
@@ -96,7 +97,7 @@ func TestImportDockerSave(t *testing.T) {
 	}.tar(t, tar.Header{Typeflag: tar.TypeSymlink, Name: "b/layer.tar", Linkname: "../a/layer.tar"}))
 
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(file, transfer.Options{})
+		s.runImport(file, transfer.Options{})
 
 		source, err := transfer.Open(t.Context(), file, transfer.OpenOptions{FullNames: true})
 		s.Must(err)
@@ -106,29 +107,29 @@ func TestImportDockerSave(t *testing.T) {
 		for repo, tag := range map[string]string{
 			"alpine": "3", "team/app": "1", "docker.io/library/alpine": "3", "old.lan-5000/team/app": "1",
 		} {
-			s.hasTags(repo, tag+"=2020")
-			s.has(repo, map[string]object{"@1": config, "@2": plain, "@3": blob("", gzipped(t, packed.data))})
+			s.wantTags(repo, tag+"=2020")
+			s.wantImages(repo, map[string]object{"@1": config, "@2": plain, "@3": blob("", gzipped(t, packed.data))})
 		}
 	})
 }
 
 func TestImportSelectsAndRenamesImagesByPattern(t *testing.T) {
-	images := sample()
+	images := sampleImages()
 	dir := tree{}.distribution("team/app", images).distribution("other", images).write(t)
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(dir, selecting("new", "team/*:1.9"))
-		s.hasTags("new/app", "1.9=2010")
-		s.has("new/app", map[string]object{signatureTag(images["1.9"]): images[signatureTag(images["1.9"])]})
-		s.lacks("new/app", images["@1"])
-		s.imports(dir, selecting("renamed", "team/app:amd*"))
-		s.hasTags("renamed", "amd64=2010")
-		s.lacks("renamed", images[signatureTag(images["1.9"])])
-		s.imports(dir, selecting("/", "team/**"))
-		s.has("app", images)
-		s.hasTags("other", "")
+		s.runImport(dir, selecting("new", "team/*:1.9"))
+		s.wantTags("new/app", "1.9=2010")
+		s.wantImages("new/app", map[string]object{signatureTag(images["1.9"]): images[signatureTag(images["1.9"])]})
+		s.wantNoManifest("new/app", images["@1"])
+		s.runImport(dir, selecting("renamed", "team/app:amd*"))
+		s.wantTags("renamed", "amd64=2010")
+		s.wantNoManifest("renamed", images[signatureTag(images["1.9"])])
+		s.runImport(dir, selecting("/", "team/**"))
+		s.wantImages("app", images)
+		s.wantTags("other", "")
 		_, err := s.tryImport(dir, transfer.ImportOptions{Options: selecting("", "nothing/**")})
 		wantError(t, err, "no images that match")
-		s.imports(tree{}.layout("", images).write(t), transfer.Options{}, "(unnamed) give it a name with --as")
+		s.runImport(tree{}.layout("", images).write(t), transfer.Options{}, "(unnamed) give it a name with --as")
 	})
 }
 
@@ -158,12 +159,12 @@ func TestImportCanBeInterrupted(t *testing.T) {
 				first, err)
 		}
 
-		if r := s.imports(dir, transfer.Options{}); r.Added+r.Unchanged != 40 || first.Blobs+r.Blobs > 82 {
+		if r := s.runImport(dir, transfer.Options{}); r.Added+r.Unchanged != 40 || first.Blobs+r.Blobs > 82 {
 			t.Errorf("the second import = %+v\nafter %+v\nwant all 40 tags, and at most 82 blobs in both together", r, first)
 		}
 
 		for repo, images := range all {
-			s.has(repo, images)
+			s.wantImages(repo, images)
 		}
 	})
 }
@@ -173,21 +174,22 @@ func TestImportKeepsNewerTags(t *testing.T) {
 	dir := tree{}.distribution("app", theirs).write(t)
 	inBubble(t, func(t *testing.T, s site) {
 		s.push("app", ours)
-		s.imports(dir, transfer.Options{}, "app:1 --replace")
-		s.has("app", ours)
-		s.imports(dir, transfer.Options{Replace: true})
-		s.has("app", theirs)
+		s.runImport(dir, transfer.Options{}, "app:1 --replace")
+		s.wantImages("app", ours)
+		s.runImport(dir, transfer.Options{Replace: true})
+		s.wantImages("app", theirs)
 	})
 }
 
-// Reproducible builds set the creation date of their images to 1970.
+// An import must not move an existing tag to an image without a real creation date. Reproducible builds, for example,
+// date their images to 1970.
 func TestImageWithoutDateMovesNoTag(t *testing.T) {
 	theirs, ours := map[string]object{"1": image(1970, layer())}, map[string]object{"1": image(2020, layer())}
 	dir := tree{}.distribution("app", theirs).write(t)
 	inBubble(t, func(t *testing.T, s site) {
 		s.push("app", ours)
-		s.imports(dir, transfer.Options{ByCreation: true}, "app:1 --replace")
-		s.has("app", ours)
+		s.runImport(dir, transfer.Options{ByCreation: true}, "app:1 --replace")
+		s.wantImages("app", ours)
 	})
 }
 
@@ -205,13 +207,13 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 			},
 		})
 		s.Must(err)
-		s.imports(dir, transfer.Options{})
-		s.has("hub/app", map[string]object{"1": img})
+		s.runImport(dir, transfer.Options{})
+		s.wantImages("hub/app", map[string]object{"1": img})
 	})
 }
 
 // Each broken image is reported and gets no tag. The others are imported, and no file outside the directory is read.
-func TestImportFromABrokenDirectory(t *testing.T) {
+func TestImportSkipsAndReportsBrokenImagesInADirectory(t *testing.T) {
 	images := map[string]object{}
 	for _, tag := range strings.Fields("good link missing other pipe short wrong wrong-manifest") {
 		images[tag] = image(2020, layer())
@@ -245,21 +247,21 @@ func TestImportFromABrokenDirectory(t *testing.T) {
 	must(t, syscall.Mkfifo(filepath.Join(dir, layerOf("pipe")), 0o600))
 
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(dir, transfer.Options{}, "UPPER not a repository name", "app:link escapes", "app:missing lacks the layer",
+		s.runImport(dir, transfer.Options{}, "UPPER not a repository name", "app:link escapes", "app:missing lacks the layer",
 			"app:other lacks the layer", "app:path has no digest", "app:pipe not a regular file", "app:short wrong bytes",
 			"app:sparse --sparse-indexes", "app:wrong wrong bytes", "app:wrong-manifest wrong bytes",
 			"app@"+images["@"].Digest.String()+" lacks the layer", "deep:1 levels", "elsewhere escapes")
-		s.hasTags("app", "good=2010")
-		s.has("app", map[string]object{"good": images["good"]})
+		s.wantTags("app", "good=2010")
+		s.wantImages("app", map[string]object{"good": images["good"]})
 
 		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), client.Policy{Pattern: "app", SparseIndexes: true}))
-		s.imports(dir, selecting("", "app:sparse"))
-		s.hasTags("app", "sparse=2010 good=2010")
+		s.runImport(dir, selecting("", "app:sparse"))
+		s.wantTags("app", "sparse=2010 good=2010")
 	})
 }
 
 func TestOpenRefusesBrokenArchives(t *testing.T) {
-	files := tree{}.layout("", sample())
+	files := tree{}.layout("", sampleImages())
 	whole := files.tar(t)
 	link := func(kind byte, to string) []byte {
 		return files.tar(t, tar.Header{Typeflag: kind, Name: "blobs/link", Linkname: to})
@@ -301,7 +303,7 @@ func (busySource) SelectPlatforms(context.Context, []byte, []string) (map[digest
 	return nil, nil, errors.New("busy")
 }
 
-func TestParsingIsLeftToASourceThatLimitsIt(t *testing.T) {
+func TestTransferUsesTheMemoryLimitedParserOfItsSource(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		dir := tree{}.distribution("app", map[string]object{"1": image(2020)}).write(t)
 		source, err := transfer.Open(t.Context(), dir, transfer.OpenOptions{})

@@ -36,7 +36,7 @@ func entryOfKind(o object, kind, name string) v1.Descriptor {
 	return o.Descriptor
 }
 
-func TestImportCosignSave(t *testing.T) {
+func TestImportReadsLayoutsWrittenByCosignSave(t *testing.T) {
 	app := index(image(2020, layer()))
 	sig, att := image(1970, layer()), image(1970, layer())
 	attTag := strings.TrimSuffix(signatureTag(app), ".sig") + ".att"
@@ -51,50 +51,50 @@ func TestImportCosignSave(t *testing.T) {
 		entryOfKind(want["@referrer"], "referrers/1", name), entryOfKind(app, "imageIndex", name))
 
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(cosign.write(t), selecting("dir"))
-		s.has("dir", want)
+		s.runImport(cosign.write(t), selecting("dir"))
+		s.wantImages("dir", want)
 
-		s.imports(writeFile(t, cosign.tar(t)), selecting("tar"))
-		s.has("tar", want)
+		s.runImport(writeFile(t, cosign.tar(t)), selecting("tar"))
+		s.wantImages("tar", want)
 
-		s.imports(hauler.write(t), transfer.Options{})
-		s.has("team/app", want)
+		s.runImport(hauler.write(t), transfer.Options{})
+		s.wantImages("team/app", want)
 
 		orphan := cosign.withEntries(entryOfKind(sig, "sigs", ""))
-		s.imports(orphan.write(t), selecting("orphan"), "orphan@"+sig.Digest.String()+" cosign save")
+		s.runImport(orphan.write(t), selecting("orphan"), "orphan@"+sig.Digest.String()+" cosign save")
 	})
 }
 
-func TestImportUnnamedImages(t *testing.T) {
+func TestUnnamedImagesAreImportedUnderTheGivenName(t *testing.T) {
 	first, second := image(2020, layer()), image(2021, layer())
 	both := map[string]object{"@1": first, "@2": second}
 	layout := func() tree { return tree{}.layout("", both) }
 	shortID := func(o object) string { return o.parts[1].Digest.Encoded()[:12] }
 
 	inBubble(t, func(t *testing.T, s site) {
-		s.imports(layout().withEntries().savedByID(first).write(t), selecting("one"))
-		s.hasTags("one", "latest=2020")
+		s.runImport(layout().withEntries().savedByID(first).write(t), selecting("one"))
+		s.wantTags("one", "latest=2020")
 
-		s.imports(layout().withEntries().savedByID(first, second).write(t), selecting("two"))
-		s.hasTags("two", shortID(second)+"=2021 "+shortID(first)+"=2020")
+		s.runImport(layout().withEntries().savedByID(first, second).write(t), selecting("two"))
+		s.wantTags("two", shortID(second)+"=2021 "+shortID(first)+"=2020")
 
-		s.imports(layout().withEntries(first.Descriptor).savedByID(first).write(t), selecting("listed"))
-		s.hasTags("listed", "latest=2020")
+		s.runImport(layout().withEntries(first.Descriptor).savedByID(first).write(t), selecting("listed"))
+		s.wantTags("listed", "latest=2020")
 
 		mixed := layout().layout("", map[string]object{"app:1": first}).savedByID(second).write(t)
-		s.imports(mixed, transfer.Options{}, "(unnamed) --as")
-		s.hasTags("app", "1=2020")
-		s.imports(mixed, selecting("mixed"))
-		s.hasTags("mixed", shortID(second)+"=2021")
+		s.runImport(mixed, transfer.Options{}, "(unnamed) --as")
+		s.wantTags("app", "1=2020")
+		s.runImport(mixed, selecting("mixed"))
+		s.wantTags("mixed", shortID(second)+"=2021")
 
-		s.imports(layout().write(t), selecting("untagged"))
-		s.has("untagged", both)
+		s.runImport(layout().write(t), selecting("untagged"))
+		s.wantImages("untagged", both)
 
 		multi := index(first, second)
 		parts := map[string]object{"@1": first, "@2": signature(first), "@3": multi, "@4": signature(image(2000))}
-		s.imports(tree{}.layout("", parts).write(t), selecting("parts"))
+		s.runImport(tree{}.layout("", parts).write(t), selecting("parts"))
 		parts["latest"] = multi
-		s.has("parts", parts)
+		s.wantImages("parts", parts)
 	})
 }
 
@@ -116,7 +116,7 @@ func TestAllNamesOfDockerHubMeanOneRepository(t *testing.T) {
 		must(t, source.Close())
 
 		if !slices.Equal(got, []string{want}) {
-			t.Errorf("got the repositories %q, want %q", got, want)
+			t.Errorf("the repositories after the import = %q, want %q", got, want)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (m *migration) importWith(o transfer.Options) (transfer.Result, error) {
 }
 
 func TestTransferKeepsItsProgressUnderARateLimit(t *testing.T) {
-	bothWays(t, func(m *migration) {
+	withImportAndSync(t, func(m *migration) {
 		images := make(map[string]object)
 		for i := range 10 {
 			tag := fmt.Sprint(i)
@@ -43,7 +43,8 @@ func TestTransferKeepsItsProgressUnderARateLimit(t *testing.T) {
 			next.ServeHTTP(w, r)
 		}, "GET", "/manifests/"))
 
-		// There are 21 manifests. The second run's allowance is only enough if the first run's progress was kept.
+		// There are 21 manifests, and the rate limit allows 17 requests in the first run and 12 in the second. The second
+		// run can finish only if it keeps the progress of the first.
 		allowance.Store(17)
 		result, err := m.attempt("*")
 		wantError(m.T, err, "429")
@@ -51,7 +52,7 @@ func TestTransferKeepsItsProgressUnderARateLimit(t *testing.T) {
 
 		allowance.Store(12)
 		m.run("*")
-		m.has("app", images)
+		m.wantImages("app", images)
 
 		allowance.Store(0)
 		m.run("*")

@@ -51,7 +51,7 @@ func archiveOf(files map[string]string) *archive {
 	return &archive{Closer: io.NopCloser(nil), content: bytes.NewReader(content), entries: entries}
 }
 
-// emptyRegistry answers the calls of a dry run.
+// emptyRegistry is a destination without any content. It implements only the methods that a dry run calls.
 type emptyRegistry struct{ Destination }
 
 func (emptyRegistry) Tags(context.Context, string) ([]model.Tag, error)            { return nil, nil }

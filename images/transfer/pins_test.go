@@ -21,14 +21,14 @@ func TestImportFromPierDoesNotPinGarbage(t *testing.T) {
 		result, err := fromPier.importWith(selecting("new", "app"))
 		s.Must(err)
 		wantNote(t, result.Omissions, "will expire here too")
-		s.keeps("new", replaced, false)
-		s.keeps("new", running, true)
+		s.wantKept("new", replaced, false)
+		s.wantKept("new", running, true)
 
-		// A pinned image that is in use doesn't stand in the way of garbage collection.
+		// Report the pinned image as in use. Garbage collection must still succeed.
 		report.Images = []string{"new@" + running.Digest.String()}
 		s.Must(client.SetInUse.Run(t.Context(), s.Nodes[0].Control(), report))
 		s.Must(client.Collect.Run(t.Context(), s.Nodes[0].Control(), client.CollectRequest{Repository: "new"}))
-		s.keeps("new", running, true)
+		s.wantKept("new", running, true)
 	})
 }
 
@@ -38,7 +38,7 @@ func TestSupersededFallbackIndexIsNotPinned(t *testing.T) {
 	dir := tree{}.distribution("app", map[string]object{"1": signed, "@": fallback}).write(t)
 
 	inBubble(t, func(_ *testing.T, s site) {
-		s.imports(dir, transfer.Options{})
-		s.keeps("app", fallback, false)
+		s.runImport(dir, transfer.Options{})
+		s.wantKept("app", fallback, false)
 	})
 }

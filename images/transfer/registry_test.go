@@ -13,7 +13,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// hostileRegistry has the repositories in its catalog, each with the tag 1, and misbehaves as their names say.
+// hostileRegistry returns a registry in which each repository misbehaves in the way that its name says, such as
+// "endless-layer". Each repository has the tag 1.
 func hostileRegistry(img object) http.HandlerFunc {
 	endless := func(w http.ResponseWriter, text string) {
 		for chunk, err := []byte(strings.Repeat(text, 10_000)), error(nil); err == nil; {
@@ -61,26 +62,27 @@ func hostileRegistry(img object) http.HandlerFunc {
 }
 
 // The test runs on the real clock, because the check for internal addresses needs real sockets.
-func TestImportFromARegistry(t *testing.T) {
+func TestImportFromAHostileRegistryCopiesOnlyValidImages(t *testing.T) {
 	start := func() site { return site{harness.StartWith(t, 1, harness.Options{Loopback: true})} }
-	from, to, images := start(), start(), sample()
+	from, to, images := start(), start(), sampleImages()
 	from.push("team/app", images)
-	to.imports(from.Nodes[0].URL(), transfer.Options{})
-	to.has("team/app", images)
-	to.hasTags("team/app", "amd64=2021 1.10=2021 1.9=2019")
+	to.runImport(from.Nodes[0].URL(), transfer.Options{})
+	to.wantImages("team/app", images)
+	to.wantTags("team/app", "amd64=2021 1.10=2021 1.9=2019")
 
 	img := image(2020, layer())
 	hostile := httptest.NewServer(hostileRegistry(img))
 	defer hostile.Close()
-	// Once the cluster has the layers, the other repositories mount them. So the good image comes last.
-	to.imports(hostile.URL, selecting("", "b*", "e*", "r*", "w*"), "broken:1 500", "endless-layer:1 wrong bytes",
+	// Import the broken repositories before the good one. Otherwise they would mount the good image's layers instead of
+	// downloading their own.
+	to.runImport(hostile.URL, selecting("", "b*", "e*", "r*", "w*"), "broken:1 500", "endless-layer:1 wrong bytes",
 		"endless-manifest:1 larger than 4 MiB", "endless-pages more than 100000", "endless-tags larger than 8 MiB",
 		"redirect:1 internal address", "wrong:1 wrong bytes")
 	for _, repo := range []string{"endless-layer", "redirect", "wrong"} {
-		to.lacks(repo, img)
+		to.wantNoManifest(repo, img)
 	}
-	to.imports(hostile.URL, selecting("", "good"))
-	to.has("good", map[string]object{"1": img})
+	to.runImport(hostile.URL, selecting("", "good"))
+	to.wantImages("good", map[string]object{"1": img})
 	_, err := to.tryImport(hostile.URL, transfer.ImportOptions{Options: selecting("", "limited")})
 	if !errors.Is(err, transfer.ErrSourceDown) {
 		t.Errorf("importing from a rate-limited registry = %v, want ErrSourceDown", err)

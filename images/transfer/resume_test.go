@@ -11,7 +11,7 @@ import (
 	"pier/test/kit/upstream"
 )
 
-// breakDownloads ends the response for a blob after the given number of bytes.
+// breakDownloads returns a fault that cuts off each blob response after the given number of bytes.
 func breakDownloads(limit int) upstream.Fault {
 	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if !strings.Contains(r.URL.Path, "/blobs/") {
@@ -28,7 +28,8 @@ func breakDownloads(limit int) upstream.Fault {
 	}
 }
 
-// The test runs on the real clock, because the check for internal addresses needs real sockets.
+// An import must resume a blob download that was cut off. The test runs on the real clock, because the client's check
+// for internal addresses needs real sockets.
 func TestImportResumesABrokenDownload(t *testing.T) {
 	s := site{harness.StartWith(t, 1, harness.Options{Loopback: true})}
 	img := harness.NewImage("app", "1", 100_000)
@@ -39,6 +40,6 @@ func TestImportResumesABrokenDownload(t *testing.T) {
 	server := httptest.NewServer(source)
 	defer server.Close()
 
-	s.imports(server.URL, selecting("", "app"))
+	s.runImport(server.URL, selecting("", "app"))
 	s.Must(s.Nodes[0].Pull(img))
 }

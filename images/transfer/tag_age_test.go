@@ -17,7 +17,7 @@ import (
 
 // A push can set a tag's push time with a header, but not to the future, or to before the tag's current push time. The
 // tag's history and its idle time still start at the real time of the push.
-func TestTagsKeepTheirAge(t *testing.T) {
+func TestPushMaySetATagsPushTimeWithinLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		put := func(status int, tag, note, pushed string) {
@@ -51,8 +51,9 @@ func TestTagsKeepTheirAge(t *testing.T) {
 }
 
 func TestRetentionDoesNotRankUndatedTagsByName(t *testing.T) {
-	bothWays(t, func(m *migration) {
-		// Without a delay, the fake clock would give all tags the same time anyway.
+	withImportAndSync(t, func(m *migration) {
+		// Delay the source's responses. Otherwise the fake clock would give all tags the same time, and the test couldn't
+		// fail.
 		m.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			m.advanceClock(10 * time.Millisecond)
 			next.ServeHTTP(w, r)
@@ -61,7 +62,7 @@ func TestRetentionDoesNotRankUndatedTagsByName(t *testing.T) {
 			m.publish(fmt.Sprint("pr-", 10+i), image(1980, layer()))
 		}
 		if !m.bySync {
-			m.run("pr-1*") // This stands in for an interrupted import.
+			m.run("pr-1*") // Copy only some of the tags, to simulate an interrupted import.
 		}
 		m.run("*")
 

@@ -14,6 +14,6 @@ func TestFirstImageOfAVeryLargeRepositoryIsPinned(t *testing.T) {
 	}
 
 	if !r.needsKeeping(Image{Digest: digest.FromString("0")}) {
-		t.Error("the transfer has forgotten that it copied the image")
+		t.Error("needsKeeping = false for the first of many copied images, want true")
 	}
 }

@@ -19,12 +19,12 @@ func TestDeliveryListReportsItsGaps(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
-		r.answers(func(w http.ResponseWriter, _ *http.Request) {
-			r.answers(status(http.StatusOK))
+		r.respondWith(func(w http.ResponseWriter, _ *http.Request) {
+			r.respondWith(status(http.StatusOK))
 			w.WriteHeader(http.StatusBadGateway)
 		})
 		push(c, "app:1")
-		r.await("app:1")
+		r.awaitSubjects("app:1")
 
 		list := r.deliveries(c.Follower())
 		if len(list.Deliveries) != 2 || list.MissingNodes != 0 {
@@ -45,7 +45,8 @@ func TestDeliveryListReportsItsGaps(t *testing.T) {
 		former.Start()
 		c.WaitReady()
 		if list := r.deliveries(former); !list.Since.After(accepted.Time) {
-			t.Errorf("the list claims to cover the time before the restart: %+v", list)
+			t.Errorf("the delivery list after a restart = %+v, want Since to be later than the delivery before the restart",
+				list)
 		}
 	})
 }
@@ -55,7 +56,7 @@ func TestNewWebhookInheritsNoDeliveries(t *testing.T) {
 		c := start(t, 1)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
 		push(c, "app:1")
-		r.await("app:1")
+		r.awaitSubjects("app:1")
 
 		c.Must(client.RemoveWebhook.Run(t.Context(), c.Leader().Control(), client.WebhookName{Name: "ci"}))
 		r = addWebhook(c, client.WebhookRequest{Name: "ci"})

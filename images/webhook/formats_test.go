@@ -19,7 +19,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-func TestGoldenFormats(t *testing.T) {
+func TestPayloadFormatsMatchGoldenFiles(t *testing.T) {
 	one, two := digest.FromString("1"), digest.FromString("2")
 	events := []fsm.Event{
 		{Type: fsm.EventPushed, Tag: "1.2", Digest: two, Previous: one, MediaType: oci.TypeOCIIndex, Size: 40894464},
@@ -55,7 +55,8 @@ func TestGoldenFormats(t *testing.T) {
 	}
 }
 
-// The dialer checks real connections, so this test needs a real socket.
+// A delivery must be refused if the receiver's host name resolves to a loopback address. The test needs a real socket,
+// because the dialer makes this check when it connects.
 func TestReceiverHostMayNotResolveToLoopback(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()

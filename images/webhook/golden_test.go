@@ -6,7 +6,7 @@ import (
 	"pier/test/kit/golden"
 )
 
-func TestReleasedFormats(t *testing.T) {
+func TestReleasedFormatsMatchGoldenFiles(t *testing.T) {
 	golden.JSON[Webhook](t, "document-webhook")
 	golden.JSON[positions](t, "document-delivery")
 	golden.JSON[Recent](t, "message-deliveries")

@@ -10,7 +10,7 @@ import (
 	"pier/images"
 )
 
-func TestAllPositionsFitInOneDocument(t *testing.T) {
+func TestDeliveryPositionsOfAllWebhooksFitInOneDocument(t *testing.T) {
 	const large = 1 << 40
 	now := time.Unix(1798279200, 123456789).UTC()
 	text := strings.Repeat("<", maxExcerpt) // JSON needs six bytes for each of these characters.

@@ -16,8 +16,8 @@ import (
 	"pier/test/kit/ociclient"
 )
 
-// describe summarizes events in one line, so that tests can compare them.
-func describe(all []client.Event) string {
+// summarizeEvents summarizes events in one line, so that tests can compare them.
+func summarizeEvents(all []client.Event) string {
 	var lines []string
 	for _, e := range all {
 		line := fmt.Sprintf("%s %s %s %s", e.Type, e.Repository, e.Tag, e.To)
@@ -72,13 +72,13 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 			var page client.Events
 			c.Must(err)
 			c.Must(json.Unmarshal(body, &page))
-			if got := describe(page.Events); got != want || !strings.HasSuffix(page.Next, "-9") {
+			if got := summarizeEvents(page.Events); got != want || !strings.HasSuffix(page.Next, "-9") {
 				t.Errorf("events with the %s permission = %q with the cursor %s, want %q and a cursor at 9",
 					right, got, page.Next, want)
 			}
 			for _, img := range []harness.Image{leaked, replaced} {
 				if right == "pull" && strings.Contains(string(body), img.Digest.Encoded()) {
-					t.Errorf("the digest of a replaced manifest is in %s", body)
+					t.Errorf("a pull-only reader got the events %s, want the digest of the replaced manifest hidden", body)
 				}
 			}
 		}
@@ -148,7 +148,8 @@ func TestEventStreamResumesOnAnotherNode(t *testing.T) {
 			c.WaitReady()
 		}
 
-		if got := strings.ReplaceAll(describe(got), "image.pushed app ", ""); got != "live0, missed0, live1, missed1, live2" {
+		if got := strings.ReplaceAll(summarizeEvents(got), "image.pushed app ",
+			""); got != "live0, missed0, live1, missed1, live2" {
 			t.Errorf("the streamed events = %s, want live0, missed0, live1, missed1, live2", got)
 		}
 	})

@@ -37,7 +37,7 @@ func start(t *testing.T, n int) *harness.Cluster {
 	return harness.StartConfigured(t, n, func(_ *harness.Node, cfg *config.Config) { cfg.RaftTimeout = 5 * time.Second })
 }
 
-// attempt is a request that a receiver has got.
+// attempt records one delivery request that reached a webhook receiver.
 type attempt struct {
 	ID, Type, Subject string
 	Data              struct{ Sequence uint64 }
@@ -45,7 +45,7 @@ type attempt struct {
 	accepted          bool
 }
 
-// receiver is the server behind a webhook.
+// receiver is a test server that records the deliveries of a webhook.
 type receiver struct {
 	c            *harness.Cluster
 	name, secret string
@@ -60,7 +60,7 @@ type receiver struct {
 func addWebhook(c *harness.Cluster, in client.WebhookRequest) *receiver {
 	c.T.Helper()
 	r := &receiver{c: c, name: in.Name}
-	r.answers(status(http.StatusOK))
+	r.respondWith(status(http.StatusOK))
 	listener, err := c.Net.Of("elsewhere").Listen(c.Net.Address())
 	c.Must(err)
 	server := &http.Server{Handler: r}
@@ -77,8 +77,8 @@ func status(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
-// answers sets the handler that responds to the following deliveries.
-func (r *receiver) answers(h http.HandlerFunc) { r.answer.Store(&h) }
+// respondWith sets the handler that responds to the following deliveries.
+func (r *receiver) respondWith(h http.HandlerFunc) { r.answer.Store(&h) }
 
 func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	body, _ := io.ReadAll(req.Body)
@@ -104,7 +104,7 @@ func (r *receiver) all() []attempt {
 	return slices.Clone(r.attempts)
 }
 
-// subjects returns the subjects of the accepted requests.
+// subjects returns the subjects of the events that the receiver has accepted, separated by spaces.
 func (r *receiver) subjects() string {
 	var names []string
 	for _, a := range r.all() {
@@ -115,12 +115,12 @@ func (r *receiver) subjects() string {
 	return strings.Join(names, " ")
 }
 
-// await waits until the receiver has accepted exactly these space-separated subjects.
-func (r *receiver) await(subjects string) {
+// awaitSubjects waits until the receiver has accepted exactly these space-separated subjects.
+func (r *receiver) awaitSubjects(subjects string) {
 	r.c.T.Helper()
 	r.c.Within(6*time.Minute, "the receiver has "+subjects, func() bool { return len(r.subjects()) >= len(subjects) })
 	if time.Sleep(3 * time.Second); r.subjects() != subjects {
-		r.c.T.Fatalf("the receiver has %q, want %q", r.subjects(), subjects)
+		r.c.T.Fatalf("the receiver accepted events with the subjects %q, want %q", r.subjects(), subjects)
 	}
 }
 
@@ -130,8 +130,8 @@ func (r *receiver) state() client.Webhook {
 	return all[slices.IndexFunc(all, func(w client.Webhook) bool { return w.Name == r.name })]
 }
 
-// warning returns the warning of `pier doctor` about the webhook, or "" if there is none.
-func (r *receiver) warning() string {
+// doctorWarning returns the warning of `pier doctor` about the webhook, or "" if there is none.
+func (r *receiver) doctorWarning() string {
 	findings, err := client.Diagnose.Do(r.c.T.Context(), r.c.Leader().Control(), client.None{})
 	r.c.Must(err)
 	for _, f := range findings {
@@ -161,7 +161,7 @@ func TestCloudEventsAndStandardWebhooksLibrariesAcceptDeliveries(t *testing.T) {
 		verifier, err := standardwebhooks.NewWebhook(r.secret)
 		c.Must(err)
 
-		r.answers(func(_ http.ResponseWriter, req *http.Request) {
+		r.respondWith(func(_ http.ResponseWriter, req *http.Request) {
 			body, _ := io.ReadAll(req.Body)
 			req.Body = io.NopCloser(bytes.NewReader(body))
 			e, err := cehttp.NewEventFromHTTPRequest(req)
@@ -186,7 +186,7 @@ func TestCloudEventsAndStandardWebhooksLibrariesAcceptDeliveries(t *testing.T) {
 		img := push(c, "other:v1", "team/app:dev", "team/app:v1")
 		c.Must(c.Nodes[1].Push(img)) // Pushing the same image to the same tag again creates no event.
 		push(c, "team/app:v2")
-		r.await("team/app:v1 team/app:v2")
+		r.awaitSubjects("team/app:v1 team/app:v2")
 		if got := r.state(); got.Waiting != 0 || got.Delivered != 5 {
 			t.Errorf("the webhook's state = %+v, want Waiting = 0 and Delivered = 5", got)
 		}
@@ -197,7 +197,7 @@ func TestFailedDeliveriesAreRetriedWithBackoff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci", Headers: &map[string]string{"X-Token": "hunter3"}})
-		r.answers(func(w http.ResponseWriter, req *http.Request) {
+		r.respondWith(func(w http.ResponseWriter, req *http.Request) {
 			w.Header().Set("Location", "/elsewhere")
 			http.Error(w, "\x1b[2J"+req.URL.Path+req.Header.Get("X-Token")+strings.Repeat("x", 1000), http.StatusFound)
 		})
@@ -211,35 +211,36 @@ func TestFailedDeliveriesAreRetriedWithBackoff(t *testing.T) {
 			t.Errorf("the seconds between attempts = %v, want %v", pauses, want)
 		}
 		state := r.state()
-		if state.Waiting != 2 || !strings.Contains(r.warning(), "302 Found") || len(state.Failure) > 250 {
+		if state.Waiting != 2 || !strings.Contains(r.doctorWarning(), "302 Found") || len(state.Failure) > 250 {
 			t.Errorf("the webhook = %+v with the warning %q, want 2 waiting events, a short failure and a warning about 302",
-				state, r.warning())
+				state, r.doctorWarning())
 		}
 		metrics, _, err := c.Nodes[0].Want(http.StatusOK, http.MethodGet, "/metrics", nil)
 		if c.Must(err); !bytes.Contains(metrics, []byte(`pier_webhook_lag_seconds{webhook="ci"} 12`)) ||
 			!bytes.Contains(metrics, []byte(`pier_webhook_deliveries_total{result="failed",webhook="ci"} 12`)) {
-			t.Error("the metrics lack the lag or the failures")
+			t.Error("the webhook's metrics are wrong or missing, want its lag and 12 failed deliveries")
 		}
 		audit, err := client.ReadAudit.Do(t.Context(), c.Nodes[0].Control(), client.AuditRequest{})
 		c.Must(err)
 		for _, secret := range []string{"hunter", r.secret, "\x1b"} {
-			if strings.Contains(fmt.Sprint(state, audit, r.warning()), secret) || c.Nodes[0].Logged(secret) > 0 {
-				t.Errorf("the webhook's state, the doctor's warning or a log reveals %q: %+v", secret, state)
+			if strings.Contains(fmt.Sprint(state, audit, r.doctorWarning()), secret) || c.Nodes[0].Logged(secret) > 0 {
+				t.Errorf("the webhook's state, the doctor's warning or a log reveals %q: %+v, want the secret hidden",
+					secret, state)
 			}
 		}
 
-		r.answers(func(w http.ResponseWriter, _ *http.Request) {
+		r.respondWith(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Retry-After", "600")
 			w.WriteHeader(http.StatusTooManyRequests)
-			r.answers(status(http.StatusNoContent))
+			r.respondWith(status(http.StatusNoContent))
 		})
 		time.Sleep(10 * time.Minute)
-		r.await("app:1 app:2")
+		r.awaitSubjects("app:1 app:2")
 		all := r.all()
 		if pause := all[len(all)-2].at.Sub(all[len(all)-3].at); pause.Round(time.Second) != 10*time.Minute {
 			t.Errorf("the pause after Retry-After: 600 = %s, want 10m", pause)
 		}
-		if r.warning() != "" || r.state().Failure != "" {
+		if r.doctorWarning() != "" || r.state().Failure != "" {
 			t.Errorf("the webhook's state after the recovery = %+v, want no failure and no warning", r.state())
 		}
 	})
@@ -252,39 +253,39 @@ func TestRejectedEventIsSkippedAndCanBeReplayed(t *testing.T) {
 			push(c, "app:old")
 			time.Sleep(2 * time.Minute)
 			r := addWebhook(c, client.WebhookRequest{Name: "ci"})
-			r.answers(func(w http.ResponseWriter, req *http.Request) {
+			r.respondWith(func(w http.ResponseWriter, req *http.Request) {
 				if body, _ := io.ReadAll(req.Body); bytes.Contains(body, []byte("app:bad")) {
 					w.WriteHeader(code)
 				}
 			})
 
 			push(c, "app:bad", "app:good")
-			r.await("app:good")
-			if len(r.all()) != 4 || r.state().Skipped != 1 || !strings.Contains(r.warning(), "skipped 1") {
+			r.awaitSubjects("app:good")
+			if len(r.all()) != 4 || r.state().Skipped != 1 || !strings.Contains(r.doctorWarning(), "skipped 1") {
 				t.Errorf("the receiver got %d requests, and the webhook = %+v, want 4, and a warning about 1 skipped event",
 					len(r.all()), r.state())
 			}
 
-			r.answers(status(http.StatusOK))
+			r.respondWith(status(http.StatusOK))
 			c.Must(client.ReplayWebhook.Run(t.Context(), c.Leader().Control(), client.ReplayRequest{Name: "ci", Since: "1m"}))
-			r.await("app:good app:bad app:good")
-			if all := r.all(); all[0].ID != all[4].ID || r.warning() != "" {
+			r.awaitSubjects("app:good app:bad app:good")
+			if all := r.all(); all[0].ID != all[4].ID || r.doctorWarning() != "" {
 				t.Errorf("after the replay, the attempts = %v and the warning = %q, want the original event ID and no warning",
-					all, r.warning())
+					all, r.doctorWarning())
 			}
 		})
 	}
 }
 
-func TestHangingReceiverDelaysNothing(t *testing.T) {
+func TestHangingReceiverDoesNotDelayOtherWebhooks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		hangs := addWebhook(c, client.WebhookRequest{Name: "a"})
-		hangs.answers(func(_ http.ResponseWriter, req *http.Request) { <-req.Context().Done() })
+		hangs.respondWith(func(_ http.ResponseWriter, req *http.Request) { <-req.Context().Done() })
 		healthy := addWebhook(c, client.WebhookRequest{Name: "b"})
 		push(c, "app:1", "app:2")
-		if healthy.await("app:1 app:2"); len(hangs.all()) > 0 {
-			t.Error("the other webhook waited for the first request to end")
+		if healthy.awaitSubjects("app:1 app:2"); len(hangs.all()) > 0 {
+			t.Error("the healthy webhook got its events only after the hanging request ended, want them before")
 		}
 		time.Sleep(time.Minute)
 		if got := hangs.state().Failure; got != "no answer within 60 s" {
@@ -297,7 +298,7 @@ func TestEventsSurviveLeaderCrashes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
-		r.answers(func(http.ResponseWriter, *http.Request) { time.Sleep(300 * time.Millisecond) })
+		r.respondWith(func(http.ResponseWriter, *http.Request) { time.Sleep(300 * time.Millisecond) })
 
 		const rounds, each = 3, 10
 		for round := range rounds {
@@ -333,30 +334,31 @@ func TestPausingAndEditingAWebhookLosesNoEvents(t *testing.T) {
 		c := start(t, 1)
 		r, control, name := addWebhook(c, client.WebhookRequest{Name: "ci"}), c.Leader().Control(), "ci"
 		push(c, "app:1")
-		r.await("app:1")
+		r.awaitSubjects("app:1")
 		c.Must(client.PauseWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
 		push(c, "app:2", "other:1")
 		c.Must(client.SetWebhook.Run(t.Context(), control, client.WebhookRequest{Name: name, Repositories: &[]string{"app"}}))
 		c.Must(client.ReplayWebhook.Run(t.Context(), control, client.ReplayRequest{Name: name, After: client.CursorNow}))
-		if r.await("app:1"); r.state().Waiting != 1 {
+		if r.awaitSubjects("app:1"); r.state().Waiting != 1 {
 			t.Errorf("the paused webhook = %+v, want 1 waiting event", r.state())
 		}
 		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
-		r.await("app:1 app:2")
+		r.awaitSubjects("app:1 app:2")
 
 		c.Must(client.PauseWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
 		c.Must(client.RemoveWebhook.Run(t.Context(), control, client.WebhookName{Name: name}))
 		push(c, "app:3")
-		// The new webhook inherits neither the old one's pause nor its position.
+		// Add a new webhook with the same name. It must inherit neither the old webhook's paused state nor its position in
+		// the event log.
 		next := addWebhook(c, client.WebhookRequest{Name: name})
 		push(c, "app:4")
-		next.await("app:4")
-		r.await("app:1 app:2")
+		next.awaitSubjects("app:4")
+		r.awaitSubjects("app:1 app:2")
 	})
 }
 
-// flood makes more events than the state keeps, by moving tags between two images.
-func flood(c *harness.Cluster, repo string) {
+// overflowEventLog makes more events than the state keeps, by moving tags between two images.
+func overflowEventLog(c *harness.Cluster, repo string) {
 	both := []harness.Image{push(c, repo+":a"), push(c, repo+":b")}
 	var tags []oci.Tag
 	for i := range 2000 {
@@ -377,11 +379,11 @@ func TestEventsDroppedBeforeDeliveryAreCountedAsLost(t *testing.T) {
 		control := c.Leader().Control()
 		c.Must(client.PauseWebhook.Run(t.Context(), control, client.WebhookName{Name: "ci"}))
 		push(c, "app:lost")
-		flood(c, "busy")
+		overflowEventLog(c, "busy")
 		push(c, "app:kept")
 
 		c.Must(client.ResumeWebhook.Run(t.Context(), control, client.WebhookName{Name: "ci"}))
-		if r.await("app:kept"); r.state().Lost != 5000 || !strings.Contains(r.warning(), "lost 5000") {
+		if r.awaitSubjects("app:kept"); r.state().Lost != 5000 || !strings.Contains(r.doctorWarning(), "lost 5000") {
 			t.Errorf("the webhook's state = %+v, want 5000 lost events and a warning about them", r.state())
 		}
 
@@ -397,7 +399,7 @@ func TestRestorePausesWebhooks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		r, x := addWebhook(c, client.WebhookRequest{Name: "ci"}), c.Nodes[0]
-		r.answers(status(http.StatusBadGateway))
+		r.respondWith(status(http.StatusBadGateway))
 		push(c, "app:1")
 		before, err := client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{})
 		c.Must(err)
@@ -418,7 +420,7 @@ func TestRestorePausesWebhooks(t *testing.T) {
 			t.Errorf("the webhooks paused by the restore = %q, %v, want only ci", paused, err)
 		}
 
-		r.answers(status(http.StatusOK))
+		r.respondWith(status(http.StatusOK))
 		x.Start()
 		c.WaitReady()
 		if time.Sleep(time.Minute); r.subjects() != "" || !r.state().Paused {
@@ -441,6 +443,6 @@ func TestRestorePausesWebhooks(t *testing.T) {
 		}
 
 		c.Must(client.ResumeWebhook.Run(t.Context(), x.Control(), client.WebhookName{Name: "ci"}))
-		r.await("app:1")
+		r.awaitSubjects("app:1")
 	})
 }
