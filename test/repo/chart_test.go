@@ -14,8 +14,9 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the settings in the chart's schema")
 
-// The chart refuses the settings that its schema doesn't list, because the pods would crash on them.
-func TestChartKnowsAllSettings(t *testing.T) {
+// The Helm chart's schema must list all of Pier's settings. The chart refuses unlisted settings, because an unknown
+// setting would crash the pods.
+func TestHelmChartSchemaListsAllSettings(t *testing.T) {
 	defaults := config.Default()
 
 	var properties []string
@@ -32,7 +33,7 @@ func TestChartKnowsAllSettings(t *testing.T) {
 	got := readFile(t, path)
 	list := regexp.MustCompile(`(?s)("settings": \{.*?"properties": \{\n).*?(\n {6}\})`)
 	if !list.MatchString(got) {
-		t.Fatalf("%s has no list of settings", path)
+		t.Fatalf("%s has no list of settings, want one to compare with Pier's settings", path)
 	}
 
 	want := list.ReplaceAllString(got, "${1}"+strings.Join(properties, ",\n")+"${2}")

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The tests in this file check the rules themselves, because a rule that never finds anything would pass unnoticed.
+// The tests in this file give the convention checks code that violates them. Otherwise, a broken check that never finds
+// anything would go unnoticed.
 
 func TestImportRuleFindsViolations(t *testing.T) {
 	tests := []struct {
@@ -67,6 +68,6 @@ func TestCorpusRuleFindsViolations(t *testing.T) {
 func wantViolations(t *testing.T, got []string, want int) {
 	t.Helper()
 	if len(got) != want {
-		t.Errorf("got %d violations, want %d: %q", len(got), want, got)
+		t.Errorf("the rule found %d violations, want %d: %q", len(got), want, got)
 	}
 }

@@ -108,13 +108,13 @@ func sources(t *testing.T, root string) []source {
 	}
 
 	if len(all) < 20 {
-		t.Fatalf("only %d Go files found below %s", len(all), root)
+		t.Fatalf("only %d Go files found below %s, want at least 20", len(all), root)
 	}
 	return all
 }
 
-// TestConventions applies the project's own rules to all Go files.
-func TestConventions(t *testing.T) {
+// TestAllGoFilesFollowTheConventions applies the project's own rules to all Go files.
+func TestAllGoFilesFollowTheConventions(t *testing.T) {
 	root := moduleRoot(t)
 	all := sources(t, root)
 
@@ -132,8 +132,8 @@ func TestConventions(t *testing.T) {
 	check("corpora", func(all []source) []string { return corpusViolations(root, all) })
 }
 
-// TestBinaryHasNoTests checks that the pier binary doesn't depend on any package below test/.
-func TestBinaryHasNoTests(t *testing.T) {
+// TestBinaryImportsNoTestPackages checks that the pier binary doesn't depend on any package below test/.
+func TestBinaryImportsNoTestPackages(t *testing.T) {
 	var stderr strings.Builder
 	cmd := exec.Command("go", "list", "-deps", "./cmd/pier")
 	cmd.Dir = moduleRoot(t)
@@ -141,7 +141,7 @@ func TestBinaryHasNoTests(t *testing.T) {
 
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("go list: %v\n%s", err, stderr.String())
+		t.Fatalf("listing the binary's dependencies with go list failed: %v\n%s", err, stderr.String())
 	}
 
 	for dependency := range strings.FieldsSeq(string(out)) {

@@ -22,12 +22,12 @@ func deployPath(t *testing.T, name string) string {
 	return filepath.Join(moduleRoot(t), "deploy", name)
 }
 
-// TestExampleConfiguration checks that deploy/pier.yaml is valid with all of its commented-out settings enabled.
-func TestExampleConfiguration(t *testing.T) {
+// TestExampleConfigurationIsValid checks that deploy/pier.yaml is valid with all of its commented-out settings enabled.
+func TestExampleConfigurationIsValid(t *testing.T) {
 	example := readFile(t, deployPath(t, "pier.yaml"))
 	uncommented := regexp.MustCompile(`(?m)^#([a-z-]+: )`).ReplaceAllString(example, "$1")
 	if uncommented == example {
-		t.Error("the example has no settings in comments")
+		t.Error("deploy/pier.yaml has no commented-out settings, want some for this test to enable")
 	}
 
 	path := filepath.Join(t.TempDir(), "pier.yaml")
@@ -42,8 +42,8 @@ func TestExampleConfiguration(t *testing.T) {
 	}
 }
 
-// By default, systemd kills a process that makes a system call outside its filter, including calls that are newer than
-// the filter. With SystemCallErrorNumber, such a call only fails.
+// Every systemd unit with a SystemCallFilter must also set SystemCallErrorNumber, so that a filtered call only fails.
+// By default, systemd kills the process, even for a call that is merely newer than the filter.
 func TestUnitsSurviveNewSystemCalls(t *testing.T) {
 	units, _ := filepath.Glob(deployPath(t, "systemd/*.service"))
 	if len(units) == 0 {
@@ -54,19 +54,19 @@ func TestUnitsSurviveNewSystemCalls(t *testing.T) {
 		unit := readFile(t, path)
 		has := func(key string) bool { return strings.Contains(unit, "\n"+key+"=") }
 		if has("SystemCallFilter") && !has("SystemCallErrorNumber") {
-			t.Errorf("%s has SystemCallFilter without SystemCallErrorNumber", filepath.Base(path))
+			t.Errorf("%s has SystemCallFilter without SystemCallErrorNumber, want both", filepath.Base(path))
 		}
 	}
 }
 
 // The systemd unit must not set environment variables or extra flags, because they would override the configuration
 // file. Only the administrator's optional file may add variables.
-func TestUnitOverridesNothing(t *testing.T) {
+func TestSystemdUnitDoesNotOverrideTheConfigurationFile(t *testing.T) {
 	unit := readFile(t, deployPath(t, "systemd/pier.service"))
 
 	override := regexp.MustCompile(`(?m)^(Environment=.*|EnvironmentFile=[^-].*|ExecStart=.*--.* --.*)`).FindString(unit)
 	if override != "" {
-		t.Errorf("pier.service overrides the configuration file: %s", override)
+		t.Errorf("pier.service overrides the configuration file: %s, want no overrides", override)
 	}
 }
 
@@ -134,8 +134,8 @@ func TestKubernetesExampleCanStart(t *testing.T) {
 	}
 }
 
-// TestKubernetesExampleSettings loads a node's settings from the environment that the pod pier-0 would have.
-func TestKubernetesExampleSettings(t *testing.T) {
+// TestKubernetesExampleHasValidSettings loads a node's settings from the environment that the pod pier-0 would have.
+func TestKubernetesExampleHasValidSettings(t *testing.T) {
 	env := []string{
 		// The container image sets these variables.
 		"PIER_LISTEN=0.0.0.0:5000",
@@ -170,7 +170,7 @@ func TestKubernetesExampleSettings(t *testing.T) {
 
 	formsCluster := cfg.BootstrapExpect == 3 && slices.Contains(cfg.Join, cfg.ClusterAdvertise)
 	if !formsCluster || !cfg.StartsClosed() {
-		t.Errorf("want a cluster of three nodes that requires authentication, got the settings %+v", cfg)
+		t.Errorf("the example's settings = %+v, want a cluster of three nodes that requires authentication", cfg)
 	}
 	if cfg.InitialSecretFile != mounts["secret"]+"/cluster.secret" {
 		t.Errorf("the nodes read their secret from %q, and the volumes are at %v, want cluster.secret in the secret volume",

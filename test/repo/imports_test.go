@@ -185,7 +185,7 @@ func TestAllowedImportsNeverPointToAHigherLayer(t *testing.T) {
 	}
 }
 
-// allowed returns the entry of arrows that applies to the package in dir.
+// allowed returns the packages that the package in dir may import, according to the arrows table.
 func allowed(dir string) []string {
 	for d := dir; d != "."; d = path.Dir(d) {
 		if list, ok := arrows[d]; ok {
@@ -241,7 +241,7 @@ func (s source) mayImport(target string) bool {
 	return slices.Contains(list, "*") || slices.Contains(list, target)
 }
 
-// importViolations finds the imports that arrows doesn't allow.
+// importViolations returns a message for each import that the table of allowed imports (arrows) forbids.
 func importViolations(all []source) []string {
 	var violations []string
 	for _, s := range all {

@@ -23,7 +23,8 @@ func TestMarkdownLinksResolve(t *testing.T) {
 	}
 }
 
-// A page that is missing from the index or from the site's navigation can't be found by browsing.
+// Every page of the manual must be listed in docs/README.md and in the navigation of mkdocs.yml, so that readers can
+// find it by browsing.
 func TestManualListsEveryPage(t *testing.T) {
 	index := readFile(t, "../../docs/README.md")
 	navigation := readFile(t, "../../mkdocs.yml")

@@ -18,8 +18,8 @@ var (
 	alertName   = regexp.MustCompile(`alert: (\w+)`)
 )
 
-// declaredMetrics returns the help texts by name. It reads the source, since a node leaves out the metrics of features
-// that aren't in use.
+// declaredMetrics returns the help text of each of Pier's metrics, keyed by metric name. It reads the source code,
+// because a running node omits the metrics of unused features.
 func declaredMetrics(t *testing.T) map[string]string {
 	paths, err := filepath.Glob("../../../api/*.go")
 	if err != nil {
@@ -47,7 +47,8 @@ func TestMetricsReferenceIsUpToDate(t *testing.T) {
 	wantFile(t, "../../../docs/reference/metrics.md", page.String())
 }
 
-// An alert with a misspelled metric passes its own test, and never fires.
+// Every metric in an alert rule must be one that Pier declares. An alert with a misspelled metric could pass its
+// promtool test, but would never fire.
 func TestAlertsUseRealMetrics(t *testing.T) {
 	help := declaredMetrics(t)
 	for _, name := range metricName.FindAllString(readFile(t, alertsFile), -1) {
@@ -61,7 +62,7 @@ func TestEachAlertIsTestedAndDocumented(t *testing.T) {
 	cases, manual := readFile(t, "testdata/alerts.yaml"), readFile(t, "../../../docs/guides/monitoring.md")
 	for _, m := range alertName.FindAllStringSubmatch(readFile(t, alertsFile), -1) {
 		if !strings.Contains(cases, "alertname: "+m[1]+"\n") || !strings.Contains(manual, "`"+m[1]+"`") {
-			t.Errorf("%s lacks a test, or its line in the manual", m[1])
+			t.Errorf("the alert %s lacks a test case or a mention in the manual, want both", m[1])
 		}
 	}
 }

@@ -33,13 +33,14 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestAlertRules(t *testing.T) {
+func TestAlertRulesPassTheirPromtoolTests(t *testing.T) {
 	if out, err := exec.Command("promtool", "test", "rules", "testdata/alerts.yaml").CombinedOutput(); err != nil {
 		t.Errorf("promtool test rules failed: %v\n%s", err, out)
 	}
 }
 
-// A real Prometheus scrapes three nodes while a client pushes.
+// A real Prometheus scrapes three nodes while a client pushes. The dashboard's queries must return data, and stopping a
+// node must fire an alert.
 func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 	var claim ports.Claim
 	t.Cleanup(claim.Release)
@@ -79,7 +80,7 @@ func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 
 	stopped := `ALERTS{alertname="PierNodeDown", alertstate="firing", instance="` + targets[2] + `"}`
 	if hasData(server, stopped) == nil {
-		t.Error("the alert fires while the node runs")
+		t.Error("the alert for a stopped node fired although the node is running, want no alert")
 	}
 
 	must(t, c.Nodes[2].Stop())
@@ -89,7 +90,7 @@ func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 	})
 }
 
-// startPrometheus returns the server's URL.
+// startPrometheus starts a Prometheus server that scrapes the targets, and returns its URL.
 func startPrometheus(t *testing.T, address string, targets []string) string {
 	dir := t.TempDir()
 	rules, err := filepath.Abs(alertsFile)

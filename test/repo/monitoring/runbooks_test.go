@@ -28,7 +28,7 @@ func TestEachAlertHasRunbook(t *testing.T) {
 
 			mention := "`" + rule.Alert + "`"
 			if !strings.Contains(readFile(t, "../../../"+page), mention) {
-				t.Errorf("%s doesn't mention %s", page, mention)
+				t.Errorf("the runbook %s doesn't mention %s, want it to name its alert", page, mention)
 			}
 
 			link := "[" + mention + "](../" + strings.TrimPrefix(runbook, "docs/") + ")"
@@ -55,7 +55,7 @@ func readAlertRules(t *testing.T) []alertRule {
 		rules = append(rules, group.Rules...)
 	}
 	if len(rules) == 0 {
-		t.Fatalf("%s has no rules", alertsFile)
+		t.Fatalf("%s has no rules, want at least one alert rule", alertsFile)
 	}
 
 	return rules
