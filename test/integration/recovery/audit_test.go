@@ -74,11 +74,12 @@ func TestAuditOutlivesAllNodes(t *testing.T) {
 				stats, err := x.State().AuditStats()
 				return err == nil && len(stats.Former) == i+1
 			})
-			time.Sleep(30 * time.Second) // The new node becomes a voter.
+			// Give the replacement node time to become a voter.
+			time.Sleep(30 * time.Second)
 		}
 		wantAudit(c, c.Nodes[0], want, 3)
 
-		saved, point := save(c, t.TempDir())
+		saved, point := backUpToDir(c, t.TempDir())
 		for _, x := range c.Nodes {
 			x.Kill()
 			x.Wipe()

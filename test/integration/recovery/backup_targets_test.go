@@ -34,8 +34,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// newKey returns an age recipient, and a file with its identity.
-func newKey(t testing.TB) (recipient, file string) {
+// newAgeKey returns an age recipient, and a file with its identity.
+func newAgeKey(t testing.TB) (recipient, file string) {
 	t.Helper()
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -56,14 +56,14 @@ func TestEncryptedBackupOpensOnlyWithItsKeys(t *testing.T) {
 		img := harness.NewImage("team/app", "1", 0, 1, 64<<10, 200_000)
 		c.Must(c.Nodes[0].Push(img))
 
-		alice, aliceKey := newKey(t)
-		bob, bobKey := newKey(t)
-		eve, eveKey := newKey(t)
+		alice, aliceKey := newAgeKey(t)
+		bob, bobKey := newAgeKey(t)
+		eve, eveKey := newAgeKey(t)
 		path := filepath.Join(t.TempDir(), "saved")
 
 		for i, want := range []int{len(img.Blobs), 0} {
-			p, err := open(c, path, backup.Options{EncryptTo: []string{alice, bob}}).Run(t.Context(), c.Nodes[0].Control(),
-				noProgress)
+			p, err := openBackupTarget(c, path, backup.Options{EncryptTo: []string{alice, bob}}).Run(t.Context(),
+				c.Nodes[0].Control(), noProgress)
 			c.Must(err)
 			if p.NewFiles != want {
 				t.Errorf("backup run %d copied %d files, want %d", i, p.NewFiles, want)
@@ -71,19 +71,19 @@ func TestEncryptedBackupOpensOnlyWithItsKeys(t *testing.T) {
 		}
 
 		for _, to := range [][]string{nil, {alice}, {alice, bob, eve}} {
-			_, err := open(c, path, backup.Options{EncryptTo: to}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
+			_, err := openBackupTarget(c, path, backup.Options{EncryptTo: to}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
 			if err == nil || !strings.Contains(err.Error(), "is encrypted to") {
 				t.Errorf("backup for the different recipients %q = %v, want an error that names the existing ones", to, err)
 			}
 		}
 
-		points, err := open(c, path, backup.Options{}).Points(t.Context())
+		points, err := openBackupTarget(c, path, backup.Options{}).Points(t.Context())
 		if err != nil || len(points) != 2 {
 			t.Fatalf("listing the backups without a key = %v, %v, want 2 backups", points, err)
 		}
 
 		for _, key := range []string{aliceKey, bobKey} {
-			from := open(c, path, backup.Options{Identity: key})
+			from := openBackupTarget(c, path, backup.Options{Identity: key})
 			if found, err := from.Verify(t.Context()); err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
 				t.Errorf("Verify = %d files, faults %q, %v, want %d files and no faults",
 					found.Files, found.Faults, err, len(img.Blobs))
@@ -110,7 +110,7 @@ func TestEncryptedBackupOpensOnlyWithItsKeys(t *testing.T) {
 
 		wrongKeys := func(keys ...string) {
 			for _, key := range keys {
-				_, err := open(c, path, backup.Options{Identity: key}).Verify(t.Context())
+				_, err := openBackupTarget(c, path, backup.Options{Identity: key}).Verify(t.Context())
 				if err == nil || !strings.Contains(err.Error(), "add --identity") {
 					t.Errorf("Verify with the wrong key %q = %v, want the advice to add --identity", key, err)
 				}
@@ -121,7 +121,7 @@ func TestEncryptedBackupOpensOnlyWithItsKeys(t *testing.T) {
 		// The key is enough to read the backups, even if the recipients file is damaged.
 		for _, damaged := range []string{"", eve} {
 			c.Must(os.WriteFile(filepath.Join(path, "recipients"), []byte(damaged), 0o600))
-			found, err := open(c, path, backup.Options{Identity: bobKey}).Verify(t.Context())
+			found, err := openBackupTarget(c, path, backup.Options{Identity: bobKey}).Verify(t.Context())
 			if err != nil || len(found.Faults) > 0 || found.Files != len(img.Blobs) {
 				t.Errorf("Verify with the recipients file %q = %d files, faults %q, %v, want all files and no faults",
 					damaged, found.Files, found.Faults, err)
@@ -165,16 +165,16 @@ func startS3(t *testing.T, n *faultnet.Net) *minio.Client {
 
 // A bucket that is over its quota refuses all writes, even of the lock's empty file. Without the lock no old backup is
 // removed, and the error says what to do, also if the bucket gets full after the backup has begun.
-func TestBackupToABucketOverItsQuota(t *testing.T) {
+func TestBackupToFullBucketFailsAndRemovesNothing(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		s3 := startS3(t, c.Net)
 		for range 2 {
-			_, err := open(c, "s3://backups", backup.Options{}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
+			_, err := openBackupTarget(c, "s3://backups", backup.Options{}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
 			c.Must(err)
 		}
 
-		before := objects(c, s3, "")
+		before := readS3Objects(c, s3, "")
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
 
@@ -192,11 +192,12 @@ func TestBackupToABucketOverItsQuota(t *testing.T) {
 				_, _ = io.WriteString(w, "<Error><Code>XMinioAdminBucketQuotaExceeded</Code></Error>")
 			}))
 
-			_, err := open(c, "s3://backups", backup.Options{}).RunAndExpire(t.Context(), c.Nodes[0].Control(), keep, noProgress)
+			_, err := openBackupTarget(c, "s3://backups", backup.Options{}).RunAndExpire(t.Context(), c.Nodes[0].Control(),
+				keep, noProgress)
 			if err == nil || !strings.Contains(err.Error(), "raise the bucket's quota") {
 				t.Errorf("backup with space for %d files = %v, want the advice to raise the quota", room, err)
 			}
-			if after := objects(c, s3, ""); !maps.EqualFunc(before, after, bytes.Equal) {
+			if after := readS3Objects(c, s3, ""); !maps.EqualFunc(before, after, bytes.Equal) {
 				t.Errorf("a failed backup with space for %d files changed the bucket: %d objects before, %d after",
 					room, len(before), len(after))
 			}
@@ -204,8 +205,8 @@ func TestBackupToABucketOverItsQuota(t *testing.T) {
 	})
 }
 
-// objects returns the content of all objects below a prefix.
-func objects(c *harness.Cluster, s3 *minio.Client, prefix string) map[string][]byte {
+// readS3Objects returns the content of all objects below a prefix.
+func readS3Objects(c *harness.Cluster, s3 *minio.Client, prefix string) map[string][]byte {
 	out := make(map[string][]byte)
 	for o := range s3.ListObjectsIter(c.T.Context(), "backups",
 		minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
@@ -230,33 +231,34 @@ func TestBackupToS3ResumesRepairsAndRestores(t *testing.T) {
 			c.Must(x.Push(img))
 			var keys backup.Options
 			if encrypted {
-				to, file := newKey(t)
+				to, file := newAgeKey(t)
 				keys = backup.Options{EncryptTo: []string{to}, Identity: file}
 			}
 			folder := "encrypted-" + fmt.Sprint(encrypted)
-			saved := open(c, "s3://backups/"+folder, keys)
+			saved := openBackupTarget(c, "s3://backups/"+folder, keys)
 			ctx, interrupt := context.WithCancel(t.Context())
 			if _, err := saved.Run(ctx, x.Control(), func(int64, int64) { interrupt() }); err == nil {
-				t.Error("an interrupted backup succeeded")
+				t.Error("an interrupted backup succeeded, want an error")
 			}
-			copied := objects(c, s3, folder+"/blobs/")
+			copied := readS3Objects(c, s3, folder+"/blobs/")
 			p, err := saved.Run(t.Context(), x.Control(), noProgress)
 			c.Must(err)
-			// The sum may be lower, because the server can still store a file after the interruption.
+			// Check that the resumed backup copied no file twice. The two counts may add up to less than the total, because the
+			// S3 server can still store a file after the interruption.
 			if len(copied) == 0 || len(copied)+p.NewFiles > len(img.Blobs) {
 				t.Errorf("of %d files, %d were copied before the interruption and %d after; want some before, and none twice",
 					len(img.Blobs), len(copied), p.NewFiles)
 			}
-			all := objects(c, s3, folder+"/")
+			all := readS3Objects(c, s3, folder+"/")
 			for name, data := range all {
 				readable := strings.HasSuffix(name, "/summary.json") || strings.HasSuffix(name, "/blobs.zst") ||
 					strings.HasSuffix(name, "/recipients") || len(data) == 0
 				if encrypted && !readable && !bytes.HasPrefix(data, []byte("age-encryption.org/")) {
-					t.Errorf("%s isn't encrypted", name)
+					t.Errorf("the object %s of an encrypted backup has no age header, want it encrypted", name)
 				}
 			}
 
-			blobs := objects(c, s3, folder+"/blobs/")
+			blobs := readS3Objects(c, s3, folder+"/blobs/")
 			names := slices.Sorted(maps.Keys(blobs))
 			data := blobs[names[0]]
 			data[len(data)/2] ^= 1
@@ -280,9 +282,9 @@ func TestBackupToS3ResumesRepairsAndRestores(t *testing.T) {
 					found.Files, found.Faults, err)
 			}
 			if points, err := saved.Points(t.Context()); err != nil || len(points) != 1 ||
-				len(objects(c, s3, folder+"/")) > len(all) {
+				len(readS3Objects(c, s3, folder+"/")) > len(all) {
 				t.Errorf("backups after expiry = %v, %v, with the objects %v; want one backup and no extra objects",
-					points, err, slices.Collect(maps.Keys(objects(c, s3, folder+"/"))))
+					points, err, slices.Collect(maps.Keys(readS3Objects(c, s3, folder+"/"))))
 			}
 
 			x.Kill()

@@ -20,8 +20,8 @@ import (
 
 func noProgress(int64, int64) {}
 
-// open opens a backup target over the cluster's network.
-func open(c *harness.Cluster, target string, o backup.Options) *backup.Target {
+// openBackupTarget opens a backup target over the cluster's network.
+func openBackupTarget(c *harness.Cluster, target string, o backup.Options) *backup.Target {
 	o.Dial = c.DialContext
 	t, err := backup.Open(target, o)
 	c.Must(err)
@@ -30,7 +30,7 @@ func open(c *harness.Cluster, target string, o backup.Options) *backup.Target {
 
 // A cluster is backed up twice while clients push, then all of its nodes are destroyed. A new cluster of any size has
 // all that was pushed before the second backup.
-func TestBackupAndRestore(t *testing.T) {
+func TestBackupTakenDuringPushesRestoresTheCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		first, second := harness.NewImage("team/app", "1", 100_000, 2000), harness.NewImage("other", "1", 50_000)
@@ -50,7 +50,7 @@ func TestBackupAndRestore(t *testing.T) {
 		})
 		defer pushing.Wait()
 		defer stop()
-		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		dir := openBackupTarget(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		_, err := dir.Run(t.Context(), c.Nodes[2].Control(), noProgress)
 		c.Must(err)
 		c.Must(c.Nodes[0].Push(second))
@@ -93,7 +93,7 @@ func TestDamagedBackupIsReportedAndRepaired(t *testing.T) {
 
 		path := t.TempDir()
 		c.Must(os.Symlink(t.TempDir(), filepath.Join(path, "blobs")))
-		dir := open(c, path, backup.Options{})
+		dir := openBackupTarget(c, path, backup.Options{})
 		p, err := dir.Run(t.Context(), c.Nodes[0].Control(), func(int64, int64) {
 			if found, err := filepath.Glob(filepath.Join(path, "*/state.db")); err != nil || len(found) > 0 {
 				t.Errorf("temporary state files in the target = %v, %v, want none, since others could replace them with links",
@@ -157,12 +157,13 @@ func TestDamagedBackupIsReportedAndRepaired(t *testing.T) {
 	})
 }
 
-// A backup from a day when the clock was wrong doesn't spoil the dates of all later ones.
+// If an existing backup is dated in the future because of a wrong clock, the next backup fails with an error that names
+// it. Backups work again once it has been removed.
 func TestBackupDatedInTheFutureIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		path := t.TempDir()
-		dir := open(c, path, backup.Options{})
+		dir := openBackupTarget(c, path, backup.Options{})
 		_, err := dir.Run(t.Context(), c.Nodes[0].Control(), noProgress)
 		c.Must(err)
 
@@ -197,7 +198,7 @@ func TestClustersDoNotExpireEachOthersBackups(t *testing.T) {
 			})
 		}
 
-		target := open(c, t.TempDir(), backup.Options{})
+		target := openBackupTarget(c, t.TempDir(), backup.Options{})
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
 
@@ -220,7 +221,8 @@ func TestClustersDoNotExpireEachOthersBackups(t *testing.T) {
 	})
 }
 
-// A layer that no node has doesn't keep the others out of the backup. It is reported if an image needs it.
+// If all nodes have lost a layer, a backup still saves the other layers. It reports the lost layer as missing only if
+// an image refers to it.
 func TestBackupReportsALostLayerAndSavesTheRest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -235,7 +237,7 @@ func TestBackupReportsALostLayerAndSavesTheRest(t *testing.T) {
 		}
 		c.Must(errors.Join(os.Remove(x.BlobPath(lost)), os.Remove(x.BlobPath(digest.FromBytes(unfinished)))))
 
-		dir := open(c, t.TempDir(), backup.Options{})
+		dir := openBackupTarget(c, t.TempDir(), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
 		if len(p.Missing) != 1 || p.Missing[0] != lost {

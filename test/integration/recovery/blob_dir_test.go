@@ -34,7 +34,8 @@ func TestBlobDirectoryCanBeMovedAndMistakesAreRefused(t *testing.T) {
 		}
 		refused(x.Dir, large, "move its folders")
 		c.Must(os.CopyFS(filepath.Join(large, "blobs"), os.DirFS(filepath.Join(x.Dir, "blobs"))))
-		refused(x.Dir, large, "leave no copy behind") // a move between disks may have been interrupted
+		// Blobs in both directories are refused, because a move between disks may have been interrupted.
+		refused(x.Dir, large, "leave no copy behind")
 		c.Must(os.RemoveAll(filepath.Join(large, "blobs")))
 		c.Must(os.Rename(filepath.Join(x.Dir, "blobs"), filepath.Join(large, "blobs")))
 		setting = large
@@ -60,7 +61,8 @@ func TestBlobDirectoryCanBeMovedAndMistakesAreRefused(t *testing.T) {
 		}
 
 		refused(x.Dir, "", "start it with --blob-dir "+large)
-		// A node with an empty state would delete all the blobs as garbage.
+		// A new data directory must not claim this blob directory, because a node with an empty state would delete all the
+		// blobs as garbage.
 		refused(t.TempDir(), large, "belongs to another data directory")
 		c.Must(os.Rename(large, large+".unmounted"))
 		refused(x.Dir, large, "mount its disk")

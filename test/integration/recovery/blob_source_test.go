@@ -13,10 +13,10 @@ import (
 	"pier/test/kit/harness"
 )
 
-// save makes a backup of the cluster in a directory.
-func save(c *harness.Cluster, path string) (saved *backup.Target, p backup.Point) {
+// backUpToDir makes a backup of the cluster in a directory.
+func backUpToDir(c *harness.Cluster, path string) (saved *backup.Target, p backup.Point) {
 	c.T.Helper()
-	saved = open(c, path, backup.Options{})
+	saved = openBackupTarget(c, path, backup.Options{})
 	p, err := saved.Run(c.T.Context(), c.Nodes[0].Control(), noProgress)
 	c.Must(err)
 	return saved, p
@@ -35,7 +35,7 @@ func TestLostLayersAreFetchedFromTheBlobSource(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		n := faultnet.New()
 		startS3(t, n)
-		recipient, identity := newKey(t)
+		recipient, identity := newAgeKey(t)
 		const target = "s3://backups/pier"
 		c := startWithSource(t, n, target, identity)
 
@@ -43,8 +43,8 @@ func TestLostLayersAreFetchedFromTheBlobSource(t *testing.T) {
 		c.Must(c.Nodes[0].Push(img))
 		c.Whole(img)
 
-		_, err := open(c, target, backup.Options{EncryptTo: []string{recipient}}).Run(t.Context(), c.Nodes[0].Control(),
-			noProgress)
+		_, err := openBackupTarget(c, target, backup.Options{EncryptTo: []string{recipient}}).Run(t.Context(),
+			c.Nodes[0].Control(), noProgress)
 		c.Must(err)
 
 		for _, x := range c.Nodes {
@@ -61,14 +61,14 @@ func TestLostLayersAreFetchedFromTheBlobSource(t *testing.T) {
 }
 
 // A cluster is restored without layers. Images can be pulled at once, and the layers arrive without a pull.
-func TestRestoreWithoutLayers(t *testing.T) {
+func TestClusterRestoredWithoutLayersFetchesThemFromBackup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "saved")
 		c := startWithSource(t, faultnet.New(), path, "")
 		pulled, idle := harness.NewImage("team/app", "1", 300_000), harness.NewImage("other", "1", 1000, 2000)
 		c.Must(c.Nodes[0].Push(pulled))
 		c.Must(c.Nodes[0].Push(idle))
-		saved, p := save(c, path)
+		saved, p := backUpToDir(c, path)
 
 		for _, x := range c.Nodes {
 			x.Kill()

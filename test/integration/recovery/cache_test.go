@@ -8,7 +8,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// The only voter has lost its state, and a cache that never votes has the other copy of it.
+// If the only voter loses its state, the cluster can be recovered from the copy on a non-voting cache node.
 func TestClusterCanBeRecoveredFromACacheNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "--capacity=0 --voter=false")

@@ -16,7 +16,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// Three machines are cloned from a template in which Pier has already run once. They then start with --join.
+// Three machines are cloned from a template in which Pier has already run once. When they start with --join, they must
+// get new node IDs and form one cluster.
 func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		template := harness.Start(t, 1).Nodes[0]
@@ -71,7 +72,7 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 			c.Must(fill(t.Context(), x))
 
 			x.Kill()
-			c.Must(lose("state.db")(x.Dir))
+			c.Must(removeFile("state.db")(x.Dir))
 
 			cfg.Join = []string{c.Net.Address()}
 			options := node.Options{Network: c.Net.Of(x.Name)}
@@ -84,13 +85,13 @@ func TestFounderWithDataRefusesToJoin(t *testing.T) {
 
 			x.Start()
 			if c.WaitReady(); x.ID() != id {
-				t.Error("the node's ID changed after a restart without --join")
+				t.Error("the node's ID changed after a restart without --join, want it unchanged")
 			}
 		})
 	}
 }
 
-// Two clones of a registry of one node run side by side, until one invites the other.
+// A single-node registry and a clone of its disk run side by side. The clone can join the original with an invite.
 func TestCloneJoinsByInvite(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 0)
@@ -112,15 +113,16 @@ func TestCloneJoinsByInvite(t *testing.T) {
 	})
 }
 
-// faults returns the warnings and problems that `pier doctor` shows on a node.
-func faults(c *harness.Cluster, x *harness.Node) []client.Finding {
+// doctorWarningsAndProblems returns the warnings and problems that `pier doctor` shows on a node.
+func doctorWarningsAndProblems(c *harness.Cluster, x *harness.Node) []client.Finding {
 	c.T.Helper()
 	all, err := client.Diagnose.Do(c.T.Context(), x.Control(), client.None{})
 	c.Must(err)
 	return slices.DeleteFunc(all, func(f client.Finding) bool { return f.Level == client.LevelOK })
 }
 
-// A node that is in no cluster isn't told to recover one, or to remove other nodes.
+// `pier doctor` advises a removed node to rejoin, and tells an empty node which peers don't answer. It must not advise
+// either of them to recover the cluster or to remove other nodes.
 func TestDoctorAdvisesNodesThatAreNotMembers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
@@ -129,7 +131,7 @@ func TestDoctorAdvisesNodesThatAreNotMembers(t *testing.T) {
 		_, err := client.RemoveNode.Do(t.Context(), c.Leader().Control(), client.RemoveRequest{Node: x.Name})
 		c.Must(err)
 		time.Sleep(5 * time.Second)
-		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "pier cluster rejoin") {
+		if all := doctorWarningsAndProblems(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "pier cluster rejoin") {
 			t.Errorf("findings on a removed node = %+v, want only the advice to rejoin", all)
 		}
 
@@ -137,13 +139,13 @@ func TestDoctorAdvisesNodesThatAreNotMembers(t *testing.T) {
 			y.Stop()
 		}
 		if len(doctor.Left(x.Dir)) != 1 || doctor.Left(c.Others(x)[0].Dir) != nil {
-			t.Error("the doctor doesn't know which stopped node was removed")
+			t.Error("doctor.Left gave a wrong result, want one finding for the removed node and none for a member")
 		}
 
 		x.Wipe()
 		x.Start()
 		time.Sleep(5 * time.Second)
-		if all := faults(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "no answer from") {
+		if all := doctorWarningsAndProblems(c, x); len(all) != 1 || !strings.Contains(all[0].Remedy, "no answer from") {
 			t.Errorf("findings on a node that waits for its peers = %+v, want only one about the unreachable peers", all)
 		}
 
@@ -176,7 +178,7 @@ func TestDoctorFindsSettingsWithoutEffect(t *testing.T) {
 		time.Sleep(5 * time.Second)
 
 		var messages string
-		for _, f := range faults(c, c.Leader()) {
+		for _, f := range doctorWarningsAndProblems(c, c.Leader()) {
 			messages += f.Node + ": " + f.Message + "\n"
 		}
 

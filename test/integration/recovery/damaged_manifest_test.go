@@ -21,7 +21,7 @@ func TestAPushReplacesADamagedManifest(t *testing.T) {
 		c := harness.Start(t, 1)
 		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000)
 		c.Must(x.Push(img))
-		saved, p := save(c, t.TempDir())
+		saved, p := backUpToDir(c, t.TempDir())
 
 		for name, push := range map[string]func() error{
 			"push": func() error { return x.Push(img) },
@@ -66,7 +66,7 @@ func TestScrubReplacesADamagedManifest(t *testing.T) {
 
 // A backup fetches an intact copy of a damaged manifest from another node. If there is none, the backup and its
 // restores report that image as lost, and still contain all other images.
-func TestBackupWithADamagedManifest(t *testing.T) {
+func TestBackupRepairsOrReportsADamagedManifest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, nodes := range []int{1, 2} {
 			c := harness.Start(t, nodes)
@@ -81,7 +81,7 @@ func TestBackupWithADamagedManifest(t *testing.T) {
 				missing = []digest.Digest{bad.Digest}
 			}
 
-			saved, p := save(c, t.TempDir())
+			saved, p := backUpToDir(c, t.TempDir())
 			if !slices.Equal(p.Missing, missing) {
 				t.Errorf("%d nodes: the backup lacks %v, want %v", nodes, p.Missing, missing)
 			}
@@ -91,7 +91,7 @@ func TestBackupWithADamagedManifest(t *testing.T) {
 				return filepath.Join(dir, d.Encoded())
 			}, noProgress)
 			if err != nil || !slices.Equal(lost, missing) {
-				t.Errorf("%d nodes: a new cluster lacks %v, want %v; %v", nodes, lost, missing, err)
+				t.Errorf("%d nodes: Restore reported %v as lost, want %v and no error; error: %v", nodes, lost, missing, err)
 			}
 
 			for _, img := range []harness.Image{bad, good} {
@@ -113,16 +113,16 @@ func TestBackupTakesADamagedManifestFromAnEarlierBackup(t *testing.T) {
 		c := harness.Start(t, 1)
 		img, dir := harness.NewImage("team/a", "1", 1000), t.TempDir()
 		c.Must(c.Nodes[0].Push(img))
-		save(c, dir)
+		backUpToDir(c, dir)
 		c.Nodes[0].DamageManifest(img)
-		if _, p := save(c, dir); len(p.Missing) > 0 {
+		if _, p := backUpToDir(c, dir); len(p.Missing) > 0 {
 			t.Errorf("digests missing from the second backup = %v, want none", p.Missing)
 		}
 	})
 }
 
 // A node with a damaged manifest in its trash refuses to restore it. Another node restores it for both.
-func TestRestoreOfADamagedManifest(t *testing.T) {
+func TestDamagedManifestInTrashIsRestoredOnlyByAnIntactNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
 		img := harness.NewImage("team/app", "1", 1000)

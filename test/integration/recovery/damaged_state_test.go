@@ -55,14 +55,14 @@ func startPopulated(t *testing.T, size int) (*harness.Cluster, []harness.Image) 
 	return c, pushed[1:]
 }
 
-// damagePolicy turns the policy's --keep-last 17 into 1.
+// damagePolicy flips a bit in a node's state file, so that the policy from startPopulated keeps 1 tag instead of 17.
 func damagePolicy(c *harness.Cluster, x *harness.Node) {
 	c.Quiesce()
 	statefile.Flip(c.T, x.StatePath(), "policies", "\x11", 0x10)
 }
 
-// diverge changes a stopped node's state together with its checksum, as a bug in a command would.
-func diverge(c *harness.Cluster, x *harness.Node) {
+// divergeStoredState changes a stopped node's state together with its checksum, as a bug in a command would.
+func divergeStoredState(c *harness.Cluster, x *harness.Node) {
 	state, err := fsm.Open(fsm.Config{Path: x.StatePath()})
 	c.Must(err)
 	c.Must(state.PauseWebhooks())
@@ -97,7 +97,7 @@ func wantErrorWith(t *testing.T, action string, err error, text string) {
 func wantStateFinding(c *harness.Cluster, x *harness.Node, level string) {
 	c.T.Helper()
 
-	found := faults(c, x)
+	found := doctorWarningsAndProblems(c, x)
 	matches := func(f client.Finding) bool { return f.Node == x.Name && f.Check == "state" && f.Level == level }
 	if !slices.ContainsFunc(found, matches) {
 		c.T.Errorf("the doctor has no %s about the state of %s: %+v", level, x.Name, found)
@@ -163,7 +163,8 @@ func TestSingleNodeNoticesEveryFlippedBit(t *testing.T) {
 			before := damageReports(x)
 			place := statefile.FlipRandom(t, x.StatePath(), random)
 
-			// A node can't start without its own position in the log, or without the list of members.
+			// The start may fail if the flipped bit hit the node's log position or member list. The error must then name the
+			// damage.
 			if err := x.TryStart(); err != nil {
 				t.Logf("the node refuses to start after %s", place)
 				wantErrorWith(t, "start after "+place, err, "is damaged")
@@ -180,7 +181,7 @@ func TestSingleNodeNoticesEveryFlippedBit(t *testing.T) {
 }
 
 // Every operation that could spread or hide damage to the state must detect it first, however recent it is.
-func TestDamagedLeaderDoesNoHarm(t *testing.T) {
+func TestLeaderWithDamagedStateRefusesMaintenance(t *testing.T) {
 	actions := map[string]func(*harness.Cluster, *harness.Node) error{
 		"retention": func(c *harness.Cluster, x *harness.Node) error {
 			return client.RunPolicies.Run(c.T.Context(), x.Control(), client.PolicyRunRequest{})
@@ -249,8 +250,9 @@ func TestScrubFindsDamagedStateOnAFullDisk(t *testing.T) {
 	})
 }
 
-// The comparison must find common log indexes while pushes keep the nodes committing at different moments.
-func TestMajorityOutvotesABusyLeader(t *testing.T) {
+// Nodes compare their states at the same log index. They must detect the leader's differing state even while pushes
+// keep them at different indexes.
+func TestDivergedLeaderIsDetectedAndRepairedDuringPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		leader, other := c.Leader(), c.Follower()
@@ -268,7 +270,7 @@ func TestMajorityOutvotesABusyLeader(t *testing.T) {
 
 		for _, x := range c.Others(leader) {
 			if damageReports(x) > 0 {
-				t.Errorf("the intact node %s has reported damage", x.Name)
+				t.Errorf("the intact node %s has reported damage, want only the diverged leader to report it", x.Name)
 			}
 		}
 	})
@@ -284,7 +286,7 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 		waitForAgreement(c, intact)
 
 		differing.Stop()
-		diverge(c, differing)
+		divergeStoredState(c, differing)
 		differing.Start()
 		c.WaitReady()
 		time.Sleep(time.Minute)
@@ -302,7 +304,8 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 			c.Must(x.Pull(pushed[0]))
 		}
 
-		// Neither a restart nor the absence of the other node ends the dispute.
+		// The diverged node must still report that no majority agrees with its state after it restarts, even while the intact
+		// node is down.
 		intact.Stop()
 		differing.Stop()
 		differing.Start()
@@ -310,7 +313,7 @@ func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
 		wantErrorWith(t, "after a restart", differing.State().WaitChecked(t.Context()), "no majority agrees")
 		intact.Start()
 
-		// The third voter settles the dispute.
+		// Start the third voter. It forms a majority with the intact node, so the diverged node gets repaired.
 		absent.Start()
 		completeRepair(c, differing)
 		waitForAgreement(c, intact)
@@ -387,8 +390,8 @@ func TestDamagedListOfMembersExpelsNobody(t *testing.T) {
 	})
 }
 
-// The repaired state is ahead of the node's log, whose last entries were never committed. Unlike a node with an
-// outdated disk, the node has lost nothing, and must vote again although another voter is down.
+// A former leader gets a repaired state that is ahead of its Raft log, whose last entries were never committed. It has
+// lost no committed entry, so it must drop those entries and vote again, even while another voter is down.
 func TestRepairedNodeDropsItsUncommittedEntries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 5)
@@ -436,7 +439,7 @@ func TestSingleNodeWithDamagedStateServesPullsByDigest(t *testing.T) {
 		c, pushed := startPopulated(t, 1)
 		x := c.Nodes[0]
 
-		// The tag moves out of its place in the order of the keys, so bbolt can't even open the file for writing.
+		// Flip a bit in a tag's key. This breaks the key order, so bbolt can't even open the state file for writing.
 		statefile.Flip(t, x.StatePath(), "tags", "release-1", 0x08)
 		c.Within(time.Hour, "the hourly check finds the damage", func() bool { return x.State().Damage() != nil })
 
@@ -450,7 +453,7 @@ func TestSingleNodeWithDamagedStateServesPullsByDigest(t *testing.T) {
 			metrics, _, err := x.Want(http.StatusOK, http.MethodGet, "/metrics", nil)
 			c.Must(err)
 			if !strings.Contains(string(metrics), "\npier_state_damaged 1") {
-				t.Error("the metrics don't show the damage")
+				t.Error("/metrics of the damaged node lacks the expected line pier_state_damaged 1")
 			}
 		}
 		checkService()
@@ -482,7 +485,8 @@ func TestManifestInTheTrashIsRepaired(t *testing.T) {
 	})
 }
 
-// Until an upgrade is finalized, the state has no checksum, but its records must still agree with each other.
+// Verify must find a damaged tag in a backup whose state has no checksum, as is the case until an upgrade is finalized.
+// It does so by checking the state's records against each other.
 func TestVerifyChecksABackupWithoutAChecksum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = fsm.ChecksumLevel - 1 })
@@ -491,12 +495,12 @@ func TestVerifyChecksABackupWithoutAChecksum(t *testing.T) {
 
 		c.Quiesce()
 		statefile.Flip(t, x.StatePath(), "tags", "release", 1)
-		saved, _ := save(c, t.TempDir())
+		saved, _ := backUpToDir(c, t.TempDir())
 
 		result, err := saved.Verify(t.Context())
 		c.Must(err)
 		if !strings.Contains(fmt.Sprint(result.Faults), "table tags") {
-			t.Errorf("the faults are %q, want the damaged tag", result.Faults)
+			t.Errorf("Verify found the faults %q, want one about the damaged tags table", result.Faults)
 		}
 	})
 }

@@ -14,7 +14,7 @@ func TestForcedRecoveryAcceptsADamagedButConsistentState(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		img := harness.NewImage("app", "release", 100)
 		c.Must(c.Leader().Push(img))
-		cutLogs(c, img)
+		truncateRaftLogs(c, img)
 
 		for _, x := range c.Nodes {
 			x.Stop()
@@ -26,7 +26,8 @@ func TestForcedRecoveryAcceptsADamagedButConsistentState(t *testing.T) {
 		_, err := repair.Recover(inconsistent.Dir, true)
 		wantErrorWith(t, "force an inconsistent state", err, "records are inconsistent")
 
-		// The dry run must not make the state look intact.
+		// Examine is a dry run of the forced recovery. It must leave the damage detectable, so that a recovery without
+		// --force still fails afterwards.
 		chosen := c.Nodes[0]
 		if survivor, err := repair.Examine(chosen.Dir, true); err != nil || !survivor.Forced {
 			t.Errorf("Examine = %+v, %v; want a forced state", survivor, err)

@@ -67,17 +67,17 @@ func TestFsckReportsEachKindOfDamage(t *testing.T) {
 				v[len(v)/2] ^= 1
 				return b.Put(k, v)
 			})},
-			{"lost state", "state", client.LevelProblem, lose("state.db")},
-			{"short state", "state", client.LevelProblem, cut("state.db", 5000)},
-			{"damaged layer", "layers", client.LevelProblem, flip(layer, 0.5)},
-			{"short layer", "layers", client.LevelProblem, cut(layer, 7)},
-			{"lost layer", "layers", client.LevelWarning, lose(layer)},
-			{"damaged identity", "cluster", client.LevelProblem, flip("node.json", 0)},
-			{"lost identity", "cluster", client.LevelProblem, lose("node.json")},
-			{"damaged log", "cluster", client.LevelProblem, cut("raft.db", 9000)},
-			{"lost log", "cluster", client.LevelProblem, lose("raft.db")},
-			{"damaged journal", "cluster", client.LevelProblem, flip("raft.db-journal", 0)},
-			{"lost journal", "cluster", client.LevelProblem, lose("raft.db-journal")},
+			{"lost state", "state", client.LevelProblem, removeFile("state.db")},
+			{"short state", "state", client.LevelProblem, truncateFile("state.db", 5000)},
+			{"damaged layer", "layers", client.LevelProblem, corruptByte(layer, 0.5)},
+			{"short layer", "layers", client.LevelProblem, truncateFile(layer, 7)},
+			{"lost layer", "layers", client.LevelWarning, removeFile(layer)},
+			{"damaged identity", "cluster", client.LevelProblem, corruptByte("node.json", 0)},
+			{"lost identity", "cluster", client.LevelProblem, removeFile("node.json")},
+			{"damaged log", "cluster", client.LevelProblem, truncateFile("raft.db", 9000)},
+			{"lost log", "cluster", client.LevelProblem, removeFile("raft.db")},
+			{"damaged journal", "cluster", client.LevelProblem, corruptByte("raft.db-journal", 0)},
+			{"lost journal", "cluster", client.LevelProblem, removeFile("raft.db-journal")},
 		} {
 			dir := filepath.Join(t.TempDir(), "copy")
 			c.Must(os.CopyFS(dir, os.DirFS(x.Dir)))
@@ -106,16 +106,18 @@ func TestFsckReportsEachKindOfDamage(t *testing.T) {
 	})
 }
 
-// lose, cut and flip return functions that damage a file of a data directory.
-func lose(name string) func(dir string) error {
+// removeFile returns a function that deletes the named file from a data directory.
+func removeFile(name string) func(dir string) error {
 	return func(dir string) error { return os.Remove(filepath.Join(dir, name)) }
 }
 
-func cut(name string, size int64) func(dir string) error {
+// truncateFile returns a function that truncates the named file in a data directory.
+func truncateFile(name string, size int64) func(dir string) error {
 	return func(dir string) error { return os.Truncate(filepath.Join(dir, name), size) }
 }
 
-func flip(name string, at float64) func(dir string) error {
+// corruptByte returns a function that inverts one byte of the named file. at is a fraction of the file's size.
+func corruptByte(name string, at float64) func(dir string) error {
 	return func(dir string) error {
 		data, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {

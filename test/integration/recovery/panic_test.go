@@ -53,7 +53,7 @@ func TestCommandThatPanicsOnTheLeaderHaltsOnlyThatNode(t *testing.T) {
 			t.Errorf("CheckStop = %q, %v; want a refusal while a node is halted", reasons, err)
 		}
 
-		// A restart doesn't skip the entry, but a version without the bug applies it.
+		// After a restart, the node halts again at the log entry that panics. Once the bug is fixed, it applies that entry.
 		halted.Stop()
 		halted.Start()
 		c.Eventually("the node halts again", func() bool { return halted.State().Halted() != nil })
@@ -117,7 +117,8 @@ func TestQueryThatPanicsDoesNotHaltTheNode(t *testing.T) {
 			c.Must(x.Push(harness.NewImage("app", "later", 100)))
 		}
 
-		// If the file is damaged after all, the panic leads to its repair, long before the hourly check.
+		// A query that panics makes the node check its state file. Damage one node's file, and expect a repair long before
+		// the hourly check.
 		x := c.Follower()
 		damagePolicy(c, x)
 		query(x)

@@ -71,7 +71,7 @@ func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
 
 		for _, x := range c.Nodes {
 			if found := filesWith(c, x.Dir, layer); len(found) > 0 {
-				t.Errorf("the purged layer is still in %v", found)
+				t.Errorf("the purged layer is still in %v, want it in no file", found)
 			}
 			_, _, err := x.Want(404, "GET", "/v2/"+kept.Repo+"/manifests/"+in.Digest, nil)
 			c.Must(err)
@@ -79,10 +79,10 @@ func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
 		}
 
 		dir := filepath.Join(t.TempDir(), "saved")
-		_, err = open(c, dir, backup.Options{}).Run(t.Context(), c.Nodes[1].Control(), noProgress)
+		_, err = openBackupTarget(c, dir, backup.Options{}).Run(t.Context(), c.Nodes[1].Control(), noProgress)
 		c.Must(err)
 		if found := append(filesWith(c, dir, layer), filesWith(c, dir, []byte(note))...); len(found) > 0 {
-			t.Errorf("the backup has a secret in %v", found)
+			t.Errorf("the backup files %v contain the secret although it was purged before the backup", found)
 		}
 	})
 }

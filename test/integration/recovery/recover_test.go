@@ -35,7 +35,7 @@ func recoverNode(c *harness.Cluster, x *harness.Node) {
 
 // Most nodes are lost for good. A survivor goes on as a new cluster, another one joins it without copying its layers,
 // and new nodes replace the lost ones. The lost nodes come back by mistake, and can't do harm.
-func TestRecoverALostMajority(t *testing.T) {
+func TestSurvivorRecoversClusterAfterMajorityIsLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 5)
 		img := harness.NewImage("team/app", "1", 100_000, 2000)
@@ -133,8 +133,8 @@ func TestRecoveredNodeRefusesToFormASecondCluster(t *testing.T) {
 	})
 }
 
-// The operator recovers a node, finds one with a newer state, and recovers that instead. When the first one starts
-// again, it would be a second cluster.
+// The operator recovers one node, and later recovers another one instead. When the first node starts again, it must
+// exit rather than run as a second cluster.
 func TestEarlierRecoveredNodeYieldsToTheLaterOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
@@ -166,7 +166,8 @@ func TestEarlierRecoveredNodeYieldsToTheLaterOne(t *testing.T) {
 	})
 }
 
-// Most nodes were only cut off when the operator recovered another one. When they are back, two clusters run.
+// The operator recovers one node while the majority is only temporarily down. When the majority returns, two clusters
+// run, and `pier doctor` must report that on every node.
 func TestDoctorFindsASecondCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
@@ -195,7 +196,8 @@ func wantOtherClusterFinding(c *harness.Cluster, x *harness.Node) {
 	}
 }
 
-// The operator first runs `pier cluster recover` on a new machine that waits to replace a lost one.
+// `pier cluster recover` must fail on an empty replacement machine. Recovering the real survivor afterwards still
+// works.
 func TestRecoveryRefusesAnEmptyNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
@@ -222,7 +224,8 @@ func TestRecoveryRefusesAnEmptyNode(t *testing.T) {
 	})
 }
 
-// A node that joined by an invite has no --join, but it remembers where its cluster was.
+// A node that joined by invite has no --join flag, but remembers its peers' addresses. If it is recovered while those
+// peers still run, it must exit rather than form a second cluster.
 func TestRecoveredInvitedNodeRefusesToFormASecondCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
@@ -268,7 +271,7 @@ func TestRecoveredInvitedNodeRefusesToFormASecondCluster(t *testing.T) {
 }
 
 // A recovered node doesn't mistake an empty replacement machine for another cluster, even if its secret differs.
-func TestRecoverBesideANewMachine(t *testing.T) {
+func TestRecoveredNodeServesDespiteEmptyPeerWithAnotherSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
 		for _, x := range c.Nodes {
@@ -286,7 +289,7 @@ func TestRecoverBesideANewMachine(t *testing.T) {
 }
 
 // The only node of a registry loses nothing when its log is damaged.
-func TestRecoverFromADamagedLog(t *testing.T) {
+func TestRecoveryFromADamagedLogKeepsImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -306,7 +309,7 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 
 // The power fails right after a recovery, before the state file has been renamed. A new, empty cluster would have no
 // users and be open to everyone, so the node waits until the recovery is repeated.
-func TestRecoverAgainAfterAPowerFailure(t *testing.T) {
+func TestRecoveryCanBeRepeatedAfterAPowerFailure(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -326,7 +329,7 @@ func TestRecoverAgainAfterAPowerFailure(t *testing.T) {
 
 // Examining a stopped node changes nothing, so the node can return to its cluster. A deposed leader may have extra log
 // entries, but its lower term shows that its state is older than that of the other nodes.
-func TestExamineADeposedLeader(t *testing.T) {
+func TestExamineShowsOlderTermForDeposedLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		old := c.Leader()
@@ -336,7 +339,7 @@ func TestExamineADeposedLeader(t *testing.T) {
 			x.Kill()
 		}
 		if old.Push(harness.NewImage("team/app", "lost", 1000)) == nil {
-			t.Error("a push succeeded without a majority")
+			t.Error("a push succeeded without a majority, want an error")
 		}
 
 		old.Kill()
@@ -377,7 +380,8 @@ func exitedNodes(c *harness.Cluster) (out []*harness.Node) {
 	return out
 }
 
-// detachThenDie is the state of a node that is killed right after it was detached from its cluster.
+// detachThenDie wraps a state machine so that Detach takes effect but returns errKilled, which simulates a crash in the
+// middle of a recovery.
 type detachThenDie struct{ *fsm.Machine }
 
 var errKilled = errors.New("killed")
@@ -407,14 +411,16 @@ func TestNodeDoesNotStartAfterAnInterruptedRecovery(t *testing.T) {
 			t.Fatalf("starting a half-recovered node = %v, want ErrLeft", err)
 		}
 
-		c.Must(repair.Rejoin(x.Dir)) // This is what the error message advises.
+		// Reset the node so that it rejoins, as the error from the failed start advises.
+		c.Must(repair.Rejoin(x.Dir))
 		x.Start()
 		c.WaitReady()
 		c.Whole(img)
 	})
 }
 
-// The last image before a crash may be in the log only. A reset keeps it for `pier cluster recover`.
+// After a crash, the last push may exist only in the Raft log. Resetting the node must preserve that push, so that
+// `pier cluster recover` brings it back.
 func TestResetAfterACrashKeepsTheLastPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
@@ -422,7 +428,8 @@ func TestResetAfterACrashKeepsTheLastPush(t *testing.T) {
 		last := img
 		last.Tag = "last"
 		file, before := crashAfterPush(c, x, last)
-		c.Must(os.WriteFile(file, before, 0o600)) // as if the state had not been written yet
+		// Put the old state file back, as if the node had crashed before writing the push to it.
+		c.Must(os.WriteFile(file, before, 0o600))
 		c.Must(repair.Rejoin(x.Dir))
 		recoverNode(c, x)
 		x.Start()
@@ -480,7 +487,7 @@ func TestResetNodeJoinsAnotherRegistry(t *testing.T) {
 
 // A command in the log needs a manifest that is damaged in the state. A recovery leaves out this command, and keeps the
 // pushes after it.
-func TestRecoverFromADamagedState(t *testing.T) {
+func TestRecoverySkipsCommandThatNeedsADamagedManifest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -534,7 +541,7 @@ func TestRecoverFromADamagedState(t *testing.T) {
 
 // A recovered node still has the secret and the addresses of its former cluster. `pier init --invite` must not mistake
 // it for a member of that cluster.
-func TestRecoveredNodeHasNotJoined(t *testing.T) {
+func TestRecoveredNodeIsNoLongerAMemberOfItsFormerCluster(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
@@ -547,7 +554,7 @@ func TestRecoveredNodeHasNotJoined(t *testing.T) {
 
 		cfg := cluster.JoinConfig{DataDir: x.Dir, Token: invite.Token}
 		if joined, err := cluster.HasJoined(cfg); !joined {
-			t.Fatalf("a member doesn't recognize its invite: %v", err)
+			t.Fatalf("HasJoined for a member that joined with this invite = false, %v; want true", err)
 		}
 
 		recoverNode(c, x)

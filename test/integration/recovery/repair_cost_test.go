@@ -22,7 +22,7 @@ func moveTags(c *harness.Cluster, img harness.Image, count int) {
 		pushes.Go(func() {
 			for range count / clients {
 				if err := leader.PushManifests(retagged); err != nil {
-					c.T.Errorf("push %s: %v", retagged.Tag, err)
+					c.T.Errorf("pushing the tag %s failed: %v", retagged.Tag, err)
 				}
 			}
 		})
@@ -30,7 +30,8 @@ func moveTags(c *harness.Cluster, img harness.Image, count int) {
 	pushes.Wait()
 }
 
-// The nodes keep a log of the default length, because a short one would hide how often the leader sends it.
+// Repairing a node's state must transfer about one snapshot, however many Raft log entries the node has missed. The
+// nodes keep a log of the default length, because a short one would hide how often the leader sends it.
 func TestRepairCostsAboutOneSnapshot(t *testing.T) {
 	for _, missed := range []int{20, 2000} {
 		bubble.Run(t, fmt.Sprint(missed, " missed entries"), func(t *testing.T) {

@@ -32,11 +32,12 @@ func putManifest(c *harness.Cluster, repo, tag string, manifest image.Blob) imag
 	return manifest
 }
 
-// images returns the tags and manifests of a repository, with the digests that refer to each manifest.
-func images(c *harness.Cluster, repo string) map[string]string {
+// describeRepository returns the tags and manifests of a repository, with the digests that refer to each manifest.
+func describeRepository(c *harness.Cluster, repo string) map[string]string {
 	c.T.Helper()
 
-	_, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/v2/"+repo+"/tags/list", nil) // brings the state up to date
+	// List the tags first, which makes the node catch up with the leader before its state is read directly.
+	_, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/v2/"+repo+"/tags/list", nil)
 	c.Must(err)
 
 	out := map[string]string{}
@@ -65,7 +66,7 @@ func images(c *harness.Cluster, repo string) map[string]string {
 
 // A repository comes back into the running cluster with all tags, indexes and signatures. Only what the cluster lacks
 // is sent.
-func TestRestoreOneRepository(t *testing.T) {
+func TestRepositoryRestoreIsCompleteAndSendsOnlyMissingBlobs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		first, second := harness.NewImage("team/app", "z", 70_000), harness.NewImage("team/app", "b", 80_000, 100)
@@ -79,8 +80,8 @@ func TestRestoreOneRepository(t *testing.T) {
 			Config:       image.Describe("application/example", first.Blobs[first.AnyBlob()]),
 			Subject:      &nested.Descriptor,
 		}.Build())
-		want := images(c, "team/app")
-		saved, p := save(c, t.TempDir())
+		want := describeRepository(c, "team/app")
+		saved, p := backUpToDir(c, t.TempDir())
 		admin := c.Nodes[1].Control()
 		restore := func(pattern, as string) backup.Restored {
 			t.Helper()
@@ -92,7 +93,7 @@ func TestRestoreOneRepository(t *testing.T) {
 		if r := restore("team/app", "team/app-old"); r.SentBlobs != 0 || r.Tags != 3 {
 			t.Errorf("restore under a new name = %+v, want 3 tags and no blobs sent", r)
 		}
-		if got := images(c, "team/app-old"); !maps.Equal(got, want) {
+		if got := describeRepository(c, "team/app-old"); !maps.Equal(got, want) {
 			t.Errorf("content restored under a new name = %v\nwant %v", got, want)
 		}
 
@@ -101,7 +102,7 @@ func TestRestoreOneRepository(t *testing.T) {
 		})
 		c.Must(err)
 		restore("team/app", "")
-		if got := images(c, "team/app"); !maps.Equal(got, want) {
+		if got := describeRepository(c, "team/app"); !maps.Equal(got, want) {
 			t.Errorf("content after restoring the oldest tag = %v\nwant %v", got, want)
 		}
 
@@ -111,7 +112,7 @@ func TestRestoreOneRepository(t *testing.T) {
 		if r := restore("team/**", ""); r.SentBlobs != int64(len(first.Blobs)+len(second.Blobs)) || r.Repositories != 1 {
 			t.Errorf("restore of a deleted repository = %+v, want one repository with all its blobs sent", r)
 		}
-		if got := images(c, "team/app"); !maps.Equal(got, want) {
+		if got := describeRepository(c, "team/app"); !maps.Equal(got, want) {
 			t.Errorf("content after restoring the deleted repository = %v\nwant %v", got, want)
 		}
 		if r := restore("team/app", ""); r.SentBlobs != 0 || r.Tags != 3 {
@@ -129,7 +130,7 @@ func TestRestoreMovesNoTag(t *testing.T) {
 		other := harness.NewImage("team/app", "other", 1000)
 		c.Must(c.Nodes[0].Push(old))
 		c.Must(c.Nodes[0].Push(other))
-		saved, p := save(c, t.TempDir())
+		saved, p := backUpToDir(c, t.TempDir())
 		admin := c.Nodes[0].Control()
 
 		c.Must(c.Nodes[0].Push(moved))
@@ -150,7 +151,7 @@ func TestRestoreMovesNoTag(t *testing.T) {
 }
 
 // Images with a damaged or missing layer are left out and reported. The other images are restored.
-func TestRestoreRepositoryFromDamagedBackup(t *testing.T) {
+func TestRepositoryRestoreSkipsAndReportsDamagedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		whole, missing := harness.NewImage("app", "whole", 1000), harness.NewImage("app", "missing", 1000)
@@ -160,7 +161,7 @@ func TestRestoreRepositoryFromDamagedBackup(t *testing.T) {
 		}
 
 		path := t.TempDir()
-		saved, p := save(c, path)
+		saved, p := backUpToDir(c, path)
 		admin := c.Nodes[0].Control()
 
 		c.Must(os.Remove(filepath.Join(path, "blobs/sha256", missing.AnyBlob().Encoded())))
@@ -192,7 +193,7 @@ func TestRestoreLeavesOutWhatCannotBePushed(t *testing.T) {
 		_, _, err := c.Nodes[0].Want(http.StatusAccepted, "DELETE", "/v2/a/manifests/"+signature.Digest.String(), nil)
 		c.Must(err)
 
-		saved, p := save(c, t.TempDir())
+		saved, p := backUpToDir(c, t.TempDir())
 		admin := c.Nodes[0].Control()
 		for _, name := range []string{"a", "b"} {
 			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
@@ -212,7 +213,7 @@ func TestRestoreRepairsAnImageWithLostLayers(t *testing.T) {
 		c := harness.Start(t, 1)
 		img := harness.NewImage("team/app", "1", 1000, 2000)
 		c.Must(c.Nodes[0].Push(img))
-		saved, p := save(c, t.TempDir())
+		saved, p := backUpToDir(c, t.TempDir())
 		for d := range img.Blobs {
 			c.Must(os.Remove(c.Nodes[0].BlobPath(d)))
 		}
@@ -239,13 +240,13 @@ func TestRepositoryRestoreObeysPermissionsAndQuotas(t *testing.T) {
 		})
 		c.Must(err)
 
-		saved, p := save(c, t.TempDir())
+		saved, p := backUpToDir(c, t.TempDir())
 		ci := client.New(client.Options{
 			Server: c.Nodes[0].URL(), Login: client.Login{Robot: "ci", Token: robot.Secret}, Dial: c.DialContext,
 		})
 
 		if _, err := saved.RestoreRepositories(t.Context(), p, "team/app", "", ci, noProgress); err == nil {
-			t.Error("a restore succeeded without the push permission")
+			t.Error("a restore succeeded without the push permission, want an error")
 		}
 
 		r, err := saved.RestoreRepositories(t.Context(), p, "team/app", "restored/app", ci, noProgress)
@@ -261,7 +262,7 @@ func TestRepositoryRestoreObeysPermissionsAndQuotas(t *testing.T) {
 	})
 }
 
-func TestRestoreSparseAndUntaggedImages(t *testing.T) {
+func TestRestoreKeepsSparseIndexesAndUntaggedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		admin := c.Nodes[0].Control()
@@ -280,7 +281,7 @@ func TestRestoreSparseAndUntaggedImages(t *testing.T) {
 		c.Must(client.SetPolicy.Run(t.Context(), admin, client.Policy{Pattern: "app", SparseIndexes: true}))
 		push("empty", absent)
 		pinned := push("", present)
-		saved, p := save(c, t.TempDir())
+		saved, p := backUpToDir(c, t.TempDir())
 
 		verified, err := saved.Verify(t.Context())
 		if err != nil || len(verified.Faults) > 0 || !slices.Equal(verified.Incomplete, []string{"app:empty"}) {
@@ -322,7 +323,7 @@ func TestRestoreOfACacheNotesImagesWithoutLayers(t *testing.T) {
 		_, _, err = c.Nodes[0].Want(http.StatusOK, "GET", "/v2/hub/app/manifests/"+uncached.Digest.String(), nil)
 		c.Must(err)
 
-		saved, p := save(c, t.TempDir())
+		saved, p := backUpToDir(c, t.TempDir())
 		r, err := saved.RestoreRepositories(t.Context(), p, "hub/app", "new", admin, noProgress)
 		isNoted := strings.Contains(fmt.Sprint(r.Notes), uncached.Digest.String())
 		if err != nil || r.Tags != 1 || r.Failed > 0 || !isNoted {

@@ -62,7 +62,7 @@ func TestResetNodeServesNoClient(t *testing.T) {
 			return x.Logged("knows no cluster")+x.Logged("msg=ready") > before
 		})
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/v2/", nil); err != nil {
-			t.Errorf("request to a reset node without a cluster: %v", err)
+			t.Errorf("GET /v2/ on a reset node without a cluster: %v; want status 503", err)
 		}
 		invite, err := client.CreateInvite.Do(t.Context(), c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
@@ -73,7 +73,7 @@ func TestResetNodeServesNoClient(t *testing.T) {
 }
 
 // A mistaken reset can be undone. This matters when all nodes were reset, because no other node has their state.
-func TestUndoAReset(t *testing.T) {
+func TestRecoveryUndoesAResetOfAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
 		for _, x := range c.Nodes {
@@ -101,7 +101,8 @@ func TestUndoAReset(t *testing.T) {
 		}
 		c.WaitReady()
 
-		// The old files must be gone before the first request, or a later Recover would return to the old state.
+		// Once the nodes are ready, the *.former files that the reset saved must be gone. Otherwise a later recovery would
+		// return to that old state.
 		for _, x := range c.Nodes {
 			if old, err := filepath.Glob(filepath.Join(x.Dir, "*.former")); len(old) > 0 || err != nil {
 				t.Errorf("files from before the reset on %s = %v, %v, want none", x.Name, old, err)
@@ -163,8 +164,8 @@ func emptyJournal(c *harness.Cluster, x *harness.Node) {
 	c.Must(errors.Join(err, log.StoreLog(large), log.DeleteRange(large.Index, large.Index), log.Close()))
 }
 
-// An entry in the log of a stopped node is damaged. The node has none of the changes from there on, also if its state
-// has to be rebuilt, so another survivor may be newer.
+// Examine must ignore a damaged Raft log entry and all later ones, even when it rebuilds the state from the log. The
+// operator can then see that another surviving node has newer data.
 func TestDamagedEntryEndsTheLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
@@ -201,12 +202,13 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 
 // New machines replace most nodes, and form an empty registry while the remaining node is stopped. If that node is
 // reset, it doesn't give up its images to join the empty registry.
-func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
+func TestResetNodeWithImagesRefusesToJoinAnEmptyRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		replaced := false
 		c := harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
 			if replaced && x.Name != "n1" {
-				cfg.Join, cfg.BootstrapExpect = cfg.Join[1:], 2 // without n1
+				// The replacement nodes form a cluster without n1.
+				cfg.Join, cfg.BootstrapExpect = cfg.Join[1:], 2
 			}
 		})
 
@@ -252,8 +254,9 @@ func TestResetNodeBesideAnEmptyRegistry(t *testing.T) {
 	})
 }
 
-// A data directory was copied without the cluster's secret. With a new secret the node would reach no other one, and
-// `pier doctor` would advise to recover it, which makes a second cluster.
+// A member must refuse to start if its cluster secret is missing. A data directory was copied without the cluster's
+// secret. With a new secret the node would reach no other one, and `pier doctor` would advise to recover it, which
+// makes a second cluster.
 func TestMemberDoesNotStartWithoutTheClusterSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)

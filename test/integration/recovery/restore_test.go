@@ -28,8 +28,8 @@ var ofTheCluster = []string{
 	"audit ", // The backup and the restore add records. TestAuditOutlivesAllNodes checks the others.
 }
 
-// content returns all keys of a node's state that a new cluster must take over.
-func content(c *harness.Cluster, x *harness.Node) map[string]string {
+// restorableState returns all keys of a node's state that a new cluster must take over.
+func restorableState(c *harness.Cluster, x *harness.Node) map[string]string {
 	_, all, err := x.Content()
 	c.Must(err)
 	maps.DeleteFunc(all, func(k, _ string) bool {
@@ -77,10 +77,10 @@ func testRestoreIsComplete(t *testing.T, size int) {
 		client.DeleteRequest{Repository: gone.Repo, Digest: string(gone.Digest)})
 	c.Must(err)
 	c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: dropped.Repo}))
-	dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+	dir := openBackupTarget(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 	p, err := dir.Run(t.Context(), admin, noProgress)
 	c.Must(err)
-	want := content(c, c.Nodes[0])
+	want := restorableState(c, c.Nodes[0])
 
 	c = harness.Start(t, size)
 	for _, x := range c.Nodes {
@@ -96,7 +96,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 		c.WaitReady()
 	}
 	for _, x := range c.Nodes {
-		got := content(c, x)
+		got := restorableState(c, x)
 		for k := range want {
 			if got[k] != want[k] {
 				t.Errorf("restored state of %s: key %q = %q, want %q", x.Name, k, got[k], want[k])
@@ -130,7 +130,7 @@ func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
-		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		dir := openBackupTarget(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
 
@@ -159,11 +159,11 @@ func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 }
 
 // Expiry removes no backup if it can't read which layers the others need.
-func TestExpireWithADamagedList(t *testing.T) {
+func TestExpireRemovesNothingIfABlobListIsDamaged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		path := filepath.Join(t.TempDir(), "saved")
-		dir := open(c, path, backup.Options{})
+		dir := openBackupTarget(c, path, backup.Options{})
 
 		var p backup.Point
 		for range 2 {
@@ -195,11 +195,11 @@ func TestExpireWithADamagedList(t *testing.T) {
 
 // A restored node exits if its peers have a different secret, because it can't tell whether they are empty replacement
 // machines or another cluster. Once it has their secret, it starts and they join it.
-func TestRestoreBesideANewMachine(t *testing.T) {
+func TestRestoredNodeExitsIfPeersHaveAnotherSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
-		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		dir := openBackupTarget(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
 
@@ -224,15 +224,16 @@ func TestRestoreBesideANewMachine(t *testing.T) {
 	})
 }
 
-// The cluster's secret may have been replaced since the backup. A restored node doesn't go back to the older one.
-func TestRestoreForgetsTheRotation(t *testing.T) {
+// Restoring a backup that was taken during a secret rotation must not resume that rotation, because the cluster secret
+// may have been replaced again since.
+func TestRestoreDiscardsSecretRotationInProgress(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
 		_, err := client.RotateSecret.Do(t.Context(), x.Control(), client.RotateSecretRequest{})
 		c.Must(err)
 
-		dir := open(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
+		dir := openBackupTarget(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
 
@@ -256,7 +257,7 @@ func TestBackupWithADamagedSummaryCanBeRestored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x, path := c.Nodes[0], filepath.Join(t.TempDir(), "saved")
-		dir := open(c, path, backup.Options{})
+		dir := openBackupTarget(c, path, backup.Options{})
 		keep, err := backup.ParseKeep("1d")
 		c.Must(err)
 

@@ -56,7 +56,7 @@ func waitRotation(c *harness.Cluster, step string, secrets int) {
 }
 
 // A recovered cluster finishes the rotation of its secret, so that a leaked secret isn't accepted for ever.
-func TestRecoverDuringARotation(t *testing.T) {
+func TestRecoveredClusterFinishesSecretRotation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := startRotated(t)
 		recoverNode(c, c.Nodes[0])
@@ -73,7 +73,7 @@ func TestRecoverDuringARotation(t *testing.T) {
 }
 
 // All nodes have lost the secrets that the state names. The recovered node makes a new one, and others join with it.
-func TestRecoverWithoutTheSecret(t *testing.T) {
+func TestRecoveredNodeReplacesALostClusterSecret(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, secretFile := startRotated(t)
 		first, second := c.Nodes[0], c.Nodes[1]
@@ -119,7 +119,7 @@ func TestRecoveryFromOldDisksKeepsTheNewerSecret(t *testing.T) {
 
 		now, err = transport.LoadSecrets(secretFile(second))
 		if err != nil || now.Fingerprints()[0] == old.Fingerprints()[0] {
-			t.Errorf("the cluster returned to the old secret: %v", err)
+			t.Errorf("after the rotation, the secret file is unreadable or has the old secret, want the new one; error: %v", err)
 		}
 	})
 }

@@ -22,9 +22,9 @@ import (
 	"pier/test/kit/tier"
 )
 
-// cutLogs makes the nodes with a short log forget their first entries for good. Entries that are deleted from the
-// journal reappear after a restart, so the journal has to overflow first.
-func cutLogs(c *harness.Cluster, img harness.Image) {
+// truncateRaftLogs makes the nodes with a short log forget their first entries for good. Entries that are deleted from
+// the journal reappear after a restart, so the journal has to overflow first.
+func truncateRaftLogs(c *harness.Cluster, img harness.Image) {
 	leader := c.Leader()
 	for range 300 {
 		c.Must(leader.PushManifests(img))
@@ -49,7 +49,7 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 			c := harness.StartWith(t, setup.nodes, harness.Options{TrailingLogs: setup.trailingLogs})
 			img := harness.NewImage("app", "first", 100)
 			c.Must(c.Leader().Push(img))
-			cutLogs(c, img)
+			truncateRaftLogs(c, img)
 
 			x := c.Follower()
 			id := x.ID()
@@ -100,7 +100,8 @@ func stopAfterMissedPush(c *harness.Cluster) lastWitness {
 	return w
 }
 
-// The only intact state lacks a push, which the damaged node's log must bring back.
+// A node with a damaged state is repaired from its only running peer, which has missed a push. The repaired node must
+// replay that push from its own Raft log.
 func TestOnePeerRepairsAState(t *testing.T) {
 	for _, readable := range []bool{true, false} {
 		bubble.Run(t, fmt.Sprint("readable=", readable), func(t *testing.T) {
@@ -129,7 +130,7 @@ func TestOnePeerRepairsAState(t *testing.T) {
 }
 
 // Whatever else is damaged, a node whose log has lost a push must not help the lagging node to become the leader.
-func TestRepairDoesNotHideALostLog(t *testing.T) {
+func TestNodeWithLostLogDoesNotElectALaggingPeer(t *testing.T) {
 	flipPolicy := func(t *testing.T, path string) error {
 		statefile.Flip(t, path, "policies", "\x11", 0x10)
 		return nil
@@ -158,8 +159,9 @@ func TestRepairDoesNotHideALostLog(t *testing.T) {
 	}
 }
 
-// The peer's state covers all that the damaged state had applied, but the log may have had more.
-func TestRepairDoesNotHideAShortenedJournal(t *testing.T) {
+// A node with a damaged state and a truncated Raft journal must not help to elect a leader. A peer can replace its
+// state, but the journal may have held further entries.
+func TestNodeWithTruncatedJournalDoesNotVoteAfterRepair(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		w := lastWitness{c.Nodes[0], c.Nodes[1], c.Nodes[2], pushed[0]}
@@ -176,7 +178,8 @@ func TestRepairDoesNotHideAShortenedJournal(t *testing.T) {
 	})
 }
 
-// The damaged node's log begins after the end of the only intact state.
+// A node must not be repaired from a peer whose state is older than the start of the node's Raft log, because the
+// entries in between would be lost.
 func TestRepairRefusesAPeerStateOlderThanTheLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
@@ -186,7 +189,7 @@ func TestRepairRefusesAPeerStateOlderThanTheLog(t *testing.T) {
 		w.leader.Start()
 		w.witness.Start()
 		c.WaitReady()
-		cutLogs(c, w.image)
+		truncateRaftLogs(c, w.image)
 
 		w.leader.Kill()
 		w.witness.Kill()
@@ -194,7 +197,7 @@ func TestRepairRefusesAPeerStateOlderThanTheLog(t *testing.T) {
 
 		wantNoElectionWithoutLeader(c, w)
 		if w.witness.Logged("no verified state that reaches log entry") == 0 {
-			t.Error("the lagging node has provided its state, want a refusal")
+			t.Error("the damaged node logged no refusal of the lagging peer's outdated state, want one")
 		}
 	})
 }
@@ -253,9 +256,10 @@ func TestPullsByDigestContinueWithoutAnyIntactState(t *testing.T) {
 func TestRepairGivesUpOnAPeerWhoseDiskHangs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 5)
-		sick, damaged := c.Nodes[0], c.Nodes[4] // The first node has the first address.
+		// Hang the disk of the first node, whose address comes first in the list of peers.
+		sick, damaged := c.Nodes[0], c.Nodes[4]
 
-		// Only a large state is copied within the disk's write budget.
+		// Enlarge the state, because only the copy of a large state has to wait for other disk writes.
 		for i := range 9 {
 			_, err := sick.Log().Propose(t.Context(), fsm.SetSetting{Key: fmt.Sprint(i), Value: strings.Repeat("x", 1<<20)})
 			c.Must(err)
@@ -264,7 +268,7 @@ func TestRepairGivesUpOnAPeerWhoseDiskHangs(t *testing.T) {
 		damaged.Stop()
 		damagePolicy(c, damaged)
 
-		// The copy of the state has to wait until this large write has ended.
+		// Block the peer's disk with a large write that hangs, so that the peer can't copy its state for the repair.
 		responds := make(chan error)
 		go func() { _ = sick.Node.Disk().Do(1<<30, func() error { return <-responds }) }()
 
@@ -314,8 +318,9 @@ func TestDamagedIDIsRefused(t *testing.T) {
 	})
 }
 
-// A node that doesn't vote may lack acknowledged pushes, so it can't make up for the only voter's log.
-func TestOnlyVoterDoesNotGiveUpItsLog(t *testing.T) {
+// The only voter must refuse to start with a damaged Raft log. It can't be repaired from non-voters, because they may
+// lack acknowledged pushes.
+func TestSoleVoterRefusesToStartWithDamagedLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "--voter=false", "--voter=false")
 		x := c.Nodes[0]

@@ -25,7 +25,7 @@ func TestVerifyFailsWhereRestoreFails(t *testing.T) {
 		compress := func(path string, data []byte) { c.Must(os.WriteFile(path, z.EncodeAll(data, nil), 0o600)) }
 		save := func() (dir, point string) {
 			dir = filepath.Join(t.TempDir(), "saved")
-			_, err := open(c, dir, backup.Options{}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
+			_, err := openBackupTarget(c, dir, backup.Options{}).Run(t.Context(), c.Nodes[0].Control(), noProgress)
 			c.Must(err)
 			points, _ := filepath.Glob(filepath.Join(dir, "points", "*"))
 			return dir, points[0]
@@ -54,7 +54,7 @@ func TestVerifyFailsWhereRestoreFails(t *testing.T) {
 			dir, point := save()
 			damage(dir, point)
 
-			target := open(c, dir, backup.Options{})
+			target := openBackupTarget(c, dir, backup.Options{})
 			if found, err := target.Verify(t.Context()); err == nil && len(found.Faults) == 0 {
 				t.Errorf("backup with %s: Verify found no fault, want at least one", name)
 			}
