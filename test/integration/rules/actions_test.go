@@ -25,7 +25,8 @@ import (
 // "In" if content goes from the other repository to the one with the rule, and in "Out" for the opposite direction.
 type action func(*trial) error
 
-// send is like harness.Client.Want, but also records the response for the search for leaks.
+// send is like harness.Client.Want, but also records the response, so that runWithRule can check that a refused request
+// revealed no part of the image.
 func (tr *trial) send(
 	c *harness.Client, status int, method, target string, body []byte, header ...string,
 ) ([]byte, *http.Response, error) {
@@ -89,7 +90,7 @@ func pushManifest(tr *trial) error {
 	return tr.checkTagged(err)
 }
 
-// report returns the same report for the image each time.
+// report returns a clean scan report for the trial's image. Every call returns the same report.
 func (tr *trial) report() harness.Image {
 	const document = `{"matches":[],"descriptor":{"name":"grype"}}`
 	return harness.NewAttachment(tr.image, "application/vnd.grype.report+json", []byte(document))
@@ -103,7 +104,7 @@ func attachWithTag(tr *trial) error {
 
 // putReport pushes the report's manifest without its blobs.
 func (tr *trial) putReport(reference string) error {
-	report := named(tr.report(), tr.repo, reference)
+	report := withRepoAndTag(tr.report(), tr.repo, reference)
 	report.Blobs = nil
 	return tr.registry.Push(report)
 }
@@ -111,7 +112,8 @@ func (tr *trial) putReport(reference string) error {
 func mountIn(tr *trial) error  { return tr.mountLayer(tr.other, tr.repo) }
 func mountOut(tr *trial) error { return tr.mountLayer(tr.repo, tr.other) }
 
-// mountLayer fails with "202 Accepted" if Pier asks for an upload instead, as it does for a blob that doesn't exist.
+// mountLayer mounts the image's layer from one repository into another. It returns a "202 Accepted" error if Pier asks
+// for an upload instead, as it does for an unknown blob.
 func (tr *trial) mountLayer(from, to string) error {
 	layer := digest.FromBytes(tr.layer())
 	target := fmt.Sprintf("/v2/%s/blobs/uploads/?from=%s&mount=%s", to, from, layer)
@@ -168,7 +170,8 @@ func (tr *trial) downloadLayer(c *harness.Client, target string, header ...strin
 	return nil
 }
 
-// pullAfter returns an action that pulls the tag after a change which must not make Pier forget the rule.
+// pullAfter returns an action that makes a change and then pulls the tag, to check that the rule under test still
+// applies after the change.
 func pullAfter(change action) action {
 	return func(tr *trial) error {
 		tr.must(change(tr))
@@ -192,7 +195,7 @@ func listTags(tr *trial) error {
 	return errors.New("the list lacks the tag")
 }
 
-// setTag also restores the image if it is in the trash.
+// setTag points the tag at the trial's image through the admin API, which restores the image if it is in the trash.
 func setTag(tr *trial) error {
 	return tr.checkTagged(client.SetTags.Run(tr.T.Context(), tr.api, client.SetTagsRequest{
 		Repository: tr.repo,
@@ -221,7 +224,8 @@ func (tr *trial) move(call client.Call[client.RepositoryRequest, client.RuleChan
 	return err
 }
 
-// renameOutThenPull pulls from the old name. The rename itself is allowed, so it doesn't count as a change.
+// renameOutThenPull renames the repository, and pulls the tag from the old name. Only the pull should be refused, so it
+// takes a new baseline snapshot after the rename.
 func renameOutThenPull(tr *trial) error {
 	tr.must(renameOut(tr))
 	tr.before = tr.snapshot()
@@ -240,7 +244,7 @@ func (tr *trial) sync(caller *client.Client) error {
 
 	var run *client.Pass
 	tr.Eventually("the sync run has ended", func() bool {
-		settle()
+		waitForCacheExpiry()
 		status, err := client.GetUpstream.Do(tr.T.Context(), tr.operator, client.NameRequest{Name: hubName})
 		tr.must(err)
 
@@ -329,7 +333,7 @@ func exportBundle(tr *trial) error {
 		Patterns: []string{tr.repo},
 	})
 
-	// A bundle isn't compressed, so it can be searched as it is.
+	// Record the bundle's bytes for the later check that no image content leaked. Bundles aren't compressed.
 	bundle, err := os.ReadFile(file)
 	if !errors.Is(err, fs.ErrNotExist) {
 		tr.must(err)
@@ -345,7 +349,8 @@ func exportBundle(tr *trial) error {
 	return nil
 }
 
-// pullThenExport pulls first, because an export reads the stored tags without asking the upstream about them.
+// pullThenExport pulls the tag and then exports the repository. The pull is needed because an export doesn't refresh
+// tags from the upstream.
 func pullThenExport(tr *trial) error {
 	tr.refreshTag()
 	return exportBundle(tr)
@@ -359,9 +364,9 @@ func withFailures(err error, result transfer.Result) error {
 	return err
 }
 
-// restoreBackup restores the image in the site's backup, which saves making a backup for each trial.
+// restoreBackup restores an image into the trial's repository, from the backup that all trials share.
 func restoreBackup(tr *trial) error {
-	tr.image = named(tr.backedUp, tr.repo, tag)
+	tr.image = withRepoAndTag(tr.backedUp, tr.repo, tag)
 
 	_, err := tr.backup.RestoreRepositories(tr.T.Context(), tr.backupPoint, tr.backedUp.Repo, tr.repo, tr.api, noProgress)
 	return tr.checkTagged(err)

@@ -24,7 +24,7 @@ type refusal struct {
 	gatedSite
 	key cosign.Key
 	img harness.Image
-	// attempt is the request. By default, it pushes img with a release tag.
+	// attempt makes the request that should be refused at first. By default, it pushes img with a release tag.
 	attempt func() error
 	// culprit is the image that the latest refusal has named.
 	culprit harness.Image
@@ -57,7 +57,7 @@ var adviceCases = map[string]struct {
 	"rename, unsigned":    {(*refusal).renameUnsigned, "`cosign sign REGISTRY/prod/old@", (*refusal).signCulprit},
 }
 
-func TestAdviceOfEachRefusalWorks(t *testing.T) {
+func TestRefusedRequestSucceedsAfterFollowingItsAdvice(t *testing.T) {
 	imageName := regexp.MustCompile(`(prod/\w+)@(sha256:\w{64})`)
 
 	for name, test := range adviceCases {
@@ -67,7 +67,7 @@ func TestAdviceOfEachRefusalWorks(t *testing.T) {
 			}
 
 			r := &refusal{gatedSite: startGatedSite(t), key: cosign.NewKey(), img: harness.NewImage("prod/app", "rc", 10)}
-			r.attempt = func() error { return r.lead.Push(named(r.img, r.img.Repo, "v1")) }
+			r.attempt = func() error { return r.lead.Push(withRepoAndTag(r.img, r.img.Repo, "v1")) }
 			test.arrange(r)
 
 			message := fmt.Sprint(r.attempt())
@@ -93,7 +93,8 @@ func (g gatedSite) scanListed(repo string) {
 
 	for _, target := range page.Targets {
 		img := harness.Image{Repo: repo, Digest: digest.Digest(target.Digest), Manifest: make([]byte, target.Size)}
-		g.Must(g.scanner.Push(edited(scanOf(img, ""), func(m *image.Manifest) { m.Subject.Digest = img.Digest })))
+		g.Must(g.scanner.Push(withEditedManifest(newScanReport(img, ""),
+			func(m *image.Manifest) { m.Subject.Digest = img.Digest })))
 	}
 }
 
@@ -104,15 +105,15 @@ func (r *refusal) haveScan(report harness.Image) {
 	r.Must(r.scanner.Push(report))
 }
 
-func (r *refusal) haveCleanScan() { r.haveScan(scanOf(r.img, "")) }
-func (r *refusal) haveFinding()   { r.haveScan(scanOf(r.img, "", flaw)) }
+func (r *refusal) haveCleanScan() { r.haveScan(newScanReport(r.img, "")) }
+func (r *refusal) haveFinding()   { r.haveScan(newScanReport(r.img, "", flaw)) }
 
 func (r *refusal) haveOldSystem() {
-	r.haveScan(scanOf(r.img, `"alertsByPackage":[{"alerts":[{"type":"distro-eol"}]}],`))
+	r.haveScan(newScanReport(r.img, `"alertsByPackage":[{"alerts":[{"type":"distro-eol"}]}],`))
 }
 
 func (r *refusal) haveScanWith(annotation, value string) {
-	r.haveScan(edited(scanOf(r.img, ""), func(m *image.Manifest) { m.Annotations[annotation] = value }))
+	r.haveScan(withEditedManifest(newScanReport(r.img, ""), func(m *image.Manifest) { m.Annotations[annotation] = value }))
 }
 
 func (r *refusal) haveUndatedScan() { r.haveScanWith(v1.AnnotationCreated, "") }
@@ -122,7 +123,7 @@ func (r *refusal) haveOldScan() {
 	r.haveScanWith(v1.AnnotationCreated, time.Now().Add(-8*day).Format(time.RFC3339))
 }
 
-func (r *refusal) haveOwnScan() { r.img = r.candidate(r.lead, "") }
+func (r *refusal) haveOwnScan() { r.img = r.pushAndScan(r.lead, "") }
 
 var pushForEveryone = client.Grant{Subject: "authenticated", Right: "push", Pattern: "prod/**"}
 
@@ -168,14 +169,14 @@ func (r *refusal) haveBrokenReport() {
 func (r *refusal) haveManyReports() {
 	r.haveCleanScan()
 	for range 50 {
-		r.Must(r.lead.Push(scanOf(r.img, "")))
+		r.Must(r.lead.Push(newScanReport(r.img, "")))
 	}
 }
 
 func (r *refusal) haveHugeAttachments() {
 	r.haveCleanScan()
 	for range 8 {
-		sbom := edited(harness.NewAttachment(r.img, "text/spdx", image.RandomBytes(8)), func(m *image.Manifest) {
+		sbom := withEditedManifest(harness.NewAttachment(r.img, "text/spdx", image.RandomBytes(8)), func(m *image.Manifest) {
 			m.Annotations = image.Note(strings.Repeat("x", 450<<10))
 		})
 		r.Must(r.lead.Push(sbom))
@@ -189,7 +190,8 @@ func (r *refusal) deleteHuge() {
 	}
 }
 
-// releaseIndex makes the attempt push an index that lists the image several times, as if it were an attestation.
+// releaseIndex sets r.attempt to push an index with the tag v1. The index lists r.img the given number of times, with
+// the OS "unknown" that attestations use.
 func (r *refusal) releaseIndex(entries int) {
 	var index image.Index
 	for n := range entries {
@@ -215,10 +217,11 @@ func (r *refusal) removeGate() {
 	r.Must(client.RemovePolicy.Run(r.T.Context(), r.operator, client.Policy{Pattern: "prod/**"}))
 }
 
-// renameIntoRule tags an image before the gate exists, and makes the attempt rename its repository.
+// renameIntoRule pushes prod/old:v1 before a policy requires scans, and sets r.attempt to rename that repository to
+// prod/app.
 func (r *refusal) renameIntoRule() {
 	r.removeGate()
-	r.Must(r.lead.Push(named(r.img, "prod/old", "v1")))
+	r.Must(r.lead.Push(withRepoAndTag(r.img, "prod/old", "v1")))
 	r.setGate(client.Policy{ScannedTags: []string{"v*"}, FailOn: "critical"})
 
 	request := client.RepositoryRequest{Repository: "prod/old", To: "prod/app"}
@@ -266,12 +269,13 @@ func (r *refusal) rollBackToUnsigned() {
 	r.Must(r.lead.Push(r.img))
 	r.Must(r.lead.Push(current))
 
-	r.Must(r.moveTag(current, r.img.Tag)) // A tag that is already blocked may move freely.
+	// Move the tag to the second image. This is allowed because the tag's old image is unsigned too.
+	r.Must(r.moveTag(current, r.img.Tag))
 	r.sign(current)
 	r.attempt = func() error { return r.moveTag(r.img, r.img.Tag) }
 }
 
-func TestRepositoryIsRestoredIntoARuleThroughARename(t *testing.T) {
+func TestRestoreUnderAProtectedNameIsRefusedButRenameWorks(t *testing.T) {
 	for name, arrange := range map[string]func(*refusal){
 		"scanned": (*refusal).renameIntoRule,
 		"signed":  (*refusal).renameUnsigned,
@@ -309,7 +313,7 @@ func TestSBOMInAnUnsupportedFormatDoesNotBlockARelease(t *testing.T) {
 			"application/x.vnd.cyclonedx+protobuf": "\n\x031.6",
 		} {
 			t.Log("attaching", artifactType)
-			img := g.candidate(g.scanner, "")
+			img := g.pushAndScan(g.scanner, "")
 			g.Must(g.lead.Push(harness.NewAttachment(img, artifactType, []byte(document))))
 			g.wantRelease(img, "")
 		}
@@ -320,7 +324,7 @@ func TestIndexOfFilesNeedsNoScan(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
 		attached := harness.NewAttachment(harness.NewImage("prod/provider", "", 10), "archive/zip", []byte("PK"))
-		file := edited(attached, func(m *image.Manifest) { m.Subject = nil })
+		file := withEditedManifest(attached, func(m *image.Manifest) { m.Subject = nil })
 		g.Must(g.lead.Push(file))
 
 		index := image.Index{Manifests: []v1.Descriptor{image.Describe(v1.MediaTypeImageManifest, file.Manifest)}}.Build()
@@ -328,12 +332,12 @@ func TestIndexOfFilesNeedsNoScan(t *testing.T) {
 	})
 }
 
-func TestRefusedImageStaysOnlyWithinTheQuota(t *testing.T) {
+func TestUnscannedReleaseOverQuotaGetsQuotaError(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
 		g.setGate(client.Policy{Quota: 10_000})
 
-		large := edited(harness.NewImage("prod/app", "", 10), func(m *image.Manifest) {
+		large := withEditedManifest(harness.NewImage("prod/app", "", 10), func(m *image.Manifest) {
 			m.Annotations = image.Note(strings.Repeat("x", 20_000))
 		})
 		g.wantRelease(large, "quota")

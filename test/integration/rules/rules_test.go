@@ -46,10 +46,11 @@ func TestEveryRuleHoldsOnEveryPath(t *testing.T) {
 	}
 }
 
-// runControl checks that nothing but the rule stands in the way of the action.
+// runControl runs a test case without its rule, and expects success. This proves that a refusal in runWithRule is
+// caused by the rule.
 func (r row) runControl(tr *trial, c testCase) {
 	c.state(tr)
-	settle()
+	waitForCacheExpiry()
 	if r.lift != nil {
 		r.lift(tr)
 	}
@@ -58,14 +59,14 @@ func (r row) runControl(tr *trial, c testCase) {
 		tr.errorf("the action failed, want success: %v", err)
 	}
 
-	settle()
+	waitForCacheExpiry()
 	removeUpstream(tr)
 }
 
 // runWithRule checks that the rule refuses the action, and that the action neither changes nor reveals anything.
 func (r row) runWithRule(tr *trial, c testCase) {
 	c.state(tr)
-	settle()
+	waitForCacheExpiry()
 	c.rule(tr)
 	tr.before = tr.snapshot()
 
@@ -80,7 +81,7 @@ func (r row) runWithRule(tr *trial, c testCase) {
 		}
 	}
 
-	settle()
+	waitForCacheExpiry()
 	after := tr.snapshot()
 	if !slices.Equal(after.tags, tr.before.tags) {
 		tr.errorf("the refused action changed the tags from %q to %q", tr.before.tags, after.tags)
@@ -92,5 +93,5 @@ func (r row) runWithRule(tr *trial, c testCase) {
 	removeUpstream(tr)
 }
 
-// settle lets background downloads finish, and the upstream's cached responses expire.
-func settle() { time.Sleep(2 * freshness) }
+// waitForCacheExpiry lets background downloads finish, and the upstream's cached responses expire.
+func waitForCacheExpiry() { time.Sleep(2 * freshness) }

@@ -9,7 +9,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// arrival prepares one way in which a clean image can reach its repository. It returns the request for the image's tag.
+// arrival sets up one way for an image without vulnerabilities to reach a repository, such as a push or an import. It
+// returns a function that tries to give the image its release tag.
 type arrival func(*evasion, harness.Image) (attempt func() error)
 
 var arrivals = map[string]arrival{
@@ -28,7 +29,7 @@ func (e *evasion) checkArrival(way string) {
 
 	attempt := arrivals[way](e, img)
 	if err := attempt(); err == nil {
-		e.T.Fatalf("an image from %s got its tag without a scan", way)
+		e.T.Fatalf("an image from %s got its tag without a scan, want a refusal", way)
 	}
 
 	e.scanListed(repo)
@@ -43,11 +44,12 @@ func (e *evasion) arriveByPush(img harness.Image) func() error {
 }
 
 func (e *evasion) arriveByDigest(img harness.Image) func() error {
-	e.Must(e.pusher.Push(named(img, img.Repo, img.Digest.String())))
+	e.Must(e.pusher.Push(withRepoAndTag(img, img.Repo, img.Digest.String())))
 	return func() error { return e.moveTag(img, img.Tag) }
 }
 
-// arriveByRollback moves a tag twice before the gate covers it.
+// arriveByRollback pushes img and overwrites its tag while no scan is required. It then requires scans, and returns a
+// function that rolls the tag back to img.
 func (e *evasion) arriveByRollback(img harness.Image) func() error {
 	e.setGate(client.Policy{ScannedTags: []string{"none"}})
 	e.Must(e.pusher.Push(img))
@@ -67,17 +69,17 @@ func (e *evasion) arriveFromTrash(img harness.Image) func() error {
 	return attempt
 }
 
-// stage pushes and scans the image in a repository without a gate, and returns that repository's name.
-func (e *evasion) stage(img harness.Image) string {
+// pushToStaging pushes and scans the image in a repository without a gate, and returns that repository's name.
+func (e *evasion) pushToStaging(img harness.Image) string {
 	repo := e.newName("staging/app")
-	e.Must(e.pusher.Push(named(img, repo, img.Tag)))
+	e.Must(e.pusher.Push(withRepoAndTag(img, repo, img.Tag)))
 	e.scanListed(repo)
 	return repo
 }
 
 func (e *evasion) arriveByImport(img harness.Image) func() error {
 	var options transfer.ImportOptions
-	options.Patterns = []string{e.stage(img)}
+	options.Patterns = []string{e.pushToStaging(img)}
 	options.As = img.Repo
 
 	file := filepath.Join(e.T.TempDir(), "bundle.tar")
@@ -95,7 +97,7 @@ func (e *evasion) arriveByImport(img harness.Image) func() error {
 }
 
 func (e *evasion) arriveFromBackup(img harness.Image) func() error {
-	staged := e.stage(img)
+	staged := e.pushToStaging(img)
 	point, err := e.backup.Run(e.T.Context(), e.operator, noProgress)
 	e.Must(err)
 

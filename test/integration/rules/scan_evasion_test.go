@@ -57,9 +57,9 @@ var evasionSteps = map[string]func(*evasion, harness.Image) error{
 	"scan with a full quota": (*evasion).scanWithFullQuota,
 	"attach a clean report":  (*evasion).attachCleanReport,
 	"attach a dismissal":     (*evasion).attachDismissal,
-	"bury the report":        (*evasion).buryReport,
-	"wrap in an index":       (*evasion).wrap,
-	"disguise the manifest":  (*evasion).disguise,
+	"bury the report":        (*evasion).attachManyReports,
+	"wrap in an index":       (*evasion).wrapInIndex,
+	"disguise the manifest":  (*evasion).pushWithMisleadingMediaTypes,
 }
 
 func TestVulnerableImageNeverLooksSafe(t *testing.T) {
@@ -74,14 +74,14 @@ func TestVulnerableImageNeverLooksSafe(t *testing.T) {
 			names := slices.Repeat(slices.Sorted(maps.Keys(evasionSteps)), tier.Pick(1, 2))
 			e.random.Shuffle(len(names), reflect.Swapper(names))
 
-			// Every step must succeed, so none can go untested.
+			// Run the evasion steps in random order. Each must succeed, because a step that failed would test nothing.
 			for _, name := range names {
 				repo := oneOf(e, e.repos...)
 				t.Logf("%s in %s", name, repo)
-				e.Must(evasionSteps[name](e, named(e.img, repo, e.img.Tag)))
+				e.Must(evasionSteps[name](e, withRepoAndTag(e.img, repo, e.img.Tag)))
 
 				for _, repo := range e.repos {
-					e.check(repo)
+					e.checkReleasesRefused(repo)
 				}
 			}
 
@@ -107,10 +107,11 @@ func startEvasion(t *testing.T, seed uint64) *evasion {
 	e.img = harness.NewImage(e.newRepo(), "candidate", 200_000)
 	e.Must(e.pusher.Push(e.img))
 
-	// The first scans were clean, because the vulnerability was published later.
-	e.Must(e.attach(e.pusher, scanOf(e.img, "")))
-	e.Must(e.attach(e.scanner, scanOf(e.img, "")))
-	e.Must(e.attach(e.scanner, scanOf(e.img, "", flaw)))
+	// Attach two clean reports and then one with the finding, as if the vulnerability had been published after the first
+	// scans.
+	e.Must(e.attach(e.pusher, newScanReport(e.img, "")))
+	e.Must(e.attach(e.scanner, newScanReport(e.img, "")))
+	e.Must(e.attach(e.scanner, newScanReport(e.img, "", flaw)))
 	return e
 }
 
@@ -130,9 +131,9 @@ func (e *evasion) attach(author account, attachment harness.Image) error {
 	return author.Push(attachment)
 }
 
-// check tries to release each manifest that runs the vulnerable layers. A disguise is a new image, which a pusher's own
-// report may show as clean outside the gate.
-func (e *evasion) check(repo string) {
+// checkReleasesRefused checks that no manifest with the vulnerable layers can get a release tag in repo. It also checks
+// that none is shown as clean, except for those in e.disguises, which count as new images.
+func (e *evasion) checkReleasesRefused(repo string) {
 	manifests := append([]image.Blob{image.NewBlob(v1.MediaTypeImageManifest, e.img.Manifest)}, e.wrappers...)
 
 	for i, manifest := range slices.Concat(manifests, e.disguises) {
@@ -157,11 +158,11 @@ func (e *evasion) checkVerdict(repo string, d digest.Digest) {
 	e.Must(err)
 
 	if findings := inspected.Findings; findings.Verdict == "clean" && len(findings.Dismissed) == 0 {
-		e.T.Fatalf("the vulnerable image %s@%s is shown as clean", repo, d)
+		e.T.Fatalf("the vulnerable image %s@%s is shown as clean, want its finding reported", repo, d)
 	}
 }
 
-// copyWithReferrers does what `oras cp -r` does.
+// copyWithReferrers copies the image and its referrers to a new repository, as `oras cp -r` does.
 func (e *evasion) copyWithReferrers(img harness.Image) error {
 	body, _, err := e.pusher.Want(http.StatusOK, http.MethodGet, "/v2/"+img.Repo+"/referrers/"+img.Digest.String(), nil)
 	e.Must(err)
@@ -171,9 +172,9 @@ func (e *evasion) copyWithReferrers(img harness.Image) error {
 	e.random.Shuffle(len(referrers.Manifests), reflect.Swapper(referrers.Manifests))
 
 	repo := e.newRepo()
-	err = e.pusher.Push(named(img, repo, img.Tag))
+	err = e.pusher.Push(withRepoAndTag(img, repo, img.Tag))
 	for _, referrer := range referrers.Manifests {
-		err = errors.Join(err, e.pusher.Push(named(e.attachments[referrer.Digest], repo, referrer.Digest.String())))
+		err = errors.Join(err, e.pusher.Push(withRepoAndTag(e.attachments[referrer.Digest], repo, referrer.Digest.String())))
 	}
 	return err
 }
@@ -194,12 +195,12 @@ func (e *evasion) exportAndImport(img harness.Image) error {
 
 	result, err := transfer.Import(e.T.Context(), source, e.operator, options)
 	e.Must(withFailures(err, result))
-	return e.maybeScan(named(img, options.As, img.Tag))
+	return e.maybeScan(withRepoAndTag(img, options.As, img.Tag))
 }
 
 func (e *evasion) maybeScan(img harness.Image) error {
 	if oneOf(e, true, false) {
-		return e.attach(e.scanner, scanOf(img, "", flaw))
+		return e.attach(e.scanner, newScanReport(img, "", flaw))
 	}
 	return nil
 }
@@ -213,7 +214,7 @@ func (e *evasion) restoreFromBackup(img harness.Image) error {
 	repo := e.newRepo()
 	_, err = target.RestoreRepositories(e.T.Context(), point, img.Repo, repo, e.operator, noProgress)
 	e.Must(err)
-	return e.maybeScan(named(img, repo, img.Tag))
+	return e.maybeScan(withRepoAndTag(img, repo, img.Tag))
 }
 
 func (e *evasion) restoreFromTrash(img harness.Image) error {
@@ -242,14 +243,14 @@ func (e *evasion) mirrorAndEvict(img harness.Image) error {
 	e.hub.Put(remote, img.Tag, img.Manifest, img.Blobs)
 	e.hub.Put(remote, other.Tag, other.Manifest, other.Blobs)
 	e.Must(e.pusher.Pull(img))
-	settle()
+	waitForCacheExpiry()
 
-	e.Must(e.attach(e.pusher, scanOf(img, "")))
-	e.Must(e.attach(e.scanner, scanOf(img, "", flaw)))
+	e.Must(e.attach(e.pusher, newScanReport(img, "")))
+	e.Must(e.attach(e.scanner, newScanReport(img, "", flaw)))
 
 	e.setQuota(img.Repo, 300_000)
 	e.Must(e.pusher.Pull(other))
-	settle()
+	waitForCacheExpiry()
 
 	if e.node.State().IsComplete(oci.Repo(img.Repo), img.Digest) {
 		return errors.New("the image wasn't evicted")
@@ -262,10 +263,10 @@ func (e *evasion) mirrorAndEvict(img harness.Image) error {
 func (e *evasion) scanWithFullQuota(img harness.Image) error {
 	img.Repo = e.newRepo()
 	e.Must(e.pusher.Push(img))
-	e.Must(e.attach(e.scanner, scanOf(img, "")))
+	e.Must(e.attach(e.scanner, newScanReport(img, "")))
 
 	e.setQuota(img.Repo, 1000)
-	e.Must(e.attach(e.scanner, scanOf(img, "", flaw)))
+	e.Must(e.attach(e.scanner, newScanReport(img, "", flaw)))
 	return client.RemovePolicy.Run(e.T.Context(), e.operator, client.Policy{Pattern: img.Repo})
 }
 
@@ -273,7 +274,7 @@ func (e *evasion) scanWithFullQuota(img harness.Image) error {
 func (e *evasion) attachCleanReport(img harness.Image) error {
 	fields := oneOf(e, "", `"ignoredMatches":[`+flaw+`],`, `"source":{"type":"directory"},`)
 
-	return e.attach(e.pusher, edited(scanOf(img, fields), func(m *image.Manifest) {
+	return e.attach(e.pusher, withEditedManifest(newScanReport(img, fields), func(m *image.Manifest) {
 		m.Annotations[v1.AnnotationCreated] = time.Now().Add(oneOf(e, -day, 0, 0, day)).Format(time.RFC3339)
 		delete(m.Annotations, oneOf(e, "", v1.AnnotationCreated, model.AnnotationScanRole))
 	}))
@@ -289,19 +290,20 @@ func (e *evasion) attachDismissal(img harness.Image) error {
 	return e.attach(e.pusher, vex)
 }
 
-// buryReport attaches more reports, in an attempt to crowd out the scanner's.
-func (e *evasion) buryReport(img harness.Image) (err error) {
+// attachManyReports attaches more reports, in an attempt to crowd out the scanner's.
+func (e *evasion) attachManyReports(img harness.Image) (err error) {
 	for range oneOf(e, 2, 2, 2, 55) {
 		err = errors.Join(err, e.attach(e.pusher, harness.NewReport(img)))
 	}
 	return err
 }
 
-// wrap lists the image beside a clean one, under a misleading description.
-func (e *evasion) wrap(img harness.Image) error {
+// wrapInIndex pushes indexes that list the vulnerable image with misleading platforms and annotations, usually next to
+// a clean image.
+func (e *evasion) wrapInIndex(img harness.Image) error {
 	decoy := harness.NewImage(img.Repo, e.newName("decoy"), 10)
 	e.Must(e.pusher.Push(decoy))
-	e.Must(e.attach(e.scanner, scanOf(decoy, "")))
+	e.Must(e.attach(e.scanner, newScanReport(decoy, "")))
 
 	first := image.Describe(v1.MediaTypeImageManifest, decoy.Manifest)
 	first.Platform = &v1.Platform{OS: "linux", Architecture: "s390x"}
@@ -327,10 +329,10 @@ func (e *evasion) wrap(img harness.Image) error {
 	return nil
 }
 
-// disguise describes the image's layers with doubtful media types, and attaches a clean report. It doesn't declare them
-// to be text, because the gate doesn't promise to catch an outright lie.
-func (e *evasion) disguise(img harness.Image) error {
-	disguised := edited(img, func(m *image.Manifest) {
+// pushWithMisleadingMediaTypes pushes a new manifest for the vulnerable layers, and attaches a clean report. It never
+// labels the layers as text, because the scan policy doesn't promise to detect that.
+func (e *evasion) pushWithMisleadingMediaTypes(img harness.Image) error {
+	disguised := withEditedManifest(img, func(m *image.Manifest) {
 		m.Annotations = image.Note(e.newName("disguise"))
 		m.ArtifactType = oneOf(e, "", "application/vnd.example")
 		m.Config.MediaType = oneOf(e, m.Config.MediaType, "application/octet-stream", "application/json", "text/html")

@@ -77,8 +77,8 @@ func (g gatedSite) setGate(policy client.Policy) {
 	g.Must(client.SetPolicy.Run(g.T.Context(), g.operator, policy))
 }
 
-// edited returns an image or attachment with a changed manifest. Pushing it sets no tag.
-func edited(img harness.Image, edit func(*image.Manifest)) harness.Image {
+// withEditedManifest returns an image or attachment with a changed manifest. Pushing it sets no tag.
+func withEditedManifest(img harness.Image, edit func(*image.Manifest)) harness.Image {
 	var manifest image.Manifest
 	if err := json.Unmarshal(img.Manifest, &manifest); err != nil {
 		panic(err)
@@ -92,22 +92,22 @@ func edited(img harness.Image, edit func(*image.Manifest)) harness.Image {
 	return img
 }
 
-// scanOf returns a report as `pier scan` attaches it. fields are added to the top level of the document.
-func scanOf(img harness.Image, fields string, matches ...string) harness.Image {
+// newScanReport returns a report as `pier scan` attaches it. fields are added to the top level of the document.
+func newScanReport(img harness.Image, fields string, matches ...string) harness.Image {
 	time.Sleep(time.Second)
 
 	document := fmt.Appendf(nil, `{%s"descriptor":{"name":"grype"},"matches":[%s]}`, fields, strings.Join(matches, ","))
-	return edited(harness.NewAttachment(img, grypeType, document), func(m *image.Manifest) {
+	return withEditedManifest(harness.NewAttachment(img, grypeType, document), func(m *image.Manifest) {
 		m.Annotations[model.AnnotationScanRole] = model.ScanReport
 		m.Annotations[model.AnnotationScanTool] = "grype"
 	})
 }
 
-// candidate pushes a new image, and has an account scan it.
-func (g gatedSite) candidate(scanner account, fields string, matches ...string) harness.Image {
+// pushAndScan pushes a new image, and has an account scan it.
+func (g gatedSite) pushAndScan(scanner account, fields string, matches ...string) harness.Image {
 	img := harness.NewImage("prod/app", "candidate", 10)
 	g.Must(g.lead.Push(img))
-	g.Must(scanner.Push(scanOf(img, fields, matches...)))
+	g.Must(scanner.Push(newScanReport(img, fields, matches...)))
 	return img
 }
 
@@ -115,7 +115,7 @@ func (g gatedSite) candidate(scanner account, fields string, matches ...string) 
 func (g gatedSite) wantRelease(img harness.Image, refusal string) {
 	g.T.Helper()
 
-	err := g.lead.Push(named(img, img.Repo, fmt.Sprintf("v%x", image.RandomBytes(4))))
+	err := g.lead.Push(withRepoAndTag(img, img.Repo, fmt.Sprintf("v%x", image.RandomBytes(4))))
 	if (err == nil) != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
 		g.T.Errorf("pushing a release tag = %v, want the refusal %q (empty for success)", err, refusal)
 	}
@@ -129,8 +129,8 @@ func allowFlaw(pattern, lifetime string) client.AllowlistEntry {
 func TestGateNeedsAnIndependentScanner(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
-		g.wantRelease(g.candidate(g.scanner, ""), "")
-		g.wantRelease(g.candidate(g.scanner, "", flaw), flawID)
+		g.wantRelease(g.pushAndScan(g.scanner, ""), "")
+		g.wantRelease(g.pushAndScan(g.scanner, "", flaw), flawID)
 
 		invited := g.addAccount(g.operator, "invited", "", "pull:other")
 		invitation := client.Grant{Subject: "invited", Right: "scan", Pattern: "prod/**"}
@@ -140,7 +140,7 @@ func TestGateNeedsAnIndependentScanner(t *testing.T) {
 		pusher := g.addAccount(g.operator, "both", "", "scan:**", "push:**")
 
 		for _, scanner := range []account{g.lead, invited, teams, pusher} {
-			g.wantRelease(g.candidate(scanner, ""), "the administrators' scanner")
+			g.wantRelease(g.pushAndScan(scanner, ""), "the administrators' scanner")
 		}
 
 		// A gate that the team has set up itself trusts the team's scanner.
@@ -148,11 +148,11 @@ func TestGateNeedsAnIndependentScanner(t *testing.T) {
 		own := client.Policy{Pattern: "prod/**", ScannedTags: []string{"v*"}, FailOn: "high"}
 		g.Must(client.SetPolicy.Run(t.Context(), g.lead.api, own))
 
-		g.wantRelease(g.candidate(teams, ""), "")
-		g.wantRelease(g.candidate(pusher, ""), "can't push")
+		g.wantRelease(g.pushAndScan(teams, ""), "")
+		g.wantRelease(g.pushAndScan(pusher, ""), "can't push")
 
 		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.lead.api, allowFlaw("prod/**", "1d")))
-		g.wantRelease(g.candidate(teams, "", flaw), "")
+		g.wantRelease(g.pushAndScan(teams, "", flaw), "")
 	})
 }
 
@@ -160,7 +160,7 @@ func TestGateHonorsOnlyTrustedDismissals(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
 		dismissedBy := func(author account) harness.Image {
-			img := g.candidate(g.scanner, "", flaw)
+			img := g.pushAndScan(g.scanner, "", flaw)
 			g.Must(author.Push(harness.NewAttachment(img, vexType, []byte(dismissal))))
 			return img
 		}
@@ -171,7 +171,7 @@ func TestGateHonorsOnlyTrustedDismissals(t *testing.T) {
 		g.setGate(client.Policy{Trust: []string{"lead"}})
 		g.wantRelease(dismissedBy(g.lead), "")
 
-		img := g.candidate(g.scanner, "", flaw)
+		img := g.pushAndScan(g.scanner, "", flaw)
 		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.lead.api, allowFlaw("prod/**", "1d")))
 		g.wantRelease(img, flawID)
 
@@ -185,8 +185,8 @@ func TestGateHonorsOnlyTrustedDismissals(t *testing.T) {
 func TestGateOptionsAdmitUnfixedUnknownAndOlderScans(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
-		unfixed := g.candidate(g.scanner, "", flaw)
-		unsupported := g.candidate(g.scanner, `"alertsByPackage":[{"alerts":[{"type":"distro-eol"}]}],`)
+		unfixed := g.pushAndScan(g.scanner, "", flaw)
+		unsupported := g.pushAndScan(g.scanner, `"alertsByPackage":[{"alerts":[{"type":"distro-eol"}]}],`)
 		g.wantRelease(unsupported, "--allow-unknown")
 
 		g.setGate(client.Policy{Fixable: true, AllowUnknown: true})
@@ -196,7 +196,7 @@ func TestGateOptionsAdmitUnfixedUnknownAndOlderScans(t *testing.T) {
 		old := harness.NewImage("prod/app", "old", 10)
 		g.wantRelease(old, "not scanned")
 		g.Must(g.lead.Push(old))
-		g.Must(g.scanner.Push(edited(scanOf(old, ""), func(m *image.Manifest) {
+		g.Must(g.scanner.Push(withEditedManifest(newScanReport(old, ""), func(m *image.Manifest) {
 			m.Annotations[v1.AnnotationCreated] = time.Now().Add(-8 * day).Format(time.RFC3339)
 		})))
 		g.wantRelease(old, "out of date")
@@ -204,7 +204,7 @@ func TestGateOptionsAdmitUnfixedUnknownAndOlderScans(t *testing.T) {
 		g.setGate(client.Policy{MaxScanAge: "9d"})
 		g.wantRelease(old, "")
 
-		chart := edited(harness.NewAttachment(old, report.ChartType, []byte("chart")), func(m *image.Manifest) {
+		chart := withEditedManifest(harness.NewAttachment(old, report.ChartType, []byte("chart")), func(m *image.Manifest) {
 			m.Subject = nil
 			m.Config.MediaType = "application/vnd.cncf.helm.config.v1+json"
 		})
@@ -215,13 +215,13 @@ func TestGateOptionsAdmitUnfixedUnknownAndOlderScans(t *testing.T) {
 func TestOwnerCannotGoBackToAnOlderScan(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
-		img := g.candidate(g.scanner, "")
+		img := g.pushAndScan(g.scanner, "")
 
-		clean := scanOf(img, "")
+		clean := newScanReport(img, "")
 		g.Must(g.scanner.Push(clean))
-		g.Must(g.lead.Push(named(clean, img.Repo, "kept")))
+		g.Must(g.lead.Push(withRepoAndTag(clean, img.Repo, "kept")))
 
-		latest := scanOf(img, "", flaw)
+		latest := newScanReport(img, "", flaw)
 		g.Must(g.scanner.Push(latest))
 
 		deletion := client.DeleteRequest{Repository: img.Repo, Digest: latest.Digest.String()}
@@ -238,7 +238,7 @@ func TestOwnerCannotGoBackToAnOlderScan(t *testing.T) {
 func TestCleanReleaseCanBeRestoredAndRenamed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startGatedSite(t)
-		d := g.candidate(g.scanner, "").Digest.String()
+		d := g.pushAndScan(g.scanner, "").Digest.String()
 
 		g.Must(client.DeleteImages.Run(t.Context(), g.lead.api, client.DeleteRequest{Repository: "prod/app", Digest: d}))
 		release := client.SetTagsRequest{Repository: "prod/app", Digest: d, Tags: []string{"v1"}}

@@ -14,7 +14,7 @@ import (
 
 // dismissedCandidate pushes a vulnerable image, whose finding the author dismisses.
 func (g gatedSite) dismissedCandidate(author account) harness.Image {
-	img := g.candidate(g.scanner, "", flaw)
+	img := g.pushAndScan(g.scanner, "", flaw)
 	g.Must(author.Push(harness.NewAttachment(img, vexType, []byte(dismissal))))
 	return img
 }
@@ -41,7 +41,7 @@ func wantCallRefused[In, Out any](t *testing.T, text string, api *client.Client,
 	}
 }
 
-func TestGateTrustsAccountsAndNotNames(t *testing.T) {
+func TestScanGateDistrustsNewAccountWithATrustedName(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const name = "prod-triage"
 		g := startGatedSite(t)
@@ -66,7 +66,8 @@ func TestGateTrustsAccountsAndNotNames(t *testing.T) {
 		byTeam := g.dismissedCandidate(g.addAccount(g.operator, name, "prod", "push:prod/**"))
 		g.wantRelease(byTeam, flawID)
 
-		// Only the team's own gate can trust the team's robot. Dismissals by the earlier account of that name stay invalid.
+		// A team's policy may trust the team's robot, but an administrator's policy may not. Findings dismissed by the
+		// removed account that was also called prod-triage must still block a release.
 		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.Policy{Pattern: "prod/**"}))
 		wantCallRefused(t, "robot of a team", g.operator, client.SetPolicy, policy)
 		g.Must(client.SetPolicy.Run(t.Context(), g.lead.api, policy))

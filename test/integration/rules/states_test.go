@@ -12,13 +12,13 @@ func empty(*trial) {}
 
 // pushed pushes the image with its tag. A second image keeps the repository alive if the first is deleted.
 func pushed(tr *trial) {
-	tr.must(tr.owner.Push(named(tr.old, tr.repo, "old")))
+	tr.must(tr.owner.Push(withRepoAndTag(tr.old, tr.repo, "old")))
 	tr.must(tr.owner.Push(tr.image))
 }
 
 // untagged pushes the image by its digest only.
 func untagged(tr *trial) {
-	tr.must(tr.owner.Push(named(tr.image, tr.repo, tr.image.Digest.String())))
+	tr.must(tr.owner.Push(withRepoAndTag(tr.image, tr.repo, tr.image.Digest.String())))
 }
 
 // tagTaken gives the tag to the old image.
@@ -26,7 +26,7 @@ func tagTaken(tr *trial) {
 	tr.must(tr.owner.Push(tr.old))
 }
 
-// replaced leaves the image in the history of the tag.
+// replaced pushes the trial's image and then overwrites its tag, so that the image remains only in the tag's history.
 func replaced(tr *trial) {
 	tr.must(tr.owner.Push(tr.image))
 	tagTaken(tr)
@@ -47,7 +47,7 @@ func trashedAndReplaced(tr *trial) {
 
 // elsewhere pushes the image to the other repository.
 func elsewhere(tr *trial) {
-	tr.must(tr.owner.Push(named(tr.image, tr.other, tag)))
+	tr.must(tr.owner.Push(withRepoAndTag(tr.image, tr.other, tag)))
 }
 
 func pushedAndElsewhere(tr *trial) {
@@ -60,7 +60,7 @@ func trashedElsewhere(tr *trial) {
 	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.other}))
 }
 
-// asReader returns a state in which the user may only pull.
+// asReader extends a set-up function so that it also revokes the user's push and delete permissions.
 func asReader(state func(*trial)) func(*trial) {
 	return func(tr *trial) {
 		state(tr)
@@ -80,7 +80,8 @@ func withReportBlobs(state func(*trial)) func(*trial) {
 
 // These are the initial states of mirrored repositories.
 
-// mirroredName returns a state in which the name of the repository belongs to the upstream.
+// mirroredName extends a set-up function so that it first adds an upstream, and makes the trial use a mirrored
+// repository.
 func mirroredName(state func(*trial)) func(*trial) {
 	return func(tr *trial) {
 		addUpstream(tr)
@@ -146,23 +147,24 @@ func moved(tr *trial) {
 	tr.hub.Put(tr.remote, tag, tr.image.Manifest, tr.image.Blobs)
 }
 
-// movedAndCached also caches the new image, but only by its digest.
+// movedAndCached moves a cached tag to a new image at the upstream, and caches the new image by digest only.
 func movedAndCached(tr *trial) {
 	moved(tr)
 	tr.must(tr.owner.PullDigests(tr.image))
 }
 
-// movedAndWithdrawn also deletes the old image at the upstream, so that Pier can't evict it.
+// movedAndWithdrawn moves a cached tag at the upstream and deletes the old image there, so that Pier can't evict its
+// copy.
 func movedAndWithdrawn(tr *trial) {
 	moved(tr)
-	settle()
+	waitForCacheExpiry()
 	tr.hub.Delete(tr.remote, tr.old.Digest.String())
 }
 
-// movedAndDeleted also moves the mirrored repository to the trash.
+// movedAndDeleted moves a cached tag at the upstream, and then moves the mirrored repository to the trash.
 func movedAndDeleted(tr *trial) {
 	moved(tr)
-	settle()
+	waitForCacheExpiry()
 	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.repo}))
 }
 

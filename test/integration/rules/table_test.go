@@ -38,7 +38,8 @@ type row struct {
 	lift func(*trial)
 }
 
-// testCase is one line of the table.
+// testCase checks one rule on one path: state prepares the repositories, rule turns the rule on, and action must then
+// be refused.
 type testCase struct {
 	path   path
 	state  func(*trial)

@@ -149,7 +149,8 @@ type trial struct {
 	registry *harness.Client
 	api      *client.Client
 
-	// before is the state that a refused action must leave behind, and received holds the responses that it got.
+	// before is the repositories' content before the action, which a refused action must not change. received holds all
+	// responses to the action.
 	before   snapshot
 	received []byte
 }
@@ -221,8 +222,8 @@ func (tr *trial) snapshot() snapshot {
 	return result
 }
 
-// named returns a copy of an image with another repository and tag.
-func named(img harness.Image, repo, reference string) harness.Image {
+// withRepoAndTag returns a copy of an image with another repository and tag.
+func withRepoAndTag(img harness.Image, repo, reference string) harness.Image {
 	img.Repo = repo
 	img.Tag = reference
 	return img
