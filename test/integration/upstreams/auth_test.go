@@ -19,8 +19,8 @@ func (x exchange) hasCredentials() bool {
 	return user == x.user && password == x.password
 }
 
-// basic requires the profile's credentials in every request.
-func basic(challenge string) trait {
+// requireBasicAuth requires the profile's credentials in every request.
+func requireBasicAuth(challenge string) trait {
 	return func(x exchange) {
 		if !x.hasCredentials() {
 			x.sendChallenge(challenge)
@@ -30,7 +30,7 @@ func basic(challenge string) trait {
 	}
 }
 
-// bearer describes a variant of token authentication. Its method authenticate is the trait.
+// bearer describes a variant of token authentication. Add its authenticate method to a profile's traits to enable it.
 type bearer struct {
 	realm       string // the path of the token service
 	onOtherHost bool   // whether the token service has its own host
@@ -60,7 +60,7 @@ func (b bearer) authenticate(x exchange) {
 	text, hasToken := strings.CutPrefix(x.r.Header.Get("Authorization"), "Bearer ")
 
 	switch {
-	case x.tokens.use(text, scope, x.r.URL.Path), b.acceptsBasic && x.hasCredentials():
+	case x.tokens.checkAndMarkUsed(text, scope, x.r.URL.Path), b.acceptsBasic && x.hasCredentials():
 		x.next()
 	case hasToken && b.onBadToken != nil:
 		b.onBadToken(x)
@@ -150,8 +150,8 @@ func (s *tokenStore) expireAt(suffix string) {
 	s.expiryPath = suffix
 }
 
-// use reports whether a token is valid and has a scope. Every token has the empty scope.
-func (s *tokenStore) use(text, scope, path string) bool {
+// checkAndMarkUsed reports whether a token is valid and has a scope. Every token has the empty scope.
+func (s *tokenStore) checkAndMarkUsed(text, scope, path string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -36,11 +36,12 @@ func checkConnection(s *site) {
 func checkContract(s *site) {
 	checkConnection(s)
 
-	// Typos affect no other repository, even if there are enough of them to look like an outage.
+	// Requests for misspelled repositories must not affect an existing one, even if so many fail that it looks like an
+	// upstream outage.
 	tool := s.publish("team/tool", "latest")
-	s.wantIsolated(tool, "taem/tool", "team/tol", "team/otol", "team/toool", "team/ttool")
+	s.wantOnlyTheseReposToFail(tool, "taem/tool", "team/tol", "team/otol", "team/toool", "team/ttool")
 
-	// All tags, platforms and referrers arrive.
+	// A transfer must copy all tags, platforms and referrers of the selected repositories.
 	patterns := []string{"team/app", "team/tool"}
 	if s.hasCatalog {
 		patterns = []string{"team/*"}
@@ -60,14 +61,15 @@ func checkContract(s *site) {
 	s.wantCurrent(tool, app)
 }
 
-// checkBlobHead asks a pull-through cache about a blob whose size no cached manifest reveals.
+// checkBlobHead checks that a pull-through cache answers HEAD for a blob with the right size, before it has cached any
+// manifest that lists the blob.
 func checkBlobHead(s *site, r release) {
 	if s.method != pullThrough {
 		return
 	}
 
 	blob := r.AnyBlob()
-	blobPath := "/v2/" + s.local(r.Image).Repo + "/blobs/" + blob.String()
+	blobPath := "/v2/" + s.withLocalName(r.Image).Repo + "/blobs/" + blob.String()
 	_, response, err := s.node.Want(http.StatusOK, http.MethodHead, blobPath, nil)
 	s.must(err)
 
@@ -82,7 +84,7 @@ func checkTagList(s *site, r release) {
 		return
 	}
 
-	list, _, err := s.node.Want(http.StatusOK, http.MethodGet, "/v2/"+s.local(r.Image).Repo+"/tags/list", nil)
+	list, _, err := s.node.Want(http.StatusOK, http.MethodGet, "/v2/"+s.withLocalName(r.Image).Repo+"/tags/list", nil)
 	s.must(err)
 	if !strings.Contains(string(list), strconv.Quote(r.Tag)) {
 		s.fatalf("the tag %s is missing from %s", r.Tag, list)
@@ -95,18 +97,18 @@ func TestTransfersWorkWithoutPingHeadOrReferrersAPI(t *testing.T) {
 		isTemporary := status == http.StatusTooManyRequests || status == http.StatusInternalServerError
 		p := profile{name: strconv.Itoa(status), fallbackTags: true, referrersUncertain: isTemporary}
 		p.traits = []trait{
-			on(ping, fail(status)),
+			onRequestKind(ping, failWith(status)),
 			// Private ECR responds to expired credentials with 403 (rules_img#715).
-			bearer{realm: "/token", onBadToken: fail(http.StatusForbidden)}.authenticate,
-			on(anyHead, fail(status)),
-			on(referrers, fail(status)),
+			bearer{realm: "/token", onBadToken: failWith(http.StatusForbidden)}.authenticate,
+			onRequestKind(anyHead, failWith(status)),
+			onRequestKind(referrers, failWith(status)),
 		}
 		withEachMethod(t, p, checkContract)
 	}
 }
 
 func TestUnlistedReferrersAreReported(t *testing.T) {
-	p := profile{name: "500", traits: []trait{on(referrers, fail(http.StatusInternalServerError))}}
+	p := profile{name: "500", traits: []trait{onRequestKind(referrers, failWith(http.StatusInternalServerError))}}
 
 	withEachMethod(t, p, func(s *site) {
 		app := s.publish("team/app", "latest")
@@ -122,11 +124,11 @@ func TestUnlistedReferrersAreReported(t *testing.T) {
 // GitHub limits requests by owner, so one popular repository can get 429 while the others work (trivy-db#442).
 func TestRateLimitedRepositoryDoesNotAffectOthers(t *testing.T) {
 	p := github()
-	p.traits = append(p.traits, at("/v2/scanner/db/manifests/latest", fail(http.StatusTooManyRequests)))
+	p.traits = append(p.traits, onPath("/v2/scanner/db/manifests/latest", failWith(http.StatusTooManyRequests)))
 
 	withEachMethod(t, p, func(s *site) {
 		busy := s.publish("scanner/db", "latest")
-		s.wantIsolated(s.publish("team/app", "latest"), busy.Repo)
+		s.wantOnlyTheseReposToFail(s.publish("team/app", "latest"), busy.Repo)
 	})
 }
 
@@ -141,7 +143,8 @@ func TestOldImageIsServedWhileThePullLimitIsUsedUp(t *testing.T) {
 		s.mustTransfer(old.Repo)
 		s.wantCurrent(old)
 
-		// Pier sees that the tag has moved, but must not announce an image that it can't deliver.
+		// Move the tag at the upstream. The rate limit keeps Pier from downloading the new image, so it must keep serving the
+		// old one.
 		current := s.publishIndex("library/app", "latest")
 		result := s.transfer(current.Repo)
 		if s.method != pullThrough && len(result.failures) == 0 {

@@ -24,14 +24,14 @@ type imitation struct {
 	registry upstream.Registry
 	tokens   tokenStore
 
-	// url and otherURL both lead to the traits. otherURL has a different host, and stands for the registry's token
-	// service, storage or website.
+	// url and otherURL are two addresses of this fake registry. otherURL has a different host, and stands for the
+	// registry's token service, storage or website.
 	url, otherURL string
 	scopes        sync.Map // set of the token scopes of all existing repositories
 	limitUsedUp   atomic.Bool
 }
 
-func imitate(c *harness.Cluster, p profile) *imitation {
+func startFakeRegistry(c *harness.Cluster, p profile) *imitation {
 	m := &imitation{profile: p, cluster: c}
 	m.registry.Fail(func(w http.ResponseWriter, r *http.Request, content http.Handler) {
 		exchange{imitation: m, w: w, r: r, remaining: p.traits, content: content}.next()
@@ -110,7 +110,7 @@ func (m *imitation) attach(repo string, subject v1.Descriptor) harness.Image {
 // trait is one behavior of a registry. It either responds to a request, or calls x.next.
 type trait func(x exchange)
 
-// exchange is a request on its way through the traits of an imitation.
+// exchange is one HTTP request to a fake registry, together with the middleware (traits) that has yet to handle it.
 type exchange struct {
 	*imitation
 	w         http.ResponseWriter
@@ -161,7 +161,7 @@ func (x exchange) route() (endpoint, scope string) {
 	return "", ""
 }
 
-func (x exchange) is(kind string) bool {
+func (x exchange) methodAndEndpointContain(kind string) bool {
 	endpoint, _ := x.route()
 	return strings.Contains(x.r.Method+" "+endpoint, kind)
 }

@@ -30,7 +30,7 @@ const (
 // freshFor is how long Pier serves a cached tag without asking the upstream.
 const freshFor = time.Second
 
-// site is a node that gets images from one imitation by one method.
+// site is a Pier node that gets images from one fake registry, by pull-through, sync or import.
 type site struct {
 	*imitation
 	t        *testing.T
@@ -49,7 +49,7 @@ func withEachMethod(t *testing.T, p profile, check func(*site)) {
 		})
 
 		for _, m := range []method{pullThrough, scheduledSync, importing} {
-			s := &site{imitation: imitate(c, p), t: t, node: c.Leader(), method: m}
+			s := &site{imitation: startFakeRegistry(c, p), t: t, node: c.Leader(), method: m}
 			if m != importing {
 				s.addUpstream()
 			}
@@ -175,8 +175,8 @@ func (s *site) mustTransfer(patterns ...string) {
 	}
 }
 
-// local returns an image under the name that it has in Pier.
-func (s *site) local(img harness.Image) harness.Image {
+// withLocalName returns an image under the name that it has in Pier.
+func (s *site) withLocalName(img harness.Image) harness.Image {
 	if s.method != importing {
 		img.Repo = path.Join(string(s.method), img.Repo)
 	}
@@ -194,7 +194,7 @@ func (s *site) wantCurrent(releases ...release) {
 			s.wantStored(r)
 		}
 		s.wantServed(r)
-		s.must(s.node.Pull(s.local(r.Image)))
+		s.must(s.node.Pull(s.withLocalName(r.Image)))
 		s.wantReferrers(r)
 	}
 }
@@ -202,7 +202,7 @@ func (s *site) wantCurrent(releases ...release) {
 // wantStored checks a transfer without pulling, because a pull would fetch whatever a sync run has missed.
 func (s *site) wantStored(r release) {
 	s.t.Helper()
-	repo := s.local(r.Image).Repo
+	repo := s.withLocalName(r.Image).Repo
 
 	for _, img := range slices.Concat([]harness.Image{r.Image}, r.platforms, r.referrers) {
 		if !s.node.State().IsComplete(oci.Repo(repo), img.Digest) {
@@ -225,7 +225,7 @@ func (s *site) wantServed(r release) {
 	s.t.Helper()
 
 	for _, verb := range []string{http.MethodHead, http.MethodGet} {
-		_, response, err := s.node.Want(http.StatusOK, verb, tagPath(s.local(r.Image)), nil)
+		_, response, err := s.node.Want(http.StatusOK, verb, tagPath(s.withLocalName(r.Image)), nil)
 		s.must(err)
 
 		if got := response.Header.Get("Docker-Content-Digest"); got != r.Digest.String() {
@@ -235,7 +235,7 @@ func (s *site) wantServed(r release) {
 	}
 
 	for _, img := range append([]harness.Image{r.Image}, r.platforms...) {
-		s.must(s.node.PullDigests(s.local(img)))
+		s.must(s.node.PullDigests(s.withLocalName(img)))
 	}
 }
 
@@ -243,7 +243,7 @@ func (s *site) wantReferrers(r release) {
 	s.t.Helper()
 
 	for _, referrer := range r.referrers {
-		referrer = s.local(referrer)
+		referrer = s.withLocalName(referrer)
 		listPath := "/v2/" + referrer.Repo + "/referrers/" + r.Digest.String()
 		list, _, err := s.node.Want(http.StatusOK, http.MethodGet, listPath, nil)
 		s.must(err)
@@ -255,8 +255,9 @@ func (s *site) wantReferrers(r release) {
 	}
 }
 
-// wantIsolated checks that Pier reports the failing repositories, and still delivers a release that it hasn't seen yet.
-func (s *site) wantIsolated(working release, failing ...string) {
+// wantOnlyTheseReposToFail checks that Pier reports the failing repositories, and still delivers a release that it
+// hasn't seen yet.
+func (s *site) wantOnlyTheseReposToFail(working release, failing ...string) {
 	s.t.Helper()
 	result := s.transfer(append(failing, working.Repo)...)
 
@@ -265,7 +266,7 @@ func (s *site) wantIsolated(working release, failing ...string) {
 			s.fatalf("the report doesn't mention %s: %s", repo, result.text)
 		}
 
-		response, _, err := s.node.Do(http.MethodGet, tagPath(s.local(harness.Image{Repo: repo, Tag: "latest"})), nil)
+		response, _, err := s.node.Do(http.MethodGet, tagPath(s.withLocalName(harness.Image{Repo: repo, Tag: "latest"})), nil)
 		s.must(err)
 		if response.StatusCode != http.StatusNotFound && response.StatusCode != http.StatusServiceUnavailable {
 			s.fatalf("a pull of %s got %s, want 404 or 503", repo, response.Status)

@@ -36,50 +36,55 @@ func profiles() []profile {
 
 func dockerHub() profile {
 	tokens := bearer{
-		// docker/hub-feedback#2094, which also shows that no token covers the catalog
+		// Docker Hub's token service is described in docker/hub-feedback#2094, which also shows that no token covers the
+		// catalog.
 		realm: "/token", onOtherHost: true, service: "registry.docker.io", expiresIn: 300,
-		// docker/hub-feedback#1771 and distribution/distribution#4354
+		// Tokens omit the scopes of unknown repositories; see docker/hub-feedback#1771 and distribution/distribution#4354.
 		omitsUnknown: true,
 	}
 
 	return profile{name: "docker-hub", traits: []trait{
 		storage,
 		tokens.authenticate,
-		// https://gist.github.com/jeversol/369009aaad4cd2cd8e2610fa68d4c4be for HEAD, and docker-cache#829 for GET
-		on(manifests, pullLimit),
-		// opencontainers/distribution-spec#299
-		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
+		// Manifest requests are subject to a pull limit; see
+		// https://gist.github.com/jeversol/369009aaad4cd2cd8e2610fa68d4c4be for HEAD, and docker-cache#829 for GET.
+		onRequestKind(manifests, pullLimit),
+		// Blob downloads are redirected to a storage host; see opencontainers/distribution-spec#299.
+		onRequestKind(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
 
 func github() profile {
 	tokens := bearer{
-		// oras#1128. The 403 is inferred from that trace, whose token request had a second scope.
+		// The token service follows the trace in oras#1128. That it answers 403 for unknown repositories is a guess based on
+		// that trace.
 		realm: "/token", service: "ghcr.io", pingScope: pullScope("user/image"), deniesUnknown: true,
 	}
 
 	return profile{name: "ghcr.io", fallbackTags: true, traits: []trait{
 		storage,
-		at("/-/packages", fail(http.StatusTooManyRequests)),
+		onPath("/-/packages", failWith(http.StatusTooManyRequests)),
 		tokens.authenticate,
-		// artifacthub/hub#4785, which also reports the website's 429
-		on(referrers, redirectToPage("/-/packages")),
-		// meziantou/Meziantou.Framework#2190
-		on(tagList, pages{cursor: "last"}.serve),
-		// The redirect is inferred.
-		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
+		// The referrers API redirects to the website, which responds with 429; see artifacthub/hub#4785.
+		onRequestKind(referrers, redirectToPage("/-/packages")),
+		// Tag lists are paginated; see meziantou/Meziantou.Framework#2190.
+		onRequestKind(tagList, pages{cursor: "last"}.serve),
+		// Blob downloads are assumed to be redirected to a storage host. No source confirms this.
+		onRequestKind(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
 
 func quay() profile {
 	return profile{name: "quay.io", traits: []trait{
 		storage,
-		// oci/private/authn.bzl in bazel-contrib/rules_oci. The 401 for unknown names is inferred.
+		// The settings of the token service come from oci/private/authn.bzl in bazel-contrib/rules_oci. The 401 for unknown
+		// names is inferred.
 		bearer{realm: "/v2/auth", service: "quay.io", omitsUnknown: true}.authenticate,
-		// deitch/docker_registry2#56. By 2024, quay.io had switched to "last" (deitch/docker_registry2#106).
-		on(tagList, pages{cursor: "next_page"}.serve),
-		// The redirect is inferred.
-		on(blobGet, redirectToStorage(http.StatusFound)),
+		// Tag lists are paginated; see deitch/docker_registry2#56. By 2024, quay.io had switched to "last"
+		// (deitch/docker_registry2#106).
+		onRequestKind(tagList, pages{cursor: "next_page"}.serve),
+		// Blob downloads are assumed to be redirected to a storage host. No source confirms this.
+		onRequestKind(blobGet, redirectToStorage(http.StatusFound)),
 	}}
 }
 
@@ -90,33 +95,33 @@ func kubernetes() profile {
 
 	return profile{name: "registry.k8s.io", traits: []trait{
 		storage,
-		on(catalog, fail(http.StatusNotFound)),
-		on(manifests, redirect),
-		on(blobs, redirect),
-		on(tagList, redirect),
-		on(referrers, redirect),
+		onRequestKind(catalog, failWith(http.StatusNotFound)),
+		onRequestKind(manifests, redirect),
+		onRequestKind(blobs, redirect),
+		onRequestKind(tagList, redirect),
+		onRequestKind(referrers, redirect),
 	}}
 }
 
 func publicECR() profile {
 	tokens := bearer{
-		// helm/helm#12491
+		// The settings of the token service come from helm/helm#12491.
 		realm: "/token/", service: "public.ecr.aws", globalScope: "aws",
-		// aws/containers-roadmap#2835
-		onBadToken: fail(http.StatusBadRequest),
+		// An invalid token gets status 400; see aws/containers-roadmap#2835.
+		onBadToken: failWith(http.StatusBadRequest),
 	}
 
 	return profile{name: "public-ecr", traits: []trait{
 		storage,
 		tokens.authenticate,
-		// aws/containers-roadmap#2671
-		on(blobHead, tokens.challenge),
-		// distribution/distribution#4383
-		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
-		// aws/containers-roadmap#1931
-		on(manifestGet, omitDigestHeader),
-		// The missing catalog is inferred.
-		on(catalog, fail(http.StatusNotFound)),
+		// A HEAD request for a blob gets a challenge even with a valid token; see aws/containers-roadmap#2671.
+		onRequestKind(blobHead, tokens.challenge),
+		// Blob downloads are redirected to a storage host; see distribution/distribution#4383.
+		onRequestKind(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
+		// Manifest responses lack the Docker-Content-Digest header; see aws/containers-roadmap#1931.
+		onRequestKind(manifestGet, omitDigestHeader),
+		// The registry is assumed to have no catalog API. No source confirms this.
+		onRequestKind(catalog, failWith(http.StatusNotFound)),
 	}}
 }
 
@@ -125,27 +130,28 @@ func publicECR() profile {
 func privateECR() profile {
 	return profile{name: "private-ecr", user: "AWS", password: "secret", hasCatalog: true, traits: []trait{
 		storage,
-		// broadinstitute/cromwell#4864. The text of the challenge is inferred.
-		basic(`Basic realm="https://ecr.example/",service="ecr.amazonaws.com"`),
-		// ChangemakerStudios/Docker.Registry.DotNet#34
-		on(manifestGet, omitDigestHeader),
-		// deitch/docker_registry2#34
-		on(tagList, pages{cursor: "last", absolute: true}.serve),
-		// The redirect is inferred.
-		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
+		// The registry uses Basic authentication; see broadinstitute/cromwell#4864. The text of the challenge is inferred.
+		requireBasicAuth(`Basic realm="https://ecr.example/",service="ecr.amazonaws.com"`),
+		// Manifest responses lack the Docker-Content-Digest header; see ChangemakerStudios/Docker.Registry.DotNet#34.
+		onRequestKind(manifestGet, omitDigestHeader),
+		// Tag lists are paginated; see deitch/docker_registry2#34.
+		onRequestKind(tagList, pages{cursor: "last", absolute: true}.serve),
+		// Blob downloads are assumed to be redirected to a storage host. No source confirms this.
+		onRequestKind(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
 
 func google() profile {
-	// rancher#6956
+	// The password is a JSON key file with several lines; see rancher#6956.
 	const keyFile = "{\n  \"type\": \"service_account\",\n  \"project_id\": \"example\"\n}"
 
 	return profile{name: "google", user: "_json_key", password: keyFile, traits: []trait{
 		storage,
-		// containers/image#211. The 403 for unknown names is inferred from docker/hub-feedback#1771.
+		// The settings of the token service come from containers/image#211. The 403 for unknown names is inferred from
+		// docker/hub-feedback#1771.
 		bearer{realm: "/v2/token", service: "gcr.io", deniesUnknown: true}.authenticate,
-		// The redirect is inferred.
-		on(blobGet, redirectToStorage(http.StatusFound)),
+		// Blob downloads are assumed to be redirected to a storage host. No source confirms this.
+		onRequestKind(blobGet, redirectToStorage(http.StatusFound)),
 	}}
 }
 
@@ -153,8 +159,8 @@ func google() profile {
 func microsoft() profile {
 	return profile{name: "mcr.microsoft.com", hasCatalog: true, traits: []trait{
 		storage,
-		// Inferred from the separate data host in microsoft/containerregistry#13
-		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
+		// Blob downloads are assumed to be redirected, because microsoft/containerregistry#13 mentions a separate data host.
+		onRequestKind(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
 
@@ -162,12 +168,12 @@ func microsoft() profile {
 func azure() profile {
 	return profile{name: "azure", user: "puller", password: "secret", hasCatalog: true, traits: []trait{
 		storage,
-		// docs/Token-BasicAuth.md in Azure/acr
+		// The settings of the token service come from docs/Token-BasicAuth.md in Azure/acr.
 		bearer{realm: "/oauth2/token", service: "example.azurecr.io", field: "access_token"}.authenticate,
-		// CybercentreCanada/assemblyline-core#1147
-		on(tagList, pages{cursor: "last"}.serve),
-		// Azure/acr#217. The status is inferred.
-		on(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
+		// Tag lists are paginated; see CybercentreCanada/assemblyline-core#1147.
+		onRequestKind(tagList, pages{cursor: "last"}.serve),
+		// Blob downloads are redirected to a storage host; see Azure/acr#217. The status is inferred.
+		onRequestKind(blobGet, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
 
@@ -182,7 +188,7 @@ func nvidia() profile {
 	}
 
 	return profile{name: "nvcr.io", traits: []trait{
-		at("/token", fail(http.StatusUnauthorized)),
+		onPath("/token", failWith(http.StatusUnauthorized)),
 		tokens.authenticate,
 	}}
 }
@@ -191,26 +197,27 @@ func nvidia() profile {
 func gitlab() profile {
 	return profile{name: "gitlab", user: "deploy-token", password: "secret", fallbackTags: true, traits: []trait{
 		storage,
-		// oci/private/authn.bzl in bazel-contrib/rules_oci. The 401 for unknown names is inferred.
+		// The settings of the token service come from oci/private/authn.bzl in bazel-contrib/rules_oci. The 401 for unknown
+		// names is inferred.
 		bearer{realm: "/jwt/auth", onOtherHost: true, service: "container_registry", omitsUnknown: true}.authenticate,
-		// The missing referrers API is inferred.
-		on(referrers, fail(http.StatusNotFound)),
-		// The redirect is inferred.
-		on(blobs, redirectToStorage(http.StatusTemporaryRedirect)),
+		// GitLab is assumed to have no referrers API. No source confirms this.
+		onRequestKind(referrers, failWith(http.StatusNotFound)),
+		// Blob downloads are assumed to be redirected to a storage host. No source confirms this.
+		onRequestKind(blobs, redirectToStorage(http.StatusTemporaryRedirect)),
 	}}
 }
 
 // harbor follows src/server/middleware/v2auth/auth.go in goharbor/harbor, which switches to a Basic challenge for the
 // catalog and for tokens that it doesn't accept. The user has the permission to read the catalog.
 func harbor() profile {
-	credentials := basic(`Basic realm="harbor"`)
+	credentials := requireBasicAuth(`Basic realm="harbor"`)
 	tokens := bearer{realm: "/service/token", service: "harbor-registry", acceptsBasic: true, onBadToken: credentials}
 
 	return profile{name: "harbor", user: "robot$pier", password: "secret", hasCatalog: true, traits: []trait{
-		on(catalog, credentials),
+		onRequestKind(catalog, credentials),
 		tokens.authenticate,
-		// meziantou/Meziantou.Framework#2190
-		on(tagList, pages{cursor: "last"}.serve),
+		// Tag lists are paginated; see meziantou/Meziantou.Framework#2190.
+		onRequestKind(tagList, pages{cursor: "last"}.serve),
 	}}
 }
 
@@ -219,16 +226,16 @@ func artifactory() profile {
 	p := profile{name: "artifactory", user: "pier", password: "secret", namespace: "docker-local", fallbackTags: true}
 	p.traits = []trait{
 		storage,
-		// regclient#792
-		on(catalog, fail(http.StatusNotFound)),
-		// The token service is inferred.
+		// The catalog API responds with 404; see regclient#792.
+		onRequestKind(catalog, failWith(http.StatusNotFound)),
+		// The path and the name of the token service are guesses.
 		bearer{realm: "/v2/token", service: "artifactory"}.authenticate,
-		// google/go-containerregistry#2026
-		on(referrers, fail(http.StatusNotAcceptable)),
-		// renovatebot/renovate#15080
-		on(tagList, brokenLinks),
-		// jfrog/artifactory-client-java#282
-		on(blobGet, redirectToStorage(http.StatusFound)),
+		// The referrers API responds with 406; see google/go-containerregistry#2026.
+		onRequestKind(referrers, failWith(http.StatusNotAcceptable)),
+		// Paginated tag lists have broken Link headers; see renovatebot/renovate#15080.
+		onRequestKind(tagList, brokenLinks),
+		// Blob downloads are redirected to a storage host; see jfrog/artifactory-client-java#282.
+		onRequestKind(blobGet, redirectToStorage(http.StatusFound)),
 	}
 	return p
 }
@@ -239,10 +246,10 @@ func artifactoryAPI() profile {
 	p.apiPath = "/artifactory/api/docker/docker-local"
 	p.traits = []trait{
 		belowAPIPath,
-		// The token service is inferred.
+		// The path and the name of the token service are guesses.
 		bearer{realm: "/v2/token", service: "artifactory"}.authenticate,
-		// google/go-containerregistry#2026
-		on(referrers, fail(http.StatusNotAcceptable)),
+		// The referrers API responds with 406; see google/go-containerregistry#2026.
+		onRequestKind(referrers, failWith(http.StatusNotAcceptable)),
 	}
 	return p
 }
@@ -250,13 +257,13 @@ func artifactoryAPI() profile {
 // nexus is reached at the port of a Docker connector. Its catalog is inferred.
 func nexus() profile {
 	return profile{name: "nexus", user: "pier", password: "secret", hasCatalog: true, fallbackTags: true, traits: []trait{
-		// sonatype/nexus-public#921
-		basic(`BASIC realm="Sonatype Nexus Repository Manager"`),
-		// merll/docker-registry-util#3, from 2017. The status is inferred.
-		on(manifestHead, fail(http.StatusNotFound)),
-		// sonatype/nexus-public#1011
-		on(tagList, brokenLinks),
-		// The status of the referrers API is inferred.
-		on(referrers, fail(http.StatusBadRequest)),
+		// The registry uses Basic authentication; see sonatype/nexus-public#921.
+		requireBasicAuth(`BASIC realm="Sonatype Nexus Repository Manager"`),
+		// HEAD requests for manifests fail; see merll/docker-registry-util#3, from 2017. The status is inferred.
+		onRequestKind(manifestHead, failWith(http.StatusNotFound)),
+		// Paginated tag lists have broken Link headers; see sonatype/nexus-public#1011.
+		onRequestKind(tagList, brokenLinks),
+		// The referrers API is assumed to fail with 400. No source confirms this status.
+		onRequestKind(referrers, failWith(http.StatusBadRequest)),
 	}}
 }

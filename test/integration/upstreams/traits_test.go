@@ -10,10 +10,10 @@ import (
 	"slices"
 )
 
-// on limits a trait to one kind of request.
-func on(kind string, t trait) trait {
+// onRequestKind limits a trait to one kind of request.
+func onRequestKind(kind string, t trait) trait {
 	return func(x exchange) {
-		if !x.is(kind) {
+		if !x.methodAndEndpointContain(kind) {
 			x.next()
 			return
 		}
@@ -21,8 +21,8 @@ func on(kind string, t trait) trait {
 	}
 }
 
-// at limits a trait to one URL path.
-func at(path string, t trait) trait {
+// onPath limits a trait to one URL path.
+func onPath(path string, t trait) trait {
 	return func(x exchange) {
 		if x.r.URL.Path != path {
 			x.next()
@@ -32,8 +32,8 @@ func at(path string, t trait) trait {
 	}
 }
 
-// fail responds with an error status, and without a challenge.
-func fail(status int) trait {
+// failWith responds with an error status, and without a challenge.
+func failWith(status int) trait {
 	return func(x exchange) { http.Error(x.w, http.StatusText(status), status) }
 }
 
@@ -45,9 +45,9 @@ func storage(x exchange) {
 	case !isStorage:
 		x.next()
 	case x.r.Header.Get("Authorization") != "":
-		fail(http.StatusBadRequest)(x)
+		failWith(http.StatusBadRequest)(x)
 	case x.r.URL.Query().Get("signature") != x.r.Method:
-		fail(http.StatusForbidden)(x)
+		failWith(http.StatusForbidden)(x)
 	default:
 		x.content.ServeHTTP(x.w, stripped.r)
 	}
@@ -69,14 +69,14 @@ func redirectToPage(path string) trait {
 func belowAPIPath(x exchange) {
 	stripped, isBelow := x.withoutPrefix(x.apiPath)
 	if !isBelow {
-		fail(http.StatusNotFound)(x)
+		failWith(http.StatusNotFound)(x)
 		return
 	}
 	stripped.next()
 }
 
-// record returns the response of the remaining traits instead of sending it.
-func (x exchange) record() *httptest.ResponseRecorder {
+// captureResponse returns the response of the remaining traits instead of sending it.
+func (x exchange) captureResponse() *httptest.ResponseRecorder {
 	response := httptest.NewRecorder()
 	x.w = response
 	x.next()
@@ -90,7 +90,7 @@ func (x exchange) replay(response *httptest.ResponseRecorder) {
 }
 
 func omitDigestHeader(x exchange) {
-	response := x.record()
+	response := x.captureResponse()
 	response.Header().Del("Docker-Content-Digest")
 	x.replay(response)
 }
@@ -107,7 +107,7 @@ func (p pages) serve(x exchange) {
 		Tags []string `json:"tags"`
 	}
 
-	response := x.record()
+	response := x.captureResponse()
 	if err := json.Unmarshal(response.Body.Bytes(), &list); err != nil || response.Code != http.StatusOK {
 		x.replay(response)
 		return
@@ -115,7 +115,7 @@ func (p pages) serve(x exchange) {
 
 	last, err := hex.DecodeString(x.r.URL.Query().Get(p.cursor))
 	if err != nil {
-		fail(http.StatusBadRequest)(x)
+		failWith(http.StatusBadRequest)(x)
 		return
 	}
 
