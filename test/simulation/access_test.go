@@ -83,7 +83,7 @@ func (s *simulation) checkGuest(nodes ...*node) {
 
 		allowed := response.StatusCode == http.StatusOK
 		if allowed != s.guest.mayPull {
-			s.failf("%s answers the guest with %s, but its pull permission is %t", x, response.Status, s.guest.mayPull)
+			s.failf("the guest's pull via %s returned %s, want access allowed: %t", x, response.Status, s.guest.mayPull)
 		}
 	}
 }

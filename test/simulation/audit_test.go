@@ -33,7 +33,7 @@ type auditModel struct {
 	changes []change
 }
 
-// expectRecord tells the model that Pier has acknowledged a call.
+// expectRecord notes that the audit log must contain a record of an admin call that Pier has acknowledged.
 func expectRecord[In, Out any](s *simulation, endpoint client.Call[In, Out], request In, byOwner bool) {
 	// An audit record normally travels with the call's Raft command. These calls may have no such command, and succeed
 	// even if their separate record can't be stored. Expect their records only if this step has healed the cluster.

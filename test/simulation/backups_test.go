@@ -39,11 +39,11 @@ func sweepDuringBackup(s *simulation) bool {
 
 	sweep := sync.OnceFunc(func() {
 		s.skipHours(1)
-		forbidCall(s, client.Collect, client.CollectRequest{Repository: expiring.Repo}, "interferes with a backup")
+		wantAdminCallRefused(s, client.Collect, client.CollectRequest{Repository: expiring.Repo}, "interferes with a backup")
 		if !s.isStored(expiring) {
-			s.failf("a sweep removes %s during a backup", nameOf(expiring))
+			s.failf("garbage collection removed %s during a backup, want it kept until the backup ends", nameOf(expiring))
 		}
-		s.reach(sweepMetBackup)
+		s.recordCoverage(sweepMetBackup)
 	})
 	target.OnStep = func(_, _ int64, step string) {
 		if step == "downloading the state" {
@@ -57,7 +57,7 @@ func sweepDuringBackup(s *simulation) bool {
 	s.flipBit(filepath.Join(dir, "blobs", "sha256", layerOf(kept).Encoded()))
 	verified, err := target.Verify(s.t.Context())
 	if err == nil && len(verified.Faults) == 0 {
-		s.failf("a backup with a damaged layer passes its verification")
+		s.failf("Verify found no fault although a layer in the backup is damaged")
 	}
 
 	stranger.Files(s.t, dir, "notes.txt", "blobs/sha256/notes.txt")

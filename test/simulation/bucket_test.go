@@ -22,7 +22,7 @@ const (
 	blobKeys  = "pier/blobs/"
 )
 
-// bucketOperations need a bucket, and leave it active.
+// bucketOperations are the operations that need the cluster to use an S3 bucket. Each leaves the bucket in use.
 var bucketOperations = []operation{
 	{"bucket-outage", 1, failBucket},
 	{"lose-object", 1, loseObject},
@@ -44,7 +44,7 @@ var bucketScenarios = []string{
 // diskOperations assume that the disks have all blobs. The first two have variants in bucketOperations.
 var diskOperations = []string{"backup", "recover", "last-replica"}
 
-// hasBucketRound is true for half of the seeds of each topology.
+// hasBucketRound reports whether this seed runs an extra round with an S3 bucket, as half of each topology's seeds do.
 func (s *simulation) hasBucketRound() bool { return (s.seed+s.seed/uint64(len(topologies)))%2 == 1 }
 
 // runBucketRound moves the layers into a bucket, runs operations, and moves the layers back.
@@ -137,7 +137,8 @@ func loseObject(s *simulation) bool {
 	return true
 }
 
-// takeOverBucket replaces the whole cluster with a snapshot, which has to contain the blobs that weren't uploaded.
+// takeOverBucket destroys all nodes, and restores the cluster from a snapshot in the bucket. Blob uploads are blocked
+// beforehand, so the snapshot itself must contain the newest blobs.
 func takeOverBucket(s *simulation) bool {
 	s.bucket.Intercept("PUT /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 	s.mustPush(s.nextImage())
@@ -193,7 +194,7 @@ func isolateHolderBeforeRelease(s *simulation) bool {
 	layer := layerOf(s.mustPush(newImage(s.repo, s.newName("held"))))
 
 	var releasing []*node
-	isFound := s.watch(noticeTime, func() bool {
+	isFound := s.pollUntil(noticeTime, func() bool {
 		releasing = filter(without(s.nodes, leader), func(x *node) bool {
 			_, object, _ := x.State().Object(layer)
 			return object.Status == model.ObjectStored && x.Holds(layer)
@@ -217,7 +218,7 @@ func isolateHolderBeforeRelease(s *simulation) bool {
 
 	s.sleep(noticeTime)
 	if hadReplica && !x.Holds(layer) {
-		s.failf("%s has released a replica while the bucket was paused", x)
+		s.failf("%s has released a replica while the bucket was paused, want the replica kept", x)
 	}
 
 	repairNetwork(s)

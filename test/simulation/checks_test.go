@@ -15,19 +15,20 @@ const minWriteQuorum = 2
 
 // checkStep checks the invariants that must hold even during faults.
 func (s *simulation) checkStep() {
-	s.supervise()
+	s.restartExitedNodes()
 
 	want := max(1, minWriteQuorum-s.lostDisks)
 	for _, img := range s.promisedImages() {
 		s.checkReplicas(img, s.nodes, want, "after the step")
 	}
 
-	_ = s.pull(s.anyNode(), pick(s, s.tags.names())) // the node may be unavailable
+	// Pull a random tag to detect wrong responses. Errors are ignored, because the node may be unavailable.
+	_ = s.pull(s.anyNode(), pick(s, s.tags.names()))
 }
 
 // checkRound checks the invariants of a healthy cluster at the end of a round.
 func (s *simulation) checkRound() {
-	s.tags.endDoubts()
+	s.tags.endPendingWrites()
 	s.trash.inDoubt = false
 
 	for _, img := range s.promisedImages() {
@@ -62,7 +63,7 @@ func (s *simulation) checkZones(img image) {
 
 	for d := range img.Blobs {
 		checkSpread := func(zones int) error {
-			found := filter(s.nodes, func(x *node) bool { return x.keeps(d) })
+			found := filter(s.nodes, func(x *node) bool { return x.hasReplica(d) })
 			if countZones(found) < zones {
 				return fmt.Errorf("a blob of %s is on %v, which are in fewer than %d zones", nameOf(img), found, zones)
 			}
@@ -116,8 +117,8 @@ func (s *simulation) await(timeout time.Duration, violation string, isMet func()
 	})
 }
 
-// watch checks a condition often enough to notice a brief one, and reports whether it was met before the timeout.
-func (s *simulation) watch(timeout time.Duration, isMet func() bool) bool {
+// pollUntil checks a condition often enough to notice a brief one, and reports whether it was met before the timeout.
+func (s *simulation) pollUntil(timeout time.Duration, isMet func() bool) bool {
 	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); s.sleep(20 * time.Millisecond) {
 		if isMet() {
 			return true
@@ -139,7 +140,7 @@ func (s *simulation) require(timeout time.Duration, violation string, try func()
 
 // promisedImages returns the images that Pier must not lose.
 func (s *simulation) promisedImages() []image {
-	return slices.Concat(s.tags.certain(""), s.trash.images, s.hub.promised())
+	return slices.Concat(s.tags.definitelyTagged(""), s.trash.images, s.hub.promised())
 }
 
 // availableImages returns the promised images that the running nodes have replicas of.
@@ -152,7 +153,7 @@ func (s *simulation) availableImages() []image {
 func holders(img image, nodes []*node) []*node {
 	fewest := nodes
 	for d := range img.Blobs {
-		found := filter(nodes, func(x *node) bool { return x.keeps(d) })
+		found := filter(nodes, func(x *node) bool { return x.hasReplica(d) })
 		if len(found) < len(fewest) {
 			fewest = found
 		}
@@ -160,10 +161,10 @@ func holders(img image, nodes []*node) []*node {
 	return fewest
 }
 
-// keeps reports whether a node has a replica on its disk, or the bucket has the blob. Garbage collection briefly moves
-// a new replica aside if the node's state doesn't list it yet. The file may move back at any time, so keeps checks its
-// usual place both before and after the aside folder.
-func (x *node) keeps(d digest.Digest) bool {
+// hasReplica reports whether a node has a replica on its disk, or the bucket has the blob. Garbage collection briefly
+// moves a new replica aside if the node's state doesn't list it yet. The file may move back at any time, so hasReplica
+// checks its usual place both before and after the aside folder.
+func (x *node) hasReplica(d digest.Digest) bool {
 	if x.Holds(d) || x.bucket != nil && len(x.bucket.Keys(objectsOf(d))) > 0 {
 		return true
 	}

@@ -18,7 +18,7 @@ func (s *simulation) status(via *node) client.Status {
 		return client.Status{}
 	}
 
-	s.notef("status via %s: %s", via, describe(status))
+	s.notef("status via %s: %s", via, summarizeStatus(status))
 	return status
 }
 
@@ -40,7 +40,7 @@ func (s *simulation) loseNodes(status client.Status, limit int) bool {
 		return false
 	}
 
-	s.lose(s.mostNeededFirst()[:count], count <= status.CanFail, count <= status.PullsCanFail)
+	s.crashAndCheckTolerance(s.mostNeededFirst()[:count], count <= status.CanFail, count <= status.PullsCanFail)
 	return true
 }
 
@@ -76,13 +76,13 @@ func loseToleratedZone(s *simulation) bool {
 			return member.ID == x.ID() && member.Zone == zone.Name
 		})
 	})
-	s.lose(victims, zone.PushesSurvive, zone.PullsSurvive)
+	s.crashAndCheckTolerance(victims, zone.PushesSurvive, zone.PullsSurvive)
 	return true
 }
 
-// lose kills nodes, and checks that pushes and pulls survive as promised. If both were promised, it also erases the
-// nodes' disks. Otherwise it restarts the nodes.
-func (s *simulation) lose(victims []*node, pushesSurvive, pullsSurvive bool) {
+// crashAndCheckTolerance kills nodes, and checks that pushes and pulls survive as promised. If both were promised, it
+// also erases the nodes' disks. Otherwise it restarts the nodes.
+func (s *simulation) crashAndCheckTolerance(victims []*node, pushesSurvive, pullsSurvive bool) {
 	s.crash(victims...)
 
 	const when = "after a failure that the status said was tolerated"
@@ -111,7 +111,9 @@ func loseNodeAfterRemoval(s *simulation) bool {
 	removal.carryOut()
 
 	var status client.Status
-	_ = s.retry(requestTimeout, func() error { // the claims of a degraded cluster must be true as well
+	// Wait briefly for a healthy status. A timeout is ignored, because the fault tolerance that a degraded cluster reports
+	// must be true as well.
+	_ = s.retry(requestTimeout, func() error {
 		status = s.status(s.anyNode())
 		if !status.Healthy {
 			return errors.New("the cluster is degraded")
@@ -124,7 +126,7 @@ func loseNodeAfterRemoval(s *simulation) bool {
 // loseNodesWithFullDisk pushes while a node, preferably that of the second site, has no space for its replicas. The
 // status must not count them.
 func loseNodesWithFullDisk(s *simulation) bool {
-	s.fill(s.remoteNode())
+	s.exhaustDisk(s.remoteNode())
 	_ = s.tryPush()
 	s.sleep(s.duration(30 * time.Second))
 	return loseToleratedZone(s)
@@ -135,7 +137,7 @@ func loseNodesWithFullDisk(s *simulation) bool {
 func loseNodesAfterPartition(s *simulation) bool {
 	lagging := s.anyNode()
 	clients := s.startClients()
-	s.separate([]*node{lagging}, without(s.nodes, lagging))
+	s.cutLinksBetween([]*node{lagging}, without(s.nodes, lagging))
 	clients.Wait()
 
 	repairNetwork(s)

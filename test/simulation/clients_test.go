@@ -60,18 +60,18 @@ func mustCall[In, Out any](s *simulation, endpoint client.Call[In, Out], request
 	s.must("call "+endpoint.Path, call(s, s.anyNode(), endpoint, request))
 }
 
-// forbidCall makes an admin call that must fail.
-func forbidCall[In, Out any](s *simulation, endpoint client.Call[In, Out], request In, offense string) {
+// wantAdminCallRefused makes an admin call that must fail.
+func wantAdminCallRefused[In, Out any](s *simulation, endpoint client.Call[In, Out], request In, offense string) {
 	if call(s, s.anyNode(), endpoint, request) == nil {
-		s.failf("Pier accepts a call of %s that %s", endpoint.Path, offense)
+		s.failf("Pier accepted a call of %s that %s, want a refusal", endpoint.Path, offense)
 	}
 }
 
-// forbid sends a request that must fail.
-func (s *simulation) forbid(offense string, caller *harness.Client, method, path string, body []byte) {
+// wantRequestRefused sends a request that must fail.
+func (s *simulation) wantRequestRefused(offense string, caller *harness.Client, method, path string, body []byte) {
 	response, _, err := caller.Do(method, path, body)
 	if err == nil && response.StatusCode < http.StatusBadRequest {
-		s.failf("%s %s gets %s, although %s", method, path, response.Status, offense)
+		s.failf("%s %s returned %s, want an error status because %s", method, path, response.Status, offense)
 	}
 }
 
@@ -143,7 +143,7 @@ func (s *simulation) pull(via *node, name string) error {
 
 	img, allowed := s.tags.observe(name, found, began)
 	if !allowed {
-		s.failf("%s resolves %s to the stale or unknown image %.15q, without a warning", via, name, found)
+		s.failf("%s resolved %s to the stale or unknown image %.15q, want the current image or a warning", via, name, found)
 	}
 	if !exists(img) {
 		return nil
@@ -183,7 +183,7 @@ func (s *simulation) pullByDigest(via *node, img image) error {
 			return fmt.Errorf("pull %s: %w", nameOf(img), err)
 		}
 		if !bytes.Equal(got, want) {
-			s.failf("%s serves wrong bytes for %s of %s", via, path, nameOf(img))
+			s.failf("%s served wrong bytes for %s of %s, want the pushed content", via, path, nameOf(img))
 		}
 	}
 	return nil

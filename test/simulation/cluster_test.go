@@ -29,7 +29,8 @@ const (
 
 	// shortLog is how many entries the Raft log keeps in most seeds.
 	shortLog = 16
-	// longLog is how many entries the other seeds start with. It exceeds what a leader sends at once.
+	// longLog is the initial length of the Raft log in seeds that don't truncate it. It exceeds what a leader sends in one
+	// request.
 	longLog = 2 * raftnet.MaxAppend
 	// tailedSize is the minimum size of an upload that nodes replicate while it is still arriving.
 	tailedSize = largeLayer / 4
@@ -233,8 +234,8 @@ func (s *simulation) destroy(nodes ...*node) {
 	}
 }
 
-// supervise restarts the nodes that have exited by themselves, as systemd would.
-func (s *simulation) supervise() {
+// restartExitedNodes restarts the nodes that have exited by themselves, as systemd would.
+func (s *simulation) restartExitedNodes() {
 	for _, x := range s.running() {
 		if x.Ended() {
 			s.notef("%s has exited", x)
@@ -252,7 +253,7 @@ func (s *simulation) heal() {
 	s.boot(s.nodes...)
 
 	s.require(healTimeout, "the cluster doesn't heal", func() error {
-		s.supervise()
+		s.restartExitedNodes()
 		return s.undrainAndCheckHealth()
 	})
 
@@ -278,18 +279,18 @@ func (s *simulation) undrainAndCheckHealth() error {
 			return errors.Join(fmt.Errorf("%s is drained", member.Name), err)
 		}
 		if member.State == "alive" && member.AppliedIndex != status.Nodes[0].AppliedIndex {
-			return fmt.Errorf("the nodes have applied different parts of the log: %s", describe(status))
+			return fmt.Errorf("the nodes have applied different parts of the log: %s", summarizeStatus(status))
 		}
 	}
 
 	if !status.Healthy || status.Copying != nil || len(status.Nodes) != len(s.nodes) {
-		return errors.New(describe(status))
+		return errors.New(summarizeStatus(status))
 	}
 	return nil
 }
 
-// describe summarizes a status in one line.
-func describe(status client.Status) string {
+// summarizeStatus summarizes a status in one line.
+func summarizeStatus(status client.Status) string {
 	var members []string
 	for _, member := range status.Nodes {
 		members = append(members, member.Name+" "+member.State+" "+member.Role)

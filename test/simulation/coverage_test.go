@@ -11,7 +11,7 @@ import (
 // should be reached about 15 times or more in that many seeds, so that no run misses one by chance.
 const longRun = 100
 
-// These rare branches leave no trace in the logs, so the operation that observes one calls reach.
+// These constants name rare code paths that log nothing. An operation that observes one reports it with recordCoverage.
 const (
 	clusterRestored   = "a backup replaces the cluster"
 	sweepMetBackup    = "a sweep meets a backup"
@@ -56,8 +56,8 @@ type coverage struct {
 	counts map[string]int
 }
 
-// reach records that an operation has succeeded, or that a rare branch was taken.
-func (c *coverage) reach(name string) {
+// recordCoverage records that an operation has succeeded, or that a rare branch was taken.
+func (c *coverage) recordCoverage(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

@@ -53,7 +53,7 @@ func backUpAndRestore(s *simulation) bool {
 
 	s.boot(founder)
 	s.heal()
-	s.reach(clusterRestored)
+	s.recordCoverage(clusterRestored)
 	s.cluster.Must(call(s, founder, client.ResumeWebhook, client.WebhookName{Name: webhookName}))
 	return true
 }

@@ -44,7 +44,8 @@ func damageBlob(s *simulation) bool {
 		layer := layerOf(img)
 		x := pick(s, filter(s.nodes, func(x *node) bool { return x.Holds(layer) }))
 
-		// A node checks a file differently once it has verified it.
+		// Sometimes pull the image before damaging it, because a node uses a different check for files that it has already
+		// verified.
 		if s.oneIn(2) {
 			s.must("pull an intact image", x.patient.PullDigests(img))
 		}
@@ -100,11 +101,12 @@ func spreadDamage(s *simulation) bool {
 
 	point, err := s.openBackups(s.t.TempDir()).Run(s.t.Context(), s.anyNode().Control(), ignoreProgress)
 	if err == nil && !slices.Contains(point.Missing, layer) {
-		s.failf("a backup doesn't say that it lacks a layer of %s", nameOf(img))
+		s.failf("the backup didn't report the layer of %s as missing, although all replicas are damaged", nameOf(img))
 	}
 	s.await(retryTimeout, "the cluster stays healthy without a layer", func() bool { return !s.status(empty).Healthy })
 
-	// Until a node has applied the new uploads, it trusts the replicas that were confirmed within the last minute.
+	// Upload the blobs again, and wait for all nodes to learn of that before pushing the manifest. Until then, a node
+	// would count the damaged replicas that were confirmed within the last minute.
 	s.uploadBlobs(empty, img)
 	s.sleep(propagationTime)
 	s.must("push a damaged image again", s.pushWith(empty, img, empty.patient.PushManifests))
@@ -156,7 +158,7 @@ func refuseWrites(s *simulation) bool {
 
 	x := s.anyStorageNode()
 	if s.oneIn(2) {
-		s.fill(x)
+		s.exhaustDisk(x)
 	} else {
 		s.notef("the disk of %s fails", x)
 		x.Node.Node.Disk().Fail(syscall.EIO)
@@ -172,12 +174,12 @@ func refuseWrites(s *simulation) bool {
 // the other nodes still take pushes.
 func (s *simulation) checkUnwritable(x *node) {
 	other := pick(s, without(s.nodes, x))
-	s.forbid("the node can't write", x.registry, http.MethodGet, "/readyz?for=push", nil)
+	s.wantRequestRefused("the node can't write", x.registry, http.MethodGet, "/readyz?for=push", nil)
 	if s.status(other).Healthy {
-		s.failf("%s calls the cluster healthy while %s can't write", other, x)
+		s.failf("%s reported a healthy cluster although %s can't write to its disk", other, x)
 	}
 
-	s.must("pull from a node that can't write", x.patient.PullDigests(s.tags.certain(ownedRepo + ":")[0]))
+	s.must("pull from a node that can't write", x.patient.PullDigests(s.tags.definitelyTagged(ownedRepo + ":")[0]))
 
 	img := s.nextImage()
 	s.requirePushVia(other, img)

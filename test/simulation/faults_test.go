@@ -44,12 +44,12 @@ func restartNode(s *simulation) bool {
 func partitionNetwork(s *simulation) bool {
 	nodes := shuffled(s, s.nodes)
 	size := 1 + s.random.IntN(len(nodes)/2)
-	s.separate(nodes[:size], nodes[size:])
+	s.cutLinksBetween(nodes[:size], nodes[size:])
 	return true
 }
 
-// separate cuts all links between two groups of nodes.
-func (s *simulation) separate(some, others []*node) {
+// cutLinksBetween cuts all links between two groups of nodes.
+func (s *simulation) cutLinksBetween(some, others []*node) {
 	s.notef("the network separates %v from %v", some, others)
 	for _, a := range some {
 		for _, b := range others {
@@ -93,12 +93,12 @@ func slowDownReplication(s *simulation) bool {
 
 // fillDisk lets another program fill the disk of a node.
 func fillDisk(s *simulation) bool {
-	s.fill(s.anyNode())
+	s.exhaustDisk(s.anyNode())
 	return true
 }
 
-// fill makes a node run out of either disk space or inodes.
-func (s *simulation) fill(x *node) {
+// exhaustDisk makes a node run out of either disk space or inodes.
+func (s *simulation) exhaustDisk(x *node) {
 	if s.oneIn(3) {
 		s.notef("%s runs out of inodes", x)
 		x.Disk.ExhaustInodes()

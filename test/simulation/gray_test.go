@@ -34,7 +34,7 @@ var grayFaults = []grayFault{
 		}
 	}},
 	{"loses one link", func(s *simulation, sick *node, _ <-chan struct{}) {
-		s.separate([]*node{sick}, []*node{pick(s, without(s.voters(), sick, s.leader()))})
+		s.cutLinksBetween([]*node{sick}, []*node{pick(s, without(s.voters(), sick, s.leader()))})
 	}},
 	{"has a hanging disk", func(_ *simulation, sick *node, ended <-chan struct{}) {
 		hung := sick.Node.Node.Disk()
@@ -42,13 +42,13 @@ var grayFaults = []grayFault{
 	}},
 }
 
-// failGray injects a partial failure into one node, while clients push and pull through all others. No request may fail
-// or be slow, and the other nodes must report the cluster as unhealthy.
-func failGray(s *simulation) bool {
+// injectPartialFailure injects a partial failure into one node, while clients push and pull through all others. No
+// request may fail or be slow, and the other nodes must report the cluster as unhealthy.
+func injectPartialFailure(s *simulation) bool {
 	if status := s.status(s.anyNode()); status.CanFail < 1 || status.PullsCanFail < 1 {
 		return false
 	}
-	s.outlastEarlierFaults()
+	s.waitForHandoverCooldown()
 
 	sick := pick(s, []*node{s.leader(), s.anyStorageNode()})
 	limit := sickFollowerLimit
@@ -73,7 +73,7 @@ func failGray(s *simulation) bool {
 	s.timeClients(healthy, earlier, adaptedLimit)
 
 	if via := pick(s, healthy); s.status(via).Healthy {
-		s.failf("%s calls the cluster healthy while %s %s", via, sick, fault.name)
+		s.failf("%s reported a healthy cluster although %s %s", via, sick, fault.name)
 	}
 	return true
 }
@@ -98,8 +98,8 @@ func blockVoter(s *simulation) bool {
 	return true
 }
 
-// outlastEarlierFaults waits until every voter may take over from the leader.
-func (s *simulation) outlastEarlierFaults() {
+// waitForHandoverCooldown waits until every voter may take over from the leader.
+func (s *simulation) waitForHandoverCooldown() {
 	handovers := 0
 	for _, x := range s.nodes {
 		handovers += x.Logged(handoverLog)

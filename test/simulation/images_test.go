@@ -121,7 +121,7 @@ func runConcurrentClients(s *simulation) bool {
 
 // deleteTag moves a tag to the trash.
 func deleteTag(s *simulation) bool {
-	images := s.tags.certain(s.repo + ":")
+	images := s.tags.definitelyTagged(s.repo + ":")
 	if len(images) == 0 {
 		return false
 	}
@@ -149,7 +149,7 @@ func undoDeletion(s *simulation) bool {
 
 	err := s.setTag(img)
 	if isRefusal(err) {
-		s.failf("the deletion of %s can't be undone: %v", nameOf(img), err)
+		s.failf("restoring the deleted tag %s was refused, want success: %v", nameOf(img), err)
 	}
 	return err == nil
 }
@@ -170,10 +170,11 @@ func undoBulkDeletion(s *simulation) bool {
 		deletions = append(deletions, deleted(img))
 	}
 
-	// A node that has missed the deletion must not claim that the tags aren't in the trash.
+	// Sometimes cut off the node that will restore the tags. Although it misses the deletion, it must not claim that the
+	// tags aren't in the trash.
 	restoreVia := s.anyNode()
 	if restoreVia != via && s.oneIn(3) {
-		s.separate([]*node{restoreVia}, without(s.nodes, restoreVia))
+		s.cutLinksBetween([]*node{restoreVia}, without(s.nodes, restoreVia))
 	}
 
 	acknowledge := s.tags.begin(deletions...)
@@ -190,7 +191,7 @@ func undoBulkDeletion(s *simulation) bool {
 	result, err := query(restoreVia, client.RestoreTags, client.RestoreTagsRequest{Repository: repo, Tags: tags})
 	s.notef("restore the tags of %s via %s: %+v %s", repo, restoreVia, result, outcome(err))
 	if isRefusal(err) {
-		s.failf("the deletion in %s can't be undone: %v", repo, err)
+		s.failf("restoring the deleted tags of %s was refused, want success: %v", repo, err)
 	}
 	if err != nil {
 		return false
@@ -223,7 +224,7 @@ func deleteAndRestoreRepository(s *simulation) bool {
 
 		err = call(s, s.anyNode(), client.RestoreRepository, request)
 		if isRefusal(err) && !s.trash.inDoubt {
-			s.failf("the deletion of %s can't be undone: %v", request.Repository, err)
+			s.failf("restoring the deleted repository %s was refused, want success: %v", request.Repository, err)
 		}
 		return err
 	})
@@ -238,7 +239,7 @@ func (s *simulation) moveRepository(move func(client.RepositoryRequest) error) b
 		if !strings.HasPrefix(name, from+":") {
 			continue
 		}
-		for _, img := range s.tags.possible(name) {
+		for _, img := range s.tags.possibleValues(name) {
 			values = append(values, deleted(img), inRepo(to, img))
 		}
 	}

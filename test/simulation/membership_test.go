@@ -19,9 +19,9 @@ type stopRequest struct {
 	carryOut func()
 }
 
-// takeOut makes the requests at the same time, and carries out those that Pier approves. All pushes and pulls that
-// worked before must still work. It reports whether Pier has approved a request.
-func (s *simulation) takeOut(requests ...stopRequest) bool {
+// stopNodesIfApproved makes the requests at the same time, and carries out those that Pier approves. All pushes and
+// pulls that worked before must still work. It reports whether Pier has approved a request.
+func (s *simulation) stopNodesIfApproved(requests ...stopRequest) bool {
 	repairNetwork(s)
 	pushesWorked := s.tryPush() == nil
 	available := s.availableImages()
@@ -41,7 +41,7 @@ func (s *simulation) takeOut(requests ...stopRequest) bool {
 			request.carryOut()
 		}
 	}
-	s.supervise()
+	s.restartExitedNodes()
 
 	const when = "after Pier approved taking a node out"
 	s.requirePulls(available, when)
@@ -120,8 +120,8 @@ func drainBeforeStopping(s *simulation) bool {
 
 // drainNodes drains and stops one node, and then tries a second one.
 func drainNodes(s *simulation) bool {
-	first := s.takeOut(s.drainRequest(s.anyNode()))
-	second := s.takeOut(s.drainRequest(s.anyNode()))
+	first := s.stopNodesIfApproved(s.drainRequest(s.anyNode()))
+	second := s.stopNodesIfApproved(s.drainRequest(s.anyNode()))
 	return first || second
 }
 
@@ -148,7 +148,7 @@ func stopIfOK(s *simulation) bool {
 		s.notef("ok-to-stop %v via %s: %s", nodes, via, outcome(err))
 		return err
 	}
-	return s.takeOut(stopRequest{ask: ask, carryOut: func() { s.crash(nodes...) }})
+	return s.stopNodesIfApproved(stopRequest{ask: ask, carryOut: func() { s.crash(nodes...) }})
 }
 
 // forceDrain drains and stops a node even if that is unsafe. Pushes and pulls may fail then, but no image may be lost.
@@ -164,7 +164,7 @@ func forceDrain(s *simulation) bool {
 
 // leaveCluster lets a node leave. Its machine joins as a new node when it is started again.
 func leaveCluster(s *simulation) bool {
-	return s.takeOut(s.leaveRequest(s.anyNode()))
+	return s.stopNodesIfApproved(s.leaveRequest(s.anyNode()))
 }
 
 // removeDeadNode removes a node that is down, or one that has only just crashed.
@@ -173,7 +173,7 @@ func removeDeadNode(s *simulation) bool {
 	if len(candidates) == 0 {
 		candidates = s.nodes
 	}
-	return s.takeOut(s.removeRequest(pick(s, candidates)))
+	return s.stopNodesIfApproved(s.removeRequest(pick(s, candidates)))
 }
 
 // runTwoOperators takes two nodes out at once. Each request may be safe alone, although both together are not.
@@ -182,7 +182,7 @@ func runTwoOperators(s *simulation) bool {
 	first, second := pick(s, kinds), pick(s, kinds)
 	nodes := shuffled(s, s.nodes)
 
-	return s.takeOut(first(nodes[0]), second(nodes[1]))
+	return s.stopNodesIfApproved(first(nodes[0]), second(nodes[1]))
 }
 
 // joinByInvite lets a node leave, and come back with an invite. The node either joins before its first start, or first
@@ -190,7 +190,7 @@ func runTwoOperators(s *simulation) bool {
 func joinByInvite(s *simulation) bool {
 	s.heal()
 	x := s.anyNode()
-	s.takeOut(s.leaveRequest(x))
+	s.stopNodesIfApproved(s.leaveRequest(x))
 	if x.Running() {
 		return false
 	}

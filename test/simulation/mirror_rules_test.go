@@ -81,8 +81,8 @@ func (s *simulation) servesToGuest(via *node, method string, img image) bool {
 	return err == nil && response.Header.Get("Docker-Content-Digest") == img.Digest.String()
 }
 
-// withhold publishes an image that the guest must never get, and tries to pull it.
-func (s *simulation) withhold(img image, reason string) {
+// publishForbiddenImage publishes an image that the guest must never get, and tries to pull it.
+func (s *simulation) publishForbiddenImage(img image, reason string) {
 	s.notef("the hub offers %s (%.15s), which %s", nameOf(img), img.Digest, reason)
 	s.hub.publish(img)
 	s.hub.withheld = append(s.hub.withheld, withheldImage{img, reason})
@@ -97,7 +97,8 @@ func pullWithheld(s *simulation) bool {
 	for _, withheld := range s.hub.withheld {
 		for _, method := range []string{http.MethodHead, http.MethodGet} {
 			if s.servesToGuest(via, method, withheld.image) {
-				s.failf("%s answers %s %s with an image that %s", via, method, nameOf(withheld.image), withheld.reason)
+				s.failf("%s answered %s %s with an image that %s, want that image withheld",
+					via, method, nameOf(withheld.image), withheld.reason)
 			}
 		}
 	}
@@ -108,7 +109,7 @@ func pullWithheld(s *simulation) bool {
 func moveImmutableTagAtUpstream(s *simulation) bool {
 	release := s.cacheWithoutFaults("ruled/plain", "v1")
 
-	s.withhold(newImage(release.Repo, release.Tag), "replaces an immutable tag")
+	s.publishForbiddenImage(newImage(release.Repo, release.Tag), "replaces an immutable tag")
 	s.requireGuestPulls(release, "an immutable mirrored tag has lost its image")
 	return true
 }
@@ -116,7 +117,7 @@ func moveImmutableTagAtUpstream(s *simulation) bool {
 // moveDelayedTag moves a tag at an upstream with a delay. Deleting the tag in Pier must not end the delay.
 func moveDelayedTag(s *simulation) bool {
 	trusted := s.cacheWithoutFaults("ruled/delayed", "latest")
-	s.withhold(newImage(trusted.Repo, trusted.Tag), "is still delayed")
+	s.publishForbiddenImage(newImage(trusted.Repo, trusted.Tag), "is still delayed")
 
 	_ = call(s, s.anyNode(), client.DeleteRepository, client.RepositoryRequest{Repository: trusted.Repo})
 	s.sleep(2 * freshness)
@@ -133,14 +134,14 @@ func purgeMirroredImage(s *simulation) bool {
 		return false
 	}
 
-	s.withhold(img, "was purged")
+	s.publishForbiddenImage(img, "was purged")
 	return true
 }
 
 // mirrorUnsignedImage offers an unsigned and a signed image under a signature policy.
 func mirrorUnsignedImage(s *simulation) bool {
 	repo := s.newName("ruled/signed/lib")
-	s.withhold(newImage(repo, "debug"), "is not signed")
+	s.publishForbiddenImage(newImage(repo, "debug"), "is not signed")
 
 	signed := newImage(repo, "release")
 	signature := s.hub.key.Sign(signed.Digest)
@@ -201,7 +202,7 @@ func outliveUpstream(s *simulation) bool {
 		_, err := s.leader().State().ResolveTag(oci.Repo(img.Repo), oci.Tag(img.Tag))
 		return err == nil && len(holders(img, s.nodes)) >= minWriteQuorum
 	})
-	s.forbid("the allow list excludes it", s.anyNode().registry, http.MethodGet, tagPath(excluded), nil)
+	s.wantRequestRefused("the allow list excludes it", s.anyNode().registry, http.MethodGet, tagPath(excluded), nil)
 
 	faults := shuffled(s, []upstream.Fault{
 		upstream.Silence,

@@ -119,8 +119,8 @@ func (m *tagModel) replaceOthers(value image, began, ended moment) {
 	}
 }
 
-// endDoubts records that no failed request is still under way. The next read of each tag then decides its value.
-func (m *tagModel) endDoubts() {
+// endPendingWrites records that no failed request is still under way. The next read of each tag then decides its value.
+func (m *tagModel) endPendingWrites() {
 	now := m.now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -148,8 +148,8 @@ func (m *tagModel) names() []string {
 	return slices.Sorted(maps.Keys(m.writes))
 }
 
-// possible returns the values that a tag may have now.
-func (m *tagModel) possible(name string) []image {
+// possibleValues returns the values that a tag may have now.
+func (m *tagModel) possibleValues(name string) []image {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -162,11 +162,11 @@ func (m *tagModel) possible(name string) []image {
 	return slices.CompactFunc(values, func(a, b image) bool { return a.Digest == b.Digest })
 }
 
-// certain returns the images that are known to have their tag, among those whose name begins with prefix.
-func (m *tagModel) certain(prefix string) []image {
+// definitelyTagged returns the images that are known to have their tag, among those whose name begins with prefix.
+func (m *tagModel) definitelyTagged(prefix string) []image {
 	var images []image
 	for _, name := range m.names() {
-		values := m.possible(name)
+		values := m.possibleValues(name)
 		if strings.HasPrefix(name, prefix) && len(values) == 1 && exists(values[0]) {
 			images = append(images, values[0])
 		}

@@ -17,7 +17,7 @@ type operation struct {
 }
 
 var operations = []operation{
-	// images_test.go
+	// The following operations are defined in images_test.go.
 	{"push", 6, pushImage},
 	{"concurrent-clients", 4, runConcurrentClients},
 	{"delete-tag", 3, deleteTag},
@@ -29,10 +29,10 @@ var operations = []operation{
 	{"collect-garbage", 2, collectGarbage},
 	{"maintenance", 2, overlapMaintenance},
 
-	// time_test.go
+	// The following operations are defined in time_test.go.
 	{"late-undo", 2, undoAtLastMinute},
 
-	// policies_test.go, access_test.go and webhooks_test.go
+	// The following operations are defined in policies_test.go, access_test.go and webhooks_test.go.
 	{"retention", 2, applyRetention},
 	{"quota", 1, exceedQuota},
 	{"immutable-tag", 1, moveImmutableTag},
@@ -40,20 +40,20 @@ var operations = []operation{
 	{"grant", 2, toggleGrant},
 	{"webhook-outage", 2, failReceiver},
 
-	// retention_test.go and owners_test.go
+	// The following operations are defined in retention_test.go and owners_test.go.
 	{"scoped-retention", 4, applyScopedRetention},
 	{"team-robots", 2, changeTeamRobots},
 	{"namespaces", 2, addAndRemoveNamespace},
-	{"overstep", 2, overstepNamespace},
+	{"overstep", 2, tryForbiddenOwnerChanges},
 
-	// upstreams_test.go
+	// The following operations are defined in upstreams_test.go.
 	{"pull-through", 2, pullThrough},
 	{"upstream-deletes", 2, deleteAtUpstream},
 	{"upstream-outage", 1, failUpstream},
 	{"evict", 1, evictAtLimit},
 	{"full-cache", 2, fillCacheBeforeOutage},
 
-	// mirror_rules_test.go
+	// The following operations are defined in mirror_rules_test.go.
 	{"mirror-immutable", 1, moveImmutableTagAtUpstream},
 	{"mirror-delay", 1, moveDelayedTag},
 	{"mirror-purge", 1, purgeMirroredImage},
@@ -62,14 +62,14 @@ var operations = []operation{
 	{"mirror-rate-limit", 1, moveTagUnderRateLimit},
 	{"pull-withheld", 3, pullWithheld},
 
-	// scans_test.go
+	// The following operations are defined in scans_test.go.
 	{"scan", 2, scanPushedImage},
 	{"gated-release", 2, releaseThroughGate},
 	{"refused-release", 1, repeatRefusedRelease},
 	{"quarantine", 1, pullThroughQuarantine},
 	{"scan-mirrored", 2, scanMirroredImage},
 
-	// faults_test.go
+	// The following operations are defined in faults_test.go.
 	{"crash", 3, crashNode},
 	{"power-cut", 1, cutPower},
 	{"compact", 2, compactState},
@@ -83,7 +83,7 @@ var operations = []operation{
 	{"free-disks", 1, freeDisks},
 	{"wait", 1, outlastRepairDelay},
 
-	// membership_test.go
+	// The following operations are defined in membership_test.go.
 	{"drain", 2, drainNodes},
 	{"force-drain", 2, forceDrain},
 	{"ok-to-stop", 4, stopIfOK},
@@ -95,7 +95,7 @@ var operations = []operation{
 	{"move", 1, changeAddress},
 	{"transfer-leadership", 1, transferLeadership},
 
-	// settings_test.go
+	// The following operations are defined in settings_test.go.
 	{"change-zone", 1, changeZone},
 	{"change-capacity", 2, changeCapacity},
 	{"set-replication", 2, setReplication},
@@ -103,7 +103,7 @@ var operations = []operation{
 	{"last-replica", 2, keepOneReplicaOfDamagedBlob},
 	{"contradicting-flag", 2, startWithContradictingFlag},
 
-	// claims_test.go
+	// The following operations are defined in claims_test.go.
 	{"lose-nodes", 2, loseToleratedNodes},
 	{"lose-zone", 2, loseToleratedZone},
 	{"lose-after-removal", 2, loseNodeAfterRemoval},
@@ -111,21 +111,21 @@ var operations = []operation{
 	{"lose-after-partition", 2, loseNodesAfterPartition},
 	{"rollout", 2, followRestartProbe},
 
-	// disasters_test.go
+	// The following operations are defined in disasters_test.go.
 	{"backup", 3, backUpAndRestore},
 	{"recover", 1, recoverFromLostMajority},
 }
 
 // scenarios are operations that begin in a healthy cluster, so they can insist that a request succeeds at once.
 var scenarios = []operation{
-	// time_test.go, backups_test.go and images_test.go
+	// The following scenarios are defined in time_test.go, backups_test.go and images_test.go.
 	{"late-use", 1, useAtLastMinute},
 	{"slow-push", 1, pushForHours},
 	{"revive-garbage", 1, reviveGarbage},
 	{"sweep-during-backup", 1, sweepDuringBackup},
 	{"rollback", 1, rollBackTag},
 
-	// protocol_test.go and quorum_test.go
+	// The following scenarios are defined in protocol_test.go and quorum_test.go.
 	{"load-balancer", 1, pushThroughLoadBalancer},
 	{"graceful-stop", 1, stopDuringUpload},
 	{"bad-input", 1, sendBadInput},
@@ -134,11 +134,11 @@ var scenarios = []operation{
 	{"outdated-disk", 1, voteWithOutdatedDisk},
 	{"fall-behind", 1, fallBehindLog},
 
-	// gray_test.go
-	{"gray-failure", 2, failGray},
+	// The following scenarios are defined in gray_test.go.
+	{"gray-failure", 2, injectPartialFailure},
 	{"blocked-voter", 1, blockVoter},
 
-	// disks_test.go and settings_test.go
+	// The following scenarios are defined in disks_test.go and settings_test.go.
 	{"damage-blob", 1, damageBlob},
 	{"spread-damage", 1, spreadDamage},
 	{"damage-manifest", 1, damageManifest},
@@ -148,11 +148,11 @@ var scenarios = []operation{
 	{"too-few-disks", 1, pushWithTooFewDisks},
 	{"one-zone", 2, pushToOneZone},
 
-	// membership_test.go and operator_test.go
+	// The following scenarios are defined in membership_test.go and operator_test.go.
 	{"drain-before-stopping", 1, drainBeforeStopping},
 	{"replace-all-disks", 1, replaceAllDisks},
 
-	// state_test.go
+	// The following scenarios are defined in state_test.go.
 	{"flip-state-bit", 1, flipStateBit},
 	{"decay-state", 1, decayState},
 	{"diverge-state", 1, divergeState},
@@ -161,15 +161,15 @@ var scenarios = []operation{
 	{"repair-behind-log", 1, repairBehindLog},
 	{"command-panics", 1, panicInCommand},
 
-	// security_test.go and owners_test.go
-	{"trespass", 1, trespass},
+	// The following scenarios are defined in security_test.go and owners_test.go.
+	{"trespass", 1, tryUnauthorizedAccess},
 	{"replace-password", 1, replacePassword},
 	{"signatures", 1, requireSignatures},
 	{"evade-rules", 1, evadeRules},
 	{"rotate-secret", 1, rotateSecret},
 	{"attack-teams", 1, attackOtherTeams},
 
-	// mirror_rules_test.go
+	// The following scenarios are defined in mirror_rules_test.go.
 	{"outlive-upstream", 1, outliveUpstream},
 }
 

@@ -51,7 +51,8 @@ func replaceAllDisks(s *simulation) bool {
 func (s *simulation) replaceDisk(x *node) {
 	clients := s.startClients()
 	s.crash(x)
-	clients.Wait() // Each client looks for the replicas that its push relied on, which may be on this disk.
+	// Let the clients finish before erasing the disk, because they check that the replicas of their pushes exist.
+	clients.Wait()
 
 	s.destroy(x)
 	x.Flags += crawlingReplication
@@ -65,7 +66,7 @@ func (s *simulation) replaceDisk(x *node) {
 	s.awaitRestartProbes(s.nodes...)
 	s.notef("all probes succeed")
 
-	// The operator may choose any node next, so a blob with one replica is as good as lost.
+	// Every blob needs two replicas now, because the operator may erase any node's disk next.
 	for _, img := range s.promisedImages() {
 		s.checkReplicas(img, s.nodes, 2, "although all probes let the next disk be replaced")
 	}
@@ -83,7 +84,7 @@ func (s *simulation) disturbReplacement(replacement *node) {
 	case 3:
 		s.crash(s.nodes...)
 	case 4:
-		s.separate([]*node{replacement}, without(s.nodes, replacement))
+		s.cutLinksBetween([]*node{replacement}, without(s.nodes, replacement))
 		s.sleep(s.duration(90 * time.Second))
 		repairNetwork(s)
 	}
@@ -94,7 +95,7 @@ func (s *simulation) disturbReplacement(replacement *node) {
 // awaitRestartProbes waits until /readyz?for=restart succeeds on all the given nodes.
 func (s *simulation) awaitRestartProbes(nodes ...*node) {
 	s.require(replacementTimeout, "the restart probe fails", func() error {
-		s.supervise()
+		s.restartExitedNodes()
 
 		for _, x := range nodes {
 			if _, _, err := x.registry.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil); err != nil {

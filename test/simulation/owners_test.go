@@ -116,14 +116,15 @@ func addAndRemoveNamespace(s *simulation) bool {
 		return false
 	}
 
-	// A request that has failed may still take effect after the removal, so the namespace then stays.
+	// Add a robot to the namespace. If that fails, skip the namespace's removal, because the failed request could still
+	// take effect afterwards.
 	grants := []client.Grant{{Right: "push", Pattern: name + "/**"}}
 	robot := client.RobotRequest{Name: name + "-ci", Namespace: name, Grants: grants}
 	if call(s, s.anyNode(), client.AddRobot, robot) != nil {
 		return false
 	}
 
-	// The second attempt finishes an interrupted removal.
+	// Try to remove the namespace twice, because a fault may interrupt the first attempt.
 	for range 2 {
 		if call(s, s.anyNode(), client.RemoveNamespace, client.NameRequest{Name: name}) == nil {
 			s.owner.dissolved = append(s.owner.dissolved, name)
@@ -133,8 +134,8 @@ func addAndRemoveNamespace(s *simulation) bool {
 	return false
 }
 
-// checkDissolved returns an error if a node lists a robot, a grant or a policy of a removed namespace.
-func (s *simulation) checkDissolved(via *node) error {
+// checkRemovedNamespaces returns an error if a node lists a robot, a grant or a policy of a removed namespace.
+func (s *simulation) checkRemovedNamespaces(via *node) error {
 	accounts, accountsErr := query(via, client.ListAccess, client.None{})
 	policies, policiesErr := query(via, client.ListPolicies, client.None{})
 
@@ -147,26 +148,30 @@ func (s *simulation) checkDissolved(via *node) error {
 	return errors.Join(accountsErr, policiesErr)
 }
 
-// overstepNamespace lets the owner attempt forbidden changes. Every node must refuse them, even with an outdated state.
-func overstepNamespace(s *simulation) bool {
-	forbidOwner(s, client.AddGrant, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"})
-	forbidOwner(s, client.RotateRobot, client.RotateRequest{Name: "ci"})
+// tryForbiddenOwnerChanges lets the owner attempt forbidden changes. Every node must refuse them, even with an outdated
+// state.
+func tryForbiddenOwnerChanges(s *simulation) bool {
+	wantOwnerCallRefused(s, client.AddGrant, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"})
+	wantOwnerCallRefused(s, client.RotateRobot, client.RotateRequest{Name: "ci"})
 
 	// The owner may set this policy, but its longer pattern must not replace the administrator's rule.
 	_, _ = callAsOwner(s, client.SetPolicy, client.Policy{Pattern: ownedRepo, Immutable: []string{"stable"}})
-	forbidOwner(s, client.DeleteImages, client.DeleteRequest{Repository: ownedRepo, Tags: []client.TagAt{{Tag: "v1"}}})
-	forbidOwner(s, client.DeleteRepository, client.RepositoryRequest{Repository: ownedRepo})
-	forbidOwner(s, client.RenameRepository, client.RepositoryRequest{Repository: ownedRepo, To: namespace + "/old"})
-	forbidOwner(s, client.AddGrant, client.Grant{Subject: "guest", Right: "owner", Pattern: namespace + "/nested/**"})
+	wantOwnerCallRefused(s, client.DeleteImages,
+		client.DeleteRequest{Repository: ownedRepo, Tags: []client.TagAt{{Tag: "v1"}}})
+	wantOwnerCallRefused(s, client.DeleteRepository, client.RepositoryRequest{Repository: ownedRepo})
+	wantOwnerCallRefused(s, client.RenameRepository,
+		client.RepositoryRequest{Repository: ownedRepo, To: namespace + "/old"})
+	wantOwnerCallRefused(s, client.AddGrant,
+		client.Grant{Subject: "guest", Right: "owner", Pattern: namespace + "/nested/**"})
 
 	return s.pushForbidden(newImage(ownedRepo, "v1"), "moves an immutable tag")
 }
 
-// forbidOwner makes a call as the owner that must fail.
-func forbidOwner[In, Out any](s *simulation, endpoint client.Call[In, Out], request In) {
+// wantOwnerCallRefused makes a call as the owner that must fail.
+func wantOwnerCallRefused[In, Out any](s *simulation, endpoint client.Call[In, Out], request In) {
 	via := s.anyNode()
 	if _, err := queryAsOwner(s, via, endpoint, request); err == nil {
-		s.failf("%s lets the owner call %s with %+v", via, endpoint.Path, request)
+		s.failf("%s let the namespace owner call %s with %+v, want a refusal", via, endpoint.Path, request)
 	}
 }
 
@@ -175,30 +180,31 @@ func attackOtherTeams(s *simulation) bool {
 	for _, pattern := range []string{"**", "team/**", namespace + "ping/**", namespace + "ping"} {
 		grant := client.Grant{Right: "pull", Pattern: pattern}
 		robot := client.RobotRequest{Name: s.newName(namespace + "-spy"), Grants: []client.Grant{grant}}
-		forbidOwner(s, client.AddRobot, robot)
+		wantOwnerCallRefused(s, client.AddRobot, robot)
 
 		grant.Subject = "guest"
-		forbidOwner(s, client.AddGrant, grant)
-		forbidOwner(s, client.SetPolicy, client.Policy{Pattern: pattern, KeepLast: 1})
-		forbidOwner(s, client.SetPolicy, client.Policy{Pattern: pattern, Namespace: namespace, KeepLast: 1})
+		wantOwnerCallRefused(s, client.AddGrant, grant)
+		wantOwnerCallRefused(s, client.SetPolicy, client.Policy{Pattern: pattern, KeepLast: 1})
+		wantOwnerCallRefused(s, client.SetPolicy, client.Policy{Pattern: pattern, Namespace: namespace, KeepLast: 1})
 	}
 
-	forbidOwner(s, client.RevokeGrant, client.Grant{Subject: "ci", Right: "push", Pattern: "**"})
-	forbidOwner(s, client.RemovePrincipal, client.RemovalRequest{Name: "guest"})
-	forbidOwner(s, client.ChangePrincipal, client.PrincipalChange{Name: "guest", Disabled: new(true)})
-	forbidOwner(s, client.RemovePolicy, client.Policy{Pattern: "base"})
-	forbidOwner(s, client.SetSigner, client.Signer{Name: "vendor", Keys: []string{s.hub.key.Public()}})
-	forbidOwner(s, client.PauseWebhook, client.WebhookName{Name: webhookName})
-	forbidOwner(s, client.RemoveWebhook, client.WebhookName{Name: webhookName})
-	forbidOwner(s, client.CreateInvite, client.InviteRequest{})
-	forbidOwner(s, client.Collect, client.CollectRequest{})
+	wantOwnerCallRefused(s, client.RevokeGrant, client.Grant{Subject: "ci", Right: "push", Pattern: "**"})
+	wantOwnerCallRefused(s, client.RemovePrincipal, client.RemovalRequest{Name: "guest"})
+	wantOwnerCallRefused(s, client.ChangePrincipal, client.PrincipalChange{Name: "guest", Disabled: new(true)})
+	wantOwnerCallRefused(s, client.RemovePolicy, client.Policy{Pattern: "base"})
+	wantOwnerCallRefused(s, client.SetSigner, client.Signer{Name: "vendor", Keys: []string{s.hub.key.Public()}})
+	wantOwnerCallRefused(s, client.PauseWebhook, client.WebhookName{Name: webhookName})
+	wantOwnerCallRefused(s, client.RemoveWebhook, client.WebhookName{Name: webhookName})
+	wantOwnerCallRefused(s, client.CreateInvite, client.InviteRequest{})
+	wantOwnerCallRefused(s, client.Collect, client.CollectRequest{})
 
 	own := s.mustPush(newImage(s.newName(namespace+"/tool"), "latest"))
 	foreign := s.mustPush(s.nextImage())
-	forbidOwner(s, client.DeleteRepository, client.RepositoryRequest{Repository: foreign.Repo})
-	forbidOwner(s, client.Purge, client.PurgeRequest{Repository: foreign.Repo, Digest: foreign.Digest.String()})
-	forbidOwner(s, client.RenameRepository, client.RepositoryRequest{Repository: own.Repo, To: "team/planted"})
-	forbidOwner(s, client.RenameRepository, client.RepositoryRequest{Repository: foreign.Repo, To: namespace + "/loot"})
+	wantOwnerCallRefused(s, client.DeleteRepository, client.RepositoryRequest{Repository: foreign.Repo})
+	wantOwnerCallRefused(s, client.Purge, client.PurgeRequest{Repository: foreign.Repo, Digest: foreign.Digest.String()})
+	wantOwnerCallRefused(s, client.RenameRepository, client.RepositoryRequest{Repository: own.Repo, To: "team/planted"})
+	wantOwnerCallRefused(s, client.RenameRepository,
+		client.RepositoryRequest{Repository: foreign.Repo, To: namespace + "/loot"})
 
 	// The owner's larger quota must not replace the administrator's.
 	limited := s.newName(namespace + "/limited")
@@ -206,7 +212,7 @@ func attackOtherTeams(s *simulation) bool {
 	_, _ = callAsOwner(s, client.SetPolicy, client.Policy{Pattern: limited + "/app", Quota: 10 * quota})
 	s.pushForbidden(harness.NewImage(limited+"/app", "large", 2*quota), "exceeds the administrator's quota")
 
-	return overstepNamespace(s)
+	return tryForbiddenOwnerChanges(s)
 }
 
 // checkOwner checks that the owner can work in a healthy cluster, and that all nodes confine the owner's robots.
@@ -214,11 +220,12 @@ func (s *simulation) checkOwner() {
 	s.require(retryTimeout, "the owner can't add a robot in a healthy cluster", s.addTeamRobot)
 
 	for _, x := range s.nodes {
-		s.require(retryTimeout, "a removed namespace isn't gone", func() error { return s.checkDissolved(x) })
+		s.require(retryTimeout, "a removed namespace isn't gone", func() error { return s.checkRemovedNamespaces(x) })
 	}
 
 	for _, robot := range s.owner.robots {
-		// Refusing an unknown account takes as much CPU time as checking a password.
+		// Check a removed robot on only one node, because refusing an unknown account takes as much CPU time as checking a
+		// password.
 		nodes := s.nodes
 		if robot.removed {
 			nodes = []*node{s.anyNode()}

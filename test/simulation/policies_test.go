@@ -33,7 +33,8 @@ func applyRetention(s *simulation) bool {
 
 	acknowledge := s.tags.begin(deleted(older))
 	if s.push(via, newer) != nil || s.pull(via, nameOf(newer)) != nil || s.runRetention(via) != nil {
-		s.tags.forget(nameOf(older)) // any later run of the policy may delete it
+		// Stop tracking the older tag, because any later retention run may delete it.
+		s.tags.forget(nameOf(older))
 		return false
 	}
 	acknowledge()
@@ -67,7 +68,7 @@ func exceedQuota(s *simulation) bool {
 
 // moveImmutableTag pushes another image to the tag of a base image.
 func moveImmutableTag(s *simulation) bool {
-	base := pick(s, s.tags.certain("base:"))
+	base := pick(s, s.tags.definitelyTagged("base:"))
 	return s.pushForbidden(newImage(base.Repo, base.Tag), "moves an immutable tag")
 }
 
@@ -77,7 +78,7 @@ func (s *simulation) pushForbidden(img image, offense string) bool {
 	err := via.registry.Push(img)
 	s.notef("push %s via %s: %s", nameOf(img), via, outcome(err))
 	if err == nil {
-		s.failf("%s accepts a push that %s", via, offense)
+		s.failf("%s accepted a push that %s, want a refusal", via, offense)
 	}
 
 	return s.pull(via, nameOf(img)) == nil

@@ -31,7 +31,7 @@ func pushThroughLoadBalancer(s *simulation) bool {
 	}
 	s.must("push through several nodes", s.pushWith(lagging, large, lagging.patient.PushManifests))
 	if s.tailedBytes() > tailedBefore {
-		s.reach(uploadTailed)
+		s.recordCoverage(uploadTailed)
 	}
 
 	for _, x := range s.nodes {
@@ -84,7 +84,7 @@ func (s *simulation) uploadInChunks(repo string, d digest.Digest, blob []byte) {
 func (s *simulation) pullRange(via *node, img image) error {
 	got, _, err := via.patient.Want(http.StatusPartialContent, http.MethodGet, layerPath(img), nil, "Range", "bytes=100-")
 	if err == nil && !bytes.Equal(got, img.Blobs[layerOf(img)][100:]) {
-		s.failf("%s serves wrong bytes for a range of %s", via, layerPath(img))
+		s.failf("%s served wrong bytes for a range of %s, want the pushed content", via, layerPath(img))
 	}
 	return err
 }
@@ -108,7 +108,7 @@ func stopDuringUpload(s *simulation) bool {
 	requests.Go(func() {
 		response, _, err := x.patient.Send(s.t.Context(), http.MethodPatch, location, body)
 		if err != nil || response.StatusCode != http.StatusAccepted {
-			s.failf("a graceful stop of %s interrupts a request: %v", x, err)
+			s.failf("an upload request failed during the graceful stop of %s, want status 202; error: %v", x, err)
 		}
 	})
 
@@ -129,7 +129,7 @@ func sendBadInput(s *simulation) bool {
 	good := s.mustPush(newImage(repo, "latest"))
 	refuse := func(what string, err error) {
 		if err == nil {
-			s.failf("%s accepts %s", via, what)
+			s.failf("%s accepted %s, want a refusal", via, what)
 		}
 	}
 
@@ -157,9 +157,10 @@ func sendBadInput(s *simulation) bool {
 	s.hub.publish(forged)
 	refuse("a layer that its upstream has forged", via.registry.Pull(forged))
 
-	forbidCall(s, client.SetReplication, client.ReplicationRequest{Replicas: new(2), WriteQuorum: new(3)}, "is invalid")
-	forbidCall(s, client.SetPolicy, client.Policy{Pattern: repo, Undo: "soon"}, "is invalid")
-	forbidCall(s, client.SetPolicy, client.Policy{Pattern: repo, Signers: []string{"nobody"}}, "is invalid")
+	wantAdminCallRefused(s, client.SetReplication, client.ReplicationRequest{Replicas: new(2), WriteQuorum: new(3)},
+		"is invalid")
+	wantAdminCallRefused(s, client.SetPolicy, client.Policy{Pattern: repo, Undo: "soon"}, "is invalid")
+	wantAdminCallRefused(s, client.SetPolicy, client.Policy{Pattern: repo, Signers: []string{"nobody"}}, "is invalid")
 
 	s.must("pull after bad input", via.patient.Pull(good))
 	return true
@@ -170,15 +171,15 @@ func (s *simulation) checkListings() {
 	via := s.anyNode()
 
 	catalog := s.list(via.registry, "/v2/_catalog", 4)
-	for _, img := range s.tags.certain("") {
+	for _, img := range s.tags.definitelyTagged("") {
 		if !slices.Contains(catalog, img.Repo) {
-			s.failf("the catalog of %s lacks %s", via, img.Repo)
+			s.failf("the catalog of %s lacks %s, although that repository has a tag", via, img.Repo)
 		}
 	}
 
 	for _, repo := range []string{"base", s.repo} {
 		var want []string
-		for _, img := range s.tags.certain(repo + ":") {
+		for _, img := range s.tags.definitelyTagged(repo + ":") {
 			want = append(want, img.Tag)
 		}
 		if len(want) == 0 {

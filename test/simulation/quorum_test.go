@@ -18,7 +18,7 @@ const (
 
 func (s *simulation) toleratesFailure() bool { return s.status(s.anyNode()).CanFail > 0 }
 
-func (s *simulation) isolate(x *node) { s.separate([]*node{x}, without(s.nodes, x)) }
+func (s *simulation) isolate(x *node) { s.cutLinksBetween([]*node{x}, without(s.nodes, x)) }
 
 // requirePushVia pushes an image through one node, and retries if necessary.
 func (s *simulation) requirePushVia(via *node, img image) {
@@ -40,7 +40,7 @@ func changeLeaderDuringPush(s *simulation) bool {
 	pusher.Go(func() {
 		for range pushes {
 			if err := s.pushWith(via, newImage(repo, "latest"), via.patient.Push); err != nil {
-				s.failf("a change of leader makes a push fail: %v", err)
+				s.failf("a push failed during a change of leader, want success: %v", err)
 			}
 		}
 	})
@@ -89,22 +89,22 @@ func isolateNode(s *simulation) bool {
 	s.must("pull by digest without a quorum", x.patient.PullDigests(old))
 	s.must("pass the readiness probe without a quorum", errorOf(get(x.registry, "/readyz")))
 	if _, err := resolve(x, nameOf(old)); !errors.Is(err, errUnconfirmed) {
-		s.failf("%s doesn't serve a tag with a warning while it is cut off: %v", x, err)
+		s.failf("resolving a tag on the isolated node %s returned the error %v, want a stale-tag warning", x, err)
 	}
 
 	if status := s.status(x); status.Healthy || status.Quorum || status.TakesPushes {
 		s.failf("%s is cut off, but reports %+v, want it unhealthy, without a quorum and refusing pushes", x, status)
 	}
 	if s.status(other).Healthy {
-		s.failf("%s calls the cluster healthy while %s is cut off", other, x)
+		s.failf("%s reported a healthy cluster although %s is cut off", other, x)
 	}
 	if x.Cluster().Role() != "nonvoter" {
-		s.forbid("the node is cut off", x.registry, http.MethodGet, "/readyz?for=push", nil)
+		s.wantRequestRefused("the node is cut off", x.registry, http.MethodGet, "/readyz?for=push", nil)
 	}
 
 	page, err := query(other, client.ReadAudit, client.AuditRequest{Limit: 1})
 	if err == nil && len(page.Unreachable) == 0 {
-		s.failf("the audit log doesn't say that it lacks the entries of %s", x)
+		s.failf("the audit log reported no unreachable node although %s is cut off", x)
 	}
 	return true
 }
@@ -164,7 +164,8 @@ func fallBehindLog(s *simulation) bool {
 		installs = 0
 	}
 
-	// The network delivers what it has held back when it heals, so the leader's connection must time out first.
+	// Wait until the leader's connection to the isolated node times out. Otherwise the simulated network would deliver the
+	// missed log entries when the partition ends.
 	s.skipHours(1)
 	s.sleep(2 * noticeTime)
 
@@ -176,11 +177,11 @@ func fallBehindLog(s *simulation) bool {
 
 	s.heal()
 	if x.State().Installs() > installs {
-		s.reach(snapshotInstalled)
+		s.recordCoverage(snapshotInstalled)
 	}
 
 	s.require(retryTimeout, "a pull fails after a snapshot", func() error { return s.pull(x, nameOf(img)) })
 	s.checkReplicas(img, s.nodes, s.wantedReplicas(), "after a snapshot")
-	s.forbid("the robot was removed", revoked, http.MethodGet, "/v2/base/manifests/0", nil)
+	s.wantRequestRefused("the robot was removed", revoked, http.MethodGet, "/v2/base/manifests/0", nil)
 	return true
 }

@@ -43,7 +43,8 @@ func (r *report) notef(format string, args ...any) {
 	r.record("    " + fmt.Sprintf(format, args...))
 }
 
-// failf reports a broken promise. Only the first one counts, because later ones tend to be its consequences.
+// failf fails the test with an invariant violation. Only the first violation is reported, because later ones tend to be
+// its consequences.
 func (r *report) failf(format string, args ...any) {
 	r.t.Helper()
 	if r.t.Failed() {

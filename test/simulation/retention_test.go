@@ -31,13 +31,15 @@ func lastOf(list []string, n int) []string { return list[max(0, len(list)-n):] }
 // expiredTags returns the tags that the rules delete in the namespace, given all tags in the order of their pushes.
 func expiredTags(rules []client.RetentionRule, pushed []string) []string {
 	var selected []string
-	kept := []string{"v1"} // It is immutable.
+	// The tag v1 is immutable, so retention always keeps it.
+	kept := []string{"v1"}
 
 	for _, rule := range rules {
 		tags := filter(pushed, func(tag string) bool { return matchesAny(rule.Tags, tag) })
 		selected = append(selected, tags...)
 
-		// No run lasts 30 days. See useAtLastMinute for tags that do become unused.
+		// A KeepUsed rule keeps all of its tags here, because no run lasts for its 30 days. useAtLastMinute tests tags that
+		// do expire.
 		isExempt := func(tag string) bool { return rule.KeepUsed != "" || matchesAny(rule.KeepTags, tag) }
 		counted := filter(tags, func(tag string) bool { return !isExempt(tag) })
 		kept = slices.Concat(kept, filter(tags, isExempt), lastOf(counted, rule.KeepLast))

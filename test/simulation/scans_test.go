@@ -21,7 +21,7 @@ func scanPushedImage(s *simulation) bool {
 
 	via := s.anyNode()
 	if via.registry.As(s.scanner).Push(newImage(img.Repo, img.Tag)) == nil {
-		s.failf("%s lets the scanner move %s", via, nameOf(img))
+		s.failf("%s let the scanner move the tag %s, although it has no push permission", via, nameOf(img))
 	}
 	return scanned
 }
@@ -41,7 +41,7 @@ func scanMirroredImage(s *simulation) bool {
 
 	via := s.anyNode()
 	if via.registry.Push(newImage(img.Repo, img.Tag)) == nil {
-		s.failf("%s accepts a push to the mirrored tag %s after a scan", via, nameOf(img))
+		s.failf("%s accepted a push to the mirrored tag %s after a scan, want a refusal", via, nameOf(img))
 	}
 	return scanned
 }
@@ -108,7 +108,7 @@ func (s *simulation) passGate(img image, first, retry func() error) bool {
 	err := first()
 	s.notef("ask for %s before its scan: %s", nameOf(img), outcome(err))
 	if err == nil {
-		s.failf("%s has passed the gate without a scan", nameOf(img))
+		s.failf("the request for %s succeeded before any scan, want a refusal by the scan policy", nameOf(img))
 	}
 	if !isRefusal(err) {
 		return false
@@ -120,7 +120,7 @@ func (s *simulation) passGate(img image, first, retry func() error) bool {
 	err = retry()
 	s.notef("ask for %s after its scan: %s", nameOf(img), outcome(err))
 	if isRefusal(err) {
-		s.failf("the gate refuses %s after a clean scan: %v", nameOf(img), err)
+		s.failf("the scan policy refused %s although its scan is clean: %v", nameOf(img), err)
 	}
 	return err == nil
 }

@@ -42,12 +42,12 @@ func (s *simulation) issueToken() {
 func (s *simulation) checkTokenExpiry() {
 	if time.Since(s.token.issued) > 2*tokenLifetime+time.Second {
 		bearer := s.anyNode().registry.As("Bearer " + s.token.value)
-		s.forbid("the token has expired", bearer, http.MethodGet, "/v2/base/manifests/0", nil)
+		s.wantRequestRefused("the token has expired", bearer, http.MethodGet, "/v2/base/manifests/0", nil)
 	}
 }
 
-// trespass checks that anonymous clients and a robot with few permissions can't access other repositories.
-func trespass(s *simulation) bool {
+// tryUnauthorizedAccess checks that anonymous clients and a robot with few permissions can't access other repositories.
+func tryUnauthorizedAccess(s *simulation) bool {
 	via, name := s.anyNode(), s.newName("visitor")
 	readable := s.mustPush(newImage(name+"/docs", "latest"))
 	writable := s.mustPush(newImage(name+"/own/app", "latest"))
@@ -65,22 +65,24 @@ func trespass(s *simulation) bool {
 		s.checkConfined(caller, readable, writable, private)
 	}
 	if slices.Contains(s.list(robot, "/v2/_catalog", 10), private.Repo) {
-		s.failf("the catalog reveals the private repository %s", private.Repo)
+		s.failf("the catalog reveals the private repository %s, want it hidden from this caller", private.Repo)
 	}
 
 	narrow := via.registry.As("Bearer " + s.requestToken(robot, readable))
-	s.forbid("the token is for another repository", narrow, http.MethodPost, uploadPath(writable.Repo), nil)
+	s.wantRequestRefused("the token is for another repository", narrow, http.MethodPost, uploadPath(writable.Repo), nil)
 
 	forged := token[:len(token)-10] + "AAAAAAAA" + token[len(token)-2:]
 	for _, credentials := range []string{"", ociclient.Basic(name, "guess"), "Bearer " + forged} {
-		s.forbid("the credentials are wrong", via.registry.As(credentials), http.MethodGet, tagPath(readable), nil)
+		s.wantRequestRefused("the credentials are wrong", via.registry.As(credentials), http.MethodGet, tagPath(readable),
+			nil)
 	}
-	s.forbid("the password is wrong", via.registry.As(ociclient.Basic("root", "guess")), http.MethodGet, "/v2/", nil)
+	s.wantRequestRefused("the password is wrong", via.registry.As(ociclient.Basic("root", "guess")), http.MethodGet,
+		"/v2/", nil)
 
 	s.lockOut(name, readable.Repo)
 	s.sleep(propagationTime)
-	s.forbid("the robot was locked out", robot, http.MethodGet, tagPath(readable), nil)
-	s.forbid("the token's robot was locked out", bearer, http.MethodGet, tagPath(readable), nil)
+	s.wantRequestRefused("the robot was locked out", robot, http.MethodGet, tagPath(readable), nil)
+	s.wantRequestRefused("the token's robot was locked out", bearer, http.MethodGet, tagPath(readable), nil)
 
 	s.checkClusterPort(via)
 	return true
@@ -112,8 +114,8 @@ func replacePassword(s *simulation) bool {
 	}
 
 	s.sleep(propagationTime)
-	s.forbid("the password was replaced", user, http.MethodGet, tagPath(img), nil)
-	s.forbid("the token's password was replaced", bearer, http.MethodGet, tagPath(img), nil)
+	s.wantRequestRefused("the password was replaced", user, http.MethodGet, tagPath(img), nil)
+	s.wantRequestRefused("the token's password was replaced", bearer, http.MethodGet, tagPath(img), nil)
 	return true
 }
 
@@ -137,10 +139,10 @@ func (s *simulation) checkConfined(caller *harness.Client, readable, writable, p
 	const offense = "the caller lacks the permission"
 
 	if mountLayer(caller, private, writable.Repo) == nil {
-		s.failf("a caller mounts a layer that it may not pull")
+		s.failf("mounting a layer succeeded although the caller may not pull it")
 	}
 	if caller.PushManifests(readable) == nil {
-		s.failf("a caller pushes a manifest without the permission")
+		s.failf("pushing a manifest succeeded although the caller has no push permission")
 	}
 
 	smuggled := inRepo(readable.Repo, private)
@@ -153,18 +155,18 @@ func (s *simulation) checkConfined(caller *harness.Client, readable, writable, p
 		client.Prefix + client.ReadAudit.Path,
 		client.Prefix + "/backup/state",
 	} {
-		s.forbid(offense, caller, http.MethodGet, path, nil)
-		s.forbid(offense, caller, http.MethodHead, path, nil)
+		s.wantRequestRefused(offense, caller, http.MethodGet, path, nil)
+		s.wantRequestRefused(offense, caller, http.MethodHead, path, nil)
 	}
 
-	s.forbid(offense, caller, http.MethodPost, uploadPath(readable.Repo), nil)
-	s.forbid(offense, caller, http.MethodDelete, tagPath(writable), nil)
-	s.forbid(offense, caller, http.MethodDelete, digestPath(readable), nil)
-	s.forbid(offense, caller, http.MethodPost, client.Prefix+client.CreateInvite.Path, []byte("{}"))
+	s.wantRequestRefused(offense, caller, http.MethodPost, uploadPath(readable.Repo), nil)
+	s.wantRequestRefused(offense, caller, http.MethodDelete, tagPath(writable), nil)
+	s.wantRequestRefused(offense, caller, http.MethodDelete, digestPath(readable), nil)
+	s.wantRequestRefused(offense, caller, http.MethodPost, client.Prefix+client.CreateInvite.Path, []byte("{}"))
 
 	for _, path := range []string{client.ListRepositories.Path, client.ListEvents.Path} {
 		if body, _ := get(caller, client.Prefix+path); bytes.Contains(body, []byte(private.Repo)) {
-			s.failf("%s reveals the private repository %s", path, private.Repo)
+			s.failf("%s reveals the private repository %s, want it hidden from this caller", path, private.Repo)
 		}
 	}
 }
@@ -204,7 +206,7 @@ func (s *simulation) checkClusterPort(x *node) {
 
 	// In TLS 1.3, a client learns only from its first read that its certificate was refused.
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		s.failf("%s accepts a self-signed certificate on its cluster port", x)
+		s.failf("%s accepted a self-signed certificate on its cluster port, want a refusal", x)
 	}
 }
 
@@ -214,11 +216,11 @@ func requireSignatures(s *simulation) bool {
 	guest := via.registry.As(s.guest.credentials)
 	checkBlocked := func(img image, reason string) {
 		for _, method := range []string{http.MethodGet, http.MethodHead} {
-			s.forbid(reason, guest, method, tagPath(img), nil)
-			s.forbid(reason, guest, method, digestPath(img), nil)
+			s.wantRequestRefused(reason, guest, method, tagPath(img), nil)
+			s.wantRequestRefused(reason, guest, method, digestPath(img), nil)
 		}
 		for d := range img.Platforms {
-			s.forbid(reason, guest, http.MethodGet, digestPath(image{Repo: repo, Digest: d}), nil)
+			s.wantRequestRefused(reason, guest, http.MethodGet, digestPath(image{Repo: repo, Digest: d}), nil)
 		}
 	}
 
@@ -248,7 +250,7 @@ func requireSignatures(s *simulation) bool {
 
 	unsigned.Tag = "stable"
 	s.pushForbidden(unsigned, "points a signed tag at an unsigned image")
-	forbidCall(s, client.SetTags, setTagRequest(unsigned), "points a signed tag at an unsigned image")
+	wantAdminCallRefused(s, client.SetTags, setTagRequest(unsigned), "points a signed tag at an unsigned image")
 
 	mustCall(s, client.SetSigner, client.Signer{Name: tester, Keys: []string{cosign.NewKey().Public()}})
 	s.sleep(propagationTime)
@@ -270,19 +272,19 @@ func evadeRules(s *simulation) bool {
 
 	other.Tag = release.Tag
 	s.pushForbidden(other, "moves an immutable tag")
-	forbidCall(s, client.SetTags, setTagRequest(other), "moves an immutable tag")
+	wantAdminCallRefused(s, client.SetTags, setTagRequest(other), "moves an immutable tag")
 
 	janitor := via.registry.As(s.addRobot(s.newName("janitor"), client.Grant{Right: "delete", Pattern: repo}))
-	s.forbid("the tag is immutable", janitor, http.MethodDelete, tagPath(release), nil)
-	s.forbid("the image has an immutable tag", janitor, http.MethodDelete, digestPath(release), nil)
-	s.forbid("an image needs the layer", janitor, http.MethodDelete, layerPath(release), nil)
+	s.wantRequestRefused("the tag is immutable", janitor, http.MethodDelete, tagPath(release), nil)
+	s.wantRequestRefused("the image has an immutable tag", janitor, http.MethodDelete, digestPath(release), nil)
+	s.wantRequestRefused("an image needs the layer", janitor, http.MethodDelete, layerPath(release), nil)
 
 	large := s.mustPush(harness.NewImage(s.newName("team/large"), "latest", 2*quota))
 	for to, offense := range map[string]string{"limited/moved": "exceeds the quota", "hub/moved": "writes to a mirror"} {
 		s.pushForbidden(inRepo(to, large), offense)
-		forbidCall(s, client.RenameRepository, client.RepositoryRequest{Repository: large.Repo, To: to}, offense)
+		wantAdminCallRefused(s, client.RenameRepository, client.RepositoryRequest{Repository: large.Repo, To: to}, offense)
 		if mountLayer(via.registry, large, to) == nil {
-			s.failf("%s accepts a mount that %s", via, offense)
+			s.failf("%s accepted a mount that %s, want a refusal", via, offense)
 		}
 	}
 
@@ -295,7 +297,8 @@ func evadeRules(s *simulation) bool {
 
 // rotateSecret replaces the cluster secret while clients push, and possibly while a node crashes.
 func rotateSecret(s *simulation) bool {
-	// A node that has joined with an invite keeps its secret elsewhere until its next start.
+	// Restart the nodes that joined with an invite. Until then they keep the secret in their data directory, and not in
+	// the file that this test reads.
 	for _, x := range s.nodes {
 		if _, err := os.Stat(filepath.Join(x.Dir, "cluster.secret")); err == nil {
 			s.stop(x)
@@ -314,7 +317,8 @@ func rotateSecret(s *simulation) bool {
 
 	s.awaitSecrets(retryTimeout, "keep", func(fingerprints []string) bool { return fingerprints[0] != old })
 
-	// The nodes accept the old secret for six more minutes, which cost as much CPU time as a whole seed.
+	// Only rarely wait until the old secret is dropped, because simulating those six minutes costs as much CPU time as a
+	// whole seed.
 	if s.oneIn(10) {
 		s.awaitSecrets(healTimeout, "done", func(fingerprints []string) bool { return !slices.Contains(fingerprints, old) })
 	}

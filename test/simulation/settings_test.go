@@ -37,18 +37,18 @@ func (s *simulation) writeQuorum() int {
 func pushWithTooFewDisks(s *simulation) bool {
 	settings := s.settings
 	stricter := client.Replication{Replicas: 0, WriteQuorum: pick(s, []int{0, 3})}
-	s.mustSet(stricter)
+	s.mustSetReplication(stricter)
 	s.heal()
 
 	nodes := shuffled(s, filter(s.nodes, (*node).stores))
 	for _, x := range nodes[s.writeQuorum()-1:] {
-		s.fill(x)
+		s.exhaustDisk(x)
 	}
 	s.hub.cached = nil
 	_ = s.push(nodes[0], s.nextImage())
 
 	s.heal()
-	s.mustSet(settings)
+	s.mustSetReplication(settings)
 	return true
 }
 
@@ -72,7 +72,7 @@ func pushToOneZone(s *simulation) bool {
 
 	outside := filter(s.nodes, isOutside)
 	for _, x := range outside {
-		s.fill(x)
+		s.exhaustDisk(x)
 	}
 	s.sleep(pick(s, []time.Duration{0, noticeTime}))
 
@@ -95,7 +95,7 @@ func changeCapacity(s *simulation) bool {
 	s.restartWith(x, "--capacity="+pick(s, []string{"1MiB", "1GiB"}))
 
 	if s.oneIn(2) {
-		s.fill(x)
+		s.exhaustDisk(x)
 	}
 	s.sleep(3 * time.Second)
 	return true
@@ -109,15 +109,15 @@ func (s *simulation) anyReplicas(current int) int {
 // setReplication changes the settings online. The following steps run while the blobs move.
 func setReplication(s *simulation) bool {
 	s.heal()
-	s.mustSet(client.Replication{
+	s.mustSetReplication(client.Replication{
 		Replicas:    s.anyReplicas(s.settings.Replicas),
 		WriteQuorum: pick(s, []int{0, minWriteQuorum}),
 	})
 	return true
 }
 
-// mustSet changes the replication settings of the cluster and of the model.
-func (s *simulation) mustSet(settings client.Replication) {
+// mustSetReplication changes the replication settings of the cluster and of the model.
+func (s *simulation) mustSetReplication(settings client.Replication) {
 	request := client.ReplicationRequest{Replicas: &settings.Replicas, WriteQuorum: &settings.WriteQuorum}
 	s.require(retryTimeout, "a healthy cluster refuses valid settings", func() error {
 		return call(s, s.anyNode(), client.SetReplication, request)
@@ -145,10 +145,12 @@ func changeFlagEverywhere(s *simulation) bool {
 func keepOneReplicaOfDamagedBlob(s *simulation) bool {
 	s.heal()
 	if slices.ContainsFunc(s.nodes, (*node).isThrottled) {
-		return false // the push would time out
+		// Skip the operation, because pushing the large image would time out with throttled replication.
+		return false
 	}
 
-	const size = 1<<20 + 1 // nodes verify smaller blobs whenever they count them
+	// Use a layer above 1 MiB, because nodes verify smaller blobs whenever they count replicas.
+	const size = 1<<20 + 1
 	img := harness.NewImage(s.newName("team/large"), "latest", size)
 	s.require(retryTimeout, "pushes fail in a healthy cluster", func() error { return s.push(s.anyNode(), img) })
 	s.heal()
@@ -166,15 +168,15 @@ func keepOneReplicaOfDamagedBlob(s *simulation) bool {
 	}
 
 	settings := s.settings
-	s.mustSet(client.Replication{Replicas: 1})
+	s.mustSetReplication(client.Replication{Replicas: 1})
 	s.heal()
 	if !slices.ContainsFunc(filter(s.nodes, holdsLayer), isIntact) {
-		s.failf("the intact replica of %s was given up for a damaged one", nameOf(img))
+		s.failf("no intact replica of %s is left after lowering replicas to 1, want the intact one kept", nameOf(img))
 	}
 
 	// Purge the image, because the other checks assume that every blob file is intact.
 	s.require(retryTimeout, "a healthy cluster refuses a purge", func() error { return s.purge(s.anyNode(), img) })
-	s.mustSet(settings)
+	s.mustSetReplication(settings)
 	s.heal()
 	return true
 }

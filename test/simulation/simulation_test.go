@@ -134,7 +134,8 @@ func start(t *testing.T, seed uint64, reached *coverage) *simulation {
 		s.growLog(longLog)
 	}
 
-	// In an old cluster, a lease that is mistakenly counted from hour 0 has already expired.
+	// Sometimes age the cluster first. This exposes leases that are mistakenly counted from hour 0, because they have then
+	// already expired.
 	if s.oneIn(6) {
 		s.skipHours(oldAge)
 	}
@@ -186,7 +187,7 @@ func (s *simulation) run(choices, rotation []operation) {
 func (s *simulation) perform(op operation) {
 	s.beginStep(op.name)
 	if op.run(s) {
-		s.reach(op.name)
+		s.recordCoverage(op.name)
 	}
 
 	s.sleep(s.duration(2 * time.Second))

@@ -37,7 +37,7 @@ func (s *simulation) finishUpgrade() {
 	clients.Wait()
 
 	s.heal()
-	s.reach(upgradeFinalized)
+	s.recordCoverage(upgradeFinalized)
 }
 
 // flipStateBit flips a random bit in a crashed node's state file. The node may restart while all its peers are down.
@@ -59,8 +59,8 @@ func flipStateBit(s *simulation) bool {
 	})
 }
 
-// decayState damages the state of a running node. Clients never see the damaged record, because a node may give wrong
-// answers until its next check.
+// decayState flips a bit in the state file of a running node. It picks a record that no client reads, because the node
+// may give wrong answers until it next checks the file.
 func decayState(s *simulation) bool {
 	return s.damageState(func(x *node) {
 		s.cluster.Quiesce()
@@ -105,7 +105,7 @@ func (s *simulation) damageState(damage func(*node)) bool {
 			s.must(fmt.Sprint("keep the intact state of ", other), other.State().Damage())
 		}
 
-		s.supervise()
+		s.restartExitedNodes()
 		if repairs() == before {
 			return errors.New("the node has logged no repair")
 		}
@@ -135,7 +135,7 @@ func damageWhileNodesAreDown(s *simulation) bool {
 		s.boot(x)
 
 		s.require(retryTimeout, "a repair waits for nodes that are down", func() error {
-			s.supervise()
+			s.restartExitedNodes()
 			return errorOf(x.Log().Propose(s.t.Context(), fsm.SetSetting{Key: "filler", Value: "after a repair"}))
 		})
 	})
@@ -144,7 +144,7 @@ func damageWhileNodesAreDown(s *simulation) bool {
 // repairBehindLog repairs a node that has missed some entries. That must cost about one snapshot, or two if the leader
 // no longer has those entries.
 func repairBehindLog(s *simulation) bool {
-	// This much may be needed for handshakes, probes and the blobs of a scheduled sync.
+	// otherTraffic is the allowance in bytes for handshakes, probes and the blobs of a scheduled sync.
 	const otherTraffic = 1 << 20
 
 	return s.damageState(func(x *node) {
@@ -156,7 +156,7 @@ func repairBehindLog(s *simulation) bool {
 		before := s.cluster.Net.Received(x.Name)
 		s.boot(x)
 		s.require(retryTimeout, "a repaired node doesn't catch up", func() error {
-			s.supervise()
+			s.restartExitedNodes()
 			return x.Cluster().CheckRejoined()
 		})
 

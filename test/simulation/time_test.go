@@ -181,12 +181,13 @@ func pushForHours(s *simulation) bool {
 		s.uploadBlobs(via, img)
 	}
 
-	// The platforms and the signature of this image outlive their own leases.
+	// Push a signed multi-platform image. Its platform manifests and signature must survive after their upload leases
+	// expire.
 	tagged := s.mustPush(harness.NewMultiPlatformImage(repo, "tagged", smallLayer))
 	signature := s.hub.key.Sign(tagged.Digest)
 	s.attach(via, repo, signature)
 
-	// The layers of a deleted image outlive the leases of their uploads too.
+	// Move an image to the trash. Its layers must survive after their upload leases expire.
 	trashed := s.pushUntracked(s.newName("team/trashed"), "latest")
 	mustCall(s, client.DeleteImages, client.DeleteRequest{Repository: trashed.Repo, Digest: trashed.Digest.String()})
 
@@ -215,7 +216,7 @@ func pushForHours(s *simulation) bool {
 
 	s.must("pull an image that is a day old", via.patient.Pull(tagged))
 	if !s.isStored(image{Repo: repo, Digest: signature.Digest()}) {
-		s.failf("the signature of %s has expired before its image", nameOf(tagged))
+		s.failf("the signature of %s has expired before its image, want it kept as long as the image", nameOf(tagged))
 	}
 
 	s.await(retryTimeout, "the files of an abandoned push stay", func() bool {
@@ -243,7 +244,7 @@ func reviveGarbage(s *simulation) bool {
 	s.isolate(x)
 	s.uploadBlobs(via, img)
 
-	wasHidden := s.watch(2*hour, func() bool { return isIn("aside") })
+	wasHidden := s.pollUntil(2*hour, func() bool { return isIn("aside") })
 	if s.oneIn(3) {
 		s.crash(x)
 	}
@@ -254,9 +255,9 @@ func reviveGarbage(s *simulation) bool {
 
 	s.await(retryTimeout, "a file stays hidden", func() bool { return !isIn("aside") })
 	if isIn("removed") {
-		s.failf("%s has removed the file of a blob that was uploaded again", x)
+		s.failf("%s has removed the file of a blob that was uploaded again, want the file kept", x)
 	}
-	s.reach(hiddenFileReturns)
+	s.recordCoverage(hiddenFileReturns)
 
 	s.must("finish a push", s.pushWith(via, img, via.patient.PushManifests))
 	return true

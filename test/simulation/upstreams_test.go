@@ -149,7 +149,7 @@ func fillCacheBeforeOutage(s *simulation) bool {
 	s.heal()
 	pullThrough(s)
 
-	s.fill(s.remoteNode())
+	s.exhaustDisk(s.remoteNode())
 	s.sleep(evictionTime)
 	s.checkCachedImages()
 	return true
