@@ -32,7 +32,7 @@ func connectedPair(t *testing.T) (n *Net, a, b *Conn) {
 func wantError(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
-		t.Fatalf("got the error %v, want %v", got, want)
+		t.Fatalf("error of the network operation = %v, want %v", got, want)
 	}
 }
 

@@ -19,7 +19,7 @@ func TestOnlyAdditionsAreCompatible(t *testing.T) {
 	} {
 		err := test.check(released)
 		if (err == nil) != test.compatible {
-			t.Errorf("%s: got the error %v, want compatible = %t", change, err, test.compatible)
+			t.Errorf("compatibility check after the change %q = %v, want compatible = %t", change, err, test.compatible)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Tests never get the same port, even if nothing listens on it.
+// Take never returns a port that is already reserved, even if nothing listens on that port.
 func TestTakeNeverReservesAPortTwice(t *testing.T) {
 	var one, other Claim
 	t.Cleanup(one.Release)
@@ -25,7 +25,7 @@ func TestTakeNeverReservesAPortTwice(t *testing.T) {
 
 		for _, n := range []int{p, p + 1} {
 			if held[n] {
-				t.Fatalf("port %d was reserved twice", n)
+				t.Fatalf("port %d was reserved twice, want each port reserved only once", n)
 			}
 			held[n] = true
 
@@ -50,7 +50,7 @@ func TestReleasedPortsCanBeReservedAgain(t *testing.T) {
 
 		if g, err := guardOne(p); err == nil {
 			_ = g.Close()
-			t.Fatal("a reserved port can be reserved again")
+			t.Fatal("reserving a port succeeded although it is already reserved, want an error")
 		}
 		numbers = append(numbers, p)
 	}
@@ -66,11 +66,11 @@ func TestReleasedPortsCanBeReservedAgain(t *testing.T) {
 	}
 
 	if again == 0 {
-		t.Fatal("no released port can be reserved again")
+		t.Fatal("none of the released ports could be reserved again, want at least one")
 	}
 }
 
-// A port that another program uses isn't reserved.
+// Reserving a port fails if another program is listening on it.
 func TestPortInUseIsNotReserved(t *testing.T) {
 	var c Claim
 	t.Cleanup(c.Release)
@@ -85,6 +85,6 @@ func TestPortInUseIsNotReserved(t *testing.T) {
 	}
 	defer func() { _ = lis.Close() }()
 	if _, err := guardOne(p); err == nil {
-		t.Fatal("a port that another program uses was reserved")
+		t.Fatal("reserving a port succeeded although another listener uses it, want an error")
 	}
 }

@@ -30,8 +30,8 @@ func serveProxy(t *testing.T, p *Proxy) (string, *http.Client) {
 	return srv.URL, client
 }
 
-// backend starts a server for the duration of the test, and returns its URL.
-func backend(t *testing.T, h http.HandlerFunc) string {
+// startBackend starts a server for the duration of the test, and returns its URL.
+func startBackend(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	srv := httptest.NewServer(h)
 	t.Cleanup(srv.Close)
@@ -52,7 +52,7 @@ func deadAddress(t *testing.T) string {
 func TestEveryBackendGetsRequests(t *testing.T) {
 	var urls []string
 	for i := range 3 {
-		urls = append(urls, backend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, i) }))
+		urls = append(urls, startBackend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, i) }))
 	}
 
 	p, err := New(Config{Backends: urls, Seed: 1})
@@ -71,7 +71,7 @@ func TestEveryBackendGetsRequests(t *testing.T) {
 
 	s := p.Stats()
 	if s.Requests != 60 || s.Retries != 0 {
-		t.Fatalf("stats %+v, want 60 requests and no retry", s)
+		t.Fatalf("proxy statistics = %+v, want 60 requests and no retries", s)
 	}
 	for i, n := range s.Backend {
 		if n < 5 {
@@ -83,7 +83,7 @@ func TestEveryBackendGetsRequests(t *testing.T) {
 func TestRequestArrivesAsItWasSent(t *testing.T) {
 	type seen struct{ method, uri, body, kind string }
 	got := make(chan seen, 1)
-	b := backend(t, func(w http.ResponseWriter, r *http.Request) {
+	b := startBackend(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		got <- seen{r.Method, r.RequestURI, string(body), r.Header.Get("Content-Type")}
 		w.Header().Set("Location", "/v2/a/blobs/uploads/7")
@@ -107,7 +107,7 @@ func TestRequestArrivesAsItWasSent(t *testing.T) {
 
 		want := seen{"PATCH", "/v2/a%2Fb/x?digest=sha256:1", "hello", "application/octet-stream"}
 		if g := <-got; g != want {
-			t.Errorf("backend saw %+v, want %+v", g, want)
+			t.Errorf("request that the backend received through the proxy = %+v, want %+v", g, want)
 		}
 		if l := resp.Header.Get("Location"); l != "/v2/a/blobs/uploads/7" || resp.StatusCode != http.StatusAccepted {
 			t.Errorf("client got %d with Location %q, want 202 and the backend's Location", resp.StatusCode, l)
@@ -117,7 +117,7 @@ func TestRequestArrivesAsItWasSent(t *testing.T) {
 
 func TestBodyStreamsBothWays(t *testing.T) {
 	arrived, release := make(chan string, 1), make(chan struct{})
-	b := backend(t, func(w http.ResponseWriter, r *http.Request) {
+	b := startBackend(t, func(w http.ResponseWriter, r *http.Request) {
 		buf := make([]byte, 5)
 		_, _ = io.ReadFull(r.Body, buf)
 		arrived <- string(buf)
@@ -137,7 +137,7 @@ func TestBodyStreamsBothWays(t *testing.T) {
 	go func() {
 		_, _ = io.WriteString(pw, "first")
 		if got := <-arrived; got != "first" { // The backend must get this part before the body ends.
-			_ = pw.CloseWithError(fmt.Errorf("the backend read %q", got))
+			_ = pw.CloseWithError(fmt.Errorf("the backend read %q, want only the first part", got))
 		}
 		_ = pw.Close()
 	}()
@@ -155,8 +155,8 @@ func TestBodyStreamsBothWays(t *testing.T) {
 }
 
 func TestRetryPassesOverBusyBackends(t *testing.T) {
-	busy := backend(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
-	good := backend(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
+	busy := startBackend(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
+	good := startBackend(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
 
 	p, err := New(Config{Backends: []string{busy, good}, Retry: time.Minute, Pause: time.Millisecond, Seed: 3})
 	if err != nil {
@@ -178,12 +178,12 @@ func TestRetryPassesOverBusyBackends(t *testing.T) {
 	}
 
 	if s := p.Stats(); s.Retries == 0 || s.Failed != 0 {
-		t.Errorf("stats %+v, want retries and no failure", s)
+		t.Errorf("proxy statistics with a busy backend = %+v, want retries and no failures", s)
 	}
 }
 
 func TestADeadBackendIsNoReasonToRetry(t *testing.T) {
-	good := backend(t, func(w http.ResponseWriter, r *http.Request) {})
+	good := startBackend(t, func(w http.ResponseWriter, r *http.Request) {})
 	p, err := New(Config{Backends: []string{deadAddress(t), good}, Retry: time.Minute, Seed: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -206,8 +206,8 @@ func TestADeadBackendIsNoReasonToRetry(t *testing.T) {
 }
 
 func TestNoRetryUnlessAsked(t *testing.T) {
-	busy := backend(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
-	good := backend(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
+	busy := startBackend(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
+	good := startBackend(t, func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
 
 	status := func(cfg Config, body string) map[int]int {
 		p, err := New(cfg)
@@ -240,11 +240,11 @@ func TestNoRetryUnlessAsked(t *testing.T) {
 
 func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 	entered, release := make(chan struct{}), make(chan struct{})
-	b := backend(t, func(w http.ResponseWriter, r *http.Request) {
+	b := startBackend(t, func(w http.ResponseWriter, r *http.Request) {
 		close(entered)
 		<-release
 	})
-	other := backend(t, func(w http.ResponseWriter, r *http.Request) {})
+	other := startBackend(t, func(w http.ResponseWriter, r *http.Request) {})
 
 	p, err := New(Config{Backends: []string{b, other}})
 	if err != nil {
@@ -287,7 +287,7 @@ func TestQuietWaitsForRequestsInFlight(t *testing.T) {
 		quiet <- nil
 	})
 
-	// Keep the request in flight until Quiet has begun to wait, or has called the function too early.
+	// Keep the request in flight until Quiet has paused the backend, or has wrongly run its callback already.
 	for paused := false; !paused && len(quiet) == 0; {
 		runtime.Gosched()
 		p.mu.Lock()
@@ -315,6 +315,6 @@ func TestValidateNamesEveryFault(t *testing.T) {
 		t.Errorf("Validate = %v, want two errors", err)
 	}
 	if (Config{}).Validate() == nil {
-		t.Error("a configuration without backends was accepted")
+		t.Error("Validate accepted a configuration without backends, want an error")
 	}
 }
