@@ -60,7 +60,7 @@ docs: ## build the manual as a searchable site in .build/site; needs Debian's mk
 
 .PHONY: docs-screenshots
 docs-screenshots: ## regenerate the manual's screenshots in docs/images from `pier dev --demo`
-	cd test/e2e/browser && PIER_TEST_PICTURES=$(CURDIR)/docs/images $(E2E_TEST) -run '^TestDemoScreenshots$$' .
+	cd test/e2e/browser && PIER_TEST_PICTURES=$(CURDIR)/docs/images $(E2E_TEST) -run '^TestDemoScreenshotsShowPagesThatLoad$$' .
 
 .PHONY: screenshots
 screenshots: ## save pictures of every page of the web UI in .build/screenshots

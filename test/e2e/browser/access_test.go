@@ -13,7 +13,7 @@ import (
 )
 
 // An administrator grants a user the push permission and revokes it again, reads the user's activity, and adds a robot.
-func TestGrantAndRevokeAccess(t *testing.T) {
+func TestAccessPageGrantsAndRevokesPushPermission(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	alice, first, second := asUser(c, "alice"), c.Nodes[0], c.Nodes[1]
@@ -32,23 +32,23 @@ func TestGrantAndRevokeAccess(t *testing.T) {
 		b.press("Check someone's access")
 		b.fill("User, robot or group", "alice")
 		b.enter("Repository", repo)
-		b.see("No: no grant allows it")
+		b.waitForText("No: no grant allows it")
 		if mayPush() {
-			t.Fatal("alice can push without a grant")
+			t.Fatal("alice's push succeeded although she has no grant, want a refusal")
 		}
 		b.follow("alice")
 		b.enter("Repositories", repo)
 		if !mayPush() {
-			t.Error("alice can't push with the new grant")
+			t.Error("alice's push failed although she was granted the push permission, want success")
 		}
 		b.follow("Revoke push " + repo)
 		if mayPush() {
-			t.Error("alice can push with the revoked grant")
+			t.Error("alice's push succeeded although her grant was revoked, want a refusal")
 		}
 
 		b.follow("Activity")
 		b.enter("Repository", repo)
-		b.see("alice pushed "+repo+":1", "alice could not pull from "+repo)
+		b.waitForText("alice pushed "+repo+":1", "alice could not pull from "+repo)
 
 		b.follow("Settings")
 		b.press("Add robot")
@@ -56,17 +56,17 @@ func TestGrantAndRevokeAccess(t *testing.T) {
 		b.fill("Name", robot)
 		b.fill("Your password", passwordOf("root"))
 		b.enter("Repositories", repo)
-		b.see("Secret for " + robot)
+		b.waitForText("Secret for " + robot)
 		secret := evaluate[string](b, "document.querySelector('.secret code').innerText")
 		if got := (account{c, remote.WithAuth(&authn.Basic{Username: robot, Password: secret})}).digest(
 			image); got == (v1.Hash{}) {
-			t.Errorf("%s can't log in with its secret", robot)
+			t.Errorf("the new robot %s couldn't read the image with its secret, want success", robot)
 		}
 	}
 }
 
 // If a deleted tag's name is in use again, the Trash page restores the tag with the suffix "-old".
-func TestRestoreTagWhoseNameIsTaken(t *testing.T) {
+func TestRestoredTagGetsSuffixIfItsNameIsTaken(t *testing.T) {
 	t.Parallel()
 
 	c := startCluster(t)

@@ -32,19 +32,19 @@ func TestUserManagesTokensAndPassword(t *testing.T) {
 			b.withoutScripts()
 		}
 		b.visit(x.URL() + "/-/account")
-		b.see("push team/**")
+		b.waitForText("push team/**")
 		b.fill("Your password", password)
 		b.enter("Name", "laptop")
-		b.see("Token laptop")
+		b.waitForText("Token laptop")
 		token := evaluate[string](b, "document.querySelector('.secret code').innerText")
 		if !pulls(token) {
-			t.Error("the new token can't pull")
+			t.Error("the pull with the new personal token failed, want success")
 		}
 		b.follow("Done")
 		b.press("Revoke laptop")
 		b.follow("Revoke")
 		if pulls(token) {
-			t.Error("the revoked token can pull")
+			t.Error("the pull succeeded although the token was revoked, want a refusal")
 		}
 
 		next := password + "!"
@@ -54,13 +54,13 @@ func TestUserManagesTokensAndPassword(t *testing.T) {
 			b.fill("Current password", current)
 			b.fill("New password", next)
 			b.enter("Confirm new password", again)
-			b.see(want)
+			b.waitForText(want)
 		}
 		change("a wrong guess", next, "The current password is wrong")
 		change(password, next+"?", "The new passwords differ")
 		change(password, next, "Your password was changed.")
 		if pulls(password) || !pulls(next) {
-			t.Error("the password didn't change")
+			t.Error("after the password change, the old password worked or the new one failed; want only the new one to work")
 		}
 		password = next
 	}

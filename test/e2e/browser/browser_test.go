@@ -56,7 +56,7 @@ func openBrowser(t testing.TB) *tab {
 		cancel()
 		stop()
 		for _, fault := range b.faults {
-			t.Errorf("the browser reports: %s", fault)
+			t.Errorf("the browser reported the error %q, want no errors", fault)
 		}
 	})
 
@@ -149,10 +149,10 @@ func (b *tab) visit(url string) int {
 	return int(run(b, "open "+url, chromedp.NavigateResponse(url)).Status)
 }
 
-// named selects the first visible link or button with a name.
-func named(name string) chromedp.JSPath { return visible("a, button, summary", name) }
+// linkOrButtonNamed returns a selector for the first visible link or button that has the given name.
+func linkOrButtonNamed(name string) chromedp.JSPath { return visible("a, button, summary", name) }
 
-// field selects the first visible field with a label.
+// field returns a selector for the first visible input field that has the given label.
 func field(label string) chromedp.JSPath { return visible("input", label) }
 
 func visible(selector, name string) chromedp.JSPath {
@@ -163,13 +163,13 @@ func visible(selector, name string) chromedp.JSPath {
 // press clicks a button that opens no page.
 func (b *tab) press(name string) {
 	b.Helper()
-	run(b, "press "+name, chromedp.Click(named(name)))
+	run(b, "press "+name, chromedp.Click(linkOrButtonNamed(name)))
 }
 
 // follow clicks a link or a button that opens a page, and returns the HTTP status of the response.
 func (b *tab) follow(name string) int {
 	b.Helper()
-	return b.load("follow "+name, chromedp.Click(named(name)))
+	return b.load("follow "+name, chromedp.Click(linkOrButtonNamed(name)))
 }
 
 // fill types a text into a field.
@@ -196,8 +196,8 @@ func (b *tab) load(what string, action chromedp.Action[chromedp.Void]) int {
 	return int(answer.Status)
 }
 
-// see waits until the page shows all of the given texts.
-func (b *tab) see(texts ...string) {
+// waitForText waits until the page shows all of the given texts.
+func (b *tab) waitForText(texts ...string) {
 	b.Helper()
 	for _, text := range texts {
 		wait.Until(b, waitTimeout, "the page has "+text, func() error {
@@ -214,7 +214,7 @@ func (b *tab) withoutScripts() {
 	call(b, emulation.SetScriptExecutionDisabled, emulation.SetScriptExecutionDisabledParams{Value: true})
 }
 
-// clipboard returns what was copied.
+// clipboard returns the text in the browser's clipboard.
 func (b *tab) clipboard() string {
 	b.Helper()
 	return evaluate[string](b, "navigator.clipboard.readText()")

@@ -45,7 +45,7 @@ func (b *tab) logIn(x *harness.Node, name string) {
 	}
 }
 
-// account pushes and pulls as a user, with go-containerregistry.
+// account is a go-containerregistry client that pushes and pulls with one user's credentials.
 type account struct {
 	*harness.Cluster
 	user remote.Option
@@ -88,7 +88,7 @@ func (c account) attach(image string, subject v1.Image, artifact types.MediaType
 	c.push(image+"-attached", mutate.ConfigMediaType(mutate.Subject(empty.Image, *to).(v1.Image), artifact))
 }
 
-// digest returns what a tag points to; it is zero if there is no such tag.
+// digest returns the digest that the image's tag points to, or the zero value if there is no such tag.
 func (c account) digest(image string) v1.Hash {
 	found, err := remote.Head(c.reference(image), c.user)
 	if err != nil {

@@ -17,8 +17,9 @@ import (
 	"pier/test/kit/process"
 )
 
-// The manual's screenshots show these pages of the demo. `make docs-screenshots` saves them in docs/images.
-func TestDemoScreenshots(t *testing.T) {
+// The test opens the pages of `pier dev --demo` that appear as screenshots in the manual, and checks that they load.
+// `make docs-screenshots` saves the screenshots in docs/images.
+func TestDemoScreenshotsShowPagesThatLoad(t *testing.T) {
 	directory := cmp.Or(os.Getenv("PIER_TEST_PICTURES"), t.TempDir())
 	site, password := startDemo(t)
 
@@ -39,7 +40,7 @@ func TestDemoScreenshots(t *testing.T) {
 		if status := b.visit(site + page.path); status != http.StatusOK {
 			t.Fatalf("GET %s: status = %d, want 200", page.path, status)
 		}
-		b.see(page.text)
+		b.waitForText(page.text)
 
 		picture := run(b, "picture", chromedp.CaptureScreenshot())
 		b.must(os.WriteFile(filepath.Join(directory, page.file), picture, 0o644))
@@ -73,6 +74,6 @@ func startDemo(t *testing.T) (site, password string) {
 		}
 	}
 
-	t.Fatal("the demo has printed no password")
+	t.Fatal("pier dev --demo printed no password, want one for logging in")
 	return "", ""
 }

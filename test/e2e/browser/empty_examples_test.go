@@ -4,7 +4,7 @@ package browser
 
 import "pier/api/html"
 
-// emptyExamples are the pages of a new registry, each of which must explain itself.
+// emptyExamples returns example pages of a new registry that has no data yet.
 func emptyExamples() []example {
 	groups := access("group")
 	groups.Subjects = nil

@@ -51,7 +51,7 @@ func home() html.Repositories {
 	}
 }
 
-// namespaceExamples are the tabs that the owners of a namespace get.
+// namespaceExamples returns example pages for the tabs of a namespace, as its owners see them.
 func namespaceExamples() []example {
 	policy := html.PolicyRow{Pattern: "platform/**", Rules: client.RulesOf(client.Policy{KeepLast: 20})}
 	webhook := client.Webhook{

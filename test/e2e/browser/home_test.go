@@ -10,7 +10,7 @@ import (
 	"pier/api/client"
 )
 
-// The test lets an owner find their namespace on a phone, visit its tabs, and add a robot there.
+// On a phone-sized screen, the owner of a namespace can find the namespace, visit its tabs, and add a robot account.
 func TestOwnerFindsNamespaceOnAPhone(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
@@ -27,7 +27,7 @@ func TestOwnerFindsNamespaceOnAPhone(t *testing.T) {
 	b.logIn(x, "alice")
 	b.follow("Name")
 	b.enter("Filter by name", "api")
-	b.see("1 repository, 1 tag", "pay/api")
+	b.waitForText("1 repository, 1 tag", "pay/api")
 	b.check("home")
 
 	b.follow("pay")
@@ -39,9 +39,9 @@ func TestOwnerFindsNamespaceOnAPhone(t *testing.T) {
 	b.press("Add robot")
 	b.fill("Name", "pay-ci")
 	b.enter("Your password", passwordOf("alice"))
-	b.see("Secret for pay-ci")
+	b.waitForText("Secret for pay-ci")
 
 	b.visit(x.URL() + "/pay/?tab=activity")
-	b.see("pay-ci", "pay/api:1")
+	b.waitForText("pay-ci", "pay/api:1")
 	b.check("namespace Activity")
 }

@@ -43,7 +43,7 @@ func TestHostileContentIsEscaped(t *testing.T) {
 		"/" + url.PathEscape(attack),
 	} {
 		b.visit(x.URL() + path)
-		b.see("Served by")
+		b.waitForText("Served by")
 		if n := evaluate[int](b, "document.querySelectorAll('.attack').length"); n > 0 {
 			t.Errorf("%s: the injected markup created %d elements, want it to be escaped", path, n)
 		}

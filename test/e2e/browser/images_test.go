@@ -17,7 +17,7 @@ func (b *tab) wantOnFirstScreen(name string) {
 	b.Helper()
 
 	script := fmt.Sprintf(`(box => scrollY === 0 && box.top >= 0 && box.bottom <= innerHeight &&
-		box.left >= 0 && box.right <= innerWidth)(%s.getBoundingClientRect())`, named(name))
+		box.left >= 0 && box.right <= innerWidth)(%s.getBoundingClientRect())`, linkOrButtonNamed(name))
 	if !evaluate[bool](b, script) {
 		b.Errorf("%q isn't visible without scrolling", name)
 	}
@@ -49,10 +49,10 @@ func TestRollBackDeleteAndRestoreTags(t *testing.T) {
 		b.logIn(first, "root")
 		b.enter("Search repositories, tags, digests, packages and vulnerabilities", repo[2:])
 		b.follow(repo)
-		b.see("docker pull " + host(first) + "/" + repo + ":latest")
+		b.waitForText("docker pull " + host(first) + "/" + repo + ":latest")
 		if scripts {
 			b.press("Copy")
-			b.see("Copied")
+			b.waitForText("Copied")
 			pulled := strings.TrimPrefix(b.clipboard(), "docker pull ")
 			if alice.digest(pulled) != now {
 				t.Errorf("the copied command pulls %s, want an image with the digest %s", pulled, now)
@@ -63,10 +63,10 @@ func TestRollBackDeleteAndRestoreTags(t *testing.T) {
 		run(b, "resize", chromedp.EmulateViewport(390, 660))
 		b.wantOnFirstScreen("Roll back…")
 		b.press("Roll back…")
-		b.see("Roll back " + repo + ":latest to 1.0?")
+		b.waitForText("Roll back " + repo + ":latest to 1.0?")
 		b.wantOnFirstScreen("Roll back latest")
 		b.follow("Roll back latest")
-		b.see("Rolled back " + repo + ":latest")
+		b.waitForText("Rolled back " + repo + ":latest")
 		if got := alice.digest(host(second) + "/" + repo + ":latest"); got != old {
 			t.Errorf("after the rollback, latest points to %s, want %s", got, old)
 		}
@@ -77,7 +77,7 @@ func TestRollBackDeleteAndRestoreTags(t *testing.T) {
 		b.follow("Delete")
 		b.followTab("history")
 		if got := alice.digest(host(second) + "/" + repo + ":1.1"); got != (v1.Hash{}) {
-			t.Errorf("the deleted tag still points to %s", got)
+			t.Errorf("the deleted tag still points to %s, want it to be gone", got)
 		}
 		b.follow("Restore")
 		if got := alice.digest(host(second) + "/" + repo + ":1.1"); got != now {

@@ -7,7 +7,7 @@ import (
 	"pier/api/html"
 )
 
-// inventoryExamples shows the trust inventory with all of its sections.
+// inventoryExamples returns example pages for the trust inventory, with data in all of its sections.
 func inventoryExamples() []example {
 	inventory := client.Inventory{
 		Entries: []client.InventoryEntry{

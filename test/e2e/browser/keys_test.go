@@ -10,7 +10,7 @@ import (
 )
 
 // The list of repositories can be used without a mouse.
-func TestKeyboardShortcuts(t *testing.T) {
+func TestKeyboardShortcutsNavigateAndCopy(t *testing.T) {
 	t.Parallel()
 
 	site := serve(t, examples())
@@ -27,13 +27,13 @@ func TestKeyboardShortcuts(t *testing.T) {
 	}
 
 	run(b, "press y", chromedp.KeyEvent("y"))
-	b.see("Copied")
+	b.waitForText("Copied")
 	if got := b.clipboard(); got != "docker pull registry.lan/web/storefront:2026.12.17-3" {
 		t.Errorf("pressing y copied %q, want the pull command for web/storefront", got)
 	}
 
 	run(b, "press ?", chromedp.KeyEvent("?"))
-	b.see("Next and previous row")
+	b.waitForText("Next and previous row")
 
 	b.load("press g c", chromedp.KeyEvent("gc"))
 	if got := run(b, "location", chromedp.Location()); !strings.HasSuffix(got, "/-/cluster") {
@@ -51,7 +51,7 @@ func TestCopyButtonWorksOverHTTP(t *testing.T) {
 		t.Fatal("the browser offers navigator.clipboard over plain HTTP, so the fallback can't be tested")
 	}
 	b.press("Copy")
-	b.see("Copied")
+	b.waitForText("Copied")
 	b.visit(site.URL + "/image")
 	if got := b.clipboard(); got != "docker pull registry.lan/platform/api:2.14.0" {
 		t.Errorf("the Copy button copied %q, want the pull command for platform/api:2.14.0", got)

@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// The test stops two of three nodes, and starts them again while a page is open.
-// The test isn't parallel: a program that another test starts would hold the ports of the stopped nodes for a moment.
+// While two of three nodes are stopped, the web UI still shows images but refuses changes. The nodes start again while
+// a page is open. The test isn't parallel, because a process that another test forks would briefly hold the ports of
+// the stopped nodes.
 func TestPagesAreReadOnlyWithoutQuorum(t *testing.T) {
 	const banner = "This node can't reach a quorum."
 
@@ -29,7 +30,7 @@ func TestPagesAreReadOnlyWithoutQuorum(t *testing.T) {
 	if status := b.follow("Delete"); status != http.StatusServiceUnavailable {
 		t.Errorf("status of a deletion without a quorum = %d, want 503", status)
 	}
-	b.see("reaches no majority")
+	b.waitForText("reaches no majority")
 
 	if got := root.digest(tag); got != digest {
 		t.Errorf("after the refused deletion, the tag points to %s, want %s", got, digest)
@@ -38,17 +39,17 @@ func TestPagesAreReadOnlyWithoutQuorum(t *testing.T) {
 	if status := b.visit(x.URL() + "/team/app:1"); status != http.StatusOK {
 		t.Errorf("status of an image's page without a quorum = %d, want 200", status)
 	}
-	b.see(banner, "docker pull "+tag)
+	b.waitForText(banner, "docker pull "+tag)
 	if strings.Contains(b.text(), "Delete tag") {
 		t.Error("the page offers to delete the tag although there is no quorum")
 	}
 
 	b.visit(x.URL() + "/-/cluster")
-	b.see(banner, "Pushes have stopped")
+	b.waitForText(banner, "Pushes have stopped")
 
 	for _, other := range c.Nodes[1:] {
 		other.Start()
 	}
-	b.see("Pulls and pushes work.")
+	b.waitForText("Pulls and pushes work.")
 	c.Eventually("the banner disappears", func() bool { return !strings.Contains(b.text(), banner) })
 }

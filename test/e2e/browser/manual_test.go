@@ -15,7 +15,7 @@ import (
 )
 
 // A search of the manual's site for a standard term lists the page about that term first.
-func TestManualSearch(t *testing.T) {
+func TestManualSearchListsTheRelevantPageFirst(t *testing.T) {
 	site := serveManual(t)
 	b := openBrowser(t)
 
@@ -31,7 +31,7 @@ func TestManualSearch(t *testing.T) {
 		wait.Until(t, waitTimeout, "the search for "+term+" finds "+want, func() error {
 			first := evaluate[string](b, `document.querySelector(".md-search-result__link")?.pathname ?? ""`)
 			if !strings.HasPrefix(first, want) {
-				return fmt.Errorf("the first result is %q", first)
+				return fmt.Errorf("the first search result is %q, want the page about the search term", first)
 			}
 			return nil
 		})
@@ -45,7 +45,7 @@ func serveManual(t *testing.T) string {
 	build := exec.CommandContext(t.Context(), "mkdocs", "build", "--strict", "--site-dir", dir)
 	build.Dir = "../../.."
 	if output, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the site: %v\n%s", err, output)
+		t.Fatalf("building the manual's site failed: %v\n%s", err, output)
 	}
 
 	server := httptest.NewServer(http.FileServer(http.Dir(dir)))

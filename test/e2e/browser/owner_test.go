@@ -56,7 +56,7 @@ func TestOwnerManagesNamespace(t *testing.T) {
 	b.fill("Name", "payments-ci")
 	b.fill("Your password", passwordOf("olga"))
 	b.enter("Repositories", "payments/**")
-	b.see("Secret for payments-ci")
+	b.waitForText("Secret for payments-ci")
 	secret := evaluate[string](b, "document.querySelector('.secret code').innerText")
 
 	b.follow("Settings")
@@ -64,7 +64,7 @@ func TestOwnerManagesNamespace(t *testing.T) {
 	b.follow("Add webhook")
 	b.fill("Name", "payments-deploy")
 	b.enter("URL", receiver.URL)
-	b.see("Configure the receiver with this secret.")
+	b.waitForText("Configure the receiver with this secret.")
 
 	docker := dockerClient{t: t, config: t.TempDir()}
 	c.Must(docker.run(secret, "login", "--username", "payments-ci", "--password-stdin", host(x)))
@@ -72,7 +72,7 @@ func TestOwnerManagesNamespace(t *testing.T) {
 		c.Must(docker.pushNew(app + ":" + tag))
 	}
 	if err := docker.pushNew(host(x) + "/team/app:1"); err == nil {
-		t.Error("the robot can push outside its namespace")
+		t.Error("the robot's push outside its namespace succeeded, want a refusal")
 	}
 
 	wait.Until(t, waitTimeout, "the webhook reports a push", func() error {
@@ -88,19 +88,19 @@ func TestOwnerManagesNamespace(t *testing.T) {
 	b.follow("Add retention rule")
 	b.fill("Tags", "pr-*")
 	b.enter("Keep the newest images", "1")
-	b.see("1 of 3 tags would be deleted", "payments/app:pr-1")
+	b.waitForText("1 of 3 tags would be deleted", "payments/app:pr-1")
 	b.follow("Save")
-	b.see("keep-last 1 for pr-*", "set by the owners of payments")
+	b.waitForText("keep-last 1 for pr-*", "set by the owners of payments")
 
 	c.Must(client.RunPolicies.Run(t.Context(), x.Control(), client.PolicyRunRequest{}))
 	for tag, want := range map[string]bool{"v1": true, "pr-1": false, "pr-2": true} {
 		if got := asUser(c, "quinn").digest(app+":"+tag).Hex != ""; got != want {
-			t.Errorf("quinn can pull %s: %t, want %t", tag, got, want)
+			t.Errorf("success of quinn's pull of the tag %s = %t, want %t", tag, got, want)
 		}
 	}
 
 	b.follow("Activity")
-	b.see("payments-ci pushed payments/app:v1", "payments-deploy")
+	b.waitForText("payments-ci pushed payments/app:v1", "payments-deploy")
 }
 
 // grant adds a grant on the Access page.

@@ -34,7 +34,7 @@ func scanExample() *html.Document {
 	}
 }
 
-// reportExamples are the pages with reports, and those of artifacts.
+// reportExamples returns example pages that show scan reports and other artifacts.
 func reportExamples() []example {
 	scan, built := scanExample(), &html.Document{
 		Repository: "platform/api", Digest: digestOf("8"), Format: "SLSA", Pushed: ago(day), By: "ci", Build: []html.Fact{

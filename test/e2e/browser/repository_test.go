@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 )
 
-// tick clicks the checkbox with the given label.
-func (b *tab) tick(label string) {
+// clickCheckbox clicks the checkbox with the given label.
+func (b *tab) clickCheckbox(label string) {
 	b.Helper()
 	run(b, "tick "+label, chromedp.Click(field(label)))
 }
@@ -41,77 +41,77 @@ func TestRepositoryFormsApplyChanges(t *testing.T) {
 	b.logIn(first, "root")
 	b.visit(first.URL() + "/team")
 	b.follow("team/app")
-	b.see("The shop's API")
+	b.waitForText("The shop's API")
 	b.follow("Version")
 	if got := evaluate[string](b, "document.querySelector('tbody b').innerText"); got != "1.11" {
 		t.Errorf("first tag after sorting by version = %s, want 1.11", got)
 	}
 
-	b.tick("Select all")
+	b.clickCheckbox("Select all")
 	b.follow("Delete selected…")
-	b.see("Delete 5 tags?")
+	b.waitForText("Delete 5 tags?")
 	b.follow("Back")
-	b.tick("Select 1.7")
-	b.tick("Select 1.8")
+	b.clickCheckbox("Select 1.7")
+	b.clickCheckbox("Select 1.8")
 	b.follow("Delete selected…")
 	b.follow("Delete")
-	b.see("Deleted 2 of 2 tags")
+	b.waitForText("Deleted 2 of 2 tags")
 	b.followTab("history")
 	b.follow("Trash")
 	b.press("Empty the trash…")
 	b.follow("Delete permanently")
-	b.see("Emptied the trash.", "The trash is empty.")
+	b.waitForText("Emptied the trash.", "The trash is empty.")
 
 	b.visit(first.URL() + "/team/app")
 	b.followTab("settings")
 	b.follow("Edit the policy")
 	b.enter("Keep the newest images", "1")
-	b.see("2 of 3 tags would be deleted", "lower version 1.9 kept")
+	b.waitForText("2 of 3 tags would be deleted", "lower version 1.9 kept")
 	b.fill("Keep the highest versions", "2")
 	if strings.Contains(b.text(), "would be deleted") {
-		t.Error("the outdated preview is still shown after the policy was edited")
+		t.Error("the outdated preview is still shown after the policy was edited, want it hidden")
 	}
-	b.tick("Accept indexes that lack some platforms")
+	b.clickCheckbox("Accept indexes that lack some platforms")
 	b.follow("Preview")
-	b.see("No tags would be deleted")
+	b.waitForText("No tags would be deleted")
 	b.follow("Save")
-	b.see("Saved the policy of team/app", "keep-versions 2", "sparse-indexes allowed")
+	b.waitForText("Saved the policy of team/app", "keep-versions 2", "sparse-indexes allowed")
 	b.follow("Edit team/app")
 	b.follow("Remove all rules…")
-	b.see("Rules that will no longer apply")
+	b.waitForText("Rules that will no longer apply")
 
 	b.visit(first.URL() + "/team/app:1.9")
 	b.follow("Show as JSON")
-	b.see(`"schemaVersion"`)
+	b.waitForText(`"schemaVersion"`)
 	b.visit(first.URL() + "/team/app:1.9")
 	b.follow("Purge…")
 	b.follow("Delete permanently")
-	b.see("Earlier backups")
+	b.waitForText("Earlier backups")
 	if got := alice.digest(host(first) + "/team/app:1.9"); got != (v1.Hash{}) {
-		t.Errorf("the purged tag still points to %s", got)
+		t.Errorf("the purged tag still points to %s, want it to be gone", got)
 	}
 
 	b.press("Add tag…")
 	b.enter("New tag", "qa")
-	b.see("team/app:qa now points to")
+	b.waitForText("team/app:qa now points to")
 
 	b.followTab("readme")
 	b.follow("Edit the description and README")
 	evaluate[string](b, "document.querySelector('textarea').value = 'Run **this** image'")
 	b.enter("Description", "Orders and payments")
-	b.see("Orders and payments", "Run this image")
+	b.waitForText("Orders and payments", "Run this image")
 
 	b.followTab("settings")
 	b.press("Rename…")
 	evaluate[string](b, "document.querySelector('#rename [name=name]').value = ''")
 	b.enter("New name", "team/web")
-	b.see("Renamed team/app to team/web.", "These rules no longer apply: keep-last 1")
+	b.waitForText("Renamed team/app to team/web.", "These rules no longer apply: keep-last 1")
 	b.followTab("settings")
 	b.press("Delete repository…")
 	b.follow("Delete")
-	b.see("Deleted team/web.")
+	b.waitForText("Deleted team/web.")
 	b.follow("Activity")
-	b.see("root renamed team/app to team/web", "root emptied the trash of team/app", "root purged team/app@")
+	b.waitForText("root renamed team/app to team/web", "root emptied the trash of team/app", "root purged team/app@")
 
 	c.Nodes[2].Stop()
 	c.Eventually("a page names the node that is down", func() bool {

@@ -30,17 +30,17 @@ func TestSecurityPageLeadsToAffectedImage(t *testing.T) {
 	b.logIn(node, "root")
 	b.follow("Security")
 	b.follow("2 images have no complete scan, and may be affected.")
-	b.see("team/new:1.0", "not scanned", "team/app:1.0", "scan has no date")
+	b.waitForText("team/new:1.0", "not scanned", "team/app:1.0", "scan has no date")
 
 	b.follow("Critical 1")
 	b.follow("CVE-2026-1234")
-	b.see("flask", "Fixed in 2.3.9")
+	b.waitForText("flask", "Fixed in 2.3.9")
 
 	b.follow("team/app:1.0")
-	b.see("1 critical")
+	b.waitForText("1 critical")
 
 	// If a repository's name matches the search too, the browser loads the matching packages in a second request.
 	alice.pushRandom(host(node) + "/team/flask:1.0")
 	b.enter("Search repositories, tags, digests, packages and vulnerabilities", "flask")
-	b.see("team/flask", "Images searched: 3.", "team/app:1.0")
+	b.waitForText("team/flask", "Images searched: 3.", "team/app:1.0")
 }

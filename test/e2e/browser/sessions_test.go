@@ -47,10 +47,11 @@ func TestSessionWorksOnEveryNode(t *testing.T) {
 	if status := b.follow("Repositories"); status != http.StatusUnauthorized {
 		t.Errorf("status of a page for a disabled user = %d, want 401", status)
 	}
-	b.see("Password")
+	b.waitForText("Password")
 }
 
-// While an administrator is logged in, other sites submit a form that would delete a tag.
+// While an administrator is logged in, other web sites submit a form that would delete a tag. The node must refuse the
+// form with status 403, and keep the tag.
 func TestCrossSiteFormsAreRefused(t *testing.T) {
 	t.Parallel()
 
@@ -71,15 +72,15 @@ func TestCrossSiteFormsAreRefused(t *testing.T) {
 	b := openBrowser(t)
 	b.logIn(x, "root")
 
-	// The cookie has SameSite=Lax. Browsers still send it from the first address, because an address that differs only in
-	// its port counts as the same site.
+	// Submit the form from two origins. Although the session cookie has SameSite=Lax, browsers send it from the first
+	// origin, which differs from the node's only in its port and so counts as the same site.
 	for _, address := range []string{site.URL, strings.Replace(site.URL, "127.0.0.1", "localhost", 1)} {
 		b.visit(address)
 		if status := b.follow("Win"); status != http.StatusForbidden {
 			t.Errorf("status of a form submitted from %s = %d, want 403", address, status)
 		}
 		if got := root.digest(tag); got != digest {
-			t.Fatalf("a form submitted from %s changed the tag to %s", address, got)
+			t.Fatalf("a form submitted from %s changed the tag to %s, want the tag unchanged", address, got)
 		}
 	}
 }

@@ -27,11 +27,11 @@ func TestAddSyncAndRemoveUpstream(t *testing.T) {
 	b.fill("Registry", there)
 	b.fill("Local prefix", "hq")
 	b.enter("User", "acme")
-	b.see("credentials need both a user and a password")
+	b.waitForText("credentials need both a user and a password")
 	b.fill("Password", "secret")
 	b.fill("Tag cache duration", "0")
 	b.enter("Delay", "3d")
-	b.see("Saved the upstream "+there, "reachable")
+	b.waitForText("Saved the upstream "+there, "reachable")
 
 	root := asUser(c, "root")
 	asUser(other, "root").pushRandom(there + "/app:1")
@@ -46,12 +46,12 @@ func TestAddSyncAndRemoveUpstream(t *testing.T) {
 		t.Errorf("the mirrored tag moved to %s at once, want it to stay at %s during the delay", got, old)
 	}
 	b.follow("Test")
-	b.see("responded in", "Pending updates", moved.Hex[:12])
+	b.waitForText("responded in", "Pending updates", moved.Hex[:12])
 	b.follow("Accept hq/app:1")
-	b.see("hq/app:1 now points to " + moved.Hex[:12])
+	b.waitForText("hq/app:1 now points to " + moved.Hex[:12])
 	b.follow("Repositories under hq")
 	b.follow("hq/app")
-	b.see("Mirror of", there+"/app")
+	b.waitForText("Mirror of", there+"/app")
 	b.follow(there + "/app")
 
 	b.follow("Edit")
@@ -67,7 +67,7 @@ func TestAddSyncAndRemoveUpstream(t *testing.T) {
 	})
 	b.visit(evaluate[string](b, "location.href"))
 	b.follow("Remove")
-	b.see("Removed the upstream", "No upstreams yet.")
+	b.waitForText("Removed the upstream", "No upstreams yet.")
 	if got := root.digest(host(first) + "/hq/late:1"); got != late {
 		t.Errorf("digest of hq/late:1 after the upstream's removal = %s, want %s from the final sync run", got, late)
 	}

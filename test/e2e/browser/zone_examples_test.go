@@ -43,7 +43,7 @@ func zonedCluster() html.Cluster {
 	return html.Cluster{Status: status, Self: "cedar", MayChange: true, MayCheck: true, Checked: true, Passed: 84}
 }
 
-// clusterWithBucket has three small nodes, whose disks are a cache.
+// clusterWithBucket returns the Cluster page for three nodes whose small disks cache the blobs of an S3 bucket.
 func clusterWithBucket() html.Cluster {
 	nodes := healthyNodes("alder", "birch", "cedar")
 	nodes[0].Role = "leader"

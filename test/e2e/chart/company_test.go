@@ -24,7 +24,7 @@ import (
 
 // A single pod with a certificate from a Secret is scaled to three pods in three zones, and its layers move to a
 // bucket. Then one pod is repaired in maintenance mode, and the backup job runs.
-func TestCompanyPodsInDocker(t *testing.T) {
+func TestPodsInDockerKeepImagesThroughScalingAndMoveToBucket(t *testing.T) {
 	with := func(values string) objects {
 		return decode(t, render(t, chart, company, "--set=image.tag=latest,"+values))
 	}
@@ -39,7 +39,7 @@ func TestCompanyPodsInDocker(t *testing.T) {
 	must(t, err)
 	k.eventually(func() error { return remote.Write(ref, pushed, k.client()...) })
 
-	// A StatefulSet adds the new pods before it replaces the old one.
+	// Scale to three pods in the same order as a StatefulSet, which adds the new pods before it replaces the old one.
 	three := with("replicas=3")
 	k.apply(three)
 	for _, await := range []func(){k.start(1), k.start(2)} {
@@ -58,7 +58,7 @@ func TestCompanyPodsInDocker(t *testing.T) {
 	k.awaitStatus("pier-1 does not answer")
 	t.Log(k.pier(1, "fsck"))
 
-	// Once every pod has lost its layers, only the bucket can supply them.
+	// Check that the layers are served from the bucket after every pod has lost its local copies.
 	k.apply(three)
 	for _, i := range []int{1, 2, 0} {
 		k.stop(i)
@@ -75,7 +75,7 @@ func TestCompanyPodsInDocker(t *testing.T) {
 	k.runBackup(three.pods[0].Spec)
 }
 
-// issueCertificate stands in for cert-manager, and makes the clients trust only that certificate.
+// issueCertificate creates the pods' TLS certificate, as cert-manager would, and makes the clients trust only it.
 func (k *kubelet) issueCertificate() {
 	certificate := filepath.Join(k.t.TempDir(), "tls.crt")
 	key := run(k.t, "openssl", "req", "-x509", "-newkey", "rsa:2048", "-noenc", "-subj", "/CN=test",
@@ -104,7 +104,7 @@ func (k *kubelet) serveBucket() {
 	k.write("pier-bucket.env", "AWS_ACCESS_KEY_ID=key\nAWS_SECRET_ACCESS_KEY=secret\nAWS_ENDPOINT_URL="+server.URL)
 }
 
-// runBackup runs the job, and then verifies the backup in a second pod.
+// runBackup runs the pod of the backup job, and then verifies the backup in a second pod.
 func (k *kubelet) runBackup(job corev1.PodSpec) {
 	k.write("pier-backup.env", "PIER_TOKEN="+k.pier(0, "robot add nightly --grant backup:**"))
 

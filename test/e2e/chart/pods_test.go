@@ -80,7 +80,8 @@ func (k *kubelet) write(path, text string) {
 
 func container(i int) string { return fmt.Sprintf("%s-%d", network, i) }
 
-// dockerArgs translates a pod into the last arguments of `docker run`. A Secret in envFrom is the file NAME.env.
+// dockerArgs translates a pod specification into the last arguments of `docker run`. The variables of a Secret in
+// envFrom are read from the file NAME.env, where NAME is the Secret's name.
 func (k *kubelet) dockerArgs(pod corev1.PodSpec, name, zone string) []string {
 	c, user := pod.Containers[0], pod.SecurityContext
 	args := []string{
@@ -107,7 +108,7 @@ func (k *kubelet) dockerArgs(pod corev1.PodSpec, name, zone string) []string {
 
 		claim := filepath.Join(k.files, name, m.Name)
 		must(k.t, os.MkdirAll(claim, 0o777))
-		// k3s creates volumes with this mode.
+		// Make the volume's directory writable for everyone, as k3s does.
 		must(k.t, os.Chmod(claim, 0o777))
 		args = append(args, "-v", claim+":"+m.MountPath)
 	}

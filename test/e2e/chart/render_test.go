@@ -51,10 +51,11 @@ func run(t *testing.T, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// oldestKubernetes is the oldest version that the chart allows. Helm 3 assumes 1.20 if `go install` has built it.
+// oldestKubernetes is the Helm flag for the oldest Kubernetes version that the chart allows. Without the flag, a Helm 3
+// binary that was built by `go install` assumes Kubernetes 1.20.
 const oldestKubernetes = "--kube-version=1.30.0"
 
-// kubernetesFor returns the oldest version that an example allows.
+// kubernetesFor returns the Helm flag for the oldest Kubernetes version that the given values file supports.
 func kubernetesFor(values string) string {
 	if values == company {
 		return "--kube-version=1.35.0"
@@ -127,7 +128,7 @@ func TestExamplesRenderValidObjects(t *testing.T) {
 
 			rendered := render(t, chart, values)
 			if render(t, chart, values) != rendered {
-				t.Error("rendering the chart twice with the same values gave different output")
+				t.Error("rendering the chart twice with the same values gave different output, want identical output")
 			}
 
 			o := decode(t, rendered)
@@ -148,7 +149,8 @@ func TestExamplesRenderValidObjects(t *testing.T) {
 	}
 }
 
-// A rule without peers admits everyone, so an empty metricsFrom must not produce a rule.
+// The NetworkPolicy opens only the ports 5000 and 5001 to everyone. In particular, an empty metricsFrom value must not
+// produce an ingress rule, because a rule without peers admits everyone.
 func TestNetworkPolicyOpensOnlyPublicPorts(t *testing.T) {
 	rendered := render(t, chart, threeNodes, "--set=networkPolicy.enabled=true,networkPolicy.publicPorts={5001}")
 
@@ -188,7 +190,7 @@ func TestNodesKnowThePublicURL(t *testing.T) {
 	}
 }
 
-func TestChartAsDependency(t *testing.T) {
+func TestParentChartCanEnableAndDisableTheChart(t *testing.T) {
 	const parentChart = "{apiVersion: v2, name: site, version: 1.0.0, " +
 		"dependencies: [{name: pier, version: '*', condition: pier.enabled}]}"
 	const parentValues = "pier: {image: {repository: pier}, hostname: r.lan, existingSecret: pier}"
@@ -249,7 +251,7 @@ func TestStandardPodValuesReachOnlyTheirPod(t *testing.T) {
 	}
 }
 
-func TestValuesReachTheirObjects(t *testing.T) {
+func TestHelmValuesAppearInTheRenderedChart(t *testing.T) {
 	for value, want := range map[string]string{
 		"backup.activeDeadlineSeconds=2000000":                  "activeDeadlineSeconds: 2000000",
 		"backup.existingClaim=c":                                `claimName: "c"`,
@@ -274,7 +276,7 @@ func TestValuesReachTheirObjects(t *testing.T) {
 		decode(t, rendered)
 
 		if !strings.Contains(rendered, want) {
-			t.Errorf("with --set=%s, the rendered chart lacks %s", value, want)
+			t.Errorf("with --set=%s, the rendered chart lacks %s, want it included", value, want)
 		}
 	}
 }

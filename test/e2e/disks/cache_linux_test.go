@@ -57,10 +57,10 @@ func TestFullDiskEvictsMirroredImages(t *testing.T) {
 		huge := harness.NewImage("hub/app", "huge", 70<<20)
 		hub.Put("app", huge.Tag, huge.Manifest, huge.Blobs)
 		if err := x.Pull(huge); err == nil || !strings.Contains(err.Error(), "full") {
-			t.Errorf("pull of a layer that fits only on an empty disk: error = %v, want a full disk", err)
+			t.Errorf("pull of a layer that fits only on an empty disk: error = %v, want it to say that the disk is full", err)
 		}
 		hub.Fail(upstream.Status(http.StatusBadGateway))
-		// The failed pull must not have evicted this image.
+		// Check that the failed pull of the huge layer hasn't evicted the image that was cached before it.
 		c.Must(x.PullDigests(all[1]))
 	})
 }

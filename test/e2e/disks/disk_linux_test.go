@@ -42,7 +42,7 @@ func TestFullDiskRefusesPushesButServesPulls(t *testing.T) {
 		}
 
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil); err != nil {
-			t.Errorf("the node refuses pushes, but reports that it accepts them: %v", err)
+			t.Errorf("GET /readyz?for=push on a node with a full disk: %v; want status 503", err)
 		}
 		if s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || s.Healthy ||
 			!s.Nodes[0].DiskFull {
@@ -103,7 +103,7 @@ func TestFullDiskExpiresOldBackups(t *testing.T) {
 
 // A node with a full disk stores no blobs from other nodes. The others still accept pushes, and all images can be
 // pulled from the full node. When there is space again, it catches up without a restart.
-func TestFullDiskDuringAFetch(t *testing.T) {
+func TestFullDiskDelaysBlobReplicationUntilSpaceIsFree(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, 64<<20, 16<<20, harness.Options{})
 		img := harness.NewImage("team/app", "1", 1<<20)
@@ -171,7 +171,7 @@ func hasSpare(x *harness.Node) bool {
 
 // The disk has no free byte for the Raft log and the state. The node keeps running, can restart, and serves pulls. When
 // there is space again, it catches up.
-func TestFullDiskInARaftWrite(t *testing.T) {
+func TestFullDiskDuringRaftWriteLeavesNodeServingPulls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, 64<<20, 1, harness.Options{})
 		x := c.Leader()
@@ -225,7 +225,7 @@ func TestFullDiskInARaftWrite(t *testing.T) {
 }
 
 // All disks are full. Each node can still start, vote and lead, and an image can be deleted to make room.
-func TestFullDisksEverywhere(t *testing.T) {
+func TestFullDisksOnAllNodesStillAllowElectionsAndDeletions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, 64<<20, 1, harness.Options{})
 		img := harness.NewImage("team/app", "1", 10)
@@ -255,8 +255,8 @@ func TestFullDisksEverywhere(t *testing.T) {
 	})
 }
 
-// Two of three disks are full up to the reserve. The third node refuses manifests before the others can no longer store
-// the log, so an image can still be deleted.
+// Two of three nodes have only their reserved disk space left. The third node must refuse manifest pushes while those
+// two can still write to their Raft logs, so that deleting an image remains possible.
 func TestFullDisksOnAMajorityRefuseManifests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, 96<<20, 8<<20, harness.Options{})
@@ -292,7 +292,7 @@ func TestFullDisksOnAMajorityRefuseManifests(t *testing.T) {
 		}
 
 		if _, _, err := x.Want(http.StatusServiceUnavailable, "GET", "/readyz?for=push", nil); err != nil {
-			t.Errorf("the node with free space doesn't report that pushes have stopped: %v", err)
+			t.Errorf("GET /readyz?for=push on the only node with free disk space: %v; want status 503", err)
 		}
 
 		c.Must(harness.DeleteImage(x, img))
@@ -331,7 +331,7 @@ func TestFullDiskRecoversAfterADeletion(t *testing.T) {
 	})
 }
 
-// Pushes leave enough space to delete all tags, however many there are.
+// When pushes have filled the disk, the node still has enough reserved space to delete a large number of tags.
 func TestFullDiskAllowsDeletingManyTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 128<<20, 1<<20, harness.Options{})
@@ -344,7 +344,7 @@ func TestFullDiskAllowsDeletingManyTags(t *testing.T) {
 			d := digest.FromString(body)
 			path := "/v2/team/app/manifests/" + d.String() + "?"
 			for j := range 100 {
-				// The tags arrive in no particular order, like commit hashes.
+				// Use hashes as tag names, so that the tags arrive in no particular order, as tags named after commits do.
 				tag := digest.FromString(fmt.Sprint(i, j)).Encoded()[:20]
 				path += "&tag=" + tag
 				tags = append(tags, client.TagAt{Tag: tag, Digest: d.String()})
@@ -366,13 +366,14 @@ func TestFullDiskAllowsDeletingManyTags(t *testing.T) {
 		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{})
 		c.Must(err)
 
-		// The deletions have enlarged the state file, and the reserve is as large as that file until it is compacted.
+		// Wait for a compaction of the state file. The deletions have enlarged that file, and the node reserves as much disk
+		// space as the file takes.
 		c.Eventually("the state file is compacted", func() bool { return x.State().CompactionStats().Count > 0 })
 		c.Must(x.Push(img))
 	})
 }
 
-// Deletions write to the Raft log and the audit log. However many there are, the logs leave space on the disk.
+// Many deletions on a nearly full disk must not let the Raft log and the audit log use up the remaining space.
 func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 1, 128<<20, 16<<20, harness.Options{})
@@ -406,10 +407,10 @@ func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 			time.Sleep(100 * time.Millisecond) // the node checks the size of its log every 3 s
 		}
 		if !hasSpare(x) {
-			t.Error("the node deleted its spare file, so the logs must have filled the disk")
+			t.Error("the node deleted its file of spare disk space during the deletions, want the logs to fit without it")
 		}
 
-		// Deleting the layers frees the disk. The harness needs that space too, because its final check copies the state.
+		// Delete the large image to free disk space, which the harness needs to copy the state in its final check.
 		large := client.DeleteRequest{Repository: "team/large", Tags: []client.TagAt{{Tag: "1"}}}
 		c.Must(client.DeleteImages.Run(t.Context(), x.Control(), large))
 		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{})
@@ -418,8 +419,8 @@ func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 	})
 }
 
-// A node was down for so long that it needs a Raft snapshot. Its disk has space for one more copy of the state, but not
-// for two.
+// A node that was down for a long time catches up from a Raft snapshot, even if its disk has space for only one more
+// copy of the state.
 func TestFullDiskStillInstallsASnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartOnDisks(t, 3, 256<<20, 1, harness.Options{TrailingLogs: harness.ShortLog})

@@ -40,7 +40,7 @@ func TestSeparateMountOnBlobsIsReported(t *testing.T) {
 
 // The blob directory is on its own disk, which is larger than that of the data directory. The node notices when that
 // disk is full or read-only.
-func TestBlobDiskBecomesFullOrReadOnly(t *testing.T) {
+func TestBlobDiskThatIsFullOrReadOnlyIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		large := t.TempDir()
 		harness.SmallDisk(t, large, 256<<20)
@@ -51,7 +51,7 @@ func TestBlobDiskBecomesFullOrReadOnly(t *testing.T) {
 		c.Must(x.Push(img))
 		err := x.Push(harness.NewImage("team/app", "2", 80<<20))
 		if err == nil || !strings.Contains(err.Error(), "is full") {
-			t.Errorf("push that would use the disk reserve: error = %v, want a full disk", err)
+			t.Errorf("push that would use the disk reserve: error = %v, want it to say that the disk is full", err)
 		}
 		c.Must(x.Pull(img))
 

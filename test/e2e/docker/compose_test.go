@@ -57,7 +57,7 @@ func (d deployment) container(t *testing.T, node string) string {
 	t.Helper()
 	id := d.compose(t, "ps", "-q", node)
 	if id == "" {
-		t.Fatalf("%s has no container", node)
+		t.Fatalf("Compose lists no container for the service %s, want one", node)
 	}
 	return id
 }
@@ -128,7 +128,7 @@ func (d deployment) status(t *testing.T, node string) (status, error) {
 		return s, err
 	}
 	if err := json.Unmarshal([]byte(out), &s); err != nil {
-		return s, fmt.Errorf("%w in %q", err, out)
+		return s, fmt.Errorf("parse the cluster status: %w in %q", err, out)
 	}
 	return s, nil
 }
@@ -145,7 +145,7 @@ func (d deployment) leader(t *testing.T) int {
 			return slices.Index(nodes(), n.Name)
 		}
 	}
-	t.Fatalf("there is no leader: %+v", s)
+	t.Fatalf("cluster status = %+v, want a leader", s)
 	return -1
 }
 
@@ -215,11 +215,11 @@ func TestComposeClusterSurvivesFailures(t *testing.T) {
 	}
 }
 
-// buildAhead builds the image from source while other tests wait for nodes. The engine keeps the stages, so Compose's
-// own builds take seconds instead of minutes. The Makefile has built the first stage, since that takes long on a
-// busy machine. The channel is closed at the end.
+// buildAhead builds the Docker image in the background, and returns a channel that is closed when the build ends.
+// Docker caches the build stages, so Compose's later builds take seconds instead of minutes. The Makefile has already
+// built the slow first stage.
 func buildAhead(t *testing.T, dir string) <-chan struct{} {
-	name, done := prefix()+"-ahead:"+unique(t), make(chan struct{})
+	name, done := prefix()+"-ahead:"+randomName(t), make(chan struct{})
 	go func() {
 		defer close(done)
 		if _, err := try(dir, nil, "docker", "build", "-q", "-t", name, "-f", "deploy/Dockerfile", "."); err != nil {
@@ -233,7 +233,8 @@ func buildAhead(t *testing.T, dir string) <-chan struct{} {
 	return done
 }
 
-// checkComposeBuilds starts a deployment without an image, so Compose has to build one. Then it removes both.
+// checkComposeBuilds checks that Compose builds the image if it is missing. Then it removes the deployment and the
+// image.
 func checkComposeBuilds(t *testing.T, d deployment) {
 	d.compose(t, "down", "--volumes", "--timeout", "20")
 	kept := renameImage(t)
@@ -256,7 +257,7 @@ func checkComposeBuilds(t *testing.T, d deployment) {
 // renameImage renames the image pier, and returns its new name.
 func renameImage(t *testing.T) string {
 	t.Helper()
-	kept := prefix() + "-kept:" + unique(t)
+	kept := prefix() + "-kept:" + randomName(t)
 	docker(t, "tag", "pier", kept)
 	t.Cleanup(func() { docker(t, "rmi", kept) })
 	docker(t, "rmi", "pier")
@@ -293,7 +294,7 @@ func (d deployment) wantHardened(t *testing.T, node, image string) {
 	}
 }
 
-// part is a part of a scenario. It leaves the deployment in the state that the next part expects.
+// part is one step of a test scenario. It leaves the deployment in the state that the next step expects.
 type part struct {
 	name string
 	run  func(*testing.T)
@@ -309,31 +310,33 @@ func runParts(t *testing.T, parts ...part) {
 
 // shortScenario runs only the parts whose outcome depends on the version of Compose.
 func shortScenario(t *testing.T, d deployment) {
-	runParts(t, d.startPart(), d.pushAndPullPart(layered(t, 10, 300<<10)))
+	runParts(t, d.startPart(), d.pushAndPullPart(newLayeredImage(t, 10, 300<<10)))
 }
 
 func fullScenario(t *testing.T, d deployment) {
-	small, large := layered(t, 10, 300<<10), layered(t, 1, 40<<20)
+	small, large := newLayeredImage(t, 10, 300<<10), newLayeredImage(t, 1, 40<<20)
 	runParts(t,
 		part{"the commands of the README", d.followReadme},
 		d.startPart(), d.pushAndPullPart(large), d.pushAndPullPart(small),
-		part{"every request to a random node", func(t *testing.T) { throughProxy(t, layered(t, 10, 300<<10), debian(t)) }},
+		part{"every request to a random node", func(t *testing.T) {
+			throughProxy(t, newLayeredImage(t, 10, 300<<10), newDebianImage(t))
+		}},
 		part{"the node that took the push dies at once", func(t *testing.T) {
-			d.dieAfterPush(t, layered(t, 10, 300<<10))
-			d.dieAfterPush(t, layered(t, 1, 40<<20))
+			d.dieAfterPush(t, newLayeredImage(t, 10, 300<<10))
+			d.dieAfterPush(t, newLayeredImage(t, 1, 40<<20))
 		}},
 		part{"the leader crashes and pushes follow", func(t *testing.T) {
 			leader := d.leader(t)
 			crash(t, d.container(t, nodes()[leader]))
 
 			a, b := (leader+1)%3, (leader+2)%3
-			first, next := layered(t, 10, 300<<10), layered(t, 10, 300<<10)
+			first, next := newLayeredImage(t, 10, 300<<10), newLayeredImage(t, 10, 300<<10)
 			first.push(t, ports()[a], repo("crashed:1"))
 			next.push(t, ports()[b], repo("crashed:2"))
 
 			d.waitAllNodes(t)
-			first.forget(t)
-			next.forget(t)
+			first.removeFromDocker(t)
+			next.removeFromDocker(t)
 			first.pull(t, ports()[leader], repo("crashed:1"))
 			next.pull(t, ports()[leader], repo("crashed:2"))
 		}},
@@ -341,12 +344,12 @@ func fullScenario(t *testing.T, d deployment) {
 			killed := d.container(t, "node2")
 			docker(t, "kill", killed)
 
-			i := layered(t, 10, 300<<10)
+			i := newLayeredImage(t, 10, 300<<10)
 			i.push(t, ports()[2], repo("killed:1"))
 
 			d.compose(t, "start", "node2")
 			d.waitAllNodes(t)
-			i.forget(t)
+			i.removeFromDocker(t)
 			i.pull(t, ports()[1], repo("killed:1"))
 		}},
 		part{"the secret that they share is replaced", func(t *testing.T) {
@@ -367,7 +370,7 @@ func (d deployment) startPart() part {
 func (d deployment) pushAndPullPart(i image) part {
 	return part{"push to one, pull from the others", func(t *testing.T) {
 		i.push(t, ports()[0], repo("kept:1"))
-		i.forget(t)
+		i.removeFromDocker(t)
 		i.pull(t, ports()[1], repo("kept:1"))
 		i.pull(t, ports()[2], repo("kept:1"))
 	}}
@@ -385,14 +388,15 @@ func (d deployment) restartPart(kept image) part {
 				kept.pull(t, p, repo("kept:1"))
 			}
 		}
-		i := layered(t, 10, 300<<10)
+		i := newLayeredImage(t, 10, 300<<10)
 		i.push(t, ports()[1], repo("moved:1"))
-		i.forget(t)
+		i.removeFromDocker(t)
 		i.pull(t, ports()[2], repo("moved:1"))
 	}}
 }
 
-// repo adds the prefix to a repository. .ci/run uses it to find images that an interrupted test left in the engine.
+// repo prepends the tests' name prefix to an image reference. By that prefix, .ci/run finds the images that an
+// interrupted test has left in Docker.
 func repo(ref string) string { return prefix() + "/" + ref }
 
 // startBackwards starts the nodes from last to first, and ignores Compose's dependencies between them.
@@ -401,7 +405,7 @@ func (d deployment) startBackwards(t *testing.T) {
 	for _, node := range []string{"node3", "node2"} {
 		d.compose(t, "up", "-d", "--no-deps", node)
 		if _, err := try("", nil, "docker", "exec", d.container(t, node), "pier", "cluster", "status"); err == nil {
-			t.Errorf("%s reports a healthy cluster before the first node has started", node)
+			t.Errorf("pier cluster status on %s succeeded although the first node hasn't started, want an error", node)
 		}
 	}
 	d.compose(t, "up", "-d")
@@ -420,7 +424,7 @@ func (d deployment) dieAfterPush(t *testing.T, i image) {
 	docker(t, "update", "--restart=no", id)
 	pid := processOf(t, id)
 	i.push(t, ports()[0], repo("orphan:1"), func() { kill(t, pid) })
-	i.forget(t)
+	i.removeFromDocker(t)
 	i.pull(t, ports()[1], repo("orphan:1"))
 	i.pull(t, ports()[2], repo("orphan:1"))
 	docker(t, "update", "--restart=unless-stopped", id)
@@ -433,14 +437,14 @@ func (d deployment) dieAfterPush(t *testing.T, i image) {
 func (d deployment) changeAddresses(t *testing.T) {
 	before := d.addresses(t)
 	d.compose(t, "down", "--timeout", "20")
-	// This network occupies the subnet that the nodes have just released.
+	// Create a network that occupies the nodes' former subnet, so that the nodes get different IP addresses.
 	docker(t, "network", "create", prefix()+"-taken")
 	t.Cleanup(func() { docker(t, "network", "rm", prefix()+"-taken") })
 	d.compose(t, "up", "-d")
 	d.waitHealthy(t)
 	for i, address := range d.addresses(t) {
 		if slices.Contains(before, address) {
-			t.Errorf("%s still has one of the addresses %v", nodes()[i], before)
+			t.Errorf("the recreated container of %s has one of the old IP addresses %v, want a new one", nodes()[i], before)
 		}
 	}
 }
@@ -473,7 +477,7 @@ func throughProxy(t *testing.T, all ...image) {
 
 	for _, i := range all {
 		i.push(t, registry, repo("random:1"))
-		i.forget(t)
+		i.removeFromDocker(t)
 		i.pull(t, registry, repo("random:1"))
 	}
 

@@ -61,10 +61,11 @@ func TestDevPrintsWorkingCommands(t *testing.T) {
 			commands := printedCommands(startDev(t, clone, c.env, c.command))
 			script := strings.Join(commands, "\n")
 			if !strings.Contains(script, c.want) {
-				t.Errorf("the printed commands lack %q:\n%s", c.want, script)
+				t.Errorf("want %q among the commands that pier dev printed:\n%s", c.want, script)
 			}
 
-			// The script is repeated because the status can be degraded while the nodes replicate the last push.
+			// Retry the printed commands until they succeed, because the cluster status can be degraded while the nodes
+			// replicate the last push.
 			elsewhere := t.TempDir()
 			wait.Until(t, healthLimit, "the printed commands succeed", func() error {
 				_, err := try(elsewhere, c.env, "sh", "-ec", script)
@@ -146,6 +147,6 @@ func readUntil(t *testing.T, lines *bufio.Scanner, last string) []string {
 		printed = append(printed, lines.Text())
 	}
 
-	t.Errorf("the output ended without %q:\n%s", last, strings.Join(printed, "\n"))
+	t.Errorf("want the line %q, but the output ended without it:\n%s", last, strings.Join(printed, "\n"))
 	return printed
 }

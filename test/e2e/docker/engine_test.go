@@ -23,7 +23,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// prefix is the beginning of all names that the tests create in the engine.
+// prefix returns the prefix for the names of all Docker objects that the tests create.
 func prefix() string {
 	if p := os.Getenv("PIER_TEST_PROJECT"); p != "" {
 		return p
@@ -31,8 +31,8 @@ func prefix() string {
 	return "piertest"
 }
 
-// unique returns a random string, for names that no other test or run has.
-func unique(t *testing.T) string {
+// randomName returns a random string, for names that no other test or run has.
+func randomName(t *testing.T) string {
 	t.Helper()
 	b := make([]byte, 4)
 	if _, err := rand.Read(b); err != nil {
@@ -41,7 +41,7 @@ func unique(t *testing.T) string {
 	return hex.EncodeToString(b)
 }
 
-// try runs a program and returns its output. An error also contains its standard error.
+// try runs a program and returns its output. If the program fails, the returned error includes its standard error.
 func try(dir string, env []string, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 	defer cancel()
@@ -93,24 +93,24 @@ func kill(t *testing.T, pid int) {
 	}
 }
 
-// crash kills a container's process without the engine, so the restart policy has to start it again.
+// crash kills a container's process directly, not through Docker, so that Docker's restart policy restarts it.
 func crash(t *testing.T, container string) {
 	t.Helper()
 	kill(t, processOf(t, container))
 }
 
-// image is an image in the engine with its own name. Its ID is the digest of its configuration, which contains the
-// digests of all its layers.
+// image is a uniquely named image in the local Docker engine. Its ID is the digest of its configuration, which contains
+// the digests of all its layers.
 type image struct{ name, id string }
 
-// layered creates an image with n layers of random bytes.
-func layered(t *testing.T, n int64, size int64) image {
+// newLayeredImage creates an image with n layers of random bytes.
+func newLayeredImage(t *testing.T, n int64, size int64) image {
 	t.Helper()
 	img, err := random.Image(size, n)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ref := prefix() + "-layers:" + unique(t)
+	ref := prefix() + "-layers:" + randomName(t)
 	tag, err := name.NewTag(ref)
 	if err != nil {
 		t.Fatal(err)
@@ -123,11 +123,11 @@ func layered(t *testing.T, n int64, size int64) image {
 	return trackImage(t, ref)
 }
 
-// debian creates a Debian image that shares no layer with any other. So the engine keeps nothing of it after its names
-// are removed. It fails if there is no debian:bookworm-slim and none can be pulled.
-func debian(t *testing.T) image {
+// newDebianImage creates a Debian image that shares no layer with other images, so that removing it from Docker removes
+// all its layers. It fails the test if debian:bookworm-slim is neither present nor can be pulled.
+func newDebianImage(t *testing.T) image {
 	t.Helper()
-	stamp := unique(t)
+	stamp := randomName(t)
 	ref := prefix() + "-debian:" + stamp
 	container := prefix() + "-export-" + stamp
 	dir := t.TempDir()
@@ -150,7 +150,7 @@ func trackImage(t *testing.T, name string) image {
 	return image{name: name, id: docker(t, "inspect", "--format", "{{.Id}}", name)}
 }
 
-// push pushes the image to the registry, and then calls the functions immediately.
+// push pushes the image to the registry as ref. It calls the given callbacks as soon as the push has finished.
 func (i image) push(t *testing.T, registry, ref string, then ...func()) {
 	t.Helper()
 	full := registry + "/" + ref
@@ -162,8 +162,8 @@ func (i image) push(t *testing.T, registry, ref string, then ...func()) {
 	}
 }
 
-// forget removes the image from the engine, so the next pull has to transfer all of it.
-func (i image) forget(t *testing.T) {
+// removeFromDocker removes the image from the engine, so the next pull has to transfer all of it.
+func (i image) removeFromDocker(t *testing.T) {
 	t.Helper()
 	docker(t, "rmi", i.name)
 }

@@ -37,7 +37,7 @@ func (d deployment) waitDegraded(t *testing.T, command string) {
 	wait.Until(t, healthLimit, "a degraded cluster", func() error {
 		out, err := try(d.dir, d.env, "sh", "-ec", command)
 		if !strings.Contains(out, ": degraded") || !strings.Contains(out, "node1 does not answer") {
-			return fmt.Errorf("the command printed %q (%v)", out, err)
+			return fmt.Errorf("the command printed %q (%v), want a degraded cluster in which node1 doesn't answer", out, err)
 		}
 		return nil
 	})
@@ -60,7 +60,7 @@ func readmeCommands(t *testing.T, dir, heading string) []string {
 		commands = append(commands, strings.Split(block[1], "\n")...)
 	}
 	if len(commands) == 0 {
-		t.Fatalf("README.md has no commands under the heading %q", heading)
+		t.Fatalf("README.md has no commands under the heading %q, want at least one", heading)
 	}
 
 	return commands

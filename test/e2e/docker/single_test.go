@@ -16,7 +16,7 @@ import (
 
 // The test follows the usual tutorial for private registries: start a container, push, pull.
 func TestSingleContainerPushAndPull(t *testing.T) {
-	name := prefix() + "-single-" + unique(t)
+	name := prefix() + "-single-" + randomName(t)
 	docker(t, "volume", "create", name)
 	t.Cleanup(func() { docker(t, "volume", "rm", name) })
 	docker(t, "run", "-d", "--name", name, "-p", "127.0.0.1::5000", "-v", name+":/data",
@@ -31,7 +31,7 @@ func TestSingleContainerPushAndPull(t *testing.T) {
 	wait.Until(t, 60*time.Second, name+" healthy", func() error { return healthy(name) })
 	registry := docker(t, "port", name, "5000/tcp")
 
-	i := layered(t, 3, 100<<10)
+	i := newLayeredImage(t, 3, 100<<10)
 	i.push(t, registry, "mydocker:0.1")
 	for path, want := range map[string]string{
 		"/v2/_catalog":           `{"repositories":["mydocker"]}`,
@@ -42,7 +42,7 @@ func TestSingleContainerPushAndPull(t *testing.T) {
 			t.Errorf("GET %s = %q, %v, want %q", path, got, err, want)
 		}
 	}
-	i.forget(t)
+	i.removeFromDocker(t)
 	i.pull(t, registry, "mydocker:0.1")
 
 	crash(t, name)
@@ -56,7 +56,8 @@ func TestSingleContainerPushAndPull(t *testing.T) {
 	if out := docker(t, "exec", name, "pier", "cluster", "status"); !strings.Contains(out, "leader") {
 		t.Errorf("pier cluster status printed %q, want it to show a leader", out)
 	}
-	// The image has no shell, so a user couldn't correct the mode of the data directory.
+	// Check that the data directory isn't world-readable. A user couldn't correct its mode, because the image has no
+	// shell.
 	if out := docker(t, "exec", name, "pier", "doctor", "--all"); !strings.Contains(out,
 		"the directory is not world-readable") {
 		t.Errorf("pier doctor printed %q, want it to confirm that the data directory isn't world-readable", out)
@@ -72,7 +73,7 @@ func TestSingleContainerPushAndPull(t *testing.T) {
 	registry = docker(t, "port", name, "5000/tcp")
 	docker(t, "login", "-u", "root", "-p", "correct horse", registry)
 	t.Cleanup(func() { docker(t, "logout", registry) })
-	layered(t, 1, 100<<10).push(t, registry, "mydocker:0.2")
+	newLayeredImage(t, 1, 100<<10).push(t, registry, "mydocker:0.2")
 }
 
 func get(url string) (string, error) {

@@ -16,8 +16,9 @@ import (
 	"pier/test/kit/wait"
 )
 
-// This test doesn't run in parallel, because the other tests' pods need the drained machine.
-func TestRolloutAndDrain(t *testing.T) {
+// The registry stays available while its pods are replaced and a Kubernetes node is drained. The test isn't parallel,
+// because the other tests' pods need the drained node.
+func TestRolloutAndDrainKeepTheRegistryAvailable(t *testing.T) {
 	r := newRelease(t)
 	r.deploy(3)
 
@@ -53,7 +54,7 @@ spec:
     - {name: containerd, hostPath: {path: /etc/containerd}}
     - {name: pier, hostPath: {path: /etc/pier, type: DirectoryOrCreate}}`
 
-func TestKubeletPulls(t *testing.T) {
+func TestKubeletPullsAnImageFromTheRegistry(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
 	r.deploy(3)
@@ -79,19 +80,19 @@ func TestKubeletPulls(t *testing.T) {
 	r.kubectl("run", "app", "--image="+c.address+"/app:0",
 		fmt.Sprintf(`--overrides={"spec":{"nodeName":%q,"imagePullSecrets":[{"name":"pull"}]}}`, r.machine))
 
-	// The image has no program, so the container never starts.
+	// Wait for the pull event instead of a running pod, because the test image contains no program to start.
 	wait.Until(t, timeout, "the kubelet pulls the image", func() error {
 		events := r.kubectl("get", "events", "--field-selector=involvedObject.name=app")
 		if !strings.Contains(events, "Successfully pulled") {
-			return fmt.Errorf("the pod's events are:\n%s", events)
+			return fmt.Errorf("want a successful pull among the pod's events:\n%s", events)
 		}
 		return nil
 	})
 }
 
-// Automation replaces each volume in turn, and waits only for the disruption budget. A low replication rate simulates a
-// large registry, so that refilling a volume takes more than a minute. Version 0.3.0 reported readiness after a minute.
-func TestReplaceAllVolumes(t *testing.T) {
+// No image is lost if each pod's volume is replaced as soon as the PodDisruptionBudget allows an eviction. A low
+// replication rate makes refilling a volume take over a minute, after which version 0.3.0 wrongly reported readiness.
+func TestReplacingAllVolumesInTurnLosesNoImage(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
 	r.deploy(3, "--set=envFrom[0].configMapRef.name=slow,envFrom[0].configMapRef.optional=true")
@@ -113,16 +114,16 @@ func TestReplaceAllVolumes(t *testing.T) {
 
 		r.await("pdb/pier", "jsonpath={.status.disruptionsAllowed}=1")
 
-		// Each image has a layer and a configuration.
+		// Expect two blobs for each image: its layer and its configuration.
 		if got, want := r.countBlobs(pod), 2*len(c.layers); got != want {
-			t.Fatalf("the budget allows the next eviction while %s has %d of %d blobs", pod, got, want)
+			t.Fatalf("the disruption budget allowed the next eviction although %s has only %d of %d blobs", pod, got, want)
 		}
 	}
 
 	c.pullAll()
 }
 
-func TestUpgradeAndRollback(t *testing.T) {
+func TestUpgradeAndRollbackKeepImages(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
 
@@ -185,8 +186,8 @@ kind: PersistentVolumeClaim
 metadata: {name: pier-backups}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}`
 
-// The test follows the section "Kubernetes" of docs/runbooks/total-loss.md.
-func TestRestoreRunbook(t *testing.T) {
+// A registry can be restored from its backup by following the section "Kubernetes" of docs/runbooks/total-loss.md.
+func TestRestoreRunbookRecoversTheRegistry(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
 	r.deploy(3, "--set=backup.enabled=true")

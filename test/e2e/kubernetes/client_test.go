@@ -45,7 +45,8 @@ func (r *release) connect() *client {
 	return c
 }
 
-// awaitService waits for kube-proxy, which learns of the first ready pod a moment after Helm does.
+// awaitService waits until the registry answers through its Service. kube-proxy starts routing to the first ready pod a
+// moment after Helm has returned.
 func (c *client) awaitService() {
 	wait.Until(c.t, timeout, "the Service answers", func() error {
 		_, _, err := c.Want(http.StatusOK, http.MethodGet, "/v2/", nil)
@@ -96,7 +97,7 @@ func (c *client) pullAll() {
 
 	for tag := range c.layers {
 		if err := c.pull(tag); err != nil {
-			c.t.Errorf("app:%d is lost: %v", tag, err)
+			c.t.Errorf("the pull of app:%d failed although its push had succeeded: %v", tag, err)
 		}
 	}
 	c.t.Logf("checked %d images", len(c.layers))

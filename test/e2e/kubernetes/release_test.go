@@ -22,7 +22,7 @@ import (
 const (
 	root     = "../../.."
 	password = "a-password-for-the-test"
-	// timeout limits each wait. Only a failing test reaches it.
+	// timeout is how long a test waits for a condition before it fails.
 	timeout = 6 * time.Minute
 )
 
@@ -80,7 +80,7 @@ func newRelease(t *testing.T) *release {
 	return r
 }
 
-// run returns a program's standard output. An error includes all of its output.
+// run runs a program and returns its standard output. If the program fails, the error includes all of its output.
 func run(input, program string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.Command(program, args...)

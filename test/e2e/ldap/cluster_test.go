@@ -62,7 +62,7 @@ func startRegistry(t testing.TB) *registry {
 		client.Grant{Subject: "group:developers", Right: "pull", Pattern: "team/**"}))
 
 	g.Must(g.Nodes[0].As(basic("root")).Push(g.img))
-	g.everywhere("alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
+	g.waitOnAllNodes("alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
 
 	t.Cleanup(g.wantNoLeakedPasswords)
 	return g
@@ -77,8 +77,8 @@ func (g *registry) pull(x *harness.Node, credentials string) int {
 	return resp.StatusCode
 }
 
-// everywhere waits until a condition holds on every running node.
-func (g *registry) everywhere(what string, ok func(x *harness.Node) bool) {
+// waitOnAllNodes waits until a condition holds on every running node.
+func (g *registry) waitOnAllNodes(what string, ok func(x *harness.Node) bool) {
 	g.T.Helper()
 	for _, x := range g.Nodes {
 		if x.Running() {
@@ -157,7 +157,7 @@ func TestDirectoryUsersLogInAtEveryNode(t *testing.T) {
 	payload, err := base64.RawURLEncoding.DecodeString(strings.Split(token, ".")[1])
 	g.Must(err)
 	if !strings.Contains(string(payload), `"groups":["developers"]`) {
-		t.Errorf("the token should list only the groups that have grants: %s", payload)
+		t.Errorf("token payload = %s, want it to list only developers, the group that has grants", payload)
 	}
 
 	// Run the cases in parallel, because each failed login takes half a second.
@@ -229,7 +229,7 @@ func TestDirectoryUsersLogInAtEveryNode(t *testing.T) {
 }
 
 // A new directory entry that reuses the name of a removed entry counts as a different user.
-func TestUsersAreBoundToTheirEntry(t *testing.T) {
+func TestNewLDAPEntryWithReusedNameIsADifferentUser(t *testing.T) {
 	t.Parallel()
 	g := startRegistry(t)
 	ctx, x := t.Context(), g.Nodes[0]
@@ -239,7 +239,7 @@ func TestUsersAreBoundToTheirEntry(t *testing.T) {
 	var made client.PersonalToken
 	g.Must(json.Unmarshal(body, &made))
 	token := ociclient.Basic("alice", made.Secret)
-	g.everywhere("alice's token works", func(x *harness.Node) bool { return g.pull(x, token) == 200 })
+	g.waitOnAllNodes("alice's token works", func(x *harness.Node) bool { return g.pull(x, token) == 200 })
 
 	g.dir.Remove("uid=alice," + People)
 	g.dir.Person("alice", secretOf("alice"))
@@ -251,7 +251,7 @@ func TestUsersAreBoundToTheirEntry(t *testing.T) {
 		}
 	}
 	g.Must(client.ChangePrincipal.Run(ctx, x.Control(), client.PrincipalChange{Name: "alice", Unbind: true}))
-	g.everywhere("the new alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
+	g.waitOnAllNodes("the new alice can log in", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
 	if got := g.pull(x, token); got != 401 {
 		t.Errorf("status of a pull with the old alice's token after the new alice has logged in = %d, want 401", got)
 	}
@@ -269,17 +269,18 @@ func TestEarlierTokensLoseGroups(t *testing.T) {
 	} {
 		g.dir.Set(g.devs, "member", "uid=dora,"+People)
 		g.refresh(g.Nodes[1], refresh)
-		g.everywhere("the token works", func(x *harness.Node) bool { return g.pull(x, "Bearer "+old) == 200 })
+		g.waitOnAllNodes("the token works", func(x *harness.Node) bool { return g.pull(x, "Bearer "+old) == 200 })
 
 		g.dir.Set(g.devs, "member", "uid=alice,"+People)
 		logInAgain()
-		g.everywhere("a login with a "+name+" takes the group away", func(x *harness.Node) bool {
+		g.waitOnAllNodes("a login with a "+name+" takes the group away", func(x *harness.Node) bool {
 			return g.pull(x, "Bearer "+old) == 403
 		})
 	}
 }
 
-// A change in the directory takes effect with the next token, and a change in the cluster at once.
+// A user who is disabled or removed from a group in the LDAP directory loses access with the next token. If the change
+// is made in Pier itself, the user loses access at once.
 func TestRemovedUsersLoseAccess(t *testing.T) {
 	t.Parallel()
 
@@ -319,22 +320,23 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 	ctl, yes := g.Nodes[0].Control(), true
 	_, err := client.AddUser.Do(t.Context(), ctl, client.UserRequest{Name: "dora", Provider: "corp"})
 	g.Must(err)
-	g.everywhere("dora's token is refused after she was added as a user", func(x *harness.Node) bool {
+	g.waitOnAllNodes("dora's token is refused after she was added as a user", func(x *harness.Node) bool {
 		return g.pull(x, "Bearer "+token) == 401
 	})
-	g.everywhere("dora can log in as an added user", func(x *harness.Node) bool { return g.pull(x, basic("dora")) == 200 })
+	g.waitOnAllNodes("dora can log in as an added user",
+		func(x *harness.Node) bool { return g.pull(x, basic("dora")) == 200 })
 
 	token, refresh = g.logIn(g.Nodes[0], "dora")
 	g.Must(client.ChangePrincipal.Run(t.Context(), ctl, client.PrincipalChange{Name: "dora", Disabled: &yes}))
-	g.everywhere("dora is refused", func(x *harness.Node) bool {
+	g.waitOnAllNodes("dora is refused", func(x *harness.Node) bool {
 		status, _ := g.refresh(x, refresh)
 		return g.pull(x, basic("dora")) == 401 && g.pull(x, ociclient.Basic("Dora", secretOf("dora"))) == 401 &&
 			g.pull(x, "Bearer "+token) == 401 && status == 401
 	})
 }
 
-// If the directory is down or hangs, requests with tokens and by local users stay fast. Logins of its own users get a
-// 503.
+// While the LDAP server is down or hangs, requests with tokens and requests by local users stay fast. Logins of LDAP
+// users get status 503.
 func TestOutageAffectsOnlyDirectoryLogins(t *testing.T) {
 	g := startRegistry(t)
 
@@ -389,21 +391,21 @@ func TestOutageAffectsOnlyDirectoryLogins(t *testing.T) {
 				t.Errorf("while the directory is %s, status of a token refresh = %d, want 503", what, status)
 			}
 			if x.Logged("provider corp") == 0 {
-				t.Errorf("%s doesn't log the provider's name", x.Name)
+				t.Errorf("the log of %s doesn't mention the unreachable provider corp, want it named", x.Name)
 			}
 		}
 
 		fault.end()
-		g.everywhere("alice can log in again", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
+		g.waitOnAllNodes("alice can log in again", func(x *harness.Node) bool { return g.pull(x, basic("alice")) == 200 })
 		if status, _ := g.refresh(g.Nodes[1], refresh); status != 200 {
 			t.Errorf("status of a token refresh after the directory has recovered = %d, want 200", status)
 		}
 	}
 }
 
-// The last running node still asks the directory, although it has no majority.
-// The test isn't parallel: a program that another test starts would hold the ports of the stopped nodes for a moment.
-func TestLastNodeAsksTheDirectory(t *testing.T) {
+// The last running node still checks logins against the LDAP directory, although it has no quorum. The test isn't
+// parallel, because a process that another test forks would briefly hold the ports of the stopped nodes.
+func TestLDAPLoginWorksWithoutQuorum(t *testing.T) {
 	g := startRegistry(t)
 	g.Nodes[0].Kill()
 	g.Nodes[1].Kill()
@@ -456,12 +458,12 @@ func TestRequiredGroupsLockOutNonMembers(t *testing.T) {
 	request := client.ProviderRequest{Provider: listed[0], Replace: true, KeepSecret: true}
 	g.Must(client.AddProvider.Run(t.Context(), ctl, request))
 
-	g.everywhere("only the member's token works", func(x *harness.Node) bool {
+	g.waitOnAllNodes("only the member's token works", func(x *harness.Node) bool {
 		return g.pull(x, "Bearer "+dora) == 401 && g.pull(x, "Bearer "+alice) == 200
 	})
 	for name, want := range map[string]int{"alice": 200, "dora": 401} {
 		if got := g.pull(g.Nodes[0], basic(name)); got != want {
-			t.Errorf("a pull with the password of %s = %d, want %d", name, got, want)
+			t.Errorf("status of a pull with the password of %s = %d, want %d", name, got, want)
 		}
 	}
 }

@@ -19,8 +19,8 @@ import (
 	"pier/test/kit/ports"
 )
 
-// provider returns a cluster's settings for this server. Each group maps a group of the server to one of the cluster,
-// as DN=GROUP.
+// provider returns the LDAP settings with which Pier connects to this server. Each argument has the form DN=GROUP, and
+// maps an LDAP group to a Pier group.
 func (s *Server) provider(groups ...string) client.LDAP {
 	l := client.LDAP{URLs: []string{s.URL()}, CA: s.CA, BindDN: Service, BindPassword: Secret, Base: People}
 	for _, g := range groups {
@@ -98,7 +98,7 @@ func TestLoginAcceptsOnlyValidCredentials(t *testing.T) {
 		}
 	}
 
-	// slapd itself accepts a name with an empty password, so Pier has to refuse that.
+	// Confirm that slapd accepts a bind with an empty password, which shows that Pier itself refuses such logins.
 	s.Do(func(*ldap.Conn) error {
 		conn, err := ldap.DialURL(s.Plain())
 		if err != nil {
@@ -270,7 +270,7 @@ func TestBadSettingsAreNotAWrongPassword(t *testing.T) {
 		}
 	}
 
-	// The server is reached under a name that its certificate doesn't list.
+	// A login must fail if Pier connects to the LDAP server by a host name that the server's certificate doesn't list.
 	renamed := s.provider()
 	renamed.URLs = []string{"ldaps://other.example.org"}
 	p := &identity.Providers{Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -280,7 +280,7 @@ func TestBadSettingsAreNotAWrongPassword(t *testing.T) {
 
 	_, err := p.Check(t.Context(), "corp", "alice", "alice's password")
 	if _, wrongName := errors.AsType[x509.HostnameError](err); !wrongName || !errors.Is(err, auth.ErrNoAnswer) {
-		t.Errorf("another name: login error = %v, want ErrNoAnswer because of the certificate's names", err)
+		t.Errorf("login through a host name that the certificate lacks = %v, want ErrNoAnswer with a HostnameError", err)
 	}
 }
 

@@ -65,7 +65,7 @@ func programs(t *testing.T) []string {
 	return paths
 }
 
-// hook is a section of a page's setup script. The package comment explains the headings.
+// hook is a section of a page's setup script in testdata. Its heading says when it runs; see the package comment.
 type hook struct{ heading, script string }
 
 func readSetup(t *testing.T, page string) (first string, hooks []hook) {
@@ -85,7 +85,7 @@ type reader struct {
 	hooks []hook // those that haven't run yet
 }
 
-// prepare runs a script that isn't from the manual.
+// prepare runs a setup script from testdata and returns its output. It fails the test if the script fails.
 func (r *reader) prepare(what, script string) string {
 	out, err := r.shell.run("set -e\n" + script + "\nset +e")
 	if err != nil {
@@ -94,8 +94,9 @@ func (r *reader) prepare(what, script string) string {
 	return out
 }
 
-// take removes the next hook and returns it, if it has this kind and is for the command.
-func (r *reader) take(kind string, c command) (h hook, ok bool) {
+// takeHook removes and returns the next section of the setup script if it has the given kind and applies to command c.
+// Otherwise, ok is false.
+func (r *reader) takeHook(kind string, c command) (h hook, ok bool) {
 	if len(r.hooks) == 0 || !strings.HasPrefix(kind+" "+c.text, r.hooks[0].heading) {
 		return hook{}, false
 	}
@@ -106,7 +107,7 @@ func (r *reader) take(kind string, c command) (h hook, ok bool) {
 func (r *reader) runBlock(b block) {
 	r.prepare("stand-ins", "stand_ins "+strings.Join(b.standIns, " "))
 	for _, c := range b.commands {
-		if h, ok := r.take("before", c); ok {
+		if h, ok := r.takeHook("before", c); ok {
 			r.prepare(h.heading, h.script)
 		}
 		out, err := r.runCommand(c)
@@ -117,7 +118,7 @@ func (r *reader) runBlock(b block) {
 		if word := missingWord(c.output, out); word != "" {
 			r.Errorf("docs/%s.md:%d: the output lacks %q. The page shows:\n%s", r.page, c.line, word, c.output)
 		}
-		if h, ok := r.take("after", c); ok {
+		if h, ok := r.takeHook("after", c); ok {
 			r.prepare(h.heading, h.script)
 		}
 	}
@@ -128,12 +129,12 @@ func (r *reader) runCommand(c command) (string, error) {
 		r.prepare("the answer", "keys y")
 	}
 	line := "example '" + strings.ReplaceAll(c.text, "'", `'\''`)
-	if h, ok := r.take("background", c); ok {
+	if h, ok := r.takeHook("background", c); ok {
 		r.prepare(h.heading, line+" >$OUTPUT 2>&1 &'\n"+h.script)
 		return r.shell.run("cat $OUTPUT")
 	}
 	out, err := r.shell.run(line + "'")
-	if h, ok := r.take("fails", c); ok {
+	if h, ok := r.takeHook("fails", c); ok {
 		if _, failed := errors.AsType[exitCode](err); !failed {
 			return out, fmt.Errorf("want an exit code other than 0, got %v", err)
 		}
@@ -145,11 +146,13 @@ func (r *reader) runCommand(c command) (string, error) {
 
 var (
 	word = regexp.MustCompile(`\w+`)
-	// varying matches the words that differ between runs, and the answer to a question.
+	// varying matches the words that are ignored when a command's output is compared with the manual: numbers, times,
+	// units, and the "y" that is typed at a prompt.
 	varying = regexp.MustCompile(`\d|^(now|never|minutes?|seconds?|ago|ms|B|[KMG]iB|y)$`)
 )
 
-// missingWord returns the first word of shown that printed doesn't have in the same order, or "".
+// missingWord compares the output shown in the manual with what the command printed. It returns the first shown word
+// that is missing or out of order in the printed text, or "" if there is none.
 func missingWord(shown, printed string) string {
 	rest := word.FindAllString(printed, -1)
 	for _, w := range slices.DeleteFunc(word.FindAllString(shown, -1), varying.MatchString) {

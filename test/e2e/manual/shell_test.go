@@ -67,7 +67,7 @@ func startShell(t *testing.T, programs []string) *shell {
 	})
 
 	if out, err := s.run("true"); err != nil {
-		t.Fatalf("start the machine: %v\n%s", err, out)
+		t.Fatalf("starting the sandbox's shell failed: %v\n%s", err, out)
 	}
 
 	serveS3(t, cmd.Process.Pid)

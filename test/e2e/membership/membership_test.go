@@ -26,7 +26,7 @@ import (
 // During pushes, two nodes join by invite, the leader is removed, and another node leaves. The test uses the pier
 // commands and a common client library. No push fails, no blob is missing, and after each step the status of every
 // member is right.
-func TestMembershipUnderPushes(t *testing.T) {
+func TestMembershipChangesFailNoPushAndLoseNoImage(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	c := process.StartForTest(t, process.Config{Nodes: 3})
@@ -42,7 +42,7 @@ func TestMembershipUnderPushes(t *testing.T) {
 		}
 		pier(ctx, t, n, "cluster", "join", token)
 		if out, err := n.Pier(ctx, "cluster", "join", token); err == nil {
-			t.Errorf("an invite was accepted twice: %s", out)
+			t.Errorf("the second join with the same invite succeeded and printed %q, want a refusal", out)
 		}
 		p.start(n)
 		waitStatus(ctx, t, c.Nodes)
@@ -53,7 +53,7 @@ func TestMembershipUnderPushes(t *testing.T) {
 		t.Fatal(err)
 	}
 	rest := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *process.Node) bool { return n == leader })
-	// Clients stop using a node before it is removed.
+	// Stop pushing through the leader before it is removed from the cluster.
 	p.stop(leader)
 	pier(ctx, t, rest[0], "cluster", "remove", leader.Name, "--yes")
 	waitStatus(ctx, t, rest)
@@ -95,8 +95,8 @@ func pier(ctx context.Context, t *testing.T, n *process.Node, args ...string) st
 	return out
 }
 
-// waitStatus waits until each member reports a healthy cluster of exactly these members, all with a vote and with the
-// same leader. more are additional checks of the status.
+// waitStatus waits until each member reports a healthy cluster with the same leader, in which exactly the given members
+// vote. Each status must also pass the optional check functions.
 func waitStatus(ctx context.Context, t *testing.T, members []*process.Node, more ...func(client.Status) error) {
 	t.Helper()
 
@@ -117,7 +117,7 @@ func waitStatus(ctx context.Context, t *testing.T, members []*process.Node, more
 		}
 
 		if len(leaders) != 1 {
-			return fmt.Errorf("the members follow different leaders: %v", leaders)
+			return fmt.Errorf("the members follow different leaders: %v, want a single leader", leaders)
 		}
 		return nil
 	})
@@ -157,7 +157,7 @@ func checkStatus(s client.Status, members []*process.Node) error {
 func nothingMissing(s client.Status) error {
 	for _, m := range s.Nodes {
 		if m.BlobsMissing > 0 {
-			return fmt.Errorf("%s is missing %d blobs", m.Name, m.BlobsMissing)
+			return fmt.Errorf("%s is missing %d blobs, want none", m.Name, m.BlobsMissing)
 		}
 	}
 	return nil
@@ -177,7 +177,7 @@ func wantRemoved(ctx context.Context, t *testing.T, n *process.Node) {
 		t.Error(err)
 	}
 	if img, err := push(ctx, n, 0); err == nil {
-		t.Errorf("a removed node accepted %s", img.ref)
+		t.Errorf("the push of %s succeeded although the node was removed from the cluster, want a refusal", img.ref)
 	}
 }
 
@@ -187,8 +187,8 @@ type pushed struct {
 	digest v1.Hash
 }
 
-// in returns the image's reference at another node.
-func (p pushed) in(n *process.Node) (name.Tag, error) {
+// referenceAt returns the reference by which the image can be pulled from node n.
+func (p pushed) referenceAt(n *process.Node) (name.Tag, error) {
 	return name.NewTag(strings.TrimPrefix(n.URL, "http://")+"/"+p.ref.RepositoryStr()+":"+p.ref.TagStr(), name.Insecure)
 }
 
@@ -212,7 +212,7 @@ func push(ctx context.Context, n *process.Node, number int) (pushed, error) {
 
 // pull pulls an image from a node and checks every byte.
 func pull(ctx context.Context, n *process.Node, p pushed) error {
-	ref, err := p.in(n)
+	ref, err := p.referenceAt(n)
 	if err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func pull(ctx context.Context, n *process.Node, p pushed) error {
 	return validate.Image(img)
 }
 
-// pusher pushes through several nodes at once, until it is stopped for each of them.
+// pusher continuously pushes images through several nodes in parallel. Each node's pushes are stopped separately.
 type pusher struct {
 	ctx   context.Context
 	t     *testing.T
@@ -273,7 +273,7 @@ func (p *pusher) start(n *process.Node) {
 	}()
 }
 
-// stop ends the pushes through a node after the current one.
+// stop stops pushing through node n, after letting the push in progress finish.
 func (p *pusher) stop(n *process.Node) {
 	p.stops[n]()
 	delete(p.stops, n)

@@ -25,16 +25,17 @@ func startARM(t *testing.T) string {
 	if err := os.WriteFile(wrapper, script, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	contains(t, run(t, wrapper, "version"), "pier v0.3.0 ", "linux/arm64")
+	wantContains(t, run(t, wrapper, "version"), "pier v0.3.0 ", "linux/arm64")
 	c := process.StartForTest(t, process.Config{Binary: wrapper, Nodes: 1})
 	return strings.TrimPrefix(c.URLs()[0], "http://")
 }
 
-// The image is pushed to and pulled from an arm64 node, so this also tests the arm64 binary.
+// The released container image runs, and has the same settings and files as a locally built one. The image is pushed to
+// and pulled from an arm64 node, which also tests the arm64 binary.
 func TestReleasedImageRuns(t *testing.T) {
 	image := startARM(t) + "/" + uniqueName() + ":v0.3.0"
 	run(t, "skopeo", "copy", "--all", "--dest-tls-verify=false", "oci-archive:dist/pier-image.tar", "docker://"+image)
-	contains(t, run(t, "skopeo", "inspect", "--raw", "--tls-verify=false", "docker://"+image), `"amd64"`, `"arm64"`)
+	wantContains(t, run(t, "skopeo", "inspect", "--raw", "--tls-verify=false", "docker://"+image), `"amd64"`, `"arm64"`)
 	run(t, "docker", "pull", image)
 	t.Cleanup(func() { run(t, "docker", "rmi", image) })
 	container := create(t, image)
@@ -42,7 +43,7 @@ func TestReleasedImageRuns(t *testing.T) {
 	wait.Until(t, 2*time.Minute, "a healthy container", func() error {
 		return exec.Command("docker", "exec", container, "pier", "health").Run()
 	})
-	contains(t, run(t, "docker", "exec", container, "pier", "version"), "pier v0.3.0 ", "linux/amd64")
+	wantContains(t, run(t, "docker", "exec", container, "pier", "version"), "pier v0.3.0 ", "linux/amd64")
 
 	local := uniqueName()
 	run(t, "make", "image", "VERSION=v0.3.0", "IMAGE="+local)
@@ -60,7 +61,7 @@ func TestReleasedChartRenders(t *testing.T) {
 	run(t, helm, "pull", "--plain-http", "--version", "0.3.0", "--destination", dir, repository+"/pier")
 	rendered := run(t, helm, "template", "pier", filepath.Join(dir, filepath.Base(chart)),
 		"--values", "deploy/chart/examples/three-nodes.yaml")
-	contains(t, rendered, "kind: StatefulSet", ":v0.3.0")
+	wantContains(t, rendered, "kind: StatefulSet", ":v0.3.0")
 }
 
 // describe returns the settings of an image, and the mode, owner and name of each file.

@@ -24,11 +24,11 @@ func run(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-func contains(t *testing.T, text string, parts ...string) {
+func wantContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
-			t.Errorf("the output lacks %q:\n%s", part, text)
+			t.Errorf("want %q in the command's output, got:\n%s", part, text)
 		}
 	}
 }
@@ -44,9 +44,9 @@ func create(t *testing.T, args ...string) string {
 	return name
 }
 
-func TestSecondRunIsEqualAndSigned(t *testing.T) {
+func TestReleaseBuildIsReproducibleAndSigned(t *testing.T) {
 	first := run(t, "cat", "dist/SHA256SUMS")
-	contains(t, first, "darwin_arm64.tar.gz", "linux_amd64.cdx.json", "arm64.deb", "x86_64.rpm", "pier-image.tar")
+	wantContains(t, first, "darwin_arm64.tar.gz", "linux_amd64.cdx.json", "arm64.deb", "x86_64.rpm", "pier-image.tar")
 	home := t.TempDir()
 	if err := os.Chmod(home, 0o700); err != nil {
 		t.Fatal(err)
@@ -74,15 +74,15 @@ func TestDebianPackageInstalls(t *testing.T) {
 
 func TestDebianPackagePassesLintian(t *testing.T) {
 	t.Log(run(t, "lintian", "--fail-on", "error", "dist/pier_0.3.0_amd64.deb"))
-	contains(t, run(t, "dpkg-deb", "--field", "dist/pier_0.3.0_arm64.deb"), "Architecture: arm64")
+	wantContains(t, run(t, "dpkg-deb", "--field", "dist/pier_0.3.0_arm64.deb"), "Architecture: arm64")
 }
 
 func TestRPMsContainTheExpectedFiles(t *testing.T) {
 	for _, arch := range []string{"x86_64", "aarch64"} {
 		name := "pier-0.3.0-1." + arch
 		path := "dist/" + name + ".rpm"
-		contains(t, run(t, "rpm", "-qp", path), name)
-		contains(t, run(t, "rpm", "-qp", "--configfiles", path), "/etc/pier/pier.yaml")
-		contains(t, run(t, "rpm", "-qp", "--list", path), "/usr/bin/pier\n", "/pier.service\n", "/pier-serve.1.gz\n")
+		wantContains(t, run(t, "rpm", "-qp", path), name)
+		wantContains(t, run(t, "rpm", "-qp", "--configfiles", path), "/etc/pier/pier.yaml")
+		wantContains(t, run(t, "rpm", "-qp", "--list", path), "/usr/bin/pier\n", "/pier.service\n", "/pier-serve.1.gz\n")
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-func TestBackupToCeph(t *testing.T) {
+func TestBackupToCephRestores(t *testing.T) {
 	gateway := startCeph(t)
 
 	for scheme, address := range map[string]string{"http": gateway.httpAddress, "https": gateway.httpsAddress} {

@@ -36,7 +36,7 @@ storage:
   s3: {regionendpoint: %q, region: %q, bucket: %q, rootdirectory: /distribution, forcepathstyle: true}
 `
 
-// contender is a registry that keeps its layers in Ceph.
+// contender is one of the registries that the benchmark compares. It keeps its layers in Ceph.
 type contender struct {
 	client *harness.Client
 	pid    func() int
@@ -50,8 +50,9 @@ type cost struct {
 	requests, memory int64
 }
 
-// BenchmarkBesideDistribution compares one node with distribution's S3 driver. It measures each row once, and a
-// ratio below 1 is in Pier's favor. Two clients push, because distribution's costs depend on the client.
+// BenchmarkBesideDistribution compares the costs of one Pier node with those of the distribution registry on S3. It
+// measures each operation once, and a ratio below 1 means that Pier costs less. It pushes with two different clients,
+// because distribution's costs depend on the client.
 func BenchmarkBesideDistribution(b *testing.B) {
 	b.Run("monolithic", func(b *testing.B) { compareCosts(b, pushAtOnce) })
 	b.Run("crane", func(b *testing.B) {
@@ -119,7 +120,7 @@ func pushWithCrane(b *testing.B, c *harness.Client, image harness.Image) error {
 
 	name := strings.TrimPrefix(c.BaseURL(), "http://") + "/" + image.Repo + ":" + image.Tag
 	if output, err := exec.Command("../../../.build/bin/crane", "push", dir, name).CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, output)
+		return fmt.Errorf("crane push failed: %w: %s", err, output)
 	}
 	return nil
 }
@@ -157,8 +158,8 @@ func (s *site) startPier(endpoint string) contender {
 	s.pier("bucket", "sync")
 
 	settle := func() {
-		// Wait until the node is idle. Right after a push, the metric may not include its blobs yet, and after a start, the
-		// leader still has to write to the bucket.
+		// Wait until the node's process is idle. Right after a push, the metric of pending uploads may not count the new
+		// blobs yet, and right after a start, the leader still has to write to the bucket.
 		_, err := process.WaitIdle(s.t.Context(), node.PID(), 3*time.Second)
 		s.must(err)
 
@@ -181,7 +182,7 @@ func (s *site) startPier(endpoint string) contender {
 		settle()
 	}
 
-	// The first scrape after a start runs the doctor's checks. Trigger it now, so that their two requests aren't measured.
+	// Scrape the metrics once before measuring, because the first scrape runs diagnostic checks that send two S3 requests.
 	settle()
 	return contender{client: clientOf(node), pid: node.PID, settle: settle, emptyCache: emptyCache}
 }

@@ -31,7 +31,7 @@ type site struct {
 	images []harness.Image
 }
 
-func TestLayersInCeph(t *testing.T) {
+func TestCephLayersSurviveNodeLoss(t *testing.T) {
 	s := &site{ceph: startCeph(t)}
 	t.Setenv("AWS_ENDPOINT_URL_S3", "https://"+s.httpsAddress)
 

@@ -27,13 +27,13 @@ const (
 	linkSpeed   = 80_000_000 // in bytes per second
 )
 
-// link is the network between the registries and Ceph.
+// link simulates the network between the registries and Ceph, and counts the bytes that they read.
 type link struct {
 	isThrottled atomic.Bool
 	read        atomic.Int64 // the bytes of all responses
 }
 
-// linkBody counts and paces one response.
+// linkBody is a response body that counts its bytes, and limits the speed at which they are read.
 type linkBody struct {
 	io.ReadCloser
 	link *link
@@ -51,7 +51,8 @@ func (b *linkBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// largeBuffers keeps the proxy from taking much CPU time away from the registries.
+// largeBuffers gives the reverse proxy large copy buffers, so that it takes little CPU time from the measured
+// registries.
 type largeBuffers struct{}
 
 func (largeBuffers) Get() []byte { return make([]byte, 256<<10) }
@@ -72,8 +73,8 @@ func (l *link) serve(address string) *httptest.Server {
 	return httptest.NewServer(proxy)
 }
 
-// BenchmarkColdPulls compares pulls of layers that only the bucket has with distribution's S3 driver. It reports how
-// many times as fast Pier is, and how many times the layers' size each registry has read.
+// BenchmarkColdPulls compares Pier with the distribution registry for pulls of layers that are stored only in S3. It
+// reports Pier's speedup, and the bytes that each registry read from S3 as a multiple of the layers' size.
 func BenchmarkColdPulls(b *testing.B) {
 	const size = 256 << 20
 
@@ -126,8 +127,8 @@ func BenchmarkColdPulls(b *testing.B) {
 	}
 }
 
-// pullInChunks sends three requests at a time. For a blob of several chunks, it does what containerd's parallel pulls
-// do: it asks for the whole rest, and hangs up after one chunk.
+// pullInChunks downloads an image's blobs in chunks, with three requests at a time. Like containerd's parallel pulls,
+// each request asks for the rest of the blob, and closes the connection after one chunk.
 func pullInChunks(c *harness.Client, image harness.Image, chunk int) error {
 	var pulls errgroup.Group
 	pulls.SetLimit(3)
@@ -147,7 +148,8 @@ func pullInChunks(c *harness.Client, image harness.Image, chunk int) error {
 	return pulls.Wait()
 }
 
-// wantPrefix checks the beginning of a response, and hangs up.
+// wantPrefix sends the request, and returns an error unless the response body begins with want. It doesn't read the
+// rest.
 func wantPrefix(request *http.Request, want []byte) error {
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {

@@ -24,8 +24,9 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Each failure is tested on a new node with its own key prefix, and with one image that is stored only in the bucket.
-func TestFailuresOfCeph(t *testing.T) {
+// A node handles various failures of its Ceph bucket. Each case uses a new node with its own key prefix, and one image
+// that is stored only in the bucket.
+func TestNodeSurvivesCephFailures(t *testing.T) {
 	shared := startCeph(t)
 	t.Setenv("AWS_ENDPOINT_URL_S3", "https://"+shared.httpsAddress)
 
@@ -92,7 +93,8 @@ func (s *site) exceedQuota() {
 	s.awaitOutput("healthy", "cluster", "status")
 }
 
-// damageObjects overwrites the layer, and deletes the configuration.
+// damageObjects overwrites an image's layer in the bucket and deletes its configuration there. The node must serve
+// neither.
 func (s *site) damageObjects() {
 	ctx, registry := s.t.Context(), clientOf(s.nodes[0])
 
@@ -111,7 +113,7 @@ func (s *site) damageObjects() {
 		}
 
 		if _, _, err := registry.Want(http.StatusOK, "GET", "/v2/team/app/blobs/"+d.String(), nil); err == nil {
-			s.t.Errorf("the node served the damaged or deleted object %s", key)
+			s.t.Errorf("GET of a blob succeeded although its object %s is damaged or deleted, want an error", key)
 		}
 	}
 
@@ -134,17 +136,18 @@ func (s *site) crashDuringUpload() {
 	s.must(s.nodes[0].Kill())
 	s.must(findUpload())
 
-	// In production, the daily listing of the bucket aborts such an upload after a week.
+	// Abort the interrupted multipart upload now. In production, the daily listing of the bucket does so after a week.
 	s.folder().AbortUploads(s.t.Context(), "blobs", func(_ string, began time.Time) bool { return !began.IsZero() })
 	if findUpload() == nil {
-		s.t.Error("the interrupted upload is still there")
+		s.t.Error("the interrupted multipart upload still exists after AbortUploads, want it removed")
 	}
 
 	s.nodes[0].Args = nil
 	s.restart(keepDisk)
 }
 
-// refuseUsedPrefix checks that an empty node can't adopt a prefix that is in use, and is told to restore from it.
+// refuseUsedPrefix checks that a new node refuses a bucket prefix that holds another cluster's data, and suggests a
+// restore.
 func (s *site) refuseUsedPrefix() {
 	stranger := &site{ceph: s.ceph}
 	stranger.startNodes(1)
@@ -220,8 +223,9 @@ func (s *site) addHazards() {
 	s.awaitOutput("has versioning", "doctor")
 }
 
-// Three nodes with 200 MB disks import 1 GB, which arrives faster than they can upload it to the bucket.
-func TestImportOutgrowsTheDisks(t *testing.T) {
+// Three nodes with 200 MB disks can import 1 GB of images, even if the data arrives faster than they can upload it to
+// the bucket.
+func TestImportCanExceedDiskSize(t *testing.T) {
 	source := &site{ceph: startCeph(t)}
 	source.startNodes(1)
 	for range 20 {
@@ -247,7 +251,7 @@ func TestImportOutgrowsTheDisks(t *testing.T) {
 	s.pier("gc", "--now", "--yes")
 	wait.Until(t, stepTimeout, "the objects are deleted", func() error {
 		if keys := s.keys("blobs/"); len(keys) > 0 {
-			return fmt.Errorf("%d objects are left: %q", len(keys), keys)
+			return fmt.Errorf("%d objects are left in the bucket, want none: %q", len(keys), keys)
 		}
 		return nil
 	})

@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// advisory is an invented vulnerability. If it has a GHSA, it concerns a Python package, and otherwise a source package
-// of Debian 12.
+// advisory is an invented vulnerability. It affects a Python package if it has a GitHub advisory ID (ghsa), and
+// otherwise a source package of Debian 12.
 type advisory struct{ cve, ghsa, pkg, severity, fixed string }
 
 // advisories cover all severities, a source package with two binary packages, findings without a fix, and a version
@@ -40,7 +40,7 @@ func buildGrypeDatabase(t *testing.T) {
 	t.Setenv("GRYPE_DB_AUTO_UPDATE", "false")
 	t.Setenv("GRYPE_CHECK_FOR_APP_UPDATE", "false")
 
-	// An import creates all missing tables, so Grype itself provides the schema.
+	// Let Grype import a seed database. The import creates all missing tables, so the test needn't define the schema.
 	seed := filepath.Join(t.TempDir(), "seed.db")
 	run(t, "sqlite3", seed, "CREATE TABLE `db_metadata` (`build_timestamp` datetime NOT NULL,"+
 		"`model` integer NOT NULL,`revision` integer NOT NULL,`addition` integer NOT NULL);"+
@@ -55,7 +55,7 @@ func buildGrypeDatabase(t *testing.T) {
 		statements += grypeRows(i+1, a)
 	}
 
-	// The second import records the checksum of the filled database.
+	// Import the filled database into Grype again, so that Grype records its new checksum.
 	must(t, os.Rename(filepath.Join(dir, "6", "vulnerability.db"), seed))
 	run(t, "sqlite3", seed, statements)
 	run(t, "grype", "db", "import", seed)
@@ -142,7 +142,7 @@ func putTrivyAdvisory(t *testing.T, tx *bbolt.Tx, a advisory) {
 		}
 	}
 
-	// Another vendor rates everything as critical, which Trivy reports but doesn't use.
+	// Add a critical rating from a second vendor. Trivy lists that rating, but doesn't use it as the finding's severity.
 	ratings := object{"amazon": slices.Index(severities, "critical"), source: slices.Index(severities, a.severity)}
 
 	put(bucket, object{"ID": source, "Name": bucket, "URL": "https://advisories.example.org"}, "data-source")
@@ -155,5 +155,5 @@ func putTrivyAdvisory(t *testing.T, tx *bbolt.Tx, a advisory) {
 	}, "vulnerability")
 }
 
-// severities are indexed by the numbers in Trivy's database.
+// severities lists the severity names. The index of each name is the number that Trivy's database uses for it.
 var severities = []string{"unknown", "low", "medium", "high", "critical"}

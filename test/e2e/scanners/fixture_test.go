@@ -50,10 +50,12 @@ func recorded(t *testing.T, name string) []byte {
 	return data
 }
 
-// finding holds what Pier and a scanner must agree on.
+// finding is a vulnerability in a package, reduced to the fields that must be equal in Pier and in the scanner's
+// report.
 type finding struct{ id, pkg, version, severity, fixed string }
 
-// ownFindings reads the native JSON of Grype or Trivy, independently of Pier's parsers.
+// ownFindings returns how often each finding occurs in a native JSON report of Grype or Trivy. It doesn't use Pier's
+// parsers.
 func ownFindings(t *testing.T, data []byte) map[finding]int {
 	var document struct {
 		Matches []struct {
@@ -83,7 +85,7 @@ func ownFindings(t *testing.T, data []byte) map[finding]int {
 	return findings
 }
 
-// tally counts findings.
+// tally holds the number of vulnerability findings of each severity, and the number of dismissed findings.
 type tally struct{ Critical, High, Medium, Low, Unknown, Dismissed int }
 
 func tallyOf(c *client.ScanCounts) tally {

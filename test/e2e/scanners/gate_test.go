@@ -25,13 +25,13 @@ func (s *site) pushRefused() harness.Image {
 	return img
 }
 
-func TestFailOnJudgesUntaggedImagesOnlyByName(t *testing.T) {
+func TestFailOnSkipsUntaggedImagesUnlessSelectedByDigest(t *testing.T) {
 	s := newSite(t)
 	refused := s.pushRefused()
 
 	o := s.options(replay)
 	if results := s.run(o); len(results) != 2 {
-		t.Errorf("a plain scan has the results %+v, want both images", results)
+		t.Errorf("results of a scan without --fail-on = %+v, want both the tagged and the untagged image", results)
 	}
 
 	o.Gate = true
@@ -61,6 +61,7 @@ func TestFollowScansARefusedImageFirst(t *testing.T) {
 	}
 
 	if err := scan.Follow(ctx, s.api, o); first.Digest != refused.Digest.String() {
-		t.Errorf("the first result is %+v (%v), want the refused image %s", first, err, refused.Digest)
+		t.Errorf("first result of scan.Follow = %+v (error: %v), want the image %s, whose tag was refused",
+			first, err, refused.Digest)
 	}
 }

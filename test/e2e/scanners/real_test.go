@@ -36,7 +36,7 @@ type realScanner struct {
 	buildDatabase func(*testing.T)
 	// args make the scanner read the OCI layout in ./image. The caller appends the output format.
 	args string
-	// formats holds the scanner's name for each format in extensions.
+	// formats holds the scanner's names for its output formats, in the same order as the variable extensions.
 	formats []string
 }
 
@@ -45,7 +45,7 @@ var realScanners = []realScanner{
 	{"trivy", buildTrivyDatabase, "image --input image --scanners vuln -f", []string{"json", "cyclonedx", "sarif"}},
 }
 
-func TestRealScanners(t *testing.T) {
+func TestPierReportsTheSameFindingsAsRealScanners(t *testing.T) {
 	pier, err := process.Build(t.Context(), t.TempDir())
 	must(t, err)
 
@@ -77,7 +77,7 @@ func (s realScanner) test(t *testing.T, pier string) {
 		want[img.Repo] = ownFindings(t, s.scanDirectly(t, node, img, "json"))
 	}
 	if counts := countsOf(want[mirrored.Repo]); counts != exampleCounts {
-		t.Fatalf("by itself, the scanner finds %+v, want %+v", counts, exampleCounts)
+		t.Fatalf("findings of the scanner when run without Pier = %+v, want %+v", counts, exampleCounts)
 	}
 
 	if *update {
@@ -103,7 +103,7 @@ func (s realScanner) test(t *testing.T, pier string) {
 			if result.FromSBOM != (isSecond && !hasMisleadingSBOM) {
 				t.Errorf("FromSBOM = %t, want %t (second scan: %t): %s", result.FromSBOM, !result.FromSBOM, isSecond, line)
 			}
-			compare(t, node, result, want[result.Repository])
+			wantSameFindings(t, node, result, want[result.Repository])
 		}
 	}
 
@@ -112,8 +112,9 @@ func (s realScanner) test(t *testing.T, pier string) {
 	}
 }
 
-// compare checks the counts that `pier scan` has printed, and the findings that a search returns.
-func compare(t *testing.T, node *harness.Node, result scan.Result, want map[finding]int) {
+// wantSameFindings checks that the counts from `pier scan` and the results of Pier's search match the scanner's own
+// findings.
+func wantSameFindings(t *testing.T, node *harness.Node, result scan.Result, want map[finding]int) {
 	if tallyOf(result.Findings) != countsOf(want) {
 		t.Errorf("%s: Pier counts %+v, want the scanner's own counts %+v",
 			result.Repository, *result.Findings, countsOf(want))
@@ -125,20 +126,20 @@ func compare(t *testing.T, node *harness.Node, result scan.Result, want map[find
 		must(t, err)
 
 		if found.Searched.NotScanned > 0 || found.Searched.Unreadable > 0 {
-			t.Fatalf("%s: the search is incomplete: %+v", result.Repository, found.Searched)
+			t.Fatalf("%s: search coverage = %+v, want no unscanned or unreadable images", result.Repository, found.Searched)
 		}
 		for _, m := range found.Matches {
 			got[finding{m.ID, m.Package, m.Version, m.Severity, m.Fixed}]++
 		}
 	}
 
-	// A search may list a package only once, even if it is installed in several places.
+	// Accept lower counts than the scanner's, because Pier's search may list a package once even if it is installed twice.
 	if !maps.EqualFunc(got, want, func(listed, installed int) bool { return listed <= installed }) {
 		t.Errorf("%s: Pier's search finds\n%v, want the scanner's own findings\n%v", result.Repository, got, want)
 	}
 }
 
-// scanDirectly returns what the scanner prints without `pier scan`.
+// scanDirectly runs the scanner on an image without `pier scan`, and returns its report in the given format.
 func (s realScanner) scanDirectly(t *testing.T, node *harness.Node, img harness.Image, format string) []byte {
 	cmd := exec.Command(s.name, append(strings.Fields(s.args), format)...)
 	cmd.Dir = t.TempDir()

@@ -18,7 +18,7 @@ func TestRecordedScannerOutputIsParsed(t *testing.T) {
 	for _, tool := range scan.Tools {
 		want := ownFindings(t, recorded(t, tool+".json"))
 		if counts := countsOf(want); counts != exampleCounts {
-			t.Fatalf("%s has found %+v, want %+v", tool, counts, exampleCounts)
+			t.Fatalf("findings in the recorded report of %s = %+v, want %+v", tool, counts, exampleCounts)
 		}
 
 		for _, extension := range extensions {
@@ -37,7 +37,7 @@ func TestRecordedScannerOutputIsParsed(t *testing.T) {
 				}
 
 				if !maps.Equal(got, want) {
-					t.Errorf("Pier reads\n%v, but the scanner has found\n%v", got, want)
+					t.Errorf("findings that Pier parsed from the report =\n%v, want the scanner's own findings\n%v", got, want)
 				}
 				if !parsed.Scanned || parsed.ToolName != tool {
 					t.Errorf("the output was parsed as the kind %q by the tool %q, want a scan by %q",

@@ -20,10 +20,10 @@ import (
 	"pier/test/kit/image"
 )
 
-// replay is a scanner that always finds exampleCounts.
+// replay is a fake scanner command. It prints a recorded Grype report, whose findings add up to exampleCounts.
 const replay = "cat testdata/grype.json"
 
-// unknownTool prints an empty report, which could come from a scanner or from a linter.
+// unknownTool is a command that prints an empty SARIF report from an unknown tool, which might not be a scanner at all.
 const unknownTool = `echo '{"runs":[{"tool":{"driver":{"name":"Other"}},"results":[]}]}'`
 
 // site is a node with one image, and a client that scans it.
@@ -64,13 +64,13 @@ func (s *site) run(o scan.Options) (results []scan.Result) {
 	return results
 }
 
-// want runs a scan, and checks the findings of every image.
-func (s *site) want(o scan.Options, counts tally) []scan.Result {
+// wantScanCounts runs a scan, checks that every image has the given numbers of findings, and returns the results.
+func (s *site) wantScanCounts(o scan.Options, counts tally) []scan.Result {
 	s.t.Helper()
 
 	results := s.run(o)
 	if len(results) == 0 {
-		s.t.Fatal("nothing was scanned")
+		s.t.Fatal("the scan returned no results, want at least one")
 	}
 	for _, result := range results {
 		if result.Findings == nil || tallyOf(result.Findings) != counts {
@@ -80,7 +80,7 @@ func (s *site) want(o scan.Options, counts tally) []scan.Result {
 	return results
 }
 
-// target returns what the registry knows about the scripts' scans of the image.
+// target returns the registry's record of the test image's scans, which includes the latest report and failure.
 func (s *site) target() client.ScanTarget {
 	page, err := client.ListScanTargets.Do(s.t.Context(), s.api, client.ScanTargetsRequest{Tool: "script"})
 	must(s.t, err)
@@ -96,7 +96,7 @@ func (s *site) putManifest(reference string, manifest image.Blob) {
 func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
 	s := newSite(t)
 	s.useRobot("scanner")
-	s.want(s.options(replay), exampleCounts)
+	s.wantScanCounts(s.options(replay), exampleCounts)
 	old := s.target().Report.Manifest
 
 	temporary := t.TempDir()
@@ -130,33 +130,33 @@ func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
 			t.Fatalf("scan target after the command %q = %+v, want the old report and a recorded failure", command, target)
 		}
 		if reason := target.Failure.Annotations[model.AnnotationScanError]; strings.Contains(reason, "secret") {
-			t.Errorf("the recorded failure reveals the scanner's output: %s", reason)
+			t.Errorf("recorded reason of the failed scan = %q, want it to omit the scanner's output", reason)
 		}
 	}
 
 	if left, _ := os.ReadDir(temporary); len(left) > 0 {
-		t.Errorf("the scans left %v behind", left)
+		t.Errorf("the scans left %v in the temporary directory, want it empty", left)
 	}
 
-	s.want(s.options(replay), exampleCounts)
+	s.wantScanCounts(s.options(replay), exampleCounts)
 	if s.target().Failure != nil {
-		t.Error("the failure is still recorded after a successful scan")
+		t.Error("the failure is still recorded after a successful scan, want it cleared")
 	}
 }
 
-func TestCleanScansInEveryFormat(t *testing.T) {
+func TestCleanScansHaveNoFindingsInEveryFormat(t *testing.T) {
 	s := newSite(t)
 	s.useRobot("scanner")
 
 	for _, tool := range scan.Tools {
 		for _, extension := range extensions {
-			s.want(s.options("cat testdata/"+tool+"-clean"+extension), tally{})
+			s.wantScanCounts(s.options("cat testdata/"+tool+"-clean"+extension), tally{})
 		}
 	}
 
 	confirmed := s.options(unknownTool)
 	confirmed.Scanner.Name = "other"
-	s.want(confirmed, tally{})
+	s.wantScanCounts(confirmed, tally{})
 }
 
 func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
@@ -167,25 +167,25 @@ func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
 		return o
 	}
 
-	s.want(unnamed(replay), exampleCounts)
+	s.wantScanCounts(unnamed(replay), exampleCounts)
 	if result := s.run(unnamed("cat testdata/trivy-clean.json"))[0]; !strings.Contains(result.Error, "would replace") {
 		t.Errorf("unnamed scan with another tool = %+v, want a refusal to replace the report", result)
 	}
-	s.want(unnamed("cat testdata/grype-clean.json"), tally{})
+	s.wantScanCounts(unnamed("cat testdata/grype-clean.json"), tally{})
 }
 
-func TestNamesKeepReportsApart(t *testing.T) {
+func TestDifferentlyNamedScannersKeepSeparateReports(t *testing.T) {
 	s := newSite(t)
 	first := s.options(replay)
-	s.want(first, exampleCounts)
+	s.wantScanCounts(first, exampleCounts)
 
 	second := s.options("cat testdata/grype-clean.json")
 	second.Scanner.Name = "second"
-	s.want(second, tally{})
+	s.wantScanCounts(second, tally{})
 
 	first.Every = time.Hour
 	first.Gate = true
-	if result := s.want(first, exampleCounts)[0]; result.Status != scan.Current {
+	if result := s.wantScanCounts(first, exampleCounts)[0]; result.Status != scan.Current {
 		t.Errorf("result of the first scanner after the second has run = %+v, want its report to be still current", result)
 	}
 }
@@ -199,10 +199,10 @@ func TestScannerGetsTheImageButNoCredentials(t *testing.T) {
 	o := s.options(`! env | grep hunter2 && grep -q "$PIER_SCAN_DIGEST" "$PIER_SCAN_LAYOUT/index.json" && ` +
 		`test -s "$PIER_SCAN_LAYOUT/blobs/sha256/` + s.image.AnyBlob().Encoded() + `" && cat "$REPORT"`)
 	o.Scanner.Env = []string{"REPORT"}
-	s.want(o, exampleCounts)
+	s.wantScanCounts(o, exampleCounts)
 }
 
-func TestOnlyOwnFaithfulSBOMsAreReused(t *testing.T) {
+func TestSBOMIsReusedOnlyIfFromSameAccountAndGivingSameFindings(t *testing.T) {
 	s := newSite(t)
 	t.Setenv("PATH", absolute(t, "testdata/bin")+":"+os.Getenv("PATH"))
 	grype, err := scan.Installed("grype")
@@ -213,7 +213,7 @@ func TestOnlyOwnFaithfulSBOMsAreReused(t *testing.T) {
 	check := func(when, reportForSBOM string, want bool) {
 		t.Helper()
 		t.Setenv("GRYPE_REPORT_FOR_SBOM", reportForSBOM)
-		if got := s.want(o, exampleCounts)[0].FromSBOM; got != want {
+		if got := s.wantScanCounts(o, exampleCounts)[0].FromSBOM; got != want {
 			t.Errorf("%s: FromSBOM = %t, want %t", when, got, want)
 		}
 	}
@@ -269,7 +269,7 @@ func TestVEXOnTheIndexDismissesFindings(t *testing.T) {
 
 	o := s.options(replay)
 	o.Selectors = []scan.Selector{{Pattern: "team/app", Reference: "multi"}}
-	s.want(o, want)
+	s.wantScanCounts(o, want)
 }
 
 func TestEachDigestIsScannedOnceAndThoseInUseFirst(t *testing.T) {
@@ -344,17 +344,18 @@ func TestOnlyAbandonedDirectoriesAreRemoved(t *testing.T) {
 	temporary := t.TempDir()
 	t.Setenv("TMPDIR", temporary)
 
-	// The scanner copies its directory. The copy looks like that of a killed scan: it has the marker file, but no lock.
+	// Simulate the leftovers of a killed scan by letting the scanner command copy its working directory. The copy has the
+	// marker file, but nothing holds its lock.
 	must(t, os.Mkdir(filepath.Join(temporary, "pier-scan-notes"), 0o700))
-	s.want(s.options(`cp -R "$TMPDIR" "$TMPDIR-killed" && `+replay), exampleCounts)
-	s.want(s.options(replay), exampleCounts)
+	s.wantScanCounts(s.options(`cp -R "$TMPDIR" "$TMPDIR-killed" && `+replay), exampleCounts)
+	s.wantScanCounts(s.options(replay), exampleCounts)
 
 	if left, _ := os.ReadDir(temporary); len(left) != 1 || left[0].Name() != "pier-scan-notes" {
 		t.Errorf("the temporary directory contains %v, want only the unrelated pier-scan-notes", left)
 	}
 }
 
-func TestWarningsArePassedOn(t *testing.T) {
+func TestScannerWarningsAreReportedOnceAndEscaped(t *testing.T) {
 	s := newSite(t)
 	o := s.options(`printf 'INFO a\n[01] WARN old\033[2J\n[02] WARN old\033[2J\n' >&2; seq -f 'WARN %g' 999 >&2;` + replay)
 

@@ -64,15 +64,15 @@ func TestTagCommandsWaitOnlyForAScan(t *testing.T) {
 			t.Fatalf("pier %s returns %v and prints %q, want success = %t and %q", line, err, out.text, succeeds, text)
 		}
 	}
-	never := func() { t.Fatal("the command waits, want it to end at once") }
+	never := func() { t.Fatal("the command began to wait for a scan, want it to end at once") }
 
 	want("tag add app:other v2", false, "scan", never)
 	want("tag add app:other v2 --timeout 1s", false, "needs --wait", never)
 	want("tag add app:other v2 --wait --timeout 10ms", false, "gave up", func() {})
 
-	// Each of these commands sleeps for five seconds on the real clock before it tries again.
+	// Run these cases only in the full test tier, because each command sleeps for five real seconds before it retries.
 	if tier.IsFull() {
-		// A hotfix is released during the wait.
+		// The rollback must fail if the tag is moved to a hotfix while the command waits for a scan.
 		want("tag rollback app:v1 --wait", false, "has moved", func() {
 			c.Must(scanner.Push(harness.NewReport(other)))
 			move := client.SetTagsRequest{Repository: "app", Digest: other.Digest.String(), Tags: []string{"v1"}, Replace: true}

@@ -20,8 +20,8 @@ var update = flag.Bool("update", false, "record this version's backup, and the p
 // firstBackup is the oldest backup. It lacks the records that createRecords adds.
 const firstBackup = "c7a92af4dbe6.tar"
 
-// This version restores the backup of each release. VERSION.tar is the backup, and VERSION.id names its image. Before
-// 0.3.0, the files were named after the release's commit.
+// The current version can restore a backup made by each release. In testdata, VERSION.tar is the backup, and VERSION.id
+// holds the ID of the image in it. Before 0.3.0, the files were named after the release's commit.
 func TestReleasedBackupsRestore(t *testing.T) {
 	t.Parallel()
 

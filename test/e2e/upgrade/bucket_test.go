@@ -14,9 +14,9 @@ import (
 
 const bucketURL = "s3://" + fakes3.Bucket + "/pier"
 
-// Nodes of both versions share a bucket. Until the upgrade is finalized, the previous version can restore the registry
-// from the snapshots that this version writes there.
-func TestUpgradeWithBucket(t *testing.T) {
+// Nodes of the previous and the current version can share a bucket. Until the upgrade is finalized, the previous
+// version can restore the registry from the snapshots that the current version writes to the bucket.
+func TestUpgradeKeepsBucketRestorable(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	serveBucket(t)
 

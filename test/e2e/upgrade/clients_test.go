@@ -54,7 +54,7 @@ func (l login) push(ctx context.Context, n *process.Node, tag string, img v1.Ima
 	return remote.Write(ref, img, l.options(ctx)...)
 }
 
-// pull checks every byte of an image. id is the digest of its configuration, which covers the layers.
+// pull pulls a tag from node n, and verifies all its content. id is the expected digest of the image's configuration.
 func (l login) pull(ctx context.Context, n *process.Node, tag, id string) error {
 	ref, err := reference(n, tag)
 	if err != nil {
@@ -65,7 +65,7 @@ func (l login) pull(ctx context.Context, n *process.Node, tag, id string) error 
 		return err
 	}
 	if got, err := img.ConfigName(); err != nil || got.String() != id {
-		return fmt.Errorf("%s is the image %s (%v), want %s", ref, got, err, id)
+		return fmt.Errorf("ID of the pulled image %s = %s (error: %v), want %s", ref, got, err, id)
 	}
 	return validate.Image(img)
 }

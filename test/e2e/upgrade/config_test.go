@@ -26,7 +26,7 @@ func TestReleasedSettingsStillWork(t *testing.T) {
 		page := r.readReference(t, "configuration.md")
 		rows := settingRow.FindAllStringSubmatch(page, -1)
 		if len(rows) == 0 || len(rows) != strings.Count(page, "\n| `") {
-			t.Fatalf("release %s: only %d rows of the reference have the expected format", r, len(rows))
+			t.Fatalf("release %s: parsed %d rows of the settings reference, want all rows and at least one", r, len(rows))
 		}
 
 		for _, row := range rows {
@@ -38,12 +38,12 @@ func TestReleasedSettingsStillWork(t *testing.T) {
 			}
 
 			if err := s.check(t); err != nil {
-				t.Errorf("release %s: %v", r, err)
+				t.Errorf("a setting of release %s is incompatible with the current version: %v", r, err)
 			}
 		}
 
 		if _, err := loadYAML(t, r.read(t, "deploy/pier.yaml")); err != nil {
-			t.Errorf("release %s: its pier.yaml is refused: %v", r, err)
+			t.Errorf("loading the pier.yaml of release %s failed: %v; want it to be still valid", r, err)
 		}
 	}
 }
@@ -65,7 +65,8 @@ func TestSettingsComparisonFindsBreakingChanges(t *testing.T) {
 // setting is a setting as a release has documented it.
 type setting struct{ flag, variable, key, defaultValue string }
 
-// check passes the setting to the current loader in all three ways, and returns the first incompatibility.
+// check loads the setting as a flag, as an environment variable and as a YAML key. It returns an error for the first
+// way in which the current version is incompatible.
 func (s setting) check(t *testing.T) error {
 	asFlag := func(value string) (config.Config, error) { return load([]string{s.flag + "=" + value}, nil) }
 	asVariable := func(value string) (config.Config, error) { return load(nil, []string{s.variable + "=" + value}) }
@@ -84,10 +85,11 @@ func (s setting) check(t *testing.T) error {
 			return fmt.Errorf("the default of %s has changed from %q to %q", s.flag, s.defaultValue, currentDefault)
 		}
 
-		// The loader stores the made-up value even if it then fails validation.
+		// Load a value other than the default. Ignore the error, because the loader stores the value even if validation
+		// fails.
 		cfg, _ = source.load(s.otherValue())
 		if s.valueIn(cfg) == currentDefault {
-			return fmt.Errorf("%s has no effect", source.name)
+			return fmt.Errorf("%s has no effect, want it to change the setting", source.name)
 		}
 	}
 	return nil

@@ -1,11 +1,11 @@
 // Package upgrade tests compatibility with the previous release. The current version must run in one cluster with that
 // release, open its data directories, work with its command-line tool and restore its backups. The nodes are real
-// processes. Start reading at TestRollingUpgrade.
+// processes. Start reading at TestRollingUpgradeKeepsImagesAndEqualStates.
 //
 // The settings, metrics and OpenAPI description of every release must stay supported, not only those of the previous
-// one. Each release has a file testdata/COMMIT.metrics, which TestRollingUpgrade compares with real scrapes.
-// TestReleasedSettingsStillWork and TestReleasedAPIsStayCompatible read the references of the same commits from the
-// history.
+// one. Each release has a file testdata/COMMIT.metrics, which TestRollingUpgradeKeepsImagesAndEqualStates compares with
+// real scrapes. TestReleasedSettingsStillWork and TestReleasedAPIsStayCompatible read the references of the same
+// commits from the history.
 //
 // The file named "previous" holds the commit of the last release, which the tests extract with `git archive` and build.
 // The tests have the build tag e2e, because they need the repository's history.

@@ -26,8 +26,8 @@ import (
 const scanReport = `{"bomFormat": "CycloneDX", "components": [{"bom-ref": "a", "name": "flask", "version": "1"}],
 "vulnerabilities": [{"id": "CVE-2099-1", "ratings": [{"severity": "high"}], "affects": [{"ref": "a"}]}]}`
 
-// mirrorImage syncs the container image vendor.example.org/db:stable, and returns its upstream. The upstream reports a
-// rate limit, because one metric appears only then.
+// mirrorImage syncs the image vendor.example.org/db:stable, and returns its upstream. The upstream reports a rate
+// limit, so that the node exports the corresponding metric.
 func mirrorImage(t *testing.T, n *process.Node) *upstream.Registry {
 	t.Helper()
 
@@ -70,7 +70,7 @@ func (r *rollout) useClusterSettings(current program) {
 
 	_, err := first.Pier(r.t.Context(), "cluster", "ok-to-stop", first.Name, last.Name)
 	if err == nil {
-		r.t.Fatal("ok-to-stop allows two of three nodes to stop")
+		r.t.Fatal("pier cluster ok-to-stop succeeded for two of three nodes, want a refusal")
 	}
 
 	change(r.t, last, "", "cluster compact")
@@ -95,7 +95,7 @@ func (r *rollout) useNamespace(p program) {
 	change(r.t, first, "", "access limits --allow-host 127.0.0.1")
 	change(r.t, first, "", "robot add team-ci --namespace team --grant push:team/**")
 
-	// The rule must delete pr-1, and spare all the tags that the clients push to the same repository.
+	// Push two tags for the retention rule. It must delete pr-1, and keep the tags that the background clients push.
 	for _, image := range []string{"team/app:pr-1", "team/app:pr-2"} {
 		must(r.t, repeat(r.t.Context(), func(ctx context.Context) error { return owner.pushNew(ctx, first, image) }))
 	}
@@ -117,10 +117,10 @@ func (r *rollout) useScanner(p program, vendor *upstream.Registry) {
 	wantRecords(r.t, last, map[string]string{"find CVE-2099-1": "team/app vendor.example.org/db"})
 
 	if scanner.pushNew(r.t.Context(), first, "team/app:running") == nil {
-		r.t.Fatal("the scan permission lets a robot move a tag")
+		r.t.Fatal("a robot with only the scan permission overwrote a tag, want the push refused")
 	}
 
-	// The attached report doesn't keep the mirrored repository from following its upstream.
+	// Check that a mirrored tag still follows its upstream after a scan report has been attached to its image.
 	moved := publishImage(vendor, "second")
 	change(r.t, first, "", "upstream sync vendor.example.org")
 	wantRecords(r.t, last, map[string]string{"tag ls vendor.example.org/db -o json": moved.String()})
@@ -136,7 +136,8 @@ var teamRecords = map[string]string{
 	"tag ls team/app --limit 0": "promoted pr-2",
 }
 
-// addRobot creates a robot with one grant. The secret comes from a rotation, which is safe to repeat after a timeout.
+// addRobot creates a robot with one grant, and returns its credentials. It gets the secret by rotating it, because a
+// rotation is safe to retry after a timeout.
 func (r *rollout) addRobot(name, grant string) login {
 	change(r.t, r.nodes[0], "", "robot add "+name+" --grant "+grant)
 
@@ -164,8 +165,8 @@ func wantPullsOfAllNodes(t *testing.T, n *process.Node) {
 	change(t, n, "", "policy run")
 }
 
-// usePreviousFeatures uses what the previous version offered only after its own finalization. A pending upgrade must
-// not take those features away again.
+// usePreviousFeatures uses the features that were enabled by finalizing the previous version. They must keep working
+// while the upgrade to the current version isn't finalized yet.
 func usePreviousFeatures(t *testing.T, n *process.Node) {
 	change(t, n, "", "policy set pending/** --scanned-tags release-* --fail-on high")
 	change(t, n, "", "allowlist add CVE-2026-5678 pending/** --reason unused --expires 90d")

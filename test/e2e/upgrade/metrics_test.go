@@ -49,7 +49,7 @@ func wantPreviousMetrics(t *testing.T, nodes []*process.Node) {
 	previous := release(previousCommit(t)[:12])
 	documented := metricRow.FindAllStringSubmatch(previous.readReference(t, "metrics.md"), -1)
 	if len(documented) == 0 {
-		t.Fatal("no row of the metrics reference has the expected format")
+		t.Fatal("found no metrics in the previous release's metrics.md, want at least one")
 	}
 
 	var list string
@@ -69,7 +69,7 @@ func wantPreviousMetrics(t *testing.T, nodes []*process.Node) {
 
 	saved, err := os.ReadFile(previous.metricsFile())
 	if err != nil {
-		t.Fatalf("%v; run this test with -update", err)
+		t.Fatalf("reading the saved list of metrics failed: %v; run this test with -update", err)
 	}
 	if string(saved) != list {
 		t.Errorf("%s differs from what the nodes export:\n%s", previous.metricsFile(), list)
@@ -85,7 +85,7 @@ func wantReleasedMetrics(t *testing.T, nodes []*process.Node) {
 		must(t, err)
 		released := strings.Split(strings.TrimSpace(string(saved)), "\n")
 
-		// The first scrape only starts the computation of some metrics.
+		// Scrape repeatedly, because some metrics are computed in the background and are missing from the first scrape.
 		wait.Until(t, waitTimeout, "the nodes export the metrics of release "+string(r), func() error {
 			return compareMetrics(released, scrape(t, nodes))
 		})
@@ -133,7 +133,7 @@ func parseMetrics(text string) []string {
 			continue
 		}
 
-		// The exporter sorts the labels. The label "le" belongs to the buckets of a histogram.
+		// Append the label names, which are already sorted. Leave out "le", which only identifies a histogram's buckets.
 		metric := nameAndType
 		for _, label := range labelPair.FindAllStringSubmatch(line, -1) {
 			if label[1] != "le" {

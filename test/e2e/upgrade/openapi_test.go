@@ -120,12 +120,13 @@ func parseAPI(t *testing.T, text string) apiDescription {
 	var api apiDescription
 	must(t, json.Unmarshal([]byte(text), &api))
 	if len(api.Paths) == 0 {
-		t.Fatal("the OpenAPI description has no paths")
+		t.Fatal("the OpenAPI description has no paths, want at least one")
 	}
 	return api
 }
 
-// parameterSchema describes the parameters as the fields of an object, because the same rules apply to both.
+// parameterSchema returns an object schema with a field for each parameter of the operation, so that parameters can be
+// checked for compatibility in the same way as fields.
 func (o operation) parameterSchema() *jsonschema.Schema {
 	object := &jsonschema.Schema{Properties: map[string]*jsonschema.Schema{}}
 	for _, parameter := range o.Parameters {
@@ -161,7 +162,8 @@ func (a apiDescription) resolveSchema(schema *jsonschema.Schema) (*jsonschema.Sc
 	}
 }
 
-// direction says who sends a value. A new version may accept more than before, but must not promise less.
+// direction says whether a value is part of a request or of a response. A compatible API may allow more values in
+// requests than before, but not in responses.
 type direction int
 
 const (

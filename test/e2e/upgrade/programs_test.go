@@ -18,7 +18,7 @@ import (
 	"pier/test/kit/wait"
 )
 
-// waitTimeout limits each wait. Only a failing test reaches it.
+// waitTimeout is how long a test waits for a condition before it fails.
 const waitTimeout = 2 * time.Minute
 
 // program is a build of pier.
@@ -69,7 +69,7 @@ func extractRelease(t *testing.T, r release) string {
 
 	source, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
 	if _, err := output(exec.Command("git", "-C", "../../..", "archive", "-o", archive, string(r))); err != nil {
-		t.Fatalf("%v\nin a shallow clone, run `git fetch --unshallow` first", err)
+		t.Fatalf("git archive of the release failed: %v\nin a shallow clone, run `git fetch --unshallow` first", err)
 	}
 	unpack(t, archive, source)
 	return source
@@ -92,7 +92,7 @@ func build(t *testing.T, name, version string, source func() string) program {
 		must(t, err)
 	}
 
-	// Each test gets its own link, because the binary's directory is also its home directory.
+	// Link the shared binary into a separate directory for each test, because that directory also serves as HOME.
 	p := program{version: version, path: filepath.Join(t.TempDir(), "pier")}
 	must(t, os.Symlink(shared, p.path))
 	return p
@@ -104,14 +104,15 @@ func unpack(t *testing.T, archive, dir string) {
 	must(t, err)
 }
 
-// run runs a command without the caller's variables and saved logins. token is for --server, and may be empty.
+// run runs a pier command without the user's environment and saved logins, and returns its output. The optional token
+// authenticates commands that use --server.
 func (p program) run(ctx context.Context, token string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, p.path, args...)
 	cmd.Env = []string{"HOME=" + filepath.Dir(p.path), "TMPDIR=" + filepath.Dir(p.path), "PIER_TOKEN=" + token}
 
-	// `pier scan --exec` needs a shell, and `pier restore` needs the variables of serveBucket.
+	// Pass on PATH, which `pier scan --exec` needs to find a shell, and the S3 variables, which `pier restore` needs.
 	for _, name := range []string{"PATH", "AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
 		cmd.Env = append(cmd.Env, name+"="+os.Getenv(name))
 	}
@@ -178,7 +179,7 @@ func configure(t *testing.T, n *process.Node, webhookURL string) (secret string)
 		wait.Until(t, waitTimeout, line, func() (err error) {
 			secret, err = n.PierWithInput(t.Context(), password, strings.Fields(line)...)
 			if err != nil && strings.Contains(err.Error(), "already") && !strings.HasPrefix(line, "robot") {
-				// An earlier attempt timed out, but still took effect.
+				// Treat this error as success: an earlier attempt of the command timed out, but still took effect.
 				return nil
 			} else if err != nil && strings.Contains(err.Error(), "already") {
 				secret, err = runConfirmed(t, n, "", "robot rotate ci")

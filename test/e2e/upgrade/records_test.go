@@ -25,7 +25,7 @@ import (
 )
 
 // createRecords adds every kind of stored record that configure doesn't add, except for those of
-// TestUpgradeKeepsACMECertificate and TestUpgradeWithBucket. The robot must be an administrator.
+// TestUpgradeKeepsACMECertificate and TestUpgradeKeepsBucketRestorable. The robot must be an administrator.
 func createRecords(t *testing.T, n *process.Node, robot login) {
 	t.Helper()
 
@@ -120,8 +120,8 @@ func createUpstreamRecords(t *testing.T, n *process.Node) {
 	change(t, n, "", "rm --purge --yes hub.example.org/leaked@"+leaked.String())
 }
 
-// change runs a command until it succeeds. An attempt that timed out may have had its effect, so a repeated attempt
-// may find that its record exists already, or is gone.
+// change retries a pier command until it succeeds. On a retry, an error that the record already exists or is gone
+// counts as success, because an attempt that timed out may have taken effect.
 func change(t *testing.T, n *process.Node, input, command string) {
 	t.Helper()
 
@@ -196,7 +196,7 @@ func checkOutput(ctx context.Context, n *process.Node, command, words string) er
 
 	for word := range strings.FieldsSeq(words) {
 		if !strings.Contains(out, word) {
-			return fmt.Errorf("pier %s lacks %s:\n%s", command, word, out)
+			return fmt.Errorf("want the output of pier %s to contain %s, got:\n%s", command, word, out)
 		}
 	}
 	return nil
@@ -231,7 +231,7 @@ func checkKeys(t *testing.T, n *process.Node, prefixes ...string) error {
 	keys := slices.Collect(maps.Keys(state))
 	for _, prefix := range prefixes {
 		if !slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, prefix) }) {
-			return fmt.Errorf("the state has no key that begins with %q", prefix)
+			return fmt.Errorf("the state has no key that begins with %q, want at least one", prefix)
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@ func releases(t *testing.T) []release {
 	files, err := filepath.Glob(release("*").metricsFile())
 	must(t, err)
 	if len(files) == 0 {
-		t.Fatal("testdata names no release")
+		t.Fatal("testdata has no *.metrics files, want one for each release")
 	}
 
 	var all []release
@@ -42,7 +42,7 @@ func (r release) read(t *testing.T, path string) string {
 
 	text, err := output(exec.Command("git", "show", string(r)+":"+path))
 	if err != nil {
-		t.Fatalf("%v\nin a shallow clone, run `git fetch --unshallow` first", err)
+		t.Fatalf("git show of the release's file failed: %v\nin a shallow clone, run `git fetch --unshallow` first", err)
 	}
 	return text
 }
@@ -57,7 +57,8 @@ func (r release) readReference(t *testing.T, page string) string {
 	return r.read(t, "docs/reference/"+page)
 }
 
-// wantProblem checks that a comparison has found the planted problem. If want is empty, it must have found nothing.
+// wantProblem checks the result of a compatibility check after the deliberate change that planted describes. The error
+// must contain want, or be nil if want is empty.
 func wantProblem(t *testing.T, planted string, err error, want string) {
 	t.Helper()
 

@@ -14,7 +14,7 @@ import (
 
 // Nodes of version 0.1.0 run with different replication flags. After the upgrade, the status reports the disagreement
 // while one node is still down. Once all nodes are up, the cluster adopts the safest values.
-func TestUpgradeWithDisagreeingFlags(t *testing.T) {
+func TestUpgradeAdoptsSafestOfDifferingReplicationFlags(t *testing.T) {
 	t.Parallel()
 
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)

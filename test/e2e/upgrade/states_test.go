@@ -27,7 +27,8 @@ func control(n *process.Node) *client.Client {
 	return client.New(client.Options{Socket: datadir.Socket(n.DataDir)})
 }
 
-// wantEqualStates waits until all nodes are at the same index, and then compares every key and value.
+// wantEqualStates waits until all nodes have applied the same Raft log index, and checks that their states are
+// identical.
 func wantEqualStates(t *testing.T, nodes []*process.Node) {
 	t.Helper()
 
@@ -39,7 +40,8 @@ func wantEqualStates(t *testing.T, nodes []*process.Node) {
 				return fmt.Errorf("%s: %w", n.Name, err)
 			}
 			if at, first := states[i][indexKey], states[0][indexKey]; at == "" || at != first {
-				return fmt.Errorf("%s is at %x, and %s at %x", n.Name, at, nodes[0].Name, first)
+				return fmt.Errorf("the applied index of %s is %x, and that of %s is %x; want the same index",
+					n.Name, at, nodes[0].Name, first)
 			}
 		}
 		return nil

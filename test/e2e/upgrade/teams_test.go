@@ -25,7 +25,7 @@ import (
 
 var (
 	root = login{"root", password}
-	// chief has had the admin permission on team/** since version 0.1.0.
+	// chief is a user who is granted the admin permission on team/** while the cluster still runs version 0.1.0.
 	chief = login{"chief", password}
 	alice = login{"alice", password}
 )
@@ -33,7 +33,7 @@ var (
 // The grants and policies of version 0.1.0 keep their meaning, except that --keep-versions no longer counts a tag with
 // an unknown version suffix as a release. A member that never starts with the new version can be removed, which makes
 // owners, scoped retention and the replicated audit log available.
-func TestUpgradeToTeams(t *testing.T) {
+func TestUpgradeFromFirstReleaseKeepsGrantsAndPolicies(t *testing.T) {
 	t.Parallel()
 
 	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
@@ -65,7 +65,8 @@ func TestUpgradeToTeams(t *testing.T) {
 	wantAudited(t, last, client.AddGrant.Path, "during/upgrade", false)
 	wantAudited(t, last, client.AddRobot.Path, "team-ci", true)
 
-	// Even after the namespace has got an owner, the admin permission on it doesn't give chief an owner's powers.
+	// The user chief, who has the admin permission on the namespace, must still be refused requests that only owners may
+	// make.
 	wantOwnerPowers(t, last, chief, http.StatusForbidden)
 	wantOwnerPowers(t, last, login{"olga", password}, http.StatusOK)
 	wantExpired(t, last, "1.2 build-1 pr-1")
@@ -95,7 +96,7 @@ func wantNeedsUpgrade(t *testing.T, n *process.Node, command string) {
 	wait.Until(t, waitTimeout, command+" is refused", func() error {
 		_, err := runConfirmed(t, n, "", command)
 		if err == nil {
-			t.Fatalf("pier %s succeeds although a node runs the previous version", command)
+			t.Fatalf("pier %s succeeded although a node runs the previous version, want a refusal", command)
 		}
 
 		if strings.Contains(err.Error(), "needs a newer version") {
@@ -153,7 +154,8 @@ func wantOldRules(t *testing.T, n *process.Node) {
 		wait.Until(t, waitTimeout, fmt.Sprintf("%s pushes %s", push.caller.user, push.image), func() error {
 			err := push.caller.pushNew(t.Context(), n, push.image)
 			if err == nil && push.refusal != "" {
-				t.Fatalf("%s lets %s push %s, want a refusal that contains %q", n.Name, push.caller.user, push.image, push.refusal)
+				t.Fatalf("%s accepted the push by %s of %s, want a refusal that contains %q",
+					n.Name, push.caller.user, push.image, push.refusal)
 			}
 			if push.refusal != "" && strings.Contains(err.Error(), push.refusal) {
 				return nil
@@ -209,7 +211,8 @@ func wantExpired(t *testing.T, n *process.Node, want string) {
 
 	slices.Sort(expired)
 	if got := strings.Join(expired, " "); got != want {
-		t.Fatalf("%s would delete %q, want %q: %+v", n.Name, got, want, effect.Results)
+		t.Fatalf("tags that the retention preview on %s lists for deletion = %q, want %q: %+v",
+			n.Name, got, want, effect.Results)
 	}
 }
 
@@ -272,8 +275,9 @@ func (l login) wantStatus(t *testing.T, n *process.Node, want int, text string) 
 	})
 }
 
-// This version starts on a data directory of version 0.2.0, and one finalization covers all the levels in between.
-func TestUpgradeWithCostlyEntries(t *testing.T) {
+// The current version starts on a data directory of version 0.2.0 with grants and policies that it would now refuse as
+// too expensive, and still applies them. A single finalization covers all the versions in between.
+func TestUpgradeKeepsPatternsThatAreNowRefusedAsTooExpensive(t *testing.T) {
 	t.Parallel()
 
 	old, current := buildRelease(t, secondRelease), buildCurrent(t)
@@ -296,7 +300,8 @@ func TestUpgradeWithCostlyEntries(t *testing.T) {
 	wantNoAlarm(t, n)
 }
 
-// createCostlyEntries stores what owners could create in version 0.2.0, and what is now refused.
+// createCostlyEntries creates grants and policies whose patterns version 0.2.0 accepted, but which the current version
+// refuses as too expensive.
 func createCostlyEntries(t *testing.T, n *process.Node) {
 	change(t, n, password, "user add nina --password-stdin")
 
@@ -336,7 +341,7 @@ func wantCostlyEntries(t *testing.T, n *process.Node) {
 	said := fmt.Sprint(n.Pier(t.Context(), "doctor"))
 	for _, entry := range []string{"nina owner deep/a/b/c/**", "nina pull deep/**/shared", "** in deep/a/b/c"} {
 		if !strings.Contains(said, entry) {
-			t.Errorf("the doctor doesn't name %s: %s", entry, said)
+			t.Errorf("want pier doctor to report the expensive entry %q, got: %s", entry, said)
 		}
 	}
 }

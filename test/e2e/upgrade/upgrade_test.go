@@ -22,7 +22,7 @@ import (
 // `pier import` of both versions and go-containerregistry keep pushing. A node of each version takes a turn as the
 // leader. After each step, all nodes must have the same state. At the end, the cluster still exports all released
 // metrics, and every node serves every acknowledged image.
-func TestRollingUpgrade(t *testing.T) {
+func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	events := &receiver{}
 	server := httptest.NewServer(events)
@@ -53,8 +53,8 @@ func TestRollingUpgrade(t *testing.T) {
 	wantPreviousMetrics(t, append(nodes, previous.startWithWaitingUpload(t)))
 
 	r.step("upgrade the first node", func() { r.replace(a, current) })
-	r.step("an old node leads", func() { r.lead(c) })
-	r.step("a new node leads", func() { r.lead(a) })
+	r.step("an old node leads", func() { r.makeLeader(c) })
+	r.step("a new node leads", func() { r.makeLeader(a) })
 	wantPullsOfAllNodes(t, a)
 	r.step("upgrade the second node", func() { r.replace(b, current) })
 	wantNeedsUpgrade(t, a, "cluster finalize")
@@ -106,7 +106,7 @@ func wantPendingUpgrade(t *testing.T, n *process.Node) {
 	wantRecords(t, n, map[string]string{"cluster status": "healthy finalize"})
 
 	if said := fmt.Sprint(n.Pier(t.Context(), "doctor")); !strings.Contains(said, "pier cluster finalize") {
-		t.Errorf("the doctor doesn't mention the pending step: %s", said)
+		t.Errorf("pier doctor printed %q, want it to suggest pier cluster finalize", said)
 	}
 }
 
@@ -115,11 +115,11 @@ func wantNoAlarm(t *testing.T, n *process.Node) {
 	t.Helper()
 
 	if alarm := n.StateAlarm(); alarm != "" {
-		t.Errorf("%s raised a false alarm about its state: %s", n.Name, alarm)
+		t.Errorf("%s reported a damaged or diverged state: %s; want no such report", n.Name, alarm)
 	}
 }
 
-// rollout is a cluster with its clients.
+// rollout is a cluster during a rolling upgrade, together with the clients that push to it.
 type rollout struct {
 	t        *testing.T
 	nodes    []*process.Node
@@ -130,7 +130,8 @@ type rollout struct {
 	granted  []string  // the patterns of the acknowledged grants
 }
 
-// step makes a change while all clients push. Then it uses the commands of both versions, and compares the states.
+// step calls change while all clients push. Then it runs commands of the previous and the current version, and checks
+// that all nodes have the same state.
 func (r *rollout) step(what string, change func()) {
 	r.t.Log(what)
 	ctx, cancel := context.WithCancel(r.t.Context())
@@ -152,7 +153,7 @@ func (r *rollout) step(what string, change func()) {
 	}
 }
 
-// replace restarts a node with another program, as docs/upgrade.md describes. A push must succeed while the node is
+// replace restarts node n with the pier binary p, as docs/upgrade.md describes. A push must succeed while the node is
 // down.
 func (r *rollout) replace(n *process.Node, p program) {
 	must(r.t, n.Stop())
@@ -197,8 +198,8 @@ func (r *rollout) wantLockedOut(n *process.Node, previous, current program) {
 	r.replace(n, current)
 }
 
-// lead makes a node the leader for at least one whole push. On a busy machine that may take several elections.
-func (r *rollout) lead(n *process.Node) {
+// makeLeader makes a node the leader for at least one whole push. On a busy machine that may take several elections.
+func (r *rollout) makeLeader(n *process.Node) {
 	ctx := r.t.Context()
 
 	term := func() (uint64, error) {
@@ -221,7 +222,7 @@ func (r *rollout) lead(n *process.Node) {
 		must(r.t, p.pushNext(ctx, n))
 		after, err := term()
 		if err == nil && after != before {
-			return fmt.Errorf("the term has changed from %d to %d", before, after)
+			return fmt.Errorf("the Raft term changed from %d to %d during the push, want no election", before, after)
 		}
 		return err
 	})
@@ -229,7 +230,8 @@ func (r *rollout) lead(n *process.Node) {
 	r.finished = append(r.finished, p)
 }
 
-// useCommands lets a program preview a purge and add a grant through a node, and list all grants so far.
+// useCommands checks that the pier binary p can preview a purge, add a grant, and list all earlier grants through node
+// n.
 func (r *rollout) useCommands(p program, n *process.Node) {
 	run := func(args ...string) (out string) {
 		must(r.t, repeat(r.t.Context(), func(ctx context.Context) (err error) {
@@ -253,7 +255,8 @@ func (r *rollout) useCommands(p program, n *process.Node) {
 	list := run("access", "ls")
 	for _, pattern := range r.granted {
 		if !strings.Contains(list, pattern) {
-			r.t.Fatalf("the %s version lists no grant on %s at %s:\n%s", p.version, pattern, n.Name, list)
+			r.t.Fatalf("the %s version lists no grant on %s at %s, although adding it succeeded:\n%s",
+				p.version, pattern, n.Name, list)
 		}
 	}
 }

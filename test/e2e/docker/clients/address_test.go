@@ -22,9 +22,9 @@ const (
 	listOfNodes      = "list.lan:5000"
 )
 
-// Clients can push and pull by the same name after a node has died, with each setup in docs/guides/clients.md. The node
-// that dies is the first one that the name resolves to. The log says how long each client took.
-func TestOneNameSurvivesNodeLoss(t *testing.T) {
+// After a node has died, clients can still push and pull with the same registry host name, for each setup in
+// docs/guides/clients.md. The node that dies is the first that the name resolves to. The test logs each client's delay.
+func TestRegistryHostNameStillWorksAfterNodeLoss(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -34,13 +34,13 @@ func TestOneNameSurvivesNodeLoss(t *testing.T) {
 	must(attempt("/", nil, virtualIP+" virtual.lan\n10.99.0.12 list.lan\n", "sh",
 		"-c", "cat >>/etc/hosts && cp /etc/hosts /etc/hosts.before"))
 	first := virtualIPHolder(t)
-	resolve(t, first)
+	setHostAddresses(t, first)
 	must(attempt("/", nil, "", "pier", append([]string{
 		"ca", "install", severalAddresses, virtualAddress, listOfNodes, "--fingerprint", fingerprint(t),
 	}, names()...)...))
 	docker, podman, ctr := newDocker(t, newKit(t)), newPodman(t, newKit(t)), newCtr(t, newKit(t))
 
-	list(t, first)
+	configureContainerdHosts(t, first)
 	try := func(when, client string, c client, name string) {
 		t.Helper()
 		began, failed := time.Now(), 0
@@ -77,14 +77,15 @@ func TestOneNameSurvivesNodeLoss(t *testing.T) {
 
 	serve(t, dead)
 	dead = virtualIPHolder(t)
-	resolve(t, dead)
-	list(t, dead)
+	setHostAddresses(t, dead)
+	configureContainerdHosts(t, dead)
 	must(attempt("/", nil, "", "ip", "link", "set", "port"+strings.TrimPrefix(dead, "node"), "down"))
 	all("the machine " + dead + " is gone")
 }
 
-// resolve makes severalAddresses resolve to all machines, in an order that begins with first.
-func resolve(t *testing.T, first string) {
+// setHostAddresses makes the host name severalAddresses resolve to all machines, beginning with the machine named by
+// first.
+func setHostAddresses(t *testing.T, first string) {
 	t.Helper()
 	var hosts strings.Builder
 	for _, m := range startingWith(first) {
@@ -93,8 +94,9 @@ func resolve(t *testing.T, first string) {
 	must(t)(attempt("/", nil, hosts.String(), "sh", "-c", "cat /etc/hosts.before - >/etc/hosts"))
 }
 
-// list configures containerd with all nodes for listOfNodes, in an order that begins with first.
-func list(t *testing.T, first string) {
+// configureContainerdHosts configures containerd to try all nodes for the registry name listOfNodes, beginning with the
+// given machine.
+func configureContainerdHosts(t *testing.T, first string) {
 	t.Helper()
 	dir := "/etc/containerd/certs.d/" + listOfNodes
 	var hosts strings.Builder
@@ -120,7 +122,7 @@ func fingerprint(t *testing.T) string {
 	_, rest, _ := strings.Cut(out, `"fingerprint": "`)
 	print, _, ok := strings.Cut(rest, `"`)
 	if !ok {
-		t.Fatalf("pier ca prints no fingerprint: %s", out)
+		t.Fatalf("pier ca printed %q, want a fingerprint", out)
 	}
 	return print
 }

@@ -90,7 +90,7 @@ func TestImportArchivesFromClients(t *testing.T) {
 	run(t, nil, "docker", "image", "rm", image)
 	run(t, nil, "docker", "pull", first)
 	if got := run(t, nil, "docker", "inspect", "--format", "{{.Id}}", first); got != id {
-		t.Errorf("Docker has pulled %s, want %s", got, id)
+		t.Errorf("ID of the imported image after docker pull = %s, want %s", got, id)
 	}
 
 	run(t, nil, "docker", "image", "rm", first)

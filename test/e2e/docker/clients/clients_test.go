@@ -137,7 +137,7 @@ func wantLayout(t *testing.T, dir, digest string) {
 
 	img, err := index.Image(h)
 	if err != nil {
-		t.Fatalf("%s has no %s: %v", dir, digest, err)
+		t.Fatalf("reading the OCI layout %s: want the image %s, got the error %v", dir, digest, err)
 	}
 
 	layers, err := img.Layers()

@@ -44,12 +44,13 @@ type blobTraffic struct {
 	// machines names the machine that made each download.
 	machines []string
 	bytes    int64
-	// After the first free bytes, downloads are throttled until released is closed. If released is nil, they never are.
+	// Downloads of the blob are throttled until released is closed, except for as many initial bytes as the field free
+	// allows. If released is nil, downloads are never throttled.
 	released chan struct{}
 	free     int64
 }
 
-// hubImage is an image at the hub. blobs[0] is its largest layer, and size is the size of that layer.
+// hubImage is an image in the fake Docker Hub. blobs[0] is its largest layer, and size is the size of that layer.
 type hubImage struct {
 	name  string
 	blobs []string
@@ -78,7 +79,7 @@ func startHub(t *testing.T) *hub {
 		}
 
 		if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/blobs/") {
-			w = h.watch(w, r)
+			w = h.recordDownload(w, r)
 		}
 		proxy.ServeHTTP(w, r)
 	})}
@@ -92,7 +93,7 @@ func startHub(t *testing.T) *hub {
 	return h
 }
 
-// push pushes library/REPO:1, with a layer of about that size and two small ones.
+// push pushes library/REPO:1 to the fake Docker Hub, with one layer of about size bytes and two small layers.
 func (h *hub) push(t *testing.T, repo string, size int64) hubImage {
 	t.Helper()
 
@@ -129,8 +130,9 @@ func (h *hub) push(t *testing.T, repo string, size int64) hubImage {
 	return out
 }
 
-// hold slows the largest layer of an image down to 10 KiB/s after free bytes, until release is called.
-func (h *hub) hold(image hubImage, free int64) (release func()) {
+// throttleLayer throttles downloads of the image's largest layer to 10 KiB/s until release is called. The parameter
+// free is the number of initial bytes that are sent at full speed.
+func (h *hub) throttleLayer(image hubImage, free int64) (release func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	b := h.blobs[image.blobs[0]]
@@ -153,8 +155,8 @@ func (h *hub) wantOneDownload(t *testing.T, image hubImage) {
 	}
 }
 
-// watch counts a download, and returns the writer for it.
-func (h *hub) watch(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+// recordDownload records a blob download in the traffic statistics, and returns the writer to use for the response.
+func (h *hub) recordDownload(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	h.mu.Lock()
 	defer h.mu.Unlock()

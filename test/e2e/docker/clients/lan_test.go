@@ -21,8 +21,8 @@ import (
 // insideLAN names the environment variable that is set on the client machine of the network from testdata/lan.sh.
 const insideLAN = "PIER_TEST_LAN"
 
-// inLAN runs the calling test again, on the client of a new network, and reports whether this is already that second
-// run.
+// inLAN reports whether the test is running on the client machine of the simulated network. If it isn't, inLAN creates
+// the network, runs the calling test there in a child process, and returns false.
 func inLAN(t *testing.T) bool {
 	t.Helper()
 
@@ -122,7 +122,7 @@ func must(t *testing.T) func(string, error) string {
 	}
 }
 
-// attempt runs a program and returns its output. An error contains the output too.
+// attempt runs a program and returns its output. If the program fails, the returned error includes the output.
 func attempt(dir string, env []string, stdin string, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -25,7 +25,7 @@ import (
 // Clients pull images from a distribution registry, which stands in for Docker Hub, through three nodes with HTTPS and
 // access control. They use the configuration from `pier setup`. No name outside the test's network resolves, so a
 // client that bypasses the mirror fails.
-func TestPullThroughCache(t *testing.T) {
+func TestPullThroughCacheServesRealClients(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -45,8 +45,9 @@ func TestPullThroughCache(t *testing.T) {
 	t.Run("the fetching node dies", func(t *testing.T) { killFetcher(t, hub) })
 }
 
-// setUpClient runs `pier setup`, and starts containerd and three Docker engines. One engine would download a layer only
-// once for all its pulls. Docker and Podman get a login for Docker Hub, which Pier doesn't know.
+// setUpClient runs `pier setup`, and starts containerd and three Docker engines. It takes several engines because each
+// downloads a layer only once for concurrent pulls. Docker and Podman get Docker Hub credentials that aren't valid at
+// Pier.
 func setUpClient(t *testing.T) {
 	must := must(t)
 	print := regexp.MustCompile(`"fingerprint": "(\w+)"`).
@@ -85,8 +86,8 @@ func writeFile(t *testing.T, path, text string) {
 
 func pullers() []string { return []string{"docker", "ctr", "podman"} }
 
-// pullWith pulls an image into one of a program's three stores, which have the names of the machines. The programs
-// verify all digests.
+// pullWith pulls an image with a client program, which verifies all digests. Each program has three separate local
+// image stores, and store selects one of them by the name of a machine.
 func pullWith(program, store, image string, flags ...string) error {
 	args := map[string][]string{
 		"docker": {"--host=unix:///run/" + store + ".sock", "pull"},
@@ -130,8 +131,8 @@ func pullByEachName(t *testing.T, hub *hub) {
 	}
 }
 
-// startPulls lets each program pull an image through each of the machines, and returns when all are waiting for the
-// slow layer. Each machine must have one reader of that layer already.
+// startPulls starts a pull with each client program through each of the given machines. It returns when all pulls are
+// waiting for the image's throttled layer. Each machine must already be serving that layer to one reader.
 func startPulls(t *testing.T, image hubImage, through []string) *errgroup.Group {
 	var pulls errgroup.Group
 	for _, m := range through {
@@ -183,7 +184,7 @@ func readSlowLayer(t *testing.T, machine string, image hubImage, n int64) {
 
 func pullAtOnce(t *testing.T, hub *hub) {
 	image := hub.push(t, "nine", 16<<20)
-	release := hub.hold(image, image.size/20)
+	release := hub.throttleLayer(image, image.size/20)
 	defer release()
 	for _, m := range machines() {
 		readSlowLayer(t, m, image, 1)
@@ -200,13 +201,13 @@ func pullAtOnce(t *testing.T, hub *hub) {
 	hub.wantOneDownload(t, image)
 }
 
-// pullUnderRateLimit moves a cached tag while the hub answers only HEAD requests for manifests. Docker and containerd
-// begin with HEAD and Podman with GET, and each of them is the first to ask for one of three images.
+// pullUnderRateLimit checks that pulls succeed when a cached tag has moved at an upstream that refuses GET requests for
+// manifests. Each client goes first for one image, because Docker and containerd begin with HEAD, and Podman with GET.
 func pullUnderRateLimit(t *testing.T, hub *hub) {
 	defer hub.limited.Store(false)
 
 	for i, first := range pullers() {
-		// Changing a setting also ends the backoff from the previous round.
+		// Lift the upstream's rate limit. Changing a setting then ends the nodes' backoff from the previous iteration.
 		hub.limited.Store(false)
 		must(t)(runOn("node1", "pier", "upstream", "set", "docker.io", "--fresh", fmt.Sprint(i+1, "ms")))
 
@@ -218,7 +219,7 @@ func pullUnderRateLimit(t *testing.T, hub *hub) {
 		hub.push(t, "limited-"+first, 10<<10)
 		hub.limited.Store(true)
 
-		// These stores don't have the image yet.
+		// Pull into the client's other two local image stores, which don't have the image yet.
 		if err := pullWith(first, "node2", name); err != nil {
 			t.Errorf("the pull by the upstream's name failed under the rate limit: %v", err)
 		}
@@ -226,7 +227,7 @@ func pullUnderRateLimit(t *testing.T, hub *hub) {
 			t.Errorf("the pull by the node's name failed under the rate limit: %v", err)
 		}
 		if hub.refusals.Swap(0) == 0 {
-			t.Errorf("the pulls of %s never reached the rate limit", first)
+			t.Errorf("the rate-limited upstream refused no request during the pulls with %s, want at least one refusal", first)
 		}
 	}
 
@@ -236,7 +237,7 @@ func pullUnderRateLimit(t *testing.T, hub *hub) {
 // killFetcher kills the node that is downloading a layer from the upstream. Another node must resume the download.
 func killFetcher(t *testing.T, hub *hub) {
 	image := hub.push(t, "killed", 16<<20)
-	release := hub.hold(image, image.size/2)
+	release := hub.throttleLayer(image, image.size/2)
 	defer release()
 	for _, m := range machines() {
 		readSlowLayer(t, m, image, image.size*2/5)

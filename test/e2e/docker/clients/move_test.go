@@ -158,12 +158,12 @@ func wantDigests(t *testing.T, got, want map[string]string) {
 		}
 	}
 	if len(got) != len(want) {
-		t.Errorf("got %d tags, want %d", len(got), len(want))
+		t.Errorf("the new registry has %d tags, want %d", len(got), len(want))
 	}
 }
 
-// tool runs cosign or helm with alice's credentials, and with a home directory that holds cosign's key. A dead proxy
-// keeps them from reaching other machines.
+// tool runs cosign or helm with alice's credentials, and returns the output. The directory home holds cosign's key. An
+// unreachable HTTP proxy keeps the program from contacting other machines.
 func (a account) tool(home, name string, args ...string) string {
 	a.t.Helper()
 	config := fmt.Sprintf(`{"auths":{%q:{"auth":%q}}}`, a.address,
@@ -176,7 +176,8 @@ func (a account) tool(home, name string, args ...string) string {
 	return must(a.t)(attempt(home, env, "", program(a.t, name), args...))
 }
 
-// sign signs an image: as a referrer, or as cosign 2 does with a tag.
+// sign signs an image with cosign. It stores the signature as a referrer if asReferrer is set, and otherwise under a
+// tag, as cosign 2 does.
 func (a account) sign(home, image string, asReferrer bool) {
 	a.tool(home, "cosign", "sign", "--key", "cosign.key", "--yes", "--tlog-upload=false", "--use-signing-config=false",
 		fmt.Sprint("--new-bundle-format=", asReferrer), a.address+"/"+image)
@@ -188,7 +189,7 @@ func (a account) verify(home, image string, asReferrer bool) {
 		fmt.Sprint("--new-bundle-format=", asReferrer), a.address+"/"+image)
 }
 
-// smallImage returns an image on a base layer. A higher version was created later.
+// smallImage returns a small image on top of the base layer. The higher the version, the later its creation time.
 func smallImage(t *testing.T, base v1.Layer, version int, architecture string) v1.Image {
 	own, err := random.Layer(1000, types.OCILayer)
 	check(t, err)
@@ -253,8 +254,9 @@ func startDistribution(t *testing.T, dir string) account {
 	return old
 }
 
-// fill pushes images, signatures and charts, and removes a layer of brokenImage from the directory.
-func fill(old account, dir string) {
+// populateOldRegistry pushes images, signatures and charts to the old registry. Then it deletes a layer of brokenImage
+// from that registry's storage in dir.
+func populateOldRegistry(old account, dir string) {
 	t, base := old.t, baseLayer(old.t)
 
 	var group errgroup.Group
@@ -342,10 +344,10 @@ func wantMigrated(t *testing.T, node *process.Node, here account, dir string, di
 
 // The test follows docs/guides/migrate-from-distribution.md. It imports a distribution registry with 1,000 tags,
 // first from its directory and then over the network.
-func TestMigrateFromDistribution(t *testing.T) {
+func TestMigrationFromDistributionPreservesImages(t *testing.T) {
 	dir := t.TempDir()
 	old := startDistribution(t, dir)
-	fill(old, dir)
+	populateOldRegistry(old, dir)
 	digests := old.digests()
 	if len(digests) != oldRepositories*oldVersions+4 || digests[brokenImage] != "broken" {
 		t.Fatalf("the old registry has %d tags, and %s is %q; want %d tags, and that image broken",
@@ -362,7 +364,7 @@ func TestMigrateFromDistribution(t *testing.T) {
 			`^51 repositories: 1,003 tags added.*\n1 could not be copied:\n  `+brokenImage+`: the source lacks the layer`)
 		wantOutput(t, pier(t, node, 1, "import", data), `0 tags added, 1,003 unchanged; 0 B copied`)
 		if list() != before {
-			t.Error("the import has changed its source")
+			t.Error("the import changed the files in its source directory, want them untouched")
 		}
 		wantMigrated(t, node, here, dir, digests)
 	})

@@ -47,7 +47,7 @@ func TestSetupBlocksUpstreamFallback(t *testing.T) {
 			"skopeo": {"--insecure-policy", "copy", "--src-tls-verify=false", "docker://" + image, "dir:" + t.TempDir()},
 		} {
 			if _, err := attempt("/", nil, "", program, args...); (err == nil) != succeeds {
-				t.Errorf("%s pulls %s: got %v, want success to be %t", program, image, err, succeeds)
+				t.Errorf("pull with %s of %s: error = %v, want success = %t", program, image, err, succeeds)
 			}
 		}
 	}

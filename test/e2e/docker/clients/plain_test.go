@@ -26,8 +26,8 @@ type plaintextRecorder struct {
 	lines []string
 }
 
-// before returns a handler that records each request, and then passes it to next.
-func (o *plaintextRecorder) before(next http.Handler) http.Handler {
+// recordingHandler returns a handler that records each request, and then passes it to next.
+func (o *plaintextRecorder) recordingHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // no password is longer than that
 		o.mu.Lock()
@@ -37,13 +37,14 @@ func (o *plaintextRecorder) before(next http.Handler) http.Handler {
 	})
 }
 
-// TestPasswordsStayAwayFromHTTP checks that clients with a saved password don't send it to a port that only speaks
-// HTTP. Each client fails, and shows the reason as well as it can.
-func TestPasswordsStayAwayFromHTTP(t *testing.T) {
+// Clients with a saved password must not send it to a port that only speaks plain HTTP. Each client must fail with the
+// error message that is expected for it.
+func TestClientsSendNoPasswordsOverPlainHTTP(t *testing.T) {
 	const name, password = "alice", "correct-horse-battery"
 
 	var heard plaintextRecorder
-	server := httptest.NewServer(heard.before(api.HTTPSRedirect{Port: "5000", Covers: func(string) bool { return true }}))
+	server := httptest.NewServer(
+		heard.recordingHandler(api.HTTPSRedirect{Port: "5000", Covers: func(string) bool { return true }}))
 	defer server.Close()
 	address := strings.TrimPrefix(server.URL, "http://")
 
@@ -91,7 +92,7 @@ func TestPasswordsStayAwayFromHTTP(t *testing.T) {
 	}
 	for _, line := range heard.lines {
 		if strings.Contains(line, password) || strings.Contains(line, known) || strings.Contains(line, "Authorization") {
-			t.Errorf("a client sent credentials without encryption: %s", line)
+			t.Errorf("a client sent credentials over plain HTTP, want none in the request: %s", line)
 		}
 	}
 }

@@ -19,7 +19,7 @@ type client interface {
 	login(node, user, password string) (string, error)
 	logout(node string) error
 	push(node, repo string) (string, error)
-	// pull pulls what push has sent, and compares it.
+	// pull pulls the content that push has uploaded, and checks that it is unchanged.
 	pull(node, repo string) (string, error)
 }
 
@@ -33,7 +33,7 @@ func all() map[string]func(*testing.T, kit) client {
 
 func passwordOf(name string) string { return name + " pass:word" }
 
-// programs tests each client with its own user in the group dev.
+// programs checks the permissions of each client program, which logs in as a separate user of the group dev.
 func programs(t *testing.T) {
 	must := must(t)
 	must(runOn("node1", "pier", "access", "grant", "group:dev", "push", "team/**"))
@@ -106,7 +106,7 @@ const (
 	denied       = `(?i)denied|forbidden`
 )
 
-// kit is what every client gets: its own home directory, and an image to push as an OCI layout with the tag 1.
+// kit holds the test resources of one client program: a home directory, and an OCI layout with an image tagged 1.
 type kit struct {
 	t      *testing.T
 	home   string
@@ -128,8 +128,8 @@ func newKit(t *testing.T) kit {
 	}}
 }
 
-// trusting adds the CA for programs that trust only the system's CAs.
-func (k kit) trusting() kit {
+// withClusterCA returns a copy of k that also trusts the cluster's CA, for programs that use only the system's CAs.
+func (k kit) withClusterCA() kit {
 	k.env = append(k.env, "SSL_CERT_FILE=/etc/pier/certs.d/"+names()[0]+"/ca.crt")
 	return k
 }
@@ -265,8 +265,8 @@ func (c *ctr) images(verb, node, ref string) (string, error) {
 		args = append(args, "--user", p)
 	}
 	out, err := c.run("ctr", append(args, ref)...)
-	// About once in a hundred pushes, containerd 1.6.20 (issue 5734) fails to read from its own store before the
-	// registry has answered. Only this error is retried. Remove this together with the support for Debian 12.
+	// Retry the command if containerd fails to read from its own content store, which version 1.6.20 does about once in a
+	// hundred pushes (its issue 5734). Remove this retry when the support for Debian 12 ends.
 	for range 3 {
 		if err == nil || !strings.Contains(out, "rpc error: code = Internal desc = unexpected EOF") {
 			break
@@ -288,7 +288,7 @@ func (c *ctr) push(node, repo string) (string, error) {
 func (c *ctr) pull(node, repo string) (string, error) {
 	ref, tar, back := node+"/"+repo+":1", filepath.Join(c.home, "back.tar"), c.newPullDir()
 	for _, other := range names() {
-		// The error for a missing image doesn't matter.
+		// Remove the local copy of the image. Ignore the error, because the image may not exist.
 		_, _ = c.run("ctr", "images", "rm", "--sync", other+"/"+repo+":1")
 	}
 	out, err := c.images("pull", node, ref)
@@ -301,7 +301,7 @@ func (c *ctr) pull(node, repo string) (string, error) {
 
 type craneClient struct{ kit }
 
-func newCrane(_ *testing.T, k kit) client { return craneClient{k.trusting()} }
+func newCrane(_ *testing.T, k kit) client { return craneClient{k.withClusterCA()} }
 
 func (c craneClient) login(node, user, password string) (string, error) {
 	return c.runLogin(password, "crane", "auth", "login", node, "-u", user, "--password-stdin")
@@ -325,7 +325,7 @@ func newOras(t *testing.T, k kit) client {
 	if err := os.WriteFile(filepath.Join(k.home, "hello.txt"), []byte("hello\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	return orasClient{k.trusting()}
+	return orasClient{k.withClusterCA()}
 }
 
 func (o orasClient) login(node, user, password string) (string, error) {
@@ -349,7 +349,7 @@ func (o orasClient) pull(node, repo string) (string, error) {
 
 type regctlClient struct{ kit }
 
-func newRegctl(_ *testing.T, k kit) client { return regctlClient{k.trusting()} }
+func newRegctl(_ *testing.T, k kit) client { return regctlClient{k.withClusterCA()} }
 
 func (r regctlClient) login(node, user, password string) (string, error) {
 	return r.runLogin(password, "regctl", "registry", "login", node, "-u", user, "--pass-stdin")
@@ -375,7 +375,7 @@ type helmClient struct {
 }
 
 func newHelm(t *testing.T, k kit) client {
-	h := helmClient{kit: k.trusting(), chart: filepath.Join(k.home, "helm-0.1.0.tgz")}
+	h := helmClient{kit: k.withClusterCA(), chart: filepath.Join(k.home, "helm-0.1.0.tgz")}
 	must(t)(h.all([]string{"helm", "create", "helm"}, []string{"helm", "package", "helm"}))
 	return h
 }

@@ -16,7 +16,7 @@ import (
 
 // The test follows "Secure the registry" and "Connect a client" in docs/guides/install.md, on three machines and a
 // separate client. Then it tests each client program with the secured cluster.
-func TestClientsWithTLSAndLogin(t *testing.T) {
+func TestClientsPushAndPullWithTLSAndLogin(t *testing.T) {
 	if !inLAN(t) {
 		return
 	}
@@ -52,8 +52,8 @@ func addUsersAndGrants(t *testing.T) {
 		`^yes: alice push team/\*\*$`)
 }
 
-// firstSteps does what a person does on a new machine with Docker: trust the CA, log in, push. Without the CA, a push
-// fails.
+// firstSteps sets up Docker on a new client machine: it installs the CA, logs in and pushes. It also checks that a push
+// fails before the CA is installed.
 func firstSteps(t *testing.T) {
 	must := must(t)
 	local := dockerImage(t, "app")
@@ -64,7 +64,7 @@ func firstSteps(t *testing.T) {
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
 		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
 	if print == nil {
-		t.Fatal("the output of pier ca contains no fingerprint")
+		t.Fatal("the output of pier ca contains no fingerprint, want one")
 	}
 	shown := must(runAtTerminal("/", "pier ca install "+names()[0], "yes"))
 	wantOutput(t, shown, "fingerprint "+print[1])
@@ -160,7 +160,7 @@ func checkSecretRotation(t *testing.T) {
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
 		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
 	if print == nil {
-		t.Fatal("the output of pier ca contains no fingerprint")
+		t.Fatal("the output of pier ca contains no fingerprint, want one")
 	}
 	must(attempt("/", nil, "", "pier", "ca", "install", names()[0], names()[1], names()[2], "--fingerprint", print[1]))
 	t.Run("with the new CA", func(t *testing.T) { everyProgram(t, "new") })

@@ -24,7 +24,7 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 	}
 	must(runOn("node1", "pier", "access", "grant", "kubelet", "pull", "prod/**"))
 	trustNodes(t)
-	ci := newKit(t).trusting()
+	ci := newKit(t).withClusterCA()
 	ci.env = append(ci.env, "COSIGN_PASSWORD=")
 	for _, signer := range []string{"release", "checked"} {
 		must(ci.run("cosign", "generate-key-pair", "--output-key-prefix", signer))
@@ -33,7 +33,7 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 	must(runOn("node1", "pier", "policy", "set", "prod/**", "--signers", "release", "--yes"))
 	must(runOn("node1", "pier", "policy", "set", "prod/checked", "--signers", "release,checked", "--yes"))
 	must(ci.runLogin(passwordOf("root"), "crane", "auth", "login", node[0], "-u", "root", "--password-stdin"))
-	cluster := newKit(t).trusting()
+	cluster := newKit(t).withClusterCA()
 	cluster.env = append(cluster.env, "REGISTRY_AUTH_FILE="+filepath.Join(cluster.home, ".docker", "config.json"))
 	must(cluster.runLogin(passwordOf("kubelet"), "docker", "login", "-u", "kubelet", "--password-stdin", node[1]))
 

@@ -23,12 +23,12 @@ import (
 
 const (
 	virtualIP = "10.99.0.100"
-	// byIP is the registry's name in TestVirtualIPFailsOver. It works only if every node's certificate covers the address.
+	// byIP is the registry's address on the virtual IP. Clients can use it only if every node's certificate lists that IP.
 	byIP = virtualIP + ":5000"
 )
 
-// The test checks that Docker pushes and pulls the current image after the node behind the virtual IP address has
-// become sick. The log says how long that took.
+// After the node that holds the virtual IP address has failed, Docker can again push to that address and pull the
+// latest image from it. The test logs how long the failover took.
 func TestVirtualIPFailsOver(t *testing.T) {
 	if !inLAN(t) {
 		return
@@ -67,7 +67,8 @@ func TestVirtualIPFailsOver(t *testing.T) {
 		}
 	}
 
-	// Without a quorum, no node is ready for pushes, but the last one must still get the address.
+	// Check that the last running node takes over the virtual IP address, although it can't accept pushes without a
+	// quorum.
 	order := startingWith(holderWithRole(t, "leader"))
 	signal(t, nodes[order[0]], syscall.SIGKILL)
 	signal(t, nodes[order[1]], syscall.SIGKILL)
@@ -142,7 +143,7 @@ func decode(t *testing.T, text string, into any) {
 	}
 }
 
-// fillDisk leaves no free byte on a machine's disk.
+// fillDisk fills the disk of machine m completely, and returns a function that frees the space again.
 func fillDisk(t *testing.T, m string) (end func()) {
 	_, err := runOn(m, "dd", "if=/dev/zero", "of=filler", "bs=1M")
 	wantOutput(t, fmt.Sprint(err), "No space left")
@@ -150,7 +151,8 @@ func fillDisk(t *testing.T, m string) (end func()) {
 	return func() { must(t)(runOn(m, "rm", "filler")) }
 }
 
-// dropInput makes a machine drop the packets that have the cluster port in one of the given fields.
+// dropInput makes machine m drop incoming packets that have the cluster port in one of the given header fields. The
+// returned function ends the packet loss.
 func dropInput(t *testing.T, m string, fields ...string) (end func()) {
 	rules := "table inet fault { chain input { type filter hook input priority 0; "
 	for _, field := range fields {
@@ -170,7 +172,8 @@ func checkHolder(t *testing.T, m string, holds bool) error {
 	return nil
 }
 
-// holderWithRole waits until the cluster is healthy, and makes the holder of the address the leader or a follower.
+// holderWithRole waits for a healthy cluster, and makes the node that holds the virtual IP address the Raft leader or a
+// follower, as role says. It returns that node's machine.
 func holderWithRole(t *testing.T, role string) string {
 	t.Helper()
 	for _, m := range machines() {
@@ -270,8 +273,8 @@ func pushAndPull(t *testing.T, healthy, next string) (moved, pushed, pulled time
 	return moved, pushed, pulled
 }
 
-// firstSuccess starts an attempt every second, as independent clients would, and returns when the first one succeeded.
-// It doesn't wait for earlier attempts, because one that has reached the sick node may be stuck until its own timeout.
+// firstSuccess calls try every second, and returns the time at which a call first succeeded. The calls run
+// concurrently, because one that has reached the failed node may hang until it times out.
 func firstSuccess(t *testing.T, try func(context.Context) error) (time.Time, error) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()

@@ -51,8 +51,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// Each proxy carries a login, a push and a pull, and still serves pulls with two of the three nodes down. The test
-// changes only addresses and paths in the manual's text.
+// With each reverse proxy configuration from the manual, a client can log in, push and pull, and can still pull with
+// two of three nodes down. The test changes only the addresses and paths in those configurations.
 func TestDocumentedProxiesWork(t *testing.T) {
 	manual, err := os.ReadFile("../../../../docs/guides/proxies.md")
 	must(t, err)
@@ -110,7 +110,8 @@ func startProxy(t *testing.T, dir string, command []string) {
 	t.Cleanup(func() { _ = proxy.Wait() })
 }
 
-// pushAndPull uses a layer that is larger than nginx's default limit for bodies. It kills all nodes but the first.
+// pushAndPull pushes and pulls an image through the proxy, with a layer that exceeds nginx's default body size limit.
+// It also kills all nodes but the first, and checks that pulls still work.
 func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process.Node) {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.Certificate)
@@ -138,7 +139,7 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process
 	must(t, err)
 
 	if remote.Write(ref, img, remote.WithTransport(transport)) == nil {
-		t.Error("a push without a login was accepted")
+		t.Error("a push through the proxy succeeded without credentials, want a refusal")
 	}
 
 	login := remote.WithAuth(&authn.Basic{Username: "root", Password: password})
@@ -160,7 +161,8 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process
 	})
 	must(t, errors.Join(nodes[1].Kill(), nodes[2].Kill()))
 
-	// The node sends this error only after ten seconds, by which time the proxy needs its fallback to reach the node.
+	// Check that the last node's refusal of a push reaches the client. The node refuses only after ten seconds, by which
+	// time the proxy can reach it only through its fallback configuration.
 	layer, err := random.Layer(1, types.OCILayer)
 	must(t, err)
 	wait.Until(t, waitTimeout, "the last node refuses pushes", func() error {

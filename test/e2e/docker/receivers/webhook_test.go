@@ -25,7 +25,8 @@ const hooks = `[{
 	}}
 }]`
 
-// The receiver is another process, so the node runs on the real clock.
+// Debian's webhook program can verify the signatures of Pier's webhook deliveries. It is a separate process, so the
+// node runs on the real clock.
 func TestDebianWebhookChecksTheSignature(t *testing.T) {
 	c := harness.StartWith(t, 1, harness.Options{Loopback: true})
 	x := c.Nodes[0]
