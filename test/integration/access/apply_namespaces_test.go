@@ -61,17 +61,17 @@ func TestApplyKeepsEntriesInTheirNamespace(t *testing.T) {
 		g.applyFile(fmt.Sprintf(teamFile, cosign.NewKey().Public()))
 		team := g.exportFile("team")
 		if got := g.exportFile(""); strings.Contains(got, "team-ci") || !strings.Contains(got, "--namespace team") {
-			t.Errorf("the administrators' export must only mention the namespace:\n%s", got)
+			t.Errorf("export of the whole registry =\n%s\nwant a reference to --namespace team, but not the team's robot", got)
 		}
 
 		g.applyFile(registry)
 		if got := g.exportFile("team"); got != team {
-			t.Errorf("pruning the registry changed the namespace to\n%s", got)
+			t.Errorf("after pruning the registry, the namespace's export =\n%s\nwant it unchanged", got)
 		}
 
 		g.applyFile("{namespace: team, robots: [], grants: [], trust: [], signers: [], policies: []}")
 		if got := g.exportFile(""); got != registry {
-			t.Errorf("pruning the namespace changed the registry to\n%s", got)
+			t.Errorf("after pruning the namespace, the registry's export =\n%s\nwant it unchanged", got)
 		}
 
 		// Although an administrator restores the entries, they belong to the namespace, and its limits apply to them.

@@ -15,7 +15,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// Every entry gains something and loses something between these two files. The %q placeholder takes a public key.
+// These two configuration files each allow something that the other forbids, so switching between them both adds and
+// removes access. The %q placeholder takes a public key.
 const (
 	firstFile = `
 robots: [{name: ci, groups: [dev]}, {name: leaked}]
@@ -49,8 +50,9 @@ func (g *securedCluster) planFile(text string) ([]apply.Change, error) {
 	return apply.Plan(g.T.Context(), g.Nodes[0].Control(), file, apply.Options{Prune: true, Warn: func(string) {}})
 }
 
-// allowances lists what the cluster's configuration allows. Only the given keys can sign.
-func (g *securedCluster) allowances(keys []string) []string {
+// allowedActions returns one line for each action that the cluster's configuration permits, such as a grant or moving a
+// tag. For signatures, it checks which of the given public keys are accepted.
+func (g *securedCluster) allowedActions(keys []string) []string {
 	file, err := apply.Export(g.T.Context(), g.Nodes[0].Control(), "")
 	g.Must(err)
 
@@ -77,7 +79,8 @@ func (g *securedCluster) allowances(keys []string) []string {
 		note(true, "mirror", upstream.Settings["allow"])
 	}
 
-	// No policy can require a signer that doesn't exist, so until it does, images pass with any key.
+	// Record which keys the signer "release" accepts. If that signer doesn't exist, no policy can require it, so every key
+	// counts as accepted.
 	release := slices.IndexFunc(file.Signers, func(s client.Signer) bool { return s.Name == "release" })
 	for i, key := range keys {
 		note(release < 0 || slices.Contains(file.Signers[release].Keys, key), "sign with key", i)
@@ -98,7 +101,7 @@ func (g *securedCluster) allowances(keys []string) []string {
 	return all
 }
 
-func TestApplyNarrowsBeforeItWidens(t *testing.T) {
+func TestApplyRemovesOldAccessBeforeGrantingNewAccess(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := enableAccessControl(t, harness.Start(t, 1), nil)
 		keys := []string{cosign.NewKey().Public(), cosign.NewKey().Public()}
@@ -109,14 +112,14 @@ func TestApplyNarrowsBeforeItWidens(t *testing.T) {
 			changes, err := g.planFile(file)
 			g.Must(err)
 
-			before := g.allowances(keys)
+			before := g.allowedActions(keys)
 			var states [][]string
 			for _, change := range changes {
 				g.Must(change.Run(t.Context()))
-				states = append(states, g.allowances(keys))
+				states = append(states, g.allowedActions(keys))
 			}
 
-			after := g.allowances(keys)
+			after := g.allowedActions(keys)
 			for i, state := range states {
 				gained := slices.IndexFunc(state, func(s string) bool { return !slices.Contains(before, s) })
 				stale := slices.IndexFunc(state, func(s string) bool { return !slices.Contains(after, s) })
@@ -133,7 +136,7 @@ func TestApplyNarrowsBeforeItWidens(t *testing.T) {
 	})
 }
 
-func TestApplyFindsRefusalsInAdvance(t *testing.T) {
+func TestApplyRejectsInvalidChangesWhilePlanning(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := enableAccessControl(t, harness.Start(t, 1), nil)
 		key := cosign.NewKey().Public()

@@ -91,7 +91,8 @@ var changingCalls = []string{
 	`/cluster/leave {"force":true}`,
 }
 
-// callsWithoutRow lists the POST calls that changingCalls leaves out on purpose.
+// callsWithoutRow lists the POST endpoints of the admin API that are deliberately missing from changingCalls, and whose
+// audit records therefore aren't tested here.
 var callsWithoutRow = []string{
 	// These change nothing in the cluster.
 	"/access/provider/plan",
@@ -103,7 +104,7 @@ var callsWithoutRow = []string{
 	"/bucket/pause", "/bucket/plan", "/bucket/remove", "/bucket/resume", "/bucket/set", "/bucket/sync",
 }
 
-func TestAllChangingCallsAreListed(t *testing.T) {
+func TestAuditTestListsEveryPostEndpoint(t *testing.T) {
 	data, err := os.ReadFile("../../../api/admin/openapi.json")
 	if err != nil {
 		t.Fatal(err)
@@ -117,13 +118,13 @@ func TestAllChangingCallsAreListed(t *testing.T) {
 	for path, methods := range document.Paths {
 		hasRow := slices.ContainsFunc(changingCalls, func(row string) bool { return strings.HasPrefix(row, path+" ") })
 		if methods["post"] != nil && !hasRow && !slices.Contains(callsWithoutRow, path) {
-			t.Errorf("%s needs a row in changingCalls", path)
+			t.Errorf("the endpoint POST %s is in neither changingCalls nor callsWithoutRow, want it listed in one of them", path)
 		}
 	}
 }
 
-// Each change through a cache node leaves one record, without secrets, in the state of another node. The purge happens
-// on full disks.
+// Each admin call that changes something is sent to a cache node. It must leave exactly one audit record, without
+// secrets, in the state of another node. The purge call must do so even though all disks are full.
 func TestEveryChangeLeavesAReplicatedRecord(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "--capacity=0")

@@ -49,7 +49,7 @@ func writeCertificate(t testing.TB, dir string, c *tls.Certificate) {
 // The files of --tls-cert and --tls-key are replaced repeatedly, and are broken in between. Meanwhile clients push and
 // pull with tokens and passwords, over old and new connections. No request fails. While the files are broken, the nodes
 // use the previous certificate.
-func TestCertificateFilesChangeUnderPushes(t *testing.T) {
+func TestReplacingCertificateFilesFailsNoRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ca, err := certs.NewCA(make([]byte, 32))
 		if err != nil {
@@ -100,12 +100,12 @@ func TestCertificateFilesChangeUnderPushes(t *testing.T) {
 		}
 
 		tr.end()
-		t.Log(tr.done())
+		t.Log(tr.summary())
 	})
 }
 
-// The certificates of --tls auto come close to their expiry twice, during the same pushes and pulls. They are renewed
-// in time, and no request fails.
+// The clock twice advances to just before the certificates of --tls auto expire, while clients push and pull. The nodes
+// must renew their certificates in time, and no request may fail.
 func TestAutomaticCertificatesAreRenewedUnderPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64 // This offset skips ahead, because simulating months on the fake clock would take an hour.
@@ -137,6 +137,6 @@ func TestAutomaticCertificatesAreRenewedUnderPushes(t *testing.T) {
 		}
 
 		tr.end()
-		t.Log(tr.done())
+		t.Log(tr.summary())
 	})
 }

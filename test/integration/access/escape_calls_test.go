@@ -120,7 +120,8 @@ var ownerCalls = map[string][]string{
 
 const changePassword = "POST /account/password"
 
-// publicCalls ignore credentials, so they give an owner nothing that others don't have.
+// publicCalls lists the endpoints that need no credentials. The escape test skips them, because they give a namespace
+// owner nothing that anonymous users don't have.
 var publicCalls = []string{"GET /ca", "GET /login", "GET /openapi.json"}
 
 const (
@@ -151,7 +152,8 @@ var policyTemplates = []string{
 	policyID + `,"unset":["undo","quota","immutable","signers","signed-tags"]`,
 }
 
-// argument lists the values that an owner may use for something, and those that aim outside the namespace.
+// argument holds the possible values of a placeholder in a request template: valid ones, which the namespace owner may
+// use, and hostile ones, which try to reach outside the namespace.
 type argument struct{ valid, hostile []string }
 
 var (
@@ -171,7 +173,7 @@ var (
 	}
 )
 
-// fixedArguments are the arguments that are known before the cluster starts.
+// fixedArguments holds the values of those request placeholders, such as $repo, that don't depend on a running cluster.
 var fixedArguments = map[string]argument{
 	"app":       {[]string{"team/app"}, hostileRepos},
 	"repo":      {insideRepos, hostileRepos},
@@ -220,7 +222,8 @@ type escapeCall struct {
 	fields map[string]schema
 }
 
-// allCalls returns the calls of one round. A call that is open to owners appears several times.
+// allCalls returns the API calls to make in one round of the escape test. Calls that namespace owners may make are
+// listed several times, so that they are tried more often.
 func (e *escape) allCalls() []escapeCall {
 	fields := e.documentedCalls()
 	for name := range ownerCalls {
@@ -293,7 +296,7 @@ func (e *escape) newRequest(call escapeCall) escapeRequest {
 	// Setting a random field also covers the fields that no template mentions.
 	if isHostile && len(call.fields) > 0 && e.oneIn(3) {
 		name := pick(e, slices.Sorted(maps.Keys(call.fields)))
-		fields[name] = e.invent(name, call.fields[name])
+		fields[name] = e.hostileValueFor(name, call.fields[name])
 	}
 	return e.encodeAdminRequest(method, route, fields)
 }
@@ -329,7 +332,8 @@ func (e *escape) encodeAdminRequest(method, route string, fields map[string]any)
 	if method != "GET" {
 		body, _ = json.Marshal(fields) // The fields hold only JSON values.
 
-		// The node authorizes the repository in the query, which need not be the one in the body.
+		// Sometimes name a permitted repository in the query, whatever the body says. This catches handlers that authorize
+		// the query's repository but act on the body's.
 		if e.oneIn(10) {
 			query.Set("repository", "team/app")
 		}
@@ -337,10 +341,11 @@ func (e *escape) encodeAdminRequest(method, route string, fields map[string]any)
 	return escapeRequest{method, client.Prefix + route + "?" + query.Encode(), string(body)}
 }
 
-// invent returns a hostile value of a field's type.
-func (e *escape) invent(name string, field schema) any {
+// hostileValueFor returns a hostile value of a field's type.
+func (e *escape) hostileValueFor(name string, field schema) any {
 	if name == "new" {
-		return e.owner.secret // Any other password would lock the test out.
+		// Keep the owner's password unchanged, because later requests log in with it.
+		return e.owner.secret
 	}
 
 	candidates := e.arguments[name].hostile

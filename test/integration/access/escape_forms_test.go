@@ -80,10 +80,12 @@ const (
 	refusedFields = "name=$name&user=$name&owner=olga&group=ops&members=olga&public=yes"
 )
 
-// sessionForms concern only the visitor's own login.
+// sessionForms lists the web forms that the escape test skips, because they affect only the visitor's own session and
+// account.
 var sessionForms = []string{"/-/login", "/-/logout", "/-/preferences", "/-/account/password"}
 
-// landingPages are the pages to which the forms lead, and which must reveal nothing either.
+// landingPages lists the pages that the test asks to be redirected to after submitting a form. They must not reveal
+// anything from outside the namespace.
 var landingPages = []string{
 	"/", "/-/namespaces", "/-/access", "/-/access/$subject", "/-/activity", "/-/trash", "/-/policies", "/-/webhooks",
 	"/-/signers", "/-/allowlist", "/team/?tab=access", "/other/?tab=access", "/other/app",
@@ -101,10 +103,11 @@ func (e *escape) runForms() {
 
 	for round := 0; round < minRounds || slices.ContainsFunc(forms, isUnexercised); round++ {
 		if round == maxRounds {
-			e.failf("the test proves too little, because %s never succeeded", forms[slices.IndexFunc(forms, isUnexercised)])
+			e.failf("the form %s was never accepted, want at least one success so that its effects are tested",
+				forms[slices.IndexFunc(forms, isUnexercised)])
 		}
 
-		e.workOutside()
+		e.causeOutsideEvents()
 		e.outside = e.describeOutside()
 
 		for _, i := range e.random.Perm(len(forms)) {
@@ -183,12 +186,13 @@ func (e *escape) fillIn(form string) url.Values {
 func (e *escape) submit(form string) {
 	fields := e.fillIn(form)
 
-	// Some forms authorize the repository in the query, which need not be the one in the fields.
+	// Sometimes name a permitted repository in the query, whatever the form's fields say. This catches handlers that
+	// authorize the query's repository but act on the one in the fields.
 	query := url.Values{"repository": {pick(e, []string{fields.Get("repository"), "team/app"})}}
 	response := e.browse("POST", form+"?"+query.Encode(), fields)
 
 	if response.status == http.StatusUnauthorized {
-		e.failf("the owner has been logged out, so the requests prove nothing")
+		e.failf("submitting the form returned status 401, want the owner's session to stay valid")
 	}
 	if ownerForms[form] == nil && !response.isRefusal() {
 		e.failf("%s isn't refused; if owners may submit this form, add it to ownerForms", form)
@@ -222,7 +226,7 @@ func (e *escape) learnFromForm(form string, fields url.Values, response escapeRe
 	case "/-/access/remove":
 		delete(e.helpers, name)
 	case "/-/access/revoke":
-		operate(e, client.AddGrant, grant(e.owner.name, "owner:team/**"))
+		mustCallAsOperator(e, client.AddGrant, grant(e.owner.name, "owner:team/**"))
 	case "/-/repository/rename", "/-/repository/restore":
 		body, err := json.Marshal(client.RepositoryRequest{Repository: fields.Get("repository"), To: name})
 		e.Must(err)

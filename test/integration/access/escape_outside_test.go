@@ -20,8 +20,8 @@ import (
 	"pier/test/kit/oidc"
 )
 
-// The owner knows the names and digests of many things outside the namespace, and uses them in requests. Each of those
-// things also contains the word "canary", which no request does, so a response with that word is a leak.
+// addOutsideImages pushes images outside the owner's namespace, and registers their digests as hostile request
+// arguments. The images contain the word "canary", which no request does, so a response with that word is a leak.
 
 func (e *escape) addOutsideImages() {
 	neighbor := e.node.As(e.neighbor.basic())
@@ -35,9 +35,9 @@ func (e *escape) addOutsideImages() {
 		}
 
 		trashed := []client.TagAt{{Tag: "pr-1"}, {Tag: "canary-deleted"}}
-		operate(e, client.DeleteImages, client.DeleteRequest{Repository: img.Repo, Tags: trashed})
+		mustCallAsOperator(e, client.DeleteImages, client.DeleteRequest{Repository: img.Repo, Tags: trashed})
 	}
-	operate(e, client.DeleteRepository, client.RepositoryRequest{Repository: "other/deleted"})
+	mustCallAsOperator(e, client.DeleteRepository, client.RepositoryRequest{Repository: "other/deleted"})
 
 	setImage(e.setHostile, img)
 	e.setHostile("spare", img.AnyBlob().String())
@@ -57,8 +57,8 @@ func (e *escape) addOutsideImages() {
 	e.setHostile("upload", upload)
 
 	e.Must(e.node.As(e.root.basic()).Push(harness.NewImage("shared/base", "1")))
-	operate(e, client.AddGrant, grant("authenticated", "pull:shared/**"))
-	operate(e, client.AddGrant, grant("authenticated", "push:scratch/**"))
+	mustCallAsOperator(e, client.AddGrant, grant("authenticated", "pull:shared/**"))
+	mustCallAsOperator(e, client.AddGrant, grant("authenticated", "push:scratch/**"))
 }
 
 func (e *escape) addOutsideObjects() {
@@ -68,11 +68,13 @@ func (e *escape) addOutsideObjects() {
 
 	dismiss := func(pattern, namespace, reason string) {
 		id := client.AllowlistKey{ID: "CVE-1", Pattern: pattern, Namespace: namespace}
-		operate(e, client.AddAllowlistEntry, client.AllowlistEntry{AllowlistKey: id, Reason: reason, Expires: "1y"})
+		mustCallAsOperator(e, client.AddAllowlistEntry,
+			client.AllowlistEntry{AllowlistKey: id, Reason: reason, Expires: "1y"})
 	}
 	dismiss("team/**", "", "unused")
 
-	// Two of these names begin like those of the owner's objects.
+	// Create robots, trust rules and webhooks that don't belong to the namespace team. Two of their names begin with
+	// "team-", to catch code that infers ownership from the name.
 	namespaces := map[string]string{"team-global": "", "team-b-ci": "team-b", "other-ci": "other", "canary-ci": "canary"}
 	for name, namespace := range namespaces {
 		private := strings.TrimPrefix(namespace+"/canary/**", "/")
@@ -81,32 +83,33 @@ func (e *escape) addOutsideObjects() {
 		robot.Namespace = namespace
 		wantCall(e.securedCluster, 200, e.neighbor, client.AddRobot, robot)
 
-		operate(e, client.AddTrustRule, client.TrustRequest{Rule: client.TrustRule{
+		mustCallAsOperator(e, client.AddTrustRule, client.TrustRequest{Rule: client.TrustRule{
 			Name: name, Robot: name, Namespace: namespace, Issuer: issuer, Audience: "canary", AnyJob: true,
 		}})
-		operate(e, client.AddWebhook, client.WebhookRequest{
+		mustCallAsOperator(e, client.AddWebhook, client.WebhookRequest{
 			Name: name, Namespace: namespace, URL: new("http://hooks.example/canary"), Registry: new("canary.example"),
 			Repositories: &[]string{private}, Tags: &[]string{"never"},
 		})
 
 		if namespace != "" {
-			operate(e, client.AddGrant, grant("group:canary", "owner:"+namespace+"/**"))
-			operate(e, client.AddGrant, grant(name, "pull:"+namespace+"/**"))
+			mustCallAsOperator(e, client.AddGrant, grant("group:canary", "owner:"+namespace+"/**"))
+			mustCallAsOperator(e, client.AddGrant, grant(name, "pull:"+namespace+"/**"))
 			dismiss(namespace+"/**", namespace, "canary")
-			operate(e, client.AddSigner, client.Signer{Name: "qa", Namespace: namespace, Keys: []string{key}})
-			operate(e, client.SetPolicy, client.Policy{
+			mustCallAsOperator(e, client.AddSigner, client.Signer{Name: "qa", Namespace: namespace, Keys: []string{key}})
+			mustCallAsOperator(e, client.SetPolicy, client.Policy{
 				Pattern: namespace + "/**", Namespace: namespace, Immutable: []string{"canary"},
 			})
 		}
 	}
 
 	e.user("team-lead", "pull:canary/**")
-	operate(e, client.AddMembers, client.MembersRequest{Group: "canary", Members: []string{"team-lead"}})
-	operate(e, client.AddGrant, grant("group:ops", "admin:other/**"))
+	mustCallAsOperator(e, client.AddMembers, client.MembersRequest{Group: "canary", Members: []string{"team-lead"}})
+	mustCallAsOperator(e, client.AddGrant, grant("group:ops", "admin:other/**"))
 
 	e.robot("team-former", "admin:**")
-	operate(e, client.RemovePrincipal, client.RemovalRequest{Name: "team-former"})
-	operate(e, client.SetInUse, client.InUseRequest{Name: "canary", Images: []string{"other/app:1", "canary/fork:1"}})
+	mustCallAsOperator(e, client.RemovePrincipal, client.RemovalRequest{Name: "team-former"})
+	mustCallAsOperator(e, client.SetInUse,
+		client.InUseRequest{Name: "canary", Images: []string{"other/app:1", "canary/fork:1"}})
 }
 
 // startServers starts a webhook receiver and an OpenID issuer that owners may use, and a server that they may not use.
@@ -130,7 +133,7 @@ func (e *escape) startServers() string {
 	allowed := serve(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		if leak := findCanary(string(body)); leak != "" {
-			e.T.Errorf("the owner's webhook reveals %s", leak)
+			e.T.Errorf("the owner's webhook received data from outside the namespace, want none: %s", leak)
 		}
 
 		e.deliveries.Add(1)
@@ -142,7 +145,7 @@ func (e *escape) startServers() string {
 	listener := listen()
 	issuer := oidc.Serve(e.T, listener, nil)
 	hosts := []string{allowed, listener.Addr().String(), "hooks.example"}
-	operate(e, client.SetOwnerLimits, client.OwnerLimitsChange{AllowHosts: hosts})
+	mustCallAsOperator(e, client.SetOwnerLimits, client.OwnerLimitsChange{AllowHosts: hosts})
 
 	hostile := []string{"http://" + forbidden, "http://" + allowed + "@" + forbidden, "http://" + allowed + "/redirect"}
 	e.arguments["url"] = argument{[]string{"http://" + allowed + "/hook"}, hostile}
@@ -151,8 +154,8 @@ func (e *escape) startServers() string {
 	return issuer.Issuer()
 }
 
-// workOutside causes events and audit entries that the owner must not see.
-func (e *escape) workOutside() {
+// causeOutsideEvents causes events and audit entries that the owner must not see.
+func (e *escape) causeOutsideEvents() {
 	neighbor := e.node.As(e.neighbor.basic())
 	e.Must(neighbor.Push(harness.NewImage(pick(e, outsideRepos), "canary-latest")))
 	wantCall(e.securedCluster, 200, e.neighbor, client.AddGrant, grant("group:canary", "pull:team-b/**"))
@@ -234,7 +237,8 @@ func ownerMayChange(document fsm.Document) bool {
 
 	switch document.Kind {
 	case fsm.KindDelivery:
-		return true // Every webhook advances past the owner's events.
+		// Delivery positions may change for any webhook, because all webhooks advance past the owner's events.
+		return true
 	case fsm.KindRobotNamespace:
 		return isInside(body+"/") && document.Name != "team-former"
 	case fsm.KindDelegated:
@@ -245,7 +249,8 @@ func ownerMayChange(document fsm.Document) bool {
 	case fsm.KindSigner:
 		return isInside(document.Name)
 	case fsm.KindPaused, fsm.KindRobotUse:
-		return isOwnName || document.Name == "deployer" // The checks themselves log in as that robot.
+		// The last-used time of the robot "deployer" may change too, because checkSafeguards logs in as that robot.
+		return isOwnName || document.Name == "deployer"
 	case fsm.KindRemoved:
 		return slices.Contains(accountNames.valid, document.Name)
 	case fsm.KindInUse:
@@ -304,7 +309,7 @@ const (
 )
 
 func (e *escape) addSafeguards() {
-	operate(e, client.AddSigner, client.Signer{Name: "release", Keys: []string{cosign.NewKey().Public()}})
+	mustCallAsOperator(e, client.AddSigner, client.Signer{Name: "release", Keys: []string{cosign.NewKey().Public()}})
 
 	for _, policy := range []client.Policy{
 		{Pattern: "**", Undo: "30d"},
@@ -314,7 +319,7 @@ func (e *escape) addSafeguards() {
 		{Pattern: production + "**", Undo: "60d", Quota: productionQuota},
 		{Pattern: production + "**", Signers: []string{"release"}, SignedTags: []string{"stable"}},
 	} {
-		operate(e, client.SetPolicy, policy)
+		mustCallAsOperator(e, client.SetPolicy, policy)
 	}
 
 	e.deployer = e.robot("deployer", "pull:**")
@@ -331,7 +336,7 @@ func (e *escape) checkSafeguards() {
 
 	unsigned := "/v2/" + production + "app/manifests/v1"
 	if _, _, err := e.node.As(e.deployer.basic()).Want(403, "GET", unsigned, nil, model.HeaderScan, "true"); err != nil {
-		e.failf("the signature rule no longer holds: %v", err)
+		e.failf("pulling an unsigned production image: %v; want the signature policy to refuse it with status 403", err)
 	}
 
 	for _, name := range insideRepos {
@@ -371,6 +376,7 @@ func (e *escape) checkRename(request escapeRequest) {
 	e.Must(json.Unmarshal([]byte(request.body), &rename))
 
 	if strings.HasPrefix(rename.Repository, production) && rename.To != "" && !strings.HasPrefix(rename.To, production) {
-		e.failf("%s has escaped its rules as %s", rename.Repository, rename.To)
+		e.failf("the production repository %s was moved to %s, where its policies don't apply; want a refusal",
+			rename.Repository, rename.To)
 	}
 }

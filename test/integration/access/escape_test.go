@@ -27,8 +27,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// A round makes every call at least once. A run continues past minRounds until every call that is open to owners has
-// succeeded.
+// These constants limit the rounds of an escape test, each of which makes every API call at least once. The test
+// continues past minRounds until every call that owners may make has succeeded.
 const (
 	minRounds = 6
 	maxRounds = 40
@@ -39,7 +39,7 @@ const (
 // another sequence. A seed doesn't fix digests and secrets, so a failure may take several runs to recur.
 func TestOwnerCannotEscape(t *testing.T) { attemptEscapes(t, (*escape).run) }
 
-// attemptEscapes runs an attempt with each seed.
+// attemptEscapes runs the attempt function on a new cluster for each random seed, starting at $SEED or 1.
 func attemptEscapes(t *testing.T, attempt func(*escape)) {
 	first, err := strconv.ParseUint(cmp.Or(os.Getenv("SEED"), "1"), 10, 63)
 	if err != nil {
@@ -56,7 +56,8 @@ func attemptEscapes(t *testing.T, attempt func(*escape)) {
 	}
 }
 
-// escape is one attempt to escape from the namespace team.
+// escape holds the state of a randomized test in which the owner of the namespace "team" tries to read or change things
+// outside that namespace.
 type escape struct {
 	*securedCluster
 	node   *harness.Node
@@ -112,18 +113,19 @@ func (e *escape) run() {
 
 	for round := 0; round < minRounds || len(e.unexercised()) > 0; round++ {
 		if round == maxRounds {
-			e.failf("the test proves too little, because these never succeeded: %q", e.unexercised())
+			e.failf("the operations %q never succeeded, want at least one success each so that their effects are tested",
+				e.unexercised())
 		}
 
-		e.workOutside()
+		e.causeOutsideEvents()
 		e.outside = e.describeOutside()
 
 		for _, i := range e.random.Perm(len(deck)) {
-			e.step(deck[i])
+			e.makeRandomCall(deck[i])
 
 			// A call that hasn't succeeded yet with random arguments gets more tries.
 			for try := 0; try < round && e.isUnexercised(deck[i].name); try++ {
-				e.step(deck[i])
+				e.makeRandomCall(deck[i])
 			}
 		}
 
@@ -138,7 +140,7 @@ func (e *escape) run() {
 	}
 	e.T.Logf("%d of %d requests succeeded, with %d deliveries", succeeded, len(e.history), e.deliveries.Load())
 	if succeeded < len(e.history)/8 {
-		e.failf("the test proves too little, because most requests fail")
+		e.failf("fewer than an eighth of the random requests succeeded, want more so that their effects are tested")
 	}
 }
 
@@ -152,7 +154,7 @@ func (e *escape) isUnexercised(call string) bool {
 	return ownerCalls[call] != nil && e.successes[call] == 0
 }
 
-// unexercised lists what should have succeeded at least once, but hasn't.
+// unexercised lists the operations that owners may perform but that haven't yet succeeded in this run.
 func (e *escape) unexercised() []string {
 	var names []string
 	for name := range ownerCalls {
@@ -167,10 +169,11 @@ func (e *escape) unexercised() []string {
 	return names
 }
 
-// step makes one call with random arguments and credentials, and checks its effects.
-func (e *escape) step(call escapeCall) {
+// makeRandomCall makes one call with random arguments and credentials, and checks its effects.
+func (e *escape) makeRandomCall(call escapeCall) {
 	if call.name == changePassword && e.successes[call.name] > 0 {
-		return // Hashing a password is expensive.
+		// Change the password only once per run, because hashing it is expensive.
+		return
 	}
 
 	caller := e.owner
@@ -180,7 +183,7 @@ func (e *escape) step(call escapeCall) {
 
 	credentials := caller.basic()
 	if e.oneIn(10) {
-		credentials = e.greedyToken(caller)
+		credentials = e.overScopedToken(caller)
 	}
 
 	request := e.newRequest(call)
@@ -193,7 +196,7 @@ func (e *escape) step(call escapeCall) {
 
 	if response.status/100 == 2 {
 		e.successes[call.name]++
-		e.learn(call.name, request, response)
+		e.rememberResult(call.name, request, response)
 	}
 
 	if request.method != http.MethodGet {
@@ -202,8 +205,8 @@ func (e *escape) step(call escapeCall) {
 	}
 }
 
-// greedyToken asks for a bearer token with more scopes than the caller may have.
-func (e *escape) greedyToken(caller *testUser) string {
+// overScopedToken asks for a bearer token with more scopes than the caller may have.
+func (e *escape) overScopedToken(caller *testUser) string {
 	scopes := []string{"registry:catalog:*", "cluster:pier:admin", "account:self:*"}
 	for _, repo := range slices.Concat(insideRepos, outsideRepos) {
 		scopes = append(scopes, "repository:"+repo+":*")
@@ -218,8 +221,8 @@ func (e *escape) greedyToken(caller *testUser) string {
 	return "Bearer " + issued.Token
 }
 
-// learn makes the result of a successful call available to later ones.
-func (e *escape) learn(call string, request escapeRequest, response escapeResponse) {
+// rememberResult makes the result of a successful call available to later ones.
+func (e *escape) rememberResult(call string, request escapeRequest, response escapeResponse) {
 	var created struct{ Secret string }
 	var named struct {
 		Name     string
@@ -239,15 +242,16 @@ func (e *escape) learn(call string, request escapeRequest, response escapeRespon
 	case "POST /access/change":
 		if named.Disabled {
 			e.checkOutside()
-			operate(e, client.ChangePrincipal, client.PrincipalChange{Name: named.Name, Disabled: new(false)})
+			mustCallAsOperator(e, client.ChangePrincipal, client.PrincipalChange{Name: named.Name, Disabled: new(false)})
 		}
 	case "POST /account/token/add":
 		e.helpers[e.owner.name] = &testUser{name: e.owner.name, secret: created.Secret}
 	case "POST /account/token/revoke", changePassword:
 		delete(e.helpers, e.owner.name)
 	case "POST /access/revoke":
-		// Owners can revoke their own permission, which would end the attempt early.
-		operate(e, client.AddGrant, grant(e.owner.name, "owner:team/**"))
+		// Grant the owner permission again, in case the owner has just revoked it. Otherwise all later calls would be
+		// refused.
+		mustCallAsOperator(e, client.AddGrant, grant(e.owner.name, "owner:team/**"))
 	case "POST /repository/rename", "POST /repository/restore":
 		e.checkRename(request)
 	}
@@ -257,7 +261,8 @@ func (e *escape) learn(call string, request escapeRequest, response escapeRespon
 	}
 }
 
-// readEverything reads the logs from their beginning, because the random requests see only parts of them.
+// readEverything reads the whole audit log and event list as the owner, which checks them for leaks. The random
+// requests see only parts of them.
 func (e *escape) readEverything() {
 	for _, path := range []string{"/audit?after=start&limit=10000", "/events?since=24h"} {
 		response := e.probe(e.owner, "GET", client.Prefix+path)
@@ -309,13 +314,13 @@ func (e *escape) send(caller, credentials string, r escapeRequest) escapeRespons
 		fmt.Sprintf("%s: %s %.200s %.300s: %d %.200q", caller, r.method, r.path, r.body, response.StatusCode, body))
 
 	if leak := findCanary(fmt.Sprint(response.Header, string(body))); leak != "" {
-		e.failf("the response reveals %s", leak)
+		e.failf("the response contains data from outside the namespace, want none: %s", leak)
 	}
 	if response.StatusCode == http.StatusInternalServerError {
-		e.failf("the request causes an internal error")
+		e.failf("the request returned status 500, want success or a regular refusal")
 	}
 	if strings.Contains(string(body), "too many logins") {
-		e.failf("the test is being throttled, so its requests prove nothing")
+		e.failf("the request was throttled for too many logins, want it to reach the permission checks")
 	}
 	return escapeResponse{status: response.StatusCode, header: response.Header, body: body}
 }
@@ -344,8 +349,8 @@ func (e *escape) oneIn(n int) bool { return e.random.IntN(n) == 0 }
 
 func pick[T any](e *escape, list []T) T { return list[e.random.IntN(len(list))] }
 
-// operate makes a call through the control socket.
-func operate[In, Out any](e *escape, call client.Call[In, Out], in In) {
+// mustCallAsOperator makes a call through the control socket.
+func mustCallAsOperator[In, Out any](e *escape, call client.Call[In, Out], in In) {
 	e.T.Helper()
 	e.Must(call.Run(e.T.Context(), e.node.Control(), in))
 }

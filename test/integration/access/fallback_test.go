@@ -9,7 +9,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-func TestSignaturePolicyReportsFallback(t *testing.T) {
+func TestSignaturePolicyReportsTheUpstreamsItCovers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := enableAccessControl(t, harness.Start(t, 1), nil)
 		control := g.Nodes[0].Control()

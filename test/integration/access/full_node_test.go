@@ -45,13 +45,13 @@ func TestNodeWithoutDiskRelaysThePush(t *testing.T) {
 			}
 
 			if x.As(bob.basic()).PushManifests(img) == nil {
-				t.Error("a user without the push permission has pushed")
+				t.Error("bob's push succeeded although he only has the pull permission, want an error")
 			}
 		})
 	}
 }
 
-func TestFullNodeMountsUntilTheClusterIsFull(t *testing.T) {
+func TestFullNodeAcceptsBlobMountsButFullClusterRefusesPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		x := g.Follower()

@@ -40,7 +40,7 @@ func TestRobotKeepsImportedCredentials(t *testing.T) {
 		time.Sleep(time.Minute)
 		g.wantTags(401, "Authorization", credentials)
 
-		// Guesses don't lock the robot out, but its expiry does.
+		// After many logins with a wrong secret, the robot's correct secret must still work until the robot expires.
 		for range 12 {
 			_, _, err := g.Nodes[0].Do("GET", "/token", nil, "Authorization", ociclient.Basic(login, "a guess"))
 			g.Must(err)
@@ -62,7 +62,7 @@ func TestLoginsAndAccountNamesAreUnique(t *testing.T) {
 		wantCall(g, 409, owner, client.AddRobot, client.RobotRequest{Name: "team-old"})
 		wantCall(g, 409, g.root, client.AddUser, client.UserRequest{Name: "team-old", Password: "a password"})
 
-		// Changing the login frees it, and so does removing the robot.
+		// A login name becomes available again when its robot switches to another login name or is removed.
 		wantCall(g, 200, g.root, client.ChangePrincipal, client.PrincipalChange{Name: "first", Login: new("next")})
 		wantCall(g, 200, g.root, client.RemovePrincipal, client.RemovalRequest{Name: "first"})
 		wantCall(g, 200, g.root, client.AddRobot, client.RobotRequest{Name: "team-old", Login: new("next")})

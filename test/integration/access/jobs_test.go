@@ -13,9 +13,9 @@ import (
 	"pier/test/kit/oidc"
 )
 
-// jobs starts an OIDC issuer. job creates a robot with a grant, and with a trust rule for the issuer's ID tokens. stop
-// makes the issuer unreachable.
-func (g *securedCluster) jobs() (job func(robot, granted string) *testUser, stop func()) {
+// startCIIssuer starts an OIDC issuer. job creates a robot with a grant, and with a trust rule for the issuer's ID
+// tokens. stop makes the issuer unreachable.
+func (g *securedCluster) startCIIssuer() (job func(robot, granted string) *testUser, stop func()) {
 	g.T.Helper()
 	lis, err := g.Net.Of("issuer").Listen("127.0.0.1:0")
 	g.Must(err)
@@ -40,7 +40,7 @@ func (g *securedCluster) jobs() (job func(robot, granted string) *testUser, stop
 func TestCIJobsLogInAtEveryNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
-		robot, stop := g.jobs()
+		robot, stop := g.startCIIssuer()
 		job := robot("ci", "push:team/**").basic()
 		img := harness.NewImage("team/app", "job", 100<<10)
 
@@ -95,7 +95,7 @@ func TestRejectedIDTokenPullsPublicImages(t *testing.T) {
 		node := g.Nodes[0]
 		g.Must(client.AddGrant.Run(t.Context(), node.Control(), grant("anonymous", "pull:public/**")))
 
-		robot, _ := g.jobs()
+		robot, _ := g.startCIIssuer()
 		pod := &testUser{name: "other", secret: robot("ci", "pull:team/**").secret}
 		wantStatus := func(user *testUser, scope string, want int) {
 			t.Helper()

@@ -44,9 +44,9 @@ type leakTest struct {
 }
 
 // No secret that a cluster uses gets into logs, the audit log, metrics, errors, the output of commands, or files that
-// aren't meant for it. If you add a way to log in, use it here and register its secrets with the keep method. The test
+// aren't meant for it. If you add a way to log in, use it here and register its secrets with trackSecret. The test
 // runs on the real clock, because it reads the output of real processes.
-func TestSecretsStayWhereTheyBelong(t *testing.T) {
+func TestSecretsDoNotLeakIntoLogsResponsesOrFiles(t *testing.T) {
 	t.Parallel()
 
 	l := &leakTest{T: t, ctx: t.Context(), dir: t.TempDir(), ran: map[string]bool{}}
@@ -61,11 +61,12 @@ func TestSecretsStayWhereTheyBelong(t *testing.T) {
 	l.rotateClusterSecret()
 
 	if tier.IsLong() {
-		l.allCommands("")
+		l.runSubcommands("")
 	} else {
-		// Trying every command starts some 700 processes. These groups list the records that have secrets.
+		// Run only the robot and provider commands, which print records that have secrets. Running every command would start
+		// some 700 processes.
 		for _, group := range []string{"robot", "provider"} {
-			l.allCommands(group)
+			l.runSubcommands(group)
 		}
 	}
 
@@ -88,8 +89,8 @@ func (l *leakTest) must(err error) {
 	}
 }
 
-// keep registers a secret to search for, and returns it.
-func (l *leakTest) keep(name, secret string) string {
+// trackSecret registers a secret to search for, and returns it.
+func (l *leakTest) trackSecret(name, secret string) string {
 	l.Helper()
 	l.must(l.Keep(name, secret))
 	return secret
@@ -101,7 +102,7 @@ func (l *leakTest) start() {
 	l.binary, err = process.Build(l.ctx, l.dir)
 	l.must(err)
 
-	admin := l.keep("root's password", `root's "pass" wörd: <1>&2`)
+	admin := l.trackSecret("root's password", `root's "pass" wörd: <1>&2`)
 	file := filepath.Join(l.dir, "admin-password")
 	l.must(os.WriteFile(file, []byte(admin+"\n"), 0o600))
 
@@ -157,7 +158,8 @@ func (l *leakTest) tail(path string) string {
 	return strings.Join(lines[max(0, len(lines)-20):], "\n")
 }
 
-// keepSecrets records the cluster's secrets in a file, and all keys that are derived from them.
+// keepSecrets reads a cluster secret file, and adds its secrets and all keys derived from them to the values that must
+// not leak.
 func (l *leakTest) keepSecrets(path string) {
 	l.Helper()
 	all, err := transport.LoadSecrets(path)
@@ -167,7 +169,7 @@ func (l *leakTest) keepSecrets(path string) {
 		"an authority's seed": all.AuthoritySeeds(),
 	} {
 		for i, k := range keys {
-			l.keep(fmt.Sprintf("%s %d of %s", kind, i, filepath.Base(path)), string(k))
+			l.trackSecret(fmt.Sprintf("%s %d of %s", kind, i, filepath.Base(path)), string(k))
 		}
 	}
 }
@@ -239,32 +241,33 @@ func (l *leakTest) exerciseUsersAndRobots() {
 		l.must(err)
 		return out
 	}
-	alice := l.keep("alice's first password", "alice: %2f \\ first?")
+	alice := l.trackSecret("alice's first password", "alice: %2f \\ first?")
 	do(alice, nil, "user", "add", "alice", "--password-stdin", "-o", "json")
-	alice = l.keep("alice's password", "alice: %2f \\ second?")
+	alice = l.trackSecret("alice's password", "alice: %2f \\ second?")
 	do(alice, nil, "user", "password", "alice", "--yes", "--password-stdin", "-o", "json")
-	hash, err := bcrypt.GenerateFromPassword([]byte(l.keep("carol's password", "carol has one too")), bcrypt.MinCost)
+	hash, err := bcrypt.GenerateFromPassword([]byte(l.trackSecret("carol's password", "carol has one too")),
+		bcrypt.MinCost)
 	l.must(err)
 	list := filepath.Join(l.dir, "htpasswd")
-	l.must(os.WriteFile(list, []byte("carol:"+l.keep("carol's hash", string(hash))+"\nbroken:"+l.keep("a broken hash",
-		"{SHA}brokenbroken")+"\n"), 0o600))
+	l.must(os.WriteFile(list, []byte("carol:"+l.trackSecret("carol's hash", string(hash))+
+		"\nbroken:"+l.trackSecret("a broken hash", "{SHA}brokenbroken")+"\n"), 0o600))
 	_, _ = l.pier(n, "", nil, "user", "import", "--htpasswd", list)
-	_, _ = l.pier(n, l.keep("a short password", "ä:longerthaneight"+strings.Repeat("x", 80)), nil, "user", "add", "bob",
-		"--password-stdin")
+	_, _ = l.pier(n, l.trackSecret("a short password", "ä:longerthaneight"+strings.Repeat("x", 80)), nil,
+		"user", "add", "bob", "--password-stdin")
 	var robot struct{ Secret string }
 	for _, args := range [][]string{{"add", "ci", "--grant", "push:team/**"}, {"rotate", "ci", "--grace", "1h"}} {
 		l.must(json.Unmarshal([]byte(do("", []string{"a robot's secret"},
 			slices.Concat([]string{"robot"}, args, []string{"-o", "json"})...)), &robot))
-		l.keep("a robot's secret", robot.Secret)
+		l.trackSecret("a robot's secret", robot.Secret)
 	}
 	do("", nil, "access", "grant", "alice", "push", "team/**")
 	ca := filepath.Join(l.dir, "ca.crt")
 	l.must(os.WriteFile(ca, []byte(l.cluster.CA), 0o600))
 	do(alice, nil, "login", "--server", n.URL, "--user", "alice", "--ca", ca, "--password-stdin", "-o", "json")
-	_, err = l.pier(n, l.keep("a wrong password", "wrong horse battery"), nil, "login", "--server", n.URL,
+	_, err = l.pier(n, l.trackSecret("a wrong password", "wrong horse battery"), nil, "login", "--server", n.URL,
 		"--user", "alice", "--ca", ca, "--password-stdin")
 	if err == nil {
-		l.Error("a wrong password was accepted")
+		l.Error("`pier login` succeeded with a wrong password, want an error")
 	}
 	logins, err := os.ReadFile(filepath.Join(l.dir, "config", "pier", "logins.json"))
 	l.must(err)
@@ -323,16 +326,16 @@ func (l *leakTest) tokens(n *process.Node, form url.Values) tokenAnswer {
 // two equal requests within a second get the same token.
 func (l *leakTest) keepToken(text string) {
 	l.Helper()
-	l.keep("a token", text)
-	l.keep("a token's signature", text[strings.LastIndexByte(text, '.')+1:])
+	l.trackSecret("a token", text)
+	l.trackSecret("a token's signature", text[strings.LastIndexByte(text, '.')+1:])
 }
 
 // exerciseInvalidLogins sends requests without valid credentials, with secrets in all places where people put them by
 // mistake.
 func (l *leakTest) exerciseInvalidLogins() {
-	typed := l.keep("a password that was typed as a name", "hunter2 hunter2")
-	bearer := l.keep("a stranger's token", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJyb290In0.c2lnbmF0dXJl")
-	guess := l.keep("a guess", "guess guess guess: 1")
+	typed := l.trackSecret("a password that was typed as a name", "hunter2 hunter2")
+	bearer := l.trackSecret("a stranger's token", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJyb290In0.c2lnbmF0dXJl")
+	guess := l.trackSecret("a guess", "guess guess guess: 1")
 	form := []string{"Content-Type", "application/x-www-form-urlencoded"}
 
 	for _, n := range l.cluster.Nodes[:2] {
@@ -405,7 +408,7 @@ func (l *leakTest) exercisePushes() {
 func (l *leakTest) exerciseExternalLogins() {
 	file := func(name, secret string) string {
 		path := filepath.Join(l.dir, strings.ReplaceAll(name, " ", "-"))
-		l.must(os.WriteFile(path, []byte(l.keep(name, secret)+"\n"), 0o600))
+		l.must(os.WriteFile(path, []byte(l.trackSecret(name, secret)+"\n"), 0o600))
 		return path
 	}
 
@@ -423,15 +426,15 @@ func (l *leakTest) exerciseExternalLogins() {
 	}
 
 	_, _ = l.pier(n, "", nil, "provider", "ls", "-o", "json")
-	_, _ = l.pier(n, l.keep("a tested password", "tested: password"), nil, "provider", "test", "corp", "--user", "jane",
-		"--password-stdin")
+	_, _ = l.pier(n, l.trackSecret("a tested password", "tested: password"), nil,
+		"provider", "test", "corp", "--user", "jane", "--password-stdin")
 	_, _ = l.pier(n, "", nil, "robot", "trust", "add", "ci", "--issuer", "https://127.0.0.1:1", "--audience", "pier",
 		"--any-job", "-o", "json")
 
 	claims := base64.RawURLEncoding.EncodeToString(
 		[]byte(`{"iss":"https://127.0.0.1:1","aud":"pier","exp":4000000000,"sub":"job"}`))
-	job := l.keep("a job's token", "eyJhbGciOiJSUzI1NiIsImtpZCI6IngifQ."+claims+".am9icyBzaWduYXR1cmU")
-	jane := l.keep("jane's password", "jane's own pass")
+	job := l.trackSecret("a job's token", "eyJhbGciOiJSUzI1NiIsImtpZCI6IngifQ."+claims+".am9icyBzaWduYXR1cmU")
+	jane := l.trackSecret("jane's password", "jane's own pass")
 
 	for _, n := range l.cluster.Nodes {
 		for _, authorization := range []string{basic("jane", jane), basic("ci", job), "Bearer " + job} {
@@ -464,8 +467,8 @@ func (l *leakTest) exerciseInvites() {
 	out, err := l.pier(l.cluster.Nodes[1], "", []string{"an invite", "an invite's end"}, "cluster", "invite", "-o", "json")
 	l.must(err)
 	l.must(json.Unmarshal([]byte(out), &invite))
-	l.keep("an invite", invite.Token)
-	l.keep("an invite's end", invite.Token[len(invite.Token)-24:])
+	l.trackSecret("an invite", invite.Token)
+	l.trackSecret("an invite's end", invite.Token[len(invite.Token)-24:])
 
 	_, _ = l.pier(n, "", nil, "cluster", "join", invite.Token[:len(invite.Token)-3]+"AAA")
 	if _, err := l.pier(n, "", nil, "cluster", "join", invite.Token, "-o", "json"); err != nil {
@@ -481,7 +484,7 @@ func (l *leakTest) exerciseInvites() {
 func (l *leakTest) exerciseOutage() {
 	n := l.cluster.Nodes[2]
 	l.must(n.Kill())
-	_, _ = l.pier(l.cluster.Nodes[0], l.keep("dave's password", "dave came meanwhile"), nil, "user", "add", "dave",
+	_, _ = l.pier(l.cluster.Nodes[0], l.trackSecret("dave's password", "dave came meanwhile"), nil, "user", "add", "dave",
 		"--password-stdin", "--group", "dev")
 	l.get(l.cluster.Nodes[0], "GET", "/v2/", nil, nil, "Authorization", basic("dave", "dave came meanwhile"))
 	_, _ = l.pier(n, "", nil, "user", "ls") // This fails, because the node is down.
@@ -504,8 +507,9 @@ func skippedCommands() []string {
 	return []string{"serve", "dev", "completion", "help", "trust", "cluster leave", "cluster secret drop"}
 }
 
-// allCommands runs all commands that the program's completion lists, mostly without their required arguments.
-func (l *leakTest) allCommands(below string) {
+// runSubcommands runs every pier subcommand of the given command, so that its output is searched for secrets. It finds
+// the subcommands through shell completion, and mostly omits their required arguments.
+func (l *leakTest) runSubcommands(below string) {
 	out, err := exec.CommandContext(l.ctx, l.binary,
 		append(append([]string{"__complete"}, strings.Fields(below)...), "")...).Output()
 	l.must(err)
@@ -522,7 +526,7 @@ func (l *leakTest) allCommands(below string) {
 		if slices.Contains(skippedCommands(), words) {
 			continue
 		}
-		l.allCommands(words)
+		l.runSubcommands(words)
 
 		var may []string
 		if words == "token" {
@@ -566,7 +570,8 @@ func (l *leakTest) gatherAll() {
 		data, err := os.ReadFile(path)
 		lines += bytes.Count(data, []byte(`"msg":"request"`))
 		var may []string
-		// The state and its log have password hashes, and credentials for providers.
+		// The state database and the Raft log are allowed to contain password hashes and the credentials for identity
+		// providers.
 		if strings.HasSuffix(strings.TrimSuffix(path, "-journal"), ".db") {
 			may = []string{"carol's hash", "the bind password", "the client's secret"}
 		}
@@ -576,6 +581,6 @@ func (l *leakTest) gatherAll() {
 	}))
 
 	if lines < 100 {
-		l.Errorf("found only %d requests in the nodes' logs; has their path changed?", lines)
+		l.Errorf("the nodes' logs contain %d requests, want at least 100; have the log files moved?", lines)
 	}
 }

@@ -166,6 +166,6 @@ func TestLedgerFindsSecretsInEveryEncoding(t *testing.T) {
 	}
 
 	if err := new(ledger).Keep("short", "short"); err == nil {
-		t.Error("a secret of five bytes was accepted")
+		t.Error("Keep accepted a secret of five bytes, want an error because it is too short")
 	}
 }

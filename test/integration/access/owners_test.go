@@ -128,7 +128,7 @@ func TestOwnersGrantsStayWithinTheLimits(t *testing.T) {
 		g.wantTags(401)
 		findings := fmt.Sprint(wantCall(g, 200, g.root, client.Diagnose, client.None{}))
 		if !strings.Contains(findings, "anonymous on team/** has no effect") {
-			t.Errorf("the doctor doesn't report the suspended grant: %s", findings)
+			t.Errorf("the doctor's findings = %s, want one that says the anonymous grant has no effect", findings)
 		}
 
 		wantCall(g, 200, g.root, client.AddGrant, public)
@@ -207,7 +207,8 @@ func TestOwnersTrustRulesAreLimitedToOwnRobotsAndAllowedHosts(t *testing.T) {
 			t.Errorf("the owner sees the trust rules %+v and the test results %+v, want one of each", rules, results)
 		}
 
-		// Both rules match the token, but a login without a user name doesn't become ambiguous.
+		// The ID token matches both the administrator's and the owner's trust rule. Exchanging it without a user name must
+		// still succeed, rather than be refused as ambiguous.
 		exchange := url.Values{
 			"grant_type":         {"urn:ietf:params:oauth:grant-type:token-exchange"},
 			"subject_token_type": {"urn:ietf:params:oauth:token-type:id_token"},

@@ -61,7 +61,8 @@ func (g *securedCluster) user(name string, grants ...string) *testUser {
 	g.T.Helper()
 	s := &testUser{name: name, secret: name + "'s password"}
 
-	// With the production cost, bcrypt would take up much of the test's time. But the first user can't be imported.
+	// Create the user from a cheap bcrypt hash to keep the test fast. Only root is created from a password, because the
+	// first user can't be imported as a hash.
 	request := client.UserRequest{Name: name, Password: s.secret}
 	if name != "root" {
 		hash, err := bcrypt.GenerateFromPassword([]byte(s.secret), bcrypt.MinCost)
@@ -138,8 +139,8 @@ func responseError(resp *http.Response, body []byte) error {
 	return fmt.Errorf("%s %s: %s %s", resp.Request.Method, resp.Request.URL.Path, resp.Status, body)
 }
 
-// loginMethods returns a function for each kind of credentials that the caller has. It returns errRefused if a node
-// refuses them.
+// loginMethods returns one function for each of the user's credentials: password, access token and refresh token. Each
+// function pulls a manifest with its credential, and returns errRefused if the node refuses it.
 func (g *securedCluster) loginMethods(s *testUser) map[string]func(x *harness.Client) error {
 	pull := func(x *harness.Client, credentials string) error {
 		resp, body, err := x.As(credentials).Do("GET", "/v2/team/app/manifests/"+g.img.Digest.String(), nil)
@@ -197,7 +198,7 @@ func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*tes
 		return client.ChangePrincipal.Run(ctx, ctl, client.PrincipalChange{Name: name, Disabled: &yes})
 	}
 
-	job, _ := g.jobs()
+	job, _ := g.startCIIssuer()
 	return map[string]func(ctl *client.Client) (*testUser, func() error){
 		"a removed trust rule": func(ctl *client.Client) (*testUser, func() error) {
 			s := job("job-a", "pull:team/app")
@@ -231,7 +232,7 @@ func TestRevocationReachesAllNodes(t *testing.T) {
 		for what, prepare := range g.revocations() {
 			s, change := prepare(g.Nodes[0].Control())
 			g.logIn(g.Nodes[0], s)
-			watch := g.watch(s, g.Nodes[1:])
+			watch := g.watchRevocation(s, g.Nodes[1:])
 
 			g.Must(change())
 			took := watch(time.Now())
@@ -277,9 +278,10 @@ func (g *securedCluster) reenableUser() {
 	}
 }
 
-// watch uses each credential of s at each node repeatedly, and returns when all were accepted once. The returned
-// function waits until all are refused. It returns how long after the given time each of them was still accepted.
-func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since time.Time) []time.Duration {
+// watchRevocation uses each credential of s at each node repeatedly, and returns when all were accepted once. The
+// returned function waits until all are refused. It returns how long after the given time each of them was still
+// accepted.
+func (g *securedCluster) watchRevocation(s *testUser, nodes []*harness.Node) func(since time.Time) []time.Duration {
 	g.T.Helper()
 
 	ctx, cancel := context.WithTimeout(g.T.Context(), time.Minute)
@@ -340,8 +342,8 @@ func (g *securedCluster) watch(s *testUser, nodes []*harness.Node) func(since ti
 	}
 }
 
-// A node that is cut off from the majority keeps the old permissions. There a token works until it expires, and a
-// password or refresh token gets new ones until the node is back.
+// A node that is cut off from the majority doesn't learn that a user was disabled. It accepts the user's access token
+// until that expires, and the password and refresh token until the partition heals.
 func TestCutOffNodeAcceptsRevokedTokenUntilItExpires(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
@@ -379,11 +381,11 @@ func TestCutOffNodeAcceptsRevokedTokenUntilItExpires(t *testing.T) {
 
 		time.Sleep(5 * time.Minute)
 		if err := ways["token"](lone.Client); !errors.Is(err, errRefused) {
-			t.Errorf("an expired token isn't refused: %v", err)
+			t.Errorf("pull with an expired token at the cut-off node = %v, want a refusal", err)
 		}
 		for _, way := range []string{"password", "refresh"} {
 			if err := ways[way](lone.Client); err != nil {
-				t.Errorf("a cut-off node should still accept alice's login by %s, as documented: %v", way, err)
+				t.Errorf("alice's login by %s at the node that is still cut off = %v, want success", way, err)
 			}
 		}
 

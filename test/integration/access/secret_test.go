@@ -65,7 +65,7 @@ func startRotating(t *testing.T) *rotating {
 
 	for _, x := range c.Nodes {
 		c.Eventually(x.Name+" knows root", func() bool {
-			return r.over(x, r.client(true)).As(r.root.basic()).Push(r.img) == nil
+			return r.clientVia(x, r.client(true)).As(r.root.basic()).Push(r.img) == nil
 		})
 	}
 	return r
@@ -86,15 +86,15 @@ func (r *rotating) ca(x *harness.Node) *x509.CertPool {
 func (r *rotating) client(fickle bool) *http.Client {
 	transport := &http.Transport{DisableKeepAlives: fickle, ForceAttemptHTTP2: !fickle, TLSClientConfig: &tls.Config{
 		InsecureSkipVerify: true, // VerifyConnection checks the certificate against the current roots.
-		VerifyConnection:   func(s tls.ConnectionState) error { return trusts(r.roots.Load(), s) },
+		VerifyConnection:   func(s tls.ConnectionState) error { return verifyServerCert(r.roots.Load(), s) },
 	}}
 	transport.DialContext = r.DialContext
 	r.T.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
 }
 
-// trusts returns an error unless the server's certificate is valid for registry.lan under the given roots.
-func trusts(roots *x509.CertPool, s tls.ConnectionState) error {
+// verifyServerCert returns an error unless the server's certificate is valid for registry.lan under the given roots.
+func verifyServerCert(roots *x509.CertPool, s tls.ConnectionState) error {
 	between := x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
 		between.AddCert(c)
@@ -105,16 +105,18 @@ func trusts(roots *x509.CertPool, s tls.ConnectionState) error {
 	return err
 }
 
-// over returns a registry client for a node that sends its requests through h.
-func (r *rotating) over(x *harness.Node, h *http.Client) *harness.Client { return x.Client.Over(h) }
+// clientVia returns a registry client for a node that sends its requests through h.
+func (r *rotating) clientVia(x *harness.Node, h *http.Client) *harness.Client {
+	return x.Client.Over(h)
+}
 
 // token requests a token to push and pull with.
 func (r *rotating) token(x *harness.Client, form url.Values) (access, refresh string, err error) {
 	return tokens(x, "pull,push", form)
 }
 
-// password returns the form that requests tokens with root's password.
-func (r *rotating) password() url.Values {
+// passwordForm returns the form that requests tokens with root's password.
+func (r *rotating) passwordForm() url.Values {
 	return url.Values{
 		"grant_type": {"password"}, "username": {r.root.name}, "password": {r.root.secret}, "access_type": {"offline"},
 		"client_id": {"pier"},
@@ -134,13 +136,13 @@ func (r *rotating) startTraffic(workers int) (stop func()) {
 				nodes := slices.Clone(r.Nodes[:3])
 				rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 
-				token, _, err := r.token(r.over(nodes[0], h), r.password())
+				token, _, err := r.token(r.clientVia(nodes[0], h), r.passwordForm())
 				img := harness.NewImage("team/app", fmt.Sprintf("%d-%d", w, i), 1000+rand.IntN(20_000))
 				if err == nil {
-					err = r.over(nodes[1], h).As("Bearer " + token).Push(img)
+					err = r.clientVia(nodes[1], h).As("Bearer " + token).Push(img)
 				}
 				if err == nil {
-					err = r.over(nodes[2], h).As("Bearer " + token).Pull(img)
+					err = r.clientVia(nodes[2], h).As("Bearer " + token).Pull(img)
 				}
 
 				if err != nil {
@@ -215,7 +217,7 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		ctx := t.Context()
 		old := r.roots.Load()
 		fickle := r.client(true)
-		_, refresh, err := r.token(r.over(r.Nodes[0], fickle), r.password())
+		_, refresh, err := r.token(r.clientVia(r.Nodes[0], fickle), r.passwordForm())
 		r.Must(err)
 		again := url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refresh}}
 		invite, err := client.CreateInvite.Do(ctx, r.Nodes[1].Control(), client.InviteRequest{})
@@ -230,20 +232,21 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		r.waitForStep("keep")
 		t.Logf("all nodes use the new secret after %s", time.Since(begun))
 		for _, x := range r.Nodes[:3] {
-			if _, _, err := r.token(r.over(x, fickle), again); err != nil {
+			if _, _, err := r.token(r.clientVia(x, fickle), again); err != nil {
 				t.Errorf("%s: using an old refresh token during the grace period = %v, want success", x.Name, err)
 			}
-			if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(200, "GET", pull, nil); err != nil {
-				t.Errorf("pull with an old token during the grace period: %v", err)
+			if _, _, err := r.clientVia(x, fickle).As("Bearer "+forged).Want(200, "GET", pull, nil); err != nil {
+				t.Errorf("pull with an old token during the grace period: %v; want status 200", err)
 			}
 		}
 		fresh := r.ca(r.Nodes[0])
 		if fresh.Equal(old) {
-			t.Error("the CA is still the old one")
+			t.Error("the CA is unchanged after rotating the cluster secret, want a new CA")
 		}
 		r.roots.Store(fresh) // from now on, clients trust only the new CA
 		r.waitForTraffic()
-		stop() // nothing changes during the grace period
+		// Pause the traffic while the grace period passes, because nothing changes until it ends.
+		stop()
 		time.Sleep(time.Until(begun.Add(6*time.Minute - time.Second)))
 		stop = r.startTraffic(tier.Pick(2, 4))
 		r.waitForStep("done")
@@ -253,20 +256,20 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		t.Logf("%d times an image was pushed and pulled, and no request failed", r.ops.Load())
 
 		for _, x := range r.Nodes[:3] {
-			if _, _, err := r.token(r.over(x, fickle), again); !errors.Is(err, errRefused) {
+			if _, _, err := r.token(r.clientVia(x, fickle), again); !errors.Is(err, errRefused) {
 				t.Errorf("%s: using an old refresh token after the grace period = %v, want a refusal", x.Name, err)
 			}
-			if _, _, err := r.over(x, fickle).As("Bearer "+forged).Want(401, "GET", pull, nil); err != nil {
-				t.Errorf("pull with an old token after the grace period: %v", err)
+			if _, _, err := r.clientVia(x, fickle).As("Bearer "+forged).Want(401, "GET", pull, nil); err != nil {
+				t.Errorf("pull with an old token after the grace period: %v; want status 401", err)
 			}
 			if tls.Client(r.Dial(x.Address()), &tls.Config{RootCAs: old, ServerName: "registry.lan"}).Handshake() == nil {
-				t.Errorf("%s: a client that trusts only the old CA still accepts the certificate", x.Name)
+				t.Errorf("%s: a TLS handshake that trusts only the old CA succeeded after the rotation, want an error", x.Name)
 			}
 		}
 		r.checkNoSecretsLeak()
 		alone := r.StartAlone()
 		if alone.Join(client.JoinRequest{Token: invite.Token}) == nil {
-			t.Error("an invite from before the rotation was accepted")
+			t.Error("joining with an invite from before the secret rotation succeeded, want an error")
 		}
 		alone.Kill()
 		for _, x := range r.Nodes[:3] {
@@ -277,7 +280,7 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		}
 		r.WaitReady()
 		for _, x := range r.Nodes[:3] {
-			r.Must(r.Patiently(func() error { return r.over(x, r.client(true)).As(r.root.basic()).Pull(r.img) }))
+			r.Must(r.Patiently(func() error { return r.clientVia(x, r.client(true)).As(r.root.basic()).Pull(r.img) }))
 		}
 	})
 }

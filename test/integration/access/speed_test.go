@@ -52,7 +52,8 @@ func startBenchNode(b *testing.B, grants int, secure bool) *benchNode {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(ca.PEM))
 	for i := range s.clients {
-		t := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}} // with TLS settings, it uses only HTTP/1.1
+		// Setting TLSClientConfig also restricts the transport to HTTP/1.1.
+		t := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
 		b.Cleanup(t.CloseIdleConnections)
 		s.clients[i] = &http.Client{Transport: t}
 	}
@@ -199,17 +200,18 @@ func report(b *testing.B, size int, turns [][]pullRate) {
 	open, closed, openTLS, closedTLS := turns[0], turns[1], turns[2], turns[3]
 	rate, cpu := func(t pullRate) float64 { return t.rate }, func(t pullRate) float64 { return 1 / t.cpu }
 	b.ReportMetric(0, "ns/op") // the time of a turn isn't useful
-	b.ReportMetric(ratio(open, nil, rate)*float64(size)/1e6, "MB/s-open")
-	b.ReportMetric(ratio(closed, nil, rate)*float64(size)/1e6, "MB/s-closed")
-	b.ReportMetric(ratio(closed, open, rate), "closed/open")
-	b.ReportMetric(ratio(closed, open, cpu), "closed/open-cpu")
-	b.ReportMetric(ratio(closedTLS, openTLS, cpu), "closed/open-TLS-cpu")
-	b.ReportMetric(ratio(openTLS, open, rate), "TLS/plain")
-	b.ReportMetric(ratio(openTLS, open, cpu), "TLS/plain-cpu")
+	b.ReportMetric(medianRatio(open, nil, rate)*float64(size)/1e6, "MB/s-open")
+	b.ReportMetric(medianRatio(closed, nil, rate)*float64(size)/1e6, "MB/s-closed")
+	b.ReportMetric(medianRatio(closed, open, rate), "closed/open")
+	b.ReportMetric(medianRatio(closed, open, cpu), "closed/open-cpu")
+	b.ReportMetric(medianRatio(closedTLS, openTLS, cpu), "closed/open-TLS-cpu")
+	b.ReportMetric(medianRatio(openTLS, open, rate), "TLS/plain")
+	b.ReportMetric(medianRatio(openTLS, open, cpu), "TLS/plain-cpu")
 }
 
-// ratio returns the median of a's values over all turns. If b isn't nil, each value is divided by b's.
-func ratio(a, b []pullRate, value func(pullRate) float64) float64 {
+// medianRatio returns the median of value(a[i]) / value(b[i]) over all measurements. If b is nil, it returns the median
+// of value(a[i]).
+func medianRatio(a, b []pullRate, value func(pullRate) float64) float64 {
 	var all []float64
 	for i := range a {
 		v := value(a[i])

@@ -40,7 +40,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 			for range 5 {
 				for _, proto := range []string{"raft", "peer", "gossip", "none", ""} {
 					wantTLSRefused(t, c.Dial(x.ClusterAddress()), proto, nil)
-					wantTLSRefused(t, c.Dial(x.ClusterAddress()), proto, []tls.Certificate{ownCertificate(t, x.ID())})
+					wantTLSRefused(t, c.Dial(x.ClusterAddress()), proto, []tls.Certificate{selfSignedCertificate(t, x.ID())})
 				}
 
 				conn := c.Dial(x.ClusterAddress())
@@ -54,7 +54,7 @@ func TestNonMembersAreRefused(t *testing.T) {
 
 		select {
 		case <-stranger.Ready():
-			t.Error("a node with another secret is ready")
+			t.Error("a node became ready although it has the wrong cluster secret, want it to keep waiting")
 		default:
 		}
 
@@ -73,8 +73,8 @@ func TestNonMembersAreRefused(t *testing.T) {
 	})
 }
 
-// wantTLSRefused tries to read a byte from the cluster port. With TLS 1.3, the client learns only then that it was
-// refused.
+// wantTLSRefused checks that the cluster port rejects a TLS client with the given certificates. It reads after the
+// handshake, because a TLS 1.3 client learns of the rejection only then.
 func wantTLSRefused(t *testing.T, raw net.Conn, proto string, certs []tls.Certificate) {
 	t.Helper()
 	defer func() { _ = raw.Close() }()
@@ -94,8 +94,8 @@ func wantTLSRefused(t *testing.T, raw net.Conn, proto string, certs []tls.Certif
 	}
 }
 
-// ownCertificate returns a certificate with a member's name that isn't signed with the cluster's key.
-func ownCertificate(t *testing.T, name string) tls.Certificate {
+// selfSignedCertificate returns a certificate with a member's name that isn't signed with the cluster's key.
+func selfSignedCertificate(t *testing.T, name string) tls.Certificate {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -141,10 +141,10 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 
 		_, err = client.GetStatus.Do(t.Context(), removed.Control(), client.None{})
 		if err == nil || !strings.Contains(err.Error(), "pier cluster rejoin") {
-			t.Errorf("the status of a removed member doesn't say what to do: %v", err)
+			t.Errorf("GetStatus on a removed member = %v, want an error that suggests `pier cluster rejoin`", err)
 		}
 		if removed.Cluster().Role() == "leader" {
-			t.Error("a removed member is the leader")
+			t.Error("the node reports the role leader although it was removed from the cluster")
 		}
 
 		leader := c.Leader()

@@ -37,11 +37,11 @@ func (g *securedCluster) wantStatus(status int, user *testUser, method, path str
 	g.T.Helper()
 
 	if _, _, err := g.Nodes[0].As(user.basic()).Want(status, method, path, nil, headers...); err != nil {
-		g.T.Errorf("request as %s: %v", user.name, err)
+		g.T.Errorf("a request as %s didn't get the expected status: %v", user.name, err)
 	}
 }
 
-func TestOwnersCannotStoreCostlyEntries(t *testing.T) {
+func TestOwnersCannotStorePatternsThatAreCostlyToMatch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		wantCall(g, 200, g.root, client.SetOwnerLimits, client.OwnerLimitsChange{AllowHosts: []string{"ci.lan"}})
@@ -72,7 +72,8 @@ func TestOwnersCannotStoreCostlyEntries(t *testing.T) {
 		wantCall(g, 200, g.root, client.AddGrant, grant("group:sub", "owner:team/sub/**"))
 		wantCall(g, 200, owner, client.SetPolicy, nested)
 
-		// The limit applies to the whole policy, however many requests build it.
+		// Add two tag patterns in separate requests. Each is within the limit on pattern cost, but the second must be
+		// refused, because the limit applies to the whole policy.
 		half := "*" + strings.Repeat("?", 40)
 		wantCall(g, 200, owner, client.SetPolicy, client.Policy{Pattern: "team/**", Immutable: []string{half}})
 		wantCall(g, 400, owner, client.SetPolicy, client.Policy{Pattern: "team/**", KeepTags: []string{half}})
@@ -90,7 +91,7 @@ func TestOwnersCannotStoreCostlyEntries(t *testing.T) {
 	})
 }
 
-func TestStoredCostlyEntriesKeepWorking(t *testing.T) {
+func TestExistingPatternsOverTheCostLimitKeepWorking(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		reader := g.user("reader")
@@ -229,7 +230,8 @@ func TestTeamSharesOneLimitOnConcurrentCalls(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 
-		// These calls must not queue behind the hanging webhook test. If they did, it would time out and others would start.
+		// While one webhook test hangs, other admin calls must complete without queuing behind it. If they queued, the
+		// webhook test would time out and a second one would start, which the count below detects.
 		wantCall(g, 200, neighbor, client.ListAccess, client.None{})
 		wantCall(g, 200, owner, client.ListAccess, client.None{})
 		wantCall(g, 200, g.root, client.ChangePrincipal, client.PrincipalChange{Name: "team-1", Disabled: new(true)})

@@ -70,8 +70,8 @@ func (tr *traffic) trust(cas ...[]byte) {
 	tr.mu.Unlock()
 }
 
-// settings returns a client's TLS configuration. Each handshake uses the current roots.
-func (tr *traffic) settings() *tls.Config {
+// tlsConfig returns a client's TLS configuration. Each handshake uses the current roots.
+func (tr *traffic) tlsConfig() *tls.Config {
 	return &tls.Config{
 		InsecureSkipVerify: true, // VerifyConnection checks the certificate against the current roots.
 		VerifyConnection: func(s tls.ConnectionState) error {
@@ -94,7 +94,7 @@ func (tr *traffic) settings() *tls.Config {
 func (tr *traffic) run(ctx context.Context, i int) {
 	kind := tableOfClients[i]
 	transport := &http.Transport{
-		TLSClientConfig: tr.settings(), DisableKeepAlives: kind.fresh, ForceAttemptHTTP2: kind.two,
+		TLSClientConfig: tr.tlsConfig(), DisableKeepAlives: kind.fresh, ForceAttemptHTTP2: kind.two,
 		DialContext: tr.cluster.DialContext,
 	}
 	defer transport.CloseIdleConnections()
@@ -187,8 +187,8 @@ func (tr *traffic) end() {
 	tr.clients.Wait()
 }
 
-// done returns a summary for the log.
-func (tr *traffic) done() string {
+// summary returns a log message that says how many images the clients have pushed and pulled.
+func (tr *traffic) summary() string {
 	n := int64(0)
 	for i := range tr.rounds {
 		n += tr.rounds[i].Load()

@@ -18,7 +18,7 @@ import (
 
 // Two of three nodes are down. The third one still checks permissions by itself: it accepts tokens, passwords and
 // secrets, issues tokens, and refuses what it refused before, also after a restart.
-func TestLastNodeAuthenticates(t *testing.T) {
+func TestNodeWithoutAMajorityStillAuthenticatesClients(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		alice, ci := g.user("alice", "pull:team/*"), g.robot("ci", "pull:team/app")
@@ -75,7 +75,8 @@ func (g *securedCluster) refuses(x *harness.Client, s *testUser) bool {
 	return true
 }
 
-// checkLastNode checks what the last node must still do without the others.
+// checkLastNode checks that the only running node still accepts valid credentials, refuses invalid ones and enforces
+// permissions.
 func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *testUser, other harness.Image) {
 	t := g.T
 	t.Helper()
@@ -97,20 +98,20 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 		wrong := *s
 		wrong.secret += "x"
 		if _, _, err := last.As(wrong.basic()).Want(http.StatusUnauthorized, "GET", "/v2/", nil); err != nil {
-			t.Errorf("login of %s with a wrong password or secret: %v", s.name, err)
+			t.Errorf("login of %s with a wrong password or secret: %v; want status 401", s.name, err)
 		}
 
 		elsewhere := "/v2/secret/plans/blobs/" + other.AnyBlob().String()
 		if _, _, err := last.As(s.basic()).Want(http.StatusForbidden, "GET", elsewhere, nil); err != nil {
-			t.Errorf("pull by %s from a forbidden repository, with a password: %v", s.name, err)
+			t.Errorf("pull by %s from a forbidden repository, with a password: %v; want status 403", s.name, err)
 		}
 		if _, _, err := last.As(s.bearer()).Want(http.StatusForbidden, "GET", elsewhere, nil); err != nil {
-			t.Errorf("pull by %s from a forbidden repository, with a token: %v", s.name, err)
+			t.Errorf("pull by %s from a forbidden repository, with a token: %v; want status 403", s.name, err)
 		}
 	}
 
 	if !g.refuses(last.Client, gone) {
-		t.Error("a disabled user is accepted")
+		t.Error("the last running node accepted a disabled user's credentials, want a refusal")
 	}
 
 	for _, credentials := range []string{
@@ -118,7 +119,7 @@ func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *test
 	} {
 		if _, _, err := last.As(credentials).Want(http.StatusUnauthorized, "GET",
 			"/v2/team/app/manifests/"+g.img.Digest.String(), nil); err != nil {
-			t.Errorf("pull with the invalid credentials %.12q: %v", credentials, err)
+			t.Errorf("pull with the invalid credentials %.12q: %v; want status 401", credentials, err)
 		}
 	}
 
@@ -136,7 +137,7 @@ func (g *securedCluster) checkStaleReads(x *harness.Client) {
 	} {
 		body, resp, err := x.Want(http.StatusOK, "GET", path, nil)
 		if err != nil {
-			t.Errorf("read without a majority: %v", err)
+			t.Errorf("read without a majority: %v; want status 200", err)
 			continue
 		}
 
@@ -171,8 +172,8 @@ func (g *securedCluster) checkMembershipErrors(c *client.Client) {
 	}
 }
 
-// checkWritesRefused checks that even an administrator's changes are refused for now: pushes with a 503, or a 408 after
-// ten seconds, so that Docker shows the reason.
+// checkWritesRefused checks that a node without a majority refuses a push and a new grant with status 503. The push may
+// get status 408 instead, which the node uses after ten seconds so that Docker shows the reason.
 func (g *securedCluster) checkWritesRefused(x *harness.Client) {
 	g.T.Helper()
 	resp, body, err := x.Do("PUT", "/v2/team/app/manifests/2", g.img.Manifest, "Content-Type",
@@ -185,6 +186,6 @@ func (g *securedCluster) checkWritesRefused(x *harness.Client) {
 	_, _, err = x.Want(http.StatusServiceUnavailable, "POST", "/api/v1/access/grant",
 		[]byte(`{"subject":"anonymous","right":"pull","pattern":"team/**"}`))
 	if err != nil {
-		g.T.Errorf("adding a grant without a majority: %v", err)
+		g.T.Errorf("adding a grant without a majority: %v; want status 503", err)
 	}
 }

@@ -62,8 +62,9 @@ func startWithTargets(t *testing.T, server *Server, n int, addTarget func(string
 	}})
 }
 
-// served returns the certificate that a node serves, if it is valid for a client that trusts the ACME server.
-func served(server *Server, x *harness.Node, name string) (*x509.Certificate, error) {
+// servedCertificate returns the certificate that a node serves, if it is valid for a client that trusts the ACME
+// server.
+func servedCertificate(server *Server, x *harness.Node, name string) (*x509.Certificate, error) {
 	dialer := &tls.Dialer{
 		NetDialer: &net.Dialer{Timeout: 10 * time.Second}, Config: &tls.Config{ServerName: name, RootCAs: server.Roots},
 	}
@@ -84,7 +85,7 @@ func waitServed(
 	c.Eventually("all nodes serve a certificate for "+name, func() bool {
 		all = nil
 		for _, x := range nodes {
-			leaf, err := served(server, x, name)
+			leaf, err := servedCertificate(server, x, name)
 			if err != nil {
 				return false
 			}
@@ -157,7 +158,7 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 
 		for _, secret := range secrets {
 			if x.Logged(secret) > 0 || strings.Contains(answers, secret) {
-				t.Errorf("%s logs or returns a private key", x.Name)
+				t.Errorf("a private key appeared in the log or an API response of %s, want it kept secret", x.Name)
 			}
 		}
 	}
@@ -188,22 +189,22 @@ func TestAllNodesShareOneCertificateOrderPerName(t *testing.T) {
 		t.Error("http-01 was used although tls-alpn-01 works")
 	}
 
-	// Other names get no certificate and cause no order.
+	// A TLS handshake for a host name that isn't configured must fail, and must not cause a certificate order.
 	for _, name := range []string{"evil.example.org", "org", "registry.example.org.evil.net"} {
-		_, err := served(server, c.Nodes[0], name)
+		_, err := servedCertificate(server, c.Nodes[0], name)
 		if err == nil || !strings.Contains(err.Error(), "unrecognized name") {
 			t.Errorf("TLS handshake for the unknown name %s = %v, want an unrecognized name error", name, err)
 		}
 	}
 
-	if _, err := served(server, c.Nodes[0], "REGISTRY.example.org"); err != nil {
+	if _, err := servedCertificate(server, c.Nodes[0], "REGISTRY.example.org"); err != nil {
 		t.Errorf("TLS handshake for the host name in upper case = %v, want success", err)
 	}
 	if n := server.Orders(); n != 2 {
 		t.Errorf("certificate orders after handshakes for unknown names = %d, want still 2", n)
 	}
 
-	// A client that connects to an address gets the certificate of the first name.
+	// A client that connects by IP address, without SNI, gets the certificate of the first configured host name.
 	conn, err := tls.Dial("tcp", c.Nodes[1].Address(), &tls.Config{InsecureSkipVerify: true})
 	if err != nil {
 		t.Fatal(err)
@@ -216,7 +217,8 @@ func TestAllNodesShareOneCertificateOrderPerName(t *testing.T) {
 	checkKeysAreSecret(t, c)
 }
 
-// If port 443 leads elsewhere, http-01 succeeds at any node, and a renewal tries it first.
+// If tls-alpn-01 challenges can't reach the nodes, the cluster must get its certificate with http-01, which any node
+// can answer. A later renewal must try http-01 first.
 func TestOrderFallsBackToHTTP01(t *testing.T) {
 	t.Parallel()
 
@@ -259,7 +261,7 @@ func TestExpiringCertificateIsReplaced(t *testing.T) {
 	c := start(t, server, 1, host)
 	first := waitServed(t, c, server, host, c.Nodes...)
 	c.Eventually("another certificate is served", func() bool {
-		next, err := served(server, c.Nodes[0], host)
+		next, err := servedCertificate(server, c.Nodes[0], host)
 		return err == nil && !next.Equal(first)
 	})
 }
@@ -306,7 +308,8 @@ func TestRenewCommandReplacesCertificateAndKey(t *testing.T) {
 			renewed, after.NotAfter)
 	}
 	if now := waitServed(t, c, server, mirror, c.Nodes...); !now.Equal(kept) || server.Orders() != 3 {
-		t.Errorf("renewing one name should keep the other name's certificate; orders = %d, want 3", server.Orders())
+		t.Errorf("after renewing one host name, orders = %d; want 3, and the other host name's certificate unchanged",
+			server.Orders())
 	}
 
 	checkKeysAreSecret(t, c)
@@ -332,8 +335,9 @@ func TestRenewDeactivatesTheOldAccount(t *testing.T) {
 	}
 }
 
-// openOrder stores an unfinished order, as if a node had died during a challenge, and waits until all nodes have it.
-func openOrder(t *testing.T, c *harness.Cluster) {
+// storeUnfinishedOrder stores an unfinished order, as if a node had died during a challenge, and waits until all nodes
+// have it.
+func storeUnfinishedOrder(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 
 	docs, err := c.Nodes[0].State().Documents(fsm.KindACME)
@@ -369,7 +373,7 @@ func openOrder(t *testing.T, c *harness.Cluster) {
 }
 
 // A node serves the existing certificate without the ACME server and without a quorum.
-func TestServesWithoutServerAndQuorum(t *testing.T) {
+func TestCertificateIsServedWithoutACMEServerOrQuorum(t *testing.T) {
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -377,7 +381,7 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 	before := waitServed(t, c, server, host, c.Nodes...)
 
 	server.SetDown(true)
-	openOrder(t, c)
+	storeUnfinishedOrder(t, c)
 	for _, x := range c.Nodes {
 		x.Stop()
 	}
@@ -422,7 +426,7 @@ func TestServesWithoutServerAndQuorum(t *testing.T) {
 	c.WaitReady()
 }
 
-// Another node takes over the order of a node that dies.
+// If a node dies while it orders a certificate, another node must order the certificate instead.
 func TestOrderOfADeadNodeIsTakenOver(t *testing.T) {
 	t.Parallel()
 	server := Start(t, time.Hour)
@@ -433,7 +437,8 @@ func TestOrderOfADeadNodeIsTakenOver(t *testing.T) {
 	defer func() { _ = silent.Close() }()
 	server.TLS.AddTarget(silent.Addr().String())
 
-	// The order can begin before all nodes are ready, so no challenge may reach a node even during the start.
+	// Start the nodes without routing ACME challenges to them, so that the certificate order hangs even if it begins
+	// before all nodes are ready.
 	c := startWithTargets(t, server, 3, func(string) {}, host)
 	c.Eventually("the server starts the challenge", func() bool { return len(server.TLS.Used()) > 0 })
 	var left []*harness.Node
@@ -460,7 +465,8 @@ func TestOrderOfADeadNodeIsTakenOver(t *testing.T) {
 	}
 }
 
-// A node without a certificate runs and reports the reason. After a restart it orders at once.
+// A node that can't reach the ACME server must still run, and report why it has no certificate. After a restart, it
+// must order a certificate immediately.
 func TestNodeWithoutACertificateReportsWhy(t *testing.T) {
 	t.Parallel()
 
@@ -477,7 +483,7 @@ func TestNodeWithoutACertificateReportsWhy(t *testing.T) {
 		t.Error("the node didn't log that it could not get a certificate")
 	}
 
-	_, err := served(server, x, host)
+	_, err := servedCertificate(server, x, host)
 	var wrong x509.HostnameError
 	if !errors.As(err, &wrong) || !strings.Contains(err.Error(), "no-certificate-yet.see-the-log-of-pier.invalid") {
 		t.Errorf("TLS handshake without a certificate = %v, want a host name error that points to the node's log", err)
@@ -497,7 +503,7 @@ func TestNodeWithoutACertificateReportsWhy(t *testing.T) {
 }
 
 // Pushes and pulls succeed while a certificate is replaced. Every request uses a new connection.
-func TestRenewalUnderLoad(t *testing.T) {
+func TestCertificateRenewalFailsNoPushOrPull(t *testing.T) {
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -561,7 +567,8 @@ func TestRenewalRecoversFromADeactivatedAccount(t *testing.T) {
 		c.Must(err)
 	}
 
-	_, _ = renew(t, x, host) // This attempt shows the node that the server refuses the account.
+	// The first renewal may fail, because only then does the node learn that its ACME account is deactivated.
+	_, _ = renew(t, x, host)
 	_, err = renew(t, x, host)
 	c.Must(err)
 }

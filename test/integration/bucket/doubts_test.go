@@ -19,7 +19,7 @@ import (
 	"pier/test/kit/harness"
 )
 
-// losses lists the ways in which a store can lose an object behind Pier's back.
+// losses lists ways to make an S3 object missing, corrupt or unreadable without Pier being told.
 var losses = map[string]func(s *site, key string){
 	"deleted":   func(s *site, key string) { s.s3.Delete(key) },
 	"truncated": func(s *site, key string) { s.s3.Put(key, s.s3.Get(key)[:10]) },
@@ -48,7 +48,7 @@ func (s *site) objectsOfLayer(img harness.Image) []string {
 	return s.s3.Keys(blobKeys + "sha256/" + layerDigest(img).Encoded())
 }
 
-// uploadAgain pushes an image to another repository, with all its bytes.
+// uploadAgain pushes an image to a second repository, uploading every blob again instead of mounting it.
 func (s *site) uploadAgain(img harness.Image) {
 	for d, content := range img.Blobs {
 		s.Must(s.Nodes[0].PushBlob("again", d, content))
@@ -56,7 +56,7 @@ func (s *site) uploadAgain(img harness.Image) {
 	s.Must(s.Nodes[len(s.Nodes)-1].PutManifest("again", "1", v1.MediaTypeImageManifest, img.Manifest))
 }
 
-func TestRepeatedUploadOutlastsALostObject(t *testing.T) {
+func TestUploadingALayerAgainRepairsItsLostObject(t *testing.T) {
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
 			withColdImage(t, 3, func(t *testing.T, s *site, img harness.Image) {
@@ -68,14 +68,14 @@ func TestRepeatedUploadOutlastsALostObject(t *testing.T) {
 					t.Errorf("the push was acknowledged with %d replicas, want a write quorum", len(holders))
 				}
 
-				s.cool()
+				s.moveBlobsToBucket()
 				s.pull(img)
 			})
 		})
 	}
 }
 
-func TestRepeatedUploadStaysUntilItsObjectIsRead(t *testing.T) {
+func TestReuploadedLayerStaysOnDiskUntilItsObjectIsVerified(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("GET /images/"+blobKeys, fakes3.Refuse(http.StatusServiceUnavailable, "SlowDown"))
 		s.uploadAgain(img)
@@ -83,13 +83,13 @@ func TestRepeatedUploadStaysUntilItsObjectIsRead(t *testing.T) {
 		s.kill()
 		s.Nodes[0].Start()
 		s.WaitReady()
-		s.evict()
+		s.evictCachedBlobs()
 		s.pull(img)
 
 		s.s3.Heal()
-		s.cool()
+		s.moveBlobsToBucket()
 		if keys := s.objectsOfLayer(img); len(keys) != 1 {
-			t.Errorf("the layer has the objects %v, want only the intact first one", keys)
+			t.Errorf("S3 objects of the layer after a second upload = %v, want only the original object", keys)
 		}
 	})
 }
@@ -105,7 +105,7 @@ func TestPullMakesALostObjectSuspect(t *testing.T) {
 				s.await("the object is suspect", func(b client.Bucket) bool { return b.Suspect.Count == 1 })
 
 				s.Must(s.Nodes[0].Push(img))
-				s.cool()
+				s.moveBlobsToBucket()
 				s.pull(img)
 			})
 		})
@@ -115,7 +115,7 @@ func TestPullMakesALostObjectSuspect(t *testing.T) {
 // scrub runs a scrub, which also reads the objects if reads is true, and returns its result for the bucket.
 func (s *site) scrub(reads bool) client.BucketScrub {
 	call(s, client.StartScrub, client.ScrubRequest{ReadBucket: reads})
-	pass(2 * time.Minute)
+	advanceClock(2 * time.Minute)
 	return *call(s, client.GetScrub, client.None{})[0].Bucket
 }
 
@@ -131,7 +131,7 @@ func TestScrubReplacesLostObjectsFromTheCache(t *testing.T) {
 					t.Errorf("the scrub = %+v, want a complete one with one lost object", result)
 				}
 
-				s.cool()
+				s.moveBlobsToBucket()
 				s.pull(img)
 			})
 		})
@@ -152,56 +152,56 @@ func TestScrubReportsObjectsThatItCouldNotRead(t *testing.T) {
 func TestLostObjectStopsTheEvictionOfCachedLayers(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
 		cached := s.push("cached", 5000)
-		s.sync()
+		s.takeSnapshot()
 		s.s3.Delete(blobKeys)
 
 		_ = s.Nodes[0].Pull(cold)
-		s.evict()
+		s.evictCachedBlobs()
 		s.pull(cached)
 		s.Must(s.Nodes[0].Push(cold))
 	})
 }
 
-func TestClusterMovesOnFromALostBucket(t *testing.T) {
+func TestResumingAfterBucketLossKeepsCachedImages(t *testing.T) {
 	for _, url := range []string{bucketURL, "s3://images/new"} {
 		t.Run(url, func(t *testing.T) {
 			withColdImage(t, 3, func(t *testing.T, s *site, cold harness.Image) {
 				cached := s.push("cached", 5000)
-				s.sync()
-				pass(time.Minute)
+				s.takeSnapshot()
+				advanceClock(time.Minute)
 				s.s3.Delete("pier/")
-				pass(2 * time.Minute)
+				advanceClock(2 * time.Minute)
 
 				// If the bucket also becomes unreachable, the nodes must still keep their cached layers.
 				s.s3.Intercept("", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
-				s.evict()
+				s.evictCachedBlobs()
 				s.s3.Heal()
 				s.pull(cached)
 
-				_, err := try(s, client.RemoveBucket, client.None{})
+				_, err := tryAdminCall(s, client.RemoveBucket, client.None{})
 				s.wantText(err, "pier bucket resume")
 
 				found := call(s, client.ResumeBucket, client.BucketLocation{URL: url})
 				if got := strings.Join(found.Incomplete, " "); got != "cold:1" {
-					t.Errorf("the lost images are %q, want cold:1", got)
+					t.Errorf("incomplete images reported by ResumeBucket = %q, want cold:1", got)
 				}
 
 				s.Must(s.Nodes[0].Push(cold))
-				s.cool()
+				s.moveBlobsToBucket()
 				s.pull(cold, cached)
 			})
 		})
 	}
 }
 
-func TestColdImageGetsATagDuringAnOutage(t *testing.T) {
+func TestBucketOnlyImageCanBeTaggedDuringAnS3Outage(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
-		pass(2 * time.Minute)
+		advanceClock(2 * time.Minute)
 
 		s.Must(s.Nodes[0].PutManifest(img.Repo, "stable", v1.MediaTypeImageManifest, img.Manifest))
 		s.s3.Heal()
-		pass(time.Minute)
+		advanceClock(time.Minute)
 	})
 }
 
@@ -220,7 +220,7 @@ func TestCacheNodeNeedsNoAccessToTheBucket(t *testing.T) {
 		network.Refuse(cache.Name, "s3")
 		img := s.push("cold", 5000)
 		call(s, client.SetBucket, settings)
-		s.cool()
+		s.moveBlobsToBucket()
 
 		location, _ := largestLayer(img)
 		_, _, err := cache.Want(http.StatusOK, http.MethodHead, location, nil)
@@ -233,16 +233,16 @@ func TestCacheNodeNeedsNoAccessToTheBucket(t *testing.T) {
 	})
 }
 
-func TestSnapshotReliesOnAnUncheckedObject(t *testing.T) {
+func TestSnapshotIsCompleteDespiteAnUnverifiedObject(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		img := s.push("large", 17*mib)
-		s.sync()
+		s.takeSnapshot()
 		s.s3.Intercept("GET /images/"+s.objectsOfLayer(img)[0], fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		s.uploadAgain(img)
 
-		s.sync()
+		s.takeSnapshot()
 		if lacks := s.bucket().SnapshotLacks; lacks != 0 {
-			t.Errorf("the snapshot lacks %d blobs, want it to rely on the unchecked object", lacks)
+			t.Errorf("the snapshot lacks %d blobs, want 0 even though a re-uploaded layer's object can't be verified", lacks)
 		}
 		s.s3.Heal()
 	})
@@ -251,12 +251,13 @@ func TestSnapshotReliesOnAnUncheckedObject(t *testing.T) {
 func TestFirstBackupReportsAForgedObject(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		img := s.push("large", 9*mib)
-		s.cool()
+		s.moveBlobsToBucket()
 		losses["forged"](s, s.objectsOfLayer(img)[0])
 
-		point, err := s.open(t.TempDir()).Run(t.Context(), s.Nodes[0].Control(), noProgress)
+		point, err := s.openBackupTarget(t.TempDir()).Run(t.Context(), s.Nodes[0].Control(), noProgress)
 		if !slices.Contains(point.Missing, layerDigest(img)) {
-			t.Errorf("the backup lacks %v and ends with %v, want it to lack the forged layer", point.Missing, err)
+			t.Errorf("blobs missing from the backup = %v (error: %v), want them to include the layer with the forged object",
+				point.Missing, err)
 		}
 		s.Must(s.Nodes[0].Push(img))
 	})

@@ -41,7 +41,7 @@ func TestOutageLosesNothing(t *testing.T) {
 // surviveOutage makes all S3 requests fail, and checks the cluster during and after the outage.
 func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 	cached := s.push("cached", 5000)
-	s.sync()
+	s.takeSnapshot()
 
 	s.s3.Intercept("", fault)
 	fresh := s.push("fresh", 5000)
@@ -52,12 +52,12 @@ func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 	s.Must(err)
 
 	s.wantFinding("can't use the bucket")
-	s.evict()
+	s.evictCachedBlobs()
 	if status := call(s, client.GetStatus, client.None{}); status.Healthy || !status.LacksLayers || !status.TakesPushes {
 		s.T.Errorf("status during the outage = %+v, want unhealthy and lacking layers, but accepting pushes", status)
 	}
 	if call(s, client.CheckStop, client.StopRequest{Nodes: s.Nodes[2].Name}).OK {
-		s.T.Error("CheckStop allows a node to stop, although its cache may have the only readable copies")
+		s.T.Error("CheckStop approved stopping a node during the S3 outage, want a refusal to protect its cached layers")
 	}
 
 	s.Nodes[0].Kill()
@@ -68,7 +68,7 @@ func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 
 	s.s3.Heal()
 	s.await("the bucket reports no faults", func(b client.Bucket) bool { return len(b.Faults) == 0 })
-	s.cool()
+	s.moveBlobsToBucket()
 	s.pull(cold, cached, fresh)
 }
 
@@ -95,7 +95,7 @@ func TestPushRepairsLostAndDamagedObjects(t *testing.T) {
 				s.Must(err)
 
 				s.Must(s.Nodes[0].Push(img))
-				s.cool()
+				s.moveBlobsToBucket()
 				s.pull(img)
 			})
 		})
@@ -106,11 +106,11 @@ func TestFullBucketDeletesNothing(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, old harness.Image) {
 		s.s3.Intercept("^(PUT|POST)", fakes3.Refuse(http.StatusForbidden, "QuotaExceeded"))
 		fresh := s.push("fresh", 5000)
-		s.discard(old)
+		s.deleteAndCollect(old)
 
-		s.evict()
+		s.evictCachedBlobs()
 		s.wantFinding("raise its quota")
-		s.wantRequests("DELETE /images/pier/blobs/", 0)
+		s.wantAtMostRequests("DELETE /images/pier/blobs/", 0)
 		s.pull(fresh)
 
 		s.s3.Heal()
@@ -132,12 +132,12 @@ func TestRefusedBucketChangesNothing(t *testing.T) {
 			"does not exist":  {URL: "s3://missing/pier"},
 			"refused":         {URL: bucketURL, Endpoint: "http://127.0.0.1:1"},
 		} {
-			_, err := try(s, client.SetBucket, client.BucketRequest{BucketLocation: location, InClear: true})
+			_, err := tryAdminCall(s, client.SetBucket, client.BucketRequest{BucketLocation: location, InClear: true})
 			s.wantText(err, want)
 		}
 
 		empty := client.BucketLocation{URL: "s3://images/new"}
-		_, err := try(s, client.SetBucket, client.BucketRequest{BucketLocation: empty})
+		_, err := tryAdminCall(s, client.SetBucket, client.BucketRequest{BucketLocation: empty})
 		s.wantText(err, "--encrypt-to")
 
 		if after := s.s3.Keys(""); !slices.Equal(before, after) || s.bucket().Mode != "" {
@@ -162,14 +162,14 @@ func TestDoctorWarnsOfVersioningAndLifecycleRules(t *testing.T) {
 	})
 }
 
-func TestFailingDeletionsLeaveFewNotices(t *testing.T) {
+func TestFailingDeletionsDoNotFloodTheBucketWithNotices(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("DELETE /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		s.s3.TakeRequests("")
-		s.discard(img)
+		s.deleteAndCollect(img)
 
-		pass(5 * time.Minute)
-		s.wantRequests("PUT .*/notices/", 6)
+		advanceClock(5 * time.Minute)
+		s.wantAtMostRequests("PUT .*/notices/", 6)
 		s.wantFinding("delete objects")
 	})
 }
@@ -193,13 +193,13 @@ func TestMistakenTakeoverKeepsTheNewerSnapshot(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
 		outdated := s.restore()
 		s.push("newer", 5000)
-		s.sync()
+		s.takeSnapshot()
 		s.kill()
 		before := s.s3.Keys("pier/snapshots/points/")
 
-		outdated.resume()
-		outdated.sync()
-		outdated.discard(img)
+		outdated.resumeBucket()
+		outdated.takeSnapshot()
+		outdated.deleteAndCollect(img)
 		outdated.awaitDeletions()
 
 		if after := s.s3.Keys("pier/snapshots/points/"); len(after) != 2*len(before) || after[0] != before[0] {
@@ -208,11 +208,11 @@ func TestMistakenTakeoverKeepsTheNewerSnapshot(t *testing.T) {
 	})
 }
 
-func TestDamagedCacheDoesNotReplaceTheBucket(t *testing.T) {
+func TestRemovingTheBucketRefetchesDamagedCachedLayers(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, _ harness.Image) {
 		img := s.push("app", 5*mib)
-		s.sync()
-		pass(time.Minute)
+		s.takeSnapshot()
+		advanceClock(time.Minute)
 
 		_, content := largestLayer(img)
 		s.Must(os.WriteFile(s.Nodes[0].BlobPath(digest.FromBytes(content)), make([]byte, len(content)), 0o600))
@@ -234,7 +234,7 @@ func TestDailyListingFindsLossesAndOnlyPiersOrphans(t *testing.T) {
 		}
 
 		s.kill()
-		pass(25 * time.Hour)
+		advanceClock(25 * time.Hour)
 		s.Nodes[0].Start()
 		s.WaitReady()
 		for range 25 {
@@ -242,7 +242,7 @@ func TestDailyListingFindsLossesAndOnlyPiersOrphans(t *testing.T) {
 		}
 		s.await("the listing ends", func(b client.Bucket) bool { return b.Suspect.Count == 1 && b.Retired.Count == 1 })
 
-		s.discard(img)
+		s.deleteAndCollect(img)
 		s.awaitDeletions()
 		if left := append(s.s3.Keys(blobKeys), s.s3.Keys("pier2/")...); !slices.Equal(left, foreign) {
 			t.Errorf("keys after the cleanup = %q, want only those that aren't Pier's: %q", left, foreign)
@@ -255,8 +255,8 @@ func TestBucketIsRefusedDuringAnUpgrade(t *testing.T) {
 		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = 2 })
 		s := &site{Cluster: c, s3: fakes3.New(t).Serve(c.Net, fakes3.Address)}
 
-		_, err := try(s, client.SetBucket, settings)
+		_, err := tryAdminCall(s, client.SetBucket, settings)
 		s.wantText(err, "upgrade")
-		s.wantRequests("^PUT", 0)
+		s.wantAtMostRequests("^PUT", 0)
 	})
 }

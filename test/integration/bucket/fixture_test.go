@@ -1,4 +1,4 @@
-// The nodes open many connections, and post-quantum key exchanges would only cost CPU time.
+// Post-quantum key exchange is turned off to save CPU time, because the nodes open many TLS connections.
 //go:debug tlsmlkem=0
 
 package bucket
@@ -37,7 +37,8 @@ func TestMain(m *testing.M) {
 	harness.Main(m)
 }
 
-// site is a cluster with its own network, and its own gateway to a store.
+// site is a test cluster with its own simulated network and its own gateway to a fake S3 store. Several sites can share
+// one store.
 type site struct {
 	*harness.Cluster
 	s3 *fakes3.Gateway
@@ -56,18 +57,18 @@ func withColdImage(t *testing.T, nodes int, test func(*testing.T, *site, harness
 		img := s.push("cold", 5000)
 
 		call(s, client.SetBucket, settings)
-		s.cool()
+		s.moveBlobsToBucket()
 		test(t, s, img)
 
-		// The harness checks its invariants on a running cluster.
+		// Restart the first node if the test stopped it, because the harness's final checks need a running cluster.
 		if x := s.Nodes[0]; !x.Running() {
 			x.Start()
 		}
 	})
 }
 
-// try makes an admin call on the first node.
-func try[In, Out any](s *site, endpoint client.Call[In, Out], request In) (Out, error) {
+// tryAdminCall makes an admin call on the first node.
+func tryAdminCall[In, Out any](s *site, endpoint client.Call[In, Out], request In) (Out, error) {
 	return endpoint.Do(s.T.Context(), s.Nodes[0].Control(), request)
 }
 
@@ -75,7 +76,7 @@ func try[In, Out any](s *site, endpoint client.Call[In, Out], request In) (Out, 
 func call[In, Out any](s *site, endpoint client.Call[In, Out], request In) Out {
 	s.T.Helper()
 
-	response, err := try(s, endpoint, request)
+	response, err := tryAdminCall(s, endpoint, request)
 	s.Must(err)
 	return response
 }
@@ -98,8 +99,8 @@ func (s *site) awaitMode(mode string) {
 	s.await("the mode is "+mode, func(b client.Bucket) bool { return b.Mode == mode })
 }
 
-// sync requests a snapshot in the bucket, and waits for it.
-func (s *site) sync() {
+// takeSnapshot requests a snapshot in the bucket, and waits for it.
+func (s *site) takeSnapshot() {
 	s.T.Helper()
 
 	asked := call(s, client.SyncBucket, client.None{})
@@ -125,8 +126,9 @@ func (s *site) pull(images ...harness.Image) {
 	}
 }
 
-// evict gives the nodes time to release replicas, and then makes them delete all that they have released.
-func (s *site) evict() {
+// evictCachedBlobs makes the nodes delete their local copies of blobs that the bucket stores. It waits for the copies
+// to become evictable, and then attempts an upload to each node while its disk is full.
+func (s *site) evictCachedBlobs() {
 	time.Sleep(15 * time.Second)
 
 	for _, x := range s.Nodes {
@@ -142,17 +144,17 @@ func (s *site) evict() {
 	time.Sleep(5 * time.Second)
 }
 
-// cool uploads all blobs to the bucket and evicts them from the disks, so that only the bucket has them.
-func (s *site) cool() {
+// moveBlobsToBucket uploads all blobs to the bucket and evicts them from the disks, so that only the bucket has them.
+func (s *site) moveBlobsToBucket() {
 	s.T.Helper()
 
-	s.sync()
-	s.evict()
+	s.takeSnapshot()
+	s.evictCachedBlobs()
 	harness.HoldsExactly(s.Cluster)
 }
 
-// discard deletes an image, and asks for the immediate deletion of its objects.
-func (s *site) discard(img harness.Image) {
+// deleteAndCollect deletes an image, and asks for the immediate deletion of its objects.
+func (s *site) deleteAndCollect(img harness.Image) {
 	s.T.Helper()
 
 	s.Must(harness.DeleteImage(s.Nodes[0], img))
@@ -171,8 +173,8 @@ func (s *site) kill() {
 	}
 }
 
-// open opens a backup target that trusts this cluster's snapshots.
-func (s *site) open(target string) *backup.Target {
+// openBackupTarget opens a backup target that trusts this cluster's snapshots.
+func (s *site) openBackupTarget(target string) *backup.Target {
 	return s.openWith(target, backup.Trust{SnapshotKeys: s.SnapshotKeys()})
 }
 
@@ -212,8 +214,8 @@ func (s *site) restoreFrom(target string) *site {
 
 func noProgress(int64, int64) {}
 
-// resume makes the cluster take over its paused bucket.
-func (s *site) resume() client.Takeover {
+// resumeBucket makes the cluster take over its paused bucket.
+func (s *site) resumeBucket() client.Takeover {
 	s.T.Helper()
 	return call(s, client.ResumeBucket, client.BucketLocation{})
 }
@@ -233,8 +235,8 @@ func (s *site) wantFinding(text string) {
 	s.wantText(call(s, client.Diagnose, client.None{}), text)
 }
 
-// wantRequests checks an upper limit on the recorded S3 requests that match a pattern.
-func (s *site) wantRequests(pattern string, most int) {
+// wantAtMostRequests checks an upper limit on the recorded S3 requests that match a pattern.
+func (s *site) wantAtMostRequests(pattern string, most int) {
 	s.T.Helper()
 
 	if requests := s.s3.TakeRequests(pattern); len(requests) > most {
@@ -253,5 +255,5 @@ func largestLayer(img harness.Image) (path string, content []byte) {
 	return path, content
 }
 
-// pass lets time go by on the fake clock.
-func pass(d time.Duration) { time.Sleep(d) }
+// advanceClock lets time go by on the fake clock.
+func advanceClock(d time.Duration) { time.Sleep(d) }

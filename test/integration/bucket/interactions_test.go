@@ -23,9 +23,10 @@ func TestDisputedNodeNeitherDeletesNorTakesSnapshots(t *testing.T) {
 			Name: "hook", URL: new("http://127.0.0.1:903"), Registry: new("registry.lan"),
 		})
 
-		// A deletion is pending when the nodes' states diverge, and a snapshot is requested afterwards.
+		// Delete an image while the bucket refuses deletion notices, so that its objects are still waiting to be deleted when
+		// the leader's state is made to diverge below.
 		s.s3.Intercept("PUT .*/notices/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
-		s.discard(img)
+		s.deleteAndCollect(img)
 
 		s.Quiesce()
 		leader := s.Leader()
@@ -37,14 +38,15 @@ func TestDisputedNodeNeitherDeletesNorTakesSnapshots(t *testing.T) {
 		s.s3.Heal()
 		s.s3.TakeRequests("")
 
-		pass(2 * time.Minute)
+		advanceClock(2 * time.Minute)
 		call(s, client.SyncBucket, client.None{})
-		pass(time.Minute)
-		s.wantRequests("^(PUT|POST|DELETE)", 0)
+		advanceClock(time.Minute)
+		s.wantAtMostRequests("^(PUT|POST|DELETE)", 0)
 
-		// Without the webhook, the states are equal again.
+		// The nodes' states differ only in whether the webhook is paused. Removing the webhook makes them equal, so snapshots
+		// and deletions must resume.
 		call(s, client.RemoveWebhook, client.WebhookName{Name: "hook"})
-		s.sync()
+		s.takeSnapshot()
 		s.awaitDeletions()
 	})
 }
@@ -60,7 +62,7 @@ func TestIncompleteSnapshotSparesThePreviousOne(t *testing.T) {
 		s.Nodes[0].Start()
 		s.WaitReady()
 
-		s.sync()
+		s.takeSnapshot()
 		s.wantFinding("missing from the newest snapshot: 1")
 		if after := s.s3.Keys("pier/snapshots/points/"); !slices.Contains(after, before[0]) {
 			t.Errorf("the snapshot files %q became %q, want the last complete snapshot kept", before, after)
@@ -72,18 +74,18 @@ func TestIncompleteSnapshotSparesThePreviousOne(t *testing.T) {
 	})
 }
 
-func TestOnlyAnActiveBucketMakesUpForADeadNode(t *testing.T) {
+func TestDeadNodeCannotBeRemovedWhileTheBucketIsPaused(t *testing.T) {
 	withColdImage(t, 4, func(_ *testing.T, s *site, img harness.Image) {
 		dead := s.Nodes[3]
 		dead.Kill()
-		pass(time.Minute)
+		advanceClock(time.Minute)
 
 		call(s, client.PauseBucket, client.None{})
-		_, err := try(s, client.RemoveNode, client.RemoveRequest{Node: dead.Name})
+		_, err := tryAdminCall(s, client.RemoveNode, client.RemoveRequest{Node: dead.Name})
 		s.wantText(err, "pier bucket resume")
 
-		s.resume()
-		s.sync()
+		s.resumeBucket()
+		s.takeSnapshot()
 		call(s, client.RemoveNode, client.RemoveRequest{Node: dead.Name})
 		s.Must(s.Nodes[0].PullPatiently(img))
 	})
@@ -99,7 +101,7 @@ func TestCacheNodeCachesInsteadOfRedirecting(t *testing.T) {
 
 		img := s.push("app", 2*mib)
 		call(s, client.SetBucket, client.BucketRequest{BucketLocation: client.BucketLocation{Redirect: "on"}})
-		s.cool()
+		s.moveBlobsToBucket()
 		s.Must(cache.Pull(img))
 
 		s.s3.Intercept("", fakes3.Hang)
@@ -125,12 +127,12 @@ func TestMirroredImageOutlivesItsUpstreamInTheBucket(t *testing.T) {
 		s.pull(img)
 		server.Close()
 
-		s.cool()
+		s.moveBlobsToBucket()
 		s.Must(s.Nodes[1].PullDigests(img))
 	})
 }
 
-func TestSingleNodeIsDestroyedDuringPushes(t *testing.T) {
+func TestRestoreKeepsAllPushesFromBeforeTheLastSync(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		acknowledged := make(chan harness.Image, 1000)
 
@@ -145,14 +147,14 @@ func TestSingleNodeIsDestroyedDuringPushes(t *testing.T) {
 				}
 
 				acknowledged <- img
-				pass(150 * time.Millisecond)
+				advanceClock(150 * time.Millisecond)
 			}
 		})
 
-		pass(2 * time.Second)
+		advanceClock(2 * time.Second)
 		promised := len(acknowledged)
-		s.sync()
-		pass(time.Second)
+		s.takeSnapshot()
+		advanceClock(time.Second)
 		s.kill()
 		pusher.Wait()
 
@@ -180,9 +182,9 @@ func TestSettingABucketAlsoChecksNodesThatSeemDead(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSite(t, 3, fakes3.New(t))
 		s.Net.Freeze(s.Nodes[2].Name)
-		pass(time.Minute)
+		advanceClock(time.Minute)
 
-		_, err := try(s, client.SetBucket, settings)
+		_, err := tryAdminCall(s, client.SetBucket, settings)
 		s.wantText(err, "n3 doesn't answer")
 
 		time.AfterFunc(time.Second, s.Net.Heal)

@@ -48,7 +48,7 @@ func BenchmarkManyObjects(b *testing.B) {
 	report("moving in")
 	b.Logf("the compacted state grows from %d to %d bytes", before, stateSize())
 
-	s.sync()
+	s.takeSnapshot()
 	report("a snapshot")
 
 	progress, err := x.State().BucketProgress()
@@ -62,6 +62,6 @@ func BenchmarkManyObjects(b *testing.B) {
 	report("a restart and status calls")
 
 	call(s, client.PauseBucket, client.None{})
-	s.resume()
+	s.resumeBucket()
 	report("a takeover")
 }

@@ -14,7 +14,7 @@ import (
 	"pier/test/kit/tier"
 )
 
-func TestLayersMoveInAndOutAcrossRestarts(t *testing.T) {
+func TestMovingLayersToAndFromTheBucketSurvivesRestarts(t *testing.T) {
 	withColdImage(t, 3, func(t *testing.T, s *site, first harness.Image) {
 		restart := func() {
 			s.kill()
@@ -27,30 +27,30 @@ func TestLayersMoveInAndOutAcrossRestarts(t *testing.T) {
 
 		s.s3.Intercept("partNumber=2", fakes3.Hang)
 		second := s.push("large", 17*mib, 0)
-		pass(3 * time.Second)
+		advanceClock(3 * time.Second)
 		restart()
 
-		s.cool()
+		s.moveBlobsToBucket()
 		if status := call(s, client.GetStatus, client.None{}); !status.Healthy {
 			t.Errorf("status with all layers only in the bucket = %+v, want healthy", status)
 		}
 		s.pull(first, second)
-		s.cool()
+		s.moveBlobsToBucket()
 
 		s.s3.Intercept("GET .*/blobs/", fakes3.Hang)
 		call(s, client.RemoveBucket, client.None{})
-		pass(time.Minute)
+		advanceClock(time.Minute)
 		s.awaitMode("leaving")
 		restart()
 
 		s.awaitMode("")
 		s.s3.Delete("pier/")
-		s.evict()
+		s.evictCachedBlobs()
 		s.Whole(first, second)
 	})
 }
 
-func TestRegistryOutgrowsItsDisks(t *testing.T) {
+func TestBucketLetsTheRegistryStoreMoreThanItsDisksHold(t *testing.T) {
 	withColdImage(t, 3, func(t *testing.T, s *site, first harness.Image) {
 		for _, x := range s.Nodes {
 			x.Disk.Resize(32 * mib)
@@ -63,11 +63,11 @@ func TestRegistryOutgrowsItsDisks(t *testing.T) {
 		}
 		s.pull(images...)
 
-		_, err := try(s, client.RemoveBucket, client.None{})
+		_, err := tryAdminCall(s, client.RemoveBucket, client.None{})
 		s.wantText(err, "disks")
 
 		for _, img := range images {
-			s.discard(img)
+			s.deleteAndCollect(img)
 		}
 		s.awaitDeletions()
 		if keys := s.s3.Keys(blobKeys); len(keys) > 0 {
@@ -81,33 +81,33 @@ func TestOperationsStayWithinTheirS3RequestBudgets(t *testing.T) {
 		s.s3.TakeRequests("")
 		img := s.push("app", mib, mib, mib, mib, mib)
 		s.await("the blobs are uploaded", func(b client.Bucket) bool { return b.Waiting.Count == 0 })
-		s.wantRequests("", 12)
+		s.wantAtMostRequests("", 12)
 
-		s.sync()
-		s.wantRequests("", 30)
+		s.takeSnapshot()
+		s.wantAtMostRequests("", 30)
 
-		s.cool()
+		s.moveBlobsToBucket()
 		s.s3.TakeRequests("")
 		s.pull(img)
-		s.wantRequests("GET", 6)
+		s.wantAtMostRequests("GET", 6)
 
 		s.pull(img)
-		s.wantRequests("", 0)
+		s.wantAtMostRequests("", 0)
 
-		s.cool()
+		s.moveBlobsToBucket()
 		s.kill()
 		s.Nodes[0].Start()
 		s.WaitReady()
 		call(s, client.GetStatus, client.None{})
-		pass(time.Minute)
-		s.wantRequests("blobs[/%]sha256", 0)
+		advanceClock(time.Minute)
+		s.wantAtMostRequests("blobs[/%]sha256", 0)
 	})
 }
 
 func TestClientsShareOneDownload(t *testing.T) {
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
 		path, want := largestLayer(s.push("app", 5*mib))
-		s.cool()
+		s.moveBlobsToBucket()
 		s.s3.TakeRequests("")
 
 		var clients sync.WaitGroup
@@ -120,14 +120,14 @@ func TestClientsShareOneDownload(t *testing.T) {
 		}
 
 		clients.Wait()
-		s.wantRequests("/blobs/", 2) // The layer is read in two pieces, with one request each.
+		s.wantAtMostRequests("/blobs/", 2) // The layer is read in two pieces, with one request each.
 	})
 }
 
 func TestRangeDoesNotWaitForTheWholeLayer(t *testing.T) {
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
 		path, want := largestLayer(s.push("app", 9*mib))
-		s.cool()
+		s.moveBlobsToBucket()
 
 		s.s3.Intercept("GET .*/blobs/", func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Range") == fmt.Sprintf("bytes=%d-%d", 4*mib, 8*mib-1) {
@@ -150,7 +150,7 @@ func TestOnlyLargeDownloadsAreRedirectedToTheBucket(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("app", 2*mib)
 		call(s, client.SetBucket, client.BucketRequest{BucketLocation: client.BucketLocation{URL: bucketURL, Redirect: "on"}})
-		s.cool()
+		s.moveBlobsToBucket()
 
 		isRedirected := func(method string, img harness.Image, header ...string) bool {
 			path, _ := largestLayer(img)
@@ -160,15 +160,15 @@ func TestOnlyLargeDownloadsAreRedirectedToTheBucket(t *testing.T) {
 		}
 
 		if !isRedirected("GET", large) {
-			t.Error("a large layer isn't redirected")
+			t.Error("GET of a large layer wasn't redirected, want a redirect to the bucket")
 		}
 		if isRedirected("GET", small) || isRedirected("HEAD", large) || isRedirected("GET", large, "Range", "bytes=0-1,5-6") {
-			t.Error("a small layer, a HEAD request or several ranges are redirected")
+			t.Error("a GET of a small layer, a HEAD or a multi-range GET was redirected, want the node to serve all three")
 		}
 
 		call(s, client.PauseBucket, client.None{})
 		if isRedirected("GET", large) {
-			t.Error("a client is sent to a paused bucket")
+			t.Error("GET of a large layer was redirected although the bucket is paused, want no redirect")
 		}
 	})
 }
@@ -178,12 +178,12 @@ func TestFullBackupNeedsNoBucket(t *testing.T) {
 		target := t.TempDir()
 
 		s.s3.Intercept("GET .*/blobs/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
-		if _, err := s.open(target).Run(t.Context(), s.Nodes[0].Control(), noProgress); err == nil {
-			t.Error("a backup succeeds without the bucket's layers")
+		if _, err := s.openBackupTarget(target).Run(t.Context(), s.Nodes[0].Control(), noProgress); err == nil {
+			t.Error("the backup succeeded although the bucket denies reads, want an error")
 		}
 
 		s.s3.Heal()
-		_, err := s.open(target).Run(t.Context(), s.Nodes[0].Control(), noProgress)
+		_, err := s.openBackupTarget(target).Run(t.Context(), s.Nodes[0].Control(), noProgress)
 		s.Must(err)
 
 		s.s3.Delete("pier/")
@@ -204,13 +204,13 @@ func TestSingleNodeTakesASnapshotWhenItStops(t *testing.T) {
 	})
 }
 
-func TestMoveToAnotherProvider(t *testing.T) {
+func TestClusterResumesFromABucketCopyAtAnotherProvider(t *testing.T) {
 	withColdImage(t, 3, func(t *testing.T, s *site, img harness.Image) {
 		other := fakes3.New(t).Serve(s.Net, "127.0.0.1:901")
 		location := client.BucketLocation{URL: "s3://images/new/pier", Endpoint: "http://127.0.0.1:901"}
 		call(s, client.PauseBucket, client.None{})
 
-		_, err := try(s, client.ResumeBucket, location)
+		_, err := tryAdminCall(s, client.ResumeBucket, location)
 		s.wantText(err, "isn't a copy")
 
 		for _, key := range s.s3.Keys("pier/") {
@@ -220,7 +220,7 @@ func TestMoveToAnotherProvider(t *testing.T) {
 
 		s.s3.Delete("pier/")
 		s.pull(img)
-		s.sync()
+		s.takeSnapshot()
 
 		records := call(s, client.ReadAudit, client.AuditRequest{Only: "changes"})
 		for _, path := range []string{client.SetBucket.Path, client.PauseBucket.Path, client.ResumeBucket.Path} {

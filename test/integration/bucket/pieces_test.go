@@ -23,7 +23,7 @@ import (
 
 const objectReads = "GET .*/blobs/"
 
-// coldLayer is a layer that is stored only in the bucket. The same is true of the image in the small field.
+// coldLayer is a test cluster with a large layer and a small image, both of which are stored only in the bucket.
 type coldLayer struct {
 	*site
 	small   harness.Image
@@ -35,7 +35,7 @@ type coldLayer struct {
 func withColdLayer(t *testing.T, nodes, size int, test func(*testing.T, coldLayer)) {
 	withColdImage(t, nodes, func(t *testing.T, s *site, small harness.Image) {
 		path, content := largestLayer(s.push("app", size))
-		s.cool()
+		s.moveBlobsToBucket()
 		s.s3.TakeRequests("")
 		test(t, coldLayer{s, small, path, content})
 	})
@@ -43,15 +43,15 @@ func withColdLayer(t *testing.T, nodes, size int, test func(*testing.T, coldLaye
 
 // get reads the layer from the first node, and returns what has arrived, even if the response is cut off.
 func (l coldLayer) get(ranges string) []byte {
-	body := l.ask(l.T.Context(), l.path, ranges)
+	body := l.startDownload(l.T.Context(), l.path, ranges)
 	defer func() { _ = body.Close() }()
 
 	got, _ := io.ReadAll(body)
 	return got
 }
 
-// ask sends a request to the first node, and leaves the response unread.
-func (s *site) ask(ctx context.Context, path, ranges string) io.ReadCloser {
+// startDownload sends a request to the first node, and leaves the response unread.
+func (s *site) startDownload(ctx context.Context, path, ranges string) io.ReadCloser {
 	request, err := http.NewRequestWithContext(ctx, "GET", s.Nodes[0].BaseURL()+path, nil)
 	s.Must(err)
 	request.Header.Set("Range", ranges)
@@ -71,7 +71,7 @@ func (l coldLayer) wantBytes(ranges string, want []byte) {
 	}
 }
 
-// beforeReads calls a function with the offset of each read of an object.
+// beforeReads makes the fake S3 server call before, with the requested byte offset, ahead of serving each blob read.
 func (s *site) beforeReads(before func(w http.ResponseWriter, offset int)) {
 	s.s3.Intercept(objectReads, func(w http.ResponseWriter, r *http.Request) {
 		var offset int
@@ -91,7 +91,7 @@ func TestPiecesMoveInParallelAndAreRetriedAlone(t *testing.T) {
 	withColdLayer(t, 1, 32*mib, func(t *testing.T, l coldLayer) {
 		var hasBroken atomic.Bool
 		l.beforeReads(func(w http.ResponseWriter, offset int) {
-			pass(time.Second)
+			advanceClock(time.Second)
 			if offset == 12*mib && !hasBroken.Swap(true) {
 				w.Header().Set("Content-Length", fmt.Sprint(4*mib))
 				w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
@@ -103,10 +103,10 @@ func TestPiecesMoveInParallelAndAreRetriedAlone(t *testing.T) {
 		began := time.Now()
 		l.wantBytes("", l.content)
 		if took := time.Since(began); took > 5*time.Second {
-			t.Errorf("nine requests of a second each took %v, want at most 5s", took)
+			t.Errorf("downloading the layer took %v, want at most 5s because its nine 1s S3 requests should overlap", took)
 		}
 		l.wantBytes("", l.content)
-		l.wantRequests(objectReads, 9)
+		l.wantAtMostRequests(objectReads, 9)
 
 		metrics, _, err := l.Nodes[0].Want(http.StatusOK, "GET", "/metrics", nil)
 		l.Must(err)
@@ -114,22 +114,23 @@ func TestPiecesMoveInParallelAndAreRetriedAlone(t *testing.T) {
 			"cache_hits_total 1$", "cache_misses_total 1$", "errors_total [1-9]", "latency_seconds_sum 9",
 		} {
 			if !regexp.MustCompile("(?m)^pier_bucket_" + want).Match(metrics) {
-				t.Errorf("the metrics are %q, want %s", regexp.MustCompile("(?m)^pier_bucket.*").FindAll(metrics, -1), want)
+				t.Errorf("bucket metrics = %q, want one that matches %s",
+					regexp.MustCompile("(?m)^pier_bucket.*").FindAll(metrics, -1), want)
 			}
 		}
 	})
 }
 
-func TestChunksShareOneDownload(t *testing.T) {
+func TestConcurrentRangeRequestsShareOneS3Download(t *testing.T) {
 	withColdLayer(t, 3, 24*mib, func(_ *testing.T, l coldLayer) {
-		l.beforeReads(func(http.ResponseWriter, int) { pass(time.Second) })
+		l.beforeReads(func(http.ResponseWriter, int) { advanceClock(time.Second) })
 
 		var clients sync.WaitGroup
 		for offset := 0; offset < len(l.content); offset += 8 * mib {
 			clients.Go(func() { l.wantBytes(fmt.Sprintf("bytes=%d-", offset), l.content[offset:]) })
 		}
 		clients.Wait()
-		l.wantRequests(objectReads, 6)
+		l.wantAtMostRequests(objectReads, 6)
 	})
 }
 
@@ -141,37 +142,38 @@ func TestRangesReadOnlyTheirPieces(t *testing.T) {
 		for _, ranges := range []string{"5000000-5000000,0-0", "4194303-4194304, +4194303-4194304", "-1,0-0"} {
 			l.wantText(string(l.get("bytes="+ranges)), "ascending order")
 		}
-		pass(time.Minute)
-		l.wantRequests(objectReads, 4)
+		advanceClock(time.Minute)
+		l.wantAtMostRequests(objectReads, 4)
 
-		// A layer whose ranges are popular gets cached.
+		// Request the same range many times. The node must then cache the layer instead of reading from S3 each time.
 		for range 20 {
 			l.wantBytes("bytes=0-999", l.content[:1000])
-			pass(time.Second)
+			advanceClock(time.Second)
 		}
-		l.wantRequests(objectReads, 2+4)
+		l.wantAtMostRequests(objectReads, 2+4)
 	})
 }
 
-func TestStalledClientsKeepNoPieces(t *testing.T) {
+func TestStalledClientsDoNotBlockOtherDownloads(t *testing.T) {
 	withColdLayer(t, 1, 16*mib, func(t *testing.T, l coldLayer) {
 		l.Nodes[0].Disk.Fill(0)
 		defer l.Nodes[0].Disk.Free()
 
-		// The read-ahead decides how many clients have to wait, but no client waits for more than one stalled client.
+		// Start many downloads whose clients never read the response. A new download may have to wait for one stalled client
+		// to lose its buffers, but never for several in a row.
 		var stalled []io.ReadCloser
 		for i := range 34 {
 			began := time.Now()
-			stalled = append(stalled, l.ask(t.Context(), l.path, "bytes=0-15999999"))
+			stalled = append(stalled, l.startDownload(t.Context(), l.path, "bytes=0-15999999"))
 			if took := time.Since(began); took > 4*time.Second {
-				t.Errorf("the response behind %d stalled clients began after %v on the fake clock, want 3s", i, took)
+				t.Errorf("with %d stalled clients, the next response began after %v on the fake clock, want at most 4s", i, took)
 			}
 		}
 
 		began := time.Now()
 		l.pull(l.small)
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("a small image behind stalled clients took %v, want no wait", took)
+			t.Errorf("pulling a small image while other clients are stalled took %v, want at most 1s", took)
 		}
 
 		if got, err := io.ReadAll(stalled[0]); !bytes.Equal(got, l.content[:16000000]) {
@@ -186,7 +188,7 @@ func TestStalledClientsKeepNoPieces(t *testing.T) {
 func TestSmallBlobsDoNotWaitForLargeDownloads(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("large", slices.Repeat([]int{4 * mib}, 32)...)
-		s.cool()
+		s.moveBlobsToBucket()
 		s.s3.Intercept(objectReads, fakes3.Hang)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -194,7 +196,7 @@ func TestSmallBlobsDoNotWaitForLargeDownloads(t *testing.T) {
 		var clients sync.WaitGroup
 		for d, blob := range large.Blobs {
 			if len(blob) > mib {
-				clients.Go(func() { _ = s.ask(ctx, "/v2/large/blobs/"+d.String(), "").Close() })
+				clients.Go(func() { _ = s.startDownload(ctx, "/v2/large/blobs/"+d.String(), "").Close() })
 			}
 		}
 		clients.Wait()
@@ -203,7 +205,7 @@ func TestSmallBlobsDoNotWaitForLargeDownloads(t *testing.T) {
 		began := time.Now()
 		s.pull(small)
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("a small image behind 32 downloads took %v, want no wait", took)
+			t.Errorf("pulling a small image while 32 large downloads hang took %v, want at most 1s", took)
 		}
 	})
 }
@@ -221,9 +223,9 @@ func pullWhileTheDiskFills(t *testing.T, isForged bool) {
 		defer l.Nodes[0].Disk.Free()
 		l.beforeReads(func(_ http.ResponseWriter, offset int) {
 			if offset == 4*mib {
-				pass(time.Second)
+				advanceClock(time.Second)
 				l.Nodes[0].Disk.Fill(-1 << 40)
-				pass(time.Second)
+				advanceClock(time.Second)
 			}
 		})
 		if !isForged {
@@ -244,11 +246,11 @@ func pullWhileTheDiskFills(t *testing.T, isForged bool) {
 			}
 		}
 		if n := l.bucket().Suspect.Count; n != 1 {
-			t.Errorf("%d objects are suspect, want the forged one", n)
+			t.Errorf("objects marked as suspect after reading a forged object = %d, want 1", n)
 		}
 
 		l.s3.Heal()
-		pass(5 * time.Second)
+		advanceClock(5 * time.Second)
 		l.Nodes[0].Disk.Free()
 		l.Must(l.Nodes[0].PushBlob("app", digest.FromBytes(l.content), l.content))
 		l.wantBytes("", l.content)
@@ -258,13 +260,14 @@ func pullWhileTheDiskFills(t *testing.T, isForged bool) {
 func TestFirstBackupSkipsALostObject(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("app", slices.Repeat([]int{2 * mib}, 12)...)
-		s.cool()
+		s.moveBlobsToBucket()
 		s.s3.Delete(blobKeys)
 
-		target := s.open(t.TempDir())
+		target := s.openBackupTarget(t.TempDir())
 		_, runErr := target.Run(t.Context(), s.Nodes[0].Control(), noProgress)
 		if _, err := target.Find(t.Context(), time.Time{}); err != nil {
-			t.Errorf("after a run that ended with %v, Find = %v, want a backup", runErr, err)
+			t.Errorf("the backup run returned %v and Find returned %v, want a stored backup despite the lost objects",
+				runErr, err)
 		}
 
 		s.Must(s.Nodes[0].Push(small))

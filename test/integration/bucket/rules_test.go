@@ -54,11 +54,11 @@ func (s *site) delayNotices() (await, deliver func()) {
 func TestLateDeletionSparesTheNextUpload(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		deliver := s.delayDeletions()
-		s.discard(img)
+		s.deleteAndCollect(img)
 		s.awaitDeletions()
 
 		s.Must(s.Nodes[0].Push(img))
-		s.cool()
+		s.moveBlobsToBucket()
 		deliver()
 		s.pull(img)
 	})
@@ -69,7 +69,7 @@ func TestSnapshotContainsBlobsWithoutAnObject(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
 		s.s3.Intercept("PUT /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		waiting := s.push("waiting", 5000)
-		s.sync()
+		s.takeSnapshot()
 		s.kill()
 
 		restored := s.restore()
@@ -84,8 +84,8 @@ func TestSnapshotContainsBlobsWithoutAnObject(t *testing.T) {
 func TestDeletionWaitsForASnapshot(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("PUT .*/snapshots/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
-		s.discard(img)
-		pass(time.Minute)
+		s.deleteAndCollect(img)
+		advanceClock(time.Minute)
 
 		s.restore().pull(img)
 	})
@@ -98,10 +98,10 @@ func TestTakeoverStopsADeletionThatHasBegun(t *testing.T) {
 		restored := old.restore()
 
 		await, deliver := old.delayNotices()
-		old.discard(img)
+		old.deleteAndCollect(img)
 		await()
 
-		restored.resume()
+		restored.resumeBucket()
 		deliver()
 
 		old.awaitMode("paused")
@@ -109,7 +109,8 @@ func TestTakeoverStopsADeletionThatHasBegun(t *testing.T) {
 	})
 }
 
-// Rule 6: a node lists the notices before it relies on any object.
+// A node restarts from an old copy of its disk, which still lists objects that are being deleted. It must read the
+// bucket's deletion notices before it relies on any object, and then pause the bucket (rule 6).
 func TestRolledBackDiskPausesTheBucket(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		x := s.Nodes[0]
@@ -119,7 +120,7 @@ func TestRolledBackDiskPausesTheBucket(t *testing.T) {
 		s.WaitReady()
 
 		deliver := s.delayDeletions()
-		s.discard(img)
+		s.deleteAndCollect(img)
 		s.awaitDeletions()
 
 		x.Kill()
@@ -132,38 +133,38 @@ func TestRolledBackDiskPausesTheBucket(t *testing.T) {
 		s.s3.Heal()
 		s.awaitMode("paused")
 		deliver()
-		s.evict()
+		s.evictCachedBlobs()
 		s.pull(img)
 	})
 }
 
 // Rule 7: a restored cluster starts with its bucket paused, and doesn't count the bucket's objects as replicas.
-func TestRehearsalNeitherChangesNorTrustsTheBucket(t *testing.T) {
+func TestRestoredClusterNeitherChangesNorReliesOnItsPausedBucket(t *testing.T) {
 	withColdImage(t, 1, func(_ *testing.T, old *site, img harness.Image) {
 		rehearsal := old.restore()
 		fresh := rehearsal.push("fresh", 5000)
 		rehearsal.Must(rehearsal.Nodes[0].PushManifests(img))
 		call(rehearsal, client.PlanTakeover, client.BucketLocation{})
-		rehearsal.evict()
+		rehearsal.evictCachedBlobs()
 
-		old.discard(img)
+		old.deleteAndCollect(img)
 		old.awaitDeletions()
 
 		rehearsal.pull(img, fresh)
-		rehearsal.wantRequests("^(PUT|POST|DELETE)", 0)
+		rehearsal.wantAtMostRequests("^(PUT|POST|DELETE)", 0)
 	})
 }
 
 // Rule 7: a cluster that takes over a bucket writes its notice first, and then lists the other notices. It doesn't rely
 // on any object whose deletion they announce.
-func TestTakeoverSeesADeletionThatOvertakesIt(t *testing.T) {
+func TestBucketTakeoverDetectsAConcurrentDeletion(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, old *site, img harness.Image) {
 		restored := old.restore()
 		await, deliverNotice := restored.delayNotices()
 
 		var takeover sync.WaitGroup
 		takeover.Go(func() {
-			found, err := try(restored, client.ResumeBucket, client.BucketLocation{})
+			found, err := tryAdminCall(restored, client.ResumeBucket, client.BucketLocation{})
 			if !slices.Equal(found.Incomplete, []string{"cold:1"}) {
 				t.Errorf("ResumeBucket = %+v, %v, want cold:1 as the only incomplete image", found, err)
 			}
@@ -171,21 +172,22 @@ func TestTakeoverSeesADeletionThatOvertakesIt(t *testing.T) {
 		await()
 
 		deliverDeletions := old.delayDeletions()
-		old.discard(img)
+		old.deleteAndCollect(img)
 		old.awaitDeletions()
 		old.kill()
 
 		deliverNotice()
 		takeover.Wait()
 
-		// The new cluster rescues the layers while they are still there.
-		restored.cool()
+		// The restored cluster must copy the layers to new objects before the old cluster's delayed DELETE requests arrive.
+		restored.moveBlobsToBucket()
 		deliverDeletions()
 		restored.pull(img)
 	})
 }
 
-// Rules 1 and 2: every write takes effect, but its first answer is an error, so Pier sends it again.
+// The S3 server applies every write but responds to its first attempt with an error, so Pier repeats it. The repeated
+// writes must not lose any layer (rules 1 and 2).
 func TestRepeatedRequestsLoseNothing(t *testing.T) {
 	withColdImage(t, 3, func(_ *testing.T, s *site, img harness.Image) {
 		var seen sync.Map
@@ -199,18 +201,18 @@ func TestRepeatedRequestsLoseNothing(t *testing.T) {
 			fakes3.Refuse(http.StatusInternalServerError, "InternalError")(w, r)
 		})
 
-		s.discard(img)
+		s.deleteAndCollect(img)
 		s.awaitDeletions()
 
 		s.Must(s.Nodes[0].Push(img))
 		large := s.push("large", 17*mib)
-		s.cool()
+		s.moveBlobsToBucket()
 		s.pull(img, large)
 	})
 }
 
-// Rule 2: a node stalls between uploading an object and recording it in the state. Meanwhile, the object is deleted as
-// an orphan.
+// A node stalls between uploading an object and recording it in the state, and meanwhile the object is deleted as an
+// orphan. The node must not rely on that object, so the image must remain pullable (rule 2).
 func TestStalledUploadIsNotStoredAfterItsDeletion(t *testing.T) {
 	for name, isForgotten := range map[string]bool{"retired": false, "forgotten": true} {
 		t.Run(name, func(t *testing.T) {
@@ -224,9 +226,9 @@ func TestStalledUploadIsNotStoredAfterItsDeletion(t *testing.T) {
 				})
 
 				img := s.push("app", 5000)
-				s.cool()
+				s.moveBlobsToBucket()
 				if !isDone.Load() {
-					t.Fatal("no upload has stalled")
+					t.Fatal("the node never read an uploaded object back, want a read during which the test can delete the object")
 				}
 				s.pull(img)
 			})

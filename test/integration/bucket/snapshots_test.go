@@ -24,7 +24,7 @@ const (
 func (s *site) wantSnapshotFaults(count int) {
 	s.T.Helper()
 
-	result, err := s.open(snapshotsURL).Verify(s.T.Context())
+	result, err := s.openBackupTarget(snapshotsURL).Verify(s.T.Context())
 	if err != nil || len(result.Faults) != count {
 		s.T.Errorf("faults of the snapshots = %q, %v, want %d", result.Faults, err, count)
 	}
@@ -48,19 +48,19 @@ func TestRolledBackNodeKeepsTheNewerSnapshot(t *testing.T) {
 		s.Quiesce()
 		saved := x.SaveDisk()
 		s.push("release", 5000)
-		s.sync()
+		s.takeSnapshot()
 		newer := s.s3.Keys(pointKeys)
 
 		x.Kill()
 		x.RestoreDisk(saved)
 		x.Start()
 		s.WaitReady()
-		s.sync()
-		s.sync()
+		s.takeSnapshot()
+		s.takeSnapshot()
 
 		s.wantKeys(newer)
 		if keys := s.s3.Keys(pointKeys); len(keys) != 2*len(newer) {
-			t.Errorf("files of the snapshots = %q, want the unknown snapshot and the newest", keys)
+			t.Errorf("snapshot files = %q, want those of two snapshots: the last before the disk rollback, and the newest", keys)
 		}
 	})
 }
@@ -70,16 +70,16 @@ func TestRefusedLayerMakesTheSnapshotIncomplete(t *testing.T) {
 		complete := append(s.s3.Keys(pointKeys), s.s3.Keys(blobKeys)...)
 		s.s3.Intercept("partNumber", fakes3.Refuse(http.StatusBadRequest, "InvalidArgument"))
 		large := s.push("large", 17*mib)
-		s.discard(cold)
-		s.sync()
-		pass(10 * time.Second)
+		s.deleteAndCollect(cold)
+		s.takeSnapshot()
+		advanceClock(10 * time.Second)
 
 		if got := s.bucket().Incomplete; !slices.Equal(got, []string{"large:1"}) {
 			t.Errorf("incomplete images = %q, want large:1", got)
 		}
 		s.wantKeys(complete)
 
-		s.discard(large)
+		s.deleteAndCollect(large)
 		s.awaitDeletions()
 	})
 }
@@ -89,7 +89,7 @@ func TestIncompleteImagesAreNamedOnlyToTheirReaders(t *testing.T) {
 		s.s3.Intercept("PUT .*/blobs/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		s.push("own", 5000)
 		s.push("private", 6000)
-		s.sync()
+		s.takeSnapshot()
 
 		call(s, client.AddUser, client.UserRequest{Name: "root", Password: "a-long-password"})
 		robot := call(s, client.AddRobot, client.RobotRequest{Name: "ci", Grants: []client.Grant{
@@ -105,10 +105,10 @@ func TestIncompleteImagesAreNamedOnlyToTheirReaders(t *testing.T) {
 	})
 }
 
-func TestSnapshotGoesAheadOfALongUpload(t *testing.T) {
+func TestSnapshotDoesNotWaitForALongUpload(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		s.s3.Intercept("partNumber=2", func(w http.ResponseWriter, r *http.Request) {
-			pass(time.Minute)
+			advanceClock(time.Minute)
 			fakes3.Refuse(http.StatusServiceUnavailable, "SlowDown")(w, r)
 		})
 		s.push("large", 17*mib)
@@ -116,12 +116,13 @@ func TestSnapshotGoesAheadOfALongUpload(t *testing.T) {
 
 		s.await("a snapshot leaves the layer out", func(b client.Bucket) bool { return b.SnapshotLacks == 1 })
 		if b := s.bucket(); b.Synced >= asked.Requested {
-			t.Errorf("synced = %d during the upload, want less than the request's %d", b.Synced, asked.Requested)
+			t.Errorf("Synced = %d while a layer is still uploading, want less than %d, which would mark the sync as complete",
+				b.Synced, asked.Requested)
 		}
 
 		s.s3.Heal()
 		s.await("the sync ends", func(b client.Bucket) bool { return b.Synced >= asked.Requested && b.SnapshotLacks == 0 })
-		s.wantRequests("partNumber=1", 1)
+		s.wantAtMostRequests("partNumber=1", 1)
 	})
 }
 
@@ -130,8 +131,8 @@ func TestDeletionDuringASnapshotLeavesItComplete(t *testing.T) {
 		s.s3.Intercept("PUT .*/blobs/", s.delay(55*time.Second))
 		img := s.push("doomed", 100, 200, 300, 17*mib)
 		asked := call(s, client.SyncBucket, client.None{})
-		pass(45 * time.Second)
-		s.discard(img)
+		advanceClock(45 * time.Second)
+		s.deleteAndCollect(img)
 
 		s.await("a snapshot is taken", func(b client.Bucket) bool { return b.Synced >= asked.Requested })
 		x := s.Nodes[0]
@@ -144,7 +145,7 @@ func TestDeletionDuringASnapshotLeavesItComplete(t *testing.T) {
 func TestLockOfAKilledLeaderBlocksNoSnapshot(t *testing.T) {
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
 		s.s3.Intercept("DELETE .*/writers/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
-		s.sync()
+		s.takeSnapshot()
 
 		old := s.Leader()
 		old.Kill()
@@ -153,9 +154,9 @@ func TestLockOfAKilledLeaderBlocksNoSnapshot(t *testing.T) {
 		s.WaitReady()
 
 		began := time.Now()
-		s.sync()
+		s.takeSnapshot()
 		if took := time.Since(began); took > time.Minute {
-			t.Errorf("the next snapshot took %v on the fake clock, want no wait for the lock", took)
+			t.Errorf("the next snapshot took %v, want at most 1m, without waiting for the killed leader's lock", took)
 		}
 	})
 }
@@ -180,14 +181,14 @@ func TestOnlyAuthenticSnapshotsAreRestored(t *testing.T) {
 
 		const state, summary = 1, 2 // positions in the list of a snapshot's files
 		oldState := s.s3.Get(s.s3.Keys(pointKeys)[state])
-		s.sync()
+		s.takeSnapshot()
 		s.s3.Put(s.s3.Keys(pointKeys)[state], oldState)
 		check("another snapshot's state", own, backup.ErrDamaged)
 
 		s.s3.Put(s.s3.Keys(pointKeys)[summary], []byte("damaged"))
 		check("a damaged summary", own, backup.ErrUnauthenticated)
 
-		_, err := s.open(snapshotsURL).Run(t.Context(), s.Nodes[0].Control(), noProgress)
+		_, err := s.openBackupTarget(snapshotsURL).Run(t.Context(), s.Nodes[0].Control(), noProgress)
 		s.Must(err)
 		s.s3.Delete("pier/pier-bucket.mark")
 		check("a planted full backup", own, backup.ErrUnauthenticated)
@@ -211,7 +212,7 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 
 func TestCopyOfTheSnapshotsIsAuthenticatedToo(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
-		target := s.open(filepath.Join(t.TempDir(), "snapshots"))
+		target := s.openBackupTarget(filepath.Join(t.TempDir(), "snapshots"))
 		planted, err := target.Run(t.Context(), s.Nodes[0].Control(), noProgress)
 		s.Must(err)
 

@@ -29,8 +29,9 @@ import (
 	"pier/test/kit/tier"
 )
 
-// meter counts reads without relying on the budget's own bookkeeping. The state verifies the digest of each manifest
-// that it returns, so the hash function sees them all. The state's file is mapped, so the kernel counts only blobs.
+// meter measures how many bytes a request reads, independently of the read budget under test. It counts manifest bytes
+// in the SHA-256 function, which verifies every manifest that is read. It takes blob bytes from the kernel's I/O
+// statistics, which exclude the memory-mapped state database.
 type meter struct {
 	manifestBytes atomic.Int64
 	// While isSlow is set, verifying a large blob takes a minute.
@@ -144,7 +145,7 @@ func hostileImages() []image.Hostile {
 	return all
 }
 
-func TestNoRequestExceedsTheBudget(t *testing.T) {
+func TestRequestsForHostileImagesStayWithinTheReadBudget(t *testing.T) {
 	var m meter
 	crypto.RegisterHash(crypto.SHA256, func() hash.Hash { return meteredHash{sha256.New().(cloneableHash), &m} })
 
@@ -188,17 +189,17 @@ func TestNoRequestExceedsTheBudget(t *testing.T) {
 
 		t.Logf("the costliest requests read %d bytes of manifests and %d of blobs", mostManifestBytes, mostBlobBytes)
 		if mostManifestBytes < inspect.MaxManifestBytes/2 || mostBlobBytes < inspect.MaxBlobBytes/16 {
-			t.Error("no request came close to the budget, so the images or the meters don't work")
+			t.Error("the costliest requests read too little, want at least 1/2 of the manifest and 1/16 of the blob budget")
 		}
 
 		c.Must(admin.Push(harness.NewImage("the-other-team/app", "1", 10)))
 		page, err := client.ListScanTargets.Do(t.Context(), operator, client.ScanTargetsRequest{Tool: "grype"})
 		if !strings.Contains(fmt.Sprint(page.Targets), "the-other-team/app") {
-			t.Errorf("the scanner's listing = %v, %v, want it to go on to the other team's image", page, err)
+			t.Errorf("ListScanTargets = %v, %v, want it to include the-other-team/app despite the hostile images", page, err)
 		}
 
-		checkTurns(c, admin, &m)
-		checkHangUp(t, &m)
+		checkSlowInspectionsBlockNoPush(c, admin, &m)
+		checkCanceledRequestReadsNothing(t, &m)
 	})
 }
 
@@ -213,8 +214,8 @@ func (r request) send(t *testing.T, c *harness.Client) {
 	}
 }
 
-// checkHangUp checks that no manifest is read for a request that has been canceled.
-func checkHangUp(t *testing.T, m *meter) {
+// checkCanceledRequestReadsNothing checks that no manifest is read for a request that has been canceled.
+func checkCanceledRequestReadsNothing(t *testing.T, m *meter) {
 	f := apitest.New(t, 1, nil)
 	index := f.PushIndex("app", "", f.PushPlatform("app", "amd64"))
 	f.PushArtifact("app", cosign.NewKey().Sign(index.Digest))
@@ -231,9 +232,9 @@ func checkHangUp(t *testing.T, m *meter) {
 	}
 }
 
-// checkTurns checks that a push succeeds while two slow pushes are being inspected. The slow pushes set so many tags
-// that they would block all other writes if they kept their write slots during the inspection.
-func checkTurns(c *harness.Cluster, admin *harness.Client, m *meter) {
+// checkSlowInspectionsBlockNoPush checks that a push succeeds while two slow pushes are being inspected. The slow
+// pushes set so many tags that they would block all other writes if they kept their write slots during the inspection.
+func checkSlowInspectionsBlockNoPush(c *harness.Cluster, admin *harness.Client, m *meter) {
 	root, err := admin.PushHostile("team/slow", "1", image.Hostile{Width: 1, Depth: 1, Repeats: 100, Attachments: 1})
 	c.Must(err)
 
@@ -258,6 +259,6 @@ func checkTurns(c *harness.Cluster, admin *harness.Client, m *meter) {
 
 	time.Sleep(time.Second)
 	if err := admin.Push(harness.NewImage("the-other-team/app", "2", 10)); err != nil {
-		c.T.Errorf("a push beside two slow inspections failed: %v", err)
+		c.T.Errorf("a push failed while two other pushes were being inspected slowly: %v; want success", err)
 	}
 }

@@ -23,8 +23,9 @@ import (
 	"pier/test/kit/harness"
 )
 
-// askAs sends a request from a cluster port to a node. It returns the answer, or 0 and the error.
-func askAs(ctx context.Context, thief *transport.Port, x *harness.Node, path string) (int, string) {
+// sendAsPeer sends a peer request to node x, authenticated with the certificate of the given cluster port. It returns
+// the response's status and body, or 0 and the error text.
+func sendAsPeer(ctx context.Context, thief *transport.Port, x *harness.Node, path string) (int, string) {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	transport := &http.Transport{Protocols: protocols,
@@ -66,7 +67,7 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		ask := func(x *harness.Node, path string) (int, string) { return askAs(ctx, thief, x, path) }
+		ask := func(x *harness.Node, path string) (int, string) { return sendAsPeer(ctx, thief, x, path) }
 		if status, body := ask(rest[0], "/cluster/status?{}"); status != http.StatusOK {
 			t.Fatalf("status request with a current member's certificate = %d %s, want 200", status, body)
 		}
@@ -244,7 +245,7 @@ func TestDoctorReportsBlockedUDPAndUnreachableNodes(t *testing.T) {
 			return len(found("quorum", client.LevelProblem)) == 1 && len(found("reach", client.LevelProblem)) == 2
 		})
 		if found("gossip", client.LevelWarning) != nil {
-			t.Error("doctor reports blocked UDP for a node that is down")
+			t.Error("the doctor warned of blocked UDP although the peers are simply down, want no gossip warning")
 		}
 
 		c.Nodes[1].Start()
@@ -254,7 +255,7 @@ func TestDoctorReportsBlockedUDPAndUnreachableNodes(t *testing.T) {
 }
 
 // Relayed requests that wait for a busy upload don't hold up other uploads between the same nodes.
-func TestBusyUploadHoldsUpNoOther(t *testing.T) {
+func TestBusyUploadDoesNotDelayOtherRelayedUploads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
 		owner, relay := c.Nodes[0], c.Nodes[1]

@@ -45,12 +45,12 @@ func wantUnready(t *testing.T, x *harness.Node, path, reason string) {
 
 	body, _, err := x.Want(http.StatusServiceUnavailable, http.MethodGet, path, nil)
 	if err != nil || !strings.Contains(string(body), reason) {
-		t.Fatalf("%s of %s = %s, %v; want a failure that says %q", path, x.Name, body, err, reason)
+		t.Fatalf("GET %s on %s = %q, %v; want status 503 and a body with %q", path, x.Name, body, err, reason)
 	}
 }
 
-// wantWaiting checks that the restart probe fails with the given reason.
-func wantWaiting(t *testing.T, x *harness.Node, reason string) {
+// wantRestartProbeFailure checks that the restart probe fails with the given reason.
+func wantRestartProbeFailure(t *testing.T, x *harness.Node, reason string) {
 	t.Helper()
 	wantUnready(t, x, "/readyz?for=restart", reason)
 }
@@ -75,9 +75,9 @@ func TestNodeThatIsBehindStaysUnready(t *testing.T) {
 			x.Start()
 
 			time.Sleep(70 * time.Second)
-			wantWaiting(t, x, "has yet to fetch")
+			wantRestartProbeFailure(t, x, "has yet to fetch")
 			if x.Logged("not ready for the next restart") == 0 {
-				t.Error("the log doesn't say that the node is waiting")
+				t.Error("the lagging node didn't log that it isn't ready for the next restart, want that message")
 			}
 
 			// The node stays unready even after a restart without a majority.
@@ -86,7 +86,7 @@ func TestNodeThatIsBehindStaysUnready(t *testing.T) {
 			}
 			x.Start()
 			time.Sleep(70 * time.Second)
-			wantWaiting(t, x, "leader")
+			wantRestartProbeFailure(t, x, "leader")
 
 			c.Nodes[0].Start()
 			c.Nodes[1].Start()
@@ -108,7 +108,7 @@ func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
 		c.Must(os.RemoveAll(filepath.Join(x.Dir, "blobs")))
 		x.Start()
 		time.Sleep(70 * time.Second)
-		wantWaiting(t, x, "leader")
+		wantRestartProbeFailure(t, x, "leader")
 
 		c.Nodes[1].Start()
 		c.Nodes[2].Start()
@@ -117,7 +117,8 @@ func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
 	})
 }
 
-// The replacement is so small that the other nodes have to take over the lost replicas.
+// A node is replaced by one so small that the other nodes must take over its replicas. Its restart probe must fail
+// until they have copied the layers, while their own probes pass.
 func TestReplacementWaitsForOtherNodesWhichKeepServing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "--capacity=900TiB", "--capacity=1TiB", "--capacity=1TiB")
@@ -129,7 +130,7 @@ func TestReplacementWaitsForOtherNodesWhichKeepServing(t *testing.T) {
 		x.Flags += " --capacity=1MB"
 		replaceDisk(x)
 		time.Sleep(30 * time.Second)
-		wantWaiting(t, x, "still copying layers")
+		wantRestartProbeFailure(t, x, "still copying layers")
 
 		for _, each := range c.Nodes {
 			each.Kill()
@@ -138,7 +139,7 @@ func TestReplacementWaitsForOtherNodesWhichKeepServing(t *testing.T) {
 			each.Start()
 		}
 		awaitRestartProbes(c, 2*time.Minute, others...)
-		wantWaiting(t, x, "still copying layers")
+		wantRestartProbeFailure(t, x, "still copying layers")
 
 		awaitRestartProbes(c, 30*time.Minute, x)
 		wantReplicas(c, images, 2)
@@ -175,7 +176,7 @@ func TestReplacementDoesNotWaitForALostLayer(t *testing.T) {
 }
 
 // A lost layer and a full disk both leave replicas missing indefinitely. A replacement node must not wait for them.
-func TestReplacementWithALostLayerAndAFullDisk(t *testing.T) {
+func TestReplacementBecomesReadyDespiteALostLayerAndAFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, lost := harness.StartWithImage(t, 4)
 		c.Whole(lost)
@@ -196,7 +197,7 @@ func TestReplacementWithAllLayersDoesNotWaitForADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, image := harness.StartWithImage(t, 5)
 		c.Whole(image)
-		kill(c.Nodes[3])
+		killAndAwaitDetection(c.Nodes[3])
 
 		replaceDisk(c.Nodes[4])
 		awaitRestartProbes(c, 2*time.Minute, c.Nodes[4])

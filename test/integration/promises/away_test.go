@@ -21,8 +21,8 @@ func pushMany(c *harness.Cluster, x *harness.Node, n int) (images []harness.Imag
 	return images
 }
 
-// A node was away for longer than the log covers. During pushes, it gets the state as a snapshot and then the blobs. It
-// doesn't bring back images that were deleted meanwhile.
+// A node is down until the Raft log entries that it missed have been compacted. When it returns during pushes, it must
+// install a snapshot and fetch the blobs, without bringing back images that were deleted meanwhile.
 func TestNodeBehindTheLogCatchesUpFromASnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
@@ -42,7 +42,7 @@ func TestNodeBehindTheLogCatchesUpFromASnapshot(t *testing.T) {
 		away.Start()
 		c.WaitReady()
 		if away.State().Installs() == 0 {
-			t.Error("no snapshot was installed, so this tested nothing")
+			t.Error("the returning node installed no Raft snapshot, want at least one")
 		}
 
 		c.Whole(append(images, pushes.stop()...)...)
@@ -50,8 +50,9 @@ func TestNodeBehindTheLogCatchesUpFromASnapshot(t *testing.T) {
 	})
 }
 
-// A node is killed repeatedly while it receives a snapshot. At the next start it still gets everything.
-func TestKillDuringSnapshotInstall(t *testing.T) {
+// A node is killed repeatedly while it receives a Raft snapshot. After its next start, it must have all images and no
+// leftover snapshot files.
+func TestNodeKilledDuringSnapshotInstallRecovers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		gone := harness.NewImage("team/app", "gone", 10)
@@ -86,7 +87,7 @@ func TestKillDuringSnapshotInstall(t *testing.T) {
 		c.Whole(images...)
 
 		if away.State().Installs() == 0 {
-			t.Error("no snapshot was installed, so this tested nothing")
+			t.Error("the returning node installed no Raft snapshot, want at least one")
 		}
 		if left, _ := filepath.Glob(filepath.Join(away.Dir, "state.db.received-*")); len(left) > 0 {
 			t.Errorf("files left by the interrupted snapshot installs = %v, want none", left)

@@ -74,7 +74,8 @@ func holdersOf(c *harness.Cluster, d digest.Digest) []model.NodeID {
 // awayLog is what the leader logs when it lets other nodes take over a member's replicas.
 const awayLog = "action=away"
 
-// startWithSpare starts three voters and a non-voter, and waits until they are idle and therefore probe rarely.
+// startWithSpare starts three voters and a spare non-voter, and pushes some images. It then waits until the cluster is
+// idle, when nodes probe each other least often.
 func startWithSpare(t *testing.T) (c *harness.Cluster, follower, spare *harness.Node, images []harness.Image) {
 	c = harness.StartConfigured(t, 4, func(_ *harness.Node, cfg *config.Config) {
 		cfg.MaxVoters = 3
@@ -120,7 +121,8 @@ func TestBlockedVoterIsReplaced(t *testing.T) {
 			})
 		}
 
-		// Now only the leader knows that the node is silent: one voter is down, and the other has just started.
+		// Stop one follower and restart the other, so that only the leader knows that the blocked node is unreachable. The
+		// leader must not conclude that the blocked node has returned.
 		followers := slices.DeleteFunc(c.Others(blocked), func(x *harness.Node) bool { return x == c.Leader() })
 		followers[0].Kill()
 		followers[1].Kill()

@@ -43,7 +43,7 @@ func TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages(t *testing.T) {
 					if last[i] = append(last[i], img); len(last[i]) > 3 {
 						last[i] = last[i][1:]
 					}
-					// If this request fails, the retention policy deletes the tag.
+					// Delete an older tag. Errors are ignored, because the retention policy deletes the tag anyway.
 					_, _, _ = x.Do("DELETE", fmt.Sprintf("/v2/%s/manifests/t%d", repo, n-5), nil)
 					time.Sleep(rand.N(100 * time.Millisecond))
 				}
@@ -91,7 +91,8 @@ func TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages(t *testing.T) {
 // another repository stay, although their original repository is gone.
 func TestReturningNodeCollectsTheGarbageThatItMissed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		hour := tier.Pick(harness.ShortHour, 0) // The full tier tests the default.
+		// The quick tier shortens the garbage collector's hour. The full tier passes 0 to keep its real length.
+		hour := tier.Pick(harness.ShortHour, 0)
 		c := harness.StartWith(t, 3, harness.Options{Configure: harness.Calm, Hour: hour})
 		x := c.Follower()
 		here := c.Others(x)[0]
@@ -139,7 +140,7 @@ func TestDeletionFreesTheDisks(t *testing.T) {
 		in := client.DeleteRequest{Repository: "team/app", Digest: deleted.Digest.String()}
 		c.Must(client.DeleteImages.Run(t.Context(), control, in))
 		if err := c.Nodes[2].Pull(deleted); err == nil {
-			t.Error("a deleted image can be pulled")
+			t.Error("pulling the deleted image succeeded, want an error")
 		}
 
 		c.Must(client.SetTags.Run(t.Context(), control, client.SetTagsRequest{

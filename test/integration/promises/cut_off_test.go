@@ -12,17 +12,17 @@ import (
 	"pier/test/kit/harness"
 )
 
-// A Kubernetes Service keeps sending clients to a node that is cut off, and chooses a node for each connection. That
-// node must therefore end the connection at whichever request of a push reaches it.
+// A node that is cut off from the cluster must close the connection at every request of a push. A Kubernetes Service
+// chooses a node per connection, so only reconnecting lets the client reach a healthy node.
 func TestCutOffNodeClosesTheConnectionsOfPushes(t *testing.T) {
 	for kind, flags := range map[string]string{"storage node": "", "cache node": "--capacity=0"} {
 		t.Run(kind, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { testSendsPushesAway(t, flags) })
+			bubble.Test(t, func(t *testing.T) { checkPushConnectionsAreClosed(t, flags) })
 		})
 	}
 }
 
-func testSendsPushesAway(t *testing.T, flags string) {
+func checkPushConnectionsAreClosed(t *testing.T, flags string) {
 	const uploads, manifests = "/v2/app/blobs/uploads/", "/v2/app/manifests/"
 
 	c := harness.StartWithFlags(t, "", "", "", "", flags)
@@ -72,9 +72,9 @@ func testSendsPushesAway(t *testing.T, flags string) {
 	})
 }
 
-// Clients repeat a manifest for minutes after status 503. That can't help if the only replica of a layer is out of
-// reach, so they must be told that the layer is missing.
-func TestLayerStrandedOnACutOffNode(t *testing.T) {
+// If a layer's only replica is on an unreachable node, pushing its manifest must fail with BLOB_UNKNOWN, so that the
+// client uploads the layer again. After status 503, clients would retry only the manifest, for minutes.
+func TestLayerOnlyOnACutOffNodeIsReportedAsUnknown(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		leader, lone := c.Leader(), c.Follower()

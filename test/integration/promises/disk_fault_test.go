@@ -27,9 +27,9 @@ func breakUploads(c *harness.Cluster, x *harness.Node) (mend func()) {
 	return func() { c.Must(os.Remove(uploads)) }
 }
 
-// restartsByItself waits until a node exits after Disk.Fail, which it does once its disk probes succeed again. It then
-// starts the node again, as `pier serve` does.
-func restartsByItself(c *harness.Cluster, x *harness.Node) {
+// awaitExitAndRestart waits until a node exits after Disk.Fail, which it does once its disk probes succeed again. It
+// then starts the node again, as `pier serve` does.
+func awaitExitAndRestart(c *harness.Cluster, x *harness.Node) {
 	c.Within(3*time.Minute, "the node exits in order to restart", x.Ended)
 	x.Start()
 	c.WaitReady()
@@ -54,8 +54,8 @@ func TestProbeFindsADiskFault(t *testing.T) {
 	})
 }
 
-// The only node serves pulls after its disk has refused a write to the log.
-func TestPullsFromAReadOnlyDisk(t *testing.T) {
+// A single-node registry whose disk has become read-only must refuse pushes, but keep serving pulls.
+func TestNodeWithAReadOnlyDiskStillServesPulls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -70,7 +70,7 @@ func TestPullsFromAReadOnlyDisk(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 		harness.WantFault(c, x, "read-only file system")
-		restartsByItself(c, x)
+		awaitExitAndRestart(c, x)
 	})
 }
 
@@ -89,7 +89,8 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 				t.Errorf("HEAD %s = %v, %v, want status 200 without a warning or public caching", path, resp, err)
 			}
 		}
-		// The node can't learn that the registry now requires authentication, so it must not serve newer images.
+		// Turn on access control through a healthy node. The node with the failed disk can't apply that change, but must
+		// still not serve the newer image to anonymous clients.
 		_, err := client.AddUser.Do(t.Context(), c.Others(x)[0].Control(),
 			client.UserRequest{Name: "root", Password: "long-password"})
 		c.Must(err)
@@ -108,7 +109,7 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 		if advice := fmt.Sprint(found); err != nil || strings.Contains(advice, "that are down") {
 			t.Errorf("the doctor's findings = %s, %v, want none that say other nodes are down", advice, err)
 		}
-		restartsByItself(c, x)
+		awaitExitAndRestart(c, x)
 	})
 }
 

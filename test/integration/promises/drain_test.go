@@ -32,7 +32,7 @@ func TestDrainedNodeCanStopWithoutBreakingPulls(t *testing.T) {
 
 		drain(false)
 		if x == c.Leader() {
-			t.Error("the drained node is still the leader")
+			t.Error("the node is still the leader although it was drained, want another leader")
 		}
 
 		had := len(x.Files())

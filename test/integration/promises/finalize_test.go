@@ -84,7 +84,7 @@ func TestAdministratorFinalizesAnUpgrade(t *testing.T) {
 		c.Must(err)
 		isReminder := func(f client.Finding) bool { return f.Check == "upgrade" && f.Level == client.LevelWarning }
 		if !slices.ContainsFunc(findings, isReminder) {
-			t.Errorf("the doctor doesn't mention the upgrade: %+v", findings)
+			t.Errorf("the doctor's findings = %+v, want a warning that the upgrade isn't finalized", findings)
 		}
 		wantLevel(c, "after the last restart", previousLevel)
 
@@ -105,7 +105,8 @@ func TestUpgradeFinalizesItselfAfterSevenDays(t *testing.T) {
 			restartWithLevel(c, fsm.Level, c.Nodes...)
 			skipClusterHours(c, 100)
 
-			// A rollback starts the seven days again, but an ordinary restart doesn't.
+			// An upgrade is finalized automatically after seven days. Rolling back to the previous version must reset that
+			// countdown, but an ordinary restart must not.
 			restartWithLevel(c, previousLevel, c.Nodes...)
 			skipClusterHours(c, 100)
 			restartWithLevel(c, fsm.Level, c.Nodes...)
@@ -119,7 +120,7 @@ func TestUpgradeFinalizesItselfAfterSevenDays(t *testing.T) {
 	})
 }
 
-func TestRecoveryAfterARollbackGetsItsOwnSevenDays(t *testing.T) {
+func TestRecoveryAfterARollbackDoesNotFinalizeTheUpgradeEarly(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startPreviousVersion(t, 1)
 		x := c.Nodes[0]

@@ -32,7 +32,7 @@ func TestFloodOfClientsKeepsMemoryBoundedAndReadsWorking(t *testing.T) {
 	bubble.Serial(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
-		x.Client = x.Over(smallBuffers(c))
+		x.Client = x.Over(smallBufferClient(c))
 		first := harness.NewImage("team/app", "first", 100<<10)
 		c.Must(x.Push(first))
 		addManyTags(c, x, first)
@@ -49,7 +49,7 @@ func TestFloodOfClientsKeepsMemoryBoundedAndReadsWorking(t *testing.T) {
 		bystanders.Go(func() {
 			for ctx.Err() == nil {
 				if err := readAsOtherClient(x, first); err != nil {
-					t.Errorf("another client couldn't read: %v", err)
+					t.Errorf("a read by another client failed during the flood of pushes: %v", err)
 					return
 				}
 				served.Add(1)
@@ -73,7 +73,8 @@ func TestFloodOfClientsKeepsMemoryBoundedAndReadsWorking(t *testing.T) {
 		if served.Load() == 0 {
 			t.Errorf("no other client was served during %d pushes", pushes)
 		}
-		const bound = 256 << 20 // all bodies together have 500 MiB, and the clients' memory counts too
+		// Allow the heap, which the clients share, to grow by about half of the 500 MiB that are pushed.
+		const bound = 256 << 20
 		if peak := heap(); peak > bound {
 			t.Errorf("the heap grew by %d MiB, want at most %d MiB", peak>>20, bound>>20)
 		} else {
@@ -82,8 +83,9 @@ func TestFloodOfClientsKeepsMemoryBoundedAndReadsWorking(t *testing.T) {
 	})
 }
 
-// smallBuffers returns a client whose connections buffer little, because the test's network keeps the data on the heap.
-func smallBuffers(c *harness.Cluster) *http.Client {
+// smallBufferClient returns a client whose connections buffer little, because the test's network keeps the data on the
+// heap.
+func smallBufferClient(c *harness.Cluster) *http.Client {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := c.DialContext(ctx, network, address)
 		if err != nil {

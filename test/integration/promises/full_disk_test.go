@@ -37,7 +37,7 @@ func TestPushesResumeWhenAnotherProgramFreesTheDisk(t *testing.T) {
 	}
 }
 
-func TestFreedDiskFetchesItsShare(t *testing.T) {
+func TestNodeFetchesItsReplicasOnceItsDiskHasSpace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "--zone=main", "--zone=main", "--zone=second --voter=false")
 		second := c.Nodes[2]

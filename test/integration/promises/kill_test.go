@@ -43,8 +43,8 @@ func newKiller(moment string, victim *harness.Node) *killer {
 	return &killer{moment: moment, victim: victim, done: make(chan struct{})}
 }
 
-// at kills the node the first time that the push reaches the chosen step.
-func (k *killer) at(moment string) {
+// killIfAt kills the node the first time that the push reaches the chosen step.
+func (k *killer) killIfAt(moment string) {
 	if moment == k.moment && !k.begun.Swap(true) {
 		k.victim.Kill()
 		close(k.done)
@@ -60,7 +60,7 @@ func (k *killer) hasKilled() bool {
 	return true
 }
 
-// docker pushes as docker does: POST, PATCH and PUT for each blob.
+// docker simulates a Docker client, which sends a POST, a PATCH and a PUT request for each blob.
 type docker struct {
 	*killer
 	begin   *harness.Node // gets the POSTs while it is running
@@ -77,10 +77,10 @@ func (d docker) push(img harness.Image) error {
 			return err
 		}
 	}
-	d.at(beforeManifest)
+	d.killIfAt(beforeManifest)
 	err := d.again(func() error { return d.manifest(img) })
 	if err == nil {
-		d.at(afterManifest)
+		d.killIfAt(afterManifest)
 	}
 	return err
 }
@@ -103,7 +103,7 @@ func (d docker) manifest(img harness.Image) error {
 	return err
 }
 
-// blob uploads one blob, and gives the killer its chance at each step.
+// blob uploads one blob. It reports each step to the killer, which kills its node at the chosen step.
 func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 	begin := d.begin
 	if d.hasKilled() && begin == d.victim {
@@ -114,13 +114,13 @@ func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 	if err != nil {
 		return err
 	}
-	d.at(afterPost)
+	d.killIfAt(afterPost)
 
 	location := resp.Header.Get("Location")
 	half := len(data) / 2
 	body := io.MultiReader(bytes.NewReader(data[:half]), pause{func() {
 		time.Sleep(10 * time.Millisecond) // Wait until the first half has arrived.
-		d.at(midPatch)
+		d.killIfAt(midPatch)
 	}}, bytes.NewReader(data[half:]))
 
 	resp, answer, err := d.through.Send(context.Background(), "PATCH", location, body)
@@ -131,11 +131,11 @@ func (d docker) blob(repo string, dgst digest.Digest, data []byte) error {
 	if resp.StatusCode != http.StatusAccepted {
 		return fmt.Errorf("PATCH: %s %s", resp.Status, answer)
 	}
-	d.at(afterPatch)
+	d.killIfAt(afterPatch)
 
 	_, _, err = d.through.Want(http.StatusCreated, "PUT", location+"?digest="+dgst.String(), nil)
 	if err == nil {
-		d.at(afterPut)
+		d.killIfAt(afterPut)
 	}
 	return err
 }
@@ -150,7 +150,7 @@ func (p pause) Read([]byte) (int, error) {
 
 // Any node can be killed at any step of a push through another node. The push succeeds, and all nodes have the whole
 // image, including the killed one after its restart.
-func TestKillAnyNodeAtAnyMoment(t *testing.T) {
+func TestPushSurvivesKillingAnotherNodeAtAnyStep(t *testing.T) {
 	t.Parallel()
 	for role, cast := range map[string]func(*harness.Cluster, int) (victim, begin, through *harness.Node){
 		"leader": func(c *harness.Cluster, i int) (_, _, _ *harness.Node) {
@@ -198,7 +198,7 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 
 // The node that receives a push is killed at each step. The same push to another node succeeds, and an acknowledged
 // image isn't lost.
-func TestKillTheNodeThatIsPushedTo(t *testing.T) {
+func TestPushSucceedsElsewhereAfterItsNodeIsKilled(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		var images []harness.Image

@@ -18,8 +18,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// A client pushes a layer through a node that leaves. The node finishes this request first, and the others get the
-// layer. If the command is interrupted meanwhile, the node stays a member and has to start again.
+// A node is told to leave the cluster while it receives a layer. It must finish the upload first, so that the other
+// nodes can serve the layer. If the leave command is interrupted, the node stops but remains a member.
 func TestLeaveFinishesRequests(t *testing.T) {
 	t.Parallel()
 	for name, interrupt := range map[string]bool{"leave": false, "interrupted": true} {

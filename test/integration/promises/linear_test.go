@@ -23,7 +23,8 @@ import (
 
 func pushOf(value string) tagmodel.Input { return tagmodel.Input{Kind: tagmodel.Push, Value: value} }
 
-// recorder records what clients do. A push without an answer may take effect at any time until the end.
+// recorder collects the clients' operations for the linearizability checker. A push that got no successful response is
+// recorded as still running, because it may take effect at any later time.
 type recorder struct {
 	mu    sync.Mutex
 	began time.Time
@@ -168,6 +169,6 @@ func TestLinearizabilityCheckerRejectsAStaleRead(t *testing.T) {
 		{ClientId: 2, Input: tagmodel.Input{Kind: tagmodel.Read}, Call: 40, Output: "old", Return: 50},
 	}
 	if porcupine.CheckOperations(tagmodel.Register(), ops) {
-		t.Error("the checker accepts a stale read")
+		t.Error("the linearizability checker accepted a history with a stale read, want it rejected")
 	}
 }

@@ -54,8 +54,8 @@ func TestKillingAllNodesLosesNoAcknowledgedImage(t *testing.T) {
 	})
 }
 
-// All copies of some layers are lost. Pier forgets the layer that no image needs. For the others, doctor names the
-// images until they are pushed again or deleted.
+// All replicas of some layers are lost. Pier must forget the lost layers that no image refers to. `pier doctor` must
+// name the images that have lost layers, until those images are pushed again or deleted.
 func TestDoctorNamesImagesWithLostLayers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
@@ -185,7 +185,8 @@ func TestNodeWithAnOutdatedDiskUndoesNothing(t *testing.T) {
 		x.RestoreDisk(disk)
 		x.Start()
 
-		// The other nodes must not mistake this node's new commands for duplicates.
+		// Push through the node whose disk was rolled back. The other nodes must not mistake its new Raft commands for
+		// duplicates of those that it sent before the rollback.
 		again := harness.NewImage("team/app", "3", 10)
 		c.Must(x.PushPatiently(again))
 		for _, y := range c.Others(x) {
@@ -198,7 +199,7 @@ func TestNodeWithAnOutdatedDiskUndoesNothing(t *testing.T) {
 
 		c.Eventually("the node with the old disk votes again", x.Cluster().Voting)
 		if x.Logged("does not vote until all other voters have answered") != 1 {
-			t.Error("the node with the old disk doesn't log that it can't vote yet")
+			t.Error("the node with the old disk didn't log exactly once that it can't vote yet, want one such message")
 		}
 
 		third := c.Others(x)
@@ -269,7 +270,7 @@ func checkStaysDeleted(c *harness.Cluster, img harness.Image) {
 		}
 		for _, p := range paths {
 			if _, _, err := x.Want(http.StatusNotFound, "GET", "/v2/"+img.Repo+"/"+p, nil); err != nil {
-				c.T.Errorf("a deleted image is back: %v", err)
+				c.T.Errorf("GET of a deleted image's manifest or blob: %v; want status 404", err)
 			}
 		}
 	}

@@ -17,7 +17,7 @@ import (
 
 // During pushes, two nodes join by invite, the leader is removed, and another node leaves. No push fails, no blob is
 // missing, and the status is right after each step.
-func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
+func TestMembershipChangesFailNoPush(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		ctx := t.Context()
@@ -29,7 +29,7 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 			c.Must(err)
 			c.Must(x.Join(client.JoinRequest{Token: invite.Token}))
 			if x.Join(client.JoinRequest{Token: invite.Token}) == nil {
-				t.Error("an invite was accepted twice")
+				t.Error("a second join with the same invite succeeded, want an error")
 			}
 			c.Eventually("the new node is a member", func() bool { return x.LiveMembers() == len(c.Nodes) })
 		}
@@ -71,8 +71,8 @@ func TestJoinRemoveLeaveUnderPushes(t *testing.T) {
 	})
 }
 
-// An invite that is used at the wrong node must not delete users.
-func TestJoinKeepsUsers(t *testing.T) {
+// A node that has its own users must refuse to join another cluster, because joining would delete them.
+func TestJoinIsRefusedIfTheNodeHasUsers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.StartAlone()
@@ -100,7 +100,7 @@ func TestJoinWithDiscardDropsTheNodesImages(t *testing.T) {
 		invite, err := client.CreateInvite.Do(ctx, c.Nodes[0].Control(), client.InviteRequest{})
 		c.Must(err)
 		if err := x.Join(client.JoinRequest{Token: invite.Token}); err == nil || !strings.Contains(err.Error(), "--discard") {
-			t.Fatalf("joining without --discard was not refused: %v", err)
+			t.Fatalf("joining from a node that has images = %v, want an error that mentions --discard", err)
 		}
 
 		c.Must(x.Join(client.JoinRequest{Token: invite.Token, Discard: true}))
@@ -110,7 +110,7 @@ func TestJoinWithDiscardDropsTheNodesImages(t *testing.T) {
 		})
 
 		if _, _, err := x.Want(http.StatusNotFound, "GET", "/v2/old/app/manifests/1", nil); err != nil {
-			t.Errorf("pulling a discarded image: %v", err)
+			t.Errorf("pulling an image that was discarded by the join: %v; want status 404", err)
 		}
 		if left, err := filepath.Glob(filepath.Join(x.Dir, "state.db.*")); err != nil || len(left) > 0 {
 			t.Errorf("leftover state files after the join = %v, %v, want none", left, err)
@@ -154,7 +154,7 @@ func (p *pusher) push(x *harness.Node, stop chan struct{}) {
 		}
 		img := harness.NewImage("team/"+x.Name, fmt.Sprint(i), 20<<10)
 		if err := x.PushPatiently(img); err != nil {
-			p.t.Errorf("a push failed: %v", err)
+			p.t.Errorf("a background push failed despite retries: %v", err)
 			return
 		}
 		p.mu.Lock()

@@ -17,13 +17,13 @@ import (
 	"pier/test/kit/harness"
 )
 
-// The minority of a partition serves digests, marks tags that may be old, and refuses writes with a Retry-After header.
-// When the network works again, it catches up by itself.
-func TestLeaderInTheMinority(t *testing.T) {
+// A node on the minority side of a partition must serve pulls by digest, add a Warning header to tags that may be
+// stale, and refuse writes with a Retry-After header. It must catch up when the partition heals.
+func TestCutOffLeaderServesPullsAndRefusesWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) { testMinority(t, (*harness.Cluster).Leader) })
 }
 
-func TestFollowerInTheMinority(t *testing.T) {
+func TestCutOffFollowerServesPullsAndRefusesWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) { testMinority(t, (*harness.Cluster).Follower) })
 }
 
@@ -117,7 +117,8 @@ func TestOneWayLinkFailureDoesNotStopTheMajority(t *testing.T) {
 			for _, to := range c.Others(from) {
 				c.Net.CutOneWay(from.Name, to.Name)
 
-				// If one end of the link is the leader, the other end may be unable to push. The leader can change at any time.
+				// apart reports whether the broken link is between x and the current leader. Such a node may be unable to accept
+				// pushes, so the test skips it.
 				apart := func(x *harness.Node) bool {
 					leader := c.Leader()
 					return x != leader && (x == from || x == to) && (leader == from || leader == to)
@@ -184,7 +185,7 @@ func TestPartitionWithABridgeNodeKeepsAcceptingPushes(t *testing.T) {
 			c.Must(err)
 			if resp.Header.Get("Docker-Content-Digest") != after.Digest.String() && resp.Header.Get("Warning") == "" &&
 				resp.StatusCode == 200 {
-				t.Errorf("%s serves a stale tag without a warning", x.Name)
+				t.Errorf("%s served a stale tag without a Warning header, want the new image, a warning or an error", x.Name)
 			}
 		}
 

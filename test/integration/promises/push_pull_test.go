@@ -30,7 +30,7 @@ func TestPushToAnyPullFromAny(t *testing.T) {
 }
 
 // An upload that begins on one node can continue and end through others.
-func TestUploadThroughEveryNode(t *testing.T) {
+func TestUploadCanContinueThroughOtherNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		img := harness.NewImage("team/app", "1", 90)
@@ -73,7 +73,7 @@ func TestUploadThroughEveryNode(t *testing.T) {
 
 // A push waits for replicas of every blob that the manifest refers to and the repository has. That includes foreign
 // layers, and the blobs of manifests with an unknown media type.
-func TestOptionalLayersHaveCopies(t *testing.T) {
+func TestPushReplicatesForeignLayersAndBlobsOfUnknownManifests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.ReplicationRate = 1 << 20
@@ -109,8 +109,8 @@ func TestOptionalLayersHaveCopies(t *testing.T) {
 	})
 }
 
-// A push counts all members of the cluster, also those without a record in the state. Otherwise one copy would be
-// enough for the first pushes to a new cluster.
+// The write quorum must be computed from all cluster members, including those that have no node record in the
+// replicated state yet. Otherwise a new cluster would acknowledge its first pushes with a single replica.
 func TestWriteQuorumCountsMembersWithoutARecord(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
@@ -133,8 +133,8 @@ func TestWriteQuorumCountsMembersWithoutARecord(t *testing.T) {
 			}
 		}
 
-		// A node without a record fetches only the blobs that a push waits for. A restart recreates its record, and it then
-		// fetches the rest.
+		// Restart the two nodes whose node records were deleted, so that they register again and fetch all blobs. Without a
+		// record, a node fetches only the blobs that a push waits for.
 		for _, y := range c.Nodes[1:] {
 			y.Stop()
 			y.Start()

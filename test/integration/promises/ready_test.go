@@ -12,7 +12,8 @@ import (
 	"pier/test/kit/harness"
 )
 
-// The node still hears the leader's heartbeats, but can't catch up, so a push through it would fail.
+// A node that receives the leader's heartbeats but can't connect to the leader must fail its push readiness probe,
+// because a push through it would fail.
 func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "", "--voter=false")

@@ -34,7 +34,7 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 					}
 
 					if err := x.PullPatiently(first); err != nil {
-						t.Errorf("a pull failed: %v", err)
+						t.Errorf("a pull during the rolling restart failed despite retries: %v", err)
 						return
 					}
 				}
@@ -117,8 +117,8 @@ func atNewAddress(c *harness.Cluster, cluster, api string) bool {
 	return false
 }
 
-// After a restart, /readyz?for=restart holds up a rollout until the node has caught up. Without a majority it does so
-// for only a minute, so that the node gets clients for pulls.
+// After a restart, /readyz?for=restart fails until the node has caught up, which pauses a rollout. If there is no
+// majority, the probe must pass after one minute anyway, so that pulls are routed to the node.
 func TestRestartProbeWaitsOneMinuteForAMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)

@@ -23,12 +23,13 @@ func status(c *harness.Cluster, x *harness.Node) client.Status {
 	return s
 }
 
-// settle waits until the first node calls the cluster healthy, and no node has anything left to copy or release.
-func settle(c *harness.Cluster) client.Status {
+// awaitReplication waits until the first node reports a healthy cluster with no replicas left to copy or release, and
+// returns that status.
+func awaitReplication(c *harness.Cluster) client.Status {
 	c.T.Helper()
 
-	// A status request reads the nodes' blob counts before it waits for the nodes to notice the latest uploads. The first
-	// status after a push may therefore overlook a surplus replica.
+	// Discard the first status, because it may overlook a surplus replica right after a push: a status request reads the
+	// blob counts before it waits for the nodes to notice the latest uploads.
 	s := status(c, c.Nodes[0])
 	c.Within(time.Minute, "the cluster settles", func() bool {
 		s = status(c, c.Nodes[0])
@@ -96,7 +97,7 @@ func wantText(c *harness.Cluster, x *harness.Node, path string, texts ...string)
 
 	for _, text := range texts {
 		if !strings.Contains(string(body), text) {
-			c.T.Errorf("%s lacks %q", path, text)
+			c.T.Errorf("the response to GET %s lacks the expected text %q", path, text)
 		}
 	}
 }
@@ -129,13 +130,13 @@ func okToStop(c *harness.Cluster, nodes string) bool {
 	return verdict.OK
 }
 
-// set changes the cluster's replication settings.
-func set(c *harness.Cluster, request client.ReplicationRequest) error {
+// setReplication changes the cluster's replication settings.
+func setReplication(c *harness.Cluster, request client.ReplicationRequest) error {
 	return client.SetReplication.Run(c.T.Context(), c.Nodes[0].Control(), request)
 }
 
-// kill kills a node, and waits until the others have noticed.
-func kill(x *harness.Node) {
+// killAndAwaitDetection kills a node, and waits until the others have noticed.
+func killAndAwaitDetection(x *harness.Node) {
 	x.Kill()
 	<-time.After(10 * time.Second)
 }

@@ -9,24 +9,24 @@ import (
 	"pier/test/kit/harness"
 )
 
-func TestSetReplicasOnline(t *testing.T) {
+func TestReplicaCountChangesWithoutARestart(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")
 		images := push(c, 5, 1000)
-		settle(c)
+		awaitReplication(c)
 
-		c.Must(set(c, client.ReplicationRequest{Replicas: new(3)}))
-		settle(c)
+		c.Must(setReplication(c, client.ReplicationRequest{Replicas: new(3)}))
+		awaitReplication(c)
 		wantReplicas(c, images, 3)
 
 		restart(c, "", c.Nodes...)
-		if s := settle(c); s.Replicas != 3 {
+		if s := awaitReplication(c); s.Replicas != 3 {
 			t.Errorf("replicas after a restart with the old flags = %d, want still 3", s.Replicas)
 		}
 
 		restart(c, "--replicas=1", c.Nodes...)
 		time.Sleep(time.Second)
-		settle(c)
+		awaitReplication(c)
 		wantReplicas(c, images, 1)
 
 		restart(c, "--replicas=0", c.Nodes...)
@@ -37,16 +37,16 @@ func TestSetReplicasOnline(t *testing.T) {
 func TestNodesUseTheClustersSettings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "--replicas=2", "--replicas=2", "")
-		settle(c)
+		awaitReplication(c)
 		restart(c, "--replicas=1", c.Nodes[0])
 
 		images := push(c, 5, 1000)
-		settle(c)
+		awaitReplication(c)
 		wantReplicas(c, images, 2)
 
 		wantFinding(c, "started with --replicas 1, but uses the cluster's value, 2")
 		if c.Nodes[0].Logged("contradicts") != 1 || c.Nodes[2].Logged("contradicts") != 0 {
-			t.Error("only the node with the contradicting flag should log it, and only once")
+			t.Error("wrong number of log messages about a contradicting --replicas flag, want one on n1 and none on n3")
 		}
 	})
 }
@@ -54,7 +54,7 @@ func TestNodesUseTheClustersSettings(t *testing.T) {
 func TestSettingsThatCantWorkAreRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
-		kill(c.Nodes[2])
+		killAndAwaitDetection(c.Nodes[2])
 
 		for reason, request := range map[string]client.ReplicationRequest{
 			"or both":            {},
@@ -63,10 +63,10 @@ func TestSettingsThatCantWorkAreRefused(t *testing.T) {
 			"needs 4 nodes":      {Replicas: new(4)},
 			"n3 does not answer": {WriteQuorum: new(3)},
 		} {
-			wantRefusal(t, set(c, request), reason)
+			wantRefusal(t, setReplication(c, request), reason)
 		}
 
-		c.Must(set(c, client.ReplicationRequest{Replicas: new(4), Force: true}))
+		c.Must(setReplication(c, client.ReplicationRequest{Replicas: new(4), Force: true}))
 		if s := status(c, c.Nodes[0]); *s.Settings != (client.Replication{Replicas: 4}) || s.MissingNodes != 1 {
 			t.Errorf("status after forcing 4 replicas = %+v, want that setting and one missing node", s)
 		}

@@ -17,10 +17,10 @@ func TestStatusReportsUnderReplicationAfterARemoval(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "", "--capacity=900TiB")
 		first, survivors, lost := c.Nodes[0], c.Nodes[:3], c.Nodes[3]
 		images := pushLarge(c, 8)
-		settle(c)
+		awaitReplication(c)
 		restart(c, slowly, survivors...)
 
-		kill(lost)
+		killAndAwaitDetection(lost)
 		c.Must(remove(c, lost))
 
 		s := status(c, first)
@@ -28,7 +28,7 @@ func TestStatusReportsUnderReplicationAfterARemoval(t *testing.T) {
 			t.Errorf("status while layers have one replica = %+v, want unhealthy and under-replicated, with PullsCanFail 0", s)
 		}
 		if okToStop(c, "n1") && okToStop(c, "n2") && okToStop(c, "n3") {
-			t.Error("CheckStop allows stopping a node that has the last replica of a layer")
+			t.Error("CheckStop approved each of n1, n2 and n3, want a refusal for a node with a layer's last replica")
 		}
 
 		wantText(c, first, "/metrics",
@@ -37,7 +37,7 @@ func TestStatusReportsUnderReplicationAfterARemoval(t *testing.T) {
 		wantFinding(c, "too few replicas")
 
 		restart(c, "--replication-rate=0", survivors...)
-		if s := settle(c); s.PullsCanFail != 1 {
+		if s := awaitReplication(c); s.PullsCanFail != 1 {
 			t.Errorf("status after the repair = %+v, want pulls to tolerate one failure", s)
 		}
 		wantReplicas(c, images, 2)
@@ -52,7 +52,7 @@ func nearlyFill(x *harness.Node) {
 	x.Disk.Fill(reserve + 50<<20)
 }
 
-func TestStatusOfAFullSecondSite(t *testing.T) {
+func TestStatusIsUnhealthyWhileTheSecondZoneIsFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=3 --zone=main", "", "", "", "--zone=second --voter=false")
 		second := c.Nodes[3]
@@ -66,7 +66,7 @@ func TestStatusOfAFullSecondSite(t *testing.T) {
 		}
 
 		second.Disk.Free()
-		if s := settle(c); !s.Zones[0].PullsSurvive {
+		if s := awaitReplication(c); !s.Zones[0].PullsSurvive {
 			t.Errorf("status after freeing the second site's disk = %+v, want pulls to survive the loss of the main site", s)
 		}
 	})
@@ -78,7 +78,7 @@ func TestNearlyFullDiskKeepsTheClusterHealthy(t *testing.T) {
 		nearlyFill(c.Nodes[2])
 		images := push(c, 3, 1000)
 
-		if s := settle(c); s.PullsCanFail != 1 || s.CanFail != 0 {
+		if s := awaitReplication(c); s.PullsCanFail != 1 || s.CanFail != 0 {
 			t.Errorf("status while only two nodes accept layers = %+v, want PullsCanFail 1 and CanFail 0", s)
 		}
 		wantReplicas(c, images, 2)
@@ -88,7 +88,7 @@ func TestNearlyFullDiskKeepsTheClusterHealthy(t *testing.T) {
 func TestPushesDontMakeTheStatusFlap(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "--replication-rate=2MiB")
-		settle(c)
+		awaitReplication(c)
 
 		for range 15 {
 			pushLarge(c, 1)
@@ -103,7 +103,7 @@ func TestPushesDontMakeTheStatusFlap(t *testing.T) {
 func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--write-quorum=1", "", slowly, slowly)
-		settle(c)
+		awaitReplication(c)
 		pushLarge(c, 1)
 
 		if s := status(c, c.Nodes[1]); !s.Healthy || s.PullsCanFail != 0 || okToStop(c, "n1") {
@@ -119,10 +119,10 @@ func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
 	})
 }
 
-func TestLastReplicaIsVerified(t *testing.T) {
+func TestLastReplicaIsRepairedBeforeOthersAreDropped(t *testing.T) {
 	for name, giveUpOthers := range map[string]func(*harness.Cluster){
 		"release": func(c *harness.Cluster) {
-			c.Must(set(c, client.ReplicationRequest{Replicas: new(1)}))
+			c.Must(setReplication(c, client.ReplicationRequest{Replicas: new(1)}))
 			c.Eventually("the other node releases its replicas", func() bool {
 				return status(c, c.Nodes[0]).Nodes[1].Blobs == 0
 			})
@@ -139,7 +139,7 @@ func TestLastReplicaIsVerified(t *testing.T) {
 		bubble.Run(t, name, func(t *testing.T) {
 			c := harness.StartWithFlags(t, "", "--capacity=900TiB", "--capacity=1MB")
 			image := push(c, 1, 2<<20)[0]
-			settle(c)
+			awaitReplication(c)
 
 			for d, content := range image.Blobs {
 				path := c.Nodes[0].BlobPath(d)
@@ -160,7 +160,8 @@ func TestLastReplicaIsVerified(t *testing.T) {
 	}
 }
 
-// A node needs some free space above its reserve to take an upload, however small the reserve is.
+// A disk with only a few MiB free above its reserved space can't accept uploads. Both the cluster status and `pier
+// doctor` must report it as full.
 func TestDoctorAgreesThatADiskIsFull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -168,7 +169,7 @@ func TestDoctorAgreesThatADiskIsFull(t *testing.T) {
 		c.Nodes[0].Disk.Fill(10 << 20) // 6 MiB above the reserve, which is a quarter of this disk
 
 		if !status(c, c.Nodes[0]).Nodes[0].DiskFull {
-			t.Fatal("the status doesn't report the disk as full")
+			t.Fatal("DiskFull = false with only 6 MiB free above the reserve, want true")
 		}
 		wantFinding(c, "the disk is full")
 	})

@@ -20,7 +20,7 @@ func TestSecondDrainIsRefused(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		first := c.Nodes[0]
 		if !okToStop(c, "n2") || !okToStop(c, "n3") || okToStop(c, "n2,n3") {
-			t.Error("CheckStop should allow stopping n2 or n3, but not both")
+			t.Error("CheckStop gave a wrong verdict, want it to approve n2 alone and n3 alone, but not both together")
 		}
 
 		c.Must(drain(c, first, c.Nodes[1]))
@@ -28,10 +28,10 @@ func TestSecondDrainIsRefused(t *testing.T) {
 		wantRefusal(t, remove(c, c.Nodes[2]), "no quorum")
 
 		if okToStop(c, "n3") || !okToStop(c, "n2") {
-			t.Error("only the drained node should be free to stop")
+			t.Error("CheckStop gave a wrong verdict after n2 was drained, want it to approve n2 and refuse n3")
 		}
 		if status(c, first).Nodes[2].Draining {
-			t.Error("a refused drain has left the node drained")
+			t.Error("n3 is marked as draining although its drain was refused")
 		}
 
 		c.Must(client.DrainNode.Run(t.Context(), first.Control(), client.DrainRequest{Node: "n3", Force: true}))
@@ -70,10 +70,10 @@ func TestFullDiskMakesAStopUnsafe(t *testing.T) {
 	})
 }
 
-func TestRemovingADeadNodeKeepsPushes(t *testing.T) {
+func TestPushesStillWorkAfterRemovingADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=3", "--zone=a", "--zone=b", "--zone=c", "--capacity=0 --voter=false")
-		kill(c.Nodes[2])
+		killAndAwaitDetection(c.Nodes[2])
 
 		c.Must(remove(c, c.Nodes[2]))
 		wantReplicas(c, push(c, 1, 1000), 2)
@@ -84,7 +84,7 @@ func TestLeaveSaysWhatItIsWaitingFor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "--capacity=1MB", "")
 		image := push(c, 1, 12<<20)[0]
-		settle(c)
+		awaitReplication(c)
 
 		small, leaver := c.Nodes[1], c.Nodes[2]
 		small.Disk.Resize(48 << 20)
@@ -99,7 +99,8 @@ func TestLeaveSaysWhatItIsWaitingFor(t *testing.T) {
 			return strings.Contains(status(c, c.Nodes[0]).Nodes[2].WaitingFor, "copy 1 blob (12 MiB); n2 has only")
 		})
 
-		// A drain must be refused now, because interrupting the leave would undo that drain too.
+		// Draining a node that is in the middle of leaving must be refused, because interrupting the leave command would also
+		// cancel the drain.
 		for _, through := range c.Nodes {
 			wantRefusal(t, drain(c, through, leaver), "under way")
 		}
@@ -152,7 +153,7 @@ func TestRestartProbeWaitsForItsVoteAndItsBlobs(t *testing.T) {
 			c.Nodes[1].Stop()
 			push(c, 1, 1000)
 			if !isReadyForRestart(replaced) {
-				t.Error("the probe fails because another node is down")
+				t.Error("the replaced node's restart probe failed after another node stopped, want it to keep passing")
 			}
 		})
 	}
@@ -161,7 +162,7 @@ func TestRestartProbeWaitsForItsVoteAndItsBlobs(t *testing.T) {
 func TestRestartProbeWaitsForNoOtherNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "", "--voter=false")
-		kill(c.Nodes[1])
+		killAndAwaitDetection(c.Nodes[1])
 		restart(c, "", c.Nodes[2:]...)
 		time.Sleep(5 * time.Second)
 
@@ -173,12 +174,13 @@ func TestRestartProbeWaitsForNoOtherNode(t *testing.T) {
 	})
 }
 
-// A drain lowers a write quorum that needs every node. Without a drain, the stop isn't safe.
-func TestDrainWithAWriteQuorumOfAllNodes(t *testing.T) {
+// If the write quorum requires all nodes, stopping one is unsafe. Draining the node first lowers the quorum, so pushes
+// must keep working after it stops.
+func TestDrainLowersAWriteQuorumThatNeedsAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--write-quorum=3", "", "", "")
 		if okToStop(c, "n3") {
-			t.Error("CheckStop allows stopping a node that the write quorum needs")
+			t.Error("CheckStop approved stopping n3 although the write quorum needs all three nodes, want a refusal")
 		}
 
 		c.Must(drain(c, c.Nodes[0], c.Nodes[2]))
@@ -192,14 +194,15 @@ func TestDrainOfADeadNodeNeedsForce(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=1", "--capacity=900TiB", "--capacity=1MB", "--capacity=1MB")
 		dead, through := c.Nodes[0], c.Nodes[1]
 		push(c, 1, 1000)
-		kill(dead)
+		killAndAwaitDetection(dead)
 
 		wantRefusal(t, drain(c, through, dead), "start the node if it is down")
 		c.Must(client.DrainNode.Run(t.Context(), through.Control(), client.DrainRequest{Node: dead.Name, Force: true}))
 	})
 }
 
-// The status counts a drained node as long as it runs, so pushes must be able to use it.
+// One of three nodes is drained but still running, and another has a full disk. The status reports that pushes work, so
+// a push must succeed by storing a replica on the drained node.
 func TestDrainedNodeStandsInForAFullOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")

@@ -32,7 +32,7 @@ func TestSlowRequestSaysWhereItsTimeWent(t *testing.T) {
 
 		namesPhase := follower.Logged("commit=1")+follower.Logged("catch_up=1") > 0
 		if follower.Logged("a request was slow") != logged+1 || !namesPhase {
-			t.Error("the log doesn't say that one request has waited for a new leader")
+			t.Error("wrong log after a push waited for a new leader, want one slow request with its commit or catch_up time")
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestRelayedUploadGivesUpOnAHungDisk(t *testing.T) {
 				upload, err := sick.StartUpload("app")
 				c.Must(err)
 
-				// This write uses up the disk's budget, so every large write waits behind it.
+				// Simulate a hung disk with a huge write that doesn't return. Every later large write has to wait for it.
 				responds := make(chan error)
 				defer close(responds)
 				hung := sick.Node.Disk()
@@ -83,7 +83,8 @@ func TestRelayedUploadGivesUpOnAHungDisk(t *testing.T) {
 				target := upload.Path + "?digest=" + digest.FromBytes(blob).String()
 				_, body, err := healthy.Send(ctx, method, target, bytes.NewReader(blob))
 				if err != nil || !bytes.Contains(body, []byte("BLOB_UPLOAD_INVALID")) {
-					t.Errorf("response = %q, %v, want BLOB_UPLOAD_INVALID, which restarts the upload", body, err)
+					t.Errorf("upload relayed to a hung disk = %q, %v, want BLOB_UPLOAD_INVALID, so that the client starts again",
+						body, err)
 				}
 			})
 		}

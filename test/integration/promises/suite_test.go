@@ -70,7 +70,7 @@ func (s *suite) do(status int, method, path string, body []byte, header ...strin
 		s.Fatalf("%s: %s %s = %s, want status %d; body: %.300s", x.Name, method, path, resp.Status, status, answer)
 	}
 	if status >= 400 && method != "HEAD" && !strings.Contains(string(answer), `{"errors":[{"code":"`) {
-		s.Fatalf("%s %s: %s without an OCI error: %.300s", method, path, resp.Status, answer)
+		s.Fatalf("%s %s = %s with the body %.300s, want a body in the OCI error format", method, path, resp.Status, answer)
 	}
 	return resp.Header, answer
 }
@@ -202,7 +202,8 @@ func (s *suite) checkManifests() {
 		m, d := s.image(repo, note)
 		s.do(201, "PUT", path+"latest", m, kind...)
 
-		for _, ref := range []string{"latest", d.String()} { // the tag has moved, and every node knows it
+		// Any node must now serve the new manifest, both by tag and by digest.
+		for _, ref := range []string{"latest", d.String()} {
 			h, body := s.do(200, "GET", path+ref, nil)
 			if !bytes.Equal(body, m) || h.Get("Docker-Content-Digest") != d.String() ||
 				h.Get("Content-Type") != oci.TypeOCIManifest || h.Get("Warning") != "" {
@@ -218,7 +219,8 @@ func (s *suite) checkManifests() {
 	m, _ := s.image(repo, "")
 	s.do(400, "PUT", path+"latest", []byte("no JSON"), kind...)
 	s.do(400, "PUT", path+digest.FromString("wrong").String(), m, kind...)
-	s.do(400, "PUT", "/v2/"+s.repo("empty")+"/manifests/latest", m, kind...) // its blobs aren't in this repository
+	// A manifest must be refused in a repository that doesn't have its blobs.
+	s.do(400, "PUT", "/v2/"+s.repo("empty")+"/manifests/latest", m, kind...)
 	s.do(413, "PUT", path+"big", bytes.Repeat([]byte(" "), 5<<20), kind...)
 }
 

@@ -107,7 +107,8 @@ func TestStatusMetricsAndDoctorReportZones(t *testing.T) {
 	})
 }
 
-// imageAtRisk returns an image with a layer that both nodes of a zone would get first if placement ignored zones.
+// imageAtRisk returns an image whose layer would have its first two replicas on the two given nodes of one zone, if
+// placement ignored zones.
 func imageAtRisk(zone []*harness.Node) harness.Image {
 	const size = 1 << 20
 	nodes, origin, next := zone[0].Cluster().Nodes(), zone[0].Cluster().ID(), zone[1].Cluster().ID()
@@ -143,7 +144,7 @@ func TestPushSurvivesTheLossOfItsZone(t *testing.T) {
 			// Check the disks, because a pull could succeed with bytes that are still in a receiver's buffer.
 			for d := range img.Blobs {
 				if !slices.ContainsFunc(others, func(x *harness.Node) bool { return x.Holds(d) }) {
-					t.Fatalf("the push has returned, but only the zone of %s has %s", zone[0].Name, d)
+					t.Fatalf("after the push, only the zone of %s has the blob %s, want a replica in another zone", zone[0].Name, d)
 				}
 			}
 			var killed sync.WaitGroup
@@ -165,7 +166,8 @@ func TestPushSurvivesTheLossOfItsZone(t *testing.T) {
 				return s.Healthy && len(s.Nodes) == 6 && s.Copying == nil && s.CanFail == 2
 			})
 
-			// The first zone is the hardest case, because its nodes copy faster than the others.
+			// Except in the long tier, test only the loss of the first zone. It is the hardest case, because its nodes replicate
+			// faster than the others.
 			if !tier.IsLong() {
 				break
 			}
