@@ -312,7 +312,7 @@ func TestOnlySessionsPropose(t *testing.T) {
 	}
 
 	// These files may propose commands directly. The last two don't act on behalf of a request.
-	allowed := []string{"access/log.go", "access/admin_user_setting.go", "certs/acme.go"}
+	allowed := []string{"httpauth/log.go", "httpauth/admin_user_setting.go", "certs/acme.go"}
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {
