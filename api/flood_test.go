@@ -52,6 +52,8 @@ func bigManifest(f *apitest.Fixture, size int) string {
 
 // Stalled pulls from 40 addresses don't block other clients.
 func TestStalledPullsDontBlockOtherClients(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.MaxInFlight, c.Access.Proxies = 64, apitest.Prefixes("127.0.0.0/8")
@@ -59,10 +61,10 @@ func TestStalledPullsDontBlockOtherClients(t *testing.T) {
 		path := bigManifest(f, oci.MaxManifest)
 		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
 		for i := range 40 {
-			startUnreadPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, tier.Pick(2, 10))
+			startUnreadPulls(f, address, trust, fmt.Sprint("192.0.2.", i), path, 10)
 		}
 		f.AwaitBusy(64)
-		for i := range tier.Pick(2, 20) {
+		for i := range 20 {
 			f.Want(f.Do("GET", path, nil, fmt.Sprint("X-Forwarded-For: 198.51.100.", i)), 200, "")
 		}
 	})
@@ -71,6 +73,8 @@ func TestStalledPullsDontBlockOtherClients(t *testing.T) {
 // 400 pulls of a large manifest by a client that doesn't read them take a limited amount of memory. Another client can
 // still pull the manifest.
 func TestUnreadManifestsAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
 		path := bigManifest(f, oci.MaxManifest)
@@ -88,6 +92,8 @@ func TestUnreadManifestsAreBounded(t *testing.T) {
 // A client requests many web pages and long lists, and never reads the responses. The node must limit the memory for
 // these responses by refusing the excess requests.
 func TestUnreadAnswersAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	for path, n := range map[string]int{"/a:big": 60, "/api/v1/tags?repository=a": 400} {
 		bubble.Serial(t, func(t *testing.T) {
 			f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
@@ -122,6 +128,8 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 // Clients request compressed responses and don't read them. The heap must stay small: a gzip compressor takes a
 // megabyte, so the node must release it without waiting for the client.
 func TestUnreadAnswersHoldNoCompressor(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
 
@@ -247,6 +255,8 @@ func TestSlowTokenRequestsAreEvicted(t *testing.T) {
 
 // The log says why clients behind a proxy that isn't in trusted-proxies are refused.
 func TestLogHintsAtUntrustedProxy(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		var log apitest.Buffer
 		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })

@@ -22,6 +22,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
+	"pier/test/kit/tier"
 )
 
 // Clients may be slow. If one machine is slow on all its connections, other clients are still served, and so are the
@@ -284,6 +285,8 @@ func TestSteadyBodyHasNoOverallTimeout(t *testing.T) {
 
 // If a client stops reading, its connection and the blob's file are closed.
 func TestStalledDownloadIsClosed(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		d := f.PushBlob(f.Nodes[0], "a", apitest.RandomBytes(64<<20))
@@ -318,6 +321,8 @@ func TestServerLimitsHeaderSizeAndTime(t *testing.T) {
 
 // Five hundred uploads that stall don't stop other pushes and pulls, and can be finished.
 func TestStalledUploadsDontBlockOtherRequests(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]

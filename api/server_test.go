@@ -22,6 +22,7 @@ import (
 	"pier/api/certs"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // connections is the maximum number of connections that the servers in these tests allow.
@@ -71,6 +72,8 @@ func halfHello() string { return "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03ha
 // Five thousand connections stall in the middle of a TLS handshake. The server must limit the memory that they take,
 // keep its established connections, and serve new clients.
 func TestHalfOpenHandshakesDontBlockOtherClients(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		address, trust := serveTLS(f, api.NewServer(f.Nodes[0].API.Handler(), nil))
@@ -130,6 +133,8 @@ func TestHalfOpenHandshakesDontBlockOtherClients(t *testing.T) {
 
 // Unfinished headers take a limited amount of memory, although many short fields take twenty times their size.
 func TestUnfinishedHeadersAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 0, nil)
 		lis := f.Listen()

@@ -20,6 +20,7 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -181,6 +182,8 @@ func (w *stuck) Write([]byte) (int, error) {
 // A client that stops reading a range must not leave a peer's response unread on the connection that the two nodes
 // share. Unread data blocks that connection, so a few such clients would stop all replication between the nodes.
 func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 1, Config{}, 0)
 		holder := g.nodes[0]

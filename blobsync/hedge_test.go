@@ -11,6 +11,7 @@ import (
 	"pier/internal/model"
 	"pier/internal/peerstats"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // hang makes a node accept requests, but never respond.
@@ -67,6 +68,8 @@ func TestPushDoesNotWaitForAFaultyHolder(t *testing.T) {
 // A push adds a small layer to a large image, and a node hangs. The delay before the push tries a substitute node must
 // not grow with the size of the layers that are already replicated.
 func TestReplicatedLayersDoNotDelayTheSwitchToASubstitute(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
 		base := g.nodes[0].push(g.payloadPlacedOn(30<<20, "n1", "n3"))
@@ -133,6 +136,8 @@ func TestEndOfAnAttemptIsNotAFailureOfTheNode(t *testing.T) {
 // Once the speed of the links has been measured, a push in a healthy cluster must not create an extra replica on a
 // substitute node, however slow the links are.
 func TestHealthyClusterMakesNoExtraReplicas(t *testing.T) {
+	tier.Full(t)
+
 	for name, bytesPerSecond := range map[string]int{"fast": 100 << 20, "slow": 1 << 20} {
 		bubble.Run(t, name, func(t *testing.T) {
 			g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, bytesPerSecond)
@@ -193,6 +198,8 @@ func TestReadSwitchesAwayFromAFaultyHolder(t *testing.T) {
 // Eight concurrent downloads share one healthy link, which makes each of them slow. They must not switch to another
 // peer because of that.
 func TestDownloadsThatShareALinkKeepTheirSupplier(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 4<<20)
 

@@ -3,6 +3,8 @@ package blobsync
 import (
 	"testing"
 	"time"
+
+	"pier/test/kit/tier"
 )
 
 const (
@@ -18,6 +20,8 @@ func (u *largeUpload) sendTimed() time.Duration {
 }
 
 func TestUploadIsThrottledWhenReplicationFallsBehind(t *testing.T) {
+	tier.Full(t)
+
 	testLargeUpload(t, 3, Config{Rate: pacedRate}, "", func(u *largeUpload) {
 		u.sendTimed()
 
@@ -29,6 +33,8 @@ func TestUploadIsThrottledWhenReplicationFallsBehind(t *testing.T) {
 }
 
 func TestOneSlowOrSilentPeerDoesNotThrottleAnUpload(t *testing.T) {
+	tier.Full(t)
+
 	for name, impair := range map[string]func(*testNode){
 		"slow":   func(x *testNode) { x.fetches.limit.SetLimit(pacedRate / 2) },
 		"silent": func(x *testNode) { x.abortRequestsTo("uploads") },

@@ -18,6 +18,7 @@ import (
 	"pier/blobsync/store"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // A node that lacks a blob serves range reads from the peers that have it, without depending on a download of its own.
@@ -85,6 +86,8 @@ func hang(w http.ResponseWriter, r *http.Request) {
 // A download continues after its client disconnects, so their number must be limited. Beyond downloadLimitForPulls, a
 // layer is streamed to the client without being stored.
 func TestDownloadsOfClientsAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
 		holder, reader := g.nodes[0], g.nodes[1]
@@ -131,6 +134,8 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 
 // Canceled pushes must not leave an unlimited number of downloads running.
 func TestDownloadsOfPushesAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		small := g.nodes[0].push([]byte("small"))
@@ -189,6 +194,8 @@ func TestBlobIsReadFromAPeerIfItsFileCannotBeOpened(t *testing.T) {
 // A node with a slow link forwards a blob as slowly as it receives it. The next node in the chain then switches to the
 // origin.
 func TestSlowNodeHoldsUpNoPush(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 2, Config{}, 0)
 		g.startNewNode("slow", Config{Rate: 1 << 20})

@@ -14,6 +14,7 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // netBytesReceived returns the bytes that the nodes have downloaded minus the bytes that they have served. For the
@@ -82,6 +83,8 @@ func TestNewBlobEntersAZoneOnce(t *testing.T) {
 }
 
 func TestReadsEnterAZoneOnce(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newZones(t, Config{Replication: replication(3, 0)}, 1<<20,
 			"a", "b", "c", "cache", "cache", "cache", "cache", "cache")
@@ -101,6 +104,8 @@ func TestReadsEnterAZoneOnce(t *testing.T) {
 }
 
 func TestHotBlobSpreadsAsATree(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 25, Config{Replication: replication(3, 0)}, 0)
 		b := g.nodes[0].push(payload(100_000, "hot"))

@@ -42,6 +42,8 @@ func waitHealthy(t *testing.T, nodes []*testNode) {
 }
 
 func TestClusterWorksWithoutDNS(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	for name, fail := range map[string]func(h *testCluster){
@@ -102,6 +104,8 @@ func TestClusterStaysHealthyWhenDNSRecordsChange(t *testing.T) {
 // Three nodes must form a cluster from a single DNS name in --join. At first the name resolves to too few nodes. It
 // also resolves to each node's own address, and to IPv6 addresses on which no node listens.
 func TestNameInJoinStandsForAllItsAddresses(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		var nodes []*testNode
@@ -145,14 +149,12 @@ func TestSilentAddressesCannotFormASecondCluster(t *testing.T) {
 
 // Machines that share a host name all advertise the same address. No cluster forms until the addresses are corrected.
 func TestWrongAdvertisedAddressesBlockTheBootstrap(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	for name, wrong := range map[string][]int{"all": {0, 1, 2}, "first": {0}, "last": {2}} {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "last" {
-				tier.Full(t)
-			}
-
 			h := newTestCluster(t)
 			h.net.SetName("raspberrypi", "127.0.1.1")
 			nodes := h.newNodes(3)

@@ -16,6 +16,7 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestSingleNodeFormsACluster(t *testing.T) {
@@ -53,6 +54,8 @@ func TestNodeKilledDuringBootstrapStartsAgain(t *testing.T) {
 }
 
 func TestThreeNodesFormInAnyOrder(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	for _, order := range [][]int{{0, 1, 2}, {2, 1, 0}, {1, 2, 0}} {
@@ -186,6 +189,8 @@ func TestWipedNodeJoinsAsANewOne(t *testing.T) {
 // No cluster forms if --bootstrap-expect is lower than the number of nodes in --join, because the remaining nodes could
 // form a second one.
 func TestTooLowBootstrapExpectFormsNoCluster(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	for expect := range 3 {
@@ -414,6 +419,8 @@ func TestUnspecifiedAddressIsAdvertisedByName(t *testing.T) {
 // The bootstrap is stuck if nodes have voted for a founder that lost its disk, or for two different founders. Each
 // blocked node tells the operator what to do, and following that advice yields one cluster.
 func TestAdviceResolvesConflictingBootstrapVotes(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	ids := []model.NodeID{"00000000", "10000000", "20000000"}

@@ -182,6 +182,8 @@ func TestDiskFromAnEarlierBootIsDetected(t *testing.T) {
 
 // Starts that fail, for example because of a wrong setting, don't make a disk look outdated, however many there are.
 func TestFailedStartsDoNotOutdateTheDisk(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -285,6 +287,8 @@ func TestOriginalIsRefusedWhileItsCopyRuns(t *testing.T) {
 // A node must vote again after it was moved to a copy of its disk and given a new advertised address, even though it
 // also still responds at its old address.
 func TestCopiedNodeVotesAgainUnderNewHostName(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	for _, size := range []int{1, 3} {
 		bubble.Run(t, fmt.Sprint(size), func(t *testing.T) {
@@ -306,6 +310,8 @@ func TestCopiedNodeVotesAgainUnderNewHostName(t *testing.T) {
 // After a power cut, one machine stays dead. A node whose last journal record is torn can still vote. A node with
 // earlier damage can't, and the status says why.
 func TestNodeVotesWithTornJournalButNotWithDamagedOne(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	const block, header = 4096, 16

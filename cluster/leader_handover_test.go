@@ -55,6 +55,8 @@ func (c trio) addLatency(m *testNode) {
 }
 
 func TestFaultyLeaderTransfersLeadershipExactlyOnce(t *testing.T) {
+	tier.Full(t)
+
 	faults := map[string]func(trio){
 		"hanging disk": func(c trio) { c.t.Cleanup(c.leader.hangLog()) },
 		"slow disk":    func(c trio) { c.leader.logDelay.Store(int64(300 * time.Millisecond)) },
@@ -66,10 +68,6 @@ func TestFaultyLeaderTransfersLeadershipExactlyOnce(t *testing.T) {
 
 	for name, inject := range faults {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "slow disk" {
-				tier.Full(t)
-			}
-
 			c := startTrio(t)
 			// Let the cluster become idle before injecting the fault, because an idle cluster must detect it too.
 			time.Sleep(2 * busyTime)
@@ -89,7 +87,9 @@ func TestFaultyLeaderTransfersLeadershipExactlyOnce(t *testing.T) {
 }
 
 func TestElectionDoesNotWaitForRandomTimers(t *testing.T) {
-	for round := range tier.Pick(1, 5) {
+	tier.Full(t)
+
+	for round := range 5 {
 		bubble.Run(t, fmt.Sprint(round), func(t *testing.T) {
 			c := startTrio(t)
 			c.net.Freeze(c.leader.name)
@@ -103,6 +103,8 @@ func TestElectionDoesNotWaitForRandomTimers(t *testing.T) {
 }
 
 func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
+	tier.Full(t)
+
 	faults := map[string]func(trio){
 		"all disks slow": func(c trio) {
 			for _, m := range c.nodes {
@@ -125,10 +127,6 @@ func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
 
 	for name, inject := range faults {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "all disks slow" {
-				tier.Full(t)
-			}
-
 			c := startTrio(t)
 			term := c.leader.cluster.Term()
 
@@ -145,6 +143,8 @@ func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {
 // Leadership must not keep moving when every handover looks like an improvement. To provoke that, the test always slows
 // down the disk of the current leader.
 func TestLeadershipDoesNotFlap(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
 
@@ -199,6 +199,8 @@ func TestOneSlowWriteCausesNoHandover(t *testing.T) {
 }
 
 func TestOperatorMayChooseADistantLeader(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
 		c.addLatency(c.b)
@@ -215,6 +217,8 @@ func TestOperatorMayChooseADistantLeader(t *testing.T) {
 }
 
 func TestStatusReportsSlowDiskAndBrokenLink(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startTrio(t)
 		wantProblem := func(problem string) {

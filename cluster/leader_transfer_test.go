@@ -10,10 +10,13 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // Leadership transfers must succeed while clients keep writing through all nodes.
 func TestLeadershipTransferSucceedsUnderLoad(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)

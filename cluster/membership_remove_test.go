@@ -16,9 +16,12 @@ import (
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestRemovingLeaderUnderLoadFailsNoWrite(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
@@ -164,6 +167,8 @@ func TestRemovedNodeLearnsOfItByReading(t *testing.T) {
 // Two removals that are each safe can together cost the quorum, so only one may succeed. The record of a removed node
 // is deleted even if its removal was interrupted.
 func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
@@ -206,6 +211,8 @@ func TestConcurrentRemovalsKeepAMajority(t *testing.T) {
 }
 
 func TestLeavingUnderLoadFailsNoWrite(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
@@ -266,6 +273,8 @@ func TestLeavingGossipAfterKillDoesNotPanic(t *testing.T) {
 
 // A removed node can't join again, even if the leader doesn't remember the removal.
 func TestRemovedNodeCantJoinAgain(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
@@ -312,6 +321,8 @@ func TestRemovedNodeCantJoinAgain(t *testing.T) {
 
 // A node that was down while another member was removed must learn of the removal when it restarts.
 func TestRestartedNodeLearnsOfRemovalThatItMissed(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)
@@ -345,6 +356,8 @@ func TestRestartedNodeLearnsOfRemovalThatItMissed(t *testing.T) {
 // A leader that has lost its quorum must not tell an unknown node that it was removed. The node may have joined under a
 // newer leader, and would never start again after such a response.
 func TestDeposedLeaderRemovesNoNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -360,6 +373,8 @@ func TestDeposedLeaderRemovesNoNode(t *testing.T) {
 // An isolated leader begins to remove a node, but can't commit the change. After a new leader is elected, the old
 // leader must still treat that node as a member.
 func TestUncommittedRemovalIsUndone(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -436,6 +451,8 @@ func TestOldStateRemovesNoNode(t *testing.T) {
 
 // A restarted node must accept a leader that joined the cluster while the node was down.
 func TestRestartedNodeAcceptsLeaderThatJoinedMeanwhile(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)

@@ -17,6 +17,7 @@ import (
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // startWriteLoad writes through the nodes until stop is called, with a pause after each write. Every failed write fails
@@ -102,6 +103,8 @@ func countRoles(s Status) map[string]int {
 }
 
 func TestJoiningByInviteUnderLoadFailsNoWrite(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -277,6 +280,8 @@ func TestJoinIsAtomicAcrossCrashes(t *testing.T) {
 
 // In a cluster of seven nodes, all must vote, so that the status reports a tolerance of three failures.
 func TestThreeOfSevenNodesCanFail(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(7)
 		eventually(t, func() error {
@@ -359,6 +364,8 @@ func TestMemberCanRestartAtAnotherMembersAddress(t *testing.T) {
 // Four nodes start in a network that is partitioned into two pairs. After the partition heals, gossip on every node
 // must report all four as alive.
 func TestGossipReconnectsAfterPartitionHeals(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(4)

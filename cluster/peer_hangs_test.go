@@ -44,6 +44,8 @@ func download(t *testing.T, from, to *testNode, path string, dedicated bool) err
 }
 
 func TestOnlyAStalledRequestGivesUpOnAHungDisk(t *testing.T) {
+	tier.Full(t)
+
 	cases := []struct {
 		name, path string
 		hungDisks  int
@@ -60,10 +62,6 @@ func TestOnlyAStalledRequestGivesUpOnAHungDisk(t *testing.T) {
 	for _, c := range cases {
 		for _, dedicated := range []bool{false, true} {
 			bubble.Run(t, fmt.Sprintf("%s, dedicated=%t", c.name, dedicated), func(t *testing.T) {
-				if dedicated || c.hungDisks != 1 {
-					tier.Full(t)
-				}
-
 				h := newTestCluster(t)
 				h.cfg = func(cfg *Config) {
 					cfg.PeerHandler = http.HandlerFunc(serveSlowly)

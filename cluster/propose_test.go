@@ -19,6 +19,7 @@ import (
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // Writes through a follower survive the death of the leader. None fails, and none is applied twice.
@@ -284,6 +285,8 @@ func TestReadByVoterInLeadersTermSkipsQuorumCheck(t *testing.T) {
 
 // A leader that is cut off refuses reads and writes, and follows the new one later.
 func TestIsolatedLeaderRefusesReadsAndWrites(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -357,6 +360,8 @@ func (h *testCluster) startWithLaggingNode() (away *testNode, rest []*testNode) 
 
 // A node that needs entries from before the truncated log receives a snapshot.
 func TestNodeBehindTruncatedLogCatchesUpBySnapshot(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		away, _ := newTestCluster(t).startWithLaggingNode()
 		startAll(away)
@@ -369,6 +374,8 @@ func TestNodeBehindTruncatedLogCatchesUpBySnapshot(t *testing.T) {
 
 // A lost state can't be rebuilt from a truncated log, so the node refuses to start.
 func TestLostStateIsRefused(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		_, rest := newTestCluster(t).startWithLaggingNode()
 		m := rest[0]
@@ -387,6 +394,8 @@ func TestLostStateIsRefused(t *testing.T) {
 
 // The leader must not keep creating snapshots for a lagging follower that has become unreachable.
 func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		away, rest := h.startWithLaggingNode()
@@ -431,6 +440,8 @@ func TestStateIsNotCopiedForAnAbsentNode(t *testing.T) {
 
 // A leader that hangs while it sends its state to a follower doesn't hold up the others.
 func TestStalledSnapshotDoesNotBlockFollower(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startNodes(3)
@@ -556,6 +567,8 @@ func TestLeaderThatReachesNoNodeIsReplaced(t *testing.T) {
 }
 
 func TestLogIsBoundedByBytes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		const limit = 1 << 20

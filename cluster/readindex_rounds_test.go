@@ -8,6 +8,7 @@ import (
 
 	"pier/cluster/raftnet"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestRoundsOverlapOnlyIfTheyAreSlow(t *testing.T) {
@@ -59,6 +60,8 @@ func TestRoundsOverlapOnlyIfTheyAreSlow(t *testing.T) {
 // A linearizable read must take one network round trip on a voter, and two on a non-voter. The fake clock advances only
 // for network delays, so the latency reveals the number of round trips.
 func TestReadTakesOneRoundTripOnVotersAndTwoOnNonVoters(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		const roundTrip, clients, reads = 100 * time.Millisecond, 8, 5
 		h := newTestCluster(t)

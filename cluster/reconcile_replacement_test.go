@@ -25,6 +25,8 @@ func waitReplaced(t *testing.T, nodes []*testNode) {
 // A wiped node must replace its former member entry even if an earlier join was interrupted after the leader had marked
 // that entry as replaced.
 func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		leading := waitLeader(t, nodes)
@@ -44,12 +46,10 @@ func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
 }
 
 func TestNodeWipedTwiceReplacesBothFormerMembers(t *testing.T) {
+	tier.Full(t)
+
 	for _, after := range []time.Duration{50 * time.Millisecond, time.Second, 12 * time.Second} {
 		bubble.Run(t, after.String(), func(t *testing.T) {
-			if after != time.Second {
-				tier.Full(t)
-			}
-
 			nodes := newTestCluster(t).startNodes(3)
 			lost := nodesExcept(nodes, waitLeader(t, nodes))[0]
 
@@ -68,6 +68,8 @@ func TestNodeWipedTwiceReplacesBothFormerMembers(t *testing.T) {
 // A wiped node must replace its former member entry even if its new disk is marked as outdated, as after a crash during
 // the first snapshot. Such a node waits to hear from every voter, including the dead member that it replaces.
 func TestReplacementCompletesDespiteOutdatedDisk(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		lost := nodesExcept(nodes, waitLeader(t, nodes))[0]

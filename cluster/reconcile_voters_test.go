@@ -10,6 +10,7 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // parseMembers makes a member of each word, such as a1. The letter is the zone, and x is none. After the name, * marks
@@ -226,6 +227,8 @@ func TestNoDemotionThatLosesTheMajority(t *testing.T) {
 }
 
 func TestRecoveredZoneRegainsItsVoter(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		h.cfg = func(c *Config) { c.MaxVoters = 3 }

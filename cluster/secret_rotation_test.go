@@ -163,12 +163,14 @@ func (h *testCluster) checkSecretReplaced(nodes []*testNode, before []byte) {
 }
 
 func TestSecretRotationUnderLoadFailsNoWrite(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
 
 		// The full test tier rotates the secret a second time, starting from another node.
-		for _, by := range tier.Pick([]int{0}, []int{0, 2}) {
+		for _, by := range []int{0, 2} {
 			before := nodes[0].cluster.rotator.Secrets()[0]
 			stop := startWriteLoad(t, 20*time.Millisecond, nodes...)
 			if err := nodes[by].rotate(0); err != nil {
@@ -196,6 +198,8 @@ func TestSecretRotationUnderLoadFailsNoWrite(t *testing.T) {
 
 // The old secret is accepted until it expires or is dropped, also during another rotation.
 func TestOldSecretsAreKept(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
@@ -289,14 +293,12 @@ func (h *testCluster) pingWithOldKey(to *testNode) func() error {
 
 // Each step of a secret rotation waits for an absent member, and continues when the member is back.
 func TestRotationWaitsForAbsentMember(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	for i, step := range []string{rotation.StepRoll, rotation.StepKeep} {
 		bubble.Run(t, step, func(t *testing.T) {
-			if step != rotation.StepRoll {
-				tier.Full(t)
-			}
-
 			h := newTestCluster(t)
 			nodes := h.startConnected(3)
 			ldr := waitLeader(t, nodes)
@@ -349,6 +351,8 @@ func TestRotationWaitsForAbsentMember(t *testing.T) {
 
 // A node that replays an old secret rotation from its Raft log must not drop the secrets of later rotations.
 func TestReplayingOldRotationKeepsNewerSecrets(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
@@ -415,6 +419,8 @@ func (h *testCluster) rotateWithout(away *testNode, nodes []*testNode) {
 
 // A rotation goes on when the absent member is removed.
 func TestRotationGoesOnAfterRemoval(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(4)
@@ -443,14 +449,12 @@ func TestRotationGoesOnAfterRemoval(t *testing.T) {
 
 // A rotation survives the death of the leader in each step.
 func TestRotationSurvivesLeaderDeath(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	for _, step := range []string{rotation.StepRoll, rotation.StepKeep, rotation.StepDone} {
 		bubble.Run(t, step, func(t *testing.T) {
-			if step != rotation.StepRoll {
-				tier.Full(t)
-			}
-
 			h := newTestCluster(t)
 			nodes := h.startConnected(3)
 			by := nodesExcept(nodes, waitLeader(t, nodes))[0]
@@ -489,6 +493,8 @@ func TestRotationSurvivesLeaderDeath(t *testing.T) {
 
 // Two rotations that begin at once don't mix their secrets. The second may be refused.
 func TestConcurrentRotationsEndWithOneSecret(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
@@ -516,6 +522,8 @@ func TestConcurrentRotationsEndWithOneSecret(t *testing.T) {
 // If the leader distributes a new secret but dies before proposing the rotation, all nodes accept an unused secret. The
 // cluster must keep working, and the next rotation must drop that secret.
 func TestNextRotationDropsSecretOfAbortedRotation(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		nodes := h.startConnected(3)
@@ -554,6 +562,8 @@ func TestNextRotationDropsSecretOfAbortedRotation(t *testing.T) {
 
 // A single node that is restarted with a new secret must still be able to complete a rotation.
 func TestSingleNodeCanRotateAfterRestartWithNewSecret(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.startConnected(1)[0]
@@ -615,6 +625,8 @@ func TestRotationNeedsReplaceableFiles(t *testing.T) {
 
 // Nodes that share a secret file can rotate.
 func TestRotationSucceedsWithSharedSecretFile(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		h := newTestCluster(t)
 		file := filepath.Join(t.TempDir(), "secret")

@@ -70,6 +70,8 @@ func TestNodesKeepRunningWhenAllDisksHang(t *testing.T) {
 // When the leader's log hangs, the other nodes take over. The former leader exits only once no write to its disk
 // completes any more.
 func TestLeaderWithHungDiskIsReplacedAndThenExits(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		m := waitLeader(t, nodes)
@@ -123,6 +125,8 @@ func TestSlowDiskIsNotReportedAsLostQuorum(t *testing.T) {
 
 // After its disk has refused a write, a node keeps running and knows the leader. It neither leads nor votes.
 func TestNodeWithAReadOnlyDiskNeitherLeadsNorVotes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		m := waitLeader(t, nodes)
@@ -153,6 +157,8 @@ func TestNodeWithAReadOnlyDiskNeitherLeadsNorVotes(t *testing.T) {
 }
 
 func TestLeaderBacksOffFromAFullFollower(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		first := waitLeader(t, nodes)

@@ -6,11 +6,14 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // A voter whose Raft log hangs must not count towards the cluster's fault tolerance, even though it responds to
 // requests and lacks only one entry.
 func TestVoterCountsOnlyWhileItAcceptsEntries(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		first := waitLeader(t, nodes)

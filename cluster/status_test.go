@@ -9,6 +9,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestStatusDetectsALaggingNode(t *testing.T) {
@@ -83,6 +84,8 @@ func TestHealthyMeansOneNodeCanFail(t *testing.T) {
 }
 
 func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		m := nodes[2]

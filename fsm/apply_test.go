@@ -14,6 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
+	"pier/test/kit/tier"
 )
 
 // entries encodes commands as log entries. They start at index 2, after the entry that configure stores.
@@ -114,6 +115,8 @@ func TestSnapshotsSettingsAndLongBatchesForceACommit(t *testing.T) {
 // A batch of expensive deletions must be split into several transactions. One deletion can change thousands of records,
 // so hundreds of them in one transaction would take gigabytes of memory.
 func TestHeavyEntriesAreCommittedSooner(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	s := open(t, filepath.Join(t.TempDir(), "s"))

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+
+	"pier/test/kit/tier"
 )
 
 // auditedIDs returns the IDs of all records in the audit log.
@@ -25,6 +27,8 @@ func auditedIDs(t *testing.T, s *Machine) map[string]bool {
 // A flood of audit records displaces only records from the same source, even if it is spread over nested namespaces.
 // The dropped records are counted.
 func TestAuditFloodDisplacesOnlyItsOwnRecords(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	add := func(id string, size int, share ...string) {
 		must(t, s, Audited{Record: AuditRecord{ID: id, Share: share, Scope: share[1], Body: make([]byte, size)}})

@@ -12,6 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/boltfile"
+	"pier/test/kit/tier"
 )
 
 // closedFile is a cleanly closed state file, for tests of the integrity check that Open defers to the background.
@@ -112,6 +113,8 @@ func TestCheckIsDeferredOnlyAfterACleanStop(t *testing.T) {
 // Open must succeed on a cleanly closed file with a damaged key, because it defers the integrity check. The deferred
 // check must then find the damage, even after a write has removed the key.
 func TestDeferredCheckFindsDamage(t *testing.T) {
+	tier.Full(t)
+
 	for _, keys := range []int{100, 1000} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newClosedFile(t, keys)

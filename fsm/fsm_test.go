@@ -12,6 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
+	"pier/test/kit/tier"
 )
 
 func TestManifestNeedsItsBlobs(t *testing.T) {
@@ -378,6 +379,8 @@ func TestBootRefusesAReusedOrOlderEpoch(t *testing.T) {
 }
 
 func TestDeletingAManifestWithTooManyTagsIsRefused(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	put := image("a", []digest.Digest{blobDigest(0)}, "")
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1, Origin: "n"})

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
+	"pier/test/kit/tier"
 )
 
 // openForSweeps opens a configured state that skips fsync, for tests with many commands.
@@ -94,6 +95,8 @@ func changeImages(t *testing.T, s *Machine, h *history) {
 }
 
 func TestForecastEqualsWhatIsFreed(t *testing.T) {
+	tier.Full(t)
+
 	for seed := range uint64(20) {
 		s := openForSweeps(t)
 		h := &history{rnd: rand.New(rand.NewPCG(seed, 1)), put: []digest.Digest{blobDigest(99)}}

@@ -23,6 +23,8 @@ func attachment(i, size int) PutManifest {
 // Storing a tiny manifest must not rewrite the large ones next to it, or a batch of pushes would take gigabytes of
 // memory.
 func TestStoringATinyManifestDoesNotRewriteLargeOnes(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -39,7 +41,7 @@ func TestStoringATinyManifestDoesNotRewriteLargeOnes(t *testing.T) {
 		}
 	}
 
-	count := tier.Pick(8, 40)
+	count := 40
 	push(0, count, 1<<20)
 	before := written()
 	push(count, count, 1)

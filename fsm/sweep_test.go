@@ -279,6 +279,8 @@ func TestDeletionsCanBeUndoneWithinTheUndoPeriod(t *testing.T) {
 
 // A deleted repository is removed in batches, so that other commands can run in between.
 func TestLargeRepositoryIsRemovedInBatches(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	s := open(t, filepath.Join(t.TempDir(), "s"))
@@ -499,6 +501,8 @@ func TestPoliciesEnforceImmutabilityQuotasAndUndo(t *testing.T) {
 
 // A client may nest manifests to any depth. The Why query returns only a part of the chain.
 func TestQueriesHandleDeeplyNestedManifests(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
@@ -518,10 +522,12 @@ func TestQueriesHandleDeeplyNestedManifests(t *testing.T) {
 
 // Manifests may reference blobs that the repository lacks. Reclaimable must not allocate memory for each of them.
 func TestReclaimableAllocatesLittleForMissingBlobs(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	s.db.NoSync = true
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 7})
-	for i := range tier.Pick(2, 10) {
+	for i := range 10 {
 		body := fmt.Appendf(nil, `{"of":"%s`, blobDigest(0))
 		for n := range oci.MaxReferences - 1 {
 			body = fmt.Appendf(body, " %s", blobDigest(1+i*oci.MaxReferences+n))

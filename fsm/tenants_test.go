@@ -11,6 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
+	"pier/test/kit/tier"
 )
 
 func wantRefusal(t testing.TB, s *Machine, cmd Command, want error) {
@@ -61,6 +62,8 @@ func addEvents(t testing.TB, s *Machine, repo oci.Repo, count int) {
 }
 
 func TestBusyTeamDisplacesOnlyItsOwnEvents(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	busy := Grant{Subject: "group:busy", Right: "owner", Pattern: "org/busy/**"}
 	must(t, s, PutGrant{Grant: busy})
@@ -145,6 +148,8 @@ func TestHistoriesAndTextsCountAgainstQuotas(t *testing.T) {
 }
 
 func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, filepath.Join(t.TempDir(), "state.db"))
 	must(t, s, setPolicy(Policy{Pattern: "**", Undo: 1}))
 

@@ -13,6 +13,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestMountedBlobOutlivesItsSource(t *testing.T) {
@@ -72,6 +73,8 @@ func TestPushForcesNoCommit(t *testing.T) {
 
 // A blob must be visible on every node as soon as its upload or mount returns, even on a node whose log lags behind.
 func TestUploadedBlobIsVisibleOnOtherNodesAtOnce(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, ctx, caller := harness.Start(t, 3), t.Context(), propose.Internal("a test")
 		leader, far := c.Leader(), c.Follower()

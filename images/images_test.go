@@ -18,6 +18,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // push stores an image as a client would: first the blobs, then the manifest.
@@ -70,6 +71,8 @@ func reference(img harness.Image) images.Reference {
 // This test pushes, pulls and deletes an image in a three-node cluster by calling package images directly, without
 // HTTP.
 func TestPushPullAndDeleteWorkWithoutTheHTTPAPI(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, ctx, who := harness.Start(t, 3), t.Context(), propose.Internal("a test")
 		img := harness.NewImage("team/app", "1", 100, 2<<20)

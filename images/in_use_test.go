@@ -18,6 +18,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // runCleanupFor runs the leader's periodic cleanup for the given duration.
@@ -34,6 +35,8 @@ func runCleanupFor(t *testing.T, n *apitest.Node, d time.Duration) {
 // Images on an in-use list are exempt from retention policies, even if the list isn't updated for a month. They are
 // deleted once the list is removed.
 func TestRetentionKeepsImagesInUse(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.StopCopying()

@@ -117,6 +117,8 @@ type deploymentPermissions struct{ propose.Permissions }
 func (deploymentPermissions) MayPush(oci.Repo) bool { return false }
 
 func TestSweepKeepsAnUntaggedImageThatWasJustPulled(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, old := startWithPolicy(t, 1, client.Policy{Pattern: "**", Undo: "5h"})
 		node := c.Leader()
@@ -143,12 +145,10 @@ func TestSweepKeepsAnUntaggedImageThatWasJustPulled(t *testing.T) {
 }
 
 func TestCleanupGathersThePullsOfOtherNodes(t *testing.T) {
+	tier.Full(t)
+
 	for name, flags := range map[string]string{"follower": "", "cache node": "--capacity=0"} {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "follower" {
-				tier.Full(t)
-			}
-
 			c, img := startWithPolicy(t, 3, keepUsed)
 			unused := harness.NewImage("app", "unused", 200)
 			c.Must(c.Leader().Push(unused))
@@ -173,6 +173,8 @@ func TestCleanupGathersThePullsOfOtherNodes(t *testing.T) {
 }
 
 func TestRecordedPullsSurviveARestart(t *testing.T) {
+	tier.Full(t)
+
 	crashSoon := func(node *harness.Node) {
 		time.Sleep(2 * shortMinute)
 		node.Kill()
@@ -180,10 +182,6 @@ func TestRecordedPullsSurviveARestart(t *testing.T) {
 
 	for name, stop := range map[string]func(*harness.Node){"stop": (*harness.Node).Stop, "crash": crashSoon} {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "stop" {
-				tier.Full(t)
-			}
-
 			c, img := startWithPolicy(t, 3, keepUsed)
 			node := c.Follower()
 
@@ -198,6 +196,8 @@ func TestRecordedPullsSurviveARestart(t *testing.T) {
 }
 
 func TestCleanupWaitsForANodeThatIsCutOff(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := startWithPolicy(t, 3, keepUsed)
 		waitForCleanup(c, expiryHour-1)
@@ -220,6 +220,8 @@ func TestCleanupWaitsForANodeThatIsCutOff(t *testing.T) {
 }
 
 func TestDeadNodePostponesCleanupOncePerOutage(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := startWithPolicy(t, 3, keepUsed)
 		node := c.Follower()
@@ -242,6 +244,8 @@ func TestDeadNodePostponesCleanupOncePerOutage(t *testing.T) {
 }
 
 func TestPolicyRunSkipsOnlyRulesThatNeedUnknownPulls(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := startWithPolicy(t, 3, client.Policy{Pattern: "other", KeepLast: 1})
 		leader := c.Leader()

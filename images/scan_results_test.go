@@ -15,6 +15,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 func TestOnlyANewerReportRemovesAReport(t *testing.T) {
@@ -51,6 +52,8 @@ func TestFullQuotaAdmitsScanResults(t *testing.T) {
 }
 
 func TestOnlyAFewFailureRecordsMayExceedTheScanAllowance(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
 		s.Must(s.ci.Push(harness.NewAttachment(s.app, "text/plain", make([]byte, 33<<20))))
@@ -109,6 +112,8 @@ func TestUnchangedScanAddsNoEvent(t *testing.T) {
 }
 
 func TestSearchCoversVisibleAliases(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
 		root := s.node.As(ociclient.Basic("root", "a long password"))

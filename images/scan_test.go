@@ -25,6 +25,7 @@ import (
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 const (
@@ -312,6 +313,8 @@ func (s *scanSite) describeStorageUse() string {
 }
 
 func TestRepeatedScansNeitherGrowStorageNorPreventCleanup(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := startScanSite(t)
 		s.propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", KeepUsed: 48, Undo: 48, Quota: 1 << 20}})

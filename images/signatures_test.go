@@ -22,6 +22,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // signing is a registry with a policy: images in prod/** need a signature of the signer release.
@@ -268,6 +269,8 @@ var attacks = map[string]attack{
 }
 
 func TestAttacksCannotBypassTheSignaturePolicy(t *testing.T) {
+	tier.Full(t)
+
 	for name, attack := range attacks {
 		t.Run(name, func(t *testing.T) {
 			withSigner(t, 1, func(f signing) {

@@ -9,6 +9,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // A robot is added with all of its grants or not at all. After a failure its name is still free.
@@ -37,6 +38,8 @@ func TestRobotAndItsGrantsAreAddedAtomically(t *testing.T) {
 
 // After a rotation, a robot's old secret stays valid for the grace period. The number of its secrets is limited.
 func TestRobotSecretsRotate(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")

@@ -12,11 +12,14 @@ import (
 	"pier/api/apierr"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // Waiting admin calls use little memory, whether they wait for the rest of their body or for earlier calls. The bodies
 // are lists of empty entries, which grow tenfold when they are decoded.
 func TestWaitingCallsAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		log := f.Nodes[0].BlockLog()

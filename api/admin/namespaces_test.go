@@ -12,6 +12,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
+	"pier/test/kit/tier"
 )
 
 // allowLoopback lets the webhooks and trust rules of namespace owners use 127.0.0.1.
@@ -76,6 +77,8 @@ func TestRobotNamesAreCheckedAgainstTheDirectory(t *testing.T) {
 }
 
 func TestEachNamespaceHasItsOwnResourceLimits(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := newPayAndShop(t)
 		f.allowLoopback()

@@ -12,6 +12,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // The pusher chooses an image's platform names. They must not inject lines into a terminal, and a huge index must not
@@ -56,6 +57,8 @@ func TestPlatformsRevealNoBlobOfAnotherRepository(t *testing.T) {
 
 // Some layers, such as the empty one, are in most repositories. /why returns at most one page of reasons for them.
 func TestWhyIsCheapForACommonBlob(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		common := f.PushBlob(f.Nodes[0], "a", []byte("common"))

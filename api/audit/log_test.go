@@ -21,6 +21,7 @@ import (
 	"pier/internal/disk"
 	"pier/test/kit/bubble"
 	"pier/test/kit/stranger"
+	"pier/test/kit/tier"
 )
 
 // openLog opens an audit log in dir that also records pulls.
@@ -251,6 +252,8 @@ func TestFollowingReaderGetsEachLineOnce(t *testing.T) {
 
 // A page of audit results stays small even if its lines are long, as they are when API calls name thousands of tags.
 func TestPagesOfLongLinesAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		l := openLog(t.TempDir())
 		_, next := read(t, l, client.AuditRequest{})

@@ -14,6 +14,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 const someGrant = `{"subject":"root","right":"push","pattern":"b"}`
@@ -115,6 +116,8 @@ func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
 // An owner who floods the audit log can't displace the record of a purge. Only that namespace's owners and the
 // administrators see the resulting gap.
 func TestOwnerCannotEvictAPurgeRecordByFlooding(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")

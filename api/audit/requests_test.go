@@ -21,10 +21,13 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // The audit log lists the changes and refused requests of all nodes, names the user of each, and contains no secrets.
 func TestAuditRecordsChangesAndRefusalsOfAllNodes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, apitest.Audits(t, false))
 		f.User("root")

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // After each backoff period, only one password guess is checked, however many guesses arrive at once.
@@ -76,6 +77,8 @@ func TestOldFailuresStayForgotten(t *testing.T) {
 // Failed logins under many other names must not evict an account's failure count. Otherwise the login cache would
 // confirm a correct guess.
 func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
+	tier.Full(t)
+
 	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}}, nil)
 	login := func(name, password string) error {

@@ -17,6 +17,7 @@ import (
 
 	"pier/internal/limits"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // clock is a clock that the test controls.
@@ -581,6 +582,8 @@ func TestPasswordLengthAndHashCostAreLimited(t *testing.T) {
 
 // When many users share an address, logins under other names must not evict the count of one user's failed logins.
 func TestFailureCountSurvivesAFloodOfOtherNames(t *testing.T) {
+	tier.Full(t)
+
 	l, _ := newTestAuthenticator(t)
 	d := NewPermissions(true, []Principal{{Name: "alice", Kind: KindUser, Password: cheapHash(t, "right one")}, {
 		Name: "bob", Kind: KindUser, Password: cheapHash(t, "bob's own"),

@@ -22,6 +22,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/test/kit/tier"
 )
 
 // newBucket starts an S3 server for the duration of the test, and returns a prefix in its bucket and its clock. The
@@ -48,6 +49,8 @@ func newBucket(t *testing.T) (*bucket, gofakes3.TimeSourceAdvancer) {
 
 // On every kind of backup target, a file is stored either completely or not at all.
 func TestFilesAreWrittenAtomically(t *testing.T) {
+	tier.Full(t)
+
 	inBucket, _ := newBucket(t)
 	key, err := age.GenerateX25519Identity()
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // A caller with the delete permission but without the pull permission can't find out whether a repository exists:
@@ -341,6 +342,8 @@ func TestMountChallengeIncludesTheSourceScope(t *testing.T) {
 
 // After five wrong passwords a client gets a 429. Requests with a token still work.
 func TestPasswordGuessingIsRateLimited(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")

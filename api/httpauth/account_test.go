@@ -116,6 +116,8 @@ func TestAccountChangesRevokePersonalTokens(t *testing.T) {
 }
 
 func TestUsersManageTheirOwnTokensAndPassword(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root")

@@ -26,6 +26,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // editAndSignToken changes a token's header and claims, and signs it with the given key.
@@ -50,6 +51,8 @@ func editAndSignToken(
 
 // Every node rejects tokens that are forged, damaged, expired, or issued for another use or by another cluster.
 func TestEveryNodeRejectsForgedTokens(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		now := time.Now()
 		f := apitest.WithAccess(t, 3, nil)
@@ -180,6 +183,8 @@ func sendRaw(f *apitest.Fixture, n *apitest.Node, request string) (int, string) 
 
 // Passwords may contain unusual characters. Only the exact name and password are accepted.
 func TestCredentialsWithUnusualCharactersMustMatchExactly(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 3, nil)
 		f.User("root")

@@ -20,11 +20,14 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // A write request is checked against the latest permissions. It is refused if the caller was removed or authentication
 // was turned on, even on a node that hasn't seen that yet. Unrelated permission changes don't affect the request.
 func TestChangesUseLatestPermissions(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		requests := []struct {
 			method, path string

@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 const pushScope = "repository:team/app:push,pull"
@@ -66,6 +67,8 @@ func TestCredentialsAreAcceptedInNonstandardFields(t *testing.T) {
 
 // Empty credentials count as anonymous, not as a failed login. A wrong password is a failed login wherever it is sent.
 func TestEmptyCredentialsCountAsAnonymous(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.PushImage(f.Nodes[0], "public", "t", "")

@@ -290,6 +290,8 @@ func TestEveryEndpointEnforcesRepositoryPermissions(t *testing.T) {
 
 // The operator on the control socket may do everything, even with an invalid Authorization header.
 func TestOperatorMayDoAll(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
 

@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 const (
@@ -108,6 +109,8 @@ func TestMirrorIgnoresTheLoginForTheMirroredRegistry(t *testing.T) {
 }
 
 func TestMirrorCountsWrongPasswordsOfAccounts(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		for _, path := range []string{alpine, pullAlpine} {
 			f := withMirror(t, apitest.Audits(t, false))

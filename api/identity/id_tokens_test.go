@@ -26,6 +26,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/oidc"
 	"pier/test/kit/testca"
+	"pier/test/kit/tier"
 )
 
 func isRejected(err error) bool {
@@ -180,6 +181,8 @@ func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
 // Tokens with unknown key IDs cause at most one request to the issuer per minRefreshInterval. A new key of the issuer
 // is still found.
 func TestKeyRefreshIsRateLimitedButFindsNewKeys(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)

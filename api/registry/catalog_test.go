@@ -14,10 +14,13 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // The cost of listing repositories depends only on those that the caller may see, and not on how many are hidden.
 func TestHiddenRepositoriesCostNothing(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root")

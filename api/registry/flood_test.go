@@ -82,6 +82,8 @@ func TestManySmallChangesDontBlockOtherClients(t *testing.T) {
 // Pushes that wait for replication use bounded memory, although a parsed list of blobs is many times larger than its
 // manifest.
 func TestWaitingPushesAreBounded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		f := apitest.New(t, 3, nil)
 		var body strings.Builder
@@ -166,6 +168,8 @@ func (l *slowLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, err
 // Pushes that move a hundred tags each are expensive for every node's state. A client that sends hundreds of them at
 // once delays another client's push by only a few of them.
 func TestPushesWithManyTagsBarelyDelayOtherClients(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, apitest.TrustProxies)
 		config := []byte("{}")

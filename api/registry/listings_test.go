@@ -15,6 +15,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // readAllPages reads all pages of a listing by their links, and returns the items and the number of pages.
@@ -196,6 +197,8 @@ func TestSubjectWithoutReferrersGetsAnEmptyIndex(t *testing.T) {
 const noReferrers = `{"schemaVersion":2,"mediaType":"` + oci.TypeOCIIndex + `","manifests":[]}`
 
 func TestReferrersAreFilteredAndPaginated(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		subject, manifest := f.PushImage(f.Nodes[0], "a", "t", "")

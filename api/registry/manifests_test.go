@@ -20,6 +20,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // replacingLog deletes a blob and uploads it again before it applies the first command.
@@ -350,6 +351,8 @@ func TestClosedStateReturns503(t *testing.T) {
 // A manifest that is damaged in the state file is never served. The node gets a copy from another node, whether the
 // manifest is requested by digest, by tag or for its referrers.
 func TestDamagedManifestIsReplaced(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		for _, tag := range []string{"1", "sha256-" + digest.Digest(apitest.SomeDigest).Encoded()} {

@@ -10,6 +10,7 @@ import (
 	"pier/api/apierr"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // rootPassword is the form field with which root confirms the creation of a credential.
@@ -27,6 +28,8 @@ func secretOf(f *apitest.Fixture, a apitest.Answer) string {
 }
 
 func TestAccessPageManagesAccountsAndGrants(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 2, apitest.Audits(t, false))
 		n, other := f.Nodes[0], f.Nodes[1]
@@ -122,6 +125,8 @@ func TestAccessPageRefusesUnauthorizedChanges(t *testing.T) {
 }
 
 func TestCookieAloneCreatesNoCredential(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

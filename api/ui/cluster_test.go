@@ -9,9 +9,12 @@ import (
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestClusterPageShowsRecentTrafficAndLastBackup(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

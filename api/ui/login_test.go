@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestSessionCookieAuthenticatesOnlyPagesOnEveryNode(t *testing.T) {
@@ -100,6 +101,8 @@ func TestLoginIsRefusedUntilTheNodeServesClients(t *testing.T) {
 }
 
 func TestPageLoginsAreLimited(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root", "admin:**")

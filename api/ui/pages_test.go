@@ -22,6 +22,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // submit posts a form with the given session, as a browser on one of the registry's pages would, and returns the
@@ -171,6 +172,8 @@ func TestPageOfHugeManifestUsesLittleMemory(t *testing.T) {
 
 // The artifact type of an attachment can be as long as a manifest, so a page must not show it in full.
 func TestPageStaysSmallWithLongArtifactTypes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) { c.UI = true })
 		d, _ := f.PushImage(f.Nodes[0], "a", "x", "")

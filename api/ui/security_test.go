@@ -17,6 +17,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
+	"pier/test/kit/tier"
 )
 
 const (
@@ -132,6 +133,8 @@ func TestSecurityPageFollowsChanges(t *testing.T) {
 }
 
 func TestSecurityPageListsImagesInUseFirst(t *testing.T) {
+	tier.Full(t)
+
 	testSecurity(t, func(f securityFixture) {
 		for i := range ui.PageRows {
 			f.pushCritical("app", fmt.Sprintf("%02d", i))

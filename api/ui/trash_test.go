@@ -10,6 +10,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestTrashPageListsAndRestoresDeletedItems(t *testing.T) {
@@ -76,6 +77,8 @@ func TestTrashPageListsAndRestoresDeletedItems(t *testing.T) {
 
 // The trash is listed in pages, so that many deletions in one namespace don't hide those in another.
 func TestLargeTrashIsListedCompletely(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]

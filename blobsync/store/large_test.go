@@ -13,6 +13,7 @@ import (
 
 	"pier/internal/disk"
 	"pier/test/kit/stranger"
+	"pier/test/kit/tier"
 )
 
 // openLarge opens a store with low size thresholds: it saves checksum files for blobs of 256 KiB or more, and saves an
@@ -80,6 +81,8 @@ func TestStoredChecksumsAvoidRehashingAfterARestart(t *testing.T) {
 }
 
 func TestInvalidChecksumFilesAreIgnored(t *testing.T) {
+	tier.Full(t)
+
 	data, other := randomBytes(pieceSize+5, 1), randomBytes(pieceSize+5, 2)
 	d := digest.FromBytes(data)
 

@@ -13,6 +13,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
+
+	"pier/test/kit/tier"
 )
 
 // If the process is killed between Aside.Hide and Aside.Settle, the next start must restore the hidden blobs.
@@ -48,6 +50,8 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 // The store keeps only a limited number of finished uploads in memory, because clients can push any number of tiny
 // blobs. The most recent upload must remain, so that its commit can be repeated.
 func TestCommittedUploadsTakeBoundedMemory(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, t.TempDir())
 	s.fsync = func(*os.File) error { return nil }
 

@@ -19,6 +19,7 @@ import (
 
 	"pier/internal/disk"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func open(t testing.TB, dir string) *Store {
@@ -575,6 +576,8 @@ func TestUploadFailsIfTheDamagedFileCannotBeQuarantined(t *testing.T) {
 
 // The checksums in memory must be bounded, because clients can push any number of tiny blobs.
 func TestChecksumsTakeBoundedMemory(t *testing.T) {
+	tier.Full(t)
+
 	s := open(t, t.TempDir())
 	for i := range maxVerified + 1000 {
 		s.remember(digest.FromString(strconv.Itoa(i)), fileVersion{}, []uint32{0})

@@ -25,6 +25,7 @@ import (
 	"pier/cmd/pier/commands/server"
 	"pier/test/kit/ports"
 	"pier/test/kit/ramdisk"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -55,6 +56,13 @@ func TestScripts(t *testing.T) {
 			// By default, the race detector delays the exit of every command by a second.
 			e.Setenv("GORACE", "atexit_sleep_ms=0")
 			return setPorts(e)
+		},
+		// A script leaves itself out of the quick tier with the line `[!full-tier] skip`.
+		Condition: func(name string) (bool, error) {
+			if name != "full-tier" {
+				return false, fmt.Errorf("unknown condition %q", name)
+			}
+			return tier.IsFull(), nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"await":        await,

@@ -11,9 +11,12 @@ import (
 
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/datadir"
+	"pier/test/kit/tier"
 )
 
 func TestListsGiveUpOnAFrozenNode(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	// Simulate a frozen node with a control socket that takes connections but never reads from them.

@@ -15,6 +15,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // cacheWithReport pulls a new image through the cache, and attaches a report to it through the last node.
@@ -28,6 +29,8 @@ func (s *site) cacheWithReport() (img, report harness.Image) {
 }
 
 func TestMirroredImageAcceptsLocalAttachments(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img, report := s.cacheWithReport()

@@ -11,6 +11,7 @@ import (
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 const delay = 5 * time.Minute
@@ -19,6 +20,8 @@ const delay = 5 * time.Minute
 func delayed(u *mirror.Upstream) { u.Delay = delay }
 
 func TestTagUpdateIsServedOnlyAfterTheDelay(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, delayed)
 		old := s.publish("app", "latest", 1000)
@@ -78,6 +81,8 @@ func TestImageWithdrawnDuringTheDelayIsNeverServed(t *testing.T) {
 }
 
 func TestAcceptingAnUpdateEndsItsDelay(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, delayed)
 		old := s.publish("app", "latest", 1000)

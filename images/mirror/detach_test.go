@@ -10,6 +10,7 @@ import (
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // evictedImage returns the image hub/team/app:1 after its layers were evicted.
@@ -25,6 +26,8 @@ func (s *site) evictedImage() harness.Image {
 }
 
 func TestDetachingNeedsAllLayers(t *testing.T) {
+	tier.Full(t)
+
 	put := func(change func(*mirror.Upstream)) func(*site) error {
 		return func(s *site) error {
 			m := s.Nodes[0].Mirror()

@@ -6,11 +6,14 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // Prometheus scrapes the metrics frequently, so a scrape must only rarely cause a login at an upstream. In contrast,
 // `pier doctor` must log in on every run.
 func TestScrapesRarelyReachTheUpstream(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		scrapeFor := func(minutes int) int {

@@ -17,6 +17,7 @@ import (
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -44,6 +45,8 @@ func (s *site) pullInOrder(all ...harness.Image) {
 }
 
 func TestLimitEvictsLeastRecentlyPulled(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, func(u *mirror.Upstream) { u.Ahead = []string{"pinned"} })
 		pinned, deleted := s.publish("pinned", "1", 100_000), s.publish("deleted", "1", 100_000)
@@ -114,6 +117,8 @@ func TestNothingIsEvictedDuringBackup(t *testing.T) {
 }
 
 func TestCollectionKeepsMirroredImagesUntilAPolicyDeletesThem(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		tagged, byDigest := s.publish("app", "1", 1000), s.publish("app", "", 1000)

@@ -20,6 +20,8 @@ import (
 )
 
 func TestUpstream404KeepsCachedTagsAndIsRememberedBriefly(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img := s.publish("app", "1", 1000)
@@ -159,6 +161,8 @@ func TestUpstream401ForOneRepositoryDoesNotBlockOthers(t *testing.T) {
 }
 
 func TestOldImageIsServedIfTheUpstreamFailsDuringAnUpdate(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		old := s.publish("app", "latest", 1000)
@@ -233,6 +237,8 @@ func respondEndlessly(head, more string, pause time.Duration, parts ...string) u
 }
 
 func TestHostileManifestsAndListsAreRejected(t *testing.T) {
+	tier.Full(t)
+
 	pages := upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 		w.Header().Set("Link", fmt.Sprintf(`<%s?last=x>; rel="next"`, r.URL.Path))
 		_, _ = fmt.Fprint(w, `{"tags":[`+strings.Repeat(`"a",`, 9999)+`"a"]}`)
@@ -273,6 +279,8 @@ func TestHostileManifestsAndListsAreRejected(t *testing.T) {
 }
 
 func TestHostileLayersAreNeitherServedNorStored(t *testing.T) {
+	tier.Full(t)
+
 	for name, fault := range map[string]func(size int) upstream.Fault{
 		"wrong":   func(size int) upstream.Fault { return respondWithBody(bytes.Repeat([]byte("x"), size), "/blobs/") },
 		"short":   func(int) upstream.Fault { return respondWithBody([]byte("x"), "/blobs/") },
@@ -280,10 +288,6 @@ func TestHostileLayersAreNeitherServedNorStored(t *testing.T) {
 	} {
 		for _, size := range []int{1000, 1 << 20} {
 			bubble.Run(t, fmt.Sprint(name, " ", size), func(t *testing.T) {
-				if name != "wrong" || size == 1000 {
-					tier.Full(t)
-				}
-
 				s := start(t, 3, nil)
 				img := s.publish("app", "1", size)
 				layer := largestLayer(img)

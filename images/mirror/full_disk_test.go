@@ -67,6 +67,8 @@ func (s *site) fillDisks(free int64, nodes ...int) {
 }
 
 func TestFullDiskKeepsTheCacheOfOtherNodes(t *testing.T) {
+	tier.Full(t)
+
 	for name, test := range map[string]struct {
 		zones    string
 		replicas int
@@ -88,10 +90,6 @@ func TestFullDiskKeepsTheCacheOfOtherNodes(t *testing.T) {
 		}},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "nearly full" {
-				tier.Full(t)
-			}
-
 			s := startInZones(t, test.zones, test.replicas)
 			cached := s.cacheImages(4, 10_000)
 

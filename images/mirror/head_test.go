@@ -6,6 +6,7 @@ import (
 
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -27,6 +28,8 @@ func (s *site) wantDownloads(img harness.Image, want int) {
 // Pulling a platform's image must also cache its index, even if the index was only requested with HEAD. A client that
 // already has the index never sends a GET for it (goharbor/harbor#19910).
 func TestPullingAPlatformCachesAnIndexSeenOnlyByHEAD(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		var indexes []harness.Image
@@ -53,6 +56,8 @@ func TestPullingAPlatformCachesAnIndexSeenOnlyByHEAD(t *testing.T) {
 }
 
 func TestTagPolledByHEADIsDownloadedOnce(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		watched, platforms := s.publishIndex("app", "watched", "amd64")

@@ -37,6 +37,8 @@ func TestLostLayerStaysLinked(t *testing.T) {
 }
 
 func TestLostLayerIsFetchedWithoutAPull(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img := s.cacheImages(1, 10_000)[0]
@@ -62,6 +64,8 @@ func TestLostLayerIsFetchedWithoutAPull(t *testing.T) {
 // Garbage collection must keep a layer that has been downloaded but not yet linked to its repository. A node that is
 // low on space collects garbage often enough to hit that interval.
 func TestCollectionKeepsLayersThatAwaitTheirLink(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 
@@ -75,7 +79,7 @@ func TestCollectionKeepsLayersThatAwaitTheirLink(t *testing.T) {
 			})
 		}
 
-		for i := range tier.Pick(3, 12) {
+		for i := range 12 {
 			img := s.publish("app", "", 1000)
 			s.Must(s.Nodes[i%3].PullDigests(img))
 			s.hub.Delete("app", largestLayer(img).String())

@@ -9,6 +9,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -28,6 +29,8 @@ func TestPrefetchStopsAtAnOutage(t *testing.T) {
 }
 
 func TestPrefetchedReferrersShareOneLimit(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
 		img := s.publish("app", "1", 10)

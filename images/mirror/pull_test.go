@@ -65,12 +65,10 @@ func (s *site) openDownload(ctx context.Context, x *harness.Node, path string) i
 }
 
 func TestNinePullsMakeOneDownload(t *testing.T) {
+	tier.Full(t)
+
 	for _, replicas := range []int{0, 1, 2} {
 		bubble.Run(t, fmt.Sprint("replicas ", replicas), func(t *testing.T) {
-			if replicas != 2 {
-				tier.Full(t)
-			}
-
 			s := withHub(harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {
 				useCheapRaftTimeout(x, cfg)
 				cfg.Replicas = replicas
@@ -118,6 +116,8 @@ func TestNinePullsMakeOneDownload(t *testing.T) {
 }
 
 func TestFirstPullStreamsTheLayerWhileItDownloads(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		for i, x := range s.Nodes {
@@ -144,13 +144,11 @@ func TestFirstPullStreamsTheLayerWhileItDownloads(t *testing.T) {
 // Pulls must succeed when a node is killed during a download from the upstream. The test kills each of the three nodes
 // in turn, so that one case hits the downloading node.
 func TestPullsSurviveKilledNode(t *testing.T) {
+	tier.Full(t)
+
 	img := harness.NewImage("app", "1", 4<<20)
 	for victim := range 3 {
 		bubble.Run(t, fmt.Sprint(victim), func(t *testing.T) {
-			if victim > 0 {
-				tier.Full(t)
-			}
-
 			s := withHub(harness.Start(t, 3), nil)
 			img, layer := s.put(img), largestLayer(img)
 			s.get(tagPath(img), http.StatusOK, "")
@@ -208,6 +206,8 @@ func TestDownloadSurvivesClientAndUpstreamDisconnects(t *testing.T) {
 }
 
 func TestRangeOfAnUncachedLayerIsServed(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		for i, x := range s.Nodes {
@@ -224,6 +224,8 @@ func TestRangeOfAnUncachedLayerIsServed(t *testing.T) {
 // The cache must check a tag at the upstream only once a minute, and with HEAD, because Docker Hub's rate limit counts
 // only GET requests for manifests.
 func TestTagIsCheckedOnceAMinute(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		old := s.publish("app", "latest", 1000)
@@ -260,6 +262,8 @@ func TestTagIsCheckedOnceAMinute(t *testing.T) {
 }
 
 func TestPullingOneLayerPrefetchesItsImageAndSignatures(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, parts := s.publishIndex("app", "1", "amd64", "arm64")
@@ -341,6 +345,8 @@ func TestMirroredRepositoriesRefusePushes(t *testing.T) {
 }
 
 func TestStatusReportsHitsMissesAndRateLimit(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img := s.publish("app", "1", 300_000)

@@ -16,6 +16,7 @@ import (
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -90,6 +91,8 @@ func (q quarantine) publishAndScan() harness.Image {
 }
 
 func TestQuarantineNeedsAScanOfEachPlatform(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 3, nil)
 		index, parts := q.publishIndex("app", "v1", "amd64", "arm64")
@@ -110,6 +113,8 @@ func TestQuarantineNeedsAScanOfEachPlatform(t *testing.T) {
 }
 
 func TestQuarantineServesThePreviousImage(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 3, nil)
 		old := q.publishAndScan()
@@ -232,6 +237,8 @@ func TestChartNeedsNoQuarantine(t *testing.T) {
 }
 
 func TestRequiredScanIsDueAgainAtHalfItsMaximumAge(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 1, nil)
 		q.setPolicy(client.Policy{Pattern: "hub/**", MaxScanAge: "1h"})

@@ -16,10 +16,13 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
 func TestFullQuotaEvictsCachedImages(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		s.setPolicy(client.Policy{Pattern: "**", Quota: 500_000})

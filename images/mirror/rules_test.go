@@ -18,6 +18,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 func (s *site) purge(img harness.Image) {
@@ -42,6 +43,8 @@ func TestImmutableTagKeepsTheImageOfItsFirstHEAD(t *testing.T) {
 }
 
 func TestDeletionDoesNotEndTheUpdateDelay(t *testing.T) {
+	tier.Full(t)
+
 	deleteTag := func(s *site) {
 		s.Must(s.Leader().Images().Manifests.Delete(s.T.Context(), admin(), images.Reference{Repo: "hub/app", Tag: "1"}))
 	}
@@ -79,6 +82,8 @@ func TestDeletionDoesNotEndTheUpdateDelay(t *testing.T) {
 }
 
 func TestPurgedImageIsNotFetchedAgainUntilUnblocked(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, platforms := s.publishIndex("app", "1", "amd64", "arm64")

@@ -20,6 +20,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -47,6 +48,8 @@ func TestPrivateLayerStaysPrivate(t *testing.T) {
 }
 
 func TestLayerIsDownloadedOnceFromEachUpstream(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		img := harness.NewImage("app", "1", 1<<20)
@@ -66,6 +69,8 @@ func TestLayerIsDownloadedOnceFromEachUpstream(t *testing.T) {
 // A hostile upstream knows the digest and size of a private layer, and claims to have the layer in a HEAD response.
 // Pier must not serve its private copy through the mirrored repository.
 func TestUpstreamCannotClaimPrivateLayer(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, func(u *mirror.Upstream) { u.Fresh = 0 })
 		s.hub.Fail(upstream.Only(upstream.Status(http.StatusNotFound), "GET", "/blobs/"))

@@ -12,6 +12,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -41,6 +42,8 @@ func (s *site) wantStatus(status int, img harness.Image, ref string) {
 }
 
 func TestMirroredImagesNeedSignatures(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		key := s.demandSignatures()
@@ -87,6 +90,8 @@ func TestFallbackNeedsSignatures(t *testing.T) {
 }
 
 func TestSignedTagKeepsItsImageUntilTheNewOneIsSigned(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		key := s.demandSignatures()

@@ -18,6 +18,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -44,6 +45,8 @@ func (s *site) tags(repo oci.Repo) (names []string) {
 }
 
 func TestSyncMigratesAWholeRegistry(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		index, parts := s.publishIndex("team/app", "1", "amd64", "arm64")
@@ -158,6 +161,8 @@ func TestSyncCopiesOnlySelectedTagsAndPlatforms(t *testing.T) {
 }
 
 func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 3, nil)
 		large := s.publish("app", "1", 4<<20)
@@ -185,6 +190,8 @@ func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 }
 
 func TestSyncResumesAPartialLayerDownload(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := withHub(harness.StartConfigured(t, 1, harness.Calm), nil)
 		large := s.publish("app", "1", 12<<20)
@@ -213,6 +220,8 @@ func TestSyncResumesAPartialLayerDownload(t *testing.T) {
 }
 
 func TestDeletedTagDoesNotComeBackWithEachSync(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := withHub(harness.StartConfigured(t, 1, harness.Calm), copyAll)
 		for i := range 4 {

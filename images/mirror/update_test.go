@@ -24,16 +24,14 @@ func (s *site) pullPlatforms(index harness.Image, platforms ...harness.Image) {
 }
 
 func TestOldImageIsServedUntilAllPlatformsInUseArrive(t *testing.T) {
+	tier.Full(t)
+
 	for name, refused := range map[string]func(arm harness.Image) string{
 		"index":    func(harness.Image) string { return "/manifests/" },
 		"platform": func(arm harness.Image) string { return arm.Digest.String() },
 		"layer":    func(arm harness.Image) string { return largestLayer(arm).String() },
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "layer" {
-				tier.Full(t)
-			}
-
 			s := start(t, 3, nil)
 			s.setPolicy(client.Policy{Pattern: "**", KeepLast: 5})
 			old, oldPlatforms := s.publishIndex("app", "1", "amd64", "arm64", "s390x")

@@ -16,6 +16,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
+	"pier/test/kit/tier"
 )
 
 const (
@@ -284,6 +285,8 @@ func TestManyDailyReportsDoNotDisplaceOtherDocuments(t *testing.T) {
 }
 
 func TestHugeDocumentsDoNotDisplaceThoseOfOtherAuthors(t *testing.T) {
+	tier.Full(t)
+
 	packages := make([]string, 100_000)
 	for i := range packages {
 		packages[i] = fmt.Sprintf(`{"name":"%05d"}`, i)

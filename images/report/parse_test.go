@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"pier/test/kit/diff"
+	"pier/test/kit/tier"
 )
 
 // file returns the content of a file in testdata.
@@ -129,6 +130,8 @@ func TestParseReadsPlainAndWrappedDocuments(t *testing.T) {
 }
 
 func TestHostileDocumentsAreRejectedWithBoundedMemory(t *testing.T) {
+	tier.Full(t)
+
 	many := func(element string, n int) string { return "[" + strings.Repeat(element+",", n) + element + "]" }
 	for document, want := range map[string]error{
 		`{"name":"other"}`: ErrFormat,
@@ -185,6 +188,8 @@ func TestChartArchiveName(t *testing.T) {
 }
 
 func TestParseChartReadsValidChartsAndRejectsInvalidOnes(t *testing.T) {
+	tier.Full(t)
+
 	want := Chart{
 		Name: "web", Version: "1.2.3", Description: "The shop's web server", AppVersion: "1.0",
 		Readme: "# Web\n\nSet `replicas` to <b>2</b> or more.\n", Values: "replicas: 1\n",

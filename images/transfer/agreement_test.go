@@ -17,6 +17,7 @@ import (
 	"pier/internal/egress"
 	"pier/test/kit/cosign"
 	testimage "pier/test/kit/image"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -310,6 +311,8 @@ func TestOnlyForeignLayersMayBeRefused(t *testing.T) {
 }
 
 func TestSignedTagsArriveInOneRun(t *testing.T) {
+	tier.Full(t)
+
 	withImportAndSync(t, func(m *migration) {
 		ctx, control, key := m.T.Context(), m.Nodes[0].Control(), cosign.NewKey()
 		policy := client.Policy{Pattern: "app", Signers: []string{"release"}, SignedTags: []string{"v*"}}

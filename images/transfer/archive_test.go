@@ -17,6 +17,7 @@ import (
 
 	"pier/internal/model"
 	"pier/test/kit/diff"
+	"pier/test/kit/tier"
 )
 
 // readCompressed returns the content of the only file in an archive from testdata/compressed. Each of those archives
@@ -79,6 +80,8 @@ func TestDecoderMemoryIsBounded(t *testing.T) {
 
 // The archive reader must be able to index a very large bundle. One with 150,000 images has about 540,000 files.
 func TestArchiveIndexesALargeBundle(t *testing.T) {
+	tier.Full(t)
+
 	a := archiveOf(nil)
 	for i := range 540_000 {
 		if err := a.add(&tar.Header{Typeflag: tar.TypeReg, Name: strconv.Itoa(i)}, 0); err != nil {

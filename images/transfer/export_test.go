@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/images/transfer"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // runExport writes a bundle of factory/** into a directory, checks which images fail, and returns the bundle's path and
@@ -35,6 +36,8 @@ func (s site) runExport(dir, name, since string, failures ...string) (string, tr
 }
 
 func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
+	tier.Full(t)
+
 	inBubble(t, func(t *testing.T, home site) {
 		away, dir, images := site{harness.Start(t, 1)}, t.TempDir(), sampleImages()
 		home.runImport(tree{}.layout("", images).write(t), selecting("factory/app"))

@@ -20,6 +20,7 @@ import (
 	"pier/images/propose"
 	"pier/images/transfer"
 	"pier/internal/oci"
+	"pier/test/kit/tier"
 )
 
 // sampleImages returns test images that include an index, signatures stored as tags and as referrers, and a referrer of
@@ -43,6 +44,8 @@ func gzipped(t testing.TB, data []byte) []byte {
 }
 
 func TestImportCopiesAllImagesFromEachFormat(t *testing.T) {
+	tier.Full(t)
+
 	images := sampleImages()
 	const byImage = "amd64=2021 1.10=2021 1.9=2019"
 	dir, oci := tree{}.distribution("app", images).write(t), tree{}.layout("", images)
@@ -135,6 +138,8 @@ func TestImportSelectsAndRenamesImagesByPattern(t *testing.T) {
 
 // A layer that several repositories share is uploaded only once, even if the import is interrupted and restarted.
 func TestImportCanBeInterrupted(t *testing.T) {
+	tier.Full(t)
+
 	base, files := layer(), tree{}
 	all := map[string]map[string]object{}
 	for i := range 20 {
@@ -261,6 +266,8 @@ func TestImportSkipsAndReportsBrokenImagesInADirectory(t *testing.T) {
 }
 
 func TestOpenRefusesBrokenArchives(t *testing.T) {
+	tier.Full(t)
+
 	files := tree{}.layout("", sampleImages())
 	whole := files.tar(t)
 	link := func(kind byte, to string) []byte {

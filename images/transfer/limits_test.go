@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"pier/images/transfer"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -27,6 +28,8 @@ func (m *migration) importWith(o transfer.Options) (transfer.Result, error) {
 }
 
 func TestTransferKeepsItsProgressUnderARateLimit(t *testing.T) {
+	tier.Full(t)
+
 	withImportAndSync(t, func(m *migration) {
 		images := make(map[string]object)
 		for i := range 10 {

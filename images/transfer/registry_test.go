@@ -11,6 +11,7 @@ import (
 
 	"pier/images/transfer"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // hostileRegistry returns a registry in which each repository misbehaves in the way that its name says, such as
@@ -63,6 +64,8 @@ func hostileRegistry(img object) http.HandlerFunc {
 
 // The test runs on the real clock, because the check for internal addresses needs real sockets.
 func TestImportFromAHostileRegistryCopiesOnlyValidImages(t *testing.T) {
+	tier.Full(t)
+
 	start := func() site { return site{harness.StartWith(t, 1, harness.Options{Loopback: true})} }
 	from, to, images := start(), start(), sampleImages()
 	from.push("team/app", images)

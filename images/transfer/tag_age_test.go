@@ -13,6 +13,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	testimage "pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // A push can set a tag's push time with a header, but not to the future, or to before the tag's current push time. The
@@ -51,6 +52,8 @@ func TestPushMaySetATagsPushTimeWithinLimits(t *testing.T) {
 }
 
 func TestRetentionDoesNotRankUndatedTagsByName(t *testing.T) {
+	tier.Full(t)
+
 	withImportAndSync(t, func(m *migration) {
 		// Delay the source's responses. Otherwise the fake clock would give all tags the same time, and the test couldn't
 		// fail.

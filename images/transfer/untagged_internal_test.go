@@ -5,9 +5,13 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/test/kit/tier"
 )
 
 func TestFirstImageOfAVeryLargeRepositoryIsPinned(t *testing.T) {
+	tier.Full(t)
+
 	r := &repository{contents: new(contents)}
 	for i := range maxRemembered + 100 {
 		r.complete.offer(digest.FromString(strconv.Itoa(i)), nil)

@@ -14,6 +14,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // summarizeEvents summarizes events in one line, so that tests can compare them.
@@ -86,6 +87,8 @@ func TestReadersSeeOnlyWhatTheyMayPull(t *testing.T) {
 }
 
 func TestEventStreamEndsWhenItsGrantIsRevoked(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 3)
 		requireAuthentication(c)
@@ -116,6 +119,8 @@ func TestEventStreamEndsWhenItsGrantIsRevoked(t *testing.T) {
 }
 
 func TestEventStreamResumesOnAnotherNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		push(c, "app:before")

@@ -28,6 +28,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
@@ -154,6 +155,8 @@ func push(c *harness.Cluster, names ...string) (last harness.Image) {
 }
 
 func TestCloudEventsAndStandardWebhooksLibrariesAcceptDeliveries(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 3)
 		push(c, "team/app:before")
@@ -194,6 +197,8 @@ func TestCloudEventsAndStandardWebhooksLibrariesAcceptDeliveries(t *testing.T) {
 }
 
 func TestFailedDeliveriesAreRetriedWithBackoff(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci", Headers: &map[string]string{"X-Token": "hunter3"}})
@@ -247,6 +252,8 @@ func TestFailedDeliveriesAreRetriedWithBackoff(t *testing.T) {
 }
 
 func TestRejectedEventIsSkippedAndCanBeReplayed(t *testing.T) {
+	tier.Full(t)
+
 	for _, code := range []int{400, 413, 422} {
 		bubble.Run(t, fmt.Sprint(code), func(t *testing.T) {
 			c := start(t, 1)
@@ -373,6 +380,8 @@ func overflowEventLog(c *harness.Cluster, repo string) {
 }
 
 func TestEventsDroppedBeforeDeliveryAreCountedAsLost(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := start(t, 1)
 		r := addWebhook(c, client.WebhookRequest{Name: "ci", Repositories: &[]string{"app"}})

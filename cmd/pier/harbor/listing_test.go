@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"pier/test/kit/tier"
 )
 
 func TestDryRunReadsAllPagesAndPullsNothing(t *testing.T) {
@@ -83,6 +85,8 @@ var breakages = map[string]func(*recordedResponse){
 }
 
 func TestBrokenPageFailsItsRepository(t *testing.T) {
+	tier.Full(t)
+
 	const secondPage = "GET /api/v2.0/projects/platform/repositories/builds/artifacts?sort=id&page=2&page_size=100"
 
 	check := func(name string, breakage func(*recordedResponse)) {

@@ -12,11 +12,14 @@ import (
 
 	"pier/cmd/pier/apply"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/translation.golden")
 
 func TestTranslationAppliesAndKeepsTheRobotsLogins(t *testing.T) {
+	tier.Full(t)
+
 	const secret = "all-robots-share-this-long-secret"
 
 	replay(t, "admin", func(t *testing.T, m *migration) {

@@ -23,6 +23,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
 	"pier/test/kit/testca"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -147,6 +148,8 @@ func password(name string) string {
 
 // A client certificate has the permissions of its user on every endpoint.
 func TestCertificateHasUsersRights(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		anonymous := c.clientWith(nil)
@@ -191,6 +194,8 @@ func TestCertificateHasUsersRights(t *testing.T) {
 // The TLS handshake succeeds with an invalid certificate, and the response explains the refusal, even for public
 // images.
 func TestInvalidClientCertificateGets401WithReason(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		hour := func(from, to int) func(*x509.Certificate) {
@@ -236,6 +241,8 @@ func TestInvalidClientCertificateGets401WithReason(t *testing.T) {
 
 // A connection keeps the client's certificates in memory, so oversized certificates and extensions are refused.
 func TestOversizedClientCertificatesAreRefused(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		large := issue(c.ca, "alice", func(x *x509.Certificate) {
@@ -265,6 +272,8 @@ func TestOversizedClientCertificatesAreRefused(t *testing.T) {
 // Sessions with client certificates aren't resumed. A client would send both its session ticket and its certificates to
 // the next node, and the handshake would fail if the certificates are large.
 func TestNoTicketsForClientCertificates(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		h := c.clientWith(issue(c.ca, "alice", nil))
@@ -284,6 +293,8 @@ func TestNoTicketsForClientCertificates(t *testing.T) {
 
 // With an Authorization header, the certificate is ignored.
 func TestAuthorizationOverridesCertificate(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		alice, root := c.clientWith(issue(c.ca, "alice", nil)), c.clientWith(issue(c.ca, "root", nil))
@@ -319,6 +330,8 @@ func TestCertificateOfDisabledUserIsRefused(t *testing.T) {
 
 // The CA file is reloaded when it changes. If it is broken, the old CAs stay valid.
 func TestClientCAsAreReloaded(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		other := newTestCA(t)
@@ -361,6 +374,8 @@ func (c *certNode) eventually(ok func() bool) {
 
 // Web pages of other sites can't use the browser's certificate to change something.
 func TestCrossSiteWritesWithCertificateAreRefused(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := startCertNode(t)
 		root := c.clientWith(issue(c.ca, "root", nil))

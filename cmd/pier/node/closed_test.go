@@ -10,11 +10,14 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 // A new registry that is reachable from other machines responds with 401 and setup advice, unless it runs with --open.
 // Once it has a user, it always requires authentication.
 func TestNewRegistryStartsClosed(t *testing.T) {
+	tier.Full(t)
+
 	for name, x := range map[string]struct {
 		listen string
 		access config.Access

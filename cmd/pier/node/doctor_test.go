@@ -16,6 +16,7 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/test/kit/bubble"
 	"pier/test/kit/testca"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -33,6 +34,8 @@ func (c *certNode) writeCert(dir, name string, life time.Duration) {
 
 // The doctor finds each problem, names a remedy, and reports ok after the repair.
 func TestDoctorFindsProblems(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	const month = 30 * 24 * time.Hour

@@ -18,6 +18,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // replay is a fake scanner command. It prints a recorded Grype report, whose findings add up to exampleCounts.
@@ -94,6 +95,8 @@ func (s *site) putManifest(reference string, manifest image.Blob) {
 }
 
 func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
+	tier.Full(t)
+
 	s := newSite(t)
 	s.useRobot("scanner")
 	s.wantScanCounts(s.options(replay), exampleCounts)

@@ -15,6 +15,7 @@ import (
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // changingCalls has the path and the body of each admin call that changes something, in an order in which they succeed.
@@ -126,6 +127,8 @@ func TestAuditTestListsEveryPostEndpoint(t *testing.T) {
 // Each admin call that changes something is sent to a cache node. It must leave exactly one audit record, without
 // secrets, in the state of another node. The purge call must do so even though all disks are full.
 func TestEveryChangeLeavesAReplicatedRecord(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "--capacity=0")
 		witness := c.Nodes[0]

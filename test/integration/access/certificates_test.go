@@ -50,6 +50,8 @@ func writeCertificate(t testing.TB, dir string, c *tls.Certificate) {
 // pull with tokens and passwords, over old and new connections. No request fails. While the files are broken, the nodes
 // use the previous certificate.
 func TestReplacingCertificateFilesFailsNoRequest(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		ca, err := certs.NewCA(make([]byte, 32))
 		if err != nil {
@@ -72,7 +74,7 @@ func TestReplacingCertificateFilesFailsNoRequest(t *testing.T) {
 		}), ca.PEM())
 
 		tr := startTraffic(g, ca.PEM(), time.Now)
-		for i := range tier.Pick(2, 4) {
+		for i := range 4 {
 			if i%2 == 1 {
 				if err := os.WriteFile(filepath.Join(dir, "tls.key"), []byte("broken"), 0o600); err != nil {
 					t.Fatal(err)
@@ -107,6 +109,8 @@ func TestReplacingCertificateFilesFailsNoRequest(t *testing.T) {
 // The clock twice advances to just before the certificates of --tls auto expire, while clients push and pull. The nodes
 // must renew their certificates in time, and no request may fail.
 func TestAutomaticCertificatesAreRenewedUnderPushes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64 // This offset skips ahead, because simulating months on the fake clock would take an hour.
 		now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }

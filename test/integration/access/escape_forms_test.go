@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/test/kit/tier"
 )
 
 // viaBrowser stands for the credentials of a request that relies on the session cookie.
@@ -94,7 +95,10 @@ var landingPages = []string{
 var robotSecret = regexp.MustCompile(`pier[a-z]*_[\w-]{20,}`)
 
 // This test is like TestOwnerCannotEscape, but the owner submits the forms of the web UI.
-func TestOwnerCannotEscapeThroughForms(t *testing.T) { attemptEscapes(t, (*escape).runForms) }
+func TestOwnerCannotEscapeThroughForms(t *testing.T) {
+	tier.Full(t)
+	attemptEscapes(t, (*escape).runForms)
+}
 
 func (e *escape) runForms() {
 	e.logInBrowser()

@@ -37,7 +37,10 @@ const (
 // The owner of the namespace team, and the robots and tokens that the owner creates, make all calls in random order,
 // with valid and hostile arguments. Nothing outside the namespace may change or become readable. Set SEED to try
 // another sequence. A seed doesn't fix digests and secrets, so a failure may take several runs to recur.
-func TestOwnerCannotEscape(t *testing.T) { attemptEscapes(t, (*escape).run) }
+func TestOwnerCannotEscape(t *testing.T) {
+	tier.Full(t)
+	attemptEscapes(t, (*escape).run)
+}
 
 // attemptEscapes runs the attempt function on a new cluster for each random seed, starting at $SEED or 1.
 func attemptEscapes(t *testing.T, attempt func(*escape)) {

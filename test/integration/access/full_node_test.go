@@ -14,6 +14,8 @@ import (
 
 // A client that knows only a node without a usable disk can still push, with its own name and permissions.
 func TestNodeWithoutDiskRelaysThePush(t *testing.T) {
+	tier.Full(t)
+
 	faults := map[string]func(*harness.Node){
 		"full":    func(x *harness.Node) { x.Disk.Fill(0) },
 		"inodes":  func(x *harness.Node) { x.Disk.ExhaustInodes() },
@@ -21,10 +23,6 @@ func TestNodeWithoutDiskRelaysThePush(t *testing.T) {
 	}
 	for name, breakDisk := range faults {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "full" {
-				tier.Full(t)
-			}
-
 			g := startSecured(t)
 			alice, bob := g.user("alice", "push:team/*"), g.user("bob", "pull:team/*")
 			x := g.Follower()
@@ -52,6 +50,8 @@ func TestNodeWithoutDiskRelaysThePush(t *testing.T) {
 }
 
 func TestFullNodeAcceptsBlobMountsButFullClusterRefusesPushes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		x := g.Follower()

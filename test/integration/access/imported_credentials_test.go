@@ -7,11 +7,14 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 const importedSecret = "0123456789abcdefghijABCDEFGHIJ01"
 
 func TestRobotKeepsImportedCredentials(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		const login = "robot$team+ci"
@@ -52,6 +55,8 @@ func TestRobotKeepsImportedCredentials(t *testing.T) {
 }
 
 func TestLoginsAndAccountNamesAreUnique(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		wantCall(g, 200, g.root, client.AddRobot, client.RobotRequest{Name: "first", Login: new("team-old")})

@@ -9,6 +9,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // invite creates a 30-day invite over the network, as the given user or robot.
@@ -30,6 +31,8 @@ func (g *securedCluster) openInvites() []client.OpenInvite {
 }
 
 func TestInvitesAreRevokedWhenTheirCreatorLosesAccess(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := enableAccessControl(t, harness.Start(t, 1), nil)
 		ctx, ctl, newcomer := t.Context(), g.Nodes[0].Control(), g.StartAlone()

@@ -11,6 +11,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/oidc"
+	"pier/test/kit/tier"
 )
 
 // startCIIssuer starts an OIDC issuer. job creates a robot with a grant, and with a trust rule for the issuer's ID
@@ -38,6 +39,8 @@ func (g *securedCluster) startCIIssuer() (job func(robot, granted string) *testU
 // A CI job can log in at every node with its ID token. A node that has the issuer's keys accepts it even without the
 // issuer and the other nodes. When the trust rule is removed, all nodes refuse the job.
 func TestCIJobsLogInAtEveryNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		robot, stop := g.startCIIssuer()
@@ -90,6 +93,8 @@ func TestCIJobsLogInAtEveryNode(t *testing.T) {
 
 // A kubelet's credential provider sends an ID token with every pull, even for a namespace that has no robot.
 func TestRejectedIDTokenPullsPublicImages(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := enableAccessControl(t, harness.Start(t, 1), nil)
 		node := g.Nodes[0]

@@ -47,6 +47,8 @@ type leakTest struct {
 // aren't meant for it. If you add a way to log in, use it here and register its secrets with trackSecret. The test
 // runs on the real clock, because it reads the output of real processes.
 func TestSecretsDoNotLeakIntoLogsResponsesOrFiles(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	l := &leakTest{T: t, ctx: t.Context(), dir: t.TempDir(), ran: map[string]bool{}}

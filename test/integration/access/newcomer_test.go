@@ -7,11 +7,14 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // A node with an empty disk joins a cluster with users. While it starts, it never behaves like an open registry:
 // it refuses to push or delete without a login.
 func TestNewNodeRequiresAuthenticationWhileItJoins(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		fresh := g.Follower()

@@ -13,6 +13,7 @@ import (
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
 	"pier/test/kit/oidc"
+	"pier/test/kit/tier"
 )
 
 // startWithOwner starts one node, and returns the owner of the namespace team.
@@ -137,6 +138,8 @@ func TestOwnersGrantsStayWithinTheLimits(t *testing.T) {
 }
 
 func TestNestedNamespacesShareTheirLimits(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		inner := g.user("inga", "owner:team/a/**", "owner:team/b/**")
@@ -153,6 +156,8 @@ func TestNestedNamespacesShareTheirLimits(t *testing.T) {
 }
 
 func TestOwnersTrustRulesHaveALimitedSize(t *testing.T) {
+	tier.Full(t)
+
 	const keys = `{"keys":[{"kty":"EC","crv":"P-256","use":"sig","alg":"ES256","kid":"1",
 		"x":"MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4","y":"4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM"}]}`
 
@@ -177,6 +182,8 @@ func TestOwnersTrustRulesHaveALimitedSize(t *testing.T) {
 }
 
 func TestOwnersTrustRulesAreLimitedToOwnRobotsAndAllowedHosts(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		listener, err := g.Net.Of("issuer").Listen("127.0.0.1:0")

@@ -19,6 +19,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // testUser is a user or a robot, with all its credentials.
@@ -345,6 +346,8 @@ func (g *securedCluster) watchRevocation(s *testUser, nodes []*harness.Node) fun
 // A node that is cut off from the majority doesn't learn that a user was disabled. It accepts the user's access token
 // until that expires, and the password and refresh token until the partition heals.
 func TestCutOffNodeAcceptsRevokedTokenUntilItExpires(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		s := g.user("alice", "pull:team/*")

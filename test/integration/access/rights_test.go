@@ -12,12 +12,15 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // The leader still receives a node's messages, but the node doesn't receive the leader's. So the node doesn't know that
 // a permission was revoked, and accepts a push that needs it. The push reaches the log and changes nothing. When the
 // node receives messages again, it refuses the push.
 func TestLaggingNodeCannotPushWithARevokedPermission(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.RaftTimeout = 3 * time.Second // after this time, the node forgets its leader and can't send the push

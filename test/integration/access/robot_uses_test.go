@@ -7,9 +7,12 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
 )
 
 func TestLastUseOfARobotIsReplicatedAndNotInherited(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		serving, listing := g.Follower(), g.Leader()

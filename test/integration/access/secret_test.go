@@ -212,6 +212,8 @@ func (r *rotating) forgeToken(secrets transport.Secrets) string {
 // nodes refuse everything that was made with the old secret: tokens, logins and invites. They also no longer use
 // certificates of the old CA.
 func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		r := startRotating(t)
 		ctx := t.Context()
@@ -225,7 +227,7 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		forged := r.forgeToken(r.before)
 		pull := "/v2/team/app/manifests/" + r.img.Digest.String()
 
-		stop := r.startTraffic(tier.Pick(2, 4))
+		stop := r.startTraffic(4)
 		begun := time.Now()
 		_, err = client.RotateSecret.Do(ctx, r.Nodes[2].Control(), client.RotateSecretRequest{Grace: "0"})
 		r.Must(err)
@@ -248,7 +250,7 @@ func TestSecretRotatesUnderPushesAndPulls(t *testing.T) {
 		// Pause the traffic while the grace period passes, because nothing changes until it ends.
 		stop()
 		time.Sleep(time.Until(begun.Add(6*time.Minute - time.Second)))
-		stop = r.startTraffic(tier.Pick(2, 4))
+		stop = r.startTraffic(4)
 		r.waitForStep("done")
 		t.Logf("the old secret is gone after %s", time.Since(begun))
 		r.waitForTraffic()

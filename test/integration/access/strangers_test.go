@@ -17,6 +17,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 const refusedMessage = "refused a connection to the cluster port"
@@ -114,6 +115,8 @@ func selfSignedCertificate(t *testing.T, name string) tls.Certificate {
 // A member is removed while it is down, and starts again with its old disk. The others refuse it. It logs once that it
 // was removed, and accepts no writes. The cluster works without it, also after a change of the leader.
 func TestRemovedMemberIsRefused(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 4)
 		img := harness.NewImage("team/app", "1", 10)

@@ -18,6 +18,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // addTeamRobot creates a robot that belongs to the owner's namespace.
@@ -118,6 +119,8 @@ func TestExistingPatternsOverTheCostLimitKeepWorking(t *testing.T) {
 }
 
 func TestOwnersCannotRemoveTagsThatOthersMadeImmutable(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		wantCall(g, 200, g.root, client.SetPolicy, client.Policy{Pattern: "**", Immutable: []string{"v*"}})
@@ -153,6 +156,8 @@ func TestOwnersCannotRemoveTagsThatOthersMadeImmutable(t *testing.T) {
 }
 
 func TestOwnersCannotLiftSignatureRules(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		wantCall(g, 200, g.root, client.AddSigner, client.Signer{Name: "release", Keys: []string{cosign.NewKey().Public()}})
@@ -193,6 +198,8 @@ func TestOwnersCannotLiftSignatureRules(t *testing.T) {
 }
 
 func TestTeamSharesOneLimitOnConcurrentCalls(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		neighbor := g.user("neighbor", "owner:other/**")
@@ -247,6 +254,8 @@ func TestTeamSharesOneLimitOnConcurrentCalls(t *testing.T) {
 }
 
 func TestTeamsInUseListsAreLimitedAndProtectOnlyItsImages(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		running := g.pushNew("team/app", "running")

@@ -14,11 +14,14 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // Two of three nodes are down. The third one still checks permissions by itself: it accepts tokens, passwords and
 // secrets, issues tokens, and refuses what it refused before, also after a restart.
 func TestNodeWithoutAMajorityStillAuthenticatesClients(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
 		alice, ci := g.user("alice", "pull:team/*"), g.robot("ci", "pull:team/app")

@@ -26,6 +26,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/harness"
 	"pier/test/kit/ports"
+	"pier/test/kit/tier"
 	"pier/test/kit/wait"
 )
 
@@ -167,6 +168,8 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 // The cluster orders one certificate per host name, and all nodes serve it. The ACME server sends challenges to every
 // node, so two of the three respond for an order that another node has placed.
 func TestAllNodesShareOneCertificateOrderPerName(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -220,6 +223,8 @@ func TestAllNodesShareOneCertificateOrderPerName(t *testing.T) {
 // If tls-alpn-01 challenges can't reach the nodes, the cluster must get its certificate with http-01, which any node
 // can answer. A later renewal must try http-01 first.
 func TestOrderFallsBackToHTTP01(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -256,6 +261,8 @@ func TestOrderFallsBackToHTTP01(t *testing.T) {
 
 // A certificate is replaced before it expires.
 func TestExpiringCertificateIsReplaced(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	server := Start(t, 15*time.Second)
 	c := start(t, server, 1, host)
@@ -275,6 +282,8 @@ func renew(t *testing.T, x *harness.Node, names ...string) (client.Renewed, erro
 // `pier acme renew` replaces a certificate and its key on all nodes with one order. It reports a failure, and can be
 // repeated at once.
 func TestRenewCommandReplacesCertificateAndKey(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -318,6 +327,8 @@ func TestRenewCommandReplacesCertificateAndKey(t *testing.T) {
 // `pier acme renew` deactivates the ACME account. Otherwise someone who has stolen the account key could order
 // certificates without a challenge.
 func TestRenewDeactivatesTheOldAccount(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	server := Start(t, time.Hour)
 	c := start(t, server, 1, host)
@@ -374,6 +385,8 @@ func storeUnfinishedOrder(t *testing.T, c *harness.Cluster) {
 
 // A node serves the existing certificate without the ACME server and without a quorum.
 func TestCertificateIsServedWithoutACMEServerOrQuorum(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -428,6 +441,8 @@ func TestCertificateIsServedWithoutACMEServerOrQuorum(t *testing.T) {
 
 // If a node dies while it orders a certificate, another node must order the certificate instead.
 func TestOrderOfADeadNodeIsTakenOver(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	server := Start(t, time.Hour)
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and never answers
@@ -468,6 +483,8 @@ func TestOrderOfADeadNodeIsTakenOver(t *testing.T) {
 // A node that can't reach the ACME server must still run, and report why it has no certificate. After a restart, it
 // must order a certificate immediately.
 func TestNodeWithoutACertificateReportsWhy(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -504,6 +521,8 @@ func TestNodeWithoutACertificateReportsWhy(t *testing.T) {
 
 // Pushes and pulls succeed while a certificate is replaced. Every request uses a new connection.
 func TestCertificateRenewalFailsNoPushOrPull(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	server := Start(t, time.Hour)
@@ -548,6 +567,8 @@ func TestCertificateRenewalFailsNoPushOrPull(t *testing.T) {
 
 // A restored backup may contain an ACME account that has since been deactivated. Renewals must recover from that.
 func TestRenewalRecoversFromADeactivatedAccount(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	server := Start(t, time.Hour)

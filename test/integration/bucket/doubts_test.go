@@ -17,6 +17,7 @@ import (
 	"pier/test/kit/fakes3"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // losses lists ways to make an S3 object missing, corrupt or unreadable without Pier being told.
@@ -57,6 +58,8 @@ func (s *site) uploadAgain(img harness.Image) {
 }
 
 func TestUploadingALayerAgainRepairsItsLostObject(t *testing.T) {
+	tier.Full(t)
+
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
 			withColdImage(t, 3, func(t *testing.T, s *site, img harness.Image) {
@@ -95,6 +98,8 @@ func TestReuploadedLayerStaysOnDiskUntilItsObjectIsVerified(t *testing.T) {
 }
 
 func TestPullMakesALostObjectSuspect(t *testing.T) {
+	tier.Full(t)
+
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
 			withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
@@ -120,6 +125,8 @@ func (s *site) scrub(reads bool) client.BucketScrub {
 }
 
 func TestScrubReplacesLostObjectsFromTheCache(t *testing.T) {
+	tier.Full(t)
+
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
 			withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
@@ -163,6 +170,8 @@ func TestLostObjectStopsTheEvictionOfCachedLayers(t *testing.T) {
 }
 
 func TestResumingAfterBucketLossKeepsCachedImages(t *testing.T) {
+	tier.Full(t)
+
 	for _, url := range []string{bucketURL, "s3://images/new"} {
 		t.Run(url, func(t *testing.T) {
 			withColdImage(t, 3, func(t *testing.T, s *site, cold harness.Image) {
@@ -206,6 +215,8 @@ func TestBucketOnlyImageCanBeTaggedDuringAnS3Outage(t *testing.T) {
 }
 
 func TestCacheNodeNeedsNoAccessToTheBucket(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New()
 		s := &site{s3: fakes3.New(t).Serve(network, fakes3.Address)}
@@ -234,6 +245,8 @@ func TestCacheNodeNeedsNoAccessToTheBucket(t *testing.T) {
 }
 
 func TestSnapshotIsCompleteDespiteAnUnverifiedObject(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		img := s.push("large", 17*mib)
 		s.takeSnapshot()
@@ -249,6 +262,8 @@ func TestSnapshotIsCompleteDespiteAnUnverifiedObject(t *testing.T) {
 }
 
 func TestFirstBackupReportsAForgedObject(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		img := s.push("large", 9*mib)
 		s.moveBlobsToBucket()

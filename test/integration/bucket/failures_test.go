@@ -73,6 +73,8 @@ func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 }
 
 func TestPushRepairsLostAndDamagedObjects(t *testing.T) {
+	tier.Full(t)
+
 	harms := map[string]func(s *site, key string){
 		"lost":      func(s *site, key string) { s.s3.Delete(key) },
 		"truncated": func(s *site, key string) { s.s3.Put(key, s.s3.Get(key)[:1]) },
@@ -163,6 +165,8 @@ func TestDoctorWarnsOfVersioningAndLifecycleRules(t *testing.T) {
 }
 
 func TestFailingDeletionsDoNotFloodTheBucketWithNotices(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		s.s3.Intercept("DELETE /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		s.s3.TakeRequests("")
@@ -190,6 +194,8 @@ func TestStatusCheckDoesNotMarkASlowBucketAsFailed(t *testing.T) {
 }
 
 func TestMistakenTakeoverKeepsTheNewerSnapshot(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, img harness.Image) {
 		outdated := s.restore()
 		s.push("newer", 5000)

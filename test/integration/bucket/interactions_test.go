@@ -14,10 +14,13 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
 func TestDisputedNodeNeitherDeletesNorTakesSnapshots(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 2, func(_ *testing.T, s *site, img harness.Image) {
 		call(s, client.AddWebhook, client.WebhookRequest{
 			Name: "hook", URL: new("http://127.0.0.1:903"), Registry: new("registry.lan"),
@@ -52,6 +55,8 @@ func TestDisputedNodeNeitherDeletesNorTakesSnapshots(t *testing.T) {
 }
 
 func TestIncompleteSnapshotSparesThePreviousOne(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		before := s.s3.Keys("pier/snapshots/points/")
 
@@ -75,6 +80,8 @@ func TestIncompleteSnapshotSparesThePreviousOne(t *testing.T) {
 }
 
 func TestDeadNodeCannotBeRemovedWhileTheBucketIsPaused(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 4, func(_ *testing.T, s *site, img harness.Image) {
 		dead := s.Nodes[3]
 		dead.Kill()
@@ -92,6 +99,8 @@ func TestDeadNodeCannotBeRemovedWhileTheBucketIsPaused(t *testing.T) {
 }
 
 func TestCacheNodeCachesInsteadOfRedirecting(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 4, func(_ *testing.T, s *site, _ harness.Image) {
 		cache := s.Nodes[3]
 		cache.Stop()
@@ -110,6 +119,8 @@ func TestCacheNodeCachesInsteadOfRedirecting(t *testing.T) {
 }
 
 func TestMirroredImageOutlivesItsUpstreamInTheBucket(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(_ *testing.T, s *site, _ harness.Image) {
 		var hub upstream.Registry
 		img := harness.NewImage("hub/app", "1", 5000)
@@ -133,6 +144,8 @@ func TestMirroredImageOutlivesItsUpstreamInTheBucket(t *testing.T) {
 }
 
 func TestRestoreKeepsAllPushesFromBeforeTheLastSync(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		acknowledged := make(chan harness.Image, 1000)
 
@@ -179,6 +192,8 @@ func TestRestoreKeepsAllPushesFromBeforeTheLastSync(t *testing.T) {
 }
 
 func TestSettingABucketAlsoChecksNodesThatSeemDead(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		s := newSite(t, 3, fakes3.New(t))
 		s.Net.Freeze(s.Nodes[2].Name)

@@ -15,6 +15,8 @@ import (
 )
 
 func TestMovingLayersToAndFromTheBucketSurvivesRestarts(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(t *testing.T, s *site, first harness.Image) {
 		restart := func() {
 			s.kill()
@@ -51,6 +53,8 @@ func TestMovingLayersToAndFromTheBucketSurvivesRestarts(t *testing.T) {
 }
 
 func TestBucketLetsTheRegistryStoreMoreThanItsDisksHold(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(t *testing.T, s *site, first harness.Image) {
 		for _, x := range s.Nodes {
 			x.Disk.Resize(32 * mib)
@@ -77,6 +81,8 @@ func TestBucketLetsTheRegistryStoreMoreThanItsDisksHold(t *testing.T) {
 }
 
 func TestOperationsStayWithinTheirS3RequestBudgets(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(_ *testing.T, s *site, _ harness.Image) {
 		s.s3.TakeRequests("")
 		img := s.push("app", mib, mib, mib, mib, mib)
@@ -105,13 +111,15 @@ func TestOperationsStayWithinTheirS3RequestBudgets(t *testing.T) {
 }
 
 func TestClientsShareOneDownload(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
 		path, want := largestLayer(s.push("app", 5*mib))
 		s.moveBlobsToBucket()
 		s.s3.TakeRequests("")
 
 		var clients sync.WaitGroup
-		for i := range tier.Pick(6, 50) {
+		for i := range 50 {
 			clients.Go(func() {
 				if got, _, err := s.Nodes[i%3].Want(http.StatusOK, "GET", path, nil); !bytes.Equal(got, want) {
 					t.Errorf("concurrent GET of a layer = %d bytes, %v, want the %d pushed bytes", len(got), err, len(want))
@@ -125,6 +133,8 @@ func TestClientsShareOneDownload(t *testing.T) {
 }
 
 func TestRangeDoesNotWaitForTheWholeLayer(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
 		path, want := largestLayer(s.push("app", 9*mib))
 		s.moveBlobsToBucket()
@@ -205,6 +215,8 @@ func TestSingleNodeTakesASnapshotWhenItStops(t *testing.T) {
 }
 
 func TestClusterResumesFromABucketCopyAtAnotherProvider(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(t *testing.T, s *site, img harness.Image) {
 		other := fakes3.New(t).Serve(s.Net, "127.0.0.1:901")
 		location := client.BucketLocation{URL: "s3://images/new/pier", Endpoint: "http://127.0.0.1:901"}

@@ -88,6 +88,8 @@ func (l coldLayer) objectKey() string {
 }
 
 func TestPiecesMoveInParallelAndAreRetriedAlone(t *testing.T) {
+	tier.Full(t)
+
 	withColdLayer(t, 1, 32*mib, func(t *testing.T, l coldLayer) {
 		var hasBroken atomic.Bool
 		l.beforeReads(func(w http.ResponseWriter, offset int) {
@@ -122,6 +124,8 @@ func TestPiecesMoveInParallelAndAreRetriedAlone(t *testing.T) {
 }
 
 func TestConcurrentRangeRequestsShareOneS3Download(t *testing.T) {
+	tier.Full(t)
+
 	withColdLayer(t, 3, 24*mib, func(_ *testing.T, l coldLayer) {
 		l.beforeReads(func(http.ResponseWriter, int) { advanceClock(time.Second) })
 
@@ -135,6 +139,8 @@ func TestConcurrentRangeRequestsShareOneS3Download(t *testing.T) {
 }
 
 func TestRangesReadOnlyTheirPieces(t *testing.T) {
+	tier.Full(t)
+
 	withColdLayer(t, 1, 16*mib, func(_ *testing.T, l coldLayer) {
 		l.wantBytes("bytes=0-999", l.content[:1000])
 		l.wantBytes("bytes=-50", l.content[16*mib-50:])
@@ -155,6 +161,8 @@ func TestRangesReadOnlyTheirPieces(t *testing.T) {
 }
 
 func TestStalledClientsDoNotBlockOtherDownloads(t *testing.T) {
+	tier.Full(t)
+
 	withColdLayer(t, 1, 16*mib, func(t *testing.T, l coldLayer) {
 		l.Nodes[0].Disk.Fill(0)
 		defer l.Nodes[0].Disk.Free()
@@ -186,6 +194,8 @@ func TestStalledClientsDoNotBlockOtherDownloads(t *testing.T) {
 }
 
 func TestSmallBlobsDoNotWaitForLargeDownloads(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("large", slices.Repeat([]int{4 * mib}, 32)...)
 		s.moveBlobsToBucket()
@@ -211,9 +221,10 @@ func TestSmallBlobsDoNotWaitForLargeDownloads(t *testing.T) {
 }
 
 func TestPullContinuesWhenTheDiskFills(t *testing.T) {
+	tier.Full(t)
+
 	t.Run("intact", func(t *testing.T) { pullWhileTheDiskFills(t, false) })
 	t.Run("forged", func(t *testing.T) {
-		tier.Full(t)
 		pullWhileTheDiskFills(t, true)
 	})
 }
@@ -258,6 +269,8 @@ func pullWhileTheDiskFills(t *testing.T, isForged bool) {
 }
 
 func TestFirstBackupSkipsALostObject(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("app", slices.Repeat([]int{2 * mib}, 12)...)
 		s.moveBlobsToBucket()

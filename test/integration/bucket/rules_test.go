@@ -15,6 +15,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // delayDeletions acknowledges the deletions of blobs, but carries them out only when the returned function is called.
@@ -66,6 +67,8 @@ func TestLateDeletionSparesTheNextUpload(t *testing.T) {
 
 // Rule 5: a snapshot includes the blobs that haven't been uploaded to the bucket yet.
 func TestSnapshotContainsBlobsWithoutAnObject(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
 		s.s3.Intercept("PUT /images/"+blobKeys, fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		waiting := s.push("waiting", 5000)
@@ -112,6 +115,8 @@ func TestTakeoverStopsADeletionThatHasBegun(t *testing.T) {
 // A node restarts from an old copy of its disk, which still lists objects that are being deleted. It must read the
 // bucket's deletion notices before it relies on any object, and then pause the bucket (rule 6).
 func TestRolledBackDiskPausesTheBucket(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(_ *testing.T, s *site, img harness.Image) {
 		x := s.Nodes[0]
 		x.Kill()
@@ -140,6 +145,8 @@ func TestRolledBackDiskPausesTheBucket(t *testing.T) {
 
 // Rule 7: a restored cluster starts with its bucket paused, and doesn't count the bucket's objects as replicas.
 func TestRestoredClusterNeitherChangesNorReliesOnItsPausedBucket(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(_ *testing.T, old *site, img harness.Image) {
 		rehearsal := old.restore()
 		fresh := rehearsal.push("fresh", 5000)
@@ -158,6 +165,8 @@ func TestRestoredClusterNeitherChangesNorReliesOnItsPausedBucket(t *testing.T) {
 // Rule 7: a cluster that takes over a bucket writes its notice first, and then lists the other notices. It doesn't rely
 // on any object whose deletion they announce.
 func TestBucketTakeoverDetectsAConcurrentDeletion(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, old *site, img harness.Image) {
 		restored := old.restore()
 		await, deliverNotice := restored.delayNotices()
@@ -189,6 +198,8 @@ func TestBucketTakeoverDetectsAConcurrentDeletion(t *testing.T) {
 // The S3 server applies every write but responds to its first attempt with an error, so Pier repeats it. The repeated
 // writes must not lose any layer (rules 1 and 2).
 func TestRepeatedRequestsLoseNothing(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(_ *testing.T, s *site, img harness.Image) {
 		var seen sync.Map
 		s.s3.Intercept("^(PUT|DELETE)", func(w http.ResponseWriter, r *http.Request) {
@@ -214,6 +225,8 @@ func TestRepeatedRequestsLoseNothing(t *testing.T) {
 // A node stalls between uploading an object and recording it in the state, and meanwhile the object is deleted as an
 // orphan. The node must not rely on that object, so the image must remain pullable (rule 2).
 func TestStalledUploadIsNotStoredAfterItsDeletion(t *testing.T) {
+	tier.Full(t)
+
 	for name, isForgotten := range map[string]bool{"retired": false, "forgotten": true} {
 		t.Run(name, func(t *testing.T) {
 			withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {

@@ -14,6 +14,7 @@ import (
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 const (
@@ -43,6 +44,8 @@ func (s *site) wantKeys(keys []string) {
 }
 
 func TestRolledBackNodeKeepsTheNewerSnapshot(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		x := s.Nodes[0]
 		s.Quiesce()
@@ -66,6 +69,8 @@ func TestRolledBackNodeKeepsTheNewerSnapshot(t *testing.T) {
 }
 
 func TestRefusedLayerMakesTheSnapshotIncomplete(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, cold harness.Image) {
 		complete := append(s.s3.Keys(pointKeys), s.s3.Keys(blobKeys)...)
 		s.s3.Intercept("partNumber", fakes3.Refuse(http.StatusBadRequest, "InvalidArgument"))
@@ -106,6 +111,8 @@ func TestIncompleteImagesAreNamedOnlyToTheirReaders(t *testing.T) {
 }
 
 func TestSnapshotDoesNotWaitForALongUpload(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		s.s3.Intercept("partNumber=2", func(w http.ResponseWriter, r *http.Request) {
 			advanceClock(time.Minute)
@@ -143,6 +150,8 @@ func TestDeletionDuringASnapshotLeavesItComplete(t *testing.T) {
 }
 
 func TestLockOfAKilledLeaderBlocksNoSnapshot(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
 		s.s3.Intercept("DELETE .*/writers/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		s.takeSnapshot()

@@ -9,6 +9,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // delay returns a handler that passes each request to the store after a while.
@@ -23,6 +24,8 @@ func (s *site) delay(d time.Duration) http.HandlerFunc {
 }
 
 func TestSlowUploadHoldsUpNothingAndIsSentOnce(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
 		s.s3.Intercept("partNumber", s.delay(90*time.Second))
 		large := s.push("large", 17*mib)
@@ -45,6 +48,8 @@ func TestSlowUploadHoldsUpNothingAndIsSentOnce(t *testing.T) {
 }
 
 func TestThrottledPartIsRetriedByItself(t *testing.T) {
+	tier.Full(t)
+
 	withColdImage(t, 1, func(_ *testing.T, s *site, _ harness.Image) {
 		var once sync.Once
 		s.s3.Intercept("partNumber=2", func(w http.ResponseWriter, r *http.Request) {

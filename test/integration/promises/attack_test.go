@@ -21,6 +21,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // sendAsPeer sends a peer request to node x, authenticated with the certificate of the given cluster port. It returns
@@ -51,6 +52,8 @@ func sendAsPeer(ctx context.Context, thief *transport.Port, x *harness.Node, pat
 
 // All members refuse the certificate of a removed member, with every protocol.
 func TestRemovedCertificateIsRefused(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 4)
 		removed := c.Follower()
@@ -129,6 +132,8 @@ func TestRemovedCertificateIsRefused(t *testing.T) {
 // whole, truncated or with flipped bits, they neither stop a node nor interrupt pushes and pulls, and false news
 // about members doesn't last.
 func TestReplayedGossipDoesNoHarm(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 4)
 		c.Net.Record()
@@ -204,6 +209,8 @@ func stateOf(x *harness.Node, name string) string {
 // The cluster works without UDP, and doctor reports that UDP is blocked. It also reports which nodes don't answer, and
 // when everything works again.
 func TestDoctorReportsBlockedUDPAndUnreachableNodes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		found := func(check, level string) []string {
@@ -256,6 +263,8 @@ func TestDoctorReportsBlockedUDPAndUnreachableNodes(t *testing.T) {
 
 // Relayed requests that wait for a busy upload don't hold up other uploads between the same nodes.
 func TestBusyUploadDoesNotDelayOtherRelayedUploads(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
 		owner, relay := c.Nodes[0], c.Nodes[1]

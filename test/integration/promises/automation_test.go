@@ -56,15 +56,13 @@ func wantRestartProbeFailure(t *testing.T, x *harness.Node, reason string) {
 }
 
 func TestNodeThatIsBehindStaysUnready(t *testing.T) {
+	tier.Full(t)
+
 	for name, changeDisk := range map[string]func(*harness.Node){
 		"empty disk":    (*harness.Node).Wipe,
 		"missed pushes": func(*harness.Node) {},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "empty disk" {
-				tier.Full(t)
-			}
-
 			c := harness.Start(t, 3)
 			awaitRestartProbes(c, time.Minute, c.Nodes...)
 			x := c.Nodes[2]
@@ -97,6 +95,8 @@ func TestNodeThatIsBehindStaysUnready(t *testing.T) {
 }
 
 func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, image := harness.StartWithImage(t, 3)
 		awaitRestartProbes(c, time.Minute, c.Nodes...)
@@ -120,6 +120,8 @@ func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
 // A node is replaced by one so small that the other nodes must take over its replicas. Its restart probe must fail
 // until they have copied the layers, while their own probes pass.
 func TestReplacementWaitsForOtherNodesWhichKeepServing(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "--capacity=900TiB", "--capacity=1TiB", "--capacity=1TiB")
 		images := pushLarge(c, 8)
@@ -164,6 +166,8 @@ func loseLayers(c *harness.Cluster, image harness.Image) (restore func()) {
 }
 
 func TestReplacementDoesNotWaitForALostLayer(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, image := harness.StartWithImage(t, 3)
 		c.Whole(image)
@@ -177,6 +181,8 @@ func TestReplacementDoesNotWaitForALostLayer(t *testing.T) {
 
 // A lost layer and a full disk both leave replicas missing indefinitely. A replacement node must not wait for them.
 func TestReplacementBecomesReadyDespiteALostLayerAndAFullDisk(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, lost := harness.StartWithImage(t, 4)
 		c.Whole(lost)
@@ -194,6 +200,8 @@ func TestReplacementBecomesReadyDespiteALostLayerAndAFullDisk(t *testing.T) {
 }
 
 func TestReplacementWithAllLayersDoesNotWaitForADeadNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, image := harness.StartWithImage(t, 5)
 		c.Whole(image)
@@ -206,6 +214,8 @@ func TestReplacementWithAllLayersDoesNotWaitForADeadNode(t *testing.T) {
 }
 
 func TestNodeFailsItsProbesBeforeItClosesItsPort(t *testing.T) {
+	tier.Full(t)
+
 	for name, end := range map[string]func(*harness.Cluster, *harness.Node){
 		"stop": func(_ *harness.Cluster, x *harness.Node) { x.Stop() },
 		"leave": func(c *harness.Cluster, x *harness.Node) {
@@ -233,6 +243,8 @@ func TestNodeFailsItsProbesBeforeItClosesItsPort(t *testing.T) {
 }
 
 func TestStoppingNodeFinishesSlowUploads(t *testing.T) {
+	tier.Full(t)
+
 	for name, test := range map[string]struct {
 		via      int
 		flags    string

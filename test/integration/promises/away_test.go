@@ -9,6 +9,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // pushMany pushes n images, whose tags are numbers from 0.
@@ -24,6 +25,8 @@ func pushMany(c *harness.Cluster, x *harness.Node, n int) (images []harness.Imag
 // A node is down until the Raft log entries that it missed have been compacted. When it returns during pushes, it must
 // install a snapshot and fetch the blobs, without bringing back images that were deleted meanwhile.
 func TestNodeBehindTheLogCatchesUpFromASnapshot(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		gone := harness.NewImage("team/app", "gone", 10)
@@ -53,6 +56,8 @@ func TestNodeBehindTheLogCatchesUpFromASnapshot(t *testing.T) {
 // A node is killed repeatedly while it receives a Raft snapshot. After its next start, it must have all images and no
 // leftover snapshot files.
 func TestNodeKilledDuringSnapshotInstallRecovers(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		gone := harness.NewImage("team/app", "gone", 10)

@@ -12,10 +12,13 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A leader that accepts no connections is replaced, though its heartbeats arrive.
 func TestLeaderWithABlockedPortIsReplaced(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		c.Eventually("all nodes vote", func() bool {
@@ -106,6 +109,8 @@ func countLogged(c *harness.Cluster, text string) (count int) {
 }
 
 func TestBlockedVoterIsReplaced(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, blocked, spare, images := startWithSpare(t)
 		c.Net.BlockTCP(blocked.Name)
@@ -142,6 +147,8 @@ func TestBlockedVoterIsReplaced(t *testing.T) {
 }
 
 func TestMinorFaultsReplaceNoVoter(t *testing.T) {
+	tier.Full(t)
+
 	faults := map[string]func(c *harness.Cluster, voter *harness.Node){
 		"one broken link": func(c *harness.Cluster, voter *harness.Node) {
 			c.Net.Cut(c.Leader().Name, voter.Name)

@@ -1,7 +1,6 @@
 package promises
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -90,10 +89,10 @@ func TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages(t *testing.T) {
 // A node that was down while images were deleted removes their files when it returns. Blobs that were mounted into
 // another repository stay, although their original repository is gone.
 func TestReturningNodeCollectsTheGarbageThatItMissed(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
-		// The quick tier shortens the garbage collector's hour. The full tier passes 0 to keep its real length.
-		hour := tier.Pick(harness.ShortHour, 0)
-		c := harness.StartWith(t, 3, harness.Options{Configure: harness.Calm, Hour: hour})
+		c := harness.StartConfigured(t, 3, harness.Calm)
 		x := c.Follower()
 		here := c.Others(x)[0]
 		old, kept := harness.NewImage("old/app", "1", 20_000, 1000), harness.NewImage("new/app", "1", 3000)
@@ -122,7 +121,7 @@ func TestReturningNodeCollectsTheGarbageThatItMissed(t *testing.T) {
 
 		x.Start()
 		c.WaitReady()
-		time.Sleep(cmp.Or(hour, time.Hour)) // nodes look for files to remove once an hour
+		time.Sleep(time.Hour) // nodes look for files to remove once an hour
 		harness.HoldsExactly(c, mounted, kept)
 	})
 }

@@ -10,11 +10,14 @@ import (
 
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A node that is cut off from the cluster must close the connection at every request of a push. A Kubernetes Service
 // chooses a node per connection, so only reconnecting lets the client reach a healthy node.
 func TestCutOffNodeClosesTheConnectionsOfPushes(t *testing.T) {
+	tier.Full(t)
+
 	for kind, flags := range map[string]string{"storage node": "", "cache node": "--capacity=0"} {
 		t.Run(kind, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) { checkPushConnectionsAreClosed(t, flags) })
@@ -75,6 +78,8 @@ func checkPushConnectionsAreClosed(t *testing.T, flags string) {
 // If a layer's only replica is on an unreachable node, pushing its manifest must fail with BLOB_UNKNOWN, so that the
 // client uploads the layer again. After status 503, clients would retry only the manifest, for minutes.
 func TestLayerOnlyOnACutOffNodeIsReportedAsUnknown(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		leader, lone := c.Leader(), c.Follower()

@@ -8,10 +8,13 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // The listings on one node show the times of the latest push and pull, even if other nodes have just served them.
 func TestListsShowTheLastPull(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		control := c.Nodes[0].Control()
@@ -40,6 +43,8 @@ func TestListsShowTheLastPull(t *testing.T) {
 }
 
 func TestRetentionIsInTheAuditLog(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 1, harness.Calm)
 		control := c.Nodes[0].Control()

@@ -10,10 +10,13 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // All configured addresses are host names, and DNS stops responding. Nodes still restart, accept pushes and replicate.
 func TestPushesAndPullsNeedNoDNS(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		network := faultnet.New()
 		network.SetName("pier.lan", "127.0.0.1")

@@ -11,6 +11,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // Each layer has a single replica. After a drain, the leader can be stopped without breaking any pull, and it still has
@@ -56,6 +57,8 @@ func TestDrainedNodeCanStopWithoutBreakingPulls(t *testing.T) {
 
 // One of three nodes can't leave while another one is drained, since the drained node may be stopped at any time.
 func TestLeaveIsRefusedWhileAnotherNodeIsDrained(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	for _, replicas := range []int{0, 2} {
 		bubble.Run(t, fmt.Sprint(replicas), func(t *testing.T) {

@@ -97,10 +97,12 @@ func TestAdministratorFinalizesAnUpgrade(t *testing.T) {
 }
 
 func TestUpgradeFinalizesItselfAfterSevenDays(t *testing.T) {
+	tier.Full(t)
+
 	const week = 7 * 24
 
 	bubble.Test(t, func(t *testing.T) {
-		for _, size := range tier.Pick([]int{1}, []int{1, 3}) {
+		for _, size := range []int{1, 3} {
 			c := startPreviousVersion(t, size)
 			restartWithLevel(c, fsm.Level, c.Nodes...)
 			skipClusterHours(c, 100)

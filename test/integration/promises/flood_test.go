@@ -23,12 +23,15 @@ import (
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // Two thousand idle connections, 500 concurrent pushes and a list of 10,000 tags: memory stays bounded, nothing
 // fails, and other clients don't wait. The test measures the heap of the whole process, so no other test runs beside
 // it.
 func TestFloodOfClientsKeepsMemoryBoundedAndReadsWorking(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]

@@ -8,6 +8,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestPushesResumeWhenAnotherProgramFreesTheDisk(t *testing.T) {
@@ -38,6 +39,8 @@ func TestPushesResumeWhenAnotherProgramFreesTheDisk(t *testing.T) {
 }
 
 func TestNodeFetchesItsReplicasOnceItsDiskHasSpace(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "--zone=main", "--zone=main", "--zone=second --voter=false")
 		second := c.Nodes[2]

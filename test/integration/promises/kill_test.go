@@ -199,6 +199,8 @@ func TestPushSurvivesKillingAnotherNodeAtAnyStep(t *testing.T) {
 // The node that receives a push is killed at each step. The same push to another node succeeds, and an acknowledged
 // image isn't lost.
 func TestPushSucceedsElsewhereAfterItsNodeIsKilled(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		var images []harness.Image

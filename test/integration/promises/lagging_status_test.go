@@ -7,11 +7,14 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A node with a full disk misses a push, or only its manifest, because it can't reach the leader. The image has two
 // replicas, so no node may say that pulls survive two failures.
 func TestStatusCountsThePushThatANodeHasMissed(t *testing.T) {
+	tier.Full(t)
+
 	for name, knowsBlob := range map[string]bool{"the whole push": false, "the manifest": true} {
 		bubble.Run(t, name, func(t *testing.T) {
 			c := harness.Start(t, 3)

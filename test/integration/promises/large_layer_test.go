@@ -11,10 +11,13 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // Another node copies a large layer during its upload, also if the upload is relayed and its node restarts.
 func TestLargeLayerIsCopiedWhileItArrives(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		const first, size = 64 << 20, 65 << 20
 		c := harness.Start(t, 2)

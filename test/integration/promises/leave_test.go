@@ -16,11 +16,14 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A node is told to leave the cluster while it receives a layer. It must finish the upload first, so that the other
 // nodes can serve the layer. If the leave command is interrupted, the node stops but remains a member.
 func TestLeaveFinishesRequests(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	for name, interrupt := range map[string]bool{"leave": false, "interrupted": true} {
 		bubble.Run(t, name, func(t *testing.T) {

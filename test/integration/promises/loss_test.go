@@ -28,6 +28,8 @@ func TestImageSurvivesTheNodeThatAcceptedIt(t *testing.T) {
 
 // All nodes lose power at once during pushes. No acknowledged image is lost, and pushes work again after the restart.
 func TestKillingAllNodesLosesNoAcknowledgedImage(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		gone := pushAndDelete(c, c.Nodes[0])
@@ -57,6 +59,8 @@ func TestKillingAllNodesLosesNoAcknowledgedImage(t *testing.T) {
 // All replicas of some layers are lost. Pier must forget the lost layers that no image refers to. `pier doctor` must
 // name the images that have lost layers, until those images are pushed again or deleted.
 func TestDoctorNamesImagesWithLostLayers(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		img, unused := harness.NewImage("team/app", "1", 1000), harness.NewImage("team/app", "2", 1000)
@@ -122,13 +126,11 @@ func TestDoctorNamesImagesWithLostLayers(t *testing.T) {
 // A node's disk is replaced by an empty one during pushes. It becomes a new node, gets all images back, and doesn't
 // bring back deleted ones.
 func TestNodeWithAWipedDiskRejoinsAndGetsAllImages(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
 		bubble.Run(t, role, func(t *testing.T) {
-			if role != "follower" {
-				tier.Full(t)
-			}
-
 			c := harness.Start(t, 3)
 			img := harness.NewImage("team/app", "1", 1<<20)
 			c.Must(c.Nodes[0].Push(img))

@@ -13,11 +13,14 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // During pushes, two nodes join by invite, the leader is removed, and another node leaves. No push fails, no blob is
 // missing, and the status is right after each step.
 func TestMembershipChangesFailNoPush(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		ctx := t.Context()

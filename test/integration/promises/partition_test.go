@@ -15,6 +15,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A node on the minority side of a partition must serve pulls by digest, add a Warning header to tags that may be
@@ -24,6 +25,8 @@ func TestCutOffLeaderServesPullsAndRefusesWrites(t *testing.T) {
 }
 
 func TestCutOffFollowerServesPullsAndRefusesWrites(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) { testMinority(t, (*harness.Cluster).Follower) })
 }
 
@@ -158,6 +161,8 @@ func TestOneWayLinkFailureDoesNotStopTheMajority(t *testing.T) {
 // leader continues with the help of the bridge. The other half serves what it has, without disturbing the first.
 // Afterwards all nodes have the same data.
 func TestPartitionWithABridgeNodeKeepsAcceptingPushes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 5)
 		before := harness.NewImage("team/app", "latest", 10)

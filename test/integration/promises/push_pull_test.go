@@ -13,6 +13,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A push to any node can be pulled from every node as soon as it returns.
@@ -74,6 +75,8 @@ func TestUploadCanContinueThroughOtherNodes(t *testing.T) {
 // A push waits for replicas of every blob that the manifest refers to and the repository has. That includes foreign
 // layers, and the blobs of manifests with an unknown media type.
 func TestPushReplicatesForeignLayersAndBlobsOfUnknownManifests(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.ReplicationRate = 1 << 20
@@ -112,6 +115,8 @@ func TestPushReplicatesForeignLayersAndBlobsOfUnknownManifests(t *testing.T) {
 // The write quorum must be computed from all cluster members, including those that have no node record in the
 // replicated state yet. Otherwise a new cluster would acknowledge its first pushes with a single replica.
 func TestWriteQuorumCountsMembersWithoutARecord(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
 			cfg.ReplicationRate = 1 << 20

@@ -10,11 +10,14 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A node that receives the leader's heartbeats but can't connect to the leader must fail its push readiness probe,
 // because a push through it would fail.
 func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "", "--voter=false")
 		x := c.Nodes[3]

@@ -8,6 +8,7 @@ import (
 
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 
 	"pier/api/client"
 )
@@ -60,6 +61,8 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 
 // All nodes get new addresses, as after docker compose down and up. They find each other, and no image is lost.
 func TestNodesFindEachOtherAtNewAddresses(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		img := harness.NewImage("team/app", "1", 50<<10)
@@ -120,6 +123,8 @@ func atNewAddress(c *harness.Cluster, cluster, api string) bool {
 // After a restart, /readyz?for=restart fails until the node has caught up, which pauses a rollout. If there is no
 // majority, the probe must pass after one minute anyway, so that pulls are routed to the node.
 func TestRestartProbeWaitsOneMinuteForAMajority(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		x := c.Nodes[0]

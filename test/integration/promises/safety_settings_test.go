@@ -7,9 +7,12 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestReplicaCountChangesWithoutARestart(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")
 		images := push(c, 5, 1000)
@@ -35,6 +38,8 @@ func TestReplicaCountChangesWithoutARestart(t *testing.T) {
 }
 
 func TestNodesUseTheClustersSettings(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "--replicas=2", "--replicas=2", "")
 		awaitReplication(c)

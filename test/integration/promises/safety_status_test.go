@@ -10,9 +10,12 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestStatusReportsUnderReplicationAfterARemoval(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "", "--capacity=900TiB")
 		first, survivors, lost := c.Nodes[0], c.Nodes[:3], c.Nodes[3]
@@ -53,6 +56,8 @@ func nearlyFill(x *harness.Node) {
 }
 
 func TestStatusIsUnhealthyWhileTheSecondZoneIsFull(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=3 --zone=main", "", "", "", "--zone=second --voter=false")
 		second := c.Nodes[3]
@@ -73,6 +78,8 @@ func TestStatusIsUnhealthyWhileTheSecondZoneIsFull(t *testing.T) {
 }
 
 func TestNearlyFullDiskKeepsTheClusterHealthy(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "--capacity=900TiB")
 		nearlyFill(c.Nodes[2])
@@ -86,6 +93,8 @@ func TestNearlyFullDiskKeepsTheClusterHealthy(t *testing.T) {
 }
 
 func TestPushesDontMakeTheStatusFlap(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "--replication-rate=2MiB")
 		awaitReplication(c)
@@ -101,6 +110,8 @@ func TestPushesDontMakeTheStatusFlap(t *testing.T) {
 
 // During a new upload's grace period, the cluster stays healthy, but its fault tolerance counts only existing replicas.
 func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--write-quorum=1", "", slowly, slowly)
 		awaitReplication(c)
@@ -120,6 +131,8 @@ func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
 }
 
 func TestLastReplicaIsRepairedBeforeOthersAreDropped(t *testing.T) {
+	tier.Full(t)
+
 	for name, giveUpOthers := range map[string]func(*harness.Cluster){
 		"release": func(c *harness.Cluster) {
 			c.Must(setReplication(c, client.ReplicationRequest{Replicas: new(1)}))

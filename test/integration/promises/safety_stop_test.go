@@ -16,6 +16,8 @@ import (
 )
 
 func TestSecondDrainIsRefused(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		first := c.Nodes[0]
@@ -39,6 +41,8 @@ func TestSecondDrainIsRefused(t *testing.T) {
 }
 
 func TestOnlyOneOfThreeConcurrentDrainsIsApproved(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 
@@ -60,6 +64,8 @@ func TestOnlyOneOfThreeConcurrentDrainsIsApproved(t *testing.T) {
 }
 
 func TestFullDiskMakesAStopUnsafe(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		c.Nodes[2].Disk.Fill(0)
@@ -71,6 +77,8 @@ func TestFullDiskMakesAStopUnsafe(t *testing.T) {
 }
 
 func TestPushesStillWorkAfterRemovingADeadNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=3", "--zone=a", "--zone=b", "--zone=c", "--capacity=0 --voter=false")
 		killAndAwaitDetection(c.Nodes[2])
@@ -81,6 +89,8 @@ func TestPushesStillWorkAfterRemovingADeadNode(t *testing.T) {
 }
 
 func TestLeaveSaysWhatItIsWaitingFor(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "--capacity=1MB", "")
 		image := push(c, 1, 12<<20)[0]
@@ -160,6 +170,8 @@ func TestRestartProbeWaitsForItsVoteAndItsBlobs(t *testing.T) {
 }
 
 func TestRestartProbeWaitsForNoOtherNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "", "--voter=false")
 		killAndAwaitDetection(c.Nodes[1])
@@ -177,6 +189,8 @@ func TestRestartProbeWaitsForNoOtherNode(t *testing.T) {
 // If the write quorum requires all nodes, stopping one is unsafe. Draining the node first lowers the quorum, so pushes
 // must keep working after it stops.
 func TestDrainLowersAWriteQuorumThatNeedsAllNodes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--write-quorum=3", "", "", "")
 		if okToStop(c, "n3") {
@@ -190,6 +204,8 @@ func TestDrainLowersAWriteQuorumThatNeedsAllNodes(t *testing.T) {
 }
 
 func TestDrainOfADeadNodeNeedsForce(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=1", "--capacity=900TiB", "--capacity=1MB", "--capacity=1MB")
 		dead, through := c.Nodes[0], c.Nodes[1]
@@ -204,6 +220,8 @@ func TestDrainOfADeadNodeNeedsForce(t *testing.T) {
 // One of three nodes is drained but still running, and another has a full disk. The status reports that pushes work, so
 // a push must succeed by storing a replica on the drained node.
 func TestDrainedNodeStandsInForAFullOne(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")
 		c.Must(drain(c, c.Nodes[0], c.Nodes[1]))

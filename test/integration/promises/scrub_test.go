@@ -34,13 +34,11 @@ func skipToScrubOf(c *harness.Cluster, d digest.Digest) {
 
 // Both a manual and a background scrub find and replace a damaged layer that nobody pulls.
 func TestScrubReplacesADamagedLayer(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 	for name, now := range map[string]bool{"now": true, "by itself": false} {
 		bubble.Run(t, name, func(t *testing.T) {
-			if !now {
-				tier.Full(t)
-			}
-
 			c := harness.StartConfigured(t, 2, harness.Calm)
 			img := harness.NewImage("team/app", "1", 100_000)
 			c.Must(c.Nodes[0].Push(img))

@@ -15,9 +15,12 @@ import (
 	"pier/internal/disk"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func TestSlowRequestSaysWhereItsTimeWent(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		leader, follower := c.Leader(), c.Follower()
@@ -38,6 +41,8 @@ func TestSlowRequestSaysWhereItsTimeWent(t *testing.T) {
 }
 
 func TestDoctorNamesABrokenLink(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		leader := c.Leader()
@@ -59,6 +64,8 @@ func TestDoctorNamesABrokenLink(t *testing.T) {
 }
 
 func TestRelayedUploadGivesUpOnAHungDisk(t *testing.T) {
+	tier.Full(t)
+
 	hangsBefore := map[string]time.Duration{"before the request": disk.HangTime, "with the request": 0}
 
 	for name, headStart := range hangsBefore {

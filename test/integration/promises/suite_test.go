@@ -17,11 +17,14 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // The same requests to the whole API get the same answers from one node, from three nodes through one of them, and from
 // three nodes with a random one for each request.
 func TestRegistryAPIBehavesTheSameThroughAnyNode(t *testing.T) {
+	tier.Full(t)
+
 	t.Parallel()
 
 	for _, c := range []struct {

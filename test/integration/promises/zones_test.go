@@ -18,6 +18,8 @@ import (
 )
 
 func TestNodesKnowEachOthersSettings(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "--zone=a", "--zone=b --capacity=5GiB", "--capacity=0 --voter=false")
 		c.Must(c.Nodes[0].Cluster().ReadIndex(t.Context()))
@@ -51,6 +53,8 @@ func wantWarnings(c *harness.Cluster, want ...string) {
 }
 
 func TestStatusMetricsAndDoctorReportZones(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=3 --capacity=10MB",
 			"--zone=c", "--zone=b", "--zone=a", "--zone=office --capacity=0 --voter=false")

@@ -11,6 +11,7 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // wantAudit reads the whole audit log in small pages. It checks that each wanted change is there once, and that the
@@ -50,6 +51,8 @@ func wantAudit(c *harness.Cluster, x *harness.Node, want []string, lostNodes int
 
 // The audit log has all changes after every node has been replaced in turn, and again after a restore.
 func TestAuditOutlivesAllNodes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		var want []string

@@ -222,12 +222,14 @@ func readS3Objects(c *harness.Cluster, s3 *minio.Client, prefix string) map[stri
 // An interrupted backup to S3 resumes where it stopped. The next backup repairs a flipped bit and a missing object, and
 // a new cluster can be restored from it.
 func TestBackupToS3ResumesRepairsAndRestores(t *testing.T) {
+	tier.Full(t)
+
 	for _, encrypted := range []bool{false, true} {
 		bubble.Serial(t, func(t *testing.T) {
 			t.Log("encrypted:", encrypted)
 			c := harness.Start(t, 1)
 			s3 := startS3(t, c.Net)
-			x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000, 3000, 4000, 5000, tier.Pick(1<<20, 20<<20))
+			x, img := c.Nodes[0], harness.NewImage("team/app", "1", 1000, 2000, 3000, 4000, 5000, 20<<20)
 			c.Must(x.Push(img))
 			var keys backup.Options
 			if encrypted {

@@ -16,6 +16,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func noProgress(int64, int64) {}
@@ -31,6 +32,8 @@ func openBackupTarget(c *harness.Cluster, target string, o backup.Options) *back
 // A cluster is backed up twice while clients push, then all of its nodes are destroyed. A new cluster of any size has
 // all that was pushed before the second backup.
 func TestBackupTakenDuringPushesRestoresTheCluster(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		first, second := harness.NewImage("team/app", "1", 100_000, 2000), harness.NewImage("other", "1", 50_000)

@@ -11,6 +11,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // backUpToDir makes a backup of the cluster in a directory.
@@ -32,6 +33,8 @@ func startWithSource(t *testing.T, n *faultnet.Net, target, identity string) *ha
 
 // All replicas of an image's layers are lost. Each node fetches them from the backup, and serves the image again.
 func TestLostLayersAreFetchedFromTheBlobSource(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Serial(t, func(t *testing.T) {
 		n := faultnet.New()
 		startS3(t, n)
@@ -62,6 +65,8 @@ func TestLostLayersAreFetchedFromTheBlobSource(t *testing.T) {
 
 // A cluster is restored without layers. Images can be pulled at once, and the layers arrive without a pull.
 func TestClusterRestoredWithoutLayersFetchesThemFromBackup(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "saved")
 		c := startWithSource(t, faultnet.New(), path, "")

@@ -14,11 +14,14 @@ import (
 	"pier/cmd/pier/node"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // Three machines are cloned from a template in which Pier has already run once. When they start with --join, they must
 // get new node IDs and form one cluster.
 func TestClonesOfAnEmptyFounderFormOneCluster(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		template := harness.Start(t, 1).Nodes[0]
 		founder := template.ID()
@@ -124,6 +127,8 @@ func doctorWarningsAndProblems(c *harness.Cluster, x *harness.Node) []client.Fin
 // `pier doctor` advises a removed node to rejoin, and tells an empty node which peers don't answer. It must not advise
 // either of them to recover the cluster or to remove other nodes.
 func TestDoctorAdvisesNodesThatAreNotMembers(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		x := c.Follower()
@@ -162,6 +167,8 @@ func TestDoctorAdvisesNodesThatAreNotMembers(t *testing.T) {
 }
 
 func TestDoctorFindsSettingsWithoutEffect(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		lowered := ""
 		c := harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {

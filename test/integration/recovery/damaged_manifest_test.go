@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // On a single node, a damaged manifest is repaired by pushing the image again, or by restoring it from a backup.
@@ -67,6 +68,8 @@ func TestScrubReplacesADamagedManifest(t *testing.T) {
 // A backup fetches an intact copy of a damaged manifest from another node. If there is none, the backup and its
 // restores report that image as lost, and still contain all other images.
 func TestBackupRepairsOrReportsADamagedManifest(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		for _, nodes := range []int{1, 2} {
 			c := harness.Start(t, nodes)

@@ -151,6 +151,8 @@ func TestClusterRepairsEveryFlippedBit(t *testing.T) {
 }
 
 func TestSingleNodeNoticesEveryFlippedBit(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := startPopulated(t, 1)
 		random := rand.New(rand.NewPCG(2, 26))
@@ -182,6 +184,8 @@ func TestSingleNodeNoticesEveryFlippedBit(t *testing.T) {
 
 // Every operation that could spread or hide damage to the state must detect it first, however recent it is.
 func TestLeaderWithDamagedStateRefusesMaintenance(t *testing.T) {
+	tier.Full(t)
+
 	actions := map[string]func(*harness.Cluster, *harness.Node) error{
 		"retention": func(c *harness.Cluster, x *harness.Node) error {
 			return client.RunPolicies.Run(c.T.Context(), x.Control(), client.PolicyRunRequest{})
@@ -210,10 +214,6 @@ func TestLeaderWithDamagedStateRefusesMaintenance(t *testing.T) {
 
 	for name, action := range actions {
 		t.Run(name, func(t *testing.T) {
-			if name != "garbage collection" {
-				tier.Full(t)
-			}
-
 			bubble.Test(t, func(t *testing.T) {
 				c, pushed := startPopulated(t, 3)
 				leader, other := c.Leader(), c.Follower()
@@ -234,6 +234,8 @@ func TestLeaderWithDamagedStateRefusesMaintenance(t *testing.T) {
 }
 
 func TestScrubFindsDamagedStateOnAFullDisk(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		x := c.Follower()
@@ -253,6 +255,8 @@ func TestScrubFindsDamagedStateOnAFullDisk(t *testing.T) {
 // Nodes compare their states at the same log index. They must detect the leader's differing state even while pushes
 // keep them at different indexes.
 func TestDivergedLeaderIsDetectedAndRepairedDuringPushes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		leader, other := c.Leader(), c.Follower()
@@ -277,6 +281,8 @@ func TestDivergedLeaderIsDetectedAndRepairedDuringPushes(t *testing.T) {
 }
 
 func TestNothingIsOverwrittenWithoutAMajority(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		intact, differing, absent := c.Nodes[0], c.Nodes[1], c.Nodes[2]
@@ -353,6 +359,8 @@ func TestStateThatDiffersIsReplacedOnlyByAMajority(t *testing.T) {
 }
 
 func TestDisputeEndsWhenOneSideFindsItsDamage(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := startPopulated(t, 3)
 		intact, damaged, absent := c.Nodes[0], c.Nodes[1], c.Nodes[2]
@@ -372,6 +380,8 @@ func TestDisputeEndsWhenOneSideFindsItsDamage(t *testing.T) {
 }
 
 func TestDamagedListOfMembersExpelsNobody(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		leader, victim := c.Leader(), c.Follower()
@@ -393,6 +403,8 @@ func TestDamagedListOfMembersExpelsNobody(t *testing.T) {
 // A former leader gets a repaired state that is ahead of its Raft log, whose last entries were never committed. It has
 // lost no committed entry, so it must drop those entries and vote again, even while another voter is down.
 func TestRepairedNodeDropsItsUncommittedEntries(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 5)
 		leader := c.Leader()
@@ -435,6 +447,8 @@ func TestRepairedNodeDropsItsUncommittedEntries(t *testing.T) {
 }
 
 func TestSingleNodeWithDamagedStateServesPullsByDigest(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 1)
 		x := c.Nodes[0]

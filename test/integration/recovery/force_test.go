@@ -7,9 +7,12 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/statefile"
+	"pier/test/kit/tier"
 )
 
 func TestForcedRecoveryAcceptsADamagedButConsistentState(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		img := harness.NewImage("app", "release", 100)

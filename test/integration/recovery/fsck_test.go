@@ -15,11 +15,14 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // fsck reports each kind of damage to a stopped node's files, and nothing about a healthy node. If it advises to
 // recover the node, that repairs the damage.
 func TestFsckReportsEachKindOfDamage(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 1, func(x *harness.Node, cfg *config.Config) {
 			cfg.ClusterSecretFile = ""

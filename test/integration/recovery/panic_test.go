@@ -10,6 +10,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 func wantProbe(c *harness.Cluster, x *harness.Node, path string, status int) {
@@ -67,6 +68,8 @@ func TestCommandThatPanicsOnTheLeaderHaltsOnlyThatNode(t *testing.T) {
 }
 
 func TestClusterRecoversFromACommandThatPanicsEverywhere(t *testing.T) {
+	tier.Full(t)
+
 	for name, size := range map[string]int{"one node": 1, "three nodes": 3} {
 		bubble.Run(t, name, func(t *testing.T) {
 			c, _ := startPopulated(t, size)
@@ -102,6 +105,8 @@ func TestClusterRecoversFromACommandThatPanicsEverywhere(t *testing.T) {
 }
 
 func TestQueryThatPanicsDoesNotHaltTheNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		query := func(x *harness.Node) {

@@ -18,6 +18,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // filesWith returns the files below a directory that contain a text, compressed or not.
@@ -42,6 +43,8 @@ func filesWith(c *harness.Cluster, dir string, text []byte) (found []string) {
 }
 
 func TestPurgedSecretLeavesNodesAndBackups(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, kept := harness.StartWithImage(t, 3)
 		layer, note := []byte("a secret in a layer"), "a secret in a manifest "

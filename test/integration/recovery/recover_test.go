@@ -24,6 +24,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // recoverNode does what `pier cluster recover` does with a node that doesn't run.
@@ -36,6 +37,8 @@ func recoverNode(c *harness.Cluster, x *harness.Node) {
 // Most nodes are lost for good. A survivor goes on as a new cluster, another one joins it without copying its layers,
 // and new nodes replace the lost ones. The lost nodes come back by mistake, and can't do harm.
 func TestSurvivorRecoversClusterAfterMajorityIsLost(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 5)
 		img := harness.NewImage("team/app", "1", 100_000, 2000)
@@ -102,6 +105,8 @@ func TestSurvivorRecoversClusterAfterMajorityIsLost(t *testing.T) {
 // A node that was recovered while its cluster is still running would form a second cluster, so it refuses to start. If
 // several recovered nodes start at once, only one keeps running.
 func TestRecoveredNodeRefusesToFormASecondCluster(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		early := c.Nodes[0]
@@ -136,6 +141,8 @@ func TestRecoveredNodeRefusesToFormASecondCluster(t *testing.T) {
 // The operator recovers one node, and later recovers another one instead. When the first node starts again, it must
 // exit rather than run as a second cluster.
 func TestEarlierRecoveredNodeYieldsToTheLaterOne(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		for _, x := range c.Nodes {
@@ -169,6 +176,8 @@ func TestEarlierRecoveredNodeYieldsToTheLaterOne(t *testing.T) {
 // The operator recovers one node while the majority is only temporarily down. When the majority returns, two clusters
 // run, and `pier doctor` must report that on every node.
 func TestDoctorFindsASecondCluster(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		for _, x := range c.Nodes {
@@ -199,6 +208,8 @@ func wantOtherClusterFinding(c *harness.Cluster, x *harness.Node) {
 // `pier cluster recover` must fail on an empty replacement machine. Recovering the real survivor afterwards still
 // works.
 func TestRecoveryRefusesAnEmptyNode(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		for _, x := range c.Nodes {
@@ -227,6 +238,8 @@ func TestRecoveryRefusesAnEmptyNode(t *testing.T) {
 // A node that joined by invite has no --join flag, but remembers its peers' addresses. If it is recovered while those
 // peers still run, it must exit rather than form a second cluster.
 func TestRecoveredInvitedNodeRefusesToFormASecondCluster(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 2)
 
@@ -330,6 +343,8 @@ func TestRecoveryCanBeRepeatedAfterAPowerFailure(t *testing.T) {
 // Examining a stopped node changes nothing, so the node can return to its cluster. A deposed leader may have extra log
 // entries, but its lower term shows that its state is older than that of the other nodes.
 func TestExamineShowsOlderTermForDeposedLeader(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		old := c.Leader()
@@ -393,6 +408,8 @@ func (s detachThenDie) Detach(server raft.Server) (uint64, error) {
 
 // A recovery is interrupted. The node doesn't start half recovered: it would tell the others that they were removed.
 func TestNodeDoesNotStartAfterAnInterruptedRecovery(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
 		x := c.Follower()

@@ -7,6 +7,7 @@ import (
 
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // moveTags appends about count entries to the Raft log, and barely enlarges the state.
@@ -33,6 +34,8 @@ func moveTags(c *harness.Cluster, img harness.Image, count int) {
 // Repairing a node's state must transfer about one snapshot, however many Raft log entries the node has missed. The
 // nodes keep a log of the default length, because a short one would hide how often the leader sends it.
 func TestRepairCostsAboutOneSnapshot(t *testing.T) {
+	tier.Full(t)
+
 	for _, missed := range []int{20, 2000} {
 		bubble.Run(t, fmt.Sprint(missed, " missed entries"), func(t *testing.T) {
 			c, pushed := startPopulated(t, 3)

@@ -19,6 +19,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
 
@@ -67,6 +68,8 @@ func describeRepository(c *harness.Cluster, repo string) map[string]string {
 // A repository comes back into the running cluster with all tags, indexes and signatures. Only what the cluster lacks
 // is sent.
 func TestRepositoryRestoreIsCompleteAndSendsOnlyMissingBlobs(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		first, second := harness.NewImage("team/app", "z", 70_000), harness.NewImage("team/app", "b", 80_000, 100)

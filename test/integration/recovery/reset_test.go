@@ -20,11 +20,14 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // A node that can't start can be reset with `pier cluster rejoin`, as the error messages advise. It finds its cluster
 // again, also if it once joined by an invite, and keeps its layers.
 func TestResetNodeRejoinsItsCluster(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
 
@@ -74,6 +77,8 @@ func TestResetNodeServesNoClient(t *testing.T) {
 
 // A mistaken reset can be undone. This matters when all nodes were reset, because no other node has their state.
 func TestRecoveryUndoesAResetOfAllNodes(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
 		for _, x := range c.Nodes {
@@ -167,6 +172,8 @@ func emptyJournal(c *harness.Cluster, x *harness.Node) {
 // Examine must ignore a damaged Raft log entry and all later ones, even when it rebuilds the state from the log. The
 // operator can then see that another surviving node has newer data.
 func TestDamagedEntryEndsTheLog(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
 		x := c.Nodes[0]
@@ -203,6 +210,8 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 // New machines replace most nodes, and form an empty registry while the remaining node is stopped. If that node is
 // reset, it doesn't give up its images to join the empty registry.
 func TestResetNodeWithImagesRefusesToJoinAnEmptyRegistry(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		replaced := false
 		c := harness.StartConfigured(t, 3, func(x *harness.Node, cfg *config.Config) {

@@ -14,6 +14,7 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tier"
 )
 
 // startRotated starts two nodes that have replaced the cluster's secret and still accept the old one, and kills them.
@@ -57,6 +58,8 @@ func waitRotation(c *harness.Cluster, step string, secrets int) {
 
 // A recovered cluster finishes the rotation of its secret, so that a leaked secret isn't accepted for ever.
 func TestRecoveredClusterFinishesSecretRotation(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := startRotated(t)
 		recoverNode(c, c.Nodes[0])
@@ -94,6 +97,8 @@ func TestRecoveredNodeReplacesALostClusterSecret(t *testing.T) {
 // The secret was replaced after the copies of the data directories were made, but the secret files are current. The
 // recovered cluster uses the new secret, and the old ones can be dropped.
 func TestRecoveryFromOldDisksKeepsTheNewerSecret(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, secretFile := startRotated(t)
 		first, second := c.Nodes[0], c.Nodes[1]

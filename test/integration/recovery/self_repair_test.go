@@ -33,6 +33,8 @@ func truncateRaftLogs(c *harness.Cluster, img harness.Image) {
 }
 
 func TestMemberHealsEveryDamagedFile(t *testing.T) {
+	tier.Full(t)
+
 	// Repairing both files needs a majority of intact nodes, so the two-node cluster skips the last set.
 	fileSets := [][]string{{"state.db"}, {"raft.db"}, {"raft.db-journal"}, {"state.db", "raft.db"}}
 
@@ -42,10 +44,6 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 		fileSets     int
 	}{{3, 0, 4}, {3, harness.ShortLog, 4}, {2, harness.ShortLog, 3}} {
 		bubble.Run(t, fmt.Sprintf("%+v", setup), func(t *testing.T) {
-			if setup.trailingLogs != 0 {
-				tier.Full(t)
-			}
-
 			c := harness.StartWith(t, setup.nodes, harness.Options{TrailingLogs: setup.trailingLogs})
 			img := harness.NewImage("app", "first", 100)
 			c.Must(c.Leader().Push(img))
@@ -55,7 +53,7 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 			id := x.ID()
 
 			for _, files := range fileSets[:setup.fileSets] {
-				for _, ruin := range tier.Pick(statefile.Ruins[:1], statefile.Ruins) {
+				for _, ruin := range statefile.Ruins {
 					t.Logf("%v: %s", files, ruin.Name)
 					last := harness.NewImage("app", "last", 100)
 					c.Must(x.PushPatiently(last))
@@ -103,6 +101,8 @@ func stopAfterMissedPush(c *harness.Cluster) lastWitness {
 // A node with a damaged state is repaired from its only running peer, which has missed a push. The repaired node must
 // replay that push from its own Raft log.
 func TestOnePeerRepairsAState(t *testing.T) {
+	tier.Full(t)
+
 	for _, readable := range []bool{true, false} {
 		bubble.Run(t, fmt.Sprint("readable=", readable), func(t *testing.T) {
 			c, pushed := startPopulated(t, 3)
@@ -131,6 +131,8 @@ func TestOnePeerRepairsAState(t *testing.T) {
 
 // Whatever else is damaged, a node whose log has lost a push must not help the lagging node to become the leader.
 func TestNodeWithLostLogDoesNotElectALaggingPeer(t *testing.T) {
+	tier.Full(t)
+
 	flipPolicy := func(t *testing.T, path string) error {
 		statefile.Flip(t, path, "policies", "\x11", 0x10)
 		return nil
@@ -144,10 +146,6 @@ func TestNodeWithLostLogDoesNotElectALaggingPeer(t *testing.T) {
 	for name, damageState := range states {
 		for _, ruin := range statefile.Ruins {
 			bubble.Run(t, name+" state, "+ruin.Name+" log", func(t *testing.T) {
-				if name != "flipped" || ruin.Name != "missing" {
-					tier.Full(t)
-				}
-
 				c, _ := startPopulated(t, 3)
 				w := stopAfterMissedPush(c)
 
@@ -162,6 +160,8 @@ func TestNodeWithLostLogDoesNotElectALaggingPeer(t *testing.T) {
 // A node with a damaged state and a truncated Raft journal must not help to elect a leader. A peer can replace its
 // state, but the journal may have held further entries.
 func TestNodeWithTruncatedJournalDoesNotVoteAfterRepair(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 3)
 		w := lastWitness{c.Nodes[0], c.Nodes[1], c.Nodes[2], pushed[0]}
@@ -181,6 +181,8 @@ func TestNodeWithTruncatedJournalDoesNotVoteAfterRepair(t *testing.T) {
 // A node must not be repaired from a peer whose state is older than the start of the node's Raft log, because the
 // entries in between would be lost.
 func TestRepairRefusesAPeerStateOlderThanTheLog(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 		c.Quiesce()
@@ -224,6 +226,8 @@ func wantNoElectionWithoutLeader(c *harness.Cluster, w lastWitness) {
 }
 
 func TestPullsByDigestContinueWithoutAnyIntactState(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "--replicas=2", "", "", "")
 		img := harness.NewImage("app", "release", 100, 100, 100, 100)
@@ -254,6 +258,8 @@ func TestPullsByDigestContinueWithoutAnyIntactState(t *testing.T) {
 }
 
 func TestRepairGivesUpOnAPeerWhoseDiskHangs(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c, pushed := startPopulated(t, 5)
 		// Hang the disk of the first node, whose address comes first in the list of peers.

@@ -58,14 +58,12 @@ var adviceCases = map[string]struct {
 }
 
 func TestRefusedRequestSucceedsAfterFollowingItsAdvice(t *testing.T) {
+	tier.Full(t)
+
 	imageName := regexp.MustCompile(`(prod/\w+)@(sha256:\w{64})`)
 
 	for name, test := range adviceCases {
 		bubble.Run(t, name, func(t *testing.T) {
-			if name != "never scanned" && name != "finding" && name != "unsigned pull" {
-				tier.Full(t)
-			}
-
 			r := &refusal{gatedSite: startGatedSite(t), key: cosign.NewKey(), img: harness.NewImage("prod/app", "rc", 10)}
 			r.attempt = func() error { return r.lead.Push(withRepoAndTag(r.img, r.img.Repo, "v1")) }
 			test.arrange(r)
@@ -276,6 +274,8 @@ func (r *refusal) rollBackToUnsigned() {
 }
 
 func TestRestoreUnderAProtectedNameIsRefusedButRenameWorks(t *testing.T) {
+	tier.Full(t)
+
 	for name, arrange := range map[string]func(*refusal){
 		"scanned": (*refusal).renameIntoRule,
 		"signed":  (*refusal).renameUnsigned,
