@@ -103,7 +103,7 @@ func TestCheckIsDeferredOnlyAfterACleanStop(t *testing.T) {
 				c.between(f)
 
 				if deferred := !f.open().Checked(); deferred != c.deferred {
-					t.Errorf("the check was deferred: %t, want %t", deferred, c.deferred)
+					t.Errorf("reopening the state file: verification deferred = %t, want %t", deferred, c.deferred)
 				}
 			})
 		})

@@ -124,8 +124,11 @@ func TestForecastPredictsWhenSpaceIsFreed(t *testing.T) {
 	must(t, s, DeleteTags{Repo: "a", Tags: []TagAt{{Tag: "t"}}})
 
 	why, err := s.WhyIn("a", blobDigest(1))
-	if err != nil || time.Until(why[0].Until).Round(time.Hour) != 74*time.Hour {
-		t.Errorf("the attachment's layer is kept by %v, %v; want it kept for 74 hours", why, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if left := time.Until(why[0].Until).Round(time.Hour); left != 74*time.Hour {
+		t.Errorf("the attachment's layer is kept for another %v, want 74h (reasons: %+v)", left, why)
 	}
 
 	var want []int64

@@ -48,7 +48,7 @@ func (c costlyTeam) measure(name string, cmd Command) {
 	c.ReportMetric((c.cpuTime() - before).Seconds(), "s/"+name)
 }
 
-// addPolicies stores every policy that three nested namespaces can apply to the repository.
+// addPolicies sets up the worst case: three nested namespaces, each with as many matching policies as possible.
 func (c costlyTeam) addPolicies() {
 	must(c, c.s, PutGrant{Grant: Grant{Subject: "group:a", Right: "owner", Pattern: "a/**"}})
 

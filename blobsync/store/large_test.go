@@ -299,8 +299,11 @@ func TestTailedFilesAreRemovedAtStartAndOnAFullDisk(t *testing.T) {
 		t.Error("the local copy of a peer's running upload still exists after a restart, want it removed")
 	}
 	f := newTailedFile(t, s, []byte("layer"))
-	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) || countFiles(t, s, "followed") != 0 {
-		t.Errorf("Space.Ensure on a full disk = %v, want disk.ErrNoSpace and the tailed file removed", err)
+	if err := s.Space.Ensure(1 << 60); !errors.Is(err, disk.ErrNoSpace) {
+		t.Errorf("Space.Ensure on a full disk = %v, want disk.ErrNoSpace", err)
+	}
+	if left := countFiles(t, s, "followed"); left != 0 {
+		t.Errorf("Space.Ensure on a full disk left %d tailed files, want none", left)
 	}
 	if _, err := f.Write([]byte("more")); !errors.Is(err, ErrUploadUnknown) {
 		t.Errorf("write to a removed tailed file = %v, want ErrUploadUnknown", err)

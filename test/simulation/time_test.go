@@ -17,7 +17,7 @@ const (
 
 	// briefUndo is the undo period of the repositories under brief/, in hours.
 	briefUndo = 2
-	// oldAge is the cluster hour in which some seeds start. It exceeds the default undo period.
+	// oldAge is the age in hours at which some simulation runs start their cluster. It exceeds the default undo period.
 	oldAge = 15 * 24
 )
 

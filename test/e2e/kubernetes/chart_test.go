@@ -155,7 +155,7 @@ func TestScalingUpAndDownKeepsImages(t *testing.T) {
 
 	err := r.apply(anywhere, "--set=replicas=1")
 	if err == nil || !strings.Contains(err.Error(), "pier cluster leave") {
-		t.Fatalf("removing two members: error = %v, want a refusal", err)
+		t.Fatalf("scaling from 3 replicas to 1 = %v, want an error that mentions `pier cluster leave`", err)
 	}
 
 	c := r.connect()

@@ -67,7 +67,7 @@ func robotWith(name, granted string) client.RobotRequest {
 	return client.RobotRequest{Name: name, Grants: []client.Grant{grant(name, granted)}}
 }
 
-func TestOwnerManagesOnlyTheNamespacesRobots(t *testing.T) {
+func TestOwnerManagesOnlyRobotsInOwnNamespace(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		g.robot("team-global", "push:**")

@@ -89,7 +89,7 @@ func TestRefusedLayerMakesTheSnapshotIncomplete(t *testing.T) {
 	})
 }
 
-func TestIncompleteImagesAreNamedOnlyToTheirReaders(t *testing.T) {
+func TestStatusListsOnlyIncompleteImagesThatTheCallerMayPull(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		s.s3.Intercept("PUT .*/blobs/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 		s.push("own", 5000)

@@ -59,7 +59,7 @@ func firstSteps(t *testing.T) {
 	local := dockerImage(t, "app")
 	remote := names()[0] + "/team/app:1"
 	must(attempt("/", nil, "", "docker", "tag", local, remote))
-	refused(t, "docker, CA not trusted", "x509", "docker", "push", remote)
+	wantCommandRefused(t, "docker, CA not trusted", "x509", "docker", "push", remote)
 
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
 		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
@@ -111,8 +111,8 @@ func checkDisabledUser(t *testing.T) {
 		return nil
 	})
 
-	refused(t, "docker, disabled user pulls", "unauthorized", "docker", "pull", names()[1]+"/team/app:1")
-	refused(t, "docker, disabled user logs in", "unauthorized: unknown user or wrong password",
+	wantCommandRefused(t, "docker, disabled user pulls", "unauthorized", "docker", "pull", names()[1]+"/team/app:1")
+	wantCommandRefused(t, "docker, disabled user logs in", "unauthorized: unknown user or wrong password",
 		"sh", "-c", "printf '%s' '"+alicePassword+"' | docker login -u alice --password-stdin "+names()[2])
 
 	for _, line := range []string{
@@ -204,8 +204,8 @@ func wantOutput(t *testing.T, printed, pattern string) {
 	}
 }
 
-// refused checks that a program fails with a matching message, and logs the message.
-func refused(t *testing.T, what, pattern, name string, args ...string) {
+// wantCommandRefused checks that a program fails with a matching message, and logs the message.
+func wantCommandRefused(t *testing.T, what, pattern, name string, args ...string) {
 	t.Helper()
 	refusedWith(t, nil, what, pattern, name, args...)
 }
