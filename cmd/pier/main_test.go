@@ -55,6 +55,10 @@ func TestScripts(t *testing.T) {
 		Setup: func(e *testscript.Env) error {
 			// By default, the race detector delays the exit of every command by a second.
 			e.Setenv("GORACE", "atexit_sleep_ms=0")
+
+			// The default is /no-home, which root could create. All scripts and later runs would then share its logins.
+			e.Setenv("HOME", e.WorkDir+"/.home")
+
 			return setPorts(e)
 		},
 		// A script leaves itself out of the quick tier with the line `[!full-tier] skip`.

@@ -168,8 +168,6 @@ func checkKeysAreSecret(t *testing.T, c *harness.Cluster) {
 // The cluster orders one certificate per host name, and all nodes serve it. The ACME server sends challenges to every
 // node, so two of the three respond for an order that another node has placed.
 func TestAllNodesShareOneCertificateOrderPerName(t *testing.T) {
-	tier.Full(t)
-
 	t.Parallel()
 
 	server := Start(t, time.Hour)
