@@ -87,7 +87,7 @@ test-dashboard: ## check that the Grafana dashboard is up to date; ARGS=-update 
 
 .PHONY: race-core
 race-core: ## run the race detector on the four core packages
-	.ci/race ./fsm ./cluster ./blobsync ./images
+	.ci/race ./fsm ./cluster ./blobsync ./images ./test/integration/images
 
 .PHONY: race
 race: ## run the race detector on all regular tests

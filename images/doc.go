@@ -17,4 +17,6 @@
 //   - A proposed change continues even if its caller disconnects, so that its outcome is known.
 //   - Without a quorum, pulling something that this node doesn't know fails with model.ErrUnavailable, never with "not
 //     found", because the content may have been pushed through another node.
+//
+// Most of the package's tests are in test/integration/images.
 package images

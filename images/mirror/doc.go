@@ -15,4 +15,6 @@
 //   - One node queries the upstream for a repository's manifests, and one node downloads each blob. If that node is
 //     down, another one takes over.
 //   - Eviction removes only layers, and only those that the upstream still has.
+//
+// Most of the package's tests are in test/integration/mirror.
 package mirror

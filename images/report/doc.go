@@ -13,4 +13,6 @@
 //   - The state has no index of reports, and a node can drop its cache at any time.
 //   - A document is returned only if the repository contains its blob, even if it is already cached.
 //   - Reader.Cached never reads a blob.
+//
+// Most of the package's tests are in test/integration/report.
 package report

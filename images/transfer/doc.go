@@ -16,4 +16,6 @@
 //   - Whatever is left out appears in the Result, as a Failure or as a Note.
 //   - No state is kept between transfers. Repeating a transfer sends what the destination still lacks.
 //   - Every list and every graph of manifests in a source has a size limit.
+//
+// Most of the package's tests are in test/integration/transfer.
 package transfer

@@ -10,4 +10,6 @@
 //   - A namespace's webhook gets no repository name from outside the namespace, and reaches only allowed hosts.
 //   - A push never waits for a receiver.
 //   - Errors and log lines never contain a webhook's secret, its headers or the path of its URL.
+//
+// Most of the package's tests are in test/integration/webhook.
 package webhook

@@ -55,7 +55,7 @@ func TestFindSearchesOnlyImagesThatTheCallerMayPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		read := func(name string) []byte {
-			data, err := os.ReadFile("testdata/" + name)
+			data, err := os.ReadFile("../../../images/report/testdata/" + name)
 			f.Must(data, err)
 			return data
 		}
