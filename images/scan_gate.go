@@ -77,7 +77,9 @@ func (s *Scans) TrustOf(caller propose.Caller, repo oci.Repo, also []string) *re
 // checkTags returns a *ScanGateError if a gate reserves one of the change's tags for scanned images, and the image
 // doesn't qualify. It returns model.ErrUnavailable if a report can't be read now.
 func (s *Scans) checkTags(ctx context.Context, change fsm.RestoreManifest, gates []fsm.ScanGate) error {
-	repo, d, tags := change.Repo, change.Digest, change.Tags
+	repo := change.Repo
+	d := change.Digest
+	tags := change.Tags
 
 	for _, gate := range gates {
 		// Repeating a push changes nothing, and must not fail because the scan has aged since.
