@@ -119,6 +119,7 @@ nav:
       - Promises: concepts/promises.md
       - Scaling and sizing: concepts/scaling.md
       - Performance: concepts/speed.md
+      - Comparison: concepts/comparison.md
       - Glossary: concepts/glossary.md
   - Reference:
       - Cheat sheet: reference/cheat-sheet.md

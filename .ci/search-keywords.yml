@@ -1,6 +1,7 @@
 # The words that readers search for when they need a page of the manual, apart from those in its title. See
 # on_post_build in mkdocs_hooks.py. Give each word only to the pages that explain it, and use the singular. A query's last
 # word also matches as a prefix, so avoid words that begin with a common one, such as throughput.
+concepts/comparison: compare alternative versus vs zot
 concepts/garbage-collection: gc reclaim freed unreferenced untagged blob downtime read only
 concepts/promises: guarantee durability data loss
 concepts/replication: ha raft fault tolerance failure many node split brain network partition

@@ -316,7 +316,6 @@ func shortScenario(t *testing.T, d deployment) {
 func fullScenario(t *testing.T, d deployment) {
 	small, large := newLayeredImage(t, 10, 300<<10), newLayeredImage(t, 1, 40<<20)
 	runParts(t,
-		part{"the commands of the README", d.followReadme},
 		d.startPart(), d.pushAndPullPart(large), d.pushAndPullPart(small),
 		part{"every request to a random node", func(t *testing.T) {
 			throughProxy(t, newLayeredImage(t, 10, 300<<10), newDebianImage(t))

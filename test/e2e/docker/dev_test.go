@@ -89,7 +89,7 @@ func printedCommands(output []string) []string {
 	return commands
 }
 
-// removeHelloImages removes the example image of `pier dev` and the README from the engine, if it is there.
+// removeHelloImages removes the example image of `pier dev` from the engine, if it is there.
 func removeHelloImages() {
 	for _, address := range ports() {
 		_, _ = try("", nil, "docker", "rmi", address+"/hello:1")
