@@ -20,7 +20,7 @@ guides/cache-nodes: edge branch office
 guides/ci: pipeline github action gitlab jenkins robot account token credential
 guides/clients: client podman login pull secret trust ca self signed virtual ip vip keepalived failover dns load balancer health check
 guides/configuration-as-code: gitops declarative terraform apply yaml
-guides/images: delete deleted tag undo undelete recover restore accidentally trash history rename repository list search purge web ui
+guides/images: delete deleted tag undo undelete recover restore accidentally trash history rename repository list search purge web ui promote promotion
 guides/in-use: running deployed
 guides/install: installation systemd binary package deb rpm docker compose tls https ssl certificate own custom acme let's lets encrypt letsencrypt firewall port single
 guides/keycloak-and-entra-id: azure ad oidc sso mfa 2fa totp
@@ -34,7 +34,7 @@ guides/proxies: nginx traefik haproxy caddy load balancer termination 413
 guides/pull-through-cache: docker hub dockerhub mirror proxy containerd configure
 guides/quotas: storage limit per team project namespace immutability prevent overwrite overwriting
 guides/release-gate: block prevent vulnerable critical cve severity gate allowlist ignore
-guides/replication: replication second site datacenter region geo standby disaster sync
+guides/replication: replication second site datacenter region geo standby disaster sync leave leaving away vendor
 guides/retention: policy delete old tag automatically cleanup clean prune expire keep last lifecycle
 guides/scanning: scan scanner trivy grype cve vulnerabilities sbom vex false positive
 guides/signatures: cosign sigstore signature signing verify verification unsigned enforce
@@ -44,6 +44,7 @@ guides/upstream-registries: ecr gcr ghcr quay outbound corporate http https_prox
 guides/webhooks: notification notify slack push trigger
 guides/zones: rack availability az
 reference/configuration: config configuration file option environment variable flag
+reference/conventions: shell completion autocomplete bash zsh fish
 reference/limits: rate limiting throttling 429
 runbooks/break-in: compromised leaked stolen
 runbooks/damaged-state: corrupt corrupted database
