@@ -62,7 +62,7 @@ services:
   scan:
     profiles: [scan]
     build: {context: deploy/compose, dockerfile: Dockerfile.scan}
-    command: [scan, "**", --with, grype, --every, 24h, --follow]
+    command: [scan, run, "**", --with, grype, --every, 24h, --follow]
     depends_on: [node1]
     restart: unless-stopped
     logging: {driver: local}

@@ -6,8 +6,8 @@ import (
 	"pier/images/overview"
 )
 
-// scanCollector shows whether `pier scan` keeps up, on registries that use it. It exports no numbers of findings and no
-// names, because the metrics may be public.
+// scanCollector shows whether `pier scan run` keeps up, on registries that use it. It exports no numbers of findings
+// and no names, because the metrics may be public.
 func scanCollector(findings *overview.Overview) collectorFunc {
 	return func(out metricWriter) {
 		tally, err := findings.Monitor(context.Background())
@@ -17,7 +17,7 @@ func scanCollector(findings *overview.Overview) collectorFunc {
 
 		lastSuccess := max(tally.LastScan.Unix(), 0)
 		out.gauge("pier_scan_last_success_timestamp_seconds", float64(lastSuccess),
-			"Time of the newest report from `pier scan`, or 0 if all scans have failed.")
+			"Time of the newest report from `pier scan run`, or 0 if all scans have failed.")
 		out.gauge("pier_scan_images", float64(tally.Images), "Images that have a tag or are in use.")
 		out.gauge("pier_scan_unscanned_images", float64(tally.Unscanned), "Images without a successful vulnerability scan.")
 		out.gauge("pier_scan_incomplete_images", float64(tally.Incomplete),
@@ -29,7 +29,7 @@ func scanCollector(findings *overview.Overview) collectorFunc {
 
 		if !tally.OldestScan.IsZero() {
 			out.gauge("pier_scan_oldest_report_timestamp_seconds", float64(tally.OldestScan.Unix()),
-				"Time of the last report for the image that `pier scan` has scanned least recently.")
+				"Time of the last report for the image that `pier scan run` has scanned least recently.")
 		}
 	}
 }

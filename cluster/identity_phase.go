@@ -40,7 +40,7 @@ const (
 
 	// eventReset occurs when the operator runs `pier cluster rejoin` or `pier cluster join`.
 	eventReset event = "reset"
-	// eventRecovered occurs when the operator runs `pier cluster recover` or `pier restore`.
+	// eventRecovered occurs when the operator runs `pier cluster recover` or `pier backup restore`.
 	eventRecovered event = "recovered"
 	// eventDissolved occurs when the node abandons its empty single-node cluster to join others; see Dissolve.
 	eventDissolved event = "dissolved"

@@ -158,10 +158,10 @@ func (s Status) checkPushesWithout(d departure) error {
 func (s Status) checkBucket(d departure) error {
 	for _, n := range s.Nodes {
 		if n.Self && n.BucketPaused && d.Permanent {
-			return fmt.Errorf("%w outside the paused bucket; run `pier bucket resume` first", ErrLastReplica)
+			return fmt.Errorf("%w outside the paused bucket; run `pier storage bucket resume` first", ErrLastReplica)
 		}
 		if n.LacksBucket && !d.includes(n.Node) {
-			return fmt.Errorf("%w while %s can't read the bucket; see `pier bucket`", ErrLastReplica, n.label())
+			return fmt.Errorf("%w while %s can't read the bucket; see `pier storage bucket show`", ErrLastReplica, n.label())
 		}
 	}
 	return nil

@@ -65,10 +65,10 @@ func (s Status) bucketProblems() []string {
 	var problems []string
 	for _, n := range s.Nodes {
 		if n.Self && n.BucketPaused {
-			problems = append(problems, "the bucket is paused; see `pier bucket`")
+			problems = append(problems, "the bucket is paused; see `pier storage bucket show`")
 		}
 		if n.BucketFails {
-			problems = append(problems, n.label()+" can't use the bucket; see `pier bucket`")
+			problems = append(problems, n.label()+" can't use the bucket; see `pier storage bucket show`")
 		}
 	}
 	return problems

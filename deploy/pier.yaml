@@ -7,7 +7,7 @@
 data-dir: /var/lib/pier
 
 # Clients on other machines reach the registry only with an address of this machine's network, or 0.0.0.0 for all.
-# With `tls: auto`, clients must trust the cluster's CA: run `pier ca install registry.lan:5000` on them. Such a registry
+# With `tls: auto`, clients must trust the cluster's CA: run `pier setup registry.lan:5000` on them. Such a registry
 # is closed until it has a user (`pier user add`). With `open: true`, every client can push and delete until then.
 #listen: 0.0.0.0:5000
 #open: false

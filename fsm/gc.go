@@ -276,7 +276,7 @@ type sweepMode int
 const (
 	// sweepHourly is routine garbage collection.
 	sweepHourly sweepMode = iota
-	// sweepNow is used by `pier gc --now`. It doesn't spare the manifests of a recently restored repository.
+	// sweepNow is used by `pier storage gc --now`. It doesn't spare the manifests of a recently restored repository.
 	sweepNow
 	// sweepPurge also revokes the leases of everything that only the removed item referenced.
 	sweepPurge

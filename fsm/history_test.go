@@ -342,7 +342,8 @@ func TestFromMillisConvertsTimestampsAndKeepsZero(t *testing.T) {
 	}
 }
 
-// An interrupted `pier trash empty` leaves a repository half removed, which `pier fsck` must not report as damage.
+// An interrupted `pier trash empty` leaves a repository half removed, which `pier storage fsck` must not report as
+// damage.
 func TestCheckAcceptsAPartlyRemovedRepository(t *testing.T) {
 	for seed := range uint64(4) {
 		s := open(t, filepath.Join(t.TempDir(), "state"))

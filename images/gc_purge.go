@@ -96,7 +96,7 @@ func (r *Repositories) checkCollectable(lists []InUseList, repo oci.Repo) error 
 			}
 
 			return refuse(Conflict, "%s is in use in %s and has no tag, so this could remove it; give it a "+
-				"tag, or remove the list with `pier in-use rm`", Reference{Repo: repo, Digest: d}, list.Name)
+				"tag, or remove the list with `pier image in-use rm`", Reference{Repo: repo, Digest: d}, list.Name)
 		}
 	}
 	return nil

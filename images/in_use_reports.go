@@ -120,7 +120,7 @@ func (r *Repositories) PlanInUse(reported InUseReport) (InUsePlan, error) {
 
 	if old.AdminOnly && !reported.ByAdmin {
 		return InUsePlan{}, refuse(Conflict,
-			"the list %s belongs to the administrators; ask one of them to remove it with `pier in-use rm`", old.Name)
+			"the list %s belongs to the administrators; ask one of them to remove it with `pier image in-use rm`", old.Name)
 	}
 
 	list, skipped := reported.toList(old)
@@ -170,7 +170,7 @@ func (r *Repositories) checkCapacity(list InUseList, team pattern.Namespace) err
 		return refuse(Conflict, "the robots of %s have %d lists already; remove a robot that no longer reports",
 			team, count)
 	case isNew && count >= maxInUseLists:
-		return refuse(Conflict, "there are %d lists already; remove one with `pier in-use rm`", maxInUseLists)
+		return refuse(Conflict, "there are %d lists already; remove one with `pier image in-use rm`", maxInUseLists)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (s *Scans) newTrust(
 	return &report.Trust{Scanner: isScanner, Author: isAuthor, Also: also, Namespace: namespace}
 }
 
-// TrustOf returns the trust for the caller's own `pier scan --fail-on`. The allowlists of teams count, unless the
+// TrustOf returns the trust for the caller's own `pier scan run --fail-on`. The allowlists of teams count, unless the
 // caller is an administrator or the administrators' scanner.
 func (s *Scans) TrustOf(caller propose.Caller, repo oci.Repo, also []string) *report.Trust {
 	authors := *s.authors.Load()

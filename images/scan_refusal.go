@@ -40,7 +40,7 @@ func (e *ScanGateError) Error() string {
 		named += fmt.Sprintf(" and %d more", more)
 	}
 	return fmt.Sprintf("%s may not point at an image with findings rated %s or worse (policy %s), and %s has %s; "+
-		"update the packages, or ask %s to run `pier allowlist add`",
+		"update the packages, or ask %s to run `pier scan allowlist add`",
 		e.Image, e.Gate.FailOn, e.Gate.Pattern, e.nameOf(e.Image.Digest), named, managersOf(e.Gate.Namespace))
 }
 
@@ -58,7 +58,8 @@ func (e *ScanGateError) advise(platform report.Summary, hasLayers bool) {
 		e.advice = fmt.Sprintf("%s is too large to inspect; delete some of its attachments or of the indexes that list "+
 			"it, or build it with fewer platforms", e.nameOf(e.Image.Digest))
 	case len(unread) > 0:
-		e.advice = fmt.Sprintf("an attachment is unreadable or one too many; delete it with `pier rm %s`, or build the "+
+		e.advice = fmt.Sprintf("an attachment is unreadable or one too many; delete it with `pier image rm %s`, "+
+			"or build the "+
 			"image without it", e.nameOf(unread[0]))
 	case isOnlyUnassessed:
 		e.advice = fmt.Sprintf("rebuild %s on a supported base image, or ask %s to set --allow-unknown",
@@ -80,7 +81,7 @@ func (e *ScanGateError) howToScan(platform report.Summary, hasLayers bool) strin
 		return fmt.Sprintf("%s is incomplete or too large to scan; push it with all its layers, or leave it out", name)
 	}
 	if failure := platform.Failure; failure != nil && !fsm.IsCopy(failure.By) {
-		return fmt.Sprintf("`pier inspect %s` shows why; remove the cause, and have %s scan it again with %s",
+		return fmt.Sprintf("`pier image show %s` shows why; remove the cause, and have %s scan it again with %s",
 			name, failure.By, failure.Tool)
 	}
 

@@ -127,7 +127,8 @@ func (s *Signers) Add(
 	}
 
 	if _, exists := findSigner(all, signer.Name); exists {
-		return SavedSigner{}, refuse(Conflict, "%s is already a signer; `pier signer set` replaces its keys", signer.Name)
+		return SavedSigner{}, refuse(Conflict, "%s is already a signer; `pier policy signer set` replaces its keys",
+			signer.Name)
 	}
 
 	if signer.Namespace() != "" {
@@ -239,7 +240,7 @@ func findSigner(all []Signer, name string) (Signer, bool) {
 }
 
 func unknownSigner(reason Refusal, name string) error {
-	return refuse(reason, "no signer has the name %.64q; `pier signer ls` lists the signers", name)
+	return refuse(reason, "no signer has the name %.64q; `pier policy signer ls` lists the signers", name)
 }
 
 // FullSignerName returns the name under which a signer of a namespace is stored, and by which stored policies refer to
@@ -293,7 +294,7 @@ func (s *Signers) Resolve(namespace pattern.Namespace, names []string) ([]string
 func (s *Signers) resolve(namespace pattern.Namespace, name string) (string, error) {
 	if owner, _ := SplitSignerName(name); owner != "" && owner != namespace {
 		return "", refuse(Invalid, "only the policies of the namespace %.64q can require its signers; "+
-			"add the same key as a signer of your own with `pier signer add`", owner)
+			"add the same key as a signer of your own with `pier policy signer add`", owner)
 	}
 
 	for _, candidate := range []string{FullSignerName(namespace, name), name} {

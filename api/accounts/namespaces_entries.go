@@ -86,7 +86,7 @@ func (a *Accounts) entriesOf(namespace pattern.Namespace) ([]namespaceEntry, err
 
 	for _, signer := range ownSigners {
 		add("signer", signer.Name, fsm.DeleteDocument{Kind: fsm.KindSigner, Name: signer.Name},
-			"the signer %s remains; replace its keys with `pier signer set %s`")
+			"the signer %s remains; replace its keys with `pier policy signer set %s`")
 	}
 
 	return entries, nil

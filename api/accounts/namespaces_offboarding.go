@@ -112,5 +112,5 @@ func (a *Accounts) AdviseOnCredentials(s Session, steps []string, affected ...pa
 	}
 
 	s.Advise(steps,
-		"`pier access ls`, `pier robot trust ls`, `pier robot ls`, `pier webhook ls`, `pier signer ls`")
+		"`pier access ls`, `pier robot trust ls`, `pier robot ls`, `pier webhook ls`, `pier policy signer ls`")
 }

@@ -84,7 +84,7 @@ func RevokeOwnToken(ctx context.Context, s Session, in client.NameRequest) error
 func RevokeToken(ctx context.Context, s Session, in client.UserTokenRequest) error {
 	_, err := s.Propose(ctx, fsm.DeleteToken(in))
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
-		err = refuse(images.NotFound, "no such token; `pier token ls` lists the tokens")
+		err = refuse(images.NotFound, "no such token; `pier auth token ls` lists the tokens")
 	}
 	return err
 }

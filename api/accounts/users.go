@@ -82,7 +82,7 @@ func (a *Accounts) adopt(ctx context.Context, s Session, in client.UserRequest) 
 	if len(in.Groups) > 0 {
 		return conflict("can't add %s with groups, because someone has already logged in under that name; "+
 			"if that was the intended person, "+
-			"assign groups with `pier user groups`; otherwise run `pier user unbind` first", in.Name)
+			"assign groups with `pier group add`; otherwise run `pier user unbind` first", in.Name)
 	}
 
 	s.Warn(in.Name + " has logged in before, and stays bound to that account at " + in.Provider)
@@ -126,7 +126,7 @@ func (a *Accounts) checkProvider(ctx context.Context, s Session, name string) er
 		return err
 	}
 	if !found {
-		return invalidf("no provider %.80q; `pier provider ls` lists the providers", name)
+		return invalidf("no provider %.80q; `pier access provider ls` lists the providers", name)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
 		if s.IsOperator() {
 			var zero Out
 			return zero, invalidf("requests on a node's local socket have no user account; " +
-				"run `pier login`, then pass the same server to --server")
+				"run `pier auth login`, then pass the same server to --server")
 		}
 		return handle(ctx, s, in)
 	}

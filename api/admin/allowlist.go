@@ -93,7 +93,7 @@ func (a allowlist) remove(ctx context.Context, s *httpauth.Session, in client.Al
 	_, err = s.Propose(ctx, fsm.AllowlistEntry{ID: in.ID, Pattern: in.Pattern, Namespace: namespace}.Removal())
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
 		return client.None{}, apierr.New(404, apierr.NameUnknown,
-			"you have no such entry; `pier allowlist ls` shows who manages each, and those of a namespace need --namespace")
+			"you have no such entry; `pier scan allowlist ls` shows who manages each, and those of a namespace need --namespace")
 	}
 	return client.None{}, err
 }

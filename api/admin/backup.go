@@ -22,7 +22,7 @@ import (
 	"pier/internal/oci"
 )
 
-// backup serves the calls that `pier backup` uses to download the replicated state and the blobs.
+// backup serves the calls that `pier backup create` uses to download the replicated state and the blobs.
 type backup struct {
 	state *fsm.State
 	blobs *images.Blobs

@@ -31,7 +31,8 @@ const (
 	deletionWait = 15 * time.Second
 )
 
-var errBucketLost = Conflict("the bucket looks lost; to go on with the cached layers, run `pier bucket resume NEW-URL`")
+var errBucketLost = Conflict("the bucket looks lost; to go on with the cached layers, " +
+	"run `pier storage bucket resume NEW-URL`")
 
 // Buckets serves the calls that manage the registry's S3 bucket.
 type Buckets struct {
@@ -286,7 +287,7 @@ func checkBucketRequest(old fsm.Bucket, in client.BucketRequest) error {
 	differs := func(given, stored string) bool { return given != "" && strings.TrimSuffix(given, "/") != stored }
 	if !isNew && (differs(in.URL, old.Settings.URL) || differs(in.Endpoint, old.Settings.Endpoint)) {
 		return Conflict("the layers are in %s at %s; to use a copy of them or leave a lost bucket, "+
-			"run `pier bucket pause` and `pier bucket resume URL`", old.Settings.URL, old.Settings.Endpoint)
+			"run `pier storage bucket pause` and `pier storage bucket resume URL`", old.Settings.URL, old.Settings.Endpoint)
 	}
 	return nil
 }
@@ -297,7 +298,7 @@ func (b Buckets) sync(ctx context.Context, s *httpauth.Session, _ client.None) (
 		return client.Bucket{}, err
 	}
 	if record.Mode != model.BucketActive {
-		return client.Bucket{}, Conflict("the bucket is %s; run `pier bucket resume` first", record.Mode)
+		return client.Bucket{}, Conflict("the bucket is %s; run `pier storage bucket resume` first", record.Mode)
 	}
 
 	if _, err := s.Propose(ctx, fsm.HurryBucket{Now: true}); err != nil {
@@ -373,7 +374,7 @@ func (b Buckets) resume(dryRun bool) handler[client.BucketLocation, client.Takeo
 
 // pauseForTakeover pauses the bucket, and returns its new record.
 func (b Buckets) pauseForTakeover(ctx context.Context, s *httpauth.Session) (fsm.Bucket, error) {
-	if err := b.setMode(ctx, s, model.BucketPaused, "`pier bucket resume` hasn't finished"); err != nil {
+	if err := b.setMode(ctx, s, model.BucketPaused, "`pier storage bucket resume` hasn't finished"); err != nil {
 		return fsm.Bucket{}, err
 	}
 	if err := s.Wait(ctx, propose.Latest); err != nil {

@@ -20,7 +20,7 @@ func (d Doctor) checkBackup() []client.Finding {
 	if time.Since(lastBackup) > maxBackupAge {
 		return []client.Finding{client.Warning("backup",
 			client.Textf("the last complete backup was made at %s", lastBackup.Format(time.RFC3339)),
-			"run `pier backup`, and find out why the scheduled backup is failing")}
+			"run `pier backup create`, and find out why the scheduled backup is failing")}
 	}
 	return []client.Finding{client.Fine("backup", "there is a recent backup")}
 }

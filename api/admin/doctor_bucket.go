@@ -24,7 +24,8 @@ func (b Buckets) checkNode(ctx context.Context, fresh bool) []client.Finding {
 	}
 
 	return []client.Finding{
-		client.Fine(bucketCheck, "this node has no fault with the bucket; only `pier scrub --now` looks at the objects"),
+		client.Fine(bucketCheck, "this node has no fault with the bucket; "+
+			"only `pier storage scrub --now` looks at the objects"),
 	}
 }
 

@@ -50,7 +50,7 @@ func (d Doctor) checkExpiry() []client.Finding {
 	for _, token := range tokens {
 		if !token.IsPast(now) {
 			warnIfExpiring(client.Textf("the personal token %s", token.What), token.At,
-				client.Textf("the token's owner can create a new one with `pier token add`"))
+				client.Textf("the token's owner can create a new one with `pier auth token add`"))
 		}
 	}
 

@@ -30,7 +30,7 @@ func (ss signers) check(control *httpauth.Control) []client.Finding {
 			findings = append(findings, client.Problem(check,
 				client.Textf("the policy of %s refuses all pulls, since its signer %s doesn't exist",
 					policy.Pattern, unknown[0]),
-				"add the signer with `pier signer add`, or change the policy"))
+				"add the signer with `pier policy signer add`, or change the policy"))
 		case isOpen:
 			findings = append(findings, client.Warning(check,
 				client.Textf("the policy of %s doesn't block unsigned images, "+
@@ -58,7 +58,7 @@ func (u inUse) check() []client.Finding {
 		since := list.Reported.Format(time.DateOnly)
 		findings = append(findings, client.Warning(check,
 			client.Textf("%s has not reported its images since %s; newer ones are not protected", list.Name, since),
-			client.Textf("repair the job that runs `pier in-use set`, or remove the list with `pier in-use rm %s`",
+			client.Textf("repair the job that runs `pier image in-use set`, or remove the list with `pier image in-use rm %s`",
 				list.Name)))
 	}
 	return findings
@@ -67,7 +67,7 @@ func (u inUse) check() []client.Finding {
 // maxScanAge is how old the newest scan may be before doctor warns about it. It allows for weekly scans.
 const maxScanAge = 8 * 24 * time.Hour
 
-// checkScans warns if scans have stopped or are failing. It is silent on a registry that doesn't use `pier scan`.
+// checkScans warns if scans have stopped or are failing. It is silent on a registry that doesn't use `pier scan run`.
 func (d Doctor) checkScans(ctx context.Context) []client.Finding {
 	tally, err := d.overview.Monitor(ctx)
 	if err != nil || !tally.UsesScanner() {
@@ -82,11 +82,11 @@ func (d Doctor) checkScans(ctx context.Context) []client.Finding {
 	case isOverdue && !tally.LastScan.IsZero():
 		return []client.Finding{client.Warning("scans",
 			client.Textf("the last successful scan was made at %s", tally.LastScan.UTC().Format(time.RFC3339)),
-			"check that `pier scan` is still running, and read its log")}
+			"check that `pier scan run` is still running, and read its log")}
 	case tally.Failed > 0:
 		return []client.Finding{client.Warning("scans",
 			client.Textf("images whose last scan failed: %s", strconv.Itoa(tally.Failed)),
-			"read the errors on the Security page, or in the log of `pier scan`")}
+			"read the errors on the Security page, or in the log of `pier scan run`")}
 	}
 	return []client.Finding{client.Fine("scans", "there is a recent scan")}
 }

@@ -186,7 +186,7 @@ func (u inUse) mirroredNames(external []string) []string {
 func (u inUse) remove(ctx context.Context, s *httpauth.Session, in client.NameRequest) (client.None, error) {
 	_, err := removeDocument(fsm.KindInUse)(ctx, s, in)
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
-		err = apierr.New(404, apierr.NameUnknown, "no such list; `pier in-use ls` shows the lists")
+		err = apierr.New(404, apierr.NameUnknown, "no such list; `pier image in-use ls` shows the lists")
 	}
 	return client.None{}, err
 }

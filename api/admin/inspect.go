@@ -56,7 +56,7 @@ func (rs Repositories) inspectImage(
 
 	if len(tags) > pageSize {
 		tags = tags[:pageSize]
-		image.Omitted = append(image.Omitted, fmt.Sprintf("only %d tags are shown; `pier tag ls` lists all", pageSize))
+		image.Omitted = append(image.Omitted, fmt.Sprintf("only %d tags are shown; `pier image ls` lists all", pageSize))
 	}
 	image.Tags = toStrings(slices.DeleteFunc(tags, func(tag oci.Tag) bool { return s.HidesTag(repo, tag) }))
 

@@ -20,7 +20,7 @@ import (
 // notListed describes the sources of trust that are outside of the inventory.
 var notListed = []string{
 	"Entries that were removed: compare with an earlier inventory or with your `pier apply` file.",
-	"Images and tags that were pushed, mirrored, moved or deleted: check `pier events` and `pier trash ls`.",
+	"Images and tags that were pushed, mirrored, moved or deleted: check `pier audit events` and `pier trash ls`.",
 	"Sessions, access tokens and refresh tokens: they aren't stored, and end when the old cluster secret is dropped.",
 	"Passwords, robot secrets and personal tokens that clients sent to a compromised node: renew them too.",
 	"Files on a lost machine, such as TLS keys, backup keys and cloud credentials: renew them too.",

@@ -148,7 +148,8 @@ func summarizeProvider(provider client.Provider) documentSummary {
 	}
 
 	if hasSecret {
-		summary.remedy = "renew the bind password or client secret, and store it with `pier provider add` and --replace"
+		summary.remedy = "renew the bind password or client secret, " +
+			"and store it with `pier access provider add` and --replace"
 	}
 	return summary
 }
@@ -190,7 +191,8 @@ func summarizeProject(body []byte) (documentSummary, error) {
 }
 
 func summarizeACME([]byte) (documentSummary, error) {
-	return documentSummary{remedy: "replace the private key with `pier acme renew`, and revoke the old certificates"}, nil
+	return documentSummary{remedy: "replace the private key with `pier cluster acme renew`, " +
+		"and revoke the old certificates"}, nil
 }
 
 func summarizeMarker([]byte) (documentSummary, error) {

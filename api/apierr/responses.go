@@ -57,7 +57,7 @@ var responses = []struct {
 		"invalid digest: use sha256 with 64 or sha512 with 128 lower-case hex digits"},
 	{fsm.ErrNameUnknown, 404, NameUnknown, 0, "no such repository; `pier repo ls` lists the repositories"},
 	{fsm.ErrManifestUnknown, 404, ManifestUnknown, 0,
-		"no such image in this repository; `pier tag ls` lists its tags"},
+		"no such image in this repository; `pier image ls` lists its tags"},
 	{oci.ErrManifestInvalid, 400, ManifestInvalid, 0,
 		"another version of pier refuses this manifest; run the same version on all nodes"},
 	{fsm.ErrMediaType, 409, ManifestInvalid, 0,
@@ -68,10 +68,11 @@ var responses = []struct {
 	{fsm.ErrConditionFailed, 412, PreconditionFailed, 0,
 		"the tag doesn't match If-Match or If-None-Match; fetch the tag's current digest and try again"},
 	{fsm.ErrSizeMismatch, 400, SizeInvalid, 0,
-		"the registry has a blob with this digest but a different size; a disk may be failing, so run `pier scrub --now`"},
+		"the registry has a blob with this digest but a different size; a disk may be failing, " +
+			"so run `pier storage scrub --now`"},
 	{fsm.ErrTooManyTags, 409, Conflict, 0,
 		"this would remove too much at once (at most 500 tags, or 10,000 for administrators); " +
-			"delete the tags first with `pier rm`, and empty the trash instead of purging"},
+			"delete the tags first with `pier image rm`, and empty the trash instead of purging"},
 	{fsm.ErrTagExists, 409, Conflict, 0, "the tag points at another image; use another tag, or delete it first"},
 	{fsm.ErrTagImmutable, 403, Denied, 0,
 		"a policy makes this tag immutable; push to another tag (`pier policy explain` shows the policy)"},
@@ -86,7 +87,7 @@ var responses = []struct {
 	{fsm.ErrNotMirrored, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
-		"the repository has reached its quota; delete images and have an administrator run `pier gc --now`, or " +
+		"the repository has reached its quota; delete images and have an administrator run `pier storage gc --now`, or " +
 			"raise the quota"},
 	{fsm.ErrHeld, 409, Conflict, 0,
 		"a backup is running and needs all images; try again when it has ended, or in 10 minutes if it was killed"},
@@ -142,7 +143,8 @@ var responses = []struct {
 		"the disk of this node refuses writes; push to another node, and run `pier doctor` to see the cause"},
 	{model.ErrBucket, 503, Unavailable, retryLater,
 		"this blob isn't cached, and the registry's bucket can't be read; try again later"},
-	{fsm.ErrBucketChanged, 409, Denied, 0, "the bucket was changed at the same time; check `pier bucket`, and try again"},
+	{fsm.ErrBucketChanged, 409, Denied, 0, "the bucket was changed at the same time; " +
+		"check `pier storage bucket show`, and try again"},
 	{blobsync.ErrNoHolder, 503, Unavailable, retrySoon, "no node that has this blob can be reached; try again later"},
 
 	{limits.ErrFlood, 429, TooManyRequests, retryLater,

@@ -70,7 +70,7 @@ func (t PersonalToken) expiry() Expiry {
 	return Expiry{
 		What:   "the personal token " + t.Name,
 		At:     t.Expires,
-		Remedy: "make a new one with `pier token add`",
+		Remedy: "make a new one with `pier auth token add`",
 	}
 }
 

@@ -106,7 +106,7 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 	lockFile, err := b.createLockFile(ctx)
 	if isFull(err) {
 		// Freeing space without the lock isn't an option: it could delete blobs that a running backup relies on.
-		return nil, nil, fmt.Errorf("%s%s refuses even an empty file, which `pier backup` needs to lock it; "+
+		return nil, nil, fmt.Errorf("%s%s refuses even an empty file, which `pier backup create` needs to lock it; "+
 			"raise the bucket's quota above its size, or free space on its server, and run this again with --keep: %w",
 			s3.Scheme, b.Bucket, err)
 	}

@@ -137,7 +137,7 @@ func (s Snapshots) replace(ctx context.Context, t *Target, previous, next Point)
 	known := fsm.FromMillis(progress.Snapshot.Time)
 	if previous.Time.After(known) {
 		s.Logger.Warn("keeping a snapshot that this cluster doesn't know", "snapshot", previous.Time,
-			"remedy", "if the nodes were rolled back, get the later pushes with `pier restore --at` within seven days")
+			"remedy", "if the nodes were rolled back, get the later pushes with `pier backup restore --at` within seven days")
 	}
 
 	if previous.Time.Equal(known) && next.supersedes(previous) {

@@ -193,7 +193,8 @@ func (v *verifier) verifyObjects(ctx context.Context, state *fsm.State) error {
 	}
 
 	if absent > 0 {
-		return fmt.Errorf("%d of %d are missing from the bucket, archived, or have the wrong size; run `pier scrub --now`",
+		return fmt.Errorf("%d of %d are missing from the bucket, archived, or have the wrong size; "+
+			"run `pier storage scrub --now`",
 			absent, progress.Stored.Count)
 	}
 	return nil

@@ -196,7 +196,7 @@ func (a *CA) Issue(hosts []string, now time.Time) (*tls.Certificate, error) {
 		return nil, err
 	}
 
-	// The CA certificate must be last in the chain, because `pier ca install` looks for it there.
+	// The CA certificate must be last in the chain, because `pier setup` looks for it there.
 	chain := [][]byte{leaf.Raw}
 	chain = append(chain, a.crossSigned...)
 	chain = append(chain, a.cert.Raw)

@@ -233,12 +233,12 @@ func (c *Client) connectionError(err error) error {
 
 	case errors.As(err, &untrusted):
 		return fmt.Errorf("the certificate of the node at %s is not trusted here "+
-			"(`pier ca install HOST:PORT`, or `pier login --ca FILE`): %w", c.address, err)
+			"(`pier setup HOST:PORT`, or `pier auth login --ca FILE`): %w", c.address, err)
 
 	case c.usesSocket:
 		return fmt.Errorf("no answer from the node at %s "+
 			"(is `pier serve` running, and is --data-dir its directory? "+
-			"for a registry on another machine, run `pier login HOST:PORT` or set --server): %w",
+			"for a registry on another machine, run `pier auth login HOST:PORT` or set --server): %w",
 			c.address, err)
 
 	default:

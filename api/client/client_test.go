@@ -106,7 +106,7 @@ func TestOnly401AdvisesLoggingIn(t *testing.T) {
 		} {
 			status = code
 			if _, err := GetStatus.Do(t.Context(), c, None{}); err == nil || strings.Contains(err.Error(),
-				"pier login") != want {
+				"pier auth login") != want {
 				t.Errorf("error for the status %d = %v, want advice to log in: %v", code, err, want)
 			}
 		}

@@ -148,7 +148,7 @@ func (c *Client) newAccessToken(ctx context.Context, scope string) (accessToken,
 		if credentials.Robot == AnyAccount {
 			return accessToken{}, fmt.Errorf("the token is not valid; it may have expired or been revoked: %w", err)
 		}
-		return accessToken{}, fmt.Errorf("the login is no longer valid; run `pier login` again: %w", err)
+		return accessToken{}, fmt.Errorf("the login is no longer valid; run `pier auth login` again: %w", err)
 	}
 	if err != nil {
 		return accessToken{}, err

@@ -81,7 +81,7 @@ type Tag struct {
 	// Platforms lists the image's platforms, such as `linux/amd64`, if the request sets `platforms`.
 	Platforms []string `json:"platforms,omitempty"`
 	// Attached lists the kinds of attachments that the image has, if the request sets `fold`: `signature`,
-	// `attestation`, `sbom`, `report`, or `referrers` for any other kind. It includes `scan-failed` if `pier scan` has
+	// `attestation`, `sbom`, `report`, or `referrers` for any other kind. It includes `scan-failed` if `pier scan run` has
 	// marked the last scan of the image, or of one of its platforms, as failed.
 	Attached []string `json:"attached,omitempty"`
 	// MissingSigners names the signers whose missing signatures make a policy block the image, if the request sets

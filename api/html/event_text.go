@@ -38,7 +38,7 @@ func EventOf(line client.AuditLine) Event {
 	return event
 }
 
-// Text returns the English sentence of the Activity page without markup, for `pier audit`. Nothing in it is escaped.
+// Text returns the English sentence of the Activity page without markup, for `pier audit ls`. Nothing in it is escaped.
 func (e Event) Text() string {
 	// The Activity page leaves out the uploads of layers, so they have no wording of their own.
 	if e.Action == "POST uploads" || e.Action == "PUT upload" {

@@ -44,7 +44,7 @@ func formatOf(e ast.Expr) string {
 }
 
 // TestMessagesHaveKorean scans the Go source for messages. Every text of a doctor finding needs a Korean translation,
-// and every translation must be in use. The findings of `pier fsck` are exempt, because no page shows them.
+// and every translation must be in use. The findings of `pier storage fsck` are exempt, because no page shows them.
 func TestMessagesHaveKorean(t *testing.T) {
 	korean := loadKorean(t)
 	used := map[string]bool{}

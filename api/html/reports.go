@@ -116,7 +116,7 @@ type File struct {
 	Bytes               int64
 }
 
-// Find is the page that searches scan reports and SBOMs, like `pier find`.
+// Find is the page that searches scan reports and SBOMs, like `pier scan find`.
 type Find struct {
 	client.Searched
 	Text, Severity string

@@ -12,10 +12,11 @@ import (
 
 // ErrLogin is the 401 error for a request that needs credentials, or a token with more scopes.
 var ErrLogin error = apierr.New(401, apierr.Unauthorized,
-	"log in first (docker login, pier login), or use a token that allows this")
+	"log in first (docker login, pier auth login), or use a token that allows this")
 
 var errNoCertificate = apierr.New(401, apierr.Unauthorized,
-	"log in first (docker login, pier login), use a token that allows this, or send a client certificate of a CA that "+
+	"log in first (docker login, pier auth login), use a token that allows this, "+
+		"or send a client certificate of a CA that "+
 		"this registry accepts")
 
 // NoUser is the message that clients see when the registry requires authentication, but has no user yet.

@@ -77,7 +77,7 @@ func (c *Control) Diagnose(ctx context.Context) []client.Finding {
 		if err != nil {
 			f = client.Warning(f.Check,
 				apierr.OneLine(err.Error()),
-				client.Textf("its users can log in here as long as one server answers; `pier provider test %s` shows "+
+				client.Textf("its users can log in here as long as one server answers; `pier access provider test %s` shows "+
 					"the steps", name))
 		}
 		findings = append(findings, f)

@@ -9,7 +9,7 @@ import (
 const (
 	// defaultAccessTokenTTL is how long an access token is valid if Config.TokenTTL isn't set.
 	defaultAccessTokenTTL = 5 * time.Minute
-	// refreshTokenTTL is how long a user stays logged in after `pier login`.
+	// refreshTokenTTL is how long a user stays logged in after `pier auth login`.
 	refreshTokenTTL = 30 * 24 * time.Hour
 	// sessionTTL is how long a browser stays logged in.
 	sessionTTL = 12 * time.Hour

@@ -152,7 +152,7 @@ func explainRefusal(refused *identity.RefusedError) error {
 	case client.DevicePending, client.DeviceSlowDown:
 		return apierr.New(400, apierr.Unauthorized, "%s", refused.Code)
 	case "invalid_client":
-		const remedy = "; an administrator can set the client ID and secret with `pier provider add oidc --replace`"
+		const remedy = "; an administrator can set the client ID and secret with `pier access provider add oidc --replace`"
 		return &model.UnavailableError{Reason: refused.Error() + remedy}
 	}
 	return fmt.Errorf("%w: %w", auth.ErrWrongLogin, refused)
@@ -212,7 +212,7 @@ func openIDProvider(snap *Snapshot, name string) (identity.Provider, error) {
 	switch {
 	case len(found) == 0 && name == "":
 		return identity.Provider{}, apierr.New(404, apierr.NameUnknown,
-			"this registry has no OpenID provider; `pier provider add oidc` adds one")
+			"this registry has no OpenID provider; `pier access provider add oidc` adds one")
 	case len(found) == 0:
 		return identity.Provider{}, apierr.New(404, apierr.NameUnknown, "no OpenID provider %.80q", name)
 	case len(found) > 1:

@@ -80,7 +80,7 @@ func TestBrowserLoginWorksOnEveryNode(t *testing.T) {
 		}
 		f.IssuedToken(f.PostToken(f.Nodes[1], refresh))
 
-		// The token that `pier token` prints works as the password for `docker login`.
+		// The token that `pier auth token print` prints works as the password for `docker login`.
 		docker := f.IssuedToken(f.DoOn(f.Nodes[2], "GET", "/token?offline_token=true&scope=repository:team/app:push,pull",
 			nil, apitest.BasicOf("jane.doe", got.RefreshToken)))
 		f.Want(f.DoOn(f.Nodes[0], "POST", "/v2/team/app/blobs/uploads/", nil, "Authorization: Bearer "+docker.Token), 202, "")

@@ -44,7 +44,7 @@ func (a *authenticator) byExchange(ctx context.Context, snap *Snapshot, form url
 		return auth.Caller{}, a.idTokenError(userErr)
 	default:
 		return auth.Caller{}, unauthorized("no provider or trust rule accepts ID tokens from this issuer; " +
-			"users log in with `pier login --oidc`, and `pier robot trust ls` lists the trust rules")
+			"users log in with `pier auth login --oidc`, and `pier robot trust ls` lists the trust rules")
 	}
 }
 

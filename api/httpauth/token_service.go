@@ -153,7 +153,7 @@ func wantsRefreshToken(form url.Values) bool {
 	case "refresh_token":
 		return false
 	case "password":
-		// Only `pier login` may exchange a password for a refresh token. Docker and other clients would store the token
+		// Only `pier auth login` may exchange a password for a refresh token. Docker and other clients would store the token
 		// instead of the password, in a field that many other tools don't read.
 		return form.Get("client_id") == client.ID
 	default:

@@ -348,7 +348,7 @@ func TestTokensDontOutliveTheirSecret(t *testing.T) {
 	})
 }
 
-// A refresh token works as its user's password, so that docker login accepts the output of pier token.
+// A refresh token works as its user's password, so that docker login accepts the output of pier auth token print.
 func TestRefreshTokenIsAcceptedAsAPassword(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 2, nil)

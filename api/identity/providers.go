@@ -107,7 +107,7 @@ func (p *Providers) Try(ctx context.Context, test client.ProviderTest) (client.P
 	}
 
 	if provider.ldap == nil {
-		note("%s is an OpenID provider and checks no passwords; test it with `pier login --oidc`", provider.Name)
+		note("%s is an OpenID provider and checks no passwords; test it with `pier auth login --oidc`", provider.Name)
 		return report, true
 	}
 

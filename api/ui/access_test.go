@@ -85,7 +85,7 @@ func TestAccessPageManagesAccountsAndGrants(t *testing.T) {
 		f.See(n, "/-/access?kind=robot", 200, root, "<code>team/app</code>", "secret, <span>until", "!alice")
 		f.WantHeader(submit(f, n, "/-/access/remove", root, "name=ci", "kind=robot", "to=/-/access"), "Location: /-/access")
 		f.See(n, "/-/access?kind=robot", 200, root, "No robots yet")
-		f.See(n, "/-/access?kind=provider", 200, root, "pier provider add")
+		f.See(n, "/-/access?kind=provider", 200, root, "pier access provider add")
 
 		// The audit log records a change made on a page as the equivalent admin API call.
 		apitest.Eventually(t, func() error {

@@ -240,7 +240,7 @@ func (p activityPages) activityCSV(r *http.Request, s *httpauth.Session) (html.B
 	}
 
 	if audit.More {
-		rows = append(rows, []string{fmt.Sprintf("only the newest %d lines; `pier audit -o json` has all", csvLines)})
+		rows = append(rows, []string{fmt.Sprintf("only the newest %d lines; `pier audit ls -o json` has all", csvLines)})
 	}
 	for _, gap := range audit.Gaps {
 		rows = append(rows, []string{"incomplete: " + gap.String()})

@@ -11,7 +11,7 @@ import (
 	"pier/api/httpauth"
 )
 
-// findPage searches SBOMs and scan reports for a package or vulnerability, like `pier find`.
+// findPage searches SBOMs and scan reports for a package or vulnerability, like `pier scan find`.
 type findPage struct{ *UI }
 
 func (p findPage) route() {

@@ -79,7 +79,7 @@ func (p repositoryPages) addHistory(s *httpauth.Session, page *html.Tags, chosen
 	return err
 }
 
-// rollbacks returns what `pier tag rollback` would do to each of the recently moved tags.
+// rollbacks returns what `pier image rollback` would do to each of the recently moved tags.
 func (p repositoryPages) rollbacks(s *httpauth.Session, repo oci.Repo) ([]html.Rollback, error) {
 	tags, err := p.catalog.MovedTags(repo, maxMovedTags)
 	if err != nil {

@@ -58,7 +58,7 @@ func (f securityFixture) pushCritical(repo, tag string) digest.Digest {
 	return d
 }
 
-// scan attaches a scan report or a record of a failed scan, as `pier scan` does.
+// scan attaches a scan report or a record of a failed scan, as `pier scan run` does.
 func (f securityFixture) scan(repo string, d digest.Digest, role string) {
 	mediaType, content := cycloneDX, criticalScan
 	annotations := map[string]string{model.AnnotationScanTool: "grype", model.AnnotationScanRole: role}
@@ -190,7 +190,7 @@ func TestVulnerabilityPageListsAffectedAndDismissedImages(t *testing.T) {
 }
 
 // If one scan report gives a vulnerability an alias, that alias applies to all images, both on the vulnerability's page
-// and in the search that `pier find` uses.
+// and in the search that `pier scan find` uses.
 func TestVulnerabilityPageFollowsAliasesLikeTheSearch(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		const ghsa, cve = "GHSA-aaaa-bbbb-cccc", "CVE-2026-1234"

@@ -69,13 +69,14 @@ func startNodeWithOIDCProvider(t *testing.T) (server string, provider *oidc.Serv
 		"--client-id", provider.ClientID, "--client-secret-file", secret,
 		"--scope", "profile", "--scope", "groups", "--all-groups",
 	}, &out, &out) != 0 {
-		t.Fatalf("pier provider add failed: %s", out.String())
+		t.Fatalf("pier access provider add failed: %s", out.String())
 	}
 
 	return n.URL(), provider
 }
 
-// startLogin starts `pier login --oidc`. It returns the printed URL, and a function that waits for the command to exit.
+// startLogin starts `pier auth login --oidc`. It returns the printed URL, and a function that waits for the command to
+// exit.
 func startLogin(t *testing.T, ctx context.Context, args ...string) (address string, end func() (int, string)) {
 	t.Helper()
 
@@ -95,7 +96,7 @@ func startLogin(t *testing.T, ctx context.Context, args ...string) (address stri
 		text.Write(buf[:n])
 		address = found.FindString(text.String())
 		if err != nil && address == "" {
-			t.Fatalf("pier login printed no URL to open: %s", text.String())
+			t.Fatalf("pier auth login printed no URL to open: %s", text.String())
 		}
 	}
 
@@ -136,7 +137,7 @@ func queryParam(t *testing.T, address, name string) string {
 	return u.Query().Get(name)
 }
 
-// `pier login --oidc` logs in through a browser, and the resulting token works as a password for docker login.
+// `pier auth login --oidc` logs in through a browser, and the resulting token works as a password for docker login.
 func TestBrowserLoginYieldsTokenThatWorksAsPassword(t *testing.T) {
 	server, _ := startNodeWithOIDCProvider(t)
 	address, end := startLogin(t, t.Context(), "--server", server)
@@ -161,16 +162,16 @@ func TestBrowserLoginYieldsTokenThatWorksAsPassword(t *testing.T) {
 		t.Errorf("visiting the login URL = %d %s, want 200", status, page)
 	}
 	if code, said := end(); code != 0 || !strings.Contains(said, "logged in to "+server+" as jane.doe") {
-		t.Fatalf("pier login exited with %d and printed %s, want a login as jane.doe", code, said)
+		t.Fatalf("pier auth login exited with %d and printed %s, want a login as jane.doe", code, said)
 	}
 
 	var out bytes.Buffer
 	if code := run(t.Context(), []string{"token", "--server", server, "-o", "json"}, &out, &out); code != 0 {
-		t.Fatalf("pier token failed: %s", out.String())
+		t.Fatalf("pier auth token print failed: %s", out.String())
 	}
 	var token struct{ User, Token string }
 	if err := json.Unmarshal(out.Bytes(), &token); err != nil || token.User != "jane.doe" {
-		t.Fatalf("pier token printed %s (%v), want JSON with the user jane.doe", out.String(), err)
+		t.Fatalf("pier auth token print printed %s (%v), want JSON with the user jane.doe", out.String(), err)
 	}
 
 	r, err := http.NewRequestWithContext(t.Context(), "GET", server+"/token?service=pier", nil)
@@ -189,7 +190,7 @@ func TestBrowserLoginYieldsTokenThatWorksAsPassword(t *testing.T) {
 	}
 }
 
-// `pier login --oidc` must refuse to open a login URL from the server unless it is a valid HTTP or HTTPS URL.
+// `pier auth login --oidc` must refuse to open a login URL from the server unless it is a valid HTTP or HTTPS URL.
 func TestBrowserLoginOpensOnlyWebPages(t *testing.T) {
 	for _, page := range []string{"file:///etc/passwd", "javascript:alert(1)", "--help", "", "https://",
 		"https://a\x1b[2J/"} {

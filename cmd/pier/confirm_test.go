@@ -15,61 +15,66 @@ import (
 var (
 	// askingCommands must ask for confirmation, because they can delete or block images, or can't be undone.
 	askingCommands = map[string]string{
-		"pier":                "rm gc apply",
-		"pier access":         "disable",
-		"pier cluster":        "finalize join leave recover rejoin remove",
-		"pier cluster secret": "drop rotate",
-		"pier in-use":         "rm",
-		"pier namespace":      "rm",
-		"pier policy":         "rm run set unset",
-		"pier provider":       "rm",
-		"pier provider add":   "ldap oidc",
-		"pier repo":           "mv rm",
-		"pier robot":          "rm rotate set",
-		"pier robot trust":    "rm",
-		"pier signer":         "rm set",
-		"pier tag":            "rm",
-		"pier bucket":         "resume rm",
-		"pier token":          "rm",
-		"pier trash":          "empty",
-		"pier upstream":       "rm set",
-		"pier user":           "password rm unbind",
-		"pier webhook":        "rm",
+		"pier":                     "apply",
+		"pier storage":             "gc",
+		"pier access":              "disable",
+		"pier cluster":             "finalize join leave recover rejoin remove",
+		"pier cluster secret":      "drop rotate",
+		"pier image in-use":        "rm",
+		"pier namespace":           "rm",
+		"pier policy":              "rm run set unset",
+		"pier access provider":     "rm",
+		"pier access provider add": "ldap oidc",
+		"pier repo":                "mv rm",
+		"pier robot":               "rm rotate set",
+		"pier robot trust":         "rm",
+		"pier policy signer":       "rm set",
+		"pier image":               "rm",
+		"pier storage bucket":      "resume rm",
+		"pier auth token":          "rm",
+		"pier trash":               "empty",
+		"pier upstream":            "rm set",
+		"pier user":                "password rm unbind",
+		"pier webhook":             "rm",
 	}
 
 	// harmlessCommands only read, only add, or make a change that another command takes back.
 	harmlessCommands = map[string]string{
-		"pier": "audit dev doctor du events export find fsck health import inspect kubelet-credentials login logout " +
-			"bucket init restore scrub serve setup verify version whoami why",
-		"pier access":         "enable explain grant inventory limits revoke",
-		"pier allowlist":      "add rm",
-		"pier acme":           "renew",
-		"pier backup":         "verify",
-		"pier bucket":         "pause set sync",
-		"pier ca":             "install",
-		"pier cluster":        "compact drain ok-to-stop set status transfer undrain",
-		"pier cluster invite": "add rm",
-		"pier cluster secret": "status",
-		"pier group":          "add rm",
-		"pier namespace":      "add",
-		"pier policy":         "explain test",
-		"pier provider":       "test",
-		"pier repo":           "readme set",
-		"pier robot":          "add disable enable extend",
-		"pier robot trust":    "add test",
-		"pier signer":         "add",
-		"pier tag":            "add history rollback",
-		"pier token":          "add",
-		"pier trash":          "restore",
-		"pier upstream":       "accept add sync test unblock",
-		"pier user":           "add disable enable groups import",
-		"pier webhook":        "add deliveries pause replay resume set test",
+		"pier":                 "dev doctor export health import init kubelet-credentials serve setup status version",
+		"pier audit":           "events",
+		"pier auth":            "login logout whoami",
+		"pier scan":            "find",
+		"pier storage":         "du fsck scrub why",
+		"pier access":          "enable explain grant inventory limits revoke",
+		"pier scan allowlist":  "add rm",
+		"pier cluster acme":    "renew",
+		"pier backup":          "restore verify",
+		"pier storage bucket":  "pause set sync",
+		"pier cluster ca":      "install",
+		"pier cluster":         "compact drain ok-to-stop set status transfer undrain",
+		"pier cluster invite":  "add rm",
+		"pier cluster secret":  "status",
+		"pier group":           "add rm",
+		"pier namespace":       "add",
+		"pier policy":          "explain test",
+		"pier access provider": "test",
+		"pier repo":            "readme set",
+		"pier robot":           "add disable enable extend",
+		"pier robot trust":     "add test",
+		"pier policy signer":   "add",
+		"pier image":           "history rollback tag verify",
+		"pier auth token":      "add print",
+		"pier trash":           "restore",
+		"pier upstream":        "accept add sync test unblock",
+		"pier user":            "add disable enable groups import",
+		"pier webhook":         "add deliveries pause replay resume set test",
 	}
 
 	// scheduledCommands replace the data of earlier runs, but don't ask for confirmation because they run unattended.
 	scheduledCommands = map[string]string{
-		"pier":        "backup scan",
-		"pier in-use": "set",
+		"pier backup":       "create",
+		"pier scan":         "run",
+		"pier image in-use": "set",
 	}
 )
 
@@ -80,7 +85,7 @@ func isListedIn(table map[string]string, cmd *cobra.Command) bool {
 func TestEveryCommandIsClassifiedByNeedForConfirmation(t *testing.T) {
 	for _, cmd := range commandsBelow(newRoot()) {
 		onlyLists := cmd.Name() == "ls" || cmd.Name() == "show"
-		if !cmd.HasParent() || cmd.Hidden || cli.TakesOnlyCommands(cmd) || onlyLists {
+		if !cmd.HasParent() || cli.TakesOnlyCommands(cmd) || onlyLists {
 			continue
 		}
 

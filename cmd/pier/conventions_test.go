@@ -52,7 +52,7 @@ func useStubNode(t *testing.T, handler http.HandlerFunc) *httptest.Server {
 func TestCommandsFollowTheConventions(t *testing.T) {
 	for _, cmd := range commandsBelow(newRoot()) {
 		t.Run(cmd.CommandPath(), func(t *testing.T) {
-			if cmd.Short == "" || !cmd.HasExample() || cmd.Args == nil || cmd.RunE == nil {
+			if cmd.Short == "" || !cmd.HasExample() && !cmd.Hidden || cmd.Args == nil || cmd.RunE == nil {
 				t.Error("the command lacks Short, Example, Args or RunE, want all four set")
 			}
 
@@ -67,7 +67,8 @@ func TestCommandsFollowTheConventions(t *testing.T) {
 			path := strings.TrimPrefix(cmd.CommandPath(), "pier ")
 			code, _, stderr := runCommandLine(t, path+" nonsense --nonsense")
 			blamesVerb := strings.Contains(stderr, `unknown command "nonsense"`)
-			if code != cli.ExitUsage || blamesVerb != cli.TakesOnlyCommands(cmd) {
+			tookArguments := path == "backup" || path == "scan" // in version 0.3.0
+			if code != cli.ExitUsage || blamesVerb != (cli.TakesOnlyCommands(cmd) && !tookArguments) {
 				t.Errorf("an invalid command line exits with %d, want a usage error that names the mistake: %s", code, stderr)
 			}
 		})
@@ -79,6 +80,9 @@ func checkVerbConventions(t *testing.T, noun *cobra.Command) {
 
 	for verb, aliases := range cli.VerbAliases {
 		for _, alias := range aliases {
+			if noun.Name() == "backup" && verb == "add" {
+				continue // Each name of a verb is one that version 0.3.0 accepted as a directory.
+			}
 			if cli.Subcommand(noun, alias) != cli.Subcommand(noun, verb) {
 				t.Errorf("the verb %s and its alias %s resolve differently, want one command; use the standard "+
 					"verb or extend StandardVerbs", verb, alias)
@@ -126,7 +130,7 @@ func checkFlagConventions(t *testing.T, cmd *cobra.Command, flag *pflag.Flag) {
 }
 
 func TestConventionTablesNameCommands(t *testing.T) {
-	paths := slices.Clone(cli.InputCheckers)
+	paths := slices.Concat(cli.InputCheckers, cli.Unlisted, cli.OfflineCommands)
 	for path := range cli.StandardVerbs {
 		paths = append(paths, path)
 	}
@@ -151,10 +155,10 @@ func TestMistypedCommandsGetSuggestions(t *testing.T) {
 		"uesr":                           "did you mean user?",
 		"list robots":                    "did you mean robot list?",
 		"trash delete":                   "did you mean trash empty?",
-		"token set":                      "use one of add, ls, rm",
+		"token set":                      "use one of add, ls, print, rm",
 		"policy define ci --keep-last 3": `unknown command "define"`,
 		"du --repo team":                 "unknown flag: --repo (see --help)",
-		"undo":                           "did you mean trash restore or tag rollback?",
+		"undo":                           "did you mean trash restore or image rollback?",
 		"repo restore app":               "did you mean trash restore?",
 		"rm app --tags pr-1":             "as in REPOSITORY:TAG",
 		"trash restore app --tags pr-1":  "as in REPOSITORY:TAG",
@@ -186,12 +190,12 @@ func TestOnlyTablesHaveADefaultLimit(t *testing.T) {
 	})
 
 	for options, want := range map[string]int{"": 50, "--limit 0": 60, "-o json": 60, "-o json --limit 50": 50} {
-		code, stdout, stderr := runCommandLine(t, "tag ls team/app "+options)
+		code, stdout, stderr := runCommandLine(t, "image ls team/app "+options)
 
 		got := strings.Count(stdout, "build-")
 		warns := strings.Contains(stderr, "not listed")
 		if code != 0 || got != want || warns != (want < 60) {
-			t.Errorf("pier tag ls with %q exited with %d and listed %d tags, want 0, %d tags and a warning "+
+			t.Errorf("pier image ls with %q exited with %d and listed %d tags, want 0, %d tags and a warning "+
 				"only if truncated: %s", options, code, got, want, stderr)
 		}
 	}
@@ -208,9 +212,9 @@ func TestHistoryContinuesAfterAFullPage(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(page)
 	})
 
-	code, stdout, stderr := runCommandLine(t, "tag history team/app:latest -o json")
+	code, stdout, stderr := runCommandLine(t, "image history team/app:latest -o json")
 	if code != 0 || strings.Count(stdout, "boundary") != 1 || strings.Count(stdout, "oldest") != 1 {
-		t.Errorf("pier tag history exited with %d (stderr: %s), want 0 and the entries \"boundary\" and \"oldest\" once each",
+		t.Errorf("pier image history exited with %d (stderr: %s), want 0 and the entries \"boundary\" and \"oldest\" once each",
 			code, stderr)
 	}
 }

@@ -75,7 +75,12 @@ func TestDocumentedCommandsExist(t *testing.T) {
 				continue
 			}
 
-			cmd, rest, err := root.Find(strings.Fields(span)[1:])
+			args := strings.Fields(span)[1:]
+			if filepath.Base(path) == "CHANGELOG.md" {
+				args = cli.ExpandAlias(root, args)
+			}
+
+			cmd, rest, err := root.Find(args)
 			group := err == nil && cmd.HasSubCommands()
 			unknown := group && len(rest) > 0 && rest[0] == strings.ToLower(rest[0]) &&
 				!strings.ContainsAny(rest[0], "-…|/[>")

@@ -12,18 +12,8 @@ import (
 	"runtime/debug"
 	"syscall"
 
-	"github.com/spf13/cobra"
-
 	"pier/api/client"
 	"pier/cmd/pier/cli"
-	"pier/cmd/pier/commands/access"
-	"pier/cmd/pier/commands/cluster"
-	"pier/cmd/pier/commands/events"
-	"pier/cmd/pier/commands/images"
-	"pier/cmd/pier/commands/mirror"
-	"pier/cmd/pier/commands/security"
-	"pier/cmd/pier/commands/server"
-	"pier/cmd/pier/commands/setup"
 	"pier/internal/disk"
 	"pier/internal/limits"
 )
@@ -96,7 +86,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	stderr = cli.StripEscapes(stderr)
 
 	root := newRoot()
-	root.SetArgs(args)
+	root.SetArgs(cli.ExpandAlias(root, args))
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 
@@ -111,55 +101,4 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 
 	return code
-}
-
-// newRoot returns the pier command with all its subcommands.
-func newRoot() *cobra.Command {
-	root := &cobra.Command{
-		Use:   "pier",
-		Short: "A highly available container registry",
-		Long:  "Run Pier on a single machine or as a cluster. You can push to and pull from any node.",
-		Example: "  pier dev                try a cluster of three nodes on this machine\n" +
-			"  pier serve              run a registry on 127.0.0.1:5000\n" +
-			"  pier init               set up this machine as a node with TLS\n" +
-			"  pier cluster status     show the nodes of the cluster",
-		Version:       versionText(),
-		SilenceUsage:  true,
-		SilenceErrors: true,
-	}
-	root.SetFlagErrorFunc(cli.FlagError)
-	root.SetVersionTemplate("pier {{.Version}}\n")
-
-	addGroup(root, "Run Pier:", server.NewDev(), server.NewInit(), server.NewServe(), newVersion())
-	addGroup(root, "Manage images:",
-		images.NewRepo(), images.NewTag(), images.NewRm(), images.NewTrash(), images.NewPolicy(),
-		images.NewGC(), images.NewDu(), images.NewWhy(), images.NewInUse(), images.NewInspect())
-	addGroup(root, "Check images:", security.NewSigner(), security.NewVerify(), security.NewScan(), security.NewFind(),
-		security.NewAllowlist())
-	addGroup(root, "Cache, mirror and migrate images:", mirror.NewUpstream(), mirror.NewImport(), mirror.NewExport())
-	addGroup(root, "Notify other systems:", events.NewWebhook(), events.NewEvents())
-	addGroup(root, "Manage the cluster:",
-		cluster.NewCluster(), cluster.NewDoctor(), events.NewAudit(), cluster.NewHealth(), cluster.NewACME(),
-		cluster.NewScrub(), cluster.NewFsck(), cluster.NewBucket(),
-		server.NewBackup(), server.NewRestoreBackup(), server.NewApply())
-	addGroup(root, "Manage access:",
-		access.NewUser(), access.NewGroup(), access.NewRobot(), access.NewAccess(), access.NewProvider(),
-		access.NewNamespace(), access.NewWhoAmI())
-	addGroup(root, "Set up clients:",
-		setup.NewSetup(), setup.NewCA(), access.NewLogin(), access.NewLogout(), access.NewToken(),
-		setup.NewKubeletCredentials())
-
-	cli.Group(root)
-	cli.Finalize(root)
-
-	return root
-}
-
-// addGroup adds commands to the root command, and lists them under a common title in the help.
-func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
-	root.AddGroup(&cobra.Group{ID: title, Title: title})
-	for _, c := range commands {
-		c.GroupID = title
-		root.AddCommand(c)
-	}
 }

@@ -207,7 +207,7 @@ func pullImage(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// `pier audit` prints all audit lines, even those with equal request IDs, and warns about unreachable nodes.
+// `pier audit ls` prints all audit lines, even those with equal request IDs, and warns about unreachable nodes.
 func TestAuditPrintsAllLines(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -220,9 +220,9 @@ func TestAuditPrintsAllLines(t *testing.T) {
 	var out, warned strings.Builder
 	if code := run(t.Context(), []string{"audit", "--server", server.URL, "-o", "json"}, &out, &warned); code != 0 ||
 		strings.Count(out.String(), "\n") != 2 {
-		t.Errorf("pier audit exited with %d and printed %s, want 0 and two lines", code, out.String())
+		t.Errorf("pier audit ls exited with %d and printed %s, want 0 and two lines", code, out.String())
 	}
 	if !strings.Contains(warned.String(), "no answer from b, c;") {
-		t.Errorf("stderr of pier audit = %q, want a warning that b and c didn't answer", warned.String())
+		t.Errorf("stderr of pier audit ls = %q, want a warning that b and c didn't answer", warned.String())
 	}
 }

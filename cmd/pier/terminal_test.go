@@ -77,7 +77,7 @@ func listsFit(ts *testscript.TestScript, _ bool, _ []string) {
 	}
 
 	arguments := map[string][]string{
-		"pier tag ls": {"example-payments/api"}, "pier token ls": {"--all"}, "pier backup ls": {ts.MkAbs("backups")},
+		"pier image ls": {"example-payments/api"}, "pier auth token ls": {"--all"}, "pier backup ls": {ts.MkAbs("backups")},
 	}
 
 	var visit func(*cobra.Command)
@@ -153,6 +153,6 @@ func TestQuietIgnoresTheDefaultLimit(t *testing.T) {
 	respondWith(t, page)
 
 	if shown, err := runInTerminal("tag", "ls", "app", "-q"); strings.Count(shown, "app:") != 60 {
-		t.Errorf("pier tag ls -q printed %q, %v, want all 60 tags", shown, err)
+		t.Errorf("pier image ls -q printed %q, %v, want all 60 tags", shown, err)
 	}
 }

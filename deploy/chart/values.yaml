@@ -125,7 +125,7 @@ backup:
   enabled: false
   schedule: "0 3 * * *"
   existingSecret: ""
-  args: [] # of `pier backup`, such as [s3://bucket/pier, --encrypt-to, age1…, --keep, "7d,4w,12m"]
+  args: [] # of `pier backup create`, such as [s3://bucket/pier, --encrypt-to, age1…, --keep, "7d,4w,12m"]
   existingClaim: "" # mounted at /backup, for a target such as /backup/pier
   activeDeadlineSeconds: 82800 # ends a stuck backup before the next one is due
   resources:
@@ -141,7 +141,7 @@ inUse:
   resources:
     requests: {cpu: 50m, memory: 128Mi}
 
-# Runs `pier scan --follow` in a pod of its own; see docs/guides/scanning.md. The Secret is like that of a job, and its robot needs
+# Runs `pier scan run --follow` in a pod of its own; see docs/guides/scanning.md. The Secret is like that of a job, and its robot needs
 # the scan permission.
 scan:
   enabled: false

@@ -27,7 +27,7 @@ const (
 	blobsFolder   = "blobs"
 	noticesFolder = "notices"
 	testsFolder   = "tests"
-	// SnapshotsFolder is the folder that `pier restore` reads.
+	// SnapshotsFolder is the folder that `pier backup restore` reads.
 	SnapshotsFolder = "snapshots"
 )
 

@@ -182,7 +182,8 @@ func (s *session) giveWay(ctx context.Context) error {
 		return err
 	}
 
-	s.cfg.Logger.Error("paused the bucket", "err", errContested, "remedy", "run `pier bucket resume` on one cluster")
+	s.cfg.Logger.Error("paused the bucket", "err", errContested, "remedy",
+		"run `pier storage bucket resume` on one cluster")
 	return s.announce(ctx, s.folder, nil)
 }
 
@@ -245,7 +246,7 @@ func (b *Bucket) Report(ctx context.Context) Report {
 	case b.IsCacheNode() && !b.cfg.Log.Leading():
 		// The node reads cold layers through the others.
 	case err != nil && b.LooksLost():
-		report.Fault = err.Error() + "; nothing is evicted until it is back, or you run `pier bucket resume NEW-URL`"
+		report.Fault = err.Error() + "; nothing is evicted until it is back, or you run `pier storage bucket resume NEW-URL`"
 	case s3.IsFull(err):
 		report.Fault = "the bucket is full, which stops deletions too; raise its quota"
 	case err != nil:

@@ -235,7 +235,8 @@ func (s *session) snapshot(ctx context.Context, folder *s3.Folder) error {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}
 
-	// A snapshot that has gone ahead of an upload answers no request, so `pier bucket sync` waits for the next one.
+	// A snapshot that has gone ahead of an upload answers no request, so `pier storage bucket sync` waits for the next
+	// one.
 	record.Index = index
 	if isOverdue && len(missing) > 0 {
 		record.Index = max(progress.Snapshot.Index, s.record.Since)

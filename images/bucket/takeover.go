@@ -23,7 +23,7 @@ import (
 // examineTime is how long a takeover spends on looking up the images of missing objects.
 const examineTime = 20 * time.Second
 
-var errNoBucket = refuse("this registry has no bucket; add one with `pier bucket set`")
+var errNoBucket = refuse("this registry has no bucket; add one with `pier storage bucket set`")
 
 func refuse(format string, args ...any) error {
 	return &images.RequestError{Reason: images.Conflict, Message: fmt.Sprintf(format, args...)}
@@ -117,7 +117,8 @@ func (p *Prefix) examine(ctx context.Context) (err error) {
 	return p.b.cfg.Snapshots.Check(ctx, p.Sub(SnapshotsFolder), settings.EncryptTo)
 }
 
-// checkEmpty ignores what an interrupted `pier bucket set` has left, and the objects by which consoles show folders.
+// checkEmpty ignores what an interrupted `pier storage bucket set` has left, and the objects by which consoles show
+// folders.
 func (p *Prefix) checkEmpty(ctx context.Context, isMarked bool) error {
 	known, err := p.b.cfg.State.Notices()
 	if err != nil {
@@ -153,7 +154,7 @@ func (p *Prefix) checkAbandoned(ctx context.Context) error {
 
 func (p *Prefix) inUse() error {
 	return fmt.Errorf("it belongs to another registry; choose an empty prefix, or restore that registry with "+
-		"`AWS_ENDPOINT_URL=%s pier restore %s --identity KEY --data-dir DIR`", p.EndpointURL(), p.Sub(SnapshotsFolder))
+		"`AWS_ENDPOINT_URL=%s pier backup restore %s --identity KEY --data-dir DIR`", p.EndpointURL(), p.Sub(SnapshotsFolder))
 }
 
 func (p *Prefix) unknownNotices(ctx context.Context) ([]string, error) {

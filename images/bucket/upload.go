@@ -380,7 +380,7 @@ func (u *uploader) copyVerified(
 	}
 
 	if !whole.Verified() {
-		return nil, errors.New("this node's file is damaged; run `pier scrub --now`")
+		return nil, errors.New("this node's file is damaged; run `pier storage scrub --now`")
 	}
 	return checksums, nil
 }

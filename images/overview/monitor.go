@@ -23,7 +23,8 @@ type monitored struct {
 }
 
 // Monitor returns the counts of the whole registry for metrics and checks. They may be five minutes old. Unless `pier
-// scan` has attached something, Monitor counts nothing and returns a zero Tally. It fails if the state can't be read.
+// scan run` has attached something, Monitor counts nothing and returns a zero Tally. It fails if the state can't be
+// read.
 func (o *Overview) Monitor(ctx context.Context) (Tally, error) {
 	index := o.state.AppliedIndex()
 	if last := o.monitored.Load(); last != nil {

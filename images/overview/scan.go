@@ -49,7 +49,7 @@ type countedScan struct {
 	ScanState
 	pending   bool      // A document was unavailable.
 	expires   time.Time // see report.Summary.Expires
-	byScanner time.Time // when `pier scan` last attached a report
+	byScanner time.Time // when `pier scan run` last attached a report
 
 	// open and dismissed hold the sorted keys of the IDs and aliases of the findings, unless notIndexed is set.
 	open, dismissed []vulnerabilityKey

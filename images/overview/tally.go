@@ -34,7 +34,7 @@ type Tally struct {
 	Unsigned int
 
 	// LastScan and OldestScan are the latest and the earliest time at which an image got its last report from `pier
-	// scan`. They are zero if no image has such a report.
+	// scan run`. They are zero if no image has such a report.
 	LastScan, OldestScan time.Time
 
 	// AttachmentTags counts the tags such as sha256-….sig, which lists of tags leave out.
@@ -72,7 +72,7 @@ func (t *Tally) Add(other Tally) {
 	}
 }
 
-// UsesScanner reports whether `pier scan` has scanned one of the images, or has tried to.
+// UsesScanner reports whether `pier scan run` has scanned one of the images, or has tried to.
 func (t Tally) UsesScanner() bool { return !t.LastScan.IsZero() || t.Failed > 0 }
 
 // tally returns the counts for this image alone.

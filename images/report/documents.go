@@ -267,12 +267,12 @@ func (s *subject) isSuperseded(failure *Failure) bool {
 	})
 }
 
-// scanner returns the tool that `pier scan` has named in the attachment, or "".
+// scanner returns the tool that `pier scan run` has named in the attachment, or "".
 func (a attachment) scanner() string {
 	return strings.ToLower(shortLine(a.manifest.Annotations[model.AnnotationScanTool]))
 }
 
-// annotated applies the annotations of `pier scan` to a copy of a report. They say what the content can't: Trivy's
+// annotated applies the annotations of `pier scan run` to a copy of a report. They say what the content can't: Trivy's
 // CycloneDX looks the same after a clean scan as without a scan, and Grype's SBOM includes findings that go stale.
 func (a attachment) annotated(original *Report) *Report {
 	report := *original

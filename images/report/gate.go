@@ -44,7 +44,7 @@ func (t *Trust) countsEntry(entry fsm.AllowlistEntry) bool {
 	return t == nil || entry.Namespace.Includes(t.Namespace)
 }
 
-// Threshold says which findings and caveats fail a gate, both in `pier scan` and in policies.
+// Threshold says which findings and caveats fail a gate, both in `pier scan run` and in policies.
 type Threshold struct {
 	// FailOn is the name of the lowest severity that fails.
 	FailOn string

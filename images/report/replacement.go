@@ -53,7 +53,7 @@ func (a *Attached) replaces(other *Attached) bool {
 		return false
 	}
 
-	// `pier scan` removes its author's earlier report itself, so one that remains has had another author.
+	// `pier scan run` removes its author's earlier report itself, so one that remains has had another author.
 	isDoubtful := fsm.IsCopy(a.By) || other.FromPierScan || !a.isDated || a.isPostdated
 	if a.Kind == KindScan && isDoubtful {
 		return false

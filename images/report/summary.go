@@ -20,7 +20,7 @@ type Attached struct {
 	Subject digest.Digest
 	// Platform is set if the document is attached to one platform of the summarized index.
 	Platform string
-	// FromPierScan reports that `pier scan` has attached the document.
+	// FromPierScan reports that `pier scan run` has attached the document.
 	FromPierScan bool
 
 	attached     time.Time // when the manifest was written, but no later than Pushed

@@ -18,7 +18,7 @@ type Mark string
 // Each kind of directory that Pier owns has its own marker file.
 const (
 	DataMark   Mark = "pier-data.mark"    // a node's data directory
-	BackupMark Mark = "pier-backups.mark" // a target of `pier backup`
+	BackupMark Mark = "pier-backups.mark" // a target of `pier backup create`
 	BlobsMark  Mark = "pier-blobs.mark"   // the directory that a backup target's "blobs" symlink points to
 	StoreMark  Mark = "pier-store.mark"   // the directory of --blob-dir
 	DevMark    Mark = "pier-dev.mark"     // the directory of `pier dev`

@@ -10,6 +10,6 @@
 // serve it. Logs and errors never contain a private key.
 //
 // Existing libraries don't suit a cluster. With autocert, every node orders during a handshake and overwrites the other
-// nodes' challenges. With certmagic 0.25.6, other nodes keep using a possibly leaked key after `pier acme renew` has
-// replaced it, and N nodes make N times as many failed orders.
+// nodes' challenges. With certmagic 0.25.6, other nodes keep using a possibly leaked key after
+// `pier cluster acme renew` has replaced it, and N nodes make N times as many failed orders.
 package acme

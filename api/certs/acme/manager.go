@@ -223,7 +223,7 @@ func (m *Manager) Fault() error {
 	acct, _, err := m.loadAccount()
 	if err == nil && len(acct.Old) > 0 {
 		errs = append(errs, errors.New("an earlier ACME account is still active, so a stolen key can still order "+
-			"certificates; run `pier acme renew NAME` to deactivate the account"))
+			"certificates; run `pier cluster acme renew NAME` to deactivate the account"))
 	}
 
 	return errors.Join(errs...)

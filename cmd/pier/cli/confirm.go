@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -109,8 +110,8 @@ func NotListed(cmd *cobra.Command, noun, name string) error {
 // Confirmed reports whether Confirm will proceed without showing the effect, so that a command needn't look it up.
 func (s *Session) Confirmed() bool { return s.yes && !s.DryRun }
 
-// Confirm shows an effect, and reports whether the command may proceed. If it may not, the command returns the error,
-// which is nil after a dry run. Without a terminal to ask at, --yes is required.
+// Confirm shows an effect and the registry, and reports whether the command may proceed. If it may not, the command
+// returns the error, which is nil after a dry run. Without a terminal to ask at, --yes is required.
 func (s *Session) Confirm(e Effect) (proceed bool, err error) {
 	if s.DryRun {
 		return false, s.ShowEffect(e)
@@ -125,6 +126,7 @@ func (s *Session) Confirm(e Effect) (proceed bool, err error) {
 	}
 
 	fmt.Fprintln(s.Cmd.ErrOrStderr(), e.text(MaxPromptDetails))
+	s.printRegistry()
 	if !ok {
 		return false, UsageError("%s Add --yes to confirm", e.Question)
 	}
@@ -138,6 +140,11 @@ func (s *Session) Confirm(e Effect) (proceed bool, err error) {
 	}
 
 	return true, nil
+}
+
+// printRegistry tells the user which registry the command acts on, since a saved login may have chosen it.
+func (s *Session) printRegistry() {
+	fmt.Fprintln(s.Cmd.ErrOrStderr(), "Registry:", cmp.Or(s.Server, "this machine's node in "+AbsolutePath(s.DataDir)))
 }
 
 // ShowEffect prints the result of a dry run.

@@ -19,7 +19,7 @@ func TestDestructiveCommandNeedsYesFlagWithoutTerminal(t *testing.T) {
 		code     int
 		printed  string
 	}{
-		"unconfirmed":   {effect: loss, code: ExitUsage, printed: "and 3 more, which --dry-run lists\ngone\n"},
+		"unconfirmed":   {effect: loss, code: ExitUsage, printed: "3 more, which --dry-run lists\ngone\nRegistry: hub\n"},
 		"confirmed":     {flags: confirmation{yes: true}, effect: loss, proceeds: true},
 		"dry run":       {flags: confirmation{yes: true, DryRun: true}, effect: loss, printed: "a:1\ngone\n"},
 		"harmless":      {effect: Effect{Summary: "fine"}, proceeds: true},
@@ -32,7 +32,7 @@ func TestDestructiveCommandNeedsYesFlagWithoutTerminal(t *testing.T) {
 		cmd.SetOut(&out)
 		cmd.SetErr(&out)
 
-		s := &Session{Output: Output{Cmd: cmd}, confirmation: test.flags}
+		s := &Session{Output: Output{Cmd: cmd}, confirmation: test.flags, Server: "hub"}
 		proceeds, err := s.Confirm(test.effect)
 		code, _ := ExitStatus(t.Context(), err)
 

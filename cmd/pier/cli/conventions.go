@@ -27,12 +27,20 @@ var StandardVerbs = map[string][]string{
 	"pier access grant":          {"add"},
 	"pier access revoke":         {"rm"},
 	"pier audit ls":              {"show"},
-	"pier bucket ls":             {"show"},
+	"pier storage bucket show":   {"ls"},
+	"pier image tag":             {"add"},
 	"pier cluster remove":        {"rm"},
 	"pier cluster status":        {"ls", "show"},
 	"pier cluster secret status": {"show"},
-	"pier in-use set":            {"add"},
+	"pier image in-use set":      {"add"},
 	"pier policy set":            {"add"},
+}
+
+// Unlisted has the subcommands of version 0.3.0 that the help omits, because another command does their work or shows
+// as much. They can't be Aliases, because their arguments or their JSON differ.
+var Unlisted = []string{
+	"pier access show", "pier auth token show", "pier cluster ca install", "pier cluster invite show",
+	"pier namespace show", "pier scan allowlist show", "pier user groups",
 }
 
 // flagSpellings lists the pairs of flag names that mean the same.
@@ -41,7 +49,7 @@ var flagSpellings = [][2]string{{"tag", "tags"}, {"user", "username"}, {"reposit
 // InputCheckers lists the commands for which a value that the node rejects is an ordinary failure, because the value
 // comes from a file, because the purpose of the command is to test it, or because the node objects to its own contents.
 var InputCheckers = []string{
-	"pier apply", "pier import", "pier restore", "pier user import", "pier robot trust test", "pier upstream test",
+	"pier apply", "pier import", "pier backup restore", "pier user import", "pier robot trust test", "pier upstream test",
 	"pier upstream rm",
 }
 
@@ -52,6 +60,7 @@ var invalidValueCodes = []string{"INVALID", "NAME_INVALID", "TAG_INVALID", "DIGE
 // command follows them without any code of its own.
 func Finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
+	cmd.Hidden = cmd.Hidden || slices.Contains(Unlisted, cmd.CommandPath())
 	addQuiet(cmd)
 	aliasFlags(cmd.Flags())
 
@@ -112,17 +121,6 @@ func addAliases(cmd *cobra.Command, names ...string) {
 			cmd.Aliases = append(cmd.Aliases, name)
 		}
 	}
-}
-
-// AsVerb turns a new instance of a top-level command into the verb of a noun, such as `pier rm` into `pier tag rm`.
-func AsVerb(cmd *cobra.Command, noun, verb string) *cobra.Command {
-	original := "pier " + cmd.Name()
-
-	cmd.Long = "This command is the same as `" + original + "`.\n\n" + cmd.Long
-	cmd.Example = strings.ReplaceAll(cmd.Example, original, "pier "+noun+" "+verb)
-	cmd.Use = verb + strings.TrimPrefix(cmd.Use, cmd.Name())
-
-	return cmd
 }
 
 // aliasFlags lets a command that defines one flag of a pair in flagSpellings accept the other spelling too. The help

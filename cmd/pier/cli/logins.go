@@ -1,21 +1,26 @@
 package cli
 
 import (
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
 
 	"pier/api/client"
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
 )
 
-// Logins maps server URLs to the credentials that `pier login` has saved. They are stored in a file that only the user
-// can read.
+// Logins maps server URLs to the credentials that `pier auth login` has saved. They are stored in a file that only the
+// user can read.
 type Logins map[string]client.Login
 
 // Save replaces the file of saved credentials with l. It fails if the user has no writable configuration directory.
@@ -53,7 +58,7 @@ func readLogins() (Logins, error) {
 	}
 
 	unreadable := func(err error) error {
-		return fmt.Errorf("read the saved credentials in %s: %w; delete the file and run `pier login` again", path, err)
+		return fmt.Errorf("read the saved credentials in %s: %w; delete the file and run `pier auth login` again", path, err)
 	}
 
 	data, err := os.ReadFile(path)
@@ -88,13 +93,13 @@ func (s *Session) SavedLogin() (client.Login, error) {
 
 	login, ok := s.Logins[s.Server]
 	if !ok {
-		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier login`", s.Server)
+		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier auth login`", s.Server)
 	}
 
 	return login, nil
 }
 
-// lastServerPath returns the path of the file that stores the server URL of the most recent `pier login`.
+// lastServerPath returns the path of the file that stores the server URL of the most recent `pier auth login`.
 func lastServerPath() (string, error) {
 	path, err := loginsPath()
 	return filepath.Join(filepath.Dir(path), "server"), err
@@ -112,8 +117,8 @@ func SaveLastServer(server string) error {
 	})
 }
 
-// lastServer returns the server URL of the most recent `pier login`. It returns "" if the user has never logged in, or
-// has since logged out of that server.
+// lastServer returns the server URL of the most recent `pier auth login`. It returns "" if the user has never logged
+// in, or has since logged out of that server.
 func lastServer() string {
 	path, err := lastServerPath()
 	if err != nil {
@@ -136,11 +141,12 @@ func lastServer() string {
 }
 
 // usesLastLogin reports whether a command that has neither --server nor --data-dir should talk to the server of the
-// most recent login. A node on this machine takes precedence, even if it is stopped. Commands that act on "this node",
-// such as `pier cluster leave`, never contact another machine unless the user names it.
+// most recent login. A node in ./data takes precedence, even if it is stopped, but the installed service doesn't.
+// Commands that act on "this node", such as `pier cluster leave`, never contact another machine unless the user names
+// it.
 func (s *Session) usesLastLogin() bool {
 	switch s.Cmd.CommandPath() {
-	case "pier login", "pier logout", "pier token":
+	case "pier auth login", "pier auth logout", "pier auth token print":
 		return true
 	case "pier health", "pier cluster join", "pier cluster leave":
 		return false
@@ -151,6 +157,38 @@ func (s *Session) usesLastLogin() bool {
 	userChoseNode := os.Getenv("PIER_DATA_DIR") != "" || s.Cmd.Flags().Changed("server")
 
 	return !hasLocalNode && !userChoseNode
+}
+
+// explainLastLogin wraps a command whose registry was chosen by the most recent login. A dry run names that registry.
+// If the login fails on a node's machine, the error says how to do without it, because the password may be forgotten.
+func (s *Session) explainLastLogin(runCommand RunFunc) RunFunc {
+	return func(cmd *cobra.Command, args []string) error {
+		if s.DryRun {
+			s.printRegistry()
+		}
+
+		err := runCommand(cmd, args)
+		dir := ResolveDataDir(cmd, s.DataDir)
+
+		needsLogin := strings.HasPrefix(cmd.CommandPath(), "pier auth ")
+		if needsLogin || !isLockedOut(err) || !disk.DataMark.IsIn(dir) {
+			return err
+		}
+
+		return fmt.Errorf("%w\nthe command used your login to %s; to use this machine's node without a login, "+
+			"add --data-dir %s", err, s.Server, dir)
+	}
+}
+
+// isLockedOut reports whether a server has refused the credentials, or can't be reached or trusted.
+func isLockedOut(err error) bool {
+	if refusal, ok := errors.AsType[*client.Error](err); ok {
+		return refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden
+	}
+
+	_, isUnreachable := errors.AsType[*net.OpError](err)
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return isUnreachable || isUntrusted
 }
 
 // InstalledPath returns the file from which the pier command itself reads the CA certificate of a registry.

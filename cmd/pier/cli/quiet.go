@@ -12,9 +12,9 @@ import (
 func addQuiet(cmd *cobra.Command) {
 	listsNames := cmd.Name() == "ls"
 	switch cmd.CommandPath() {
-	case "pier cluster status", "pier du":
+	case "pier status", "pier cluster status", "pier storage du":
 		listsNames = true
-	case "pier audit ls", "pier bucket ls":
+	case "pier audit ls":
 		listsNames = false
 	}
 

@@ -29,7 +29,7 @@ func (s *Session) serverURL() string {
 
 	// A new login looks again, because the registry may have turned on TLS since the last one.
 	plain := "http://" + s.Server
-	if _, ok := s.Logins[plain]; ok && s.Cmd.CommandPath() != "pier login" {
+	if _, ok := s.Logins[plain]; ok && s.Cmd.CommandPath() != "pier auth login" {
 		return plain
 	}
 
@@ -44,7 +44,7 @@ func (s *Session) serverURL() string {
 	}
 
 	// In version 0.1.0, a bare host meant HTTP. Falling back exposes no credentials: none are saved for this URL, and
-	// both PIER_TOKEN and `pier login` refuse an unencrypted connection.
+	// both PIER_TOKEN and `pier auth login` refuse an unencrypted connection.
 	if s.Warn != nil {
 		s.Warn(s.Server + " doesn't respond to HTTPS; write " + plain + " if you expect it to have no TLS")
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,10 +26,12 @@ type Session struct {
 	DataDir string
 	// Server is the URL of a node to reach over the network. If it is empty, the command uses DataDir.
 	Server string
-	// Logins holds the credentials that `pier login` has saved. They are loaded only if server is set.
+	// Logins holds the credentials that `pier auth login` has saved. They are loaded only if server is set.
 	Logins Logins
 	// token is the value of PIER_TOKEN, which takes precedence over the saved credentials.
 	token string
+	// isLastLogin is true if the user has named no node, and Server is that of the most recent login.
+	isLastLogin bool
 	// Warn prints a warning on standard error, unless the same warning was printed before.
 	Warn func(text string)
 }
@@ -56,8 +59,15 @@ func (s *Session) prepare(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	if s.isLastLogin {
+		cmd.RunE = s.explainLastLogin(cmd.RunE)
+	}
+
 	return s.removeHosts(args)
 }
+
+// OfflineCommands lists the commands that change the files of a stopped node, and therefore talk to no server.
+var OfflineCommands = []string{"pier cluster recover", "pier cluster rejoin"}
 
 // chooseNode decides which node a command talks to. If that node is reached over the network, chooseNode also loads the
 // saved credentials.
@@ -72,11 +82,18 @@ func (s *Session) chooseNode() error {
 		}
 		s.Server = "" // The --data-dir flag overrides PIER_SERVER.
 
+	case slices.Contains(OfflineCommands, s.Cmd.CommandPath()):
+		if s.Cmd.Flags().Changed("server") && s.Server != "" {
+			return UsageError("this command changes the files of a stopped node; run it on that machine, without --server")
+		}
+		s.Server = ""
+
 	case s.Server == "" && s.usesLastLogin():
 		s.Server = lastServer()
+		s.isLastLogin = s.Server != ""
 
 		// PIER_TOKEN may be meant for another registry, so it is sent only to a server that the user has named.
-		if s.Server != "" && s.token != "" {
+		if s.isLastLogin && s.token != "" {
 			return UsageError("PIER_TOKEN is set; add --server or set PIER_SERVER to choose which server gets the token")
 		}
 	}
@@ -105,7 +122,7 @@ func (s *Session) prepareServer() error {
 	s.Server = s.serverURL()
 	if s.token != "" && !IsPrivate(s.Server) {
 		return UsageError("PIER_TOKEN would be sent unencrypted to %s: use an https:// URL, "+
-			"or unset it and run `pier login --insecure-http`", s.Server)
+			"or unset it and run `pier auth login --insecure-http`", s.Server)
 	}
 
 	return nil
@@ -156,7 +173,7 @@ func ResolveDataDir(cmd *cobra.Command, dir string) string {
 // RequireServer returns a usage error if no server is selected. Commands that manage saved credentials need a server.
 func (s *Session) RequireServer() error {
 	if s.Server == "" {
-		return UsageError("no registry is selected; log in to one, as in `pier login registry.lan:5000`")
+		return UsageError("no registry is selected; log in to one, as in `pier auth login registry.lan:5000`")
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ type entryKey struct {
 // EntryKeys has the keys of the nouns whose entries aren't identified by a name, or contain sizes.
 var EntryKeys = map[string]entryKey{
 	"pier access":         {field: "subject", example: "group:qa", list: "grants"},
-	"pier allowlist":      {field: "id", example: "CVE-2026-1234"},
+	"pier scan allowlist": {field: "id", example: "CVE-2026-1234"},
 	"pier cluster invite": {field: "id", example: "3f227cd1404b"},
 	"pier namespace":      {field: "name", example: "payments", sizes: []string{"quota", "used"}},
 	"pier policy":         {field: "pattern", example: "'team/**'", sizes: []string{"quota", "used"}},

@@ -15,27 +15,30 @@ import (
 // Synonyms maps commands that users know from similar tools to the pier commands to suggest instead. Keys use the
 // singular and the standard verbs.
 var Synonyms = map[string]string{
-	"delete": "rm", "remove": "rm", "rmi": "rm", "untag": "tag rm", "purge": "rm", "mv": "repo mv",
-	"prune": "gc", "cleanup": "gc", "garbage-collect": "gc", "df": "du", "usage": "du",
+	"rmi": "image rm", "untag": "image rm", "purge": "image rm", "rm": "image rm", "mv": "repo mv",
+	"prune": "storage gc", "cleanup": "storage gc", "garbage-collect": "storage gc",
+	"df": "storage du", "usage": "storage du",
 	"ls": "repo ls", "catalog": "repo ls", "repository": "repo", "repositories": "repo ls",
-	"image": "tag ls", "tags": "tag ls", "search": "find", "scan": "find",
-	"undelete": "trash restore", "undo": "trash restore or tag rollback",
-	"rollback": "tag rollback", "history": "tag history",
-	"status": "cluster status", "info": "cluster status", "node": "cluster", "nodes": "cluster status", "log": "audit",
+	"images": "image ls", "tags": "image ls", "search": "scan find",
+	"undelete": "trash restore", "undo": "trash restore or image rollback",
+	"rollback": "image rollback", "history": "image history",
+	"info": "status", "node": "cluster", "nodes": "status", "log": "audit ls",
 	"cache": "upstream", "mirror": "upstream", "proxy": "upstream", "sync": "upstream sync",
 	"migrate": "import", "copy": "import", "load": "import", "save": "export",
-	"retention": "policy", "quota": "policy", "policies": "policy", "sign": "signer", "signature": "signer",
-	"team": "group", "show": "inspect", "project": "namespace",
+	"retention": "policy", "quota": "policy", "policies": "policy", "sign": "policy signer", "signature": "policy signer",
+	"team": "group", "show": "image show", "project": "namespace",
 	"grant": "access grant", "permission": "access", "role": "access", "account": "user", "passwd": "user password",
-	"ldap": "provider", "oidc": "provider", "sso": "provider", "hook": "webhook", "notification": "webhook",
-	"start": "serve", "run": "serve", "cert": "ca", "config": "apply",
+	"ldap": "access provider", "oidc": "access provider", "sso": "access provider",
+	"hook": "webhook", "notification": "webhook",
+	"start": "serve", "run": "serve", "cert": "cluster ca", "config": "apply",
 	"install": "init", "bootstrap": "init", "join": "init or cluster join", "invite": "cluster invite",
 
 	"cluster add": "cluster invite", "cluster node": "cluster status", "access check": "access explain",
-	"repo tag": "tag ls", "tag restore": "trash restore", "tag undo": "trash restore or tag rollback",
+	"repo tag": "image ls", "image restore": "trash restore", "image undo": "trash restore or image rollback",
 	"repo restore": "trash restore", "repo undo": "trash restore", "repo undelete": "trash restore",
 	"trash rm": "trash empty", "trash purge": "trash empty", "user passwd": "user password",
 	"webhook disable": "webhook pause", "webhook enable": "webhook resume", "cluster init": "init",
+	"auth status": "auth whoami", "image prune": "storage gc", "image scan": "scan run",
 }
 
 // flagSynonyms maps flags that users know from similar tools to the flags to suggest, if the command has one of them.
@@ -139,7 +142,7 @@ func suggestCommand(parent *cobra.Command, args []string) string {
 	if StandardVerb(typed) == "" {
 		hint = suggestSimilar(typed, slices.Concat(names, aliases))
 	}
-	if hint == "" && parent.HasParent() {
+	if hint == "" && parent.HasParent() && len(names) > 0 {
 		return "; use one of " + strings.Join(names, ", ")
 	}
 

@@ -160,7 +160,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 		"override the file. The log names each value of the file that is overridden. Separate the entries of lists by\n" +
 		"commas. [pier.yaml](../../deploy/pier.yaml) is an example. Keys may have underscores too (`data_dir`).\n\n" +
 		"Other commands talk to the node of `--data-dir`, `PIER_DATA_DIR` or `PIER_CONFIG`. Without these, they use the\n" +
-		"node in `./data`, else the server of the last `pier login`, else the node of `/etc/pier/pier.yaml`.\n")
+		"node in `./data`, else the server of the last `pier auth login`, else the node of `/etc/pier/pier.yaml`.\n")
 
 	defaults := Default()
 	defaults.Name = "the machine's host name"

@@ -27,7 +27,7 @@ func (c *Config) commonSection() Section {
 			{"hostnames", &c.Access.Hostnames, "host names and IP addresses that the registry's certificate covers"},
 			{"virtual-ip", &c.VirtualIP, "IP address that moves to a working node; pier init sets up keepalived for it"},
 		},
-		Note: "With `--tls auto`, clients must trust the cluster's CA (`pier ca install`). With `--tls acme`, the\n" +
+		Note: "With `--tls auto`, clients must trust the cluster's CA (`pier setup`). With `--tls acme`, the\n" +
 			"ACME server must be able to reach the nodes under each host name, on port 443 or on the\n" +
 			"`--http-listen` port.\n\n" +
 			"`pier serve` doesn't hold the [virtual IP address](../guides/clients.md#a-virtual-ip-address) itself. It\n" +

@@ -33,7 +33,7 @@ const LostState = "start the cluster's other nodes and then this one, and it rep
 
 // LostData is the advice for a machine that has been set up, but whose data directory is empty.
 const LostData = "if a disk isn't mounted, mount it; to join the cluster as a new node, run `pier cluster invite` " +
-	"on another node and `pier init --invite TOKEN` here; if no node is left, run `pier restore`"
+	"on another node and `pier init --invite TOKEN` here; if no node is left, run `pier backup restore`"
 
 // HasNode reports whether a node has run in a data directory, or has been prepared to run there. The result is also
 // true if the directory can't be read.

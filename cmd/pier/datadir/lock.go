@@ -43,7 +43,7 @@ func LockStopped(dir string) (unlock func() error, err error) {
 
 	if disk.BackupMark.IsIn(dir) {
 		return nil, fmt.Errorf(
-			"%s has backups, not a node's data; run `pier restore` to create a data directory from them", dir)
+			"%s has backups, not a node's data; run `pier backup restore` to create a data directory from them", dir)
 	}
 
 	return Open(dir, BlobDir(dir))

@@ -76,7 +76,7 @@ func (d *Doctor) checkRotation() client.Finding {
 		if expiresSoon && longTransition && d.Certs.UsesCA() {
 			return client.Warning(check,
 				client.Textf("clients that trust only the old CA can't connect after %s", utc(expiry)),
-				"run `pier ca install HOST:PORT` on all clients")
+				"run `pier setup HOST:PORT` on all clients")
 		}
 	}
 

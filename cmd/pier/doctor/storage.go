@@ -139,10 +139,10 @@ func (d *Doctor) checkDisk() client.Finding {
 		return client.Fine(check, space.String())
 	}
 
-	remedy := client.Textf("delete images (`pier du` shows the largest repositories) or enlarge the disk; " +
+	remedy := client.Textf("delete images (`pier storage du` shows the largest repositories) or enlarge the disk; " +
 		"--disk-reserve sets how much space is kept free")
 	if size := d.reclaimable(); size > 0 {
-		remedy = client.Textf("`pier gc --now` frees %s of deleted and replaced images; or %s",
+		remedy = client.Textf("`pier storage gc --now` frees %s of deleted and replaced images; or %s",
 			units.FormatSize(size), remedy)
 	}
 
@@ -179,7 +179,7 @@ func (d *Doctor) checkBlobs() client.Finding {
 
 	if loss, isLost := describeLoss(d.Blobs.Lost(), d.State.Why); isLost {
 		return client.Problem(check, loss,
-			"push these images again, restore them with `pier restore TARGET REPOSITORY`, or delete them")
+			"push these images again, restore them with `pier backup restore TARGET REPOSITORY`, or delete them")
 	}
 
 	stats := d.Blobs.Stats()

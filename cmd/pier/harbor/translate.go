@@ -117,7 +117,7 @@ func (t *translation) run(ctx context.Context) error {
 		t.usersChoseNames = !settings.AutoOnboard.Value
 	}
 
-	omit(&t.global, "keeping untagged images that arise later, because they expire in Pier; see `pier in-use`")
+	omit(&t.global, "keeping untagged images that arise later, because they expire in Pier; see `pier image in-use`")
 	t.addUsers(users)
 	for _, p := range t.projects {
 		if err := t.addProject(ctx, p); err != nil {
@@ -194,8 +194,8 @@ func (t *translation) addProject(ctx context.Context, p project) error {
 // settingReasons says why a project's settings have no equivalent.
 var settingReasons = map[string]string{
 	"prevent_vul":                 "Pier never blocks pulls of vulnerable images; use a release gate",
-	"auto_scan":                   "`pier scan` runs as a separate service",
-	"auto_sbom_generation":        "`pier scan` runs as a separate service",
+	"auto_scan":                   "`pier scan run` runs as a separate service",
+	"auto_sbom_generation":        "`pier scan run` runs as a separate service",
 	"enable_content_trust":        "Pier can't verify Notation signatures, so unsigned images can be pulled",
 	"enable_content_trust_cosign": "Harbor names no key; unsigned images can be pulled until you add `signers`",
 }

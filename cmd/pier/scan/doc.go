@@ -1,5 +1,5 @@
-// Package scan implements `pier scan`. It runs a vulnerability scanner on the images of a registry, and attaches the
-// results to them. It is an ordinary client: no node runs a scanner.
+// Package scan implements `pier scan run`. It runs a vulnerability scanner on the images of a registry, and attaches
+// the results to them. It is an ordinary client: no node runs a scanner.
 //
 // Start with run.go, which decides what is due. image.go scans one image, and follow.go keeps scanning. scanner.go,
 // grype_trivy.go and process.go run the scanner and check its output.

@@ -66,7 +66,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day."
-          remedy: Find the largest repositories with `pier du`, delete images and run `pier gc --now`, or enlarge the disk.
+          remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
           runbook: docs/runbooks/full-disk.md#symptoms
 
       - alert: PierErrors
@@ -129,7 +129,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A robot, a personal token or the CA of a provider expires within two weeks, or has expired.
-          remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier token add` makes a new token.
+          remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier auth token add` makes a new token.
           runbook: docs/runbooks/expiry.md#symptoms
 
       - alert: PierBackupOld
@@ -137,7 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The last complete backup is more than two days old.
-          remedy: Run `pier backup`, and see why its timer or job fails.
+          remedy: Run `pier backup create`, and see why its timer or job fails.
           runbook: docs/runbooks/failed-backups.md#symptoms
 
       - alert: PierBucketFailing
@@ -146,7 +146,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} can't use the bucket."
-          remedy: Run `pier bucket` to see the error. New layers stay on the disks meanwhile.
+          remedy: Run `pier storage bucket show` to see the error. New layers stay on the disks meanwhile.
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketPaused
@@ -155,7 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The bucket is paused, so it gets no layers or snapshots.
-          remedy: Make sure that no other cluster uses it, and run `pier bucket resume`.
+          remedy: Make sure that no other cluster uses it, and run `pier storage bucket resume`.
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketUploadsOld
@@ -164,7 +164,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A layer on {{ $labels.instance }} has waited for its upload for an hour."
-          remedy: Run `pier bucket`, and check `--replication-rate`.
+          remedy: Run `pier storage bucket show`, and check `--replication-rate`.
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketSnapshotOld
@@ -173,7 +173,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The newest snapshot in the bucket is over an hour old, and lacks changes.
-          remedy: Run `pier bucket sync` to see what holds it up.
+          remedy: Run `pier storage bucket sync` to see what holds it up.
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketObjectsSuspect
@@ -191,7 +191,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No image has been scanned successfully for two days.
-          remedy: Check that `pier scan` is still running, and read its log.
+          remedy: Check that `pier scan run` is still running, and read its log.
           runbook: docs/runbooks/failed-scans.md#symptoms
 
       - alert: PierScansFail
@@ -200,7 +200,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: The last scan of some images has failed.
-          remedy: Read the errors on the Security page, or in the log of `pier scan`.
+          remedy: Read the errors on the Security page, or in the log of `pier scan run`.
           runbook: docs/runbooks/failed-scans.md#symptoms
 
       - alert: PierDamagedBlobs
@@ -208,7 +208,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found damaged files, so its disk may be failing."
-          remedy: Run `pier scrub --now`, and check the disk. Pier replaces the files from other nodes.
+          remedy: Run `pier storage scrub --now`, and check the disk. Pier replaces the files from other nodes.
           runbook: docs/runbooks/failing-disk.md#symptoms
 
       - alert: PierStateDamaged

@@ -351,8 +351,8 @@ func cluster() html.Cluster {
 	c := html.Cluster{Self: "cedar", MayCheck: true, Checked: true, Passed: 58, Findings: []client.Finding{
 		{
 			Node: "fir", Level: "warning", Message: "the disk is nearly full: 31 GiB free, 20 GiB of it reserved",
-			Remedy: "`pier gc --now` frees 12 GiB of deleted and replaced images; " +
-				"or delete images (`pier du` shows the largest repositories) or enlarge the disk; --disk-reserve sets how much space is kept free",
+			Remedy: "`pier storage gc --now` frees 12 GiB of deleted and replaced images; " +
+				"or delete images (`pier storage du` shows the largest repositories) or enlarge the disk; --disk-reserve sets how much space is kept free",
 		},
 		{
 			Node: "elm", Level: "problem", Message: "the certificate expired at 2026-12-18T17:40:00Z",

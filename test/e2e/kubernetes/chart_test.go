@@ -33,7 +33,7 @@ func TestRolloutAndDrainKeepTheRegistryAvailable(t *testing.T) {
 	})
 }
 
-// installCA is the template of a pod that runs `pier ca install` on a machine. Its arguments are the machine, the
+// installCA is the template of a pod that runs `pier setup` on a machine. Its arguments are the machine, the
 // image, the registry's address and the CA's fingerprint.
 const installCA = `
 apiVersion: v1

@@ -107,7 +107,7 @@ func (s *site) loseAllNodes() {
 	s.pullAll()
 
 	if output := s.pier("bucket", "resume", "--yes"); strings.Contains(output, "incomplete") {
-		s.t.Error("pier bucket resume reports incomplete images after the restore, want none")
+		s.t.Error("pier storage bucket resume reports incomplete images after the restore, want none")
 	}
 }
 

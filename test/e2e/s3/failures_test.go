@@ -151,7 +151,7 @@ func (s *site) crashDuringUpload() {
 func (s *site) refuseUsedPrefix() {
 	stranger := &site{ceph: s.ceph}
 	stranger.startNodes(1)
-	stranger.awaitOutput("pier restore "+s.url()+"/snapshots", "bucket", "set", s.url(), "--in-clear")
+	stranger.awaitOutput("pier backup restore "+s.url()+"/snapshots", "bucket", "set", s.url(), "--in-clear")
 }
 
 func (s *site) rollBackDisk() {

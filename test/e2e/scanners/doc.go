@@ -1,4 +1,4 @@
-// Package scanners tests `pier scan` with real Grype and real Trivy. Each scanner gets a small database of invented
+// Package scanners tests `pier scan run` with real Grype and real Trivy. Each scanner gets a small database of invented
 // vulnerabilities, which the test builds, so nothing is downloaded. Start reading in real_test.go.
 //
 // The tests that run the scanners have the build tag e2e, and need grype, trivy and sqlite3 in the PATH.

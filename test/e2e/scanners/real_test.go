@@ -92,7 +92,7 @@ func (s realScanner) test(t *testing.T, pier string) {
 	for _, isSecond := range []bool{false, true} {
 		lines := slices.Collect(bytes.Lines(run(t, pier, "scan", "**", "--with", s.name, "-o", "json")))
 		if len(lines) != len(want) {
-			t.Fatalf("pier scan printed %s, want %d results", lines, len(want))
+			t.Fatalf("pier scan run printed %s, want %d results", lines, len(want))
 		}
 
 		for _, line := range lines {
@@ -112,7 +112,7 @@ func (s realScanner) test(t *testing.T, pier string) {
 	}
 }
 
-// wantSameFindings checks that the counts from `pier scan` and the results of Pier's search match the scanner's own
+// wantSameFindings checks that the counts from `pier scan run` and the results of Pier's search match the scanner's own
 // findings.
 func wantSameFindings(t *testing.T, node *harness.Node, result scan.Result, want map[finding]int) {
 	if tallyOf(result.Findings) != countsOf(want) {
@@ -139,7 +139,7 @@ func wantSameFindings(t *testing.T, node *harness.Node, result scan.Result, want
 	}
 }
 
-// scanDirectly runs the scanner on an image without `pier scan`, and returns its report in the given format.
+// scanDirectly runs the scanner on an image without `pier scan run`, and returns its report in the given format.
 func (s realScanner) scanDirectly(t *testing.T, node *harness.Node, img harness.Image, format string) []byte {
 	cmd := exec.Command(s.name, append(strings.Fields(s.args), format)...)
 	cmd.Dir = t.TempDir()

@@ -269,7 +269,7 @@ func (l *leakTest) exerciseUsersAndRobots() {
 	_, err = l.pier(n, l.trackSecret("a wrong password", "wrong horse battery"), nil, "login", "--server", n.URL,
 		"--user", "alice", "--ca", ca, "--password-stdin")
 	if err == nil {
-		l.Error("`pier login` succeeded with a wrong password, want an error")
+		l.Error("`pier auth login` succeeded with a wrong password, want an error")
 	}
 	logins, err := os.ReadFile(filepath.Join(l.dir, "config", "pier", "logins.json"))
 	l.must(err)
@@ -423,7 +423,7 @@ func (l *leakTest) exerciseExternalLogins() {
 	} {
 		if _, err := l.pier(n, "", nil,
 			slices.Concat([]string{"provider", "add"}, args, []string{"-o", "json"})...); err != nil {
-			l.Errorf("`pier provider add %s` failed: %v", args[0], err)
+			l.Errorf("`pier access provider add %s` failed: %v", args[0], err)
 		}
 	}
 

@@ -271,14 +271,14 @@ func TestExpiringCertificateIsReplaced(t *testing.T) {
 	})
 }
 
-// renew does what `pier acme renew` does on the node.
+// renew does what `pier cluster acme renew` does on the node.
 func renew(t *testing.T, x *harness.Node, names ...string) (client.Renewed, error) {
 	t.Helper()
 	return client.RenewCertificates.Do(t.Context(), x.Control(), client.RenewRequest{Names: names})
 }
 
-// `pier acme renew` replaces a certificate and its key on all nodes with one order. It reports a failure, and can be
-// repeated at once.
+// `pier cluster acme renew` replaces a certificate and its key on all nodes with one order. It reports a failure, and
+// can be repeated at once.
 func TestRenewCommandReplacesCertificateAndKey(t *testing.T) {
 	tier.Full(t)
 
@@ -322,7 +322,7 @@ func TestRenewCommandReplacesCertificateAndKey(t *testing.T) {
 	checkKeysAreSecret(t, c)
 }
 
-// `pier acme renew` deactivates the ACME account. Otherwise someone who has stolen the account key could order
+// `pier cluster acme renew` deactivates the ACME account. Otherwise someone who has stolen the account key could order
 // certificates without a challenge.
 func TestRenewDeactivatesTheOldAccount(t *testing.T) {
 	tier.Full(t)

@@ -188,7 +188,7 @@ func TestResumingAfterBucketLossKeepsCachedImages(t *testing.T) {
 				s.pull(cached)
 
 				_, err := tryAdminCall(s, client.RemoveBucket, client.None{})
-				s.wantText(err, "pier bucket resume")
+				s.wantText(err, "pier storage bucket resume")
 
 				found := call(s, client.ResumeBucket, client.BucketLocation{URL: url})
 				if got := strings.Join(found.Incomplete, " "); got != "cold:1" {

@@ -128,7 +128,7 @@ func TestRefusedBucketChangesNothing(t *testing.T) {
 		before := s.s3.Keys("")
 
 		for want, location := range map[string]client.BucketLocation{
-			"pier restore s3://images/pier/snapshots": {URL: bucketURL},
+			"pier backup restore s3://images/pier/snapshots": {URL: bucketURL},
 			"cat.jpg":         {URL: "s3://images/photos"},
 			"write an object": {URL: "s3://images/readonly"},
 			"does not exist":  {URL: "s3://missing/pier"},

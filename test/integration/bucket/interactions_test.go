@@ -89,7 +89,7 @@ func TestDeadNodeCannotBeRemovedWhileTheBucketIsPaused(t *testing.T) {
 
 		call(s, client.PauseBucket, client.None{})
 		_, err := tryAdminCall(s, client.RemoveNode, client.RemoveRequest{Node: dead.Name})
-		s.wantText(err, "pier bucket resume")
+		s.wantText(err, "pier storage bucket resume")
 
 		s.resumeBucket()
 		s.takeSnapshot()

@@ -28,7 +28,7 @@ const (
 )
 
 // upload describes a document that a test attaches to an image. If role isn't empty, the document is marked as a result
-// of `pier scan --with trivy` with that role.
+// of `pier scan run --with trivy` with that role.
 type upload struct {
 	content, mediaType, user, role string
 

@@ -293,7 +293,7 @@ func (tr *trial) submit(target string, form url.Values, cookie string) (*http.Re
 	return response, err
 }
 
-// These actions make the same calls as `pier import`, `pier export` and `pier restore`.
+// These actions make the same calls as `pier import`, `pier export` and `pier backup restore`.
 
 func importLayout(tr *trial) error {
 	source, err := transfer.Open(tr.T.Context(), tr.writeLayout(), transfer.OpenOptions{})

@@ -92,7 +92,7 @@ func withEditedManifest(img harness.Image, edit func(*image.Manifest)) harness.I
 	return img
 }
 
-// newScanReport returns a report as `pier scan` attaches it. fields are added to the top level of the document.
+// newScanReport returns a report as `pier scan run` attaches it. fields are added to the top level of the document.
 func newScanReport(img harness.Image, fields string, matches ...string) harness.Image {
 	time.Sleep(time.Second)
 

@@ -113,7 +113,7 @@ func (c *Cluster) trust(ctx context.Context) error {
 
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM([]byte(c.CA)) {
-		return fmt.Errorf("`pier ca` on %s printed no certificate: %q", c.Nodes[0].Name, c.CA)
+		return fmt.Errorf("`pier cluster ca` on %s printed no certificate: %q", c.Nodes[0].Name, c.CA)
 	}
 
 	c.client.Transport = &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}

@@ -14,7 +14,7 @@ import (
 func NewAccess() *cobra.Command {
 	s := &cli.Session{}
 
-	return s.Group("access", "Manage permissions",
+	return s.Group("access", "Manage permissions, and logins through LDAP or OpenID Connect",
 		"  pier access grant alice push 'team/**'\n  pier access ls",
 		newGrant(s), newExplain(s), newDisableAccess(s), newRevoke(s), newListGrants(s), newEnableAccess(s),
 		newInventory(s), newOwnerLimits(s))
@@ -70,13 +70,13 @@ func newGrant(s *cli.Session) *cobra.Command {
 		Short: "Grant a permission on repositories",
 		Long: "SUBJECT is a user, a robot, group:NAME, authenticated (everyone who is logged in), or anonymous\n" +
 			"(every client).\n\n" +
-			"PERMISSION is pull, push (which includes pull), delete, report (which allows `pier in-use set`), or\n" +
+			"PERMISSION is pull, push (which includes pull), delete, report (which allows `pier image in-use set`), or\n" +
 			"admin (which includes all of these).\n" +
-			"scan is the part of push that `pier scan` needs. It allows reading images, even unsigned ones, without\n" +
+			"scan is the part of push that `pier scan run` needs. It allows reading images, even unsigned ones, without\n" +
 			"counting as a pull, and attaching SBOMs and reports.\n" +
 			"owner can be granted on a namespace, such as team/**. It includes admin, and allows managing the\n" +
 			"namespace's grants, robots, trust rules, policies, webhooks and signers.\n" +
-			"Two more permissions can be granted only on the pattern **: backup allows `pier backup`, and monitor\n" +
+			"Two more permissions can be granted only on the pattern **: backup allows `pier backup create`, and monitor\n" +
 			"allows `pier cluster status`, `pier doctor` and /metrics.\n\n" +
 			"PATTERN selects repositories: * matches within one path segment, and ** matches any number of\n" +
 			"segments. Quote the pattern so that your shell doesn't expand it.",

@@ -35,7 +35,7 @@ const defaultPort = 18765
 var errNoLoginPage = errors.New("the node returned no valid URL for the provider's login page")
 
 var errLoginTimeout = fmt.Errorf(
-	"the login in the browser wasn't completed within %s; run `pier login --oidc` again", browserTimeout)
+	"the login in the browser wasn't completed within %s; run `pier auth login --oidc` again", browserTimeout)
 
 // browserLogin is one attempt to log in through an OpenID provider, using the authorization code flow with PKCE. The
 // provider delivers the code by redirecting the browser to a local port of this process. The state, nonce and verifier

@@ -117,7 +117,7 @@ func newRemoveMembers(s *cli.Session) *cobra.Command {
 	}
 }
 
-// replaceGroups runs `pier user groups`, and says which groups the user has lost.
+// replaceGroups sets all groups of a user, and says which ones the user has lost.
 func replaceGroups(s *cli.Session, args []string) error {
 	name := args[0]
 	// The slice must not be nil, because JSON null would leave the groups unchanged.

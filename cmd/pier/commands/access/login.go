@@ -13,7 +13,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// loginFlags holds the flags of `pier login`.
+// loginFlags holds the flags of `pier auth login`.
 type loginFlags struct {
 	cli.PasswordFlags
 	user     string
@@ -28,8 +28,19 @@ type loginFlags struct {
 	cert client.Login
 }
 
-// NewLogin returns the `pier login` command.
-func NewLogin() *cobra.Command {
+// NewAuth returns the `pier auth` command.
+func NewAuth() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "auth",
+		Short:   "Log in and out, and manage your own tokens",
+		Example: "  pier auth login registry.lan:5000 -u alice\n  pier auth whoami",
+	}
+
+	return cli.Group(cmd, newLogin(), newLogout(), newWhoAmI(), newToken())
+}
+
+// newLogin returns the `pier auth login` command.
+func newLogin() *cobra.Command {
 	s := &cli.Session{}
 	l := &loginFlags{}
 
@@ -41,13 +52,13 @@ func NewLogin() *cobra.Command {
 			"HOST is a name with an optional port, or a URL. Pier uses HTTPS, and sends a password without TLS\n" +
 			"only to this machine or with --insecure-http.\n\n" +
 			"A script doesn't need to log in: it can set PIER_TOKEN to a robot's secret or to a personal token.\n\n" +
-			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier token`\n" +
+			"With --oidc, you log in with a browser at one of the registry's OpenID providers. Then `pier auth token print`\n" +
 			"prints a token for docker login. The provider must allow redirects to\n" +
 			"http://127.0.0.1:18765/callback, or to the port that you set with --port. Over SSH, or with --device,\n" +
 			"you instead confirm a code in a browser on any machine.",
-		Example: "  pier login registry.lan:5000 -u alice\n" +
-			"  pier login registry.lan:5000 --oidc\n" +
-			"  pier login registry.lan:5000 -u alice --ca registry-ca.crt --password-stdin < password.txt",
+		Example: "  pier auth login registry.lan:5000 -u alice\n" +
+			"  pier auth login registry.lan:5000 --oidc\n" +
+			"  pier auth login registry.lan:5000 -u alice --ca registry-ca.crt --password-stdin < password.txt",
 		Args: cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, provider := l.splitArguments(cmd, args)
@@ -68,7 +79,7 @@ func NewLogin() *cobra.Command {
 
 	flags := cmd.Flags()
 	flags.StringVarP(&l.user, "user", "u", "", "name of the user or robot (default: prompt for it)")
-	flags.StringVar(&l.ca, "ca", "", "file with the registry's CA certificate (PEM), as pier ca prints it")
+	flags.StringVar(&l.ca, "ca", "", "file with the registry's CA certificate (PEM), as pier cluster ca prints it")
 	flags.BoolVar(&l.insecure, "insecure-http", false, "allow sending the password without TLS")
 	flags.BoolFunc("oidc", "log in with a browser at an OpenID provider", func(text string) (err error) {
 		l.argsBeforeOIDC = flags.NArg()
@@ -222,14 +233,14 @@ func (l *loginFlags) readUser(cmd *cobra.Command) (string, error) {
 	return cli.Ask(cmd, in, "User: ")
 }
 
-// NewLogout returns the `pier logout` command.
-func NewLogout() *cobra.Command {
+// newLogout returns the `pier auth logout` command.
+func newLogout() *cobra.Command {
 	s := &cli.Session{}
 
 	cmd := &cobra.Command{
 		Use:     "logout [HOST]",
 		Short:   "Delete the saved credentials for a server",
-		Example: "  pier logout registry.lan:5000",
+		Example: "  pier auth logout registry.lan:5000",
 		Args:    cobra.MaximumNArgs(1),
 		RunE:    s.Bind(logOut),
 	}

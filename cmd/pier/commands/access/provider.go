@@ -11,12 +11,13 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewProvider returns the `pier provider` command.
+// NewProvider returns the `pier access provider` command.
 func NewProvider() *cobra.Command {
 	s := &cli.Session{}
 
 	return s.Group("provider", "Manage identity providers: LDAP and OpenID Connect",
-		"  pier provider add ldap corp --url ldaps://ldap.example.org …\n  pier provider test corp --user alice",
+		"  pier access provider add ldap corp --url ldaps://ldap.example.org …\n  pier access provider test corp "+
+			"--user alice",
 		newAddProvider(s), newTestProvider(s), newListProviders(s), newRemoveProvider(s))
 }
 
@@ -24,7 +25,7 @@ func newAddProvider(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "add",
 		Short:   "Add an identity provider",
-		Example: "  pier provider add ldap --help",
+		Example: "  pier access provider add ldap --help",
 	}
 
 	return cli.Group(cmd, newAddLDAP(s), newAddOIDC(s))
@@ -34,7 +35,7 @@ func newListProviders(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the identity providers",
-		Example: "  pier provider ls -o json",
+		Example: "  pier access provider ls -o json",
 		Args:    cobra.NoArgs,
 		RunE:    cli.RunQuery(s, client.ListProviders, printProviders),
 	}
@@ -60,7 +61,7 @@ func newRemoveProvider(s *cli.Session) *cobra.Command {
 	return s.AsksAbout(providerRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove an identity provider and log out its users",
-		Example: "  pier provider rm corp",
+		Example: "  pier access provider rm corp",
 		Args:    cobra.ExactArgs(1),
 		RunE: cli.RunAction(s, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the provider " + args[0]
@@ -128,17 +129,19 @@ func newAddLDAP(s *cli.Session) *cobra.Command {
 		Use:   "ldap NAME",
 		Short: "Authenticate users against an LDAP directory",
 		Long:  ldapHelp,
-		Example: "  pier provider add ldap corp --url ldaps://ldap1.example.org --url ldaps://ldap2.example.org --ca " +
+		Example: "  pier access provider add ldap corp --url ldaps://ldap1.example.org --url " +
+			"ldaps://ldap2.example.org --ca " +
 			"ldap-ca.crt \\\n" +
 			"    --bind-dn cn=pier,ou=services,dc=example,dc=org --bind-password-file bind.txt \\\n" +
 			"    --base ou=people,dc=example,dc=org --map 'cn=devs,ou=groups,dc=example,dc=org=developers'",
 	}
 
-	const hint = "try a login with `pier provider test %[1]s --user NAME`"
+	const hint = "try a login with `pier access provider test %[1]s --user NAME`"
 	return addsProvider(s, cmd, client.Provider{LDAP: &client.LDAP{}}, hint)
 }
 
-const oidcHelp = "Users log in with a browser, using `pier login --oidc`. Their name in Pier is a claim of the ID\n" +
+const oidcHelp = "Users log in with a browser, using `pier auth login --oidc`. " +
+	"Their name in Pier is a claim of the ID\n" +
 	"token or of UserInfo, converted to lower case. A name that Pier doesn't allow is simplified, and\n" +
 	"gets a unique suffix. Register Pier with the provider as a native application, with\n" +
 	"the redirect URL http://127.0.0.1:18765/callback. For the web UI, also add\n" +
@@ -156,11 +159,11 @@ func newAddOIDC(s *cli.Session) *cobra.Command {
 		Use:   "oidc NAME",
 		Short: "Authenticate users with an OpenID Connect provider",
 		Long:  oidcHelp,
-		Example: "  pier provider add oidc corp --issuer https://login.example.org --client-id pier --all-groups " +
+		Example: "  pier access provider add oidc corp --issuer https://login.example.org --client-id pier --all-groups " +
 			"--group-prefix corp-",
 	}
 
-	const hint = "log in with `pier login --oidc %[1]s`"
+	const hint = "log in with `pier auth login --oidc %[1]s`"
 	return addsProvider(s, cmd, client.Provider{OIDC: &client.OIDC{}}, hint)
 }
 
@@ -173,7 +176,7 @@ func newTestProvider(s *cli.Session) *cobra.Command {
 		Short: "Try a login at an LDAP provider and show each step",
 		Long: "The command also shows the user's groups.\n\n" +
 			"The exit code is 0 if the provider accepts the user, and 1 if not.",
-		Example: "  pier provider test corp --user alice\n  pier provider test corp --user alice --lookup-only",
+		Example: "  pier access provider test corp --user alice\n  pier access provider test corp --user alice --lookup-only",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]

@@ -13,29 +13,30 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewToken returns the `pier token` command.
-func NewToken() *cobra.Command {
+// newToken returns the `pier auth token` command.
+func newToken() *cobra.Command {
 	s := &cli.Session{}
+	return s.Group("token", "Print a token for docker login, or manage personal tokens",
+		"  pier auth token print\n  pier auth token add laptop",
+		newPrintToken(s), newAddToken(s), newListTokens(s), newRevokeToken(s))
+}
 
-	cmd := &cobra.Command{
-		Use:   "token",
-		Short: "Print a token for docker login, or manage personal tokens",
-		Long: "Run `pier login` first, and then use the token as the password for docker login. The token expires\n" +
+func newPrintToken(s *cli.Session) *cobra.Command {
+	return &cobra.Command{
+		Use:   "print",
+		Short: "Print a token for docker login",
+		Long: "Run `pier auth login` first, and then use the token as the password for docker login. The token expires\n" +
 			"with your session, which lasts 12 hours if you logged in with an OpenID provider.\n\n" +
 			"For a robot, this command prints the secret that you logged in with.\n\n" +
-			"For a token that lasts longer and can be revoked individually, use `pier token add`.",
-		Example: "  pier token --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
+			"For a token that lasts longer and can be revoked individually, use `pier auth token add`.",
+		Example: "  pier auth token print --server https://registry.lan:5000 | docker login -u jane.doe --password-stdin " +
 			"registry.lan:5000",
 		Args: cobra.NoArgs,
 		RunE: s.Bind(printLoginToken),
 	}
-	cmd.AddCommand(newAddToken(s), newListTokens(s), newRevokeToken(s))
-	s.AddFlags(cmd)
-
-	return cmd
 }
 
-// printLoginToken prints the token that `pier login` has saved. It doesn't contact the server.
+// printLoginToken prints the token that `pier auth login` has saved. It doesn't contact the server.
 func printLoginToken(s *cli.Session, _ []string) error {
 	login, err := s.SavedLogin()
 	if err != nil {
@@ -51,7 +52,7 @@ func printLoginToken(s *cli.Session, _ []string) error {
 
 	if login.Robot == "" {
 		if !time.Now().Before(expires) {
-			return fmt.Errorf("the login to %s has expired; run `pier login` again", s.Server)
+			return fmt.Errorf("the login to %s has expired; run `pier auth login` again", s.Server)
 		}
 		result["expires"] = expires.UTC()
 	}
@@ -67,8 +68,8 @@ func newAddToken(s *cli.Session) *cobra.Command {
 		Short: "Create a personal token and print it",
 		Long: "Use the token in place of your password. It has your pull, push and delete permissions, and no\n" +
 			"others. Save the token now, because it can't be shown again.",
-		Example: "  pier token add laptop | docker login -u alice --password-stdin registry.lan:5000\n" +
-			"  pier token add cluster --read-only --expires 365d",
+		Example: "  pier auth token add laptop | docker login -u alice --password-stdin registry.lan:5000\n" +
+			"  pier auth token add cluster --read-only --expires 365d",
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
@@ -92,7 +93,7 @@ func newListTokens(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "ls",
 		Short:   "List your personal tokens",
-		Example: "  pier token ls\n  pier token ls --all",
+		Example: "  pier auth token ls\n  pier auth token ls --all",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			tokens, err := fetchTokens(s, all)
@@ -155,7 +156,7 @@ func newRevokeToken(s *cli.Session) *cobra.Command {
 		Aliases: []string{"revoke"},
 		Short:   "Revoke a personal token, with immediate effect on all nodes",
 		Long:    "The USER/NAME form revokes the token of any user, and requires the admin permission.",
-		Example: "  pier token rm laptop\n  pier token rm alice/laptop",
+		Example: "  pier auth token rm laptop\n  pier auth token rm alice/laptop",
 		Args:    cobra.ExactArgs(1),
 		RunE:    s.Bind(revokeToken),
 	})

@@ -19,7 +19,7 @@ import (
 // NewUser returns the `pier user` command.
 func NewUser() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"NAME": principalNames}}
-	return s.Group("user", "Manage users", "  pier user add alice\n  pier user disable alice",
+	return s.Group("user", "Manage users and their passwords", "  pier user add alice\n  pier user disable alice",
 		newAddUser(s), newChangePassword(s), newSetGroups(s), newUnbind(s),
 		newSetDisabled(s, "user", "disable", "Disable a user or robot, and log it out on all nodes"),
 		newSetDisabled(s, "user", "enable", "Let a disabled user or robot log in again"),
@@ -34,7 +34,7 @@ func newAddUser(s *cli.Session) *cobra.Command {
 		Use:   "add NAME",
 		Short: "Add a user",
 		Long: "The first user becomes an administrator, and adding that user turns access control on.\n\n" +
-			"Users of an identity provider (see `pier provider`) are added automatically when they first log in.\n" +
+			"Users of an identity provider (see `pier access provider`) are added automatically when they first log in.\n" +
 			"To grant permissions to such a user beforehand, or to disable the user, add the user with\n" +
 			"--provider.",
 		Example: "  pier user add alice\n  pier user add bob --group dev --password-stdin < password.txt\n" +
@@ -48,7 +48,7 @@ func newAddUser(s *cli.Session) *cobra.Command {
 
 	cmd.Flags().StringSliceVar(&request.Groups, "group", nil, "group to add the user to; repeatable")
 	cmd.Flags().StringVar(&request.Provider, "provider", "",
-		"identity provider that authenticates the user (see pier provider ls)")
+		"identity provider that authenticates the user (see pier access provider ls)")
 	password.Add(cmd)
 
 	return cmd
@@ -85,7 +85,7 @@ func newChangePassword(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "password [NAME]",
 		Short: "Change a password, and revoke the user's sessions and personal tokens",
-		Long: "Without NAME, the command changes your own password; run `pier login` first. With --password-stdin,\n" +
+		Long: "Without NAME, the command changes your own password; run `pier auth login` first. With --password-stdin,\n" +
 			"the input must then have two lines: the current password and the new one.\n\n" +
 			"Changing another user's password requires the admin permission.",
 		Example: "  pier user password\n  pier user password alice",
@@ -153,7 +153,6 @@ func newSetGroups(s *cli.Session) *cobra.Command {
 		Short: "Replace a user's groups",
 		Long: "The user is removed from all groups that you don't list, and is logged out of the web UI and the\n" +
 			"command line. To change a single membership, use `pier group add` or `pier group rm`.",
-		Example: "  pier user groups alice dev ops\n  pier user groups alice --none",
 		Args: func(_ *cobra.Command, args []string) error {
 			hasGroups := len(args) > 1
 			if len(args) == 0 || hasGroups == none {

@@ -37,7 +37,8 @@ func changeOwnPassword(s *cli.Session, password cli.PasswordFlags) error {
 	}
 
 	if err := renewLogin(s, account.Name, change.New, login.CA); err != nil {
-		return fmt.Errorf("the password was changed, but your session couldn't be renewed; run `pier login` again: %w", err)
+		return fmt.Errorf("the password was changed, but your session couldn't be renewed; "+
+			"run `pier auth login` again: %w", err)
 	}
 
 	return s.Show(client.None{}, "changed your password; your other logins and your personal tokens have ended")

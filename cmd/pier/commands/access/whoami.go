@@ -10,15 +10,15 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewWhoAmI returns the `pier whoami` command.
-func NewWhoAmI() *cobra.Command {
+// newWhoAmI returns the `pier auth whoami` command.
+func newWhoAmI() *cobra.Command {
 	s := &cli.Session{}
 
 	cmd := &cobra.Command{
 		Use:     "whoami",
 		Short:   "Show your account, groups, permissions and namespaces",
-		Long:    "The command describes the credentials in use: those of `pier login`, or the secret in PIER_TOKEN.",
-		Example: "  pier whoami",
+		Long:    "The command describes the credentials in use: those of `pier auth login`, or the secret in PIER_TOKEN.",
+		Example: "  pier auth whoami",
 		Args:    cobra.NoArgs,
 		RunE:    cli.RunQuery(s, client.WhoAmI, printIdentity),
 	}

@@ -12,11 +12,11 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewACME returns the `pier acme` command.
+// NewACME returns the `pier cluster acme` command.
 func NewACME() *cobra.Command {
 	s := &cli.Session{}
 
-	return s.Group("acme", "Manage certificates from an ACME server (--tls acme)", "  pier acme renew",
+	return s.Group("acme", "Manage certificates from an ACME server (--tls acme)", "  pier cluster acme renew",
 		newACMERenew(s))
 }
 
@@ -30,7 +30,7 @@ func newACMERenew(s *cli.Session) *cobra.Command {
 			"replaces only that certificate, or immediately retries a failed renewal.\n\n" +
 			"Renewals may count against the ACME server's rate limits. The old certificates are not revoked.\n\n" +
 			"The nodes finish the renewal even if you interrupt this command; `pier doctor` shows errors.",
-		Example: "  pier acme renew\n  pier acme renew registry.example.org",
+		Example: "  pier cluster acme renew\n  pier cluster acme renew registry.example.org",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, names []string) error {
 			_, err := cli.CallAndPrint(s, client.RenewCertificates, client.RenewRequest{Names: names}, printRenewed)

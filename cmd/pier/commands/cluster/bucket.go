@@ -16,7 +16,7 @@ import (
 	"pier/internal/wait"
 )
 
-// NewBucket returns the `pier bucket` command.
+// NewBucket returns the `pier storage bucket` command.
 func NewBucket() *cobra.Command {
 	s := &cli.Session{}
 
@@ -24,8 +24,14 @@ func NewBucket() *cobra.Command {
 		Use:   "bucket",
 		Short: "Keep the layers in an S3 bucket, or show its state",
 		Long: "With a bucket, layers move to S3 soon after a push, and the nodes' disks become a cache. The bucket\n" +
-			"also gets snapshots, from which `pier restore` can restore the registry.",
-		Example: "  pier bucket",
+			"also gets snapshots, from which `pier backup restore` can restore the registry.",
+		Example: "  pier storage bucket show",
+	}
+
+	show := &cobra.Command{
+		Use:     "show",
+		Short:   "Show the bucket and its state",
+		Example: "  pier storage bucket show",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, err := cli.CallAndPrint(s, client.GetBucket, client.BucketQuery{Check: true}, printBucket)
@@ -33,25 +39,17 @@ func NewBucket() *cobra.Command {
 		},
 	}
 
-	list := &cobra.Command{
-		Use:     "ls",
-		Short:   "Show the bucket and its state",
-		Example: "  pier bucket ls",
-		Args:    cobra.NoArgs,
-		RunE:    cmd.RunE,
-	}
-
 	pause := &cobra.Command{
 		Use:     "pause",
 		Short:   "Stop writing to the bucket and deleting from it",
-		Example: "  pier bucket pause",
+		Example: "  pier storage bucket pause",
 		Args:    cobra.NoArgs,
 		RunE: cli.RunAction(s, client.PauseBucket, func([]string) (client.None, string) {
-			return client.None{}, "paused the bucket; new layers stay on the disks until `pier bucket resume`"
+			return client.None{}, "paused the bucket; new layers stay on the disks until `pier storage bucket resume`"
 		}),
 	}
 
-	cmd.AddCommand(list, newBucketSet(s), newBucketSync(s), pause, newBucketResume(s), newBucketRemove(s))
+	cli.Group(cmd, show, newBucketSet(s), newBucketSync(s), pause, newBucketResume(s), newBucketRemove(s))
 	s.AddFlags(cmd)
 	return cmd
 }
@@ -79,7 +77,7 @@ func printBucket(w io.Writer, b client.Bucket) {
 		fmt.Fprintln(w, "clients download large layers from", b.Redirect)
 	}
 	if b.Reason != "" {
-		fmt.Fprintf(w, "%s; `pier bucket resume` lets this cluster write again\n", b.Reason)
+		fmt.Fprintf(w, "%s; `pier storage bucket resume` lets this cluster write again\n", b.Reason)
 	}
 	for _, problem := range problemsOf(b) {
 		fmt.Fprintln(w, "  -", problem)
@@ -119,8 +117,8 @@ func newBucketSet(s *cli.Session) *cobra.Command {
 		Use:   "set s3://BUCKET/PREFIX",
 		Short: "Move the layers to a bucket, or change its settings",
 		Long: "Every node needs credentials in its environment, and tests the bucket first. The prefix must be\n" +
-			"empty. The layers move in the background; `pier bucket sync` shows the progress.",
-		Example: "  pier bucket set s3://images/pier --endpoint https://ceph.lan --encrypt-to age1…",
+			"empty. The layers move in the background; `pier storage bucket sync` shows the progress.",
+		Example: "  pier storage bucket set s3://images/pier --endpoint https://ceph.lan --encrypt-to age1…",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.URL = args[0]
@@ -141,7 +139,7 @@ func newBucketSync(s *cli.Session) *cobra.Command {
 		Short: "Wait until all earlier pushes can be restored from the bucket",
 		Long: "The command fails if the bucket is paused, if a fault stops all progress for a minute, or if the\n" +
 			"snapshot lacks a layer. It needs the backup and monitor permissions.",
-		Example: "  pier bucket sync",
+		Example: "  pier storage bucket sync",
 		Args:    cobra.NoArgs,
 		RunE:    s.Bind(syncBucket),
 	}
@@ -183,7 +181,7 @@ func followBucket(
 			return b, err
 		}
 		if b.Mode != string(mode) {
-			return b, fmt.Errorf("the bucket is no longer %s; see `pier bucket`", mode)
+			return b, fmt.Errorf("the bucket is no longer %s; see `pier storage bucket show`", mode)
 		}
 
 		done, total := moved(b)
@@ -212,11 +210,11 @@ func newBucketResume(s *cli.Session) *cobra.Command {
 		Short: "Take over the paused bucket or a copy of it, or move on from a lost bucket",
 		Long: "Only one cluster can use a bucket, so stop any other one first. The command compares the bucket\n" +
 			"with this cluster's state, and names the images that are incomplete. Objects that this cluster\n" +
-			"doesn't know are deleted after a week, or by `pier gc --now`. The command also cancels\n" +
-			"`pier bucket rm`.\n\n" +
+			"doesn't know are deleted after a week, or by `pier storage gc --now`. The command also cancels\n" +
+			"`pier storage bucket rm`.\n\n" +
 			"If the bucket can't be read, the prefix may also be empty. The nodes then upload the layers that\n" +
 			"they still have.",
-		Example: "  pier bucket resume\n  pier bucket resume s3://images/pier --endpoint https://new.lan",
+		Example: "  pier storage bucket resume\n  pier storage bucket resume s3://images/pier --endpoint https://new.lan",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			location.URL = cli.OptionalArg(args)
@@ -271,7 +269,7 @@ func newBucketRemove(s *cli.Session) *cobra.Command {
 		Use:     "rm",
 		Short:   "Move the layers back to the disks, and stop using the bucket",
 		Long:    "The move continues if you interrupt the command or restart a node. Pier deletes no objects.",
-		Example: "  pier bucket rm",
+		Example: "  pier storage bucket rm",
 		Args:    cobra.NoArgs,
 		RunE:    s.Bind(removeBucket),
 	})

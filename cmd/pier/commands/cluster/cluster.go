@@ -11,7 +11,7 @@ import (
 func NewCluster() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"NODE": nodeNames}}
 
-	return s.Group("cluster", "Manage the nodes of the cluster",
+	return s.Group("cluster", "Add, drain and remove nodes; manage certificates and upgrades",
 		"  pier cluster status\n  pier cluster remove node3 --data-dir /var/lib/pier",
 		newStatus(s), newInvite(s), newJoin(s), newRemove(s), newDrain(s), newUndrain(s), newSecret(s), newRecover(s),
 		newRejoin(s), newLeave(s), newOKToStop(s), newClusterSet(s), newTransfer(s), newCompact(s), newFinalize(s))

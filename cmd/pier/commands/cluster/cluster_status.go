@@ -16,13 +16,22 @@ import (
 	"pier/internal/model"
 )
 
+// NewStatus returns `pier status`, which is the same as `pier cluster status`.
+func NewStatus() *cobra.Command {
+	s := &cli.Session{}
+	cmd := newStatus(s)
+	s.AddFlags(cmd)
+
+	return cmd
+}
+
 func newStatus(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show the nodes and whether the cluster is healthy",
 		Long: "The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 1 if\n" +
 			"the node doesn't respond.",
-		Example: "  pier cluster status\n  pier cluster status -o json --data-dir /data",
+		Example: "  pier status\n  pier cluster status -o json --data-dir /data",
 		Args:    cobra.NoArgs,
 		RunE:    s.Bind(showStatus),
 	}

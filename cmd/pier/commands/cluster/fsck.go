@@ -9,7 +9,7 @@ import (
 	"pier/cmd/pier/doctor"
 )
 
-// NewFsck returns the `pier fsck` command.
+// NewFsck returns the `pier storage fsck` command.
 func NewFsck() *cobra.Command {
 	o := &cli.Output{}
 	var dir string
@@ -20,7 +20,7 @@ func NewFsck() *cobra.Command {
 		Long: "The command verifies the node's identity, Raft log, state and layers. It moves damaged layers to\n" +
 			"quarantine/, so that the node fetches new replicas when it starts.\n\n" +
 			"The exit code is 0 if there are no problems or only warnings, and 3 if there is a problem.",
-		Example: "  pier fsck --data-dir /var/lib/pier",
+		Example: "  pier storage fsck --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runFsck(o, cli.ResolveDataDir(cmd, dir))

@@ -11,7 +11,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewScrub returns the `pier scrub` command.
+// NewScrub returns the `pier storage scrub` command.
 func NewScrub() *cobra.Command {
 	s := &cli.Session{}
 	var now bool
@@ -31,7 +31,7 @@ func NewScrub() *cobra.Command {
 			"  MISSING  The number of layers that the node still has to copy.\n\n" +
 			"With a bucket, --now also makes the leader compare the bucket's listing with the state. Only\n" +
 			"--read-bucket finds damaged objects. It downloads them all, and doesn't resume after a restart.",
-		Example: "  pier scrub\n  pier scrub --now",
+		Example: "  pier storage scrub\n  pier storage scrub --now",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if now || request.ReadBucket {
@@ -52,7 +52,7 @@ func NewScrub() *cobra.Command {
 
 func printScrubStarted(w io.Writer, nodes []client.Scrub) {
 	printScrub(w, nodes)
-	fmt.Fprintln(w, "\nThe check runs in the background; `pier scrub` shows how far it is.")
+	fmt.Fprintln(w, "\nThe check runs in the background; `pier storage scrub` shows how far it is.")
 }
 
 func printScrub(w io.Writer, nodes []client.Scrub) {
@@ -79,7 +79,7 @@ func printScrub(w io.Writer, nodes []client.Scrub) {
 		}
 	}
 	if hasBucket && !isChecked {
-		fmt.Fprintln(w, "\nThese figures don't cover the layers in the bucket; `pier scrub --now` lists those.")
+		fmt.Fprintln(w, "\nThese figures don't cover the layers in the bucket; `pier storage scrub --now` lists those.")
 	}
 }
 

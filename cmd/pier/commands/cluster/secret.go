@@ -72,7 +72,7 @@ func newRotateSecret(s *cli.Session) *cobra.Command {
 		Use:   "rotate",
 		Short: "Create a new secret and use it on every node",
 		Long: "The old secret stays valid for the --grace period, so that users stay logged in. With --tls auto,\n" +
-			"run `pier ca install` on each client before that period ends. Existing invites are revoked\n" +
+			"run `pier setup` on each client before that period ends. Existing invites are revoked\n" +
 			"immediately.\n\n" +
 			"If the old secret may have leaked, an attacker can add nodes until it is dropped. In that case,\n" +
 			"first block the cluster port for all machines except the nodes, and then rotate with --grace 0. All\n" +
@@ -191,7 +191,7 @@ func printExpiry(w io.Writer, s client.SecretStatus) {
 	fmt.Fprintln(w, "after that, users with an older login must log in again")
 	if s.CA != "" {
 		fmt.Fprintf(w,
-			"before that, run `pier ca install HOST:PORT` on every client; the new CA has the SHA-256 fingerprint\n"+
+			"before that, run `pier setup HOST:PORT` on every client; the new CA has the SHA-256 fingerprint\n"+
 				"  %s\n", s.CA)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"pier/internal/wait"
 )
 
-// auditOptions holds the flags of `pier audit`.
+// auditOptions holds the flags of `pier audit ls`.
 type auditOptions struct {
 	cli.Session
 	request client.AuditRequest
@@ -27,19 +27,22 @@ type auditOptions struct {
 	follow  bool
 }
 
-// NewAudit returns `pier audit`, which also accepts the verb ls, as other lists do.
+// NewAudit returns the noun for the audit log and the events.
 func NewAudit() *cobra.Command {
-	cmd := newAuditList()
-	cmd.AddCommand(cli.AsVerb(newAuditList(), "audit", "ls"))
+	cmd := &cobra.Command{
+		Use:     "audit",
+		Short:   "See who did what, or follow pushes and other events",
+		Example: "  pier audit ls --since 1h --user alice\n  pier audit events --follow",
+	}
 
-	return cmd
+	return cli.Group(cmd, newAuditList(), newEvents())
 }
 
 func newAuditList() *cobra.Command {
 	o := &auditOptions{}
 
 	cmd := &cobra.Command{
-		Use:   "audit",
+		Use:   "ls",
 		Short: "Show the audit log of changes and denied requests on all nodes",
 		Long: "The oldest lines come first. With -o json, each line is a JSON object. -o wide adds the request\n" +
 			"that each sentence describes.\n\n" +
@@ -48,7 +51,7 @@ func newAuditList() *cobra.Command {
 			"The user operator is whoever ran a command on a node itself. Owners see only their namespaces.\n" +
 			"Warnings say which entries were dropped, and which nodes' own lines are missing.\n\n" +
 			"If --limit is above 100, long lists of tags are truncated.",
-		Example: "  pier audit --since 1h --user alice\n  pier audit --follow -o json",
+		Example: "  pier audit ls --since 1h --user alice\n  pier audit ls --follow -o json",
 		Args:    cobra.NoArgs,
 		RunE:    o.run,
 	}
@@ -94,7 +97,7 @@ func (o *auditOptions) run(*cobra.Command, []string) error {
 const (
 	// shortTime is the layout of times in the tables of the audit log and of events, which need space for text.
 	shortTime = "Jan _2 15:04"
-	// followPause is how long `pier audit --follow` waits before it polls for new lines.
+	// followPause is how long `pier audit ls --follow` waits before it polls for new lines.
 	followPause = time.Second
 	// followLimit is the maximum number of lines that one poll fetches from each node.
 	followLimit = 10_000

@@ -22,7 +22,7 @@ import (
 	"pier/internal/wait"
 )
 
-// eventFilterFlags holds the flags with which `pier events` selects events.
+// eventFilterFlags holds the flags with which `pier audit events` selects events.
 type eventFilterFlags struct {
 	repositories []string
 	tags         []string
@@ -44,7 +44,7 @@ func completeEventTypes(cmd *cobra.Command) {
 	cli.CompleteFlag(cmd, "type", append([]string{"all"}, client.EventTypes...)...)
 }
 
-// eventsOptions holds the flags of `pier events`, and the command's position in the event log.
+// eventsOptions holds the flags of `pier audit events`, and the command's position in the event log.
 type eventsOptions struct {
 	cli.Session
 	filter     eventFilterFlags
@@ -58,8 +58,8 @@ type eventsOptions struct {
 	saved bool
 }
 
-// NewEvents returns the `pier events` command.
-func NewEvents() *cobra.Command {
+// newEvents returns the `pier audit events` command.
+func newEvents() *cobra.Command {
 	o := &eventsOptions{}
 
 	cmd := &cobra.Command{
@@ -73,8 +73,8 @@ func NewEvents() *cobra.Command {
 			"PIER_EVENT_REPOSITORY, PIER_EVENT_TAG, PIER_EVENT_DIGEST, PIER_EVENT_PREVIOUS, PIER_EVENT_SUBJECT,\n" +
 			"PIER_EVENT_TO, PIER_EVENT_BY and PIER_EVENT_RESTORED. A failed command is retried until it exits\n" +
 			"with 0, and only then is the cursor saved.",
-		Example: "  pier events --since 2h --repository 'team/**'\n" +
-			"  pier events --follow --repository team/app --cursor deploy.cursor --exec ./deploy.sh",
+		Example: "  pier audit events --since 2h --repository 'team/**'\n" +
+			"  pier audit events --follow --repository team/app --cursor deploy.cursor --exec ./deploy.sh",
 		Args: cobra.NoArgs,
 		RunE: o.run,
 	}

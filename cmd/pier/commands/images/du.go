@@ -9,7 +9,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewDu returns the `pier du` command.
+// NewDu returns the `pier storage du` command.
 func NewDu() *cobra.Command {
 	s := &cli.Session{}
 
@@ -19,9 +19,9 @@ func NewDu() *cobra.Command {
 		Long: "The largest repositories come first.\n\n" +
 			"  SIZE         A shared layer counts in each repository, although a disk stores it only once.\n" +
 			"  RECLAIMABLE  The size of untagged images, such as deleted and replaced ones. Garbage collection\n" +
-			"               frees it once they can no longer be restored. `pier gc --now` frees it immediately.\n" +
+			"               frees it once they can no longer be restored. `pier storage gc --now` frees it immediately.\n" +
 			"  PULLED       The time of the last pull, accurate to ten minutes.",
-		Example: "  pier du\n  pier du 'team/**' -o json",
+		Example: "  pier storage du\n  pier storage du 'team/**' -o json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE:    s.Bind(showDiskUsage),
 	}

@@ -12,7 +12,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewGC returns the `pier gc` command.
+// NewGC returns the `pier storage gc` command.
 func NewGC() *cobra.Command {
 	s := &cli.Session{}
 	var now bool
@@ -24,7 +24,7 @@ func NewGC() *cobra.Command {
 			"no longer be restored. With REPOSITORY, the command shows what that repository alone will free.\n\n" +
 			"With --now, the nodes remove these images immediately, from REPOSITORY or else from all\n" +
 			"repositories. That requires the admin permission.",
-		Example: "  pier gc\n  pier gc --now team/app",
+		Example: "  pier storage gc\n  pier storage gc --now team/app",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if now {
@@ -112,7 +112,7 @@ func printGCStatus(w io.Writer, c client.Collection) {
 		cli.Row(w, cli.FormatDay(r.When), cli.FormatSize(r.Bytes), r.Repository)
 	}
 
-	fmt.Fprintln(w, "\nTo free it now: pier gc --now [REPOSITORY]")
+	fmt.Fprintln(w, "\nTo free it now: pier storage gc --now [REPOSITORY]")
 }
 
 func printGCResult(w io.Writer, c client.Collected) {
@@ -122,7 +122,7 @@ func printGCResult(w io.Writer, c client.Collected) {
 	}
 }
 
-// collection describes `pier gc --now`.
+// collection describes `pier storage gc --now`.
 func collection(s *cli.Session, args []string) (cli.Effect, error) {
 	removal, err := trashEmptying(s, args)
 	if err != nil {

@@ -20,12 +20,12 @@ import (
 // shownNames is the maximum number of images or hosts that a message lists by name.
 const shownNames = 10
 
-// NewInUse returns the `pier in-use` command.
-func NewInUse() *cobra.Command {
+// newInUse returns the `pier image in-use` command.
+func newInUse() *cobra.Command {
 	s := &cli.Session{}
 
 	return s.Group("in-use", "Report running images, so that retention policies keep them",
-		"  kubectl get pods -A -o json | pier in-use set\n  pier in-use ls",
+		"  kubectl get pods -A -o json | pier image in-use set\n  pier image in-use ls",
 		newInUseSet(s), newInUseList(s), newInUseRemove(s))
 }
 
@@ -33,7 +33,7 @@ func newInUseRemove(s *cli.Session) *cobra.Command {
 	return s.AsksAbout(inUseRemoval, &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove an in-use list, so that retention policies can delete its images",
-		Example: "  pier in-use rm staging",
+		Example: "  pier image in-use rm staging",
 		Args:    cobra.ExactArgs(1),
 		RunE: cli.RunAction(s, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the list " + args[0]
@@ -54,8 +54,8 @@ func newInUseSet(s *cli.Session) *cobra.Command {
 			"report permission on it.\n\n" +
 			"A list never expires. If the new list is empty, incomplete or too large, it is rejected and the\n" +
 			"previous list remains in effect.",
-		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs,jobs -A -o json | pier in-use set\n" +
-			"  docker ps --format '{{.Image}}' | pier in-use set\n  pier in-use set --in-cluster",
+		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs,jobs -A -o json | pier image in-use set\n" +
+			"  docker ps --format '{{.Image}}' | pier image in-use set\n  pier image in-use set --in-cluster",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return setInUse(s, name, hosts, inCluster)
@@ -163,7 +163,7 @@ func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error)
 
 	if _, ok := cli.Terminal(cmd); ok {
 		return nil, cli.UsageError("pipe the list of images to standard input, " +
-			"as in `kubectl get pods -A -o json | pier in-use set`")
+			"as in `kubectl get pods -A -o json | pier image in-use set`")
 	}
 
 	return workloads.Read(cmd.InOrStdin())
@@ -222,7 +222,7 @@ func newInUseList(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls [NAME]",
 		Short:   "Show all in-use lists, or the images in one of them",
-		Example: "  pier in-use ls\n  pier in-use ls prod",
+		Example: "  pier image in-use ls\n  pier image in-use ls prod",
 		Args:    cobra.MaximumNArgs(1),
 		RunE:    s.Bind(listInUse),
 	}
@@ -240,7 +240,7 @@ func listInUse(s *cli.Session, args []string) error {
 
 	i := slices.IndexFunc(all, func(l client.InUseList) bool { return l.Name == args[0] })
 	if i < 0 {
-		return fmt.Errorf("there is no in-use list named %s; `pier in-use ls` shows the lists", args[0])
+		return fmt.Errorf("there is no in-use list named %s; `pier image in-use ls` shows the lists", args[0])
 	}
 
 	return s.Print(all[i], func(w io.Writer) {
@@ -270,7 +270,8 @@ func inUseIn(lists []client.InUse) string {
 	return "in use " + strings.Join(parts, ", and ")
 }
 
-// inUseRemoval describes `pier in-use rm`, after which retention can delete the images that the list has protected.
+// inUseRemoval describes `pier image in-use rm`, after which retention can delete the images that the list has
+// protected.
 func inUseRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	list, err := cli.FindListed(s, client.ListInUse, "list", args[0], func(l client.InUseList) string { return l.Name })
 	if err != nil {

@@ -14,17 +14,17 @@ import (
 	"pier/images/report"
 )
 
-// NewInspect returns the `pier inspect` command.
-func NewInspect() *cobra.Command {
+// newInspect returns the `pier image show` command.
+func newInspect() *cobra.Command {
 	s := &cli.Session{}
 	var platform string
 
 	cmd := &cobra.Command{
-		Use:   "inspect IMAGE",
+		Use:   "show IMAGE",
 		Short: "Show an image's digest, tags, platforms, configuration, layers, attachments and findings",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. Inspecting an image doesn't count as a pull, and fetches\n" +
-			"nothing from an upstream. Use `pier verify` to check the image's signatures.",
-		Example: "  pier inspect team/app:1.2\n  pier inspect team/app:1.2 --platform linux/arm64 -o json",
+			"nothing from an upstream. Use `pier image verify` to check the image's signatures.",
+		Example: "  pier image show team/app:1.2\n  pier image show team/app:1.2 --platform linux/arm64 -o json",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			described, err := describeImage(s, cli.ParseImage(args[0]), platform)

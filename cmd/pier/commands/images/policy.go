@@ -19,7 +19,7 @@ import (
 func NewPolicy() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"PATTERN": policyPatterns}}
 
-	return s.Group("policy", "Manage retention policies, quotas, immutable tags and required signatures",
+	return s.Group("policy", "Set retention, quotas, immutable tags and required signatures",
 		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
 		newPolicySet(s), newPolicyUnset(s), newPolicyTest(s), newPolicyRun(s),
 		newPolicyExplain(s), newPolicyList(s), newPolicyRemove(s))
@@ -146,7 +146,7 @@ const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n" +
 	"Pre-releases such as 2.0-rc1 don't count as versions, and are kept as long as they are higher\n" +
 	"than the lowest release that is kept. A tag with an unknown suffix, such as 2.0-next.1, never\n" +
 	"displaces a release.\n\n" +
-	"--signers takes names from `pier signer ls`. Callers with the push permission can still pull\n" +
+	"--signers takes names from `pier policy signer ls`. Callers with the push permission can still pull\n" +
 	"unsigned images, because they must read an image to sign it.\n\n" +
 	"--scanned-tags needs --fail-on. It is inherited and unset together with its options."
 

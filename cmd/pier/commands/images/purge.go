@@ -12,7 +12,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// purgeImages implements `pier rm --purge`, which removes images permanently instead of moving them to the trash.
+// purgeImages implements `pier image rm --purge`, which removes images permanently instead of moving them to the trash.
 func purgeImages(s *cli.Session, args []string) error {
 	requests, err := purgeRequests(s, args)
 	if err != nil {
@@ -52,7 +52,7 @@ func purgeImages(s *cli.Session, args []string) error {
 		fmt.Fprintf(w, "removed %s for good; ", summary)
 		printGCResult(w, result)
 		if len(result.Shared) > 0 {
-			fmt.Fprintf(w, "These layers stay, since other images have them too (`pier why DIGEST` names them):\n  %s\n",
+			fmt.Fprintf(w, "These layers stay, since other images have them too (`pier storage why DIGEST` names them):\n  %s\n",
 				strings.Join(result.Shared, "\n  "))
 		}
 		if result.Blocked {
@@ -89,7 +89,7 @@ func purgeRequests(s *cli.Session, args []string) ([]client.PurgeRequest, error)
 			return nil, err
 		}
 		if len(found) == 0 {
-			return nil, fmt.Errorf("no image matches %s; `pier tag ls` and `pier trash ls` list the images", arg)
+			return nil, fmt.Errorf("no image matches %s; `pier image ls` and `pier trash ls` list the images", arg)
 		}
 
 		for _, request := range found {

@@ -17,7 +17,8 @@ import (
 func NewRepo() *cobra.Command {
 	s := &cli.Session{}
 
-	return s.Group("repo", "Manage repositories", "  pier repo ls 'team/**'\n  pier repo rm team/old",
+	return s.Group("repo", "List, describe, rename and delete repositories",
+		"  pier repo ls 'team/**'\n  pier repo rm team/old",
 		newRepoList(s), newRepoRemove(s), newRepoRename(s), newRepoSet(s), newRepoReadme(s))
 }
 

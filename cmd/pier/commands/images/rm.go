@@ -12,8 +12,8 @@ import (
 	"pier/internal/pattern"
 )
 
-// NewRm returns the `pier rm` command.
-func NewRm() *cobra.Command {
+// newRm returns the `pier image rm` command.
+func newRm() *cobra.Command {
 	s := &cli.Session{}
 	var purge bool
 
@@ -28,7 +28,7 @@ func NewRm() *cobra.Command {
 			"Use --purge if an image contains a leaked secret. It immediately removes the image and all its tags\n" +
 			"from all nodes, even if the image is in the trash. A purge can't be undone, and requires the admin\n" +
 			"permission.",
-		Example: "  pier rm team/app:1.2\n  pier rm 'ci/*:pr-*' --dry-run\n  pier rm --purge team/app:1.3",
+		Example: "  pier image rm team/app:1.2\n  pier image rm 'ci/*:pr-*' --dry-run\n  pier image rm --purge team/app:1.3",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			if purge {
@@ -59,7 +59,7 @@ func deleteImages(s *cli.Session, args []string) error {
 	}
 
 	if len(found.names) == 0 {
-		return fmt.Errorf("no image matches %s; `pier tag ls` lists the images of a repository", strings.Join(args, " "))
+		return fmt.Errorf("no image matches %s; `pier image ls` lists the images of a repository", strings.Join(args, " "))
 	}
 
 	var repos []string
@@ -116,7 +116,7 @@ func deleteAll(s *cli.Session, requests []client.DeleteRequest, found *deletion)
 	return nil
 }
 
-// deletion looks up the images that the arguments of `pier rm` select, and remembers them for the summary.
+// deletion looks up the images that the arguments of `pier image rm` select, and remembers them for the summary.
 type deletion struct {
 	impact impact
 	// names lists the tags and digests that were found so far.

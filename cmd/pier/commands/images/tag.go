@@ -11,13 +11,12 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewTag returns the `pier tag` command.
-func NewTag() *cobra.Command {
+// NewImage returns the `pier image` command.
+func NewImage() *cobra.Command {
 	s := &cli.Session{}
-	return s.Group("tag", "List, add, delete and roll back tags",
-		"  pier tag ls team/app\n  pier tag rollback team/app:latest",
-		newTagList(s), newAddTag(s), newHistory(s), newRollback(s),
-		cli.AsVerb(NewInspect(), "tag", "show"), cli.AsVerb(NewRm(), "tag", "rm"))
+	return s.Group("image", "List, inspect, tag, delete, roll back and verify images",
+		"  pier image ls team/app\n  pier image rollback team/app:latest",
+		newTagList(s), newInspect(), newAddTag(s), newRm(), newHistory(s), newRollback(s), newInUse())
 }
 
 func newTagList(s *cli.Session) *cobra.Command {
@@ -30,7 +29,7 @@ func newTagList(s *cli.Session) *cobra.Command {
 		Long: "Tags of signatures and other attachments, such as sha256-….sig, are hidden unless you pass --all.\n" +
 			"The ATTACHED column shows them next to the image that they belong to. The FINDINGS column\n" +
 			"counts the vulnerabilities, and appears if any listed image has been scanned.",
-		Example: "  pier tag ls team/app\n  pier tag ls team/app -o json",
+		Example: "  pier image ls team/app\n  pier image ls team/app -o json",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return listTags(s, client.ListRequest{Repository: args[0], Platforms: !s.Quiet(), Fold: !all}, s.Limit(limit))
@@ -83,7 +82,7 @@ func printTags(w io.Writer, repo string, tags []client.Tag) {
 func whyBlocked(tag client.Tag) string {
 	switch {
 	case tag.SignaturesUnread:
-		return "unknown; run `pier verify`"
+		return "unknown; run `pier image verify`"
 	case len(tag.MissingSigners) > 0:
 		return "not signed by " + strings.Join(tag.MissingSigners, ", ")
 	}
@@ -94,7 +93,7 @@ func newHistory(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:     "history REPOSITORY:TAG",
 		Short:   "Show which images a tag has pointed at, who changed it, and when",
-		Example: "  pier tag history team/app:latest",
+		Example: "  pier image history team/app:latest",
 		Args:    cobra.ExactArgs(1),
 		RunE:    s.Bind(showHistory),
 	}

@@ -19,11 +19,11 @@ func newAddTag(s *cli.Session) *cobra.Command {
 	var waiting scanWait
 
 	cmd := &cobra.Command{
-		Use:   "add IMAGE TAG…",
+		Use:   "tag IMAGE TAG…",
 		Short: "Add tags to an image, without pulling or pushing it",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. The new tags are in the same repository, and either all\n" +
 			"of them are set or none. The command needs the push permission, and policies apply as they do to a push.",
-		Example: "  pier tag add team/app:1.2 stable\n  pier tag add team/app:1.3 stable latest --replace",
+		Example: "  pier image tag team/app:1.2 stable\n  pier image tag team/app:1.3 stable latest --replace",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return addTags(s, cli.ParseImage(args[0]), args[1:], replace, waiting)

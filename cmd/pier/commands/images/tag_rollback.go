@@ -23,7 +23,7 @@ func newRollback(s *cli.Session) *cobra.Command {
 			"back. Rolling back a deleted tag restores it.\n\n" +
 			"Pier remembers the last 100 changes of a tag, and older ones for as long as they can be undone. If\n" +
 			"you give --to a digest, it can be that of any image in the repository or its trash.",
-		Example: "  pier tag rollback team/app:latest\n  pier tag rollback team/app:latest --to '2026-12-01 17:40'",
+		Example: "  pier image rollback team/app:latest\n  pier image rollback team/app:latest --to '2026-12-01 17:40'",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return rollBack(s, args[0], to, waiting)
@@ -92,13 +92,14 @@ func chooseMove(moves []client.Move, to string) (client.Move, error) {
 	switch {
 	case i < 0 && to == "":
 		return client.Move{}, errors.New("the tag has had no other image before this one; " +
-			"`pier tag history` lists its images, and --to chooses one")
+			"`pier image history` lists its images, and --to chooses one")
 	case i < 0:
-		return client.Move{}, fmt.Errorf("the tag had no image that matches %s; `pier tag history` lists its earlier images",
+		return client.Move{}, fmt.Errorf("the tag had no image that matches %s; "+
+			"`pier image history` lists its earlier images",
 			to)
 	case moves[i].Gone:
 		return client.Move{}, fmt.Errorf("image %s is gone permanently; "+
-			"`pier tag history` shows which images can be restored",
+			"`pier image history` shows which images can be restored",
 			cli.ShortDigest(moves[i].Digest))
 	}
 

@@ -71,7 +71,7 @@ func (w *scanWait) setTags(s *cli.Session, request client.SetTagsRequest, outcom
 			return err
 		}
 		if !slices.Equal(current, original) {
-			return errors.New("a tag has moved during the wait; check `pier tag history` before you repeat the command")
+			return errors.New("a tag has moved during the wait; check `pier image history` before you repeat the command")
 		}
 	}
 }

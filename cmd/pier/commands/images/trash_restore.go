@@ -26,7 +26,7 @@ func newTrashRestore(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore [IMAGE...]",
 		Short: "Restore deleted tags, images or repositories",
-		Long: "The command takes the same arguments as `pier rm` and `pier repo rm`, including patterns. A digest\n" +
+		Long: "The command takes the same arguments as `pier image rm` and `pier repo rm`, including patterns. A digest\n" +
 			"restores the image with the tags that were deleted along with it.\n\n" +
 			"--since restores only what was deleted recently. A repository name then also selects the deleted\n" +
 			"tags in that repository, and without arguments, all repositories are selected.\n\n" +

@@ -11,7 +11,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewWhy returns the `pier why` command.
+// NewWhy returns the `pier storage why` command.
 func NewWhy() *cobra.Command {
 	s := &cli.Session{}
 
@@ -19,7 +19,7 @@ func NewWhy() *cobra.Command {
 		Use:     "why IMAGE",
 		Short:   "Show why garbage collection keeps a layer or an image",
 		Long:    "IMAGE is REPOSITORY:TAG, or the digest of an image or a layer.",
-		Example: "  pier why team/app:1.2\n  pier why sha256:9f2c41d07be3",
+		Example: "  pier storage why team/app:1.2\n  pier storage why sha256:9f2c41d07be3",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			_, err := cli.CallAndPrint(s, client.Why, whyRequest(args[0]), printReasons)

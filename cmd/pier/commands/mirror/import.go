@@ -19,10 +19,10 @@ import (
 
 const importHelp = "Use this command to migrate from another registry, or to load images at an air-gapped site.\n" +
 	"SOURCE is only read, although a registry counts that as pulls. It is one of the following:\n\n" +
-	"  the storage directory of distribution (registry:2) or zot\n" +
-	"  an OCI image layout, as a directory or a tar archive\n" +
-	"  a file written by `docker save` or `pier export`; - for standard input\n" +
-	"  a registry, as a URL or as HOST:PORT\n\n" +
+	"  - the storage directory of distribution (registry:2) or zot\n" +
+	"  - an OCI image layout, as a directory or a tar archive\n" +
+	"  - a file written by `docker save` or `pier export`; - for standard input\n" +
+	"  - a registry, as a URL or as HOST:PORT\n\n" +
 	"An archive may be compressed with gzip, zstd, xz or bzip2.\n\n" +
 	"A PATTERN selects repositories or tags, such as 'team/**' or 'team/app:v*'. By default,\n" +
 	"everything is imported. REPOSITORY@DIGEST selects a single image.\n\n" +
@@ -52,7 +52,7 @@ func NewImport() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "import SOURCE [PATTERN...]",
-		Short: "Import or migrate images from a directory, a file or another registry",
+		Short: "Import or migrate images from files or another registry",
 		Long:  importHelp,
 		Example: "  pier import /var/lib/registry --dry-run\n" +
 			"  pier import tuesday.tar\n" +

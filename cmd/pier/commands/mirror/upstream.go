@@ -16,7 +16,7 @@ import (
 // NewUpstream returns the `pier upstream` command.
 func NewUpstream() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"NAME": upstreamNames, "IMAGE": heldImages}}
-	return s.Group("upstream", "Run a pull-through cache or a mirror, or migrate from another registry",
+	return s.Group("upstream", "Cache or mirror another registry, such as Docker Hub",
 		"  pier upstream add docker.io\n  pier upstream add old.lan:5000 --as / --ahead '**'\n  pier upstream ls",
 		newUpstreamAdd(s), newUpstreamList(s), newUpstreamSet(s), newUpstreamTest(s), newUpstreamSync(s),
 		newUpstreamAccept(s), newUpstreamUnblock(s), newUpstreamRemove(s))
@@ -333,7 +333,8 @@ func newUpstreamUnblock(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:   "unblock IMAGE",
 		Short: "Let a purged image be fetched from its upstream again",
-		Long: "IMAGE is REPOSITORY@DIGEST. Purging a mirrored image with `pier rm --purge` also blocks it, so that the\n" +
+		Long: "IMAGE is REPOSITORY@DIGEST. Purging a mirrored image with `pier image rm --purge` also blocks it, " +
+			"so that the\n" +
 			"next pull doesn't bring it back. `pier upstream ls NAME` lists the blocked images.",
 		Example: "  pier upstream unblock docker.io/library/alpine@sha256:243c259af2c3",
 		Args:    cobra.ExactArgs(1),

@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	allowlistExample       = "  pier allowlist add CVE-2026-1234 'payments/**' --reason 'never called' --expires 90d"
+	allowlistExample       = "  pier scan allowlist add CVE-2026-1234 'payments/**' --reason 'never called' --expires 90d"
 	allowlistNamespaceHelp = "namespace whose owners manage the entry (default for an owner: their own)"
 )
 
-// NewAllowlist returns the `pier allowlist` command.
-func NewAllowlist() *cobra.Command {
+// newAllowlist returns the `pier scan allowlist` command.
+func newAllowlist() *cobra.Command {
 	s := &cli.Session{}
 	list := &cobra.Command{
 		Use:     "ls",
 		Short:   "List the entries of the allowlist",
-		Example: "  pier allowlist ls",
+		Example: "  pier scan allowlist ls",
 		Args:    cobra.NoArgs,
 		RunE:    cli.RunQuery(s, client.ListAllowlist, printAllowlist),
 	}
@@ -65,7 +65,7 @@ func newAllowlistRemove(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rm ID PATTERN",
 		Short:   "Remove an entry, which reopens its findings",
-		Example: "  pier allowlist rm CVE-2026-1234 'payments/**'",
+		Example: "  pier scan allowlist rm CVE-2026-1234 'payments/**'",
 		Args:    cobra.ExactArgs(2),
 		RunE: cli.RunAction(s, client.RemoveAllowlistEntry, func(args []string) (client.AllowlistKey, string) {
 			key := client.AllowlistKey{ID: args[0], Pattern: args[1], Namespace: namespace}

@@ -12,8 +12,8 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewFind returns the `pier find` command.
-func NewFind() *cobra.Command {
+// newFind returns the `pier scan find` command.
+func newFind() *cobra.Command {
 	s := &cli.Session{}
 	var request client.FindRequest
 
@@ -21,11 +21,12 @@ func NewFind() *cobra.Command {
 		Use:   "find [TEXT] [PATTERN]",
 		Short: "Find the images that contain a package or a vulnerability",
 		Long: "TEXT is a vulnerability ID or one of its aliases, or part of a package name. Pier searches the scan\n" +
-			"reports and SBOMs of each tagged image that you have permission to pull. `pier scan` creates such reports.\n\n" +
+			"reports and SBOMs of each tagged image that you have permission to pull. " +
+			"`pier scan run` creates such reports.\n\n" +
 			"With --severity or --fixable, TEXT is optional and dismissed findings are left out. A single argument is\n" +
 			"then a PATTERN if it contains * or ends with /. To name one repository, pass '' as TEXT.",
-		Example: "  pier find CVE-2026-1234\n  pier find openssl 'prod/**'\n" +
-			"  pier find --severity critical --fixable --in-use",
+		Example: "  pier scan find CVE-2026-1234\n  pier scan find openssl 'prod/**'\n" +
+			"  pier scan find --severity critical --fixable --in-use",
 		Args: cobra.MaximumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.Text, request.Pattern = findArguments(args, filtersFindings(request))

@@ -30,7 +30,7 @@ func bySeverity(c *client.ScanCounts) []int {
 	return []int{c.Critical, c.High, c.Medium, c.Low, c.Unknown}
 }
 
-// scanOptions holds the flags of `pier scan`, and counts its results.
+// scanOptions holds the flags of `pier scan run`, and counts its results.
 type scanOptions struct {
 	cli.Session
 	scan      scan.Options
@@ -50,12 +50,22 @@ type scanOptions struct {
 	nameWidth int
 }
 
-// NewScan returns the `pier scan` command.
+// NewScan returns the noun for vulnerability scans and their results.
 func NewScan() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "scan",
+		Short:   "Scan images, and find or dismiss vulnerabilities",
+		Example: "  pier scan run 'team/**'\n  pier scan find CVE-2026-1234",
+	}
+
+	return cli.RequireVerb(cli.Group(cmd, newScanRun(), newFind(), newAllowlist()))
+}
+
+func newScanRun() *cobra.Command {
 	o := &scanOptions{scan: scan.Options{Timeout: 30 * time.Minute}, statuses: map[scan.Status]int{}}
 
 	cmd := &cobra.Command{
-		Use:   "scan PATTERN...",
+		Use:   "run PATTERN...",
 		Short: "Scan images for vulnerabilities with Grype or Trivy",
 		Long: "A PATTERN selects repositories, such as 'team/**', or one image by its tag or digest. In\n" +
 			"REPOSITORY:TAG, both parts can be patterns with *, as in 'team/*:v*'. The scanner runs\n" +
@@ -67,7 +77,7 @@ func NewScan() *cobra.Command {
 			"image was skipped or its verdict is unknown, and otherwise 3 if there are such findings. --fail-on\n" +
 			"honors only the VEX statements of administrators, your own, and those that --trust names.\n" +
 			"-o json prints one object per line.",
-		Example: "  pier scan '**' --with grype --every 24h --follow\n  pier scan team/app:1.4 --fail-on critical",
+		Example: "  pier scan run '**' --with grype --every 24h --follow\n  pier scan run team/app:1.4 --fail-on critical",
 		Args:    cobra.MinimumNArgs(1),
 		RunE:    o.run,
 	}
@@ -337,9 +347,10 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 	return nil
 }
 
-// findCommand returns the command that lists the findings that failed --fail-on. `pier find` takes only one pattern.
+// findCommand returns the command that lists the findings that failed --fail-on. `pier scan find` takes only one
+// pattern.
 func (o *scanOptions) findCommand() string {
-	command := "pier find --severity " + o.threshold.FailOn
+	command := "pier scan find --severity " + o.threshold.FailOn
 	if len(o.scan.Selectors) > 1 {
 		return command
 	}

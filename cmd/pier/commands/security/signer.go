@@ -18,12 +18,12 @@ import (
 
 const signerNamespaceHelp = "namespace whose owners manage the signer (default for an owner: their own)"
 
-// NewSigner returns the `pier signer` command.
+// NewSigner returns the `pier policy signer` command.
 func NewSigner() *cobra.Command {
 	s := &cli.Session{}
 
 	return s.Group("signer", "Manage the public keys that verify signatures",
-		"  pier signer add release --key cosign.pub\n  pier policy set 'prod/**' --signers release",
+		"  pier policy signer add release --key cosign.pub\n  pier policy set 'prod/**' --signers release",
 		newSignerAdd(s), newSignerSet(s), newSignerList(s), newSignerRemove(s))
 }
 
@@ -31,7 +31,7 @@ func newSignerAdd(s *cli.Session) *cobra.Command {
 	return newSignerPut(s, client.AddSigner, "added", &cobra.Command{
 		Use:     "add NAME",
 		Short:   "Add a signer",
-		Example: "  pier signer add release --key cosign.pub",
+		Example: "  pier policy signer add release --key cosign.pub",
 	})
 }
 
@@ -41,7 +41,7 @@ func newSignerSet(s *cli.Session) *cobra.Command {
 		Short: "Replace all keys of a signer",
 		Long: "A signature made with any of the signer's keys is accepted. To rotate a key, keep the old one in the\n" +
 			"list until all images are signed with the new one.",
-		Example: "  pier signer set release --key old.pub --key new.pub",
+		Example: "  pier policy signer set release --key old.pub --key new.pub",
 	}))
 }
 
@@ -49,7 +49,7 @@ func newSignerList(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Short:   "List the signers",
-		Example: "  pier signer ls",
+		Example: "  pier policy signer ls",
 		Args:    cobra.NoArgs,
 		RunE:    cli.RunQuery(s, client.ListSigners, printSigners),
 	}
@@ -61,7 +61,7 @@ func newSignerRemove(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove a signer that no policy uses",
-		Example: "  pier signer rm release",
+		Example: "  pier policy signer rm release",
 		Args:    cobra.ExactArgs(1),
 		RunE: cli.RunAction(s, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
 			name := signerIn(namespace, args[0])
@@ -83,8 +83,8 @@ func signerIn(namespace, name string) string {
 	return prefix + strings.TrimPrefix(name, prefix)
 }
 
-// newSignerPut gives cmd the flags and behavior that `pier signer add` and `pier signer set` share. verb describes the
-// change in the past tense, such as "added".
+// newSignerPut gives cmd the flags and behavior that `pier policy signer add` and `pier policy signer set` share. verb
+// describes the change in the past tense, such as "added".
 func newSignerPut(
 	s *cli.Session, call client.Call[client.Signer, client.Signer], verb string, cmd *cobra.Command,
 ) *cobra.Command {
@@ -200,7 +200,7 @@ func signerRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	}, nil
 }
 
-// keyReplacement describes `pier signer set`, which can block images if it drops a key that a policy relies on.
+// keyReplacement describes `pier policy signer set`, which can block images if it drops a key that a policy relies on.
 func keyReplacement(s *cli.Session, name string, keys []string) (cli.Effect, error) {
 	signer, err := findSigner(s, name)
 	if err != nil {

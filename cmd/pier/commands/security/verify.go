@@ -11,7 +11,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewVerify returns the `pier verify` command.
+// NewVerify returns the `pier image verify` command.
 func NewVerify() *cobra.Command {
 	s := &cli.Session{}
 
@@ -21,7 +21,7 @@ func NewVerify() *cobra.Command {
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST.\n\n" +
 			"The exit code is 1 if no known signer has signed the image, or if a signature that a policy requires\n" +
 			"is missing.",
-		Example: "  pier verify prod/api:1.4",
+		Example: "  pier image verify prod/api:1.4",
 		Args:    cobra.ExactArgs(1),
 		RunE:    s.Bind(verifyImage),
 	}

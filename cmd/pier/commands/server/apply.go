@@ -48,7 +48,7 @@ func NewApply() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "apply",
-		Short: "Configure robots, permissions, policies and more from a YAML file",
+		Short: "Configure robots, permissions and policies from a YAML file",
 		Long:  applyHelp,
 		Example: "  pier apply --export > registry.yaml\n  pier apply -f registry.yaml --prune --dry-run\n" +
 			"  pier apply -f payments.yaml --namespace payments --prune",

@@ -17,7 +17,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// backupOptions holds the flags of `pier backup`.
+// backupOptions holds the flags of `pier backup create`.
 type backupOptions struct {
 	cli.Session
 	keep    string
@@ -38,27 +38,33 @@ const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar arch
 	"For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or log in with AWS's tools. For a server\n" +
 	"other than Amazon's, set AWS_ENDPOINT_URL to its URL and SSL_CERT_FILE to its CA certificate.\n\n" +
 	"A backup in S3 must be encrypted, unless you add --in-clear. Create a key for --encrypt-to\n" +
-	"with `age-keygen -o pier.key`, and store it outside the cluster. Only `pier restore` and\n" +
+	"with `age-keygen -o pier.key`, and store it outside the cluster. Only `pier backup restore` and\n" +
 	"`pier backup verify` need the private key.\n\n" +
 	"In an unencrypted backup directory, each repository is an OCI image layout that other tools\n" +
 	"can read:\n" +
 	"  oras cp --from-oci-layout /backup/images/team+app:1 registry.lan:5000/team/app:1"
 
-// NewBackup returns the `pier backup` command.
+// NewBackup returns the noun for backups.
 func NewBackup() *cobra.Command {
+	s := &cli.Session{}
+	return cli.RequireVerb(s.Group("backup", "Create, verify and restore backups",
+		"  pier backup create /backup --keep 7d,4w,12m\n  pier backup restore /backup team/app",
+		newBackupCreate(), newBackupList(s), newBackupVerify(s), newRestoreBackup()))
+}
+
+func newBackupCreate() *cobra.Command {
 	o := &backupOptions{}
 
 	cmd := &cobra.Command{
-		Use:   "backup TARGET",
+		Use:   "create TARGET",
 		Short: "Back up the registry to a directory or an S3 bucket",
 		Long:  backupHelp,
-		Example: "  pier backup /backup --keep 7d,4w,12m\n" +
-			"  pier backup s3://bucket/pier --encrypt-to age1… --keep 7d,4w,12m\n" +
-			"  pier backup - | ssh nas 'cat > pier.tar'\n  pier backup ls /backup\n  pier backup verify /backup",
+		Example: "  pier backup create /backup --keep 7d,4w,12m\n" +
+			"  pier backup create s3://bucket/pier --encrypt-to age1… --keep 7d,4w,12m\n" +
+			"  pier backup create - | ssh nas 'cat > pier.tar'",
 		Args: cobra.ExactArgs(1),
 		RunE: o.run,
 	}
-	cmd.AddCommand(newBackupList(&o.Session), newBackupVerify(&o.Session))
 	o.AddFlags(cmd)
 
 	flags := cmd.Flags()
@@ -104,7 +110,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	for _, layer := range point.Missing {
-		fmt.Fprintf(cmd.ErrOrStderr(), "no node has %s, so the backup lacks it; `pier why %s` shows its images\n",
+		fmt.Fprintf(cmd.ErrOrStderr(), "no node has %s, so the backup lacks it; `pier storage why %s` shows its images\n",
 			layer, layer)
 	}
 
@@ -249,7 +255,7 @@ func newBackupVerify(s *cli.Session) *cobra.Command {
 		Short: "Check that each backup can be restored, and report what would be lost",
 		Long: "The check needs temporary disk space for the metadata of one backup, but not for layers. Set TMPDIR\n" +
 			"to choose the directory.\n\n" +
-			"If layers are damaged or missing, the next `pier backup` copies them again, provided that the\n" +
+			"If layers are damaged or missing, the next `pier backup create` copies them again, provided that the\n" +
 			"cluster still has them.",
 		Example: "  pier backup verify /backup",
 		Args:    cobra.ExactArgs(1),

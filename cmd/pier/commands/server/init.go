@@ -211,7 +211,7 @@ func printStepsAfterInit(w io.Writer, result provision.Result) {
 	_, address, _ := strings.Cut(strings.TrimSuffix(result.URL, "/"), "://")
 	fmt.Fprint(w, "\nOn each client, run:\n\n")
 	if result.CAFingerprint != "" {
-		fmt.Fprintf(w, "  sudo pier ca install %s --fingerprint %s\n", address, result.CAFingerprint)
+		fmt.Fprintf(w, "  sudo pier setup %s --fingerprint %s\n", address, result.CAFingerprint)
 	}
 	fmt.Fprintf(w, "  docker login %s\n", strings.TrimSuffix(address, ":443"))
 

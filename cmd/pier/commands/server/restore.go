@@ -21,8 +21,8 @@ import (
 	"pier/internal/s3"
 )
 
-// restoreOptions holds the flags of `pier restore`. With a REPOSITORY argument, --data-dir selects a running node to
-// talk to. Without that argument, --data-dir is the directory into which a new node is restored.
+// restoreOptions holds the flags of `pier backup restore`. With a REPOSITORY argument, --data-dir selects a running
+// node to talk to. Without that argument, --data-dir is the directory into which a new node is restored.
 type restoreOptions struct {
 	cli.Session
 	keys          backup.Options
@@ -32,8 +32,8 @@ type restoreOptions struct {
 	blobDir       string
 }
 
-// NewRestoreBackup returns the `pier restore` command.
-func NewRestoreBackup() *cobra.Command {
+// newRestoreBackup returns the `pier backup restore` command.
+func newRestoreBackup() *cobra.Command {
 	o := &restoreOptions{}
 
 	cmd := &cobra.Command{
@@ -45,10 +45,10 @@ func NewRestoreBackup() *cobra.Command {
 			"With REPOSITORY, which may be a pattern such as 'team/**', the command adds the images to the\n" +
 			"running cluster, and uploads only the missing layers. If any of the tags already points at a\n" +
 			"different image in the cluster, nothing is changed.",
-		Example: "  pier restore /backup --data-dir /var/lib/pier\n" +
-			"  pier restore /backup --data-dir /var/lib/pier --at 2026-12-18T09:30:00Z\n" +
-			"  pier restore s3://bucket/pier --identity pier.key --data-dir /var/lib/pier\n" +
-			"  pier restore /backup team/app --as team/app-old",
+		Example: "  pier backup restore /backup --data-dir /var/lib/pier\n" +
+			"  pier backup restore /backup --data-dir /var/lib/pier --at 2026-12-18T09:30:00Z\n" +
+			"  pier backup restore s3://bucket/pier --identity pier.key --data-dir /var/lib/pier\n" +
+			"  pier backup restore /backup team/app --as team/app-old",
 		Args: cobra.RangeArgs(1, 2),
 		RunE: o.run,
 	}
@@ -141,7 +141,7 @@ func (o *restoreOptions) check(args []string) error {
 	if len(args) == 1 {
 		for _, name := range []string{"as", "server"} {
 			if o.Cmd.Flag(name).Changed {
-				return cli.UsageError("--%s needs a repository: pier restore TARGET REPOSITORY", name)
+				return cli.UsageError("--%s needs a repository: pier backup restore TARGET REPOSITORY", name)
 			}
 		}
 		return nil
@@ -221,7 +221,7 @@ func (o *restoreOptions) nextSteps(target string) []string {
 	}
 	if cli.IsMissing(secretFile) {
 		steps = append(steps, "copy the old cluster secret to "+secretFile+"; without it, everyone must log in again, "+
-			"and with --tls auto, each client must run `pier ca install` again")
+			"and with --tls auto, each client must run `pier setup` again")
 	}
 
 	steps = append(steps,
@@ -232,7 +232,7 @@ func (o *restoreOptions) nextSteps(target string) []string {
 		steps = append(steps,
 			fmt.Sprintf("give every node the cluster secret, and credentials for %s at %s; the nodes read the layers "+
 				"from there, even if you have restored from a copy", bucket.URL, bucket.Endpoint),
-			"unless this is a rehearsal, stop the old cluster, and run `pier bucket resume"+resumeArgs(target)+"`")
+			"unless this is a rehearsal, stop the old cluster, and run `pier storage bucket resume"+resumeArgs(target)+"`")
 	}
 
 	paused, err := repair.PausedWebhooks(o.DataDir)
@@ -246,7 +246,8 @@ func (o *restoreOptions) nextSteps(target string) []string {
 	return steps
 }
 
-// resumeArgs returns the arguments with which `pier bucket resume` takes over the prefix that holds the snapshots.
+// resumeArgs returns the arguments with which `pier storage bucket resume` takes over the prefix that holds the
+// snapshots.
 func resumeArgs(target string) string {
 	folder, err := s3.Open(target, s3.Options{})
 	if err != nil {

@@ -17,14 +17,14 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewCA returns the `pier ca` command.
+// NewCA returns the `pier cluster ca` command.
 func NewCA() *cobra.Command {
 	s := &cli.Session{}
 
 	cmd := &cobra.Command{
 		Use:     "ca",
 		Short:   "Print the registry's CA certificate (--tls auto)",
-		Example: "  pier ca > registry-ca.crt\n  pier ca install registry.lan:5000",
+		Example: "  pier cluster ca > registry-ca.crt",
 		Args:    cobra.NoArgs,
 		RunE: cli.RunQuery(s, client.GetCA, func(w io.Writer, ca client.CA) {
 			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
@@ -36,6 +36,8 @@ func NewCA() *cobra.Command {
 	return cmd
 }
 
+// newCAInstall returns a command that only scripts for version 0.3.0 need. It can't be an alias of `pier setup`, which
+// lacks the flags that this command inherits.
 func newCAInstall() *cobra.Command {
 	o := &setupOptions{}
 
@@ -44,8 +46,6 @@ func newCAInstall() *cobra.Command {
 		Short: "Make Docker, containerd and Podman on this machine trust a registry",
 		Long: "Use this command for a registry that runs with --tls auto. The pier command then trusts the registry\n" +
 			"too. This is the same as `pier setup` without --mirror.\n\n" + fingerprintHelp,
-		Example: "  sudo pier ca install registry.lan:5000\n" +
-			"  sudo pier ca install registry.lan:5000 --fingerprint 3f0c…",
 		Args: cobra.MinimumNArgs(1),
 		RunE: o.run,
 	}
@@ -55,7 +55,7 @@ func newCAInstall() *cobra.Command {
 }
 
 const fingerprintHelp = "The CA certificate is fetched over a connection that can't be verified yet. To be sure\n" +
-	"that it is genuine, compare its fingerprint with the one that `pier ca -o json` prints\n" +
+	"that it is genuine, compare its fingerprint with the one that `pier cluster ca -o json` prints\n" +
 	"on a node, or pass that fingerprint with --fingerprint."
 
 // checkedCA fetches the CA certificate of a registry, and returns it as PEM together with its SHA-256 fingerprint. Both

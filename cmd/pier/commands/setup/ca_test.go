@@ -16,7 +16,7 @@ func newCertificate(by *testca.Pair, name string, isCA bool) *testca.Pair {
 	})
 }
 
-// `pier ca install` installs only the CA of --tls auto, never an intermediate CA of an ACME server.
+// `pier setup` installs only the CA of --tls auto, never an intermediate CA of an ACME server.
 func TestFindCAReturnsOnlyTheRootOfAutoTLS(t *testing.T) {
 	root := newCertificate(nil, "a root", true)
 	between := newCertificate(root, "an intermediate", true)

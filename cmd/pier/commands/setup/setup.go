@@ -18,7 +18,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// setupOptions holds the flags of `pier setup` and `pier ca install`.
+// setupOptions holds the flags of `pier setup`.
 type setupOptions struct {
 	dryRun      bool
 	verbose     bool
@@ -36,7 +36,7 @@ func NewSetup() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "setup HOST:PORT…",
-		Short: "Configure this machine to trust a registry and use it as a mirror",
+		Short: "Make this client machine trust a registry or use it as a mirror",
 		Long: "The command installs the CA certificate of a registry that runs with --tls auto. With --mirror, it\n" +
 			"also configures containerd, Docker 29, Podman, CRI-O and k3s to use Pier as a pull-through cache for\n" +
 			"the listed registries.\n\n" +
@@ -46,7 +46,8 @@ func NewSetup() *cobra.Command {
 			"prevents that for containerd, Podman and CRI-O, and stays in force until --undo.\n\n" +
 			"The command never replaces or removes a file that someone else has written or edited, and never\n" +
 			"overrides what such a file says about a registry.\n\n" + fingerprintHelp,
-		Example: "  sudo pier setup a.lan:5000 b.lan:5000 c.lan:5000 --mirror docker.io,quay.io\n" +
+		Example: "  sudo pier setup registry.lan:5000 --fingerprint 3f0c…\n" +
+			"  sudo pier setup a.lan:5000 b.lan:5000 c.lan:5000 --mirror docker.io,quay.io\n" +
 			"  sudo pier setup --undo",
 		Args: o.checkArgs,
 		RunE: o.run,
@@ -179,7 +180,7 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 
 func (o *setupOptions) checkFlags(cmd *cobra.Command) error {
 	if cmd.Flags().Changed("fingerprint") && strings.Trim(o.fingerprint, ":") == "" {
-		return cli.UsageError("--fingerprint is empty; `pier ca -o json` on a node prints the fingerprint")
+		return cli.UsageError("--fingerprint is empty; `pier cluster ca -o json` on a node prints the fingerprint")
 	}
 
 	if cmd.Flags().Changed("no-fallback") && !o.noFallback {
@@ -282,7 +283,7 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 	}
 
 	for _, fingerprint := range unconfirmed {
-		question := "Does `pier ca -o json` on a node print the same fingerprint (" + fingerprint + ")? Type yes: "
+		question := "Does `pier cluster ca -o json` on a node print the same fingerprint (" + fingerprint + ")? Type yes: "
 		if answer, err := cli.Ask(cmd, cmd.InOrStdin(), question); err != nil || answer != "yes" {
 			return errors.New("the CA's fingerprint wasn't confirmed, so nothing was written")
 		}

@@ -122,7 +122,7 @@ func fingerprint(t *testing.T) string {
 	_, rest, _ := strings.Cut(out, `"fingerprint": "`)
 	print, _, ok := strings.Cut(rest, `"`)
 	if !ok {
-		t.Fatalf("pier ca printed %q, want a fingerprint", out)
+		t.Fatalf("pier cluster ca printed %q, want a fingerprint", out)
 	}
 	return print
 }

@@ -4,7 +4,7 @@
 //
 // TestClientsPushAndPullWithTLSAndLogin repeats this with access control and HTTPS. It first adds users and connects a
 // client, as described in docs/guides/install.md and docs/guides/access.md. It uses its own namespaces to simulate
-// three servers and a client machine with its own Docker engine and containerd, so `pier ca install` can write to /etc
+// three servers and a client machine with its own Docker engine and containerd, so `pier setup` can write to /etc
 // without leaving anything behind. The clients' output is in the test's log.
 //
 // TestVirtualIPFailsOver sets up the nodes with `pier init --virtual-ip`, runs keepalived, and makes the node behind

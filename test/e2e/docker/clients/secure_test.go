@@ -64,9 +64,9 @@ func firstSteps(t *testing.T) {
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
 		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
 	if print == nil {
-		t.Fatal("the output of pier ca contains no fingerprint, want one")
+		t.Fatal("the output of pier cluster ca contains no fingerprint, want one")
 	}
-	shown := must(runAtTerminal("/", "pier ca install "+names()[0], "yes"))
+	shown := must(runAtTerminal("/", "pier setup "+names()[0], "yes"))
 	wantOutput(t, shown, "fingerprint "+print[1])
 	must(attempt("/", nil, "", "pier", "ca", "install", names()[1], names()[2], "--fingerprint", print[1]))
 
@@ -124,11 +124,12 @@ func checkDisabledUser(t *testing.T) {
 	must(runOn("node2", "pier", "user", "enable", "alice"))
 }
 
-// followAuditLog runs pier audit --follow. The returned function returns an error until the output has a matching line.
+// followAuditLog runs pier audit ls --follow. The returned function returns an error until the output has a matching
+// line.
 func followAuditLog(t *testing.T) func(string) error {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "audit")
-	background(t, home("node2"), "pier audit", "sh", "-c", "exec ip netns exec node2 pier audit -f -o wide >"+path)
+	background(t, home("node2"), "pier audit ls", "sh", "-c", "exec ip netns exec node2 pier audit ls -f -o wide >"+path)
 	return func(line string) error {
 		data, err := os.ReadFile(path)
 		if err == nil && !regexp.MustCompile(line).Match(data) {
@@ -160,7 +161,7 @@ func checkSecretRotation(t *testing.T) {
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
 		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
 	if print == nil {
-		t.Fatal("the output of pier ca contains no fingerprint, want one")
+		t.Fatal("the output of pier cluster ca contains no fingerprint, want one")
 	}
 	must(attempt("/", nil, "", "pier", "ca", "install", names()[0], names()[1], names()[2], "--fingerprint", print[1]))
 	t.Run("with the new CA", func(t *testing.T) { everyProgram(t, "new") })

@@ -42,6 +42,10 @@ func TestVirtualIPFailsOver(t *testing.T) {
 		name  string
 		begin func(machine string) (end func())
 	}{
+		{"crashes", func(m string) func() {
+			signal(t, nodes[m], syscall.SIGKILL)
+			return func() { nodes[m] = serve(t, m) }
+		}},
 		{"hangs", func(m string) func() {
 			signal(t, nodes[m], syscall.SIGSTOP)
 			return func() { signal(t, nodes[m], syscall.SIGCONT) }

@@ -139,7 +139,7 @@ service_cluster() {
     pier cluster invite | on $name pier init --invite -
   done
   healthy
-  pier ca | trust
+  pier cluster ca | trust
 }
 
 # trust adds the certificate on the standard input to the system's CAs.
@@ -160,7 +160,7 @@ node() {
   here a registry.lan
   start a pier serve --name a --listen 0.0.0.0:5000 --tls auto --hostnames registry.lan --open "$@"
   ready
-  pier ca | trust
+  pier cluster ca | trust
 }
 
 # member NAME FLAG… starts a node of the cluster of a, b and c. If NAME is another machine, its data is in /var/lib/NAME.
@@ -188,7 +188,7 @@ cluster() {
   for name in a b c; do member $name "$@"; done
   for name in pier b c; do ready /var/lib/$name; done
   healthy
-  pier ca | trust
+  pier cluster ca | trust
 }
 
 # other_registry NAME starts a registry at https://NAME, on a machine of its own.

@@ -12,7 +12,7 @@ rm -f /etc/dpkg/dpkg.cfg.d/docker # it excludes man pages
 apt-get install -y --no-install-recommends /pier.deb
 test "$(stat -c '%U %a' /var/lib/pier)" = "pier 700"
 test -z "$(ls -A /var/lib/pier)" # nothing has started
-grep -q '^ExecStart=/usr/bin/pier backup' /usr/lib/systemd/system/pier-backup.service
+grep -q '^ExecStart=/usr/bin/pier backup create' /usr/lib/systemd/system/pier-backup.service
 test -s /usr/share/bash-completion/completions/pier
 zgrep -q '^\.SH FLAGS' /usr/share/man/man1/pier-cluster-status.1.gz
 echo 'log-format: json' >>/etc/pier/pier.yaml

@@ -59,7 +59,7 @@ tests:
           - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
               summary: "The disk of a will be full within a day."
-              remedy: Find the largest repositories with `pier du`, delete images and run `pier gc --now`, or enlarge the disk.
+              remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
               runbook: docs/runbooks/full-disk.md#symptoms
   - interval: 1m
     input_series:
@@ -153,7 +153,7 @@ tests:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
               summary: A robot, a personal token or the CA of a provider expires within two weeks, or has expired.
-              remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier token add` makes a new token.
+              remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier auth token add` makes a new token.
               runbook: docs/runbooks/expiry.md#symptoms
   - interval: 1m
     input_series:
@@ -166,7 +166,7 @@ tests:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
               summary: The last complete backup is more than two days old.
-              remedy: Run `pier backup`, and see why its timer or job fails.
+              remedy: Run `pier backup create`, and see why its timer or job fails.
               runbook: docs/runbooks/failed-backups.md#symptoms
   - interval: 1m
     input_series:
@@ -179,7 +179,7 @@ tests:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
               summary: No image has been scanned successfully for two days.
-              remedy: Check that `pier scan` is still running, and read its log.
+              remedy: Check that `pier scan run` is still running, and read its log.
               runbook: docs/runbooks/failed-scans.md#symptoms
   - interval: 1m
     input_series:
@@ -192,7 +192,7 @@ tests:
           - exp_labels: {job: bad, severity: info}
             exp_annotations:
               summary: The last scan of some images has failed.
-              remedy: Read the errors on the Security page, or in the log of `pier scan`.
+              remedy: Read the errors on the Security page, or in the log of `pier scan run`.
               runbook: docs/runbooks/failed-scans.md#symptoms
   - interval: 1m
     input_series:
@@ -205,7 +205,7 @@ tests:
           - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
               summary: "a has found damaged files, so its disk may be failing."
-              remedy: Run `pier scrub --now`, and check the disk. Pier replaces the files from other nodes.
+              remedy: Run `pier storage scrub --now`, and check the disk. Pier replaces the files from other nodes.
               runbook: docs/runbooks/failing-disk.md#symptoms
   - interval: 1m
     input_series:
@@ -269,7 +269,7 @@ tests:
           - exp_labels: {job: bad, instance: a, severity: critical}
             exp_annotations:
               summary: "a can't use the bucket."
-              remedy: Run `pier bucket` to see the error. New layers stay on the disks meanwhile.
+              remedy: Run `pier storage bucket show` to see the error. New layers stay on the disks meanwhile.
               runbook: docs/runbooks/bucket.md#symptoms
   - interval: 1m
     input_series:
@@ -282,7 +282,7 @@ tests:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
               summary: The bucket is paused, so it gets no layers or snapshots.
-              remedy: Make sure that no other cluster uses it, and run `pier bucket resume`.
+              remedy: Make sure that no other cluster uses it, and run `pier storage bucket resume`.
               runbook: docs/runbooks/bucket.md#symptoms
   - interval: 1m
     input_series:
@@ -295,7 +295,7 @@ tests:
           - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
               summary: "A layer on a has waited for its upload for an hour."
-              remedy: Run `pier bucket`, and check `--replication-rate`.
+              remedy: Run `pier storage bucket show`, and check `--replication-rate`.
               runbook: docs/runbooks/bucket.md#symptoms
   - interval: 1m
     input_series:
@@ -310,7 +310,7 @@ tests:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
               summary: The newest snapshot in the bucket is over an hour old, and lacks changes.
-              remedy: Run `pier bucket sync` to see what holds it up.
+              remedy: Run `pier storage bucket sync` to see what holds it up.
               runbook: docs/runbooks/bucket.md#symptoms
   - interval: 1m
     input_series:

@@ -9,8 +9,8 @@ pids[a]=$!
 ready
 crane pull registry.lan:5000/team/app:1 app.tar
 healthy
-#> before pier fsck
+#> before pier storage fsck
 layer=$(crane manifest registry.lan:5000/team/app:1 | jq -r '.layers[0].digest')
 stop a
 printf damage | dd conv=notrunc of="$(find /mnt/large/pier/blobs -name "${layer#sha256:}")"
-#> fails pier fsck
+#> fails pier storage fsck

@@ -6,8 +6,8 @@ htpasswd >/etc/registry/htpasswd
 keys "$PASSWORD" "$PASSWORD"
 #> before pier user add alice
 keys "$PASSWORD" "$PASSWORD"
-#> before pier login
+#> before pier auth login
 unset PIER_DATA_DIR
 keys "$PASSWORD"
-#> after pier token rm
+#> after pier auth token rm
 export PIER_DATA_DIR=/var/lib/pier

@@ -1,6 +1,6 @@
 node
 user root
-pier ca install registry.lan:5000 --fingerprint "$(pier ca -o json | jq -r .fingerprint)"
+pier setup registry.lan:5000 --fingerprint "$(pier cluster ca -o json | jq -r .fingerprint)"
 #> after export PIER_SERVER
 unset PIER_DATA_DIR
 log_in ops "$PIER_TOKEN"

@@ -11,5 +11,5 @@ for name in b c; do
   on $name systemctl restart pier
 done
 healthy
-#> after pier bucket rm
+#> after pier storage bucket rm
 crane validate --remote registry.lan:5000/team/app:1

@@ -9,7 +9,7 @@ for name in a b c office; do on $name package; done
 on a pier init --hostnames registry.lan --zone rack-a --replicas 2 --nodes 1 --password-stdin <<<"$PASSWORD"
 for name in b c; do on a pier cluster invite | on $name pier init --invite - --zone rack-$name; done
 on a healthy
-on a pier ca | trust
+on a pier cluster ca | trust
 log_in admin
 push team/app:1
 engine
@@ -18,7 +18,7 @@ at a
 #> before sudo pier init --invite
 fill pier1-… "$(on a pier cluster invite)"
 at office
-#> before sudo pier ca install
+#> before sudo pier setup
 at
 keys yes
 #> before docker login

@@ -2,6 +2,6 @@ node
 user root
 #> after pier robot trust add
 pier robot rm app-ci --yes # the recipes are alternatives
-#> before pier tag ls
+#> before pier image ls
 log_in jenkins "$(pier robot rotate jenkins --yes)"
 push team/app:1

@@ -8,6 +8,6 @@ crane tag registry.lan:5000/team/app:1.1 latest
 log_in ci "$(pier robot add ci --grant 'push:**')"
 push ci/app:pr-{1,2} team/app:1.2
 crane tag registry.lan:5000/team/app:1.2 latest
-#> before pier rm --purge
+#> before pier image rm --purge
 push team/app:1.3
 crane tag registry.lan:5000/team/app:1.3 latest

@@ -6,7 +6,7 @@ machine shop shop.lan
 for name in a shop; do on $name package; done
 on a pier init --hostnames registry.lan --nodes 1 --password-stdin <<<"$PASSWORD"
 on a healthy
-on a pier ca | trust
+on a pier cluster ca | trust
 log_in admin
 push prod/app:1
 at a
@@ -14,6 +14,6 @@ at a
 at shop
 keys "$PASSWORD" "$PASSWORD"
 #> after sudo pier robot add checkout
-on shop pier ca | trust
+on shop pier cluster ca | trust
 REGISTRY=shop.lan:5000 log_in admin
 crane pull shop.lan:5000/prod/app:1 /run/pulled.tar

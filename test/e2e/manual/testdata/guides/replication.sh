@@ -25,7 +25,7 @@ fenced sh >replicate.sh
 #> before pier upstream add
 export PIER_DATA_DIR=/var/lib/pier
 #> before pier upstream rm
-pier rm --yes team/web:2 --data-dir /var/lib/hq.lan
+pier image rm --yes team/web:2 --data-dir /var/lib/hq.lan
 pier upstream sync hq.lan/team
 stop hq.lan
 #> after pier upstream rm
@@ -39,7 +39,7 @@ unset PIER_DATA_DIR
 #> after oras repo tags
 has_attachment cloud.example.org/team/app:1
 as_root push team/app:3 # The cursor must cover a push between the two steps.
-#> background pier events --follow
+#> background pier audit events --follow
 await oras resolve cloud.example.org/team/app:3
 attach team/app:3
 await has_attachment cloud.example.org/team/app:3

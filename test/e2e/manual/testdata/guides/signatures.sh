@@ -4,11 +4,11 @@ log_in root
 push prod/api:{1.4,debug}
 export COSIGN_PASSWORD=
 instead_of_grype() { true; }
-#> before pier signer add checked
+#> before pier policy signer add checked
 for name in old new; do cosign generate-key-pair --output-key-prefix $name; done
 fenced sh >check.sh
 chmod +x check.sh
-#> background pier events
+#> background pier audit events
 await test -s check.cursor
 push prod/api:1.5
-await prints 'signed by checked' pier verify prod/api:1.5
+await prints 'signed by checked' pier image verify prod/api:1.5

@@ -37,14 +37,14 @@ userPassword: $PASSWORD
 END
 start slapd ip netns exec ldap.example.org slapd -d 0 -f slapd.conf -h ldaps:///
 await bash -c ': </dev/tcp/ldap.example.org/636'
-#> before pier provider test
+#> before pier access provider test
 keys "$PASSWORD"
-#> before pier login registry.lan:5000 -u carol
+#> before pier auth login registry.lan:5000 -u carol
 unset PIER_DATA_DIR
 keys "$PASSWORD"
-#> after pier whoami
+#> after pier auth whoami
 export PIER_DATA_DIR=/var/lib/pier
-#> before pier login registry.lan:5000 --client-cert
+#> before pier auth login registry.lan:5000 --client-cert
 unset PIER_DATA_DIR
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=alice \
   -addext basicConstraints=CA:FALSE -addext extendedKeyUsage=clientAuth \

@@ -14,8 +14,8 @@ sudo() { HOME=/run/administrator "$@"; }
 keys "$PASSWORD" "$PASSWORD"
 #> before sudo pier user add bob
 keys "$PASSWORD" "$PASSWORD"
-#> before sudo pier ca install
+#> before sudo pier setup
 keys yes
-#> before pier login
+#> before pier auth login
 keys "$PASSWORD"
 #> fails pier access explain alice push web/shop

@@ -10,10 +10,10 @@ pier webhook add chat https://chat.lan:444/ --format slack
 push team/app:{1.2,pr-7}
 #> before pier webhook ls
 await prints 'delivered event 2.*connection refused; next try' pier webhook ls
-#> before pier events --follow
+#> before pier audit events --follow
 printf '#!/bin/sh\ntouch deployed\n' >deploy.sh
 chmod +x deploy.sh
-#> background pier events --follow
+#> background pier audit events --follow
 await test -s deploy.cursor
 push team/app:1.3
 await test -e deployed

@@ -1,3 +1,3 @@
 node
 push team/{app,web}:{1,2}
-pier backup /backup
+pier backup create /backup

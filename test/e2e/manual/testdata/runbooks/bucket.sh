@@ -4,8 +4,8 @@ service_cluster
 log_in admin
 push team/app:{1,2,3}
 age-keygen -o pier.key
-pier bucket set s3://bucket/pier --endpoint http://a:9000 --encrypt-to "$(age-keygen -y pier.key)"
-pier bucket sync
+pier storage bucket set s3://bucket/pier --endpoint http://a:9000 --encrypt-to "$(age-keygen -y pier.key)"
+pier storage bucket sync
 fill https://ceph.lan http://a:9000
 fill s3://images s3://bucket
 #> before install -m 600 pier.env
@@ -21,7 +21,7 @@ at b
 at
 on c install -m 600 pier.env /etc/pier/pier.env
 pier cluster invite | on c pier init --invite -
-#> after pier bucket resume --yes
+#> after pier storage bucket resume --yes
 healthy
 test -z "$(find /var/lib/{pier,b,c}/blobs -type f -path '*/sha256/*')"
 for host in registry.lan b c; do

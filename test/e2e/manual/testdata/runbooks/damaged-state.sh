@@ -3,7 +3,7 @@ user admin
 log_in admin
 push team/app:1
 pier policy set intact-policy --keep-last 17 --yes
-pier backup /backup
+pier backup create /backup
 push team/app:2
 digest=$(crane digest registry.lan:5000/team/app:2)
 stop a
@@ -15,7 +15,7 @@ crane validate --remote "registry.lan:5000/team/app@$digest"
 #> before pier import
 stop a
 mv /var/lib/pier /var/lib/pier.damaged
-pier restore /backup --data-dir /var/lib/pier
+pier backup restore /backup --data-dir /var/lib/pier
 node
 #> after pier import
 crane validate --remote registry.lan:5000/team/app:2

@@ -2,7 +2,7 @@ node
 user admin
 log_in admin
 push team/app:1
-pier backup /backup
+pier backup create /backup
 healthy
 #> before pier doctor
 layer=$(crane manifest registry.lan:5000/team/app:1 | jq -r '.layers[0].digest')
@@ -11,7 +11,7 @@ find /var/lib/pier/blobs -name "${layer#sha256:}" -delete
 node
 await prints 'no node has all layers' pier doctor
 #> fails pier doctor
-#> after pier restore
+#> after pier backup restore
 crane validate --remote registry.lan:5000/team/app:1
 healthy
 await pier doctor

@@ -5,7 +5,7 @@ user admin
 log_in admin
 push team/app:{1,2}
 pier webhook add argo https://argocd.lan/api/webhook
-pier backup /backup
+pier backup create /backup
 cp /var/lib/pier/cluster.secret .
 stop a
 rm -r /var/lib/pier
@@ -23,11 +23,11 @@ pier cluster invite | on c pier init --invite -
 #> before pier cluster status
 await prints ': healthy.*1 of 3 nodes can fail' pier cluster status
 await pier doctor
-#> before pier restore
+#> before pier backup restore
 for name in a b c; do on $name systemctl stop pier; done
 rm -r /var/lib/pier /etc/pier
 package
-#> after pier restore
+#> after pier backup restore
 install -o pier -g pier -m 600 cluster.secret /var/lib/pier/cluster.secret
 #> after pier init
 crane validate --remote registry.lan:5000/team/app:2

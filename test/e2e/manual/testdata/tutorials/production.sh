@@ -26,7 +26,7 @@ fill pier1-… "$(printed --invite 2)"
 #> before sudo pier cluster status
 await prints ': healthy.*1 of 3 nodes can fail' on c pier cluster status
 test -z "$(find /var/lib/{a,b,c} ! -user pier)"
-#> before sudo pier ca install
+#> before sudo pier setup
 at
 await curl -kfsS -m 2 "https://registry.lan:5000/readyz?for=push"
 fill 3f0c… "$(printed --fingerprint)"
@@ -41,7 +41,7 @@ await curl -kfsS -m 2 "https://registry.lan:5000/readyz?for=push"
 at b
 #> fails sudo pier cluster status
 at a
-#> before sudo pier tag ls
+#> before sudo pier image ls
 on a healthy
 #> after sudo cat
 # The first machine loses its disk. It must not create a second registry, and an invite brings it back.
@@ -51,3 +51,8 @@ if on a systemctl start pier; then false; fi
 prints 'was set up before' on a pier init --hostnames registry.lan
 prints 'now has 3 nodes' on a pier init --invite "$(on b pier cluster invite)"
 await prints ': healthy.*1 of 3 nodes can fail' on a pier cluster status
+# Root has a saved login on a node, and loses it with the password. The error must name the way back in.
+on b pier cluster ca >/run/ca.crt
+on b pier auth login registry.lan:5000 -u admin --ca /run/ca.crt --password-stdin <<<"$PASSWORD"
+on b pier user password admin --password-stdin --yes --data-dir /var/lib/pier <<<forgotten-password
+prints 'add --data-dir /var/lib/pier' on b pier user ls

@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// Alias says what a top-level command of version 0.3.0 stands for today.
+type Alias struct {
+	// Command is the present spelling, without "pier".
+	Command string
+	// Verb is the subcommand that runs if the command line names none. It is empty for most commands.
+	Verb string
+}
+
+// Aliases keeps the command lines of version 0.3.0 working. Help, errors and the manual never use these spellings.
+var Aliases = map[string]Alias{
+	"acme":      {Command: "cluster acme"},
+	"allowlist": {Command: "scan allowlist"},
+	"audit":     {Command: "audit", Verb: "ls"},
+	"backup":    {Command: "backup", Verb: "create"},
+	"bucket":    {Command: "storage bucket", Verb: "show"},
+	"ca":        {Command: "cluster ca"},
+	"du":        {Command: "storage du"},
+	"events":    {Command: "audit events"},
+	"find":      {Command: "scan find"},
+	"fsck":      {Command: "storage fsck"},
+	"gc":        {Command: "storage gc"},
+	"in-use":    {Command: "image in-use"},
+	"inspect":   {Command: "image show"},
+	"login":     {Command: "auth login"},
+	"logout":    {Command: "auth logout"},
+	"provider":  {Command: "access provider"},
+	"restore":   {Command: "backup restore"},
+	"rm":        {Command: "image rm"},
+	"scan":      {Command: "scan", Verb: "run"},
+	"scrub":     {Command: "storage scrub"},
+	"signer":    {Command: "policy signer"},
+	"tag":       {Command: "image"},
+	"token":     {Command: "auth token", Verb: "print"},
+	"verify":    {Command: "image verify"},
+	"whoami":    {Command: "auth whoami"},
+	"why":       {Command: "storage why"},
+}
+
+// ExpandAlias returns the arguments of a command line in their present spelling. Flags may precede the command.
+// Shell completion knows only the present spellings.
+func ExpandAlias(root *cobra.Command, args []string) []string {
+	words, _ := skipFlags(root, args)
+	if len(words) == 0 {
+		return args
+	}
+
+	name := words[0]
+	rest := slices.Concat(args[:len(args)-len(words)], words[1:])
+
+	if name == "help" && len(rest) > 0 {
+		return ExpandAlias(root, append(rest, "--help"))
+	}
+
+	alias, ok := Aliases[name]
+	if !ok {
+		return args
+	}
+
+	path := strings.Fields(alias.Command)
+	noun, _, _ := root.Find(path)
+	if verb := Subcommand(noun, alias.Verb); verb != nil && isImplied(verb, rest) {
+		path = append(path, alias.Verb)
+	}
+
+	return append(path, rest...)
+}
+
+// isImplied reports whether the arguments that follow a noun are meant for its default verb.
+func isImplied(verb *cobra.Command, args []string) bool {
+	takesArguments := placeholder(verb, 0) != ""
+
+	words, err := skipFlags(verb, args)
+	switch {
+	case errors.Is(err, pflag.ErrHelp):
+		return false
+	case len(words) > 0:
+		followsDashes := slices.Contains(args[:len(args)-len(words)], "--")
+		return takesArguments && (followsDashes || Subcommand(verb.Parent(), words[0]) == nil)
+	default:
+		return len(args) > 0 || !takesArguments
+	}
+}
+
+// skipFlags returns args from the first one that is neither a flag nor its value, without setting any flag. Like cobra,
+// it assumes that an unknown flag has a value. The error is pflag.ErrHelp if one of the skipped flags asks for help.
+func skipFlags(cmd *cobra.Command, args []string) ([]string, error) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.AddFlagSet(cmd.Flags())
+	flags.SetInterspersed(false)
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	flags.Usage = func() {}
+
+	err := flags.ParseAll(args, func(*pflag.Flag, string) error { return nil })
+	return flags.Args(), err
+}
+
+// RequireVerb makes a noun exit with ExitUsage after it has printed its help. A script that runs `pier backup $TARGET`
+// with an unset variable must not appear to succeed.
+func RequireVerb(noun *cobra.Command) *cobra.Command {
+	noun.RunE = func(cmd *cobra.Command, _ []string) error { return ExitUnless(false, ExitUsage, cmd.Help()) }
+	return noun
+}
