@@ -1,8 +1,10 @@
 package remote_test
 
 import (
+	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -274,6 +276,26 @@ func TestLocateDetectsTheSchemeAndRefusesBadAddresses(t *testing.T) {
 		if !strings.Contains(got, want) {
 			t.Errorf("Locate(%s) = %q, want it to contain %q", address, got, want)
 		}
+	}
+}
+
+func TestLocateNeedsTheSchemeForPlainHTTPToAnotherMachine(t *testing.T) {
+	plain := httptest.NewServer(&upstream.Registry{})
+	defer plain.Close()
+
+	cfg := remote.Config{URL: "10.0.0.1:5000", Timeout: remote.LongTimeout}
+	cfg.Dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, plain.Listener.Addr().String())
+	}
+
+	const explicit = "http://10.0.0.1:5000"
+	if _, err := remote.Locate(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), explicit) {
+		t.Errorf("Locate without a scheme = %v, want an error that suggests %s", err, explicit)
+	}
+
+	cfg.URL = explicit
+	if _, err := remote.Locate(t.Context(), cfg); err != nil {
+		t.Errorf("Locate(%s) = %v, want no error", explicit, err)
 	}
 }
 

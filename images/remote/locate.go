@@ -12,10 +12,10 @@ import (
 )
 
 // Locate returns cfg with its Network set, and with a scheme added to its URL if the scheme is missing. The scheme is
-// https, unless a server on a private network responds with plain HTTP.
+// https, unless a server on this machine responds with plain HTTP.
 //
-// Locate fails if the URL is invalid, if it leads to a link-local or cloud metadata address, or if falling back to
-// plain HTTP would send credentials to another machine. An unreachable registry is not an error.
+// Locate fails if the URL is invalid, if it leads to a link-local or cloud metadata address, or if it lacks the
+// scheme of a server without TLS on a private network. An unreachable registry is not an error.
 func Locate(ctx context.Context, cfg Config) (Config, error) {
 	address := cfg.URL
 	hasScheme := strings.Contains(address, "://")
@@ -43,8 +43,8 @@ func Locate(ctx context.Context, cfg Config) (Config, error) {
 	if hasScheme || cfg.Network == egress.Public || !speaksPlainHTTP(ctx, cfg) {
 		return cfg, nil
 	}
-	if cfg.User != "" && cfg.Network != egress.Loopback {
-		return cfg, fmt.Errorf("%s has no TLS; to send the password unencrypted, name it http://%[1]s", address)
+	if cfg.Network != egress.Loopback {
+		return cfg, fmt.Errorf("%s has no TLS; to use it without encryption, name it http://%[1]s", address)
 	}
 
 	cfg.URL = "http://" + address
