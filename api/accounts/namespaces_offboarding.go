@@ -65,7 +65,12 @@ func (a *Accounts) AdviseOnFormerOwners(s Session, before, after *Snapshot) {
 // remainingGrants says how to revoke each grant that a former owner still has in the namespace. Only administrators
 // learn about the grants of that person's groups.
 func remainingGrants(s Session, snapshot *Snapshot, former ownership) []string {
-	account, _ := snapshot.Permissions.Find(former.holder)
+	account, exists := snapshot.Permissions.Find(former.holder)
+	isRemoved := !exists && auth.CheckName(former.holder) == nil // A group has no record either.
+	if isRemoved || account.Disabled {
+		return nil
+	}
+
 	reported := strings.Fields(snapshot.Stored.LoginGroups[former.holder])
 
 	var steps []string

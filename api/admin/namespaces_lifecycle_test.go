@@ -154,7 +154,8 @@ func TestEndingOwnershipListsWhatRemains(t *testing.T) {
 			wantWarning(t, f.Admin(client.ChangePrincipal.Path, joining), "")
 
 			commands := []string{"robot rotate pay-ci", "robot trust rm pay-ci", "webhook set pay-ci", "signer set pay/qa"}
-			if name != "rm" {
+			canLogIn := name != "rm" && name != "disable"
+			if canLogIn {
 				commands = append(commands, "access revoke carol owner 'pay/**'", "group rm qa carol")
 				commands = append(commands, "access revoke authenticated push 'pay/**'")
 			}
@@ -162,6 +163,9 @@ func TestEndingOwnershipListsWhatRemains(t *testing.T) {
 			response := f.Admin(change.path, change.request)
 			for _, command := range commands {
 				wantWarning(t, response, "`pier "+command+"`")
+			}
+			if got := fmt.Sprint(response.Header); !canLogIn && strings.Contains(got, "still granted") {
+				t.Errorf("response headers = %s, want no grants of an account that can't log in", got)
 			}
 			if got := fmt.Sprint(response.Header); strings.Contains(got, "shop") {
 				t.Errorf("response headers = %s, want no mention of the unrelated namespace shop", got)
