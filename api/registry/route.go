@@ -92,7 +92,7 @@ func parseRoute(escaped string) (route, error) {
 
 // ErrNoEndpoint means that no endpoint exists at the request's path. The client gets status 404.
 var ErrNoEndpoint error = apierr.New(404, apierr.Unsupported,
-	"no such endpoint; the registry's API is below /v2/, as in the OCI distribution spec")
+	"no such endpoint; /api/v1/openapi.json describes the admin API, and the OCI distribution API is below /v2/")
 
 // parseNamed parses the part of a path after /v2/, which begins with a repository name. It works from the right,
 // because repository names can contain slashes.
