@@ -59,3 +59,24 @@ func TestZoneOfNonVotingCacheRequiresNoOtherZones(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoVotersGetAWarning(t *testing.T) {
+	for roles, want := range map[string]bool{
+		"leader":                false,
+		"leader nonvoter":       false,
+		"leader voter":          true,
+		"leader voter nonvoter": true,
+		"leader voter voter":    false,
+	} {
+		var status client.Status
+		for role := range strings.FieldsSeq(roles) {
+			status.Nodes = append(status.Nodes, client.NodeStatus{Role: role})
+		}
+
+		findings := checkPlacement(status)
+		isWarning := func(f client.Finding) bool { return f.Level == client.LevelWarning }
+		if slices.ContainsFunc(findings, isWarning) != want {
+			t.Errorf("findings for the roles %q = %+v, want a warning: %t", roles, findings, want)
+		}
+	}
+}

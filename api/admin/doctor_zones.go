@@ -16,7 +16,7 @@ func checkPlacement(s client.Status) []client.Finding {
 		return nil // Such a node can't judge its cluster.
 	}
 
-	findings := slices.Concat(checkConfirmedReplicas(s), checkReplicas(s), checkZoneFailures(s))
+	findings := slices.Concat(checkConfirmedReplicas(s), checkReplicas(s), checkTwoVoters(s), checkZoneFailures(s))
 
 	for _, zone := range s.Zones {
 		if zone.Limits {
@@ -84,6 +84,18 @@ func checkReplicas(s client.Status) []client.Finding {
 			"raise the replicas and the write quorum to 2 or more with `pier cluster set`")}
 	}
 	return nil
+}
+
+// checkTwoVoters warns of a cluster that depends on both of its voters, and so fails more often than a single node.
+func checkTwoVoters(s client.Status) []client.Finding {
+	isNonvoter := func(node client.NodeStatus) bool { return node.Role == "nonvoter" }
+	if voters := slices.DeleteFunc(slices.Clone(s.Nodes), isNonvoter); len(voters) != 2 {
+		return nil
+	}
+
+	return []client.Finding{client.Warning("two-voters",
+		"only two nodes vote, so pushes stop if either of them fails",
+		"add a third voting node; `pier cluster invite` prints its invite")}
 }
 
 // checkZoneFailures warns if a healthy multi-zone cluster would stop accepting pushes after losing a single zone. Zones
