@@ -1,6 +1,7 @@
 package client
 
 import (
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -49,6 +50,12 @@ type AuditLine struct {
 	Repeated bool `json:"repeated,omitempty"`
 	// Incomplete is true if the call failed after it had made a part of its change, or all of it.
 	Incomplete bool `json:"incomplete,omitempty"`
+}
+
+// IsUpload reports whether an entry records the successful upload of a blob. Overviews hide such entries, because the
+// push of the manifest that follows stands for the whole image.
+func (l AuditLine) IsUpload() bool {
+	return strings.Contains(l.Action, " upload") && l.Status < http.StatusBadRequest
 }
 
 // Images returns the tags and the digest that an entry names. inTarget is true if they are what Target describes.

@@ -150,13 +150,12 @@ func (p activityPages) markAttachments(lines []client.AuditLine) {
 // the events newest first, along with the older lines that didn't fit on the page.
 func eventsOf(lines []client.AuditLine) (events []html.Event, olderLines []client.AuditLine) {
 	for i, line := range slices.Backward(lines) {
-		event := html.EventOf(line)
-		event.Tags = mergeTags(event.Tags, nil)
-
-		// Successful blob uploads are hidden, because the manifest push that follows stands for the whole image.
-		if strings.Contains(event.Action, " upload") && !event.Refused() {
+		if line.IsUpload() {
 			continue
 		}
+
+		event := html.EventOf(line)
+		event.Tags = mergeTags(event.Tags, nil)
 
 		similar := slices.IndexFunc(events, func(newer html.Event) bool {
 			return isAlike(newer, event) && newer.Time.Sub(event.Time) < eventGap

@@ -45,7 +45,7 @@ func newAuditList() *cobra.Command {
 		Use:   "ls",
 		Short: "Show the audit log of changes and denied requests on all nodes",
 		Long: "The oldest lines come first. With -o json, each line is a JSON object. -o wide adds the request\n" +
-			"that each sentence describes.\n\n" +
+			"that each sentence describes. Only those two formats list successful uploads of layers.\n\n" +
 			"A question mark after a user, as in alice?, marks the name that was given in a failed login. Unknown\n" +
 			"names are not recorded, because they may be passwords typed into the wrong field.\n\n" +
 			"The user operator is whoever ran a command on a node itself. Owners see only their namespaces.\n" +
@@ -62,7 +62,7 @@ func newAuditList() *cobra.Command {
 	flags.StringVar(&o.request.Repository, "repository", "", "show only the requests for this repository")
 	flags.StringVar(&o.request.Namespace, "namespace", "", "show only what the owners of this namespace see")
 	flags.StringVar(&o.request.Only, "only", "", "show only one kind of request: changes, refusals or pulls")
-	o.lines.Add(cmd, 100, "lines, counted from the newest")
+	o.lines.Add(cmd, defaultAuditLines, "lines, counted from the newest")
 	flags.BoolVarP(&o.follow, "follow", "f", false, "keep running and print new lines as they arrive")
 
 	// AddFlags comes last, because it sets up shell completion only for the flags that already exist.
@@ -95,6 +95,8 @@ func (o *auditOptions) run(*cobra.Command, []string) error {
 }
 
 const (
+	// defaultAuditLines is the default of --limit.
+	defaultAuditLines = 100
 	// shortTime is the layout of times in the tables of the audit log and of events, which need space for text.
 	shortTime = "Jan _2 15:04"
 	// followPause is how long `pier audit ls --follow` waits before it polls for new lines.
@@ -109,7 +111,7 @@ func printAudit(s *cli.Session, request client.AuditRequest, follow bool) error 
 	var lastWarnings []string
 
 	for {
-		page, err := client.ReadAudit.Do(s.Context(), api, request)
+		page, err := readShownLines(s, api, request)
 		if err != nil {
 			return err
 		}
@@ -146,11 +148,50 @@ func printAudit(s *cli.Session, request client.AuditRequest, follow bool) error 
 	}
 }
 
+// readShownLines returns a page without the uploads that the output format hides. It replaces them with older lines, so
+// that the limit counts only what is shown.
+func readShownLines(s *cli.Session, api *client.Client, request client.AuditRequest) (client.AuditPage, error) {
+	page, err := client.ReadAudit.Do(s.Context(), api, request)
+	if err != nil || s.Format == "json" || s.Format == "wide" {
+		return page, err
+	}
+
+	if request.After != "" {
+		page.Lines = withoutUploads(page.Lines)
+		return page, nil
+	}
+
+	limit := request.Limit
+	request.Limit = max(limit, defaultAuditLines) // Small pages would need a request for every few uploads.
+
+	shown := withoutUploads(page.Lines)
+	oldest := page
+	for len(shown) <= limit && oldest.More && len(oldest.Lines) > 0 {
+		request.Before = oldest.Lines[0].Time
+		oldest, err = client.ReadAudit.Do(s.Context(), api, request)
+		if err != nil {
+			return page, err
+		}
+
+		shown = append(withoutUploads(oldest.Lines), shown...)
+		page.Unreachable = append(page.Unreachable, oldest.Unreachable...)
+	}
+
+	page.Lines = shown[max(len(shown)-limit, 0):]
+	page.More = oldest.More || len(shown) > limit
+	return page, nil
+}
+
+func withoutUploads(lines []client.AuditLine) []client.AuditLine {
+	return slices.DeleteFunc(slices.Clone(lines), client.AuditLine.IsUpload)
+}
+
 // auditWarnings says what a page of the audit log lacks.
 func auditWarnings(page client.AuditPage) []string {
 	var warnings []string
 	if len(page.Unreachable) > 0 {
-		nodes := strings.Join(page.Unreachable, ", ")
+		slices.Sort(page.Unreachable)
+		nodes := strings.Join(slices.Compact(page.Unreachable), ", ")
 		warnings = append(warnings, "no answer from "+nodes+"; their pulls, refusals and other local lines are missing")
 	}
 	if page.Stale {
