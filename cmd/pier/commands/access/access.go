@@ -48,7 +48,7 @@ func printGrants(w io.Writer, access client.Access) {
 		fmt.Fprintln(w, "access control is off: every client can pull, push and delete")
 	}
 
-	cli.Header(w, "SUBJECT\tRIGHT\tPATTERN")
+	cli.Header(w, "SUBJECT\tPERMISSION\tPATTERN")
 	for _, grant := range access.Grants {
 		cli.Row(w, grant.Subject, grant.Right, grant.Pattern)
 	}
