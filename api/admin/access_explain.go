@@ -25,6 +25,7 @@ type explainer struct{ accessGuard }
 func (e explainer) routes() []route {
 	return []route{
 		callRoute(client.WhoAmI, latest(e.whoAmI)),
+		callRoute(client.DescribeAccount, latest(e.describeAccount)),
 		callRoute(client.ExplainAccess, latest(e.explainAccess)),
 	}
 }
@@ -35,7 +36,29 @@ func (e explainer) whoAmI(_ context.Context, s *httpauth.Session, _ client.None)
 		return client.Identity{}, err
 	}
 
-	caller := s.Caller().Unlimited()
+	return identityOf(s.Caller().Unlimited(), snapshot), nil
+}
+
+func (e explainer) describeAccount(
+	_ context.Context, s *httpauth.Session, in client.NameRequest,
+) (client.Identity, error) {
+	snapshot, err := e.access.Snapshot()
+	if err != nil {
+		return client.Identity{}, err
+	}
+
+	account, exists := snapshot.Permissions.Find(in.Name)
+	if !exists || !s.Owns(account.Namespace) {
+		return client.Identity{}, fsm.ErrPrincipalUnknown
+	}
+
+	// A provider's groups are those of the user's latest login.
+	groups := slices.Concat(account.Groups, strings.Fields(snapshot.Stored.LoginGroups[in.Name]))
+	caller := auth.Caller{Kind: account.Kind, Name: in.Name, Provider: account.Provider, Groups: groups}
+	return identityOf(caller, snapshot), nil
+}
+
+func identityOf(caller auth.Caller, snapshot *httpauth.Snapshot) client.Identity {
 	identity := client.Identity{
 		Name:       cmp.Or(caller.Name, auth.Anonymous),
 		Kind:       string(caller.Kind),
@@ -55,7 +78,7 @@ func (e explainer) whoAmI(_ context.Context, s *httpauth.Session, _ client.None)
 		}
 	}
 
-	return identity, nil
+	return identity
 }
 
 // grantsTo returns the grants that apply to a user or robot. The result is never nil.

@@ -27,4 +27,6 @@ type Identity struct {
 var (
 	// WhoAmI describes the caller, who may be a user or a robot with any kind of credentials.
 	WhoAmI = Call[None, Identity]{Path: "/access/whoami", Right: AnyLogin, Read: true}
+	// DescribeAccount describes a user or a robot as if it had logged in. Owners may name only their namespaces' robots.
+	DescribeAccount = Call[NameRequest, Identity]{Path: "/access/identity", Right: MayManage, Read: true}
 )

@@ -141,6 +141,7 @@ var calls = map[string]string{
 	"GET /access":                  managers,
 	"GET /access/explain":          accounts,
 	"GET /access/whoami":           accounts,
+	"GET /access/identity":         managers,
 	"GET /access/check":            managers,
 	"GET /access/groups":           admins,
 	"POST /access/group/add":       admins,

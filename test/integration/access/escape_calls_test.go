@@ -104,6 +104,7 @@ var ownerCalls = map[string][]string{
 	"GET /namespaces":           {``},
 	"GET /access/whoami":        {``},
 	"GET /access/limits":        {``},
+	"GET /access/identity":      {`"name":"$subject"`},
 	"GET /access/check":         {`"subject":"$subject"`},
 	"GET /access/explain":       {`"subject":"$subject","right":"$right","repository":"$repo"`},
 	"POST /access/grant":        {anyGrant, ownerGrant, pullGrant, exemptingGrant},

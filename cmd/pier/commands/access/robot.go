@@ -20,7 +20,7 @@ func NewRobot() *cobra.Command {
 		newAddRobot(s), newSetRobot(s), newRotateRobot(s), newExtendRobot(s), newRemovePrincipal(s, "robot"),
 		newSetDisabled(s, "robot", "disable", "Lock a robot out on all nodes, but keep its secret and its grants"),
 		newSetDisabled(s, "robot", "enable", "Let a disabled robot log in again"),
-		newListPrincipals(s, "robot"), newRobotTrust(s))
+		newListPrincipals(s, "robot"), newShowPrincipal(s, "robot"), newRobotTrust(s))
 }
 
 func newAddRobot(s *cli.Session) *cobra.Command {

@@ -23,7 +23,7 @@ func NewUser() *cobra.Command {
 		newAddUser(s), newChangePassword(s), newSetGroups(s), newUnbind(s),
 		newSetDisabled(s, "user", "disable", "Disable a user or robot, and log it out on all nodes"),
 		newSetDisabled(s, "user", "enable", "Let a disabled user or robot log in again"),
-		newRemovePrincipal(s, "user"), newListPrincipals(s, "user"), newImportUsers(s))
+		newRemovePrincipal(s, "user"), newListPrincipals(s, "user"), newShowPrincipal(s, "user"), newImportUsers(s))
 }
 
 func newAddUser(s *cli.Session) *cobra.Command {
@@ -210,6 +210,51 @@ func newListPrincipals(s *cli.Session, kind string) *cobra.Command {
 	}
 }
 
+// newShowPrincipal returns the show command for one kind of account, which is "user" or "robot".
+func newShowPrincipal(s *cli.Session, kind string) *cobra.Command {
+	return &cobra.Command{
+		Use:     "show NAME",
+		Short:   "Show a " + kind + " with its groups, permissions and namespaces",
+		Example: "  pier " + kind + " show NAME",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return showPrincipal(s, kind, args[0])
+		},
+	}
+}
+
+func showPrincipal(s *cli.Session, kind, name string) error {
+	account, _, err := findAccount(s, kind, name)
+	if err != nil {
+		return err
+	}
+
+	return s.Print([]client.Principal{account}, func(w io.Writer) {
+		// Nodes of version 0.3.0 lack this call.
+		identity, err := cli.Call(s, client.DescribeAccount, client.NameRequest{Name: name})
+		if err != nil {
+			s.Warn("can't show the groups and permissions; `pier access ls` lists the grants: " + err.Error())
+		} else {
+			printIdentity(w, identity)
+		}
+
+		printCredentials(w, account)
+	})
+}
+
+// printCredentials prints whether and how an account can log in.
+func printCredentials(w io.Writer, account client.Principal) {
+	cli.PrintProperty(w, "State", account.State)
+	cli.PrintProperty(w, "Login", account.Login)
+	cli.PrintProperty(w, "Tokens", describeTokens(account.Tokens)...)
+
+	if account.Kind == "robot" {
+		cli.PrintProperty(w, "Secrets", fmt.Sprint(len(account.Secrets)))
+		cli.PrintProperty(w, "Expires", expiryOrProvider(account))
+		cli.PrintProperty(w, "Last used", lastUse(account))
+	}
+}
+
 // errUsersHidden keeps an owner from mistaking the list of a namespace's accounts for a registry without users.
 var errUsersHidden error = &client.Error{
 	Status:  403,
@@ -366,6 +411,9 @@ func findAccount(s *cli.Session, kind, name string) (client.Principal, []client.
 	access, err := cli.Call(s, client.ListAccess, client.None{})
 	if err != nil {
 		return client.Principal{}, nil, err
+	}
+	if kind == "user" && len(access.Namespaces) > 0 {
+		return client.Principal{}, nil, errUsersHidden
 	}
 
 	i := slices.IndexFunc(access.Principals, func(p client.Principal) bool { return p.Name == name && p.Kind == kind })
