@@ -71,6 +71,7 @@ func (c grantChecker) warnOfNewNamespace(ctx context.Context, s *httpauth.Sessio
 		}
 	}
 
+	c.checkAccount(s, owner.Subject)
 	c.warnOfExistingAccess(s, accounts.StoredGrant(owner))
 }
 

@@ -101,5 +101,6 @@ func (gs grants) addGrant(ctx context.Context, s *httpauth.Session, in client.Gr
 	}
 
 	grantChecker(gs).warn(ctx, s, accounts.StoredGrant(in))
+	gs.checkAccount(s, in.Subject, accounts.StoredGrant(in))
 	return client.None{}, nil
 }

@@ -41,6 +41,10 @@ func (a ownAccount) addToken(
 		return client.PersonalToken{}, err
 	}
 
+	if a.lacksPermissions(s.Caller().Name, s.Caller().Groups) {
+		nameMissingStep(s, "your account has no permissions yet; ask an administrator or a namespace's owner for a grant")
+	}
+
 	response := describeToken(s.Caller().Name, token, a.access.Now())
 	response.Secret = secret
 	return response, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"pier/api/accounts"
+	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/httpauth"
 )
@@ -22,17 +23,36 @@ func (p principals) routes() []route {
 		callRoute(client.AddRobot, enforced(p.accessGuard, p.addRobot)),
 		callRoute(client.RotateRobot, p.rotateRobot),
 		callRoute(client.ListGroups, latest(get(p.accounts.Groups))),
-		callRoute(client.AddMembers, action(p.accounts.AddMembers)),
+		callRoute(client.AddMembers, p.addMembers),
 		callRoute(client.RemoveMembers, offboarding(p.accessGuard, action(p.accounts.RemoveMembers))),
 	}
 }
 
 func (p principals) addUser(ctx context.Context, s *httpauth.Session, in client.UserRequest) (client.UserAdded, error) {
 	isFirst, err := p.accounts.AddUser(ctx, s, in)
-	if err != nil || !isFirst {
+	if err != nil {
 		return client.UserAdded{}, err
 	}
-	return client.UserAdded{First: true, Warning: p.exposure()}, nil
+	if isFirst {
+		return client.UserAdded{First: true, Warning: p.exposure()}, nil
+	}
+
+	p.checkNewUser(s, in)
+	return client.UserAdded{}, nil
+}
+
+func (p principals) addMembers(
+	ctx context.Context, s *httpauth.Session, in client.MembersRequest,
+) (client.None, error) {
+	if err := p.accounts.AddMembers(ctx, s, in); err != nil {
+		return client.None{}, err
+	}
+
+	snapshot, err := p.access.Snapshot()
+	if err == nil && len(snapshot.Permissions.Granted([]string{in.Group})) == 0 {
+		nameMissingStep(s, grantStep(auth.GroupSubject(in.Group)))
+	}
+	return client.None{}, nil
 }
 
 func (p principals) addRobot(
@@ -44,6 +64,7 @@ func (p principals) addRobot(
 	}
 
 	grantChecker{p.accessGuard}.warn(ctx, s, granted...)
+	p.checkAccount(s, in.Name, granted...)
 	return secret, nil
 }
 

@@ -147,6 +147,9 @@ func (p providers) addProvider(
 		return client.None{}, err
 	}
 
+	if !in.Replace {
+		p.checkNewProvider(ctx, s, in.Provider.Name)
+	}
 	if len(effect.Users) > 0 {
 		s.Warn(fmt.Sprintf("%d of the users of %s must log in again, and make new personal tokens, because %s",
 			len(effect.Users), in.Provider.Name, effect.Reason))

@@ -17,10 +17,19 @@ type trustRules struct{ accessGuard }
 func (t trustRules) routes() []route {
 	return []route{
 		callRoute(client.ListTrustRules, listTrustRules),
-		callRoute(client.AddTrustRule, enforced(t.accessGuard, action(accounts.AddTrustRule))),
+		callRoute(client.AddTrustRule, enforced(t.accessGuard, t.add)),
 		callRoute(client.RemoveTrustRule, latest(action(accounts.RemoveTrustRule))),
 		callRoute(client.TestTrustRules, t.testTrustRules),
 	}
+}
+
+func (t trustRules) add(ctx context.Context, s *httpauth.Session, in client.TrustRequest) (client.None, error) {
+	if err := accounts.AddTrustRule(ctx, s, in); err != nil {
+		return client.None{}, err
+	}
+
+	t.checkAccount(s, in.Rule.Robot)
+	return client.None{}, nil
 }
 
 func listTrustRules(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.TrustRule, error) {

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -112,6 +113,10 @@ func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 
 		for _, other := range saved.SharesKeyWith {
 			s.Warn(other + " has the same key, so one signature counts for both signers")
+		}
+		if isNew && len(saved.Signer.Policies) == 0 {
+			const step = "no policy requires this signer yet; add one with `pier policy set PATTERN --signers %s`"
+			nameMissingStep(s, fmt.Sprintf(step, name))
 		}
 		return clientSigner(saved.Signer), nil
 	}

@@ -1,5 +1,9 @@
 package client
 
+// MissingStep begins the warnings that say what a new account, group or rule still needs in order to work. A program
+// that makes a series of changes can ignore them, because its next change may be that step.
+const MissingStep = "a step is missing: "
+
 // SubjectRequest names the subject of grants.
 type SubjectRequest struct {
 	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`.

@@ -115,6 +115,8 @@ type Secret struct {
 	Robot        bool
 	// Token is the token's name if the secret is a personal token.
 	Token string
+	// Steps says what the account still needs in order to work.
+	Steps []string
 }
 
 func (Access) page() string      { return "access" }

@@ -62,7 +62,7 @@ type Info struct {
 
 	// Object tells the audit log what the request reads or changes.
 	Object Object
-	// Advice holds the steps that Advise has added, for the web UI to show after a form.
+	// Advice holds the steps that a change leaves to do, for the web UI to show after a form.
 	Advice []string
 	// Phases says what the request has waited for.
 	Phases timing.Phases

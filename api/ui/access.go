@@ -125,6 +125,8 @@ func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret h
 		http.Redirect(w, r, "/-/access/"+url.PathEscape(secret.Name), http.StatusSeeOther)
 		return nil
 	}
+
+	secret.Steps = request.Of(w).Advice
 	return p.write(w, r, http.StatusOK, nil, secret)
 }
 

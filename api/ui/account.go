@@ -82,5 +82,6 @@ func (p accountPage) addToken(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	return p.write(w, r, http.StatusOK, nil, html.Secret{Name: added.User, Secret: added.Secret, Token: added.Name})
+	secret := html.Secret{Name: added.User, Secret: added.Secret, Token: added.Name, Steps: request.Of(w).Advice}
+	return p.write(w, r, http.StatusOK, nil, secret)
 }

@@ -116,7 +116,8 @@ func TestOwnerFormsFollowTheLimits(t *testing.T) {
 
 		rule := []string{"name=shop-main", "robot=shop-ci", "issuer=https://ci.test", "audience=a", "claims=sub=a b\r\nc=d"}
 		f.Seen(submit(f, n, "/-/trust", olga, rule...), 403, "needs your password", `value="shop-main"`)
-		f.WantHeader(submit(f, n, "/-/trust", olga, append(rule, olgasPassword)...), "Location: "+rules)
+		f.Seen(submit(f, n, "/-/trust", olga, append(rule, olgasPassword)...), 200, "shop-ci has no permissions", rules)
+		f.Grant("shop-ci", "push:shop/**")
 		f.WantHeader(submit(f, n, "/-/trust", olga, append(rule, olgasPassword, "replace=yes")...), "Location: "+rules)
 		f.See(n, rules, 200, olga, "<code>sub=a b</code>", "<code>c=d</code>", "!accepts no jobs")
 
@@ -187,5 +188,13 @@ func TestOwnerDismissesAFinding(t *testing.T) {
 		f.See(n, "/-/allowlist", 200, olga, "unused", "Remove CVE-2026-1234")
 		submit(f, n, "/-/allowlist/remove", olga, "id=CVE-2026-1234", "pattern=pay/app")
 		f.See(n, "/-/allowlist", 200, olga, "The allowlist is empty")
+	})
+}
+
+func TestNewPasswordComesWithTheMissingStep(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, n, root, _ := startWithOwner(t)
+		added := submit(f, n, "/-/access/user", root, rootPassword, "name=newcomer")
+		f.Seen(added, 200, "Password for newcomer", "pier access grant newcomer")
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"pier/api/client"
 	"pier/cmd/pier/apply"
 	"pier/cmd/pier/cli"
 	"pier/internal/pattern"
@@ -137,7 +138,14 @@ func (o *applyOptions) paths() []string {
 
 // planAll compares each file with the cluster as it is now, so that a mistake in any of them prevents all changes.
 func (o *applyOptions) planAll() (changes []apply.Change, _ error) {
+	// A step that is missing after one change is usually among the later changes.
 	o.plan.Warn = o.Warn
+	o.Warn = func(text string) {
+		if !strings.HasPrefix(text, client.MissingStep) {
+			o.plan.Warn(text)
+		}
+	}
+
 	o.plan.Remote = o.Server != ""
 	o.plan.Robot = o.Logins[o.Server].Robot
 
