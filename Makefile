@@ -180,7 +180,7 @@ test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqli
 
 .PHONY: test-release
 test-release: tool-helm ## build a release twice into dist/, and install and run its files
-	$(MAKE) release VERSION=v0.3.0
+	$(MAKE) release VERSION=v0.4.0
 	$(E2E_TEST) -timeout 20m ./test/e2e/release
 
 ##@ Benchmarks

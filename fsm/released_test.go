@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/golden"
 )
 
@@ -174,6 +175,16 @@ func TestReleasedLevel3ValuesMatchGoldenFile(t *testing.T) {
 		pinned[fmt.Sprintf("%T", record)] = layoutOf(reflect.TypeOf(record))
 	}
 	pinValues(t, "level-3", pinned)
+}
+
+// Level 4 added no records and no limits, but new keys and a stored form for tag patterns with exclusions.
+// TestReleasedOptionalFields covers its fields.
+func TestReleasedLevel4ValuesMatchGoldenFile(t *testing.T) {
+	pinValues(t, "level-4", map[string]any{
+		"kinds":         []string{KindRobotLogin},
+		"packed tags":   fmt.Sprintf("%q", pattern.PackTags([]string{"!latest", "v*"})),
+		"unchecked key": fmt.Sprintf("%q", uncheckedKey("HASH")),
+	})
 }
 
 // pinValues compares named values with a golden file.

@@ -40,7 +40,7 @@ func TestReleasedBackupsRestore(t *testing.T) {
 	}
 }
 
-// chartVersion returns the latest release's version, such as v0.3.0.
+// chartVersion returns the latest release's version, such as v0.4.0.
 func chartVersion(t *testing.T) string {
 	chart, err := os.ReadFile("../../../deploy/chart/Chart.yaml")
 	must(t, err)
@@ -64,12 +64,34 @@ func saveBackup(t *testing.T, p program, archive string) {
 	vendor := mirrorImage(t, n)
 	r.useNamespace(p)
 	r.useScanner(p, vendor)
+	createLevel4Records(t, n)
 	wantEveryKind(t, n)
 
 	backup, err := p.run(t.Context(), "", "backup", "-", "--data-dir", n.DataDir)
 	must(t, err)
 	must(t, os.WriteFile(idFile(archive), []byte(id+"\n"), 0o644))
 	must(t, os.WriteFile(archive, []byte(backup), 0o644))
+}
+
+// migratedRobot has the login and the secret that a robot had in another registry.
+var migratedRobot = login{"robot$migrated+ci", "Zq7Lw2Xc9Vb4Nm1Kj6Hg3Fd8Sa5Po0Iu"}
+
+// level4Records lists the records that createLevel4Records adds, in the format of wantRecords.
+var level4Records = map[string]string{
+	"policy ls -o json": "migrated/** !latest aliases",
+	"robot ls":          "robot$migrated+ci team-locked disabled",
+}
+
+// createLevel4Records adds the records and the fields that are new in version 0.4.0, apart from those of a bucket.
+func createLevel4Records(t *testing.T, n *process.Node) {
+	change(t, n, migratedRobot.secret,
+		"robot add migrated --grant push:migrated/** --secret-file - --login "+migratedRobot.user)
+	change(t, n, "", "robot add team-locked --namespace team")
+	change(t, n, "", "robot disable team-locked")
+	change(t, n, `policies: [{pattern: migrated/**,
+  retention: [{tags: ["*", "!latest"], keep_last: 5, keep_aliases: true}]}]`, "apply -f -")
+	change(t, n, "another-secret",
+		"provider add oidc sso --replace --issuer https://127.0.0.1:1 --client-id pier --client-secret-file -")
 }
 
 // restore verifies the backup in a directory or a bucket, and starts a single node from it.
@@ -98,9 +120,13 @@ func testRestore(t *testing.T, p program, archive string) {
 		wantRecords(t, n, lastingRecords)
 	case string(secondRelease) + ".tar":
 		wantRecords(t, n, lastingRecords, teamRecords)
-	default:
+	case "v0.3.0.tar":
 		wantRecords(t, n, lastingRecords, teamRecords, gateRecords)
 		must(t, checkKeys(t, n, "/documents/allowlist\x00"))
+	default:
+		wantRecords(t, n, lastingRecords, teamRecords, gateRecords, level4Records)
+		must(t, checkKeys(t, n, "/documents/allowlist\x00", "/documents/robot-login\x00"))
+		must(t, repeat(ctx, func(ctx context.Context) error { return migratedRobot.pushNew(ctx, n, "migrated/app:1") }))
 	}
 
 	text, err := os.ReadFile(idFile(archive))
