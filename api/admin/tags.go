@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -211,8 +212,20 @@ func (rs Repositories) setTags(
 		Replace: in.Replace,
 		Pushed:  in.Pushed,
 	})
+	if err != nil {
+		return client.None{}, err
+	}
+
 	warnIfStranded(s, stranded)
-	return client.None{}, err
+
+	// The tags are already set, so a failed check doesn't fail the call.
+	missing, _ := rs.images.Signatures.MissingForPull(ctx, images.Reference{Repo: oci.Repo(in.Repository), Digest: d})
+	if len(missing) > 0 {
+		const step = "clients can't pull this image until it is signed by %s"
+		nameMissingStep(s, fmt.Sprintf(step, strings.Join(missing, ", ")))
+	}
+
+	return client.None{}, nil
 }
 
 // deleteImages moves an image, or a list of tags, to the trash.
