@@ -152,11 +152,19 @@ func (c *Catalog) FilterTags(viewer Viewer, repo oci.Repo, text string, n int) (
 	return found, nil
 }
 
-// FindTags returns up to n tags that contain text, from all repositories that the viewer may pull. It leaves out
+// FindTags returns up to n tags that contain text, from all repositories that the viewer may pull. A text such as
+// "web:stable" selects the repositories that contain "web", and their tags that contain "stable". FindTags leaves out
 // attachment tags, and fails only if the state can't be read.
 func (c *Catalog) FindTags(viewer Viewer, text string, n int) ([]Reference, error) {
+	var name string
+	if before, after, ok := strings.Cut(text, ":"); ok {
+		name = strings.ToLower(before)
+		text = after
+	}
+	include := func(repo oci.Repo) bool { return strings.Contains(string(repo), name) && viewer.MayPull(repo) }
+
 	var found []Reference
-	err := c.state.FindTags(text, viewer.MayPull, func(repo oci.Repo, tag oci.Tag) bool {
+	err := c.state.FindTags(text, include, func(repo oci.Repo, tag oci.Tag) bool {
 		if !inspect.IsAttachmentTag(tag) {
 			found = append(found, Reference{Repo: repo, Tag: tag})
 		}

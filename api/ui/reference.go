@@ -8,6 +8,7 @@ import (
 
 	"pier/api/html"
 	"pier/api/httpauth"
+	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/oci"
 )
@@ -67,7 +68,7 @@ func needsForPath(r *http.Request) (httpauth.Permission, error) {
 // box. All other requests go to next.
 func (p *UI) openPasted(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if path, ok := p.pastedPath(r); ok {
+		if path, ok := p.pastedPath(request.Of(w), r); ok {
 			http.Redirect(w, r, path, http.StatusSeeOther)
 			return
 		}
@@ -76,8 +77,9 @@ func (p *UI) openPasted(next http.Handler) http.Handler {
 }
 
 // pastedPath returns the URL path of the image or repository that the last word of the search text names. It reports
-// false for an ordinary search, in which that word has no registry host, tag or digest.
-func (p *UI) pastedPath(r *http.Request) (string, bool) {
+// false for an ordinary search, in which that word has no registry host or digest, and isn't the full name of a tag
+// that the visitor may pull.
+func (p *UI) pastedPath(info *request.Info, r *http.Request) (string, bool) {
 	words := strings.Fields(r.URL.Query().Get("q"))
 	if len(words) == 0 {
 		return "", false
@@ -102,8 +104,11 @@ func (p *UI) pastedPath(r *http.Request) (string, bool) {
 	if err != nil {
 		return "", false
 	}
-	if !hasHost && !ref.isImage() {
-		return "", false
+	if !hasHost && ref.digest == "" {
+		_, err := p.access.AuthorizePage(info, r, httpauth.Permission{Need: httpauth.Pull, Repo: ref.repo})
+		if _, exists := p.catalog.Tag(ref.repo, ref.tag); err != nil || !exists {
+			return "", false
+		}
 	}
 
 	repo := string(ref.repo)

@@ -21,6 +21,8 @@ func TestSearchFindsOnlyWhatTheVisitorMayPull(t *testing.T) {
 			f.see("/?q="+text, "/team/app@"+visible.String())
 		}
 
+		f.see("/?q=app:1", `href="/team/app:1"`, "!secret/", "!unscanned")
+		f.see("/?q=secret/app:1", `!href="/secret/`)
 		f.see("/?q="+visible.Encoded()[:11], "!/team/app@", "at least 12 characters")
 		f.see("/?q="+hidden.Encoded()[:12], "!secret/")
 		f.see("/?q="+untagged.Encoded()[:12], "!/team/app@")
