@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -20,7 +21,7 @@ func (a *Accounts) AddRobot(
 ) (client.RobotSecret, []fsm.Grant, error) {
 	lifetime, lifetimeErr := parseLifetime("expires", in.TTL)
 	grants, grantsErr := parseRobotGrants(in, a.mirror.Upstreams())
-	if err := errors.Join(auth.CheckName(in.Name), lifetimeErr, grantsErr); err != nil {
+	if err := cmp.Or(auth.CheckName(in.Name), lifetimeErr, grantsErr); err != nil {
 		return client.RobotSecret{}, nil, invalid(err)
 	}
 
