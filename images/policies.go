@@ -32,7 +32,7 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 	state := i.Catalog.state
 	requested := edit.Requested()
 
-	if err := checkPolicyPattern(requested.Pattern); err != nil {
+	if err := CheckPolicyPattern(requested.Pattern); err != nil {
 		return PolicyPlan{}, err
 	}
 
@@ -162,8 +162,8 @@ func CheckPolicyCost(policy fsm.Policy) error {
 	return pattern.CheckCost(patterns...)
 }
 
-// checkPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.
-func checkPolicyPattern(text string) error {
+// CheckPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.
+func CheckPolicyPattern(text string) error {
 	if (fsm.Policy{Pattern: text}).Check() == nil {
 		return nil
 	}
@@ -185,7 +185,7 @@ func checkPolicyPattern(text string) error {
 
 // CheckAllowlistPattern returns a *RequestError unless an allowlist entry can have the pattern.
 func CheckAllowlistPattern(text string) error {
-	if checkPolicyPattern(text) != nil {
+	if CheckPolicyPattern(text) != nil {
 		return refuse(Invalid, "the pattern must be a repository name, PREFIX/** or **")
 	}
 	return nil

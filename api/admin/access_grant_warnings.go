@@ -67,7 +67,7 @@ func (c grantChecker) warnOfNewNamespace(ctx context.Context, s *httpauth.Sessio
 	warnings, _ := c.check(ctx, s, []client.Grant{owner})
 	for _, warning := range warnings {
 		if warning.Group != "" {
-			s.Warn(warning.String())
+			s.Advise([]string{warning.String()}, "")
 		}
 	}
 

@@ -60,8 +60,6 @@ type Tab struct {
 type Question struct {
 	Subject, Right, Repository string
 	Asked                      bool
-	// Failure is the error message if the question was refused.
-	Failure string
 	client.Explanation
 }
 
@@ -115,8 +113,6 @@ type Secret struct {
 	Robot        bool
 	// Token is the token's name if the secret is a personal token.
 	Token string
-	// Steps says what the account still needs in order to work.
-	Steps []string
 }
 
 func (Access) page() string      { return "access" }
@@ -130,8 +126,6 @@ type Account struct {
 	// Lifetimes lists the lifetimes that the user can choose for a new token, in days.
 	Lifetimes []int
 	MayChange bool
-	// Changed reports that the user has just changed the password.
-	Changed bool
 }
 
 func (Account) page() string { return "account" }

@@ -147,6 +147,7 @@ func valuesOf(format, message string) ([]string, bool) {
 
 // settingLabels maps the name of each upstream or webhook setting to the label of its form field.
 var settingLabels = map[string]string{
+	"--since":  "From the last",
 	"ahead":    "Scheduled sync",
 	"as":       "Local prefix",
 	"ca":       "CA certificate (PEM)",

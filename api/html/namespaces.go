@@ -81,8 +81,8 @@ type OwnerLimits struct {
 
 func (OwnerLimits) page() string { return "limits" }
 
-// Advice is the page that lists what a successful change leaves to do, such as replacing a former owner's secrets.
-type Advice struct{ Steps []string }
+// Advice is the page that shows Frame.Advice after a form that has no other result to show.
+type Advice struct{}
 
 func (Advice) page() string { return "advice" }
 

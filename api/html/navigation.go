@@ -35,9 +35,7 @@ var sections = []section{
 		{"Activity", "/-/activity", Frame.IsManager, []string{"activity"}},
 	}},
 	{title: "Settings", destinations: []destination{
-		{"Access", "/-/access", Frame.SeesSettings, []string{
-			"access", "open", "subject", "secret", "trust-form", "advice",
-		}},
+		{"Access", "/-/access", Frame.SeesSettings, []string{"access", "open", "subject", "secret", "trust-form"}},
 		{"Policies", "/-/policies", Frame.SeesSettings, []string{"policies", "policy-form"}},
 		{"Signers", "/-/signers", Frame.SeesSettings, []string{"signers"}},
 		{"Webhooks", "/-/webhooks", Frame.IsManager, []string{"webhooks", "webhook", "webhook-form"}},

@@ -38,6 +38,7 @@ const (
 	RulesBegan        = "These rules apply now: %s."
 	SavedPolicy       = "Saved the policy of %s."
 	Purged            = "Permanently deleted %s. Earlier backups and pulled copies aren't affected."
+	ChangedPassword   = "Your password was changed."
 	EmptiedTrash      = "Emptied the trash."
 	LayersStay        = "These layers were kept because other images use them: %s."
 	NodesWillCatchUp  = "These nodes will delete their replicas when they are back online: %s."
@@ -58,7 +59,7 @@ const (
 
 // noticeTexts lists the sentences that TakeNotice accepts from a cookie.
 var noticeTexts = []string{
-	RestoredTags, TagsAreTaken, NotRestored, MoreToRestore,
+	RestoredTags, TagsAreTaken, NotRestored, MoreToRestore, ChangedPassword,
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
 	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
 	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked, ClientsFallBack, PreventFallback,

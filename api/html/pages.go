@@ -1,6 +1,7 @@
 package html
 
 import (
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -39,6 +40,12 @@ type Frame struct {
 	Problem Problem
 	// Notice reports the result of the form that the visitor has just submitted.
 	Notice Notice
+	// Advice lists what that form's change leaves to do.
+	Advice []string
+	// Refusal is set if the page is shown again because one of its forms was refused.
+	Refusal *Refusal
+	// Entered holds the values of a posted form, without secrets, for the pages that appear instead of that form.
+	Entered url.Values
 
 	// Path is the local URL to which the visitor returns after logging in or submitting a form.
 	Path string
@@ -153,9 +160,8 @@ type Tags struct {
 	// More reports that a filtered or sorted list may be truncated.
 	More bool
 
-	// Texts holds the stored description and README, or the submitted ones if Failure says why they weren't saved.
-	Texts   client.RepositoryTexts
-	Failure string
+	// Texts holds the stored description and README.
+	Texts client.RepositoryTexts
 
 	Access    RepositoryAccess
 	Rollbacks []Rollback

@@ -91,8 +91,6 @@ type PolicyForm struct {
 
 	// Values maps the name of each rule to the text in its form field.
 	Values map[string]string
-	// Failure is the error message if the values were rejected, in which case there is no preview.
-	Failure string
 	// Preview is nil until the visitor requests a preview.
 	Preview *Preview
 }

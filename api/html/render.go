@@ -107,8 +107,13 @@ type templateData struct {
 // Render renders a page into memory, ready for Write. The frame's language must be a supported one, as returned by
 // PreferencesOf. CSV and Raw bodies are rendered without the frame.
 //
-// Render fails if a template can't be parsed or executed, or if the HTML would exceed 6 MiB.
+// Render fails if a template can't be parsed or executed, if the HTML would exceed 6 MiB, or if the frame has a
+// Refusal whose form isn't on the page.
 func (rd *Renderer) Render(frame Frame, body Body) (Page, error) {
+	if frame.Refusal != nil && body.page() == "" {
+		return Page{}, errNoForm
+	}
+
 	switch body := body.(type) {
 	case CSV:
 		return body.encode()
@@ -126,7 +131,11 @@ func (rd *Renderer) Render(frame Frame, body Body) (Page, error) {
 	if err := templates.ExecuteTemplate(&buffer, data.Page, data); err != nil {
 		return Page{}, fmt.Errorf("render the page %s: %w", data.Page, err)
 	}
-	return Page{Body: buffer.body.Bytes(), mediaType: "text/html; charset=utf-8"}, nil
+
+	if frame.Refusal != nil {
+		err = frame.Refusal.apply(&buffer.body, frame.Path)
+	}
+	return Page{Body: buffer.body.Bytes(), mediaType: "text/html; charset=utf-8"}, err
 }
 
 // maxPage is the maximum size of a rendered page, in bytes. An image's configuration can contain long strings, and HTML

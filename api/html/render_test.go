@@ -105,3 +105,26 @@ func TestTemplatesHaveNoInlineCode(t *testing.T) {
 		}
 	}
 }
+
+// A visitor who takes a placeholder for a value leaves the field empty.
+func TestNoPlaceholderLooksLikeAValue(t *testing.T) {
+	names, err := fs.Glob(files, "files/*.html")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	placeholder := regexp.MustCompile(`placeholder="[^>]*`)
+	exampleOrLabel := regexp.MustCompile(`^placeholder="\{\{t "(e\.g\. %s"|optional"|[A-Z][a-z])`)
+	for _, name := range names {
+		body, err := files.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, found := range placeholder.FindAllString(string(body), -1) {
+			if !exampleOrLabel.MatchString(found) {
+				t.Errorf(`the template %s has %s, want a translated label or an example after "e.g."`, name, found)
+			}
+		}
+	}
+}

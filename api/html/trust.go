@@ -12,8 +12,6 @@ type TrustRule struct {
 // TrustForm is the page for adding or editing a trust rule.
 type TrustForm struct {
 	client.TrustRequest
-	// Failure is the error message if the previous submission was rejected.
-	Failure string
 }
 
 // Field returns a text field of the form.

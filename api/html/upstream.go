@@ -26,8 +26,6 @@ type UpstreamForm struct {
 	New  bool
 	// Values maps the name of each setting to the text in its form field.
 	Values map[string]string
-	// Failure is the error message if the previous submission was rejected.
-	Failure string
 	// Blocks lists mirrored repositories that the submitted allow list would block, which the visitor must confirm.
 	Blocks []string
 }

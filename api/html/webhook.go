@@ -22,8 +22,6 @@ type WebhookForm struct {
 	New  bool
 	// Values maps the name of each form field to its text. It never includes the URL or the secret.
 	Values map[string]string
-	// Failure is the error message if the previous submission was rejected.
-	Failure string
 }
 
 // Field returns the text field for the named setting, filled in with its current value.

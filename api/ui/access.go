@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"pier/api/admin"
-	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
@@ -79,7 +78,7 @@ func (p accessPages) addUser(w http.ResponseWriter, r *http.Request) error {
 	return p.showSecret(w, r, html.Secret{Name: user.Name, Secret: user.Password})
 }
 
-// addRobot creates a robot account, optionally with a first grant, and displays its secret.
+// addRobot creates a robot account, with the first grant that the form names, and displays its secret.
 func (p accessPages) addRobot(w http.ResponseWriter, r *http.Request) error {
 	robot := client.RobotRequest{
 		Name:      r.PostForm.Get("name"),
@@ -87,7 +86,7 @@ func (p accessPages) addRobot(w http.ResponseWriter, r *http.Request) error {
 		TTL:       r.PostForm.Get("ttl"),
 		NoSecret:  r.PostForm.Get("login") == "trust",
 	}
-	if grant := parseGrant(r.PostForm); grant.Pattern != "" {
+	if grant := parseGrant(r.PostForm); grant.Right != "" || grant.Pattern != "" {
 		robot.Grants = []client.Grant{grant}
 	}
 
@@ -122,11 +121,9 @@ func (p accessPages) newSecret(w http.ResponseWriter, r *http.Request) error {
 // shown after a redirect. If the account has no secret, the visitor is redirected to the account's page.
 func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret html.Secret) error {
 	if secret.Secret == "" {
-		http.Redirect(w, r, "/-/access/"+url.PathEscape(secret.Name), http.StatusSeeOther)
+		r.PostForm.Set("to", "/-/access/"+url.PathEscape(secret.Name))
 		return nil
 	}
-
-	secret.Steps = request.Of(w).Advice
 	return p.write(w, r, http.StatusOK, nil, secret)
 }
 
@@ -247,19 +244,8 @@ func (p accessPages) explain(r *http.Request, s *httpauth.Session, q html.Questi
 
 	req := client.ExplainRequest{Subject: q.Subject, Right: q.Right, Repository: q.Repository}
 	explanation, err := admin.CallFromPage(p.admin, s.Request, r, client.ExplainAccess, req)
-	if err != nil {
-		response := apierr.From(err)
-		if !p.isCorrectable(s.Request, response.Status) {
-			return q, err
-		}
-
-		// A question that is invalid, or that an owner may not ask, is reported next to the form, not on an error page.
-		q.Failure = response.Message
-		return q, nil
-	}
-
 	q.Explanation = explanation
-	return q, nil
+	return q, err
 }
 
 // subjects returns all users, robots and groups, plus the built-in subjects "anonymous" and "authenticated". The result

@@ -39,7 +39,6 @@ func (p accountPage) account(r *http.Request, s *httpauth.Session) (html.Body, e
 		Subject:   html.Subject{Name: user.Name, Provider: user.Provider, Groups: user.Groups, Tokens: user.Tokens},
 		Lifetimes: slices.DeleteFunc([]int{7, 30, 90, 365}, isTooLong),
 		MayChange: s.Stale == nil,
-		Changed:   r.URL.Query().Has("changed"),
 	}
 
 	// The user may get the same permission through several groups. The page shows it once.
@@ -67,7 +66,12 @@ func (p accountPage) changePassword(w http.ResponseWriter, r *http.Request) erro
 
 	// Changing the password revokes all of the user's sessions, so log this browser in again with the new password.
 	form.Set("name", info.Caller.Name)
-	return p.access.LogIn(w, r)
+	if err := p.access.LogIn(w, r); err != nil {
+		return err
+	}
+
+	html.SetNotice(w, html.Say(html.ChangedPassword))
+	return nil
 }
 
 // addToken creates a personal token for the visitor, and displays its secret.
@@ -82,6 +86,6 @@ func (p accountPage) addToken(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	secret := html.Secret{Name: added.User, Secret: added.Secret, Token: added.Name, Steps: request.Of(w).Advice}
+	secret := html.Secret{Name: added.User, Secret: added.Secret, Token: added.Name}
 	return p.write(w, r, http.StatusOK, nil, secret)
 }

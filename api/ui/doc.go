@@ -5,5 +5,6 @@
 // admin.CallFromPage, so they get the same permission checks and audit log entries as the admin API.
 //
 // Start reading at UI.page in ui.go and UI.form in forms.go, which wrap the handlers of pages and forms. Each group of
-// pages has its own file, with a route method that lists its paths.
+// pages has its own file, with a route method that lists its paths. A handler only returns its error, and
+// showFormAgain in refusal.go shows that error in the form.
 package ui

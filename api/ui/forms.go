@@ -15,7 +15,7 @@ import (
 )
 
 // form returns a handler that reads a posted form, calls submit, and redirects to the path in the form's "to" field.
-// If the change leaves something to do, a page says so first.
+// If the change leaves something to do, a page says so first. If submit fails, the visitor gets the form back.
 func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		if err := httpauth.ReadForm(w, r); err != nil {
@@ -25,8 +25,8 @@ func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) htt
 			return p.failForm(w, r, err)
 		}
 
-		if advice := request.Of(w).Advice; len(advice) > 0 && !request.Of(w).Answered() {
-			return p.write(w, r, http.StatusOK, nil, html.Advice{Steps: advice})
+		if len(request.Of(w).Advice) > 0 && !request.Of(w).Answered() {
+			return p.write(w, r, http.StatusOK, nil, html.Advice{})
 		}
 
 		// Some forms send their own response, for example to display a new secret that no later page could show.
@@ -50,16 +50,6 @@ func (p *UI) failForm(w http.ResponseWriter, r *http.Request, err error) error {
 		reason = "Wrong name or password."
 	}
 	return p.showLogin(w, r, response.Status, reason)
-}
-
-// isCorrectable reports whether an owner or administrator can get past a refusal by changing the form's values. That
-// includes status 403, which owners get for values that reach outside their namespace or their limits.
-func (p *UI) isCorrectable(info *request.Info, status int) bool {
-	if status == http.StatusForbidden {
-		snapshot, err := p.access.Snapshot()
-		return err == nil && snapshot.Permissions.OwnsAny(info.Caller)
-	}
-	return status == http.StatusBadRequest || status == http.StatusConflict
 }
 
 // mayChangeSettings reports whether a page offers the forms that owners and administrators share.

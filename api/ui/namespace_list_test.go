@@ -15,7 +15,7 @@ func TestNamespacePagesManageOwnersAndLimits(t *testing.T) {
 
 		fields := []string{"name=factory", "owner=group:crew", "quota=1GiB", "to=/-/namespaces"}
 		f.Seen(submit(f, n, "/-/namespace/add", olga, fields...), 403)
-		f.WantHeader(submit(f, n, "/-/namespace/add", root, fields...), "Location: /-/namespaces")
+		f.Seen(submit(f, n, "/-/namespace/add", root, fields...), 200, "crew has no known members")
 		f.See(n, "/-/namespaces", 200, root, `href="/factory/"`, "group:crew", "0 B of 1", "Add namespace")
 		f.See(n, "/factory/", 200, root, "No repositories yet")
 		f.See(n, "/-/namespaces", 200, olga, `href="/pay/"`, "!factory", "!Add namespace")

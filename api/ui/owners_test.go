@@ -88,7 +88,7 @@ func TestOwnerCanFollowEveryLink(t *testing.T) {
 			f.See(n, "/-/webhook?name="+name, 404, olga)
 		}
 		f.See(n, "/-/policy?pattern=rival/**", 403, olga)
-		f.See(n, "/-/access?who=quinn&right=pull&repository=rival/app", 200, olga, `role="alert"`, "!Yes,", "!No:")
+		f.See(n, "/-/access?who=quinn&right=pull&repository=rival/app", 403, olga, `role="alert"`, "!Yes,", "!No:")
 	})
 }
 
@@ -110,11 +110,13 @@ func TestOwnerFormsFollowTheLimits(t *testing.T) {
 
 		f.Grant("olga", "owner:shop/**")
 		hook := []string{"name=shop-cd", "namespace=shop", "url=https://other.test", "registry=registry.test"}
+		hook = append(hook, "from=/-/webhook/edit")
 		f.Seen(submit(f, n, "/-/webhook/add", olga, hook...), 400, `value="shop-cd"`, `value="shop" selected`)
 		f.WantHeader(submit(f, n, "/-/access/robot", olga, "name=shop-ci", "namespace=shop", "login=trust", olgasPassword),
 			"Location: /-/access/shop-ci")
 
 		rule := []string{"name=shop-main", "robot=shop-ci", "issuer=https://ci.test", "audience=a", "claims=sub=a b\r\nc=d"}
+		rule = append(rule, "to="+rules)
 		f.Seen(submit(f, n, "/-/trust", olga, rule...), 403, "needs your password", `value="shop-main"`)
 		f.Seen(submit(f, n, "/-/trust", olga, append(rule, olgasPassword)...), 200, "shop-ci has no permissions", rules)
 		f.Grant("shop-ci", "push:shop/**")
@@ -138,7 +140,7 @@ func TestPolicyFormsSaveRetentionRulesPerTagPattern(t *testing.T) {
 		const policy = "/-/policy?pattern=pay/**"
 		const preview = policy + "&preview=yes&tags=pr-*"
 		f.See(n, policy, 200, olga, "set by the administrators", "30d", `!value="30d"`)
-		f.See(n, policy+"&preview=yes&undo=1d", 200, olga, "loosen the undo period", "!>Save<")
+		f.See(n, policy+"&preview=yes&undo=1d", 403, olga, "loosen the undo period", "!>Save<")
 
 		for _, session := range []string{olga, root} {
 			save := func(fields ...string) apitest.Answer {
@@ -146,7 +148,7 @@ func TestPolicyFormsSaveRetentionRulesPerTagPattern(t *testing.T) {
 			}
 
 			// The form refuses a retention rule with an empty tags field, instead of applying the rule to all tags.
-			f.See(n, policy+"&preview=yes&tags=&keep-last=1", 200, session, "needs tags", "!>Save<")
+			f.See(n, policy+"&preview=yes&tags=&keep-last=1", 400, session, "needs tags", "!>Save<")
 			f.Seen(save("tags=", "keep-last=1"), 400)
 
 			f.See(n, preview+"&keep-last=1", 200, session, "1 of 3 tags", "<b>pr-1</b>", `"hidden" name="tags" value="pr-*"`)

@@ -14,6 +14,7 @@ import (
 	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
@@ -100,14 +101,7 @@ func (p policyPages) edit(r *http.Request, s *httpauth.Session) (html.Body, erro
 	}
 
 	page.Preview, err = p.preview(r, s, page, changes)
-	if err != nil {
-		response := apierr.From(err)
-		if !p.isCorrectable(s.Request, response.Status) {
-			return nil, err
-		}
-		page.Failure = response.Message
-	}
-	return page, nil
+	return page, err
 }
 
 // ruleFields returns the names of the rules that a form can change.
@@ -126,6 +120,10 @@ func (p policyPages) storedForm(r *http.Request, s *httpauth.Session) (html.Poli
 		Scoped:  query.Has("tags"),
 		Tags:    client.RetentionRule{Tags: splitNames(query.Get("tags"))}.Scope(),
 		Values:  map[string]string{},
+	}
+
+	if err := images.CheckPolicyPattern(page.Pattern); err != nil {
+		return html.PolicyForm{}, err
 	}
 
 	namespace, err := s.ChooseNamespace(strings.TrimSpace(query.Get("namespace")), page.Pattern)

@@ -83,7 +83,7 @@ func hasBelow(ctx context.Context, s *httpauth.Session, name oci.Repo) (found bo
 // repository shows one tab of a repository's page.
 func (p repositoryPages) repository(r *http.Request, s *httpauth.Session, repo oci.Repo) (html.Body, error) {
 	// The page shows the time of the last pull, so have all nodes report their recent pulls first.
-	if s.Stale == nil {
+	if s.Stale == nil && s.Request.Fault == nil {
 		p.admin.Repositories.Pulls.Gather(r.Context())
 		if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
 			return nil, err

@@ -232,7 +232,7 @@ func (p repositoryForms) askIfRisky(w http.ResponseWriter, r *http.Request, ques
 	}
 
 	question.Preview = preview
-	question.Back = html.Path(question.Repository, "")
+	question.Back = html.Path(question.Repository, "") + "?tab=settings"
 
 	info.Object = request.Object{} // The question is no change, so it stays out of the audit log.
 	return true, p.write(w, r, http.StatusOK, nil, question)

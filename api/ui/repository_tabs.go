@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"errors"
 	"net/http"
 	"strings"
 
@@ -138,29 +137,14 @@ func (p repositoryPages) accessTo(s *httpauth.Session, repo oci.Repo) (html.Repo
 	return view, nil
 }
 
-// saveTexts handles the form for the description and the README. If they can't be saved, the visitor gets the form
-// back, so that the text isn't lost.
+// saveTexts handles the form for the description and the README, which is too large for UI.form.
 func (p repositoryForms) saveTexts(w http.ResponseWriter, r *http.Request) error {
-	err := p.submitTexts(w, r)
-	name := r.PostForm.Get("repository")
-	if err == nil {
-		redirect(w, r, html.Path(name, "")+"?tab=readme")
-		return nil
+	if err := p.submitTexts(w, r); err != nil {
+		return p.fail(w, r, nil, err)
 	}
 
-	response := apierr.From(err)
-	isWorthRetrying := response.Status == http.StatusBadRequest || response.Status > http.StatusInternalServerError
-	if !isWorthRetrying || name == "" || errors.Is(err, oci.ErrNameInvalid) {
-		return p.failForm(w, r, err)
-	}
-
-	return p.write(w, r, response.Status, nil, html.Tags{
-		Name:      name,
-		Tab:       "edit",
-		MayChange: true,
-		Texts:     client.RepositoryTexts{Description: r.PostForm.Get("description"), Readme: r.PostForm.Get("readme")},
-		Failure:   response.Message,
-	})
+	redirect(w, r, html.Path(r.PostForm.Get("repository"), "")+"?tab=readme")
+	return nil
 }
 
 func (p repositoryForms) submitTexts(w http.ResponseWriter, r *http.Request) error {

@@ -8,11 +8,15 @@ import (
 )
 
 // readSettings stores a form's values in a request. Forms never display secrets, so an empty one keeps its value.
+// readSettings removes the secrets from the form, which the visitor gets back if the request is refused.
 func readSettings(form url.Values, settings []client.Setting) {
 	for _, s := range settings {
 		text := strings.TrimSpace(form.Get(s.Name))
-		if s.IsSecret() && text == "" {
-			continue
+		if s.IsSecret() {
+			form.Del(s.Name)
+			if text == "" {
+				continue
+			}
 		}
 
 		switch value, _ := s.Get(); value.(type) {

@@ -15,7 +15,6 @@ import (
 	"pier/api/html"
 	"pier/api/httpauth"
 	"pier/api/request"
-	"pier/fsm"
 	"pier/images"
 	"pier/images/overview"
 	"pier/images/propose"
@@ -183,10 +182,13 @@ func asPage[B html.Body](show func(*http.Request, *httpauth.Session) (B, error))
 	return func(r *http.Request, s *httpauth.Session) (html.Body, error) { return show(r, s) }
 }
 
+// pageHandler marks the handlers that only show a page, unlike those for logins and downloads.
+type pageHandler struct{ http.Handler }
+
 // page returns a handler that authorizes the visitor, and then renders and sends the content that show builds. If any
-// step fails, the visitor gets an error page.
+// step fails, UI.fail responds.
 func (p *UI) page(required permission, show pageFunc) http.Handler {
-	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
+	return pageHandler{request.Handle(func(w http.ResponseWriter, r *http.Request) error {
 		need, parseErr := required(r)
 		s, err := p.access.AuthorizePage(request.Of(w), r, need)
 		if err != nil {
@@ -201,11 +203,16 @@ func (p *UI) page(required permission, show pageFunc) http.Handler {
 			return p.fail(w, r, s, err)
 		}
 
-		if err := p.send(w, r, http.StatusOK, page); err != nil {
+		status := http.StatusOK
+		if refusal := refusalOf(r); refusal != nil {
+			status = refusal.Status
+		}
+
+		if err := p.send(w, r, status, page); err != nil {
 			return p.fail(w, r, s, err)
 		}
 		return nil
-	})
+	})}
 }
 
 // render builds and renders a page while holding a render slot. The caller sends the page afterwards, so that a slow
@@ -217,8 +224,11 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *httpauth.Session,
 	}
 	defer slot.ReleaseAndRest()
 
-	if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
-		return html.Page{}, err
+	// A page that finds no quorum hides its forms, but a form that has just failed for that reason must stay.
+	if s.Request.Fault == nil {
+		if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
+			return html.Page{}, err
+		}
 	}
 
 	body, err := show(r, s)
@@ -268,6 +278,9 @@ func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *httpauth.Session) 
 		Stale:       s != nil && s.Stale != nil,
 		Problem:     p.health.problem(),
 		Notice:      html.TakeNotice(w, r),
+		Advice:      request.Of(w).Advice,
+		Refusal:     refusalOf(r),
+		Entered:     entered(r.PostForm),
 		Path:        returnPath(r),
 		Query:       r.URL.Query().Get("q"),
 		Preferences: html.PreferencesOf(r),
@@ -319,8 +332,13 @@ func returnPath(r *http.Request) string {
 	return path
 }
 
-// fail responds with an error page, or with the login form if the visitor has to log in. The session may be nil.
+// fail shows an error in the form that caused it, or else on an error page. A visitor who has to log in gets the login
+// form instead. The session may be nil.
 func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpauth.Session, err error) error {
+	if refusalOf(r) != nil {
+		return nil // The visitor needs the form's error, so showFormAgain goes on without this page.
+	}
+
 	info := request.Of(w)
 	response := apierr.From(err)
 	status := response.Status
@@ -337,18 +355,19 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpauth.Session, e
 		return p.showLogin(w, r, status, "")
 	}
 
+	// An internal error needs the error page, which gives the request ID.
+	if status != http.StatusInternalServerError && p.showFormAgain(info, r, status, response.Message) {
+		return nil
+	}
+
 	// To a visitor, a URL with an invalid image name is simply a page that doesn't exist.
-	if errors.Is(err, oci.ErrNameInvalid) || errors.Is(err, oci.ErrTagInvalid) {
+	isImageRoute := r.PathValue("name") != ""
+	if isImageRoute && (errors.Is(err, oci.ErrNameInvalid) || errors.Is(err, oci.ErrTagInvalid)) {
 		status = http.StatusNotFound
 	}
 
-	// Unknown settings, such as webhooks, share their error code with repositories, so the path tells them apart.
-	isBelow := func(prefix string) bool { return strings.HasPrefix(r.URL.Path, prefix) }
-	isSettingsPage := isBelow("/-/webhook") || isBelow("/-/upstream") || isBelow("/-/trust") || isBelow("/-/policy")
-	isAboutImage := !isSettingsPage && !errors.Is(err, fsm.ErrPrincipalUnknown)
-
 	return p.write(w, r, status, s, html.Failure{
-		Missing: status == http.StatusNotFound && isAboutImage,
+		Missing: status == http.StatusNotFound && isImageRoute,
 		Change:  r.Method == http.MethodPost,
 		Message: response.Message,
 		Request: info.ID,

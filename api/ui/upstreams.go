@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"pier/api/admin"
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/httpauth"
@@ -102,34 +101,23 @@ func (p upstreamPages) edit(r *http.Request, s *httpauth.Session) (html.Body, er
 	return html.UpstreamForm{Name: upstream.Name, Values: upstream.Settings}, nil
 }
 
-// save returns a form handler that adds or changes an upstream, depending on call. If the settings are rejected, the
-// handler shows the form again with the reason.
+// save returns a form handler that adds or changes an upstream, depending on call.
 func (p upstreamPages) save(
 	call client.Call[client.UpstreamRequest, client.UpstreamChange],
 ) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		req := parseUpstream(r.PostForm)
 		blocks, err := p.unconfirmedBlocks(w, r, call, req)
+		if err != nil {
+			return err
+		}
 		if len(blocks) > 0 {
 			return p.write(w, r, http.StatusOK, nil, html.UpstreamForm{Name: req.Name, Values: req.Settings, Blocks: blocks})
 		}
 
-		var saved client.UpstreamChange
-		if err == nil {
-			saved, err = admin.CallFromPage(p.admin, request.Of(w), r, call, req)
-		}
+		saved, err := admin.CallFromPage(p.admin, request.Of(w), r, call, req)
 		if err != nil {
-			refusal := apierr.From(err)
-			if refusal.Status != http.StatusBadRequest && refusal.Status != http.StatusConflict {
-				return err
-			}
-
-			return p.write(w, r, refusal.Status, nil, html.UpstreamForm{
-				Name:    req.Name,
-				New:     call.Path == client.AddUpstream.Path,
-				Values:  req.Settings,
-				Failure: refusal.Message,
-			})
+			return err
 		}
 
 		r.PostForm.Set("to", "/-/upstream?name="+url.QueryEscape(saved.Name))

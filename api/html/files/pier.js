@@ -31,7 +31,7 @@ find('[data-all]')?.addEventListener('change', ({ target }) => {
   for (const box of document.querySelectorAll('[form=selection]')) box.checked = target.checked
 })
 // Save stores what the preview shows. After another edit, a new preview is needed.
-find('#rules')?.addEventListener('input', () => { find('#preview').hidden = true })
+find('#rules')?.addEventListener('input', () => find('#preview')?.remove())
 
 const pages = { r: '/', s: '/-/security', a: '/-/activity', p: '/-/access', c: '/-/cluster' }
 let previous = ''
@@ -64,25 +64,27 @@ const load = url => new Promise((resolve, reject) => {
 })
 
 // update replaces the content of an element by that of a newer page.
-async function update(part, url) {
+async function update(part, page) {
   try {
-    const next = find('#' + part.id, await load(url))
+    const next = find('#' + part.id, await page)
     if (!next) location.reload()
     else if (next.textContent !== part.textContent) part.replaceChildren(...next.childNodes)
     if (next && !next.matches('[data-live]')) delete part.dataset.live
   } catch { /* the node doesn't answer now; the page stays as it is */ }
 }
 
-for (const part of document.querySelectorAll('[data-live]')) {
-  setInterval(() => {
-    if (part.matches('[data-live]') && !document.hidden && !part.contains(document.activeElement)) update(part, location.href)
-  }, 5000)
-}
+// A page with a refused form has the address of the form's action, and must keep the user's input.
+if (!find('.refusal')) setInterval(() => {
+  let page
+  for (const part of document.querySelectorAll('[data-live]')) {
+    if (!document.hidden && !part.contains(document.activeElement)) update(part, page ??= load(location.href))
+  }
+}, 5000)
 // Without a majority, the page waits for one. Then it loads again, unless that would drop the user's input.
-if (find('#banner')) setInterval(async () => {
+if (find('#banner') && !find('.refusal')) setInterval(async () => {
   const typed = [...document.querySelectorAll('input')].some(e => e.value !== e.defaultValue)
   if (document.hidden || typed) return
   const answer = await fetch('/readyz?for=push').catch(() => null)
   if (answer?.ok) location.reload()
 }, 5000)
-for (const part of document.querySelectorAll('[data-load]')) update(part, part.dataset.load)
+for (const part of document.querySelectorAll('[data-load]')) update(part, load(part.dataset.load))
