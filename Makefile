@@ -154,7 +154,7 @@ test-manual: clients ## run the manual's command blocks, as root
 
 .PHONY: test-browser
 test-browser: ## test the web UI in Debian's chromium-headless-shell; needs Docker and MkDocs
-	cd test/e2e/browser && $(E2E_TEST) -timeout 5m .
+	cd test/e2e/browser && $(E2E_TEST) -timeout 10m .
 
 .PHONY: test-chart
 test-chart: image tool-helm tool-helm3/helm ## check the chart with Helm 3 and 4, and run its pods with Docker, as root

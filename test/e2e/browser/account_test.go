@@ -89,6 +89,7 @@ func TestExtendRobotAndRevokeInvite(t *testing.T) {
 		t.Errorf("accounts after extending the robot = %+v, %v, want ci to be active", all, err)
 	}
 	b.follow("Cluster")
+	b.waitForText("checks passed") // The findings move the invites down.
 	b.follow("Revoke " + invites[0].ID)
 	if left, err := client.ListInvites.Do(ctx, x.Control(), client.None{}); err != nil || len(left) > 0 {
 		t.Errorf("invites after the revocation = %+v, %v, want none", left, err)

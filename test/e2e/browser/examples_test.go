@@ -32,6 +32,18 @@ const (
 	day  = 24 * time.Hour
 )
 
+// refused returns the change that makes a page show an error in one of its forms.
+func refused(method, action, message string) func(*html.Frame) {
+	return func(f *html.Frame) { f.Refusal = &html.Refusal{Method: method, Action: action, Message: message} }
+}
+
+func advised(f *html.Frame) {
+	f.Advice = []string{
+		"bob is still granted push on payments/**; revoke it with `pier access revoke bob push 'payments/**'`",
+		"the robot payments-ci remains; replace its secret with `pier robot rotate payments-ci`",
+	}
+}
+
 func examples() []example {
 	found := repositories()[:2]
 	for i := range found {
@@ -77,11 +89,11 @@ func examples() []example {
 		{"robot-expired", html.SubjectPage{Subject: subjects()[6], MayChange: true, Rights: client.RightNames}, nil},
 		{"user-of-provider", html.SubjectPage{Subject: subjects()[2], MayChange: true, Rights: client.RightNames}, nil},
 		{"account", html.Account{
-			Subject: subjects()[1], Lifetimes: []int{7, 30, 90, 365}, MayChange: true, Changed: true,
+			Subject: subjects()[1], Lifetimes: []int{7, 30, 90, 365}, MayChange: true,
 		}, nil},
 		{"account-of-provider", html.Account{Subject: subjects()[0], Lifetimes: []int{7, 30}, MayChange: true}, nil},
 		{"token", html.Secret{Name: "mira", Secret: "pier_JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Token: "laptop"}, nil},
-		{"secret", html.Secret{Name: "ci-docs", Secret: "JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Robot: true}, nil},
+		{"secret", html.Secret{Name: "ci-docs", Secret: "JHX7Y3K2QWJ5NPZ4T6VRBM2LDA", Robot: true}, advised},
 		{"cluster", cluster(), nil},
 		{"cluster-zones", zonedCluster(), nil},
 		{"cluster-bucket", clusterWithBucket(), nil},

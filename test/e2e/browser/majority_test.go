@@ -30,7 +30,7 @@ func TestPagesAreReadOnlyWithoutQuorum(t *testing.T) {
 	if status := b.follow("Delete"); status != http.StatusServiceUnavailable {
 		t.Errorf("status of a deletion without a quorum = %d, want 503", status)
 	}
-	b.waitForText("reaches no majority")
+	b.waitForText("reaches no majority", "Delete the tag 1?")
 
 	if got := root.digest(tag); got != digest {
 		t.Errorf("after the refused deletion, the tag points to %s, want %s", got, digest)

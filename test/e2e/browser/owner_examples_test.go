@@ -48,10 +48,7 @@ func ownerExamples() []example {
 			{Name: "payments", Owners: []string{"alice", "group:payments"}, Repositories: 12, Quota: 50 << 30, Used: 9 << 30},
 			{Name: "retail/web", Owners: []string{"group:web"}},
 		}}, nil},
-		{"advice", html.Advice{Steps: []string{
-			"bob is still granted push on payments/**; revoke it with `pier access revoke bob push 'payments/**'`",
-			"the robot payments-ci remains; replace its secret with `pier robot rotate payments-ci`",
-		}}, nil},
+		{"advice", html.Advice{}, advised},
 		{"owner-access", rules, owner},
 		{"owner-trust-form", html.TrustForm{TrustRequest: client.TrustRequest{Rule: trust}}, owner},
 		{"owner-webhook-form", html.WebhookForm{New: true, Values: map[string]string{}}, owner},

@@ -112,7 +112,8 @@ func (b *tab) focusFaults() []string {
 		const stops = [...document.querySelectorAll('a, button, input, textarea, select, summary, code')]
 			.filter(e => e.type !== 'hidden' && e.checkVisibility() &&
 			(e.localName !== 'code' || e.scrollWidth > e.clientWidth))
-		window.left = stops.slice(stops.indexOf(document.activeElement) + 1) // a field may have the focus from the start
+		// A field or an error may have the focus from the start.
+		window.left = stops.filter(e => document.activeElement.compareDocumentPosition(e) & Node.DOCUMENT_POSITION_FOLLOWING)
 		window.faults = []
 		document.addEventListener('focusin', ({ target }) => {
 			if (target !== left.shift()) faults.push('focused out of order: ' + target.outerHTML.slice(0, 120))

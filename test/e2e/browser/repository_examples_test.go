@@ -44,6 +44,9 @@ func repositoryExamples() []example {
 		{Digest: digestOf("2"), Tags: []string{"feature-checkout-with-saved-cards-and-invoices-b3f0c2e"}},
 	}
 
+	var inUse client.Preview
+	inUse.Add(client.Affected{Tag: "stable", InUse: []client.InUse{{Name: "production", Reported: ago(0)}}})
+
 	return []example{
 		{"namespace", namespaceWith(platformRepositories()), func(f *html.Frame) {
 			f.Problem = html.Problem{Down: []string{"birch"}, Unwritable: []string{"fir"}}
@@ -55,6 +58,7 @@ func repositoryExamples() []example {
 		{"repository-access", repositoryTab("access"), nil},
 		{"repository-settings", repositoryTab("settings"), nil},
 		{"delete-tags", html.Confirmation{Repository: "platform/api", Images: images, Back: "/"}, nil},
+		{"delete-in-use", html.Confirmation{Repository: "platform/api", Images: images, Back: "/", Preview: inUse}, nil},
 		{"purge", html.Confirmation{Repository: "platform/api", Images: images[:1], Back: "/", Purge: true}, nil},
 		{"policies", html.Policies{MayChange: true, Rows: []html.PolicyRow{
 			{
@@ -81,7 +85,6 @@ func repositoryExamples() []example {
 		}, nil},
 		{"policy-wrong", html.PolicyForm{
 			Pattern: "web/**", Values: map[string]string{"quota": "much"},
-			Failure: `quota "much": want a size above zero, such as 500GiB`,
-		}, nil},
+		}, refused("GET", "/-/policy", `quota "much": want a size above zero, such as 500GiB`)},
 	}
 }

@@ -71,6 +71,7 @@ func TestRepositoryFormsApplyChanges(t *testing.T) {
 	if strings.Contains(b.text(), "would be deleted") {
 		t.Error("the outdated preview is still shown after the policy was edited, want it hidden")
 	}
+	b.press("Other rules")
 	b.clickCheckbox("Accept indexes that lack some platforms")
 	b.follow("Preview")
 	b.waitForText("No tags would be deleted")

@@ -1,0 +1,301 @@
+//go:build e2e
+
+package browser
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/network"
+	"github.com/chromedp/chromedp"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"pier/api/client"
+	"pier/test/kit/cosign"
+	"pier/test/kit/harness"
+	"pier/test/kit/oidc"
+)
+
+// mistake describes how to get a form wrong, and how to correct it.
+type mistake struct {
+	// template is the name of the file that defines the form, and form is the form's CSS selector on the page.
+	template, page, form string
+	// wrong and corrected hold the fields to fill in, as in a URL's query, but without escaping.
+	wrong, corrected string
+}
+
+// mistakes returns a mistake for each form that has fields. Later forms use what earlier ones have created.
+func mistakes(upstream string) []mistake {
+	const guess = "current=a guess"
+	password := "current=" + passwordOf("root")
+	key := "keys=" + cosign.NewKey().Public()
+	action := func(path string) string { return `main form[action="/-/` + path + `"]` }
+
+	return []mistake{
+		{"login", "/-/login", action("login"), "name=root&password=a guess", "password=" + passwordOf("root")},
+		{"namespaces", "/-/namespaces", "#add-namespace", "name=shop&owner=alice&quota=lots", "quota=1GiB"},
+		{"namespaces", "/-/limits", "form:has([name=allow])", "allow=ci/test", "allow=127.0.0.1:1"},
+		{"namespaces", "/-/limits", "form:has([name=robot-lifetime])", "robot-lifetime=long", "robot-lifetime=90d"},
+		{"access", "/-/access", "#add-user", "name=bob&groups=dev&" + guess, password},
+		{"access", "/shop/?tab=access", "#add-robot", "name=shop ci&right=pull&" + password, "name=shop-ci&" + password},
+		{"access", "/-/access", "#add-grant", "subject=bbo&right=delete&pattern=team/**", "subject=bob"},
+		{"access", "/-/access", action("access"), "who=bob&right=pull&repository=Team", "repository=team/app"},
+		{"access", "/-/access/bob", action("access/grant"), "right=pull&pattern=Team", "pattern=team/**"},
+		{"access", "/-/access/bob", "form:has([name=groups])", "groups=dev, o/p!", "groups=dev, ops"},
+		{"access", "/-/access/bob", "#new-secret", guess, password},
+		{"access", "/-/access/jane", "#unbind", guess, password},
+		{"access", "/-/access/shop-ci", "#extend", "ttl=long&" + password, "ttl=9d&" + password},
+		{"group", "/-/access/group:dev", action("access/group/add"), "members=alcie", "members=alice"},
+		{
+			"trust", "/-/trust", action("trust"),
+			"name=shop-main&robot=shop-cd&issuer=https://127.0.0.1:1&audience=pier&claims=sub=a\nref=b&" + password,
+			"robot=shop-ci&" + password,
+		},
+		{"signer", "/-/signers", "#add-signer", "name=release&keys=no key", key},
+		{"signer", "/-/signers", "#signer-1", "keys=no key", key},
+		{"policy", "/-/policies", action("policy"), "pattern=team/*/app", "pattern=team/**"},
+		{
+			"policy", "/-/policy?pattern=team/**", "#rules",
+			"quota=lots&scanned-tags=v*&fail-on=high&fixable=yes", "quota=1GiB",
+		},
+		{"allowlist", "/-/allowlist", action("allowlist/add"), "id=CVE-1&pattern=**&reason=ok&expires=x", "expires=9d"},
+		{
+			"webhook", "/-/webhook/edit", action("webhook/add"),
+			"name=chat&url=http://127.0.0.1:1/key&secret=tangerine&format=slack&types=x", "url=http://127.0.0.1:1&types=",
+		},
+		{"webhook", "/-/webhook?name=chat", action("webhook/replay"), "since=ever", "since=1h"},
+		{
+			"upstream", "/-/upstream/edit?name=" + upstream, action("upstream/set"),
+			"user=acme&password=tangerine&limit=lots", "password=tangerine&limit=1GiB",
+		},
+		{"upstream", "/-/upstream?remove=yes&name=" + upstream, action("upstream/remove"), "force=", "force=yes"},
+		{"cluster", "/-/cluster?check=all", "#replication", "replicas=2&write-quorum=3", "write-quorum=2"},
+		{"repository", "/team/app", "#add-tag", "tag=1", "tag=qa"},
+		{"image", "/team/app:1", "#add-tag", "tag=2", "replace=yes"},
+		{"repository_tabs", "/team/app?tab=edit", ".texts", "description=a\tb\a&readme=\n# <App>", "description=App"},
+		{"trash", "/-/trash", action("trash"), "pattern=team/**&since=ever", "since=1h"},
+		{"trash", "/-/trash", action("tag/set"), "tag=-", "tag=earlier"},
+		{"repository_tabs", "/team/app?tab=settings", "#rename", "name=Team/Web", "name=team/web"},
+		{"security", "/-/security", action("security"), "pattern=Team//", "pattern=team/**"},
+		{"reports", "/-/find", action("find"), "fixable=true&text=" + strings.Repeat("long", 99), "text=openssl"},
+		{"activity", "/-/activity", action("activity"), "who=root&since=20260-01-01", "since=2026-01-01"},
+		{"account", "/-/account", action("account/token"), "name=laptop&read-only=yes&ttl=7d&" + guess, password},
+		{
+			"account", "/-/account", "#password",
+			"password=tangerine&again=tangerien&" + password, "password=tangerine&again=tangerine&" + password,
+		},
+	}
+}
+
+// formsWithoutMistakes names, for each template, the form whose fields accept whatever a visitor can enter.
+var formsWithoutMistakes = map[string]string{
+	"layout":          "the search box",
+	"repositories":    "the filter of repositories",
+	"repository":      "the filter of tags",
+	"repository_tabs": "the choice of a tag's history",
+	"trash":           "the choice of a repository to restore",
+}
+
+func TestEveryFormHasAMistake(t *testing.T) {
+	paths, err := filepath.Glob("../../../api/html/files/*.html")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("listing the templates = %v, %v, want at least one file", paths, err)
+	}
+
+	covered := map[string]int{}
+	for name := range formsWithoutMistakes {
+		covered[name]++
+	}
+	for _, m := range mistakes("") {
+		covered[m.template]++
+	}
+
+	// Any template that a form includes counts as a field, apart from those that are known to have none.
+	noField := regexp.MustCompile(
+		`<input type="hidden"|template "(icon|moved|policy-key|preview-warning|upstream-name|webhook-name)"`)
+	field := regexp.MustCompile(`<input|<select|<textarea|template "`)
+
+	for _, path := range paths {
+		source, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		forms := regexp.MustCompile(`(?s)<form.*?</form>`).FindAll(noField.ReplaceAll(source, nil), -1)
+		forms = slices.DeleteFunc(forms, func(form []byte) bool { return !field.Match(form) })
+
+		name := strings.TrimSuffix(filepath.Base(path), ".html")
+		if len(forms) != covered[name] {
+			t.Errorf("%s has %d forms with fields, but the mistakes cover %d", path, len(forms), covered[name])
+		}
+	}
+}
+
+// The test runs in English without scripts, and in Korean with them. If PIER_SCREENSHOTS names a directory, the test
+// saves a screenshot of each refused form there.
+func TestFormsForgiveMistakes(t *testing.T) {
+	t.Parallel()
+
+	for _, language := range []string{"en", "ko"} {
+		t.Run(language, func(t *testing.T) {
+			c := startCluster(t)
+			upstream := prepareForms(t, c)
+			addBoundUser(t, c, "jane")
+
+			b := openBrowser(t)
+			run(b, "resize", chromedp.EmulateViewport(1280, 800))
+			call(b, network.SetExtraHTTPHeaders,
+				network.SetExtraHTTPHeadersParams{Headers: network.Headers{"Accept-Language": language}})
+			if language == "en" {
+				b.withoutScripts()
+			}
+
+			for i, m := range mistakes(upstream) {
+				b.visit(c.Nodes[0].URL() + m.page)
+				b.makeAndCorrect(m, fmt.Sprintf("mistake-%02d-%s-%s.png", i, m.template, language))
+			}
+		})
+	}
+}
+
+// prepareForms creates the images, the signer and the upstream that the mistakes need, and returns the upstream's name.
+func prepareForms(t *testing.T, c *harness.Cluster) string {
+	x := c.Nodes[0]
+	root := asUser(c, "root")
+	app := host(x) + "/team/app:"
+
+	root.pushRandom(app + "reused")
+	c.Must(remote.Delete(root.reference(app+"reused"), root.user))
+	for _, tag := range []string{"reused", "1", "2"} {
+		root.pushRandom(app + tag)
+	}
+
+	signer := client.Signer{Name: "build", Keys: []string{cosign.NewKey().Public()}}
+	c.Must(client.AddSigner.Run(t.Context(), x.Control(), signer))
+
+	// An upstream whose allow list excludes a mirrored repository can only be removed by force.
+	other := harness.StartWith(t, 1, harness.Options{Loopback: true})
+	upstream := client.UpstreamRequest{Name: host(other.Nodes[0]), Settings: client.UpstreamSettings{"as": "hq"}}
+	asUser(other, "root").pushRandom(upstream.Name + "/app:1")
+	c.Must(client.AddUpstream.Run(t.Context(), x.Control(), upstream))
+
+	_, err := remote.Get(root.reference(host(x)+"/hq/app:1"), root.user)
+	c.Must(err)
+
+	upstream.Settings = client.UpstreamSettings{"allow": "library/*"}
+	c.Must(client.SetUpstream.Run(t.Context(), x.Control(), upstream))
+	return upstream.Name
+}
+
+// addBoundUser adds an identity provider, and logs in as one of its users.
+func addBoundUser(t *testing.T, c *harness.Cluster, name string) {
+	x := c.Nodes[0]
+	issuer := oidc.New(t, nil)
+	provider := client.Provider{Name: "corp", OIDC: &client.OIDC{
+		Issuer: issuer.Issuer(), ClientID: issuer.ClientID, All: true, IDTokens: true,
+	}}
+	c.Must(client.AddProvider.Run(t.Context(), x.Control(), client.ProviderRequest{Provider: provider}))
+	c.Must(client.AddUser.Run(t.Context(), x.Control(), client.UserRequest{Name: name, Provider: "corp"}))
+
+	token := issuer.Token(time.Now(), map[string]any{"aud": issuer.ClientID, "preferred_username": name})
+	response, err := http.PostForm(x.URL()+"/token", url.Values{
+		"grant_type":         {"urn:ietf:params:oauth:grant-type:token-exchange"},
+		"subject_token_type": {"urn:ietf:params:oauth:token-type:id_token"},
+		"subject_token":      {token},
+	})
+	c.Must(err)
+	c.Must(response.Body.Close())
+
+	if response.StatusCode != http.StatusOK {
+		t.Fatalf("login of %s through the provider: status = %d, want 200", name, response.StatusCode)
+	}
+}
+
+// makeAndCorrect submits a form with a mistake, checks the response, and submits the corrected form.
+func (b *tab) makeAndCorrect(m mistake, picture string) {
+	b.Helper()
+	name := m.form + " on " + m.page
+
+	inForm[bool](b, m, `const opener = form.popover && document.querySelector('[popovertarget=' + form.id + ']')
+		opener?.scrollIntoView({ block: 'center' })
+		opener?.click()
+		form.closest('details')?.setAttribute('open', '')
+		return true`)
+
+	// The second attempt starts from the page with the error. Wrong passwords aren't repeated, because they are limited.
+	attempts := 2
+	if strings.Contains(m.wrong, "a guess") {
+		attempts = 1
+	}
+
+	for range attempts {
+		want, status := b.submit(m, m.wrong)
+		showsError := inForm[bool](b, m, `const alert = form?.querySelector('[role=alert]')
+			const box = alert?.getBoundingClientRect()
+			return !!alert?.innerText && alert.contains(document.elementFromPoint(box.x + 5, box.y + 5))`)
+		if status/100 != 4 || !showsError {
+			b.Errorf("%s: status = %d, want 4xx and a visible error in the form; the page has:\n%s", name, status, b.text())
+			return
+		}
+
+		for field := range want {
+			isWebhookURL := m.template == "webhook" && field == "url"
+			if isWebhookURL || slices.Contains([]string{"current", "password", "again", "secret"}, field) {
+				want[field] = ""
+			}
+		}
+		if got := inForm[map[string]string](b, m, returnValues); !maps.Equal(got, want) {
+			b.Errorf("%s: values after the mistake = %q, want %q", name, got, want)
+		}
+		if inForm[bool](b, m, "return [...form.querySelectorAll('[type=password]')].some(field => field.value)") {
+			b.Errorf("%s: a password field is filled in after the mistake, want it empty", name)
+		}
+	}
+
+	if directory := os.Getenv("PIER_SCREENSHOTS"); directory != "" {
+		b.must(os.WriteFile(filepath.Join(directory, picture), run(b, "picture", chromedp.CaptureScreenshot()), 0o644))
+	}
+
+	if _, status := b.submit(m, m.corrected); status != http.StatusOK {
+		b.Errorf("%s: status after the correction = %d, want 200; the page has:\n%s", name, status, b.text())
+	}
+}
+
+const returnValues = `return Object.fromEntries([...new FormData(form)].filter(([name]) => name !== 'from'))`
+
+// submit fills in fields and clicks the form's button. It returns all of the form's values, and the response's status.
+func (b *tab) submit(m mistake, fields string) (map[string]string, int) {
+	b.Helper()
+	quoted, err := json.Marshal(strings.Split(fields, "&"))
+	b.must(err)
+
+	values := inForm[map[string]string](b, m, `for (const pair of `+string(quoted)+`) {
+			const [name, value] = pair.split(/=(.*)/s)
+			const field = form.elements[name]
+			field[field.type === 'checkbox' ? 'checked' : 'value'] = value
+		}
+		`+returnValues)
+
+	button := chromedp.JSPath(fmt.Sprintf("document.querySelector(%q)", m.form+" button:not([type])"))
+	if inForm[bool](b, m, "return !form.querySelector('button')") {
+		search := chromedp.JSPath(fmt.Sprintf("document.querySelector(%q)", m.form+" [type=search]"))
+		return values, b.load("submit "+m.form, chromedp.SendKeys(search, "\r"))
+	}
+	return values, b.load("submit "+m.form, chromedp.Click(button))
+}
+
+// inForm runs the body of a JavaScript function, in which the variable form is the mistake's form.
+func inForm[T any](b *tab, m mistake, body string) T {
+	b.Helper()
+	return evaluate[T](b, fmt.Sprintf("(form => { %s })(document.querySelector(%q))", body, m.form))
+}
