@@ -112,8 +112,8 @@ func TestOwnerFormsFollowTheLimits(t *testing.T) {
 		hook := []string{"name=shop-cd", "namespace=shop", "url=https://other.test", "registry=registry.test"}
 		hook = append(hook, "from=/-/webhook/edit")
 		f.Seen(submit(f, n, "/-/webhook/add", olga, hook...), 400, `value="shop-cd"`, `value="shop" selected`)
-		f.WantHeader(submit(f, n, "/-/access/robot", olga, "name=shop-ci", "namespace=shop", "login=trust", olgasPassword),
-			"Location: /-/access/shop-ci")
+		f.Seen(submit(f, n, "/-/access/robot", olga, "name=shop-ci", "namespace=shop", "login=trust", olgasPassword),
+			200, "shop-ci has no permissions", `href="/-/access/shop-ci"`)
 
 		rule := []string{"name=shop-main", "robot=shop-ci", "issuer=https://ci.test", "audience=a", "claims=sub=a b\r\nc=d"}
 		rule = append(rule, "to="+rules)

@@ -103,10 +103,11 @@ func TestPagesListSearchAndDescribeImages(t *testing.T) {
 		f.See(n, "/team/app@"+old.String(), 200, "", "linux/amd64", `href="/team/app:1.0"`)
 		f.See(n, `/?q=%3Cscript%3Ealert(1)%3C/script%3E`, 200, "", "!<script>alert")
 		for _, missing := range []string{
-			"/team/none", "/team/app:none", "/team/app@" + apitest.SomeDigest, "/Team", "/team/app:a:b", "/-/none",
+			"/team/none", "/team/app:none", "/team/app@" + apitest.SomeDigest, "/Team", "/team/app:a:b",
 		} {
 			f.See(n, missing, 404, "", "Image not found")
 		}
+		f.See(n, "/-/none", 404, "", "No such page", "!Image not found")
 		for pasted, to := range map[string]string{
 			"docker pull " + host + "/team/app:1.1": "/team/app:1.1", "https://" + host + "/team/app": "/team/app",
 			"v2/taken:1": "/-/r/v2/taken:1", "team/app@" + d.String(): "/team/app@" + d.String(),

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
-	"strings"
 
 	"pier/api/html"
 	"pier/api/request"
@@ -17,12 +17,15 @@ import (
 // goes to, confirmations, and passwords. readSettings removes the secrets that a request declares.
 var unkeptFields = []string{"from", "to", "confirmed", "current", "password", "again"}
 
+// misplacedSecret matches the secrets that are easily pasted into a public field: a private key as PEM or as a JWK, and
+// a URL with a password.
+var misplacedSecret = regexp.MustCompile(`PRIVATE KEY-----|"d"\s*:\s*"|^\s*\w+://[^/\s]*@`)
+
 // entered returns those values of a form that may be shown to the visitor again.
 func entered(form url.Values) url.Values {
 	kept := maps.Clone(form)
 	maps.DeleteFunc(kept, func(name string, values []string) bool {
-		// A private key is easily pasted in place of a public key or a certificate.
-		return slices.Contains(unkeptFields, name) || strings.Contains(values[0], "PRIVATE KEY-----")
+		return slices.Contains(unkeptFields, name) || misplacedSecret.MatchString(values[0])
 	})
 	return kept
 }

@@ -105,6 +105,9 @@ func (p *UI) routeAll() {
 		html.SetPreferences(w, r)
 		return nil
 	}))
+	p.mux.Handle("GET /-/", request.Handle(func(w http.ResponseWriter, r *http.Request) error {
+		return p.fail(w, r, nil, apierr.New(http.StatusNotFound, apierr.Unsupported, "no such page"))
+	}))
 	p.routeLogin()
 
 	details := imageViews{
