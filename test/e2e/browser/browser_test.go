@@ -193,6 +193,17 @@ func (b *tab) load(what string, action chromedp.Action[chromedp.Void]) int {
 	if err != nil {
 		b.Fatalf("the browser action %q didn't load a page: %v", what, err)
 	}
+
+	// Chromium applies autofocus with the first frame, and complains if the test has moved the focus before that.
+	const awaitsFocus = `document.activeElement === document.body &&
+		!!document.querySelector('[autofocus]')?.checkVisibility()`
+	wait.Until(b, waitTimeout, "the page has applied autofocus", func() error {
+		if evaluate[bool](b, awaitsFocus) {
+			return errors.New("no element has the focus")
+		}
+		return nil
+	})
+
 	return int(answer.Status)
 }
 
