@@ -79,6 +79,8 @@ func TestAliasesTellCommandsFromArgumentsAndValues(t *testing.T) {
 	for line, want := range map[string]string{
 		"--server tag -o json du tag":  "storage du --server tag -o json tag",
 		"-ojson --data-dir=d tag ls a": "image -ojson --data-dir=d ls a",
+		"-ojson du":                    "storage du -ojson",
+		"backup -ojson ls /b":          "backup -ojson ls /b",
 		"audit":                        "audit ls",
 		"audit -f --repository events": "audit ls -f --repository events",
 		"audit -o json events":         "audit -o json events",

@@ -152,6 +152,8 @@ func TestMistypedCommandsGetSuggestions(t *testing.T) {
 		"cache":                          "did you mean upstream?",
 		"mirrors add --url x":            "did you mean upstream?",
 		"users":                          "did you mean user?",
+		"tokens":                         "did you mean auth token?",
+		"logn":                           "did you mean auth login?",
 		"uesr":                           "did you mean user?",
 		"list robots":                    "did you mean robot list?",
 		"trash delete":                   "did you mean trash empty?",

@@ -1,12 +1,10 @@
 package cli
 
 import (
-	"errors"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // Alias says what a top-level command of version 0.3.0 stands for today.
@@ -50,7 +48,7 @@ var Aliases = map[string]Alias{
 // ExpandAlias returns the arguments of a command line in their present spelling. Flags may precede the command.
 // Shell completion knows only the present spellings.
 func ExpandAlias(root *cobra.Command, args []string) []string {
-	words, _ := skipFlags(root, args)
+	words := skipFlags(root, args)
 	if len(words) == 0 {
 		return args
 	}
@@ -80,29 +78,37 @@ func ExpandAlias(root *cobra.Command, args []string) []string {
 func isImplied(verb *cobra.Command, args []string) bool {
 	takesArguments := placeholder(verb, 0) != ""
 
-	words, err := skipFlags(verb, args)
+	words := skipFlags(verb, args)
 	switch {
-	case errors.Is(err, pflag.ErrHelp):
-		return false
 	case len(words) > 0:
-		followsDashes := slices.Contains(args[:len(args)-len(words)], "--")
-		return takesArguments && (followsDashes || Subcommand(verb.Parent(), words[0]) == nil)
+		return takesArguments && Subcommand(verb.Parent(), words[0]) == nil
+	case slices.Contains(args, "--help") || slices.Contains(args, "-h"):
+		return false
 	default:
 		return len(args) > 0 || !takesArguments
 	}
 }
 
-// skipFlags returns args from the first one that is neither a flag nor its value, without setting any flag. Like cobra,
-// it assumes that an unknown flag has a value. The error is pflag.ErrHelp if one of the skipped flags asks for help.
-func skipFlags(cmd *cobra.Command, args []string) ([]string, error) {
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.AddFlagSet(cmd.Flags())
-	flags.SetInterspersed(false)
-	flags.ParseErrorsAllowlist.UnknownFlags = true
-	flags.Usage = func() {}
+// skipFlags returns args from the first one that is neither a flag of cmd nor its value. It follows the rule by which
+// cobra finds a subcommand: --name and -n take the next argument, unless they are known switches.
+func skipFlags(cmd *cobra.Command, args []string) []string {
+	for len(args) > 0 && strings.HasPrefix(args[0], "-") && strings.Trim(args[0], "-") != "" {
+		name, isLong := strings.CutPrefix(args[0], "--")
+		args = args[1:]
 
-	err := flags.ParseAll(args, func(*pflag.Flag, string) error { return nil })
-	return flags.Args(), err
+		flag := cmd.Flags().Lookup(name)
+		if !isLong {
+			flag = cmd.Flags().ShorthandLookup(name[1:2])
+		}
+
+		hasValue := strings.Contains(name, "=") || !isLong && len(name) > 2
+		isSwitch := flag != nil && flag.NoOptDefVal != ""
+		if !hasValue && !isSwitch && len(args) > 0 {
+			args = args[1:]
+		}
+	}
+
+	return args
 }
 
 // RequireVerb makes a noun exit with ExitUsage after it has printed its help. A script that runs `pier backup $TARGET`

@@ -34,8 +34,7 @@ func CheckDestination(path string) error {
 	}
 
 	if resemblesSubcommand(path) && IsMissing(path) {
-		return UsageError("%s looks like a subcommand, but there is no such subcommand; "+
-			"see --help, or write ./%[1]s for a local path", path)
+		return UsageError("%s looks like a subcommand; see --help, or write ./%[1]s for a local path", path)
 	}
 
 	return nil

@@ -54,7 +54,7 @@ func addShow(noun *cobra.Command) {
 
 	show := &cobra.Command{
 		Use:               "show " + strings.ToUpper(key.field),
-		Short:             "Show the details for one " + key.field + " in the list",
+		Short:             "Show all fields of one " + noun.Name() + " entry",
 		Example:           "  " + noun.CommandPath() + " show " + key.example,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: list.ValidArgsFunction,

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
@@ -126,6 +127,12 @@ func suggestCommand(parent *cobra.Command, args []string) string {
 	for _, word := range []string{typed, StandardVerb(typed), strings.TrimSuffix(typed, "s")} {
 		if other, ok := Synonyms[strings.TrimPrefix(parent.CommandPath()+" "+word, "pier ")]; ok {
 			return suggest(other)
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(Aliases)) {
+		if !parent.HasParent() && len(typed) > minAbbreviation && differsByOneTypo(typed, name) {
+			return suggest(Aliases[name].Command)
 		}
 	}
 

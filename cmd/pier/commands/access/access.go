@@ -70,14 +70,17 @@ func newGrant(s *cli.Session) *cobra.Command {
 		Short: "Grant a permission on repositories",
 		Long: "SUBJECT is a user, a robot, group:NAME, authenticated (everyone who is logged in), or anonymous\n" +
 			"(every client).\n\n" +
-			"PERMISSION is pull, push (which includes pull), delete, report (which allows `pier image in-use set`), or\n" +
-			"admin (which includes all of these).\n" +
-			"scan is the part of push that `pier scan run` needs. It allows reading images, even unsigned ones, without\n" +
-			"counting as a pull, and attaching SBOMs and reports.\n" +
-			"owner can be granted on a namespace, such as team/**. It includes admin, and allows managing the\n" +
-			"namespace's grants, robots, trust rules, policies, webhooks and signers.\n" +
-			"Two more permissions can be granted only on the pattern **: backup allows `pier backup create`, and monitor\n" +
-			"allows `pier cluster status`, `pier doctor` and /metrics.\n\n" +
+			"PERMISSION is one of these:\n" +
+			"  pull     Pull images.\n" +
+			"  push     Push, pull and scan images.\n" +
+			"  delete   Delete images.\n" +
+			"  scan     Read images, even unsigned ones, without counting as a pull; attach SBOMs and reports.\n" +
+			"  report   Run `pier image in-use set`.\n" +
+			"  admin    Do all of the above.\n" +
+			"  owner    On a namespace such as team/**: do what admin allows, and manage its grants, robots,\n" +
+			"           trust rules, policies, webhooks and signers.\n" +
+			"  backup   Only on **: run `pier backup create`.\n" +
+			"  monitor  Only on **: run `pier status` and `pier doctor`, and read /metrics.\n\n" +
 			"PATTERN selects repositories: * matches within one path segment, and ** matches any number of\n" +
 			"segments. Quote the pattern so that your shell doesn't expand it.",
 		Example: "  pier access grant alice push 'team/**'\n  pier access grant anonymous pull 'public/**'\n" +

@@ -22,7 +22,8 @@ func newAddTag(s *cli.Session) *cobra.Command {
 		Use:   "tag IMAGE TAG…",
 		Short: "Add tags to an image, without pulling or pushing it",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. The new tags are in the same repository, and either all\n" +
-			"of them are set or none. The command needs the push permission, and policies apply as they do to a push.",
+			"of them are set or none. The command needs the push permission, and policies apply as they do to a push.\n\n" +
+			"To promote an image to another repository, use a registry client, as in `crane copy SOURCE TARGET`.",
 		Example: "  pier image tag team/app:1.2 stable\n  pier image tag team/app:1.3 stable latest --replace",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -55,6 +55,7 @@ func NewScan() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "scan",
 		Short:   "Scan images, and find or dismiss vulnerabilities",
+		Long:    "For the findings of a single image, use `pier image show`.",
 		Example: "  pier scan run 'team/**'\n  pier scan find CVE-2026-1234",
 	}
 
