@@ -92,6 +92,8 @@ type Options struct {
 // Result counts what a transfer has done so far.
 type Result struct {
 	Repositories int `json:"repositories"`
+	// Names lists those repositories by their names in the destination.
+	Names []string `json:"-"`
 	// Images counts the selected tags, plus the untagged manifests that the source lists. Begun and Done count how many
 	// of them have been started and finished.
 	Images int `json:"-"`

@@ -117,6 +117,7 @@ func (r *repository) list(ctx context.Context) error {
 	r.update(func(result *Result) {
 		if r.imageCount() > 0 {
 			result.Repositories++
+			result.Names = append(result.Names, r.destName)
 		}
 
 		result.Images += r.imageCount()

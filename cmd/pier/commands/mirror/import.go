@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/harbor"
 	"pier/images/remote"
@@ -178,8 +180,26 @@ func (o *importOptions) run(name string) error {
 		return o.EndEarly(&result, &result.Omissions, err)
 	}
 
+	for _, repo := range result.Names {
+		o.warnIfBlocked(repo)
+	}
+
 	err = o.Print(result, func(w io.Writer) { o.summarize(w, result) })
 	return cli.ExitUnless(result.Failed == 0, cli.ExitFailure, err)
+}
+
+// warnIfBlocked warns if a policy keeps clients from pulling a tag of an imported repository. The images have been
+// stored, so a failed check doesn't fail the command.
+func (o *importOptions) warnIfBlocked(repo string) {
+	policies, _ := cli.Call(&o.Session, client.ExplainPolicy, client.ListRequest{Repository: repo})
+	if !slices.ContainsFunc(policies, func(p client.Policy) bool { return len(p.Signers) > 0 }) {
+		return
+	}
+
+	tags, _, _ := o.Tags(client.ListRequest{Repository: repo, Platforms: true, Fold: true}, math.MaxInt)
+	if slices.ContainsFunc(tags, func(tag client.Tag) bool { return len(tag.MissingSigners) > 0 }) {
+		o.Warn("some images can't be pulled until they are signed; `pier image ls " + repo + "` marks them")
+	}
 }
 
 func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
