@@ -360,7 +360,8 @@ func TestClusterPageShowsNodeStatesAndFindings(t *testing.T) {
 		f.See(n, "/-/cluster", 200, root, "/-/cluster?check=all")
 
 		n.Config.Doctor = func(ctx context.Context) []client.Finding {
-			return []client.Finding{client.Fine("disk", "fine"), client.Problem("disk", "it is <full>", "run `pier storage gc --now`")}
+			full := client.Problem("disk", "it is <full>", "run `pier storage gc --now`")
+			return []client.Finding{client.Fine("disk", "fine"), full}
 		}
 		n.Renew()
 		f.See(n, "/-/cluster?check=all", 200, root, "It is &lt;full&gt;", "pier storage gc --now")

@@ -216,7 +216,7 @@ func TestHistoryContinuesAfterAFullPage(t *testing.T) {
 
 	code, stdout, stderr := runCommandLine(t, "image history team/app:latest -o json")
 	if code != 0 || strings.Count(stdout, "boundary") != 1 || strings.Count(stdout, "oldest") != 1 {
-		t.Errorf("pier image history exited with %d (stderr: %s), want 0 and the entries \"boundary\" and \"oldest\" once each",
+		t.Errorf("the command exited with %d (stderr: %s), want 0 and the entries \"boundary\" and \"oldest\" once each",
 			code, stderr)
 	}
 }

@@ -101,7 +101,7 @@ func skipFlags(cmd *cobra.Command, args []string) []string {
 			flag = cmd.Flags().ShorthandLookup(name[1:2])
 		}
 
-		hasValue := strings.Contains(name, "=") || !isLong && len(name) > 2
+		hasValue := strings.Contains(name, "=") || (!isLong && len(name) > 2)
 		isSwitch := flag != nil && flag.NoOptDefVal != ""
 		if !hasValue && !isSwitch && len(args) > 0 {
 			args = args[1:]

@@ -61,7 +61,8 @@ func Wrap(text string, width int) string {
 
 		words := strings.Fields(line[len(label):])
 		overflows := func(word string) bool { return len(indent+word) > width }
-		if len(indent) > width/2 || len(indent) > len(hangingIndent) && slices.ContainsFunc(words, overflows) {
+		isCramped := len(indent) > width/2 || slices.ContainsFunc(words, overflows)
+		if isCramped && len(indent) > len(hangingIndent) {
 			fmt.Fprintln(&wrapped, strings.TrimRight(label, " "))
 			label = hangingIndent
 			indent = hangingIndent

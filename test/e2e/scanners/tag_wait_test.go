@@ -53,7 +53,7 @@ func TestTagCommandsWaitOnlyForAScan(t *testing.T) {
 		t.Helper()
 
 		out := &waitWatcher{onWait: onWait}
-		cmd := images.NewTag()
+		cmd := images.NewImage()
 		cmd.SilenceUsage = true
 		cmd.SetArgs(strings.Fields(line)[1:])
 		cmd.SetOut(out)
@@ -66,25 +66,25 @@ func TestTagCommandsWaitOnlyForAScan(t *testing.T) {
 	}
 	never := func() { t.Fatal("the command began to wait for a scan, want it to end at once") }
 
-	want("tag add app:other v2", false, "scan", never)
-	want("tag add app:other v2 --timeout 1s", false, "needs --wait", never)
-	want("tag add app:other v2 --wait --timeout 10ms", false, "gave up", func() {})
+	want("image tag app:other v2", false, "scan", never)
+	want("image tag app:other v2 --timeout 1s", false, "needs --wait", never)
+	want("image tag app:other v2 --wait --timeout 10ms", false, "gave up", func() {})
 
 	// Run these cases only in the full test tier, because each command sleeps for five real seconds before it retries.
 	if tier.IsFull() {
 		// The rollback must fail if the tag is moved to a hotfix while the command waits for a scan.
-		want("tag rollback app:v1 --wait", false, "has moved", func() {
+		want("image rollback app:v1 --wait", false, "has moved", func() {
 			c.Must(scanner.Push(harness.NewReport(other)))
 			move := client.SetTagsRequest{Repository: "app", Digest: other.Digest.String(), Tags: []string{"v1"}, Replace: true}
 			c.Must(client.SetTags.Run(t.Context(), api, move))
 		})
 
-		want("tag rollback app:v1 --wait", true, current.Digest.Encoded()[:12]+" again", func() {
+		want("image rollback app:v1 --wait", true, current.Digest.Encoded()[:12]+" again", func() {
 			c.Must(scanner.Push(harness.NewReport(current)))
 		})
 	}
 
 	const report = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-1","severity":"Critical"}}]}`
 	c.Must(scanner.Push(harness.NewAttachment(other, "application/vnd.grype.report+json", []byte(report))))
-	want("tag add app:other v2 --wait", false, "CVE-1", never)
+	want("image tag app:other v2 --wait", false, "CVE-1", never)
 }
