@@ -153,7 +153,9 @@ func TestEndingOwnershipListsWhatRemains(t *testing.T) {
 			joining := client.PrincipalChange{Name: "carol", Groups: &[]string{"pay", "qa"}}
 			wantWarning(t, f.Admin(client.ChangePrincipal.Path, joining), "")
 
-			commands := []string{"robot rotate pay-ci", "robot trust rm pay-ci", "webhook set pay-ci", "signer set pay/qa"}
+			commands := []string{
+				"robot rotate pay-ci", "robot trust rm pay-ci", "webhook set pay-ci", "policy signer set pay/qa",
+			}
 			canLogIn := name != "rm" && name != "disable"
 			if canLogIn {
 				commands = append(commands, "access revoke carol owner 'pay/**'", "group rm qa carol")
