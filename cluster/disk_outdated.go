@@ -508,7 +508,9 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 		return "", err
 	}
 
-	applied := n.state.AppliedIndex()
+	// Raft panics at a gap after its snapshot (hashicorp/raft v1.7.3, NewRaft). A state that has lost its configuration
+	// is no snapshot, although it still has an applied index.
+	applied, _ := n.raft.Durable()
 	lostBoth := id.wasMember() && applied == 0 && end == 0
 	if applied < start || lostBoth {
 		return "", ErrStateLost

@@ -109,7 +109,7 @@ func Open(cfg Config) (*Raft, error) {
 	}
 	r.leaderLost.Store(time.Now().UnixNano())
 
-	cfg.Log.Snapshot = r.durable
+	cfg.Log.Snapshot = r.Durable
 	cfg.Log.Stored = func(index uint64, size int) {
 		r.size.add(index, size)
 		r.written.set(index)
@@ -136,8 +136,9 @@ func Open(cfg Config) (*Raft, error) {
 // Ended returns a channel that is closed when Raft has shut down.
 func (r *Raft) Ended() <-chan struct{} { return r.ended }
 
-// durable returns the index and term of the last entry that the state has durably applied.
-func (r *Raft) durable() (index, term uint64) {
+// Durable returns the index and term of the last entry that the state has durably applied. Both are 0 if the state is
+// empty, or too damaged to serve as a snapshot.
+func (r *Raft) Durable() (index, term uint64) {
 	snapshots, err := r.cfg.State.Snapshots().List()
 	if err != nil || len(snapshots) == 0 {
 		return 0, 0

@@ -78,6 +78,34 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 	}
 }
 
+// Raft panics if the state doesn't tell it where to continue a truncated log. A node that starts alone with such a
+// state must refuse to, and repair itself once its peers are back.
+func TestStateWithoutItsPositionIsRepaired(t *testing.T) {
+	for _, key := range []string{"configuration", "applied"} {
+		bubble.Run(t, key, func(t *testing.T) {
+			c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
+			img := harness.NewImage("app", "first", 100)
+			c.Must(c.Leader().Push(img))
+			truncateRaftLogs(c, img)
+
+			for _, x := range c.Nodes {
+				x.Kill()
+			}
+
+			x := c.Nodes[0]
+			statefile.Flip(t, x.StatePath(), "meta", key, 1)
+			wantErrorWith(t, "start alone", x.TryStart(), "damaged")
+
+			for _, peer := range c.Others(x) {
+				peer.Start()
+			}
+			c.Eventually("the node starts", func() bool { return x.TryStart() == nil })
+			c.WaitReady()
+			c.Whole(img)
+		})
+	}
+}
+
 // lastWitness describes three stopped nodes, of which one has missed an acknowledged push.
 type lastWitness struct {
 	leader, witness, lagging *harness.Node
