@@ -134,12 +134,12 @@ func (h *handover) hastenElection(ctx context.Context) {
 		longest = max(longest, r.LastIndex)
 	}
 
-	// Raft ignores the request for an election while it is a candidate (hashicorp/raft v1.7.3, timeoutNow).
-	maps.DeleteFunc(reports, func(_ model.NodeID, r report) bool { return r.LastIndex < longest || r.Campaigns })
+	// The choice must not change when the chosen voter becomes a candidate, or a second one would split the vote.
+	maps.DeleteFunc(reports, func(_ model.NodeID, r report) bool { return r.LastIndex < longest })
 
-	if ids := slices.Sorted(maps.Keys(reports)); len(ids) > 0 && ids[0] == h.node.id {
+	if ids := slices.Sorted(maps.Keys(reports)); ids[0] == h.node.id {
 		h.hadLeader = false
-		h.node.raft.Transport.ElectNow()
+		h.node.raft.Campaign()
 	}
 }
 

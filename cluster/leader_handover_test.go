@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/tier"
@@ -86,20 +88,91 @@ func TestFaultyLeaderTransfersLeadershipExactlyOnce(t *testing.T) {
 	}
 }
 
-func TestElectionDoesNotWaitForRandomTimers(t *testing.T) {
-	tier.Full(t)
+// setHeartbeatTimeout sets the silence after which Raft itself makes this node a candidate. Raft won't repeat the
+// election during the test.
+func (m *testNode) setHeartbeatTimeout(timeout time.Duration) {
+	m.t.Helper()
 
-	for round := range 5 {
-		bubble.Run(t, fmt.Sprint(round), func(t *testing.T) {
-			c := startTrio(t)
-			c.net.Freeze(c.leader.name)
-			defer c.net.Heal()
+	config := m.cluster.raft.ReloadableConfig()
+	config.HeartbeatTimeout = timeout
+	config.ElectionTimeout = time.Hour
 
-			if longest, _ := c.keepWriting(time.Second); longest > 1800*time.Millisecond {
-				t.Errorf("a write took %s on the fake clock, want at most 1.8s", longest)
-			}
-		})
+	if err := m.cluster.raft.ReloadConfig(config); err != nil {
+		m.t.Fatalf("can't change Raft's timeouts: %v", err)
 	}
+}
+
+// startTrioWithoutTimers starts a cluster in which Raft's random timers can neither start an election nor split a vote.
+func startTrioWithoutTimers(t *testing.T) trio {
+	c := startTrio(t)
+	c.a.setHeartbeatTimeout(time.Hour)
+	c.b.setHeartbeatTimeout(time.Hour)
+
+	// Let the timers that are already running expire.
+	c.keepWriting(3 * time.Second)
+	return c
+}
+
+func TestElectionDoesNotWaitForRandomTimers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrioWithoutTimers(t)
+		c.net.Freeze(c.leader.name)
+		defer c.net.Heal()
+
+		if longest, _ := c.keepWriting(time.Second); longest > 1800*time.Millisecond {
+			t.Errorf("a write took %s on the fake clock, want at most 1.8s", longest)
+		}
+	})
+}
+
+// On a slow disk, a candidate needs several rounds of probes before it asks for votes.
+func TestSlowCandidateGetsNoRival(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrioWithoutTimers(t)
+		c.net.Freeze(c.leader.name)
+		defer c.net.Heal()
+
+		first, second := c.a, c.b
+		if second.cluster.id < first.cluster.id {
+			first, second = second, first
+		}
+
+		release := first.hangLog()
+		time.Sleep(2 * time.Second)
+		state := second.cluster.raft.State()
+		release()
+
+		if state != raft.Follower {
+			t.Fatalf("the second voter is a %s while the first one stores its term, want a follower", state)
+		}
+		second.mustPut("key", "value")
+	})
+}
+
+func TestVoterWithTheLongestLogIsElectedAfterARefusedPreVote(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startTrioWithoutTimers(t)
+		c.net.Cut(c.leader.name, c.b.name)
+		c.leader.mustPut("missed", "by b")
+		c.net.Freeze(c.leader.name)
+		defer c.net.Heal()
+
+		// Hold back the other voter's report until Raft has noticed the silence. It checks a shortened timeout at once.
+		time.Sleep(500 * time.Millisecond)
+		c.net.Freeze(c.b.name)
+		time.Sleep(600 * time.Millisecond)
+		c.a.setHeartbeatTimeout(time.Second)
+		time.Sleep(20 * time.Millisecond)
+		if state := c.a.cluster.raft.State(); state != raft.Candidate {
+			t.Fatalf("the voter with the longest log is a %s after its timeout, want a candidate", state)
+		}
+
+		// The other voter's Raft still has a leader, and so refuses the pre-vote.
+		c.net.Thaw(c.b.name)
+		if _, terms := c.keepWriting(time.Second); terms != 1 {
+			t.Errorf("the election took %d terms, want 1", terms)
+		}
+	})
 }
 
 func TestLeaderStaysIfNoVoterWouldDoBetter(t *testing.T) {

@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
@@ -90,8 +88,6 @@ type report struct {
 	Links map[model.NodeID]peerstats.Link `json:",omitempty"`
 	// LostLeader is true if the node hasn't heard from a leader for a whole Raft timeout.
 	LostLeader bool `json:",omitempty"`
-	// Campaigns is true while the node is a candidate in an election.
-	Campaigns bool `json:",omitempty"`
 	// HandedOver is the reason for which the node has handed leadership over within handoverPause, if it has.
 	HandedOver handoverReason `json:",omitempty"`
 	// RequestedTerm is the term of the last leader to which the node has handed over on an operator's request.
@@ -171,7 +167,6 @@ func (n *node) ownReport() report {
 		Traits:        n.cfg.traits(),
 		Links:         n.prober.links(),
 		LostLeader:    n.hasLostLeader(),
-		Campaigns:     n.raft.State() == raft.Candidate,
 		HandedOver:    n.recentHandover(),
 		RequestedTerm: n.requestedTerm.Load(),
 	}

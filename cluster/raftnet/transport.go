@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -309,10 +310,29 @@ func (r snapshotReader) Read(p []byte) (int, error) {
 	return r.Reader.Read(p)
 }
 
-// ElectNow makes this node start an election immediately, without waiting for the election timeout.
+// ElectNow makes this node start an election immediately, without waiting for the election timeout. A candidate
+// ignores the request (hashicorp/raft v1.7.3, timeoutNow).
 func (t *Transport) ElectNow() {
-	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	t.deliver(&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}})
+}
 
+// Campaign is like ElectNow, but also works for a candidate whose pre-vote was refused and who is waiting to try again.
+func (r *Raft) Campaign() {
+	// Any append of the current term makes a candidate a follower. This one names no leader and fits no log, so it changes
+	// nothing else.
+	if r.State() == raft.Candidate {
+		r.Transport.deliver(&raft.AppendEntriesRequest{
+			RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax},
+			Term:         r.CurrentTerm(),
+			PrevLogEntry: math.MaxUint64,
+		})
+	}
+
+	r.Transport.ElectNow()
+}
+
+// deliver passes a request to this node's own Raft instance, and discards the response.
+func (t *Transport) deliver(request any) {
 	select {
 	case t.inbound <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
 	case <-t.canceled: // Raft is shutting down and won't read any more messages.
