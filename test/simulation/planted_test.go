@@ -48,6 +48,10 @@ func buildWith(t *testing.T, b bug) string {
 
 	binary := filepath.Join(t.TempDir(), "simulation.test")
 	args := []string{"test", "-c", "-vet=off", "-overlay", writeTemp(t, overlay), "-o", binary}
+
+	// Each bug needs a build of its own, which is faster without inlining and debug information.
+	args = append(args, "-gcflags=pier/...=-l -dwarf=false", "-ldflags=-s -w")
+
 	output, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("the bug doesn't compile: %v\n%s", err, output)
