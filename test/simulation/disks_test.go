@@ -29,6 +29,18 @@ func (s *simulation) flipBit(path string) {
 	s.cluster.Must(os.WriteFile(path, content, 0o600))
 }
 
+// settleReplicas heals the cluster, and waits until only a blob's holders have replicas, because no other node replaces
+// a damaged one. A healthy cluster can still have surplus replicas for a minute after a disk was full.
+func (s *simulation) settleReplicas() {
+	s.heal()
+
+	isUnsettled := func(n client.NodeStatus) bool { return n.Surplus > 0 || n.BlobsMissing > 0 }
+	s.await(healTimeout, "surplus replicas aren't released", func() bool {
+		status, err := query(s.nodes[0], client.GetStatus, client.None{})
+		return err == nil && !slices.ContainsFunc(status.Nodes, isUnsettled)
+	})
+}
+
 // damageBlob damages one replica each of several layers. No node may serve the damaged bytes, and a pull or a scrub
 // must lead to the repair.
 func damageBlob(s *simulation) bool {
@@ -39,7 +51,7 @@ func damageBlob(s *simulation) bool {
 
 	for _, size := range sizes {
 		img := s.mustPush(harness.NewImage(s.newName("team/rotten"), "latest", size))
-		s.heal()
+		s.settleReplicas()
 
 		layer := layerOf(img)
 		x := pick(s, filter(s.nodes, func(x *node) bool { return x.Holds(layer) }))
@@ -87,7 +99,7 @@ func spreadDamage(s *simulation) bool {
 		size = streamedLayer
 	}
 	img := s.mustPush(harness.NewImage(s.newName("team/rotten"), "latest", size))
-	s.heal()
+	s.settleReplicas()
 
 	layer := layerOf(img)
 	for _, x := range filter(s.nodes, func(x *node) bool { return x.Files()[layer] }) {
