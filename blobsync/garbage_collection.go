@@ -174,25 +174,29 @@ func (c *collector) hideGarbage(ctx context.Context, since uint64) (uint64, erro
 		return last, c.hideUnlisted(ctx)
 	}
 
-	return covered, c.store.Aside.HideAmong(ctx, removed, c.isGarbage)
+	return covered, c.store.Aside.Hide(ctx, removed, c.isGarbage)
 }
 
 // hideUnlisted hides all files that the state doesn't list. Before the first one, it has the state checked again,
 // because a damaged record makes its blob look unlisted too.
 func (c *collector) hideUnlisted(ctx context.Context) error {
-	var stateErr error
-	verifyOnce := sync.OnceFunc(func() { stateErr = c.cfg.VerifyState(ctx) })
+	unlisted, findErr := c.store.Aside.Find(ctx, c.isGarbage)
+	if len(unlisted) == 0 {
+		return findErr
+	}
 
-	err := c.store.Aside.Hide(ctx, func(d digest.Digest) bool {
-		if !c.isGarbage(d) {
-			return false
-		}
+	if err := c.cfg.VerifyState(ctx); err != nil {
+		return errors.Join(findErr, err)
+	}
 
-		// The blob may have been linked during the check.
-		verifyOnce()
-		return stateErr == nil && c.isGarbage(d)
-	})
-	return errors.Join(err, stateErr)
+	// Learn of the latest uploads, because hiding one would hold up its push. Safety doesn't depend on this step, so it
+	// waits only briefly, and collect reports a failure when it catches up again.
+	bounded, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = c.index.Current(bounded)
+
+	hideErr := c.store.Aside.Hide(ctx, unlisted, c.isGarbage)
+	return errors.Join(findErr, hideErr)
 }
 
 // isGarbage reports whether a blob is neither pinned nor referenced in this node's copy of the replicated state.

@@ -42,10 +42,10 @@ func TestCollectRemovesOnlyFilesOfDeletedBlobs(t *testing.T) {
 		calls := 0
 		g.catchUp = func() error {
 			calls++
-			if calls == 1 { // The first catch-up deletes one more blob. The second links a deleted blob again.
+			if calls == 1 { // The first catch-up deletes one more blob. The third links a deleted blob again.
 				return g.Drop(t.Context(), late)
 			}
-			if calls > 2 {
+			if calls != 3 {
 				return nil
 			}
 			if x.holds(relinked) {
@@ -69,6 +69,30 @@ func TestCollectRemovesOnlyFilesOfDeletedBlobs(t *testing.T) {
 			if left, err := os.ReadDir(filepath.Join(x.dir, folder)); err != nil || len(left) != 0 {
 				t.Errorf("files in %s = %v, %v; want none", folder, left, err)
 			}
+		}
+	})
+}
+
+// A node's state may list a new upload only a moment after the other nodes have begun to ask for its file.
+func TestCollectDoesNotHideABlobThatWasJustLinked(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		fresh := g.nodes[0].push(payload(1000, "just linked"))
+		x := g.nodes[1]
+		x.waitForBlob(fresh)
+		if err := g.Drop(t.Context(), fresh); err != nil {
+			t.Fatal(err)
+		}
+
+		g.catchUp = func() error {
+			if !x.holds(fresh) {
+				t.Error("the new blob is hidden while the node catches up, want it available to its push")
+			}
+			g.link(fresh)
+			return nil
+		}
+		if freed, err := x.collector.collect(t.Context(), AllFiles); err != nil || freed != 0 {
+			t.Errorf("collect = %d bytes, %v; want nothing removed", freed, err)
 		}
 	})
 }

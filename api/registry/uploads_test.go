@@ -152,7 +152,7 @@ func TestRepeatedPutRespectsQuotas(t *testing.T) {
 		f.Want(f.Do("PUT", put, nil), 403, apierr.Denied)
 
 		isDeleted := func(blob digest.Digest) bool { return blob == d }
-		if err := n.Store.Aside.Hide(t.Context(), isDeleted); err != nil {
+		if err := n.Store.Aside.Hide(t.Context(), []digest.Digest{d}, isDeleted); err != nil {
 			t.Fatal(err)
 		}
 

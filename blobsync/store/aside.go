@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 )
@@ -12,18 +13,21 @@ import (
 // replicated state whether they can really be removed.
 type Aside struct{ s *Store }
 
-// Hide moves the blobs for which pick returns true to aside/. Until Settle is called, the store behaves as if it didn't
-// have them. Hide fails if ctx ends or a file can't be moved, and Settle must be called even then.
-//
-// Hide spares a new upload until the command that links it to a repository is in the Raft log (see Upload.Linked). A
-// caller that catches up with the log after Hide therefore sees every link to a hidden blob, and can restore that blob.
-func (a Aside) Hide(ctx context.Context, pick func(digest.Digest) bool) error {
-	return a.hide(func(visit blobVisitor) error { return a.s.Walk(ctx, visit) }, pick)
-}
+// Find walks all files, and returns the blobs for which pick returns true, apart from uploads that aren't linked yet.
+// If ctx ends or a directory can't be read, it returns the blobs found so far along with the error.
+func (a Aside) Find(ctx context.Context, pick func(digest.Digest) bool) ([]digest.Digest, error) {
+	a.s.syncAll()
 
-// HideAmong is like Hide, and fails in the same cases, but looks only at the given blobs instead of walking all files.
-func (a Aside) HideAmong(ctx context.Context, blobs []digest.Digest, pick func(digest.Digest) bool) error {
-	return a.hide(func(visit blobVisitor) error { return a.visitEach(ctx, blobs, visit) }, pick)
+	var found []digest.Digest
+	err := a.s.Walk(ctx, func(d digest.Digest, _ int64) error {
+		if pick(d) {
+			found = append(found, d)
+		}
+		return nil
+	})
+
+	unlinked := a.s.Uploads.unlinkedDigests()
+	return slices.DeleteFunc(found, func(d digest.Digest) bool { return unlinked[d] }), err
 }
 
 // blobVisitor is called with a blob's digest and its size in bytes.
@@ -54,11 +58,16 @@ func (a Aside) visitEach(ctx context.Context, blobs []digest.Digest, visit blobV
 	return nil
 }
 
-func (a Aside) hide(walk func(blobVisitor) error, pick func(digest.Digest) bool) error {
+// Hide moves those of the blobs for which pick returns true to aside/. Until Settle is called, the store behaves as if
+// it didn't have them. Hide fails if ctx ends or a file can't be moved, and Settle must be called even then.
+//
+// Hide spares a new upload until the command that links it to a repository is in the Raft log (see Upload.Linked). A
+// caller that catches up with the log after Hide therefore sees every link to a hidden blob, and can restore that blob.
+func (a Aside) Hide(ctx context.Context, blobs []digest.Digest, pick func(digest.Digest) bool) error {
 	a.s.syncAll()
 
 	movedAny := false
-	err := walk(func(d digest.Digest, size int64) error {
+	err := a.visitEach(ctx, blobs, func(d digest.Digest, size int64) error {
 		if !pick(d) {
 			return nil
 		}
@@ -78,7 +87,7 @@ func (a Aside) hide(walk func(blobVisitor) error, pick func(digest.Digest) bool)
 		return err
 	}
 
-	// An upload that was committed during the walk may rely on an existing file that has just been hidden, so the
+	// An upload that was committed in the meantime may rely on an existing file that has just been hidden, so the
 	// uploads must be checked afterwards.
 	for d := range a.s.Uploads.unlinkedDigests() {
 		path := a.s.pathIn("aside", d)

@@ -26,7 +26,7 @@ func TestBlobsSetAsideComeBack(t *testing.T) {
 		u.Linked()
 	}
 
-	if err := s.Aside.Hide(t.Context(), func(digest.Digest) bool { return true }); err != nil {
+	if err := s.Aside.Hide(t.Context(), []digest.Digest{one, two}, func(digest.Digest) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Stat(one); err == nil {
@@ -126,7 +126,7 @@ func TestRepeatedCommitKeepsTheFile(t *testing.T) {
 		}
 	}
 
-	err = s.Aside.Hide(t.Context(), func(digest.Digest) bool { return true })
+	err = s.Aside.Hide(t.Context(), []digest.Digest{d}, func(digest.Digest) bool { return true })
 	if _, settled := s.Aside.Settle(func(digest.Digest) bool { return false }); err != nil || settled != nil {
 		t.Fatalf("Hide = %v, Settle = %v; want no errors", err, settled)
 	}

@@ -210,7 +210,7 @@ func TestUnsyncedBlobIsNotSetAside(t *testing.T) {
 	s := open(t, t.TempDir())
 	d := upload(t, s, []byte("hello"))
 
-	err := s.Aside.Hide(t.Context(), func(digest.Digest) bool {
+	err := s.Aside.Hide(t.Context(), []digest.Digest{d}, func(digest.Digest) bool {
 		if err := s.Release(d); err != nil {
 			t.Error(err)
 		}
