@@ -226,8 +226,16 @@ func pushForHours(s *simulation) bool {
 }
 
 // reviveGarbage uploads an expired blob again while a node is cut off. That node considers its replica garbage and
-// moves it aside, but must move it back after the partition.
+// moves it aside, but must move it back, whether or not the partition ends in time for it to get the latest state.
 func reviveGarbage(s *simulation) bool {
+	withQuorum := s.reviveBlob(0)
+	withoutQuorum := s.reviveBlob(hour)
+	return withQuorum && withoutQuorum
+}
+
+// reviveBlob is one round of reviveGarbage, in which the partition lasts for the given time after the file was hidden.
+// It reports whether the file was seen hidden.
+func (s *simulation) reviveBlob(partition time.Duration) bool {
 	x, via := s.anyFollower(), s.leader()
 	if !s.toleratesFailure() {
 		return false
@@ -245,6 +253,7 @@ func reviveGarbage(s *simulation) bool {
 	s.uploadBlobs(via, img)
 
 	wasHidden := s.pollUntil(2*hour, func() bool { return isIn("aside") })
+	s.sleep(partition)
 	if s.oneIn(3) {
 		s.crash(x)
 	}
