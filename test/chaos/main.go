@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -63,6 +64,12 @@ func parseOptions() options {
 	return o
 }
 
+// runDir returns the directory for this run's disk images and logs.
+func (o options) runDir() string { return filepath.Join(o.dir, o.name) }
+
+// binary returns the path of the binary to test.
+func (o options) binary() string { return cmp.Or(o.pier, filepath.Join(o.runDir(), "pier")) }
+
 // insideEnv is the environment variable that tells the re-executed program that it is already inside its network
 // namespace. Its value is the name of the run.
 const insideEnv = "PIER_TEST_CHAOS"
@@ -70,7 +77,7 @@ const insideEnv = "PIER_TEST_CHAOS"
 func main() {
 	o := parseOptions()
 	if os.Getenv(insideEnv) != o.name {
-		fmt.Fprintln(os.Stderr, enterNamespace(o.name))
+		fmt.Fprintln(os.Stderr, buildAndEnterNamespace(o))
 		os.Exit(2)
 	}
 
@@ -87,6 +94,26 @@ func main() {
 	}
 }
 
+// buildAndEnterNamespace builds Pier unless the options name a binary, and then re-executes this program inside its
+// network namespace. The build comes first, because it may have to download modules. It returns only if a step fails.
+func buildAndEnterNamespace(o options) error {
+	if o.pier != "" && o.without != "" {
+		return errors.New("-without builds its own binary, so it can't be combined with -pier")
+	}
+
+	if err := os.MkdirAll(o.runDir(), 0o755); err != nil {
+		return err
+	}
+
+	if o.pier == "" {
+		if err := build(context.Background(), o.binary(), o.without); err != nil {
+			return err
+		}
+	}
+
+	return enterNamespace(o.name)
+}
+
 // report prints a line of progress, prefixed with the time of day.
 func report(format string, args ...any) {
 	fmt.Printf("%s %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
@@ -94,12 +121,9 @@ func report(format string, args ...any) {
 
 // run runs the random test or the selected scenarios, and returns the number of violations that it found.
 func run(ctx context.Context, o options) (int, error) {
-	dir := filepath.Join(o.dir, o.name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return 0, err
-	}
+	dir := o.runDir()
 
-	binary, err := prepareBinary(ctx, o, dir)
+	binary, err := filepath.Abs(o.binary())
 	if err != nil {
 		return 0, err
 	}
@@ -118,22 +142,6 @@ func run(ctx context.Context, o options) (int, error) {
 		random.disk = zonedDisk
 	}
 	return runOnce(ctx, o, dir, random)
-}
-
-// prepareBinary returns the absolute path of the binary to test. It builds one in dir unless the options name one.
-func prepareBinary(ctx context.Context, o options, dir string) (string, error) {
-	if o.pier != "" && o.without != "" {
-		return "", errors.New("-without builds its own binary, so it can't be combined with -pier")
-	}
-	if o.pier != "" {
-		return filepath.Abs(o.pier)
-	}
-
-	binary := filepath.Join(dir, "pier")
-	if err := build(ctx, binary, o.without); err != nil {
-		return "", err
-	}
-	return filepath.Abs(binary)
 }
 
 // runScenarios runs the scenarios that the -case flag selects, and returns their total number of violations.
