@@ -143,7 +143,7 @@ test-image: image ## push to and pull from Pier's container image with Docker, a
 
 # Compose builds the image from source. Beside other tests that would take too long, so the first stage is built ahead.
 .PHONY: test-docker
-test-docker: image clients ## test Compose, registry clients, proxies and Prometheus, as root
+test-docker: image clients large-clients ## test Compose, registry clients, proxies and Prometheus, as root
 	tree=$$(mktemp -d) && git ls-files -z | tar -c --null -T - | tar -x -C $$tree && \
 		docker build -q --target build -t piertest-build-stage -f $$tree/deploy/Dockerfile $$tree && rm -rf $$tree
 	$(E2E_TEST) -timeout 20m ./test/e2e/docker/... ./test/e2e/membership ./test/repo/monitoring
@@ -264,15 +264,23 @@ release: tool-nfpm tool-cyclonedx-gomod ## build archives, packages, the image a
 .PHONY: clients
 clients: $(addprefix tool-,crane oras regctl helm compose-v5 cosign registry) ## install the clients that the Docker tests use
 
-# $(call tool,NAME,PACKAGE,VERSION,COMMAND,SUFFIX) declares the target tool-NAME, which installs a Go program with
+# These take minutes to compile, so only nightly suites use them. containerd 2 has its own folder, which isn't in PATH,
+# because Docker and the other tests need Debian's containerd.
+.PHONY: large-clients
+large-clients: $(addprefix tool-,buildkitd buildctl containerd2/containerd containerd2/ctr) ## install BuildKit and containerd 2
+
+# $(call tool,NAME,PACKAGE,VERSION,COMMAND,SUFFIX,MODULE) declares the target tool-NAME, which installs a Go program with
 # COMMAND and links it into $(BIN). The file's name contains VERSION and SUFFIX, so a new value rebuilds the program.
+# `go install PACKAGE@VERSION` refuses a module whose go.mod excludes or replaces others. Name such a module in MODULE,
+# and COMMAND runs inside its downloaded source.
 define tool
 .PHONY: tool-$1
 tool-$1: .build/tools/$1-$3$5
 	@mkdir -p $(dir $(BIN)/$1) && ln -f $$< $(BIN)/$1
 
 .build/tools/$1-$3$5:
-	GOBIN=$$(abspath $$@.new) GOGC=400 CGO_ENABLED=0 $4 -trimpath $2@$3
+	$(if $6,go mod download $6@$3 && cd "`go list -m -f '{{.Dir}}' $6@$3`" &&) \
+		GOBIN=$$(abspath $$@.new) GOGC=400 CGO_ENABLED=0 $4 -trimpath $(if $6,-mod=readonly $2,$2@$3)
 	@mv $$@.new/* $$@ && rmdir $$@.new
 endef
 
@@ -300,5 +308,9 @@ $(eval $(call tool,helm,helm.sh/helm/v4/cmd/helm,v4.3.1,$(INSTALL_QUICKLY)))
 $(eval $(call tool,helm3/helm,helm.sh/helm/v3/cmd/helm,v3.22.1,$(INSTALL_QUICKLY)))
 $(eval $(call tool,compose-v5,github.com/docker/compose/v5/cmd,v5.0.2,$(INSTALL_QUICKLY)))
 $(eval $(call tool,cosign,github.com/sigstore/cosign/v3/cmd/cosign,v3.1.1,$(INSTALL_QUICKLY)))
+$(eval $(call tool,buildkitd,./cmd/buildkitd,v0.35.1,$(INSTALL_QUICKLY),,github.com/moby/buildkit))
+$(eval $(call tool,buildctl,./cmd/buildctl,v0.35.1,$(INSTALL_QUICKLY),,github.com/moby/buildkit))
+$(eval $(call tool,containerd2/containerd,github.com/containerd/containerd/v2/cmd/containerd,v2.4.2,$(INSTALL_QUICKLY)))
+$(eval $(call tool,containerd2/ctr,github.com/containerd/containerd/v2/cmd/ctr,v2.4.2,$(INSTALL_QUICKLY)))
 $(eval $(call tool,grype,github.com/anchore/grype/cmd/grype,v0.121.3,$(INSTALL)))
 $(eval $(call tool,trivy,github.com/aquasecurity/trivy/cmd/trivy,v0.74.0,GOEXPERIMENT=jsonv2 $(INSTALL)))
