@@ -5,7 +5,7 @@
 // TestClientsPushAndPullWithTLSAndLogin repeats this with access control and HTTPS. It first adds users and connects a
 // client, as described in docs/guides/install.md and docs/guides/access.md. It uses its own namespaces to simulate
 // three servers and a client machine with its own Docker engine and containerd, so `pier setup` can write to /etc
-// without leaving anything behind. The clients' output is in the test's log.
+// without leaving anything behind. It also covers BuildKit and containerd 2. The clients' output is in the test's log.
 //
 // TestVirtualIPFailsOver sets up the nodes with `pier init --virtual-ip`, runs keepalived, and makes the node behind
 // the address hang, fill up or lose its cluster port. TestRegistryHostNameStillWorksAfterNodeLoss compares the other
@@ -19,7 +19,7 @@
 // pull from a real distribution registry through the cluster.
 //
 // The tests have the build tag e2e. They need root, the system's skopeo, podman, containerd and iproute2, and the
-// programs that `make clients` installs. To find out whether a client or Pier is at fault, run
+// programs that `make clients large-clients` installs. To find out whether a client or Pier is at fault, run
 // TestClients against another registry by setting PIER_TEST_REGISTRIES to its addresses
 // (host:port, separated by commas).
 package clients

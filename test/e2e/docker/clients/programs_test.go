@@ -9,8 +9,12 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"pier/test/kit/wait"
 )
 
 // client is a program that can push and pull. Its methods take a node's address, and return the program's output.
@@ -28,6 +32,7 @@ func all() map[string]func(*testing.T, kit) client {
 	return map[string]func(*testing.T, kit) client{
 		"docker": newDocker, "podman": newPodman, "skopeo": newSkopeo, "ctr": newCtr,
 		"crane": newCrane, "oras": newOras, "regctl": newRegctl, "helm": newHelm,
+		"buildkit": newBuildKit, "containerd2": newContainerd2,
 	}
 }
 
@@ -244,10 +249,42 @@ func (s skopeoClient) pull(node, repo string) (string, error) {
 // ctr is containerd's client. It has no login command, so the password is passed to each command.
 type ctr struct {
 	kit
-	passwords map[string]string
+	program     string
+	exportFlags []string
+	passwords   map[string]string
 }
 
-func newCtr(_ *testing.T, k kit) client { return &ctr{kit: k, passwords: map[string]string{}} }
+// newCtr uses the system's containerd, which startEngines has started.
+func newCtr(_ *testing.T, k kit) client {
+	return &ctr{kit: k, program: "ctr", passwords: map[string]string{}}
+}
+
+// newContainerd2 starts the containerd that `make large-clients` installs.
+func newContainerd2(t *testing.T, k kit) client {
+	const config = `version = 3
+		imports = []
+		disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.nri.v1.nri", "io.containerd.grpc.v1.cri"]`
+
+	dir := daemonDir(t)
+	if err := os.WriteFile(filepath.Join(dir, "config.toml"), []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	tools := filepath.Join(repository(t), ".build", "bin", "containerd2")
+	background(t, dir, "containerd 2", filepath.Join(tools, "containerd"),
+		"--config", "config.toml", "--root", dir+"/root", "--state", dir+"/state", "--address", dir+"/sock")
+
+	k.env = append(k.env, "CONTAINERD_ADDRESS="+dir+"/sock")
+	c := &ctr{kit: k, program: filepath.Join(tools, "ctr"), passwords: map[string]string{}}
+	// Without this flag, ctr 2.4.2 sometimes writes a truncated archive.
+	c.exportFlags = []string{"--local"}
+
+	wait.Until(t, time.Minute, "containerd 2 responds", func() error {
+		_, err := c.run(c.program, "version")
+		return err
+	})
+	return c
+}
 
 func (c *ctr) login(node, user, password string) (string, error) {
 	c.passwords[node] = user + ":" + password
@@ -264,14 +301,14 @@ func (c *ctr) images(verb, node, ref string) (string, error) {
 	if p := c.passwords[node]; p != "" {
 		args = append(args, "--user", p)
 	}
-	out, err := c.run("ctr", append(args, ref)...)
+	out, err := c.run(c.program, append(args, ref)...)
 	// Retry the command if containerd fails to read from its own content store, which version 1.6.20 does about once in a
 	// hundred pushes (its issue 5734). Remove this retry when the support for Debian 12 ends.
 	for range 3 {
 		if err == nil || !strings.Contains(out, "rpc error: code = Internal desc = unexpected EOF") {
 			break
 		}
-		out, err = c.run("ctr", append(args, ref)...)
+		out, err = c.run(c.program, append(args, ref)...)
 	}
 	return out, err
 }
@@ -279,7 +316,7 @@ func (c *ctr) images(verb, node, ref string) (string, error) {
 func (c *ctr) push(node, repo string) (string, error) {
 	tar := filepath.Join(c.home, "image.tar")
 	if out, err := c.all([]string{"tar", "-C", c.layout, "-cf", tar, "."},
-		[]string{"ctr", "images", "import", "--no-unpack", "--base-name", node + "/" + repo, tar}); err != nil {
+		[]string{c.program, "images", "import", "--no-unpack", "--base-name", node + "/" + repo, tar}); err != nil {
 		return out, err
 	}
 	return c.images("push", node, node+"/"+repo+":1")
@@ -289,13 +326,14 @@ func (c *ctr) pull(node, repo string) (string, error) {
 	ref, tar, back := node+"/"+repo+":1", filepath.Join(c.home, "back.tar"), c.newPullDir()
 	for _, other := range names() {
 		// Remove the local copy of the image. Ignore the error, because the image may not exist.
-		_, _ = c.run("ctr", "images", "rm", "--sync", other+"/"+repo+":1")
+		_, _ = c.run(c.program, "images", "rm", "--sync", other+"/"+repo+":1")
 	}
 	out, err := c.images("pull", node, ref)
 	if err != nil {
 		return out, err
 	}
-	_, err = c.all([]string{"ctr", "images", "export", tar, ref}, []string{"tar", "-C", back, "-xf", tar})
+	export := slices.Concat([]string{c.program, "images", "export"}, c.exportFlags, []string{tar, ref})
+	_, err = c.all(export, []string{"tar", "-C", back, "-xf", tar})
 	return c.verifyPulled(back, out, err)
 }
 
