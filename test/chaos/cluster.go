@@ -162,13 +162,7 @@ func (c *cluster) add(zone string, diskMiB int) error {
 	_ = shell("ip link del v%s 2>/dev/null; ip netns del %s 2>/dev/null", name, x.namespace)
 	_ = os.Remove(filepath.Join(c.dir, name+".log"))
 
-	const connectToBridge = `ip netns add %[1]s &&
-		ip -n %[1]s link set lo up &&
-		ip link add v%[2]s type veth peer name eth0 netns %[1]s &&
-		ip link set v%[2]s master br0 up &&
-		ip -n %[1]s addr add %[3]s/24 dev eth0 &&
-		ip -n %[1]s link set eth0 up`
-	if err := shell(connectToBridge, x.namespace, name, x.ip); err != nil {
+	if err := connectToBridge(x.namespace, "v"+name, x.ip); err != nil {
 		return err
 	}
 	c.nodes = append(c.nodes, x)
@@ -178,6 +172,17 @@ func (c *cluster) add(zone string, diskMiB int) error {
 		return err
 	}
 	return x.mountDisk()
+}
+
+// connectToBridge creates a network namespace, whose interface eth0 leads to the named port of the bridge.
+func connectToBridge(namespace, port, ip string) error {
+	const connect = `ip netns add %[1]s &&
+		ip -n %[1]s link set lo up &&
+		ip link add %[2]s type veth peer name eth0 netns %[1]s &&
+		ip link set %[2]s master br0 up &&
+		ip -n %[1]s addr add %[3]s/24 dev eth0 &&
+		ip -n %[1]s link set eth0 up`
+	return shell(connect, namespace, port, ip)
 }
 
 // cut drops all packets from one node to another, until heal is called.

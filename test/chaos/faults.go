@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -95,12 +94,12 @@ func (w *workload) leader() *node {
 	return c.nodes[slices.Index(c.processes.Nodes, leader)]
 }
 
-// each calls do for all nodes in parallel, and joins the errors.
-func each(nodes []*node, do func(*node) error) error {
-	errs := make([]error, len(nodes))
+// each calls do for all items in parallel, and joins the errors.
+func each[T any](items []T, do func(T) error) error {
+	errs := make([]error, len(items))
 	var calls sync.WaitGroup
-	for i, x := range nodes {
-		calls.Go(func() { errs[i] = do(x) })
+	for i, item := range items {
+		calls.Go(func() { errs[i] = do(item) })
 	}
 
 	calls.Wait()
@@ -455,11 +454,9 @@ func choose(filter string, zones bool) []fault {
 		all = append(all, zoneFaults()...)
 	}
 
-	texts := strings.Split(filter, ",")
 	var pool []fault
 	for _, f := range all {
-		matches := slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(f.name, text) })
-		if matches {
+		if matchesFilter(f.name, filter) {
 			pool = append(pool, slices.Repeat([]fault{f}, f.weight)...)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 )
@@ -134,8 +133,7 @@ func runGray(ctx context.Context, o options, dir string) (int, error) {
 
 	total := 0
 	for _, fault := range table.faults {
-		selects := func(text string) bool { return strings.Contains(fault.name, text) }
-		if !slices.ContainsFunc(strings.Split(o.faults, ","), selects) {
+		if !matchesFilter(fault.name, o.faults) {
 			continue
 		}
 

@@ -2,16 +2,10 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -31,9 +25,7 @@ const (
 	// hangTime is how long any push or pull may take, including its retries.
 	hangTime = time.Minute
 
-	balancerIP   = "10.99.0.1"
-	balancerName = "registry.lan"
-	balancedRow  = "%-17s %-9s %-9s %7s %7s %6s %6s %8s  %s\n"
+	balancedRow = "%-17s %-9s %-9s %7s %7s %6s %6s %8s  %s\n"
 )
 
 // balancedTable shows what clients see who reach all three nodes through the manual's HAProxy configuration.
@@ -53,7 +45,10 @@ func balancedTable() grayTable {
 
 // measureBalanced prints one row of balancedTable.
 func measureBalanced(w *workload, fault grayFault, role string) error {
-	transport, stop, err := w.cluster.startHAProxy()
+	certificate := testca.NewCA("test", time.Hour).Sign(&x509.Certificate{DNSNames: []string{balancerName}})
+	transport := transportTrusting(certificate)
+
+	stop, err := w.cluster.startBalancer(haproxy(), certificate)
 	if err != nil {
 		return err
 	}
@@ -92,46 +87,6 @@ func measureBalanced(w *workload, fault grayFault, role string) error {
 	fmt.Printf(balancedRow, fault.name, role, fmt.Sprint(w.cluster.replicas), seconds(load.longest), seconds(load.late),
 		fmt.Sprint(load.tried), fmt.Sprint(load.failed), fmt.Sprint(load.outdated), lastBad)
 	return nil
-}
-
-// startHAProxy runs HAProxy with the manual's configuration, in which only the addresses and a path are changed. It
-// returns go-containerregistry's default transport, set up to reach HAProxy under balancerName.
-func (c *cluster) startHAProxy() (transport *http.Transport, stop func(), err error) {
-	manual, err := os.ReadFile("docs/guides/proxies.md")
-	if err != nil {
-		return nil, nil, fmt.Errorf("-gray must run in the module's root directory: %w", err)
-	}
-
-	_, config, _ := strings.Cut(string(manual), "```haproxy\n")
-	config, _, _ = strings.Cut(config, "```")
-	config = strings.NewReplacer("10.0.0.", "10.99.0.", "/etc/ssl", c.dir).Replace(config)
-
-	ca := testca.NewCA("test", time.Hour)
-	pair := ca.Sign(&x509.Certificate{DNSNames: []string{balancerName}})
-	for file, text := range map[string]string{"haproxy.cfg": config, "registry.pem": pair.PEM() + pair.KeyPEM()} {
-		if err := os.WriteFile(filepath.Join(c.dir, file), []byte(text), 0o600); err != nil {
-			return nil, nil, err
-		}
-	}
-
-	proxy := exec.Command("sh", "-c", "exec haproxy -db -n 500 -f haproxy.cfg 2>haproxy.log")
-	proxy.Dir = c.dir
-	if err := proxy.Start(); err != nil {
-		return nil, nil, err
-	}
-
-	transport = remote.DefaultTransport.(*http.Transport).Clone()
-	transport.Proxy = nil
-	transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
-	transport.TLSClientConfig.RootCAs.AddCert(ca.Certificate)
-	transport.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, balancerIP+":443")
-	}
-
-	return transport, func() {
-		_ = proxy.Process.Kill()
-		_ = proxy.Wait()
-	}, nil
 }
 
 var errOutdated = errors.New("the tag points to an image that an acknowledged push had replaced")
