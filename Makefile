@@ -215,6 +215,10 @@ bench-gray: ## measure how long requests take while one of three nodes is sick, 
 	go run ./test/chaos -gray
 	go run ./test/chaos -gray -haproxy
 
+.PHONY: bench-retries
+bench-retries: large-clients tool-crane ## measure which requests five real clients repeat, as root; ARGS takes the flags of test/chaos
+	go run ./test/chaos -retries $(ARGS)
+
 .PHONY: bench-teams
 bench-teams: build ## measure how much a team at every limit slows down another; ARGS takes the flags of test/bench/teams
 	go run ./test/bench/teams $(ARGS)
@@ -264,8 +268,8 @@ release: tool-nfpm tool-cyclonedx-gomod ## build archives, packages, the image a
 .PHONY: clients
 clients: $(addprefix tool-,crane oras regctl helm compose-v5 cosign registry) ## install the clients that the Docker tests use
 
-# These take minutes to compile, so only nightly suites use them. containerd 2 has its own folder, which isn't in PATH,
-# because Docker and the other tests need Debian's containerd.
+# These take minutes to compile, so only nightly suites and benchmarks use them. containerd 2 has its own folder,
+# outside PATH, because Docker and the other tests need Debian's containerd.
 .PHONY: large-clients
 large-clients: $(addprefix tool-,buildkitd buildctl containerd2/containerd containerd2/ctr) ## install BuildKit and containerd 2
 

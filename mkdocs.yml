@@ -131,6 +131,7 @@ nav:
       - YAML file for pier apply: reference/apply-file.md
       - Events and webhook payloads: reference/webhooks.md
       - Registry API: reference/registry-api.md
+      - What clients retry: reference/retries.md
       - Policy rules: reference/policies.md
       - Scan reports and SBOMs: reference/scan-reports.md
       - Backup targets: reference/backups.md

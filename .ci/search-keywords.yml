@@ -46,6 +46,7 @@ guides/zones: rack availability az
 reference/configuration: config configuration file option environment variable flag
 reference/conventions: shell completion autocomplete bash zsh fish
 reference/limits: rate limiting throttling 429
+reference/retries: retry backoff resume buildx 502 503
 runbooks/break-in: compromised leaked stolen
 runbooks/damaged-state: corrupt corrupted database
 runbooks/halted-node: panic bug crash stack trace

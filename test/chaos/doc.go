@@ -8,6 +8,7 @@
 //	go run ./test/chaos -case outdated-disk       # one scripted scenario; -case all runs every one
 //	go run ./test/chaos -gray                     # a table of request times while one node is sick
 //	go run ./test/chaos -gray -haproxy            # pushes and pulls through HAProxy, which must be installed
+//	go run ./test/chaos -retries                  # which requests real clients repeat; see retries.go
 //	go run ./test/chaos -without fsync            # a build without fsync, in which the test must find lost pushes
 //
 // With -zones, six nodes run in three zones with --replicas 3, and the seventh is a cache node that must never vote.

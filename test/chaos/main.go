@@ -29,10 +29,12 @@ type options struct {
 	faults   string
 	scenario string
 	without  string
+	programs string
 	replicas int
 	zones    bool
 	gray     bool
 	haproxy  bool
+	retries  bool
 	keep     bool
 }
 
@@ -58,6 +60,9 @@ func parseOptions() options {
 		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
 	flag.BoolVar(&o.gray, "gray", false, "print how long requests take while one of three nodes is sick")
 	flag.BoolVar(&o.haproxy, "haproxy", false, "with -gray, push and pull through the manual's HAProxy configuration")
+	flag.BoolVar(&o.retries, "retries", false, "print which requests real clients repeat after which faults")
+	flag.StringVar(&o.programs, "programs", "",
+		"comma-separated real clients to run (default: buildkit,containerd,docker,podman,crane)")
 	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run")
 
 	flag.Parse()
@@ -129,6 +134,9 @@ func run(ctx context.Context, o options) (int, error) {
 	}
 	o.pier = binary
 
+	if o.retries {
+		return 0, runRetries(ctx, o)
+	}
 	if o.gray {
 		return runGray(ctx, o, dir)
 	}
