@@ -215,6 +215,10 @@ bench-gray: ## measure how long requests take while one of three nodes is sick, 
 	go run ./test/chaos -gray
 	go run ./test/chaos -gray -haproxy
 
+.PHONY: bench-failover
+bench-failover: large-clients tool-crane ## fail a node or a link under five real clients, as root; ARGS takes the flags of test/chaos
+	go run ./test/chaos -failover $(ARGS)
+
 .PHONY: bench-retries
 bench-retries: large-clients tool-crane ## measure which requests five real clients repeat, as root; ARGS takes the flags of test/chaos
 	go run ./test/chaos -retries $(ARGS)

@@ -8,6 +8,7 @@
 //	go run ./test/chaos -case outdated-disk       # one scripted scenario; -case all runs every one
 //	go run ./test/chaos -gray                     # a table of request times while one node is sick
 //	go run ./test/chaos -gray -haproxy            # pushes and pulls through HAProxy, which must be installed
+//	go run ./test/chaos -failover                 # real clients while a node or a link fails; see failover.go
 //	go run ./test/chaos -retries                  # which requests real clients repeat; see retries.go
 //	go run ./test/chaos -without fsync            # a build without fsync, in which the test must find lost pushes
 //
@@ -16,6 +17,16 @@
 // zone is gone, the other nodes must serve the acknowledged images and accept pushes. At the end, each blob must have
 // exactly one replica in each zone, and no partial copy of an upload may remain. A build made with `-without zones`
 // must fail these checks, and also the lost-zone scenario.
+//
+// With -failover, BuildKit, containerd, Docker, Podman and crane each push and pull an image with six layers through
+// the manual's HAProxy, over throttled links. At a random moment while all ten transfers are under way, the leader or a
+// follower fails. Then crane keeps pushing while a link is broken or a port is blocked, behind HAProxy and behind
+// nginx. No command is repeated. The run fails if a transfer fails, or if a fault adds more than 20 seconds in the
+// first part or 5 seconds in the second, apart from the time for resent bytes. The exception is a client that loses its
+// connection to a dead node and never asks again, which is only reported. These commands run a selection:
+//
+//	make bench-failover ARGS='-programs buildkit,crane -faults "leader hangs" -keep'
+//	make bench-failover ARGS='-faults links/nginx -pier bin/pier'
 //
 // The exit code is 1 if Pier broke a promise, and 2 if the cluster couldn't be set up. The program needs Linux, root,
 // iproute2, nftables, util-linux and e2fsprogs, and about 1.5 GB of memory for each node's disk. It doesn't touch the

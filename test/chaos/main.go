@@ -35,6 +35,7 @@ type options struct {
 	gray     bool
 	haproxy  bool
 	retries  bool
+	failover bool
 	keep     bool
 }
 
@@ -60,10 +61,11 @@ func parseOptions() options {
 		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
 	flag.BoolVar(&o.gray, "gray", false, "print how long requests take while one of three nodes is sick")
 	flag.BoolVar(&o.haproxy, "haproxy", false, "with -gray, push and pull through the manual's HAProxy configuration")
+	flag.BoolVar(&o.failover, "failover", false, "print what real clients see when a node or a link fails")
 	flag.BoolVar(&o.retries, "retries", false, "print which requests real clients repeat after which faults")
 	flag.StringVar(&o.programs, "programs", "",
 		"comma-separated real clients to run (default: buildkit,containerd,docker,podman,crane)")
-	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run")
+	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run, or with -failover the logs of each fault")
 
 	flag.Parse()
 	return o
@@ -134,6 +136,9 @@ func run(ctx context.Context, o options) (int, error) {
 	}
 	o.pier = binary
 
+	if o.failover {
+		return runFailover(ctx, o)
+	}
 	if o.retries {
 		return 0, runRetries(ctx, o)
 	}
