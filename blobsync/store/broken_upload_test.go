@@ -50,6 +50,48 @@ func TestResumedBodyIsAppendedEvenIfItMatchesTheUploadsStart(t *testing.T) {
 	finishUpload(t, u, zeros[u.ReportSize():], zeros)
 }
 
+// Content that repeats itself makes a continuation look like a request that is sent again.
+func TestContinuationOfRepeatingContentIsAppended(t *testing.T) {
+	zeros := make([]byte, 1_000_000)
+
+	for _, sent := range []int{1, 300_000, 500_000, 900_000} {
+		dir := t.TempDir()
+		u := startUpload(t, open(t, dir), "")
+		if _, err := u.Append(-1, bytes.NewReader(zeros[:sent])); err != nil {
+			t.Fatal(err)
+		}
+
+		restarted, err := open(t, dir).Uploads.Find(u.label, u.ID())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		appendInterrupted(t, restarted, nil)
+		finishUpload(t, restarted, zeros[sent:], zeros)
+	}
+}
+
+func TestResentChunkIsWrittenOnce(t *testing.T) {
+	u := startUpload(t, open(t, t.TempDir()), "")
+	zeros := make([]byte, 1_000_000)
+	if _, err := u.Append(-1, bytes.NewReader(zeros[:300_000])); err != nil {
+		t.Fatal(err)
+	}
+
+	appendInterrupted(t, u, zeros[300_000:500_000])
+	finishUpload(t, u, zeros[300_000:], zeros)
+}
+
+func TestBodyThatOnlyBeginsLikeTheFailedOneIsAppended(t *testing.T) {
+	failed := randomBytes(400_000, 1)
+
+	for _, body := range [][]byte{failed[:300_000], slices.Concat(failed[:300_000], failed)} {
+		u := startUpload(t, open(t, t.TempDir()), "")
+		appendInterrupted(t, u, failed)
+		finishUpload(t, u, body, slices.Concat(failed, body))
+	}
+}
+
 func TestFullDiskRemovesOnlyBrokenUploads(t *testing.T) {
 	s := open(t, t.TempDir())
 	broken, resumed, paused := startUpload(t, s, ""), startUpload(t, s, ""), startUpload(t, s, "")

@@ -11,41 +11,49 @@ import (
 	"pier/internal/disk"
 )
 
-// comparedBytes is how much of a request's body is compared with the beginning of the upload.
-const comparedBytes = 4096
-
-// skipResent handles clients that resend the whole blob to the same upload after an interrupted request, as containerd,
-// regctl and Jib do. A client that doesn't know the upload's size can't be continuing it. If the body r also begins
-// like the file f, skipResent discards the bytes that f already has, so that the hash and the other nodes' copies stay
-// valid. It returns the rest of the body.
-func (u *Upload) skipResent(f *os.File, r io.Reader) (io.Reader, error) {
+// skipResent handles clients that repeat a request after it broke off, as containerd, regctl and Jib do. Unless such a
+// client has asked how much has arrived, it can't be continuing the upload.
+//
+// If the body r begins with all the bytes that the failed request has added to the file f, skipResent discards them, so
+// that the hash and the other nodes' copies stay valid. It returns the rest of the body, and how many bytes it skipped.
+func (u *Upload) skipResent(f *os.File, r io.Reader) (rest io.Reader, skipped int64, err error) {
 	u.mu.Lock()
-	mayBeResent := u.unreported && u.size > 0
+	failedBytes := u.failedBytes
+	clientKnowsSize := u.reported == u.size
 	u.mu.Unlock()
-	if !mayBeResent {
-		return r, nil
+	if failedBytes == 0 || clientKnowsSize {
+		return r, 0, nil
 	}
 
-	stored := make([]byte, min(u.size, comparedBytes))
-	if _, err := f.ReadAt(stored, 0); err != nil {
-		return nil, disk.Wrap(err)
-	}
-
+	start := u.size - failedBytes
 	body := bufio.NewReaderSize(r, bufferSize)
-	sent, err := body.Peek(len(stored))
-	if bytes.Equal(sent, stored) {
-		_, err = io.CopyN(io.Discard, body, u.size)
+	buf := make([]byte, bufferSize)
+
+	for skipped < failedBytes {
+		stored := buf[:min(bufferSize, failedBytes-skipped)]
+		if _, err := f.ReadAt(stored, start+skipped); err != nil {
+			return nil, 0, disk.Wrap(err)
+		}
+
+		sent, err := body.Peek(len(stored))
+		if err != nil && err != io.EOF {
+			return nil, 0, err
+		}
+		if !bytes.Equal(sent, stored) {
+			// This is another body after all. The file has the same bytes as those that were discarded so far.
+			return io.MultiReader(io.NewSectionReader(f, start, skipped), body), 0, nil
+		}
+
+		_, _ = body.Discard(len(sent)) // Discarding buffered bytes never fails.
+		skipped += int64(len(sent))
 	}
 
-	if err == io.EOF {
-		return body, nil
-	}
-	return body, err
+	return body, skipped, nil
 }
 
-// keepRepeatedBody is the slow way for a resent blob that skipResent can't recognize, as after a lost response. If the
-// last request body alone has the digest d, keepRepeatedBody discards all earlier data from the upload's file f. Each
-// body is checked only once, because the check reads it back from the disk.
+// keepRepeatedBody is the slow way for a blob that is resent after a lost response or a restart, when only the digest
+// can tell it from a continuation. If the last request body alone has the digest d, keepRepeatedBody discards all
+// earlier data from the upload's file f. Each body is checked only once, because the check reads it back from the disk.
 func (u *Upload) keepRepeatedBody(f *os.File, d digest.Digest) (repeated bool, err error) {
 	start := u.lastBodyStart
 	if start == 0 {
@@ -79,6 +87,7 @@ func (u *Upload) keepRepeatedBody(f *os.File, d digest.Digest) (repeated bool, e
 
 	u.mu.Lock()
 	u.size = size
+	u.failedBytes = 0
 	u.hashes = hashers{}
 	u.end("") // Nodes that tail this upload must discard their copies, which no longer match it.
 	u.mu.Unlock()

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -128,7 +129,7 @@ func (us *Uploads) load() error {
 			lastUsed = time.Now()
 		}
 
-		us.add(&Upload{name: entry.Name(), size: info.Size(), hashes: hashers{}, lastUsed: lastUsed, unreported: true})
+		us.add(&Upload{name: entry.Name(), size: info.Size(), hashes: hashers{}, lastUsed: lastUsed})
 	}
 
 	for _, entry := range entries {
@@ -281,6 +282,9 @@ type hashers map[digest.Algorithm]*hasher
 // Upload is a blob that a client is sending. Its data survives a restart. Only the request that holds the upload's Lock
 // may call Append and Commit. The other methods are safe for concurrent use.
 type Upload struct {
+	// MayLackStart is the caller's mark for an upload that replaces one on another node. A restart clears it.
+	MayLackStart atomic.Bool
+
 	s      *Store
 	name   string        // the name of the upload's file
 	writer chan struct{} // holds a token between Lock and Unlock
@@ -292,17 +296,17 @@ type Upload struct {
 
 	// mu points to Uploads.mu, and guards the fields below. Only the request that holds the Lock changes size, algorithm
 	// and digest, so that request can read them without mu.
-	mu        *sync.Mutex
-	size      int64
-	algorithm digest.Algorithm // the algorithm that the data is hashed with as it arrives
-	became    digest.Digest    // the digest that State reports once the blob is stored
-	digest    digest.Digest    // set by Commit just before the blob is stored
-	gone      bool             // whether the upload has been removed
-	label     string           // empty after a restart, until Find sets it again
-	lastUsed  time.Time
-	// unreported is true if the client may not know the size, because of a failure or a restart. brokeOff is true if that
-	// failure was in the client's request.
-	unreported, brokeOff bool
+	mu          *sync.Mutex
+	size        int64
+	algorithm   digest.Algorithm // the algorithm that the data is hashed with as it arrives
+	became      digest.Digest    // the digest that State reports once the blob is stored
+	digest      digest.Digest    // set by Commit just before the blob is stored
+	gone        bool             // whether the upload has been removed
+	label       string           // empty after a restart, until Find sets it again
+	lastUsed    time.Time
+	reported    int64 // the size that the client was last told
+	failedBytes int64 // how many bytes at the end of the file come from a request that has failed
+	brokeOff    bool  // whether the latest request has failed on the client's side
 }
 
 func (u *Upload) path() string { return u.s.path("uploads", u.name) }
@@ -328,17 +332,25 @@ func (u *Upload) Size() int64 {
 
 // ReportSize is like Size, for a caller that tells the client where to continue.
 func (u *Upload) ReportSize() int64 {
-	u.setFailure(nil)
-	return u.Size()
-}
-
-// setFailure records how the latest request has ended.
-func (u *Upload) setFailure(err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	u.unreported = err != nil
+	u.reported = u.size
+	u.brokeOff = false
+	return u.size
+}
+
+// noteOutcome records how a request has ended. stored is how many bytes of its body are at the end of the file.
+func (u *Upload) noteOutcome(stored int64, err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
 	u.brokeOff = err != nil && !disk.IsRefused(err)
+	if err == nil {
+		u.failedBytes = 0
+	} else if stored > 0 {
+		u.failedBytes = stored
+	}
 }
 
 // Idle returns the time since a request last wrote to the upload. It returns -1 while a request is writing, and the
@@ -417,16 +429,19 @@ func (u *Upload) Append(offset int64, r io.Reader) (int64, error) {
 
 	file := appender{s: u.s, f: f}
 	start := u.size
+
+	var skipped int64
 	if offset < 0 {
-		r, err = u.skipResent(f, r)
+		r, skipped, err = u.skipResent(f, r)
 	}
 	if err == nil {
 		err = u.copyFrom(r, &file, buf)
 	}
 
-	u.setFailure(err)
-	if offset < 0 && u.size > start {
-		u.lastBodyStart = start
+	bodyStart := start - skipped
+	u.noteOutcome(u.size-bodyStart, err)
+	if offset < 0 && u.size > bodyStart {
+		u.lastBodyStart = bodyStart
 	}
 
 	// Lost data takes precedence over other errors, because the upload can't be resumed after it.
