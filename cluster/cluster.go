@@ -107,7 +107,10 @@ func (n *node) open() error {
 		return err
 	}
 
-	n.port, err = transport.New(n.cfg.portConfig(id.ID, n.admit))
+	portConfig := n.cfg.portConfig(id.ID, n.admit)
+	portConfig.MemberAddress = n.memberAddress
+
+	n.port, err = transport.New(portConfig)
 	if err != nil {
 		return err
 	}

@@ -283,6 +283,15 @@ func (n *node) addressOf(id model.NodeID) (string, error) {
 	return "", fmt.Errorf("%w: %s", ErrNodeUnknown, id)
 }
 
+// memberAddress is like addressOf, but also returns ErrNodeUnknown for a node that only gossip knows.
+func (n *node) memberAddress(id model.NodeID) (string, error) {
+	if _, isMember := n.raft.Server(id); !isMember || n.identity.wasRemoved(id) {
+		return "", fmt.Errorf("%w: %s", ErrNodeUnknown, id)
+	}
+
+	return n.addressOf(id)
+}
+
 // answersAt reports whether the node with the given ID completes a TLS handshake at address within two seconds.
 func (n *node) answersAt(ctx context.Context, id model.NodeID, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,7 +25,7 @@ const (
 	busyTime          = 10 * time.Second
 
 	// An idle leader still has to probe often, because a node that can't connect to it has no way to tell it so. So does a
-	// node with a silent peer, because the leader would replace a peer whose return goes unnoticed.
+	// node with a broken link, because the leader would replace a peer whose return goes unnoticed.
 	watchfulProbeInterval = time.Second
 	// idleProbeInterval is short enough to keep the connections open.
 	idleProbeInterval = idleConnTimeout * 2 / 3
@@ -37,18 +38,42 @@ type prober struct {
 	node   *node
 	needed atomic.Int64 // when a request last needed another node, in Unix nanoseconds
 
-	running sync.Map // the set of peers with a regular probe in flight
 	reports sync.Map // maps a peer's ID to its report, if it has responded to the last probe
+
+	probes      peerTasks // the regular probes in flight
+	routeChecks peerTasks
+	spareOffers peerTasks
 }
+
+// peerTasks runs at most one goroutine for each peer.
+type peerTasks struct {
+	running sync.Map // the set of peers that have a goroutine
+	all     sync.WaitGroup
+}
+
+// start runs task in a goroutine, unless the peer's previous task is still running.
+func (t *peerTasks) start(id model.NodeID, task func()) {
+	if _, isRunning := t.running.LoadOrStore(id, nil); isRunning {
+		return
+	}
+
+	t.all.Go(func() {
+		defer t.running.Delete(id)
+		task()
+	})
+}
+
+func (t *peerTasks) wait() { t.all.Wait() }
 
 // noteBusy makes the probes frequent for a while.
 func (p *prober) noteBusy() { p.needed.Store(time.Now().UnixNano()) }
 
-// targets returns the peers that requests may have to wait for. Nothing waits for a cache node, unless it votes.
+// targets returns the peers that requests may have to wait for. Nothing waits for a cache node, unless it votes. A peer
+// also remains a target until its detour has ended.
 func (p *prober) targets() []model.NodeID {
 	var ids []model.NodeID
 	for _, n := range p.node.Nodes() {
-		if n.ID != p.node.id && (n.Votes || n.Capacity > 0) {
+		if n.ID != p.node.id && (n.Votes || n.Capacity > 0 || p.node.port.Detoured(n.ID)) {
 			ids = append(ids, n.ID)
 		}
 	}
@@ -58,8 +83,9 @@ func (p *prober) targets() []model.NodeID {
 
 // run sends the regular probes until ctx is canceled.
 func (p *prober) run(ctx context.Context) error {
-	var probes sync.WaitGroup
-	defer probes.Wait()
+	defer p.routeChecks.wait()
+	defer p.spareOffers.wait()
+	defer p.probes.wait()
 
 	p.noteBusy() // A new node should learn the distances before its first request.
 
@@ -75,13 +101,9 @@ func (p *prober) run(ctx context.Context) error {
 		targets = p.targets()
 
 		for _, id := range targets {
-			if _, isRunning := p.running.LoadOrStore(id, nil); isRunning {
-				continue
-			}
-
-			probes.Go(func() {
-				defer p.running.Delete(id)
+			p.probes.start(id, func() {
 				p.probe(ctx, id)
+				p.maintainRoute(ctx, id)
 			})
 		}
 	})
@@ -92,12 +114,15 @@ func (p *prober) run(ctx context.Context) error {
 // interval returns the time between two rounds of probes to the given peers.
 func (p *prober) interval(peers []model.NodeID) time.Duration {
 	shortest := time.Duration(len(peers)) * probeGap
-	isSilent := func(id model.NodeID) bool { return p.node.cfg.PeerStats.Of(id).Silent }
+	hasTrouble := func(id model.NodeID) bool {
+		r, _ := p.lastReport(context.Background(), id)
+		return p.linkTo(id).Silent || r.Links[p.node.id].Silent
+	}
 
 	switch {
 	case time.Since(time.Unix(0, p.needed.Load())) < busyTime:
 		return shortest
-	case p.node.raft.Leading() || slices.ContainsFunc(peers, isSilent):
+	case p.node.raft.Leading() || slices.ContainsFunc(peers, hasTrouble):
 		return max(shortest, watchfulProbeInterval)
 	default:
 		return idleProbeInterval
@@ -136,10 +161,62 @@ func (p *prober) probeAll(ctx context.Context) {
 func (p *prober) links() map[model.NodeID]peerstats.Link {
 	links := make(map[model.NodeID]peerstats.Link)
 	for _, id := range p.targets() {
-		links[id] = p.node.cfg.PeerStats.Of(id).Link
+		links[id] = p.linkTo(id)
 	}
 
 	return links
+}
+
+// linkTo describes the direct link to a peer. A detour doesn't repair that link, so the link remains silent for the
+// status, the safety checks and the choice of the leader.
+func (p *prober) linkTo(id model.NodeID) peerstats.Link {
+	link := p.node.cfg.PeerStats.Of(id).Link
+	if p.node.port.Detoured(id) {
+		link.Silent = true
+		link.Shaky = true
+	}
+
+	return link
+}
+
+// maintainRoute passes the outcome of a probe on to the cluster port, which takes detours around broken links. Each
+// task ends with a pause, which limits the attempts however frequent the probes are.
+func (p *prober) maintainRoute(ctx context.Context, id model.NodeID) {
+	port := p.node.port
+	r, err := p.lastReport(ctx, id)
+	responds := err == nil
+
+	if !responds || port.RouteInDoubt(id) {
+		p.routeChecks.start(id, func() {
+			if changed := port.CheckRoute(ctx, id, responds, p.helpersFor(ctx, id)); changed {
+				p.node.peers.reconnect()
+			}
+			_ = wait.Sleep(ctx, watchfulProbeInterval)
+		})
+	}
+
+	// Only a peer that probes this node would ever use a spare connection.
+	if _, isProbed := r.Links[p.node.id]; isProbed && r.Detours && !port.Detoured(id) {
+		p.spareOffers.start(id, func() {
+			_ = port.OfferSpares(ctx, id) // The next response to a probe starts another attempt.
+			_ = wait.Sleep(ctx, watchfulProbeInterval)
+		})
+	}
+}
+
+// helpersFor returns, in random order, the peers that could forward this node's connections to the target. A dead node
+// soon has none, because all peers report it as silent.
+func (p *prober) helpersFor(ctx context.Context, target model.NodeID) []model.NodeID {
+	var helpers []model.NodeID
+	for _, id := range p.targets() {
+		r, _ := p.lastReport(ctx, id)
+		if id != target && r.Detours && !p.linkTo(id).Silent && !r.Links[target].Silent {
+			helpers = append(helpers, id)
+		}
+	}
+
+	rand.Shuffle(len(helpers), func(i, j int) { helpers[i], helpers[j] = helpers[j], helpers[i] })
+	return helpers
 }
 
 // lastReport returns a member's latest report without contacting it. It fails if the member is silent.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pier/internal/peerstats"
@@ -27,5 +28,31 @@ func TestIdleFollowerSoonNoticesThatAPeerIsBack(t *testing.T) {
 				t.Errorf("health of a peer that responds again = %d, want %d", got, peerstats.Usable)
 			}
 		}
+	})
+}
+
+// A node asks for no tunnel through a peer with version 0.4.0, or to a peer that the others can't reach either.
+func TestHelpersMustSupportDetoursAndReachTheTarget(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		leader := waitLeader(t, nodes)
+		followers := nodesExcept(nodes, leader)
+		helper, target := followers[0].cluster, followers[1].cluster
+		time.Sleep(time.Second)
+
+		wantHelpers := func(situation string, want int) {
+			if got := leader.cluster.prober.helpersFor(t.Context(), target.ID()); len(got) != want {
+				t.Errorf("helpers %s = %v, want %d", situation, got, want)
+			}
+		}
+		wantHelpers("in a healthy cluster", 1)
+
+		synctest.Wait()
+		leader.cluster.prober.reports.Store(helper.ID(), report{})
+		wantHelpers("with an old version", 0)
+
+		followers[1].kill()
+		time.Sleep(idleProbeInterval + 3*watchfulProbeInterval)
+		wantHelpers("for a dead node", 0)
 	})
 }

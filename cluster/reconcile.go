@@ -218,6 +218,11 @@ func (r *reconciler) observe(ctx context.Context, m *memberHealth, commitIndex u
 		return
 	}
 
+	// A response over a detour doesn't count. A blocked member would otherwise return, only to be replaced again.
+	if r.node.port.Detoured(m.id) {
+		return
+	}
+
 	// Ask the member even if gossip considers it dead, because gossip itself may be broken.
 	report, err := r.node.report(ctx, m.id)
 	if err != nil {

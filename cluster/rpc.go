@@ -170,6 +170,13 @@ func (p *peers) RoundTrip(req *http.Request) (*http.Response, error) {
 	return p.sendUnlessHung(p.bulk, req)
 }
 
+// reconnect makes all later requests use new connections. Requests in flight finish on their old ones.
+func (p *peers) reconnect() {
+	p.bulk.rotate()
+	p.control.rotate()
+	p.dedicated.rotate()
+}
+
 // newDedicatedTransport returns the HTTP/1.1 transport for dedicated connections. It keeps enough of them for the
 // layers that a client pushes at once.
 func (p *peers) newDedicatedTransport() *http.Transport {
@@ -268,7 +275,7 @@ func (p *peers) dial(ctx context.Context, _, hostPort string) (net.Conn, error) 
 	ctx, cancel := context.WithTimeout(ctx, p.dialTimeout)
 	defer cancel()
 
-	return p.port.Dial(ctx, transport.ProtoPeer, id, address)
+	return p.port.DialMember(ctx, transport.ProtoPeer, id, address)
 }
 
 // newHTTPTransport returns an HTTP/2 transport that uses dial. The transport adds no TLS of its own, because the
@@ -295,7 +302,7 @@ func newHTTPTransport(dial func(ctx context.Context, network, address string) (n
 	}
 }
 
-// rotatingTransport is an HTTP transport that can switch to new connections after the cluster secret has changed.
+// rotatingTransport is an HTTP transport that can switch to new connections after a secret or a route has changed.
 // Requests in flight finish on the old connections, which are closed once they are idle.
 type rotatingTransport struct {
 	create  func() *http.Transport

@@ -134,8 +134,7 @@ func (a rotationAdapter) UseSecrets(secrets transport.Secrets) error {
 // Reconnect replaces the connections to other members. HTTP requests in flight are allowed to finish. Raft's
 // connections are closed immediately, because Raft retries by itself.
 func (a rotationAdapter) Reconnect() {
-	a.peers.bulk.rotate()
-	a.peers.control.rotate()
-	a.peers.dedicated.rotate()
+	a.port.RenewSpares()
+	a.peers.reconnect()
 	a.port.Renew(transport.ProtoRaft)
 }

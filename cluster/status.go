@@ -86,6 +86,8 @@ type report struct {
 
 	// Links describes the node's connections to the voters and the storage nodes.
 	Links map[model.NodeID]peerstats.Link `json:",omitempty"`
+	// Detours is true if the node supports transport.ProtoDetour. Version 0.4.0 doesn't.
+	Detours bool `json:",omitempty"`
 	// LostLeader is true if the node hasn't heard from a leader for a whole Raft timeout.
 	LostLeader bool `json:",omitempty"`
 	// HandedOver is the reason for which the node has handed leadership over within handoverPause, if it has.
@@ -166,6 +168,7 @@ func (n *node) ownReport() report {
 		Leads:         n.raft.Leading(),
 		Traits:        n.cfg.traits(),
 		Links:         n.prober.links(),
+		Detours:       true,
 		LostLeader:    n.hasLostLeader(),
 		HandedOver:    n.recentHandover(),
 		RequestedTerm: n.requestedTerm.Load(),

@@ -9,6 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// maxAppendsInFlight is how many appends a pipeline sends before it waits for a response. A client links several layers
+// at once, and each commit is announced in an append of its own. With Raft's default of 2, they wait for each other.
+const maxAppendsInFlight = 8
+
 // lastIndex tracks the index of the newest entry in this node's log, so that idle pipelines can wait for a new entry.
 type lastIndex struct {
 	index   atomic.Uint64
@@ -45,7 +49,7 @@ func (l *lastIndex) beginTransfer() (done func()) {
 // boundedPipeline wraps one of Raft's replication pipelines to solve two problems.
 //
 // First, it closes the pipeline as soon as an append is rejected or times out. At that point Raft stops reading
-// responses before it stops sending, so a sender with two appends in flight would block forever. The follower would get
+// responses before it stops sending, so a sender with a full pipeline would block forever. The follower would get
 // no more entries, and this node couldn't shut down (hashicorp/raft v1.7.3, pipelineReplicate; issue 612).
 //
 // Second, it lets an idle leader sleep. Raft sends each follower an append every CommitTimeout, so that followers learn

@@ -211,7 +211,7 @@ func (r *Raft) setUpTransport(cfg *raft.Config) {
 		ServerAddressProvider:   addresses{r},
 		Stream:                  &stream{Listener: r.port.Listener(transport.ProtoRaft), raft: r},
 		MaxPool:                 poolPerPeer,
-		MaxRPCsInFlight:         2,
+		MaxRPCsInFlight:         maxAppendsInFlight,
 		Timeout:                 r.RPCTimeout(),
 		Logger:                  cfg.Logger,
 		MsgpackUseNewTimeFormat: true,

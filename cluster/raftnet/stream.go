@@ -60,7 +60,7 @@ func (s *stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
-	conn, err := s.raft.port.Dial(ctx, transport.ProtoRaft, model.NodeID(id), hostPort)
+	conn, err := s.raft.port.DialMember(ctx, transport.ProtoRaft, model.NodeID(id), hostPort)
 	if err != nil {
 		return nil, err
 	}

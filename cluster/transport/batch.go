@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"bytes"
 	"net"
+	"sync/atomic"
+	"time"
 
 	"pier/internal/tlsbatch"
 )
@@ -23,6 +25,8 @@ type batchConn struct {
 	// life of the connection.
 	ahead *bufio.Reader
 	out   tlsbatch.Writer
+
+	lastRead atomic.Int64 // when data last arrived, in Unix nanoseconds
 }
 
 func (p *Port) newBatchConn(conn net.Conn) *batchConn {
@@ -30,6 +34,15 @@ func (p *Port) newBatchConn(conn net.Conn) *batchConn {
 }
 
 func (c *batchConn) Read(p []byte) (int, error) {
+	n, err := c.readAhead(p)
+	if n > 0 {
+		c.lastRead.Store(time.Now().UnixNano())
+	}
+
+	return n, err
+}
+
+func (c *batchConn) readAhead(p []byte) (int, error) {
 	if c.ahead != nil {
 		return c.ahead.Read(p)
 	}
@@ -55,4 +68,9 @@ func (t *trackedConn) Write(p []byte) (int, error) {
 
 	n, err := t.NetConn().(*batchConn).out.Copy(t.Conn, bytes.NewReader(p))
 	return int(n), err
+}
+
+// hasReadSince reports whether any data has arrived on the connection after the given time.
+func (t *trackedConn) hasReadSince(since time.Time) bool {
+	return t.NetConn().(*batchConn).lastRead.Load() > since.UnixNano()
 }

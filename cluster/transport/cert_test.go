@@ -290,7 +290,7 @@ func TestConnectionFailsIfSecretIsDroppedDuringHandshake(t *testing.T) {
 			cancel()
 
 			x.late(a)
-			k := a.track(c, "b", shook)
+			k := a.track(&trackedConn{Conn: c}, shook)
 			if _, err := k.Write([]byte("x")); (err == nil) != (name == "nothing") {
 				t.Errorf("write after removing %s during the handshake = %v, want success only if nothing was removed", name, err)
 			}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+	"time"
 
 	"pier/internal/model"
 )
@@ -19,23 +20,25 @@ type trackedConn struct {
 	// signers holds the fingerprints of the secrets behind this node's certificate and the peer's, in that order.
 	signers [2]string
 	writing sync.Mutex
+
+	dialed   bool // whether this node is the client
+	opened   time.Time
+	tunnelTo model.NodeID // the member to which this node forwards the connection, if any; guarded by Port.mu
 }
 
-// track registers a connection that has completed its handshake with the given credentials. If one of its secrets was
-// dropped or the port was closed during the handshake, the returned connection is already closed.
-func (p *Port) track(conn *tls.Conn, id model.NodeID, credentials *trust) net.Conn {
-	state := conn.ConnectionState()
-	if id == "" {
-		id = nameOf(state)
-	}
+// followsRoute reports whether the connection has one of the protocols that take detours.
+func (t *trackedConn) followsRoute() bool { return t.proto == ProtoPeer || t.proto == ProtoRaft }
 
-	tracked := &trackedConn{
-		Conn:    conn,
-		port:    p,
-		id:      id,
-		proto:   state.NegotiatedProtocol,
-		signers: [2]string{credentials.ownSigner, credentials.signer(state)},
-	}
+// track completes and registers a connection that has finished its handshake with the given credentials. If one of its
+// secrets was dropped or the port was closed during the handshake, the returned connection is already closed.
+func (p *Port) track(tracked *trackedConn, credentials *trust) *trackedConn {
+	state := tracked.ConnectionState()
+
+	tracked.port = p
+	tracked.id = nameOf(state)
+	tracked.proto = state.NegotiatedProtocol
+	tracked.signers = [2]string{credentials.ownSigner, credentials.signer(state)}
+	tracked.opened = time.Now()
 
 	p.mu.Lock()
 	p.conns[tracked] = struct{}{}

@@ -28,7 +28,7 @@ func (p *Port) admitHandshake(raw net.Conn) (*limits.Permit, error) {
 }
 
 // handshake performs the server side of the TLS handshake, releases the handshake slot, and passes the connection to
-// the listener for the negotiated protocol.
+// the listener for the negotiated protocol. It serves a detour itself.
 func (p *Port) handshake(raw net.Conn, permit *limits.Permit) {
 	ctx, cancel := context.WithTimeout(p.running, handshakeTimeout)
 	defer cancel()
@@ -64,5 +64,14 @@ func (p *Port) handshake(raw net.Conn, permit *limits.Permit) {
 		}
 	}
 
-	listener.offer(p.track(conn, id, trust))
+	tracked := p.track(&trackedConn{Conn: conn}, trust)
+	if proto != ProtoDetour {
+		listener.offer(tracked)
+		return
+	}
+
+	if err := p.serveDetour(tracked); err != nil {
+		_ = tracked.Close()
+		p.cfg.Logger.Debug("can't provide a detour", "peer", id, "err", err)
+	}
 }

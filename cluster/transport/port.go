@@ -27,9 +27,10 @@ const (
 	ProtoPeer   = "peer"   // HTTP requests between nodes
 	ProtoGossip = "gossip" // the TCP streams of memberlist
 	ProtoJoin   = "join"   // requests from new nodes that redeem an invite
+	ProtoDetour = "detour" // carries another connection around a broken link; new in version 0.5.0
 )
 
-var protocols = []string{ProtoRaft, ProtoPeer, ProtoGossip, ProtoJoin}
+var protocols = []string{ProtoRaft, ProtoPeer, ProtoGossip, ProtoJoin, ProtoDetour}
 
 // ErrOtherSecret means that the peer's certificate wasn't issued under any of this node's cluster secrets.
 var ErrOtherSecret = errors.New("the peer has a different cluster secret")
@@ -100,6 +101,9 @@ type Config struct {
 	// Admit is called after the TLS handshake of an incoming connection, and rejects the connection by returning an error.
 	// It isn't called for ProtoJoin. If it is nil, every node that has the secret is admitted.
 	Admit func(proto string, id model.NodeID) error
+	// MemberAddress returns the host:port address of a current member, and an error for any other node. If it is nil, the
+	// port takes no part in detours.
+	MemberAddress func(id model.NodeID) (string, error)
 }
 
 // Port is a node's cluster port. It listens for TCP and UDP on the same port number, and dials other nodes. It is safe
@@ -114,6 +118,7 @@ type Port struct {
 	refused    rate.Sometimes // rate-limits the log messages about rejected connections
 	handshakes limits.Pool    // limits the number of incoming TLS handshakes in progress
 	batches    tlsbatch.Pool  // the buffers for large writes
+	routes     sync.Map       // maps a member's ID to its *route
 
 	mu    sync.Mutex
 	trust *trust
@@ -138,6 +143,9 @@ func New(cfg Config) (*Port, error) {
 	}
 	p.running, p.stop = context.WithCancel(context.Background())
 
+	if cfg.MemberAddress == nil {
+		p.cfg.MemberAddress = func(model.NodeID) (string, error) { return "", errors.ErrUnsupported }
+	}
 	if cfg.Resolver == nil {
 		p.cfg.Resolver = NewResolver(cfg.Network, "")
 		context.AfterFunc(p.running, p.cfg.Resolver.Close)
@@ -243,7 +251,7 @@ func (p *Port) logRefusal(from net.Addr, id model.NodeID, err error) {
 
 // Dial opens a TLS connection for the given protocol to the node at a host:port address. It fails if that node doesn't
 // have the given ID; an empty ID accepts any node. Dial returns ErrOtherSecret if the node has a different cluster
-// secret.
+// secret. It always uses the direct link; see also DialMember.
 func (p *Port) Dial(ctx context.Context, proto string, id model.NodeID, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -256,23 +264,23 @@ func (p *Port) Dial(ctx context.Context, proto string, id model.NodeID, address 
 		return nil, err
 	}
 
-	conn, ip, err := dialFirst(ctx, routes, func(ctx context.Context, route string) (net.Conn, error) {
-		return p.dial(ctx, proto, id, route)
+	conn, route, err := dialFirst(ctx, routes, func(ctx context.Context, route netip.AddrPort) (net.Conn, error) {
+		return p.dial(ctx, proto, id, route.String())
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	p.cfg.Resolver.confirm(address, ip)
+	p.cfg.Resolver.confirm(address, route.Addr())
 	return conn, nil
 }
 
-// dialFirst dials the routes in order, and returns the first successful connection and its IP address. It starts on the
+// dialFirst dials the routes in order, and returns the first successful connection and its route. It starts on the
 // next route as soon as the previous one has failed or has taken fallbackDelay. If all routes fail, it returns the
 // error of the first one.
-func dialFirst(
-	ctx context.Context, routes []netip.AddrPort, dial func(context.Context, string) (net.Conn, error),
-) (net.Conn, netip.Addr, error) {
+func dialFirst[Route any](
+	ctx context.Context, routes []Route, dial func(context.Context, Route) (net.Conn, error),
+) (net.Conn, Route, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -283,7 +291,7 @@ func dialFirst(
 	for i, route := range routes {
 		failed := make(chan struct{})
 		dials.Go(func() {
-			conns[i], errs[i] = dial(ctx, route.String())
+			conns[i], errs[i] = dial(ctx, route)
 			if errs[i] != nil {
 				close(failed)
 				return
@@ -304,7 +312,7 @@ func dialFirst(
 
 	winner := slices.IndexFunc(conns, func(conn net.Conn) bool { return conn != nil })
 	if winner < 0 {
-		return nil, netip.Addr{}, errs[0]
+		return nil, routes[0], errs[0]
 	}
 
 	// Other dials may have succeeded before they noticed the cancellation.
@@ -314,7 +322,7 @@ func dialFirst(
 		}
 	}
 
-	return conns[winner], routes[winner].Addr(), nil
+	return conns[winner], routes[winner], nil
 }
 
 // dial connects to a single resolved address and performs the TLS handshake.
@@ -324,14 +332,19 @@ func (p *Port) dial(ctx context.Context, proto string, id model.NodeID, address 
 		return nil, err
 	}
 
+	return p.secure(ctx, raw, proto, id)
+}
+
+// secure performs the client side of the TLS handshake. It closes raw if the handshake fails.
+func (p *Port) secure(ctx context.Context, raw net.Conn, proto string, id model.NodeID) (net.Conn, error) {
 	trust := p.trusted()
 	conn := tls.Client(p.newBatchConn(raw), trust.client(proto, id))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		return nil, fmt.Errorf("TLS handshake with %s: %w", address, err)
+		return nil, fmt.Errorf("TLS handshake with %s: %w", raw.RemoteAddr(), err)
 	}
 
-	return p.track(conn, id, trust), nil
+	return p.track(&trackedConn{Conn: conn, dialed: true}, trust), nil
 }
 
 // DialJoin connects to a cluster member in order to redeem an invite, which doesn't require the cluster's secret. It
@@ -351,9 +364,9 @@ func DialJoin(ctx context.Context, network Network, address, fingerprint string)
 	return conn, nil
 }
 
-// Drop closes all incoming and outgoing connections with the given node.
+// Drop closes all incoming and outgoing connections with the given node, and the tunnels that lead to it.
 func (p *Port) Drop(id model.NodeID) {
-	p.closeConns(func(c *trackedConn) bool { return c.id == id })
+	p.closeConns(func(c *trackedConn) bool { return c.id == id || c.tunnelTo == id })
 }
 
 // trusted returns the TLS credentials for new connections.
@@ -408,8 +421,10 @@ func (p *Port) open(match func(*trackedConn) bool) []*trackedConn {
 	return matching
 }
 
-func (p *Port) closeConns(match func(*trackedConn) bool) {
-	for _, conn := range p.open(match) {
+func (p *Port) closeConns(match func(*trackedConn) bool) { closeAll(p.open(match)) }
+
+func closeAll(conns []*trackedConn) {
+	for _, conn := range conns {
 		_ = conn.Close()
 	}
 }

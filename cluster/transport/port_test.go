@@ -255,16 +255,6 @@ func TestSwapClosesOnlyConnectionsOfDroppedSecrets(t *testing.T) {
 			return out, in
 		}
 
-		lives := func(out, in net.Conn) bool {
-			t.Helper()
-
-			if _, err := out.Write([]byte("x")); err != nil {
-				return false
-			}
-			_, err := io.ReadFull(in, make([]byte, 1))
-			return err == nil
-		}
-
 		swap := func(p running, s Secrets) {
 			t.Helper()
 

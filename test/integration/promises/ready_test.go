@@ -13,7 +13,7 @@ import (
 	"pier/test/kit/tier"
 )
 
-// A node that receives the leader's heartbeats but can't connect to the leader must fail its push readiness probe,
+// A node that receives the leader's heartbeats but can't send to any node must fail its push readiness probe,
 // because a push through it would fail.
 func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
 	tier.Full(t)
@@ -23,7 +23,9 @@ func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
 		x := c.Nodes[3]
 		c.Eventually("the node is ready", func() bool { return x.Control().Health(t.Context(), true) == nil })
 
-		c.Net.Refuse(x.Name, c.Leader().Name)
+		for _, other := range c.Others(x) {
+			c.Net.CutOneWay(x.Name, other.Name)
+		}
 		if err := x.Control().Health(t.Context(), true); err == nil || !strings.Contains(err.Error(), "keep up") {
 			t.Errorf("push readiness probe = %v, want an error that says the node can't keep up", err)
 		}

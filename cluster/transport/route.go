@@ -1,0 +1,235 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"pier/internal/model"
+)
+
+const (
+	// searchTimeout limits the test of a route.
+	searchTimeout = 2 * time.Second
+	// directGrace is how much longer than a detour the direct link may take to connect, and still be preferred.
+	directGrace = 300 * time.Millisecond
+	// maxHelpers is how many other members one search asks for a tunnel.
+	maxHelpers = 2
+)
+
+// direct is the value of route.via for the direct link.
+const direct model.NodeID = ""
+
+// route is the way in which this node opens connections to one member.
+type route struct {
+	spare      chan net.Conn // holds the member's latest spare connection
+	dialFailed atomic.Bool   // whether a dial has failed since the last search
+
+	mu sync.Mutex
+	// via is direct, the ID of the helper for a tunnel, or the member's own ID for its spare connections.
+	via model.NodeID
+	// valid is canceled when via changes or the port is closed.
+	valid      context.Context
+	invalidate context.CancelFunc
+}
+
+func (p *Port) routeTo(id model.NodeID) *route {
+	if r, ok := p.routes.Load(id); ok {
+		return r.(*route)
+	}
+
+	created := &route{spare: make(chan net.Conn, 1)}
+	created.valid, created.invalidate = context.WithCancel(p.running)
+
+	r, _ := p.routes.LoadOrStore(id, created)
+	return r.(*route)
+}
+
+func (r *route) current() (via model.NodeID, valid context.Context) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	return r.via, r.valid
+}
+
+// Detoured reports whether this node reaches a member over a detour, because the direct link is broken.
+func (p *Port) Detoured(id model.NodeID) bool {
+	via, _ := p.routeTo(id).current()
+	return via != direct
+}
+
+// DialMember is like Dial, and returns the same errors, but takes the detour that CheckRoute has chosen for the member,
+// if there is one. It starts over if the route changes in the meantime.
+func (p *Port) DialMember(ctx context.Context, proto string, id model.NodeID, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+
+	dial := func(via model.NodeID, valid context.Context) (net.Conn, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		stop := context.AfterFunc(valid, cancel)
+		defer stop()
+
+		if via == direct {
+			return p.Dial(ctx, proto, id, address)
+		}
+		return p.dialVia(ctx, proto, id, via)
+	}
+
+	r := p.routeTo(id)
+	for {
+		via, valid := r.current()
+		conn, err := dial(via, valid)
+
+		routeChanged := valid.Err() != nil && p.running.Err() == nil
+		if !routeChanged {
+			r.dialFailed.Store(err != nil && !errors.Is(err, context.Canceled))
+			return conn, err
+		}
+
+		if err == nil {
+			_ = conn.Close()
+		}
+	}
+}
+
+// RouteInDoubt reports whether a member needs CheckRoute even though it responds. That is the case during a detour, and
+// after a failed dial, because a firewall may block only new connections.
+func (p *Port) RouteInDoubt(id model.NodeID) bool {
+	return p.Detoured(id) || p.routeTo(id).dialFailed.Load()
+}
+
+// CheckRoute chooses the route to a member, which takes a few seconds at most. responds says whether the member has
+// responded to the latest probe. helpers lists the members that support ProtoDetour, and have working direct links to
+// both this node and that member. Calls for the same member must not overlap.
+//
+// CheckRoute reports whether the route has changed. The caller should then stop reusing its ProtoPeer connections.
+func (p *Port) CheckRoute(ctx context.Context, id model.NodeID, responds bool, helpers []model.NodeID) bool {
+	r := p.routeTo(id)
+	current, _ := r.current()
+	dialFailed := r.dialFailed.Swap(false)
+
+	if responds && !dialFailed {
+		return current != direct && p.connectsDirectly(ctx, id, searchTimeout) && p.setRoute(id, direct)
+	}
+
+	// The detours are tested first. A member that is merely slow has then proven that it can respond again, and its
+	// direct link gets a fair test.
+	began := time.Now()
+	via, found := p.findDetour(ctx, id, helpers)
+	if !found || p.connectsDirectly(ctx, id, time.Since(began)+directGrace) {
+		return p.setRoute(id, direct)
+	}
+	if via == current || ctx.Err() != nil {
+		return false
+	}
+
+	// A congested link also fails probes and dials, but still delivers data. Its transfers must continue.
+	old := p.open(func(c *trackedConn) bool { return c.id == id && c.dialed && c.followsRoute() })
+	isAlive := func(c *trackedConn) bool { return c.hasReadSince(began) }
+	if responds || slices.ContainsFunc(old, isAlive) {
+		return p.setRoute(id, via)
+	}
+
+	// Both ends close the dead connections now, so that their requests are repeated without waiting for a timeout.
+	p.reportAbandoned(ctx, id, via)
+	defer closeAll(old)
+
+	return p.setRoute(id, via)
+}
+
+// findDetour returns the first detour over which the member completes a handshake. It prefers the current one.
+func (p *Port) findDetour(ctx context.Context, id model.NodeID, helpers []model.NodeID) (model.NodeID, bool) {
+	r := p.routeTo(id)
+
+	candidates := slices.Clone(helpers[:min(len(helpers), maxHelpers)])
+	if len(r.spare) > 0 {
+		candidates = append(candidates, id)
+	}
+	if current, _ := r.current(); current != direct {
+		others := slices.DeleteFunc(candidates, func(via model.NodeID) bool { return via == current })
+		candidates = slices.Insert(others, 0, current)
+	}
+	if len(candidates) == 0 {
+		return direct, false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+
+	conn, via, err := dialFirst(ctx, candidates, func(ctx context.Context, via model.NodeID) (net.Conn, error) {
+		return p.dialVia(ctx, ProtoPeer, id, via)
+	})
+	if err != nil {
+		return direct, false
+	}
+
+	_ = conn.Close()
+	return via, true
+}
+
+// connectsDirectly reports whether a member completes a handshake over the direct link in time.
+func (p *Port) connectsDirectly(ctx context.Context, id model.NodeID, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	conn, err := p.dialVia(ctx, ProtoPeer, id, direct)
+	if err != nil {
+		return false
+	}
+
+	_ = conn.Close()
+	return true
+}
+
+// reportAbandoned asks a member to close its ends of this node's connections. A relayed request on such a connection
+// would otherwise keep its upload locked. If the message is lost, the member's timeouts end those requests later.
+func (p *Port) reportAbandoned(ctx context.Context, id, via model.NodeID) {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+
+	conn, err := p.request(ctx, id, via, detourRequest{kind: closeAbandoned})
+	if err != nil {
+		return
+	}
+	defer func() { _ = conn.Close() }()
+
+	// The member closes this connection when it is done. A new connection that overtook the message would be closed too.
+	deadline, _ := ctx.Deadline()
+	_ = conn.SetReadDeadline(deadline)
+	_, _ = conn.Read(make([]byte, 1))
+}
+
+// setRoute makes new connections to a member take a route, and reports whether that is a change. It closes Raft's
+// connections, which would otherwise stay on the old route forever.
+func (p *Port) setRoute(id, via model.NodeID) bool {
+	r := p.routeTo(id)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.via == via {
+		return false
+	}
+
+	r.via = via
+	r.invalidate()
+	r.valid, r.invalidate = context.WithCancel(p.running)
+	p.closeConns(func(c *trackedConn) bool { return c.id == id && c.dialed && c.proto == ProtoRaft })
+
+	switch via {
+	case direct:
+		p.cfg.Logger.Info("no longer taking a detour to a node", "peer", id)
+	case id:
+		p.cfg.Logger.Warn("can't connect to a node; taking a detour over connections that it opens", "peer", id)
+	default:
+		p.cfg.Logger.Warn("can't connect to a node; taking a detour through another one", "peer", id, "through", via)
+	}
+
+	return true
+}
