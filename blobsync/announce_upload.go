@@ -23,6 +23,8 @@ import (
 const (
 	// defaultLargeLayer is the default of Config.LargeLayer.
 	defaultLargeLayer = 64 << 20
+	// ordinaryLayer is the size from which an upload is tailed if every storage node is going to keep its blob.
+	ordinaryLayer = 2 << 20
 
 	// noticeInterval is the time between two notices to a node that tails an upload, and noticeTimeout is how long that
 	// node has to respond.
@@ -67,17 +69,31 @@ func (s *Sync) setUpTailing() {
 	}
 }
 
-// grown is called after each write to an upload. It starts announcing the upload once the upload's size reaches
-// Config.LargeLayer, and from then on paces it.
+// minTailedSize returns the size in bytes below which no upload is tailed.
+func (c *cluster) minTailedSize() int64 { return min(ordinaryLayer, c.cfg.LargeLayer) }
+
+// isWorthTailing reports whether other nodes should tail an upload that has reached size bytes. A blob's holders depend
+// on its digest. With fewer replicas than nodes, a tailer may therefore copy in vain, which only a large layer is worth.
+func (a *announcer) isWorthTailing(size int64) bool {
+	if size >= a.cfg.LargeLayer {
+		return true
+	}
+
+	layout := a.layout()
+	return layout.Replicas() >= len(layout.Active())
+}
+
+// grown is called after each write to an upload. It starts announcing the upload once that is worthwhile, and from then
+// on paces it.
 func (a *announcer) grown(u *Upload, size int64) {
-	if size < a.cfg.LargeLayer {
+	if size < a.minTailedSize() {
 		return
 	}
 	if pace, known := a.announced.Load(u); known {
 		pace.(*pacer).hold(size)
 		return
 	}
-	if !u.State().Open {
+	if !u.State().Open || !a.isWorthTailing(size) {
 		return
 	}
 

@@ -88,11 +88,15 @@ type replicationRequest struct {
 	s     *Sync
 	blobs []model.Blob
 
+	present []model.NodeID // the nodes that count as having the blobs, without being asked
+	content []byte         // the bytes of the only blob, if the requests should carry them
+
 	// enough reports whether the confirmed replicas of a blob are sufficient. targets are the highest-ranking nodes that
 	// can store the blob.
 	enough func(layout *placement.Layout, targets, replicas []model.NodeID) bool
 
 	full    map[model.NodeID]bool // the nodes that had no space for one of the blobs
+	working map[model.NodeID]bool // for each node that was asked, false if its latest news is a failed request
 	timeout *time.Timer           // ends the request, and is reset whenever a node reports progress
 
 	began time.Time
@@ -109,6 +113,7 @@ func (r *replicationRequest) run(ctx context.Context) error {
 	defer cancel()
 
 	r.began = time.Now()
+	r.working = make(map[model.NodeID]bool)
 	r.timeout = time.AfterFunc(ensureTimeout, cancel)
 	defer r.timeout.Stop()
 
@@ -176,7 +181,12 @@ func (a *replicationAttempt) choose() {
 		asked = append(asked, a.hedging.substitutes[b.Digest]...)
 		slices.Sort(asked)
 
-		a.short[b.Digest] = &shortBlob{Blob: b, targets: targets, asked: slices.Compact(asked)}
+		a.short[b.Digest] = &shortBlob{
+			Blob:     b,
+			targets:  targets,
+			asked:    slices.Compact(asked),
+			replicas: slices.Clone(a.present),
+		}
 	}
 }
 
@@ -221,7 +231,14 @@ func (r *replicationRequest) try(ctx context.Context) error {
 // ask starts requests for the blobs that still lack replicas, to the nodes that nodesOf returns for each blob.
 func (a *replicationAttempt) ask(ctx context.Context, endpoint string, nodesOf func(*shortBlob) []model.NodeID) {
 	for id, blobs := range byNode(a.short, nodesOf) {
-		ensure := func() { a.s.ensureOn(ctx, a.layout, id, endpoint, blobs, a.responses) }
+		if slices.Contains(a.present, id) {
+			continue
+		}
+		if _, wasAsked := a.working[id]; !wasAsked && endpoint == ensureEndpoint {
+			a.working[id] = true
+		}
+
+		ensure := func() { a.ensureOn(ctx, id, endpoint, blobs) }
 
 		if id == a.s.peers.ID() {
 			// Nothing waits for this goroutine: a local fsync can't be canceled, and a slow one must not delay the push.
@@ -278,12 +295,15 @@ func (a *replicationAttempt) wait(ctx context.Context) error {
 func (a *replicationAttempt) record(ctx context.Context, response ensureResponse) {
 	switch response.kind {
 	case downloadGrowing:
+		a.working[response.node] = true
 		a.timeout.Reset(ensureTimeout)
 
 	case nodeFailed:
-		if a.replacesLateNodes {
-			a.replaceFailed(ctx, response.node)
-		}
+		a.working[response.node] = false
+		a.replaceFailed(ctx, response.node)
+
+	case nodeUnusable:
+		a.replaceFailed(ctx, response.node)
 
 	case diskFull:
 		// End the attempt, so that the next one chooses a substitute for the node.
@@ -369,7 +389,8 @@ const (
 	replicaConfirmed responseKind = "confirmed" // the node has a replica that the push may count
 	downloadGrowing  responseKind = "growing"   // one of the node's downloads is making progress
 	diskFull         responseKind = "full"      // the node's disk has refused a blob
-	nodeFailed       responseKind = "failed"    // a request has failed, or the node has become unusable; never sent
+	nodeFailed       responseKind = "failed"    // a request has failed; never sent
+	nodeUnusable     responseKind = "unusable"  // a probe is late, or has found the node unusable; never sent
 )
 
 // ensureResponse is one piece of news about a node for a waiting push.
@@ -401,10 +422,9 @@ func parseEnsureResponse(line string) ensureResponse {
 
 // ensureOn asks a node, possibly this one, to replicate the blobs, and sends the node's replies to the responses
 // channel. It retries until the node has confirmed all blobs or ctx ends. It modifies the blobs slice.
-func (s *Sync) ensureOn(
-	ctx context.Context, layout *placement.Layout, id model.NodeID, endpoint string, blobs []model.Blob,
-	responses chan<- ensureResponse,
-) {
+func (a *replicationAttempt) ensureOn(ctx context.Context, id model.NodeID, endpoint string, blobs []model.Blob) {
+	s := a.s
+
 	unconfirmed := make(map[digest.Digest]bool, len(blobs))
 	for _, b := range blobs {
 		unconfirmed[b.Digest] = true
@@ -413,7 +433,7 @@ func (s *Sync) ensureOn(
 	send := func(response ensureResponse) {
 		response.node = id
 		select {
-		case responses <- response:
+		case a.responses <- response:
 		case <-ctx.Done():
 		}
 	}
@@ -426,13 +446,13 @@ func (s *Sync) ensureOn(
 		}
 	}
 
-	stop := s.cfg.PeerStats.AfterUnusable(id, func() { send(ensureResponse{kind: nodeFailed}) })
+	stop := s.cfg.PeerStats.AfterUnusable(id, func() { send(ensureResponse{kind: nodeUnusable}) })
 	defer stop()
 
 	_ = wait.Backoff(ctx, minBackoff, maxEnsureBackoff, func() bool {
 		switch {
 		case id != s.peers.ID():
-			err := s.ensureOnPeer(ctx, layout, id, endpoint, blobs, report)
+			err := a.ensureOnPeer(ctx, id, endpoint, blobs, report)
 			if err != nil && ctx.Err() == nil {
 				s.cfg.Logger.Debug("can't ask a node to replicate the blobs of a push", "peer", id, "err", err)
 			}
@@ -476,11 +496,11 @@ const (
 
 // ensureOnPeer sends one request for replicas to another node, and calls report with each line of the response. If the
 // node is up, blobs that it has confirmed recently are reported without asking it again.
-func (s *Sync) ensureOnPeer(
-	ctx context.Context, layout *placement.Layout, id model.NodeID, endpoint string, blobs []model.Blob,
-	report func(ensureResponse),
+func (a *replicationAttempt) ensureOnPeer(
+	ctx context.Context, id model.NodeID, endpoint string, blobs []model.Blob, report func(ensureResponse),
 ) error {
-	node := layout.Node(id)
+	s := a.s
+	node := a.layout.Node(id)
 
 	// With a bucket, even a holder may release its replica at any time.
 	trustsCache := node.Up && s.cfg.Bucket.Mode() == model.NoBucket
@@ -498,7 +518,7 @@ func (s *Sync) ensureOnPeer(
 		return nil
 	}
 
-	body, err := s.rpc().Open(ctx, id, endpoint, slices.Collect(maps.Values(unconfirmed)))
+	body, err := a.open(ctx, id, endpoint, slices.Collect(maps.Values(unconfirmed)))
 	if err != nil {
 		return err
 	}
@@ -508,8 +528,10 @@ func (s *Sync) ensureOnPeer(
 	for lines.Scan() {
 		response := parseEnsureResponse(lines.Text())
 
-		// Cache only the confirmations of holders. Any other node may release its replica at any time.
-		if b, asked := unconfirmed[response.digest]; asked && layout.Holds(id, b.Digest) {
+		// Cache only the confirmations of holders. Any other node may release its replica at any time. Garbage
+		// collection may also remove a blob that isn't linked yet.
+		b, asked := unconfirmed[response.digest]
+		if isLinked := b.Since != 0; asked && isLinked && a.layout.Holds(id, b.Digest) {
 			s.confirmed.Add(newConfirmation(node, b), time.Now())
 		}
 

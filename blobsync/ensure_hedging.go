@@ -47,7 +47,7 @@ func (h *hedging) noteProgress(short int) {
 
 // replaceFailed asks a substitute for each replica that a failed node owes. It does so once for each node.
 func (a *replicationAttempt) replaceFailed(ctx context.Context, id model.NodeID) {
-	if a.hedging.failed[id] {
+	if !a.replacesLateNodes || a.hedging.failed[id] {
 		return
 	}
 	a.hedging.failed[id] = true

@@ -106,13 +106,11 @@ func (f *fetcher) copyBatch(ctx context.Context, blobs []model.Blob) map[digest.
 	}
 
 	layout := f.layout()
-	if f.lacksSpace(layout, space) || f.store.Accepts(space) != nil {
+	if !f.hasSpaceFor(layout, space) {
 		return nil
 	}
 
-	blobs = filterBlobs(blobs, func(b model.Blob) bool {
-		return f.mustKeep(layout, b) && !f.store.Cache.Has(b.Digest) && !f.isRunning(b.Digest)
-	})
+	blobs = filterBlobs(blobs, func(b model.Blob) bool { return f.takesWithoutDownload(layout, b) })
 	stored := make(map[digest.Digest]bool, len(blobs))
 
 	for attempt := range maxBatchSuppliers {
@@ -127,6 +125,16 @@ func (f *fetcher) copyBatch(ctx context.Context, blobs []model.Blob) map[digest.
 	}
 
 	return stored
+}
+
+// hasSpaceFor reports whether this node has space for n more bytes of replicas.
+func (f *fetcher) hasSpaceFor(layout *placement.Layout, n int64) bool {
+	return !f.lacksSpace(layout, n) && f.store.Accepts(n) == nil
+}
+
+// takesWithoutDownload reports whether this node may store a small blob directly, instead of through a download.
+func (f *fetcher) takesWithoutDownload(layout *placement.Layout, b model.Blob) bool {
+	return f.mustKeep(layout, b) && !f.store.Cache.Has(b.Digest) && !f.isRunning(b.Digest)
 }
 
 // groupBySupplier returns the blobs to request from each peer in an attempt, which is counted from 0.

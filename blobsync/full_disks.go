@@ -178,20 +178,35 @@ func (c *cluster) LowOnSpace() bool {
 
 // refreshFull asks the other nodes whether their disks are full, unless the last poll's results are still valid.
 func (c *cluster) refreshFull(ctx context.Context, layout *placement.Layout) {
-	lastPoll := c.full.asked.Load()
+	if c.full.claimPoll() {
+		c.pollFull(ctx, layout)
+	}
+}
+
+// PollSpaceEarly starts the poll that EnsureSpace would make, if one is due, and doesn't wait for it. Call it when an
+// upload begins, so that the blob's link needn't wait for a round trip.
+func (s *Sync) PollSpaceEarly(ctx context.Context) {
+	if s.full.claimPoll() {
+		s.askSpace(context.WithoutCancel(ctx), s.layout())
+	}
+}
+
+// claimPoll reports whether the last poll's results have expired, in which case the caller must poll again.
+func (f *fullNodes) claimPoll() bool {
+	lastPoll := f.asked.Load()
 	now := time.Now()
 	isRecent := now.Sub(time.Unix(0, lastPoll)).Abs() <= fullInterval
-	if isRecent && c.full.added.Load() < fullBytes {
-		return
+	if isRecent && f.added.Load() < fullBytes {
+		return false
 	}
 
 	// Among concurrent callers, only one polls.
-	if !c.full.asked.CompareAndSwap(lastPoll, now.UnixNano()) {
-		return
+	if !f.asked.CompareAndSwap(lastPoll, now.UnixNano()) {
+		return false
 	}
-	c.full.added.Store(0)
 
-	c.pollFull(ctx, layout)
+	f.added.Store(0)
+	return true
 }
 
 // pollFull asks the other nodes whether their disks are full, and caches the results. It returns as soon as enough

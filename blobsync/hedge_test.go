@@ -121,9 +121,14 @@ func TestEndOfAnAttemptIsNotAFailureOfTheNode(t *testing.T) {
 		// Repeat the request, because a select on an expired context would deliver a wrong report only half of the time.
 		const attempts = 30
 		responses := make(chan ensureResponse, attempts)
+		attempt := &replicationAttempt{
+			replicationRequest: &replicationRequest{s: origin.Sync},
+			layout:             origin.layout(),
+			responses:          responses,
+		}
 		for range attempts {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-			origin.ensureOn(ctx, origin.layout(), "n2", ensureEndpoint, []model.Blob{b}, responses)
+			attempt.ensureOn(ctx, "n2", ensureEndpoint, []model.Blob{b})
 			cancel()
 		}
 

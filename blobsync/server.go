@@ -74,12 +74,19 @@ func (s server) serveLacks(w http.ResponseWriter, r *http.Request) {
 // the replica is durable. A line may also report progress or a full disk; see ensureResponse.line.
 //
 // With the parameter arrived=1, serveEnsure starts no downloads, and considers only the blobs that this node already
-// has or is downloading.
+// has or is downloading. With inline=1, the request carries a small blob, which is confirmed before it is durable.
 func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
-	blobs, ok := peerrpc.ReadRequest[[]model.Blob](w, r, maxMessageSize)
-	if !ok {
+	blobs, content, err := readEnsureRequest(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
+	if content != nil && s.fetches.storeInline(r.Context(), blobs[0], content) {
+		_, _ = fmt.Fprintln(w, blobs[0].Digest)
+		return
+	}
+
 	if r.URL.Query().Has("arrived") {
 		blobs = s.arrived(blobs)
 	}

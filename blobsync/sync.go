@@ -42,6 +42,7 @@ var (
 	ErrUnwanted       = errors.New("no repository has this blob")
 	ErrNodesFull      = errors.New("too many of the nodes' disks are full or refuse writes")
 	ErrNoHolder       = errors.New("no reachable node has this blob")
+	ErrNoSecondCopy   = errors.New("no other node could copy this blob")
 )
 
 // TooFewReplicasError reports that blobs didn't get enough replicas in time for a push. Replication continues in the
@@ -139,8 +140,8 @@ type Config struct {
 	// Bucket takes blobs over from the disks.
 	Bucket Bucket
 
-	// LargeLayer is the size in bytes that an upload must reach to be replicated while it is still in progress. The
-	// default is 64 MiB.
+	// LargeLayer is the size in bytes from which every upload is replicated while it is still in progress, even to nodes
+	// that may not have to keep it. The default is 64 MiB.
 	LargeLayer int64
 
 	// CollectInterval is how often garbage collection removes the files of deleted blobs. The default is an hour.

@@ -14,6 +14,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
 
@@ -305,9 +306,10 @@ func (t *tailedUploads) continueDownload(ctx context.Context, d *download) {
 			continue
 		}
 
-		// Ask the origin, because the other nodes may have only just started their downloads.
+		// Ask the origin, because the other nodes may have only just started their downloads. With a pace, the
+		// download leaves an origin that becomes unusable.
 		if d.remaining() > 0 {
-			_ = t.fetches.receiveFrom(ctx, d, supplier{id: d.blob.Origin})
+			_ = t.fetches.receiveFrom(ctx, d, supplier{id: d.blob.Origin, pace: pace{delay: idleTimeout}})
 		}
 	}
 }
@@ -327,7 +329,7 @@ func (u *tailedUpload) handOver(d *download) bool {
 
 // candidates returns the tailed uploads that have become the blob b.
 func (t *tailedUploads) candidates(ctx context.Context, b model.Blob) []*tailedUpload {
-	if b.Size < t.fetches.cfg.LargeLayer {
+	if b.Size < t.fetches.minTailedSize() {
 		return nil
 	}
 
@@ -335,45 +337,44 @@ func (t *tailedUploads) candidates(ctx context.Context, b model.Blob) []*tailedU
 	uploads := slices.Collect(maps.Values(t.all))
 	t.mu.Unlock()
 
-	var matches []*tailedUpload
-	originResponds := true
-	for _, u := range uploads {
-		t.mu.Lock()
-		notice := u.notice
-		t.mu.Unlock()
-
-		// The file's own hash identifies a complete copy even if the origin has died.
-		if notice.Digest == b.Digest || u.file.Matches(b.Digest) {
-			matches = append(matches, u)
-			continue
+	// A client sends several layers at once, so the origin is asked about all of them in one round trip.
+	matches := make([]*tailedUpload, len(uploads))
+	peerrpc.Each(uploads, func(i int, u *tailedUpload) {
+		if t.hasBecome(ctx, u, b) {
+			matches[i] = u
 		}
+	})
 
-		// This node may hear of the blob from the Raft log or from a push before the notice of the commit arrives. So
-		// ask the blob's origin about each of its uploads that still seems to be in progress.
-		mayMatch := notice.Digest == "" && notice.Origin == b.Origin
-		if !mayMatch || !originResponds {
-			continue
-		}
-
-		state, err := t.askOrigin(ctx, notice)
-		if err != nil {
-			originResponds = false
-		}
-		if state.Digest == b.Digest {
-			matches = append(matches, u)
-		}
-	}
-
-	return matches
+	return slices.DeleteFunc(matches, func(u *tailedUpload) bool { return u == nil })
 }
 
-// askOrigin asks the node that receives an upload for the upload's current state.
-func (t *tailedUploads) askOrigin(ctx context.Context, notice uploadNotice) (state store.UploadState, err error) {
-	ctx, cancel := context.WithTimeout(ctx, noticeTimeout)
+// hasBecome reports whether a tailed upload has become the blob b.
+func (t *tailedUploads) hasBecome(ctx context.Context, u *tailedUpload, b model.Blob) bool {
+	t.mu.Lock()
+	notice := u.notice
+	t.mu.Unlock()
+
+	// The file's own hash identifies a complete copy even if the origin has died.
+	if notice.Digest == b.Digest || u.file.Matches(b.Digest) {
+		return true
+	}
+	if notice.Digest != "" || notice.Origin != b.Origin || u.file.Size() > b.Size {
+		return false
+	}
+
+	// This node may hear of the blob from the Raft log or from a push before the notice of the commit arrives, so ask the
+	// origin. Only a large layer's copy is worth waiting for an origin that may be hanging.
+	timeout := noticeTimeout
+	if b.Size < t.fetches.cfg.LargeLayer {
+		timeout = 2 * t.fetches.cfg.PeerStats.Of(b.Origin).HedgeDelay()
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	err = t.fetches.rpc().Call(ctx, notice.Origin, "uploads/state", notice.Name, &state)
-	return state, err
+	var state store.UploadState
+	err := t.fetches.rpc().Call(ctx, b.Origin, "uploads/state", notice.Name, &state)
+	return err == nil && state.Digest == b.Digest
 }
 
 // spawn runs fn in a goroutine that Sync.Run waits for, with a context that ends when the node stops. It returns false,
