@@ -66,6 +66,21 @@ func (b *Blobs) StartUpload(
 		_ = upload.Cancel()
 		return Upload{}, err
 	}
+
+	b.sync.PollSpaceEarly(ctx)
+	return upload, nil
+}
+
+// ReplaceUpload is like StartUpload, and returns the same errors, for a client whose upload was lost with another node.
+// That client may have sent a part of the blob already. If the digest doesn't match, Commit therefore returns
+// ErrUploadLost instead of blaming the client.
+func (b *Blobs) ReplaceUpload(ctx context.Context, caller propose.Caller, repo oci.Repo) (Upload, error) {
+	upload, err := b.StartUpload(ctx, caller, repo, "")
+	if err != nil {
+		return Upload{}, err
+	}
+
+	upload.file.MayLackStart.Store(true)
 	return upload, nil
 }
 
@@ -105,6 +120,9 @@ func (b *Blobs) newUpload(
 
 // OtherNode returns another storage node whose disk can accept a push, or "" if none responds within a second.
 func (b *Blobs) OtherNode(ctx context.Context) model.NodeID { return b.sync.OtherUploadNode(ctx) }
+
+// SilenceOf returns for how long another node hasn't responded to this node's probes, or 0 if no probe has failed.
+func (b *Blobs) SilenceOf(id model.NodeID) time.Duration { return b.sync.PeerStats().Of(id).SilentFor }
 
 // createIfHealthy creates the file for an upload. If the disk has a known fault, it returns that fault instead.
 func (b *Blobs) createIfHealthy(repo oci.Repo, alg digest.Algorithm) (*blobsync.Upload, error) {
@@ -167,13 +185,14 @@ func (u Upload) append(chunk Chunk) error {
 	return nil
 }
 
-// Commit appends the last chunk, verifies the digest, and links the finished blob to the repository.
+// Commit appends the last chunk, verifies the digest, and links the finished blob to the repository. Meanwhile, it
+// waits for another node to copy the blob; see blobsync.Sync.AwaitSecondCopy.
 //
 // A client that didn't receive the response can safely retry. For that reason, Commit ignores the cancellation of ctx
 // once all bytes have arrived; otherwise the retry would append the same bytes again.
 //
-// In addition to the errors of Append, Commit can return blobsync.ErrDigestMismatch, blobsync.ErrLost or
-// blobsync.ErrNodesFull.
+// In addition to the errors of Append, Commit can return blobsync.ErrDigestMismatch, blobsync.ErrLost,
+// blobsync.ErrNodesFull, blobsync.ErrNoSecondCopy or ErrUploadLost.
 func (u Upload) Commit(ctx context.Context, caller propose.Caller, d digest.Digest, last Chunk) error {
 	if err := u.store(ctx, d, last); err != nil {
 		return fmt.Errorf("commit %s: %w", d, err)
@@ -184,6 +203,25 @@ func (u Upload) Commit(ctx context.Context, caller propose.Caller, d digest.Dige
 		_, _ = io.Copy(io.Discard, last.Content)
 	}
 
+	copying, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	copied := make(chan error, 1)
+	blob := model.Blob{Digest: d, Size: u.Size(), Origin: u.blobs.id}
+	go func() { copied <- u.blobs.sync.AwaitSecondCopy(copying, blob) }()
+
+	if err := u.link(ctx, caller, d); err != nil {
+		cancel()
+		<-copied
+		return err
+	}
+
+	defer timing.Track(ctx, timing.Replicas)()
+	return <-copied
+}
+
+// link adds the upload's stored blob to the repository.
+func (u Upload) link(ctx context.Context, caller propose.Caller, d digest.Digest) error {
 	cmd := fsm.LinkBlob{Repo: u.repo, Digest: d, Size: u.Size(), Origin: u.blobs.id}
 	err := u.blobs.link(context.WithoutCancel(ctx), caller, cmd)
 
@@ -223,10 +261,18 @@ func (u Upload) store(ctx context.Context, d digest.Digest, last Chunk) error {
 	endPhase := timing.Track(ctx, timing.Disk)
 	err = u.file.Commit(d)
 	endPhase()
-	if wrongOffset && errors.Is(err, blobsync.ErrDigestMismatch) {
+
+	switch {
+	case !errors.Is(err, blobsync.ErrDigestMismatch):
+		return err
+	case u.file.MayLackStart.Load():
+		_ = u.Cancel()
+		return ErrUploadLost
+	case wrongOffset:
 		return blobsync.ErrOffset
+	default:
+		return err
 	}
-	return err
 }
 
 // checkQuota returns fsm.ErrQuota if the uploads on this node would exceed a quota. It then also cancels this upload,

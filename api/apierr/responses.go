@@ -123,6 +123,10 @@ var responses = []struct {
 	{blobsync.ErrUploadUnknown, 404, UploadUnknown, 0,
 		"no such upload: it was finished or cancelled, it expired, or its node is gone; restart the upload " +
 			"with a POST"},
+	// go-containerregistry restarts an upload after BLOB_UPLOAD_INVALID, but not after BLOB_UPLOAD_UNKNOWN.
+	{images.ErrUploadLost, 404, UploadInvalid, 0, images.ErrUploadLost.Error()},
+	{blobsync.ErrNoSecondCopy, 503, Unavailable, retrySoon,
+		"no other node could copy this blob; send it again, and see `pier cluster status` if that keeps failing"},
 	// As for a lost upload, status 404 tells clients that repeating only this request is useless.
 	{images.ErrBlobStranded, 404, BlobUnknown, 0, images.ErrBlobStranded.Error()},
 	{blobsync.ErrUploadBusy, 503, Unavailable, retrySoon,

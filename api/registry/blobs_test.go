@@ -268,7 +268,11 @@ func TestHeadWaitsForHolder(t *testing.T) {
 		f := apitest.New(t, 2, nil)
 		f.SetPeer("node-1", "127.0.0.1:1")
 		f.SetPeer("node-0", "127.0.0.1:1")
-		d := f.PushBlob(f.Nodes[1], "a", []byte("away"))
+
+		// The upload is refused for lack of a second copy, but its blob is linked.
+		d := digest.FromString("away")
+		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/a/blobs/uploads/?digest="+d.String(), []byte("away")), 503, apierr.Unavailable)
+
 		var work sync.WaitGroup
 		work.Go(func() { f.Want(f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "") })
 		time.Sleep(2 * time.Second)

@@ -290,9 +290,9 @@ func TestManifestPushReturns503IfQuorumIsLost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 3, nil)
 		config := []byte("{}")
+		f.PushBlob(f.Nodes[0], "a", config)
 		f.Nodes[1].Down()
 		f.Nodes[2].Down()
-		f.PushBlob(f.Nodes[0], "a", config)
 		f.Nodes[0].Log.SetAlone(true)
 		got := f.Want(f.Do("PUT", "/v2/a/manifests/t", apitest.Image("", config), apitest.TypeManifest), 503,
 			apierr.Unavailable)

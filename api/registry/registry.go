@@ -3,6 +3,7 @@ package registry
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -84,7 +85,29 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Connection", "close")
 	}
 
-	return err
+	return retryableByPodman(r, err)
+}
+
+// retryableByPodman replaces status 503 with 408 for Podman's pushes. Podman 4.3 gives up after any 5xx status, but
+// repeats the push after 408. Other clients keep getting 503, because BuildKit pauses only after a 5xx status.
+func retryableByPodman(r *http.Request, err error) error {
+	if err == nil || !isPodmanPush(r) {
+		return err
+	}
+
+	response := *apierr.From(err)
+	if response.Status != http.StatusServiceUnavailable {
+		return err
+	}
+
+	response.Status = http.StatusRequestTimeout
+	return fmt.Errorf("%w: %w", &response, err)
+}
+
+// isPodmanPush reports whether a request is part of a push by Podman, which names its library in the User-Agent header.
+func isPodmanPush(r *http.Request) bool {
+	writes := r.Method == http.MethodPost || r.Method == http.MethodPatch || r.Method == http.MethodPut
+	return writes && strings.HasPrefix(r.UserAgent(), "containers/")
 }
 
 func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {
@@ -260,7 +283,8 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 
-	return flagAccessChange(w, target.serve(w, r, rt, session))
+	err = flagAccessChange(w, target.serve(w, r, rt, session))
+	return retryableByPodman(r, err)
 }
 
 // flagAccessChange returns err. If err is fsm.ErrAccessChanged, flagAccessChange also sets a header to tell the

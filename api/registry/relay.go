@@ -14,11 +14,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"pier/api/apierr"
 	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/peerstats"
@@ -46,9 +49,6 @@ const (
 	// much more of the body is read and discarded.
 	lingerTime  = time.Second
 	lingerBytes = 4 << 20
-
-	// maxBufferedBlob is the size of the largest request body that stays in memory until the owner has responded.
-	maxBufferedBlob = 64 << 10
 )
 
 // hopHeaders are the hop-by-hop headers, which apply to a single connection and must not be relayed.
@@ -65,96 +65,66 @@ func removeHopHeaders(header http.Header) {
 // errOwnerSilent means that one attempt to relay a request got no complete response from the upload's owner.
 var errOwnerSilent = errors.New("the node that has the upload does not respond")
 
-// errOwnerLost tells the client that the upload's owner can't be reached. Its code is BLOB_UPLOAD_INVALID, because
-// go-containerregistry restarts the upload after that code, but not after BLOB_UPLOAD_UNKNOWN.
-var errOwnerLost = fmt.Errorf("%w: %w", blobsync.ErrUploadUnknown, apierr.New(404, apierr.UploadInvalid,
-	"the node that has this upload can't be reached; restart the upload with a POST"))
-
 // isElsewhere reports whether the route refers to an upload that another node owns.
 func (h *Registry) isElsewhere(rt route) bool {
 	return rt.kind == kindUpload && rt.owner != h.node.ID
 }
 
-// relayUpload relays a request to the owner of its upload.
-//
-// If the owner is gone and the request contains the whole of a small blob, this node stores the blob instead. An
-// image's config often arrives in a single request, and many clients wouldn't send it a second time.
-func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
-	mayBeSmallBlob := r.Method == http.MethodPut && r.ContentLength > 0 && r.ContentLength <= maxBufferedBlob
-	if !mayBeSmallBlob {
-		return h.relay(w, r, rt, s)
-	}
-
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return fmt.Errorf("receive a small blob: %w", err)
-	}
-
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	relayErr := h.relay(w, r, rt, s)
-	if !errors.Is(relayErr, blobsync.ErrUploadUnknown) {
-		return relayErr
-	}
-
-	// The upload is lost, so treat the request as a new, single-request upload to this node.
-	local := r.Clone(r.Context())
-	local.Body = io.NopCloser(bytes.NewReader(body))
-	local.URL.RawQuery = url.Values{"digest": {r.URL.Query().Get("digest")}}.Encode()
-
-	post := h.table[kindUploads][http.MethodPost]
-	err = post.serve(w, local, route{kind: kindUploads, repo: rt.repo}, s)
-	if errors.Is(err, blobsync.ErrDigestMismatch) {
-		// The body was only the last chunk, and the earlier chunks were lost with the owner.
-		return relayErr
-	}
-
-	return err
-}
-
 // relay sends a request to the owner of its upload, and copies the response to the client.
 //
 // Uploads survive a restart, so relay waits a short time for an unreachable owner to return, provided that none of the
-// body has been consumed. If the owner doesn't return in time, relay returns errOwnerLost, which makes the client
-// restart the upload.
-func (h *base) relay(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+// body has been consumed. It returns images.ErrUploadLost if the owner doesn't return in time, or is no longer a member.
+func (h *base) relay(
+	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session,
+) (bodyConsumed bool, err error) {
 	ctx := r.Context()
 	if !h.isMember(ctx, s, rt.owner) {
-		return blobsync.ErrUploadUnknown
+		if isMadeUp := uuid.Validate(rt.upload) != nil; isMadeUp {
+			return false, blobsync.ErrUploadUnknown
+		}
+		return false, images.ErrUploadLost
 	}
 
 	start := time.Now()
+	wasSilent := false
 	for {
-		bodyConsumed, err := h.relayOnce(w, r, rt, s)
-		if err == nil {
-			return nil
-		}
+		consumedNow, err := h.relayOnce(w, r, rt, s)
+		bodyConsumed = bodyConsumed || consumedNow
 
 		commitRefused := errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut
 		if commitRefused && time.Since(start) < relayAccessTimeout {
 			// Check the caller against the new permissions, and repeat only the commit. The owner already has the body.
 			if err := s.Wait(ctx, propose.Latest); err != nil {
-				return err
+				return bodyConsumed, err
 			}
 			r = withoutBody(r)
 			continue
 		}
 
+		// A restart makes the owner forget an upload that it has committed, even if the client never got the response.
+		if wasSilent && errors.Is(err, blobsync.ErrUploadUnknown) {
+			return bodyConsumed, images.ErrUploadLost
+		}
+
 		// Of the remaining failures, only an unreachable owner is worth another attempt.
 		if !errors.Is(err, errOwnerSilent) {
-			return err
+			return bodyConsumed, err
 		}
 		if ctx.Err() != nil {
-			return ctx.Err()
+			return bodyConsumed, ctx.Err()
 		}
 
-		if bodyConsumed || time.Since(start) > relayOwnerTimeout {
+		// A client that has already waited for the owner must not have to wait again when it repeats its request.
+		silentFor := max(time.Since(start), h.images.Blobs.SilenceOf(rt.owner))
+		if consumedNow || silentFor > relayOwnerTimeout {
 			h.node.Logger.Warn("can't reach the node that has an upload",
 				"peer", rt.owner, "request", s.Request.ID, "err", err)
-			return errOwnerLost
+			return bodyConsumed, images.ErrUploadLost
 		}
 
+		wasSilent = true
 		if err := wait.Sleep(ctx, relayRetryPause); err != nil {
-			return err
+			return bodyConsumed, err
 		}
 	}
 }
@@ -249,6 +219,12 @@ func (h *base) relayOnce(
 	if resp.Header.Get(httpauth.HeaderVersion) != "" {
 		body.stop(w)
 		return true, fsm.ErrAccessChanged
+	}
+
+	isUnknown := resp.StatusCode == http.StatusNotFound && bytes.Contains(content, []byte(apierr.UploadUnknown))
+	if isUnknown && !body.started.Load() {
+		body.stop(w)
+		return body.started.Load(), blobsync.ErrUploadUnknown
 	}
 
 	h.addUploadURL(resp.Header, r)

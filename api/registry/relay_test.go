@@ -141,19 +141,6 @@ func TestRelayedBlobMustBeResentAfterPermissionsChange(t *testing.T) {
 	})
 }
 
-// If the node that owns an upload is down, the response tells clients to restart the upload.
-func TestUploadMustRestartIfItsNodeIsDown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := apitest.New(t, 2, nil)
-		loc := f.Begin(f.Nodes[1], "a", "")
-		f.Want(f.Do("GET", loc, nil), 204, "")
-		f.Nodes[1].Down()
-		for _, method := range []string{"GET", "PATCH", "PUT", "DELETE"} {
-			f.Want(f.Do(method, loc+"?digest="+apitest.SomeDigest, []byte("x")), 404, apierr.UploadInvalid)
-		}
-	})
-}
-
 // If an upload's owner dies while a small blob is relayed to it, the relaying node stores the blob itself.
 func TestRelayingNodeStoresSmallBlobIfUploadOwnerDies(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -44,7 +44,12 @@ func (h *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *http
 	query.Del("mount")
 	relayed := r.Clone(r.Context())
 	relayed.URL.RawQuery = query.Encode()
-	return h.relay(w, relayed, rt, s)
+
+	_, err = h.relay(w, relayed, rt, s)
+	if errors.Is(err, images.ErrUploadLost) {
+		return errSendAgain
+	}
+	return err
 }
 
 // start opens an upload session on this node. If the query has a digest, the request body is the whole blob, and start

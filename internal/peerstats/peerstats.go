@@ -51,6 +51,9 @@ type Peer struct {
 	Link
 	slowDisk bool
 
+	// SilentFor is the time since the probes began to fail. It is 0 unless the peer is silent.
+	SilentFor time.Duration
+
 	// Avoided is true if the peer has recently failed a download, or was slower than another peer.
 	Avoided bool
 
@@ -79,6 +82,7 @@ type record struct {
 	silent     bool
 	slowDisk   bool
 	probed     time.Time
+	fellSilent time.Time
 	recovered  time.Time
 	roundTrips timing.Window
 
@@ -121,6 +125,10 @@ func (t *Table) Of(id model.NodeID) (peer Peer) {
 			r.slowDisk = false
 		}
 
+		if r.silent {
+			peer.SilentFor = time.Since(r.fellSilent)
+		}
+
 		peer.Silent = r.silent
 		peer.Shaky = r.silent || time.Since(r.recovered) < recoveryTime
 		peer.slowDisk = r.slowDisk
@@ -158,6 +166,10 @@ func (t *Table) NoteResponse(id model.NodeID, roundTrip time.Duration, slowDisk 
 // NoteSilence records that a probe has failed or timed out.
 func (t *Table) NoteSilence(id model.NodeID) {
 	t.with(id, func(r *record) {
+		if !r.silent {
+			r.fellSilent = time.Now()
+		}
+
 		r.probed = time.Now()
 		r.silent = true
 		r.alert()

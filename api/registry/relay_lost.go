@@ -1,0 +1,100 @@
+package registry
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"pier/api/apierr"
+	"pier/api/httpauth"
+	"pier/images"
+)
+
+// maxBufferedBlob is the size of the largest request body that stays in memory until the owner has responded. It covers
+// an image's configuration, which some clients never send a second time.
+const maxBufferedBlob = 64 << 10
+
+// errSendAgain replaces images.ErrUploadLost for a request that may succeed if the client simply repeats it. BuildKit
+// and containerd send each blob in one PUT, and give up after status 404.
+var errSendAgain = apierr.New(503, apierr.UploadInvalid,
+	"the node that was receiving this blob can't be reached; send the blob again")
+
+// relayUpload relays a request to the owner of its upload. If the owner is lost, this node takes the upload over,
+// provided that the request may carry the blob from its first byte.
+func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+	buffered, err := bufferSmallBody(r)
+	if err != nil {
+		return err
+	}
+
+	bodyConsumed, err := h.relay(w, r, rt, s)
+	if !errors.Is(err, images.ErrUploadLost) || !mayBeginBlob(r) {
+		return err
+	}
+
+	if buffered != nil {
+		r.Body = io.NopCloser(bytes.NewReader(buffered))
+	}
+
+	if buffered != nil || !bodyConsumed {
+		err := (&uploads{h.base}).takeOver(w, r, rt, s)
+
+		// Only a POST can be forwarded to a node with a better disk.
+		if _, diskRefuses := errors.AsType[*images.ElsewhereError](err); !diskRefuses {
+			return err
+		}
+	}
+
+	if r.Method == http.MethodPut && r.ContentLength != 0 {
+		return errSendAgain
+	}
+	return images.ErrUploadLost
+}
+
+// bufferSmallBody moves the body of a small PUT into memory, and returns it. It returns nil for other requests.
+func bufferSmallBody(r *http.Request) ([]byte, error) {
+	if r.Method != http.MethodPut || r.ContentLength <= 0 || r.ContentLength > maxBufferedBlob {
+		return nil, nil
+	}
+
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return nil, fmt.Errorf("receive a small blob: %w", err)
+	}
+
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	return body, nil
+}
+
+// mayBeginBlob reports whether a request's body may start at the first byte of its blob. Most clients send no
+// Content-Range, so only the digest can tell for certain.
+func mayBeginBlob(r *http.Request) bool {
+	if r.Method != http.MethodPatch && r.Method != http.MethodPut {
+		return false
+	}
+
+	offset, _, err := parseChunk(r)
+	return err == nil && offset <= 0
+}
+
+// takeOver serves a PATCH or a PUT with a new upload on this node. The response to a PATCH gives the new location.
+func (h *uploads) takeOver(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+	up, err := h.images.Blobs.ReplaceUpload(r.Context(), s.Who(), rt.repo)
+	if err != nil {
+		return err
+	}
+
+	serve := h.put
+	if r.Method == http.MethodPatch {
+		serve = h.patch
+	}
+
+	if err := serve(w, r, rt, s, up); err != nil {
+		_ = up.Cancel() // The client can't resume an upload whose location it doesn't know.
+		return err
+	}
+
+	return nil
+}
