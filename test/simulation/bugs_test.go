@@ -27,6 +27,12 @@ var bugs = []bug{
 	{"leader-ignores-broken-links", []edit{
 		{"cluster/leader_handover.go", "case c.cutOff(id) < c.cutOff(c.leader):", "case false:"},
 	}},
+	{"detour-hides-the-broken-link", []edit{
+		{"cluster/peer_probes.go", "link.Silent = true", ""},
+	}},
+	{"upload-does-not-wait-for-a-second-copy", []edit{
+		{"blobsync/second_copy.go", "s.layout().Quorum() == 1", "true"},
+	}},
 	{"blocked-voter-counts-as-alive", []edit{
 		{"cluster/reconcile.go", "2*silent > others", "2*silent > others && false"},
 	}},

@@ -18,6 +18,7 @@ const (
 	hiddenFileReturns = "garbage collection puts a hidden file back"
 	snapshotInstalled = "a member that fell behind the log installs a snapshot"
 	upgradeFinalized  = "an upgrade is finalized"
+	partitionHolds    = "a partitioned node has no quorum despite detours"
 	uploadTailed      = "a node copies an upload while it arrives"
 )
 
@@ -34,6 +35,10 @@ var rareBranches = []rareBranch{
 	{name: snapshotInstalled},
 	{name: uploadTailed},
 	{name: upgradeFinalized},
+	{name: partitionHolds},
+	{"a detour leads through a third node", "taking a detour through"},
+	{"a detour uses spare connections", "taking a detour over"},
+	{"a detour ends", "no longer taking a detour"},
 	{"a majority outvotes a node's state", "it differs from the state of a majority"},
 	{"a state file is checked in the background", "the state file is intact"},
 	{"a routine sweep removes expired content", "removed unreferenced manifests and blobs"},

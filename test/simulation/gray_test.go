@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"net/http"
 	"sync"
 	"time"
 )
@@ -12,6 +13,9 @@ const (
 	// adaptedLimit applies once the cluster has had adaptTime to react.
 	adaptedLimit = 500 * time.Millisecond
 	adaptTime    = 5 * time.Second
+
+	// idleProbeInterval is the longest time between two probes of a peer.
+	idleProbeInterval = 20 * time.Second
 
 	// handoverPause is how long a node that has handed leadership over doesn't get it back.
 	handoverPause = 2 * time.Minute
@@ -95,6 +99,50 @@ func blockVoter(s *simulation) bool {
 	})
 
 	s.heal()
+	return true
+}
+
+// pushAcrossBrokenLink breaks the way to one storage node, and continues that node's uploads through all other nodes, as
+// a load balancer without health checks does. It then cuts the node off entirely, which no detour may hide.
+func pushAcrossBrokenLink(s *simulation) bool {
+	if !s.toleratesFailure() {
+		return false
+	}
+	defer s.cluster.Net.Heal()
+
+	owner := s.anyStorageNode()
+	if s.oneIn(2) {
+		s.notef("%s has a blocked port", owner)
+		s.cluster.Net.BlockTCP(owner.Name)
+	} else {
+		s.cutLinksBetween([]*node{owner}, []*node{pick(s, without(s.nodes, owner))})
+	}
+
+	// An idle node may first have to notice that a peer needs a new spare connection.
+	s.sleep(idleProbeInterval + adaptTime)
+
+	for _, via := range without(s.nodes, owner) {
+		img := newImage(s.newName("team/detour"), "latest")
+		location := s.startUpload(owner, img.Repo)
+
+		_, _, err := owner.patient.Want(http.StatusAccepted, http.MethodPatch, location, img.Blobs[layerOf(img)])
+		s.must("send a layer", err)
+
+		_, _, err = via.patient.Want(http.StatusCreated, http.MethodPut, location+"?digest="+layerOf(img).String(), nil)
+		s.must("finish an upload across a broken link", err)
+	}
+
+	if via := s.anyNode(); s.status(via).Healthy {
+		s.failf("%s reported a healthy cluster although a link to %s is broken", via, owner)
+	}
+
+	s.isolate(owner)
+	s.sleep(noticeTime)
+	if owner.Cluster().ReadIndex(s.t.Context()) == nil {
+		s.failf("%s reached a quorum although it is cut off from all nodes", owner)
+	}
+
+	s.recordCoverage(partitionHolds)
 	return true
 }
 

@@ -128,6 +128,7 @@ var scenarios = []operation{
 	// The following scenarios are defined in protocol_test.go and quorum_test.go.
 	{"load-balancer", 1, pushThroughLoadBalancer},
 	{"graceful-stop", 1, stopDuringUpload},
+	{"crash-during-push", 1, crashDuringPush},
 	{"bad-input", 1, sendBadInput},
 	{"leader-change", 1, changeLeaderDuringPush},
 	{"isolate", 1, isolateNode},
@@ -137,6 +138,7 @@ var scenarios = []operation{
 	// The following scenarios are defined in gray_test.go.
 	{"gray-failure", 2, injectPartialFailure},
 	{"blocked-voter", 1, blockVoter},
+	{"broken-link", 2, pushAcrossBrokenLink},
 
 	// The following scenarios are defined in disks_test.go and settings_test.go.
 	{"damage-blob", 1, damageBlob},

@@ -94,10 +94,7 @@ func (s *simulation) pullRange(via *node, img image) error {
 func stopDuringUpload(s *simulation) bool {
 	x, img := s.anyStorageNode(), newImage(s.newName("team/interrupted"), "latest")
 	layer := img.Blobs[layerOf(img)]
-
-	_, response, err := x.patient.Want(http.StatusAccepted, http.MethodPost, uploadPath(img.Repo), nil)
-	s.must("start an upload", err)
-	location := response.Header.Get("Location")
+	location := s.startUpload(x, img.Repo)
 
 	body, sender := io.Pipe()
 	var requests sync.WaitGroup
@@ -118,8 +115,38 @@ func stopDuringUpload(s *simulation) bool {
 	s.heal()
 
 	location += "?digest=" + layerOf(img).String()
-	_, _, err = s.anyNode().patient.Want(http.StatusCreated, http.MethodPut, location, nil)
+	_, _, err := s.anyNode().patient.Want(http.StatusCreated, http.MethodPut, location, nil)
 	s.must("finish an upload after a restart", err)
+	return true
+}
+
+// startUpload starts an upload on a node, and returns its location.
+func (s *simulation) startUpload(x *node, repo string) string {
+	_, response, err := x.patient.Want(http.StatusAccepted, http.MethodPost, uploadPath(repo), nil)
+	s.must("start an upload", err)
+	return response.Header.Get("Location")
+}
+
+// crashDuringPush kills a node that has acknowledged some blobs of an image, and has an open upload for the layer. The
+// client must be able to finish its push through another node, without sending an acknowledged blob again.
+func crashDuringPush(s *simulation) bool {
+	x, img := s.anyStorageNode(), newImage(s.newName("team/outlived"), "latest")
+	if !s.toleratesFailure() || x.Blobs().Layout().Quorum() == 1 {
+		return false
+	}
+
+	location := s.startUpload(x, img.Repo) + "?digest=" + layerOf(img).String()
+	for d, blob := range img.Blobs {
+		if d != layerOf(img) {
+			s.must("upload a blob", x.patient.PushBlob(img.Repo, d, blob))
+		}
+	}
+	s.crash(x)
+
+	via := pick(s, without(s.nodes, x))
+	_, _, err := via.patient.Want(http.StatusCreated, http.MethodPut, location, img.Blobs[layerOf(img)])
+	s.must("send a whole layer to the upload of a dead node", err)
+	s.must("finish a push after a crash", s.pushWith(via, img, via.patient.PushManifests))
 	return true
 }
 
