@@ -157,7 +157,7 @@ func (f fleet) run(ctx context.Context, p program, dir string) (failed []string,
 	peak, err := s.peakMemory()
 	middle, slowest := took[len(took)/2], took[len(took)-1]
 	fmt.Printf("| %-50s | %-12s | %6d | %8.1f | %6.1f | %5.1f | %7d |\n", fmt.Sprint(f.machines, " ", f.name), p.name,
-		len(failed), middle.Seconds(), slowest.Seconds(), (cpuAfter - cpuBefore).Seconds(), peak>>20)
+		len(failed), middle.Seconds(), slowest.Seconds(), (total(cpuAfter) - total(cpuBefore)).Seconds(), peak>>20)
 	return failed, err
 }
 

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"pier/test/kit/ports"
 )
@@ -255,8 +254,8 @@ func (t *table) print(columns ...string) {
 	}
 
 	fmt.Println("\nMedians of all rounds. The ratios are Pier's speed and CPU time over those of the fastest\n" +
-		"other server in the row. The last column is Pier's CPU time for an operation, until it has nothing\n" +
-		"left to do.")
+		"other server in the row. The last column is each Pier node's CPU time for an operation, until it has\n" +
+		"nothing left to do.")
 }
 
 // print writes the median rate of each server, and then compares Pier with the fastest of the others.
@@ -278,8 +277,13 @@ func (r row) print() {
 	pier, peer := r.results[0], r.results[fastestPeer]
 	speedRatio := median(len(pier), func(round int) float64 { return pier[round].rate / peer[round].rate })
 	cpuRatio := median(len(pier), func(round int) float64 { return float64(pier[round].cpu) / float64(peer[round].cpu) })
-	cpuMillis := median(len(pier), func(round int) float64 { return float64(pier[round].cpu) / float64(time.Millisecond) })
-	fmt.Printf(" %5.2f | %9.2f | %6.1f |\n", speedRatio, cpuRatio, cpuMillis)
+	fmt.Printf(" %5.2f | %9.2f |", speedRatio, cpuRatio)
+
+	for node := range pier[0].nodeCPU {
+		seconds := median(len(pier), func(round int) float64 { return pier[round].nodeCPU[node].Seconds() })
+		fmt.Printf(" %6.2f", 1000*seconds)
+	}
+	fmt.Println(" |")
 }
 
 // printTraffic writes a table of the bytes that each node of two clusters has sent in all rounds.

@@ -242,17 +242,24 @@ func (s *server) flush() error {
 	return nil
 }
 
-// cpu returns the CPU time that all nodes have used so far.
-func (s *server) cpu() (time.Duration, error) {
-	var total time.Duration
+// cpu returns the CPU time that each node has used so far.
+func (s *server) cpu() ([]time.Duration, error) {
+	var times []time.Duration
 	for _, m := range s.members {
 		used, err := process.CPUTime(m.pid)
 		if err != nil {
-			return 0, err
+			return nil, err
 		}
-		total += used
+		times = append(times, used)
 	}
-	return total, nil
+	return times, nil
+}
+
+func total(times []time.Duration) (sum time.Duration) {
+	for _, t := range times {
+		sum += t
+	}
+	return sum
 }
 
 // peakMemory returns the highest peak resident memory of a node, in bytes.
@@ -268,12 +275,12 @@ func (s *server) peakMemory() (int64, error) {
 	return highest, nil
 }
 
-// settledCPU waits until the server has finished its background work, such as replicating layers, and then returns its
-// total CPU time. A node counts as idle when it uses less than 5% of a core.
-func (s *server) settledCPU() (time.Duration, error) {
+// settledCPU waits until the server has finished its background work, such as replicating layers, and then returns the
+// CPU time of each node. A node counts as idle when it uses less than 5% of a core.
+func (s *server) settledCPU() ([]time.Duration, error) {
 	for _, m := range s.members {
 		if _, err := process.WaitIdle(context.Background(), m.pid, 100*time.Millisecond); err != nil {
-			return 0, err
+			return nil, err
 		}
 	}
 	return s.cpu()

@@ -228,8 +228,9 @@ func clusterWork(divisor int, blobs []blob) []work {
 type result struct {
 	// rate is the throughput in work.units per second.
 	rate float64
-	// cpu is the server's CPU time per operation.
-	cpu time.Duration
+	// cpu is the server's CPU time per operation, and nodeCPU is each node's part of it.
+	cpu     time.Duration
+	nodeCPU []time.Duration
 	// sent is how many bytes each node has sent. It is nil for a single node.
 	sent []int64
 }
@@ -298,8 +299,13 @@ func (w work) run(r repository) (result, error) {
 	measured := result{
 		sent: sent,
 		rate: float64(w.count) * w.units / took.Seconds(),
-		cpu:  (cpuAfter - cpuBefore) / time.Duration(w.count),
 	}
+	for i := range cpuAfter {
+		used := (cpuAfter[i] - cpuBefore[i]) / time.Duration(w.count)
+		measured.cpu += used
+		measured.nodeCPU = append(measured.nodeCPU, used)
+	}
+
 	return measured, r.flush()
 }
 
