@@ -367,6 +367,11 @@ func (c *Cluster) servePeers(ctx context.Context, handler http.Handler) error {
 		ReadHeaderTimeout: headerTimeout,
 		ErrorLog:          slog.NewLogLogger(c.cfg.Logger.With("part", "peer").Handler(), slog.LevelDebug),
 		HTTP2: &http.HTTP2Config{
+			// A request that a dead node was relaying must soon release its upload, because the client repeats it. The
+			// client's own pings come earlier, so an idle connection carries no additional ones.
+			SendPingTimeout: 4 * time.Second,
+			PingTimeout:     3 * time.Second,
+
 			MaxConcurrentStreams:          1000,
 			MaxReceiveBufferPerStream:     4 << 20,
 			MaxReceiveBufferPerConnection: 16 << 20,

@@ -118,6 +118,11 @@ func TestDetourLastsAsLongAsTheFault(t *testing.T) {
 			tri.wantDetour(probeFailed, true)
 			tri.wantDetour(probeSucceeded, true)
 
+			// A pause of the peer is no reason to return to the broken link.
+			tri.net.Freeze("b")
+			tri.wantDetour(probeFailed, true)
+			tri.net.Thaw("b")
+
 			out, in := tri.connect(ProtoRaft)
 			if id, _ := PeerID(in); id != "a" || !lives(out, in) {
 				t.Errorf("the connection over the detour comes from %q, want a working one from a", id)
@@ -223,7 +228,9 @@ func TestTunnelConnectsOnlyMembers(t *testing.T) {
 			if lives(out, in) {
 				t.Error("the tunnel still works after the removal, want it closed")
 			}
-			tri.wantDetour(probeFailed, false)
+			if _, err := tri.a.DialMember(t.Context(), ProtoRaft, "b", tri.b.Addr()); err == nil {
+				t.Error("the helper has opened a new tunnel after the removal, want a refusal")
+			}
 		})
 	}
 }

@@ -114,15 +114,21 @@ func (p *Port) CheckRoute(ctx context.Context, id model.NodeID, responds bool, h
 	current, _ := r.current()
 	dialFailed := r.dialFailed.Swap(false)
 
-	if responds && !dialFailed {
+	endDetourIfPossible := func() bool {
 		return current != direct && p.connectsDirectly(ctx, id, searchTimeout) && p.setRoute(id, direct)
+	}
+	if responds && !dialFailed {
+		return endDetourIfPossible()
 	}
 
 	// The detours are tested first. A member that is merely slow has then proven that it can respond again, and its
 	// direct link gets a fair test.
 	began := time.Now()
 	via, found := p.findDetour(ctx, id, helpers)
-	if !found || p.connectsDirectly(ctx, id, time.Since(began)+directGrace) {
+	if !found {
+		return endDetourIfPossible()
+	}
+	if p.connectsDirectly(ctx, id, time.Since(began)+directGrace) {
 		return p.setRoute(id, direct)
 	}
 	if via == current || ctx.Err() != nil {
@@ -151,7 +157,7 @@ func (p *Port) findDetour(ctx context.Context, id model.NodeID, helpers []model.
 	if len(r.spare) > 0 {
 		candidates = append(candidates, id)
 	}
-	if current, _ := r.current(); current != direct {
+	if current, _ := r.current(); slices.Contains(helpers, current) || slices.Contains(candidates, current) {
 		others := slices.DeleteFunc(candidates, func(via model.NodeID) bool { return via == current })
 		candidates = slices.Insert(others, 0, current)
 	}
