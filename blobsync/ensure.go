@@ -177,7 +177,7 @@ func (a *replicationAttempt) choose() {
 
 		// Also ask holders that seem to be down, because gossip may be wrong, and full nodes, because they may already
 		// have the blob.
-		asked := slices.AppendSeq(slices.Concat(targets, a.layout.Holders(b.Digest)), maps.Keys(a.full))
+		asked := slices.AppendSeq(slices.Concat(targets, a.layout.Holders(b.Digest), a.present), maps.Keys(a.full))
 		asked = append(asked, a.hedging.substitutes[b.Digest]...)
 		slices.Sort(asked)
 

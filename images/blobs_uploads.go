@@ -71,10 +71,12 @@ func (b *Blobs) StartUpload(
 	return upload, nil
 }
 
-// ReplaceUpload is like StartUpload, and returns the same errors, for a client whose upload was lost with another node.
-// That client may have sent a part of the blob already. If the digest doesn't match, Commit therefore returns
-// ErrUploadLost instead of blaming the client.
+// ReplaceUpload is like StartUpload for a client whose upload was lost, but never returns an *ElsewhereError. That
+// client may have sent a part of the blob already. If the digest doesn't match, Commit therefore returns ErrUploadLost
+// instead of blaming the client.
 func (b *Blobs) ReplaceUpload(ctx context.Context, caller propose.Caller, repo oci.Repo) (Upload, error) {
+	caller.Relayed = true // Like a relayed request, this one can't be passed on.
+
 	upload, err := b.StartUpload(ctx, caller, repo, "")
 	if err != nil {
 		return Upload{}, err
@@ -140,9 +142,13 @@ type openUpload struct{ *blobsync.Upload }
 func (u openUpload) End() { _ = u.Cancel() }
 
 // FindUpload returns the upload with the given ID. It returns blobsync.ErrUploadUnknown if this node has no such upload
-// for the repository.
+// for the repository, or ErrUploadLost if a restart may be the reason.
 func (b *Blobs) FindUpload(caller propose.Caller, repo oci.Repo, id string) (Upload, error) {
 	file, err := b.sync.Uploads.Find(string(repo), id)
+	if err != nil && b.sync.Uploads.PredatesRestart(id) {
+		return Upload{}, ErrUploadLost
+	}
+
 	return Upload{blobs: b, repo: repo, file: file, isResult: caller.PushesResults(repo)}, err
 }
 

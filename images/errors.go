@@ -13,8 +13,8 @@ import (
 	"pier/internal/model"
 )
 
-// ErrUploadLost is returned for an upload whose earlier bytes are on a node that is gone or can't be reached.
-var ErrUploadLost = errors.New("the node that has this upload can't be reached; restart the upload with a POST")
+// ErrUploadLost is returned for an upload whose earlier bytes are on a node that has failed.
+var ErrUploadLost = errors.New("the node that had this upload has failed; restart the upload with a POST")
 
 // ErrBlobStranded is returned for a manifest if no reachable node has one of its blobs, even after a wait.
 var ErrBlobStranded = errors.New("the nodes that have one of the image's blobs can't be reached; push the image again")

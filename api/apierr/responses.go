@@ -116,7 +116,7 @@ var responses = []struct {
 	{fsm.ErrStale, 503, Unavailable, retrySoon, "the change took too long and was dropped; try again"},
 	{cluster.ErrNotMember, 503, Unavailable, 0, cluster.ErrNotMember.Error()},
 	// Docker and Podman show the message only for a 4xx status, so this is 408 instead of 503. All clients that retry
-	// after 503 also retry after 408.
+	// after 503 also retry after 408, but BuildKit then doesn't pause; see docs/reference/retries.md.
 	{images.ErrNoMajority, 408, Unavailable, retryLater, images.ErrNoMajority.Error()},
 	{model.ErrUnavailable, 503, Unavailable, retrySoon, "the cluster is temporarily unavailable; try again"},
 

@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"pier/api/apierr"
 	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
@@ -86,7 +84,6 @@ func (h *base) relay(
 	}
 
 	start := time.Now()
-	wasSilent := false
 	for {
 		consumedNow, err := h.relayOnce(w, r, rt, s)
 		bodyConsumed = bodyConsumed || consumedNow
@@ -99,11 +96,6 @@ func (h *base) relay(
 			}
 			r = withoutBody(r)
 			continue
-		}
-
-		// A restart makes the owner forget an upload that it has committed, even if the client never got the response.
-		if wasSilent && errors.Is(err, blobsync.ErrUploadUnknown) {
-			return bodyConsumed, images.ErrUploadLost
 		}
 
 		// Of the remaining failures, only an unreachable owner is worth another attempt.
@@ -122,7 +114,6 @@ func (h *base) relay(
 			return bodyConsumed, images.ErrUploadLost
 		}
 
-		wasSilent = true
 		if err := wait.Sleep(ctx, relayRetryPause); err != nil {
 			return bodyConsumed, err
 		}
@@ -219,12 +210,6 @@ func (h *base) relayOnce(
 	if resp.Header.Get(httpauth.HeaderVersion) != "" {
 		body.stop(w)
 		return true, fsm.ErrAccessChanged
-	}
-
-	isUnknown := resp.StatusCode == http.StatusNotFound && bytes.Contains(content, []byte(apierr.UploadUnknown))
-	if isUnknown && !body.started.Load() {
-		body.stop(w)
-		return body.started.Load(), blobsync.ErrUploadUnknown
 	}
 
 	h.addUploadURL(resp.Header, r)

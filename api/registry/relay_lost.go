@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"pier/api/apierr"
 	"pier/api/httpauth"
@@ -39,18 +40,24 @@ func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route,
 	}
 
 	if buffered != nil || !bodyConsumed {
-		err := (&uploads{h.base}).takeOver(w, r, rt, s)
-
-		// Only a POST can be forwarded to a node with a better disk.
-		if _, diskRefuses := errors.AsType[*images.ElsewhereError](err); !diskRefuses {
-			return err
-		}
+		return (&uploads{h.base}).takeOver(w, r, rt, s)
 	}
 
+	discardRest(r.Body)
 	if r.Method == http.MethodPut && r.ContentLength != 0 {
 		return errSendAgain
 	}
 	return images.ErrUploadLost
+}
+
+// discardRest reads the rest of a refused body, for about five seconds at most. containerd and Podman often give up if
+// their connection is closed while they are still sending.
+func discardRest(body io.Reader) {
+	for began := time.Now(); time.Since(began) < 5*time.Second; {
+		if _, err := io.CopyN(io.Discard, body, 32<<10); err != nil {
+			return
+		}
+	}
 }
 
 // bufferSmallBody moves the body of a small PUT into memory, and returns it. It returns nil for other requests.

@@ -95,6 +95,9 @@ type uploadHandler func(w http.ResponseWriter, r *http.Request, rt route, s *htt
 func (h *uploads) withUpload(serve uploadHandler) handler {
 	return func(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
 		up, err := h.images.Blobs.FindUpload(s.Who(), rt.repo, rt.upload)
+		if errors.Is(err, images.ErrUploadLost) && mayBeginBlob(r) {
+			return h.takeOver(w, r, rt, s)
+		}
 		if err != nil {
 			return err
 		}

@@ -124,3 +124,28 @@ func TestRepeatedLargeUploadReplacesTheExistingFile(t *testing.T) {
 		t.Errorf("the store counts %d blobs, want one with the upload's content", count)
 	}
 }
+
+func TestBlobThatIsResentAfterARestartCountsOnce(t *testing.T) {
+	dir := t.TempDir()
+	whole := randomBytes(1_000_000, 1)
+	first := startUpload(t, open(t, dir), "")
+	appendInterrupted(t, first, whole[:900_000])
+
+	uploads := open(t, dir).Uploads
+	u, err := uploads.Find(first.label, first.ID())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	appendInterrupted(t, u, whole[:500_000])
+	if _, err := u.Append(-1, bytes.NewReader(whole)); err != nil {
+		t.Fatal(err)
+	}
+
+	if got := uploads.Bytes(func(string) bool { return true }); got != int64(len(whole)) {
+		t.Errorf("%d bytes count toward quotas, want %d", got, len(whole))
+	}
+	if err := u.Commit(digest.FromBytes(whole)); err != nil {
+		t.Errorf("commit the resent blob: %v", err)
+	}
+}

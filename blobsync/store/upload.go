@@ -57,6 +57,8 @@ type Uploads struct {
 
 	s       *Store
 	buffers sync.Pool
+	// idPrefix begins the ID of each upload that was started since the store was opened.
+	idPrefix string
 
 	// mu guards the fields below, and the shared state of each Upload. It is never held during I/O.
 	mu     sync.Mutex
@@ -97,7 +99,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 
 	alg = cmp.Or(alg, digest.SHA256)
 	u := &Upload{
-		name:      uploadName(label, uuid.NewString()),
+		name:      uploadName(label, us.idPrefix+uuid.NewString()[len(us.idPrefix):]),
 		label:     label,
 		hashes:    hashers{alg: newHasher(alg)},
 		algorithm: alg,
@@ -115,6 +117,8 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 
 // load registers the uploads that were in progress before a restart, and removes hash states whose upload is gone.
 func (us *Uploads) load() error {
+	us.idPrefix, _, _ = strings.Cut(uuid.NewString(), "-")
+
 	entries, listErr := os.ReadDir(us.s.path("uploads"))
 
 	for _, entry := range entries {
@@ -129,7 +133,7 @@ func (us *Uploads) load() error {
 			lastUsed = time.Now()
 		}
 
-		us.add(&Upload{name: entry.Name(), size: info.Size(), hashes: hashers{}, lastUsed: lastUsed})
+		us.add(&Upload{name: entry.Name(), size: info.Size(), loaded: info.Size(), hashes: hashers{}, lastUsed: lastUsed})
 	}
 
 	for _, entry := range entries {
@@ -173,6 +177,12 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 	return u, nil
 }
 
+// PredatesRestart reports whether an upload with this ID would have begun before the store was opened. A restart forgets
+// the committed uploads, even if their clients never got a response, and a power failure can lose open ones.
+func (us *Uploads) PredatesRestart(id string) bool {
+	return uuid.Validate(id) == nil && !strings.HasPrefix(id, us.idPrefix)
+}
+
 // Bytes returns the total size of the uploads in progress whose label satisfies match. It leaves out uploads that have
 // been idle for more than ten minutes: clients rarely resume those, and they are removed if the disk fills up.
 func (us *Uploads) Bytes(match func(label string) bool) int64 {
@@ -181,7 +191,8 @@ func (us *Uploads) Bytes(match func(label string) bool) int64 {
 	var total int64
 	for u := range us.eachUnlinked {
 		if u.idle(now) <= idleTTLWhenFull && match(u.label) {
-			total += u.size
+			// The client may be sending the bytes from before a restart again, and they must not count twice.
+			total += max(u.loaded, u.size-u.loaded)
 		}
 	}
 
@@ -298,6 +309,7 @@ type Upload struct {
 	// and digest, so that request can read them without mu.
 	mu          *sync.Mutex
 	size        int64
+	loaded      int64            // the size with which the upload was found after a restart
 	algorithm   digest.Algorithm // the algorithm that the data is hashed with as it arrives
 	became      digest.Digest    // the digest that State reports once the blob is stored
 	digest      digest.Digest    // set by Commit just before the blob is stored

@@ -7,7 +7,7 @@
 // A seed selects a topology, such as three racks and a cache node, and a sequence of steps from the table in
 // operations_test.go. Faults accumulate during a round of steps. At the end of the round all faults end, and the
 // cluster must become healthy by itself. Each round begins with a few scenarios, which are steps that start in a
-// healthy cluster and put one promise to a strict test. Any fourteen consecutive seeds run every scenario.
+// healthy cluster and put one promise to a strict test. Any fifteen consecutive seeds run every scenario.
 //
 // A cluster hour lasts six seconds, so sweeps, retention and the removal of files run all the time. Scenarios skip
 // hours to reach the end of a lease, and some seeds start in a cluster that is two weeks old. Most seeds keep a very
@@ -33,6 +33,7 @@
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.
 //   - While one node hangs, or loses its port, a link or its disk, requests to the other nodes succeed within seconds.
+//   - A push outlives the node that has its upload, and crosses a broken link. No detour hides a partition.
 //   - A node repairs its damaged or diverged state, and no node raises a false alarm. A repair costs about one
 //     snapshot, and doesn't wait for a minority that is down. A node on which a command panics keeps serving pulls.
 //   - After the run, the replicated states of all nodes are equal.

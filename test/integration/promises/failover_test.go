@@ -1,7 +1,9 @@
 package promises
 
 import (
+	"io"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -61,12 +63,13 @@ func TestRepeatedPutSucceedsAfterItsNodeCrashes(t *testing.T) {
 			c.Must(err)
 		}
 
-		// The owner returns while the request waits, and has forgotten the upload that it had committed.
+		// A restart makes the owner forget the upload that it had committed.
 		put(owner)
 		owner.Kill()
-		time.AfterFunc(time.Second, owner.Start)
-		put(via)
+		owner.Start()
 		c.WaitReady()
+		put(owner)
+		put(via)
 
 		// The owner stays away, for which only the first request waits.
 		owner.Kill()
@@ -77,6 +80,34 @@ func TestRepeatedPutSucceedsAfterItsNodeCrashes(t *testing.T) {
 		if waited := time.Since(began); waited > 2*time.Second {
 			t.Errorf("the second request waited %s for the dead node, want at most 2s", waited)
 		}
+	})
+}
+
+func TestRepeatedPutSucceedsAfterItsRelayHangs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		owner, relay := c.Leader(), c.Follower()
+
+		content := make([]byte, 200_000)
+		location := beginUpload(c, owner, content)
+
+		var first sync.WaitGroup
+		defer first.Wait()
+
+		body, sender := io.Pipe()
+		defer sender.CloseWithError(io.ErrUnexpectedEOF)
+
+		first.Go(func() { _, _, _ = relay.Send(t.Context(), "PUT", location, body) })
+		_, err := sender.Write(content[:100_000])
+		c.Must(err)
+		time.Sleep(time.Second)
+
+		c.Net.Freeze(relay.Name)
+		defer c.Net.Heal()
+
+		time.Sleep(3 * time.Second) // The manual's HAProxy needs at least this long to end the request.
+		_, _, err = owner.Want(201, "PUT", location, content)
+		c.Must(err)
 	})
 }
 
