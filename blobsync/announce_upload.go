@@ -74,12 +74,15 @@ func (c *cluster) minTailedSize() int64 { return min(ordinaryLayer, c.cfg.LargeL
 
 // isWorthTailing reports whether other nodes should tail an upload that has reached size bytes. A blob's holders depend
 // on its digest. With fewer replicas than nodes, a tailer may therefore copy in vain, which only a large layer is worth.
-func (a *announcer) isWorthTailing(size int64) bool {
-	if size >= a.cfg.LargeLayer {
+func (c *cluster) isWorthTailing(size int64) bool {
+	if size >= c.cfg.LargeLayer {
 		return true
 	}
+	if size < ordinaryLayer {
+		return false
+	}
 
-	layout := a.layout()
+	layout := c.layout()
 	return layout.Replicas() >= len(layout.Active())
 }
 
@@ -205,13 +208,13 @@ func (a *announcer) notifyWhileGrowing(ctx context.Context, u *Upload, pace *pac
 }
 
 // lastResorts returns the nodes that are unusable, or much farther away than the nodes that a push needs.
-func (a *announcer) lastResorts() []model.NodeID {
-	layout := a.layout()
-	others := without(layout.Active(), []model.NodeID{a.peers.ID()})
-	needed := a.distanceTo(layout.Quorum()-1, others)
+func (c *cluster) lastResorts() []model.NodeID {
+	layout := c.layout()
+	others := without(layout.Active(), []model.NodeID{c.peers.ID()})
+	needed := c.distanceTo(layout.Quorum()-1, others)
 
 	return slices.DeleteFunc(others, func(id model.NodeID) bool {
-		return a.isPreferred(layout, id) && !a.isFar(id, needed)
+		return c.isPreferred(layout, id) && !c.isFar(id, needed)
 	})
 }
 

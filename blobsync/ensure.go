@@ -90,6 +90,7 @@ type replicationRequest struct {
 
 	present []model.NodeID // the nodes that count as having the blobs, without being asked
 	content []byte         // the bytes of the only blob, if the requests should carry them
+	first   model.NodeID   // the node that gets a head start, if any
 
 	// enough reports whether the confirmed replicas of a blob are sufficient. targets are the highest-ranking nodes that
 	// can store the blob.

@@ -225,6 +225,16 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report f
 		report(confirmReplica(d))
 	}
 
+	counts := func(b model.Blob) bool {
+		return f.store.HasReplica(b.Digest, b.Size) && f.countsHere(f.layout(), b.Digest)
+	}
+	f.fetchAndConfirm(ctx, missing, counts, report)
+}
+
+// fetchAndConfirm is like fetchForPush, but confirms each stored blob for which counts returns true.
+func (f *fetcher) fetchAndConfirm(
+	ctx context.Context, missing []model.Blob, counts func(model.Blob) bool, report func(ensureResponse),
+) {
 	var mu sync.Mutex
 	reportSerially := func(response ensureResponse) {
 		mu.Lock()
@@ -251,8 +261,7 @@ func (f *fetcher) fetchForPush(ctx context.Context, blobs []model.Blob, report f
 				return
 			}
 
-			stored := err == nil && f.store.HasReplica(b.Digest, b.Size)
-			if stored && f.countsHere(f.layout(), b.Digest) {
+			if err == nil && counts(b) {
 				reportSerially(confirmReplica(b.Digest))
 			}
 		})

@@ -7,24 +7,27 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"time"
 
 	"pier/blobsync/placement"
 	"pier/internal/blobbatch"
 	"pier/internal/model"
+	"pier/internal/wait"
 )
 
 // secondCopyTimeout is how long the response to an upload waits for a second node. It is long enough for the requests
 // to a dead node to fail, and well below the 30 seconds for which containerd waits for a response.
 const secondCopyTimeout = ensureTimeout / 3
 
-// AwaitSecondCopy asks the holders of a blob that a client has just uploaded to this node to copy it, and waits until
-// one other node has it. No client repeats an acknowledged upload, so a push could not otherwise outlive this node.
+// AwaitSecondCopy asks other nodes to copy the blob b, which the upload u has just become, and waits until one of them
+// has it. No client repeats an acknowledged upload, so a push could not otherwise outlive this node.
 // The blob needn't be linked yet. The copy may not be durable, so a manifest must still call Ensure.
 //
 // AwaitSecondCopy doesn't wait if the write quorum is 1. It gives up after ten seconds, and then returns nil if a node
 // is still working on its copy. Otherwise it returns ErrNodesFull or ErrNoSecondCopy. It also fails if ctx ends.
-func (s *Sync) AwaitSecondCopy(ctx context.Context, b model.Blob) error {
-	if s.layout().Quorum() == 1 {
+func (s *Sync) AwaitSecondCopy(ctx context.Context, u *Upload, b model.Blob) error {
+	layout := s.layout()
+	if layout.Quorum() == 1 {
 		return nil
 	}
 
@@ -39,6 +42,8 @@ func (s *Sync) AwaitSecondCopy(ctx context.Context, b model.Blob) error {
 	}
 	if b.Size <= blobbatch.MaxBlobSize {
 		request.content, _ = s.store.ReadUnverified(b.Digest, make([]byte, b.Size))
+	} else {
+		request.first = s.likelyFirstCopier(layout, u, b)
 	}
 
 	bounded, cancel := context.WithTimeout(ctx, secondCopyTimeout)
@@ -63,6 +68,25 @@ func (s *Sync) AwaitSecondCopy(ctx context.Context, b model.Blob) error {
 	}
 }
 
+// likelyFirstCopier returns the node that reads a new blob directly from this one, or "" if that node is in doubt. Asking
+// only that node at first leaves the further copies to the background, where they compete less with the clients.
+func (s *Sync) likelyFirstCopier(layout *placement.Layout, u *Upload, b model.Blob) model.NodeID {
+	var readers []model.NodeID
+	if s.isWorthTailing(b.Size) {
+		readers = layout.Tailers(u.State().Name, b.Origin)
+	} else {
+		readers = slices.DeleteFunc(layout.Holders(b.Digest), func(id model.NodeID) bool {
+			ahead, _ := layout.Sources(id, b)
+			return len(ahead) != 1
+		})
+	}
+
+	if len(readers) == 0 || slices.Contains(s.lastResorts(), readers[0]) {
+		return ""
+	}
+	return readers[0]
+}
+
 // hasWorkingNode reports whether any of the nodes that were asked can still be expected to store its blobs.
 func (r *replicationRequest) hasWorkingNode() bool {
 	for id, isWorking := range r.working {
@@ -74,18 +98,31 @@ func (r *replicationRequest) hasWorkingNode() bool {
 	return false
 }
 
-// A small blob travels inside the request that asks for its copy, which saves a round trip and an fsync. Its bytes
-// follow the JSON list of blobs. Version 0.4.0 ignores them, and downloads the blob instead.
-
-// inlineEndpoint is like ensureEndpoint, for a request that carries the content of its only blob.
-const inlineEndpoint = "ensure?inline=1"
+// Version 0.4.0 treats these endpoints like ensureEndpoint, which is slower but also correct.
+const (
+	// secondCopyEndpoint is like ensureEndpoint, but doesn't wait for an fsync. The manifest's blobs share one later.
+	secondCopyEndpoint = "ensure?second=1"
+	// inlineEndpoint also saves a round trip, because the bytes of the only blob follow the JSON list in the request.
+	inlineEndpoint = secondCopyEndpoint + "&inline=1"
+)
 
 // open sends a request for replicas to another node, and returns the response body, which the caller must close.
 func (a *replicationAttempt) open(
 	ctx context.Context, id model.NodeID, endpoint string, blobs []model.Blob,
 ) (io.ReadCloser, error) {
-	if len(a.content) == 0 || a.copiesFromNeighbor(id, blobs[0]) {
+	if isSecondCopy := len(a.present) > 0; !isSecondCopy || endpoint != ensureEndpoint {
 		return a.s.rpc().Open(ctx, id, endpoint, blobs)
+	}
+
+	if a.first != "" && id != a.first {
+		headStart := a.s.cfg.PeerStats.Of(a.first).HedgeDelay()
+		if err := wait.Sleep(ctx, headStart-time.Since(a.began)); err != nil {
+			return nil, err
+		}
+	}
+
+	if len(a.content) == 0 || a.copiesFromNeighbor(id, blobs[0]) {
+		return a.s.rpc().Open(ctx, id, secondCopyEndpoint, blobs)
 	}
 
 	list, err := json.Marshal(blobs)

@@ -29,13 +29,14 @@ func (x *testNode) receive(data []byte) *Upload {
 }
 
 // upload stores a blob on this node, without adding it to the cluster's state.
-func (x *testNode) upload(data []byte) model.Blob {
+func (x *testNode) upload(data []byte) (*Upload, model.Blob) {
+	u := x.receive(data)
 	d := digest.FromBytes(data)
-	if err := x.receive(data).Commit(d); err != nil {
+	if err := u.Commit(d); err != nil {
 		x.cluster.t.Fatal(err)
 	}
 
-	return model.Blob{Digest: d, Size: int64(len(data)), Origin: x.id}
+	return u, model.Blob{Digest: d, Size: int64(len(data)), Origin: x.id}
 }
 
 func TestSecondCopyNeedsOnlyOneOtherNode(t *testing.T) {
@@ -47,8 +48,8 @@ func TestSecondCopyNeedsOnlyOneOtherNode(t *testing.T) {
 		}
 
 		for _, size := range []int{0, 1000, 500_000} {
-			b := origin.upload(make([]byte, size))
-			mustSucceedWithin(t, time.Second, func() error { return origin.AwaitSecondCopy(t.Context(), b) })
+			u, b := origin.upload(make([]byte, size))
+			mustSucceedWithin(t, time.Second, func() error { return origin.AwaitSecondCopy(t.Context(), u, b) })
 
 			if !other.holds(b) {
 				t.Errorf("no second node has the acknowledged blob of %d bytes", size)
@@ -62,6 +63,18 @@ func TestSecondCopyNeedsOnlyOneOtherNode(t *testing.T) {
 			t.Errorf("%d confirmations of unlinked blobs are cached, want none", got)
 		}
 	})
+}
+
+func TestSecondCopyDoesNotWaitForAHungNode(t *testing.T) {
+	for hung := 1; hung <= 2; hung++ {
+		bubble.Run(t, strconv.Itoa(hung), func(t *testing.T) {
+			g := newTestCluster(t, 3, Config{}, 0)
+			g.nodes[hung].hang()
+
+			u, b := g.nodes[0].upload(make([]byte, 500_000))
+			mustSucceedWithin(t, time.Second/2, func() error { return g.nodes[0].AwaitSecondCopy(t.Context(), u, b) })
+		})
+	}
 }
 
 func TestSecondCopyFailsOnlyIfNoNodeCanFetch(t *testing.T) {
@@ -82,9 +95,9 @@ func TestSecondCopyFailsOnlyIfNoNodeCanFetch(t *testing.T) {
 			g := newTestCluster(t, 2, Config{Replication: replication(2, test.quorum)}, 0)
 			test.inject(g)
 
-			b := g.nodes[0].upload(payload(500_000, name))
+			u, b := g.nodes[0].upload(payload(500_000, name))
 			began := time.Now()
-			err := g.nodes[0].AwaitSecondCopy(t.Context(), b)
+			err := g.nodes[0].AwaitSecondCopy(t.Context(), u, b)
 
 			if waited := time.Since(began); !errors.Is(err, test.want) || waited != test.wait {
 				t.Errorf("AwaitSecondCopy = %v after %s, want %v after %s", err, waited, test.want, test.wait)

@@ -74,7 +74,7 @@ func (s server) serveLacks(w http.ResponseWriter, r *http.Request) {
 // the replica is durable. A line may also report progress or a full disk; see ensureResponse.line.
 //
 // With the parameter arrived=1, serveEnsure starts no downloads, and considers only the blobs that this node already
-// has or is downloading. With inline=1, the request carries a small blob, which is confirmed before it is durable.
+// has or is downloading. With second=1, it confirms a blob before that blob is durable; see secondCopyEndpoint.
 func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 	blobs, content, err := readEnsureRequest(r)
 	if err != nil {
@@ -94,6 +94,17 @@ func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), ensureTimeout)
 	defer cancel()
 
+	controller := http.NewResponseController(w)
+	report := func(response ensureResponse) {
+		_, _ = fmt.Fprintln(w, response.line())
+		_ = controller.Flush()
+	}
+
+	if r.URL.Query().Has("second") {
+		s.fetches.fetchAndConfirm(ctx, blobs, s.keepsFile, report)
+		return
+	}
+
 	present, missing := s.counted(blobs)
 	for _, d := range present {
 		_, _ = fmt.Fprintln(w, d)
@@ -102,13 +113,8 @@ func (s server) serveEnsure(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	controller := http.NewResponseController(w)
 	_ = controller.Flush()
-
-	s.fetches.fetchForPush(ctx, missing, func(response ensureResponse) {
-		_, _ = fmt.Fprintln(w, response.line())
-		_ = controller.Flush()
-	})
+	s.fetches.fetchForPush(ctx, missing, report)
 }
 
 // serveBlob sends a blob to another node.

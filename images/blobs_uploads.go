@@ -214,7 +214,7 @@ func (u Upload) Commit(ctx context.Context, caller propose.Caller, d digest.Dige
 
 	copied := make(chan error, 1)
 	blob := model.Blob{Digest: d, Size: u.Size(), Origin: u.blobs.id}
-	go func() { copied <- u.blobs.sync.AwaitSecondCopy(copying, blob) }()
+	go func() { copied <- u.blobs.sync.AwaitSecondCopy(copying, u.file, blob) }()
 
 	if err := u.link(ctx, caller, d); err != nil {
 		cancel()

@@ -31,7 +31,7 @@ var bugs = []bug{
 		{"cluster/peer_probes.go", "link.Silent = true", ""},
 	}},
 	{"upload-does-not-wait-for-a-second-copy", []edit{
-		{"blobsync/second_copy.go", "s.layout().Quorum() == 1", "true"},
+		{"blobsync/second_copy.go", "layout.Quorum() == 1", "true"},
 	}},
 	{"blocked-voter-counts-as-alive", []edit{
 		{"cluster/reconcile.go", "2*silent > others", "2*silent > others && false"},

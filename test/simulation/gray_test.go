@@ -111,17 +111,19 @@ func pushAcrossBrokenLink(s *simulation) bool {
 	defer s.cluster.Net.Heal()
 
 	owner := s.anyStorageNode()
+	others := without(s.nodes, owner)
 	if s.oneIn(2) {
 		s.notef("%s has a blocked port", owner)
 		s.cluster.Net.BlockTCP(owner.Name)
+		others = filter(others, (*node).stores) // A cache node gets no spare connections.
 	} else {
-		s.cutLinksBetween([]*node{owner}, []*node{pick(s, without(s.nodes, owner))})
+		s.cutLinksBetween([]*node{owner}, []*node{pick(s, others)})
 	}
 
 	// An idle node may first have to notice that a peer needs a new spare connection.
 	s.sleep(idleProbeInterval + adaptTime)
 
-	for _, via := range without(s.nodes, owner) {
+	for _, via := range others {
 		img := newImage(s.newName("team/detour"), "latest")
 		location := s.startUpload(owner, img.Repo)
 
