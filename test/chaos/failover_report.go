@@ -185,7 +185,7 @@ func formatRequests(requests []string) string {
 func (t *transfer) gaveUp(deadIP string) bool {
 	const blobsPerImage = 7
 
-	lostConnection := regexp.MustCompile(`EOF|broken pipe|connection reset|closed network connection|Bad Gateway`)
+	lostConnection := regexp.MustCompile(`EOF|broken pipe|connection reset|closed network connection|Gateway Time`)
 	if deadIP == "" || !lostConnection.MatchString(t.err.Error()) {
 		return false
 	}
@@ -222,8 +222,8 @@ func (t *transfer) gaveUp(deadIP string) bool {
 	return uploads <= blobsPerImage && slices.ContainsFunc(broken, wasSentOnce)
 }
 
-// isPierError reports whether a status is an error, other than an absent blob or HAProxy's own 502.
+// isPierError reports whether a status is an error, other than an absent blob or HAProxy's own 504.
 func isPierError(method string, status int) bool {
 	isAbsent := method == http.MethodHead && status == http.StatusNotFound
-	return status >= 400 && status != http.StatusBadGateway && !isAbsent
+	return status >= 400 && status != http.StatusGatewayTimeout && !isAbsent
 }
