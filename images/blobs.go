@@ -57,20 +57,7 @@ func (b *Blobs) find(ctx context.Context, caller propose.Caller, repo oci.Repo, 
 func (b *Blobs) Confirm(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest,
 ) (model.Blob, error) {
-	blob, err := lookUp(fsm.AcceptPending(ctx), b.log, caller, func() (model.Blob, error) {
-		pending, _ := b.state.PendingBlobs(repo)
-		blob, ok := pending[d]
-		if !ok {
-			return b.find(ctx, caller, repo, d)
-		}
-
-		_, err := b.gate.CheckRead(ctx, caller, Content{Repo: repo, Blob: d})
-		return blob, err
-	})
-	if errors.Is(err, model.ErrUnavailable) && !errors.Is(err, ErrBehind) {
-		// There is no majority. Let the client start an upload, which fails with an error that explains the outage.
-		return blob, fsm.ErrBlobUnknown
-	}
+	blob, err := b.findForPush(ctx, caller, repo, d)
 	if err != nil {
 		return blob, err
 	}
@@ -80,6 +67,44 @@ func (b *Blobs) Confirm(
 	}
 
 	return blob, b.leases.renew(ctx, caller, fsm.Use{Repo: repo, Digest: d, Blob: true})
+}
+
+// findForPush is like Stat, but also sees pending blobs, and waits for a leader as the other requests of a push do.
+func (b *Blobs) findForPush(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest,
+) (model.Blob, error) {
+	query := func() (model.Blob, error) {
+		pending, _ := b.state.PendingBlobs(repo)
+		blob, ok := pending[d]
+		if !ok {
+			return b.find(ctx, caller, repo, d)
+		}
+
+		_, err := b.gate.CheckRead(ctx, caller, Content{Repo: repo, Blob: d})
+		return blob, err
+	}
+
+	began := time.Now()
+	refusesPushes := b.CheckMajority(caller) != nil
+
+	for {
+		blob, err := lookUp(fsm.AcceptPending(ctx), b.log, caller, query)
+
+		switch {
+		case !errors.Is(err, model.ErrUnavailable) || errors.Is(err, ErrBehind):
+			return blob, err
+		case refusesPushes:
+			// Let the client start an upload, which fails with an error that explains the outage.
+			return blob, fsm.ErrBlobUnknown
+		case time.Since(began) >= maxLeaderless:
+			// Another node may have just acknowledged the blob. Docker asks again then, and gives up if it is unknown.
+			return blob, err
+		}
+
+		if err := wait.Sleep(ctx, holderPollInterval); err != nil {
+			return blob, err
+		}
+	}
 }
 
 // waitForHolder waits until a node that holds the blob is reachable. It returns fsm.ErrBlobUnknown after holderTimeout,

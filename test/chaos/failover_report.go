@@ -210,7 +210,7 @@ func (t *transfer) gaveUp(deadIP string) bool {
 		// server that is down.
 		isCanceled := termination[0] == 'C'
 		isBroken := termination == "??" || (strings.ContainsAny(termination[:1], "SD") && server == deadIP)
-		if isPierError(method, status) && !isCanceled {
+		if isPierError(method, status) && !isCanceled && !isBroken {
 			return false
 		}
 		if isBroken {
@@ -222,8 +222,8 @@ func (t *transfer) gaveUp(deadIP string) bool {
 	return uploads <= blobsPerImage && slices.ContainsFunc(broken, wasSentOnce)
 }
 
-// isPierError reports whether a status is an error, other than an absent blob or HAProxy's own 504.
+// isPierError reports whether a status is an error, other than an absent blob.
 func isPierError(method string, status int) bool {
 	isAbsent := method == http.MethodHead && status == http.StatusNotFound
-	return status >= 400 && status != http.StatusGatewayTimeout && !isAbsent
+	return status >= 400 && !isAbsent
 }

@@ -111,6 +111,29 @@ func TestRepeatedPutSucceedsAfterItsRelayHangs(t *testing.T) {
 	})
 }
 
+// Docker asks for each layer right after its upload, possibly before the balancer has noticed that a node is cut off.
+func TestNewlyCutOffNodeDoesNotDenyAnAcknowledgedBlob(t *testing.T) {
+	for outage, status := range map[time.Duration]int{6 * time.Second: 200, time.Minute: 503} {
+		bubble.Run(t, outage.String(), func(t *testing.T) {
+			c := harness.Start(t, 3)
+			lone := c.Follower()
+			for _, x := range c.Others(lone) {
+				c.Net.Cut(lone.Name, x.Name)
+			}
+
+			repair := time.AfterFunc(outage, c.Net.Heal)
+			defer repair.Stop()
+			defer c.Net.Heal()
+
+			d := digest.FromString("layer")
+			c.Must(c.Leader().PushBlob("app", d, []byte("layer")))
+
+			_, _, err := lone.Want(status, "HEAD", "/v2/app/blobs/"+d.String(), nil)
+			c.Must(err)
+		})
+	}
+}
+
 // linkFaults keep node a from connecting to node b.
 var linkFaults = map[string]func(c *harness.Cluster, a, b *harness.Node){
 	"a broken link":  func(c *harness.Cluster, a, b *harness.Node) { c.Net.Cut(a.Name, b.Name) },
