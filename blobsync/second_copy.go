@@ -87,6 +87,8 @@ func (s *Sync) likelyFirstCopier(layout *placement.Layout, u *Upload, b model.Bl
 	return readers[0]
 }
 
+func (r *replicationRequest) isSecondCopy() bool { return len(r.present) > 0 }
+
 // hasWorkingNode reports whether any of the nodes that were asked can still be expected to store its blobs.
 func (r *replicationRequest) hasWorkingNode() bool {
 	for id, isWorking := range r.working {
@@ -110,7 +112,7 @@ const (
 func (a *replicationAttempt) open(
 	ctx context.Context, id model.NodeID, endpoint string, blobs []model.Blob,
 ) (io.ReadCloser, error) {
-	if isSecondCopy := len(a.present) > 0; !isSecondCopy || endpoint != ensureEndpoint {
+	if !a.isSecondCopy() || endpoint != ensureEndpoint {
 		return a.s.rpc().Open(ctx, id, endpoint, blobs)
 	}
 

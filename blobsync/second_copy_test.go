@@ -77,6 +77,17 @@ func TestSecondCopyDoesNotWaitForAHungNode(t *testing.T) {
 	}
 }
 
+func TestSecondCopyAlsoTriesANodeThatSeemsToBeDown(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 3, Config{Replication: replication(2, 0)}, 0)
+		g.nodes[1].hang()
+		g.nodes[2].silent.Store(true)
+
+		u, b := g.nodes[0].upload(g.payloadPlacedOn(1000, "n1", "n2"))
+		mustSucceedWithin(t, time.Second, func() error { return g.nodes[0].AwaitSecondCopy(t.Context(), u, b) })
+	})
+}
+
 func TestSecondCopyFailsOnlyIfNoNodeCanFetch(t *testing.T) {
 	peerDown := func(g *testCluster) { g.nodes[1].down.Store(true) }
 
