@@ -35,6 +35,7 @@ func (s *Sync) AwaitSecondCopy(ctx context.Context, u *Upload, b model.Blob) err
 		s:                 s,
 		blobs:             []model.Blob{b},
 		present:           []model.NodeID{s.peers.ID()},
+		first:             s.likelyFirstCopier(layout, u, b),
 		replacesLateNodes: true,
 		hedging:           newHedging(1),
 		full:              make(map[model.NodeID]bool),
@@ -42,8 +43,6 @@ func (s *Sync) AwaitSecondCopy(ctx context.Context, u *Upload, b model.Blob) err
 	}
 	if b.Size <= blobbatch.MaxBlobSize {
 		request.content, _ = s.store.ReadUnverified(b.Digest, make([]byte, b.Size))
-	} else {
-		request.first = s.likelyFirstCopier(layout, u, b)
 	}
 
 	bounded, cancel := context.WithTimeout(ctx, secondCopyTimeout)
