@@ -11,8 +11,8 @@
 // The tests have the build tag e2e, because they need the repository's history.
 //
 // Before a release, add its new kinds of records to saveBackup, and run the following command to record its backup.
-// After the release, write its commit to "previous", move those records to createRecords, and run the command again to
-// record its metrics:
+// After the release, write its commit to "previous", add those records to the rolling upgrade, and run the command
+// again to record its metrics:
 //
 //	go test -tags e2e ./test/e2e/upgrade -run 'Backups|Rolling' -update
 //

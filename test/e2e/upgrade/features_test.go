@@ -166,7 +166,7 @@ func wantPullsOfAllNodes(t *testing.T, n *process.Node) {
 }
 
 // usePreviousFeatures uses the features that were enabled by finalizing the previous version. They must keep working
-// while the upgrade to the current version isn't finalized yet.
+// after the upgrade to the current version.
 func usePreviousFeatures(t *testing.T, n *process.Node) {
 	change(t, n, "", "policy set pending/** --scanned-tags release-* --fail-on high")
 	change(t, n, "", "allowlist add CVE-2026-5678 pending/** --reason unused --expires 90d")

@@ -296,6 +296,8 @@ func TestUpgradeKeepsPatternsThatAreNowRefusedAsTooExpensive(t *testing.T) {
 	change(t, n, "", "cluster finalize")
 	must(t, checkKeys(t, n, "/meta/checksum"))
 	wantCostlyEntries(t, n)
+
+	wantLockedOut(t, n, old)
 	wantRecords(t, n, configuredRecords, map[string]string{"tag ls team/app": "v1"})
 	wantNoAlarm(t, n)
 }

@@ -18,10 +18,11 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Three nodes of the previous version are upgraded one by one, rolled back, upgraded again, and finalized. Meanwhile,
+// Three nodes of the previous version are upgraded one by one, rolled back, and upgraded again. Meanwhile,
 // `pier import` of both versions and go-containerregistry keep pushing. A node of each version takes a turn as the
 // leader. After each step, all nodes must have the same state. At the end, the cluster still exports all released
-// metrics, and every node serves every acknowledged image.
+// metrics, and every node serves every acknowledged image. Both versions have the same command level, so nothing
+// needs to be finalized, and the previous version restores the backups of the current one.
 func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	events := &receiver{}
@@ -49,6 +50,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 
 	r.useNamespace(previous)
 	r.useScanner(previous, vendor)
+	createLevel4Records(t, a)
 	wantEveryKind(t, a)
 	wantPreviousMetrics(t, append(nodes, previous.startWithWaitingUpload(t)))
 
@@ -57,26 +59,19 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	r.step("a new node leads", func() { r.makeLeader(a) })
 	wantPullsOfAllNodes(t, a)
 	r.step("upgrade the second node", func() { r.replace(b, current) })
-	wantNeedsUpgrade(t, a, "cluster finalize")
 	r.step("upgrade the last node", func() { r.replace(c, current) })
-	wantPendingUpgrade(t, a)
+	wantNothingToFinalize(t, a)
 	r.step("use the features of the previous version", func() { usePreviousFeatures(t, a) })
-
-	pendingBackup := t.TempDir()
 	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
-	r.step("back up the pending upgrade", func() { change(t, b, "", "backup "+pendingBackup) })
 
 	r.step("roll all nodes back", func() { r.replaceAll(previous) })
 	r.step("upgrade all nodes again", func() { r.replaceAll(current) })
-	wantPendingUpgrade(t, b)
-
-	r.step("finalize the upgrade", func() { change(t, c, "", "cluster finalize") })
-	r.step("the previous version is locked out", func() { r.wantLockedOut(a, previous, current) })
+	wantNothingToFinalize(t, b)
 	wantRecords(t, a, map[string]string{"cluster status": "agreed"})
 
 	for _, n := range nodes {
 		wantEveryKind(t, n)
-		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords, gateRecords)
+		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords, gateRecords, level4Records)
 		wantNoAlarm(t, n)
 	}
 
@@ -95,8 +90,19 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 		}
 	}
 
-	wantRecords(t, previous.restore(t, pendingBackup), configuredRecords, lastingRecords, teamRecords, gateRecords)
-	wantRecords(t, current.restore(t, backup), configuredRecords, lastingRecords, teamRecords, gateRecords)
+	for _, p := range r.programs {
+		wantRecords(t, p.restore(t, backup), configuredRecords, lastingRecords, teamRecords, gateRecords, level4Records)
+	}
+}
+
+// wantNothingToFinalize checks that the cluster is healthy, and that its status doesn't ask for finalization.
+func wantNothingToFinalize(t *testing.T, n *process.Node) {
+	t.Helper()
+	wantRecords(t, n, map[string]string{"cluster status": "healthy"})
+
+	if said := fmt.Sprint(n.Pier(t.Context(), "cluster", "status")); strings.Contains(said, "finalize") {
+		t.Errorf("pier cluster status printed %q, want no pending upgrade", said)
+	}
 }
 
 // wantPendingUpgrade checks that the cluster is healthy, and that both the status and the doctor ask for finalization.
@@ -188,14 +194,14 @@ func (r *rollout) replaceAll(p program) {
 	}
 }
 
-// wantLockedOut checks that the previous version refuses a node's data directory, and does it no harm.
-func (r *rollout) wantLockedOut(n *process.Node, previous, current program) {
-	must(r.t, n.Stop())
+// wantLockedOut checks that an old version refuses a node's data directory, and then starts the node again.
+func wantLockedOut(t *testing.T, n *process.Node, old program) {
+	must(t, n.Stop())
 
-	_, err := previous.run(r.t.Context(), "", "serve", "--data-dir", n.DataDir, "--listen", "127.0.0.1:0")
-	wantProblem(r.t, "start the previous version", err, "a newer version of pier has written this state")
+	_, err := old.run(t.Context(), "", "serve", "--data-dir", n.DataDir, "--listen", "127.0.0.1:0")
+	wantProblem(t, "start the old version", err, "a newer version of pier has written this state")
 
-	r.replace(n, current)
+	must(t, n.Start())
 }
 
 // makeLeader makes a node the leader for at least one whole push. On a busy machine that may take several elections.
