@@ -181,7 +181,8 @@ func formatRequests(requests []string) string {
 }
 
 // gaveUp reports whether a transfer failed because it lost its connection to the dead node, and HAProxy's log shows
-// that the client didn't repeat that request. If Pier has returned any error, the failure counts as Pier's.
+// that the client didn't repeat that request. If Pier has returned any error, the failure counts as Pier's,
+// unless the client's own message names the broken request.
 func (t *transfer) gaveUp(deadIP string) bool {
 	const blobsPerImage = 7
 
@@ -192,7 +193,8 @@ func (t *transfer) gaveUp(deadIP string) bool {
 
 	uploads := 0
 	attempts := map[string]int{}
-	var broken []string
+	var broken, blamed []string
+	pierRefused := false
 	for _, line := range t.requests {
 		var ignored, server, termination, method, path string
 		var status int
@@ -211,11 +213,17 @@ func (t *transfer) gaveUp(deadIP string) bool {
 		isCanceled := termination[0] == 'C'
 		isBroken := termination == "??" || (strings.ContainsAny(termination[:1], "SD") && server == deadIP)
 		if isPierError(method, status) && !isCanceled && !isBroken {
-			return false
+			pierRefused = true
 		}
 		if isBroken {
 			broken = append(broken, method+path)
 		}
+		if isBroken && strings.Contains(t.err.Error(), path) {
+			blamed = append(blamed, method+path)
+		}
+	}
+	if pierRefused {
+		broken = blamed
 	}
 
 	wasSentOnce := func(request string) bool { return attempts[request] == 1 }
