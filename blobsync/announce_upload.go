@@ -73,7 +73,7 @@ func (s *Sync) setUpTailing() {
 func (c *cluster) minTailedSize() int64 { return min(ordinaryLayer, c.cfg.LargeLayer) }
 
 // isWorthTailing reports whether other nodes should tail an upload that has reached size bytes. A blob's holders depend
-// on its digest. With fewer replicas than nodes, a tailer may therefore copy in vain, which only a large layer is worth.
+// on its digest. With fewer replicas than nodes, a tailer may thus copy in vain, which only a large layer is worth.
 func (c *cluster) isWorthTailing(size int64) bool {
 	if size >= c.cfg.LargeLayer {
 		return true

@@ -67,8 +67,8 @@ func (s *Sync) AwaitSecondCopy(ctx context.Context, u *Upload, b model.Blob) err
 	}
 }
 
-// likelyFirstCopier returns the node that reads a new blob directly from this one, or "" if that node is in doubt. Asking
-// only that node at first leaves the further copies to the background, where they compete less with the clients.
+// likelyFirstCopier returns the node that reads a new blob directly from this one, or "" if that node is in doubt.
+// Asking only that node at first leaves the further copies to the background, where they compete less with clients.
 func (s *Sync) likelyFirstCopier(layout *placement.Layout, u *Upload, b model.Blob) model.NodeID {
 	var readers []model.NodeID
 	if s.isWorthTailing(b.Size) {

@@ -89,6 +89,7 @@ func TestSecondCopyAlsoTriesANodeThatSeemsToBeDown(t *testing.T) {
 }
 
 func TestSecondCopyFailsOnlyIfNoNodeCanFetch(t *testing.T) {
+	originDown := func(g *testCluster) { g.nodes[0].down.Store(true) }
 	peerDown := func(g *testCluster) { g.nodes[1].down.Store(true) }
 
 	for name, test := range map[string]struct {
@@ -98,7 +99,7 @@ func TestSecondCopyFailsOnlyIfNoNodeCanFetch(t *testing.T) {
 		wait   time.Duration
 	}{
 		"a slow link":           {2, func(g *testCluster) { g.nodes[0].drips.Store(true) }, nil, secondCopyTimeout},
-		"an unreachable origin": {2, func(g *testCluster) { g.nodes[0].down.Store(true) }, ErrNoSecondCopy, secondCopyTimeout},
+		"an unreachable origin": {2, originDown, ErrNoSecondCopy, secondCopyTimeout},
 		"an unreachable peer":   {2, peerDown, ErrNoSecondCopy, secondCopyTimeout},
 		"a write quorum of 1":   {1, peerDown, nil, 0},
 	} {

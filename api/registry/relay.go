@@ -71,7 +71,7 @@ func (h *Registry) isElsewhere(rt route) bool {
 // relay sends a request to the owner of its upload, and copies the response to the client.
 //
 // Uploads survive a restart, so relay waits a short time for an unreachable owner to return, provided that none of the
-// body has been consumed. It returns images.ErrUploadLost if the owner doesn't return in time, or is no longer a member.
+// body has been consumed. It returns images.ErrUploadLost if the owner doesn't return in time, or has been removed.
 func (h *base) relay(
 	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session,
 ) (bodyConsumed bool, err error) {

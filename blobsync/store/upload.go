@@ -177,8 +177,8 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 	return u, nil
 }
 
-// PredatesRestart reports whether an upload with this ID would have begun before the store was opened. A restart forgets
-// the committed uploads, even if their clients never got a response, and a power failure can lose open ones.
+// PredatesRestart reports whether an upload with this ID would have begun before the store was opened. A restart
+// forgets the committed uploads, even if their clients never got a response, and a power failure can lose open ones.
 func (us *Uploads) PredatesRestart(id string) bool {
 	return uuid.Validate(id) == nil && !strings.HasPrefix(id, us.idPrefix)
 }

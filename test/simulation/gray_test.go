@@ -102,8 +102,8 @@ func blockVoter(s *simulation) bool {
 	return true
 }
 
-// pushAcrossBrokenLink breaks the way to one storage node, and continues that node's uploads through all other nodes, as
-// a load balancer without health checks does. It then cuts the node off entirely, which no detour may hide.
+// pushAcrossBrokenLink breaks the way to one storage node, and continues that node's uploads through all other nodes,
+// as a load balancer without health checks does. It then cuts the node off entirely, which no detour may hide.
 func pushAcrossBrokenLink(s *simulation) bool {
 	if !s.toleratesFailure() {
 		return false
