@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"testing"
 
 	"pier/test/kit/fakes3"
@@ -20,7 +21,8 @@ func TestUpgradeKeepsBucketRestorable(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	serveBucket(t)
 
-	nodes := previous.start(t, t.TempDir(), 3).Nodes
+	dir := t.TempDir()
+	nodes := previous.start(t, dir, 3).Nodes
 	first := nodes[0]
 	robot := login{"ci", configure(t, first, "http://127.0.0.1:1/hook")}
 	change(t, first, "", "bucket set --in-clear "+bucketURL)
@@ -38,6 +40,7 @@ func TestUpgradeKeepsBucketRestorable(t *testing.T) {
 		must(t, n.Stop())
 	}
 
+	t.Setenv("PIER_CLUSTER_SECRET_FILE", filepath.Join(dir, "cluster.secret"))
 	restored := previous.restore(t, bucketURL+"/snapshots")
 	wantRecords(t, restored, configuredRecords)
 	for tag, id := range library.images {

@@ -116,6 +116,9 @@ func (p program) run(ctx context.Context, token string, args ...string) (string,
 	for _, name := range []string{"PATH", "AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
 		cmd.Env = append(cmd.Env, name+"="+os.Getenv(name))
 	}
+	if secretFile := os.Getenv("PIER_CLUSTER_SECRET_FILE"); secretFile != "" {
+		cmd.Env = append(cmd.Env, "PIER_CLUSTER_SECRET_FILE="+secretFile)
+	}
 
 	out, err := output(cmd)
 	if err != nil {
