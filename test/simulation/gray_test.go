@@ -29,9 +29,11 @@ type grayFault struct {
 	inject func(s *simulation, sick *node, ended <-chan struct{})
 }
 
+const blockedPort = "has a blocked port"
+
 var grayFaults = []grayFault{
 	{"hangs", func(s *simulation, sick *node, _ <-chan struct{}) { s.cluster.Net.Freeze(sick.Name) }},
-	{"has a blocked port", func(s *simulation, sick *node, _ <-chan struct{}) { s.cluster.Net.BlockTCP(sick.Name) }},
+	{blockedPort, func(s *simulation, sick *node, _ <-chan struct{}) { s.cluster.Net.BlockTCP(sick.Name) }},
 	{"receives nothing", func(s *simulation, sick *node, _ <-chan struct{}) {
 		for _, other := range without(s.nodes, sick) {
 			s.cluster.Net.CutOneWay(other.Name, sick.Name)
@@ -75,6 +77,11 @@ func injectPartialFailure(s *simulation) bool {
 	s.timeClients(healthy, earlier, limit)
 	s.sleep(adaptTime)
 	s.timeClients(healthy, earlier, adaptedLimit)
+
+	// Detours keep the clients from noticing such a leader.
+	if fault.name == blockedPort && sick == s.leader() {
+		s.failf("%s still leads although it %s", sick, fault.name)
+	}
 
 	if via := pick(s, healthy); s.status(via).Healthy {
 		s.failf("%s reported a healthy cluster although %s %s", via, sick, fault.name)
