@@ -47,6 +47,11 @@ func (m *Mirror) serveManifest(ctx context.Context, request resolveRequest) (res
 		return resolution{}, errUnknownToPeer
 	}
 
+	// After an error, the other node queries the upstream itself. That is better than a result from outdated rules.
+	if err := m.cfg.Images.Log.Current(ctx); err != nil {
+		return resolution{}, err
+	}
+
 	return repo.resolveAsOwner(ctx, request), nil
 }
 

@@ -98,6 +98,9 @@ func (r *Repository) resolveInCluster(ctx context.Context, request resolveReques
 	result, err := share(ctx, &r.m.tasks, taskKey, func(ctx context.Context) (resolution, error) {
 		result, ok := r.resolveAtOwner(ctx, request)
 		if !ok {
+			if _, err := r.m.cfg.Images.Log.Wait(ctx, r.upstream.caller(), propose.LatestOrStale); err != nil {
+				return resolution{}, err
+			}
 			result = r.resolveAsOwner(ctx, request)
 		}
 
@@ -112,10 +115,6 @@ func (r *Repository) resolveInCluster(ctx context.Context, request resolveReques
 
 // resolveAsOwner resolves a request on this node, by querying the upstream.
 func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest) resolution {
-	if _, err := r.m.cfg.Images.Log.Wait(ctx, r.upstream.caller(), propose.LatestOrStale); err != nil {
-		return r.newResolution(remote.Manifest{}, err)
-	}
-
 	if request.Tag != "" {
 		return r.resolveTag(ctx, request.Tag)
 	}

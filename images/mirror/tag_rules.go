@@ -25,9 +25,14 @@ type verdict struct {
 
 // judge applies the rules for following an upstream's tag, which now points at latest. Pulls by HEAD and GET and sync
 // runs all ask it before they name or fetch a new image. Unless dryRun is set, judge records a pending update. It
-// returns fsm.ErrTagImmutable, or an *images.RequestError if the image was purged.
+// returns fsm.ErrTagImmutable, an *images.RequestError if the image was purged, or model.ErrUnavailable.
 func (r *Repository) judge(ctx context.Context, move tagMove, latest digest.Digest, dryRun bool) (verdict, error) {
 	if latest != move.from {
+		// The state machine knows nothing of gates, so it would accept a tag from a node that has missed a new policy.
+		if err := r.m.cfg.Images.Log.WaitLatest(ctx, r.upstream.caller()); err != nil {
+			return verdict{}, err
+		}
+
 		if move.from != "" && r.isImmutable(move.tag) {
 			return verdict{}, fsm.ErrTagImmutable
 		}

@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -277,5 +278,31 @@ func TestQuarantineFollowsNestedIndexes(t *testing.T) {
 		q.wantRefused(nested)
 		q.scan(parts...)
 		q.wantServed(nested)
+	})
+}
+
+// A node that was cut off can propose a tag as soon as it hears of the leader, which is before it has the new policy.
+func TestQuarantineHoldsOnANodeThatHasMissedThePolicy(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		q := startQuarantine(t, 3, nil)
+
+		returning := q.Follower()
+		others := q.Others(returning)
+		for _, other := range others {
+			q.Net.Cut(returning.Name, other.Name)
+		}
+		time.Sleep(30 * time.Second)
+
+		gate := client.Policy{Pattern: "hub/**", ScannedTags: []string{"stable"}, FailOn: "critical"}
+		q.Must(client.SetPolicy.Run(t.Context(), others[0].Control(), gate))
+
+		// The returning node gets only the pulls of the repositories that it owns.
+		q.Net.Heal()
+		for i := range 60 {
+			img := q.publish(fmt.Sprint("app", i), "stable", 100)
+			_, _, err := others[0].Want(http.StatusForbidden, http.MethodGet, tagPath(img), nil)
+			q.Must(err)
+			time.Sleep(25 * time.Millisecond)
+		}
 	})
 }
