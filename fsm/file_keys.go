@@ -274,7 +274,12 @@ func digests(hashes []hash) []digest.Digest {
 
 // hasPrefix reports whether any key in a table starts with keyPrefix.
 func hasPrefix(tx *bolt.Tx, table, keyPrefix []byte) bool {
-	k, _ := tx.Bucket(table).Cursor().Seek(keyPrefix)
+	return seeksTo(tx.Bucket(table).Cursor(), keyPrefix)
+}
+
+// seeksTo is like hasPrefix, but reuses a cursor.
+func seeksTo(cursor *bolt.Cursor, keyPrefix []byte) bool {
+	k, _ := cursor.Seek(keyPrefix)
 	return k != nil && bytes.HasPrefix(k, keyPrefix)
 }
 

@@ -111,6 +111,7 @@ func reasons(tx *bolt.Tx, name oci.Repo, start item) []Reason {
 	var found []Reason
 	queue := []step{{item: start}}
 	seen := map[hash]bool{hash(start.name): true}
+	budget := MaxIndexes
 
 	for len(queue) > 0 && len(found) < maxReasons && len(seen) < maxSeen {
 		current := queue[0]
@@ -123,7 +124,7 @@ func reasons(tx *bolt.Tx, name oci.Repo, start item) []Reason {
 
 		var parents []hash
 		if len(current.path) < maxNested {
-			parents = referencingManifests(tx, current.repo, hash(current.name))
+			parents = parentsTowardTag(tx, current.item, &budget)
 		}
 
 		switch {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -67,6 +68,9 @@ func (c *change) dropReferrer(repo repoID, subject, h hash) {
 type ReferrerQuery struct {
 	// ArtifactType, unless it is empty, selects only the referrers with this artifact type.
 	ArtifactType string
+	// SkipBuilds omits the referrers of the type oci.TypeBuildAttestation, at no cost however many there are. The results
+	// are then in no particular order. It can't be combined with ArtifactType or After.
+	SkipBuilds bool
 	// After is the last digest of the previous page, or empty for the first page.
 	After string
 	// Brief omits the annotations of referrers whose records exceed 16 KiB. A manifest can have 150,000 annotations,
@@ -93,22 +97,8 @@ func (s *State) Referrers(
 		repo := findRepo(tx, name)
 		subjectHash := hashOf(subject)
 
-		table := tableReferrers
-		keyPrefix := repo.key(string(subjectHash))
-		if q.ArtifactType != "" {
-			table = tableKinds
-			keyPrefix = artifactTypeKey(repo, subjectHash, q.ArtifactType, "")
-		}
-
-		start := bytes.Clone(keyPrefix)
-		if q.After != "" {
-			start = append(start, hashOf(digest.Digest(q.After))...)
-		}
-
 		// Merge the stored referrers with those from the fallback tag. Both are sorted by digest.
-		cursor := tx.Bucket(table).Cursor()
-		for k, _ := cursor.Seek(start); bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
-			h := hash(k[len(keyPrefix):])
+		for h := range storedReferrers(tx, repo, subjectHash, q) {
 			d := h.digest()
 			if string(d) == q.After {
 				continue
@@ -139,6 +129,54 @@ func (s *State) Referrers(
 
 		return nil
 	})
+}
+
+// storedReferrers iterates over the manifests that match q and name a subject themselves, starting with q.After.
+func storedReferrers(tx *bolt.Tx, repo repoID, subject hash, q ReferrerQuery) iter.Seq[hash] {
+	if q.SkipBuilds {
+		return referrersWithoutBuilds(tx, repo, subject)
+	}
+
+	table := tableReferrers
+	keyPrefix := repo.key(string(subject))
+	if q.ArtifactType != "" {
+		table = tableKinds
+		keyPrefix = artifactTypeKey(repo, subject, q.ArtifactType, "")
+	}
+
+	start := bytes.Clone(keyPrefix)
+	if q.After != "" {
+		start = append(start, hashOf(digest.Digest(q.After))...)
+	}
+
+	return func(yield func(hash) bool) {
+		cursor := tx.Bucket(table).Cursor()
+		for k, _ := cursor.Seek(start); bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
+			if !yield(hash(k[len(keyPrefix):])) {
+				return
+			}
+		}
+	}
+}
+
+// referrersWithoutBuilds implements ReferrerQuery.SkipBuilds with the index by artifact type.
+func referrersWithoutBuilds(tx *bolt.Tx, repo repoID, subject hash) iter.Seq[hash] {
+	const pastLastHash = "\xff"
+
+	keyPrefix := repo.key(string(subject))
+	builds := artifactTypeKey(repo, subject, oci.TypeBuildAttestation, "")
+
+	return func(yield func(hash) bool) {
+		cursor := tx.Bucket(tableKinds).Cursor()
+		for k, _ := cursor.Seek(keyPrefix); ; k, _ = cursor.Next() {
+			if bytes.HasPrefix(k, builds) {
+				k, _ = cursor.Seek(artifactTypeKey(repo, subject, oci.TypeBuildAttestation, pastLastHash))
+			}
+			if !bytes.HasPrefix(k, keyPrefix) || !yield(hash(k[len(builds):])) {
+				return
+			}
+		}
+	}
 }
 
 // readReferrer decodes a referrer record. If brief is true, it skips the annotations of a large record.
@@ -178,7 +216,8 @@ func listedReferrers(tx *bolt.Tx, name oci.Repo, subject digest.Digest, q Referr
 
 	listed = slices.DeleteFunc(listed, func(d oci.Descriptor) bool {
 		hasOtherType := q.ArtifactType != "" && d.ArtifactType != q.ArtifactType
-		if hasOtherType || string(d.Digest) <= q.After {
+		isSkipped := q.SkipBuilds && d.ArtifactType == oci.TypeBuildAttestation
+		if hasOtherType || isSkipped || string(d.Digest) <= q.After {
 			return true
 		}
 

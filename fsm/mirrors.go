@@ -271,31 +271,6 @@ func (s *State) IncompleteImages(name oci.Repo, limit int) (tagged, untagged []s
 	return tagged, untagged, err
 }
 
-// NewestParent returns the most recently stored manifest in a repository that references d, or "" if there is none. It
-// fails only if the state can't be read.
-func (s *State) NewestParent(name oci.Repo, d digest.Digest) (digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
-		keyPrefix := findRepo(tx, name).key(string(hashOf(d)))
-
-		k, _ := seekPastParents(tx, keyPrefix).Prev()
-		if !bytes.HasPrefix(k, keyPrefix) {
-			return "", nil
-		}
-
-		return hash(k[len(keyPrefix)+createdBytes:]).digest(), nil
-	})
-}
-
-// seekPastParents returns a cursor on tableNeeds that is positioned just after the keys for one repository and digest.
-// Moving it backwards yields the manifests that reference the digest, newest first.
-func seekPastParents(tx *bolt.Tx, keyPrefix []byte) *bolt.Cursor {
-	cursor := tx.Bucket(tableNeeds).Cursor()
-
-	// The prefix is followed by a timestamp, and no timestamp starts with 0xff.
-	cursor.Seek(append(bytes.Clone(keyPrefix), 0xff))
-	return cursor
-}
-
 // StoredImage describes a top-level manifest (one that no index lists), together with the blobs of that image that are
 // present in the repository.
 type StoredImage struct {

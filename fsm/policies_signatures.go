@@ -1,11 +1,9 @@
 package fsm
 
 import (
-	"bytes"
 	"slices"
 	"strings"
 
-	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
@@ -64,53 +62,4 @@ func (s *State) SignerRule(name oci.Repo) (SignerRule, error) {
 func (r SignerRule) Protects(tag oci.Tag) bool {
 	_, isAttachment := SubjectOfTag(tag)
 	return len(r.Signers) > 0 && !isAttachment && matchesTag(r.SignedTags, tag)
-}
-
-// IndexesOf returns the indexes that list a manifest, newest first, followed by the indexes that list those indexes.
-// The manifest itself needn't be in the repository. IndexesOf examines at most limit manifests, and fails only if the
-// state can't be read.
-func (s *State) IndexesOf(name oci.Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
-		repo := findRepo(tx, name)
-
-		parents, err := indexesListing(tx, repo, hashOf(d), &limit)
-		if err != nil {
-			return nil, err
-		}
-
-		indexes := slices.Clone(parents)
-		for _, parent := range parents {
-			grandparents, err := indexesListing(tx, repo, parent, &limit)
-			if err != nil {
-				return digests(indexes), err
-			}
-			indexes = append(indexes, grandparents...)
-		}
-
-		return digests(indexes), nil
-	})
-}
-
-// indexesListing returns the indexes that list the manifest h, newest first. It decrements the budget for each manifest
-// that it examines, and stops at zero.
-func indexesListing(tx *bolt.Tx, repo repoID, h hash, budget *int) ([]hash, error) {
-	keyPrefix := repo.key(string(h))
-	var indexes []hash
-
-	cursor := seekPastParents(tx, keyPrefix)
-	for k, _ := cursor.Prev(); bytes.HasPrefix(k, keyPrefix) && *budget > 0; k, _ = cursor.Prev() {
-		*budget--
-
-		parent := hash(k[len(keyPrefix)+createdBytes:])
-		summary, err := decodeSummary(valueOf(tx, tableManifests, repo.key(string(parent))))
-		if err != nil {
-			return nil, err
-		}
-
-		if summary.MediaType == oci.TypeOCIIndex || summary.MediaType == oci.TypeDockerList {
-			indexes = append(indexes, parent)
-		}
-	}
-
-	return indexes, nil
 }

@@ -130,11 +130,16 @@ func (w stampWalk) addWithIndexes(h hash) error {
 			return err
 		}
 
-		indexes, err := indexesListing(w.tx, w.repo, queue[0], &budget)
+		parents := newestParents(w.tx, w.repo, queue[0], pastNewest, budget)
+		budget -= len(parents)
+
+		indexes, err := indexesAmong(w.tx, w.repo, parents)
 		if err != nil {
 			return err
 		}
-		queue = append(queue, indexes...)
+		for _, index := range indexes {
+			queue = append(queue, hashOf(index.Digest))
+		}
 	}
 	return nil
 }
@@ -159,7 +164,7 @@ func (w stampWalk) add(h hash) error {
 	if err != nil {
 		return err
 	}
-	related = append(related, keysBelow[hash](w.tx, tableReferrers, manifestKey, maxStamped)...)
+	related = append(related, w.referrersOf(h)...)
 
 	tags, _ := scanTags(w.tx, w.repo, string(attachedTag(h, "*")), "", maxStamped)
 	for _, tag := range tags {
@@ -173,6 +178,19 @@ func (w stampWalk) add(h hash) error {
 		}
 	}
 	return nil
+}
+
+// referrersOf lists the referrers of a manifest. Of BuildKit's attestations, it includes only the first, which stands
+// in if no index has one. Otherwise, each rebuild would change the stamps of all earlier builds.
+func (w stampWalk) referrersOf(h hash) []hash {
+	referrers := keysBelow[hash](w.tx, tableKinds, artifactTypeKey(w.repo, h, oci.TypeBuildAttestation, ""), 1)
+	for referrer := range referrersWithoutBuilds(w.tx, w.repo, h) {
+		if len(referrers) == maxStamped {
+			break
+		}
+		referrers = append(referrers, referrer)
+	}
+	return referrers
 }
 
 func (w stampWalk) write(parts ...[]byte) {

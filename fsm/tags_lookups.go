@@ -182,23 +182,22 @@ func (r imageReader) firstTag(h hash, include func(oci.Tag) bool) oci.Tag {
 	return ""
 }
 
+// hasAttachments reports whether a manifest has referrers, or tags that are named after it.
+func (r imageReader) hasAttachments(h hash) bool {
+	return seeksTo(r.referrers, r.repo.key(string(h))) || seeksTo(r.tags, r.repo.key(string(attachedTag(h, ""))))
+}
+
+func (r imageReader) isListed(h hash) bool {
+	return seeksTo(r.needs, r.repo.key(string(h)))
+}
+
 func (r imageReader) mayHaveAttachments(h hash) bool {
-	manifestKey := r.repo.key(string(h))
-	if k, _ := r.referrers.Seek(manifestKey); bytes.HasPrefix(k, manifestKey) {
-		return true
-	}
-
-	if k, _ := r.needs.Seek(manifestKey); bytes.HasPrefix(k, manifestKey) {
-		return true
-	}
-
-	tagPrefix := r.repo.key(string(attachedTag(h, "")))
-	if k, _ := r.tags.Seek(tagPrefix); bytes.HasPrefix(k, tagPrefix) {
+	if r.hasAttachments(h) || r.isListed(h) {
 		return true
 	}
 
 	// A manifestRecord is an array that begins with the media type. An unreadable record rules nothing out.
-	r.decoder.Reset(bytes.NewReader(valueOf(r.tx, tableManifests, manifestKey)))
+	r.decoder.Reset(bytes.NewReader(valueOf(r.tx, tableManifests, r.repo.key(string(h)))))
 	if _, err := r.decoder.DecodeArrayLen(); err != nil {
 		return true
 	}

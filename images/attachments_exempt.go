@@ -23,11 +23,10 @@ const maxTextBytes = 64 << 20
 // The content has to be inspected, because names and media types prove nothing. Docker and Podman run an image even if
 // it has a subject, and Podman unpacks a layer even if it has the media type of a signature.
 func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error) {
-	endTurn, err := c.awaitTurn(ctx)
-	if err != nil {
+	if err := c.awaitTurn(ctx); err != nil {
 		return false, err
 	}
-	defer endTurn()
+	defer c.endTurn()
 
 	manifest, mediaType, err := c.readManifest(ctx, d)
 	if err != nil {

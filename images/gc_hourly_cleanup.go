@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -191,6 +192,10 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		cmd.Hour++
 	}
 
+	if err := c.deleteLeftovers(ctx, cmd.Hour); err != nil {
+		return err
+	}
+
 	var total Collected
 	defer func() {
 		if total.Removed > 0 {
@@ -218,4 +223,21 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		}
 		from = batch.Next
 	}
+}
+
+// deleteLeftovers moves the attestations of builds that are gone to the trash. The sweep would renew their leases, so
+// they would pile up on the platforms of a release.
+func (c *collector) deleteLeftovers(ctx context.Context, hour uint32) error {
+	for deletion, err := range c.state.LeftoverAttestations(hour) {
+		if err != nil {
+			return err
+		}
+
+		_, err := c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: fsm.ByPolicy, Command: deletion})
+		_, isListedAgain := errors.AsType[*fsm.ReferencedError](err)
+		if IgnoreUnknown(err) != nil && !isListedAgain {
+			return err
+		}
+	}
+	return nil
 }

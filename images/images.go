@@ -122,12 +122,14 @@ func New(cfg Config) *Images {
 	manifests := &Manifests{shared: common, parsing: parsing, fetch: cfg.FetchManifest}
 
 	results, _ := lru.New[resultKey, bool](maxCached) // lru.New fails only for a size below 1.
+	signedIndexes, _ := lru.New[signedPlatform, digest.Digest](maxRemembered)
 	manifests.signatures = &Signatures{
-		shared:    common,
-		manifests: manifests,
-		results:   results,
-		reading:   limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
-		decoding:  limits.Pool{Size: maxParsingBytes / 2, Queue: maxWaiting, Wait: limits.QueueWait},
+		shared:        common,
+		manifests:     manifests,
+		results:       results,
+		signedIndexes: signedIndexes,
+		reading:       limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
+		decoding:      limits.Pool{Size: maxParsingBytes / 2, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	common.gate = &Gate{
 		shared:         common,

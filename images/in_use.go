@@ -17,9 +17,6 @@ import (
 	"pier/internal/oci"
 )
 
-// maxUsedIndexes limits how many parent indexes are protected for each digest that is in use.
-const maxUsedIndexes = 10_000
-
 // InUseList lists the images that run in one cluster or on one host, and protects them from retention and garbage
 // collection. It is stored as an fsm.KindInUse document. A list never expires, so its images stay safe if the reports
 // stop. It does end when its owner's account is removed.
@@ -180,7 +177,7 @@ func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 	if _, err := state.StatManifest(ref.Repo, ref.Digest); err != nil {
 		return nil, IgnoreUnknown(err)
 	}
-	return state.IndexesOf(ref.Repo, ref.Digest, maxUsedIndexes)
+	return state.IndexesOf(ref.Repo, ref.Digest, fsm.MaxIndexes)
 }
 
 // Usage is a snapshot of one repository's images that are in use. In the zero value, no image is in use.

@@ -242,7 +242,7 @@ func refuseResult(reason string) error {
 // returns the errors of Inspection.Err.
 func resultsOf(inspection *inspect.Inspection, image digest.Digest, author string) ([]ScanResult, error) {
 	var referrers []digest.Digest
-	err := inspection.Referrers(image, "", func(referrer oci.Descriptor) bool {
+	err := inspection.Referrers(image, fsm.ReferrerQuery{SkipBuilds: true}, func(referrer oci.Descriptor) bool {
 		referrers = append(referrers, referrer.Digest)
 		return true
 	})

@@ -198,7 +198,7 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d digest
 		return IgnoreUnknown(err)
 	}
 
-	indexes, err := state.IndexesOf(repo, d, maxUsedIndexes)
+	indexes, err := state.IndexesOf(repo, d, fsm.MaxIndexes)
 	if err != nil {
 		return err
 	}

@@ -24,15 +24,15 @@ import (
 )
 
 const (
-	// MaxSignatures is how many signatures of a manifest are read in each of the formats of cosign 2 and cosign 3.
+	// MaxSignatures is how many signatures are read from one manifest of cosign 2, or are listed or mirrored at a time.
 	MaxSignatures = 100
 	// parsedWeight is how many times a blob is charged to the budget if a check parses it. Unlike a report, such a blob is
 	// parsed again for each manifest that lists it.
 	parsedWeight = 8
-	// maxIndexes limits how many parent indexes of a manifest are searched for signatures.
-	maxIndexes = 100
 	// maxCached is how many verification results a node caches. Each takes about 300 bytes.
-	maxCached = 32 << 10
+	maxCached = 64 << 10
+	// maxRemembered is for how many platforms a node remembers the signed index.
+	maxRemembered = 16 << 10
 )
 
 // Signatures verifies the signatures of images, and enforces the policies that require them. Each signer is stored as
@@ -45,10 +45,20 @@ type Signatures struct {
 	manifests *Manifests
 	results   *lru.Cache[resultKey, bool]
 	refused   atomic.Int64
+	// signedIndexes remembers where a search has found a signature for a platform, so that the next check looks there
+	// first. That check verifies the index again, so an outdated entry does no harm.
+	signedIndexes *lru.Cache[signedPlatform, digest.Digest]
 	// decoding limits the memory for manifests. It is separate from the pool of pushes, so that checks can't delay those.
 	decoding limits.Pool
 	// reading is so large that a client waits only for its own checks.
 	reading limits.Pool
+}
+
+// signedPlatform identifies a manifest that has a signer's signature through an index.
+type signedPlatform struct {
+	repo     oci.Repo
+	manifest digest.Digest
+	signer   string
 }
 
 // resultKey identifies a cached fact about a manifest. These facts never change, so the cache needs no invalidation.
@@ -109,6 +119,7 @@ type check struct {
 	repo       oci.Repo
 	upstream   Upstream // nil unless the repository is mirrored
 	inspection *inspect.Inspection
+	turn       *limits.Permit // see awaitTurn
 }
 
 func (s *Signatures) newCheck(ctx context.Context, caller propose.Caller, repo oci.Repo, upstream Upstream) *check {
@@ -118,13 +129,26 @@ func (s *Signatures) newCheck(ctx context.Context, caller propose.Caller, repo o
 
 // awaitTurn lets a client make only a few uncached checks at a time, with a rest after each, because nothing else
 // limits the CPU time of its pulls. Pages have their own limit, and a mirror's checks mostly wait for its upstream.
-func (c *check) awaitTurn(ctx context.Context) (end func(), err error) {
-	if c.caller.Request == nil || c.upstream != nil {
-		return func() {}, nil
+// The check keeps its turn until endTurn.
+func (c *check) awaitTurn(ctx context.Context) error {
+	if c.turn != nil || c.caller.Request == nil || c.upstream != nil {
+		return nil
 	}
 
 	turn, err := c.caller.AwaitSlot(ctx, &c.reading)
-	return func() { c.caller.EndTurn(turn) }, err
+	if err != nil {
+		return err
+	}
+
+	c.turn = turn
+	return nil
+}
+
+func (c *check) endTurn() {
+	if c.turn != nil {
+		c.caller.EndTurn(c.turn)
+		c.turn = nil
+	}
 }
 
 // ignoreBudget drops inspect.ErrBudget. A signature beyond the budget counts as missing, rather than as unavailable.
@@ -133,46 +157,6 @@ func ignoreBudget(err error) error {
 		return nil
 	}
 	return err
-}
-
-// verify determines which of the signers have signed the manifest d. It continues past unreadable signatures, and
-// returns the first error together with the verdict. If stopEarly is set, it returns without an error as soon as it has
-// found a signature from every signer.
-func (c *check) verify(ctx context.Context, d digest.Digest, signers []fsm.Document, stopEarly bool) (Verdict, error) {
-	var verdict Verdict
-	var firstErr error
-
-	// addSignersOf adds the signers of one subject to the verdict, and reports whether the search can stop.
-	addSignersOf := func(subject digest.Digest) bool {
-		manifests, err := c.signaturesOf(subject)
-		firstErr = cmp.Or(firstErr, err)
-
-		for _, manifest := range manifests {
-			names, signed, err := c.signersOf(ctx, manifest, subject, signers)
-			firstErr = cmp.Or(firstErr, err)
-
-			verdict.add(names, signed)
-			if stopEarly && len(verdict.Signers) == len(signers) {
-				return true
-			}
-		}
-		return false
-	}
-
-	if addSignersOf(d) {
-		return verdict, nil
-	}
-
-	// For a multi-platform image, cosign signs only the index.
-	indexes, err := c.state.IndexesOf(c.repo, d, maxIndexes)
-	firstErr = cmp.Or(firstErr, err)
-
-	for _, index := range indexes {
-		if addSignersOf(index) {
-			return verdict, nil
-		}
-	}
-	return verdict, ignoreBudget(firstErr)
 }
 
 // add merges the result of signersOf for one signature manifest into the verdict.
@@ -189,41 +173,6 @@ func (v *Verdict) add(names []string, signed bool) {
 // SignatureTag returns the tag under which cosign 2 stores the signatures of a manifest.
 func SignatureTag(d digest.Digest) oci.Tag {
 	return oci.Tag(strings.Replace(string(d), ":", "-", 1) + signature.TagSuffix)
-}
-
-// signaturesOf lists the manifests that may hold signatures for a subject: the manifest under the signature tag of
-// cosign 2, and the referrers that cosign 2 or 3 creates.
-func (c *check) signaturesOf(subject digest.Digest) ([]digest.Digest, error) {
-	var manifests []digest.Digest
-
-	tagged, err := c.state.ResolveTag(c.repo, SignatureTag(subject))
-	switch {
-	case err == nil:
-		manifests = append(manifests, tagged)
-	case !IsUnknown(err):
-		return nil, err
-	}
-
-	for _, artifactType := range signature.ArtifactTypes {
-		referrers, err := c.signatureReferrers(subject, artifactType)
-		manifests = append(manifests, referrers...)
-		if err != nil {
-			return manifests, err
-		}
-	}
-	return manifests, nil
-}
-
-// signatureReferrers lists up to MaxSignatures referrers of one artifact type, leaving out attestations.
-func (c *check) signatureReferrers(subject digest.Digest, artifactType string) ([]digest.Digest, error) {
-	var manifests []digest.Digest
-	err := c.inspection.Referrers(subject, artifactType, func(referrer oci.Descriptor) bool {
-		if !signature.IsAttestation(referrer.Annotations) {
-			manifests = append(manifests, referrer.Digest)
-		}
-		return len(manifests) < MaxSignatures
-	})
-	return manifests, err
 }
 
 // signersOf returns the names of the signers whose signature for subject is in the given signature manifest. signed
@@ -322,11 +271,9 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 func (c *check) readSignatures(
 	ctx context.Context, d, subject digest.Digest,
 ) (found []signature.Signature, complete bool, firstErr error) {
-	endTurn, err := c.awaitTurn(ctx)
-	if err != nil {
+	if err := c.awaitTurn(ctx); err != nil {
 		return nil, false, err
 	}
-	defer endTurn()
 
 	manifest, _, err := c.readManifest(ctx, d)
 	if err != nil {

@@ -76,7 +76,7 @@ func (rs Repositories) listTags(ctx context.Context, s *httpauth.Session, in cli
 		return client.Tags{}, err
 	}
 
-	waiting, cancel := context.WithTimeout(ctx, platformsTimeout)
+	waiting, cancel := inspect.WithPageTimeout(ctx, platformsTimeout)
 	defer cancel()
 
 	var budgets []context.Context

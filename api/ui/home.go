@@ -10,6 +10,7 @@ import (
 	"pier/api/html"
 	"pier/api/httpauth"
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/internal/oci"
 )
 
@@ -80,7 +81,7 @@ func (p homePage) findTags(ctx context.Context, s *httpauth.Session, text string
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
+	ctx, cancel := inspect.WithPageTimeout(ctx, detailTimeout)
 	defer cancel()
 
 	var rows []html.Tag

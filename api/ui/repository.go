@@ -155,7 +155,7 @@ func (p repositoryPages) addTags(r *http.Request, s *httpauth.Session, page *htm
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
+	ctx, cancel := inspect.WithPageTimeout(r.Context(), detailTimeout)
 	defer cancel()
 
 	isOlderPage := r.URL.Query().Get("after") != ""

@@ -14,6 +14,7 @@ import (
 	"pier/api/html"
 	"pier/api/httpauth"
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/overview"
 	"pier/images/report"
 	"pier/internal/oci"
@@ -107,7 +108,7 @@ func (p homePage) list(
 		l.page.Add(entry.Totals)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
+	ctx, cancel := inspect.WithPageTimeout(ctx, detailTimeout)
 	defer cancel()
 
 	isOneGroup := namespace != "" || view.Upstream != "" || view.TopLevel

@@ -65,7 +65,7 @@ func (p securityPages) overview(r *http.Request, s *httpauth.Session) (html.Body
 		listed, page.Paging = requestedImages(r, view.WithSeverity(report.Critical))
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
+	ctx, cancel := inspect.WithPageTimeout(r.Context(), detailTimeout)
 	defer cancel()
 
 	for _, image := range listed {

@@ -47,12 +47,14 @@ func (p signerPages) list(r *http.Request, s *httpauth.Session) (html.Signers, e
 
 // signed verifies the signatures of an image. If they can't be read, the result says so, and the page is still shown.
 func (im imageViews) signed(ctx context.Context, image images.Reference) html.Signed {
-	v, err := im.signatures.Verify(ctx, image.Repo, image.Digest)
-	signed := html.Signed{Signers: v.Signers, UnknownKey: v.UnknownKey, Unread: err != nil}
+	// The policy comes first, because finding all other signers as well can use up the time.
+	missing, policyErr := im.signatures.MissingForPull(ctx, image)
+	verdict, err := im.signatures.Verify(ctx, image.Repo, image.Digest)
 
-	signed.Missing, err = im.signatures.MissingForPull(ctx, image)
-	if err != nil {
-		signed.Unread = true
+	return html.Signed{
+		Signers:    verdict.Signers,
+		UnknownKey: verdict.UnknownKey,
+		Missing:    missing,
+		Unread:     policyErr != nil || err != nil,
 	}
-	return signed
 }

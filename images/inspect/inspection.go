@@ -3,11 +3,14 @@ package inspect
 import (
 	"context"
 	"errors"
+	"iter"
 	"strings"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -16,6 +19,18 @@ import (
 const (
 	MaxManifestBytes = 3 << 20
 	MaxBlobBytes     = 256 << 20
+)
+
+// After the deadline of a page, each remaining row gets only enough for an ordinary image.
+const (
+	lateManifestBytes = 192 << 10
+	lateBlobBytes     = 4 << 20
+)
+
+// refundedManifestBytes is more than it costs to find and read an ordinary signature. Refunds end after refundPeriod.
+const (
+	refundedManifestBytes = 4 << 10
+	refundPeriod          = 10 * time.Second
 )
 
 // Even the smallest read has a price in bytes, so the budget also limits the number of reads.
@@ -29,13 +44,24 @@ const (
 // ErrBudget means that an inspection has read as much as it may.
 var ErrBudget = errors.New("the image and its attachments are too large to inspect")
 
+// ErrLate means that an inspection has run out of time. It matches model.ErrUnavailable, because the results so far are
+// cached, and the next inspection gets further.
+var ErrLate error = &model.UnavailableError{Reason: "the image's attachments haven't all been read yet; try again"}
+
 // budget counts the bytes that have been charged for one image.
 type budget struct {
 	request                  context.Context
+	deadline                 time.Time // of the page, if any
 	manifestBytes, blobBytes int64
+
+	firstRefund    time.Time
+	refundsRefused bool
 }
 
-type budgetKey struct{}
+type (
+	budgetKey struct{}
+	pageKey   struct{}
+)
 
 // WithBudget returns a context under which all inspections share one budget, for a request that asks several questions
 // about the same image. Those inspections must not run concurrently. If ctx already has a budget, it keeps that budget.
@@ -43,7 +69,19 @@ func WithBudget(ctx context.Context) context.Context {
 	if ctx.Value(budgetKey{}) != nil {
 		return ctx
 	}
-	return context.WithValue(ctx, budgetKey{}, &budget{request: ctx})
+
+	fresh, isRow := ctx.Value(pageKey{}).(budget)
+	if !isRow {
+		fresh = budget{request: ctx}
+	}
+	return context.WithValue(ctx, budgetKey{}, &fresh)
+}
+
+// WithPageTimeout is like context.WithTimeout, for a request that lists many images. Each image has its own budget,
+// which shrinks at the deadline. Inspections still notice if the client hangs up after the deadline.
+func WithPageTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	row := budget{request: ctx, deadline: time.Now().Add(timeout)}
+	return context.WithDeadline(context.WithValue(ctx, pageKey{}, row), row.deadline)
 }
 
 // Inspection follows the references of one image. Anyone who may push can make those references wide, deep and
@@ -66,16 +104,47 @@ func (r *Reader) Inspect(ctx context.Context, repo oci.Repo) *Inspection {
 	}
 }
 
-// Err returns ErrBudget or context.Canceled if no more manifests can be read. A deadline doesn't count, because pages
-// use deadlines only to limit their wait for blobs.
+// Err returns ErrBudget, ErrLate or context.Canceled if no more manifests can be read. Only the deadline of a page
+// counts. Other deadlines merely limit the wait for blobs.
 func (b *budget) Err() error {
-	if err := b.request.Err(); errors.Is(err, context.Canceled) {
-		return err
-	}
-	if b.manifestBytes > MaxManifestBytes {
+	return b.check(b.manifestBytes, MaxManifestBytes, lateManifestBytes)
+}
+
+// check compares the charged bytes with the limit that applies now.
+func (b *budget) check(charged, limit, lateLimit int64) error {
+	switch {
+	case errors.Is(b.request.Err(), context.Canceled):
+		return context.Canceled
+	case charged > lateLimit && b.isLate(), b.refundsRefused && charged > limit:
+		return ErrLate
+	case charged > limit:
 		return ErrBudget
 	}
 	return nil
+}
+
+func (b *budget) isLate() bool {
+	return !b.deadline.IsZero() && !time.Now().Before(b.deadline)
+}
+
+// Refund gives back the price of one ordinary signature. Call it after each step of a search among the results of other
+// builds, whose number must not change an image's verdict. Costly steps still use up the budget, and so does a search
+// that goes on for too long.
+func (b *budget) Refund() {
+	if b.IsExceeded() || b.isLate() {
+		return
+	}
+
+	if b.firstRefund.IsZero() {
+		b.firstRefund = time.Now()
+	}
+	if time.Since(b.firstRefund) > refundPeriod {
+		b.refundsRefused = true
+		return
+	}
+
+	b.manifestBytes = max(b.manifestBytes-refundedManifestBytes, 0)
+	b.blobBytes = max(b.blobBytes-minBlobCost, 0)
 }
 
 // IsExceeded reports whether the budget has refused a manifest or a blob.
@@ -92,10 +161,10 @@ func (b *budget) ChargeManifest(size int64) error {
 // ChargeBlob is like ChargeManifest, but for a blob.
 func (b *budget) ChargeBlob(size int64) error {
 	b.blobBytes += max(size, minBlobCost)
-	if b.IsExceeded() {
-		return ErrBudget
+	if err := b.Err(); err != nil {
+		return err
 	}
-	return b.Err()
+	return b.check(b.blobBytes, MaxBlobBytes, lateBlobBytes)
 }
 
 // Stat is like fsm.State.StatManifest, and also returns the errors of Err.
@@ -140,16 +209,33 @@ func (in *Inspection) Manifest(d digest.Digest, limit int64) Manifest {
 	return manifest
 }
 
-// Referrers calls visit for each referrer of a subject, until visit returns false. An empty artifactType selects all
-// types. It ignores a fallback index of more than MaxListed bytes, because every image of a list could name that index.
-// Referrers returns the errors of Err and of fsm.State.Referrers.
-func (in *Inspection) Referrers(subject digest.Digest, artifactType string, visit func(oci.Descriptor) bool) error {
+// Indexes is like fsm.State.AllIndexesOf, and also yields the errors of Err. It calls Refund after each index.
+func (in *Inspection) Indexes(d digest.Digest) iter.Seq2[fsm.Parent, error] {
+	return func(yield func(fsm.Parent, error) bool) {
+		for index, err := range in.reader.state.AllIndexesOf(in.repo, d) {
+			if err == nil {
+				err = in.ChargeManifest(0)
+			}
+			if !yield(index, err) || err != nil {
+				return
+			}
+
+			in.Refund()
+		}
+	}
+}
+
+// Referrers calls visit for each referrer of a subject that the query selects, until visit returns false. It ignores a
+// fallback index of more than MaxListed bytes, because every image of a list could name that index. Referrers returns
+// the errors of Err and of fsm.State.Referrers.
+func (in *Inspection) Referrers(subject digest.Digest, query fsm.ReferrerQuery, visit func(oci.Descriptor) bool) error {
 	size := in.fallbackSize(subject)
 	if err := in.ChargeManifest(min(size, MaxListed)); err != nil {
 		return err
 	}
 
-	query := fsm.ReferrerQuery{ArtifactType: artifactType, Brief: true, SkipFallback: size > MaxListed}
+	query.Brief = true
+	query.SkipFallback = size > MaxListed
 	err := in.reader.state.Referrers(in.repo, subject, query, func(referrer oci.Descriptor) bool {
 		// A sparse index under the fallback tag can claim any size.
 		size := min(max(referrer.Size, 0), oci.MaxManifest)

@@ -3,18 +3,23 @@ package inspect
 import (
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/fsm"
 	"pier/internal/oci"
 )
 
 // These limits bound the length of the results. The budget of the Inspection bounds the work.
 const (
-	maxAttachments   = 4000
-	maxMembers       = 32
-	maxParentIndexes = 32
+	maxAttachments = 4000
+	maxMembers     = 32
 )
+
+// recentBuilds is from how many indexes a platform inherits each type of attachment. A pipeline that attaches an SBOM
+// to every build thus neither exceeds a limit, nor crowds out the VEX statements of an older release.
+const recentBuilds = 10
 
 // Members returns the entries of the index d that a client could run, even if the repository lacks them so far. It
 // returns nothing for other manifests. The second result is true if there may be more, because the index is very large.
@@ -29,6 +34,8 @@ func (in *Inspection) Members(d digest.Digest) (members []Entry, more bool) {
 //
 // The image's own attachments come first. They are followed by those that it inherits from the indexes that list it
 // and, for an index, by those of its platforms. The second result is true if the list may be incomplete.
+//
+// An index has only its own BuildKit attestations, and a platform has those of its newest build.
 func (in *Inspection) Attachments(d digest.Digest) (attachments []Attachment, more bool) {
 	l := in.newListing()
 	l.addAttachedTo(d)
@@ -123,50 +130,116 @@ func (l *listing) add(subject digest.Digest, a Attachment) bool {
 
 // addAttachedTo adds the referrers of a manifest, and the artifacts under cosign's tags.
 func (l *listing) addAttachedTo(subject digest.Digest) {
+	l.visitAttachedTo(subject, func(a Attachment) bool { return l.add(subject, a) })
+}
+
+// visitAttachedTo calls visit for the attachments of a subject that it hasn't seen yet, until visit returns false. It
+// skips BuildKit's attestations, which are found through their indexes.
+func (l *listing) visitAttachedTo(subject digest.Digest, visit func(Attachment) bool) {
 	if l.subjects[subject] {
 		return
 	}
 	l.subjects[subject] = true
 
 	for role, target := range l.attachmentTags(subject) {
-		if role != RoleReferrers {
-			l.add(subject, Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role})
-		} else if l.fallbackSize(subject) > MaxListed {
-			l.more = true
+		if role == RoleReferrers {
+			l.more = l.more || l.fallbackSize(subject) > MaxListed
+		} else if !visit(Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role}) {
+			return
 		}
 	}
 
-	err := l.Referrers(subject, "", func(referrer oci.Descriptor) bool {
-		return l.add(subject, describeReferrer(referrer))
+	err := l.Referrers(subject, fsm.ReferrerQuery{SkipBuilds: true}, func(referrer oci.Descriptor) bool {
+		return visit(describeReferrer(referrer))
 	})
 	l.more = l.more || err != nil
 }
 
-// addInherited adds the attachments of the indexes that list d, and the attestations that they hold for d.
-func (l *listing) addInherited(d digest.Digest) {
-	indexes, err := l.reader.state.IndexesOf(l.repo, d, maxParentIndexes)
-	l.more = l.more || err != nil || len(indexes) == maxParentIndexes
+// attachmentType is what tells the sorts of attachments apart without reading them.
+type attachmentType struct{ kind, format, declared string }
 
-	isTagged := len(indexes) > 0 && l.reader.state.IsTagged(l.repo, d)
-	for _, index := range indexes {
-		// An attachment names its subject, so it would reveal the digest of a replaced index to everyone who may pull.
-		if isTagged && !l.reader.state.IsTagged(l.repo, index) {
+// addInherited adds the attachments of the recent indexes that list d, and the attestations of its newest build.
+func (l *listing) addInherited(d digest.Digest) {
+	state := l.reader.state
+	isTagged := sync.OnceValue(func() bool { return state.IsTagged(l.repo, d) })
+
+	sources := make(map[attachmentType][]digest.Digest)
+	isAttested := false
+	examined := 0
+
+	for index, err := range l.Indexes(d) {
+		if err != nil {
+			l.more = true
+			return
+		}
+
+		needsAttestation := !isAttested && examined < recentBuilds
+		if !needsAttestation && !index.HasAttachments {
 			continue
 		}
 
-		l.addAttachedTo(index)
-		for _, entry := range l.entries(index) {
-			if entry.Attests() == d {
-				l.addAttestation(entry)
-			}
+		// An attachment names its subject, so it would reveal the digest of a replaced index to everyone who may pull.
+		if isTagged() && !state.IsTagged(l.repo, index.Digest) {
+			continue
+		}
+		examined++
+
+		l.inheritFrom(index.Digest, sources)
+		if needsAttestation {
+			isAttested = l.addAttestationsIn(index.Digest, d)
 		}
 	}
+
+	if !isAttested {
+		l.addUnlistedAttestation(d)
+	}
+}
+
+// inheritFrom adds the attachments of an index, apart from the types that enough newer indexes have supplied. sources
+// records those indexes.
+func (l *listing) inheritFrom(index digest.Digest, sources map[attachmentType][]digest.Digest) {
+	l.visitAttachedTo(index, func(a Attachment) bool {
+		key := attachmentType{kind: a.Kind, format: a.Type, declared: a.Declared}
+		if !slices.Contains(sources[key], index) {
+			if len(sources[key]) == recentBuilds {
+				return true
+			}
+			sources[key] = append(sources[key], index)
+		}
+
+		return l.add(index, a)
+	})
+}
+
+// addAttestationsIn adds the attestations that an index lists for a platform, and reports whether there are any.
+func (l *listing) addAttestationsIn(index, platform digest.Digest) bool {
+	before := len(l.found)
+	for _, entry := range l.entries(index) {
+		if entry.Attests() == platform {
+			l.addAttestation(entry)
+		}
+	}
+	return len(l.found) > before
+}
+
+// addUnlistedAttestation adds one BuildKit attestation of a platform that was tagged or copied without its index.
+func (l *listing) addUnlistedAttestation(platform digest.Digest) {
+	query := fsm.ReferrerQuery{ArtifactType: oci.TypeBuildAttestation}
+	err := l.Referrers(platform, query, func(referrer oci.Descriptor) bool {
+		l.add(platform, buildAttestation(referrer.Digest))
+		return false
+	})
+	l.more = l.more || err != nil
+}
+
+func buildAttestation(d digest.Digest) Attachment {
+	return Attachment{Kind: "Attestation", Type: "BuildKit", Digest: d}
 }
 
 // addAttestation adds an entry of an index if it is a BuildKit attestation that the repository has.
 func (l *listing) addAttestation(entry Entry) {
 	if entry.IsAttestation() && l.Has(entry.Digest) {
-		l.add(entry.Attests(), Attachment{Kind: "Attestation", Type: "BuildKit", Digest: entry.Digest})
+		l.add(entry.Attests(), buildAttestation(entry.Digest))
 	}
 }
 

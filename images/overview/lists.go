@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/oci"
 )
@@ -64,7 +65,7 @@ type Occurrences struct {
 
 // Aliases returns the other IDs that the reports in the view give to a vulnerability.
 func (v *SecurityView) Aliases(ctx context.Context, id string) []string {
-	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	ctx, cancel := inspect.WithPageTimeout(ctx, countTimeout)
 	defer cancel()
 
 	key := v.overview.keyOf(id) | linkedBit

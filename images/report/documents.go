@@ -17,7 +17,7 @@ import (
 	"pier/internal/oci"
 )
 
-// maxDocuments limits how many documents are examined for one manifest, including those that turn out to be replaced.
+// maxDocuments limits how many documents count for one manifest. Replaced documents cost only the inspection's budget.
 const maxDocuments = 50
 
 // These keywords are looked for in media types, artifact types and predicate types. Those in reportTypes promise
@@ -72,6 +72,8 @@ func (a attachment) mayBeReport(layer oci.Descriptor) bool {
 type subject struct {
 	*walk
 	attachments []attachment
+	// candidates holds the documents that no document before them has replaced.
+	candidates []candidate
 	// failures holds all failed scans, including those that no longer count.
 	failures []*Failure
 	// found holds the documents, and lists those that are missing. It has no findings.
@@ -117,35 +119,7 @@ func mayHoldDocuments(a inspect.Attachment) bool {
 
 // read fills s.found.
 func (s *subject) read(ctx context.Context) {
-	var candidates []candidate
-
-	for _, a := range s.selectAttachments() {
-		// A tag or an index can present any manifest as an attachment, even the clean report of another image.
-		if named := a.manifest.Subject.Digest; named != "" && named != a.Subject {
-			continue
-		}
-
-		if annotations := a.manifest.Annotations; annotations[model.AnnotationScanRole] == model.ScanFailure {
-			s.addFailure(a.document(&Report{}), shortLine(annotations[model.AnnotationScanError]))
-			continue
-		}
-
-		layers := a.manifest.Layers
-		if len(layers) == 0 {
-			s.found.Unreadable = append(s.found.Unreadable, a.Digest)
-		}
-
-		// Cosign 2 appends each new attestation to the same manifest.
-		if a.Role == inspect.RoleAttestation {
-			slices.Reverse(layers)
-		}
-		for _, layer := range layers {
-			if header := s.readHeader(ctx, a, layer); header != nil {
-				candidates = append(candidates, candidate{a.document(header), a, layer, len(candidates)})
-			}
-		}
-	}
-
+	candidates := s.selectCandidates(ctx)
 	for _, c := range candidates {
 		if !slices.ContainsFunc(candidates, c.isReplacedBy) {
 			s.readLayer(ctx, c.attachment, c.layer)
@@ -159,16 +133,14 @@ func (s *subject) read(ctx context.Context) {
 	}
 }
 
-// selectAttachments decodes as many attachments as the limits allow, and returns each author's newest first. Authors
-// and types take turns, so that one scanner's daily reports can't crowd out an older SBOM or another scanner's report.
-func (s *subject) selectAttachments() []attachment {
+// selectCandidates reads the headers of as many documents as the limits allow, and returns each author's newest first.
+// Authors and types take turns, so that one scanner's reports can't crowd out an older SBOM or another's report.
+func (s *subject) selectCandidates(ctx context.Context) []candidate {
 	takeTurns(s.attachments, func(a attachment) [3]string { return [3]string{a.info.By, a.Kind, a.Declared} })
 
 	var selected []attachment
-	documentsLeft := maxDocuments
-
 	for _, a := range s.attachments {
-		if documentsLeft == 0 || a.info.Size > inspect.MaxDecoded {
+		if s.counted() >= maxDocuments || a.info.Size > inspect.MaxDecoded {
 			s.found.Omitted = append(s.found.Omitted, a.Digest)
 			continue
 		}
@@ -178,19 +150,70 @@ func (s *subject) selectAttachments() []attachment {
 			break
 		}
 
-		// A single attachment gets at most half of the limit.
-		if excess := len(a.manifest.Layers) - min(documentsLeft, maxDocuments/2); excess > 0 {
-			a.manifest.Layers = a.manifest.Layers[excess:]
-			s.found.Omitted = append(s.found.Omitted, a.Digest)
-		}
-
-		documentsLeft -= max(len(a.manifest.Layers), 1)
+		s.addCandidates(ctx, a)
 		selected = append(selected, a)
 	}
 
 	// Otherwise, a few huge documents from one author could use up maxImageEntries.
 	takeTurns(selected, func(a attachment) string { return a.info.By })
-	return selected
+
+	var ordered []candidate
+	for _, a := range selected {
+		for _, c := range s.candidates {
+			if c.attachment.Digest == a.Digest {
+				ordered = append(ordered, c)
+			}
+		}
+	}
+	return ordered
+}
+
+// counted returns how much of maxDocuments has been used.
+func (s *subject) counted() int {
+	return len(s.candidates) + len(s.failures) + len(s.found.Unreadable) + len(s.found.Pending)
+}
+
+// addCandidates adds those documents of an attachment that no earlier candidate replaces.
+func (s *subject) addCandidates(ctx context.Context, a attachment) {
+	// A tag or an index can present any manifest as an attachment, even the clean report of another image.
+	if named := a.manifest.Subject.Digest; named != "" && named != a.Subject {
+		return
+	}
+
+	if annotations := a.manifest.Annotations; annotations[model.AnnotationScanRole] == model.ScanFailure {
+		s.addFailure(a.document(&Report{}), shortLine(annotations[model.AnnotationScanError]))
+		return
+	}
+
+	layers := a.manifest.Layers
+	if len(layers) == 0 {
+		s.found.Unreadable = append(s.found.Unreadable, a.Digest)
+	}
+
+	// Cosign 2 appends each new attestation to the same manifest.
+	if a.Role == inspect.RoleAttestation {
+		slices.Reverse(layers)
+	}
+
+	// A single attachment gets at most half of the limit.
+	limit := min(s.counted()+maxDocuments/2, maxDocuments)
+
+	for position, layer := range layers {
+		if s.counted() >= limit {
+			s.found.Omitted = append(s.found.Omitted, a.Digest)
+			return
+		}
+
+		header := s.readHeader(ctx, a, layer)
+		if header == nil {
+			continue
+		}
+
+		c := candidate{Attached: a.document(header), attachment: a, layer: layer, position: position}
+		if !slices.ContainsFunc(s.candidates, c.isReplacedBy) {
+			s.candidates = append(s.candidates, c)
+		}
+	}
 }
 
 // takeTurns sorts attachments so that the newest of each group come first, then the second newest, and so on.

@@ -118,18 +118,27 @@ func (r *Reader) Read(ctx context.Context, repo oci.Repo, layer oci.Descriptor) 
 	}
 
 	// What has been read so far is cached, so the next inspection gets further.
-	if err := r.inspector.Inspect(ctx, repo).ChargeBlob(blob.Size); err != nil {
+	inspection := r.inspector.Inspect(ctx, repo)
+	if err := inspection.ChargeBlob(blob.Size); err != nil {
+		if errors.Is(err, inspect.ErrLate) && !inspection.IsExceeded() {
+			r.enqueue(src)
+		}
 		return nil, fmt.Errorf("%w: %w", ErrPending, err)
 	}
 
 	report, err := r.load(ctx, src)
 	if errors.Is(err, ErrPending) && ctx.Err() != nil {
-		select {
-		case r.queue <- src:
-		default:
-		}
+		r.enqueue(src)
 	}
 	return report, err
+}
+
+// enqueue leaves a document to Run, unless the queue is full.
+func (r *Reader) enqueue(src source) {
+	select {
+	case r.queue <- src:
+	default:
+	}
 }
 
 // load returns a document from the cache, or else parses and caches it. It returns ErrPending once ctx has ended.

@@ -14,6 +14,10 @@ const (
 	TypeDockerList     = "application/vnd.docker.distribution.manifest.list.v2+json"
 )
 
+// TypeBuildAttestation is the artifact type of the attestations that BuildKit lists in an index and also makes
+// referrers of a platform. Each describes one build, so it belongs to that index, even if builds share the platform.
+const TypeBuildAttestation = "application/vnd.docker.attestation.manifest.v1+json"
+
 var knownTypes = []string{TypeOCIManifest, TypeOCIIndex, TypeDockerManifest, TypeDockerList}
 
 func isKnownType(t string) bool { return slices.Contains(knownTypes, t) }

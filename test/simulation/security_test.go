@@ -237,6 +237,7 @@ func requireSignatures(s *simulation) bool {
 	})
 	s.attach(via, repo, s.hub.key.Sign(signed.Digest))
 	s.attach(via, repo, sign(key, signed.Digest))
+	s.rebuild(via, signed)
 	s.must("pull a signed image", guest.Pull(signed))
 
 	s.attach(via, repo, s.hub.key.Sign(unsigned.Digest))
@@ -256,6 +257,17 @@ func requireSignatures(s *simulation) bool {
 	s.sleep(propagationTime)
 	checkBlocked(signed, "the signer's key was replaced")
 	return true
+}
+
+// rebuild lists the platforms of an image, if it has any, in a few newer indexes that another key signs.
+func (s *simulation) rebuild(via *node, img image) {
+	img.Tag = "nightly"
+
+	for range len(img.Platforms) {
+		img.Manifest = append([]byte(" "), img.Manifest...)
+		s.must("push a rebuilt index", via.patient.PushManifests(img))
+		s.attach(via, img.Repo, cosign.NewKey().Sign(digest.FromBytes(img.Manifest)))
+	}
 }
 
 // attach pushes a signature or an attestation to a repository.

@@ -269,7 +269,7 @@ func TestManyDailyReportsDoNotDisplaceOtherDocuments(t *testing.T) {
 
 		attachAll(f, d, vexDocument("", "fixed"))
 		for range 51 {
-			attachAll(f, d, scanBy("grype", criticalFlaw, lowFlaw))
+			attachAll(f, d, scanBy("grype", criticalFlaw, lowFlaw).undated()) // An undated report replaces none.
 		}
 
 		// The critical finding must count although a VEX document dismisses it, because one of the omitted documents could

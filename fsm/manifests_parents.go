@@ -1,0 +1,177 @@
+package fsm
+
+import (
+	"bytes"
+	"iter"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
+)
+
+// A builder that finds everything in its cache pushes the same platform manifests again, but in a new index with new
+// attestations. Thousands of indexes can therefore list one manifest, and the one that matters may be any of them.
+
+// MaxIndexes is how many of the indexes that list a manifest a query examines. It exceeds five years of 100 unchanged
+// builds a day, without any cleanup.
+const MaxIndexes = 200_000
+
+// parentPage is how many indexes AllIndexesOf reads in one transaction.
+const parentPage = 250
+
+// Parent is an index that lists a manifest, directly or through one other index.
+type Parent struct {
+	Digest digest.Digest
+	// HasAttachments is false if the index has neither referrers nor tags such as sha256-….sig.
+	HasAttachments bool
+
+	isListed bool // whether another manifest references the index
+}
+
+// AllIndexesOf iterates over the indexes that list a manifest, newest first, followed by the indexes that list those
+// indexes. The manifest itself needn't be in the repository. The iterator examines at most MaxIndexes manifests, and
+// yields an error only if the state can't be read.
+func (s *State) AllIndexesOf(name oci.Repo, d digest.Digest) iter.Seq2[Parent, error] {
+	return func(yield func(Parent, error) bool) {
+		budget := MaxIndexes
+		var nested []digest.Digest
+
+		for parent, err := range s.indexesListing(name, d, &budget) {
+			if !yield(parent, err) || err != nil {
+				return
+			}
+			if parent.isListed {
+				nested = append(nested, parent.Digest)
+			}
+		}
+
+		for _, index := range nested {
+			for grandparent, err := range s.indexesListing(name, index, &budget) {
+				if !yield(grandparent, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}
+
+// IndexesOf returns the digests of the first limit results of AllIndexesOf. It fails only if the state can't be read.
+func (s *State) IndexesOf(name oci.Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
+	var indexes []digest.Digest
+	for parent, err := range s.AllIndexesOf(name, d) {
+		if err != nil || len(indexes) == limit {
+			return indexes, err
+		}
+		indexes = append(indexes, parent.Digest)
+	}
+
+	return indexes, nil
+}
+
+// indexesListing iterates over the indexes that list the manifest d, newest first. It decrements the budget for each
+// manifest that it examines, and stops at zero.
+func (s *State) indexesListing(name oci.Repo, d digest.Digest, budget *int) iter.Seq2[Parent, error] {
+	return paginate(pastNewest, func(before string) (parents []Parent, next string, err error) {
+		err = s.applier.view(func(tx *bolt.Tx) error {
+			repo := findRepo(tx, name)
+			keys := newestParents(tx, repo, hashOf(d), before, min(parentPage, *budget))
+
+			*budget -= len(keys)
+			if len(keys) == parentPage {
+				next = keys[len(keys)-1]
+			}
+
+			parents, err = indexesAmong(tx, repo, keys)
+			return err
+		})
+
+		return parents, next, err
+	})
+}
+
+// pastNewest sorts after every timestamp in a needKey.
+const pastNewest = "\xff"
+
+// newestParents returns up to limit manifests that reference h, newest first. Each result is the end of a needKey: a
+// timestamp and a hash. before is pastNewest, or the last result of the previous call.
+func newestParents(tx *bolt.Tx, repo repoID, h hash, before string, limit int) []string {
+	keyPrefix := repo.key(string(h))
+	cursor := tx.Bucket(tableNeeds).Cursor()
+	cursor.Seek(repo.key(string(h), before))
+
+	var keys []string
+	for k, _ := cursor.Prev(); bytes.HasPrefix(k, keyPrefix) && len(keys) < limit; k, _ = cursor.Prev() {
+		keys = append(keys, string(k[len(keyPrefix):]))
+	}
+
+	return keys
+}
+
+// indexesAmong describes those results of newestParents that are indexes.
+func indexesAmong(tx *bolt.Tx, repo repoID, keys []string) ([]Parent, error) {
+	if len(keys) == 0 {
+		return nil, nil
+	}
+
+	reader := newImageReader(tx, repo)
+	var parents []Parent
+
+	for _, k := range keys {
+		h := hash(k[createdBytes:])
+		summary, err := decodeSummary(valueOf(tx, tableManifests, repo.key(string(h))))
+		if err != nil {
+			return nil, err
+		}
+
+		if summary.MediaType == oci.TypeOCIIndex || summary.MediaType == oci.TypeDockerList {
+			parent := Parent{Digest: h.digest(), HasAttachments: reader.hasAttachments(h), isListed: reader.isListed(h)}
+			parents = append(parents, parent)
+		}
+	}
+
+	return parents, nil
+}
+
+// NewestParent returns the most recently stored manifest in a repository that references d, or "" if there is none. It
+// fails only if the state can't be read.
+func (s *State) NewestParent(name oci.Repo, d digest.Digest) (digest.Digest, error) {
+	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
+		keys := newestParents(tx, findRepo(tx, name), hashOf(d), pastNewest, 1)
+		if len(keys) == 0 {
+			return "", nil
+		}
+
+		return hash(keys[0][createdBytes:]).digest(), nil
+	})
+}
+
+// parentsTowardTag returns a few of the manifests that reference an item. If many indexes list a manifest, the result
+// begins with the newest one that leads to a tag. The search for that index decrements the budget, and stops at zero.
+func parentsTowardTag(tx *bolt.Tx, it item, budget *int) []hash {
+	oldest := referencingManifests(tx, it.repo, hash(it.name))
+	if it.kind != kindManifest || len(oldest) < maxParents {
+		return oldest
+	}
+
+	isTagged := func(h hash) bool { return hasTag(tx, it.repo, h) }
+	before := pastNewest
+
+	for {
+		keys := newestParents(tx, it.repo, hash(it.name), before, min(parentPage, *budget))
+		if len(keys) == 0 {
+			return oldest
+		}
+		*budget -= len(keys)
+		before = keys[len(keys)-1]
+
+		for _, k := range keys {
+			parent := hash(k[createdBytes:])
+			if isTagged(parent) || slices.ContainsFunc(referencingManifests(tx, it.repo, parent), isTagged) {
+				// Dead ends must not use up the reasons before the search has followed this index.
+				return append([]hash{parent}, oldest[:maxReasons-1]...)
+			}
+		}
+	}
+}
