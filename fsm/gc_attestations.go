@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"bytes"
 	"iter"
 
+	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
@@ -10,7 +12,8 @@ import (
 
 // LeftoverAttestations iterates over the deletions that a sweep in the given cluster hour would leave undone. A sweep
 // keeps every referrer for as long as its subject, but a BuildKit attestation describes one build, and belongs to that
-// build's index. It is left over once its lease ends, no index lists it, and its platform belongs to another index.
+// build's index. It is left over once its lease ends, no index lists it, and another build has attested the same
+// platform. A platform thus never loses the last record of how it was built.
 //
 // The iterator yields an error only if the state can't be read.
 func (s *State) LeftoverAttestations(hour uint32) iter.Seq2[DeleteManifest, error] {
@@ -46,13 +49,8 @@ func nameIfLeftover(tx *bolt.Tx, it item) oci.Repo {
 		return ""
 	}
 
-	manifest, _, err := read[manifestRecord](tx, tableManifests, it.repo.key(it.name))
-	if err != nil || manifest.Subject == "" {
-		return ""
-	}
-
-	typeKey := artifactTypeKey(it.repo, manifest.Subject, oci.TypeBuildAttestation, hash(it.name))
-	if !hasPrefix(tx, tableKinds, typeKey) || !hasParent(tx, it.repo, manifest.Subject) {
+	subject := attestedPlatform(tx, it.repo, hash(it.name))
+	if subject == "" || !hasListedAttestation(tx, it.repo, subject) {
 		return ""
 	}
 
@@ -61,4 +59,61 @@ func nameIfLeftover(tx *bolt.Tx, it item) oci.Repo {
 		return ""
 	}
 	return repo.Name
+}
+
+// attestedPlatform returns the subject of the manifest h if that is a BuildKit attestation, and "" otherwise.
+func attestedPlatform(tx *bolt.Tx, repo repoID, h hash) hash {
+	record := tx.Bucket(tableManifests).Get(repo.key(string(h)))
+
+	// A large record fails to decode here, and is no attestation.
+	var manifest manifestRecord
+	if decode(record, &manifest) != nil || manifest.Subject == "" {
+		return ""
+	}
+	if !hasPrefix(tx, tableKinds, artifactTypeKey(repo, manifest.Subject, oci.TypeBuildAttestation, h)) {
+		return ""
+	}
+	return manifest.Subject
+}
+
+// hasListedAttestation reports whether an index lists one of the BuildKit attestations of a platform.
+func hasListedAttestation(tx *bolt.Tx, repo repoID, platform hash) bool {
+	if !hasParent(tx, repo, platform) {
+		return false
+	}
+
+	keyPrefix := artifactTypeKey(repo, platform, oci.TypeBuildAttestation, "")
+	cursor := tx.Bucket(tableKinds).Cursor()
+	for k, _ := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, _ = cursor.Next() {
+		if hasParent(tx, repo, hash(k[len(keyPrefix):])) {
+			return true
+		}
+	}
+	return false
+}
+
+// OwnAttestations returns up to limit BuildKit attestations that are referrers, and that nothing but the given index
+// keeps. The index may be in the trash. OwnAttestations fails only if the state can't be read.
+func (s *State) OwnAttestations(name oci.Repo, index digest.Digest, limit int) ([]digest.Digest, error) {
+	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+		repo := findRepo(tx, name)
+
+		manifest, found, err := read[manifestRecord](tx, tableManifests, repo.key(string(hashOf(index))))
+		if !found {
+			manifest, _, err = read[manifestRecord](tx, tableManifests, repo.trash().key(string(hashOf(index))))
+		}
+
+		var own []digest.Digest
+		for _, h := range manifest.Needs {
+			if len(own) == limit || attestedPlatform(tx, repo, h) == "" {
+				continue
+			}
+
+			indexes := len(referencingManifests(tx, repo, h)) + len(referencingManifests(tx, repo.trash(), h))
+			if indexes == 1 && !hasTag(tx, repo, h) && !isPinned(tx, manifestItem(repo, h)) {
+				own = append(own, h.digest())
+			}
+		}
+		return own, err
+	})
 }

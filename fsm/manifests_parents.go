@@ -26,6 +26,8 @@ type Parent struct {
 	Digest digest.Digest
 	// HasAttachments is false if the index has neither referrers nor tags such as sha256-….sig.
 	HasAttachments bool
+	// IsTagged reports whether the index, or one of the first few indexes that list it, has a tag.
+	IsTagged bool
 
 	isListed bool // whether another manifest references the index
 }
@@ -126,12 +128,26 @@ func indexesAmong(tx *bolt.Tx, repo repoID, keys []string) ([]Parent, error) {
 		}
 
 		if summary.MediaType == oci.TypeOCIIndex || summary.MediaType == oci.TypeDockerList {
-			parent := Parent{Digest: h.digest(), HasAttachments: reader.hasAttachments(h), isListed: reader.isListed(h)}
-			parents = append(parents, parent)
+			parents = append(parents, Parent{
+				Digest:         h.digest(),
+				HasAttachments: reader.hasAttachments(h),
+				IsTagged:       reader.leadsToTag(h),
+				isListed:       reader.isListed(h),
+			})
 		}
 	}
 
 	return parents, nil
+}
+
+// leadsToTag implements Parent.IsTagged.
+func (r imageReader) leadsToTag(index hash) bool {
+	isTagged := func(h hash) bool { return seeksTo(r.tagged, r.repo.key(string(h))) }
+	if isTagged(index) {
+		return true
+	}
+
+	return r.isListed(index) && slices.ContainsFunc(referencingManifests(r.tx, r.repo, index), isTagged)
 }
 
 // NewestParent returns the most recently stored manifest in a repository that references d, or "" if there is none. It
@@ -155,7 +171,7 @@ func parentsTowardTag(tx *bolt.Tx, it item, budget *int) []hash {
 		return oldest
 	}
 
-	isTagged := func(h hash) bool { return hasTag(tx, it.repo, h) }
+	reader := newImageReader(tx, it.repo)
 	before := pastNewest
 
 	for {
@@ -168,7 +184,7 @@ func parentsTowardTag(tx *bolt.Tx, it item, budget *int) []hash {
 
 		for _, k := range keys {
 			parent := hash(k[createdBytes:])
-			if isTagged(parent) || slices.ContainsFunc(referencingManifests(tx, it.repo, parent), isTagged) {
+			if reader.leadsToTag(parent) {
 				// Dead ends must not use up the reasons before the search has followed this index.
 				return append([]hash{parent}, oldest[:maxReasons-1]...)
 			}

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -16,6 +17,9 @@ import (
 
 // maxPurgedLayers limits how many layers of a purged image are checked for other uses.
 const maxPurgedLayers = 20_000
+
+// maxPurgedAttestations exceeds the platforms of a real image. Each attestation takes a command of its own.
+const maxPurgedAttestations = 32
 
 // Collected describes what a garbage collection has removed from the state. Each node removes the files separately.
 type Collected struct {
@@ -123,6 +127,11 @@ func (r *Repositories) Purge(
 		return Collected{}, err
 	}
 
+	attestations, err := r.state.OwnAttestations(repo, d, maxPurgedAttestations)
+	if err != nil {
+		return Collected{}, err
+	}
+
 	// A mirrored image is blocked before it is removed, so a refusal has to come first.
 	purge := fsm.Purge{Repo: repo, Digest: d}
 	if _, err := r.restrict(caller, purge); err != nil {
@@ -138,6 +147,16 @@ func (r *Repositories) Purge(
 	}
 
 	collected := Collected{Removed: 1, Blocked: blocked}
+
+	// Provenance can include the build's arguments. The sweep would keep it if another build has the same platform.
+	for _, attestation := range attestations {
+		if _, err := r.commit(ctx, caller, fsm.Purge{Repo: repo, Digest: attestation}); IgnoreUnknown(err) != nil {
+			return collected, fmt.Errorf("the image is gone, but its attestation %s remains; purge that too: %w",
+				attestation, err)
+		}
+		collected.Removed++
+	}
+
 	if err := r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Revoked: true}, Step{}, &collected); err != nil {
 		return collected, err
 	}

@@ -47,6 +47,14 @@ func (s *signatureSearch) isDone() bool {
 	return s.stopEarly && len(s.verdict.Signers) == len(s.signers)
 }
 
+// hasAllSigners reports whether further indexes can add no signer. Without signers, any signature settles the verdict.
+func (s *signatureSearch) hasAllSigners() bool {
+	if len(s.signers) == 0 {
+		return s.verdict.UnknownKey
+	}
+	return len(s.verdict.Signers) == len(s.signers)
+}
+
 func (s *signatureSearch) noteError(err error) {
 	s.firstErr = cmp.Or(s.firstErr, err)
 }
@@ -84,7 +92,10 @@ func (s *signatureSearch) examineIndexes(ctx context.Context) {
 	s.examineRemembered(ctx)
 
 	for index, err := range s.inspection.Indexes(s.manifest) {
-		if err != nil || s.isDone() {
+		if s.hasAllSigners() {
+			return
+		}
+		if err != nil {
 			s.noteError(err)
 			return
 		}

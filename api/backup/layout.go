@@ -171,12 +171,18 @@ func (b *layoutBuilder) Referrers(_ context.Context, _ string, subject digest.Di
 	return referrersIn(b.state, b.repo, subject)
 }
 
+// referrersIn implements transfer.ManifestSource.Referrers for a state.
 func referrersIn(state *fsm.State, repo oci.Repo, subject digest.Digest) ([]digest.Digest, error) {
 	var referrers []digest.Digest
-	err := state.Referrers(repo, subject, fsm.ReferrerQuery{Brief: true}, func(d oci.Descriptor) bool {
+	add := func(d oci.Descriptor) bool {
 		referrers = append(referrers, d.Digest)
-		return true
-	})
+		return d.ArtifactType != oci.TypeBuildAttestation
+	}
+
+	err := errors.Join(
+		state.Referrers(repo, subject, fsm.ReferrerQuery{Brief: true, SkipBuilds: true}, add),
+		state.Referrers(repo, subject, fsm.ReferrerQuery{Brief: true, ArtifactType: oci.TypeBuildAttestation}, add),
+	)
 	return referrers, unreadableAsMissing(err)
 }
 

@@ -20,7 +20,7 @@ const (
 	// repository. Its first line is the result of layoutContent.checksum, and the other lines list the manifests.
 	layoutCache = "pier-layout.cache"
 	// layoutCacheVersion must change whenever buildLayout starts to produce another result for the same repository.
-	layoutCacheVersion = 1
+	layoutCacheVersion = 2
 )
 
 // layoutContent is what a repository contributes to its OCI layout.

@@ -27,9 +27,10 @@ const (
 	lateBlobBytes     = 4 << 20
 )
 
-// refundedManifestBytes is more than it costs to find and read an ordinary signature. Refunds end after refundPeriod.
+// A refund covers finding and reading an ordinary signature. Refunds end after refundPeriod.
 const (
-	refundedManifestBytes = 4 << 10
+	refundedManifestBytes = 16 << 10
+	refundedBlobBytes     = 3 * minBlobCost
 	refundPeriod          = 10 * time.Second
 )
 
@@ -53,6 +54,9 @@ type budget struct {
 	request                  context.Context
 	deadline                 time.Time // of the page, if any
 	manifestBytes, blobBytes int64
+
+	// What the previous refund has left stays charged, so that cheap steps can't pay for costly ones.
+	settledManifestBytes, settledBlobBytes int64
 
 	firstRefund    time.Time
 	refundsRefused bool
@@ -143,8 +147,11 @@ func (b *budget) Refund() {
 		return
 	}
 
-	b.manifestBytes = max(b.manifestBytes-refundedManifestBytes, 0)
-	b.blobBytes = max(b.blobBytes-minBlobCost, 0)
+	b.manifestBytes = max(b.manifestBytes-refundedManifestBytes, b.settledManifestBytes)
+	b.settledManifestBytes = b.manifestBytes
+
+	b.blobBytes = max(b.blobBytes-refundedBlobBytes, b.settledBlobBytes)
+	b.settledBlobBytes = b.blobBytes
 }
 
 // IsExceeded reports whether the budget has refused a manifest or a blob.

@@ -18,7 +18,8 @@ const (
 )
 
 // recentBuilds is from how many indexes a platform inherits each type of attachment. A pipeline that attaches an SBOM
-// to every build thus neither exceeds a limit, nor crowds out the VEX statements of an older release.
+// to every build thus neither exceeds a limit, nor crowds out the VEX statements of an older release. All
+// attestations of cosign 2 count as one type.
 const recentBuilds = 10
 
 // Members returns the entries of the index d that a client could run, even if the repository lacks them so far. It
@@ -160,8 +161,7 @@ type attachmentType struct{ kind, format, declared string }
 
 // addInherited adds the attachments of the recent indexes that list d, and the attestations of its newest build.
 func (l *listing) addInherited(d digest.Digest) {
-	state := l.reader.state
-	isTagged := sync.OnceValue(func() bool { return state.IsTagged(l.repo, d) })
+	isTagged := sync.OnceValue(func() bool { return l.reader.state.IsTagged(l.repo, d) })
 
 	sources := make(map[attachmentType][]digest.Digest)
 	isAttested := false
@@ -179,7 +179,7 @@ func (l *listing) addInherited(d digest.Digest) {
 		}
 
 		// An attachment names its subject, so it would reveal the digest of a replaced index to everyone who may pull.
-		if isTagged() && !state.IsTagged(l.repo, index.Digest) {
+		if !index.IsTagged && isTagged() {
 			continue
 		}
 		examined++

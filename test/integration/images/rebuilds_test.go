@@ -185,7 +185,10 @@ func TestAttestationLeavesWithItsBuild(t *testing.T) {
 		release := f.rebuild("v1", shared)
 		replaced := f.rebuild("main", shared)
 		signature := f.push(f.release.Sign(shared))
-		promoted := f.rebuild("main", f.push(apitest.Runnable("amd64")))
+
+		single := f.push(apitest.Runnable(""))
+		promoted := f.rebuild("main", single)
+		f.pushIndex("assembled", "", single)
 		f.rebuild("main", shared)
 
 		ctx, cancel := context.WithTimeout(f.Context(), 30*time.Hour)
@@ -203,13 +206,27 @@ func TestAttestationLeavesWithItsBuild(t *testing.T) {
 		}{
 			{"the release's attestation", release.attestation, true},
 			{"the platform's signature", signature, true},
-			{"the attestation of a platform without an index", promoted.attestation, true},
+			{"the only attestation of a platform", promoted.attestation, true},
 			{"the replaced build's attestation", replaced.attestation, false},
 		} {
 			if got := node.Images.Inspector.Has("prod/app", test.digest); got != test.want {
 				f.Errorf("%s exists = %t, want %t", test.name, got, test.want)
 			}
 		}
+	})
+}
+
+func TestPurgeRemovesTheProvenanceOfItsBuild(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		platform := f.push(apitest.Runnable(""))
+		kept := f.rebuild("v1", platform)
+		leaked := f.rebuild("main", platform)
+
+		request := client.PurgeRequest{Repository: "prod/app", Digest: leaked.index.String()}
+		f.Want(f.Admin(client.Purge.Path+"?repository=prod/app", request), 200, "")
+
+		f.pull(leaked.attestation, 404)
+		f.pull(kept.attestation, 200)
 	})
 }
 
