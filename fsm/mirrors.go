@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"encoding/json"
 	"maps"
 	"math"
 	"slices"
@@ -188,8 +189,8 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 }
 
 // IsComplete reports whether a repository has everything that a client needs to pull an image: the manifest and all its
-// blobs. For an index, one complete image among those that it lists is enough. IsComplete returns false if the state
-// can't be read.
+// blobs. For an index, one complete image among those that it lists is enough, but an attestation isn't. IsComplete
+// returns false if the state can't be read.
 func (s *State) IsComplete(name oci.Repo, d digest.Digest) bool {
 	whole, _ := query(s, func(tx *bolt.Tx) (bool, error) {
 		return isComplete(tx, name, d, new(completeBudget)), nil
@@ -233,9 +234,34 @@ func isComplete(tx *bolt.Tx, name oci.Repo, d digest.Digest, budget *int64) bool
 		return true
 	}
 
-	return slices.ContainsFunc(parsed.Manifests, func(child oci.Descriptor) bool {
+	return slices.ContainsFunc(withoutAttestations(parsed.Manifests, body), func(child oci.Descriptor) bool {
 		return isComplete(tx, name, child.Digest, budget)
 	})
+}
+
+// withoutAttestations returns the entries of an index apart from BuildKit's attestations, unless it has no others. It
+// reads the body, because oci.ParseManifest drops the annotations of entries.
+func withoutAttestations(entries []oci.Descriptor, body []byte) []oci.Descriptor {
+	var index struct {
+		Manifests []struct {
+			Digest      digest.Digest
+			Annotations struct {
+				Attests string `json:"vnd.docker.reference.digest"`
+			}
+		}
+	}
+	_ = json.Unmarshal(body, &index) // An entry with malformed annotations counts as an image.
+
+	isAttestation := make(map[digest.Digest]bool)
+	for _, entry := range index.Manifests {
+		isAttestation[entry.Digest] = entry.Annotations.Attests != ""
+	}
+
+	images := slices.DeleteFunc(slices.Clone(entries), func(d oci.Descriptor) bool { return isAttestation[d.Digest] })
+	if len(images) == 0 {
+		return entries
+	}
+	return images
 }
 
 // IncompleteImages lists the images in a repository that are missing content, as defined by IsComplete. It returns up
