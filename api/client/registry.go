@@ -15,6 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
@@ -327,7 +328,7 @@ func (c *Client) PullBlob(ctx context.Context, repo string, d digest.Digest) (io
 
 // Referrers returns the digests of all manifests whose subject is d, such as its signatures. If a request fails,
 // Referrers returns the digests that it has read so far along with the error. confirmed is false if the node warns that
-// the list may be incomplete.
+// the list may be incomplete. The list omits BuildKit's attestations; see oci.TypeBuildAttestation.
 func (c *Client) Referrers(
 	ctx context.Context, repo string, d digest.Digest,
 ) (referrers []digest.Digest, confirmed bool, err error) {
@@ -342,14 +343,16 @@ func (c *Client) Referrers(
 		}
 
 		var page struct {
-			Manifests []struct{ Digest digest.Digest }
+			Manifests []oci.Descriptor
 		}
 		if err := decode(resp, &page); err != nil {
 			return referrers, false, err
 		}
 
 		for _, manifest := range page.Manifests {
-			referrers = append(referrers, manifest.Digest)
+			if manifest.ArtifactType != oci.TypeBuildAttestation {
+				referrers = append(referrers, manifest.Digest)
+			}
 		}
 		confirmed = confirmed && resp.Header.Get("Warning") == ""
 
@@ -357,7 +360,7 @@ func (c *Client) Referrers(
 		if isLastPage {
 			return referrers, confirmed, nil
 		}
-		query = "?last=" + referrers[len(referrers)-1].String()
+		query = "?last=" + page.Manifests[len(page.Manifests)-1].Digest.String()
 	}
 }
 

@@ -26,6 +26,8 @@ var unsupportedStatuses = []int{
 // Referrers returns the manifests that have the given subject. If the referrers API is missing or fails, it reads the
 // index under the subject's fallback tag (sha256-…) instead. If that doesn't settle the question, Referrers returns
 // what it has found, with an error that wraps ErrReferrersUnknown. Its failures never start a backoff.
+//
+// The list omits BuildKit's attestations; see oci.TypeBuildAttestation.
 func (c *Client) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]oci.Descriptor, error) {
 	search := referrerSearch{client: c, repo: repo, subject: subject}
 
@@ -65,7 +67,7 @@ func (s *referrerSearch) tryNow(ctx context.Context, read func(context.Context) 
 	}
 
 	isMissing := errors.Is(err, errdef.ErrUnsupported) || slices.Contains(unsupportedStatuses, statusOf(err))
-	if isMissing && s.bytes == 0 {
+	if isMissing && s.isEmpty() {
 		return ErrNotFound
 	}
 
@@ -79,7 +81,7 @@ func (s *referrerSearch) tryNow(ctx context.Context, read func(context.Context) 
 func (s *referrerSearch) fallBack(ctx context.Context, apiErr error) error {
 	// An API that has sent a part of its list is in use, so the tag can't stand in for it.
 	err := apiErr
-	if s.bytes == 0 {
+	if s.isEmpty() {
 		tagErr := s.try(ctx, s.readTag)
 		s.tagMissing = errors.Is(tagErr, ErrNotFound)
 		if tagErr == nil || errors.Is(apiErr, ErrNotFound) {
@@ -125,12 +127,23 @@ func (s *referrerSearch) readTag(ctx context.Context) error {
 
 // referrerList accumulates pages of referrers, and bounds their number and size.
 type referrerList struct {
-	referrers []oci.Descriptor
-	bytes     int
+	referrers    []oci.Descriptor
+	bytes        int
+	attestations int // how many of BuildKit's attestations were left out
+}
+
+// isEmpty reports whether the registry has listed nothing so far.
+func (l *referrerList) isEmpty() bool {
+	return l.bytes == 0 && l.attestations == 0
 }
 
 func (l *referrerList) addPage(page []v1.Descriptor) error {
 	for _, d := range page {
+		if d.ArtifactType == oci.TypeBuildAttestation {
+			l.attestations++
+			continue
+		}
+
 		l.bytes += len(d.MediaType) + len(d.ArtifactType) + len(fmt.Sprint(d.Annotations))
 		if len(l.referrers) == maxReferrers || l.bytes > oci.MaxManifest {
 			return invalidContent(fmt.Sprintf("the registry lists more than %d referrers, or 4 MiB of them", maxReferrers))

@@ -39,7 +39,8 @@ func (c *referrerCache) lookUp(
 	return found.bySubject[subject], found.err
 }
 
-// subjectOf returns the subject of a manifest, or "" if the manifest has no subject or can't be read.
+// subjectOf returns the subject of a manifest, or "" if the manifest has no subject, can't be read, or is one of
+// BuildKit's attestations.
 func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest) digest.Digest {
 	if _, err := oci.ParseDigest(string(d)); err != nil || ctx.Err() != nil {
 		return ""
@@ -49,5 +50,10 @@ func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest)
 	if err != nil {
 		return ""
 	}
-	return inspect.Subject(body)
+
+	subject := inspect.Subject(body)
+	if subject == "" || inspect.DecodeManifest(body).ArtifactType == oci.TypeBuildAttestation {
+		return ""
+	}
+	return subject
 }
