@@ -152,7 +152,8 @@ func (b *bridge) entriesInUse(
 	permit.Release()
 
 	update := tagUpdate{Repository: r, move: tagMove{tag: oci.Tag(tag), from: current}, image: next}
-	return update.selectInUse(ctx, entries), nil
+	platforms := update.selectInUse(ctx, entries)
+	return append(platforms, attestationsOf(entries, platforms)...), nil
 }
 
 // AcceptsSparseIndexes reports whether the repository's policy allows indexes that lack some platforms. The state

@@ -405,10 +405,13 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 	usage, _ := images.ReadUsageIn(r.m.cfg.State, r.name) // A damaged list must not let the disk fill up.
 
 	// Without its reports, an image would lose its findings, and without its SBOM it couldn't be scanned again.
+	// Attestations count as such documents. Their signatures stay too, because Docker fails if it can't pull them.
 	kept := make(map[digest.Digest]bool)
+	signatures := make(map[digest.Digest]bool)
 	for _, img := range stored {
 		if img.Digest != "" {
 			r.m.cfg.Images.Reports.MarkDocuments(r.name, img.Digest, kept)
+			r.markAttestationReferrers(img.Digest, signatures)
 		}
 	}
 
@@ -421,7 +424,7 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 		}
 
 		// A local attachment still counts as a user, so that it keeps the blobs that it shares with the upstream.
-		if !img.Local && len(img.Blobs) > 0 {
+		if !img.Local && !signatures[img.Digest] && len(img.Blobs) > 0 {
 			inUse := len(usage.Of(r.name, "", img.Digest)) > 0
 			candidates = append(candidates, candidate{StoredImage: img, repo: r, inUse: inUse, users: users})
 		}

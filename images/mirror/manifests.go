@@ -9,6 +9,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/oci"
@@ -47,7 +48,15 @@ func (r *Repository) Resolve(
 	}
 
 	found.Resolved, err = r.m.cfg.Images.Manifests.Admit(ctx, caller, ref, found.Resolved, signatureSource{r})
-	return found, err
+	if err != nil {
+		return found, err
+	}
+
+	canFetch := found.Warning == "" && found.Stale == nil
+	if canFetch && inspect.IsIndex(found.MediaType) {
+		r.prefetchAttestations(found.Digest)
+	}
+	return found, nil
 }
 
 // find is Resolve without the signature check.
@@ -80,7 +89,7 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 		return Found{}, ctx.Err()
 	case result.err() != nil && isCached:
 		return r.fallBack(ctx, caller, ref.Tag, local, result.err(), fetch)
-	case result.NotFound:
+	case result.NotFound, result.Failure != nil && r.listsCachedReferrers(ref.Tag):
 		return Found{}, fsm.ErrManifestUnknown
 	case result.Failure != nil:
 		return Found{}, relayDenial(result.err())
@@ -90,7 +99,7 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 
 	// The tag is up to date, but the upstream may have failed before it sent all layers.
 	outage := r.upstream.stats.CheckBackoff(remote.Blobs, r.remoteName())
-	if outage != nil && !r.m.cfg.State.IsComplete(r.name, local.Digest) {
+	if outage != nil && !r.isComplete(local.Digest) {
 		return r.fallBack(ctx, caller, ref.Tag, local, outage, fetch)
 	}
 
@@ -154,7 +163,7 @@ func (r *Repository) newestCompleteImage(tag oci.Tag) (digest.Digest, error) {
 		if entry.Digest == "" {
 			break // The tag was deleted at this point, and its earlier images must not come back.
 		}
-		if r.m.cfg.State.IsComplete(r.name, entry.Digest) {
+		if r.isComplete(entry.Digest) {
 			return entry.Digest, nil
 		}
 	}
@@ -334,4 +343,8 @@ func (r *Repository) reserveManifest(ctx context.Context, m parsedManifest, move
 
 func (r *Repository) hasManifest(d digest.Digest) bool {
 	return r.m.cfg.Images.Inspector.Has(r.name, d)
+}
+
+func (r *Repository) isComplete(d digest.Digest) bool {
+	return r.m.cfg.State.IsComplete(r.name, d)
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,13 @@ import (
 	"pier/internal/oci"
 )
 
+const (
+	// maxExaminedIndexes is how many of the indexes that list a manifest are searched for those with a tag.
+	maxExaminedIndexes = 1000
+	// maxCurrentIndexes bounds the indexes for which the pull of one platform causes requests to the upstream.
+	maxCurrentIndexes = 8
+)
+
 // prefetch starts to fetch the rest of the image that a blob belongs to. A client skips the layers that it already has,
 // but the next client may need them while the upstream is down.
 func (r *Repository) prefetch(blob digest.Digest) {
@@ -23,16 +31,21 @@ func (r *Repository) prefetch(blob digest.Digest) {
 	}
 }
 
-// prefetchImage starts to fetch the missing layers and the attachments of a stored image.
+// prefetchImage starts to fetch the missing layers, the attestations and the attachments of a stored image.
 func (r *Repository) prefetchImage(image digest.Digest) {
-	r.m.tasks.start(r.key("prefetch", image), func(ctx context.Context) (any, error) {
+	r.startPrefetch(r.key("prefetch", image), image, func(ctx context.Context) error { return r.complete(ctx, image) })
+}
+
+// startPrefetch calls fetch in the background, unless a task with that key is running, and logs its failure.
+func (r *Repository) startPrefetch(key string, image digest.Digest, fetch func(context.Context) error) {
+	r.m.tasks.start(key, func(ctx context.Context) (any, error) {
 		release, err := acquire(ctx, r.m.prefetches)
 		if err != nil {
 			return nil, err
 		}
 		defer release()
 
-		if err := r.complete(remote.InBackground(ctx), image); err != nil && ctx.Err() == nil {
+		if err := fetch(remote.InBackground(ctx)); err != nil && ctx.Err() == nil {
 			r.m.cfg.Logger.Warn("can't fetch the rest of an image", "repository", r.name, "digest", image, "err", err)
 		}
 		return nil, nil
@@ -57,26 +70,60 @@ func (r *Repository) fetchBlobsOf(ctx context.Context, image digest.Digest) (par
 	return m, group.Wait()
 }
 
-// complete fetches all layers of an image, and then the attachments of the image and of the newest index that lists it.
+// complete fetches all layers of an image. It then fetches the image's attestations, and the attachments of the image
+// and of its current indexes.
 func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
 	m, err := r.fetchBlobsOf(ctx, image)
 	if err != nil {
 		return err
 	}
 
-	if m.Subject != "" {
-		return nil // The image is itself an attachment.
+	isAttachment := m.Subject != "" && m.ArtifactType != oci.TypeBuildAttestation
+	if isAttachment {
+		return nil
 	}
 
-	err = r.fetchAttachments(ctx, image)
+	indexes := r.currentIndexes(image)
+	err = untilOutage(indexes, func(index digest.Digest) error {
+		attestations := attestationsOf(r.allEntriesOf(index), []digest.Digest{image})
+		return r.fetchAttestations(ctx, attestations)
+	})
 	if remote.IsOutage(err) {
 		return err
 	}
 
-	if index, _ := r.m.cfg.State.NewestParent(r.name, image); index != "" {
-		err = errors.Join(err, r.fetchAttachments(ctx, index))
+	subjects := append([]digest.Digest{image}, indexes...)
+	return errors.Join(err, untilOutage(subjects, func(d digest.Digest) error { return r.fetchAttachments(ctx, d) }))
+}
+
+// untilOutage calls fetch for each manifest. It returns an outage at once, and otherwise the first error at the end.
+func untilOutage(manifests []digest.Digest, fetch func(digest.Digest) error) error {
+	var failure error
+	for _, d := range manifests {
+		err := fetch(d)
+		if remote.IsOutage(err) {
+			return err
+		}
+		failure = cmp.Or(failure, err)
 	}
-	return err
+	return failure
+}
+
+// currentIndexes returns the indexes through which clients are likely to reach a manifest: the newest one, and the
+// newest of those with a tag. Any other index gets its attestations and required signatures when it is pulled.
+func (r *Repository) currentIndexes(d digest.Digest) []digest.Digest {
+	indexes, _ := r.m.cfg.State.IndexesOf(r.name, d, maxExaminedIndexes)
+
+	var current []digest.Digest
+	for i, index := range indexes {
+		if i == 0 || r.m.cfg.State.IsTagged(r.name, index) {
+			current = append(current, index)
+		}
+		if len(current) == maxCurrentIndexes {
+			break
+		}
+	}
+	return current
 }
 
 // fetchAttachments fetches the referrers of a manifest, and the tags that cosign names after it. If some of them fail,

@@ -135,7 +135,7 @@ func (r *Repository) resolveTag(ctx context.Context, tag oci.Tag) resolution {
 	move := tagMove{tag: tag, from: current}
 
 	// Even an incomplete image is of use to the clients that have its layers, so any cached tag counts.
-	if current == "" {
+	if current == "" && !r.listsCachedReferrers(tag) {
 		return r.followTag(ctx, move, r.checkUpstream(ctx, string(tag), current))
 	}
 
@@ -184,7 +184,7 @@ func (r *Repository) followTag(ctx context.Context, move tagMove, latest resolut
 
 	case latest.Digest == move.from:
 
-	case move.from != "" && r.m.cfg.State.IsComplete(r.name, move.from):
+	case move.from != "" && r.isComplete(move.from):
 		err = tagUpdate{Repository: r, move: move, image: latest.Digest}.advance(ctx)
 
 	default:
@@ -260,6 +260,11 @@ func (r *Repository) resolveDigest(ctx context.Context, d digest.Digest) resolut
 	if err != nil {
 		r.upstream.responses.put(key, tagCheck{resolution: result}, result.TTL, 0)
 		return result
+	}
+
+	// If other images have brought all blobs of a platform, no download will start its prefetch.
+	if index, _ := r.m.cfg.State.NewestParent(r.name, d); index != "" && r.isComplete(d) {
+		r.prefetchImage(d)
 	}
 
 	result.Stored = true

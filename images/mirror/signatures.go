@@ -20,12 +20,12 @@ import (
 // response cache as pulls do, so a refused client that keeps retrying causes no further requests to the upstream.
 type signatureSource struct{ *Repository }
 
-// FetchSignatures stores the signatures of a manifest, and those of the newest index that lists it.
+// FetchSignatures stores the signatures of a manifest, and those of its current indexes.
 func (s signatureSource) FetchSignatures(ctx context.Context, d digest.Digest) error {
 	err := s.fetchSignaturesOf(ctx, d)
 
-	if index, _ := s.m.cfg.State.NewestParent(s.name, d); index != "" {
-		return errors.Join(err, s.fetchSignaturesOf(ctx, index))
+	for _, index := range s.currentIndexes(d) {
+		err = errors.Join(err, s.fetchSignaturesOf(ctx, index))
 	}
 	return err
 }

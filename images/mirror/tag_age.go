@@ -44,7 +44,7 @@ func (r *Repository) keepOnePlatform(m oci.Parsed) oci.Parsed {
 	}
 
 	stored := slices.IndexFunc(m.Manifests, func(d oci.Descriptor) bool {
-		return r.m.cfg.State.IsComplete(r.name, d.Digest)
+		return r.isComplete(d.Digest)
 	})
 	m.Manifests = []oci.Descriptor{m.Manifests[max(stored, 0)]}
 	return m

@@ -105,25 +105,36 @@ func (u tagUpdate) fetchManifests(ctx context.Context) (any, error) {
 		return nil, err
 	}
 
-	available, err := forAvailable(u.neededImages(ctx), func(d digest.Digest) error {
-		return u.cacheManifest(ctx, d, tagMove{})
-	})
+	fetch := func(d digest.Digest) error { return u.cacheManifest(ctx, d, tagMove{}) }
+	available, err := forAvailable(u.neededImages(ctx), fetch)
 	if err != nil {
 		return nil, err
 	}
 
+	// Only an outage holds the tag back for an attestation, since most clients can do without a broken one.
+	attestations := attestationsOf(u.allEntriesOf(u.image), available)
+	if err := untilOutage(attestations, fetch); remote.IsOutage(err) {
+		return nil, err
+	}
+	attestations = slices.DeleteFunc(attestations, func(d digest.Digest) bool { return !u.hasManifest(d) })
+
 	return u.start("update layers", func(ctx context.Context) (any, error) {
-		return nil, u.fetchLayers(ctx, available)
+		return nil, u.fetchLayers(ctx, available, attestations)
 	}), nil
 }
 
-// fetchLayers completes the images of the platforms in use, and then moves the tag.
-func (u tagUpdate) fetchLayers(ctx context.Context, platforms []digest.Digest) error {
-	completed, err := forAvailable(platforms, func(d digest.Digest) error {
+// fetchLayers completes the images of the platforms in use and their attestations, and then moves the tag.
+func (u tagUpdate) fetchLayers(ctx context.Context, platforms, attestations []digest.Digest) error {
+	fetch := func(d digest.Digest) error {
 		_, err := u.fetchBlobsOf(ctx, d)
 		return err
-	})
+	}
+
+	completed, err := forAvailable(platforms, fetch)
 	if err != nil {
+		return err
+	}
+	if err := untilOutage(attestations, fetch); remote.IsOutage(err) {
 		return err
 	}
 
@@ -133,7 +144,7 @@ func (u tagUpdate) fetchLayers(ctx context.Context, platforms []digest.Digest) e
 		return nil
 	}
 
-	for _, d := range completed {
+	for _, d := range slices.Concat(completed, attestations) {
 		u.prefetchImage(d) // Only the attachments are still missing.
 	}
 	return u.cacheManifest(ctx, u.image, u.move)
@@ -193,11 +204,15 @@ func (u tagUpdate) selectInUse(ctx context.Context, entries []inspect.Entry) []d
 
 // entriesOf returns the entries of a stored index, without attestations. It returns nil for any other manifest.
 func (r *Repository) entriesOf(index digest.Digest) []inspect.Entry {
+	return slices.DeleteFunc(r.allEntriesOf(index), inspect.Entry.IsAttestation)
+}
+
+// allEntriesOf is like entriesOf, but includes the attestations.
+func (r *Repository) allEntriesOf(index digest.Digest) []inspect.Entry {
 	inspection := r.m.cfg.Images.Inspector.Inspect(context.Background(), r.name)
 	manifest := inspection.Manifest(index, inspect.MaxShownManifest)
 
-	entries := slices.Collect(inspection.Entries(manifest, inspect.MaxListed))
-	return slices.DeleteFunc(entries, inspect.Entry.IsAttestation)
+	return slices.Collect(inspection.Entries(manifest, inspect.MaxListed))
 }
 
 // platformsInUse returns the names of the platforms for which the tag's old image is complete. It leaves out those that
@@ -210,7 +225,7 @@ func (u tagUpdate) platformsInUse(ctx context.Context) []string {
 
 	var complete []string
 	for _, entry := range entries {
-		if u.m.cfg.State.IsComplete(u.name, entry.Digest) {
+		if u.isComplete(entry.Digest) {
 			complete = append(complete, entry.Platform.String())
 		}
 	}

@@ -48,6 +48,7 @@ var operations = []operation{
 
 	// The following operations are defined in upstreams_test.go.
 	{"pull-through", 2, pullThrough},
+	{"cache-rebuilds", 1, cacheRebuilds},
 	{"upstream-deletes", 2, deleteAtUpstream},
 	{"upstream-outage", 1, failUpstream},
 	{"evict", 1, evictAtLimit},

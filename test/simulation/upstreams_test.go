@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/test/kit/cosign"
+	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
 )
 
@@ -66,12 +67,14 @@ func (s *simulation) cache(img image) error {
 		return err
 	}
 
-	return s.retry(time.Second, func() error {
-		if len(holders(img, s.nodes)) < minWriteQuorum {
-			return errors.New("the image has too few replicas")
-		}
-		return nil
-	})
+	return s.retry(time.Second, func() error { return s.checkCacheReplicas(img) })
+}
+
+func (s *simulation) checkCacheReplicas(img image) error {
+	if len(holders(img, s.nodes)) < minWriteQuorum {
+		return errors.New("the image has too few replicas")
+	}
+	return nil
 }
 
 // pullThrough adds an image to the pull-through cache.
@@ -83,6 +86,32 @@ func pullThrough(s *simulation) bool {
 
 	s.hub.cached = append(s.hub.cached, img)
 	s.allowEvictionIfOutOfSpace()
+	return true
+}
+
+// cacheRebuilds pulls two builds of one platform like a kubelet, which ignores attestations. Docker needs those too, so
+// they must be available during an outage of the hub.
+func cacheRebuilds(s *simulation) bool {
+	s.heal()
+	platform := newImage(s.newName("hub/lib"), "")
+
+	for _, tag := range []string{"1", "2"} {
+		build, _ := harness.NewAttestedImage(tag, s.oneIn(2), platform)
+		s.hub.publish(build)
+
+		index := image{Repo: build.Repo, Tag: tag, Manifest: build.Manifest, Digest: build.Digest}
+		s.notef("pull %s without its attestation", nameOf(build))
+		s.require(retryTimeout, "a platform is cached without its attestation", func() error {
+			if err := errors.Join(s.anyNode().registry.Pull(index), s.anyNode().registry.PullDigests(platform)); err != nil {
+				return err
+			}
+			return s.checkCacheReplicas(build)
+		})
+		s.hub.cached = append(s.hub.cached, build)
+	}
+
+	s.sleep(time.Second) // A blob that the cluster already had may not be linked yet.
+	s.checkCachedImages()
 	return true
 }
 
