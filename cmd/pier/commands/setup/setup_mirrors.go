@@ -3,6 +3,8 @@ package setup
 import (
 	"fmt"
 	"io"
+	"net"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,28 +43,59 @@ func hostsPath(dir, registry string) string {
 	return dir + "/" + registry + "/hosts.toml"
 }
 
-// hostsTOML returns the hosts.toml file for containerd and Docker. neighbors lists the files in the same directory.
-func (m mirrorConfig) hostsTOML(registry string, neighbors []string) []byte {
+// pullOnly keeps pushes away from a host. It leaves out the "referrers" capability, for which containerd 1.6 and Docker
+// before 29.1 would ignore the whole file.
+const pullOnly = "  capabilities = [\"pull\", \"resolve\"]\n"
+
+// hostsTOML returns the hosts.toml file for containerd or Docker, depending on dir. neighbors lists the files in the
+// registry's directory.
+func (m mirrorConfig) hostsTOML(dir, registry string, neighbors []string) []byte {
 	b := []byte(fileHeader)
-	if m.noFallback {
+	capabilities := pullOnly
+	certificates := certificateSettings(neighbors)
+
+	switch {
+	case m.noFallback:
 		// The server is tried last, in place of the registry. Its node is listed as a host too, because containerd 1.6
-		// ignores a file without hosts.
+		// ignores a file without hosts. No host has the "referrers" capability, so Docker asks Pier for fallback tags.
 		b = fmt.Appendf(b, "\n%s%s\nserver = %q\n", noFallbackMarker, registry, m.nodes[0].url())
-		b = append(b, m.nodes[0].hostSettings()...)
-	} else {
-		b = append(b, certificateSettings(neighbors)...)
+		b = append(b, pullOnly+m.nodes[0].hostSettings()...)
+
+	case dir == dockerHostsDir && !isLoopback(registry):
+		// Docker 29 fails if it can't look up referrers, so it has to ask Pier. A host without a list has all the
+		// capabilities that the client knows. Those include pushes, but a push only ever goes to the first such host.
+		capabilities = ""
+		b = append(b, certificates...)
+		b = fmt.Appendf(b, "\n# Keep this host first, so that pushes go to the registry itself.\n")
+		b = fmt.Appendf(b, "[host.%q]\n  capabilities = [\"push\"]\n%s", registryURL(registry), certificates)
+
+	default:
+		b = append(b, certificates...)
 	}
 
 	for _, n := range m.nodes {
-		b = fmt.Appendf(b, "\n[host.%q]\n%s", n.url(), n.hostSettings())
+		b = fmt.Appendf(b, "\n[host.%q]\n%s%s", n.url(), capabilities, n.hostSettings())
 	}
 	return b
 }
 
-// hostSettings returns a node's settings for hosts.toml. It leaves out the "referrers" capability, which would make
-// containerd 1.6 ignore the whole file.
+// registryURL returns the URL at which Docker reaches a registry on another machine.
+func registryURL(registry string) string {
+	if registry == "docker.io" {
+		return "https://registry-1.docker.io"
+	}
+	return "https://" + registry
+}
+
+// isLoopback reports whether a registry is on the client's machine, where Docker has its own rules for TLS.
+func isLoopback(registry string) bool {
+	host := (&url.URL{Host: registry}).Hostname()
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// hostSettings returns the settings in hosts.toml for connecting to a node.
 func (e endpoint) hostSettings() string {
-	settings := "  capabilities = [\"pull\", \"resolve\"]\n  dial_timeout = \"1s\"\n"
+	settings := "  dial_timeout = \"1s\"\n"
 	if e.ca != nil {
 		settings += fmt.Sprintf("  ca = %q\n", cli.InstalledPath(e.address))
 	}

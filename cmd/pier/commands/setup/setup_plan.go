@@ -93,7 +93,7 @@ func (p *mirrorPlan) addHostsTOML(program, dir, registry string) error {
 	if err != nil {
 		return err
 	}
-	f := clientFile{program, hostsPath(dir, registry), p.hostsTOML(registry, neighbors)}
+	f := clientFile{program, hostsPath(dir, registry), p.hostsTOML(dir, registry, neighbors)}
 
 	previous, err := p.machine.read(f.path)
 	if err != nil {

@@ -87,3 +87,29 @@ func TestSetupReportsTablesThatBypassPier(t *testing.T) {
 		}
 	}
 }
+
+func TestHostsFilesSuitAllVersionsAndKeepPushesFromPier(t *testing.T) {
+	const pushesToHub = "[host.\"https://registry-1.docker.io\"]\n  capabilities = [\"push\"]\nca = [\"/ca.crt\"]\n"
+
+	for _, c := range []struct {
+		dir, registry                string
+		noFallback, asksForReferrers bool
+	}{
+		{dir: dockerHostsDir, registry: "docker.io", asksForReferrers: true},
+		{dir: dockerHostsDir, registry: "docker.io", noFallback: true},
+		{dir: dockerHostsDir, registry: "localhost:5000"},
+		{dir: containerdHostsDir, registry: "docker.io"},
+	} {
+		config := mirrorConfig{nodes: []endpoint{{address: "a.lan:5000"}}, noFallback: c.noFallback}
+		file := string(config.hostsTOML(c.dir, c.registry, []string{"/ca.crt"}))
+		if strings.Contains(file, "referrers") {
+			t.Errorf("%+v: older clients would ignore this file:\n%s", c, file)
+		}
+
+		earlier, node, _ := strings.Cut(file, `[host."https://a.lan:5000"]`)
+		hasAllCapabilities := !strings.Contains(node, "capabilities")
+		if hasAllCapabilities != c.asksForReferrers || hasAllCapabilities != strings.Contains(earlier, pushesToHub) {
+			t.Errorf("%+v: this file sends pushes or lookups of referrers to the wrong host:\n%s", c, file)
+		}
+	}
+}
