@@ -16,7 +16,8 @@
 //
 // TestPullThroughCacheServesRealClients tests the pull-through cache, in namespaces like those of
 // TestClientsPushAndPullWithTLSAndLogin. Docker, containerd and Podman use the configuration files from `pier setup` to
-// pull from a real distribution registry through the cluster.
+// pull from a real distribution registry through the cluster. TestClientsShareCachedImagesDuringAnOutage adds BuildKit
+// and containerd 2.
 //
 // The tests have the build tag e2e. They need root, the system's skopeo, podman, containerd and iproute2, and the
 // programs that `make clients large-clients` installs. To find out whether a client or Pier is at fault, run

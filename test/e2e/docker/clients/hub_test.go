@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -155,12 +156,35 @@ func (h *hub) wantOneDownload(t *testing.T, image hubImage) {
 	}
 }
 
+// checkDownloaded fails unless the hub has sent at least the given number of different blobs.
+func (h *hub) checkDownloaded(want int) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	sent := 0
+	for _, b := range h.blobs {
+		if b.bytes > 0 {
+			sent++
+		}
+	}
+	if sent < want {
+		return fmt.Errorf("the hub has sent %d blobs, want %d", sent, want)
+	}
+	return nil
+}
+
 // recordDownload records a blob download in the traffic statistics, and returns the writer to use for the response.
 func (h *hub) recordDownload(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	b := h.blobs[path.Base(r.URL.Path)]
+
+	digest := path.Base(r.URL.Path)
+	if h.blobs[digest] == nil {
+		h.blobs[digest] = &blobTraffic{} // A real client has pushed the blob.
+	}
+
+	b := h.blobs[digest]
 	b.machines = append(b.machines, "node"+strings.TrimPrefix(host, "10.99.0.1"))
 	return &blobWriter{ResponseWriter: w, hub: h, blob: b}
 }
