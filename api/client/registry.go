@@ -328,10 +328,11 @@ func (c *Client) PullBlob(ctx context.Context, repo string, d digest.Digest) (io
 
 // Referrers returns the digests of all manifests whose subject is d, such as its signatures. If a request fails,
 // Referrers returns the digests that it has read so far along with the error. confirmed is false if the node warns that
-// the list may be incomplete. The list omits BuildKit's attestations; see oci.TypeBuildAttestation.
+// the list may be incomplete. The list has passed an oci.ReferrerFilter.
 func (c *Client) Referrers(
 	ctx context.Context, repo string, d digest.Digest,
 ) (referrers []digest.Digest, confirmed bool, err error) {
+	var filter oci.ReferrerFilter
 	confirmed = true
 	var query string
 
@@ -350,7 +351,7 @@ func (c *Client) Referrers(
 		}
 
 		for _, manifest := range page.Manifests {
-			if manifest.ArtifactType != oci.TypeBuildAttestation {
+			if filter.Passes(manifest.ArtifactType) {
 				referrers = append(referrers, manifest.Digest)
 			}
 		}

@@ -112,16 +112,18 @@ func untilOutage(manifests []digest.Digest, fetch func(digest.Digest) error) err
 // currentIndexes returns the indexes through which clients are likely to reach a manifest: the newest one, and the
 // newest of those with a tag. Any other index gets its attestations and required signatures when it is pulled.
 func (r *Repository) currentIndexes(d digest.Digest) []digest.Digest {
-	indexes, _ := r.m.cfg.State.IndexesOf(r.name, d, maxExaminedIndexes)
-
 	var current []digest.Digest
-	for i, index := range indexes {
-		if i == 0 || r.m.cfg.State.IsTagged(r.name, index) {
-			current = append(current, index)
-		}
-		if len(current) == maxCurrentIndexes {
+	examined := 0
+
+	for index, err := range r.m.cfg.State.AllIndexesOf(r.name, d) {
+		if err != nil || examined == maxExaminedIndexes || len(current) == maxCurrentIndexes {
 			break
 		}
+
+		if examined == 0 || index.IsTagged {
+			current = append(current, index.Digest)
+		}
+		examined++
 	}
 	return current
 }

@@ -27,7 +27,7 @@ var unsupportedStatuses = []int{
 // index under the subject's fallback tag (sha256-…) instead. If that doesn't settle the question, Referrers returns
 // what it has found, with an error that wraps ErrReferrersUnknown. Its failures never start a backoff.
 //
-// The list omits BuildKit's attestations; see oci.TypeBuildAttestation.
+// The list has passed an oci.ReferrerFilter.
 func (c *Client) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]oci.Descriptor, error) {
 	search := referrerSearch{client: c, repo: repo, subject: subject}
 
@@ -127,20 +127,19 @@ func (s *referrerSearch) readTag(ctx context.Context) error {
 
 // referrerList accumulates pages of referrers, and bounds their number and size.
 type referrerList struct {
-	referrers    []oci.Descriptor
-	bytes        int
-	attestations int // how many of BuildKit's attestations were left out
+	referrers []oci.Descriptor
+	bytes     int
+	filter    oci.ReferrerFilter
 }
 
 // isEmpty reports whether the registry has listed nothing so far.
 func (l *referrerList) isEmpty() bool {
-	return l.bytes == 0 && l.attestations == 0
+	return l.bytes == 0
 }
 
 func (l *referrerList) addPage(page []v1.Descriptor) error {
 	for _, d := range page {
-		if d.ArtifactType == oci.TypeBuildAttestation {
-			l.attestations++
+		if !l.filter.Passes(d.ArtifactType) {
 			continue
 		}
 

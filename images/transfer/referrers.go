@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 
@@ -28,9 +29,14 @@ func (c *referrerCache) lookUp(
 		manifests, err := list()
 
 		bySubject := make(map[digest.Digest][]digest.Digest)
-		for _, d := range manifests {
-			if target := subjectOf(ctx, source, repo, d); target != "" {
+		filters := make(map[digest.Digest]oci.ReferrerFilter)
+
+		for _, d := range slices.Sorted(slices.Values(manifests)) {
+			target, artifactType := subjectOf(ctx, source, repo, d)
+			filter := filters[target]
+			if target != "" && filter.Passes(artifactType) {
 				bySubject[target] = append(bySubject[target], d)
+				filters[target] = filter
 			}
 		}
 		return foundReferrers{bySubject: bySubject, err: err}
@@ -39,21 +45,21 @@ func (c *referrerCache) lookUp(
 	return found.bySubject[subject], found.err
 }
 
-// subjectOf returns the subject of a manifest, or "" if the manifest has no subject, can't be read, or is one of
-// BuildKit's attestations.
-func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest) digest.Digest {
+// subjectOf returns the subject and the artifact type of a manifest. Both are empty if the manifest has no subject or
+// can't be read.
+func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest) (digest.Digest, string) {
 	if _, err := oci.ParseDigest(string(d)); err != nil || ctx.Err() != nil {
-		return ""
+		return "", ""
 	}
 
 	_, body, err := source.Manifest(ctx, repo, string(d))
 	if err != nil {
-		return ""
+		return "", ""
 	}
 
 	subject := inspect.Subject(body)
-	if subject == "" || inspect.DecodeManifest(body).ArtifactType == oci.TypeBuildAttestation {
-		return ""
+	if subject == "" {
+		return "", ""
 	}
-	return subject
+	return subject, inspect.DecodeManifest(body).ArtifactType
 }

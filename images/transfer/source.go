@@ -26,8 +26,8 @@ type ManifestSource interface {
 	// Manifest reads a manifest by digest. Copy passes a tag instead if Images gave no digest. The media type may be
 	// empty.
 	Manifest(ctx context.Context, repo, reference string) (mediaType string, body []byte, err error)
-	// Referrers lists the manifests that have the subject d. It may omit those that Images lists. It omits
-	// BuildKit's attestations, which are copied with the index that lists them.
+	// Referrers lists the manifests that have the subject d. It may omit those that Images lists. It omits those
+	// that don't pass an oci.ReferrerFilter.
 	Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error)
 }
 

@@ -18,6 +18,22 @@ const (
 // referrers of a platform. Each describes one build, so it belongs to that index, even if builds share the platform.
 const TypeBuildAttestation = "application/vnd.docker.attestation.manifest.v1+json"
 
+// ReferrerFilter selects the referrers of one manifest that are worth copying. BuildKit's attestations are copied with
+// their indexes, and a platform may have thousands. The filter passes only the first, so that a platform which is
+// copied without its index keeps a record of how it was built. The zero value is ready for use.
+type ReferrerFilter struct{ hasAttestation bool }
+
+// Passes reports whether the next referrer, which has the given artifact type, should be copied.
+func (f *ReferrerFilter) Passes(artifactType string) bool {
+	if artifactType != TypeBuildAttestation {
+		return true
+	}
+
+	isFirst := !f.hasAttestation
+	f.hasAttestation = true
+	return isFirst
+}
+
 var knownTypes = []string{TypeOCIManifest, TypeOCIIndex, TypeDockerManifest, TypeDockerList}
 
 func isKnownType(t string) bool { return slices.Contains(knownTypes, t) }

@@ -25,8 +25,12 @@ func TestAttestationsOfOtherBuildsStayInTheRegistry(t *testing.T) {
 		release := m.publish("1", index(platform, attestation(platform)))
 		signed := m.publish("", signature(platform))
 
+		// Whether a registry sorts its referrers by digest or by age, the last of them isn't the one that is copied.
 		var other object
 		for range 1100 { // This exceeds the limit on the referrers of one manifest.
+			m.publish("", attestation(platform))
+		}
+		for other.Digest < "sha256:8" {
 			other = m.publish("", attestation(platform))
 		}
 
@@ -36,11 +40,24 @@ func TestAttestationsOfOtherBuildsStayInTheRegistry(t *testing.T) {
 	})
 }
 
+func TestPlatformWithoutItsIndexKeepsItsAttestation(t *testing.T) {
+	withImportAndSync(t, func(m *migration) {
+		platform := m.publish("1", image(2020, layer()))
+		provenance := m.publish("", attestation(platform))
+
+		m.run("*")
+		m.wantImages("app", map[string]object{"1": platform, "@provenance": provenance})
+	})
+}
+
 func TestAttestationsOfOtherBuildsStayOutOfFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		platform := image(2020, layer())
-		release := map[string]object{"1": index(platform, attestation(platform))}
-		other := attestation(platform)
+		own, other := attestation(platform), attestation(platform)
+		if other.Digest < own.Digest {
+			own, other = other, own // The first attestation is always copied.
+		}
+		release := map[string]object{"1": index(platform, own)}
 
 		dir := tree{}.distribution("app", release).distribution("app", map[string]object{"2": index(platform, other)})
 		s.runImport(dir.write(t), selecting("", "app:1"))
