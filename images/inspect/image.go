@@ -31,6 +31,9 @@ type Selection struct {
 // Select returns manifest itself, unless it is an index. From an index it selects one of the platforms that are
 // present: the platform named want if possible, and otherwise the first one that has all of its layers.
 func (in *Inspection) Select(manifest Manifest, want string) Selection {
+	if cache, ok := manifest.asBuildCache(); ok {
+		return Selection{Manifest: cache}
+	}
 	if len(manifest.Manifests) == 0 {
 		return Selection{Manifest: manifest}
 	}

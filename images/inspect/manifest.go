@@ -80,6 +80,10 @@ const (
 // Kind classifies the manifest by its media types. Clients choose those freely, so the result is suitable for display
 // but not for security decisions.
 func (m Manifest) Kind() Kind {
+	if _, isCache := m.asBuildCache(); isCache {
+		return KindFile
+	}
+
 	switch m.Config.MediaType {
 	case "", v1.MediaTypeImageConfig, dockerConfigType:
 		// Cosign 2 and BuildKit give their attachments the configuration type of an image, but only JSON layers.

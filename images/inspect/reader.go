@@ -19,7 +19,7 @@ const MaxListed = 64 << 10
 // MaxDecoded is the size in bytes of the largest manifest that is decoded to judge an image's scans. It limits memory.
 const MaxDecoded = 512 << 10
 
-// maxCachedFiles is the capacity of Reader.files. Each entry takes about 200 bytes.
+// maxCachedFiles is the capacity of Reader.files and Reader.buildCaches. Each entry takes about 200 bytes.
 const maxCachedFiles = 16 << 10
 
 // Reader inspects the images in this node's copy of the replicated state. It never contacts an upstream, and leaves
@@ -29,11 +29,18 @@ type Reader struct {
 	openBlob func(context.Context, model.Blob) (io.ReadCloser, error)
 	// files caches Inspection.isFile, so that many small indexes can't make a listing decode the same large manifests.
 	files *cache.LRU[digest.Digest, bool]
+	// buildCaches holds the results of buildCacheSize.
+	buildCaches *cache.LRU[digest.Digest, int64]
 }
 
 // NewReader returns a Reader that reads manifests from state, and configurations through openBlob.
 func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.ReadCloser, error)) *Reader {
-	return &Reader{state: state, openBlob: openBlob, files: cache.New[digest.Digest, bool](maxCachedFiles)}
+	return &Reader{
+		state:       state,
+		openBlob:    openBlob,
+		files:       cache.New[digest.Digest, bool](maxCachedFiles),
+		buildCaches: cache.New[digest.Digest, int64](maxCachedFiles),
+	}
 }
 
 // Has reports whether the repository has the manifest d.
