@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -26,6 +27,9 @@ type Evaluator struct {
 
 	policy fsm.Policy
 	rules  []*ruleEvaluator
+	// cacheRules applies the same rules to build caches, so that a cache never takes the place of an image.
+	cacheRules []*ruleEvaluator
+	isCache    cacheCheck
 	// isInIndex reports whether an index lists an image. It is set only if a rule keeps aliases.
 	isInIndex func(digest.Digest) bool
 
@@ -34,6 +38,9 @@ type Evaluator struct {
 	// deleted is the highest version tag that Keeps has rejected.
 	deleted versionedTag
 }
+
+// cacheCheck reports whether a manifest is a build cache. It reads the manifest, so it is called only where it matters.
+type cacheCheck func(digest.Digest) (bool, error)
 
 // versionedTag is a tag whose name is a version number, together with the parsed version.
 type versionedTag struct {
@@ -49,11 +56,10 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 // NewEvaluator prepares to evaluate a policy's retention rules against the tags of a repository. It fails only if the
 // state can't be read.
 func NewEvaluator(state *fsm.State, name oci.Repo, policy fsm.Policy) (*Evaluator, error) {
-	keepsVersions := func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 }
 	keepsAliases := slices.ContainsFunc(policy.Retention, func(rule fsm.RetentionRule) bool { return rule.KeepAliases })
 
 	var tags []fsm.TagAt
-	if keepsAliases || slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
+	if keepsAliases || keepsVersions(policy) {
 		err := state.EachTag(name, func(tag fsm.TagAt) {
 			if _, isVersion := oci.ParseVersion(tag.Tag); isVersion || keepsAliases {
 				tags = append(tags, tag)
@@ -64,7 +70,10 @@ func NewEvaluator(state *fsm.State, name oci.Repo, policy fsm.Policy) (*Evaluato
 		}
 	}
 
-	r := newEvaluator(policy, tags)
+	manifests := inspect.NewReader(state, nil)
+	isCache := func(d digest.Digest) (bool, error) { return manifests.IsBuildCache(name, d) }
+
+	r := newEvaluator(policy, tags, isCache)
 	if keepsAliases {
 		r.isInIndex = func(d digest.Digest) bool {
 			indexes, err := state.IndexesOf(name, d, maxExaminedIndexes)
@@ -76,19 +85,43 @@ func NewEvaluator(state *fsm.State, name oci.Repo, policy fsm.Policy) (*Evaluato
 
 // newEvaluator prepares each of the policy's rules, given the version tags of a repository, or all its tags if a rule
 // keeps aliases.
-func newEvaluator(policy fsm.Policy, tags []fsm.TagAt) *Evaluator {
-	r := &Evaluator{policy: policy, kept: make(map[digest.Digest]versionedTag)}
+func newEvaluator(policy fsm.Policy, tags []fsm.TagAt, isCache cacheCheck) *Evaluator {
+	r := &Evaluator{policy: policy, isCache: isCache, kept: make(map[digest.Digest]versionedTag)}
 
-	versions := sortByVersion(tags)
-	for _, rule := range policy.RetentionRules() {
-		evaluator := newRuleEvaluator(rule, versions)
-		if rule.KeepAliases {
-			evaluator.findImages(policy, tags)
+	var imageVersions, cacheVersions []versionedTag
+	if keepsVersions(policy) {
+		for _, tag := range sortByVersion(tags) {
+			if r.isImage(tag.Digest) {
+				imageVersions = append(imageVersions, tag)
+			} else {
+				cacheVersions = append(cacheVersions, tag)
+			}
 		}
-		r.rules = append(r.rules, evaluator)
+	}
+
+	for _, rule := range policy.RetentionRules() {
+		images := newRuleEvaluator(rule, "image", imageVersions)
+		caches := newRuleEvaluator(rule, "build cache", cacheVersions)
+		if rule.KeepAliases {
+			images.findImages(policy, tags)
+			caches.keptFor = images.keptFor
+		}
+
+		r.rules = append(r.rules, images)
+		r.cacheRules = append(r.cacheRules, caches)
 	}
 
 	return r
+}
+
+func keepsVersions(policy fsm.Policy) bool {
+	return slices.ContainsFunc(policy.RetentionRules(), func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 })
+}
+
+// isImage reports whether a manifest is known not to be a build cache.
+func (r *Evaluator) isImage(d digest.Digest) bool {
+	isCache, err := r.isCache(d)
+	return err == nil && !isCache
 }
 
 // sortByVersion returns the tags that are version numbers, highest first.
@@ -121,7 +154,7 @@ func (r *Evaluator) Keeps(info fsm.TagInfo) (keep bool, reason string) {
 		switch {
 		case keep && tag.isAbove(r.kept[tag.Digest]):
 			r.kept[tag.Digest] = tag
-		case !keep && tag.isAbove(r.deleted):
+		case !keep && tag.isAbove(r.deleted) && r.isImage(tag.Digest):
 			r.deleted = tag
 		}
 	}
@@ -140,7 +173,7 @@ func (r *Evaluator) Inversion() (deleted, kept oci.Tag, found bool) {
 	var closest versionedTag
 	for _, tag := range r.kept {
 		isComparable := tag.version.IsBare == r.deleted.version.IsBare
-		if !isComparable || !r.deleted.isAbove(tag) {
+		if !isComparable || !r.deleted.isAbove(tag) || !r.isImage(tag.Digest) {
 			continue
 		}
 
@@ -170,10 +203,20 @@ func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 
 	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
 	var toKeep, toDelete []string
-	for _, rule := range r.rules {
+	for i, rule := range r.rules {
 		isSelected := pattern.MatchTag(string(info.Tag), rule.Tags...)
 		if !isSelected && !rule.selectedImages[info.Digest] {
 			continue
+		}
+
+		if rule.counts(info.Tag) {
+			isCache, err := r.isCache(info.Digest)
+			if err != nil {
+				return true, "its manifest can't be read"
+			}
+			if isCache {
+				rule = r.cacheRules[i]
+			}
 		}
 
 		if keeps, why := rule.decideWithAliases(info); keeps {
@@ -195,10 +238,10 @@ func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 }
 
 // deletionReason explains to users why a retention rule doesn't keep a tag.
-func deletionReason(rule fsm.RetentionRule, unusedFor string) string {
+func deletionReason(rule fsm.RetentionRule, noun, unusedFor string) string {
 	var unmet []string
 	if rule.KeepLast > 0 {
-		unmet = append(unmet, "not "+among(rule.KeepLast, "newest image"))
+		unmet = append(unmet, "not "+among(rule.KeepLast, "newest "+noun))
 	}
 	if rule.KeepVersions > 0 {
 		unmet = append(unmet, "not "+among(rule.KeepVersions, "highest version"))

@@ -20,7 +20,7 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 			Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.FromString(fmt.Sprint(image))}, Unused: 24 * unused,
 		}
 	}
-	keep := newEvaluator(fsm.Policy{
+	keep := withoutCaches(fsm.Policy{
 		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: []string{"release-*"}, Immutable: []string{"v*"},
 	}, nil)
 	for _, test := range []struct {
@@ -47,13 +47,13 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 		"not used for 40 days":       {KeepUsed: 30 * 24},
 		"matches no pattern to keep": {KeepTags: []string{"release-*"}},
 	} {
-		rules := newEvaluator(p, nil)
+		rules := withoutCaches(p, nil)
 		rules.Keeps(tag("latest", 1, 40))
 		if keeps, got := rules.Keeps(tag("pr-1", 2, 40)); keeps || got != why {
 			t.Errorf("Keeps(pr-1) = %t, %q, want false, %q", keeps, got, why)
 		}
 	}
-	if keeps, _ := newEvaluator(fsm.Policy{}, nil).Keeps(tag("x", 1, 9999)); !keeps {
+	if keeps, _ := withoutCaches(fsm.Policy{}, nil).Keeps(tag("x", 1, 9999)); !keeps {
 		t.Error("an empty policy deletes a tag, want it kept")
 	}
 }
@@ -82,7 +82,7 @@ func TestRetentionKeepsTheVersionsThatThePolicySelects(t *testing.T) {
 		{fsm.Policy{KeepLast: 1}, "1234567 1.2", "1234567", ""},
 	} {
 		tags := tagsOfImages(test.images)
-		retention := newEvaluator(test.policy, tags)
+		retention := withoutCaches(test.policy, tags)
 		var kept []string
 		for _, tag := range tags {
 			if keeps, _ := retention.Keeps(fsm.TagInfo{Tag: tag.Tag, Move: fsm.Move{Digest: tag.Digest}}); keeps {
@@ -125,7 +125,7 @@ func TestRetentionExplainsItsDecisionsOnPrereleases(t *testing.T) {
 		{1, "2.0-rc1 1.4", "a pre-release with no higher release"},
 	} {
 		tags := tagsOfImages(test.images)
-		retention := newEvaluator(fsm.Policy{KeepVersions: test.keepVersions}, tags)
+		retention := withoutCaches(fsm.Policy{KeepVersions: test.keepVersions}, tags)
 
 		_, got := retention.Keeps(fsm.TagInfo{Tag: tags[0].Tag, Move: fsm.Move{Digest: tags[0].Digest}})
 		if got != test.want {
@@ -144,7 +144,7 @@ func keptTags(policy fsm.Policy, names []string) []string {
 	}
 
 	var kept []string
-	retention := newEvaluator(policy, tags)
+	retention := withoutCaches(policy, tags)
 	for _, tag := range tags {
 		if keep, _ := retention.Keeps(fsm.TagInfo{Tag: tag.Tag, Move: fsm.Move{Digest: tag.Digest}}); keep {
 			kept = append(kept, string(tag.Tag))
@@ -184,6 +184,45 @@ func TestScopedRetentionMatchesModel(t *testing.T) {
 		})
 		if got := keptTags(policy, tags); !slices.Equal(got, want) {
 			t.Fatalf("%+v keeps %v of %v, want %v", policy, got, tags, want)
+		}
+	}
+}
+
+func withoutCaches(policy fsm.Policy, tags []fsm.TagAt) *Evaluator {
+	return newEvaluator(policy, tags, func(digest.Digest) (bool, error) { return false, nil })
+}
+
+func TestBuildCachesAreCountedSeparately(t *testing.T) {
+	tags := []fsm.TagAt{
+		{Tag: "new", Digest: "damaged"},
+		{Tag: "4.0", Digest: "cache-2"},
+		{Tag: "3.0", Digest: "cache-1"},
+		{Tag: "2.0", Digest: "image-2"},
+		{Tag: "1.0", Digest: "image-1"},
+	}
+	isCache := func(d digest.Digest) (bool, error) {
+		if d == "damaged" {
+			return false, &fsm.DamagedManifestError{}
+		}
+		return strings.HasPrefix(string(d), "cache"), nil
+	}
+
+	for _, rule := range []fsm.RetentionRule{{KeepLast: 1}, {KeepVersions: 1}, {KeepLast: 1, KeepAliases: true}} {
+		rule.Tags = []string{"*"}
+		evaluator := newEvaluator(fsm.Policy{Retention: []fsm.RetentionRule{rule}}, tags, isCache)
+
+		var kept []string
+		for _, tag := range tags {
+			if keeps, _ := evaluator.Keeps(fsm.TagInfo{Tag: tag.Tag, Move: fsm.Move{Digest: tag.Digest}}); keeps {
+				kept = append(kept, string(tag.Tag))
+			}
+		}
+
+		if got, want := strings.Join(kept, " "), "new 4.0 2.0"; got != want {
+			t.Errorf("the rule %+v keeps %s, want %s", rule, got, want)
+		}
+		if higher, lower, found := evaluator.Inversion(); found {
+			t.Errorf("the rule %+v warns that %s goes while %s stays, want no warning about a cache", rule, higher, lower)
 		}
 	}
 }

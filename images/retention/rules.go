@@ -13,10 +13,12 @@ import (
 	"pier/internal/pattern"
 )
 
-// ruleEvaluator applies one retention rule to the tags of one repository.
+// ruleEvaluator applies one retention rule either to the images or to the build caches of one repository.
 type ruleEvaluator struct {
 	fsm.RetentionRule
 
+	// noun is what the reasons call the things that are counted.
+	noun string
 	// scope is added to each reason, to tell users which rule it comes from.
 	scope string
 	// newest holds the images that KeepLast has kept so far.
@@ -36,9 +38,10 @@ type ruleEvaluator struct {
 }
 
 // newRuleEvaluator prepares a rule, given the repository's version tags with the highest first.
-func newRuleEvaluator(rule fsm.RetentionRule, versions []versionedTag) *ruleEvaluator {
+func newRuleEvaluator(rule fsm.RetentionRule, noun string, versions []versionedTag) *ruleEvaluator {
 	e := &ruleEvaluator{
 		RetentionRule: rule,
+		noun:          noun,
 		newest:        make(map[digest.Digest]bool),
 		lowest:        oci.Version{IsBare: true, IsPrerelease: true}, // This value is lower than any real version.
 		highest:       make(map[digest.Digest]oci.Version),
@@ -118,6 +121,11 @@ func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagAt) {
 	}
 }
 
+// counts reports whether a tag competes with others for a limited number of places.
+func (e *ruleEvaluator) counts(tag oci.Tag) bool {
+	return (e.KeepLast > 0 || e.KeepVersions > 0) && !pattern.MatchTag(string(tag), e.KeepTags...)
+}
+
 // decideWithAliases is like decide, but also applies KeepAliases.
 func (e *ruleEvaluator) decideWithAliases(info fsm.TagInfo) (keep bool, reason string) {
 	keep, reason = e.decide(info)
@@ -141,7 +149,7 @@ func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 
 	if !e.tie.IsZero() && info.Pushed.Equal(e.tie) && !e.newest[info.Digest] {
 		e.newest[info.Digest] = true
-		return true, "imported with the same date as " + among(e.KeepLast, "newest image")
+		return true, "imported with the same date as " + among(e.KeepLast, "newest "+e.noun)
 	}
 
 	if e.places < e.KeepLast && !e.newest[info.Digest] {
@@ -154,7 +162,7 @@ func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 		}
 	}
 	if e.newest[info.Digest] {
-		return true, among(e.KeepLast, "newest image")
+		return true, among(e.KeepLast, "newest "+e.noun)
 	}
 
 	if version, isKept := e.keptVersion(info); isKept {
@@ -166,7 +174,7 @@ func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 		return true, "used " + unusedFor + " ago"
 	}
 
-	return false, deletionReason(e.RetentionRule, unusedFor)
+	return false, deletionReason(e.RetentionRule, e.noun, unusedFor)
 }
 
 // keptVersion reports whether KeepVersions keeps a tag, and returns the version for which it does so.

@@ -93,6 +93,9 @@ var bugs = []bug{
 	{"retention-ignores-its-scope", []edit{
 		{"images/retention/retention.go", "isSelected := pattern.", "isSelected := true || pattern."},
 	}},
+	{"build-caches-displace-images", []edit{
+		{"images/retention/retention.go", "rule = r.cacheRules[i]", "rule = r.rules[i]"},
+	}},
 	{"owner-overrides-the-administrators", []edit{
 		{"fsm/policies_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},
 	}},

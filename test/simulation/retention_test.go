@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/test/kit/buildkit"
+	testimage "pier/test/kit/image"
 )
 
 // The model of retention follows docs/guides/retention.md and docs/reference/policies.md, and shares no code with Pier.
-// Each tag has its own image.
+// Each tag has its own image or build cache.
 
 // branchBuild is a version tag with an unknown suffix, whose number is higher than that of every release.
 const branchBuild = "2.0-next.1"
@@ -66,6 +68,13 @@ func (s *simulation) anyRetentionRules() []client.RetentionRule {
 	return shuffled(s, rules)[:1+s.random.IntN(3)]
 }
 
+func newBuildCache(repo, tag string) image {
+	cache := buildkit.NewSource().Cache(buildkit.Current)
+	blobs := testimage.ByDigest(cache.Blobs...)
+
+	return image{Repo: repo, Tag: tag, Blobs: blobs, Manifest: cache.Root.Body, Digest: cache.Root.Digest}
+}
+
 // applyScopedRetention pushes random tags, and lets the owner or an administrator set random rules for them. Retention
 // must delete exactly the tags that the model expects.
 func applyScopedRetention(s *simulation) bool {
@@ -73,14 +82,27 @@ func applyScopedRetention(s *simulation) bool {
 	policy := client.Policy{Pattern: project + "/app", Retention: s.anyRetentionRules()}
 
 	tags := shuffled(s, retentionTags)[:7]
+
+	var imageTags, cacheTags []string
 	for _, tag := range tags {
-		if s.push(via, newImage(policy.Pattern, tag)) != nil {
+		img := newImage(policy.Pattern, tag)
+		if s.oneIn(3) {
+			img = newBuildCache(policy.Pattern, tag)
+			cacheTags = append(cacheTags, tag)
+		} else {
+			imageTags = append(imageTags, tag)
+		}
+
+		if s.push(via, img) != nil {
 			return false
 		}
 	}
 
+	// Images and build caches are counted separately.
+	expired := slices.Concat(expiredTags(policy.Retention, imageTags), expiredTags(policy.Retention, cacheTags))
+
 	var deletions []image
-	for _, tag := range expiredTags(policy.Retention, tags) {
+	for _, tag := range expired {
 		s.notef("retention must delete %s", tag)
 		deletions = append(deletions, image{Repo: policy.Pattern, Tag: tag})
 	}

@@ -12,6 +12,7 @@ import (
 	"pier/images"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
+	"pier/test/kit/buildkit"
 )
 
 // pushTags creates count tags for a single image in the repository, using one state machine command.
@@ -67,5 +68,23 @@ func TestForecastCountsAllPagesOfTags(t *testing.T) {
 		r.expectEqual(forecast.Deletes, 1002)
 		r.expectEqual(len(forecast.Decisions), 1001)
 		r.expectEqual(forecast.Incomplete, false)
+	})
+}
+
+func TestRetentionDeletesNoImageForABuildCache(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		for _, tag := range []string{"oldest", "previous", "main"} {
+			r.PushExport("app", tag, buildkit.NewSource().Build(buildkit.Current))
+		}
+		for i, form := range []buildkit.Form{buildkit.Current, buildkit.Older, buildkit.Current} {
+			r.PushExport("app", fmt.Sprint("cache-", i), buildkit.NewSource().Cache(form))
+		}
+
+		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 2}})
+		r.Must(r.all.ApplyRetention(ctx, images.Step{}))
+
+		tags, _, err := r.Nodes[0].State.Tags("app", "", 10)
+		r.Must(tags, err)
+		r.expectEqual(tags, []oci.Tag{"cache-1", "cache-2", "main", "previous"})
 	})
 }
