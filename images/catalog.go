@@ -227,15 +227,15 @@ func (c *Catalog) Description(ctx context.Context, repo oci.Repo) string {
 		return info.Description
 	}
 
-	if d, err := c.state.ResolveTag(repo, "latest"); err == nil {
+	if d, err := c.state.ResolveTag(repo, "latest"); err == nil && !c.IsBuildCache(repo, d) {
 		return c.inspector.Description(ctx, repo, d)
 	}
 
-	newest, _, err := c.NewestTags(repo, "", 1)
-	if err != nil || len(newest) == 0 {
+	newest, err := c.NewestImage(ctx, repo)
+	if err != nil || newest == nil {
 		return ""
 	}
-	return c.inspector.Description(ctx, repo, newest[0].Digest)
+	return c.inspector.Description(ctx, repo, newest.Digest)
 }
 
 // RevealsOldDigest reports whether an event could give away the digest of an image that was replaced or deleted.

@@ -2,6 +2,7 @@ package images
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
@@ -96,8 +97,41 @@ func (c *Catalog) NewestTags(repo oci.Repo, cursor string, n int) ([]fsm.TagInfo
 	return tags, cursor, nil
 }
 
+// NewestImage returns the newest tag that is neither an attachment nor a build cache. The result is nil if there is no
+// such tag among the newest 1,000, or if ctx ends during a long search. NewestImage returns fsm.ErrNameUnknown if the
+// repository doesn't exist.
+func (c *Catalog) NewestImage(ctx context.Context, repo oci.Repo) (*fsm.TagInfo, error) {
+	const batch = 5
+
+	cursor := ""
+	for range maxScannedTags / batch {
+		tags, next, err := c.state.TagsByTime(repo, cursor, batch)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, tag := range tags {
+			if !inspect.IsAttachmentTag(tag.Tag) && !c.IsBuildCache(repo, tag.Digest) {
+				return &tag, nil
+			}
+		}
+
+		if next == "" || ctx.Err() != nil {
+			break
+		}
+		cursor = next
+	}
+	return nil, nil
+}
+
+// IsBuildCache reports whether a manifest is a build cache. It is false if the manifest can't be read.
+func (c *Catalog) IsBuildCache(repo oci.Repo, d digest.Digest) bool {
+	isCache, _ := c.inspector.IsBuildCache(repo, d)
+	return isCache
+}
+
 // MovedTags returns up to n tags that have changed since they were first set: latest, and then the others among the 500
-// newest tags. It returns fsm.ErrNameUnknown if the repository doesn't exist.
+// newest tags. It leaves out build caches, and returns fsm.ErrNameUnknown if the repository doesn't exist.
 func (c *Catalog) MovedTags(repo oci.Repo, n int) ([]oci.Tag, error) {
 	const maxCandidates = 500
 
@@ -116,7 +150,7 @@ func (c *Catalog) MovedTags(repo oci.Repo, n int) ([]oci.Tag, error) {
 			return nil, err
 		}
 
-		if len(moves) > 1 && !slices.Contains(moved, candidate.Tag) {
+		if len(moves) > 1 && !slices.Contains(moved, candidate.Tag) && !c.IsBuildCache(repo, candidate.Digest) {
 			moved = append(moved, candidate.Tag)
 		}
 		if len(moved) == n {
@@ -261,7 +295,7 @@ func (c *Catalog) sortTags(repo oci.Repo, tags []sortableTag, order TagOrder) {
 		}
 		if order == BySize {
 			info, _ := c.state.StatManifest(repo, tag.Digest) // An image that was just deleted sorts as empty.
-			tags[i].size = info.ImageSize
+			tags[i].size = c.inspector.Size(repo, tag.Digest, info.ImageSize)
 		}
 	}
 

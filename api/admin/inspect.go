@@ -49,7 +49,7 @@ func (rs Repositories) inspectImage(
 		Repository: in.Repository,
 		Digest:     d.String(),
 		MediaType:  info.MediaType,
-		Bytes:      info.ImageSize,
+		Bytes:      rs.images.Inspector.Size(repo, d, info.ImageSize),
 		Stored:     info.Created,
 		By:         info.By,
 	}

@@ -134,7 +134,7 @@ func (rs Repositories) describeTag(ctx context.Context, in client.ListRequest, i
 	tag := client.Tag{
 		Name:   string(info.Tag),
 		Digest: info.Digest.String(),
-		Bytes:  info.ImageSize,
+		Bytes:  rs.images.Inspector.Size(repo, info.Digest, info.ImageSize),
 		Moved:  info.Time,
 		By:     info.By,
 		Pushed: info.Pushed,
@@ -181,6 +181,9 @@ func (rs Repositories) tagHistory(_ context.Context, _ *httpauth.Session, in cli
 	}
 
 	moves, err := rs.images.Catalog.HistoryPage(oci.Repo(in.Repository), oci.Tag(in.Tag), in.Skip, client.HistoryPageSize)
+	for i, move := range moves {
+		moves[i].ImageSize = rs.images.Inspector.Size(oci.Repo(in.Repository), move.Digest, move.ImageSize)
+	}
 	return convertAll(moves, clientMove), err
 }
 

@@ -74,7 +74,7 @@ type Repository struct {
 	Visibility        Visibility
 	// Quotas lists the quotas that apply to this repository alone.
 	Quotas []Quota
-	// Newest is the repository's newest tag, or nil if it has no tags.
+	// Newest is the repository's newest tag apart from build caches, or nil if there is none.
 	Newest *Tag
 }
 

@@ -101,6 +101,8 @@ type Tag struct {
 
 	// Reports is nil if the page doesn't show reports for this image.
 	Reports *Reports
+	// IsBuildCache is set for a cache of BuildKit, for which pages offer no pull command.
+	IsBuildCache bool
 }
 
 // First is the welcome page for visitors who can't see any repository. It explains how to push a first image.
@@ -269,6 +271,7 @@ type Image struct {
 	Configuration []Fact
 	Variables     []Fact
 	Labels        []Fact
+	Annotations   []Fact
 	Created       time.Time
 
 	Attachments []Attachment

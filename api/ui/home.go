@@ -98,7 +98,7 @@ func (p homePage) findTags(ctx context.Context, s *httpauth.Session, text string
 			Repository: string(ref.Repo),
 			Name:       string(ref.Tag),
 			Kind:       p.images.kind(ref.Repo, tag.Digest),
-			Bytes:      tag.ImageSize,
+			Bytes:      p.images.inspector.Size(ref.Repo, tag.Digest, tag.ImageSize),
 			Pushed:     tag.Pushed,
 			By:         tag.By,
 			Signed:     html.Signed{Missing: missing, Unread: err != nil},

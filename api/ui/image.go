@@ -112,7 +112,6 @@ func (im imageViews) heading(s *httpauth.Session, ref reference, info fsm.Manife
 			Repository: string(ref.repo),
 			Digest:     info.Digest.String(),
 			Aliases:    slices.DeleteFunc(im.catalog.Names(ref.repo, info.Digest), isRequestedTag),
-			Bytes:      info.ImageSize,
 			Pushed:     info.Created,
 			By:         info.By,
 		},
@@ -149,6 +148,7 @@ func (im imageViews) addContents(r *http.Request, s *httpauth.Session, page *htm
 	manifest := inspection.Manifest(info.Digest, inspect.MaxShownManifest)
 
 	page.Kind = html.Kind(manifest.Kind())
+	page.IsBuildCache = im.catalog.IsBuildCache(repo, info.Digest)
 	if subject := im.catalog.Subject(s, repo, info.Digest, manifest); subject != "" {
 		page.Subject = im.referenceTo(repo, subject)
 	}
@@ -156,9 +156,9 @@ func (im imageViews) addContents(r *http.Request, s *httpauth.Session, page *htm
 	selected := inspection.Select(manifest, r.URL.Query().Get("platform"))
 	page.Platform = selected.Platform.Name
 	page.Platforms = inspect.PresentNames(selected.Platforms, maxRows)
-	page.NoPlatform = len(manifest.Manifests) > 0 && selected.Platform.Digest == ""
+	page.NoPlatform = len(manifest.Manifests) > 0 && selected.Platform.Digest == "" && !page.IsBuildCache
 
-	page.Bytes = info.ImageSize
+	page.Bytes = im.inspector.Size(repo, info.Digest, info.ImageSize)
 	if platform, err := im.catalog.StatManifest(repo, selected.Platform.Digest); err == nil {
 		page.Bytes = platform.ImageSize
 	}
@@ -169,11 +169,15 @@ func (im imageViews) addContents(r *http.Request, s *httpauth.Session, page *htm
 	page.Signed = im.signed(ctx, images.Reference{Repo: repo, Tag: oci.Tag(page.Name), Digest: info.Digest})
 	page.Attachments, page.More = attachmentRows(inspection, info.Digest, selected.Platform.Digest)
 
-	if page.Kind == html.KindImage {
+	switch {
+	case page.IsBuildCache:
+		addConfiguration(page, selected.Manifest, inspect.Config{})
+	case page.Kind == html.KindImage:
+		page.Annotations = annotationsOf(manifest, selected.Manifest)
 		addConfiguration(page, selected.Manifest, im.inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig))
 		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, selected.Platform)
 		offerDismissal(s, page.Reports)
-	} else {
+	default:
 		from, _ := strconv.ParseUint(r.URL.Query().Get("from"), 10, 24)
 		page.Artifact = im.artifact(ctx, repo, info, selected.Manifest, int(from))
 	}
@@ -252,6 +256,17 @@ func addConfiguration(page *html.Image, manifest inspect.Manifest, config inspec
 		page.Variables = append(page.Variables, html.Fact{Name: name, Value: value})
 	}
 	page.Labels = sortedFacts(runtime.Labels)
+}
+
+// annotationsOf returns the annotations of an image, followed by those that its selected platform adds.
+func annotationsOf(image, platform inspect.Manifest) []html.Fact {
+	facts := sortedFacts(image.Annotations)
+	for _, fact := range sortedFacts(platform.Annotations) {
+		if !slices.Contains(facts, fact) {
+			facts = append(facts, fact)
+		}
+	}
+	return facts
 }
 
 // sortedFacts returns the first maxRows labels or annotations, sorted by name.

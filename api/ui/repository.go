@@ -172,7 +172,8 @@ func (p repositoryPages) addTags(r *http.Request, s *httpauth.Session, page *htm
 }
 
 // suggestedTag chooses the tag for the main pull command, since the newest one is often a test build. It prefers
-// "latest" unless the list is filtered, then the first listed version, and then the first row. It skips blocked images.
+// "latest" unless the list is filtered, then the first listed version, and then the first row. It skips blocked images
+// and build caches.
 func (p repositoryPages) suggestedTag(ctx context.Context, page *html.Tags) *html.Tag {
 	var preferred []html.Tag
 
@@ -190,7 +191,14 @@ func (p repositoryPages) suggestedTag(ctx context.Context, page *html.Tags) *htm
 	}
 
 	for _, row := range slices.Concat(preferred, page.Tags) {
-		if len(row.Signed.Missing) == 0 {
+		if len(row.Signed.Missing) == 0 && !row.IsBuildCache {
+			return &row
+		}
+	}
+
+	// Build caches may have pushed all images off the page.
+	if newest, _ := p.catalog.NewestImage(ctx, repo); newest != nil && page.Filter == "" {
+		if row := p.images.tag(ctx, repo, *newest); len(row.Signed.Missing) == 0 {
 			return &row
 		}
 	}

@@ -290,7 +290,7 @@ func (l *repositoryList) rows(ctx context.Context, entries []*listEntry) ([]html
 	var rows []html.Repository
 	for _, entry := range entries {
 		repo := oci.Repo(entry.name)
-		newest, _, err := l.catalog.NewestTags(repo, "", 1)
+		newest, err := l.catalog.NewestImage(ctx, repo)
 		if err != nil {
 			// The repository was deleted after it was listed.
 			continue
@@ -308,8 +308,8 @@ func (l *repositoryList) rows(ctx context.Context, entries []*listEntry) ([]html
 			Visibility:  l.visibility(entry.name),
 			Quotas:      quotas,
 		}
-		if len(newest) > 0 {
-			row.Newest = new(l.images.tag(ctx, repo, newest[0]))
+		if newest != nil {
+			row.Newest = new(l.images.tag(ctx, repo, *newest))
 		}
 		rows = append(rows, row)
 	}

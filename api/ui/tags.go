@@ -26,7 +26,7 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		Name:       string(tag.Tag),
 		Kind:       html.KindImage,
 		Digest:     tag.Digest.String(),
-		Bytes:      tag.ImageSize,
+		Bytes:      im.inspector.Size(repo, tag.Digest, tag.ImageSize),
 		Pushed:     tag.Pushed,
 		By:         tag.By,
 		Pulled:     tag.Pulled,
@@ -35,6 +35,7 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 	}
 	if len(row.Platforms) == 0 {
 		row.Kind = im.kind(repo, tag.Digest)
+		row.IsBuildCache = im.catalog.IsBuildCache(repo, tag.Digest)
 	}
 
 	if names := im.catalog.Names(repo, tag.Digest); len(names) > 0 {
