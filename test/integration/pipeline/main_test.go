@@ -1,0 +1,12 @@
+package pipeline
+
+import (
+	"testing"
+
+	"pier/test/kit/ramdisk"
+)
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
+}
