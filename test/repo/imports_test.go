@@ -78,7 +78,7 @@ var arrows = map[string][]string{
 		"images/signature",
 	},
 	"images/bucket":    {"blobsync", "blobsync/placement", "fsm", "images", "images/propose"},
-	"images/retention": {"fsm"},
+	"images/retention": {"fsm", "images/inspect"},
 	"images/propose":   {"cluster", "fsm"},
 	"images/overview":  {"fsm", "images", "images/inspect", "images/report"},
 	"images/inspect":   {"fsm"},
@@ -144,6 +144,7 @@ var arrows = map[string][]string{
 		"cmd/pier/commands/security", "cmd/pier/commands/server", "cmd/pier/commands/setup",
 	},
 	"test/kit/bubble":    {},
+	"test/kit/buildkit":  {"test/kit/image"},
 	"test/kit/cosign":    {"test/kit/image"},
 	"test/kit/image":     {},
 	"test/kit/golden":    {},
@@ -166,6 +167,7 @@ var tools = []string{
 	"test/kit/diff", "test/kit/tier", "test/kit/ramdisk", "test/kit/statefile",
 	"test/kit/bubble", "test/kit/testca", "test/kit/faultnet", "test/kit/image", "test/kit/oidc", "test/kit/ports",
 	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
+	"test/kit/buildkit",
 }
 
 // This test checks the table of allowed imports itself, so that a new entry can't allow an import from a higher layer.
