@@ -11,7 +11,8 @@ import (
 )
 
 // BenchmarkPullFirstRelease compares the pulls of the first release from two registries: one on the day of that
-// release, and one after many more builds. The goal for warm-ratio is at most 2.
+// release, and one after many more builds. The goal for warm-ratio is at most 2. The builds sync many small files, so
+// run it with TMPDIR=/dev/shm.
 func BenchmarkPullFirstRelease(b *testing.B) {
 	b.Run("year", func(b *testing.B) {
 		comparePulls(b, func(p *pipeline) {
