@@ -1,7 +1,9 @@
 package mirror_test
 
 import (
+	"cmp"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -94,7 +96,10 @@ func fallbackTagPath(img harness.Image) string {
 func TestAttestationIsCachedWithItsPlatform(t *testing.T) {
 	withBothForms(t, 1, func(s builder) {
 		b := s.build("1", s.newPlatform(), s.newPlatform())
-		otherBuild := s.build("2", b.platforms...)
+
+		// Of all attestations among a platform's referrers, only the one with the lowest digest is fetched in any case.
+		otherBuild := slices.MaxFunc([]build{s.build("2", b.platforms...), s.build("3", b.platforms...)},
+			func(x, y build) int { return cmp.Compare(x.attestations[0].Digest, y.attestations[0].Digest) })
 		signature := s.publishReferrer(b.attestations[0])
 
 		s.pullPlatform(b)

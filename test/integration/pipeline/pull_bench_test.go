@@ -1,6 +1,8 @@
 package pipeline
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
 	"time"
@@ -39,6 +41,7 @@ func BenchmarkPullFirstRelease(b *testing.B) {
 func comparePulls(b *testing.B, age func(*pipeline)) {
 	registries := []*pipeline{newPipeline(b), newPipeline(b)}
 	for _, p := range registries {
+		p.skipNetwork()
 		p.setPolicy(client.Policy{Pattern: "**", Quota: 1 << 30})
 		p.runDay(0)
 	}
@@ -66,7 +69,30 @@ func comparePulls(b *testing.B, age func(*pipeline)) {
 func (p *pipeline) emptyCaches() {
 	p.node.Renew()
 	p.node.StopBackground()
+	p.skipNetwork()
 	p.Want(p.Do("GET", "/v2/", nil, p.As("cluster")), 200, "")
+}
+
+// skipNetwork sends the requests straight to the node's handler. The latency of the simulated network would otherwise
+// make up nearly all of a pull's time, and hide any difference.
+func (p *pipeline) skipNetwork() {
+	p.Client.Transport = directTransport{p.node.API.Handler()}
+}
+
+type directTransport struct{ handler http.Handler }
+
+func (t directTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	incoming := httptest.NewRequest(request.Method, request.URL.String(), request.Body)
+	incoming.Header = request.Header
+	incoming.ContentLength = request.ContentLength
+	incoming.RemoteAddr = "127.0.0.1:1"
+
+	recorder := httptest.NewRecorder()
+	t.handler.ServeHTTP(recorder, incoming)
+
+	response := recorder.Result()
+	response.Request = request
+	return response, nil
 }
 
 func (p *pipeline) timePull() time.Duration {

@@ -214,7 +214,8 @@ func parse(body []byte) v1.Manifest {
 // referrers lists the manifests whose subject has the given digest.
 func (r *repository) referrers(subject string) image.Index {
 	var index image.Index
-	for _, body := range r.manifests {
+	for _, d := range slices.Sorted(maps.Keys(r.manifests)) {
+		body := r.manifests[d]
 		manifest := parse(body)
 		if manifest.Subject == nil || manifest.Subject.Digest.String() != subject {
 			continue
