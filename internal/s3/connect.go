@@ -24,6 +24,8 @@ import (
 // Scheme is the prefix of a folder's URL.
 const Scheme = "s3://"
 
+const defaultHost = "s3.amazonaws.com"
+
 // idleTimeout ends a connection on which nothing moves. The transport's own timeouts don't cover bodies.
 const idleTimeout = 2 * time.Minute
 
@@ -75,6 +77,7 @@ func Open(target string, o Options) (*Folder, error) {
 		return nil, err
 	}
 
+	folder.announcements = &announcements{latest: make(map[string]string)}
 	folder.role.transport = ordinary
 	folder.transport = transports{ordinary: ordinary, multipart: ordinary.Clone()}
 	folder.transport.multipart.ResponseHeaderTimeout = 0
@@ -84,7 +87,7 @@ func Open(target string, o Options) (*Folder, error) {
 			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, folder.role,
 		}),
 		Secure:       secure,
-		Transport:    measuredTransport{folder.transport, cmp.Or(o.Stats, new(Stats))},
+		Transport:    measuredTransport{storeOnly{folder.transport}, cmp.Or(o.Stats, new(Stats))},
 		Region:       cmp.Or(o.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 		BucketLookup: lookup,
 		MaxRetries:   o.Attempts,
@@ -93,6 +96,9 @@ func Open(target string, o Options) (*Folder, error) {
 		return nil, fmt.Errorf("the S3 server %s: %w", server, err)
 	}
 
+	// minio-go would replace a regional endpoint of Amazon with its dual-stack name, which private networks may block.
+	// Only the dual-stack names have IPv6 addresses, so they remain the default.
+	folder.SetS3EnableDualstack(server.Host == defaultHost || strings.Contains(server.Host, ".dualstack."))
 	return folder, nil
 }
 
@@ -119,7 +125,7 @@ func (o Options) server() (*url.URL, error) {
 		return u, nil
 	}
 
-	return &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}, nil
+	return &url.URL{Scheme: "https", Host: defaultHost}, nil
 }
 
 // transport returns the HTTP transport for S3. If AWS_CA_BUNDLE is set, its certificates replace the system's CAs.

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"iter"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,8 +20,9 @@ type Folder struct {
 	minio.Core
 	Bucket, Path string
 
-	transport transports
-	role      *role
+	transport     transports
+	role          *role
+	announcements *announcements
 }
 
 // String returns the folder's URL.
@@ -44,30 +44,37 @@ func (f *Folder) Close() {
 // Key converts a name to the key of an object.
 func (f *Folder) Key(name string) string { return path.Join(f.Path, name) }
 
-// Get opens an object, or the bytes from start up to end unless end is 0. The caller must close the result. Get returns
-// fs.ErrNotExist only if the server says that the object, or that part of it, doesn't exist.
+// Get opens the bytes of an object from start up to end, or all remaining ones if end is 0. The caller must close the
+// result. Get returns fs.ErrNotExist only if the store says that the object, or a part before end, doesn't exist. All
+// other errors, also those of reading, are *RequestErrors.
 func (f *Folder) Get(ctx context.Context, name string, start, end int64) (io.ReadCloser, error) {
 	var options minio.GetObjectOptions
-	if end > 0 {
+	switch {
+	case end > 0:
 		options.Set("Range", fmt.Sprintf("bytes=%d-%d", start, end-1))
+	case start > 0:
+		options.Set("Range", fmt.Sprintf("bytes=%d-", start))
 	}
 
 	body, info, header, err := f.GetObject(ctx, f.Bucket, f.Key(name), options)
-	if code := codeOf(err); code == minio.NoSuchKey || code == "InvalidRange" {
+	if code := codeOf(err); code == minio.NoSuchKey || (code == "InvalidRange" && end > 0) {
 		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
 	}
 	if err != nil {
 		return nil, f.Explain(err)
 	}
-	if end == 0 || info.Size == end-start {
-		return body, nil
+	f.noteExpiry("read", name, info.ExpirationRuleID, info.Expiration)
+
+	isRest := end == 0 && (start == 0 || strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", start)))
+	if isRest || (end > 0 && info.Size == end-start) {
+		return &download{ReadCloser: body}, nil
 	}
 
 	_ = body.Close()
 	if info.Size >= 0 && strings.HasSuffix(header.Get("Content-Range"), fmt.Sprint("/", start+info.Size)) {
 		return nil, fmt.Errorf("the end of %s: %w", name, fs.ErrNotExist)
 	}
-	return nil, errors.New("the S3 server has sent another range than the requested one")
+	return nil, f.Explain(errors.New("the S3 server has sent another range than the requested one"))
 }
 
 // Put stores a small object, and returns the errors of Upload.
@@ -127,35 +134,4 @@ func (f *Folder) AbortUploads(ctx context.Context, subfolder string, selects fun
 			_ = f.AbortMultipartUpload(ctx, f.Bucket, upload.Key, upload.UploadID)
 		}
 	}
-}
-
-func codeOf(err error) string {
-	response, _ := errors.AsType[minio.ErrorResponse](err)
-	return response.Code
-}
-
-// IsArchived reports whether a read has failed because the object is in an archive, such as Glacier.
-func IsArchived(err error) bool { return codeOf(err) == "InvalidObjectState" }
-
-// IsGone reports whether a request has failed because the whole bucket doesn't exist.
-func IsGone(err error) bool { return codeOf(err) == minio.NoSuchBucket }
-
-// IsFull reports whether a write has failed because the bucket is full or has reached a quota. It knows the error codes
-// of Ceph and MinIO.
-func IsFull(err error) bool {
-	return slices.Contains([]string{"QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull"}, codeOf(err))
-}
-
-// Explain adds advice to an error about credentials, and returns other errors unchanged.
-func (f *Folder) Explain(err error) error {
-	if !slices.Contains([]string{minio.AccessDenied, "InvalidAccessKeyId", "SignatureDoesNotMatch"}, codeOf(err)) {
-		return err
-	}
-
-	if failure := f.role.failure.Load(); failure != nil && *failure != nil {
-		return fmt.Errorf("%w (there are no credentials: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY aren't set, "+
-			"and no role could be assumed: %v)", err, *failure)
-	}
-	return fmt.Errorf("%w (check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions; "+
-		"a bucket policy must not demand an encryption header)", err)
 }

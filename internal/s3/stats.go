@@ -24,6 +24,9 @@ func (s *Stats) NoteError(ctx context.Context) {
 	}
 }
 
+// HasSucceeded reports whether any request has had a response that isn't an error.
+func (s *Stats) HasSucceeded() bool { return s.Total.Load() > s.Errors.Load() }
+
 type measuredTransport struct {
 	next  http.RoundTripper
 	stats *Stats

@@ -41,7 +41,8 @@ const (
 // ErrSize means that an upload has got more or fewer bytes than announced.
 var ErrSize = errors.New("the data doesn't have the expected size")
 
-// Upload stores the size bytes that fill writes. If fill or a request fails, no object appears.
+// Upload stores the size bytes that fill writes. If fill or a request fails, no object appears. It returns the
+// error of fill, ErrSize or a *RequestError.
 //
 // If source is nil, Upload holds one small part at a time in memory. Otherwise, source must have the same bytes. Upload
 // then only computes the checksums of what fill writes, and sends several larger parts at once, straight from source.
@@ -69,8 +70,11 @@ func (f *Folder) Upload(
 	if err != nil {
 		fail(err)
 		w.abort()
+		return err
 	}
-	return f.Explain(err)
+
+	f.noteExpiry("write", name, w.stored.ExpirationRuleID, w.stored.Expiration)
+	return nil
 }
 
 // CheckIntegrity uploads an object with a wrong Content-MD5, and returns an error unless the server refuses it for that
@@ -109,6 +113,7 @@ type objectWriter struct {
 	uploadID string // empty until the object turns out to need a multipart upload
 	parts    []minio.CompletePart
 	sending  errgroup.Group
+	stored   minio.UploadInfo
 }
 
 func (w *objectWriter) Write(p []byte) (int, error) {
@@ -143,7 +148,7 @@ func (w *objectWriter) uploadPart() error {
 	if w.uploadID == "" {
 		id, err := w.folder.NewMultipartUpload(w.ctx, w.folder.Bucket, w.key, minio.PutObjectOptions{})
 		if err != nil {
-			return err
+			return w.folder.Explain(err)
 		}
 		w.uploadID = id
 		w.parts = make([]minio.CompletePart, (w.size-1)/w.partSize+1)
@@ -177,14 +182,12 @@ func (w *objectWriter) uploadPart() error {
 // of minio-go are at most a second apart, which is too short for a server that throttles.
 func (w *objectWriter) retry(request func() error) error {
 	for pause := time.Second; ; pause *= 2 {
-		err := request()
+		err := w.folder.Explain(request())
 		if err == nil {
 			return nil
 		}
 
-		status := minio.ToErrorResponse(err).StatusCode
-		isRefusal := IsFull(err) || (status/100 == 4 && status != http.StatusTooManyRequests)
-		if isRefusal || pause > lastRetryPause || wait.Sleep(w.ctx, pause) != nil {
+		if IsRefusal(err) || pause > lastRetryPause || wait.Sleep(w.ctx, pause) != nil {
 			w.fail(err)
 			return err
 		}
@@ -209,16 +212,17 @@ func (w *objectWriter) commit() error {
 	if w.uploadID == "" {
 		body := w.body()
 		md5Base64, sha256Hex := w.checksums()
-		_, err := w.folder.PutObject(w.ctx, w.folder.Bucket, w.key, body, body.Size(), md5Base64, sha256Hex, options)
-		return err
+		stored, err := w.folder.PutObject(w.ctx, w.folder.Bucket, w.key, body, body.Size(), md5Base64, sha256Hex, options)
+		w.stored = stored
+		return w.folder.Explain(err)
 	}
 
 	if err := w.uploadPart(); err != nil {
 		return err
 	}
 
-	return w.retry(func() error {
-		_, err := w.folder.CompleteMultipartUpload(w.ctx, w.folder.Bucket, w.key, w.uploadID, w.parts, options)
+	return w.retry(func() (err error) {
+		w.stored, err = w.folder.CompleteMultipartUpload(w.ctx, w.folder.Bucket, w.key, w.uploadID, w.parts, options)
 		return err
 	})
 }

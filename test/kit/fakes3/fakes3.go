@@ -169,6 +169,13 @@ func (g *Gateway) TakeRequests(pattern string) []string {
 // Hang is a handler that never answers.
 func Hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 
+// MaintenancePage is a handler that answers like a proxy whose backend is down, with a page and status 200. Other
+// proxies answer like http.NotFound.
+func MaintenancePage(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+	_, _ = io.WriteString(w, "<html><body>Back soon</body></html>")
+}
+
 // Refuse returns a handler that answers with an S3 error.
 func Refuse(status int, code string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {

@@ -1,0 +1,52 @@
+package s3
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// announcements remembers the header x-amz-expiration, by which a store says that a lifecycle rule will delete an
+// object. Unlike the bucket's rules, that header needs no further permission. A rule may cover only a subfolder, and a
+// store may send the header only for reads or only for writes, so the latest response of each such kind counts.
+type announcements struct {
+	mu     sync.Mutex
+	latest map[string]string
+}
+
+// noteExpiry records the response to a read or a write of an object. date is zero if the object doesn't expire.
+func (f *Folder) noteExpiry(operation, name, rule string, date time.Time) {
+	a := f.announcements
+	if a == nil {
+		return
+	}
+
+	subfolder, _, _ := strings.Cut(name, "/")
+	kind := operation + " " + f.Key(subfolder)
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if date.IsZero() {
+		delete(a.latest, kind)
+		return
+	}
+	a.latest[kind] = fmt.Sprintf("the bucket's lifecycle rule %.60q will delete Pier's objects, such as %s on %s",
+		rule, f.Key(name), date.UTC().Format(time.DateOnly))
+}
+
+// Expiry describes a deletion that the store has announced in its latest responses, also for subfolders. It returns ""
+// if there is none.
+func (f *Folder) Expiry() string {
+	a := f.announcements
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if len(a.latest) == 0 {
+		return ""
+	}
+	return slices.Min(slices.Collect(maps.Values(a.latest)))
+}
