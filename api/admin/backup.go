@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -113,8 +114,14 @@ func (b backup) getBlob(w http.ResponseWriter, r *http.Request) error {
 	}
 	defer func() { _ = content.Close() }()
 
+	// A blob in the bucket is only fetched by the first read, whose error the client needs to see.
+	start, err := io.ReadAll(io.LimitReader(content, 1))
+	if err != nil {
+		return err
+	}
+
 	w.WriteHeader(http.StatusOK)
-	_, err = io.Copy(w, content)
+	_, err = io.Copy(w, io.MultiReader(bytes.NewReader(start), content))
 	return err
 }
 

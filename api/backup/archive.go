@@ -17,6 +17,11 @@ import (
 // It isn't safe for concurrent use.
 type archive struct{ tar *tar.Writer }
 
+func (t *Target) isArchive() bool {
+	_, ok := t.files.(archive)
+	return ok
+}
+
 // lock begins the archive with Pier's marker file. The returned unlock function writes the end of the archive.
 func (a archive) lock(ctx context.Context) (context.Context, func() error, error) {
 	return ctx, a.tar.Close, write(ctx, a, string(disk.BackupMark), nil)
@@ -36,7 +41,7 @@ func (a archive) write(_ context.Context, name string, size int64, fill func(io.
 		return err
 	}
 	if err := fill(a.tar); err != nil {
-		return err
+		return finalError{err} // A stream can't take the entry back.
 	}
 
 	// Flush fails if fill wrote fewer bytes than the header announced.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -42,22 +44,41 @@ func (t *Target) holdsSnapshots() bool {
 	return err == nil || filepath.Base(dir) == "snapshots"
 }
 
+// checkName refuses to start a series of backups that a restore would take for forged snapshots. A series that an
+// earlier version has started may continue.
+func (t *Target) checkName(ctx context.Context) error {
+	if t.isArchive() || !t.holdsSnapshots() {
+		return nil
+	}
+
+	newest, err := t.Find(ctx, time.Time{})
+	if errors.Is(err, errNoBackup) || newest.MAC != nil {
+		return fmt.Errorf("a restore would take %s for the snapshots of a registry's bucket, and refuse it; "+
+			"choose a target that isn't named snapshots, and isn't inside a copy of such a bucket", t.name)
+	}
+	return err
+}
+
+// IsAuthenticated reports whether a restore proves that a holder of the cluster secret has written a backup. Only
+// snapshots have such a proof.
+func (t *Target) IsAuthenticated(p Point) bool {
+	matches := func(key []byte) bool { return hmac.Equal(p.MAC, p.mac(key)) }
+	return !t.trust.Unauthenticated && slices.ContainsFunc(t.trust.SnapshotKeys, matches)
+}
+
 // authenticate returns ErrUnauthenticated for a snapshot whose summary matches none of the keys. extractState then
 // compares the state with that summary.
 func (t *Target) authenticate(p Point) error {
 	isSnapshot := t.holdsSnapshots() || p.MAC != nil
-	if !isSnapshot || t.trust.Unauthenticated {
+	if !isSnapshot || t.trust.Unauthenticated || t.IsAuthenticated(p) {
 		return nil
 	}
 
-	for _, key := range t.trust.SnapshotKeys {
-		if hmac.Equal(p.MAC, p.mac(key)) {
-			return nil
-		}
-	}
-
-	reason := "it is forged, or was written by Pier 0.3.0 or with another cluster secret"
-	if len(t.trust.SnapshotKeys) == 0 {
+	reason := "it was written with another cluster secret, as after `pier cluster secret rotate`, or it is forged"
+	switch {
+	case p.MAC == nil:
+		reason = "it is an ordinary backup in a folder named snapshots, was written by Pier 0.3.0, or is forged"
+	case len(t.trust.SnapshotKeys) == 0:
 		reason = "set PIER_CLUSTER_SECRET_FILE to a readable file with the cluster secret"
 	}
 	return fmt.Errorf("the snapshot of %s %w: %s; if you trust everyone who could write to the bucket, "+

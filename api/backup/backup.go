@@ -25,6 +25,7 @@ import (
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/s3"
 	"pier/internal/wait"
 )
 
@@ -84,6 +85,7 @@ type run struct {
 	to files
 	// concurrency is how many blobs are copied in parallel.
 	concurrency int
+	retries     retries
 	onStep      StepProgress
 	// damagedRepos holds the repositories with a corrupt manifest that couldn't be repaired.
 	damagedRepos []oci.Repo
@@ -108,8 +110,13 @@ type run struct {
 // the blobs that the target doesn't have yet. Garbage collection in the cluster removes no images during the backup.
 //
 // Run returns a *disk.ForeignError if the target contains other files but no marker file, and a *client.Error if the
-// node refuses a request. It also fails if another backup is writing to the target.
+// node refuses a request. It also fails if another backup is writing to the target, if the target would be taken for
+// a bucket's snapshots, or if it doesn't list the new backup.
 func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress) (_ Point, err error) {
+	if err := t.checkName(ctx); err != nil {
+		return Point{}, err
+	}
+
 	ctx, unlock, err := t.lock(ctx)
 	if err != nil {
 		return Point{}, err
@@ -139,7 +146,26 @@ func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress
 	}
 	defer func() { _ = os.RemoveAll(tempDir) }()
 
-	return t.complete(ctx, r, from, tempDir, progress)
+	point, err := t.complete(ctx, r, from, tempDir, progress)
+	if err != nil || t.isArchive() {
+		return point, err
+	}
+	return point, t.retries.do(ctx, func() error { return t.checkListed(ctx, point) })
+}
+
+var errNotListed = errors.New("doesn't list the backup that was just written, so no restore would find it")
+
+// checkListed looks for a backup in the way that a restore does.
+func (t *Target) checkListed(ctx context.Context, point Point) error {
+	points, err := t.Points(ctx)
+	if err != nil && !errors.Is(err, errNoBackup) {
+		return finalError{err} // Points has had its own retries.
+	}
+
+	if !slices.ContainsFunc(points, func(p Point) bool { return p.Time.Equal(point.Time) && !p.Damaged }) {
+		return fmt.Errorf("%s %w; for S3, check that the endpoint doesn't include the bucket's name", t.name, errNotListed)
+	}
+	return nil
 }
 
 // complete copies the content of a prepared backup, and then writes its summary.
@@ -165,23 +191,28 @@ func (t *Target) complete(ctx context.Context, r *run, from Source, tempDir stri
 	// This list isn't saved in the summary, because the next backup replaces the layouts.
 	r.point.NotInLayouts = slices.Sorted(slices.Values(r.notInLayouts))
 
-	return r.point, write(ctx, t, r.point.file(summaryFile), summary)
+	return r.point, t.put(ctx, r.point.file(summaryFile), summary)
 }
 
 // newRun prepares a backup by listing the blobs that the target already has, and by choosing the backup's time.
 func (t *Target) newRun(ctx context.Context, to files) (*run, error) {
-	r := &run{to: to, concurrency: t.concurrency, onStep: t.OnStep}
+	r := &run{to: to, concurrency: t.concurrency, retries: t.retries, onStep: t.OnStep}
 	if err := r.scanTarget(ctx); err != nil {
 		return nil, err
 	}
 
-	r.previous, _ = t.Find(ctx, time.Time{})
+	previous, err := t.Find(ctx, time.Time{})
+	if s3.IsRequestError(err) {
+		return nil, err
+	}
+	r.previous = previous
 
 	backupTime, err := t.timeAfter(r.previous)
 	if err != nil {
 		return nil, err
 	}
 	r.point.Time = backupTime
+	r.point.Recipients = t.names
 
 	return r, nil
 }
@@ -275,14 +306,11 @@ func renewEvery(ctx context.Context, interval time.Duration, renew func()) (fini
 // finally stores the snapshot itself.
 func (r *run) copy(ctx context.Context, from Source, tempDir string, progress Progress) error {
 	statePath := filepath.Join(tempDir, "state.db")
-	err := writeFile(statePath, func(w io.Writer) error {
-		return from.ReadState(ctx, io.MultiWriter(w, stepWriter{r.onStep, "downloading the state"}))
-	})
-	if err != nil {
-		return fmt.Errorf("copy the state to a temporary file (set TMPDIR to use another directory): %w", err)
+	if err := r.retries.do(ctx, func() error { return r.downloadState(ctx, from, statePath) }); err != nil {
+		return err
 	}
 
-	state, err := fsm.Open(fsm.Config{Path: statePath})
+	state, err := openStateFile(statePath)
 	if err != nil {
 		return err
 	}
@@ -317,6 +345,29 @@ func (r *run) copy(ctx context.Context, from Source, tempDir string, progress Pr
 	})
 }
 
+func (r *run) downloadState(ctx context.Context, from Source, statePath string) error {
+	err := writeFile(statePath, func(w io.Writer) error {
+		return from.ReadState(ctx, io.MultiWriter(w, stepWriter{r.onStep, "downloading the state"}))
+	})
+	if _, isLocal := errors.AsType[*os.PathError](err); isLocal {
+		return fmt.Errorf("copy the state to a temporary file (set TMPDIR to use another directory): %w", err)
+	}
+	return err
+}
+
+// errOldCommand replaces fsm.ErrNewerState, whose advice is meant for nodes.
+var errOldCommand = errors.New("this pier command is too old for the cluster's state; " +
+	"upgrade it to the version that the nodes run")
+
+// openStateFile opens a copy of a cluster's state.
+func openStateFile(path string) (*fsm.Machine, error) {
+	state, err := fsm.Open(fsm.Config{Path: path})
+	if errors.Is(err, fsm.ErrNewerState) {
+		return nil, errOldCommand
+	}
+	return state, err
+}
+
 // stepWriter reports that a step of unknown length is still running whenever it is written to.
 type stepWriter struct {
 	onStep StepProgress
@@ -336,7 +387,11 @@ func (r *run) copyImages(ctx context.Context, from Source, state *fsm.State, pro
 			return nil // No client can pull a manifest from the trash. Verify reports the damage.
 		}
 
-		if err := r.repairManifest(ctx, from, state, m.Repo, m.Digest); err != nil {
+		err := r.repairManifest(ctx, from, state, m.Repo, m.Digest)
+		if s3.IsRequestError(err) {
+			return err
+		}
+		if err != nil {
 			r.point.Missing = append(r.point.Missing, m.Digest)
 			r.damagedRepos = append(r.damagedRepos, m.Repo)
 		}
@@ -401,9 +456,8 @@ func (r *run) spool(ctx context.Context, to files, tempDir, name string, fill fu
 		return err
 	}
 
-	return to.write(ctx, r.point.file(name), info.Size(), func(w io.Writer) error {
-		return copyFile(ctx, w, directory(tempDir), name)
-	})
+	copyTemp := func(w io.Writer) error { return copyFile(ctx, w, directory(tempDir), name) }
+	return r.retries.do(ctx, func() error { return to.write(ctx, r.point.file(name), info.Size(), copyTemp) })
 }
 
 // writeList compresses a "DIGEST SIZE" line for each blob and manifest in the backup, sorted by digest.

@@ -4,16 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
-	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/blobbatch"
 	"pier/internal/model"
@@ -118,12 +115,8 @@ func (r *run) copyBlob(
 	}
 
 	// A node breaks a response off when it finds damage. The next request gets another copy, or learns that there is none.
-	err := r.store(ctx, blob.Digest, blob.Size, open)
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = r.store(ctx, blob.Digest, blob.Size, open)
-	}
-
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
+	err := r.retries.do(ctx, func() error { return r.store(ctx, blob.Digest, blob.Size, open) })
+	if isUnknownBlob(err) {
 		return r.leaveOut(state, blob.Digest)
 	}
 

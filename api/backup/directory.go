@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"pier/internal/disk"
 )
@@ -43,9 +44,9 @@ func (d directory) linksBlobs() bool {
 
 // claim creates the directory and writes Pier's marker file into it. If blobs/ is a symbolic link, the folder that it
 // points to gets a marker file too.
-func (d directory) claim() error {
+func (d directory) claim(ctx context.Context) error {
 	if !d.linksBlobs() {
-		return disk.Claim(string(d), disk.BackupMark)
+		return disk.Claim(string(d), disk.BackupMark, d.ownEntries(ctx)...)
 	}
 
 	// A new directory may link only to a folder that has no marker file yet. If two directories shared their blobs,
@@ -61,6 +62,20 @@ func (d directory) claim() error {
 	return disk.Claim(d.at("blobs"), disk.BlobsMark)
 }
 
+// ownEntries returns the names of Pier's files and folders if the directory has backups, but has lost its marker. A
+// script that deletes old files takes the marker first.
+func (d directory) ownEntries(ctx context.Context) []string {
+	if disk.BackupMark.IsIn(string(d)) {
+		return nil
+	}
+
+	target := Target{files: d}
+	if newest, err := target.Find(ctx, time.Time{}); err != nil || newest.Damaged {
+		return nil
+	}
+	return []string{"blobs", "images", "lock", "points", recipientsFile}
+}
+
 // lock takes a file lock on the directory. If the process runs as root, unlocking also hands the new files over to the
 // directory's owner, whose own backups would otherwise fail.
 func (d directory) lock(ctx context.Context) (context.Context, func() error, error) {
@@ -70,7 +85,7 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 		restoreBlobsOwner = disk.KeepOwner(d.at("blobs"))
 	}
 
-	lockFile, err := d.prepare()
+	lockFile, err := d.prepare(ctx)
 	if errors.Is(err, fs.ErrPermission) {
 		err = fmt.Errorf("%w; the user with the ID %d needs to write to %s: make a directory only for backups, "+
 			"and run `chown -R %[2]d DIRECTORY` as root; "+
@@ -87,8 +102,8 @@ func (d directory) lock(ctx context.Context) (context.Context, func() error, err
 }
 
 // prepare claims and locks the directory, and creates its folders. It returns the open file that holds the lock.
-func (d directory) prepare() (*os.File, error) {
-	if err := d.claim(); err != nil {
+func (d directory) prepare(ctx context.Context) (*os.File, error) {
+	if err := d.claim(ctx); err != nil {
 		return nil, fmt.Errorf("can't use the directory for backups: %w", err)
 	}
 

@@ -15,7 +15,7 @@ import (
 // The error for a directory that the user can't write to names the user and the remedy.
 func TestUnwritableDirectoryErrorNamesTheRemedy(t *testing.T) {
 	empty, used := t.TempDir(), t.TempDir()
-	if err := directory(used).claim(); err != nil {
+	if err := directory(used).claim(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 

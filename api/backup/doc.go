@@ -16,4 +16,8 @@
 //
 // Pier refuses to write to a target that contains other files but no marker file. Even if the marker file is present,
 // Pier deletes only files whose names it could have created itself.
+//
+// A target may lose its oldest files, as under a lifecycle rule. The next backup then recognizes the target by its
+// remaining backups, and writes the marker, the recipients and the missing blobs again. A failed request never counts
+// as such a loss: package s3 tells the two apart, and retry.go has the policy for repeating the request.
 package backup

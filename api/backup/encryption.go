@@ -12,6 +12,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"filippo.io/age"
 )
@@ -66,24 +67,89 @@ func (t *Target) encryptedTo(ctx context.Context) ([]string, error) {
 	return strings.Fields(string(data)), err
 }
 
+// protection says how the existing contents of a target are encrypted. The zero value stands for an empty target.
+type protection struct {
+	isPlain, isEncrypted bool
+	// recipients is empty for encrypted contents if the recipients file is lost, and no summary repeats it.
+	recipients []string
+	// hasFile is true if the recipients file exists.
+	hasFile bool
+}
+
+// protection goes by the contents if the recipients file is missing, because that is among the oldest files, which a
+// lifecycle rule deletes first.
+func (t *Target) protection(ctx context.Context) (protection, error) {
+	recipients, err := t.encryptedTo(ctx)
+	if err != nil || len(recipients) > 0 {
+		return protection{isEncrypted: true, recipients: recipients, hasFile: true}, err
+	}
+
+	newest, err := t.Find(ctx, time.Time{})
+	if err != nil && !errors.Is(err, errNoBackup) {
+		return protection{}, err
+	}
+	if len(newest.Recipients) > 0 {
+		return protection{isEncrypted: true, recipients: newest.Recipients}, nil
+	}
+
+	var found protection
+	for _, folder := range append([]string{newest.folder()}, blobFolders()...) {
+		err := t.scan(ctx, folder, func(name string, _ int64) {
+			d, isBlob := blobOf(folder + "/" + name)
+			found.isEncrypted = found.isEncrypted || strings.HasSuffix(name, ageSuffix)
+			found.isPlain = found.isPlain || name == stateFile || (isBlob && name == d.Encoded())
+		})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return protection{}, err
+		}
+		if found.isEncrypted || found.isPlain {
+			break
+		}
+	}
+	return found, nil
+}
+
+// check returns an error unless new files for these recipients, which may be none, fit the existing ones.
+func (p protection) check(recipients []string) error {
+	hasOtherKeys := len(p.recipients) > 0 && !slices.Equal(p.recipients, recipients)
+
+	switch {
+	case hasOtherKeys, p.isEncrypted && len(recipients) == 0:
+		return fmt.Errorf("this target is encrypted to %s; use the same --encrypt-to, or another target",
+			describeRecipients(p.recipients))
+	case p.isPlain && len(recipients) > 0:
+		return errors.New("this target has backups that aren't encrypted; use another one for encrypted backups")
+	}
+	return nil
+}
+
+func describeRecipients(recipients []string) string {
+	return cmp.Or(strings.Join(recipients, " and "), "a key that it no longer names")
+}
+
 // encrypted returns the backend for writing states and blobs. The backend encrypts them if the user supplied age
 // recipients (public keys). encrypted fails unless the target's existing backups were made with the same recipients.
 func (t *Target) encrypted(ctx context.Context) (files, error) {
-	existing, err := t.encryptedTo(ctx)
+	existing, err := t.protection(ctx)
 	if err != nil {
 		return nil, err
 	}
-
-	switch {
-	case len(existing) == 0 && len(t.names) == 0:
+	if err := existing.check(t.names); err != nil {
+		return nil, err
+	}
+	if len(t.names) == 0 {
 		return t.files, nil
-	case len(existing) == 0:
-		if err := t.enableEncryption(ctx); err != nil {
+	}
+
+	if existing.isEncrypted && len(existing.recipients) == 0 {
+		if err := t.distrustBlobs(ctx); err != nil {
 			return nil, err
 		}
-	case !slices.Equal(t.names, existing):
-		return nil, fmt.Errorf("this target is encrypted to %s; use the same --encrypt-to, or another target",
-			strings.Join(existing, " and "))
+	}
+	if !existing.hasFile {
+		if err := t.put(ctx, recipientsFile, []byte(strings.Join(t.names, "\n")+"\n")); err != nil {
+			return nil, err
+		}
 	}
 
 	size, err := measureHeader(t.recipients)
@@ -94,17 +160,28 @@ func (t *Target) encrypted(ctx context.Context) (files, error) {
 	return encryption{files: t.files, keys: t.keys, headerSize: size}, nil
 }
 
-// enableEncryption records the recipients in a new target. It fails if the target already holds unencrypted data.
-func (t *Target) enableEncryption(ctx context.Context) error {
-	for _, folder := range append(blobFolders(), "points") {
-		entries, err := listFolder(ctx, t, folder)
-		if err != nil || len(entries) > 0 {
-			return errors.Join(err,
-				errors.New("this target has backups that aren't encrypted; use another one for encrypted backups"))
+// distrustBlobs makes the next backups copy all blobs again. An age file doesn't reveal its recipients, so a backup
+// that reused such a file might not open with its own key.
+func (t *Target) distrustBlobs(ctx context.Context) error {
+	for _, folder := range blobFolders() {
+		names, err := listFolder(ctx, t, folder)
+		if err != nil {
+			return err
+		}
+
+		for name := range names {
+			t.OnStep.report(0, UnknownTotal, "marking the files with an unknown key")
+
+			d, isBlob := blobOf(folder + "/" + name)
+			if !isBlob || !strings.HasSuffix(name, ageSuffix) {
+				continue
+			}
+			if err := t.put(ctx, blobFile(d)+damagedSuffix, nil); err != nil {
+				return err
+			}
 		}
 	}
-
-	return write(ctx, t, recipientsFile, []byte(strings.Join(t.names, "\n")+"\n"))
+	return nil
 }
 
 // measureHeader returns the size in bytes of the age header for these recipients. It encrypts an empty file, which
@@ -130,7 +207,7 @@ func (t *Target) decrypted(ctx context.Context) (files, error) {
 		return nil, err
 	}
 	if len(recipients) == 0 && len(t.identities) == 0 {
-		return t.files, nil
+		return withoutKey{t.files}, nil
 	}
 
 	decrypting := encryption{files: t.files, keys: t.keys}
@@ -164,9 +241,33 @@ func (t *Target) decrypted(ctx context.Context) (files, error) {
 		return t.files, nil
 	}
 
-	return nil, fmt.Errorf("this target is encrypted to %s; "+
-		"add --identity (or --blob-source-identity on a node) with the path to a matching private key",
-		cmp.Or(strings.Join(recipients, " and "), "another key"))
+	return nil, needsKey(recipients)
+}
+
+var errNeedsKey = errors.New(
+	"add --identity (or --blob-source-identity on a node) with the path to a matching private key")
+
+func needsKey(recipients []string) error {
+	return fmt.Errorf("this target is encrypted to %s; %w", describeRecipients(recipients), errNeedsKey)
+}
+
+// withoutKey reads a target that names no recipients. It doesn't call a file missing if that exists in encrypted form.
+type withoutKey struct{ files }
+
+func (w withoutKey) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	plain, plainErr := w.files.open(ctx, name)
+	if !errors.Is(plainErr, fs.ErrNotExist) {
+		return plain, plainErr
+	}
+
+	encrypted, err := w.files.open(ctx, name+ageSuffix)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, plainErr
+	case err != nil:
+		return nil, err
+	}
+	return nil, errors.Join(needsKey(nil), encrypted.Close())
 }
 
 // recipient returns the public key that belongs to an age identity, or "" for an unknown kind of identity.
@@ -229,8 +330,8 @@ func (e encryption) open(ctx context.Context, name string) (io.ReadCloser, error
 		return nil, err
 	}
 
-	d := &decryption{file: f}
-	d.plain, err = age.Decrypt(readerFunc(d.readFile), e.identities...)
+	d := &decryption{Closer: f, file: watchedReader{Reader: f}}
+	d.plain, err = age.Decrypt(&d.file, e.identities...)
 	if err != nil {
 		return nil, errors.Join(d.explain(err), f.Close())
 	}
@@ -240,35 +341,27 @@ func (e encryption) open(ctx context.Context, name string) (io.ReadCloser, error
 
 // decryption reads the plaintext of an encrypted file. It distinguishes a corrupt file from a failure to read it.
 type decryption struct {
-	file  io.ReadCloser
+	io.Closer
+	file  watchedReader
 	plain io.Reader
-	err   error // the last error from reading the encrypted file, other than io.EOF
 }
 
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// readFile reads the ciphertext, and records any read error for explain.
-func (d *decryption) readFile(p []byte) (n int, err error) {
-	n, err = d.file.Read(p)
-	if err != nil && !errors.Is(err, io.EOF) {
-		d.err = err
-	}
-	return n, err
-}
-
 func (d *decryption) Read(p []byte) (int, error) {
 	n, err := d.plain.Read(p)
 	return n, d.explain(err)
 }
 
-// explain wraps err in ErrDamaged if the file could be read but not decrypted. It returns other errors unchanged.
+// explain returns the reason why the file couldn't be read, or else wraps a failure to decrypt it in ErrDamaged.
 func (d *decryption) explain(err error) error {
-	if err == nil || err == io.EOF || d.err != nil {
+	switch {
+	case d.file.err != nil:
+		return d.file.err
+	case err == nil || err == io.EOF:
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrDamaged, err)
 }
-
-func (d *decryption) Close() error { return d.file.Close() }

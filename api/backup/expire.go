@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"slices"
 	"strconv"
@@ -220,10 +221,9 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*
 			continue
 		}
 
-		keptFolders[p.folder()] = true
-		if err := t.blobs(ctx, p, markNeeded); err != nil {
-			return nil, fmt.Errorf("read %s: %w; if `pier backup verify` finds it damaged, "+
-				"no old backup is removed until you delete %s from %s", p.file(listFile), err, p.folder(), t.name)
+		keptFolders[p.folder()], err = t.readKeptList(ctx, p, markNeeded)
+		if err != nil {
+			return nil, err
 		}
 	}
 
@@ -255,6 +255,26 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*
 	}
 
 	return neededBlobs, nil
+}
+
+// readKeptList calls fn for each blob of a backup that the policy keeps. It reports false if only the summary is left,
+// which is the backup's newest file, and thus the last that a lifecycle rule deletes.
+func (t *Target) readKeptList(ctx context.Context, p Point, fn func(digest.Digest, int64) error) (bool, error) {
+	err := t.blobs(ctx, p, fn)
+	if err == nil {
+		return true, nil
+	}
+	if s3.IsRequestError(err) {
+		return false, fmt.Errorf("read %s: %w", p.file(listFile), err)
+	}
+
+	stored, listErr := listFolder(ctx, t, p.folder())
+	if listErr != nil || (errors.Is(err, fs.ErrNotExist) && len(stored) <= 1) {
+		return false, listErr
+	}
+
+	return false, fmt.Errorf("read %s: %w; if `pier backup verify` finds it damaged, "+
+		"no old backup is removed until you delete %s from %s", p.file(listFile), err, p.folder(), t.name)
 }
 
 // readRenamedList calls fn for each blob of a backup that a user has renamed to preserve it. If the folder isn't a
@@ -294,7 +314,7 @@ func (t *Target) removePoint(ctx context.Context, folder string) error {
 	}
 
 	var names []string
-	for _, file := range []string{summaryFile, listFile, stateFile, stateFile + ageSuffix} {
+	for _, file := range pointFiles {
 		for _, name := range []string{file, file + disk.TempSuffix} {
 			if _, ok := stored[name]; ok {
 				names = append(names, name)
@@ -327,7 +347,12 @@ func (t *Target) expireBlobs(ctx context.Context, folder string, needed *digestM
 		}
 
 		t.OnStep.report(int64(i), int64(len(expired)), "removing expired files")
-		errs = append(errs, t.remove(ctx, file))
+
+		err := t.remove(ctx, file)
+		if isTemporary(err) {
+			return err // The other files would fail too, each after its retries.
+		}
+		errs = append(errs, err)
 	}
 
 	return errors.Join(errs...)

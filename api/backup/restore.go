@@ -50,7 +50,7 @@ func (t *Target) extractState(ctx context.Context, from files, p Point, path str
 		return nil, fmt.Errorf("restore the state: %w", err)
 	}
 
-	state, err := fsm.Open(fsm.Config{Path: path})
+	state, err := openStateFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("restore the state: %w", err)
 	}

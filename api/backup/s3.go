@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 
 	"pier/internal/disk"
 	"pier/internal/s3"
+	"pier/internal/wait"
 )
 
 // bucket is the backend that stores backups in an S3 bucket. Each file is an object.
@@ -22,16 +25,38 @@ type bucket struct {
 	*s3.Folder
 	// lockName, unless it is empty, is the UUID of a lock that replaces any earlier one of the same writer.
 	lockName string
+	retries  retries
+	stats    *s3.Stats // nil without retries
 }
 
 // openBucket creates the backend for a URL of the form s3://BUCKET/PATH. It sends no requests.
-func (o Options) openBucket(target string) (*bucket, error) {
-	folder, err := s3.Open(target, s3.Options{Dial: o.Dial})
-	return &bucket{Folder: folder}, err
+func (o Options) openBucket(target string) (_ *bucket, err error) {
+	b := &bucket{retries: o.retries(), stats: new(s3.Stats)}
+	b.Folder, err = s3.Open(target, s3.Options{Dial: o.Dial, Stats: b.stats})
+	return b, err
+}
+
+// retry applies the retry policy, unless the store has never responded. The endpoint is then probably wrong.
+func (b *bucket) retry(ctx context.Context, try func() error) error {
+	if b.retries == 0 {
+		return try()
+	}
+
+	return b.retries.do(ctx, func() error {
+		err := try()
+		if _, isUnreachable := errors.AsType[*url.Error](err); isUnreachable && !b.stats.HasSucceeded() {
+			return finalError{err}
+		}
+		return err
+	})
 }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	return b.Get(ctx, name, 0, 0)
+	reader := &resumingReader{ctx: ctx, bucket: b, name: name}
+	if err := b.retry(ctx, reader.connect); err != nil {
+		return nil, err
+	}
+	return reader, nil
 }
 
 func (b *bucket) write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error {
@@ -40,52 +65,100 @@ func (b *bucket) write(ctx context.Context, name string, size int64, fill func(i
 	return b.Upload(ctx, name, size, nil, fill)
 }
 
-func (b *bucket) scan(ctx context.Context, folder string, visit func(name string, size int64)) error {
-	for object, err := range b.List(ctx, folder, false) {
-		if err != nil {
-			return err
-		}
-		visit(path.Base(object.Name), object.Size)
-	}
+// touch writes an empty object.
+func (b *bucket) touch(ctx context.Context, name string) error {
+	return b.retry(ctx, func() error { return b.Put(ctx, name, nil) })
+}
 
-	return nil
+// walk calls visit for each object in a folder and its subfolders, until visit returns false. After a failure, the
+// listing starts again, so visit may see an object twice.
+func (b *bucket) walk(ctx context.Context, folder string, visit func(s3.Entry) bool) error {
+	return b.retry(ctx, func() error {
+		for object, err := range b.List(ctx, folder, true) {
+			if err != nil {
+				return err
+			}
+
+			// Web consoles create empty objects to represent folders.
+			isFolder := object.Name == "" || strings.HasSuffix(object.Name, "/")
+			if !isFolder && !visit(object) {
+				break
+			}
+		}
+		return nil
+	})
+}
+
+// scan derives the subfolders from the objects in them, because a versioned bucket of MinIO keeps listing the folders
+// of deleted objects.
+func (b *bucket) scan(ctx context.Context, folder string, visit func(name string, size int64)) error {
+	return b.walk(ctx, folder, func(object s3.Entry) bool {
+		name, _, isNested := strings.Cut(strings.TrimPrefix(object.Name, folder+"/"), "/")
+		if isNested {
+			object.Size = 0
+		}
+
+		if name != "" {
+			visit(name, object.Size)
+		}
+		return true
+	})
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
 	if strings.HasSuffix(name, "/") {
 		return nil // In S3, a folder disappears together with its last object.
 	}
-	return b.Delete(ctx, name)
+	return b.retry(ctx, func() error { return b.Delete(ctx, name) })
 }
 
 // claim writes Pier's marker file, as disk.Claim does for a directory. It returns a *disk.ForeignError if the target
-// has no marker file yet, but already contains other objects.
+// has no marker file, and contains anything but Pier's backups.
 func (b *bucket) claim(ctx context.Context) error {
 	const mark = string(disk.BackupMark)
-	isMarked := func() bool {
-		_, err := read(ctx, b, mark)
-		return err == nil
+
+	if _, err := read(ctx, b, mark); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 
-	if isMarked() {
-		return nil
+	// The marker is the oldest object, so a lifecycle rule deletes it first.
+	var foreign, blob string
+	hasOwnFiles := false
+
+	err := b.walk(ctx, "", func(object s3.Entry) bool {
+		_, isBlob := blobOf(object.Name)
+		switch {
+		case isBlob && slices.Contains(blobFolders(), path.Dir(object.Name)):
+			blob = object.Name
+		case isOwnFile(object.Name):
+			hasOwnFiles = true
+		case object.Name != recipientsFile:
+			foreign = object.Name
+		}
+		return foreign == ""
+	})
+	if err != nil {
+		return err
 	}
 
-	for object, err := range b.List(ctx, "", true) {
-		if err != nil {
-			return err
-		}
-		if object.Name == "" || strings.HasSuffix(object.Name, "/") {
-			continue // Web consoles create such empty objects to represent folders.
-		}
-		if isMarked() {
-			return nil // Another process has claimed the target in the meantime.
-		}
-
-		return &disk.ForeignError{Place: b.String(), File: object.Name, Mark: disk.BackupMark}
+	// Other programs name their blobs in the same way, but not inside the registry's own prefix.
+	if isSnapshots := b.lockName != ""; !hasOwnFiles && !isSnapshots {
+		foreign = cmp.Or(foreign, blob)
+	}
+	if foreign != "" {
+		return &disk.ForeignError{Place: b.String(), File: foreign, Mark: disk.BackupMark}
 	}
 
-	return write(ctx, b, mark, nil)
+	return b.touch(ctx, mark)
+}
+
+// isOwnFile reports whether only Pier would give a file this name.
+func isOwnFile(name string) bool {
+	folder, file := path.Split(name)
+	isLock := folder == locksFolder+"/" && uuid.Validate(file) == nil
+	isOfBackup := strings.HasPrefix(folder, "points/") && slices.Contains(pointFiles, file)
+
+	return isLock || isOfBackup || name == string(disk.BackupMark)
 }
 
 const (
@@ -127,10 +200,7 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 		stop()
 		waitForRenewal()
 
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-		defer cancel()
-
-		return errors.Join(lostErr, b.remove(ctx, lockFile))
+		return errors.Join(lostErr, b.removeLockFile(ctx, lockFile))
 	}
 
 	if err := b.checkOtherLocks(ctx, lockFile); err != nil {
@@ -152,7 +222,23 @@ func (b *bucket) createLockFile(ctx context.Context) (string, error) {
 	}
 
 	name := path.Join(locksFolder, cmp.Or(b.lockName, uuid.NewString()))
-	return name, write(ctx, b, name, nil)
+	return name, b.touch(ctx, name)
+}
+
+// removeLockFile tries for a while even after a refusal or a cancellation, because the file would block the next run.
+func (b *bucket) removeLockFile(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+
+	err := b.Delete(ctx, name)
+	if err == nil || b.retries == 0 {
+		return err
+	}
+
+	if wait.Retry(ctx, time.Second, func() bool { return b.Delete(ctx, name) == nil }) == nil {
+		return nil
+	}
+	return fmt.Errorf("the target stays locked for %v: %w", lockTTL, err)
 }
 
 // renew updates the modification time of this process's lock file. It fails only if the file has been removed.
@@ -169,15 +255,14 @@ func (b *bucket) renew(ctx context.Context, lockFile string) error {
 // checkOtherLocks fails if another process holds a lock, and removes the stale lock files of killed processes.
 func (b *bucket) checkOtherLocks(ctx context.Context, ownLockFile string) error {
 	renewedAt := make(map[string]time.Time)
-	for object, err := range b.List(ctx, locksFolder, true) {
-		if err != nil {
-			return err
-		}
-
-		name := strings.TrimPrefix(object.Name, locksFolder+"/")
-		if uuid.Validate(name) == nil {
+	err := b.walk(ctx, locksFolder, func(object s3.Entry) bool {
+		if isOwnFile(object.Name) {
 			renewedAt[object.Name] = object.Modified
 		}
+		return true
+	})
+	if err != nil {
+		return err
 	}
 
 	// The local clock may differ from the server's, so take the current time from the lock file that was just written.
@@ -190,7 +275,7 @@ func (b *bucket) checkOtherLocks(ctx context.Context, ownLockFile string) error 
 				s3.Scheme, b.Bucket, b.Path, lockTTL)
 		}
 
-		if err := b.Delete(ctx, name); err != nil {
+		if err := b.remove(ctx, name); err != nil {
 			return err
 		}
 	}

@@ -49,10 +49,13 @@ type snapshotRun struct {
 	maxCopy  int64
 }
 
-// target returns the Target for the snapshots' folder. All nodes of a cluster use the same lock there.
+// target returns the Target for the snapshots' folder. All nodes of a cluster use the same lock there. Its name
+// changes daily, because some stores limit the versions of one object. The caller repeats a snapshot that fails, so the
+// target has no retries.
 func (s Snapshots) target(folder *s3.Folder, encryptTo []string) (*Target, error) {
 	cluster, stateErr := s.State.Setting(fsm.SettingClusterID)
-	backend := &bucket{Folder: folder, lockName: uuid.NewSHA1(uuid.Nil, []byte(cluster)).String()}
+	lock := uuid.NewSHA1(uuid.Nil, []byte(cluster+dayOf(time.Now().UTC())))
+	backend := &bucket{Folder: folder, lockName: lock.String()}
 
 	ageKeys, err := Options{EncryptTo: encryptTo}.parseKeys()
 	t := &Target{files: backend, keys: ageKeys, concurrency: defaultConcurrency, name: folder.String()}
@@ -66,13 +69,12 @@ func (s Snapshots) Check(ctx context.Context, folder *s3.Folder, encryptTo []str
 		return err
 	}
 
-	existing, recipientsErr := t.encryptedTo(ctx)
-	points, listErr := listFolder(ctx, t, "points")
-	if err := cmp.Or(recipientsErr, listErr); err != nil {
+	existing, err := t.protection(ctx)
+	if err != nil {
 		return err
 	}
 
-	if len(existing)+len(points) > 0 && !slices.Equal(existing, t.names) {
+	if existing.check(t.names) != nil {
 		return fmt.Errorf("the snapshots in %s aren't encrypted in this way; move that folder away first", folder)
 	}
 	return nil

@@ -3,6 +3,7 @@ package backup
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,15 +35,20 @@ const (
 	summaryFile = "summary.json"
 )
 
+// pointFiles lists the possible files in a backup's folder, the summary first.
+var pointFiles = []string{summaryFile, listFile, stateFile, stateFile + ageSuffix}
+
 // files is the storage backend of a target. File names are slash-separated paths, such as blobs/sha256/HEX.
 type files interface {
 	// open returns the contents of a file, or fs.ErrNotExist if there is no such file.
 	open(ctx context.Context, name string) (io.ReadCloser, error)
 
 	// write stores a file atomically and durably. fill must write exactly size bytes. If fill fails, nothing is stored.
+	// Unlike the other methods, write leaves retries to its caller, because fill may not work twice.
 	write(ctx context.Context, name string, size int64, fill func(io.Writer) error) error
 
-	// scan calls visit with the name and the size in bytes of each entry in a folder, in any order.
+	// scan calls visit with the name and the size in bytes of each entry in a folder, in any order. It may repeat an
+	// entry.
 	scan(ctx context.Context, folder string, visit func(name string, size int64)) error
 
 	// remove deletes a file, or an empty folder if the name ends with a slash. If the name refers to anything else,
@@ -71,6 +77,7 @@ type Target struct {
 	concurrency int    // how many blobs a backup copies in parallel
 	name        string // the target's path or URL, for use in error messages
 	trust       Trust
+	retries     retries
 
 	// OnStep, unless it is nil, is told about the work that a Progress callback doesn't cover.
 	OnStep StepProgress
@@ -85,6 +92,15 @@ type Options struct {
 	Identity string
 	// Dial opens the connections to S3. If it is nil, the default dialer is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// FailFast turns off the retries after temporary faults, for callers that have a client waiting.
+	FailFast bool
+}
+
+func (o Options) retries() retries {
+	if o.FailFast {
+		return 0
+	}
+	return defaultRetries
 }
 
 // Open returns the Target for a backup location, which is either s3://BUCKET/PATH or a directory. The directory doesn't
@@ -103,21 +119,22 @@ func Open(target string, o Options) (*Target, error) {
 		return nil, err
 	}
 
+	t := &Target{keys: ageKeys, concurrency: defaultConcurrency, name: target, trust: o.Trust, retries: o.retries()}
+
 	if strings.HasPrefix(target, s3.Scheme) {
-		b, err := o.openBucket(target)
+		t.files, err = o.openBucket(target)
 		if err != nil {
 			return nil, err
 		}
-		return &Target{files: b, keys: ageKeys, concurrency: defaultConcurrency, name: target, trust: o.Trust}, nil
+		return t, nil
 	}
 
 	if otherScheme, _, isURL := strings.Cut(target, "://"); isURL && !strings.Contains(otherScheme, "/") {
 		return nil, fmt.Errorf("%s:// is not supported; use a directory or s3://BUCKET/PATH", otherScheme)
 	}
 
-	return &Target{
-		files: directory(target), keys: ageKeys, concurrency: defaultConcurrency, name: target, trust: o.Trust,
-	}, nil
+	t.files = directory(target)
+	return t, nil
 }
 
 // Archive returns a target that streams a single backup to w as a tar archive. Unpacking the archive yields a directory
@@ -129,7 +146,15 @@ func Archive(w io.Writer, o Options) (*Target, error) {
 	}
 
 	// An archive takes one file at a time. Parallel downloads would have to wait, and nodes abort stalled downloads.
-	return &Target{files: archive{tar.NewWriter(w)}, keys: ageKeys, concurrency: 1}, nil
+	return &Target{files: archive{tar.NewWriter(w)}, keys: ageKeys, concurrency: 1, retries: o.retries()}, nil
+}
+
+// Expiry returns the result of s3.Folder.Expiry for the requests so far, or "" if the target isn't a bucket.
+func (t *Target) Expiry() string {
+	if b, ok := t.files.(*bucket); ok {
+		return b.Expiry()
+	}
+	return ""
 }
 
 // Point describes one backup, which holds the contents of a cluster at a point in time. A Point is stored as JSON in
@@ -148,6 +173,8 @@ type Point struct {
 	// State is the digest of a snapshot's uncompressed state, and MAC authenticates it. Full backups have neither.
 	State digest.Digest `json:"state,omitempty"`
 	MAC   []byte        `json:"mac,omitempty"`
+	// Recipients repeats the target's recipients file, which may get lost. Version 0.4.0 doesn't write this field.
+	Recipients []string `json:"recipients,omitempty"`
 	// NotInLayouts names the images that the OCI layouts lack, for example because they are nested too deeply. Restores
 	// don't use the layouts. Only Target.Run sets this field.
 	NotInLayouts []string `json:"not_in_layouts,omitempty"`
@@ -281,6 +308,9 @@ func (t *Target) ReadBlob(ctx context.Context, d digest.Digest, w io.Writer) err
 	err = copyFile(ctx, w, from, blobFile(d))
 	if errors.Is(err, fs.ErrNotExist) {
 		points, listErr := listFolder(ctx, t, "points")
+		if s3.IsRequestError(listErr) {
+			return listErr
+		}
 		if listErr != nil || len(points) == 0 {
 			return t.noBackup()
 		}
@@ -340,6 +370,11 @@ func write(ctx context.Context, to files, name string, data []byte) error {
 	})
 }
 
+// put is write with retries.
+func (t *Target) put(ctx context.Context, name string, data []byte) error {
+	return t.retries.do(ctx, func() error { return write(ctx, t, name, data) })
+}
+
 // decompress calls fn with the decompressed contents of a zstd file. It returns ErrDamaged if the file is empty,
 // because a backup writes at least one frame even when there is no data.
 func decompress(ctx context.Context, from files, name string, fn func(io.Reader) error) error {
@@ -349,7 +384,8 @@ func decompress(ctx context.Context, from files, name string, fn func(io.Reader)
 	}
 	defer func() { _ = f.Close() }()
 
-	in := bufio.NewReader(interruptible(ctx, f))
+	source := &watchedReader{Reader: interruptible(ctx, f)}
+	in := bufio.NewReader(source)
 	if _, err := in.Peek(1); errors.Is(err, io.EOF) {
 		return fmt.Errorf("%s is empty: %w", name, ErrDamaged)
 	}
@@ -358,9 +394,24 @@ func decompress(ctx context.Context, from files, name string, fn func(io.Reader)
 	if err != nil {
 		return err
 	}
-	defer decoder.Close()
 
-	return fn(decoder)
+	err = fn(decoder)
+	decoder.Close()
+	return cmp.Or(source.err, err)
+}
+
+// watchedReader records why reading has failed. Decoders tend to report a broken connection as corrupt or short data.
+type watchedReader struct {
+	io.Reader
+	err error // never io.EOF
+}
+
+func (r *watchedReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err != nil && err != io.EOF {
+		r.err = err
+	}
+	return n, err
 }
 
 // blobs calls fn with the digest and size of each blob and manifest in a backup.

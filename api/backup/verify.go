@@ -13,6 +13,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/s3"
 )
 
 // ErrDamaged reports that a file in a backup is corrupt: it no longer has the contents that were written.
@@ -54,8 +55,8 @@ type Verification struct {
 // Verify checks that every backup in the target can be restored. It restores each state to a temporary file, and checks
 // each blob against its digest. It marks corrupt blobs, so that the next backup replaces them.
 //
-// Missing and corrupt data is reported in the result's Faults. Verify returns an error only if it can't list or decrypt
-// the backups, or if ctx is canceled.
+// Missing and corrupt data is reported in the result's Faults. Verify returns an error instead if it can't tell: if a
+// request to the store fails, the key is missing, this version is too old, or ctx is canceled.
 func (t *Target) Verify(ctx context.Context) (Verification, error) {
 	from, err := t.decrypted(ctx)
 	if err != nil {
@@ -67,7 +68,10 @@ func (t *Target) Verify(ctx context.Context) (Verification, error) {
 		return Verification{}, errors.Join(err, ctx.Err())
 	}
 
-	v := &verifier{target: t, from: from}
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
+
+	v := &verifier{target: t, from: from, abort: abort}
 	for _, p := range points {
 		if ctx.Err() != nil {
 			break
@@ -77,6 +81,9 @@ func (t *Target) Verify(ctx context.Context) (Verification, error) {
 		v.verifyPoint(ctx, p, isNewest)
 	}
 
+	if v.failure != nil {
+		return v.result, fmt.Errorf("the verification is incomplete: %w", v.failure)
+	}
 	return v.result, ctx.Err()
 }
 
@@ -86,13 +93,25 @@ type verifier struct {
 	from    files
 	checked digestMap[bool]
 	result  Verification
+
+	failure error // the error that has ended the verification, and says nothing about the backups
+	abort   context.CancelFunc
 }
 
 // note adds a fault to the result, unless the fault is nil. what names the file or backup that is affected.
 func (v *verifier) note(what string, fault error) {
-	if fault != nil {
-		v.result.Faults = append(v.result.Faults, fmt.Sprintf("%s: %v", what, fault))
+	if fault == nil || v.failure != nil {
+		return
 	}
+
+	isOutage := s3.IsRequestError(fault) && !s3.IsArchived(fault) && !errors.Is(fault, ErrDamaged)
+	if isOutage || errors.Is(fault, errNeedsKey) || errors.Is(fault, errOldCommand) {
+		v.failure = fmt.Errorf("%s: %w", what, fault)
+		v.abort()
+		return
+	}
+
+	v.result.Faults = append(v.result.Faults, fmt.Sprintf("%s: %v", what, fault))
 }
 
 // verifyPoint verifies one backup: its summary, the blobs that it lists, and its state.
@@ -179,17 +198,23 @@ func (v *verifier) verifyObjects(ctx context.Context, state *fsm.State) error {
 	v.result.Unchecked = append(v.result.Unchecked,
 		"the layers in the bucket weren't read; only their listing was compared with the newest snapshot")
 
-	for entry, err := range b.Sub("..").List(ctx, "blobs", true) {
-		if err != nil {
-			return err
-		}
+	var present digestMap[bool]
+	layers := &bucket{Folder: b.Sub(".."), retries: b.retries, stats: b.stats}
+
+	err = layers.walk(ctx, "blobs", func(entry s3.Entry) bool {
 		v.target.OnStep.report(0, UnknownTotal, "listing the layers")
 
 		key := model.ObjectKey(entry.Name)
 		_, object, _ := state.Object(key.Digest()) // An unreadable record counts as absent.
-		if object.Key == key && object.Size == entry.Size && object.Status == model.ObjectStored && !entry.Archived {
+		isIntact := object.Key == key && object.Size == entry.Size && object.Status == model.ObjectStored && !entry.Archived
+		if isIntact && !present.get(key.Digest()) {
+			present.set(key.Digest(), true)
 			absent--
 		}
+		return true
+	})
+	if err != nil {
+		return err
 	}
 
 	if absent > 0 {
@@ -240,7 +265,7 @@ func (t *Target) checkBlob(ctx context.Context, from files, d digest.Digest) err
 		return errors.New("missing")
 	}
 	if errors.Is(err, ErrDamaged) {
-		markErr := write(ctx, t, blobFile(d)+damagedSuffix, nil)
+		markErr := t.put(ctx, blobFile(d)+damagedSuffix, nil)
 		return errors.Join(err, markErr)
 	}
 

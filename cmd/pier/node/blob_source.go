@@ -19,7 +19,8 @@ func openBlobSource(cfg config.Config, opts Options) (blobsync.Source, error) {
 		return nil, nil
 	}
 
-	target, err := backup.Open(cfg.BlobSource, backup.Options{Identity: cfg.BlobSourceKey, Dial: opts.dialer()})
+	options := backup.Options{Identity: cfg.BlobSourceKey, Dial: opts.dialer(), FailFast: true}
+	target, err := backup.Open(cfg.BlobSource, options)
 	return blobSource{target}, err
 }
 

@@ -3,6 +3,7 @@ package bucket
 import (
 	"errors"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -221,9 +222,13 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 
 func TestCopyOfTheSnapshotsIsAuthenticatedToo(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
-		target := s.openBackupTarget(filepath.Join(t.TempDir(), "snapshots"))
-		planted, err := target.Run(t.Context(), s.Nodes[0].Control(), noProgress)
+		original := t.TempDir()
+		planted, err := s.openBackupTarget(original).Run(t.Context(), s.Nodes[0].Control(), noProgress)
 		s.Must(err)
+
+		renamed := filepath.Join(t.TempDir(), "snapshots")
+		s.Must(os.Rename(original, renamed))
+		target := s.openBackupTarget(renamed)
 
 		_, err = target.Restore(t.Context(), planted, filepath.Join(t.TempDir(), "state"), nil, noProgress)
 		if !errors.Is(err, backup.ErrUnauthenticated) {

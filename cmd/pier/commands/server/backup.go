@@ -105,6 +105,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	target.OnStep = bar.Update
 	point, err := target.RunAndExpire(cmd.Context(), o.Client(), retention, bar.Bytes)
 	bar.Clear()
+	warnOfExpiry(&o.Session, target)
 	if err != nil {
 		return err
 	}
@@ -130,6 +131,13 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		cli.FormatSize(point.NewBytes),
 		describeTarget(args[0]))
 	return cli.ExitUnless(isComplete, cli.ExitFailure, err)
+}
+
+// warnOfExpiry passes on the store's announcement that it will delete the target's files.
+func warnOfExpiry(s *cli.Session, target *backup.Target) {
+	if announced := target.Expiry(); announced != "" {
+		s.Warn(announced + "; that also breaks newer backups, which share old layers; remove the expiry rule, and use --keep")
+	}
 }
 
 // previewBackup lists the backups that a run would delete.
@@ -279,6 +287,7 @@ func verifyBackups(s *cli.Session, name string, keys backup.Options) error {
 	target.OnStep = bar.Update
 	result, err := target.Verify(s.Context())
 	bar.Clear()
+	warnOfExpiry(s, target)
 	if err != nil {
 		return err
 	}

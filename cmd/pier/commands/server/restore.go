@@ -194,9 +194,10 @@ func (o *restoreOptions) restoreAll(from *backup.Target, point backup.Point, tar
 		contents = "a backup with a damaged summary"
 	}
 
-	result := restoredCluster{Point: point, NextSteps: o.nextSteps(target)}
+	result := restoredCluster{Point: point, Authenticated: from.IsAuthenticated(point), NextSteps: o.nextSteps(target)}
 	err = o.Print(result, func(w io.Writer) {
 		fmt.Fprintf(w, "restored %s as of %s into %s\n", contents, cli.FormatTime(point.Time), cli.AbsolutePath(o.DataDir))
+		fmt.Fprintln(w, describeAuthentication(result.Authenticated))
 		fmt.Fprintln(w, "What is left to do:")
 		for _, step := range result.NextSteps {
 			fmt.Fprintln(w, "  -", step)
@@ -205,10 +206,18 @@ func (o *restoreOptions) restoreAll(from *backup.Target, point backup.Point, tar
 	return cli.ExitUnless(len(lost) == 0, cli.ExitFailure, err)
 }
 
+func describeAuthentication(isAuthenticated bool) string {
+	if isAuthenticated {
+		return "The cluster secret has authenticated this snapshot."
+	}
+	return "This backup isn't authenticated, so you are trusting everyone who could write to its target."
+}
+
 // restoredCluster is the result of restoring a whole registry.
 type restoredCluster struct {
 	backup.Point
-	NextSteps []string `json:"next_steps"`
+	Authenticated bool     `json:"authenticated"`
+	NextSteps     []string `json:"next_steps"`
 }
 
 // nextSteps lists what the user has to do before the restored cluster can replace the old one.
@@ -290,6 +299,7 @@ func (o *restoreOptions) restoreRepositories(
 		return o.EndEarly(&result, &result.Omissions, err)
 	}
 
+	fmt.Fprintln(o.Cmd.ErrOrStderr(), describeAuthentication(from.IsAuthenticated(point)))
 	cli.PrintOmissions(o.Cmd.ErrOrStderr(), result.Omissions)
 	err = o.Show(result, "restored %s as of %s; sent %s, %s",
 		cli.DescribeContents(result.Repositories, result.Tags), cli.FormatTime(point.Time),
