@@ -58,7 +58,7 @@ func (b *Bucket) Probe(ctx context.Context, d digest.Digest) error {
 
 // readLastByte reads an empty object as a whole, because servers refuse its ranges.
 func (s *session) readLastByte(ctx context.Context, object fsm.Object) error {
-	_, err := readSmall(ctx, s.folder, string(object.Key), object.Size-1, object.Size)
+	_, err := readSmall(ctx, s.folder, string(object.Key), max(object.Size-1, 0), object.Size)
 	return err
 }
 
