@@ -60,6 +60,8 @@ type identity struct {
 	IDChecksum uint32 `json:"id_checksum,omitempty"`
 	// FormerBoots holds the nonces of earlier boots, oldest first.
 	FormerBoots []string `json:"former_boots,omitempty"`
+	// Restored is true if the node was created from a backup.
+	Restored bool `json:"restored,omitempty"`
 
 	// Log is the fileID of the Raft log. If a different file takes the log's place, votes and entries may be missing.
 	Log string `json:"log,omitempty"`

@@ -46,6 +46,37 @@ func LastEntry(dir string, state DetachedState) (term, index uint64, err error) 
 	return term, index, err
 }
 
+// LogEnd returns the index of the last entry in a stopped node's log, even if earlier entries are damaged. It returns 0
+// if the whole log is missing or damaged, and fails if it can't be read for another reason.
+func LogEnd(dir string) (uint64, error) {
+	log, err := openOldLog(dir)
+	if err != nil || log == nil {
+		return 0, err
+	}
+
+	last, err := log.LastIndex()
+	return last, errors.Join(err, log.Close())
+}
+
+// MarkRestored records that the node which Recover has just created in dir comes from a backup. It fails if the
+// identity file can't be read or written.
+func MarkRestored(dir string) error {
+	id, err := loadIdentity(dir)
+	if err != nil {
+		return err
+	}
+
+	id.Restored = true
+	return writeIdentity(dir, id)
+}
+
+// IsUnusedRestore reports whether the node in dir comes from a backup and has never started, so that it has no data of
+// its own.
+func IsUnusedRestore(dir string) bool {
+	id, _ := loadIdentity(dir)
+	return id.Restored && id.Boot.Epoch == 0
+}
+
 // StoredID returns the ID of the stopped node in dir, or "" if its identity file is missing or damaged.
 func StoredID(dir string) model.NodeID {
 	id, _ := loadIdentity(dir)

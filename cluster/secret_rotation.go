@@ -19,13 +19,16 @@ import (
 type rotationAdapter struct{ *Cluster }
 
 func newRotator(c *Cluster) *rotation.Rotator {
+	id, _ := loadIdentity(c.cfg.DataDir) // New reports a damaged file.
+
 	cfg := rotation.Config{
-		Secrets:  c.cfg.Secrets,
-		File:     c.cfg.SecretFile,
-		Grace:    secretGrace,
-		Interval: max(c.cfg.RaftTimeout/2, 50*time.Millisecond),
-		Logger:   c.cfg.Logger,
-		LogFault: func(message string, err error) { c.log.info(message, "", err) },
+		Secrets:   c.cfg.Secrets,
+		Recovered: id.Phase == phaseRecovered,
+		File:      c.cfg.SecretFile,
+		Grace:     secretGrace,
+		Interval:  max(c.cfg.RaftTimeout/2, 50*time.Millisecond),
+		Logger:    c.cfg.Logger,
+		LogFault:  func(message string, err error) { c.log.info(message, "", err) },
 	}
 
 	return rotation.New(cfg, c.records, rotationAdapter{c})

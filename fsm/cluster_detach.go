@@ -35,12 +35,6 @@ func (m *Machine) Detach(server raft.Server) (term uint64, err error) {
 	return term, err
 }
 
-// ForgetRotation deletes the stored progress of a cluster secret rotation, as part of restoring a backup. It bypasses
-// the log, so call it only while Raft isn't running. It fails if the state file can't be written.
-func (m *Machine) ForgetRotation() error {
-	return m.updateOffline(func(w *writer) { w.del(tableDocuments, key(KindRotation, "secret")) })
-}
-
 // updateOffline changes the state without a log entry.
 func (m *Machine) updateOffline(update func(*writer)) error {
 	return m.db.Update(func(tx *bolt.Tx) error {

@@ -61,6 +61,8 @@ type Cluster interface {
 type Config struct {
 	// Secrets are the node's secrets at startup, as read from File.
 	Secrets transport.Secrets
+	// Recovered is true if the node has just been restored or recovered.
+	Recovered bool
 	// File is the path of the node's secret file.
 	File string
 	// Grace is the minimum time for which an old secret stays valid after all nodes have switched to the new one.
@@ -327,7 +329,10 @@ func (r *Rotator) Run(ctx context.Context) error {
 func (r *Rotator) reconcile(ctx context.Context) (State, uint64, error) {
 	state, generation, err := r.State()
 	if r.lostSecret(state) {
-		state = startWith(r.Secrets())
+		r.cfg.Logger.Warn("adopting this node's cluster secrets, which differ from those that its state lists",
+			"remedy", "if the secret file predates a rotation, run `pier cluster secret rotate` again")
+
+		state = state.adopt(r.Fingerprints())
 		return state, generation, r.store.PutRotation(ctx, state, generation)
 	}
 	if err != nil {
@@ -379,7 +384,10 @@ func (r *Rotator) follow(state State) error {
 // use saves secrets to the secret file and then starts using them. In this order, a node that crashes at any point
 // restarts with secrets that the other nodes accept. The caller must hold r.changing.
 func (r *Rotator) use(secrets transport.Secrets) error {
-	if err := transport.SaveSecrets(r.cfg.File, secrets); err != nil {
+	// A read-only file must not keep a dropped secret valid. The next start ignores that secret too.
+	onlyDrops := len(secrets) < len(r.Secrets()) && slices.Equal(secrets[0], r.Secrets()[0])
+
+	if err := transport.SaveSecrets(r.cfg.File, secrets); err != nil && !onlyDrops {
 		return fmt.Errorf("the node's secret file %s can't be replaced (%w); "+
 			"put it in a directory where the node can write, and don't mount it as a single file", r.cfg.File, err)
 	}
@@ -395,7 +403,16 @@ func (r *Rotator) use(secrets transport.Secrets) error {
 // lostSecret reports whether this is a standalone node whose secrets don't match the state. No other node can supply
 // the missing secrets, so such a node carries on with the ones that it has.
 func (r *Rotator) lostSecret(state State) bool {
-	return r.cluster.Standalone() && !state.isCurrent(r.Secrets())
+	// If a backup predates the first rotation, nothing else would ever end the old secret.
+	missedRotation := r.cfg.Recovered && state.Step == "" && len(r.cfg.Secrets) > 1
+	return r.cluster.Standalone() && (missedRotation || !state.isCurrent(r.Secrets()))
+}
+
+// AcceptsRevoked reports whether this node still accepts a secret that the cluster has dropped, as it does for a moment
+// after it has joined with an old secret file.
+func (r *Rotator) AcceptsRevoked() bool {
+	state, _, _ := r.State()
+	return slices.ContainsFunc(r.Fingerprints(), state.hasDropped)
 }
 
 // CheckJoin returns ErrRotating if a joining node lacks one of the cluster's secrets. fingerprints identifies the

@@ -20,7 +20,7 @@ const (
 	// maxSecrets limits how many secrets can be valid at once, because each one lengthens the certificate chain that nodes
 	// present to clients.
 	maxSecrets = 4
-	// maxDropped limits how many fingerprints of dropped secrets are remembered. They only matter to a node that joins
+	// maxDropped limits how many fingerprints of dropped secrets are remembered. They only matter to a node that starts
 	// with an old secret file.
 	maxDropped = 32
 	// maxTokenLifetime is the longest time for which a login token, which is signed with a secret, can be valid.
@@ -66,13 +66,20 @@ func (s State) SatisfiedBy(fingerprints []string) bool {
 		return false
 	}
 
-	for _, dropped := range s.Dropped {
-		if slices.Contains(fingerprints, dropped) {
-			return false
-		}
+	return !slices.ContainsFunc(fingerprints, s.hasDropped)
+}
+
+func (s State) hasDropped(fingerprint string) bool { return slices.Contains(s.Dropped, fingerprint) }
+
+// WithoutRevoked returns those of a starting node's secrets that the cluster hasn't dropped. A state that has just been
+// restored or recovered has had no leader to drop its expired secrets, so isDetached leaves those out too.
+func (s State) WithoutRevoked(own transport.Secrets, isDetached bool) transport.Secrets {
+	if isDetached && s.Step == StepKeep {
+		s, _ = s.next(time.Now())
 	}
 
-	return true
+	isRevoked := func(secret []byte) bool { return s.hasDropped(transport.Fingerprint(secret)) }
+	return slices.DeleteFunc(slices.Clone(own), isRevoked)
 }
 
 // selectFrom returns the secrets in own that the state lists, in the state's order. It fails if the node lacks one of
@@ -102,14 +109,28 @@ func (s State) isCurrent(own transport.Secrets) bool {
 	return listsSigningSecret
 }
 
-// startWith returns a new State that adopts a node's own secrets. All but the first expire after maxTokenLifetime.
-func startWith(own transport.Secrets) State {
-	state := State{Step: StepRoll, Begun: time.Now().UnixMilli(), Keep: maxTokenLifetime.Milliseconds()}
-	for _, fingerprint := range own.Fingerprints() {
-		state.Secrets = append(state.Secrets, WantedSecret{Fingerprint: fingerprint})
+// adopt returns a new State with a node's own secrets. All but the first expire when they were due to, or else after
+// maxTokenLifetime. Dropped secrets stay dropped, and the old ones that the node lacks join them.
+func (s State) adopt(own []string) State {
+	adopted := State{Step: StepRoll, Begun: time.Now().UnixMilli(), Keep: maxTokenLifetime.Milliseconds()}
+	if s.Step == StepRoll {
+		adopted.Keep = s.Keep
+	}
+	for _, fingerprint := range own {
+		adopted.Secrets = append(adopted.Secrets, WantedSecret{Fingerprint: fingerprint})
 	}
 
-	return state
+	adopted.Dropped = slices.Clone(s.Dropped)
+	for _, old := range s.Secrets[1:] {
+		switch i := slices.Index(own, old.Fingerprint); {
+		case i < 0:
+			adopted.Dropped = append(adopted.Dropped, old.Fingerprint)
+		case i > 0:
+			adopted.Secrets[i].Until = old.Until
+		}
+	}
+
+	return adopted
 }
 
 // next returns the state after the rotation's next step, or false if no step is due at the given time. The caller must

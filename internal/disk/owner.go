@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -57,6 +58,35 @@ func KeepOwner(dir string) (finish func() error) {
 		}
 		return nil
 	}
+}
+
+// HandOver gives the root-owned files that isLeftover selects to the owner of dir. A command that was killed has left
+// them behind, and KeepOwner takes them for someone else's. The owner controls the names, so isLeftover must not rely
+// on those alone. HandOver does nothing in the same cases as KeepOwner, and fails if an owner can't be changed.
+func HandOver(dir string, isLeftover func(name string, info fs.FileInfo, content io.Reader) bool) error {
+	root, owner := openForOwner(dir)
+	if root == nil {
+		return nil
+	}
+	defer func() { _ = root.Close() }()
+
+	return walkRootFiles(root, func(name string, info fs.FileInfo) error {
+		if isPlainFile := info.Mode().IsRegular() && statOf(info).Nlink == 1; !isPlainFile && !info.IsDir() {
+			return nil
+		}
+
+		f, err := root.Open(name)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }()
+
+		opened, err := f.Stat()
+		if err != nil || !os.SameFile(info, opened) || !isLeftover(name, info, f) {
+			return err
+		}
+		return f.Chown(int(owner.Uid), int(owner.Gid))
+	})
 }
 
 // createForParentOwner creates dir with the same owner as its parent. It does nothing if dir exists, if the process

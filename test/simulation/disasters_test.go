@@ -77,7 +77,7 @@ func recoverFromLostMajority(s *simulation) bool {
 	}
 
 	s.notef("%s is recovered", founder)
-	_, err := repair.Recover(founder.Dir, false)
+	_, err := repair.Recover(founder.Dir, repair.Accept{})
 	s.cluster.Must(err)
 
 	s.boot(founder)

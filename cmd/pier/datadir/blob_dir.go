@@ -117,6 +117,9 @@ func claimSeparateBlobDir(dataDir, dir, id, previous string) (string, error) {
 	case owner != "" || store.HasBlobs(dir):
 		// An administrator has moved the blobs to dir, so only the pairing needs to be updated.
 
+	case dir == previous && disk.StoreMark.IsIn(dir) && CheckStateExists(dataDir) != nil:
+		// The first start or a restore was interrupted while it paired the directories.
+
 	case id != "" && dir == previous:
 		return "", fmt.Errorf("this node's blobs are not in %s any more; mount its disk; "+
 			"to start without them, delete %s", dir, record)

@@ -86,7 +86,7 @@ func (p *parts) checkMember() error {
 
 	self := p.cluster.ID()
 	isMember := slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == self })
-	if !isMember {
+	if !isMember || p.cluster.Rotator().AcceptsRevoked() {
 		return api.ErrStarting
 	}
 

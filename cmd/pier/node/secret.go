@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"pier/api/auth"
+	"pier/cluster/records"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/internal/disk"
@@ -39,6 +41,36 @@ func loadSecrets(cfg config.Config, hasOthers bool) (transport.Secrets, error) {
 	}
 
 	return secrets, nil
+}
+
+// loadValidSecrets is like loadSecrets, but leaves out the secrets that the state has revoked, because the file may be
+// an old copy. members is the number of nodes in the state, which is 0 after a restore or a recovery.
+func (p *parts) loadValidSecrets(members int) (transport.Secrets, error) {
+	stored, err := loadSecrets(p.cfg, members > 1)
+	if err != nil {
+		return nil, err
+	}
+
+	rotation, _, _ := records.Records{State: p.state.State}.Rotation() // The doctor reports an unreadable record.
+	valid := rotation.WithoutRevoked(stored, members == 0)
+	if len(valid) == len(stored) {
+		return stored, nil
+	}
+
+	// The operator may have corrected the initial file since it was copied.
+	if len(valid) == 0 {
+		initial, _ := transport.LoadSecrets(p.cfg.InitialSecretFile)
+		valid = rotation.WithoutRevoked(initial, members == 0)
+	}
+	if len(valid) == 0 {
+		return nil, fmt.Errorf("a rotation has revoked the cluster secret; put the current one into %s; "+
+			"if all its copies are lost, use a new one from `openssl rand -base64 32`, and set up the clients again",
+			cmp.Or(p.cfg.InitialSecretFile, p.cfg.SecretFile()))
+	}
+
+	p.opts.Logger.Warn("ignoring a revoked cluster secret", "file", p.cfg.SecretFile())
+	_ = transport.SaveSecrets(p.cfg.SecretFile(), valid) // A read-only file is filtered at each start.
+	return valid, nil
 }
 
 // initSecretFile creates the missing secret file, by copying --initial-secret-file or else by generating a new secret.

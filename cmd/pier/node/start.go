@@ -223,7 +223,7 @@ func (p *parts) openStorage(ctx context.Context, n *Node) (transport.Secrets, er
 		}
 	}
 
-	secrets, err := loadSecrets(p.cfg, len(nodes) > 1)
+	secrets, err := p.loadValidSecrets(len(nodes))
 	if err != nil {
 		return nil, err
 	}

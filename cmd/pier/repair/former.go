@@ -51,8 +51,11 @@ func Former(dir string) Contents {
 	if !datadir.HasFormer(dir) {
 		return Contents{}
 	}
+	return contentsOfFile(filepath.Join(dir, datadir.FormerFile))
+}
 
-	state, err := fsm.Open(fsm.Config{Path: filepath.Join(dir, datadir.FormerFile)})
+func contentsOfFile(path string) Contents {
+	state, err := fsm.Open(fsm.Config{Path: path})
 	if err != nil {
 		return Contents{Images: true, readErr: err}
 	}

@@ -22,18 +22,19 @@ func Rejoin(dir string) (err error) {
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
 
+	statePath := filepath.Join(dir, datadir.StateFile)
 	if !datadir.HasFormer(dir) {
 		// The last pushes before a crash may be only in the Raft log, so apply them first. If that fails and the state
 		// can't be rebuilt from the log, the state file is moved aside unchanged.
 		replay := func(dir string, state *fsm.Machine) error { return cluster.Replay(dir, state) }
-		if _, err := changeCurrentState(dir, replay); err != nil {
-			_, _ = rebuildState(dir, err)
-		}
+
+		// A part of the log is worth more than a file that can't be read at all.
+		accept := Accept{OlderState: fsm.ReadAppliedIndex(statePath) == 0}
+		_, _ = recovery{dir: dir, accept: accept}.changeIntactState(replay)
 	}
 
 	// Never overwrite a state that has already been set aside, whether it comes from an earlier Rejoin or has just been
 	// rebuilt.
-	statePath := filepath.Join(dir, datadir.StateFile)
 	if datadir.HasFormer(dir) {
 		err = os.Remove(statePath)
 	} else {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -17,14 +18,15 @@ import (
 )
 
 // Restore fills an empty data directory from a backup, so that a node can start there as the only member of a new
-// cluster. If blobDir is an empty string, the blobs go into the data directory. An interrupted Restore can be run
-// again.
+// cluster. If blobDir is an empty string, the blobs go into the data directory. Restore can be run again until
+// the node has started, for example after an interruption.
 //
 // The caller supplies the data through write, which must write the state file to statePath, and each blob to the path
 // that blobPath returns.
 //
 // Restore fails if dir already holds a node's state, and returns a *disk.ForeignError if it holds unrelated files.
 func Restore(dir, blobDir string, write func(statePath string, blobPath func(digest.Digest) string) error) (err error) {
+	began := time.Now()
 	unlock, err := datadir.Open(dir, blobDir)
 	if err != nil {
 		return err
@@ -32,13 +34,15 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 	defer func() { err = errors.Join(err, unlock()) }()
 
 	statePath := filepath.Join(dir, datadir.StateFile)
-	if _, err := os.Stat(statePath); err == nil || datadir.HasFormer(dir) {
-		return fmt.Errorf("%s has a node's data; restore into an empty directory", dir)
-	}
+	if !cluster.IsUnusedRestore(dir) {
+		if _, err := os.Stat(statePath); err == nil || datadir.HasFormer(dir) {
+			return fmt.Errorf("%s has a node's data; restore into an empty directory", dir)
+		}
 
-	// An interrupted restore may have left Raft files behind.
-	if err := cluster.Forget(dir); err != nil {
-		return err
+		// An interrupted restore may have left Raft files behind.
+		if err := cluster.Forget(dir); err != nil {
+			return err
+		}
 	}
 
 	blobDir, err = datadir.ClaimBlobDir(dir, blobDir)
@@ -53,29 +57,40 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 		return err
 	}
 
+	// An earlier restore has stayed usable up to here.
+	if err := os.Remove(statePath); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+
 	_, err = changeState(dir, fsm.Config{Path: tempPath}, func(dir string, state *fsm.Machine) error {
-		return errors.Join(
-			// A secret rotation recorded in the backup no longer applies, since this node's secret may be newer.
-			state.ForgetRotation(),
-			// Webhooks are paused so that a test restore doesn't trigger real deployments.
-			state.PauseWebhooks(),
-			cluster.Recover(dir, state),
-		)
+		// Webhooks are paused so that a test restore doesn't trigger real deployments.
+		return errors.Join(state.PauseWebhooks(), cluster.Recover(dir, state))
 	})
 	if err != nil {
+		return err
+	}
+	if err := cluster.MarkRestored(dir); err != nil {
 		return err
 	}
 
 	// Make the directory entries of all other files durable before the state file appears.
 	syscall.Sync()
-	return disk.Rename(tempPath, statePath)
+	if err := disk.Rename(tempPath, statePath); err != nil {
+		return err
+	}
+
+	// Unlocking hands over the new files, so that only the reused ones have to be read.
+	if err := unlock(); err != nil {
+		return err
+	}
+	return datadir.HandOverRestored(dir, began)
 }
 
 // PausedWebhooks returns the names of the webhooks that Restore has paused in a stopped node's data directory. It
 // returns the same errors as Examine.
 func PausedWebhooks(dir string) ([]string, error) {
 	var names []string
-	_, err := withState(dir, false, func(_ string, state *fsm.Machine) error {
+	_, err := recovery{dir: dir, isDryRun: true}.withState(func(_ string, state *fsm.Machine) error {
 		markers, err := state.Documents(fsm.KindPaused)
 		if err != nil {
 			return err
@@ -94,7 +109,7 @@ func PausedWebhooks(dir string) ([]string, error) {
 // BucketSettings returns the settings of a stopped node's bucket, if any. It returns the same errors as Examine.
 func BucketSettings(dir string) (fsm.BucketSettings, error) {
 	var bucket fsm.Bucket
-	_, err := withState(dir, false, func(_ string, state *fsm.Machine) (err error) {
+	_, err := recovery{dir: dir, isDryRun: true}.withState(func(_ string, state *fsm.Machine) (err error) {
 		bucket, err = state.Bucket()
 		return err
 	})

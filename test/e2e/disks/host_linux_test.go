@@ -80,7 +80,7 @@ func TestCommandsAsRootKeepFileOwnership(t *testing.T) {
 		key := filepath.Join(x.Dir, "root.key")
 		c.Must(os.WriteFile(key, nil, 0o600))
 
-		_, err := repair.Recover(x.Dir, false)
+		_, err := repair.Recover(x.Dir, repair.Accept{})
 		c.Must(err)
 		x.Start()
 		c.WaitReady()

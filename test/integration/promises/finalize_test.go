@@ -131,7 +131,7 @@ func TestRecoveryAfterARollbackDoesNotFinalizeTheUpgradeEarly(t *testing.T) {
 		skipClusterHours(c, 8*24)
 
 		x.Stop()
-		_, err := repair.Recover(x.Dir, false)
+		_, err := repair.Recover(x.Dir, repair.Accept{})
 		c.Must(err)
 
 		restartWithLevel(c, fsm.Level, x)

@@ -19,7 +19,7 @@ func TestClusterCanBeRecoveredFromACacheNode(t *testing.T) {
 
 		storing.Kill()
 		cache.Kill()
-		if s, err := repair.Recover(cache.Dir, false); err != nil || !s.Cache || !s.NonVoter || s.Tags != 1 {
+		if s, err := repair.Recover(cache.Dir, repair.Accept{}); err != nil || !s.Cache || !s.NonVoter || s.Tags != 1 {
 			t.Fatalf("Recover = %+v, %v, want a non-voting cache node with one tag", s, err)
 		}
 

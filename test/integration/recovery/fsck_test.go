@@ -134,7 +134,7 @@ func corruptByte(name string, at float64) func(dir string) error {
 // wantRepaired recovers a node, and checks that fsck then finds no damage.
 func wantRepaired(t *testing.T, name, dir string) {
 	t.Helper()
-	if _, err := repair.Recover(dir, false); err != nil {
+	if _, err := repair.Recover(dir, repair.Accept{}); err != nil {
 		t.Errorf("%s: the recovery that fsck advises failed: %v", name, err)
 	}
 	found := runFsck(t, name, dir)

@@ -30,7 +30,7 @@ import (
 // recoverNode does what `pier cluster recover` does with a node that doesn't run.
 func recoverNode(c *harness.Cluster, x *harness.Node) {
 	c.T.Helper()
-	_, err := repair.Recover(x.Dir, false)
+	_, err := repair.Recover(x.Dir, repair.Accept{})
 	c.Must(err)
 }
 
@@ -50,7 +50,7 @@ func TestSurvivorRecoversClusterAfterMajorityIsLost(t *testing.T) {
 		}
 		all.Wait()
 		first, second := c.Nodes[0], c.Nodes[1]
-		before, err := repair.Examine(first.Dir, false)
+		before, err := repair.Examine(first.Dir, repair.Accept{})
 		c.Must(err)
 		if before.Tags != 1 {
 			t.Errorf("Examine = %+v, want one tag", before)
@@ -223,7 +223,7 @@ func TestRecoveryRefusesAnEmptyNode(t *testing.T) {
 
 		fresh := c.Nodes[1]
 		fresh.Stop()
-		if _, err := repair.Recover(fresh.Dir, false); err == nil {
+		if _, err := repair.Recover(fresh.Dir, repair.Accept{}); err == nil {
 			t.Error("recovering a node without any state succeeded, want an error")
 		}
 		fresh.Start()
@@ -308,7 +308,7 @@ func TestRecoveryFromADamagedLogKeepsImages(t *testing.T) {
 		x := c.Nodes[0]
 		x.Kill()
 		c.Must(os.Truncate(filepath.Join(x.Dir, "raft.db"), 9000))
-		before, err := repair.Examine(x.Dir, false)
+		before, err := repair.Examine(x.Dir, repair.Accept{})
 		c.Must(err)
 		if before.Tags != 1 {
 			t.Errorf("Examine with a damaged log = %+v, want one tag", before)
@@ -358,7 +358,7 @@ func TestExamineShowsOlderTermForDeposedLeader(t *testing.T) {
 		}
 
 		old.Kill()
-		alone, err := repair.Examine(old.Dir, false)
+		alone, err := repair.Examine(old.Dir, repair.Accept{})
 		c.Must(err)
 
 		for _, x := range rest {
@@ -372,7 +372,7 @@ func TestExamineShowsOlderTermForDeposedLeader(t *testing.T) {
 
 		for _, x := range rest {
 			x.Kill()
-			if s, err := repair.Examine(x.Dir, false); err != nil || s.Term <= alone.Term || s.Tags != 2 {
+			if s, err := repair.Examine(x.Dir, repair.Accept{}); err != nil || s.Term <= alone.Term || s.Tags != 2 {
 				t.Errorf("Examine(%s) = %+v, %v, want two tags and a later term than the deposed leader's %+v",
 					x.Name, s, err, alone)
 			}
@@ -544,7 +544,7 @@ func TestRecoverySkipsCommandThatNeedsADamagedManifest(t *testing.T) {
 			})
 		}), db.Close()))
 
-		s, err := repair.Recover(x.Dir, false)
+		s, err := repair.Recover(x.Dir, repair.Accept{})
 		c.Must(err)
 		if len(s.LeftOut) != 1 || !strings.Contains(s.LeftOut[0], string(img.Digest)) {
 			t.Errorf("commands left out by the recovery = %q, want only the one for the damaged manifest", s.LeftOut)

@@ -94,7 +94,7 @@ func TestRecoveryUndoesAResetOfAllNodes(t *testing.T) {
 
 		first.Stop()
 		c.Must(repair.Rejoin(first.Dir)) // A second reset must not lose the saved state.
-		before, err := repair.Examine(first.Dir, false)
+		before, err := repair.Examine(first.Dir, repair.Accept{})
 		c.Must(err)
 		if before.Tags != 1 {
 			t.Errorf("Examine after two resets = %+v, want one tag", before)
@@ -124,7 +124,7 @@ func TestDamagedStateIsRebuilt(t *testing.T) {
 	t.Parallel()
 
 	for name, prepare := range map[string]func(dir string) error{
-		"recover": func(dir string) error { _, err := repair.Examine(dir, false); return err },
+		"recover": func(dir string) error { _, err := repair.Examine(dir, repair.Accept{}); return err },
 		"rejoin":  repair.Rejoin,
 		"lost":    func(dir string) error { return os.Remove(filepath.Join(dir, "state.db")) },
 	} {
@@ -192,15 +192,19 @@ func TestDamagedEntryEndsTheLog(t *testing.T) {
 			return entries.Bucket().Put(bytes.Clone(k), []byte("damaged"))
 		}), db.Close()))
 
+		c.Must(os.WriteFile(file, before[:9000], 0o600))
+		_, err = repair.Examine(x.Dir, repair.Accept{})
+		wantErrorWith(t, "rebuild an unreadable state from a part of the log", err, "--accept-older")
+
 		for name, state := range map[string][]byte{"old state": before, "damaged state": before[:9000]} {
 			c.Must(os.WriteFile(file, state, 0o600))
-			if s, err := repair.Examine(x.Dir, false); err != nil || s.Entry >= damaged || s.Tags != 1 {
+			if s, err := repair.Examine(x.Dir, older); err != nil || s.Entry >= damaged || s.Tags != 1 {
 				t.Errorf("%s: with entry %d damaged, Examine = %+v, %v, want an earlier entry and one tag", name, damaged, s, err)
 			}
-			_ = os.Remove(filepath.Join(x.Dir, "state.former"))
 		}
 
-		recoverNode(c, x)
+		_, err = repair.Recover(x.Dir, older)
+		c.Must(err)
 		x.Start()
 		c.WaitReady()
 		c.Whole(img)

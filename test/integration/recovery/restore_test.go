@@ -15,6 +15,7 @@ import (
 	"pier/api/backup"
 	"pier/api/client"
 	"pier/cmd/pier/repair"
+	"pier/internal/disk"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -125,7 +126,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 	c.Must(err)
 }
 
-// A restore that was interrupted at its end can be repeated.
+// A folder in the place of a file stops a restore at the stage that writes this file.
 func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 1)
@@ -134,27 +135,55 @@ func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 		p, err := dir.Run(t.Context(), x.Control(), noProgress)
 		c.Must(err)
 
-		x.Kill()
-		x.Wipe()
-
-		obstacle := filepath.Join(x.Dir, "raft.db", "folder")
-		err = repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
-			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
-			return errors.Join(err, os.MkdirAll(obstacle, 0o700))
-		})
-		if err == nil {
-			t.Error("a restore succeeded although it couldn't create the Raft log")
-		}
-
-		c.Must(os.Remove(obstacle))
-		c.Must(repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
+		write := func(state string, blob backup.Paths) error {
 			_, err := dir.Restore(t.Context(), p, state, blob, noProgress)
 			return err
-		}))
+		}
+		blockedAt := func(path string) func() error {
+			return func() error {
+				err := repair.Restore(x.Dir, "", func(state string, blob backup.Paths) error {
+					c.Must(os.MkdirAll(filepath.Join(path, "folder"), 0o700))
+					return write(state, blob)
+				})
+				if err == nil {
+					t.Errorf("a restore succeeded although it couldn't write %s", path)
+				}
+				return os.RemoveAll(path)
+			}
+		}
+		complete := func() error { return repair.Restore(x.Dir, "", write) }
 
+		for stage, interrupt := range map[string]func() error{
+			"the state":    blockedAt(x.StatePath() + ".restored"),
+			"a blob":       blockedAt(x.BlobPath(img.AnyBlob())),
+			"the identity": blockedAt(filepath.Join(x.Dir, "node.json"+disk.TempSuffix)),
+			"the log":      blockedAt(filepath.Join(x.Dir, "raft.db")),
+			"the renaming": func() error { return errors.Join(complete(), os.Rename(x.StatePath(), x.StatePath()+".restored")) },
+			"the output":   complete,
+		} {
+			x.Kill()
+			x.Wipe()
+			c.Must(interrupt())
+			if err := complete(); err != nil {
+				t.Fatalf("repeat a restore that was interrupted at %s: %v", stage, err)
+			}
+
+			x.Start()
+			c.WaitReady()
+			c.Whole(img)
+		}
+
+		x.Stop()
+		wantErrorWith(t, "restore over a node that has run", complete(), "has a node's data")
+		recoverNode(c, x)
+		wantErrorWith(t, "restore over a recovered node", complete(), "has a node's data")
 		x.Start()
-		c.WaitReady()
-		c.Whole(img)
+
+		// The last step of pairing a blob directory writes its owner.
+		dataDir, blobDir := t.TempDir(), t.TempDir()
+		_ = repair.Restore(dataDir, blobDir, func(string, backup.Paths) error { return os.ErrClosed })
+		c.Must(os.Remove(filepath.Join(blobDir, "owner")))
+		c.Must(repair.Restore(dataDir, blobDir, write))
 	})
 }
 

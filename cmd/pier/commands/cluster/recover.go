@@ -15,7 +15,7 @@ const forcedWarning = "warning: this state doesn't match its checksum, so tags a
 	"check them before you rely on them"
 
 func newRecover(s *cli.Session) *cobra.Command {
-	var force bool
+	var accept repair.Accept
 
 	cmd := &cobra.Command{
 		Use:   "recover",
@@ -34,18 +34,22 @@ func newRecover(s *cli.Session) *cobra.Command {
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return recoverCluster(s, force)
+			return recoverCluster(s, accept)
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "accept a state with a wrong checksum if its records are consistent")
+	cmd.Flags().BoolVar(&accept.WrongChecksum, "force", false,
+		"accept a state with a wrong checksum if its records are consistent")
+	cmd.Flags().BoolVar(&accept.OlderState, "accept-older", false,
+		"replace a damaged state even if the Raft log rebuilds only an older one")
+	cmd.MarkFlagsMutuallyExclusive("force", "accept-older")
 	s.AsksFirst(cmd)
 
 	return cmd
 }
 
 // recoverCluster turns the stopped node in the data directory into a new single-node cluster.
-func recoverCluster(s *cli.Session, force bool) error {
-	survivor, err := repair.Examine(s.DataDir, force)
+func recoverCluster(s *cli.Session, accept repair.Accept) error {
+	survivor, err := repair.Examine(s.DataDir, accept)
 	if err != nil {
 		return err
 	}
@@ -66,13 +70,10 @@ func recoverCluster(s *cli.Session, force bool) error {
 		return err
 	}
 
-	recovered, err := repair.Recover(s.DataDir, force)
+	recovered, err := repair.Recover(s.DataDir, accept)
 	if err != nil {
 		return err
 	}
-
-	// If the state had to be rebuilt, that happened during the examination.
-	recovered.LeftOut = append(survivor.LeftOut, recovered.LeftOut...)
 
 	return s.Print(recovered, func(w io.Writer) { printRecovered(w, recovered) })
 }
@@ -83,6 +84,10 @@ func describeCaveats(s repair.Survivor) string {
 	if s.Forced {
 		fmt.Fprintln(&lines, forcedWarning)
 	}
+	if s.LostEntries > 0 {
+		fmt.Fprintf(&lines, "warning: the rebuilt state lacks this node's last %s, and the node will delete their layers\n",
+			cli.Counted(int(s.LostEntries), "change"))
+	}
 	for _, reason := range s.LeftOut {
 		fmt.Fprintln(&lines, "left out a change that can't be applied:", reason)
 	}
@@ -92,6 +97,10 @@ func describeCaveats(s repair.Survivor) string {
 
 func printRecovered(w io.Writer, s repair.Survivor) {
 	fmt.Fprint(w, describeCaveats(s))
+	if s.KeptFile != "" {
+		fmt.Fprintln(w, "kept the replaced state as", s.KeptFile)
+	}
+
 	fmt.Fprintln(w, "this node is a cluster of its own now; start it, then run `pier cluster rejoin` on the others")
 	if s.Cache || s.NonVoter {
 		fmt.Fprintln(w, "start it without --voter=false and --capacity 0 until the others have joined it")

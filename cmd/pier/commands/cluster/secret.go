@@ -110,7 +110,7 @@ func rotateSecret(s *cli.Session, request client.RotateSecretRequest) error {
 	return s.Print(status, func(w io.Writer) {
 		fmt.Fprintln(w, "every node uses the new secret; existing invites are invalid")
 		printExpiry(w, status)
-		fmt.Fprintln(w, "update your copies of the secret, such as a Kubernetes Secret")
+		fmt.Fprintln(w, "update your copies of the secret, such as a Kubernetes Secret; new snapshots need it at once")
 	})
 }
 

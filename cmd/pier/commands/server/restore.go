@@ -182,7 +182,7 @@ func (o *restoreOptions) restoreAll(from *backup.Target, point backup.Point, tar
 		return err
 	})
 	if err != nil {
-		return err
+		return cli.OrInterrupted(o.Cmd, err, "run the command again to restore the rest")
 	}
 
 	for _, layer := range lost {
