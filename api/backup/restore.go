@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -20,15 +19,14 @@ import (
 // Find returns the newest backup that was made at or before the given time, or the newest of all if the time is zero.
 // It fails if there is no such backup.
 func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
-	points, err := t.Points(ctx)
+	isWanted := func(p Point) bool { return at.IsZero() || !p.Time.After(at) }
+
+	points, err := t.pointsBackTo(ctx, isWanted)
 	if err != nil {
 		return Point{}, err
 	}
-
-	for _, p := range slices.Backward(points) {
-		if at.IsZero() || !p.Time.After(at) {
-			return p, nil
-		}
+	if isWanted(points[0]) {
+		return points[0], nil
 	}
 
 	return Point{}, fmt.Errorf("the oldest backup is from %s; choose a later time", points[0].Time.Format(time.RFC3339))

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"path"
@@ -234,13 +235,18 @@ func blobFile(d digest.Digest) string {
 // Points lists the completed backups in the target, oldest first. It returns an error if there are none, because that
 // usually means that the path is wrong.
 func (t *Target) Points(ctx context.Context) ([]Point, error) {
+	return t.pointsBackTo(ctx, func(Point) bool { return false })
+}
+
+// pointsBackTo is like Points, but reads no summary older than the newest one for which isEnough returns true.
+func (t *Target) pointsBackTo(ctx context.Context, isEnough func(Point) bool) ([]Point, error) {
 	names, err := listFolder(ctx, t, "points")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the backups at %s: %w", t.name, err)
 	}
 
 	var points []Point
-	for name := range names {
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(names))) {
 		if !isPointName(name) {
 			continue
 		}
@@ -258,13 +264,16 @@ func (t *Target) Points(ctx context.Context) ([]Point, error) {
 		}
 
 		points = append(points, point)
+		if isEnough(point) {
+			break
+		}
 	}
 
 	if len(points) == 0 {
 		return nil, t.noBackup()
 	}
 
-	slices.SortFunc(points, func(a, b Point) int { return a.Time.Compare(b.Time) })
+	slices.Reverse(points)
 	return points, nil
 }
 
