@@ -31,8 +31,7 @@ const (
 	deletionWait = 15 * time.Second
 )
 
-var errBucketLost = Conflict("the bucket looks lost; to go on with the cached layers, " +
-	"run `pier storage bucket resume NEW-URL`")
+var errBucketLost = Conflict("the bucket looks lost; to go on with the remaining layers, " + bucket.ResumeAdvice)
 
 // Buckets serves the calls that manage the registry's S3 bucket.
 type Buckets struct {
@@ -270,7 +269,7 @@ func (b Buckets) set(ctx context.Context, s *httpauth.Session, in client.BucketR
 		return client.Bucket{}, err
 	}
 
-	for _, finding := range b.checkUpstreams() {
+	for _, finding := range append(checkAnnouncedExpiry(prefix.AnnouncedExpiry(ctx)), b.checkUpstreams()...) {
 		s.Warn(finding.Message + "; " + finding.Remedy)
 	}
 	return b.Describe()

@@ -10,6 +10,7 @@ import (
 const (
 	bucketCheck   = "bucket"
 	bucketRunbook = "follow docs/runbooks/bucket.md"
+	ruleRemedy    = "remove the rule, or limit it to another prefix"
 )
 
 // checkNode reports whether this node can use the bucket.
@@ -23,10 +24,22 @@ func (b Buckets) checkNode(ctx context.Context, fresh bool) []client.Finding {
 		return []client.Finding{client.Problem(bucketCheck, message, bucketRunbook)}
 	}
 
+	if findings := checkAnnouncedExpiry(b.bucket.Expiry()); len(findings) > 0 {
+		return findings
+	}
+
 	return []client.Finding{
 		client.Fine(bucketCheck, "this node has no fault with the bucket; "+
 			"only `pier storage scrub --now` looks at the objects"),
 	}
+}
+
+// checkAnnouncedExpiry warns about a result of s3.Folder.Expiry, unless it is empty.
+func checkAnnouncedExpiry(expiry string) []client.Finding {
+	if expiry == "" {
+		return nil
+	}
+	return []client.Finding{client.Warning(bucketCheck, client.Textf("images can get lost: %s", expiry), ruleRemedy)}
 }
 
 // check examines the bucket's records and its settings at the provider.
@@ -54,7 +67,7 @@ func (b Buckets) check(ctx context.Context) []client.Finding {
 	add(isVersioned, client.Warning(bucketCheck, "the bucket has versioning, so deleted and purged layers stay in it",
 		"add a lifecycle rule that expires old versions"))
 	add(hasRules, client.Warning(bucketCheck, "a lifecycle rule of the bucket can expire or archive Pier's objects",
-		"remove the rule, or limit it to another prefix"))
+		ruleRemedy))
 
 	return findings
 }

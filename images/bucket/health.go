@@ -22,9 +22,12 @@ import (
 
 const checkInterval = time.Minute
 
+// ResumeAdvice says how to go on with a bucket that looks lost.
+const ResumeAdvice = "run `pier storage bucket resume`, with a new URL if the bucket no longer exists"
+
 var (
 	errContested = errors.New("another cluster, or a later state of this one, has used the bucket")
-	errNoNotices = errors.New("the prefix has none of Pier's notices, so it was emptied or replaced")
+	errNoNotices = errors.New("the prefix has none of Pier's notices, so it was emptied or replaced, or they expired")
 
 	noticePattern = regexp.MustCompile(`^[A-Z2-7]{26}$`)
 )
@@ -246,7 +249,7 @@ func (b *Bucket) Report(ctx context.Context) Report {
 	case b.IsCacheNode() && !b.cfg.Log.Leading():
 		// The node reads cold layers through the others.
 	case err != nil && b.LooksLost():
-		report.Fault = err.Error() + "; nothing is evicted until it is back, or you run `pier storage bucket resume NEW-URL`"
+		report.Fault = err.Error() + "; nothing is evicted until it is back, or you " + ResumeAdvice
 	case s3.IsFull(err):
 		report.Fault = "the bucket is full, which stops deletions too; raise its quota"
 	case err != nil:
@@ -269,6 +272,14 @@ func (b *Bucket) FreshReport(ctx context.Context) Report {
 		report.Fault = "the bucket hasn't answered within five seconds"
 	}
 	return report
+}
+
+// Expiry describes a deletion that the store has announced to this node, or returns "". It sends no request.
+func (b *Bucket) Expiry() string {
+	if s := b.session(); s.folder != nil {
+		return s.folder.Expiry()
+	}
+	return ""
 }
 
 // Hazards reports whether the bucket keeps old versions forever, and whether a lifecycle rule may expire or archive

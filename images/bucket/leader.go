@@ -70,6 +70,13 @@ func (l *leader) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// The daily listing belongs to the cleanup. Whatever holds that up must not hide losses too.
+	nextListing := progress.Cleanup.NextListing
+	if isOverdue := nextListing > 0 && progress.Hour > nextListing+1; isOverdue && time.Since(l.Scrub().Began) > day {
+		l.startScrub(false)
+	}
+
 	if !isSnapshotDue(progress) {
 		return l.cleanUpWithBackoff(ctx, progress)
 	}

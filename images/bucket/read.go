@@ -77,8 +77,8 @@ func readSmall(ctx context.Context, folder *s3.Folder, name string, start, end i
 	return string(content), err
 }
 
-// classify tells the loss of an object from an outage. Only wrong or archived bytes mean a loss, or a missing key while
-// the marker can be read. The object then becomes suspect, and the result matches blobsync.ErrNoHolder.
+// classify tells the loss of an object from an outage. Only wrong or archived bytes mean a loss, or a missing key in
+// the registry's own prefix. The object then becomes suspect, and the result matches blobsync.ErrNoHolder.
 func (s *session) classify(ctx context.Context, object fsm.Object, err error) error {
 	if err == nil {
 		return nil
@@ -86,8 +86,9 @@ func (s *session) classify(ctx context.Context, object fsm.Object, err error) er
 
 	isLost := errors.Is(err, errDamaged) || s3.IsArchived(err)
 	if errors.Is(err, fs.ErrNotExist) {
-		id, _ := readSmall(ctx, s.folder, markerName, 0, 0)
-		isLost = id == s.record.ID
+		owner, ownerErr := s.ownershipOf(ctx, s.folder, s.record.ID)
+		isLost = owner.isOwn
+		err = cmp.Or(ownerErr, err)
 	}
 	if !isLost {
 		if ctx.Err() == nil {

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"slices"
 	"strings"
@@ -42,8 +41,7 @@ func (b *Bucket) Current() (fsm.Bucket, error) {
 	return record, err
 }
 
-// Prefix is a prefix that this cluster may use, because it is empty or has the cluster's marker. The caller must close
-// it.
+// Prefix is a prefix that this cluster may use, because it is empty or the cluster's own. The caller must close it.
 //
 // Its methods return an *images.RequestError if the bucket fails, and the errors of the state and the log.
 type Prefix struct {
@@ -51,7 +49,8 @@ type Prefix struct {
 	// Record is the bucket's record with the prefix's settings. The cluster uses the prefix once that record is proposed.
 	Record fsm.Bucket
 
-	b *Bucket
+	b     *Bucket
+	owner ownership
 	// IsEmpty is true if the prefix has neither the cluster's marker nor any objects.
 	IsEmpty bool
 }
@@ -95,18 +94,18 @@ func (p *Prefix) examine(ctx context.Context) (err error) {
 		return p.Explain(err)
 	}
 
-	id, err := readSmall(ctx, p.Folder, markerName, 0, 0)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	p.owner, err = p.b.ownershipOf(ctx, p.Folder, p.Record.ID)
+	if err != nil {
 		return err
 	}
 
-	switch isOwn := id != "" && id == p.Record.ID; {
+	switch isOwn := p.owner.isOwn; {
 	case !isOwn && p.Record.Mode != model.NoBucket && p.b.session().unreachable() == nil:
 		// While the bucket works, an empty prefix is more likely a typo than a wish to give up the cold layers.
-		return fmt.Errorf("it lacks this registry's %s, so it isn't a copy of the bucket", markerName)
+		return fmt.Errorf("it lacks this registry's %s and its objects, so it isn't a copy of the bucket", markerName)
 	case !isOwn:
 		p.IsEmpty = true
-		err = p.checkEmpty(ctx, id != "")
+		err = p.checkEmpty(ctx)
 	case p.Record.Mode == model.NoBucket:
 		err = p.checkAbandoned(ctx)
 	}
@@ -119,11 +118,16 @@ func (p *Prefix) examine(ctx context.Context) (err error) {
 
 // checkEmpty ignores what an interrupted `pier storage bucket set` has left, and the objects by which consoles show
 // folders.
-func (p *Prefix) checkEmpty(ctx context.Context, isMarked bool) error {
+func (p *Prefix) checkEmpty(ctx context.Context) error {
 	known, err := p.b.cfg.State.Notices()
 	if err != nil {
 		return err
 	}
+
+	// If everything else has expired, the prefix in use may still have its newest snapshots.
+	current := p.b.session().record
+	isInUse := current.Mode != model.NoBucket && current.Settings.URL == p.Record.Settings.URL &&
+		current.Settings.Endpoint == p.Record.Settings.Endpoint
 
 	for entry, err := range p.List(ctx, "", true) {
 		folder, name := path.Split(entry.Name)
@@ -134,8 +138,9 @@ func (p *Prefix) checkEmpty(ctx context.Context, isMarked bool) error {
 		case err != nil:
 			return err
 		case name == "" || entry.Name == markerName || isOwnNotice || isTest:
-		case isMarked:
+		case p.owner.isMarked:
 			return p.inUse()
+		case isInUse && strings.HasPrefix(folder, SnapshotsFolder+"/"):
 		default:
 			return fmt.Errorf("it already holds %q; choose an empty prefix", entry.Name)
 		}
@@ -165,14 +170,14 @@ func (p *Prefix) unknownNotices(ctx context.Context) ([]string, error) {
 	return p.b.unknownAmong(ctx, names)
 }
 
-// Claim writes a notice, and the marker if the prefix is empty. If two clusters claim it at once, each finds the
+// Claim writes a notice, and the marker if the prefix lacks it. If two clusters claim it at once, each finds the
 // other's notice, and pauses.
 func (p *Prefix) Claim(ctx context.Context) error {
-	if p.IsEmpty {
-		// A cluster that moves on keeps its ID, so that it can return if the lost bucket turns up.
-		if p.Record.Mode == model.NoBucket {
-			p.Record.ID = rand.Text()
-		}
+	// A cluster that moves on keeps its ID, so that it can return if the lost bucket turns up.
+	if p.IsEmpty && p.Record.Mode == model.NoBucket {
+		p.Record.ID = rand.Text()
+	}
+	if p.IsEmpty || !p.owner.isMarked {
 		if err := p.Put(ctx, markerName, []byte(p.Record.ID)); err != nil {
 			return unusable(p.Folder, err)
 		}
@@ -183,6 +188,12 @@ func (p *Prefix) Claim(ctx context.Context) error {
 		return unusable(p.Folder, err)
 	}
 	return nil
+}
+
+// AnnouncedExpiry is like Expiry, but first reads the marker, because some stores announce an expiry only for reads.
+func (p *Prefix) AnnouncedExpiry(ctx context.Context) string {
+	_, _ = readSmall(ctx, p.Folder, markerName, 0, 0)
+	return p.Expiry()
 }
 
 // Takeover describes what a cluster finds when it takes a bucket over.
@@ -336,5 +347,12 @@ func (b *Bucket) Test(ctx context.Context, settings fsm.BucketSettings) (err err
 	if content, err := readSmall(ctx, folder, name, 1, 3); content != "es" {
 		return fmt.Errorf("read an object: %w", cmp.Or(err, errDamaged))
 	}
-	return folder.CheckIntegrity(ctx, name)
+
+	// R2 and Google allow only one write per second to a key.
+	second := path.Join(testsFolder, randomName())
+	if err := folder.CheckIntegrity(ctx, second); err != nil {
+		_ = folder.Delete(ctx, second)
+		return err
+	}
+	return nil
 }

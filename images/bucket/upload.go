@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"io/fs"
 	"math"
 	"slices"
 	"sync"
@@ -19,6 +20,7 @@ import (
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
+	"pier/internal/s3"
 	"pier/internal/wait"
 )
 
@@ -72,6 +74,8 @@ type queued struct {
 
 	fault   fault        // of the last attempt
 	retryAt atomic.Int64 // in Unix seconds
+	// unread is an upload whose object couldn't be read back yet, or nil.
+	unread atomic.Pointer[fsm.Uploaded]
 }
 
 // runUploader uploads blobs until ctx ends.
@@ -242,7 +246,7 @@ func (u *uploader) attempt(ctx context.Context, blob *queued) {
 		return
 	}
 
-	uploaded, err := u.upload(ctx, blob.Blob)
+	uploaded, err := u.uploadAndRead(ctx, blob)
 	if err == nil {
 		u.finished <- uploaded
 		return
@@ -305,6 +309,25 @@ func (u *uploader) storeObjects(ctx context.Context) {
 	}
 }
 
+// uploadAndRead returns an upload whose object can be read. After a failed read, the next call repeats only that read.
+// A store that refuses all reads, as B2 does above its download cap, would otherwise fill up with copies.
+func (u *uploader) uploadAndRead(ctx context.Context, blob *queued) (fsm.Uploaded, error) {
+	uploaded := blob.unread.Swap(nil)
+	if uploaded == nil {
+		sent, err := u.upload(ctx, blob.Blob)
+		if err != nil {
+			return fsm.Uploaded{}, err
+		}
+		uploaded = &sent
+	}
+
+	err := u.readLastByte(ctx, uploaded.Object)
+	if isLost := errors.Is(err, fs.ErrNotExist) || s3.IsArchived(err); err != nil && !isLost {
+		blob.unread.Store(uploaded)
+	}
+	return *uploaded, err
+}
+
 // upload sends a blob under a new key (rule 1). The object appears only if the bytes match the digest.
 func (u *uploader) upload(ctx context.Context, blob model.Blob) (fsm.Uploaded, error) {
 	began := u.cfg.State.AppliedIndex()
@@ -329,7 +352,7 @@ func (u *uploader) upload(ctx context.Context, blob model.Blob) (fsm.Uploaded, e
 		return fsm.Uploaded{}, err
 	}
 
-	return fsm.Uploaded{Object: object, Began: began}, u.readLastByte(ctx, object)
+	return fsm.Uploaded{Object: object, Began: began}, nil
 }
 
 // sharedReader lets the requests for several parts read one file.

@@ -203,12 +203,14 @@ func (s *session) scrubObject(ctx context.Context, object fsm.Object) (err error
 
 // isLoss tells whether a read has failed because of the bucket, rather than because its blob was deleted meanwhile.
 func (s *session) isLoss(object fsm.Object, err error) bool {
-	return err != nil && s.ObjectState(object.Key.Digest()).Status != model.NoObject
+	return errors.Is(err, blobsync.ErrNoHolder) && s.ObjectState(object.Key.Digest()).Status != model.NoObject
 }
 
 // checkListing makes the objects suspect that the listing lacks. It returns the orphans, and the number of objects that
 // are lost, including those that were already suspect.
 func (s *session) checkListing(ctx context.Context) (orphans []fsm.Object, lost int64, err error) {
+	_ = s.restoreMarker(ctx) // A bucket that refuses writes must still be examined.
+
 	found, err := s.compare(ctx, s.folder, nil)
 	if err != nil {
 		return nil, 0, err

@@ -77,7 +77,7 @@ func Open(target string, o Options) (*Folder, error) {
 		return nil, err
 	}
 
-	folder.announcements = &announcements{latest: make(map[string]string)}
+	folder.announcements = &announcements{latest: make(map[string]announcement)}
 	folder.role.transport = ordinary
 	folder.transport = transports{ordinary: ordinary, multipart: ordinary.Clone()}
 	folder.transport.multipart.ResponseHeaderTimeout = 0

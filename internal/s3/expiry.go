@@ -2,7 +2,6 @@ package s3
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -14,8 +13,16 @@ import (
 // store may send the header only for reads or only for writes, so the latest response of each such kind counts.
 type announcements struct {
 	mu     sync.Mutex
-	latest map[string]string
+	latest map[string]announcement
 }
+
+type announcement struct {
+	text     string
+	received time.Time
+}
+
+// announcementLifetime ends the warning about a rule that was removed, even if no request of the same kind follows.
+const announcementLifetime = 25 * time.Hour
 
 // noteExpiry records the response to a read or a write of an object. date is zero if the object doesn't expire.
 func (f *Folder) noteExpiry(operation, name, rule string, date time.Time) {
@@ -34,8 +41,10 @@ func (f *Folder) noteExpiry(operation, name, rule string, date time.Time) {
 		delete(a.latest, kind)
 		return
 	}
-	a.latest[kind] = fmt.Sprintf("the bucket's lifecycle rule %.60q will delete Pier's objects, such as %s on %s",
+
+	text := fmt.Sprintf("the bucket's lifecycle rule %.60q will delete Pier's objects, such as %s on %s",
 		rule, f.Key(name), date.UTC().Format(time.DateOnly))
+	a.latest[kind] = announcement{text: text, received: time.Now()}
 }
 
 // Expiry describes a deletion that the store has announced in its latest responses, also for subfolders. It returns ""
@@ -45,8 +54,15 @@ func (f *Folder) Expiry() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if len(a.latest) == 0 {
+	var texts []string
+	for _, latest := range a.latest {
+		if time.Since(latest.received) < announcementLifetime {
+			texts = append(texts, latest.text)
+		}
+	}
+
+	if len(texts) == 0 {
 		return ""
 	}
-	return slices.Min(slices.Collect(maps.Values(a.latest)))
+	return slices.Min(texts)
 }

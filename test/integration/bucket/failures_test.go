@@ -22,9 +22,11 @@ import (
 
 func TestOutageLosesNothing(t *testing.T) {
 	faults := map[string]http.HandlerFunc{
-		"hanging":     fakes3.Hang,
-		"credentials": fakes3.Refuse(http.StatusForbidden, "InvalidAccessKeyId"),
-		"no objects":  fakes3.Refuse(http.StatusNotFound, "NoSuchKey"),
+		"hanging":      fakes3.Hang,
+		"credentials":  fakes3.Refuse(http.StatusForbidden, "InvalidAccessKeyId"),
+		"no objects":   fakes3.Refuse(http.StatusNotFound, "NoSuchKey"),
+		"proxy's 404":  http.NotFound,
+		"proxy's page": fakes3.MaintenancePage,
 	}
 
 	for name, fault := range faults {

@@ -92,6 +92,12 @@ func (s *Store) Delete(prefix string) {
 	}
 }
 
+// Expire removes exactly the given objects, as a lifecycle rule does with the oldest ones.
+func (s *Store) Expire(keys []string) {
+	_, err := s.backend.DeleteMulti(Bucket, keys...)
+	s.must(err)
+}
+
 // Gateway serves a Store on one network. Its methods select requests by a regular expression for "METHOD /PATH?QUERY".
 type Gateway struct {
 	*Store
