@@ -3,12 +3,14 @@ package simulation
 import (
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/internal/model"
 	"pier/test/kit/fakes3"
 )
 
@@ -69,9 +71,90 @@ func uploadOverRuinedObject(s *simulation) bool {
 func scrubRuinedObject(s *simulation) bool {
 	layer := layerOf(s.ruinObject())
 
-	s.must("start a scrub", errorOf(query(s.leader(), client.StartScrub, client.ScrubRequest{ReadBucket: true})))
+	s.scrubBucket(true)
 	s.await(healTimeout, "a scrub doesn't replace a ruined object", func() bool { return s.hasIntactObject(layer) })
 	return true
+}
+
+// scrubBucket starts a scrub, which also reads the objects if reads is set.
+func (s *simulation) scrubBucket(reads bool) {
+	s.must("start a scrub", errorOf(query(s.leader(), client.StartScrub, client.ScrubRequest{ReadBucket: reads})))
+}
+
+// answerLikeProxy lets a proxy whose backend is down answer either all requests, or only the reads of objects. Pier
+// must take neither for a loss.
+func answerLikeProxy(s *simulation) bool {
+	s.mustPush(newImage(s.repo, s.newName("proxied")))
+	s.syncBucket()
+
+	const lossMessage = "an object in the bucket is missing or damaged"
+	leader := s.leader()
+	losses := leader.Logged(lossMessage)
+
+	pattern := pick(s, []string{"", "GET /images/" + blobKeys})
+	proxy := pick(s, []http.HandlerFunc{http.NotFound, fakes3.MaintenancePage})
+	s.notef("a proxy answers the requests to the bucket that match %q", pattern)
+
+	var answered atomic.Bool
+	s.bucket.Intercept(pattern, func(w http.ResponseWriter, r *http.Request) {
+		answered.Store(true)
+		proxy(w, r)
+	})
+
+	s.scrubBucket(true)
+	img := s.mustPush(newImage(s.repo, s.newName("unsent")))
+	s.sleep(noticeTime)
+	s.checkReplicas(img, s.nodes, minWriteQuorum, "while a proxy answers for the bucket")
+
+	bucket, err := query(leader, client.GetBucket, client.BucketQuery{Check: true})
+	s.must("check the bucket", err)
+	looksLost := strings.Contains(strings.Join(bucket.Faults, " "), "nothing is evicted")
+	if looksLost || leader.Logged(lossMessage) > losses {
+		s.failf("a proxy's response counts as a loss; the bucket is %+v", bucket)
+	}
+
+	s.bucket.Heal()
+	s.awaitBucket("the bucket's faults outlast the proxy", func(b client.Bucket) bool { return len(b.Faults) == 0 })
+	s.sleep(noticeTime) // A running scrub would absorb the next request for one.
+	s.heal()
+	return answered.Load()
+}
+
+// expireOldestObjects deletes what the bucket held before its newest notice, including the markers. It spares the
+// objects that no node could replace. Pier must upload the others again.
+func expireOldestObjects(s *simulation) bool {
+	s.mustPush(newImage(s.repo, s.newName("aged")))
+	s.syncBucket()
+	oldest := s.bucket.Keys("pier/")
+
+	mustCall(s, client.PauseBucket, client.None{})
+	mustCall(s, client.ResumeBucket, client.BucketLocation{})
+	s.syncBucket()
+
+	var expired []digest.Digest
+	cached := s.leader().Files()
+	oldest = filter(oldest, func(key string) bool {
+		d := model.ObjectKey(strings.TrimPrefix(key, "pier/")).Digest()
+		if cached[d] {
+			expired = append(expired, d)
+		}
+		return d == "" || cached[d]
+	})
+
+	s.notef("the bucket expires its %d oldest objects", len(oldest))
+	s.bucket.Expire(oldest)
+	s.scrubBucket(false)
+
+	isMissing := func(d digest.Digest) bool {
+		_, err := s.leader().State().BlobByDigest(d)
+		return err == nil && len(s.bucket.Keys(objectsOf(d))) == 0
+	}
+	s.await(healTimeout, "expired objects aren't replaced", func() bool {
+		return !slices.ContainsFunc(expired, isMissing)
+	})
+
+	s.syncBucket()
+	return len(expired) > 0
 }
 
 // throttleBucket makes the bucket refuse every third request. Uploads and snapshots must still complete.

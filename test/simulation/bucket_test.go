@@ -25,6 +25,8 @@ const (
 // bucketOperations are the operations that need the cluster to use an S3 bucket. Each leaves the bucket in use.
 var bucketOperations = []operation{
 	{"bucket-outage", 1, failBucket},
+	{"bucket-proxy", 1, answerLikeProxy},
+	{"expire-objects", 1, expireOldestObjects},
 	{"lose-object", 1, loseObject},
 	{"upload-again", 1, uploadOverRuinedObject},
 	{"scrub-bucket", 1, scrubRuinedObject},

@@ -45,6 +45,12 @@ var bugs = []bug{
 	{"unknown-notice-is-ignored", []edit{
 		{"images/bucket/health.go", "s.unknownAmong(ctx, names)", "s.unknownAmong(ctx, nil)"},
 	}},
+	{"proxy-speaks-for-the-store", []edit{
+		{"internal/s3/errors.go", "if !isFromStore(start) {", "if false {"},
+	}},
+	{"only-the-marker-proves-ownership", []edit{
+		{"images/bucket/ownership.go", `if id == "" {`, "if true {"},
+	}},
 	{"snapshot-omits-waiting-blobs", []edit{
 		{"fsm/bucket_objects.go", "return blob, true, err", "return blob, false, err"},
 	}},
