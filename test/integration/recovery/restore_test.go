@@ -253,9 +253,8 @@ func TestRestoredNodeExitsIfPeersHaveAnotherSecret(t *testing.T) {
 	})
 }
 
-// Restoring a backup that was taken during a secret rotation must not resume that rotation, because the cluster secret
-// may have been replaced again since.
-func TestRestoreDiscardsSecretRotationInProgress(t *testing.T) {
+// A restored cluster continues the rotation in its backup, so that the old secret expires.
+func TestRestoreContinuesSecretRotation(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
@@ -275,9 +274,7 @@ func TestRestoreDiscardsSecretRotationInProgress(t *testing.T) {
 
 		x.Start()
 		c.WaitReady()
-		if s, err := client.GetSecretStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || s.Step != "" {
-			t.Errorf("secret status of the restored node = %+v, %v, want no rotation", s, err)
-		}
+		waitRotation(c, "keep", 2)
 	})
 }
 
