@@ -20,6 +20,9 @@ var ErrUnauthenticated = errors.New("can't be authenticated")
 type Trust struct {
 	// SnapshotKeys are derived from the cluster secrets. A snapshot has to match one of them.
 	SnapshotKeys [][]byte
+	// OldSnapshotKeys come from the secrets that a rotation has replaced. Earlier snapshots need them, so they are
+	// accepted too. They may have leaked, however, so they prove nothing.
+	OldSnapshotKeys [][]byte
 	// Unauthenticated accepts any snapshot.
 	Unauthenticated bool
 }
@@ -59,18 +62,20 @@ func (t *Target) checkName(ctx context.Context) error {
 	return err
 }
 
-// IsAuthenticated reports whether a restore proves that a holder of the cluster secret has written a backup. Only
+// IsAuthenticated reports whether a restore proves that a holder of the current secret has written a backup. Only
 // snapshots have such a proof.
 func (t *Target) IsAuthenticated(p Point) bool {
-	matches := func(key []byte) bool { return hmac.Equal(p.MAC, p.mac(key)) }
-	return !t.trust.Unauthenticated && slices.ContainsFunc(t.trust.SnapshotKeys, matches)
+	return !t.trust.Unauthenticated && slices.ContainsFunc(t.trust.SnapshotKeys, p.matches)
 }
+
+func (p Point) matches(key []byte) bool { return hmac.Equal(p.MAC, p.mac(key)) }
 
 // authenticate returns ErrUnauthenticated for a snapshot whose summary matches none of the keys. extractState then
 // compares the state with that summary.
 func (t *Target) authenticate(p Point) error {
 	isSnapshot := t.holdsSnapshots() || p.MAC != nil
-	if !isSnapshot || t.trust.Unauthenticated || t.IsAuthenticated(p) {
+	matchesOldKey := slices.ContainsFunc(t.trust.OldSnapshotKeys, p.matches)
+	if !isSnapshot || t.trust.Unauthenticated || t.IsAuthenticated(p) || matchesOldKey {
 		return nil
 	}
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -51,9 +52,9 @@ func (d directory) claim(ctx context.Context) error {
 
 	// A new directory may link only to a folder that has no marker file yet. If two directories shared their blobs,
 	// expiring the backups in one would delete blobs that the other needs.
-	var allowed []string
+	allowed := slices.DeleteFunc(d.ownEntries(ctx), func(name string) bool { return name == "blobs" })
 	if !disk.BlobsMark.IsIn(d.at("blobs")) {
-		allowed = []string{"blobs"}
+		allowed = append(allowed, "blobs")
 	}
 	if err := disk.Claim(string(d), disk.BackupMark, allowed...); err != nil {
 		return err

@@ -163,6 +163,11 @@ func (t *Target) encrypted(ctx context.Context) (files, error) {
 // distrustBlobs makes the next backups copy all blobs again. An age file doesn't reveal its recipients, so a backup
 // that reused such a file might not open with its own key.
 func (t *Target) distrustBlobs(ctx context.Context) error {
+	if t.OnWarning != nil {
+		t.OnWarning("the target no longer names its key, so all layers are copied again; if --encrypt-to has changed, " +
+			"the older backups now need an identity file with both the old and the new key")
+	}
+
 	for _, folder := range blobFolders() {
 		names, err := listFolder(ctx, t, folder)
 		if err != nil {

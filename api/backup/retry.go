@@ -21,11 +21,19 @@ type retries int
 // defaultRetries outlasts a fault of half a minute.
 const defaultRetries retries = 5
 
+// retryPeriod ends the retries early if each attempt takes long to fail. It counts from the first failure.
+const retryPeriod = 2 * time.Minute
+
 // do calls try until it succeeds, fails for good, or has used up the retries. It returns the last error of try.
 func (r retries) do(ctx context.Context, try func() error) error {
+	var firstFailure time.Time
+
 	for attempt := retries(0); ; attempt++ {
 		err := try()
-		if attempt == r || !isTemporary(err) {
+		if attempt == 0 {
+			firstFailure = time.Now()
+		}
+		if attempt == r || !isTemporary(err) || time.Since(firstFailure) > retryPeriod {
 			return err
 		}
 

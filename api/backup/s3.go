@@ -29,10 +29,13 @@ type bucket struct {
 	stats    *s3.Stats // nil without retries
 }
 
+// quickAttempts lets the S3 library repeat one request, such as a page of a listing, before the retry policy steps in.
+const quickAttempts = 3
+
 // openBucket creates the backend for a URL of the form s3://BUCKET/PATH. It sends no requests.
 func (o Options) openBucket(target string) (_ *bucket, err error) {
 	b := &bucket{retries: o.retries(), stats: new(s3.Stats)}
-	b.Folder, err = s3.Open(target, s3.Options{Dial: o.Dial, Stats: b.stats})
+	b.Folder, err = s3.Open(target, s3.Options{Dial: o.Dial, Stats: b.stats, Attempts: quickAttempts})
 	return b, err
 }
 

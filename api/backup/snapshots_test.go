@@ -30,3 +30,15 @@ func TestSnapshotMACKeepsItsFormat(t *testing.T) {
 		t.Errorf("MAC = %s, want %s", got, want)
 	}
 }
+
+func TestReplacedSecretAdmitsASnapshotButProvesNothing(t *testing.T) {
+	old := []byte("old")
+	point := Point{Time: time.Unix(1, 0)}
+	point.MAC = point.mac(old)
+
+	target := &Target{trust: Trust{SnapshotKeys: [][]byte{[]byte("new")}, OldSnapshotKeys: [][]byte{old}}}
+	if err := target.authenticate(point); err != nil || target.IsAuthenticated(point) {
+		t.Errorf("a snapshot with the old secret has the error %v, and is authenticated: %t; want neither",
+			err, target.IsAuthenticated(point))
+	}
+}

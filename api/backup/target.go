@@ -82,6 +82,8 @@ type Target struct {
 
 	// OnStep, unless it is nil, is told about the work that a Progress callback doesn't cover.
 	OnStep StepProgress
+	// OnWarning, unless it is nil, is told about a repair that the user should know of.
+	OnWarning func(text string)
 }
 
 // Options configures the encryption of a target and the connection to it. All fields are optional.

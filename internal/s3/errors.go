@@ -62,6 +62,8 @@ func testFor(request *http.Request, response *http.Response) (isFromStore func(s
 		return func(start []byte) bool { return xml.Unmarshal(start, new(minio.ErrorResponse)) == nil }
 	case response.StatusCode != http.StatusOK:
 		return nil
+	case request.Method == http.MethodPut:
+		return func([]byte) bool { return response.Header.Get("ETag") != "" }
 	case request.URL.Query().Has("list-type"):
 		return func(start []byte) bool { return bytes.Contains(start, []byte("ListBucket")) }
 	case isPage && response.Header.Get("X-Amz-Request-Id") == "":

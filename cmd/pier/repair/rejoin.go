@@ -30,7 +30,12 @@ func Rejoin(dir string) (err error) {
 
 		// A part of the log is worth more than a file that can't be read at all.
 		accept := Accept{OlderState: fsm.ReadAppliedIndex(statePath) == 0}
-		_, _ = recovery{dir: dir, accept: accept}.changeIntactState(replay)
+		rebuilt, _ := recovery{dir: dir, accept: accept}.changeIntactState(replay)
+		if rebuilt.LostEntries > 0 {
+			if _, err := keepReplacedState(dir); err != nil {
+				return fmt.Errorf("keep the damaged state: %w", err)
+			}
+		}
 	}
 
 	// Never overwrite a state that has already been set aside, whether it comes from an earlier Rejoin or has just been

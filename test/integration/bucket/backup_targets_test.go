@@ -124,6 +124,9 @@ func TestMaintenancePageIsAnOutage(t *testing.T) {
 		s := newBackupSite(t, false)
 		img := s.push("app", 100)
 
+		s.s3.Intercept("^PUT .*/blobs/", func(http.ResponseWriter, *http.Request) {})
+		s.wantError(s.create(), "isn't from an S3 server")
+
 		s.s3.Intercept("^PUT .*/blobs/", fakes3.MaintenancePage)
 		s.wantError(s.create(), "Back soon")
 

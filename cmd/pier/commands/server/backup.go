@@ -103,6 +103,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 
 	bar := cli.NewProgress(cmd)
 	target.OnStep = bar.Update
+	target.OnWarning = o.Warn
 	point, err := target.RunAndExpire(cmd.Context(), o.Client(), retention, bar.Bytes)
 	bar.Clear()
 	warnOfExpiry(&o.Session, target)
@@ -277,7 +278,7 @@ func newBackupVerify(s *cli.Session) *cobra.Command {
 }
 
 func verifyBackups(s *cli.Session, name string, keys backup.Options) error {
-	keys.SnapshotKeys = snapshotKeys(s.DataDir)
+	keys.SnapshotKeys, keys.OldSnapshotKeys = snapshotKeys(s.DataDir)
 	target, err := openBackups(name, keys)
 	if err != nil {
 		return err

@@ -72,15 +72,18 @@ func newRestoreBackup() *cobra.Command {
 
 // snapshotKeys derives keys from the cluster secrets that a node would find. It skips unreadable files, because full
 // backups need no secret.
-func snapshotKeys(dataDir string) (keys [][]byte) {
+func snapshotKeys(dataDir string) (current, old [][]byte) {
 	cfg := config.FromEnvironment(os.Environ())
 	cfg.DataDir = dataDir
 
 	for _, file := range []string{cfg.SecretFile(), cfg.InitialSecretFile} {
 		secrets, _ := transport.LoadSecrets(file)
-		keys = append(keys, secrets.SnapshotKeys()...)
+		if keys := secrets.SnapshotKeys(); len(keys) > 0 {
+			current = append(current, keys[0])
+			old = append(old, keys[1:]...)
+		}
 	}
-	return keys
+	return current, old
 }
 
 func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
@@ -92,7 +95,7 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	o.keys.SnapshotKeys = snapshotKeys(o.DataDir)
+	o.keys.SnapshotKeys, o.keys.OldSnapshotKeys = snapshotKeys(o.DataDir)
 	from, err := openBackups(args[0], o.keys)
 	if err != nil {
 		return withTrashHint(err, args[0])
@@ -197,7 +200,7 @@ func (o *restoreOptions) restoreAll(from *backup.Target, point backup.Point, tar
 	result := restoredCluster{Point: point, Authenticated: from.IsAuthenticated(point), NextSteps: o.nextSteps(target)}
 	err = o.Print(result, func(w io.Writer) {
 		fmt.Fprintf(w, "restored %s as of %s into %s\n", contents, cli.FormatTime(point.Time), cli.AbsolutePath(o.DataDir))
-		fmt.Fprintln(w, describeAuthentication(result.Authenticated))
+		fmt.Fprintln(w, describeAuthentication(from, point))
 		fmt.Fprintln(w, "What is left to do:")
 		for _, step := range result.NextSteps {
 			fmt.Fprintln(w, "  -", step)
@@ -206,9 +209,13 @@ func (o *restoreOptions) restoreAll(from *backup.Target, point backup.Point, tar
 	return cli.ExitUnless(len(lost) == 0, cli.ExitFailure, err)
 }
 
-func describeAuthentication(isAuthenticated bool) string {
-	if isAuthenticated {
+func describeAuthentication(from *backup.Target, point backup.Point) string {
+	switch {
+	case from.IsAuthenticated(point):
 		return "The cluster secret has authenticated this snapshot."
+	case point.MAC != nil:
+		return "This snapshot isn't authenticated by the current cluster secret. If it is newer than the last rotation, " +
+			"it may be forged."
 	}
 	return "This backup isn't authenticated, so you are trusting everyone who could write to its target."
 }
@@ -299,7 +306,7 @@ func (o *restoreOptions) restoreRepositories(
 		return o.EndEarly(&result, &result.Omissions, err)
 	}
 
-	fmt.Fprintln(o.Cmd.ErrOrStderr(), describeAuthentication(from.IsAuthenticated(point)))
+	fmt.Fprintln(o.Cmd.ErrOrStderr(), describeAuthentication(from, point))
 	cli.PrintOmissions(o.Cmd.ErrOrStderr(), result.Omissions)
 	err = o.Show(result, "restored %s as of %s; sent %s, %s",
 		cli.DescribeContents(result.Repositories, result.Tags), cli.FormatTime(point.Time),
