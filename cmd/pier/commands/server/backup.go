@@ -20,9 +20,10 @@ import (
 // backupOptions holds the flags of `pier backup create`.
 type backupOptions struct {
 	cli.Session
-	keep    string
-	keys    backup.Options
-	inClear bool
+	keep           string
+	keys           backup.Options
+	inClear        bool
+	allowEphemeral bool
 }
 
 const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on standard output.\n" +
@@ -32,6 +33,10 @@ const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar arch
 	"A backup is a snapshot of all images, users, permissions and policies, taken while the\n" +
 	"cluster keeps running. Backups are incremental: only layers that aren't in the target yet are\n" +
 	"copied. If a backup is interrupted, run the command again to resume it.\n\n" +
+	"Schedule the command on one node. With the package, give /backup to the user pier, and run\n" +
+	"`systemctl enable --now pier-backup.timer`. With the Helm chart, set backup.enabled. With\n" +
+	"Docker, give a directory to the user 65532, and run this from the host's crontab:\n" +
+	"  docker run --rm -v pier:/data -v /mnt/backup/pier:/backup pier backup create /backup\n\n" +
 	"--keep sets a retention policy for old backups. For example, 7d,4w,12m keeps one backup a day\n" +
 	"for 7 days, one a week for 4 weeks, and one a month for 12 months. The newest backup of each\n" +
 	"period is kept.\n\n" +
@@ -71,6 +76,8 @@ func newBackupCreate() *cobra.Command {
 	flags.StringVar(&o.keep, "keep", "", "daily, weekly and monthly backups to keep, such as 7d,4w,12m (default: all)")
 	flags.StringArrayVar(&o.keys.EncryptTo, "encrypt-to", nil, "encrypt to an age recipient (age1…); repeatable")
 	flags.BoolVar(&o.inClear, "in-clear", false, "allow an unencrypted backup in S3")
+	flags.BoolVar(&o.allowEphemeral, "allow-ephemeral", false,
+		"in Pier's container image, allow a directory that isn't on a volume")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "list the backups that --keep would delete, without making a backup")
 	cmd.MarkFlagsMutuallyExclusive("encrypt-to", "in-clear")
 
@@ -95,6 +102,12 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	target, err := openTarget(cmd, args[0], o.keys)
 	if err != nil {
 		return err
+	}
+
+	if !o.allowEphemeral {
+		if err := checkVolume(args[0]); err != nil {
+			return err
+		}
 	}
 
 	if o.DryRun {

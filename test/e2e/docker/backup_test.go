@@ -1,0 +1,33 @@
+//go:build e2e
+
+package docker
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/test/kit/wait"
+)
+
+func TestBackupInContainerNeedsVolume(t *testing.T) {
+	name := prefix() + "-backup-" + randomName(t)
+	docker(t, "run", "-d", "--name", name, "--network", "none", "pier")
+	t.Cleanup(func() { docker(t, "rm", "-fv", name) })
+	wait.Until(t, 60*time.Second, name+" healthy", func() error { return healthy(name) })
+
+	for _, args := range []string{"/backup", "backup/new", "/dev/shm/pier", "/backup --dry-run"} {
+		out, err := try("", nil, "sh", "-c", "docker exec "+name+" pier backup create "+args)
+		if err == nil || !strings.Contains(fmt.Sprint(out, err), "isn't on a persistent volume") {
+			t.Errorf("pier backup create %s = %q, %v, want a refusal that asks for a volume", args, out, err)
+		}
+	}
+
+	docker(t, "exec", name, "pier", "backup", "create", "/backup", "--allow-ephemeral")
+	docker(t, "exec", name, "pier", "backup", "create", "-")
+
+	docker(t, "volume", "create", name)
+	t.Cleanup(func() { docker(t, "volume", "rm", name) })
+	docker(t, "run", "--rm", "--volumes-from", name, "-v", name+":/backup", "pier", "backup", "create", "/backup/new")
+}
