@@ -1,11 +1,12 @@
 # Adds a proxy with TLS, a nightly backup and Prometheus to docker-compose.yml. Put your host name into the Caddyfile, and run
 # this in the directory of docker-compose.yml:
 #
+#   echo COMPOSE_FILE=docker-compose.yml:deploy/compose/production.yml >>.env
 #   docker compose build node1   # unless the image pier exists; the backup's image is made from it
-#   docker compose -f docker-compose.yml -f deploy/compose/production.yml up -d
+#   docker compose up -d
 #   docker compose exec node1 pier user add admin
 #
-# The registry is closed until it has that user.
+# The registry is closed until it has that user. Then follow docs/guides/backup.md, to keep the backups on another disk.
 x-node: &node
   environment:
     PIER_OPEN: "false"
@@ -24,11 +25,14 @@ services:
     volumes: ["./deploy/compose/Caddyfile:/etc/caddy/Caddyfile:ro", "proxy:/data"]
   backup:
     build: {context: deploy/compose, dockerfile: Dockerfile.backup}
+    pull_policy: build # so that each `up` copies the nodes' current binary
     depends_on: [node1]
     restart: unless-stopped
     init: true
-    # Replace the volume backup by a directory on another disk. It must belong to the user 65532.
-    volumes: ["node1:/data", "backup:/backup"]
+    environment:
+      BACKUP_ARGS: /backup --keep 7d,4w,12m # of `pier backup create`
+    # In .env, set BACKUP_DIR to a directory on another disk. It must belong to the user 65532.
+    volumes: ["node1:/data", "${BACKUP_DIR:-backup}:/backup"]
   prometheus:
     image: prom/prometheus
     restart: unless-stopped
