@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
+
 	"pier/test/kit/process"
 )
 
@@ -37,6 +39,45 @@ func TestReleasedBackupsRestore(t *testing.T) {
 	}
 	for _, archive := range archives {
 		t.Run(filepath.Base(archive), func(t *testing.T) { testRestore(t, current, archive) })
+	}
+}
+
+// This version adds no command level, so the previous one can restore its backups. TestUpgradeKeepsBucketRestorable
+// covers the snapshots.
+func TestPreviousVersionRestoresNewBackups(t *testing.T) {
+	previous, current := buildPrevious(t), buildCurrent(t)
+	serveBucket(t)
+
+	key, err := age.GenerateX25519Identity()
+	must(t, err)
+	keyFile := filepath.Join(t.TempDir(), "pier.key")
+	must(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))
+	encrypt, decrypt := "--encrypt-to "+key.Recipient().String(), []string{"--identity", keyFile}
+
+	n := current.start(t, t.TempDir(), 1).Nodes[0]
+	robot := login{"ci", configure(t, n, "http://127.0.0.1:1/hook")}
+	img, id, err := newImage()
+	must(t, err)
+	must(t, repeat(t.Context(), func(ctx context.Context) error { return robot.push(ctx, n, "v1", img) }))
+
+	for name, test := range map[string]struct {
+		target, createFlags string
+		restoreFlags        []string
+	}{
+		"directory":           {t.TempDir(), "", nil},
+		"encrypted directory": {t.TempDir(), encrypt, decrypt},
+		"S3":                  {bucketURL + "-clear", "--in-clear", nil},
+		"encrypted S3":        {bucketURL, encrypt, decrypt},
+	} {
+		t.Run(name, func(t *testing.T) {
+			create := []string{"backup", "create", test.target, "--data-dir", n.DataDir}
+			_, err := current.run(t.Context(), "", append(create, strings.Fields(test.createFlags)...)...)
+			must(t, err)
+
+			restored := previous.restore(t, test.target, test.restoreFlags...)
+			wantRecords(t, restored, configuredRecords)
+			must(t, repeat(t.Context(), func(ctx context.Context) error { return robot.pull(ctx, restored, "v1", id) }))
+		})
 	}
 }
 
@@ -95,13 +136,13 @@ func createLevel4Records(t *testing.T, n *process.Node) {
 }
 
 // restore verifies the backup in a directory or a bucket, and starts a single node from it.
-func (p program) restore(t *testing.T, backup string) *process.Node {
+func (p program) restore(t *testing.T, backup string, flags ...string) *process.Node {
 	t.Helper()
 
 	ctx, dir := t.Context(), t.TempDir()
-	_, err := p.run(ctx, "", "backup", "verify", backup)
+	_, err := p.run(ctx, "", append([]string{"backup", "verify", backup}, flags...)...)
 	must(t, err)
-	_, err = p.run(ctx, "", "restore", backup, "--data-dir", filepath.Join(dir, "n1"))
+	_, err = p.run(ctx, "", append([]string{"restore", backup, "--data-dir", filepath.Join(dir, "n1")}, flags...)...)
 	must(t, err)
 
 	return p.start(t, dir, 1).Nodes[0]

@@ -114,6 +114,11 @@ func wantPendingUpgrade(t *testing.T, n *process.Node) {
 	if said := fmt.Sprint(n.Pier(t.Context(), "doctor")); !strings.Contains(said, "pier cluster finalize") {
 		t.Errorf("pier doctor printed %q, want it to suggest pier cluster finalize", said)
 	}
+
+	preview := fmt.Sprint(n.Pier(t.Context(), "cluster", "finalize", "--dry-run"))
+	if !strings.Contains(preview, "backup jobs") {
+		t.Errorf("the preview of the finalization = %q, want it to mention backup jobs", preview)
+	}
 }
 
 // wantNoAlarm checks that a node has never reported that its state is damaged or has diverged.

@@ -63,7 +63,8 @@ func finalization(s *cli.Session, _ []string) (cli.Effect, error) {
 	}
 
 	return cli.Effect{
-		Summary:        "the previous version would no longer open the nodes' data, or restore new backups",
+		Summary: "the previous version would no longer open the nodes' data, or restore new backups\n" +
+			"backup jobs that still run the previous version would fail, so upgrade their pier command first",
 		Question:       cli.AskToContinue,
 		OnlyAtTerminal: true,
 	}, nil
