@@ -324,6 +324,26 @@ func readRepoInfo(tx *bolt.Tx, repo repoID, name oci.Repo) (RepoInfo, error) {
 	}, err
 }
 
+// HasOwnImages reports whether any repository has images that don't come from an upstream. It reads at most one small
+// record for each repository, and fails only if the state can't be read.
+func (s *State) HasOwnImages() (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		cursor := tx.Bucket(tableRepos).Cursor()
+		for k, v := cursor.First(); k != nil; k, v = cursor.Next() {
+			var rec repoRecord
+			if err := decode(v, &rec); err != nil {
+				return false, err
+			}
+
+			if rec.Upstream == "" && rec.Manifests > 0 && rec.Deleted == 0 {
+				return true, nil
+			}
+		}
+
+		return false, nil
+	})
+}
+
 // repoOf reads the record of a repository. It returns ErrNameUnknown if there is none.
 func repoOf(tx *bolt.Tx, repo repoID) (repoRecord, error) {
 	rec, found, err := read[repoRecord](tx, tableRepos, repo.key())

@@ -26,15 +26,16 @@ func TestClusterPageShowsRecentTrafficAndLastBackup(t *testing.T) {
 		for range 2 {
 			f.Want(f.Do("GET", "/v2/team/app/manifests/1", nil), 200, "")
 		}
-		f.See(n, "/-/cluster", 200, "", "Pushes: 1", "Pulls: 2", "M95 40v-40", "No backup has been made",
-			"24 h ago", "100%", "per 15 minutes")
+		f.See(n, "/-/cluster", 200, "", "Pushes: 1", "Pulls: 2", "M95 40v-40", "24 h ago", "100%", "per 15 minutes")
+
+		f.User("root", "admin:**")
+		f.See(n, "/-/cluster?check=all", 200, logIn(f, n, "root"), "This cluster has never been backed up")
 
 		backup := fsm.SetSetting{Key: fsm.SettingLastBackup, Value: time.Now().Format(time.RFC3339)}
 		f.Must(n.Log.Propose(t.Context(), backup))
-		f.See(n, "/-/cluster", 200, "", "The last backup was made just now")
+		f.See(n, "/-/cluster", 200, logIn(f, n, "root"), "The last backup was made just now")
 
 		time.Sleep(9 * 24 * time.Hour)
-		f.User("root", "admin:**")
 		f.See(n, "/-/cluster?check=all", 200, logIn(f, n, "root"),
 			"Pushes: 0", "made 9 days ago", "The last complete backup was made at")
 	})

@@ -132,6 +132,16 @@ groups:
           remedy: Run `pier doctor` to see which. `pier robot extend` renews a robot, and `pier auth token add` makes a new token.
           runbook: docs/runbooks/expiry.md#symptoms
 
+      # Only the leader reports this finding. The range keeps a change of leader from starting the day again.
+      - alert: PierBackupMissing
+        expr: max by (job) (max_over_time(pier_doctor_findings{level="warning", check="backup"}[15m])) > 0 unless on (job) max_over_time(pier_backup_last_success_timestamp_seconds[15m])
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: The registry has accounts and images, but has never been backed up.
+          remedy: Schedule `pier backup create`, or see why its timer or job fails.
+          runbook: docs/runbooks/failed-backups.md#symptoms
+
       - alert: PierBackupOld
         expr: time() - max by (job) (pier_backup_last_success_timestamp_seconds) > 2 * 86400
         labels: {severity: warning}

@@ -157,6 +157,22 @@ tests:
               runbook: docs/runbooks/expiry.md#symptoms
   - interval: 1m
     input_series:
+      - {series: 'pier_doctor_findings{job="bad", node="a", check="backup", level="warning"}', values: '1x600 stale'}
+      - {series: 'pier_doctor_findings{job="bad", node="b", check="backup", level="warning"}', values: '_x605 1x900'}
+      - {series: 'pier_doctor_findings{job="new", node="a", check="backup", level="warning"}', values: '_x605 1x900'}
+      - {series: 'pier_doctor_findings{job="old", node="a", check="backup", level="warning"}', values: '1x1500'}
+      - {series: 'pier_backup_last_success_timestamp_seconds{job="old", instance="a"}', values: '-864000x1500'}
+    alert_rule_test:
+      - alertname: PierBackupMissing
+        eval_time: 1445m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: The registry has accounts and images, but has never been backed up.
+              remedy: Schedule `pier backup create`, or see why its timer or job fails.
+              runbook: docs/runbooks/failed-backups.md#symptoms
+  - interval: 1m
+    input_series:
       - {series: 'pier_backup_last_success_timestamp_seconds{job="bad", instance="a"}', values: '-172800x5'}
       - {series: 'pier_backup_last_success_timestamp_seconds{job="good", instance="b"}', values: '-86400x5'}
     alert_rule_test:
