@@ -150,6 +150,7 @@ func TestDetourServesPushesButDoesNotHideTheFault(t *testing.T) {
 			inject(c, a, b)
 			uploadAcross(c, b, a)
 			uploadAcross(c, a, b)
+			uploadAcross(c, b, helper) // Until it has its own detour, the helper rightly says that b doesn't answer.
 
 			broken := a.Name + " can't reach " + b.Name
 			for _, x := range c.Nodes {
