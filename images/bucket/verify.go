@@ -163,7 +163,11 @@ func (s *session) runScrubs(ctx context.Context) {
 // scrubOnce continues past the objects that it can't read, and returns the first such error.
 func (s *session) scrubOnce(ctx context.Context) error {
 	_, lost, err := s.checkListing(ctx)
-	s.updateScrub(func(scrub *Scrub) { scrub.Lost, scrub.Read, scrub.Unread = lost, 0, 0 })
+	s.updateScrub(func(scrub *Scrub) {
+		scrub.Lost = lost
+		scrub.Read = 0
+		scrub.Unread = 0
+	})
 	if err != nil || !s.Scrub().Reads {
 		return err
 	}
