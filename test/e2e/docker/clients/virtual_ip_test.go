@@ -38,6 +38,9 @@ func TestVirtualIPFailsOver(t *testing.T) {
 	nodes := initNodes(t)
 	must(attempt("/", nil, "", "pier", "ca", "install", byIP, "--fingerprint", fingerprint(t)))
 
+	// The other nodes take a detour around this fault, so the node must keep accepting pushes.
+	const blockedInbound = "loses its cluster port, only inbound"
+
 	faults := []struct {
 		name  string
 		begin func(machine string) (end func())
@@ -52,7 +55,7 @@ func TestVirtualIPFailsOver(t *testing.T) {
 		}},
 		{"fills up", func(m string) func() { return fillDisk(t, m) }},
 		{"loses its cluster port", func(m string) func() { return dropInput(t, m, "dport", "sport") }},
-		{"loses its cluster port, only inbound", func(m string) func() { return dropInput(t, m, "dport") }},
+		{blockedInbound, func(m string) func() { return dropInput(t, m, "dport") }},
 	}
 	for _, fault := range faults {
 		for _, role := range []string{"follower", "leader"} {
@@ -66,7 +69,14 @@ func TestVirtualIPFailsOver(t *testing.T) {
 			t.Logf("the %s %s: the tag has moved after %.1f s; Docker has pushed after %.1f s, and pulled after %.1f s",
 				role, fault.name, moved.Sub(began).Seconds(), pushed.Sub(began).Seconds(), pulled.Sub(began).Seconds())
 
-			wait.Until(t, time.Minute, "the address leaves "+sick, func() error { return checkHolder(t, sick, false) })
+			if fault.name == blockedInbound {
+				wait.Until(t, time.Minute, sick+" accepts pushes", func() error {
+					_, err := runOn(sick, "pier", "health", "--push")
+					return err
+				})
+			} else {
+				wait.Until(t, time.Minute, "the address leaves "+sick, func() error { return checkHolder(t, sick, false) })
+			}
 			end()
 		}
 	}
