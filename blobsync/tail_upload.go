@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"pier/blobsync/store"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
@@ -24,6 +26,9 @@ const (
 
 	// maxTailed limits how many uploads a node tails at a time. Each needs a connection and a buffer.
 	maxTailed = 32
+
+	// maxCommitted is how many committed uploads a node remembers, to recognize late notices about them.
+	maxCommitted = 1024
 )
 
 // tailedUploads copies large uploads from other nodes while clients are still sending them. When such an upload is
@@ -37,8 +42,9 @@ type tailedUploads struct {
 	// These counters back the fields of the same names in the result of stats.
 	open, bytes, kept, dropped atomic.Int64
 
-	mu  sync.Mutex
-	all map[string]*tailedUpload // keyed by the upload's name
+	mu        sync.Mutex
+	all       map[string]*tailedUpload     // keyed by the upload's name
+	committed *lru.Cache[string, struct{}] // the names of recently committed uploads
 }
 
 // TailStats describes the large uploads that this node has copied from other nodes while clients were still sending
@@ -79,6 +85,16 @@ func (t *tailedUploads) handle(notice uploadNotice) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// Notices may arrive out of order, so ignore any that come after the notice of the commit.
+	if t.committed.Contains(notice.Name) {
+		return nil
+	}
+
+	committed := notice.Digest != ""
+	if committed {
+		t.committed.Add(notice.Name, struct{}{})
+	}
+
 	u := t.all[notice.Name]
 	if u == nil {
 		if notice.Open {
@@ -87,16 +103,10 @@ func (t *tailedUploads) handle(notice uploadNotice) error {
 		return nil
 	}
 
-	// Notices may arrive out of order, so ignore any that come after the notice of the commit.
-	if u.notice.Digest != "" {
-		return nil
-	}
-
 	if notice.Open {
 		return u.renew(notice)
 	}
 
-	committed := notice.Digest != ""
 	if !committed || u.failed {
 		u.end()
 		return nil

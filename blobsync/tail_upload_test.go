@@ -291,3 +291,25 @@ func TestTailerKeepsTheRateLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestANoticeThatTheCommitOvertookStartsNoCopy(t *testing.T) {
+	testLargeUpload(t, 3, Config{}, digest.SHA256, func(u *largeUpload) {
+		tailer := u.tailers[0]
+
+		open := u.State()
+		committed := open
+		committed.Open = false
+		committed.Digest = digest.FromBytes(u.data)
+
+		for _, state := range []store.UploadState{committed, open} {
+			notice := uploadNotice{UploadState: state, Origin: u.origin.id, From: u.origin.id}
+			if err := u.origin.rpc().Call(u.t.Context(), tailer.id, "uploads/follow", notice, new(tailProgress)); err != nil {
+				u.t.Fatal(err)
+			}
+		}
+
+		if got := tailer.Stats().Tailed.Open; got != 0 {
+			u.t.Errorf("the node tails %d uploads after the commit, want none", got)
+		}
+	})
+}
