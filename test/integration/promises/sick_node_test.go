@@ -22,7 +22,10 @@ func TestSlowRequestSaysWhereItsTimeWent(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
-		c, _ := harness.StartWithImage(t, 3)
+		// An election takes a random time, which with the default timeout can be too short to make a request slow.
+		c := harness.StartWithFlags(t, "--raft-timeout=2s", "", "", "")
+		c.Must(c.Follower().Push(harness.NewImage("app", "before", 1000)))
+
 		leader, follower := c.Leader(), c.Follower()
 		logged := follower.Logged("a request was slow")
 
@@ -33,9 +36,11 @@ func TestSlowRequestSaysWhereItsTimeWent(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		namesPhase := follower.Logged("commit=1")+follower.Logged("catch_up=1") > 0
-		if follower.Logged("a request was slow") != logged+1 || !namesPhase {
-			t.Error("wrong log after a push waited for a new leader, want one slow request with its commit or catch_up time")
+		slow := follower.Logged("a request was slow") - logged
+		explained := follower.Logged("other=0s commit=") + follower.Logged("other=0s catch_up=")
+		if slow != 1 || explained != 1 {
+			t.Errorf("a push that waited for a new leader logged %d slow requests, and %d with their time under commit or "+
+				"catch_up; want 1 and 1", slow, explained)
 		}
 	})
 }
