@@ -55,6 +55,10 @@ func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, er
 	defer timing.Track(ctx, timing.Download)()
 
 	from, err := s.open(ctx, b, ranges)
+	if errors.Is(err, ErrNoHolder) && !isUnlinked(b) && s.mustKeep(s.layout(), b) {
+		// The file may have vanished since the last comparison, and the status must not vouch for it until the next.
+		s.missing.add(b, overdue())
+	}
 	if err != nil {
 		return nil, err
 	}
