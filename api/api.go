@@ -131,6 +131,7 @@ func New(
 		poolCollector("headers", &a.conns.headers),
 		poolCollector("requests", &a.pools.Requests),
 		poolCollector("transfers", &a.pools.Transfers),
+		collectorFunc(a.collectFindings),
 		expiryCollector(control),
 		upstreamCollector(m),
 		inUseCollector(state),

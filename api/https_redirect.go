@@ -55,7 +55,7 @@ func (s HTTPSRedirect) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // isAPIPath reports whether a path belongs to one of the APIs, rather than to the web UI.
 func isAPIPath(path string) bool {
 	for _, prefix := range []string{registry.Prefix, httpauth.TokenPath, "/api"} {
-		if path == prefix || strings.HasPrefix(path, prefix+"/") {
+		if hasPathPrefix(path, prefix) {
 			return true
 		}
 	}

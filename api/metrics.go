@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/api/history"
 	"pier/api/httpauth"
+	"pier/api/registry"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -69,10 +70,11 @@ type NodeStats struct {
 type metrics struct {
 	registry *prometheus.Registry
 	requests *prometheus.CounterVec
+	results  *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
 	bytes    *prometheus.CounterVec
 	open     prometheus.Gauge
-	findings findingCollector
+	scraped  chan struct{} // tells refreshFindings that the metrics have been read
 	status   statusCollector
 	history  *history.Recorder
 }
@@ -82,7 +84,7 @@ func newMetrics(
 ) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
-		findings: findingCollector{scraped: make(chan struct{}, 1)},
+		scraped:  make(chan struct{}, 1),
 		status:   statusCollector{status: status, requests: make(chan chan struct{})},
 		history:  cfg.History,
 	}
@@ -91,6 +93,14 @@ func newMetrics(
 		Name: "pier_http_requests_total",
 		Help: "Completed HTTP requests.",
 	}, []string{"route", "method", "status"})
+
+	m.results = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "pier_registry_requests_total",
+		Help: "Requests of pushes and pulls, by result: served, refused on purpose, or failed.",
+	}, []string{"result"})
+	for _, result := range []string{"served", "refused", "failed"} {
+		m.results.WithLabelValues(result) // Prometheus misses the first increase of a series that doesn't start at zero.
+	}
 
 	m.seconds = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "pier_http_request_duration_seconds",
@@ -115,10 +125,9 @@ func newMetrics(
 	}
 
 	m.registry.MustRegister(
-		m.requests, m.seconds, m.bytes, m.open,
+		m.requests, m.results, m.seconds, m.bytes, m.open,
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		collectorFunc(m.findings.collect),
 		collectorFunc(m.status.collect),
 		collectorFunc(collectSecurity),
 		nodeCollector(cfg.NodeStats),
@@ -138,6 +147,11 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 	m.bytes.WithLabelValues("in").Add(float64(info.Received()))
 	m.bytes.WithLabelValues("out").Add(float64(info.Sent()))
 
+	isPushOrPull := hasPathPrefix(r.URL.Path, registry.Prefix) || r.URL.Path == httpauth.TokenPath
+	if isPushOrPull && info.Route != request.RoutePeer {
+		m.results.WithLabelValues(resultOf(info)).Inc()
+	}
+
 	if info.Route != "manifest" {
 		return
 	}
@@ -148,6 +162,18 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 	case method == http.MethodGet && status == http.StatusOK:
 		m.history.Count(time.Now(), 0, 1)
 	}
+}
+
+// resultOf says whether a completed request was served, was refused on purpose, or has failed.
+func resultOf(info *request.Info) string {
+	// A client that stops reading causes a fault too, so a response that began with a success never counts as failed.
+	switch {
+	case info.Status() < http.StatusBadRequest:
+		return "served"
+	case info.Status() >= http.StatusInternalServerError, info.Refusal != nil && info.Refusal.IsFault():
+		return "failed"
+	}
+	return "refused"
 }
 
 // getMetrics serves /metrics to authorized clients.

@@ -13,6 +13,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/httpauth"
+	"pier/api/registry"
 	"pier/api/request"
 	"pier/internal/limits"
 )
@@ -172,7 +173,39 @@ func (a *API) logAccess(info *request.Info, r *http.Request, elapsed time.Durati
 		slog.String("user", info.Caller.Name),
 		slog.String("agent", apierr.OneLine(r.UserAgent())),
 		traceAttr(r),
+		refusalAttrs(info, r),
 	)
+}
+
+// maxReason limits the length of a refusal's reason in the log, in bytes, because a reason can quote the request.
+const maxReason = 400
+
+// refusalAttrs returns the log attributes that say why a request was refused, as a group that slog inlines. For any
+// other request, it returns the empty attribute, which slog omits.
+func refusalAttrs(info *request.Info, r *http.Request) slog.Attr {
+	if info.Refusal == nil {
+		return slog.Attr{}
+	}
+
+	reason := info.Refusal.Message
+	switch status := info.Refusal.Status; {
+	case status == http.StatusUnauthorized && info.ClaimedDisabled:
+		reason = "the account is disabled"
+	case status == http.StatusBadRequest && r.Method != http.MethodGet && !hasPathPrefix(r.URL.Path, registry.Prefix):
+		reason = "the input is invalid; only the client is told why, because settings can contain secrets"
+	}
+	reason = apierr.Printable(reason[:min(len(reason), maxReason)])
+
+	if isFailedLogin := info.Claimed != "" && info.Claimed != info.Caller.Name; isFailedLogin {
+		return slog.Group("", "account", info.Claimed, "reason", reason)
+	}
+	return slog.Group("", "reason", reason)
+}
+
+// hasPathPrefix reports whether a URL's path is prefix, or lies below it.
+func hasPathPrefix(path, prefix string) bool {
+	rest, ok := strings.CutPrefix(path, prefix)
+	return ok && (rest == "" || rest[0] == '/')
 }
 
 // traceparent matches the traceparent header of W3C Trace Context. It captures the version, the trace ID, the parent

@@ -4,19 +4,16 @@ import (
 	"context"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"pier/api/client"
 	"pier/api/history"
 	"pier/api/request"
 	"pier/internal/wait"
 )
 
 const (
-	// checkInterval is the minimum time between two runs of the `pier doctor` checks for the metrics. It is also how often
+	// checkInterval is the pause between two runs of the `pier doctor` checks in the background. It is also how often
 	// the disk usage is recorded.
 	checkInterval = time.Minute
 	// monitorConnections is the connection limit of the port that serves only metrics and health probes.
@@ -54,8 +51,8 @@ func (a *API) scrape(w http.ResponseWriter, r *http.Request) error {
 	return a.metrics.send(w, r)
 }
 
-// Run does the API's background work until ctx is canceled: it records the disk usage for the web UI, and refreshes the
-// cluster status and the findings of `pier doctor` for the metrics. It returns nil once all its goroutines have ended.
+// Run does the API's background work until ctx is canceled: it records the disk usage for the web UI, refreshes the
+// cluster status for the metrics, and runs the checks of `pier doctor`. It returns nil once its goroutines have ended.
 func (a *API) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -71,24 +68,6 @@ func (a *API) Run(ctx context.Context) error {
 // ReportRobotUses replicates the uses of robots that Run hasn't reported yet. Call it before the node stops. It returns
 // the errors of propose.Log.Propose.
 func (a *API) ReportRobotUses(ctx context.Context) error { return a.access.RobotUses.Report(ctx) }
-
-// refreshFindings runs the checks of `pier doctor` after each scrape, but at most once per checkInterval. If nobody
-// reads the metrics, the checks never run.
-func (a *API) refreshFindings(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-a.metrics.findings.scraped:
-		}
-
-		isLeader := a.cfg.NodeStats().RaftRole == "leader"
-		findings := a.admin.Doctor.Unattended(ctx, isLeader)
-		a.metrics.findings.last.Store(&findings)
-
-		_ = wait.Sleep(ctx, checkInterval)
-	}
-}
 
 // recordHistory measures the disk usage regularly until ctx is canceled. It saves the history once per history.Step,
 // and when the node stops.
@@ -113,36 +92,4 @@ func (a *API) saveHistory() {
 
 	// The error can be ignored, because the disk probes already report a disk that refuses writes.
 	_ = a.metrics.history.Save(a.cfg.HistoryFile)
-}
-
-// findingCollector exports the findings of `pier doctor`. A scrape gets the results of the previous run, so it never
-// waits for the checks.
-type findingCollector struct {
-	scraped chan struct{} // tells refreshFindings that the metrics have been read
-	last    atomic.Pointer[[]client.Finding]
-}
-
-func (c *findingCollector) collect(out metricWriter) {
-	select {
-	case c.scraped <- struct{}{}:
-	default:
-	}
-
-	findings := c.last.Load()
-	if findings == nil {
-		return
-	}
-
-	type labels struct{ node, check, level string }
-	counts := make(map[labels]float64)
-	for _, finding := range *findings {
-		// Export only the check's first word. The rest may be a private name, and the metrics may be public.
-		check, _, _ := strings.Cut(finding.Check, " ")
-		counts[labels{node: finding.Node, check: check, level: finding.Level}]++
-	}
-
-	for l, count := range counts {
-		series := out.with("node", l.node).with("check", l.check).with("level", l.level)
-		series.gauge("pier_doctor_findings", count, "Findings of `pier doctor`, by node, check and level.")
-	}
 }

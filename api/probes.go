@@ -81,6 +81,7 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		// Write the response here, because returning the error would log a warning for every failed probe.
 		response := apierr.From(&model.UnavailableError{Reason: "not ready: " + err.Error()})
+		request.Of(w).Refusal = response
 		response.Write(w)
 		return nil
 	}

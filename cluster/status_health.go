@@ -98,11 +98,12 @@ func (s Status) mayHaveBlobs() bool {
 	return slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Blobs > 0 || n.BlobsMissing > 0 })
 }
 
-// nodeProblems lists the most important problem of each node that has one.
+// nodeProblems lists the most important problem of each node that has one. A problem of all nodes is listed once.
 func (s Status) nodeProblems() []string {
 	newest := newestApplied(s.Nodes)
 
 	var problems []string
+	affected := make(map[string]int)
 	for _, n := range s.Nodes {
 		problem := cmp.Or(n.fault(), n.lag(newest))
 		if problem == "" && !s.lagging && slices.Contains(s.now.census.Unconfirmed, n.ID) {
@@ -111,6 +112,11 @@ func (s Status) nodeProblems() []string {
 
 		if problem != "" {
 			problems = append(problems, n.label()+" "+problem)
+			affected[problem]++
+		}
+
+		if len(s.Nodes) > 1 && affected[problem] == len(s.Nodes) {
+			return []string{"every node " + problem}
 		}
 	}
 

@@ -133,6 +133,7 @@ func New(
 			buckets:   buckets,
 			overview:  o.Overview,
 			remote:    new(atomic.Pointer[remoteFindings]),
+			latest:    new(atomic.Pointer[[]client.Finding]),
 		},
 		access: control,
 		guard:  guard,

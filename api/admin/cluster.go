@@ -43,7 +43,6 @@ type Cluster interface {
 
 func clusterRoutes(c Cluster) []route {
 	return []route{
-		callRoute(client.GetStatus, get(c.Status)),
 		callRoute(client.JoinCluster, do(c.Join)),
 		callRoute(client.LeaveCluster, run(c.Leave)),
 		callRoute(client.RemoveNode, run(c.Remove)),

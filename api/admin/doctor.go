@@ -52,21 +52,28 @@ type Doctor struct {
 	checkSelf func(context.Context) []client.Finding
 	shared    func() map[string]string // see Options.SharedSettings
 	remote    *atomic.Pointer[remoteFindings]
+	latest    *atomic.Pointer[[]client.Finding] // the result of the last call of Unattended
 
-	// unattended is true if the checks run in the background to update the metrics, rather than for a user. It is only
-	// ever set on a copy of the Doctor.
+	// The following fields are only ever set on a copy of the Doctor.
+
+	// unattended is true if the checks run in the background, rather than for a user.
 	unattended bool
+	// brief omits the checks that can only warn, and that contact other services or read all scan reports.
+	brief bool
 }
 
 func (d Doctor) routes() []route {
 	return []route{
 		callRoute(client.Diagnose, d.Findings),
+		callRoute(client.GetStatus, d.status),
 		peerRoute("/doctor", d.diagnoseForPeer),
+		peerRoute("/doctor/latest", d.latestForPeer),
 	}
 }
 
 func (d Doctor) diagnoseForPeer(r *http.Request) (diagnosis, error) {
 	d.unattended = r.URL.Query().Has("unattended")
+	d.brief = r.URL.Query().Has("brief")
 	return d.diagnose(r.Context()), nil
 }
 
@@ -91,6 +98,10 @@ func (d Doctor) diagnose(ctx context.Context) diagnosis {
 // checkRemote checks that this node can reach the upstreams and identity providers. Background checks reuse the
 // previous findings for remoteInterval.
 func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
+	if d.brief {
+		return nil
+	}
+
 	cached := d.remote.Load()
 	isFresh := cached != nil && time.Since(cached.at) < remoteInterval
 	if d.unattended && isFresh {
@@ -116,37 +127,15 @@ func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
 // A node that was removed from its cluster, or has not joined yet, checks only itself, because all other nodes would
 // appear to be down.
 func (d Doctor) Findings(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.Finding, error) {
-	return d.findings(ctx, s.Request.ID, func(ctx context.Context) []client.Finding {
-		if d.state.Halted() != nil {
-			return nil // This node can't tell whether the others have a quorum.
-		}
-		return []client.Finding{checkQuorum(ctx, s)}
+	return d.findings(ctx, s.Request.ID, func(ctx context.Context, _ client.Status) client.Finding {
+		return checkQuorum(ctx, s)
 	})
-}
-
-// Unattended runs the background checks whose findings are exported as metrics. A follower checks only itself, while
-// the leader checks the whole cluster. The quorum check is omitted, since a cluster without a quorum has no leader.
-func (d Doctor) Unattended(ctx context.Context, isLeader bool) []client.Finding {
-	d.unattended = true
-
-	if isLeader {
-		skipQuorumCheck := func(context.Context) []client.Finding { return nil }
-		findings, err := d.findings(ctx, "", skipQuorumCheck)
-		if err == nil {
-			return findings
-		}
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
-	defer cancel()
-
-	return attributeTo(d.node.Name, d.diagnose(ctx).Findings)
 }
 
 // findings checks the whole cluster for Findings and Unattended, which differ in their quorumCheck. requestID is only
 // used in log messages.
 func (d Doctor) findings(
-	ctx context.Context, requestID string, quorumCheck func(context.Context) []client.Finding,
+	ctx context.Context, requestID string, quorumCheck func(context.Context, client.Status) client.Finding,
 ) ([]client.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
@@ -159,18 +148,26 @@ func (d Doctor) findings(
 	status, err := d.cluster.Status(ctx) // Status fails on a node that was removed from its cluster.
 	knowsMembers := len(status.Nodes) > 0 || len(nodes) > 0
 	if err != nil || !knowsMembers {
-		d.node.Logger.Warn("checking only this node, which knows no members", "request", requestID, "err", err)
+		d.logFailure("checking only this node, which knows no members", "request", requestID, "err", err)
 		return attributeTo(d.node.Name, d.diagnose(ctx).Findings), nil
 	}
 
 	// The checks that may have to wait for the network run concurrently.
 	var checks sync.WaitGroup
-	var local, quorum, rotation, syncRuns, ofBucket []client.Finding
+	var local, quorum, rotation, syncRuns, hazards, scans []client.Finding
 	checks.Go(func() { local = d.diagnose(ctx).Findings })
-	checks.Go(func() { quorum = quorumCheck(ctx) })
-	checks.Go(func() { rotation = d.checkRotation(ctx, requestID) })
-	checks.Go(func() { ofBucket = d.buckets.check(ctx) })
-	checks.Go(func() { syncRuns = d.upstreams.checkSyncRuns(ctx) })
+
+	// A halted node can't tell whether the others have a quorum.
+	if d.state.Halted() == nil {
+		checks.Go(func() { quorum = []client.Finding{quorumCheck(ctx, status)} })
+	}
+
+	if !d.brief {
+		checks.Go(func() { rotation = d.checkRotation(ctx, requestID) })
+		checks.Go(func() { hazards = d.buckets.checkHazards(ctx) })
+		checks.Go(func() { syncRuns = d.upstreams.checkSyncRuns(ctx) })
+		checks.Go(func() { scans = d.checkScans(ctx) })
+	}
 
 	peers := make([][]client.Finding, len(nodes))
 	for i, node := range nodes {
@@ -186,8 +183,9 @@ func (d Doctor) findings(
 		d.checkExpiry(),
 		d.checkNamespaces(),
 		d.checkBackup(),
-		d.checkScans(ctx),
+		scans,
 		quorum,
+		checkPushes(status),
 		[]client.Finding{checkVersions(nodes)},
 		checkUpgrade(status),
 		rotation,
@@ -196,7 +194,8 @@ func (d Doctor) findings(
 		checkVirtualIPs(status),
 		checkPlacement(status),
 		syncRuns,
-		ofBucket,
+		d.buckets.check(),
+		hazards,
 		d.upstreams.checkExcluded(),
 		d.upstreams.checkAllowPatterns(),
 		d.upstreams.rules.check(),
@@ -217,11 +216,14 @@ func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node
 	if d.unattended {
 		path += "?unattended"
 	}
+	if d.brief {
+		path += "&brief"
+	}
 
 	var peer diagnosis
 	sent := d.access.Now()
 	if err := d.node.RPC().Call(ctx, node.ID, path, nil, &peer); err != nil {
-		d.node.Logger.Warn("can't get a node's findings", "peer", node.ID, "request", requestID, "err", err)
+		d.logFailure("can't get a node's findings", "peer", node.ID, "request", requestID, "err", err)
 
 		unreachable := client.Problem("reach",
 			client.Textf("this node does not answer requests from %s", d.node.Name),
@@ -234,6 +236,14 @@ func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node
 	peer.Findings = append(peer.Findings, compareClocks(d.node.Name, peer.Now, sent, d.access.Now()))
 	peer.Findings = append(peer.Findings, d.compareSettings(peer.Settings)...)
 	return attributeTo(node.Name, peer.Findings)
+}
+
+// logFailure logs the cause of a failed check for the user who has asked for it. The background checks would repeat the
+// line every minute.
+func (d Doctor) logFailure(message string, attrs ...any) {
+	if !d.unattended {
+		d.node.Logger.Warn(message, attrs...)
+	}
 }
 
 // compareSettings warns about settings that must be the same on all nodes, but have a different value on a peer.

@@ -42,8 +42,8 @@ func checkAnnouncedExpiry(expiry string) []client.Finding {
 	return []client.Finding{client.Warning(bucketCheck, client.Textf("images can get lost: %s", expiry), ruleRemedy)}
 }
 
-// check examines the bucket's records and its settings at the provider.
-func (b Buckets) check(ctx context.Context) []client.Finding {
+// check examines the bucket's records.
+func (b Buckets) check() []client.Finding {
 	described, _ := b.Describe() // If the state can't be read, other checks report it.
 	if described.Mode == "" {
 		return nil
@@ -63,11 +63,27 @@ func (b Buckets) check(ctx context.Context) []client.Finding {
 	add(described.SnapshotLacks > 0, client.Problem(bucketCheck,
 		client.Textf("layers or manifests are missing from the newest snapshot: %v", described.SnapshotLacks), bucketRunbook))
 
+	return findings
+}
+
+// checkHazards examines the bucket's settings at the provider.
+func (b Buckets) checkHazards(ctx context.Context) []client.Finding {
+	if b.bucket.Mode() == model.NoBucket {
+		return nil
+	}
+
 	isVersioned, hasRules := b.bucket.Hazards(ctx)
-	add(isVersioned, client.Warning(bucketCheck, "the bucket has versioning, so deleted and purged layers stay in it",
-		"add a lifecycle rule that expires old versions"))
-	add(hasRules, client.Warning(bucketCheck, "a lifecycle rule of the bucket can expire or archive Pier's objects",
-		ruleRemedy))
+
+	var findings []client.Finding
+	if isVersioned {
+		findings = append(findings, client.Warning(bucketCheck,
+			"the bucket has versioning, so deleted and purged layers stay in it",
+			"add a lifecycle rule that expires old versions"))
+	}
+	if hasRules {
+		findings = append(findings, client.Warning(bucketCheck,
+			"a lifecycle rule of the bucket can expire or archive Pier's objects", ruleRemedy))
+	}
 
 	return findings
 }

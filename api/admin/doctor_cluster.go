@@ -42,12 +42,46 @@ func checkQuorum(ctx context.Context, s *httpauth.Session) client.Finding {
 		return client.Warning("quorum", "the cluster has a quorum, but this node lags behind",
 			"check the findings about disks; a node that has just come back only needs time to catch up")
 	case err != nil:
-		return client.Problem("quorum",
+		return client.Critical("quorum",
 			client.Textf("no majority of the nodes is reachable: pushes are blocked, and tags may be stale (%s)",
 				apierr.OneLine(err.Error())),
 			model.MajorityRemedy)
 	}
 	return client.Fine("quorum", "a majority of the nodes is reachable")
+}
+
+// checkQuorumInStatus is like checkQuorum, for the background checks, which have no session.
+func checkQuorumInStatus(status client.Status) client.Finding {
+	if !status.Quorum {
+		return client.Critical("quorum",
+			"no majority of the nodes is reachable: pushes are blocked, and tags may be stale", model.MajorityRemedy)
+	}
+	return client.Fine("quorum", "a majority of the nodes is reachable")
+}
+
+// checkPushes reports that the problems of single nodes add up to a cluster that accepts no pushes. Other checks report
+// a lost quorum and a lack of storage nodes.
+func checkPushes(status client.Status) []client.Finding {
+	voters, halted := 0, 0
+	for _, node := range status.Nodes {
+		if node.Role == "nonvoter" {
+			continue
+		}
+
+		voters++
+		if node.StateHalted || node.StateDamaged {
+			halted++
+		}
+	}
+
+	lacksIntactMajority := halted > 0 && 2*halted >= voters
+	lacksDisks := status.Quorum && !status.TakesPushes && !status.RefusesPushes
+	if !lacksIntactMajority && !lacksDisks {
+		return nil
+	}
+
+	return []client.Finding{client.Critical("pushes",
+		"pushes fail, because too few nodes can store them", "fix the problems of the individual nodes")}
 }
 
 // checkVersions warns if the nodes run different versions of Pier.
@@ -83,7 +117,7 @@ func checkUpgrade(status client.Status) []client.Finding {
 func (d Doctor) checkRotation(ctx context.Context, requestID string) []client.Finding {
 	status, err := d.cluster.SecretStatus(ctx)
 	if err != nil {
-		d.node.Logger.Warn("can't get the status of the secret rotation", "request", requestID, "err", err)
+		d.logFailure("can't get the status of the secret rotation", "request", requestID, "err", err)
 		return nil
 	}
 	return []client.Finding{rotationFinding(status)}
@@ -125,7 +159,7 @@ func checkSickNodes(status client.Status) []client.Finding {
 func checkVirtualIPs(status client.Status) []client.Finding {
 	var findings []client.Finding
 	for address, holders := range status.MisplacedVirtualIPs {
-		finding := client.Problem("virtual-ip",
+		finding := client.Critical("virtual-ip",
 			client.Textf("no responding node holds the virtual IP address %s", address),
 			"check that keepalived runs on each node, and that nothing else in the network uses its VRRP router ID")
 		if len(holders) > 0 {

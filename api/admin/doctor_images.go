@@ -27,7 +27,7 @@ func (ss signers) check(control *httpauth.Control) []client.Finding {
 
 		switch {
 		case len(unknown) > 0:
-			findings = append(findings, client.Problem(check,
+			findings = append(findings, client.Critical(check,
 				client.Textf("the policy of %s refuses all pulls, since its signer %s doesn't exist",
 					policy.Pattern, unknown[0]),
 				"add the signer with `pier policy signer add`, or change the policy"))

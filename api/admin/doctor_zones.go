@@ -52,7 +52,7 @@ func checkConfirmedReplicas(s client.Status) []client.Finding {
 	case len(s.Nodes) == 0:
 		return nil
 	case s.LacksLayers:
-		return []client.Finding{client.Problem(check, "some layers may have no replica on any reachable node", remedy)}
+		return []client.Finding{client.Critical(check, "some layers may have no replica on any reachable node", remedy)}
 	case s.UnderReplicated:
 		return []client.Finding{client.Warning(check,
 			"some layers have too few replicas, or have all of them in one zone", remedy)}
@@ -70,7 +70,7 @@ func checkReplicas(s client.Status) []client.Finding {
 
 	switch {
 	case s.RefusesPushes:
-		return []client.Finding{client.Problem("replicas",
+		return []client.Finding{client.Critical("replicas",
 			client.Textf("pushes are refused, since there are too few storage nodes; "+
 				"nodes needed: %d more", s.MissingNodes),
 			remedy)}

@@ -52,6 +52,10 @@ func New(status int, code, format string, args ...any) *Error {
 // Error returns the status, the code and the message in one string.
 func (e *Error) Error() string { return fmt.Sprintf("%d %s: %s", e.Status, e.Code, e.Message) }
 
+// IsFault reports whether the registry has failed, as opposed to refusing a request on purpose. The status alone
+// doesn't tell, because some faults get status 408 so that Docker shows their message.
+func (e *Error) IsFault() bool { return e.Status >= 500 || e.Code == Unavailable }
+
 // BodyError wraps an error from reading a request body. The From function treats such an error as the client's fault,
 // and maps it to a 4xx status.
 type BodyError struct{ Err error }

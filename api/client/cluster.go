@@ -21,7 +21,7 @@ type Status struct {
 	Term uint64 `json:"term"`
 	// Quorum is true if the node can reach a working majority of the voters.
 	Quorum bool `json:"quorum"`
-	// Healthy is true if the cluster is fully operational. Otherwise, `problems` gives the reasons.
+	// Healthy is true if the nodes and their replicas are fully operational. Otherwise, `problems` gives the reasons.
 	Healthy bool `json:"healthy"`
 	// TakesPushes is true if the cluster can currently accept pushes.
 	TakesPushes bool `json:"takes_pushes"`
@@ -41,6 +41,11 @@ type Status struct {
 	// Problems explains why the cluster isn't healthy. It also names a misplaced virtual IP address, which doesn't
 	// affect `healthy`. The wording may change between versions.
 	Problems []string `json:"problems,omitempty"`
+	// Findings lists further problems, such as an expired certificate, that the checks of `pier doctor` have found within
+	// about a minute. They don't affect `healthy`. The list is omitted for callers who may not run those checks.
+	Findings []Finding `json:"findings,omitempty"`
+	// HasCriticalFinding is true if one of those problems makes pushes or pulls fail, whatever the other fields say.
+	HasCriticalFinding bool `json:"has_critical_finding,omitempty"`
 	// UnderReplicated is true if some layers have too few replicas on reachable nodes, or have all their replicas in
 	// one zone. Layers that were uploaded in the last ten seconds are ignored.
 	UnderReplicated bool `json:"under_replicated"`

@@ -1,6 +1,9 @@
 package client
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // These are the severity levels of a Finding. A warning may need attention later, while a problem needs it now.
 const (
@@ -17,6 +20,8 @@ type Finding struct {
 	Check string `json:"check"`
 	// Level is `ok`, `warning` (may need attention later) or `problem` (needs attention now).
 	Level string `json:"level"`
+	// Critical is true for a problem that makes valid pushes or pulls fail, or that has lost data.
+	Critical bool `json:"critical,omitempty"`
 	// Message describes what the check found, in English.
 	Message string `json:"message"`
 	// Remedy tells the administrator how to fix a warning or a problem.
@@ -52,6 +57,49 @@ func Problem[M, R string | Text](check string, message M, remedy R) Finding {
 	finding := Warning(check, message, remedy)
 	finding.Level = LevelProblem
 	return finding
+}
+
+// Critical returns a problem that makes valid pushes or pulls fail, or that has lost data. Such a problem raises a
+// critical alert. It takes the same arguments as Warning.
+func Critical[M, R string | Text](check string, message M, remedy R) Finding {
+	finding := Problem(check, message, remedy)
+	finding.Critical = true
+	return finding
+}
+
+// MergeFindings prepares findings for people to read. A finding that several nodes have appears once, with all their
+// names in Node. Findings that differ only in their messages follow one another, and only the last has their remedy.
+func MergeFindings(findings []Finding) []Finding {
+	type kind struct{ check, level, remedy string }
+
+	var order []kind
+	groups := make(map[kind][]Finding)
+	for _, finding := range findings {
+		key := kind{check: finding.Check, level: finding.Level, remedy: finding.Remedy}
+		group := groups[key]
+		if group == nil {
+			order = append(order, key)
+		}
+
+		i := slices.IndexFunc(group, func(other Finding) bool { return other.Message == finding.Message })
+		if i < 0 {
+			groups[key] = append(group, finding)
+		} else {
+			group[i].Node += ", " + finding.Node
+		}
+	}
+
+	var merged []Finding
+	for _, key := range order {
+		group := groups[key]
+		for i := range len(group) - 1 {
+			group[i].Remedy = ""
+			group[i].RemedyText = nil
+		}
+		merged = append(merged, group...)
+	}
+
+	return merged
 }
 
 // textWithValues returns message if it is a Text that has values, and nil otherwise.

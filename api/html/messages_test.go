@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -71,7 +72,8 @@ func TestMessagesHaveKorean(t *testing.T) {
 				return !ok || variable.Name != "check" // The name of a check is not translated.
 			case *ast.CallExpr:
 				f, ok := n.Fun.(*ast.SelectorExpr)
-				return !ok || f.Sel.Name != "Fine" && f.Sel.Name != "Warn" // No page shows the texts of these calls.
+				// No page shows the texts of these calls.
+				return !ok || !slices.Contains([]string{"Fine", "Warn", "logFailure"}, f.Sel.Name)
 			case *ast.BinaryExpr:
 				if n.Op != token.ADD {
 					return true

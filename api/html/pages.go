@@ -305,6 +305,8 @@ func (n Node) Condition() string {
 		return "down"
 	case n.DiskFault != "":
 		return "fault"
+	case n.DiskFull:
+		return "full"
 	case n.NotVoting != "":
 		return "not voting"
 	case n.Draining:
@@ -360,6 +362,9 @@ type Cluster struct {
 	Findings []client.Finding
 	Passed   int
 }
+
+// HeadlineFindings returns the problems that the page shows below its summary.
+func (c Cluster) HeadlineFindings() []client.Finding { return client.MergeFindings(c.Status.Findings) }
 
 // Members returns the nodes of the cluster, wrapped in the Node type, whose methods the templates call.
 func (c Cluster) Members() []Node {

@@ -153,6 +153,7 @@ func (a *authenticator) byPassword(
 func recordClaimedName(info *request.Info, snap *Snapshot, name string) {
 	if principal, ok := snap.Permissions.Find(snap.Permissions.ResolveLogin(name)); ok {
 		info.Claimed = principal.Name
+		info.ClaimedDisabled = principal.Disabled
 	}
 }
 

@@ -273,6 +273,7 @@ func (h *base) copyResponse(w http.ResponseWriter, resp *http.Response, content 
 		w.Header().Set("Connection", "close")
 	}
 
+	request.Of(w).RecordRelayed(resp.StatusCode, content)
 	w.WriteHeader(resp.StatusCode)
 	_, err := w.Write(content)
 

@@ -65,6 +65,7 @@ func (h *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *ht
 		if err != nil {
 			return errBehind
 		}
+		s.Request.RecordRelayed(resp.StatusCode, content)
 		body = bytes.NewReader(content)
 	}
 

@@ -54,6 +54,8 @@ type Info struct {
 	Login bool
 	// Claimed is the account name in the client's credentials, provided that such a user or robot exists.
 	Claimed string
+	// ClaimedDisabled is true if that account is disabled, which the client isn't told.
+	ClaimedDisabled bool
 	// Mirror is true if the client uses Pier as a mirror of another registry.
 	Mirror bool
 	// LoginIgnored is true if a mirror client or a kubelet sent invalid credentials, and was served as an anonymous
@@ -66,7 +68,10 @@ type Info struct {
 	Advice []string
 	// Phases says what the request has waited for.
 	Phases timing.Phases
-	// Fault is the underlying error of a 5xx response. It is logged, but not shown to the client.
+	// Refusal is the error that the client was given, or nil if there was none.
+	Refusal *apierr.Error
+	// Fault is the underlying error if this node has failed to serve the request. It is logged, but not shown to the
+	// client.
 	Fault error
 }
 
@@ -155,20 +160,44 @@ func (info *Info) LimitBody(timeout time.Duration) {
 // Fail sends the error response that apierr.From chooses for err. If the response has already begun, the only way to
 // signal a failure is to close the connection, so Fail then panics with http.ErrAbortHandler.
 func (info *Info) Fail(r *http.Request, err error) {
-	response := apierr.From(err)
-
-	// A disconnecting client makes handlers fail in many ways, and none of them should count as a server error.
-	if response.Status >= 500 && r.Context().Err() != nil {
-		response = apierr.From(apierr.ErrClientGone)
-	}
-	if response.Status >= 500 {
-		info.Fault = err
-	}
-
+	response := info.RecordError(r, err)
 	if info.Answered() {
 		panic(http.ErrAbortHandler)
 	}
 	response.Write(info)
+}
+
+// RecordError notes for the log and the metrics that the request has ended with err. It returns the response, which the
+// caller must send or show.
+func (info *Info) RecordError(r *http.Request, err error) *apierr.Error {
+	response := apierr.From(err)
+
+	// A disconnecting client makes handlers fail in many ways, and none of them should count as a server error.
+	if response.IsFault() && r.Context().Err() != nil {
+		response = apierr.From(apierr.ErrClientGone)
+	}
+	if response.IsFault() {
+		info.Fault = err
+	}
+
+	info.Refusal = response
+	return response
+}
+
+// RecordRelayed is like RecordError, for the response of another node that the caller passes on. It does nothing if
+// that response isn't an error.
+func (info *Info) RecordRelayed(status int, body []byte) {
+	if status < http.StatusBadRequest {
+		return
+	}
+
+	var parsed apierr.Body
+	if err := json.Unmarshal(body, &parsed); err != nil || len(parsed.Errors) == 0 {
+		return
+	}
+
+	first := parsed.Errors[0]
+	info.Refusal = &apierr.Error{Status: status, Code: first.Code, Message: first.Message}
 }
 
 // Handle turns a function that returns an error into an http.Handler, which sends that error to the client with

@@ -67,6 +67,7 @@ func (p clusterPage) nodes(r *http.Request, s *httpauth.Session) (html.Body, err
 
 	page.Checked = page.MayCheck && r.URL.Query().Get("check") != ""
 	if !page.Checked {
+		page.Status = admin.WithFindings(status, s, p.admin.Doctor.Recent(r.Context(), status))
 		return page, nil
 	}
 
@@ -82,5 +83,8 @@ func (p clusterPage) nodes(r *http.Request, s *httpauth.Session) (html.Body, err
 			page.Findings = append(page.Findings, finding)
 		}
 	}
+
+	page.Findings = client.MergeFindings(page.Findings)
+	page.Status = admin.WithFindings(status, s, findings)
 	return page, nil
 }

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"pier/api/admin"
-	"pier/api/apierr"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
@@ -39,7 +38,7 @@ func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) htt
 
 // failForm responds to a failed form submission. A rejected login gets the login form again, with the reason.
 func (p *UI) failForm(w http.ResponseWriter, r *http.Request, err error) error {
-	response := apierr.From(err)
+	response := request.Of(w).RecordError(r, err)
 	isRejectedLogin := r.URL.Path == "/-/login" && response.Status < http.StatusInternalServerError
 	if !isRejectedLogin {
 		return p.fail(w, r, nil, err)

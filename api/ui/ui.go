@@ -343,12 +343,8 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpauth.Session, e
 	}
 
 	info := request.Of(w)
-	response := apierr.From(err)
+	response := info.RecordError(r, err)
 	status := response.Status
-
-	if status >= http.StatusInternalServerError {
-		info.Fault = err
-	}
 
 	if status == http.StatusUnauthorized {
 		if info.Login {

@@ -3,6 +3,7 @@ package doctor
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,10 +21,6 @@ func (d *Doctor) checkCertificate() client.Finding {
 	if server == nil {
 		return client.Finding{}
 	}
-	if err := server.Fault(); err != nil {
-		return client.Problem(check, err.Error(),
-			"replace the files with a valid certificate and its key, or see the log for errors of the ACME server")
-	}
 
 	names := d.Config.Access.Hostnames
 	if len(names) == 0 {
@@ -31,10 +28,22 @@ func (d *Doctor) checkCertificate() client.Finding {
 	}
 
 	now := d.Now()
+	if err := server.Fault(); err != nil {
+		finding := client.Problem(check, err.Error(),
+			"replace the files with a valid certificate and its key, or see the log for errors of the ACME server")
+
+		// After a failed renewal, clients still accept the previous certificate until it expires.
+		finding.Critical = slices.ContainsFunc(names, func(name string) bool {
+			leaf := certificateFor(server.TLS(), name)
+			return leaf == nil || now.Before(leaf.NotBefore) || now.After(leaf.NotAfter)
+		})
+		return finding
+	}
+
 	for _, name := range names {
 		leaf := certificateFor(server.TLS(), name)
 		if leaf == nil {
-			return client.Problem(check,
+			return client.Critical(check,
 				client.Textf("there is no certificate for %s", name),
 				"see the log for the reason")
 		}
@@ -79,13 +88,17 @@ func (d *Doctor) checkHostnames() client.Finding {
 		}
 	}
 
-	if len(missing) > 0 {
-		return client.Warning(check,
-			client.Textf("the certificate does not cover %s", strings.Join(missing, ", ")),
-			"get a certificate for all names, or remove the name from --hostnames")
+	if len(missing) == 0 {
+		return client.Fine(check, "the certificate covers all names in --hostnames")
 	}
 
-	return client.Fine(check, "the certificate covers all names in --hostnames")
+	const remedy = "get a certificate for all names, or remove the name from --hostnames"
+	message := client.Textf("the certificate does not cover %s", strings.Join(missing, ", "))
+	if len(missing) == len(d.Config.Access.Hostnames) {
+		return client.Critical(check, message, remedy)
+	}
+
+	return client.Warning(check, message, remedy)
 }
 
 // checkClientCAs checks that the --tls-client-ca file can be loaded, and that none of its CAs expires soon.

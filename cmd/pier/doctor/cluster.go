@@ -80,7 +80,7 @@ func (d *Doctor) checkSplitBrain(ctx context.Context) client.Finding {
 	clusters, secrets := d.Cluster.Strangers(ctx)
 	switch {
 	case len(clusters) > 0:
-		return client.Problem(check,
+		return client.Critical(check,
 			client.Textf("another cluster with other images runs at %s, and clients may reach either",
 				strings.Join(clusters, ", ")),
 			"copy the images that you need from one of the two; "+

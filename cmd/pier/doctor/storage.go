@@ -178,7 +178,7 @@ func (d *Doctor) checkBlobs() client.Finding {
 	const check = "blobs"
 
 	if loss, isLost := describeLoss(d.Blobs.Lost(), d.State.Why); isLost {
-		return client.Problem(check, loss,
+		return client.Critical(check, loss,
 			"push these images again, restore them with `pier backup restore TARGET REPOSITORY`, or delete them")
 	}
 

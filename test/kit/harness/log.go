@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -61,14 +62,15 @@ func (r *logRecorder) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Logged returns how many of the node's log lines contain text, including the lines from before a restart.
-func (x *Node) Logged(text string) int {
+// Logged returns how many of the node's log lines contain all the texts, including the lines from before a restart.
+func (x *Node) Logged(texts ...string) int {
 	x.log.mu.Lock()
 	defer x.log.mu.Unlock()
 
 	count := 0
 	for _, line := range x.log.lines {
-		if strings.Contains(line, text) {
+		isMissing := func(text string) bool { return !strings.Contains(line, text) }
+		if !slices.ContainsFunc(texts, isMissing) {
 			count++
 		}
 	}

@@ -30,7 +30,8 @@ func newStatus(s *cli.Session) *cobra.Command {
 		Use:   "status",
 		Short: "Show the nodes and whether the cluster is healthy",
 		Long: "The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 1 if\n" +
-			"the node doesn't respond.",
+			"the node doesn't respond. The status also shows the problems that `pier doctor` has found within the last\n" +
+			"minute, but those don't change the exit code.",
 		Example: "  pier status\n  pier cluster status -o json --data-dir /data",
 		Args:    cobra.NoArgs,
 		RunE:    s.Bind(showStatus),
@@ -68,6 +69,7 @@ func printStatus(w io.Writer, s client.Status) {
 	for _, problem := range s.Problems {
 		fmt.Fprintln(w, "  - "+problem)
 	}
+	printDoctorProblems(w, s)
 
 	for _, n := range s.Nodes {
 		if n.DiskFault != "" {
@@ -91,8 +93,21 @@ func printStatus(w io.Writer, s client.Status) {
 
 	printReplicas(w, s)
 	printAgreement(w, s)
-	printZones(w, s)
+	if !s.HasCriticalFinding { // The table would say that pushes and pulls work.
+		printZones(w, s)
+	}
 	printNodes(w, s)
+}
+
+// printDoctorProblems prints the problems that only the checks of `pier doctor` know of.
+func printDoctorProblems(w io.Writer, s client.Status) {
+	for _, finding := range client.MergeFindings(s.Findings) {
+		fmt.Fprintf(w, "  - %s: %s\n", finding.Node, finding.Message)
+	}
+
+	if len(s.Findings) > 0 || s.HasCriticalFinding {
+		fmt.Fprintln(w, "`pier doctor` checks again, and says what to do")
+	}
 }
 
 // describeOwnHalt says why the node that has collected the status can't judge its cluster, or returns "" if it can.
@@ -111,12 +126,20 @@ func describeOwnHalt(s client.Status) string {
 
 func describeHealth(s client.Status) string {
 	switch {
-	case !s.Quorum && s.LacksLayers:
+	case !s.Quorum && (s.LacksLayers || s.HasCriticalFinding):
 		return fmt.Sprintf("NO QUORUM, term %d: tags may be old, and pushes fail", s.Term)
 	case !s.Quorum:
 		return fmt.Sprintf("NO QUORUM, term %d: pulls work but tags may be old, and pushes fail", s.Term)
+	case !s.TakesPushes:
+		return fmt.Sprintf("degraded, term %d: pushes fail", s.Term)
+	case s.LacksLayers:
+		return fmt.Sprintf("degraded, term %d: some pulls may fail", s.Term)
+	case s.HasCriticalFinding:
+		return fmt.Sprintf("needs attention, term %d: pushes or pulls fail", s.Term)
 	case !s.Healthy:
 		return fmt.Sprintf("degraded, term %d", s.Term)
+	case len(s.Findings) > 0 || len(s.Problems) > 0:
+		return fmt.Sprintf("needs attention, term %d", s.Term)
 	}
 
 	return fmt.Sprintf("healthy, term %d", s.Term)
@@ -134,6 +157,8 @@ func printTolerance(w io.Writer, s client.Status) {
 	case s.RefusesPushes:
 		fmt.Fprintf(w, "pushes are refused: add %s with a capacity, or lower --replicas\n",
 			cli.Counted(s.MissingNodes, "node"))
+	case s.TakesPushes && s.HasCriticalFinding:
+		// A number would suggest that pushes work.
 	case s.TakesPushes && !s.LacksLayers && !s.ReplicasUnknown:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop, and %d before pulls stop\n",
 			s.CanFail, len(s.Nodes), s.PullsCanFail)
@@ -150,12 +175,16 @@ func printTolerance(w io.Writer, s client.Status) {
 		fmt.Fprintln(w, model.MajorityRemedy)
 	}
 
+	printPullTolerance(w, s)
+}
+
+func printPullTolerance(w io.Writer, s client.Status) {
 	switch {
 	case s.LacksLayers:
 		fmt.Fprintln(w, "some pulls may fail: some layers may have no replica on the nodes that answer")
 	case s.ReplicasUnknown:
 		fmt.Fprintln(w, "it is not known yet how many nodes can fail before pulls stop")
-	default:
+	case !s.HasCriticalFinding:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pulls stop\n", s.PullsCanFail, len(s.Nodes))
 	}
 }

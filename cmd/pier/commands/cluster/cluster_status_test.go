@@ -86,3 +86,24 @@ func writeStatus(t *testing.T, to io.Writer, status client.Status) {
 		t.Fatal(err)
 	}
 }
+
+func TestStatusWithACriticalFindingDoesNotSayThatAnythingWorks(t *testing.T) {
+	status := client.Status{Quorum: true, Healthy: true, TakesPushes: true, HasCriticalFinding: true}
+	status.Zones = []client.ZoneStatus{{Name: "east", PushesSurvive: true, PullsSurvive: true}}
+	for _, name := range []string{"a", "b", "c"} {
+		status.Nodes = append(status.Nodes, client.NodeStatus{Name: name, State: "alive"})
+		status.Findings = append(status.Findings, client.Finding{Node: name, Message: "the certificate expired"})
+	}
+
+	var out strings.Builder
+	printStatus(&out, status)
+
+	if want := "pushes or pulls fail\n  - a, b, c: the certificate expired\n"; !strings.Contains(out.String(), want) {
+		t.Errorf("the status lacks %q:\n%s", want, &out)
+	}
+	for _, claim := range []string{"healthy", "work", "can fail"} {
+		if strings.Contains(out.String(), claim) {
+			t.Errorf("the status says %q during an outage:\n%s", claim, &out)
+		}
+	}
+}

@@ -61,6 +61,9 @@ func printFindings(w io.Writer, findings []client.Finding, all bool) {
 	count := map[string]int{}
 	for _, f := range findings {
 		count[f.Level]++
+	}
+
+	for _, f := range client.MergeFindings(findings) {
 		if f.Level == client.LevelOK && !all {
 			continue
 		}
