@@ -165,6 +165,11 @@ test-chart: image tool-helm tool-helm3/helm ## check the chart with Helm 3 and 4
 test-kubernetes: tool-helm3/helm ## run the chart in the test cluster KUBE_CONTEXT; see test/e2e/kubernetes/doc.go
 	PATH=$(abspath $(BIN))/helm3:$$PATH $(E2E_TEST) -timeout 40m ./test/e2e/kubernetes $(ARGS)
 
+.PHONY: test-incidents
+test-incidents: ## cause incidents, and compare the alerts, the status, the doctor and the log; needs promtool
+	$(E2E_TEST) -timeout 15m ./test/e2e/incidents
+	$(E2E_TEST) -run Promtool ./test/repo/monitoring
+
 .PHONY: test-ldap
 test-ldap: ## log in through Debian's slapd
 	$(E2E_TEST) -timeout 5m ./test/e2e/ldap

@@ -1,8 +1,29 @@
 # Alerts for Prometheus. Add this file to its rule_files. Give each cluster a job of its own.
 # The runbook annotation of each alert is a path in Pier's source repository.
+#
+# An alert is critical if valid pushes or pulls fail, or if data is lost. With a scrape interval of 30 seconds or less,
+# an outage fires within three minutes.
 groups:
   - name: pier
+    interval: 30s
     rules:
+      # A node is silent if it doesn't answer, and for an hour after its target has vanished, as that of a pending pod does.
+      - record: pier:silent_nodes
+        expr: >-
+          (last_over_time(pier_build_info[7d]) and on (job, instance) up == 0)
+          or (last_over_time(pier_build_info[1h]) unless on (job, instance) up)
+
+      # An alert must not clear merely because the node that reported it has failed. This rule lists the alerts that stay
+      # as they are: all while no node knows a leader, and a silent node's warnings and reports of lost layers.
+      - record: pier:held_alerts
+        expr: >-
+          group without (alertstate, severity) (
+            (ALERTS{alertstate="firing"} and on (job) last_over_time(pier_build_info[7d]) unless on (job) pier_raft_has_leader == 1)
+            or (ALERTS{alertstate="firing", severity!="critical"} and on (job, instance) pier:silent_nodes)
+            or (ALERTS{alertstate="firing", severity!="critical"} and on (job, node) pier:silent_nodes)
+            or (ALERTS{alertstate="firing", check="blobs"} and on (job, node) pier:silent_nodes)
+          )
+
       - alert: PierNodeDown
         expr: up == 0 and on (job, instance) last_over_time(pier_build_info[30d])
         for: 1m
@@ -12,19 +33,20 @@ groups:
           remedy: Start the node. If it is lost, run `pier cluster remove NODE` and add a new one.
           runbook: docs/runbooks/node-down.md#symptoms
 
-      # A pod that is deleted or pending has no series `up`, so PierNodeDown misses it. The remaining nodes report such a
-      # pod, unless there are none.
+      # This also covers pods that are deleted or pending, which have no series `up`.
       - alert: PierTargetsGone
-        expr: group by (job) (last_over_time(pier_build_info[7d])) unless on (job) up
-        for: 5m
+        expr: group by (job) (last_over_time(pier_build_info[7d])) unless on (job) up == 1
+        for: 90s
         labels: {severity: critical}
         annotations:
-          summary: Prometheus finds no node of the cluster any more.
-          remedy: Find out why the pods or the scrape targets are gone. If you have retired the cluster, silence this alert.
+          summary: No node of the cluster answers Prometheus, so pushes and pulls probably fail.
+          remedy: Start the nodes, or find out why the pods are gone. If you have retired the cluster, silence this alert.
           runbook: docs/runbooks/node-down.md#symptoms
 
       - alert: PierNoLeader
-        expr: max by (job) (pier_raft_has_leader) == 0
+        expr: >-
+          max by (job) (pier_raft_has_leader) == 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierNoLeader"}
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -32,17 +54,33 @@ groups:
           remedy: Start the nodes that are down. If half of them are lost, run `pier cluster recover --dry-run`.
           runbook: docs/runbooks/lost-quorum.md#symptoms
 
+      # Only a node that knows its cluster exports pier_cluster_replicas. Any other node would hide the outage.
+      - alert: PierPushesFail
+        expr: >-
+          max by (job) (pier_tolerated_node_failures{operation="push"} and on (job, instance) pier_cluster_replicas) < 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierPushesFail"}
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Pushes fail, because too many nodes are down, full or unable to write.
+          remedy: Run `pier doctor`, which prints the cause and its remedy.
+          runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
+
       - alert: PierCannotLoseNode
-        expr: max by (job) (pier_tolerated_node_failures{operation="push"}) <= 0 and max by (job) (pier_cluster_voters) >= 3
+        expr: >-
+          max by (job) (pier_tolerated_node_failures{operation="push"}) <= 0 and max by (job) (pier_cluster_voters) >= 3
+          or ignoring (alertname) pier:held_alerts{alertname="PierCannotLoseNode"}
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Pushes stop if one more node fails.
+          summary: The cluster has no node to spare for pushes.
           remedy: Run `pier cluster status`, and start or replace the nodes that are down.
           runbook: docs/runbooks/node-down.md#symptoms
 
       - alert: PierLayersUnavailable
-        expr: max by (job) (pier_tolerated_node_failures{operation="pull"}) < 0
+        expr: >-
+          max by (job) (pier_tolerated_node_failures{operation="pull"} and on (job, instance) pier_cluster_replicas) < 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierLayersUnavailable"}
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -51,7 +89,9 @@ groups:
           runbook: docs/runbooks/missing-replicas.md#symptoms
 
       - alert: PierUnderReplicated
-        expr: max by (job) (pier_cluster_under_replicated + pier_cluster_replicas_unknown) > 0
+        expr: >-
+          max by (job) (pier_cluster_under_replicated + pier_cluster_replicas_unknown) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierUnderReplicated"}
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -59,20 +99,39 @@ groups:
           remedy: Stop no more nodes. `pier cluster status` shows which nodes are down, full or still copying.
           runbook: docs/runbooks/missing-replicas.md#symptoms
 
-      # With --replicas, a small disk may be full while others keep its share. PierUnderReplicated fires if that is unsafe.
+      # The forecast alone would clear once the disk is full, because its free space then stops falling.
       - alert: PierDiskFillsUp
-        expr: predict_linear(pier_disk_free_bytes[6h], 86400) < pier_disk_reserve_bytes unless pier_blobs_displaced > 0
+        expr: >-
+          predict_linear(pier_disk_free_bytes[6h], 86400) < pier_disk_reserve_bytes
+          or (pier_disk_free_bytes and on (job, instance)
+            (pier_doctor_findings{check="disk", level="problem"} and on (job, instance, node) pier_build_info))
+          or ignoring (alertname) pier:held_alerts{alertname="PierDiskFillsUp"}
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within a day."
+          summary: "The disk of {{ $labels.instance }} is full, or will be within a day."
           remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
           runbook: docs/runbooks/full-disk.md#symptoms
 
+      # This catches the outages that only clients notice, such as that of an LDAP directory. One burst isn't enough.
+      - alert: PierRequestsFail
+        expr: >-
+          sum by (job) (increase(pier_registry_requests_total{result="failed"}[90s]))
+          > sum by (job) (increase(pier_registry_requests_total{result="served"}[90s]))
+          and sum by (job) (increase(pier_registry_requests_total{result="failed"}[90s] offset 90s)) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierRequestsFail"}
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: Most requests of pushes and pulls fail.
+          remedy: Run `pier doctor`, and read the nodes' logs.
+          runbook: docs/runbooks/server-errors.md#symptoms
+
       - alert: PierErrors
         expr: >-
-          sum by (job, instance) (rate(pier_http_requests_total{status=~"5..", route!="readyz"}[5m]))
-          / sum by (job, instance) (rate(pier_http_requests_total{route!~"healthz|readyz|metrics"}[5m])) > 0.05
+          sum by (job, instance) (rate(pier_registry_requests_total{result="failed"}[5m]))
+          / sum by (job, instance) (rate(pier_registry_requests_total[5m])) > 0.05
+          or ignoring (alertname) pier:held_alerts{alertname="PierErrors"}
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -81,7 +140,9 @@ groups:
           runbook: docs/runbooks/server-errors.md#symptoms
 
       - alert: PierReplicationLags
-        expr: pier_replication_lag_seconds > 900
+        expr: >-
+          pier_replication_lag_seconds > 900
+          or ignoring (alertname) pier:held_alerts{alertname="PierReplicationLags"}
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has lacked a layer for more than 15 minutes."
@@ -89,43 +150,65 @@ groups:
           runbook: docs/runbooks/missing-replicas.md#symptoms
 
       - alert: PierWebhookLags
-        expr: max by (job, webhook) (pier_webhook_lag_seconds) > 900
+        expr: >-
+          max by (job, webhook) (pier_webhook_lag_seconds) > 900
+          or ignoring (alertname) pier:held_alerts{alertname="PierWebhookLags"}
         labels: {severity: warning}
         annotations:
           summary: "Events have waited for the webhook {{ $labels.webhook }} for more than 15 minutes."
           remedy: Run `pier webhook ls` to see the error, and repair the receiver. The events are kept meanwhile.
           runbook: docs/runbooks/failed-webhooks.md#symptoms
 
+      # In the rules about the doctor's findings, the ranges bridge a restart or a change of leader.
+      # The excluded checks have alerts of their own, which ignore a single node that is cut off from the others.
+      - alert: PierDoctorCritical
+        expr: >-
+          max by (job, node, check) (max_over_time(pier_doctor_critical_findings{check!~"pushes|quorum|redundancy|replicas|virtual-ip"}[2m])) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierDoctorCritical"}
+        labels: {severity: critical}
+        annotations:
+          summary: "The check {{ $labels.check }} on {{ $labels.node }} has found that pushes or pulls fail, or that data is lost."
+          remedy: Run `pier doctor`, which prints the cause and its remedy.
+          runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
+
       # PierReplicationLags covers the check replication, which also fails while a new node makes its first copies.
       - alert: PierDoctorProblem
-        expr: max by (job, node, check) (pier_doctor_findings{level="problem", check!="replication"}) > 0
+        expr: >-
+          max by (job, node, check) (max_over_time(pier_doctor_findings{level="problem", check!="replication"}[3m])) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierDoctorProblem"}
         for: 10m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "The check {{ $labels.check }} has found a problem on {{ $labels.node }}."
           remedy: Run `pier doctor`, which prints the cause and its remedy.
           runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
 
       - alert: PierDoctorWarning
-        expr: max by (job, node, check) (pier_doctor_findings{level="warning", check!~"backup|certificate|client-ca|expiry|scans"}) > 0
+        expr: >-
+          max by (job, node, check) (max_over_time(pier_doctor_findings{level!="ok", check!~"backup|certificate|client-ca|expiry|scans"}[3m])) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierDoctorWarning"}
         for: 1h
         labels: {severity: info}
         annotations:
-          summary: "The check {{ $labels.check }} has a warning for {{ $labels.node }}."
+          summary: "The check {{ $labels.check }} does not pass on {{ $labels.node }}."
           remedy: Run `pier doctor`, which prints the cause and its remedy.
           runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
 
       - alert: PierCertificateExpires
-        expr: max by (job, node) (pier_doctor_findings{level="warning", check=~"certificate|client-ca"}) > 0
+        expr: >-
+          max by (job, node) (max_over_time(pier_doctor_findings{level!="ok", check=~"certificate|client-ca"}[3m])) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierCertificateExpires"}
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "A certificate of {{ $labels.node }} expires soon."
+          summary: "A certificate of {{ $labels.node }} expires soon, has expired, or can't be replaced."
           remedy: Run `pier doctor` to see which, and replace its file. No restart is needed.
           runbook: docs/runbooks/expiry.md#symptoms
 
       - alert: PierCredentialsExpire
-        expr: max by (job) (pier_doctor_findings{level="warning", check="expiry"}) > 0
+        expr: >-
+          max by (job) (max_over_time(pier_doctor_findings{level="warning", check="expiry"}[3m])) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierCredentialsExpire"}
         labels: {severity: warning}
         annotations:
           summary: A robot, a personal token or the CA of a provider expires within two weeks, or has expired.
@@ -134,7 +217,9 @@ groups:
 
       # Only the leader reports this finding. The range keeps a change of leader from starting the day again.
       - alert: PierBackupMissing
-        expr: max by (job) (max_over_time(pier_doctor_findings{level="warning", check="backup"}[15m])) > 0 unless on (job) max_over_time(pier_backup_last_success_timestamp_seconds[15m])
+        expr: >-
+          max by (job) (max_over_time(pier_doctor_findings{level="warning", check="backup"}[15m])) > 0 unless on (job) max_over_time(pier_backup_last_success_timestamp_seconds[15m])
+          or ignoring (alertname) pier:held_alerts{alertname="PierBackupMissing"}
         for: 1d
         labels: {severity: warning}
         annotations:
@@ -143,24 +228,31 @@ groups:
           runbook: docs/runbooks/failed-backups.md#symptoms
 
       - alert: PierBackupOld
-        expr: time() - max by (job) (pier_backup_last_success_timestamp_seconds) > 2 * 86400
+        expr: >-
+          time() - max by (job) (pier_backup_last_success_timestamp_seconds) > 2 * 86400
+          or ignoring (alertname) pier:held_alerts{alertname="PierBackupOld"}
         labels: {severity: warning}
         annotations:
           summary: The last complete backup is more than two days old.
           remedy: Run `pier backup create`, and see why its timer or job fails.
           runbook: docs/runbooks/failed-backups.md#symptoms
 
+      # If pulls need the bucket, PierLayersUnavailable fires too.
       - alert: PierBucketFailing
-        expr: pier_bucket_healthy == 0
+        expr: >-
+          pier_bucket_healthy == 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierBucketFailing"}
         for: 5m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} can't use the bucket."
           remedy: Run `pier storage bucket show` to see the error. New layers stay on the disks meanwhile.
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketPaused
-        expr: max by (job) (pier_bucket_paused) == 1
+        expr: >-
+          max by (job) (pier_bucket_paused) == 1
+          or ignoring (alertname) pier:held_alerts{alertname="PierBucketPaused"}
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -169,7 +261,9 @@ groups:
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketUploadsOld
-        expr: time() - pier_bucket_oldest_upload_timestamp_seconds > 3600
+        expr: >-
+          time() - pier_bucket_oldest_upload_timestamp_seconds > 3600
+          or ignoring (alertname) pier:held_alerts{alertname="PierBucketUploadsOld"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -178,7 +272,9 @@ groups:
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketSnapshotOld
-        expr: max by (job) ((time() - pier_bucket_snapshot_timestamp_seconds) * pier_bucket_snapshot_outdated) > 3600
+        expr: >-
+          max by (job) ((time() - pier_bucket_snapshot_timestamp_seconds) * pier_bucket_snapshot_outdated) > 3600
+          or ignoring (alertname) pier:held_alerts{alertname="PierBucketSnapshotOld"}
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -187,7 +283,9 @@ groups:
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierBucketObjectsSuspect
-        expr: max by (job) (pier_bucket_suspect_objects) > 0
+        expr: >-
+          max by (job) (pier_bucket_suspect_objects) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierBucketObjectsSuspect"}
         for: 15m
         labels: {severity: critical}
         annotations:
@@ -196,7 +294,9 @@ groups:
           runbook: docs/runbooks/bucket.md#symptoms
 
       - alert: PierScansStopped
-        expr: time() - max by (job) (pier_scan_last_success_timestamp_seconds) > 2 * 86400
+        expr: >-
+          time() - max by (job) (pier_scan_last_success_timestamp_seconds) > 2 * 86400
+          or ignoring (alertname) pier:held_alerts{alertname="PierScansStopped"}
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -205,7 +305,9 @@ groups:
           runbook: docs/runbooks/failed-scans.md#symptoms
 
       - alert: PierScansFail
-        expr: min by (job) (pier_scan_failed_images) > 0
+        expr: >-
+          min by (job) (pier_scan_failed_images) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierScansFail"}
         for: 1h
         labels: {severity: info}
         annotations:
@@ -214,7 +316,9 @@ groups:
           runbook: docs/runbooks/failed-scans.md#symptoms
 
       - alert: PierDamagedBlobs
-        expr: increase(pier_blobs_damaged_total[1h]) > 0
+        expr: >-
+          increase(pier_blobs_damaged_total[1h]) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierDamagedBlobs"}
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found damaged files, so its disk may be failing."
@@ -222,16 +326,20 @@ groups:
           runbook: docs/runbooks/failing-disk.md#symptoms
 
       - alert: PierStateDamaged
-        expr: pier_state_damaged == 1
+        expr: >-
+          pier_state_damaged == 1
+          or ignoring (alertname) pier:held_alerts{alertname="PierStateDamaged"}
         for: 5m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "The state of {{ $labels.instance }} is damaged, has halted or differs from other nodes."
           remedy: Run `pier doctor` on the node. Start all voting nodes, because a repair may need them.
           runbook: docs/runbooks/damaged-state.md#symptoms
 
       - alert: PierStateNotCompared
-        expr: time() - pier_state_last_agreement_timestamp_seconds > 300
+        expr: >-
+          time() - pier_state_last_agreement_timestamp_seconds > 300
+          or ignoring (alertname) pier:held_alerts{alertname="PierStateNotCompared"}
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -8,6 +8,7 @@ spec:
       {{- include "pier.selector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: metrics
+      interval: 30s
       # A pod keeps its name, but not its address.
       relabelings: [{sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}]
 {{- end }}

@@ -39,6 +39,8 @@ type Options struct {
 	// Loopback makes the nodes listen on real sockets, so that other programs can reach them. Such a test can't use the
 	// fake clock of package bubble.
 	Loopback bool
+	// EndsBroken is for a test that leaves its cluster broken on purpose. It omits the final check of the invariants.
+	EndsBroken bool
 	// Net is the in-memory network to use. Set it if the nodes must reach a server that the test has already started.
 	// By default, the cluster gets a new network.
 	Net *faultnet.Net

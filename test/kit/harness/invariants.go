@@ -24,7 +24,7 @@ func (c *Cluster) end() {
 		c.Net.Heal()
 	}
 
-	if !c.T.Failed() {
+	if !c.T.Failed() && !c.opts.EndsBroken {
 		c.checkInvariants()
 	}
 

@@ -1,15 +1,18 @@
 package monitoring
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 )
 
-// alertRule holds the fields of a Prometheus alerting rule that lead to its runbook.
+// alertRule holds the fields of a Prometheus alerting rule that the tests check.
 type alertRule struct {
 	Alert       string
+	Expr        string
+	Labels      struct{ Severity string }
 	Annotations struct{ Runbook string }
 }
 
@@ -31,11 +34,22 @@ func TestEachAlertHasRunbook(t *testing.T) {
 				t.Errorf("the runbook %s doesn't mention %s, want it to name its alert", page, mention)
 			}
 
-			link := "[" + mention + "](../" + strings.TrimPrefix(runbook, "docs/") + ")"
+			link := "[" + mention + "](../" + strings.TrimPrefix(runbook, "docs/") + ") | " + rule.Labels.Severity
 			if !strings.Contains(guide, link) {
-				t.Errorf("the monitoring guide lacks the link %s", link)
+				t.Errorf("the monitoring guide lacks the link and the severity %s", link)
 			}
 		})
+	}
+}
+
+func TestEachAlertIsHeldWhileItsNodesAreSilent(t *testing.T) {
+	for _, rule := range readAlertRules(t) {
+		reportsSilence := rule.Alert == "PierNodeDown" || rule.Alert == "PierTargetsGone"
+		hold := `or ignoring (alertname) pier:held_alerts{alertname="` + rule.Alert + `"}`
+
+		if !reportsSilence && !strings.HasSuffix(rule.Expr, hold) {
+			t.Errorf("the alert %s would clear when its nodes fail, want its expression to end with %s", rule.Alert, hold)
+		}
 	}
 }
 
@@ -52,7 +66,8 @@ func readAlertRules(t *testing.T) []alertRule {
 
 	var rules []alertRule
 	for _, group := range file.Groups {
-		rules = append(rules, group.Rules...)
+		isRecording := func(rule alertRule) bool { return rule.Alert == "" }
+		rules = append(rules, slices.DeleteFunc(group.Rules, isRecording)...)
 	}
 	if len(rules) == 0 {
 		t.Fatalf("%s has no rules, want at least one alert rule", alertsFile)

@@ -1,6 +1,90 @@
 # Tests for `promtool test rules`. In each, the alert fires for the job bad, and not for the job good.
 rule_files: [../../../../deploy/monitoring/alerts.yaml]
+evaluation_interval: 30s
 tests:
+  - interval: 1m
+    input_series:
+      - {series: 'pier_cluster_replicas{job="bad", instance="a"}', values: '3x20'}
+      - {series: 'pier_cluster_replicas{job="good", instance="b"}', values: '3x20'}
+      - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="push"}', values: '-1x5'}
+      - {series: 'pier_tolerated_node_failures{job="bad", instance="not-joined", operation="push"}', values: '0x5'}
+      - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="push"}', values: '0x5'}
+    alert_rule_test:
+      - alertname: PierPushesFail
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: critical}
+            exp_annotations:
+              summary: Pushes fail, because too many nodes are down, full or unable to write.
+              remedy: Run `pier doctor`, which prints the cause and its remedy.
+              runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
+  - interval: 1m
+    input_series:
+      - {series: 'pier_doctor_critical_findings{job="bad", node="n1", check="certificate"}', values: '1x5'}
+      - {series: 'pier_doctor_critical_findings{job="good", node="n1", check="quorum"}', values: '1x5'}
+    alert_rule_test:
+      - alertname: PierDoctorCritical
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: bad, node: n1, check: certificate, severity: critical}
+            exp_annotations:
+              summary: The check certificate on n1 has found that pushes or pulls fail, or that data is lost.
+              remedy: Run `pier doctor`, which prints the cause and its remedy.
+              runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
+  - interval: 30s
+    input_series:
+      - {series: 'pier_registry_requests_total{job="bad", instance="a", result="served"}', values: '0+1x6'}
+      - {series: 'pier_registry_requests_total{job="bad", instance="a", result="failed"}', values: '0 5 5 10 10 15 15'}
+      - {series: 'pier_registry_requests_total{job="good", instance="a", result="served"}', values: '0+1x6'}
+      - {series: 'pier_registry_requests_total{job="good", instance="a", result="failed"}', values: '0 0 0 45 90 90 90'}
+    alert_rule_test:
+      - alertname: PierRequestsFail
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: critical}
+            exp_annotations:
+              summary: Most requests of pushes and pulls fail.
+              remedy: Run `pier doctor`, and read the nodes' logs.
+              runbook: docs/runbooks/server-errors.md#symptoms
+  # An alert stays while its node is down, and clears once that node returns without the problem.
+  - interval: 1m
+    input_series:
+      - {series: 'pier_raft_has_leader{job="bad", instance="b"}', values: '1x30'}
+      - {series: 'pier_build_info{job="bad", instance="a", node="n1"}', values: '1x10'}
+      - {series: 'up{job="bad", instance="a"}', values: '1x10 0x20'}
+      - {series: 'pier_state_damaged{job="bad", instance="a"}', values: '1x10 stale'}
+      - {series: 'pier_raft_has_leader{job="good", instance="b"}', values: '1x30'}
+      - {series: 'pier_build_info{job="good", instance="a", node="n1"}', values: '1x10'}
+      - {series: 'up{job="good", instance="a"}', values: '1x10 0x5 1x15'}
+      - {series: 'pier_state_damaged{job="good", instance="a"}', values: '1x10 stale _x5 0x15'}
+    alert_rule_test:
+      - alertname: PierStateDamaged
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: The state of a is damaged, has halted or differs from other nodes.
+              remedy: Run `pier doctor` on the node. Start all voting nodes, because a repair may need them.
+              runbook: docs/runbooks/damaged-state.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_build_info{job="bad", instance="a", node="n1"}', values: '1x70'}
+      - {series: 'pier_disk_free_bytes{job="bad", instance="a"}', values: '501x70'}
+      - {series: 'pier_disk_reserve_bytes{job="bad", instance="a"}', values: '500x70'}
+      - {series: 'pier_doctor_findings{job="bad", instance="a", node="n1", check="disk", level="problem"}', values: '1x70'}
+      - {series: 'pier_build_info{job="good", instance="a", node="n1"}', values: '1x70'}
+      - {series: 'pier_disk_free_bytes{job="good", instance="a"}', values: '501x70'}
+      - {series: 'pier_disk_reserve_bytes{job="good", instance="a"}', values: '500x70'}
+      - {series: 'pier_doctor_findings{job="good", instance="a", node="n2", check="disk", level="problem"}', values: '1x70'}
+    alert_rule_test:
+      - alertname: PierDiskFillsUp
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: a, severity: warning}
+            exp_annotations:
+              summary: The disk of a is full, or will be within a day.
+              remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
+              runbook: docs/runbooks/full-disk.md#symptoms
   - interval: 1m
     input_series:
       - {series: 'up{job="bad", instance="a"}', values: '1 1 0x10'}
@@ -43,7 +127,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
-              summary: Pushes stop if one more node fails.
+              summary: The cluster has no node to spare for pushes.
               remedy: Run `pier cluster status`, and start or replace the nodes that are down.
               runbook: docs/runbooks/node-down.md#symptoms
   - interval: 1m
@@ -58,15 +142,15 @@ tests:
         exp_alerts:
           - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
-              summary: "The disk of a will be full within a day."
+              summary: "The disk of a is full, or will be within a day."
               remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
               runbook: docs/runbooks/full-disk.md#symptoms
   - interval: 1m
     input_series:
-      - {series: 'pier_http_requests_total{job="bad", instance="a", route="blob", status="503"}', values: '0+10x20'}
-      - {series: 'pier_http_requests_total{job="good", instance="b", route="blob", status="503"}', values: '0+1x20'}
-      - {series: 'pier_http_requests_total{job="bad", instance="a", route="blob", status="200"}', values: '0+100x20'}
-      - {series: 'pier_http_requests_total{job="good", instance="b", route="blob", status="200"}', values: '0+100x20'}
+      - {series: 'pier_registry_requests_total{job="bad", instance="a", result="failed"}', values: '0+10x20'}
+      - {series: 'pier_registry_requests_total{job="good", instance="b", result="failed"}', values: '0+1x20'}
+      - {series: 'pier_registry_requests_total{job="bad", instance="a", result="served"}', values: '0+100x20'}
+      - {series: 'pier_registry_requests_total{job="good", instance="b", result="served"}', values: '0+100x20'}
     alert_rule_test:
       - alertname: PierErrors
         eval_time: 20m
@@ -111,7 +195,7 @@ tests:
       - alertname: PierDoctorProblem
         eval_time: 15m
         exp_alerts:
-          - exp_labels: {job: bad, node: n1, check: disk, severity: critical}
+          - exp_labels: {job: bad, node: n1, check: disk, severity: warning}
             exp_annotations:
               summary: "The check disk has found a problem on n1."
               remedy: Run `pier doctor`, which prints the cause and its remedy.
@@ -126,7 +210,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: bad, node: n1, check: clock, severity: info}
             exp_annotations:
-              summary: "The check clock has a warning for n1."
+              summary: "The check clock does not pass on n1."
               remedy: Run `pier doctor`, which prints the cause and its remedy.
               runbook: docs/runbooks/troubleshooting.md#run-pier-doctor
   - interval: 1m
@@ -139,7 +223,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: bad, node: n1, severity: warning}
             exp_annotations:
-              summary: "A certificate of n1 expires soon."
+              summary: "A certificate of n1 expires soon, has expired, or can't be replaced."
               remedy: Run `pier doctor` to see which, and replace its file. No restart is needed.
               runbook: docs/runbooks/expiry.md#symptoms
   - interval: 1m
@@ -227,6 +311,8 @@ tests:
     input_series:
       - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="pull"}', values: '-1x20'}
       - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="pull"}', values: '0x20'}
+      - {series: 'pier_cluster_replicas{job="bad", instance="a"}', values: '3x20'}
+      - {series: 'pier_cluster_replicas{job="good", instance="b"}', values: '3x20'}
     alert_rule_test:
       - alertname: PierLayersUnavailable
         eval_time: 20m
@@ -261,7 +347,7 @@ tests:
       - alertname: PierStateDamaged
         eval_time: 40m
         exp_alerts:
-          - exp_labels: {job: bad, instance: a, severity: critical}
+          - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
               summary: The state of a is damaged, has halted or differs from other nodes.
               remedy: Run `pier doctor` on the node. Start all voting nodes, because a repair may need them.
@@ -282,7 +368,7 @@ tests:
       - alertname: PierBucketFailing
         eval_time: 35m
         exp_alerts:
-          - exp_labels: {job: bad, instance: a, severity: critical}
+          - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
               summary: "a can't use the bucket."
               remedy: Run `pier storage bucket show` to see the error. New layers stay on the disks meanwhile.
@@ -354,6 +440,6 @@ tests:
         exp_alerts:
           - exp_labels: {job: bad, severity: critical}
             exp_annotations:
-              summary: Prometheus finds no node of the cluster any more.
-              remedy: Find out why the pods or the scrape targets are gone. If you have retired the cluster, silence this alert.
+              summary: No node of the cluster answers Prometheus, so pushes and pulls probably fail.
+              remedy: Start the nodes, or find out why the pods are gone. If you have retired the cluster, silence this alert.
               runbook: docs/runbooks/node-down.md#symptoms
