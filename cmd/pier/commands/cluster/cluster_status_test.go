@@ -96,7 +96,7 @@ func TestStatusWithACriticalFindingDoesNotSayThatAnythingWorks(t *testing.T) {
 	}
 
 	var out strings.Builder
-	printStatus(&out, status)
+	writeStatus(t, &out, status)
 
 	if want := "pushes or pulls fail\n  - a, b, c: the certificate expired\n"; !strings.Contains(out.String(), want) {
 		t.Errorf("the status lacks %q:\n%s", want, &out)
