@@ -8,7 +8,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 # The standard library of the Go version in go.mod has known vulnerabilities. The released binaries and the check for
 # vulnerabilities therefore use a newer version, which the go command downloads. All other targets use the installed Go.
 RELEASE_GO := go1.27.3
-cross release vuln: export GOTOOLCHAIN := $(RELEASE_GO)
+cross package release vuln: export GOTOOLCHAIN := $(RELEASE_GO)
 
 # CI replaces GO_TEST with a wrapper that fails if a test is skipped.
 GO_TEST ?= go test
@@ -262,14 +262,25 @@ image: ## build the container image "pier" from the local Go toolchain, without 
 
 # Mozilla's CAs as Debian and Ubuntu install them. Unlike the bundle in /etc/ssl, they don't include this machine's own CAs.
 CA_CERTS ?= /usr/share/ca-certificates/mozilla/*.crt
-MAINTAINER ?= $(shell git log -1 --format='%an <%ae>')
-SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
+# A source archive has no commit from which to take these values.
+MAINTAINER ?= $(shell git log -1 --format='%an <%ae>' 2>/dev/null || echo 'Local build <root@localhost>')
+SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date +%s)
+PACK = CGO_ENABLED=0 go run -trimpath ./cmd/release -version $(VERSION) -time $(SOURCE_DATE_EPOCH) -maintainer "$(MAINTAINER)"
+
+# The binary for this machine is needed too, because it generates the man pages.
+GOARCH_OF_HOST = $(shell go env GOHOSTARCH)
+ARCH = $(GOARCH_OF_HOST)
+DIST = dist
+.PHONY: package
+package: tool-nfpm ## build only the deb and rpm packages of VERSION into dist/, for this machine or for ARCH
+	$(MAKE) cross VERSION=$(VERSION) PLATFORMS="$(sort linux/$(ARCH) $(shell go env GOHOSTOS)/$(GOARCH_OF_HOST))"
+	$(PACK) -only-packages $(ARCH) -dist $(DIST)
+
 .PHONY: release
 release: tool-nfpm tool-cyclonedx-gomod ## build archives, packages, the image and SBOMs of VERSION into dist/; GPG_KEY signs
 	$(MAKE) cross VERSION=$(VERSION) PLATFORMS="linux/amd64 linux/arm64 darwin/amd64 darwin/arm64"
 	rm -rf dist
-	CGO_ENABLED=0 go run -trimpath ./cmd/release -version $(VERSION) \
-		-time $(SOURCE_DATE_EPOCH) -maintainer "$(MAINTAINER)" -ca-certs "$(CA_CERTS)"
+	$(PACK) -ca-certs "$(CA_CERTS)"
 	$(if $(GPG_KEY),gpg --batch --local-user "$(GPG_KEY)" --armor --detach-sign dist/SHA256SUMS)
 
 ##@ Tools

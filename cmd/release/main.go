@@ -39,12 +39,13 @@ func run() (err error) {
 	seconds := flag.Int64("time", 0, "time of all files, in seconds since 1970")
 	flag.StringVar(&r.maintainer, "maintainer", "", "maintainer of the packages, as `name <address>`")
 	flag.StringVar(&r.caCerts, "ca-certs", "", "`pattern` of the PEM files that the image trusts")
-	flag.StringVar(&r.dist, "dist", "dist", "output directory, which must not exist")
+	flag.StringVar(&r.dist, "dist", "dist", "output directory, which must not exist for a full release")
+	onlyPackages := flag.String("only-packages", "", "write only the deb and rpm packages for this `architecture`")
 	flag.Parse()
 
 	semanticVersion := regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
 	if !semanticVersion.MatchString(*version) {
-		return fmt.Errorf("%q is not a valid version; run make release VERSION=v1.2.3", *version)
+		return fmt.Errorf("%q is not a valid version; run make with VERSION=v1.2.3", *version)
 	}
 	r.version = strings.TrimPrefix(*version, "v")
 	r.time = time.Unix(*seconds, 0).UTC()
@@ -55,6 +56,13 @@ func run() (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(r.work)) }()
 
+	if *onlyPackages != "" {
+		if err := os.MkdirAll(r.dist, 0o755); err != nil {
+			return err
+		}
+		return r.writePackages(*onlyPackages)
+	}
+
 	if err := os.Mkdir(r.dist, 0o755); err != nil {
 		return err
 	}
@@ -62,7 +70,7 @@ func run() (err error) {
 	var steps errgroup.Group
 	steps.Go(r.writeImage)
 	steps.Go(r.writeArchives)
-	steps.Go(r.writePackages)
+	steps.Go(func() error { return r.writePackages("amd64", "arm64") })
 	steps.Go(r.writeChart)
 	if err := steps.Wait(); err != nil {
 		return err

@@ -19,13 +19,18 @@ func pier(args ...string) ([]byte, error) {
 }
 
 // writePackages writes the deb and rpm packages that deploy/package/nfpm.yaml describes.
-func (r release) writePackages() error {
+func (r release) writePackages(architectures ...string) error {
 	if err := r.writeGeneratedFiles(); err != nil {
 		return err
 	}
 
 	rpmArchitectures := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
-	for arch, rpmArch := range rpmArchitectures {
+	for _, arch := range architectures {
+		rpmArch, ok := rpmArchitectures[arch]
+		if !ok {
+			return fmt.Errorf("there are no packages for the architecture %q; choose amd64 or arm64", arch)
+		}
+
 		env := append(os.Environ(),
 			"ARCH="+arch,
 			"VERSION="+r.version,
