@@ -5,13 +5,16 @@ import (
 	"context"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"pier/cmd/pier/datadir"
+	"pier/test/kit/wait"
 )
 
 // listener is a log buffer that calls the function heard as soon as the log contains the string in its text field.
@@ -83,5 +86,27 @@ func TestFailedServeExitsAlthoughLogOutputBlocks(t *testing.T) {
 	defer close(stalled)
 	if code := run(t.Context(), []string{"serve", "--data-dir", os.DevNull}, io.Discard, stalled); code != 1 {
 		t.Errorf("pier serve with an invalid data directory exited with %d, want 1", code)
+	}
+}
+
+// Hooks that renew certificates send SIGHUP, because other servers reload their files then.
+func TestNodeWithoutATerminalSurvivesSIGHUP(t *testing.T) {
+	dir := t.TempDir()
+	node := exec.CommandContext(t.Context(), "pier", "serve", "--data-dir", dir,
+		"--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0")
+	node.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := node.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = node.Wait() })
+
+	checkHealth := func() error { return exec.CommandContext(t.Context(), "pier", "health", "--data-dir", dir).Run() }
+	wait.Until(t, time.Minute, "the node is ready", checkHealth)
+
+	if err := node.Process.Signal(syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkHealth(); err != nil {
+		t.Errorf("after SIGHUP, pier health = %v, want success", err)
 	}
 }

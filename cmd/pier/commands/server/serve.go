@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -44,6 +46,11 @@ func NewServe() *cobra.Command {
 }
 
 func runServe(cmd *cobra.Command, _ []string) error {
+	// Without a terminal that could close, SIGHUP comes from a hook that has renewed a certificate or rotated a log.
+	if !hasControllingTerminal() {
+		signal.Ignore(syscall.SIGHUP)
+	}
+
 	cfg, err := config.Load(cmd.Flags(), os.Environ())
 	if err != nil {
 		return cli.UsageError("invalid settings:\n%w", err)
@@ -57,6 +64,16 @@ func runServe(cmd *cobra.Command, _ []string) error {
 			Resources:    limits.Available(),
 		})
 	})
+}
+
+func hasControllingTerminal() bool {
+	terminal, err := os.Open("/dev/tty")
+	if err != nil {
+		return false
+	}
+
+	_ = terminal.Close()
+	return true
 }
 
 // serveUsage prints the usage of `pier serve`, with its many flags grouped into sections.
