@@ -83,7 +83,7 @@ func addThreads() {
 // run executes a command line, prints any error on stderr, and returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	stdout = cli.StripEscapes(stdout)
-	stderr = cli.StripEscapes(stderr)
+	stderr = cli.StripEscapes(cli.WithJournalPriorities(stderr))
 
 	root := newRoot()
 	root.SetArgs(cli.ExpandAlias(root, args))

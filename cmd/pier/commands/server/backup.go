@@ -125,7 +125,8 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	for _, layer := range point.Missing {
-		fmt.Fprintf(cmd.ErrOrStderr(), "no node has %s, so the backup lacks it; `pier storage why %s` shows its images\n",
+		fmt.Fprintf(cmd.ErrOrStderr(),
+			"warning: no node has %s, so the backup lacks it; `pier storage why %s` shows its images\n",
 			layer, layer)
 	}
 
@@ -136,7 +137,8 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	isComplete := len(point.Missing) == 0
 	if isComplete {
 		if _, err := cli.Call(&o.Session, client.FinishBackup, client.None{}); err != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
+			fmt.Fprintf(cmd.ErrOrStderr(),
+				"warning: the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
 		}
 	}
 
