@@ -184,3 +184,20 @@ func CopyMode(f *os.File, path string) error {
 
 	return f.Chmod(info.Mode().Perm())
 }
+
+// CreatePublicDir creates a directory and its missing parents so that every user can enter them, whatever the umask is.
+// It leaves existing directories as they are, and fails if a directory can't be created.
+func CreatePublicDir(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+
+	if err := CreatePublicDir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+
+	return os.Chmod(dir, 0o755)
+}

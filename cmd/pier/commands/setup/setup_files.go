@@ -242,7 +242,7 @@ func (c *clientFiles) save() error {
 
 // writePublic writes a file that all users can read.
 func writePublic(path string, content []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := disk.CreatePublicDir(filepath.Dir(path)); err != nil {
 		return err
 	}
 	return disk.WriteSharedFile(path, func(f *os.File) error {
