@@ -77,7 +77,7 @@ func (f configFile) needsUpdate(values config.Values) (bool, error) {
 
 // replace writes the values to the file. The example is kept as FILE.orig, since someone may have added comments to it.
 func (f configFile) replace(values config.Values) error {
-	if err := createPublicDir(filepath.Dir(f.path)); err != nil {
+	if err := disk.CreatePublicDir(filepath.Dir(f.path)); err != nil {
 		return err
 	}
 
@@ -104,20 +104,4 @@ func (f configFile) write(path, text string) error {
 		_, err := out.WriteString(text)
 		return err
 	})
-}
-
-// createPublicDir creates a directory and its missing parents so that every user can enter them, whatever the umask is.
-func createPublicDir(dir string) error {
-	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-
-	if err := createPublicDir(filepath.Dir(dir)); err != nil {
-		return err
-	}
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
-	}
-
-	return os.Chmod(dir, 0o755)
 }

@@ -15,18 +15,21 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 // keepalivedHeader begins each keepalived.conf that `pier init` writes, and is followed by the checksum of the rest.
 // The checksum shows whether someone has edited the file, even if another version of Pier has written it.
+// deploy/package/preremove verifies it too.
 const keepalivedHeader = "# Written by `pier init`, which leaves this file alone once you edit it. Checksum: "
 
 // keepalivedTemplate configures keepalived. Its arguments are the health check's command, the user that runs the check,
-// the instance's first line, the network interface, the router ID and the virtual IP address.
+// the instance's first line, the network interface, the router ID, the virtual IP address and the presence test.
 //
-// The checks only raise a node's priority, and never make it give up. Some node therefore holds the address even if all
-// checks time out, and a machine from which Pier was removed comes last. One failed check doesn't move the address,
-// because a better node takes over only after three advertisements.
+// The health checks only raise a node's priority, so some node holds the address even if all of them time out. One
+// failed check doesn't move the address, because a better node takes over only after three advertisements. Only the
+// presence test makes a machine give up, and it depends neither on the node's load nor on its configuration file.
 const keepalivedTemplate = `global_defs {
   enable_script_security
 }
@@ -47,6 +50,14 @@ vrrp_script pier_pushes {
   weight 50
 }
 
+# A machine without Pier never holds the address.
+vrrp_script pier_present {
+  script "/usr/bin/env %[7]s"
+  user %[2]s
+  interval 1
+  timeout 30
+}
+
 %[3]s
   version 3
   interface %[4]s
@@ -59,6 +70,7 @@ vrrp_script pier_pushes {
   track_script {
     pier_pulls
     pier_pushes
+    pier_present
   }
 }
 `
@@ -161,16 +173,27 @@ func (p *plan) keepalivedConfig() (string, error) {
 	// The node's user may have no access to the binary that is running now.
 	self, _ := os.Executable()
 	program := cmp.Or(p.Service.Program, self)
-	if strings.ContainsAny(program+p.cfg.DataDir, " \t\n\"'\\$#!") {
+	if strings.ContainsAny(program+p.File, " \t\n\"'\\$#!=") {
 		return "", fmt.Errorf("keepalived needs paths without spaces or special characters, not %q and %q",
-			program, p.cfg.DataDir)
+			program, p.File)
 	}
 
 	// All nodes derive the same ID, and two registries in a subnet of the usual size get different ones.
 	routerID := max(net.ParseIP(address)[net.IPv6len-1], 1)
 
-	check := program + " health --data-dir " + p.cfg.DataDir
-	return fmt.Sprintf(keepalivedTemplate, check, account.Username, instanceLine(address), device, routerID, address), nil
+	presenceTest := "test -x " + program
+	if p.Service.RuntimeDir != "" {
+		presenceTest = "test -d " + p.Service.RuntimeDir
+	}
+
+	return fmt.Sprintf(keepalivedTemplate, healthCheck(program, p.File), account.Username, instanceLine(address),
+		device, routerID, address, presenceTest), nil
+}
+
+// healthCheck returns the command with which keepalived checks a node. It names the configuration file, because the
+// data may move. It begins with env, because keepalived 2.2.7 counts a program that it can't execute as a success.
+func healthCheck(program, configFile string) string {
+	return "/usr/bin/env PIER_CONFIG=" + configFile + " " + program + " health"
 }
 
 // interfaceFor returns the name of the network interface in whose subnet a virtual IP address lies.
@@ -229,7 +252,7 @@ func (p *plan) applyKeepalived(ctx context.Context) error {
 		return os.Remove(path)
 	}
 
-	if err := createPublicDir(filepath.Dir(path)); err != nil {
+	if err := disk.CreatePublicDir(filepath.Dir(path)); err != nil {
 		return err
 	}
 	if err := (configFile{path: path}).write(path, p.keepalived.text); err != nil {

@@ -40,9 +40,10 @@ func (m *keepalivedMachine) setVirtualIP(address string) error {
 
 	p := &plan{hasNode: true, cfg: config.Config{VirtualIP: address, DataDir: DataDir}}
 	p.existing.values = config.Values{"virtual-ip": m.address}
+	p.File = config.ServiceFile
 	p.Progress = io.Discard
 	p.Service = Service{Systemctl: systemctl, KeepalivedFile: m.file}
-	p.Service.readProperties("ExecStart={ path=/opt/pier ; argv[]=/opt/pier serve ; ignore_errors=no }\n")
+	p.Service.readProperties("ExecStart={ path=/opt/pier ; argv[]=/opt/pier serve ; ignore_errors=no }\nRuntimeDirectory=pier")
 
 	var err error
 	if p.keepalived, err = p.planKeepalived(); err != nil {
@@ -64,7 +65,8 @@ func TestKeepalivedFollowsTheSetting(t *testing.T) {
 	must(t, m.setVirtualIP("127.0.0.100"))
 	must(t, m.setVirtualIP("127.0.0.101"))
 
-	for _, want := range []string{"virtual_router_id 101", "127.0.0.101\n", "/opt/pier health --data-dir " + DataDir} {
+	const check = `"/usr/bin/env PIER_CONFIG=/etc/pier/pier.yaml /opt/pier health"`
+	for _, want := range []string{"virtual_router_id 101", "127.0.0.101\n", check, "test -d /run/pier"} {
 		if !strings.Contains(m.text(), want) {
 			t.Errorf("keepalived.conf lacks %q, want it included:\n%s", want, m.text())
 		}
@@ -136,8 +138,8 @@ func TestExampleMatchesWhatInitWrites(t *testing.T) {
 	example, err := os.ReadFile("../../../deploy/keepalived.conf")
 	must(t, err)
 
-	want := fmt.Sprintf(keepalivedTemplate, "/usr/bin/pier health --data-dir "+DataDir, "pier",
-		instanceLine("10.0.0.100"), "eth0", 100, "10.0.0.100")
+	want := fmt.Sprintf(keepalivedTemplate, healthCheck("/usr/bin/pier", config.ServiceFile), "pier",
+		instanceLine("10.0.0.100"), "eth0", 100, "10.0.0.100", "test -d /run/pier")
 	if !strings.HasSuffix(string(example), want) {
 		t.Errorf("deploy/keepalived.conf must end with:\n%s", want)
 	}

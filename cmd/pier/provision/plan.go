@@ -63,6 +63,9 @@ func newPlan(ctx context.Context, opts Options) (*plan, error) {
 	if err := p.Service.checkDirectories(p.cfg); err != nil {
 		return nil, err
 	}
+	if err := p.checkAccess(ctx); err != nil {
+		return nil, err
+	}
 	if err := p.checkPorts(); err != nil {
 		return nil, err
 	}

@@ -58,6 +58,9 @@ type Result struct {
 	Admin         string          `json:"admin,omitempty"` // set only if this run has added the user
 	CAFingerprint string          `json:"ca_fingerprint,omitempty"`
 	Invites       []client.Invite `json:"invites,omitempty"`
+
+	// CertificateProblem says why clients will refuse the node's certificate. It is empty if no reason is known.
+	CertificateProblem string `json:"certificate_problem,omitempty"`
 }
 
 // Run sets up this machine as a node, or continues an earlier attempt. It never deletes a node's data. The error
@@ -154,6 +157,11 @@ func (p *plan) finish(ctx context.Context, result *Result) error {
 		result.CAFingerprint = ca.Fingerprint
 	}
 
+	result.CertificateProblem, err = p.certificateProblem(ctx)
+	if err != nil {
+		return fmt.Errorf("check the certificate: %w; run `pier init` again to continue", err)
+	}
+
 	if p.Invite != "" {
 		return nil
 	}
@@ -172,6 +180,28 @@ func (p *plan) finish(ctx context.Context, result *Result) error {
 	}
 
 	return nil
+}
+
+// certificateProblem returns what the doctor finds wrong with a certificate from ACME or from a file, or "".
+func (p *plan) certificateProblem(ctx context.Context) (string, error) {
+	if !p.cfg.Access.Secure() || p.cfg.Access.TLS == "auto" {
+		return "", nil
+	}
+
+	findings, err := client.Diagnose.Do(ctx, p.client(), client.None{})
+	if err != nil {
+		return "", err
+	}
+
+	for _, finding := range findings {
+		isUnusable := finding.Check == "certificate" && finding.Level == client.LevelProblem
+		lacksName := finding.Check == "hostnames" && finding.Level != client.LevelOK
+		if finding.Node == p.cfg.Name && (isUnusable || lacksName) {
+			return finding.Message, nil
+		}
+	}
+
+	return "", nil
 }
 
 // countNodes returns the size of the cluster without this machine's predecessor, if there is one. It warns of another

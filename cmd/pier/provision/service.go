@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +21,12 @@ type Service struct {
 	Systemctl func(ctx context.Context, args ...string) (string, error)
 	// Writable lists the directories to which the systemd unit may write.
 	Writable []string
+	// Hidden lists the directories that the unit's sandbox hides, and Bound the paths that it mounts nevertheless.
+	Hidden, Bound []string
+	// Groups lists the groups that the unit gives to the node, in addition to those of User.
+	Groups []string
+	// RuntimeDir is a directory that exists only while the unit runs. It is empty if there is none.
+	RuntimeDir string
 	// User is the account under which the node runs. It is nil for the current user.
 	User *user.User
 	// Program is the binary that the systemd unit runs. It is empty if there is no unit.
@@ -48,7 +53,7 @@ func FindService(ctx context.Context, file string) (Service, error) {
 	}
 
 	// Without systemd, the command fails and prints no properties.
-	properties, _ := systemctl(ctx, "show", "pier", "--property=LoadState,ExecStart,ReadWritePaths")
+	properties, _ := systemctl(ctx, "show", "pier")
 	service.readProperties(properties)
 
 	return service, nil
@@ -59,20 +64,48 @@ func (s *Service) readProperties(output string) {
 	s.Writable = []string{DataDir}
 
 	for line := range strings.Lines(output) {
-		if strings.TrimSpace(line) == "LoadState=loaded" {
-			s.Systemctl = systemctl
-		}
-
-		if command, ok := strings.CutPrefix(line, "ExecStart={ path="); ok {
-			s.Program, _, _ = strings.Cut(command, " ;")
-		}
-
-		if paths, ok := strings.CutPrefix(line, "ReadWritePaths="); ok {
-			for path := range strings.FieldsSeq(paths) {
-				s.Writable = append(s.Writable, strings.TrimLeft(path, "-+"))
-			}
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		if value != "" && value != "no" {
+			s.readProperty(name, value)
 		}
 	}
+}
+
+// readProperty records a property of the unit that is neither empty nor turned off.
+func (s *Service) readProperty(name, value string) {
+	switch name {
+	case "LoadState":
+		if value == "loaded" {
+			s.Systemctl = systemctl
+		}
+	case "ExecStart":
+		s.Program, _, _ = strings.Cut(strings.TrimPrefix(value, "{ path="), " ;")
+	case "RuntimeDirectory":
+		s.RuntimeDir = "/run/" + strings.Fields(value)[0]
+	case "SupplementaryGroups":
+		s.Groups = strings.Fields(value)
+	case "PrivateTmp":
+		s.Hidden = append(s.Hidden, "/tmp", "/var/tmp")
+	case "ProtectHome":
+		if value != "read-only" {
+			s.Hidden = append(s.Hidden, "/home", "/root", "/run/user")
+		}
+	case "ReadWritePaths":
+		s.Writable = append(s.Writable, pathsIn(value)...)
+	case "BindPaths", "BindReadOnlyPaths":
+		s.Bound = append(s.Bound, pathsIn(value)...)
+	}
+}
+
+// pathsIn returns the paths in the value of a property, without their prefixes and options.
+func pathsIn(value string) []string {
+	var paths []string
+	for field := range strings.FieldsSeq(value) {
+		path, _, _ := strings.Cut(strings.TrimLeft(field, "-+"), ":")
+		paths = append(paths, path)
+	}
+
+	return paths
 }
 
 func systemctl(ctx context.Context, args ...string) (string, error) {
@@ -124,11 +157,7 @@ func directories(cfg config.Config) []string {
 // checkDirectories returns an error if the service couldn't write to the node's directories.
 func (s Service) checkDirectories(cfg config.Config) error {
 	for _, dir := range directories(cfg) {
-		containsDir := func(parent string) bool {
-			relative, err := filepath.Rel(parent, dir)
-			return err == nil && filepath.IsLocal(relative)
-		}
-		if s.Systemctl != nil && !slices.ContainsFunc(s.Writable, containsDir) {
+		if s.Systemctl != nil && !isInAny(s.Writable, dir) {
 			return fmt.Errorf("the service may not write to %s; mount the disk at %s instead, or add these lines with "+
 				"`systemctl edit pier`; then run this command again:\n\n"+
 				"[Unit]\nRequiresMountsFor=%[1]s\n[Service]\nReadWritePaths=%[1]s", dir, DataDir)
@@ -162,13 +191,12 @@ func (s Service) createDirectories(cfg config.Config) error {
 			continue
 		}
 
-		if err := createPublicDir(dir); err != nil {
+		if err := disk.CreatePublicDir(dir); err != nil {
 			return err
 		}
 
-		// IDs are numbers on all systems that Pier supports.
-		uid, _ := strconv.Atoi(s.User.Uid)
-		gid, _ := strconv.Atoi(s.User.Gid)
+		uid := int(numericID(s.User.Uid))
+		gid := int(numericID(s.User.Gid))
 		if err := errors.Join(os.Chmod(dir, 0o700), os.Chown(dir, uid, gid)); err != nil {
 			return err
 		}

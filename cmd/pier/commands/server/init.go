@@ -175,6 +175,11 @@ func (o *initOptions) readPassword(admin, file string) (string, error) {
 }
 
 func (o *initOptions) printResult(w io.Writer, result provision.Result) {
+	if result.CertificateProblem != "" {
+		fmt.Fprintf(w, "\nThe node has started, but clients can't use it yet: %s.\n"+
+			"An ACME server may need a minute. Check the certificate with `sudo pier doctor`.\n", result.CertificateProblem)
+	}
+
 	switch {
 	case result.StartCommand != "":
 		reason := "No systemd service uses " + result.Config
@@ -197,7 +202,11 @@ func (o *initOptions) printResult(w io.Writer, result provision.Result) {
 }
 
 func printStepsAfterInit(w io.Writer, result provision.Result) {
-	fmt.Fprintf(w, "\nThe registry is running at %s.\n", result.URL)
+	clientsHeading := "Once the certificate is valid, run this on each client:"
+	if result.CertificateProblem == "" {
+		clientsHeading = "On each client, run:"
+		fmt.Fprintf(w, "\nThe registry is running at %s.\n", result.URL)
+	}
 
 	if len(result.Invites) > 0 {
 		fmt.Fprintf(w, "\nInstall Pier on each further machine, and run one of these commands there.\n"+
@@ -209,7 +218,7 @@ func printStepsAfterInit(w io.Writer, result provision.Result) {
 	}
 
 	_, address, _ := strings.Cut(strings.TrimSuffix(result.URL, "/"), "://")
-	fmt.Fprint(w, "\nOn each client, run:\n\n")
+	fmt.Fprintf(w, "\n%s\n\n", clientsHeading)
 	if result.CAFingerprint != "" {
 		fmt.Fprintf(w, "  sudo pier setup %s --fingerprint %s\n", address, result.CAFingerprint)
 	}
