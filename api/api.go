@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -51,6 +52,8 @@ type Config struct {
 	HistoryFile string
 	// MetricsPublic lets everyone read /metrics, even if the registry requires authentication.
 	MetricsPublic bool
+	// VirtualIP is the address that this node shares through keepalived, for /metrics. It is nil if there is none.
+	VirtualIP net.IP
 	// AccessLog receives one line per request. If it is nil, there is no access log.
 	AccessLog *slog.Logger
 

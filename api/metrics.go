@@ -85,7 +85,7 @@ func newMetrics(
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		scraped:  make(chan struct{}, 1),
-		status:   statusCollector{status: status, requests: make(chan chan struct{})},
+		status:   statusCollector{status: status, requests: make(chan chan struct{}), virtualIP: cfg.VirtualIP},
 		history:  cfg.History,
 	}
 

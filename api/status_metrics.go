@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,8 @@ type statusCollector struct {
 	status   func(context.Context) (client.Status, error)
 	requests chan chan struct{} // run closes each channel when last is up to date
 	last     atomic.Pointer[timedStatus]
+
+	virtualIP net.IP // see Config.VirtualIP
 }
 
 type timedStatus struct {
@@ -97,6 +100,7 @@ func (c *statusCollector) collect(out metricWriter) {
 	if known {
 		out.gauge("pier_cluster_replicas", float64(status.Replicas), "Nodes that should hold each layer now.")
 		out.gauge("pier_cluster_write_quorum", float64(status.WriteQuorum), "Replicas that a push waits for.")
+		c.collectVirtualIP(out, status)
 	}
 
 	tolerated := map[string]int{"push": status.CanFail, "pull": status.PullsCanFail}
@@ -119,4 +123,20 @@ func (c *statusCollector) collect(out metricWriter) {
 			series.boolean("pier_zone_failure_tolerated", works, "1 if the operation keeps working when the zone fails.")
 		}
 	}
+}
+
+// collectVirtualIP exports how many nodes hold this node's virtual IP address, if it has one.
+func (c *statusCollector) collectVirtualIP(out metricWriter, status client.Status) {
+	if c.virtualIP == nil {
+		return
+	}
+
+	address := c.virtualIP.String()
+	count := 1
+	if holders, isMisplaced := status.MisplacedVirtualIPs[address]; isMisplaced {
+		count = len(holders)
+	}
+
+	out.with("address", address).gauge("pier_virtual_ip_holders", float64(count),
+		"Responding nodes that hold this node's virtual IP address; 1 is correct.")
 }

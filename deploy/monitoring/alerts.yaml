@@ -346,3 +346,13 @@ groups:
           summary: "No majority has confirmed the state of {{ $labels.instance }} for half an hour."
           remedy: Run `pier cluster status` on the node, to see whether it lags behind or can't reach the voters.
           runbook: docs/runbooks/damaged-state.md#symptoms
+
+      # The maximum ignores a node that is cut off from the holder. With several holders, clients still reach a node.
+      - alert: PierVirtualIPMisplaced
+        expr: max by (job, address) (pier_virtual_ip_holders) != 1
+        for: 1m
+        labels: {severity: "{{ if eq $value 0.0 }}critical{{ else }}warning{{ end }}"}
+        annotations:
+          summary: "{{ $value }} nodes hold the virtual IP address {{ $labels.address }}, instead of one."
+          remedy: Run `pier doctor`. Check that keepalived runs on each node, and that the firewalls accept VRRP.
+          runbook: docs/runbooks/node-down.md#symptoms

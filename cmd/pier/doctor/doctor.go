@@ -30,6 +30,8 @@ type Doctor struct {
 	// DataSpace and BlobSpace measure the disks of the data directory and the blob directory. They are the same
 	// pointer unless the blobs are on a separate file system.
 	DataSpace, BlobSpace *disk.Space
+	// KeepalivedSilence returns for how long keepalived hasn't checked the node.
+	KeepalivedSilence func() time.Duration
 }
 
 // Examine runs all checks that apply to this node and returns their findings, including those that found nothing wrong.
@@ -63,6 +65,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkAudit(),
 		d.checkGossip(ctx),
 		d.checkCapacity(),
+		d.checkKeepalived(),
 	}
 	findings = append(findings, d.checkFlags()...)
 

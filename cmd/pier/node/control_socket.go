@@ -36,7 +36,7 @@ func (n *Node) openSocket() error {
 		return err
 	}
 
-	server := api.NewServer(n.parts.api.Control(), n.opts.Logger)
+	server := api.NewServer(n.parts.watchKeepalived(n.parts.api.Control()), n.opts.Logger)
 	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
 	return nil
 }

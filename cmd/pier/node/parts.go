@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -62,6 +64,9 @@ type parts struct {
 
 	// peerStats is shared by the cluster and blob replication.
 	peerStats peerstats.Table
+
+	// keepalivedChecked is when keepalived last checked this node, or else when the control socket was opened.
+	keepalivedChecked atomic.Pointer[time.Time]
 
 	// stateStopped receives the error with which the state has stopped applying the log.
 	stateStopped chan error
@@ -152,6 +157,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		MetricsPublic: settings.MetricsPublic,
 		DiskUsage:     p.diskUsage,
 		HistoryFile:   filepath.Join(p.cfg.DataDir, datadir.HistoryFile),
+		VirtualIP:     net.ParseIP(p.cfg.VirtualIP),
 	}
 
 	if p.cfg.AccessLog {
@@ -256,6 +262,8 @@ func (p *parts) doctor() *doctor.Doctor {
 		Now:          p.opts.Clock,
 		Resources:    p.opts.Resources,
 		LostLogLines: p.opts.LostLogLines,
+
+		KeepalivedSilence: p.keepalivedSilence,
 	}
 }
 

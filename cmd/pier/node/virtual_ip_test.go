@@ -2,9 +2,12 @@ package node
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pier/api/client"
 	"pier/cluster"
@@ -52,5 +55,39 @@ func TestMissingVirtualIPIsReported(t *testing.T) {
 		if err != nil || !slices.ContainsFunc(findings, isAboutAddress) {
 			t.Errorf("the findings = %v, %v, want a problem with %s", findings, err, address)
 		}
+
+		metrics := httptest.NewRecorder()
+		n.parts.api.Control().ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		if want := `pier_virtual_ip_holders{address="` + address + `"} 0`; !strings.Contains(metrics.Body.String(), want) {
+			t.Errorf("the metrics lack %s, want it included", want)
+		}
+	})
+}
+
+func TestDoctorWarnsWhileKeepalivedIsSilent(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := startNode(t, func(cfg *config.Config) {
+			cfg.Listen = "0.0.0.0:0"
+			cfg.VirtualIP = "203.0.113.100"
+		})
+
+		wantWarning := func(when string, want bool) {
+			findings, err := client.Diagnose.Do(t.Context(), controlOf(n), client.None{})
+			warns := slices.ContainsFunc(findings, func(f client.Finding) bool { return f.Check == "keepalived" })
+			if err != nil || warns != want {
+				t.Errorf("%s, the doctor warns about keepalived: %v (error: %v), want %v", when, warns, err, want)
+			}
+		}
+		wantWarning("just after the start", false)
+
+		time.Sleep(time.Minute)
+		_ = controlOf(n).Health(t.Context(), false)
+		wantWarning("with only the watchdog's checks", true)
+
+		_ = controlOf(n).Health(t.Context(), true)
+		wantWarning("after a check", false)
+
+		time.Sleep(time.Minute)
+		wantWarning("after the checks have stopped", true)
 	})
 }

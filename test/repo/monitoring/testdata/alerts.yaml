@@ -443,3 +443,24 @@ tests:
               summary: No node of the cluster answers Prometheus, so pushes and pulls probably fail.
               remedy: Start the nodes, or find out why the pods are gone. If you have retired the cluster, silence this alert.
               runbook: docs/runbooks/node-down.md#symptoms
+  - interval: 1m
+    input_series:
+      - {series: 'pier_virtual_ip_holders{job="missing", instance="a", address="10.0.0.100"}', values: '0x5'}
+      - {series: 'pier_virtual_ip_holders{job="duplicated", instance="a", address="10.0.0.100"}', values: '2x5'}
+      - {series: 'pier_virtual_ip_holders{job="cut-off", instance="a", address="10.0.0.100"}', values: '0x5'}
+      - {series: 'pier_virtual_ip_holders{job="cut-off", instance="b", address="10.0.0.100"}', values: '1x5'}
+      - {series: 'pier_virtual_ip_holders{job="moving", instance="a", address="10.0.0.100"}', values: '1 1 0 1'}
+    alert_rule_test:
+      - alertname: PierVirtualIPMisplaced
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: missing, address: 10.0.0.100, severity: critical}
+            exp_annotations:
+              summary: 0 nodes hold the virtual IP address 10.0.0.100, instead of one.
+              remedy: Run `pier doctor`. Check that keepalived runs on each node, and that the firewalls accept VRRP.
+              runbook: docs/runbooks/node-down.md#symptoms
+          - exp_labels: {job: duplicated, address: 10.0.0.100, severity: warning}
+            exp_annotations:
+              summary: 2 nodes hold the virtual IP address 10.0.0.100, instead of one.
+              remedy: Run `pier doctor`. Check that keepalived runs on each node, and that the firewalls accept VRRP.
+              runbook: docs/runbooks/node-down.md#symptoms
