@@ -150,7 +150,21 @@ test-docker: image clients large-clients ## test Compose, registry clients, prox
 
 .PHONY: test-manual
 test-manual: clients ## run the manual's command blocks, as root
-	$(E2E_TEST) -timeout 20m ./test/e2e/manual
+	$(E2E_TEST) -timeout 20m -skip '^TestMachines$$' ./test/e2e/manual
+
+.PHONY: test-machines
+test-machines: .build/machines/debian.tar ## follow the production tutorial with the deb package and real systemd, as root
+	$(MAKE) package VERSION=v0.4.0 DIST=.build/machines
+	$(MAKE) package VERSION=v99.0.0 DIST=.build/machines
+	$(E2E_TEST) -timeout 20m -run '^TestMachines$$' ./test/e2e/manual $(ARGS)
+
+# The machines have no internet access, so their root file system already contains keepalived.
+.build/machines/debian.tar:
+	mkdir -p $(@D)
+	root=$$(mktemp -d) && trap 'rm -rf --one-file-system $$root' EXIT && chmod 755 $$root && \
+		unshare --mount debootstrap --variant=minbase --include=systemd-sysv,dbus,sudo,procps,keepalived bookworm $$root >$@.log && \
+		tar -c -f $@.new -C $$root --exclude='*.deb' --exclude='./var/lib/apt/lists/*_*' .
+	mv $@.new $@
 
 .PHONY: test-browser
 test-browser: ## test the web UI in Debian's chromium-headless-shell; needs Docker and MkDocs

@@ -29,5 +29,10 @@
 //	#> background TEXT   the command doesn't exit by itself; the section waits until it has done its work
 //
 // The tests have the build tag e2e. They need root, Docker, curl, jq, openssl, skopeo, webhook, slapd, iproute2,
-// keepalived, and the programs that `make clients` installs.
+// and the programs that `make clients` installs.
+//
+// # Real machines
+//
+// The production tutorial has its own suite, `make test-machines`, which needs amd64, debootstrap and systemd-nspawn.
+// It boots three Debian machines in the sandbox (testdata/systemd.sh), and installs the real package on them.
 package manual

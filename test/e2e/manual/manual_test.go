@@ -14,31 +14,56 @@ import (
 	"testing"
 )
 
+// machinesPage is the page that runs on machines with real systemd.
+const machinesPage = "tutorials/production"
+
 func TestManual(t *testing.T) {
 	programs := programs(t)
 	for _, p := range pages(t) {
-		if !slices.ContainsFunc(p.blocks, block.runs) {
+		if p.name == machinesPage || !slices.ContainsFunc(p.blocks, block.runs) {
 			continue
 		}
 
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
-
-			first, hooks := readSetup(t, p.name)
-			r := &reader{T: t, shell: startShell(t, programs), page: p.name, hooks: hooks}
-			r.prepare("the beginning", "PAGE=$SOURCE/docs/"+p.name+".md\n"+first)
-
-			for _, b := range p.blocks {
-				if b.runs() {
-					r.runBlock(b)
-				}
-			}
-
-			if len(r.hooks) > 0 {
-				t.Errorf("testdata/%s.sh: the section %q matches no remaining command of the page", p.name, r.hooks[0].heading)
-			}
+			followPage(t, p, programs)
 		})
 	}
+}
+
+// TestMachines follows the production tutorial with the packages that `make test-machines` has built. It then takes
+// that cluster through the sections of testdata/lifecycle.sh.
+func TestMachines(t *testing.T) {
+	tutorial := page{machinesPage, parseBlocks(read(t, repository+"/docs/"+machinesPage+".md"))}
+	r := followPage(t, tutorial, nil)
+
+	r.page = "lifecycle"
+	helpers, steps := readSetup(t, r.page)
+	r.prepare("the beginning", helpers)
+
+	for _, step := range steps {
+		out := r.prepare(step.heading, step.script)
+		t.Logf("#> %s\n%s", step.heading, out)
+	}
+}
+
+// followPage runs the commands of a page in a new sandbox, which lasts until the test ends.
+func followPage(t *testing.T, p page, programs []string) *reader {
+	first, hooks := readSetup(t, p.name)
+	r := &reader{T: t, shell: startShell(t, programs), page: p.name, hooks: hooks}
+	r.prepare("the beginning", "PAGE=$SOURCE/docs/"+p.name+".md\n"+first)
+
+	for _, b := range p.blocks {
+		if b.runs() {
+			r.runBlock(b)
+		}
+	}
+
+	if len(r.hooks) > 0 {
+		t.Errorf("testdata/%s.sh: the section %q matches no remaining command of the page", p.name, r.hooks[0].heading)
+	}
+
+	return r
 }
 
 // programs builds or finds the binaries that the sandbox needs besides the system's own, and returns their paths.

@@ -72,8 +72,7 @@ on() {
   local enter=(nsenter --target 1 --mount --net --uts --wd="$PWD") prepare=
   if [ -e "/run/netns/$1" ]; then
     enter+=(ip netns exec "$1" unshare --uts)
-    prepare="hostname $1 && mkdir -p /etc/{pier,keepalived}{,-$1} /var/lib/{pier,$1} &&
-      mount --bind /etc/keepalived-$1 /etc/keepalived &&
+    prepare="hostname $1 && mkdir -p /etc/pier{,-$1} /var/lib/{pier,$1} &&
       mount --bind /etc/pier-$1 /etc/pier && mount --bind /var/lib/$1 /var/lib/pier || exit"
   fi
   "${enter[@]}" bash -o pipefail -c "$(declare -f)"$'\n'"$prepare"$'\n"$@"' bash "${@:2}"
@@ -91,15 +90,9 @@ package() {
   printf '#!/bin/bash\n%s\nunit_control "$@"\n' "$(declare -f)" | install /dev/stdin /run/bin/systemctl
 }
 
-# unit_control stands in for systemctl. It runs the command of pier.service as the user pier. It can also start
-# keepalived, and ignores other units.
+# unit_control stands in for systemctl. It runs the command of pier.service as the user pier. It ignores other units.
 unit_control() {
   local unit=unit-$HOSTNAME
-  if [ "$*" = "reload-or-restart keepalived" ]; then
-    setsid flock -n "/run/keepalived-$HOSTNAME.lock" keepalived --dont-fork --log-console --vrrp \
-      --pid "/run/keepalived-$HOSTNAME.pid" --vrrp_pid "/run/vrrp-$HOSTNAME.pid" \
-      >>"/run/log/keepalived-$HOSTNAME.log" 2>&1 &
-  fi
   [[ " $* " =~ \ pier(\.service)?\  ]] || return 0
   case "$*" in
   show*) echo LoadState=loaded ;;
@@ -242,7 +235,11 @@ pier_image() (
 )
 
 # Control groups belong to the host, so Docker has to remove its containers. All else ends with the namespaces.
-trap 'tail -n 12 /run/log/*; [ ! -e /run/docker.sock ] || docker ps -aq | xargs -r docker rm -f' EXIT
+clean_up() {
+  tail -n 12 /run/log/*
+  [ ! -e /run/docker.sock ] || docker ps -aq | xargs -r docker rm -f
+}
+trap clean_up EXIT
 
 while IFS= read -r -d '' -u 3 script; do
   eval "$script"

@@ -1,12 +1,5 @@
-# Installs, runs, upgrades and removes /pier.deb in a Debian container.
+# Installs, upgrades and removes /pier.deb in a Debian container without systemd. `make test-machines` runs the service.
 set -eux
-start() {
-	command=$(sed -n 's/^ExecStart=//p' /usr/lib/systemd/system/pier.service)
-	setpriv --reuid pier --regid pier --init-groups $command &
-	node=$!
-	timeout 120 sh -c 'until pier robot ls >/dev/null 2>&1; do sleep 0.2; done'
-}
-stop() { kill $node && wait $node; }
 
 rm -f /etc/dpkg/dpkg.cfg.d/docker # it excludes man pages
 apt-get install -y --no-install-recommends /pier.deb
@@ -16,8 +9,7 @@ grep -q '^ExecStart=/usr/bin/pier backup create' /usr/lib/systemd/system/pier-ba
 test -s /usr/share/bash-completion/completions/pier
 zgrep -q '^\.SH FLAGS' /usr/share/man/man1/pier-cluster-status.1.gz
 echo 'log-format: json' >>/etc/pier/pier.yaml
-start
-timeout 120 sh -c 'until pier policy set "kept/**" --keep-last 3; do sleep 0.2; done'
+echo data >/var/lib/pier/kept
 
 # The next version has another example of the configuration.
 dpkg-deb -R /pier.deb /next
@@ -26,11 +18,6 @@ echo '# new' >>/next/usr/share/pier/pier.yaml
 dpkg-deb -Znone -b /next /next.deb
 dpkg -i /next.deb </dev/null # fails if dpkg asks about the edited file
 grep -q '^log-format: json' /etc/pier/pier.yaml
-pier policy ls | grep kept/ # the old process still runs
-stop
-start
-pier policy ls | grep kept/
-stop
 
 before=$(find /var/lib/pier -type f -exec sha256sum {} + | sort)
 apt-get remove -y pier
