@@ -43,7 +43,8 @@ func (m *keepalivedMachine) setVirtualIP(address string) error {
 	p.File = config.ServiceFile
 	p.Progress = io.Discard
 	p.Service = Service{Systemctl: systemctl, KeepalivedFile: m.file}
-	p.Service.readProperties("ExecStart={ path=/opt/pier ; argv[]=/opt/pier serve ; ignore_errors=no }\nRuntimeDirectory=pier")
+	p.Service.readProperties("ExecStart={ path=/opt/pier ; argv[]=/opt/pier serve ; ignore_errors=no }\n")
+	p.Service.readProperties("RuntimeDirectory=pier\n")
 
 	var err error
 	if p.keepalived, err = p.planKeepalived(); err != nil {
