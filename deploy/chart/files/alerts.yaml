@@ -347,12 +347,25 @@ groups:
           remedy: Run `pier cluster status` on the node, to see whether it lags behind or can't reach the voters.
           runbook: docs/runbooks/damaged-state.md#symptoms
 
-      # The maximum ignores a node that is cut off from the holder. With several holders, clients still reach a node.
-      - alert: PierVirtualIPMisplaced
-        expr: max by (job, address) (pier_virtual_ip_holders) != 1
+      # The maximum ignores a node that is cut off from the holder.
+      - alert: PierVirtualIPMissing
+        expr: >-
+          max by (job, address) (pier_virtual_ip_holders) == 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierVirtualIPMissing"}
         for: 1m
-        labels: {severity: "{{ if eq $value 0.0 }}critical{{ else }}warning{{ end }}"}
+        labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} nodes hold the virtual IP address {{ $labels.address }}, instead of one."
-          remedy: Run `pier doctor`. Check that keepalived runs on each node, and that the firewalls accept VRRP.
+          summary: No node holds the virtual IP address.
+          remedy: Run `pier doctor`, and check that keepalived runs on each node.
+          runbook: docs/runbooks/node-down.md#symptoms
+
+      - alert: PierVirtualIPDuplicated
+        expr: >-
+          max by (job, address) (pier_virtual_ip_holders) > 1
+          or ignoring (alertname) pier:held_alerts{alertname="PierVirtualIPDuplicated"}
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Several nodes hold the virtual IP address.
+          remedy: Run `pier doctor`, and check that the nodes' firewalls accept VRRP.
           runbook: docs/runbooks/node-down.md#symptoms

@@ -451,16 +451,19 @@ tests:
       - {series: 'pier_virtual_ip_holders{job="cut-off", instance="b", address="10.0.0.100"}', values: '1x5'}
       - {series: 'pier_virtual_ip_holders{job="moving", instance="a", address="10.0.0.100"}', values: '1 1 0 1'}
     alert_rule_test:
-      - alertname: PierVirtualIPMisplaced
+      - alertname: PierVirtualIPMissing
         eval_time: 2m
         exp_alerts:
           - exp_labels: {job: missing, address: 10.0.0.100, severity: critical}
             exp_annotations:
-              summary: 0 nodes hold the virtual IP address 10.0.0.100, instead of one.
-              remedy: Run `pier doctor`. Check that keepalived runs on each node, and that the firewalls accept VRRP.
+              summary: No node holds the virtual IP address.
+              remedy: Run `pier doctor`, and check that keepalived runs on each node.
               runbook: docs/runbooks/node-down.md#symptoms
+      - alertname: PierVirtualIPDuplicated
+        eval_time: 2m
+        exp_alerts:
           - exp_labels: {job: duplicated, address: 10.0.0.100, severity: warning}
             exp_annotations:
-              summary: 2 nodes hold the virtual IP address 10.0.0.100, instead of one.
-              remedy: Run `pier doctor`. Check that keepalived runs on each node, and that the firewalls accept VRRP.
+              summary: Several nodes hold the virtual IP address.
+              remedy: Run `pier doctor`, and check that the nodes' firewalls accept VRRP.
               runbook: docs/runbooks/node-down.md#symptoms
