@@ -159,7 +159,10 @@ func TestRemovedMemberIsRefused(t *testing.T) {
 		c.WaitReady()
 		c.Whole(img, after)
 
-		if n := removed.Logged("was removed from its cluster"); n != 1 {
+		// Refused requests and the doctor's checks quote the same sentence.
+		const removal = "was removed from its cluster"
+		quotes := removed.Logged(removal, "reason=") + removed.Logged(removal, "problem=")
+		if n := removed.Logged(removal) - quotes; n != 1 {
 			t.Errorf("the removed member logged its removal %d times, want once", n)
 		}
 		for _, x := range rest {
