@@ -51,8 +51,8 @@ service:
   type: ClusterIP
   port: 5000
   nodePort: 0 # chosen by Kubernetes
-  # The default is Local for a LoadBalancer, and for a NodePort with several pods. Pier then sees the clients' addresses,
-  # but only the machines with a ready pod answer.
+  # The default is Local for a LoadBalancer, and Cluster for a NodePort. With Local, Pier sees the clients' addresses,
+  # but only the machines with a ready pod answer. With Cluster, clients share the limit on failed logins.
   externalTrafficPolicy: ""
   loadBalancerClass: ""
   loadBalancerIP: ""

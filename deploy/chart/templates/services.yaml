@@ -1,11 +1,10 @@
 {{- $fields := omit .Values.service "port" "nodePort" "labels" "annotations" }}
 {{- /*
-Pier limits failed logins by address, and only Local keeps the clients' addresses. The NodePort of a single pod is an
-exception, because it would then answer on only one machine.
+Pier limits failed logins by address, and only Local keeps the clients' addresses. A load balancer avoids the machines
+without a ready pod, but the clients of a NodePort would hang there.
 */}}
-{{- $isClusterOnNodePort := and (eq $fields.type "NodePort") (gt (int .Values.replicas) 1) }}
-{{- if or (eq $fields.type "LoadBalancer") $isClusterOnNodePort }}
-{{- $_ := set $fields "externalTrafficPolicy" ($fields.externalTrafficPolicy | default "Local") }}
+{{- with get (dict "LoadBalancer" "Local" "NodePort" "Cluster") $fields.type }}
+{{- $_ := set $fields "externalTrafficPolicy" ($fields.externalTrafficPolicy | default .) }}
 {{- end -}}
 apiVersion: v1
 kind: Service

@@ -263,7 +263,7 @@ func TestHelmValuesAppearInTheRenderedChart(t *testing.T) {
 		"image.digest=sha256:1":                                 `@sha256:1"`,
 		"service.externalTrafficPolicy=Cluster":                 `externalTrafficPolicy: "Cluster"`,
 		"service.type=LoadBalancer":                             `externalTrafficPolicy: "Local"`,
-		"service.type=NodePort":                                 `externalTrafficPolicy: "Local"`,
+		"service.type=NodePort":                                 `externalTrafficPolicy: "Cluster"`,
 		"backup.enabled=true":                                   "restartPolicy: Never",
 		"settings.shutdown-timeout=2m":                          "terminationGracePeriodSeconds: 150",
 		"service.nodePort=30500":                                "nodePort: 30500",

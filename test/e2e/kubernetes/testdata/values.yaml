@@ -1,6 +1,6 @@
 existingSecret: pier
 # The clients use one machine's address, which must also answer while that machine has no ready pod.
-service: {type: NodePort, externalTrafficPolicy: Cluster}
+service: {type: NodePort}
 storage: {size: 1Gi}
 resources:
   requests: {cpu: 10m}
