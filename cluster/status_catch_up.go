@@ -8,23 +8,20 @@ import (
 	"pier/internal/model"
 )
 
-// OthersCaughtUp reports whether the other storage nodes have caught up since they started. running covers those that
-// respond, and all means that none is silent either. Both are false without a quorum, or if no such node responds.
-func (s Status) OthersCaughtUp() (running, all bool) {
-	all = true
-	for _, n := range s.Nodes {
-		switch {
-		case n.Self || n.Capacity == 0:
-		case n.CatchingUp:
-			return false, false
-		case n.answers:
-			running = s.Quorum
-		default:
-			all = false
-		}
-	}
+// OthersCaughtUp reports whether the other storage nodes that respond have all caught up since they started. It is
+// false without a quorum, or if no such node responds.
+func (s Status) OthersCaughtUp() bool {
+	isCatchingUp := func(n NodeStatus) bool { return !n.Self && n.Capacity > 0 && n.CatchingUp }
+	return s.Quorum && s.HasReadyPeer() && !slices.ContainsFunc(s.Nodes, isCatchingUp)
+}
 
-	return running, running && all
+// HasReadyPeer reports whether another storage node has caught up, and can take this node's clients.
+func (s Status) HasReadyPeer() bool {
+	return slices.ContainsFunc(s.Nodes, NodeStatus.isReadyPeer)
+}
+
+func (n NodeStatus) isReadyPeer() bool {
+	return !n.Self && n.Capacity > 0 && n.answers && !n.CatchingUp && !n.StateHalted
 }
 
 // CheckCopied returns nil if this node has fetched all the blobs that it can get. Like those of CheckReplicated, its

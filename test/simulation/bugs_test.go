@@ -228,7 +228,7 @@ var bugs = []bug{
 	}},
 	{"restart-probe-of-0.3.0", []edit{
 		{"cmd/pier/node/catch_up.go", "standsIn := !c.behind && ", "standsIn := "},
-		{"cmd/pier/node/catch_up.go", "if running {", "if running && false {"},
+		{"cmd/pier/node/catch_up.go", "if status.OthersCaughtUp() {", "if false {"},
 		{"cmd/pier/node/catch_up.go", "return p.catchUp.replicas", "return nil"},
 	}},
 	{"outvoted-node-carries-on", []edit{

@@ -21,7 +21,7 @@ const (
 	SecretFile = "cluster.secret"
 	// HistoryFile holds the node's statistics for the last 24 hours, which the web UI shows as charts.
 	HistoryFile = "history.json"
-	// BehindFile exists while the cluster waits for the node to get its share of the blobs.
+	// BehindFile exists from a start with an empty disk until the node has caught up for the first time.
 	BehindFile = "catching-up"
 	// SnapshotDir holds a copy of the state while a snapshot is written to the bucket.
 	SnapshotDir = "bucket-snapshot"

@@ -16,9 +16,9 @@ import (
 // A node is ready once it has caught up, however long that takes. Kubernetes also routes clients by that probe, so
 // there is one exception: a node stands in if it finds no majority, or another node is catching up too.
 //
-// The exception doesn't apply to a node that is behind: one that started with an empty disk, or lacked blobs while all
-// other nodes had caught up. Such a node also waits for the replicas that other nodes must make. A file records that
-// the node is behind, so that a restart changes nothing.
+// The exception doesn't apply to a node that is behind: one that started with an empty disk, and has never caught up.
+// Only such a node also waits for the other nodes, because the cluster may have lost a disk. A file records that the
+// node is behind, so that a restart changes nothing.
 
 const (
 	// standInDelay is how long the other nodes must have been unable to spare this one before it stands in.
@@ -33,10 +33,10 @@ const (
 type catchUp struct {
 	// done stays set, because another node's failure must not take this one out of service.
 	done atomic.Bool
+	// behind is true if datadir.BehindFile existed when this node started.
+	behind bool
 
 	mu sync.Mutex
-	// behind is true if datadir.BehindFile exists, or did until done was set.
-	behind bool
 	// spared is when the other nodes last served the clients without this one, or else when this node started.
 	spared time.Time
 	// replicas is what the cluster's status last said about the replicas that this node waits for.
@@ -162,16 +162,8 @@ func (p *parts) consultMembers(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	running, all := status.OthersCaughtUp()
-	if running {
+	if status.OthersCaughtUp() {
 		c.spared = time.Now()
-	}
-
-	if all && lacksBlobs && !c.behind && !c.done.Load() {
-		c.behind = true
-		if err := datadir.MarkBehind(p.cfg.DataDir); err != nil {
-			p.opts.Logger.Warn("can't record that this node is catching up", "err", err)
-		}
 	}
 
 	switch {

@@ -55,20 +55,19 @@ func wantRestartProbeFailure(t *testing.T, x *harness.Node, reason string) {
 	wantUnready(t, x, "/readyz?for=restart", reason)
 }
 
-func TestNodeThatIsBehindStaysUnready(t *testing.T) {
+func TestNodeWaitsForItsLayers(t *testing.T) {
 	tier.Full(t)
 
-	for name, changeDisk := range map[string]func(*harness.Node){
-		"empty disk":    (*harness.Node).Wipe,
-		"missed pushes": func(*harness.Node) {},
-	} {
+	for name, isEmpty := range map[string]bool{"empty disk": true, "missed pushes": false} {
 		bubble.Run(t, name, func(t *testing.T) {
 			c := harness.Start(t, 3)
 			awaitRestartProbes(c, time.Minute, c.Nodes...)
 			x := c.Nodes[2]
 			x.Kill()
 			images := pushLarge(c, 3)
-			changeDisk(x)
+			if isEmpty {
+				x.Wipe()
+			}
 			x.Flags = crawl
 			x.Start()
 
@@ -78,20 +77,48 @@ func TestNodeThatIsBehindStaysUnready(t *testing.T) {
 				t.Error("the lagging node didn't log that it isn't ready for the next restart, want that message")
 			}
 
-			// The node stays unready even after a restart without a majority.
+			// Only a node that started empty stays unready after a restart without a majority.
 			for _, each := range c.Nodes {
 				each.Kill()
 			}
 			x.Start()
 			time.Sleep(70 * time.Second)
-			wantRestartProbeFailure(t, x, "leader")
+			if isEmpty {
+				wantRestartProbeFailure(t, x, "leader")
+			} else {
+				awaitRestartProbes(c, time.Second, x)
+			}
 
 			c.Nodes[0].Start()
 			c.Nodes[1].Start()
+			c.Eventually("the node leaves its clients to the others", func() bool { return !isReadyForRestart(x) })
 			awaitRestartProbes(c, 20*time.Minute, x)
 			wantReplicas(c, images, 3)
 		})
 	}
+}
+
+func TestRestartedNodeDoesNotWaitForASlowSite(t *testing.T) {
+	tier.Full(t)
+
+	bubble.Test(t, func(t *testing.T) {
+		const mainSite = "--zone=main --replication-rate=64KiB"
+		c := harness.StartWithFlags(t, "--replicas=3", mainSite, mainSite, mainSite, "--zone=far --voter=false"+crawl)
+		awaitRestartProbes(c, time.Minute, c.Nodes...)
+
+		x, distant := c.Nodes[2], c.Nodes[3]
+		x.Stop()
+		images := pushLarge(c, 4)
+		time.Sleep(20 * time.Second)
+
+		x.Start()
+		awaitRestartProbes(c, 20*time.Minute, x)
+		if len(distant.Files()) == len(images)*len(images[0].Blobs) {
+			t.Error("the restarted node became ready after the distant node had all blobs, want it to be ready earlier")
+		}
+
+		restart(c, " --replication-rate=1GiB", distant)
+	})
 }
 
 func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
