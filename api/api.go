@@ -70,6 +70,8 @@ type Config struct {
 	// CaughtUp returns nil once this node lets a rolling restart move on. Until then, the error says what the node is
 	// waiting for.
 	CaughtUp func() error
+	// HasReadyPeer reports whether another node can take the clients of this one, once it has halted at a log entry.
+	HasReadyPeer func() bool
 }
 
 // API provides the HTTP handlers and servers of one node. It is safe for concurrent use.

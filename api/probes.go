@@ -68,6 +68,11 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 			`the "for" parameter must be push or restart, or be omitted`)
 	}
 
+	// A halted node still serves the clients that reach it, but must neither attract more nor let a rollout continue.
+	if halted := a.state.Halted(); halted != nil && a.cfg.HasReadyPeer() {
+		err = halted
+	}
+
 	a.probed.Store(true)
 	if a.stopping.Load() {
 		err = errors.New("this node is stopping")

@@ -42,6 +42,7 @@ type stateComparer struct {
 
 	agreedAt   atomic.Pointer[time.Time]
 	noneIntact atomic.Bool // see HasIntactPeer
+	readyPeer  atomic.Bool // see HasReadyPeer
 
 	comparing    chan struct{} // a lock that is held during a comparison
 	decidedIndex uint64        // the log index of the last result; earlier checksums no longer matter
@@ -78,6 +79,10 @@ func (c *stateComparer) run(ctx context.Context) error {
 			c.lookForIntactPeer(ctx)
 			return
 		}
+		if c.node.state.Halted() != nil {
+			c.lookForReadyPeer(ctx)
+		}
+
 		if time.Since(c.stateAgreed()) < compareInterval {
 			return
 		}
@@ -111,6 +116,21 @@ func (c *stateComparer) lookForIntactPeer(ctx context.Context) {
 	})
 
 	c.noneIntact.Store(!found.Load())
+}
+
+// HasReadyPeer reports whether a node that has halted at a log entry can leave its clients to another member. Until it
+// has asked, it assumes that it can't, because all nodes usually halt together. HasReadyPeer doesn't block.
+func (c *Cluster) HasReadyPeer() bool {
+	return c.state.Damage() == nil && c.stateComparer.readyPeer.Load()
+}
+
+// lookForReadyPeer records the result of Status.HasReadyPeer, without counting the replicas.
+func (c *stateComparer) lookForReadyPeer(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+
+	status := Status{Nodes: c.node.statusOfMembers(ctx)}
+	c.readyPeer.Store(status.HasReadyPeer())
 }
 
 // compare asks the voters for their checksums, and acts on the result. It returns nil if a majority agrees with this

@@ -298,10 +298,7 @@ func (m *membership) askMembers(parent context.Context) Status {
 	read := make(chan error, 1)
 	go func() { read <- m.reads.readIndex(ctx) }()
 
-	members := m.node.Members()
-	nodes := make([]NodeStatus, len(members))
-	peerrpc.Each(members, func(i int, member Member) { nodes[i] = m.node.statusOf(ctx, member) })
-
+	nodes := m.node.statusOfMembers(ctx)
 	for i := range nodes {
 		for _, other := range nodes {
 			nodes[i].WaitingFor = cmp.Or(nodes[i].WaitingFor, other.waits[nodes[i].ID])
@@ -372,6 +369,15 @@ func (s Status) backlogs() map[model.NodeID]model.Backlog {
 	}
 
 	return backlogs
+}
+
+// statusOfMembers asks all members for their reports at the same time.
+func (n *node) statusOfMembers(ctx context.Context) []NodeStatus {
+	members := n.Members()
+	nodes := make([]NodeStatus, len(members))
+	peerrpc.Each(members, func(i int, member Member) { nodes[i] = n.statusOf(ctx, member) })
+
+	return nodes
 }
 
 // statusOf asks a member for its report, and corrects the member's gossip state according to whether it responds.

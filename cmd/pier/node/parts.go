@@ -153,6 +153,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 
 		Ready:         p.ready,
 		CaughtUp:      p.checkRestart,
+		HasReadyPeer:  p.cluster.HasReadyPeer,
 		NodeStats:     p.apiStats,
 		MetricsPublic: settings.MetricsPublic,
 		DiskUsage:     p.diskUsage,

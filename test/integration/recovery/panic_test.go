@@ -20,13 +20,32 @@ func wantProbe(c *harness.Cluster, x *harness.Node, path string, status int) {
 	c.Must(err)
 }
 
+// awaitCaughtUp waits until all nodes pass the restart probe.
+func awaitCaughtUp(c *harness.Cluster) {
+	c.T.Helper()
+
+	for _, x := range c.Nodes {
+		c.Eventually(x.Name+" catches up", func() bool {
+			_, _, err := x.Want(http.StatusOK, http.MethodGet, "/readyz?for=restart", nil)
+			return err == nil
+		})
+	}
+}
+
+// wantPullProbes checks the two probes that decide which nodes get pulls.
+func wantPullProbes(c *harness.Cluster, x *harness.Node, status int) {
+	c.T.Helper()
+
+	wantProbe(c, x, "/readyz", status)
+	wantProbe(c, x, "/readyz?for=restart", status)
+}
+
 // wantOnlyPulls checks that a halted node serves an image with a warning, isn't the leader, and reports no damage.
 func wantOnlyPulls(t *testing.T, c *harness.Cluster, x *harness.Node, img harness.Image) {
 	t.Helper()
 
 	c.Must(x.PullDigests(img))
 	wantErrorWith(t, "pull by tag", x.Pull(img), "served the tag with a warning")
-	wantProbe(c, x, "/readyz", http.StatusOK)
 	wantProbe(c, x, "/readyz?for=push", http.StatusServiceUnavailable)
 
 	if role := x.Cluster().Role(); role == "leader" || damageReports(x) > 0 {
@@ -67,12 +86,49 @@ func TestCommandThatPanicsOnTheLeaderHaltsOnlyThatNode(t *testing.T) {
 	})
 }
 
+func TestHaltedNodeFailsItsProbesWhileAnotherNodeIsReady(t *testing.T) {
+	tier.Full(t)
+
+	bubble.Test(t, func(t *testing.T) {
+		c, _ := startPopulated(t, 3)
+		awaitCaughtUp(c)
+		halted := c.Follower()
+		others := c.Others(halted)
+
+		halted.SetBug(true)
+		c.Leader().TriggerBug()
+		time.Sleep(10 * time.Second)
+		wantPullProbes(c, halted, http.StatusServiceUnavailable)
+
+		halted.Stop()
+		halted.Start()
+		time.Sleep(70 * time.Second)
+		wantPullProbes(c, halted, http.StatusServiceUnavailable)
+
+		others[0].Kill()
+		time.Sleep(10 * time.Second)
+		wantPullProbes(c, halted, http.StatusServiceUnavailable)
+		wantPullProbes(c, others[1], http.StatusOK)
+
+		// The last intact node responds after its restart, but isn't ready without a majority.
+		others[1].Stop()
+		others[1].Start()
+		time.Sleep(10 * time.Second)
+		wantPullProbes(c, halted, http.StatusOK)
+
+		halted.Stop()
+		others[0].Start()
+		c.WaitReady()
+	})
+}
+
 func TestClusterRecoversFromACommandThatPanicsEverywhere(t *testing.T) {
 	tier.Full(t)
 
 	for name, size := range map[string]int{"one node": 1, "three nodes": 3} {
 		bubble.Run(t, name, func(t *testing.T) {
 			c, _ := startPopulated(t, size)
+			awaitCaughtUp(c)
 			leader := c.Leader()
 			for _, x := range c.Nodes {
 				x.SetBug(true)
@@ -85,6 +141,7 @@ func TestClusterRecoversFromACommandThatPanicsEverywhere(t *testing.T) {
 
 			for _, x := range c.Nodes {
 				wantOnlyPulls(t, c, x, last)
+				wantPullProbes(c, x, http.StatusOK)
 			}
 			wantErrorWith(t, "push", leader.Push(harness.NewImage("app", "refused", 100)), "halted-node.md")
 
