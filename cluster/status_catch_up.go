@@ -8,6 +8,10 @@ import (
 	"pier/internal/model"
 )
 
+// ErrSilentMember is the error of Status.CheckSilentMembers.
+var ErrSilentMember = errors.New("a member doesn't answer, and the cluster can't spare another; " +
+	"start that member, or remove it with `pier cluster remove`")
+
 // OthersCaughtUp reports whether the other storage nodes that respond have all caught up since they started. It is
 // false without a quorum, or if no such node responds.
 func (s Status) OthersCaughtUp() bool {
@@ -70,6 +74,17 @@ func (s Status) CheckReplicated() error {
 
 	if s.now.layout.Tolerance(disks, census).Pulls < min(1, s.Replicas-1) {
 		return errors.New("some layers have too few replicas on working nodes; see `pier cluster status`")
+	}
+
+	return nil
+}
+
+// CheckSilentMembers returns an error if a member doesn't respond, and stopping one more node would stop pushes. That
+// is where automation ends up if it replaces machines at new addresses, and doesn't let the old nodes leave.
+func (s Status) CheckSilentMembers() error {
+	isSilent := func(n NodeStatus) bool { return !n.answers && (n.Votes || n.Capacity > 0) }
+	if s.CanFail < 1 && slices.ContainsFunc(s.Nodes, isSilent) {
+		return ErrSilentMember
 	}
 
 	return nil

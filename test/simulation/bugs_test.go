@@ -227,9 +227,9 @@ var bugs = []bug{
 		{"cluster/state_repair.go", "len(refusing) > 0 && needed != needsMajority", "false"},
 	}},
 	{"restart-probe-of-0.3.0", []edit{
-		{"cmd/pier/node/catch_up.go", "standsIn := !c.behind && ", "standsIn := "},
-		{"cmd/pier/node/catch_up.go", "if status.OthersCaughtUp() {", "if false {"},
-		{"cmd/pier/node/catch_up.go", "return p.catchUp.replicas", "return nil"},
+		{"cmd/pier/node/catch_up.go", "mayStandIn := ", "mayStandIn := true || "},
+		{"cmd/pier/node/catch_up.go", "if isSpared {", "if isSpared && false {"},
+		{"cmd/pier/node/catch_up.go", "hasBlobs := ", "hasBlobs := false && "},
 	}},
 	{"outvoted-node-carries-on", []edit{
 		{"cluster/state_compare.go", "if errors.Is(result, errOutvoted) {", "if false {"},

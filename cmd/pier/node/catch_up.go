@@ -3,10 +3,12 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"pier/cluster"
 	"pier/cmd/pier/datadir"
 	"pier/internal/wait"
 )
@@ -18,7 +20,8 @@ import (
 //
 // The exception doesn't apply to a node that is behind: one that started with an empty disk, and has never caught up.
 // Only such a node also waits for the other nodes, because the cluster may have lost a disk. A file records that the
-// node is behind, so that a restart changes nothing.
+// node is behind, so that a restart changes nothing. Once it waits for nothing but a silent member, it stands in if no
+// other node is ready.
 
 const (
 	// standInDelay is how long the other nodes must have been unable to spare this one before it stands in.
@@ -41,6 +44,8 @@ type catchUp struct {
 	spared time.Time
 	// replicas is what the cluster's status last said about the replicas that this node waits for.
 	replicas error
+	// members is what the same status said about silent members.
+	members error
 }
 
 // beginCatchUp continues where the previous start left off. members is the number of nodes that the state lists.
@@ -60,6 +65,7 @@ func (p *parts) beginCatchUp(members int) error {
 	p.catchUp.behind = datadir.IsBehind(dir)
 	p.catchUp.spared = time.Now()
 	p.catchUp.replicas = errors.New("this node is still counting the replicas")
+	p.catchUp.members = errors.New("this node is still asking the other members")
 	return err
 }
 
@@ -75,7 +81,8 @@ func (p *parts) checkRestart() error {
 	}
 
 	if err := p.checkCaughtUp(); err != nil {
-		if standsIn := !c.behind && time.Since(c.spared) >= standInDelay; standsIn {
+		mayStandIn := !c.behind || errors.Is(err, cluster.ErrSilentMember)
+		if standsIn := mayStandIn && time.Since(c.spared) >= standInDelay; standsIn {
 			return nil
 		}
 		return err
@@ -97,8 +104,17 @@ func (p *parts) checkCaughtUp() error {
 		return err
 	}
 
-	if counts.Blobs > 0 && (p.catchUp.behind || p.blobs.Stats().Overdue) {
-		return p.catchUp.replicas
+	c := &p.catchUp
+	hasBlobs := counts.Blobs > 0
+	waitsForReplicas := hasBlobs && (c.behind || p.blobs.Stats().Overdue)
+	if waitsForReplicas && c.replicas != nil {
+		return c.replicas
+	}
+
+	// A cluster that has just formed doesn't have to wait for a status.
+	mayBeSilent := func(m cluster.Member) bool { return m.State != "alive" }
+	if c.behind && (hasBlobs || slices.ContainsFunc(p.cluster.Members(), mayBeSilent)) {
+		return c.members
 	}
 
 	return nil
@@ -154,15 +170,17 @@ func (p *parts) consultMembers(ctx context.Context) {
 		return
 	}
 
+	// Without a quorum, the status says nothing about the replicas, so the previous result stands.
 	status, err := p.cluster.Status(ctx)
-	if err != nil {
+	if err != nil || !status.Quorum {
 		return
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if status.OthersCaughtUp() {
+	isSpared := status.OthersCaughtUp() || (c.behind && status.HasReadyPeer())
+	if isSpared {
 		c.spared = time.Now()
 	}
 
@@ -171,6 +189,7 @@ func (p *parts) consultMembers(ctx context.Context) {
 		c.replicas = ownErr
 	case c.behind:
 		c.replicas = status.CheckReplicated()
+		c.members = status.CheckSilentMembers()
 	default:
 		c.replicas = status.CheckCopied()
 	}

@@ -153,7 +153,7 @@ func newCluster(t testing.TB, n int, opts Options) *Cluster {
 	c.Must(transport.SaveSecrets(secretFile, transport.Secrets{transport.NewSecret()}))
 
 	for range n {
-		c.add()
+		c.Add()
 	}
 	return c
 }
@@ -204,8 +204,8 @@ func (c *Cluster) Dial(address string) net.Conn {
 	return conn
 }
 
-// add appends a new node to c.Nodes without starting it.
-func (c *Cluster) add() *Node {
+// Add appends a new node to c.Nodes without starting it.
+func (c *Cluster) Add() *Node {
 	name := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	x := &Node{
 		Name:    name,
@@ -227,7 +227,7 @@ func (c *Cluster) add() *Node {
 func (c *Cluster) StartAlone() *Node {
 	c.T.Helper()
 
-	x := c.add()
+	x := c.Add()
 	x.secret = ""
 
 	x.Start()
@@ -240,7 +240,7 @@ func (c *Cluster) StartAlone() *Node {
 func (c *Cluster) AddStranger() *Node {
 	c.T.Helper()
 
-	x := c.add()
+	x := c.Add()
 	x.secret = filepath.Join(c.dir, "another-secret")
 	return x
 }
