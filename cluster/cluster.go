@@ -202,6 +202,7 @@ func (n *node) beginBoot(id *identity) error {
 
 	id.chooseID(hasEntries)
 	id.nextBoot()
+	n.detectRewoundState(id, lastIndex)
 	id.Join = n.cfg.Join
 	n.id = id.ID
 

@@ -435,12 +435,14 @@ func (v *voteKeeper) announce(ctx context.Context) error {
 		}
 
 		// Replace the identity file regularly while the log grows, so that a restored copy of it can be detected. See
-		// identity.File.
+		// identity.File and identity.Applied.
 		lastIndex := v.node.raft.LastIndex()
-		if lastIndex != savedIndex && time.Since(savedAt) > 20*v.node.cfg.RaftTimeout {
+		applied := v.node.appliedToRemember()
+		hasAdvanced := lastIndex != savedIndex || applied != v.node.identity.get().Applied
+		if hasAdvanced && time.Since(savedAt) > 20*v.node.cfg.RaftTimeout {
 			savedAt = time.Now()
 			savedIndex = lastIndex
-			_ = v.node.identity.save()
+			_ = v.node.identity.update(func(id *identity) { id.Applied = applied })
 		}
 
 		_, hasLeader := v.node.Leader()

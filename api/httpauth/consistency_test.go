@@ -299,8 +299,14 @@ func TestRequestsAreReauthorizedAfterTheNodeCatchesUp(t *testing.T) {
 			return s
 		}
 
-		early, other := session(), session()
+		early, other, cutOff := session(), session(), session()
 		f.Must(n.Log.Propose(t.Context(), fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}}))
+
+		n.Log.SetAlone(true)
+		if err := cutOff.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpauth.ErrLogin) {
+			t.Errorf("Wait without a quorum after the revocation = %v, want ErrLogin", err)
+		}
+		n.Log.SetAlone(false)
 
 		// Only the first request has to wait for the node to catch up with the log, but both must notice the revocation.
 		if err := other.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpauth.ErrLogin) {

@@ -42,7 +42,7 @@ const (
 )
 
 // Wait blocks until the local state is as up to date as freshness requires, and then authorizes the caller again. If it
-// falls back to a state that may be outdated, it returns the reason in stale, and err is nil.
+// falls back to a state that may be outdated, it returns the reason in stale.
 //
 // err is model.ErrUnavailable if the node can't catch up and freshness allows no fallback, cluster.ErrNotMember if this
 // node was removed from the cluster, or the error of Permissions.Recheck.
@@ -57,7 +57,7 @@ func (g *GuardedLog) Wait(ctx context.Context, caller Caller, freshness Freshnes
 
 	if err := g.catchUp(ctx, shouldRetry); err != nil {
 		if g.allowsStaleRead(freshness, err) {
-			return err, nil
+			return err, caller.Permissions.Recheck()
 		}
 		return nil, err
 	}

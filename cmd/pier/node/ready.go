@@ -67,7 +67,7 @@ func (p *parts) checkApplying() error {
 
 // checkMember returns nil if this node may answer clients: the node must not have been removed, and its replicated
 // state must list it as a member. Before the node is listed, the state may be empty, and the registry would appear to
-// have no users or images.
+// have no users or images. While the node replays its log, the state may have permissions that were revoked since.
 func (p *parts) checkMember() error {
 	if err := p.cluster.MembershipError(); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (p *parts) checkMember() error {
 
 	self := p.cluster.ID()
 	isMember := slices.ContainsFunc(nodes, func(n model.Node) bool { return n.ID == self })
-	if !isMember || p.cluster.Rotator().AcceptsRevoked() {
+	if !isMember || p.cluster.IsReplaying() || p.cluster.Rotator().AcceptsRevoked() {
 		return api.ErrStarting
 	}
 
