@@ -30,9 +30,12 @@ func (s *simulation) addAccounts() {
 	s.t.Cleanup(impatient.CloseIdleConnections)
 	patient := &http.Client{Timeout: retryTimeout, Transport: impatient.Transport}
 
-	for _, x := range s.nodes {
+	s.connect = func(x *node) {
 		x.registry = x.Over(impatient).As(credentials)
 		x.patient = x.registry.Over(patient)
+	}
+	for _, x := range s.nodes {
+		s.connect(x)
 	}
 }
 

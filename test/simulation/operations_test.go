@@ -154,6 +154,7 @@ var scenarios = []operation{
 	// The following scenarios are defined in membership_test.go and operator_test.go.
 	{"drain-before-stopping", 1, drainBeforeStopping},
 	{"replace-all-disks", 1, replaceAllDisks},
+	{"replace-all-machines", 1, replaceAllMachines},
 
 	// The following scenarios are defined in state_test.go.
 	{"flip-state-bit", 1, flipStateBit},

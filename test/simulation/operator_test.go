@@ -1,11 +1,14 @@
 package simulation
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
 	"time"
 
+	"pier/api/client"
+	"pier/cluster/transport"
 	"pier/test/kit/harness"
 )
 
@@ -70,6 +73,91 @@ func (s *simulation) replaceDisk(x *node) {
 	for _, img := range s.promisedImages() {
 		s.checkReplicas(img, s.nodes, 2, "although all probes let the next disk be replaced")
 	}
+}
+
+// replaceAllMachines follows the manual's steps for changing addresses: a new machine joins, the probes succeed, and an
+// old node leaves. A spare machine joins first and leaves last, so that the topology ends as it began. Like
+// replaceAllDisks, it runs at most once in a seed.
+func replaceAllMachines(s *simulation) bool {
+	if s.movedAll || s.wantedReplicas() < 2 || len(s.voters()) < 3 {
+		return false
+	}
+	s.movedAll = true
+
+	s.mustPush(harness.NewImage(s.newName("team/bulky"), "latest", largeLayer))
+	s.awaitRestartProbes(s.nodes...)
+
+	machines := shuffled(s, s.nodes)
+	spare := s.addMachineLike(s.leader())
+	s.joinMachine(spare)
+
+	for _, x := range machines {
+		s.retireMachine(x)
+		x.Move()
+		s.joinMachine(x)
+	}
+
+	s.retireMachine(spare)
+	s.nodes = without(s.nodes, spare)
+	s.cluster.Nodes = s.cluster.Others(spare.Node)
+
+	s.heal()
+	s.requirePulls(s.promisedImages(), "after all machines were replaced")
+	return true
+}
+
+// addMachineLike adds a machine with the settings of another one, but doesn't start it.
+func (s *simulation) addMachineLike(model *node) *node {
+	x := &node{Node: s.cluster.Add(), bucket: s.bucket}
+	x.Flags = model.Flags
+	x.Level = model.Level
+	x.Disk.Resize(diskSize)
+	s.connect(x)
+
+	secrets, err := transport.LoadSecrets(secretFile(model.Node))
+	s.cluster.Must(err)
+	s.cluster.Must(transport.SaveSecrets(secretFile(x.Node), secrets))
+
+	s.nodes = append(s.nodes, x)
+	return x
+}
+
+// joinMachine starts an empty machine, disturbs it, and waits for the probes.
+func (s *simulation) joinMachine(x *node) {
+	s.notef("%s is a new machine at %s", x, x.URL())
+	s.boot(x)
+
+	s.sleep(s.duration(10 * time.Second))
+	s.disturbReplacement(x)
+
+	s.awaitRestartProbes(s.nodes...)
+	x.departed = false
+}
+
+// retireMachine lets a node leave while clients push, and erases its disk as soon as it has left.
+func (s *simulation) retireMachine(x *node) {
+	x.departed = true
+
+	clients := s.startClients()
+	s.require(retryTimeout, "an old node can't leave", func() error {
+		// Like the command, wait for as long as the node needs to hand its replicas over.
+		ctx, cancel := context.WithTimeout(s.t.Context(), replacementTimeout)
+		defer cancel()
+
+		err := client.LeaveCluster.Run(ctx, x.Control(), client.LeaveRequest{})
+		s.notef("%s leaves: %s", x, outcome(err))
+		return err
+	})
+
+	s.crash(x)
+	clients.Wait()
+	x.Wipe()
+
+	const when = "after an old node has left"
+	for _, img := range s.promisedImages() {
+		s.checkReplicas(img, s.nodes, 2, when)
+	}
+	s.requirePushes(when)
 }
 
 // disturbReplacement injects a random fault while a replacement node is copying blobs.

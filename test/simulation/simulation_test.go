@@ -86,6 +86,7 @@ type simulation struct {
 	// The cluster and the servers around it.
 	cluster  *harness.Cluster
 	nodes    []*node
+	connect  func(*node) // gives a node its clients
 	hub      *hub
 	receiver *receiver
 	bucket   *fakes3.Gateway // nil before the round with a bucket
@@ -109,6 +110,7 @@ type simulation struct {
 	disksFreed   time.Time // when a disk last stopped being full
 	handovers    int       // how often leaders had handed over by the last gray failure
 	replacedAll  bool      // whether replaceAllDisks has run
+	movedAll     bool      // whether replaceAllMachines has run
 	names        int       // how many names newName has returned
 }
 
