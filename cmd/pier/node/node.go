@@ -316,6 +316,9 @@ func (n *Node) Run(ctx context.Context) error {
 		n.announceStop()
 		n.drain(n.servers...)
 		n.takeLastSnapshot()
+
+	case errors.Is(context.Cause(runCtx), cluster.ErrLeft):
+		n.finishResponses()
 	}
 
 	stop()

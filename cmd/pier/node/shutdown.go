@@ -53,6 +53,16 @@ func (n *Node) drain(servers ...*httpServer) {
 	}
 }
 
+// finishResponses lets a node that has left its cluster respond to the request that made it leave.
+func (n *Node) finishResponses() {
+	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
+	defer cancel()
+
+	for _, s := range n.servers {
+		_ = s.server.Shutdown(ctx)
+	}
+}
+
 func (n *Node) resign() {
 	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()

@@ -1,11 +1,14 @@
 package promises
 
 import (
+	"io"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"pier/api/client"
+	"pier/cmd/pier/datadir"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/tier"
@@ -105,5 +108,33 @@ func TestNewNodeThatWaitsForADeadMemberStandsInForTheOthers(t *testing.T) {
 		c.Nodes[1].Start()
 		c.Nodes[2].Start()
 		c.WaitReady()
+	})
+}
+
+// Automation relies on the response to its request to leave. A slow request stands in for a response that is late.
+func TestNodeThatHasLeftFinishesItsResponses(t *testing.T) {
+	tier.Full(t)
+
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		x := c.Follower()
+
+		conn, err := c.DialContext(t.Context(), "unix", filepath.Join(x.Dir, datadir.SocketFile))
+		c.Must(err)
+		defer func() { _ = conn.Close() }()
+
+		const head = "POST /api/v1/cluster/drain HTTP/1.1\r\nHost: pier\r\nContent-Type: application/json\r\n"
+		_, err = io.WriteString(conn, head+"Content-Length: 2\r\n\r\n{")
+		c.Must(err)
+
+		c.Must(client.LeaveCluster.Run(t.Context(), x.Control(), client.LeaveRequest{}))
+		time.Sleep(5 * time.Second)
+
+		_, _ = io.WriteString(conn, "{")
+		if response, err := io.ReadAll(conn); len(response) == 0 {
+			t.Errorf("the slow request got no response (%v), want one", err)
+		}
+
+		c.Eventually("the node stops", x.Ended)
 	})
 }
