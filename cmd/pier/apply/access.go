@@ -22,14 +22,15 @@ var errOwnOwner = errors.New("this change could remove your own owner permission
 
 // Robot is an entry in the robots section of a file.
 type Robot struct {
-	Name     string   `json:"name"`
-	Groups   []string `json:"groups"`
-	Disabled bool     `json:"disabled"`
+	Name   string   `json:"name"`
+	Groups []string `json:"groups"`
+	// Disabled is nil if a file omits it. An existing robot then stays disabled or enabled.
+	Disabled *bool `json:"disabled"`
 	// Expires is a time, a date or "never". If a file omits it, the robot keeps its expiry.
 	Expires string `json:"expires"`
 	// Login is a second name with which the robot can log in.
 	Login string `json:"login"`
-	// SecretFile holds an existing secret. If a file omits it, the robot keeps its secrets.
+	// SecretFile holds an existing secret. A robot that already exists gets it only with Options.SendSecrets.
 	SecretFile SecretFile `json:"secret_file"`
 }
 
@@ -179,6 +180,10 @@ func (p *planner) putRobot(c *Change, old *Robot, r Robot) error {
 		return errors.New("a user has this name already; choose another name for the robot")
 	}
 
+	if old != nil {
+		r.Disabled = cmp.Or(r.Disabled, old.Disabled)
+	}
+
 	if err := p.planExpiry(old, &r); err != nil {
 		return err
 	}
@@ -219,7 +224,7 @@ func (p *planner) putRobot(c *Change, old *Robot, r Robot) error {
 // widens. The same goes for its groups, since a client certificate with its name could log in at once.
 func (p *planner) addRobot(c *Change, r Robot, request client.PrincipalChange) {
 	creation := c
-	if (len(r.Groups) > 0 || request.Secret != nil) && !r.Disabled {
+	if (len(r.Groups) > 0 || request.Secret != nil) && !isTrue(r.Disabled) {
 		c.stage = stageWiden
 		creation = c.addInterim()
 	}
@@ -254,7 +259,8 @@ func (p *planner) updateRobot(c *Change, old, r Robot, request client.PrincipalC
 		return
 	}
 
-	interim := Robot{Name: r.Name, Groups: intersection(old.Groups, r.Groups), Disabled: old.Disabled || r.Disabled}
+	interim := Robot{Name: r.Name, Groups: intersection(old.Groups, r.Groups)}
+	interim.Disabled = new(isTrue(old.Disabled) || isTrue(r.Disabled))
 	interim.Expires = earlierExpiry(old.Expires, r.Expires)
 	interim.Login = old.Login
 	narrows := len(differences(old, interim)) > 0
@@ -278,15 +284,17 @@ func (r Robot) request(old Robot) client.PrincipalChange {
 	if r.Expires != old.Expires {
 		change.TTL = new(cmp.Or(r.Expires, never))
 	}
+	if isTrue(r.Disabled) != isTrue(old.Disabled) {
+		change.Disabled = r.Disabled
+	}
 
 	// A request that changes only the expiry keeps the robot's tokens valid.
-	if r.Disabled == old.Disabled && slices.Equal(r.Groups, old.Groups) {
+	if slices.Equal(r.Groups, old.Groups) {
 		return change
 	}
 
 	// The list must not be nil, because null in a request means "don't change".
 	change.Groups = new(append([]string{}, r.Groups...))
-	change.Disabled = &r.Disabled
 	return change
 }
 

@@ -64,5 +64,5 @@ func earlierExpiry(a, b string) string {
 // isLockedOut reports whether the robot is disabled or has expired.
 func (r Robot) isLockedOut() bool {
 	hasExpired := r.Expires != "" && r.Expires <= formatExpiry(time.Now())
-	return r.Disabled || hasExpired
+	return isTrue(r.Disabled) || hasExpired
 }

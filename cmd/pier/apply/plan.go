@@ -25,6 +25,7 @@ type Options struct {
 	// Prune removes the cluster's entries that the file doesn't list. Sections that the file omits are never pruned.
 	Prune bool
 	// SendSecrets updates every entry that has a secret file, even if nothing else about the entry has changed.
+	// Without it, an existing robot always keeps its secret.
 	SendSecrets bool
 	// Remote says that the client authenticates with credentials instead of using a node's control socket. Plan then
 	// takes care not to remove the caller's own admin or owner permission.

@@ -63,6 +63,13 @@ func (p *planner) changedSecret(c *Change, r Robot) (*string, error) {
 		}
 	}
 
+	// The file may still hold a leaked secret that someone has replaced since.
+	if c.Action == actionChange && !p.SendSecrets {
+		p.Warn(fmt.Sprintf("robot %s: the secret in %s differs from the robot's, and wasn't sent; "+
+			"remove secret_file if the secret was rotated, or else add --send-secrets", r.Name, r.SecretFile))
+		return nil, nil
+	}
+
 	// The robot's clients lose their secret, and whoever has the new one gets the robot's grants.
 	c.revokesLogins = c.Action == actionChange
 	c.Details = append(c.Details, "gets the secret in "+string(r.SecretFile))

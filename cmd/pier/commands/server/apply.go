@@ -25,7 +25,7 @@ const exitDiffers = 3
 const applyHelp = "The file can have the sections replication, limits, robots, groups, grants, trust, providers,\n" +
 	"policies, upstreams, signers, webhooks and repositories. It contains no secrets, only the paths of\n" +
 	"files that hold them. A secret is sent to the cluster when its entry is added or changed, or if you\n" +
-	"pass --send-secrets.\n\n" +
+	"pass --send-secrets. An existing robot's secret changes only with that flag.\n\n" +
 	"A file holds either the administrators' entries or, with --namespace, the robots, grants, trust\n" +
 	"rules, policies, signers, webhooks and repository descriptions of one namespace. Other entries are\n" +
 	"neither exported nor pruned. The files of a directory must not depend on each other's changes.\n\n" +
