@@ -96,10 +96,37 @@ func (a *Authenticator) LoginExternal(
 	return a.attempt(ctx, &a.oidcPool, account, from, [sha256.Size]byte{}, check)
 }
 
-// AcquireExternal applies only the concurrency limit of LoginExternal, for a request that checks no credentials. The
-// caller must release the permit. AcquireExternal returns a *TooManyLoginsError if too many requests are queued.
-func (a *Authenticator) AcquireExternal(ctx context.Context, source string) (*limits.Permit, error) {
-	return acquireSlot(ctx, &a.oidcPool, limits.SourceKey(source))
+// AdmitDeviceStart applies the concurrency limit and the backoff to the start of a device login. The caller must
+// release the permit. AdmitDeviceStart returns a *TooManyLoginsError if the client at source must back off.
+func (a *Authenticator) AdmitDeviceStart(ctx context.Context, source string) (*limits.Permit, error) {
+	from := limits.SourceKey(source)
+	if err := a.countRequest("\x00start " + from); err != nil {
+		return nil, err
+	}
+
+	return acquireSlot(ctx, &a.oidcPool, from)
+}
+
+// AdmitDevicePoll returns a *TooManyLoginsError if a device code has been polled too often. LoginExternal doesn't limit
+// these polls, because a login that is still pending hasn't failed.
+func (a *Authenticator) AdmitDevicePoll(code string) error {
+	sum := sha256.Sum256([]byte(code))
+	return a.countRequest("\x00poll " + string(sum[:]))
+}
+
+// countRequest applies an account's backoff to all requests with the same key, which must not be a valid account name.
+// Honest clients make these requests too, so they don't count against the other logins from the client's address.
+func (a *Authenticator) countRequest(key string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	now := a.now()
+	if delay := a.accounts.remaining(key, now); delay > 0 {
+		return &TooManyLoginsError{RetryAfter: delay}
+	}
+
+	a.accounts.recordFailure(key, now)
+	return nil
 }
 
 // Revalidate checks that the owner of a refresh token or personal token may still log in, and returns the up-to-date

@@ -162,6 +162,12 @@ func explainRefusal(refused *identity.RefusedError) error {
 func (a *authenticator) redeem(
 	ctx context.Context, snap *Snapshot, provider identity.Provider, code identity.Code, nonce string,
 ) (auth.Caller, error) {
+	if code.Device != "" {
+		if err := a.logins.AdmitDevicePoll(code.Device); err != nil {
+			return auth.Caller{}, err
+		}
+	}
+
 	tokens, err := a.issuers.Redeem(ctx, provider, code)
 	if refused, ok := errors.AsType[*identity.RefusedError](err); ok {
 		return auth.Caller{}, explainRefusal(refused)
@@ -225,8 +231,8 @@ func openIDProvider(snap *Snapshot, name string) (identity.Provider, error) {
 
 // StartLogin returns the authorization URL, client ID and scopes with which a client starts an OpenID login in a
 // browser. It returns an *apierr.Error unless the request selects exactly one OpenID provider, and model.ErrUnavailable
-// if that provider can't be reached. If the provider refuses a device flow, the error is an *apierr.Error too. source
-// is the client's address.
+// if that provider can't be reached. If the provider refuses a device flow, or the client has started too many, the
+// error is an *apierr.Error too. source is the client's address.
 func (c *Control) StartLogin(ctx context.Context, source string, req client.LoginRequest) (client.LoginStart, error) {
 	snap, err := c.Snapshot()
 	if err != nil {
@@ -259,7 +265,7 @@ func (c *Control) StartLogin(ctx context.Context, source string, req client.Logi
 		return start, nil
 	}
 
-	slot, err := c.logins.AcquireExternal(ctx, source)
+	slot, err := c.logins.AdmitDeviceStart(ctx, source)
 	if err != nil {
 		return client.LoginStart{}, c.loginError(err)
 	}

@@ -99,6 +99,9 @@ func (s *Server) intercept(next http.Handler) http.Handler {
 		}
 		if override != "" {
 			w.Header().Set("Content-Type", "application/json")
+			if strings.HasPrefix(override, `{"error"`) {
+				w.WriteHeader(http.StatusBadRequest)
+			}
 			_, _ = w.Write([]byte(override))
 			return
 		}
@@ -127,6 +130,7 @@ func (s *Server) Hang(until <-chan struct{}) {
 
 // Answer makes the issuer respond to requests for a URL path with the JSON in text. If text has the form
 // "redirect:URL", the issuer redirects to that URL instead. An empty string restores the normal response.
+// A text that is an OAuth error gets status 400.
 func (s *Server) Answer(path, text string) {
 	s.set(func() { s.overrides[path] = text })
 }
