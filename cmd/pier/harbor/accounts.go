@@ -91,22 +91,33 @@ func (t *translation) addUsers(users []user) {
 		name := t.userName(u.Username)
 		t.taken[strings.ToLower(name)] = true
 
-		if err := auth.CheckName(name); err != nil {
+		switch err := auth.CheckName(name); {
+		case err != nil:
 			omit(&t.global, "a user with all memberships, because of the %v", err)
-			continue
-		}
-		if t.usersChoseNames || bearers[strings.ToLower(name)] > 1 {
+		case !t.settings.hasReliableNames() || bearers[strings.ToLower(name)] > 1:
 			omit(&t.global, "the user %q with all memberships, because the name may be somebody else's in Pier", u.Username)
-			continue
+		default:
+			t.Users = append(t.Users, name)
+			names = fmt.Appendln(names, name)
 		}
 
-		t.Users = append(t.Users, name)
-		names = fmt.Appendln(names, name)
 		if u.IsAdmin {
-			t.global.Grants = append(t.global.Grants, client.Grant{Subject: name, Right: "admin", Pattern: pattern.All})
+			t.grantToUser(&t.global, client.Grant{Subject: u.Username, Right: "admin", Pattern: pattern.All})
 		}
 	}
 	t.files["users.txt"] = names
+}
+
+// grantToUser adds a grant for one of Harbor's users to a file, or only lists it if that user is left out.
+func (t *translation) grantToUser(file *apply.File, g client.Grant) {
+	name := t.userName(g.Subject)
+	if !slices.Contains(t.Users, name) {
+		t.ManualGrants = append(t.ManualGrants, g)
+		return
+	}
+
+	g.Subject = name
+	file.Grants = append(file.Grants, g)
 }
 
 // addMembers grants the members of a project what their roles allow.
@@ -117,10 +128,16 @@ func (t *translation) addMembers(file *apply.File, p project, members []member) 
 		switch permissions := rolePermissions[m.Role]; {
 		case permissions == nil:
 			omit(file, "the member %q, because the role %q is unknown", m.Name, m.Role)
+		case m.Type == "g" && t.settings.ignoresGroup(m.Name):
+			omit(file, "the group %q, because Harbor's oidc_group_filter ignores it", m.Name)
 		case m.Type == "g":
 			grant(file, auth.GroupSubject(t.groupName(m)), p, permissions...)
-		case m.ID != builtInAdministrator && slices.Contains(t.Users, t.userName(m.Name)):
-			grant(file, t.userName(m.Name), p, permissions...)
+		case m.ID != builtInAdministrator:
+			var personal apply.File
+			grant(&personal, m.Name, p, permissions...)
+			for _, g := range personal.Grants {
+				t.grantToUser(file, g)
+			}
 		}
 	}
 }
@@ -176,10 +193,11 @@ func (t *translation) addRobots(file *apply.File, robots []robot) {
 
 	// A system robot gets a prefix too, so that it doesn't take over a robot of Pier with a common name such as backup.
 	prefix := cmp.Or(file.Namespace, "harbor") + "-"
+	robotPrefix := t.settings.text("robot_name_prefix")
 
 	for _, r := range robots {
 		t.taken[r.Name] = true // A login must differ from all names.
-		shortName := strings.TrimPrefix(strings.TrimPrefix(r.Name, t.robotPrefix), file.Namespace+"+")
+		shortName := strings.TrimPrefix(strings.TrimPrefix(r.Name, robotPrefix), file.Namespace+"+")
 		name := t.claim(prefix+slug(shortName), r.ID)
 
 		entry := apply.Robot{Name: name, Login: r.Name, Expires: "never"}

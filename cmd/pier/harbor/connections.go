@@ -1,13 +1,16 @@
 package harbor
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"pier/api/client"
 	"pier/cmd/pier/apply"
+	"pier/images"
 	"pier/images/remote"
 	"pier/images/webhook"
+	"pier/internal/egress"
 )
 
 type hook struct {
@@ -34,9 +37,12 @@ type registry struct {
 
 const insecureComment = "the unchecked certificate for %q, because Pier always checks; add its `ca` if necessary"
 
-// addWebhook adds a project's webhook to the administrators' file, since owners may reach only approved hosts.
-func (t *translation) addWebhook(p project, h hook) {
-	file := &t.global
+// maxWebhookStem leaves room for the ID that claim may append to a webhook's name.
+const maxWebhookStem = 56
+
+// addWebhook adds a webhook to its project's file, so that the team keeps it, and it reaches only allowed hosts.
+func (t *translation) addWebhook(file *apply.File, p project, h hook) {
+	stem := fmt.Sprintf("%.*s", maxWebhookStem, p.Name+"-"+slug(h.Name))
 	label := p.Name + "/" + h.Name
 
 	others := slices.DeleteFunc(slices.Clone(h.Events), func(event string) bool { return event == "PUSH_ARTIFACT" })
@@ -45,23 +51,33 @@ func (t *translation) addWebhook(p project, h hook) {
 	}
 
 	for _, target := range h.Targets {
+		host := webhook.Webhook{URL: target.Address}.Host()
+
 		switch {
 		case len(others) == len(h.Events):
 			continue
-		case !h.Enabled:
+		case !h.Enabled || t.settings.text("notification_enable") == "false":
 			omit(file, "the webhook %q, because it is disabled", label)
 			continue
 		case target.Format == "CloudEvents":
 			omit(file, "the webhook %q, because Pier's CloudEvents have other fields", label)
 			continue
-		case len(file.Webhooks) == webhook.MaxWebhooks:
-			omit(file, "the webhook %q, because administrators can have no more; add it to its project's file", label)
+		case len(file.Webhooks) == images.MaxPerTeam || len(t.WebhookHosts) == images.MaxForAllTeams:
+			omit(file, "the webhook %q, because teams can have no more", label)
+			continue
+		case len(p.Name) >= maxWebhookStem:
+			omit(file, "the webhook %q, because its project's name is too long", label)
+			continue
+		case !egress.Hosts{host}.Allows(target.Address):
+			omit(file, "the webhook %q, because its host is invalid", label)
 			continue
 		case target.Insecure:
 			omit(file, insecureComment, label)
 		}
 
-		name := t.claim(slug(label), h.ID)
+		name := t.claim(stem, h.ID)
+		t.WebhookHosts[name] = host
+
 		entry := apply.Webhook{Name: name, URLFile: t.addSecret(name+".url", target.Address)}
 		entry.SecretFile = t.addSecret(name+".header", target.AuthHeader)
 		entry.Registry = t.client.Name().Host()

@@ -3,5 +3,6 @@
 //
 // FindListing gives `pier import` the push times and the untagged images. Translate turns Harbor's configuration into
 // files for `pier apply`, and is the place to start reading. One rule decides every doubtful case there: the files
-// never grant more or delete more than Harbor did, and a comment says what they leave out.
+// leave out what could grant more or delete more than Harbor did, and a comment says so. What collides with Pier's own
+// images or configuration goes into separate files.
 package harbor

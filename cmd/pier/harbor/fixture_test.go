@@ -113,7 +113,7 @@ func (m *migration) translate(dir string) (Summary, error) {
 	m.Must(err)
 	defer c.CloseIdleConnections()
 
-	return Translate(m.T.Context(), c, dir)
+	return Translate(m.T.Context(), c, m.Nodes[0].Control(), dir)
 }
 
 func (m *migration) addUsers(names ...string) {

@@ -109,7 +109,8 @@ func (l *listing) Repositories(ctx context.Context) (names []string, _ error) {
 
 // Images lacks the platforms of indexes and the attachments, which a transfer finds by itself.
 func (l *listing) Images(ctx context.Context, repo string) (images []transfer.Image, _ error) {
-	projectName, name, _ := strings.Cut(l.client.Name().Absolute(repo), "/")
+	repo = l.client.Name().Absolute(repo)
+	projectName, _, _ := strings.Cut(repo, "/")
 	if _, isChecked := l.checked.LoadOrStore(projectName, true); !isChecked {
 		l.checkRetention(ctx, projectName)
 	}
@@ -123,9 +124,7 @@ func (l *listing) Images(ctx context.Context, repo string) (images []transfer.Im
 		}
 	}
 
-	// Harbor wants the slashes of a nested name escaped twice.
-	path := "/projects/" + projectName + "/repositories/" + url.PathEscape(url.PathEscape(name)) + "/artifacts?sort=id"
-	err := list(ctx, l.client, path, &artifacts)
+	err := list(ctx, l.client, artifactsPath(repo), &artifacts)
 	if errors.Is(err, errRefused) {
 		l.warnOnce("this account may not list the artifacts of %q, so the import misses untagged images and push times "+
 			"there, and a dry run misses sizes; give it Harbor's permission List Artifact", projectName)
@@ -141,6 +140,12 @@ func (l *listing) Images(ctx context.Context, repo string) (images []transfer.Im
 		}
 	}
 	return images, err
+}
+
+// artifactsPath returns the path that lists a repository. Harbor wants the slashes of a nested name escaped twice.
+func artifactsPath(repo string) string {
+	projectName, name, _ := strings.Cut(repo, "/")
+	return "/projects/" + projectName + "/repositories/" + url.PathEscape(url.PathEscape(name)) + "/artifacts?sort=id"
 }
 
 // checkRetention warns if a project's retention may depend on pull times. A transfer lists all repositories before it

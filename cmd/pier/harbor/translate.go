@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -27,12 +28,20 @@ type Summary struct {
 	// Users must exist in Pier. Unless they are local, they come from an identity provider.
 	Users         []string `json:"users"`
 	UsersAreLocal bool     `json:"users_are_local"`
-	// NameClaim is the claim from which Harbor has taken the names of OpenID users.
-	NameClaim string `json:"name_claim,omitempty"`
+	// ManualGrants lists the grants of the users who are left out, by their names in Harbor.
+	ManualGrants []client.Grant `json:"manual_grants,omitempty"`
+	// LoginSettings holds the settings by which Harbor restricts logins. The files don't configure a provider.
+	LoginSettings map[string]string `json:"login_settings"`
 	// Groups maps the name or DN of each of the identity provider's groups to the name that the files use.
 	Groups map[string]string `json:"groups"`
 	// Secrets maps each file that the user has to supply to the login whose secret belongs there.
 	Secrets map[string]string `json:"secrets"`
+	// WebhookHosts maps each webhook to its host, which an administrator has to allow.
+	WebhookHosts map[string]string `json:"webhook_hosts"`
+	// Collisions describes what Pier already has under Harbor's names.
+	Collisions []string `json:"collisions,omitempty"`
+	// Held names the files with the colliding entries, which `pier apply` skips when it reads the directory.
+	Held []string `json:"held,omitempty"`
 }
 
 // translation holds what has been read from Harbor as a whole, and the result so far.
@@ -40,35 +49,56 @@ type translation struct {
 	Summary
 	client *remote.Client
 
-	projects    []project
-	groups      []group
-	registries  []registry
-	allowlist   allowlist
-	robotPrefix string
-	// usersChoseNames is set if Harbor lets the users of an OpenID provider pick any name.
-	usersChoseNames bool
+	projects   []project
+	groups     []group
+	registries []registry
+	allowlist  allowlist
+	settings   configuration
 
 	// global is the administrators' file. It also gets those parts of a project that its owners can't manage in Pier.
-	global apply.File
-	files  map[string][]byte
-	taken  map[string]bool // the names of accounts and webhooks, in lower case
+	global     apply.File
+	held       apply.File // the entries that collisions have removed from global
+	namespaces []*namespace
+	files      map[string][]byte
+	taken      map[string]bool // the names of accounts and webhooks, in lower case
+}
+
+// namespace is a translated project.
+type namespace struct {
+	project
+	repositories []repository
+	file         *apply.File
+	fileName     string
+}
+
+func newTranslation(c *remote.Client) *translation {
+	summary := Summary{
+		LoginSettings: map[string]string{},
+		Groups:        map[string]string{},
+		Secrets:       map[string]string{},
+		WebhookHosts:  map[string]string{},
+	}
+	return &translation{Summary: summary, client: c, files: map[string][]byte{}, taken: map[string]bool{}}
 }
 
 // Translate reads Harbor's configuration as an administrator, and writes files for `pier apply` into a new directory.
 // If any request fails, it writes nothing, because a missing rule could make the others delete too much.
-func Translate(ctx context.Context, c *remote.Client, dir string) (Summary, error) {
-	t := &translation{
-		Summary: Summary{Groups: map[string]string{}, Secrets: map[string]string{}},
-		client:  c,
-		files:   map[string][]byte{},
-		taken:   map[string]bool{},
-	}
+// It reads Pier as an administrator too, to find collisions.
+func Translate(ctx context.Context, c *remote.Client, pier *client.Client, dir string) (Summary, error) {
+	t := newTranslation(c)
 
 	err := t.run(ctx)
 	if errors.Is(err, errRefused) {
 		return Summary{}, fmt.Errorf("%w; the source must be Harbor 2, and --user one of its administrators", err)
 	}
 	if err != nil {
+		return Summary{}, err
+	}
+
+	if err := t.holdCollisions(ctx, pier, dir); err != nil {
+		return Summary{}, err
+	}
+	if err := t.saveAll(); err != nil {
 		return Summary{}, err
 	}
 
@@ -85,17 +115,10 @@ func Translate(ctx context.Context, c *remote.Client, dir string) (Summary, erro
 
 func (t *translation) run(ctx context.Context) error {
 	// This request comes first, because other accounts would get shortened lists instead of a refusal.
-	var settings struct {
-		AuthMode    struct{ Value string } `json:"auth_mode"`
-		RobotPrefix struct{ Value string } `json:"robot_name_prefix"`
-		AutoOnboard struct{ Value bool }   `json:"oidc_auto_onboard"`
-		NameClaim   struct{ Value string } `json:"oidc_user_claim"`
-	}
-	if _, err := get(ctx, t.client, "/configurations", &settings); err != nil {
+	if _, err := get(ctx, t.client, "/configurations", &t.settings); err != nil {
 		return err
 	}
-	t.UsersAreLocal = settings.AuthMode.Value == "db_auth"
-	t.robotPrefix = settings.RobotPrefix.Value
+	t.UsersAreLocal = t.settings.text("auth_mode") == "db_auth"
 
 	var users []user
 	var robots []robot
@@ -112,12 +135,8 @@ func (t *translation) run(ctx context.Context) error {
 		return err
 	}
 
-	if settings.AuthMode.Value == "oidc_auth" {
-		t.NameClaim = cmp.Or(settings.NameClaim.Value, "name")
-		t.usersChoseNames = !settings.AutoOnboard.Value
-	}
-
 	omit(&t.global, "keeping untagged images that arise later, because they expire in Pier; see `pier image in-use`")
+	t.listLoginSettings()
 	t.addUsers(users)
 	for _, p := range t.projects {
 		if err := t.addProject(ctx, p); err != nil {
@@ -129,7 +148,7 @@ func (t *translation) run(ctx context.Context) error {
 	for _, r := range replications {
 		omit(&t.global, "the replication rule %q, because Pier's mirrors select and name images differently", r.Name)
 	}
-	return t.save("global.yaml", t.global)
+	return nil
 }
 
 // addProject reads and translates a project, which becomes a namespace with a file of its own.
@@ -169,7 +188,7 @@ func (t *translation) addProject(ctx context.Context, p project) error {
 	addPolicies(file, repositories, immutability, retention)
 
 	for _, h := range hooks {
-		t.addWebhook(p, h)
+		t.addWebhook(file, p, h)
 	}
 	for _, r := range t.registries {
 		if r.ID == p.RegistryID {
@@ -188,7 +207,9 @@ func (t *translation) addProject(ctx context.Context, p project) error {
 	}
 
 	t.Projects++
-	return t.save("project-"+p.Name+".yaml", *file)
+	translated := &namespace{project: p, repositories: repositories, file: file, fileName: "project-" + p.Name + ".yaml"}
+	t.namespaces = append(t.namespaces, translated)
+	return nil
 }
 
 // settingReasons says why a project's settings have no equivalent.
@@ -247,7 +268,23 @@ func omit(file *apply.File, format string, args ...any) {
 	}
 }
 
+func (t *translation) saveAll() error {
+	err := t.save("global.yaml", t.global)
+	if !reflect.ValueOf(t.held).IsZero() {
+		err = errors.Join(err, t.save("global.yaml"+heldSuffix, t.held))
+	}
+
+	for _, p := range t.namespaces {
+		err = errors.Join(err, t.save(p.fileName, *p.file))
+	}
+	return err
+}
+
 func (t *translation) save(name string, file apply.File) error {
+	if strings.HasSuffix(name, heldSuffix) {
+		t.Held = append(t.Held, name)
+	}
+
 	var text bytes.Buffer
 	err := file.Write(&text)
 

@@ -4,12 +4,15 @@ import (
 	"bytes"
 	"flag"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"pier/api/client"
 	"pier/cmd/pier/apply"
 	"pier/test/kit/ociclient"
 	"pier/test/kit/tier"
@@ -33,6 +36,9 @@ func TestTranslationAppliesAndKeepsTheRobotsLogins(t *testing.T) {
 			m.Must(os.WriteFile(filepath.Join(dir, path), []byte(secret), 0o600))
 		}
 
+		limits := client.OwnerLimitsChange{AllowHosts: slices.Collect(maps.Values(summary.WebhookHosts))}
+		m.Must(client.SetOwnerLimits.Run(t.Context(), m.Nodes[0].Control(), limits))
+
 		got := fmt.Sprintf("%+v\n", summary)
 		paths, _ := filepath.Glob(dir + "/*.yaml")
 		for _, path := range paths {
@@ -52,6 +58,13 @@ func TestTranslationAppliesAndKeepsTheRobotsLogins(t *testing.T) {
 		}
 		if want, _ := os.ReadFile("testdata/translation.golden"); got != string(want) {
 			t.Error("the files differ from testdata/translation.golden; run with -update, and read the diff")
+		}
+
+		if strings.Contains(got, "disabled:") {
+			t.Error("the files have the key disabled, want it omitted so that a revocation lasts")
+		}
+		if again, _ := m.translateAnew(); len(again.Collisions) > 0 {
+			t.Errorf("collisions with the applied files = %q, want none", again.Collisions)
 		}
 
 		// Each robot must keep access to only its own project, although a naive translation would name all three a-b-c.
@@ -103,8 +116,9 @@ func TestUntranslatableAccountsGetNoGrants(t *testing.T) {
 	pushOnly := robotWith(access{Resource: "repository", Action: "push"})
 
 	team := project{Name: "team"}
-	tr := &translation{projects: []project{team}, files: map[string][]byte{}, taken: map[string]bool{}}
-	tr.Secrets = map[string]string{}
+	tr := newTranslation(nil)
+	tr.settings = configuration{"auth_mode": {"ldap_auth"}}
+	tr.projects = []project{team}
 	tr.addRobots(&tr.global, []robot{expired, legacy, denied, pushOnly})
 
 	for _, name := range []string{"anonymous", "authenticated", "group:admins", "x\ngrants: []"} {
@@ -121,12 +135,13 @@ func TestUntranslatableAccountsGetNoGrants(t *testing.T) {
 }
 
 func TestOnlyUnambiguousNamesOfAProviderAreKept(t *testing.T) {
-	for usersChoseNames, want := range map[bool]string{false: "[john_doe]", true: "[]"} {
-		tr := &translation{usersChoseNames: usersChoseNames, files: map[string][]byte{}, taken: map[string]bool{}}
+	for mode, want := range map[string]string{"ldap_auth": "[john_doe]", "oidc_auth": "[]", "uaa_auth": "[]"} {
+		tr := newTranslation(nil)
+		tr.settings = configuration{"auth_mode": {mode}}
 		tr.addUsers([]user{{Username: "John_Doe"}, {Username: "Alex"}, {Username: "alex"}})
 
 		if got := fmt.Sprint(tr.Users); got != want {
-			t.Errorf("users = %s when self-chosen names are %t, want %s", got, usersChoseNames, want)
+			t.Errorf("users = %s with %s, want %s", got, mode, want)
 		}
 	}
 }

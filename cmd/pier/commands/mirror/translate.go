@@ -27,9 +27,13 @@ func (o *importOptions) translate(source string) error {
 	}
 	defer c.CloseIdleConnections()
 
-	summary, err := harbor.Translate(o.Context(), c, o.translateTo)
+	summary, err := harbor.Translate(o.Context(), c, o.Client(), o.translateTo)
 	if err != nil {
 		return err
+	}
+
+	for _, collision := range summary.Collisions {
+		o.Warn(collision)
 	}
 	return o.Print(summary, func(w io.Writer) { printTranslation(w, summary, o.translateTo) })
 }
@@ -44,11 +48,20 @@ func printTranslation(w io.Writer, s harbor.Summary, dir string) {
 	}
 
 	fmt.Fprintln(w, "What is left to do:")
+	if len(s.Collisions) > 0 {
+		fmt.Fprintf(w, "  - resolve %s with Pier before you import or apply\n", cli.Counted(len(s.Collisions), "collision"))
+	}
+	for _, name := range s.Held {
+		fmt.Fprintf(w, "  - review %s, which is held back because of a collision\n", filepath.Join(dir, name))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.LoginSettings)) {
+		fmt.Fprintf(w, "  - check Pier's logins against Harbor's setting %q: %q\n", name, s.LoginSettings[name])
+	}
 	if len(s.Users) > 0 {
 		fmt.Fprintf(w, "  - add %s in %s: %s\n", users, filepath.Join(dir, "users.txt"), strings.Join(s.Users, ", "))
 	}
-	if len(s.Users) > 0 && s.NameClaim != "" {
-		fmt.Fprintf(w, "  - give the provider --name-claim %q, so that these names mean the same people\n", s.NameClaim)
+	for _, g := range s.ManualGrants {
+		fmt.Fprintf(w, "  - find out who Harbor's %q is in Pier, and grant %s on %s\n", g.Subject, g.Right, g.Pattern)
 	}
 	for _, group := range slices.Sorted(maps.Keys(s.Groups)) {
 		fmt.Fprintf(w, "  - map the provider's group %q to %s\n", group, s.Groups[group])
@@ -56,5 +69,8 @@ func printTranslation(w io.Writer, s harbor.Summary, dir string) {
 	for _, path := range slices.Sorted(maps.Keys(s.Secrets)) {
 		fmt.Fprintf(w, "  - put the secret of %q into %s\n", s.Secrets[path], filepath.Join(dir, path))
 	}
-	fmt.Fprintf(w, "  - after the final import, run `pier apply -f %s`\n", dir)
+	for _, name := range slices.Sorted(maps.Keys(s.WebhookHosts)) {
+		fmt.Fprintf(w, "  - allow the host %s for teams, or delete the webhook %s\n", s.WebhookHosts[name], name)
+	}
+	fmt.Fprintf(w, "  - run `pier apply -f %s` if the final import is done; otherwise, translate again after it\n", dir)
 }
