@@ -62,7 +62,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 		{"certificate", client.LevelProblem, "tls.crt", write("tls.crt", "broken"), goodCert},
 		{"certificate", client.LevelProblem, "expired at", cert("registry.lan", -time.Hour), goodCert},
 		{"certificate", client.LevelWarning, "expires at", cert("registry.lan", 48*time.Hour), goodCert},
-		{"hostnames", client.LevelWarning, "registry.lan", cert("other.lan", month), goodCert},
+		{"hostnames", client.LevelProblem, "registry.lan", cert("other.lan", month), goodCert},
 		{"client-ca", client.LevelProblem, "previous CAs", write("clients.crt", ""), goodCA},
 		{"client-ca", client.LevelWarning, "expires at", endingCA, goodCA},
 		{"secret", client.LevelProblem, "mode 0604", chmod(secret, 0o604), chmod(secret, 0o600)},
