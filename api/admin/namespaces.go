@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/api/httpauth"
 	"pier/images/propose"
+	"pier/internal/pattern"
 )
 
 // namespaces lists, adds and removes namespaces. They have no records: a grant of the owner permission creates one.
@@ -57,8 +58,26 @@ func (ns namespaces) list(ctx context.Context, s *httpauth.Session, _ client.Non
 }
 
 func (ns namespaces) add(ctx context.Context, s *httpauth.Session, in client.NamespaceRequest) (client.None, error) {
-	warn := func(owner client.Grant) { grantChecker(ns).warnOfNewNamespace(ctx, s, owner) }
+	warn := func(owner client.Grant) {
+		ns.adviseOnExistingImages(ctx, s, owner)
+		grantChecker(ns).warnOfNewNamespace(ctx, s, owner)
+	}
 	return client.None{}, ns.accounts.AddNamespace(ctx, s, in, warn)
+}
+
+// adviseOnExistingImages says which repositories a new namespace has handed to its owner.
+func (ns namespaces) adviseOnExistingImages(ctx context.Context, s *httpauth.Session, owner client.Grant) {
+	// The namespace exists even if these lookups fail.
+	repos, _ := managedRepositories(ctx, s, owner.Pattern, math.MaxInt)
+	deleted, _, _ := ns.state.DeletedRepositories(pattern.Pattern(owner.Pattern), "", pageSize, s.MayPull)
+	for _, entry := range deleted {
+		repos = append(repos, string(entry.Repo)+" (in the trash)")
+	}
+
+	if len(repos) > 0 {
+		readers := client.NewReaders{Subjects: []string{owner.Subject}}
+		s.Advise([]string{readers.Describe(repos...)}, "")
+	}
 }
 
 func (ns namespaces) previewRemoval(ctx context.Context, s *httpauth.Session, in client.NameRequest) ([]string, error) {

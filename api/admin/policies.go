@@ -421,8 +421,11 @@ func clientInversion(inversion images.Inversion) client.Inversion {
 	}
 }
 
-// rulesAfterRename compares the policy rules that apply to a repository under its old name and under its new name.
-func (rs Repositories) rulesAfterRename(s *httpauth.Session, in client.RepositoryRequest) (client.RuleChange, error) {
+// rulesAfterRename compares the policy rules that apply to a repository under its old name and under its new name, and
+// says who has gained access.
+func (rs Repositories) rulesAfterRename(
+	s *httpauth.Session, in client.RepositoryRequest, readers client.ReadersRequest,
+) (client.RuleChange, error) {
 	before, _, err := rs.state.PoliciesOf(oci.Repo(in.Repository))
 	if err != nil {
 		return client.RuleChange{}, err
@@ -432,5 +435,8 @@ func (rs Repositories) rulesAfterRename(s *httpauth.Session, in client.Repositor
 	if err != nil {
 		return client.RuleChange{}, err
 	}
-	return compareRules(s, in.To, before, after), nil
+
+	change := compareRules(s, in.To, before, after)
+	change.NewReaders, err = s.NewReaders(readers)
+	return change, err
 }

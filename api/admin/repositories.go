@@ -43,6 +43,7 @@ func (rs Repositories) routes() []route {
 		callRoute(client.GetReadme, latest(do(rs.getReadme))),
 		callRoute(client.SetRepository, rs.setRepository),
 		callRoute(client.DeleteRepository, rs.deleteRepository),
+		callRoute(client.PreviewReaders, latest(previewReaders)),
 		callRoute(client.RenameRepository, rs.renameRepository),
 		callRoute(client.RestoreRepository, rs.restoreRepository),
 		callRoute(client.ListTrash, latest(rs.listTrash)),
@@ -144,7 +145,7 @@ func (rs Repositories) renameRepository(
 	}
 
 	warnIfStranded(s, stranded)
-	return rs.rulesAfterRename(s, in)
+	return rs.rulesAfterRename(s, in, client.ReadersRequest{Repository: in.To, From: in.Repository})
 }
 
 func (rs Repositories) restoreRepository(
@@ -163,7 +164,23 @@ func (rs Repositories) restoreRepository(
 	}
 
 	warnIfStranded(s, stranded)
-	return rs.rulesAfterRename(s, in)
+
+	// The grants may have changed since the deletion, so the old name doesn't tell who could read the images.
+	return rs.rulesAfterRename(s, in, client.ReadersRequest{Repository: in.To})
+}
+
+func previewReaders(_ context.Context, s *httpauth.Session, in client.ReadersRequest) (client.NewReaders, error) {
+	if in.From != "" {
+		from, err := oci.ParseRepo(in.From)
+		if err != nil {
+			return client.NewReaders{}, err
+		}
+		if err := s.Also(httpauth.Pull, from); err != nil {
+			return client.NewReaders{}, err
+		}
+	}
+
+	return s.NewReaders(in)
 }
 
 // warnIfStranded warns the caller about formerly mirrored images whose missing layers can no longer be fetched.

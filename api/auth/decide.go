@@ -278,14 +278,13 @@ func (p *Permissions) everywhere(caller Caller, want Right) bool {
 		return false
 	}
 
-	for _, subject := range caller.Subjects() {
-		tree := p.grants[subject]
-		if tree != nil && tree.deep != nil && tree.deep.hasGrant(want) {
-			return true
-		}
-	}
+	isGranted := func(subject string) bool { return p.isGrantedEverywhere(subject, want) }
+	return slices.ContainsFunc(caller.Subjects(), isGranted)
+}
 
-	return false
+func (p *Permissions) isGrantedEverywhere(subject string, want Right) bool {
+	tree := p.grants[subject]
+	return tree != nil && tree.deep != nil && tree.deep.hasGrant(want)
 }
 
 // Prefixes returns name prefixes that together cover every repository on which the caller has a permission. They may

@@ -77,6 +77,7 @@ func (t *Target) RestoreRepositories(
 		Thorough:  true,
 		Partial:   transfer.WithoutLayers, // A pull-through cache has only what clients have pulled.
 		Holders:   source.holders,
+		Approve:   t.Approve,
 		Progress:  func(r transfer.Result) { progress(int64(r.Fraction()*float64(totalBytes)), totalBytes) },
 	})
 

@@ -84,6 +84,8 @@ type Target struct {
 	OnStep StepProgress
 	// OnWarning, unless it is nil, is told about a repair that the user should know of.
 	OnWarning func(text string)
+	// Approve, unless it is nil, can stop RestoreRepositories before it changes anything; see transfer.Options.
+	Approve func(repos []string) error
 }
 
 // Options configures the encryption of a target and the connection to it. All fields are optional.

@@ -92,8 +92,8 @@ type Call[In, Out any] struct {
 	// Repo returns the repository on which the caller needs the permission. The client also sends that name as the
 	// "repository" query parameter. Repo is nil for calls that aren't authorized per repository.
 	Repo func(In) string
-	// To returns the new name of a renamed repository, on which the caller also needs permissions. The function may be
-	// nil.
+	// To returns the other name of a renamed repository, on which the caller also needs permissions. The function may
+	// be nil.
 	To func(In) string
 	// Target summarizes what a request changes, for the audit log. The result must not contain secrets. Target may be
 	// nil.

@@ -205,6 +205,8 @@ type RuleChange struct {
 	Ended []Rule `json:"ended,omitempty"`
 	// Began lists the rules that newly apply.
 	Began []Rule `json:"began,omitempty"`
+	// NewReaders says who gains access to a repository that is renamed or restored. It is omitted if nobody does.
+	NewReaders NewReaders `json:"new_readers,omitzero"`
 }
 
 // CompareRules returns the difference between the policies that apply before and after a change. Both lists must be in

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"pier/api/client"
 )
 
 // Notice is a flash message that tells the visitor the result of submitting a form. The message reaches the next page
@@ -36,6 +38,10 @@ const (
 	Renamed           = "Renamed %s to %s."
 	RulesEnded        = "These rules no longer apply: %s."
 	RulesBegan        = "These rules apply now: %s."
+	BecomesPublic     = "The images become public: anyone can pull them without logging in."
+	BecomesInternal   = "The images become readable for every account."
+	BecomesReadable   = "The images become readable for %s."
+	HasHiddenReaders  = "The images become readable for accounts whose grants you can't see."
 	SavedPolicy       = "Saved the policy of %s."
 	Purged            = "Permanently deleted %s. Earlier backups and pulled copies aren't affected."
 	ChangedPassword   = "Your password was changed."
@@ -60,16 +66,35 @@ const (
 // noticeTexts lists the sentences that TakeNotice accepts from a cookie.
 var noticeTexts = []string{
 	RestoredTags, TagsAreTaken, NotRestored, MoreToRestore, ChangedPassword,
+	BecomesPublic, BecomesInternal, BecomesReadable, HasHiddenReaders,
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
 	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
 	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked, ClientsFallBack, PreventFallback,
+}
+
+// ReadersNotice says who gains access to images. It is empty if nobody does.
+func ReadersNotice(readers client.NewReaders) Notice {
+	var notice Notice
+	switch {
+	case readers.IsPublic():
+		notice = Say(BecomesPublic)
+	case readers.IsInternal():
+		notice = Say(BecomesInternal)
+	case len(readers.Subjects) > 0:
+		notice = Say(BecomesReadable, strings.Join(readers.Subjects, ", "))
+	}
+
+	if readers.Others {
+		notice = append(notice, Say(HasHiddenReaders)...)
+	}
+	return notice
 }
 
 const (
 	noticeCookie = "notice"
 	// noticeMaxAge is how many seconds a browser keeps a notice that hasn't been shown yet.
 	noticeMaxAge = 60
-	// maxNoticeValue limits each value in a notice, in bytes. A notice has up to four long values, and must fit in a
+	// maxNoticeValue limits each value in a notice, in bytes. A notice has up to five long values, and must fit in a
 	// cookie of 4 KiB.
 	maxNoticeValue = 450
 )

@@ -200,9 +200,14 @@ type Confirmation struct {
 	// NewName is set for a rename, and Rules then says how the repository's rules would change.
 	NewName string
 	Rules   client.RuleChange
+	// Restore is set if the repository comes back from the trash, as NewName.
+	Restore bool
 	// Back is the URL to which the visitor returns after confirming or canceling.
 	Back string
 }
+
+// Readers says who would gain access.
+func (c Confirmation) Readers() Notice { return ReadersNotice(c.Rules.NewReaders) }
 
 // HasRiskyRules reports whether the policies of the new name could delete or block images.
 func (c Confirmation) HasRiskyRules() bool { return c.Rules.MayDelete() || c.Rules.MayBlock() }

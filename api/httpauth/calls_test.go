@@ -77,7 +77,9 @@ var calls = map[string]string{
 	"POST /collection/now": repoAdmins,
 	"POST /images/purge":   repoAdmins,
 
-	"GET /policies":       managers,
+	"GET /policies":           managers,
+	"GET /repository/readers": pushers,
+
 	"GET /policy/explain": pullers,
 	"POST /policy/set":    managers,
 	"POST /policy/remove": managers,

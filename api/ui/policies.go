@@ -325,6 +325,7 @@ func rulesNotice(change client.RuleChange) html.Notice {
 	}
 
 	return slices.Concat(
+		html.ReadersNotice(change.NewReaders),
 		listNotice(html.RulesEnded, describe(change.Ended)),
 		listNotice(html.RulesBegan, describe(change.Began)),
 	)

@@ -213,7 +213,8 @@ func parseRepository(form url.Values) client.RepositoryRequest {
 }
 
 // askIfRisky shows the question before a change to a whole repository, if the change could harm running images or
-// immutable tags, or if the question's rules could. It reports whether it has handled the request.
+// immutable tags, if the question's rules could, or if it publishes them. It reports whether it has handled
+// the request.
 func (p repositoryForms) askIfRisky(w http.ResponseWriter, r *http.Request, question html.Confirmation) (bool, error) {
 	if r.PostForm.Has("confirmed") {
 		return false, nil
@@ -227,15 +228,19 @@ func (p repositoryForms) askIfRisky(w http.ResponseWriter, r *http.Request, ques
 		return true, err
 	}
 
-	if !preview.NeedsWarning() && !question.HasRiskyRules() {
+	if !preview.NeedsWarning() && !question.HasRiskyRules() && !question.Rules.NewReaders.IsPublic() {
 		return false, nil
 	}
 
 	question.Preview = preview
 	question.Back = html.Path(question.Repository, "") + "?tab=settings"
+	return true, p.ask(w, r, question)
+}
 
-	info.Object = request.Object{} // The question is no change, so it stays out of the audit log.
-	return true, p.write(w, r, http.StatusOK, nil, question)
+// ask responds to a form with a question.
+func (p *UI) ask(w http.ResponseWriter, r *http.Request, question html.Confirmation) error {
+	request.Of(w).Object = request.Object{} // The question is no change, so it stays out of the audit log.
+	return p.write(w, r, http.StatusOK, nil, question)
 }
 
 // isUnexpected reports whether a preview has failed for another reason than a missing permission. The change itself
@@ -252,6 +257,12 @@ func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 	rules, err := in.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
 		return admin.CallFromPage(p.admin, info, r, client.ExplainPolicy, name)
 	})
+	if isUnexpected(err) {
+		return err
+	}
+
+	names := client.ReadersRequest{Repository: in.To, From: in.Repository}
+	rules.NewReaders, err = admin.CallFromPage(p.admin, info, r, client.PreviewReaders, names)
 	if isUnexpected(err) {
 		return err
 	}

@@ -97,6 +97,45 @@ func TestRiskyRenameNeedsConfirmation(t *testing.T) {
 	})
 }
 
+func TestFormsAskBeforeTheyPublishARepository(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		pushVersions(f, "team/app", "1")
+		f.User("root", "admin:**")
+		root := logIn(f, n, "root")
+		submit(f, n, "/-/access/grant", root, "subject=anonymous", "right=pull", "pattern=base/**")
+
+		const rename, restore = "/-/repository/rename", "/-/repository/restore"
+		const app, public = "repository=team/app", "become public"
+
+		f.Seen(submit(f, n, rename, root, app, "name=base/app"), 200, public, `name="confirmed"`)
+		follow(f, submit(f, n, rename, root, app, "name=base/app", "confirmed=yes"), root, public)
+		follow(f, submit(f, n, rename, root, "repository=base/app", "name=team/app"), root, "!become")
+
+		submit(f, n, "/-/repository/delete", root, app)
+		f.Seen(submit(f, n, restore, root, app, "name=base/old"), 200, public, `action="`+restore)
+		follow(f, submit(f, n, restore, root, app, "name=base/old", "confirmed=yes"), root, "Restored base/old", public)
+	})
+}
+
+func TestRenameNamesOnlyTheGrantsThatAnOwnerMaySee(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		pushVersions(f, "team/app", "1")
+		f.User("root", "admin:**")
+		f.User("alice", "owner:team/**")
+		f.User("auditor", "pull:*/web")
+		// Leaving bob out would reveal that a hidden grant has let him read the old name.
+		f.User("bob", "pull:team/web", "pull:*/app")
+		alice := logIn(f, n, "alice")
+
+		follow(f, submit(f, n, "/-/repository/rename", alice, "repository=team/app", "name=team/web"), alice,
+			"readable for bob.", "accounts whose grants you can", "!auditor")
+	})
+}
+
 func TestRepositoryFormsRollBackDeleteAndRename(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

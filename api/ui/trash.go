@@ -5,10 +5,12 @@ import (
 	"net/http"
 	"net/url"
 
+	"pier/api/admin"
 	"pier/api/auth"
 	"pier/api/client"
 	"pier/api/html"
 	"pier/api/httpauth"
+	"pier/api/request"
 	"pier/internal/oci"
 )
 
@@ -17,8 +19,7 @@ type trashPage struct{ *UI }
 
 func (p trashPage) route() {
 	p.mux.Handle("GET /-/trash", p.page(needs(httpauth.Catalog), p.list))
-	p.mux.Handle("POST /-/repository/restore",
-		submitWithNotice(p.UI, client.RestoreRepository, parseRepository, restoredNotice))
+	p.mux.Handle("POST /-/repository/restore", p.form(p.restoreRepository))
 	p.mux.Handle("POST /-/tag/restore", submitWithNotice(p.UI, client.RestoreTags, parseDeletedTag, tagRestoredNotice))
 	p.mux.Handle("POST /-/trash/restore", p.form(p.restoreAll))
 	p.mux.Handle("POST /-/trash/empty", submitWithNotice(p.UI, client.Collect, parseEmptying, emptiedNotice))
@@ -82,8 +83,34 @@ func (p trashPage) item(s *httpauth.Session, deleted client.Deleted) html.TrashI
 	}
 }
 
-func restoredNotice(_ url.Values, in client.RepositoryRequest, out client.RuleChange) html.Notice {
-	return append(html.Say(html.Restored, cmp.Or(in.To, in.Repository)), rulesNotice(out)...)
+// restoreRepository restores a deleted repository. It asks first if the repository would be public.
+func (p trashPage) restoreRepository(w http.ResponseWriter, r *http.Request) error {
+	info := request.Of(w)
+	in := parseRepository(r.PostForm)
+	name := cmp.Or(in.To, in.Repository)
+
+	readers, err := admin.CallFromPage(p.admin, info, r, client.PreviewReaders, client.ReadersRequest{Repository: name})
+	if isUnexpected(err) {
+		return err
+	}
+
+	if readers.IsPublic() && !r.PostForm.Has("confirmed") {
+		return p.ask(w, r, html.Confirmation{
+			Repository: in.Repository,
+			NewName:    name,
+			Restore:    true,
+			Rules:      client.RuleChange{NewReaders: readers},
+			Back:       "/-/trash",
+		})
+	}
+
+	change, err := admin.CallFromPage(p.admin, info, r, client.RestoreRepository, in)
+	if err != nil {
+		return err
+	}
+
+	html.SetNotice(w, append(html.Say(html.Restored, name), rulesNotice(change)...))
+	return nil
 }
 
 func parseEmptying(form url.Values) client.CollectRequest {

@@ -67,7 +67,9 @@ var ownerCalls = map[string][]string{
 	"POST /in-use/set":         {`"images":["$repo:$tag","$repo@$digest"]`},
 	"POST /in-use/test":        {`"images":["$repo:$tag","$repo@$digest"]`},
 
-	"GET /policies":          {``},
+	"GET /policies":           {``},
+	"GET /repository/readers": {`"repository":"$repo"`, `"repository":"$repo","from":"$repo"`},
+
 	"GET /policy/explain":    {`"repository":"$repo"`},
 	"POST /policy/set":       policyTemplates,
 	"POST /policy/test":      policyTemplates,
