@@ -32,6 +32,8 @@ type comparison struct {
 	webhooks     []client.Webhook
 	dismissals   []client.AllowlistEntry
 	repositories []string
+	// withTrash also has the names of the deleted repositories.
+	withTrash []string
 
 	// newGrants are only in the translation, and foreignGrants are only in Pier.
 	newGrants, foreignGrants []client.Grant
@@ -47,6 +49,7 @@ func (t *translation) holdCollisions(ctx context.Context, pier *client.Client, d
 
 	c.compareUsers()
 	c.compareGroups()
+	c.compareWiderGrants()
 
 	for _, r := range slices.Clone(t.global.Robots) {
 		if c.compareRobot(ctx, "", r) {
@@ -110,6 +113,11 @@ func (c *comparison) read(ctx context.Context) (err error) {
 		return err
 	}
 
+	c.withTrash, err = c.pier.RepositoriesWithTrash(ctx)
+	if err != nil {
+		return err
+	}
+
 	c.repositories, err = c.pier.Repositories(ctx)
 	err = errors.Join(err,
 		fetch(ctx, c.pier, client.ListAccess, &c.access),
@@ -149,11 +157,41 @@ func (c *comparison) differs(ctx context.Context, file apply.File) bool {
 	return err != nil || len(changes) > 0
 }
 
-// compareUsers holds nothing back, because the administrator has to create the same accounts anyway.
+// compareUsers holds the new grants of each name that already has an account, because that may be somebody else's.
 func (c *comparison) compareUsers() {
 	for _, account := range c.access.Principals {
 		if slices.Contains(c.Users, account.Name) && hasSubject(c.newGrants, account.Name) {
-			c.report("the %s %q; unless that is Harbor's user, delete its grants from the files", account.Kind, account.Name)
+			c.report("the %s %q; apply its held grants only if that is Harbor's user", account.Kind, account.Name)
+			c.holdNewGrants(account.Name)
+		}
+	}
+}
+
+func (c *comparison) holdNewGrants(subject string) {
+	isNew := func(g client.Grant) bool { return g.Subject == subject && slices.Contains(c.newGrants, g) }
+
+	move(&c.global.Grants, &c.held.Grants, isNew)
+	for _, p := range c.namespaces {
+		move(&p.file.Grants, &c.held.Grants, isNew)
+	}
+}
+
+// compareWiderGrants names Pier's grants that reach into Harbor's projects from outside. It holds nothing back, because
+// those grants apply to the imported images whatever the files say.
+func (c *comparison) compareWiderGrants() {
+	for _, g := range c.foreignGrants {
+		right, _ := auth.ParseRight(g.Right)
+		if operatesCluster := right.IsClusterWide() || (right == auth.Admin && g.Pattern == pattern.All); operatesCluster {
+			continue
+		}
+
+		i := slices.IndexFunc(c.namespaces, func(p *namespace) bool {
+			name := pattern.Namespace(p.Name)
+			return !name.Contains(g.Pattern) && len(name.Narrow(pattern.Pattern(g.Pattern))) > 0
+		})
+		if i >= 0 {
+			c.report("the grant `%s %s %s`, which also applies in projects such as %q",
+				g.Subject, g.Right, g.Pattern, c.namespaces[i].Name)
 		}
 	}
 }
@@ -168,7 +206,8 @@ func (c *comparison) compareGroups() {
 		isMerged := hasSubject(c.foreignGrants, subject) || (isUsed && hasSubject(c.newGrants, subject))
 
 		if isMerged && slices.Contains(names, g.Name) {
-			c.report("the group %q; unless it has the same people, rename Harbor's group in the files", g.Name)
+			c.report("the group %q; unless it has the same people, rename Harbor's group in the held grants", g.Name)
+			c.holdNewGrants(subject)
 		}
 	}
 }
@@ -265,8 +304,13 @@ func (c *comparison) compareUpstreams(ctx context.Context, p *namespace) (isSame
 
 // compareRepositories looks at the images and READMEs that Pier has under a project's name.
 func (c *comparison) compareRepositories(ctx context.Context, p *namespace) error {
-	for _, name := range c.repositories {
+	for _, name := range c.withTrash {
 		if !pattern.Namespace(p.Name).Contains(name) {
+			continue
+		}
+
+		if !slices.Contains(c.repositories, name) {
+			c.report("the repository %s in its trash, which the project's members could restore", name)
 			continue
 		}
 

@@ -37,7 +37,8 @@ func TestCollidingEntriesAreNamedAndHeld(t *testing.T) {
 		{`robots: [{name: platform-ci}]`, `robot "platform-ci"`, "platform/**"},
 		{`robots: [{name: harbor-a-b-c}]`, `robot "harbor-a-b-c"`, "harbor-a-b-c"},
 		{`robots: [{name: other, login: robot$a-b-c}]`, `robot "other"`, "harbor-a-b-c"},
-		{`robots: [{name: alice}]`, `robot "alice"`, ""},
+		{`robots: [{name: alice}]`, `robot "alice"`, "subject: alice\n"},
+		{`grants: [{subject: anonymous, right: pull, pattern: "*/api"}]`, "anonymous pull */api", ""},
 		{`groups: [{name: harbor-1-payments-developers, members: [root]}]`, "harbor-1-payments-developers", ""},
 		{`policies: [{pattern: payments/**, keep_last: 77}]`, "policy for payments/**", "payments/**"},
 		{`{namespace: payments, policies: [{pattern: payments/**, keep_last: 77}]}`, "policy for", "payments/**"},
@@ -93,6 +94,15 @@ func TestOnlyContentThatHarborLacksCollides(t *testing.T) {
 			t.Errorf("held files = %q, want all entries for payments in them", summary.Held)
 		}
 	})
+}
+
+func TestDeletedRepositoryCollides(t *testing.T) {
+	c := &comparison{translation: newTranslation(nil), withTrash: []string{"other/app", "pay/ledger"}}
+
+	err := c.compareRepositories(t.Context(), &namespace{project: project{Name: "pay"}, file: &apply.File{}})
+	if err != nil || len(c.Collisions) != 1 || !strings.Contains(c.Collisions[0], "pay/ledger") {
+		t.Errorf("collisions = %q (%v), want only pay/ledger", c.Collisions, err)
+	}
 }
 
 func TestProjectCollidesWithAnUpstreamUnderItsName(t *testing.T) {
