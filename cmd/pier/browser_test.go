@@ -29,6 +29,29 @@ func startNodeWithOIDCProvider(t *testing.T) (server string, provider *oidc.Serv
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("SSH_CONNECTION", "")
 	provider = oidc.New(t, nil)
+	server, dataDir := startNodeWithRoot(t)
+
+	secret := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(secret, []byte(provider.ClientSecret+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	var out bytes.Buffer
+	if run(t.Context(), []string{
+		"provider", "add", "oidc", "corp", "--data-dir", dataDir, "--issuer", provider.Issuer(),
+		"--client-id", provider.ClientID, "--client-secret-file", secret,
+		"--scope", "profile", "--scope", "groups", "--all-groups",
+	}, &out, &out) != 0 {
+		t.Fatalf("pier access provider add failed: %s", out.String())
+	}
+
+	return server, provider
+}
+
+// startNodeWithRoot starts a node whose administrator is root, with the password "correct horse".
+func startNodeWithRoot(t *testing.T) (server, dataDir string) {
+	t.Helper()
+
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.ClusterListen = "one", t.TempDir(), "127.0.0.1:0", "127.0.0.1:0"
 	n, err := node.New(t.Context(), cfg, node.Options{Version: "test"})
@@ -58,21 +81,7 @@ func startNodeWithOIDCProvider(t *testing.T) (server string, provider *oidc.Serv
 		t.Fatal(err)
 	}
 
-	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte(provider.ClientSecret+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-
-	var out bytes.Buffer
-	if run(t.Context(), []string{
-		"provider", "add", "oidc", "corp", "--data-dir", cfg.DataDir, "--issuer", provider.Issuer(),
-		"--client-id", provider.ClientID, "--client-secret-file", secret,
-		"--scope", "profile", "--scope", "groups", "--all-groups",
-	}, &out, &out) != 0 {
-		t.Fatalf("pier access provider add failed: %s", out.String())
-	}
-
-	return n.URL(), provider
+	return n.URL(), cfg.DataDir
 }
 
 // startLogin starts `pier auth login --oidc`. It returns the printed URL, and a function that waits for the command to

@@ -85,6 +85,9 @@ type Options struct {
 	Holders func(digest.Digest) []string
 	// Progress is called after each step, by one goroutine at a time. It may be nil.
 	Progress func(Result)
+	// Approve gets the destination's names of the selected repositories before anything is copied. Its error ends the
+	// transfer. It may be nil.
+	Approve func(repos []string) error
 
 	onCopied func(repo string) error // see copier.onCopied
 }
@@ -195,6 +198,7 @@ type copier struct {
 
 	// Both callbacks may be nil, and are called with mu held.
 	onProgress func(Result)
+	approve    func(repos []string) error // see Options.Approve
 	onFinished func(Outcome)
 
 	// onCopied is called when all work in a repository has ended, and may be nil. An error ends the transfer.
@@ -226,6 +230,7 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 		partial:      o.Partial,
 		unlimited:    isBundle, // A bundle also lists referrers, which its export didn't count towards maxImages.
 		imageSlots:   semaphore.NewWeighted(imagesAtOnce),
+		approve:      o.Approve,
 		onProgress:   o.Progress,
 		onCopied:     o.onCopied,
 	}
@@ -261,6 +266,12 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 	repos, err := c.list(ctx)
 	if err != nil {
 		return c.result, err
+	}
+
+	if c.approve != nil {
+		if err := c.approve(c.result.Names); err != nil {
+			return c.result, err
+		}
 	}
 
 	eachRepository(ctx, repos, func(r *repository) {

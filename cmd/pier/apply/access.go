@@ -212,6 +212,7 @@ func (p *planner) putRobot(c *Change, old *Robot, r Robot) error {
 		return err
 	}
 
+	c.access.account = &auth.Principal{Name: r.Name, Groups: r.Groups, Disabled: r.isLockedOut()}
 	if old != nil {
 		p.updateRobot(c, *old, r, request)
 	} else {
@@ -350,6 +351,7 @@ func (p *planner) grants() changes {
 				}
 			}
 
+			c.access.grant = &client.Grant{Subject: g.Subject, Right: g.Right, Pattern: g.Pattern}
 			g.Namespace = string(p.Namespace)
 			c.stage = stageWiden
 			c.needsAccessControl = true
@@ -371,6 +373,7 @@ func (p *planner) grants() changes {
 				c.stage = stageCleanUp
 			}
 
+			c.access.grant = &g
 			queue(p, c, client.RevokeGrant, g)
 			return nil
 		},

@@ -115,6 +115,7 @@ func (p *planner) setGroups(c *Change, user client.Principal, groups []string) e
 	}
 
 	queue(p, c, client.ChangePrincipal, groupsRequest(user.Name, groups))
+	c.access.account = &auth.Principal{Name: user.Name, Groups: groups, Disabled: user.Disabled}
 	c.stage = stageOf(len(left) > 0, len(joined) > 0)
 
 	// Grants apply to a user as they do to a robot with the same name and groups.

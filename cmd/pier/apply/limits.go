@@ -56,6 +56,7 @@ func (p *planner) limits() []Change {
 		have = interim
 	}
 
+	change.access.limits = &want
 	queue(p, &change, client.SetOwnerLimits, limitsRequest(have, want))
 	return []Change{change}
 }

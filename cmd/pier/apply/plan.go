@@ -53,11 +53,14 @@ type Change struct {
 	Kind    string   `json:"kind"`
 	Name    string   `json:"name"`
 	Details []string `json:"details,omitempty"`
+	// Publishes is set if the change makes existing images public.
+	Publishes bool `json:"publishes,omitempty"`
 	// Interim marks a step that only narrows the entry. A later change gives the entry its final form.
 	Interim bool `json:"-"`
 
-	calls []func(context.Context) error
-	stage stage
+	calls  []func(context.Context) error
+	stage  stage
+	access accessEdit
 	// interim is the step that narrows the entry first, or nil if the change needs none.
 	interim *Change
 	// needsAccessControl is set if the cluster refuses the change while access control is off.

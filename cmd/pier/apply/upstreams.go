@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
+	"pier/internal/pattern"
 )
 
 // Upstream is an entry in the upstreams section of a file.
@@ -148,6 +149,10 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 
 	call := client.AddUpstream
 	old, exists := p.stored.Named(u.Name)
+	if u.User != "" && (u.User != old.User || u.As != old.As) {
+		c.access.mirrored = new(pattern.Namespace(strings.Trim(u.As, "/")))
+	}
+
 	if exists {
 		// If the file gives no scheme, keep the scheme that the cluster has detected.
 		if _, host, _ := strings.Cut(old.URL, "://"); host == u.URL {

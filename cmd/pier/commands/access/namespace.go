@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/pattern"
 	"pier/internal/units"
 )
 
@@ -36,7 +37,34 @@ func newAddNamespace(s *cli.Session) *cobra.Command {
 	cli.AddSettings(cmd, request.Settings())
 	_ = cmd.MarkFlagRequired("owner") // This fails only for an unknown flag.
 
-	return cmd
+	describe := func(s *cli.Session, args []string) (cli.Effect, error) {
+		return namespaceAddition(s, args[0], request.Owner)
+	}
+	return s.AsksAbout(describe, cmd)
+}
+
+// namespaceAddition describes `pier namespace add`, which asks at a terminal before it hands over existing images.
+func namespaceAddition(s *cli.Session, name, owner string) (cli.Effect, error) {
+	namespace, err := pattern.ParseNamespace(name)
+	if err != nil {
+		return cli.Effect{}, cli.UsageError("%v", err)
+	}
+
+	repos, err := s.Client().RepositoriesWithTrash(s.Context())
+	if err != nil {
+		return cli.Effect{}, err
+	}
+
+	planned := cli.Effect{Summary: "the namespace " + name + " would be added, owned by " + owner, OnlyAtTerminal: true}
+	readers := client.NewReaders{Subjects: []string{owner}}
+	for _, repo := range repos {
+		if namespace.Contains(repo) {
+			planned.Details = append(planned.Details, readers.Describe(repo))
+			planned.Question = "Let the owner read, change and delete these images?"
+		}
+	}
+
+	return planned, nil
 }
 
 func newListNamespaces(s *cli.Session) *cobra.Command {

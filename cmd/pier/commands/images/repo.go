@@ -27,20 +27,26 @@ func newRepoRename(s *cli.Session) *cobra.Command {
 		Use:   "mv REPOSITORY NEW-NAME",
 		Short: "Rename a repository",
 		Long: "The repository keeps its images, its tags and their history. Grants and policies don't move with it:\n" +
-			"afterwards, those that match the new name apply. The command prints the rules that change.",
+			"afterwards, those that match the new name apply. The command prints the rules that change and who\n" +
+			"gains access, and asks before it makes the images public.",
 		Example: "  pier repo mv team/app apps/app",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 			outcome := request.Repository + " is " + request.To + " now"
-			_, err := cli.CallAndPrint(s, client.RenameRepository, request, printRenamed(outcome))
+			_, err := cli.CallAndPrint(s, client.RenameRepository, request, func(w io.Writer, change client.RuleChange) {
+				printRenamed(w, outcome, change)
+				if !change.NewReaders.IsZero() {
+					fmt.Fprintln(w, change.NewReaders.Describe(request.To))
+				}
+			})
 			return err
 		},
 	})
 }
 
-// renaming describes `pier repo mv`, which asks only if images are in use or immutable, or if the new name's rules
-// could delete or block images.
+// renaming describes `pier repo mv`, which asks only if images are in use or immutable, or if the new name could
+// publish, delete or block them.
 func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 	request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 	change, err := request.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
@@ -58,7 +64,15 @@ func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 		return cli.Effect{}, err
 	}
 
+	change.NewReaders, err = s.PreviewReaders(client.ReadersRequest{Repository: request.To, From: repo.Name})
+	if err != nil {
+		return cli.Effect{}, err
+	}
+
 	planned := cli.Effect{Summary: repo.Name + " would be renamed to " + request.To, Preview: change}
+	if !change.NewReaders.IsZero() {
+		planned.Details = []string{change.NewReaders.Describe(request.To)}
+	}
 	for _, rule := range change.Ended {
 		planned.Details = append(planned.Details, fmt.Sprintf("would no longer apply: %s (from %s)", rule, rule.Source()))
 	}
@@ -80,21 +94,23 @@ func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 		planned.Question = "Rename it?"
 		planned.OnlyAtTerminal = !hasRiskyRules
 	}
+	if change.NewReaders.IsPublic() {
+		planned.Question = cli.AskToPublish
+		planned.OnlyAtTerminal = false
+	}
 
 	planned.Summary = affected.summary(planned.Summary)
 
 	return planned, nil
 }
 
-// printRenamed returns a printer for CallAndPrint. The printer writes the given line, followed by the policy rules that
-// stop or start applying because of the repository's new name.
-func printRenamed(line string) func(io.Writer, client.RuleChange) {
-	return func(w io.Writer, change client.RuleChange) {
-		fmt.Fprintln(w, line)
-		printEnded(w, change.Ended)
-		for _, r := range change.Began {
-			fmt.Fprintf(w, "now applies: %s (from %s)\n", r, r.Source())
-		}
+// printRenamed prints a line, followed by the policy rules that stop or start applying because of a repository's new
+// name.
+func printRenamed(w io.Writer, line string, change client.RuleChange) {
+	fmt.Fprintln(w, line)
+	printEnded(w, change.Ended)
+	for _, r := range change.Began {
+		fmt.Fprintf(w, "now applies: %s (from %s)\n", r, r.Source())
 	}
 }
 

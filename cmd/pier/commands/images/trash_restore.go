@@ -46,7 +46,6 @@ func newTrashRestore(s *cli.Session) *cobra.Command {
 	cmd.Flags().StringVar(&as, "as", "", "restore under this tag or repository name")
 	cmd.Flags().StringVar(&since, "since", "", "restore only what was deleted within this period, such as 2h or 3d")
 
-	// The command never asks, but accepts the flags of the deletion that it undoes.
 	return s.AsksFirst(cmd)
 }
 
@@ -117,17 +116,10 @@ func (r *restoration) run() error {
 		return cli.UsageError("--as names one tag or repository, but the arguments select %d", len(entries))
 	}
 
-	planned := cli.Effect{
-		Details: deletedNames(entries),
-		Summary: cli.Counted(len(entries), "item") + " would be restored, except where a name is in use again",
-		Preview: entries,
+	planned, err := r.describe(entries)
+	if err != nil {
+		return err
 	}
-	for i, entry := range entries {
-		if entry.Taken && r.newName == "" {
-			planned.Details[i] += " (the name is in use again)"
-		}
-	}
-
 	if proceed, err := r.session.Confirm(planned); !proceed {
 		return errors.Join(err, r.failures())
 	}
@@ -140,10 +132,37 @@ func (r *restoration) run() error {
 	return errors.Join(failures, restoreErr, printErr)
 }
 
+// describe says what the restore would do. It asks if a repository comes back public.
+func (r *restoration) describe(entries []client.Deleted) (cli.Effect, error) {
+	names := deletedNames(entries)
+
+	var repos []string
+	for i, entry := range entries {
+		if entry.Taken && r.newName == "" {
+			names[i] += " (the name is in use again)"
+		} else if isWholeRepository(entry) {
+			repos = append(repos, cmp.Or(r.newName, entry.Repository))
+		}
+	}
+
+	planned, err := r.session.Arrival(repos)
+	if err != nil {
+		return cli.Effect{}, err
+	}
+	if r.session.DryRun && r.session.Format == "json" {
+		r.session.PrintDetails(planned) // The list of entries has no place for them.
+	}
+
+	planned.Details = append(planned.Details, names...)
+	planned.Summary = cli.Counted(len(entries), "item") + " would be restored, except where a name is in use again"
+	planned.Preview = entries
+	return planned, nil
+}
+
 func (r *restoration) printResult(w io.Writer) {
 	if len(r.result.Restored) > 0 {
 		lines := strings.Join(r.result.Restored, " is back\n") + " is back"
-		printRenamed(lines)(w, r.result.RuleChange)
+		printRenamed(w, lines, r.result.RuleChange)
 	}
 }
 
@@ -304,9 +323,14 @@ func (r *restoration) restoreRepository(entry client.Deleted) error {
 	request := client.RepositoryRequest{Repository: entry.Repository, To: r.newName}
 	change, err := cli.Call(r.session, client.RestoreRepository, request)
 
+	name := cmp.Or(r.newName, entry.Repository)
+	if !change.NewReaders.IsZero() {
+		fmt.Fprintln(r.session.Cmd.ErrOrStderr(), change.NewReaders.Describe(name))
+	}
+
 	r.result.Began = append(r.result.Began, change.Began...)
 	r.result.Ended = append(r.result.Ended, change.Ended...)
-	return r.record(cli.Image{Repo: cmp.Or(r.newName, entry.Repository)}, err)
+	return r.record(cli.Image{Repo: name}, err)
 }
 
 // restoreIn restores images and tags of one repository, and shows the progress.

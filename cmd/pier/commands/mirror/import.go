@@ -63,6 +63,7 @@ func NewImport() *cobra.Command {
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.copy.Patterns = args[1:]
+			o.copy.DryRun = o.DryRun
 			o.open.Version = cmd.Root().Version
 			if err := o.check(args[0]); err != nil {
 				return err
@@ -81,7 +82,6 @@ func NewImport() *cobra.Command {
 		"prefix for the imported names; with a single PATTERN, it replaces the segments before the first *")
 	flags.BoolVar(&o.open.FullNames, "full-names", false,
 		"keep the registry host in names from docker save, as in docker.io/library/alpine")
-	flags.BoolVar(&o.copy.DryRun, "dry-run", false, "show how much would be copied without changing anything")
 	flags.BoolVar(&o.copy.SkipUntagged, "skip-untagged", false, "leave out untagged images, except those named by digest")
 	flags.BoolVar(&o.copy.Replace, "replace", false, "overwrite an existing tag even if it points at a newer image")
 	flags.BoolVar(&o.copy.ByCreation, "by-creation", false,
@@ -97,7 +97,7 @@ func NewImport() *cobra.Command {
 	flags.StringVar(&o.translateTo, "translate", "",
 		"write Harbor's projects, accounts and rules into the new `DIRECTORY`, as files for pier apply")
 
-	return cmd
+	return o.AsksFirst(cmd)
 }
 
 // check validates the patterns and flags, and loads the CA certificate and the password from their files.
@@ -169,6 +169,10 @@ func (o *importOptions) run(name string) error {
 	bar := cli.NewProgress(o.Cmd)
 	o.copy.Progress = copyProgress(bar)
 	o.copy.Warn = o.Warn
+	o.copy.Approve = func(repos []string) error {
+		bar.Clear()
+		return o.approve(repos)
+	}
 	result, err := transfer.Import(o.Context(), source, o.Client(), o.copy)
 	bar.Clear()
 
@@ -186,6 +190,42 @@ func (o *importOptions) run(name string) error {
 
 	err = o.Print(result, func(w io.Writer) { o.summarize(w, result) })
 	return cli.ExitUnless(result.Failed == 0, cli.ExitFailure, err)
+}
+
+// approve says who can read the imported images, and asks before they become public.
+func (o *importOptions) approve(repos []string) error {
+	planned, err := o.Arrival(repos)
+	if err != nil {
+		return err
+	}
+
+	if !o.DryRun && planned.Question != "" {
+		// A script may keep a public repository up to date, but must not create one by accident.
+		createsPublic, err := o.createsPublicRepository(repos)
+		if err != nil {
+			return err
+		}
+
+		planned.Summary = cli.Counted(len(repos), "repository") + " would be imported"
+		planned.OnlyAtTerminal = !createsPublic
+		if _, err := o.Confirm(planned); err != nil {
+			return err
+		}
+	}
+
+	o.PrintDetails(planned)
+	return nil
+}
+
+func (o *importOptions) createsPublicRepository(repos []string) (bool, error) {
+	existing, err := o.Client().Repositories(o.Context())
+	if err != nil {
+		return false, err
+	}
+
+	exists := func(repo string) bool { return slices.Contains(existing, repo) }
+	created, err := o.Arrival(slices.DeleteFunc(slices.Clone(repos), exists))
+	return created.Question != "", err
 }
 
 // warnIfBlocked warns if a policy keeps clients from pulling a tag of an imported repository. The images have been

@@ -31,7 +31,7 @@ const applyHelp = "The file can have the sections replication, limits, robots, g
 	"neither exported nor pruned. The files of a directory must not depend on each other's changes.\n\n" +
 	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
 	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
-	"The command asks first if a change removes an entry, or deletes or blocks existing images.\n\n" +
+	"The command asks first if a change removes an entry, or deletes, blocks or publishes existing images.\n\n" +
 	"The exit code is 0 on success, 1 on failure, and 3 if --dry-run finds differences."
 
 // applyOptions holds the flags of `pier apply`.
@@ -176,6 +176,10 @@ func (o *applyOptions) planAll() (changes []apply.Change, _ error) {
 	if err := errors.Join(failures...); err != nil {
 		return nil, fmt.Errorf("%w\nnothing was changed", err)
 	}
+
+	if err := apply.NoteNewReaders(o.Context(), o.Client(), changes); err != nil {
+		return nil, fmt.Errorf("find out who gains access: %w\nnothing was changed", err)
+	}
 	return changes, nil
 }
 
@@ -210,19 +214,29 @@ func (o *applyOptions) apply() error {
 
 // destructiveChanges describes the changes that need confirmation.
 func destructiveChanges(changes []apply.Change) cli.Effect {
-	var details []string
+	var publishing, removing []string
 	for _, change := range changes {
-		if change.IsDestructive() && !change.Interim {
-			details = append(details, change.String())
+		if change.Publishes {
+			publishing = append(publishing, change.String())
+		} else if change.IsDestructive() && !change.Interim {
+			removing = append(removing, change.String())
 		}
 	}
-	if len(details) == 0 {
+
+	var effects []string
+	if count := len(publishing); count > 0 {
+		effects = append(effects, cli.Counted(count, "change")+" would make existing images public")
+	}
+	if count := len(removing); count > 0 {
+		effects = append(effects, cli.Counted(count, "change")+" would remove entries or tokens, or delete or block images")
+	}
+	if len(effects) == 0 {
 		return cli.Effect{}
 	}
 
 	return cli.Effect{
-		Details:  details,
-		Summary:  cli.Counted(len(details), "change") + " would remove entries or tokens, or delete or block images",
+		Details:  slices.Concat(publishing, removing),
+		Summary:  strings.Join(effects, "; "),
 		Question: "Apply the file?",
 	}
 }

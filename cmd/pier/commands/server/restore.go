@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -44,7 +45,8 @@ func newRestoreBackup() *cobra.Command {
 			"node with that directory. The node forms a new cluster, which other nodes can join as usual.\n\n" +
 			"With REPOSITORY, which may be a pattern such as 'team/**', the command adds the images to the\n" +
 			"running cluster, and uploads only the missing layers. If any of the tags already points at a\n" +
-			"different image in the cluster, nothing is changed.",
+			"different image in the cluster, nothing is changed. The command says who can read the restored images,\n" +
+			"and asks before they become public.",
 		Example: "  pier backup restore /backup --data-dir /var/lib/pier\n" +
 			"  pier backup restore /backup --data-dir /var/lib/pier --at 2026-12-18T09:30:00Z\n" +
 			"  pier backup restore s3://bucket/pier --identity pier.key --data-dir /var/lib/pier\n" +
@@ -67,7 +69,7 @@ func newRestoreBackup() *cobra.Command {
 	cmd.Flags().BoolVar(&o.keys.Unauthenticated, "allow-unauthenticated", false,
 		"restore a bucket's snapshot even if the secret in PIER_CLUSTER_SECRET_FILE doesn't authenticate it")
 
-	return cmd
+	return o.AsksFirst(cmd)
 }
 
 // snapshotKeys derives keys from the cluster secrets that a node would find. It skips unreadable files, because full
@@ -90,6 +92,9 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	before, err := o.parseAt()
 	if err != nil {
 		return err
+	}
+	if o.DryRun && len(args) == 1 {
+		return cli.UsageError("--dry-run needs a REPOSITORY; `pier backup verify` checks a whole backup")
 	}
 	if err := o.check(args); err != nil {
 		return err
@@ -295,8 +300,16 @@ func (o *restoreOptions) restoreRepositories(
 ) error {
 	bar := cli.NewProgress(o.Cmd)
 	from.OnStep = bar.Update
+	from.Approve = func(repos []string) error {
+		bar.Clear()
+		return o.approve(repos)
+	}
+
 	result, err := from.RestoreRepositories(o.Context(), point, pattern, o.as, o.Client(), bar.Bytes)
 	bar.Clear()
+	if errors.Is(err, errDryRun) {
+		return nil
+	}
 
 	for _, image := range result.Lost {
 		fmt.Fprintf(o.Cmd.ErrOrStderr(), "%s is incomplete or damaged in the backup, so it was left out\n", image)
@@ -312,4 +325,27 @@ func (o *restoreOptions) restoreRepositories(
 		cli.DescribeContents(result.Repositories, result.Tags), cli.FormatTime(point.Time),
 		cli.Counted(int(result.SentBlobs), "blob"), cli.FormatSize(result.SentBytes))
 	return cli.ExitUnless(result.Failed == 0, cli.ExitFailure, err)
+}
+
+// errDryRun ends a restore once its effect has been shown.
+var errDryRun = errors.New("this is a dry run")
+
+// approve says who can read the restored images, and asks before they become public.
+func (o *restoreOptions) approve(repos []string) error {
+	planned, err := o.Arrival(repos)
+	if err != nil {
+		return err
+	}
+	planned.Summary = cli.Counted(len(repos), "repository") + " would be restored"
+
+	proceed, err := o.Confirm(planned)
+	if err != nil {
+		return err
+	}
+	if !proceed {
+		return errDryRun
+	}
+
+	o.PrintDetails(planned)
+	return nil
 }
