@@ -157,22 +157,22 @@ func (c *comparison) differs(ctx context.Context, file apply.File) bool {
 	return err != nil || len(changes) > 0
 }
 
-// compareUsers holds the new grants of each name that already has an account, because that may be somebody else's.
+// compareUsers names each user who already has an account, because that may be somebody else's.
 func (c *comparison) compareUsers() {
 	for _, account := range c.access.Principals {
 		if slices.Contains(c.Users, account.Name) && hasSubject(c.newGrants, account.Name) {
-			c.report("the %s %q; apply its held grants only if that is Harbor's user", account.Kind, account.Name)
-			c.holdNewGrants(account.Name)
+			c.report("the %s %q; unless that is Harbor's user, delete its grants from the files", account.Kind, account.Name)
+			c.holdNewAdmin(account.Name)
 		}
 	}
 }
 
-func (c *comparison) holdNewGrants(subject string) {
-	isNew := func(g client.Grant) bool { return g.Subject == subject && slices.Contains(c.newGrants, g) }
-
-	move(&c.global.Grants, &c.held.Grants, isNew)
-	for _, p := range c.namespaces {
-		move(&p.file.Grants, &c.held.Grants, isNew)
+// holdNewAdmin keeps a namesake from becoming an administrator. The other grants stay, because administrators often
+// create the accounts first, and `pier apply` says which images each of those grants opens.
+func (c *comparison) holdNewAdmin(subject string) {
+	admin := client.Grant{Subject: subject, Right: auth.Admin.String(), Pattern: pattern.All}
+	if slices.Contains(c.newGrants, admin) {
+		move(&c.global.Grants, &c.held.Grants, func(g client.Grant) bool { return g == admin })
 	}
 }
 
@@ -206,8 +206,8 @@ func (c *comparison) compareGroups() {
 		isMerged := hasSubject(c.foreignGrants, subject) || (isUsed && hasSubject(c.newGrants, subject))
 
 		if isMerged && slices.Contains(names, g.Name) {
-			c.report("the group %q; unless it has the same people, rename Harbor's group in the held grants", g.Name)
-			c.holdNewGrants(subject)
+			c.report("the group %q; unless it has the same people, rename Harbor's group in the files", g.Name)
+			c.holdNewAdmin(subject)
 		}
 	}
 }
