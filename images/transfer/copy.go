@@ -102,6 +102,8 @@ type Result struct {
 	Images int `json:"-"`
 	Begun  int `json:"-"`
 	Done   int `json:"-"`
+	// MovedTags names the first of the moved tags with their previous images, as REPOSITORY:TAG@DIGEST.
+	MovedTags []string `json:"moved_tags,omitempty"`
 	// Added, Moved and Unchanged count tags.
 	Added     int `json:"added"`
 	Moved     int `json:"moved"`

@@ -437,6 +437,9 @@ func (r *repository) setTag(ctx context.Context, change tagChange) error {
 			result.Added++
 		} else {
 			result.Moved++
+			if len(result.MovedTags) < maxFailures {
+				result.MovedTags = append(result.MovedTags, r.destName+":"+change.Tag+"@"+change.Replaces.String())
+			}
 		}
 	})
 	return nil

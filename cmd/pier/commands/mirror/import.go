@@ -263,6 +263,12 @@ func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
 
 	fmt.Fprintf(w, "%s: %s; %s\n",
 		cli.Counted(r.Repositories, "repository"), strings.Join(tags, ", "), outcome(cli.FormatSize(r.Bytes), "copied"))
+	for _, previous := range r.MovedTags {
+		fmt.Fprintln(w, "  "+outcome(previous, "replaced"))
+	}
+	if more := r.Moved - len(r.MovedTags); more > 0 {
+		fmt.Fprintf(w, "  and %d more\n", more)
+	}
 	cli.PrintOmissions(w, r.Omissions)
 
 	if r.Untagged > 0 {
