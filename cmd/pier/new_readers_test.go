@@ -108,6 +108,10 @@ func TestPreviewsFindIndirectGainsOfAccess(t *testing.T) {
 	upstream := "upstreams: [{name: 192.0.2.1, settings: {as: public/vendor, user: me}, password_file: password}]"
 	wantOutput(s.apply("%s", upstream), "would make existing images public")
 
+	s.pier(s.apply("%s", upstream) + " --yes")
+	wantOutput(s.apply("%s", strings.Replace(upstream, "user: me", "user: me, allow: app", 1)), "192.0.2.1 become PUBLIC")
+	wantOutput(s.apply("grants: [{subject: r3, right: pull, pattern: public/**}]"), "192.0.2.1 become readable for r3")
+
 	s.pier("repo rm --yes first/app")
 	wantOutput("namespace add first --owner r1 --dry-run", "first/app become readable for r1")
 	wantOutput("namespace add first --owner r1", "first/app (in the trash) become readable for r1")

@@ -64,10 +64,39 @@ func NoteNewReaders(ctx context.Context, c *client.Client, changes []Change) err
 		}
 	}
 
+	return rules.noteUpstreamReaders(ctx, c, changes)
+}
+
+// noteUpstreamReaders does the work of NoteNewReaders for the upstreams that have credentials. Their private images can
+// be pulled although no repository has them yet.
+func (r *accessRules) noteUpstreamReaders(ctx context.Context, c *client.Client, changes []Change) error {
 	for i, change := range changes {
 		if prefix := change.access.mirrored; prefix != nil {
-			for _, subject := range rules.readersWithin(*prefix) {
+			for _, subject := range r.readersWithin(*prefix) {
 				changes[i].noteReader(subject, []string{change.Name})
+			}
+		}
+	}
+
+	if r.isOwnersView {
+		return nil // Owners may not list the upstreams.
+	}
+
+	upstreams, err := client.ListUpstreams.Do(ctx, c, client.None{})
+	if err != nil {
+		return err
+	}
+
+	for _, listed := range upstreams {
+		u, err := Upstream{Name: listed.Name, Settings: listed.Settings}.parse()
+		if err != nil {
+			return err
+		}
+
+		for _, grant := range r.effectiveGrants() {
+			change := r.additionOf(grant)
+			if change != nil && u.User != "" && readsWithin(grant, pattern.Namespace(u.As)) {
+				change.noteReader(grant.Subject, []string{u.Name})
 			}
 		}
 	}
@@ -83,8 +112,9 @@ func (c *Change) noteReader(subject string, repos []string) {
 
 // accessRules holds what decides who can read a repository, as far as the caller can see it.
 type accessRules struct {
-	isOn     bool
-	accounts map[string]auth.Principal
+	isOn         bool
+	isOwnersView bool
+	accounts     map[string]auth.Principal
 	// grants says for each grant whether an owner has made it. The limits can suspend such a grant.
 	grants map[client.Grant]bool
 	limits client.OwnerLimits
@@ -108,6 +138,7 @@ func readAccessRules(ctx context.Context, c *client.Client) (*accessRules, error
 
 	rules := &accessRules{
 		isOn:           access.On,
+		isOwnersView:   len(access.Namespaces) > 0,
 		accounts:       make(map[string]auth.Principal),
 		grants:         make(map[client.Grant]bool),
 		limits:         limits,
@@ -152,17 +183,26 @@ func (r *accessRules) edit(c *Change) {
 // causeOf returns the change that admits a new reader. If neither the grant nor the account has changed, the limits
 // must have ended the grant's suspension.
 func (r *accessRules) causeOf(reader auth.Reader) *Change {
-	grant := client.Grant{Subject: reader.Grant.Subject, Right: reader.Grant.Right.String(), Pattern: reader.Grant.Pattern}
-	return cmp.Or(r.grantChanges[grant], r.accountChanges[reader.Subject], r.limitsChange)
+	return cmp.Or(r.additionOf(reader.Grant), r.accountChanges[reader.Subject], r.limitsChange)
+}
+
+// additionOf returns the change that adds a grant, or nil if the grant exists already.
+func (r *accessRules) additionOf(grant auth.Grant) *Change {
+	return r.grantChanges[client.Grant{Subject: grant.Subject, Right: grant.Right.String(), Pattern: grant.Pattern}]
+}
+
+// readsWithin reports whether a grant, other than an administrator's, lets its subject read any name below a prefix.
+func readsWithin(grant auth.Grant, prefix pattern.Namespace) bool {
+	isAdmin := grant.Right == auth.Admin && grant.Pattern == pattern.All
+	overlaps := prefix == "" || len(prefix.Narrow(pattern.Pattern(grant.Pattern))) > 0
+	return overlaps && grant.Right.Includes(auth.Pull) && !isAdmin
 }
 
 // readersWithin returns the subjects, apart from administrators, that can read any name below a prefix.
 func (r *accessRules) readersWithin(prefix pattern.Namespace) []string {
 	var subjects []string
 	for _, grant := range r.effectiveGrants() {
-		isAdmin := grant.Right == auth.Admin && grant.Pattern == pattern.All
-		overlaps := prefix == "" || len(prefix.Narrow(pattern.Pattern(grant.Pattern))) > 0
-		if overlaps && grant.Right.Includes(auth.Pull) && !isAdmin {
+		if readsWithin(grant, prefix) {
 			subjects = append(subjects, grant.Subject)
 		}
 	}

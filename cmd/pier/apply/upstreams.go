@@ -149,8 +149,10 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 
 	call := client.AddUpstream
 	old, exists := p.stored.Named(u.Name)
-	if u.User != "" && (u.User != old.User || u.As != old.As) {
-		c.access.mirrored = new(pattern.Namespace(strings.Trim(u.As, "/")))
+	servesTheSame := u.User == old.User && u.As == old.As && slices.Equal(u.Allow, old.Allow) &&
+		cmp.Or(u.URL, old.URL) == old.URL && u.Offline == old.Offline
+	if u.User != "" && !u.Offline && !servesTheSame {
+		c.access.mirrored = new(pattern.Namespace(u.As))
 	}
 
 	if exists {
