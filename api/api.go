@@ -13,10 +13,10 @@ import (
 	"github.com/go-chi/chi/v5"
 	"golang.org/x/time/rate"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/history"
-	"pier/api/httpauth"
 	"pier/api/registry"
 	"pier/api/request"
 	"pier/api/ui"
@@ -34,9 +34,9 @@ const maxNodeID = 64
 
 // Config configures an API.
 type Config struct {
-	httpauth.Node
+	httpguard.Node
 	admin.Options
-	Access httpauth.Config
+	Access httpguard.Config
 
 	// Resources describes the memory and the file descriptors of the process. The limits for clients are derived from it.
 	Resources limits.Resources
@@ -77,7 +77,7 @@ type Config struct {
 // API provides the HTTP handlers and servers of one node. It is safe for concurrent use.
 type API struct {
 	cfg      Config
-	access   *httpauth.Control
+	access   *httpguard.Control
 	registry *registry.Registry
 	state    *fsm.State
 	admin    *admin.Admin
@@ -104,8 +104,8 @@ func New(
 		return nil, fmt.Errorf("invalid node ID %q: want 1 to %d letters, digits, - or _", cfg.ID, maxNodeID)
 	}
 
-	cfg.Access.Namespaces = func() httpauth.Namespaces { return m.Upstreams() }
-	control := httpauth.New(cfg.Access, state, imgs.Log, cfg.Logger)
+	cfg.Access.Namespaces = func() httpguard.Namespaces { return m.Upstreams() }
+	control := httpguard.New(cfg.Access, state, imgs.Log, cfg.Logger)
 	imgs.Scans.UseAuthors(control)
 	cfg.History = history.Load(cfg.HistoryFile, time.Now())
 
@@ -221,8 +221,8 @@ func (a *API) router(operator bool) http.Handler {
 	}
 
 	token := route("token", a.require(a.checkReady, a.limitConcurrency(request.Handle(a.access.ServeToken))))
-	r.Method(http.MethodGet, httpauth.TokenPath, token)
-	r.Method(http.MethodPost, httpauth.TokenPath, token)
+	r.Method(http.MethodGet, httpguard.TokenPath, token)
+	r.Method(http.MethodPost, httpguard.TokenPath, token)
 
 	v2 := a.require(a.checkReady, a.limitConcurrency(request.Handle(a.registry.Serve)))
 	r.Handle(registry.Prefix, v2)

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"pier/api"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/test/kit/apitest"
@@ -295,7 +295,7 @@ func TestMetricsCountBytes(t *testing.T) {
 
 func TestNewRejectsAnInvalidNodeID(t *testing.T) {
 	t.Parallel()
-	if _, err := api.New(api.Config{Node: httpauth.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
+	if _, err := api.New(api.Config{Node: httpguard.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
 		!strings.Contains(err.Error(), "node ID") {
 		t.Errorf("New with an invalid node ID = %v, want an error about the node ID", err)
 	}
@@ -312,7 +312,7 @@ func TestOnlySessionsPropose(t *testing.T) {
 	}
 
 	// These files may propose commands directly. The last two don't act on behalf of a request.
-	allowed := []string{"httpauth/log.go", "httpauth/admin_user_setting.go", "certs/acme.go"}
+	allowed := []string{"access/httpguard/log.go", "access/httpguard/admin_user_setting.go", "certs/acme.go"}
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/internal/limits"
 	"pier/internal/tlsbatch"
 )
@@ -131,7 +131,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 
-	address := httpauth.HostOf(raw.RemoteAddr().String())
+	address := httpguard.HostOf(raw.RemoteAddr().String())
 	conn := &connection{
 		Conn:     raw,
 		out:      tlsbatch.Writer{Conn: raw, Pool: &l.limits.batches},

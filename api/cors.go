@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 )
 
 // exposedHeaders lists the response headers that scripts from other origins may read.
@@ -19,7 +19,7 @@ const exposedHeaders = "Accept-Ranges, Content-Range, Docker-Content-Digest, Doc
 func allowOrigins(origins []string) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != httpauth.TokenPath && !isRegistryPath(r.URL.Path) {
+			if r.URL.Path != httpguard.TokenPath && !isRegistryPath(r.URL.Path) {
 				next.ServeHTTP(w, r)
 				return
 			}
@@ -49,7 +49,7 @@ func admitOrigin(header http.Header, r *http.Request, origins []string) bool {
 		header.Set("Access-Control-Allow-Origin", origin)
 		header.Set("Access-Control-Allow-Credentials", "true")
 
-		// With these headers, package httpauth would reject the request as a cross-site request.
+		// With these headers, package httpguard would reject the request as a cross-site request.
 		r.Header.Del("Origin")
 		r.Header.Del("Sec-Fetch-Site")
 		return true

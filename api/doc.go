@@ -6,6 +6,6 @@
 // (connections.go), the tracking middleware (middleware.go) and the concurrency limits (request_limit.go).
 //
 // The handlers are in subpackages: registry serves /v2, admin serves /api/v1, and ui serves the web pages. All three
-// use package httpauth for authorization. Package request tracks each request, apierr turns errors into responses, and
+// use package httpguard for authorization. Package request tracks each request, apierr turns errors into responses, and
 // audit writes the audit log.
 package api

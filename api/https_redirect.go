@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/api/registry"
 )
 
@@ -54,7 +54,7 @@ func (s HTTPSRedirect) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // isAPIPath reports whether a path belongs to one of the APIs, rather than to the web UI.
 func isAPIPath(path string) bool {
-	for _, prefix := range []string{registry.Prefix, httpauth.TokenPath, "/api"} {
+	for _, prefix := range []string{registry.Prefix, httpguard.TokenPath, "/api"} {
 		if hasPathPrefix(path, prefix) {
 			return true
 		}
@@ -81,7 +81,7 @@ func (s HTTPSRedirect) httpsAddress(requested string) (string, bool) {
 		return "https://" + public.Host, true
 	}
 
-	host := httpauth.HostName(requested)
+	host := httpguard.HostName(requested)
 	valid := isHostname(host)
 	ip, err := netip.ParseAddr(host)
 	if err == nil {

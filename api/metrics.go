@@ -10,10 +10,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/api/history"
-	"pier/api/httpauth"
 	"pier/api/registry"
 	"pier/api/request"
 	"pier/blobsync"
@@ -147,7 +147,7 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 	m.bytes.WithLabelValues("in").Add(float64(info.Received()))
 	m.bytes.WithLabelValues("out").Add(float64(info.Sent()))
 
-	isPushOrPull := hasPathPrefix(r.URL.Path, registry.Prefix) || r.URL.Path == httpauth.TokenPath
+	isPushOrPull := hasPathPrefix(r.URL.Path, registry.Prefix) || r.URL.Path == httpguard.TokenPath
 	if isPushOrPull && info.Route != request.RoutePeer {
 		m.results.WithLabelValues(resultOf(info)).Inc()
 	}
@@ -198,7 +198,7 @@ func (a *API) authorizeMetrics(info *request.Info, r *http.Request) error {
 	if a.cfg.MetricsPublic || info.Operator() {
 		return nil
 	}
-	if httpauth.IsLocal(r) && a.access.CheckHost(r) == nil {
+	if httpguard.IsLocal(r) && a.access.CheckHost(r) == nil {
 		return nil
 	}
 
@@ -207,7 +207,7 @@ func (a *API) authorizeMetrics(info *request.Info, r *http.Request) error {
 		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}
 
-	permission := httpauth.Permission{Need: httpauth.PullAll}
+	permission := httpguard.Permission{Need: httpguard.PullAll}
 	_, err := a.access.Authorize(info, r, permission)
 	return a.access.Challenge(r, err, permission)
 }
@@ -230,7 +230,7 @@ func poolCollector(name string, pool *limits.Pool) collectorFunc {
 
 // expiryCollector counts the credentials that have expired or will expire soon. It doesn't export their names, because
 // the metrics may be public.
-func expiryCollector(control *httpauth.Control) collectorFunc {
+func expiryCollector(control *httpguard.Control) collectorFunc {
 	return func(out metricWriter) {
 		snapshot, err := control.Snapshot()
 		if err != nil {

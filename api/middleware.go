@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/api/registry"
 	"pier/api/request"
 	"pier/internal/limits"
@@ -90,7 +90,7 @@ func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duratio
 		a.trustHint.Do(func() {
 			a.cfg.Logger.Warn("refused a request from a proxy; add the proxy's address to trusted-proxies, and let it set "+
 				"X-Forwarded-For and X-Forwarded-Proto",
-				"address", httpauth.HostOf(r.RemoteAddr), "status", info.Status(), "request", info.ID)
+				"address", httpguard.HostOf(r.RemoteAddr), "status", info.Status(), "request", info.ID)
 		})
 	}
 
@@ -144,7 +144,7 @@ func (a *API) suggestsUntrustedProxy(r *http.Request, status int) bool {
 	case http.StatusTooManyRequests:
 		return forwarded && !a.access.IsProxy(r.RemoteAddr)
 	case http.StatusUpgradeRequired:
-		return forwarded || httpauth.IsLocal(r)
+		return forwarded || httpguard.IsLocal(r)
 	default:
 		return false
 	}

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"strings"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/api/registry"
 	"pier/images/mirror"
 )
@@ -39,7 +39,7 @@ func (a *API) HubMirror() http.Handler {
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := "/" + strings.TrimLeft(r.URL.Path, "/")
-		isServed := isRegistryPath(path) || path == httpauth.TokenPath || path == "/healthz" || path == "/readyz"
+		isServed := isRegistryPath(path) || path == httpguard.TokenPath || path == "/healthz" || path == "/readyz"
 		if !isServed {
 			notFound.ServeHTTP(w, r)
 			return

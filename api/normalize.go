@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/api/registry"
 )
 
@@ -41,7 +41,7 @@ func normalizeURL(u *url.URL) {
 
 // normalizeAuthorization removes Authorization headers that are repeated or contain empty credentials.
 func normalizeAuthorization(header http.Header) {
-	values := slices.DeleteFunc(header["Authorization"], httpauth.IsEmptyLogin)
+	values := slices.DeleteFunc(header["Authorization"], httpguard.IsEmptyLogin)
 	if len(values) == 0 {
 		delete(header, "Authorization")
 		return

@@ -24,7 +24,7 @@ const (
 	maxNamedFindings = 5
 )
 
-// Authors knows what the account that had a name at some time may do now. Package api/httpauth implements it.
+// Authors knows what the account that had a name at some time may do now. Package api/access/httpguard implements it.
 type Authors interface {
 	// IsAdministrator reports whether the account administers the registry.
 	IsAdministrator(name string, at time.Time) bool

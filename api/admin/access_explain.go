@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/internal/oci"
 )
@@ -30,7 +30,7 @@ func (e explainer) routes() []route {
 	}
 }
 
-func (e explainer) whoAmI(_ context.Context, s *httpauth.Session, _ client.None) (client.Identity, error) {
+func (e explainer) whoAmI(_ context.Context, s *httpguard.Session, _ client.None) (client.Identity, error) {
 	snapshot, err := e.access.Snapshot()
 	if err != nil {
 		return client.Identity{}, err
@@ -40,7 +40,7 @@ func (e explainer) whoAmI(_ context.Context, s *httpauth.Session, _ client.None)
 }
 
 func (e explainer) describeAccount(
-	_ context.Context, s *httpauth.Session, in client.NameRequest,
+	_ context.Context, s *httpguard.Session, in client.NameRequest,
 ) (client.Identity, error) {
 	snapshot, err := e.access.Snapshot()
 	if err != nil {
@@ -58,7 +58,7 @@ func (e explainer) describeAccount(
 	return identityOf(caller, snapshot), nil
 }
 
-func identityOf(caller auth.Caller, snapshot *httpauth.Snapshot) client.Identity {
+func identityOf(caller auth.Caller, snapshot *httpguard.Snapshot) client.Identity {
 	identity := client.Identity{
 		Name:       cmp.Or(caller.Name, auth.Anonymous),
 		Kind:       string(caller.Kind),
@@ -82,7 +82,7 @@ func identityOf(caller auth.Caller, snapshot *httpauth.Snapshot) client.Identity
 }
 
 // grantsTo returns the grants that apply to a user or robot. The result is never nil.
-func grantsTo(caller auth.Caller, snapshot *httpauth.Snapshot) []client.Grant {
+func grantsTo(caller auth.Caller, snapshot *httpguard.Snapshot) []client.Grant {
 	applying := []client.Grant{}
 	if !caller.IsLoggedIn() {
 		return applying
@@ -104,12 +104,12 @@ type accessQuestion struct {
 	right   auth.Right
 	repo    string
 
-	snapshot *httpauth.Snapshot
+	snapshot *httpguard.Snapshot
 }
 
 // explainAccess reports whether a subject has a permission on a repository, and why.
 func (e explainer) explainAccess(
-	ctx context.Context, s *httpauth.Session, in client.ExplainRequest,
+	ctx context.Context, s *httpguard.Session, in client.ExplainRequest,
 ) (client.Explanation, error) {
 	q, err := e.parseQuestion(in)
 	if err != nil {
@@ -128,7 +128,7 @@ func (e explainer) explainAccess(
 
 	perms := q.snapshot.Permissions
 	if lacksScope := perms.OwnsAny(caller) && !perms.OwnsAny(s.Caller()); lacksScope {
-		return client.Explanation{}, httpauth.ErrLogin
+		return client.Explanation{}, httpguard.ErrLogin
 	}
 	return client.Explanation{}, errExplainsOthers
 }
@@ -174,7 +174,7 @@ func (q accessQuestion) explainToSelf(caller auth.Caller) client.Explanation {
 }
 
 func (e explainer) explainToAdmin(
-	ctx context.Context, s *httpauth.Session, q accessQuestion,
+	ctx context.Context, s *httpguard.Session, q accessQuestion,
 ) (client.Explanation, error) {
 	subject, isActive, err := e.callerFor(ctx, q.snapshot, q.subject)
 	if err != nil {
@@ -201,7 +201,7 @@ func (e explainer) explainToAdmin(
 // explainToOwner answers a question about a repository in one of the caller's namespaces. The answer names no grant or
 // group from outside those namespaces, and a denial doesn't say whether the account exists or is disabled.
 func (e explainer) explainToOwner(
-	ctx context.Context, s *httpauth.Session, q accessQuestion,
+	ctx context.Context, s *httpguard.Session, q accessQuestion,
 ) (client.Explanation, error) {
 	denial := client.Explanation{Reason: "no grant allows it, or no such account can log in"}
 
@@ -236,7 +236,7 @@ func (e explainer) explainToOwner(
 // callerFor returns a caller that stands for the subject of a grant. isActive is false if the subject names a user or
 // robot that can't log in.
 func (e explainer) callerFor(
-	ctx context.Context, snapshot *httpauth.Snapshot, subject string,
+	ctx context.Context, snapshot *httpguard.Snapshot, subject string,
 ) (caller auth.Caller, isActive bool, err error) {
 	group, isGroup := strings.CutPrefix(subject, fsm.SubjectGroup)
 	switch {

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/accounts"
-	"pier/api/auth"
+	"pier/api/access/accounts"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/internal/oci"
@@ -35,7 +35,7 @@ func (c grantChecker) routes() []route {
 }
 
 func (c grantChecker) checkStored(
-	ctx context.Context, s *httpauth.Session, in client.SubjectRequest,
+	ctx context.Context, s *httpguard.Session, in client.SubjectRequest,
 ) ([]client.GrantWarning, error) {
 	stored, err := c.state.Access()
 	if err != nil {
@@ -48,7 +48,7 @@ func (c grantChecker) checkStored(
 
 // warn adds the warnings about one subject's new grants to the response. The grants are already stored, so a failed
 // check doesn't fail the request.
-func (c grantChecker) warn(ctx context.Context, s *httpauth.Session, added ...fsm.Grant) {
+func (c grantChecker) warn(ctx context.Context, s *httpguard.Session, added ...fsm.Grant) {
 	warnings, _ := c.check(ctx, s, convertAll(added, accounts.DescribeGrant))
 	for _, warning := range warnings {
 		s.Warn(warning.String())
@@ -63,7 +63,7 @@ func (c grantChecker) warn(ctx context.Context, s *httpauth.Session, added ...fs
 }
 
 // warnOfNewNamespace is like warn for the first owner of a namespace, which isn't expected to have repositories yet.
-func (c grantChecker) warnOfNewNamespace(ctx context.Context, s *httpauth.Session, owner client.Grant) {
+func (c grantChecker) warnOfNewNamespace(ctx context.Context, s *httpguard.Session, owner client.Grant) {
 	warnings, _ := c.check(ctx, s, []client.Grant{owner})
 	for _, warning := range warnings {
 		if warning.Group != "" {
@@ -76,7 +76,7 @@ func (c grantChecker) warnOfNewNamespace(ctx context.Context, s *httpauth.Sessio
 }
 
 // warnOfExistingAccess says who else can get into a new owner's namespace. An earlier team may have left credentials.
-func (c grantChecker) warnOfExistingAccess(s *httpauth.Session, owner fsm.Grant) {
+func (c grantChecker) warnOfExistingAccess(s *httpguard.Session, owner fsm.Grant) {
 	c.warnOfWiderGrants(s, owner)
 
 	// A grant on behalf of the current owners doesn't hand the namespace over.
@@ -88,7 +88,7 @@ func (c grantChecker) warnOfExistingAccess(s *httpauth.Session, owner fsm.Grant)
 
 // warnOfWiderGrants adds a warning to the response if others have access to an owner's namespace through grants that
 // the owner can't revoke.
-func (c grantChecker) warnOfWiderGrants(s *httpauth.Session, owner fsm.Grant) {
+func (c grantChecker) warnOfWiderGrants(s *httpguard.Session, owner fsm.Grant) {
 	stored, err := c.state.Access()
 	if err != nil {
 		return
@@ -129,7 +129,7 @@ func widerGrants(all []fsm.Grant, owner fsm.Grant) []string {
 
 // check returns the warnings about grants that all have the same subject.
 func (c grantChecker) check(
-	ctx context.Context, s *httpauth.Session, checked []client.Grant,
+	ctx context.Context, s *httpguard.Session, checked []client.Grant,
 ) ([]client.GrantWarning, error) {
 	warnings := []client.GrantWarning{}
 	if len(checked) == 0 {
@@ -152,7 +152,7 @@ func (c grantChecker) check(
 }
 
 // warnOfUnmatched adds warnings about patterns that match nothing to the response, unless the check fails.
-func warnOfUnmatched(ctx context.Context, s *httpauth.Session, upstreams mirror.Upstreams, patterns ...string) {
+func warnOfUnmatched(ctx context.Context, s *httpguard.Session, upstreams mirror.Upstreams, patterns ...string) {
 	warnings, _ := unmatchedPatterns(ctx, s, upstreams, patterns)
 	for _, warning := range warnings {
 		s.Warn(warning.String())
@@ -162,7 +162,7 @@ func warnOfUnmatched(ctx context.Context, s *httpauth.Session, upstreams mirror.
 // unmatchedPatterns returns a warning for each pattern that matches no repository that the caller manages. It skips
 // the patterns that an upstream covers, because mirrored repositories appear only with their first pull or sync.
 func unmatchedPatterns(
-	ctx context.Context, s *httpauth.Session, upstreams mirror.Upstreams, patterns []string,
+	ctx context.Context, s *httpguard.Session, upstreams mirror.Upstreams, patterns []string,
 ) ([]client.GrantWarning, error) {
 	var warnings []client.GrantWarning
 	for _, text := range slices.Compact(slices.Sorted(slices.Values(patterns))) {
@@ -186,7 +186,7 @@ func unmatchedPatterns(
 
 // checkGroup reports whether the named group seems to be empty. Pier can't list the members that an identity provider
 // assigns, so it doubts such a group only if the name resembles that of a group with known members.
-func checkGroup(s *httpauth.Session, all []client.Group, name string) (warning client.GrantWarning, isSuspect bool) {
+func checkGroup(s *httpguard.Session, all []client.Group, name string) (warning client.GrantWarning, isSuspect bool) {
 	i := slices.IndexFunc(all, func(group client.Group) bool { return group.Name == name })
 	if i < 0 || len(all[i].Members) > 0 {
 		return client.GrantWarning{}, false
@@ -211,7 +211,7 @@ func checkGroup(s *httpauth.Session, all []client.Group, name string) (warning c
 }
 
 // suggestPattern returns a similar pattern that matches a repository, or "" if it finds none.
-func suggestPattern(ctx context.Context, s *httpauth.Session, text string) string {
+func suggestPattern(ctx context.Context, s *httpguard.Session, text string) string {
 	for _, other := range otherWildcards(text) {
 		if matches, _ := managedRepositories(ctx, s, other, 1); len(matches) > 0 {
 			return other
@@ -223,7 +223,7 @@ func suggestPattern(ctx context.Context, s *httpauth.Session, text string) strin
 }
 
 // managedRepositories returns up to limit repositories that match a pattern, and that the caller administers or owns.
-func managedRepositories(ctx context.Context, s *httpauth.Session, text string, limit int) ([]string, error) {
+func managedRepositories(ctx context.Context, s *httpguard.Session, text string, limit int) ([]string, error) {
 	var names []string
 	err := s.EachRepository(ctx, text, "", func(repo oci.Repo) (bool, error) {
 		if s.Manages(string(repo)) {

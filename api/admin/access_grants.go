@@ -3,10 +3,10 @@ package admin
 import (
 	"context"
 
-	"pier/api/accounts"
-	"pier/api/auth"
+	"pier/api/access/accounts"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 )
 
@@ -23,7 +23,7 @@ func (gs grants) routes() []route {
 	}
 }
 
-func (gs grants) listAccess(_ context.Context, s *httpauth.Session, _ client.None) (client.Access, error) {
+func (gs grants) listAccess(_ context.Context, s *httpguard.Session, _ client.None) (client.Access, error) {
 	snapshot, err := gs.access.Snapshot()
 	if err != nil {
 		return client.Access{}, err
@@ -95,7 +95,7 @@ func (gs grants) describePrincipal(p fsm.Principal) client.Principal {
 	return principal
 }
 
-func (gs grants) addGrant(ctx context.Context, s *httpauth.Session, in client.Grant) (client.None, error) {
+func (gs grants) addGrant(ctx context.Context, s *httpguard.Session, in client.Grant) (client.None, error) {
 	if err := gs.accounts.AddGrant(ctx, s, in); err != nil {
 		return client.None{}, err
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/pattern"

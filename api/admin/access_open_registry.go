@@ -3,8 +3,8 @@ package admin
 import (
 	"context"
 
-	"pier/api/accounts"
-	"pier/api/httpauth"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/images/propose"
@@ -17,7 +17,7 @@ const openNotice = "access control is off, so every client can pull, push and de
 // could make an administrator believe that the registry is protected. The handlers that embed it share its fields.
 type accessGuard struct {
 	state    *fsm.State
-	access   *httpauth.Control
+	access   *httpguard.Control
 	accounts *accounts.Accounts
 	mirror   *mirror.Mirror
 }
@@ -42,7 +42,7 @@ func (g accessGuard) enableCommand() (string, error) {
 // enforced wraps a handler that adds an access rule, such as a grant. The wrapper rejects the call while access control
 // is off, because the rule would not be enforced.
 func enforced[In, Out any](guard accessGuard, handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *httpauth.Session, in In) (Out, error) {
+	return func(ctx context.Context, s *httpguard.Session, in In) (Out, error) {
 		var zero Out
 		if err := s.Wait(ctx, propose.Latest); err != nil {
 			return zero, err
@@ -62,7 +62,7 @@ func enforced[In, Out any](guard accessGuard, handle handler[In, Out]) handler[I
 
 // warnIfOpen adds a warning to the response if access control is off. Some changes are allowed in that state, so that
 // an administrator can repair accounts and revoke permissions before turning access control back on.
-func (g accessGuard) warnIfOpen(s *httpauth.Session) {
+func (g accessGuard) warnIfOpen(s *httpguard.Session) {
 	if command, _ := g.enableCommand(); command != "" {
 		s.Warn(openNotice + "; " + command + " turns it on")
 	}

@@ -3,9 +3,9 @@ package admin
 import (
 	"context"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images/propose"
 )
 
@@ -25,7 +25,7 @@ func (a ownAccount) routes() []route {
 // asUser wraps a handler that acts on the caller's own account. The wrapper rejects requests that arrive on the node's
 // control socket, because they aren't associated with any account.
 func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *httpauth.Session, in In) (Out, error) {
+	return func(ctx context.Context, s *httpguard.Session, in In) (Out, error) {
 		if s.IsOperator() {
 			var zero Out
 			return zero, invalidf("requests on a node's local socket have no user account; " +
@@ -35,7 +35,7 @@ func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	}
 }
 
-func (a ownAccount) getAccount(ctx context.Context, s *httpauth.Session, _ client.None) (client.Account, error) {
+func (a ownAccount) getAccount(ctx context.Context, s *httpguard.Session, _ client.None) (client.Account, error) {
 	snapshot, err := s.Snapshot(ctx, propose.SinceStart)
 	if err != nil {
 		return client.Account{}, err

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
@@ -27,7 +27,7 @@ func (o ownerLimits) routes() []route {
 	}
 }
 
-func (o ownerLimits) show(_ context.Context, s *httpauth.Session, _ client.None) (client.OwnerLimits, error) {
+func (o ownerLimits) show(_ context.Context, s *httpguard.Session, _ client.None) (client.OwnerLimits, error) {
 	o.warn(s)
 
 	limits, err := images.ReadOwnerLimits(o.state)
@@ -35,7 +35,7 @@ func (o ownerLimits) show(_ context.Context, s *httpauth.Session, _ client.None)
 }
 
 // warn names the caller's grants, trust rules, webhooks and robots that exceed the limits, as far as they can be read.
-func (o ownerLimits) warn(s *httpauth.Session) {
+func (o ownerLimits) warn(s *httpguard.Session) {
 	snapshot, err := o.access.Snapshot()
 	if err != nil {
 		return
@@ -72,7 +72,7 @@ func describeOwnerLimits(limits images.OwnerLimits) client.OwnerLimits {
 }
 
 func (o ownerLimits) set(
-	ctx context.Context, s *httpauth.Session, in client.OwnerLimitsChange,
+	ctx context.Context, s *httpguard.Session, in client.OwnerLimitsChange,
 ) (client.OwnerLimits, error) {
 	limits, err := o.accounts.SetOwnerLimits(ctx, s, in)
 	if err != nil {

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 )
 
@@ -30,12 +30,12 @@ func describeToken(user string, token fsm.PersonalToken, now time.Time) client.P
 }
 
 func (a ownAccount) addToken(
-	ctx context.Context, s *httpauth.Session, in client.TokenRequest,
+	ctx context.Context, s *httpguard.Session, in client.TokenRequest,
 ) (client.PersonalToken, error) {
 	token, secret, err := a.accounts.AddToken(ctx, s, in)
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
 		// The user wasn't recorded at their first login, because the cluster had no quorum. Logging in again fixes that.
-		return client.PersonalToken{}, httpauth.ErrLogin
+		return client.PersonalToken{}, httpguard.ErrLogin
 	}
 	if err != nil {
 		return client.PersonalToken{}, err

@@ -3,10 +3,10 @@ package admin
 import (
 	"context"
 
-	"pier/api/accounts"
-	"pier/api/auth"
+	"pier/api/access/accounts"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 )
 
 // principals serves the calls that manage users and robots, and the groups that they belong to.
@@ -28,7 +28,9 @@ func (p principals) routes() []route {
 	}
 }
 
-func (p principals) addUser(ctx context.Context, s *httpauth.Session, in client.UserRequest) (client.UserAdded, error) {
+func (p principals) addUser(
+	ctx context.Context, s *httpguard.Session, in client.UserRequest,
+) (client.UserAdded, error) {
 	isFirst, err := p.accounts.AddUser(ctx, s, in)
 	if err != nil {
 		return client.UserAdded{}, err
@@ -42,7 +44,7 @@ func (p principals) addUser(ctx context.Context, s *httpauth.Session, in client.
 }
 
 func (p principals) addMembers(
-	ctx context.Context, s *httpauth.Session, in client.MembersRequest,
+	ctx context.Context, s *httpguard.Session, in client.MembersRequest,
 ) (client.None, error) {
 	if err := p.accounts.AddMembers(ctx, s, in); err != nil {
 		return client.None{}, err
@@ -56,7 +58,7 @@ func (p principals) addMembers(
 }
 
 func (p principals) addRobot(
-	ctx context.Context, s *httpauth.Session, in client.RobotRequest,
+	ctx context.Context, s *httpguard.Session, in client.RobotRequest,
 ) (client.RobotSecret, error) {
 	secret, granted, err := p.accounts.AddRobot(ctx, s, in)
 	if err != nil {
@@ -69,7 +71,7 @@ func (p principals) addRobot(
 }
 
 func (p principals) rotateRobot(
-	ctx context.Context, s *httpauth.Session, in client.RotateRequest,
+	ctx context.Context, s *httpguard.Session, in client.RotateRequest,
 ) (client.RobotSecret, error) {
 	return p.accounts.RotateRobot(ctx, s, in)
 }

@@ -8,9 +8,9 @@ import (
 	"reflect"
 	"slices"
 
+	"pier/api/access/httpguard"
+	"pier/api/access/sso"
 	"pier/api/client"
-	"pier/api/httpauth"
-	"pier/api/identity"
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/model"
@@ -31,7 +31,7 @@ func (p providers) routes() []route {
 }
 
 func (p providers) startLogin(
-	ctx context.Context, s *httpauth.Session, in client.LoginRequest,
+	ctx context.Context, s *httpguard.Session, in client.LoginRequest,
 ) (client.LoginStart, error) {
 	return p.access.StartLogin(ctx, s.Request.Address, in)
 }
@@ -39,7 +39,7 @@ func (p providers) startLogin(
 // removeProvider removes an identity provider and its users, so that another provider can reuse their names. Users who
 // are disabled, have grants or belong to groups are kept.
 func (p providers) removeProvider(
-	ctx context.Context, s *httpauth.Session, in client.NameRequest,
+	ctx context.Context, s *httpguard.Session, in client.NameRequest,
 ) (client.None, error) {
 	if _, err := removeDocument(fsm.KindProvider)(ctx, s, in); err != nil {
 		return client.None{}, err
@@ -61,7 +61,7 @@ func (p providers) removeProvider(
 		}
 
 		_, err := s.Propose(ctx, fsm.DeletePrincipal{Name: user.Name})
-		if errors.Is(err, httpauth.ErrLogin) {
+		if errors.Is(err, httpguard.ErrLogin) {
 			break // The caller had logged in through the removed provider, and can make no further changes.
 		}
 		if err != nil && !errors.Is(err, fsm.ErrPrincipalUnknown) {
@@ -72,7 +72,7 @@ func (p providers) removeProvider(
 }
 
 // listProviders returns the settings of all identity providers, without their secrets.
-func listProviders(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.Provider, error) {
+func listProviders(ctx context.Context, s *httpguard.Session, _ client.None) ([]client.Provider, error) {
 	snapshot, err := s.Snapshot(ctx, propose.LatestOrStale)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func listProviders(ctx context.Context, s *httpauth.Session, _ client.None) ([]c
 
 // withStoredSecret returns the provider in a request, with the secret of the provider that it replaces.
 func (p providers) withStoredSecret(
-	ctx context.Context, s *httpauth.Session, in client.ProviderRequest,
+	ctx context.Context, s *httpguard.Session, in client.ProviderRequest,
 ) (client.Provider, error) {
 	hasSecret := !reflect.DeepEqual(in.Provider, in.Provider.Shown())
 	if hasSecret || !in.Replace {
@@ -111,7 +111,7 @@ func (p providers) withStoredSecret(
 		return client.Provider{}, err
 	}
 
-	kept, err := identity.KeepSecret(old, in.Provider)
+	kept, err := sso.KeepSecret(old, in.Provider)
 	if err != nil {
 		return client.Provider{}, invalid(err)
 	}
@@ -119,7 +119,7 @@ func (p providers) withStoredSecret(
 }
 
 func (p providers) addProvider(
-	ctx context.Context, s *httpauth.Session, in client.ProviderRequest,
+	ctx context.Context, s *httpguard.Session, in client.ProviderRequest,
 ) (client.None, error) {
 	if in.KeepSecret {
 		kept, err := p.withStoredSecret(ctx, s, in)
@@ -129,7 +129,7 @@ func (p providers) addProvider(
 		in.Provider = kept
 	}
 
-	if err := identity.Check(in.Provider); err != nil {
+	if err := sso.Check(in.Provider); err != nil {
 		return client.None{}, invalid(err)
 	}
 
@@ -158,7 +158,7 @@ func (p providers) addProvider(
 }
 
 func (p providers) planProvider(
-	ctx context.Context, s *httpauth.Session, in client.Provider,
+	ctx context.Context, s *httpguard.Session, in client.Provider,
 ) (client.ProviderEffect, error) {
 	effect, _, err := p.plan(ctx, s, in)
 	return effect, err
@@ -167,7 +167,7 @@ func (p providers) planProvider(
 // plan works out whose logins a provider's new settings revoke. It also returns the command that keeps the other
 // logins, or nil if there are none to keep.
 func (p providers) plan(
-	ctx context.Context, s *httpauth.Session, settings client.Provider,
+	ctx context.Context, s *httpguard.Session, settings client.Provider,
 ) (effect client.ProviderEffect, edit *fsm.EditProvider, err error) {
 	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
@@ -179,7 +179,7 @@ func (p providers) plan(
 		return effect, nil, model.ErrNotFinalized
 	}
 
-	i := slices.IndexFunc(snapshot.Providers, func(old identity.Provider) bool { return old.Name == settings.Name })
+	i := slices.IndexFunc(snapshot.Providers, func(old sso.Provider) bool { return old.Name == settings.Name })
 	if i < 0 {
 		return effect, nil, nil
 	}
@@ -188,7 +188,7 @@ func (p providers) plan(
 	edit = &fsm.EditProvider{Name: old.Name, Expected: old.Generation}
 	effect.Reason = "the cluster's upgrade isn't finalized"
 	if isFinalized {
-		effect.Reason, edit.OnlyGroups = identity.Revocation(old, identity.Provider{Provider: settings})
+		effect.Reason, edit.OnlyGroups = sso.Revocation(old, sso.Provider{Provider: settings})
 	}
 	effect.Everyone = effect.Reason != "" && len(edit.OnlyGroups) == 0
 
@@ -208,7 +208,7 @@ func (p providers) plan(
 }
 
 // putDocument stores the settings of an identity provider or a trust rule in the replicated state, as JSON.
-func putDocument(ctx context.Context, s *httpauth.Session, kind, name string, settings any, replace bool) error {
+func putDocument(ctx context.Context, s *httpguard.Session, kind, name string, settings any, replace bool) error {
 	body, err := json.Marshal(settings)
 	if err != nil {
 		return err
@@ -222,7 +222,7 @@ func putDocument(ctx context.Context, s *httpauth.Session, kind, name string, se
 // removeDocument returns a handler that deletes a named configuration record of the given kind, such as a trust rule,
 // from the replicated state.
 func removeDocument(kind string) handler[client.NameRequest, client.None] {
-	return func(ctx context.Context, s *httpauth.Session, in client.NameRequest) (client.None, error) {
+	return func(ctx context.Context, s *httpguard.Session, in client.NameRequest) (client.None, error) {
 		_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: kind, Name: in.Name})
 		return client.None{}, err
 	}

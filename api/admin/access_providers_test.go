@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"pier/api/access/auth"
 	"pier/api/apierr"
-	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/test/kit/apitest"

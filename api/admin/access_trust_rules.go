@@ -3,10 +3,10 @@ package admin
 import (
 	"context"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
+	"pier/api/access/sso"
 	"pier/api/client"
-	"pier/api/httpauth"
-	"pier/api/identity"
 	"pier/images/propose"
 	"pier/internal/pattern"
 )
@@ -23,7 +23,7 @@ func (t trustRules) routes() []route {
 	}
 }
 
-func (t trustRules) add(ctx context.Context, s *httpauth.Session, in client.TrustRequest) (client.None, error) {
+func (t trustRules) add(ctx context.Context, s *httpguard.Session, in client.TrustRequest) (client.None, error) {
 	if err := accounts.AddTrustRule(ctx, s, in); err != nil {
 		return client.None{}, err
 	}
@@ -32,7 +32,7 @@ func (t trustRules) add(ctx context.Context, s *httpauth.Session, in client.Trus
 	return client.None{}, nil
 }
 
-func listTrustRules(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.TrustRule, error) {
+func listTrustRules(ctx context.Context, s *httpguard.Session, _ client.None) ([]client.TrustRule, error) {
 	snapshot, err := s.Snapshot(ctx, propose.LatestOrStale)
 	if err != nil {
 		return nil, err
@@ -51,19 +51,19 @@ func listTrustRules(ctx context.Context, s *httpauth.Session, _ client.None) ([]
 
 // testTrustRules checks an ID token against each trust rule for its issuer, and reports the reason for each rejection.
 func (t trustRules) testTrustRules(
-	ctx context.Context, s *httpauth.Session, in client.TrustTest,
+	ctx context.Context, s *httpguard.Session, in client.TrustTest,
 ) ([]client.TrustResult, error) {
 	snapshot, err := t.access.Snapshot()
 	if err != nil {
 		return nil, err
 	}
 
-	issuer, ok := identity.IssuerOf(in.Token)
+	issuer, ok := sso.IssuerOf(in.Token)
 	if !ok {
 		return nil, invalidf("this is not an ID token: it names no issuer")
 	}
 
-	isVisible := func(rule identity.Rule) bool { return s.Owns(pattern.Namespace(rule.Namespace)) }
+	isVisible := func(rule sso.Rule) bool { return s.Owns(pattern.Namespace(rule.Namespace)) }
 
 	var results []client.TrustResult
 	for _, checked := range t.access.CheckRules(ctx, snapshot, in.Token, isVisible) {

@@ -10,12 +10,12 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/audit"
 	"pier/api/certs"
 	"pier/api/client"
 	"pier/api/history"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -78,7 +78,7 @@ type Admin struct {
 	History      History
 	Buckets      Buckets
 
-	access *httpauth.Control
+	access *httpguard.Control
 	guard  accessGuard
 	slots  limits.Pool // limits the concurrency of the calls that ordinary users can make
 	routes []route
@@ -88,13 +88,13 @@ type Admin struct {
 
 // New returns the admin API of a node. It starts no goroutines.
 func New(
-	node httpauth.Node,
+	node httpguard.Node,
 	o Options,
 	state *fsm.State,
 	blobs *blobsync.Sync,
 	all *images.Images,
 	m *mirror.Mirror,
-	control *httpauth.Control,
+	control *httpguard.Control,
 	cluster Cluster,
 ) *Admin {
 	guard := accessGuard{

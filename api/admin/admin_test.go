@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"testing"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/images"
 )
 
@@ -49,5 +49,5 @@ func TestEachCallHasAHandler(t *testing.T) {
 // newUnconnected returns an Admin without a node behind it, which is enough to list its routes.
 func newUnconnected() *Admin {
 	all := images.New(images.Config{})
-	return New(httpauth.Node{}, Options{}, nil, nil, all, nil, &httpauth.Control{}, struct{ Cluster }{})
+	return New(httpguard.Node{}, Options{}, nil, nil, all, nil, &httpguard.Control{}, struct{ Cluster }{})
 }

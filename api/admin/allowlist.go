@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 )
@@ -24,7 +24,7 @@ func (a allowlist) routes() []route {
 	}
 }
 
-func (a allowlist) list(_ context.Context, s *httpauth.Session, _ client.None) ([]client.AllowlistEntry, error) {
+func (a allowlist) list(_ context.Context, s *httpguard.Session, _ client.None) ([]client.AllowlistEntry, error) {
 	all, err := a.state.Allowlist()
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (a allowlist) clientEntry(entry fsm.AllowlistEntry) client.AllowlistEntry {
 }
 
 func (a allowlist) add(
-	ctx context.Context, s *httpauth.Session, in client.AllowlistEntry,
+	ctx context.Context, s *httpguard.Session, in client.AllowlistEntry,
 ) (client.AllowlistEntry, error) {
 	namespace, err := s.ChooseNamespace(in.Namespace, in.Pattern)
 	if err != nil {
@@ -84,7 +84,7 @@ func (a allowlist) add(
 	return a.clientEntry(entry), err
 }
 
-func (a allowlist) remove(ctx context.Context, s *httpauth.Session, in client.AllowlistKey) (client.None, error) {
+func (a allowlist) remove(ctx context.Context, s *httpguard.Session, in client.AllowlistKey) (client.None, error) {
 	namespace, err := s.ChooseNamespace(in.Namespace, in.Pattern)
 	if err != nil {
 		return client.None{}, err

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/audit"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/model"
@@ -29,7 +29,7 @@ const (
 
 // auditLog reads the audit logs of all nodes.
 type auditLog struct {
-	node  httpauth.Node
+	node  httpguard.Node
 	state *fsm.State
 	own   *audit.Log
 }
@@ -56,7 +56,7 @@ func (l auditLog) readOwn(r *http.Request) (client.AuditPage, error) {
 }
 
 // readAll merges the audit logs of all nodes into one page. Nodes that don't respond are listed as unreachable.
-func (l auditLog) readAll(ctx context.Context, s *httpauth.Session, in client.AuditRequest) (client.AuditPage, error) {
+func (l auditLog) readAll(ctx context.Context, s *httpguard.Session, in client.AuditRequest) (client.AuditPage, error) {
 	in, err := limitToOwned(s, in)
 	if err != nil {
 		return client.AuditPage{}, err
@@ -109,7 +109,7 @@ func (l auditLog) readAll(ctx context.Context, s *httpauth.Session, in client.Au
 }
 
 // limitToOwned restricts the request of a caller who isn't an administrator to the caller's namespaces.
-func limitToOwned(s *httpauth.Session, in client.AuditRequest) (client.AuditRequest, error) {
+func limitToOwned(s *httpguard.Session, in client.AuditRequest) (client.AuditRequest, error) {
 	if s.IsAdmin() {
 		return in, nil
 	}

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/audit"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images/propose"
@@ -38,7 +38,7 @@ type auditor struct {
 // audited invokes a handler, and makes sure that a change leaves a replicated audit record. A call never fails for the
 // lack of one: it is then only in this node's own log.
 func audited[In, Out any](
-	ctx context.Context, a auditor, s *httpauth.Session, call client.Call[In, Out], handle handler[In, Out], in In,
+	ctx context.Context, a auditor, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out], in In,
 ) (Out, error) {
 	if call.Read || call.Audit == client.AuditLocally {
 		return handle(ctx, s, in)
@@ -79,7 +79,7 @@ func affectedNamespace(in any) string {
 // trail is the audit record of one call in progress. It implements propose.AuditTrail.
 type trail struct {
 	auditor
-	session  *httpauth.Session
+	session  *httpguard.Session
 	right    client.Right
 	byAdmin  bool
 	id       string // differs from the request's ID, which the client can choose

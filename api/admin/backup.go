@@ -13,8 +13,8 @@ import (
 	"github.com/go-chi/chi/v5"
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
@@ -39,13 +39,13 @@ func (b backup) routes() []route {
 	}
 }
 
-func holdImages(ctx context.Context, s *httpauth.Session, in client.HoldRequest) (client.None, error) {
+func holdImages(ctx context.Context, s *httpguard.Session, in client.HoldRequest) (client.None, error) {
 	_, err := s.Propose(ctx, fsm.Hold{Hours: in.Hours, Backup: in.Backup})
 	return client.None{}, err
 }
 
 // finishBackup records the current time as the time of the last complete backup.
-func finishBackup(ctx context.Context, s *httpauth.Session, _ client.None) (client.None, error) {
+func finishBackup(ctx context.Context, s *httpguard.Session, _ client.None) (client.None, error) {
 	now := time.Now().UTC().Format(time.RFC3339)
 	_, err := s.Propose(ctx, fsm.SetSetting{Key: fsm.SettingLastBackup, Value: now})
 	return client.None{}, err
@@ -53,7 +53,7 @@ func finishBackup(ctx context.Context, s *httpauth.Session, _ client.None) (clie
 
 // downloadRoute returns a route that responds with a file instead of JSON. The route requires the backup permission.
 func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) error) route {
-	required := httpauth.Permission{Need: httpauth.Backup}
+	required := httpguard.Permission{Need: httpguard.Backup}
 
 	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
 		info := request.Of(w)

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/bucket"
 	"pier/images/mirror"
@@ -35,7 +35,7 @@ var errBucketLost = Conflict("the bucket looks lost; to go on with the remaining
 
 // Buckets serves the calls that manage the registry's S3 bucket.
 type Buckets struct {
-	node    httpauth.Node
+	node    httpguard.Node
 	state   *fsm.State
 	bucket  *bucket.Bucket
 	cluster Cluster
@@ -96,7 +96,7 @@ func (b Buckets) Describe() (client.Bucket, error) {
 }
 
 // get describes the bucket, with the faults of all nodes and the incomplete images that the caller may see.
-func (b Buckets) get(ctx context.Context, s *httpauth.Session, in client.BucketQuery) (client.Bucket, error) {
+func (b Buckets) get(ctx context.Context, s *httpguard.Session, in client.BucketQuery) (client.Bucket, error) {
 	if b.bucket.Mode() == model.NoBucket {
 		return client.Bucket{}, nil
 	}
@@ -194,7 +194,7 @@ func (b Buckets) testEverywhere(ctx context.Context, record fsm.Bucket) error {
 
 // inspectPrefix applies the fields of a request to the stored settings, and examines the resulting prefix.
 func (b Buckets) inspectPrefix(
-	ctx context.Context, s *httpauth.Session, in client.BucketRequest,
+	ctx context.Context, s *httpguard.Session, in client.BucketRequest,
 ) (*bucket.Prefix, error) {
 	record, err := b.state.Bucket()
 	if err != nil {
@@ -230,7 +230,7 @@ func (b Buckets) inspectPrefix(
 	return prefix, err
 }
 
-func (b Buckets) set(ctx context.Context, s *httpauth.Session, in client.BucketRequest) (client.Bucket, error) {
+func (b Buckets) set(ctx context.Context, s *httpguard.Session, in client.BucketRequest) (client.Bucket, error) {
 	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.Bucket{}, err
 	}
@@ -291,7 +291,7 @@ func checkBucketRequest(old fsm.Bucket, in client.BucketRequest) error {
 	return nil
 }
 
-func (b Buckets) sync(ctx context.Context, s *httpauth.Session, _ client.None) (client.Bucket, error) {
+func (b Buckets) sync(ctx context.Context, s *httpguard.Session, _ client.None) (client.Bucket, error) {
 	record, err := b.bucket.Current()
 	if err != nil {
 		return client.Bucket{}, err
@@ -311,11 +311,11 @@ func (b Buckets) sync(ctx context.Context, s *httpauth.Session, _ client.None) (
 	return b.Describe()
 }
 
-func (b Buckets) pause(ctx context.Context, s *httpauth.Session, _ client.None) (client.None, error) {
+func (b Buckets) pause(ctx context.Context, s *httpguard.Session, _ client.None) (client.None, error) {
 	return client.None{}, b.setMode(ctx, s, model.BucketPaused, "an administrator has paused it")
 }
 
-func (b Buckets) setMode(ctx context.Context, s *httpauth.Session, mode model.BucketMode, reason string) error {
+func (b Buckets) setMode(ctx context.Context, s *httpguard.Session, mode model.BucketMode, reason string) error {
 	record, err := b.bucket.Current()
 	if err != nil {
 		return err
@@ -328,7 +328,7 @@ func (b Buckets) setMode(ctx context.Context, s *httpauth.Session, mode model.Bu
 }
 
 func (b Buckets) resume(dryRun bool) handler[client.BucketLocation, client.Takeover] {
-	return func(ctx context.Context, s *httpauth.Session, in client.BucketLocation) (client.Takeover, error) {
+	return func(ctx context.Context, s *httpguard.Session, in client.BucketLocation) (client.Takeover, error) {
 		if err := s.Wait(ctx, propose.Latest); err != nil {
 			return client.Takeover{}, err
 		}
@@ -372,7 +372,7 @@ func (b Buckets) resume(dryRun bool) handler[client.BucketLocation, client.Takeo
 }
 
 // pauseForTakeover pauses the bucket, and returns its new record.
-func (b Buckets) pauseForTakeover(ctx context.Context, s *httpauth.Session) (fsm.Bucket, error) {
+func (b Buckets) pauseForTakeover(ctx context.Context, s *httpguard.Session) (fsm.Bucket, error) {
 	if err := b.setMode(ctx, s, model.BucketPaused, "`pier storage bucket resume` hasn't finished"); err != nil {
 		return fsm.Bucket{}, err
 	}
@@ -382,7 +382,7 @@ func (b Buckets) pauseForTakeover(ctx context.Context, s *httpauth.Session) (fsm
 	return b.bucket.Current()
 }
 
-func (b Buckets) remove(ctx context.Context, s *httpauth.Session, _ client.None) (client.None, error) {
+func (b Buckets) remove(ctx context.Context, s *httpguard.Session, _ client.None) (client.None, error) {
 	described, err := b.Describe()
 	if err != nil || described.Mode == string(model.BucketLeaving) {
 		return client.None{}, err
@@ -407,7 +407,7 @@ func (b Buckets) remove(ctx context.Context, s *httpauth.Session, _ client.None)
 // hurry lets the objects that were retired after a log index skip their seven days. After the last step of a garbage
 // collection or purge, it also says what remains in the bucket. A team's request waits for the leader's next hourly
 // turn, because a deletion costs all teams a snapshot.
-func (b Buckets) hurry(ctx context.Context, s *httpauth.Session, after uint64, isLast bool) error {
+func (b Buckets) hurry(ctx context.Context, s *httpguard.Session, after uint64, isLast bool) error {
 	mode := b.bucket.Mode()
 	if mode == model.NoBucket {
 		return nil

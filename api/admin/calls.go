@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/images/propose"
 	"pier/internal/limits"
@@ -32,7 +32,7 @@ const maxTarget = 32 << 10
 
 // handler implements one admin call. The session identifies the caller, who has already been authorized. Public calls
 // get a session without any permissions.
-type handler[In, Out any] func(ctx context.Context, s *httpauth.Session, in In) (Out, error)
+type handler[In, Out any] func(ctx context.Context, s *httpguard.Session, in In) (Out, error)
 
 // callRoute returns the route for a call that package client declares. The route authorizes the caller, decodes the
 // request, runs the handler, and writes its response as JSON.
@@ -65,14 +65,14 @@ func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) 
 // permission, even on failure, so that the response can tell the client which token to request.
 func (a *Admin) authorize(
 	info *request.Info, r *http.Request, right client.Right,
-) (*httpauth.Session, httpauth.Permission, error) {
+) (*httpguard.Session, httpguard.Permission, error) {
 	required, err := permission(r, right)
 	if err != nil {
 		return nil, required, err
 	}
 
 	if right == client.Public {
-		return &httpauth.Session{Request: info}, required, nil // This session has no permissions.
+		return &httpguard.Session{Request: info}, required, nil // This session has no permissions.
 	}
 
 	s, err := a.access.Authorize(info, r, required)
@@ -82,7 +82,7 @@ func (a *Admin) authorize(
 // receive reserves memory for a request, reads it, and performs the call. repo is the repository that the caller was
 // authorized for; a request whose body names a different repository is rejected.
 func receive[In, Out any](
-	a *Admin, r *http.Request, s *httpauth.Session, call client.Call[In, Out], handle handler[In, Out], repo oci.Repo,
+	a *Admin, r *http.Request, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out], repo oci.Repo,
 ) (Out, error) {
 	var zero Out
 
@@ -123,7 +123,7 @@ func receive[In, Out any](
 // perform runs an authorized call. It records the call's target for the audit log, waits until the local state is
 // fresh enough, and invokes handle.
 func perform[In, Out any](
-	ctx context.Context, a *Admin, s *httpauth.Session, call client.Call[In, Out], handle handler[In, Out], in In,
+	ctx context.Context, a *Admin, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out], in In,
 ) (Out, error) {
 	var zero Out
 
@@ -158,7 +158,7 @@ func perform[In, Out any](
 }
 
 // takeSlot waits until the caller's team may run another call. Administrators never wait, and get a nil permit.
-func (a *Admin) takeSlot(ctx context.Context, s *httpauth.Session, right client.Right) (*limits.Permit, error) {
+func (a *Admin) takeSlot(ctx context.Context, s *httpguard.Session, right client.Right) (*limits.Permit, error) {
 	if !needsSlot(right) || s.IsAdmin() {
 		return nil, nil
 	}
@@ -172,7 +172,7 @@ func needsSlot(right client.Right) bool {
 
 // setAuditTarget records the description of a change for the audit log. If the description is too long, setAuditTarget
 // records its beginning with an ellipsis, and returns an error, so that the caller can reject the change.
-func setAuditTarget(s *httpauth.Session, target string) error {
+func setAuditTarget(s *httpguard.Session, target string) error {
 	target = apierr.Printable(target)
 	s.Request.Object.Target = target
 
@@ -185,17 +185,17 @@ func setAuditTarget(s *httpauth.Session, target string) error {
 }
 
 // CallFromPage makes an admin call on behalf of a visitor of the web UI. The call is authorized and audited as if it
-// had arrived through the API. CallFromPage returns httpauth.ErrLogin if the visitor must log in first. Errors from the
+// had arrived through the API. CallFromPage returns httpguard.ErrLogin if the visitor must log in. Errors from the
 // call itself are returned unchanged.
 //
-// A call that creates a credential must also pass httpauth.Session.Reauthenticate, with the form's "current" field.
+// A call that creates a credential must also pass httpguard.Session.Reauthenticate, with the form's "current" field.
 func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
 	var zero Out
 	info.Object = request.Object{Action: client.Prefix + call.Path}
 
-	required := httpauth.Permission{Need: needs[call.Right]}
+	required := httpguard.Permission{Need: needs[call.Right]}
 	if call.Repo != nil {
 		var err error
 		required, err = repositoryPermission(call.Right, call.Repo(in))
@@ -247,7 +247,7 @@ func createsCredential(in any) bool {
 // latest wraps a handler so that it first waits for the local state to catch up with the cluster. If the cluster has
 // no quorum, the handler runs anyway, and may see stale data.
 func latest[In, Out any](handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *httpauth.Session, in In) (Out, error) {
+	return func(ctx context.Context, s *httpguard.Session, in In) (Out, error) {
 		if err := s.Wait(ctx, propose.LatestOrStale); err != nil {
 			var zero Out
 			return zero, err
@@ -258,72 +258,72 @@ func latest[In, Out any](handle handler[In, Out]) handler[In, Out] {
 
 // do builds a handler from a function that needs no session.
 func do[In, Out any](f func(context.Context, In) (Out, error)) handler[In, Out] {
-	return func(ctx context.Context, _ *httpauth.Session, in In) (Out, error) {
+	return func(ctx context.Context, _ *httpguard.Session, in In) (Out, error) {
 		return f(ctx, in)
 	}
 }
 
 // run builds a handler from a function that needs no session and returns only an error.
 func run[In any](f func(context.Context, In) error) handler[In, client.None] {
-	return func(ctx context.Context, _ *httpauth.Session, in In) (client.None, error) {
+	return func(ctx context.Context, _ *httpguard.Session, in In) (client.None, error) {
 		return client.None{}, f(ctx, in)
 	}
 }
 
 // action builds a handler from a function of package accounts that has no result.
 func action[In any](f func(context.Context, accounts.Session, In) error) handler[In, client.None] {
-	return func(ctx context.Context, s *httpauth.Session, in In) (client.None, error) {
+	return func(ctx context.Context, s *httpguard.Session, in In) (client.None, error) {
 		return client.None{}, f(ctx, s, in)
 	}
 }
 
 // get builds a handler from a function that needs neither a session nor a request.
 func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out] {
-	return func(ctx context.Context, _ *httpauth.Session, _ client.None) (Out, error) {
+	return func(ctx context.Context, _ *httpguard.Session, _ client.None) (Out, error) {
 		return f(ctx)
 	}
 }
 
-// needs maps the permission that a call declares to the one that package httpauth checks.
-var needs = map[client.Right]httpauth.Need{
-	client.MayManageUnlessOpen: httpauth.ManageUnlessOpen,
+// needs maps the permission that a call declares to the one that package httpguard checks.
+var needs = map[client.Right]httpguard.Need{
+	client.MayManageUnlessOpen: httpguard.ManageUnlessOpen,
 
-	client.Admin:           httpauth.Admin,
-	client.AdminUnlessOpen: httpauth.AdminUnlessOpen,
-	client.Public:          httpauth.Admin,
-	client.LoggedIn:        httpauth.Catalog,
-	client.AnyLogin:        httpauth.Self,
-	client.MayPull:         httpauth.Pull,
-	client.MayPush:         httpauth.Push,
-	client.MayDelete:       httpauth.Delete,
-	client.MayAdmin:        httpauth.Purge,
-	client.OwnAccount:      httpauth.Account,
-	client.MayReadStatus:   httpauth.Status,
-	client.MayMonitor:      httpauth.Monitor,
-	client.MayReport:       httpauth.Report,
-	client.MayManage:       httpauth.Manage,
-	client.MayBackUp:       httpauth.Backup,
+	client.Admin:           httpguard.Admin,
+	client.AdminUnlessOpen: httpguard.AdminUnlessOpen,
+	client.Public:          httpguard.Admin,
+	client.LoggedIn:        httpguard.Catalog,
+	client.AnyLogin:        httpguard.Self,
+	client.MayPull:         httpguard.Pull,
+	client.MayPush:         httpguard.Push,
+	client.MayDelete:       httpguard.Delete,
+	client.MayAdmin:        httpguard.Purge,
+	client.OwnAccount:      httpguard.Account,
+	client.MayReadStatus:   httpguard.Status,
+	client.MayMonitor:      httpguard.Monitor,
+	client.MayReport:       httpguard.Report,
+	client.MayManage:       httpguard.Manage,
+	client.MayBackUp:       httpguard.Backup,
 }
 
 // permission returns the permission that a request requires. The repository is taken from the query string, so that
 // the caller can be authorized before the body is read.
-func permission(r *http.Request, right client.Right) (httpauth.Permission, error) {
+func permission(r *http.Request, right client.Right) (httpguard.Permission, error) {
 	isPerRepository := right >= client.MayPull
 	if !isPerRepository {
-		return httpauth.Permission{Need: needs[right]}, nil
+		return httpguard.Permission{Need: needs[right]}, nil
 	}
 	return repositoryPermission(right, r.URL.Query().Get("repository"))
 }
 
 // repositoryPermission returns the permission that a call on the named repository requires. If the name is empty, the
 // call requires the admin permission on the whole registry.
-func repositoryPermission(right client.Right, name string) (httpauth.Permission, error) {
+func repositoryPermission(right client.Right, name string) (httpguard.Permission, error) {
 	if name == "" {
-		return httpauth.Permission{Need: httpauth.Admin}, nil
+		return httpguard.Permission{Need: httpguard.Admin}, nil
 	}
 
 	repo, err := oci.ParseRepo(name)
-	return httpauth.Permission{Need: needs[right], Repo: repo}, err
+	return httpguard.Permission{Need: needs[right], Repo: repo}, err
 }
 
 // readRequest returns the parameters of a request as JSON: the body of a POST, or the converted query string of a GET.

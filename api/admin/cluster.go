@@ -3,8 +3,8 @@ package admin
 import (
 	"context"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/internal/model"
 )
@@ -57,7 +57,7 @@ func clusterRoutes(c Cluster) []route {
 	}
 }
 
-func finalizeUpgrade(ctx context.Context, s *httpauth.Session, _ client.None) (client.None, error) {
+func finalizeUpgrade(ctx context.Context, s *httpguard.Session, _ client.None) (client.None, error) {
 	_, err := s.Propose(ctx, fsm.Finalize{To: fsm.Level})
 	return client.None{}, err
 }

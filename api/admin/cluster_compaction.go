@@ -3,14 +3,14 @@ package admin
 import (
 	"context"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 )
 
 // compaction serves the calls that compact this node's state file and report the progress.
 type compaction struct {
-	node  httpauth.Node
+	node  httpguard.Node
 	state *fsm.State
 }
 
@@ -21,7 +21,7 @@ func (c compaction) routes() []route {
 	}
 }
 
-func (c compaction) compact(ctx context.Context, _ *httpauth.Session, _ client.None) (client.Compaction, error) {
+func (c compaction) compact(ctx context.Context, _ *httpguard.Session, _ client.None) (client.Compaction, error) {
 	nodes, err := c.state.Nodes()
 	if err != nil {
 		return client.Compaction{}, err
@@ -43,7 +43,7 @@ func (c compaction) compact(ctx context.Context, _ *httpauth.Session, _ client.N
 	return result, nil
 }
 
-func (c compaction) progress(context.Context, *httpauth.Session, client.None) (client.CompactionProgress, error) {
+func (c compaction) progress(context.Context, *httpguard.Session, client.None) (client.CompactionProgress, error) {
 	stats := c.state.CompactionStats()
 	return client.CompactionProgress{Copied: stats.Copied, Total: max(stats.Total, stats.Copied)}, nil
 }

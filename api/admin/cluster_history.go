@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/history"
-	"pier/api/httpauth"
 	"pier/fsm"
 )
 
@@ -15,7 +15,7 @@ const historyTimeout = time.Second
 
 // History collects the statistics that the nodes have recorded over the last 24 hours, for the Cluster page.
 type History struct {
-	node  httpauth.Node
+	node  httpguard.Node
 	state *fsm.State
 	own   *history.Recorder
 }

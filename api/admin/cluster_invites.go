@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/model"
@@ -40,7 +40,7 @@ func (v invites) routes() []route {
 
 // create issues an invite. If necessary, it shortens the invite's lifetime so that the invite doesn't outlive the
 // caller's credentials.
-func (v invites) create(ctx context.Context, s *httpauth.Session, in client.InviteRequest) (client.Invite, error) {
+func (v invites) create(ctx context.Context, s *httpguard.Session, in client.InviteRequest) (client.Invite, error) {
 	if s.IsOperator() {
 		return v.cluster.Invite(ctx, in, model.Inviter{})
 	}
@@ -102,7 +102,7 @@ func inviteID(invite fsm.Invite) string {
 }
 
 // list returns the invites that haven't expired, oldest first.
-func (v invites) list(context.Context, *httpauth.Session, client.None) ([]client.OpenInvite, error) {
+func (v invites) list(context.Context, *httpguard.Session, client.None) ([]client.OpenInvite, error) {
 	all, err := v.state.Invites()
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (v invites) list(context.Context, *httpauth.Session, client.None) ([]client
 	return open, nil
 }
 
-func (v invites) revoke(ctx context.Context, s *httpauth.Session, in client.NameRequest) (client.None, error) {
+func (v invites) revoke(ctx context.Context, s *httpguard.Session, in client.NameRequest) (client.None, error) {
 	found, err := v.revokeMatching(ctx, s, func(invite fsm.Invite) bool { return inviteID(invite) == in.Name })
 	if err != nil {
 		return client.None{}, err
@@ -141,7 +141,9 @@ func (v invites) revoke(ctx context.Context, s *httpauth.Session, in client.Name
 }
 
 // revokeMatching revokes the matching invites by marking them as used. It reports whether any of them was still valid.
-func (v invites) revokeMatching(ctx context.Context, s *httpauth.Session, matches func(fsm.Invite) bool) (bool, error) {
+func (v invites) revokeMatching(
+	ctx context.Context, s *httpguard.Session, matches func(fsm.Invite) bool,
+) (bool, error) {
 	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return false, err
 	}
@@ -172,7 +174,7 @@ func (v invites) revokeMatching(ctx context.Context, s *httpauth.Session, matche
 // rotateSecret starts a rotation of the cluster secret. Existing invites don't work with the new secret, so
 // rotateSecret also revokes them, to remove them from the list of open invites.
 func (v invites) rotateSecret(
-	ctx context.Context, s *httpauth.Session, in client.RotateSecretRequest,
+	ctx context.Context, s *httpguard.Session, in client.RotateSecretRequest,
 ) (client.SecretStatus, error) {
 	status, err := v.cluster.RotateSecret(ctx, in)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"slices"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images/bucket"
@@ -18,7 +18,7 @@ import (
 
 // scrub serves the calls that start a scrub and report its progress. In a scrub, each node verifies all its blob files.
 type scrub struct {
-	node   httpauth.Node
+	node   httpguard.Node
 	state  *fsm.State
 	blobs  *blobsync.Sync
 	bucket *bucket.Bucket
@@ -35,11 +35,11 @@ func (s scrub) routes() []route {
 	}
 }
 
-func (s scrub) get(ctx context.Context, _ *httpauth.Session, _ client.None) ([]client.Scrub, error) {
+func (s scrub) get(ctx context.Context, _ *httpguard.Session, _ client.None) ([]client.Scrub, error) {
 	return s.askAll(ctx, "/scrub", nil)
 }
 
-func (s scrub) start(ctx context.Context, _ *httpauth.Session, in client.ScrubRequest) ([]client.Scrub, error) {
+func (s scrub) start(ctx context.Context, _ *httpguard.Session, in client.ScrubRequest) ([]client.Scrub, error) {
 	if _, err := s.bucket.Current(); in.ReadBucket && err != nil {
 		return nil, err
 	}

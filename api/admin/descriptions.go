@@ -3,8 +3,8 @@ package admin
 import (
 	"context"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/internal/oci"
 )
 
@@ -19,7 +19,7 @@ func (rs Repositories) getReadme(_ context.Context, in client.ReadmeRequest) (cl
 }
 
 func (rs Repositories) setRepository(
-	ctx context.Context, s *httpauth.Session, in client.RepositoryChange,
+	ctx context.Context, s *httpguard.Session, in client.RepositoryChange,
 ) (client.None, error) {
 	return client.None{}, rs.changes.Describe(ctx, s.Who(), oci.Repo(in.Repository), in.Description, in.Readme)
 }

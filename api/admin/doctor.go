@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/overview"
 	"pier/internal/model"
@@ -39,9 +39,9 @@ type remoteFindings struct {
 
 // Doctor runs the checks of `pier doctor`.
 type Doctor struct {
-	node      httpauth.Node
+	node      httpguard.Node
 	state     *fsm.State
-	access    *httpauth.Control
+	access    *httpguard.Control
 	cluster   Cluster
 	upstreams upstreams
 	signers   signers
@@ -126,7 +126,7 @@ func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
 //
 // A node that was removed from its cluster, or has not joined yet, checks only itself, because all other nodes would
 // appear to be down.
-func (d Doctor) Findings(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.Finding, error) {
+func (d Doctor) Findings(ctx context.Context, s *httpguard.Session, _ client.None) ([]client.Finding, error) {
 	return d.findings(ctx, s.Request.ID, func(ctx context.Context, _ client.Status) client.Finding {
 		return checkQuorum(ctx, s)
 	})

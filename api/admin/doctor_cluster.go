@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images"
 	"pier/images/propose"
 	"pier/internal/model"
@@ -35,7 +35,7 @@ func compareClocks(localName string, peerTime, sent, received time.Time) client.
 }
 
 // checkQuorum checks that this node can reach a majority of the cluster and catch up with it.
-func checkQuorum(ctx context.Context, s *httpauth.Session) client.Finding {
+func checkQuorum(ctx context.Context, s *httpguard.Session) client.Finding {
 	err := s.Wait(ctx, propose.Latest)
 	switch {
 	case errors.Is(err, images.ErrBehind):

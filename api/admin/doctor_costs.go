@@ -4,17 +4,17 @@ import (
 	"cmp"
 	"strings"
 
-	"pier/api/accounts"
-	"pier/api/auth"
+	"pier/api/access/accounts"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images"
 	"pier/internal/pattern"
 )
 
 // checkCosts names the entries of teams that an earlier version has stored, and that would now be refused because they
 // can slow down other teams. If the state can't be read, other checks report it.
-func (d Doctor) checkCosts(snapshot *httpauth.Snapshot) []client.Finding {
+func (d Doctor) checkCosts(snapshot *httpguard.Snapshot) []client.Finding {
 	var findings []client.Finding
 	warn := func(format, name string, err error) {
 		if err != nil {

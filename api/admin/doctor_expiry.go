@@ -3,9 +3,9 @@ package admin
 import (
 	"time"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
+	"pier/api/access/sso"
 	"pier/api/client"
-	"pier/api/identity"
 )
 
 // expiryState classifies credentials as active, expiring soon or expired. If expires is zero, they never expire.
@@ -57,11 +57,11 @@ func (d Doctor) checkExpiry() []client.Finding {
 	replaceCA := client.Textf("add the provider or trust rule again with --replace, " +
 		"and pass the new CA certificate to --ca")
 	for _, provider := range snapshot.Providers {
-		expires := identity.LastExpiry(provider.CA())
+		expires := sso.LastExpiry(provider.CA())
 		warnIfExpiring(client.Textf("the CA of the provider %s", provider.Name), expires, replaceCA)
 	}
 	for _, rule := range snapshot.Rules {
-		expires := identity.LastExpiry(rule.CA)
+		expires := sso.LastExpiry(rule.CA)
 		warnIfExpiring(client.Textf("the CA of the trust rule %s", rule.Name), expires, replaceCA)
 	}
 	return findings

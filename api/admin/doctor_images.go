@@ -5,13 +5,13 @@ import (
 	"strconv"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images"
 )
 
 // check finds the policies that require a missing signer, and those that have no effect because everyone may push.
-func (ss signers) check(control *httpauth.Control) []client.Finding {
+func (ss signers) check(control *httpguard.Control) []client.Finding {
 	snapshot, err := control.Snapshot()
 	isOpen := err == nil && !snapshot.Permissions.On()
 	policies, _ := ss.state.Policies() // If the state can't be read, other checks report it.

@@ -4,10 +4,10 @@ import (
 	"maps"
 	"slices"
 
-	"pier/api/accounts"
-	"pier/api/auth"
+	"pier/api/access/accounts"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/internal/pattern"
 )
@@ -25,7 +25,7 @@ func (d Doctor) checkNamespaces() []client.Finding {
 }
 
 // suspendedGrants describes the grants that the limits for owners disable. isVisible selects them by their patterns.
-func suspendedGrants(snapshot *httpauth.Snapshot, isVisible func(string) bool) []client.Finding {
+func suspendedGrants(snapshot *httpguard.Snapshot, isVisible func(string) bool) []client.Finding {
 	var findings []client.Finding
 	for _, grant := range snapshot.Stored.Grants {
 		if snapshot.IsSuspended(grant) && isVisible(grant.Pattern) {
@@ -39,7 +39,7 @@ func suspendedGrants(snapshot *httpauth.Snapshot, isVisible func(string) bool) [
 }
 
 // suspendedRules describes the trust rules that accept no jobs. isVisible selects them by their namespaces' patterns.
-func suspendedRules(snapshot *httpauth.Snapshot, isVisible func(string) bool) []client.Finding {
+func suspendedRules(snapshot *httpguard.Snapshot, isVisible func(string) bool) []client.Finding {
 	var findings []client.Finding
 	for _, rule := range snapshot.Rules {
 		repositories := pattern.Namespace(rule.Namespace).Pattern()
@@ -53,7 +53,7 @@ func suspendedRules(snapshot *httpauth.Snapshot, isVisible func(string) bool) []
 }
 
 // warnOfSuspended adds findings about suspended objects to a response. Warnings are headers, so it sends only a few.
-func warnOfSuspended(s *httpauth.Session, findings []client.Finding) {
+func warnOfSuspended(s *httpguard.Session, findings []client.Finding) {
 	const maxWarnings = 10
 
 	for i, finding := range findings {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/internal/model"
 )
 
@@ -69,7 +69,7 @@ func (d Doctor) latestForPeer(*http.Request) ([]client.Finding, error) {
 	return problemsBeyondStatus(d.Latest()), nil
 }
 
-func (d Doctor) status(ctx context.Context, s *httpauth.Session, _ client.None) (client.Status, error) {
+func (d Doctor) status(ctx context.Context, s *httpguard.Session, _ client.None) (client.Status, error) {
 	status, err := d.cluster.Status(ctx)
 	if err != nil {
 		return client.Status{}, err
@@ -105,7 +105,7 @@ func (d Doctor) Recent(ctx context.Context, status client.Status) []client.Findi
 
 // WithFindings adds the problems among findings that the status doesn't show by itself. A caller who may not run
 // `pier doctor` learns only whether any of them is critical.
-func WithFindings(status client.Status, s *httpauth.Session, findings []client.Finding) client.Status {
+func WithFindings(status client.Status, s *httpguard.Session, findings []client.Finding) client.Status {
 	// The status names a misplaced address too, but its other fields don't show that clients fail without one.
 	problems := slices.Concat(problemsBeyondStatus(findings), checkVirtualIPs(status))
 	status.HasCriticalFinding = slices.ContainsFunc(problems, func(f client.Finding) bool { return f.Critical })

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images"
@@ -44,7 +44,7 @@ type events struct {
 }
 
 // slotFunc is the type of Admin.takeSlot.
-type slotFunc func(context.Context, *httpauth.Session, client.Right) (*limits.Permit, error)
+type slotFunc func(context.Context, *httpguard.Session, client.Right) (*limits.Permit, error)
 
 func newEvents(state *fsm.State, m *mirror.Mirror, takeSlot slotFunc) events {
 	streams := &limits.Pool{Size: maxStreams, Queue: maxStreams, Wait: time.Second}
@@ -120,14 +120,14 @@ func errGone(why, prefix string, oldest uint64) error {
 // eventReader pages through the events that match a filter and that one caller is allowed to see.
 type eventReader struct {
 	state  *fsm.State
-	caller *httpauth.Session
+	caller *httpguard.Session
 	filter fsm.EventFilter
 	prefix string // the part of an event ID that identifies this cluster
 	after  uint64 // the sequence number of the last event that was read
 }
 
 // open validates a request, and returns a reader that starts at the requested position.
-func (es events) open(ctx context.Context, s *httpauth.Session, in client.EventsRequest) (*eventReader, error) {
+func (es events) open(ctx context.Context, s *httpguard.Session, in client.EventsRequest) (*eventReader, error) {
 	filter := fsm.EventFilter{
 		Repositories: strings.Fields(in.Repositories),
 		Tags:         strings.Fields(in.Tags),
@@ -229,7 +229,7 @@ func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
 	return e, !images.RevealsOldDigest(r.state, e)
 }
 
-func (es events) list(ctx context.Context, s *httpauth.Session, in client.EventsRequest) (client.Events, error) {
+func (es events) list(ctx context.Context, s *httpguard.Session, in client.EventsRequest) (client.Events, error) {
 	r, err := es.open(ctx, s, in)
 	if err != nil {
 		return client.Events{}, err
@@ -241,7 +241,7 @@ func (es events) serveStream(a *Admin, w http.ResponseWriter, r *http.Request) e
 	info := request.Of(w)
 	info.Object.Action = client.Prefix + client.PathEventStream
 
-	required := httpauth.Permission{Need: needs[client.LoggedIn]}
+	required := httpguard.Permission{Need: needs[client.LoggedIn]}
 	s, err := a.access.Authorize(info, r, required)
 	if err != nil {
 		return a.access.Challenge(r, err, required)
@@ -252,7 +252,7 @@ func (es events) serveStream(a *Admin, w http.ResponseWriter, r *http.Request) e
 }
 
 // stream responds to an authorized request with a stream of server-sent events.
-func (es events) stream(w http.ResponseWriter, r *http.Request, s *httpauth.Session) error {
+func (es events) stream(w http.ResponseWriter, r *http.Request, s *httpguard.Session) error {
 	ctx := r.Context()
 	in, err := readStreamRequest(r)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
@@ -33,7 +33,7 @@ func newStep(stepwise bool, resume string) images.Step {
 
 // garbageCollection serves the calls that run garbage collection, report its statistics, and explain what it keeps.
 type garbageCollection struct {
-	node    httpauth.Node
+	node    httpguard.Node
 	state   *fsm.State
 	catalog *images.Catalog
 	changes *images.Repositories
@@ -56,7 +56,7 @@ func (c garbageCollection) routes() []route {
 }
 
 func (c garbageCollection) getCollection(
-	ctx context.Context, s *httpauth.Session, in client.CollectionRequest,
+	ctx context.Context, s *httpguard.Session, in client.CollectionRequest,
 ) (client.Collection, error) {
 	past, err := c.state.GCStats()
 	if err != nil {
@@ -81,7 +81,7 @@ func (c garbageCollection) getCollection(
 }
 
 func (c garbageCollection) collect(
-	ctx context.Context, s *httpauth.Session, in client.CollectRequest,
+	ctx context.Context, s *httpguard.Session, in client.CollectRequest,
 ) (client.Collected, error) {
 	step := newStep(in.Stepwise, in.Resume)
 	since := c.state.AppliedIndex()
@@ -115,7 +115,7 @@ func (c garbageCollection) collect(
 }
 
 func (c garbageCollection) purge(
-	ctx context.Context, s *httpauth.Session, in client.PurgeRequest,
+	ctx context.Context, s *httpguard.Session, in client.PurgeRequest,
 ) (client.Collected, error) {
 	d, err := oci.ParseDigest(in.Digest)
 	if err != nil {
@@ -138,7 +138,7 @@ func (c garbageCollection) purge(
 // finish asks all nodes to remove the files of the collected blobs, and builds the response. Each node passes since to
 // blobsync.Sync.CollectSince.
 func (c garbageCollection) finish(
-	ctx context.Context, s *httpauth.Session, result images.Collected, since uint64,
+	ctx context.Context, s *httpguard.Session, result images.Collected, since uint64,
 ) (client.Collected, error) {
 	nodes, err := c.state.Nodes()
 	if err != nil {
@@ -191,7 +191,7 @@ func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID, s
 }
 
 func (c garbageCollection) why(
-	ctx context.Context, s *httpauth.Session, in client.WhyRequest,
+	ctx context.Context, s *httpguard.Session, in client.WhyRequest,
 ) ([]client.Reason, error) {
 	if in.Tag != "" {
 		reason, err := c.catalog.WhyTag(s, oci.Repo(in.Repository), oci.Tag(in.Tag))
@@ -207,7 +207,7 @@ func (c garbageCollection) why(
 	return convertAll(reasons, func(reason images.Reason) client.Reason { return clientReason(s, reason) }), err
 }
 
-func clientReason(s *httpauth.Session, reason images.Reason) client.Reason {
+func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
 	return client.Reason{
 		Repository: string(reason.Repo),
 		Path:       toStrings(reason.Path),

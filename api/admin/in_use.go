@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/oci"
@@ -57,7 +57,7 @@ func (u inUse) describe(list images.InUseList) client.InUseList {
 
 // clientUses describes the lists that contain an image. Their names are those of accounts and clusters, so anonymous
 // callers learn only that the image is in use.
-func clientUses(s *httpauth.Session, lists []*images.InUseList) []client.InUse {
+func clientUses(s *httpguard.Session, lists []*images.InUseList) []client.InUse {
 	if len(lists) > 0 && s.Caller().Name == "" && s.IsTenant() {
 		return []client.InUse{{Name: "(hidden)", Reported: lists[0].Reported}}
 	}
@@ -71,7 +71,7 @@ func clientUses(s *httpauth.Session, lists []*images.InUseList) []client.InUse {
 
 // newReport returns an empty report with the name and the owner of the list that a request replaces. The name defaults
 // to the caller's own. While access control is on, only administrators may request a different name.
-func (u inUse) newReport(s *httpauth.Session, requested string) (images.InUseReport, error) {
+func (u inUse) newReport(s *httpguard.Session, requested string) (images.InUseReport, error) {
 	snapshot, err := u.access.Snapshot()
 	if err != nil {
 		return images.InUseReport{}, err
@@ -108,7 +108,7 @@ func (u inUse) newReport(s *httpauth.Session, requested string) (images.InUseRep
 }
 
 // parseReport converts a request to a report, and names its list in the audit log.
-func (u inUse) parseReport(s *httpauth.Session, in client.InUseRequest) (images.InUseReport, error) {
+func (u inUse) parseReport(s *httpguard.Session, in client.InUseRequest) (images.InUseReport, error) {
 	report, err := u.newReport(s, in.Name)
 	if err != nil {
 		return images.InUseReport{}, err
@@ -122,7 +122,7 @@ func (u inUse) parseReport(s *httpauth.Session, in client.InUseRequest) (images.
 	return report, nil
 }
 
-func (u inUse) set(ctx context.Context, s *httpauth.Session, in client.InUseRequest) (client.InUseList, error) {
+func (u inUse) set(ctx context.Context, s *httpguard.Session, in client.InUseRequest) (client.InUseList, error) {
 	report, err := u.parseReport(s, in)
 	if err != nil {
 		return client.InUseList{}, err
@@ -136,7 +136,7 @@ func (u inUse) set(ctx context.Context, s *httpauth.Session, in client.InUseRequ
 }
 
 // test is the dry run of set.
-func (u inUse) test(_ context.Context, s *httpauth.Session, in client.InUseRequest) (client.InUseList, error) {
+func (u inUse) test(_ context.Context, s *httpguard.Session, in client.InUseRequest) (client.InUseList, error) {
 	report, err := u.parseReport(s, in)
 	if err != nil {
 		return client.InUseList{}, err
@@ -183,7 +183,7 @@ func (u inUse) mirroredNames(external []string) []string {
 	return names
 }
 
-func (u inUse) remove(ctx context.Context, s *httpauth.Session, in client.NameRequest) (client.None, error) {
+func (u inUse) remove(ctx context.Context, s *httpguard.Session, in client.NameRequest) (client.None, error) {
 	_, err := removeDocument(fsm.KindInUse)(ctx, s, in)
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
 		err = apierr.New(404, apierr.NameUnknown, "no such list; `pier image in-use ls` shows the lists")

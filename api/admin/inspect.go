@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -22,7 +22,7 @@ import (
 // inspectImage describes an image. Like the image's web page, it also describes an image that lacks a required
 // signature.
 func (rs Repositories) inspectImage(
-	ctx context.Context, s *httpauth.Session, in client.InspectRequest,
+	ctx context.Context, s *httpguard.Session, in client.InspectRequest,
 ) (client.Image, error) {
 	repo := oci.Repo(in.Repository)
 	if _, err := rs.images.Gate.CheckRead(ctx, s.Who(), images.Content{Repo: repo}); err != nil {

@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
@@ -30,7 +30,7 @@ var notListed = []string{
 // inventory serves the list of everything that confers trust. This file has the parts that come from the nodes, and
 // inventory_state.go has those that come from the replicated state.
 type inventory struct {
-	node    httpauth.Node
+	node    httpguard.Node
 	state   *fsm.State
 	cluster Cluster
 	options Options
@@ -46,7 +46,7 @@ func (v inventory) routes() []route {
 }
 
 // list fails only if the local state can't be read. Whatever else is unavailable is noted in the result.
-func (v inventory) list(ctx context.Context, s *httpauth.Session, _ client.None) (client.Inventory, error) {
+func (v inventory) list(ctx context.Context, s *httpguard.Session, _ client.None) (client.Inventory, error) {
 	b := &inventoryBuilder{state: v.state, result: client.Inventory{Missing: []string{}, NotListed: notListed}}
 	if s.Stale != nil {
 		b.missing("this node can't reach a majority, so recent changes may be missing")

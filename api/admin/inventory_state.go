@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/fsm"
 )

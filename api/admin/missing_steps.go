@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 )
 
@@ -20,7 +20,7 @@ const (
 )
 
 // nameMissingStep tells the user of a command or a form what a new object still needs in order to work.
-func nameMissingStep(s *httpauth.Session, step string) {
+func nameMissingStep(s *httpguard.Session, step string) {
 	s.Request.Advice = append(s.Request.Advice, step)
 	s.Warn(client.MissingStep + step)
 }
@@ -43,7 +43,7 @@ func (g accessGuard) lacksPermissions(name string, groups []string) bool {
 }
 
 // checkNewUser names the grant that a new user lacks. A provider's users may get their groups when they log in.
-func (g accessGuard) checkNewUser(s *httpauth.Session, user client.UserRequest) {
+func (g accessGuard) checkNewUser(s *httpguard.Session, user client.UserRequest) {
 	if user.Provider != "" || !g.lacksPermissions(user.Name, user.Groups) {
 		return
 	}
@@ -60,7 +60,7 @@ func (g accessGuard) checkNewUser(s *httpauth.Session, user client.UserRequest) 
 
 // checkAccount names what keeps an account from using a new credential or grant. It ignores groups, and the accounts
 // that the caller doesn't manage.
-func (g accessGuard) checkAccount(s *httpauth.Session, name string, added ...fsm.Grant) {
+func (g accessGuard) checkAccount(s *httpguard.Session, name string, added ...fsm.Grant) {
 	snapshot, err := g.access.Snapshot()
 	if err != nil {
 		return
@@ -89,7 +89,7 @@ func (g accessGuard) checkAccount(s *httpauth.Session, name string, added ...fsm
 }
 
 // checkNewProvider names the missing grant if no group that a provider can assign would give its users a permission.
-func (g accessGuard) checkNewProvider(ctx context.Context, s *httpauth.Session, name string) {
+func (g accessGuard) checkNewProvider(ctx context.Context, s *httpguard.Session, name string) {
 	groups, err := g.accounts.Groups(ctx)
 	givesAccess := func(group client.Group) bool { return len(group.Grants) > 0 && slices.Contains(group.Providers, name) }
 

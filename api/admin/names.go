@@ -6,9 +6,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
@@ -20,7 +20,7 @@ import (
 type names struct {
 	state   *fsm.State
 	catalog *images.Catalog
-	access  *httpauth.Control
+	access  *httpguard.Control
 }
 
 func (n names) routes() []route {
@@ -30,13 +30,13 @@ func (n names) routes() []route {
 	}
 }
 
-func (n names) completeDigest(_ context.Context, s *httpauth.Session, in client.DigestRequest) (string, error) {
+func (n names) completeDigest(_ context.Context, s *httpguard.Session, in client.DigestRequest) (string, error) {
 	d, err := expandDigest(n.catalog, s, oci.Repo(in.Repository), in.Digest)
 	return d.String(), err
 }
 
 // expandDigest resolves an abbreviated digest. It fails unless exactly one digest in the repository begins with text.
-func expandDigest(catalog *images.Catalog, s *httpauth.Session, repo oci.Repo, text string) (digest.Digest, error) {
+func expandDigest(catalog *images.Catalog, s *httpguard.Session, repo oci.Repo, text string) (digest.Digest, error) {
 	short, err := parseShortDigest(text)
 	if err != nil {
 		return "", err
@@ -45,7 +45,7 @@ func expandDigest(catalog *images.Catalog, s *httpauth.Session, repo oci.Repo, t
 }
 
 // resolveImage returns the digest of the manifest that a request names.
-func resolveImage(catalog *images.Catalog, s *httpauth.Session, in client.ImageRequest) (digest.Digest, error) {
+func resolveImage(catalog *images.Catalog, s *httpguard.Session, in client.ImageRequest) (digest.Digest, error) {
 	repo := oci.Repo(in.Repository)
 	if in.Digest == "" {
 		return catalog.Lookup(images.Reference{Repo: repo, Tag: oci.Tag(in.Tag)})
@@ -67,15 +67,15 @@ func parseShortDigest(text string) (fsm.ShortDigest, error) {
 }
 
 // isOwnHost reports whether a host name refers to this registry or to one of its nodes.
-func (n names) isOwnHost(_ context.Context, _ *httpauth.Session, in client.HostRequest) (bool, error) {
+func (n names) isOwnHost(_ context.Context, _ *httpguard.Session, in client.HostRequest) (bool, error) {
 	nodes, err := n.state.Nodes()
 	if err != nil {
 		return false, err
 	}
 
-	host := httpauth.HostName(in.Host)
+	host := httpguard.HostName(in.Host)
 	isNode := slices.ContainsFunc(nodes, func(node model.Node) bool {
-		return node.Name == host || httpauth.HostName(node.API) == host
+		return node.Name == host || httpguard.HostName(node.API) == host
 	})
 	return isNode || n.access.IsOwnName(host), nil
 }

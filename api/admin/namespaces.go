@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images/propose"
 	"pier/internal/pattern"
 )
@@ -25,7 +25,7 @@ func (ns namespaces) routes() []route {
 	}
 }
 
-func (ns namespaces) list(ctx context.Context, s *httpauth.Session, _ client.None) ([]client.Namespace, error) {
+func (ns namespaces) list(ctx context.Context, s *httpguard.Session, _ client.None) ([]client.Namespace, error) {
 	owners, ownersErr := ns.accounts.Owners()
 	allPolicies, policiesErr := ns.state.Policies()
 	if err := errors.Join(ownersErr, policiesErr); err != nil {
@@ -57,7 +57,7 @@ func (ns namespaces) list(ctx context.Context, s *httpauth.Session, _ client.Non
 	return list, nil
 }
 
-func (ns namespaces) add(ctx context.Context, s *httpauth.Session, in client.NamespaceRequest) (client.None, error) {
+func (ns namespaces) add(ctx context.Context, s *httpguard.Session, in client.NamespaceRequest) (client.None, error) {
 	warn := func(owner client.Grant) {
 		ns.adviseOnExistingImages(ctx, s, owner)
 		grantChecker(ns).warnOfNewNamespace(ctx, s, owner)
@@ -66,7 +66,7 @@ func (ns namespaces) add(ctx context.Context, s *httpauth.Session, in client.Nam
 }
 
 // adviseOnExistingImages says which repositories a new namespace has handed to its owner.
-func (ns namespaces) adviseOnExistingImages(ctx context.Context, s *httpauth.Session, owner client.Grant) {
+func (ns namespaces) adviseOnExistingImages(ctx context.Context, s *httpguard.Session, owner client.Grant) {
 	// The namespace exists even if these lookups fail.
 	repos, _ := managedRepositories(ctx, s, owner.Pattern, math.MaxInt)
 	deleted, _, _ := ns.state.DeletedRepositories(pattern.Pattern(owner.Pattern), "", pageSize, s.MayPull)
@@ -80,14 +80,16 @@ func (ns namespaces) adviseOnExistingImages(ctx context.Context, s *httpauth.Ses
 	}
 }
 
-func (ns namespaces) previewRemoval(ctx context.Context, s *httpauth.Session, in client.NameRequest) ([]string, error) {
+func (ns namespaces) previewRemoval(
+	ctx context.Context, s *httpguard.Session, in client.NameRequest,
+) ([]string, error) {
 	return ns.accounts.PreviewNamespaceRemoval(ctx, s, in)
 }
 
 // offboarding wraps a handler that can end someone's ownership. It compares the owners before and after the change, and
 // tells the caller how each former owner could still get in.
 func offboarding[In, Out any](guard accessGuard, handle handler[In, Out]) handler[In, Out] {
-	return func(ctx context.Context, s *httpauth.Session, in In) (response Out, err error) {
+	return func(ctx context.Context, s *httpguard.Session, in In) (response Out, err error) {
 		before, err := s.Snapshot(ctx, propose.Latest)
 		if err != nil {
 			return response, err

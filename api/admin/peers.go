@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/http"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
@@ -40,7 +40,7 @@ func peerRoute[Out any](path string, handle func(*http.Request) (Out, error)) ro
 // getFromPeers requests path from all other nodes at once. It returns their responses, and the number of nodes that are
 // down, have failed, or haven't responded when ctx ends.
 func getFromPeers[Out any](
-	ctx context.Context, self httpauth.Node, nodes []model.Node, path string,
+	ctx context.Context, self httpguard.Node, nodes []model.Node, path string,
 ) (responses map[model.NodeID]Out, unanswered int) {
 	peers := 0
 	var up []model.NodeID

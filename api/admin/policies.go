@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
@@ -35,7 +35,7 @@ func (ps policies) routes() []route {
 
 // plan authorizes and validates a request to change or remove a policy. The caller must have waited for a fresh state.
 func (ps policies) plan(
-	ctx context.Context, s *httpauth.Session, in client.Policy, remove bool,
+	ctx context.Context, s *httpguard.Session, in client.Policy, remove bool,
 ) (images.PolicyPlan, error) {
 	namespace, err := s.ChooseNamespace(in.Namespace, in.Pattern)
 	if err != nil {
@@ -90,7 +90,7 @@ func (ps policies) plan(
 }
 
 // warnOfRegularExpressions adds a warning to the response for each tag pattern that looks like a regular expression.
-func warnOfRegularExpressions(s *httpauth.Session, edit fsm.EditPolicy) {
+func warnOfRegularExpressions(s *httpguard.Session, edit fsm.EditPolicy) {
 	for _, text := range edit.Requested().TagPatterns() {
 		if warning := pattern.TagWarning(text); warning != "" {
 			s.Warn(warning)
@@ -174,7 +174,7 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 }
 
 // clientPolicies converts policies for a caller who has asked about a repository or a pattern.
-func clientPolicies(s *httpauth.Session, askedAbout string, list []fsm.PolicyUse) []client.Policy {
+func clientPolicies(s *httpguard.Session, askedAbout string, list []fsm.PolicyUse) []client.Policy {
 	converted := convertAll(list, clientPolicy)
 	for i, policy := range converted {
 		if !s.MaySeeUsage(policy.Pattern, askedAbout) {
@@ -227,7 +227,7 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 	}
 }
 
-func (ps policies) listPolicies(_ context.Context, s *httpauth.Session, _ client.None) ([]client.Policy, error) {
+func (ps policies) listPolicies(_ context.Context, s *httpguard.Session, _ client.None) ([]client.Policy, error) {
 	all, err := ps.state.Policies()
 	if err != nil {
 		return nil, err
@@ -238,7 +238,7 @@ func (ps policies) listPolicies(_ context.Context, s *httpauth.Session, _ client
 }
 
 // withUsage is like clientPolicies, but adds how much of each policy's usage is mirrored.
-func (ps policies) withUsage(s *httpauth.Session, askedAbout string, list []fsm.PolicyUse) ([]client.Policy, error) {
+func (ps policies) withUsage(s *httpguard.Session, askedAbout string, list []fsm.PolicyUse) ([]client.Policy, error) {
 	converted := clientPolicies(s, askedAbout, list)
 	for i, policy := range list {
 		if converted[i].UsageHidden {
@@ -255,7 +255,7 @@ func (ps policies) withUsage(s *httpauth.Session, askedAbout string, list []fsm.
 }
 
 func (ps policies) explainPolicy(
-	_ context.Context, s *httpauth.Session, in client.ListRequest,
+	_ context.Context, s *httpguard.Session, in client.ListRequest,
 ) ([]client.Policy, error) {
 	// The name can't simply be resolved, because the caller was authorized for the name in the request. Nor can it be
 	// refused, because a repository may have been pushed under that name before the upstream was added.
@@ -270,7 +270,7 @@ func (ps policies) explainPolicy(
 	return ps.withUsage(s, in.Repository, all)
 }
 
-func (ps policies) setPolicy(ctx context.Context, s *httpauth.Session, in client.Policy) (client.PolicyEffect, error) {
+func (ps policies) setPolicy(ctx context.Context, s *httpguard.Session, in client.Policy) (client.PolicyEffect, error) {
 	// Clients that may push can also pull unsigned images, and their scans never count for a gate.
 	if in.NeedsAccessControl() {
 		return enforced(ps.accessGuard, ps.putPolicy)(ctx, s, in)
@@ -278,18 +278,18 @@ func (ps policies) setPolicy(ctx context.Context, s *httpauth.Session, in client
 	return ps.putPolicy(ctx, s, in)
 }
 
-func (ps policies) putPolicy(ctx context.Context, s *httpauth.Session, in client.Policy) (client.PolicyEffect, error) {
+func (ps policies) putPolicy(ctx context.Context, s *httpguard.Session, in client.Policy) (client.PolicyEffect, error) {
 	return ps.change(ctx, s, in, false)
 }
 
 func (ps policies) removePolicy(
-	ctx context.Context, s *httpauth.Session, in client.Policy,
+	ctx context.Context, s *httpguard.Session, in client.Policy,
 ) (client.PolicyEffect, error) {
 	return ps.change(ctx, s, in, true)
 }
 
 func (ps policies) change(
-	ctx context.Context, s *httpauth.Session, in client.Policy, remove bool,
+	ctx context.Context, s *httpguard.Session, in client.Policy, remove bool,
 ) (client.PolicyEffect, error) {
 	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.PolicyEffect{}, err
@@ -313,7 +313,7 @@ func (ps policies) change(
 
 // runPolicies applies the retention policies without waiting for the hourly run.
 func (ps policies) runPolicies(
-	ctx context.Context, s *httpauth.Session, in client.PolicyRunRequest,
+	ctx context.Context, s *httpguard.Session, in client.PolicyRunRequest,
 ) (client.PolicyRun, error) {
 	// This node may be a follower, and must not decide by outdated policies or in-use lists.
 	if err := s.Wait(ctx, propose.Latest); err != nil {
@@ -326,7 +326,7 @@ func (ps policies) runPolicies(
 
 // testPolicy is a dry run: it reports what a policy change would do, without storing the change.
 func (ps policies) testPolicy(
-	ctx context.Context, s *httpauth.Session, in client.PolicyTest,
+	ctx context.Context, s *httpguard.Session, in client.PolicyTest,
 ) (client.PolicyEffect, error) {
 	// In-use lists belong to the administrators, and an owner must not be able to probe their names.
 	if len(in.WithoutLists) > 0 {
@@ -351,7 +351,7 @@ func (ps policies) testPolicy(
 // effect describes how a change of a policy affects the rules for its pattern, and the existing tags. For a dry run,
 // it also lists the tags.
 func (ps policies) effect(
-	ctx context.Context, s *httpauth.Session, change fsm.PolicyResult, dryRun bool, withoutLists ...string,
+	ctx context.Context, s *httpguard.Session, change fsm.PolicyResult, dryRun bool, withoutLists ...string,
 ) (client.PolicyEffect, error) {
 	before, _, err := ps.state.PoliciesWith(change.Was, change.Now.Pattern)
 	if err != nil {
@@ -390,7 +390,7 @@ func (ps policies) effect(
 	}, nil
 }
 
-func compareRules(s *httpauth.Session, askedAbout string, before, after []fsm.PolicyUse) client.RuleChange {
+func compareRules(s *httpguard.Session, askedAbout string, before, after []fsm.PolicyUse) client.RuleChange {
 	return client.CompareRules(convertAll(before, clientPolicy), clientPolicies(s, askedAbout, after))
 }
 
@@ -424,7 +424,7 @@ func clientInversion(inversion images.Inversion) client.Inversion {
 // rulesAfterRename compares the policy rules that apply to a repository under its old name and under its new name, and
 // says who has gained access.
 func (rs Repositories) rulesAfterRename(
-	s *httpauth.Session, in client.RepositoryRequest, readers client.ReadersRequest,
+	s *httpguard.Session, in client.RepositoryRequest, readers client.ReadersRequest,
 ) (client.RuleChange, error) {
 	before, _, err := rs.state.PoliciesOf(oci.Repo(in.Repository))
 	if err != nil {

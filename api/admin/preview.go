@@ -8,8 +8,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/oci"
@@ -22,7 +22,7 @@ import (
 // Preview fails with status 400 if the request is invalid, and with fsm.ErrNameUnknown if it selects the tags of an
 // unknown repository.
 func (rs Repositories) Preview(
-	ctx context.Context, s *httpauth.Session, in client.PreviewRequest,
+	ctx context.Context, s *httpguard.Session, in client.PreviewRequest,
 ) (client.Preview, error) {
 	digests, err := parsePreviewedImages(in.Digests)
 	if err != nil {
@@ -85,7 +85,7 @@ func parsePreviewedImages(list string) ([]digest.Digest, error) {
 // previewer collects the preview for one repository.
 type previewer struct {
 	state   *fsm.State
-	session *httpauth.Session
+	session *httpguard.Session
 	repo    oci.Repo
 	usage   images.Usage
 	rules   fsm.Policy

@@ -7,9 +7,9 @@ import (
 	"errors"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
@@ -51,9 +51,9 @@ func (rs Repositories) routes() []route {
 }
 
 // List returns one page of the repositories that match a pattern and that the caller may pull, sorted by name. List
-// fails if httpauth.Session.EachRepository does, for example because the pattern is invalid.
+// fails if httpguard.Session.EachRepository does, for example because the pattern is invalid.
 func (rs Repositories) List(
-	ctx context.Context, s *httpauth.Session, in client.ListRequest,
+	ctx context.Context, s *httpguard.Session, in client.ListRequest,
 ) (client.Repositories, error) {
 	page := client.Repositories{Repositories: []client.Repository{}}
 
@@ -77,7 +77,7 @@ func (rs Repositories) List(
 	return page, err
 }
 
-func (rs Repositories) describe(s *httpauth.Session, name oci.Repo, withReclaimable bool) (client.Repository, error) {
+func (rs Repositories) describe(s *httpguard.Session, name oci.Repo, withReclaimable bool) (client.Repository, error) {
 	listed, err := rs.state.ListedRepos(name)
 	if err != nil {
 		return client.Repository{}, err
@@ -127,13 +127,13 @@ func (rs Repositories) Origin(repo oci.Repo) (upstream, home string) {
 }
 
 func (rs Repositories) deleteRepository(
-	ctx context.Context, s *httpauth.Session, in client.RepositoryRequest,
+	ctx context.Context, s *httpguard.Session, in client.RepositoryRequest,
 ) (client.None, error) {
 	return client.None{}, rs.changes.Delete(ctx, s.Who(), oci.Repo(in.Repository))
 }
 
 func (rs Repositories) renameRepository(
-	ctx context.Context, s *httpauth.Session, in client.RepositoryRequest,
+	ctx context.Context, s *httpguard.Session, in client.RepositoryRequest,
 ) (client.RuleChange, error) {
 	if err := authorizeRename(s, in); err != nil {
 		return client.RuleChange{}, err
@@ -149,7 +149,7 @@ func (rs Repositories) renameRepository(
 }
 
 func (rs Repositories) restoreRepository(
-	ctx context.Context, s *httpauth.Session, in client.RepositoryRequest,
+	ctx context.Context, s *httpguard.Session, in client.RepositoryRequest,
 ) (client.RuleChange, error) {
 	in.To = cmp.Or(in.To, in.Repository)
 	if in.To != in.Repository {
@@ -169,13 +169,13 @@ func (rs Repositories) restoreRepository(
 	return rs.rulesAfterRename(s, in, client.ReadersRequest{Repository: in.To})
 }
 
-func previewReaders(_ context.Context, s *httpauth.Session, in client.ReadersRequest) (client.NewReaders, error) {
+func previewReaders(_ context.Context, s *httpguard.Session, in client.ReadersRequest) (client.NewReaders, error) {
 	if in.From != "" {
 		from, err := oci.ParseRepo(in.From)
 		if err != nil {
 			return client.NewReaders{}, err
 		}
-		if err := s.Also(httpauth.Pull, from); err != nil {
+		if err := s.Also(httpguard.Pull, from); err != nil {
 			return client.NewReaders{}, err
 		}
 	}
@@ -184,7 +184,7 @@ func previewReaders(_ context.Context, s *httpauth.Session, in client.ReadersReq
 }
 
 // warnIfStranded warns the caller about formerly mirrored images whose missing layers can no longer be fetched.
-func warnIfStranded(s *httpauth.Session, stranded images.Stranded) {
+func warnIfStranded(s *httpguard.Session, stranded images.Stranded) {
 	if len(stranded) == 0 {
 		return
 	}
@@ -196,17 +196,17 @@ func warnIfStranded(s *httpauth.Session, stranded images.Stranded) {
 // authorizeRename checks the permissions for renaming a repository. The caller needs the push permission on the new
 // name. It also needs the delete permission on the old name, because other users can no longer pull from there. A
 // rename is refused if it would give the caller the admin permission on the images, which allows purging them.
-func authorizeRename(s *httpauth.Session, in client.RepositoryRequest) error {
+func authorizeRename(s *httpguard.Session, in client.RepositoryRequest) error {
 	from := oci.Repo(in.Repository)
 	to, err := oci.ParseRepo(in.To)
 	if err != nil {
 		return err
 	}
 
-	if err := s.Also(httpauth.Delete, from); err != nil {
+	if err := s.Also(httpguard.Delete, from); err != nil {
 		return err
 	}
-	if err := s.Also(httpauth.Push, to); err != nil {
+	if err := s.Also(httpguard.Push, to); err != nil {
 		return err
 	}
 
@@ -218,7 +218,7 @@ func authorizeRename(s *httpauth.Session, in client.RepositoryRequest) error {
 }
 
 func (rs Repositories) listTrash(
-	ctx context.Context, s *httpauth.Session, in client.ListRequest,
+	ctx context.Context, s *httpguard.Session, in client.ListRequest,
 ) (client.Trash, error) {
 	cursor, err := decodeCursor(in.After)
 	if err != nil {
@@ -235,7 +235,7 @@ func (rs Repositories) listTrash(
 }
 
 func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
-	selected, err := httpauth.ParsePattern(in.Pattern)
+	selected, err := httpguard.ParsePattern(in.Pattern)
 	if err != nil {
 		return images.TrashFilter{}, err
 	}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -32,7 +32,7 @@ func (st scanTargets) routes() []route {
 }
 
 func (st scanTargets) list(
-	ctx context.Context, s *httpauth.Session, in client.ScanTargetsRequest,
+	ctx context.Context, s *httpguard.Session, in client.ScanTargetsRequest,
 ) (client.ScanTargets, error) {
 	selected, err := st.checkRequest(s, in)
 	if err != nil {
@@ -71,8 +71,8 @@ func (st scanTargets) list(
 
 // checkRequest returns the request's pattern. It refuses a request that could only get an empty list, which a scanner
 // would mistake for having nothing to do.
-func (st scanTargets) checkRequest(s *httpauth.Session, in client.ScanTargetsRequest) (pattern.Pattern, error) {
-	selected, err := httpauth.ParsePattern(in.Pattern)
+func (st scanTargets) checkRequest(s *httpguard.Session, in client.ScanTargetsRequest) (pattern.Pattern, error) {
+	selected, err := httpguard.ParsePattern(in.Pattern)
 	if err != nil {
 		return "", err
 	}
@@ -115,7 +115,7 @@ func addNamedTarget(ctx context.Context, page *images.TargetPage, repo oci.Repo,
 }
 
 func addMatchingTargets(
-	ctx context.Context, s *httpauth.Session, page *images.TargetPage, selected pattern.Pattern, after string,
+	ctx context.Context, s *httpguard.Session, page *images.TargetPage, selected pattern.Pattern, after string,
 ) error {
 	// Finish the repository in which the previous page ended.
 	name, position, isUnfinished := strings.Cut(after, "@")
@@ -170,7 +170,7 @@ func clientScanTarget(target images.ScanTarget) client.ScanTarget {
 const countTimeout = 30 * time.Second
 
 func (f Finder) countScan(
-	ctx context.Context, s *httpauth.Session, in client.ScanCountsRequest,
+	ctx context.Context, s *httpguard.Session, in client.ScanCountsRequest,
 ) (client.ScanFindings, error) {
 	image, err := resolveImage(f.images.Catalog, s, client.ImageRequest{Repository: in.Repository, Digest: in.Digest})
 	if err != nil {

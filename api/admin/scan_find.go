@@ -6,8 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images"
 	"pier/images/overview"
 	"pier/images/report"
@@ -29,8 +29,8 @@ func (f Finder) routes() []route {
 
 // Find returns one page of the packages and vulnerabilities that match a query, from the repositories that the caller
 // may pull. It returns an *apierr.Error with status 400 if the query or the repository pattern is invalid.
-func (f Finder) Find(ctx context.Context, s *httpauth.Session, in client.FindRequest) (client.Found, error) {
-	selected, err := httpauth.ParsePattern(in.Pattern)
+func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRequest) (client.Found, error) {
+	selected, err := httpguard.ParsePattern(in.Pattern)
 	if err != nil {
 		return client.Found{}, err
 	}

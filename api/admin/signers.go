@@ -9,9 +9,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/accounts"
+	"pier/api/access/accounts"
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/oci"
@@ -35,7 +35,7 @@ func (ss signers) routes() []route {
 
 // list returns the signers that the caller manages. Owners also get the administrators' signers, because their policies
 // may require those.
-func (ss signers) list(_ context.Context, s *httpauth.Session, _ client.None) ([]client.Signer, error) {
+func (ss signers) list(_ context.Context, s *httpguard.Session, _ client.None) ([]client.Signer, error) {
 	all, err := ss.images.Signers.List()
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func clientSigner(signer images.Signer) client.Signer {
 
 // actOnSigner returns the full name of the signer that a request means, and requires that the caller manages it. The
 // name alone determines the namespace, so a concurrent change can't give the signer another owner.
-func actOnSigner(s *httpauth.Session, requested, name string) (string, error) {
+func actOnSigner(s *httpguard.Session, requested, name string) (string, error) {
 	named, _ := images.SplitSignerName(name)
 
 	namespace, err := s.ChooseNamespace(cmp.Or(requested, string(named)))
@@ -84,7 +84,7 @@ func actOnSigner(s *httpauth.Session, requested, name string) (string, error) {
 
 // put returns a handler that adds a signer if isNew is true, and replaces the keys of an existing signer otherwise.
 func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
-	return func(ctx context.Context, s *httpauth.Session, in client.Signer) (client.Signer, error) {
+	return func(ctx context.Context, s *httpguard.Session, in client.Signer) (client.Signer, error) {
 		name, err := actOnSigner(s, in.Namespace, in.Name)
 		if err != nil {
 			return client.Signer{}, err
@@ -122,7 +122,7 @@ func (ss signers) put(isNew bool) handler[client.Signer, client.Signer] {
 	}
 }
 
-func (ss signers) remove(ctx context.Context, s *httpauth.Session, in client.NameRequest) (client.None, error) {
+func (ss signers) remove(ctx context.Context, s *httpguard.Session, in client.NameRequest) (client.None, error) {
 	name, err := actOnSigner(s, "", in.Name)
 	if err != nil {
 		return client.None{}, err
@@ -131,7 +131,7 @@ func (ss signers) remove(ctx context.Context, s *httpauth.Session, in client.Nam
 }
 
 func (ss signers) verify(
-	ctx context.Context, s *httpauth.Session, in client.ImageRequest,
+	ctx context.Context, s *httpguard.Session, in client.ImageRequest,
 ) (client.Verification, error) {
 	d, err := resolveImage(ss.images.Catalog, s, in)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -30,7 +30,7 @@ const (
 	kindScanFailed = "scan-failed"
 )
 
-func (rs Repositories) listTags(ctx context.Context, s *httpauth.Session, in client.ListRequest) (client.Tags, error) {
+func (rs Repositories) listTags(ctx context.Context, s *httpguard.Session, in client.ListRequest) (client.Tags, error) {
 	cursor, err := decodeCursor(in.After)
 	if err != nil {
 		return client.Tags{}, err
@@ -175,7 +175,9 @@ func attachedKinds(attachments []inspect.Attachment) []string {
 	return kinds
 }
 
-func (rs Repositories) tagHistory(_ context.Context, _ *httpauth.Session, in client.TagRequest) ([]client.Move, error) {
+func (rs Repositories) tagHistory(
+	_ context.Context, _ *httpguard.Session, in client.TagRequest,
+) ([]client.Move, error) {
 	if in.Skip < 0 || in.Skip > math.MaxInt-client.HistoryPageSize {
 		return nil, invalidf("skip: want the number of entries that you have already read")
 	}
@@ -201,7 +203,7 @@ func clientMove(move images.Move) client.Move {
 }
 
 func (rs Repositories) setTags(
-	ctx context.Context, s *httpauth.Session, in client.SetTagsRequest,
+	ctx context.Context, s *httpguard.Session, in client.SetTagsRequest,
 ) (client.None, error) {
 	d, err := oci.ParseDigest(in.Digest)
 	if err != nil {
@@ -233,7 +235,7 @@ func (rs Repositories) setTags(
 
 // deleteImages moves an image, or a list of tags, to the trash.
 func (rs Repositories) deleteImages(
-	ctx context.Context, s *httpauth.Session, in client.DeleteRequest,
+	ctx context.Context, s *httpguard.Session, in client.DeleteRequest,
 ) (client.DeleteAnswer, error) {
 	repo := oci.Repo(in.Repository)
 	if in.Digest != "" {

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images"
 	"pier/internal/model"
 	"pier/internal/peerstats"
@@ -38,7 +38,7 @@ func (p Pulls) Gather(ctx context.Context) {
 }
 
 // PullRequester returns the function for images.Config.RequestPulls. It fails at once for a node that seems to be down.
-func PullRequester(self httpauth.Node) func(context.Context, model.NodeID) error {
+func PullRequester(self httpguard.Node) func(context.Context, model.NodeID) error {
 	return func(ctx context.Context, id model.NodeID) error {
 		if self.Health(id) == peerstats.Down {
 			return model.ErrUnavailable
@@ -50,7 +50,7 @@ func PullRequester(self httpauth.Node) func(context.Context, model.NodeID) error
 // withPulls wraps the handler of a listing that shows last-pulled times. It gathers the recent pulls of all nodes
 // before the first page, and waits for the latest state before every page.
 func withPulls[Out any](p Pulls, handle handler[client.ListRequest, Out]) handler[client.ListRequest, Out] {
-	return func(ctx context.Context, s *httpauth.Session, in client.ListRequest) (Out, error) {
+	return func(ctx context.Context, s *httpguard.Session, in client.ListRequest) (Out, error) {
 		if in.After == "" {
 			p.Gather(ctx)
 		}

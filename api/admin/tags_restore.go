@@ -3,9 +3,9 @@ package admin
 import (
 	"context"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/oci"
@@ -13,7 +13,7 @@ import (
 
 // restoreTags takes a list of tags out of the trash, and reports those that stay there.
 func (rs Repositories) restoreTags(
-	ctx context.Context, s *httpauth.Session, in client.RestoreTagsRequest,
+	ctx context.Context, s *httpguard.Session, in client.RestoreTagsRequest,
 ) (client.RestoredTags, error) {
 	tags, err := parseDeletedTags(in.Tags)
 	if err != nil {

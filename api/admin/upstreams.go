@@ -8,8 +8,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images/mirror"
 	"pier/images/remote"
 	"pier/internal/oci"
@@ -160,7 +160,7 @@ func clientBlockedImage(image mirror.PurgedImage) client.BlockedImage {
 }
 
 func (us upstreams) unblock(
-	ctx context.Context, s *httpauth.Session, in client.BlockedImage,
+	ctx context.Context, s *httpguard.Session, in client.BlockedImage,
 ) (client.BlockedImage, error) {
 	repo, err := oci.ParseRepo(in.Repository)
 	if err != nil {
@@ -208,7 +208,7 @@ func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNe
 
 // put returns a handler that adds an upstream if isNew is true, and changes an existing upstream otherwise.
 func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.UpstreamChange] {
-	return func(ctx context.Context, s *httpauth.Session, in client.UpstreamRequest) (client.UpstreamChange, error) {
+	return func(ctx context.Context, s *httpguard.Session, in client.UpstreamRequest) (client.UpstreamChange, error) {
 		upstream, err := us.prepare(ctx, in, isNew)
 		if err != nil {
 			return client.UpstreamChange{}, err
@@ -325,13 +325,13 @@ func (us upstreams) test(ctx context.Context, in client.UpstreamName) (client.Up
 	return us.ping(ctx, u), nil
 }
 
-func (us upstreams) sync(ctx context.Context, s *httpauth.Session, in client.UpstreamName) (client.None, error) {
+func (us upstreams) sync(ctx context.Context, s *httpguard.Session, in client.UpstreamName) (client.None, error) {
 	return client.None{}, us.mirror.Syncer.Request(ctx, s.Who(), upstreamName(in.Name))
 }
 
 // accept applies a pending update of a mirrored tag now, without waiting for the upstream's delay to pass.
 func (us upstreams) accept(
-	ctx context.Context, s *httpauth.Session, in client.MoveRequest,
+	ctx context.Context, s *httpguard.Session, in client.MoveRequest,
 ) (client.WaitingMove, error) {
 	repo, err := oci.ParseRepo(in.Repository)
 	if err != nil {
@@ -345,6 +345,6 @@ func (us upstreams) accept(
 	return us.describeUpdate(update), err
 }
 
-func (us upstreams) remove(ctx context.Context, s *httpauth.Session, in client.UpstreamName) (client.None, error) {
+func (us upstreams) remove(ctx context.Context, s *httpguard.Session, in client.UpstreamName) (client.None, error) {
 	return client.None{}, us.mirror.Remove(ctx, s.Who(), upstreamName(in.Name), in.Force)
 }

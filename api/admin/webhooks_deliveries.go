@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/images/webhook"
 )
 
@@ -22,7 +22,7 @@ func (ws webhooks) ownDeliveries(r *http.Request) (webhook.Recent, error) {
 
 // deliveries merges the recent deliveries of all nodes, because any of them may have been the leader.
 func (ws webhooks) deliveries(
-	ctx context.Context, s *httpauth.Session, in client.WebhookName,
+	ctx context.Context, s *httpguard.Session, in client.WebhookName,
 ) (client.WebhookDeliveries, error) {
 	hook, err := ws.actOn(ctx, s, in.Name)
 	if err != nil {

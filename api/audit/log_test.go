@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/api/request"
 	"pier/internal/disk"

@@ -3,5 +3,5 @@
 // the source. [Set.Run] then keeps the certificates up to date.
 //
 // The CA is derived from the cluster secret, so all nodes have the same CA without storing it. Certificates for traffic
-// between nodes are in cluster/transport, and client certificates are verified in api/auth.
+// between nodes are in cluster/transport, and client certificates are verified in api/access/auth.
 package certs

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/certs/acme"
 )
 

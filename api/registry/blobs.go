@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/internal/model"
@@ -39,7 +39,7 @@ func writeBlobHeader(w http.ResponseWriter, size int64) {
 }
 
 // get sends a blob, or the requested ranges of it. For a HEAD request, it sends only the headers.
-func (h *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	blob, open, err := h.findBlob(r, rt, s)
 	if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (w *rangeWriter) ReadFrom(src io.Reader) (sent int64, err error) {
 }
 
 // delete removes a blob from the repository, unless a manifest still references it.
-func (h *blobs) delete(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *blobs) delete(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	err := h.images.Blobs.Delete(r.Context(), s.Who(), rt.repo, rt.digest)
 	if _, referenced := errors.AsType[*fsm.ReferencedError](err); referenced {
 		// This error becomes status 405, for which HTTP requires an Allow header.

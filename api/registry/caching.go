@@ -6,8 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 )
 
 // These are the values of the Cache-Control header. Content that is addressed by digest never changes, so clients and
@@ -21,7 +21,7 @@ const (
 // describeContent sets the response headers for a blob or a manifest, and evaluates If-Match and If-None-Match. If
 // notModified is true, describeContent has already responded with status 304, and the caller must not send the content.
 func describeContent(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, mediaType string, d digest.Digest,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, mediaType string, d digest.Digest,
 ) (notModified bool, err error) {
 	header := w.Header()
 	header.Set("Content-Type", mediaType)
@@ -47,7 +47,7 @@ func describeContent(
 
 // cacheControl returns the Cache-Control header for a blob or a manifest. A tag can move at any time, and shared caches
 // may store only what an anonymous client was allowed to pull.
-func cacheControl(r *http.Request, rt route, s *httpauth.Session) string {
+func cacheControl(r *http.Request, rt route, s *httpguard.Session) string {
 	if rt.tag != "" {
 		return cacheNever
 	}

@@ -3,7 +3,7 @@ package registry
 import (
 	"net/http"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/internal/oci"
 )
 
@@ -15,7 +15,7 @@ type catalog struct {
 // getCatalog lists the repositories that the caller may pull, in byte order. If more repositories follow, next is the
 // last name on this page.
 func (h *base) getCatalog(
-	_ http.ResponseWriter, r *http.Request, _ route, s *httpauth.Session, p page,
+	_ http.ResponseWriter, r *http.Request, _ route, s *httpguard.Session, p page,
 ) (response any, next string, err error) {
 	repos := []oci.Repo{}
 	if p.n == 0 {

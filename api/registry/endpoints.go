@@ -3,19 +3,19 @@ package registry
 import (
 	"net/http"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/internal/oci"
 )
 
 // endpoint pairs the handler for one HTTP method of a route with the permission that callers need.
 type endpoint struct {
-	needs httpauth.Need
+	needs httpguard.Need
 	serve handler
 }
 
 // handler serves an authorized request. rt is the parsed path, and s is the caller's session. To fail, a handler
 // returns an error and leaves it to the middleware to write the error response.
-type handler func(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error
+type handler func(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error
 
 // endpoints returns the routing table, which is indexed by the kind of route and then by the HTTP method.
 func (h *base) endpoints() map[kind]map[string]endpoint {
@@ -28,29 +28,29 @@ func (h *base) endpoints() map[kind]map[string]endpoint {
 	upload := &uploads{h}
 
 	return map[kind]map[string]endpoint{
-		kindRoot:      {"GET": {httpauth.Login, getRoot}, "HEAD": {httpauth.Login, getRoot}},
-		kindCatalog:   {"GET": {httpauth.Catalog, repos}, "HEAD": {httpauth.Catalog, repos}},
-		kindTags:      {"GET": {httpauth.Pull, tags}, "HEAD": {httpauth.Pull, tags}},
-		kindReferrers: {"GET": {httpauth.Pull, referrers}, "HEAD": {httpauth.Pull, referrers}},
+		kindRoot:      {"GET": {httpguard.Login, getRoot}, "HEAD": {httpguard.Login, getRoot}},
+		kindCatalog:   {"GET": {httpguard.Catalog, repos}, "HEAD": {httpguard.Catalog, repos}},
+		kindTags:      {"GET": {httpguard.Pull, tags}, "HEAD": {httpguard.Pull, tags}},
+		kindReferrers: {"GET": {httpguard.Pull, referrers}, "HEAD": {httpguard.Pull, referrers}},
 		kindManifest: {
-			"GET":    {httpauth.Pull, manifest.get},
-			"HEAD":   {httpauth.Pull, manifest.get},
-			"PUT":    {httpauth.PushOrScan, manifest.put},
-			"DELETE": {httpauth.Delete, manifest.delete},
+			"GET":    {httpguard.Pull, manifest.get},
+			"HEAD":   {httpguard.Pull, manifest.get},
+			"PUT":    {httpguard.PushOrScan, manifest.put},
+			"DELETE": {httpguard.Delete, manifest.delete},
 		},
 		kindBlob: {
-			"GET":    {httpauth.Pull, blob.get},
-			"HEAD":   {httpauth.Pull, blob.get},
-			"DELETE": {httpauth.Delete, blob.delete},
+			"GET":    {httpguard.Pull, blob.get},
+			"HEAD":   {httpguard.Pull, blob.get},
+			"DELETE": {httpguard.Delete, blob.delete},
 		},
 		kindUploads: {
-			"POST": {httpauth.PushOrScan, upload.post},
+			"POST": {httpguard.PushOrScan, upload.post},
 		},
 		kindUpload: {
-			"GET":    {httpauth.PushOrScan, upload.withUpload(upload.get)},
-			"PATCH":  {httpauth.PushOrScan, upload.withUpload(upload.patch)},
-			"PUT":    {httpauth.PushOrScan, upload.withUpload(upload.put)},
-			"DELETE": {httpauth.PushOrScan, upload.withUpload(deleteUpload)},
+			"GET":    {httpguard.PushOrScan, upload.withUpload(upload.get)},
+			"PATCH":  {httpguard.PushOrScan, upload.withUpload(upload.patch)},
+			"PUT":    {httpguard.PushOrScan, upload.withUpload(upload.put)},
+			"DELETE": {httpguard.PushOrScan, upload.withUpload(deleteUpload)},
 		},
 	}
 }

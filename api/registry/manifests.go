@@ -12,8 +12,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/images"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -38,7 +38,7 @@ func (rt route) reference() images.Reference {
 }
 
 // get sends a manifest exactly as it was pushed. For a HEAD request, it sends only the headers.
-func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	found, err := h.resolve(w, r, rt, s)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *htt
 // ManifestFetcher returns a function for images.Config.FetchManifest, which downloads a manifest from another node in
 // order to repair a damaged one. The function fails if that node is unreachable or can't supply the manifest. The other
 // node serves the request with ServeIntactManifest.
-func ManifestFetcher(self httpauth.Node) func(context.Context, model.NodeID, digest.Digest) ([]byte, error) {
+func ManifestFetcher(self httpguard.Node) func(context.Context, model.NodeID, digest.Digest) ([]byte, error) {
 	peers := self.RPC()
 	peers.Limit = oci.MaxManifest
 
@@ -109,7 +109,7 @@ func (h *Registry) ServeIntactManifest(w http.ResponseWriter, r *http.Request) {
 }
 
 // put stores a manifest and sets its tags. This is the last request of a push.
-func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	size := r.ContentLength
 	if size > oci.MaxManifest {
 		return oci.ErrManifestTooBig
@@ -145,7 +145,7 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *htt
 
 // store handles the push of a manifest on this node.
 func (h *manifests) store(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, push images.Push,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, push images.Push,
 ) error {
 	push.Copy = r.Header.Get(model.HeaderCopy) == "true"
 	push.Sparse = r.Header.Get(model.HeaderSparse) == "true"
@@ -197,7 +197,7 @@ func pushMemory(size int64) int64 {
 }
 
 // readPush reads a manifest from the request body, and collects the tags and preconditions that come with it.
-func readPush(r *http.Request, rt route, s *httpauth.Session) (images.Push, error) {
+func readPush(r *http.Request, rt route, s *httpguard.Session) (images.Push, error) {
 	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
 	push := images.Push{MediaType: strings.TrimSpace(mediaType), If: precondition(r.Header)}
 
@@ -285,7 +285,7 @@ func tagParameters(query url.Values) ([]oci.Tag, error) {
 }
 
 // delete moves a tag, or a manifest with all its tags, to the trash.
-func (h *manifests) delete(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *manifests) delete(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	if err := h.images.Manifests.Delete(r.Context(), s.Who(), rt.reference()); err != nil {
 		return err
 	}

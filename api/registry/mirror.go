@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/internal/model"
 )
 
@@ -27,7 +27,7 @@ func WithMirrorPort(ctx context.Context) context.Context {
 // checkPort refuses a request that its listener doesn't serve. rt must have been resolved.
 func checkPort(w http.ResponseWriter, r *http.Request, rt route, target endpoint) error {
 	onMirrorPort := r.Context().Value(mirrorPortKey{}) != nil
-	isMirroredPull := target.needs == httpauth.Pull && rt.ns != ""
+	isMirroredPull := target.needs == httpguard.Pull && rt.ns != ""
 	if !onMirrorPort || isMirroredPull || rt.kind == kindRoot {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (h *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 
 // isOwnHost reports whether a host, with or without a port, is one of this registry's own names.
 func (h *Registry) isOwnHost(r *http.Request, host string) bool {
-	if strings.EqualFold(host, r.Host) || h.access.IsOwnName(httpauth.HostName(host)) {
+	if strings.EqualFold(host, r.Host) || h.access.IsOwnName(httpguard.HostName(host)) {
 		return true
 	}
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images/propose"
@@ -16,7 +16,7 @@ import (
 // false and no error, the client has to upload the blob. A missing permission looks the same as a missing blob, so the
 // response doesn't reveal what other repositories contain.
 func (h *uploads) mount(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session,
 ) (mounted bool, err error) {
 	d, err := digestParameter(r, "mount")
 	if err != nil {
@@ -35,7 +35,7 @@ func (h *uploads) mount(
 
 	err = h.images.Blobs.Mount(r.Context(), mountSession.Who(), rt.repo, from, d)
 	switch {
-	case errors.Is(err, httpauth.ErrLogin):
+	case errors.Is(err, httpguard.ErrLogin):
 		// A permission has just been revoked. If the caller has only lost access to the source repository, Wait returns
 		// nil, and the client falls back to an upload.
 		return false, s.Wait(r.Context(), propose.Latest)

@@ -5,8 +5,8 @@ import (
 	"net/url"
 	"strconv"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/images"
 	"pier/internal/oci"
@@ -45,13 +45,13 @@ func parsePage(query url.Values, limit int) (page, error) {
 // collector returns one page of a listing, as a value to encode in JSON. If more entries follow, next is the last entry
 // on this page; otherwise it is empty.
 type collector func(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, p page,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, p page,
 ) (response any, next string, err error)
 
 // pages returns the handler for a paginated listing with at most limit entries per page. The handler brings the local
 // state up to date before it calls collect.
 func (h *base) pages(mediaType string, limit int, collect collector) handler {
-	return func(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+	return func(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 		p, err := parsePage(r.URL.Query(), limit)
 		if err != nil {
 			return err

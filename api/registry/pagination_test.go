@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/api/request"
 	"pier/images"
 	"pier/images/propose"
@@ -28,11 +28,11 @@ func TestOneListPageIsBuiltAtATimePerClient(t *testing.T) {
 			memory: limits.Pool{Size: maxMemory, Queue: maxWaiting, Wait: time.Minute},
 			images: images.New(images.Config{Log: currentLog{}}),
 		}
-		control := httpauth.New(httpauth.Config{}, nil, g.images.Log, nil)
+		control := httpguard.New(httpguard.Config{}, nil, g.images.Log, nil)
 
 		made, open := make(chan string, 11), make(chan struct{})
 		list := g.pages("application/json", maxPage, func(
-			_ http.ResponseWriter, _ *http.Request, _ route, s *httpauth.Session, _ page,
+			_ http.ResponseWriter, _ *http.Request, _ route, s *httpguard.Session, _ page,
 		) (any, string, error) {
 			made <- s.Request.Source
 			<-open
@@ -42,7 +42,7 @@ func TestOneListPageIsBuiltAtATimePerClient(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 11 {
 			r := httptest.NewRequest("GET", "/", nil)
-			httpauth.SetOperator(r.Header)
+			httpguard.SetOperator(r.Header)
 			s, err := control.FromPeer(&request.Info{Source: map[bool]string{true: "one", false: "other"}[i < 10]}, r)
 			if err != nil {
 				t.Fatal(err)

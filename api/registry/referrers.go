@@ -11,7 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/api/request"
 	"pier/fsm"
 	"pier/internal/oci"
@@ -34,7 +34,7 @@ type referrerIndex struct {
 
 // getReferrers lists the manifests whose subject is the route's digest. If there are none, the index is empty.
 func (h *base) getReferrers(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, p page,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, p page,
 ) (response any, next string, err error) {
 	w.Header().Set("Cache-Control", cacheNever)
 

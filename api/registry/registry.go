@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -33,12 +33,12 @@ const (
 
 // base holds the dependencies that all handlers share.
 type base struct {
-	node   httpauth.Node
+	node   httpguard.Node
 	state  *fsm.State // is read directly only for listings and for the cluster's members
 	images *images.Images
 	mirror *mirror.Mirror
 	bucket *bucket.Bucket
-	access *httpauth.Control
+	access *httpguard.Control
 	memory limits.Pool // limits the bytes that manifests and listings hold in memory
 }
 
@@ -50,8 +50,8 @@ type Registry struct {
 
 // New returns the Registry of a node. It derives the memory limit for manifests and listings from resources.
 func New(
-	node httpauth.Node, state *fsm.State, imgs *images.Images, m *mirror.Mirror, objects *bucket.Bucket,
-	control *httpauth.Control, resources limits.Resources,
+	node httpguard.Node, state *fsm.State, imgs *images.Images, m *mirror.Mirror, objects *bucket.Bucket,
+	control *httpguard.Control, resources limits.Resources,
 ) *Registry {
 	shared := &base{
 		node:   node,
@@ -152,7 +152,7 @@ func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	permission := httpauth.Permission{Need: target.needs, Repo: rt.repo, Namespace: rt.ns}
+	permission := httpguard.Permission{Need: target.needs, Repo: rt.repo, Namespace: rt.ns}
 	if rt.kind == kindUploads {
 		permission.MountFrom, _ = mountSource(r)
 	}
@@ -175,9 +175,9 @@ func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {
 // dispatch serves an authorized request locally, with two exceptions. A request for another node's upload is relayed to
 // that node, and a pull is relayed to the leader if this node's state lags too far behind.
 func (h *Registry) dispatch(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, target endpoint,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, target endpoint,
 ) error {
-	if target.needs == httpauth.PushOrScan {
+	if target.needs == httpguard.PushOrScan {
 		if err := h.admitPush(r, rt, s); err != nil {
 			return err
 		}
@@ -196,7 +196,7 @@ func (h *Registry) dispatch(
 	}
 
 	err := target.serve(w, r, rt, s)
-	if errors.Is(err, images.ErrBehind) && target.needs == httpauth.Pull {
+	if errors.Is(err, images.ErrBehind) && target.needs == httpguard.Pull {
 		return h.relayPull(w, r, rt, s, err)
 	}
 
@@ -206,14 +206,14 @@ func (h *Registry) dispatch(
 // admitPush decides whether a request runs under the push or the scan permission. It also refuses content early that
 // images.Gate would refuse only after the client has uploaded it, and every request of a push on a node that has
 // long been without a majority.
-func (h *Registry) admitPush(r *http.Request, rt route, s *httpauth.Session) error {
+func (h *Registry) admitPush(r *http.Request, rt route, s *httpguard.Session) error {
 	if err := h.images.Manifests.CheckMajority(s.Who()); err != nil {
 		return err
 	}
 
 	if !s.MayPush(rt.repo) {
 		s.Scanning = true
-	} else if err := s.Also(httpauth.Push, rt.repo); err != nil {
+	} else if err := s.Also(httpguard.Push, rt.repo); err != nil {
 		return err
 	}
 
@@ -271,13 +271,13 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	// An upload needs no identity. The relaying node repeats its commit if the permissions have changed.
-	if target.needs == httpauth.Pull || rt.kind == kindManifest {
-		if err := session.AuthorizeRelayed(r, httpauth.Permission{Need: target.needs, Repo: rt.repo}); err != nil {
+	if target.needs == httpguard.Pull || rt.kind == kindManifest {
+		if err := session.AuthorizeRelayed(r, httpguard.Permission{Need: target.needs, Repo: rt.repo}); err != nil {
 			return flagAccessChange(w, err)
 		}
 	}
 
-	if rt.kind == kindManifest && target.needs == httpauth.PushOrScan {
+	if rt.kind == kindManifest && target.needs == httpguard.PushOrScan {
 		if err := h.admitPush(r, rt, session); err != nil {
 			return flagAccessChange(w, err)
 		}
@@ -291,17 +291,17 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 // relaying node that its view of the permissions was outdated.
 func flagAccessChange(w http.ResponseWriter, err error) error {
 	if errors.Is(err, fsm.ErrAccessChanged) {
-		w.Header().Set(httpauth.HeaderVersion, "changed")
+		w.Header().Set(httpguard.HeaderVersion, "changed")
 	}
 	return err
 }
 
 // getRoot serves /v2/, which clients request to check that they are talking to a registry.
-func getRoot(w http.ResponseWriter, _ *http.Request, _ route, _ *httpauth.Session) error {
+func getRoot(w http.ResponseWriter, _ *http.Request, _ route, _ *httpguard.Session) error {
 	return request.WriteJSON(w, struct{}{})
 }
 
 // reserveMemory reserves n bytes of memory for a request, waiting if necessary. The caller must release the permit.
-func (h *base) reserveMemory(ctx context.Context, s *httpauth.Session, n int64) (*limits.Permit, error) {
+func (h *base) reserveMemory(ctx context.Context, s *httpguard.Session, n int64) (*limits.Permit, error) {
 	return h.memory.Acquire(ctx, s.Request.Source, n, s.Request)
 }

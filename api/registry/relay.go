@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -73,7 +73,7 @@ func (h *Registry) isElsewhere(rt route) bool {
 // Uploads survive a restart, so relay waits a short time for an unreachable owner to return, provided that none of the
 // body has been consumed. It returns images.ErrUploadLost if the owner doesn't return in time, or has been removed.
 func (h *base) relay(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session,
 ) (bodyConsumed bool, err error) {
 	ctx := r.Context()
 	if !h.isMember(ctx, s, rt.owner) {
@@ -133,7 +133,7 @@ func withoutBody(r *http.Request) *http.Request {
 }
 
 // isMember reports whether a node belongs to the cluster.
-func (h *base) isMember(ctx context.Context, s *httpauth.Session, id model.NodeID) bool {
+func (h *base) isMember(ctx context.Context, s *httpguard.Session, id model.NodeID) bool {
 	inLocalState := func() bool {
 		nodes, err := h.state.Nodes()
 		if err != nil {
@@ -157,7 +157,7 @@ func (h *base) isMember(ctx context.Context, s *httpauth.Session, id model.NodeI
 // relayOnce makes one attempt to relay a request. If bodyConsumed is true, part of the body may have been read, so the
 // request can't be sent again as it is.
 func (h *base) relayOnce(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session,
 ) (bodyConsumed bool, err error) {
 	// The owner should finish the request even if the client disconnects after sending its whole body.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
@@ -207,7 +207,7 @@ func (h *base) relayOnce(
 		return abortRelay(w, body, err)
 	}
 
-	if resp.Header.Get(httpauth.HeaderVersion) != "" {
+	if resp.Header.Get(httpguard.HeaderVersion) != "" {
 		body.stop(w)
 		return true, fsm.ErrAccessChanged
 	}
@@ -229,7 +229,7 @@ func abortRelay(w http.ResponseWriter, body *relayBody, cause error) (bodyConsum
 
 // relayRequest builds the request that is sent to rt.owner on the client's behalf.
 func (h *base) relayRequest(
-	ctx context.Context, r *http.Request, rt route, s *httpauth.Session, body *relayBody,
+	ctx context.Context, r *http.Request, rt route, s *httpguard.Session, body *relayBody,
 ) *http.Request {
 	out := r.Clone(ctx)
 	out.URL = &url.URL{Scheme: "http", Host: string(rt.owner), Path: "/relay" + rt.path(), RawQuery: r.URL.RawQuery}

@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/images"
 )
 
@@ -24,7 +24,7 @@ var errSendAgain = apierr.New(503, apierr.UploadInvalid,
 
 // relayUpload relays a request to the owner of its upload. If the owner is lost, this node takes the upload over,
 // provided that the request may carry the blob from its first byte.
-func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *Registry) relayUpload(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	buffered, err := bufferSmallBody(r)
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func mayBeginBlob(r *http.Request) bool {
 }
 
 // takeOver serves a PATCH or a PUT with a new upload on this node. The response to a PATCH gives the new location.
-func (h *uploads) takeOver(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *uploads) takeOver(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	up, err := h.images.Blobs.ReplaceUpload(r.Context(), s.Who(), rt.repo)
 	if err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 	"io"
 	"net/http"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/fsm"
 )
 
@@ -15,7 +15,7 @@ import (
 //
 // localErr is the error from the local attempt. relayManifest returns it if no other node takes the push.
 func (h *base) relayManifest(
-	w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, manifest []byte, localErr error,
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, manifest []byte, localErr error,
 ) error {
 	if s.IsRelayed() {
 		return localErr

@@ -8,14 +8,16 @@ import (
 	"maps"
 	"net/http"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/images"
 )
 
 // relayPull relays a pull to the leader because this node's state lags behind. errBehind is the error from the local
 // attempt. relayPull returns errBehind if the leader doesn't respond, or if the leader's newer permissions refuse the
 // caller.
-func (h *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, errBehind error) error {
+func (h *base) relayPull(
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, errBehind error,
+) error {
 	behind, ok := errors.AsType[*images.BehindError](errBehind)
 	if !ok || behind.Leader == "" || r.ContentLength != 0 {
 		return errBehind
@@ -43,7 +45,7 @@ func (h *base) relayPull(w http.ResponseWriter, r *http.Request, rt route, s *ht
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	accessChanged := resp.Header.Get(httpauth.HeaderVersion) != ""
+	accessChanged := resp.Header.Get(httpguard.HeaderVersion) != ""
 	if accessChanged {
 		return errBehind
 	}

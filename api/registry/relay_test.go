@@ -16,8 +16,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync/store"
 	"pier/fsm"
@@ -222,7 +222,7 @@ func TestRelayedRequestIsNotRelayedAgain(t *testing.T) {
 		loc := f.Begin(f.Nodes[0], "a", "")
 		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://node-1/relay"+loc, nil)
 		f.Must(r, err)
-		r.Header.Set(httpauth.HeaderVersion, "operator")
+		r.Header.Set(httpguard.HeaderVersion, "operator")
 		resp, err := f.Nodes[0].Transport.RoundTrip(r)
 		f.Must(resp, err)
 		body, _ := io.ReadAll(resp.Body)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/images"
 	"pier/internal/oci"
 )
@@ -29,7 +29,7 @@ type untaggedImage struct {
 
 // getTags lists a repository's tags in byte order. For a mirrored repository, the list includes the upstream's tags.
 func (h *base) getTags(
-	_ http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, p page,
+	_ http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, p page,
 ) (response any, next string, err error) {
 	if r.URL.Query().Get("untagged") == "true" {
 		return h.getUntagged(rt.repo, s, p)
@@ -58,7 +58,7 @@ func (h *base) getTags(
 
 // getUntagged lists a repository's untagged images instead of its tags. These include deleted and replaced images, so
 // the list is omitted unless the caller may push. A page may be empty even though another one follows.
-func (h *base) getUntagged(repo oci.Repo, s *httpauth.Session, p page) (tagList, string, error) {
+func (h *base) getUntagged(repo oci.Repo, s *httpguard.Session, p page) (tagList, string, error) {
 	list := tagList{Name: repo, Tags: []oci.Tag{}}
 	if !s.MayPush(repo) {
 		list.Withheld = true
@@ -90,7 +90,7 @@ func (h *base) getUntagged(repo oci.Repo, s *httpauth.Session, p page) (tagList,
 
 // localTags reads a page of tags from the local state, leaving out those that the caller must not see. If another page
 // follows, it returns more than p.n tags.
-func (h *base) localTags(repo oci.Repo, s *httpauth.Session, p page) ([]oci.Tag, error) {
+func (h *base) localTags(repo oci.Repo, s *httpguard.Session, p page) ([]oci.Tag, error) {
 	visible := []oci.Tag{}
 	after := p.after
 

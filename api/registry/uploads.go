@@ -11,8 +11,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/images"
@@ -24,7 +24,7 @@ type uploads struct{ *base }
 
 // post begins the push of a blob. Depending on the query, it mounts a blob that the cluster already has, receives a
 // whole blob, or starts an upload session.
-func (h *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+func (h *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 	query := r.URL.Query()
 	if query.Has("mount") {
 		mounted, err := h.mount(w, r, rt, s)
@@ -54,7 +54,9 @@ func (h *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *http
 
 // start opens an upload session on this node. If the query has a digest, the request body is the whole blob, and start
 // stores it right away instead.
-func (h *uploads) start(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, query url.Values) error {
+func (h *uploads) start(
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, query url.Values,
+) error {
 	algorithm := digest.Algorithm(query.Get("digest-algorithm"))
 	if algorithm != "" && algorithm != digest.SHA256 && algorithm != digest.SHA512 {
 		return apierr.New(400, apierr.DigestInvalid, "unknown digest-algorithm; use sha256 or sha512")
@@ -88,12 +90,12 @@ func digestParameter(r *http.Request, name string) (digest.Digest, error) {
 }
 
 // uploadHandler serves a request for an existing upload session.
-type uploadHandler func(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, up images.Upload) error
+type uploadHandler func(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, up images.Upload) error
 
 // withUpload returns a handler that looks up the route's upload and passes it to serve. The lookup fails if the upload
 // was started for a different repository.
 func (h *uploads) withUpload(serve uploadHandler) handler {
-	return func(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) error {
+	return func(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
 		up, err := h.images.Blobs.FindUpload(s.Who(), rt.repo, rt.upload)
 		if errors.Is(err, images.ErrUploadLost) && mayBeginBlob(r) {
 			return h.takeOver(w, r, rt, s)
@@ -127,14 +129,14 @@ func (h *base) addUploadURL(header http.Header, r *http.Request) {
 }
 
 // get reports how much of an upload has arrived, so that the client can resume it.
-func (h *uploads) get(w http.ResponseWriter, r *http.Request, rt route, _ *httpauth.Session, up images.Upload) error {
+func (h *uploads) get(w http.ResponseWriter, r *http.Request, rt route, _ *httpguard.Session, up images.Upload) error {
 	h.describe(w, r, rt.repo, up)
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
 // deleteUpload cancels an upload and discards its data.
-func deleteUpload(w http.ResponseWriter, _ *http.Request, _ route, _ *httpauth.Session, up images.Upload) error {
+func deleteUpload(w http.ResponseWriter, _ *http.Request, _ route, _ *httpguard.Session, up images.Upload) error {
 	if err := up.Cancel(); err != nil {
 		return fmt.Errorf("cancel an upload: %w", err)
 	}
@@ -143,7 +145,9 @@ func deleteUpload(w http.ResponseWriter, _ *http.Request, _ route, _ *httpauth.S
 }
 
 // patch appends the request body to an upload.
-func (h *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *httpauth.Session, up images.Upload) error {
+func (h *uploads) patch(
+	w http.ResponseWriter, r *http.Request, rt route, _ *httpguard.Session, up images.Upload,
+) error {
 	chunk, err := readChunk(r)
 	if err != nil {
 		return err
@@ -158,7 +162,7 @@ func (h *uploads) patch(w http.ResponseWriter, r *http.Request, rt route, _ *htt
 }
 
 // put commits an upload. The request body is the last chunk, and may be empty.
-func (h *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session, up images.Upload) error {
+func (h *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, up images.Upload) error {
 	d, err := digestParameter(r, "digest")
 	if err != nil {
 		return err

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/httpauth"
 	"pier/blobsync"
 	"pier/images"
 	"pier/internal/model"
@@ -18,7 +18,9 @@ import (
 // may contact the upstream registry. A scan reads every repository like an ordinary one.
 
 // resolve looks up the manifest that the route's tag or digest refers to.
-func (h *base) resolve(w http.ResponseWriter, r *http.Request, rt route, s *httpauth.Session) (images.Resolved, error) {
+func (h *base) resolve(
+	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session,
+) (images.Resolved, error) {
 	mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo)
 	if mirrored == nil {
 		caller := s.Who()
@@ -54,7 +56,7 @@ type blobOpener func(
 ) (r *blobsync.Reader, awaitStored func() error, err error)
 
 // findBlob looks up the route's blob, and returns it together with the function that opens it.
-func (h *base) findBlob(r *http.Request, rt route, s *httpauth.Session) (model.Blob, blobOpener, error) {
+func (h *base) findBlob(r *http.Request, rt route, s *httpguard.Session) (model.Blob, blobOpener, error) {
 	if mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo); mirrored != nil {
 		blob, err := mirrored.Stat(r.Context(), s.Who(), rt.digest)
 		return blob, mirrored.Open, err
@@ -86,7 +88,7 @@ type remoteList struct {
 
 // listRemote fetches the tags or referrers of a mirrored repository from its upstream. The result is empty for other
 // repositories, and also while this node can't reach a majority of the cluster.
-func (h *base) listRemote(r *http.Request, rt route, s *httpauth.Session) remoteList {
+func (h *base) listRemote(r *http.Request, rt route, s *httpguard.Session) remoteList {
 	if rt.repo == "" {
 		// The request is for the catalog, which lists only the repositories that this cluster stores.
 		return remoteList{}

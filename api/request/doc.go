@@ -1,5 +1,5 @@
 // Package request tracks an HTTP request while it is being served: who sent it, what the logs should say about it, and
-// whether its client is making progress. It makes no decisions about permissions; package httpauth does that.
+// whether its client is making progress. It makes no decisions about permissions; package httpguard does that.
 //
 // Start reading at Info, which every handler of the API receives as its http.ResponseWriter.
 //

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"pier/api/access/auth"
 	"pier/api/apierr"
-	"pier/api/auth"
 	"pier/internal/limits"
 	"pier/internal/timing"
 )
@@ -48,7 +48,7 @@ type Info struct {
 	// Delivered returns how many bytes the client has acknowledged on its connection. It may be nil.
 	Delivered func() int64
 
-	// Caller identifies the client in logs. Don't use it for authorization, which requires an httpauth.Session.
+	// Caller identifies the client in logs. Don't use it for authorization, which requires an httpguard.Session.
 	Caller auth.Caller
 	// Login is true if the client sent credentials, whether or not they were valid.
 	Login bool

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
 )
@@ -22,8 +22,8 @@ import (
 type accessPages struct{ *UI }
 
 func (p accessPages) route() {
-	p.mux.Handle("GET /-/access", p.page(needs(httpauth.ManageUnlessOpen), p.accessPage))
-	p.mux.Handle("GET /-/access/{subject}", p.page(needs(httpauth.ManageUnlessOpen), p.subjectPage))
+	p.mux.Handle("GET /-/access", p.page(needs(httpguard.ManageUnlessOpen), p.accessPage))
+	p.mux.Handle("GET /-/access/{subject}", p.page(needs(httpguard.ManageUnlessOpen), p.subjectPage))
 	p.mux.Handle("POST /-/access/user", p.form(p.addUser))
 	p.mux.Handle("POST /-/access/robot", p.form(p.addRobot))
 	p.mux.Handle("POST /-/access/secret", p.form(p.newSecret))
@@ -128,7 +128,7 @@ func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret h
 }
 
 // accessPage shows one tab of the Access page, or explains that access control is off.
-func (p accessPages) accessPage(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p accessPages) accessPage(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	snapshot, err := p.access.Snapshot()
 	if err != nil {
 		return nil, err
@@ -190,7 +190,7 @@ func (p accessPages) accessPage(r *http.Request, s *httpauth.Session) (html.Body
 }
 
 // accessTabs returns the tabs of the Access page, each with the number of its entries.
-func accessTabs(s *httpauth.Session, subjects []html.Subject, trustRules, providers int) []html.Tab {
+func accessTabs(s *httpguard.Session, subjects []html.Subject, trustRules, providers int) []html.Tab {
 	counts := map[string]int{"trust": trustRules, "provider": providers}
 	for _, subject := range subjects {
 		counts[subject.Kind]++
@@ -208,7 +208,7 @@ func accessTabs(s *httpauth.Session, subjects []html.Subject, trustRules, provid
 }
 
 // providers returns a row for each identity provider. Owners get no rows.
-func (p accessPages) providers(r *http.Request, s *httpauth.Session) ([]html.Provider, error) {
+func (p accessPages) providers(r *http.Request, s *httpguard.Session) ([]html.Provider, error) {
 	if !s.IsAdmin() {
 		return nil, nil
 	}
@@ -236,7 +236,7 @@ func (p accessPages) providers(r *http.Request, s *httpauth.Session) ([]html.Pro
 
 // explain checks whether a subject has a permission on a repository, and returns q with the decision and its reason
 // filled in. If the visitor hasn't completed the form, q is returned unchanged.
-func (p accessPages) explain(r *http.Request, s *httpauth.Session, q html.Question) (html.Question, error) {
+func (p accessPages) explain(r *http.Request, s *httpguard.Session, q html.Question) (html.Question, error) {
 	if q.Subject == "" || q.Repository == "" {
 		return q, nil
 	}
@@ -250,7 +250,7 @@ func (p accessPages) explain(r *http.Request, s *httpauth.Session, q html.Questi
 
 // subjects returns all users, robots and groups, plus the built-in subjects "anonymous" and "authenticated". The result
 // is sorted by name. An owner gets the robots of their namespaces, and the subjects of the grants within them.
-func (p accessPages) subjects(r *http.Request, s *httpauth.Session) ([]html.Subject, error) {
+func (p accessPages) subjects(r *http.Request, s *httpguard.Session) ([]html.Subject, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListAccess, client.None{})
 	if err != nil {
 		return nil, err
@@ -334,7 +334,7 @@ func subjectOf(principal client.Principal, visitor auth.Caller) *html.Subject {
 }
 
 // subjectPage shows the user, robot or group that the path names.
-func (p accessPages) subjectPage(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p accessPages) subjectPage(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	subjects, err := p.subjects(r, s)
 	if err != nil {
 		return nil, err

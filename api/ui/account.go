@@ -5,19 +5,19 @@ import (
 	"net/url"
 	"slices"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 )
 
 // accountPage lets users change their own password and their personal tokens.
 type accountPage struct{ *UI }
 
 func (p accountPage) route() {
-	p.mux.Handle("GET /-/account", p.page(needs(httpauth.Account), p.account))
+	p.mux.Handle("GET /-/account", p.page(needs(httpguard.Account), p.account))
 	p.mux.Handle("POST /-/account/password", p.form(p.changePassword))
 	p.mux.Handle("POST /-/account/token", p.form(p.addToken))
 	p.mux.Handle("POST /-/account/token/revoke", submit(p.UI, client.RevokeToken, parseName))
@@ -28,7 +28,7 @@ func parseName(form url.Values) client.NameRequest {
 }
 
 // account shows the visitor's own groups, permissions and personal tokens.
-func (p accountPage) account(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p accountPage) account(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	user, err := admin.CallFromPage(p.admin, s.Request, r, client.GetAccount, client.None{})
 	if err != nil {
 		return nil, err

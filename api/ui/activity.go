@@ -10,11 +10,11 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -32,8 +32,8 @@ const (
 type activityPages struct{ *UI }
 
 func (p activityPages) route() {
-	p.mux.Handle("GET /-/activity", p.page(needs(httpauth.Manage), p.activity))
-	p.mux.Handle("GET /-/activity.csv", p.page(needs(httpauth.Manage), p.activityCSV))
+	p.mux.Handle("GET /-/activity", p.page(needs(httpguard.Manage), p.activity))
+	p.mux.Handle("GET /-/activity.csv", p.page(needs(httpguard.Manage), p.activityCSV))
 }
 
 // activityRequest builds a request for up to limit audit log lines from the filters in the URL.
@@ -77,13 +77,13 @@ func parseDate(text string, offset time.Duration) (time.Time, error) {
 }
 
 // activity shows one page of events from the audit log, newest first.
-func (p activityPages) activity(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p activityPages) activity(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	return p.activityIn(r, s, "")
 }
 
 // activityIn is like activity, but shows only what the owners of a namespace may see, unless the namespace is empty.
 func (p activityPages) activityIn(
-	r *http.Request, s *httpauth.Session, namespace pattern.Namespace,
+	r *http.Request, s *httpguard.Session, namespace pattern.Namespace,
 ) (html.Body, error) {
 	req, err := activityRequest(r, activityLines)
 	if err != nil {
@@ -214,7 +214,7 @@ func mergeTags(before, after []string) []string {
 }
 
 // activityCSV exports the audit log with one row per line. If the export is incomplete, its last rows say why.
-func (p activityPages) activityCSV(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p activityPages) activityCSV(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	req, err := activityRequest(r, csvLines)
 	if err != nil {
 		return nil, err

@@ -5,10 +5,10 @@ import (
 	"net/url"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 	"pier/internal/pattern"
 )
 
@@ -16,7 +16,7 @@ import (
 type allowlistPages struct{ *UI }
 
 func (p allowlistPages) route() {
-	p.mux.Handle("GET /-/allowlist", p.page(needs(httpauth.ManageUnlessOpen), asPage(p.list)))
+	p.mux.Handle("GET /-/allowlist", p.page(needs(httpguard.ManageUnlessOpen), asPage(p.list)))
 	p.mux.Handle("POST /-/allowlist/add", submit(p.UI, client.AddAllowlistEntry, parseAllowlistEntry))
 	p.mux.Handle("POST /-/allowlist/remove", submit(p.UI, client.RemoveAllowlistEntry, parseAllowlistKey))
 }
@@ -37,7 +37,7 @@ func parseAllowlistEntry(form url.Values) client.AllowlistEntry {
 	}
 }
 
-func (p allowlistPages) list(r *http.Request, s *httpauth.Session) (html.Allowlist, error) {
+func (p allowlistPages) list(r *http.Request, s *httpguard.Session) (html.Allowlist, error) {
 	entries, err := admin.CallFromPage(p.admin, s.Request, r, client.ListAllowlist, client.None{})
 	if err != nil {
 		return html.Allowlist{}, err
@@ -52,7 +52,7 @@ func (p allowlistPages) list(r *http.Request, s *httpauth.Session) (html.Allowli
 }
 
 // offerDismissal gives each open finding a Dismiss button, if the visitor manages the repository.
-func offerDismissal(s *httpauth.Session, reports *html.Reports) {
+func offerDismissal(s *httpguard.Session, reports *html.Reports) {
 	if !mayChangeSettings(s) || !s.Manages(reports.Repository) {
 		return
 	}

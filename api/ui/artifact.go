@@ -12,10 +12,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -125,7 +125,7 @@ func (p fileDownloads) serve(w http.ResponseWriter, r *http.Request) error {
 }
 
 // download sends the layer that the URL names. The caller must have checked that the visitor may pull from repo.
-func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *httpauth.Session, repo oci.Repo) error {
+func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *httpguard.Session, repo oci.Repo) error {
 	if err := s.Wait(r.Context(), propose.LatestOrStale); err != nil {
 		return err
 	}

@@ -5,17 +5,17 @@ import (
 	"net/url"
 	"strconv"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 )
 
 // clusterPage shows the health of the cluster, and lets administrators change replication settings and revoke invites.
 type clusterPage struct{ *UI }
 
 func (p clusterPage) route() {
-	p.mux.Handle("GET /-/cluster", p.page(needs(httpauth.Status), p.nodes))
+	p.mux.Handle("GET /-/cluster", p.page(needs(httpguard.Status), p.nodes))
 	p.mux.Handle("POST /-/cluster/invite/revoke", submit(p.UI, client.RevokeInvite, parseName))
 	p.mux.Handle("POST /-/cluster/set", submit(p.UI, client.SetReplication, parseReplication))
 }
@@ -35,7 +35,7 @@ func parseReplication(form url.Values) client.ReplicationRequest {
 }
 
 // nodes shows the Cluster page. Visitors with the monitor permission can also run the checks of `pier doctor` there.
-func (p clusterPage) nodes(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p clusterPage) nodes(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	status, err := p.cfg.Status(r.Context())
 	if err != nil {
 		return nil, err

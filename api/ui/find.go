@@ -6,24 +6,24 @@ import (
 	"net/url"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 )
 
 // findPage searches SBOMs and scan reports for a package or vulnerability, like `pier scan find`.
 type findPage struct{ *UI }
 
 func (p findPage) route() {
-	p.mux.Handle("GET /-/find", p.page(needs(httpauth.Catalog), p.find))
+	p.mux.Handle("GET /-/find", p.page(needs(httpguard.Catalog), p.find))
 }
 
-func (p findPage) find(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p findPage) find(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	return p.search(r.Context(), s, r.URL.Query())
 }
 
 // search returns one page of results for the fields of the search form.
-func (p findPage) search(ctx context.Context, s *httpauth.Session, query url.Values) (html.Find, error) {
+func (p findPage) search(ctx context.Context, s *httpguard.Session, query url.Values) (html.Find, error) {
 	page := html.Find{
 		Text:     strings.TrimSpace(query.Get("text")),
 		Severity: query.Get("severity"),

@@ -5,19 +5,19 @@ import (
 	"net/url"
 	"strings"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 )
 
 // form returns a handler that reads a posted form, calls submit, and redirects to the path in the form's "to" field.
 // If the change leaves something to do, a page says so first. If submit fails, the visitor gets the form back.
 func (p *UI) form(submit func(w http.ResponseWriter, r *http.Request) error) http.Handler {
 	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		if err := httpauth.ReadForm(w, r); err != nil {
+		if err := httpguard.ReadForm(w, r); err != nil {
 			return p.failForm(w, r, err)
 		}
 		if err := submit(w, r); err != nil {
@@ -52,7 +52,7 @@ func (p *UI) failForm(w http.ResponseWriter, r *http.Request, err error) error {
 }
 
 // mayChangeSettings reports whether a page offers the forms that owners and administrators share.
-func mayChangeSettings(s *httpauth.Session) bool {
+func mayChangeSettings(s *httpguard.Session) bool {
 	return s.Stale == nil && (s.IsAdmin() || len(s.Namespaces()) > 0)
 }
 

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/internal/pattern"
 )
@@ -36,7 +36,7 @@ func (p accessPages) addGrant(w http.ResponseWriter, r *http.Request) error {
 }
 
 // grantableRights returns the permissions that the visitor can grant to a subject.
-func grantableRights(s *httpauth.Session, snapshot *httpauth.Snapshot, subject html.Subject) []string {
+func grantableRights(s *httpguard.Session, snapshot *httpguard.Snapshot, subject html.Subject) []string {
 	return slices.DeleteFunc(offeredRights(s.IsAdmin() && subject.Namespace == ""), func(name string) bool {
 		right, _ := auth.ParseRight(name)
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 )
 
 // healthInterval is how long pages reuse the cluster's status. Refreshing it takes a request to every node.

@@ -6,9 +6,9 @@ import (
 	"net/url"
 	"strings"
 
-	"pier/api/auth"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/oci"
@@ -24,12 +24,12 @@ type homePage struct {
 }
 
 func (p homePage) route() {
-	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(httpauth.Catalog), p.repositories)))
+	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(httpguard.Catalog), p.repositories)))
 }
 
 // repositories lists the repositories that the visitor may pull, grouped by namespace. If there are none, the
 // visitor gets the welcome page.
-func (p homePage) repositories(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p homePage) repositories(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	if len(s.PullPrefixes()) == 0 {
 		return p.welcome(r, s)
 	}
@@ -61,7 +61,7 @@ func (p homePage) repositories(r *http.Request, s *httpauth.Session) (html.Body,
 
 // findDigest returns up to maxFound images whose digest starts with short, from the repositories that the visitor may
 // pull. It costs one index lookup for each repository.
-func (p homePage) findDigest(ctx context.Context, s *httpauth.Session, short fsm.ShortDigest) ([]html.Tag, error) {
+func (p homePage) findDigest(ctx context.Context, s *httpguard.Session, short fsm.ShortDigest) ([]html.Tag, error) {
 	var rows []html.Tag
 	err := s.EachRepository(ctx, "", "", func(repo oci.Repo) (bool, error) {
 		// Layers and deleted images have digests too, but no page.
@@ -75,7 +75,7 @@ func (p homePage) findDigest(ctx context.Context, s *httpauth.Session, short fsm
 }
 
 // findTags returns the rows for tags that contain text, in the repositories that the visitor may pull.
-func (p homePage) findTags(ctx context.Context, s *httpauth.Session, text string) ([]html.Tag, error) {
+func (p homePage) findTags(ctx context.Context, s *httpguard.Session, text string) ([]html.Tag, error) {
 	found, err := p.catalog.FindTags(s, text, maxFound)
 	if err != nil {
 		return nil, err
@@ -109,13 +109,13 @@ func (p homePage) findTags(ctx context.Context, s *httpauth.Session, text string
 
 // welcome explains how to push a first image, for visitors who can't see any repository. If access control is on,
 // anonymous visitors are asked to log in instead.
-func (p homePage) welcome(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p homePage) welcome(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	snapshot, err := p.access.Snapshot()
 	if err != nil {
 		return nil, err
 	}
 	if snapshot.Permissions.On() && s.Caller().Kind == auth.KindAnonymous {
-		return nil, httpauth.ErrLogin
+		return nil, httpguard.ErrLogin
 	}
 
 	scheme, _ := p.access.Origin(r)

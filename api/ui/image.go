@@ -10,9 +10,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -35,11 +35,11 @@ type imageViews struct {
 	signatures *images.Signatures
 	reports    *report.Reader
 	isMirrored func(oci.Repo) bool
-	preview    func(context.Context, *httpauth.Session, client.PreviewRequest) (client.Preview, error)
+	preview    func(context.Context, *httpguard.Session, client.PreviewRequest) (client.Preview, error)
 }
 
 // image returns the page of an image, or its raw manifest if the query asks for that.
-func (im imageViews) image(r *http.Request, s *httpauth.Session, ref reference) (html.Body, error) {
+func (im imageViews) image(r *http.Request, s *httpguard.Session, ref reference) (html.Body, error) {
 	d, err := im.resolve(s, ref)
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (im imageViews) image(r *http.Request, s *httpauth.Session, ref reference) 
 }
 
 // addWarnings marks an image that is in use, and adds what deleting the page's tag would affect.
-func (im imageViews) addWarnings(ctx context.Context, s *httpauth.Session, page *html.Image) error {
+func (im imageViews) addWarnings(ctx context.Context, s *httpguard.Session, page *html.Image) error {
 	whole, err := im.preview(ctx, s, client.PreviewRequest{Repository: page.Repository, Digests: page.Digest})
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (im imageViews) addWarnings(ctx context.Context, s *httpauth.Session, page 
 }
 
 // resolve returns the full digest of the image that ref names.
-func (im imageViews) resolve(s *httpauth.Session, ref reference) (digest.Digest, error) {
+func (im imageViews) resolve(s *httpguard.Session, ref reference) (digest.Digest, error) {
 	if ref.digest == "" {
 		return im.catalog.ResolveTag(ref.repo, ref.tag)
 	}
@@ -105,7 +105,7 @@ func (im imageViews) resolve(s *httpauth.Session, ref reference) (digest.Digest,
 
 // heading returns an image page with only its top part filled in: the image's names, its history, and the actions that
 // the visitor may take.
-func (im imageViews) heading(s *httpauth.Session, ref reference, info fsm.ManifestInfo) html.Image {
+func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.ManifestInfo) html.Image {
 	isRequestedTag := func(name string) bool { return name == string(ref.tag) }
 	page := html.Image{
 		Tag: html.Tag{
@@ -142,7 +142,7 @@ func (im imageViews) heading(s *httpauth.Session, ref reference, info fsm.Manife
 
 // addContents adds the image's contents and attachments to the page. For a multi-platform index, the page shows only
 // the selected platform.
-func (im imageViews) addContents(r *http.Request, s *httpauth.Session, page *html.Image, info fsm.ManifestInfo) {
+func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *html.Image, info fsm.ManifestInfo) {
 	repo := oci.Repo(page.Repository)
 	inspection := im.inspector.Inspect(r.Context(), repo)
 	manifest := inspection.Manifest(info.Digest, inspect.MaxShownManifest)

@@ -4,10 +4,10 @@ import (
 	"net/http"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 )
 
 // maxUsedRows limits how many images the "In use" page shows. The limit is divided evenly among the lists, and applies
@@ -19,11 +19,11 @@ const maxUsedRows = 2000
 type inUsePage struct{ *UI }
 
 func (p inUsePage) route() {
-	p.mux.Handle("GET /-/in-use", p.page(needs(httpauth.AdminUnlessOpen), p.list))
+	p.mux.Handle("GET /-/in-use", p.page(needs(httpguard.AdminUnlessOpen), p.list))
 	p.mux.Handle("POST /-/in-use/remove", submit(p.UI, client.RemoveInUse, parseName))
 }
 
-func (p inUsePage) list(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p inUsePage) list(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	lists, err := admin.CallFromPage(p.admin, s.Request, r, client.ListInUse, client.None{})
 	if err != nil {
 		return nil, err

@@ -3,20 +3,20 @@ package ui
 import (
 	"net/http"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 )
 
 // inventoryPage shows everything that confers trust.
 type inventoryPage struct{ *UI }
 
 func (p inventoryPage) route() {
-	p.mux.Handle("GET /-/inventory", p.page(needs(httpauth.Admin), p.list))
+	p.mux.Handle("GET /-/inventory", p.page(needs(httpguard.Admin), p.list))
 }
 
-func (p inventoryPage) list(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p inventoryPage) list(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	inventory, err := admin.CallFromPage(p.admin, s.Request, r, client.GetInventory, client.None{})
 	return html.NewInventory(inventory), err
 }

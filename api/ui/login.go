@@ -3,16 +3,16 @@ package ui
 import (
 	"net/http"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 )
 
 func (p *UI) routeLogin() {
 	p.mux.Handle("GET /-/login", request.Handle(p.getLogin))
 	p.mux.Handle("GET /-/login/provider", request.Handle(p.sendToProvider))
-	p.mux.Handle("GET "+httpauth.LoginCallback, request.Handle(p.logInFromProvider))
+	p.mux.Handle("GET "+httpguard.LoginCallback, request.Handle(p.logInFromProvider))
 	p.mux.Handle("POST /-/login", p.form(p.access.LogIn))
 	p.mux.Handle("POST /-/logout", p.form(func(w http.ResponseWriter, r *http.Request) error {
 		p.access.LogOut(w, r)
@@ -62,7 +62,7 @@ func (p *UI) refuseLogin(w http.ResponseWriter, r *http.Request, err error) erro
 // says so instead of showing that message.
 func (p *UI) showLogin(w http.ResponseWriter, r *http.Request, status int, failure string) error {
 	if snapshot, err := p.access.Snapshot(); err == nil && snapshot.NoUser {
-		failure = httpauth.NoUser
+		failure = httpguard.NoUser
 	}
 
 	scheme, _ := p.access.Origin(r)

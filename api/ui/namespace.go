@@ -5,11 +5,11 @@ import (
 	"net/http"
 	"slices"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -22,7 +22,7 @@ type namespacePage struct {
 	name pattern.Namespace
 }
 
-func (p namespacePage) show(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespacePage) show(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	content, err := p.tab(r, s)
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func (p namespacePage) show(r *http.Request, s *httpauth.Session) (html.Body, er
 
 // sampleRepository returns a repository of the namespace that the visitor may pull. Only owners see a namespace
 // without one, and any name will do for them.
-func (p namespacePage) sampleRepository(ctx context.Context, s *httpauth.Session) oci.Repo {
+func (p namespacePage) sampleRepository(ctx context.Context, s *httpguard.Session) oci.Repo {
 	sample := oci.Repo(p.name + "/a")
 	_ = s.EachRepository(ctx, string(p.name.Pattern()), "", func(repo oci.Repo) (bool, error) {
 		sample = repo
@@ -57,7 +57,7 @@ func (p namespacePage) includes(namespace string) bool {
 	return p.name.Includes(pattern.Namespace(namespace))
 }
 
-func (p namespacePage) tab(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespacePage) tab(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	name := r.URL.Query().Get("tab")
 	if name == "" {
 		return p.repositoriesTab(r, s)
@@ -84,7 +84,7 @@ func (p namespacePage) tab(r *http.Request, s *httpauth.Session) (html.Body, err
 	}
 }
 
-func (p namespacePage) repositoriesTab(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespacePage) repositoriesTab(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	view, err := parseListView(html.Namespace{Name: p.name}.Path(), r.URL.Query())
 	if err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (p namespacePage) repositoriesTab(r *http.Request, s *httpauth.Session) (ht
 	return p.list(r.Context(), s, p.name, view)
 }
 
-func (p namespacePage) accessTab(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespacePage) accessTab(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	subjects, err := accessPages{p.UI}.subjects(r, s)
 	if err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (p namespacePage) accessTab(r *http.Request, s *httpauth.Session) (html.Bod
 }
 
 // policiesTab lists the policies within the namespace, and those that it inherits.
-func (p namespacePage) policiesTab(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespacePage) policiesTab(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	tab, err := policyPages{p.UI}.list(r, s)
 
 	covering := p.coveringPatterns()
@@ -139,14 +139,14 @@ func (p namespacePage) policiesTab(r *http.Request, s *httpauth.Session) (html.B
 	return tab, err
 }
 
-func (p namespacePage) webhooksTab(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespacePage) webhooksTab(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	tab, err := webhookPages{p.UI}.list(r, s)
 	tab.Rows = slices.DeleteFunc(tab.Rows, func(hook client.Webhook) bool { return !p.includes(hook.Namespace) })
 	return tab, err
 }
 
 // signersTab lists the signers within the namespace, and those of the administrators and of enclosing namespaces.
-func (p namespacePage) signersTab(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespacePage) signersTab(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	tab, err := signerPages{p.UI}.list(r, s)
 	tab.Rows = slices.DeleteFunc(tab.Rows, func(signer client.Signer) bool {
 		return !p.includes(signer.Namespace) && !pattern.Namespace(signer.Namespace).Includes(p.name)

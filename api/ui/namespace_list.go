@@ -5,21 +5,21 @@ import (
 	"net/url"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 )
 
 // namespaceList shows the namespaces that the visitor manages, even the empty ones, and lets administrators add one.
 type namespaceList struct{ *UI }
 
 func (p namespaceList) route() {
-	p.mux.Handle("GET /-/namespaces", p.page(needs(httpauth.Manage), p.show))
+	p.mux.Handle("GET /-/namespaces", p.page(needs(httpguard.Manage), p.show))
 	p.mux.Handle("POST /-/namespace/add", submit(p.UI, client.AddNamespace, parseNamespace))
 }
 
-func (p namespaceList) show(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p namespaceList) show(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	rows, err := admin.CallFromPage(p.admin, s.Request, r, client.ListNamespaces, client.None{})
 	return html.NamespaceList{Rows: rows, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }

@@ -5,21 +5,21 @@ import (
 	"net/http"
 	"net/url"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 )
 
 // limitsPage shows what the owners of namespaces may do, and lets administrators change that.
 type limitsPage struct{ *UI }
 
 func (p limitsPage) route() {
-	p.mux.Handle("GET /-/limits", p.page(needs(httpauth.Manage), p.show))
+	p.mux.Handle("GET /-/limits", p.page(needs(httpguard.Manage), p.show))
 	p.mux.Handle("POST /-/limits", submit(p.UI, client.SetOwnerLimits, parseLimits))
 }
 
-func (p limitsPage) show(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p limitsPage) show(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	limits, err := admin.CallFromPage(p.admin, s.Request, r, client.GetOwnerLimits, client.None{})
 	return html.OwnerLimits{OwnerLimits: limits, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }

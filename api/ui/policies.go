@@ -7,12 +7,12 @@ import (
 	"strconv"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/oci"
@@ -30,12 +30,12 @@ const (
 type policyPages struct{ *UI }
 
 func (p policyPages) route() {
-	p.mux.Handle("GET /-/policies", p.page(needs(httpauth.ManageUnlessOpen), asPage(p.list)))
-	p.mux.Handle("GET /-/policy", p.page(needs(httpauth.Manage), p.edit))
+	p.mux.Handle("GET /-/policies", p.page(needs(httpguard.ManageUnlessOpen), asPage(p.list)))
+	p.mux.Handle("GET /-/policy", p.page(needs(httpguard.Manage), p.edit))
 	p.mux.Handle("POST /-/policy", p.form(p.save))
 }
 
-func (p policyPages) list(r *http.Request, s *httpauth.Session) (html.Policies, error) {
+func (p policyPages) list(r *http.Request, s *httpguard.Session) (html.Policies, error) {
 	policies, err := admin.CallFromPage(p.admin, s.Request, r, client.ListPolicies, client.None{})
 	if err != nil {
 		return html.Policies{}, err
@@ -48,7 +48,7 @@ func (p policyPages) list(r *http.Request, s *httpauth.Session) (html.Policies, 
 	return page, nil
 }
 
-func policyRow(s *httpauth.Session, policy client.Policy) html.PolicyRow {
+func policyRow(s *httpguard.Session, policy client.Policy) html.PolicyRow {
 	row := html.PolicyRow{
 		Pattern:   policy.Pattern,
 		Namespace: policy.Namespace,
@@ -70,7 +70,7 @@ func policyRow(s *httpauth.Session, policy client.Policy) html.PolicyRow {
 
 // edit shows the form for a policy or, if the URL has the parameter "tags", for one of its scoped retention rules. If
 // the visitor has asked for a preview, the form's values are in the URL, and the page shows what saving them would do.
-func (p policyPages) edit(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p policyPages) edit(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	page, err := p.storedForm(r, s)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func ruleFields(form url.Values) []string {
 }
 
 // storedForm returns the form that the URL asks for, filled in with the current rules.
-func (p policyPages) storedForm(r *http.Request, s *httpauth.Session) (html.PolicyForm, error) {
+func (p policyPages) storedForm(r *http.Request, s *httpguard.Session) (html.PolicyForm, error) {
 	query := r.URL.Query()
 	page := html.PolicyForm{
 		Pattern: strings.TrimSpace(query.Get("pattern")),
@@ -173,7 +173,7 @@ func fillPolicyForm(page *html.PolicyForm, policy client.Policy) {
 
 // preview does a dry run of a policy change. See html.Preview for the meaning of changes.
 func (p policyPages) preview(
-	r *http.Request, s *httpauth.Session, page html.PolicyForm, changes map[string]string,
+	r *http.Request, s *httpguard.Session, page html.PolicyForm, changes map[string]string,
 ) (*html.Preview, error) {
 	form := url.Values{"pattern": {page.Pattern}, "namespace": {page.Namespace}}
 	for name, value := range changes {

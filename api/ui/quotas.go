@@ -3,14 +3,14 @@ package ui
 import (
 	"slices"
 
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
+	"pier/api/ui/html"
 	"pier/internal/oci"
 )
 
 // quotasOn returns those quotas of a repository that are set on one of the given patterns. The visitor must be allowed
 // to pull the repository.
-func (p *UI) quotasOn(s *httpauth.Session, repo oci.Repo, patterns ...string) ([]html.Quota, error) {
+func (p *UI) quotasOn(s *httpguard.Session, repo oci.Repo, patterns ...string) ([]html.Quota, error) {
 	policies, err := p.catalog.MatchingPolicies(string(repo))
 	if err != nil {
 		return nil, err

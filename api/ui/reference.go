@@ -6,9 +6,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/internal/oci"
 )
@@ -56,12 +56,12 @@ func parseReference(name string) (reference, error) {
 // needsForPath returns the permission needed to view a URL path, which is the pull permission if the path names an
 // image. A name without a tag or digest may be just a prefix of other repositories, so in that case
 // repositoryPages.named checks the pull permission itself.
-func needsForPath(r *http.Request) (httpauth.Permission, error) {
+func needsForPath(r *http.Request) (httpguard.Permission, error) {
 	ref, err := parseReference(strings.TrimSuffix(r.PathValue("name"), "/"))
 	if err != nil || !ref.isImage() {
-		return httpauth.Permission{Need: httpauth.Catalog}, err
+		return httpguard.Permission{Need: httpguard.Catalog}, err
 	}
-	return httpauth.Permission{Need: httpauth.Pull, Repo: ref.repo}, nil
+	return httpguard.Permission{Need: httpguard.Pull, Repo: ref.repo}, nil
 }
 
 // openPasted redirects visitors straight to an image when they paste its full name or its pull command into the search
@@ -105,7 +105,7 @@ func (p *UI) pastedPath(info *request.Info, r *http.Request) (string, bool) {
 		return "", false
 	}
 	if !hasHost && ref.digest == "" {
-		_, err := p.access.AuthorizePage(info, r, httpauth.Permission{Need: httpauth.Pull, Repo: ref.repo})
+		_, err := p.access.AuthorizePage(info, r, httpguard.Permission{Need: httpguard.Pull, Repo: ref.repo})
 		if _, exists := p.catalog.Tag(ref.repo, ref.tag); err != nil || !exists {
 			return "", false
 		}

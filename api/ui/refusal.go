@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"slices"
 
-	"pier/api/html"
 	"pier/api/request"
+	"pier/api/ui/html"
 )
 
 // unkeptFields names the fields that a refused form doesn't get back: those that say where the visitor comes from and

@@ -10,7 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/admin"
-	"pier/api/html"
+	"pier/api/ui/html"
 	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/oci"

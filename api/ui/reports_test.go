@@ -12,7 +12,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 	"pier/images/report"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"

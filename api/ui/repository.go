@@ -11,9 +11,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -35,7 +35,7 @@ func (p repositoryPages) route() {
 
 // named shows the repository or image that the URL path names. If the path ends with a slash, or names no repository
 // that the visitor can see, the page shows the namespace of that name instead, if there is one.
-func (p repositoryPages) named(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p repositoryPages) named(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	name, endsWithSlash := strings.CutSuffix(r.PathValue("name"), "/")
 	ref, err := parseReference(name)
 	if err != nil {
@@ -62,8 +62,8 @@ func (p repositoryPages) named(r *http.Request, s *httpauth.Session) (html.Body,
 }
 
 // checkVisible returns an error unless the visitor may pull from the repository and the repository exists.
-func (p repositoryPages) checkVisible(s *httpauth.Session, repo oci.Repo) error {
-	if err := s.Also(httpauth.Pull, repo); err != nil {
+func (p repositoryPages) checkVisible(s *httpguard.Session, repo oci.Repo) error {
+	if err := s.Also(httpguard.Pull, repo); err != nil {
 		return err
 	}
 
@@ -72,7 +72,7 @@ func (p repositoryPages) checkVisible(s *httpauth.Session, repo oci.Repo) error 
 }
 
 // hasBelow reports whether the visitor can see any repository nested under name, such as team/app under team.
-func hasBelow(ctx context.Context, s *httpauth.Session, name oci.Repo) (found bool) {
+func hasBelow(ctx context.Context, s *httpguard.Session, name oci.Repo) (found bool) {
 	_ = s.EachRepository(ctx, string(name)+"/**", "", func(oci.Repo) (bool, error) {
 		found = true
 		return false, nil
@@ -81,7 +81,7 @@ func hasBelow(ctx context.Context, s *httpauth.Session, name oci.Repo) (found bo
 }
 
 // repository shows one tab of a repository's page.
-func (p repositoryPages) repository(r *http.Request, s *httpauth.Session, repo oci.Repo) (html.Body, error) {
+func (p repositoryPages) repository(r *http.Request, s *httpguard.Session, repo oci.Repo) (html.Body, error) {
 	// The page shows the time of the last pull, so have all nodes report their recent pulls first.
 	if s.Stale == nil && s.Request.Fault == nil {
 		p.admin.Repositories.Pulls.Gather(r.Context())
@@ -139,7 +139,7 @@ func (p repositoryPages) repository(r *http.Request, s *httpauth.Session, repo o
 }
 
 // addTags adds one page of the list of tags.
-func (p repositoryPages) addTags(r *http.Request, s *httpauth.Session, page *html.Tags) error {
+func (p repositoryPages) addTags(r *http.Request, s *httpguard.Session, page *html.Tags) error {
 	tags, err := p.rows(r, s, page)
 	if err != nil {
 		return err
@@ -234,7 +234,7 @@ func (p repositoryPages) addImages(ctx context.Context, page *html.Tags, tags []
 
 // rows returns the tags for one page, in the order that the visitor asked for. It also sets the pagination fields of
 // page.
-func (p repositoryPages) rows(r *http.Request, s *httpauth.Session, page *html.Tags) ([]fsm.TagInfo, error) {
+func (p repositoryPages) rows(r *http.Request, s *httpguard.Session, page *html.Tags) ([]fsm.TagInfo, error) {
 	repo := oci.Repo(page.Name)
 	query := r.URL.Query()
 	order := images.TagOrder(query.Get("sort"))
@@ -316,7 +316,7 @@ func (p repositoryPages) describeTags(repo oci.Repo, names []oci.Tag) []fsm.TagI
 }
 
 // policy returns the combined rules of the policies that match a repository.
-func (p repositoryPages) policy(s *httpauth.Session, repo oci.Repo) (html.Policy, error) {
+func (p repositoryPages) policy(s *httpguard.Session, repo oci.Repo) (html.Policy, error) {
 	applied, rules, err := p.catalog.PoliciesOf(repo)
 	if err != nil {
 		return html.Policy{}, err

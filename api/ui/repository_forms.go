@@ -7,12 +7,12 @@ import (
 	"strconv"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/internal/oci"
 )
@@ -25,10 +25,10 @@ func (p repositoryForms) route() {
 	p.mux.Handle("POST /-/tag/set", submitWithNotice(p.UI, client.SetTags, parseTags, tagsSetNotice))
 	p.mux.Handle("POST /-/tag/delete", submitWithNotice(p.UI, client.DeleteImages, parseDeletion, tagsDeletedNotice))
 
-	p.mux.Handle("GET /-/tags/delete", p.page(needsOnRepository(httpauth.Delete), p.confirmDeletion))
+	p.mux.Handle("GET /-/tags/delete", p.page(needsOnRepository(httpguard.Delete), p.confirmDeletion))
 	p.mux.Handle("POST /-/tags/delete", submitWithNotice(p.UI, client.DeleteImages, parseSelection, tagsDeletedNotice))
 
-	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(httpauth.Purge), p.confirmPurge))
+	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(httpguard.Purge), p.confirmPurge))
 	p.mux.Handle("POST /-/purge", submitWithNotice(p.UI, client.Purge, parsePurge, p.purgedNotice))
 
 	p.mux.Handle("POST /-/repository/set", request.Handle(p.saveTexts))
@@ -37,18 +37,18 @@ func (p repositoryForms) route() {
 }
 
 // needsOnRepository requires a permission on the repository that is named in the "repository" query parameter.
-func needsOnRepository(need httpauth.Need) permission {
-	return func(r *http.Request) (httpauth.Permission, error) {
+func needsOnRepository(need httpguard.Need) permission {
+	return func(r *http.Request) (httpguard.Permission, error) {
 		repo, err := oci.ParseRepo(r.URL.Query().Get("repository"))
 		if err != nil {
-			return httpauth.Permission{Need: httpauth.Catalog}, err
+			return httpguard.Permission{Need: httpguard.Catalog}, err
 		}
-		return httpauth.Permission{Need: need, Repo: repo}, nil
+		return httpguard.Permission{Need: need, Repo: repo}, nil
 	}
 }
 
 // selection builds a confirmation page that lists the given images, each with its tags.
-func (p repositoryForms) selection(r *http.Request, s *httpauth.Session, digests []string) (html.Confirmation, error) {
+func (p repositoryForms) selection(r *http.Request, s *httpguard.Session, digests []string) (html.Confirmation, error) {
 	repo := r.URL.Query().Get("repository")
 	page := html.Confirmation{Repository: repo, Back: html.Path(repo, "")}
 
@@ -74,7 +74,7 @@ func (p repositoryForms) selection(r *http.Request, s *httpauth.Session, digests
 }
 
 // confirmDeletion lists the tags of the selected images, and asks the visitor to confirm their deletion.
-func (p repositoryForms) confirmDeletion(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p repositoryForms) confirmDeletion(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	page, err := p.selection(r, s, r.URL.Query()["image"])
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (p repositoryForms) confirmDeletion(r *http.Request, s *httpauth.Session) (
 }
 
 // confirmPurge asks the visitor to confirm the permanent removal of one image.
-func (p repositoryForms) confirmPurge(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p repositoryForms) confirmPurge(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	page, err := p.selection(r, s, []string{r.URL.Query().Get("image")})
 	if err != nil {
 		return nil, err

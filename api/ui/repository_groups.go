@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/html"
+	"pier/api/ui/html"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )

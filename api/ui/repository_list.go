@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"strings"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/auth"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/overview"
@@ -76,14 +76,14 @@ func parseListView(path string, query url.Values) (html.ListView, error) {
 // repositoryList builds one page of a list of repositories for one visitor.
 type repositoryList struct {
 	homePage
-	session     *httpauth.Session
+	session     *httpguard.Session
 	permissions *auth.Permissions
 	page        html.Repositories
 }
 
 // list returns one page of the repositories in a namespace that the visitor may pull.
 func (p homePage) list(
-	ctx context.Context, s *httpauth.Session, namespace pattern.Namespace, view html.ListView,
+	ctx context.Context, s *httpguard.Session, namespace pattern.Namespace, view html.ListView,
 ) (html.Repositories, error) {
 	snapshot, err := p.access.Snapshot()
 	if err != nil {

@@ -4,13 +4,13 @@ import (
 	"net/http"
 	"strings"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/apierr"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -26,7 +26,7 @@ const (
 )
 
 // addTab adds the content of the page's selected tab, if the visitor may see it.
-func (p repositoryPages) addTab(r *http.Request, s *httpauth.Session, page *html.Tags) error {
+func (p repositoryPages) addTab(r *http.Request, s *httpguard.Session, page *html.Tags) error {
 	repo := oci.Repo(page.Name)
 
 	var err error
@@ -47,9 +47,9 @@ func (p repositoryPages) addTab(r *http.Request, s *httpauth.Session, page *html
 }
 
 // addHistory adds the recently deleted tags, and the history of the chosen tag or else of the recently moved ones.
-func (p repositoryPages) addHistory(s *httpauth.Session, page *html.Tags, chosen string) error {
+func (p repositoryPages) addHistory(s *httpguard.Session, page *html.Tags, chosen string) error {
 	repo := oci.Repo(page.Name)
-	if err := s.Also(httpauth.Push, repo); err != nil {
+	if err := s.Also(httpguard.Push, repo); err != nil {
 		return err
 	}
 
@@ -79,7 +79,7 @@ func (p repositoryPages) addHistory(s *httpauth.Session, page *html.Tags, chosen
 }
 
 // rollbacks returns what `pier image rollback` would do to each of the recently moved tags.
-func (p repositoryPages) rollbacks(s *httpauth.Session, repo oci.Repo) ([]html.Rollback, error) {
+func (p repositoryPages) rollbacks(s *httpguard.Session, repo oci.Repo) ([]html.Rollback, error) {
 	tags, err := p.catalog.MovedTags(repo, maxMovedTags)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (p repositoryPages) rollbacks(s *httpauth.Session, repo oci.Repo) ([]html.R
 }
 
 // accessTo says who may access a repository. As on the Access page, owners see no grant from outside their namespaces.
-func (p repositoryPages) accessTo(s *httpauth.Session, repo oci.Repo) (html.RepositoryAccess, error) {
+func (p repositoryPages) accessTo(s *httpguard.Session, repo oci.Repo) (html.RepositoryAccess, error) {
 	var view html.RepositoryAccess
 	if !s.Manages(string(repo)) {
 		return view, apierr.New(http.StatusForbidden, apierr.Denied,
@@ -149,7 +149,7 @@ func (p repositoryForms) saveTexts(w http.ResponseWriter, r *http.Request) error
 
 func (p repositoryForms) submitTexts(w http.ResponseWriter, r *http.Request) error {
 	// Strangers must not make the node wait for a form of this size, so the URL names the repository too.
-	need, err := needsOnRepository(httpauth.Push)(r)
+	need, err := needsOnRepository(httpguard.Push)(r)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (p repositoryForms) submitTexts(w http.ResponseWriter, r *http.Request) err
 	}
 	defer memory.Release()
 
-	if err := httpauth.ReadLargeForm(w, r, maxTextsForm); err != nil {
+	if err := httpguard.ReadLargeForm(w, r, maxTextsForm); err != nil {
 		return err
 	}
 

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"pier/api/auth"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
+	"pier/api/ui/html"
 	"pier/images/inspect"
 	"pier/images/overview"
 	"pier/images/report"
@@ -27,12 +27,12 @@ type securityPages struct {
 }
 
 func (p securityPages) route() {
-	p.mux.Handle("GET /-/security", p.page(needs(httpauth.Catalog), p.overview))
-	p.mux.Handle("GET /-/vulnerability", p.page(needs(httpauth.Catalog), p.vulnerability))
+	p.mux.Handle("GET /-/security", p.page(needs(httpguard.Catalog), p.overview))
+	p.mux.Handle("GET /-/vulnerability", p.page(needs(httpguard.Catalog), p.vulnerability))
 }
 
 // overview lists the images that need attention, or their totals, as selected by the parameters "tab" and "pattern".
-func (p securityPages) overview(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p securityPages) overview(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	view, scope, err := p.view(r.Context(), s, strings.TrimSpace(r.URL.Query().Get("pattern")))
 	if err != nil {
 		return nil, err
@@ -94,10 +94,10 @@ func namespaceTotals(view *overview.SecurityView) []html.NamespaceTotal {
 // view returns what the visitor may see of the repositories that match a pattern. An anonymous visitor who may pull
 // nothing is asked to log in.
 func (p securityPages) view(
-	ctx context.Context, s *httpauth.Session, pattern string,
+	ctx context.Context, s *httpguard.Session, pattern string,
 ) (*overview.SecurityView, html.SecurityScope, error) {
 	if s.Caller().Kind == auth.KindAnonymous && len(s.PullPrefixes()) == 0 {
-		return nil, html.SecurityScope{}, httpauth.ErrLogin
+		return nil, html.SecurityScope{}, httpguard.ErrLogin
 	}
 
 	view, err := p.cfg.Overview.View(ctx, s, pattern)

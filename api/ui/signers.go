@@ -6,10 +6,10 @@ import (
 	"net/url"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/ui/html"
 	"pier/images"
 	"pier/internal/pattern"
 )
@@ -18,7 +18,7 @@ import (
 type signerPages struct{ *UI }
 
 func (p signerPages) route() {
-	p.mux.Handle("GET /-/signers", p.page(needs(httpauth.ManageUnlessOpen), asPage(p.list)))
+	p.mux.Handle("GET /-/signers", p.page(needs(httpguard.ManageUnlessOpen), asPage(p.list)))
 	p.mux.Handle("POST /-/signer/add", submit(p.UI, client.AddSigner, parseSigner))
 	p.mux.Handle("POST /-/signer/set", submit(p.UI, client.SetSigner, parseSigner))
 	p.mux.Handle("POST /-/signer/remove", submit(p.UI, client.RemoveSigner, parseName))
@@ -32,7 +32,7 @@ func parseSigner(form url.Values) client.Signer {
 	}
 }
 
-func (p signerPages) list(r *http.Request, s *httpauth.Session) (html.Signers, error) {
+func (p signerPages) list(r *http.Request, s *httpguard.Session) (html.Signers, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListSigners, client.None{})
 	if err != nil {
 		return html.Signers{}, err

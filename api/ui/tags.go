@@ -6,8 +6,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/api/html"
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
+	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
@@ -59,7 +59,7 @@ func (im imageViews) kind(repo oci.Repo, d digest.Digest) html.Kind {
 
 // history returns the last n changes of a tag, or nil if there are none. Visitors without the push permission see only
 // the latest change.
-func (im imageViews) history(s *httpauth.Session, repo oci.Repo, tag oci.Tag, n int) *html.History {
+func (im imageViews) history(s *httpguard.Session, repo oci.Repo, tag oci.Tag, n int) *html.History {
 	moves, err := im.catalog.History(repo, tag, n+1)
 	if err != nil {
 		return nil
@@ -94,12 +94,12 @@ func (im imageViews) history(s *httpauth.Session, repo oci.Repo, tag oci.Tag, n 
 }
 
 // mayTag reports whether the visitor can set tags now. The tags of a mirrored repository follow its upstream.
-func (im imageViews) mayTag(s *httpauth.Session, repo oci.Repo) bool {
+func (im imageViews) mayTag(s *httpguard.Session, repo oci.Repo) bool {
 	return mayChange(s, repo) && !im.isMirrored(repo)
 }
 
 // mayChange reports whether the visitor can push to a repository now. The result is always false while the cluster has
 // no quorum.
-func mayChange(s *httpauth.Session, repo oci.Repo) bool {
+func mayChange(s *httpguard.Session, repo oci.Repo) bool {
 	return s.Stale == nil && s.MayPush(repo)
 }

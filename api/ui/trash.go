@@ -5,12 +5,12 @@ import (
 	"net/http"
 	"net/url"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
-	"pier/api/auth"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/internal/oci"
 )
 
@@ -18,7 +18,7 @@ import (
 type trashPage struct{ *UI }
 
 func (p trashPage) route() {
-	p.mux.Handle("GET /-/trash", p.page(needs(httpauth.Catalog), p.list))
+	p.mux.Handle("GET /-/trash", p.page(needs(httpguard.Catalog), p.list))
 	p.mux.Handle("POST /-/repository/restore", p.form(p.restoreRepository))
 	p.mux.Handle("POST /-/tag/restore", submitWithNotice(p.UI, client.RestoreTags, parseDeletedTag, tagRestoredNotice))
 	p.mux.Handle("POST /-/trash/restore", p.form(p.restoreAll))
@@ -26,9 +26,9 @@ func (p trashPage) route() {
 }
 
 // list shows what was deleted in the repositories that the visitor may push to.
-func (p trashPage) list(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p trashPage) list(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	if s.Caller().Kind == auth.KindAnonymous && !p.access.HasPublic() {
-		return nil, httpauth.ErrLogin
+		return nil, httpguard.ErrLogin
 	}
 
 	query := r.URL.Query()
@@ -56,7 +56,7 @@ func (p trashPage) list(r *http.Request, s *httpauth.Session) (html.Body, error)
 
 // mayEmptyTrash reports whether the page offers to empty the trash. That is possible for the whole registry or for a
 // single repository, but not for a pattern with wildcards.
-func mayEmptyTrash(s *httpauth.Session, pattern string) bool {
+func mayEmptyTrash(s *httpguard.Session, pattern string) bool {
 	if s.Stale != nil {
 		return false
 	}
@@ -69,7 +69,7 @@ func mayEmptyTrash(s *httpauth.Session, pattern string) bool {
 }
 
 // item returns the row for an entry in the trash, with the actions that the visitor may take.
-func (p trashPage) item(s *httpauth.Session, deleted client.Deleted) html.TrashItem {
+func (p trashPage) item(s *httpguard.Session, deleted client.Deleted) html.TrashItem {
 	repo := oci.Repo(deleted.Repository)
 
 	// A repository whose name has been reused must be restored under a new name, which requires the delete permission.

@@ -11,8 +11,8 @@ import (
 	"pier/api/admin"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/html"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/internal/oci"
 	"pier/internal/units"
 )

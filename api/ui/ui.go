@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/apierr"
-	"pier/api/auth"
 	"pier/api/certs"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/images"
 	"pier/images/overview"
 	"pier/images/propose"
@@ -39,7 +39,7 @@ const (
 
 // Config holds what the UI needs to know about its node.
 type Config struct {
-	httpauth.Node
+	httpguard.Node
 	// Version is the version of Pier, which appears in the footer of the pages.
 	Version string
 	// Ready returns nil if this node can serve pulls, and otherwise an error that gives the reason.
@@ -64,7 +64,7 @@ type UI struct {
 
 	cfg     Config
 	catalog *images.Catalog
-	access  *httpauth.Control
+	access  *httpguard.Control
 	admin   *admin.Admin
 	views   *html.Renderer
 	mux     *http.ServeMux
@@ -75,7 +75,7 @@ type UI struct {
 }
 
 // New returns a UI with all of its routes registered. It fails only if html.New can't set up the renderer.
-func New(cfg Config, control *httpauth.Control, calls *admin.Admin) (*UI, error) {
+func New(cfg Config, control *httpguard.Control, calls *admin.Admin) (*UI, error) {
 	views, err := html.New()
 	if err != nil {
 		return nil, err
@@ -168,21 +168,21 @@ func (p *UI) Serve(w http.ResponseWriter, r *http.Request) error {
 
 // permission determines which permission a visitor needs to see the requested page. For a malformed request, it returns
 // an error together with the permission that is needed to see that error.
-type permission func(*http.Request) (httpauth.Permission, error)
+type permission func(*http.Request) (httpguard.Permission, error)
 
 // needs returns a permission function that requires the same permission for every request.
-func needs(need httpauth.Need) permission {
-	return func(*http.Request) (httpauth.Permission, error) {
-		return httpauth.Permission{Need: need}, nil
+func needs(need httpguard.Need) permission {
+	return func(*http.Request) (httpguard.Permission, error) {
+		return httpguard.Permission{Need: need}, nil
 	}
 }
 
 // pageFunc builds the content of a page for a visitor who is already authorized.
-type pageFunc func(*http.Request, *httpauth.Session) (html.Body, error)
+type pageFunc func(*http.Request, *httpguard.Session) (html.Body, error)
 
 // asPage adapts a function whose result the namespace page needs as a specific type.
-func asPage[B html.Body](show func(*http.Request, *httpauth.Session) (B, error)) pageFunc {
-	return func(r *http.Request, s *httpauth.Session) (html.Body, error) { return show(r, s) }
+func asPage[B html.Body](show func(*http.Request, *httpguard.Session) (B, error)) pageFunc {
+	return func(r *http.Request, s *httpguard.Session) (html.Body, error) { return show(r, s) }
 }
 
 // pageHandler marks the handlers that only show a page, unlike those for logins and downloads.
@@ -220,7 +220,7 @@ func (p *UI) page(required permission, show pageFunc) http.Handler {
 
 // render builds and renders a page while holding a render slot. The caller sends the page afterwards, so that a slow
 // client can't tie up a slot.
-func (p *UI) render(w http.ResponseWriter, r *http.Request, s *httpauth.Session, show pageFunc) (html.Page, error) {
+func (p *UI) render(w http.ResponseWriter, r *http.Request, s *httpguard.Session, show pageFunc) (html.Page, error) {
 	slot, err := s.Who().AwaitSlot(r.Context(), &p.renderSlots)
 	if err != nil {
 		return html.Page{}, err
@@ -251,7 +251,7 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *httpauth.Session,
 }
 
 // write renders and sends a page without taking a render slot. It is meant for small pages, such as errors and forms.
-func (p *UI) write(w http.ResponseWriter, r *http.Request, status int, s *httpauth.Session, body html.Body) error {
+func (p *UI) write(w http.ResponseWriter, r *http.Request, status int, s *httpguard.Session, body html.Body) error {
 	page, err := p.views.Render(p.frame(w, r, s), body)
 	if err != nil {
 		return err
@@ -272,7 +272,7 @@ func (p *UI) send(w http.ResponseWriter, r *http.Request, status int, page html.
 }
 
 // frame returns the data for the header, banners and footer that surround every page. The session may be nil.
-func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *httpauth.Session) html.Frame {
+func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *httpguard.Session) html.Frame {
 	_, host := p.access.Origin(r)
 	frame := html.Frame{
 		Host:        host,
@@ -337,7 +337,7 @@ func returnPath(r *http.Request) string {
 
 // fail shows an error in the form that caused it, or else on an error page. A visitor who has to log in gets the login
 // form instead. The session may be nil.
-func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpauth.Session, err error) error {
+func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpguard.Session, err error) error {
 	if refusalOf(r) != nil {
 		return nil // The visitor needs the form's error, so showFormAgain goes on without this page.
 	}

@@ -7,11 +7,11 @@ import (
 	"strconv"
 	"strings"
 
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
-	"pier/api/html"
-	"pier/api/httpauth"
 	"pier/api/request"
+	"pier/api/ui/html"
 	"pier/internal/oci"
 )
 
@@ -20,9 +20,9 @@ import (
 type upstreamPages struct{ *UI }
 
 func (p upstreamPages) route() {
-	p.mux.Handle("GET /-/upstreams", p.page(needs(httpauth.AdminUnlessOpen), p.list))
-	p.mux.Handle("GET /-/upstream", p.page(needs(httpauth.AdminUnlessOpen), p.describe))
-	p.mux.Handle("GET /-/upstream/edit", p.page(needs(httpauth.Admin), p.edit))
+	p.mux.Handle("GET /-/upstreams", p.page(needs(httpguard.AdminUnlessOpen), p.list))
+	p.mux.Handle("GET /-/upstream", p.page(needs(httpguard.AdminUnlessOpen), p.describe))
+	p.mux.Handle("GET /-/upstream/edit", p.page(needs(httpguard.Admin), p.edit))
 
 	p.mux.Handle("POST /-/upstream/add", p.form(p.save(client.AddUpstream)))
 	p.mux.Handle("POST /-/upstream/set", p.form(p.save(client.SetUpstream)))
@@ -65,18 +65,18 @@ func updateAcceptedNotice(_ url.Values, _ client.MoveRequest, update client.Wait
 	return html.Say(html.AcceptedMove, update.Repository+":"+update.Tag, html.Short(update.Digest))
 }
 
-func (p upstreamPages) list(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p upstreamPages) list(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	all, err := admin.CallFromPage(p.admin, s.Request, r, client.ListUpstreams, client.None{})
 	return html.Upstreams{Rows: all, MayChange: s.Stale == nil && s.IsAdmin()}, err
 }
 
 // lookUp returns the upstream that is named in the "name" query parameter.
-func (p upstreamPages) lookUp(r *http.Request, s *httpauth.Session) (client.Upstream, error) {
+func (p upstreamPages) lookUp(r *http.Request, s *httpguard.Session) (client.Upstream, error) {
 	in := client.NameRequest{Name: r.URL.Query().Get("name")}
 	return admin.CallFromPage(p.admin, s.Request, r, client.GetUpstream, in)
 }
 
-func (p upstreamPages) describe(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p upstreamPages) describe(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	upstream, err := p.lookUp(r, s)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (p upstreamPages) describe(r *http.Request, s *httpauth.Session) (html.Body
 }
 
 // edit shows the form for the upstream that the query names, or for a new one.
-func (p upstreamPages) edit(r *http.Request, s *httpauth.Session) (html.Body, error) {
+func (p upstreamPages) edit(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	if !r.URL.Query().Has("name") {
 		return html.UpstreamForm{New: true}, nil
 	}

@@ -10,7 +10,7 @@ import (
 	"pier/internal/pattern"
 )
 
-// Caller identifies the client on whose behalf an operation runs. Package api/httpauth creates a Caller for each
+// Caller identifies the client on whose behalf an operation runs. Package httpguard creates a Caller for each
 // authorized request, and Internal creates one for Pier's own work.
 type Caller struct {
 	// Name is recorded with each change, for example in the history of a tag.

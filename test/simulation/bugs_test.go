@@ -148,7 +148,7 @@ var bugs = []bug{
 		{"cluster/leader_handover.go", "2*faster > len(c.voters)", "false"},
 	}},
 	{"owner-overrides-immutable-tags", []edit{
-		{"api/httpauth/policies.go", "return isOwnTeam ||", "return true || isOwnTeam ||"},
+		{"api/access/httpguard/policies.go", "return isOwnTeam ||", "return true || isOwnTeam ||"},
 	}},
 	{"gate-ignores-findings", []edit{
 		{"images/scan_gate.go", "len(refusal.Findings) > 0", "false"},
@@ -205,7 +205,7 @@ var bugs = []bug{
 	}},
 	{"old-tokens-survive-password-change", []edit{
 		{
-			"api/auth/revocation.go",
+			"api/access/auth/revocation.go",
 			"principal.Former != 0 && caller.Generation == principal.Former",
 			"principal.Former == 0 || caller.Generation == principal.Former",
 		},

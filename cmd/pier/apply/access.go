@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
+	"pier/api/access/sso"
 	"pier/api/client"
-	"pier/api/identity"
 	"pier/internal/pattern"
 )
 
@@ -422,7 +422,7 @@ func (p *planner) trust() changes {
 		want:  p.file.Trust,
 		have:  p.current.Trust,
 		taken: p.current.others.Trust,
-		limit: p.limitFor(identity.MaxRules, auth.MaxNamespaceRules),
+		limit: p.limitFor(sso.MaxRules, auth.MaxNamespaceRules),
 		name:  func(r client.TrustRule) string { return r.Name },
 		put: func(c *Change, old *client.TrustRule, r client.TrustRule) error {
 			if !hasRobot(r.Robot) {
@@ -430,7 +430,7 @@ func (p *planner) trust() changes {
 			}
 
 			r.Namespace = string(p.Namespace)
-			_, ruleErr := identity.ParseRule(r, 0)
+			_, ruleErr := sso.ParseRule(r, 0)
 			if err := errors.Join(auth.CheckName(r.Name), p.Namespace.CheckName(r.Name), ruleErr); err != nil {
 				return err
 			}
@@ -546,7 +546,7 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 	}
 
 	queue(p, c, client.AddProvider, client.ProviderRequest{Provider: settings, Replace: old != nil})
-	return errors.Join(identity.Check(settings), checkStorable(c, settings))
+	return errors.Join(sso.Check(settings), checkStorable(c, settings))
 }
 
 // suspendProvider returns a request that replaces a provider with one that admits nobody. Removing the provider instead

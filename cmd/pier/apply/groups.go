@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 )
 

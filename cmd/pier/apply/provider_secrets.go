@@ -3,13 +3,13 @@ package apply
 import (
 	"errors"
 
+	"pier/api/access/sso"
 	"pier/api/client"
-	"pier/api/identity"
 )
 
 // canKeepSecret reports whether the cluster would accept a change of a provider that doesn't repeat its secret.
 func canKeepSecret(old, entry provider) bool {
-	_, err := identity.KeepSecret(old.Provider, entry.Provider)
+	_, err := sso.KeepSecret(old.Provider, entry.Provider)
 	return err == nil
 }
 
@@ -29,7 +29,7 @@ func (p *planner) replaceKeepingSecret(c *Change, old, entry provider, suspends 
 	if checked.LDAP != nil && checked.LDAP.BindDN != "" {
 		checked.LDAP.BindPassword = placeholder
 	}
-	return errors.Join(identity.Check(checked), checkStorable(c, checked))
+	return errors.Join(sso.Check(checked), checkStorable(c, checked))
 }
 
 // admittingNobody returns a copy of a provider that finds no user's name. Unlike suspendProvider, it leaves the servers

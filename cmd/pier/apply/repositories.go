@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/internal/pattern"
 )

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/cmd/pier/apply"
 	"pier/internal/pattern"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/cmd/pier/apply"
 	"pier/internal/pattern"

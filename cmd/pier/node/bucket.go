@@ -8,9 +8,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/access/httpguard"
 	"pier/api/backup"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/cluster"
 	"pier/cmd/pier/datadir"
 	"pier/images/bucket"
@@ -33,7 +33,7 @@ func (p *parts) newBucket() *bucket.Bucket {
 			TempDir: tempDir,
 			Logger:  p.opts.Logger,
 		},
-		Peers:  httpauth.Node{Relay: p.cluster.Transport()}.RPC(),
+		Peers:  httpguard.Node{Relay: p.cluster.Transport()}.RPC(),
 		Rate:   int64(p.cfg.ReplicationRate),
 		Dial:   p.opts.dialer(),
 		Logger: p.opts.Logger,

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/certs"
 	"pier/api/client"
 	"pier/cmd/pier/config"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"pier/api/httpauth"
+	"pier/api/access/httpguard"
 	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/images/propose"
@@ -84,10 +84,10 @@ func TestInvalidFirstUserSettingsReturnAnError(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := startNode(t, func(*config.Config) {})
 
-		for want, edit := range map[string]func(u *httpauth.FirstUser){
-			"admin-password-file": func(u *httpauth.FirstUser) { u.PasswordFile += ".none" },
-			"admin-user: name":    func(u *httpauth.FirstUser) { u.Name = "a b" },
-			"admin-user: a passw": func(u *httpauth.FirstUser) {
+		for want, edit := range map[string]func(u *httpguard.FirstUser){
+			"admin-password-file": func(u *httpguard.FirstUser) { u.PasswordFile += ".none" },
+			"admin-user: name":    func(u *httpguard.FirstUser) { u.Name = "a b" },
+			"admin-user: a passw": func(u *httpguard.FirstUser) {
 				if err := os.WriteFile(u.PasswordFile, []byte("short\r\n"), 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -107,13 +107,13 @@ func TestInvalidFirstUserSettingsReturnAnError(t *testing.T) {
 }
 
 // newFirstUser returns a FirstUser that adds the administrator root to the node when it is run.
-func newFirstUser(t *testing.T, n *Node) httpauth.FirstUser {
+func newFirstUser(t *testing.T, n *Node) httpguard.FirstUser {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("long enough"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return httpauth.FirstUser{
+	return httpguard.FirstUser{
 		Name:         "root",
 		PasswordFile: file,
 		State:        n.State().State,

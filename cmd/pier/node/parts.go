@@ -14,12 +14,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/api"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/audit"
-	"pier/api/auth"
 	"pier/api/certs"
 	"pier/api/certs/acme"
-	"pier/api/httpauth"
 	"pier/blobsync"
 	"pier/cluster"
 	"pier/cluster/records"
@@ -179,11 +179,11 @@ func (p *parts) trustSettings() map[string]string {
 }
 
 // accessConfig returns the configuration for authenticating clients.
-func (p *parts) accessConfig() httpauth.Config {
+func (p *parts) accessConfig() httpguard.Config {
 	settings := p.cfg.Access
 
-	return httpauth.Config{
-		Network: httpauth.Network{
+	return httpguard.Config{
+		Network: httpguard.Network{
 			PublicURL:    settings.PublicURL,
 			Proxies:      settings.Proxies(),
 			Names:        p.cfg.CertificateNames,
@@ -211,8 +211,8 @@ func (p *parts) sharedSettings() map[string]string {
 }
 
 // self tells the API who this node is and how to reach the other nodes.
-func (p *parts) self() httpauth.Node {
-	return httpauth.Node{
+func (p *parts) self() httpguard.Node {
+	return httpguard.Node{
 		ID:     p.cluster.ID(),
 		Name:   p.cfg.Name,
 		Relay:  p.cluster.Transport(),
@@ -314,7 +314,7 @@ func (p *parts) addFirstUser(ctx context.Context) error {
 	case <-p.cluster.Ready():
 	}
 
-	firstUser := httpauth.FirstUser{
+	firstUser := httpguard.FirstUser{
 		Name:         settings.AdminUser,
 		PasswordFile: settings.AdminPasswordFile,
 		State:        p.state.State,

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/cluster/records"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"

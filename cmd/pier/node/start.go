@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 
 	"pier/api"
+	"pier/api/access/auth"
 	"pier/api/admin"
 	"pier/api/audit"
-	"pier/api/auth"
 	"pier/api/certs"
 	"pier/api/registry"
 	"pier/blobsync"

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/cluster"
 	"pier/cmd/pier/config"

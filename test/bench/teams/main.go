@@ -22,7 +22,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/internal/wait"
 	"pier/test/kit/harness"

@@ -2,7 +2,7 @@
 
 package browser
 
-import "pier/api/html"
+import "pier/api/ui/html"
 
 // emptyExamples returns example pages of a new registry that has no data yet.
 func emptyExamples() []example {

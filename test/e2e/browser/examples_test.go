@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 )
 
 // example is a page with invented data, because a test can't build up the gigabytes and the history of a busy registry.

@@ -107,7 +107,7 @@ var formsWithoutMistakes = map[string]string{
 }
 
 func TestEveryFormHasAMistake(t *testing.T) {
-	paths, err := filepath.Glob("../../../api/html/files/*.html")
+	paths, err := filepath.Glob("../../../api/ui/html/files/*.html")
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("listing the templates = %v, %v, want at least one file", paths, err)
 	}

@@ -4,7 +4,7 @@ package browser
 
 import (
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 )
 
 // inventoryExamples returns example pages for the trust inventory, with data in all of its sections.

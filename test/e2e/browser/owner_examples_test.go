@@ -4,7 +4,7 @@ package browser
 
 import (
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 	"pier/internal/pattern"
 )
 

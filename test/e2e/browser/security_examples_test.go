@@ -5,7 +5,7 @@ package browser
 import (
 	"time"
 
-	"pier/api/html"
+	"pier/api/ui/html"
 )
 
 // securityExamples are the tabs of the Security page, and the page of a vulnerability.

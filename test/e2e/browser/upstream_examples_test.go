@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 )
 
 // upstreamExamples are the pages about upstreams, and the page of a mirrored repository.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 )
 
 func webhookExamples() []example {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 )
 
 // zonedCluster returns the Cluster page for three racks and a cache node. One node has just got a larger disk.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/go-ldap/ldap/v3"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
+	"pier/api/access/sso"
 	"pier/api/client"
-	"pier/api/identity"
 	"pier/test/kit/ports"
 )
 
@@ -34,14 +34,14 @@ func (s *Server) provider(groups ...string) client.LDAP {
 }
 
 // providers returns a set of identity providers that contains only l, under the name corp.
-func providers(t *testing.T, l client.LDAP) *identity.Providers {
+func providers(t *testing.T, l client.LDAP) *sso.Providers {
 	t.Helper()
 	p := client.Provider{Name: "corp", LDAP: &l}
-	if err := identity.Check(p); err != nil {
+	if err := sso.Check(p); err != nil {
 		t.Fatal(err)
 	}
-	out := new(identity.Providers)
-	out.Set([]identity.Provider{{Provider: p, Generation: 7}})
+	out := new(sso.Providers)
+	out.Set([]sso.Provider{{Provider: p, Generation: 7}})
 	return out
 }
 
@@ -162,8 +162,8 @@ func TestFirstDirectoryWithTheUserWins(t *testing.T) {
 	second.Person("bob", "bob's password")
 
 	a, b := first.provider(), second.provider()
-	p := new(identity.Providers)
-	p.Set([]identity.Provider{
+	p := new(sso.Providers)
+	p.Set([]sso.Provider{
 		{Provider: client.Provider{Name: "a", LDAP: &a}}, {Provider: client.Provider{Name: "b", LDAP: &b}},
 	})
 
@@ -273,10 +273,10 @@ func TestBadSettingsAreNotAWrongPassword(t *testing.T) {
 	// A login must fail if Pier connects to the LDAP server by a host name that the server's certificate doesn't list.
 	renamed := s.provider()
 	renamed.URLs = []string{"ldaps://other.example.org"}
-	p := &identity.Providers{Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+	p := &sso.Providers{Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, s.secured)
 	}}
-	p.Set([]identity.Provider{{Provider: client.Provider{Name: "corp", LDAP: &renamed}}})
+	p.Set([]sso.Provider{{Provider: client.Provider{Name: "corp", LDAP: &renamed}}})
 
 	_, err := p.Check(t.Context(), "corp", "alice", "alice's password")
 	if _, wrongName := errors.AsType[x509.HostnameError](err); !wrongName || !errors.Is(err, auth.ErrNoAnswer) {

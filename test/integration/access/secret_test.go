@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/auth"
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/api"
+	"pier/api/access/auth"
 	"pier/api/audit"
-	"pier/api/auth"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/test/kit/oidc"

@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 
 	"pier/api"
+	"pier/api/access/auth"
+	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/audit"
-	"pier/api/auth"
 	"pier/api/certs"
 	"pier/api/client"
-	"pier/api/httpauth"
 	"pier/api/registry"
 	"pier/blobsync"
 	"pier/blobsync/store"
@@ -55,7 +55,7 @@ type Node struct {
 	Images  *images.Images
 	Mirror  *mirror.Mirror
 	// Access uses the same permissions and keys as the API, but keeps its own count of failed logins.
-	Access *httpauth.Control
+	Access *httpguard.Control
 
 	fixture        *Fixture
 	blobs          *blobsync.Sync
@@ -100,14 +100,14 @@ func (n *Node) healthyConfig() api.Config {
 	logger := slog.New(slog.DiscardHandler)
 
 	return api.Config{
-		Node: httpauth.Node{
+		Node: httpguard.Node{
 			ID:     n.ID,
 			Name:   string(n.ID),
 			Health: func(model.NodeID) peerstats.Health { return peerstats.Usable },
 			Relay:  n.Transport,
 			Logger: logger,
 		},
-		Access: httpauth.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
+		Access: httpguard.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
 		Options: admin.Options{
 			SharedSettings: func() map[string]string { return nil },
 			TrustSettings:  func() map[string]string { return nil },
@@ -149,7 +149,7 @@ func (n *Node) Renew() {
 	var err error
 	n.API, err = api.New(n.Config, n.State.State, n.blobs, n.Images, n.Mirror, n.Cluster)
 	n.fixture.Must(n.API, err)
-	n.Access = httpauth.New(n.Config.Access, n.State.State, n.Images.Log, n.Config.Logger)
+	n.Access = httpguard.New(n.Config.Access, n.State.State, n.Images.Log, n.Config.Logger)
 	n.Images.Scans.UseAuthors(n.Access)
 	n.handlers.Store(&handlers{clients: n.API.Handler(), peers: n.API.Peer(), mirror: n.Mirror.Handler()})
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/oauth2"
 
+	"pier/api/access/sso"
 	"pier/api/client"
-	"pier/api/identity"
 	"pier/cmd/pier/cli"
 )
 
@@ -205,7 +205,7 @@ func (l *browserLogin) parseCallback(query url.Values) (callback, error) {
 	}
 
 	if reason := query.Get("error"); reason != "" {
-		refusal := &identity.RefusedError{
+		refusal := &sso.RefusedError{
 			Provider: l.start.Provider, Code: reason, Description: query.Get("error_description"),
 		}
 		return callback{err: refusal}, nil

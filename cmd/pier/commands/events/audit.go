@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
-	"pier/api/html"
+	"pier/api/ui/html"
 	"pier/cmd/pier/cli"
 	"pier/internal/units"
 	"pier/internal/wait"

@@ -1,0 +1,90 @@
+package accounts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"pier/api/access/auth"
+	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
+	"pier/images/propose"
+)
+
+const (
+	// Day is the unit in which the lifetimes of personal tokens are shown.
+	Day = 24 * time.Hour
+	// defaultTokenLifetime applies to personal tokens that are requested without a lifetime.
+	defaultTokenLifetime = 90 * Day
+)
+
+// AddToken creates a personal token for the caller, and returns it with its secret, of which only a hash is stored.
+// It returns fsm.ErrPrincipalUnknown if the caller's account has no record.
+func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenRequest) (fsm.PersonalToken, string, error) {
+	snapshot, err := s.Snapshot(ctx, propose.SinceStart)
+	if err != nil {
+		return fsm.PersonalToken{}, "", err
+	}
+
+	caller := s.Caller()
+	lifetime, lifetimeErr := tokenLifetime(in.TTL, snapshot.Permissions.LongestToken(caller))
+	if err := errors.Join(auth.CheckName(in.Name), lifetimeErr); err != nil {
+		return fsm.PersonalToken{}, "", invalid(err)
+	}
+
+	plaintext, secret := auth.NewSecret()
+	token := fsm.PersonalToken{
+		ID:           secret.ID,
+		Name:         in.Name,
+		Hash:         secret.Hash,
+		ReadOnly:     in.ReadOnly,
+		Groups:       snapshot.Permissions.ProviderGroups(caller),
+		ExternalName: caller.ExternalName,
+		Expires:      a.now().Add(lifetime).UnixMilli(),
+	}
+
+	_, err = s.Propose(ctx, fsm.PutToken{User: caller.Name, Token: token})
+	switch {
+	case errors.Is(err, fsm.ErrDocumentExists):
+		return fsm.PersonalToken{}, "", conflict(
+			"you already have a token named %s; revoke it, or use another name", in.Name)
+	case errors.Is(err, fsm.ErrCommandInvalid):
+		return fsm.PersonalToken{}, "", conflict(
+			"you have reached the limit of %d tokens; revoke one first", fsm.MaxTokens)
+	case err != nil:
+		return fsm.PersonalToken{}, "", err
+	}
+
+	return token, plaintext, nil
+}
+
+// tokenLifetime parses the requested lifetime of a personal token, and fails if it exceeds limit. An empty ttl selects
+// the default lifetime, or limit if that is shorter.
+func tokenLifetime(ttl string, limit time.Duration) (time.Duration, error) {
+	lifetime, err := parseLifetime("expires", ttl)
+	switch {
+	case err != nil:
+		return 0, err
+	case lifetime > limit:
+		return 0, fmt.Errorf("expires %q: your tokens last at most %dd", ttl, limit/Day)
+	case lifetime == 0:
+		return min(defaultTokenLifetime, limit), nil
+	}
+	return lifetime, nil
+}
+
+// RevokeOwnToken revokes one of the caller's personal tokens.
+func RevokeOwnToken(ctx context.Context, s Session, in client.NameRequest) error {
+	return RevokeToken(ctx, s, client.UserTokenRequest{User: s.Caller().Name, Name: in.Name})
+}
+
+// RevokeToken revokes a personal token of any user.
+func RevokeToken(ctx context.Context, s Session, in client.UserTokenRequest) error {
+	_, err := s.Propose(ctx, fsm.DeleteToken(in))
+	if errors.Is(err, fsm.ErrDocumentUnknown) {
+		err = refuse(images.NotFound, "no such token; `pier auth token ls` lists the tokens")
+	}
+	return err
+}

@@ -1,0 +1,102 @@
+package httpguard
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"pier/api/access/auth"
+	"pier/api/access/sso"
+	"pier/fsm"
+)
+
+// recordGroupsTimeout limits how long a login waits for a quorum to record the user's groups.
+const recordGroupsTimeout = 3 * time.Second
+
+// recordGroups stores the groups that a provider has just reported for a user, so that the user's earlier sessions
+// lose all others. A failure is only logged, because logins must work without a quorum, and the next one tries again.
+func (b bindings) recordGroups(ctx context.Context, user auth.Caller) {
+	b.recordBriefly(ctx, user, func(snap *Snapshot) fsm.Command { return b.recordGroupsCommand(snap, user) })
+}
+
+// logOutIfExcluded revokes a user's sessions and tokens if the error of a login shows that the user has left the
+// required groups. As in recordGroups, a failure is only logged.
+func (b bindings) logOutIfExcluded(ctx context.Context, loginErr error) {
+	excluded, ok := errors.AsType[*sso.ExcludedError](loginErr)
+	if !ok {
+		return
+	}
+
+	b.recordBriefly(ctx, excluded.User, func(snap *Snapshot) fsm.Command {
+		user, _ := snap.Permissions.FromProvider(excluded.User, b.control.Now())
+		account, _ := snap.Permissions.Find(user.Name)
+		if isLoggedOut := account.LoginGroups == nil && len(account.Tokens) == 0; isLoggedOut {
+			return nil
+		}
+		return fsm.LogOutUser{Name: user.Name}
+	})
+}
+
+// recordBriefly is like record, but waits for a quorum only if there is something to record, and not for long.
+func (b bindings) recordBriefly(ctx context.Context, user auth.Caller, nextCommand func(*Snapshot) fsm.Command) {
+	snap, err := b.control.Snapshot()
+	if err != nil || nextCommand(snap) == nil {
+		return
+	}
+
+	// Users must not be able to keep a group by disconnecting.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordGroupsTimeout)
+	defer cancel()
+
+	if err := b.record(ctx, user.Name, nextCommand); err != nil {
+		b.control.logger.Warn("can't update the groups of a user's sessions", "user", user.Name, "err", err)
+	}
+}
+
+// recordGroupsCommand returns nil if the groups are up to date, if the user has no active account, or if the upgrade
+// hasn't been finalized.
+func (b bindings) recordGroupsCommand(snap *Snapshot, user auth.Caller) fsm.Command {
+	account, ok := snap.Permissions.FromProvider(user, b.control.Now())
+	if !ok || account.Generation == 0 {
+		return nil
+	}
+
+	groups := strings.Join(snap.Permissions.LoginGroups(user.Groups), " ")
+	if recorded, found := snap.Stored.LoginGroups[account.Name]; found && recorded == groups {
+		return nil
+	}
+
+	cmd := fsm.RecordLoginGroups{User: account.Name, Groups: groups}
+	if b.control.state.Level() < fsm.LevelOf(fsm.RecordLoginGroups{}) {
+		return nil
+	}
+	return cmd
+}
+
+// directories records the groups in every response of an LDAP directory. It sits below the password cache, so that a
+// cached login can't bring a lost group back.
+type directories struct {
+	users    auth.ExternalUsers
+	bindings bindings
+}
+
+// Check implements auth.ExternalUsers.
+func (d directories) Check(ctx context.Context, provider, name, password string) (auth.Caller, error) {
+	user, err := d.users.Check(ctx, provider, name, password)
+	if err == nil {
+		d.bindings.recordGroups(ctx, user)
+	}
+	d.bindings.logOutIfExcluded(ctx, err)
+	return user, err
+}
+
+// Revalidate implements auth.ExternalUsers.
+func (d directories) Revalidate(ctx context.Context, caller auth.Caller) (auth.Caller, error) {
+	user, err := d.users.Revalidate(ctx, caller)
+	if err == nil {
+		d.bindings.recordGroups(ctx, user)
+	}
+	d.bindings.logOutIfExcluded(ctx, err)
+	return user, err
+}

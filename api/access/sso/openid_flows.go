@@ -1,0 +1,145 @@
+package sso
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+
+	"pier/api/client"
+	"pier/internal/egress"
+)
+
+// OAuth returns the issuer's endpoints, with the credentials and scopes for a login through an OpenID provider. It
+// returns an *UnreachableError if discovery fails or yields no usable URLs.
+func (s *Issuers) OAuth(ctx context.Context, p Provider) (*oauth2.Config, error) {
+	issuer := p.Issuer()
+	cache := s.cacheFor(issuer)
+	if _, err := cache.ensureFresh(ctx); err != nil {
+		return nil, err
+	}
+
+	doc := cache.document()
+	if !issuer.mayReach(doc.Authorization) || !issuer.mayReach(doc.Token) {
+		err := errors.New("the discovery document lacks a usable authorization_endpoint or token_endpoint")
+		return nil, issuer.unreachable(err)
+	}
+
+	style := oauth2.AuthStyleInHeader
+	if p.OIDC.ClientSecret == "" || slices.Contains(doc.AuthMethods, "client_secret_post") {
+		style = oauth2.AuthStyleInParams
+	}
+
+	return &oauth2.Config{
+		ClientID:     p.OIDC.ClientID,
+		ClientSecret: p.OIDC.ClientSecret,
+		Scopes:       p.scopes(doc.Scopes),
+		Endpoint: oauth2.Endpoint{
+			AuthURL: doc.Authorization, TokenURL: doc.Token, DeviceAuthURL: doc.Device, AuthStyle: style,
+		},
+	}, nil
+}
+
+// StartDevice starts a device flow (RFC 8628). It returns a *RefusedError or an *UnreachableError.
+func (s *Issuers) StartDevice(ctx context.Context, p Provider) (*client.DeviceLogin, error) {
+	cfg, err := s.OAuth(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+
+	endpoint, err := url.Parse(cfg.Endpoint.DeviceAuthURL)
+	if err != nil || endpoint.Host == "" {
+		return nil, &RefusedError{Provider: p.Name, Description: "the provider offers no device flow"}
+	}
+
+	// DeviceAuth sends no secret by itself. This puts it in the Authorization header. It must stay out of the form,
+	// because Dex 2.45.1 passes it on from there to the browser of whoever has started the login.
+	if cfg.ClientSecret != "" {
+		endpoint.User = url.UserPassword(url.QueryEscape(cfg.ClientID), url.QueryEscape(cfg.ClientSecret))
+		cfg.Endpoint.DeviceAuthURL = endpoint.String()
+	}
+
+	device, err := cfg.DeviceAuth(oidc.ClientContext(ctx, s.cacheFor(p.Issuer()).client))
+	if err != nil {
+		return nil, p.classifyError(err)
+	}
+
+	return &client.DeviceLogin{
+		Code:     device.DeviceCode,
+		UserCode: device.UserCode,
+		URL:      cmp.Or(device.VerificationURIComplete, device.VerificationURI),
+		Interval: device.Interval,
+	}, nil
+}
+
+// Code is either an OAuth authorization code with its redirect URL and PKCE verifier, or a device code.
+type Code struct{ Code, Redirect, Verifier, Device string }
+
+// Tokens holds the ID token of a login, and the access token with which Pier may request the user's UserInfo.
+type Tokens struct{ ID, Access string }
+
+// Redeem exchanges a code for tokens. The caller must verify the ID token. Redeem returns a *RefusedError if the issuer
+// refuses the request, a *RejectedError if it sends no ID token, and an *UnreachableError if it fails in any other way.
+func (s *Issuers) Redeem(ctx context.Context, p Provider, code Code) (Tokens, error) {
+	cfg, err := s.OAuth(ctx, p)
+	if err != nil {
+		return Tokens{}, err
+	}
+	cfg.RedirectURL = code.Redirect
+
+	options := []oauth2.AuthCodeOption{oauth2.VerifierOption(code.Verifier)}
+	if code.Device != "" {
+		// DeviceAccessToken would occupy this node until the user has logged in, so the client does the polling.
+		options = []oauth2.AuthCodeOption{
+			oauth2.SetAuthURLParam("grant_type", client.DeviceGrant),
+			oauth2.SetAuthURLParam("device_code", code.Device),
+		}
+	}
+
+	token, err := cfg.Exchange(oidc.ClientContext(ctx, s.cacheFor(p.Issuer()).client), code.Code, options...)
+	if err != nil {
+		return Tokens{}, p.classifyError(err)
+	}
+
+	idToken, _ := token.Extra("id_token").(string)
+	if idToken == "" {
+		return Tokens{}, rejected("the issuer's response has no ID token; check the provider's scopes")
+	}
+
+	return Tokens{ID: idToken, Access: token.AccessToken}, nil
+}
+
+// RefusedError is an OpenID provider's refusal of a login. Its text is safe to show to the user.
+type RefusedError struct {
+	Provider string
+	// Code and Description are the error and error_description of OAuth 2.0.
+	Code, Description string
+}
+
+func (e *RefusedError) Error() string {
+	return fmt.Sprintf("%s refused the login: %.300q", e.Provider, strings.Trim(e.Code+": "+e.Description, ": "))
+}
+
+// classifyError converts an error from x/oauth2 to a *RefusedError or an *UnreachableError.
+func (p Provider) classifyError(err error) error {
+	refused, responded := errors.AsType[*oauth2.RetrieveError](err)
+	if !responded {
+		return p.Issuer().unreachable(err)
+	}
+	if refused.Response.StatusCode/100 != 4 {
+		return p.Issuer().unreachable(errors.New("the issuer responded with " + refused.Response.Status))
+	}
+
+	secrets := []string{p.OIDC.ClientSecret, egress.Credentials(refused.Response.Request)}
+	return &RefusedError{
+		Provider:    p.Name,
+		Code:        egress.Redact(cmp.Or(refused.ErrorCode, refused.Response.Status), secrets...),
+		Description: egress.Redact(refused.ErrorDescription, secrets...),
+	}
+}
