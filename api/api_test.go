@@ -311,6 +311,9 @@ func TestOnlySessionsPropose(t *testing.T) {
 		t.Fatalf("source files = %v, %v, want at least one", files, err)
 	}
 
+	nested, _ := filepath.Glob("*/*/*.go") // Glob fails only for an invalid pattern.
+	files = append(files, nested...)
+
 	// These files may propose commands directly. The last two don't act on behalf of a request.
 	allowed := []string{"access/httpguard/log.go", "access/httpguard/admin_user_setting.go", "certs/acme.go"}
 	for _, name := range files {
