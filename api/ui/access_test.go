@@ -63,7 +63,8 @@ func TestAccessPageManagesAccountsAndGrants(t *testing.T) {
 		f.WantHeader(submit(f, n, "/-/access/revoke", root, grant...), "Location: /-/access/group:dev")
 		f.See(other, question+"bob", 200, root, "No:")
 		f.See(other, question+`"><script>alert(1)</script>`, 200, root, "there is no such user or robot", "!<script>alert")
-		f.See(other, "/-/access?who=bob&repository=%3Cb%3E", 400, root, "Invalid repository name", `value="bob"`, "!<b><")
+		f.See(other, "/-/access?who=bob&repository=%3Cb%3E&form=check&form-page=/-/access", 400, root,
+			"Invalid repository name", `value="bob"`, "!<b><")
 		f.Seen(submit(f, n, "/-/access/grant", root, "subject=bob", "right=push", "pattern=<script>"), 400, "!<script>")
 
 		f.WantHeader(submit(f, n, "/-/access/change", root, "name=bob", "disabled=yes", "to=/-/access/bob"),
@@ -132,7 +133,7 @@ func TestCookieAloneCreatesNoCredential(t *testing.T) {
 		n := f.Nodes[0]
 		f.User("root", "admin:**")
 		root := logIn(f, n, "root")
-		f.See(n, "/-/account", 200, root, "Your password <input")
+		f.See(n, "/-/account", 200, root, `type="password" name="current"`)
 
 		for _, form := range []struct {
 			path, fields string

@@ -110,13 +110,13 @@ func TestOwnerFormsFollowTheLimits(t *testing.T) {
 
 		f.Grant("olga", "owner:shop/**")
 		hook := []string{"name=shop-cd", "namespace=shop", "url=https://other.test", "registry=registry.test"}
-		hook = append(hook, "from=/-/webhook/edit")
+		hook = append(hook, "form=webhook", "form-page=/-/webhook/edit")
 		f.Seen(submit(f, n, "/-/webhook/add", olga, hook...), 400, `value="shop-cd"`, `value="shop" selected`)
 		f.Seen(submit(f, n, "/-/access/robot", olga, "name=shop-ci", "namespace=shop", "login=trust", olgasPassword),
 			200, "shop-ci has no permissions", `href="/-/access/shop-ci"`)
 
 		rule := []string{"name=shop-main", "robot=shop-ci", "issuer=https://ci.test", "audience=a", "claims=sub=a b\r\nc=d"}
-		rule = append(rule, "to="+rules)
+		rule = append(rule, "to="+rules, "form=trust-rule", "form-page=/-/trust")
 		f.Seen(submit(f, n, "/-/trust", olga, rule...), 403, "needs your password", `value="shop-main"`)
 		f.Seen(submit(f, n, "/-/trust", olga, append(rule, olgasPassword)...), 200, "shop-ci has no permissions", rules)
 		f.Grant("shop-ci", "push:shop/**")

@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -13,9 +12,9 @@ import (
 	"pier/api/ui/html"
 )
 
-// unkeptFields names the fields that a refused form doesn't get back: those that say where the visitor comes from and
-// goes to, confirmations, and passwords. readSettings removes the secrets that a request declares.
-var unkeptFields = []string{"from", "to", "confirmed", "current", "password", "again"}
+// unkeptFields names the fields that a refused form doesn't get back: those that identify the form and the next
+// page, confirmations, and passwords. readSettings removes the secrets that a request declares.
+var unkeptFields = []string{"form", "form-page", "to", "confirmed", "current", "password", "again"}
 
 // misplacedSecret matches the secrets that are easily pasted into a public field: a private key as PEM or as a JWK, and
 // a URL with a password.
@@ -38,39 +37,48 @@ func refusalOf(r *http.Request) *html.Refusal {
 	return refusal
 }
 
-// showFormAgain responds to a refused form with the page that holds the form, and reports whether it has found that
-// page. It tries the page that the visitor came from, the one to which the form leads, and the form's own action.
+// showFormAgain responds to a refused form with the page that holds the form, and reports whether it has responded.
+// Each form sends its ID in the field "form", and the address of its page in "form-page". showFormAgain runs that
+// page's handler with an html.Refusal, and the templates in html/files/form.html render the values and the message.
 //
-// These addresses are untrusted. They can only select a handler that UI.page has made, which changes nothing and
-// authorizes the visitor as usual. A form that another site has posted is never parsed, so it has no values to show.
+// The address is untrusted. It can only select a handler that UI.page has made, which changes nothing and authorizes
+// the visitor as usual. If that page fails, or no longer has the form, nothing is sent.
 func (p *UI) showFormAgain(info *request.Info, r *http.Request, status int, message string) bool {
-	form := r.PostForm
-	if r.Method == http.MethodGet && status < http.StatusInternalServerError {
-		form = r.URL.Query()
-	}
-	if len(form) == 0 {
+	values := submittedValues(r, status)
+	page, err := url.ParseRequestURI(values.Get("form-page"))
+	if err != nil {
 		return false
 	}
 
-	refusal := &html.Refusal{Method: r.Method, Action: r.URL.Path, Values: entered(form), Status: status, Message: message}
+	refusal := &html.Refusal{
+		Form:    values.Get("form"),
+		Method:  r.Method,
+		Values:  entered(values),
+		Status:  status,
+		Message: message,
+	}
 	again := r.WithContext(context.WithValue(r.Context(), refusalKey{}, refusal))
 	again.Method = http.MethodGet
+	again.URL = page
+
+	handler, _ := p.mux.Handler(again)
+	if _, isPage := handler.(pageHandler); !isPage {
+		return false
+	}
 
 	// The audit log must record the refused change, and not the calls that the page makes.
 	change := info.Object
-	for _, address := range []string{cmp.Or(form.Get("from"), r.Referer()), form.Get("to"), r.URL.Path} {
-		location, err := url.ParseRequestURI(address)
-		if err != nil || info.Answered() {
-			continue
-		}
-
-		again.URL = location
-		handler, _ := p.mux.Handler(again)
-		if _, isPage := handler.(pageHandler); isPage {
-			p.mux.ServeHTTP(info, again)
-		}
-	}
-
+	p.mux.ServeHTTP(info, again)
 	info.Object = change
+
 	return info.Answered()
+}
+
+// submittedValues returns the fields of the form that a request has sent. A form that another site has posted is never
+// parsed, so it has none. Neither has a search that the node has failed to run, because its page would fail again.
+func submittedValues(r *http.Request, status int) url.Values {
+	if r.Method == http.MethodGet && status < http.StatusInternalServerError {
+		return r.URL.Query()
+	}
+	return r.PostForm
 }

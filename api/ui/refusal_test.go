@@ -1,7 +1,9 @@
 package ui_test
 
 import (
+	"bytes"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,12 +15,13 @@ import (
 // wantInRefusedForm is like Fixture.Seen, but looks only at the form that shows an error.
 func wantInRefusedForm(f *apitest.Fixture, a apitest.Answer, status int, texts ...string) {
 	f.Helper()
-	form := regexp.MustCompile(`(?s)<form[^>]*><div class="refusal".*?</form>`).Find(a.Content)
-	if form == nil {
-		f.Fatalf("no form shows an error in this page:\n%s", a.Content)
+	forms := regexp.MustCompile(`(?s)<form.*?</form>`).FindAll(a.Content, -1)
+	forms = slices.DeleteFunc(forms, func(form []byte) bool { return !bytes.Contains(form, []byte(`id="refusal"`)) })
+	if len(forms) != 1 {
+		f.Fatalf("%d forms show an error in this page, want one:\n%s", len(forms), a.Content)
 	}
 
-	a.Content = form
+	a.Content = forms[0]
 	f.Seen(a, status, texts...)
 }
 
@@ -28,28 +31,36 @@ func TestRefusedFormKeepsItsValuesButNoSecrets(t *testing.T) {
 		f.Want(submit(f, n, "/-/limits", root, "allow=a.test b.test"), 303, "")
 
 		for _, form := range []struct {
-			path, fields string
-			status       int
-			want         string
+			page, id, action, fields string
+			status                   int
+			want                     string
 		}{
-			{"/-/namespace/add", "name=data owner=olga quota=lots to=/-/namespaces", 400, `value="data"`},
-			{"/-/namespace/add", `name="><script> owner=olga to=/-/namespaces`, 400, "!<script>"},
-			{"/-/access/grant", "subject=nobody right=delete pattern=a to=/-/access", 404, `"delete" selected`},
-			{"/-/access/user", "name=bob current=hunter2 to=/-/access", 403, `value="bob"`},
-			{"/-/access/robot", "name=ci right=push pattern= to=/-/access " + rootPassword, 400, `value="ci"`},
-			{"/-/account/password", "current=hunter2 password=hunter2a again=hunter2b to=/-/account", 400, "differ"},
-			{"/-/webhook/add", "name=! url=https://a.test/hunter2 secret=hunter2 from=/-/webhook/edit", 400, `value="!"`},
-			{"/-/trust", "name=ci any-job=yes claims=</textarea>", 403, "&lt;/textarea&gt;</textarea>"},
-			{"/-/limits", "robot-lifetime=long to=/-/limits", 400, `value="long"`},
-			{"/-/repository/rename", "repository=pay/app name=A confirmed=yes to=/pay/app?tab=settings", 400, `value="A"`},
+			{"/-/namespaces", "add-namespace", "/-/namespace/add", "name=data owner=olga quota=lots", 400, `value="data"`},
+			{"/-/namespaces", "add-namespace", "/-/namespace/add", `name="><script> owner=olga`, 400, "!<script>"},
+			{"/-/access", "add-grant", "/-/access/grant", "subject=nobody right=delete pattern=a", 404, `"delete" selected`},
+			{"/-/access", "add-user", "/-/access/user", "name=bob current=hunter2", 403, `value="bob"`},
+			{"/-/access", "add-robot", "/-/access/robot", "name=ci right=push pattern= " + rootPassword, 400, `value="ci"`},
+			{"/-/account", "password", "/-/account/password", "current=hunter2 password=hunter2a again=hunter2b", 400, "differ"},
+			{
+				"/-/webhook/edit", "webhook", "/-/webhook/add", "name=! url=https://a.test/hunter2 secret=hunter2",
+				400, `value="!"`,
+			},
+			{"/-/trust", "trust-rule", "/-/trust", "name=ci any-job=yes claims=</textarea>", 403, "&lt;/textarea&gt;</textarea>"},
+			{"/-/limits", "robot-lifetime", "/-/limits", "robot-lifetime=long", 400, `value="long"`},
+			{
+				"/pay/app?tab=settings", "rename", "/-/repository/rename", "repository=pay/app name=A confirmed=yes",
+				400, `value="A"`,
+			},
 		} {
-			response := submit(f, n, form.path, root, strings.Fields(form.fields)...)
+			fields := append(strings.Fields(form.fields), "form="+form.id, "form-page="+form.page)
+			response := submit(f, n, form.action, root, fields...)
 			f.Seen(response, form.status, "!hunter2", "!Image not found")
 			wantInRefusedForm(f, response, form.status, form.want)
 		}
 
 		key := "keys=-----BEGIN PRIVATE KEY-----\nhunter2"
-		wantInRefusedForm(f, submit(f, n, "/-/signer/add", root, "name=a", key, "to=/-/signers"), 400, "!hunter2")
+		response := submit(f, n, "/-/signer/add", root, "name=a", key, "form=add-signer", "form-page=/-/signers")
+		wantInRefusedForm(f, response, 400, "!hunter2")
 	})
 }
 
@@ -57,11 +68,12 @@ func TestRefusedFormShowsNoOtherPage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, _, olga := startWithOwner(t)
 
-		for _, to := range []string{
+		for _, from := range []string{
 			"/rival/?tab=access", "/-/upstreams", "/-/login/provider", "/-/activity.csv", "/pay/app:v1?manifest",
 			"/-/assets/pier.js", "/?q=pay/app:v1", "/a/../-/access", "//other.test", "https://other.test", "%", "*",
 		} {
-			response := submit(f, n, "/-/access/robot", olga, "name=pay-ci", "password=hunter2", "to="+to)
+			response := submit(f, n, "/-/access/robot", olga,
+				"name=pay-ci", "password=hunter2", "form=add-robot", "form-page="+from)
 			f.Seen(response, 403, "The request failed", "needs your password", "<code>pay-ci</code>", "!hunter2")
 		}
 	})
@@ -71,7 +83,7 @@ func TestFormsOfOtherSitesAndExpiredSessions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, _ := startWithOwner(t)
 
-		const fields = "subject=mallory&right=admin&pattern=**&to=/-/access"
+		const fields = "subject=mallory&right=admin&pattern=**&form=add-grant&form-page=/-/access"
 		forged := f.DoOn(n, "POST", "/-/access/grant?"+fields, fields, "Cookie: "+root,
 			"Content-Type: application/x-www-form-urlencoded", "Sec-Fetch-Site: cross-site")
 		f.Seen(forged, 403, "!mallory")

@@ -279,7 +279,7 @@ func TestPolicyPagesPreviewAndSaveChanges(t *testing.T) {
 		f.See(n, preview+"&keep-versions=1&immutable=v*", 200, root, "<b>1.9</b>", "!<b>1.10</b>",
 			"!Rules that will no longer apply")
 		for _, wrong := range []string{"&keep-last=0", "&keep-versions=x", "&undo=1s", "&keep-tags=["} {
-			f.See(n, preview+wrong+"&from="+edit, 400, root, `role="alert"`, `value="1.0 GiB"`, "!Save")
+			f.See(n, preview+wrong+"&form=rules&form-page="+edit, 400, root, `role="alert"`, `value="1.0 GiB"`, "!Save")
 		}
 		f.See(n, edit+"&preview=yes&quota=0", 400, root, "want a size above zero")
 		f.See(n, "/team/app?tab=settings", 200, root, "all tags") // a preview changes nothing

@@ -19,7 +19,8 @@ func TestUpstreamPagesNeedAnAdministratorAndHidePasswords(t *testing.T) {
 		f.See(n, "/-/webhook?name=unknown", 404, root, "such webhook", "!Image not found")
 
 		const name, secret = "127.0.0.1:1", "tangerine"
-		form := []string{"name=http://" + name, "as=hub", "user=acme", "password=" + secret, "to=/-/upstream/edit"}
+		form := []string{"name=http://" + name, "as=hub", "user=acme", "password=" + secret}
+		form = append(form, "form=upstream", "form-page=/-/upstream/edit")
 		f.Seen(submit(f, n, "/-/upstream/add", alice, form...), 403)
 		f.Seen(submit(f, n, "/-/upstream/add", root, append(form, "limit=much")...), 400,
 			"want a size", `value="acme"`, "!"+secret)

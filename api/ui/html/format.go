@@ -64,7 +64,6 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		// These are basic operations that the template language lacks.
 		"sub":        func(a, b int) int { return a - b },
 		"isOdd":      func(i int) bool { return i%2 == 1 },
-		"choice":     func(options []string, selected string) Choice { return Choice{Options: options, Selected: selected} },
 		"tagPattern": pattern.FormatTags,
 		"join":       strings.Join,
 		"list":       func(items ...string) []string { return items },

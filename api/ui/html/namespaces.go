@@ -47,12 +47,12 @@ func (o Ownership) NamePrefixes() []string {
 
 // NamespaceChoice returns the namespaces to which a new object can belong. It has no options for an administrator, who
 // may name any namespace.
-func (o Ownership) NamespaceChoice(selected string) Choice {
+func (o Ownership) NamespaceChoice(form Form, selected string) Choice {
 	if o.Within != "" {
-		return Choice{Selected: string(o.Within), Fixed: true}
+		return Choice{Form: form, Selected: string(o.Within), Fixed: true}
 	}
 
-	choice := Choice{Selected: selected}
+	choice := Choice{Form: form, Selected: selected}
 	for _, namespace := range o.Namespaces {
 		choice.Options = append(choice.Options, string(namespace))
 	}
@@ -65,8 +65,9 @@ func (o Ownership) NamespaceChoice(selected string) Choice {
 	return choice
 }
 
-// Choice is the content of a drop-down list.
+// Choice is the field of a form in which the visitor chooses a namespace.
 type Choice struct {
+	Form     Form
 	Options  []string
 	Selected string
 	// Fixed reports that the visitor has no other choice.

@@ -204,6 +204,8 @@ type Confirmation struct {
 	Restore bool
 	// Back is the URL to which the visitor returns after confirming or canceling.
 	Back string
+	// Form is the ID of the form that has led to the question, if any. A refusal is shown in that form.
+	Form string
 }
 
 // Readers says who would gain access.

@@ -84,7 +84,7 @@ func (rd *Renderer) parseTemplates(language string) (*template.Template, error) 
 	if err != nil {
 		return nil, err
 	}
-	return template.New("").Funcs(rd.functions(l)).ParseFS(files, "files/*.html")
+	return template.New("").Funcs(rd.functions(l)).Funcs(formFunctions()).ParseFS(files, "files/*.html")
 }
 
 // Page is a rendered page, or a file to download.
@@ -132,10 +132,10 @@ func (rd *Renderer) Render(frame Frame, body Body) (Page, error) {
 		return Page{}, fmt.Errorf("render the page %s: %w", data.Page, err)
 	}
 
-	if frame.Refusal != nil {
-		err = frame.Refusal.apply(&buffer.body, frame.Path)
+	if frame.Refusal != nil && !frame.Refusal.shown {
+		return Page{}, errNoForm
 	}
-	return Page{Body: buffer.body.Bytes(), mediaType: "text/html; charset=utf-8"}, err
+	return Page{Body: buffer.body.Bytes(), mediaType: "text/html; charset=utf-8"}, nil
 }
 
 // maxPage is the maximum size of a rendered page, in bytes. An image's configuration can contain long strings, and HTML

@@ -113,8 +113,8 @@ func TestNoPlaceholderLooksLikeAValue(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	placeholder := regexp.MustCompile(`placeholder="[^>]*`)
-	exampleOrLabel := regexp.MustCompile(`^placeholder="\{\{t "(e\.g\. %s"|optional"|[A-Z][a-z])`)
+	placeholder := regexp.MustCompile(`placeholder="[^>]*|\| placeholder [^|}]*`)
+	exampleOrLabel := regexp.MustCompile(`^(placeholder="\{\{|\| placeholder \()t "(e\.g\. %s"|optional"|[A-Z][a-z])`)
 	for _, name := range names {
 		body, err := files.ReadFile(name)
 		if err != nil {
@@ -122,7 +122,8 @@ func TestNoPlaceholderLooksLikeAValue(t *testing.T) {
 		}
 
 		for _, found := range placeholder.FindAllString(string(body), -1) {
-			if !exampleOrLabel.MatchString(found) {
+			isPassedOn := name == "files/form.html" && strings.HasPrefix(found, `placeholder="{{.}}"`)
+			if !isPassedOn && !exampleOrLabel.MatchString(found) {
 				t.Errorf(`the template %s has %s, want a translated label or an example after "e.g."`, name, found)
 			}
 		}

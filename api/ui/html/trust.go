@@ -14,9 +14,4 @@ type TrustForm struct {
 	client.TrustRequest
 }
 
-// Field returns a text field of the form.
-func (TrustForm) Field(name, value, label, hint string) Field {
-	return Field{Name: name, Value: value, Label: label, Hint: hint}
-}
-
 func (TrustForm) page() string { return "trust-form" }

@@ -30,14 +30,6 @@ type UpstreamForm struct {
 	Blocks []string
 }
 
-// Field returns the text field for the named setting, filled in with its current value.
-func (f UpstreamForm) Field(name, label, hint string) Field {
-	return Field{Name: name, Value: f.Values[name], Label: label, Hint: hint}
-}
-
-// Field is a text field with a label, and a hint below it.
-type Field struct{ Name, Value, Label, Hint string }
-
 // Origin describes where a mirrored repository comes from. Home is the repository's name at the upstream registry.
 type Origin struct{ Upstream, Home string }
 

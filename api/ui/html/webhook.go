@@ -24,11 +24,6 @@ type WebhookForm struct {
 	Values map[string]string
 }
 
-// Field returns the text field for the named setting, filled in with its current value.
-func (f WebhookForm) Field(name, label, hint string) Field {
-	return Field{Name: name, Value: f.Values[name], Label: label, Hint: hint}
-}
-
 func (Webhooks) page() string    { return "webhooks" }
 func (WebhookPage) page() string { return "webhook" }
 func (WebhookForm) page() string { return "webhook-form" }

@@ -157,7 +157,8 @@ func field(label string) chromedp.JSPath { return visible("input", label) }
 
 func visible(selector, name string) chromedp.JSPath {
 	return chromedp.JSPath(fmt.Sprintf(`[...document.querySelectorAll(%q)].find(e => e.checkVisibility() &&
-		(e.ariaLabel ?? e.labels?.[0]?.innerText ?? e.innerText).trim() === %s)`, selector, strconv.Quote(name)))
+		(e.ariaLabel ?? (e.labels?.[0]?.querySelector('span') ?? e.labels?.[0] ?? e).innerText).trim() === %s)`,
+		selector, strconv.Quote(name)))
 }
 
 // press clicks a button that opens no page.

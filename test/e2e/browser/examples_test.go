@@ -33,8 +33,8 @@ const (
 )
 
 // refused returns the change that makes a page show an error in one of its forms.
-func refused(method, action, message string) func(*html.Frame) {
-	return func(f *html.Frame) { f.Refusal = &html.Refusal{Method: method, Action: action, Message: message} }
+func refused(method, form, message string) func(*html.Frame) {
+	return func(f *html.Frame) { f.Refusal = &html.Refusal{Method: method, Form: form, Message: message} }
 }
 
 func advised(f *html.Frame) {

@@ -40,29 +40,33 @@ func mistakes(upstream string) []mistake {
 	password := "current=" + passwordOf("root")
 	key := "keys=" + cosign.NewKey().Public()
 	action := func(path string) string { return `main form[action="/-/` + path + `"]` }
+	dialog := func(id string) string { return `dialog[id="` + id + `"] form` }
 
 	return []mistake{
 		{"login", "/-/login", action("login"), "name=root&password=a guess", "password=" + passwordOf("root")},
-		{"namespaces", "/-/namespaces", "#add-namespace", "name=shop&owner=alice&quota=lots", "quota=1GiB"},
+		{"namespaces", "/-/namespaces", dialog("add-namespace"), "name=shop&owner=alice&quota=lots", "quota=1GiB"},
 		{"namespaces", "/-/limits", "form:has([name=allow])", "allow=ci/test", "allow=127.0.0.1:1"},
 		{"namespaces", "/-/limits", "form:has([name=robot-lifetime])", "robot-lifetime=long", "robot-lifetime=90d"},
-		{"access", "/-/access", "#add-user", "name=bob&groups=dev&" + guess, password},
-		{"access", "/shop/?tab=access", "#add-robot", "name=shop ci&right=pull&" + password, "name=shop-ci&" + password},
-		{"access", "/-/access", "#add-grant", "subject=bbo&right=delete&pattern=team/**", "subject=bob"},
+		{"access", "/-/access", dialog("add-user"), "name=bob&groups=dev&" + guess, password},
+		{
+			"access", "/shop/?tab=access", dialog("add-robot"),
+			"name=shop ci&right=pull&" + password, "name=shop-ci&" + password,
+		},
+		{"access", "/-/access", dialog("add-grant"), "subject=bbo&right=delete&pattern=team/**", "subject=bob"},
 		{"access", "/-/access", action("access"), "who=bob&right=pull&repository=Team", "repository=team/app"},
 		{"access", "/-/access/bob", action("access/grant"), "right=pull&pattern=Team", "pattern=team/**"},
 		{"access", "/-/access/bob", "form:has([name=groups])", "groups=dev, o/p!", "groups=dev, ops"},
-		{"access", "/-/access/bob", "#new-secret", guess, password},
-		{"access", "/-/access/jane", "#unbind", guess, password},
-		{"access", "/-/access/shop-ci", "#extend", "ttl=long&" + password, "ttl=9d&" + password},
+		{"access", "/-/access/bob", dialog("new-secret"), guess, password},
+		{"access", "/-/access/jane", dialog("unbind"), guess, password},
+		{"access", "/-/access/shop-ci", dialog("extend"), "ttl=long&" + password, "ttl=9d&" + password},
 		{"group", "/-/access/group:dev", action("access/group/add"), "members=alcie", "members=alice"},
 		{
 			"trust", "/-/trust", action("trust"),
 			"name=shop-main&robot=shop-cd&issuer=https://127.0.0.1:1&audience=pier&claims=sub=a\nref=b&" + password,
 			"robot=shop-ci&" + password,
 		},
-		{"signer", "/-/signers", "#add-signer", "name=release&keys=no key", key},
-		{"signer", "/-/signers", "#signer-1", "keys=no key", key},
+		{"signer", "/-/signers", dialog("add-signer"), "name=release&keys=no key", key},
+		{"signer", "/-/signers", dialog("signer:release"), "keys=no key", key},
 		{"policy", "/-/policies", action("policy"), "pattern=team/*/app", "pattern=team/**"},
 		{
 			"policy", "/-/policy?pattern=team/**", "#rules",
@@ -79,19 +83,19 @@ func mistakes(upstream string) []mistake {
 			"user=acme&password=tangerine&limit=lots", "password=tangerine&limit=1GiB",
 		},
 		{"upstream", "/-/upstream?remove=yes&name=" + upstream, action("upstream/remove"), "force=", "force=yes"},
-		{"cluster", "/-/cluster?check=all", "#replication", "replicas=2&write-quorum=3", "write-quorum=2"},
-		{"repository", "/team/app", "#add-tag", "tag=1", "tag=qa"},
-		{"image", "/team/app:1", "#add-tag", "tag=2", "replace=yes"},
+		{"cluster", "/-/cluster?check=all", dialog("replication"), "replicas=2&write-quorum=3", "write-quorum=2"},
+		{"repository", "/team/app", dialog("add-tag"), "tag=1", "tag=qa"},
+		{"image", "/team/app:1", dialog("add-tag"), "tag=2", "replace=yes"},
 		{"repository_tabs", "/team/app?tab=edit", ".texts", "description=a\tb\a&readme=\n# <App>", "description=App"},
 		{"trash", "/-/trash", action("trash"), "pattern=team/**&since=ever", "since=1h"},
 		{"trash", "/-/trash", action("tag/set"), "tag=-", "tag=earlier"},
-		{"repository_tabs", "/team/app?tab=settings", "#rename", "name=Team/Web", "name=team/web"},
+		{"repository_tabs", "/team/app?tab=settings", dialog("rename"), "name=Team/Web", "name=team/web"},
 		{"security", "/-/security", action("security"), "pattern=Team//", "pattern=team/**"},
 		{"reports", "/-/find", action("find"), "fixable=true&text=" + strings.Repeat("long", 99), "text=openssl"},
 		{"activity", "/-/activity", action("activity"), "who=root&since=20260-01-01", "since=2026-01-01"},
 		{"account", "/-/account", action("account/token"), "name=laptop&read-only=yes&ttl=7d&" + guess, password},
 		{
-			"account", "/-/account", "#password",
+			"account", "/-/account", dialog("password"),
 			"password=tangerine&again=tangerien&" + password, "password=tangerine&again=tangerine&" + password,
 		},
 	}
@@ -121,15 +125,21 @@ func TestEveryFormHasAMistake(t *testing.T) {
 	}
 
 	// Any template that a form includes counts as a field, apart from those that are known to have none.
-	noField := regexp.MustCompile(
-		`<input type="hidden"|template "(icon|moved|policy-key|preview-warning|upstream-name|webhook-name)"`)
+	noField := regexp.MustCompile(`<input type="hidden"|` +
+		`template "(form-state|grant-key|icon|moved|policy-key|preview-warning|upstream-name|webhook-name)"`)
+	dialogsAsForms := strings.NewReplacer(`template "dialog-start"`, "<form", `template "dialog-end"`, "</form>")
 	field := regexp.MustCompile(`<input|<select|<textarea|template "`)
 
 	for _, path := range paths {
+		if filepath.Base(path) == "form.html" {
+			continue // It has only the shared templates.
+		}
+
 		source, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
+		source = []byte(dialogsAsForms.Replace(string(source)))
 
 		forms := regexp.MustCompile(`(?s)<form.*?</form>`).FindAll(noField.ReplaceAll(source, nil), -1)
 		forms = slices.DeleteFunc(forms, func(form []byte) bool { return !field.Match(form) })
@@ -226,7 +236,7 @@ func (b *tab) makeAndCorrect(m mistake, picture string) {
 	b.Helper()
 	name := m.form + " on " + m.page
 
-	inForm[bool](b, m, `const opener = form.popover && document.querySelector('[popovertarget=' + form.id + ']')
+	inForm[bool](b, m, `const opener = document.querySelector('[popovertarget="' + form.closest('dialog')?.id + '"]')
 		opener?.scrollIntoView({ block: 'center' })
 		opener?.click()
 		form.closest('details')?.setAttribute('open', '')
@@ -271,7 +281,7 @@ func (b *tab) makeAndCorrect(m mistake, picture string) {
 	}
 }
 
-const returnValues = `return Object.fromEntries([...new FormData(form)].filter(([name]) => name !== 'from'))`
+const returnValues = `return Object.fromEntries([...new FormData(form)].filter(([name]) => name !== 'form-page'))`
 
 // submit fills in fields and clicks the form's button. It returns all of the form's values, and the response's status.
 func (b *tab) submit(m mistake, fields string) (map[string]string, int) {
@@ -285,6 +295,9 @@ func (b *tab) submit(m mistake, fields string) (map[string]string, int) {
 			field[field.type === 'checkbox' ? 'checked' : 'value'] = value
 		}
 		`+returnValues)
+
+	// A browser doesn't load its current address again if that has a fragment, as the preview of a policy does.
+	evaluate[bool](b, "!!location.hash && !history.replaceState(null, '', location.pathname)")
 
 	button := chromedp.JSPath(fmt.Sprintf("document.querySelector(%q)", m.form+" button:not([type])"))
 	if inForm[bool](b, m, "return !form.querySelector('button')") {

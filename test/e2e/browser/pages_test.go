@@ -51,6 +51,8 @@ func TestPagesAreAccessible(t *testing.T) {
 				}
 			}
 
+			// Opening the dialogs has moved the focus.
+			b.visit(site.URL + "/" + e.name)
 			for _, fault := range append(b.unnamedControls(), b.focusFaults()...) {
 				t.Errorf("page %s in the language %s has an accessibility problem: %s", e.name, language, fault)
 			}
@@ -69,7 +71,7 @@ func (b *tab) savePictures(directory, page, screen string) {
 	for _, id := range evaluate[[]string](b, "[...document.querySelectorAll('[popover]')].map(menu => menu.id)") {
 		if _, err := os.Stat(path("menu-" + id)); err != nil {
 			menu := fmt.Sprintf("document.getElementById(%q)", id)
-			button := fmt.Sprintf("document.querySelector('[popovertarget=%s]')", id)
+			button := fmt.Sprintf("document.querySelector('[popovertarget=%q]')", id)
 			evaluate[bool](b, menu+".showPopover({ source: "+button+" }) ?? true")
 			save("menu-" + id)
 			evaluate[bool](b, menu+".hidePopover() ?? true")

@@ -85,6 +85,6 @@ func repositoryExamples() []example {
 		}, nil},
 		{"policy-wrong", html.PolicyForm{
 			Pattern: "web/**", Values: map[string]string{"quota": "much"},
-		}, refused("GET", "/-/policy", `quota "much": want a size above zero, such as 500GiB`)},
+		}, refused("GET", "rules", `quota "much": want a size above zero, such as 500GiB`)},
 	}
 }

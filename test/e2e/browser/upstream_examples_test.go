@@ -65,7 +65,7 @@ func upstreamExamples() []example {
 		{"upstream-remove", html.UpstreamPage{Upstream: old, MayChange: true, Removing: true}, nil},
 		{"upstream-form", html.UpstreamForm{
 			New: true, Name: "docker.io", Values: map[string]string{"user": "acme"},
-		}, refused("POST", "/-/upstream/add", "user: credentials need both a user and a password")},
+		}, refused("POST", "upstream", "user: credentials need both a user and a password")},
 		{"copy", html.Tags{
 			Name: "docker.io/library/alpine", Count: 3, Bytes: 12 * mega, Pulled: ago(0), Tags: copies,
 			Origin: &html.Origin{Upstream: "docker.io", Home: "docker.io/library/alpine"},

@@ -92,6 +92,9 @@ var landingPages = []string{
 	"/-/signers", "/-/allowlist", "/team/?tab=access", "/other/?tab=access", "/other/app",
 }
 
+// landingForms lists forms on those pages. A refusal shows the page if it has the form that the request names.
+var landingForms = []string{"add-grant", "add-robot", "grant", "add-signer", "dismiss", "add-tag"}
+
 var robotSecret = regexp.MustCompile(`pier[a-z]*_[\w-]{20,}`)
 
 // This test is like TestOwnerCannotEscape, but the owner submits the forms of the web UI.
@@ -183,6 +186,8 @@ func (e *escape) fillIn(form string) url.Values {
 	e.Must(err)
 
 	fields.Set("current", e.owner.secret)
+	fields.Set("form-page", fields.Get("to"))
+	fields.Set("form", pick(e, landingForms))
 	return fields
 }
 

@@ -74,14 +74,14 @@ async function update(part, page) {
 }
 
 // A page with a refused form has the address of the form's action, and must keep the user's input.
-if (!find('.refusal')) setInterval(() => {
+if (!find('#refusal')) setInterval(() => {
   let page
   for (const part of document.querySelectorAll('[data-live]')) {
     if (!document.hidden && !part.contains(document.activeElement)) update(part, page ??= load(location.href))
   }
 }, 5000)
 // Without a majority, the page waits for one. Then it loads again, unless that would drop the user's input.
-if (find('#banner') && !find('.refusal')) setInterval(async () => {
+if (find('#banner') && !find('#refusal')) setInterval(async () => {
   const typed = [...document.querySelectorAll('input')].some(e => e.value !== e.defaultValue)
   if (document.hidden || typed) return
   const answer = await fetch('/readyz?for=push').catch(() => null)
