@@ -22,7 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"pier/cmd/pier/commands/server"
+	"pier/cmd/pier/commands/dev"
 	"pier/test/kit/ports"
 	"pier/test/kit/ramdisk"
 	"pier/test/kit/tier"
@@ -88,12 +88,12 @@ func setPorts(e *testscript.Env) error {
 	var claim ports.Claim
 	e.Defer(claim.Release)
 
-	free, err := claim.Take(1, 2, server.DevClusterStep, server.DevClusterStep+1, server.DevClusterStep+2)
+	free, err := claim.Take(1, 2, dev.ClusterStep, dev.ClusterStep+1, dev.ClusterStep+2)
 	if err != nil {
 		return err
 	}
 
-	taken, err := claim.Take(server.DevClusterStep)
+	taken, err := claim.Take(dev.ClusterStep)
 	if err != nil {
 		return err
 	}
@@ -103,11 +103,11 @@ func setPorts(e *testscript.Env) error {
 	}
 	e.Defer(func() { _ = lis.Close() })
 
-	takenUDP, err := claim.Take(server.DevClusterStep)
+	takenUDP, err := claim.Take(dev.ClusterStep)
 	if err != nil {
 		return err
 	}
-	packets, err := net.ListenPacket("udp", fmt.Sprintf("127.0.0.1:%d", takenUDP+server.DevClusterStep))
+	packets, err := net.ListenPacket("udp", fmt.Sprintf("127.0.0.1:%d", takenUDP+dev.ClusterStep))
 	if err != nil {
 		return err
 	}

@@ -7,13 +7,34 @@ import (
 
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/commands/access"
+	"pier/cmd/pier/commands/apply"
+	"pier/cmd/pier/commands/audit"
+	"pier/cmd/pier/commands/auth"
+	"pier/cmd/pier/commands/backup"
 	"pier/cmd/pier/commands/cluster"
-	"pier/cmd/pier/commands/events"
-	"pier/cmd/pier/commands/images"
-	"pier/cmd/pier/commands/mirror"
-	"pier/cmd/pier/commands/security"
-	"pier/cmd/pier/commands/server"
+	"pier/cmd/pier/commands/dev"
+	"pier/cmd/pier/commands/doctor"
+	"pier/cmd/pier/commands/export"
+	"pier/cmd/pier/commands/group"
+	"pier/cmd/pier/commands/health"
+	"pier/cmd/pier/commands/image"
+	importcmd "pier/cmd/pier/commands/import"
+	initcmd "pier/cmd/pier/commands/init"
+	kubeletcredentials "pier/cmd/pier/commands/kubelet_credentials"
+	"pier/cmd/pier/commands/namespace"
+	"pier/cmd/pier/commands/policy"
+	"pier/cmd/pier/commands/repo"
+	"pier/cmd/pier/commands/robot"
+	"pier/cmd/pier/commands/scan"
+	"pier/cmd/pier/commands/serve"
 	"pier/cmd/pier/commands/setup"
+	"pier/cmd/pier/commands/status"
+	"pier/cmd/pier/commands/storage"
+	"pier/cmd/pier/commands/trash"
+	"pier/cmd/pier/commands/upstream"
+	"pier/cmd/pier/commands/user"
+	versioncmd "pier/cmd/pier/commands/version"
+	"pier/cmd/pier/commands/webhook"
 )
 
 // newRoot returns the pier command with all its subcommands. Its help must fit one screen, so a new command usually
@@ -36,30 +57,20 @@ func newRoot() *cobra.Command {
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".NamePadding", "11"))
 
 	addGroup(root, "Get started:",
-		server.NewDev(), server.NewInit(), server.NewServe(), setup.NewSetup(), access.NewAuth())
+		dev.New(), initcmd.New(), serve.New(), setup.New(), auth.New())
 
 	addGroup(root, "Manage images:",
-		images.NewRepo(),
-		cli.Group(images.NewImage(), security.NewVerify()),
-		images.NewTrash(),
-		cli.Group(images.NewPolicy(), security.NewSigner()),
-		security.NewScan(),
-		mirror.NewUpstream(), mirror.NewImport(), mirror.NewExport(),
-		events.NewWebhook())
+		repo.New(), image.New(), trash.New(), policy.New(), scan.New(),
+		upstream.New(), importcmd.New(), export.New(), webhook.New())
 
 	addGroup(root, "Manage access:",
-		access.NewUser(), access.NewGroup(), access.NewRobot(), access.NewNamespace(),
-		cli.Group(access.NewAccess(), access.NewProvider()),
-		events.NewAudit())
+		user.New(), group.New(), robot.New(), namespace.New(), access.New(), audit.New())
 
 	addGroup(root, "Operate the registry:",
-		cluster.NewStatus(), cluster.NewDoctor(),
-		cli.Group(cluster.NewCluster(), setup.NewCA(), cluster.NewACME()),
-		newStorage(),
-		server.NewBackup(), server.NewApply())
+		status.New(), doctor.New(), cluster.New(), storage.New(), backup.New(), apply.New())
 
 	// Probes, kubelets and scripts run these commands. The manual describes them, but the first help page doesn't.
-	for _, cmd := range []*cobra.Command{cluster.NewHealth(), setup.NewKubeletCredentials(), newVersion()} {
+	for _, cmd := range []*cobra.Command{health.New(), kubeletcredentials.New(), versioncmd.New(root.Version)} {
 		cmd.Hidden = true
 		root.AddCommand(cmd)
 	}
@@ -68,17 +79,6 @@ func newRoot() *cobra.Command {
 	cli.Finalize(root)
 
 	return root
-}
-
-func newStorage() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "storage",
-		Short:   "Show and free disk space, check for damage, or keep layers in S3",
-		Example: "  pier storage du\n  pier storage gc --now",
-	}
-
-	return cli.Group(cmd,
-		images.NewDu(), images.NewGC(), images.NewWhy(), cluster.NewScrub(), cluster.NewFsck(), cluster.NewBucket())
 }
 
 // addGroup adds commands to the root command, and lists them under a common title in the help.

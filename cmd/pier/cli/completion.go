@@ -146,3 +146,8 @@ func (s *Session) AccountNames(kind string) (names []string) {
 
 	return names
 }
+
+// CompleteEventTypes lets shells complete the --type flag.
+func CompleteEventTypes(cmd *cobra.Command) {
+	CompleteFlag(cmd, "type", append([]string{"all"}, client.EventTypes...)...)
+}

@@ -3,7 +3,7 @@
 //
 // Start with [Session], which a group of commands creates and passes to its functions. [Call] makes an API call on the
 // session's node, [Session.AsksAbout] has an [Effect] confirmed, and [Finalize] applies the conventions. The file
-// commands/images/du.go is a short example.
+// commands/storage/du.go is a short example.
 //
 // A command that needs a specific exit code returns an [ExitError].
 package cli

@@ -4,7 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
 
 	"pier/images/transfer"
 )
@@ -40,4 +44,49 @@ func PrintOmissions(w io.Writer, r transfer.Omissions) {
 	if r.MoreNotes > 0 {
 		fmt.Fprintf(w, "and %s\n", Counted(r.MoreNotes, "more note"))
 	}
+}
+
+// CopyProgress returns a callback that shows the progress of an import or export on the bar.
+func CopyProgress(bar *Progress) func(transfer.Result) {
+	return func(r transfer.Result) {
+		text := fmt.Sprintf("%s of %s, %s",
+			humanize.Comma(int64(r.Done)), Counted(r.Images, "image"), FormatSize(r.Bytes))
+		bar.Update(int64(r.Fraction()*1000), 1000, text)
+	}
+}
+
+// AddDigestsFlag adds the --digests flag, whose file ReadDigests reads.
+func AddDigestsFlag(cmd *cobra.Command, file *string) {
+	cmd.Flags().StringVar(file, "digests", "", "file with further images to copy, one REPOSITORY@DIGEST on each line")
+}
+
+// ReadDigests reads the file of the --digests flag, if there is one. The references may begin with the source's host.
+func ReadDigests(file, source string) ([]string, error) {
+	if file == "" {
+		return nil, nil
+	}
+
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+
+	var host string
+	if transfer.IsRegistry(source) {
+		host = strings.TrimPrefix(strings.TrimPrefix(source, "https://"), "http://")
+		host = strings.TrimSuffix(host, "/") + "/"
+	}
+
+	var selection transfer.Selection
+	for line := range strings.Lines(string(text)) {
+		line, _, _ = strings.Cut(line, "#")
+		for reference := range strings.FieldsSeq(line) {
+			selection.Digests = append(selection.Digests, strings.TrimPrefix(reference, host))
+		}
+	}
+
+	if err := selection.Check(); err != nil {
+		return nil, UsageError("%s: %w", file, err)
+	}
+	return selection.Digests, nil
 }

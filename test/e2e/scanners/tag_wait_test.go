@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/cmd/pier/commands/images"
+	"pier/cmd/pier/commands/image"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
 	"pier/test/kit/tier"
@@ -53,7 +53,7 @@ func TestTagCommandsWaitOnlyForAScan(t *testing.T) {
 		t.Helper()
 
 		out := &waitWatcher{onWait: onWait}
-		cmd := images.NewImage()
+		cmd := image.New()
 		cmd.SilenceUsage = true
 		cmd.SetArgs(strings.Fields(line)[1:])
 		cmd.SetOut(out)

@@ -11,8 +11,8 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewProvider returns the `pier access provider` command.
-func NewProvider() *cobra.Command {
+// newProvider returns the `pier access provider` command.
+func newProvider() *cobra.Command {
 	s := &cli.Session{}
 
 	return s.Group("provider", "Manage identity providers: LDAP and OpenID Connect",

@@ -12,8 +12,8 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewACME returns the `pier cluster acme` command.
-func NewACME() *cobra.Command {
+// newACME returns the `pier cluster acme` command.
+func newACME() *cobra.Command {
 	s := &cli.Session{}
 
 	return s.Group("acme", "Manage certificates from an ACME server (--tls acme)", "  pier cluster acme renew",

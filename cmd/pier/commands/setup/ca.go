@@ -6,39 +6,18 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"pier/api/client"
 	"pier/cmd/pier/cli"
 )
 
-// NewCA returns the `pier cluster ca` command.
-func NewCA() *cobra.Command {
-	s := &cli.Session{}
-
-	cmd := &cobra.Command{
-		Use:     "ca",
-		Short:   "Print the registry's CA certificate (--tls auto)",
-		Example: "  pier cluster ca > registry-ca.crt",
-		Args:    cobra.NoArgs,
-		RunE: cli.RunQuery(s, client.GetCA, func(w io.Writer, ca client.CA) {
-			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
-		}),
-	}
-	s.AddFlags(cmd)
-	cmd.AddCommand(newCAInstall())
-
-	return cmd
-}
-
-// newCAInstall returns a command that only scripts for version 0.3.0 need. It can't be an alias of `pier setup`, which
+// NewCAInstall returns a command that only scripts for version 0.3.0 need. It can't be an alias of `pier setup`, which
 // lacks the flags that this command inherits.
-func newCAInstall() *cobra.Command {
+func NewCAInstall() *cobra.Command {
 	o := &setupOptions{}
 
 	cmd := &cobra.Command{

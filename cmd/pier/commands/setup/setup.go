@@ -1,3 +1,4 @@
+// Package setup implements `pier setup`, which prepares a machine to pull from Pier.
 package setup
 
 import (
@@ -30,8 +31,8 @@ type setupOptions struct {
 	mirrorPort  uint16
 }
 
-// NewSetup returns the `pier setup` command.
-func NewSetup() *cobra.Command {
+// New returns the `pier setup` command.
+func New() *cobra.Command {
 	o := &setupOptions{}
 
 	cmd := &cobra.Command{

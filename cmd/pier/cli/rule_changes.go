@@ -1,0 +1,25 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+
+	"pier/api/client"
+)
+
+// PrintEnded prints the rules that no longer apply after a change.
+func PrintEnded(w io.Writer, ended []client.Rule) {
+	for _, r := range ended {
+		fmt.Fprintf(w, "no longer applies: %s (from %s)\n", r, r.Source())
+	}
+}
+
+// PrintRenamed prints a line, followed by the policy rules that stop or start applying because of a repository's new
+// name.
+func PrintRenamed(w io.Writer, line string, change client.RuleChange) {
+	fmt.Fprintln(w, line)
+	PrintEnded(w, change.Ended)
+	for _, r := range change.Began {
+		fmt.Fprintf(w, "now applies: %s (from %s)\n", r, r.Source())
+	}
+}

@@ -1,0 +1,30 @@
+package access
+
+import (
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newDisable(s *cli.Session) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "disable",
+		Short:   "Turn access control off: every client can pull, push and delete",
+		Example: "  pier access disable --yes",
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			_, err := cli.CallAndPrint(s, client.DisableAccess, client.None{}, cli.PrintLine("access control is off"))
+			return err
+		},
+	}
+
+	return s.AsksAbout(accessDisabling, cmd)
+}
+
+func accessDisabling(*cli.Session, []string) (cli.Effect, error) {
+	return cli.Effect{
+		Summary:  "without access control, every client that reaches a node could pull, push and delete",
+		Question: "Turn it off?",
+	}, nil
+}

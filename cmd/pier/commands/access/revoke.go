@@ -1,0 +1,23 @@
+package access
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newRevoke(s *cli.Session) *cobra.Command {
+	return &cobra.Command{
+		Use:     "revoke SUBJECT PERMISSION PATTERN",
+		Short:   "Revoke a permission, with immediate effect on all nodes",
+		Example: "  pier access revoke alice push 'team/**'",
+		Args:    cobra.ExactArgs(3),
+		RunE: cli.RunAction(s, client.RevokeGrant, func(args []string) (client.Grant, string) {
+			grant := toGrant(args)
+			return grant, fmt.Sprintf("revoked %s on %s from %s", grant.Right, grant.Pattern, grant.Subject)
+		}),
+	}
+}

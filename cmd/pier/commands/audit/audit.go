@@ -1,0 +1,32 @@
+// Package audit implements `pier audit`, which shows the audit log and the events.
+package audit
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/cli"
+)
+
+// New returns the noun for the audit log and the events.
+func New() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "audit",
+		Short:   "See who did what, or follow pushes and other events",
+		Example: "  pier audit ls --since 1h --user alice\n  pier audit events --follow",
+	}
+
+	return cli.Group(cmd, newList(), newEvents())
+}
+
+const (
+	// defaultAuditLines is the default of --limit.
+	defaultAuditLines = 100
+	// shortTime is the layout of times in the tables of the audit log and of events, which need space for text.
+	shortTime = "Jan _2 15:04"
+	// followPause is how long `pier audit ls --follow` waits before it polls for new lines.
+	followPause = time.Second
+	// followLimit is the maximum number of lines that one poll fetches from each node.
+	followLimit = 10_000
+)

@@ -1,0 +1,80 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"pier/cmd/pier/cli"
+)
+
+// imageVariable is set by Pier's container images. Other containers may be machines whose root file system lasts. The
+// name doesn't begin with PIER_, because earlier versions refuse such variables if they don't know them.
+const imageVariable = "IN_PIER_IMAGE"
+
+// checkVolume refuses a target that would be lost with a container of Pier's image.
+func checkVolume(target string) error {
+	if os.Getenv(imageVariable) == "" || !isDirectoryTarget(target) {
+		return nil
+	}
+
+	// Comparing devices isn't enough: with some storage drivers, a volume is on the same device as the container.
+	mounts, err := os.ReadFile("/proc/self/mounts")
+	if err != nil {
+		return fmt.Errorf("check that %s is on a volume (--allow-ephemeral skips this check): %w", target, err)
+	}
+
+	return checkMounted(string(mounts), target)
+}
+
+// checkMounted is checkVolume for a table in the format of /proc/self/mounts.
+func checkMounted(mounts, target string) error {
+	dir, err := nearestExisting(cli.AbsolutePath(target))
+	if err != nil {
+		return fmt.Errorf("check that %s is on a volume: %w", target, err)
+	}
+
+	mountPoint, fileSystem := findMount(mounts, dir)
+	isInMemory := slices.Contains([]string{"tmpfs", "devtmpfs", "ramfs"}, fileSystem)
+	if mountPoint == "/" || isInMemory {
+		return cli.UsageError("%s isn't on a persistent volume, so the backup would be lost with this container; "+
+			"mount a volume there, or add --allow-ephemeral if you will copy the backup out", cli.AbsolutePath(target))
+	}
+
+	return nil
+}
+
+// nearestExisting resolves the symbolic links in an absolute path. If the path doesn't exist yet, it returns the
+// directory in which the path would be created.
+func nearestExisting(path string) (string, error) {
+	resolved, err := filepath.EvalSymlinks(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nearestExisting(filepath.Dir(path))
+	}
+	return resolved, err
+}
+
+// findMount returns the innermost mount that contains dir. A later mount hides an earlier one at the same place.
+func findMount(mounts, dir string) (mountPoint, fileSystem string) {
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+
+	mountPoint = "/"
+	for line := range strings.Lines(mounts) {
+		fields := strings.Split(line, " ")
+		if len(fields) < 3 {
+			continue
+		}
+
+		candidate := unescape.Replace(fields[1])
+		if strings.HasPrefix(dir+"/", candidate+"/") && len(candidate) >= len(mountPoint) {
+			mountPoint = candidate
+			fileSystem = fields[2]
+		}
+	}
+
+	return mountPoint, fileSystem
+}

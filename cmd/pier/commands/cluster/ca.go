@@ -1,0 +1,32 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+	"pier/cmd/pier/commands/setup"
+)
+
+// newCA returns the `pier cluster ca` command.
+func newCA() *cobra.Command {
+	s := &cli.Session{}
+
+	cmd := &cobra.Command{
+		Use:     "ca",
+		Short:   "Print the registry's CA certificate (--tls auto)",
+		Example: "  pier cluster ca > registry-ca.crt",
+		Args:    cobra.NoArgs,
+		RunE: cli.RunQuery(s, client.GetCA, func(w io.Writer, ca client.CA) {
+			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
+		}),
+	}
+	s.AddFlags(cmd)
+	cmd.AddCommand(setup.NewCAInstall())
+
+	return cmd
+}

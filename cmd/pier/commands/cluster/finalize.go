@@ -1,0 +1,38 @@
+package cluster
+
+import (
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newFinalize(s *cli.Session) *cobra.Command {
+	return s.AsksAbout(finalization, &cobra.Command{
+		Use:   "finalize",
+		Short: "Finish an upgrade, so that its new features can be used",
+		Long: "Until an upgrade is finalized, you can restart the nodes with the previous version. The cluster\n" +
+			"finalizes an upgrade by itself after all nodes have run the new version for seven days.",
+		Example: "  pier cluster finalize",
+		Args:    cobra.NoArgs,
+		RunE: cli.RunAction(s, client.FinalizeUpgrade, func([]string) (client.None, string) {
+			return client.None{}, "the upgrade is finalized"
+		}),
+	})
+}
+
+// finalization describes `pier cluster finalize`. Scripts need no --yes, because the command only brings forward a step
+// that the cluster would take by itself.
+func finalization(s *cli.Session, _ []string) (cli.Effect, error) {
+	status, err := cli.Call(s, client.GetStatus, client.None{})
+	if err != nil || status.Upgrade == nil {
+		return cli.Effect{Summary: "no upgrade is waiting to be finalized"}, err
+	}
+
+	return cli.Effect{
+		Summary: "the previous version would no longer open the nodes' data, or restore new backups\n" +
+			"backup jobs that still run the previous version would fail, so upgrade their pier command first",
+		Question:       cli.AskToContinue,
+		OnlyAtTerminal: true,
+	}, nil
+}

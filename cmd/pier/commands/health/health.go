@@ -1,0 +1,44 @@
+// Package health implements `pier health`, which probes a node.
+package health
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/cli"
+)
+
+// New returns the `pier health` command.
+func New() *cobra.Command {
+	s := &cli.Session{}
+	var push bool
+
+	cmd := &cobra.Command{
+		Use:   "health",
+		Short: "Check whether a node can serve pulls",
+		Long: "With --push, the node must also accept pushes.\n\n" +
+			"The exit code is 0 if the node is ready, and 1 if not.",
+		Example: "  pier health\n  pier health --push --data-dir /data",
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return checkHealth(s, push)
+		},
+	}
+	s.AddFlags(cmd)
+	cmd.Flags().BoolVar(&push, "push", false, "also check that the node accepts pushes")
+
+	return cmd
+}
+
+func checkHealth(s *cli.Session, push bool) error {
+	ctx, cancel := context.WithTimeout(s.Context(), 5*time.Second)
+	defer cancel()
+
+	if err := s.Client().Health(ctx, push); err != nil {
+		return err
+	}
+
+	return s.Show(map[string]bool{"ready": true}, "ready")
+}

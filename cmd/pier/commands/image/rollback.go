@@ -1,0 +1,146 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newRollback(s *cli.Session) *cobra.Command {
+	var to string
+	var waiting scanWait
+
+	cmd := &cobra.Command{
+		Use:   "rollback REPOSITORY:TAG",
+		Short: "Roll a tag back to an earlier image",
+		Long: "Without --to, the tag returns to its previous image, and each further rollback goes one step further\n" +
+			"back. Rolling back a deleted tag restores it.\n\n" +
+			"Pier remembers the last 100 changes of a tag, and older ones for as long as they can be undone. If\n" +
+			"you give --to a digest, it can be that of any image in the repository or its trash.",
+		Example: "  pier image rollback team/app:latest\n  pier image rollback team/app:latest --to '2026-12-01 17:40'",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return rollBack(s, args[0], to, waiting)
+		},
+	}
+	cmd.Flags().StringVar(&to, "to", "",
+		"image to return to: its digest, another of its tags, or a time such as '2026-12-01 17:40' or 2026-12-01")
+	waiting.addFlags(cmd)
+
+	return cmd
+}
+
+func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
+	img, err := cli.ParseTag(arg)
+	if err != nil {
+		return err
+	}
+
+	target, err := rollbackTarget(s, img, to)
+	if err != nil {
+		return err
+	}
+
+	outcome := fmt.Sprintf("%s is %s now", img, cli.ShortDigest(target.Digest))
+	if !target.Time.IsZero() {
+		outcome = fmt.Sprintf("%s is %s again, as of %s", img, cli.ShortDigest(target.Digest), cli.FormatTime(target.Time))
+	}
+
+	request := client.SetTagsRequest{
+		Repository: img.Repo,
+		Digest:     target.Digest,
+		Tags:       []string{img.Tag},
+		Replace:    true,
+	}
+	return waiting.setTags(s, request, outcome)
+}
+
+// rollbackTarget returns the entry of the tag's history to roll back to. If --to names an image that isn't in the
+// history, only the Digest of the result is set.
+func rollbackTarget(s *cli.Session, img cli.Image, to string) (client.Move, error) {
+	history, err := cli.Call(s, client.TagHistory, client.TagRequest{Repository: img.Repo, Tag: img.Tag})
+	if err != nil {
+		return client.Move{}, err
+	}
+
+	move, historyErr := chooseMove(history, to)
+	if historyErr == nil || to == "" {
+		return move, historyErr
+	}
+
+	// The repository may still have an image with that digest, although the tag's history doesn't mention it.
+	digest, err := cli.Call(s, client.CompleteDigest, client.DigestRequest{Repository: img.Repo, Digest: to})
+	if err != nil {
+		return client.Move{}, historyErr
+	}
+
+	return client.Move{Digest: digest}, nil
+}
+
+// chooseMove returns the history entry that --to selects. Without --to, the result is the entry for the tag's previous
+// image. moves is the tag's history, newest first. chooseMove fails if there is no such entry, or if the entry's image
+// was removed.
+func chooseMove(moves []client.Move, to string) (client.Move, error) {
+	i := findMove(moves, to)
+
+	switch {
+	case i < 0 && to == "":
+		return client.Move{}, errors.New("the tag has had no other image before this one; " +
+			"`pier image history` lists its images, and --to chooses one")
+	case i < 0:
+		return client.Move{}, fmt.Errorf("the tag had no image that matches %s; "+
+			"`pier image history` lists its earlier images",
+			to)
+	case moves[i].Gone:
+		return client.Move{}, fmt.Errorf("image %s is gone permanently; "+
+			"`pier image history` shows which images can be restored",
+			cli.ShortDigest(moves[i].Digest))
+	}
+
+	return moves[i], nil
+}
+
+// findMove returns the index of the newest history entry that --to selects, or -1. It tries the value first as another
+// tag of the image, then as a time, and finally as a digest.
+func findMove(moves []client.Move, to string) int {
+	if to == "" {
+		return client.PreviousMove(moves)
+	}
+
+	byTag := slices.IndexFunc(moves, func(m client.Move) bool { return slices.Contains(m.Tags, to) })
+	if byTag >= 0 {
+		return byTag
+	}
+
+	if at, isTime := parseMoment(to); isTime {
+		return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && !m.Time.After(at) })
+	}
+
+	return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && cli.HasDigest(m.Digest, to) })
+}
+
+// parseMoment parses a local date, with or without hours and minutes, and returns the end of that minute or day. It
+// also accepts an exact RFC 3339 time, as the JSON output prints it.
+func parseMoment(text string) (time.Time, bool) {
+	for _, layout := range []string{"2006-01-02 15:04", cli.TimeLayout} {
+		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
+			return t.Add(time.Minute), true
+		}
+	}
+
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
+		return t, true
+	}
+
+	if t, err := time.ParseInLocation(time.DateOnly, text, time.Local); err == nil {
+		return t.AddDate(0, 0, 1), true
+	}
+
+	return time.Time{}, false
+}

@@ -1,0 +1,32 @@
+package namespace
+
+import (
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newRemove(s *cli.Session) *cobra.Command {
+	return s.AsksAbout(namespaceRemoval, &cobra.Command{
+		Use:   "rm NAME",
+		Short: "Remove a namespace with its credentials and rules",
+		Long: "The command removes the grants, trust rules, robots, webhooks, policies and signers within NAME/**,\n" +
+			"including those of nested namespaces. It refuses while repositories remain, even in the trash. If it is\n" +
+			"interrupted, run it again.",
+		Example: "  pier namespace rm payments --dry-run",
+		Args:    cobra.ExactArgs(1),
+		RunE: cli.RunAction(s, client.RemoveNamespace, func(args []string) (client.NameRequest, string) {
+			return client.NameRequest{Name: args[0]}, "removed the namespace " + args[0]
+		}),
+	})
+}
+
+func namespaceRemoval(s *cli.Session, args []string) (cli.Effect, error) {
+	entries, err := cli.Call(s, client.PreviewNamespaceRemoval, client.NameRequest{Name: args[0]})
+	return cli.Effect{
+		Details:  entries,
+		Summary:  "the namespace " + args[0] + " would be removed with these entries, and any in-use lists of its robots",
+		Question: cli.AskToRemove,
+	}, err
+}

@@ -1,0 +1,33 @@
+// Package repo implements `pier repo`, which lists, describes, renames and deletes repositories.
+package repo
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+// New returns the `pier repo` command.
+func New() *cobra.Command {
+	s := &cli.Session{}
+
+	return s.Group("repo", "List, describe, rename and delete repositories",
+		"  pier repo ls 'team/**'\n  pier repo rm team/old",
+		newList(s), newRemove(s), newRename(s), newSet(s), newReadme(s))
+}
+
+// findRepository returns the repository with the given name, which must not be a pattern.
+func findRepository(s *cli.Session, name string) (client.Repository, error) {
+	repos, err := s.Repositories(name, false)
+	if err != nil {
+		return client.Repository{}, err
+	}
+	if len(repos) != 1 {
+		return client.Repository{}, fmt.Errorf("there is no repository %s; `pier repo ls` lists the repositories", name)
+	}
+
+	return repos[0], nil
+}

@@ -1,0 +1,30 @@
+package robot
+
+import (
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newExtend(s *cli.Session) *cobra.Command {
+	var ttl string
+
+	cmd := &cobra.Command{
+		Use:     "extend NAME",
+		Short:   "Change when a robot expires, without changing its secret",
+		Long:    "You can also extend a robot that has already expired.",
+		Example: "  pier robot extend ci --expires 90d\n  pier robot extend ci --expires never",
+		Args:    cobra.ExactArgs(1),
+		RunE: cli.RunAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+			change := client.PrincipalChange{Name: args[0], TTL: &ttl}
+			if ttl == "never" {
+				return change, change.Name + " never expires"
+			}
+			return change, change.Name + " expires in " + ttl
+		}),
+	}
+	cmd.Flags().StringVar(&ttl, "expires", "90d", "new lifetime, counted from now, such as 12h, 365d or never")
+
+	return cmd
+}

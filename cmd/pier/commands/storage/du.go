@@ -1,0 +1,48 @@
+package storage
+
+import (
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"pier/cmd/pier/cli"
+	"pier/cmd/pier/commands/repo"
+)
+
+// newDu returns the `pier storage du` command.
+func newDu() *cobra.Command {
+	s := &cli.Session{}
+
+	cmd := &cobra.Command{
+		Use:   "du [PATTERN]",
+		Short: "Show the disk usage of each repository",
+		Long: "The largest repositories come first.\n\n" +
+			"  SIZE         A shared layer counts in each repository, although a disk stores it only once.\n" +
+			"  RECLAIMABLE  The size of untagged images, such as deleted and replaced ones. Garbage collection\n" +
+			"               frees it once they can no longer be restored. `pier storage gc --now` frees it immediately.\n" +
+			"  PULLED       The time of the last pull, accurate to ten minutes.",
+		Example: "  pier storage du\n  pier storage du 'team/**' -o json",
+		Args:    cobra.MaximumNArgs(1),
+		RunE:    s.Bind(showDiskUsage),
+	}
+	s.AddFlags(cmd)
+
+	return cmd
+}
+
+func showDiskUsage(s *cli.Session, args []string) error {
+	repos, err := s.BrowseRepositories(cli.OptionalArg(args), true)
+	if err != nil {
+		return err
+	}
+
+	slices.SortStableFunc(repos, repo.Orders["size"])
+	return s.Print(repos, func(w io.Writer) {
+		cli.Header(w, "REPOSITORY\tTAGS\tSIZE\tRECLAIMABLE\tPUSHED\tPULLED", "TAGS", "PUSHED", "PULLED")
+		for _, r := range repos {
+			cli.Row(w, r.Name, repo.ImageTags(r), cli.FormatSize(r.Bytes), cli.FormatSize(r.Reclaimable),
+				cli.Ago(r.Pushed), cli.Ago(r.Pulled))
+		}
+	})
+}

@@ -1,0 +1,61 @@
+// Package trash implements `pier trash`, which lists and restores deleted images.
+package trash
+
+import (
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+// New returns the `pier trash` command.
+func New() *cobra.Command {
+	s := &cli.Session{Completions: cli.Completions{"IMAGE": trashNames}}
+	return s.Group("trash", "List and restore deleted images", "  pier trash ls\n  pier trash restore team/app:1.2",
+		newList(s), newRestore(s), newEmpty(s))
+}
+
+// Fetch returns what was deleted in the repositories that match wanted.repo, or in all of them if that is empty.
+// It stops after the page that brings the result to more than limit entries. The node is asked only for the wanted tag
+// or digest, but the result may contain other entries too.
+func Fetch(s *cli.Session, wanted cli.Image, limit int) ([]client.Deleted, error) {
+	all := []client.Deleted{}
+	request := client.ListRequest{Pattern: wanted.Repo, Tag: wanted.Tag, Digest: wanted.Digest}
+
+	for page, err := range cli.NarrowedPages(s, client.ListTrash, request, cli.NextTrash) {
+		if err != nil {
+			return nil, err
+		}
+
+		all = append(all, page.Deleted...)
+		if len(all) > limit {
+			break
+		}
+	}
+
+	return all, nil
+}
+
+// deletedImage returns the name under which an entry of the trash is listed and restored.
+func deletedImage(entry client.Deleted) cli.Image {
+	return cli.Image{Repo: entry.Repository, Tag: entry.Tag, Digest: entry.Digest}
+}
+
+// deletedNames returns the names under which entries of the trash are listed.
+func deletedNames(trash []client.Deleted) []string {
+	names := make([]string, len(trash))
+	for i, entry := range trash {
+		names[i] = deletedImage(entry).String()
+	}
+
+	return names
+}
+
+func trashNames(s *cli.Session, _ string) (names []string) {
+	trash, _ := Fetch(s, cli.Image{}, cli.MaxCompletedTags)
+	for _, entry := range trash {
+		names = append(names, deletedImage(entry).String())
+	}
+
+	return names
+}

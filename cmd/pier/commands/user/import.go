@@ -1,0 +1,99 @@
+package user
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newImport(s *cli.Session) *cobra.Command {
+	var file string
+	var groups []string
+
+	cmd := &cobra.Command{
+		Use:     "import --htpasswd FILE",
+		Short:   "Add the users of an htpasswd file (bcrypt)",
+		Example: "  pier user import --htpasswd /etc/registry/htpasswd --group dev",
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return importUsers(s, file, groups)
+		},
+	}
+	cmd.Flags().StringVar(&file, "htpasswd", "", "`FILE` with lines of NAME:HASH, as written by htpasswd -B")
+	cmd.Flags().StringSliceVar(&groups, "group", nil, "group to add all imported users to; repeatable")
+
+	return cmd
+}
+
+// importUsers adds the users in an htpasswd file. It continues after an invalid line, and returns the errors of all
+// such lines at the end. Any other error, such as an unreachable node, ends the import.
+func importUsers(s *cli.Session, file string, groups []string) error {
+	if file == "" {
+		return cli.UsageError("add --htpasswd with the file to import")
+	}
+
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+
+	var failed []error
+	added := 0
+	for n, line := range strings.Split(string(data), "\n") {
+		text := strings.TrimSpace(line)
+		if text == "" || strings.HasPrefix(text, "#") {
+			continue
+		}
+
+		err := importUser(s, text, groups)
+		if err == nil {
+			added++
+			continue
+		}
+
+		if !isBadEntry(err) {
+			failed = append(failed, fmt.Errorf("the import stopped at line %d: %w", n+1, err))
+			break
+		}
+		failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
+	}
+
+	if err := s.Show(map[string]int{"added": added}, "added %s", cli.Counted(added, "user")); err != nil {
+		return err
+	}
+
+	return errors.Join(failed...)
+}
+
+var errNotHtpasswd = errors.New("not an htpasswd entry; want NAME:HASH")
+
+// isBadEntry reports whether an error from importUser concerns only that line, so that the next line may succeed.
+func isBadEntry(err error) bool {
+	if refusal, ok := errors.AsType[*client.Error](err); ok {
+		return refusal.Status == http.StatusBadRequest || refusal.Status == http.StatusConflict
+	}
+
+	return errors.Is(err, errNotHtpasswd)
+}
+
+// importUser adds the user in one line of an htpasswd file.
+func importUser(s *cli.Session, line string, groups []string) error {
+	name, hash, ok := strings.Cut(line, ":")
+	if !ok {
+		return errNotHtpasswd
+	}
+
+	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}
+	if _, err := cli.Call(s, client.AddUser, request); err != nil {
+		return fmt.Errorf("%.40q: %w", name, err)
+	}
+
+	return nil
+}

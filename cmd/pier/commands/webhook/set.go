@@ -1,0 +1,41 @@
+package webhook
+
+import (
+	"github.com/spf13/cobra"
+
+	"pier/api/client"
+	"pier/cmd/pier/cli"
+)
+
+func newSet(s *cli.Session) *cobra.Command {
+	var request client.WebhookRequest
+
+	cmd := &cobra.Command{
+		Use:   "set NAME [URL]",
+		Short: "Change the settings of a webhook",
+		Long: "Settings that you leave out keep their values. An empty value, as in --tag '', restores the default.\n" +
+			"The change loses no events, and a failing webhook is retried immediately.",
+		Example: "  pier webhook set argo --repository 'team/**,shop/**'",
+		Args:    cobra.RangeArgs(1, 2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return setWebhook(s, args, request)
+		},
+	}
+	addWebhookFlags(cmd, &request)
+
+	return cmd
+}
+
+func setWebhook(s *cli.Session, args []string, request client.WebhookRequest) error {
+	if err := readWebhookArgs(args, &request); err != nil {
+		return err
+	}
+
+	noChange := client.WebhookRequest{Name: request.Name}
+	if request == noChange {
+		return cli.UsageError("name a setting to change%s", cli.SeeHelp)
+	}
+
+	_, err := cli.CallAndPrint(s, client.SetWebhook, request, cli.PrintLine("changed "+request.Name))
+	return err
+}
