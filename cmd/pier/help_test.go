@@ -7,7 +7,10 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/spf13/cobra"
+
 	"pier/cmd/pier/cli"
+	"pier/cmd/pier/commands/serve"
 )
 
 func TestFirstHelpPageFitsOneScreen(t *testing.T) {
@@ -42,10 +45,23 @@ func TestEveryHelpPageFitsTheTerminalAndKeepsItsWords(t *testing.T) {
 		}
 
 		cmd.InitDefaultHelpFlag()
-		if !slices.Equal(wordsOf(page), wordsOf(cmd.Long+" "+cmd.UsageString())) {
+		if !slices.Equal(wordsOf(page), wordsOf(cmd.Long+" "+unwrappedUsage(cmd))) {
 			t.Errorf("wrapping has changed the words in the help of `%s`:\n%s", cmd.CommandPath(), page)
 		}
 	}
+}
+
+// unwrappedUsage returns what cobra and pflag would print after a command's description.
+func unwrappedUsage(cmd *cobra.Command) string {
+	if cmd.CommandPath() != "pier serve" {
+		return cmd.UsageString()
+	}
+
+	parts := []string{"Usage:", cmd.UseLine(), "Examples:", cmd.Example}
+	for _, section := range serve.FlagSections(cmd) {
+		parts = append(parts, section.Title+":", section.Flags.FlagUsages())
+	}
+	return strings.Join(parts, "\n")
 }
 
 func TestWrapKeepsTheShapeOfItemsAndCommands(t *testing.T) {

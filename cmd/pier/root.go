@@ -1,8 +1,6 @@
 package main
 
 import (
-	"strings"
-
 	"github.com/spf13/cobra"
 
 	"pier/cmd/pier/cli"
@@ -52,9 +50,6 @@ func newRoot() *cobra.Command {
 	root.SetFlagErrorFunc(cli.FlagError)
 	root.SetHelpFunc(cli.PrintHelp)
 	root.SetVersionTemplate("pier {{.Version}}\n")
-
-	// Cobra 1.10 would leave space for the longest name, even if that command is hidden.
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".NamePadding", "11"))
 
 	addGroup(root, "Get started:",
 		dev.New(), initcmd.New(), serve.New(), setup.New(), auth.New())

@@ -4,7 +4,6 @@ package serve
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -38,7 +37,7 @@ func New() *cobra.Command {
 	}
 
 	config.AddFlags(cmd.Flags())
-	cmd.SetUsageFunc(serveUsage)
+	cmd.SetHelpFunc(func(*cobra.Command, []string) { cli.PrintHelpWithFlags(cmd, FlagSections(cmd)) })
 	cli.CompleteFlag(cmd, "log-format", "text", "json")
 	cli.CompleteFlag(cmd, "log-level", "debug", "info", "warn", "error")
 	cli.CompleteFlag(cmd, "tls", "auto", "acme")
@@ -77,10 +76,9 @@ func hasControllingTerminal() bool {
 	return true
 }
 
-// serveUsage prints the usage of `pier serve`, with its many flags grouped into sections.
-func serveUsage(cmd *cobra.Command) error {
-	out := cmd.OutOrStderr()
-	fmt.Fprintf(out, "Usage:\n  %s\n\nExamples:\n%s\n", cmd.UseLine(), cmd.Example)
+// FlagSections groups the many flags of `pier serve` for its help.
+func FlagSections(cmd *cobra.Command) []cli.FlagSection {
+	var sections []cli.FlagSection
 
 	defaults := config.Default()
 	for i, section := range defaults.Sections() {
@@ -93,10 +91,10 @@ func serveUsage(cmd *cobra.Command) error {
 			flags.AddFlag(cmd.Flags().Lookup(config.FileFlag))
 		}
 
-		fmt.Fprintf(out, "\n%s:\n%s", section.Title, flags.FlagUsages())
+		sections = append(sections, cli.FlagSection{Title: section.Title, Flags: flags})
 	}
 
-	return nil
+	return sections
 }
 
 // serve runs a node until ctx is canceled or the node stops. If the node returns node.ErrRestart, serve starts it
