@@ -1,6 +1,7 @@
-// Package accounts implements the rules for users, robots, groups, grants, trust rules and namespaces: which names and
-// lifetimes are allowed, how many of each a team may have, who may change what, and what a former owner leaves behind.
-// Start reading at [Accounts.AddRobot], which applies most of them.
+// Package accounts implements the rules for users, robots, groups, grants, identity providers, trust rules and
+// namespaces: which names and lifetimes are allowed, how many of each a team may have, who may change what, whose
+// logins a change revokes, and what a former owner leaves behind. Start reading at [Accounts.AddRobot], which applies
+// most of them.
 //
 // The package knows nothing about HTTP. Its caller authorizes a request first, and passes the result as a [Session].
 // A request that breaks a rule results in an *images.RequestError, whose message is meant for the user. The other
