@@ -40,6 +40,7 @@ func TestSleepAndSkipRulesFindViolations(t *testing.T) {
 	tests := []struct{ name, file, text string }{
 		{"sleep in a test", "a/a_test.go", `package a; import zzz "time"; func f() { zzz.Sleep(1) }`},
 		{"sleep in a test helper", "test/kit/harness/a.go", `package a; import "time"; func f() { time.Sleep(1) }`},
+		{"hidden skip", "a/a_test.go", `package a; func f() { synctest.Test(t, func(t *testing.T) { tier.Full(t) }) }`},
 		// This skips nothing. It is the source text in which the rule must find a skip.
 		{"skip", "a/a_test.go", `package a; func TestA(t *testing.T) { t.Skip() }`}, // This text is never run.
 	}

@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -200,8 +201,12 @@ func testViolations(all []source) []string {
 			}
 		}
 
-		if path.Dir(s.path) == "test/kit/tier" {
-			continue // CI runs the full tier, in which this package skips nothing.
+		for _, line := range hiddenSkips(s) {
+			violations = append(violations, line+": synctest.Test reports a skipped test as passed; use bubble.Test")
+		}
+
+		if dir := path.Dir(s.path); dir == "test/kit/tier" || dir == "test/kit/bubble" {
+			continue // CI runs the full tier, in which these packages skip nothing.
 		}
 		for _, line := range s.uses([]string{"t", "b", "f", "tb"}, "Skip", "Skipf", "SkipNow") {
 			violations = append(violations, line+": a test must not skip itself; use tier.Full or a build tag")
@@ -209,6 +214,28 @@ func testViolations(all []source) []string {
 	}
 
 	return violations
+}
+
+// hiddenSkips returns the "path:line" of each call of tier.Full inside synctest.Test.
+func hiddenSkips(s source) []string {
+	var lines []string
+	for _, bubble := range callsOf(s.file, "synctest.Test") {
+		for _, skip := range callsOf(bubble, "tier.Full") {
+			lines = append(lines, s.line(skip.Pos()))
+		}
+	}
+	return lines
+}
+
+// callsOf returns the calls of a function, such as "tier.Full", in a piece of code.
+func callsOf(code ast.Node, function string) []*ast.CallExpr {
+	var calls []*ast.CallExpr
+	for node := range ast.Preorder(code) {
+		if call, ok := node.(*ast.CallExpr); ok && types.ExprString(call.Fun) == function {
+			calls = append(calls, call)
+		}
+	}
+	return calls
 }
 
 // usesBubbles reports whether a file has tests that run on the fake clock, where sleeping is harmless.

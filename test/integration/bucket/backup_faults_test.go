@@ -277,7 +277,10 @@ func (s *backupSite) failEachRequest(f fault, command, check func(dir string) er
 		if tier.IsLong() || i%3 == 0 {
 			kinds = append(kinds, true)
 		}
-		if !tier.IsFull() && i%6 != 3 {
+
+		// The quick tier samples every sixth request, and at least one.
+		isSampled := i%6 == min(3, len(requests)-1)
+		if !tier.IsFull() && !isSampled {
 			continue
 		}
 

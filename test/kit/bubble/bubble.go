@@ -29,7 +29,10 @@ func Run(t *testing.T, name string, f func(*testing.T)) {
 func Serial(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 
+	isSkipped := false
 	synctest.Test(t, func(t *testing.T) {
+		defer func() { isSkipped = t.Skipped() }()
+
 		// The fake clock starts in 2000, but Pier's CA certificates are only valid from 2020.
 		start := time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
 		time.Sleep(time.Until(start))
@@ -37,4 +40,9 @@ func Serial(t *testing.T, f func(*testing.T)) {
 		t.Cleanup(func() { time.Sleep(gracePeriod) })
 		f(t)
 	})
+
+	// In Go 1.26, synctest.Test passes a failure on to the outer test, but reports a skipped test as passed.
+	if isSkipped {
+		t.SkipNow()
+	}
 }
