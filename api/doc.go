@@ -6,6 +6,10 @@
 // (connections.go), the tracking middleware (middleware.go) and the concurrency limits (request_limit.go).
 //
 // The handlers are in subpackages: registry serves /v2, admin serves /api/v1, and ui serves the web pages. All three
-// use package httpguard for authorization. Package request tracks each request, apierr turns errors into responses, and
-// audit writes the audit log.
+// use package access/httpguard for authorization. Package request tracks each request, apierr turns errors into
+// responses, and audit writes the audit log.
+//
+// The directory also holds packages that aren't handlers. Those in access have the rules for permissions and accounts,
+// and talk to identity providers. Package certs provides TLS certificates, and history keeps statistics. Package client
+// declares and calls the admin API, and backup uses it to write backups, which it also verifies and restores.
 package api

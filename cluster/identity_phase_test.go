@@ -29,7 +29,8 @@ func TestIdentityPhaseTransitions(t *testing.T) {
 				t.Errorf("phase %s after the event %s = %s, want %s", p, e, got, strings.Fields(want[e])[i])
 			}
 
-			// An outdated node that keeps its ID may vote again only after it has caught up (promise P10).
+			// An outdated node that keeps its ID may vote again only after it has caught up, so that it can't help
+			// elect a leader that lacks acknowledged pushes.
 			newID := e == eventReset || e == eventDissolved
 			if next := p.after(e); p == phaseOutdated && next != p && next != phaseLeft && e != eventCaughtUp && !newID {
 				t.Errorf("the event %s ended the outdated phase, want the node to stay outdated until it has caught up", e)

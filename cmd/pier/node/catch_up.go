@@ -13,7 +13,8 @@ import (
 	"pier/internal/wait"
 )
 
-// This file decides when automation may stop the next node, which /readyz?for=restart reports (promise P30).
+// This file decides when automation may stop the next node, which /readyz?for=restart reports. Pier promises that
+// restarting or replacing one node at a time loses no image.
 //
 // A node is ready once it has caught up, however long that takes. Kubernetes also routes clients by that probe, so
 // there is one exception: a node stands in if it finds no majority, or another node is catching up too.

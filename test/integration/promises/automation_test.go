@@ -17,7 +17,7 @@ import (
 	"pier/test/kit/tier"
 )
 
-// These tests cover what automation relies on: the restart probe (P30), and the order in which a node stops.
+// These tests cover what automation relies on: the restart probe, and the order in which a node stops.
 
 // crawl is a flag that slows replication, so that a node needs several minutes for a few large layers.
 const crawl = " --replication-rate=4KiB"

@@ -14,7 +14,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// These tests replace machines with ones that have other addresses, as an autoscaling group does (P30).
+// These tests replace machines with ones that have other addresses, as an autoscaling group does. No image may be
+// lost.
 
 func startMachine(c *harness.Cluster, flags string) *harness.Node {
 	x := c.Add()

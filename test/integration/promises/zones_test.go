@@ -132,7 +132,7 @@ func imageAtRisk(zone []*harness.Node) harness.Image {
 	}
 }
 
-// P21: an acknowledged push survives the loss of any zone, disks included.
+// An acknowledged push survives the loss of any zone, disks included.
 func TestPushSurvivesTheLossOfItsZone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		// The other zones are slow, so that replicas within zone a would be complete first.
