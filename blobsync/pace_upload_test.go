@@ -33,8 +33,6 @@ func TestUploadIsThrottledWhenReplicationFallsBehind(t *testing.T) {
 }
 
 func TestOneSlowOrSilentPeerDoesNotThrottleAnUpload(t *testing.T) {
-	tier.Full(t)
-
 	for name, impair := range map[string]func(*testNode){
 		"slow":   func(x *testNode) { x.fetches.limit.SetLimit(pacedRate / 2) },
 		"silent": func(x *testNode) { x.abortRequestsTo("uploads") },

@@ -183,6 +183,33 @@ func TestTagsAndRepositoriesAreListedInPages(t *testing.T) {
 	}
 }
 
+func TestPageOfTagsAllocatesNoMoreInALargeRepository(t *testing.T) {
+	allocationsAmong := func(total int) float64 {
+		s := open(t, filepath.Join(t.TempDir(), "s"))
+		must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
+
+		var tags []oci.Tag
+		for i := range total {
+			tags = append(tags, oci.Tag(fmt.Sprint("v", i)))
+		}
+		for batch := range slices.Chunk(tags, 50) {
+			must(t, s, image("a", []digest.Digest{blobDigest(0)}, "", batch...))
+		}
+
+		return testing.AllocsPerRun(100, func() {
+			if page, _, err := s.Tags("a", "v2", 10); err != nil || len(page) != 10 {
+				t.Fatalf("page of tags = %v, %v; want ten tags", page, err)
+			}
+		})
+	}
+
+	// The larger tree is deeper, which costs a few allocations.
+	small, large := allocationsAmong(50), allocationsAmong(1000)
+	if large > 2*small {
+		t.Errorf("a page takes %.0f allocations among 1,000 tags, want about the %.0f among 50", large, small)
+	}
+}
+
 func TestReferrersComeFromSubjectsAndFallbackTags(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})

@@ -38,7 +38,6 @@ const (
 // with valid and hostile arguments. Nothing outside the namespace may change or become readable. Set SEED to try
 // another sequence. A seed doesn't fix digests and secrets, so a failure may take several runs to recur.
 func TestOwnerCannotEscape(t *testing.T) {
-	tier.Full(t)
 	attemptEscapes(t, (*escape).run)
 }
 

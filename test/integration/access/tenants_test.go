@@ -119,8 +119,6 @@ func TestExistingPatternsOverTheCostLimitKeepWorking(t *testing.T) {
 }
 
 func TestOwnersCannotRemoveTagsThatOthersMadeImmutable(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		wantCall(g, 200, g.root, client.SetPolicy, client.Policy{Pattern: "**", Immutable: []string{"v*"}})
@@ -156,8 +154,6 @@ func TestOwnersCannotRemoveTagsThatOthersMadeImmutable(t *testing.T) {
 }
 
 func TestOwnersCannotLiftSignatureRules(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
 		wantCall(g, 200, g.root, client.AddSigner, client.Signer{Name: "release", Keys: []string{cosign.NewKey().Public()}})

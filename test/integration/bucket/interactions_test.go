@@ -144,8 +144,6 @@ func TestMirroredImageOutlivesItsUpstreamInTheBucket(t *testing.T) {
 }
 
 func TestRestoreKeepsAllPushesFromBeforeTheLastSync(t *testing.T) {
-	tier.Full(t)
-
 	withColdImage(t, 1, func(t *testing.T, s *site, _ harness.Image) {
 		acknowledged := make(chan harness.Image, 1000)
 

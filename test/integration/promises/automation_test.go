@@ -122,8 +122,6 @@ func TestRestartedNodeDoesNotWaitForASlowSite(t *testing.T) {
 }
 
 func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		c, image := harness.StartWithImage(t, 3)
 		awaitRestartProbes(c, time.Minute, c.Nodes...)

@@ -14,7 +14,6 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
-	"pier/test/kit/tier"
 )
 
 // breakUploads makes each upload to a node's disk fail, until the returned function is called.
@@ -77,8 +76,6 @@ func TestNodeWithAReadOnlyDiskStillServesPulls(t *testing.T) {
 
 // A node that can't follow the log lets the leader answer, so it neither serves an old tag nor misses a new image.
 func TestNodeThatLagsServesCurrentTags(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		x := c.Leader()

@@ -11,14 +11,11 @@ import (
 
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
-	"pier/test/kit/tier"
 )
 
 // The leader hangs, as after SIGSTOP, while the others elect a new one and accept a push. The hung node never serves
 // the old image as the current one, neither while it hangs nor afterwards.
 func TestHungLeaderServesNothingStale(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		hung := c.Leader()

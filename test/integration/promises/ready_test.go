@@ -10,14 +10,11 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
-	"pier/test/kit/tier"
 )
 
 // A node that receives the leader's heartbeats but can't send to any node must fail its push readiness probe,
 // because a push through it would fail.
 func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "", "--voter=false")
 		x := c.Nodes[3]

@@ -16,8 +16,6 @@ import (
 )
 
 func TestSecondDrainIsRefused(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		first := c.Nodes[0]
@@ -64,8 +62,6 @@ func TestOnlyOneOfThreeConcurrentDrainsIsApproved(t *testing.T) {
 }
 
 func TestFullDiskMakesAStopUnsafe(t *testing.T) {
-	tier.Full(t)
-
 	bubble.Test(t, func(t *testing.T) {
 		c, _ := harness.StartWithImage(t, 3)
 		c.Nodes[2].Disk.Fill(0)

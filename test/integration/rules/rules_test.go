@@ -30,7 +30,7 @@ func TestTableCoversEveryRuleAndPath(t *testing.T) {
 func TestEveryRuleHoldsOnEveryPath(t *testing.T) {
 	for _, r := range table {
 		bubble.Run(t, r.name, func(t *testing.T) {
-			if r.name != "signatures" {
+			if r.name != "permissions" && r.name != "signatures" {
 				tier.Full(t)
 			}
 

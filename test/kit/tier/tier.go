@@ -19,7 +19,7 @@ import (
 )
 
 // Full leaves a test or a subtest out of the quick tier. Call it first, and only if a quick test covers the ordinary
-// case of the same feature.
+// case of the same feature. If all subtests would call it, call it in their parent, which would otherwise print PASS.
 func Full(t *testing.T) {
 	t.Helper()
 
