@@ -100,7 +100,7 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 
 		for i := range downloadLimitForPulls {
 			b := saved(i)
-			go func() { _, _ = x.Open(t.Context(), b, false) }()
+			go func() { _, _ = x.Open(t.Context(), b, WantWhole(b)) }()
 		}
 		wait.Until(t, 30*time.Second, "as many downloads as clients may start", func() error {
 			if n := downloads(); n < downloadLimitForPulls {
@@ -115,10 +115,11 @@ func TestDownloadsFromTheSourceAreBounded(t *testing.T) {
 		for i := range 400 {
 			time.Sleep(time.Microsecond) // The limit is only approximate for simultaneous requests.
 			b := saved(downloadLimitForPulls + i)
+			wants := []Want{WantParts(), WantWhole(b)}
 			clients.Go(func() {
 				if i%3 == 0 {
 					x.Reachable(ctx, b)
-				} else if _, err := x.Open(ctx, b, i%3 == 1); err == nil {
+				} else if _, err := x.Open(ctx, b, wants[i%3-1]); err == nil {
 					t.Error("Open succeeded although the backup never responds, want an error")
 				}
 			})

@@ -22,7 +22,7 @@ import (
 )
 
 // Bucket is an object store that takes blobs over from the disks. Package images/bucket implements it, and its
-// DESIGN.md explains the numbered rules. Only Open, Probe and Suspect send requests.
+// DESIGN.md explains the numbered rules. Only Open, Download, Probe and Suspect send requests.
 type Bucket interface {
 	Mode() model.BucketMode
 	// ObjectState returns the zero value if the state can't be read.
@@ -35,13 +35,15 @@ type Bucket interface {
 	Suspect(ctx context.Context, d digest.Digest)
 
 	// Open reads a blob's object, and yields only verified bytes. If the bucket fails, the errors of Open and of the
-	// result match model.ErrBucket. A download reads ahead to the end, and other readers only as far as Part asks.
-	Open(ctx context.Context, d digest.Digest, isDownload bool) (Content, error)
+	// result match model.ErrBucket. The result can read any part, but reads ahead only within wanted.
+	Open(ctx context.Context, d digest.Digest, wanted Range) (Content, error)
+	// Download is like Open, for a caller that is certain to read on to the end of the object.
+	Download(ctx context.Context, d digest.Digest) (Content, error)
 	// Probe reads the last byte of a blob's object.
 	Probe(ctx context.Context, d digest.Digest) error
 }
 
-// noBucket is the default for Config.Bucket. No blob has an object, so Open and Probe are never called.
+// noBucket is the default for Config.Bucket. No blob has an object, so Open, Download and Probe are never called.
 type noBucket struct{ Bucket }
 
 func (noBucket) HoldsCache() bool                            { return false }
@@ -126,7 +128,7 @@ func (s *Sync) RetryReleases() { s.surplus.retryAll() }
 
 // receiveFromBucket downloads the rest of a blob from its object.
 func (f *fetcher) receiveFromBucket(ctx context.Context, d *download) error {
-	object, err := f.cfg.Bucket.Open(ctx, d.blob.Digest, true)
+	object, err := f.cfg.Bucket.Download(ctx, d.blob.Digest)
 	if err != nil {
 		return err
 	}
@@ -148,28 +150,22 @@ func (f *fetcher) receiveFromBucket(ctx context.Context, d *download) error {
 	return nil
 }
 
-// openCold opens a blob that only the bucket has, for a reader that may not want all of it.
-func (s *Sync) openCold(ctx context.Context, b model.Blob) (Content, error) {
-	// A small blob takes one request either way, and a suspect one has to prove itself first.
-	if b.Size > model.PieceSize && s.objectState(b).IsStored() {
-		if object, err := s.openObject(ctx, b, nil); err == nil {
-			s.noteColdRead(b)
-			return object, nil
-		}
-	}
-
+// fetchObjectFirst downloads a blob that only the bucket has, and opens the file. If this disk can't keep the blob, it
+// falls back to relaying the object.
+func (s *Sync) fetchObjectFirst(ctx context.Context, b model.Blob, want Want) (Content, error) {
 	err := s.Fetch(ctx, b)
-	if err == nil {
+	switch {
+	case err == nil:
 		if file, err := s.store.Open(b.Digest); err == nil {
-			return struct{ Content }{file}, nil // A bare file would count as a cache hit.
+			return file, nil
 		}
-	} else if isDamaged(err) {
+	case isDamaged(err):
 		return nil, fmt.Errorf("%w: %v", ErrNoHolder, err)
-	} else if !disk.IsRefused(err) {
+	case !disk.IsRefused(err):
 		return nil, err
 	}
 
-	return s.openObject(ctx, b, nil)
+	return s.openObject(ctx, b, want, nil)
 }
 
 // noteColdRead caches a blob once its ranges have cost as much as a download, at one piece each. A client that loads
@@ -185,7 +181,7 @@ func (s *Sync) noteColdRead(b model.Blob) {
 
 // openObject reads a blob from the bucket without storing it. Unless failed is nil, the client has got its first bytes
 // from that download, and the final check of the digest covers them too.
-func (s *Sync) openObject(ctx context.Context, b model.Blob, failed *store.Partial) (_ Content, err error) {
+func (s *Sync) openObject(ctx context.Context, b model.Blob, want Want, failed *store.Partial) (_ Content, err error) {
 	r := s.newObjectReader(ctx, b)
 	if failed != nil {
 		r.onMismatch = func() {} // The wrong bytes may have come from a peer.
@@ -195,7 +191,7 @@ func (s *Sync) openObject(ctx context.Context, b model.Blob, failed *store.Parti
 		}
 	}
 
-	r.Content, err = s.cfg.Bucket.Open(ctx, b.Digest, false)
+	r.Content, err = s.cfg.Bucket.Open(ctx, b.Digest, want.span)
 	return r, err
 }
 
@@ -249,7 +245,7 @@ func (s *Sync) prefetch(b model.Blob) {
 // OpenOnce is like Open, for a reader such as a backup, whose blobs from the bucket shouldn't displace cached ones.
 func (s *Sync) OpenOnce(ctx context.Context, b model.Blob) (*Reader, error) {
 	if b.Size > 0 && s.objectState(b).IsStored() && !s.IsOnDisks(ctx, b) {
-		if object, err := s.cfg.Bucket.Open(ctx, b.Digest, true); err == nil {
+		if object, err := s.cfg.Bucket.Download(ctx, b.Digest); err == nil {
 			// A lost object has to show now, while the caller can still skip the blob.
 			if _, _, err := object.Part(0, 1); err == nil {
 				verified := s.newObjectReader(ctx, b)
@@ -259,7 +255,7 @@ func (s *Sync) OpenOnce(ctx context.Context, b model.Blob) (*Reader, error) {
 			_ = object.Close()
 		}
 	}
-	return s.Open(ctx, b, true)
+	return s.Open(ctx, b, WantParts())
 }
 
 // Has reports whether a blob is on this disk, if only in the cache.

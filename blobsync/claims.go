@@ -80,20 +80,3 @@ func (f *fetcher) awaitOtherDownload(ctx context.Context, c claim) error {
 		return !f.conflicts(c)
 	})
 }
-
-// openClaimed opens a blob whose claim is unproven, by downloading it.
-func (s *Sync) openClaimed(ctx context.Context, b model.Blob, ranges bool) (Content, error) {
-	if err := s.fetches.waitToPull(ctx, b); err != nil {
-		return nil, err
-	}
-	if err := s.fetches.awaitOtherDownload(ctx, s.claimOf(b)); err != nil {
-		return nil, err
-	}
-
-	// A client can't verify a range, so it gets none before the whole blob is verified. Reader.Send makes an
-	// exception for an open-ended range.
-	if ranges {
-		return s.fetches.tail(ctx, b, b.Size)
-	}
-	return s.fetches.tail(ctx, b, withheldBytes)
-}

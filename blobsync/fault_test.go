@@ -204,7 +204,7 @@ func TestASlowReaderHoldsUpNoPeer(t *testing.T) {
 		late.fetches.streams.Store(maxConnections - 1) // only the first client gets a connection of its own
 
 		for range 2 {
-			r, err := late.Open(t.Context(), b, true)
+			r, err := late.Open(t.Context(), b, WantRange(b, Range{End: b.Size}))
 			if err != nil {
 				t.Fatal(err)
 			}

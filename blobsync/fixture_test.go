@@ -473,7 +473,7 @@ func (x *testNode) waitForBlobWithin(limit time.Duration, b model.Blob) {
 
 // read returns the content of a blob, as a client that pulls it through this node would receive it.
 func (x *testNode) read(b model.Blob) ([]byte, error) {
-	r, err := x.Open(context.Background(), b, false)
+	r, err := x.Open(context.Background(), b, WantWhole(b))
 	if err != nil {
 		return nil, err
 	}

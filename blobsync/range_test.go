@@ -2,7 +2,6 @@ package blobsync
 
 import (
 	"bytes"
-	"io"
 	"testing"
 	"time"
 
@@ -29,15 +28,14 @@ func TestOpenEndedRangeSharesADownloadThatArrivesSoon(t *testing.T) {
 			}
 			b := g.nodes[0].push(data)
 
-			r, err := g.nodes[1].Open(t.Context(), b, true)
+			began := time.Now()
+			r, err := g.nodes[1].Open(t.Context(), b, WantRange(b, Range{test.offset, test.offset + test.length}))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer func() { _ = r.Close() }()
 
-			began := time.Now()
 			var got bytes.Buffer
-			_, _ = r.Seek(test.offset, io.SeekStart)
 			if _, err := r.Send(&got, test.length); !bytes.Equal(got.Bytes(), data[test.offset:][:test.length]) {
 				t.Errorf("%s: got %d bytes and %v, want the range", test.name, got.Len(), err)
 			}

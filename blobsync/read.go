@@ -7,8 +7,6 @@ import (
 	"io"
 	"sync"
 
-	"pier/blobsync/store"
-	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/timing"
 )
@@ -30,31 +28,26 @@ var errReopen = errors.New("the blob's file or download is no longer available; 
 // Reader reads a blob from this disk, from a running download, or from another node. If the local file turns out to be
 // damaged, the Reader continues from another node. Only Close may be called concurrently with other methods.
 type Reader struct {
-	s    *Sync
-	ctx  context.Context // the context that was passed to Open
-	blob model.Blob
+	s     *Sync
+	ctx   context.Context // the context that was passed to Open
+	blob  model.Blob
+	want  Want
+	isHit bool // whether Open found the blob on this disk
 
 	mu      sync.Mutex
 	offset  int64
 	from    Content
 	reopens int // how many more times the blob may be reopened
 	closed  bool
-
-	// isRange is the argument of Open, and hasBegun is set by the first Send.
-	isRange, hasBegun bool
 }
 
-// Open opens a blob for a client, wherever in the cluster it is. Set ranges if the client has asked for only a part of
-// the blob. ctx applies to all reads, and the caller must close the Reader. Open returns ErrNoHolder if no reachable
-// node has the blob.
-//
-// If the blob isn't on this disk, the node downloads it while the client reads. For a range request, on a full disk, or
-// while too many downloads are running, the node instead relays the bytes from another node without storing them. A
-// cache node downloads the blob even for a range request. Send treats an open-ended range like a whole pull.
-func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, error) {
+// Open opens a blob, wherever in the cluster it is. The source depends on which bytes the caller wants; chooseSource
+// has the rules. ctx applies to all reads, and the caller must close the Reader. Open returns ErrNoHolder if no
+// reachable node has the blob.
+func (s *Sync) Open(ctx context.Context, b model.Blob, want Want) (*Reader, error) {
 	defer timing.Track(ctx, timing.Download)()
 
-	from, err := s.open(ctx, b, ranges)
+	from, isHit, err := s.chooseSource(ctx, b, want)
 	if errors.Is(err, ErrNoHolder) && !isUnlinked(b) && s.mustKeep(s.layout(), b) {
 		// The file may have vanished since the last comparison, and the status must not vouch for it until the next.
 		s.missing.add(b, overdue())
@@ -63,80 +56,16 @@ func (s *Sync) Open(ctx context.Context, b model.Blob, ranges bool) (*Reader, er
 		return nil, err
 	}
 
-	return &Reader{s: s, ctx: ctx, blob: b, from: from, reopens: maxReopens, isRange: ranges}, nil
-}
-
-// open chooses where to read a blob from.
-func (s *Sync) open(ctx context.Context, b model.Blob, ranges bool) (Content, error) {
-	if !s.fetches.isProven(s.claimOf(b)) {
-		return s.openClaimed(ctx, b, ranges)
-	}
-
-	file, err := s.store.Open(b.Digest)
-	if err == nil {
-		s.store.Cache.Use(b.Digest)
-		return file, nil
-	}
-
-	if errors.Is(err, store.ErrUnknown) || isDamaged(err) {
-		if !ranges && s.fetches.mayStart(b.Digest, downloadLimitForPulls) {
-			return s.openDownload(ctx, b)
-		}
-		return s.openRelay(ctx, b)
-	}
-
-	s.cfg.Logger.Error("can't open a blob's file; reading the blob from another node", "digest", b.Digest, "err", err)
-
-	remote, remoteErr := s.newRemoteReader(ctx, b)
-	if remoteErr != nil {
-		return nil, err
-	}
-
-	return remote, nil
-}
-
-// openDownload downloads a blob, and reads it as it arrives. If this disk refuses the blob, it falls back to relaying
-// the blob from another node.
-func (s *Sync) openDownload(ctx context.Context, b model.Blob) (Content, error) {
-	tail, err := s.fetches.tail(ctx, b, withheldBytes)
-	if disk.IsRefused(err) && !isUnlinked(b) {
-		remote, err := s.newRemoteReader(ctx, b)
-		if err != nil && s.objectState(b).Status != model.NoObject {
-			return s.openObject(ctx, b, nil)
-		}
-		return remote, err
-	}
-
-	return tail, err
-}
-
-// openRelay reads a blob from the disk of another node. If it finds no node that has the blob, it falls back to
-// downloading the whole blob first.
-func (s *Sync) openRelay(ctx context.Context, b model.Blob) (Content, error) {
-	remote, err := s.newRemoteReader(ctx, b)
-	if err != nil && s.objectState(b).Status != model.NoObject {
-		return s.openCold(ctx, b)
-	}
-	if err != nil {
-		// A download may still succeed, because it also tries the backup, and nodes that seem to be down.
-		if err := s.fetches.waitToPull(ctx, b); err != nil {
-			return nil, err
-		}
-		return s.fetches.tail(ctx, b, b.Size)
-	}
-
-	if s.layout().IsCache(s.peers.ID()) {
-		s.prefetch(b)
-	}
-	return remote, nil
+	return &Reader{
+		s: s, ctx: ctx, blob: b, want: want, isHit: isHit,
+		offset: want.span.Start, from: from, reopens: maxReopens,
+	}, nil
 }
 
 // Send writes the next n bytes of the blob to w, and returns how many it wrote. Unlike Read, it lets a TCP connection
 // use sendfile for a local file. It returns io.EOF if the blob ends first, ErrNoHolder if no reachable node has the
 // rest of the blob, or any error from writing to w.
 func (r *Reader) Send(w io.Writer, n int64) (int64, error) {
-	r.begin(n)
-
 	var sent int64
 	for sent < n {
 		part, size, err := r.part(n - sent)
@@ -158,35 +87,12 @@ func (r *Reader) Send(w io.Writer, n int64) (int64, error) {
 	return sent, nil
 }
 
-// begin acts on the first call of Send, which reveals that a client wants n bytes. A range that extends to the end is
-// as safe to read from a download as a whole blob is, because it can't complete before the digest is verified.
-func (r *Reader) begin(n int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if r.hasBegun || r.closed {
-		return
-	}
-	r.hasBegun = true
-
-	if _, isLocal := r.from.(*store.File); isLocal {
+// CountPull adds this Reader to the statistics of CacheHits. Call it once if the Reader serves a client's pull.
+func (r *Reader) CountPull() {
+	if r.isHit {
 		r.s.hits.Add(1)
-		return
-	}
-	r.s.misses.Add(1)
-
-	if !r.isRange || r.offset+n < r.blob.Size {
-		return
-	}
-	if tail, ok := r.from.(*tailReader); ok {
-		tail.withheld = withheldBytes
-	} else if r.s.Has(r.blob) {
-		// The download has ended since the blob was opened.
-		_ = r.from.Close()
-		r.from = removedFile{}
-	} else if tail := r.s.fetches.tailFrom(r.ctx, r.blob, r.offset); tail != nil {
-		_ = r.from.Close()
-		r.from = tail
+	} else {
+		r.s.misses.Add(1)
 	}
 }
 
@@ -281,13 +187,19 @@ func (r *Reader) reopen(failure error) (Content, error) {
 	r.reopens--
 
 	if errors.Is(failure, errReopen) || isDamaged(failure) {
-		return r.s.open(r.ctx, r.blob, r.offset > 0)
+		want := r.want
+		if r.offset > 0 {
+			want.kind = someParts // A new download would begin at the start, so prefer a source that can continue here.
+		}
+
+		from, _, err := r.s.chooseSource(r.ctx, r.blob, want)
+		return from, err
 	}
 
 	// A pull doesn't depend on its blob fitting into the cache.
-	tail, ok := r.from.(*tailReader)
-	if ok && tail.isOutOfSpace && r.s.objectState(r.blob).IsStored() {
-		return r.s.openObject(r.ctx, r.blob, tail.download.partial)
+	full, isOutOfSpace := errors.AsType[*outOfSpaceError](failure)
+	if isOutOfSpace && r.s.objectState(r.blob).IsStored() {
+		return r.s.openObject(r.ctx, r.blob, r.want, full.partial)
 	}
 	return nil, failure
 }

@@ -33,7 +33,7 @@ func TestRangesComeFromHolders(t *testing.T) {
 		late.build(Config{})
 		g.nodes[0].breaks.Store(100 << 10)
 
-		r, err := late.Open(t.Context(), b, true)
+		r, err := late.Open(t.Context(), b, WantParts())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestRangesComeFromAHolderThatSeemsDown(t *testing.T) {
 		data := payload(4<<20, "down")
 		b := g.nodes[0].push(data)
 		g.nodes[0].silent.Store(true)
-		r, err := g.startNewNode("late", Config{Rate: 1 << 20}).Open(t.Context(), b, true)
+		r, err := g.startNewNode("late", Config{Rate: 1 << 20}).Open(t.Context(), b, WantParts())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -109,7 +109,8 @@ func TestDownloadsOfClientsAreBounded(t *testing.T) {
 			if place(digest.FromBytes(data), nodesWithIDs("n1", "n2"), 1)[0] != holder.id {
 				continue
 			}
-			if _, err := reader.Open(hungUp, holder.push(data), false); err == nil {
+			b := holder.push(data)
+			if _, err := reader.Open(hungUp, b, WantWhole(b)); err == nil {
 				t.Fatal("Open with a canceled context succeeded, want an error")
 			}
 			last = data
@@ -216,7 +217,7 @@ func TestReadContinuesAfterItsFileIsRemoved(t *testing.T) {
 		b := g.nodes[0].push(data)
 		g.nodes[1].waitForBlob(b)
 
-		r, err := g.nodes[1].Open(t.Context(), b, false)
+		r, err := g.nodes[1].Open(t.Context(), b, WantWhole(b))
 		if err != nil {
 			t.Fatal(err)
 		}

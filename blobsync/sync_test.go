@@ -105,7 +105,7 @@ func TestDamageIsRepairedFromAPeer(t *testing.T) {
 		x.waitForBlob(b)
 
 		for _, before := range []int{0, 600} {
-			r, err := x.Open(t.Context(), b, false)
+			r, err := x.Open(t.Context(), b, WantWhole(b))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -132,7 +132,7 @@ func TestBlobThatNoNodeHasIsUnreachable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTestCluster(t, 3, Config{}, 0)
 		b := model.Blob{Digest: digest.FromString("nowhere"), Size: 7, Origin: "n1"}
-		if _, err := g.nodes[1].Open(context.Background(), b, false); !errors.Is(err, ErrNoHolder) {
+		if _, err := g.nodes[1].Open(context.Background(), b, WantWhole(b)); !errors.Is(err, ErrNoHolder) {
 			t.Errorf("opening a blob that no node has = %v, want ErrNoHolder", err)
 		}
 		if g.nodes[1].Reachable(context.Background(), b) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"pier/blobsync/store"
 	"pier/internal/disk"
 	"pier/internal/model"
 )
@@ -42,9 +43,15 @@ type tailReader struct {
 	// withheld is how many bytes at the end of the blob may be read only from the verified file. It is 0 when the blob
 	// is sent to another node, which verifies the digest itself.
 	withheld int64
-	// isOutOfSpace is set once Part has failed because the download has filled the disk.
-	isOutOfSpace bool
 }
+
+// outOfSpaceError is the failure of a tailReader whose download has filled the disk.
+type outOfSpaceError struct {
+	error
+	partial *store.Partial // has the hash of the bytes that the download has received
+}
+
+func (e *outOfSpaceError) Unwrap() error { return e.error }
 
 func (r *tailReader) Part(offset, n int64) (io.Reader, int64, error) {
 	blobSize := r.download.blob.Size
@@ -62,8 +69,11 @@ func (r *tailReader) Part(offset, n int64) (io.Reader, int64, error) {
 	switch {
 	case failed && offset > 0:
 		// The bytes sent so far may be wrong, so the response must not be completed without checking the digest.
-		r.isOutOfSpace = errors.Is(err, disk.ErrNoSpace)
-		return nil, 0, fmt.Errorf("%w: the download failed before its data was verified (%v)", ErrNoHolder, err)
+		failure := fmt.Errorf("%w: the download failed before its data was verified (%v)", ErrNoHolder, err)
+		if errors.Is(err, disk.ErrNoSpace) {
+			return nil, 0, &outOfSpaceError{error: failure, partial: r.download.partial}
+		}
+		return nil, 0, failure
 	case failed:
 		return nil, 0, errReopen
 	case err != nil:

@@ -251,13 +251,12 @@ func TestRangeIsOneRequestToAHolderOfTheZone(t *testing.T) {
 			x.answerWith(func(http.ResponseWriter, *http.Request) bool { return requests[i].Add(1) < 0 })
 		}
 
-		r, err := g.nodes[3].Open(t.Context(), b, true)
+		r, err := g.nodes[3].Open(t.Context(), b, WantRange(b, Range{1, b.Size - 1}))
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		var got bytes.Buffer
-		_, _ = r.Seek(1, io.SeekStart)
 		_, err = r.Send(&got, b.Size-2)
 		if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[1:b.Size-1]) {
 			t.Errorf("range read = %d bytes, %v; want the requested range", got.Len(), err)
@@ -284,13 +283,12 @@ func TestRangeReadMakesACacheNodeCacheTheWholeBlob(t *testing.T) {
 			g.nodes[0].sent.AllowN(time.Now(), 1<<20) // Use up the rate limiter's burst.
 			b := g.nodes[0].push(data)
 
-			r, err := cache.Open(t.Context(), b, true)
+			r, err := cache.Open(t.Context(), b, WantRange(b, Range{c.from, c.from + c.n}))
 			if err != nil {
 				t.Fatal(err)
 			}
 
 			var got bytes.Buffer
-			_, _ = r.Seek(c.from, io.SeekStart)
 			_, err = r.Send(&got, c.n)
 			if errors.Join(err, r.Close()) != nil || !bytes.Equal(got.Bytes(), data[c.from:][:c.n]) {
 				t.Errorf("range read = %d bytes, %v; want the requested range", got.Len(), err)

@@ -134,11 +134,10 @@ func (b *Blobs) waitForHolder(ctx context.Context, blob model.Blob) error {
 	return nil
 }
 
-// Open opens a blob that Stat has returned, reading from the local disk or from another node. Set ranges if only parts
-// of the blob will be read, so that this node doesn't download all of it. Open returns blobsync.ErrNoHolder if no node
-// that holds the blob responds. The caller must close the reader.
-func (b *Blobs) Open(ctx context.Context, blob model.Blob, ranges bool) (*blobsync.Reader, error) {
-	r, err := b.sync.Open(ctx, blob, ranges)
+// Open opens a blob that Stat has returned, from the source that suits the wanted bytes. It returns
+// blobsync.ErrNoHolder if no node that holds the blob responds. The caller must close the reader.
+func (b *Blobs) Open(ctx context.Context, blob model.Blob, want blobsync.Want) (*blobsync.Reader, error) {
+	r, err := b.sync.Open(ctx, blob, want)
 	if err != nil {
 		return nil, fmt.Errorf("open blob %s: %w", blob.Digest, err)
 	}
@@ -210,7 +209,7 @@ func (b *Blobs) Delete(ctx context.Context, caller propose.Caller, repo oci.Repo
 // reachable node holds the blob, so that a backup can skip the blob instead of retrying. An outage of the bucket
 // remains an error.
 func (b *Blobs) OpenIfHeld(ctx context.Context, blob model.Blob) (io.ReadCloser, error) {
-	return unknownUnlessHeld(b.sync.Open(ctx, blob, true))
+	return unknownUnlessHeld(b.sync.Open(ctx, blob, blobsync.WantParts()))
 }
 
 // OpenForBackup is like OpenIfHeld, but doesn't cache what it reads from the bucket.

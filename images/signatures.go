@@ -346,7 +346,7 @@ func (c *check) openBlob(ctx context.Context, d digest.Digest, limit, weight int
 		return nil, err
 	}
 
-	content, err := c.sync.Open(ctx, blob, false)
+	content, err := c.sync.Open(ctx, blob, blobsync.WantWhole(blob))
 	if err != nil {
 		return nil, unreadable(d, err)
 	}

@@ -46,13 +46,13 @@ func warnUnconfirmed(w http.ResponseWriter, reason string) {
 	w.Header().Set("Warning", `299 - "served from the pull-through cache: `+reason+`"`)
 }
 
-// blobOpener opens a blob for reading. ranges is true if the caller will read only parts of it.
+// blobOpener opens a blob for reading the wanted bytes.
 //
 // awaitStored is nil unless the blob comes from an upstream registry. That function waits briefly until the blob is
 // cached. The caller must call it before sending the last byte, so that a finished pull can be repeated without the
 // upstream. If it fails, the last byte must not be sent.
 type blobOpener func(
-	ctx context.Context, b model.Blob, ranges bool,
+	ctx context.Context, b model.Blob, want blobsync.Want,
 ) (r *blobsync.Reader, awaitStored func() error, err error)
 
 // findBlob looks up the route's blob, and returns it together with the function that opens it.
@@ -73,8 +73,10 @@ func (h *base) findBlob(r *http.Request, rt route, s *httpguard.Session) (model.
 }
 
 // openBlob is the blobOpener for repositories that aren't mirrored.
-func (h *base) openBlob(ctx context.Context, blob model.Blob, ranges bool) (*blobsync.Reader, func() error, error) {
-	reader, err := h.images.Blobs.Open(ctx, blob, ranges)
+func (h *base) openBlob(
+	ctx context.Context, blob model.Blob, want blobsync.Want,
+) (*blobsync.Reader, func() error, error) {
+	reader, err := h.images.Blobs.Open(ctx, blob, want)
 	return reader, nil, err
 }
 

@@ -35,19 +35,39 @@ const (
 var buffers = sync.Pool{New: func() any { return new([model.PieceSize]byte) }}
 
 // Open implements blobsync.Bucket.
-func (b *Bucket) Open(ctx context.Context, d digest.Digest, isDownload bool) (blobsync.Content, error) {
+func (b *Bucket) Open(ctx context.Context, d digest.Digest, wanted blobsync.Range) (blobsync.Content, error) {
+	r, err := b.newReader(ctx, d, b.rangeMemory)
+	if err != nil {
+		return nil, err
+	}
+
+	r.wanted = wanted
+	return r, nil
+}
+
+// Download implements blobsync.Bucket.
+func (b *Bucket) Download(ctx context.Context, d digest.Digest) (blobsync.Content, error) {
+	r, err := b.newReader(ctx, d, b.downloadMemory)
+	if err != nil {
+		return nil, err
+	}
+
+	r.isDownload = true
+	return r, nil
+}
+
+// newReader returns a reader whose pieces count against memory, unless the object is small.
+func (b *Bucket) newReader(ctx context.Context, d digest.Digest, memory *semaphore.Weighted) (*reader, error) {
 	s, object, err := b.find(d)
 	if err != nil {
 		return nil, err
 	}
 
-	r := &reader{session: s, ctx: ctx, object: object, isDownload: isDownload, memory: b.rangeMemory, window: 2}
+	r := &reader{session: s, ctx: ctx, object: object, memory: memory, window: 2}
 	r.buf = make([]byte, min(object.Size, partSize))
 
 	if object.Size <= smallObject {
 		r.memory = b.smallMemory
-	} else if isDownload {
-		r.memory = b.downloadMemory
 	}
 	return r, nil
 }
@@ -59,6 +79,7 @@ type reader struct {
 	ctx        context.Context
 	object     fsm.Object
 	isDownload bool
+	wanted     blobsync.Range // the argument of Open
 	memory     *semaphore.Weighted
 	buf        []byte
 
@@ -92,7 +113,7 @@ func (r *reader) Part(offset, n int64) (io.Reader, int64, error) {
 		r.queue[0].drop()
 		r.queue = r.queue[1:]
 	}
-	if err := r.request(offset, offset+n); err != nil {
+	if err := r.request(offset, r.readAheadEnd(offset)); err != nil {
 		return nil, 0, outage(err)
 	}
 
@@ -131,16 +152,22 @@ func (p *piece) copyTo(buf []byte, offset int64) int64 {
 	return int64(copy(buf, p.data[offset-p.start:]))
 }
 
+// readAheadEnd returns the offset up to which pieces are worth requesting while the caller reads at offset.
+func (r *reader) readAheadEnd(offset int64) int64 {
+	switch {
+	case r.isDownload:
+		return r.object.Size
+	case r.wanted.End >= r.object.Size:
+		// containerd asks for the whole rest, and hangs up after one chunk, so such a client has to earn its read-ahead.
+		return min(offset+r.delivered/16, r.object.Size)
+	default:
+		return r.wanted.End
+	}
+}
+
 // request fills the queue for a caller that wants the bytes from offset up to end. Only the first piece waits for
 // memory, so a waiting reader holds none, and nobody reads ahead while another reader waits.
 func (r *reader) request(offset, end int64) error {
-	if r.isDownload {
-		end = r.object.Size
-	} else if end >= r.object.Size {
-		// containerd asks for the whole rest, and hangs up after one chunk, so such a client has to earn its read-ahead.
-		end = min(offset+r.delivered/16, r.object.Size)
-	}
-
 	for len(r.queue) < r.window {
 		start := (offset/model.PieceSize + int64(len(r.queue))) * model.PieceSize
 		size := min(model.PieceSize, r.object.Size-start)

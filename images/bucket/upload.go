@@ -16,6 +16,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync"
 	"pier/blobsync/placement"
 	"pier/fsm"
 	"pier/internal/model"
@@ -333,7 +334,7 @@ func (u *uploader) upload(ctx context.Context, blob model.Blob) (fsm.Uploaded, e
 	began := u.cfg.State.AppliedIndex()
 	object := fsm.Object{Key: model.NewObjectKey(blob.Digest), Size: blob.Size}
 
-	file, err := u.Blobs.Open(ctx, blob, true)
+	file, err := u.Blobs.Open(ctx, blob, blobsync.WantParts())
 	if err != nil {
 		return fsm.Uploaded{}, err
 	}

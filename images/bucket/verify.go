@@ -30,7 +30,7 @@ func (s *session) verify(ctx context.Context, object fsm.Object) error {
 		return s.Probe(ctx, d)
 	}
 
-	content, err := s.Open(ctx, d, true)
+	content, err := s.Download(ctx, d)
 	if err != nil {
 		return err
 	}

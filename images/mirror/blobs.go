@@ -84,10 +84,10 @@ func (r *Repository) statRemote(ctx context.Context, d digest.Digest) (model.Blo
 // finished pull no longer depends on the upstream. Also call it before breaking the connection after a failed read, so
 // that the failure is known by the time the client retries. It fails if the blob was purged in the meantime.
 func (r *Repository) Open(
-	ctx context.Context, b model.Blob, ranges bool,
+	ctx context.Context, b model.Blob, want blobsync.Want,
 ) (reader *blobsync.Reader, awaitStored func() error, err error) {
 	if b.CopyIn == "" {
-		reader, err := r.openLinked(ctx, b, ranges)
+		reader, err := r.openLinked(ctx, b, want)
 		return reader, nil, err
 	}
 
@@ -120,7 +120,7 @@ func (r *Repository) Open(
 		return nil, nil, err
 	}
 
-	reader, err = r.m.cfg.Images.Blobs.Open(ctx, source, ranges)
+	reader, err = r.m.cfg.Images.Blobs.Open(ctx, source, want)
 	awaitStored = func() error {
 		_ = fill.failureWithin(ctx, linkWait)
 		return r.checkPurgedPart(b.Digest)
@@ -130,15 +130,15 @@ func (r *Repository) Open(
 
 // openLinked opens a blob that the repository has. It falls back to the upstream if no node with a replica is
 // reachable.
-func (r *Repository) openLinked(ctx context.Context, b model.Blob, ranges bool) (*blobsync.Reader, error) {
-	reader, err := r.m.cfg.Images.Blobs.Open(ctx, b, ranges)
+func (r *Repository) openLinked(ctx context.Context, b model.Blob, want blobsync.Want) (*blobsync.Reader, error) {
+	reader, err := r.m.cfg.Images.Blobs.Open(ctx, b, want)
 	if !errors.Is(err, blobsync.ErrNoHolder) {
 		r.upstream.stats.count(true, b.Size)
 		return reader, err
 	}
 
 	b.CopyIn = string(r.name)
-	reader, err = r.m.cfg.Images.Blobs.Open(ctx, b, ranges)
+	reader, err = r.m.cfg.Images.Blobs.Open(ctx, b, want)
 	r.upstream.stats.count(false, 0)
 	return reader, r.explainDownload(b.Digest, err)
 }

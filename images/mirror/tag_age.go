@@ -8,6 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync"
 	"pier/images/inspect"
 	"pier/internal/oci"
 )
@@ -25,7 +26,7 @@ func (r *Repository) timeOfNewTag(ctx context.Context, m parsedManifest, notBefo
 			if err != nil {
 				return nil, err
 			}
-			return r.m.cfg.Images.Blobs.Open(ctx, blob, false)
+			return r.m.cfg.Images.Blobs.Open(ctx, blob, blobsync.WantWhole(blob))
 		},
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
@@ -51,7 +52,7 @@ func pull(ctx context.Context, from *images.Images, who propose.Caller, img harn
 			return err
 		}
 
-		r, err := from.Blobs.Open(ctx, blob, false)
+		r, err := from.Blobs.Open(ctx, blob, blobsync.WantWhole(blob))
 		if err != nil {
 			return err
 		}
