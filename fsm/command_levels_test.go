@@ -51,7 +51,7 @@ func TestFinalizeRaisesTheLevel(t *testing.T) {
 
 func TestOrdinarySha256TagIsImmutableOnceFinalized(t *testing.T) {
 	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), 2)
-	must(t, s, setPolicy(Policy{Pattern: "app", Immutable: []string{"*"}}))
+	must(t, s, setPolicy(Policy{Pattern: "app", Immutable: pattern.NewTagList("*")}))
 
 	const ordinary = "sha256-3f9a1c2"
 	signature := oci.Tag("sha256-" + blobDigest(9).Encoded() + ".sig")
@@ -85,7 +85,7 @@ func TestUndecodableCommandIsLogged(t *testing.T) {
 }
 
 func TestExclusionsAndImportedCredentialsNeedLevel4(t *testing.T) {
-	tags := pattern.PackTags([]string{"*", "!latest"})
+	tags := pattern.NewTagList("*", "!latest")
 	edit := func(policy Policy) Command { return EditPolicy{Put: PutPolicy{Policy: policy}}.Command() }
 
 	for _, cmd := range []Command{
@@ -102,7 +102,7 @@ func TestExclusionsAndImportedCredentialsNeedLevel4(t *testing.T) {
 		}
 	}
 
-	if level := LevelOf(edit(Policy{Immutable: []string{"*", "!latest"}})); level != 2 {
+	if level := LevelOf(edit(Policy{Immutable: pattern.DecodeTagList([]string{"*", "!latest"})})); level != 2 {
 		t.Errorf("level of an edit with a pattern of version 0.1.0 = %d, want 2", level)
 	}
 }

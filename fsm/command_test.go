@@ -12,6 +12,7 @@ import (
 
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/golden"
 )
 
@@ -39,9 +40,10 @@ func exampleCommands() []Command {
 		CopyBlob{Upstream: "docker.io", Link: LinkBlob{Repo: "a", Digest: d, Size: 1}},
 		EvictBlobs{Upstream: "docker.io", Repo: "a", Digests: []digest.Digest{d}},
 		Purge{Repo: "a", Digest: "sha256:ab"}, Hold{Hours: 2, Backup: "a"},
-		PutPolicy{Policy: Policy{Pattern: "team/**", Undo: 24, Immutable: []string{"v*"}, Quota: 1 << 40, KeepLast: 10,
-			Signers: []string{"release"}, SignedTags: []string{"v*"},
-			KeepVersions: 3, KeepUsed: 720, KeepTags: []string{"release-*"}, SparseIndexes: true}, Unset: []string{"undo"}},
+		PutPolicy{Policy: Policy{Pattern: "team/**", Undo: 24, Immutable: pattern.NewTagList("v*"), Quota: 1 << 40,
+			KeepLast: 10, Signers: []string{"release"}, SignedTags: pattern.NewTagList("v*"),
+			KeepVersions: 3, KeepUsed: 720, KeepTags: pattern.NewTagList("release-*"), SparseIndexes: true},
+			Unset: []string{"undo"}},
 		LinkBlob{Repo: "team/app", Digest: d, Size: 1 << 40, Origin: "n1"}, MountBlob{Repo: "a", From: "b", Digest: d},
 		DeleteBlob{Repo: "a", Digest: d, Since: 3},
 		BootNode{
@@ -70,17 +72,17 @@ func exampleCommands() []Command {
 		SeparateMirrorQuotas{},
 		EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/b/**"}}, Remove: true, Namespace: "a/b", CountWithin: "a",
 			Retention: []RetentionEdit{{Unset: []string{"keep-last"}, Rule: RetentionRule{
-				Tags: []string{"pr-*"}, KeepLast: 1, KeepVersions: 2, KeepUsed: 3, KeepTags: []string{"pr-1"},
+				Tags: pattern.NewTagList("pr-*"), KeepLast: 1, KeepVersions: 2, KeepUsed: 3, KeepTags: pattern.NewTagList("pr-1"),
 			}}}},
 		PutPrincipal{Expected: 3, Principal: Principal{Name: "a", Robot: true, Password: []byte("h"),
 			Secrets: []RobotSecret{{ID: "s", Hash: []byte("h"), Expires: 1e12}}, Groups: []string{"g"}, Disabled: true,
 			Expires: 1e12, Generation: 3, Provider: "p", ExternalID: "x"}, Grants: []Grant{firstGrant("a")}},
 		Finalize{To: 3},
-		Restricted{Immutable: []string{"v*"}, FirstEvent: 7, Command: DeleteRepository{Repo: "a", Force: true}},
+		Restricted{Immutable: pattern.NewTagList("v*"), FirstEvent: 7, Command: DeleteRepository{Repo: "a", Force: true}},
 		PutLargeDocument{Document: Document{Kind: KindInUse, Name: "a", Body: []byte("{}")}},
 		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: 3}, Size: 1, From: []byte("k")}, Except: []oci.Repo{"a"}},
 		EditScanPolicy{Edit: EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/**"}}}, Scan: ScanPolicy{
-			Gate: ScanGate{Tags: []string{"v*"}, FailOn: "high", Fixable: true, Trusted: []string{"ci"}}, MaxAge: 72,
+			Gate: ScanGate{Tags: pattern.NewTagList("v*"), FailOn: "high", Fixable: true, Trusted: []string{"ci"}}, MaxAge: 72,
 		}},
 		PutAllowlistEntry{Team: "a", Entry: AllowlistEntry{
 			ID: "CVE-1", Pattern: "a/b/**", Namespace: "a/b", Reason: "unused", By: "alice", Expires: time.Unix(2e9, 0),

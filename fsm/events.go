@@ -305,7 +305,7 @@ func (f EventFilter) Matches(e Event) bool {
 	}
 
 	hasImageTag := e.Tag != "" && e.Type != EventAttached
-	return len(f.Tags) == 0 || !hasImageTag || matchesTag(f.Tags, e.Tag)
+	return len(f.Tags) == 0 || !hasImageTag || pattern.MatchTag(string(e.Tag), f.Tags...)
 }
 
 // PausedByRestore is the body of the KindPaused document of a webhook that was active until a backup was restored.

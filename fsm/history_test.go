@@ -13,6 +13,7 @@ import (
 
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // history generates a random Raft log. It uses only even indexes, so that a test can insert retried commands at the odd
@@ -149,7 +150,7 @@ func (h *history) maintenanceCommand(repo oci.Repo, tag oci.Tag) Command {
 		Renew{Uses: []Use{{Repo: repo, Digest: m, Pull: true}, {Repo: repo, Digest: blobDigest(1), Blob: true}}},
 		h.batchSometimes(Sweep{Before: h.next(), Repo: one(h, "", repo), Trash: h.rnd.IntN(2) == 0}),
 		PutPolicy{Policy: Policy{Pattern: one(h, "**", "a/**", "a"), Undo: one(h, uint32(0), 3),
-			Quota: one(h, int64(0), 5*EntrySize), Immutable: one(h, nil, []string{"v"})},
+			Quota: one(h, int64(0), 5*EntrySize), Immutable: one(h, nil, pattern.NewTagList("v"))},
 			Unset: one(h, nil, []string{"undo", "quota", "immutable"})},
 		DeletePolicy{Pattern: "**"}, Hold{Hours: uint32(h.rnd.IntN(3)), Backup: "a"},
 	}...)

@@ -17,15 +17,13 @@ import (
 //
 // The four Keep fields form a retention rule for all tags, and Retention holds rules for some tags. These rules are
 // inherited as a group. A tag is deleted if at least one rule selects it, and no rule keeps it.
-//
-// All lists of tag patterns have the form that pattern.PackTags returns.
 type Policy struct {
 	// Pattern is a repository name, PREFIX/** or **.
 	Pattern string
 	// Undo is the undo period: the number of hours during which deleted and replaced images can be restored.
 	Undo uint32
 	// Immutable holds patterns, such as v*, for the tags that can't be pointed at a different image.
-	Immutable []string
+	Immutable pattern.TagList
 	// Quota limits the total size of all matching repositories, in bytes. Unlike other rules, a quota is never overridden:
 	// the quotas of all matching policies apply.
 	Quota int64
@@ -37,7 +35,7 @@ type Policy struct {
 	// KeepUsed keeps the tags that were pushed or pulled within this many hours.
 	KeepUsed uint32
 	// KeepTags keeps the tags that match one of these patterns.
-	KeepTags []string
+	KeepTags pattern.TagList
 
 	// SparseIndexes allows an index to be pushed even if some of the manifests that it lists aren't in the repository.
 	SparseIndexes bool
@@ -47,7 +45,7 @@ type Policy struct {
 	// hold signatures.
 	Signers []string
 	// SignedTags holds patterns for the tags that may only point at images that all Signers have signed.
-	SignedTags []string
+	SignedTags pattern.TagList
 
 	// Generation is the log index of the policy's last change.
 	Generation uint64
@@ -84,7 +82,10 @@ func (p Policy) Check() error {
 		return ErrPolicyInvalid
 	}
 
-	lists := [][]string{p.Immutable, p.KeepTags, p.Signers, p.SignedTags, p.Scan.Gate.Tags}
+	// Released versions check the names of signers like stored tag patterns, and all versions must agree.
+	signers := pattern.DecodeTagList(p.Signers)
+
+	lists := []pattern.TagList{p.Immutable, p.KeepTags, signers, p.SignedTags, p.Scan.Gate.Tags}
 	for _, rule := range p.Retention {
 		if len(rule.Tags) == 0 || rule.KeepLast < 0 || rule.KeepVersions < 0 {
 			return ErrPolicyInvalid
@@ -93,12 +94,12 @@ func (p Policy) Check() error {
 	}
 
 	for _, list := range lists {
-		list = slices.Concat(pattern.SplitTags(list...))
-		if len(list) > maxPolicyPatterns {
+		globs := list.Globs()
+		if len(globs) > maxPolicyPatterns {
 			return ErrPolicyInvalid
 		}
 
-		for _, entry := range list {
+		for _, entry := range globs {
 			if pattern.CheckTagSyntax(entry) != nil || len(entry) > maxID {
 				return ErrPolicyInvalid
 			}
@@ -114,15 +115,15 @@ func (p Policy) Check() error {
 
 // TagPatterns returns the globs in all the policy's rules. It includes those of exclusions, without the "!".
 func (p Policy) TagPatterns() []string {
-	globs := pattern.UnpackTags(p.StoredTagPatterns()...)
+	globs := p.TagSelectors().Terms()
 	for i, term := range globs {
 		globs[i] = strings.TrimPrefix(term, "!")
 	}
 	return globs
 }
 
-// StoredTagPatterns returns the tag patterns of all the policy's rules. A list with exclusions counts as one pattern.
-func (p Policy) StoredTagPatterns() []string {
+// TagSelectors returns the tag lists of all the policy's rules, concatenated.
+func (p Policy) TagSelectors() pattern.TagList {
 	patterns := slices.Concat(p.Immutable, p.KeepTags, p.SignedTags, p.Scan.Gate.Tags)
 	for _, rule := range p.Retention {
 		patterns = append(patterns, rule.Tags...)
@@ -269,11 +270,7 @@ type cachedRules struct {
 // digest are exempt, because clients update them to attach signatures.
 func (p Policy) IsImmutable(t oci.Tag) bool {
 	_, isAttachment := SubjectOfTag(t)
-	return !isAttachment && matchesTag(p.Immutable, t)
-}
-
-func matchesTag(patterns []string, t oci.Tag) bool {
-	return pattern.MatchTag(string(t), patterns...)
+	return !isAttachment && p.Immutable.Match(string(t))
 }
 
 // PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyResult. It first clears the rules

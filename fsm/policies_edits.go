@@ -59,7 +59,7 @@ func (cmd EditPolicy) Command() Command {
 
 // Level returns 4 if a list of tag patterns has exclusions, which older nodes would refuse. See LevelOf.
 func (cmd EditPolicy) Level() int {
-	if slices.ContainsFunc(cmd.Requested().StoredTagPatterns(), pattern.IsPacked) {
+	if cmd.Requested().TagSelectors().HasExclusions() {
 		return 4
 	}
 	return 2
@@ -174,8 +174,8 @@ func (cmd EditPolicy) checkLimits(tx *bolt.Tx, change PolicyResult) error {
 
 // update returns a copy of the rules with the edit applied. The rules stay sorted by their tag patterns.
 func (e RetentionEdit) update(rules []RetentionRule) ([]RetentionRule, error) {
-	tags := slices.Compact(slices.Sorted(slices.Values(e.Rule.Tags)))
-	compareTags := func(rule RetentionRule, tags []string) int { return slices.Compare(rule.Tags, tags) }
+	tags := e.Rule.Tags.Sorted()
+	compareTags := func(rule RetentionRule, tags pattern.TagList) int { return rule.Tags.Compare(tags) }
 	i, exists := slices.BinarySearchFunc(rules, tags, compareTags)
 
 	rules = slices.Clone(rules)

@@ -49,12 +49,12 @@ func (c *change) hasImmutable(repo repoID) bool {
 
 // hasImmutable reports whether the patterns make any tag of a repository immutable. The search blocks all other
 // commands, so it gives up after 10,000 candidates and then returns true to be safe.
-func hasImmutable(tx *bolt.Tx, repo repoID, patterns []string) bool {
+func hasImmutable(tx *bolt.Tx, repo repoID, patterns pattern.TagList) bool {
 	budget := maxTagsDeleted
 
-	for _, text := range patterns {
-		policy := Policy{Immutable: []string{text}}
-		included, _ := pattern.SplitTags(text)
+	for _, selector := range patterns {
+		policy := Policy{Immutable: pattern.TagList{selector}}
+		included, _ := selector.Split()
 
 		for _, glob := range included {
 			literal := pattern.TagPrefix(glob)
@@ -85,14 +85,14 @@ const (
 //   - ErrTooManyTags if it would keep the state machine busy for too long
 //   - ErrConditionFailed if FirstEvent isn't 0, and that event or a later one concerns the repository
 type Restricted struct {
-	Immutable  []string
+	Immutable  pattern.TagList
 	FirstEvent uint64
 	Command    Command
 }
 
 // restrictions is the encoded form of the fields that Restricted adds to its command.
 type restrictions struct {
-	Immutable  []string
+	Immutable  pattern.TagList
 	FirstEvent uint64
 }
 

@@ -22,9 +22,9 @@ func merge(policies []PolicyUse) Policy {
 			policy.clearOverridden(&policies[j].Policy)
 		}
 
-		effective.Immutable = union(effective.Immutable, policy.Immutable)
+		effective.Immutable = effective.Immutable.Union(policy.Immutable)
 		effective.Signers = union(effective.Signers, policy.Signers)
-		effective.SignedTags = union(effective.SignedTags, policy.SignedTags)
+		effective.SignedTags = effective.SignedTags.Union(policy.SignedTags)
 		effective.SparseIndexes = effective.SparseIndexes || policy.SparseIndexes
 
 		if effective.HasRetention() {

@@ -1,5 +1,7 @@
 package fsm
 
+import "pier/internal/pattern"
+
 // ByPolicy is recorded in place of a user name when a retention policy deletes a tag. It can't be mistaken for a real
 // user, because user names don't contain spaces.
 const ByPolicy = "a policy"
@@ -7,19 +9,19 @@ const ByPolicy = "a policy"
 // RetentionRule says which of the tags that match Tags are kept. The Keep fields mean the same as in Policy, but they
 // see and count only those tags.
 type RetentionRule struct {
-	Tags []string
+	Tags pattern.TagList
 
 	KeepLast     int
 	KeepVersions int
 	KeepUsed     uint32
-	KeepTags     []string
+	KeepTags     pattern.TagList
 
 	// KeepAliases makes the rule judge whole images. It then keeps all tags of an image that it keeps, that has an
 	// immutable tag, or that an index lists.
 	KeepAliases bool `level:"4"`
 }
 
-var allTags = []string{"*"}
+var allTags = pattern.NewTagList("*")
 
 func (r RetentionRule) isSet() bool {
 	return r.KeepLast > 0 || r.KeepVersions > 0 || r.KeepUsed > 0 || len(r.KeepTags) > 0

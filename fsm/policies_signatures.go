@@ -7,13 +7,14 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // SignerRule describes the signatures that policies require in a repository. If Signers is empty, none are required.
 type SignerRule struct {
 	Pattern    string // repository patterns of the policies that name the signers, joined by "and"
 	Signers    []string
-	SignedTags []string // patterns of the tags that may only point at signed images
+	SignedTags pattern.TagList // patterns of the tags that may only point at signed images
 	// Imposed lists those of the Signers that the administrators require, rather than the owners of a namespace.
 	Imposed []string
 }
@@ -31,7 +32,7 @@ func SignerRuleOf(applied []PolicyUse) SignerRule {
 			rule.Imposed = union(rule.Imposed, policy.Signers)
 		}
 		rule.Signers = union(rule.Signers, policy.Signers)
-		rule.SignedTags = union(rule.SignedTags, policy.SignedTags)
+		rule.SignedTags = rule.SignedTags.Union(policy.SignedTags)
 	}
 
 	rule.Pattern = strings.Join(slices.Compact(patterns), " and ")
@@ -61,5 +62,5 @@ func (s *State) SignerRule(name oci.Repo) (SignerRule, error) {
 // because they hold the signatures themselves.
 func (r SignerRule) Protects(tag oci.Tag) bool {
 	_, isAttachment := SubjectOfTag(tag)
-	return len(r.Signers) > 0 && !isAttachment && matchesTag(r.SignedTags, tag)
+	return len(r.Signers) > 0 && !isAttachment && r.SignedTags.Match(string(tag))
 }

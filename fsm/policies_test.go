@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/diff"
 )
 
@@ -118,10 +119,11 @@ func TestDeletedBlobCountsUntilASweep(t *testing.T) {
 }
 
 // fullPolicy returns a policy for the pattern in which every rule is set.
-func fullPolicy(pattern string) Policy {
+func fullPolicy(repositories string) Policy {
 	return Policy{
-		Pattern: pattern, Undo: 1, Immutable: []string{"v*"}, Quota: 1 << 30, KeepLast: 2, KeepVersions: 3, KeepUsed: 4,
-		KeepTags: []string{"r*"}, SparseIndexes: true, Signers: []string{"release"}, SignedTags: []string{"s*"},
+		Pattern: repositories, Undo: 1, Immutable: pattern.NewTagList("v*"), Quota: 1 << 30,
+		KeepLast: 2, KeepVersions: 3, KeepUsed: 4, KeepTags: pattern.NewTagList("r*"),
+		SparseIndexes: true, Signers: []string{"release"}, SignedTags: pattern.NewTagList("s*"),
 	}
 }
 
@@ -144,7 +146,7 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 
 	full := fullPolicy("a")
 	put(PutPolicy{Policy: full}, full)
-	put(PutPolicy{Policy: Policy{Pattern: "a", Immutable: []string{}, KeepTags: []string{}}}, full)
+	put(PutPolicy{Policy: Policy{Pattern: "a", Immutable: pattern.TagList{}, KeepTags: pattern.TagList{}}}, full)
 
 	var names []string
 	for field := range reflect.TypeFor[Policy]().Fields() {
@@ -182,19 +184,20 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, setPolicy(fullPolicy("**")))
-	must(t, s, setPolicy(Policy{Pattern: "team/**", Immutable: []string{}, Quota: 1 << 20, KeepVersions: 9}))
+	must(t, s, setPolicy(Policy{Pattern: "team/**", Immutable: pattern.TagList{}, Quota: 1 << 20, KeepVersions: 9}))
 	must(t, s, setPolicy(Policy{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}))
 
 	applied, rules, err := s.PoliciesOf("team/a")
-	want := Policy{Undo: 7, Immutable: []string{"v*"}, KeepVersions: 9, SparseIndexes: true}
-	want.Signers, want.SignedTags = []string{"a"}, []string{"s*"}
+	want := Policy{Undo: 7, Immutable: pattern.NewTagList("v*"), KeepVersions: 9, SparseIndexes: true}
+	want.Signers, want.SignedTags = []string{"a"}, pattern.NewTagList("s*")
 	if d := diff.Of(want, rules); err != nil || d != "" {
 		t.Errorf("PoliciesOf failed (%v), or the effective rules differ %s", err, d)
 	}
 
 	for i, want := range []Policy{
 		{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
-		{Pattern: "**", Immutable: []string{"v*"}, Quota: 1 << 30, SparseIndexes: true, SignedTags: []string{"s*"}},
+		{Pattern: "**", Immutable: pattern.NewTagList("v*"), Quota: 1 << 30, SparseIndexes: true,
+			SignedTags: pattern.NewTagList("s*")},
 	} {
 		want.Generation = applied[i].Generation
 		if d := diff.Of(want, applied[i].Policy); d != "" {

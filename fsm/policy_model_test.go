@@ -25,7 +25,7 @@ func TestNestedNamespacePoliciesNeverLoosenOuterRules(t *testing.T) {
 		policy := Policy{
 			Pattern:   anyOf(random, PatternsOf(repo)...),
 			Undo:      anyOf[uint32](random, 0, 1, 100, 1000),
-			Immutable: anyOf(random, nil, []string{"v*"}, []string{"r*"}),
+			Immutable: anyOf(random, nil, pattern.NewTagList("v*"), pattern.NewTagList("r*")),
 			Signers:   anyOf(random, nil, []string{"x"}, []string{"y"}),
 			Quota:     1 << 30,
 		}
@@ -47,12 +47,12 @@ func TestNestedNamespacePoliciesNeverLoosenOuterRules(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		enforced := slices.Concat(rules.Immutable, SignerRuleOf(applied).Signers)
+		enforced := slices.Concat(rules.Immutable.Terms(), SignerRuleOf(applied).Signers)
 		isLost := func(entry string) bool { return !slices.Contains(enforced, entry) }
 
 		for _, layer := range layers {
 			want := Safeguards(matching, func(other pattern.Namespace) bool { return other.Includes(layer) })
-			if rules.undo() < want.undo() || slices.ContainsFunc(slices.Concat(want.Immutable, want.Signers), isLost) {
+			if rules.undo() < want.undo() || slices.ContainsFunc(slices.Concat(want.Immutable.Terms(), want.Signers), isLost) {
 				t.Fatalf("effective rules = %+v, want them at least as strict as the rules %+v of the namespace %q",
 					rules, want, layer)
 			}
@@ -64,7 +64,7 @@ func TestPolicyLimitsAlsoApplyToNestedNamespaces(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	edit := func(i int, immutable ...string) EditPolicy {
 		nested := pattern.Namespace(fmt.Sprint("a/", i))
-		policy := Policy{Pattern: string(nested.Pattern()), Immutable: immutable}
+		policy := Policy{Pattern: string(nested.Pattern()), Immutable: pattern.NewTagList(immutable...)}
 		return EditPolicy{Put: PutPolicy{Policy: policy}, Namespace: nested, CountWithin: "a"}
 	}
 
@@ -92,7 +92,7 @@ func TestPolicyRecordEncodingIsStable(t *testing.T) {
 
 	extended := policy
 	extended.Namespace = "a"
-	extended.Retention = []RetentionRule{{Tags: []string{"p*"}, KeepLast: 1, KeepVersions: 2, KeepUsed: 3}}
+	extended.Retention = []RetentionRule{{Tags: pattern.NewTagList("p*"), KeepLast: 1, KeepVersions: 2, KeepUsed: 3}}
 
 	for suffix, record := range map[string]PolicyUse{
 		"": policy,

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vmihailenco/msgpack/v5"
+
 	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/test/kit/golden"
@@ -17,6 +19,10 @@ import (
 // whichever two fields are swapped. If you only rename a field, rename it in the golden file too. A new field
 // needs a level tag, which leaves it to TestReleasedOptionalFields.
 func layoutOf(t reflect.Type) string {
+	if t == reflect.TypeFor[pattern.TagList]() {
+		return "[]string" // The type has its own encoding.
+	}
+
 	switch t.Kind() {
 	case reflect.Pointer:
 		return "*" + layoutOf(t.Elem())
@@ -180,9 +186,18 @@ func TestReleasedLevel3ValuesMatchGoldenFile(t *testing.T) {
 // Level 4 added no records and no limits, but new keys and a stored form for tag patterns with exclusions.
 // TestReleasedOptionalFields covers its fields.
 func TestReleasedLevel4ValuesMatchGoldenFile(t *testing.T) {
+	encoded, err := msgpack.Marshal(pattern.NewTagList("!latest", "v*"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var packed []string
+	if err := msgpack.Unmarshal(encoded, &packed); err != nil {
+		t.Fatal(err)
+	}
+
 	pinValues(t, "level-4", map[string]any{
 		"kinds":         []string{KindRobotLogin},
-		"packed tags":   fmt.Sprintf("%q", pattern.PackTags([]string{"!latest", "v*"})),
+		"packed tags":   fmt.Sprintf("%q", packed),
 		"unchecked key": fmt.Sprintf("%q", uncheckedKey("HASH")),
 	})
 }

@@ -27,7 +27,7 @@ type ScanGate struct {
 	Pattern   string            `msgpack:"-"`
 	Namespace pattern.Namespace `msgpack:"-"`
 
-	Tags         []string
+	Tags         pattern.TagList
 	FailOn       string   // the lowest severity that fails
 	Fixable      bool     // findings without a fix pass
 	AllowUnknown bool     // images that the scanner couldn't assess pass
@@ -37,7 +37,7 @@ type ScanGate struct {
 // Protects reports whether the gate applies to a tag. Attachment tags such as sha256-….att are exempt.
 func (g ScanGate) Protects(tag oci.Tag) bool {
 	_, isAttachment := SubjectOfTag(tag)
-	return !isAttachment && matchesTag(g.Tags, tag)
+	return !isAttachment && g.Tags.Match(string(tag))
 }
 
 // IsZero reports whether the gate has no settings at all.

@@ -319,21 +319,21 @@ func (h *fullHistory) changePolicy() {
 		Policy{Undo: 2},
 		Policy{Undo: 30, SparseIndexes: true},
 		Policy{Quota: int64(10+h.rnd.IntN(40)) * EntrySize},
-		Policy{Immutable: []string{h.pickWord("*", "v")}},
-		Policy{Signers: []string{"release"}, SignedTags: []string{"v*"}},
-		Policy{KeepLast: 1, KeepVersions: 2, KeepUsed: 3, KeepTags: []string{"t"}},
+		Policy{Immutable: pattern.NewTagList(h.pickWord("*", "v"))},
+		Policy{Signers: []string{"release"}, SignedTags: pattern.NewTagList("v*")},
+		Policy{KeepLast: 1, KeepVersions: 2, KeepUsed: 3, KeepTags: pattern.NewTagList("t")},
 	)
 	policy.Pattern = h.pickWord("**", "a/**", "a/b")
 	put := PutPolicy{Policy: policy, Unset: one(h.history, nil, []string{"quota", "immutable"}, []string{"keep-last"})}
 
-	tags := []string{h.pickWord("t*", "u*")}
+	tags := pattern.NewTagList(h.pickWord("t*", "u*"))
 	if h.level >= 4 && h.oneIn(3) {
-		tags = pattern.PackTags([]string{"!t1", "t*"})
+		tags = pattern.NewTagList("!t1", "t*")
 	}
 	edit := one(h.history,
 		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepLast: 4}},
 		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepLast: 4, KeepAliases: true}, KeepAliases: new(true)},
-		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepVersions: 5, KeepUsed: 6, KeepTags: []string{"u"}}},
+		RetentionEdit{Rule: RetentionRule{Tags: tags, KeepVersions: 5, KeepUsed: 6, KeepTags: pattern.NewTagList("u")}},
 		RetentionEdit{Rule: RetentionRule{Tags: tags}, Unset: []string{"keep-last"}},
 	)
 	namespace := one[pattern.Namespace](h.history, "", "a")
@@ -342,7 +342,9 @@ func (h *fullHistory) changePolicy() {
 		DeletePolicy{Pattern: policy.Pattern},
 		EditPolicy{Put: put, Namespace: namespace, Remove: true},
 		EditPolicy{Put: put, Namespace: namespace, CountWithin: namespace, Retention: []RetentionEdit{edit}},
-		EditScanPolicy{Edit: EditPolicy{Put: put}, Scan: ScanPolicy{Gate: ScanGate{Tags: []string{"v*"}}, MaxAge: 1}},
+		EditScanPolicy{
+			Edit: EditPolicy{Put: put}, Scan: ScanPolicy{Gate: ScanGate{Tags: pattern.NewTagList("v*")}, MaxAge: 1},
+		},
 		PutAllowlistEntry{Entry: AllowlistEntry{ID: h.pickWord("CVE-1", "CVE-2"), Pattern: policy.Pattern}},
 	)
 	h.send(put)
@@ -509,7 +511,7 @@ func (h *fullHistory) finalize() {
 	}
 
 	h.sendSome(
-		Restricted{Immutable: []string{"v*"}, Command: DeleteRepository{Repo: h.repo, Force: true}},
+		Restricted{Immutable: pattern.NewTagList("v*"), Command: DeleteRepository{Repo: h.repo, Force: true}},
 		PutLargeDocument{Document: Document{Kind: KindInUse, Name: "ci", Body: make([]byte, maxDocument+1)}},
 		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: h.next()}, Size: 100}, Except: []oci.Repo{h.repo}},
 	)

@@ -15,6 +15,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/tier"
 )
 
@@ -450,7 +451,7 @@ func TestShortUndoKeepsPartsOfAPush(t *testing.T) {
 
 func TestPoliciesEnforceImmutabilityQuotasAndUndo(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
-	must(t, s, setPolicy(Policy{Pattern: "**", Immutable: []string{"v*"}, Quota: 4_000_000}))
+	must(t, s, setPolicy(Policy{Pattern: "**", Immutable: pattern.NewTagList("v*"), Quota: 4_000_000}))
 	must(t, s, setPolicy(Policy{Pattern: "team/**", Undo: 1, Quota: 2_000_000}))
 	first := push(t, s, "team/a", []int{0}, "", "v1", "latest")
 	must(t, s, LinkBlob{Repo: "team/a", Digest: blobDigest(1), Size: 2})
@@ -492,7 +493,7 @@ func TestPoliciesEnforceImmutabilityQuotasAndUndo(t *testing.T) {
 		t.Errorf("StatManifest of a replaced image after its undo period = %v, want ErrManifestUnknown", err)
 	}
 	for _, bad := range []Policy{{}, {Pattern: "a*"}, {Pattern: "/**"}, {Pattern: "a", Quota: -1},
-		{Pattern: "a", Immutable: []string{"["}}} {
+		{Pattern: "a", Immutable: pattern.NewTagList("[")}} {
 		if _, err := do(t, s, setPolicy(bad)); !errors.Is(err, ErrPolicyInvalid) {
 			t.Errorf("setting the policy %+v = %v, want ErrPolicyInvalid", bad, err)
 		}

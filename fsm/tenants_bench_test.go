@@ -62,7 +62,9 @@ func (c costlyTeam) addPolicies() {
 		}
 
 		for depth := layer; depth < 7; depth++ {
-			policy := Policy{Pattern: strings.Repeat("a/", depth+1) + "**", Immutable: patterns, Quota: 1 << 40}
+			policy := Policy{
+				Pattern: strings.Repeat("a/", depth+1) + "**", Immutable: pattern.NewTagList(patterns...), Quota: 1 << 40,
+			}
 			must(c, c.s, EditPolicy{Put: PutPolicy{Policy: policy}, Namespace: pattern.Namespace(c.repo[:2*layer+1])})
 		}
 	}

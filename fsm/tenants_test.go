@@ -11,6 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/tier"
 )
 
@@ -203,7 +204,7 @@ func TestRestrictedCommandsCannotDeleteImmutableOrTooManyTags(t *testing.T) {
 		DeleteRepository{Repo: "app", Force: true},
 		RenameRepository{Repo: "app", To: "other", Force: true},
 	} {
-		wantRefusal(t, s, Restricted{Immutable: []string{"v*"}, Command: cmd}, ErrDeletesImmutable)
+		wantRefusal(t, s, Restricted{Immutable: pattern.NewTagList("v*"), Command: cmd}, ErrDeletesImmutable)
 	}
 
 	deletion := DeleteManifest{Repo: "app", Digest: crowded.Digest}
@@ -212,7 +213,7 @@ func TestRestrictedCommandsCannotDeleteImmutableOrTooManyTags(t *testing.T) {
 	wantRefusal(t, s, Restricted{Command: Purge{Repo: "app", Digest: crowded.Digest}}, ErrTooManyTags)
 
 	wantRefusal(t, s, Restricted{}, ErrCommandInvalid)
-	must(t, s, Restricted{Immutable: []string{"stable"}, Command: Purge{Repo: "app", Digest: release.Digest}})
+	must(t, s, Restricted{Immutable: pattern.NewTagList("stable"), Command: Purge{Repo: "app", Digest: release.Digest}})
 }
 
 func TestLargeDocumentsAreDecodedOnce(t *testing.T) {
@@ -255,9 +256,9 @@ func TestRestrictedKeepsReferrerThatIsPartOfImmutableImage(t *testing.T) {
 
 	remove := DeleteManifest{Repo: "app", Digest: platform}
 	for _, cmd := range []Command{remove, Purge{Repo: "app", Digest: platform}} {
-		wantRefusal(t, s, Restricted{Immutable: []string{"v*"}, Command: cmd}, ErrDeletesImmutable)
+		wantRefusal(t, s, Restricted{Immutable: pattern.NewTagList("v*"), Command: cmd}, ErrDeletesImmutable)
 	}
-	must(t, s, Restricted{Immutable: []string{"release-*"}, Command: remove})
+	must(t, s, Restricted{Immutable: pattern.NewTagList("release-*"), Command: remove})
 }
 
 func TestRestrictedRenameFailsIfATagWasPushedMeanwhile(t *testing.T) {

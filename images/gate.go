@@ -272,7 +272,7 @@ func (g *Gate) signedTagsRule(oldName, newName oci.Repo) (rule fsm.SignerRule, i
 		return fsm.SignerRule{}, false, err
 	}
 
-	isSame := slices.Equal(old.Signers, rule.Signers) && slices.Equal(old.SignedTags, rule.SignedTags)
+	isSame := slices.Equal(old.Signers, rule.Signers) && old.SignedTags.Equal(rule.SignedTags)
 	return rule, len(rule.Signers) > 0 && len(rule.SignedTags) > 0 && !isSame, nil
 }
 

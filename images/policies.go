@@ -204,7 +204,7 @@ func checkTagPatterns(requested fsm.Policy, matching []fsm.PolicyUse) error {
 		}
 	}
 
-	if err := pattern.CheckExclusions(requested.StoredTagPatterns()); err != nil {
+	if err := requested.TagSelectors().CheckExclusions(); err != nil {
 		return refuse(Invalid, "%v", err)
 	}
 	return nil
@@ -325,11 +325,11 @@ func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace)
 	left := fsm.Safeguards(policiesOnlyIn(before, after), inLayer).Quota
 
 	switch {
-	case !pattern.CoversAll(now.Immutable, old.Immutable):
+	case !now.Immutable.Covers(old.Immutable):
 		return "immutable"
 	case !pattern.CoversAll(now.Signers, old.Signers):
 		return "signers"
-	case !pattern.CoversAll(now.SignedTags, old.SignedTags):
+	case !now.SignedTags.Covers(old.SignedTags):
 		return "signed-tags"
 	case !keepsGates(before, after, inLayer):
 		return "scanned-tags"
@@ -349,7 +349,7 @@ func keepsGates(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace) b
 		isNewlyTrusted := func(name string) bool { return !slices.Contains(old.Trusted, name) }
 		isAsStrict := func(gate fsm.ScanGate) bool {
 			return gate.Namespace.Includes(old.Namespace) &&
-				pattern.CoversAll(gate.Tags, old.Tags) &&
+				gate.Tags.Covers(old.Tags) &&
 				slices.Index(fsm.Severities, gate.FailOn) >= slices.Index(fsm.Severities, old.FailOn) &&
 				(old.Fixable || !gate.Fixable) &&
 				(old.AllowUnknown || !gate.AllowUnknown) &&

@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/pattern"
 	"pier/test/kit/bubble"
 )
 
@@ -21,7 +22,7 @@ func TestPaddingHidesNothingFromTheAuditLog(t *testing.T) {
 		f.wantVisible("root", client.ListAccess.Path, "alice", "pay-ci")
 
 		// A very large policy can still be removed, and its audit record shows that the list of rules was truncated.
-		tags := slices.Repeat([]string{long}, 100)
+		tags := slices.Repeat(pattern.NewTagList(long), 100)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "pay/**", Immutable: tags, KeepTags: tags, SignedTags: tags}})
 		f.post(200, "root", client.RemovePolicy.Path, client.Policy{Pattern: "pay/**"})
 		f.wantVisible("root", client.ReadAudit.Path+"?only=changes", "…")

@@ -8,6 +8,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -29,7 +30,7 @@ func TestOwnersOnlyTightenPolicies(t *testing.T) {
 		f := withPaymentsTeam(t)
 		f.User("nina", "owner:payments/web/**")
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Quota: 1 << 30, Undo: 48}})
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "payments/**", Immutable: []string{"1"}}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "payments/**", Immutable: pattern.NewTagList("1")}})
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "merger/**", KeepLast: 1}})
 
 		const all, api = "payments/**", "payments/api"
@@ -85,7 +86,7 @@ func TestRenamingOutOfAPolicyNeedsAGrantFromAnAdministrator(t *testing.T) {
 		}
 
 		for rule, policy := range map[string]fsm.Policy{
-			"immutable": {Immutable: []string{"v*"}},
+			"immutable": {Immutable: pattern.NewTagList("v*")},
 			"quota":     {Quota: 1 << 30},
 			"signers":   {Signers: []string{"release"}},
 			"undo":      {Undo: 1000},
@@ -110,7 +111,7 @@ func TestRenamingOutOfAPolicyNeedsAGrantFromAnAdministrator(t *testing.T) {
 func TestDoctorReportsStoredTagPatternThatMatchesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withPaymentsTeam(t)
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "a", Immutable: []string{"^v.*$"}}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "a", Immutable: pattern.NewTagList("^v.*$")}})
 
 		f.Want(f.Admin(client.SetPolicy.Path, client.Policy{Pattern: "a", KeepLast: 1}), 200, "")
 		if findings := fmt.Sprint(f.Doctor()); !strings.Contains(findings, "^v.*$") {

@@ -111,12 +111,12 @@ func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
 			return nil, invalidf("a retention rule needs tags, and a positive value such as keep-last")
 		}
 
-		// The set of patterns identifies the rule, and the state can't sort a packed list.
+		// The set of patterns identifies the rule, and the state doesn't sort a list with exclusions.
 		tags := slices.Compact(slices.Sorted(slices.Values(rule.Tags)))
 
 		edits = append(edits, fsm.RetentionEdit{
 			Rule: fsm.RetentionRule{
-				Tags:         pattern.PackTags(tags),
+				Tags:         pattern.NewTagList(tags...),
 				KeepLast:     rule.KeepLast,
 				KeepVersions: rule.KeepVersions,
 				KeepUsed:     put.Policy.KeepUsed,
@@ -150,7 +150,7 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 	}
 
 	gate := fsm.ScanGate{
-		Tags:         pattern.PackTags(in.ScannedTags),
+		Tags:         pattern.NewTagList(in.ScannedTags...),
 		FailOn:       in.FailOn,
 		Fixable:      in.Fixable,
 		AllowUnknown: in.AllowUnknown,
@@ -159,15 +159,15 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 	policy := fsm.Policy{
 		Pattern:       in.Pattern,
 		Undo:          undo,
-		Immutable:     pattern.PackTags(in.Immutable),
+		Immutable:     pattern.NewTagList(in.Immutable...),
 		Quota:         in.Quota,
 		KeepLast:      in.KeepLast,
 		KeepVersions:  in.KeepVersions,
 		KeepUsed:      keepUsed,
-		KeepTags:      pattern.PackTags(in.KeepTags),
+		KeepTags:      pattern.NewTagList(in.KeepTags...),
 		SparseIndexes: in.SparseIndexes,
 		Signers:       in.Signers,
-		SignedTags:    pattern.PackTags(in.SignedTags),
+		SignedTags:    pattern.NewTagList(in.SignedTags...),
 		Scan:          fsm.ScanPolicy{Gate: gate, MaxAge: maxScanAge},
 	}
 	return fsm.PutPolicy{Policy: policy, Unset: in.Unset}, nil
@@ -189,11 +189,11 @@ func clientRetention(rules []fsm.RetentionRule) []client.RetentionRule {
 	var converted []client.RetentionRule
 	for i, rule := range rules {
 		converted = append(converted, client.RetentionRule{
-			Tags:         pattern.UnpackTags(rule.Tags...),
+			Tags:         rule.Tags.Terms(),
 			KeepLast:     rule.KeepLast,
 			KeepVersions: rule.KeepVersions,
 			KeepUsed:     client.FormatHours(rule.KeepUsed),
-			KeepTags:     pattern.UnpackTags(rule.KeepTags...),
+			KeepTags:     rule.KeepTags.Terms(),
 		})
 		if rule.KeepAliases {
 			converted[i].KeepAliases = new(true)
@@ -207,17 +207,17 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 		Pattern:       p.Pattern,
 		Namespace:     string(p.Namespace),
 		Undo:          client.FormatHours(p.Undo),
-		Immutable:     pattern.UnpackTags(p.Immutable...),
+		Immutable:     p.Immutable.Terms(),
 		Quota:         p.Quota,
 		KeepLast:      p.KeepLast,
 		KeepVersions:  p.KeepVersions,
 		KeepUsed:      client.FormatHours(p.KeepUsed),
-		KeepTags:      pattern.UnpackTags(p.KeepTags...),
+		KeepTags:      p.KeepTags.Terms(),
 		Retention:     clientRetention(p.Retention),
 		SparseIndexes: p.SparseIndexes,
 		Signers:       p.Signers,
-		SignedTags:    pattern.UnpackTags(p.SignedTags...),
-		ScannedTags:   pattern.UnpackTags(p.Scan.Gate.Tags...),
+		SignedTags:    p.SignedTags.Terms(),
+		ScannedTags:   p.Scan.Gate.Tags.Terms(),
 		FailOn:        p.Scan.Gate.FailOn,
 		Fixable:       p.Scan.Gate.Fixable,
 		AllowUnknown:  p.Scan.Gate.AllowUnknown,

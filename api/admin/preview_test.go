@@ -8,6 +8,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -37,7 +38,7 @@ func TestPreviewCountsWhatItOmits(t *testing.T) {
 			f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: d, Tags: tags})
 		}
 
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/app", Immutable: []string{"v*"}}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/app", Immutable: pattern.NewTagList("v*")}})
 		report := client.InUseRequest{Name: "prod", Images: []string{"team/app:pr-1199"}}
 		f.Want(f.Admin(client.SetInUse.Path, report), 200, "")
 		f.User("root", "admin:**")

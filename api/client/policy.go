@@ -222,18 +222,16 @@ func CompareRules(before, after []Policy) RuleChange {
 // subtractRules returns the rules in the first list of policies, without the values that the second list sets for the
 // same rule. Rules that have no values left are omitted. A list with exclusions counts as one value.
 func subtractRules(policies, others []Policy) []Rule {
-	otherValues := make(map[string][]string)
+	otherValues := make(map[string]pattern.TagList)
 	for _, rule := range RulesOf(others...) {
-		otherValues[rule.Key()] = append(otherValues[rule.Key()], pattern.PackTags(rule.Values)...)
+		otherValues[rule.Key()] = append(otherValues[rule.Key()], pattern.NewTagList(rule.Values...)...)
 	}
 
 	var remaining []Rule
 	for _, rule := range RulesOf(policies...) {
-		values := slices.DeleteFunc(pattern.PackTags(slices.Clone(rule.Values)), func(value string) bool {
-			return slices.Contains(otherValues[rule.Key()], value)
-		})
+		values := slices.DeleteFunc(pattern.NewTagList(rule.Values...), otherValues[rule.Key()].Contains)
 		if len(values) > 0 {
-			rule.Values = pattern.UnpackTags(values...)
+			rule.Values = values.Terms()
 			remaining = append(remaining, rule)
 		}
 	}

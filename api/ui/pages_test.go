@@ -19,6 +19,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
@@ -400,8 +401,8 @@ func TestSettingsTabShowsThePoliciesThatApply(t *testing.T) {
 		f.PushImage(n, "team/app", "1", "")
 		f.See(n, "/team/app?tab=settings", 200, "", "all tags", "!Quota")
 		for _, p := range []fsm.Policy{
-			{Pattern: "team/**", Quota: 1 << 30, KeepLast: 10, KeepUsed: 30 * 24, KeepTags: []string{"v*"}},
-			{Pattern: "team/app", Immutable: []string{"<b>*"}},
+			{Pattern: "team/**", Quota: 1 << 30, KeepLast: 10, KeepUsed: 30 * 24, KeepTags: pattern.NewTagList("v*")},
+			{Pattern: "team/app", Immutable: pattern.NewTagList("<b>*")},
 			{Pattern: "other/**", Quota: 2 << 30},
 		} {
 			f.Must(n.Log.Propose(t.Context(), fsm.PutPolicy{Policy: p}))

@@ -5,6 +5,7 @@ import (
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -14,7 +15,7 @@ func TestPagesWarnOfRunningAndImmutableImages(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		d := pushVersions(f, "team/app", "v1", "spare")
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Immutable: []string{"v*"}}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Immutable: pattern.NewTagList("v*")}})
 		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "seoul", Images: []string{"team/app:v1"}}), 200, "")
 
 		f.User("root", "admin:**")

@@ -324,31 +324,31 @@ func (p repositoryPages) policy(s *httpguard.Session, repo oci.Repo) (html.Polic
 
 	view := html.Policy{
 		Deletes:       rules.HasRetention(),
-		Immutable:     rules.Immutable,
+		Immutable:     rules.Immutable.Strings(),
 		KeepLast:      rules.KeepLast,
 		KeepVersions:  rules.KeepVersions,
 		KeepUsed:      time.Duration(rules.KeepUsed) * time.Hour,
-		KeepTags:      rules.KeepTags,
+		KeepTags:      rules.KeepTags.Strings(),
 		SparseIndexes: rules.SparseIndexes,
 		Signers:       rules.Signers,
-		SignedTags:    rules.SignedTags,
+		SignedTags:    rules.SignedTags.Strings(),
 	}
 
 	for _, gate := range fsm.ScanGatesOf(applied) {
-		view.ScannedTags = append(view.ScannedTags, gate.Tags...)
+		view.ScannedTags = append(view.ScannedTags, gate.Tags.Strings()...)
 	}
 	view.ScannedTags = slices.Compact(slices.Sorted(slices.Values(view.ScannedTags)))
 
-	selectsAll := func(rule fsm.RetentionRule) bool { return slices.Contains(rule.Tags, "*") }
+	selectsAll := func(rule fsm.RetentionRule) bool { return slices.Contains(rule.Tags.Strings(), "*") }
 	view.KeepsOthers = !slices.ContainsFunc(rules.RetentionRules(), selectsAll)
 
 	for _, rule := range rules.Retention {
 		view.Scoped = append(view.Scoped, html.RetentionRule{
-			Tags:         rule.Tags,
+			Tags:         rule.Tags.Strings(),
 			KeepLast:     rule.KeepLast,
 			KeepVersions: rule.KeepVersions,
 			KeepUsed:     time.Duration(rule.KeepUsed) * time.Hour,
-			KeepTags:     rule.KeepTags,
+			KeepTags:     rule.KeepTags.Strings(),
 		})
 	}
 

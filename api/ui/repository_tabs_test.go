@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"pier/fsm"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -89,7 +90,7 @@ func TestAddingAndRollingBackTags(t *testing.T) {
 		f.See(n, "/team/app?tab=history&tag=1", 200, root, "History of 1", "!History of prod")
 		f.See(n, "/team/app", 200, bob, "!Roll back", `!href="#immutable"`)
 
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/app", Immutable: []string{"prod"}}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/app", Immutable: pattern.NewTagList("prod")}})
 		f.See(n, "/team/app", 200, root, "!Roll back", `href="#immutable"`)
 	})
 }

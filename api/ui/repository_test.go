@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -142,7 +143,7 @@ func TestRepositoryFormsRollBackDeleteAndRename(t *testing.T) {
 		n := f.Nodes[0]
 		d := pushVersions(f, "team/app", "1", "2", "3")
 		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: digest.Digest(d["2"]), Tags: []oci.Tag{"latest"}})
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/app", Immutable: []string{"v*"}}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/app", Immutable: pattern.NewTagList("v*")}})
 		f.User("root", "admin:**")
 		f.User("alice", "push:team/**", "delete:team/**")
 		f.User("bob", "pull:team/**")
@@ -260,7 +261,8 @@ func TestPolicyPagesPreviewAndSaveChanges(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		pushVersions(f, "team/app", "1.10", "1.8", "1.9")
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "team/**", Immutable: []string{"v*"}, Quota: 1<<30 + 7}})
+		stored := fsm.Policy{Pattern: "team/**", Immutable: pattern.NewTagList("v*"), Quota: 1<<30 + 7}
+		f.Propose(fsm.PutPolicy{Policy: stored})
 		f.See(n, "/-/policies", 200, "", "v*", "pier policy set", "!Add policy", " of 1.0 GiB", "!usage: 0 B")
 		f.User("root", "admin:**")
 		f.User("alice", "push:team/**")

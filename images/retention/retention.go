@@ -10,7 +10,6 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/oci"
-	"pier/internal/pattern"
 )
 
 const reasonUnselected = "no rule selects it"
@@ -204,7 +203,7 @@ func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
 	var toKeep, toDelete []string
 	for i, rule := range r.rules {
-		isSelected := pattern.MatchTag(string(info.Tag), rule.Tags...)
+		isSelected := rule.Tags.Match(string(info.Tag))
 		if !isSelected && !rule.selectedImages[info.Digest] {
 			continue
 		}

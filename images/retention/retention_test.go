@@ -21,7 +21,7 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 		}
 	}
 	keep := withoutCaches(fsm.Policy{
-		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: []string{"release-*"}, Immutable: []string{"v*"},
+		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: pattern.NewTagList("release-*"), Immutable: pattern.NewTagList("v*"),
 	}, nil)
 	for _, test := range []struct {
 		fsm.TagInfo
@@ -45,7 +45,7 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 	for why, p := range map[string]fsm.Policy{
 		"not the newest image":       {KeepLast: 1},
 		"not used for 40 days":       {KeepUsed: 30 * 24},
-		"matches no pattern to keep": {KeepTags: []string{"release-*"}},
+		"matches no pattern to keep": {KeepTags: pattern.NewTagList("release-*")},
 	} {
 		rules := withoutCaches(p, nil)
 		rules.Keeps(tag("latest", 1, 40))
@@ -165,7 +165,7 @@ func TestScopedRetentionMatchesModel(t *testing.T) {
 		policy := fsm.Policy{KeepLast: oneOf(random, 0, 0, 2)}
 		for range random.IntN(4) {
 			policy.Retention = append(policy.Retention, fsm.RetentionRule{
-				Tags:         strings.Fields(oneOf(random, "pr-*", "pr-1*", "v*", "v1.* main-*", "*1")),
+				Tags:         pattern.NewTagList(strings.Fields(oneOf(random, "pr-*", "pr-1*", "v*", "v1.* main-*", "*1"))...),
 				KeepLast:     oneOf(random, 1, 2),
 				KeepVersions: oneOf(random, 0, 1),
 			})
@@ -173,7 +173,7 @@ func TestScopedRetentionMatchesModel(t *testing.T) {
 
 		var selected, kept []string
 		for _, rule := range policy.RetentionRules() {
-			own := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return !pattern.MatchTag(tag, rule.Tags...) })
+			own := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return !rule.Tags.Match(tag) })
 			selected = append(selected, own...)
 			alone := fsm.Policy{KeepLast: rule.KeepLast, KeepVersions: rule.KeepVersions}
 			kept = append(kept, keptTags(alone, own)...)
@@ -208,7 +208,7 @@ func TestBuildCachesAreCountedSeparately(t *testing.T) {
 	}
 
 	for _, rule := range []fsm.RetentionRule{{KeepLast: 1}, {KeepVersions: 1}, {KeepLast: 1, KeepAliases: true}} {
-		rule.Tags = []string{"*"}
+		rule.Tags = pattern.NewTagList("*")
 		evaluator := newEvaluator(fsm.Policy{Retention: []fsm.RetentionRule{rule}}, tags, isCache)
 
 		var kept []string

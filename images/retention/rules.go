@@ -47,12 +47,12 @@ func newRuleEvaluator(rule fsm.RetentionRule, noun string, versions []versionedT
 		highest:       make(map[digest.Digest]oci.Version),
 	}
 
-	if !slices.Equal(rule.Tags, []string{"*"}) {
-		e.scope = " (rule for " + pattern.FormatTags(rule.Tags...) + ")"
+	if !rule.Tags.Equal(pattern.NewTagList("*")) {
+		e.scope = " (rule for " + rule.Tags.String() + ")"
 	}
 
 	if rule.KeepVersions > 0 {
-		isUnselected := func(tag versionedTag) bool { return !pattern.MatchTag(string(tag.Tag), rule.Tags...) }
+		isUnselected := func(tag versionedTag) bool { return !rule.Tags.Match(string(tag.Tag)) }
 		e.findHighest(slices.DeleteFunc(slices.Clone(versions), isUnselected))
 	}
 	return e
@@ -112,10 +112,10 @@ func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagAt) {
 	e.keptFor = make(map[digest.Digest]oci.Tag)
 
 	for _, tag := range tags {
-		if pattern.MatchTag(string(tag.Tag), e.Tags...) {
+		if e.Tags.Match(string(tag.Tag)) {
 			e.selectedImages[tag.Digest] = true
 		}
-		if policy.IsImmutable(tag.Tag) || pattern.MatchTag(string(tag.Tag), e.KeepTags...) {
+		if policy.IsImmutable(tag.Tag) || e.KeepTags.Match(string(tag.Tag)) {
 			e.keptFor[tag.Digest] = tag.Tag
 		}
 	}
@@ -123,7 +123,7 @@ func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagAt) {
 
 // counts reports whether a tag competes with others for a limited number of places.
 func (e *ruleEvaluator) counts(tag oci.Tag) bool {
-	return (e.KeepLast > 0 || e.KeepVersions > 0) && !pattern.MatchTag(string(tag), e.KeepTags...)
+	return (e.KeepLast > 0 || e.KeepVersions > 0) && !e.KeepTags.Match(string(tag))
 }
 
 // decideWithAliases is like decide, but also applies KeepAliases.
@@ -141,9 +141,9 @@ func (e *ruleEvaluator) decideWithAliases(info fsm.TagInfo) (keep bool, reason s
 
 // decide applies the rule to a tag that it selects. It must be called for each such tag, newest first.
 func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
-	for _, text := range e.KeepTags {
-		if pattern.MatchTag(string(info.Tag), text) {
-			return true, "matches " + pattern.FormatTags(text)
+	for _, selector := range e.KeepTags {
+		if selector.Match(string(info.Tag)) {
+			return true, "matches " + selector.String()
 		}
 	}
 

@@ -92,16 +92,9 @@ func tagAdvice(text string) string {
 
 // CoversTags reports whether the pattern broad is certain to match every tag that the pattern narrow matches. It
 // recognizes equal patterns, literal tags, and prefixes such as v* for v1.*, and returns false in all other cases.
-// Either pattern may be a packed list, in which case narrow must exclude whatever broad excludes.
 func CoversTags(broad, narrow string) bool {
 	if narrow == TagPrefix(narrow) {
 		return MatchTag(narrow, broad)
-	}
-
-	if IsPacked(broad) || IsPacked(narrow) {
-		broadIncluded, broadExcluded := SplitTags(broad)
-		narrowIncluded, narrowExcluded := SplitTags(narrow)
-		return CoversAll(broadIncluded, narrowIncluded) && CoversAll(narrowExcluded, broadExcluded)
 	}
 
 	prefix := TagPrefix(broad)

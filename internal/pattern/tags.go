@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// The replicated state validates and matches the tag patterns of policies with the functions in this file. Their
-// results must never change, or nodes of different versions would apply the same command differently.
+// The replicated state validates and matches the tag patterns of policies with the functions in this file, and with
+// TagList. Their results must never change, or nodes of different versions would apply the same command differently.
 
 // CheckTagSyntax returns an error unless text is a well-formed tag pattern, such as v* or 1.[0-9]. The syntax is that
 // of path.Match. Use CheckTag for input from users.
@@ -19,16 +19,10 @@ func CheckTagSyntax(text string) error {
 	return nil
 }
 
-// MatchTag reports whether any of the patterns matches the tag. An invalid pattern matches nothing. A list that
-// PackTags has packed matches if one of its patterns does, and none of its exclusions.
+// MatchTag reports whether any of the patterns matches the tag. An invalid pattern matches nothing.
 func MatchTag(tag string, patterns ...string) bool {
 	for _, text := range patterns {
-		if IsPacked(text) {
-			included, excluded := SplitTags(text)
-			if MatchTag(tag, included...) && !MatchTag(tag, excluded...) {
-				return true
-			}
-		} else if matched, _ := path.Match(text, tag); matched {
+		if matched, _ := path.Match(text, tag); matched {
 			return true
 		}
 	}

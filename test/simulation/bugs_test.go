@@ -97,7 +97,7 @@ var bugs = []bug{
 		{"cluster/status_health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
 	}},
 	{"retention-ignores-its-scope", []edit{
-		{"images/retention/retention.go", "isSelected := pattern.", "isSelected := true || pattern."},
+		{"images/retention/retention.go", "isSelected := rule.", "isSelected := true || rule."},
 	}},
 	{"build-caches-displace-images", []edit{
 		{"images/retention/retention.go", "rule = r.cacheRules[i]", "rule = r.rules[i]"},

@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -127,7 +128,7 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 				f.User("root")
 				f.User("mallory", "push:team/**", "delete:team/**")
 				f.User("owner", "admin:team/**")
-				f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Immutable: []string{"*-rc", "v*"}}})
+				f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Immutable: pattern.NewTagList("*-rc", "v*")}})
 				for _, tag := range []string{"latest", "v1", "other"} {
 					f.Want(f.Do("PUT", "/v2/team/app/manifests/"+tag, index, f.As("mallory"),
 						"Content-Type: "+oci.TypeOCIIndex), 201, "")

@@ -12,7 +12,6 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"pier/internal/markdown"
-	"pier/internal/pattern"
 	"pier/internal/units"
 )
 
@@ -62,11 +61,10 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"position":    nodeCenter,
 
 		// These are basic operations that the template language lacks.
-		"sub":        func(a, b int) int { return a - b },
-		"isOdd":      func(i int) bool { return i%2 == 1 },
-		"tagPattern": pattern.FormatTags,
-		"join":       strings.Join,
-		"list":       func(items ...string) []string { return items },
+		"sub":   func(a, b int) int { return a - b },
+		"isOdd": func(i int) bool { return i%2 == 1 },
+		"join":  strings.Join,
+		"list":  func(items ...string) []string { return items },
 	}
 }
 

@@ -197,18 +197,18 @@ func (p *planner) checkPolicy(policy client.Policy, signers map[string]client.Si
 	}
 
 	// The cluster checks the other lists during the forecast.
-	return pattern.CheckExclusions(pattern.PackTags(policy.SignedTags))
+	return pattern.NewTagList(policy.SignedTags...).CheckExclusions()
 }
 
 // checkLists validates the pattern and the lists of a policy, including those that forecast leaves out.
 func checkLists(policy client.Policy) error {
 	return fsm.Policy{
 		Pattern:    policy.Pattern,
-		Immutable:  policy.Immutable,
-		KeepTags:   policy.KeepTags,
+		Immutable:  pattern.NewTagList(policy.Immutable...),
+		KeepTags:   pattern.NewTagList(policy.KeepTags...),
 		Signers:    policy.Signers,
-		SignedTags: policy.SignedTags,
-		Scan:       fsm.ScanPolicy{Gate: fsm.ScanGate{Tags: policy.ScannedTags}},
+		SignedTags: pattern.NewTagList(policy.SignedTags...),
+		Scan:       fsm.ScanPolicy{Gate: fsm.ScanGate{Tags: pattern.NewTagList(policy.ScannedTags...)}},
 	}.Check()
 }
 

@@ -10,7 +10,7 @@ import (
 
 func TestInterimPolicyKeepsWhatEitherListProtects(t *testing.T) {
 	lists := []string{"*", "v*", "* !v1", "* !latest", "* !v1 !latest", "v* !v2"}
-	matches := func(tag string, list []string) bool { return pattern.MatchTag(tag, pattern.PackTags(list)...) }
+	matches := func(tag string, list []string) bool { return pattern.NewTagList(list...).Match(tag) }
 	policies := func(tags []string) policySet {
 		return policySet{"a": {Immutable: tags, KeepTags: tags, SignedTags: tags, ScannedTags: tags}}
 	}

@@ -77,7 +77,9 @@ func checkCost(policy client.Policy) error {
 	for _, r := range policy.Retention {
 		patterns = slices.Concat(patterns, r.Tags, r.KeepTags)
 	}
-	return images.CheckPolicyCost(fsm.Policy{Namespace: pattern.TopLevel(policy.Pattern), Immutable: patterns})
+
+	combined := fsm.Policy{Namespace: pattern.TopLevel(policy.Pattern), Immutable: pattern.NewTagList(patterns...)}
+	return images.CheckPolicyCost(combined)
 }
 
 // override completes a policy. An empty rule would be inherited, so it becomes one that has no effect.

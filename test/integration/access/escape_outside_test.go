@@ -349,7 +349,7 @@ func (e *escape) checkSafeguards() {
 		holds := rules.Undo >= 30*24 && (rules.IsImmutable("v1") || !hasReleases)
 		if strings.HasPrefix(name, production) {
 			hasQuota := slices.ContainsFunc(applied, func(p fsm.PolicyUse) bool { return p.Quota == productionQuota })
-			isSigned := slices.Contains(rules.Signers, "release") && slices.Contains(rules.SignedTags, "stable")
+			isSigned := slices.Contains(rules.Signers, "release") && slices.Contains(rules.SignedTags.Terms(), "stable")
 			holds = holds && hasQuota && isSigned && rules.Undo >= 60*24
 		}
 		if !holds {

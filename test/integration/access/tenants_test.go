@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/pattern"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -97,7 +98,7 @@ func TestExistingPatternsOverTheCostLimitKeepWorking(t *testing.T) {
 		g, owner := startWithOwner(t)
 		reader := g.user("reader")
 
-		costly := fsm.Policy{Pattern: "team/**", Immutable: []string{"*" + strings.Repeat("?", 100)}}
+		costly := fsm.Policy{Pattern: "team/**", Immutable: pattern.NewTagList("*" + strings.Repeat("?", 100))}
 		for _, cmd := range []fsm.Command{
 			fsm.PutDelegatedGrant{Grant: fsm.Grant{Subject: reader.name, Right: "pull", Pattern: "team/**/app"}},
 			fsm.EditPolicy{Namespace: "team", Put: fsm.PutPolicy{Policy: costly}},

@@ -458,7 +458,7 @@ func warnOfRetention(s *cli.Session, repo string, tags []string) {
 	applied, _ := cli.Call(s, client.ExplainPolicy, client.ListRequest{Repository: repo})
 
 	for _, r := range client.RulesOf(applied...) {
-		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.MatchTag(tag, pattern.PackTags(r.Tags)...) }
+		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.NewTagList(r.Tags...).Match(tag) }
 
 		if strings.HasPrefix(r.Name, "keep-") && slices.ContainsFunc(tags, isSelected) {
 			fmt.Fprintf(s.Cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
