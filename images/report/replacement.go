@@ -1,7 +1,6 @@
 package report
 
 import (
-	"cmp"
 	"time"
 
 	"pier/fsm"
@@ -9,8 +8,17 @@ import (
 	"pier/internal/oci"
 )
 
-// A document replaces an earlier one of the same tool and author. Copying an image changes both the order in which its
-// documents arrive and their authors, so Pier keeps both documents whenever it is in doubt.
+// This file decides when a document no longer counts because a newer one has replaced it. Between two manifests, all
+// of these conditions must hold, and Attached.replaces checks them in this order:
+//
+//  1. Both documents belong to the same series.
+//  2. The newer document doesn't report a failure.
+//  3. Nothing casts doubt on their authors or their order.
+//  4. The newer document really is later.
+//
+// A wrong replacement could hide a vulnerability, whereas a missed one only shows an outdated finding. So Pier keeps
+// both documents whenever it is in doubt. Most doubts come from copies: an import, a restore or a mirror delivers the
+// documents in any order, and records the same author for all of them.
 
 const (
 	// clockSkew is how far a client's clock may be ahead.
@@ -21,14 +29,16 @@ const (
 
 // setTimes works out when the document was written, given the time in its manifest, which may be zero.
 func (a *Attached) setTimes(annotated time.Time) {
+	// The pusher controls both the annotation and the document's timestamp. Only Pushed comes from Pier's clock.
 	claimed := Earliest(annotated, a.Timestamp)
 
 	a.attached = Earliest(annotated, a.Pushed)
 	a.Created = Earliest(claimed, a.Pushed)
 	a.isPostdated = claimed.After(a.Pushed.Add(clockSkew))
 
-	// Each copy would make a postdated scan recent again.
-	a.isDated = !claimed.IsZero() && (!a.isPostdated || !fsm.IsCopy(a.By))
+	// A postdated document counts as created on arrival, so each copy would make it recent again.
+	isPostdatedCopy := a.isPostdated && fsm.IsCopy(a.By)
+	a.isDated = !claimed.IsZero() && !isPostdatedCopy
 }
 
 // Earliest returns the earlier of two times, apart from a zero time.
@@ -39,34 +49,52 @@ func Earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// mayReplace reports whether a has what it takes to replace another document, apart from being later. The author is the
-// account that pushed a document, because a document can claim any author.
-func (a *Attached) mayReplace(other *Attached) bool {
-	isSameKind := a.Kind == other.Kind && a.OfSource == other.OfSource
-	isSameSeries := a.ToolName == other.ToolName && a.Name == other.Name && a.By == other.By
-	return isSameKind && isSameSeries && !a.Failed && !a.Created.Before(other.Created)
+// replaces reports whether a replaces a document in another manifest.
+func (a *Attached) replaces(old *Attached) bool {
+	return a.isInSeriesOf(old) &&
+		!a.Failed &&
+		!a.isDoubtfulSuccessorOf(old) &&
+		a.isLaterThan(old)
 }
 
-// replaces reports whether a replaces a document in another manifest.
-func (a *Attached) replaces(other *Attached) bool {
-	if !a.mayReplace(other) {
-		return false
+// isInSeriesOf reports whether two documents are editions of the same thing, by the same tool and author. The author is
+// the account that pushed a document, because a document can claim any author.
+func (a *Attached) isInSeriesOf(other *Attached) bool {
+	return a.Kind == other.Kind &&
+		a.OfSource == other.OfSource &&
+		a.Name == other.Name &&
+		a.ToolName == other.ToolName &&
+		a.By == other.By
+}
+
+// isDoubtfulSuccessorOf reports whether dropping old could hide a finding, while the author or the date of a is
+// uncertain. Both documents must be in the same series.
+func (a *Attached) isDoubtfulSuccessorOf(old *Attached) bool {
+	isCopy := fsm.IsCopy(a.By) // The originals may have had different authors.
+
+	if a.Kind != KindScan {
+		// Among the other kinds, only a VEX statement that keeps a finding open needs protection.
+		return isCopy && old.mayReopen()
 	}
 
 	// `pier scan run` removes its author's earlier report itself, so one that remains has had another author.
-	isDoubtful := fsm.IsCopy(a.By) || other.FromPierScan || !a.isDated || a.isPostdated
-	if a.Kind == KindScan && isDoubtful {
-		return false
+	mayHaveOtherAuthor := isCopy || old.FromPierScan
+	hasCredibleDate := a.isDated && !a.isPostdated
+	return mayHaveOtherAuthor || !hasCredibleDate
+}
+
+// isLaterThan compares when two documents were written, then when they were attached, and then when they arrived.
+func (a *Attached) isLaterThan(old *Attached) bool {
+	if !a.Created.Equal(old.Created) {
+		return a.Created.After(old.Created)
+	}
+	if !a.attached.Equal(old.attached) {
+		return a.attached.After(old.attached)
 	}
 
-	if fsm.IsCopy(a.By) && other.mayReopen() {
-		return false
-	}
-
-	if order := cmp.Or(a.Created.Compare(other.Created), a.attached.Compare(other.attached)); order != 0 {
-		return order > 0
-	}
-	return a.Pushed.After(other.Pushed) && a.Pushed.Sub(a.attached) < promptArrival
+	// A document that arrives long after it was attached has been copied, so its arrival says nothing about the order.
+	arrivedPromptly := a.Pushed.Sub(a.attached) < promptArrival
+	return arrivedPromptly && a.Pushed.After(old.Pushed)
 }
 
 // candidate is a document of which only the header has been read.
@@ -77,11 +105,18 @@ type candidate struct {
 	position   int // Within an attestation, later documents have lower positions.
 }
 
-// isReplacedBy reports whether c no longer counts because of another document. Documents that were attached together
-// don't replace each other, except in the manifest to which cosign 2 appends its attestations.
-func (c candidate) isReplacedBy(other candidate) bool {
-	if c.Manifest != other.Manifest {
-		return other.replaces(c.Attached)
+// isReplacedBy reports whether c no longer counts because of another document.
+func (c candidate) isReplacedBy(newer candidate) bool {
+	if c.Manifest != newer.Manifest {
+		return newer.replaces(c.Attached)
 	}
-	return c.attachment.Role == inspect.RoleAttestation && other.position < c.position && other.mayReplace(c.Attached)
+
+	// Documents that were attached together don't replace each other, but cosign 2 appends each new attestation to the
+	// same manifest. A copy preserves the order within that manifest, so condition 3 doesn't apply.
+	if c.attachment.Role != inspect.RoleAttestation {
+		return false
+	}
+
+	isLater := newer.position < c.position && !newer.Created.Before(c.Created)
+	return newer.isInSeriesOf(c.Attached) && !newer.Failed && isLater
 }
