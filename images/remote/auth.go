@@ -211,7 +211,11 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	a.readExplanation(req, resp)
+	// The explanation can't be returned as an error, because oras-go needs the response to answer a challenge. Nor can it
+	// be taken from that library's error, which lacks the request's credentials that have to be redacted.
+	if reason := a.readExplanation(req, resp); reason != (explanation{}) {
+		traceOf(req.Context()).explanation = reason
+	}
 
 	// ghcr.io names a placeholder repository in its challenge for /v2/, and then refuses a token for it.
 	challenge := resp.Header.Get("WWW-Authenticate")

@@ -66,8 +66,8 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 
 	trace := traceOf(ctx)
 	failure := c.newError(err, trace)
-	if c.cfg.OwnAccount && !trace.deniesContent {
-		failure = failure.explained(trace.explanation)
+	if c.cfg.OwnAccount && !trace.explanation.deniesContent {
+		failure = failure.explained(trace.explanation.text)
 	}
 	if !failure.Outage && !isDenial(failure.Status) {
 		return refusal(failure, trace, "")
@@ -100,8 +100,8 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 // refusal completes the error for a request that a working registry has refused. It adds the registry's objection to
 // the content, or else the guess.
 func refusal(failure *Error, trace *trace, guess string) *Error {
-	if trace.deniesContent {
-		failure.Denial = trace.explanation
+	if trace.explanation.deniesContent {
+		failure.Denial = trace.explanation.text
 	}
 	return failure.explained(cmp.Or(failure.Denial, guess))
 }

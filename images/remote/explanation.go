@@ -12,12 +12,19 @@ import (
 	"pier/internal/egress"
 )
 
-// readExplanation notes in the trace why the registry or its token service has refused a request, and leaves the body
-// readable. It ignores storage servers, whose messages can contain signatures.
-func (a *attempt) readExplanation(req *http.Request, resp *http.Response) {
+// explanation is a server's reason for a 4xx response. The zero value means that it has given none.
+type explanation struct {
+	text string
+	// deniesContent is set if the text is about the requested content, so that anyone who may pull it may see the text.
+	deniesContent bool
+}
+
+// readExplanation returns why the registry or its token service has refused a request, and leaves the body readable. It
+// ignores storage servers, whose messages can contain signatures.
+func (a *attempt) readExplanation(req *http.Request, resp *http.Response) explanation {
 	isStorage := !a.fetchingToken && req.URL.Host != a.client.base.Host
 	if resp.StatusCode/100 != 4 || resp.StatusCode == http.StatusNotFound || isStorage {
-		return
+		return explanation{}
 	}
 
 	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
@@ -26,7 +33,7 @@ func (a *attempt) readExplanation(req *http.Request, resp *http.Response) {
 
 	var body struct{ Errors errcode.Errors }
 	if json.Unmarshal(data, &body) != nil || len(body.Errors) == 0 {
-		return
+		return explanation{}
 	}
 	entry := body.Errors[0]
 
@@ -37,16 +44,17 @@ func (a *attempt) readExplanation(req *http.Request, resp *http.Response) {
 	isDenied := resp.StatusCode == http.StatusForbidden && entry.Code == errcode.ErrorCodeDenied
 	violatesPolicy := resp.StatusCode == http.StatusPreconditionFailed
 
-	trace := traceOf(req.Context())
-	trace.explanation = printable(urlQuery.ReplaceAllString(message, ""))
-	trace.deniesContent = !a.fetchingToken && (isDenied || violatesPolicy)
+	return explanation{
+		text:          printable(urlQuery.ReplaceAllString(message, "")),
+		deniesContent: !a.fetchingToken && (isDenied || violatesPolicy),
+	}
 }
 
 // explained returns a copy of the error with an explanation, which may be empty, added to its reason.
-func (e *Error) explained(explanation string) *Error {
+func (e *Error) explained(text string) *Error {
 	failure := *e
-	if explanation != "" {
-		failure.Reason += ": " + explanation
+	if text != "" {
+		failure.Reason += ": " + text
 	}
 	return &failure
 }

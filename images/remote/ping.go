@@ -20,7 +20,7 @@ func (c *Client) Ping(ctx context.Context) error {
 		failure.Outage = true
 		failure.WholeRegistry = trace.unreachable
 		c.health.recordOutage(failure)
-		return failure.explained(trace.explanation)
+		return failure.explained(trace.explanation.text)
 	}
 
 	c.health.ResetBackoff()

@@ -25,14 +25,13 @@ type trace struct {
 
 // exchange describes the latest request of a trace, and its response.
 type exchange struct {
-	host          string
-	unreachable   bool // No connection to the registry's own host could be established.
-	redirected    bool // The request follows a redirect.
-	isJSON        bool
-	limitUsedUp   bool // The response says that no pulls are left.
-	retryAfter    time.Duration
-	explanation   string // the server's reason for a 4xx response
-	deniesContent bool   // The explanation is about the requested content, so anyone who may pull it may see it.
+	host        string
+	unreachable bool // No connection to the registry's own host could be established.
+	redirected  bool // The request follows a redirect.
+	isJSON      bool
+	limitUsedUp bool // The response says that no pulls are left.
+	retryAfter  time.Duration
+	explanation explanation
 }
 
 type traceKey struct{}
