@@ -151,7 +151,7 @@ func (r *runner) scanLayers(ctx context.Context, j job, target client.ScanTarget
 	sbom, reusable, err := j.makeSBOM(ctx, found)
 	if err != nil {
 		r.Warn(fmt.Sprintf("%s@%s gets no SBOM, so its next scan reads the layers again: %s: %v",
-			target.Repository, target.Digest, j.Name, err))
+			target.Repository, target.Digest, j.Name, privateReason(err)))
 		return out, nil
 	}
 
@@ -272,7 +272,7 @@ func (r *runner) fail(ctx context.Context, target client.ScanTarget, cause error
 	}
 
 	result := resultFor(target, Failed)
-	result.Error = cause.Error()
+	result.Error = privateReason(cause)
 	r.OnResult(result)
 
 	_, err := r.attach(ctx, target, client.ScanResult{
@@ -288,12 +288,9 @@ func (r *runner) fail(ctx context.Context, target client.ScanTarget, cause error
 	return nil
 }
 
-// publicReason describes a failure to everyone who may pull the image. It leaves out what the scanner has printed,
-// which can contain secrets from the scanner's configuration.
-func publicReason(err error) string {
-	reason, _, _ := strings.Cut(err.Error(), quoteIntro)
-	return fmt.Sprintf("%.500s", reason)
-}
+// publicReason describes a failure to everyone who may pull the image. Unlike privateReason, it leaves out what the
+// scanner has printed.
+func publicReason(err error) string { return fmt.Sprintf("%.500s", err) }
 
 func (r *runner) attach(ctx context.Context, t client.ScanTarget, result client.ScanResult) (digest.Digest, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)

@@ -25,8 +25,6 @@ const (
 	maxLog = 64 << 10
 	// maxWarnings is how many different warnings are passed on in an hour.
 	maxWarnings = 20
-	// quoteIntro precedes any output of the scanner in an error message.
-	quoteIntro = "; its output: "
 	// outputGrace is how long a scanner's children may keep its output open after it has exited.
 	outputGrace = 5 * time.Second
 )
@@ -81,9 +79,9 @@ func runProgram(ctx context.Context, env []string, onLog func(string), program s
 
 	switch {
 	case ctx.Err() != nil:
-		return nil, fmt.Errorf("%w%s", context.Cause(ctx), stderr.quote())
+		return nil, &outputError{error: context.Cause(ctx), output: stderr.quote()}
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
-		return nil, fmt.Errorf("failed with %w%s", err, stderr.quote())
+		return nil, &outputError{error: fmt.Errorf("failed with %w", err), output: stderr.quote()}
 	}
 
 	onLog(string(stderr.data))
@@ -139,12 +137,29 @@ func (o *lastOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// quote returns the output as the end of an error message, or "" if there was no output.
+// quote returns the end of the output in quotation marks, or "" if there was no output.
 func (o *lastOutput) quote() string {
 	end := o.data[max(0, len(o.data)-maxQuote):]
 	line := strings.Join(strings.Fields(string(end)), " ")
 	if line == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s%q", quoteIntro, line)
+	return fmt.Sprintf("%q", line)
+}
+
+// outputError is a scanner's failure together with what the scanner has printed. Its message leaves that output out,
+// because it can contain secrets from the scanner's configuration.
+type outputError struct {
+	error
+	output string // quoted, or empty
+}
+
+func (e *outputError) Unwrap() error { return e.error }
+
+// privateReason describes a failure to the operator who runs the scan, including any output of the scanner.
+func privateReason(err error) string {
+	if failure, ok := errors.AsType[*outputError](err); ok && failure.output != "" {
+		return err.Error() + "; its output: " + failure.output
+	}
+	return err.Error()
 }

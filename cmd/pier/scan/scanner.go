@@ -127,7 +127,8 @@ func (s Scanner) parseScan(data []byte) (*report.Report, error) {
 	parsed, err := report.Parse(data)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("printed no readable report (%w); %s%s%.60q", err, advice, quoteIntro, data)
+		failure := fmt.Errorf("printed no readable report (%w); %s", err, advice)
+		return nil, &outputError{error: failure, output: fmt.Sprintf("%.60q", data)}
 	case parsed.Failed:
 		return nil, errors.New("reported that its scan didn't finish; run it by hand to see why")
 	case !parsed.Scanned && !isEmptyScan(parsed, data):
