@@ -48,11 +48,11 @@ func (g *Gate) checkAcceptsAttachments(ctx context.Context, repo oci.Repo) error
 }
 
 // checkAttachment is the part of checkRules for the manifest or a blob of an attachment.
-func (g *Gate) checkAttachment(ctx context.Context, content Reference) error {
+func (g *Gate) checkAttachment(ctx context.Context, caller propose.Caller, content Reference) error {
 	if err := g.checkAcceptsAttachments(ctx, content.Repo); err != nil {
 		return err
 	}
-	return g.mirrors().CheckBlocked(ctx, content.Repo, content.Digest)
+	return g.mirrors().CheckBlocked(caller, content.Repo, content.Digest)
 }
 
 // checkOrdinaryPush returns an error if the caller may push nothing but attachments to the repository.

@@ -37,7 +37,7 @@ type Mirrors interface {
 	CheckRestoreElsewhere(caller propose.Caller, name oci.Repo) error
 	// CheckBlocked returns an error if the repository is mirrored, and the manifest or blob belongs only to an image
 	// that was purged from it.
-	CheckBlocked(ctx context.Context, name oci.Repo, d digest.Digest) error
+	CheckBlocked(caller propose.Caller, name oci.Repo, d digest.Digest) error
 	// Purge calls remove, and keeps the upstream from bringing the image back. It reports whether the repository has an
 	// upstream.
 	Purge(ctx context.Context, caller propose.Caller, name oci.Repo, d digest.Digest, remove func() error) (bool, error)
@@ -161,10 +161,10 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 		return g.checkRules(ctx, caller, c.Put)
 
 	case fsm.LinkAttachmentBlob:
-		return g.checkAttachment(ctx, Reference{Repo: c.Link.Repo, Digest: c.Link.Digest})
+		return g.checkAttachment(ctx, caller, Reference{Repo: c.Link.Repo, Digest: c.Link.Digest})
 
 	case fsm.Attach:
-		return g.checkAttachment(ctx, Reference{Repo: c.Put.Repo, Digest: c.Put.Digest})
+		return g.checkAttachment(ctx, caller, Reference{Repo: c.Put.Repo, Digest: c.Put.Digest})
 
 	case fsm.AttachResult:
 		return g.checkRules(ctx, caller, c.Attach)
@@ -173,10 +173,10 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 		if err := g.mirrors().CheckPull(c.Link.Repo); err != nil {
 			return err
 		}
-		return g.mirrors().CheckBlocked(ctx, c.Link.Repo, c.Link.Digest)
+		return g.mirrors().CheckBlocked(caller, c.Link.Repo, c.Link.Digest)
 
 	case fsm.CopyManifest:
-		return g.mirrors().CheckBlocked(ctx, c.Put.Repo, c.Put.Digest)
+		return g.mirrors().CheckBlocked(caller, c.Put.Repo, c.Put.Digest)
 
 	case fsm.RestoreManifest:
 		return g.checkRestoredImage(ctx, c)
@@ -304,7 +304,7 @@ func (g *Gate) CheckRead(
 
 	// A fetch can pass ProposeContent just before a purge, and be committed after it.
 	if d := cmp.Or(content.Manifest, content.Blob); d != "" {
-		if err := g.mirrors().CheckBlocked(ctx, content.Repo, d); err != nil {
+		if err := g.mirrors().CheckBlocked(caller, content.Repo, d); err != nil {
 			return nil, err
 		}
 	}

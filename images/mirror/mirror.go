@@ -281,8 +281,10 @@ func (c *client) caller() propose.Caller {
 
 // proposeContent commits a command that adds the upstream's content to the repository.
 func (r *Repository) proposeContent(ctx context.Context, cmd fsm.Command) error {
-	ctx = context.WithValue(ctx, syncStartKey{}, r.syncStart)
-	_, err := r.m.cfg.Images.Gate.ProposeContent(ctx, r.upstream.caller(), cmd)
+	caller := r.upstream.caller()
+	caller.SyncStart = r.syncStart
+
+	_, err := r.m.cfg.Images.Gate.ProposeContent(ctx, caller, cmd)
 	return err
 }
 

@@ -88,18 +88,15 @@ func (m *Mirror) CheckPurged(name oci.Repo, d digest.Digest) error {
 	return purged[0].refusal()
 }
 
-// syncStartKey is the context key under which Repository.syncStart passes through images.Gate.
-type syncStartKey struct{}
-
 // CheckBlocked returns an *images.RequestError if a repository is mirrored, and a manifest or a blob belongs only to an
 // image that was purged from it.
-func (m *Mirror) CheckBlocked(ctx context.Context, name oci.Repo, d digest.Digest) error {
+func (m *Mirror) CheckBlocked(caller propose.Caller, name oci.Repo, d digest.Digest) error {
 	r := m.Repository(name)
 	if r == nil {
 		return nil
 	}
 
-	r.syncStart, _ = ctx.Value(syncStartKey{}).(uint64)
+	r.syncStart = caller.SyncStart
 	return r.checkPurgedPart(d)
 }
 
