@@ -20,7 +20,7 @@ const (
 
 // sweepBatch proposes the batch of a sweep that starts at the position from.
 func sweepBatch(
-	submit func(fsm.Command) (fsm.Result, error), sweep fsm.Sweep, from []byte,
+	submit func(fsm.SweepBatch) (fsm.Result, error), sweep fsm.Sweep, from []byte,
 ) (fsm.SweepBatchResult, error) {
 	result, err := submit(fsm.SweepBatch{Sweep: sweep, Size: sweepBatchSize, From: from})
 	if err != nil {
@@ -92,11 +92,11 @@ func (r *Repositories) sweepAll(
 	// The value comes from the client, and a round that included future leases might never end.
 	progress.before = min(progress.before, r.state.AppliedIndex()+1)
 
-	submit := func(cmd fsm.Command) (fsm.Result, error) {
+	submit := func(batch fsm.SweepBatch) (fsm.Result, error) {
 		if len(total.Skipped) > 0 {
-			cmd = fsm.SweepExcept{Batch: cmd.(fsm.SweepBatch), Except: total.Skipped}
+			return r.commit(ctx, caller, fsm.SweepExcept{Batch: batch, Except: total.Skipped})
 		}
-		return r.commit(ctx, caller, cmd)
+		return r.commit(ctx, caller, batch)
 	}
 	repoExisted := step.Resume != "" || total.Removed > 0
 

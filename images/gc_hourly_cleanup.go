@@ -203,7 +203,7 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		}
 	}()
 
-	submit := func(cmd fsm.Command) (fsm.Result, error) { return c.log.Propose(ctx, cmd) }
+	submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return c.log.Propose(ctx, batch) }
 	var from []byte
 
 	for {
