@@ -17,11 +17,6 @@ import (
 // It isn't safe for concurrent use.
 type archive struct{ tar *tar.Writer }
 
-func (t *Target) isArchive() bool {
-	_, ok := t.files.(archive)
-	return ok
-}
-
 // lock begins the archive with Pier's marker file. The returned unlock function writes the end of the archive.
 func (a archive) lock(ctx context.Context) (context.Context, func() error, error) {
 	return ctx, a.tar.Close, write(ctx, a, string(disk.BackupMark), nil)

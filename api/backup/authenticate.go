@@ -38,8 +38,8 @@ func (p Point) mac(key []byte) []byte {
 // holdsSnapshots reports whether the target is the snapshots' folder of a bucket, or of a bucket's copy on a disk. The
 // name is enough, because a forger controls all contents.
 func (t *Target) holdsSnapshots() bool {
-	if b, ok := t.files.(*bucket); ok {
-		return path.Base(b.Path) == "snapshots"
+	if t.bucket != nil {
+		return path.Base(t.bucket.Path) == "snapshots"
 	}
 
 	dir, _ := filepath.Abs(t.name) // Without a working directory, the target can't be read either.
@@ -50,7 +50,7 @@ func (t *Target) holdsSnapshots() bool {
 // checkName refuses to start a series of backups that a restore would take for forged snapshots. A series that an
 // earlier version has started may continue.
 func (t *Target) checkName(ctx context.Context) error {
-	if t.isArchive() || !t.holdsSnapshots() {
+	if t.isArchive || !t.holdsSnapshots() {
 		return nil
 	}
 

@@ -147,7 +147,7 @@ func (t *Target) Run(ctx context.Context, from *client.Client, progress Progress
 	defer func() { _ = os.RemoveAll(tempDir) }()
 
 	point, err := t.complete(ctx, r, from, tempDir, progress)
-	if err != nil || t.isArchive() {
+	if err != nil || t.isArchive {
 		return point, err
 	}
 	return point, t.retries.do(ctx, func() error { return t.checkListed(ctx, point) })

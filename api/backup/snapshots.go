@@ -58,7 +58,7 @@ func (s Snapshots) target(folder *s3.Folder, encryptTo []string) (*Target, error
 	backend := &bucket{Folder: folder, lockName: lock.String()}
 
 	ageKeys, err := Options{EncryptTo: encryptTo}.parseKeys()
-	t := &Target{files: backend, keys: ageKeys, concurrency: defaultConcurrency, name: folder.String()}
+	t := &Target{files: backend, bucket: backend, keys: ageKeys, concurrency: defaultConcurrency, name: folder.String()}
 	return t, cmp.Or(stateErr, err)
 }
 

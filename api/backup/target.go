@@ -80,6 +80,9 @@ type Target struct {
 	trust       Trust
 	retries     retries
 
+	bucket    *bucket // the same as files if the target is in S3, and otherwise nil
+	isArchive bool
+
 	// OnStep, unless it is nil, is told about the work that a Progress callback doesn't cover.
 	OnStep StepProgress
 	// OnWarning, unless it is nil, is told about a repair that the user should know of.
@@ -127,10 +130,12 @@ func Open(target string, o Options) (*Target, error) {
 	t := &Target{keys: ageKeys, concurrency: defaultConcurrency, name: target, trust: o.Trust, retries: o.retries()}
 
 	if strings.HasPrefix(target, s3.Scheme) {
-		t.files, err = o.openBucket(target)
+		t.bucket, err = o.openBucket(target)
 		if err != nil {
 			return nil, err
 		}
+
+		t.files = t.bucket
 		return t, nil
 	}
 
@@ -151,13 +156,14 @@ func Archive(w io.Writer, o Options) (*Target, error) {
 	}
 
 	// An archive takes one file at a time. Parallel downloads would have to wait, and nodes abort stalled downloads.
-	return &Target{files: archive{tar.NewWriter(w)}, keys: ageKeys, concurrency: 1, retries: o.retries()}, nil
+	backend := archive{tar.NewWriter(w)}
+	return &Target{files: backend, isArchive: true, keys: ageKeys, concurrency: 1, retries: o.retries()}, nil
 }
 
 // Expiry returns the result of s3.Folder.Expiry for the requests so far, or "" if the target isn't a bucket.
 func (t *Target) Expiry() string {
-	if b, ok := t.files.(*bucket); ok {
-		return b.Expiry()
+	if t.bucket != nil {
+		return t.bucket.Expiry()
 	}
 	return ""
 }

@@ -190,8 +190,8 @@ func (v *verifier) verifyObjects(ctx context.Context, state *fsm.State) error {
 		return err
 	}
 
-	b, ok := v.target.files.(*bucket)
-	if !ok || !v.target.holdsSnapshots() {
+	b := v.target.bucket
+	if b == nil || !v.target.holdsSnapshots() {
 		v.result.Unchecked = append(v.result.Unchecked, "the layers are in the registry's bucket, and weren't checked")
 		return nil
 	}
