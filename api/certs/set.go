@@ -56,6 +56,10 @@ type Set struct {
 	// Clients verifies client certificates. It is nil if clients can't log in with certificates.
 	Clients *auth.ClientCertVerifier
 
+	// If Server is set, it is one of these two, and the other is nil.
+	acme        *acme.Manager
+	certificate *Certificate
+
 	mode string
 	ca   atomic.Pointer[CA]
 }
@@ -78,11 +82,14 @@ func Open(cfg Config) (*Set, error) {
 
 	switch {
 	case cfg.Mode == ModeACME:
-		s.Server, err = fromACME(cfg.ACME, cfg.Logger)
+		s.acme, err = fromACME(cfg.ACME, cfg.Logger)
+		s.Server = s.acme
 	case cfg.Mode == ModeAuto:
-		s.Server, err = FromCA(s.CA, cfg.Hostnames, cfg.Now, cfg.Logger)
+		s.certificate, err = FromCA(s.CA, cfg.Hostnames, cfg.Now, cfg.Logger)
+		s.Server = s.certificate
 	case cfg.CertFile != "":
-		s.Server, err = FromFiles(cfg.CertFile, cfg.KeyFile, cfg.Now, cfg.Logger)
+		s.certificate, err = FromFiles(cfg.CertFile, cfg.KeyFile, cfg.Now, cfg.Logger)
+		s.Server = s.certificate
 	}
 	if err != nil {
 		return nil, err
@@ -125,8 +132,8 @@ func (s *Set) SetSeeds(seeds [][]byte) error {
 	}
 	s.ca.Store(ca)
 
-	if cert, ok := s.Server.(*Certificate); ok {
-		cert.Refresh()
+	if s.certificate != nil {
+		s.certificate.Refresh()
 	}
 
 	return nil
@@ -144,7 +151,4 @@ func (s *Set) CA() (*CA, error) {
 func (s *Set) UsesCA() bool { return s.mode == ModeAuto }
 
 // ACME returns the ACME certificate manager, or nil if the node doesn't use ACME.
-func (s *Set) ACME() *acme.Manager {
-	manager, _ := s.Server.(*acme.Manager)
-	return manager
-}
+func (s *Set) ACME() *acme.Manager { return s.acme }

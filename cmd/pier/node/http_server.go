@@ -126,7 +126,9 @@ func (n *Node) openRedirect() error {
 	redirect := api.HTTPSRedirect{PublicURL: n.cfg.Access.PublicURL, Port: port, Covers: n.parts.certs.Server.Covers}
 
 	// With --tls acme, the certificate source is also the handler for challenges.
-	redirect.Challenge, _ = n.parts.certs.Server.(http.Handler)
+	if manager := n.parts.certs.ACME(); manager != nil {
+		redirect.Challenge = manager
+	}
 
 	server, lis := redirect.Server(lis, n.opts.Resources, n.opts.Logger)
 	server.ReadTimeout = redirectTimeout
