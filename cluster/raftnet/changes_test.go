@@ -1,7 +1,6 @@
 package raftnet
 
 import (
-	"io"
 	"reflect"
 	"testing"
 	"testing/synctest"
@@ -46,29 +45,4 @@ func TestTransferTriggersMatchRaft(t *testing.T) {
 		}
 		triggers.drain()
 	})
-}
-
-// startPlainLeader starts a single node of hashicorp/raft without this package's workarounds, and waits until it leads.
-func startPlainLeader(t *testing.T) *raft.Raft {
-	t.Helper()
-
-	cfg := raft.DefaultConfig()
-	cfg.LocalID = "leader"
-	cfg.LogOutput = io.Discard
-
-	store := raft.NewInmemStore()
-	address, transport := raft.NewInmemTransport("leader")
-	node, err := raft.NewRaft(cfg, &raft.MockFSM{}, store, store, raft.NewInmemSnapshotStore(), transport)
-	if err != nil {
-		t.Fatalf("start Raft: %v", err)
-	}
-	t.Cleanup(func() { _ = node.Shutdown().Error() })
-
-	members := raft.Configuration{Servers: []raft.Server{{ID: cfg.LocalID, Address: address}}}
-	if err := node.BootstrapCluster(members).Error(); err != nil {
-		t.Fatalf("bootstrap Raft: %v", err)
-	}
-
-	<-node.LeaderCh()
-	return node
 }
