@@ -115,3 +115,23 @@ func TestPolicyFormFoldsSectionsWithoutValues(t *testing.T) {
 			"<details><summary>Signatures", "<details open><summary>Scans", `value="high" selected`)
 	})
 }
+
+func TestRefusedFormDoesNotReturnForAnotherImage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, n, root, _ := startWithOwner(t)
+
+		page := f.DoOn(n, "GET", "/pay/app:v1", "", "Cookie: "+root)
+		match := regexp.MustCompile(`name="form" value="add-tag:(sha256:\w+)"`).FindSubmatch(page.Content)
+		if match == nil {
+			t.Fatalf("no form's ID names the image in this page:\n%s", page.Content)
+		}
+
+		addInvalidTag := func(digest string) apitest.Answer {
+			return submit(f, n, "/-/tag/add", root,
+				"repository=pay/app", "digest="+digest, "tag=-", "form=add-tag:"+digest, "form-page=/pay/app:v1")
+		}
+
+		wantInRefusedForm(f, addInvalidTag(string(match[1])), 400, `value="-"`)
+		f.Seen(addInvalidTag("sha256:"+strings.Repeat("0", 64)), 400, "The request failed", "!<dialog")
+	})
+}

@@ -43,8 +43,8 @@ type Form struct {
 	refusal *Refusal
 }
 
-// Form returns the posted form whose ID consists of the given parts. A form in a list must include the name of its
-// item, and not its position, because the list can change before the page is shown again.
+// Form returns the posted form whose ID consists of the given parts. The parts must name what the form acts on, such
+// as an image's digest, because the page can change before it is shown again. A retry must not hit something else.
 func (f Frame) Form(parts ...string) Form {
 	return f.form(http.MethodPost, strings.Join(parts, ":"), f.Path)
 }

@@ -40,7 +40,7 @@ func mistakes(upstream string) []mistake {
 	password := "current=" + passwordOf("root")
 	key := "keys=" + cosign.NewKey().Public()
 	action := func(path string) string { return `main form[action="/-/` + path + `"]` }
-	dialog := func(id string) string { return `dialog[id="` + id + `"] form` }
+	dialog := func(id string) string { return `dialog[id^="` + id + `"] form` }
 
 	return []mistake{
 		{"login", "/-/login", action("login"), "name=root&password=a guess", "password=" + passwordOf("root")},
