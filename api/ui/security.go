@@ -44,7 +44,7 @@ func (p securityPages) overview(r *http.Request, s *httpguard.Session) (html.Bod
 		Tab:           r.URL.Query().Get("tab"),
 		Critical:      total.BySeverity[report.Critical],
 		CriticalInUse: total.CriticalInUse,
-		High:          total.BySeverity[report.High],
+		High:          total.WithHigh,
 		Unsigned:      total.Unsigned,
 	}
 
@@ -82,7 +82,13 @@ func (p securityPages) overview(r *http.Request, s *httpguard.Session) (html.Bod
 func namespaceTotals(view *overview.SecurityView) []html.NamespaceTotal {
 	var rows []html.NamespaceTotal
 	for name, tally := range view.ByNamespace() {
-		rows = append(rows, html.NamespaceTotal{Name: name, Images: tally.Images, ImageCounts: imageCountsOf(tally)})
+		rows = append(rows, html.NamespaceTotal{
+			Name:       name,
+			Images:     tally.Images,
+			Critical:   tally.BySeverity[report.Critical],
+			High:       tally.WithHigh,
+			Incomplete: tally.Incomplete,
+		})
 	}
 
 	slices.SortFunc(rows, func(a, b html.NamespaceTotal) int {

@@ -324,3 +324,13 @@ func TestSecurityPageHasHighSeverityAndNamespaceTotals(t *testing.T) {
 		}
 	})
 }
+
+func TestHighTabIncludesImagesThatAreCriticalToo(t *testing.T) {
+	testSecurity(t, func(f securityFixture) {
+		const high = `{"id":"CVE-2026-2","ratings":[{"severity":"high"}],"affects":[{"ref":"p"}]},`
+		scan := strings.Replace(criticalScan, `"vulnerabilities":[`, `"vulnerabilities":[`+high, 1)
+		f.attach("app", f.push("app", "1"), scan)
+
+		f.see("/-/security?tab=high", "Critical <span>1<", "High <span>1<", `href="/app:1"`, "1 high")
+	})
+}

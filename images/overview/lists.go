@@ -33,9 +33,9 @@ type listEntry struct {
 	image *countedImage
 }
 
-// WithSeverity lists the images whose most severe finding has the given severity, the worst first.
+// WithSeverity lists the images that have a finding of the given severity, the worst first.
 func (v *SecurityView) WithSeverity(severity report.Severity) ImageList {
-	matches := func(image *countedImage) bool { return image.scan != nil && image.tally().BySeverity[severity] > 0 }
+	matches := func(image *countedImage) bool { return image.scan != nil && image.tally().Worst[severity] > 0 }
 	return v.list(matches, func(a, b *countedImage) int { return b.scan.Counts.Compare(a.scan.Counts) })
 }
 

@@ -16,6 +16,8 @@ type Tally struct {
 	Images int
 	// BySeverity counts the images that have findings, each under the severity of its worst finding.
 	BySeverity report.Counts
+	// WithHigh counts the images that have findings of high severity, whether or not they have critical ones too.
+	WithHigh int
 	// Worst counts the findings of the image that has the most severe ones.
 	Worst report.Counts
 	// CriticalInUse counts the images that have critical findings and are in use.
@@ -47,6 +49,7 @@ type Tally struct {
 // Add adds the counts of other repositories.
 func (t *Tally) Add(other Tally) {
 	t.Images += other.Images
+	t.WithHigh += other.WithHigh
 	t.CriticalInUse += other.CriticalInUse
 	t.Unscanned += other.Unscanned
 	t.Unreadable += other.Unreadable
@@ -89,6 +92,7 @@ func (i *countedImage) tally() Tally {
 	tally.LastScan = i.scan.byScanner
 	tally.OldestScan = i.scan.byScanner
 	tally.Worst = i.scan.Counts
+	tally.WithHigh = oneIf(i.scan.Counts[report.High] > 0)
 	tally.CriticalInUse = oneIf(i.inUse && i.scan.Counts[report.Critical] > 0)
 	tally.Unscanned = oneIf(!i.scan.Scanned)
 	tally.Unreadable = oneIf(i.scan.Unreadable)

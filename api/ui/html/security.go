@@ -17,9 +17,9 @@ type Security struct {
 
 // NamespaceTotal counts the images of a top-level namespace. Name is empty for the repositories that are in none.
 type NamespaceTotal struct {
-	Name   string
-	Images int
-	ImageCounts
+	Name string
+	// The counts mean the same as those on the tabs.
+	Images, Critical, High, Incomplete int
 }
 
 func (Security) page() string { return "security" }

@@ -39,7 +39,7 @@ func securityExamples() []example {
 			Paging: html.Paging{First: 1, Last: 2, Total: 52, Next: "?from=2"},
 		}
 		page.Namespaces = []html.NamespaceTotal{
-			{Name: "platform", Images: 1400, ImageCounts: html.ImageCounts{Critical: 52, High: 130, Incomplete: 37}},
+			{Name: "platform", Images: 1400, Critical: 52, High: 130, Incomplete: 37},
 			{Images: 12},
 		}
 		page.Counting = counting
