@@ -16,6 +16,7 @@ import (
 	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/oci"
 )
 
 // accessPages shows and changes users, robots, groups and their grants.
@@ -152,6 +153,9 @@ func (p accessPages) accessPage(r *http.Request, s *httpguard.Session) (html.Bod
 	if err != nil {
 		return nil, err
 	}
+
+	// The built-in subjects always exist, but make nothing public until they have a grant.
+	subjects = slices.DeleteFunc(subjects, func(s html.Subject) bool { return s.Kind == "public" && len(s.Grants) == 0 })
 
 	providers, err := p.providers(r, s)
 	if err != nil {
@@ -361,6 +365,12 @@ func (p accessPages) subjectPage(r *http.Request, s *httpguard.Session) (html.Bo
 		MayOwnList: subject.Kind != "account" && p.mayOwnList(name),
 		Rights:     grantableRights(s, snapshot, subject),
 	}
+
+	// A repository's settings link here with its name.
+	if repo, err := oci.ParseRepo(r.URL.Query().Get("pattern")); err == nil {
+		page.Repository = string(repo)
+	}
+
 	for _, grant := range subject.Grants {
 		if snapshot.IsSuspended(fsm.Grant{Subject: grant.Subject, Right: grant.Right, Pattern: grant.Pattern}) {
 			page.Suspended = append(page.Suspended, grant.Pattern)

@@ -399,7 +399,7 @@ func TestSettingsTabShowsThePoliciesThatApply(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		f.PushImage(n, "team/app", "1", "")
-		f.See(n, "/team/app?tab=settings", 200, "", "all tags", "!Quota")
+		f.See(n, "/team/app?tab=settings", 200, "", "No retention policy", "No quota", "This repository is public")
 		for _, p := range []fsm.Policy{
 			{Pattern: "team/**", Quota: 1 << 30, KeepLast: 10, KeepUsed: 30 * 24, KeepTags: pattern.NewTagList("v*")},
 			{Pattern: "team/app", Immutable: pattern.NewTagList("<b>*")},
@@ -407,8 +407,8 @@ func TestSettingsTabShowsThePoliciesThatApply(t *testing.T) {
 		} {
 			f.Must(n.Log.Propose(t.Context(), fsm.PutPolicy{Policy: p}))
 		}
-		f.See(n, "/team/app?tab=settings", 200, "", "the 10 newest", "used in the last 30 days", "<code>v*</code>",
-			"of 1.0 GiB <code>team/**</code>", "Immutable", "!2.0 GiB")
+		f.See(n, "/team/app?tab=settings", 200, "", "the 10 newest", "pulled in the last 30 days", "<code>v*</code>",
+			"<code>team/**</code> use", "their quota of 1.0 GiB", "<code>&lt;b&gt;*</code> are immutable", "!2.0 GiB")
 	})
 }
 

@@ -323,32 +323,23 @@ func (p repositoryPages) policy(s *httpguard.Session, repo oci.Repo) (html.Polic
 	}
 
 	view := html.Policy{
-		Deletes:       rules.HasRetention(),
-		Immutable:     rules.Immutable.Strings(),
-		KeepLast:      rules.KeepLast,
-		KeepVersions:  rules.KeepVersions,
-		KeepUsed:      time.Duration(rules.KeepUsed) * time.Hour,
-		KeepTags:      rules.KeepTags.Strings(),
+		Immutable:     rules.Immutable,
 		SparseIndexes: rules.SparseIndexes,
 		Signers:       rules.Signers,
-		SignedTags:    rules.SignedTags.Strings(),
+		SignedTags:    rules.SignedTags,
 	}
 
 	for _, gate := range fsm.ScanGatesOf(applied) {
-		view.ScannedTags = append(view.ScannedTags, gate.Tags.Strings()...)
+		view.ScannedTags = view.ScannedTags.Union(gate.Tags)
 	}
-	view.ScannedTags = slices.Compact(slices.Sorted(slices.Values(view.ScannedTags)))
 
-	selectsAll := func(rule fsm.RetentionRule) bool { return slices.Contains(rule.Tags.Strings(), "*") }
-	view.KeepsOthers = !slices.ContainsFunc(rules.RetentionRules(), selectsAll)
-
-	for _, rule := range rules.Retention {
-		view.Scoped = append(view.Scoped, html.RetentionRule{
-			Tags:         rule.Tags.Strings(),
+	for _, rule := range rules.RetentionRules() {
+		view.Retention = append(view.Retention, html.RetentionRule{
+			Tags:         rule.Tags,
 			KeepLast:     rule.KeepLast,
 			KeepVersions: rule.KeepVersions,
 			KeepUsed:     time.Duration(rule.KeepUsed) * time.Hour,
-			KeepTags:     rule.KeepTags.Strings(),
+			KeepTags:     rule.KeepTags,
 		})
 	}
 

@@ -86,6 +86,9 @@ func (p repositoryForms) confirmDeletion(r *http.Request, s *httpguard.Session) 
 	}
 
 	page.Images = slices.DeleteFunc(page.Images, func(image html.Selected) bool { return len(image.Tags) == 0 })
+	if len(page.Images) == 0 {
+		return nil, apierr.New(http.StatusBadRequest, apierr.Invalid, "select at least one tag in the list first")
+	}
 	return page, nil
 }
 

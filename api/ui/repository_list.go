@@ -247,19 +247,20 @@ func (l *repositoryList) selects(entry *listEntry) bool {
 	case "mirrored":
 		return entry.upstream != ""
 	case "public":
-		return l.visibility(entry.name) == html.VisibilityPublic
+		return visibilityOf(l.permissions, entry.name) == html.VisibilityPublic
 	default:
 		return true
 	}
 }
 
-func (l *repositoryList) visibility(repo string) html.Visibility {
+// visibilityOf says who can pull from a repository. It is empty while access control is off.
+func visibilityOf(permissions *auth.Permissions, repo string) html.Visibility {
 	switch {
-	case !l.permissions.On():
+	case !permissions.On():
 		return ""
-	case l.permissions.IsGranted(auth.Anonymous, auth.Pull, repo):
+	case permissions.IsGranted(auth.Anonymous, auth.Pull, repo):
 		return html.VisibilityPublic
-	case l.permissions.IsGranted(auth.Authenticated, auth.Pull, repo):
+	case permissions.IsGranted(auth.Authenticated, auth.Pull, repo):
 		return html.VisibilityInternal
 	default:
 		return html.VisibilityPrivate
@@ -305,7 +306,7 @@ func (l *repositoryList) rows(ctx context.Context, entries []*listEntry) ([]html
 			Totals:      entry.Totals,
 			Name:        entry.name,
 			Description: l.images.description(ctx, repo),
-			Visibility:  l.visibility(entry.name),
+			Visibility:  visibilityOf(l.permissions, entry.name),
 			Quotas:      quotas,
 		}
 		if newest != nil {

@@ -29,7 +29,12 @@ const (
 func (p repositoryPages) addTab(r *http.Request, s *httpguard.Session, page *html.Tags) error {
 	repo := oci.Repo(page.Name)
 
-	var err error
+	snapshot, err := p.access.Snapshot()
+	if err != nil {
+		return err
+	}
+	page.Visibility = visibilityOf(snapshot.Permissions, page.Name)
+
 	switch page.Tab {
 	case "readme", "edit":
 		page.Texts.Readme, err = p.catalog.Readme(repo)
@@ -124,9 +129,6 @@ func (p repositoryPages) accessTo(s *httpguard.Session, repo oci.Repo) (html.Rep
 	if err != nil {
 		return view, err
 	}
-
-	_, view.Public = snapshot.Permissions.Decide(auth.AnonymousCaller(), auth.Pull, string(repo))
-	_, view.Internal = snapshot.Permissions.Decide(auth.Caller{Kind: auth.KindUser}, auth.Pull, string(repo))
 
 	for _, grant := range snapshot.Stored.Grants {
 		applies := grant.Right != auth.Monitor.String() && pattern.Pattern(grant.Pattern).Match(string(repo))

@@ -160,7 +160,8 @@ func TestRepositoryFormsRollBackDeleteAndRename(t *testing.T) {
 
 		selected := "/-/tags/delete?" + app + "&image=" + d["1"] + "&image=" + d["2"]
 		f.See(n, selected, 403, bob)
-		f.See(n, "/-/tags/delete?"+app, 200, alice, "No tags selected", "!danger")
+		f.See(n, "/-/tags/delete?form=selection&form-page=/team/app&"+app, 400, alice,
+			"Select at least one tag", "Delete selected", "!danger")
 		images := d["1"] + ",1,latest " + d["2"] + ",2 "
 		f.See(n, selected, 200, alice, "Delete 3 tags?", `value="`+images+`"`)
 		f.Seen(submit(f, n, "/-/tags/delete", bob, app, "images="+images), 403)
@@ -284,7 +285,7 @@ func TestPolicyPagesPreviewAndSaveChanges(t *testing.T) {
 			f.See(n, preview+wrong+"&form=rules&form-page="+edit, 400, root, `role="alert"`, `value="1.0 GiB"`, "!Save")
 		}
 		f.See(n, edit+"&preview=yes&quota=0", 400, root, "want a size above zero")
-		f.See(n, "/team/app?tab=settings", 200, root, "all tags") // a preview changes nothing
+		f.See(n, "/team/app?tab=settings", 200, root, "No retention policy") // a preview changes nothing
 
 		change := []string{"pattern=team/**", "keep-versions=2", "sparse-indexes=allowed", "immutable=", "to=/-/policies"}
 		f.Seen(submit(f, n, "/-/policy", alice, change...), 403)
@@ -295,7 +296,7 @@ func TestPolicyPagesPreviewAndSaveChanges(t *testing.T) {
 			t.Errorf("the policies = %+v, %v, want keep-versions 2, sparse indexes, no immutable tags and the old quota",
 				all, err)
 		}
-		f.See(n, "/team/app?tab=settings", 200, alice, "the 2 highest versions", "may lack platforms", "!Edit the policy")
+		f.See(n, "/team/app?tab=settings", 200, alice, "the 2 highest versions", "may lack some", "!Edit the policy")
 		follow(f, submit(f, n, "/-/policy", root, "pattern=team/**", "keep-versions=", "sparse-indexes=", "quota=",
 			"to=/-/policies"), root, "No policies yet")
 	})

@@ -63,15 +63,6 @@ func (l TagList) Terms() []string {
 // String returns the terms, separated by spaces.
 func (l TagList) String() string { return strings.Join(l.Terms(), " ") }
 
-// Strings returns the text of each selector. Unlike Terms, it suits a list that was merged from several policies.
-func (l TagList) Strings() []string {
-	var texts []string
-	for _, selector := range l {
-		texts = append(texts, selector.String())
-	}
-	return texts
-}
-
 // Match reports whether any selector matches the tag.
 func (l TagList) Match(tag string) bool {
 	return slices.ContainsFunc(l, func(s TagSelector) bool { return s.Match(tag) })

@@ -26,7 +26,7 @@ func TestExclusionsAffectOnlyTheirOwnList(t *testing.T) {
 		{NewTagList(DecodeTagList([]string{"*", "!latest"}).Terms()...), true},
 	} {
 		if got := test.list.Match("latest"); got != test.want {
-			t.Errorf("%q matches latest = %t, want %t", test.list.Strings(), got, test.want)
+			t.Errorf("%q matches latest = %t, want %t", test.list, got, test.want)
 		}
 	}
 }

@@ -103,6 +103,8 @@ type SubjectPage struct {
 	Warnings []client.GrantWarning
 	// Rights lists the permissions that the visitor can grant to the subject.
 	Rights []string
+	// Repository is the initial value of the form that adds a grant.
+	Repository string
 	// Suspended lists the patterns of the grants that have no effect, because they exceed the limits for owners.
 	Suspended []string
 }

@@ -25,6 +25,7 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"describe": func(e Event) []string { return e.sentence(l) },
 		"notice":   func(line Line) string { return line.text(l) },
 		"ago":      func(t time.Time) string { return l.ago(time.Since(t)) },
+		"tagList":  l.tagList,
 		"lasts":    l.duration,
 
 		// These functions format values the same way in every language.

@@ -165,8 +165,9 @@ type Tags struct {
 	// Texts holds the stored description and README.
 	Texts client.RepositoryTexts
 
-	Access    RepositoryAccess
-	Rollbacks []Rollback
+	Visibility Visibility
+	Access     RepositoryAccess
+	Rollbacks  []Rollback
 	// Histories has the history of the tag that Filter names, or else those of the recently moved tags.
 	Histories []*History
 	// Trash lists recently deleted tags that the visitor may restore.

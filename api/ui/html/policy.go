@@ -2,44 +2,54 @@ package html
 
 import (
 	"net/url"
+	"strings"
 	"time"
 
 	"pier/api/client"
+	"pier/internal/pattern"
 )
 
 // Policy holds the combined policy rules that apply to a repository. See client.Policy for the meaning of each rule.
 type Policy struct {
-	// Deletes is set if the policy has a retention rule, and therefore deletes old tags.
-	Deletes bool
-	// Immutable holds the patterns of immutable tags.
-	Immutable []string
-
-	// These are the retention rules. If any of them is set, tags that no rule keeps are deleted. KeepTags holds patterns.
-	KeepLast     int
-	KeepVersions int
-	KeepUsed     time.Duration
-	KeepTags     []string
-	// Scoped holds the retention rules for some tags. KeepsOthers is set if no rule selects all tags.
-	Scoped      []RetentionRule
-	KeepsOthers bool
+	// Retention is empty if no policy deletes old tags.
+	Retention []RetentionRule
+	Immutable pattern.TagList
 
 	Quotas        []Quota
 	SparseIndexes bool
 
 	Signers []string
-	// SignedTags holds the patterns of tags that may only point at signed images.
-	SignedTags []string
-	// ScannedTags holds the patterns of tags that need a scan.
-	ScannedTags []string
+	// SignedTags selects the tags that may only point at signed images, and ScannedTags those that need a scan.
+	SignedTags, ScannedTags pattern.TagList
 }
 
 // RetentionRule says which of the tags that match Tags are kept.
 type RetentionRule struct {
-	Tags         []string
+	Tags         pattern.TagList
 	KeepLast     int
 	KeepVersions int
 	KeepUsed     time.Duration
-	KeepTags     []string
+	KeepTags     pattern.TagList
+}
+
+// SelectsAll reports whether the rule applies to every tag.
+func (r RetentionRule) SelectsAll() bool { return r.Tags.Covers(pattern.NewTagList("*")) }
+
+// tagList spells out a list of tag patterns for a sentence, with backticks around each pattern.
+func (l *locale) tagList(list pattern.TagList) string {
+	quote := func(globs []string) string { return "`" + strings.Join(globs, "`, `") + "`" }
+
+	var phrases []string
+	for _, selector := range list {
+		included, excluded := selector.Split()
+
+		phrase := quote(included)
+		if len(excluded) > 0 {
+			phrase = l.translate("%s (except %s)", phrase, quote(excluded))
+		}
+		phrases = append(phrases, phrase)
+	}
+	return strings.Join(phrases, ", ")
 }
 
 // Quota limits the combined size of the repositories that match a pattern. Used and Limit are in bytes.

@@ -24,7 +24,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 		"no grant allows it, or no such account can log in", "a grant from outside your namespace allows it",
 		"outside its namespace, the robot can only pull",
 		"just now", "%d min ago", "%d h ago", "%d days ago", "%d weeks ago", "%d months ago", "%d years ago",
-		"%d days", "%d hours",
+		"%d days", "%d hours", "%s (except %s)",
 		"critical", "high", "medium", "low", "unknown", "Source", "Commit", "Builder",
 	} {
 		used[name] = true

@@ -14,8 +14,6 @@ type Rollback struct {
 
 // RepositoryAccess says who may access a repository.
 type RepositoryAccess struct {
-	// Public reports that anyone may pull, and Internal that every account may.
-	Public, Internal bool
 	// Grants lists the grants that apply to the repository, as far as the visitor manages them.
 	Grants []client.Grant
 }

@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/api/ui/html"
+	"pier/internal/pattern"
 )
 
 // repositoryTab returns one tab of a repository's page.
@@ -27,9 +28,13 @@ func repositoryTab(tab string) html.Tags {
 			{Subject: "ci-deploy", Right: "push", Pattern: "platform/api"},
 			{Subject: "group:platform", Right: "owner", Pattern: "platform/**"},
 		}},
+		Visibility: html.VisibilityPrivate,
 		Policy: html.Policy{
-			Immutable: []string{"v*", "2.*"}, KeepLast: 20, KeepUsed: 30 * day, KeepTags: []string{"stable"},
-			Deletes: true, KeepVersions: 10, SparseIndexes: true,
+			Immutable: pattern.NewTagList("v*", "!v*-rc*"), SparseIndexes: true,
+			Retention: []html.RetentionRule{
+				{Tags: pattern.NewTagList("*"), KeepVersions: 10, KeepUsed: 30 * day, KeepTags: pattern.NewTagList("stable")},
+				{Tags: pattern.NewTagList("pr-*"), KeepLast: 5},
+			},
 			Quotas: []html.Quota{{Pattern: "platform/**", Used: 9 << 30, Limit: 50 << 30}},
 		},
 	}

@@ -50,7 +50,7 @@ func TestRepositoryFormsApplyChanges(t *testing.T) {
 	b.clickCheckbox("Select all")
 	b.follow("Delete selected…")
 	b.waitForText("Delete 5 tags?")
-	b.follow("Back")
+	b.follow("Cancel")
 	b.clickCheckbox("Select 1.7")
 	b.clickCheckbox("Select 1.8")
 	b.follow("Delete selected…")

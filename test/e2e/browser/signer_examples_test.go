@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/api/ui/html"
+	"pier/internal/pattern"
 	"pier/test/kit/cosign"
 )
 
@@ -54,7 +55,7 @@ func signerExamples() []example {
 		}}, nil},
 		{"signed-tags", html.Tags{
 			Name: "prod/api", Count: 3, Tags: tags,
-			Policy: html.Policy{Signers: []string{"release"}, SignedTags: []string{"v*"}},
+			Policy: html.Policy{Signers: []string{"release"}, SignedTags: pattern.NewTagList("v*")},
 		}, nil},
 		{"signed-policy", html.PolicyForm{
 			Pattern: "prod/**", Values: map[string]string{"signers": "release"},
