@@ -42,7 +42,6 @@ type Principal struct {
 	// Expires is when a robot expires. It is omitted for accounts that never expire.
 	Expires time.Time `json:"expires,omitzero"`
 	// LastUsed is when a robot last authenticated, to within ten minutes. It is omitted if no use has been recorded.
-	// Version 0.1.0 doesn't record uses.
 	LastUsed time.Time `json:"last_used,omitzero"`
 	// Secrets identifies a robot's secrets.
 	Secrets []Secret `json:"secrets,omitempty"`

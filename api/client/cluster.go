@@ -52,8 +52,8 @@ type Status struct {
 	// ReplicasUnknown is true if some nodes haven't confirmed their replicas yet. Until they have, the cluster isn't
 	// healthy, and `pulls_can_fail` counts only the other nodes.
 	ReplicasUnknown bool `json:"replicas_unknown"`
-	// Settings holds the cluster's replication settings. It is omitted while each node follows its own flags, as during
-	// an upgrade from version 0.1.0.
+	// Settings holds the cluster's replication settings. It is omitted while each node follows its own flags, as in
+	// a cluster that has only just formed.
 	Settings *Replication `json:"settings,omitempty"`
 	// MissingNodes is the number of storage nodes that must be added to reach the configured number of replicas.
 	MissingNodes int `json:"missing_nodes,omitempty"`

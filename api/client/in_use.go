@@ -36,8 +36,8 @@ type InUse struct {
 // InUseList records the images that are running in a cluster or on a host, so that retention policies keep them.
 type InUseList struct {
 	InUse
-	// Owner is the user or robot that the list belongs to. It is omitted if the list belongs to the administrators, or was
-	// last reported to version 0.1.0.
+	// Owner is the user or robot that the list belongs to. It is omitted if the list belongs to the administrators, or
+	// has no owner yet.
 	Owner string `json:"owner,omitempty"`
 	// Images lists the reported references that exist in the registry.
 	Images []string `json:"images"`
