@@ -3,7 +3,14 @@
 SHELL := /bin/bash
 
 IMAGE ?= pier
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+
+# The chart names the release, and a source archive builds that version. A Git checkout does so only if it is an
+# unchanged copy of the release's tag. Otherwise it builds a prerelease, such as v1.2.3-dev.870.g1a2b3c4d.
+RELEASE := $(shell sed -n 's/^appVersion: //p' deploy/chart/Chart.yaml)
+git = $(if $(wildcard .git),$(shell git $1 2>/dev/null))
+COMMIT = $(addprefix .,$(call git,rev-list --count HEAD))$(addprefix .g,$(call git,describe --always --exclude '*' --dirty=.dirty))
+IS_TAGGED = $(filter $(RELEASE),$(call git,describe --tags --dirty --match $(RELEASE)))
+VERSION ?= $(RELEASE)$(if $(wildcard .git),$(if $(IS_TAGGED),,-dev$(COMMIT)))
 
 # The standard library of the Go version in go.mod has known vulnerabilities. The released binaries and the check for
 # vulnerabilities therefore use a newer version, which the go command downloads. All other targets use the installed Go.
@@ -154,7 +161,7 @@ test-manual: clients ## run the manual's command blocks, as root
 
 .PHONY: test-machines
 test-machines: .build/machines/debian.tar ## follow the production tutorial with the deb package and real systemd, as root
-	$(MAKE) package VERSION=v0.4.0 DIST=.build/machines
+	$(MAKE) package VERSION=$(RELEASE) DIST=.build/machines
 	$(MAKE) package VERSION=v99.0.0 DIST=.build/machines
 	$(E2E_TEST) -timeout 20m -run '^TestMachines$$' ./test/e2e/manual $(ARGS)
 
@@ -199,7 +206,7 @@ test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqli
 
 .PHONY: test-release
 test-release: tool-helm ## build a release twice into dist/, and install and run its files
-	$(MAKE) release VERSION=v0.4.0
+	$(MAKE) release VERSION=$(RELEASE)
 	$(E2E_TEST) -timeout 20m ./test/e2e/release
 
 ##@ Benchmarks
@@ -277,25 +284,42 @@ image: ## build the container image "pier" from the local Go toolchain, without 
 # Mozilla's CAs as Debian and Ubuntu install them. Unlike the bundle in /etc/ssl, they don't include this machine's own CAs.
 CA_CERTS ?= /usr/share/ca-certificates/mozilla/*.crt
 # A source archive has no commit from which to take these values.
-MAINTAINER ?= $(shell git log -1 --format='%an <%ae>' 2>/dev/null || echo 'Local build <root@localhost>')
-SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date +%s)
+MAINTAINER ?= $(or $(call git,log -1 --format='%an <%ae>'),Local build <root@localhost>)
+SOURCE_DATE_EPOCH ?= $(or $(call git,log -1 --format=%ct),$(shell date +%s))
 PACK = CGO_ENABLED=0 go run -trimpath ./cmd/release -version $(VERSION) -time $(SOURCE_DATE_EPOCH) -maintainer "$(MAINTAINER)"
+SIGN = gpg --batch --local-user "$(GPG_KEY)" --armor --detach-sign
 
-# The binary for this machine is needed too, because it generates the man pages.
+# Compiling takes minutes, so these checks come first. The tools aren't prerequisites, which make -j would start at once.
+fail = { echo "$1" >&2; exit 1; }
+.PHONY: package-requirements release-requirements
+package-requirements:
+	@command -v go >/dev/null || $(call fail,the go command is missing; install Go from https://go.dev/dl)
+	@[[ "$(VERSION)" =~ ^v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.-]+)?$$ ]] || $(call fail,VERSION=$(VERSION) is invalid; write it as v1.2.3)
+	@[[ "$(ARCH)" =~ ^(amd64|arm64)$$ ]] || $(call fail,there are no packages for ARCH=$(ARCH); choose amd64 or arm64)
+	@[[ "$(SOURCE_DATE_EPOCH)" =~ ^[0-9]+$$ ]] || $(call fail,SOURCE_DATE_EPOCH is invalid; give the seconds since 1970)
+
+release-requirements: package-requirements
+	@IFS= pattern="$(CA_CERTS)"; grep -qs 'BEGIN CERTIFICATE' $$pattern /dev/null || \
+		$(call fail,no CA certificates in $(CA_CERTS); install ca-certificates or set CA_CERTS)
+	@test -z "$(GPG_KEY)" || $(SIGN) </dev/null >/dev/null || $(call fail,gpg can't sign with GPG_KEY=$(GPG_KEY); import or unlock the key)
+
+# The binary for this machine is needed too, because it generates the man pages. Earlier packages are removed from
+# dist/, so that dist/pier_*.deb matches one file.
 GOARCH_OF_HOST = $(shell go env GOHOSTARCH)
 ARCH = $(GOARCH_OF_HOST)
 DIST = dist
 .PHONY: package
-package: tool-nfpm ## build only the deb and rpm packages of VERSION into dist/, for this machine or for ARCH
-	$(MAKE) cross VERSION=$(VERSION) PLATFORMS="$(sort linux/$(ARCH) $(shell go env GOHOSTOS)/$(GOARCH_OF_HOST))"
+package: package-requirements ## build only the deb and rpm packages of VERSION into dist/, for this machine or for ARCH
+	$(MAKE) tool-nfpm cross VERSION=$(VERSION) PLATFORMS="$(sort linux/$(ARCH) $(shell go env GOHOSTOS)/$(GOARCH_OF_HOST))"
+	$(if $(filter dist,$(DIST)),rm -f dist/pier_*.deb dist/pier-*.rpm)
 	$(PACK) -only-packages $(ARCH) -dist $(DIST)
 
 .PHONY: release
-release: tool-nfpm tool-cyclonedx-gomod ## build archives, packages, the image and SBOMs of VERSION into dist/; GPG_KEY signs
-	$(MAKE) cross VERSION=$(VERSION) PLATFORMS="linux/amd64 linux/arm64 darwin/amd64 darwin/arm64"
+release: release-requirements ## build archives, packages, the image and SBOMs of VERSION into dist/; GPG_KEY signs
+	$(MAKE) tool-nfpm tool-cyclonedx-gomod cross VERSION=$(VERSION) PLATFORMS="linux/amd64 linux/arm64 darwin/amd64 darwin/arm64"
 	rm -rf dist
 	$(PACK) -ca-certs "$(CA_CERTS)"
-	$(if $(GPG_KEY),gpg --batch --local-user "$(GPG_KEY)" --armor --detach-sign dist/SHA256SUMS)
+	$(if $(GPG_KEY),$(SIGN) dist/SHA256SUMS)
 
 ##@ Tools
 

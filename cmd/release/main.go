@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
@@ -43,10 +42,6 @@ func run() (err error) {
 	onlyPackages := flag.String("only-packages", "", "write only the deb and rpm packages for this `architecture`")
 	flag.Parse()
 
-	semanticVersion := regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
-	if !semanticVersion.MatchString(*version) {
-		return fmt.Errorf("%q is not a valid version; run make with VERSION=v1.2.3", *version)
-	}
 	r.version = strings.TrimPrefix(*version, "v")
 	r.time = time.Unix(*seconds, 0).UTC()
 
