@@ -14,6 +14,10 @@ import (
 var ErrLogin error = apierr.New(401, apierr.Unauthorized,
 	"log in first (docker login, pier auth login), or use a token that allows this")
 
+// loginHint is the short form of ErrLogin for a challenge (RFC 6750, section 3). Docker, Podman and Skopeo print it
+// instead of the response's body. It has no comma, because simple parsers split the header there.
+const loginHint = "log in first (docker login) or use a token that allows this"
+
 var errNoCertificate = apierr.New(401, apierr.Unauthorized,
 	"log in first (docker login, pier auth login), use a token that allows this, "+
 		"or send a client certificate of a CA that "+
@@ -147,7 +151,7 @@ func (c *Control) challenge(r *http.Request, err error, p Permission) error {
 
 	if hasScheme(r, "Bearer") {
 		if needsLogin {
-			response.Challenge += `,error="insufficient_scope"`
+			response.Challenge += `,error="insufficient_scope",error_description=` + quote(loginHint)
 		} else {
 			response.Challenge += `,error="invalid_token"`
 		}

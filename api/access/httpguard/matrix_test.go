@@ -384,7 +384,7 @@ func TestAdminAPIRefusesCallersWithoutPermission(t *testing.T) {
 		got := s.Want(s.Do("GET", "/api/v1/access", nil,
 			"Authorization: Bearer "+s.Token(s.Nodes[0], "root", "repository:a:pull")), 401, apierr.Unauthorized)
 		if said := got.Header.Get("WWW-Authenticate"); !strings.HasSuffix(said,
-			`,scope="cluster:pier:admin",error="insufficient_scope"`) {
+			`,scope="cluster:pier:admin"`+insufficientScope) {
 			t.Errorf("the challenge for a token with another scope is %q, want insufficient_scope with the admin scope", said)
 		}
 

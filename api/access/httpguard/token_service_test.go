@@ -24,6 +24,10 @@ import (
 	"pier/test/kit/bubble"
 )
 
+// insufficientScope ends the challenge for a token that doesn't allow a request. Docker prints only its description.
+const insufficientScope = `,error="insufficient_scope",` +
+	`error_description="log in first (docker login) or use a token that allows this"`
+
 // An attacker forges a refresh token with a stolen old cluster secret. Every token obtained with it becomes invalid
 // when that secret is dropped.
 func TestDroppingAClusterSecretRevokesItsTokens(t *testing.T) {
@@ -206,9 +210,9 @@ func TestChallengeNamesTokenServiceAndScope(t *testing.T) {
 
 		pull := f.Token(f.Nodes[1], "root", "repository:a:pull")
 		got = f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil, "Authorization: "+"Bearer "+pull), 401, apierr.Unauthorized)
-		f.WantHeader(got, "WWW-Authenticate: "+realm+`,scope="repository:a:pull,push",error="insufficient_scope"`)
+		f.WantHeader(got, "WWW-Authenticate: "+realm+`,scope="repository:a:pull,push"`+insufficientScope)
 		got = f.Want(f.Do("POST", "/v2/a/blobs/uploads/", nil, "Authorization: "+"bearer "+pull), 401, apierr.Unauthorized)
-		f.WantHeader(got, "WWW-Authenticate: "+realm+`,scope="repository:a:pull,push",error="insufficient_scope"`)
+		f.WantHeader(got, "WWW-Authenticate: "+realm+`,scope="repository:a:pull,push"`+insufficientScope)
 		got = f.Want(f.Do("GET", "/v2/", nil, "Authorization: Bearer x.y.z"), 401, apierr.Unauthorized)
 		f.WantHeader(got, "WWW-Authenticate: "+realm+`,error="invalid_token"`)
 
