@@ -9,13 +9,14 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"pier/api/client"
 	"pier/cmd/pier/cli"
 )
 
@@ -27,6 +28,7 @@ type setupOptions struct {
 	noFallback  bool
 	fingerprint string
 	root        string
+	system      string
 	mirrors     []string
 	mirrorPort  uint16
 }
@@ -84,6 +86,8 @@ func (o *setupOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&o.fingerprint, "fingerprint", "", "SHA-256 fingerprint that the CA must have")
 	cmd.Flags().StringVar(&o.root, "root", "/", "write the files below this directory")
 	_ = cmd.Flags().MarkHidden("root")
+	cmd.Flags().StringVar(&o.system, "os", runtime.GOOS, "write the files for this operating system")
+	_ = cmd.Flags().MarkHidden("os")
 }
 
 // endpoint describes how a client connects to one node.
@@ -121,10 +125,6 @@ func atPort(nodes []endpoint, port uint16) []endpoint {
 	return endpoints
 }
 
-// registryHost matches a host with an optional port. A matching name is safe to use in a file path, and inside a quoted
-// TOML or YAML string.
-var registryHost = regexp.MustCompile(`^([A-Za-z0-9][\w.-]*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?$`)
-
 func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 	files, err := openClientFiles(o.root, o.dryRun, cmd.OutOrStdout())
 	if err != nil {
@@ -134,6 +134,9 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 	files.verbose = o.verbose || o.dryRun
 
 	if o.undo {
+		if o.isMacOS() {
+			fmt.Fprintln(files.out, macOSUndoHint)
+		}
 		return files.undo()
 	}
 
@@ -191,8 +194,12 @@ func (o *setupOptions) checkFlags(cmd *cobra.Command) error {
 		return cli.UsageError("--no-fallback applies to mirrored registries; add --mirror")
 	}
 
+	if o.isMacOS() && len(o.mirrors) > 0 {
+		return errMacOSMirror
+	}
+
 	for _, m := range o.mirrors {
-		if !registryHost.MatchString(m) {
+		if !client.IsRegistryHost(m) {
 			return cli.UsageError("--mirror %q: want the host of a registry, such as docker.io", m)
 		}
 	}
@@ -249,7 +256,7 @@ func parseEndpoint(arg string) (endpoint, error) {
 	address = strings.TrimPrefix(address, "https://")
 	address, plain := strings.CutPrefix(address, "http://")
 
-	if _, _, err := net.SplitHostPort(address); err != nil || !registryHost.MatchString(address) {
+	if _, _, err := net.SplitHostPort(address); err != nil || !client.IsRegistryHost(address) {
 		return endpoint{}, cli.UsageError("%q: want HOST:PORT, as in image names", arg)
 	}
 
@@ -270,7 +277,7 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 		// The file doesn't exist before the first installation, which leaves previousCA nil.
 		previousCA, _ := os.ReadFile(filepath.Join(o.root, cli.InstalledPath(n.address)))
 
-		for _, f := range caFiles(n.address, n.ca) {
+		for _, f := range o.filesFor(n) {
 			if err := o.checkReplaceable(files, f, previousCA); err != nil {
 				return err
 			}
@@ -296,6 +303,16 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 		}
 	}
 
+	if o.isMacOS() {
+		o.printMacOSSteps(files.out, nodes)
+	} else {
+		o.printLinuxSteps(files, nodes)
+	}
+	return nil
+}
+
+// printLinuxSteps says which clients now trust the nodes, and what the others still need.
+func (o *setupOptions) printLinuxSteps(files *clientFiles, nodes []endpoint) {
 	if !o.dryRun {
 		fmt.Fprintln(files.out, "Docker, Podman, Skopeo, nerdctl and pier now trust the registry.")
 	}
@@ -304,7 +321,6 @@ func (o *setupOptions) installCAs(cmd *cobra.Command, files *clientFiles, nodes 
 	}
 	fmt.Fprintf(files.out, "docker build, crane, oras, regctl, helm and curl need SSL_CERT_FILE=%s\n",
 		filepath.Join(o.root, cli.InstalledPath(nodes[0].address)))
-	return nil
 }
 
 // checkReplaceable returns an error if writing f would overwrite a certificate that pier didn't install. A copy of the

@@ -1,0 +1,59 @@
+package setup
+
+import (
+	"crypto/tls"
+	"errors"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"pier/api/certs"
+)
+
+func TestMacOSGetsStepsInsteadOfLinuxFiles(t *testing.T) {
+	ca, err := certs.NewCA(make([]byte, 32))
+	if err != nil {
+		t.Fatal(err)
+	}
+	certificate, err := ca.Issue([]string{"127.0.0.1"}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	server := httptest.NewUnstartedServer(nil)
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*certificate}}
+	server.StartTLS()
+	defer server.Close()
+
+	for _, cmd := range []*cobra.Command{New(), NewCAInstall()} {
+		var output strings.Builder
+		root := t.TempDir()
+		cmd.SetOut(&output)
+		cmd.SetArgs([]string{server.URL, "--os", "darwin", "--root", root, "--fingerprint", ca.Fingerprint()})
+		if err := cmd.Execute(); err != nil {
+			t.Fatal(err)
+		}
+
+		written, _ := filepath.Glob(root + "/etc/*/certs.d/*/ca.crt")
+		if len(written) != 1 {
+			t.Fatalf("%s wrote %q, want only pier's own file", cmd.Name(), written)
+		}
+
+		text := output.String()
+		if strings.Contains(text, "now trust") || !strings.Contains(text, "System.keychain '"+written[0]) {
+			t.Errorf("%s printed %q, want the keychain command and no claim of success", cmd.Name(), text)
+		}
+	}
+}
+
+func TestMacOSRefusesMirrors(t *testing.T) {
+	cmd := New()
+	cmd.SetArgs([]string{"http://127.0.0.1:1", "--os", "darwin", "--root", t.TempDir(), "--mirror", "docker.io"})
+	if err := cmd.Execute(); !errors.Is(err, errMacOSMirror) {
+		t.Errorf("setup with --mirror on macOS = %v, want errMacOSMirror", err)
+	}
+}
