@@ -391,7 +391,7 @@ func TestPrefixesCoverAllPermittedRepositories(t *testing.T) {
 	d := NewPermissions(true, nil, grants)
 	al := Caller{Kind: KindUser, Name: "al", Groups: []string{"dev"}}
 
-	if got, want := d.Prefixes(al, Pull), []string{"dev/", "old/", "public/", "team/app", "x"}; !slices.Equal(got, want) {
+	if got, want := d.Prefixes(al, Pull), []string{"dev/", "public/", "team/app", "x"}; !slices.Equal(got, want) {
 		t.Errorf("Prefixes = %q, want %q", got, want)
 	}
 

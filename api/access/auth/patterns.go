@@ -177,12 +177,14 @@ func (p *patterns) prefixes(result []string, path string, want Right) []string {
 	if p.hasGrant(want) {
 		result = append(result, strings.TrimSuffix(path, "/"))
 	}
-	if p.deep != nil {
+	if p.deep.hasGrantBelow(want) {
 		result = append(result, path)
 	}
 
-	for head := range p.globs {
-		result = append(result, path+head)
+	for head, globs := range p.globs {
+		if slices.ContainsFunc(globs, func(g glob) bool { return g.next.hasGrantBelow(want) }) {
+			result = append(result, path+head)
+		}
 	}
 	for segment, next := range p.exact {
 		result = next.prefixes(result, path+segment+"/", want)
