@@ -15,6 +15,7 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/api/admin"
+	"pier/api/certs"
 	"pier/api/client"
 	"pier/api/history"
 	"pier/api/registry"
@@ -61,6 +62,8 @@ type Config struct {
 	CORSOrigins []string
 	// UI enables the web UI.
 	UI bool
+	// Certs holds the node's certificates, so that the web UI can tell clients what to trust.
+	Certs *certs.Set
 	// Version is the version of Pier that the web UI shows for this node.
 	Version string
 
@@ -153,7 +156,7 @@ func New(
 	uiConfig := ui.Config{
 		Node:     cfg.Node,
 		Version:  cfg.Version,
-		CA:       cfg.CA,
+		Certs:    cfg.Certs,
 		Images:   imgs,
 		Overview: cfg.Overview,
 		Status:   cluster.Status,

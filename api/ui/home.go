@@ -107,7 +107,7 @@ func (p homePage) findTags(ctx context.Context, s *httpguard.Session, text strin
 	return rows, nil
 }
 
-// welcome explains how to push a first image, for visitors who can't see any repository. If access control is on,
+// welcome leads to the Connect page, for visitors who can't see any repository. If access control is on,
 // anonymous visitors are asked to log in instead.
 func (p homePage) welcome(r *http.Request, s *httpguard.Session) (html.Body, error) {
 	snapshot, err := p.access.Snapshot()
@@ -118,18 +118,5 @@ func (p homePage) welcome(r *http.Request, s *httpguard.Session) (html.Body, err
 		return nil, httpguard.ErrLogin
 	}
 
-	scheme, _ := p.access.Origin(r)
-	_, caErr := p.cfg.CA()
-	page := html.First{CA: scheme == "https" && caErr == nil}
-
-	// The example commands need a repository name that this visitor can push to.
-	for _, prefix := range s.PullPrefixes() {
-		for _, name := range []string{prefix, prefix + "debian", prefix + "/debian"} {
-			repo, err := oci.ParseRepo(name)
-			if err == nil && s.MayPush(repo) && !p.isMirrored(repo) {
-				page.Repository = name
-			}
-		}
-	}
-	return page, nil
+	return html.First{CanPush: p.exampleRepository(s) != ""}, nil
 }

@@ -41,7 +41,7 @@ func TestNavigationOffersWhatVisitorsMayUse(t *testing.T) {
 		n.Renew()
 		pushVersions(f, "team/app", "1")
 
-		const open = "access allowlist cluster find in-use policies security signers trash upstreams"
+		const open = "access allowlist cluster connect find in-use policies security signers trash upstreams"
 		if got := followNavigation(f, ""); got != open {
 			t.Errorf("without access control, the navigation has %q, want %q", got, open)
 		}
@@ -49,14 +49,14 @@ func TestNavigationOffersWhatVisitorsMayUse(t *testing.T) {
 		for _, user := range []struct{ name, grant, want string }{
 			{
 				"root", "admin:**",
-				"access activity allowlist cluster find in-use inventory limits namespaces policies security signers " +
+				"access activity allowlist cluster connect find in-use inventory limits namespaces policies security signers " +
 					"trash upstreams webhooks",
 			},
 			{"olga", "owner:team/**",
-				"access activity allowlist find limits namespaces policies security signers trash webhooks"},
-			{"alice", "push:team/**", "find security trash"},
-			{"bob", "pull:team/**", "find security"},
-			{"mona", "monitor:**", "cluster"},
+				"access activity allowlist connect find limits namespaces policies security signers trash webhooks"},
+			{"alice", "push:team/**", "connect find security trash"},
+			{"bob", "pull:team/**", "connect find security"},
+			{"mona", "monitor:**", "cluster connect"},
 		} {
 			f.User(user.name, user.grant)
 			if got := followNavigation(f, logIn(f, n, user.name)); got != user.want {

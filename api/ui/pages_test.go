@@ -60,7 +60,8 @@ func TestPagesListSearchAndDescribeImages(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		host := n.Address()
-		f.See(n, "/", 200, "", "Nothing has been pushed yet", "docker push "+host+"/debian:12")
+		f.See(n, "/", 200, "", "Nothing has been pushed yet", `class="button main" href="/-/connect"`)
+		f.See(n, "/-/connect", 200, "", "docker push "+host+"/hello:test", "!docker login")
 
 		const hostile = `<script>alert(1)</script>\" onfocus=alert(1) '`
 		config := `{"os":"linux","architecture":"arm64","config":{"Cmd":["` + hostile + `"],"Env":["A=` + hostile +
@@ -259,24 +260,6 @@ func TestFirstVisitIsSmall(t *testing.T) {
 		}
 		if t.Logf("%d bytes", total); total > 20_000 {
 			t.Errorf("a first visit downloads %d bytes, want at most 20,000", total)
-		}
-	})
-}
-
-// The home page of an empty registry suggests a repository that the visitor may push to.
-func TestEmptyRegistrySuggestsAnAllowedPush(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := apitest.WithPages(t, 1, nil)
-		f.User("root", "admin:**")
-		f.User("alice", "push:team/**")
-		f.User("bob", "push:team/app")
-		f.User("carol", "pull:**")
-		host := f.Nodes[0].Address()
-		for name, text := range map[string]string{
-			"root": "docker push " + host + "/debian:12", "alice": "docker push " + host + "/team/debian:12",
-			"bob": "docker push " + host + "/team/app:12", "carol": "No repositories",
-		} {
-			f.See(f.Nodes[0], "/", 200, logIn(f, f.Nodes[0], name), text)
 		}
 	})
 }

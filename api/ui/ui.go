@@ -44,8 +44,8 @@ type Config struct {
 	Version string
 	// Ready returns nil if this node can serve pulls, and otherwise an error that gives the reason.
 	Ready func() error
-	// CA returns the certificate authority that the cluster uses for --tls auto, or an error if there is none.
-	CA func() (*certs.CA, error)
+	// Certs holds the certificates that this node presents to clients.
+	Certs *certs.Set
 	// Images provides the images that the pages show.
 	Images *images.Images
 	// Overview counts the findings of all images.
@@ -141,6 +141,7 @@ func (p *UI) routeAll() {
 	inventoryPage{p}.route()
 	accountPage{p}.route()
 	clusterPage{p}.route()
+	connectPage{p}.route()
 }
 
 // Handles reports whether a request belongs to the web UI rather than to one of the APIs, judging by its method and

@@ -14,7 +14,7 @@ func TestUpstreamPagesNeedAnAdministratorAndHidePasswords(t *testing.T) {
 		f.User("root", "admin:**")
 		f.User("alice", "push:hub/**")
 		root, alice := logIn(f, n, "root"), logIn(f, n, "alice")
-		f.See(n, "/", 200, alice, "docker push", "!/-/upstream")
+		f.See(n, "/", 200, alice, "Nothing has been pushed yet", "!/-/upstream")
 		f.See(n, "/-/upstream?name=unknown", 404, root, "!Image not found")
 		f.See(n, "/-/webhook?name=unknown", 404, root, "such webhook", "!Image not found")
 

@@ -149,12 +149,17 @@ func (s *Session) IsRelayed() bool { return s.relayed }
 
 // PullPrefixes returns sorted name prefixes that together cover every repository that the caller may pull. They can
 // cover other repositories too, so check each name with MayPull.
-func (s *Session) PullPrefixes() []string {
+func (s *Session) PullPrefixes() []string { return s.prefixes(auth.Pull) }
+
+// PushPrefixes is like PullPrefixes, for the push permission.
+func (s *Session) PushPrefixes() []string { return s.prefixes(auth.Push) }
+
+func (s *Session) prefixes(right auth.Right) []string {
 	if s.snapshot == nil {
-		return new(auth.Permissions).Prefixes(s.caller, auth.Pull)
+		return new(auth.Permissions).Prefixes(s.caller, right)
 	}
 
-	return s.snapshot.Permissions.Prefixes(s.caller.Unlimited(), auth.Pull)
+	return s.snapshot.Permissions.Prefixes(s.caller.Unlimited(), right)
 }
 
 // MayPull reports whether the caller may pull the repository, regardless of its token's scopes.

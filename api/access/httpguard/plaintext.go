@@ -31,7 +31,7 @@ func (n Network) isExposed(r *http.Request) bool {
 	}
 
 	// A forwarded request never counts as local, because the proxy may have rewritten the host.
-	return !isLoopbackHost(HostName(host)) || isForwarded(r)
+	return !isLoopbackHost(HostName(host)) || IsForwarded(r)
 }
 
 func isLoopbackHost(host string) bool {

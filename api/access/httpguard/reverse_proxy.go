@@ -106,12 +106,12 @@ var forwardHeaders = []string{
 	"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "Forwarded", "Via", "X-Real-Ip",
 }
 
-// isForwarded reports whether the request has any of the headers that proxies add.
-func isForwarded(r *http.Request) bool {
+// IsForwarded reports whether the request has any of the headers that proxies add.
+func IsForwarded(r *http.Request) bool {
 	return slices.ContainsFunc(forwardHeaders, func(name string) bool { return r.Header.Get(name) != "" })
 }
 
 // IsLocal reports whether a request comes directly from a client on this machine, rather than through a local proxy.
-func IsLocal(r *http.Request) bool { return fromLoopback(r) && !isForwarded(r) }
+func IsLocal(r *http.Request) bool { return fromLoopback(r) && !IsForwarded(r) }
 
 func fromLoopback(r *http.Request) bool { return isLoopback(r.RemoteAddr) }

@@ -46,6 +46,9 @@ var sections = []section{
 	{title: "Cluster", destinations: []destination{
 		{"Cluster", "/-/cluster", Frame.SeesCluster, []string{"cluster"}},
 	}},
+	{title: "Connect", destinations: []destination{
+		{"Connect", "/-/connect", func(Frame) bool { return true }, []string{"connect"}},
+	}},
 }
 
 // SeesSecurity reports whether the visitor may pull any image, and so may see its findings.

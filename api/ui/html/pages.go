@@ -58,7 +58,7 @@ type Frame struct {
 
 // Body is the content of a page. Each page has its own type that implements Body.
 type Body interface {
-	// page returns the name of the page's template. It is empty for CSV and Raw, which need no template.
+	// page returns the name of the page's template. It is empty for files, such as CSV, which need no template.
 	page() string
 }
 
@@ -105,13 +105,10 @@ type Tag struct {
 	IsBuildCache bool
 }
 
-// First is the welcome page for visitors who can't see any repository. It explains how to push a first image.
+// First is the welcome page for visitors who can't see any repository. It leads to the Connect page.
 type First struct {
-	// Repository is the name to use in the example commands. It is empty if Pier found no name that the visitor may
-	// push to.
-	Repository string
-	// CA reports whether clients have to trust the registry's own certificate authority.
-	CA bool
+	// CanPush reports whether Pier found a repository name that the visitor may push to.
+	CanPush bool
 }
 
 // Move is one change in the history of a tag.

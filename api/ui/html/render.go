@@ -105,7 +105,7 @@ type templateData struct {
 }
 
 // Render renders a page into memory, ready for Write. The frame's language must be a supported one, as returned by
-// PreferencesOf. CSV and Raw bodies are rendered without the frame.
+// PreferencesOf. CSV, Raw and CACertificate bodies are rendered without the frame.
 //
 // Render fails if a template can't be parsed or executed, if the HTML would exceed 6 MiB, or if the frame has a
 // Refusal whose form isn't on the page.
@@ -117,6 +117,8 @@ func (rd *Renderer) Render(frame Frame, body Body) (Page, error) {
 	switch body := body.(type) {
 	case CSV:
 		return body.encode()
+	case CACertificate:
+		return Page{Body: body, mediaType: "application/x-pem-file", attachment: "pier-ca.pem"}, nil
 	case Raw:
 		return Page{Body: body, mediaType: "application/json"}, nil
 	}

@@ -149,6 +149,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		MaxInFlight: p.cfg.MaxInFlight,
 		Resources:   p.opts.Resources,
 		UI:          p.cfg.UI,
+		Certs:       p.certs,
 		Version:     p.opts.Version,
 
 		Ready:         p.ready,

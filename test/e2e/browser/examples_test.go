@@ -53,10 +53,10 @@ func examples() []example {
 	stale := func(f *html.Frame) { f.Stale = true }
 	anonymous := func(f *html.Frame) { f.User, f.Admin, f.Account = "", false, false }
 	features := slices.Concat(repositoryExamples(), upstreamExamples(), webhookExamples(), ownerExamples())
-	features = slices.Concat(features, securityExamples(), namespaceExamples(), emptyExamples())
+	features = slices.Concat(features, securityExamples(), namespaceExamples(), emptyExamples(), connectExamples())
 
 	return slices.Concat(features, signerExamples(), inventoryExamples(), reportExamples(), []example{
-		{"first", html.First{Repository: "team/debian", CA: true}, nil},
+		{"first", html.First{CanPush: true}, nil},
 		{"repositories", home(), nil},
 		{"search", html.Repositories{
 			Totals: html.Totals{Count: 2}, View: html.ListView{Search: "api"}, Rows: found, Found: tags()[:3],

@@ -116,6 +116,7 @@ func (n *Node) healthyConfig() api.Config {
 			Doctor:         func(context.Context) []client.Finding { return nil },
 			Audit:          audit.Open(audit.Config{Dir: n.Dir, ID: string(n.ID), Name: string(n.ID), Logger: logger}),
 		},
+		Certs:        &certs.Set{},
 		NodeStats:    func() api.NodeStats { return api.NodeStats{} },
 		Ready:        func(bool) error { return nil },
 		CaughtUp:     func() error { return nil },

@@ -1,0 +1,98 @@
+package html
+
+import (
+	"cmp"
+	"net"
+	"strings"
+)
+
+// Connect is the page that explains how to set up a client, log in and push.
+type Connect struct {
+	// Client is the ID of the chosen tab. Any other value selects the first tab.
+	Client string
+	// Host is the registry's host with an optional port. It must satisfy client.IsRegistryHost.
+	Host string
+	// Plain is true if clients reach the registry without TLS.
+	Plain bool
+	// Fingerprint identifies the cluster's CA. It is empty if clients don't need that CA.
+	Fingerprint string
+	// WrongName is true if the certificate from that CA doesn't cover Host.
+	WrongName bool
+	// Repository is a name that the visitor may push to. If it is empty, the commands have a placeholder.
+	Repository string
+}
+
+// CACertificate is a Body that the browser saves as a PEM file.
+type CACertificate []byte
+
+func (Connect) page() string       { return "connect" }
+func (CACertificate) page() string { return "" }
+
+// ClientTab is a tab of the Connect page. Its title is a product's name, and isn't translated.
+type ClientTab struct{ ID, Title string }
+
+// Tabs returns the clients for which the page has steps.
+func (Connect) Tabs() []ClientTab {
+	return []ClientTab{
+		{"docker", "Docker (Linux)"},
+		{"macos", "Docker Desktop (macOS)"},
+		{"windows", "Docker Desktop (Windows)"},
+		{"podman", "Podman"},
+		{"buildx", "buildx"},
+		{"buildctl", "buildctl"},
+		{"kubernetes", "Kubernetes"},
+	}
+}
+
+// Tab returns the ID of the tab to show.
+func (c Connect) Tab() string {
+	for _, tab := range c.Tabs() {
+		if tab.ID == c.Client {
+			return tab.ID
+		}
+	}
+	return c.Tabs()[0].ID
+}
+
+// URL returns the registry's base URL.
+func (c Connect) URL() string {
+	if c.Plain {
+		return "http://" + c.Host
+	}
+	return "https://" + c.Host
+}
+
+// Address returns the host with its port, even if that is the default port.
+func (c Connect) Address() string {
+	if _, _, err := net.SplitHostPort(c.Host); err == nil {
+		return c.Host
+	}
+	if c.Plain {
+		return c.Host + ":80"
+	}
+	return c.Host + ":443"
+}
+
+// Registry returns the first part of an image name. Clients would take a host without a dot or a port for an account on
+// Docker Hub, and push there.
+func (c Connect) Registry() string {
+	if strings.Contains(c.Host, ".") {
+		return c.Host
+	}
+	return c.Address()
+}
+
+// Image returns the full name of the example image.
+func (c Connect) Image() string {
+	return c.Registry() + "/" + cmp.Or(c.Repository, "REPOSITORY") + ":test"
+}
+
+// Word joins parts into one argument of a shell command. The only characters of a valid Host that need quotes are the
+// brackets of an IPv6 address.
+func (Connect) Word(parts ...string) string {
+	word := strings.Join(parts, "")
+	if strings.Contains(word, "[") {
+		return "'" + word + "'"
+	}
+	return word
+}
