@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -261,7 +262,8 @@ type EventFilter struct {
 func (f EventFilter) Check() error {
 	for _, kind := range f.Types {
 		if !slices.Contains(EventTypes, kind) {
-			return fmt.Errorf("%.40q is not an event type; want one of %s", kind, strings.Join(EventTypes, ", "))
+			return model.Blame("types",
+				fmt.Errorf("%.40q is not an event type; want one of %s", kind, strings.Join(EventTypes, ", ")))
 		}
 	}
 
@@ -269,7 +271,10 @@ func (f EventFilter) Check() error {
 		return errors.New("a filter can have at most 100 patterns and event types")
 	}
 
-	return pattern.CheckAll(f.Repositories, f.Tags)
+	return cmp.Or(
+		model.Blame("repositories", pattern.CheckAll(f.Repositories, nil)),
+		model.Blame("tags", pattern.CheckAll(nil, f.Tags)),
+	)
 }
 
 // CheckCost returns an error if the patterns are too costly for anyone but an administrator.

@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/egress"
+	"pier/internal/model"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -90,8 +91,8 @@ func FormatRobotLifetime(lifetime time.Duration) string {
 func (l OwnerLimits) CheckRobotExpiry(expires, now time.Time) error {
 	isTooLate := expires.IsZero() || expires.Sub(now) > l.RobotLifetime
 	if l.RobotLifetime > 0 && isTooLate {
-		return fmt.Errorf("the robots of namespaces must expire within %s; choose a shorter lifetime",
-			units.FormatDuration(l.RobotLifetime))
+		return model.Blame("ttl", fmt.Errorf("the robots of namespaces must expire within %s; choose a shorter lifetime",
+			units.FormatDuration(l.RobotLifetime)))
 	}
 	return nil
 }

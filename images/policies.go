@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -83,8 +84,9 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 		return PolicyPlan{}, err
 	}
 	if len(requested.SignedTags) > 0 && len(rules.Signers) == 0 {
-		return PolicyPlan{}, refuse(Invalid,
-			"signed-tags needs a signers rule, in this policy or in a policy with a broader pattern")
+		return PolicyPlan{}, model.Blamef("signers", refuse(Invalid,
+			"signed-tags needs a signers rule, in this policy or in a policy with a broader pattern"),
+			"name a signer, here or in a broader policy, to require signed tags")
 	}
 
 	// A dry run must fail too, so that `pier apply` stops before its first change.
@@ -116,12 +118,17 @@ func checkScanGate(gate fsm.ScanGate) error {
 	case gate.IsZero():
 		return nil
 	case len(gate.Tags) == 0:
-		return refuse(Invalid, "fail-on, fixable, allow-unknown and trust need scanned-tags in the same policy")
+		return model.Blamef("scanned-tags",
+			refuse(Invalid, "fail-on, fixable, allow-unknown and trust need scanned-tags in the same policy"),
+			"name the tags to which the other scan rules apply")
 	case !slices.Contains(fsm.Severities, gate.FailOn):
-		return refuse(Invalid, "scanned-tags needs fail-on with one of these severities: %s",
-			strings.Join(fsm.Severities, ", "))
+		return model.Blamef("fail-on", refuse(Invalid, "scanned-tags needs fail-on with one of these severities: %s",
+			strings.Join(fsm.Severities, ", ")),
+			"choose a severity for the scanned tags")
 	case len(gate.Trusted) > maxTrusted || slices.ContainsFunc(gate.Trusted, isMalformed):
-		return refuse(Invalid, "trust takes up to %d names, each an account or upstream:NAME", maxTrusted)
+		return model.Blamef("trust",
+			refuse(Invalid, "trust takes up to %d names, each an account or upstream:NAME", maxTrusted),
+			"want up to %d names, each an account or upstream:NAME", maxTrusted)
 	}
 	return nil
 }
@@ -135,8 +142,9 @@ func (s *Scans) CheckTrusted(namespace pattern.Namespace, names, except []string
 		}
 
 		if authors := *s.authors.Load(); !authors.MayBeTrusted(name, namespace) {
-			return refuse(Invalid, "can't trust %.80q: there is no such account, or it is the robot of a team that doesn't "+
-				"manage this gate; name an existing user, or a robot that belongs to no namespace", name)
+			return model.Blame("trust",
+				refuse(Invalid, "can't trust %.80q: there is no such account, or it is the robot of a team that doesn't "+
+					"manage this gate; name an existing user, or a robot that belongs to no namespace", name))
 		}
 	}
 	return nil
@@ -169,8 +177,10 @@ func CheckPolicyPattern(text string) error {
 	}
 
 	if repo, tags, hasTags := strings.Cut(text, ":"); hasTags && pattern.CheckTag(tags) == nil {
-		return refuse(Invalid, "the pattern of a policy selects repositories; to limit a retention rule to some tags, "+
-			"write '%.255s' --tags '%.255s'", repo, tags)
+		return model.Blamef("pattern",
+			refuse(Invalid, "the pattern of a policy selects repositories; to limit a retention rule to some tags, "+
+				"write '%.255s' --tags '%.255s'", repo, tags),
+			"leave out the tags; you can add a retention rule for them to the policy")
 	}
 
 	parsed, err := pattern.Parse(text)
@@ -179,14 +189,15 @@ func CheckPolicyPattern(text string) error {
 	}
 
 	parent := text[:strings.LastIndexByte(parsed.Prefix(), '/')+1]
-	return refuse(Invalid, "a policy can't have the pattern %s: it must be NAME, PREFIX/** or **, so that one of two "+
-		"overlapping policies is always more specific; write '%s**', which matches at any depth", text, parent)
+	return model.Blame("pattern",
+		refuse(Invalid, "a policy can't have the pattern %s: it must be NAME, PREFIX/** or **, so that one of two "+
+			"overlapping policies is always more specific; write '%s**', which matches at any depth", text, parent))
 }
 
 // CheckAllowlistPattern returns a *RequestError unless an allowlist entry can have the pattern.
 func CheckAllowlistPattern(text string) error {
 	if CheckPolicyPattern(text) != nil {
-		return refuse(Invalid, "the pattern must be a repository name, PREFIX/** or **")
+		return model.Blame("pattern", refuse(Invalid, "the pattern must be a repository name, PREFIX/** or **"))
 	}
 	return nil
 }
@@ -194,18 +205,36 @@ func CheckAllowlistPattern(text string) error {
 // checkTagPatterns refuses tag patterns that can't match. It tolerates those that version 0.1.0 has stored for the same
 // repositories, because `pier apply` repeats the old patterns while it replaces them.
 func checkTagPatterns(requested fsm.Policy, matching []fsm.PolicyUse) error {
-	for _, text := range requested.TagPatterns() {
-		hasPattern := func(stored fsm.PolicyUse) bool {
-			return stored.Namespace == requested.Namespace && slices.Contains(stored.TagPatterns(), text)
-		}
-
-		if err := pattern.CheckTag(text); err != nil && !slices.ContainsFunc(matching, hasPattern) {
-			return refuse(Invalid, "%v", err)
+	var stored []string
+	for _, policy := range matching {
+		if policy.Namespace == requested.Namespace {
+			stored = append(stored, policy.TagPatterns()...)
 		}
 	}
 
-	if err := requested.TagSelectors().CheckExclusions(); err != nil {
-		return refuse(Invalid, "%v", err)
+	errs := []error{
+		checkTagList("immutable", requested.Immutable, stored),
+		checkTagList("keep-tags", requested.KeepTags, stored),
+		checkTagList("signed-tags", requested.SignedTags, stored),
+		checkTagList("scanned-tags", requested.Scan.Gate.Tags, stored),
+	}
+	for _, rule := range requested.Retention {
+		errs = append(errs, checkTagList("tags", rule.Tags, stored), checkTagList("keep-tags", rule.KeepTags, stored))
+	}
+	return cmp.Or(errs...)
+}
+
+// checkTagList validates the tag patterns of one rule, apart from those that are already stored.
+func checkTagList(rule string, list pattern.TagList, stored []string) error {
+	for _, term := range list.Terms() {
+		text := strings.TrimPrefix(term, "!")
+		if err := pattern.CheckTag(text); err != nil && !slices.Contains(stored, text) {
+			return model.Blame(rule, refuse(Invalid, "%v", err))
+		}
+	}
+
+	if err := list.CheckExclusions(); err != nil {
+		return model.Blame(rule, refuse(Invalid, "%v", err))
 	}
 	return nil
 }
@@ -267,16 +296,22 @@ func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
 	imposed := fsm.Safeguards(matching, encloses)
 
 	if requested.Undo != 0 && requested.Undo < imposed.Undo {
-		return refuse(Forbidden, "an owner can't loosen the undo period of %s; choose at least %s, or ask an administrator",
-			requested.Pattern, units.FormatDuration(time.Duration(imposed.Undo)*time.Hour))
+		limit := units.FormatDuration(time.Duration(imposed.Undo) * time.Hour)
+		err := refuse(Forbidden, "an owner can't loosen the undo period of %s; choose at least %s, or ask an administrator",
+			requested.Pattern, limit)
+		return model.Blamef("undo", err, "choose at least %s, or ask an administrator", limit)
 	}
 	if requested.Scan.MaxAge > imposed.Scan.MaxAge {
-		return refuse(Forbidden, "an owner can't loosen the max-scan-age of %s; choose at most %s, or ask an administrator",
-			requested.Pattern, units.FormatDuration(time.Duration(imposed.Scan.MaxAge)*time.Hour))
+		limit := units.FormatDuration(time.Duration(imposed.Scan.MaxAge) * time.Hour)
+		err := refuse(Forbidden, "an owner can't loosen the max-scan-age of %s; choose at most %s, or ask an administrator",
+			requested.Pattern, limit)
+		return model.Blamef("max-scan-age", err, "choose at most %s, or ask an administrator", limit)
 	}
 	if imposed.Quota != 0 && requested.Quota > imposed.Quota {
-		return refuse(Forbidden, "an owner can't loosen the quota of %s; choose at most %s, or ask an administrator",
-			requested.Pattern, units.FormatSize(imposed.Quota))
+		limit := units.FormatSize(imposed.Quota)
+		err := refuse(Forbidden, "an owner can't loosen the quota of %s; choose at most %s, or ask an administrator",
+			requested.Pattern, limit)
+		return model.Blamef("quota", err, "choose at most %s, or ask an administrator", limit)
 	}
 	return nil
 }
@@ -307,8 +342,8 @@ func (g *Gate) checkKeepsSafeguards(caller propose.Caller, oldName, newName oci.
 		// A rule of an inner layer is no substitute, because its owner could remove it after the rename.
 		binds := func(other pattern.Namespace) bool { return other.Includes(layer) }
 		if rule := loosenedRule(before, after, binds); rule != "" {
-			return refuse(Forbidden, "the name %s would loosen the %s rule that %s have set for %s; "+
-				"choose a name with the same rules, or ask them to rename it", newName, rule, managersOf(layer), oldName)
+			return model.Blame("name", refuse(Forbidden, "the name %s would loosen the %s rule that %s have set for %s; "+
+				"choose a name with the same rules, or ask them to rename it", newName, rule, managersOf(layer), oldName))
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -22,7 +23,8 @@ func ParseTexts(repo oci.Repo, description, readme *string) (fsm.DescribeReposit
 	if description != nil {
 		text := strings.TrimSpace(*description)
 		if utf8.RuneCountInString(text) > maxDescription || !isPlainText(text, "") {
-			return cmd, refuse(Invalid, "a description must be one line of at most 200 characters; put the rest in the README")
+			return cmd, model.Blame("description",
+				refuse(Invalid, "a description must be one line of at most 200 characters; put the rest in the README"))
 		}
 		cmd.Description = &text
 	}
@@ -31,10 +33,11 @@ func ParseTexts(repo oci.Repo, description, readme *string) (fsm.DescribeReposit
 		// Browsers submit line breaks as CRLF.
 		text := strings.ReplaceAll(*readme, "\r\n", "\n")
 		if len(text) > fsm.MaxReadme {
-			return cmd, refuse(Invalid, "the README is larger than 64 KiB; shorten it, and link to the rest")
+			return cmd, model.Blame("readme",
+				refuse(Invalid, "the README is larger than 64 KiB; shorten it, and link to the rest"))
 		}
 		if !isPlainText(text, "\n\t") {
-			return cmd, refuse(Invalid, "the README must be UTF-8 text without control characters")
+			return cmd, model.Blame("readme", refuse(Invalid, "the README must be UTF-8 text without control characters"))
 		}
 		cmd.Readme = &text
 	}

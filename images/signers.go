@@ -9,6 +9,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/images/signature"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -39,18 +40,20 @@ type Signer struct {
 func ParseSigner(name string, pemKeys []string) (Signer, error) {
 	namespace, shortName := SplitSignerName(name)
 	if parsed, _ := pattern.ParseNamespace(string(namespace)); parsed != namespace {
-		return Signer{}, refuse(Invalid, "a signer name with a slash must have the form NAMESPACE/NAME")
+		return Signer{}, model.Blame("name",
+			refuse(Invalid, "a signer name with a slash must have the form NAMESPACE/NAME"))
 	}
 	if !plainName.MatchString(shortName) {
-		return Signer{}, refuse(Invalid, "a signer name must consist of up to 64 lower-case letters, digits and . _ -")
+		return Signer{}, model.Blame("name",
+			refuse(Invalid, "a signer name must consist of up to 64 lower-case letters, digits and . _ -"))
 	}
 
 	keys, err := signature.ParseKeys(strings.Join(pemKeys, "\n"))
 	if err != nil {
-		return Signer{}, refuse(Invalid, "%v", err)
+		return Signer{}, model.Blame("keys", refuse(Invalid, "%v", err))
 	}
 	if len(keys) > maxSignerKeys {
-		return Signer{}, refuse(Invalid, "a signer can have at most %d keys", maxSignerKeys)
+		return Signer{}, model.Blame("keys", refuse(Invalid, "a signer can have at most %d keys", maxSignerKeys))
 	}
 	return newSigner(name, keys), nil
 }
@@ -127,8 +130,9 @@ func (s *Signers) Add(
 	}
 
 	if _, exists := findSigner(all, signer.Name); exists {
-		return SavedSigner{}, refuse(Conflict, "%s is already a signer; `pier policy signer set` replaces its keys",
-			signer.Name)
+		return SavedSigner{}, model.Blame("name",
+			refuse(Conflict, "%s is already a signer; `pier policy signer set` replaces its keys",
+				signer.Name))
 	}
 
 	if signer.Namespace() != "" {
@@ -293,8 +297,9 @@ func (s *Signers) Resolve(namespace pattern.Namespace, names []string) ([]string
 
 func (s *Signers) resolve(namespace pattern.Namespace, name string) (string, error) {
 	if owner, _ := SplitSignerName(name); owner != "" && owner != namespace {
-		return "", refuse(Invalid, "only the policies of the namespace %.64q can require its signers; "+
-			"add the same key as a signer of your own with `pier policy signer add`", owner)
+		return "", model.Blame("signers",
+			refuse(Invalid, "only the policies of the namespace %.64q can require its signers; "+
+				"add the same key as a signer of your own with `pier policy signer add`", owner))
 	}
 
 	for _, candidate := range []string{FullSignerName(namespace, name), name} {
@@ -306,5 +311,5 @@ func (s *Signers) resolve(namespace pattern.Namespace, name string) (string, err
 			return candidate, nil
 		}
 	}
-	return "", unknownSigner(Invalid, name)
+	return "", model.Blame("signers", unknownSigner(Invalid, name))
 }

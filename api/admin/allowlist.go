@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 )
 
 // allowlist serves the calls that dismiss vulnerabilities for whole repositories and namespaces.
@@ -68,7 +69,8 @@ func (a allowlist) add(
 		return client.AllowlistEntry{}, invalid(err)
 	}
 	if !expires.After(a.access.Now()) {
-		return client.AllowlistEntry{}, invalidf("the entry would already have expired; choose a later date")
+		return client.AllowlistEntry{}, model.Blame("expires",
+			invalidf("the entry would already have expired; choose a later date"))
 	}
 
 	team, err := accounts.TeamOf(ctx, s, namespace)

@@ -18,6 +18,7 @@ import (
 	"pier/api/request"
 	"pier/images/propose"
 	"pier/internal/limits"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/units"
 )
@@ -362,7 +363,7 @@ func invalidf(format string, args ...any) error {
 
 // invalid turns err into an API error with status 400.
 func invalid(err error) error {
-	return invalidf("%v", err)
+	return model.KeepBlame(err, invalidf("%v", err))
 }
 
 // convertAll converts each element of a list. The result is never nil, so that an empty list is [] in JSON.

@@ -147,10 +147,30 @@ func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationReq
 	settings, err := c.Cluster.SetReplication(ctx, options, r.Force)
 	if cluster.IsUnsafe(err) {
 		// The message spells out the command, because the web UI and `pier apply` have no --force of their own.
-		return client.Replication{}, Conflict("%v; repair or add a node first, or use `pier cluster set --force`", err)
+		err = Conflict("%v; repair or add a node first, or use `pier cluster set --force`", err)
+		return client.Replication{}, model.Blamef("write-quorum", err, "pushes would stop; repair or add a node first")
+	}
+	if errors.Is(err, cluster.ErrBadSetting) {
+		return client.Replication{}, blameReplication(options, ClusterError(err))
 	}
 
 	return client.Replication(settings), ClusterError(err)
+}
+
+// blameReplication says which value the leader has refused. The leader's error crosses the network as text, so it
+// can't blame an input itself.
+func blameReplication(options model.ReplicationOptions, refusal error) error {
+	requested := model.Replication{Replicas: options.Replicas.Value, WriteQuorum: options.WriteQuorum.Value}
+
+	input := "replicas"
+	if requested.WriteQuorum > requested.Replicas {
+		input = "write-quorum"
+	}
+
+	if err := requested.Check(); err != nil {
+		return model.Blamef(input, refusal, "%v", err)
+	}
+	return model.Blamef(input, refusal, "the cluster has too few storage nodes for this value; add nodes first")
 }
 
 // Transfer makes r.Node the leader, or lets the cluster choose a new leader if r.Node is empty. It fails with status

@@ -20,6 +20,7 @@ import (
 	"pier/images/propose"
 	"pier/images/webhook"
 	"pier/internal/limits"
+	"pier/internal/model"
 	"pier/internal/units"
 )
 
@@ -89,7 +90,8 @@ func eventsAfter(
 
 	age, err := units.ParsePositiveDuration(since)
 	if err != nil {
-		return 0, invalidf("--since: want a duration such as 10m, 12h or 3d")
+		return 0, model.Blamef("since", invalidf("--since: want a duration such as 10m, 12h or 3d"),
+			"want a duration such as 10m, 12h or 3d")
 	}
 
 	after, err := state.LastEventBefore(time.Now().Add(-age))

@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -108,7 +109,8 @@ func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
 
 		changesNothing := !put.Policy.HasRetention() && len(rule.Unset) == 0
 		if len(rule.Tags) == 0 || changesNothing {
-			return nil, invalidf("a retention rule needs tags, and a positive value such as keep-last")
+			return nil, model.Blamef("tags", invalidf("a retention rule needs tags, and a positive value such as keep-last"),
+				"name the tags, and fill in at least one of the rules below")
 		}
 
 		// The set of patterns identifies the rule, and the state doesn't sort a list with exclusions.

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -207,12 +208,13 @@ func authorizeRename(s *httpguard.Session, in client.RepositoryRequest) error {
 		return err
 	}
 	if err := s.Also(httpguard.Push, to); err != nil {
-		return err
+		return model.Blame("name", err)
 	}
 
 	if s.MayAdmin(to) && !s.MayAdmin(from) {
-		return apierr.New(403, apierr.Denied, "the new name %s would give you the admin permission on these images, "+
-			"so you need that permission on %s too", to, from)
+		return model.Blame("name",
+			apierr.New(403, apierr.Denied, "the new name %s would give you the admin permission on these images, "+
+				"so you need that permission on %s too", to, from))
 	}
 	return nil
 }
@@ -243,7 +245,7 @@ func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
 
 	if in.Tag != "" {
 		if err := pattern.CheckTag(in.Tag); err != nil {
-			return images.TrashFilter{}, invalid(err)
+			return images.TrashFilter{}, model.Blame("tags", invalid(err))
 		}
 	}
 

@@ -11,6 +11,7 @@ import (
 	"pier/images"
 	"pier/images/overview"
 	"pier/images/report"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -57,7 +58,7 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 
 	search, err := f.images.Reports.NewSearch(query, scope)
 	if err != nil {
-		return client.Found{}, invalid(err)
+		return client.Found{}, model.Blame("text", invalid(err))
 	}
 	search.Complete = in.Complete
 

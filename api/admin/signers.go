@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -76,7 +77,8 @@ func actOnSigner(s *httpguard.Session, requested, name string) (string, error) {
 		return "", err
 	}
 	if strings.Contains(name, "/") && (named == "" || named != namespace) {
-		return "", invalidf("the signer's name doesn't match its namespace; give the name without a slash")
+		return "", model.Blame("name",
+			invalidf("the signer's name doesn't match its namespace; give the name without a slash"))
 	}
 
 	return images.FullSignerName(namespace, name), nil

@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/images/mirror"
 	"pier/images/remote"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -191,7 +192,8 @@ func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNe
 	old, exists := us.mirror.Upstreams().Named(upstreamName(in.Name))
 	switch {
 	case isNew && exists:
-		return mirror.Upstream{}, Conflict("%s is already an upstream; change it with `pier upstream set`", old.Name)
+		return mirror.Upstream{}, model.Blame("name",
+			Conflict("%s is already an upstream; change it with `pier upstream set`", old.Name))
 	case isNew:
 		old = mirror.NewUpstream(in.Name)
 	case !exists:

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"pier/internal/model"
 	"pier/internal/units"
 )
 
@@ -48,10 +49,10 @@ var (
 // Check returns when the entry expires, or an error if its ID, its reason or its expiry is malformed.
 func (e AllowlistEntry) Check(now time.Time) (expires time.Time, err error) {
 	if !allowlistID.MatchString(e.ID) {
-		return time.Time{}, errors.New("give the ID of one vulnerability, such as CVE-2026-1234")
+		return time.Time{}, model.Blame("id", errors.New("give the ID of one vulnerability, such as CVE-2026-1234"))
 	}
 	if !allowlistReason.MatchString(e.Reason) || strings.TrimSpace(e.Reason) == "" {
-		return time.Time{}, errors.New("give a reason, in one line of up to 200 characters")
+		return time.Time{}, model.Blame("reason", errors.New("give a reason, in one line of up to 200 characters"))
 	}
 
 	if lifetime, err := units.ParseDuration(e.Expires); err == nil {
@@ -62,7 +63,7 @@ func (e AllowlistEntry) Check(now time.Time) (expires time.Time, err error) {
 			return t.Truncate(time.Second), nil
 		}
 	}
-	return time.Time{}, errors.New("say when the entry expires, such as 90d or 2027-03-01")
+	return time.Time{}, model.Blame("expires", errors.New("say when the entry expires, such as 90d or 2027-03-01"))
 }
 
 var (

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"pier/internal/model"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -368,7 +369,8 @@ func parseHours(rule, text string) (uint32, error) {
 
 	duration, err := units.ParseDuration(text)
 	if err != nil || duration < time.Hour {
-		return 0, fmt.Errorf("%s %q: want a duration of at least 1h, such as 24h or 14d", rule, text)
+		return 0, model.Blamef(rule, fmt.Errorf("%s %q: want a duration of at least 1h, such as 24h or 14d", rule, text),
+			"want a duration of at least 1h, such as 24h or 14d")
 	}
 
 	return uint32(duration / time.Hour), nil

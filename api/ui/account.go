@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/api/ui/html"
+	"pier/internal/model"
 )
 
 // accountPage lets users change their own password and their personal tokens.
@@ -55,7 +56,7 @@ func (p accountPage) account(r *http.Request, s *httpguard.Session) (html.Body, 
 func (p accountPage) changePassword(w http.ResponseWriter, r *http.Request) error {
 	form := r.PostForm
 	if form.Get("password") != form.Get("again") {
-		return apierr.New(http.StatusBadRequest, apierr.Invalid, "the new passwords differ")
+		return model.Blame("again", apierr.New(http.StatusBadRequest, apierr.Invalid, "the new passwords differ"))
 	}
 
 	info := request.Of(w)

@@ -15,6 +15,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/ui/html"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -50,9 +51,13 @@ func activityRequest(r *http.Request, limit int) (client.AuditRequest, error) {
 	var sinceErr, untilErr error
 	req.Since, sinceErr = parseDate(query.Get("since"), -time.Nanosecond)
 	req.Before, untilErr = parseDate(query.Get("until"), 24*time.Hour)
-	if sinceErr != nil || untilErr != nil {
-		return req, apierr.New(http.StatusBadRequest, apierr.Invalid,
-			`the "since" and "until" parameters must be dates such as 2026-12-18`)
+	errDate := apierr.New(http.StatusBadRequest, apierr.Invalid,
+		`the "since" and "until" parameters must be dates such as 2026-12-18`)
+	if sinceErr != nil {
+		return req, model.Blamef("since", errDate, "want a date such as 2026-12-18")
+	}
+	if untilErr != nil {
+		return req, model.Blamef("until", errDate, "want a date such as 2026-12-18")
 	}
 
 	if text := query.Get("before"); text != "" {

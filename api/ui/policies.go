@@ -15,6 +15,7 @@ import (
 	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
@@ -293,7 +294,9 @@ func parseCount(form url.Values, field string) (int, error) {
 
 	count, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || count <= 0 {
-		return 0, apierr.New(http.StatusBadRequest, apierr.Invalid, "%s %.40q: want a number above zero", field, text)
+		return 0, model.Blamef(field,
+			apierr.New(http.StatusBadRequest, apierr.Invalid, "%s %.40q: want a number above zero", field, text),
+			"want a number above zero")
 	}
 	return int(count), nil
 }
@@ -307,8 +310,9 @@ func parseSize(form url.Values, field string) (int64, error) {
 
 	size, err := units.ParseSize(text)
 	if err != nil || size == 0 {
-		return 0, apierr.New(http.StatusBadRequest, apierr.Invalid,
-			"%s %.40q: want a size above zero, such as 500GiB", field, text)
+		return 0, model.Blamef(field, apierr.New(http.StatusBadRequest, apierr.Invalid,
+			"%s %.40q: want a size above zero, such as 500GiB", field, text),
+			"want a size above zero, such as 500GiB")
 	}
 	return size, nil
 }

@@ -1,7 +1,9 @@
 package ui
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"net/http"
 	"net/url"
@@ -10,6 +12,9 @@ import (
 
 	"pier/api/request"
 	"pier/api/ui/html"
+	"pier/fsm"
+	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // unkeptFields names the fields that a refused form doesn't get back: those that identify the form and the next
@@ -29,6 +34,33 @@ func entered(form url.Values) url.Values {
 	return kept
 }
 
+// inputsOfErrors names the input behind the errors that can't blame one themselves, because they are also results of
+// the replicated state.
+var inputsOfErrors = map[error]string{
+	oci.ErrNameInvalid:      "name",
+	fsm.ErrRepoExists:       "name",
+	fsm.ErrPrincipalExists:  "name",
+	fsm.ErrDocumentExists:   "name",
+	fsm.ErrPrincipalUnknown: "subject",
+	fsm.ErrPolicyInvalid:    "pattern",
+	oci.ErrTagInvalid:       "tag",
+	fsm.ErrTagExists:        "tag",
+	fsm.ErrTagImmutable:     "tag",
+}
+
+// explain returns the input that has caused an error, if any, and the problem to show. message is the API's message.
+func explain(err error, message string) model.InputError {
+	mistake := model.InputOf(err)
+	mistake.Problem = cmp.Or(mistake.Problem, message)
+
+	for known, input := range inputsOfErrors {
+		if errors.Is(err, known) {
+			mistake.Input = cmp.Or(mistake.Input, input)
+		}
+	}
+	return mistake
+}
+
 type refusalKey struct{}
 
 // refusalOf returns the refusal for which showFormAgain has requested a page, or nil for a visitor's own request.
@@ -43,7 +75,7 @@ func refusalOf(r *http.Request) *html.Refusal {
 //
 // The address is untrusted. It can only select a handler that UI.page has made, which changes nothing and authorizes
 // the visitor as usual. If that page fails, or no longer has the form, nothing is sent.
-func (p *UI) showFormAgain(info *request.Info, r *http.Request, status int, message string) bool {
+func (p *UI) showFormAgain(info *request.Info, r *http.Request, status int, mistake model.InputError) bool {
 	values := submittedValues(r, status)
 	page, err := url.ParseRequestURI(values.Get("form-page"))
 	if err != nil {
@@ -55,7 +87,8 @@ func (p *UI) showFormAgain(info *request.Info, r *http.Request, status int, mess
 		Method:  r.Method,
 		Values:  entered(values),
 		Status:  status,
-		Message: message,
+		Input:   mistake.Input,
+		Message: mistake.Problem,
 	}
 	again := r.WithContext(context.WithValue(r.Context(), refusalKey{}, refusal))
 	again.Method = http.MethodGet

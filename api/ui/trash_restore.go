@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/api/ui/html"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/units"
 )
@@ -26,7 +27,8 @@ func (p trashPage) deletedSince(
 	if period != "" {
 		age, err := units.ParsePositiveDuration(period)
 		if err != nil {
-			return client.Trash{}, apierr.New(http.StatusBadRequest, apierr.Invalid, "since: %v", err)
+			return client.Trash{}, model.Blamef("since", apierr.New(http.StatusBadRequest, apierr.Invalid, "since: %v", err),
+				"%v", units.ErrDuration)
 		}
 		since = time.Now().Add(-age)
 	}

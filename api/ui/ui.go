@@ -356,7 +356,7 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpguard.Session, 
 	}
 
 	// An internal error needs the error page, which gives the request ID.
-	if status != http.StatusInternalServerError && p.showFormAgain(info, r, status, response.Message) {
+	if status != http.StatusInternalServerError && p.showFormAgain(info, r, status, explain(err, response.Message)) {
 		return nil
 	}
 

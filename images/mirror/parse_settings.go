@@ -71,8 +71,12 @@ func (u Upstream) Settings() map[string]string {
 // The error is a *model.SettingError. Upstreams.Admit checks whether the resulting settings fit together.
 func (u Upstream) WithSettings(typedName string, changes map[string]string, password string) (Upstream, error) {
 	if strings.Contains(typedName+changes["url"], "@") {
-		return u, model.InvalidSetting("",
-			"the name and URL of an upstream must not contain credentials; set a user and a password instead")
+		input := "url"
+		if strings.Contains(typedName, "@") {
+			input = "name"
+		}
+		return u, model.Blame(input, model.InvalidSetting("",
+			"the name and URL of an upstream must not contain credentials; set a user and a password instead"))
 	}
 
 	changed := u
@@ -100,7 +104,7 @@ func (u Upstream) WithSettings(typedName string, changes map[string]string, pass
 		changed.Password = password
 	case u.Password != "" && (changed.User != u.User || changed.URL != u.URL):
 		// Otherwise an administrator could learn the stored password by pointing the URL at another server.
-		return u, model.InvalidSetting("", "a new user or URL needs the password again")
+		return u, model.Blame("password", model.InvalidSetting("", "a new user or URL needs the password again"))
 	}
 
 	if changed.Offline {

@@ -17,7 +17,8 @@ import (
 func (all Upstreams) CheckPatterns(patterns ...string) error {
 	for _, text := range patterns {
 		if resolved := all.ResolvePattern(text); resolved != text {
-			return model.InvalidSetting("", "%.255s matches no image from Docker Hub; write %.255s instead", text, resolved)
+			return model.Blame("pattern",
+				model.InvalidSetting("", "%.255s matches no image from Docker Hub; write %.255s instead", text, resolved))
 		}
 	}
 

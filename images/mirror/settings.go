@@ -43,13 +43,13 @@ func (m *Mirror) Complete(ctx context.Context, u Upstream) (Upstream, error) {
 
 	located, err := remote.Locate(ctx, remoteConfig(u, m.cfg))
 	if err != nil {
-		return u, &model.SettingError{Err: err}
+		return u, &model.SettingError{Err: model.Blame("name", err)}
 	}
 
 	// Only the first DNS response counts, so that a public registry can't move into a private network later.
 	if located.Unresolved {
 		err := fmt.Errorf("the host name of %s doesn't resolve; check the name and this node's DNS", located.URL)
-		return u, &model.SettingError{Err: err}
+		return u, &model.SettingError{Err: model.Blame("name", err)}
 	}
 
 	u.URL = located.URL

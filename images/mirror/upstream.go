@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -96,7 +97,7 @@ func (u Upstream) Check() error {
 
 func (u Upstream) checkNames() error {
 	if err := remote.Name(u.Name).Check(); err != nil {
-		return &model.SettingError{Err: err}
+		return &model.SettingError{Err: model.Blame("name", err)}
 	}
 
 	if _, err := oci.ParseRepo(u.As); u.As != "" && err != nil {
@@ -116,8 +117,9 @@ func (u Upstream) checkConnection() error {
 
 	switch {
 	case u.Offline && needsFetching:
-		return model.InvalidSetting("offline",
-			`an offline upstream fetches nothing; leave out the settings "user", "ahead", "delay" and "limit"`)
+		return model.Blamef("offline", model.InvalidSetting("offline",
+			`an offline upstream fetches nothing; leave out the settings "user", "ahead", "delay" and "limit"`),
+			"leave the user, the scheduled sync, the delay and the size limit empty")
 	case !u.Offline && !remote.IsBaseURL(u.URL) && !remote.IsBaseURL("https://"+u.URL):
 		return model.InvalidSetting("url", "want a URL without a query or credentials, such as https://old.lan:5000")
 	case (u.User == "") != (u.Password == ""):
@@ -150,7 +152,12 @@ func (u Upstream) checkSelection() error {
 			"name the repositories to sync, because tags and platforms only narrow a scheduled sync")
 	}
 
-	if err := pattern.CheckAll(slices.Concat(u.Allow, u.Ahead), u.Tags); err != nil {
+	err := cmp.Or(
+		model.Blame("allow", pattern.CheckAll(u.Allow, nil)),
+		model.Blame("ahead", pattern.CheckAll(u.Ahead, nil)),
+		model.Blame("tags", pattern.CheckAll(nil, u.Tags)),
+	)
+	if err != nil {
 		return &model.SettingError{Err: err}
 	}
 

@@ -63,7 +63,7 @@ func (w Webhook) checkHost(state *fsm.State) error {
 		return err
 	}
 	if err := limits.CheckURL(w.URL); err != nil {
-		return &model.SettingError{Err: err}
+		return &model.SettingError{Err: model.Blame("url", err)}
 	}
 	return nil
 }

@@ -97,7 +97,8 @@ func (w *Webhook) SetReceiver(target, secret *string, headers *map[string]string
 	if headers != nil {
 		w.Headers = *headers
 	} else if moves && len(w.Headers) > 0 {
-		return model.InvalidSetting("", "a new host needs the headers again; use `pier webhook set --header-file`")
+		return model.Blame("url",
+			model.InvalidSetting("", "a new host needs the headers again; use `pier webhook set --header-file`"))
 	}
 
 	if secret != nil {
@@ -162,7 +163,8 @@ func ExpandEventTypes(names []string) []string {
 // empty, because only the node knows its default.
 func (w Webhook) Check() error {
 	if !validName.MatchString(w.Name) {
-		return model.InvalidSetting("", "a webhook name must consist of up to 63 lower-case letters, digits, dots, - and _")
+		return model.Blame("name",
+			model.InvalidSetting("", "a webhook name must consist of up to 63 lower-case letters, digits, dots, - and _"))
 	}
 
 	if err := w.checkReceiver(); err != nil {
@@ -175,7 +177,8 @@ func (w Webhook) Check() error {
 	case w.Format == FormatHarbor && !slices.Equal(w.Types, []string{fsm.EventPushed}):
 		return model.InvalidSetting("types", "the harbor format sends only pushes; leave out the event types")
 	case w.Format == FormatHarbor && w.SecretMoved:
-		return model.InvalidSetting("", "the harbor format sends the secret itself, so a new host needs the secret again")
+		return model.Blame("secret",
+			model.InvalidSetting("", "the harbor format sends the secret itself, so a new host needs the secret again"))
 	case w.Registry != "" && !isOrigin(w.Registry):
 		return model.InvalidSetting("registry", "want the host that image names begin with, such as registry.lan:5000")
 	}
@@ -193,11 +196,12 @@ func (w Webhook) checkReceiver() error {
 
 	switch {
 	case err != nil || !isHTTP(target) || len(w.URL) > 4096:
-		return model.InvalidSetting("", "a webhook needs a URL that begins with https:// or http://")
+		return model.Blame("url", model.InvalidSetting("", "a webhook needs a URL that begins with https:// or http://"))
 	case w.network() == egress.Metadata:
-		return model.InvalidSetting("", "%s is a link-local or metadata address, not a receiver", w.Host())
+		return model.Blame("url",
+			model.InvalidSetting("", "%s is a link-local or metadata address, not a receiver", w.Host()))
 	case w.Secret == "" || len(w.Secret) > 1024 || !httpguts.ValidHeaderFieldValue(w.Secret):
-		return model.InvalidSetting("", "the secret must be one line of at most 1,024 bytes")
+		return model.Blame("secret", model.InvalidSetting("", "the secret must be one line of at most 1,024 bytes"))
 	}
 
 	if err := cafile.Check(w.CA); w.CA != "" && err != nil {

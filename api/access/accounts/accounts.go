@@ -10,6 +10,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -66,7 +67,7 @@ func refuse(reason images.Refusal, format string, args ...any) error {
 	return &images.RequestError{Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
-func invalid(err error) error { return invalidf("%v", err) }
+func invalid(err error) error { return model.KeepBlame(err, invalidf("%v", err)) }
 
 func invalidf(format string, args ...any) error { return refuse(images.Invalid, format, args...) }
 

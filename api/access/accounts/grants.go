@@ -10,6 +10,7 @@ import (
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/images/propose"
+	"pier/internal/model"
 )
 
 // DescribeGrant converts a stored grant to its API representation.
@@ -37,7 +38,7 @@ func ManagedGrants(s Session, stored fsm.Access) []client.Grant {
 func parseGrant(g client.Grant, upstreams mirror.Upstreams) (fsm.Grant, error) {
 	right, err := auth.ParseRight(g.Right)
 	if err != nil {
-		return fsm.Grant{}, err
+		return fsm.Grant{}, model.Blamef("right", err, "choose a permission")
 	}
 
 	grant := auth.Grant{Subject: g.Subject, Right: right, Pattern: g.Pattern}
@@ -56,7 +57,7 @@ func (a *Accounts) AddGrant(ctx context.Context, s Session, in client.Grant) err
 
 	err = putGrant(ctx, s, in.Namespace, g)
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
-		return a.errUnknownAccount(s, g.Subject)
+		return model.Blame("subject", a.errUnknownAccount(s, g.Subject))
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/spelling"
 )
 
@@ -68,7 +69,7 @@ func (a *Accounts) findAccounts(ctx context.Context, s Session, in client.Member
 		return nil, invalid(err)
 	}
 	if len(in.Members) == 0 {
-		return nil, invalidf("name at least one member")
+		return nil, model.Blame("members", invalidf("name at least one member"))
 	}
 
 	snapshot, err := s.Snapshot(ctx, propose.Latest)
@@ -80,7 +81,7 @@ func (a *Accounts) findAccounts(ctx context.Context, s Session, in client.Member
 	for _, name := range in.Members {
 		account, found := snapshot.Permissions.Find(name)
 		if !found {
-			return nil, a.errUnknownAccount(s, name)
+			return nil, model.Blame("members", a.errUnknownAccount(s, name))
 		}
 		accounts = append(accounts, account)
 	}
@@ -116,9 +117,9 @@ func (a *Accounts) AddMembers(ctx context.Context, s Session, in client.MembersR
 func checkMayJoinGroups(stored fsm.Access, names ...string) error {
 	for _, name := range names {
 		if namespace := NamespaceOfAccount(stored, name); namespace != "" {
-			return forbidden(
+			return model.Blame("members", forbidden(
 				"the robot %s belongs to the namespace %s, and can't join groups; grant it permissions directly",
-				name, namespace)
+				name, namespace))
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
@@ -38,12 +39,13 @@ func (a *Accounts) AddNamespace(
 ) error {
 	name, err := pattern.ParseNamespace(in.Name)
 	if err != nil {
-		return invalid(err)
+		return model.Blame("name", invalid(err))
 	}
 
 	quota, err := units.ParseSize(in.Quota)
 	if in.Quota != "" && (err != nil || quota == 0) {
-		return invalidf("quota %.40q: want a size above zero, such as 500GiB", in.Quota)
+		return model.Blamef("quota", invalidf("quota %.40q: want a size above zero, such as 500GiB", in.Quota),
+			"want a size above zero, such as 500GiB")
 	}
 
 	// The same owner is accepted, so that a request which failed before it set the quota can be repeated.
@@ -52,7 +54,7 @@ func (a *Accounts) AddNamespace(
 		return err
 	}
 	if slices.ContainsFunc(owners[name], func(owner string) bool { return owner != in.Owner }) {
-		return conflict("the namespace %s already exists; add an owner with `pier access grant`", name)
+		return model.Blame("name", conflict("the namespace %s already exists; add an owner with `pier access grant`", name))
 	}
 
 	grant := client.Grant{Subject: in.Owner, Right: auth.Owner.String(), Pattern: string(name.Pattern())}

@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -34,8 +35,8 @@ func CheckNamespaceExists(s Session, snapshot *Snapshot, namespace pattern.Names
 	if !s.IsTenant() || snapshot.Permissions.IsNamespace(namespace) {
 		return nil
 	}
-	return forbidden(
-		"there is no namespace %s; use your own namespace, or ask an administrator to run `pier namespace add`", namespace)
+	return model.Blame("namespace", forbidden(
+		"there is no namespace %s; use your own namespace, or ask an administrator to run `pier namespace add`", namespace))
 }
 
 // checkCount returns an error if adding objects would exceed one of a namespace's limits. existing holds the namespace
@@ -79,7 +80,8 @@ func checkNewNamespace(s Session, snapshot *Snapshot, grants ...fsm.Grant) error
 // CheckNamespaceDepth returns an error if a namespace has more than auth.MaxNamespaceDepth segments.
 func CheckNamespaceDepth(namespace pattern.Namespace) error {
 	if strings.Count(string(namespace), "/") >= auth.MaxNamespaceDepth {
-		return fmt.Errorf("the namespace %s is nested too deeply; use at most %d segments", namespace, auth.MaxNamespaceDepth)
+		return model.Blame("pattern",
+			fmt.Errorf("the namespace %s is nested too deeply; use at most %d segments", namespace, auth.MaxNamespaceDepth))
 	}
 	return nil
 }
@@ -90,11 +92,11 @@ func checkOwnersGrants(s Session, snapshot *Snapshot, namespace pattern.Namespac
 	for _, grant := range added {
 		// Such a grant would outlive the membership that has made the caller an owner.
 		if grant.Subject == s.Caller().Name && s.IsTenant() {
-			return forbidden(
-				"owners can't grant permissions to their own account; as an owner, you already have them all")
+			return model.Blame("subject", forbidden(
+				"owners can't grant permissions to their own account; as an owner, you already have them all"))
 		}
 		if err := pattern.Pattern(grant.Pattern).CheckShallow(); err != nil {
-			return invalid(err)
+			return model.Blame("pattern", invalid(err))
 		}
 	}
 
@@ -132,7 +134,8 @@ func CheckSharedWildcards(snapshot *Snapshot, grant fsm.Grant) error {
 	// The text between two wildcards has to be searched for in each name of another team's listing.
 	for segment := range strings.SplitSeq(grant.Pattern, "/") {
 		if pattern.Pattern(segment).Wildcards() > 1 {
-			return invalidf("use * only once in each segment, unless the grant is for one of the team's robots")
+			return model.Blame("pattern",
+				invalidf("use * only once in each segment, unless the grant is for one of the team's robots"))
 		}
 	}
 
@@ -144,8 +147,9 @@ func CheckSharedWildcards(snapshot *Snapshot, grant fsm.Grant) error {
 	}
 
 	if count > auth.MaxSharedWildcards {
-		return conflict("the grants of %s can use * at most %d times, apart from those to its own robots; "+
-			"name a repository, or use PREFIX/**", team, auth.MaxSharedWildcards)
+		return model.Blame("pattern",
+			conflict("the grants of %s can use * at most %d times, apart from those to its own robots; "+
+				"name a repository, or use PREFIX/**", team, auth.MaxSharedWildcards))
 	}
 	return nil
 }
@@ -178,9 +182,9 @@ func checkRobotReach(s Session, stored fsm.Access, grant fsm.Grant) error {
 		return fsm.ErrPrincipalUnknown
 	}
 
-	return forbidden(
+	return model.Blame("pattern", forbidden(
 		"the robot %s belongs to the namespace %s, and can't have permissions outside %s; use another robot",
-		grant.Subject, home, home.Pattern())
+		grant.Subject, home, home.Pattern()))
 }
 
 // ConfineGrant describes what a grant allows an account that belongs to the namespace home, which may be empty.
@@ -210,7 +214,7 @@ func ConfineGrant(grant client.Grant, home pattern.Namespace) []client.Grant {
 // checkRobotName refuses names that a new robot of a namespace could take away from someone else.
 func checkRobotName(ctx context.Context, s Session, state *fsm.State, namespace pattern.Namespace, name string) error {
 	if err := auth.CheckRobotName(namespace, name); err != nil {
-		return invalid(err)
+		return model.Blame("name", invalid(err))
 	}
 
 	isAccount, accountErr := s.IsAccountName(ctx, name)
@@ -256,5 +260,5 @@ func CheckLongestPrefix(stored fsm.Access, namespace pattern.Namespace, name str
 
 // errNameUnavailable doesn't say what has the name, because that may lie outside the caller's namespace.
 func errNameUnavailable(name string) error {
-	return conflict("the name %s is already taken or reserved; choose another one", name)
+	return model.Blame("name", conflict("the name %s is already taken or reserved; choose another one", name))
 }

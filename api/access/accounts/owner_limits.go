@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
+	"pier/internal/units"
 )
 
 // SetOwnerLimits changes what the owners of namespaces may do, and returns the new limits.
@@ -51,7 +52,7 @@ func changeOwnerLimits(limits *images.OwnerLimits, in client.OwnerLimitsChange) 
 	if in.RobotLifetime != "" {
 		lifetime, err := images.ParseRobotLifetime(in.RobotLifetime)
 		if err != nil {
-			return err
+			return model.Blamef("robot-lifetime", err, "%v", units.ErrDuration)
 		}
 		limits.RobotLifetime = lifetime
 	}
@@ -67,5 +68,5 @@ func changeOwnerLimits(limits *images.OwnerLimits, in client.OwnerLimitsChange) 
 	limits.Hosts = append(limits.Hosts, convertAll(in.AllowHosts, strings.ToLower)...)
 	slices.Sort(limits.Hosts)
 	limits.Hosts = slices.Compact(limits.Hosts)
-	return limits.Hosts.Validate()
+	return model.Blame("allow", limits.Hosts.Validate())
 }

@@ -11,6 +11,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/model"
 )
 
 const (
@@ -30,7 +31,7 @@ func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenReque
 
 	caller := s.Caller()
 	lifetime, lifetimeErr := tokenLifetime(in.TTL, snapshot.Permissions.LongestToken(caller))
-	if err := errors.Join(auth.CheckName(in.Name), lifetimeErr); err != nil {
+	if err := errors.Join(model.Blame("name", auth.CheckName(in.Name)), lifetimeErr); err != nil {
 		return fsm.PersonalToken{}, "", invalid(err)
 	}
 
@@ -48,8 +49,8 @@ func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenReque
 	_, err = s.Propose(ctx, fsm.PutToken{User: caller.Name, Token: token})
 	switch {
 	case errors.Is(err, fsm.ErrDocumentExists):
-		return fsm.PersonalToken{}, "", conflict(
-			"you already have a token named %s; revoke it, or use another name", in.Name)
+		return fsm.PersonalToken{}, "", model.Blame("name", conflict(
+			"you already have a token named %s; revoke it, or use another name", in.Name))
 	case errors.Is(err, fsm.ErrCommandInvalid):
 		return fsm.PersonalToken{}, "", conflict(
 			"you have reached the limit of %d tokens; revoke one first", fsm.MaxTokens)
@@ -68,7 +69,8 @@ func tokenLifetime(ttl string, limit time.Duration) (time.Duration, error) {
 	case err != nil:
 		return 0, err
 	case lifetime > limit:
-		return 0, fmt.Errorf("expires %q: your tokens last at most %dd", ttl, limit/Day)
+		return 0, model.Blamef("ttl", fmt.Errorf("expires %q: your tokens last at most %dd", ttl, limit/Day),
+			"your tokens last at most %d days", limit/Day)
 	case lifetime == 0:
 		return min(defaultTokenLifetime, limit), nil
 	}

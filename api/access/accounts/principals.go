@@ -12,6 +12,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/pattern"
 	"pier/internal/spelling"
 	"pier/internal/units"
@@ -48,7 +49,7 @@ func (a *Accounts) replacePrincipal(
 
 	if len(principal.Groups) > 0 {
 		if err := checkMayJoinGroups(stored, name); err != nil {
-			return err
+			return model.Blame("groups", err)
 		}
 	}
 
@@ -177,7 +178,7 @@ func (a *Accounts) applyChange(p *fsm.Principal, in client.PrincipalChange, call
 	}
 
 	if in.Groups != nil {
-		if err := checkNames(*in.Groups); err != nil {
+		if err := checkGroupNames(*in.Groups); err != nil {
 			return err
 		}
 		p.Groups = *in.Groups
@@ -226,7 +227,8 @@ func (a *Accounts) extend(p *fsm.Principal, ttl string) error {
 
 	lifetime, err := units.ParsePositiveDuration(ttl)
 	if err != nil {
-		return fmt.Errorf("expires %w, or never", err)
+		return model.Blamef("ttl", fmt.Errorf("expires %w, or never", err),
+			"%v", units.ErrDuration)
 	}
 	p.Expires = a.now().Add(lifetime).UnixMilli()
 	return nil
@@ -286,7 +288,8 @@ func parseLifetime(field, text string) (time.Duration, error) {
 
 	lifetime, err := units.ParsePositiveDuration(text)
 	if err != nil {
-		return 0, fmt.Errorf("%s %w", field, err)
+		return 0, model.Blamef("ttl", fmt.Errorf("%s %w", field, err),
+			"%v", units.ErrDuration)
 	}
 	return lifetime, nil
 }

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/internal/model"
 )
 
 // AddRobot creates a robot, and returns its secret and the grants that were stored with it.
@@ -21,7 +22,7 @@ func (a *Accounts) AddRobot(
 ) (client.RobotSecret, []fsm.Grant, error) {
 	lifetime, lifetimeErr := parseLifetime("expires", in.TTL)
 	grants, grantsErr := parseRobotGrants(in, a.mirror.Upstreams())
-	if err := cmp.Or(auth.CheckName(in.Name), lifetimeErr, grantsErr); err != nil {
+	if err := cmp.Or(model.Blame("name", auth.CheckName(in.Name)), lifetimeErr, grantsErr); err != nil {
 		return client.RobotSecret{}, nil, invalid(err)
 	}
 

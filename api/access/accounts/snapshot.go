@@ -8,6 +8,7 @@ import (
 	"pier/api/access/sso"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 )
 
 // Snapshot is an immutable view of the permissions, identity providers and trust rules at one version of the state.
@@ -29,7 +30,7 @@ type Snapshot struct {
 // CheckOwnersGrant returns an *images.RequestError if the limits for owners forbid a grant.
 func (snap *Snapshot) CheckOwnersGrant(grant fsm.Grant) error {
 	if err := auth.CheckOwnersGrant(grant.Subject, grant.Right, snap.OwnerLimits.Public); err != nil {
-		return forbidden("%v", err)
+		return model.Blame("subject", forbidden("%v", err))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -22,7 +23,9 @@ const maxTeamRuleKeys = 32 << 10
 func AddTrustRule(ctx context.Context, s Session, in client.TrustRequest) error {
 	rule := in.Rule
 	_, parseErr := sso.ParseRule(rule, 0)
-	if err := errors.Join(auth.CheckName(rule.Name), auth.CheckName(rule.Robot), parseErr); err != nil {
+	nameErr := model.Blame("name", auth.CheckName(rule.Name))
+	robotErr := model.Blame("robot", auth.CheckName(rule.Robot))
+	if err := errors.Join(nameErr, robotErr, parseErr); err != nil {
 		return invalid(err)
 	}
 
@@ -41,7 +44,7 @@ func AddTrustRule(ctx context.Context, s Session, in client.TrustRequest) error 
 	rule.Namespace = string(namespace)
 
 	if err := pattern.CheckCost(rule.Claims...); err != nil && (namespace != "" || s.IsTenant()) {
-		return invalid(err)
+		return model.Blame("claims", invalid(err))
 	}
 
 	body, err := json.Marshal(rule)
@@ -59,8 +62,8 @@ func AddTrustRule(ctx context.Context, s Session, in client.TrustRequest) error 
 func checkTrustRule(s Session, snapshot *Snapshot, rule client.TrustRule) error {
 	robot, _ := snapshot.Permissions.Find(rule.Robot)
 	if robot.Kind != auth.KindRobot || !s.Owns(robot.Namespace) {
-		return invalidf(
-			"there is no robot %s; add it with `pier robot add %s --no-secret`", rule.Robot, rule.Robot)
+		return model.Blame("robot", invalidf(
+			"there is no robot %s; add it with `pier robot add %s --no-secret`", rule.Robot, rule.Robot))
 	}
 	if string(robot.Namespace) != rule.Namespace {
 		return invalidf("the robot %s doesn't belong to the namespace %q; omit the namespace",
@@ -71,7 +74,7 @@ func checkTrustRule(s Session, snapshot *Snapshot, rule client.TrustRule) error 
 		return err
 	}
 	if err := robot.Namespace.CheckName(rule.Name); err != nil {
-		return invalid(err)
+		return model.Blame("name", invalid(err))
 	}
 
 	exists := slices.ContainsFunc(snapshot.Stored.Trusts, func(d fsm.Document) bool { return d.Name == rule.Name })
@@ -87,7 +90,7 @@ func checkTrustRule(s Session, snapshot *Snapshot, rule client.TrustRule) error 
 
 	if rule.Namespace != "" {
 		if err := snapshot.OwnerLimits.CheckURL(rule.Issuer); err != nil {
-			return forbidden("%v", err)
+			return model.Blame("issuer", forbidden("%v", err))
 		}
 		if len(rule.CA)+len(rule.Keys) > maxTeamRuleKeys {
 			return invalidf("the CA and the keys of a namespace's trust rule exceed 32 KiB; " +

@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/model"
 )
 
 // AddUser adds a user, and reports whether this is the first one, who becomes the administrator.
@@ -63,7 +64,7 @@ func parseUser(in client.UserRequest) (fsm.Principal, error) {
 		user.Password, credentialsErr = auth.HashPassword(in.Password)
 	}
 
-	return user, errors.Join(auth.CheckName(in.Name), checkNames(in.Groups), credentialsErr)
+	return user, errors.Join(model.Blame("name", auth.CheckName(in.Name)), checkGroupNames(in.Groups), credentialsErr)
 }
 
 // adopt handles a request to add a user who already exists because they have logged in through their identity provider
@@ -80,9 +81,10 @@ func (a *Accounts) adopt(ctx context.Context, s Session, in client.UserRequest) 
 		return fsm.ErrPrincipalExists
 	}
 	if len(in.Groups) > 0 {
-		return conflict("can't add %s with groups, because someone has already logged in under that name; "+
-			"if that was the intended person, "+
-			"assign groups with `pier group add`; otherwise run `pier user unbind` first", in.Name)
+		return model.Blame("groups",
+			conflict("can't add %s with groups, because someone has already logged in under that name; "+
+				"if that was the intended person, "+
+				"assign groups with `pier group add`; otherwise run `pier user unbind` first", in.Name))
 	}
 
 	s.Warn(in.Name + " has logged in before, and stays bound to that account at " + in.Provider)
@@ -110,7 +112,8 @@ func checkProviderUser(in client.UserRequest) error {
 		err = errors.New("the provider checks this user's password; don't set one")
 	}
 	if lower := strings.ToLower(in.Name); lower != in.Name {
-		err = errors.Join(err, fmt.Errorf("a provider's users have lower-case names; use %.80s", lower))
+		err = errors.Join(err, model.Blame("name",
+			fmt.Errorf("a provider's users have lower-case names; use %.80s", lower)))
 	}
 	return err
 }
@@ -126,15 +129,15 @@ func (a *Accounts) checkProvider(ctx context.Context, s Session, name string) er
 		return err
 	}
 	if !found {
-		return invalidf("no provider %.80q; `pier access provider ls` lists the providers", name)
+		return model.Blame("provider", invalidf("no provider %.80q; `pier access provider ls` lists the providers", name))
 	}
 	return nil
 }
 
-func checkNames(names []string) error {
+func checkGroupNames(names []string) error {
 	var errs []error
 	for _, name := range names {
-		errs = append(errs, auth.CheckName(name))
+		errs = append(errs, model.Blame("groups", auth.CheckName(name)))
 	}
 	return errors.Join(errs...)
 }

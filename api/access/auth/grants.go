@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -109,22 +110,27 @@ func (g Grant) Validate() error {
 	case g.Right.String() == "none":
 		errs = append(errs, fmt.Errorf("permission %d is unknown", g.Right))
 	case g.Subject == Anonymous && g.Right == Admin:
-		errs = append(errs, errors.New("anonymous can't have admin: any client could change everything"))
+		errs = append(errs, model.Blame("right",
+			errors.New("anonymous can't have admin: any client could change everything")))
 	case g.Subject == Anonymous && g.Right == Report:
-		errs = append(errs, errors.New("anonymous can't have report, because each in-use list needs an owner"))
+		errs = append(errs, model.Blame("right",
+			errors.New("anonymous can't have report, because each in-use list needs an owner")))
 	case isEverybody(g.Subject) && slices.Contains([]Right{Admin, Owner, Backup, Scan}, g.Right):
-		errs = append(errs, fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right))
+		errs = append(errs, model.Blame("right",
+			fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right)))
 	}
 
 	if g.Right.IsClusterWide() && g.Pattern != Everything {
-		errs = append(errs, fmt.Errorf("%s is a permission on the whole cluster; grant it on **", g.Right))
+		errs = append(errs, model.Blame("pattern",
+			fmt.Errorf("%s is a permission on the whole cluster; grant it on **", g.Right)))
 	}
 
 	if _, isNamespace := pattern.Pattern(g.Pattern).Namespace(); g.Right == Owner && !isNamespace {
-		errs = append(errs, errors.New("owner is a permission on a namespace; grant it on PREFIX/**, such as team/**"))
+		errs = append(errs, model.Blame("pattern",
+			errors.New("owner is a permission on a namespace; grant it on PREFIX/**, such as team/**")))
 	}
 
-	errs = append(errs, checkSubject(g.Subject), checkPattern(g.Pattern))
+	errs = append(errs, model.Blame("subject", checkSubject(g.Subject)), model.Blame("pattern", checkPattern(g.Pattern)))
 	return errors.Join(errs...)
 }
 

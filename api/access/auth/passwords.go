@@ -14,6 +14,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/internal/limits"
+	"pier/internal/model"
 )
 
 // ErrWrongLogin means that the name or the password is wrong. It deliberately doesn't say which.
@@ -59,8 +60,8 @@ const (
 // bytes, or longer than the 72 bytes that bcrypt supports.
 func HashPassword(password string) ([]byte, error) {
 	if len(password) < minPassword || len(password) > maxPassword {
-		return nil, fmt.Errorf(
-			"a password must have %d to %d bytes; this one has %d", minPassword, maxPassword, len(password))
+		return nil, model.Blame("password", fmt.Errorf(
+			"a password must have %d to %d bytes; this one has %d", minPassword, maxPassword, len(password)))
 	}
 
 	return bcrypt.GenerateFromPassword([]byte(password), bcryptCost)

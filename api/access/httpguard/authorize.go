@@ -12,6 +12,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -377,7 +378,7 @@ func (s *Session) CheckPassword(ctx context.Context, password string) error {
 
 	_, err := s.control.logins.Login(ctx, s.snapshot.Permissions, s.caller.Name, password, s.Request.Address)
 	if errors.Is(err, auth.ErrWrongLogin) {
-		return apierr.New(403, apierr.Denied, "the current password is wrong")
+		return model.Blame("current", apierr.New(403, apierr.Denied, "the current password is wrong"))
 	}
 
 	return s.control.loginError(err)

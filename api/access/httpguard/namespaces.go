@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"pier/api/apierr"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -63,7 +64,7 @@ func (s *Session) ChooseNamespace(requested string, patterns ...string) (pattern
 	case requested != "":
 		namespace, err = pattern.ParseNamespace(requested)
 		if err != nil {
-			return "", apierr.New(400, apierr.Invalid, "%v", err)
+			return "", model.Blame("namespace", apierr.New(400, apierr.Invalid, "%v", err))
 		}
 	case !s.IsAdmin():
 		namespace, err = s.inferNamespace(patterns)
@@ -92,8 +93,9 @@ func (s *Session) inferNamespace(patterns []string) (pattern.Namespace, error) {
 		if chosen == "" {
 			chosen = namespace
 		} else if !chosen.Includes(namespace) {
-			return "", apierr.New(400, apierr.Invalid,
-				"you own both %s and %s; choose one with --namespace", chosen, namespace)
+			return "", model.Blamef("namespace", apierr.New(400, apierr.Invalid,
+				"you own both %s and %s; choose one with --namespace", chosen, namespace),
+				"you own both %s and %s; choose one", chosen, namespace)
 		}
 	}
 
@@ -106,7 +108,7 @@ func (s *Session) inferNamespace(patterns []string) (pattern.Namespace, error) {
 // CheckWithin returns an *apierr.Error with status 403 if a repository or pattern reaches outside a namespace.
 func CheckWithin(namespace pattern.Namespace, patterns ...string) error {
 	if err := namespace.CheckWithin(patterns...); err != nil {
-		return apierr.New(403, apierr.Denied, "%v", err)
+		return model.Blame("pattern", apierr.New(403, apierr.Denied, "%v", err))
 	}
 	return nil
 }

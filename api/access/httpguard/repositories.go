@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"pier/api/apierr"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -79,7 +80,7 @@ func searchRange(granted, requested, after string) (prefix, position string, ok 
 func ParsePattern(text string) (pattern.Pattern, error) {
 	parsed, err := pattern.Parse(cmp.Or(text, pattern.All))
 	if err != nil {
-		return "", apierr.New(400, apierr.Invalid, "%v", err)
+		return "", model.Blame("pattern", apierr.New(400, apierr.Invalid, "%v", err))
 	}
 
 	return parsed, nil

@@ -9,6 +9,7 @@ import (
 	"pier/api/access/auth"
 	"pier/api/apierr"
 	"pier/api/request"
+	"pier/internal/model"
 )
 
 // AuthorizePage is like Authorize, but for the web UI. It identifies the caller only by the session cookie, and doesn't
@@ -127,7 +128,8 @@ func (s *Session) Reauthenticate(ctx context.Context, password string) error {
 	}
 
 	if password == "" {
-		return apierr.New(403, apierr.Denied, "this change needs your password; enter it in the form")
+		return model.Blame("current",
+			apierr.New(403, apierr.Denied, "this change needs your password; enter it in the form"))
 	}
 	return s.CheckPassword(ctx, password)
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"pier/internal/egress"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -385,17 +386,22 @@ func (i Issuer) Validate() error {
 	switch {
 	case !isIssuerURL(i.URL):
 		errs = append(errs,
-			fmt.Errorf("issuer %.80q: want a URL such as https://gitlab.example, without a query", i.URL))
+			model.Blamef("issuer",
+				fmt.Errorf("issuer %.80q: want a URL such as https://gitlab.example, without a query", i.URL),
+				"want a URL such as https://gitlab.example, without a query"))
 	case !i.mayReach(i.URL):
 		errs = append(errs,
-			fmt.Errorf("issuer %s: without TLS others can forge tokens; use https, or set --insecure-http", i.URL))
+			model.Blamef("issuer",
+				fmt.Errorf("issuer %s: without TLS others can forge tokens; use https, or set --insecure-http", i.URL),
+				"without TLS others can forge tokens; use https"))
 	}
 
 	if i.Keys != "" {
-		errs = append(errs, checkKeys(i.Keys))
+		errs = append(errs, model.Blamef("keys", checkKeys(i.Keys),
+			"want a JSON key set that has only public keys"))
 	}
 	if _, err := rootsOf(i.CA); err != nil {
-		errs = append(errs, err)
+		errs = append(errs, model.Blamef("ca", err, "want certificates in PEM format"))
 	}
 
 	return errors.Join(errs...)

@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/internal/egress"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -69,24 +70,26 @@ func ParseRule(settings client.TrustRule, generation uint64) (Rule, error) {
 	errs := []error{rule.TokenIssuer().Validate()}
 
 	if settings.Audience == "" || len(settings.Audience) > maxAudience {
-		errs = append(errs, fmt.Errorf("set an audience of 1 to %d bytes: "+
-			"the audience that the job requests for its token, such as the registry's name", maxAudience))
+		errs = append(errs, model.Blame("audience", fmt.Errorf("set an audience of 1 to %d bytes: "+
+			"the audience that the job requests for its token, such as the registry's name", maxAudience)))
 	}
 
 	if len(settings.Claims) > maxClaims {
-		errs = append(errs, fmt.Errorf("the rule has %d claims; the limit is %d", len(settings.Claims), maxClaims))
+		errs = append(errs, model.Blame("claims",
+			fmt.Errorf("the rule has %d claims; the limit is %d", len(settings.Claims), maxClaims)))
 		settings.Claims = nil
 	}
 	for _, text := range settings.Claims {
 		condition, err := parseClaim(text)
 		rule.claims = append(rule.claims, condition)
-		errs = append(errs, err)
+		errs = append(errs, model.Blame("claims", err))
 	}
 
 	restrictsJobs := slices.ContainsFunc(rule.claims, func(c claim) bool { return c.text != "*" })
 	if !settings.AnyJob && !restrictsJobs {
-		errs = append(errs, errors.New("without a claim any job from this issuer could log in; "+
-			"add one, such as repository=team/app, or set --any-job"))
+		errs = append(errs, model.Blamef("claims", errors.New("without a claim any job from this issuer could log in; "+
+			"add one, such as repository=team/app, or set --any-job"),
+			"without a claim any job from this issuer could log in; add one, such as repository=team/app"))
 	}
 
 	return rule, errors.Join(errs...)

@@ -24,8 +24,9 @@ type Refusal struct {
 	// Values holds what the visitor has entered. It must not contain secrets.
 	Values url.Values
 	// Status is the HTTP status of the response.
-	Status  int
-	Message string
+	Status int
+	// Input names the field that shows Message. If the form has no such field, Message follows the last one.
+	Input, Message string
 
 	// shown is set once a template has rendered the message.
 	shown bool
@@ -111,6 +112,8 @@ type Field struct {
 
 	// initial is the value before the visitor has entered anything. A checkbox is checked if it isn't empty.
 	initial string
+	// alias is another name under which errors blame this field.
+	alias string
 }
 
 // Option is an entry of a drop-down list.
@@ -125,6 +128,14 @@ func (f *Field) Value() string {
 		return f.Form.refusal.Values.Get(f.Name)
 	}
 	return f.initial
+}
+
+// Invalid reports whether the form was refused because of this field.
+func (f *Field) Invalid() bool {
+	if !f.Form.Refused() || f.Form.refusal.Input == "" {
+		return false
+	}
+	return f.Form.refusal.Input == f.Name || f.Form.refusal.Input == f.alias
 }
 
 // Checked is like Value, but for a checkbox. Browsers don't send a checkbox that isn't checked.
@@ -144,6 +155,7 @@ func formFunctions() template.FuncMap {
 		"value":        property(func(f *Field, value any) { f.initial = initialValue(value) }),
 		"hint":         property(func(f *Field, text string) { f.Hint = text }),
 		"placeholder":  property(func(f *Field, text string) { f.Placeholder = text }),
+		"blamedAs":     property(func(f *Field, input string) { f.alias = input }),
 		"sends":        property(func(f *Field, value string) { f.Sends = value }),
 		"type":         property(func(f *Field, name string) { f.Type = name }),
 		"autocomplete": property(func(f *Field, token string) { f.Autocomplete = token }),

@@ -34,7 +34,6 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"stamp":         func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
 		"short":         Short,
 		"architectures": architectures,
-		"settingError":  l.settingError,
 		"sentence":      capitalize,
 		"markdown":      markdown.Render,
 		"clip":          clip,

@@ -144,33 +144,3 @@ func valuesOf(format, message string) ([]string, bool) {
 	}
 	return values, rest == ""
 }
-
-// settingLabels maps the name of each upstream or webhook setting to the label of its form field.
-var settingLabels = map[string]string{
-	"--since":  "From the last",
-	"ahead":    "Scheduled sync",
-	"as":       "Local prefix",
-	"ca":       "CA certificate (PEM)",
-	"delay":    "Delay",
-	"every":    "Interval",
-	"format":   "Format",
-	"fresh":    "Tag cache duration",
-	"limit":    "Size limit",
-	"platform": "Platforms to sync",
-	"registry": "Registry",
-	"timeout":  "Timeout",
-	"types":    "Events",
-	"url":      "URL",
-	"user":     "User",
-}
-
-// settingError translates the error of a form. If the message begins with the name of a setting, the result begins with
-// the label of that setting's field instead.
-func (l *locale) settingError(message string) string {
-	setting, problem, _ := strings.Cut(message, ": ")
-	if label, ok := settingLabels[setting]; ok {
-		return l.translate(label) + ": " + l.translateError(problem)
-	}
-
-	return l.translate(message)
-}

@@ -17,7 +17,6 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/internal/units"
 )
 
 func loadKorean(t *testing.T) *locale {
@@ -93,7 +92,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 		return err
 	}
 
-	for _, root := range []string{"api", "cluster", "cmd/pier/doctor", "images", "internal"} {
+	for _, root := range []string{"api", "cluster", "cmd/pier/doctor", "fsm", "images", "internal"} {
 		if err := filepath.WalkDir("../../../"+root, read); err != nil {
 			t.Fatal(err)
 		}
@@ -132,20 +131,5 @@ func TestFindingsAreTranslatedFromTheirValues(t *testing.T) {
 
 	if got := l.translateFinding("a fails: b", nil); got != "b (a)" {
 		t.Errorf("the finding of an older node was translated to %q, want \"b (a)\"", got)
-	}
-}
-
-func TestSettingErrorsNameTheirField(t *testing.T) {
-	korean := loadKorean(t)
-
-	got := korean.settingError("limit: " + units.ErrSize.Error())
-	if want := korean.Texts["Size limit"] + ": " + korean.Messages[units.ErrSize.Error()]; got != want {
-		t.Errorf("the Korean error for an invalid size limit = %q, want %q", got, want)
-	}
-
-	for setting, label := range settingLabels {
-		if korean.Texts[label] == "" && label != "URL" {
-			t.Errorf("no form has the label %q for the setting %s", label, setting)
-		}
 	}
 }

@@ -33,6 +33,11 @@ find('[data-all]')?.addEventListener('change', ({ target }) => {
 // Save stores what the preview shows. After another edit, a new preview is needed.
 find('#rules')?.addEventListener('input', () => find('#preview')?.remove())
 
+// A refused dialog is no popover, so the browser doesn't close it.
+document.addEventListener('keydown', event => {
+  if (event.key === 'Escape' && !event.isComposing) find('dialog[open] .cancel')?.click()
+})
+
 const pages = { r: '/', s: '/-/security', a: '/-/activity', p: '/-/access', c: '/-/cluster' }
 let previous = ''
 document.addEventListener('keydown', event => {
