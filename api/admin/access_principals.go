@@ -39,7 +39,11 @@ func (p principals) addUser(
 		return client.UserAdded{First: true, Warning: p.exposure()}, nil
 	}
 
-	p.checkNewUser(s, in)
+	if in.Grant != nil {
+		p.checkAccount(s, in.Name, accounts.StoredGrant(*in.Grant))
+	} else {
+		p.checkNewUser(s, in)
+	}
 	return client.UserAdded{}, nil
 }
 

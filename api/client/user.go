@@ -14,10 +14,17 @@ type UserRequest struct {
 	Hash string `json:"hash,omitempty"`
 	// Groups lists the groups to add the user to.
 	Groups []string `json:"groups,omitempty"`
+	// Grant is stored together with the user, whatever its subject. Only the web UI sets it, so it is never sent.
+	Grant *Grant `json:"-"`
 }
 
 func (r UserRequest) target() string {
-	return summarize(r.Name,
+	summary := r.Name
+	if r.Grant != nil {
+		summary += " " + r.Grant.Right + ":" + r.Grant.Pattern
+	}
+
+	return summarize(summary,
 		Setting{Name: "provider", Field: &r.Provider},
 		Setting{Name: "groups", Field: &r.Groups},
 		Setting{Name: "password", Field: &r.Password, Syntax: SecretText},

@@ -61,8 +61,8 @@ func parseChange(form url.Values) client.PrincipalChange {
 	return change
 }
 
-// addUser creates a user. Unless the user logs in through an identity provider, addUser generates and displays a
-// password.
+// addUser creates a user, with the first grant that the form names. Unless the user logs in through an identity
+// provider, addUser generates and displays a password.
 func (p accessPages) addUser(w http.ResponseWriter, r *http.Request) error {
 	user := client.UserRequest{
 		Name:     r.PostForm.Get("name"),
@@ -71,6 +71,9 @@ func (p accessPages) addUser(w http.ResponseWriter, r *http.Request) error {
 	}
 	if user.Provider == "" {
 		user.Password = rand.Text()
+	}
+	if grant := parseGrant(r.PostForm); grant.Right != "" || grant.Pattern != "" {
+		user.Grant = &grant
 	}
 
 	if _, err := admin.CallFromPage(p.admin, request.Of(w), r, client.AddUser, user); err != nil {

@@ -135,3 +135,21 @@ func TestRefusedFormDoesNotReturnForAnotherImage(t *testing.T) {
 		f.Seen(addInvalidTag("sha256:"+strings.Repeat("0", 64)), 400, "The request failed", "!<dialog")
 	})
 }
+
+func TestAddUserGrantsAFirstPermission(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, n, root, _ := startWithOwner(t)
+		f.See(n, "/-/access", 200, root, "Pier generates the new user", "You are logged in as root.")
+
+		addBob := func(pattern string) apitest.Answer {
+			return submit(f, n, "/-/access/user", root, "name=bob", "right=push", "pattern="+pattern, rootPassword)
+		}
+
+		f.Seen(addBob("Shop"), 400)
+		f.See(n, "/-/access/bob", 404, root)
+
+		f.Seen(addBob("shop/**"), 200, "Password for bob", "!Next steps")
+		f.See(n, "/-/access/bob", 200, root, "shop/**")
+		f.See(n, "/-/activity", 200, root, "added the user", "push:shop/**")
+	})
+}

@@ -34,8 +34,8 @@ func (a *Accounts) AddUser(ctx context.Context, s Session, in client.UserRequest
 		}
 	}
 
-	result, err := s.Propose(ctx, fsm.PutPrincipal{Principal: user})
-	if isExternal && errors.Is(err, fsm.ErrPrincipalExists) {
+	result, err := a.createUser(ctx, s, user, in.Grant)
+	if isExternal && in.Grant == nil && errors.Is(err, fsm.ErrPrincipalExists) {
 		return false, a.adopt(ctx, s, in)
 	}
 	if err != nil {
@@ -44,6 +44,24 @@ func (a *Accounts) AddUser(ctx context.Context, s Session, in client.UserRequest
 
 	added, _ := result.(fsm.PrincipalResult)
 	return added.First, nil
+}
+
+// createUser stores a user and its first grant, if any, in a single command, so that neither exists without the other.
+func (a *Accounts) createUser(
+	ctx context.Context, s Session, user fsm.Principal, first *client.Grant,
+) (fsm.Result, error) {
+	if first == nil {
+		return s.Propose(ctx, fsm.PutPrincipal{Principal: user})
+	}
+
+	requested := client.Grant{Subject: user.Name, Right: first.Right, Pattern: first.Pattern}
+	grant, err := parseGrant(requested, a.mirror.Upstreams())
+	if err != nil {
+		return nil, invalid(err)
+	}
+
+	mayCreate := func(snapshot *Snapshot) error { return checkNewNamespace(s, snapshot, grant) }
+	return s.ProposeIf(ctx, fsm.PutPrincipal{Principal: user, Grants: []fsm.Grant{grant}}, mayCreate)
 }
 
 // parseUser validates a request to add a user, and returns the record to store. The error describes every invalid
