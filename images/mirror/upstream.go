@@ -101,7 +101,11 @@ func (u Upstream) checkNames() error {
 	}
 
 	if _, err := oci.ParseRepo(u.As); u.As != "" && err != nil {
-		return model.InvalidSetting("as", "%.80q is not a repository prefix; use one such as docker.io, or /", u.As)
+		err = model.InvalidSetting("as", "%.80q is not a repository prefix; use one such as docker.io, or /", u.As)
+		if u.As == u.Name {
+			return model.Blame("name", err) // The prefix defaults to the name.
+		}
+		return err
 	}
 
 	if u.Name == DockerHub && u.As == "" && !u.Offline {

@@ -227,8 +227,7 @@ func (a *Accounts) extend(p *fsm.Principal, ttl string) error {
 
 	lifetime, err := units.ParsePositiveDuration(ttl)
 	if err != nil {
-		return model.Blamef("ttl", fmt.Errorf("expires %w, or never", err),
-			"%v", units.ErrDuration)
+		return model.Blamef("ttl", fmt.Errorf("expires %w, or never", err), "%v", units.ErrDuration)
 	}
 	p.Expires = a.now().Add(lifetime).UnixMilli()
 	return nil
@@ -288,8 +287,7 @@ func parseLifetime(field, text string) (time.Duration, error) {
 
 	lifetime, err := units.ParsePositiveDuration(text)
 	if err != nil {
-		return 0, model.Blamef("ttl", fmt.Errorf("%s %w", field, err),
-			"%v", units.ErrDuration)
+		return 0, model.Blamef("ttl", fmt.Errorf("%s %w", field, err), "%v", units.ErrDuration)
 	}
 	return lifetime, nil
 }

@@ -110,13 +110,13 @@ func (g Grant) Validate() error {
 	case g.Right.String() == "none":
 		errs = append(errs, fmt.Errorf("permission %d is unknown", g.Right))
 	case g.Subject == Anonymous && g.Right == Admin:
-		errs = append(errs, model.Blame("right",
+		errs = append(errs, model.Blame("subject",
 			errors.New("anonymous can't have admin: any client could change everything")))
 	case g.Subject == Anonymous && g.Right == Report:
-		errs = append(errs, model.Blame("right",
+		errs = append(errs, model.Blame("subject",
 			errors.New("anonymous can't have report, because each in-use list needs an owner")))
 	case isEverybody(g.Subject) && slices.Contains([]Right{Admin, Owner, Backup, Scan}, g.Right):
-		errs = append(errs, model.Blame("right",
+		errs = append(errs, model.Blame("subject",
 			fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right)))
 	}
 
