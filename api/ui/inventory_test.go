@@ -15,8 +15,8 @@ func TestInventoryPageIsForAdministrators(t *testing.T) {
 		f.AddSigner("release")
 
 		node := f.Nodes[0]
-		f.See(node, "/-/inventory", 200, logIn(f, node, "root"), "release", "pier user password", "!is incomplete",
-			">Signers</th>", "<dt>Key fingerprints</dt>", "<dt>Permission</dt><dd>pull</dd>", "!permission=")
-		f.See(node, "/-/inventory", 403, logIn(f, node, "alice"), "!pier user password")
+		f.See(node, "/-/inventory", 200, logIn(f, node, "root"), "release", "change it on the Access page",
+			"!is incomplete", ">Signers</th>", "<dt>Key fingerprints</dt>", "<dt>Permission</dt><dd>pull</dd>", "!permission=")
+		f.See(node, "/-/inventory", 403, logIn(f, node, "alice"), "!change it on the Access page")
 	})
 }

@@ -34,6 +34,6 @@ func TestNamespacePagesManageOwnersAndLimits(t *testing.T) {
 		f.See(n, "/pay/?tab=access", 200, olga, "allows plain HTTP")
 
 		revoked := submit(f, n, "/-/access/revoke", root, "subject=olga", "right=owner", "pattern=pay/**", "to=/pay/")
-		f.Seen(revoked, 200, "<code>pier robot rotate pay-ci</code>", `href="/pay/"`)
+		f.Seen(revoked, 200, "pay-ci remains; replace its secret on the Access page", `href="/pay/"`)
 	})
 }

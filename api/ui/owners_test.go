@@ -197,6 +197,6 @@ func TestNewPasswordComesWithTheMissingStep(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, _ := startWithOwner(t)
 		added := submit(f, n, "/-/access/user", root, rootPassword, "name=newcomer")
-		f.Seen(added, 200, "Password for newcomer", "pier access grant newcomer")
+		f.Seen(added, 200, "Password for newcomer", "newcomer has no permissions yet; grant one on the Access page")
 	})
 }

@@ -15,8 +15,11 @@ import (
 //go:embed locales
 var localeFiles embed.FS
 
-// locale holds the translations for one language, as read from locales/LANGUAGE.json. English is the source language,
-// so its locale is empty. Any text without a translation stays in English.
+// locale holds the translations for one language, as read from locales/LANGUAGE.json. Any text without a translation
+// stays in English.
+//
+// Messages are written for the command line. If one recommends a command whose work a page can do, its translations
+// name that page instead. English is the source language, so en.json has only these messages.
 type locale struct {
 	// Texts maps each English string in the templates to its translation.
 	Texts map[string]string `json:"texts"`
@@ -30,6 +33,8 @@ type locale struct {
 
 	// formats lists the keys of Messages with the longest first, so that the most specific format matches a message.
 	formats []string
+	// onlyCommands saves searching the formats for a text that quotes no command, as most texts of a page don't.
+	onlyCommands bool
 }
 
 // grammar turns a translated predicate into a sentence.
@@ -45,10 +50,7 @@ type grammar struct {
 }
 
 func loadLocale(language string) (*locale, error) {
-	l := &locale{}
-	if language == "en" {
-		return l, nil
-	}
+	l := &locale{onlyCommands: language == "en"}
 
 	name := "locales/" + language + ".json"
 	data, err := localeFiles.ReadFile(name)
@@ -87,9 +89,10 @@ func (l *locale) translateFinding(english string, text *client.Text) string {
 	}
 
 	format, ok := l.Messages[text.Format]
-	if !ok {
+	if !ok && !l.onlyCommands {
 		return english
 	}
+	format = cmp.Or(format, text.Format) // A value may quote a command even if the format doesn't.
 
 	values := make([]any, len(text.Values))
 	for i, value := range text.Values {
@@ -101,6 +104,9 @@ func (l *locale) translateFinding(english string, text *client.Text) string {
 // translateError translates an error message that is already formatted. It recovers the values by matching the message
 // against the known formats.
 func (l *locale) translateError(message string) string {
+	if l.onlyCommands && !strings.Contains(message, "`") && !strings.Contains(message, " --") {
+		return message
+	}
 	if translation, ok := l.Messages[message]; ok {
 		return translation
 	}

@@ -8,6 +8,7 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -131,5 +132,34 @@ func TestFindingsAreTranslatedFromTheirValues(t *testing.T) {
 
 	if got := l.translateFinding("a fails: b", nil); got != "b (a)" {
 		t.Errorf("the finding of an older node was translated to %q, want \"b (a)\"", got)
+	}
+}
+
+// terminalOnly matches the commands whose work no page can do. Adding the first user is one of them.
+var terminalOnly = regexp.MustCompile(`pier (apply|backup|doctor|init|setup|storage|audit events|scan run|` +
+	`access (enable|provider)|image in-use set|webhook set --header-file|user add( NAME|\x60)|` +
+	`cluster (acme|compact|finalize|invite\x60|recover|rejoin|remove|secret))`)
+
+// The Korean locale lists the messages that pages are known to show, including all findings of the doctor.
+func TestPagesRecommendNoCommandForWhatTheyCanDo(t *testing.T) {
+	korean := loadKorean(t)
+	english, err := loadLocale("en")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for format := range english.Messages {
+		if korean.Messages[format] == "" {
+			t.Errorf("en.json rewords %q, but ko.json doesn't", format)
+		}
+	}
+
+	for _, format := range slices.Concat(korean.formats, slices.Collect(maps.Keys(korean.Texts))) {
+		for _, l := range []*locale{english, korean} {
+			shown := l.translate(strings.ReplaceAll(format, "%s", "x"))
+			if strings.Contains(terminalOnly.ReplaceAllString(shown, ""), "`pier ") || strings.Contains(shown, "%!") {
+				t.Errorf("a page shows %q, want a wording in locales/ that names the page for the task", shown)
+			}
+		}
 	}
 }

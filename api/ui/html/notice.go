@@ -32,7 +32,7 @@ const (
 	RestoredTags      = "Tags restored in %s: %s."
 	TagsAreTaken      = "These tags are in use again, so each needs a new name: %s."
 	NotRestored       = "These tags couldn't be restored: %s."
-	MoreToRestore     = "More tags match. Repeat this step, or run pier trash restore for all of them."
+	MoreToRestore     = "More tags match. Repeat this step to restore them."
 	DeletedOne        = "Deleted %s. You can restore it from the trash."
 	DeletedTags       = "Deleted %s of %s tags. You can restore them from the trash."
 	Renamed           = "Renamed %s to %s."
