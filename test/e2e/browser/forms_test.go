@@ -30,13 +30,14 @@ import (
 type mistake struct {
 	// template is the name of the file that defines the form, and form is the form's CSS selector on the page.
 	template, page, form string
-	// wrong and corrected hold the fields to fill in, as in a URL's query, but without escaping.
+	// wrong and corrected hold the fields to fill in, as in a URL's query, but without escaping. The error
+	// must appear at the field whose name has a leading "!" in wrong, or below the fields if there is none.
 	wrong, corrected string
 }
 
 // mistakes returns a mistake for each form that has fields. Later forms use what earlier ones have created.
 func mistakes(upstream string) []mistake {
-	const guess = "current=a guess"
+	const guess = "!current=a guess"
 	password := "current=" + passwordOf("root")
 	key := "keys=" + cosign.NewKey().Public()
 	action := func(path string) string { return `main form[action="/-/` + path + `"]` }
@@ -44,59 +45,59 @@ func mistakes(upstream string) []mistake {
 
 	return []mistake{
 		{"login", "/-/login", action("login"), "name=root&password=a guess", "password=" + passwordOf("root")},
-		{"namespaces", "/-/namespaces", dialog("add-namespace"), "name=shop&owner=alice&quota=lots", "quota=1GiB"},
-		{"namespaces", "/-/limits", "form:has([name=allow])", "allow=ci/test", "allow=127.0.0.1:1"},
-		{"namespaces", "/-/limits", "form:has([name=robot-lifetime])", "robot-lifetime=long", "robot-lifetime=90d"},
-		{"access", "/-/access", dialog("add-user"), "name=bob&groups=dev&" + guess, password},
+		{"namespaces", "/-/namespaces", dialog("add-namespace"), "name=shop&owner=alice&!quota=lots", "quota=1GiB"},
+		{"namespaces", "/-/limits", "form:has([name=allow])", "!allow=ci/test", "allow=127.0.0.1:1"},
+		{"namespaces", "/-/limits", "form:has([name=robot-lifetime])", "!robot-lifetime=long", "robot-lifetime=90d"},
+		{"access", "/-/access", dialog("add-user"), "name=bob&groups=dev&right=pull&pattern=shop/**&" + guess, password},
 		{
 			"access", "/shop/?tab=access", dialog("add-robot"),
-			"name=shop ci&right=pull&" + password, "name=shop-ci&" + password,
+			"!name=shop ci&right=pull&" + password, "name=shop-ci&" + password,
 		},
-		{"access", "/-/access", dialog("add-grant"), "subject=bbo&right=delete&pattern=team/**", "subject=bob"},
-		{"access", "/-/access", action("access"), "who=bob&right=pull&repository=Team", "repository=team/app"},
-		{"access", "/-/access/bob", action("access/grant"), "right=pull&pattern=Team", "pattern=team/**"},
-		{"access", "/-/access/bob", "form:has([name=groups])", "groups=dev, o/p!", "groups=dev, ops"},
+		{"access", "/-/access", dialog("add-grant"), "!subject=bbo&right=delete&pattern=team/**", "subject=bob"},
+		{"access", "/-/access", action("access"), "who=bob&right=pull&!repository=Team", "repository=team/app"},
+		{"access", "/-/access/bob", action("access/grant"), "right=pull&!pattern=Team", "pattern=team/**"},
+		{"access", "/-/access/bob", "form:has([name=groups])", "!groups=dev, o/p!", "groups=dev, ops"},
 		{"access", "/-/access/bob", dialog("new-secret"), guess, password},
 		{"access", "/-/access/jane", dialog("unbind"), guess, password},
-		{"access", "/-/access/shop-ci", dialog("extend"), "ttl=long&" + password, "ttl=9d&" + password},
-		{"group", "/-/access/group:dev", action("access/group/add"), "members=alcie", "members=alice"},
+		{"access", "/-/access/shop-ci", dialog("extend"), "!ttl=long&" + password, "ttl=9d&" + password},
+		{"group", "/-/access/group:dev", action("access/group/add"), "!members=alcie", "members=alice"},
 		{
 			"trust", "/-/trust", action("trust"),
-			"name=shop-main&robot=shop-cd&issuer=https://127.0.0.1:1&audience=pier&claims=sub=a\nref=b&" + password,
+			"name=shop-main&!robot=shop-cd&issuer=https://127.0.0.1:1&audience=pier&claims=sub=a\nref=b&" + password,
 			"robot=shop-ci&" + password,
 		},
-		{"signer", "/-/signers", dialog("add-signer"), "name=release&keys=no key", key},
-		{"signer", "/-/signers", dialog("signer:release"), "keys=no key", key},
-		{"policy", "/-/policies", action("policy"), "pattern=team/*/app", "pattern=team/**"},
+		{"signer", "/-/signers", dialog("add-signer"), "name=release&!keys=no key", key},
+		{"signer", "/-/signers", dialog("signer:release"), "!keys=no key", key},
+		{"policy", "/-/policies", action("policy"), "!pattern=team/*/app", "pattern=team/**"},
 		{
 			"policy", "/-/policy?pattern=team/**", "#rules",
-			"quota=lots&scanned-tags=v*&fail-on=high&fixable=yes", "quota=1GiB",
+			"!quota=lots&scanned-tags=v*&fail-on=high&fixable=yes", "quota=1GiB",
 		},
-		{"allowlist", "/-/allowlist", action("allowlist/add"), "id=CVE-1&pattern=**&reason=ok&expires=x", "expires=9d"},
+		{"allowlist", "/-/allowlist", action("allowlist/add"), "id=CVE-1&pattern=**&reason=ok&!expires=x", "expires=9d"},
 		{
 			"webhook", "/-/webhook/edit", action("webhook/add"),
-			"name=chat&url=http://127.0.0.1:1/key&secret=tangerine&format=slack&types=x", "url=http://127.0.0.1:1&types=",
+			"name=chat&url=http://127.0.0.1:1/key&secret=tangerine&format=slack&!types=x", "url=http://127.0.0.1:1&types=",
 		},
-		{"webhook", "/-/webhook?name=chat", action("webhook/replay"), "since=ever", "since=1h"},
+		{"webhook", "/-/webhook?name=chat", action("webhook/replay"), "!since=ever", "since=1h"},
 		{
 			"upstream", "/-/upstream/edit?name=" + upstream, action("upstream/set"),
-			"user=acme&password=tangerine&limit=lots", "password=tangerine&limit=1GiB",
+			"user=acme&password=tangerine&!limit=lots", "password=tangerine&limit=1GiB",
 		},
 		{"upstream", "/-/upstream?remove=yes&name=" + upstream, action("upstream/remove"), "force=", "force=yes"},
-		{"cluster", "/-/cluster?check=all", dialog("replication"), "replicas=2&write-quorum=3", "write-quorum=2"},
-		{"repository", "/team/app", dialog("add-tag"), "tag=1", "tag=qa"},
-		{"image", "/team/app:1", dialog("add-tag"), "tag=2", "replace=yes"},
-		{"repository_tabs", "/team/app?tab=edit", ".texts", "description=a\tb\a&readme=\n# <App>", "description=App"},
-		{"trash", "/-/trash", action("trash"), "pattern=team/**&since=ever", "since=1h"},
-		{"trash", "/-/trash", action("tag/set"), "tag=-", "tag=earlier"},
-		{"repository_tabs", "/team/app?tab=settings", dialog("rename"), "name=Team/Web", "name=team/web"},
-		{"security", "/-/security", action("security"), "pattern=Team//", "pattern=team/**"},
-		{"reports", "/-/find", action("find"), "fixable=true&text=" + strings.Repeat("long", 99), "text=openssl"},
-		{"activity", "/-/activity", action("activity"), "who=root&since=20260-01-01", "since=2026-01-01"},
+		{"cluster", "/-/cluster?check=all", dialog("replication"), "replicas=2&!write-quorum=3", "write-quorum=2"},
+		{"repository", "/team/app", dialog("add-tag"), "!tag=1", "tag=qa"},
+		{"image", "/team/app:1", dialog("add-tag"), "!tag=2", "replace=yes"},
+		{"repository_tabs", "/team/app?tab=edit", ".texts", "!description=a\tb\a&readme=\n# <App>", "description=App"},
+		{"trash", "/-/trash", action("trash"), "pattern=team/**&!since=ever", "since=1h"},
+		{"trash", "/-/trash", action("tag/set"), "!tag=-", "tag=earlier"},
+		{"repository_tabs", "/team/app?tab=settings", dialog("rename"), "!name=Team/Web", "name=team/web"},
+		{"security", "/-/security", action("security"), "!pattern=Team//", "pattern=team/**"},
+		{"reports", "/-/find", action("find"), "fixable=true&!text=" + strings.Repeat("long", 99), "text=openssl"},
+		{"activity", "/-/activity", action("activity"), "who=root&!since=20260-01-01", "since=2026-01-01"},
 		{"account", "/-/account", action("account/token"), "name=laptop&read-only=yes&ttl=7d&" + guess, password},
 		{
 			"account", "/-/account", dialog("password"),
-			"password=tangerine&again=tangerien&" + password, "password=tangerine&again=tangerine&" + password,
+			"password=tangerine&!again=tangerien&" + password, "password=tangerine&again=tangerine&" + password,
 		},
 	}
 }
@@ -152,7 +153,7 @@ func TestEveryFormHasAMistake(t *testing.T) {
 }
 
 // The test runs in English without scripts, and in Korean with them. If PIER_SCREENSHOTS names a directory, the test
-// saves a screenshot of each refused form there.
+// saves screenshots of each form there, before and after the mistake.
 func TestFormsForgiveMistakes(t *testing.T) {
 	t.Parallel()
 
@@ -172,7 +173,10 @@ func TestFormsForgiveMistakes(t *testing.T) {
 
 			for i, m := range mistakes(upstream) {
 				b.visit(c.Nodes[0].URL() + m.page)
-				b.makeAndCorrect(m, fmt.Sprintf("mistake-%02d-%s-%s.png", i, m.template, language))
+				if strings.HasPrefix(m.form, "dialog") {
+					b.checkDialog(m, language == "ko")
+				}
+				b.makeAndCorrect(m, fmt.Sprintf("form-%02d-%s-%s", i, m.template, language))
 			}
 		})
 	}
@@ -236,11 +240,8 @@ func (b *tab) makeAndCorrect(m mistake, picture string) {
 	b.Helper()
 	name := m.form + " on " + m.page
 
-	inForm[bool](b, m, `const opener = document.querySelector('[popovertarget="' + form.closest('dialog')?.id + '"]')
-		opener?.scrollIntoView({ block: 'center' })
-		opener?.click()
-		form.closest('details')?.setAttribute('open', '')
-		return true`)
+	b.openForm(m)
+	b.saveFormPictures(m, picture+"-before")
 
 	// The second attempt starts from the page with the error. Wrong passwords aren't repeated, because they are limited.
 	attempts := 2
@@ -258,6 +259,8 @@ func (b *tab) makeAndCorrect(m mistake, picture string) {
 			return
 		}
 
+		b.checkBlamedField(m)
+
 		for field := range want {
 			isWebhookURL := m.template == "webhook" && field == "url"
 			if isWebhookURL || slices.Contains([]string{"current", "password", "again", "secret"}, field) {
@@ -272,12 +275,86 @@ func (b *tab) makeAndCorrect(m mistake, picture string) {
 		}
 	}
 
-	if directory := os.Getenv("PIER_SCREENSHOTS"); directory != "" {
-		b.must(os.WriteFile(filepath.Join(directory, picture), run(b, "picture", chromedp.CaptureScreenshot()), 0o644))
-	}
+	b.saveFormPictures(m, picture+"-after")
 
 	if _, status := b.submit(m, m.corrected); status != http.StatusOK {
 		b.Errorf("%s: status after the correction = %d, want 200; the page has:\n%s", name, status, b.text())
+	}
+}
+
+// openForm opens the dialog or the folded section that holds a form.
+func (b *tab) openForm(m mistake) {
+	b.Helper()
+	inForm[bool](b, m, `const opener = document.querySelector('[popovertarget="' + form.closest('dialog')?.id + '"]')
+		opener?.scrollIntoView({ block: 'center' })
+		opener?.click()
+		form.closest('details')?.setAttribute('open', '')
+		return true`)
+}
+
+// checkBlamedField checks that the error stands at the expected field, and that this field has the focus.
+func (b *tab) checkBlamedField(m mistake) {
+	b.Helper()
+
+	var want string
+	if match := regexp.MustCompile(`!([\w-]+)=`).FindStringSubmatch(m.wrong); match != nil {
+		want = match[1]
+	}
+
+	got := inForm[string](b, m, "return form.querySelector('.field:has(#refusal) [aria-invalid]')?.name ?? ''")
+	if got != want {
+		b.Errorf("%s on %s: the error is at the field %q, want %q", m.form, m.page, got, want)
+	}
+	if want != "" && !evaluate[bool](b, "document.activeElement.matches('[aria-invalid]')") {
+		b.Errorf("%s on %s: the field %q lacks the focus", m.form, m.page, want)
+	}
+}
+
+// checkDialog checks that a dialog has a title, takes the focus, and can be closed, also after a refusal.
+func (b *tab) checkDialog(m mistake, hasScripts bool) {
+	b.Helper()
+	want := func(condition, what string) {
+		b.Helper()
+		if !inForm[bool](b, m, "const dialog = form.closest('dialog'); return "+condition) {
+			b.Errorf("%s on %s: want the dialog to %s", m.form, m.page, what)
+		}
+	}
+	cancel := chromedp.JSPath(fmt.Sprintf("document.querySelector(%q)", m.form+" .cancel"))
+
+	b.openForm(m)
+	want("!!dialog.querySelector('h2').innerText", "have a title")
+	want("dialog.contains(document.activeElement)", "take the focus")
+	run(b, "cancel", chromedp.Click(cancel))
+	want("!dialog.checkVisibility()", "close on Cancel")
+
+	if strings.Contains(m.wrong, "a guess") {
+		return // Wrong passwords are limited.
+	}
+
+	b.openForm(m)
+	b.submit(m, m.wrong)
+	if hasScripts {
+		b.load("escape", chromedp.KeyEvent("\x1b"))
+	} else {
+		b.load("cancel", chromedp.Click(cancel))
+	}
+	want("!dialog.checkVisibility()", "close after a refusal")
+}
+
+// saveFormPictures saves a form as a phone and a desktop show it, if PIER_SCREENSHOTS names a directory.
+func (b *tab) saveFormPictures(m mistake, name string) {
+	b.Helper()
+	directory := os.Getenv("PIER_SCREENSHOTS")
+	if directory == "" {
+		return
+	}
+
+	for _, width := range []int64{390, 1280} {
+		run(b, "resize", chromedp.EmulateViewport(width, 800))
+		inForm[bool](b, m, "(form.querySelector('#refusal') ?? form).scrollIntoView({ block: 'center' }); return true")
+
+		path := filepath.Join(directory, fmt.Sprintf("%s-%d.png", name, width))
+		b.must(os.WriteFile(path, run(b, "picture", chromedp.CaptureScreenshot()), 0o644))
 	}
 }
 
@@ -290,7 +367,7 @@ func (b *tab) submit(m mistake, fields string) (map[string]string, int) {
 	b.must(err)
 
 	values := inForm[map[string]string](b, m, `for (const pair of `+string(quoted)+`) {
-			const [name, value] = pair.split(/=(.*)/s)
+			const [name, value] = pair.replace(/^!/, '').split(/=(.*)/s)
 			const field = form.elements[name]
 			field[field.type === 'checkbox' ? 'checked' : 'value'] = value
 		}
