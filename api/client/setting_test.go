@@ -37,6 +37,7 @@ var unrecorded = []string{
 	"Signer.Fingerprints", "Signer.Policies", "AllowlistEntry.By", "AllowlistEntry.Expired",
 	// The node ignores these fields.
 	"RobotRequest.Grants.Namespace", "RobotRequest.Grants.Subject",
+	"UserRequest.Grant.Namespace", "UserRequest.Grant.Subject",
 	// These fields are preconditions: they can make a request fail, but don't affect what it changes.
 	"DeleteRequest.Tags.Digest", "RemovalRequest.Kind", "RestoreTagsRequest.Tags.Digest",
 	// These fields divide one piece of work into several requests.

@@ -38,7 +38,8 @@ func TestCheckMarkIsShownOnlyForVerifiedSignatures(t *testing.T) {
 			f.Want(submit(f, f.Nodes[0], path, root, fields...), 303, "")
 		}
 
-		f.Seen(submit(f, f.Nodes[0], "/-/signer/add", root, "name=release", "keys="+key.Public()), 200, "add release to a policy")
+		f.Seen(submit(f, f.Nodes[0], "/-/signer/add", root, "name=release", "keys="+key.Public()), 200,
+			"add release to a policy")
 		want("signed by release", true)
 
 		post("/-/signer/set", "name=release", "keys="+cosign.NewKey().Public())

@@ -56,8 +56,8 @@ func TestUserManagesTokensAndPassword(t *testing.T) {
 			b.enter("Confirm new password", again)
 			b.waitForText(want)
 		}
-		change("a wrong guess", next, "The current password is wrong")
-		change(password, next+"?", "The new passwords differ")
+		change("a wrong guess", next, "Current password: the current password is wrong")
+		change(password, next+"?", "Confirm new password: the new passwords differ")
 		change(password, next, "Your password was changed.")
 		if pulls(password) || !pulls(next) {
 			t.Error("after the password change, the old password worked or the new one failed; want only the new one to work")
