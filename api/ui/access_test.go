@@ -64,7 +64,7 @@ func TestAccessPageManagesAccountsAndGrants(t *testing.T) {
 		f.See(other, question+"bob", 200, root, "No:")
 		f.See(other, question+`"><script>alert(1)</script>`, 200, root, "there is no such user or robot", "!<script>alert")
 		f.See(other, "/-/access?who=bob&repository=%3Cb%3E&form=check&form-page=/-/access", 400, root,
-			"Invalid repository name", `value="bob"`, "!<b><")
+			"Repository: ", "invalid repository name", `value="bob"`, "!<b><")
 		f.Seen(submit(f, n, "/-/access/grant", root, "subject=bob", "right=push", "pattern=<script>"), 400, "!<script>")
 
 		f.WantHeader(submit(f, n, "/-/access/change", root, "name=bob", "disabled=yes", "to=/-/access/bob"),

@@ -274,9 +274,9 @@ func (p *UI) send(w http.ResponseWriter, r *http.Request, status int, page html.
 
 // frame returns the data for the header, banners and footer that surround every page. The session may be nil.
 func (p *UI) frame(w http.ResponseWriter, r *http.Request, s *httpguard.Session) html.Frame {
-	_, host := p.access.Origin(r)
+	scheme, host := p.access.Origin(r)
 	frame := html.Frame{
-		Host:        host,
+		Host:        html.RegistryName(host, scheme == "http"),
 		Node:        p.cfg.Name,
 		Version:     p.cfg.Version,
 		Stale:       s != nil && s.Stale != nil,

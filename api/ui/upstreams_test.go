@@ -23,7 +23,7 @@ func TestUpstreamPagesNeedAnAdministratorAndHidePasswords(t *testing.T) {
 		form = append(form, "form=upstream", "form-page=/-/upstream/edit")
 		f.Seen(submit(f, n, "/-/upstream/add", alice, form...), 403)
 		f.Seen(submit(f, n, "/-/upstream/add", root, append(form, "limit=much")...), 400,
-			"want a size", `value="acme"`, "!"+secret)
+			"enter a size", `value="acme"`, "!"+secret)
 		follow(f, submit(f, n, "/-/upstream/add", root, form...), root, "Saved the upstream", "Failures began")
 		for _, path := range []string{"/-/upstreams", "/-/upstream?name=" + name, "/-/upstream/edit?name=" + name} {
 			f.See(n, path, 403, alice, "!acme")

@@ -73,13 +73,16 @@ func (c Connect) Address() string {
 	return c.Host + ":443"
 }
 
-// Registry returns the first part of an image name. Clients would take a host without a dot or a port for an account on
-// Docker Hub, and push there.
-func (c Connect) Registry() string {
-	if strings.Contains(c.Host, ".") {
-		return c.Host
+// Registry returns the first part of an image name.
+func (c Connect) Registry() string { return RegistryName(c.Host, c.Plain) }
+
+// RegistryName returns the first part of the image names of a registry at host, which has no TLS if isPlain is set.
+// Clients would take a host without a dot or a port for an account on Docker Hub, and push there.
+func RegistryName(host string, isPlain bool) string {
+	if strings.Contains(host, ".") {
+		return host
 	}
-	return c.Address()
+	return Connect{Host: host, Plain: isPlain}.Address()
 }
 
 // Image returns the full name of the example image.

@@ -19,7 +19,8 @@ var localeFiles embed.FS
 // stays in English.
 //
 // Messages are written for the command line. If one recommends a command whose work a page can do, its translations
-// name that page instead. English is the source language, so en.json has only these messages.
+// name that page instead. English is the source language, so en.json has only these messages, and those that would
+// read badly below a field.
 type locale struct {
 	// Texts maps each English string in the templates to its translation.
 	Texts map[string]string `json:"texts"`
@@ -33,8 +34,8 @@ type locale struct {
 
 	// formats lists the keys of Messages with the longest first, so that the most specific format matches a message.
 	formats []string
-	// onlyCommands saves searching the formats for a text that quotes no command, as most texts of a page don't.
-	onlyCommands bool
+	// isEnglish reports that a message without an entry is already in the right language.
+	isEnglish bool
 }
 
 // grammar turns a translated predicate into a sentence.
@@ -50,7 +51,7 @@ type grammar struct {
 }
 
 func loadLocale(language string) (*locale, error) {
-	l := &locale{onlyCommands: language == "en"}
+	l := &locale{isEnglish: language == "en"}
 
 	name := "locales/" + language + ".json"
 	data, err := localeFiles.ReadFile(name)
@@ -89,7 +90,7 @@ func (l *locale) translateFinding(english string, text *client.Text) string {
 	}
 
 	format, ok := l.Messages[text.Format]
-	if !ok && !l.onlyCommands {
+	if !ok && !l.isEnglish {
 		return english
 	}
 	format = cmp.Or(format, text.Format) // A value may quote a command even if the format doesn't.
@@ -104,9 +105,6 @@ func (l *locale) translateFinding(english string, text *client.Text) string {
 // translateError translates an error message that is already formatted. It recovers the values by matching the message
 // against the known formats.
 func (l *locale) translateError(message string) string {
-	if l.onlyCommands && !strings.Contains(message, "`") && !strings.Contains(message, " --") {
-		return message
-	}
 	if translation, ok := l.Messages[message]; ok {
 		return translation
 	}
@@ -130,6 +128,11 @@ func (l *locale) fill(format string, values []string) string {
 
 // valuesOf reports whether message has the given format, and returns the text that stands in place of each %s.
 func valuesOf(format, message string) ([]string, bool) {
+	// Most formats fail this cheap check, and every text of a page is compared with all of them.
+	if head, _, _ := strings.Cut(format, "%s"); !strings.HasPrefix(message, head) {
+		return nil, false
+	}
+
 	// The terminator makes a trailing %s extend to the end of the message.
 	const terminator = "\n"
 	literals := strings.Split(format+terminator, "%s")
