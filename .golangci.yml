@@ -45,6 +45,9 @@ linters:
       # A string on a line of its own stays in one piece, so that a search finds it.
       - source: ^\s*["`].*["`][ ,+)}]*$
         linters: [lll]
+      # age v1.4.0 deprecates X25519 keys in favor of post-quantum ones, but users' existing keys must keep working.
+      - text: 'SA1019: filippo\.io/age\.(ParseRecipients|GenerateX25519Identity) '
+        linters: [staticcheck]
       # The tests' clients read and close each body before they return the response.
       - path: (^test/|_test\.go$)
         linters: [bodyclose]

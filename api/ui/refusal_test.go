@@ -45,7 +45,10 @@ func TestRefusedFormKeepsItsValuesButNoSecrets(t *testing.T) {
 				"/-/webhook/edit", "webhook", "/-/webhook/add", "name=! url=https://a.test/hunter2 secret=hunter2",
 				400, `value="!"`,
 			},
-			{"/-/trust", "trust-rule", "/-/trust", "name=ci any-job=yes claims=</textarea>", 403, "&lt;/textarea&gt;</textarea>"},
+			{
+				"/-/trust", "trust-rule", "/-/trust", "name=ci any-job=yes claims=</textarea>",
+				403, "&lt;/textarea&gt;</textarea>",
+			},
 			{"/-/limits", "robot-lifetime", "/-/limits", "robot-lifetime=long", 400, `value="long"`},
 			{
 				"/pay/app?tab=settings", "rename", "/-/repository/rename", "repository=pay/app name=A confirmed=yes",
