@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/chromedp/cdproto/accessibility"
@@ -69,11 +70,12 @@ func (b *tab) savePictures(directory, page, screen string) {
 	}
 	save(page)
 	for _, id := range evaluate[[]string](b, "[...document.querySelectorAll('[popover]')].map(menu => menu.id)") {
-		if _, err := os.Stat(path("menu-" + id)); err != nil {
+		kind, _, _ := strings.Cut(id, ":") // The rest names a row.
+		if _, err := os.Stat(path("menu-" + kind)); err != nil {
 			menu := fmt.Sprintf("document.getElementById(%q)", id)
 			button := fmt.Sprintf("document.querySelector('[popovertarget=%q]')", id)
 			evaluate[bool](b, menu+".showPopover({ source: "+button+" }) ?? true")
-			save("menu-" + id)
+			save("menu-" + kind)
 			evaluate[bool](b, menu+".hidePopover() ?? true")
 		}
 	}
