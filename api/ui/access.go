@@ -128,6 +128,13 @@ func (p accessPages) showSecret(w http.ResponseWriter, r *http.Request, secret h
 		r.PostForm.Set("to", "/-/access/"+url.PathEscape(secret.Name))
 		return nil
 	}
+
+	if p.presentsOwnCA(r) && !secret.Robot {
+		// The secret must be shown even if the CA is unavailable.
+		if ca, err := p.cfg.Certs.CA(); err == nil {
+			secret.Fingerprint = ca.Fingerprint()
+		}
+	}
 	return p.write(w, r, http.StatusOK, nil, secret)
 }
 

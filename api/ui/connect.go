@@ -62,7 +62,7 @@ func (p connectPage) downloadCA(w http.ResponseWriter, r *http.Request) error {
 
 // presentsOwnCA reports whether the visitor sees a certificate from the cluster's CA. A proxy that adds headers has
 // ended the visitor's TLS connection, with a certificate of its own.
-func (p connectPage) presentsOwnCA(r *http.Request) bool {
+func (p *UI) presentsOwnCA(r *http.Request) bool {
 	scheme, _ := p.access.Origin(r)
 	return scheme == "https" && p.cfg.Certs.UsesCA() && !httpguard.IsForwarded(r)
 }

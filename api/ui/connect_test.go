@@ -2,6 +2,8 @@ package ui_test
 
 import (
 	"bytes"
+	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -112,5 +114,36 @@ func TestConnectSuggestsAnAllowedPush(t *testing.T) {
 			f.See(n, "/-/connect", 200, logIn(f, n, name), "docker push "+n.Address()+"/"+repo+":test")
 		}
 		f.See(n, "/", 200, logIn(f, n, "carol"), "No repositories")
+	})
+}
+
+func TestRepeatedStepDoesNotConfigureBuildKitTwice(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "buildkitd.toml")
+	step := html.Connect{Host: "a.lan:5000"}.Unless(file) + `echo '[registry."a.lan:5000"]' | tee -a ` + file
+
+	output, err := exec.CommandContext(t.Context(), "sh", "-c", step+"\n"+step).CombinedOutput()
+	if err != nil || bytes.Count(output, []byte("[registry.")) != 1 {
+		t.Errorf("running the step twice appended %q (error: %v), want one table", output, err)
+	}
+}
+
+func TestNewPasswordComesWithTheFingerprint(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		f.User("root", "admin:**")
+		n := f.Nodes[0]
+		useOwnCA(f, n, "https://registry.lan")
+
+		ca, err := n.Config.Certs.CA()
+		f.Must(ca, err)
+
+		f.Seen(submit(f, n, "/-/access/user", logIn(f, n, "root"), "name=bob", rootPassword), 200, ca.Fingerprint())
+	})
+}
+
+func TestUnknownPageKeepsTheVisitorLoggedIn(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, n, root, _ := startWithOwner(t)
+		f.See(n, "/-/settings", 404, root, "No such page", "Log out")
 	})
 }

@@ -284,7 +284,7 @@ func TestPolicyPagesPreviewAndSaveChanges(t *testing.T) {
 		for _, wrong := range []string{"&keep-last=0", "&keep-versions=x", "&undo=1s", "&keep-tags=["} {
 			f.See(n, preview+wrong+"&form=rules&form-page="+edit, 400, root, `role="alert"`, `value="1.0 GiB"`, "!Save")
 		}
-		f.See(n, edit+"&preview=yes&quota=0", 400, root, "Enter a size above zero")
+		f.See(n, edit+"&preview=yes&quota=0", 400, root, "want a size above zero")
 		f.See(n, "/team/app?tab=settings", 200, root, "No retention policy") // a preview changes nothing
 
 		change := []string{"pattern=team/**", "keep-versions=2", "sparse-indexes=allowed", "immutable=", "to=/-/policies"}

@@ -105,8 +105,8 @@ func (p *UI) routeAll() {
 		html.SetPreferences(w, r)
 		return nil
 	}))
-	p.mux.Handle("GET /-/", request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		return p.fail(w, r, nil, apierr.New(http.StatusNotFound, apierr.Unsupported, "no such page"))
+	p.mux.Handle("GET /-/", p.page(needs(httpguard.Login), func(*http.Request, *httpguard.Session) (html.Body, error) {
+		return nil, apierr.New(http.StatusNotFound, apierr.Unsupported, "no such page")
 	}))
 	p.routeLogin()
 

@@ -115,6 +115,8 @@ type Secret struct {
 	Robot        bool
 	// Token is the token's name if the secret is a personal token.
 	Token string
+	// Fingerprint identifies the cluster's CA, if the new user has to trust it.
+	Fingerprint string
 }
 
 func (Access) page() string      { return "access" }

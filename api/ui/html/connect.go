@@ -2,6 +2,7 @@ package html
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"strings"
 )
@@ -98,4 +99,10 @@ func (Connect) Word(parts ...string) string {
 		return "'" + word + "'"
 	}
 	return word
+}
+
+// Unless returns the start of a shell command that runs only if a TOML file doesn't name the registry yet. A client
+// refuses to start if its configuration has the same table twice.
+func (c Connect) Unless(file string) string {
+	return fmt.Sprintf(`grep -qsF -e '"%s"' -e '"%s"' %s || `, c.Registry(), c.URL(), c.Word(file))
 }

@@ -224,6 +224,8 @@ func printStepsAfterInit(w io.Writer, result provision.Result) {
 		fmt.Fprintf(w, "  sudo pier setup %s --fingerprint %s\n", address, result.CAFingerprint)
 	}
 	fmt.Fprintf(w, "  docker login %s\n", strings.TrimSuffix(address, ":443"))
+	fmt.Fprintf(w, "\nFor machines without pier, and for other clients, open %s/-/connect\n",
+		strings.TrimSuffix(result.URL, "/"))
 
 	fmt.Fprintf(w, "\nKeep a copy of %s in a safe place. Backups don't include it.\n", result.SecretFile)
 }
