@@ -193,6 +193,12 @@ func setAuditTarget(s *httpguard.Session, target string) error {
 func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
+	// The audit log treats each POST as a change, so a form's lookups must not leave their names in the request.
+	if call.Read && r.Method == http.MethodPost {
+		change := info.Object
+		defer func() { info.Object = change }()
+	}
+
 	var zero Out
 	info.Object = request.Object{Action: client.Prefix + call.Path}
 

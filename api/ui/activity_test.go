@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"pier/api/client"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -107,5 +108,48 @@ func TestActivityNamesAttachmentsAndFiltersByDate(t *testing.T) {
 		f.See(node, "/-/activity?since="+day(1), 200, root, "!attached")
 		f.See(node, "/-/activity?until="+day(-1), 200, root, "!attached")
 		f.See(node, "/-/activity?since=yesterday", 400, root)
+	})
+}
+
+func TestAuditLogOmitsTheLookupsOfForms(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, apitest.Audits(t, false))
+		n := f.Nodes[0]
+		pushVersions(f, "team/app", "1")
+		f.User("root", "admin:**")
+		f.User("alice", "pull:other/**")
+		root, alice := logIn(f, n, "root"), logIn(f, n, "alice")
+		submit(f, n, "/-/access/grant", root, "subject=anonymous", "right=pull", "pattern=base/**")
+
+		for _, tc := range []struct {
+			visitor, path, fields string
+			status                int
+			want                  string
+		}{
+			{root, "/-/repository/rename", "name=Invalid!", 400, ""},
+			{root, "/-/repository/restore", "name=Invalid!", 400, ""},
+			{root, "/-/trash/restore", "tags=none", 303, ""},
+			{root, "/-/repository/rename", "name=base/app", 200, ""},
+			{alice, "/-/repository/rename", "name=team/web", 403, client.RenameRepository.Path},
+			{root, "/-/repository/rename", "name=team/web", 303, client.RenameRepository.Path},
+			{root, "/-/webhook/add", "name=ci url=https://a.test registry=a.test", 200, client.AddWebhook.Path},
+		} {
+			time.Sleep(time.Second) // The audit log is written in the background.
+			before := len(n.AuditLines())
+
+			fields := strings.Fields("repository=team/app " + tc.fields)
+			if got := submit(f, n, tc.path, tc.visitor, fields...).StatusCode; got != tc.status {
+				t.Fatalf("%s with %s has status %d, want %d", tc.path, tc.fields, got, tc.status)
+			}
+			time.Sleep(time.Second)
+
+			var actions []string
+			for _, line := range n.AuditLines()[before:] {
+				actions = append(actions, strings.TrimPrefix(line.Action, "POST "+client.Prefix))
+			}
+			if got := strings.Join(actions, ", "); got != tc.want {
+				t.Errorf("%s with %s is audited as %q, want %q", tc.path, tc.fields, got, tc.want)
+			}
+		}
 	})
 }

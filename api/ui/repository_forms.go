@@ -242,7 +242,6 @@ func (p repositoryForms) askIfRisky(w http.ResponseWriter, r *http.Request, ques
 
 // ask responds to a form with a question.
 func (p *UI) ask(w http.ResponseWriter, r *http.Request, question html.Confirmation) error {
-	request.Of(w).Object = request.Object{} // The question is no change, so it stays out of the audit log.
 	question.Form = r.PostForm.Get("form")
 	return p.write(w, r, http.StatusOK, nil, question)
 }
