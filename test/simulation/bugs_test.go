@@ -95,6 +95,9 @@ var bugs = []bug{
 	}},
 	{"restart-probe-does-not-wait-for-the-vote", []edit{
 		{"cluster/status_health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
+		// A node with an empty disk also waits for its silent predecessor in these two ways, which would hide the bug.
+		{"cmd/pier/node/catch_up.go", "status.CheckReplicated()", "status.CheckCopied()"},
+		{"cmd/pier/node/catch_up.go", "status.CheckSilentMembers()", "nil"},
 	}},
 	{"retention-ignores-its-scope", []edit{
 		{"images/retention/retention.go", "isSelected := rule.", "isSelected := true || rule."},
