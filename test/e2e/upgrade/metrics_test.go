@@ -17,6 +17,10 @@ import (
 	"pier/test/kit/wait"
 )
 
+// virtualIPMetric needs a node that listens on all addresses, while these nodes stay on the loopback interface.
+// TestMissingVirtualIPIsReported in cmd/pier/node pins its name and label instead.
+const virtualIPMetric = "pier_virtual_ip_holders"
+
 var (
 	// metricRow matches the name in a row of the metrics reference.
 	metricRow = regexp.MustCompile("(?m)^\\| `(pier_\\w+)`")
@@ -56,7 +60,7 @@ func wantPreviousMetrics(t *testing.T, nodes []*process.Node) {
 	wait.Until(t, waitTimeout, "the previous version exports all its metrics", func() error {
 		list = strings.Join(scrape(t, nodes), "\n") + "\n"
 		for _, row := range documented {
-			if !strings.Contains(list, row[1]+" ") {
+			if !strings.Contains(list, row[1]+" ") && row[1] != virtualIPMetric {
 				return fmt.Errorf("no node exports %s; make the cluster use its feature", row[1])
 			}
 		}
@@ -90,6 +94,18 @@ func wantReleasedMetrics(t *testing.T, nodes []*process.Node) {
 			return compareMetrics(released, scrape(t, nodes))
 		})
 	}
+}
+
+// startWithoutQuorum returns a node that exports a critical finding, because the other voters have stopped.
+func (p program) startWithoutQuorum(t *testing.T) *process.Node {
+	t.Helper()
+
+	nodes := p.start(t, t.TempDir(), 3).Nodes
+	for _, n := range nodes[1:] {
+		must(t, n.Kill())
+	}
+
+	return nodes[0]
 }
 
 func compareMetrics(released, current []string) error {

@@ -52,7 +52,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	r.useScanner(previous, vendor)
 	createLevel4Records(t, a)
 	wantEveryKind(t, a)
-	wantPreviousMetrics(t, append(nodes, previous.startWithWaitingUpload(t)))
+	wantPreviousMetrics(t, append(nodes, previous.startWithWaitingUpload(t), previous.startWithoutQuorum(t)))
 
 	r.step("upgrade the first node", func() { r.replace(a, current) })
 	r.step("an old node leads", func() { r.makeLeader(c) })
@@ -78,7 +78,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	backup := t.TempDir()
 	r.step("scan images again", func() { r.useScanner(current, vendor) })
 	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
-	wantReleasedMetrics(t, append(nodes, current.startWithWaitingUpload(t)))
+	wantReleasedMetrics(t, append(nodes, current.startWithWaitingUpload(t), current.startWithoutQuorum(t)))
 
 	for _, p := range slices.Concat(r.pushers, r.finished) {
 		t.Logf("%s has pushed %d images", p.name, len(p.images))
