@@ -82,6 +82,18 @@ func (s State) WithoutRevoked(own transport.Secrets, isDetached bool) transport.
 	return slices.DeleteFunc(slices.Clone(own), isRevoked)
 }
 
+// WouldRevive reports whether a standalone node with these secrets would undo a rotation. Such a node adopts secrets
+// that don't match the state, and the first of them then never expires, although the rotation has replaced it.
+func (s State) WouldRevive(own transport.Secrets) bool {
+	if len(own) == 0 || s.isCurrent(own) {
+		return false
+	}
+
+	signing := transport.Fingerprint(own[0])
+	position := slices.IndexFunc(s.Secrets, func(secret WantedSecret) bool { return secret.Fingerprint == signing })
+	return position > 0
+}
+
 // selectFrom returns the secrets in own that the state lists, in the state's order. It fails if the node lacks one of
 // them.
 func (s State) selectFrom(own transport.Secrets) (transport.Secrets, error) {

@@ -45,6 +45,9 @@ func loadSecrets(cfg config.Config, hasOthers bool) (transport.Secrets, error) {
 
 // loadValidSecrets is like loadSecrets, but leaves out the secrets that the state has revoked, because the file may be
 // an old copy. members is the number of nodes in the state, which is 0 after a restore or a recovery.
+//
+// A node without peers also refuses to sign with a secret that a rotation has replaced. Starting another rotation
+// instead would lock out the nodes that are about to join with the same file.
 func (p *parts) loadValidSecrets(members int) (transport.Secrets, error) {
 	stored, err := loadSecrets(p.cfg, members > 1)
 	if err != nil {
@@ -52,15 +55,25 @@ func (p *parts) loadValidSecrets(members int) (transport.Secrets, error) {
 	}
 
 	rotation, _, _ := records.Records{State: p.state.State}.Rotation() // The doctor reports an unreadable record.
+	wouldRevive := func(own transport.Secrets) bool { return members <= 1 && rotation.WouldRevive(own) }
+
 	valid := rotation.WithoutRevoked(stored, members == 0)
-	if len(valid) == len(stored) {
+	if len(valid) == len(stored) && !wouldRevive(valid) {
 		return stored, nil
 	}
 
 	// The operator may have corrected the initial file since it was copied.
-	if len(valid) == 0 {
+	if len(valid) == 0 || wouldRevive(valid) {
 		initial, _ := transport.LoadSecrets(p.cfg.InitialSecretFile)
-		valid = rotation.WithoutRevoked(initial, members == 0)
+		if corrected := rotation.WithoutRevoked(initial, members == 0); len(corrected) > 0 {
+			valid = corrected
+		}
+	}
+
+	if wouldRevive(valid) {
+		return nil, fmt.Errorf("a rotation has replaced the cluster secret in %s; use the file from after the rotation; "+
+			"if all its copies are lost, insert a new first line from `openssl rand -base64 32`, "+
+			"and set up the clients again", cmp.Or(p.cfg.InitialSecretFile, p.cfg.SecretFile()))
 	}
 	if len(valid) == 0 {
 		return nil, fmt.Errorf("a rotation has revoked the cluster secret; put the current one into %s; "+

@@ -116,3 +116,31 @@ func TestRestoreRevivesNoRevokedSecret(t *testing.T) {
 		waitRotation(c, "done", 1)
 	})
 }
+
+func TestStandaloneNodeRefusesTheSecretFileFromBeforeARotation(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		old := x.Cluster().Rotator().Secrets()
+
+		_, err := client.RotateSecret.Do(t.Context(), x.Control(), client.RotateSecretRequest{Grace: "1h"})
+		c.Must(err)
+		waitRotation(c, "keep", 2)
+		restore := backUpForRestores(c)
+
+		x.Stop()
+		c.Must(transport.SaveSecrets(x.SecretFile(), old))
+		wantErrorWith(t, "restart with the replaced secret", x.TryStart(), "has replaced the cluster secret")
+
+		restore()
+		wantErrorWith(t, "restore with the replaced secret", x.TryStart(), "has replaced the cluster secret")
+
+		// After following the error's advice, the old secret expires when it was due to.
+		c.Must(transport.SaveSecrets(x.SecretFile(), transport.Secrets{transport.NewSecret(), old[0]}))
+		time.Sleep(58 * time.Minute)
+		x.Start()
+		c.WaitReady()
+		waitRotation(c, "keep", 2)
+		waitRotation(c, "done", 1)
+	})
+}
