@@ -101,6 +101,11 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 
+	if dir := sharesDiskWith(args[0], cli.ResolveDataDir(cmd, o.DataDir)); dir != "" {
+		o.Warn(fmt.Sprintf("%s shares a file system or a directory with the node's data in %s, so both can be lost "+
+			"together; mount the backup disk, or choose another target", describeTarget(args[0]), cli.AbsolutePath(dir)))
+	}
+
 	if o.DryRun {
 		return o.previewBackup(target, args[0], retention)
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"pier/cmd/pier/cli"
+	"pier/cmd/pier/datadir"
+	"pier/internal/disk"
 )
 
 // imageVariable is set by Pier's container images. Other containers may be machines whose root file system lasts. The
@@ -46,6 +48,37 @@ func checkMounted(mounts, target string) error {
 	}
 
 	return nil
+}
+
+// sharesDiskWith returns the data or blob directory that contains a target or shares its file system, or "" if it finds
+// none. dataDir is where this machine's node keeps its data, if the machine has a node.
+func sharesDiskWith(target, dataDir string) string {
+	switch {
+	case target == "-":
+		target = "/dev/stdout" // On Linux, this link leads to the file that the output is redirected to.
+	case !isDirectoryTarget(target):
+		return ""
+	}
+
+	path, err := nearestExisting(cli.AbsolutePath(target))
+	if err != nil {
+		return ""
+	}
+
+	isOfNode := func(dir string) bool { return disk.DataMark.IsIn(dir) || disk.StoreMark.IsIn(dir) }
+	for dir := path; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if isOfNode(dir) {
+			return dir
+		}
+	}
+
+	for _, dir := range []string{dataDir, datadir.BlobDir(dataDir)} {
+		if isOfNode(dir) && disk.SameFileSystem(path, dir) {
+			return dir
+		}
+	}
+
+	return ""
 }
 
 // nearestExisting resolves the symbolic links in an absolute path. If the path doesn't exist yet, it returns the

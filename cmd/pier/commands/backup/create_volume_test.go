@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"pier/cmd/pier/datadir"
 )
 
 func TestOnlyTargetsOnPersistentVolumesAreAccepted(t *testing.T) {
@@ -47,6 +49,35 @@ tmpfs ROOT/covered tmpfs rw 0 0
 	} {
 		if err := checkMounted(mounts, target); (err == nil) != want {
 			t.Errorf("check of the target %s = %v, want it accepted: %t", target, err, want)
+		}
+	}
+}
+
+func TestTargetsOnTheDisksOfANodeAreRecognized(t *testing.T) {
+	root, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(root)
+
+	data, blobs := filepath.Join(root, "data"), filepath.Join(root, "blobs")
+	if err := errors.Join(datadir.Claim(data), os.Symlink(data, "in"), os.Symlink("/dev", "out")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := datadir.ClaimBlobDir(data, blobs); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, test := range []struct{ target, dataDir, want string }{
+		{"new/folder", data, data},
+		{"in/new", ".", data},
+		{"blobs/new", ".", blobs},
+		{"new", ".", ""},
+		{"out/new", data, ""},
+		{"s3://bucket/pier", data, ""},
+	} {
+		if got := sharesDiskWith(test.target, test.dataDir); got != test.want {
+			t.Errorf("sharesDiskWith(%q, %q) = %q, want %q", test.target, test.dataDir, got, test.want)
 		}
 	}
 }
