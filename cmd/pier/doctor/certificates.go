@@ -14,6 +14,7 @@ import (
 const certificateWarning = 14 * 24 * time.Hour
 
 // checkCertificate checks that the node has a TLS certificate for each of its host names, and that none expires soon.
+// The check includes the certificates' chains.
 func (d *Doctor) checkCertificate() client.Finding {
 	const check = "certificate"
 
@@ -28,6 +29,11 @@ func (d *Doctor) checkCertificate() client.Finding {
 	}
 
 	now := d.Now()
+	ofChains := d.checkChains(names)
+	if ofChains.Critical {
+		return ofChains
+	}
+
 	if err := server.Fault(); err != nil {
 		finding := client.Problem(check, err.Error(),
 			"replace the files with a valid certificate and its key, or see the log for errors of the ACME server")
@@ -35,7 +41,7 @@ func (d *Doctor) checkCertificate() client.Finding {
 		// After a failed renewal, clients still accept the previous certificate until it expires.
 		finding.Critical = slices.ContainsFunc(names, func(name string) bool {
 			leaf := certificateFor(server.TLS(), name)
-			return leaf == nil || now.Before(leaf.NotBefore) || now.After(leaf.NotAfter)
+			return leaf == nil || !isValidAt(leaf, now)
 		})
 		return finding
 	}
@@ -48,17 +54,29 @@ func (d *Doctor) checkCertificate() client.Finding {
 				"see the log for the reason")
 		}
 
-		// It is normal for a short-lived certificate to expire soon, so warn only in the last quarter of its lifetime.
-		lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
-		remaining := leaf.NotAfter.Sub(now)
-		if remaining < min(certificateWarning, lifetime/4) {
+		if expiresSoon(leaf, now) && ofChains.Level != client.LevelProblem {
 			return client.Warning(check,
 				client.Textf("the certificate expires at %s", utc(leaf.NotAfter)),
 				"renew it; no restart is needed")
 		}
 	}
 
+	if ofChains.Check != "" {
+		return ofChains
+	}
+
 	return client.Fine(check, "the certificate is valid")
+}
+
+func isValidAt(cert *x509.Certificate, now time.Time) bool {
+	return !now.Before(cert.NotBefore) && !now.After(cert.NotAfter)
+}
+
+// expiresSoon reports whether it is time to warn of a certificate's expiry. It is normal for a short-lived certificate
+// to expire soon, so only the last quarter of its lifetime counts.
+func expiresSoon(cert *x509.Certificate, now time.Time) bool {
+	lifetime := cert.NotAfter.Sub(cert.NotBefore)
+	return cert.NotAfter.Sub(now) < min(certificateWarning, lifetime/4)
 }
 
 // certificateFor returns the certificate that clients get when they ask for name, or nil.

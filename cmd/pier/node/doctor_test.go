@@ -28,7 +28,7 @@ func (c *certNode) writeCert(dir, name string, life time.Duration) {
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		NotBefore:   time.Now().Add(-90 * 24 * time.Hour), NotAfter: time.Now().Add(life),
 	})
-	c.write(filepath.Join(dir, "tls.crt"), pair.PEM())
+	c.write(filepath.Join(dir, "tls.crt"), pair.PEM()+c.ca.PEM())
 	c.write(filepath.Join(dir, "tls.key"), pair.KeyPEM())
 }
 
@@ -53,6 +53,11 @@ func TestDoctorFindsProblems(t *testing.T) {
 	endingCA := func(c *certNode, dir string) {
 		c.write(filepath.Join(dir, "clients.crt"), c.ca.PEM()+testca.NewCA("ending", time.Hour).PEM())
 	}
+	dropChain := func(c *certNode, dir string) {
+		chain, err := os.ReadFile(filepath.Join(dir, "tls.crt"))
+		c.must(err)
+		c.write(filepath.Join(dir, "tls.crt"), strings.TrimSuffix(string(chain), c.ca.PEM()))
+	}
 	goodCert, secret := cert("registry.lan", month), "data/"+datadir.SecretFile
 
 	for _, step := range []struct {
@@ -62,6 +67,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 		{"certificate", client.LevelProblem, "tls.crt", write("tls.crt", "broken"), goodCert},
 		{"certificate", client.LevelProblem, "expired at", cert("registry.lan", -time.Hour), goodCert},
 		{"certificate", client.LevelWarning, "expires at", cert("registry.lan", 48*time.Hour), goodCert},
+		{"certificate", client.LevelWarning, "lacks its issuer", dropChain, goodCert},
 		{"hostnames", client.LevelProblem, "registry.lan", cert("other.lan", month), goodCert},
 		{"client-ca", client.LevelProblem, "previous CAs", write("clients.crt", ""), goodCA},
 		{"client-ca", client.LevelWarning, "expires at", endingCA, goodCA},

@@ -92,7 +92,7 @@ func (s *site) issueCertificate(address string, lifetime time.Duration) {
 		NotBefore:   time.Now().Add(-year),
 		NotAfter:    s.expiry,
 	})
-	s.Must(os.WriteFile(s.certificateFile, []byte(pair.PEM()+pair.KeyPEM()), 0o600))
+	s.Must(os.WriteFile(s.certificateFile, []byte(pair.PEM()+s.ca.PEM()+pair.KeyPEM()), 0o600))
 }
 
 // watch lets at least the given time pass, and scrapes the nodes meanwhile.
