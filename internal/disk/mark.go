@@ -84,11 +84,24 @@ func Claim(dir string, m Mark, allowed ...string) error {
 		return err
 	}
 
+	if err := CheckClaim(dir, m, allowed...); err != nil {
+		return err
+	}
+
+	if err := m.createIn(dir); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+
+	return SyncDir(dir)
+}
+
+// CheckClaim returns the error with which Claim would refuse dir, and changes nothing.
+func CheckClaim(dir string, m Mark, allowed ...string) error {
 	conflict := markIn(dir)
 	if conflict == "" {
 		var err error
 		conflict, err = foreignFile(dir, allowed)
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -99,11 +112,7 @@ func Claim(dir string, m Mark, allowed ...string) error {
 		return &ForeignError{Place: dir, File: conflict, Mark: m}
 	}
 
-	if err := m.createIn(dir); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-
-	return SyncDir(dir)
+	return nil
 }
 
 // createIn creates and syncs the marker file. It returns fs.ErrExist if dir already has the mark.

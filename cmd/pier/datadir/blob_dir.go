@@ -59,16 +59,38 @@ func readOptional(path string) (string, error) {
 // ClaimBlobDir fails if dir belongs to another node, or if the node's blobs haven't been moved to dir from their
 // previous location. It returns a *disk.ForeignError if dir is new to Pier and already contains other files.
 func ClaimBlobDir(dataDir, dir string) (string, error) {
+	plan, err := planBlobDir(dataDir, dir)
+
+	switch {
+	case err != nil:
+		return "", err
+	case plan.needsPairing:
+		return plan.path, pair(dataDir, plan.path)
+	case plan.endsPairing:
+		return plan.path, os.Remove(filepath.Join(dataDir, blobDirFile))
+	}
+
+	return plan.path, nil
+}
+
+// blobDirPlan says where a node will store its blobs, and what ClaimBlobDir must change for that.
+type blobDirPlan struct {
+	path                      string
+	needsPairing, endsPairing bool
+}
+
+// planBlobDir makes the decisions of ClaimBlobDir, and changes nothing.
+func planBlobDir(dataDir, dir string) (blobDirPlan, error) {
 	id, previous, err := readBlobDir(dataDir)
 	if err != nil {
-		return "", err
+		return blobDirPlan{}, err
 	}
 
 	if dir != "" && !isSame(dir, dataDir) {
-		return claimSeparateBlobDir(dataDir, dir, id, previous)
+		return planSeparateBlobDir(dataDir, dir, id, previous)
 	}
 	if id == "" {
-		return dataDir, nil
+		return blobDirPlan{path: dataDir}, nil
 	}
 
 	// The node used to have a separate blob directory. If that directory lacks its marker file, it may look empty only
@@ -76,41 +98,41 @@ func ClaimBlobDir(dataDir, dir string) (string, error) {
 	record := filepath.Join(dataDir, blobDirFile)
 	movedBack := store.HasBlobs(dataDir) && !store.HasBlobs(previous) && disk.StoreMark.IsIn(previous)
 	if !movedBack {
-		return "", fmt.Errorf("this node keeps its blobs in %s; "+
+		return blobDirPlan{}, fmt.Errorf("this node keeps its blobs in %s; "+
 			"start it with --blob-dir %[1]s, or move all blobs from there to %s; "+
 			"to start without those blobs, delete %s", previous, dataDir, record)
 	}
 
-	return dataDir, os.Remove(record)
+	return blobDirPlan{path: dataDir, endsPairing: true}, nil
 }
 
-// claimSeparateBlobDir implements ClaimBlobDir for a blob directory other than the data directory. id and previous are
+// planSeparateBlobDir implements planBlobDir for a blob directory other than the data directory. id and previous are
 // the pairing ID and the blob directory that the data directory has recorded so far.
-func claimSeparateBlobDir(dataDir, dir, id, previous string) (string, error) {
+func planSeparateBlobDir(dataDir, dir, id, previous string) (blobDirPlan, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
-		return "", err
+		return blobDirPlan{}, err
 	}
 
 	record := filepath.Join(dataDir, blobDirFile)
 	ownerPath := filepath.Join(dir, ownerFile)
 	owner, err := readOptional(ownerPath)
 	if err != nil {
-		return "", fmt.Errorf("can't use the blob directory: %w", err)
+		return blobDirPlan{}, fmt.Errorf("can't use the blob directory: %w", err)
 	}
 
 	switch {
 	case owner != "" && owner == id && dir == previous:
-		return dir, nil
+		return blobDirPlan{path: dir}, nil
 
 	case owner != "" && owner != id:
-		return "", fmt.Errorf("the blob directory %s belongs to another data directory than %s; "+
+		return blobDirPlan{}, fmt.Errorf("the blob directory %s belongs to another data directory than %s; "+
 			"check that the disk of the data directory is mounted, or give this node a blob directory of its own; "+
 			"to let this node take it over and remove the blobs that its cluster doesn't need, delete %s",
 			dir, dataDir, ownerPath)
 
 	case !isSame(previous, dir) && store.HasBlobs(previous):
-		return "", fmt.Errorf("%s still has blobs of this node; "+
+		return blobDirPlan{}, fmt.Errorf("%s still has blobs of this node; "+
 			"move its folders (blobs, unsynced, aside and quarantine) to the blob directory %s, "+
 			"and leave no copy behind", previous, dir)
 
@@ -121,22 +143,24 @@ func claimSeparateBlobDir(dataDir, dir, id, previous string) (string, error) {
 		// The first start or a restore was interrupted while it paired the directories.
 
 	case id != "" && dir == previous:
-		return "", fmt.Errorf("this node's blobs are not in %s any more; mount its disk; "+
+		return blobDirPlan{}, fmt.Errorf("this node's blobs are not in %s any more; mount its disk; "+
 			"to start without them, delete %s", dir, record)
 
 	case id != "":
-		return "", fmt.Errorf("the blob directory %s is empty, but this node has kept its blobs in %s; "+
+		return blobDirPlan{}, fmt.Errorf("the blob directory %s is empty, but this node has kept its blobs in %s; "+
 			"mount that disk, or move its contents; to start without these blobs, delete %s", dir, previous, record)
 	}
 
-	return dir, pair(dataDir, dir)
+	return blobDirPlan{path: dir, needsPairing: true}, nil
 }
+
+// blobDirNames returns the names that a blob directory may contain before it is marked.
+func blobDirNames() []string { return append(store.Names(), ownerFile) }
 
 // pair marks blobDir as a blob directory, and writes the pairing ID into both directories. It generates an ID if the
 // data directory doesn't have one yet.
 func pair(dataDir, blobDir string) error {
-	allowed := append(store.Names(), ownerFile)
-	if err := disk.Claim(blobDir, disk.StoreMark, allowed...); err != nil {
+	if err := disk.Claim(blobDir, disk.StoreMark, blobDirNames()...); err != nil {
 		return fmt.Errorf("can't use the blob directory: %w", err)
 	}
 

@@ -33,7 +33,7 @@ func HandOverRestored(dir string, began time.Time) error {
 		case name == blobDirFile || name == ownerFile:
 			text, _ := io.ReadAll(io.LimitReader(content, 8<<10))
 			return pairingPattern.Match(text)
-		case name == "lock" || name == string(disk.DataMark) || name == string(disk.StoreMark):
+		case name == lockFile || name == string(disk.DataMark) || name == string(disk.StoreMark):
 			return info.Size() == 0
 		}
 

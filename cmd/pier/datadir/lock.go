@@ -10,10 +10,12 @@ import (
 	"pier/internal/disk"
 )
 
+const lockFile = "lock"
+
 // Lock takes an exclusive lock on a data directory or a blob directory, and fails at once if another process holds it.
 // The lock is released when unlock is called or the process exits. It is safe to call unlock more than once.
 func Lock(dir string) (unlock func() error, err error) {
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock the directory %s: %w", dir, err)
 	}
@@ -69,6 +71,37 @@ func Open(dir, blobDir string, allowed ...string) (unlock func() error, err erro
 	return sync.OnceValue(func() error {
 		return errors.Join(restoreOwners(), release())
 	}), nil
+}
+
+// CheckReopen returns an error if the node that is running in the data directory current couldn't start again with dir
+// and blobDir. It makes the checks of Open and ClaimBlobDir, but changes and locks nothing.
+func CheckReopen(current, dir, blobDir string) error {
+	if dir != current && !isSame(dir, current) {
+		return fmt.Errorf("data-dir is now %s, but this node keeps its data in %s", dir, current)
+	}
+
+	if _, err := os.Stat(dir); err != nil {
+		return err
+	}
+	if err := disk.CheckClaim(dir, disk.DataMark); err != nil {
+		return err
+	}
+
+	plan, err := planBlobDir(dir, blobDir)
+	if err != nil {
+		return err
+	}
+	if plan.needsPairing {
+		return disk.CheckClaim(plan.path, disk.StoreMark, blobDirNames()...)
+	}
+
+	for _, path := range []string{dir, plan.path, filepath.Join(dir, lockFile), filepath.Join(plan.path, lockFile)} {
+		if err := disk.CheckPermission(path); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // keepOwners applies disk.KeepOwner to the data directory, and to the blob directory if that is a separate one.
