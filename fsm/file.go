@@ -29,6 +29,7 @@ type stateFile struct {
 	stopped atomic.Bool
 	fatal   sync.Once
 	check   *fileCheck
+	tracked *disk.TrackedFile
 
 	damage     atomic.Pointer[boltfile.DamagedError] // see MarkDamaged
 	dispute    atomic.Pointer[error]                 // see SetDispute
@@ -199,4 +200,24 @@ func (f *stateFile) replaceFile(db *bolt.DB) *bolt.DB {
 	old := f.db
 	f.db = db
 	return old
+}
+
+// CheckFileInPlace returns an error if the state file was deleted, replaced or made inaccessible while it was open.
+// Unlike Verify, it is cheap. Callers can test for fs.ErrPermission.
+func (s *State) CheckFileInPlace() error {
+	if s.Damage() != nil {
+		return nil // The repair replaces the file anyway.
+	}
+
+	if err := s.applier.tracked.Check(); err != nil {
+		return err
+	}
+
+	applied := s.AppliedIndex()
+	stored, err := query(s, func(tx *bolt.Tx) (uint64, error) { return readNumber(tx, keyApplied), nil })
+	if err == nil && stored < applied {
+		return fmt.Errorf("%s was overwritten with an older copy", s.applier.cfg.Path)
+	}
+
+	return nil
 }

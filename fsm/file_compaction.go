@@ -231,7 +231,7 @@ func (s *State) switchTo(ctx context.Context, replica *applier) (unused *bolt.DB
 		return replica.db, fmt.Errorf("the copy ends at log entry %d instead of %d", replica.applied, applied)
 	}
 
-	if err := os.Rename(replica.cfg.Path, s.applier.cfg.Path); err != nil {
+	if err := s.applier.tracked.ReplaceWith(replica.cfg.Path); err != nil {
 		return replica.db, err
 	}
 	old := s.applier.replaceFile(replica.db)

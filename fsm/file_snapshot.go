@@ -316,7 +316,7 @@ func (a *applier) renameSnapshot(path string, index uint64) error {
 			index, applied, ErrOverwritten)
 	}
 
-	return os.Rename(path, a.cfg.Path)
+	return a.tracked.ReplaceWith(path)
 }
 
 // discardSnapshot removes a snapshot that couldn't be installed, and returns the error to report to Raft.

@@ -278,3 +278,27 @@ func TestSnapshotsKeepOtherFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyForeignReplacementsOfTheFileAreReported(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "state.db"))
+	configure(s)
+
+	succeed(t, s.CompactOnline(t.Context()))
+	if err := s.CheckFileInPlace(); err != nil {
+		t.Errorf("CheckFileInPlace after a compaction = %v, want nil", err)
+	}
+
+	_, snapshot := snapshotOf(t, s)
+	succeed(t, install(s, snapshot))
+	if err := s.CheckFileInPlace(); err != nil {
+		t.Errorf("CheckFileInPlace after installing a snapshot = %v, want nil", err)
+	}
+
+	old, err := os.ReadFile(s.cfg.Path)
+	succeed(t, err)
+	must(t, s, SetSetting{Key: "k", Value: "v"})
+	succeed(t, os.WriteFile(s.cfg.Path, old, 0o600))
+	if err := s.CheckFileInPlace(); err == nil {
+		t.Error("CheckFileInPlace after overwriting the file with an older copy = nil, want an error")
+	}
+}

@@ -106,6 +106,7 @@ func Open(cfg Config) (*Machine, error) {
 		return nil, err
 	}
 
+	a.tracked = disk.Track(cfg.Path)
 	a.applied = applied
 	a.from = applied
 	a.removalsFrom = applied
