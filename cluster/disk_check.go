@@ -39,6 +39,24 @@ func IsNew(dir string) bool {
 	return err == nil && id.Phase == phaseNew
 }
 
+// CheckLogInPlace returns an error if the next start wouldn't find the Raft log that this node is writing.
+func (n *node) CheckLogInPlace() error { return n.raft.Log.CheckFilesInPlace() }
+
+// CheckIdentityFile returns an error if the next start wouldn't find this node's identity.
+func (n *node) CheckIdentityFile() error {
+	if !n.IsReady() {
+		return nil // A new node may not have written the file yet.
+	}
+
+	stored, err := loadIdentity(n.cfg.DataDir)
+	if err != nil || stored.ID != n.id {
+		return fmt.Errorf("%s is missing, unreadable, damaged or from another node",
+			filepath.Join(n.cfg.DataDir, identityFile))
+	}
+
+	return nil
+}
+
 // CheckFiles checks the identity file, the secret file and every Raft log entry of the stopped node in dir.
 func CheckFiles(dir string) FileReport {
 	var r FileReport

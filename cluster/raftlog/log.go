@@ -59,6 +59,8 @@ type Store struct {
 	once        sync.Once
 	skipMarker  atomic.Bool // set after a fatal error, and by the first Close
 	tailDeleted atomic.Bool // whether entries were deleted from the end of the log since the last append
+
+	trackedLog, trackedJournal *disk.TrackedFile
 }
 
 // Remove deletes the log at path and its journal. The log must not be open. It isn't an error if the files don't exist.
@@ -106,6 +108,8 @@ func Open(cfg Config) (*Store, error) {
 	}
 
 	s := &Store{journaled: journal, cfg: cfg}
+	s.trackedLog = disk.Track(cfg.Path)
+	s.trackedJournal = disk.Track(cfg.Path + JournalSuffix)
 	s.reportNew(journal.newest())
 
 	if cfg.Fatal != nil {
@@ -161,6 +165,11 @@ func (s *Store) Close() error {
 	}
 
 	return nil
+}
+
+// CheckFilesInPlace returns an error if the log or its journal was deleted, replaced or made inaccessible since Open.
+func (s *Store) CheckFilesInPlace() error {
+	return cmp.Or(s.trackedLog.Check(), s.trackedJournal.Check())
 }
 
 // bounds returns the indexes of the first and the last entry in the log. Both are 0 if the log is empty.

@@ -415,6 +415,34 @@ func (r *Rotator) AcceptsRevoked() bool {
 	return slices.ContainsFunc(r.Fingerprints(), state.hasDropped)
 }
 
+// CheckFile returns an error unless a restart with the secret file at path would keep this node's secrets. The file
+// needn't equal them: it is ahead during a rotation, and a read-only file keeps the revoked secrets.
+func (r *Rotator) CheckFile(path string) error {
+	inUse := r.inUse.Load()
+	state, _, _ := r.State()
+
+	secrets, err := transport.LoadSecrets(path)
+	if err != nil {
+		return err
+	}
+	if inUse != r.inUse.Load() {
+		return nil // A rotation has just rewritten the file.
+	}
+
+	stored := state.WithoutRevoked(secrets, false).Fingerprints()
+	isLost := func(wanted WantedSecret) bool {
+		isNeeded := slices.Contains(inUse.fingerprints, wanted.Fingerprint) && !wanted.hasExpired(time.Now())
+		return isNeeded && !slices.Contains(stored, wanted.Fingerprint)
+	}
+
+	signsWithKnown := len(stored) > 0 && slices.Contains(inUse.fingerprints, stored[0])
+	if !signsWithKnown || slices.ContainsFunc(state.Secrets, isLost) {
+		return fmt.Errorf("%s differs from the cluster secret in use", path)
+	}
+
+	return nil
+}
+
 // CheckJoin returns ErrRotating if a joining node lacks one of the cluster's secrets. fingerprints identifies the
 // secrets that the node has. The node could never get a missing secret later, because a secret is distributed only when
 // its rotation begins. self is true if the request comes from this node, to change its own address.

@@ -58,6 +58,10 @@ type WantedSecret struct {
 	Until int64 `json:"until,omitempty"`
 }
 
+func (w WantedSecret) hasExpired(now time.Time) bool {
+	return w.Until != 0 && w.Until <= now.UnixMilli()
+}
+
 // SatisfiedBy reports whether a node whose secrets have these fingerprints is up to date: it signs with the right
 // secret, and has none of the dropped ones. Additional secrets are allowed, because the secret of the next rotation is
 // distributed before the state mentions it.
@@ -176,7 +180,7 @@ func (s State) next(now time.Time) (State, bool) {
 
 // dropExpired moves the expired secrets from s.Secrets to s.Dropped, and reports whether there were any.
 func (s *State) dropExpired(now time.Time) (droppedAny bool) {
-	expired := func(secret WantedSecret) bool { return secret.Until != 0 && secret.Until <= now.UnixMilli() }
+	expired := func(secret WantedSecret) bool { return secret.hasExpired(now) }
 
 	for _, secret := range s.Secrets {
 		if expired(secret) {
