@@ -58,6 +58,12 @@ func (o Options) parseKeys() (keys, error) {
 	return k, nil
 }
 
+// CheckKeys returns the error with which Open would refuse the keys in o, without accessing a target.
+func (o Options) CheckKeys() error {
+	_, err := o.parseKeys()
+	return err
+}
+
 // encryptedTo returns the recipients that the target lists in its recipientsFile, or nil if it has no such file.
 func (t *Target) encryptedTo(ctx context.Context) ([]string, error) {
 	data, err := read(ctx, t, recipientsFile)

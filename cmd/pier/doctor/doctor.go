@@ -32,6 +32,8 @@ type Doctor struct {
 	DataSpace, BlobSpace *disk.Space
 	// KeepalivedSilence returns for how long keepalived hasn't checked the node.
 	KeepalivedSilence func() time.Duration
+	// NextConfig returns the settings of the next start, with an error if that start would refuse them.
+	NextConfig func(context.Context) (config.Config, error)
 }
 
 // Examine runs all checks that apply to this node and returns their findings, including those that found nothing wrong.
@@ -48,7 +50,6 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkCertificate(),
 		d.checkHostnames(),
 		d.checkClientCAs(),
-		d.checkSecret(),
 		d.checkLimits(),
 		d.checkLog(),
 		d.checkVoters(),
@@ -68,6 +69,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkKeepalived(),
 	}
 	findings = append(findings, d.checkFlags()...)
+	findings = append(findings, d.checkNextStart(ctx)...)
 
 	// A check that doesn't apply, or has nothing to report, returns the zero Finding.
 	return slices.DeleteFunc(findings, func(f client.Finding) bool { return f.Check == "" })

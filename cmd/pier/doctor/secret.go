@@ -3,8 +3,6 @@ package doctor
 import (
 	"bytes"
 	"cmp"
-	"errors"
-	"io/fs"
 	"time"
 
 	"pier/api/client"
@@ -15,24 +13,14 @@ import (
 // expires.
 const oldSecretWarning = 7 * 24 * time.Hour
 
-// checkSecret checks that the cluster secret file exists and isn't accessible to all users of the machine, and that
-// a replacement for this node would start with the same secret.
+// checkSecret checks that the cluster secret file isn't accessible to all users of the machine, and that a replacement
+// for this node would start with the same secret.
 func (d *Doctor) checkSecret() client.Finding {
 	const check = "secret"
 
 	path := d.Config.SecretFile()
 	mode, err := modeOf(path)
-
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return client.Problem(check,
-			client.Textf("the cluster secret file %s is missing; the node can't rejoin after a restart", path),
-			"copy the file from another node before you restart this one")
-	case err != nil:
-		return client.Problem(check,
-			client.Textf("can't read the cluster secret: %s", err),
-			"make the file readable for the user that runs pier")
-	case mode&0o007 != 0:
+	if err == nil && mode&0o007 != 0 {
 		return client.Problem(check,
 			client.Textf("every user of this machine can use the cluster secret: %s has mode %04o", path, mode),
 			client.Textf("chmod o= %s, and `pier cluster secret rotate` if another user may have read it", path))

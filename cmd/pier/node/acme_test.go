@@ -12,7 +12,7 @@ import (
 func TestACMEStoreRefusesStaleWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := startNode(t, func(*config.Config) {})
-		store := n.parts.certsConfig(nil).ACME.Records
+		store := n.parts.certsConfig(n.cfg.Access, nil).ACME.Records
 		if _, generation, err := store.Get("x"); generation != 0 || err != nil {
 			t.Errorf("Get before any Put = generation %d, %v, want generation 0", generation, err)
 		}
@@ -46,7 +46,7 @@ func TestACMEStoreReportsNonMembersAsGone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := startNode(t, func(*config.Config) {})
 		for node, want := range map[string]bool{"node " + n.ID(): false, "node another": true, "": false} {
-			if n.parts.certsConfig(nil).ACME.Records.Gone(node) != want {
+			if n.parts.certsConfig(n.cfg.Access, nil).ACME.Records.Gone(node) != want {
 				t.Errorf("Gone(%q) = %t, want %t", node, !want, want)
 			}
 		}

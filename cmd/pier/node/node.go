@@ -39,6 +39,8 @@ type Options struct {
 	Logger *slog.Logger
 	// LostLogLines returns how many log messages Logger has had to drop.
 	LostLogLines func() int64
+	// NextConfig loads the settings that the next start would use, for the doctor. By default, they never change.
+	NextConfig func() (config.Config, error)
 	// Resources says how much memory and how many open files the node may use. The limits for clients are derived from
 	// it, and the zero value selects the highest limits.
 	Resources limits.Resources
@@ -146,6 +148,9 @@ func New(ctx context.Context, cfg config.Config, opts Options) (*Node, error) {
 	opts.DeferCheckSize = cmp.Or(opts.DeferCheckSize, boltfile.LargeSize)
 	if opts.LostLogLines == nil {
 		opts.LostLogLines = func() int64 { return 0 }
+	}
+	if opts.NextConfig == nil {
+		opts.NextConfig = func() (config.Config, error) { return cfg, nil }
 	}
 	if opts.Clock == nil {
 		opts.Clock = time.Now

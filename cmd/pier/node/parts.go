@@ -223,9 +223,7 @@ func (p *parts) self() httpguard.Node {
 }
 
 // certsConfig returns the configuration of the TLS certificates for the client port.
-func (p *parts) certsConfig(secrets transport.Secrets) certs.Config {
-	settings := p.cfg.Access
-
+func (p *parts) certsConfig(settings config.Access, secrets transport.Secrets) certs.Config {
 	return certs.Config{
 		Mode:         settings.TLS,
 		CertFile:     settings.TLSCert,
@@ -266,6 +264,7 @@ func (p *parts) doctor() *doctor.Doctor {
 		LostLogLines: p.opts.LostLogLines,
 
 		KeepalivedSilence: p.keepalivedSilence,
+		NextConfig:        p.nextConfig,
 	}
 }
 

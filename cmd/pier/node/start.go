@@ -168,7 +168,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 // openAPI sets up the TLS certificates, the keys that sign tokens, and the HTTP API.
 func (p *parts) openAPI(n *Node, secrets transport.Secrets) error {
 	var err error
-	p.certs, err = certs.Open(p.certsConfig(secrets))
+	p.certs, err = certs.Open(p.certsConfig(p.cfg.Access, secrets))
 	if err != nil {
 		return err
 	}

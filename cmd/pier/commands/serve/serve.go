@@ -62,6 +62,7 @@ func runServe(cmd *cobra.Command, _ []string) error {
 			LostLogLines: lost,
 			Version:      cmd.Root().Version,
 			Resources:    limits.Available(),
+			NextConfig:   func() (config.Config, error) { return cfg.Reload(cmd.Flags(), os.Environ()) },
 		})
 	})
 }
