@@ -14,6 +14,8 @@ const (
 	bufferSize = 256 << 10
 	// heldSize replaces bufferSize on a link that is slow or frozen, so that writers don't have to wait for the clock.
 	heldSize = 64 << 20
+	// largePacket is the size above which Net.LoseLargePackets loses a write.
+	largePacket = 8 << 10
 )
 
 // segment is the data of one write, together with the time at which it becomes readable.
@@ -39,6 +41,8 @@ type stream struct {
 	abandoned time.Time
 	// broken is set after the connection has been reset.
 	broken bool
+	// clogged is set after a large write was lost. TCP delivers nothing that follows it.
+	clogged bool
 }
 
 // reset breaks the stream, and drops the data that is still in transit.
@@ -171,7 +175,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 
 // capacity returns how many unread bytes a stream can buffer under the current faults.
 func (n *Net) capacity(s *stream) int {
-	slow := n.faults.delay[s.link] > 0 || n.faults.distance[s.link] > 0
+	slow := n.faults.delay[s.link] > 0 || n.faults.distance[s.link] > 0 || n.faults.rate[s.link] > 0
 	if slow || n.faults.isFrozen(s.link) {
 		return heldSize
 	}
@@ -185,6 +189,10 @@ func (c *Conn) Write(p []byte) (int, error) {
 	defer c.net.mu.Unlock()
 
 	s := c.out
+	if c.net.faults.lossy[s.link] && len(p) > largePacket {
+		s.clogged = true
+	}
+
 	written := 0
 	for {
 		free := c.net.capacity(s) - s.unread
@@ -198,7 +206,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 			return written, c.failure("write", os.ErrDeadlineExceeded)
 		case s.broken || writeClosed || passed(s.abandoned) || fullForever:
 			return written, c.failure("write", os.NewSyscallError("write", syscall.EPIPE))
-		case len(p) == 0 || c.net.faults.cut[s.link]:
+		case len(p) == 0 || c.net.faults.cut[s.link] || s.clogged:
 			return len(p), nil
 		case free <= 0:
 			c.net.wait(&s.changed, nil, s.writeDeadline)
@@ -206,7 +214,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 		}
 
 		part := p[written:min(written+free, len(p))]
-		s.put(part, Latency+c.net.faults.distance[s.link], c.net.faults.delay[s.link])
+		s.put(part, Latency+c.net.faults.distance[s.link], c.net.faults.sendTime(s.link, len(part)))
 
 		written += len(part)
 		if written == len(p) {

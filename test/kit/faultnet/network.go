@@ -53,6 +53,8 @@ type faults struct {
 	cut, refused    map[link]bool
 	delay, distance map[link]time.Duration
 	blocked, frozen map[string]bool
+	lossy           map[link]bool
+	rate            map[link]int
 }
 
 func noFaults() faults {
@@ -61,6 +63,8 @@ func noFaults() faults {
 		refused:  map[link]bool{},
 		delay:    map[link]time.Duration{},
 		distance: map[link]time.Duration{},
+		lossy:    map[link]bool{},
+		rate:     map[link]int{},
 		blocked:  map[string]bool{},
 		frozen:   map[string]bool{},
 	}
@@ -72,6 +76,14 @@ func (f faults) isFrozen(l link) bool {
 		return false
 	}
 	return f.frozen[l.from] || f.frozen[l.to]
+}
+
+// sendTime returns how long a write of the given number of bytes occupies its connection.
+func (f faults) sendTime(l link, bytes int) time.Duration {
+	if f.rate[l] == 0 {
+		return f.delay[l]
+	}
+	return f.delay[l] + time.Duration(bytes)*time.Second/time.Duration(f.rate[l])
 }
 
 // Packet is a UDP packet that a node sent.
@@ -143,6 +155,23 @@ func (n *Net) BlockTCP(node string) {
 	})
 }
 
+// LoseLargePackets imitates a path whose MTU is smaller than two nodes assume. Handshakes and small messages pass, but
+// a TCP connection delivers nothing more in one direction once a write exceeds 8 KiB.
+func (n *Net) LoseLargePackets(a, b string) {
+	n.change(func() {
+		n.faults.lossy[link{a, b}] = true
+		n.faults.lossy[link{b, a}] = true
+	})
+}
+
+// Throttle limits each TCP connection between two nodes to the given number of bytes per second in each direction.
+func (n *Net) Throttle(a, b string, rate int) {
+	n.change(func() {
+		n.faults.rate[link{a, b}] = rate
+		n.faults.rate[link{b, a}] = rate
+	})
+}
+
 // DropPackets drops every UDP packet while drop is true. TCP isn't affected.
 func (n *Net) DropPackets(drop bool) { n.change(func() { n.dropPackets = drop }) }
 
@@ -187,7 +216,7 @@ func (n *Net) Thaw(node string) { n.change(func() { delete(n.faults.frozen, node
 // Heal removes all faults of links and nodes. It resets the connections that may have lost data.
 func (n *Net) Heal() {
 	n.change(func() {
-		n.reset(func(l link) bool { return n.faults.cut[l] || n.faults.cut[l.back()] })
+		n.reset(func(l link) bool { return n.faults.cut[l] || n.faults.cut[l.back()] || n.faults.lossy[l] })
 		n.faults = noFaults()
 	})
 }
