@@ -36,6 +36,7 @@ const (
 	diskIsSlow
 	linkIsBroken
 	cantWrite
+	logIsStalled
 )
 
 var reasonTexts = map[handoverReason]string{
@@ -43,6 +44,7 @@ var reasonTexts = map[handoverReason]string{
 	diskIsSlow:   "this node's disk is slow",
 	linkIsBroken: "this node and some voters can't reach each other",
 	cantWrite:    "this node's disk is full or hangs",
+	logIsStalled: "this node can't commit changes; check its network, including the MTU",
 }
 
 // pastHandover records that this node has handed leadership over by itself.
@@ -68,6 +70,7 @@ type handover struct {
 	members *membership
 
 	seemedNear time.Time // when distance last was no reason to hand over
+	nextTrial  time.Time // when a stalled leader may look for a successor again
 	hadLeader  bool      // whether this node has heard from a leader since it last hastened an election
 }
 
@@ -89,16 +92,29 @@ func (h *handover) run(ctx context.Context) error {
 			return
 		}
 
-		// The latest reports cost nothing, but an idle voter's view of its disk and its links may be out of date.
-		_, suspicion := h.compare(ctx, h.node.prober.lastReport)
-		if suspicion != isFarAway {
-			h.seemedNear = time.Now()
-		}
-		if !h.isUrgent(suspicion) {
+		if h.node.isStalled() && time.Now().After(h.nextTrial) {
+			h.replaceStalledLeader(ctx)
 			return
 		}
 
-		if successor, reason := h.compare(ctx, h.measure); h.isUrgent(reason) {
+		// The latest reports cost nothing, but an idle voter's view of its disk and its links may be out of date.
+		_, suspicion := h.node.newContest(ctx, h.node.prober.lastReport).decide()
+		if suspicion != isFarAway {
+			h.seemedNear = time.Now()
+		}
+
+		// A stall also upsets the probes, so it leaves the choice to the trial.
+		needsTrial := h.node.isStalled() && suspicion != cantWrite
+		if needsTrial || !h.isUrgent(suspicion) {
+			return
+		}
+
+		contest := h.node.newContest(ctx, h.measure)
+		successor, reason := contest.decide()
+
+		// A transfer to a voter that doesn't receive entries would block all changes. Mere speed isn't worth that risk.
+		isRisky := reason <= diskIsSlow && contest.reports[successor].LastIndex < contest.commitIndex
+		if h.isUrgent(reason) && !isRisky {
 			h.handOver(ctx, successor, reason)
 		}
 	})
@@ -161,22 +177,20 @@ func (h *handover) measure(ctx context.Context, id model.NodeID) (r report, err 
 	return r, err
 }
 
-// compare returns the voter that should lead instead of this node, and the reason. The ID is empty if there is none.
-func (h *handover) compare(ctx context.Context, ask reportFunc) (successor model.NodeID, reason handoverReason) {
+// newContest collects the voters' reports, which takes up to two seconds.
+func (n *node) newContest(ctx context.Context, ask reportFunc) contest {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
 
-	voters := votersOf(h.node.raft.Servers())
-	contest := contest{
-		leader:      h.node.id,
-		term:        h.node.raft.CurrentTerm(),
-		commitIndex: h.node.raft.CommitIndex(),
+	voters := votersOf(n.raft.Servers())
+	return contest{
+		leader:      n.id,
+		term:        n.raft.CurrentTerm(),
+		commitIndex: n.raft.CommitIndex(),
 		voters:      voters,
-		isDrained:   func(id model.NodeID) bool { return h.node.recordOf(id).Draining },
+		isDrained:   func(id model.NodeID) bool { return n.recordOf(id).Draining },
 		reports:     collectReports(ctx, voters, ask),
 	}
-
-	return contest.decide()
 }
 
 // handOver makes one attempt to pass leadership to the successor.
@@ -187,11 +201,14 @@ func (h *handover) handOver(ctx context.Context, successor model.NodeID, reason 
 	h.node.handedOver.Store(&pastHandover{reason: reason, time: time.Now()})
 
 	// An ordinary transfer first brings the successor up to date, but it needs Raft's main loop. If that loop is stuck on
-	// the disk, the successor already has all entries that it can get.
+	// the disk, or the log is stalled, the successor already has all entries that it can get.
 	var err error
-	if h.node.cfg.Disk.Load().Waiting >= stuckTime {
+	switch {
+	case h.node.cfg.Disk.Load().Waiting >= stuckTime:
 		err = h.node.peers.call(ctx, successor, "take-over", struct{}{}, nil)
-	} else {
+	case reason == logIsStalled:
+		err = h.node.yieldTo(ctx, successor)
+	default:
 		err = h.members.transferHere(ctx, successor)
 	}
 
@@ -213,8 +230,8 @@ type contest struct {
 	reports     map[model.NodeID]report // Voters that haven't responded have no entry.
 }
 
-// decide returns the best voter among those that would do clearly better than the leader, and the reason.
-func (c contest) decide() (successor model.NodeID, reason handoverReason) {
+// candidates returns the other voters that have responded, starting with the best.
+func (c contest) candidates() []model.NodeID {
 	candidates := slices.SortedFunc(maps.Keys(c.reports), func(a, b model.NodeID) int {
 		return cmp.Or(
 			cmp.Compare(c.reports[a].Traits.rank(), c.reports[b].Traits.rank()),
@@ -228,10 +245,15 @@ func (c contest) decide() (successor model.NodeID, reason handoverReason) {
 
 	// A leader that is waiting for its disk doesn't notice that it has been replaced.
 	if slices.ContainsFunc(candidates, func(id model.NodeID) bool { return c.reports[id].Leads }) {
-		return "", noReason
+		return nil
 	}
 
-	for _, id := range candidates {
+	return candidates
+}
+
+// decide returns the best voter among those that would do clearly better than the leader, and the reason.
+func (c contest) decide() (successor model.NodeID, reason handoverReason) {
+	for _, id := range c.candidates() {
 		reason := c.advantageOf(id)
 		if reason == cantWrite || reason > c.reports[id].HandedOver {
 			return id, reason

@@ -75,6 +75,10 @@ func (m *membership) transferHere(ctx context.Context, to model.NodeID) error {
 		return fmt.Errorf("%w: %s does not vote yet", ErrCantLead, to)
 	}
 
+	if m.node.isStalled() {
+		return m.transferStalled(ctx, to)
+	}
+
 	return m.node.raft.Transfer(ctx, &target, func() error { return m.checkCanLead(ctx, to) })
 }
 
@@ -103,6 +107,10 @@ func nonVoterCantLead(id model.NodeID) error {
 // transferToBest transfers leadership to the most suitable other voter. It leaves the choice to Raft, unless Raft might
 // pick a cache node or a node that is about to lose its vote.
 func (m *membership) transferToBest(ctx context.Context) error {
+	if m.node.isStalled() {
+		return m.transferStalled(ctx, "")
+	}
+
 	var candidates []model.NodeID
 	allSuitable := true
 	for _, n := range m.node.Nodes() {

@@ -45,7 +45,7 @@ type NodeStatus struct {
 	AppliedIndex uint64
 	Stats
 	Started time.Time
-	// stuck is true for a voter that doesn't accept new entries; see markStuckVoters.
+	// stuck is true for a voter that doesn't accept new entries (see markStuckVoters), and for a stalled leader.
 	stuck bool
 	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
 	NotVoting string
@@ -56,6 +56,8 @@ type NodeStatus struct {
 	// status.
 	Unreachable []Member
 	SlowDisk    bool
+	// LogStalled is true for a leader that has been unable to commit for so long that pushes fail.
+	LogStalled bool
 
 	waits   map[model.NodeID]string         // what the departures that this member coordinates are waiting for
 	answers bool                            // whether the member responded to the status request
@@ -94,6 +96,12 @@ type report struct {
 	HandedOver handoverReason `json:",omitempty"`
 	// RequestedTerm is the term of the last leader to which the node has handed over on an operator's request.
 	RequestedTerm uint64 `json:",omitempty"`
+	// LogStalled is true if the node leads, and has been unable to commit for proposeTimeout.
+	LogStalled bool `json:",omitempty"`
+	// RefusesEntries is true if the last append to the node's log has failed.
+	RefusesEntries bool `json:",omitempty"`
+	// TrialFailed is the outcome of statusRequest.Trial.
+	TrialFailed bool `json:",omitempty"`
 
 	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
 	// filled in only by the "figures" RPC.
@@ -133,15 +141,26 @@ func (r report) hasSlowDisk() bool {
 type statusRequest struct {
 	// Measure makes the node probe its disk and its peers before it responds.
 	Measure bool `json:",omitempty"`
+	// Trial makes the node run a trial before it responds, in which it sends Padding to its peers.
+	Trial   *trial `json:",omitempty"`
+	Padding string `json:",omitempty"`
+}
+
+func (n *node) serveStatus(ctx context.Context, _ model.NodeID, request statusRequest) (report, error) {
+	if request.Measure {
+		return n.measuredReport(ctx), nil
+	}
+
+	r := n.ownReport()
+	if request.Trial != nil {
+		r.TrialFailed = !n.runTrial(ctx, *request.Trial)
+	}
+
+	return r, nil
 }
 
 func (n *node) register(mux *http.ServeMux) {
-	handle(mux, "status", func(ctx context.Context, _ model.NodeID, request statusRequest) (report, error) {
-		if request.Measure {
-			return n.measuredReport(ctx), nil
-		}
-		return n.ownReport(), nil
-	})
+	handle(mux, "status", n.serveStatus)
 	handle(mux, "hangs", n.serveHangs)
 	handle(mux, "figures", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
 		return n.reportWithStats(ctx, n.id)
@@ -172,6 +191,9 @@ func (n *node) ownReport() report {
 		LostLeader:    n.hasLostLeader(),
 		HandedOver:    n.recentHandover(),
 		RequestedTerm: n.requestedTerm.Load(),
+
+		LogStalled:     n.raft.StalledFor() >= proposeTimeout,
+		RefusesEntries: n.raft.RefusesEntries(),
 	}
 
 	if err := n.rotator.Fault(); err != nil {
@@ -337,7 +359,7 @@ func (n *node) markStuckVoters(ctx context.Context, nodes []NodeStatus) {
 
 	newest := max(n.state.AppliedIndex(), newestApplied(nodes))
 	peerrpc.Each(nodes, func(i int, member NodeStatus) {
-		if !member.Votes || !member.fit || member.AppliedIndex == newest {
+		if !member.Votes || !member.fit || member.stuck || member.AppliedIndex == newest {
 			return
 		}
 
@@ -405,6 +427,8 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 	status.waits = r.Waits
 	status.links = r.Links
 	status.SlowDisk = r.hasSlowDisk()
+	status.LogStalled = r.LogStalled && member.Role == "leader"
+	status.stuck = status.LogStalled
 	status.AppliedIndex = r.AppliedIndex
 	status.Stats = r.Figures
 	status.Version = r.Version
@@ -427,6 +451,9 @@ func (s *Status) summarize() {
 
 	s.Outlook = s.now.outlook(free)
 	if !s.Quorum { // The cluster can be without a leader even though all nodes respond.
+		s.CanFail = -1
+	}
+	if _, isStalled := s.stalledLeader(); isStalled {
 		s.CanFail = -1
 	}
 	if !s.mayHaveBlobs() { // An empty registry lacks no replicas, even while a node is down.

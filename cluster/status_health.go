@@ -19,12 +19,7 @@ func (s Status) clusterProblems() []string {
 		return nil // A node whose state has halted can judge neither the quorum nor the replicas.
 	}
 
-	var problems []string
-	if !s.Quorum {
-		problems = append(problems, "no majority of the voters answers")
-	} else if s.CanFail < 0 {
-		problems = append(problems, "too few nodes can take part in a push")
-	}
+	problems := s.pushProblems()
 
 	voters, candidates := 0, 0
 	for _, n := range s.Nodes {
@@ -59,6 +54,33 @@ func (s Status) clusterProblems() []string {
 	}
 
 	return problems
+}
+
+// pushProblems says why pushes fail, if they do.
+func (s Status) pushProblems() []string {
+	leader, isStalled := s.stalledLeader()
+
+	switch {
+	case isStalled:
+		return []string{"the leader " + leader.label() + " can't commit changes, so pushes fail"}
+	case !s.Quorum:
+		return []string{"no majority of the voters answers"}
+	case s.CanFail < 0:
+		return []string{"too few nodes can take part in a push"}
+	}
+
+	return nil
+}
+
+// stalledLeader returns the leader if its log doesn't advance.
+func (s Status) stalledLeader() (NodeStatus, bool) {
+	for _, n := range s.Nodes {
+		if n.LogStalled {
+			return n, true
+		}
+	}
+
+	return NodeStatus{}, false
 }
 
 func (s Status) bucketProblems() []string {
@@ -146,7 +168,7 @@ func (n NodeStatus) fault() string {
 		return "is not ready to take part in the cluster yet"
 	case n.stuck && n.SlowDisk:
 		return "has a slow disk"
-	case n.stuck:
+	case n.stuck && !n.LogStalled:
 		return "does not keep up with the Raft log"
 	}
 

@@ -53,6 +53,7 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 		Role:         n.Role,
 		State:        n.State,
 		Draining:     n.Draining,
+		LogStalled:   n.LogStalled,
 		NotVoting:    n.NotVoting,
 		WaitingFor:   n.WaitingFor,
 		AppliedIndex: n.AppliedIndex,
@@ -90,7 +91,7 @@ func describeZones(s cluster.Status) []client.ZoneStatus {
 	for _, z := range s.Zones {
 		zone := client.ZoneStatus{
 			Name:          z.Name,
-			PushesSurvive: z.Pushes && s.Quorum,
+			PushesSurvive: z.Pushes && s.Quorum && s.CanFail >= 0,
 			PullsSurvive:  z.Pulls,
 			Limits:        z.Name == s.LimitingZone,
 		}

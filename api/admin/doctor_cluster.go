@@ -64,6 +64,9 @@ func checkQuorumInStatus(status client.Status) client.Finding {
 func checkPushes(status client.Status) []client.Finding {
 	voters, halted := 0, 0
 	for _, node := range status.Nodes {
+		if node.LogStalled {
+			return []client.Finding{stalledLogFinding(node)}
+		}
 		if node.Role == "nonvoter" {
 			continue
 		}
@@ -82,6 +85,12 @@ func checkPushes(status client.Status) []client.Finding {
 
 	return []client.Finding{client.Critical("pushes",
 		"pushes fail, because too few nodes can store them", "fix the problems of the individual nodes")}
+}
+
+func stalledLogFinding(leader client.NodeStatus) client.Finding {
+	return client.Critical("pushes",
+		client.Textf("pushes fail, because the leader %s can't commit changes", leader.Name),
+		"check the voters' disks, and that the network between them carries packets as large as their MTU")
 }
 
 // checkVersions warns if the nodes run different versions of Pier.

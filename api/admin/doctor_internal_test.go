@@ -80,3 +80,12 @@ func TestTwoVotersGetAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestDoctorNamesAStalledLeader(t *testing.T) {
+	status := client.Status{Quorum: true, Nodes: []client.NodeStatus{{Name: "n2", Role: "leader", LogStalled: true}}}
+
+	got := checkPushes(status)
+	if len(got) != 1 || !strings.Contains(got[0].Message, "n2") || !strings.Contains(got[0].Remedy, "MTU") {
+		t.Errorf("findings = %+v, want one that names n2 and the MTU", got)
+	}
+}

@@ -236,6 +236,8 @@ type NodeStatus struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	// DiskSlow is true if one of the node's disks is so slow that the other nodes avoid waiting for it.
 	DiskSlow bool `json:"disk_slow,omitempty"`
+	// LogStalled is true for a leader that has been unable to commit changes for ten seconds, so that pushes fail.
+	LogStalled bool `json:"log_stalled,omitempty"`
 }
 
 // InviteRequest describes an invite to create.

@@ -86,6 +86,8 @@
 //     TestRaftStillPanicsIfItsLogFails.
 //   - leader_handover.go: Raft keeps a leader that can't write to its disk. Needed until issue 503 is fixed. See
 //     TestLeaderWithHungDiskIsReplacedAndThenExits.
+//   - leader_stall.go: Raft keeps a leader whose heartbeats arrive although its entries don't. Needed until a leader
+//     steps down when it commits nothing. See TestStalledLeaderHandsOverOnce.
 //   - leader_handover.go (hastenElection): Raft's random timers delay an election by up to three timeouts. Needed until
 //     their spread is configurable. See TestElectionDoesNotWaitForRandomTimers.
 package raftnet

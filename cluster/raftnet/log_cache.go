@@ -2,6 +2,7 @@ package raftnet
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -19,6 +20,7 @@ const (
 // Raft's own cache limits only the number of entries, and a thousand entries can take 4 GiB.
 type logCache struct {
 	*raftlog.Store
+	refuses atomic.Bool // whether the last call of StoreLogs has failed
 
 	mu     sync.RWMutex
 	newest []*raft.Log // the cached entries, with consecutive indexes
@@ -57,7 +59,9 @@ func (c *logCache) StoreLog(entry *raft.Log) error { return c.StoreLogs([]*raft.
 
 // StoreLogs durably appends entries and adds them to the cache, from which it evicts the oldest entries as needed.
 func (c *logCache) StoreLogs(entries []*raft.Log) error {
-	if err := c.Store.StoreLogs(entries); err != nil {
+	err := c.Store.StoreLogs(entries)
+	c.refuses.Store(err != nil)
+	if err != nil {
 		return err
 	}
 

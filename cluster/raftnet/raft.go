@@ -87,6 +87,7 @@ type Raft struct {
 	cache    *logCache
 	size     logSizeTracker
 	written  lastIndex
+	progress progress
 	started  chan struct{} // closed when Start returns
 	ended    chan struct{} // closed when Raft has shut down and will complete no more futures
 	hung     atomic.Bool   // whether Shutdown timed out because the log's disk hangs

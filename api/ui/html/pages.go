@@ -423,9 +423,9 @@ func (c Cluster) Up() int {
 	return count
 }
 
-// HasFault reports whether any running node has a disk fault that prevents writes.
+// HasFault reports whether any running node has a disk fault or a stalled log that prevents writes.
 func (c Cluster) HasFault() bool {
-	return slices.ContainsFunc(c.Members(), func(n Node) bool { return n.Condition() == "fault" })
+	return slices.ContainsFunc(c.Members(), func(n Node) bool { return n.Condition() == "fault" || n.LogStalled })
 }
 
 // Width returns the width of the cluster diagram, in SVG units.

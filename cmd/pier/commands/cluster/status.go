@@ -141,6 +141,7 @@ func describeHealth(s client.Status) string {
 func printTolerance(w io.Writer, s client.Status) {
 	onlyCacheNodes := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.Capacity > 0 })
 	anyHalted := slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.StateHalted || n.StateDamaged })
+	isStalled := slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.LogStalled })
 	allAlive := !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State != "alive" })
 
 	switch {
@@ -157,6 +158,8 @@ func printTolerance(w io.Writer, s client.Status) {
 		return
 	case s.TakesPushes:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
+	case isStalled:
+		fmt.Fprintln(w, "pushes fail until the leader's changes reach a majority; run `pier doctor`")
 	case s.Quorum:
 		fmt.Fprintln(w, "pushes fail until more nodes run and can write to their disks")
 	case anyHalted:
