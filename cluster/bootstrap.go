@@ -116,6 +116,11 @@ func (b *bootstrap) becomeReady(ctx context.Context) error {
 		b.node.log.info("can't store the list of members", "", err)
 	}
 
+	// One brief attempt usually lets the restart probe pass as soon as this node is ready.
+	brief, cancel := context.WithTimeout(ctx, busyProbeInterval)
+	b.node.DialBack(brief)
+	cancel()
+
 	for {
 		changed := b.votes.changed.Wait()
 		if b.node.Voting() || b.node.identity.get().outdated() {

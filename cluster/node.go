@@ -46,6 +46,8 @@ type node struct {
 	handedOver    atomic.Pointer[pastHandover]
 	requestedTerm atomic.Uint64 // the term of the last leader to which this node handed over on an operator's request
 
+	dialConfirmed, dialRefuted atomic.Bool // the outcomes that DialBack has had since the start
+
 	joinFault atomic.Pointer[error] // why the last attempt to form or join a cluster failed
 	ready     chan struct{}         // closed when startup is complete; see Ready
 	leaving   atomic.Bool           // set once Leave asks the leader to remove this node

@@ -80,7 +80,7 @@ func (c *stateComparer) run(ctx context.Context) error {
 			return
 		}
 		if c.node.state.Halted() != nil {
-			c.lookForReadyPeer(ctx)
+			c.readyPeer.Store(c.node.FindReadyPeer(ctx))
 		}
 
 		if time.Since(c.stateAgreed()) < compareInterval {
@@ -124,13 +124,14 @@ func (c *Cluster) HasReadyPeer() bool {
 	return c.state.Damage() == nil && c.stateComparer.readyPeer.Load()
 }
 
-// lookForReadyPeer records the result of Status.HasReadyPeer, without counting the replicas.
-func (c *stateComparer) lookForReadyPeer(ctx context.Context) {
+// FindReadyPeer asks all members, and returns the result of Status.HasReadyPeer. It needs no quorum, and doesn't count
+// the replicas.
+func (n *node) FindReadyPeer(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 
-	status := Status{Nodes: c.node.statusOfMembers(ctx)}
-	c.readyPeer.Store(status.HasReadyPeer())
+	status := Status{Nodes: n.statusOfMembers(ctx)}
+	return status.HasReadyPeer()
 }
 
 // compare asks the voters for their checksums, and acts on the result. It returns nil if a majority agrees with this

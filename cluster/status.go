@@ -102,6 +102,8 @@ type report struct {
 	RefusesEntries bool `json:",omitempty"`
 	// TrialFailed is the outcome of statusRequest.Trial.
 	TrialFailed bool `json:",omitempty"`
+	// DialedBack is the outcome of statusRequest.DialBack. Version 0.5.0 leaves it out.
+	DialedBack *bool `json:",omitempty"`
 
 	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
 	// filled in only by the "figures" RPC.
@@ -141,17 +143,22 @@ func (r report) hasSlowDisk() bool {
 type statusRequest struct {
 	// Measure makes the node probe its disk and its peers before it responds.
 	Measure bool `json:",omitempty"`
+	// DialBack makes the node connect to the caller at this address, without a detour, before it responds.
+	DialBack string `json:",omitempty"`
 	// Trial makes the node run a trial before it responds, in which it sends Padding to its peers.
 	Trial   *trial `json:",omitempty"`
 	Padding string `json:",omitempty"`
 }
 
-func (n *node) serveStatus(ctx context.Context, _ model.NodeID, request statusRequest) (report, error) {
+func (n *node) serveStatus(ctx context.Context, from model.NodeID, request statusRequest) (report, error) {
 	if request.Measure {
 		return n.measuredReport(ctx), nil
 	}
 
 	r := n.ownReport()
+	if request.DialBack != "" {
+		r.DialedBack = new(n.answersAt(ctx, from, request.DialBack))
+	}
 	if request.Trial != nil {
 		r.TrialFailed = !n.runTrial(ctx, *request.Trial)
 	}

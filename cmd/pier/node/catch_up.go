@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -23,10 +24,17 @@ import (
 // Only such a node also waits for the other nodes, because the cluster may have lost a disk. A file records that the
 // node is behind, so that a restart changes nothing. Once it waits for nothing but a silent member, it stands in if no
 // other node is ready.
+//
+// A node that most peers can't dial hasn't caught up either, because a rollout would spread its fault. It stands in
+// only if no other node is ready.
 
 const (
 	// standInDelay is how long the other nodes must have been unable to spare this one before it stands in.
 	standInDelay = time.Minute
+
+	// undialableStandInDelay replaces standInDelay for a node that its peers can't dial. Clients have no ready node
+	// during this time, so it is just long enough for two rounds of followCatchUp.
+	undialableStandInDelay = 20 * time.Second
 
 	// usualCatchUp is how long a node that lacks no blobs waits before it asks how the others are doing. It keeps an
 	// ordinary restart from sending requests to every member.
@@ -81,17 +89,28 @@ func (p *parts) checkRestart() error {
 		return nil
 	}
 
-	if err := p.checkCaughtUp(); err != nil {
-		mayStandIn := !c.behind || errors.Is(err, cluster.ErrSilentMember)
-		if standsIn := mayStandIn && time.Since(c.spared) >= standInDelay; standsIn {
-			return nil
-		}
-		return err
+	catchUpErr := p.checkCaughtUp()
+	dialErr := p.cluster.CheckDialable()
+
+	err := cmp.Or(catchUpErr, dialErr)
+	if err == nil {
+		datadir.ClearBehind(p.cfg.DataDir)
+		c.done.Store(true)
+		return nil
 	}
 
-	datadir.ClearBehind(p.cfg.DataDir)
-	c.done.Store(true)
-	return nil
+	delay := standInDelay
+	if errors.Is(dialErr, cluster.ErrUndialable) {
+		err = dialErr // This is the likely cause of any other error.
+		delay = undialableStandInDelay
+	}
+
+	mayStandIn := !c.behind || catchUpErr == nil || errors.Is(catchUpErr, cluster.ErrSilentMember)
+	if standsIn := mayStandIn && time.Since(c.spared) >= delay; standsIn {
+		return nil
+	}
+
+	return err
 }
 
 // checkCaughtUp returns nil if this node has nothing more to wait for. The caller must hold p.catchUp.mu.
@@ -151,13 +170,29 @@ func (p *parts) followCatchUp(ctx context.Context) error {
 			nextLog = time.Now().Add(time.Minute)
 		}
 
+		p.consultAboutPort(ctx)
 		p.consultMembers(ctx)
 		return false
 	})
 }
 
-// consultMembers updates the fields of p.catchUp that depend on the cluster's status. Nothing else changes them while
-// the node runs, so it reads them without the lock.
+// consultAboutPort asks the peers to dial this node. If they can't, any ready peer keeps this node from standing in.
+// That needs no leader, because such a node may never hear from one.
+func (p *parts) consultAboutPort(ctx context.Context) {
+	p.cluster.DialBack(ctx)
+
+	isUndialable := errors.Is(p.cluster.CheckDialable(), cluster.ErrUndialable)
+	if !isUndialable || !p.cluster.FindReadyPeer(ctx) {
+		return
+	}
+
+	p.catchUp.mu.Lock()
+	defer p.catchUp.mu.Unlock()
+	p.catchUp.spared = time.Now()
+}
+
+// consultMembers updates the fields of p.catchUp that depend on the cluster's status. No other goroutine changes them
+// while the node runs, so it reads them without the lock.
 func (p *parts) consultMembers(ctx context.Context) {
 	c := &p.catchUp
 
@@ -180,7 +215,8 @@ func (p *parts) consultMembers(ctx context.Context) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	isSpared := status.OthersCaughtUp() || (c.behind && status.HasReadyPeer())
+	needsOnlyOnePeer := c.behind || p.cluster.CheckDialable() != nil
+	isSpared := status.OthersCaughtUp() || (needsOnlyOnePeer && status.HasReadyPeer())
 	if isSpared {
 		c.spared = time.Now()
 	}
