@@ -27,6 +27,9 @@ var bugs = []bug{
 	{"leader-ignores-broken-links", []edit{
 		{"cluster/leader_handover.go", "case c.cutOff(id) < c.cutOff(c.leader):", "case false:"},
 	}},
+	{"stalled-leader-stays", []edit{
+		{"cluster/leader_handover.go", "h.replaceStalledLeader(ctx)", ""},
+	}},
 	{"detour-hides-the-broken-link", []edit{
 		{"cluster/peer_probes.go", "link.Silent = true", ""},
 	}},

@@ -89,6 +89,35 @@ func injectPartialFailure(s *simulation) bool {
 	return true
 }
 
+// loseLargePackets makes the leader's links lose large packets, and gives it a manifest that it can't replicate. The
+// other nodes must soon accept pushes again.
+func loseLargePackets(s *simulation) bool {
+	if status := s.status(s.anyNode()); status.CanFail < 1 || status.PullsCanFail < 1 {
+		return false
+	}
+	s.waitForHandoverCooldown()
+
+	large := s.mustPush(newImage(s.newName("team/mtu"), "latest")).Padded(40 << 10)
+	s.heal()
+
+	sick := s.leader()
+	healthy := without(s.nodes, sick)
+	s.notef("%s loses large packets", sick)
+	for _, other := range healthy {
+		s.cluster.Net.LoseLargePackets(sick.Name, other.Name)
+	}
+
+	_ = s.push(sick, large) // The model allows either outcome.
+	s.sleep(adaptTime)
+
+	via := pick(s, filter(healthy, (*node).stores))
+	s.must("push while the former leader loses large packets",
+		s.pushWith(via, newImage(large.Repo, "later"), via.patient.Push))
+
+	s.heal()
+	return true
+}
+
 // blockVoter blocks the cluster port of a voter, which gossip doesn't notice. The cluster must treat the voter as dead,
 // and take it back afterwards.
 func blockVoter(s *simulation) bool {

@@ -138,6 +138,7 @@ var scenarios = []operation{
 
 	// The following scenarios are defined in gray_test.go.
 	{"gray-failure", 2, injectPartialFailure},
+	{"large-packets", 1, loseLargePackets},
 	{"blocked-voter", 1, blockVoter},
 	{"broken-link", 2, pushAcrossBrokenLink},
 

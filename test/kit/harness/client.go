@@ -48,6 +48,13 @@ func NewImage(repo, tag string, sizes ...int) Image {
 	}
 }
 
+// Padded returns a copy of the image whose manifest ends with the given number of spaces.
+func (img Image) Padded(spaces int) Image {
+	img.Manifest = fmt.Appendf(nil, "%s%*s", img.Manifest, spaces, "")
+	img.Digest = digest.FromBytes(img.Manifest)
+	return img
+}
+
 // NewMultiPlatformImage returns an index of two images, each of which has one random layer for each size in bytes.
 func NewMultiPlatformImage(repo, tag string, sizes ...int) Image {
 	img := Image{Repo: repo, Tag: tag, Blobs: map[digest.Digest][]byte{}, Platforms: map[digest.Digest][]byte{}}
