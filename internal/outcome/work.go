@@ -1,0 +1,61 @@
+package outcome
+
+import "strings"
+
+// Work names a kind of work, and is also the name of its check in `pier doctor`. Each kind is judged separately, so
+// that the successes of one can't hide the failures of another.
+type Work string
+
+// These kinds of work are requests, for Tracker.Request.
+const (
+	LayerPulls     Work = "layer-pulls"
+	ManifestPulls  Work = "manifest-pulls"
+	LayerPushes    Work = "layer-pushes"
+	ManifestPushes Work = "manifest-pushes"
+	Listings       Work = "listings"
+	Deletions      Work = "deletions"
+	Logins         Work = "logins"
+	Connections    Work = "connections"
+	// Admission is everything that precedes a request's handler, such as the wait for a turn.
+	Admission Work = "admission"
+
+	// Provider, Issuer and Upstream are the requests that depend on another service, which Work.With names.
+	Provider Work = "provider"
+	Issuer   Work = "issuer"
+	Upstream Work = "upstream"
+)
+
+// These kinds of work are background jobs, for Tracker.Job.
+const (
+	AuditLog     Work = "audit"
+	Cleanup      Work = "cleanup"
+	Compaction   Work = "compaction"
+	Eviction     Work = "eviction"
+	FileCleanup  Work = "file-cleanup"
+	FileDeletion Work = "file-deletion"
+	Finalization Work = "finalization"
+	Membership   Work = "member-changes"
+	PullRecords  Work = "pull-records"
+	Replication  Work = "replication"
+	Retention    Work = "retention"
+	Scrub        Work = "scrub"
+	Syncs        Work = "syncs"
+)
+
+// With returns the part of the work that depends on the named service. The name must come from the configuration, and
+// never from a request.
+func (w Work) With(service string) Work { return w + " " + Work(service) }
+
+// Split is the inverse of With. The service is empty for other work.
+func (w Work) Split() (kind Work, service string) {
+	name, service, _ := strings.Cut(string(w), " ")
+	return Work(name), service
+}
+
+// Subject is the content that a request is about. Subjects tell an outage from one broken image, so a failure with the
+// zero Subject never counts toward an outage.
+type Subject struct {
+	Repository string
+	// Reference is a tag, a digest, or any unique text for content whose digest isn't known yet.
+	Reference string
+}
