@@ -188,8 +188,12 @@ test-kubernetes: tool-helm3/helm ## run the chart in the test cluster KUBE_CONTE
 
 .PHONY: test-incidents
 test-incidents: ## cause incidents, and compare the alerts, the status, the doctor and the log; needs promtool
-	$(E2E_TEST) -timeout 15m ./test/e2e/incidents
+	$(E2E_TEST) -timeout 15m -skip OrdinaryDay ./test/e2e/incidents
 	$(E2E_TEST) -run Promtool ./test/repo/monitoring
+
+.PHONY: test-day
+test-day: ## check that a day of elections, restarts and careless clients raises no false alarm
+	$(E2E_TEST) -timeout 40m -run OrdinaryDay ./test/e2e/incidents
 
 .PHONY: test-ldap
 test-ldap: ## log in through Debian's slapd

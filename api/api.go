@@ -108,6 +108,7 @@ func New(
 	}
 
 	cfg.Access.Namespaces = func() httpguard.Namespaces { return m.Upstreams() }
+	cfg.Access.Outcomes = cfg.Outcomes
 	control := httpguard.New(cfg.Access, state, imgs.Log, cfg.Logger)
 	imgs.Scans.UseAuthors(control)
 	cfg.History = history.Load(cfg.HistoryFile, time.Now())
@@ -132,6 +133,7 @@ func New(
 		hostHint:  rate.Sometimes{Interval: time.Minute},
 	}
 	a.conns.shed = a.shedTransfer
+	a.conns.outcomes = cfg.Outcomes
 
 	a.metrics.registry.MustRegister(
 		poolCollector("connections", &a.conns.open),

@@ -14,6 +14,7 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/internal/limits"
+	"pier/internal/outcome"
 	"pier/internal/tlsbatch"
 )
 
@@ -59,6 +60,8 @@ const (
 
 // connections holds the limits for the connections of one or two listeners.
 type connections struct {
+	outcomes *outcome.Tracker // may be nil
+
 	open     limits.Pool   // has one permit for each open connection
 	headers  limits.Pool   // limits how many large headers are parsed at once; see fewBytes
 	overflow limits.Pool   // holds the connections that arrive while open is full; see overflow.go
@@ -127,6 +130,7 @@ type limitedListener struct {
 
 func (l *limitedListener) Accept() (net.Conn, error) {
 	raw, err := l.Listener.Accept()
+	l.limits.outcomes.Request(outcome.Connections, outcome.Subject{}, err)
 	if err != nil {
 		return nil, err
 	}

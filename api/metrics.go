@@ -77,6 +77,8 @@ type metrics struct {
 	scraped  chan struct{} // tells refreshFindings that the metrics have been read
 	status   statusCollector
 	history  *history.Recorder
+
+	upstreamFailures prometheus.Counter
 }
 
 func newMetrics(
@@ -102,6 +104,11 @@ func newMetrics(
 		m.results.WithLabelValues(result) // Prometheus misses the first increase of a series that doesn't start at zero.
 	}
 
+	m.upstreamFailures = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "pier_registry_upstream_failures_total",
+		Help: "Those failed requests that depended on an upstream. The alerts don't count them as an outage.",
+	})
+
 	m.seconds = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "pier_http_request_duration_seconds",
 		Help:    "Time from receiving a request's header to the end of the response.",
@@ -125,7 +132,7 @@ func newMetrics(
 	}
 
 	m.registry.MustRegister(
-		m.requests, m.results, m.seconds, m.bytes, m.open,
+		m.requests, m.results, m.upstreamFailures, m.seconds, m.bytes, m.open,
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		collectorFunc(m.status.collect),
@@ -147,9 +154,13 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 	m.bytes.WithLabelValues("in").Add(float64(info.Received()))
 	m.bytes.WithLabelValues("out").Add(float64(info.Sent()))
 
-	isPushOrPull := hasPathPrefix(r.URL.Path, registry.Prefix) || r.URL.Path == httpguard.TokenPath
-	if isPushOrPull && info.Route != request.RoutePeer {
-		m.results.WithLabelValues(resultOf(info)).Inc()
+	if isPushOrPull(r) && info.Route != request.RoutePeer {
+		result := resultOf(info)
+		m.results.WithLabelValues(result).Inc()
+
+		if result == "failed" && dependsOnUpstream(info) {
+			m.upstreamFailures.Inc()
+		}
 	}
 
 	if info.Route != "manifest" {
@@ -164,10 +175,17 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 	}
 }
 
+func isPushOrPull(r *http.Request) bool {
+	return hasPathPrefix(r.URL.Path, registry.Prefix) || r.URL.Path == httpguard.TokenPath
+}
+
 // resultOf says whether a completed request was served, was refused on purpose, or has failed.
 func resultOf(info *request.Info) string {
-	// A client that stops reading causes a fault too, so a response that began with a success never counts as failed.
 	switch {
+	case isAnyOf(info.Fault, intendedRefusals):
+		return "refused"
+	case info.Fault != nil: // The response may have begun with a success, and then been aborted.
+		return "failed"
 	case info.Status() < http.StatusBadRequest:
 		return "served"
 	case info.Status() >= http.StatusInternalServerError, info.Refusal != nil && info.Refusal.IsFault():

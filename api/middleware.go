@@ -72,14 +72,16 @@ func (a *API) recovered(info *request.Info, r *http.Request, reason any) {
 	a.cfg.Logger.Error("a handler panicked", "request", info.ID, "method", request.KnownMethod(r),
 		"path", apierr.OneLine(r.URL.Path), "panic", fmt.Sprint(reason), "stack", string(debug.Stack()))
 
+	info.Fault = fmt.Errorf("%w: %v", errPanicked, reason)
 	if !info.Answered() {
 		apierr.From(errPanicked).Write(info)
 	}
 }
 
-// finished records a completed request in the metrics and the logs.
+// finished records a completed request for the metrics, the doctor and the logs.
 func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duration) {
 	a.metrics.finished(info, r, elapsed)
+	a.recordOutcome(info, r)
 
 	if info.Fault != nil {
 		a.cfg.Logger.Warn("request failed", "request", info.ID, "method", request.KnownMethod(r),

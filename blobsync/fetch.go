@@ -302,19 +302,17 @@ func (f *fetcher) isRunning(d digest.Digest) bool {
 	return f.downloads[d] != nil
 }
 
-// receiving returns the set of blobs whose downloads are running and have received at least one byte.
-func (f *fetcher) receiving() map[digest.Digest]bool {
+// receiving returns how many bytes each of the running downloads has.
+func (f *fetcher) receiving() map[digest.Digest]int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	blobs := make(map[digest.Digest]bool)
+	sizes := make(map[digest.Digest]int64)
 	for d, download := range f.downloads {
-		if download.partial.Size() > 0 {
-			blobs[d] = true
-		}
+		sizes[d] = download.partial.Size()
 	}
 
-	return blobs
+	return sizes
 }
 
 // count returns the number of running downloads.

@@ -1,6 +1,7 @@
 package blobsync
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"pier/blobsync/placement"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/wait"
 )
 
@@ -28,6 +30,10 @@ const (
 
 	// displacedPause is the retry interval for a blob that another node keeps because this node had no space for it.
 	displacedPause = 15 * time.Minute
+
+	// A download stalls if, after a head start of stallDelay, it averages less than stallRate bytes per second.
+	stallDelay = 5 * time.Second
+	stallRate  = 64 << 10
 )
 
 // missingBlobs tracks the blobs that this node should hold but lacks, and downloads them in the background.
@@ -44,6 +50,7 @@ type missingBlobs struct {
 	all   map[digest.Digest]*pending
 	queue queue // the missing blobs that are neither being downloaded nor waiting for a retry
 
+	failing    int // how many blobs have pending.failing set
 	untried    int // how many blobs in the queue are waiting for their first attempt
 	queueLimit int // the limit for untried; only tests change it
 }
@@ -197,6 +204,7 @@ func (m *missingBlobs) pop() *pending {
 // popLocked takes the first blob from the queue, which must not be empty. The caller must hold m.mu.
 func (m *missingBlobs) popLocked() *pending {
 	p := heap.Pop(&m.queue).(*pending)
+	p.started = cmp.Or(p.started, time.Now())
 	if !p.isUntried() {
 		return p
 	}
@@ -243,11 +251,14 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 	_, statErr := m.store.Stat(blob.Digest)
 	if resolved || (arrived && statErr == nil) {
 		delete(m.all, p.blob.Digest)
+		m.record(p, nil)
 		return true
 	}
 
 	p.refused = disk.IsRefused(err)
 	p.displaced = displaced
+	m.record(p, err)
+
 	if displaced {
 		m.retryAfter(p, displacedPause)
 		return true
@@ -255,6 +266,25 @@ func (m *missingBlobs) fetch(ctx context.Context, p *pending) bool {
 
 	m.backOff(ctx, p, err)
 	return false
+}
+
+// record notes the result of a download. Replication fails for as long as any download does, because each one stands
+// for a missing replica. The caller must hold m.mu.
+func (m *missingBlobs) record(p *pending, err error) {
+	if p.failing {
+		m.failing--
+	}
+
+	// A lost blob isn't a fault of replication, and Sync.Lost reports it if an image needs it.
+	p.failing = err != nil && !p.displaced && p.lostSince.IsZero()
+
+	switch {
+	case p.failing:
+		m.failing++
+		m.cfg.Outcomes.Job(outcome.Replication, err)
+	case m.failing == 0:
+		m.cfg.Outcomes.Job(outcome.Replication, nil)
+	}
 }
 
 // downloadOrRestore downloads a blob. If that fails, it tries to restore the blob from quarantine.
@@ -422,7 +452,7 @@ func (m *missingBlobs) count(stats *Stats) {
 			stats.OldestMissing = max(stats.OldestMissing, time.Since(p.since))
 		}
 
-		if !p.isArriving() && !p.refused && !p.displaced && p.lostSince.IsZero() {
+		if p.isOverdue() {
 			stats.Overdue = true
 		}
 	}
@@ -474,11 +504,33 @@ func (m *missingBlobs) fetchable() int {
 
 	count := 0
 	for d, p := range m.all {
-		keepsFailing := p.backoff > 4*minBackoff && !running[d]
+		keepsFailing := p.backoff > 4*minBackoff && running[d] == 0
 		if !keepsFailing && !p.displaced && !p.isArriving() {
 			count++
 		}
 	}
 
 	return count
+}
+
+// stalls reports whether the download of an overdue blob gets nowhere. Blobs that are only waiting for their turn don't
+// count, so a node that is working through a long backlog doesn't stall.
+func (m *missingBlobs) stalls() bool {
+	received := m.fetches.receiving()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for d, p := range m.all {
+		if !p.isOverdue() || p.started.IsZero() {
+			continue
+		}
+
+		expected := stallRate * (time.Since(p.started) - stallDelay).Seconds()
+		if float64(received[d]) < expected {
+			return true
+		}
+	}
+
+	return false
 }

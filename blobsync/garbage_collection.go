@@ -11,6 +11,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/model"
+	"pier/internal/outcome"
 )
 
 const (
@@ -92,6 +93,8 @@ func (c *collector) run(ctx context.Context) {
 
 		lastCollection = time.Now()
 		freed, err := c.collect(ctx, AllFiles)
+		c.cfg.Outcomes.Job(outcome.FileCleanup, err)
+
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("can't remove the files of deleted images now", "err", err)
 		}

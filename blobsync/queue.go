@@ -13,6 +13,8 @@ type pending struct {
 	number uint64    // a sequence number, in the order in which blobs were found to be missing
 	since  time.Time // when the blob began to count as missing
 
+	started time.Time     // when the first download began
+	failing bool          // whether the last download has failed, and the blob is still needed here
 	backoff time.Duration // how long to wait after the next failed download
 	due     time.Time     // when to retry the download, or zero before the first attempt
 	retry   *time.Timer   // puts the blob back in the queue when the retry is due
@@ -36,6 +38,11 @@ type pending struct {
 // isArriving reports whether the blob was uploaded so recently that it is normal for this node not to have it yet.
 func (p *pending) isArriving() bool {
 	return !p.displaced && time.Since(p.since) <= model.UploadGrace
+}
+
+// isOverdue reports whether the blob is neither a new upload, nor known to be lost, nor refused by this disk.
+func (p *pending) isOverdue() bool {
+	return !p.isArriving() && !p.refused && !p.displaced && p.lostSince.IsZero()
 }
 
 // isUntried reports whether the blob has yet to get a download of its own.

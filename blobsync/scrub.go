@@ -1,6 +1,7 @@
 package blobsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"pier/blobsync/store"
+	"pier/internal/outcome"
 	"pier/internal/wait"
 )
 
@@ -31,7 +33,9 @@ type scrubber struct {
 	files   atomic.Int64              // the number of files read since this node started
 	damaged atomic.Int64              // the number of faults found since this node started
 	checked atomic.Pointer[time.Time] // when the last requested scrub without failures ended
-	failed  bool                      // whether the current scrub has failed to check or repair something
+
+	// failures holds what each directory's latest scrub has failed to check or repair.
+	failures [store.Folders]error
 }
 
 // run scrubs until ctx ends. It begins by finishing a requested scrub that a restart has interrupted.
@@ -74,7 +78,6 @@ func (c *scrubber) finishPass(ctx context.Context, progress store.ScrubProgress)
 	}
 	defer save()
 
-	c.failed = progress.Failed
 	c.folder.Store(int64(progress.Next))
 
 	everyMinute := rate.Sometimes{Interval: time.Minute}
@@ -86,7 +89,7 @@ func (c *scrubber) finishPass(ctx context.Context, progress store.ScrubProgress)
 			return
 		}
 
-		progress.Failed = c.failed
+		progress.Failed = progress.Failed || c.failures[progress.Next] != nil
 		progress.Next++
 	}
 
@@ -100,47 +103,55 @@ func (c *scrubber) finishPass(ctx context.Context, progress store.ScrubProgress)
 // scrubNextFolder verifies the blobs in the next directory. Before the first directory, it also checks the state.
 func (c *scrubber) scrubNextFolder(ctx context.Context) {
 	folder := int(c.folder.Load() % store.Folders)
+
+	var failure error
 	if folder == 0 {
-		c.scrubState(ctx)
+		failure = c.scrubState(ctx)
 	}
 
 	err := c.s.store.WalkFolder(ctx, folder, func(d digest.Digest, _ int64) error {
-		c.scrubBlob(ctx, d)
+		failure = cmp.Or(c.scrubBlob(ctx, d), failure)
 		return nil
 	})
-	if err != nil && ctx.Err() == nil {
-		c.failed = true
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
 		c.s.cfg.Logger.Error("can't check all blobs in a directory for damage", "err", err)
 	}
 
+	c.failures[folder] = cmp.Or(err, failure)
+	c.s.cfg.Outcomes.Job(outcome.Scrub, cmp.Or(c.failures[:]...))
 	c.folder.Store(int64(folder) + 1)
 }
 
 // scrubState checks and repairs this node's copy of the replicated state.
-func (c *scrubber) scrubState(ctx context.Context) {
+func (c *scrubber) scrubState(ctx context.Context) error {
 	faults, err := c.s.cfg.CheckState(ctx)
 	c.damaged.Add(faults)
 
 	if err != nil && ctx.Err() == nil {
-		c.failed = true
 		c.s.cfg.Logger.Error("the state has not passed its check", "err", err)
 	}
+	return err
 }
 
-// scrubBlob verifies one blob, no faster than scrubRate.
-func (c *scrubber) scrubBlob(ctx context.Context, d digest.Digest) {
+// scrubBlob verifies one blob, no faster than scrubRate. Finding damage isn't a failure, because it starts a repair.
+func (c *scrubber) scrubBlob(ctx context.Context, d digest.Digest) error {
 	err := c.s.store.ScrubThrough(d, &scrubPace{ctx: ctx, due: time.Now()})
 	if errors.Is(err, store.ErrUnknown) || ctx.Err() != nil {
-		return
+		return nil
 	}
 	c.files.Add(1)
 
 	if isDamaged(err) {
 		c.damaged.Add(1)
-	} else if err != nil {
-		c.failed = true
+		return nil
+	}
+	if err != nil {
 		c.s.cfg.Logger.Error("can't check a blob's file", "digest", d, "err", err)
 	}
+	return err
 }
 
 // scrubPace is a writer that takes as long as scrubRate demands. Its writes fail once ctx has ended.

@@ -21,6 +21,7 @@ import (
 	"pier/internal/cache"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerstats"
 )
 
@@ -162,6 +163,9 @@ type Config struct {
 	// that disk too. Both fields default to the store's disk.
 	StateDisk  *disk.Disk
 	StateSpace *disk.Space
+
+	// Outcomes receives the results of the background work. It may be nil.
+	Outcomes *outcome.Tracker
 
 	Logger *slog.Logger
 }
@@ -378,6 +382,12 @@ func (f *fetcher) needsPartial(d digest.Digest, mayHold bool) bool {
 
 	return mayHold && !alreadyStored
 }
+
+// CheckReads returns the error of a blob's file that this node can't read, or nil. It takes at most half a second.
+func (s *Sync) CheckReads() error { return s.store.CheckReads() }
+
+// FetchStalls reports whether this node has been trying to download an overdue blob, and is getting nowhere.
+func (s *Sync) FetchStalls() bool { return s.missing.stalls() }
 
 // PeerStats returns the record of how the other nodes perform.
 func (s *Sync) PeerStats() *peerstats.Table { return s.cfg.PeerStats }

@@ -15,6 +15,7 @@ import (
 	"pier/cluster/transport"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerstats"
 )
 
@@ -143,6 +144,10 @@ type Stats struct {
 	Fetching bool `json:",omitempty"`
 	// Overdue is true if the node lacks blobs that it may still get, even if their downloads keep failing.
 	Overdue bool `json:",omitempty"`
+	// FetchStalls is true if the download of an overdue blob keeps failing, or crawls.
+	FetchStalls bool `json:",omitempty"`
+	// ReadsFail is true if the node can't read some of the blob files on its disk.
+	ReadsFail bool `json:",omitempty"`
 	// CatchingUp is true until the node has caught up after its start. Version 0.3.0 doesn't report it.
 	CatchingUp bool `json:",omitempty"`
 
@@ -251,6 +256,8 @@ type Config struct {
 	Fatal func(error)
 	// MakeRoom is called to free up space when a write fails on a full disk; see raftlog.Config.
 	MakeRoom func(wait bool) bool
+	// Outcomes receives the results of the background work. It may be nil.
+	Outcomes *outcome.Tracker
 	Logger   *slog.Logger
 
 	// beforeLogWrite lets tests simulate a disk that hangs or fails; see raftlog.Config.BeforeWrite.

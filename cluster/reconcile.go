@@ -10,6 +10,7 @@ import (
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerrpc"
 	"pier/internal/wait"
 )
@@ -39,6 +40,7 @@ func (r *reconciler) run(ctx context.Context) error {
 
 		if !r.node.raft.Leading() {
 			r.since = nil
+			r.node.cfg.Outcomes.Job(outcome.Membership, nil)
 			return
 		}
 		if r.node.state.WaitsForSpace() || !r.node.state.Checked() {
@@ -56,13 +58,14 @@ func (r *reconciler) run(ctx context.Context) error {
 func (r *reconciler) step(ctx context.Context) {
 	if former := r.members.formerMembers(); len(former) > 0 {
 		err := r.node.records.Forget(ctx, former[0])
-		r.logAction("forget", former[0], err)
+		r.recordAction("forget", former[0], err)
 		return
 	}
 
 	members, configIndex := r.observeMembers(ctx)
 	next, ok := decide(members, r.node.cfg.MaxVoters, voterDelay, r.node.cfg.RepairDelay)
 	if !ok {
+		r.node.cfg.Outcomes.Job(outcome.Membership, nil)
 		return
 	}
 
@@ -83,10 +86,12 @@ func (r *reconciler) step(ctx context.Context) {
 		})
 	}
 
-	r.logAction(next.kind, next.id, err)
+	r.recordAction(next.kind, next.id, err)
 }
 
-func (r *reconciler) logAction(action string, id model.NodeID, err error) {
+func (r *reconciler) recordAction(action string, id model.NodeID, err error) {
+	r.node.cfg.Outcomes.Job(outcome.Membership, err)
+
 	if err != nil {
 		r.node.cfg.Logger.Info("can't change a member now", "action", action, "peer", id, "err", err)
 		return

@@ -8,6 +8,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/boltfile"
+	"pier/internal/outcome"
+	"pier/internal/wait"
 )
 
 const (
@@ -49,9 +51,10 @@ func (s *State) freeBytes() int64 {
 
 // Compactor compacts the state file whenever deletions have left much of it unused.
 type Compactor struct {
-	state   *State
-	logger  *slog.Logger
-	minSize int64
+	state    *State
+	logger   *slog.Logger
+	outcomes *outcome.Tracker
+	minSize  int64
 
 	usage   fileUsage   // the last estimate
 	version fileVersion // the version of the file that usage describes
@@ -61,19 +64,21 @@ type Compactor struct {
 // fileVersion changes whenever the state file does.
 type fileVersion struct{ applied, installs, compactions uint64 }
 
-// NewCompactor returns a Compactor for a state. Call Run to start it.
-func NewCompactor(state *State, logger *slog.Logger) *Compactor {
-	return &Compactor{state: state, logger: logger, minSize: minCompactionSize}
+// NewCompactor returns a Compactor for a state. outcomes may be nil. Call Run to start it.
+func NewCompactor(state *State, logger *slog.Logger, outcomes *outcome.Tracker) *Compactor {
+	return &Compactor{state: state, logger: logger, outcomes: outcomes, minSize: minCompactionSize}
 }
 
 // Run watches the state file until ctx is canceled. It logs and retries failed compactions, and always returns nil.
 func (c *Compactor) Run(ctx context.Context) error {
 	var backoff time.Duration
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(max(compactorInterval, backoff)):
+	var retryAt time.Time
+
+	for wait.Sleep(ctx, compactorInterval) == nil {
+		// An operator's compaction counts too, and may succeed during the backoff.
+		c.outcomes.Job(outcome.Compaction, c.state.CompactionStats().Err)
+		if time.Now().Before(retryAt) {
+			continue
 		}
 
 		err := c.compactIfDue(ctx)
@@ -83,8 +88,11 @@ func (c *Compactor) Run(ctx context.Context) error {
 		}
 
 		backoff = min(max(2*backoff, minCompactionBackoff), maxCompactionBackoff)
+		retryAt = time.Now().Add(backoff)
 		c.logger.Warn("can't compact the state file", "err", err, "retry", backoff)
 	}
+
+	return nil
 }
 
 func (c *Compactor) compactIfDue(ctx context.Context) error {

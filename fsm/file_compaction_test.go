@@ -126,7 +126,7 @@ func TestAbandonedCompactionChangesNothing(t *testing.T) {
 func TestCompactorRunsOnceAfterDeletions(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		s := open(t, filepath.Join(t.TempDir(), "state.db"))
-		compactor := NewCompactor(s.State, slog.New(slog.DiscardHandler))
+		compactor := NewCompactor(s.State, slog.New(slog.DiscardHandler), nil)
 		compactor.minSize = 0
 
 		const keys, valueSize = 4000, 200

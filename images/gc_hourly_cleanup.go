@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/outcome"
 	"pier/internal/wait"
 )
 
@@ -30,6 +32,7 @@ type collector struct {
 	audit  func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
 	logger *slog.Logger
 
+	outcomes   *outcome.Tracker
 	hourLength time.Duration // see Config.Hour
 
 	// Only the goroutine of run uses the following fields.
@@ -48,14 +51,10 @@ func (c *collector) run(ctx context.Context) {
 	wait.Every(ctx, c.hourLength/minutesPerHour, func() {
 		minute++
 		if c.leases.pulls.urgent.Swap(false) || minute%minutesPerPullReport == 0 {
-			if err := c.leases.ReportPulls(ctx); err != nil {
-				c.logFailure(ctx, "can't record which images were pulled", err)
-			}
+			c.record(ctx, outcome.PullRecords, "can't record which images were pulled", c.leases.ReportPulls(ctx))
 		}
 
-		if err := c.collect(ctx); err != nil {
-			c.logFailure(ctx, "can't remove deleted images from the state", err)
-		}
+		c.record(ctx, outcome.Cleanup, "can't remove deleted images from the state", c.collect(ctx))
 	})
 }
 
@@ -66,6 +65,7 @@ func (c *collector) collect(ctx context.Context) error {
 	err := c.observeHour()
 	if !c.log.Leading() {
 		c.givenUp = nil
+		c.outcomes.Job(outcome.Retention, nil)
 		return nil
 	}
 	if err != nil {
@@ -138,9 +138,13 @@ func (c *collector) startHour(ctx context.Context) error {
 		return err
 	}
 
-	if err := c.applyRetention(ctx, Step{}, new(RetentionResult)); err != nil {
+	var result RetentionResult
+	err := c.applyRetention(ctx, Step{}, &result)
+	if err != nil {
 		c.logFailure(ctx, "can't apply the retention policies", err)
 	}
+
+	c.outcomes.Job(outcome.Retention, cmp.Or(err, result.lastFailure))
 	return nil
 }
 
@@ -156,6 +160,14 @@ func (c *collector) observeHour() error {
 		c.hourStart = time.Now()
 	}
 	return nil
+}
+
+// record passes the result of a job on to `pier doctor`, and logs message if the job has failed.
+func (c *collector) record(ctx context.Context, job outcome.Work, message string, err error) {
+	c.outcomes.Job(job, err)
+	if err != nil {
+		c.logFailure(ctx, message, err)
+	}
 }
 
 // logFailure logs a warning about work that will be retried, unless the node is shutting down.

@@ -17,6 +17,7 @@ import (
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/outcome"
 )
 
 const (
@@ -35,7 +36,8 @@ const (
 	changeCost = 128 << 10
 )
 
-// Config holds the dependencies of Images. All fields except RequestPulls, AuditRetention and Hour are required.
+// Config holds the dependencies of Images. All fields except RequestPulls, AuditRetention, Hour and Outcomes are
+// required.
 type Config struct {
 	ID    model.NodeID // the ID of this node
 	State *fsm.State
@@ -49,8 +51,10 @@ type Config struct {
 	AuditRetention func(repo string, tags []string)
 	// Hour is the length of a cluster hour, and defaults to an hour. Tests shorten it so that leases expire sooner. The
 	// intervals for sweeps and for recording pulls shrink in proportion.
-	Hour   time.Duration
-	Logger *slog.Logger
+	Hour time.Duration
+	// Outcomes receives the results of the background work. It may be nil.
+	Outcomes *outcome.Tracker
+	Logger   *slog.Logger
 }
 
 // Images groups the services through which a node reads and changes the cluster's images. It is safe for concurrent
@@ -169,6 +173,7 @@ func New(cfg Config) *Images {
 			audit:  cfg.AuditRetention,
 			logger: cfg.Logger,
 
+			outcomes:   cfg.Outcomes,
 			hourLength: hour,
 		},
 	}

@@ -25,6 +25,8 @@ type RetentionResult struct {
 	Failed int
 	// Resume is the repository with which the next step begins, or empty if the run is complete.
 	Resume string
+
+	lastFailure error // the error of the last repository that Failed counts
 }
 
 // applyRetention deletes the tags that retention policies don't keep. A failure in one repository is logged, and
@@ -97,6 +99,7 @@ func (c *collector) applyRetentionToBatch(
 		}
 		if err != nil && !IsUnknown(err) {
 			total.Failed++
+			total.lastFailure = fmt.Errorf("repository %s: %w", repo, err)
 			c.logFailure(ctx, "can't apply the retention policy of a repository", err, "repository", repo)
 		}
 	}

@@ -136,7 +136,7 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 
 	if summary.IsPending() && !summary.Truncated {
 		reason := fmt.Sprintf("the attachment %s can't be read right now; try again", refusal.nameOf(summary.Pending[0]))
-		return &model.UnavailableError{Reason: reason}
+		return &model.UnavailableError{Reason: reason, Err: report.ErrPending}
 	}
 	if len(refusal.Findings) > 0 {
 		return refusal

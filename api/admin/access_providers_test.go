@@ -170,8 +170,8 @@ func TestUnreachableProviderAffectsOnlyItsUsers(t *testing.T) {
 			f.Want(f.DoOn(n, "GET", "/v2/a/tags/list", nil, f.As("alice")), 404, apierr.NameUnknown)
 			f.Want(f.DoOn(n, "GET", "/v2/a/tags/list", nil, "Authorization: Bearer "+token), 404, apierr.NameUnknown)
 			f.Want(f.DoOn(n, "GET", "/v2/", nil, apitest.BasicOf("alice", "wrong")), 401, apierr.Unauthorized)
-			if got := f.Doctor()[n.Config.Name+" provider corp"]; got != client.LevelWarning {
-				t.Errorf("the doctor reports the level %q for the provider on %s, want a warning", got, n.Config.Name)
+			if got := f.Doctor()[n.Config.Name+" provider corp"]; got != client.LevelProblem {
+				t.Errorf("the doctor reports the level %q for the provider on %s, want a problem", got, n.Config.Name)
 			}
 		}
 	})

@@ -50,6 +50,8 @@ type Options struct {
 	Exposure func() string
 	// Doctor runs the checks of `pier doctor` that concern only this node.
 	Doctor func(ctx context.Context) []client.Finding
+	// WithoutChecks turns off the doctor's checks of this node, so that tests can see what its failing work shows.
+	WithoutChecks bool
 	// SharedSettings returns this node's values of the settings that must be the same on all nodes, keyed by name.
 	SharedSettings func() map[string]string
 	// TrustSettings returns the settings that decide whom this node trusts, keyed by name. They include no secrets.
@@ -125,6 +127,7 @@ func New(
 			access:    control,
 			cluster:   cluster,
 			checkSelf: o.Doctor,
+			noChecks:  o.WithoutChecks,
 			shared:    o.SharedSettings,
 			upstreams: upstreams,
 			signers:   signers,
@@ -133,6 +136,7 @@ func New(
 			buckets:   buckets,
 			overview:  o.Overview,
 			remote:    new(atomic.Pointer[remoteFindings]),
+			own:       new(atomic.Pointer[[]client.Finding]),
 			latest:    new(atomic.Pointer[[]client.Finding]),
 		},
 		access: control,

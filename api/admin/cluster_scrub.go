@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/bucket"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerrpc"
 )
 
@@ -78,6 +79,13 @@ func (s scrub) own(start *client.ScrubRequest) client.Scrub {
 		Damaged: progress.Damaged,
 		Missing: s.blobs.Stats().Missing,
 	}
+
+	for _, failure := range s.node.Outcomes.Failures() {
+		if failure.Work == outcome.Scrub {
+			result.Failure = describeError(failure.Err)
+		}
+	}
+
 	if s.bucket.Mode() == model.NoBucket {
 		return result
 	}

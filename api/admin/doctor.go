@@ -28,8 +28,12 @@ const (
 )
 
 // remoteInterval is how often the background checks log in to upstreams and identity providers. If a stored password is
-// out of date, more frequent attempts could get the account locked.
-const remoteInterval = 15 * time.Minute
+// out of date, more frequent attempts could get the account locked. A problem is checked again after problemInterval,
+// because the status shows it until then.
+const (
+	remoteInterval  = 15 * time.Minute
+	problemInterval = 5 * time.Minute
+)
 
 // remoteFindings caches the most recent findings about upstreams and identity providers.
 type remoteFindings struct {
@@ -50,15 +54,17 @@ type Doctor struct {
 	buckets   Buckets
 	overview  *overview.Overview
 	checkSelf func(context.Context) []client.Finding
+	noChecks  bool                     // see Options.WithoutChecks
 	shared    func() map[string]string // see Options.SharedSettings
 	remote    *atomic.Pointer[remoteFindings]
 	latest    *atomic.Pointer[[]client.Finding] // the result of the last call of Unattended
+	own       *atomic.Pointer[[]client.Finding] // the problems that the last call of diagnose has found
 
 	// The following fields are only ever set on a copy of the Doctor.
 
 	// unattended is true if the checks run in the background, rather than for a user.
 	unattended bool
-	// brief omits the checks that can only warn, and that contact other services or read all scan reports.
+	// brief omits the checks that contact other services or read all scan reports.
 	brief bool
 }
 
@@ -68,6 +74,7 @@ func (d Doctor) routes() []route {
 		callRoute(client.GetStatus, d.status),
 		peerRoute("/doctor", d.diagnoseForPeer),
 		peerRoute("/doctor/latest", d.latestForPeer),
+		peerRoute("/doctor/work", d.failingWorkForPeer),
 	}
 }
 
@@ -87,24 +94,39 @@ type diagnosis struct {
 
 // diagnose runs the checks that concern only this node.
 func (d Doctor) diagnose(ctx context.Context) diagnosis {
-	ofBucket := make(chan []client.Finding, 1)
-	go func() { ofBucket <- d.buckets.checkNode(ctx, !d.unattended) }()
+	if d.noChecks {
+		return diagnosis{Now: d.access.Now(), Findings: d.failingWork()}
+	}
+
+	var ofBucket, ofCluster []client.Finding
+	var checks sync.WaitGroup
+	checks.Go(func() { ofBucket = d.buckets.checkNode(ctx, !d.unattended) })
+	checks.Go(func() { ofCluster = d.checkClusterCauses(ctx) })
 
 	remote := d.checkRemote(ctx)
-	findings := slices.Concat(d.checkSelf(ctx), remote, <-ofBucket)
+	own := d.checkSelf(ctx)
+	checks.Wait()
+
+	findings := d.addFailingWork(slices.Concat(own, remote, ofBucket), ofCluster)
+	d.own.Store(new(attributeTo(d.node.Name, problemsBeyondStatus(findings))))
+
 	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared()}
 }
 
 // checkRemote checks that this node can reach the upstreams and identity providers. Background checks reuse the
-// previous findings for remoteInterval.
+// previous findings for a while, and brief ones only follow up on a problem.
 func (d Doctor) checkRemote(ctx context.Context) []client.Finding {
-	if d.brief {
+	cached := cmp.Or(d.remote.Load(), new(remoteFindings))
+	hasProblem := slices.ContainsFunc(cached.found, func(f client.Finding) bool { return f.Level == client.LevelProblem })
+	if d.brief && !hasProblem {
 		return nil
 	}
 
-	cached := d.remote.Load()
-	isFresh := cached != nil && time.Since(cached.at) < remoteInterval
-	if d.unattended && isFresh {
+	maxAge := remoteInterval
+	if hasProblem {
+		maxAge = problemInterval
+	}
+	if d.unattended && time.Since(cached.at) < maxAge {
 		return cached.found
 	}
 

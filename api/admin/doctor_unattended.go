@@ -10,9 +10,10 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/internal/model"
+	"pier/internal/peerrpc"
 )
 
-// latestTimeout is how long the status waits for the leader's latest findings.
+// latestTimeout is how long the status waits for the latest findings of other nodes.
 const latestTimeout = time.Second
 
 // coveredByStatus lists the checks whose problems the cluster's status reports by itself. An older finding of such a
@@ -26,7 +27,7 @@ var coveredByStatus = []string{
 type Coverage struct {
 	// Cluster adds the other nodes and the cluster-wide checks to the checks of this node.
 	Cluster bool
-	// AllWarnings adds the checks that can only warn, and that contact other services or read all scan reports.
+	// AllWarnings adds the checks that contact other services or read all scan reports.
 	AllWarnings bool
 }
 
@@ -78,29 +79,54 @@ func (d Doctor) status(ctx context.Context, s *httpguard.Session, _ client.None)
 	return WithFindings(status, s, d.Recent(ctx, status)), nil
 }
 
-// Recent returns this node's latest findings, followed by the problems that the leader has found elsewhere. It runs no
-// checks. If the leader doesn't respond, or runs version 0.4.0, the result has only this node's findings.
+// Recent returns the results of the background checks, and the work that is failing on any node now. It runs no
+// checks, and leaves out the nodes that don't respond within a second.
 func (d Doctor) Recent(ctx context.Context, status client.Status) []client.Finding {
+	ctx, cancel := context.WithTimeout(ctx, latestTimeout)
+	defer cancel()
+
+	checked := make(chan []client.Finding, 1)
+	go func() { checked <- d.latestWithLeader(ctx, status) }()
+
+	failing := make([][]client.Finding, len(status.Nodes))
+	peerrpc.Each(status.Nodes, func(i int, node client.NodeStatus) {
+		if id := model.NodeID(node.ID); id != d.node.ID && node.State == "alive" {
+			_ = d.node.RPC().Call(ctx, id, "/doctor/work", nil, &failing[i]) // Version 0.5.0 doesn't track its work.
+		}
+	})
+
+	ofChecks := slices.DeleteFunc(slices.Clone(<-checked), client.Finding.IsFailingWork)
+	return appendNew(ofChecks, append(d.failingWork(), slices.Concat(failing...)...))
+}
+
+// latestWithLeader returns this node's latest findings, followed by the problems that the leader has found elsewhere.
+func (d Doctor) latestWithLeader(ctx context.Context, status client.Status) []client.Finding {
 	own := d.Latest()
 	leader := model.NodeID(status.Leader)
 	if !status.Quorum || leader == "" || leader == d.node.ID {
 		return own
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, latestTimeout)
-	defer cancel()
-
 	var ofLeader []client.Finding
 	if err := d.node.RPC().Call(ctx, leader, "/doctor/latest", nil, &ofLeader); err != nil {
 		return own
 	}
 
-	isKnown := func(problem client.Finding) bool {
-		return slices.ContainsFunc(own, func(f client.Finding) bool {
-			return f.Node == problem.Node && f.Check == problem.Check && f.Level == problem.Level
+	return appendNew(own, ofLeader)
+}
+
+// appendNew returns a copy of known, followed by those of more that don't repeat a node's check at the same level.
+func appendNew(known, more []client.Finding) []client.Finding {
+	all := slices.Clone(known)
+	for _, finding := range more {
+		isKnown := slices.ContainsFunc(known, func(f client.Finding) bool {
+			return f.Node == finding.Node && f.Check == finding.Check && f.Level == finding.Level
 		})
+		if !isKnown && !slices.Contains(all, finding) {
+			all = append(all, finding)
+		}
 	}
-	return slices.Concat(own, slices.DeleteFunc(ofLeader, isKnown))
+	return all
 }
 
 // WithFindings adds the problems among findings that the status doesn't show by itself. A caller who may not run
@@ -109,6 +135,7 @@ func WithFindings(status client.Status, s *httpguard.Session, findings []client.
 	// The status names a misplaced address too, but its other fields don't show that clients fail without one.
 	problems := slices.Concat(problemsBeyondStatus(findings), checkVirtualIPs(status))
 	status.HasCriticalFinding = slices.ContainsFunc(problems, func(f client.Finding) bool { return f.Critical })
+	status.Outage = status.ShowsOutage()
 
 	if s.MayMonitor() {
 		status.Findings = problemsBeyondStatus(findings)
@@ -120,7 +147,8 @@ func WithFindings(status client.Status, s *httpguard.Session, findings []client.
 func problemsBeyondStatus(findings []client.Finding) []client.Finding {
 	var problems []client.Finding
 	for _, finding := range findings {
-		if finding.Level == client.LevelProblem && !slices.Contains(coveredByStatus, finding.Check) {
+		isCovered := slices.Contains(coveredByStatus, finding.Check) && !finding.IsFailingWork()
+		if finding.Level == client.LevelProblem && !isCovered {
 			problems = append(problems, finding)
 		}
 	}

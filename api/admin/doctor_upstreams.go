@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
+	"pier/internal/outcome"
 )
 
 const (
@@ -58,7 +59,7 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, activi
 		failure = activity.Contact.Failure
 	}
 
-	check := "upstream " + u.Name
+	check := string(outcome.Upstream.With(u.Name))
 	if failure == "" && len(activity.Failing) > 0 {
 		first := activity.Failing[0]
 		return client.Warning(check,

@@ -7,8 +7,14 @@ import (
 	"pier/images/webhook"
 )
 
-// webhookGracePeriod is how long a webhook may keep failing, or hold back events while paused, before doctor warns.
-const webhookGracePeriod = 15 * time.Minute
+const (
+	// webhookGracePeriod is how long a team's webhook may keep failing, or any webhook may hold back events while paused,
+	// before doctor warns.
+	webhookGracePeriod = 15 * time.Minute
+	// webhookProblemDelay is how long an administrator's webhook may keep failing before that is a problem. A team's
+	// webhook never is one, because a team must affect nothing outside its namespace.
+	webhookProblemDelay = time.Minute
+)
 
 // check reports for each webhook whether its events are being delivered.
 func (ws webhooks) check() []client.Finding {
@@ -31,6 +37,11 @@ func webhookFinding(w webhook.Status) client.Finding {
 	check := "webhook " + w.Name
 	isFailing := !w.Paused && w.Failure != ""
 
+	failure := client.Textf("the webhook %s has been failing since %s: %s",
+		w.Name, w.FailsSince.UTC().Format(time.RFC3339), w.Failure)
+	remedy := client.Textf("events stay queued in the meantime; "+
+		"check the receiver, then run `pier webhook test %s`", w.Name)
+
 	switch {
 	case w.Suspended != nil:
 		return client.Warning(check,
@@ -45,11 +56,10 @@ func webhookFinding(w webhook.Status) client.Finding {
 		return client.Warning(check,
 			client.Textf("the webhook %s is paused, and has undelivered events", w.Name),
 			client.Textf("run `pier webhook resume %s` to deliver the events", w.Name))
+	case isFailing && w.Namespace == "" && time.Since(w.FailsSince) > webhookProblemDelay:
+		return client.Problem(check, failure, remedy)
 	case isFailing && time.Since(w.FailsSince) > webhookGracePeriod:
-		return client.Warning(check,
-			client.Textf("the webhook %s fails: %s", w.Name, w.Failure),
-			client.Textf("events stay queued in the meantime; "+
-				"check the receiver, then run `pier webhook test %s`", w.Name))
+		return client.Warning(check, failure, remedy)
 	case w.Lost+w.Skipped > 0:
 		return client.Warning(check,
 			client.Textf("the webhook %s has skipped %d rejected events, and lost %d", w.Name, w.Skipped, w.Lost),

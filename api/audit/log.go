@@ -17,6 +17,8 @@ import (
 
 	"pier/api/client"
 	"pier/api/request"
+	"pier/internal/disk"
+	"pier/internal/outcome"
 )
 
 const (
@@ -41,6 +43,9 @@ type Config struct {
 	Space  func(n int64) error // returns an error if the disk has no space for n more bytes
 	Max    int64               // the maximum size of the file, in bytes
 	Logger *slog.Logger
+
+	// Outcomes receives the results of the background work. It may be nil.
+	Outcomes *outcome.Tracker
 }
 
 // Log is the audit log of one node. It is safe for concurrent use.
@@ -239,7 +244,10 @@ func (l *Log) Run(ctx context.Context) error {
 // write gives a line the next sequence number, and appends it to the file.
 func (l *Log) write(line client.AuditLine) {
 	line.Seq = l.last.Load() + 1
-	if err := l.file.append(line); err != nil {
+	err := l.file.append(line)
+	l.cfg.Outcomes.Job(outcome.AuditLog, disk.Wrap(err))
+
+	if err != nil {
 		l.dropped.Add(1)
 		l.faults.Do(func() { l.cfg.Logger.Error("can't write the audit log; its lines are dropped", "err", err) })
 		return

@@ -30,7 +30,7 @@ func TestStatusJSONKeepsItsFieldsAndOrder(t *testing.T) {
 			BlobsMissing: 4, Bytes: 5, DiskFree: 6, Version: "v", Started: started,
 		}},
 	})
-	const want = `{"cluster_id":"c","name":"n","leader":"l","term":1,"quorum":true,"healthy":true,` +
+	const want = `{"cluster_id":"c","name":"n","leader":"l","term":1,"quorum":true,"healthy":true,"outage":false,` +
 		`"takes_pushes":false,"can_fail":0,"lacks_layers":false,"pulls_can_fail":0,"replicas":0,"write_quorum":0,` +
 		`"room":0,"under_replicated":false,"replicas_unknown":false,"nodes":[` +
 		`{"id":"i","name":"n","api":"a","cluster":"c","role":"leader","state":"alive","applied_index":2,"blobs":3,` +

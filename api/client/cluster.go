@@ -23,6 +23,9 @@ type Status struct {
 	Quorum bool `json:"quorum"`
 	// Healthy is true if the nodes and their replicas are fully operational. Otherwise, `problems` gives the reasons.
 	Healthy bool `json:"healthy"`
+	// Outage is true if pushes or pulls fail for any reason, such as an expired certificate. It can be true while
+	// `healthy` is, so monitoring should read both fields.
+	Outage bool `json:"outage"`
 	// TakesPushes is true if the cluster can currently accept pushes.
 	TakesPushes bool `json:"takes_pushes"`
 	// CanFail is the number of additional nodes that can fail without interrupting pushes.
@@ -71,6 +74,9 @@ type Status struct {
 	// Nodes lists the cluster's members, sorted by zone and name.
 	Nodes []NodeStatus `json:"nodes"`
 }
+
+// ShowsOutage derives Outage from the fields that version 0.5.0 also sends.
+func (s Status) ShowsOutage() bool { return !s.TakesPushes || s.LacksLayers || s.HasCriticalFinding }
 
 // PendingUpgrade describes an upgrade that hasn't been finalized yet.
 type PendingUpgrade struct {

@@ -3,6 +3,7 @@ package client
 import (
 	"fmt"
 	"slices"
+	"time"
 )
 
 // These are the severity levels of a Finding. A warning may need attention later, while a problem needs it now.
@@ -22,6 +23,9 @@ type Finding struct {
 	Level string `json:"level"`
 	// Critical is true for a problem that makes valid pushes or pulls fail, or that has lost data.
 	Critical bool `json:"critical,omitempty"`
+	// FailingSince is when the work that `check` names began to fail. Only the findings about a node's failing work
+	// have this field.
+	FailingSince time.Time `json:"failing_since,omitzero"`
 	// Message describes what the check found, in English.
 	Message string `json:"message"`
 	// Remedy tells the administrator how to fix a warning or a problem.
@@ -32,6 +36,9 @@ type Finding struct {
 	// RemedyText is `remedy` split into a format and values. It is omitted in the same cases as `message_text`.
 	RemedyText *Text `json:"remedy_text,omitempty"`
 }
+
+// IsFailingWork reports whether the finding is about work that keeps failing, rather than the result of a check.
+func (f Finding) IsFailingWork() bool { return !f.FailingSince.IsZero() }
 
 // Fine returns a Finding with LevelOK, which reports that the named check passed.
 func Fine(check, message string) Finding {

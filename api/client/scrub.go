@@ -16,6 +16,8 @@ type Scrub struct {
 	Damaged int64 `json:"damaged"`
 	// Missing is the number of blobs that the node still has to fetch from other nodes.
 	Missing int64 `json:"missing"`
+	// Failure explains why the node couldn't check or repair everything.
+	Failure string `json:"failure,omitempty"`
 	// Error explains why the node's progress couldn't be retrieved.
 	Error string `json:"error,omitempty"`
 	// Bucket describes the node's latest check of the bucket. It is absent if the registry has no bucket.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
@@ -112,8 +113,10 @@ func wrapSendError(err error) error {
 		return nil
 	}
 
+	// With sendfile, the network write also returns the errors of the disk.
 	netErr, ok := errors.AsType[*net.OpError](err)
-	if ok && netErr.Op != "read" && netErr.Op != "dial" {
+	isWrite := ok && netErr.Op != "read" && netErr.Op != "dial"
+	if isWrite && !errors.Is(err, syscall.EIO) {
 		return fmt.Errorf("%w: %w", apierr.ErrClientGone, err)
 	}
 

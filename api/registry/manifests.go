@@ -138,6 +138,10 @@ func (h *manifests) put(w http.ResponseWriter, r *http.Request, rt route, s *htt
 	if disk.IsRefused(err) || errors.Is(err, images.ErrBehind) {
 		err = h.relayManifest(w, r, rt, s, push.Body, err)
 	}
+	if err != nil {
+		// The same tag can name many images in turn, and one image can have many tags.
+		s.Request.Attempt.Subject.Reference = digest.FromBytes(push.Body).String()
+	}
 
 	s.Request.Object.Repeated = previous != "" && w.Header().Get(headerDigest) == previous.String()
 	return err

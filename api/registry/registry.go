@@ -163,6 +163,8 @@ func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	session.Scanning = r.Header.Get(model.HeaderScan) != ""
+	info.Attempt = attemptOf(r, rt, info.ID)
+
 	err = h.dispatch(w, r, rt, session, target)
 	if _, isReadOnly := errors.AsType[*mirror.ReadOnlyError](err); isReadOnly {
 		w.Header().Set("Allow", "GET, HEAD")
@@ -269,6 +271,8 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	if h.isElsewhere(rt) {
 		return blobsync.ErrUploadUnknown
 	}
+
+	info.Attempt = attemptOf(r, rt, info.ID)
 
 	// An upload needs no identity. The relaying node repeats its commit if the permissions have changed.
 	if target.needs == httpguard.Pull || rt.kind == kindManifest {

@@ -21,7 +21,7 @@ import (
 func (h *base) resolve(
 	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session,
 ) (images.Resolved, error) {
-	mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo)
+	mirrored := h.mirrorFor(rt, s)
 	if mirrored == nil {
 		caller := s.Who()
 		caller.Inspecting = r.Header.Get(model.HeaderInspect) != ""
@@ -57,7 +57,7 @@ type blobOpener func(
 
 // findBlob looks up the route's blob, and returns it together with the function that opens it.
 func (h *base) findBlob(r *http.Request, rt route, s *httpguard.Session) (model.Blob, blobOpener, error) {
-	if mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo); mirrored != nil {
+	if mirrored := h.mirrorFor(rt, s); mirrored != nil {
 		blob, err := mirrored.Stat(r.Context(), s.Who(), rt.digest)
 		return blob, mirrored.Open, err
 	}
@@ -96,7 +96,7 @@ func (h *base) listRemote(r *http.Request, rt route, s *httpguard.Session) remot
 		return remoteList{}
 	}
 
-	mirrored := h.mirror.RepositoryFor(s.Who(), rt.repo)
+	mirrored := h.mirrorFor(rt, s)
 	if mirrored == nil || s.Stale != nil {
 		return remoteList{}
 	}

@@ -64,6 +64,8 @@ type Info struct {
 
 	// Object tells the audit log what the request reads or changes.
 	Object Object
+	// Attempt tells `pier doctor` which work has succeeded or failed with this request.
+	Attempt Attempt
 	// Advice holds the steps that a change leaves to do, for the web UI to show after a form.
 	Advice []string
 	// Phases says what the request has waited for.
@@ -173,7 +175,8 @@ func (info *Info) RecordError(r *http.Request, err error) *apierr.Error {
 	response := apierr.From(err)
 
 	// A disconnecting client makes handlers fail in many ways, and none of them should count as a server error.
-	if response.IsFault() && r.Context().Err() != nil {
+	isClientGone := r.Context().Err() != nil || info.writeFailed
+	if response.IsFault() && isClientGone {
 		response = apierr.From(apierr.ErrClientGone)
 	}
 	if response.IsFault() {

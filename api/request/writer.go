@@ -34,6 +34,8 @@ type writer struct {
 	status     int           // the status code, or 0 until the response has begun
 	sent       int64         // the number of body bytes sent
 	piece      int64         // the size of the next piece of a file; 0 means firstPiece
+
+	writeFailed bool // the client has hung up, or has stopped reading
 }
 
 // SetIdle sets the idle timeout of the response, which is how long the client may take to receive each piece of it.
@@ -80,6 +82,7 @@ func (w *writer) Write(p []byte) (int, error) {
 
 		sent += n
 		if err != nil {
+			w.writeFailed = true
 			return sent, err
 		}
 	}

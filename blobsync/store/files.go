@@ -15,6 +15,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
 	"pier/internal/disk"
@@ -34,6 +35,10 @@ type files struct {
 
 	// verified caches the checksums of recently verified files. A file that is moved loses its entry.
 	verified *lru.Cache[digest.Digest, *pieceChecksums]
+
+	// unreadable holds the errors of the files that have recently failed to be read; see CheckReads.
+	unreadable *lru.Cache[digest.Digest, error]
+	readCheck  singleflight.Group
 
 	blobs atomic.Int64 // the number of files in blobs/
 	bytes atomic.Int64 // the total size of the files in blobs/

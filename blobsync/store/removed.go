@@ -20,9 +20,9 @@ func (r Removed) Purge() error {
 }
 
 // expire removes files that have been in removed/ for removedTTL.
-func (r Removed) expire() {
+func (r Removed) expire() error {
 	limit := timestamp(time.Now().Add(-removedTTL))
-	_ = r.trim(func(name string) bool { return name < limit })
+	return r.trim(func(name string) bool { return name < limit })
 }
 
 // trim deletes files in removed/, oldest first, until shouldDelete returns false for a file's name. The space is freed

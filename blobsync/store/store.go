@@ -16,6 +16,7 @@ import (
 	// These imports register the two digest algorithms that the registry accepts.
 	_ "crypto/sha256"
 	_ "crypto/sha512"
+	"pier/internal/outcome"
 )
 
 // These are the errors of the store that callers can test for with errors.Is.
@@ -42,6 +43,9 @@ type Config struct {
 
 	// UploadTTL is how long an upload may be idle before it is removed. The default is 24 hours.
 	UploadTTL time.Duration
+
+	// Outcomes receives the results of the background work. It may be nil.
+	Outcomes *outcome.Tracker
 
 	Logger *slog.Logger
 }
@@ -106,7 +110,12 @@ func newStore(cfg Config) (*Store, error) {
 		return nil, err
 	}
 
-	base := &files{cfg: cfg, verified: verified, fsync: disk.Sync, largeSize: defaultLargeSize}
+	unreadable, err := lru.New[digest.Digest, error](readSamples)
+	if err != nil {
+		return nil, err
+	}
+
+	base := &files{cfg: cfg, verified: verified, unreadable: unreadable, fsync: disk.Sync, largeSize: defaultLargeSize}
 	base.cache = &Cache{s: base}
 
 	s := &Store{
@@ -148,7 +157,7 @@ func (s *Store) Run(ctx context.Context) error {
 			s.syncAll()
 		case <-cleanupTicks:
 			s.Uploads.expire(s.cfg.UploadTTL)
-			s.Removed.expire()
+			s.cfg.Outcomes.Job(outcome.FileDeletion, s.Removed.expire())
 		}
 	}
 }

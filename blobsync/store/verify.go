@@ -155,6 +155,7 @@ func (s *verifier) openFile(d digest.Digest) (*os.File, error) {
 		s.cfg.Logger.Error("a blob's file can't be opened; moving it to quarantine", "digest", d, "err", err)
 		return nil, s.moveToQuarantine(d)
 	case err != nil:
+		s.noteRead(d, err)
 		return nil, fmt.Errorf("open %s: %w", d, err)
 	}
 
@@ -198,6 +199,7 @@ func (s *verifier) hashFile(d digest.Digest, observer io.Writer) error {
 	h, err := hashAll(d.Algorithm(), io.TeeReader(f, observer))
 	unreadable := errors.Is(err, syscall.EIO)
 	if err != nil && !unreadable {
+		s.noteRead(d, err)
 		return fmt.Errorf("read %s: %w", d, err)
 	}
 

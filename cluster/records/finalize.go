@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/wait"
 )
 
@@ -19,9 +20,11 @@ const rollbackHours = 7*24 + 1
 // the leader, runs until ctx is canceled, and always returns nil.
 func (r Records) FinalizeWhenDue(ctx context.Context) error {
 	wait.Every(ctx, time.Minute, func() {
+		var err error
 		if r.Log.Leading() {
-			_ = r.advanceUpgrade(ctx) // After a failure, the status still shows the pending step.
+			err = r.advanceUpgrade(ctx)
 		}
+		r.Outcomes.Job(outcome.Finalization, err)
 	})
 
 	return nil

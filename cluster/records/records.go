@@ -11,6 +11,7 @@ import (
 	"pier/cluster/rotation"
 	"pier/fsm"
 	"pier/internal/model"
+	"pier/internal/outcome"
 )
 
 // Log commits commands to the replicated log. It is implemented by propose.Proposer.
@@ -33,6 +34,8 @@ type Records struct {
 	DefaultCapacity bool
 	// Booted is called after this node's start has been recorded. If it fails, Boot returns its error.
 	Booted func(context.Context) error
+	// Outcomes receives the results of the background work. It may be nil.
+	Outcomes *outcome.Tracker
 }
 
 // Boot records that this node has started, and then calls r.Booted. It returns cluster.ErrOutdatedDisk if the state

@@ -110,7 +110,7 @@ func respondWith(t *testing.T, response any) {
 
 func TestEscapeSequencesFromServerDoNotReachTerminal(t *testing.T) {
 	respondWith(t, client.Status{
-		Quorum: true, Healthy: true, ClusterID: "\x1b[2J",
+		Quorum: true, Healthy: true, TakesPushes: true, ClusterID: "\x1b[2J",
 		Nodes: []client.NodeStatus{{Name: "a\nforged\tb", State: "dead\x1b[8m\u009b\r"}},
 	})
 

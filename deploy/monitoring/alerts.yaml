@@ -114,11 +114,12 @@ groups:
           runbook: docs/runbooks/full-disk.md#symptoms
 
       # This catches the outages that only clients notice, such as that of an LDAP directory. One burst isn't enough.
+      # This alert and PierErrors subtract the failures of upstreams, which are no outage of the registry.
       - alert: PierRequestsFail
         expr: >-
-          sum by (job) (increase(pier_registry_requests_total{result="failed"}[90s]))
+          sum by (job) (increase(pier_registry_requests_total{result="failed"}[90s]) or -increase(pier_registry_upstream_failures_total[90s]))
           > sum by (job) (increase(pier_registry_requests_total{result="served"}[90s]))
-          and sum by (job) (increase(pier_registry_requests_total{result="failed"}[90s] offset 90s)) > 0
+          and sum by (job) (increase(pier_registry_requests_total{result="failed"}[90s] offset 90s) or -increase(pier_registry_upstream_failures_total[90s] offset 90s)) > 0
           or ignoring (alertname) pier:held_alerts{alertname="PierRequestsFail"}
         for: 30s
         labels: {severity: critical}
@@ -129,7 +130,7 @@ groups:
 
       - alert: PierErrors
         expr: >-
-          sum by (job, instance) (rate(pier_registry_requests_total{result="failed"}[5m]))
+          sum by (job, instance) (rate(pier_registry_requests_total{result="failed"}[5m]) or -rate(pier_registry_upstream_failures_total[5m]))
           / sum by (job, instance) (rate(pier_registry_requests_total[5m])) > 0.05
           or ignoring (alertname) pier:held_alerts{alertname="PierErrors"}
         for: 10m

@@ -18,6 +18,7 @@ import (
 	"pier/internal/disk"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/outcome"
 	"pier/internal/wait"
 )
 
@@ -55,19 +56,33 @@ func (e *evictor) run(ctx context.Context) {
 	// A budget has the name of an upstream, the pattern of a policy, or neither if it is the disk.
 	type budget struct{ upstream, policy string }
 
-	backoffUntil := make(map[budget]time.Time)
+	type failure struct {
+		err     error
+		retryAt time.Time
+	}
+
+	failures := make(map[budget]failure)
+	var fault error // the first unexpected error of the current round
+
 	attempt := func(b budget, evict func() error) {
-		if time.Now().Before(backoffUntil[b]) {
-			return
+		if !time.Now().Before(failures[b].retryAt) {
+			delete(failures, b)
+
+			if err := evict(); err != nil && ctx.Err() == nil {
+				failures[b] = failure{err: err, retryAt: time.Now().Add(futileBackoff)}
+				e.m.cfg.Logger.Warn("can't evict enough cached layers", "upstream", b.upstream, "policy", b.policy, "err", err)
+			}
 		}
 
-		if err := evict(); err != nil && ctx.Err() == nil {
-			backoffUntil[b] = time.Now().Add(futileBackoff)
-			e.m.cfg.Logger.Warn("can't evict enough cached layers", "upstream", b.upstream, "policy", b.policy, "err", err)
+		if err := failures[b].err; !errors.Is(err, errNothingToEvict) && !errors.Is(err, fsm.ErrHeld) {
+			fault = cmp.Or(fault, err)
 		}
 	}
 
 	wait.Every(ctx, evictInterval, func() {
+		fault = nil
+		defer func() { e.m.cfg.Outcomes.Job(outcome.Eviction, fault) }()
+
 		clients := e.m.settings().clients
 		if len(clients) == 0 {
 			return

@@ -21,6 +21,7 @@ import (
 	"pier/internal/egress"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/outcome"
 )
 
 // maxPrefetches is how many partly pulled images this node completes at a time.
@@ -39,7 +40,9 @@ type Config struct {
 	Helpers remote.Helpers
 	// Version is Pier's version, for the User-Agent header.
 	Version string
-	Logger  *slog.Logger
+	// Outcomes receives the results of the background work. It may be nil.
+	Outcomes *outcome.Tracker
+	Logger   *slog.Logger
 }
 
 // Mirror manages the cluster's upstreams on one node. It is safe for concurrent use.
@@ -212,6 +215,9 @@ type Repository struct {
 
 // Upstream returns the name of the repository's upstream.
 func (r *Repository) Upstream() string { return r.upstream.Name }
+
+// UpstreamFails reports whether this node's latest request to the upstream has failed.
+func (r *Repository) UpstreamFails() bool { return r.upstream.stats.Contact().Failure != "" }
 
 // Home returns the repository's full name at the upstream, such as docker.io/library/alpine.
 func (r *Repository) Home() string { return r.upstream.home(r.name) }

@@ -3,6 +3,9 @@ package mirror
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -12,6 +15,7 @@ import (
 	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/outcome"
 	"pier/internal/wait"
 )
 
@@ -196,8 +200,32 @@ func (s *Syncer) run(ctx context.Context) {
 			}
 		}
 
+		s.m.cfg.Outcomes.Job(outcome.Syncs, s.failedRuns(clients))
 		waitForNextCheck(ctx, stateChanged, clients)
 	}
+}
+
+// failedRuns returns the errors of the upstreams whose last sync run has copied at most half of its tags. It returns
+// nil on a follower.
+func (s *Syncer) failedRuns(clients map[string]*client) error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(clients)) {
+		if len(clients[name].Ahead) == 0 || !s.m.cfg.Log.Leading() {
+			continue
+		}
+
+		record, err := s.record(clients[name].Upstream)
+		switch last := record.Last; {
+		case err != nil:
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
+		case last.Error != "":
+			errs = append(errs, fmt.Errorf("%s: %s", name, last.Error))
+		case len(last.Failures) > 0 && 2*last.Failed >= last.Tags:
+			errs = append(errs, fmt.Errorf("%s: %s", last.Failures[0].Image, last.Failures[0].Reason))
+		}
+	}
+
+	return errors.Join(errs...)
 }
 
 func (s *Syncer) shouldStart(c *client) bool {

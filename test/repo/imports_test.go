@@ -70,7 +70,7 @@ var arrows = map[string][]string{
 	"api": {
 		"api/access/auth", "api/access/httpguard", "api/admin", "api/apierr", "api/audit", "api/certs", "api/client",
 		"api/history", "api/registry", "api/request", "api/ui", "blobsync", "cluster", "fsm", "images", "images/bucket",
-		"images/mirror", "images/overview", "images/webhook",
+		"images/inspect", "images/mirror", "images/overview", "images/remote", "images/report", "images/webhook",
 	},
 	"images": {
 		"blobsync", "cluster", "fsm", "images/inspect", "images/propose", "images/report", "images/retention",

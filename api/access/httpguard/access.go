@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/outcome"
 	"pier/internal/pattern"
 )
 
@@ -35,6 +36,8 @@ type Config struct {
 	Dial sso.DialFunc
 	// Namespaces returns the upstream registries that are currently mirrored. It may be nil if there are none.
 	Namespaces func() Namespaces
+	// Outcomes receives the results of the logins through identity providers. It may be nil.
+	Outcomes *outcome.Tracker
 }
 
 // Control authenticates and authorizes requests. It is safe for concurrent use.
@@ -62,7 +65,7 @@ func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Log
 		cfg.Now = time.Now
 	}
 
-	providers := &sso.Providers{Dial: cfg.Dial}
+	providers := &sso.Providers{Dial: cfg.Dial, Outcomes: cfg.Outcomes}
 	issuers := sso.NewIssuers(cfg.Now)
 	issuers.Dial = cfg.Dial
 

@@ -42,7 +42,7 @@ func (a *authenticator) CheckRules(
 
 		result, ok := verified[rule.TokenIssuer()]
 		if !ok {
-			result.claims, result.Err = a.issuers.Verify(ctx, rule.TokenIssuer(), token)
+			result.claims, result.Err = a.verifyIDToken(ctx, rule.TokenIssuer(), token)
 			verified[rule.TokenIssuer()] = result
 		}
 

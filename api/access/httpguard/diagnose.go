@@ -14,6 +14,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/outcome"
 )
 
 // Lookup returns the identity that someone would have after logging in with the given name. It doesn't check any
@@ -73,17 +74,29 @@ func (c *Control) Diagnose(ctx context.Context) []client.Finding {
 
 	var findings []client.Finding
 	for name, err := range c.providers.Reach(ctx) {
-		f := client.Fine("provider "+name, "all its servers accept the bind user")
-		if err != nil {
-			f = client.Warning(f.Check,
-				apierr.OneLine(err.Error()),
-				client.Textf("its users can log in here as long as one server answers; `pier access provider test %s` shows "+
-					"the steps", name))
-		}
-		findings = append(findings, f)
+		findings = append(findings, describeDirectory(name, err))
 	}
 
 	return append(findings, c.diagnoseIssuers(ctx, snap)...)
+}
+
+// describeDirectory turns a result of sso.Providers.Reach into a finding.
+func describeDirectory(name string, err error) client.Finding {
+	check := string(outcome.Provider.With(name))
+
+	switch {
+	case err == nil:
+		return client.Fine(check, "all its servers accept the bind user")
+	case errors.Is(err, auth.ErrNoAnswer):
+		return client.Problem(check,
+			client.Textf("the users of the provider %s can't log in: %s", name, apierr.Printable(err.Error())),
+			client.Textf("check its servers and its bind user; `pier access provider test %s` shows the steps", name))
+	}
+
+	return client.Warning(check,
+		apierr.OneLine(err.Error()),
+		client.Textf("its users can log in here as long as one server answers; `pier access provider test %s` shows "+
+			"the steps", name))
 }
 
 // diagnoseIssuers contacts the issuers of all OpenID providers and trust rules, up to 16 at a time.
@@ -105,7 +118,7 @@ func (c *Control) diagnoseIssuers(ctx context.Context, snap *Snapshot) []client.
 
 	for issuer := range issuers {
 		group.Go(func() error {
-			f := client.Fine("issuer "+issuer.URL, "this node can get its keys")
+			f := client.Fine(string(outcome.Issuer.With(issuer.URL)), "this node can get its keys")
 			if err := c.issuers.Reach(ctx, issuer); err != nil {
 				f = client.Warning(f.Check, apierr.OneLine(err.Error()),
 					"let this node reach the issuer: the keys that the node has cached are valid for a day")

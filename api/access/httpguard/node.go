@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerrpc"
 	"pier/internal/peerstats"
 )
@@ -17,7 +18,9 @@ type Node struct {
 	Relay http.RoundTripper
 	// Health returns this node's opinion of another node.
 	Health func(id model.NodeID) peerstats.Health
-	Logger *slog.Logger
+	// Outcomes knows which of this node's work keeps failing. It may be nil.
+	Outcomes *outcome.Tracker
+	Logger   *slog.Logger
 }
 
 // maxPeerResponse limits a response from another node, in bytes. It is enough for the largest page of the audit log.

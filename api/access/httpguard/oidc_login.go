@@ -32,7 +32,7 @@ func (a *authenticator) byUserToken(
 		}
 		known = true
 
-		claims, err := a.issuers.Verify(ctx, provider.Issuer(), token)
+		claims, err := a.verifyIDToken(ctx, provider.Issuer(), token)
 		if err != nil {
 			lastErr = err
 			continue
@@ -119,6 +119,8 @@ func (a *authenticator) byCode(
 
 	caller, err := a.logins.LoginExternal(ctx, info.Address, func() (auth.Caller, error) {
 		user, err := a.redeem(ctx, snap, provider, code, form.Get("nonce"))
+		a.recordIssuer(ctx, provider.Issuer(), err)
+
 		if isRejection(err) {
 			// A rejected code counts toward the login backoff, just as a wrong password does.
 			err = fmt.Errorf("%w: %w", auth.ErrWrongLogin, err)
@@ -153,7 +155,7 @@ func explainRefusal(refused *sso.RefusedError) error {
 		return apierr.New(400, apierr.Unauthorized, "%s", refused.Code)
 	case "invalid_client":
 		const remedy = "; an administrator can set the client ID and secret with `pier access provider add oidc --replace`"
-		return &model.UnavailableError{Reason: refused.Error() + remedy}
+		return &model.UnavailableError{Reason: refused.Error() + remedy, Err: errClientRefused}
 	}
 	return fmt.Errorf("%w: %w", auth.ErrWrongLogin, refused)
 }
@@ -247,6 +249,8 @@ func (c *Control) StartLogin(ctx context.Context, source string, req client.Logi
 	cfg, err := c.issuers.OAuth(ctx, provider)
 	if _, unreachable := errors.AsType[*sso.UnreachableError](err); unreachable {
 		c.logger.Warn("can't reach a provider", "provider", provider.Name, "err", err)
+		c.recordIssuer(ctx, provider.Issuer(), err)
+
 		reason := "the provider " + provider.Name + " can't be reached now; tokens and other users still work"
 		return client.LoginStart{}, &model.UnavailableError{Reason: reason, Err: err}
 	}
@@ -275,5 +279,9 @@ func (c *Control) StartLogin(ctx context.Context, source string, req client.Logi
 	if refused, ok := errors.AsType[*sso.RefusedError](err); ok {
 		return client.LoginStart{}, apierr.New(409, apierr.Conflict, "%v", refused)
 	}
+	if err != nil {
+		c.recordIssuer(ctx, provider.Issuer(), err)
+	}
+
 	return start, c.idTokenError(err)
 }

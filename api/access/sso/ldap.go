@@ -225,6 +225,9 @@ func (d *ldapProvider) reach(ctx context.Context) error {
 	}
 	wg.Wait()
 
+	if allFail := !slices.Contains(errs, nil); allFail {
+		return &unavailableError{errors.Join(errs...)}
+	}
 	return errors.Join(errs...)
 }
 

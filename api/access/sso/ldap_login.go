@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"pier/api/access/auth"
+	"pier/internal/outcome"
 )
 
 // Check verifies a name and password against an LDAP provider, and returns the user. If provider is empty, Check uses
@@ -64,6 +65,10 @@ func (p *Providers) loginAtFirstMatch(
 		}
 
 		caller, err := provider.login(ctx, request)
+		if err == nil || errors.Is(err, auth.ErrNoAnswer) {
+			p.Outcomes.Request(outcome.Provider.With(provider.Name), outcome.Subject{}, err)
+		}
+
 		if rejection, ok := errors.AsType[*rejectedError](err); ok && rejection.unknown {
 			continue
 		}

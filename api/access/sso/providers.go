@@ -11,12 +11,15 @@ import (
 
 	"pier/api/access/auth"
 	"pier/api/client"
+	"pier/internal/outcome"
 )
 
 // Providers is the set of configured providers. The zero value is an empty set. Providers is safe for concurrent use.
 type Providers struct {
 	// Dial connects to LDAP servers. If it is nil, a default net.Dialer is used.
 	Dial DialFunc
+	// Outcomes learns for each login whether the directory has answered. It may be nil.
+	Outcomes *outcome.Tracker
 
 	mu   sync.Mutex
 	list []provider // sorted by name
@@ -68,7 +71,7 @@ func (p *Providers) selected(name string) []provider {
 }
 
 // Reach connects and binds to every server of every LDAP provider. The result maps each LDAP provider's name to an
-// error that lists its unusable servers, or to nil if all its servers work.
+// error that lists its failed servers, or to nil. The error matches auth.ErrNoAnswer if all its servers have failed.
 func (p *Providers) Reach(ctx context.Context) map[string]error {
 	results := map[string]error{}
 	var mu sync.Mutex

@@ -1,7 +1,6 @@
 package html
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"go/ast"
@@ -49,6 +48,7 @@ func formatOf(e ast.Expr) string {
 func TestMessagesHaveKorean(t *testing.T) {
 	korean := loadKorean(t)
 	used := map[string]bool{}
+	makesFinding := regexp.MustCompile(`client\.(Warning|Problem)\(`)
 	prose := regexp.MustCompile(`[a-z] [a-z%=]`)
 
 	read := func(path string, d fs.DirEntry, err error) error {
@@ -64,7 +64,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 
 		file, err := parser.ParseFile(token.NewFileSet(), path, source, 0)
 		name := filepath.Base(path)
-		finds := name == "exposure.go" || name != "fsck.go" && bytes.Contains(source, []byte("client.Warning("))
+		finds := name == "exposure.go" || name != "fsck.go" && makesFinding.Match(source)
 		ast.Inspect(file, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.AssignStmt:

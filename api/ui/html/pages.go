@@ -428,6 +428,11 @@ func (c Cluster) HasFault() bool {
 	return slices.ContainsFunc(c.Members(), func(n Node) bool { return n.Condition() == "fault" || n.LogStalled })
 }
 
+// HasFailingWork reports whether some work keeps failing, so that the page can't promise that pulls and pushes work.
+func (c Cluster) HasFailingWork() bool {
+	return slices.ContainsFunc(c.Status.Findings, client.Finding.IsFailingWork)
+}
+
 // Width returns the width of the cluster diagram, in SVG units.
 func (c Cluster) Width() int { return nodeWidth * len(c.Nodes) }
 

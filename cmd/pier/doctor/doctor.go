@@ -61,7 +61,7 @@ func (d *Doctor) Examine(ctx context.Context) []client.Finding {
 		d.checkDisk(),
 		d.checkDataDisk(),
 		d.checkStateVerified(),
-		d.checkCompaction(),
+		d.checkReads(),
 		d.checkBlobs(),
 		d.checkAudit(),
 		d.checkGossip(ctx),

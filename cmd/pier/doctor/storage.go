@@ -70,6 +70,17 @@ func (d *Doctor) checkWrites(ctx context.Context) client.Finding {
 	return client.Fine(check, "the disk accepts writes, unless it is full")
 }
 
+// checkReads reports layers whose files exist, but can't be read.
+func (d *Doctor) checkReads() client.Finding {
+	err := d.Blobs.CheckReads()
+	if err == nil {
+		return client.Finding{}
+	}
+
+	return client.Problem("reads", client.Textf("the node can't read some of its layers: %s", err),
+		"make the files readable for the user that runs pier, or repair the disk; then run `pier storage scrub --now`")
+}
+
 func describeSpace(u disk.Usage) client.Text {
 	return client.Textf("%s free, %s of it reserved", units.FormatSize(u.Free), units.FormatSize(u.Reserve))
 }

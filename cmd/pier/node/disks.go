@@ -12,6 +12,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
+	"pier/internal/outcome"
 )
 
 // volume tracks the free space and the health of the file system that holds one of the node's directories.
@@ -51,7 +52,7 @@ type disks struct {
 
 // open opens the blob store and sets up the monitoring of the disks. restart is called when the data disk works again
 // after a failure. The caller must call close, even if open fails.
-func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
+func (d *disks) open(cfg config.Config, opts Options, outcomes *outcome.Tracker, restart func()) error {
 	blobDir, err := datadir.ClaimBlobDir(cfg.DataDir, cfg.BlobDir)
 	if err != nil {
 		return err
@@ -93,6 +94,7 @@ func (d *disks) open(cfg config.Config, opts Options, restart func()) error {
 		Space:     d.blobs.space,
 		Disk:      d.blobs.disk,
 		UploadTTL: cfg.UploadTTL,
+		Outcomes:  outcomes,
 		Logger:    opts.Logger,
 	})
 	if err != nil {

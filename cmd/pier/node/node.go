@@ -61,6 +61,8 @@ type Options struct {
 	// DeferCheckSize is the size in bytes from which the state file is checked in the background after a clean stop.
 	// Zero selects the default.
 	DeferCheckSize int64
+	// WithoutChecks turns off the doctor's checks of this node, so that tests can see what its failing work shows.
+	WithoutChecks bool
 	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks.
 	StatDisk func(dir string) (disk.Stats, error)
 }

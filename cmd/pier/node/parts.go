@@ -36,6 +36,7 @@ import (
 	"pier/images/webhook"
 	"pier/internal/disk"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerstats"
 )
 
@@ -64,6 +65,8 @@ type parts struct {
 
 	// peerStats is shared by the cluster and blob replication.
 	peerStats peerstats.Table
+	// outcomes collects the results of all parts' work for the doctor.
+	outcomes outcome.Tracker
 
 	// keepalivedChecked is when keepalived last checked this node, or else when the control socket was opened.
 	keepalivedChecked atomic.Pointer[time.Time]
@@ -120,9 +123,10 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		TrailingBytes: raftLogBytes(p.disks.dataSize),
 		StateRepaired: p.stateRepaired,
 
-		Stats:  p.clusterStats,
-		Fatal:  n.end,
-		Logger: p.opts.Logger,
+		Stats:    p.clusterStats,
+		Fatal:    n.end,
+		Outcomes: &p.outcomes,
+		Logger:   p.opts.Logger,
 	}
 }
 
@@ -134,6 +138,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		Options: admin.Options{
 			CA:             p.certs.CA,
 			Doctor:         p.doctor().Examine,
+			WithoutChecks:  p.opts.WithoutChecks,
 			SharedSettings: p.sharedSettings,
 			TrustSettings:  p.trustSettings,
 			Audit:          p.audit,
@@ -214,11 +219,12 @@ func (p *parts) sharedSettings() map[string]string {
 // self tells the API who this node is and how to reach the other nodes.
 func (p *parts) self() httpguard.Node {
 	return httpguard.Node{
-		ID:     p.cluster.ID(),
-		Name:   p.cfg.Name,
-		Relay:  p.cluster.Transport(),
-		Health: p.cluster.Health,
-		Logger: p.opts.Logger,
+		ID:       p.cluster.ID(),
+		Name:     p.cfg.Name,
+		Relay:    p.cluster.Transport(),
+		Health:   p.cluster.Health,
+		Outcomes: &p.outcomes,
+		Logger:   p.opts.Logger,
 	}
 }
 
@@ -274,7 +280,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.blobs.Run,
 		p.bucket.Run,
 		p.audit.Run,
-		fsm.NewCompactor(p.state.State, p.opts.Logger).Run,
+		fsm.NewCompactor(p.state.State, p.opts.Logger, &p.outcomes).Run,
 		p.cluster.Run,
 		p.records.FinalizeWhenDue,
 		p.images.Run,
@@ -353,6 +359,8 @@ func (p *parts) clusterStats() cluster.Stats {
 		LowOnSpace:   p.blobs.LowOnSpace(),
 		Fetching:     p.blobs.IsFetching(),
 		Overdue:      blobs.Overdue,
+		FetchStalls:  p.blobs.FetchStalls(),
+		ReadsFail:    p.blobs.CheckReads() != nil,
 		CatchingUp:   !p.catchUp.done.Load(),
 
 		StateBytes:       stateFile.Size,

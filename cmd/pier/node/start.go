@@ -49,6 +49,7 @@ func (p *parts) open(ctx context.Context, n *Node) error {
 		Level:           cmp.Or(p.opts.Level, fsm.Level),
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
 		Booted:          p.dropFormerState,
+		Outcomes:        &p.outcomes,
 	}
 	p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, p.records, replicas)
 	if err != nil {
@@ -103,6 +104,7 @@ func (p *parts) openBlobs() error {
 		StateSpace:  p.disks.data.space,
 		Logger:      p.opts.Logger,
 		CheckState:  p.scrubState,
+		Outcomes:    &p.outcomes,
 
 		CollectInterval: p.opts.Hour,
 		LargeLayer:      p.opts.LargeLayer,
@@ -121,13 +123,14 @@ func (p *parts) openBlobs() error {
 // openImages sets up the audit log, the images, the pull-through cache and the webhooks.
 func (p *parts) openImages(helpers remote.Helpers) {
 	p.audit = audit.Open(audit.Config{
-		Dir:    p.cfg.DataDir,
-		ID:     string(p.cluster.ID()),
-		Name:   p.cfg.Name,
-		Pulls:  p.cfg.AuditPulls,
-		Space:  p.disks.data.space.Check,
-		Max:    auditLogBytes(p.disks.dataSize),
-		Logger: p.opts.Logger,
+		Dir:      p.cfg.DataDir,
+		ID:       string(p.cluster.ID()),
+		Name:     p.cfg.Name,
+		Pulls:    p.cfg.AuditPulls,
+		Space:    p.disks.data.space.Check,
+		Max:      auditLogBytes(p.disks.dataSize),
+		Outcomes: &p.outcomes,
+		Logger:   p.opts.Logger,
 	})
 
 	p.images = images.New(images.Config{
@@ -138,21 +141,23 @@ func (p *parts) openImages(helpers remote.Helpers) {
 		FetchManifest:  registry.ManifestFetcher(p.self()),
 		RequestPulls:   admin.PullRequester(p.self()),
 		AuditRetention: p.audit.RecordRetention,
+		Outcomes:       &p.outcomes,
 		Hour:           p.opts.Hour,
 		Logger:         p.opts.Logger,
 	})
 	p.overview = overview.New(p.state.State, p.images, p.opts.Logger)
 
 	p.mirror = mirror.New(mirror.Config{
-		State:   p.state.State,
-		Log:     p.proposer,
-		Images:  p.images,
-		Blobs:   p.blobs,
-		Peers:   p.cluster,
-		Helpers: helpers,
-		Dial:    p.opts.dialer(),
-		Version: p.opts.Version,
-		Logger:  p.opts.Logger,
+		State:    p.state.State,
+		Log:      p.proposer,
+		Images:   p.images,
+		Blobs:    p.blobs,
+		Peers:    p.cluster,
+		Helpers:  helpers,
+		Outcomes: &p.outcomes,
+		Dial:     p.opts.dialer(),
+		Version:  p.opts.Version,
+		Logger:   p.opts.Logger,
 	})
 
 	p.hooks = webhook.New(webhook.Config{
@@ -191,7 +196,7 @@ func (p *parts) openAPI(n *Node, secrets transport.Secrets) error {
 // openStorage opens the blob store and the replicated state, and returns the cluster secrets.
 func (p *parts) openStorage(ctx context.Context, n *Node) (transport.Secrets, error) {
 	restart := func() { n.end(ErrRestart) }
-	if err := p.disks.open(p.cfg, p.opts, restart); err != nil {
+	if err := p.disks.open(p.cfg, p.opts, &p.outcomes, restart); err != nil {
 		return nil, err
 	}
 

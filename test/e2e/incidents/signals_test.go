@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -104,9 +105,8 @@ func checkStatus(s *site, x *harness.Node, in incident) {
 	status, err := client.GetStatus.Do(s.T.Context(), x.Control(), client.None{})
 	s.Must(err)
 
-	showsOutage := !status.TakesPushes || status.LacksLayers || status.HasCriticalFinding
-	if showsOutage != in.isOutage() {
-		s.T.Errorf("the status shows an outage: %t, want %t: %+v", showsOutage, in.isOutage(), status)
+	if status.Outage != in.isOutage() {
+		s.T.Errorf("the status shows an outage: %t, want %t: %+v", status.Outage, in.isOutage(), status)
 	}
 
 	problems := status.Problems
@@ -124,8 +124,9 @@ func checkPage(s *site, x *harness.Node, in incident) {
 		s.T.Fatalf("the response isn't the Cluster page: %.300s", page)
 	}
 
-	if saysAllWorks := strings.Contains(page, "Pulls and pushes work"); saysAllWorks == in.isOutage() {
-		s.T.Errorf("the Cluster page says that pulls and pushes work: %t, want %t", saysAllWorks, !in.isOutage())
+	allWorks := !in.isOutage() && s.traffic == nil
+	if saysAllWorks := strings.Contains(page, "Pulls and pushes work"); saysAllWorks != allWorks {
+		s.T.Errorf("the Cluster page says that pulls and pushes work: %t, want %t", saysAllWorks, allWorks)
 	}
 	if in.pullFails && strings.Contains(page, "Pulls work") {
 		s.T.Error("the Cluster page says that pulls work, although they fail")
@@ -151,7 +152,7 @@ func checkDoctor(s *site, x *harness.Node, in incident) {
 func checkLog(s *site, x *harness.Node, in incident) {
 	const begun = "a problem has begun"
 
-	if in.check != "" && !s.logged(begun, "check="+in.check) {
+	if in.check != "" && !s.logged(begun, "check="+in.check) && !s.logged(begun, "check="+strconv.Quote(in.check)) {
 		s.T.Errorf("no node has logged a problem with the check %s", in.check)
 	}
 

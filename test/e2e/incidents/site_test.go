@@ -40,6 +40,9 @@ type site struct {
 	objects *fakes3.Store
 	s3      *fakes3.Gateway
 
+	// traffic sends failing requests after each scrape. It may be nil.
+	traffic func()
+
 	// metricsPorts has the address of each node's metrics port, by the node's name.
 	metricsPorts map[string]string
 
@@ -73,6 +76,7 @@ func newSite(t *testing.T, in incident, recorded *samples) *site {
 		}
 	}
 	options := harness.Options{Net: network, Configure: configure, EndsBroken: in.alert != "" && in.repair == nil}
+	options.WithoutChecks = in.withoutChecks
 	s.Cluster = harness.StartWith(t, cmp.Or(in.nodes, 3), options)
 	s.Trust([]byte(s.ca.PEM()))
 
@@ -106,6 +110,10 @@ func (s *site) watch(duration time.Duration) {
 			pages[x.Name] = string(page)
 		}
 		s.samples.add(pages)
+
+		if s.traffic != nil {
+			s.traffic()
+		}
 	}
 }
 

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/images/mirror"
+	"pier/images/propose"
+	"pier/internal/egress"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
@@ -19,6 +22,9 @@ type incident struct {
 	nodes int // three by default
 	// certificate is the lifetime of the nodes' certificate. If it is zero, the nodes serve plain HTTP.
 	certificate time.Duration
+
+	// withoutChecks leaves the nodes with only the rule about failing work.
+	withoutChecks bool
 
 	prepare func(*site) // may be nil
 	cause   func(*site)
@@ -154,6 +160,18 @@ var incidents = []incident{
 		alert:     "PierDoctorCritical", check: "blobs", status: "no node has all layers",
 	},
 	{
+		name:      "no node can read the layers",
+		cause:     makeLayersUnreadable,
+		pullFails: true,
+		alert:     "PierDoctorCritical", check: "layer-pulls", status: "pulling layers has been failing",
+	},
+	{
+		name:    "all requests are for a dead upstream",
+		prepare: addDeadUpstream,
+		cause:   pullFromDeadUpstream,
+		alert:   "PierDoctorProblem", check: "upstream " + deadUpstream, status: "pulling from the upstream",
+	},
+	{
 		name:      "the bucket fails",
 		prepare:   moveLayersToBucket,
 		cause:     func(s *site) { s.s3.Intercept(".", fakes3.MaintenancePage) },
@@ -257,4 +275,42 @@ func moveLayersToBucket(s *site) {
 		x.Disk.Free()
 	}
 	s.watch(2 * time.Minute)
+}
+
+func makeLayersUnreadable(s *site) {
+	images := []harness.Image{s.NewFragileImage("team/app", "2"), s.NewFragileImage("team/app", "3")}
+	for _, img := range images {
+		s.Must(s.entry().As(s.login).Push(img))
+	}
+	s.Quiesce()
+
+	for _, x := range s.Nodes {
+		x.MakeUnreadable(images...)
+	}
+
+	s.image = images[0]
+	s.traffic = func() {
+		for _, img := range images {
+			_ = s.entry().As(s.login).Pull(img)
+		}
+	}
+}
+
+const deadUpstream = "hub.example"
+
+func addDeadUpstream(s *site) {
+	u := mirror.NewUpstream(deadUpstream)
+	u.URL = "http://" + s.Net.Address()
+	u.Network = egress.Loopback
+
+	s.Must(s.Leader().Mirror().Put(s.T.Context(), propose.Internal("test"), u))
+	s.Quiesce()
+}
+
+func pullFromDeadUpstream(s *site) {
+	s.traffic = func() {
+		for _, name := range []string{"/app", "/base"} {
+			_ = s.entry().As(s.login).Pull(harness.NewImage(deadUpstream+name, "1"))
+		}
+	}
 }

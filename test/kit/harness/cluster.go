@@ -44,11 +44,12 @@ type Options struct {
 	// Net is the in-memory network to use. Set it if the nodes must reach a server that the test has already started.
 	// By default, the cluster gets a new network.
 	Net *faultnet.Net
-	// Clock, Hour, LargeLayer and TrailingLogs are passed on to each node; see node.Options.
-	Clock        func() time.Time
-	Hour         time.Duration
-	LargeLayer   int64
-	TrailingLogs uint64
+	// Clock, Hour, LargeLayer, TrailingLogs and WithoutChecks are passed on to each node; see node.Options.
+	Clock         func() time.Time
+	Hour          time.Duration
+	LargeLayer    int64
+	TrailingLogs  uint64
+	WithoutChecks bool
 }
 
 // Cluster holds the nodes of one test, which are named n1, n2 and so on.
@@ -347,6 +348,7 @@ func (x *Node) TryStart() error {
 		Hour:           x.cluster.opts.Hour,
 		LargeLayer:     x.cluster.opts.LargeLayer,
 		TrailingLogs:   x.cluster.opts.TrailingLogs,
+		WithoutChecks:  x.cluster.opts.WithoutChecks,
 		DeferCheckSize: x.DeferCheckSize,
 		StatDisk:       x.Disk.stat,
 	})

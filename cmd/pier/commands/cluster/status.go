@@ -21,9 +21,9 @@ func NewStatus(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show the nodes and whether the cluster is healthy",
-		Long: "The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 1 if\n" +
-			"the node doesn't respond. The status also shows the problems that `pier doctor` has found within the last\n" +
-			"minute, but those don't change the exit code.",
+		Long: "The exit code is 0 if the cluster is healthy, 3 if it is degraded or if pushes or pulls fail, 4 if it\n" +
+			"has no quorum, and 1 if the node doesn't respond. The status also shows the other problems that\n" +
+			"`pier doctor` has found within the last minute, but those don't change the exit code.",
 		Example: "  pier status\n  pier cluster status -o json --data-dir /data",
 		Args:    cobra.NoArgs,
 		RunE:    s.Bind(showStatus),
@@ -31,14 +31,20 @@ func NewStatus(s *cli.Session) *cobra.Command {
 }
 
 func showStatus(s *cli.Session, _ []string) error {
-	status, err := cli.CallAndPrint(s, client.GetStatus, client.None{}, printStatus)
+	status, err := cli.Call(s, client.GetStatus, client.None{})
+	if err != nil {
+		return err
+	}
+
+	status.Outage = status.ShowsOutage() // A node of version 0.5.0 doesn't set the field.
+	if err := s.Print(status, func(w io.Writer) { printStatus(w, status) }); err != nil {
+		return err
+	}
 
 	switch {
-	case err != nil:
-		return err
 	case !status.Quorum:
 		return &cli.ExitError{Code: cli.ExitNoQuorum}
-	case !status.Healthy:
+	case !status.Healthy || status.Outage:
 		return &cli.ExitError{Code: cli.ExitDegraded}
 	}
 

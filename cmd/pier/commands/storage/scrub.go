@@ -66,6 +66,12 @@ func printScrub(w io.Writer, nodes []client.Scrub) {
 			n.Damaged, n.Missing)
 	}
 
+	for _, n := range nodes {
+		if n.Failure != "" {
+			fmt.Fprintf(w, "\n%s couldn't check everything: %s\n", n.Node, cli.CleanLine(n.Failure))
+		}
+	}
+
 	hasBucket, isChecked := false, false
 	for _, n := range nodes {
 		if n.Bucket == nil {

@@ -1,0 +1,222 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/blobsync"
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/disk"
+	"pier/internal/model"
+	"pier/internal/oci"
+	"pier/internal/outcome"
+)
+
+// This file turns the work that keeps failing into findings. Unlike the other checks, it needs to know no cause.
+
+const (
+	// maxErrorLength limits the error in a finding, in bytes.
+	maxErrorLength = 600
+	// causeTimeout limits the search for a cause in the cluster's status.
+	causeTimeout = 6 * time.Second
+)
+
+// explanations lists, for some errors, the checks that describe their causes better. Work that fails with any other
+// error is always reported, so that one known problem can't hide an unknown one.
+var explanations = map[error][]string{
+	model.ErrUnavailable:     {"quorum", "pushes", "state", "membership"},
+	images.ErrNoMajority:     {"quorum"},
+	fsm.ErrHalted:            {"state"},
+	disk.ErrNoSpace:          {"disk", "data-disk"},
+	disk.ErrFaulty:           {"writes"},
+	disk.ErrHangs:            {"writes"},
+	blobsync.ErrNodesFull:    {"pushes"},
+	blobsync.ErrNoSecondCopy: {"quorum", "pushes"},
+	blobsync.ErrNoHolder:     {"blobs", "redundancy"},
+	model.ErrBucket:          {bucketCheck, "blobs"},
+}
+
+// addFailingWork returns this node's findings, with one for each kind of failing work that no check explains.
+// ofCluster is the result of checkClusterCauses.
+func (d Doctor) addFailingWork(findings, ofCluster []client.Finding) []client.Finding {
+	causes := slices.Concat(findings, ofCluster)
+
+	for _, failure := range d.node.Outcomes.Failures() {
+		isExplained := slices.ContainsFunc(causes, func(f client.Finding) bool { return explains(f, failure) })
+
+		switch {
+		case isExplained:
+			d.node.Outcomes.MarkExplained(failure.Work)
+		case failure.Explained:
+			// The cause has been repaired, so the failures that it has left behind must not become a new problem.
+			d.node.Outcomes.Forget(failure.Work)
+		default:
+			findings = slices.DeleteFunc(findings, func(f client.Finding) bool { return f.Check == string(failure.Work) })
+			findings = append(findings, d.describeFailure(failure))
+		}
+	}
+
+	return findings
+}
+
+// checkClusterCauses runs the cluster-wide checks that can explain this node's failing work, if it has any.
+func (d Doctor) checkClusterCauses(ctx context.Context) []client.Finding {
+	if len(d.node.Outcomes.Failures()) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, causeTimeout)
+	defer cancel()
+
+	status, err := d.cluster.Status(ctx)
+	if err != nil {
+		return nil
+	}
+
+	return slices.Concat([]client.Finding{checkQuorumInStatus(status)}, checkPushes(status), checkPlacement(status))
+}
+
+// explains reports whether a finding names the cause of a failure.
+func explains(finding client.Finding, failure outcome.Failure) bool {
+	if finding.Level != client.LevelProblem {
+		return false
+	}
+
+	if _, service := failure.Work.Split(); service != "" {
+		return finding.Check == string(failure.Work)
+	}
+
+	for err, checks := range explanations {
+		if errors.Is(failure.Err, err) && slices.Contains(checks, finding.Check) {
+			return true
+		}
+	}
+	return false
+}
+
+// failingWork returns a finding for each kind of work that is failing now, without running any check. If the previous
+// checks have explained a failure, their finding stands in for it.
+func (d Doctor) failingWork() []client.Finding {
+	checked := *cmp.Or(d.own.Load(), new([]client.Finding))
+
+	var findings []client.Finding
+	for _, failure := range d.node.Outcomes.Failures() {
+		if !failure.Explained {
+			findings = append(findings, d.describeFailure(failure))
+		} else if i := slices.IndexFunc(checked, func(f client.Finding) bool { return explains(f, failure) }); i >= 0 {
+			findings = append(findings, checked[i])
+		}
+	}
+
+	return attributeTo(d.node.Name, findings)
+}
+
+func (d Doctor) failingWorkForPeer(*http.Request) ([]client.Finding, error) {
+	return d.failingWork(), nil
+}
+
+func (d Doctor) describeFailure(failure outcome.Failure) client.Finding {
+	since := failure.Since.UTC().Truncate(time.Second)
+
+	finding := client.Problem(string(failure.Work),
+		client.Textf("%s has been failing since %s: %s",
+			describeWork(failure.Work), since.Format(time.RFC3339), describeError(failure.Err)),
+		"fix the cause that the error names; docs/runbooks/server-errors.md has the next steps")
+	finding.FailingSince = since
+	finding.Critical = d.affectsSeveralImages(failure.Subjects)
+	return finding
+}
+
+// describeError returns an error as one safe line. It includes the cause that clients aren't told.
+func describeError(err error) string {
+	text := err.Error()
+
+	unavailable, ok := errors.AsType[*model.UnavailableError](err)
+	if ok && unavailable.Err != nil && !strings.Contains(text, unavailable.Err.Error()) {
+		text += " (" + unavailable.Err.Error() + ")"
+	}
+
+	text = strings.ReplaceAll(text, "\n", "; ")
+	return apierr.Printable(text[:min(len(text), maxErrorLength)])
+}
+
+// affectsSeveralImages reports whether no single image contains all the subjects.
+func (d Doctor) affectsSeveralImages(subjects []outcome.Subject) bool {
+	if len(subjects) < 2 {
+		return false
+	}
+
+	common := d.imagesWith(subjects[0])
+	for _, subject := range subjects[1:] {
+		others := d.imagesWith(subject)
+		common = slices.DeleteFunc(common, func(image digest.Digest) bool { return !slices.Contains(others, image) })
+		if len(common) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// imagesWith returns a subject's own digest, and those of the manifests that contain it. Content that can't be looked
+// up counts as an image of its own.
+func (d Doctor) imagesWith(subject outcome.Subject) []digest.Digest {
+	repo := oci.Repo(subject.Repository)
+	content, err := d.state.ResolveTag(repo, oci.Tag(subject.Reference))
+	if err != nil {
+		content = digest.Digest(subject.Reference)
+	}
+	if content.Validate() != nil {
+		return []digest.Digest{digest.FromString(subject.Repository + ":" + subject.Reference)}
+	}
+
+	found := []digest.Digest{content}
+	reasons, _ := d.state.WhyIn(repo, content)
+	for _, reason := range reasons {
+		found = append(found, reason.Path...)
+	}
+	return found
+}
+
+// describeWork names work as the subject of a sentence.
+func describeWork(work outcome.Work) client.Text {
+	kind, service := work.Split()
+
+	return map[outcome.Work]client.Text{
+		outcome.LayerPulls:     client.Textf("pulling layers"),
+		outcome.ManifestPulls:  client.Textf("pulling manifests"),
+		outcome.LayerPushes:    client.Textf("pushing layers"),
+		outcome.ManifestPushes: client.Textf("pushing manifests"),
+		outcome.Listings:       client.Textf("listing repositories, tags or referrers"),
+		outcome.Deletions:      client.Textf("deleting images"),
+		outcome.Logins:         client.Textf("logging in"),
+		outcome.Connections:    client.Textf("accepting connections"),
+		outcome.Admission:      client.Textf("accepting requests"),
+		outcome.Provider:       client.Textf("logging in through the provider %s", service),
+		outcome.Issuer:         client.Textf("logging in with ID tokens from %s", service),
+		outcome.Upstream:       client.Textf("pulling from the upstream %s", service),
+
+		outcome.AuditLog:     client.Textf("writing the audit log"),
+		outcome.Cleanup:      client.Textf("cleaning up expired images"),
+		outcome.Compaction:   client.Textf("compacting the state file"),
+		outcome.Eviction:     client.Textf("evicting mirrored layers"),
+		outcome.FileCleanup:  client.Textf("cleaning up the files of deleted images"),
+		outcome.FileDeletion: client.Textf("freeing the space of removed files"),
+		outcome.Finalization: client.Textf("finalizing the upgrade"),
+		outcome.Membership:   client.Textf("changing the cluster's members"),
+		outcome.PullRecords:  client.Textf("recording which images were pulled"),
+		outcome.Replication:  client.Textf("replicating layers"),
+		outcome.Retention:    client.Textf("applying the retention policies"),
+		outcome.Scrub:        client.Textf("scrubbing the disk"),
+		outcome.Syncs:        client.Textf("syncing from upstreams"),
+	}[kind]
+}

@@ -1,0 +1,94 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+
+	"pier/api/access/httpguard"
+	"pier/api/request"
+	"pier/blobsync"
+	"pier/fsm"
+	"pier/images/inspect"
+	"pier/images/remote"
+	"pier/images/report"
+	"pier/internal/disk"
+	"pier/internal/limits"
+	"pier/internal/model"
+	"pier/internal/outcome"
+)
+
+// intendedRefusals have the status of a fault only so that clients try again.
+var intendedRefusals = []error{blobsync.ErrUploadBusy, model.ErrNeedsUpgrade}
+
+// provokableFaults are the faults that a client can cause on a sound node: with a flood, with costly or oversized
+// content, or by changing something during its own requests. They are a problem if they last, but never an outage.
+var provokableFaults = []error{
+	limits.ErrBusy, context.Canceled,
+	inspect.ErrLate, report.ErrPending, disk.ErrNoSpace, blobsync.ErrNodesFull,
+	fsm.ErrAccessChanged, fsm.ErrBlobReplaced, fsm.ErrNotMirrored,
+}
+
+func isAnyOf(err error, targets []error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
+
+// recordOutcome tells the tracker how a request has ended. A relayed request fails on the node that has served it,
+// because only that node has the fault.
+func (a *API) recordOutcome(info *request.Info, r *http.Request) {
+	if info.Fault != nil {
+		a.recordFailure(info, r)
+		return
+	}
+	if info.Refusal != nil {
+		return
+	}
+
+	if isPushOrPull(r) {
+		a.cfg.Outcomes.Request(outcome.Admission, outcome.Subject{}, nil)
+	}
+	if isLogin(info, r) {
+		a.cfg.Outcomes.Request(outcome.Logins, outcome.Subject{}, nil)
+	}
+	if attempt := info.Attempt; attempt.IsCompletedBy(info.Status()) {
+		a.cfg.Outcomes.Request(attempt.Work, attempt.Subject, nil)
+	}
+}
+
+func (a *API) recordFailure(info *request.Info, r *http.Request) {
+	// Package httpguard records the failures of identity providers under their names.
+	if isAnyOf(info.Fault, intendedRefusals) || httpguard.IsProviderFault(info.Fault) {
+		return
+	}
+
+	work := info.Attempt.Work
+	switch {
+	case work != "":
+	case isLogin(info, r):
+		work = outcome.Logins
+	case isPushOrPull(r):
+		work = outcome.Admission
+	default:
+		return
+	}
+
+	subject := info.Attempt.Subject
+	if isAnyOf(info.Fault, provokableFaults) || dependsOnUpstream(info) {
+		subject = outcome.Subject{}
+	}
+	a.cfg.Outcomes.Request(work, subject, info.Fault)
+}
+
+// isLogin reports whether a request has exchanged credentials for a token or a session, or has tried to.
+func isLogin(info *request.Info, r *http.Request) bool {
+	isUnidentified := info.Caller.Name == "" && info.Fault != nil
+	return info.Login && (r.URL.Path == httpguard.TokenPath || info.Object.Action == request.ActionLogin || isUnidentified)
+}
+
+// dependsOnUpstream reports whether an upstream may be to blame for a failed request.
+func dependsOnUpstream(info *request.Info) bool {
+	kind, _ := info.Attempt.Work.Split()
+	_, isRemote := errors.AsType[*remote.Error](info.Fault)
+	return kind == outcome.Upstream || isRemote
+}
