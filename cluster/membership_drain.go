@@ -212,6 +212,9 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 // ErrUndrained if the node has been undrained since. Unless the departure is forced, it also fails if pushes would no
 // longer work, for example because another node has died in the meantime.
 func (m *membership) reassess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
+	// The departure's own copies may be slow, which is a reason to wait for them, and not to give up.
+	check.ignoreStalls = true
+
 	// Retry, so that a leader election doesn't abort a long-running departure.
 	var result assessment
 	err := m.node.retry(ctx, func() (err error) {

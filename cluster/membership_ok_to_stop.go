@@ -35,6 +35,8 @@ type replicaCheck struct {
 	trustCensus bool // don't visit all blobs if the census shows that enough replicas remain
 	durable     bool // each blob must keep a write quorum of replicas
 	verify      bool // nodes verify each replica that would become the last one of its blob
+
+	ignoreStalls bool // count on nodes even if their downloads stall
 }
 
 // assessment says what would stop working after a departure.
@@ -76,6 +78,13 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 		}
 	}
 
+	if check.ignoreStalls {
+		status.now.stalled = nil
+	}
+	if len(status.now.stalled) > 0 {
+		status.now.census = m.replicas.Census(ctx, status.now.layout, status.backlogs())
+	}
+
 	result := assessment{status: status, pushes: status.checkPushesWithout(d)}
 	if result.pushes == nil {
 		result.pushes = status.checkBucket(d)
@@ -84,7 +93,7 @@ func (m *membership) assess(ctx context.Context, d departure, check replicaCheck
 		return result, ctx.Err()
 	}
 
-	after := status.now.without(d).stop(isDrained).connected()
+	after := status.now.without(d).stop(isDrained).reliable()
 	if check.trustCensus {
 		after.census = m.replicas.Census(ctx, after.layout, status.backlogs())
 		if after.tolerance().Pulls >= 0 {
@@ -170,6 +179,12 @@ func (s Status) checkBucket(d departure) error {
 // checkNoWorse returns an error if pushes work before a change but not after it. If pushes currently work without the
 // drained nodes, they must also work without them after the change.
 func checkNoWorse(before, after scenario) error {
+	if before.checkPushes() != nil {
+		// Pushes may still work through the nodes that are in doubt.
+		before = before.atBest()
+		after = after.atBest()
+	}
+
 	switch {
 	case before.stop(isDrained).checkPushes() == nil:
 		return after.stop(isDrained).checkPushes()
@@ -186,7 +201,7 @@ func (s scenario) checkPushes() error {
 		return nil
 	}
 
-	s = s.connected()
+	s = s.reliable()
 	voters, electing := s.layout.Voters(s.health)
 	writable := slices.DeleteFunc(s.layout.Storing(), func(id model.NodeID) bool { return !s.health[id].Stores })
 
@@ -240,6 +255,8 @@ func (n NodeStatus) obstacle() string {
 		return n.fault()
 	case n.LowOnSpace || n.Displaced > 0 || n.MissingBytes > n.Room:
 		return "has only " + units.FormatSize(n.Room) + " of free space"
+	case n.stallsFetching():
+		return "makes no progress with the layers that it has to fetch"
 	}
 
 	return ""

@@ -164,6 +164,8 @@ func (n NodeStatus) fault() string {
 		return "has a full disk"
 	case n.DiskFault != "":
 		return "can't write to its disk"
+	case n.ReadsFail:
+		return "can't read some of its layers"
 	case !n.fit:
 		return "is not ready to take part in the cluster yet"
 	case n.stuck && n.SlowDisk:
@@ -193,6 +195,9 @@ func (n NodeStatus) lag(newest uint64) string {
 }
 
 func (f Stats) takesPushes() bool { return !f.Full && f.DiskFault == "" }
+
+// stallsFetching is like FetchStalls, but also works for version 0.5.0, whose nodes stop fetching after some failures.
+func (f Stats) stallsFetching() bool { return f.FetchStalls || (f.Overdue && !f.Fetching) }
 
 // DiskFailure returns the error with which the disk rejected a write to the Raft log or the state. It returns nil if no
 // such write has failed.

@@ -50,17 +50,28 @@ type scenario struct {
 	health map[model.NodeID]placement.Health // Nodes that are down have no entry.
 	census placement.Census
 	broken [][2]model.NodeID // the pairs of nodes of which the first can't reach the second
+
+	stalled    []model.NodeID // the nodes that don't get the blobs that they are trying to fetch
+	unreadable []model.NodeID // the nodes that can't read some of their blobs
 }
 
 // newScenario models the cluster as its members have reported it. The census of replicas is left empty.
 func newScenario(members []NodeStatus, settings model.Replication) scenario {
 	var nodes []model.Node
 	var broken [][2]model.NodeID
+	var stalled, unreadable []model.NodeID
 	health := make(map[model.NodeID]placement.Health)
 	for _, n := range members {
 		nodes = append(nodes, n.Node)
 		for _, other := range n.Unreachable {
 			broken = append(broken, [2]model.NodeID{n.ID, other.ID})
+		}
+
+		if n.stallsFetching() {
+			stalled = append(stalled, n.ID)
+		}
+		if n.ReadsFail {
+			unreadable = append(unreadable, n.ID)
 		}
 
 		if n.answers && !n.StateHalted {
@@ -71,7 +82,42 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 		}
 	}
 
-	return scenario{layout: placement.New(nodes, settings), health: health, broken: broken}
+	layout := placement.New(nodes, settings)
+	return scenario{layout: layout, health: health, broken: broken, stalled: stalled, unreadable: unreadable}
+}
+
+// reliable returns a connected copy of the scenario that doesn't count on the disks of nodes that can't read or fetch
+// blobs. Their votes still count.
+func (s scenario) reliable() scenario {
+	s = s.connected()
+	s.health = maps.Clone(s.health)
+
+	for _, id := range s.unreadable {
+		s.health[id] = placement.Health{Elects: s.health[id].Elects}
+	}
+
+	// A node isn't to blame for blobs that no working node could send.
+	serves := func(id model.NodeID) bool { return s.health[id].Serves }
+	hasSource := func(g placement.Group) bool { return !g.Arriving && slices.ContainsFunc(g.Nodes, serves) }
+
+	for _, id := range s.stalled {
+		couldFetch := func(g placement.Group) bool { return hasSource(g) && !slices.Contains(g.Nodes, id) }
+		if slices.ContainsFunc(s.census.Groups, couldFetch) || slices.Contains(s.census.Unconfirmed, id) {
+			health := s.health[id]
+			health.Stores = false
+			s.health[id] = health
+		}
+	}
+
+	return s
+}
+
+// atBest returns a copy of the scenario that gives each running node the benefit of the doubt.
+func (s scenario) atBest() scenario {
+	s.census.Unconfirmed = nil
+	s.stalled = nil
+	s.unreadable = nil
+	return s
 }
 
 // connected returns a copy of the scenario in which all running nodes reach each other. One end of each broken link
@@ -100,7 +146,7 @@ func (s scenario) connected() scenario {
 
 // tolerance returns how many more nodes can fail before pushes and pulls stop.
 func (s scenario) tolerance() placement.Tolerance {
-	return s.layout.Tolerance(s.connected().health, s.census)
+	return s.layout.Tolerance(s.reliable().health, s.census)
 }
 
 // stop returns a copy of the scenario in which the selected nodes are down as well.
@@ -114,10 +160,14 @@ func (s scenario) stop(selected func(model.Node) bool) scenario {
 // outlook computes the Outlook for the scenario. free holds the free space, in bytes, of each node that responded.
 func (s scenario) outlook(free map[model.NodeID]int64) Outlook {
 	layout := s.layout
-	now := s.tolerance()
+
+	// A doubt about a node uses up the fault tolerance, but is no reason to report that pushes or pulls have stopped.
+	atWorst := s.tolerance()
+	atBest := s.atBest().tolerance()
+
 	out := Outlook{
-		CanFail:         now.Pushes,
-		PullsCanFail:    now.Pulls,
+		CanFail:         min(max(0, atWorst.Pushes), atBest.Pushes),
+		PullsCanFail:    min(max(0, atWorst.Pulls), atBest.Pulls),
 		ReplicasUnknown: len(s.census.Unconfirmed) > 0,
 		UnderReplicated: layout.UnderReplicated(s.health, s.census),
 		Replicas:        layout.Replicas(),
@@ -128,13 +178,6 @@ func (s scenario) outlook(free map[model.NodeID]int64) Outlook {
 	}
 	if !out.RefusesPushes {
 		out.Room = layout.FreeSpace(free)
-	}
-
-	// Replicas that aren't confirmed yet are no reason to report that pulls have stopped.
-	atBest := s
-	atBest.census.Unconfirmed = nil
-	if atBest.tolerance().Pulls >= 0 {
-		out.PullsCanFail = max(0, out.PullsCanFail)
 	}
 
 	zones := make(map[string]bool)

@@ -82,6 +82,7 @@ var promiseTests = map[string][]string{
 	},
 	"reports itself as ready or healthy": {
 		"promises.TestProbeFindsADiskFault",
+		"promises.TestFailingPullsAreAnOutageThatChangesNoProbe",
 		"promises.TestNodeThatCannotCatchUpIsNotReadyForPushes",
 	},
 	"never silently ignores": {
@@ -91,6 +92,8 @@ var promiseTests = map[string][]string{
 	"says that you can stop a node": {
 		"promises.TestDrainedNodeCanStopWithoutBreakingPulls",
 		"promises.TestSecondDrainIsRefused",
+		"promises.TestSafetyChecksDoNotRelyOnANodeThatCannotReadLayers",
+		"promises.TestSafetyChecksDoNotRelyOnANodeThatCannotFetchLayers",
 		"promises.TestFullDiskMakesAStopUnsafe",
 	},
 	"restarts or replaces one node at a time": {

@@ -127,6 +127,46 @@ func spreadDamage(s *simulation) bool {
 	return true
 }
 
+// makeLayersUnreadable keeps all nodes from reading the layers of two images. The status must stop relying on those
+// nodes, report the failing pulls, and take both back after the repair.
+func makeLayersUnreadable(s *simulation) bool {
+	name := s.newName("team/unreadable")
+	originals := []harness.Image{s.cluster.NewFragileImage(name, "1"), s.cluster.NewFragileImage(name, "2")}
+	images := []image{s.mustPush(originals[0]), s.mustPush(originals[1])}
+	s.settleReplicas()
+
+	var repairs []func()
+	for _, x := range s.nodes {
+		repairs = append(repairs, x.MakeUnreadable(originals...))
+	}
+
+	via := s.anyNode()
+	isReported := func() bool {
+		for _, img := range images {
+			_ = s.pullByDigest(via, img)
+		}
+		s.sleep(5 * time.Second)
+
+		isOfPulls := func(f client.Finding) bool { return f.Check == "layer-pulls" && f.Node == via.Name }
+		return slices.ContainsFunc(s.status(s.nodes[0]).Findings, isOfPulls)
+	}
+
+	s.await(3*time.Minute, "the status doesn't report the failing pulls", isReported)
+	if status := s.status(via); status.Healthy || status.PullsCanFail > 0 {
+		s.failf("the status relies on unreadable layers: %+v", status)
+	}
+
+	for _, repair := range repairs {
+		repair()
+	}
+	s.await(3*time.Minute, "the status keeps reporting pulls that work again", func() bool { return !isReported() })
+
+	for _, img := range images {
+		s.require(retryTimeout, "a healthy cluster refuses a purge", func() error { return s.purge(via, img) })
+	}
+	return true
+}
+
 // damageManifest damages a manifest in one node's state file. The node must serve and store another node's copy.
 func damageManifest(s *simulation) bool {
 	img := s.mustPush(newImage(s.newName("team/rotten"), "latest"))

@@ -36,6 +36,7 @@
 //   - A push outlives the node that has its upload, and crosses a broken link. No detour hides a partition.
 //   - A node repairs its damaged or diverged state, and no node raises a false alarm. A repair costs about one
 //     snapshot, and doesn't wait for a minority that is down. A node on which a command panics keeps serving pulls.
+//   - Pulls that keep failing show in the status, until they work again.
 //   - After the run, the replicated states of all nodes are equal.
 //
 // # Running it

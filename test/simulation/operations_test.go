@@ -146,6 +146,7 @@ var scenarios = []operation{
 	{"damage-blob", 1, damageBlob},
 	{"spread-damage", 1, spreadDamage},
 	{"damage-manifest", 1, damageManifest},
+	{"unreadable-layers", 1, makeLayersUnreadable},
 	{"hang-disk", 1, hangDisk},
 	{"unwritable-disk", 1, refuseWrites},
 	{"foreign-files", 1, leaveForeignFiles},
