@@ -194,6 +194,8 @@ type connection struct {
 	parsed    atomic.Bool                   // the current request's header is complete
 	deadlines atomic.Int64                  // counts down the calls of SetReadDeadline until the next request
 	header    atomic.Pointer[limits.Permit] // the header permit, if the connection holds one
+
+	offered atomic.Pointer[tls.Certificate] // is set until handshakeWatch has seen the end of the handshake
 }
 
 // clientWait records when a connection began waiting for its client, and which grace period applies.

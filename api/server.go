@@ -41,6 +41,10 @@ func (a *API) HubMirrorServer(l net.Listener, config *tls.Config) (*http.Server,
 func (a *API) server(h http.Handler, l net.Listener, config *tls.Config) (*http.Server, net.Listener) {
 	s := NewServer(h, a.cfg.Logger)
 	s.TLSConfig = config
+	if config != nil && config.GetCertificate != nil {
+		watchHandshakes(s, a.cfg.Outcomes)
+	}
+
 	return s, a.conns.listener(l, config != nil)
 }
 

@@ -96,6 +96,10 @@ func explains(finding client.Finding, failure outcome.Failure) bool {
 		return finding.Check == string(failure.Work)
 	}
 
+	if failure.Work == outcome.Handshakes {
+		return finding.Check == "certificate" || finding.Check == "hostnames"
+	}
+
 	for err, checks := range explanations {
 		if errors.Is(failure.Err, err) && slices.Contains(checks, finding.Check) {
 			return true
@@ -200,6 +204,7 @@ func describeWork(work outcome.Work) client.Text {
 		outcome.Deletions:      client.Textf("deleting images"),
 		outcome.Logins:         client.Textf("logging in"),
 		outcome.Connections:    client.Textf("accepting connections"),
+		outcome.Handshakes:     client.Textf("connecting over TLS"),
 		outcome.Admission:      client.Textf("accepting requests"),
 		outcome.Provider:       client.Textf("logging in through the provider %s", service),
 		outcome.Issuer:         client.Textf("logging in with ID tokens from %s", service),

@@ -16,6 +16,7 @@ const (
 	Deletions      Work = "deletions"
 	Logins         Work = "logins"
 	Connections    Work = "connections"
+	Handshakes     Work = "handshakes"
 	// Admission is everything that precedes a request's handler, such as the wait for a turn.
 	Admission Work = "admission"
 
