@@ -570,6 +570,9 @@ func (f *fetcher) trySuppliers(ctx context.Context, layout *placement.Layout, d 
 		}
 	}
 
+	if len(failures) == 0 {
+		return senders, ErrNoHolder
+	}
 	return senders, fmt.Errorf("%w: %w", ErrNoHolder, errors.Join(failures...))
 }
 

@@ -1,7 +1,6 @@
 package blobsync
 
 import (
-	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -134,6 +133,7 @@ func (m *missingBlobs) push(p *pending) {
 		m.untried++
 	}
 
+	p.started = time.Time{}
 	heap.Push(&m.queue, p)
 	signal(m.added)
 }
@@ -204,7 +204,7 @@ func (m *missingBlobs) pop() *pending {
 // popLocked takes the first blob from the queue, which must not be empty. The caller must hold m.mu.
 func (m *missingBlobs) popLocked() *pending {
 	p := heap.Pop(&m.queue).(*pending)
-	p.started = cmp.Or(p.started, time.Now())
+	p.started = time.Now()
 	if !p.isUntried() {
 		return p
 	}
@@ -522,12 +522,7 @@ func (m *missingBlobs) stalls() bool {
 	defer m.mu.Unlock()
 
 	for d, p := range m.all {
-		if !p.isOverdue() || p.started.IsZero() {
-			continue
-		}
-
-		expected := stallRate * (time.Since(p.started) - stallDelay).Seconds()
-		if float64(received[d]) < expected {
+		if p.isOverdue() && p.stalls(received[d]) {
 			return true
 		}
 	}

@@ -13,7 +13,7 @@ type pending struct {
 	number uint64    // a sequence number, in the order in which blobs were found to be missing
 	since  time.Time // when the blob began to count as missing
 
-	started time.Time     // when the first download began
+	started time.Time     // when the latest download began, or zero while the blob is queued
 	failing bool          // whether the last download has failed, and the blob is still needed here
 	backoff time.Duration // how long to wait after the next failed download
 	due     time.Time     // when to retry the download, or zero before the first attempt
@@ -43,6 +43,19 @@ func (p *pending) isArriving() bool {
 // isOverdue reports whether the blob is neither a new upload, nor known to be lost, nor refused by this disk.
 func (p *pending) isOverdue() bool {
 	return !p.isArriving() && !p.refused && !p.displaced && p.lostSince.IsZero()
+}
+
+// stalls reports whether a download with the given number of bytes is too slow. A retry gets no head start.
+func (p *pending) stalls(received int64) bool {
+	if p.started.IsZero() {
+		return p.failing
+	}
+
+	elapsed := time.Since(p.started)
+	if !p.failing {
+		elapsed -= stallDelay
+	}
+	return float64(received) <= stallRate*elapsed.Seconds()
 }
 
 // isUntried reports whether the blob has yet to get a download of its own.

@@ -75,8 +75,13 @@ func (c *Compactor) Run(ctx context.Context) error {
 	var retryAt time.Time
 
 	for wait.Sleep(ctx, compactorInterval) == nil {
-		// An operator's compaction counts too, and may succeed during the backoff.
-		c.outcomes.Job(outcome.Compaction, c.state.CompactionStats().Err)
+		// Only this worker's own attempts count, but an operator's compaction may succeed during the backoff.
+		var failure error
+		if backoff > 0 {
+			failure = c.state.CompactionStats().Err
+		}
+		c.outcomes.Job(outcome.Compaction, failure)
+
 		if time.Now().Before(retryAt) {
 			continue
 		}

@@ -37,8 +37,9 @@ type files struct {
 	verified *lru.Cache[digest.Digest, *pieceChecksums]
 
 	// unreadable holds the errors of the files that have recently failed to be read; see CheckReads.
-	unreadable *lru.Cache[digest.Digest, error]
-	readCheck  singleflight.Group
+	unreadable     *lru.Cache[digest.Digest, error]
+	readCheck      singleflight.Group
+	readCheckBegan atomic.Pointer[time.Time] // nil unless CheckReads is reading
 
 	blobs atomic.Int64 // the number of files in blobs/
 	bytes atomic.Int64 // the total size of the files in blobs/

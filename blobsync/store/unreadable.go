@@ -2,12 +2,16 @@ package store
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"pier/internal/disk"
 )
 
 // A file that can't be read, for example because it belongs to another user, isn't damaged and stays where it is. It
@@ -24,6 +28,9 @@ const (
 // files, and those that have failed before, so it needs no pull to notice either a fault or its repair.
 func (s *files) CheckReads() error {
 	done := s.readCheck.DoChan("", func() (any, error) {
+		s.readCheckBegan.Store(new(time.Now()))
+		defer s.readCheckBegan.Store(nil)
+
 		for _, d := range append(s.unreadable.Keys(), s.sample()...) {
 			s.noteRead(d, readFirstByte(s.blobPath(d)))
 		}
@@ -35,17 +42,24 @@ func (s *files) CheckReads() error {
 	case <-time.After(readCheckTimeout):
 	}
 
+	if began := s.readCheckBegan.Load(); began != nil && time.Since(*began) > disk.HangTime {
+		return fmt.Errorf("reads in %s hang", s.cfg.Dir)
+	}
+
 	_, err, _ := s.unreadable.GetOldest()
 	return err
 }
 
 // noteRead remembers the result of reading a blob's file for CheckReads.
 func (s *files) noteRead(d digest.Digest, err error) {
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
+	switch {
+	case err == nil, errors.Is(err, fs.ErrNotExist):
 		s.unreadable.Remove(d)
-		return
+	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+		// A lack of file descriptors says nothing about the file.
+	default:
+		s.unreadable.Add(d, err)
 	}
-	s.unreadable.Add(d, err)
 }
 
 // sample returns a blob from each of up to readSamples directories. Store.Probe reports an inaccessible directory.
