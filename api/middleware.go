@@ -81,7 +81,7 @@ func (a *API) recovered(info *request.Info, r *http.Request, reason any) {
 // finished records a completed request for the metrics, the doctor and the logs.
 func (a *API) finished(info *request.Info, r *http.Request, elapsed time.Duration) {
 	a.metrics.finished(info, r, elapsed)
-	a.recordOutcome(info, r)
+	a.recordOutcome(info, r, elapsed)
 
 	if info.Fault != nil {
 		a.cfg.Logger.Warn("request failed", "request", info.ID, "method", request.KnownMethod(r),

@@ -3,8 +3,11 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io/fs"
 	"net/http"
 	"slices"
+	"time"
 
 	"pier/api/access/httpguard"
 	"pier/api/request"
@@ -18,6 +21,9 @@ import (
 	"pier/internal/model"
 	"pier/internal/outcome"
 )
+
+// unansweredLimit is how long a client may have waited for its response before hanging up is no longer its own fault.
+const unansweredLimit = 25 * time.Second
 
 // intendedRefusals have the status of a fault only so that clients try again.
 var intendedRefusals = []error{blobsync.ErrUploadBusy, model.ErrNeedsUpgrade}
@@ -36,12 +42,15 @@ func isAnyOf(err error, targets []error) bool {
 
 // recordOutcome tells the tracker how a request has ended. A relayed request fails on the node that has served it,
 // because only that node has the fault.
-func (a *API) recordOutcome(info *request.Info, r *http.Request) {
+func (a *API) recordOutcome(info *request.Info, r *http.Request, elapsed time.Duration) {
+	info.Attempt.Subject.Size = max(info.Attempt.Subject.Size, info.Received())
+
 	if info.Fault != nil {
 		a.recordFailure(info, r)
 		return
 	}
 	if info.Refusal != nil {
+		a.recordIfUnanswered(info, r, elapsed-info.Transferring())
 		return
 	}
 
@@ -54,6 +63,19 @@ func (a *API) recordOutcome(info *request.Info, r *http.Request) {
 	if attempt := info.Attempt; attempt.IsCompletedBy(info.Status()) {
 		a.cfg.Outcomes.Request(attempt.Work, attempt.Subject, nil)
 	}
+}
+
+// recordIfUnanswered records a failure if the client has given up on a request that hung in this node.
+func (a *API) recordIfUnanswered(info *request.Info, r *http.Request, waited time.Duration) {
+	hasGivenUp := r.Context().Err() != nil && waited >= unansweredLimit
+	if !hasGivenUp || info.Attempt.Work == "" {
+		return
+	}
+
+	phases, _ := info.Phases.Summary()
+	err := fmt.Errorf("a client gave up after %s without a response; the node waited for %v",
+		waited.Round(time.Second), phases)
+	a.cfg.Outcomes.Request(info.Attempt.Work, outcome.Subject{Size: info.Attempt.Subject.Size}, err)
 }
 
 func (a *API) recordFailure(info *request.Info, r *http.Request) {
@@ -75,7 +97,7 @@ func (a *API) recordFailure(info *request.Info, r *http.Request) {
 
 	subject := info.Attempt.Subject
 	if isAnyOf(info.Fault, provokableFaults) || dependsOnUpstream(info) {
-		subject = outcome.Subject{}
+		subject.Reference = ""
 	}
 	a.cfg.Outcomes.Request(work, subject, info.Fault)
 }
@@ -90,5 +112,8 @@ func isLogin(info *request.Info, r *http.Request) bool {
 func dependsOnUpstream(info *request.Info) bool {
 	kind, _ := info.Attempt.Work.Split()
 	_, isRemote := errors.AsType[*remote.Error](info.Fault)
-	return kind == outcome.Upstream || isRemote
+	_, isOfFile := errors.AsType[*fs.PathError](info.Fault)
+
+	isLocal := isOfFile || errors.Is(info.Fault, errPanicked)
+	return isRemote || (kind == outcome.Upstream && !isLocal)
 }

@@ -136,7 +136,7 @@ func New(
 			buckets:   buckets,
 			overview:  o.Overview,
 			remote:    new(atomic.Pointer[remoteFindings]),
-			own:       new(atomic.Pointer[[]client.Finding]),
+			causes:    new(atomic.Pointer[[]client.Finding]),
 			latest:    new(atomic.Pointer[[]client.Finding]),
 		},
 		access: control,

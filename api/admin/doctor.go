@@ -58,7 +58,7 @@ type Doctor struct {
 	shared    func() map[string]string // see Options.SharedSettings
 	remote    *atomic.Pointer[remoteFindings]
 	latest    *atomic.Pointer[[]client.Finding] // the result of the last call of Unattended
-	own       *atomic.Pointer[[]client.Finding] // the problems that the last call of diagnose has found
+	causes    *atomic.Pointer[[]client.Finding] // see latestCauses
 
 	// The following fields are only ever set on a copy of the Doctor.
 
@@ -108,8 +108,6 @@ func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	checks.Wait()
 
 	findings := d.addFailingWork(slices.Concat(own, remote, ofBucket), ofCluster)
-	d.own.Store(new(attributeTo(d.node.Name, problemsBeyondStatus(findings))))
-
 	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared()}
 }
 

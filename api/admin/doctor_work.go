@@ -35,7 +35,7 @@ const (
 // error is always reported, so that one known problem can't hide an unknown one.
 var explanations = map[error][]string{
 	model.ErrUnavailable:     {"quorum", "pushes", "state", "membership"},
-	images.ErrNoMajority:     {"quorum"},
+	images.ErrNoMajority:     {"quorum", "state", "writes"},
 	fsm.ErrHalted:            {"state"},
 	disk.ErrNoSpace:          {"disk", "data-disk"},
 	disk.ErrFaulty:           {"writes"},
@@ -49,29 +49,50 @@ var explanations = map[error][]string{
 // addFailingWork returns this node's findings, with one for each kind of failing work that no check explains.
 // ofCluster is the result of checkClusterCauses.
 func (d Doctor) addFailingWork(findings, ofCluster []client.Finding) []client.Finding {
-	causes := slices.Concat(findings, ofCluster)
+	previous := d.latestCauses()
 
+	var added []client.Finding
 	for _, failure := range d.node.Outcomes.Failures() {
-		isExplained := slices.ContainsFunc(causes, func(f client.Finding) bool { return explains(f, failure) })
+		general := d.describeFailure(failure)
+		isCause := func(f client.Finding) bool { return explains(f, failure) }
+
+		ownCause := slices.IndexFunc(findings, isCause)
 
 		switch {
-		case isExplained:
-			d.node.Outcomes.MarkExplained(failure.Work)
-		case failure.Explained:
+		case slices.ContainsFunc(ofCluster, isCause):
+		case ownCause >= 0:
+			findings[ownCause] = inPlaceOf(general, findings[ownCause])
+		case slices.ContainsFunc(previous, isCause):
 			// The cause has been repaired, so the failures that it has left behind must not become a new problem.
 			d.node.Outcomes.Forget(failure.Work)
 		default:
-			findings = slices.DeleteFunc(findings, func(f client.Finding) bool { return f.Check == string(failure.Work) })
-			findings = append(findings, d.describeFailure(failure))
+			findings = slices.DeleteFunc(findings, func(f client.Finding) bool { return f.Check == general.Check })
+			added = append(added, general)
 		}
 	}
 
-	return findings
+	d.causes.Store(new(slices.Concat(ofCluster, findings)))
+	return append(findings, added...)
 }
 
-// checkClusterCauses runs the cluster-wide checks that can explain this node's failing work, if it has any.
+// inPlaceOf returns the finding of a check that replaces a general one. Knowing the cause doesn't end an outage.
+func inPlaceOf(general, specific client.Finding) client.Finding {
+	if general.Critical && !specific.Critical {
+		specific.Critical = true
+		specific.FailingSince = general.FailingSince
+	}
+	return specific
+}
+
+// latestCauses returns the findings that the last call of addFailingWork has considered. Don't change them.
+func (d Doctor) latestCauses() []client.Finding {
+	return *cmp.Or(d.causes.Load(), new([]client.Finding))
+}
+
+// checkClusterCauses runs the cluster-wide checks that can explain this node's failing work, if it has any. A
+// halted node can't judge its cluster.
 func (d Doctor) checkClusterCauses(ctx context.Context) []client.Finding {
-	if len(d.node.Outcomes.Failures()) == 0 {
+	if len(d.node.Outcomes.Failures()) == 0 || d.state.Halted() != nil {
 		return nil
 	}
 
@@ -111,14 +132,15 @@ func explains(finding client.Finding, failure outcome.Failure) bool {
 // failingWork returns a finding for each kind of work that is failing now, without running any check. If the previous
 // checks have explained a failure, their finding stands in for it.
 func (d Doctor) failingWork() []client.Finding {
-	checked := *cmp.Or(d.own.Load(), new([]client.Finding))
+	checked := d.latestCauses()
 
 	var findings []client.Finding
 	for _, failure := range d.node.Outcomes.Failures() {
-		if !failure.Explained {
+		cause := slices.IndexFunc(checked, func(f client.Finding) bool { return explains(f, failure) })
+		if cause >= 0 {
+			findings = append(findings, checked[cause])
+		} else {
 			findings = append(findings, d.describeFailure(failure))
-		} else if i := slices.IndexFunc(checked, func(f client.Finding) bool { return explains(f, failure) }); i >= 0 {
-			findings = append(findings, checked[i])
 		}
 	}
 

@@ -23,8 +23,7 @@ type Finding struct {
 	Level string `json:"level"`
 	// Critical is true for a problem that makes valid pushes or pulls fail, or that has lost data.
 	Critical bool `json:"critical,omitempty"`
-	// FailingSince is when the work that `check` names began to fail. Only the findings about a node's failing work
-	// have this field.
+	// FailingSince is when a node's work began to fail. Only the findings about such work have this field.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	// Message describes what the check found, in English.
 	Message string `json:"message"`

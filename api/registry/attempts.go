@@ -19,9 +19,13 @@ func attemptOf(r *http.Request, rt route, requestID string) request.Attempt {
 		return request.Attempt{}
 
 	case rt.kind == kindUpload || rt.kind == kindUploads:
-		// Only the request that completes an upload names the digest.
+		// Only the request that completes an upload names the digest. The opening of an upload would fail for any image,
+		// whereas all chunks in a repository may belong to the same layer.
 		completed := r.URL.Query().Get("digest")
-		subject.Reference = cmp.Or(completed, requestID)
+		subject.Reference = cmp.Or(completed, "chunks")
+		if rt.kind == kindUploads {
+			subject.Reference = cmp.Or(completed, requestID)
+		}
 		return request.Attempt{Work: outcome.LayerPushes, Subject: subject, Partial: completed == ""}
 
 	case r.Method == http.MethodDelete:
@@ -49,8 +53,10 @@ func (h *base) mirrorFor(rt route, s *httpguard.Session) *mirror.Repository {
 		return nil
 	}
 
-	// Neither manifests nor cached images may hide that the other pulls fail.
-	isPartial := s.Request.Attempt.Partial || rt.kind != kindBlob || mirrored.UpstreamFails()
-	s.Request.Attempt = request.Attempt{Work: outcome.Upstream.With(mirrored.Upstream()), Partial: isPartial}
+	attempt := &s.Request.Attempt
+	attempt.Work = outcome.Upstream.With(mirrored.Upstream())
+
+	// Pulls of cached images must not hide that all others fail.
+	attempt.Partial = attempt.Partial || mirrored.UpstreamFails()
 	return mirrored
 }

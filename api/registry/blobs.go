@@ -52,6 +52,8 @@ func (h *blobs) get(w http.ResponseWriter, r *http.Request, rt route, s *httpgua
 		return nil
 	}
 
+	s.Request.Attempt.Subject.Size = blob.Size
+
 	ranges, err := requestedRanges(r.Header, blob)
 	isUnsatisfiable := errors.Is(err, errUnsatisfiable) // After a redirect, that is for the bucket to judge.
 	if err != nil && !isUnsatisfiable {

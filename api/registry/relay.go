@@ -22,6 +22,7 @@ import (
 	"pier/images"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerstats"
 	"pier/internal/wait"
 )
@@ -111,6 +112,9 @@ func (h *base) relay(
 		if consumedNow || silentFor > relayOwnerTimeout {
 			h.node.Logger.Warn("can't reach the node that has an upload",
 				"peer", rt.owner, "request", s.Request.ID, "err", err)
+
+			// The client gets status 404, so that it starts again, but it has made no mistake.
+			h.node.Outcomes.Request(outcome.LayerPushes, outcome.Subject{}, err)
 			return bodyConsumed, images.ErrUploadLost
 		}
 

@@ -173,6 +173,8 @@ func (h *uploads) put(w http.ResponseWriter, r *http.Request, rt route, s *httpg
 		return err
 	}
 
+	s.Request.Attempt.Subject.Size = up.Size()
+
 	if err := up.Commit(r.Context(), s.Who(), d, lastChunk); err != nil {
 		return h.explainOffset(w, r, rt.repo, up, err)
 	}

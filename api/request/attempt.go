@@ -17,5 +17,6 @@ type Attempt struct {
 
 // IsCompletedBy reports whether a complete response with the given status shows that the work succeeds.
 func (a Attempt) IsCompletedBy(status int) bool {
-	return a.Work != "" && !a.Partial && status < http.StatusMultipleChoices
+	isSuccess := status < http.StatusBadRequest && status != http.StatusNotModified
+	return a.Work != "" && !a.Partial && isSuccess
 }

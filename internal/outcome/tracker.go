@@ -2,6 +2,7 @@ package outcome
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -41,8 +42,6 @@ type Failure struct {
 	Err   error     // the latest error
 	// Subjects lists the content whose latest request has failed. It is empty if most other content works.
 	Subjects []Subject
-	// Explained is true after Tracker.MarkExplained.
-	Explained bool
 }
 
 // streak begins with a failure, and lasts until the work has recovered.
@@ -50,7 +49,6 @@ type streak struct {
 	first, last time.Time // the times of the first and the latest failure
 	failures    int
 	err         error
-	explained   bool
 
 	requests []request // the latest requests, oldest first; empty for a job
 	reviewed time.Time
@@ -113,24 +111,12 @@ func (t *Tracker) Failures() []Failure {
 	for work, s := range t.streaks {
 		// A scrub's next attempt is a month away, so its first failure counts.
 		if (s.isLasting() || work == Scrub) && !s.hasRecovered() {
-			failures = append(failures, Failure{
-				Work: work, Since: s.first, Err: s.err, Subjects: s.failingSubjects(), Explained: s.explained,
-			})
+			failures = append(failures, Failure{Work: work, Since: s.first, Err: s.err, Subjects: s.failingSubjects()})
 		}
 	}
 
 	slices.SortFunc(failures, func(a, b Failure) int { return cmp.Compare(a.Work, b.Work) })
 	return failures
-}
-
-// MarkExplained notes that the cause of a Failure is known.
-func (t *Tracker) MarkExplained(work Work) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	if s := t.streaks[work]; s != nil {
-		s.explained = true
-	}
 }
 
 // Forget drops a Failure whose cause is known to have ended.
@@ -184,15 +170,7 @@ func (s *streak) hasRecovered() bool {
 		return false
 	}
 
-	recent := s.recent()
-	failed := 0
-	for _, r := range recent {
-		if r.failed {
-			failed++
-		}
-	}
-
-	return mostSucceed(failed, len(recent)) || time.Since(s.last) >= quietPeriod
+	return mostSucceed(s.recent()) || time.Since(s.last) >= quietPeriod
 }
 
 func (s *streak) recent() []request {
@@ -205,25 +183,38 @@ func (s *streak) recent() []request {
 
 // failingSubjects counts each subject once, so that a client's retries don't make a failure look widespread.
 func (s *streak) failingSubjects() []Subject {
-	hasFailed := make(map[Subject]bool)
+	latest := make(map[string]request)
 	for _, r := range s.recent() {
-		hasFailed[r.subject] = r.failed
-	}
-	delete(hasFailed, Subject{})
-
-	var failing []Subject
-	for subject, failed := range hasFailed {
-		if failed {
-			failing = append(failing, subject)
+		if r.subject.Reference != "" {
+			latest[r.subject.Repository+":"+r.subject.Reference] = r
 		}
 	}
-
-	if mostSucceed(len(failing), len(hasFailed)) {
+	if mostSucceed(slices.Collect(maps.Values(latest))) {
 		return nil
+	}
+
+	var failing []Subject
+	for _, r := range latest {
+		if r.failed {
+			failing = append(failing, r.subject)
+		}
 	}
 	return failing
 }
 
-// mostSucceed asks for more than two thirds. A simple majority wouldn't do, because an image has at least two blobs, so
-// every pull can fail while half of the requests succeed.
-func mostSucceed(failed, total int) bool { return 3*failed < total }
+// mostSucceed asks for more than two thirds of the requests, and of their bytes. A simple majority wouldn't do, because
+// an image needs all its blobs, and many faults spare the small ones.
+func mostSucceed(requests []request) bool {
+	var failed int
+	var bytes, failedBytes float64
+
+	for _, r := range requests {
+		bytes += float64(r.subject.Size)
+		if r.failed {
+			failed++
+			failedBytes += float64(r.subject.Size)
+		}
+	}
+
+	return 3*failed < len(requests) && 3*failedBytes <= bytes
+}

@@ -94,6 +94,20 @@ func TestRetriesDoNotMakeAFailureWidespread(t *testing.T) {
 	})
 }
 
+func TestSmallBlobsDoNotHideFailingLargeOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tracker Tracker
+		for _, image := range []string{"a", "b", "c"} {
+			tracker.Request(LayerPulls, Subject{Reference: image, Size: 1 << 20}, errBroken)
+			play(&tracker, "........", 3*time.Second)
+		}
+
+		if got := tracker.Failures(); len(got) != 1 || len(got[0].Subjects) != 3 {
+			t.Errorf("failures = %v, want one with three subjects", got)
+		}
+	})
+}
+
 func TestJobFailsFromItsSecondFailureUntilItSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tracker Tracker

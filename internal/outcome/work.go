@@ -53,10 +53,12 @@ func (w Work) Split() (kind Work, service string) {
 	return Work(name), service
 }
 
-// Subject is the content that a request is about. Subjects tell an outage from one broken image, so a failure with the
-// zero Subject never counts toward an outage.
+// Subject is the content that a request is about. Subjects tell an outage from one broken image, so a failure without
+// a Reference never counts toward an outage.
 type Subject struct {
 	Repository string
-	// Reference is a tag, a digest, or any unique text for content whose digest isn't known yet.
+	// Reference is a tag, a digest, or another text that stands for content whose digest isn't known yet.
 	Reference string
+	// Size is the size of a blob in bytes, as far as it is known.
+	Size int64
 }

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/images/mirror"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
@@ -50,6 +52,39 @@ func TestLayersThatAnUpstreamCutsOffFailWithoutAnOutage(t *testing.T) {
 		for _, want := range []string{`requests_total{result="failed"} 3`, "pier_registry_upstream_failures_total 3"} {
 			if !strings.Contains(string(metrics), want) {
 				t.Errorf("the metrics lack %q", want)
+			}
+		}
+	})
+}
+
+func TestClientThatHangsUpCountsOnlyAfterALongWait(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, func(u *mirror.Upstream) { u.Timeout = 30 * time.Second })
+		x := s.Nodes[0]
+		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			<-time.After(29 * time.Second)
+			next.ServeHTTP(w, r)
+		}, "/manifests/"))
+
+		for wantFindings, timeout := range []time.Duration{5 * time.Second, 27 * time.Second} {
+			for range 3 {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				path := "/v2/hub/team/app/manifests/" + time.Now().Format("150405")
+				request, err := http.NewRequestWithContext(ctx, http.MethodGet, x.URL()+path, nil)
+				s.Must(err)
+
+				if response, err := x.HTTP.Do(request); err == nil {
+					_ = response.Body.Close()
+					t.Fatalf("the pull got status %d, want no response", response.StatusCode)
+				}
+				cancel()
+				time.Sleep(time.Minute)
+			}
+
+			status, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
+			s.Must(err)
+			if status.Outage || len(status.Findings) != wantFindings {
+				t.Errorf("findings with a timeout of %s = %+v, want %d and no outage", timeout, status.Findings, wantFindings)
 			}
 		}
 	})

@@ -267,3 +267,22 @@ func TestRefusedHandshakesCountOnlyAfterARenewal(t *testing.T) {
 		wantNoFindings(c, "after the repair")
 	})
 }
+
+func TestExplainedOutageStaysAnOutage(t *testing.T) {
+	tier.Full(t)
+
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWith(t, 3, harness.Options{EndsBroken: true})
+		halted := c.Follower()
+		halted.SetBug(true)
+		c.Leader().TriggerBug()
+
+		everyMinute(func(int) { _ = halted.Push(harness.NewImage("team/app", "1")) })
+		time.Sleep(2 * time.Minute)
+
+		wantFailingWork(c, c.Leader(), "state", "can't apply a log entry", true)
+		if got := status(c, c.Leader()).Findings; len(got) != 1 {
+			t.Errorf("the findings are %+v, want only the halted state", got)
+		}
+	})
+}
