@@ -13,6 +13,7 @@ import (
 	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/oci"
+	"pier/internal/outcome"
 )
 
 // fallbackHistory is how many entries of a tag's history are searched for a complete image when the upstream fails.
@@ -116,6 +117,11 @@ func (r *Repository) describeNew(ctx context.Context, caller propose.Caller, res
 	stored, err := r.m.cfg.Images.Manifests.Find(ctx, caller, images.Reference{Repo: r.name, Digest: result.Digest})
 	if err == nil {
 		r.upstream.stats.count(false, stored.Size)
+
+		// While some repositories fail, only a download shows that the upstream works for others.
+		if r.UpstreamFails() {
+			r.m.cfg.Outcomes.Request(outcome.Upstream.With(r.Upstream()), outcome.Subject{}, nil)
+		}
 	}
 	return Found{Resolved: stored}, err
 }

@@ -216,8 +216,10 @@ type Repository struct {
 // Upstream returns the name of the repository's upstream.
 func (r *Repository) Upstream() string { return r.upstream.Name }
 
-// UpstreamFails reports whether this node's latest request to the upstream has failed.
-func (r *Repository) UpstreamFails() bool { return r.upstream.stats.Contact().Failure != "" }
+// UpstreamFails reports whether this node's latest requests to the upstream have failed, for any of its repositories.
+func (r *Repository) UpstreamFails() bool {
+	return r.upstream.stats.Contact().Failure != "" || len(r.upstream.stats.FailingRepositories()) > 0
+}
 
 // Home returns the repository's full name at the upstream, such as docker.io/library/alpine.
 func (r *Repository) Home() string { return r.upstream.home(r.name) }

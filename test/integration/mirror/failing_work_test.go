@@ -89,3 +89,27 @@ func TestClientThatHangsUpCountsOnlyAfterALongWait(t *testing.T) {
 		}
 	})
 }
+
+func TestCachedImagesDoNotHideAFailingUpstream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		x := s.Nodes[0]
+
+		cached := harness.NewImage("hub/team/base", "1", 100, 100, 100)
+		s.hub.Put("team/base", cached.Tag, cached.Manifest, cached.Blobs)
+		s.Must(x.Pull(cached))
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusTooManyRequests), "/team/app/"))
+
+		for i := range 4 {
+			time.Sleep(time.Minute)
+			_ = x.Pull(harness.NewImage("hub/team/app", strconv.Itoa(i)))
+			s.Must(x.Pull(cached))
+		}
+
+		status, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
+		s.Must(err)
+		if len(status.Findings) != 1 || !strings.Contains(status.Findings[0].Message, "429") {
+			t.Errorf("findings = %+v, want the upstream's rate limit", status.Findings)
+		}
+	})
+}
