@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
+	"strings"
+	"syscall"
 
 	"pier/api/client"
 	"pier/cmd/pier/config"
@@ -28,7 +31,10 @@ func (d *Doctor) checkNextStart(ctx context.Context) []client.Finding {
 	files := d.checkNextFiles(next)
 	next.DataDir = d.Config.DataDir // checkNextFiles has reported any other directory.
 
-	return []client.Finding{settings, files, d.checkNextSecret(next)}
+	// A new process wouldn't lack file descriptors.
+	return slices.DeleteFunc([]client.Finding{settings, files, d.checkNextSecret(next)}, func(f client.Finding) bool {
+		return strings.Contains(f.Message, syscall.EMFILE.Error())
+	})
 }
 
 // checkNextFiles checks the directories, the databases and the identity. It reports only the first fault, which tends

@@ -100,7 +100,7 @@ func printStatus(w io.Writer, s client.Status) {
 // printDoctorProblems prints the problems that only the checks of `pier doctor` know of.
 func printDoctorProblems(w io.Writer, s client.Status) {
 	for _, finding := range client.MergeFindings(s.Findings) {
-		fmt.Fprintf(w, "  - %s: %s\n", finding.Node, finding.Message)
+		fmt.Fprintf(w, "  - %s: %s\n", finding.Node, cli.CleanLine(finding.Message))
 	}
 
 	if len(s.Findings) > 0 || s.HasCriticalFinding {
