@@ -39,6 +39,7 @@ type prober struct {
 	needed atomic.Int64 // when a request last needed another node, in Unix nanoseconds
 
 	reports sync.Map // maps a peer's ID to its report, if it has responded to the last probe
+	hangs   sync.Map // maps a peer's ID to the DiskHangs of its last report, however old that is
 
 	probes      peerTasks // the regular probes in flight
 	routeChecks peerTasks
@@ -146,6 +147,7 @@ func (p *prober) probe(ctx context.Context, id model.NodeID) {
 	case err == nil:
 		stats.NoteResponse(id, time.Since(start), r.hasSlowDisk())
 		p.reports.Store(id, r)
+		p.hangs.Store(id, r.DiskHangs)
 	case ctx.Err() == nil:
 		stats.NoteSilence(id)
 		p.reports.Delete(id)

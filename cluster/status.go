@@ -425,6 +425,11 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 		case gossip.Suspect:
 			status.State = gossip.Dead
 		}
+
+		// A node whose disk hangs soon exits, and can then no longer say why.
+		if hung, ok := n.prober.hangs.Load(member.ID); ok && hung.(bool) {
+			status.DiskFault = "its disk hung when it last responded"
+		}
 		return status
 	}
 

@@ -246,7 +246,7 @@ func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node
 		d.logFailure("can't get a node's findings", "peer", node.ID, "request", requestID, "err", err)
 
 		unreachable := client.Problem("reach",
-			client.Textf("this node does not answer requests from %s", d.node.Name),
+			client.Textf("this node does not answer requests from %s: %s", d.node.Name, describeError(err)),
 			client.Textf("check that the node is running, that its cluster port is open, "+
 				"and that its cluster-advertise address %s is correct; "+
 				"`pier cluster remove` removes a lost node", node.Cluster))

@@ -13,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/disk"
 	"pier/internal/model"
 )
 
@@ -142,7 +143,7 @@ func rotationFinding(s client.SecretStatus) client.Finding {
 		"start those nodes or remove them; `pier cluster secret status` shows what is blocking each node")
 }
 
-// checkSickNodes reports the broken links and the slow disks that the status has found.
+// checkSickNodes reports the broken links and the slow or hung disks that the status has found.
 func checkSickNodes(status client.Status) []client.Finding {
 	var findings []client.Finding
 	for _, member := range status.Nodes {
@@ -155,6 +156,10 @@ func checkSickNodes(status client.Status) []client.Finding {
 			add(client.Problem("reach",
 				client.Textf("this node can't reach the cluster port of %s", strings.Join(member.Unreachable, ", ")),
 				"check the firewalls and the routes between these nodes"))
+		}
+		if isSilent := member.Version == ""; isSilent && member.DiskFault != "" {
+			add(client.Problem("writes",
+				client.Textf("the node can't accept pushes: %s", member.DiskFault), disk.Remedy(disk.ErrHangs)))
 		}
 		if member.DiskSlow && member.DiskFault == "" {
 			add(client.Warning("writes", "the disk is slow", "check the disk, and look for other programs that use it"))

@@ -357,9 +357,7 @@ func (p *parts) clusterStats() cluster.Stats {
 		Displaced:    blobs.Displaced,
 		CacheBytes:   blobs.CacheBytes,
 		LowOnSpace:   p.blobs.LowOnSpace(),
-		Fetching:     p.blobs.IsFetching(),
 		Overdue:      blobs.Overdue,
-		FetchStalls:  p.blobs.FetchStalls(),
 		ReadsFail:    p.blobs.CheckReads() != nil,
 		CatchingUp:   !p.catchUp.done.Load(),
 
@@ -385,6 +383,12 @@ func (p *parts) clusterStats() cluster.Stats {
 		stats.Full = true
 	} else if err != nil {
 		stats.DiskFault = err.Error()
+	}
+
+	// The list of downloads stays locked while one of them waits for its file.
+	if !errors.Is(err, disk.ErrHangs) {
+		stats.Fetching = p.blobs.IsFetching()
+		stats.FetchStalls = p.blobs.FetchStalls()
 	}
 
 	return stats

@@ -102,3 +102,20 @@ func TestRelayedUploadGivesUpOnAHungDisk(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusRemembersTheHungDiskOfADeadNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		sick := c.Nodes[2]
+
+		responds := make(chan error)
+		hung := sick.Node.Disk()
+		go func() { _ = hung.Do(0, func() error { return <-responds }) }()
+		time.Sleep(2 * disk.HangTime)
+		status(c, c.Nodes[0])
+
+		close(responds)
+		killAndAwaitDetection(sick)
+		wantFinding(c, "its disk hung when it last responded")
+	})
+}
