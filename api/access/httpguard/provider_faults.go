@@ -28,7 +28,10 @@ func (a *authenticator) verifyIDToken(ctx context.Context, issuer sso.Issuer, to
 
 // recordIssuer records that a login through an issuer has succeeded, or has failed through no fault of the client.
 func (a *authenticator) recordIssuer(ctx context.Context, issuer sso.Issuer, err error) {
-	if err == nil || (IsProviderFault(err) && ctx.Err() == nil) {
+	rejection, isRejected := errors.AsType[*sso.RejectedError](err)
+	isIssuersFault := IsProviderFault(err) || (isRejected && rejection.BlamesIssuer)
+
+	if err == nil || (isIssuersFault && ctx.Err() == nil) {
 		a.Outcomes.Request(outcome.Issuer.With(issuer.URL), outcome.Subject{}, err)
 	}
 }

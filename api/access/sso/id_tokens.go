@@ -30,6 +30,8 @@ type RejectedError struct {
 	Reason string
 	// Private is true if Reason reveals the contents of a trust rule. Only administrators may see such a reason.
 	Private bool
+	// BlamesIssuer is true if the issuer is the likely cause, so that a new token would be rejected too.
+	BlamesIssuer bool
 }
 
 func (e *RejectedError) Error() string { return "the ID token is not accepted: " + e.Reason }
@@ -138,7 +140,10 @@ func (c Claims) checkValidity(now time.Time) error {
 
 		validFrom, ok := c.timeOf(name)
 		if !ok || now.Add(maxClockSkew).Before(validFrom) {
-			return rejected("the token is not valid yet; check the clocks of the issuer and of this node")
+			return &RejectedError{
+				Reason:       "the token is not valid yet; check the clocks of the issuer and of this node",
+				BlamesIssuer: true,
+			}
 		}
 	}
 

@@ -348,7 +348,10 @@ func (c *issuerCache) verify(ctx context.Context, token string) ([]byte, error) 
 		}
 	}
 
-	return nil, rejected("no key of %s matches the token's signature", c.issuer.URL)
+	return nil, &RejectedError{
+		Reason:       fmt.Sprintf("no key of %s matches the token's signature", c.issuer.URL),
+		BlamesIssuer: len(c.candidateKeys(header)) == 0,
+	}
 }
 
 // verifyWithAny returns the token's payload if any of the keys verifies its signature.

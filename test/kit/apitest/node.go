@@ -30,6 +30,7 @@ import (
 	"pier/images/webhook"
 	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/outcome"
 	"pier/internal/peerstats"
 )
 
@@ -106,6 +107,8 @@ func (n *Node) healthyConfig() api.Config {
 			Health: func(model.NodeID) peerstats.Health { return peerstats.Usable },
 			Relay:  n.Transport,
 			Logger: logger,
+
+			Outcomes: new(outcome.Tracker),
 		},
 		Access: httpguard.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
 		Options: admin.Options{
