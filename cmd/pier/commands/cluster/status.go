@@ -128,6 +128,8 @@ func describeHealth(s client.Status) string {
 		return fmt.Sprintf("NO QUORUM, term %d: tags may be old, and pushes fail", s.Term)
 	case !s.Quorum:
 		return fmt.Sprintf("NO QUORUM, term %d: pulls work but tags may be old, and pushes fail", s.Term)
+	case !s.TakesPushes && (s.LacksLayers || s.HasCriticalFinding):
+		return fmt.Sprintf("degraded, term %d: pushes fail, and pulls may fail too", s.Term)
 	case !s.TakesPushes:
 		return fmt.Sprintf("degraded, term %d: pushes fail", s.Term)
 	case s.LacksLayers:
@@ -167,7 +169,7 @@ func printTolerance(w io.Writer, s client.Status) {
 	case isStalled:
 		fmt.Fprintln(w, "pushes fail until the leader's changes reach a majority; run `pier doctor`")
 	case s.Quorum:
-		fmt.Fprintln(w, "pushes fail until more nodes run and can write to their disks")
+		fmt.Fprintln(w, "pushes fail until more nodes run, reach each other and can write to their disks")
 	case anyHalted:
 		fmt.Fprintln(w, "pushes fail until the damaged or halted nodes are repaired")
 	case allAlive:
