@@ -14,6 +14,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/disk"
+	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/timing"
@@ -157,6 +158,12 @@ func (u Upload) ID() string { return u.file.ID() }
 
 // Size returns the number of bytes received.
 func (u Upload) Size() int64 { return u.file.Size() }
+
+// IsIdle reports whether the upload is still open, and no request is writing to it.
+func (u Upload) IsIdle() bool {
+	idle := u.file.Idle(time.Now())
+	return idle >= 0 && idle != limits.Ended
+}
 
 // ReportSize is like Size, for a caller that tells the client where to continue.
 func (u Upload) ReportSize() int64 { return u.file.ReportSize() }

@@ -248,7 +248,7 @@ func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node
 		unreachable := client.Problem("reach",
 			client.Textf("this node does not answer requests from %s: %s", d.node.Name, describeError(err)),
 			client.Textf("check that the node is running, that its cluster port is open, "+
-				"and that its cluster-advertise address %s is correct; "+
+				"that its cluster-advertise address %s is correct, and that the network delivers large packets (MTU); "+
 				"`pier cluster remove` removes a lost node", node.Cluster))
 		return attributeTo(node.Name, []client.Finding{unreachable})
 	}

@@ -2,13 +2,22 @@ package registry
 
 import (
 	"cmp"
+	"errors"
 	"net/http"
+	"time"
 
 	"pier/api/access/httpguard"
 	"pier/api/request"
+	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/outcome"
 )
+
+// firstByteTimeout is how long after the opening of an upload a proxy must have delivered some of its data.
+const firstByteTimeout = time.Minute
+
+var errNeverDelivered = errors.New("a client opened an upload, but none of its data arrived; " +
+	"check that the proxy neither limits the size of requests nor buffers them")
 
 // attemptOf says which work an authorized request is part of.
 func attemptOf(r *http.Request, rt route, requestID string) request.Attempt {
@@ -59,4 +68,22 @@ func (h *base) mirrorFor(rt route, s *httpguard.Session) *mirror.Repository {
 	// Pulls of cached images must not hide that all others fail.
 	attempt.Partial = attempt.Partial || mirrored.UpstreamFails()
 	return mirrored
+}
+
+// watchDelivery records whether the data of a new upload follows, if a trusted proxy has sent the request. Nothing else
+// would show that the proxy refuses layers. A client that hangs up has usually sent some data first.
+func (h *base) watchDelivery(r *http.Request, up images.Upload) {
+	isProxied := h.access.IsProxy(r.RemoteAddr) && r.Header.Get("X-Forwarded-For") != ""
+	if !isProxied {
+		return
+	}
+
+	time.AfterFunc(firstByteTimeout, func() {
+		switch {
+		case up.Size() > 0:
+			h.node.Outcomes.Request(outcome.ProxiedUploads, outcome.Subject{}, nil)
+		case up.IsIdle():
+			h.node.Outcomes.Request(outcome.ProxiedUploads, outcome.Subject{}, errNeverDelivered)
+		}
+	})
 }

@@ -68,6 +68,7 @@ func (h *uploads) start(
 			return err
 		}
 
+		h.watchDelivery(r, up)
 		h.describe(w, r, rt.repo, up)
 		return accepted(w)
 	}

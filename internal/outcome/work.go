@@ -19,6 +19,8 @@ const (
 	Handshakes     Work = "handshakes"
 	// Admission is everything that precedes a request's handler, such as the wait for a turn.
 	Admission Work = "admission"
+	// ProxiedUploads is the delivery of layers by a trusted proxy, whose own refusals never reach a node.
+	ProxiedUploads Work = "proxied-uploads"
 
 	// Provider, Issuer and Upstream are the requests that depend on another service, which Work.With names.
 	Provider Work = "provider"

@@ -286,3 +286,32 @@ func TestExplainedOutageStaysAnOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestProxyThatRefusesLayersIsAProblem(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--open=true --trusted-proxies=127.0.0.0/8", "")
+		x := c.Nodes[0]
+
+		// open starts an upload as a proxy does, and then sends one more request for it, unless method is empty.
+		open := func(method string) {
+			forwarded := []string{"X-Forwarded-For", "192.0.2.1"}
+			_, opened, err := x.Want(http.StatusAccepted, http.MethodPost, "/v2/app/blobs/uploads/", nil, forwarded...)
+			c.Must(err)
+
+			if method != "" {
+				_, _, err = x.Do(method, opened.Header.Get("Location"), []byte("the beginning"), forwarded...)
+				c.Must(err)
+			}
+		}
+
+		for range 2 {
+			everyMinute(func(int) { open(http.MethodPatch) })
+			everyMinute(func(int) { open(http.MethodDelete) })
+		}
+		wantNoFindings(c, "with clients that abandon or cancel their uploads")
+
+		everyMinute(func(int) { open("") })
+		time.Sleep(time.Minute + time.Second)
+		wantFailingWork(c, x, "proxied-uploads", "limits the size of requests", false)
+	})
+}
