@@ -153,7 +153,13 @@ func pushAcrossBrokenLink(s *simulation) bool {
 		s.cluster.Net.BlockTCP(owner.Name)
 		others = filter(others, (*node).stores) // A cache node gets no spare connections.
 	} else {
-		s.cutLinksBetween([]*node{owner}, []*node{pick(s, others)})
+		peer := pick(s, others)
+		s.cutLinksBetween([]*node{owner}, []*node{peer})
+
+		// No detour leads to a cache node, so it gets no changes while its link to the leader is broken.
+		if !peer.stores() && owner == s.leader() {
+			others = without(others, peer)
+		}
 	}
 
 	// An idle node may first have to notice that a peer needs a new spare connection.
