@@ -79,7 +79,13 @@ func (p *Port) dialVia(ctx context.Context, proto string, id, via model.NodeID) 
 		return nil, fmt.Errorf("take a detour to %s: %w", id, err)
 	}
 
-	return p.secure(ctx, detour, proto, id)
+	conn, err := p.secure(ctx, detour, proto, id)
+	if err != nil {
+		// The error has the address of the helper, which would otherwise seem to be the member's.
+		return nil, fmt.Errorf("take a detour to %s: %w", address, err)
+	}
+
+	return conn, nil
 }
 
 // request opens a ProtoDetour connection to a member over the given route, and sends its first message.
