@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/limits"
 )
 
 const (
@@ -102,7 +104,8 @@ func (c *forecastCache) get(repo repoID, basis forecastBasis, index uint64) *rep
 // put stores a forecast, and evicts random ones if the cache is full. Queries read all repositories in turn, so
 // evicting the oldest forecast would make every lookup miss.
 func (c *forecastCache) put(repo repoID, f *repoForecast) {
-	if f.memory() > maxForecastBytes {
+	limit := limits.CacheSize(maxForecastBytes)
+	if f.memory() > limit {
 		return
 	}
 
@@ -116,7 +119,7 @@ func (c *forecastCache) put(repo repoID, f *repoForecast) {
 	c.evict(repo)
 	c.bytes += f.memory()
 	for other := range c.forecasts {
-		if c.bytes <= maxForecastBytes {
+		if c.bytes <= limit {
 			break
 		}
 		c.evict(other)

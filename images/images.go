@@ -125,8 +125,8 @@ func New(cfg Config) *Images {
 	parsing := &limits.Pool{Size: maxParsingBytes, Queue: maxWaiting, Wait: limits.QueueWait}
 	manifests := &Manifests{shared: common, parsing: parsing, fetch: cfg.FetchManifest}
 
-	results, _ := lru.New[resultKey, bool](maxCached) // lru.New fails only for a size below 1.
-	signedIndexes, _ := lru.New[signedPlatform, digest.Digest](maxRemembered)
+	results, _ := lru.New[resultKey, bool](limits.CacheSize(maxCached)) // lru.New fails only for a size below 1.
+	signedIndexes, _ := lru.New[signedPlatform, digest.Digest](limits.CacheSize(maxRemembered))
 	manifests.signatures = &Signatures{
 		shared:        common,
 		manifests:     manifests,

@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
+	"pier/internal/limits"
 
 	// These imports register the two digest algorithms that the registry accepts.
 	_ "crypto/sha256"
@@ -105,7 +106,7 @@ func newStore(cfg Config) (*Store, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Disk = cmp.Or(cfg.Disk, disk.New(cfg.Dir, cfg.Logger))
 
-	verified, err := lru.New[digest.Digest, *pieceChecksums](maxVerified)
+	verified, err := lru.New[digest.Digest, *pieceChecksums](limits.CacheSize(maxVerified))
 	if err != nil {
 		return nil, err
 	}

@@ -62,7 +62,7 @@ service:
 
 # This block applies to the nodes. The sections backup, inUse and scan take the same keys for their own pods.
 resources:
-  requests: {cpu: 100m, memory: 128Mi}
+  requests: {cpu: 100m, memory: 256Mi} # add the size of state.db; see docs/concepts/scaling.md
 serviceAccount:
   create: false
   name: ""

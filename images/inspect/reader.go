@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/cache"
+	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -38,8 +39,8 @@ func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.
 	return &Reader{
 		state:       state,
 		openBlob:    openBlob,
-		files:       cache.New[digest.Digest, bool](maxCachedFiles),
-		buildCaches: cache.New[digest.Digest, int64](maxCachedFiles),
+		files:       cache.New[digest.Digest, bool](limits.CacheSize(maxCachedFiles)),
+		buildCaches: cache.New[digest.Digest, int64](limits.CacheSize(maxCachedFiles)),
 	}
 }
 

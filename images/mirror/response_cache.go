@@ -6,6 +6,7 @@ import (
 
 	"pier/images/remote"
 	"pier/internal/cache"
+	"pier/internal/limits"
 )
 
 const (
@@ -28,7 +29,7 @@ type cachedResponse struct {
 }
 
 func newResponseCache() *responseCache {
-	return &responseCache{entries: cache.New[string, cachedResponse](maxCacheBytes)}
+	return &responseCache{entries: cache.New[string, cachedResponse](limits.CacheSize(maxCacheBytes))}
 }
 
 // put caches a value. size estimates the value's memory in bytes, and may be 0 for a small value.

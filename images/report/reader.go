@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/cache"
+	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -77,8 +78,8 @@ func NewReader(
 		state:       state,
 		inspector:   inspector,
 		open:        open,
-		cache:       cache.New[cacheKey, parsed](cacheSize),
-		headers:     cache.New[digest.Digest, *Report](headerCacheSize),
+		cache:       cache.New[cacheKey, parsed](limits.CacheSize(cacheSize)),
+		headers:     cache.New[digest.Digest, *Report](limits.CacheSize(headerCacheSize)),
 		parserSlots: make(chan struct{}, maxParsers),
 		queue:       make(chan source, maxQueued),
 	}
@@ -175,7 +176,8 @@ func (r *Reader) load(ctx context.Context, src source) (*Report, error) {
 		r.headers.Add(src.blob.Digest, header, headerSize+len(header.ToolName)+len(header.Name))
 	}
 
-	r.cache.Add(src.key(), result, result.size())
+	// A report that is larger than the cache must still be kept, or a caller that doesn't wait would never get it.
+	r.cache.Add(src.key(), result, min(result.size(), limits.CacheSize(cacheSize)))
 	return result.report, result.err
 }
 

@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 )
 
@@ -66,6 +67,20 @@ func (r Resources) Connections() int64 {
 func (r Resources) Part(n, limit int64) int64 {
 	memory := cmp.Or(r.Memory, math.MaxInt64)
 	return max(1, min(memory/n, limit))
+}
+
+// fullCacheMemory is the memory, in bytes, from which the caches have their full sizes.
+const fullCacheMemory = 1 << 30
+
+var processResources = sync.OnceValue(Available)
+
+// CacheSize returns the size of a cache in this process, in the unit of full. With less than 1 GiB of memory, all caches
+// shrink in proportion, down to a quarter of their full sizes.
+func CacheSize(full int) int { return processResources().cacheSize(full) }
+
+func (r Resources) cacheSize(full int) int {
+	memory := max(r.Part(1, fullCacheMemory), fullCacheMemory/4)
+	return int(int64(full) * memory / fullCacheMemory)
 }
 
 // memoryOf returns how many bytes of memory this process can use, according to Linux's /proc and /sys files below root.

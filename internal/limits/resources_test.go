@@ -43,3 +43,11 @@ func TestConnectionLimitFollowsFilesAndMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestCachesShrinkWithTheMemory(t *testing.T) {
+	for memory, want := range map[int64]int{0: 64, 4 << 30: 64, 512 << 20: 32, 128 << 20: 16} {
+		if got := (Resources{Memory: memory}).cacheSize(64); got != want {
+			t.Errorf("with %d bytes of memory, a cache of 64 has the size %d, want %d", memory, got, want)
+		}
+	}
+}
