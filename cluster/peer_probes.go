@@ -1,8 +1,8 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -206,8 +206,8 @@ func (p *prober) maintainRoute(ctx context.Context, id model.NodeID) {
 	}
 }
 
-// helpersFor returns, in random order, the peers that could forward this node's connections to the target. A dead node
-// soon has none, because all peers report it as silent.
+// helpersFor returns the peers that could forward this node's connections to the target, starting with the nearest. A
+// dead node soon has none, because all peers report it as silent.
 func (p *prober) helpersFor(ctx context.Context, target model.NodeID) []model.NodeID {
 	var helpers []model.NodeID
 	for _, id := range p.targets() {
@@ -217,8 +217,34 @@ func (p *prober) helpersFor(ctx context.Context, target model.NodeID) []model.No
 		}
 	}
 
-	rand.Shuffle(len(helpers), func(i, j int) { helpers[i], helpers[j] = helpers[j], helpers[i] })
+	slices.SortFunc(helpers, func(a, b model.NodeID) int {
+		return cmp.Or(
+			cmp.Compare(p.zoneCrossings(a, target), p.zoneCrossings(b, target)),
+			cmp.Compare(p.distanceVia(ctx, a, target), p.distanceVia(ctx, b, target)),
+		)
+	})
 	return helpers
+}
+
+// zoneCrossings returns how often the way from this node through a helper to the target changes its zone. Distances
+// alone wouldn't show a narrow link.
+func (p *prober) zoneCrossings(helper, target model.NodeID) int {
+	zone := p.node.recordOf(helper).Zone
+
+	crossings := 0
+	for _, end := range []model.NodeID{p.node.id, target} {
+		if p.node.recordOf(end).Zone != zone {
+			crossings++
+		}
+	}
+
+	return crossings
+}
+
+// distanceVia returns the round-trip time from this node through a helper to the target, as far as it is known.
+func (p *prober) distanceVia(ctx context.Context, helper, target model.NodeID) time.Duration {
+	r, _ := p.lastReport(ctx, helper)
+	return p.linkTo(helper).Distance + r.Links[target].Distance
 }
 
 // lastReport returns a member's latest report without contacting it. It fails if the member is silent.

@@ -56,3 +56,27 @@ func TestHelpersMustSupportDetoursAndReachTheTarget(t *testing.T) {
 		wantHelpers("for a dead node", 0)
 	})
 }
+
+func TestDetourPrefersTheNearestHelper(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		nodes := c.startNodes(4)
+		waitLeader(t, nodes)
+		self, target := nodes[0].cluster, nodes[1].cluster
+
+		for _, far := range nodes[2:] {
+			c.net.Heal()
+			c.net.RoundTrip(far.name, nodes[1].name, 40*time.Millisecond)
+			for range 120 {
+				for _, x := range nodes {
+					x.cluster.prober.probeAll(t.Context())
+				}
+				time.Sleep(time.Second)
+			}
+
+			if got := self.prober.helpersFor(t.Context(), target.ID()); len(got) != 2 || got[1] != far.cluster.ID() {
+				t.Errorf("the helpers are %v, want %s, which is far from the target, to come last", got, far.cluster.ID())
+			}
+		}
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"pier/internal/model"
@@ -24,6 +25,15 @@ type trackedConn struct {
 	dialed   bool // whether this node is the client
 	opened   time.Time
 	tunnelTo model.NodeID // the member to which this node forwards the connection, if any; guarded by Port.mu
+
+	// retired is set on Raft's connections when their route changes, because Raft would use them forever. The next
+	// request then fails, and Raft dials again. Closing them at once could cut off a snapshot, or lose its response.
+	retired atomic.Bool
+	// awaitsResponse is true from a write until the next read.
+	awaitsResponse atomic.Bool
+	// wroteMuch is true if the latest write was a large one, so that the next may continue it. It is guarded by writing.
+	wroteMuch      bool
+	lastLargeWrite atomic.Int64 // when a large write last ended, in Unix nanoseconds
 }
 
 // followsRoute reports whether the connection has one of the protocols that take detours.

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,6 +25,8 @@ type triangle struct {
 
 	addresses sync.Map
 	removed   sync.Map // maps a node's ID to the ID of a node that it considers removed
+	// dialsFail makes a's direct dials to b fail, without affecting the open connections.
+	dialsFail atomic.Bool
 }
 
 func newTriangle(t *testing.T) *triangle {
@@ -48,6 +51,9 @@ func (tri *triangle) start(self model.NodeID, secrets Secrets) *Port {
 			address, exists := tri.addresses.Load(id)
 			if removed, _ := tri.removed.Load(self); !exists || removed == id {
 				return "", errors.New("not a member")
+			}
+			if tri.dialsFail.Load() && self == "a" && id == "b" {
+				return "127.0.0.1:1", nil
 			}
 			return address.(string), nil
 		},
@@ -130,8 +136,11 @@ func TestDetourLastsAsLongAsTheFault(t *testing.T) {
 
 			tri.net.Heal()
 			tri.wantDetour(probeSucceeded, false)
+			if !lives(in, out) {
+				t.Error("the change of route has lost the response to a request, want it delivered")
+			}
 			if lives(out, in) {
-				t.Error("Raft's connection still takes the detour, want it closed")
+				t.Error("Raft's next request still takes the detour, want the connection closed")
 			}
 		})
 	}
@@ -143,6 +152,7 @@ func TestDetourClosesBothEndsOfDeadConnections(t *testing.T) {
 		out, in := tri.connect(ProtoPeer)
 
 		tri.net.Cut("a", "b")
+		time.Sleep(time.Second) // The probe takes this long to fail.
 		tri.wantDetour(probeFailed, true)
 
 		for end, conn := range map[string]net.Conn{"a": out, "b": in} {
@@ -162,9 +172,50 @@ func TestCongestedLinkKeepsItsTransfers(t *testing.T) {
 		tri.net.Delay("a", "b", 5*time.Second)
 		_, _ = in.Write([]byte("part of a blob"))
 
-		tri.wantDetour(probeFailed, true)
+		tri.wantDetour(probeFailed, false)
 		if _, err := out.Write([]byte("more")); err != nil {
 			t.Errorf("writing to a connection that still delivers data = %v, want no error", err)
+		}
+	})
+}
+
+func TestChangesOfRouteSpareASnapshot(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		tri := newTriangle(t)
+		out, in := tri.connect(ProtoRaft)
+
+		const chunk, chunks = 256 << 10, 200
+		tri.work.Go(func() {
+			defer out.Close()
+
+			for range chunks {
+				if _, err := out.Write(make([]byte, chunk)); err != nil {
+					return
+				}
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+
+		received := make(chan int64, 1)
+		tri.work.Go(func() {
+			n, _ := io.Copy(io.Discard, in)
+			received <- n
+		})
+
+		// The sender reads nothing, and neither probes nor new connections get through.
+		time.Sleep(time.Second)
+		tri.dialsFail.Store(true)
+		tri.wantDetour(probeFailed, false)
+
+		_, _ = tri.a.DialMember(t.Context(), ProtoPeer, "b", "127.0.0.1:1")
+		tri.wantDetour(probeFailed, true)
+
+		time.Sleep(time.Second)
+		tri.dialsFail.Store(false)
+		tri.wantDetour(probeFailed, false)
+
+		if got := <-received; got != chunk*chunks {
+			t.Errorf("%d bytes of the snapshot have arrived, want all %d", got, chunk*chunks)
 		}
 	})
 }

@@ -17,6 +17,8 @@ const (
 	searchTimeout = 2 * time.Second
 	// directGrace is how much longer than a detour the direct link may take to connect, and still be preferred.
 	directGrace = 300 * time.Millisecond
+	// progressWindow is how long before the test of a route a connection must have delivered data to count as alive.
+	progressWindow = 500 * time.Millisecond
 	// maxHelpers is how many other members one search asks for a tunnel.
 	maxHelpers = 2
 )
@@ -106,7 +108,7 @@ func (p *Port) RouteInDoubt(id model.NodeID) bool {
 
 // CheckRoute chooses the route to a member, which takes a few seconds at most. responds says whether the member has
 // responded to the latest probe. helpers lists the members that support ProtoDetour, and have working direct links to
-// both this node and that member. Calls for the same member must not overlap.
+// both this node and that member, starting with the best. Calls for the same member must not overlap.
 //
 // CheckRoute reports whether the route has changed. The caller should then stop reusing its ProtoPeer connections.
 func (p *Port) CheckRoute(ctx context.Context, id model.NodeID, responds bool, helpers []model.NodeID) bool {
@@ -114,32 +116,20 @@ func (p *Port) CheckRoute(ctx context.Context, id model.NodeID, responds bool, h
 	current, _ := r.current()
 	dialFailed := r.dialFailed.Swap(false)
 
-	endDetourIfPossible := func() bool {
-		return current != direct && p.connectsDirectly(ctx, id, searchTimeout) && p.setRoute(id, direct)
-	}
-	if responds && !dialFailed {
-		return endDetourIfPossible()
-	}
+	// The failed probe has taken a second, so a link that was dead for all of it has been silent since before this time.
+	recently := time.Now().Add(-progressWindow)
+	isDelivering := func(c *trackedConn) bool { return c.lastProgress().After(recently) }
 
-	// The detours are tested first. A member that is merely slow has then proven that it can respond again, and its
-	// direct link gets a fair test.
-	began := time.Now()
-	via, found := p.findDetour(ctx, id, helpers)
-	if !found {
-		return endDetourIfPossible()
-	}
-	if p.connectsDirectly(ctx, id, time.Since(began)+directGrace) {
-		return p.setRoute(id, direct)
-	}
+	via := p.chooseRoute(ctx, id, responds && !dialFailed, helpers)
 	if via == current || ctx.Err() != nil {
 		return false
 	}
 
 	// A congested link also fails probes and dials, but still delivers data. Its transfers must continue.
 	old := p.open(func(c *trackedConn) bool { return c.id == id && c.dialed && c.followsRoute() })
-	isAlive := func(c *trackedConn) bool { return c.hasReadSince(began) }
-	if responds || slices.ContainsFunc(old, isAlive) {
-		return p.setRoute(id, via)
+	if responds || slices.ContainsFunc(old, isDelivering) {
+		isOnlyCongested := current == direct && !dialFailed
+		return !isOnlyCongested && p.setRoute(id, via)
 	}
 
 	// Both ends close the dead connections now, so that their requests are repeated without waiting for a timeout.
@@ -147,6 +137,29 @@ func (p *Port) CheckRoute(ctx context.Context, id model.NodeID, responds bool, h
 	defer closeAll(old)
 
 	return p.setRoute(id, via)
+}
+
+// chooseRoute tests the routes to a member, and returns the one to take. If the current route works, the only
+// alternative is the direct link.
+func (p *Port) chooseRoute(ctx context.Context, id model.NodeID, works bool, helpers []model.NodeID) model.NodeID {
+	// The detours are tested first. A member that is merely slow has then proven that it can respond again, and its
+	// direct link gets a fair test.
+	if !works {
+		began := time.Now()
+		if via, found := p.findDetour(ctx, id, helpers); found {
+			if p.connectsDirectly(ctx, id, time.Since(began)+directGrace) {
+				return direct
+			}
+			return via
+		}
+	}
+
+	current, _ := p.routeTo(id).current()
+	if current != direct && p.connectsDirectly(ctx, id, searchTimeout) {
+		return direct
+	}
+
+	return current
 }
 
 // findDetour returns the first detour over which the member completes a handshake. It prefers the current one.
@@ -211,8 +224,8 @@ func (p *Port) reportAbandoned(ctx context.Context, id, via model.NodeID) {
 	_, _ = conn.Read(make([]byte, 1))
 }
 
-// setRoute makes new connections to a member take a route, and reports whether that is a change. It closes Raft's
-// connections, which would otherwise stay on the old route forever.
+// setRoute makes new connections to a member take a route, and reports whether that is a change. The old connections stay
+// open, but Raft's accept no further request; see trackedConn.retired.
 func (p *Port) setRoute(id, via model.NodeID) bool {
 	r := p.routeTo(id)
 
@@ -226,7 +239,10 @@ func (p *Port) setRoute(id, via model.NodeID) bool {
 	r.via = via
 	r.invalidate()
 	r.valid, r.invalidate = context.WithCancel(p.running)
-	p.closeConns(func(c *trackedConn) bool { return c.id == id && c.dialed && c.proto == ProtoRaft })
+
+	for _, conn := range p.open(func(c *trackedConn) bool { return c.id == id && c.dialed && c.proto == ProtoRaft }) {
+		conn.retired.Store(true)
+	}
 
 	switch via {
 	case direct:

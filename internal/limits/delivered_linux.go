@@ -3,28 +3,46 @@ package limits
 import (
 	"net"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
 // Delivered returns how many bytes the peer of a TCP connection has acknowledged, or 0 if that can't be determined.
-func Delivered(c net.Conn) int64 {
+func Delivered(c net.Conn) int64 { return int64(tcpInfo(c).Bytes_acked) }
+
+// Unsent returns how many bytes the kernel has accepted for c, but has yet to send. It returns 0 if that is unknown.
+func Unsent(c net.Conn) int64 { return int64(tcpInfo(c).Notsent_bytes) }
+
+// LastAcknowledged returns when the peer of c last acknowledged a packet, or the zero time if that is unknown.
+func LastAcknowledged(c net.Conn) time.Time {
+	info := tcpInfo(c)
+	if info.Bytes_acked == 0 {
+		return time.Time{}
+	}
+
+	return time.Now().Add(-time.Duration(info.Last_ack_recv) * time.Millisecond)
+}
+
+// tcpInfo returns the kernel's statistics of a connection, or the zero value unless c is an open TCP connection.
+func tcpInfo(c net.Conn) unix.TCPInfo {
+	var result unix.TCPInfo
+
 	tcp, ok := c.(syscall.Conn)
 	if !ok {
-		return 0
+		return result
 	}
 
 	raw, err := tcp.SyscallConn()
 	if err != nil {
-		return 0
+		return result
 	}
 
-	var acknowledged int64
 	_ = raw.Control(func(fd uintptr) {
 		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-			acknowledged = int64(info.Bytes_acked)
+			result = *info
 		}
 	})
 
-	return acknowledged
+	return result
 }
