@@ -19,6 +19,13 @@ const (
 	// scrubInterval is how often the background scrub verifies each blob.
 	scrubInterval = 30 * 24 * time.Hour
 
+	// folderInterval is the time between two directories of the background scrub.
+	folderInterval = scrubInterval / store.Folders
+	// maxScrubLag is how much of its downtime a node makes up for. It covers a weekend.
+	maxScrubLag = 3 * 24 * time.Hour
+	// scrubStartDelay lets a node find its cluster before an overdue background scrub begins.
+	scrubStartDelay = time.Minute
+
 	// scrubRate limits how many bytes per second a scrub reads, to leave disk bandwidth for clients.
 	scrubRate = 50 << 20
 )
@@ -34,83 +41,114 @@ type scrubber struct {
 	damaged atomic.Int64              // the number of faults found since this node started
 	checked atomic.Pointer[time.Time] // when the last requested scrub without failures ended
 
+	// Only run uses the following fields.
+	progress    store.ScrubProgress
+	everyMinute rate.Sometimes
 	// failures holds what each directory's latest scrub has failed to check or repair.
 	failures [store.Folders]error
 }
 
-// run scrubs until ctx ends. It begins by finishing a requested scrub that a restart has interrupted.
+// run scrubs until ctx ends. It continues where the previous start left off.
 func (c *scrubber) run(ctx context.Context) {
-	// Derive the first directory from the clock, so that a restarted node continues about where it left off.
-	const folderInterval = scrubInterval / store.Folders
-	c.folder.Store(time.Now().UnixNano() / int64(folderInterval) % store.Folders)
+	c.everyMinute.Interval = time.Minute
+	c.progress = c.s.store.ScrubProgress()
+	c.publish()
 
-	saved := c.s.store.ScrubProgress()
-	c.checked.Store(&saved.Checked)
-	if saved.Running {
-		c.finishPass(ctx, saved)
+	// Without a saved time, each restart would postpone the first directory. A wrong clock may have saved a late one.
+	if due := c.progress.Due; due.IsZero() || time.Until(due) > folderInterval {
+		c.progress.Due = time.Now().Add(folderInterval)
+		c.save()
 	}
 
-	ticker := time.NewTicker(folderInterval)
-	defer ticker.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			c.scrubNextFolder(ctx)
-		case <-c.requested:
-			c.finishPass(ctx, store.ScrubProgress{Running: true, Checked: *c.checked.Load()})
-
-			// Discard any pending tick, which would start the next background scrub at once.
-			ticker.Reset(folderInterval)
-		}
-	}
-}
-
-// finishPass runs a requested scrub from the given progress to the end, without pauses between directories. It saves
-// its progress, so that it can resume after a restart.
-func (c *scrubber) finishPass(ctx context.Context, progress store.ScrubProgress) {
-	save := func() {
-		if err := c.s.store.SaveScrubProgress(progress); err != nil {
-			c.s.cfg.Logger.Warn("can't save the scrub's progress; the scrub may not resume after a restart", "err", err)
-		}
-	}
-	defer save()
-
-	c.folder.Store(int64(progress.Next))
-
-	everyMinute := rate.Sometimes{Interval: time.Minute}
-	for progress.Next < store.Folders {
-		everyMinute.Do(save)
-
+	earliest := time.Now().Add(scrubStartDelay)
+	for c.progress.Running || c.awaitTurn(ctx, earliest) {
 		c.scrubNextFolder(ctx)
 		if ctx.Err() != nil {
+			c.save()
 			return
 		}
 
-		progress.Failed = progress.Failed || c.failures[progress.Next] != nil
-		progress.Next++
-	}
-
-	progress.Running = false
-	if !progress.Failed {
-		progress.Checked = time.Now()
-		c.checked.Store(&progress.Checked)
+		c.advance()
+		if c.progress.Running {
+			c.everyMinute.Do(c.save)
+		} else {
+			c.save()
+		}
 	}
 }
 
-// scrubNextFolder verifies the blobs in the next directory. Before the first directory, it also checks the state.
+// awaitTurn waits until the next directory is due, or an operator requests a scrub. It returns false if ctx ends first.
+func (c *scrubber) awaitTurn(ctx context.Context, earliest time.Time) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(max(time.Until(c.progress.Due), time.Until(earliest))):
+	case <-c.requested:
+		c.progress = store.ScrubProgress{Running: true, Checked: c.progress.Checked}
+		c.publish()
+		c.save()
+	}
+
+	return true
+}
+
+// advance moves on to the next directory, and decides when that is due.
+func (c *scrubber) advance() {
+	defer c.publish()
+
+	p := &c.progress
+	folder := p.Next % store.Folders
+	p.Next = folder + 1
+	p.After = ""
+
+	if !p.Running {
+		lag := min(time.Since(p.Due), maxScrubLag)
+		p.Due = time.Now().Add(folderInterval - lag)
+		return
+	}
+
+	p.Due = time.Now().Add(folderInterval)
+	p.Failed = p.Failed || c.failures[folder] != nil
+	p.Running = p.Next < store.Folders
+	if !p.Running && !p.Failed {
+		p.Checked = time.Now()
+	}
+}
+
+// publish makes the progress visible to Sync.Scrub.
+func (c *scrubber) publish() {
+	c.checked.Store(new(c.progress.Checked))
+	c.folder.Store(int64(c.progress.Next))
+}
+
+func (c *scrubber) save() {
+	if err := c.s.store.SaveScrubProgress(c.progress); err != nil {
+		c.s.cfg.Logger.Warn("can't save the scrub's progress; the scrub may not resume after a restart", "err", err)
+	}
+}
+
+// scrubNextFolder verifies the rest of the next directory. Before the first directory, it also checks the state.
 func (c *scrubber) scrubNextFolder(ctx context.Context) {
-	folder := int(c.folder.Load() % store.Folders)
+	p := &c.progress
+	folder := p.Next % store.Folders
 
 	var failure error
-	if folder == 0 {
+	if folder == 0 && p.After == "" {
 		failure = c.scrubState(ctx)
 	}
 
 	err := c.s.store.WalkFolder(ctx, folder, func(d digest.Digest, _ int64) error {
+		if d <= p.After {
+			return nil
+		}
+
 		failure = cmp.Or(c.scrubBlob(ctx, d), failure)
+
+		// A failure is remembered only in memory, so a restart has to meet it again.
+		if failure == nil && ctx.Err() == nil {
+			p.After = d
+			c.everyMinute.Do(c.save)
+		}
 		return nil
 	})
 	if ctx.Err() != nil {
@@ -122,7 +160,6 @@ func (c *scrubber) scrubNextFolder(ctx context.Context) {
 
 	c.failures[folder] = cmp.Or(err, failure)
 	c.s.cfg.Outcomes.Job(outcome.Scrub, cmp.Or(c.failures[:]...))
-	c.folder.Store(int64(folder) + 1)
 }
 
 // scrubState checks and repairs this node's copy of the replicated state.

@@ -3,9 +3,15 @@ package blobsync
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/store"
 	"pier/test/kit/bubble"
@@ -67,6 +73,86 @@ func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 				t.Errorf("status after a scrub with the error %v = %+v, want Done 1, and a completion time only without an error",
 					failure, after)
 			}
+		}
+	})
+}
+
+// newScrubbedStore returns a store with the given blobs.
+func newScrubbedStore(t *testing.T, blobs [][]byte) *store.Store {
+	dir := t.TempDir()
+	disk, err := store.Open(store.Config{Dir: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, content := range blobs {
+		hash := digest.FromBytes(content).Encoded()
+		path := filepath.Join(dir, "blobs", "sha256", hash[:2], hash)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, content, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	return disk
+}
+
+// scrubFor starts a node's scrubber, stops it after the uptime, and returns how many files it has verified.
+func scrubFor(t *testing.T, disk *store.Store, uptime time.Duration, request bool) int64 {
+	x := &testNode{id: "n1", cluster: &testCluster{t: t, changed: make(chan struct{})}}
+	check := func(context.Context) (int64, error) { return 0, nil }
+
+	var err error
+	if x.Sync, err = New(Config{CheckState: check}, disk, x.cluster, x); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), uptime)
+	defer cancel()
+
+	x.Scrub(request)
+	x.scrubber.run(ctx)
+	return x.Scrub(false).Files
+}
+
+func TestScrubReachesEveryBlobOfAMachineThatRunsAnHourADay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var blobs [][]byte
+		for i := range 100 {
+			blobs = append(blobs, []byte{byte(i)})
+		}
+		disk := newScrubbedStore(t, blobs)
+
+		var verified int64
+		for range 31 {
+			verified += scrubFor(t, disk, time.Hour, false)
+			time.Sleep(23 * time.Hour)
+		}
+
+		if verified != int64(len(blobs)) {
+			t.Errorf("in a month, the scrub has verified %d files, want each of the %d once", verified, len(blobs))
+		}
+	})
+}
+
+func TestScrubResumesWithinADirectory(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const size = 1 << 10
+
+		var blobs [][]byte
+		for i := 0; len(blobs) < 5; i++ {
+			if content := fmt.Appendf(nil, "%0*d", size, i); strings.HasPrefix(digest.FromBytes(content).Encoded(), "00") {
+				blobs = append(blobs, content)
+			}
+		}
+		disk := newScrubbedStore(t, blobs)
+
+		// Each start lasts for one and a half blobs.
+		for start := range blobs {
+			scrubFor(t, disk, size*time.Second/scrubRate*3/2, start == 0)
+		}
+
+		if progress := disk.ScrubProgress(); progress.Running || progress.Checked.IsZero() {
+			t.Errorf("after as many starts as blobs, the progress is %+v, want a finished scrub", progress)
 		}
 	})
 }

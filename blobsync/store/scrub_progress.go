@@ -5,18 +5,25 @@ import (
 	"os"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/internal/disk"
 )
 
 const scrubFile = "scrub.json"
 
-// ScrubProgress records the progress of a manually requested scrub, which verifies every blob on the disk. The progress
-// is stored as JSON, so that the scrub can resume after a restart.
+// ScrubProgress records the progress of the scrub, which verifies every blob on the disk. The progress is stored as
+// JSON, so that the scrub can resume after a restart.
 type ScrubProgress struct {
-	Running bool
+	Running bool      // whether an operator has requested this scrub, which then makes no pauses
 	Next    int       // the number of the directory to read next, as passed to WalkFolder
 	Failed  bool      // whether this scrub has failed to check or repair something
-	Checked time.Time // when the last scrub without failures ended
+	Checked time.Time // when the last requested scrub without failures ended
+
+	// After is the last blob in the directory Next that has been verified, if any.
+	After digest.Digest `json:",omitempty"`
+	// Due is when the background scrub reads the directory Next. Version 0.5.0 leaves it out.
+	Due time.Time `json:",omitzero"`
 }
 
 // ScrubProgress returns the progress that SaveScrubProgress has stored, or the zero value if the file can't be read. If

@@ -2,34 +2,29 @@ package promises
 
 import (
 	"os"
-	"strconv"
 	"testing"
 	"time"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/api/client"
-	"pier/blobsync/store"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/tier"
 )
 
-// skipToScrubOf advances the clock until the background scrub has checked a blob's directory. The scrub visits each
-// directory at a fixed time in a 30-day cycle, so the nodes can be stopped until then.
-func skipToScrubOf(c *harness.Cluster, d digest.Digest) {
-	const month = 30 * 24 * time.Hour
-	const turn = month / store.Folders
-	folder, err := strconv.ParseInt(d.Encoded()[:2], 16, 0)
-	c.Must(err)
-	for _, x := range c.Nodes {
-		x.Stop()
+// skipUntil lets up to a month pass, until done returns true. After its start, a node's scrub makes up for three days of
+// downtime, so the nodes can be stopped for most of that time.
+func skipUntil(c *harness.Cluster, done func() bool) {
+	for days := 0; days <= 30 && !done(); days += 3 {
+		for _, x := range c.Nodes {
+			x.Stop()
+		}
+
+		time.Sleep(3 * 24 * time.Hour)
+		for _, x := range c.Nodes {
+			x.Start()
+		}
+		time.Sleep(2 * time.Minute)
 	}
-	time.Sleep(month - time.Duration(time.Now().UnixNano())%month + time.Duration(folder)*turn)
-	for _, x := range c.Nodes {
-		x.Start()
-	}
-	time.Sleep(turn)
 }
 
 // Both a manual and a background scrub find and replace a damaged layer that nobody pulls.
@@ -50,19 +45,21 @@ func TestScrubReplacesADamagedLayer(t *testing.T) {
 			rotten := append([]byte{good[0] ^ 1}, good[1:]...)
 			c.Must(os.WriteFile(c.Nodes[1].BlobPath(d), rotten, 0o600))
 
+			isRepaired := func() bool {
+				got, err := os.ReadFile(c.Nodes[1].BlobPath(d))
+				return err == nil && string(got) == string(good)
+			}
+
 			if now {
 				all, err := client.StartScrub.Do(t.Context(), c.Nodes[0].Control(), client.ScrubRequest{})
 				if c.Must(err); len(all) != 2 || all[0].Node != c.Nodes[0].Name || all[0].Done+all[1].Done != 0 {
 					t.Errorf("StartScrub = %+v, want both nodes in order, without any progress yet", all)
 				}
 			} else {
-				skipToScrubOf(c, d)
+				skipUntil(c, isRepaired)
 			}
 
-			c.Eventually("the layer is repaired", func() bool {
-				got, err := os.ReadFile(c.Nodes[1].BlobPath(d))
-				return err == nil && string(got) == string(good)
-			})
+			c.Eventually("the layer is repaired", isRepaired)
 
 			nodes, err := client.GetScrub.Do(t.Context(), c.Nodes[0].Control(), client.None{})
 			if c.Must(err); len(nodes) != 2 || nodes[0].Damaged+nodes[1].Damaged != 1 {
