@@ -89,6 +89,13 @@ func (s *Sync) CheckDisks(ctx context.Context) error {
 	return s.checkDisks()
 }
 
+// ExamineDisks gives this node's disks a full probe, and waits briefly for it. CheckDisks returns the result.
+func (s *Sync) ExamineDisks(ctx context.Context) {
+	for _, d := range slices.Compact([]*disk.Disk{s.store.Disk, s.cfg.StateDisk}) {
+		d.Examine(ctx)
+	}
+}
+
 // checkDisks is like CheckDisks, but doesn't wait for new probes.
 func (s *Sync) checkDisks() error {
 	// All checks run even if the first fails, because they also reclaim space and schedule probes.

@@ -43,22 +43,23 @@ type remoteFindings struct {
 
 // Doctor runs the checks of `pier doctor`.
 type Doctor struct {
-	node      httpguard.Node
-	state     *fsm.State
-	access    *httpguard.Control
-	cluster   Cluster
-	upstreams upstreams
-	signers   signers
-	inUse     inUse
-	webhooks  webhooks
-	buckets   Buckets
-	overview  *overview.Overview
-	checkSelf func(context.Context) []client.Finding
-	noChecks  bool                     // see Options.WithoutChecks
-	shared    func() map[string]string // see Options.SharedSettings
-	remote    *atomic.Pointer[remoteFindings]
-	latest    *atomic.Pointer[[]client.Finding] // the result of the last call of Unattended
-	causes    *atomic.Pointer[[]client.Finding] // see latestCauses
+	node         httpguard.Node
+	state        *fsm.State
+	access       *httpguard.Control
+	cluster      Cluster
+	upstreams    upstreams
+	signers      signers
+	inUse        inUse
+	webhooks     webhooks
+	buckets      Buckets
+	overview     *overview.Overview
+	checkSelf    func(context.Context) []client.Finding
+	examineDisks func(context.Context)
+	noChecks     bool                     // see Options.WithoutChecks
+	shared       func() map[string]string // see Options.SharedSettings
+	remote       *atomic.Pointer[remoteFindings]
+	latest       *atomic.Pointer[[]client.Finding] // the result of the last call of Unattended
+	causes       *atomic.Pointer[[]client.Finding] // see latestCauses
 
 	// The following fields are only ever set on a copy of the Doctor.
 
@@ -102,6 +103,11 @@ func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	var checks sync.WaitGroup
 	checks.Go(func() { ofBucket = d.buckets.checkNode(ctx, !d.unattended) })
 	checks.Go(func() { ofCluster = d.checkClusterCauses(ctx) })
+
+	// A full probe every minute would write too much.
+	if !d.unattended {
+		d.examineDisks(ctx)
+	}
 
 	remote := d.checkRemote(ctx)
 	own := d.checkSelf(ctx)

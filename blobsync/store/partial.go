@@ -52,7 +52,7 @@ func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 
 	f, found, err := openPartial(ps.s.pathIn("fetches", d), size)
 	if err != nil {
-		return nil, fmt.Errorf("start downloading %s: %w", d, disk.Wrap(err))
+		return nil, fmt.Errorf("start downloading %s: %w", d, ps.s.Disk.Wrap(err))
 	}
 
 	p := &Partial{

@@ -12,11 +12,11 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
-	"pier/internal/limits"
 
 	// These imports register the two digest algorithms that the registry accepts.
 	_ "crypto/sha256"
 	_ "crypto/sha512"
+	"pier/internal/limits"
 	"pier/internal/outcome"
 )
 
@@ -189,22 +189,28 @@ func (s *Store) Fits(n int64) bool {
 	return fits()
 }
 
-// Probe tests whether the disk can store blobs: it writes a file, fsyncs it, and renames it into each of the store's
-// directories. It recreates missing directories, and returns the error of the first step that fails.
-func (s *Store) Probe() error {
-	if err := s.makeFolders(); err != nil {
-		return err
-	}
-
+// Probe returns the test of whether the disk can store blobs. It recreates missing directories, checks their
+// permissions, and renames a file into each of them.
+func (s *Store) Probe() disk.Probe {
 	var paths []string
 	for _, folder := range folders {
 		paths = append(paths, s.path(folder))
 	}
-	if err := disk.ProbeFolders(paths...); err != nil {
-		return err
+
+	inspect := func() error {
+		if err := s.makeFolders(); err != nil {
+			return err
+		}
+		return cmp.Or(disk.CheckAccess(paths...), s.checkAccess())
 	}
 
-	return s.checkAccess()
+	return disk.Probe{
+		Dir:     s.cfg.Dir,
+		Mark:    disk.StoreMark,
+		Space:   s.Space,
+		Inspect: inspect,
+		Write:   func() error { return disk.ProbeFolders(paths...) },
+	}
 }
 
 // Release moves a blob to removed/. It returns ErrUnknown if the blob isn't on this disk.

@@ -14,8 +14,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
-
-	"pier/internal/disk"
 )
 
 // A push has to be durable only when its manifest is acknowledged. So a new blob is readable at once, and is fsynced
@@ -273,7 +271,7 @@ func (s *syncer) replace(path string, d digest.Digest, size int64) error {
 		if existing, err := s.Stat(d); err != nil || existing != size {
 			return fs.ErrExist
 		}
-		return disk.Wrap(os.Rename(path, target))
+		return s.cfg.Disk.Wrap(os.Rename(path, target))
 	})
 	if err != nil {
 		return err
@@ -305,7 +303,7 @@ func (s *syncer) install(path string, d digest.Digest, size int64) (syncDue bool
 
 	rename := func() error { return markAndRename(path, s.pathIn("unsynced", d), target) }
 	if err := s.countMove(d, tally{Blobs: 1, Bytes: size}, rename); err != nil {
-		return false, fmt.Errorf("store %s: %w", d, disk.Wrap(err))
+		return false, fmt.Errorf("store %s: %w", d, s.cfg.Disk.Wrap(err))
 	}
 
 	// The write budget doesn't apply while the disk's speed is only a guess. The next periodic sync measures the speed.

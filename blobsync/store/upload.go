@@ -108,7 +108,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 
 	// Create the file now, so that even an empty upload survives a restart.
 	if err := createFile(us.s.path("uploads", u.name)); err != nil {
-		return nil, fmt.Errorf("begin an upload: %w", disk.Wrap(err))
+		return nil, fmt.Errorf("begin an upload: %w", us.s.Disk.Wrap(err))
 	}
 
 	us.add(u)

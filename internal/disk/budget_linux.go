@@ -33,3 +33,11 @@ func writeOut(f *os.File, end int64) error {
 		return &os.PathError{Op: "sync", Path: f.Name(), Err: syncErr}
 	}
 }
+
+// syncData flushes a file's content, but not its modification time, which would cost a commit of the journal.
+func syncData(f *os.File) error {
+	if err := unix.Fdatasync(int(f.Fd())); err != nil {
+		return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
+	}
+	return nil
+}

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -18,6 +17,8 @@ const (
 
 	// probeInterval is the time between two scheduled probes.
 	probeInterval = 30 * time.Second
+	// fullProbeInterval is the longest time between two full probes; see Probe.
+	fullProbeInterval = 5 * time.Minute
 	// probeAge is how old the last probe may be before Fault and Check request a new one.
 	probeAge = 2 * time.Second
 	// probeWait is how long Check waits for the probe that it has requested.
@@ -39,10 +40,12 @@ type Disk struct {
 	// Recovered, if it isn't nil, is called when the disk works again after Fail. Set it before calling Run.
 	Recovered func()
 
-	probes []func() error
+	probes []*dirProbe
 	dir    string
 	logger *slog.Logger
 	wake   chan struct{} // asks Run for an unscheduled probe
+	// suspected is set if the next probe has to be a full one.
+	suspected atomic.Bool
 
 	mu      sync.Mutex
 	failure error         // the error that Fail has recorded; it is never cleared
@@ -60,28 +63,25 @@ func New(dir string, logger *slog.Logger) *Disk {
 	return &Disk{dir: dir, logger: logger, wake: make(chan struct{}, 1), next: make(chan struct{})}
 }
 
-// AddProbe registers a function that tests dir by writing to it as a push would; see ProbeFolders. Call AddProbe before
-// the Disk is in use.
-//
-// If the marker file is missing from dir, the disk may have been unmounted, so the Disk reports a fault without calling
-// probe. A probe that runs out of space is not a fault as long as the given Space confirms that the disk is full.
-func (d *Disk) AddProbe(dir string, mark Mark, space *Space, probe func() error) {
-	probeIfMarked := func() error {
-		if _, err := os.Lstat(filepath.Join(dir, string(mark))); err != nil {
-			return err
-		}
-		return probe()
+// AddProbe registers a directory for the probes. Call it before the Disk is in use.
+func (d *Disk) AddProbe(p Probe) { d.probes = append(d.probes, &dirProbe{Probe: p}) }
+
+// Wrap is like the function Wrap. If the disk has refused the write, it also requests a full probe, because the frequent
+// ones may miss that fault.
+func (d *Disk) Wrap(err error) error {
+	err = Wrap(err)
+	if IsRefused(err) {
+		d.suspected.Store(true)
+		_, _ = d.result(probeAge)
 	}
 
-	d.probes = append(d.probes, func() error {
-		err := d.Do(0, probeIfMarked)
-		merelyFull := IsFull(err) && space.Check(probeSpace) != nil
-		if err == nil || merelyFull {
-			return nil
-		}
+	return err
+}
 
-		return &FaultError{Dir: dir, Err: err}
-	})
+// Examine is like Measure, but always runs a full probe.
+func (d *Disk) Examine(ctx context.Context) {
+	d.suspected.Store(true)
+	d.Measure(ctx, 0)
 }
 
 // Fail records that the disk has refused a write to the Raft log or to the state file. The contents of those files are
@@ -178,6 +178,10 @@ func (d *Disk) Run(ctx context.Context) error {
 		return nil
 	}
 
+	for _, p := range d.probes {
+		defer p.closeScratch()
+	}
+
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
 
@@ -204,11 +208,15 @@ func (d *Disk) Run(ctx context.Context) error {
 
 // probe runs all probes, and records and returns the first error.
 func (d *Disk) probe() error {
+	// Only a full probe can show that a disk has recovered from Fail.
+	full := d.suspected.Swap(false) || d.Failure() != nil
+
 	var fault error
-	for _, probe := range d.probes {
-		err := probe()
-		if fault == nil {
-			fault = err
+	for _, p := range d.probes {
+		err := d.Do(0, func() error { return p.run(full) })
+		merelyFull := IsFull(err) && p.Space.Check(probeSpace) != nil
+		if fault == nil && err != nil && !merelyFull {
+			fault = &FaultError{Dir: p.Dir, Err: err}
 		}
 	}
 

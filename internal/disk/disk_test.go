@@ -23,12 +23,13 @@ func runDisk(t *testing.T, fault *atomic.Pointer[error], recovered func()) *Disk
 	if err := Claim(dir, DataMark); err != nil {
 		t.Fatal(err)
 	}
-	d.AddProbe(dir, DataMark, NewSpace(dir, Reserve{}, nil), func() error {
+	result := func() error {
 		if err := fault.Load(); err != nil {
 			return *err
 		}
 		return nil
-	})
+	}
+	d.AddProbe(Probe{Dir: dir, Mark: DataMark, Space: NewSpace(dir, Reserve{}, nil), Inspect: result, Write: result})
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	go func() { _ = d.Run(ctx) }()
@@ -64,6 +65,66 @@ func TestCheckNamesCauseAndRemedy(t *testing.T) {
 		time.Sleep(probeAge)
 		if err := d.Check(t.Context()); err != nil {
 			t.Errorf("Check with too many open files = %v, want nil because that isn't a disk fault", err)
+		}
+	})
+}
+
+func TestFullProbesAreRareUntilAWriteFails(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		if err := Claim(dir, DataMark); err != nil {
+			t.Fatal(err)
+		}
+
+		var fullProbes atomic.Int64
+		var isBroken atomic.Bool
+		write := func() error {
+			fullProbes.Add(1)
+			if isBroken.Load() {
+				return syscall.EXDEV
+			}
+			return nil
+		}
+
+		d := New(dir, nil)
+		inspect := func() error { return CheckAccess(dir) }
+		d.AddProbe(Probe{Dir: dir, Mark: DataMark, Space: NewSpace(dir, Reserve{}, nil), Inspect: inspect, Write: write})
+		go func() { _ = d.Run(t.Context()) }()
+
+		check := func() error {
+			time.Sleep(probeAge)
+			return d.Check(t.Context())
+		}
+
+		for end := time.Now().Add(fullProbeInterval + time.Minute); time.Now().Before(end); {
+			if err := check(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := fullProbes.Load(); got != 2 {
+			t.Errorf("six minutes of health checks caused %d full probes, want 2", got)
+		}
+
+		for name, suspect := range map[string]func(){
+			"a refused write": func() { _ = d.Wrap(syscall.EXDEV) },
+			"Examine":         func() { d.Examine(t.Context()) },
+		} {
+			isBroken.Store(true)
+			suspect()
+			for range 2 {
+				if err := check(); !errors.Is(err, syscall.EXDEV) {
+					t.Errorf("Check after %s = %v, want the error of the full probe", name, err)
+				}
+			}
+
+			isBroken.Store(false)
+			if err := check(); err != nil {
+				t.Errorf("Check after the repair = %v, want nil", err)
+			}
+		}
+
+		if _, err := os.Stat(filepath.Join(dir, ProbeFile)); err == nil {
+			t.Error("the probes have left a file, want none")
 		}
 	})
 }

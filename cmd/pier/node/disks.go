@@ -125,14 +125,21 @@ func newVolumes(cfg config.Config, opts Options, blobDir string) (data, blobs vo
 
 // addProbes registers the test writes that detect when a directory is no longer writable.
 func (d *disks) addProbes(dataDir, blobDir string) {
+	ofStore := d.store.Probe()
 	if blobDir == dataDir {
-		d.data.disk.AddProbe(dataDir, disk.DataMark, d.data.space, d.store.Probe)
+		ofStore.Mark = disk.DataMark
+		d.data.disk.AddProbe(ofStore)
 		return
 	}
 
-	probeDataDir := func() error { return disk.ProbeFolders(dataDir) }
-	d.blobs.disk.AddProbe(blobDir, disk.StoreMark, d.blobs.space, d.store.Probe)
-	d.data.disk.AddProbe(dataDir, disk.DataMark, d.data.space, probeDataDir)
+	d.blobs.disk.AddProbe(ofStore)
+	d.data.disk.AddProbe(disk.Probe{
+		Dir:     dataDir,
+		Mark:    disk.DataMark,
+		Space:   d.data.space,
+		Inspect: func() error { return disk.CheckAccess(dataDir) },
+		Write:   func() error { return disk.ProbeFolders(dataDir) },
+	})
 }
 
 // workers returns the background loops of the blob store and the volumes, which must run as long as the node does.
