@@ -88,8 +88,9 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	return retryableByPodman(r, err)
 }
 
-// retryableByPodman replaces status 503 with 408 for Podman's pushes. Podman 4.3 gives up after any 5xx status, but
-// repeats the push after 408. Other clients keep getting 503, because BuildKit pauses only after a 5xx status.
+// retryableByPodman replaces status 503 with 408 for the pushes of Podman, Buildah and skopeo. Old versions of their
+// library, as in Podman 4.3, give up after any 5xx status, but repeat the push after 408. Other clients keep getting 503,
+// because BuildKit pauses only after a 5xx status. Current versions retry 503, so this can go when Debian 12 does.
 func retryableByPodman(r *http.Request, err error) error {
 	if err == nil || !isPodmanPush(r) {
 		return err
@@ -104,10 +105,12 @@ func retryableByPodman(r *http.Request, err error) error {
 	return fmt.Errorf("%w: %w", &response, err)
 }
 
-// isPodmanPush reports whether a request is part of a push by Podman, which names its library in the User-Agent header.
+// isPodmanPush reports whether a request is part of a push by Podman, Buildah or skopeo. Podman names their common
+// library in the User-Agent header.
 func isPodmanPush(r *http.Request) bool {
 	writes := r.Method == http.MethodPost || r.Method == http.MethodPatch || r.Method == http.MethodPut
-	return writes && strings.HasPrefix(r.UserAgent(), "containers/")
+	product, _, _ := strings.Cut(r.UserAgent(), "/")
+	return writes && slices.Contains([]string{"containers", "Buildah", "skopeo"}, product)
 }
 
 func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {

@@ -84,7 +84,9 @@ func TestOwnerThatDiesDuringABodyCausesARetry(t *testing.T) {
 		location := f.Begin(f.Nodes[1], "a", "") + "?digest=" + apitest.DigestOf(content)
 
 		f.Want(f.Do("PUT", location, content), 503, apierr.UploadInvalid)
-		f.Want(f.Do("PUT", location, content, "User-Agent: containers/5.23.1"), 408, apierr.UploadInvalid)
+		for _, agent := range []string{"containers/5.23.1", "Buildah/1.28.2", "skopeo/1.9.3"} {
+			f.Want(f.Do("PUT", location, content, "User-Agent: "+agent), 408, apierr.UploadInvalid)
+		}
 		f.Want(f.Do("PATCH", location, content), 404, apierr.UploadInvalid)
 	})
 }
