@@ -27,6 +27,7 @@ import (
 	"pier/images/mirror"
 	"pier/internal/disk"
 	"pier/internal/limits"
+	"pier/internal/logqueue"
 	"pier/internal/wait"
 )
 
@@ -91,6 +92,7 @@ type API struct {
 
 	// These limit how often the log makes each of its two suggestions for a proxy.
 	trustHint, hostHint rate.Sometimes
+	monitoringFaults    logqueue.Repeats
 
 	probed   atomic.Bool  // whether anyone has requested /readyz
 	stopping atomic.Bool  // see FailProbes

@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"regexp"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
@@ -125,6 +127,9 @@ func (a *API) logIfSlow(info *request.Info, r *http.Request, elapsed time.Durati
 	if elapsed-transfer < slowRequest || (isAdminCall && waited < slowRequest) {
 		return
 	}
+	if isMonitoring(info, r) && !a.monitoringFaults.Allow("slow "+info.Route) {
+		return
+	}
 
 	attrs := []slog.Attr{
 		slog.String("request", info.ID),
@@ -152,14 +157,9 @@ func (a *API) suggestsUntrustedProxy(r *http.Request, status int) bool {
 	}
 }
 
-// logAccess writes a request to the access log, if there is one. It leaves out successful probes and scrapes.
+// logAccess writes a request to the access log, if there is one. It leaves out routine monitoring.
 func (a *API) logAccess(info *request.Info, r *http.Request, elapsed time.Duration) {
-	if a.cfg.AccessLog == nil {
-		return
-	}
-
-	isMonitoring := info.Route == "healthz" || info.Route == "readyz" || info.Route == "metrics"
-	if isMonitoring && info.Status() == http.StatusOK {
+	if a.cfg.AccessLog == nil || a.isRoutine(info, r) {
 		return
 	}
 
@@ -177,6 +177,28 @@ func (a *API) logAccess(info *request.Info, r *http.Request, elapsed time.Durati
 		traceAttr(r),
 		refusalAttrs(info, r),
 	)
+}
+
+// isMonitoring reports whether a request is a probe, a scrape or another node's check. These come so often that a
+// lasting fault would fill the log with them.
+func isMonitoring(info *request.Info, r *http.Request) bool {
+	isCheck := info.Route == request.RoutePeer && hasPathPrefix(r.URL.Path, "/doctor")
+	return isCheck || slices.Contains([]string{"healthz", "readyz", "metrics"}, info.Route)
+}
+
+// isRoutine reports whether a request is for monitoring, and has either succeeded or failed like a recent one.
+func (a *API) isRoutine(info *request.Info, r *http.Request) bool {
+	if !isMonitoring(info, r) {
+		return false
+	}
+
+	if info.Status() == http.StatusServiceUnavailable && info.Refusal != nil {
+		// The reason may say for how long the fault has lasted.
+		reason := strings.Join(strings.FieldsFunc(info.Refusal.Message, unicode.IsDigit), "")
+		return !a.monitoringFaults.Allow(reason)
+	}
+
+	return info.Status() == http.StatusOK
 }
 
 // maxReason limits the length of a refusal's reason in the log, in bytes, because a reason can quote the request.

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/logqueue"
 	"pier/internal/model"
 	"pier/internal/peerstats"
 	"pier/internal/wait"
@@ -347,30 +347,19 @@ func (n *node) retry(ctx context.Context, do func() error, permanent ...error) e
 	}
 }
 
-// onceLogger keeps retry loops from flooding the log. It repeats a message only if the peer or the root cause of the
-// error has changed.
+// onceLogger keeps retry loops from flooding the log. It rarely repeats a message, unless the peer or the root cause of
+// the error has changed.
 type onceLogger struct {
-	logger *slog.Logger
-
-	mu     sync.Mutex
-	causes map[string]string // the peer and root cause last logged with each message
+	logger  *slog.Logger
+	repeats logqueue.Repeats
 }
 
 func (l *onceLogger) info(message string, peer model.NodeID, err error) {
-	cause := string(peer)
+	key := message + " " + string(peer)
 	if err != nil {
-		cause += " " + rootCause(err).Error()
+		key += " " + rootCause(err).Error()
 	}
-
-	l.mu.Lock()
-	if l.causes == nil {
-		l.causes = make(map[string]string)
-	}
-	repeated := l.causes[message] == cause
-	l.causes[message] = cause
-	l.mu.Unlock()
-
-	if repeated {
+	if !l.repeats.Allow(key) {
 		return
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"pier/cluster"
 	"pier/cmd/pier/datadir"
+	"pier/internal/logqueue"
 	"pier/internal/wait"
 )
 
@@ -157,7 +158,8 @@ func (p *parts) checkOwnProgress() error {
 
 // followCatchUp runs until this node has caught up, and logs what it is waiting for.
 func (p *parts) followCatchUp(ctx context.Context) error {
-	nextLog := time.Now().Add(usualCatchUp)
+	began := time.Now()
+	var reasons logqueue.Repeats
 
 	return wait.Backoff(ctx, 100*time.Millisecond, 2*time.Second, func() bool {
 		err := p.checkRestart()
@@ -165,9 +167,8 @@ func (p *parts) followCatchUp(ctx context.Context) error {
 			return true
 		}
 
-		if err != nil && time.Now().After(nextLog) {
+		if err != nil && time.Since(began) > usualCatchUp && reasons.Allow(err.Error()) {
 			p.opts.Logger.Info("not ready for the next restart yet", "reason", err)
-			nextLog = time.Now().Add(time.Minute)
 		}
 
 		p.consultAboutPort(ctx)
