@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// keepalived starts the binary twice a second, so no package may do much work before main. The usual culprit is a
+// Health checks may start the binary twice a second, so no package may do much work before main. The usual culprit is a
 // regular expression that repeats a Unicode class a counted number of times.
 func TestPackagesInitializeCheaply(t *testing.T) {
 	const maxBytes = 1 << 20

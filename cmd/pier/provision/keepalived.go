@@ -16,6 +16,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
 )
 
@@ -24,8 +25,9 @@ import (
 // deploy/package/preremove verifies it too.
 const keepalivedHeader = "# Written by `pier init`, which leaves this file alone once you edit it. Checksum: "
 
-// keepalivedTemplate configures keepalived. Its arguments are the health check's command, the user that runs the check,
-// the instance's first line, the network interface, the router ID, the virtual IP address and the presence test.
+// keepalivedTemplate configures keepalived. Its arguments are the health check for pulls, the user that runs the checks,
+// the instance's first line, the network interface, the router ID, the virtual IP address, the presence test, and the
+// health check for pushes.
 //
 // The health checks only raise a node's priority, so some node holds the address even if all of them time out. One
 // failed check doesn't move the address, because a better node takes over only after three advertisements. Only the
@@ -35,15 +37,16 @@ const keepalivedTemplate = `global_defs {
 }
 
 # The address goes to a node that accepts pushes. If there is none, it goes to a node that serves pulls.
+# A ready node keeps refilling the files that these checks empty, which spares them the start of a large program.
 vrrp_script pier_pulls {
-  script "%[1]s"
+  script "/bin/sh -c '%[1]s'"
   user %[2]s
   interval 1
   timeout 3
   weight 100
 }
 vrrp_script pier_pushes {
-  script "%[1]s --push"
+  script "/bin/sh -c '%[8]s --push'"
   user %[2]s
   interval 1
   timeout 3
@@ -52,7 +55,7 @@ vrrp_script pier_pushes {
 
 # A machine without Pier never holds the address.
 vrrp_script pier_present {
-  script "/usr/bin/env %[7]s"
+  script "/bin/sh -c '%[7]s'"
   user %[2]s
   interval 1
   timeout 30
@@ -173,9 +176,12 @@ func (p *plan) keepalivedConfig() (string, error) {
 	// The node's user may have no access to the binary that is running now.
 	self, _ := os.Executable()
 	program := cmp.Or(p.Service.Program, self)
-	if strings.ContainsAny(program+p.File, " \t\n\"'\\$#!=") {
-		return "", fmt.Errorf("keepalived needs paths without spaces or special characters, not %q and %q",
-			program, p.File)
+	runtimeDir := datadir.RuntimeDir(p.Service.RuntimeDir, p.cfg.Name)
+
+	for _, path := range []string{program, p.File, runtimeDir} {
+		if strings.ContainsAny(path, " \t\n\"'`\\$#!=&|;<>(){}[]*?~") {
+			return "", fmt.Errorf("keepalived needs paths without spaces or special characters, not %q", path)
+		}
 	}
 
 	// All nodes derive the same ID, and two registries in a subnet of the usual size get different ones.
@@ -186,14 +192,18 @@ func (p *plan) keepalivedConfig() (string, error) {
 		presenceTest = "test -d " + p.Service.RuntimeDir
 	}
 
-	return fmt.Sprintf(keepalivedTemplate, healthCheck(program, p.File), account.Username, instanceLine(address),
-		device, routerID, address, presenceTest), nil
+	pullCheck := healthCheck(program, p.File, filepath.Join(runtimeDir, datadir.PullsMark))
+	pushCheck := healthCheck(program, p.File, filepath.Join(runtimeDir, datadir.PushesMark))
+
+	return fmt.Sprintf(keepalivedTemplate, pullCheck, account.Username, instanceLine(address),
+		device, routerID, address, presenceTest, pushCheck), nil
 }
 
-// healthCheck returns the command with which keepalived checks a node. It names the configuration file, because the
-// data may move. It begins with env, because keepalived 2.2.7 counts a program that it can't execute as a success.
-func healthCheck(program, configFile string) string {
-	return "/usr/bin/env PIER_CONFIG=" + configFile + " " + program + " health"
+// healthCheck returns the shell script with which keepalived checks a node. It uses only the shell's own commands as
+// long as it finds the node's mark, which cmd/pier/node/keepalived.go explains. It names the configuration file, because
+// the data may move.
+func healthCheck(program, configFile, mark string) string {
+	return fmt.Sprintf("test -s %s && true >%[1]s || PIER_CONFIG=%s exec %s health", mark, configFile, program)
 }
 
 // interfaceFor returns the name of the network interface in whose subnet a virtual IP address lies.

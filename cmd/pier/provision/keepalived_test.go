@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 )
 
 // keepalivedMachine runs only the steps that concern keepalived. It uses the loopback network, which is the only subnet
@@ -66,7 +68,7 @@ func TestKeepalivedFollowsTheSetting(t *testing.T) {
 	must(t, m.setVirtualIP("127.0.0.100"))
 	must(t, m.setVirtualIP("127.0.0.101"))
 
-	const check = `"/usr/bin/env PIER_CONFIG=/etc/pier/pier.yaml /opt/pier health"`
+	const check = `>/run/pier/serves-pulls || PIER_CONFIG=/etc/pier/pier.yaml exec /opt/pier health'"`
 	for _, want := range []string{"virtual_router_id 101", "127.0.0.101\n", check, "test -d /run/pier"} {
 		if !strings.Contains(m.text(), want) {
 			t.Errorf("keepalived.conf lacks %q, want it included:\n%s", want, m.text())
@@ -139,9 +141,29 @@ func TestExampleMatchesWhatInitWrites(t *testing.T) {
 	example, err := os.ReadFile("../../../deploy/keepalived.conf")
 	must(t, err)
 
-	want := fmt.Sprintf(keepalivedTemplate, healthCheck("/usr/bin/pier", config.ServiceFile), "pier",
-		instanceLine("10.0.0.100"), "eth0", 100, "10.0.0.100", "test -d /run/pier")
+	check := func(mark string) string { return healthCheck("/usr/bin/pier", config.ServiceFile, "/run/pier/"+mark) }
+	want := fmt.Sprintf(keepalivedTemplate, check(datadir.PullsMark), "pier",
+		instanceLine("10.0.0.100"), "eth0", 100, "10.0.0.100", "test -d /run/pier", check(datadir.PushesMark))
 	if !strings.HasSuffix(string(example), want) {
 		t.Errorf("deploy/keepalived.conf must end with:\n%s", want)
 	}
+}
+
+func TestHealthCheckAsksTheNodeUnlessItFindsAMark(t *testing.T) {
+	mark := filepath.Join(t.TempDir(), "mark")
+	script := healthCheck("echo", "pier.yaml", mark)
+
+	wantAsked := func(when string, want bool) {
+		t.Helper()
+
+		output, err := exec.CommandContext(t.Context(), "/bin/sh", "-c", script).Output()
+		if asked := string(output) == "health\n"; err != nil || asked != want {
+			t.Errorf("%s, the check has run the program: %t (%v), want %t", when, asked, err, want)
+		}
+	}
+
+	wantAsked("without a mark", true)
+	must(t, os.WriteFile(mark, []byte("ready"), 0o600))
+	wantAsked("with a mark", false)
+	wantAsked("after the mark was taken", true)
 }
