@@ -39,17 +39,18 @@ func haproxy() balancer {
   nbthread 1
 defaults
   log stdout format raw daemon
-  log-format "%ci #%rt %tr ms=%Ta %si %ST %ts in=%U out=%B %HM %HP"
 `
 	// If a reused connection to a node breaks, HAProxy 2.6 closes the client's connection without logging the request.
 	// These rules therefore also log the start of each request, in the same columns.
-	const logStart = `frontend registry
+	const logRequests = `frontend registry
+  log-format "%ci #%rt %tr ms=%Ta %s %ST %ts in=%U out=%B %HM %HP"
   http-request set-var-fmt(txn.start) "%ci #%rt %tr ms=? ? -1 ?? in=? out=? %[method] %[path]"
   http-request set-var(txn.start) var(txn.start),debug(start,stdout)
 `
-	return balancer{"haproxy", "haproxy -db -n 500 -f balancer.conf", func(example string) string {
-		return strings.NewReplacer("defaults\n", logging, "frontend registry\n", logStart).Replace(example)
-	}}
+	additions := strings.NewReplacer(
+		"defaults\n", logging, "frontend registry\n", logRequests, "listen nodes\n", "listen nodes\n  no log\n")
+
+	return balancer{"haproxy", "haproxy -db -n 500 -f balancer.conf", additions.Replace}
 }
 
 func nginx() balancer {

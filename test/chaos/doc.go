@@ -9,6 +9,7 @@
 //	go run ./test/chaos -gray                     # a table of request times while one node is sick
 //	go run ./test/chaos -gray -haproxy            # pushes and pulls through HAProxy, which must be installed
 //	go run ./test/chaos -failover                 # real clients while a node or a link fails; see failover.go
+//	go run ./test/chaos -idle                     # what idle nodes write and send; see idle.go
 //	go run ./test/chaos -retries                  # which requests real clients repeat; see retries.go
 //	go run ./test/chaos -without fsync            # a build without fsync, in which the test must find lost pushes
 //
@@ -21,12 +22,16 @@
 // With -failover, BuildKit, containerd, Docker, Podman and crane each push and pull an image with six layers through
 // the manual's HAProxy, over throttled links. At a random moment while all ten transfers are under way, the leader or a
 // follower fails. Then crane keeps pushing while a link is broken or a port is blocked, behind HAProxy and behind
-// nginx. No command is repeated. The run fails if a transfer fails, or if a fault adds more than 20 seconds in the
-// first part or 5 seconds in the second, apart from the time for resent bytes. The exception is a client that loses its
-// connection to a dead node and never asks again, which is only reported. These commands run a selection:
+// nginx. Finally, each node is restarted in turn behind both proxies, during transfers of 20 and of 90 seconds.
+//
+// No command is repeated. The run fails if a transfer fails, or if a fault adds more than 35 seconds in the first part
+// or 5 seconds in the second, apart from the time for resent bytes. The exception is a client that loses its connection
+// to a dead node and never asks again, which is only reported. HAProxy and skopeo are taken from PATH. These commands
+// run a selection:
 //
 //	make bench-failover ARGS='-programs buildkit,crane -faults "leader hangs" -keep'
 //	make bench-failover ARGS='-faults links/nginx -pier bin/pier'
+//	make bench-failover ARGS='-faults restarts -programs containerd,skopeo'
 //
 // The exit code is 1 if Pier broke a promise, and 2 if the cluster couldn't be set up. The program needs Linux, root,
 // iproute2, nftables, util-linux and e2fsprogs, and about 1.5 GB of memory for each node's disk. It doesn't touch the

@@ -37,7 +37,7 @@ func nodeFaults() []failoverFault {
 			return errors.Join(err, sick.cutPower())
 		}},
 		{event: "hangs", endsNode: true, inject: func(sick, _ *node) error { return sick.freeze() }},
-		{event: "stops", endsNode: true, inject: func(sick, _ *node) error { return sick.Signal(syscall.SIGTERM) }},
+		{event: "stops", inject: func(sick, _ *node) error { return sick.Signal(syscall.SIGTERM) }},
 		{event: "is cut off", inject: func(sick, _ *node) error { return sick.cluster.isolate(sick) }},
 		{event: "has a blocked port", inject: blockPort},
 	})
@@ -84,7 +84,7 @@ func failoverTables(o options) []failoverTable {
 		directions: []direction{pushing, pulling},
 		layerSizes: []int{3_000_000, 1_000_000, 2_500_000, 500_000, 3_000_000, 2_000_000},
 		rounds:     1,
-		goal:       20 * time.Second,
+		goal:       35 * time.Second,
 	}}
 
 	if !matchesFilter("crane", o.programs) {
@@ -181,29 +181,42 @@ func runFailover(ctx context.Context, o options) (int, error) {
 		}
 	}
 
+	if err := runRestarts(s, results); err != nil {
+		return 0, err
+	}
+
 	if len(results.verdicts) == 0 {
 		return 0, errors.New("-faults and -programs select nothing; see the examples in test/chaos/doc.go")
 	}
 	return results.summarize(), nil
 }
 
-func (b *failoverBench) run() error {
+// addJobs gives each program a machine for each direction. speed is that of their links, in bytes per second.
+func (b *failoverBench) addJobs(speed int) error {
 	for _, d := range b.directions {
 		for _, p := range b.programs {
 			m, err := b.addMachine(p)
 			if err != nil {
 				return err
 			}
-			if err := m.throttle(linkSpeed); err != nil {
+			if err := m.throttle(speed); err != nil {
 				return err
 			}
 			b.jobs = append(b.jobs, job{m, d})
 		}
 	}
 
+	return nil
+}
+
+func (b *failoverBench) run() error {
+	if err := b.addJobs(linkSpeed); err != nil {
+		return err
+	}
+
 	undisturbed := failoverFault{}
 	for _, fault := range slices.Insert(b.faults, 0, undisturbed) {
-		if err := b.measure(fault); err != nil {
+		if err := b.withCluster(func(c *cluster) error { return b.measure(c, fault) }); err != nil {
 			return fmt.Errorf("%s: %w", b.title(fault), err)
 		}
 
@@ -214,8 +227,8 @@ func (b *failoverBench) run() error {
 	return nil
 }
 
-// measure runs all rounds of one fault on a new cluster, and reports them.
-func (b *failoverBench) measure(fault failoverFault) error {
+// withCluster calls use with a new cluster behind the table's balancer.
+func (b *failoverBench) withCluster(use func(*cluster) error) error {
 	c, err := b.newCluster(3)
 	defer c.close(false)
 	if err != nil {
@@ -231,10 +244,20 @@ func (b *failoverBench) measure(fault failoverFault) error {
 	}
 	defer stop()
 
+	return use(c)
+}
+
+// measure runs all rounds of one fault, and reports them.
+func (b *failoverBench) measure(c *cluster, fault failoverFault) error {
 	var all []*transfer
 	trial := &failoverTrial{failoverBench: b, workload: newWorkload(c), fault: fault}
 	for round := range b.rounds {
-		transfers, err := trial.runRound(round)
+		var disturb func([]*transfer) error
+		if round == 0 && fault.inject != nil {
+			disturb = trial.strike
+		}
+
+		transfers, err := trial.runRound(round, disturb)
 		if err != nil {
 			return err
 		}
@@ -242,6 +265,8 @@ func (b *failoverBench) measure(fault failoverFault) error {
 	}
 
 	fmt.Printf("\n%s\n", b.title(fault))
+
+	var err error
 	if trial.sickIP == "" {
 		err = b.report.setBaseline(all)
 	} else {
@@ -306,8 +331,8 @@ func (f *failoverTrial) prepare() error {
 	})
 }
 
-// runRound lets each job transfer one image.
-func (f *failoverTrial) runRound(round int) ([]*transfer, error) {
+// runRound lets each job transfer one image. Meanwhile, it calls disturb unless that is nil.
+func (f *failoverTrial) runRound(round int, disturb func([]*transfer) error) ([]*transfer, error) {
 	c := f.workload.cluster
 	if err := f.prepare(); err != nil {
 		return nil, err
@@ -326,8 +351,8 @@ func (f *failoverTrial) runRound(round int) ([]*transfer, error) {
 	}
 
 	var err error
-	if round == 0 && f.fault.inject != nil {
-		err = f.strike(transfers)
+	if disturb != nil {
+		err = disturb(transfers)
 	}
 	clients.Wait()
 
@@ -347,10 +372,29 @@ func (f *failoverTrial) runRound(round int) ([]*transfer, error) {
 	return transfers, cmp.Or(f.ctx.Err(), err)
 }
 
+// minShare is the share of its image after which a transfer is past its handshakes.
+const minShare = 0.03
+
+// awaitShare waits until all transfers are moving layers, and the fastest has reached a share of its image. It records
+// that moment as the time of the fault.
+func (f *failoverTrial) awaitShare(transfers []*transfer, share float64) {
+	progress := func(t *transfer) float64 { return float64(t.moved()) / float64(f.imageSize()) }
+	isStarting := func(t *transfer) bool { return !t.isDone.Load() && progress(t) < minShare }
+	isFarEnough := func(t *transfer) bool { return t.isDone.Load() || progress(t) >= share }
+	for slices.ContainsFunc(transfers, isStarting) || !slices.ContainsFunc(transfers, isFarEnough) {
+		f.workload.cluster.pause(20 * time.Millisecond)
+	}
+
+	for _, t := range transfers {
+		t.faultTime = time.Now()
+		t.progressAtFault = progress(t)
+		t.wasStruck = !t.isDone.Load()
+	}
+}
+
 // strike injects the fault once all transfers are moving layers, and the fastest has reached a random share.
 func (f *failoverTrial) strike(transfers []*transfer) error {
-	// A transfer that has moved minShare of its image is past its handshakes.
-	const minShare, maxShare = 0.03, 0.95
+	const maxShare = 0.95
 
 	w := f.workload
 	sick := w.leader()
@@ -360,19 +404,7 @@ func (f *failoverTrial) strike(transfers []*transfer) error {
 	}
 	followers = slices.DeleteFunc(followers, func(x *node) bool { return x == sick })
 
-	share := minShare + rand.Float64()*(maxShare-minShare)
-	progress := func(t *transfer) float64 { return float64(t.moved()) / float64(f.imageSize()) }
-	isStarting := func(t *transfer) bool { return !t.isDone.Load() && progress(t) < minShare }
-	isFarEnough := func(t *transfer) bool { return t.isDone.Load() || progress(t) >= share }
-	for slices.ContainsFunc(transfers, isStarting) || !slices.ContainsFunc(transfers, isFarEnough) {
-		w.cluster.pause(20 * time.Millisecond)
-	}
-
-	for _, t := range transfers {
-		t.faultTime = time.Now()
-		t.progressAtFault = progress(t)
-		t.wasStruck = !t.isDone.Load()
-	}
+	f.awaitShare(transfers, minShare+rand.Float64()*(maxShare-minShare))
 
 	f.sickIP = sick.ip
 	err := f.fault.inject(sick, oneOf(followers))

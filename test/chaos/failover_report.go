@@ -113,8 +113,7 @@ func (t *transfer) judge(deadIP string, isSlow bool) verdict {
 
 // addFlaps prints and counts the times that HAProxy marked a healthy node as down in one of its backends.
 func (r *failoverReport) addFlaps(log []string, sickIP string) {
-	// These are the names of the nodes in the manual's configuration.
-	sickServer := map[string]string{"10.99.0.11": "a", "10.99.0.12": "b", "10.99.0.13": "c"}[sickIP]
+	sickServer := serverAt(sickIP)
 
 	for _, line := range log {
 		if strings.Contains(line, " is DOWN") && !strings.Contains(line, "/"+sickServer+" is DOWN") {
@@ -122,6 +121,11 @@ func (r *failoverReport) addFlaps(log []string, sickIP string) {
 			r.flaps++
 		}
 	}
+}
+
+// serverAt returns the name of a node in the manual's HAProxy configuration.
+func serverAt(ip string) string {
+	return map[string]string{"10.99.0.11": "a", "10.99.0.12": "b", "10.99.0.13": "c"}[ip]
 }
 
 // summarize prints the totals, and returns the number of transfers that missed a goal.
@@ -208,10 +212,11 @@ func (t *transfer) gaveUp(deadIP string) bool {
 			uploads++
 		}
 
-		// In HAProxy's termination states, C is an abort by the client, S is one by the server, and D is the end of a
-		// server that is down.
+		// In HAProxy's termination states, C is an abort by the client, S is one by the server, s is the server's
+		// timeout, and D is the end of a server that is down. The log doesn't say which node an upload has reached.
+		mayBeDead := server == serverAt(deadIP) || server == "nodes"
 		isCanceled := termination[0] == 'C'
-		isBroken := termination == "??" || (strings.ContainsAny(termination[:1], "SD") && server == deadIP)
+		isBroken := termination == "??" || (strings.ContainsAny(termination[:1], "SsD") && mayBeDead)
 		if isPierError(method, status) && !isCanceled && !isBroken {
 			pierRefused = true
 		}

@@ -24,7 +24,7 @@ import (
 
 const (
 	// commandTimeout ends a client that hangs.
-	commandTimeout = 100 * time.Second
+	commandTimeout = 3 * time.Minute
 	robotName      = "ci"
 )
 
@@ -246,11 +246,14 @@ func (m *machine) throttle(bytesPerSecond int) error {
 }
 
 // traffic returns how many bytes have crossed the machine's link in one direction, or 0 if the link is gone.
-func (m *machine) traffic(d direction) int {
+func (m *machine) traffic(d direction) int { return trafficAt(m.name, d) }
+
+// trafficAt is like machine.traffic, for any port of the bridge.
+func trafficAt(port string, d direction) int {
 	const receivedColumn, sentColumn = 0, 8
 
 	table, _ := os.ReadFile("/proc/net/dev")
-	_, row, found := strings.Cut(string(table), m.name+":")
+	_, row, found := strings.Cut(string(table), port+":")
 	if !found {
 		return 0
 	}

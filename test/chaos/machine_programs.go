@@ -55,6 +55,7 @@ func programs() []program {
 		docker   = "docker --host unix://$HOME/sock "
 		podman   = "podman --root $HOME/root --runroot $HOME/run --tmpdir $HOME/tmp --storage-driver overlay " +
 			"--events-backend none --cgroup-manager cgroupfs "
+		skopeo = "skopeo --insecure-policy copy --quiet --retry-times 3 "
 
 		containerdConfig = `version = 3
 			imports = []
@@ -104,8 +105,19 @@ func programs() []program {
 		writeSource: writeArchive,
 		push:        "crane push image.tar $IMAGE",
 		pull:        "crane pull $IMAGE $WORK/pulled.tar",
+	}, {
+		// A current skopeo stands in for a current Podman, which has the same library and these retries by default.
+		name:        "skopeo",
+		version:     "skopeo --version",
+		writeSource: writeArchive,
+		load:        skopeo + "docker-archive:image.tar oci:image",
+		push:        skopeo + "oci:image docker://$IMAGE",
+		pull:        "rm -rf $WORK/pulled; " + skopeo + "docker://$IMAGE oci:$WORK/pulled",
 	}}
 }
+
+// defaultPrograms leaves out skopeo, because Debian's version would only repeat the results of its Podman.
+const defaultPrograms = "buildkit,containerd,docker,podman,crane"
 
 // selectPrograms returns the programs that match a filter.
 func selectPrograms(filter string) []program {

@@ -34,6 +34,7 @@ type options struct {
 	zones    bool
 	gray     bool
 	haproxy  bool
+	idle     bool
 	retries  bool
 	failover bool
 	keep     bool
@@ -62,9 +63,9 @@ func parseOptions() options {
 	flag.BoolVar(&o.gray, "gray", false, "print how long requests take while one of three nodes is sick")
 	flag.BoolVar(&o.haproxy, "haproxy", false, "with -gray, push and pull through the manual's HAProxy configuration")
 	flag.BoolVar(&o.failover, "failover", false, "print what real clients see when a node or a link fails")
+	flag.BoolVar(&o.idle, "idle", false, "print what idle nodes write and send while HAProxy checks them")
 	flag.BoolVar(&o.retries, "retries", false, "print which requests real clients repeat after which faults")
-	flag.StringVar(&o.programs, "programs", "",
-		"comma-separated real clients to run (default: buildkit,containerd,docker,podman,crane)")
+	flag.StringVar(&o.programs, "programs", defaultPrograms, "comma-separated real clients to run; skopeo is also available")
 	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run, or with -failover the logs of each fault")
 
 	flag.Parse()
@@ -141,6 +142,9 @@ func run(ctx context.Context, o options) (int, error) {
 	}
 	if o.retries {
 		return 0, runRetries(ctx, o)
+	}
+	if o.idle {
+		return runIdle(ctx, o)
 	}
 	if o.gray {
 		return runGray(ctx, o, dir)

@@ -198,8 +198,8 @@ func (n *Node) Stop() error {
 			return fmt.Errorf("%s exited with an error: %w", n.Name, r.err)
 		}
 		return nil
-	case <-time.After(time.Minute): // This is the timeout of the systemd unit.
-		return errors.Join(fmt.Errorf("%s did not exit within a minute of SIGTERM", n.Name), n.Kill())
+	case <-time.After(330 * time.Second): // This is the timeout of the systemd unit.
+		return errors.Join(fmt.Errorf("%s did not exit in time after SIGTERM", n.Name), n.Kill())
 	}
 }
 
