@@ -160,7 +160,7 @@ test-manual: clients ## run the manual's command blocks, as root
 	$(E2E_TEST) -timeout 20m -skip '^TestMachines$$' ./test/e2e/manual
 
 .PHONY: test-machines
-test-machines: .build/machines/debian.tar ## follow the production tutorial with the deb package and real systemd, as root
+test-machines: .build/machines/debian.tar tool-containerd2/containerd tool-containerd2/ctr ## follow the production tutorial with the deb package and real systemd, as root
 	$(MAKE) package VERSION=$(RELEASE) DIST=.build/machines
 	$(MAKE) package VERSION=v99.0.0 DIST=.build/machines
 	$(E2E_TEST) -timeout 20m -run '^TestMachines$$' ./test/e2e/manual $(ARGS)
@@ -245,8 +245,12 @@ bench-gray: ## measure how long requests take while one of three nodes is sick, 
 	go run ./test/chaos -gray
 	go run ./test/chaos -gray -haproxy
 
+.PHONY: bench-idle
+bench-idle: ## measure what idle nodes write and send while HAProxy checks them, as root
+	go run ./test/chaos -idle
+
 .PHONY: bench-failover
-bench-failover: large-clients tool-crane ## fail a node or a link under five real clients, as root; ARGS takes the flags of test/chaos
+bench-failover: large-clients tool-crane ## fail or restart a node, or fail a link, under five real clients, as root; ARGS takes the flags of test/chaos
 	go run ./test/chaos -failover $(ARGS)
 
 .PHONY: bench-retries

@@ -14,7 +14,7 @@ x-node: &node
   restart: unless-stopped
   logging: {driver: local} # which Docker keeps short
   read_only: true
-  stop_grace_period: 60s # shutdown-delay, shutdown-timeout and 25 seconds more
+  stop_grace_period: 330s # shutdown-delay, shutdown-timeout and 25 seconds more
   healthcheck:
     test: ["CMD", "/pier", "health"]
     interval: 5s

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"net"
@@ -28,7 +27,6 @@ import (
 	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/logqueue"
-	"pier/internal/wait"
 )
 
 // maxNodeID is the maximum length of a node's ID, which becomes part of the URLs of uploads.
@@ -76,6 +74,8 @@ type Config struct {
 	CaughtUp func() error
 	// HasReadyPeer reports whether another node can take the clients of this one, once it has halted at a log entry.
 	HasReadyPeer func() bool
+	// ShedsClients reports whether this node is drained, and another node can take its clients. It may be nil.
+	ShedsClients func() bool
 }
 
 // API provides the HTTP handlers and servers of one node. It is safe for concurrent use.
@@ -94,9 +94,13 @@ type API struct {
 	trustHint, hostHint rate.Sometimes
 	monitoringFaults    logqueue.Repeats
 
-	probed   atomic.Bool  // whether anyone has requested /readyz
-	stopping atomic.Bool  // see FailProbes
-	relayed  atomic.Int64 // how many requests that other nodes have relayed are in progress
+	transfers transfers
+
+	probed      atomic.Bool  // whether anyone has requested /readyz
+	proxied     atomic.Bool  // whether a trusted proxy has forwarded a request
+	proxyProbed atomic.Int64 // when a trusted proxy last requested /readyz, in Unix nanoseconds
+	stopping    atomic.Bool  // see BeginStop
+	failsProbes atomic.Bool  // see FailProbes
 }
 
 // New connects the registry, the admin API and the web UI to the other parts of a node. It starts nothing: use Server
@@ -189,7 +193,7 @@ func (a *API) Peer() http.Handler {
 	tracked := func(next http.Handler) http.Handler {
 		return a.track(false, route(request.RoutePeer, next))
 	}
-	relayed := a.require(a.checkReady, request.Handle(a.serveRelayed))
+	relayed := a.watchTransfers(a.require(a.checkReady, request.Handle(a.registry.ServePeer)))
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /manifests/{digest}", a.registry.ServeIntactManifest)
@@ -198,25 +202,12 @@ func (a *API) Peer() http.Handler {
 	return mux
 }
 
-func (a *API) serveRelayed(w http.ResponseWriter, r *http.Request) error {
-	a.relayed.Add(1)
-	defer a.relayed.Add(-1)
-
-	return a.registry.ServePeer(w, r)
-}
-
-// FinishRelayed waits until no request that another node has relayed is in progress. It returns ctx.Err() if ctx is
-// done before then.
-func (a *API) FinishRelayed(ctx context.Context) error {
-	return wait.Retry(ctx, 100*time.Millisecond, func() bool { return a.relayed.Load() == 0 })
-}
-
 // router maps all paths to their handlers and middleware. operator is true for the control socket.
 func (a *API) router(operator bool) http.Handler {
 	r := chi.NewRouter()
 
 	track := func(next http.Handler) http.Handler { return a.track(operator, next) }
-	r.Use(track, normalize, namespaceFromPath)
+	r.Use(track, normalize, namespaceFromPath, a.watchTransfers, a.assistBalancers)
 	if len(a.cfg.CORSOrigins) > 0 {
 		r.Use(allowOrigins(a.cfg.CORSOrigins))
 	}

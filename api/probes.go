@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
+	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/fsm"
@@ -13,6 +15,11 @@ import (
 
 // ErrStarting is the error that Config.Ready returns until this node has received the cluster's state.
 var ErrStarting = errors.New("this node has not joined its cluster yet")
+
+var errDrained = errors.New("this node is drained; run `pier cluster undrain` to give it clients again")
+
+// maxProbeInterval is the longest pause between the probes of a proxy that watches them.
+const maxProbeInterval = 10 * time.Second
 
 // checkReady returns an error while this node can't serve clients. For example, a node can't authenticate anyone before
 // it has received the cluster's state.
@@ -45,42 +52,63 @@ func healthz(w http.ResponseWriter, _ *http.Request) error {
 	return request.WriteJSON(w, map[string]string{"status": "ok"})
 }
 
+// BeginStop tells the API that the node will stop once its transfers have ended. The probes keep succeeding.
+func (a *API) BeginStop() { a.stopping.Store(true) }
+
 // FailProbes makes all readiness probes fail from now on, while the node keeps serving. It reports whether anyone has
 // used such a probe since the node started, and may therefore react.
 func (a *API) FailProbes() bool {
-	a.stopping.Store(true)
+	a.failsProbes.Store(true)
 	return a.probed.Load()
+}
+
+// HasProxyWithoutProbes reports whether clients come through a trusted proxy that doesn't watch the readiness probes,
+// such as nginx. Only a closed port makes such a proxy choose another node.
+func (a *API) HasProxyWithoutProbes() bool {
+	return a.proxied.Load() && time.Since(time.Unix(0, a.proxyProbed.Load())) > maxProbeInterval
+}
+
+// assistBalancers is middleware that helps to move the clients of a stopping node to other nodes.
+func (a *API) assistBalancers(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		isForwarded := request.Of(w).Address != httpguard.HostOf(r.RemoteAddr)
+		if isForwarded {
+			a.proxied.Store(true)
+		}
+
+		// A load balancer that chooses a node for each connection can move only the clients that connect again.
+		if a.failsProbes.Load() {
+			w.Header().Set("Connection", "close")
+		}
+
+		next.ServeHTTP(w, r)
+	})
 }
 
 // readyz is the readiness probe. By default, it succeeds if this node can serve pulls. With ?for=push, the node must be
 // able to accept pushes too. With ?for=restart, it succeeds once a rolling restart may move on to the next node.
 func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
+	if a.access.IsProxy(r.RemoteAddr) {
+		a.proxyProbed.Store(time.Now().UnixNano())
+	}
+
 	var err error
 	switch purpose := r.URL.Query().Get("for"); purpose {
 	case "", "push":
-		err = a.cfg.Ready(purpose == "push")
+		err = a.Probe(purpose == "push")
+
+		// keepalived asks through the control socket. It must not react, because moving the address breaks transfers.
+		isFromNetwork := !request.Of(w).Operator()
+		if err == nil && isFromNetwork && a.cfg.ShedsClients != nil && a.cfg.ShedsClients() {
+			err = errDrained
+		}
 	case "restart":
-		readyErr := a.checkReady()
+		readyErr := a.Probe(false)
 		catchUpErr := a.cfg.CaughtUp()
 		err = cmp.Or(readyErr, catchUpErr)
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported,
 			`the "for" parameter must be push or restart, or be omitted`)
-	}
-
-	// A halted node still serves the clients that reach it, but must neither attract more nor let a rollout continue.
-	if halted := a.state.Halted(); halted != nil && a.cfg.HasReadyPeer() {
-		err = halted
-	}
-
-	a.probed.Store(true)
-	if a.stopping.Load() {
-		err = errors.New("this node is stopping")
-	}
-
-	// Reading one record makes the probe fail or hang whenever all pulls would. The watchdog relies on that too.
-	if _, readErr := a.state.Term(); readErr != nil {
-		err = cmp.Or(err, fsm.ErrUnreadable)
 	}
 
 	if err != nil {
@@ -92,4 +120,27 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	return request.WriteJSON(w, map[string]string{"status": "ready"})
+}
+
+// Probe returns nil if this node should get clients that pull or, if push is true, clients that push. Otherwise, the
+// error says why it shouldn't. Unlike /readyz, Probe ignores whether the node is drained.
+func (a *API) Probe(push bool) error {
+	err := a.cfg.Ready(push)
+
+	// A halted node still serves the clients that reach it, but must neither attract more nor let a rollout continue.
+	if halted := a.state.Halted(); halted != nil && a.cfg.HasReadyPeer() {
+		err = halted
+	}
+
+	a.probed.Store(true)
+	if a.failsProbes.Load() {
+		err = errors.New("this node is stopping")
+	}
+
+	// Reading one record makes the probe fail or hang whenever all pulls would. The watchdog relies on that too.
+	if _, readErr := a.state.Term(); readErr != nil {
+		err = cmp.Or(err, fsm.ErrUnreadable)
+	}
+
+	return err
 }

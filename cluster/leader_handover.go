@@ -287,7 +287,7 @@ func (c contest) advantageOf(id model.NodeID) handoverReason {
 		return linkIsBroken
 
 	// A slow disk only delays changes. That doesn't justify a drained successor, which the operator is about to stop.
-	case c.isDrained(id):
+	case c.isDrained(id) || voter.Stopping:
 		return noReason
 	case c.outpacesLeader(id):
 		return diskIsSlow

@@ -286,3 +286,24 @@ func (m *membership) CheckStop(ctx context.Context, nodes []model.NodeID) (reaso
 
 	return nil, nil
 }
+
+// AnnounceStop makes all members count this node as stopped when they decide whether another node may stop. The node
+// keeps working. Nothing is written to the state, so this needs no quorum, and ends with the process.
+func (n *node) AnnounceStop() { n.stopping.Store(true) }
+
+// ShedsClients reports whether this node is drained, and another node can take its clients. It doesn't contact other
+// nodes.
+func (n *node) ShedsClients() bool { return n.recordOf(n.id).Draining && n.HasServingPeer() }
+
+// HasServingPeer reports whether, according to the latest probes, another storage node works, and is neither drained
+// nor stopping.
+func (n *node) HasServingPeer() bool {
+	return slices.ContainsFunc(n.Nodes(), func(peer model.Node) bool {
+		if peer.ID == n.id || peer.Capacity == 0 || peer.Draining {
+			return false
+		}
+
+		r, err := n.prober.lastReport(context.Background(), peer.ID)
+		return err == nil && r.Member && !r.Halted && !r.Stopping
+	})
+}

@@ -50,6 +50,7 @@ type node struct {
 
 	joinFault atomic.Pointer[error] // why the last attempt to form or join a cluster failed
 	ready     chan struct{}         // closed when startup is complete; see Ready
+	stopping  atomic.Bool           // see AnnounceStop
 	leaving   atomic.Bool           // set once Leave asks the leader to remove this node
 	waits     waits
 	log       onceLogger

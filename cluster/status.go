@@ -58,6 +58,8 @@ type NodeStatus struct {
 	SlowDisk    bool
 	// LogStalled is true for a leader that has been unable to commit for so long that pushes fail.
 	LogStalled bool
+	// Stopping is true for a member that only waits for its transfers before it stops.
+	Stopping bool
 
 	waits   map[model.NodeID]string         // what the departures that this member coordinates are waiting for
 	answers bool                            // whether the member responded to the status request
@@ -100,6 +102,10 @@ type report struct {
 	LogStalled bool `json:",omitempty"`
 	// RefusesEntries is true if the last append to the node's log has failed.
 	RefusesEntries bool `json:",omitempty"`
+	// Halted is true if the node applies no more log entries.
+	Halted bool `json:",omitempty"`
+	// Stopping is true once the node has called AnnounceStop.
+	Stopping bool `json:",omitempty"`
 	// TrialFailed is the outcome of statusRequest.Trial.
 	TrialFailed bool `json:",omitempty"`
 	// DialedBack is the outcome of statusRequest.DialBack. Version 0.5.0 leaves it out.
@@ -201,6 +207,8 @@ func (n *node) ownReport() report {
 
 		LogStalled:     n.raft.StalledFor() >= proposeTimeout,
 		RefusesEntries: n.raft.RefusesEntries(),
+		Halted:         n.state.Halted() != nil,
+		Stopping:       n.stopping.Load(),
 	}
 
 	if err := n.rotator.Fault(); err != nil {
@@ -244,6 +252,8 @@ func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (report, er
 		r.Figures = stats
 		// This node knows best that it accepts no entries, and version 0.3.0 wouldn't find out by itself.
 		r.Member = r.Member && n.hasAppliedBoot() && !r.DiskHangs
+		// Version 0.5.0 doesn't know the field Stopping, but must not count on this node either.
+		r.Member = r.Member && !r.Stopping
 		r.Waits = n.waits.all()
 		return r, nil
 	}
@@ -435,7 +445,8 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 
 	status.State = gossip.Alive
 	status.answers = true
-	status.fit = r.Member
+	status.fit = r.Member || r.Stopping
+	status.Stopping = r.Stopping
 	status.waits = r.Waits
 	status.links = r.Links
 	status.SlowDisk = r.hasSlowDisk()

@@ -25,7 +25,7 @@ func (s Status) HasReadyPeer() bool {
 }
 
 func (n NodeStatus) isReadyPeer() bool {
-	return !n.Self && n.Capacity > 0 && n.answers && !n.CatchingUp && !n.StateHalted
+	return !n.Self && n.Capacity > 0 && n.answers && !n.CatchingUp && !n.StateHalted && !n.Stopping
 }
 
 // CheckCopied returns nil if this node has fetched all the blobs that it can get. Like those of CheckReplicated, its

@@ -154,6 +154,8 @@ func (n NodeStatus) fault() string {
 	switch {
 	case !n.answers:
 		return "does not answer"
+	case n.Stopping:
+		return "is stopping"
 	case n.StateDamaged:
 		return "has a damaged state; " + model.DamagedStateRunbook
 	case n.StateHalted:

@@ -53,13 +53,14 @@ type scenario struct {
 
 	stalled    []model.NodeID // the nodes that don't get the blobs that they are trying to fetch
 	unreadable []model.NodeID // the nodes that can't read some of their blobs
+	stopping   []model.NodeID // the nodes that only wait for their transfers before they stop
 }
 
 // newScenario models the cluster as its members have reported it. The census of replicas is left empty.
 func newScenario(members []NodeStatus, settings model.Replication) scenario {
 	var nodes []model.Node
 	var broken [][2]model.NodeID
-	var stalled, unreadable []model.NodeID
+	var stalled, unreadable, stopping []model.NodeID
 	health := make(map[model.NodeID]placement.Health)
 	for _, n := range members {
 		nodes = append(nodes, n.Node)
@@ -73,6 +74,9 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 		if n.ReadsFail {
 			unreadable = append(unreadable, n.ID)
 		}
+		if n.Stopping {
+			stopping = append(stopping, n.ID)
+		}
 
 		if n.answers && !n.StateHalted {
 			health[n.ID] = placement.Health{
@@ -82,14 +86,20 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 		}
 	}
 
-	layout := placement.New(nodes, settings)
-	return scenario{layout: layout, health: health, broken: broken, stalled: stalled, unreadable: unreadable}
+	return scenario{
+		layout:     placement.New(nodes, settings),
+		health:     health,
+		broken:     broken,
+		stalled:    stalled,
+		unreadable: unreadable,
+		stopping:   stopping,
+	}
 }
 
 // reliable returns a connected copy of the scenario that doesn't count on the disks of nodes that can't read or fetch
-// blobs. Their votes still count.
+// blobs. Their votes still count, unlike those of the nodes that are stopping.
 func (s scenario) reliable() scenario {
-	s = s.connected()
+	s = s.stop(func(n model.Node) bool { return slices.Contains(s.stopping, n.ID) }).connected()
 	s.health = maps.Clone(s.health)
 
 	for _, id := range s.unreadable {
@@ -117,6 +127,7 @@ func (s scenario) atBest() scenario {
 	s.census.Unconfirmed = nil
 	s.stalled = nil
 	s.unreadable = nil
+	s.stopping = nil
 	return s
 }
 

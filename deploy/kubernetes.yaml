@@ -104,7 +104,7 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 330
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -123,7 +123,7 @@ spec:
               drop:
               - ALL
             readOnlyRootFilesystem: true
-          resources: {"requests":{"cpu":"100m","memory":"128Mi"}}
+          resources: {"requests":{"cpu":"100m","memory":"256Mi"}}
           args: ["serve","--config","/etc/pier/pier.yaml"]
           env:
             - {name: PIER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -7,10 +7,8 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/signal"
 	"runtime"
 	"runtime/debug"
-	"syscall"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
@@ -19,28 +17,7 @@ import (
 )
 
 func main() {
-	ctx, stop := context.WithCancel(context.Background())
-
-	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	// Under nohup, SIGHUP is ignored and must stay that way.
-	if !signal.Ignored(syscall.SIGHUP) {
-		signal.Notify(signals, syscall.SIGHUP)
-	}
-
-	go func() {
-		<-signals
-		stop()
-
-		// A second signal ends the process immediately. Calling signal.Stop wouldn't be enough: a process that a shell
-		// started in the background would go back to ignoring SIGINT.
-		for s := range signals {
-			// A closing terminal can send SIGHUP twice, which must not cut the graceful shutdown short.
-			if s != syscall.SIGHUP {
-				os.Exit(cli.ExitInterrupted)
-			}
-		}
-	}()
+	ctx := cli.SignalContext()
 
 	addThreads()
 	limitMemory()

@@ -8,11 +8,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/signal"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,6 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"pier/cmd/pier/cli"
 	"pier/cmd/pier/commands/dev"
 	"pier/test/kit/ports"
 	"pier/test/kit/ramdisk"
@@ -42,9 +41,7 @@ func TestMain(m *testing.M) {
 
 	testscript.Main(m, map[string]func(){
 		"pier": func() {
-			ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-			defer stop()
-			os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
+			os.Exit(run(cli.SignalContext(), os.Args[1:], os.Stdout, os.Stderr))
 		},
 	})
 }

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"context"
+	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/opencontainers/go-digest"
 
 	"pier/cmd/pier/datadir"
 	"pier/test/kit/wait"
@@ -108,5 +114,51 @@ func TestNodeWithoutATerminalSurvivesSIGHUP(t *testing.T) {
 	}
 	if err := checkHealth(); err != nil {
 		t.Errorf("after SIGHUP, pier health = %v, want success", err)
+	}
+}
+
+func TestSecondSignalEndsTheWaitForTransfers(t *testing.T) {
+	dir := t.TempDir()
+	node := exec.CommandContext(t.Context(), "pier", "serve", "--data-dir", dir,
+		"--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0")
+	log, err := node.StderrPipe()
+	if err = cmp.Or(err, node.Start()); err != nil {
+		t.Fatal(err)
+	}
+
+	lines := bufio.NewScanner(log)
+	awaitLine := func(text string) {
+		for lines.Scan() {
+			if strings.Contains(lines.Text(), text) {
+				return
+			}
+		}
+		t.Fatalf("the node has ended without logging %q", text)
+	}
+	awaitLine("msg=ready")
+
+	// The node asks for the body once the upload has begun, but never gets it.
+	conn, err := net.Dial("unix", datadir.Socket(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+
+	fmt.Fprintf(conn, "POST /v2/app/blobs/uploads/?digest=%s HTTP/1.1\r\nHost: localhost\r\n"+
+		"Content-Length: 1\r\nExpect: 100-continue\r\n\r\n", digest.FromString("x"))
+	if _, err := conn.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, response := range []string{"finishing the transfers", "interrupting the remaining transfers"} {
+		if err := node.Process.Signal(syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+		awaitLine(response)
+	}
+
+	_, _ = io.Copy(io.Discard, log)
+	if err := node.Wait(); err != nil {
+		t.Errorf("after the second signal, the node has ended with %v, want a clean stop", err)
 	}
 }

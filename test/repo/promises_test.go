@@ -40,6 +40,10 @@ var promiseTests = map[string][]string{
 		"promises.TestPushOutlivesTheNodeThatAcknowledgedItsLayers",
 		"promises.TestRepeatedPutSucceedsAfterItsNodeCrashes",
 	},
+	"a planned restart interrupts no transfer": {
+		"promises.TestStoppingNodeFinishesItsTransfersAndCountsAsStopped",
+		"promises.TestStoppingNodeWaitsForTheNextRequestOfAnUpload",
+	},
 	"lose fewer than half of the nodes": {
 		"promises.TestImageSurvivesTheNodeThatAcceptedIt",
 	},

@@ -1,6 +1,9 @@
 package simulation
 
 import (
+	"net/http"
+	"slices"
+	"sync"
 	"time"
 
 	"pier/api/client"
@@ -37,6 +40,45 @@ func restartNode(s *simulation) bool {
 		s.stop(s.anyNode())
 	}
 	s.boot(pick(s, filter(s.nodes, (*node).isDown)))
+	return true
+}
+
+// restartDuringUpload restarts a node while one of its uploads continues in slow chunks, through all the other nodes.
+// No request may fail, and meanwhile the status must not count on the stopping node.
+func restartDuringUpload(s *simulation) bool {
+	s.heal()
+	if !s.toleratesFailure() {
+		return false
+	}
+
+	owner := s.anyStorageNode()
+	others := without(s.nodes, owner)
+	img := newImage(s.newName("team/restarted"), "latest")
+	location := s.startUpload(owner, img.Repo)
+
+	s.notef("%s stops during an upload", owner)
+	var stopping sync.WaitGroup
+	stopping.Go(owner.Stop)
+	defer stopping.Wait()
+
+	layer := img.Blobs[layerOf(img)]
+	for chunk := range slices.Chunk(layer, len(layer)/4+1) {
+		s.sleep(3 * time.Second)
+
+		_, _, err := pick(s, others).patient.Want(http.StatusAccepted, http.MethodPatch, location, chunk)
+		s.must("continue an upload on a stopping node", err)
+	}
+
+	if via := pick(s, others); s.status(via).Healthy {
+		s.failf("%s reported a healthy cluster although %s is stopping", via, owner)
+	}
+
+	commit := location + "?digest=" + layerOf(img).String()
+	_, _, err := pick(s, others).patient.Want(http.StatusCreated, http.MethodPut, commit, nil)
+	s.must("finish an upload on a stopping node", err)
+
+	stopping.Wait()
+	s.boot(owner)
 	return true
 }
 

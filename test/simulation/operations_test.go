@@ -75,6 +75,7 @@ var operations = []operation{
 	{"power-cut", 1, cutPower},
 	{"compact", 2, compactState},
 	{"restart", 3, restartNode},
+	{"restart-during-upload", 1, restartDuringUpload},
 	{"partition", 2, partitionNetwork},
 	{"cut-link", 2, cutLink},
 	{"slow-links", 2, slowDownLinks},

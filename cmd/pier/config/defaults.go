@@ -31,6 +31,6 @@ func Default() Config {
 		Access:        Access{ACMEDirectory: LetsEncrypt, TokenTTL: 5 * time.Minute},
 
 		ShutdownDelay:   5 * time.Second,
-		ShutdownTimeout: 30 * time.Second,
+		ShutdownTimeout: 5 * time.Minute,
 	}
 }

@@ -169,7 +169,7 @@ func (c *Config) limitsSection() Section {
 			{"max-in-flight", &c.MaxInFlight,
 				"maximum concurrent requests, excluding layer transfers; 0 is automatic (up to 1024)"},
 			{"shutdown-delay", &c.ShutdownDelay, "how long a stopping node fails its readiness probes, but still serves"},
-			{"shutdown-timeout", &c.ShutdownTimeout, "how long a stopping node then waits for the requests in progress"},
+			{"shutdown-timeout", &c.ShutdownTimeout, "how long a stopping node waits for the transfers in progress"},
 		},
 		Note: "Pier derives its limits for clients from the memory and the number of open files that the process may\n" +
 			"use. [Overload](limits.md#overload) lists these limits.",

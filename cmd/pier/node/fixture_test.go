@@ -31,7 +31,7 @@ func startNodeOn(t *testing.T, network transport.Network, edit func(*config.Conf
 	cfg.ClusterListen = "127.0.0.1:0"
 	edit(&cfg)
 
-	n, err := New(t.Context(), cfg, Options{Network: network})
+	n, err := New(t.Context(), cfg, Options{Network: network, RuntimeDir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -45,6 +46,8 @@ func limitUnsentBytes(_, _ string, conn syscall.RawConn) error {
 type httpServer struct {
 	lis    net.Listener
 	server *http.Server
+
+	isRefusing atomic.Bool // see stopAccepting
 }
 
 // run serves requests until the server is shut down or closed, and then returns nil.
@@ -56,11 +59,18 @@ func (s *httpServer) run() error {
 		err = s.server.Serve(s.lis)
 	}
 
-	if errors.Is(err, http.ErrServerClosed) {
+	if errors.Is(err, http.ErrServerClosed) || s.isRefusing.Load() {
 		return nil
 	}
 
 	return fmt.Errorf("serve %s: %w", s.lis.Addr(), err)
+}
+
+// stopAccepting closes the listener and the idle connections. The requests in progress continue.
+func (s *httpServer) stopAccepting() {
+	s.isRefusing.Store(true)
+	_ = s.lis.Close()
+	s.server.SetKeepAlivesEnabled(false)
 }
 
 // close closes the listener and all connections, without waiting for requests to finish.
@@ -157,7 +167,9 @@ func (n *Node) openHubMirror() error {
 	}
 
 	server, lis := n.parts.api.HubMirrorServer(lis, n.parts.certs.TLS())
-	n.servers = append(n.servers, &httpServer{lis: lis, server: server})
+	mirror := &httpServer{lis: lis, server: server}
+	n.servers = append(n.servers, mirror)
+	n.clientServers = append(n.clientServers, mirror)
 	return nil
 }
 

@@ -123,8 +123,7 @@ func (l lifecycle) Leave(ctx context.Context, r client.LeaveRequest) error {
 	drained := false
 	err := l.parts.cluster.Leave(ctx, r.Force, func() {
 		drained = true
-		l.announceStop()
-		l.drain(l.public)
+		l.finishTransfers(ctx)
 	})
 	if err != nil && drained {
 		l.end(ErrRestart)

@@ -61,6 +61,10 @@ type Options struct {
 	// DeferCheckSize is the size in bytes from which the state file is checked in the background after a clean stop.
 	// Zero selects the default.
 	DeferCheckSize int64
+	// Hurry is closed to make a stopping node interrupt its transfers, instead of waiting for them.
+	Hurry <-chan struct{}
+	// RuntimeDir is a directory in memory, in which a node with a virtual IP address tells keepalived that it is ready.
+	RuntimeDir string
 	// WithoutChecks turns off the doctor's checks of this node, so that tests can see what its failing work shows.
 	WithoutChecks bool
 	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks.
@@ -125,6 +129,8 @@ type Node struct {
 	public   *httpServer   // the server for --listen
 	redirect *httpServer   // the server for --http-listen, or nil if that isn't set
 	servers  []*httpServer // all HTTP servers, including public and redirect
+	// clientServers are those among the servers through which images are pushed and pulled.
+	clientServers []*httpServer
 
 	// end makes Run return by canceling ended. The cause is ErrRestart, errKilled, or an error that the node can't
 	// recover from.
@@ -200,6 +206,7 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	n.public = &httpServer{lis: lis}
 	n.servers = []*httpServer{n.public}
+	n.clientServers = []*httpServer{n.public}
 
 	n.parts = &parts{cfg: n.cfg, opts: n.opts}
 	if err := n.parts.open(ctx, n); err != nil {
@@ -258,7 +265,7 @@ func (n *Node) closeServers() {
 
 // Run serves clients until ctx is canceled or the node has to stop, and then closes the node. Call it only once.
 //
-// When ctx is canceled, Run fails the probes, transfers the leadership, lets running requests finish, and returns nil.
+// When ctx is canceled, Run fails the probes, transfers the leadership, lets running transfers finish, and returns nil.
 // It also returns nil after Kill, and after the node has left its cluster. It returns ErrRestart if the caller should
 // start the node again, and any other error if a part of the node has failed.
 func (n *Node) Run(ctx context.Context) error {
@@ -317,11 +324,18 @@ func (n *Node) Run(ctx context.Context) error {
 		})
 		return cause
 
-	case restarting || ctx.Err() != nil:
+	case restarting:
 		// Stop certificate renewal before the cluster, so that an interrupted ACME order can be recorded in the state.
 		stopTLS()
-		n.announceStop()
-		n.drain(n.servers...)
+		n.stopAtOnce()
+		n.takeLastSnapshot()
+
+	case ctx.Err() != nil:
+		stopTLS()
+		if n.finishTransfers(runCtx) {
+			n.finishResponses()
+		}
+		n.closeServers()
 		n.takeLastSnapshot()
 
 	case errors.Is(context.Cause(runCtx), cluster.ErrLeft):

@@ -160,6 +160,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		Ready:         p.ready,
 		CaughtUp:      p.checkRestart,
 		HasReadyPeer:  p.cluster.HasReadyPeer,
+		ShedsClients:  p.cluster.ShedsClients,
 		NodeStats:     p.apiStats,
 		MetricsPublic: settings.MetricsPublic,
 		DiskUsage:     p.diskUsage,
@@ -292,6 +293,7 @@ func (p *parts) run(ctx context.Context) error {
 		p.addFirstUser,
 		p.checkState,
 		p.followCatchUp,
+		p.markReadiness,
 	)
 
 	group, ctx := errgroup.WithContext(ctx)

@@ -1,66 +1,209 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"net"
+	"slices"
 	"sync"
 	"time"
 
+	"pier/api"
 	"pier/internal/wait"
 )
 
 const (
-	// gracePeriod limits each of a stopping node's own tasks, as opposed to the requests of its clients.
+	// gracePeriod limits each of a stopping node's own tasks, as opposed to the transfers of its clients.
 	gracePeriod = 10 * time.Second
 	// reportTimeout is how long a stopping node may take to tell the cluster which images were pulled recently.
 	reportTimeout = 2 * time.Second
+	// responseTimeout is how long the requests may take for which a stopping node hasn't waited.
+	responseTimeout = 5 * time.Second
+
+	// quietTime is longer than the gaps between the requests of one push or pull.
+	quietTime = time.Second
+	// pollInterval is how often a stopping node looks at its transfers. It misses most short requests, so a monitoring
+	// system can't keep it from stopping.
+	pollInterval = 100 * time.Millisecond
+	// waitingLogInterval is how often a stopping node says what it is waiting for.
+	waitingLogInterval = 10 * time.Second
 )
 
-// announceStop fails the readiness probes, and keeps serving until load balancers have had time to notice. There is no
-// reason to wait if nobody uses the probes, or if the clients have no other node to go to. Nor does a node wait
-// that has ended by itself, in order to restart at once.
-func (n *Node) announceStop() {
+// finishTransfers sends the clients to other nodes, and lets their running transfers end. It takes up to shutdown-delay
+// plus shutdown-timeout, but stops waiting when parent is canceled, the node ends by itself, or Options.Hurry is
+// closed. Afterwards, the ports for clients are closed, and the node doesn't lead if another node can.
+//
+// It reports whether all transfers have ended.
+func (n *Node) finishTransfers(parent context.Context) bool {
+	ctx, cancel := n.whilePatient(parent)
+	defer cancel()
+
+	n.parts.cluster.AnnounceStop()
+	n.parts.api.BeginStop()
+
+	began := time.Now()
+	n.awaitQuietMoment(ctx)
+	timeLeft := n.cfg.ShutdownTimeout - time.Since(began)
+
+	n.failProbes(ctx)
+
+	ctx, cancelTimeout := context.WithTimeout(ctx, timeLeft)
+	defer cancelTimeout()
+
+	// The first report comes while the cluster still has its leader. The second covers the requests that end later.
+	n.reportUses()
+	defer n.reportUses()
+
+	var resigning sync.WaitGroup
+	resigning.Go(n.resign)
+	haveEnded := n.drain(ctx)
+	resigning.Wait()
+
+	// This node may have been elected again during a long wait.
+	if time.Since(began) > gracePeriod {
+		n.resign()
+	}
+
+	return haveEnded
+}
+
+// stopAtOnce replaces finishTransfers for a node that has ended by itself, in order to restart without delay.
+func (n *Node) stopAtOnce() {
+	n.parts.api.BeginStop()
+	n.parts.api.FailProbes()
+
+	n.reportUses()
+	n.resign()
+	n.finishResponses()
+}
+
+// whilePatient returns a context that also ends with the node, and when Options.Hurry is closed.
+func (n *Node) whilePatient(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+
+	go func() {
+		defer cancel()
+
+		select {
+		case <-ctx.Done():
+		case <-n.ended.Done():
+		case <-n.opts.Hurry:
+		}
+	}()
+
+	return ctx, cancel
+}
+
+// awaitQuietMoment lets the holder of the virtual IP address wait until it has no transfers, for up to
+// shutdown-timeout. Failing the probes moves the address, which breaks every connection to it.
+func (n *Node) awaitQuietMoment(ctx context.Context) {
+	if !n.holdsVirtualIP() {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.ShutdownTimeout)
+	defer cancel()
+
+	n.await(ctx, "stopping: keeping the virtual IP address until a quiet moment", time.Now(), n.transfers)
+}
+
+// failProbes fails the readiness probes, and keeps serving until load balancers have had time to notice. There is no
+// reason to wait if nobody uses the probes, or if the clients have no other node to go to.
+func (n *Node) failProbes(ctx context.Context) {
 	isProbed := n.parts.api.FailProbes()
 	if !isProbed || len(n.parts.cluster.Members()) < 2 {
 		return
 	}
 
 	n.opts.Logger.Info("stopping: waiting for load balancers to notice", "delay", n.cfg.ShutdownDelay)
-	_ = wait.Sleep(n.ended, n.cfg.ShutdownDelay)
+	_ = wait.Sleep(ctx, n.cfg.ShutdownDelay)
 }
 
-// drain shuts the given servers down gracefully and transfers the leadership to another node. The servers stop
-// accepting requests, and those in progress have until the shutdown timeout to finish.
-func (n *Node) drain(servers ...*httpServer) {
-	n.opts.Logger.Info("stopping: finishing the requests in progress")
+// drain waits for the running transfers, closes the ports for clients, and then waits for those that have begun in the
+// meantime. The ports stay open at first, because an upload may need a new connection, and because HAProxy ends the
+// uploads of a node that doesn't answer its probes. It reports whether all transfers have ended.
+func (n *Node) drain(ctx context.Context) bool {
+	const message = "stopping: finishing the transfers in progress"
+	began := time.Now()
 
-	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.ShutdownTimeout)
-	defer cancel()
+	n.await(ctx, message, time.Time{}, func() []api.Transfer {
+		// Such a proxy would keep starting transfers here. The other nodes relay the rest of this node's uploads.
+		if n.parts.api.HasProxyWithoutProbes() && n.parts.cluster.HasServingPeer() {
+			return nil
+		}
 
-	// The first report comes while the cluster still has its leader. The second covers the requests that end later.
-	n.reportUses()
-	defer n.reportUses()
+		return slices.DeleteFunc(n.transfers(), func(t api.Transfer) bool { return t.Began.After(began) })
+	})
 
-	var group sync.WaitGroup
-	group.Go(n.resign)
-	for _, s := range servers {
-		group.Go(func() { _ = s.server.Shutdown(ctx) })
+	for _, s := range n.clientServers {
+		s.stopAccepting()
 	}
-	group.Wait()
 
-	_ = n.parts.api.FinishRelayed(ctx)
-	if ctx.Err() != nil {
-		n.opts.Logger.Warn("not waiting for requests any longer; to allow more time, raise shutdown-timeout")
+	// A request whose connection was accepted a moment ago may not have reached its handler yet.
+	_ = wait.Sleep(ctx, pollInterval)
+
+	interrupted := n.await(ctx, message, time.Time{}, n.transfers)
+	if len(interrupted) > 0 {
+		n.opts.Logger.Warn("stopping: interrupting the remaining transfers", "transfers", len(interrupted),
+			"oldest", interrupted[0].String(), "shutdown_timeout", n.cfg.ShutdownTimeout)
 	}
+
+	return len(interrupted) == 0
 }
 
-// finishResponses lets a node that has left its cluster respond to the request that made it leave.
+// await waits until pending has returned no transfers for quietTime, and regularly logs what it is waiting for.
+// lastBusy is when the node last counted as busy; with the zero time, an idle node doesn't wait at all.
+//
+// await gives up when ctx ends or a disk hangs, and then returns the transfers that are left.
+func (n *Node) await(
+	ctx context.Context, message string, lastBusy time.Time, pending func() []api.Transfer,
+) (left []api.Transfer) {
+	deadline, _ := ctx.Deadline()
+	nextLog := time.Now()
+
+	_ = wait.Retry(ctx, pollInterval, func() bool {
+		left = pending()
+		if len(left) == 0 {
+			return time.Since(lastBusy) >= quietTime
+		}
+
+		lastBusy = time.Now()
+		if !lastBusy.Before(nextLog) {
+			nextLog = lastBusy.Add(waitingLogInterval)
+			n.opts.Logger.Info(message+"; a second signal ends the wait", "transfers", len(left),
+				"oldest", left[0].String(), "time_left", time.Until(deadline).Round(time.Second))
+		}
+
+		return cmp.Or(n.parts.disks.data.disk.Hang(), n.parts.disks.blobs.disk.Hang()) != nil
+	})
+
+	return left
+}
+
+// transfers returns the transfers that can still end well. Those through the virtual IP address can't once it has moved.
+func (n *Node) transfers() []api.Transfer {
+	all := n.parts.api.RunningTransfers()
+	if n.cfg.VirtualIP == "" || n.holdsVirtualIP() {
+		return all
+	}
+
+	return slices.DeleteFunc(all, func(t api.Transfer) bool {
+		server, isTCP := t.Server.(*net.TCPAddr)
+		return isTCP && server.IP.Equal(net.ParseIP(n.cfg.VirtualIP))
+	})
+}
+
+// finishResponses shuts all servers down. That ends the event streams, and gives the last requests a moment, such as
+// the one that has made this node leave its cluster.
 func (n *Node) finishResponses() {
-	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
+	ctx, cancel := context.WithTimeout(context.Background(), responseTimeout)
 	defer cancel()
 
+	var servers sync.WaitGroup
 	for _, s := range n.servers {
-		_ = s.server.Shutdown(ctx)
+		servers.Go(func() { _ = s.server.Shutdown(ctx) })
 	}
+	servers.Wait()
 }
 
 func (n *Node) resign() {

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/cluster"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/test/kit/bubble"
 	"pier/test/kit/diff"
 )
@@ -89,5 +92,69 @@ func TestDoctorWarnsWhileKeepalivedIsSilent(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		wantWarning("after the checks have stopped", true)
+	})
+}
+
+func TestReadyNodeReplacesTheMarksThatKeepalivedTakes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := startNode(t, func(cfg *config.Config) {
+			cfg.Listen = "0.0.0.0:0"
+			cfg.VirtualIP = "203.0.113.100"
+		})
+
+		// take does what keepalived's script does.
+		take := func(mark string) bool {
+			path := filepath.Join(n.opts.RuntimeDir, mark)
+			content, _ := os.ReadFile(path)
+			return len(content) > 0 && os.Truncate(path, 0) == nil
+		}
+
+		time.Sleep(markInterval / 2)
+		for range 30 {
+			time.Sleep(time.Second)
+			if !take(datadir.PullsMark) || !take(datadir.PushesMark) {
+				t.Fatal("a check has found no mark of a ready node, want both")
+			}
+		}
+		if silence := n.parts.keepalivedSilence(); silence > 2*time.Second {
+			t.Errorf("keepalived seems to have been silent for %s, want its checks noticed", silence)
+		}
+
+		time.Sleep(time.Second)
+		n.parts.api.FailProbes()
+		time.Sleep(time.Second)
+		if take(datadir.PullsMark) || take(datadir.PushesMark) {
+			t.Error("a check has found a mark of a stopping node, want none")
+		}
+	})
+}
+
+func TestHolderOfTheVirtualIPPassesItsProbesUntilAQuietMoment(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := startNode(t, func(*config.Config) {})
+		n.cfg.VirtualIP = "127.0.0.1" // Every machine holds this address, although the settings refuse it.
+
+		handler := n.parts.api.Control()
+		openUpload := func() {
+			handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/v2/app/blobs/uploads/", nil))
+		}
+
+		openUpload()
+		go n.finishTransfers(t.Context())
+
+		// Transfers that begin during the wait count too.
+		for range 5 {
+			time.Sleep(4 * time.Second)
+			openUpload()
+
+			if err := n.parts.api.Probe(true); err != nil {
+				t.Fatalf("the probe of a busy holder = %v, want success", err)
+			}
+		}
+
+		time.Sleep(7 * time.Second)
+		if n.parts.api.Probe(false) == nil {
+			t.Error("the probe succeeds after a quiet moment, want a failure")
+		}
 	})
 }

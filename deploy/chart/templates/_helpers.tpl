@@ -159,7 +159,7 @@ https://{{ .Values.hostname }}:{{ .Values.service.port }}
 {{/* The seconds that a node has to stop, with 25 to hand over and close its files. Helm adds durations only to dates. */}}
 {{- define "pier.gracePeriod" -}}
 {{- $delay := index .Values.settings "shutdown-delay" | default "5s" }}
-{{- $timeout := index .Values.settings "shutdown-timeout" | default "30s" }}
+{{- $timeout := index .Values.settings "shutdown-timeout" | default "5m" }}
 {{- toDate "2006Z07" "1970Z" | mustDateModify $delay | mustDateModify $timeout | unixEpoch | add 25 }}
 {{- end }}
 

@@ -16,6 +16,7 @@ import (
 
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
 	"pier/internal/limits"
 )
@@ -62,6 +63,8 @@ func runServe(cmd *cobra.Command, _ []string) error {
 			LostLogLines: lost,
 			Version:      cmd.Root().Version,
 			Resources:    limits.Available(),
+			Hurry:        cli.SecondSignal(cmd.Context()),
+			RuntimeDir:   datadir.RuntimeDir(os.Getenv("RUNTIME_DIRECTORY"), cfg.Name),
 			NextConfig:   func() (config.Config, error) { return cfg.Reload(cmd.Flags(), os.Environ()) },
 		})
 	})

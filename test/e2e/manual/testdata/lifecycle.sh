@@ -28,9 +28,54 @@ takes_over() {
 
 process_on() { on "$1" systemctl show pier --value --property MainPID; }
 
-#> A machine reboots, and both services return by themselves.
+ctr2() { "$SOURCE/.build/bin/containerd2/ctr" --address /run/containerd2/sock "$@"; }
+
+# sent_by DEVICE TC… prints how many bytes have passed the limit that during_transfers sets.
+sent_by() { "${@:2}" -s class show dev "$1" | awk '/Sent/ { print $2 }'; }
+are_under_way() { (($(sent_by lan0 tc) > 500000 && $(sent_by eth0 tc -n "$1") > 500000)); }
+
+# during_transfers NAME COMMAND… runs a command while containerd pushes and pulls through the machine, which must hold
+# the address. Both transfers need 20 more seconds, and must succeed.
+during_transfers() {
+  local repository=registry.lan:5000/team/slow-$RANDOM limit transfer transfers=()
+  image $repository:pulled 6500000 | docker load
+  docker push $repository:pulled
+  image $repository:pushed 6500000 | ctr2 images import --no-unpack -
+
+  limit='qdisc add dev DEVICE root handle 1: htb
+    class add dev DEVICE parent 1: classid 1:1 htb rate 300kbps
+    filter add dev DEVICE parent 1: protocol ip u32 match ip MATCH 10.99.0.100 flowid 1:1'
+  sed 's/DEVICE/lan0/; s/MATCH/dst/' <<<"$limit" | tc -batch -
+  sed 's/DEVICE/eth0/; s/MATCH/src/' <<<"$limit" | tc -n "$1" -batch -
+
+  for transfer in "push $repository:pushed" "pull --snapshotter native $repository:pulled"; do
+    ctr2 images ${transfer%% *} --local --user "admin:$PASSWORD" --skip-verify ${transfer#* } >/dev/null &
+    transfers+=($!)
+  done
+  await are_under_way "$1"
+
+  "${@:2}"
+  for transfer in "${transfers[@]}"; do wait "$transfer"; done
+
+  tc qdisc del dev lan0 root
+  tc -n "$1" qdisc del dev eth0 root
+}
+
+#> A restart interrupts no transfer through the virtual IP address.
+printf 'version = 3\ndisabled_plugins = ["io.containerd.nri.v1.nri", "io.containerd.grpc.v1.cri"]\n' >/run/containerd2.toml
+start containerd2 "$SOURCE/.build/bin/containerd2/containerd" --config /run/containerd2.toml \
+  --root /run/containerd2/root --state /run/containerd2/state --address /run/containerd2/sock
+await ctr2 version
+
 takes_over c
-shut_down c
+on c pier cluster ok-to-stop c --wait
+during_transfers c on c systemctl restart pier
+prints 'keeping the virtual IP address' on c journalctl -u pier
+redundant c
+
+#> A machine reboots without interrupting a transfer, and both services return by themselves.
+takes_over c
+during_transfers c shut_down c
 served_by '[ab]'
 boot c
 redundant c

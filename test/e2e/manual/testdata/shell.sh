@@ -200,10 +200,10 @@ log_in() { crane auth login "${REGISTRY:-registry.lan:5000}" -u "$1" -p "${2:-$P
 # htpasswd prints a file with two users.
 htpasswd() { printf '%s:$2y$05$WGDpkrXzXfyuRbnFCoBXxuZIkHu3kyqkWmFMfD6UTMEKqHPzBZCmW\n' bob dave; }
 
-# image NAME:TAG prints a new image, in the format of `docker save`.
+# image NAME:TAG [BYTES] prints a new image, in the format of `docker save`.
 image() (
   cd "$(mktemp -d)"
-  head -c 20000 /dev/urandom >noise
+  head -c "${2:-20000}" /dev/urandom >noise
   tar -cf layer.tar noise
   printf '{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' \
     "$(sha256sum layer.tar | cut -c1-64)" >config.json
