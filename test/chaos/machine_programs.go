@@ -110,7 +110,7 @@ func programs() []program {
 		name:        "skopeo",
 		version:     "skopeo --version",
 		writeSource: writeArchive,
-		load:        skopeo + "docker-archive:image.tar oci:image",
+		load:        "rm -rf image; " + skopeo + "docker-archive:image.tar oci:image",
 		push:        skopeo + "oci:image docker://$IMAGE",
 		pull:        "rm -rf $WORK/pulled; " + skopeo + "docker://$IMAGE oci:$WORK/pulled",
 	}}
