@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
@@ -18,6 +17,7 @@ import (
 	"pier/api/registry"
 	"pier/api/request"
 	"pier/internal/limits"
+	"pier/internal/logqueue"
 )
 
 // track is the outermost middleware. It creates the request.Info that handlers receive, recovers from their panics, and
@@ -193,9 +193,7 @@ func (a *API) isRoutine(info *request.Info, r *http.Request) bool {
 	}
 
 	if info.Status() == http.StatusServiceUnavailable && info.Refusal != nil {
-		// The reason may say for how long the fault has lasted.
-		reason := strings.Join(strings.FieldsFunc(info.Refusal.Message, unicode.IsDigit), "")
-		return !a.monitoringFaults.Allow(reason)
+		return !a.monitoringFaults.Allow(logqueue.WithoutNumbers(info.Refusal.Message))
 	}
 
 	return info.Status() == http.StatusOK

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/request"
@@ -31,6 +32,9 @@ type Transfer struct {
 	// Method and Path describe the latest request, as the client has sent them.
 	Method, Path string
 }
+
+// IsForImages reports whether the transfer is part of a push or a pull, as opposed to an admin call or a probe.
+func (t Transfer) IsForImages() bool { return isRegistryPath(t.Path) || t.Path == httpguard.TokenPath }
 
 // String describes the transfer in one safe line.
 func (t Transfer) String() string {

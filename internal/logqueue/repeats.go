@@ -2,8 +2,10 @@ package logqueue
 
 import (
 	"maps"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 )
 
 const (
@@ -17,6 +19,11 @@ const (
 type Repeats struct {
 	mu     sync.Mutex
 	logged map[string]time.Time
+}
+
+// WithoutNumbers turns a message into a key that stays the same while only its counts and durations change.
+func WithoutNumbers(message string) string {
+	return strings.Join(strings.FieldsFunc(message, unicode.IsDigit), "")
 }
 
 // Allow reports whether to log the fault that key identifies. It is true at most once in ten minutes for each key.

@@ -167,7 +167,7 @@ func (p *parts) followCatchUp(ctx context.Context) error {
 			return true
 		}
 
-		if err != nil && time.Since(began) > usualCatchUp && reasons.Allow(err.Error()) {
+		if err != nil && time.Since(began) > usualCatchUp && reasons.Allow(logqueue.WithoutNumbers(err.Error())) {
 			p.opts.Logger.Info("not ready for the next restart yet", "reason", err)
 		}
 

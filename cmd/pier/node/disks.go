@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,6 +142,9 @@ func (d *disks) addProbes(dataDir, blobDir string) {
 		Write:   func() error { return disk.ProbeFolders(dataDir) },
 	})
 }
+
+// hang returns an error that matches disk.ErrHangs if a write to one of the volumes is stuck.
+func (d *disks) hang() error { return cmp.Or(d.data.disk.Hang(), d.blobs.disk.Hang()) }
 
 // workers returns the background loops of the blob store and the volumes, which must run as long as the node does.
 func (d *disks) workers() []func(context.Context) error {

@@ -123,7 +123,7 @@ func (l lifecycle) Leave(ctx context.Context, r client.LeaveRequest) error {
 	drained := false
 	err := l.parts.cluster.Leave(ctx, r.Force, func() {
 		drained = true
-		l.finishTransfers(ctx)
+		l.finishTransfers(context.WithoutCancel(ctx)) // An interrupted command must not cut off the transfers.
 	})
 	if err != nil && drained {
 		l.end(ErrRestart)

@@ -304,6 +304,14 @@ func (n *Node) Run(ctx context.Context) error {
 	case <-runCtx.Done():
 	}
 
+	// The node may still fail or be killed during the wait, so this comes before the look at the cause.
+	isAskedToStop := ctx.Err() != nil && n.ended.Err() == nil
+	if isAskedToStop {
+		// Stop certificate renewal before the cluster, so that an interrupted ACME order can be recorded in the state.
+		stopTLS()
+		n.stopServing(runCtx)
+	}
+
 	cause := context.Cause(n.ended)
 	restarting := errors.Is(cause, ErrRestart)
 
@@ -324,18 +332,13 @@ func (n *Node) Run(ctx context.Context) error {
 		})
 		return cause
 
+	case isAskedToStop:
+		n.takeLastSnapshot()
+		cause = nil
+
 	case restarting:
-		// Stop certificate renewal before the cluster, so that an interrupted ACME order can be recorded in the state.
 		stopTLS()
 		n.stopAtOnce()
-		n.takeLastSnapshot()
-
-	case ctx.Err() != nil:
-		stopTLS()
-		if n.finishTransfers(runCtx) {
-			n.finishResponses()
-		}
-		n.closeServers()
 		n.takeLastSnapshot()
 
 	case errors.Is(context.Cause(runCtx), cluster.ErrLeft):

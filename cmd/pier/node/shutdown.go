@@ -1,9 +1,7 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -20,14 +18,32 @@ const (
 	// responseTimeout is how long the requests may take for which a stopping node hasn't waited.
 	responseTimeout = 5 * time.Second
 
+	// maxOutage is how long a node that no other can replace waits for transfers while it fails its probes.
+	maxOutage = 30 * time.Second
+
 	// quietTime is longer than the gaps between the requests of one push or pull.
 	quietTime = time.Second
-	// pollInterval is how often a stopping node looks at its transfers. It misses most short requests, so a monitoring
-	// system can't keep it from stopping.
+	// pollInterval is how often a stopping node looks at its transfers. It misses most short requests, such as those
+	// of a client that keeps polling a tag.
 	pollInterval = 100 * time.Millisecond
 	// waitingLogInterval is how often a stopping node says what it is waiting for.
 	waitingLogInterval = 10 * time.Second
 )
+
+const finishing = "finishing the transfers in progress"
+
+// stopServing finishes the transfers, and closes all servers. It ends the node with an error if a disk hangs, because
+// closing its files would hang too.
+func (n *Node) stopServing(ctx context.Context) {
+	if n.finishTransfers(ctx) {
+		n.finishResponses()
+	}
+	n.closeServers()
+
+	if err := n.parts.disks.hang(); err != nil {
+		n.end(err)
+	}
+}
 
 // finishTransfers sends the clients to other nodes, and lets their running transfers end. It takes up to shutdown-delay
 // plus shutdown-timeout, but stops waiting when parent is canceled, the node ends by itself, or Options.Hurry is
@@ -42,8 +58,7 @@ func (n *Node) finishTransfers(parent context.Context) bool {
 	n.parts.api.BeginStop()
 
 	began := time.Now()
-	n.awaitQuietMoment(ctx)
-	timeLeft := n.cfg.ShutdownTimeout - time.Since(began)
+	timeLeft := n.keepClients(ctx)
 
 	n.failProbes(ctx)
 
@@ -94,17 +109,35 @@ func (n *Node) whilePatient(parent context.Context) (context.Context, context.Ca
 	return ctx, cancel
 }
 
-// awaitQuietMoment lets the holder of the virtual IP address wait until it has no transfers, for up to
-// shutdown-timeout. Failing the probes moves the address, which breaks every connection to it.
-func (n *Node) awaitQuietMoment(ctx context.Context) {
-	if !n.holdsVirtualIP() {
-		return
-	}
+// keepClients lets a node pass its probes for as long as failing them would break its transfers. It returns how much
+// time is left for the transfers after that.
+func (n *Node) keepClients(ctx context.Context) time.Duration {
+	began := time.Now()
+	deadline := began.Add(n.cfg.ShutdownTimeout)
 
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.ShutdownTimeout)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
-	n.await(ctx, "stopping: keeping the virtual IP address until a quiet moment", time.Now(), n.transfers)
+	switch {
+	// Moving the address breaks every connection to it.
+	case n.holdsVirtualIP():
+		n.await(ctx, "keeping the virtual IP address until a quiet moment", began, func(t api.Transfer) bool {
+			return t.IsForImages() && n.usesVirtualIP(t)
+		})
+
+	// A load balancer would have nowhere to send the next request of an upload.
+	case n.isIrreplaceable():
+		n.await(ctx, finishing, time.Time{}, func(t api.Transfer) bool { return !t.Began.After(began) })
+		return min(time.Until(deadline), maxOutage)
+	}
+
+	return time.Until(deadline)
+}
+
+// isIrreplaceable reports whether this node's clients probably have no other node to go to. A cache node is usually the
+// only one at its site.
+func (n *Node) isIrreplaceable() bool {
+	return n.parts.disks.capacity == 0 || !n.parts.cluster.HasServingPeer()
 }
 
 // failProbes fails the readiness probes, and keeps serving until load balancers have had time to notice. There is no
@@ -123,16 +156,11 @@ func (n *Node) failProbes(ctx context.Context) {
 // meantime. The ports stay open at first, because an upload may need a new connection, and because HAProxy ends the
 // uploads of a node that doesn't answer its probes. It reports whether all transfers have ended.
 func (n *Node) drain(ctx context.Context) bool {
-	const message = "stopping: finishing the transfers in progress"
 	began := time.Now()
-
-	n.await(ctx, message, time.Time{}, func() []api.Transfer {
+	n.await(ctx, finishing, time.Time{}, func(t api.Transfer) bool {
 		// Such a proxy would keep starting transfers here. The other nodes relay the rest of this node's uploads.
-		if n.parts.api.HasProxyWithoutProbes() && n.parts.cluster.HasServingPeer() {
-			return nil
-		}
-
-		return slices.DeleteFunc(n.transfers(), func(t api.Transfer) bool { return t.Began.After(began) })
+		needsClosedPort := n.parts.api.HasProxyWithoutProbes() && !n.isIrreplaceable()
+		return !t.Began.After(began) && !needsClosedPort
 	})
 
 	for _, s := range n.clientServers {
@@ -142,7 +170,10 @@ func (n *Node) drain(ctx context.Context) bool {
 	// A request whose connection was accepted a moment ago may not have reached its handler yet.
 	_ = wait.Sleep(ctx, pollInterval)
 
-	interrupted := n.await(ctx, message, time.Time{}, n.transfers)
+	// Admin calls and probes keep arriving through the control socket, so the later ones don't count.
+	interrupted := n.await(ctx, finishing, time.Time{}, func(t api.Transfer) bool {
+		return t.IsForImages() || !t.Began.After(began)
+	})
 	if len(interrupted) > 0 {
 		n.opts.Logger.Warn("stopping: interrupting the remaining transfers", "transfers", len(interrupted),
 			"oldest", interrupted[0].String(), "shutdown_timeout", n.cfg.ShutdownTimeout)
@@ -151,18 +182,18 @@ func (n *Node) drain(ctx context.Context) bool {
 	return len(interrupted) == 0
 }
 
-// await waits until pending has returned no transfers for quietTime, and regularly logs what it is waiting for.
+// await waits until no transfer has mattered for quietTime, and regularly logs its activity with the oldest one.
 // lastBusy is when the node last counted as busy; with the zero time, an idle node doesn't wait at all.
 //
 // await gives up when ctx ends or a disk hangs, and then returns the transfers that are left.
 func (n *Node) await(
-	ctx context.Context, message string, lastBusy time.Time, pending func() []api.Transfer,
+	ctx context.Context, activity string, lastBusy time.Time, matters func(api.Transfer) bool,
 ) (left []api.Transfer) {
 	deadline, _ := ctx.Deadline()
 	nextLog := time.Now()
 
 	_ = wait.Retry(ctx, pollInterval, func() bool {
-		left = pending()
+		left = slices.DeleteFunc(n.transfers(), func(t api.Transfer) bool { return !matters(t) })
 		if len(left) == 0 {
 			return time.Since(lastBusy) >= quietTime
 		}
@@ -170,11 +201,11 @@ func (n *Node) await(
 		lastBusy = time.Now()
 		if !lastBusy.Before(nextLog) {
 			nextLog = lastBusy.Add(waitingLogInterval)
-			n.opts.Logger.Info(message+"; a second signal ends the wait", "transfers", len(left),
+			n.opts.Logger.Info("stopping: "+activity+"; a second signal ends the wait", "transfers", len(left),
 				"oldest", left[0].String(), "time_left", time.Until(deadline).Round(time.Second))
 		}
 
-		return cmp.Or(n.parts.disks.data.disk.Hang(), n.parts.disks.blobs.disk.Hang()) != nil
+		return n.parts.disks.hang() != nil
 	})
 
 	return left
@@ -187,10 +218,7 @@ func (n *Node) transfers() []api.Transfer {
 		return all
 	}
 
-	return slices.DeleteFunc(all, func(t api.Transfer) bool {
-		server, isTCP := t.Server.(*net.TCPAddr)
-		return isTCP && server.IP.Equal(net.ParseIP(n.cfg.VirtualIP))
-	})
+	return slices.DeleteFunc(all, n.usesVirtualIP)
 }
 
 // finishResponses shuts all servers down. That ends the event streams, and gives the last requests a moment, such as

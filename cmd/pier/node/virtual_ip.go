@@ -3,6 +3,8 @@ package node
 import (
 	"net"
 	"slices"
+
+	"pier/api"
 )
 
 // reportVirtualIP returns cluster.Stats.VirtualIPs for the value of the setting virtual-ip, which may be empty.
@@ -27,4 +29,10 @@ func reportVirtualIP(setting string) map[string]bool {
 // holdsVirtualIP reports whether this node's machine has the virtual IP address at the moment.
 func (n *Node) holdsVirtualIP() bool {
 	return reportVirtualIP(n.cfg.VirtualIP)[net.ParseIP(n.cfg.VirtualIP).String()]
+}
+
+// usesVirtualIP reports whether a transfer's client has connected to the virtual IP address.
+func (n *Node) usesVirtualIP(t api.Transfer) bool {
+	server, isTCP := t.Server.(*net.TCPAddr)
+	return isTCP && server.IP.Equal(net.ParseIP(n.cfg.VirtualIP))
 }

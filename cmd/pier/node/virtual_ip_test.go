@@ -1,7 +1,9 @@
 package node
 
 import (
+	"context"
 	"encoding/json"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -136,7 +138,9 @@ func TestHolderOfTheVirtualIPPassesItsProbesUntilAQuietMoment(t *testing.T) {
 
 		handler := n.parts.api.Control()
 		openUpload := func() {
-			handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/v2/app/blobs/uploads/", nil))
+			ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP(n.cfg.VirtualIP)})
+			request := httptest.NewRequestWithContext(ctx, http.MethodPost, "/v2/app/blobs/uploads/", nil)
+			handler.ServeHTTP(httptest.NewRecorder(), request)
 		}
 
 		openUpload()

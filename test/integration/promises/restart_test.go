@@ -164,6 +164,53 @@ func TestStoppingNodeWaitsForNothingElse(t *testing.T) {
 	}
 }
 
+// With a cut-off member, each request for the status takes two seconds, so some request is always in progress.
+func TestPollsOfTheStatusDoNotDelayAStop(t *testing.T) {
+	tier.Full(t)
+
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 5)
+		x := c.Nodes[0]
+		c.Net.Freeze("n5")
+		defer c.Net.Thaw("n5")
+
+		var polling sync.WaitGroup
+		defer polling.Wait()
+
+		control := x.Control()
+		polling.Go(func() {
+			for client.GetStatus.Run(t.Context(), control, client.None{}) == nil {
+				time.Sleep(10 * time.Millisecond)
+			}
+		})
+		c.Quiesce()
+
+		if took := stopInBackground(x)(); took > 30*time.Second {
+			t.Errorf("the stop took %s, want it to wait for no later poll", took)
+		}
+	})
+}
+
+func TestOnlyNodePassesItsProbesUntilItsTransfersHaveEnded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		awaitEarlier := uploadSlowly(c, x, 15)
+		awaitStop := stopInBackground(x)
+
+		c.Quiesce()
+		awaitLater := uploadSlowly(c, x, 1000)
+		wantText(c, x, "/readyz?for=push", "ready")
+		c.Must(awaitEarlier())
+
+		// New clients now find no node, so a later transfer must not prolong the stop by minutes.
+		if took := awaitStop(); took > 50*time.Second || awaitLater() == nil {
+			t.Errorf("the stop took %s, want it to give up on the later upload after 30 seconds", took)
+		}
+		x.Start()
+	})
+}
+
 func TestOnlyAProxyWithoutProbesGetsAClosedPort(t *testing.T) {
 	tier.Full(t)
 

@@ -247,7 +247,7 @@ func (o *devOptions) buildNode(ctx context.Context, dir string, index int, logge
 	cfg.Join = members
 	cfg.ClusterSecretFile = filepath.Join(dir, "cluster.secret") // The first node creates this file.
 	cfg.BootstrapExpect = o.nodes
-	opts := node.Options{Logger: logger.With("on", cfg.Name), Version: o.version}
+	opts := node.Options{Logger: logger.With("on", cfg.Name), Version: o.version, Hurry: cli.SecondSignal(ctx)}
 
 	n, err := node.New(ctx, cfg, opts)
 	if errors.Is(err, node.ErrFoundedAlone) {
