@@ -49,8 +49,8 @@ type transfers struct {
 	paused map[string]*Transfer
 }
 
-// RunningTransfers returns the transfers that haven't ended, starting with the oldest. They include those that other nodes
-// relay to this one, but no event streams.
+// RunningTransfers returns the transfers that haven't ended, starting with the oldest. They include those that other
+// nodes relay to this one, but no event streams.
 func (a *API) RunningTransfers() []Transfer { return a.transfers.list() }
 
 // watchTransfers is middleware that records each request as a transfer.

@@ -89,8 +89,8 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 }
 
 // retryableByPodman replaces status 503 with 408 for the pushes of Podman, Buildah and skopeo. Old versions of their
-// library, as in Podman 4.3, give up after any 5xx status, but repeat the push after 408. Other clients keep getting 503,
-// because BuildKit pauses only after a 5xx status. Current versions retry 503, so this can go when Debian 12 does.
+// library, as in Podman 4.3, give up after any 5xx status, but repeat the push after 408. Other clients keep getting
+// 503, because BuildKit pauses only after a 5xx status. Current versions retry 503, so this can go when Debian 12 does.
 func retryableByPodman(r *http.Request, err error) error {
 	if err == nil || !isPodmanPush(r) {
 		return err

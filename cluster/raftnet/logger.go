@@ -20,8 +20,8 @@ func newLogger(logger *slog.Logger) hclog.Logger {
 	return adapter
 }
 
-// slogSink is an hclog.SinkAdapter that writes to a slog.Logger. Raft reports each failed attempt to reach a dead member,
-// so repeated errors are logged only at the debug level.
+// slogSink is an hclog.SinkAdapter that writes to a slog.Logger. Raft reports each failed attempt to reach a dead
+// member, so repeated errors are logged only at the debug level.
 type slogSink struct {
 	logger  *slog.Logger
 	repeats logqueue.Repeats

@@ -224,8 +224,8 @@ func (p *Port) reportAbandoned(ctx context.Context, id, via model.NodeID) {
 	_, _ = conn.Read(make([]byte, 1))
 }
 
-// setRoute makes new connections to a member take a route, and reports whether that is a change. The old connections stay
-// open, but Raft's accept no further request; see trackedConn.retired.
+// setRoute makes new connections to a member take a route, and reports whether that is a change. The old connections
+// stay open, but Raft's accept no further request; see trackedConn.retired.
 func (p *Port) setRoute(id, via model.NodeID) bool {
 	r := p.routeTo(id)
 

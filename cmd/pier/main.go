@@ -17,7 +17,7 @@ import (
 )
 
 func main() {
-	ctx := cli.SignalContext()
+	ctx := cli.SignalContext(os.Exit)
 
 	addThreads()
 	limitMemory()

@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 
 	testscript.Main(m, map[string]func(){
 		"pier": func() {
-			os.Exit(run(cli.SignalContext(), os.Args[1:], os.Stdout, os.Stderr))
+			os.Exit(run(cli.SignalContext(os.Exit), os.Args[1:], os.Stdout, os.Stderr))
 		},
 	})
 }

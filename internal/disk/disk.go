@@ -66,8 +66,8 @@ func New(dir string, logger *slog.Logger) *Disk {
 // AddProbe registers a directory for the probes. Call it before the Disk is in use.
 func (d *Disk) AddProbe(p Probe) { d.probes = append(d.probes, &dirProbe{Probe: p}) }
 
-// Wrap is like the function Wrap. If the disk has refused the write, it also requests a full probe, because the frequent
-// ones may miss that fault.
+// Wrap is like the function Wrap. If the disk has refused the write, it also requests a full probe, because the
+// frequent ones may miss that fault.
 func (d *Disk) Wrap(err error) error {
 	err = Wrap(err)
 	if IsRefused(err) {

@@ -20,8 +20,8 @@ const probeSize = 4 << 10
 // Probe describes how a Disk tests one directory.
 //
 // A full probe changes directories as a push does, for which a journaling file system writes over 100 KB. Health checks
-// cause a probe every few seconds, so most probes only check the permissions, and overwrite one block. That finds a disk
-// that is slow, hung, broken or read-only. A full probe runs every five minutes, and whenever anything has failed.
+// cause a probe every few seconds, so most probes only check the permissions, and overwrite one block. That finds a
+// disk that is slow, hung, broken or read-only. A full probe runs every five minutes, and whenever anything has failed.
 type Probe struct {
 	Dir string
 	// Mark is the directory's marker file. If it is missing, the disk may have been unmounted, so nothing is written.

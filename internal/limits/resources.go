@@ -74,8 +74,8 @@ const fullCacheMemory = 1 << 30
 
 var processResources = sync.OnceValue(Available)
 
-// CacheSize returns the size of a cache in this process, in the unit of full. With less than 1 GiB of memory, all caches
-// shrink in proportion, down to a quarter of their full sizes.
+// CacheSize returns the size of a cache in this process, in the unit of full. With less than 1 GiB of memory, all
+// caches shrink in proportion, down to a quarter of their full sizes.
 func CacheSize(full int) int { return processResources().cacheSize(full) }
 
 func (r Resources) cacheSize(full int) int {

@@ -15,7 +15,8 @@ const (
 	maxFaults = 1000
 )
 
-// Repeats keeps a lasting fault from filling the log. The zero value is ready to use, and it is safe for concurrent use.
+// Repeats keeps a lasting fault from filling the log. The zero value is ready to use, and it is safe for concurrent
+// use.
 type Repeats struct {
 	mu     sync.Mutex
 	logged map[string]time.Time

@@ -28,8 +28,8 @@ const (
 // usage holds a node's counters since its start.
 type usage struct{ writtenBytes, flushes, sentBytes float64 }
 
-// runIdle prints what three unused nodes cost while the manual's HAProxy checks them every second. It returns the number
-// of nodes that write too much.
+// runIdle prints what three unused nodes cost while the manual's HAProxy checks them every second. It returns the
+// number of nodes that write too much.
 func runIdle(ctx context.Context, o options) (int, error) {
 	c, err := newCluster(ctx, o, o.runDir(), scenario{nodes: 3, disk: defaultDisk})
 	defer c.close(false)

@@ -65,7 +65,7 @@ func parseOptions() options {
 	flag.BoolVar(&o.failover, "failover", false, "print what real clients see when a node or a link fails")
 	flag.BoolVar(&o.idle, "idle", false, "print what idle nodes write and send while HAProxy checks them")
 	flag.BoolVar(&o.retries, "retries", false, "print which requests real clients repeat after which faults")
-	flag.StringVar(&o.programs, "programs", defaultPrograms, "comma-separated real clients to run; skopeo is also available")
+	flag.StringVar(&o.programs, "programs", defaultPrograms, "comma-separated real clients to run, or skopeo")
 	flag.BoolVar(&o.keep, "keep", false, "keep the disk images after the run, or with -failover the logs of each fault")
 
 	flag.Parse()

@@ -17,8 +17,8 @@ type secondSignal struct {
 type secondSignalKey struct{}
 
 // SignalContext returns the context for the process's command, which SIGINT, SIGTERM or SIGHUP cancels. A second signal
-// ends the process immediately, unless the command has called SecondSignal. Call SignalContext only once.
-func SignalContext() context.Context {
+// calls exit immediately, unless the command has called SecondSignal. Call SignalContext only once.
+func SignalContext(exit func(code int)) context.Context {
 	second := &secondSignal{arrived: make(chan struct{})}
 	ctx, stop := context.WithCancel(context.WithValue(context.Background(), secondSignalKey{}, second))
 
@@ -41,7 +41,7 @@ func SignalContext() context.Context {
 			awaitRepeat(signals)
 		}
 
-		os.Exit(ExitInterrupted)
+		exit(ExitInterrupted)
 	}()
 
 	return ctx

@@ -63,8 +63,8 @@ func (p *parts) markReadiness(ctx context.Context) error {
 	return nil
 }
 
-// readyMark is a file that lets keepalived's next check pass, unless it is empty or missing. Errors don't matter, because
-// the check then asks the node.
+// readyMark is a file that lets keepalived's next check pass, unless it is empty or missing. Errors don't matter,
+// because the check then asks the node.
 type readyMark struct {
 	path    string
 	written bool // whether set has been called since the mark was last taken or removed

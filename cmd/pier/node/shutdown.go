@@ -211,7 +211,8 @@ func (n *Node) await(
 	return left
 }
 
-// transfers returns the transfers that can still end well. Those through the virtual IP address can't once it has moved.
+// transfers returns the transfers that can still end well. Those through the virtual IP address can't once it has
+// moved.
 func (n *Node) transfers() []api.Transfer {
 	all := n.parts.api.RunningTransfers()
 	if n.cfg.VirtualIP == "" || n.holdsVirtualIP() {

@@ -25,9 +25,9 @@ import (
 // deploy/package/preremove verifies it too.
 const keepalivedHeader = "# Written by `pier init`, which leaves this file alone once you edit it. Checksum: "
 
-// keepalivedTemplate configures keepalived. Its arguments are the health check for pulls, the user that runs the checks,
-// the instance's first line, the network interface, the router ID, the virtual IP address, the presence test, and the
-// health check for pushes.
+// keepalivedTemplate configures keepalived. Its arguments are the health check for pulls, the user that runs the
+// checks, the instance's first line, the network interface, the router ID, the virtual IP address, the presence test,
+// and the health check for pushes.
 //
 // The health checks only raise a node's priority, so some node holds the address even if all of them time out. One
 // failed check doesn't move the address, because a better node takes over only after three advertisements. Only the
@@ -200,8 +200,8 @@ func (p *plan) keepalivedConfig() (string, error) {
 }
 
 // healthCheck returns the shell script with which keepalived checks a node. It uses only the shell's own commands as
-// long as it finds the node's mark, which cmd/pier/node/keepalived.go explains. It names the configuration file, because
-// the data may move.
+// long as it finds the node's mark, which cmd/pier/node/keepalived.go explains. It names the configuration file,
+// because the data may move.
 func healthCheck(program, configFile, mark string) string {
 	return fmt.Sprintf("test -s %s && true >%[1]s || PIER_CONFIG=%s exec %s health", mark, configFile, program)
 }

@@ -11,8 +11,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// skipUntil lets up to a month pass, until done returns true. After its start, a node's scrub makes up for three days of
-// downtime, so the nodes can be stopped for most of that time.
+// skipUntil lets up to a month pass, until done returns true. After its start, a node's scrub makes up for three days
+// of downtime, so the nodes can be stopped for most of that time.
 func skipUntil(c *harness.Cluster, done func() bool) {
 	for days := 0; days <= 30 && !done(); days += 3 {
 		for _, x := range c.Nodes {
