@@ -49,7 +49,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		"--insecure": true,
 		"--image":    true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 		"--ca-file": true, "--plain-http": true, "--reuse-values": true,
-		"--buildkitd-config": true, "--skip-metadata": true,
+		"--buildkitd-config": true, "--skip-metadata": true, "--retry-times": true,
 	}
 
 	paths, err := filepath.Glob("../../docs/*/*.md")
