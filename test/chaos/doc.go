@@ -26,8 +26,8 @@
 //
 // No command is repeated. The run fails if a transfer fails, or if a fault adds more than 35 seconds in the first part
 // or 5 seconds in the second, apart from the time for resent bytes. The exception is a client that loses its connection
-// to a dead node and never asks again, which is only reported. HAProxy and skopeo are taken from PATH. These commands
-// run a selection:
+// to a dead node and never asks again, which is only reported. HAProxy and skopeo are taken from PATH. HAProxy 2.6
+// notices a hung download late, so only version 3 meets the limit for that fault. These commands run a selection:
 //
 //	make bench-failover ARGS='-programs buildkit,crane -faults "leader hangs" -keep'
 //	make bench-failover ARGS='-faults links/nginx -pier bin/pier'
