@@ -3,6 +3,7 @@
 package upgrade
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -20,7 +21,12 @@ import (
 // settingRow matches the flag, variable, YAML key and default in a row of the settings reference.
 var settingRow = regexp.MustCompile("(?m)^\\| `(--.+?)` \\| `(.+?)` \\| `(.+?)` \\| (.*?) \\|")
 
-// Every setting of every release still has its default, and works as a flag, as a variable and as a YAML key.
+// changedDefaults has the new values of the defaults that have changed on purpose. The changelog's upgrade notes must
+// announce each of them, as docs/upgrade.md promises.
+var changedDefaults = map[string]string{"shutdown-timeout": "5m"}
+
+// Every setting of every release still works as a flag, as a variable and as a YAML key. It has its old default, unless
+// that is among changedDefaults.
 func TestReleasedSettingsStillWork(t *testing.T) {
 	for _, r := range releases(t) {
 		page := r.readReference(t, "configuration.md")
@@ -31,6 +37,7 @@ func TestReleasedSettingsStillWork(t *testing.T) {
 
 		for _, row := range rows {
 			s := setting{flag: row[1], variable: row[2], key: row[3], defaultValue: row[4]}
+			s.defaultValue = cmp.Or(changedDefaults[s.key], s.defaultValue)
 			if s.key == "name" {
 				hostname, err := os.Hostname()
 				must(t, err)
