@@ -41,14 +41,8 @@ func (c *check) isAttachment(ctx context.Context, d digest.Digest) (bool, error)
 	}
 
 	// Some clients list the referrers of an image in an index. Check every entry, so that an index of runnable images
-	// can't pass as such a list.
+	// can't pass as such a list. A missing entry proves nothing, because a client may already have it from elsewhere.
 	for _, entry := range manifest.Manifests {
-		_, err := c.inspection.Stat(entry.Digest)
-		availableElsewhere := c.upstream != nil || entry.Data != "" || len(entry.URLs) > 0
-		if IsUnknown(err) && !availableElsewhere {
-			continue // The referrer was deleted, and a client has no other way to get it.
-		}
-
 		if inert, err := c.cannotRun(ctx, entry.Digest); !inert {
 			return false, err
 		}

@@ -257,6 +257,13 @@ var attacks = map[string]attack{
 		f.Propose(fsm.DeleteManifest{Repo: "prod/app", Digest: entry.Digest})
 		return index.Digest
 	},
+	// containerd doesn't ask for an entry that it has in its own store, where any artifact's layer can have put it.
+	"an attached index with a missing entry": func(f signing, signed digest.Digest) any {
+		entry := f.push(apitest.Runnable("").AttachedTo(signed))
+		index := f.pushIndex("", signed, entry)
+		f.Propose(fsm.DeleteManifest{Repo: "prod/app", Digest: entry})
+		return index
+	},
 	"1,000 junk signatures": func(f signing, _ digest.Digest) any {
 		d := f.push(apitest.Runnable(""))
 		a, junk := f.release.SignWithTag(d), cosign.NewKey()
