@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/images"
@@ -78,17 +79,25 @@ func (s signatureSource) prefetchConfig(ctx context.Context, tag oci.Tag) {
 	}
 }
 
-// signatureBundles returns the digests of the first images.MaxSignatures referrers that are signatures.
+// signatureBundles returns the digests of up to images.MaxSignatures referrers that may be signatures. The stored
+// manifests decide whether they are.
+//
+// Under a fallback tag, cosign long listed its bundles with the type of their configuration (sigstore/cosign issue
+// 4641). Entries without a real type therefore count too, but come last, so that they can't displace the others.
 func signatureBundles(referrers []oci.Descriptor) []digest.Digest {
-	var bundles []digest.Digest
+	var typed, untyped []digest.Digest
 	for _, referrer := range referrers {
-		hasSignatureType := slices.Contains(signature.ArtifactTypes, referrer.ArtifactType)
-		isSignature := hasSignatureType && !signature.IsAttestation(referrer.Annotations)
-		if isSignature && len(bundles) < images.MaxSignatures {
-			bundles = append(bundles, referrer.Digest)
+		switch {
+		case signature.IsAttestation(referrer.Annotations):
+		case slices.Contains(signature.ArtifactTypes, referrer.ArtifactType):
+			typed = append(typed, referrer.Digest)
+		case referrer.ArtifactType == "" || referrer.ArtifactType == v1.MediaTypeEmptyJSON:
+			untyped = append(untyped, referrer.Digest)
 		}
 	}
-	return bundles
+
+	bundles := slices.Concat(typed, untyped)
+	return bundles[:min(len(bundles), images.MaxSignatures)]
 }
 
 // FetchBlob stores a blob of a signature. It returns fsm.ErrBlobUnknown if the upstream lacks the blob, or if the blob

@@ -1,13 +1,18 @@
 package mirror_test
 
 import (
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
 	"pier/api/client"
 	"pier/images/mirror"
+	"pier/images/signature"
 	"pier/internal/egress"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -69,6 +74,29 @@ func TestMirroredImagesNeedSignatures(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		s.wantStatus(200, unsigned, "debug")
 	})
+}
+
+func TestSignatureIsFoundIfTheUpstreamListsItWithoutItsType(t *testing.T) {
+	for name, listedType := range map[string]string{"no type": "", "type of the configuration": v1.MediaTypeEmptyJSON} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := start(t, 1, nil)
+			key := s.demandSignatures()
+			signed, unsigned := s.publish("app", "1", 100), s.publish("app", "debug", 100)
+			s.putArtifact("app", key.Sign(signed.Digest))
+			s.putArtifact("app", cosign.NewKey().Sign(unsigned.Digest))
+
+			s.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				list := httptest.NewRecorder()
+				next.ServeHTTP(list, r)
+
+				w.Header().Set("Content-Type", v1.MediaTypeImageIndex)
+				_, _ = io.WriteString(w, strings.ReplaceAll(list.Body.String(), signature.BundleType, listedType))
+			}, "/referrers/"))
+
+			s.wantStatus(200, signed, "1")
+			s.wantStatus(403, unsigned, "debug")
+		})
+	}
 }
 
 // While the upstream is failing, the cache serves the last completely cached image of a tag. The signature policy must
