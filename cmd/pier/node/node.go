@@ -384,6 +384,10 @@ func (n *Node) watchReady(ctx context.Context) error {
 	case <-n.parts.cluster.Ready():
 	}
 
+	// The first success is remembered. Without it, a node that has had no request yet would refuse its first ones at the
+	// end of a rotation, as if it had just joined with an old secret.
+	_ = n.parts.checkMember()
+
 	n.opts.Logger.Info("ready", "node", n.ID(), "url", n.URL())
 
 	// This check can't run earlier, because a node that isn't ready may not have received the cluster's users yet.
