@@ -306,10 +306,11 @@ func (d directory) layout(ctx context.Context, name string, index []byte) error 
 		if len(entries) > 0 && !hasOnlyCache {
 			return nil
 		}
+	}
 
-		if err := createIn(root, path.Join(name, layoutMark), []byte(path.Base(name))); err != nil {
-			return err
-		}
+	// The marker is written every time, so that a script which deletes old files can't take it and leave the layout.
+	if err := createIn(root, path.Join(name, layoutMark), []byte(path.Base(name))); err != nil {
+		return err
 	}
 
 	// The error is ignored because the link may exist already, and because exFAT and many network file systems have no

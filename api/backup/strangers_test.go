@@ -226,3 +226,19 @@ func TestWritesDoNotOverwriteLinkedFiles(t *testing.T) {
 		writeAll(t, dir, "new", "blobs/sha256/a")
 	}
 }
+
+func TestLayoutsMarkerIsAsNewAsItsIndex(t *testing.T) {
+	dir, _ := newDirAndState(t)
+	marker := dir.at("images/app/" + layoutMark)
+	longAgo := time.Now().AddDate(0, -2, 0)
+
+	must(t, dir.layout(t.Context(), "images/app", []byte("old")))
+	must(t, os.Chtimes(marker, longAgo, longAgo))
+	must(t, dir.layout(t.Context(), "images/app", []byte("new")))
+
+	info, err := os.Stat(marker)
+	must(t, err)
+	if info.ModTime().Before(longAgo.Add(time.Hour)) {
+		t.Errorf("the marker was last written on %s, want it to be written with the layout", info.ModTime())
+	}
+}
