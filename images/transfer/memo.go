@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"errors"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -39,12 +40,12 @@ func (m *memo[T]) do(d digest.Digest, compute func() T) T {
 	return result.wait()
 }
 
-// attempt is like m.do, but forgets a temporary error, so that the next caller tries again. Callers that were already
-// waiting still receive the error.
+// attempt is like m.do, but forgets a temporary error or errOtherBuild, so that the next caller tries again. Callers
+// that were already waiting still receive the error.
 func attempt(m *memo[error], d digest.Digest, try func() error) error {
 	return m.do(d, func() error {
 		err := try()
-		if isTemporary(err) {
+		if isTemporary(err) || errors.Is(err, errOtherBuild) {
 			m.forget(d)
 		}
 		return err

@@ -16,6 +16,9 @@ import (
 // maxManifests bounds the number of manifests and referrers that belong to one image.
 const maxManifests = 20_000
 
+// errOtherBuild means that a referrer was left out, because it is the attestation of a build that isn't being copied.
+var errOtherBuild = errors.New("the attestation belongs to another build")
+
 // walk copies the graph of one image: each manifest after everything that it references, and finally the referrers. It
 // isn't safe for concurrent use, but the walks in one repository share their results.
 type walk struct {
@@ -23,6 +26,8 @@ type walk struct {
 	visited  *atomic.Int64   // the number of manifests that count towards maxManifests
 	subjects []digest.Digest // queue of the manifests whose referrers have yet to be copied
 	done     chan struct{}   // closed when the walk has ended
+
+	hasReachedReferrers bool
 }
 
 // copyManifest copies a manifest and everything that it references, unless another walk has done so. depth is the
@@ -42,6 +47,11 @@ func (w *walk) copyManifest(ctx context.Context, d digest.Digest, depth int) err
 	// The limits apply to each image separately. The earlier attempt may have been part of a larger image.
 	if !attempted && errors.Is(err, ErrTooManyManifests) {
 		return w.loadAndCopy(ctx, d, depth)
+	}
+
+	// Another walk has left out an attestation, but this one may be copying the build that lists it.
+	if !attempted && errors.Is(err, errOtherBuild) {
+		return w.copyManifest(ctx, d, depth)
 	}
 	return err
 }
@@ -64,8 +74,19 @@ func (w *walk) loadAndCopy(ctx context.Context, d digest.Digest, depth int) erro
 		return err
 	}
 
+	if w.isOfOtherBuild(m, depth) {
+		return errOtherBuild
+	}
+
 	m.atDest = atDest
 	return w.copyLoaded(ctx, m, depth)
+}
+
+// isOfOtherBuild reports whether a manifest is a BuildKit attestation that was found among the referrers of an index's
+// platform. An index lists its own attestations, so it needs no others, and theirs may reveal another build's secrets.
+func (w *walk) isOfOtherBuild(m manifest, depth int) bool {
+	isReferrer := w.hasReachedReferrers && depth == 0
+	return isReferrer && m.ArtifactType == oci.TypeBuildAttestation && w.parts.has(m.Subject)
 }
 
 // copyLoaded copies a manifest that has already been read. It follows the references even if the destination has the
@@ -153,6 +174,8 @@ func (w *walk) copyBlobs(ctx context.Context, m manifest, depth int) error {
 // copyReferrers copies the referrers of all manifests that the walk has completed, including referrers of referrers. A
 // referrer that fails is reported separately, and its subject still gets its tag.
 func (w *walk) copyReferrers(ctx context.Context) {
+	w.hasReachedReferrers = true
+
 	for len(w.subjects) > 0 && ctx.Err() == nil {
 		subject := w.subjects[0]
 		w.subjects = w.subjects[1:]
@@ -176,6 +199,9 @@ func (w *walk) copyReferrers(ctx context.Context) {
 // copyReferrer copies one referrer. It is not an error if the source has deleted the referrer since listing it.
 func (w *walk) copyReferrer(ctx context.Context, subject, referrer digest.Digest) error {
 	err := w.copyManifest(ctx, referrer, 0)
+	if errors.Is(err, errOtherBuild) {
+		return nil
+	}
 	if !errors.Is(err, missingManifest(referrer.String())) {
 		return err
 	}

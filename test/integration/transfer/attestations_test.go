@@ -54,8 +54,8 @@ func TestAttestationsOfOtherBuildsStayOutOfFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T, s site) {
 		platform := image(2020, layer())
 		own, other := attestation(platform), attestation(platform)
-		if other.Digest < own.Digest {
-			own, other = other, own // The first attestation is always copied.
+		if own.Digest < other.Digest {
+			own, other = other, own // The other build's attestation is the platform's first referrer.
 		}
 		release := map[string]object{"1": index(platform, own)}
 
