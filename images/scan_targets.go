@@ -27,6 +27,8 @@ const (
 	hiddenDigits = 32
 	// maxTargetTags is how many tags are listed for one target.
 	maxTargetTags = 10
+	// maxTargetImages is how many images are listed for one target.
+	maxTargetImages = 1000
 )
 
 // ScanTarget is a container image for one platform, whose layers are all stored.
@@ -35,6 +37,8 @@ type ScanTarget struct {
 	Repo oci.Repo
 	// Tags holds a few of the tags that lead to the image, directly or through an index.
 	Tags []oci.Tag
+	// Images holds the selected images that the target is, or is a platform of. Each can have its own VEX statements.
+	Images []digest.Digest
 	// Platform is empty unless an index names the image's platform.
 	Platform string
 	InUse    bool
@@ -110,7 +114,7 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 			return false, err
 		}
 
-		if err := p.add(p.scans.inspector.Inspect(ctx, repo), repo, d, false); err != nil {
+		if err := p.add(p.scans.inspector.Inspect(ctx, repo), repo, d, ""); err != nil {
 			return false, err
 		}
 
@@ -181,15 +185,15 @@ func (p *TargetPage) Image(ctx context.Context, ref Reference) error {
 	}
 
 	for _, d := range digests {
-		if err := p.add(inspection, ref.Repo, d, true); err != nil {
+		if err := p.add(inspection, ref.Repo, d, ref.Digest); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// add adds a manifest to the page if it is a target. isNamed is true if the client has asked for this very image.
-func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d digest.Digest, isNamed bool) error {
+// add adds a manifest to the page if it is a target. named is the image that the client has asked for, if any.
+func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d, named digest.Digest) error {
 	p.examined++
 	state := p.scans.state
 
@@ -207,7 +211,10 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d digest
 	if err := p.findTagsAndUse(&target, indexes); err != nil {
 		return err
 	}
-	if !p.wants(target, isNamed) {
+	if named != "" {
+		target.Images = []digest.Digest{named}
+	}
+	if !p.wants(target, named != "") {
 		return nil
 	}
 	if inspect.IsIndex(info.MediaType) {
@@ -279,19 +286,24 @@ func (p *TargetPage) countMissingPlatforms(inspection *inspect.Inspection, index
 	}
 }
 
-// findTagsAndUse sets the Tags and InUse fields of a target that the given indexes contain.
+// findTagsAndUse sets the Tags, Images and InUse fields of a target that the given indexes contain.
 func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest) error {
 	for _, d := range append([]digest.Digest{target.Digest}, indexes...) {
-		if len(p.usage.Of(target.Repo, "", d)) > 0 {
-			target.InUse = true
-		}
+		isInUse := len(p.usage.Of(target.Repo, "", d)) > 0
+		target.InUse = target.InUse || isInUse
 
 		tags, err := p.selectedTags(target.Repo, d)
 		if err != nil {
 			return err
 		}
+		tags = slices.DeleteFunc(tags, inspect.IsAttachmentTag)
 
-		for _, tag := range slices.DeleteFunc(tags, inspect.IsAttachmentTag) {
+		isSelected := len(tags) > 0 && (isInUse || !p.query.OnlyInUse)
+		if isSelected && len(target.Images) < maxTargetImages {
+			target.Images = append(target.Images, d)
+		}
+
+		for _, tag := range tags {
 			if len(target.Tags) < maxTargetTags && !slices.Contains(target.Tags, tag) {
 				target.Tags = append(target.Tags, tag)
 			}

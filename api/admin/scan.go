@@ -156,6 +156,7 @@ func clientScanTarget(target images.ScanTarget) client.ScanTarget {
 		MediaType:  target.MediaType,
 		Size:       target.Size,
 		Tags:       toStrings(target.Tags),
+		Images:     toStrings(target.Images),
 		Platform:   target.Platform,
 		InUse:      target.InUse,
 		OnlySBOM:   target.OnlySBOM,
@@ -172,7 +173,13 @@ const countTimeout = 30 * time.Second
 func (f Finder) countScan(
 	ctx context.Context, s *httpguard.Session, in client.ScanCountsRequest,
 ) (client.ScanFindings, error) {
-	image, err := resolveImage(f.images.Catalog, s, client.ImageRequest{Repository: in.Repository, Digest: in.Digest})
+	platform, err := resolveImage(f.images.Catalog, s, client.ImageRequest{Repository: in.Repository, Digest: in.Digest})
+	if err != nil {
+		return client.ScanFindings{}, err
+	}
+
+	named := client.ImageRequest{Repository: in.Repository, Digest: cmp.Or(in.Image, in.Digest)}
+	image, err := resolveImage(f.images.Catalog, s, named)
 	if err != nil {
 		return client.ScanFindings{}, err
 	}
@@ -190,8 +197,9 @@ func (f Finder) countScan(
 		}
 	}
 
-	shown, shownErr := f.images.Reports.SummarizeScan(ctx, repo, image, digest.Digest(in.Report), nil)
-	gated, gatedErr := f.images.Reports.SummarizeScan(ctx, repo, image, digest.Digest(in.Report), trust)
+	scan := report.Scan{Repo: repo, Image: image, Platform: platform, Attachment: digest.Digest(in.Report)}
+	shown, shownErr := f.images.Reports.SummarizeScan(ctx, scan, nil)
+	gated, gatedErr := f.images.Reports.SummarizeScan(ctx, scan, trust)
 
 	err = cmp.Or(shownErr, gatedErr)
 	switch {

@@ -61,6 +61,9 @@ type ScanTarget struct {
 	Size int64 `json:"size"`
 	// Tags lists up to ten tags that lead to the image, directly or through an index. It may be empty.
 	Tags []string `json:"tags"`
+	// Images lists up to 1,000 digests of the selected images that this manifest is, or is a platform of. Each can have
+	// its own VEX statements.
+	Images []string `json:"images,omitempty"`
 	// Platform is set if the image is one platform of a multi-platform image, such as `linux/amd64`.
 	Platform string `json:"platform,omitempty"`
 	// InUse is true if an in-use list names the image, or an index that contains it.

@@ -6,6 +6,9 @@ type ScanCountsRequest struct {
 	Repository string `json:"repository"`
 	// Digest is the digest of the image that was scanned.
 	Digest string `json:"digest"`
+	// Image is the digest of an index that lists the scanned image. If it is set, the VEX statements of other indexes
+	// don't count.
+	Image string `json:"image,omitempty"`
 	// Report is the digest of the report's manifest.
 	Report string `json:"report"`
 	// Trust lists further authors whose VEX statements count for `gate`, separated by spaces. Each is an account, or

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
+	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -214,7 +216,7 @@ func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *out
 
 	result := resultFor(target, Scanned)
 	result.FromSBOM = out.fromSBOM
-	r.OnResult(r.withCounts(ctx, result, attachment.String()))
+	r.report(ctx, result, target, attachment.String())
 	return nil
 }
 
@@ -231,9 +233,37 @@ func (r *runner) checkSameTool(earlier *client.ScanAttachment, tool string) erro
 	return nil
 }
 
-// withCounts adds the findings of an attached report to a result, or turns the result into a failure.
-func (r *runner) withCounts(ctx context.Context, result Result, attachment string) Result {
+// report passes on a result with the findings of an attached report. Builds that share a platform can have different
+// VEX statements, so a gate gets one result for each different count.
+func (r *runner) report(ctx context.Context, result Result, target client.ScanTarget, attachment string) {
+	images := target.Images
+	if len(images) == 0 {
+		images = []string{""} // The image has no tag, or the node is older than version 0.6.0.
+	}
+	if !r.Gate {
+		images = images[:1]
+	}
+
+	var results []Result
+	for _, image := range images {
+		counted := r.withCounts(ctx, result, image, attachment)
+		if ctx.Err() != nil {
+			return
+		}
+
+		isSame := func(other Result) bool { return reflect.DeepEqual(other, counted) }
+		if !slices.ContainsFunc(results, isSame) {
+			results = append(results, counted)
+			r.OnResult(counted)
+		}
+	}
+}
+
+// withCounts adds the findings that an attached report has for an image to a result, or turns the result into a
+// failure.
+func (r *runner) withCounts(ctx context.Context, result Result, image, attachment string) Result {
 	request := client.ScanCountsRequest{Repository: result.Repository, Digest: result.Digest, Report: attachment}
+	request.Image = image
 	request.Trust = strings.Join(r.Trust, " ")
 
 	findings, err := call(ctx, r.api, client.CountScanFindings, request)
@@ -241,7 +271,7 @@ func (r *runner) withCounts(ctx context.Context, result Result, attachment strin
 		// A parallel job with the same account may have replaced the report.
 		latest, _ := r.lookUp(ctx, imageKey{result.Repository, result.Digest})
 		if latest.Report != nil && latest.Report.Manifest != attachment {
-			return r.withCounts(ctx, result, latest.Report.Manifest)
+			return r.withCounts(ctx, result, image, latest.Report.Manifest)
 		}
 		err = report.ErrNoScan
 	}

@@ -123,11 +123,10 @@ func Run(ctx context.Context, api *client.Client, o Options) (Skipped, error) {
 	}
 
 	for _, target := range p.current {
-		result := r.withCounts(ctx, resultFor(target, Current), target.Report.Manifest)
+		r.report(ctx, resultFor(target, Current), target, target.Report.Manifest)
 		if err := ctx.Err(); err != nil {
 			return p.Skipped, err
 		}
-		r.OnResult(result)
 	}
 
 	for _, copies := range inOrder(p.due) {
@@ -155,6 +154,17 @@ type plan struct {
 }
 
 func newPlan() *plan { return &plan{listed: map[imageKey]bool{}} }
+
+// addImages adds the images of a target to the entry that an earlier selector has made for the same platform.
+func (p *plan) addImages(target client.ScanTarget) {
+	for _, targets := range [][]client.ScanTarget{p.due, p.current} {
+		for i := range targets {
+			if keyOf(targets[i]) == keyOf(target) {
+				targets[i].Images = append(targets[i].Images, target.Images...)
+			}
+		}
+	}
+}
 
 // list adds a selector's images to a plan.
 func (r *runner) list(ctx context.Context, selector Selector, p *plan) error {
@@ -199,6 +209,9 @@ func (r *runner) list(ctx context.Context, selector Selector, p *plan) error {
 // classify adds an image to a plan, either as due or as current. It forgets an SBOM that has to be renewed.
 func (r *runner) classify(target client.ScanTarget, now time.Time, p *plan) {
 	if p.listed[keyOf(target)] {
+		if r.Gate {
+			p.addImages(target)
+		}
 		return
 	}
 	p.listed[keyOf(target)] = true

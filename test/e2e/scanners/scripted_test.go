@@ -273,6 +273,18 @@ func TestVEXOnTheIndexDismissesFindings(t *testing.T) {
 	o := s.options(replay)
 	o.Selectors = []scan.Selector{{Pattern: "team/app", Reference: "multi"}}
 	s.wantScanCounts(o, want)
+
+	// Another build of the same platform doesn't have the statement.
+	s.putManifest("other", image.Index{Manifests: []v1.Descriptor{platform}, Annotations: image.Note("other")}.Build())
+	other := s.options(replay)
+	other.Selectors = []scan.Selector{{Pattern: "team/app", Reference: "other"}}
+	s.wantScanCounts(other, exampleCounts)
+
+	other.Gate = true
+	other.Selectors = slices.Concat(o.Selectors, other.Selectors)
+	if results := s.run(other); len(results) != 2 || tallyOf(results[1].Findings) != exampleCounts {
+		t.Errorf("the gate's results for both builds = %+v, want a second one with the findings %+v", results, exampleCounts)
+	}
 }
 
 func TestEachDigestIsScannedOnceAndThoseInUseFirst(t *testing.T) {
