@@ -32,6 +32,7 @@ type collector struct {
 	audit  func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
 	logger *slog.Logger
 
+	signatures *Signatures
 	outcomes   *outcome.Tracker
 	hourLength time.Duration // see Config.Hour
 
@@ -204,6 +205,9 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		cmd.Hour++
 	}
 
+	if err := c.renewVouchingBuilds(ctx, cmd.Hour); err != nil {
+		return err
+	}
 	if err := c.deleteLeftovers(ctx, cmd.Hour); err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -31,7 +30,7 @@ type Collected struct {
 	SharedInRepo []digest.Digest
 	// Blocked is set if the purged image was mirrored, and won't be fetched from its upstream again.
 	Blocked bool
-	// Skipped lists the repositories that were left alone, because an untagged image in them is in use.
+	// Skipped lists the repositories that were left alone, because an untagged image in them is still needed.
 	Skipped []oci.Repo
 	// Resume is set if a Step ended before the work was done.
 	Resume string
@@ -39,9 +38,9 @@ type Collected struct {
 
 // Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
 // all repositories. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
-// backup. It returns a *RequestError if an untagged image is in use, because only the grace period protects such an
-// image, unless it is pinned. A collection of all repositories skips that image's repository instead, so that one team
-// can't block it.
+// backup. It returns a *RequestError if an untagged image is in use or vouches for a platform, because only the grace
+// period protects such an image, unless it is pinned. A collection of all repositories skips that image's repository
+// instead, so that one team can't block it.
 func (r *Repositories) Collect(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, onlyTrash bool, step Step,
 ) (Collected, error) {
@@ -64,24 +63,117 @@ func (r *Repositories) Collect(
 		return Collected{}, err
 	}
 
-	selected := []oci.Repo{repo}
-	if repo == "" {
-		selected = repositoriesWithDigests(lists)
+	selected, err := r.selectRepositories(repo)
+	if err != nil {
+		return Collected{}, err
 	}
 	canSkip := repo == "" && r.state.Level() >= fsm.LevelOf(fsm.SweepExcept{})
 
 	var collected Collected
+	var attestations []Reference
 	for _, name := range selected {
 		err := r.checkCollectable(lists, name)
+		if err == nil {
+			err = r.checkBuildsCollectable(ctx, lists, name, onlyTrash)
+		}
+
 		if _, isRefusal := errors.AsType[*RequestError](err); isRefusal && canSkip {
 			collected.Skipped = append(collected.Skipped, name)
-		} else if err != nil {
+			continue
+		}
+		if err != nil {
 			return Collected{}, err
+		}
+
+		if onlyTrash {
+			own, err := r.attestationsInTrash(name)
+			if err != nil {
+				return Collected{}, err
+			}
+			attestations = append(attestations, own...)
 		}
 	}
 
-	err = r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Trash: onlyTrash}, step, &collected)
+	if err := r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Trash: onlyTrash}, step, &collected); err != nil {
+		return collected, err
+	}
+
+	err = r.purgeUnlisted(ctx, caller, repo, attestations, &collected)
 	return collected, err
+}
+
+// selectRepositories returns repo, or all repositories if repo is empty.
+func (r *Repositories) selectRepositories(repo oci.Repo) ([]oci.Repo, error) {
+	if repo != "" {
+		return []oci.Repo{repo}, nil
+	}
+
+	var all []oci.Repo
+	for name, err := range r.state.AllRepositories("", "") {
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, name)
+	}
+	return all, nil
+}
+
+// attestationsInTrash returns the BuildKit attestations that only the builds in a repository's trash list.
+func (r *Repositories) attestationsInTrash(repo oci.Repo) ([]Reference, error) {
+	var attestations []Reference
+	var after string
+
+	for {
+		items, next, err := r.state.Trash(repo, after, sweepBatchSize)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, deleted := range items {
+			own, err := r.state.OwnAttestations(repo, deleted.Digest, maxPurgedAttestations)
+			if err != nil {
+				return nil, err
+			}
+			for _, d := range own {
+				attestations = append(attestations, Reference{Repo: repo, Digest: d})
+			}
+		}
+
+		if next == "" {
+			return attestations, nil
+		}
+		after = next
+	}
+}
+
+// purgeUnlisted purges those of the attestations whose builds are gone, with their layers. Provenance can include a
+// build's arguments, and a sweep keeps it if another build has the same platform. An empty scope stands for all
+// repositories.
+func (r *Repositories) purgeUnlisted(
+	ctx context.Context, caller propose.Caller, scope oci.Repo, attestations []Reference, total *Collected,
+) error {
+	purged := 0
+	for _, attestation := range attestations {
+		index, err := r.state.NewestParent(attestation.Repo, attestation.Digest)
+		if err != nil {
+			return err
+		}
+		if index != "" || !r.inspector.Has(attestation.Repo, attestation.Digest) {
+			continue
+		}
+
+		_, err = r.commit(ctx, caller, fsm.Purge{Repo: attestation.Repo, Digest: attestation.Digest})
+		if IgnoreUnknown(err) != nil {
+			return fmt.Errorf("the attestation %s of a removed build remains; purge it: %w", attestation, err)
+		}
+		purged++
+	}
+	if purged == 0 {
+		return nil
+	}
+
+	total.Removed += purged
+	return r.sweepAll(ctx, caller, fsm.Sweep{Repo: scope, Revoked: true}, Step{}, total)
 }
 
 // checkCollectable returns a *RequestError if an immediate garbage collection could remove an image that is in use.
@@ -104,17 +196,6 @@ func (r *Repositories) checkCollectable(lists []InUseList, repo oci.Repo) error 
 		}
 	}
 	return nil
-}
-
-// repositoriesWithDigests returns the sorted repositories for which any of the lists has a digest.
-func repositoriesWithDigests(lists []InUseList) []oci.Repo {
-	var repos []oci.Repo
-	for _, list := range lists {
-		repos = slices.AppendSeq(repos, maps.Keys(list.Digests))
-	}
-
-	slices.Sort(repos)
-	return slices.Compact(repos)
 }
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.

@@ -173,6 +173,7 @@ func New(cfg Config) *Images {
 			audit:  cfg.AuditRetention,
 			logger: cfg.Logger,
 
+			signatures: manifests.signatures,
 			outcomes:   cfg.Outcomes,
 			hourLength: hour,
 		},

@@ -143,7 +143,11 @@ func (l *Leases) renewInUse(ctx context.Context) error {
 		}
 	}
 
-	uses := slices.Collect(maps.Keys(expiring))
+	return l.renewAll(ctx, slices.Collect(maps.Keys(expiring)))
+}
+
+// renewAll proposes the renewals in batches.
+func (l *Leases) renewAll(ctx context.Context, uses []fsm.Use) error {
 	for batch := range slices.Chunk(uses, pullBatch) {
 		if _, err := l.log.Propose(ctx, fsm.Renew{Uses: batch}); err != nil {
 			return err

@@ -98,18 +98,25 @@ func (v Verdict) Missing(rule fsm.SignerRule) []string {
 // Verify checks the signatures of the manifest d against the keys of all signers, using the local state. If a signature
 // can't be read now, it returns an error together with the verdict from the remaining signatures.
 func (s *Signatures) Verify(ctx context.Context, repo oci.Repo, d digest.Digest) (Verdict, error) {
-	signers, err := s.state.Documents(fsm.KindSigner)
+	signers, err := s.signersFor(repo)
 	if err != nil {
 		return Verdict{}, err
 	}
 
-	// A namespace's signer vouches for nothing outside that namespace, and must not be revealed there.
-	signers = slices.DeleteFunc(signers, func(signer fsm.Document) bool {
-		return !signerNamespace(signer).Contains(string(repo))
-	})
-
 	c := s.newCheck(ctx, propose.Internal("a check of signatures"), repo, nil)
 	return c.verify(ctx, d, signers, false)
+}
+
+// signersFor returns the signers that count in a repository. A namespace's signer vouches for nothing outside that
+// namespace, and must not be revealed there.
+func (s *Signatures) signersFor(repo oci.Repo) ([]fsm.Document, error) {
+	signers, err := s.state.Documents(fsm.KindSigner)
+	if err != nil {
+		return nil, err
+	}
+
+	isForeign := func(signer fsm.Document) bool { return !signerNamespace(signer).Contains(string(repo)) }
+	return slices.DeleteFunc(signers, isForeign), nil
 }
 
 // check holds the state of a single signature check in one repository.

@@ -21,8 +21,11 @@ type signatureSearch struct {
 	manifest  digest.Digest
 	signers   []fsm.Document
 	stopEarly bool
+	// isExcluded, unless it is nil, selects the indexes whose signatures don't count.
+	isExcluded func(fsm.Parent) bool
 
 	verdict  Verdict
+	lenders  []lender
 	firstErr error
 }
 
@@ -90,7 +93,11 @@ func (s *signatureSearch) examineIndexes(ctx context.Context) {
 
 	// When a fleet pulls an image, only the first few checks have to search.
 	s.examineRemembered(ctx)
+	s.examineNewestFirst(ctx)
+}
 
+// examineNewestFirst examines the indexes that list the manifest, until they can add no signer.
+func (s *signatureSearch) examineNewestFirst(ctx context.Context) {
 	for index, err := range s.inspection.Indexes(s.manifest) {
 		if s.hasAllSigners() {
 			return
@@ -99,7 +106,7 @@ func (s *signatureSearch) examineIndexes(ctx context.Context) {
 			s.noteError(err)
 			return
 		}
-		if index.HasAttachments {
+		if index.HasAttachments && (s.isExcluded == nil || !s.isExcluded(index)) {
 			s.examine(ctx, index.Digest)
 		}
 	}
@@ -163,5 +170,19 @@ func (s *signatureSearch) addSigners(ctx context.Context, manifest, subject dige
 			s.signedIndexes.Add(s.keyFor(name), subject)
 		}
 	}
+
+	before := s.verdict
 	s.verdict.add(names, signed)
+
+	added := len(s.verdict.Signers) - len(before.Signers)
+	hasChanged := added > 0 || s.verdict.UnknownKey != before.UnknownKey
+	if !hasChanged || subject == s.manifest {
+		return
+	}
+
+	if last := len(s.lenders) - 1; last >= 0 && s.lenders[last].index == subject {
+		s.lenders[last].signers += added
+		return
+	}
+	s.lenders = append(s.lenders, lender{index: subject, signers: added})
 }

@@ -91,7 +91,7 @@ func (c garbageCollection) collect(
 	}
 
 	if skipped := collected.Skipped; len(skipped) > 0 {
-		s.Warn(fmt.Sprintf("skipped the repositories in which an image without a tag is in use (%d, such as %s); "+
+		s.Warn(fmt.Sprintf("skipped the repositories in which an image without a tag is still needed (%d, such as %s); "+
 			"`pier storage gc --now %[2]s` names the image", len(skipped), skipped[0]))
 	}
 

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -51,7 +53,10 @@ func (rs Repositories) Preview(
 	case in.Tag != "":
 		err = p.addTags(ctx, in.Tag, digests)
 	case len(digests) > 0:
-		err = p.addImages(digests)
+		if err := p.addImages(digests); err != nil {
+			return client.Preview{}, err
+		}
+		p.result.LosingSignature, err = rs.losingSignature(ctx, s, p.repo, digests)
 	default:
 		if err := p.addTags(ctx, "*", nil); err != nil {
 			return client.Preview{}, err
@@ -60,6 +65,24 @@ func (rs Repositories) Preview(
 	}
 
 	return p.result, err
+}
+
+// losingSignature returns the tags that would lose a signature with the given images. Only callers who may delete are
+// told, because others might not be allowed to see those images.
+func (rs Repositories) losingSignature(
+	ctx context.Context, s *httpguard.Session, repo oci.Repo, digests []digest.Digest,
+) ([]string, error) {
+	if !s.MayDelete(repo) {
+		return nil, nil
+	}
+
+	tags, err := rs.images.Signatures.LosingSignatures(ctx, repo, digests)
+	if errors.Is(err, model.ErrUnavailable) {
+		// An unreadable layer must not keep anybody from deleting an image.
+		s.Warn("a signature can't be read right now, so it is unknown whether other tags would lose theirs")
+		return nil, nil
+	}
+	return toStrings(tags), err
 }
 
 // parsePreviewedImages returns the distinct digests in a space-separated list.

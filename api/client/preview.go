@@ -60,6 +60,9 @@ type Preview struct {
 	Immutable int `json:"immutable"`
 	// Locked is true if the caller may not remove one of the immutable tags, so that the change would fail.
 	Locked bool `json:"locked,omitempty"`
+	// LosingSignature lists the other tags that would lose a signature, because they point at a platform of a selected
+	// image. It has up to 100 tags for each platform.
+	LosingSignature []string `json:"losing_signature,omitempty"`
 }
 
 // Add counts an entry, and lists it unless MaxAffected entries that matter at least as much are listed already.

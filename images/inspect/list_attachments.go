@@ -36,7 +36,8 @@ func (in *Inspection) Members(d digest.Digest) (members []Entry, more bool) {
 // The image's own attachments come first. They are followed by those that it inherits from the indexes that list it
 // and, for an index, by those of its platforms. The second result is true if the list may be incomplete.
 //
-// An index has only its own BuildKit attestations, and a platform has those of its newest build.
+// An index has only its own BuildKit attestations, and a platform has those of its newest build. A platform with a tag
+// of its own also has the SBOM of the build that SBOMBuild finds.
 func (in *Inspection) Attachments(d digest.Digest) (attachments []Attachment, more bool) {
 	l := in.newListing()
 	l.addAttachedTo(d)
@@ -190,9 +191,36 @@ func (l *listing) addInherited(d digest.Digest) {
 		}
 	}
 
+	if l.addBorrowedSBOM(d) {
+		return
+	}
 	if !isAttested {
 		l.addUnlistedAttestation(d)
 	}
+}
+
+// addBorrowedSBOM adds the SBOM that a build has for a platform with a tag of its own, even if that build has lost its
+// tag. It reports whether the SBOM is in a BuildKit attestation.
+func (l *listing) addBorrowedSBOM(platform digest.Digest) bool {
+	tags, err := l.reader.state.TagsOf(l.repo, platform, 1)
+	if len(tags) == 0 {
+		l.more = l.more || err != nil
+		return false
+	}
+
+	index, err := l.SBOMBuild(platform)
+	if index == "" {
+		l.more = l.more || err != nil
+		return false
+	}
+
+	l.visitAttachedTo(index, func(a Attachment) bool { return !l.isSBOM(a) || l.add(index, a) })
+
+	if !l.attestsSBOM(index, platform) {
+		return false
+	}
+	l.addAttestationsIn(index, platform)
+	return true
 }
 
 // inheritFrom adds the attachments of an index, apart from the types that enough newer indexes have supplied. sources

@@ -20,7 +20,7 @@ const MaxListed = 64 << 10
 // MaxDecoded is the size in bytes of the largest manifest that is decoded to judge an image's scans. It limits memory.
 const MaxDecoded = 512 << 10
 
-// maxCachedFiles is the capacity of Reader.files and Reader.buildCaches. Each entry takes about 200 bytes.
+// maxCachedFiles is the capacity of each of the caches in a Reader. Each entry takes about 200 bytes.
 const maxCachedFiles = 16 << 10
 
 // Reader inspects the images in this node's copy of the replicated state. It never contacts an upstream, and leaves
@@ -32,6 +32,8 @@ type Reader struct {
 	files *cache.LRU[digest.Digest, bool]
 	// buildCaches holds the results of buildCacheSize.
 	buildCaches *cache.LRU[digest.Digest, int64]
+	// sboms caches Inspection.attestsSBOM, because a platform can have thousands of builds without an SBOM.
+	sboms *cache.LRU[attestedIn, bool]
 }
 
 // NewReader returns a Reader that reads manifests from state, and configurations through openBlob.
@@ -41,6 +43,7 @@ func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.
 		openBlob:    openBlob,
 		files:       cache.New[digest.Digest, bool](limits.CacheSize(maxCachedFiles)),
 		buildCaches: cache.New[digest.Digest, int64](limits.CacheSize(maxCachedFiles)),
+		sboms:       cache.New[attestedIn, bool](limits.CacheSize(maxCachedFiles)),
 	}
 }
 

@@ -339,7 +339,9 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 		err := r.list(ctx)
 		if isMissing(err) {
 			if usesCatalog {
-				return // A catalog also lists repositories without tags, for which distribution responds with 404.
+				// A catalog also lists repositories without tags, for which distribution responds with 404.
+				r.noteWithoutImages()
+				return
 			}
 			err = missingError("this repository")
 		}

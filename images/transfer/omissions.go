@@ -77,3 +77,12 @@ func (r *repository) noteSkippedUntagged(count int) {
 	}
 	r.note(r.displayName(), text)
 }
+
+// noteWithoutImages notes a repository in which the source lists no image. It may still hold the signatures of images
+// in other repositories, as it does with COSIGN_REPOSITORY, but nothing leads to those.
+func (r *repository) noteWithoutImages() {
+	if _, isLister := r.from.(UntaggedLister); isLister && r.selectsAllTags() {
+		r.note(r.displayName(), "the repository lists no images, so it was left out, "+
+			"with any signatures that it holds for other repositories")
+	}
+}

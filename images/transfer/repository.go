@@ -57,6 +57,8 @@ type contents struct {
 	// copySignatures indexes the attachments by subject, and notes the subjects whose attachments it has copied.
 	bySubject   map[digest.Digest][]Image
 	copiedEarly map[digest.Digest]bool
+	// refused holds the tags that the destination has refused so far; see retryRefusedTags.
+	refused []refusedTag
 
 	// Only Copy uses these fields.
 	newestDestTag string
@@ -100,6 +102,12 @@ func (r *repository) list(ctx context.Context) error {
 	isPinned := func(image Image) bool { return image.Tag == "" && slices.Contains(r.pinned, image.Digest) }
 	r.selected = slices.DeleteFunc(r.selected, isPinned)
 	r.selected = append(r.selected, imagesOfDigests(r.pinned)...)
+
+	if err := r.selectSignedBuilds(ctx); err != nil {
+		r.selected = nil
+		r.attachments = nil
+		return err
+	}
 
 	if len(r.selected) == 0 {
 		r.attachments = slices.DeleteFunc(r.attachments, func(image Image) bool { return image.onlyWithSubject })
@@ -221,6 +229,7 @@ func (r *repository) copyAll(ctx context.Context) {
 
 	r.skip(len(r.attachments))
 	r.copyUntagged(ctx, attachments)
+	r.retryRefusedTags(ctx)
 	r.reportSkippedListings(ctx)
 	r.reportOmitted()
 }
@@ -295,7 +304,30 @@ func (r *repository) copyImages(ctx context.Context, images []Image) {
 			r.copySignatures(ctx, change.Digest)
 			err = r.setTag(ctx, change)
 		}
+
+		if statusOf(err) == http.StatusForbidden && !isFatal(err) && image.subject() == "" {
+			change.Body = nil
+			r.refused = append(r.refused, refusedTag{Image: image.Image, change: change})
+			continue
+		}
 		r.finishImage(ctx, image.Image, err)
+	}
+}
+
+// refusedTag is a tag that a policy of the destination hasn't allowed yet.
+type refusedTag struct {
+	Image
+	change tagChange
+}
+
+// retryRefusedTags makes a last attempt to set the refused tags. A platform can owe its signature to an index that has
+// been copied since the first attempt.
+func (r *repository) retryRefusedTags(ctx context.Context) {
+	for _, tag := range r.refused {
+		if ctx.Err() != nil {
+			return
+		}
+		r.finishImage(ctx, tag.Image, r.setTag(ctx, tag.change))
 	}
 }
 

@@ -59,6 +59,11 @@ func (m *Impact) Add(selected client.PreviewRequest) (client.Preview, error) {
 		m.Session.Warn(fmt.Sprintf("further tags and images in use in %s: %d", selected.Repository, unnamed))
 	}
 
+	if tags := preview.LosingSignature; len(tags) > 0 {
+		m.Session.Warn(fmt.Sprintf("these tags of %s point at a platform of the image, and would lose a signature: %s",
+			selected.Repository, sample{names: tags, total: len(tags)}))
+	}
+
 	return preview, nil
 }
 

@@ -207,6 +207,9 @@ func (n *Node) UseLog(log propose.Log) {
 	n.Renew()
 }
 
+// Blobs returns the service through which the node reads and replicates blobs.
+func (n *Node) Blobs() *blobsync.Sync { return n.blobs }
+
 // UseStore rebuilds the node's API so that it keeps blobs in s. The new API doesn't download blobs from other nodes.
 func (n *Node) UseStore(s *store.Store) {
 	n.blobs = n.newSync(s)

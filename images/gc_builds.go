@@ -1,0 +1,130 @@
+package images
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/internal/oci"
+)
+
+// A platform that is named directly borrows its signatures and its SBOM from the indexes that list it, which are called
+// its builds. While the platform is tagged, pinned, in use or recently pulled, garbage collection therefore keeps the
+// builds that vouch for it: the newest one with each signer's signature, and the newest one with an SBOM.
+
+// vouchingTimeout limits how long the search for one platform's builds waits for signatures on other nodes.
+const vouchingTimeout = 10 * time.Second
+
+// buildKeeper decides which untagged builds have to stay. It remembers its results, so use a new one for each task. It
+// isn't safe for concurrent use.
+type buildKeeper struct {
+	signatures *Signatures
+	platforms  map[Reference]vouching
+}
+
+// vouching lists the builds that vouch for one platform. If isUncertain is set, any other build may do so too.
+type vouching struct {
+	builds      []digest.Digest
+	isUncertain bool
+}
+
+func (s *Signatures) newBuildKeeper() *buildKeeper {
+	return &buildKeeper{signatures: s, platforms: make(map[Reference]vouching)}
+}
+
+// neededBy returns a part of the build that needs it, or "" if there is none. Only the parts that isKept accepts count.
+func (k *buildKeeper) neededBy(ctx context.Context, build fsm.Build, isKept func(fsm.BuildPart) bool) digest.Digest {
+	for _, part := range build.Parts {
+		if !isKept(part) {
+			continue
+		}
+
+		platform := Reference{Repo: build.Repo, Digest: part.Digest}
+		found, ok := k.platforms[platform]
+		if !ok {
+			found = k.search(ctx, platform)
+			k.platforms[platform] = found
+		}
+
+		if found.isUncertain || slices.Contains(found.builds, build.Index) {
+			return part.Digest
+		}
+	}
+	return ""
+}
+
+func (k *buildKeeper) search(ctx context.Context, platform Reference) vouching {
+	ctx, cancel := context.WithTimeout(ctx, vouchingTimeout)
+	defer cancel()
+
+	// Clients pull a build's attestations too, but those borrow nothing.
+	inspection := k.signatures.inspector.Inspect(ctx, platform.Repo)
+	if inspection.IsBuildAttestation(platform.Digest) {
+		return vouching{}
+	}
+
+	signed, signatureErr := k.signatures.searchBuilds(ctx, platform, nil)
+	withSBOM, sbomErr := inspection.SBOMBuild(platform.Digest)
+
+	found := vouching{builds: []digest.Digest{withSBOM}, isUncertain: signatureErr != nil || sbomErr != nil}
+	for _, l := range signed.lenders {
+		found.builds = append(found.builds, l.index)
+	}
+	return found
+}
+
+// isKeptByItself reports whether a part stays after its build's lease has ended. Images in use keep all their builds
+// anyway; see Leases.renewInUse.
+func isKeptByItself(part fsm.BuildPart) bool { return part.IsNamed || part.IsPulled }
+
+// renewVouchingBuilds renews the leases that end by the given cluster hour, if their builds vouch for a platform.
+func (c *collector) renewVouchingBuilds(ctx context.Context, hour uint32) error {
+	keeper := c.signatures.newBuildKeeper()
+
+	var uses []fsm.Use
+	for build, err := range c.state.ExpiringBuilds(hour) {
+		if err != nil {
+			return err
+		}
+		if keeper.neededBy(ctx, build, isKeptByItself) != "" {
+			uses = append(uses, fsm.Use{Repo: build.Repo, Digest: build.Index})
+		}
+	}
+
+	return c.leases.renewAll(ctx, uses)
+}
+
+// checkBuildsCollectable returns a *RequestError if an immediate garbage collection would remove a build that vouches
+// for a platform which survives that collection. Such a collection ends all leases, so renewing them wouldn't help.
+func (r *Repositories) checkBuildsCollectable(
+	ctx context.Context, lists []InUseList, repo oci.Repo, onlyTrash bool,
+) error {
+	survives := func(part fsm.BuildPart) bool {
+		isReported := func(list InUseList) bool { return slices.Contains(list.Digests[repo], part.Digest) }
+		isUsed := part.IsPulled || slices.ContainsFunc(lists, isReported)
+		return part.IsNamed || (isUsed && r.state.IsTagged(repo, part.Digest))
+	}
+
+	keeper := r.gate.signatures.newBuildKeeper()
+	for build, err := range r.state.UntaggedBuilds(repo) {
+		if err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if onlyTrash && !build.HasDeletedTag {
+			continue
+		}
+
+		if platform := keeper.neededBy(ctx, build, survives); platform != "" {
+			return refuse(Conflict, "%s has no tag, so this would remove it, but it holds the signature or the SBOM of %s; "+
+				"give it a tag, or delete it with `pier image rm %[1]s`",
+				Reference{Repo: repo, Digest: build.Index}, Reference{Repo: repo, Digest: platform})
+		}
+	}
+	return nil
+}
