@@ -15,6 +15,8 @@ type Reason struct {
 	fsm.Reason
 	// InUse holds the lists that report the content as in use, either directly or through a manifest that contains it.
 	InUse []*InUseList
+	// Cached reports that a pull-through cache keeps the content itself, although it has no tag.
+	Cached bool
 }
 
 // WhyTag returns the reason why a tag is kept. If the tag doesn't exist or the viewer may not see it, WhyTag returns an
@@ -45,12 +47,17 @@ func (c *Catalog) Why(
 	var reasons []Reason
 	err := viewer.EachRepository(ctx, pattern, "", func(repo oci.Repo) (bool, error) {
 		digests, err := c.state.CompleteDigest(repo, short, viewer.MayPush(repo))
+		if err != nil || len(digests) == 0 {
+			return true, err
+		}
+
+		usage, err := c.Usage(repo)
 		if err != nil {
 			return false, err
 		}
 
 		for _, d := range digests {
-			found, err := c.whyIn(viewer, repo, d)
+			found, err := c.whyIn(viewer, usage, repo, d)
 			if err != nil {
 				return false, err
 			}
@@ -61,13 +68,13 @@ func (c *Catalog) Why(
 	return reasons, err
 }
 
-func (c *Catalog) whyIn(viewer Viewer, repo oci.Repo, d digest.Digest) ([]Reason, error) {
+func (c *Catalog) whyIn(viewer Viewer, usage Usage, repo oci.Repo, d digest.Digest) ([]Reason, error) {
 	all, err := c.state.WhyIn(repo, d)
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
 
-	usage, err := c.Usage(repo)
+	isKept, err := c.state.IsKept(repo, d)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +92,9 @@ func (c *Catalog) whyIn(viewer Viewer, repo oci.Repo, d digest.Digest) ([]Reason
 				lists = usage.Of(repo, "", parent)
 			}
 		}
-		visible = append(visible, Reason{Reason: reason, InUse: lists})
+
+		isCached := isKept && !reason.Pinned && len(reason.Tags) == 0 && len(reason.Path) == 0
+		visible = append(visible, Reason{Reason: reason, InUse: lists, Cached: isCached})
 	}
 	return visible, nil
 }

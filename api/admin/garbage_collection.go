@@ -214,6 +214,7 @@ func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
 		Tags:       toStrings(reason.Tags),
 		Until:      reason.Until,
 		Pinned:     reason.Pinned,
+		Cached:     reason.Cached,
 		InUse:      clientUses(s, reason.InUse),
 	}
 }

@@ -100,6 +100,8 @@ type Reason struct {
 	Until time.Time `json:"until,omitzero"`
 	// Pinned is set instead of `until` if an import has pinned that manifest, which then stays until it is deleted.
 	Pinned bool `json:"pinned,omitempty"`
+	// Cached is true if a pull-through cache keeps the content although it has no tag. `until` is then years away.
+	Cached bool `json:"cached,omitempty"`
 	// InUse names the in-use lists that contain one of these manifests or tags.
 	InUse []InUse `json:"in_use,omitempty"`
 }

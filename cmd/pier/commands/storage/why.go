@@ -3,7 +3,6 @@ package storage
 import (
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -53,24 +52,6 @@ func printReasons(w io.Writer, reasons []client.Reason) {
 	}
 
 	for _, r := range reasons {
-		fmt.Fprintf(w, "%s\t", r.Repository)
-		for _, d := range r.Path {
-			fmt.Fprintf(w, "part of %s, ", cli.ShortDigest(d))
-		}
-
-		switch {
-		case len(r.InUse) > 0 && len(r.Tags) > 0:
-			fmt.Fprintf(w, "tagged %s; kept: %s\n", strings.Join(r.Tags, ", "), cli.InUseIn(r.InUse))
-		case len(r.InUse) > 0:
-			fmt.Fprintf(w, "without a tag; kept: %s\n", cli.InUseIn(r.InUse))
-		case len(r.Tags) > 0:
-			fmt.Fprintf(w, "tagged %s\n", strings.Join(r.Tags, ", "))
-		case r.Pinned:
-			fmt.Fprintln(w, "without a tag; pinned by an import, and kept until it is deleted")
-		case r.Until.IsZero():
-			fmt.Fprintln(w, "without a tag")
-		default:
-			fmt.Fprintf(w, "without a tag; will be removed on %s\n", cli.FormatDay(r.Until))
-		}
+		fmt.Fprintf(w, "%s\t%s\n", r.Repository, cli.DescribeReason(r))
 	}
 }
