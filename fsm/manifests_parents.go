@@ -163,6 +163,14 @@ func (s *State) NewestParent(name oci.Repo, d digest.Digest) (digest.Digest, err
 	})
 }
 
+// HasDeletedParent reports whether a manifest in a repository's trash references d. It fails only if the state can't be
+// read.
+func (s *State) HasDeletedParent(name oci.Repo, d digest.Digest) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		return hasParent(tx, findRepo(tx, name).trash(), hashOf(d)), nil
+	})
+}
+
 // parentsTowardTag returns a few of the manifests that reference an item. If many indexes list a manifest, the result
 // begins with the newest one that leads to a tag. The search for that index decrements the budget, and stops at zero.
 func parentsTowardTag(tx *bolt.Tx, it item, budget *int) []hash {

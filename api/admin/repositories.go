@@ -35,6 +35,7 @@ func (rs Repositories) routes() []route {
 	return []route{
 		callRoute(client.ListRepositories, withPulls(rs.Pulls, rs.List)),
 		callRoute(client.ListTags, withPulls(rs.Pulls, rs.listTags)),
+		callRoute(client.ListUntagged, withPulls(rs.Pulls, rs.Untagged)),
 		callRoute(client.InspectImage, latest(rs.inspectImage)),
 		callRoute(client.TagHistory, latest(rs.tagHistory)),
 		callRoute(client.SetTags, latest(rs.setTags)),

@@ -39,7 +39,7 @@ type ListRequest struct {
 	// Pattern limits a listing of repositories or of the trash to a repository pattern, such as `team/**`. The default
 	// is all repositories.
 	Pattern string `json:"pattern,omitempty"`
-	// Repository names the repository when listing tags or explaining policies.
+	// Repository names the repository when listing tags or untagged images, or explaining policies.
 	Repository string `json:"repository,omitempty"`
 	// Tag limits a listing of tags or of the trash to one tag, or to a tag pattern such as `pr-*`. The tags are then
 	// sorted by name, and a page can be empty even if more pages follow.

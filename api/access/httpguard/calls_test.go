@@ -66,6 +66,7 @@ var calls = map[string]string{
 	"POST /tag/set":             pushers,
 	"POST /tags/restore":        pushers,
 	"POST /images/delete":       deleters,
+	"GET /images/untagged":      pullers,
 	"GET /repository/readme":    pullers,
 	"POST /repository/set":      pushers,
 	"POST /repository/delete":   deleters,

@@ -46,6 +46,7 @@ func TestOnlyPushersSeeDeletedAndReplacedImages(t *testing.T) {
 			"/api/v1/tags?repository=public/app":                   replaced,
 			"/api/v1/tag/history?repository=public/app&tag=2":      deleted,
 			"/api/v1/images/preview?repository=public/app":         replaced,
+			"/api/v1/images/untagged?repository=public/app":        replaced,
 			"/api/v1/trash": deleted,
 			"/api/v1/why?digest=" + apitest.DigestOf(base): replaced,
 		} {
