@@ -43,9 +43,16 @@ func listTrash(s *cli.Session, repos string, limit int) error {
 	return s.Print(trash, func(w io.Writer) {
 		cli.Header(w, "IMAGE\tDELETED\tBY\tSIZE\tUNTIL", "DELETED", "BY", "SIZE")
 		for _, entry := range trash {
-			cli.Row(w,
-				deletedImage(entry), cli.Ago(entry.Time), cli.UserName(entry.By), cli.FormatSize(entry.Bytes),
-				cli.FormatDay(entry.Until))
+			when, by := describeDeletion(entry)
+			cli.Row(w, deletedImage(entry), when, by, cli.FormatSize(entry.Bytes), cli.FormatDay(entry.Until))
 		}
 	})
+}
+
+// describeDeletion says when and by whom an entry was deleted. The state records neither for an untagged image.
+func describeDeletion(entry client.Deleted) (when, by string) {
+	if entry.Time.IsZero() {
+		return "-", "-"
+	}
+	return cli.Ago(entry.Time), cli.UserName(entry.By)
 }
