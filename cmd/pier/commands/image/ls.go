@@ -13,28 +13,39 @@ import (
 
 func newList(s *cli.Session) *cobra.Command {
 	var limit cli.LimitFlag
-	var all bool
+	var all, onlyUntagged bool
 
 	cmd := &cobra.Command{
 		Use:   "ls REPOSITORY",
 		Short: "List tags, the most recently pushed first",
 		Long: "Tags of signatures and other attachments, such as sha256-….sig, are hidden unless you pass --all.\n" +
 			"The ATTACHED column shows them next to the image that they belong to. The FINDINGS column\n" +
-			"counts the vulnerabilities, and appears if any listed image has been scanned.",
-		Example: "  pier image ls team/app\n  pier image ls team/app -o json",
+			"counts the vulnerabilities, and appears if any listed image has been scanned.\n\n" +
+			"--all adds a table of the untagged images, which says what keeps each image, or when Pier will remove\n" +
+			"it. You need the push permission to see those images. With -q or -o json, --all lists only tags, so\n" +
+			"use --untagged in scripts. --limit applies to each table separately.",
+		Example: "  pier image ls team/app\n  pier image ls team/app --all\n  pier image ls team/app --untagged -o json",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			return listTags(s, client.ListRequest{Repository: args[0], Platforms: !s.Quiet(), Fold: !all}, s.Limit(limit))
+			switch {
+			case all && onlyUntagged:
+				return cli.UsageError("use either --all or --untagged")
+			case onlyUntagged:
+				return listUntagged(s, args[0], s.Limit(limit))
+			default:
+				return listTags(s, args[0], all, s.Limit(limit))
+			}
 		},
 	}
 	limit.Add(cmd, 50, "tags")
-	cmd.Flags().BoolVar(&all, "all", false, "also list the tags of signatures, attestations and SBOMs")
+	cmd.Flags().BoolVar(&all, "all", false, "also list untagged images, and the tags of signatures and other attachments")
+	cmd.Flags().BoolVar(&onlyUntagged, "untagged", false, "list only the untagged images, sorted by digest")
 
 	return cmd
 }
 
-func listTags(s *cli.Session, request client.ListRequest, limit int) error {
-	tags, more, err := s.Tags(request, limit)
+func listTags(s *cli.Session, repo string, all bool, limit int) error {
+	tags, more, err := s.Tags(client.ListRequest{Repository: repo, Platforms: !s.Quiet(), Fold: !all}, limit)
 	if err != nil {
 		return err
 	}
@@ -43,7 +54,16 @@ func listTags(s *cli.Session, request client.ListRequest, limit int) error {
 		defer s.WarnOfLimit("older tags", limit)
 	}
 
-	return s.Print(tags, func(w io.Writer) { printTags(w, request.Repository, tags) })
+	// Scripts take every entry for a tag, and may go on to delete it.
+	isForScript := s.Format == "json" || s.Quiet()
+	if all && !isForScript {
+		return printWithUntagged(s, repo, tags, limit)
+	}
+
+	if len(tags) == 0 && !isForScript {
+		defer s.Warn(repo + " has no tags to list; add --all to list its untagged images")
+	}
+	return s.Print(tags, func(w io.Writer) { printTags(w, repo, tags) })
 }
 
 func printTags(w io.Writer, repo string, tags []client.Tag) {
