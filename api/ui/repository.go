@@ -168,6 +168,11 @@ func (p repositoryPages) addTags(r *http.Request, s *httpguard.Session, page *ht
 	}
 
 	page.Suggested = p.suggestedTag(ctx, page)
+
+	// A repository whose images are all pushed by digest must not look empty.
+	if len(page.Tags) == 0 && page.Filter == "" && page.Next == "" {
+		return p.addUntagged(r, s, page, "")
+	}
 	return nil
 }
 

@@ -28,6 +28,9 @@ func (p repositoryForms) route() {
 	p.mux.Handle("GET /-/tags/delete", p.page(needsOnRepository(httpguard.Delete), p.confirmDeletion))
 	p.mux.Handle("POST /-/tags/delete", submitWithNotice(p.UI, client.DeleteImages, parseSelection, tagsDeletedNotice))
 
+	p.mux.Handle("GET /-/image/delete", p.page(needsOnRepository(httpguard.Delete), p.confirmImageDeletion))
+	p.mux.Handle("POST /-/image/delete", submitWithNotice(p.UI, client.DeleteImages, parseImage, imageDeletedNotice))
+
 	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(httpguard.Purge), p.confirmPurge))
 	p.mux.Handle("POST /-/purge", submitWithNotice(p.UI, client.Purge, parsePurge, p.purgedNotice))
 
@@ -92,14 +95,35 @@ func (p repositoryForms) confirmDeletion(r *http.Request, s *httpguard.Session) 
 	return page, nil
 }
 
-// confirmPurge asks the visitor to confirm the permanent removal of one image.
-func (p repositoryForms) confirmPurge(r *http.Request, s *httpguard.Session) (html.Body, error) {
+// selectedImage builds a confirmation page for the one image that the query names.
+func (p repositoryForms) selectedImage(r *http.Request, s *httpguard.Session) (html.Confirmation, error) {
 	page, err := p.selection(r, s, []string{r.URL.Query().Get("image")})
+	if err != nil {
+		return page, err
+	}
+	if len(page.Images) != 1 {
+		return page, fsm.ErrManifestUnknown
+	}
+	return page, nil
+}
+
+// confirmImageDeletion asks the visitor to confirm the deletion of an image from the list of untagged images.
+func (p repositoryForms) confirmImageDeletion(r *http.Request, s *httpguard.Session) (html.Body, error) {
+	page, err := p.selectedImage(r, s)
 	if err != nil {
 		return nil, err
 	}
-	if len(page.Images) != 1 {
-		return nil, fsm.ErrManifestUnknown
+
+	page.WholeImage = true
+	page.Back += "?tab=untagged"
+	return page, nil
+}
+
+// confirmPurge asks the visitor to confirm the permanent removal of one image.
+func (p repositoryForms) confirmPurge(r *http.Request, s *httpguard.Session) (html.Body, error) {
+	page, err := p.selectedImage(r, s)
+	if err != nil {
+		return nil, err
 	}
 
 	page.Purge = true
@@ -172,6 +196,14 @@ func tagsDeletedNotice(_ url.Values, req client.DeleteRequest, result client.Del
 		notice = append(notice, html.Say(html.SomeTagsHaveMoved)...)
 	}
 	return notice
+}
+
+func parseImage(form url.Values) client.DeleteRequest {
+	return client.DeleteRequest{Repository: form.Get("repository"), Digest: form.Get("digest")}
+}
+
+func imageDeletedNotice(_ url.Values, req client.DeleteRequest, _ client.DeleteAnswer) html.Notice {
+	return html.Say(html.DeletedOne, req.Repository+"@"+html.Short(req.Digest))
 }
 
 func parsePurge(form url.Values) client.PurgeRequest {

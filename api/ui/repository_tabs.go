@@ -36,6 +36,8 @@ func (p repositoryPages) addTab(r *http.Request, s *httpguard.Session, page *htm
 	page.Visibility = visibilityOf(snapshot.Permissions, page.Name)
 
 	switch page.Tab {
+	case "untagged":
+		err = p.addUntagged(r, s, page, r.URL.Query().Get("after"))
 	case "readme", "edit":
 		page.Texts.Readme, err = p.catalog.Readme(repo)
 	case "history":
@@ -48,6 +50,13 @@ func (p repositoryPages) addTab(r *http.Request, s *httpguard.Session, page *htm
 		page.Tab = ""
 		err = p.addTags(r, s, page)
 	}
+	return err
+}
+
+// addUntagged adds the page of untagged images that follows a cursor.
+func (p repositoryPages) addUntagged(r *http.Request, s *httpguard.Session, page *html.Tags, after string) error {
+	untagged, err := p.admin.Repositories.Untagged(r.Context(), s, client.ListRequest{Repository: page.Name, After: after})
+	page.Untagged = untagged
 	return err
 }
 

@@ -136,7 +136,7 @@ type History struct {
 type Tags struct {
 	Name        string
 	Description string
-	// Tab is "readme", "edit", "history", "access", "settings", or empty for the list of tags.
+	// Tab is "untagged", "readme", "edit", "history", "access", "settings", or empty for the list of tags.
 	Tab string
 	// Count is the number of tags that the list can show, and AttachmentTags is the number of those that it leaves out,
 	// such as sha256-….sig.
@@ -158,6 +158,9 @@ type Tags struct {
 	Next string
 	// More reports that a filtered or sorted list may be truncated.
 	More bool
+
+	// Untagged is a page of the untagged images. It is set on their own tab, and in place of an empty list of tags.
+	Untagged client.UntaggedPage
 
 	// Texts holds the stored description and README.
 	Texts client.RepositoryTexts
@@ -193,6 +196,8 @@ type Confirmation struct {
 	Purge      bool
 	Images     []Selected
 	Preview    client.Preview
+	// WholeImage is set for the deletion of one image by its digest.
+	WholeImage bool
 	// WholeRepository is set for the deletion of the repository.
 	WholeRepository bool
 	// NewName is set for a rename, and Rules then says how the repository's rules would change.

@@ -3,6 +3,7 @@
 package browser
 
 import (
+	"strconv"
 	"time"
 
 	"pier/api/client"
@@ -40,6 +41,22 @@ func repositoryTab(tab string) html.Tags {
 	}
 }
 
+// untaggedTab returns a repository's page with one untagged image for each reason to keep it.
+func untaggedTab() html.Tags {
+	page := repositoryTab("untagged")
+	page.Untagged.Next = digestOf("4")
+
+	for digit, reason := range []client.Reason{
+		{Until: ago(-9 * day)}, {Pinned: true}, {Cached: true}, {InUse: []client.InUse{{Name: "production"}}},
+	} {
+		page.Untagged.Images = append(page.Untagged.Images, client.UntaggedImage{
+			Digest: digestOf(strconv.Itoa(digit + 1)), Bytes: 84 * mega, Platforms: []string{"linux/amd64"},
+			Pushed: ago(5 * day), By: "ci-deploy", Reasons: []client.Reason{reason},
+		})
+	}
+	return page
+}
+
 // repositoryExamples are the pages that change repositories and their policies.
 func repositoryExamples() []example {
 	rule := func(name, value string) client.Rule { return client.Rule{Name: name, Values: []string{value}} }
@@ -57,6 +74,10 @@ func repositoryExamples() []example {
 			f.Problem = html.Problem{Down: []string{"birch"}, Unwritable: []string{"fir"}}
 			f.Notice = append(html.Say(html.Renamed, "web/api", "platform/api"), html.Say(html.RulesEnded, "immutable v*")...)
 		}},
+		{"repository-untagged", untaggedTab(), nil},
+		{"delete-image", html.Confirmation{
+			Repository: "platform/api", WholeImage: true, Images: []html.Selected{{Digest: digestOf("1")}}, Back: "/",
+		}, nil},
 		{"repository-readme", repositoryTab("readme"), nil},
 		{"repository-edit", repositoryTab("edit"), nil},
 		{"repository-history", repositoryTab("history"), nil},

@@ -24,6 +24,7 @@ var ownerForms = map[string][]string{
 	"/-/tag/add":            {imageFields + "&tag=$newTag"},
 	"/-/tag/set":            {imageFields + "&tag=$newTag&replace=yes"},
 	"/-/tag/delete":         {imageFields + "&tag=$tag"},
+	"/-/image/delete":       {imageFields},
 	"/-/tags/delete":        {"repository=$repo&images=$digest,$tag"},
 	"/-/tag/restore":        {imageFields + "&tag=$trashedTag"},
 	"/-/trash/restore":      {"repository=$repo&tags=$trashedTag"},
