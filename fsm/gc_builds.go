@@ -91,6 +91,14 @@ func (s *State) builds(
 	})
 }
 
+// BuildOf describes the manifest d. The result has no parts unless the manifest is an index that only a lease keeps.
+// BuildOf fails only if the state can't be read.
+func (s *State) BuildOf(name oci.Repo, d digest.Digest) (Build, error) {
+	return query(s, func(tx *bolt.Tx) (Build, error) {
+		return readBuild(tx, manifestItem(findRepo(tx, name), hashOf(d)))
+	})
+}
+
 // readBuild describes an item. The result has no parts unless the item is an index that only a lease keeps.
 func readBuild(tx *bolt.Tx, it item) (Build, error) {
 	if it.kind != kindManifest || it.repo.isTrash() || isReferenced(tx, it) || isPinned(tx, it) || isRevoked(tx, it) {

@@ -58,8 +58,9 @@ type Records interface {
 // documented errors, the methods fail if the state can't be read. A Catalog is safe for concurrent use.
 type Catalog struct {
 	Records
-	state     *fsm.State
-	inspector *inspect.Reader
+	state      *fsm.State
+	inspector  *inspect.Reader
+	signatures *Signatures
 }
 
 // Moves calls fsm.State.History.

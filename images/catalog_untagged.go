@@ -49,6 +49,7 @@ func (c *Catalog) Untagged(
 		return nil, "", err
 	}
 
+	keeper := c.signatures.newBuildKeeper()
 	for _, d := range digests {
 		info, err := c.state.StatManifest(repo, d)
 		if IsUnknown(err) {
@@ -60,6 +61,9 @@ func (c *Catalog) Untagged(
 
 		reasons, err := c.whyIn(viewer, usage, repo, d)
 		if err != nil {
+			return nil, "", err
+		}
+		if err := keeper.explain(ctx, d, reasons); err != nil {
 			return nil, "", err
 		}
 		page = append(page, UntaggedImage{ManifestInfo: info, Reasons: reasons})

@@ -80,6 +80,34 @@ func (k *buildKeeper) search(ctx context.Context, platform Reference) vouching {
 // anyway; see Leases.renewInUse.
 func isKeptByItself(part fsm.BuildPart) bool { return part.IsNamed || part.IsPulled }
 
+// explain corrects those reasons for keeping the content d that end at a build which vouches for a platform. The state
+// alone would forecast that build's removal.
+func (k *buildKeeper) explain(ctx context.Context, d digest.Digest, reasons []Reason) error {
+	for i, reason := range reasons {
+		if reason.Until.IsZero() {
+			continue
+		}
+
+		last := d
+		if len(reason.Path) > 0 {
+			last = reason.Path[len(reason.Path)-1]
+		}
+
+		build, err := k.signatures.state.BuildOf(reason.Repo, last)
+		if err != nil {
+			return err
+		}
+
+		// Pulls protect a platform only for a while, and most are those of the build itself.
+		isNamed := func(part fsm.BuildPart) bool { return part.IsNamed }
+		if platform := k.neededBy(ctx, build, isNamed); platform != "" {
+			reasons[i].VouchesFor = platform
+			reasons[i].Until = time.Time{}
+		}
+	}
+	return nil
+}
+
 // renewVouchingBuilds renews the leases that end by the given cluster hour, if their builds vouch for a platform.
 func (c *collector) renewVouchingBuilds(ctx context.Context, hour uint32) error {
 	keeper := c.signatures.newBuildKeeper()

@@ -17,6 +17,8 @@ type Reason struct {
 	InUse []*InUseList
 	// Cached reports that a pull-through cache keeps the content itself, although it has no tag.
 	Cached bool
+	// VouchesFor is a platform whose signature or SBOM is kept with the content. Until is zero in that case.
+	VouchesFor digest.Digest
 }
 
 // WhyTag returns the reason why a tag is kept. If the tag doesn't exist or the viewer may not see it, WhyTag returns an
@@ -44,6 +46,8 @@ func (c *Catalog) WhyTag(viewer Viewer, repo oci.Repo, tag oci.Tag) (Reason, err
 func (c *Catalog) Why(
 	ctx context.Context, viewer Viewer, pattern string, short fsm.ShortDigest, n int,
 ) ([]Reason, error) {
+	keeper := c.signatures.newBuildKeeper()
+
 	var reasons []Reason
 	err := viewer.EachRepository(ctx, pattern, "", func(repo oci.Repo) (bool, error) {
 		digests, err := c.state.CompleteDigest(repo, short, viewer.MayPush(repo))
@@ -59,6 +63,9 @@ func (c *Catalog) Why(
 		for _, d := range digests {
 			found, err := c.whyIn(viewer, usage, repo, d)
 			if err != nil {
+				return false, err
+			}
+			if err := keeper.explain(ctx, d, found); err != nil {
 				return false, err
 			}
 			reasons = append(reasons, found...)

@@ -160,7 +160,7 @@ func New(cfg Config) *Images {
 		Gate:         common.gate,
 		Signatures:   manifests.signatures,
 		Signers:      &Signers{shared: common},
-		Catalog:      &Catalog{Records: cfg.State, state: cfg.State, inspector: inspector},
+		Catalog:      &Catalog{Records: cfg.State, state: cfg.State, inspector: inspector, signatures: manifests.signatures},
 		Inspector:    inspector,
 		Reports:      reports,
 		Scans:        manifests.scans,

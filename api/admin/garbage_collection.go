@@ -215,6 +215,7 @@ func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
 		Until:      reason.Until,
 		Pinned:     reason.Pinned,
 		Cached:     reason.Cached,
+		VouchesFor: reason.VouchesFor.String(),
 		InUse:      clientUses(s, reason.InUse),
 	}
 }

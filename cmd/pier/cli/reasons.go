@@ -36,6 +36,8 @@ func DescribeOutlook(r client.Reason) string {
 		return "pinned by an import, and kept until it is deleted"
 	case r.Cached:
 		return "kept by the pull-through cache"
+	case r.VouchesFor != "":
+		return "kept for the signature or the SBOM of " + ShortDigest(r.VouchesFor)
 	case r.Until.IsZero():
 		return ""
 	default:

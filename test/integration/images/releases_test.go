@@ -150,6 +150,11 @@ func TestImmediateCollectionSparesTheBuildOfARelease(t *testing.T) {
 			f.pull("v1", 200)
 		}
 
+		for _, path := range []string{"/images/untagged?repository=prod/app", "/why?digest=" + signed.index.String()} {
+			response := f.Want(f.Do("GET", "/api/v1"+path, nil, f.As("ci")), 200, "")
+			f.wantBodyContains(response, fmt.Sprintf(`"vouches_for":"%s"`, platform))
+		}
+
 		// With a signature of its own, the platform no longer needs its build.
 		f.push(f.release.Sign(platform))
 		f.Want(f.Admin(client.Collect.Path, client.CollectRequest{}), 200, "")
