@@ -177,3 +177,20 @@ func (r *removals) entriesOf(h hash) []hash {
 	}
 	return manifest.Needs
 }
+
+// WasUntaggedByPolicy reports whether the trash has tags of the manifest d, and retention policies have deleted all of
+// them. It fails only if the state can't be read.
+func (s *State) WasUntaggedByPolicy(name oci.Repo, d digest.Digest) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		repo := findRepo(tx, name)
+		tags := keysBelow[oci.Tag](tx, tableTagged, repo.trash().key(string(hashOf(d))), maxTagsDeleted)
+
+		for _, tag := range tags {
+			deleted, err := deletedItem(tx, deletedTagItem(repo, tag))
+			if err != nil || deleted.By != ByPolicy {
+				return false, err
+			}
+		}
+		return len(tags) > 0, nil
+	})
+}

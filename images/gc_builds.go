@@ -8,6 +8,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/internal/oci"
 )
 
@@ -15,14 +17,16 @@ import (
 // its builds. While the platform is tagged, pinned, in use or recently pulled, garbage collection therefore keeps the
 // builds that vouch for it: the newest one with each signer's signature, and the newest one with an SBOM.
 
-// vouchingTimeout limits how long the search for one platform's builds waits for signatures on other nodes.
-const vouchingTimeout = 10 * time.Second
+// vouchingTimeout limits all searches of one task, so that no repository can hold up the cleanup of the others. The
+// builds that haven't been examined by then are kept.
+const vouchingTimeout = 30 * time.Second
 
 // buildKeeper decides which untagged builds have to stay. It remembers its results, so use a new one for each task. It
 // isn't safe for concurrent use.
 type buildKeeper struct {
 	signatures *Signatures
 	platforms  map[Reference]vouching
+	deadline   time.Time
 }
 
 // vouching lists the builds that vouch for one platform. If isUncertain is set, any other build may do so too.
@@ -32,7 +36,7 @@ type vouching struct {
 }
 
 func (s *Signatures) newBuildKeeper() *buildKeeper {
-	return &buildKeeper{signatures: s, platforms: make(map[Reference]vouching)}
+	return &buildKeeper{signatures: s, platforms: make(map[Reference]vouching), deadline: time.Now().Add(vouchingTimeout)}
 }
 
 // neededBy returns a part of the build that needs it, or "" if there is none. Only the parts that isKept accepts count.
@@ -49,7 +53,9 @@ func (k *buildKeeper) neededBy(ctx context.Context, build fsm.Build, isKept func
 			k.platforms[platform] = found
 		}
 
-		if found.isUncertain || slices.Contains(found.builds, build.Index) {
+		// An index that vouches may itself be kept only by this build.
+		vouches := func(inner fsm.BuildPart) bool { return slices.Contains(found.builds, inner.Digest) }
+		if found.isUncertain || slices.Contains(found.builds, build.Index) || slices.ContainsFunc(build.Parts, vouches) {
 			return part.Digest
 		}
 	}
@@ -57,8 +63,12 @@ func (k *buildKeeper) neededBy(ctx context.Context, build fsm.Build, isKept func
 }
 
 func (k *buildKeeper) search(ctx context.Context, platform Reference) vouching {
-	ctx, cancel := context.WithTimeout(ctx, vouchingTimeout)
+	ctx, cancel := context.WithDeadline(ctx, k.deadline)
 	defer cancel()
+
+	if ctx.Err() != nil {
+		return vouching{isUncertain: true}
+	}
 
 	// Clients pull a build's attestations too, but those borrow nothing.
 	inspection := k.signatures.inspector.Inspect(ctx, platform.Repo)
@@ -66,7 +76,7 @@ func (k *buildKeeper) search(ctx context.Context, platform Reference) vouching {
 		return vouching{}
 	}
 
-	signed, signatureErr := k.signatures.searchBuilds(ctx, platform, nil)
+	signed, signatureErr := k.signatures.searchBuilds(ctx, propose.Internal("the cleanup"), platform, nil)
 	withSBOM, sbomErr := inspection.SBOMBuild(platform.Digest)
 
 	found := vouching{builds: []digest.Digest{withSBOM}, isUncertain: signatureErr != nil || sbomErr != nil}
@@ -122,7 +132,31 @@ func (c *collector) renewVouchingBuilds(ctx context.Context, hour uint32) error 
 		}
 	}
 
-	return c.leases.renewAll(ctx, uses)
+	if err := c.leases.renewAll(ctx, uses); err != nil {
+		return err
+	}
+	if len(keeper.platforms) == 0 {
+		return nil
+	}
+
+	// Searches take a while, and clients have kept pulling.
+	_, err := c.gatherPulls(ctx)
+	return err
+}
+
+// isLastSBOM reports whether an attestation that no index lists has the SBOM of a tagged platform, and no build has
+// one. That is so if the platform was copied without its index, or if an earlier version has collected the index.
+func (c *collector) isLastSBOM(ctx context.Context, repo oci.Repo, attestation digest.Digest) bool {
+	inspection := c.signatures.inspector.Inspect(ctx, repo)
+	platform := inspection.Manifest(attestation, inspect.MaxListed).Subject.Digest
+
+	tags, err := c.state.TagsOf(repo, platform, 1)
+	if (err == nil && len(tags) == 0) || !inspection.AnnouncesSBOM(attestation) {
+		return false
+	}
+
+	build, _ := inspection.SBOMBuild(platform)
+	return build == ""
 }
 
 // checkBuildsCollectable returns a *RequestError if an immediate garbage collection would remove a build that vouches
@@ -133,7 +167,7 @@ func (r *Repositories) checkBuildsCollectable(
 	survives := func(part fsm.BuildPart) bool {
 		isReported := func(list InUseList) bool { return slices.Contains(list.Digests[repo], part.Digest) }
 		isUsed := part.IsPulled || slices.ContainsFunc(lists, isReported)
-		return part.IsNamed || (isUsed && r.state.IsTagged(repo, part.Digest))
+		return part.IsNamed || (isUsed && r.isTaggedOrPinned(repo, part.Digest))
 	}
 
 	keeper := r.gate.signatures.newBuildKeeper()
@@ -155,4 +189,12 @@ func (r *Repositories) checkBuildsCollectable(
 		}
 	}
 	return nil
+}
+
+// isTaggedOrPinned reports whether a tag or a pin leads to a manifest. To be safe, it returns true if the state can't
+// be read.
+func (r *Repositories) isTaggedOrPinned(repo oci.Repo, d digest.Digest) bool {
+	reasons, err := r.state.WhyIn(repo, d)
+	isLasting := func(reason fsm.Reason) bool { return len(reason.Tags) > 0 || reason.Pinned }
+	return err != nil || slices.ContainsFunc(reasons, isLasting)
 }

@@ -195,11 +195,6 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		return err
 	}
 
-	// A backup can delay a sweep, so images may have come into use since their leases expired.
-	if err := c.leases.renewInUse(ctx); err != nil {
-		return err
-	}
-
 	cmd := fsm.Sweep{Hour: c.hour}
 	if startNextHour {
 		cmd.Hour++
@@ -208,6 +203,12 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 	if err := c.renewVouchingBuilds(ctx, cmd.Hour); err != nil {
 		return err
 	}
+
+	// A backup can delay a sweep, so images may have come into use since their leases expired.
+	if err := c.leases.renewInUse(ctx); err != nil {
+		return err
+	}
+
 	if err := c.deleteLeftovers(ctx, cmd.Hour); err != nil {
 		return err
 	}
@@ -247,6 +248,10 @@ func (c *collector) deleteLeftovers(ctx context.Context, hour uint32) error {
 	for deletion, err := range c.state.LeftoverAttestations(hour) {
 		if err != nil {
 			return err
+		}
+
+		if c.isLastSBOM(ctx, deletion.Repo, deletion.Digest) {
+			continue
 		}
 
 		_, err := c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: fsm.ByPolicy, Command: deletion})

@@ -152,13 +152,30 @@ func (r *Repositories) attestationsInTrash(repo oci.Repo) ([]Reference, error) {
 func (r *Repositories) purgeUnlisted(
 	ctx context.Context, caller propose.Caller, scope oci.Repo, attestations []Reference, total *Collected,
 ) error {
+	if len(attestations) == 0 {
+		return nil
+	}
+
+	// A step can end after the tags have left the trash, and the next one wouldn't find their builds.
+	revoked := fsm.Sweep{Repo: scope, Revoked: true}
+	if total.Resume != "" {
+		if err := r.sweepAll(ctx, caller, revoked, Step{}, total); err != nil {
+			return err
+		}
+	}
+
 	purged := 0
 	for _, attestation := range attestations {
 		index, err := r.state.NewestParent(attestation.Repo, attestation.Digest)
 		if err != nil {
 			return err
 		}
-		if index != "" || !r.inspector.Has(attestation.Repo, attestation.Digest) {
+
+		isRestorable, err := r.state.HasDeletedParent(attestation.Repo, attestation.Digest)
+		if err != nil {
+			return err
+		}
+		if index != "" || isRestorable || !r.inspector.Has(attestation.Repo, attestation.Digest) {
 			continue
 		}
 
@@ -173,7 +190,7 @@ func (r *Repositories) purgeUnlisted(
 	}
 
 	total.Removed += purged
-	return r.sweepAll(ctx, caller, fsm.Sweep{Repo: scope, Revoked: true}, Step{}, total)
+	return r.sweepAll(ctx, caller, revoked, Step{}, total)
 }
 
 // checkCollectable returns a *RequestError if an immediate garbage collection could remove an image that is in use.

@@ -298,8 +298,11 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 		}
 		tags = slices.DeleteFunc(tags, inspect.IsAttachmentTag)
 
-		isSelected := len(tags) > 0 && (isInUse || !p.query.OnlyInUse)
-		if isSelected && len(target.Images) < maxTargetImages {
+		isReported := func(list InUseList) bool { return slices.Contains(list.Digests[target.Repo], d) }
+		isSelectedByUse := isInUse && p.query.TagPattern == "" && slices.ContainsFunc(p.lists, isReported)
+		isSelectedByTag := len(tags) > 0 && (isInUse || !p.query.OnlyInUse)
+
+		if (isSelectedByUse || isSelectedByTag) && len(target.Images) < maxTargetImages {
 			target.Images = append(target.Images, d)
 		}
 

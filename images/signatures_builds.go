@@ -26,9 +26,11 @@ type lender struct {
 // searchBuilds is like Verify, but also finds the newest indexes that give a platform its verdict. It ignores those
 // for which isExcluded, unless it is nil, returns true. It returns inspect.ErrBudget if the search has ended early.
 func (s *Signatures) searchBuilds(
-	ctx context.Context, platform Reference, isExcluded func(fsm.Parent) bool,
+	ctx context.Context, caller propose.Caller, platform Reference, isExcluded func(fsm.Parent) bool,
 ) (*signatureSearch, error) {
-	c := s.newCheck(ctx, propose.Internal("a check of signatures"), platform.Repo, nil)
+	c := s.newCheck(ctx, caller, platform.Repo, nil)
+	defer c.endTurn()
+
 	search := &signatureSearch{check: c, manifest: platform.Digest, isExcluded: isExcluded}
 
 	var err error
@@ -37,66 +39,79 @@ func (s *Signatures) searchBuilds(
 		return search, err
 	}
 
+	if err := c.awaitTurn(ctx); err != nil {
+		return search, err
+	}
+
 	search.examine(ctx, platform.Digest)
 	search.examineNewestFirst(ctx)
 	return search, search.firstErr
 }
 
-// SignedBuild returns the index that an export of a platform needs, so that the platform stays signed. It prefers an
-// index that may be exported. found is false if the platform borrows no signature. SignedBuild fails if a signature
-// can't be read now.
-func (s *Signatures) SignedBuild(ctx context.Context, platform Reference) (_ model.SignedBuild, found bool, _ error) {
+// SignedBuild returns the index that an export of a platform needs, so that the platform stays signed. It prefers the
+// indexes that are selected anyway, then tagged ones, and then those whose tags a retention policy has deleted. found
+// is false if the platform borrows no signature. SignedBuild fails if a signature can't be read now.
+func (s *Signatures) SignedBuild(
+	ctx context.Context, caller propose.Caller, platform Reference, selected []digest.Digest,
+) (_ model.SignedBuild, found bool, _ error) {
 	parent, err := s.state.NewestParent(platform.Repo, platform.Digest)
 	if err != nil || parent == "" {
 		return model.SignedBuild{}, false, err
 	}
 
-	all, err := s.searchBuilds(ctx, platform, nil)
+	all, err := s.searchBuilds(ctx, caller, platform, nil)
 	if ignoreBudget(err) != nil || len(all.lenders) == 0 {
 		return model.SignedBuild{}, false, ignoreBudget(err)
 	}
-
-	mayBeDeletedByHand := func(index fsm.Parent) bool {
-		return !index.IsTagged && !s.wasDeletedByPolicy(platform.Repo, index.Digest)
-	}
-	exportable, err := s.searchBuilds(ctx, platform, mayBeDeletedByHand)
-	if ignoreBudget(err) != nil {
-		return model.SignedBuild{}, false, err
-	}
-
-	lenders := exportable.lenders
-	if len(lenders) == 0 {
-		lenders = all.lenders
-	}
-	best := slices.MaxFunc(lenders, func(a, b lender) int { return a.signers - b.signers })
 
 	borrowed := 0
 	for _, l := range all.lenders {
 		borrowed += l.signers
 	}
 
+	isUnselected := func(index fsm.Parent) bool { return !slices.Contains(selected, index.Digest) }
+	isUntagged := func(index fsm.Parent) bool { return !index.IsTagged }
+	mayBeDeletedByHand := func(index fsm.Parent) bool {
+		byPolicy, _ := s.state.WasUntaggedByPolicy(platform.Repo, index.Digest)
+		return !index.IsTagged && !byPolicy
+	}
+
+	var exportable []lender
+	for _, isExcluded := range []func(fsm.Parent) bool{isUnselected, isUntagged, mayBeDeletedByHand} {
+		search, err := s.searchBuilds(ctx, caller, platform, isExcluded)
+		if ignoreBudget(err) != nil {
+			return model.SignedBuild{}, false, err
+		}
+
+		exportable = append(exportable, search.lenders...)
+		if len(exportable) > 0 && bestOf(exportable).signers == borrowed {
+			break
+		}
+	}
+
+	best := bestOf(all.lenders)
+	if len(exportable) > 0 {
+		best = bestOf(exportable)
+	}
+
 	return model.SignedBuild{
 		Platform:   platform.Digest,
 		Index:      best.index,
-		Exportable: len(exportable.lenders) > 0,
+		Exportable: len(exportable) > 0,
 		Partial:    best.signers < borrowed,
 	}, true, nil
 }
 
-// wasDeletedByPolicy reports whether the trash shows that a retention policy has taken an image's tag.
-func (s *Signatures) wasDeletedByPolicy(repo oci.Repo, d digest.Digest) bool {
-	short, err := fsm.ParseShortDigest(d.String())
-	if err != nil {
-		return false
-	}
-
-	deleted, err := s.state.TrashedImages(repo, short)
-	return err == nil && len(deleted) > 0 && deleted[0].By == fsm.ByPolicy
+// bestOf returns the first of the lenders that add the most signers.
+func bestOf(lenders []lender) lender {
+	return slices.MaxFunc(lenders, func(a, b lender) int { return a.signers - b.signers })
 }
 
 // LosingSignatures returns the sorted tags that would lose a signer's signature if the given indexes were deleted. It
 // leaves out the tags of those indexes, and fails if a signature can't be read now.
-func (s *Signatures) LosingSignatures(ctx context.Context, repo oci.Repo, deleted []digest.Digest) ([]oci.Tag, error) {
+func (s *Signatures) LosingSignatures(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, deleted []digest.Digest,
+) ([]oci.Tag, error) {
 	named := make(map[digest.Digest]bool)
 	for _, index := range deleted {
 		parts, err := s.state.PartsOf(repo, index)
@@ -113,7 +128,7 @@ func (s *Signatures) LosingSignatures(ctx context.Context, repo oci.Repo, delete
 
 	var tags []oci.Tag
 	for d := range named {
-		loses, err := s.losesSigner(ctx, Reference{Repo: repo, Digest: d}, deleted)
+		loses, err := s.losesSigner(ctx, caller, Reference{Repo: repo, Digest: d}, deleted)
 		if err != nil {
 			return nil, err
 		}
@@ -132,14 +147,16 @@ func (s *Signatures) LosingSignatures(ctx context.Context, repo oci.Repo, delete
 	return tags, nil
 }
 
-func (s *Signatures) losesSigner(ctx context.Context, platform Reference, deleted []digest.Digest) (bool, error) {
-	before, err := s.searchBuilds(ctx, platform, nil)
+func (s *Signatures) losesSigner(
+	ctx context.Context, caller propose.Caller, platform Reference, deleted []digest.Digest,
+) (bool, error) {
+	before, err := s.searchBuilds(ctx, caller, platform, nil)
 	if ignoreBudget(err) != nil {
 		return false, err
 	}
 
 	isDeleted := func(index fsm.Parent) bool { return slices.Contains(deleted, index.Digest) }
-	after, err := s.searchBuilds(ctx, platform, isDeleted)
+	after, err := s.searchBuilds(ctx, caller, platform, isDeleted)
 	if ignoreBudget(err) != nil {
 		return false, err
 	}

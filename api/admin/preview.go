@@ -76,7 +76,7 @@ func (rs Repositories) losingSignature(
 		return nil, nil
 	}
 
-	tags, err := rs.images.Signatures.LosingSignatures(ctx, repo, digests)
+	tags, err := rs.images.Signatures.LosingSignatures(ctx, s.Who(), repo, digests)
 	if errors.Is(err, model.ErrUnavailable) {
 		// An unreadable layer must not keep anybody from deleting an image.
 		s.Warn("a signature can't be read right now, so it is unknown whether other tags would lose theirs")

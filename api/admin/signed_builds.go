@@ -21,7 +21,8 @@ func (rs Repositories) listSignedBuilds(
 	builds := []client.SignedBuild{}
 
 	for _, d := range digests {
-		build, found, err := rs.images.Signatures.SignedBuild(ctx, images.Reference{Repo: repo, Digest: d})
+		platform := images.Reference{Repo: repo, Digest: d}
+		build, found, err := rs.images.Signatures.SignedBuild(ctx, s.Who(), platform, digests)
 		if err != nil {
 			return nil, err
 		}

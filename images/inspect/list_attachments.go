@@ -199,8 +199,8 @@ func (l *listing) addInherited(d digest.Digest) {
 	}
 }
 
-// addBorrowedSBOM adds the SBOM that a build has for a platform with a tag of its own, even if that build has lost its
-// tag. It reports whether the SBOM is in a BuildKit attestation.
+// addBorrowedSBOM adds the SBOM that a build has for a platform with a tag of its own. It reports whether the SBOM
+// is in a BuildKit attestation.
 func (l *listing) addBorrowedSBOM(platform digest.Digest) bool {
 	tags, err := l.reader.state.TagsOf(l.repo, platform, 1)
 	if len(tags) == 0 {
@@ -214,7 +214,10 @@ func (l *listing) addBorrowedSBOM(platform digest.Digest) bool {
 		return false
 	}
 
-	l.visitAttachedTo(index, func(a Attachment) bool { return !l.isSBOM(a) || l.add(index, a) })
+	// An attachment of an untagged index would reveal its digest. A BuildKit attestation names only the platform.
+	if l.reader.state.IsTagged(l.repo, index) {
+		l.visitAttachedTo(index, func(a Attachment) bool { return !l.isSBOM(a) || l.add(index, a) })
+	}
 
 	if !l.attestsSBOM(index, platform) {
 		return false

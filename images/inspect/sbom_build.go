@@ -42,7 +42,7 @@ func (in *Inspection) hasAttachedSBOM(index digest.Digest) bool {
 
 // isSBOM reports whether an attachment is an SBOM, or one of cosign 2's lists of attestations that includes an SBOM.
 func (in *Inspection) isSBOM(a Attachment) bool {
-	return a.Kind == "SBOM" || (a.Role == RoleAttestation && in.announcesSBOM(a.Digest))
+	return a.Kind == "SBOM" || (a.Role == RoleAttestation && in.AnnouncesSBOM(a.Digest))
 }
 
 // attestsSBOM reports whether an index lists a BuildKit attestation with an SBOM for a platform.
@@ -56,7 +56,7 @@ func (in *Inspection) attestsSBOM(index, platform digest.Digest) bool {
 	isComplete := true
 	for _, entry := range in.newListing().entries(index) {
 		if entry.IsAttestation() && entry.Attests() == platform {
-			found = found || in.announcesSBOM(entry.Digest)
+			found = found || in.AnnouncesSBOM(entry.Digest)
 			isComplete = isComplete && in.Has(entry.Digest)
 		}
 	}
@@ -67,8 +67,8 @@ func (in *Inspection) attestsSBOM(index, platform digest.Digest) bool {
 	return found
 }
 
-// announcesSBOM reports whether the annotations of an attestation say that one of its layers is an SBOM.
-func (in *Inspection) announcesSBOM(attestation digest.Digest) bool {
+// AnnouncesSBOM reports whether the annotations of an attestation say that one of its layers is an SBOM.
+func (in *Inspection) AnnouncesSBOM(attestation digest.Digest) bool {
 	for _, layer := range in.Manifest(attestation, MaxListed).Layers {
 		// BuildKit uses the first annotation, and cosign 2 the second.
 		predicate := strings.ToLower(layer.Annotations["in-toto.io/predicate-type"] + layer.Annotations["predicateType"])

@@ -38,8 +38,12 @@ func (r *repository) selectSignedBuilds(ctx context.Context) error {
 		r.note("", "the node is too old to say which platforms are signed only through an index, so they may arrive unsigned")
 		return nil
 	}
+	if err := classifyPull(err); isFatal(err) {
+		return err
+	}
 	if err != nil {
-		return fmt.Errorf("find the signed indexes of platforms: %w", classifyPull(err))
+		r.note(r.displayName(), "platforms that are signed only through an index may arrive unsigned: "+err.Error())
+		return nil
 	}
 
 	for _, build := range builds {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,7 +32,10 @@ func (f signing) cleanUpFor(d time.Duration) {
 	node := f.Nodes[0]
 	accepts := func(fsm.Command) error { return nil }
 	config := images.Config{
-		State: node.State.State, Blobs: node.Blobs(), Log: leaderLog{node.Log, accepts}, Logger: slog.New(slog.DiscardHandler),
+		State:  node.State.State,
+		Blobs:  node.Blobs(),
+		Log:    leaderLog{node.Log, accepts},
+		Logger: slog.New(slog.DiscardHandler),
 	}
 	f.Must(nil, images.New(config).Run(ctx))
 }
@@ -56,7 +60,9 @@ func (f signing) rebuildWithSBOM(tag string, platform digest.Digest) build {
 	attestation := cosign.New(v1.MediaTypeEmptyJSON, []byte("{}"), "application/vnd.in-toto+json", sbom)
 	attestation.Manifest.ArtifactType = oci.TypeBuildAttestation
 	attestation.Manifest.Subject = &subject
-	attestation.Manifest.Layers[0].Annotations = map[string]string{"in-toto.io/predicate-type": "https://spdx.dev/Document"}
+	attestation.Manifest.Layers[0].Annotations = map[string]string{
+		"in-toto.io/predicate-type": "https://spdx.dev/Document",
+	}
 
 	entry := f.Describe("prod/app", f.push(attestation))
 	entry.Annotations = map[string]string{"vnd.docker.reference.digest": platform.String()}
@@ -201,5 +207,42 @@ func TestEmptyingTheTrashRemovesTheProvenanceOfItsBuilds(t *testing.T) {
 		f.wantStored("the provenance of a build that was deleted by tag", byTag.attestation, false)
 		f.wantStored("the provenance of a build that was deleted by digest", byDigest.attestation, false)
 		f.wantStored("the release's provenance", kept.attestation, true)
+	})
+}
+
+func TestCleanupKeepsTheSBOMOfAReleaseWhoseBuildIsGone(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		f.setPolicy(client.Policy{Undo: "1h"})
+
+		platform := f.push(apitest.Runnable(""))
+		described := f.rebuildWithSBOM("main", platform)
+		f.tag("v1", platform)
+		f.rebuild("main", platform)
+		f.Want(f.Do("DELETE", prodManifests+described.index.String(), nil, f.As("ci")), 202, "")
+
+		f.cleanUpFor(60 * time.Hour)
+		f.wantStored("the SBOM", described.attestation, true)
+	})
+}
+
+func TestReleaseDoesNotRevealItsUntaggedBuild(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		platform := f.push(apitest.Runnable(""))
+		replaced := f.signedRebuild("main", platform).index
+		f.attachSBOM(replaced, 1)
+		f.tag("v1", platform)
+		newest := f.rebuild("main", platform)
+
+		if got := f.attachmentsOf(platform); !slices.Equal(got, []digest.Digest{newest.attestation}) {
+			f.Errorf("the release has the attachments %v, want none that names the replaced index", got)
+		}
+
+		path := "/api/v1/images/signed-builds?repository=prod/app&digests=" + platform.String()
+		for user, want := range map[string]bool{"ci": true, "kubelet": false} {
+			body := f.Want(f.Do("GET", path, nil, f.As(user)), 200, "").Content
+			if strings.Contains(string(body), replaced.String()) != want {
+				f.Errorf("%s gets %s, want the replaced index to be named = %t", user, body, want)
+			}
+		}
 	})
 }

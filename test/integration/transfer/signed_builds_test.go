@@ -19,7 +19,8 @@ func (s site) exportOnly(pattern string) (string, transfer.Result) {
 	s.T.Helper()
 
 	file := filepath.Join(s.T.TempDir(), "bundle.tar")
-	out, err := transfer.Export(s.T.Context(), s.Nodes[0].Control(), file, transfer.ExportOptions{Patterns: []string{pattern}})
+	options := transfer.ExportOptions{Patterns: []string{pattern}}
+	out, err := transfer.Export(s.T.Context(), s.Nodes[0].Control(), file, options)
 	s.Must(err)
 	wantFailures(s.T, out.Result)
 	return file, out.Result
