@@ -337,12 +337,14 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 
 	eachRepository(ctx, repos, func(r *repository) {
 		err := r.list(ctx)
+
+		// A catalog also lists repositories without tags, for which distribution responds with 404.
+		isEmpty := isMissing(err) || (err == nil && r.imageCount() == 0)
+		if isEmpty && usesCatalog {
+			r.noteWithoutImages()
+			return
+		}
 		if isMissing(err) {
-			if usesCatalog {
-				// A catalog also lists repositories without tags, for which distribution responds with 404.
-				r.noteWithoutImages()
-				return
-			}
 			err = missingError("this repository")
 		}
 

@@ -82,7 +82,7 @@ func (r *repository) noteSkippedUntagged(count int) {
 // in other repositories, as it does with COSIGN_REPOSITORY, but nothing leads to those.
 func (r *repository) noteWithoutImages() {
 	if _, isLister := r.from.(UntaggedLister); isLister && r.selectsAllTags() {
-		r.note(r.displayName(), "the repository lists no images, so it was left out, "+
+		r.note(r.displayName(), "the repository has no tags, so it was left out, "+
 			"with any signatures that it holds for other repositories")
 	}
 }
