@@ -91,8 +91,8 @@ func (c garbageCollection) collect(
 	}
 
 	if skipped := collected.Skipped; len(skipped) > 0 {
-		s.Warn(fmt.Sprintf("skipped the repositories in which an image without a tag is still needed (%d, such as %s); "+
-			"`pier storage gc --now %[2]s` names the image", len(skipped), skipped[0]))
+		s.Warn(fmt.Sprintf("skipped the repositories in which an image without a tag is in use or vouches for a release "+
+			"(%d, such as %s); `pier storage gc --now %[2]s` names the image", len(skipped), skipped[0]))
 	}
 
 	retiredAfter := since
