@@ -40,7 +40,13 @@ func runInTerminal(args ...string) (string, error) {
 
 	// Ignore the error, because Linux reports the end of a pseudoterminal's output as EIO.
 	received, _ := io.ReadAll(screen)
-	if code := <-exited; code != 0 {
+	code := <-exited
+
+	// If the terminal is closed during a read, Linux can report the end before it has delivered the last write.
+	rest, _ := io.ReadAll(screen)
+	received = append(received, rest...)
+
+	if code != 0 {
 		return "", fmt.Errorf("%v exits with %d: %s", args, code, received)
 	}
 	return strings.ReplaceAll(string(received), "\r\n", "\n"), nil
