@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -13,9 +14,10 @@ import (
 	"pier/internal/oci"
 )
 
-// A platform that is named directly borrows its signatures and its SBOM from the indexes that list it, which are called
-// its builds. While the platform is tagged, pinned, in use or recently pulled, garbage collection therefore keeps the
-// builds that vouch for it: the newest one with each signer's signature, and the newest one with an SBOM.
+// A platform that is named directly borrows from the indexes that list it, which are called its builds. While the
+// platform is tagged, pinned, in use or recently pulled, garbage collection therefore keeps the builds that vouch for
+// it: the newest one with each signer's signature, the newest one with an SBOM, and those whose scan reports or VEX
+// statements count for it.
 
 // vouchingTimeout limits all searches of one task, so that no repository can hold up the cleanup of the others. The
 // builds that haven't been examined by then are kept.
@@ -78,8 +80,9 @@ func (k *buildKeeper) search(ctx context.Context, platform Reference) vouching {
 
 	signed, signatureErr := k.signatures.searchBuilds(ctx, propose.Internal("the cleanup"), platform, nil)
 	withSBOM, sbomErr := inspection.SBOMBuild(platform.Digest)
+	withReports, reportErr := k.signatures.gate.scans.reports.ReportingBuilds(ctx, platform.Repo, platform.Digest)
 
-	found := vouching{builds: []digest.Digest{withSBOM}, isUncertain: signatureErr != nil || sbomErr != nil}
+	found := vouching{builds: append(withReports, withSBOM), isUncertain: cmp.Or(signatureErr, sbomErr, reportErr) != nil}
 	for _, l := range signed.lenders {
 		found.builds = append(found.builds, l.index)
 	}
@@ -183,8 +186,8 @@ func (r *Repositories) checkBuildsCollectable(
 		}
 
 		if platform := keeper.neededBy(ctx, build, survives); platform != "" {
-			return refuse(Conflict, "%s has no tag, so this would remove it, but it holds the signature or the SBOM of %s; "+
-				"give it a tag, or delete it with `pier image rm %[1]s`",
+			return refuse(Conflict, "%s has no tag, so this would remove it, but it holds a signature, an SBOM or a report of "+
+				"%s; give it a tag, or delete it with `pier image rm %[1]s`",
 				Reference{Repo: repo, Digest: build.Index}, Reference{Repo: repo, Digest: platform})
 		}
 	}

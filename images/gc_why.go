@@ -17,7 +17,7 @@ type Reason struct {
 	InUse []*InUseList
 	// Cached reports that a pull-through cache keeps the content itself, although it has no tag.
 	Cached bool
-	// VouchesFor is a platform whose signature or SBOM is kept with the content. Until is zero in that case.
+	// VouchesFor is a platform whose signature, SBOM or report is kept with the content. Until is zero in that case.
 	VouchesFor digest.Digest
 }
 

@@ -9,7 +9,6 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/propose"
-	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -46,65 +45,6 @@ func (s *Signatures) searchBuilds(
 	search.examine(ctx, platform.Digest)
 	search.examineNewestFirst(ctx)
 	return search, search.firstErr
-}
-
-// SignedBuild returns the index that an export of a platform needs, so that the platform stays signed. It prefers the
-// indexes that are selected anyway, then tagged ones, and then those whose tags a retention policy has deleted. found
-// is false if the platform borrows no signature. SignedBuild fails if a signature can't be read now.
-func (s *Signatures) SignedBuild(
-	ctx context.Context, caller propose.Caller, platform Reference, selected []digest.Digest,
-) (_ model.SignedBuild, found bool, _ error) {
-	parent, err := s.state.NewestParent(platform.Repo, platform.Digest)
-	if err != nil || parent == "" {
-		return model.SignedBuild{}, false, err
-	}
-
-	all, err := s.searchBuilds(ctx, caller, platform, nil)
-	if ignoreBudget(err) != nil || len(all.lenders) == 0 {
-		return model.SignedBuild{}, false, ignoreBudget(err)
-	}
-
-	borrowed := 0
-	for _, l := range all.lenders {
-		borrowed += l.signers
-	}
-
-	isUnselected := func(index fsm.Parent) bool { return !slices.Contains(selected, index.Digest) }
-	isUntagged := func(index fsm.Parent) bool { return !index.IsTagged }
-	mayBeDeletedByHand := func(index fsm.Parent) bool {
-		byPolicy, _ := s.state.WasUntaggedByPolicy(platform.Repo, index.Digest)
-		return !index.IsTagged && !byPolicy
-	}
-
-	var exportable []lender
-	for _, isExcluded := range []func(fsm.Parent) bool{isUnselected, isUntagged, mayBeDeletedByHand} {
-		search, err := s.searchBuilds(ctx, caller, platform, isExcluded)
-		if ignoreBudget(err) != nil {
-			return model.SignedBuild{}, false, err
-		}
-
-		exportable = append(exportable, search.lenders...)
-		if len(exportable) > 0 && bestOf(exportable).signers == borrowed {
-			break
-		}
-	}
-
-	best := bestOf(all.lenders)
-	if len(exportable) > 0 {
-		best = bestOf(exportable)
-	}
-
-	return model.SignedBuild{
-		Platform:   platform.Digest,
-		Index:      best.index,
-		Exportable: len(exportable) > 0,
-		Partial:    best.signers < borrowed,
-	}, true, nil
-}
-
-// bestOf returns the first of the lenders that add the most signers.
-func bestOf(lenders []lender) lender {
-	return slices.MaxFunc(lenders, func(a, b lender) int { return a.signers - b.signers })
 }
 
 // LosingSignatures returns the sorted tags that would lose a signer's signature if the given indexes were deleted. It

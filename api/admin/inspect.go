@@ -84,7 +84,7 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 		return client.ImageAttachment{
 			Kind:      a.Kind,
 			Type:      a.Type,
-			Digest:    a.Digest.String(),
+			Digest:    a.ShownDigest().String(),
 			Platform:  a.Platform,
 			Inherited: a.Inherited,
 		}
@@ -162,7 +162,7 @@ func addFindings(image *client.Image, summary report.Summary) {
 		findings.Dismissed = append(findings.Dismissed, client.DismissedFinding{
 			ID:        result.ID,
 			Package:   result.Package,
-			Dismissal: *DescribeDismissal(result.Dismissal, result.DismissedIn.Manifest, result.DismissedIn.By),
+			Dismissal: *DescribeDismissal(result.Dismissal, result.DismissedIn.ShownManifest(), result.DismissedIn.By),
 		})
 	}
 }

@@ -40,7 +40,7 @@ func (rs Repositories) routes() []route {
 		callRoute(client.TagHistory, latest(rs.tagHistory)),
 		callRoute(client.SetTags, latest(rs.setTags)),
 		callRoute(client.PreviewChange, latest(rs.Preview)),
-		callRoute(client.ListSignedBuilds, latest(rs.listSignedBuilds)),
+		callRoute(client.ListCompanions, latest(rs.listCompanions)),
 		callRoute(client.DeleteImages, rs.deleteImages),
 		callRoute(client.RestoreTags, rs.restoreTags),
 		callRoute(client.GetReadme, latest(do(rs.getReadme))),

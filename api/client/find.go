@@ -92,7 +92,8 @@ type Match struct {
 	Location string `json:"location,omitempty"`
 	// Dismissal is set if a VEX statement or a rule of the scanner has dismissed the vulnerability.
 	Dismissal *Dismissal `json:"dismissal,omitempty"`
-	// Report is the digest of the attached scan report or SBOM that lists the package.
+	// Report is the digest of the attached scan report or SBOM that lists the package. It is empty if it would
+	// reveal an untagged index.
 	Report string `json:"report"`
 	// Pushed is when the report was pushed.
 	Pushed time.Time `json:"pushed"`
@@ -110,7 +111,8 @@ type Dismissal struct {
 	Author string `json:"author,omitempty"`
 	// Reason is the justification that the document gives.
 	Reason string `json:"reason,omitempty"`
-	// Report is the digest of the attached document. It is empty for an entry of an allowlist.
+	// Report is the digest of the attached document. It is empty for an entry of an allowlist, and if it would reveal
+	// an untagged index.
 	Report string `json:"report"`
 	// By is the user or robot that pushed the document.
 	By string `json:"by,omitempty"`

@@ -130,7 +130,7 @@ type ImageAttachment struct {
 	Kind string `json:"kind"`
 	// Type is the name of a well-known format such as `SPDX`, or else the artifact type.
 	Type string `json:"type"`
-	// Digest is the digest of the attachment's manifest.
+	// Digest is the digest of the attachment's manifest. It is empty if it would reveal an untagged index.
 	Digest string `json:"digest"`
 	// Platform is set if the artifact is attached to one platform of the image.
 	Platform string `json:"platform,omitempty"`

@@ -41,7 +41,7 @@ func attachmentRows(inspection *inspect.Inspection, d, platform digest.Digest) (
 			return rows, true
 		}
 
-		rows = append(rows, html.Attachment{Kind: a.Kind, Type: a.Type, Digest: a.Digest.String()})
+		rows = append(rows, html.Attachment{Kind: a.Kind, Type: a.Type, Digest: a.ShownDigest().String()})
 	}
 	return rows, more
 }
@@ -132,16 +132,21 @@ func severityCountsOf(counts report.Counts) []html.SeverityCount {
 
 // originOf returns a document that says only where it comes from.
 func originOf(repo oci.Repo, attached *report.Attached) *html.Document {
-	return &html.Document{
+	document := &html.Document{
 		Repository: string(repo),
-		Digest:     attached.Manifest.String(),
+		Digest:     attached.ShownManifest().String(),
 		Format:     attached.Format,
 		Tool:       attached.Tool,
-		Name:       attached.Name,
 		Pushed:     attached.Created,
 		By:         attached.By,
 		Scanned:    attached.Scanned,
 	}
+
+	// An SBOM is often named after the digest of its subject.
+	if !attached.Withheld {
+		document.Name = attached.Name
+	}
+	return document
 }
 
 // documentOf converts a report for display, with up to limit findings and packages starting at the index from. It
@@ -194,7 +199,7 @@ func vulnerabilityOf(finding report.Result) html.Vulnerability {
 	}
 
 	if document := finding.DismissedIn; document != nil {
-		row.Dismissal = admin.DescribeDismissal(finding.Dismissal, document.Manifest, document.By)
+		row.Dismissal = admin.DescribeDismissal(finding.Dismissal, document.ShownManifest(), document.By)
 	}
 	return row
 }

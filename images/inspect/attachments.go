@@ -76,6 +76,9 @@ type Attachment struct {
 	Subject digest.Digest
 	// Inherited reports that the subject is an index that lists the image.
 	Inherited bool
+	// Withheld reports that the subject is an untagged index, although the image is tagged. Such an attachment counts,
+	// but its digest must not be shown, because it would reveal the digest of a replaced index to everyone who may pull.
+	Withheld bool
 	// Partial reports that the subject is a part of the image. Platform names that part if it is a platform.
 	Partial  bool
 	Platform string
@@ -86,6 +89,14 @@ type Attachment struct {
 	Declared string
 
 	members []digest.Digest // the platforms that a partial attachment describes
+}
+
+// ShownDigest returns the attachment's digest, or "" if it is withheld.
+func (a Attachment) ShownDigest() digest.Digest {
+	if a.Withheld {
+		return ""
+	}
+	return a.Digest
 }
 
 var kindsByRole = map[TagRole]string{RoleSignature: "Signature", RoleAttestation: "Attestation", RoleSBOM: "SBOM"}

@@ -36,8 +36,8 @@ func (in *Inspection) Members(d digest.Digest) (members []Entry, more bool) {
 // The image's own attachments come first. They are followed by those that it inherits from the indexes that list it
 // and, for an index, by those of its platforms. The second result is true if the list may be incomplete.
 //
-// An index has only its own BuildKit attestations, and a platform has those of its newest build. A platform with a tag
-// of its own also has the SBOM of the build that SBOMBuild finds.
+// An index has only its own BuildKit attestations. A platform has those of its newest build, and those of the build
+// that SBOMBuild finds. Whether a build still has a tag doesn't change which documents count for the platform.
 func (in *Inspection) Attachments(d digest.Digest) (attachments []Attachment, more bool) {
 	l := in.newListing()
 	l.addAttachedTo(d)
@@ -179,13 +179,15 @@ func (l *listing) addInherited(d digest.Digest) {
 			continue
 		}
 
-		// An attachment names its subject, so it would reveal the digest of a replaced index to everyone who may pull.
-		if !index.IsTagged && isTagged() {
+		isWithheld := !index.IsTagged && isTagged()
+		if index.HasAttachments {
+			l.inheritFrom(index.Digest, isWithheld, sources)
+		}
+		if isWithheld {
 			continue
 		}
-		examined++
 
-		l.inheritFrom(index.Digest, sources)
+		examined++
 		if needsAttestation {
 			isAttested = l.addAttestationsIn(index.Digest, d)
 		}
@@ -199,36 +201,22 @@ func (l *listing) addInherited(d digest.Digest) {
 	}
 }
 
-// addBorrowedSBOM adds the SBOM that a build has for a platform with a tag of its own. It reports whether the SBOM
-// is in a BuildKit attestation.
+// addBorrowedSBOM adds the BuildKit attestation from which a platform borrows its SBOM, and reports whether there is
+// one. An attestation names only its platform, so it needn't be withheld.
 func (l *listing) addBorrowedSBOM(platform digest.Digest) bool {
-	tags, err := l.reader.state.TagsOf(l.repo, platform, 1)
-	if len(tags) == 0 {
-		l.more = l.more || err != nil
-		return false
-	}
-
 	index, err := l.SBOMBuild(platform)
-	if index == "" {
+	if index == "" || !l.attestsSBOM(index, platform) {
 		l.more = l.more || err != nil
 		return false
 	}
 
-	// An attachment of an untagged index would reveal its digest. A BuildKit attestation names only the platform.
-	if l.reader.state.IsTagged(l.repo, index) {
-		l.visitAttachedTo(index, func(a Attachment) bool { return !l.isSBOM(a) || l.add(index, a) })
-	}
-
-	if !l.attestsSBOM(index, platform) {
-		return false
-	}
 	l.addAttestationsIn(index, platform)
 	return true
 }
 
 // inheritFrom adds the attachments of an index, apart from the types that enough newer indexes have supplied. sources
 // records those indexes.
-func (l *listing) inheritFrom(index digest.Digest, sources map[attachmentType][]digest.Digest) {
+func (l *listing) inheritFrom(index digest.Digest, isWithheld bool, sources map[attachmentType][]digest.Digest) {
 	l.visitAttachedTo(index, func(a Attachment) bool {
 		key := attachmentType{kind: a.Kind, format: a.Type, declared: a.Declared}
 		if !slices.Contains(sources[key], index) {
@@ -238,6 +226,7 @@ func (l *listing) inheritFrom(index digest.Digest, sources map[attachmentType][]
 			sources[key] = append(sources[key], index)
 		}
 
+		a.Withheld = isWithheld
 		return l.add(index, a)
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/fsm"
 	"pier/internal/oci"
 )
 
@@ -23,12 +24,27 @@ func (in *Inspection) SBOMBuild(platform digest.Digest) (digest.Digest, error) {
 			return "", err
 		}
 
-		hasAttachedSBOM := index.HasAttachments && in.hasAttachedSBOM(index.Digest)
-		if hasAttachedSBOM || in.attestsSBOM(index.Digest, platform) {
+		if in.HasSBOMFor(index, platform) {
 			return index.Digest, nil
 		}
 	}
 	return "", in.Err()
+}
+
+// HasSBOMFor reports whether an index has an SBOM for one of its platforms, in either of the two places.
+func (in *Inspection) HasSBOMFor(index fsm.Parent, platform digest.Digest) bool {
+	return (index.HasAttachments && in.hasAttachedSBOM(index.Digest)) || in.attestsSBOM(index.Digest, platform)
+}
+
+// ReferringAttestation returns the BuildKit attestation that an index lists for a platform, if that attestation is also
+// a referrer of the platform, and can thus exist without the index. It returns "" otherwise.
+func (in *Inspection) ReferringAttestation(index, platform digest.Digest) digest.Digest {
+	for _, entry := range in.newListing().entries(index) {
+		if entry.IsAttestation() && in.Manifest(entry.Digest, MaxListed).Subject.Digest == platform {
+			return entry.Digest
+		}
+	}
+	return ""
 }
 
 func (in *Inspection) hasAttachedSBOM(index digest.Digest) bool {

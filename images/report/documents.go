@@ -131,6 +131,12 @@ func (s *subject) read(ctx context.Context) {
 			s.found.addFailure(failure)
 		}
 	}
+
+	// Nobody could find and delete an attachment whose digest is withheld.
+	if s.attachments[0].Withheld {
+		s.found.Unreadable = nil
+		s.found.Omitted = nil
+	}
 }
 
 // selectCandidates reads the headers of as many documents as the limits allow, and returns each author's newest first.
@@ -331,6 +337,7 @@ func (a attachment) document(report *Report) *Attached {
 		By:       a.info.By,
 		Subject:  a.Subject,
 		Platform: a.Platform,
+		Withheld: a.Withheld,
 
 		FromPierScan: a.manifest.Annotations[model.AnnotationScanRole] == model.ScanReport,
 		namesSubject: a.manifest.Subject.Digest == a.Subject,

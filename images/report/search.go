@@ -238,14 +238,14 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 func (m Match) with(result Result) Match {
 	m.Finding = result.Finding
 	m.Platform = result.Source.Platform
-	m.Attachment = result.Source.Manifest
+	m.Attachment = result.Source.ShownManifest()
 	m.Pushed = result.Source.Pushed
 	m.Created = result.Source.Created
 	m.By = result.Source.By
 
 	if document := result.DismissedIn; document != nil {
 		m.Platform = cmp.Or(m.Platform, document.Platform)
-		m.DismissedIn = document.Manifest
+		m.DismissedIn = document.ShownManifest()
 		m.DismissedBy = document.By
 	}
 	return m

@@ -22,6 +22,8 @@ type Attached struct {
 	Platform string
 	// FromPierScan reports that `pier scan run` has attached the document.
 	FromPierScan bool
+	// Withheld means that Manifest and Subject must not be shown; see inspect.Attachment.
+	Withheld bool
 
 	attached     time.Time // when the manifest was written, but no later than Pushed
 	isDated      bool      // whether Created comes from the document or its manifest
@@ -210,4 +212,12 @@ func union[T comparable](a, b []T) []T {
 		seen[element] = true
 		return isDuplicate
 	})
+}
+
+// ShownManifest returns the digest of the document's manifest, or "" if it is withheld.
+func (a *Attached) ShownManifest() digest.Digest {
+	if a.Withheld {
+		return ""
+	}
+	return a.Manifest
 }

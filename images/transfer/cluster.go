@@ -24,7 +24,7 @@ type Cluster interface {
 	HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error)
 	PullBlob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error)
 	Referrers(ctx context.Context, repo string, d digest.Digest) (referrers []digest.Digest, confirmed bool, err error)
-	SignedBuilds(ctx context.Context, repo string, images []digest.Digest) ([]model.SignedBuild, error)
+	Companions(ctx context.Context, repo string, images []digest.Digest) ([]model.Companions, error)
 }
 
 // clusterSource adapts a Cluster to the Source interface.

@@ -35,6 +35,9 @@ type repository struct {
 	pinned      []digest.Digest // the images that the selection names by digest
 	selected    []Image
 	attachments []Image // referrers, and tags such as sha256-….sig
+	// loneAttestations maps a selected platform to the only BuildKit attestation that may be copied without its index,
+	// or to "". It has no entries if the source can't tell.
+	loneAttestations map[digest.Digest]digest.Digest
 
 	omitted map[omission][]string // the names of the images that were left out, guarded by mu
 
@@ -103,7 +106,7 @@ func (r *repository) list(ctx context.Context) error {
 	r.selected = slices.DeleteFunc(r.selected, isPinned)
 	r.selected = append(r.selected, imagesOfDigests(r.pinned)...)
 
-	if err := r.selectSignedBuilds(ctx); err != nil {
+	if err := r.selectCompanions(ctx); err != nil {
 		r.selected = nil
 		r.attachments = nil
 		return err

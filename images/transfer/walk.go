@@ -82,11 +82,18 @@ func (w *walk) loadAndCopy(ctx context.Context, d digest.Digest, depth int) erro
 	return w.copyLoaded(ctx, m, depth)
 }
 
-// isOfOtherBuild reports whether a manifest is a BuildKit attestation that was found among the referrers of an index's
-// platform. An index lists its own attestations, so it needs no others, and theirs may reveal another build's secrets.
+// isOfOtherBuild reports whether a manifest is a BuildKit attestation that was found among the referrers of a platform,
+// and has to stay behind. An index lists its own attestations, and others may reveal another build's secrets.
 func (w *walk) isOfOtherBuild(m manifest, depth int) bool {
 	isReferrer := w.hasReachedReferrers && depth == 0
-	return isReferrer && m.ArtifactType == oci.TypeBuildAttestation && w.parts.has(m.Subject)
+	if !isReferrer || m.ArtifactType != oci.TypeBuildAttestation {
+		return false
+	}
+
+	if allowed, isKnown := w.loneAttestations[m.Subject]; isKnown {
+		return m.digest != allowed
+	}
+	return w.parts.has(m.Subject)
 }
 
 // copyLoaded copies a manifest that has already been read. It follows the references even if the destination has the
@@ -183,6 +190,11 @@ func (w *walk) copyReferrers(ctx context.Context) {
 		referrers, err := w.listReferrers(ctx, subject)
 		if err != nil {
 			w.failManifest(ctx, subject, err)
+		}
+
+		// The list has only the first of a platform's attestations.
+		if attestation := w.loneAttestations[subject]; attestation != "" && !slices.Contains(referrers, attestation) {
+			referrers = append(slices.Clone(referrers), attestation)
 		}
 
 		for _, referrer := range referrers {

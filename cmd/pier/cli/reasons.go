@@ -37,7 +37,7 @@ func DescribeOutlook(r client.Reason) string {
 	case r.Cached:
 		return "kept by the pull-through cache"
 	case r.VouchesFor != "":
-		return "kept for the signature or the SBOM of " + ShortDigest(r.VouchesFor)
+		return "kept because it vouches for " + ShortDigest(r.VouchesFor)
 	case r.Until.IsZero():
 		return ""
 	default:

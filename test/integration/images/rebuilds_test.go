@@ -60,10 +60,10 @@ func (f signing) attachCleanScan(platform digest.Digest) {
 	f.attachAs("scanner", platform, "application/vnd.grype.report+json", `{"matches":[],"descriptor":{"name":"grype"}}`)
 }
 
-func (f signing) attachSBOM(subject digest.Digest, serial int) {
+func (f signing) attachSBOM(subject digest.Digest, serial int) digest.Digest {
 	f.Helper()
 	sbom := fmt.Sprintf(`{"bomFormat":"CycloneDX","components":[{"name":"app","version":"%d"}]}`, serial)
-	f.attachAs("ci", subject, "application/vnd.cyclonedx+json", sbom)
+	return f.attachAs("ci", subject, "application/vnd.cyclonedx+json", sbom)
 }
 
 func (f signing) wantClean(d digest.Digest) {

@@ -229,15 +229,22 @@ func TestReleaseDoesNotRevealItsUntaggedBuild(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
 		platform := f.push(apitest.Runnable(""))
 		replaced := f.signedRebuild("main", platform).index
-		f.attachSBOM(replaced, 1)
+		sbom := f.attachSBOM(replaced, 1)
 		f.tag("v1", platform)
-		newest := f.rebuild("main", platform)
+		f.rebuild("main", platform)
+		f.Grant("anonymous", "pull:**")
 
-		if got := f.attachmentsOf(platform); !slices.Equal(got, []digest.Digest{newest.attestation}) {
-			f.Errorf("the release has the attachments %v, want none that names the replaced index", got)
+		// The SBOM counts, but its manifest names the replaced index.
+		pages := []string{"/api/v1/images/inspect?repository=prod/app&tag=v1", "/api/v1/find?text=app", "/prod/app:v1"}
+		for _, path := range pages {
+			response := f.Want(f.Do("GET", path, nil, f.As("kubelet")), 200, "")
+			if body := string(response.Content); strings.Contains(body, sbom.Encoded()) {
+				f.Errorf("%s names the SBOM of the replaced index, want no digest: %s", path, body)
+			}
 		}
+		f.wantBodyContains(f.Do("GET", pages[1], nil, f.As("kubelet")), `"tags":["v1"]`)
 
-		path := "/api/v1/images/signed-builds?repository=prod/app&digests=" + platform.String()
+		path := "/api/v1/images/companions?repository=prod/app&digests=" + platform.String()
 		for user, want := range map[string]bool{"ci": true, "kubelet": false} {
 			body := f.Want(f.Do("GET", path, nil, f.As(user)), 200, "").Content
 			if strings.Contains(string(body), replaced.String()) != want {

@@ -36,7 +36,7 @@ const prodManifests = "/v2/prod/app/manifests/"
 // withSigner runs a test against a registry whose policy requires signatures in prod/**.
 func withSigner(t *testing.T, nodes int, test func(f signing)) {
 	bubble.Test(t, func(t *testing.T) {
-		f := signing{Fixture: apitest.WithAccess(t, nodes, nil)}
+		f := signing{Fixture: apitest.WithPages(t, nodes, nil)}
 		f.User("root")
 		f.User("ci", "push:**", "delete:**")
 		f.User("kubelet", "pull:**")

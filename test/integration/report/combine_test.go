@@ -258,7 +258,7 @@ func TestSummaryCombinesReportsOfAnIndexAndItsPlatforms(t *testing.T) {
 		wantSummary(f, "later documents about other manifests", index, "critical low")
 
 		f.PushIndex("app", "1", amd)
-		wantSummary(f, "a platform of a replaced index", arm.Digest, "")
+		wantSummary(f, "a tagged platform of a replaced index", arm.Digest, "low")
 	})
 }
 

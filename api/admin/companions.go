@@ -1,0 +1,46 @@
+package admin
+
+import (
+	"context"
+
+	"pier/api/access/httpguard"
+	"pier/api/client"
+	"pier/images"
+	"pier/internal/oci"
+)
+
+func (rs Repositories) listCompanions(
+	ctx context.Context, s *httpguard.Session, in client.CompanionsRequest,
+) ([]client.Companions, error) {
+	digests, err := parsePreviewedImages(in.Digests)
+	if err != nil {
+		return nil, err
+	}
+
+	repo := oci.Repo(in.Repository)
+	all := []client.Companions{}
+
+	for _, d := range digests {
+		platform := images.Reference{Repo: repo, Digest: d}
+
+		// Only those who may push can see deleted and replaced images.
+		found, ok, err := rs.images.Signatures.Companions(ctx, s.Who(), platform, digests, s.MayPush(repo))
+		if err != nil {
+			return nil, err
+		}
+		if !ok {
+			continue
+		}
+
+		all = append(all, client.Companions{
+			Platform:    d.String(),
+			Signed:      found.Signed,
+			Index:       found.Index.String(),
+			Exportable:  found.Exportable,
+			Partial:     found.Partial,
+			Attestation: found.Attestation.String(),
+			LosesSBOM:   found.LosesSBOM,
+		})
+	}
+	return all, nil
+}

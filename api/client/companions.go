@@ -1,0 +1,82 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/internal/model"
+)
+
+// CompanionsRequest names the images that are to be exported.
+type CompanionsRequest struct {
+	// Repository is the name of the images' repository.
+	Repository string `json:"repository"`
+	// Digests has up to 100 full digests, separated by spaces.
+	Digests string `json:"digests"`
+}
+
+func (r CompanionsRequest) repo() string { return r.Repository }
+
+// Companions says what an export of a platform takes along from the indexes that list it.
+type Companions struct {
+	// Platform is the digest from the request.
+	Platform string `json:"platform"`
+	// Signed is true if the platform borrows a signature from an index.
+	Signed bool `json:"signed,omitempty"`
+	// Index is the digest of that index. It is omitted if the index has no tag and the caller may not push.
+	Index string `json:"index,omitempty"`
+	// Exportable is true if the index has a tag, or if a retention policy has deleted its tag within the undo period.
+	Exportable bool `json:"exportable,omitempty"`
+	// Partial is true if further indexes have the signatures of other signers.
+	Partial bool `json:"partial,omitempty"`
+	// Attestation is the digest of the only BuildKit attestation that may be exported without its index.
+	Attestation string `json:"attestation,omitempty"`
+	// LosesSBOM is true if the platform borrows an SBOM that isn't exported.
+	LosesSBOM bool `json:"loses_sbom,omitempty"`
+}
+
+// ListCompanions says what an export takes along for each of the images that is a platform of a build.
+var ListCompanions = Call[CompanionsRequest, []Companions]{
+	Path:  "/images/companions",
+	Right: MayPull,
+	Repo:  CompanionsRequest.repo,
+	Read:  true,
+}
+
+// Companions calls ListCompanions for any number of images. It returns errors.ErrUnsupported if the node is older
+// than version 0.6.0.
+func (c *Client) Companions(ctx context.Context, repo string, images []digest.Digest) ([]model.Companions, error) {
+	var all []model.Companions
+	for batch := range slices.Chunk(images, MaxPreviewedImages) {
+		var digests []string
+		for _, d := range batch {
+			digests = append(digests, d.String())
+		}
+
+		page, err := ListCompanions.Do(ctx, c, CompanionsRequest{Repository: repo, Digests: strings.Join(digests, " ")})
+		if statusOf(err) == http.StatusNotFound {
+			return nil, errors.ErrUnsupported
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		for _, found := range page {
+			all = append(all, model.Companions{
+				Platform:    digest.Digest(found.Platform),
+				Signed:      found.Signed,
+				Index:       digest.Digest(found.Index),
+				Exportable:  found.Exportable,
+				Partial:     found.Partial,
+				Attestation: digest.Digest(found.Attestation),
+				LosesSBOM:   found.LosesSBOM,
+			})
+		}
+	}
+	return all, nil
+}
