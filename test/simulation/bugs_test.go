@@ -159,6 +159,9 @@ var bugs = []bug{
 	{"gate-ignores-findings", []edit{
 		{"images/scan_gate.go", "len(refusal.Findings) > 0", "false"},
 	}},
+	{"cleanup-collects-the-build-of-a-release", []edit{
+		{"images/gc_builds.go", `keeper.neededBy(ctx, build, isKeptByItself) != ""`, `build.Index == ""`},
+	}},
 	{"pull-by-digest-needs-no-signature", []edit{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
 	}},

@@ -122,6 +122,7 @@ var operations = []operation{
 var scenarios = []operation{
 	// The following scenarios are defined in time_test.go, backups_test.go and images_test.go.
 	{"late-use", 1, useAtLastMinute},
+	{"release-platform", 1, releasePlatform},
 	{"slow-push", 1, pushForHours},
 	{"revive-garbage", 1, reviveGarbage},
 	{"sweep-during-backup", 1, sweepDuringBackup},

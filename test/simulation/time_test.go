@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"fmt"
 	"net/http"
 	"path/filepath"
 	"time"
@@ -156,6 +157,37 @@ func useAtLastMinute(s *simulation) bool {
 	s.await(retryTimeout, "an unused tag doesn't expire", func() bool {
 		return errorOf(s.leader().State().ResolveTag(oci.Repo(tagged), "unused")) != nil
 	})
+	return true
+}
+
+// releasePlatform tags only the platform of a signed build, and lets the undo period of that build end under another
+// leader. Pier must remove an unsigned build of the same platform, but keep the release signed.
+func releasePlatform(s *simulation) bool {
+	via, repo := s.anyNode(), s.newName("brief/released")
+	mustCall(s, client.SetPolicy, client.Policy{Pattern: repo, Undo: fmt.Sprint(briefUndo, "h"), Signers: []string{"vendor"}})
+
+	s.skipHours(1)
+	began := s.clusterHour()
+
+	release := newImage(repo, "release")
+	signed, _ := harness.NewAttestedImage("signed", s.oneIn(2), release)
+	unsigned, _ := harness.NewAttestedImage("unsigned", s.oneIn(2), release)
+	for _, img := range []image{signed, unsigned, release} {
+		s.must("push a build", via.patient.Push(img))
+	}
+	s.attach(via, repo, s.hub.key.Sign(signed.Digest))
+
+	tags := []client.TagAt{{Tag: signed.Tag}, {Tag: unsigned.Tag}}
+	mustCall(s, client.DeleteImages, client.DeleteRequest{Repository: repo, Tags: tags})
+	if s.clusterHour() != began {
+		return false
+	}
+
+	s.skipTo(began + briefUndo)
+	transferLeadership(s)
+
+	s.await(3*hour+retryTimeout, "an unsigned build outlives its undo period", func() bool { return !s.isStored(unsigned) })
+	s.requireGuestPulls(release, "a release has lost the signature of its build")
 	return true
 }
 
