@@ -54,7 +54,9 @@ type pipeline struct {
 
 type release struct {
 	buildkit.Export
-	tag       string
+	tag string
+	// tagged is the index or, as after `skopeo copy` without --all, the platform.
+	tagged    image.Blob
 	source    buildkit.Source
 	signature cosign.Artifact
 }
@@ -76,17 +78,41 @@ func (l *leaderLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, e
 	return l.Log.Propose(ctx, cmd)
 }
 
-func newPipeline(t testing.TB) *pipeline {
-	f := apitest.WithAccess(t, 1, nil)
-	p := &pipeline{Fixture: f, node: f.Nodes[0], source: buildkit.NewSource(), reports: map[digest.Digest]digest.Digest{}}
+// newRegistry returns a pipeline whose registry has accounts and a signer, but no policies.
+func newRegistry(t testing.TB, key cosign.Key) *pipeline {
+	f := apitest.WithPages(t, 1, nil)
+	p := &pipeline{
+		Fixture: f,
+		node:    f.Nodes[0],
+		key:     key,
+		source:  buildkit.NewSource(),
+		reports: map[digest.Digest]digest.Digest{},
+	}
 
 	p.node.UseLog(&leaderLog{Log: p.node.Log, fixture: f})
 	f.StopCopying()
+	f.AllowBackups()
 	t.Cleanup(start(p.node.Images.Reports.Run))
 
 	f.Propose(fsm.Finalize{To: fsm.Level})
 	f.User("root", "admin:**")
-	p.key = f.AddSigner("release")
+	f.User("ci", "push:**")
+	f.User("cluster", "pull:**")
+	f.User("scanner", "scan:**")
+	f.Want(f.Admin(client.AddSigner.Path, client.Signer{Name: "release", Keys: []string{key.Public()}}), 200, "")
+
+	p.scanner = p.clientOf("scanner")
+	return p
+}
+
+func (p *pipeline) clientOf(user string) *client.Client {
+	login := client.Login{Robot: user, Token: user + "'s-password"}
+	return client.New(client.Options{Server: p.node.URL, Login: login, Dial: p.Net.DialContext})
+}
+
+func newPipeline(t testing.TB) *pipeline {
+	p := newRegistry(t, cosign.NewKey())
+
 	p.setPolicy(client.Policy{Pattern: "**", Quota: quota})
 	p.setPolicy(client.Policy{Pattern: "cache/**", Undo: "1h", KeepUsed: "7d"})
 	p.setPolicy(client.Policy{
@@ -98,13 +124,6 @@ func newPipeline(t testing.TB) *pipeline {
 		ScannedTags: []string{"v*"},
 		FailOn:      "high",
 	})
-
-	f.User("ci", "push:**")
-	f.User("cluster", "pull:**")
-	f.User("scanner", "scan:**")
-
-	login := client.Login{Robot: "scanner", Token: "scanner's-password"}
-	p.scanner = client.New(client.Options{Server: p.node.URL, Login: login, Dial: f.Net.DialContext})
 	return p
 }
 
@@ -147,7 +166,7 @@ func (p *pipeline) runDay(day int) {
 	// A pull request exports only its cache.
 	p.PushExport(cacheRepo, fmt.Sprint("pr-", day), buildkit.NewSource().Cache(p.nextForm()), p.As("ci"))
 
-	p.scan()
+	p.scan(cleanReport)
 	if day%daysPerRelease == 0 {
 		p.release(last)
 	}
@@ -171,14 +190,14 @@ func (p *pipeline) build() buildkit.Export {
 	return build
 }
 
-// scan attaches a clean report to each image that the registry lists for `pier scan run`.
-func (p *pipeline) scan() {
+// scan attaches a report to each image that the registry lists for `pier scan run`.
+func (p *pipeline) scan(report string) {
 	request := client.ScanTargetsRequest{Tool: "grype"}
 	result := client.ScanResult{
 		Tool:      request.Tool,
 		Role:      model.ScanReport,
 		MediaType: "application/vnd.grype.report+json",
-		Document:  []byte(cleanReport),
+		Document:  []byte(report),
 	}
 
 	for more := true; more; more = request.After != "" {
@@ -187,32 +206,36 @@ func (p *pipeline) scan() {
 		request.After = page.Next
 
 		for _, target := range page.Targets {
-			report, err := p.scanner.AttachScanResult(p.Context(), target, result)
-			p.Must(report, err)
-			p.reports[digest.Digest(target.Digest)] = report
+			attachment, err := p.scanner.AttachScanResult(p.Context(), target, result)
+			p.Must(attachment, err)
+			p.reports[digest.Digest(target.Digest)] = attachment
 			p.scans++
 		}
 	}
 }
 
-// release signs only the index of a build, alternately as cosign 2 and cosign 3 do, and tags it through the gate.
+// release signs only the index of a build, alternately as cosign 2 and cosign 3 do, and tags it through the gate. Two
+// of three releases, including the first, tag only the platform.
 func (p *pipeline) release(build buildkit.Export) {
 	sign := p.key.SignWithTag
 	if len(p.releases)%2 == 1 {
 		sign = p.key.Sign
 	}
 
-	r := release{Export: build, tag: fmt.Sprint("v1.", len(p.releases)), source: p.source}
+	r := release{Export: build, tag: fmt.Sprint("v1.", len(p.releases)), tagged: p.source.Platform, source: p.source}
+	if len(p.releases)%3 == 2 {
+		r.tagged = build.Root
+	}
 	r.signature = sign(build.Root.Digest)
 
 	p.PushArtifact(appRepo, r.signature, p.As("ci"))
-	p.PushExport(appRepo, r.tag, build, p.As("ci"))
+	p.PushExport(appRepo, r.tag, buildkit.Export{Root: r.tagged}, p.As("ci"))
 	p.releases = append(p.releases, r)
 }
 
-// pull downloads the index, the platform and the platform's blobs with an account that may only pull.
+// pull downloads the tagged manifest, the platform and the platform's blobs with an account that may only pull.
 func (p *pipeline) pull(r release) {
-	p.download("manifests/"+r.tag, r.Root)
+	p.download("manifests/"+r.tag, r.tagged)
 	p.download("manifests/"+r.source.Platform.Digest.String(), r.source.Platform)
 
 	for _, blob := range append(slices.Clone(r.source.Layers), r.source.Config) {

@@ -26,12 +26,14 @@ func TestYearOfBuildsReachesNoLimit(t *testing.T) {
 		var used []space
 		for day := range daysPerYear {
 			p.runDay(day)
-			p.passNight()
+			passNight(p)
 			used = append(used, p.spaceApartFromReleases())
 		}
 
 		for _, r := range p.releases {
 			p.pull(r)
+		}
+		for _, r := range p.releasesWithBuilds() {
 			for _, child := range r.Children {
 				p.download("manifests/"+child.Digest.String(), child)
 			}
@@ -60,12 +62,28 @@ func TestYearOfBuildsReachesNoLimit(t *testing.T) {
 }
 
 // passNight lets 24 hours pass. The leader's cleanup runs in the last of them.
-func (p *pipeline) passNight() {
-	p.skipHours(23)
+func passNight(registries ...*pipeline) {
+	for _, p := range registries {
+		p.skipHours(23)
+	}
 	time.Sleep(23*time.Hour - 2*time.Minute)
 
-	defer start(p.node.Images.Run)()
+	for _, p := range registries {
+		defer start(p.node.Images.Run)()
+	}
 	time.Sleep(time.Hour + 2*time.Minute)
+}
+
+// releasesWithBuilds returns the releases whose builds must stay. A tagged platform needs only its newest signed build.
+func (p *pipeline) releasesWithBuilds() []release {
+	var kept []release
+	for i, r := range p.releases {
+		hasSamePlatform := func(other release) bool { return other.source.Platform.Digest == r.source.Platform.Digest }
+		if r.tagged.Digest == r.Root.Digest || !slices.ContainsFunc(p.releases[i+1:], hasSamePlatform) {
+			kept = append(kept, r)
+		}
+	}
+	return kept
 }
 
 type space struct{ bytes, manifests int64 }
@@ -82,7 +100,7 @@ func (p *pipeline) spaceApartFromReleases() space {
 
 	blobs := map[digest.Digest][]byte{}
 	manifests := map[digest.Digest]bool{}
-	for _, r := range p.releases {
+	for _, r := range p.releasesWithBuilds() {
 		maps.Copy(blobs, image.ByDigest(r.Blobs...))
 		maps.Copy(blobs, r.signature.Blobs)
 

@@ -71,6 +71,18 @@ func (l *Log) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
 	return fsm.DecodeResult(l.flush())
 }
 
+// AllowBackups stores a Raft configuration in each node's state, which a copy of that state needs.
+func (f *Fixture) AllowBackups() {
+	f.entries.mu.Lock()
+	defer f.entries.mu.Unlock()
+
+	f.entries.index++
+	for _, n := range f.Nodes {
+		n.Log.flush()
+		n.State.StoreConfiguration(f.entries.index, raft.Configuration{})
+	}
+}
+
 // Current brings the node's state up to date. It returns a *model.UnavailableError if the node has no quorum.
 func (l *Log) Current(context.Context) error {
 	l.entries.mu.Lock()
