@@ -47,6 +47,8 @@ type pipeline struct {
 
 	source   buildkit.Source
 	releases []release
+	// buildsOf lists the builds of each platform.
+	buildsOf map[digest.Digest][]buildkit.Export
 	// reports maps each platform to its latest scan result.
 	reports       map[digest.Digest]digest.Digest
 	builds, scans int
@@ -82,11 +84,12 @@ func (l *leaderLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, e
 func newRegistry(t testing.TB, key cosign.Key) *pipeline {
 	f := apitest.WithPages(t, 1, nil)
 	p := &pipeline{
-		Fixture: f,
-		node:    f.Nodes[0],
-		key:     key,
-		source:  buildkit.NewSource(),
-		reports: map[digest.Digest]digest.Digest{},
+		Fixture:  f,
+		node:     f.Nodes[0],
+		key:      key,
+		source:   buildkit.NewSource(),
+		reports:  map[digest.Digest]digest.Digest{},
+		buildsOf: map[digest.Digest][]buildkit.Export{},
 	}
 
 	p.node.UseLog(&leaderLog{Log: p.node.Log, fixture: f})
@@ -186,6 +189,7 @@ func (p *pipeline) nextForm() buildkit.Form {
 func (p *pipeline) build() buildkit.Export {
 	build := p.source.Build(p.nextForm())
 	p.PushExport(appRepo, fmt.Sprint("build-", p.builds), build, p.As("ci"))
+	p.buildsOf[p.source.Platform.Digest] = append(p.buildsOf[p.source.Platform.Digest], build)
 	p.builds++
 	return build
 }

@@ -88,7 +88,8 @@ func (p *pipeline) releasesWithBuilds() []release {
 
 type space struct{ bytes, manifests int64 }
 
-// spaceApartFromReleases measures both repositories, without the releases, their signatures and their latest reports.
+// spaceApartFromReleases measures both repositories, without the releases, their signatures, their latest reports and
+// their last attestations.
 func (p *pipeline) spaceApartFromReleases() space {
 	var used space
 	for _, repo := range []oci.Repo{appRepo, cacheRepo} {
@@ -108,6 +109,11 @@ func (p *pipeline) spaceApartFromReleases() space {
 			manifests[manifest.Digest] = true
 		}
 		manifests[p.reports[r.source.Platform.Digest]] = true
+
+		for _, attestation := range p.lastAttestations(r.source.Platform.Digest) {
+			manifests[attestation.Children[1].Digest] = true
+			maps.Copy(blobs, image.ByDigest(attestation.Blobs...))
+		}
 	}
 
 	for _, blob := range blobs {
@@ -118,6 +124,29 @@ func (p *pipeline) spaceApartFromReleases() space {
 		used.manifests--
 	}
 	return used
+}
+
+// lastAttestations returns the collected builds of a released platform whose attestations are still stored. If the
+// release's own build has the older form, the attestations that expired last stay as the platform's only referrers that
+// say how it was built. Those of more than one day would be a leak.
+func (p *pipeline) lastAttestations(platform digest.Digest) []buildkit.Export {
+	isStored := func(manifest image.Blob) bool {
+		_, err := p.node.State.StatManifest(appRepo, manifest.Digest)
+		return err == nil
+	}
+
+	var found []buildkit.Export
+	for _, build := range p.buildsOf[platform] {
+		if isStored(build.Children[1]) && !isStored(build.Root) {
+			found = append(found, build)
+		}
+	}
+
+	if len(found) > buildsPerDay {
+		p.Fatalf("after %d builds, %d attestations of %s have outlived their builds, want at most %d",
+			p.builds, len(found), platform, buildsPerDay)
+	}
+	return found
 }
 
 // checkWorkWasDone guards against a year in which little has happened.
