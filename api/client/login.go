@@ -10,6 +10,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"pier/internal/egress"
 )
 
 // Login holds the credentials for a server: a refresh token, a robot's secret or a client certificate.
@@ -204,9 +206,10 @@ func (l Login) transport() *http.Transport {
 	}
 
 	return &http.Transport{
-		Proxy:               http.ProxyFromEnvironment,
-		ForceAttemptHTTP2:   true,
-		TLSClientConfig:     tlsConfig,
-		TLSHandshakeTimeout: connectTimeout,
+		Proxy:                  http.ProxyFromEnvironment,
+		OnProxyConnectResponse: egress.ExplainProxyRefusal,
+		ForceAttemptHTTP2:      true,
+		TLSClientConfig:        tlsConfig,
+		TLSHandshakeTimeout:    connectTimeout,
 	}
 }

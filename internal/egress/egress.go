@@ -97,6 +97,7 @@ func NewTransport(allowed Network, ca string, dial DialFunc) *http.Transport {
 
 	return &http.Transport{
 		Proxy:                  g.proxy,
+		OnProxyConnectResponse: ExplainProxyRefusal,
 		DialContext:            dial,
 		TLSClientConfig:        &tls.Config{RootCAs: rootCAs(ca)},
 		TLSHandshakeTimeout:    connectTimeout,
@@ -105,6 +106,21 @@ func NewTransport(allowed Network, ca string, dial DialFunc) *http.Transport {
 		IdleConnTimeout:        time.Minute,
 		MaxResponseHeaderBytes: 64 << 10,
 	}
+}
+
+// ExplainProxyRefusal is an http.Transport.OnProxyConnectResponse that names the proxy which has refused a tunnel. The
+// error of net/http would be only a word like "Forbidden".
+func ExplainProxyRefusal(_ context.Context, proxy *url.URL, connect *http.Request, response *http.Response) error {
+	if response.StatusCode == http.StatusOK {
+		return nil
+	}
+
+	remedy := "allow that host at the proxy, or add it to NO_PROXY"
+	if response.StatusCode == http.StatusProxyAuthRequired {
+		remedy = "check the name and password in HTTPS_PROXY"
+	}
+	return fmt.Errorf("the proxy %s answered the request for a connection to %s with %d %s; %s",
+		proxy.Host, connect.Host, response.StatusCode, http.StatusText(response.StatusCode), remedy)
 }
 
 // rootCAs returns the system's CAs plus the PEM certificates in ca. If ca is empty, it returns nil, so that crypto/tls

@@ -1,7 +1,11 @@
 package egress
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"net/url"
 	"strings"
 	"testing"
 )
@@ -18,5 +22,27 @@ func TestNetworkOfClassifiesAddresses(t *testing.T) {
 				t.Errorf("NetworkOf(%s) = %d, want %d", addr, got, want)
 			}
 		}
+	}
+}
+
+func TestRefusingProxyIsNamed(t *testing.T) {
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer proxy.Close()
+
+	address := proxy.Listener.Addr().String()
+	transport := NewTransport(Loopback, "", nil)
+	transport.Proxy = http.ProxyURL(&url.URL{Scheme: "http", Host: address, User: url.UserPassword("pier", "secret")})
+
+	response, err := (&http.Client{Transport: transport}).Get("https://registry.example/v2/")
+	if err == nil {
+		_ = response.Body.Close()
+	}
+
+	message := fmt.Sprint(err)
+	if !strings.Contains(message, "the proxy "+address) || !strings.Contains(message, "NO_PROXY") ||
+		strings.Contains(message, "secret") {
+		t.Errorf("a request that the proxy refuses = %v, want an error with the proxy and NO_PROXY, but no password", err)
 	}
 }

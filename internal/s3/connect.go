@@ -19,6 +19,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"pier/internal/cafile"
+	"pier/internal/egress"
 )
 
 // Scheme is the prefix of a folder's URL.
@@ -134,6 +135,8 @@ func (o Options) transport(secure bool) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	transport.OnProxyConnectResponse = egress.ExplainProxyRefusal
 
 	// Each piece that is being read needs a connection.
 	transport.MaxIdleConnsPerHost = 64

@@ -22,7 +22,7 @@ var arrows = map[string][]string{
 	"internal/peerrpc":   {"internal/model"},
 	"internal/peerstats": {"internal/model", "internal/timing"},
 	"internal/boltfile":  {"internal/disk"},
-	"internal/s3":        {"internal/cafile", "internal/timing", "internal/wait"},
+	"internal/s3":        {"internal/cafile", "internal/egress", "internal/timing", "internal/wait"},
 	"fsm":                {},
 	"cluster/transport":  {},
 	"cluster/raftlog":    {},

@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/crypto/acme"
 
+	"pier/internal/egress"
 	"pier/internal/wait"
 )
 
@@ -93,6 +94,7 @@ func New(cfg Config) (*Manager, error) {
 	}
 
 	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.OnProxyConnectResponse = egress.ExplainProxyRefusal
 	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: cfg.Roots}
 
 	directoryHash := sha256.Sum256([]byte(cfg.Directory))
