@@ -81,7 +81,7 @@ func (s Source) createdByConfig(ctx context.Context, config oci.Descriptor) time
 		return time.Time{}
 	}
 
-	fields := decode[struct{ Created string }](readAndClose(content, MaxConfig))
+	fields := decode[struct{ Created string }](readAndClose(content, MaxConfig), maxDecodedConfig)
 	created, _ := parseCreated(fields.Created)
 	return created
 }

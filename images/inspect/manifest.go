@@ -3,7 +3,6 @@ package inspect
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"path"
 	"regexp"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/internal/jsonlimit"
 	"pier/internal/oci"
 )
 
@@ -37,13 +37,14 @@ type Manifest struct {
 // DecodeManifest decodes an image manifest or an index. It returns an empty Manifest if body is not JSON. The caller
 // must limit the size of body.
 func DecodeManifest(body []byte) Manifest {
-	return decode[Manifest](body)
+	return decode[Manifest](body, oci.MaxDecodedManifest)
 }
 
-// decode decodes as much of a JSON document as fits T. Fields whose values have the wrong type stay empty.
-func decode[T any](data []byte) T {
+// decode decodes as much of a JSON document as fits T. Fields whose values have the wrong type stay empty, and
+// all do if their lists would take more than budget bytes.
+func decode[T any](data []byte, budget int64) T {
 	var value T
-	_ = json.Unmarshal(data, &value)
+	_ = jsonlimit.Unmarshal(data, &value, budget)
 	return value
 }
 
@@ -54,7 +55,7 @@ func Subject(body []byte) digest.Digest {
 		return ""
 	}
 
-	manifest := decode[struct{ Subject struct{ Digest string } }](body)
+	manifest := decode[struct{ Subject struct{ Digest string } }](body, oci.MaxDecodedManifest)
 	subject, err := oci.ParseDigest(manifest.Subject.Digest)
 	if err != nil {
 		return ""

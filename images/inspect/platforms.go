@@ -215,7 +215,7 @@ func (r *Reader) PlatformNames(ctx context.Context, repo oci.Repo, d digest.Dige
 		return PresentNames(in.Platforms(manifest, MaxListed), maxListedPlatforms)
 	}
 
-	platform := decode[Platform](r.readBlob(ctx, repo, manifest.Config.Digest, maxListedConfig))
+	platform := decode[Platform](r.readBlob(ctx, repo, manifest.Config.Digest, maxListedConfig), maxDecodedConfig)
 	if !platform.IsKnown() {
 		return nil
 	}

@@ -61,7 +61,7 @@ func (r *Reader) Manifest(repo oci.Repo, d digest.Digest, limit int64) Manifest 
 // Config decodes the configuration of an image. The result is empty if the configuration is missing, is not JSON, is
 // larger than limit bytes, or can't be read before ctx ends.
 func (r *Reader) Config(ctx context.Context, repo oci.Repo, image Manifest, limit int64) Config {
-	return decode[Config](r.readBlob(ctx, repo, image.Config.Digest, limit))
+	return decode[Config](r.readBlob(ctx, repo, image.Config.Digest, limit), maxDecodedConfig)
 }
 
 // readBlob returns the contents of a blob, or nil if the blob is unavailable or larger than limit bytes.

@@ -3,7 +3,6 @@ package remote
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -14,6 +13,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
 
+	"pier/internal/jsonlimit"
 	"pier/internal/oci"
 )
 
@@ -118,7 +118,7 @@ func (s *referrerSearch) readTag(ctx context.Context) error {
 
 	return s.client.readList(ctx, func(context.Context) error {
 		var index v1.Index
-		if err := json.Unmarshal(m.Body, &index); err != nil {
+		if err := jsonlimit.Unmarshal(m.Body, &index, oci.MaxDecodedManifest); err != nil {
 			return invalidContent("the tag " + tag + " is not a valid index")
 		}
 		return s.addPage(index.Manifests)

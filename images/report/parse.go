@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"pier/internal/jsonlimit"
 )
 
 const (
@@ -118,7 +120,7 @@ func unquote(value []byte) []byte {
 
 // decode is like json.Unmarshal, but bounds memory use by rejecting documents with more than maxElements elements.
 func decode(data []byte, into any) error {
-	if countElements(data) > maxElements {
+	if elements, _ := jsonlimit.Count(data); elements > maxElements {
 		return errTooMany
 	}
 
@@ -130,35 +132,4 @@ func decode(data []byte, into any) error {
 		return fmt.Errorf("%w: %s", ErrInvalid, shortLine(err.Error()))
 	}
 	return nil
-}
-
-// countElements returns the total number of array elements in a JSON text, counting an empty array as one element. It
-// stops once the count exceeds maxElements. The result is meaningless for malformed JSON.
-func countElements(data []byte) int {
-	var open []byte // the stack of brackets and braces that enclose the current position
-	count := 0
-	inString := false
-
-	for i := 0; i < len(data) && count <= maxElements && len(open) <= maxElements; i++ {
-		switch c := data[i]; {
-		case c == '"':
-			inString = !inString
-		case inString && c == '\\':
-			i++ // Skip the escaped character, which may be a quote.
-		case inString:
-			// Brackets and commas have no meaning inside a string.
-		case c == '{':
-			open = append(open, c)
-		case c == '[':
-			open = append(open, c)
-			count++
-		case len(open) == 0:
-			// Outside all arrays and objects, there is nothing to close or count.
-		case c == '}' || c == ']':
-			open = open[:len(open)-1]
-		case c == ',' && open[len(open)-1] == '[':
-			count++
-		}
-	}
-	return count
 }

@@ -26,6 +26,8 @@ const (
 	MaxObjects = 50_000
 	// MaxValues limits the number of JSON values.
 	MaxValues = 3 * MaxObjects
+	// MaxDecodedManifest is enough memory, in bytes, for the lists and maps of any manifest within those limits.
+	MaxDecodedManifest = 32 << 20
 	// MaxKeys limits the number of JSON keys, each of which takes more than a microsecond to process.
 	MaxKeys = 10 * MaxReferences
 	// MaxMediaType limits the length of a media type, in bytes.
