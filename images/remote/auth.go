@@ -33,7 +33,7 @@ const (
 	freshTokenAge = 10 * time.Second
 	// maxTokenBytes bounds the memory for the tokens of one Client.
 	maxTokenBytes = 4 << 20
-	// entryOverhead is the memory in bytes that a cached token or refusal needs in addition to its strings.
+	// entryOverhead is the memory in bytes that a cached token needs in addition to its strings.
 	entryOverhead = 256
 	// maxTokenResponse bounds the response of a token service, in bytes.
 	maxTokenResponse = 128 << 10
@@ -57,6 +57,11 @@ type tokenStore struct {
 // authorize sends a request with a cached token. If that token or cached credentials may have caused a failure, it
 // starts over without them, as a new `docker pull` would.
 func (c *Client) authorize(req *http.Request) (*http.Response, error) {
+	if loginProbeOf(req.Context()) != nil {
+		probe := &attempt{client: c, fresh: true}
+		return probe.send(req)
+	}
+
 	first := &attempt{client: c}
 	resp, err := first.send(req)
 
@@ -161,6 +166,10 @@ func (a *attempt) Set(
 	}
 
 	key := tokenKey(ctx, host, scheme)
+	if loginProbeOf(ctx) != nil {
+		return a.fetchToken(ctx, key, scheme, fetch) // The other requests may be waiting for this one.
+	}
+
 	isOwn := false
 	value, err, _ := a.client.tokens.fetches.Do(key, func() (any, error) {
 		isOwn = true

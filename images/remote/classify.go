@@ -40,6 +40,10 @@ func (c *Client) newError(err error, trace *trace) *Error {
 		failure.Reason += " (at " + printable(trace.host) + ")"
 	}
 
+	if trace.refusal != nil {
+		failure.Reason += "; " + trace.refusal.Explain()
+	}
+
 	if _, isUntrusted := errors.AsType[x509.UnknownAuthorityError](err); isUntrusted {
 		failure.Reason += "; if the registry has a private or new CA, give its certificate with --ca"
 	}

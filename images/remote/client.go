@@ -18,6 +18,7 @@ import (
 
 	"pier/internal/cache"
 	"pier/internal/egress"
+	"pier/internal/lockout"
 	"pier/internal/timing"
 )
 
@@ -72,10 +73,12 @@ type Client struct {
 	helper    *Helper // nil unless the credentials come from a helper
 	transport *http.Transport
 	tokens    tokenStore
-	refusals  refusedLogins
+	refusals  lockout.Guard
 	probes    singleflight.Group
 
 	manifestReads, listReads *semaphore.Weighted
+	// loginWorks is set unless the latest request that carried credentials was refused.
+	loginWorks atomic.Bool
 	// headWorks is set unless the latest HEAD request for a manifest met an outage or a rate limit.
 	headWorks atomic.Bool
 	// headFinds is set once a HEAD request has found a manifest.
@@ -92,7 +95,6 @@ func New(cfg Config, health *Health) *Client {
 		health:        health,
 		transport:     egress.NewTransport(cfg.Network, cfg.CA, cfg.Dial),
 		tokens:        tokenStore{tokens: cache.New[string, token](maxTokenBytes)},
-		refusals:      refusedLogins{times: cache.New[login, time.Time](maxRefusalBytes)},
 		manifestReads: semaphore.NewWeighted(maxFetches),
 		listReads:     semaphore.NewWeighted(maxFetches),
 	}

@@ -1,87 +1,123 @@
 package remote
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"time"
 
-	"oras.land/oras-go/v2/registry/remote/auth"
-
-	"pier/internal/cache"
+	"pier/internal/lockout"
 )
 
 const (
-	// refusalMemory is how long a refused login isn't repeated. It is shorter than DefaultBackoff, so that the first
-	// request after a backoff reaches the registry.
-	refusalMemory = 10 * time.Second
-	// maxRefusalBytes bounds the memory for the refused logins of one Client.
-	maxRefusalBytes = 1 << 20
-
-	// someTarget stands for a secret's latest refusal for any content, and everyTarget for a secret that is invalid.
-	someTarget  = "some"
-	everyTarget = "every"
+	// loginWait is how long a login waits for the result of another one. It is long enough for Harbor, which delays each
+	// refusal by 1.5 seconds.
+	loginWait = 10 * time.Second
+	// acceptedLoginWait replaces loginWait while the secret is known to work, so that one slow request delays no other.
+	acceptedLoginWait = 500 * time.Millisecond
 )
 
-// login identifies a request that carries credentials. It includes the secret, so that a new one is tried at once.
-type login struct {
-	secret string
-	target string // what the credentials were sent for
+// errLoginRefused means that a registry has refused the credentials themselves, and not only access to some content.
+var errLoginRefused = errors.New("the registry refuses the credentials")
+
+// loginProbe is in the context of a request whose only purpose is to find out whether the credentials work.
+type loginProbe struct {
+	// status is that of the response to the credentials. It is 0 if they weren't sent, or got no response.
+	status int
 }
 
-// refusedLogins remembers when logins got a 401 response. Registries lock a client out after a few wrong passwords, and
-// the fallbacks of a single pull would be enough for that. It is safe for concurrent use.
-type refusedLogins struct {
-	times *cache.LRU[login, time.Time]
+type loginProbeKey struct{}
+
+func loginProbeOf(ctx context.Context) *loginProbe {
+	probe, _ := ctx.Value(loginProbeKey{}).(*loginProbe)
+	return probe
 }
 
-// covers reports whether a login is known to fail.
-func (r refusedLogins) covers(l login) bool {
-	return r.isRecent(l) || r.isRecent(login{l.secret, everyTarget})
-}
-
-func (r refusedLogins) isRecent(l login) bool {
-	refused, ok := r.times.Get(l)
-	return ok && time.Since(refused) < refusalMemory
-}
-
-// record notes a refusal. Some registries refuse a login for a repository that doesn't exist, so the secret itself
-// counts as invalid only once a ping, which is what `docker login` sends, has confirmed another refusal.
-func (r refusedLogins) record(l login, isPing bool) {
-	r.add(l)
-
-	switch {
-	case !isPing:
-		r.add(login{l.secret, someTarget})
-	case r.isRecent(login{l.secret, someTarget}):
-		r.add(login{l.secret, everyTarget})
-	}
-}
-
-func (r refusedLogins) add(l login) {
-	r.times.Add(l, time.Now(), len(l.secret)+len(l.target)+entryOverhead)
-}
-
-// sendUnlessRefused sends a request. If the request is a login that is known to fail, it responds with 401 itself.
+// sendUnlessRefused sends a request. If it carries a secret that the registry has refused within lockout.OwnPause,
+// sendUnlessRefused responds with 401 itself.
 func (a *attempt) sendUnlessRefused(req *http.Request) (*http.Response, error) {
+	c := a.client
+
 	secret := a.secretIn(req)
 	if secret == "" {
-		return a.client.roundTrip(req)
+		return c.roundTrip(req)
 	}
 
-	scopes := tokenKey(req.Context(), a.client.base.Host, auth.SchemeBearer)
-	target := strings.Join([]string{req.Method, req.URL.String(), req.Header.Get("Range"), scopes}, " ")
-	current := login{secret: secret, target: target}
+	if probe := loginProbeOf(req.Context()); probe != nil {
+		resp, err := c.roundTrip(req)
+		if err == nil {
+			probe.status = resp.StatusCode
+		}
+		return resp, err
+	}
 
-	if a.client.refusals.covers(current) {
+	login := lockout.Login{Password: secret, Pause: lockout.OwnPause, Wait: loginWait}
+	if c.loginWorks.Load() {
+		login.Wait = acceptedLoginWait
+	}
+
+	var resp *http.Response
+	err := c.refusals.Try(req.Context(), login, func() (err error) {
+		resp, err = a.sendLogin(req)
+		return err
+	})
+
+	refusal, isRefused := errors.AsType[*lockout.RefusedError](err)
+	if !isRefused {
+		return resp, err
+	}
+
+	if resp == nil {
+		resp = &http.Response{StatusCode: http.StatusUnauthorized, Body: http.NoBody, Request: req}
 		traceOf(req.Context()).exchange = exchange{host: req.URL.Host}
-		return &http.Response{StatusCode: http.StatusUnauthorized, Body: http.NoBody, Request: req}, nil
+	}
+	traceOf(req.Context()).refusal = refusal
+	return resp, nil
+}
+
+// sendLogin sends a request that carries a secret. If the secret is invalid, it returns a *lockout.RefusedError together
+// with the response.
+func (a *attempt) sendLogin(req *http.Request) (*http.Response, error) {
+	c := a.client
+
+	resp, err := c.roundTrip(req)
+	if err != nil {
+		return nil, err
 	}
 
-	resp, err := a.client.roundTrip(req)
-	if err == nil && resp.StatusCode == http.StatusUnauthorized {
-		a.client.refusals.record(current, a.isPing)
+	isRefused := resp.StatusCode == http.StatusUnauthorized
+	c.loginWorks.Store(!isRefused)
+
+	if isRefused && c.confirmsRefusal(a.isPing) {
+		return resp, &lockout.RefusedError{Err: errLoginRefused}
 	}
-	return resp, err
+	return resp, nil
+}
+
+// confirmsRefusal reports whether a refused secret is invalid. Some registries refuse a login for a repository that
+// doesn't exist, and others for /v2/, so it logs in for a second target that no client has chosen: /v2/, or else a
+// manifest that the registry has delivered. If there is no such target, the first refusal stands.
+func (c *Client) confirmsRefusal(wasPing bool) bool {
+	isInvalid, _, _ := c.probes.Do("login", func() (any, error) {
+		probe := &loginProbe{}
+
+		// The result matters to later requests, even if this one's client hangs up.
+		ctx, cancel := context.WithTimeout(context.Background(), loginWait)
+		defer cancel()
+		ctx, _ = withTrace(context.WithValue(ctx, loginProbeKey{}, probe), loginWait)
+
+		if !wasPing {
+			_ = c.ping(ctx)
+		}
+		if known := c.health.knownManifests(); probe.status == 0 && len(known) > 0 {
+			_ = c.tryManifest(ctx, known[0].repo, known[0].digest.String())
+		}
+
+		return probe.status == 0 || probe.status == http.StatusUnauthorized, nil
+	})
+
+	return isInvalid.(bool)
 }
 
 // secretIn returns the encoded password or the identity token that a request carries, or "" if it has neither.

@@ -1,11 +1,16 @@
 package remote_test
 
 import (
+	"fmt"
 	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"pier/images/remote"
+	"pier/internal/lockout"
 	"pier/test/kit/bubble"
 	"pier/test/kit/upstream"
 )
@@ -41,7 +46,7 @@ func TestRefusedLoginIsNotRepeated(t *testing.T) {
 		}
 
 		f.hub.Fail(requireToken("token", http.StatusUnauthorized))
-		time.Sleep(remote.DefaultBackoff)
+		time.Sleep(lockout.OwnPause)
 		f.wantImage(t)
 	})
 }
@@ -55,4 +60,51 @@ func TestLoginRefusedForOneRepositoryStopsNoOther(t *testing.T) {
 		wantFailure(t, err, "401")
 		f.wantImage(t)
 	})
+}
+
+// countWrongPasswords returns a fault that refuses every password after a delay, as Harbor does. If isPingOpen is set,
+// /v2/ needs no login.
+func countWrongPasswords(count *atomic.Int64, challenge string, isPingOpen bool) upstream.Fault {
+	return func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if _, _, hasPassword := r.BasicAuth(); hasPassword {
+			count.Add(1)
+			time.Sleep(1500 * time.Millisecond)
+		}
+
+		if isPingOpen && r.URL.Path == "/v2/" {
+			return
+		}
+		upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", strings.ReplaceAll(challenge, "HOST", r.Host))(w, r, next)
+	}
+}
+
+func TestWrongPasswordIsSentInOneRoundEveryFiveMinutes(t *testing.T) {
+	for _, challenge := range []string{"Basic", `Bearer realm="http://HOST/token"`} {
+		for _, isPingOpen := range []bool{false, true} {
+			bubble.Run(t, fmt.Sprint(challenge[:5], isPingOpen), func(t *testing.T) {
+				f := start(t, withPassword)
+
+				var sent atomic.Int64
+				f.hub.Fail(countWrongPasswords(&sent, challenge, isPingOpen))
+
+				// Background requests observe no backoff.
+				ctx := remote.InBackground(t.Context())
+				for began := time.Now(); time.Since(began) < 2*lockout.OwnPause-time.Minute; time.Sleep(15 * time.Second) {
+					var pulls sync.WaitGroup
+					for i := range 10 {
+						pulls.Go(func() {
+							_, err := f.StatManifest(ctx, fmt.Sprint("app", i), "1")
+							wantFailure(t, err, "won't send that password again")
+						})
+					}
+					pulls.Wait()
+					_ = f.Ping(ctx)
+				}
+
+				if got := sent.Load(); got < 2 || got > 4 {
+					t.Errorf("the registry got %d wrong passwords in nine minutes, want two rounds of one or two", got)
+				}
+			})
+		}
+	}
 }

@@ -11,6 +11,8 @@ import (
 	"net/http/httptrace"
 	"sync/atomic"
 	"time"
+
+	"pier/internal/lockout"
 )
 
 // trace accompanies the requests of one operation, which run one after another. It collects what the errors of oras-go
@@ -32,6 +34,7 @@ type exchange struct {
 	limitUsedUp bool // The response says that no pulls are left.
 	retryAfter  time.Duration
 	explanation explanation
+	refusal     *lockout.RefusedError // The registry has refused the credentials themselves, now or earlier.
 }
 
 type traceKey struct{}
