@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -87,7 +88,7 @@ type userError struct{ error }
 func (e userError) Unwrap() error { return e.error }
 
 func (e userError) Error() string {
-	name := strconv.Itoa(os.Geteuid())
+	name := strconv.Itoa(cmp.Or(os.Geteuid(), int(assumedOwner.Load())))
 	if u, err := user.LookupId(name); err == nil {
 		name = u.Username
 	}

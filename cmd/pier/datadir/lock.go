@@ -36,7 +36,8 @@ func Lock(dir string) (unlock func() error, err error) {
 // LockStopped locks the existing data directory of a stopped node, so that a command can work on its files.
 //
 // LockStopped returns fs.ErrNotExist if no node has ever run in dir, and fails if dir holds backups instead of a node's
-// data. Otherwise it behaves like Open.
+// data. Otherwise it behaves like Open. If the process runs as root, it acts as the directory's owner until unlock is
+// called; see disk.BecomeOwner.
 func LockStopped(dir string) (unlock func() error, err error) {
 	_, err = os.Stat(filepath.Join(dir, "blobs"))
 	if err != nil && !disk.DataMark.IsIn(dir) {
@@ -48,15 +49,33 @@ func LockStopped(dir string) (unlock func() error, err error) {
 			"%s has backups, not a node's data; run `pier backup restore` to create a data directory from them", dir)
 	}
 
-	return Open(dir, BlobDir(dir))
+	becomeRoot := disk.BecomeOwner(dir)
+
+	release, err := Open(dir, BlobDir(dir))
+	if err != nil {
+		return nil, errors.Join(err, becomeRoot())
+	}
+
+	return sync.OnceValue(func() error {
+		return errors.Join(release(), becomeRoot())
+	}), nil
 }
 
 // Open prepares a data directory for use by calling Claim and then Lock, and fails if either of them does. The names in
 // allowed are passed to Claim. blobDir is empty if the node has no separate blob directory.
 //
 // If the process runs as root, unlock also changes the owner of each new file in the two directories to the owner of
-// that directory, because the node may run as another user.
+// that directory, because the node may run as another user. Open then also returns the errors of disk.CheckLinks.
 func Open(dir, blobDir string, allowed ...string) (unlock func() error, err error) {
+	if err := disk.CheckLinks(dir, allowed...); err != nil {
+		return nil, err
+	}
+	if blobDir != dir {
+		if err := disk.CheckLinks(blobDir); err != nil {
+			return nil, err
+		}
+	}
+
 	restoreOwners := keepOwners(dir, blobDir)
 
 	if err := Claim(dir, allowed...); err != nil {

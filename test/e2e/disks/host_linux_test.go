@@ -13,8 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/backup"
 	"pier/cmd/pier/config"
+	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/repair"
 	"pier/internal/disk"
 	"pier/test/kit/bubble"
@@ -101,6 +104,73 @@ func TestCommandsAsRootKeepFileOwnership(t *testing.T) {
 		x.Start()
 		c.WaitReady()
 	})
+}
+
+// The service's user has put a link into its data directory, which leads into a directory of root.
+func TestCommandsAsRootWriteThroughNoLink(t *testing.T) {
+	const user = 65534
+
+	restore := func(dir string) error {
+		return repair.Restore(dir, "", func(state string, _ func(digest.Digest) string) error {
+			return os.WriteFile(state, nil, 0o600)
+		})
+	}
+	lockStopped := func(dir string) error {
+		unlock, err := datadir.LockStopped(dir)
+		if err != nil {
+			return err
+		}
+		return unlock()
+	}
+
+	// This link appears too late for any check.
+	linkLater := func(dir string) error {
+		unlock, err := datadir.LockStopped(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = unlock() }()
+
+		if err := os.Symlink(filepath.Join(dir, "..", "etc", "file"), filepath.Join(dir, "late")); err != nil {
+			t.Fatal(err)
+		}
+		return os.WriteFile(filepath.Join(dir, "late"), nil, 0o600)
+	}
+
+	for _, test := range []struct {
+		link string
+		run  func(dir string) error
+		// parentMode decides whether the user can reach its directory.
+		parentMode fs.FileMode
+	}{
+		{"lock", lockStopped, 0o755},
+		{"lock", lockStopped, 0o700},
+		{"raft.db-journal", repair.Rejoin, 0o700},
+		{"unused", linkLater, 0o755},
+		{datadir.StateFile + ".restored", restore, 0o755},
+	} {
+		parent := t.TempDir()
+		dir, etc := filepath.Join(parent, "data"), filepath.Join(parent, "etc")
+		link := filepath.Join(dir, test.link)
+
+		unlock, err := datadir.Open(dir, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = errors.Join(unlock(), os.Mkdir(etc, 0o755), os.RemoveAll(link), os.Symlink(filepath.Join(etc, "file"), link),
+			os.Chmod(filepath.Dir(parent), 0o755), os.Chmod(parent, test.parentMode),
+			filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { return os.Lchown(path, user, user) }))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = test.run(dir)
+		if created, _ := os.ReadDir(etc); err == nil || len(created) > 0 || os.Geteuid() != 0 {
+			t.Errorf("with the link %s, the command = %v, created %v, and ended as the user %d; want an error, no file, and root",
+				test.link, err, created, os.Geteuid())
+		}
+	}
 }
 
 // The owner of a directory can't gain ownership of root's files by changing links or names while root's command runs.
