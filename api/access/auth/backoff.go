@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"crypto/sha256"
 	"maps"
 	"time"
 )
@@ -34,6 +35,8 @@ type loginBackoff struct {
 type failure struct {
 	count int
 	last  time.Time
+	// guess is the digest of the most recent failure's credentials, if recordGuess has counted that failure.
+	guess [sha256.Size]byte
 }
 
 // recent returns the number of failures, or 0 if the most recent failure is older than failureWindow.
@@ -55,6 +58,17 @@ func (b *loginBackoff) recordFailure(key string, now time.Time) {
 	}
 
 	b.seen[key] = failure{count: b.count(key, now) + 1, last: now}
+}
+
+// recordGuess is like recordFailure, but also remembers the digest of the credentials.
+func (b *loginBackoff) recordGuess(key string, guess [sha256.Size]byte, now time.Time) {
+	b.recordFailure(key, now)
+	b.seen[key] = failure{count: b.seen[key].count, last: now, guess: guess}
+}
+
+// isRepetition reports whether the most recent failure for key had the same credentials.
+func (b *loginBackoff) isRepetition(key string, guess [sha256.Size]byte, now time.Time) bool {
+	return b.count(key, now) > 0 && b.seen[key].guess == guess
 }
 
 // restart starts the current delay over without counting a failure. It does nothing if key is below the threshold.

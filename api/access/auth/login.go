@@ -87,3 +87,22 @@ func (p *Permissions) providerFor(name string) (provider, externalName string, o
 
 	return principal.Provider, externalName, true
 }
+
+// UnderName prepares Revalidate for the owner of a token who has logged in with the given name, and returns false if
+// that can't be the owner's name. Only a directory knows all the names of its users, such as name@domain, so Revalidate
+// will look that name up, and refuse it unless it leads to the owner's entry.
+func (p *Permissions) UnderName(owner Caller, name string) (Caller, bool) {
+	if name == owner.Name {
+		return owner, true
+	}
+
+	if !p.providers[owner.Provider].Passwords {
+		return owner, owner.Provider != "" && strings.ToLower(name) == owner.Name
+	}
+
+	_, externalName, isExternal := p.providerFor(name)
+	if externalName != owner.Name {
+		owner.ExternalName = externalName
+	}
+	return owner, isExternal
+}

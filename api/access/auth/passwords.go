@@ -279,7 +279,7 @@ func (a *Authenticator) throttle(
 	case err == nil:
 		a.recordSuccess(account)
 	case errors.Is(err, ErrWrongLogin):
-		a.recordFailure(account, from)
+		a.recordFailure(account, from, digest, errors.As(err, new(providerRefusal)))
 	}
 
 	return caller, err
@@ -368,13 +368,19 @@ func (a *Authenticator) recordSuccess(account string) {
 	a.accounts.forget(account)
 }
 
-func (a *Authenticator) recordFailure(account, from string) {
+// recordFailure counts a failed login. A client repeats its wrong password for each layer of a push. For a provider's
+// user, those repetitions don't count, because they reach no password check, and must not delay the right password.
+func (a *Authenticator) recordFailure(account, from string, digest [sha256.Size]byte, byProvider bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	now := a.now()
+	if byProvider && a.sources.isRepetition(from, digest, now) {
+		return
+	}
+
 	a.accounts.recordFailure(account, now)
-	a.sources.recordFailure(from, now)
+	a.sources.recordGuess(from, digest, now)
 }
 
 // digest returns an HMAC that identifies a login in the caches without storing its password. It also covers the

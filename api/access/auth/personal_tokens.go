@@ -47,21 +47,43 @@ func (p Principal) tokenOf(caller Caller) (PersonalToken, bool) {
 	return p.Tokens[i], true
 }
 
-// LoginWithToken authenticates a user by a personal token. known is false if the user isn't active, or if text isn't
-// one of the user's tokens. An LDAP user must also still exist in the directory.
+// findToken returns the personal token whose secret is text, even if it has expired.
+func (p Principal) findToken(text string) (PersonalToken, bool) {
+	i := slices.IndexFunc(p.Tokens, func(t PersonalToken) bool { return t.matches(text) })
+	if i < 0 {
+		return PersonalToken{}, false
+	}
+
+	return p.Tokens[i], true
+}
+
+// LoginWithToken authenticates a user by a personal token, under any name that works with the user's password. known is
+// false if the user isn't active, or if text isn't one of the user's tokens. An LDAP user must also still exist in the
+// directory.
 //
 // LoginWithToken returns an *ExpiredError if the token has expired, and otherwise the same errors as Revalidate.
 func (a *Authenticator) LoginWithToken(
 	ctx context.Context, perms *Permissions, name, text, source string,
 ) (caller Caller, known bool, err error) {
-	tokens := perms.principals[name].Tokens
-	i := slices.IndexFunc(tokens, func(t PersonalToken) bool { return t.matches(text) })
-	caller, active := perms.Active(name, a.now())
-	if i < 0 || !active {
+	owner := name
+	token, found := perms.principals[owner].findToken(text)
+	_, isRobotSecret := a.secretOf(perms.principals[perms.ResolveLogin(name)], text)
+	if !found && !isRobotSecret && IsSecret(text) {
+		owner = perms.OwnerOf(text)
+		token, found = perms.principals[owner].findToken(text)
+	}
+
+	caller, active := perms.Active(owner, a.now())
+	if !found || !active {
 		return Caller{}, false, nil
 	}
 
-	token := tokens[i]
+	caller.ExternalName = token.ExternalName
+	caller, mayHaveName := perms.UnderName(caller, name)
+	if !mayHaveName {
+		return Caller{}, false, nil
+	}
+
 	if err := token.expiry().check(a.now()); err != nil {
 		return Caller{}, true, err
 	}
@@ -70,7 +92,6 @@ func (a *Authenticator) LoginWithToken(
 	caller.ReadOnly = token.ReadOnly
 	caller.Until = token.Expires
 	caller.Groups = token.Groups
-	caller.ExternalName = token.ExternalName
 
 	caller, err = a.Revalidate(ctx, perms, caller, source)
 	return caller, true, err

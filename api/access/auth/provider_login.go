@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"slices"
 	"time"
 
@@ -15,7 +16,8 @@ import (
 // ErrNoAnswer if the provider doesn't respond.
 type ExternalUsers interface {
 	// Check returns the user with this name and password. If provider is empty, it uses the first provider that knows
-	// the name. Check must reject an empty password, which some directories would accept.
+	// the name. Check must reject an empty password, which some directories would accept. It must also limit how often
+	// a refused password reaches the provider.
 	Check(ctx context.Context, provider, name, password string) (Caller, error)
 	// Revalidate returns the user with up-to-date groups, or ErrWrongLogin if the provider no longer knows the user.
 	Revalidate(ctx context.Context, caller Caller) (Caller, error)
@@ -25,6 +27,11 @@ type ExternalUsers interface {
 // of known LDAP users, and OpenID logins. That way an unresponsive directory can't block OpenID logins, and password
 // guesses can't block known users.
 const maxProviderRequests = 8
+
+// providerRefusal marks an ErrWrongLogin that comes from ExternalUsers.Check.
+type providerRefusal struct{ error }
+
+func (r providerRefusal) Unwrap() error { return r.error }
 
 // loginAtProvider checks a password against the named identity provider, or against each in turn if provider is empty.
 // It caches successful logins as loginLocal does, but asks the provider again after providerCacheTTL.
@@ -51,6 +58,9 @@ func (a *Authenticator) loginAtProvider(
 
 	check := func() (Caller, error) {
 		user, err := a.external.Check(ctx, provider, name, password)
+		if errors.Is(err, ErrWrongLogin) {
+			return Caller{}, providerRefusal{err}
+		}
 		if err != nil {
 			return Caller{}, err
 		}

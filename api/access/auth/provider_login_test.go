@@ -243,7 +243,8 @@ func TestWrongProviderPasswordsAreRateLimited(t *testing.T) {
 	var slowed *TooManyLoginsError
 	// Failures count for the same account regardless of the case of its name.
 	for i := range 5 {
-		if err := login([]string{"alice", "Alice", "ALICE", "aLICE", "alicE"}[i], "guess"); !errors.Is(err, ErrWrongLogin) {
+		name := []string{"alice", "Alice", "ALICE", "aLICE", "alicE"}[i]
+		if err := login(name, fmt.Sprint("guess", i)); !errors.Is(err, ErrWrongLogin) {
 			t.Fatalf("login with a wrong password = %v, want ErrWrongLogin", err)
 		}
 	}
@@ -256,6 +257,24 @@ func TestWrongProviderPasswordsAreRateLimited(t *testing.T) {
 	}
 	if err := login("another", "guess"); !errors.As(err, &slowed) {
 		t.Errorf("login from an address that tries many names: %v, want a TooManyLoginsError", err)
+	}
+}
+
+func TestRepeatedProviderPasswordDelaysNoOtherLogin(t *testing.T) {
+	l, _, _ := withFakeProvider(t, "alice:right one")
+	d := NewPermissions(true, nil, nil, corp())
+
+	// A name that doesn't exist must behave alike, or the backoff would reveal which names do.
+	for _, name := range []string{"nobody", "alice"} {
+		for range 2 * sourceFailures {
+			if _, err := l.Login(t.Context(), d, name, "mistyped", "192.0.2.1"); !errors.Is(err, ErrWrongLogin) {
+				t.Fatalf("repeated wrong password of %s = %v, want ErrWrongLogin", name, err)
+			}
+		}
+	}
+
+	if _, err := l.Login(t.Context(), d, "alice", "right one", "192.0.2.1"); err != nil {
+		t.Errorf("the right password after a push with a wrong one = %v, want success", err)
 	}
 }
 
@@ -275,8 +294,8 @@ func TestProviderLoginFromKnownAddressSkipsBackoff(t *testing.T) {
 	}
 
 	c.advance(providerCacheTTL)
-	for range 5 {
-		_ = login("guess", "192.0.2.1")
+	for i := range 5 {
+		_ = login(fmt.Sprint("guess", i), "192.0.2.1")
 	}
 	var slowed *TooManyLoginsError
 	if err := login("right one", "192.0.2.1"); !errors.As(err, &slowed) {
@@ -287,8 +306,8 @@ func TestProviderLoginFromKnownAddressSkipsBackoff(t *testing.T) {
 		t.Errorf("login of alice from her usual address: %v, want success", err)
 	}
 
-	for range maxMisses {
-		_ = login("guess", home)
+	for i := range maxMisses {
+		_ = login(fmt.Sprint("guess", i), home)
 	}
 	b.takeCalls()
 	if err := login("right one", home); !errors.As(err, &slowed) || b.takeCalls() != nil {

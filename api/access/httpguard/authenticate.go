@@ -117,10 +117,12 @@ func (a *authenticator) byPassword(
 		// The password isn't a refresh token, so try the other kinds of credentials.
 	case err != nil:
 		return auth.Caller{}, err
-	case owner.Name != name:
-		return auth.Caller{}, unauthorized("the token belongs to another user")
 	default:
-		return a.byRefreshToken(ctx, info, snap, password)
+		owner, mayHaveName := snap.Permissions.UnderName(owner, name)
+		if !mayHaveName {
+			return auth.Caller{}, unauthorized("the token belongs to another user")
+		}
+		return a.revalidate(ctx, info, snap, owner)
 	}
 
 	caller, isJobToken, err := a.byJob(ctx, snap, name, password)
@@ -183,6 +185,13 @@ func (a *authenticator) byRefreshToken(
 		return auth.Caller{}, errBadToken
 	}
 
+	return a.revalidate(ctx, info, snap, issuedTo)
+}
+
+// revalidate checks that the owner of a valid refresh token may still log in.
+func (a *authenticator) revalidate(
+	ctx context.Context, info *request.Info, snap *Snapshot, issuedTo auth.Caller,
+) (auth.Caller, error) {
 	caller, err := a.logins.Revalidate(ctx, snap.Permissions, issuedTo, info.Address)
 	if errors.Is(err, auth.ErrWrongLogin) {
 		return auth.Caller{}, errBadToken
