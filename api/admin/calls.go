@@ -17,15 +17,20 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/images/propose"
+	"pier/internal/jsonlimit"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/redact"
 	"pier/internal/units"
 )
 
 // maxRequest is the usual limit for a request body, in bytes. The settings of an identity provider or a trust rule can
 // take up to half of that.
 const maxRequest = 512 << 10
+
+// maxDecoded is how much memory the lists and maps of a decoded request may take, in bytes.
+const maxDecoded = 4 << 20
 
 // maxTarget is the maximum size of a change's description in the audit log, in bytes. It leaves space for the other
 // fields of an entry, which is limited to 64 KiB.
@@ -55,7 +60,7 @@ func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) 
 
 		response, err := receive(a, r, s, call, handle, required.Repo)
 		if err != nil {
-			return a.access.Challenge(r, err, required)
+			return a.access.Challenge(r, withoutSecrets(err), required)
 		}
 		return request.WriteJSON(w, response)
 	}
@@ -104,7 +109,7 @@ func receive[In, Out any](
 		return zero, err
 	}
 
-	// The slot comes first, because decoding can take ten times the request's size in memory.
+	// The slot comes first, because decoding can take several times maxDecoded in memory.
 	slot, err := a.takeSlot(r.Context(), s, call.Right)
 	if err != nil {
 		return zero, err
@@ -174,7 +179,7 @@ func needsSlot(right client.Right) bool {
 // setAuditTarget records the description of a change for the audit log. If the description is too long, setAuditTarget
 // records its beginning with an ellipsis, and returns an error, so that the caller can reject the change.
 func setAuditTarget(s *httpguard.Session, target string) error {
-	target = apierr.Printable(target)
+	target = apierr.Printable(redact.Secrets(target))
 	s.Request.Object.Target = target
 
 	if len(target) > maxTarget {
@@ -187,7 +192,7 @@ func setAuditTarget(s *httpguard.Session, target string) error {
 
 // CallFromPage makes an admin call on behalf of a visitor of the web UI. The call is authorized and audited as if it
 // had arrived through the API. CallFromPage returns httpguard.ErrLogin if the visitor must log in. Errors from the
-// call itself are returned unchanged.
+// call itself are returned as they are, unless they quote a secret.
 //
 // A call that creates a credential must also pass httpguard.Session.Reauthenticate, with the form's "current" field.
 func CallFromPage[In, Out any](
@@ -234,7 +239,26 @@ func CallFromPage[In, Out any](
 
 	i := slices.IndexFunc(a.routes, func(route route) bool { return !route.peer && route.path == call.Path })
 	handle := a.routes[i].handle.(handler[In, Out])
-	return perform(r.Context(), a, s, call, handle, in)
+
+	response, err := perform(r.Context(), a, s, call, handle, in)
+	return response, withoutSecrets(err)
+}
+
+// withoutSecrets returns err, unless it quotes a secret that the caller has put in the wrong place. It then returns an
+// error with the same status that doesn't.
+func withoutSecrets(err error) error {
+	if err == nil || redact.Secrets(err.Error()) == err.Error() {
+		return err
+	}
+
+	response := *apierr.From(err)
+	response.Message = redact.Secrets(response.Message)
+
+	blamed := model.InputOf(err)
+	if blamed.Input == "" {
+		return &response
+	}
+	return model.Blamef(blamed.Input, &response, "%s", redact.Secrets(cmp.Or(blamed.Problem, blamed.Error())))
 }
 
 // createsCredential reports whether a request creates, extends or reassigns a way to log in that can outlive a browser
@@ -352,8 +376,13 @@ func readRequest(r *http.Request, limit int64) ([]byte, error) {
 	return body, nil
 }
 
-// decode unmarshals a JSON request into in. Malformed JSON and unknown fields cause an error with status 400.
+// decode unmarshals a JSON request into in. Malformed JSON and unknown fields cause an error with status 400, and
+// too many elements one with status 413.
 func decode(data []byte, in any) error {
+	if err := jsonlimit.Check(data, in, maxDecoded); err != nil {
+		return apierr.New(413, apierr.Unsupported, "%v; send less at a time", err)
+	}
+
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(in); err != nil {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -183,8 +184,29 @@ func (l *Log) Describe(info *request.Info, method string, status int) client.Aud
 	if line.Principal == "" {
 		line.Claimed = info.Claimed
 	}
+	if status >= http.StatusBadRequest {
+		line.Target = withoutValues(line.Target)
+	}
 
 	return line
+}
+
+// settingName matches the beginning of a setting in a target such as "docker.io user=acme limit=1GiB".
+var settingName = regexp.MustCompile(`(^| )([a-z][a-z_-]*)=`)
+
+// withoutValues reduces the settings in the target of a refused request to their names. Nothing has validated their
+// values, which may be secrets that were put in the wrong place.
+func withoutValues(target string) string {
+	first := settingName.FindStringIndex(target)
+	if first == nil {
+		return target
+	}
+
+	words := strings.Fields(target[:first[0]])
+	for _, match := range settingName.FindAllStringSubmatch(target, -1) {
+		words = append(words, match[2])
+	}
+	return strings.Join(words, " ")
 }
 
 // allowRefusal reports whether the named caller's rate limit allows logging one more refusal. The limit keeps one

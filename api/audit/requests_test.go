@@ -255,7 +255,7 @@ func TestUnknownClientsCannotForgeAuditLines(t *testing.T) {
 			"alice PUT manifest  403", "alice PUT manifest  403", "alice PUT manifest  403", "alice PUT manifest  403",
 			"alice PUT manifest  403",
 			"root POST /api/v1/access/grant alice push b/** 200",
-			"root POST /api/v1/access/change alice password groups=x,y  disabled=false 400",
+			"root POST /api/v1/access/change alice password groups disabled 400",
 		}
 
 		apitest.Eventually(t, func() error {

@@ -14,6 +14,7 @@ import (
 	"pier/cmd/pier/cli"
 	"pier/internal/disk"
 	"pier/internal/limits"
+	"pier/internal/redact"
 )
 
 func main() {
@@ -72,7 +73,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return code
 	}
 
-	fmt.Fprintln(stderr, "pier:", disk.NameUser(err))
+	fmt.Fprintln(stderr, "pier:", redact.Secrets(disk.NameUser(err).Error()))
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusServiceUnavailable {
 		fmt.Fprintln(stderr, "run `pier doctor` to see what is wrong")
 	}

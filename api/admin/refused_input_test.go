@@ -1,0 +1,152 @@
+package admin_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"pier/api/apierr"
+	"pier/api/client"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/tier"
+)
+
+// schema is the part of an OpenAPI schema that says where a request has texts and lists.
+type schema struct {
+	Ref        string `json:"$ref"`
+	AllOf      []schema
+	Type       any
+	Items      *schema
+	Properties map[string]schema
+}
+
+type openAPI struct {
+	Paths map[string]struct {
+		Post struct {
+			RequestBody struct {
+				Content map[string]struct{ Schema schema }
+			}
+		}
+	}
+	Components struct{ Schemas map[string]schema }
+}
+
+func readOpenAPI(f *apitest.Fixture) (document openAPI) {
+	text, err := os.ReadFile("openapi.json")
+	f.Must(nil, err)
+	f.Must(nil, json.Unmarshal(text, &document))
+	return document
+}
+
+// bodies returns a request body for each string in a schema, in which only that string is set.
+func (d openAPI) bodies(s schema, value string) (bodies []any) {
+	switch {
+	case s.Ref != "":
+		return d.bodies(d.Components.Schemas[strings.TrimPrefix(s.Ref, "#/components/schemas/")], value)
+	case s.Type == "string":
+		return []any{value}
+	case s.Items != nil:
+		for _, item := range d.bodies(*s.Items, value) {
+			bodies = append(bodies, []any{item})
+		}
+	}
+
+	for _, part := range s.AllOf {
+		bodies = append(bodies, d.bodies(part, value)...)
+	}
+	for name, property := range s.Properties {
+		for _, field := range d.bodies(property, value) {
+			bodies = append(bodies, map[string]any{name: field})
+		}
+	}
+	return bodies
+}
+
+// An administrator puts a secret into each text field of each call.
+func TestNoResponseOrAuditLineRepeatsAMisplacedSecret(t *testing.T) {
+	const marker = "QQQQQQQQQQQQ"
+	secrets := []string{"AGE-SECRET-KEY-1" + strings.Repeat(marker, 5), "https://pier:" + marker + "@host.example"}
+
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		document := readOpenAPI(f)
+
+		refused := 0
+		for path, item := range document.Paths {
+			// These calls ignore their input, and would end the test's access.
+			if path == client.DisableAccess.Path || strings.HasPrefix(path, "/cluster/") {
+				continue
+			}
+
+			for _, secret := range tier.Pick(secrets[:1], secrets) {
+				for _, body := range document.bodies(item.Post.RequestBody.Content["application/json"].Schema, secret) {
+					time.Sleep(time.Second) // The audit log limits the rate of refusals.
+
+					got := f.Admin(path, body)
+					if got.StatusCode < 400 {
+						continue
+					}
+
+					refused++
+					if strings.Contains(strings.ToUpper(string(got.Content)), marker) {
+						t.Errorf("the refusal of %s with %v repeats the secret: %s", path, body, got.Content)
+					}
+				}
+			}
+		}
+
+		lines := f.Nodes[0].AuditLines()
+		if refused < 100 || len(lines) < 100 {
+			t.Fatalf("%d calls were refused and %d recorded, want at least 100 each", refused, len(lines))
+		}
+		for _, line := range lines {
+			if strings.Contains(strings.ToUpper(fmt.Sprint(line)), marker) {
+				t.Errorf("the audit log has a secret: %+v", line)
+			}
+		}
+	})
+}
+
+func TestRefusedCallIsRecordedWithoutItsValues(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+
+		// Nothing could tell that this is a password.
+		settings := &client.LDAP{URLs: []string{"ldaps://ldap.example"}, Base: "dc=example", BindDN: "correct horse"}
+		request := client.ProviderRequest{Provider: client.Provider{Name: "corp", LDAP: settings}}
+		f.Want(f.Admin(client.AddProvider.Path, request), 400, apierr.Invalid)
+
+		apitest.Eventually(t, func() error {
+			lines := f.Nodes[0].AuditLines()
+			if want := "corp ldap url bind-dn base"; len(lines) == 0 || lines[len(lines)-1].Target != want {
+				return fmt.Errorf("the audit log = %+v, want it to end with the target %q", lines, want)
+			}
+			return nil
+		})
+	})
+}
+
+func TestDenseRequestIsRefusedBeforeItIsDecoded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.User("root")
+
+		for path, body := range map[string]string{
+			"/policy/test":                 `{"pattern":"**","retention":[` + strings.Repeat("{},", 170_000) + `{}]}`,
+			"/in-use/test":                 `{"images":[` + strings.Repeat("0,", 1_000_000) + `0]}`,
+			"/access/robot/add":            `{"grants":[` + strings.Repeat("0,", 250_000) + `0]}`,
+			"/tags/restore?repository=app": `{"tags":[` + strings.Repeat("{},", 170_000) + `{}]}`,
+		} {
+			got := f.Want(f.Do("POST", client.Prefix+path, body, f.As("root")), 413, apierr.Unsupported)
+			if !strings.Contains(string(got.Content), "too many elements") {
+				t.Errorf("POST %s = %s, want a refusal for its many elements", path, got.Content)
+			}
+		}
+	})
+}
