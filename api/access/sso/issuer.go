@@ -54,7 +54,6 @@ type discoveryDocument struct {
 	UserInfo      string                    `json:"userinfo_endpoint"`
 	Keys          string                    `json:"jwks_uri"`
 	Algorithms    []jose.SignatureAlgorithm `json:"id_token_signing_alg_values_supported"`
-	AuthMethods   []string                  `json:"token_endpoint_auth_methods_supported"`
 }
 
 // issuerCache holds an issuer's discovery document and keys. It refreshes them on demand, at a limited rate.
@@ -66,6 +65,8 @@ type issuerCache struct {
 	// waiting counts the logins that are waiting for a refresh. The count is limited so that a slow issuer can't keep
 	// the node from serving other requests.
 	waiting atomic.Int64
+	// authStyles maps client IDs to the oauth2.AuthStyle that the token endpoint has last accepted.
+	authStyles sync.Map
 
 	mu   sync.Mutex
 	doc  discoveryDocument
@@ -85,6 +86,7 @@ func (i Issuer) client(dial DialFunc) *http.Client {
 	roots, _ := rootsOf(i.CA) // Validate has already checked the CA.
 	transport := &http.Transport{
 		Proxy:                  http.ProxyFromEnvironment,
+		OnProxyConnectResponse: egress.ExplainProxyRefusal,
 		ForceAttemptHTTP2:      true,
 		DisableKeepAlives:      true,
 		MaxResponseHeaderBytes: 64 << 10,
@@ -387,6 +389,8 @@ type Issuer struct {
 func (i Issuer) Validate() error {
 	var errs []error
 	switch {
+	case !isIssuerURL(i.URL) && strings.Contains(i.URL, "@"):
+		errs = append(errs, model.Blame("issuer", errCredentialsInURL))
 	case !isIssuerURL(i.URL):
 		errs = append(errs,
 			model.Blamef("issuer",

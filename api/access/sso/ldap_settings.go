@@ -19,7 +19,10 @@ func checkLDAP(cfg client.LDAP) []error {
 		errs = append(errs, fmt.Errorf("1 to %d URLs are needed, such as ldaps://ldap.example.org", maxURLs))
 	}
 	for _, address := range cfg.URLs {
-		if !isLDAPURL(address) {
+		switch {
+		case strings.Contains(address, "@"):
+			errs = append(errs, errCredentialsInURL)
+		case !isLDAPURL(address):
 			errs = append(errs,
 				fmt.Errorf("URL %.200q: want ldaps://HOST, ldaps://HOST:PORT, or ldap:// for StartTLS", address))
 		}

@@ -40,7 +40,7 @@ func TestInvalidProviderSettingsAreRejected(t *testing.T) {
 		}, "URLs"},
 		"another scheme":    {func(l *client.LDAP) { l.URLs = []string{"https://x"} }, "ldaps://HOST"},
 		"a socket":          {func(l *client.LDAP) { l.URLs = []string{"ldapi:///"} }, "ldaps://HOST"},
-		"a password in it":  {func(l *client.LDAP) { l.URLs = []string{"ldaps://u:p@x"} }, "ldaps://HOST"},
+		"a password in it":  {func(l *client.LDAP) { l.URLs = []string{"ldaps://u:p@x"} }, "credentials"},
 		"a base in it":      {func(l *client.LDAP) { l.URLs = []string{"ldaps://x/dc=example"} }, "ldaps://HOST"},
 		"no base":           {func(l *client.LDAP) { l.Base = "" }, "the user base DN"},
 		"a base that isn't": {func(l *client.LDAP) { l.Base = "people" }, "the user base DN"},
@@ -304,26 +304,8 @@ func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 // map gives the result code of a search for each base DN.
 func (n network) startLDAPServer(code map[string]int64) (url string, binds *atomic.Int64) {
 	binds = &atomic.Int64{}
-	str := func(s string) *ber.Packet {
-		return ber.NewString(ber.ClassUniversal, ber.TypePrimitive, ber.TagOctetString, s, "")
-	}
 
 	return n.server(func(conn net.Conn) {
-		answer := func(id any, tag ber.Tag, parts ...*ber.Packet) {
-			out := ber.NewSequence("")
-			out.AppendChild(ber.NewInteger(ber.ClassUniversal, ber.TypePrimitive, ber.TagInteger, id, ""))
-			op := ber.Encode(ber.ClassApplication, ber.TypeConstructed, tag, nil, "")
-			for _, p := range parts {
-				op.AppendChild(p)
-			}
-			out.AppendChild(op)
-			_, _ = conn.Write(out.Bytes())
-		}
-
-		result := func(id any, tag ber.Tag, code int64) {
-			answer(id, tag, ber.NewInteger(ber.ClassUniversal, ber.TypePrimitive, ber.TagEnumerated, code, ""), str(""), str(""))
-		}
-
 		for {
 			p, err := ber.ReadPacket(conn)
 			if err != nil {
@@ -333,22 +315,43 @@ func (n network) startLDAPServer(code map[string]int64) (url string, binds *atom
 			switch id, op := p.Children[0].Value, p.Children[1]; op.Tag {
 			case 0: // This is an LDAP bind request.
 				binds.Add(1)
-				result(id, 1, 0)
+				sendLDAPResult(conn, id, 1, 0)
 			case 3: // This is an LDAP search request.
 				base, _ := op.Children[0].Value.(string)
 				if code[base] == 0 {
 					values := ber.Encode(ber.ClassUniversal, ber.TypeConstructed, ber.TagSet, nil, "")
-					values.AppendChild(str("alice"))
+					values.AppendChild(ldapString("alice"))
 					attribute, attributes := ber.NewSequence(""), ber.NewSequence("")
-					attribute.AppendChild(str("uid"))
+					attribute.AppendChild(ldapString("uid"))
 					attribute.AppendChild(values)
 					attributes.AppendChild(attribute)
-					answer(id, 4, str("uid=alice,"+base), attributes)
+					sendLDAP(conn, id, 4, ldapString("uid=alice,"+base), attributes)
 				}
-				result(id, 5, code[base])
+				sendLDAPResult(conn, id, 5, code[base])
 			}
 		}
 	}), binds
+}
+
+func ldapString(s string) *ber.Packet {
+	return ber.NewString(ber.ClassUniversal, ber.TypePrimitive, ber.TagOctetString, s, "")
+}
+
+func sendLDAP(conn net.Conn, id any, tag ber.Tag, parts ...*ber.Packet) {
+	operation := ber.Encode(ber.ClassApplication, ber.TypeConstructed, tag, nil, "")
+	for _, part := range parts {
+		operation.AppendChild(part)
+	}
+
+	message := ber.NewSequence("")
+	message.AppendChild(ber.NewInteger(ber.ClassUniversal, ber.TypePrimitive, ber.TagInteger, id, ""))
+	message.AppendChild(operation)
+	_, _ = conn.Write(message.Bytes())
+}
+
+func sendLDAPResult(conn net.Conn, id any, tag ber.Tag, code int64) {
+	result := ber.NewInteger(ber.ClassUniversal, ber.TypePrimitive, ber.TagEnumerated, code, "")
+	sendLDAP(conn, id, tag, result, ldapString(""), ldapString(""))
 }
 
 // An LDAP server that fails to list one user's groups is still used for later logins. Logins back off only after every

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -31,18 +32,11 @@ func (s *Issuers) OAuth(ctx context.Context, p Provider) (*oauth2.Config, error)
 		return nil, issuer.unreachable(err)
 	}
 
-	style := oauth2.AuthStyleInHeader
-	if p.OIDC.ClientSecret == "" || slices.Contains(doc.AuthMethods, "client_secret_post") {
-		style = oauth2.AuthStyleInParams
-	}
-
 	return &oauth2.Config{
 		ClientID:     p.OIDC.ClientID,
 		ClientSecret: p.OIDC.ClientSecret,
 		Scopes:       p.scopes(doc.Scopes),
-		Endpoint: oauth2.Endpoint{
-			AuthURL: doc.Authorization, TokenURL: doc.Token, DeviceAuthURL: doc.Device, AuthStyle: style,
-		},
+		Endpoint:     oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token, DeviceAuthURL: doc.Device},
 	}, nil
 }
 
@@ -58,14 +52,20 @@ func (s *Issuers) StartDevice(ctx context.Context, p Provider) (*client.DeviceLo
 		return nil, &RefusedError{Provider: p.Name, Description: "the provider offers no device flow"}
 	}
 
-	// DeviceAuth sends no secret by itself. This puts it in the Authorization header. It must stay out of the form,
-	// because Dex 2.45.1 passes it on from there to the browser of whoever has started the login.
+	ctx = oidc.ClientContext(ctx, s.cacheFor(p.Issuer()).client)
+
+	// The secret may enter the form only if the issuer insists, because Dex 2.45.1 passes it on from there to the browser
+	// of whoever has started the login. DeviceAuth sends no secret by itself, so this URL puts it in the header.
+	withSecret := *cfg
 	if cfg.ClientSecret != "" {
 		endpoint.User = url.UserPassword(url.QueryEscape(cfg.ClientID), url.QueryEscape(cfg.ClientSecret))
-		cfg.Endpoint.DeviceAuthURL = endpoint.String()
+		withSecret.Endpoint.DeviceAuthURL = endpoint.String()
 	}
 
-	device, err := cfg.DeviceAuth(oidc.ClientContext(ctx, s.cacheFor(p.Issuer()).client))
+	device, err := withSecret.DeviceAuth(ctx)
+	if cfg.ClientSecret != "" && refusesClient(err) {
+		device, err = cfg.DeviceAuth(ctx, oauth2.SetAuthURLParam("client_secret", cfg.ClientSecret))
+	}
 	if err != nil {
 		return nil, p.classifyError(err)
 	}
@@ -102,7 +102,7 @@ func (s *Issuers) Redeem(ctx context.Context, p Provider, code Code) (Tokens, er
 		}
 	}
 
-	token, err := cfg.Exchange(oidc.ClientContext(ctx, s.cacheFor(p.Issuer()).client), code.Code, options...)
+	token, err := s.cacheFor(p.Issuer()).exchange(ctx, *cfg, code.Code, options)
 	if err != nil {
 		return Tokens{}, p.classifyError(err)
 	}
@@ -113,6 +113,57 @@ func (s *Issuers) Redeem(ctx context.Context, p Provider, code Code) (Tokens, er
 	}
 
 	return Tokens{ID: idToken, Access: token.AccessToken}, nil
+}
+
+// exchange requests tokens. Some issuers register each client for only one way of sending its secret, which discovery
+// doesn't tell, so exchange tries the other way if the client is refused. oauth2.AuthStyleAutoDetect would do that
+// after any error, and so repeat each pending device poll.
+func (c *issuerCache) exchange(
+	ctx context.Context, cfg oauth2.Config, code string, options []oauth2.AuthCodeOption,
+) (*oauth2.Token, error) {
+	styles := []oauth2.AuthStyle{oauth2.AuthStyleInHeader, oauth2.AuthStyleInParams}
+	if cfg.ClientSecret == "" {
+		styles = styles[1:]
+	} else if accepted, _ := c.authStyles.Load(cfg.ClientID); accepted == oauth2.AuthStyleInParams {
+		slices.Reverse(styles)
+	}
+
+	var refusal error
+	for _, style := range styles {
+		cfg.Endpoint.AuthStyle = style
+
+		token, err := cfg.Exchange(oidc.ClientContext(ctx, c.client), code, options...)
+		if !refusesClient(err) {
+			c.authStyles.Store(cfg.ClientID, style)
+			return token, err
+		}
+
+		// An issuer that calls the request invalid may not even have looked at the secret.
+		if refusal == nil || errorCodeOf(refusal) == "invalid_request" {
+			refusal = err
+		}
+	}
+	return nil, refusal
+}
+
+func errorCodeOf(err error) string {
+	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+		return refusal.ErrorCode
+	}
+	return ""
+}
+
+// refusesClient reports whether an issuer may have refused a request for the way in which it carried the client's secret.
+func refusesClient(err error) bool {
+	refusal, ok := errors.AsType[*oauth2.RetrieveError](err)
+	if !ok {
+		return false
+	}
+
+	if refusal.ErrorCode == "" {
+		return refusal.Response.StatusCode == http.StatusUnauthorized
+	}
+	return slices.Contains([]string{"invalid_client", "unauthorized_client", "invalid_request"}, refusal.ErrorCode)
 }
 
 // RefusedError is an OpenID provider's refusal of a login. Its text is safe to show to the user.

@@ -30,6 +30,9 @@ const (
 	maxMapped = 1000
 )
 
+// errCredentialsInURL deliberately doesn't quote the URL.
+var errCredentialsInURL = errors.New("the URL must not contain credentials")
+
 // Decode decodes a provider from its JSON document in the replicated state. It returns an error if the JSON is
 // malformed or the settings fail [Check]. Unknown fields are an error too, because a later version of Pier may use them
 // to restrict who can log in.
