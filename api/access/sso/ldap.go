@@ -18,6 +18,7 @@ import (
 
 	"pier/api/access/auth"
 	"pier/api/client"
+	"pier/internal/lockout"
 )
 
 const (
@@ -94,10 +95,16 @@ type ldapProvider struct {
 	groups groupMap
 	dial   DialFunc
 
+	refusals *lockout.Guard
+	// acceptedAt has the URL of each server that has accepted Pier's own password, and hasn't refused it since.
+	acceptedAt sync.Map
+
 	mu sync.Mutex
 	// first is the index in cfg.URLs of the server that the next login tries first.
-	first      int
-	backoffEnd time.Time
+	first int
+	// Until backoffEnd, logins fail at once with backoffCause.
+	backoffEnd   time.Time
+	backoffCause error
 }
 
 func newLDAPProvider(cfg client.LDAP, dial DialFunc) *ldapProvider {
@@ -108,7 +115,7 @@ func newLDAPProvider(cfg client.LDAP, dial DialFunc) *ldapProvider {
 	cfg.NameAttribute = cmp.Or(cfg.NameAttribute, defaultName)
 
 	roots, _ := rootsOf(cfg.CA) // Check has already validated the CA.
-	return &ldapProvider{cfg: cfg, roots: roots, groups: newGroupMap(cfg.Groups), dial: dial}
+	return &ldapProvider{cfg: cfg, roots: roots, groups: newGroupMap(cfg.Groups), dial: dial, refusals: &lockout.Guard{}}
 }
 
 // loginRequest asks a directory to authenticate a user, or just to look the user up.
@@ -130,7 +137,8 @@ func (d *ldapProvider) login(ctx context.Context, request loginRequest) (auth.Ca
 		return auth.Caller{}, &rejectedError{reason: reason}
 	}
 
-	loginCtx, cancel := context.WithTimeout(ctx, ldapLoginTimeout)
+	// The directory counts a wrong password even if the client hangs up, so Pier has to wait for the result.
+	loginCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ldapLoginTimeout)
 	defer cancel()
 
 	d.mu.Lock()
@@ -145,7 +153,7 @@ func (d *ldapProvider) login(ctx context.Context, request loginRequest) (auth.Ca
 
 		caller, err := d.loginAtServer(loginCtx, address, request)
 		if ctx.Err() != nil {
-			// The client has canceled the login, which says nothing about the health of the servers.
+			// The client has canceled the login, so there is no need to try another server.
 			return auth.Caller{}, ctx.Err()
 		}
 
@@ -167,11 +175,12 @@ func (d *ldapProvider) login(ctx context.Context, request loginRequest) (auth.Ca
 
 	// Back off only if no server responded. An error that affects a single user, such as having too many groups, must
 	// not lock out everyone else.
+	err := &unavailableError{errors.Join(errs...)}
 	if !anyResponded {
-		d.startBackoff(first)
+		d.startBackoff(first, err)
 	}
 
-	return auth.Caller{}, &unavailableError{errors.Join(errs...)}
+	return auth.Caller{}, err
 }
 
 // isSafeBindPassword reports whether a password may be sent to an LDAP server. A bind with an empty password succeeds
@@ -191,12 +200,13 @@ func (d *ldapProvider) markHealthy(server int) {
 
 // startBackoff suspends logins for ldapBackoff. The next login starts with the server after triedFirst, because servers
 // that hang may have used up the timeout before the remaining servers got their turn.
-func (d *ldapProvider) startBackoff(triedFirst int) {
+func (d *ldapProvider) startBackoff(triedFirst int, cause error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	d.first = (triedFirst + 1) % len(d.cfg.URLs)
 	d.backoffEnd = time.Now().Add(ldapBackoff)
+	d.backoffCause = cause
 }
 
 // checkBackoff returns an error during the backoff period, so that logins don't wait for servers that are down.
@@ -205,10 +215,19 @@ func (d *ldapProvider) checkBackoff() error {
 	defer d.mu.Unlock()
 
 	if time.Now().Before(d.backoffEnd) {
-		return &unavailableError{errors.New("no LDAP server responded to the previous login; try again soon")}
+		return d.backoffCause
 	}
 
 	return nil
+}
+
+// trySearch returns an error unless a server lets the service account search for users.
+func (d *ldapProvider) trySearch(ctx context.Context) error {
+	_, err := d.login(ctx, loginRequest{user: "pier-connection-test", lookupOnly: true, note: func(string, ...any) {}})
+	if errors.Is(err, auth.ErrWrongLogin) {
+		return nil
+	}
+	return err
 }
 
 // reach binds to all servers in parallel as the service account. The error lists the servers on which that failed.
@@ -241,7 +260,7 @@ func (d *ldapProvider) reachServer(ctx context.Context, address string) error {
 	}
 	defer func() { _ = conn.Close() }()
 
-	return d.bindService(conn)
+	return d.bindService(ctx, conn, address)
 }
 
 // loginAtServer finds the user's entry on one server, checks the password by binding as that entry, and reads the
@@ -256,7 +275,7 @@ func (d *ldapProvider) loginAtServer(ctx context.Context, address string, reques
 	}
 	defer func() { _ = conn.Close() }()
 
-	if err := d.bindService(conn); err != nil {
+	if err := d.bindService(ctx, conn, address); err != nil {
 		return auth.Caller{}, err
 	}
 
@@ -266,20 +285,25 @@ func (d *ldapProvider) loginAtServer(ctx context.Context, address string, reques
 	}
 	request.note("%s: found %s", address, entry.DN)
 
+	if end, hasExpired := expiryOf(entry); hasExpired {
+		reason := fmt.Sprintf("%s: the account expired at %s", entry.DN, end.UTC().Format(time.RFC3339))
+		return auth.Caller{}, &rejectedError{reason: reason}
+	}
+
 	name, err := d.nameOf(entry)
 	if err != nil {
 		return auth.Caller{}, err
 	}
 
 	if !request.lookupOnly {
-		if err := conn.Bind(entry.DN, request.password); err != nil {
-			return auth.Caller{}, asInconclusive(classifyBindError(entry.DN, err))
+		if err := d.bindUser(ctx, conn, entry.DN, request.password); err != nil {
+			return auth.Caller{}, asInconclusive(err)
 		}
 		request.note("the password is right")
 
 		// The connection is now bound as the user, who may not be allowed to search for groups.
 		if d.groups.needsSearch() {
-			if err := d.bindService(conn); err != nil {
+			if err := d.bindService(ctx, conn, address); err != nil {
 				return auth.Caller{}, err
 			}
 		}
@@ -391,21 +415,6 @@ func (c *boundedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// bindService binds as the service account that Pier uses for searches. A failure points to the provider's settings,
-// and says nothing about the credentials of the user who is logging in.
-func (d *ldapProvider) bindService(conn *ldap.Conn) error {
-	_, err := conn.SimpleBind(&ldap.SimpleBindRequest{
-		Username:           d.cfg.BindDN,
-		Password:           d.cfg.BindPassword,
-		AllowEmptyPassword: d.cfg.BindDN == "",
-	})
-	if err != nil {
-		return fmt.Errorf("bind as %q: %w", d.cfg.BindDN, err)
-	}
-
-	return nil
-}
-
 // findUser searches for a user's entry. It returns a *rejectedError unless exactly one entry matches.
 func (d *ldapProvider) findUser(conn *ldap.Conn, user string) (*ldap.Entry, error) {
 	filter := strings.ReplaceAll(d.cfg.Filter, "{user}", ldap.EscapeFilter(user))
@@ -416,7 +425,7 @@ func (d *ldapProvider) findUser(conn *ldap.Conn, user string) (*ldap.Entry, erro
 		SizeLimit:        2,
 		EnforceSizeLimit: true,
 		TimeLimit:        int(ldapServerTimeout / time.Second),
-		Attributes:       slices.Concat([]string{d.cfg.NameAttribute}, entryIDs, d.groups.attributes()),
+		Attributes:       slices.Concat([]string{d.cfg.NameAttribute}, entryIDs, expiryAttributes, d.groups.attributes()),
 	})
 	overLimit := ldap.IsErrorAnyOf(err, ldap.LDAPResultSizeLimitExceeded)
 	if err != nil && !overLimit {
@@ -450,22 +459,4 @@ func (d *ldapProvider) nameOf(entry *ldap.Entry) (string, error) {
 	}
 
 	return names[0], nil
-}
-
-// classifyBindError distinguishes rejected credentials from a server error. Several result codes count as a rejection,
-// because servers differ in how they report locked and disabled accounts.
-func classifyBindError(dn string, err error) error {
-	isRejection := ldap.IsErrorAnyOf(err,
-		ldap.LDAPResultInvalidCredentials,
-		ldap.LDAPResultInappropriateAuthentication,
-		ldap.LDAPResultUnwillingToPerform,
-		ldap.LDAPResultConstraintViolation,
-		ldap.LDAPResultInsufficientAccessRights,
-		ldap.LDAPResultNoSuchObject,
-	)
-	if isRejection {
-		return &rejectedError{reason: fmt.Sprintf("%s: the server refuses the password: %v", dn, err)}
-	}
-
-	return fmt.Errorf("bind as %s: %w", dn, err)
 }
