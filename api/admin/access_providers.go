@@ -18,6 +18,7 @@ func (p providers) routes() []route {
 		callRoute(client.ListProviders, listProviders),
 		callRoute(client.AddProvider, enforced(p.accessGuard, p.addProvider)),
 		callRoute(client.PlanProvider, p.planProvider),
+		callRoute(client.CheckProvider, p.checkProvider),
 		callRoute(client.RemoveProvider, p.removeProvider),
 		callRoute(client.TestProvider, do(p.access.TryLogin)),
 		callRoute(client.StartLogin, p.startLogin),
@@ -77,6 +78,16 @@ func (p providers) planProvider(
 	ctx context.Context, s *httpguard.Session, in client.Provider,
 ) (client.ProviderEffect, error) {
 	return p.accounts.PlanProvider(ctx, s, in)
+}
+
+func (p providers) checkProvider(
+	ctx context.Context, s *httpguard.Session, in client.ProviderRequest,
+) (client.ProviderCheck, error) {
+	settings, err := p.accounts.ProviderSettings(ctx, s, in)
+	if err != nil {
+		return client.ProviderCheck{}, err
+	}
+	return p.access.CheckProvider(ctx, settings)
 }
 
 // removeDocument returns a handler that deletes a named configuration record of the given kind, such as a provider,

@@ -35,6 +35,7 @@ func (us upstreams) routes() []route {
 		callRoute(client.SetUpstream, latest(us.put(false))),
 		callRoute(client.PlanUpstream, latest(do(us.plan))),
 		callRoute(client.CheckUpstreams, latest(do(us.checkSteps))),
+		callRoute(client.PreviewUpstreamReaders, us.previewReaders),
 		callRoute(client.TestUpstream, latest(do(us.test))),
 		callRoute(client.SyncUpstream, us.sync),
 		callRoute(client.AcceptMove, latest(us.accept)),

@@ -282,6 +282,37 @@ func (c *Client) EffectOf(ctx context.Context, provider Provider) (ProviderEffec
 	return ProviderEffect{Reason: "the node runs an older version", Everyone: true, RevokesTokens: true}, nil
 }
 
+// ProviderCheck says whether a directory works with settings that haven't been stored yet.
+type ProviderCheck struct {
+	// Failure says why no server lets Pier search for users. It is omitted if the settings work.
+	Failure string `json:"failure,omitempty"`
+	// StoredWork is true if the new settings fail, and would replace settings that work.
+	StoredWork bool `json:"stored_work,omitempty"`
+}
+
+// Describe states the failure in one sentence, if there is one.
+func (c ProviderCheck) Describe() string {
+	if c.StoredWork {
+		return "the stored settings work, but nobody can log in with the new ones: " + c.Failure
+	}
+	return "nobody can log in with these settings: " + c.Failure
+}
+
+// TrySettings calls CheckProvider if the provider is an LDAP directory. If the node is too old for that call, it warns
+// through warn, and returns no failure.
+func (c *Client) TrySettings(ctx context.Context, request ProviderRequest, warn func(string)) (ProviderCheck, error) {
+	if request.Provider.LDAP == nil {
+		return ProviderCheck{}, nil
+	}
+
+	check, err := CheckProvider.Do(ctx, c, request)
+	if statusOf(err) == http.StatusNotFound {
+		warn("this node is too old to try the settings first; use `pier access provider test` afterwards")
+		return ProviderCheck{}, nil
+	}
+	return check, err
+}
+
 // ProviderTest describes a test login through an identity provider.
 type ProviderTest struct {
 	// Name is the name of the provider.
@@ -318,6 +349,12 @@ var (
 	// PlanProvider reports whose logins would be revoked if a provider got these settings. It changes nothing.
 	PlanProvider = Call[Provider, ProviderEffect]{
 		Path: "/access/provider/plan", Target: func(p Provider) string { return p.Name }, Audit: AuditLocally,
+	}
+
+	// CheckProvider binds and searches with an LDAP provider's new settings, from the node that receives the call. It
+	// changes nothing. `/access/provider/add` doesn't try the settings, so make this call first.
+	CheckProvider = Call[ProviderRequest, ProviderCheck]{
+		Path: "/access/provider/check", Target: ProviderRequest.target, Audit: AuditLocally,
 	}
 
 	// RemoveProvider removes an identity provider, and revokes the sessions that it authenticated.

@@ -30,6 +30,12 @@ type UpstreamRequest struct {
 	Password string `json:"password,omitempty"`
 }
 
+// Preview returns the request as a step for PreviewUpstreamReaders, which needs no password.
+func (r UpstreamRequest) Preview() UpstreamStep {
+	r.Password = ""
+	return UpstreamStep{UpstreamRequest: r}
+}
+
 func (r UpstreamRequest) target() string {
 	words := []string{withoutCredentials(r.Name)}
 

@@ -111,8 +111,20 @@ func (p upstreamPages) save(
 		if err != nil {
 			return err
 		}
-		if len(blocks) > 0 {
-			return p.write(w, r, http.StatusOK, nil, html.UpstreamForm{Name: req.Name, Values: req.Settings, Blocks: blocks})
+
+		readers, err := p.newReaders(w, r, req)
+		if err != nil {
+			return err
+		}
+
+		if len(blocks) > 0 || readers.IsPublic() && !r.PostForm.Has("publish") {
+			return p.write(w, r, http.StatusOK, nil, html.UpstreamForm{
+				Name:      req.Name,
+				New:       call.Path == client.AddUpstream.Path,
+				Values:    req.Settings,
+				Blocks:    blocks,
+				Publishes: readers.IsPublic(),
+			})
 		}
 
 		saved, err := admin.CallFromPage(p.admin, request.Of(w), r, call, req)
@@ -123,7 +135,7 @@ func (p upstreamPages) save(
 		r.PostForm.Set("to", "/-/upstream?name="+url.QueryEscape(saved.Name))
 		collisions := listNotice(html.NotCopied, saved.Collisions)
 		excluded := listNotice(html.NotAllowed, saved.Excluded)
-		notice := slices.Concat(html.Say(html.SavedUpstream, saved.Name), collisions, excluded)
+		notice := slices.Concat(html.Say(html.SavedUpstream, saved.Name), html.ReadersNotice(readers), collisions, excluded)
 		if saved.RequiresSignatures {
 			notice = append(notice, fallbackNotice(saved.Name)...)
 		}
@@ -131,6 +143,19 @@ func (p upstreamPages) save(
 		html.SetNotice(w, notice)
 		return nil
 	}
+}
+
+// newReaders says who gains access to the images that an upstream's credentials can read.
+func (p upstreamPages) newReaders(
+	w http.ResponseWriter, r *http.Request, req client.UpstreamRequest,
+) (client.NewReaders, error) {
+	preview := client.UpstreamReadersRequest{Steps: []client.UpstreamStep{req.Preview()}}
+
+	gains, err := admin.CallFromPage(p.admin, request.Of(w), r, client.PreviewUpstreamReaders, preview)
+	if err != nil || len(gains) == 0 {
+		return client.NewReaders{}, err
+	}
+	return gains[0].Readers(), nil
 }
 
 // unconfirmedBlocks returns the mirrored repositories that a change would block, unless the visitor has confirmed

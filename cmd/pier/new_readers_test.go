@@ -109,7 +109,20 @@ func TestPreviewsFindIndirectGainsOfAccess(t *testing.T) {
 	wantOutput(s.apply("%s", upstream), "would make existing images public")
 
 	s.pier(s.apply("%s", upstream) + " --yes")
-	wantOutput(s.apply("%s", strings.Replace(upstream, "user: me", "user: me, allow: app", 1)), "192.0.2.1 become PUBLIC")
+	s.pier(s.apply("%s", strings.Replace(upstream, "user: me", "user: me, allow: app", 1))) // Serving less needs no --yes.
+	wantOutput(s.apply("%s", upstream), "192.0.2.1 become PUBLIC")
+	wantOutput("upstream set 192.0.2.1 --allow app,other", "Make these images public? Add --yes")
+
+	add := "upstream add 192.0.2.2 --user me --password-file " + s.dir + "/password --timeout 100ms --as "
+	wantOutput(add+"public/other", "192.0.2.2 become PUBLIC")
+	if listed := s.pier("upstream ls"); strings.Contains(listed, "192.0.2.2") {
+		t.Errorf("after an unconfirmed addition, the upstreams are %q, want no 192.0.2.2", listed)
+	}
+
+	// The grant and the upstream are each harmless without the other.
+	both := "grants: [{subject: anonymous, right: pull, pattern: later/**}]\n" +
+		"upstreams: [{name: 192.0.2.3, settings: {as: later, user: me}, password_file: password}]"
+	wantOutput(s.apply("%s", both), "192.0.2.3 become PUBLIC")
 	wantOutput(s.apply("grants: [{subject: r3, right: pull, pattern: public/**}]"), "192.0.2.1 become readable for r3")
 
 	s.pier("repo rm --yes first/app")

@@ -20,14 +20,14 @@ func (all Upstreams) mirrors(repo fsm.RepoInfo) bool {
 	return ok && !u.Offline && u.Name == repo.Upstream
 }
 
-// without returns the upstreams except for the one with the given name.
-func (all Upstreams) without(name string) Upstreams {
+// Without returns the upstreams except for the one with the given name.
+func (all Upstreams) Without(name string) Upstreams {
 	return slices.DeleteFunc(slices.Clone(all), func(u Upstream) bool { return u.Name == name })
 }
 
 // With returns a copy of the list that contains u, in place of any upstream with the same name.
 func (all Upstreams) With(u Upstream) Upstreams {
-	next := append(all.without(u.Name), u)
+	next := append(all.Without(u.Name), u)
 	slices.SortFunc(next, func(a, b Upstream) int { return strings.Compare(a.Name, b.Name) })
 	return next
 }

@@ -56,6 +56,6 @@ func (d *DryRun) Remove(name string) error {
 		return err
 	}
 
-	d.all = d.all.without(name)
+	d.all = d.all.Without(name)
 	return nil
 }

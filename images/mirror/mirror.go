@@ -110,6 +110,12 @@ func (m *Mirror) Upstreams() Upstreams { return m.settings().upstreams }
 // CredentialHelper returns this node's credential helper for the host in an upstream's URL, or nil if there is none.
 func (m *Mirror) CredentialHelper(u Upstream) *remote.Helper { return m.cfg.Helpers.For(u.URL) }
 
+// HasCredentials reports whether this node logs in at an upstream. The upstream's URL may still lack its scheme.
+func (m *Mirror) HasCredentials(u Upstream) bool {
+	hasHelper := m.cfg.Helpers.For("https://"+withoutScheme(u.URL)) != nil
+	return !u.Offline && (u.User != "" || hasHelper)
+}
+
 // settings returns the current upstreams, and reloads them first if the state has changed.
 func (m *Mirror) settings() *settings {
 	version := m.cfg.State.AccessVersion()

@@ -286,6 +286,6 @@ func (m *Mirror) checkRemoval(all Upstreams, u Upstream, pendingUpdates int) err
 			"%s, could then be pulled again; delete them first, or run `pier upstream rm --force`", u.Name, excluded[0])
 	}
 
-	return m.checkTransition(u, all.without(u.Name),
+	return m.checkTransition(u, all.Without(u.Name),
 		"pull or delete these tags first, or remove the upstream anyway with `pier upstream rm --force`")
 }

@@ -83,6 +83,19 @@ func (u Upstream) Host() string {
 	return remote.Name(u.Name).Host()
 }
 
+// ServesMoreThan reports whether u may serve images that it couldn't serve with the settings of old.
+func (u Upstream) ServesMoreThan(old Upstream) bool {
+	isNew := func(allowed string) bool { return !slices.Contains(old.Allow, allowed) }
+	allowsMore := len(old.Allow) > 0 && (len(u.Allow) == 0 || slices.ContainsFunc(u.Allow, isNew))
+
+	hasSameSource := u.User == old.User && withoutScheme(u.URL) == withoutScheme(old.URL)
+	return allowsMore || !hasSameSource || u.As != old.As || old.Offline
+}
+
+func withoutScheme(address string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(address, "http://"), "https://")
+}
+
 // Check returns a *model.SettingError if a setting is invalid or contradicts another one. The URL may still lack the
 // scheme that Mirror.Complete adds.
 func (u Upstream) Check() error {

@@ -17,17 +17,11 @@ import (
 
 // AddProvider adds or replaces an identity provider, and warns if that revokes the logins of its users.
 func (a *Accounts) AddProvider(ctx context.Context, s Session, in client.ProviderRequest) error {
-	if in.KeepSecret {
-		kept, err := a.withStoredSecret(ctx, s, in)
-		if err != nil {
-			return err
-		}
-		in.Provider = kept
+	settings, err := a.ProviderSettings(ctx, s, in)
+	if err != nil {
+		return err
 	}
-
-	if err := sso.Check(in.Provider); err != nil {
-		return invalid(err)
-	}
+	in.Provider = settings
 
 	effect, edit, err := a.planEdit(ctx, s, in.Provider)
 	if err != nil {
@@ -48,6 +42,22 @@ func (a *Accounts) AddProvider(ctx context.Context, s Session, in client.Provide
 			len(effect.Users), in.Provider.Name, effect.Reason))
 	}
 	return nil
+}
+
+// ProviderSettings validates a request, and returns the settings that AddProvider would store, including the secret.
+func (a *Accounts) ProviderSettings(ctx context.Context, s Session, in client.ProviderRequest) (client.Provider, error) {
+	if in.KeepSecret {
+		kept, err := a.withStoredSecret(ctx, s, in)
+		if err != nil {
+			return client.Provider{}, err
+		}
+		in.Provider = kept
+	}
+
+	if err := sso.Check(in.Provider); err != nil {
+		return client.Provider{}, invalid(err)
+	}
+	return in.Provider, nil
 }
 
 // withStoredSecret returns the provider in a request, with the secret of the provider that it replaces.

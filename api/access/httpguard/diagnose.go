@@ -64,6 +64,17 @@ func (c *Control) TryLogin(ctx context.Context, test client.ProviderTest) (clien
 	return report, nil
 }
 
+// CheckProvider tries a provider's new settings, as sso.Providers.CheckSettings does. It fails only if the state can't
+// be read.
+func (c *Control) CheckProvider(ctx context.Context, settings client.Provider) (client.ProviderCheck, error) {
+	// Taking a snapshot brings c.providers up to date.
+	if _, err := c.Snapshot(); err != nil {
+		return client.ProviderCheck{}, err
+	}
+
+	return c.providers.CheckSettings(ctx, settings), nil
+}
+
 // Diagnose checks whether this node can reach the configured LDAP directories and ID token issuers. It returns one
 // finding for each, in no particular order.
 func (c *Control) Diagnose(ctx context.Context) []client.Finding {

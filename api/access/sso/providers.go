@@ -11,6 +11,7 @@ import (
 
 	"pier/api/access/auth"
 	"pier/api/client"
+	"pier/internal/lockout"
 	"pier/internal/outcome"
 )
 
@@ -20,6 +21,9 @@ type Providers struct {
 	Dial DialFunc
 	// Outcomes learns for each login whether the directory has answered. It may be nil.
 	Outcomes *outcome.Tracker
+
+	// trialRefusals remembers the passwords that CheckSettings has had refused.
+	trialRefusals lockout.Guard
 
 	mu   sync.Mutex
 	list []provider // sorted by name
@@ -134,6 +138,28 @@ func (p *Providers) Try(ctx context.Context, test client.ProviderTest) (client.P
 	}
 
 	return report, true
+}
+
+// CheckSettings tries valid settings for an LDAP provider that haven't been stored yet. If they fail, it also tries the
+// settings that they would replace. Other kinds of provider always pass.
+func (p *Providers) CheckSettings(ctx context.Context, settings client.Provider) client.ProviderCheck {
+	if settings.LDAP == nil {
+		return client.ProviderCheck{}
+	}
+
+	directory := newLDAPProvider(*settings.LDAP, p.Dial)
+	directory.refusals = &p.trialRefusals
+
+	err := directory.trySearch(ctx)
+	if err == nil {
+		return client.ProviderCheck{}
+	}
+
+	result := client.ProviderCheck{Failure: maskControlCharacters(strings.ReplaceAll(err.Error(), "\n", "; "))}
+	for _, stored := range p.selected(settings.Name) {
+		result.StoredWork = stored.ldap == nil || stored.ldap.trySearch(ctx) == nil
+	}
+	return result
 }
 
 // maskControlCharacters replaces control characters with question marks. Names from a directory could otherwise inject

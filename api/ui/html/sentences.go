@@ -95,6 +95,7 @@ var predicates = map[string]predicate{
 	"/webhook/resume": {"resume", "resumed", "the webhook `1`|a webhook"},
 	"/webhook/remove": {"remove", "removed", "the webhook `1`|a webhook"},
 
+	"/upstream/readers": {"preview", "previewed", "who can read through upstreams"},
 	"/upstream/test":    {"test", "tested", "the upstream `1`|an upstream"},
 	"/upstream/sync":    {"start", "started", "a sync from the upstream `1`|a sync from an upstream"},
 	"/upstream/unblock": {"unblock", "unblocked", "the purged image `1`|a purged image"},
@@ -123,6 +124,7 @@ var predicates = map[string]predicate{
 	"/access/change expires=":       {"change", "changed", "the lifetime of the robot `1`"},
 	"/access/remove":                {"remove", "removed", "the account `1`|an account"},
 	"/access/provider/add":          {"add", "added", "the provider `1`|a provider"},
+	"/access/provider/check":        {"try", "tried", "settings for the provider `1`|settings for a provider"},
 	"/access/provider/plan":         {"preview", "previewed", "settings for the provider `1`|settings for a provider"},
 	"/access/provider/remove":       {"remove", "removed", "the provider `1`|a provider"},
 	"/access/provider/test":         {"test", "tested", "the provider `1`|a provider"},

@@ -28,6 +28,8 @@ type UpstreamForm struct {
 	Values map[string]string
 	// Blocks lists mirrored repositories that the submitted allow list would block, which the visitor must confirm.
 	Blocks []string
+	// Publishes is set if the submitted settings would make private images public, which the visitor must confirm.
+	Publishes bool
 }
 
 // Origin describes where a mirrored repository comes from. Home is the repository's name at the upstream registry.

@@ -524,7 +524,7 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 		}
 
 		if canKeepSecret(*old, entry) && p.keepsSecret(c, entry.SecretFile) {
-			return p.replaceKeepingSecret(c, *old, entry, suspends)
+			return p.replaceKeepingSecret(ctx, c, *old, entry, suspends)
 		}
 	}
 
@@ -545,8 +545,28 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 		return err
 	}
 
-	queue(p, c, client.AddProvider, client.ProviderRequest{Provider: settings, Replace: old != nil})
-	return errors.Join(sso.Check(settings), checkStorable(c, settings))
+	if err := errors.Join(sso.Check(settings), checkStorable(c, settings)); err != nil {
+		return err
+	}
+	return p.tryAndQueue(ctx, c, client.ProviderRequest{Provider: settings, Replace: old != nil})
+}
+
+// tryAndQueue has the node try a provider's new settings, and adds the request to the change.
+func (p *planner) tryAndQueue(ctx context.Context, c *Change, request client.ProviderRequest) error {
+	check, err := p.client.TrySettings(ctx, request, p.Warn)
+	if err != nil {
+		return err
+	}
+
+	if check.StoredWork {
+		c.Details = append(c.Details, check.Describe())
+		c.revokesLogins = true
+	} else if check.Failure != "" {
+		p.Warn("provider " + request.Provider.Name + ": " + check.Describe())
+	}
+
+	queue(p, c, client.AddProvider, request)
+	return nil
 }
 
 // suspendProvider returns a request that replaces a provider with one that admits nobody. Removing the provider instead

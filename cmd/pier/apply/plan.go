@@ -67,7 +67,7 @@ type Change struct {
 	needsAccessControl bool
 	// affectsImages is set if the change deletes or blocks existing images.
 	affectsImages bool
-	// revokesLogins is set if the change revokes sessions and personal tokens.
+	// revokesLogins is set if the change revokes sessions and personal tokens, or stops logins that work now.
 	revokesLogins bool
 	// dropsKeys is set if the change takes keys away from a signer.
 	dropsKeys bool

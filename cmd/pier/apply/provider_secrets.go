@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"context"
 	"errors"
 
 	"pier/api/access/sso"
@@ -14,7 +15,7 @@ func canKeepSecret(old, entry provider) bool {
 }
 
 // replaceKeepingSecret plans the replacement of a provider whose secret stays in the cluster.
-func (p *planner) replaceKeepingSecret(c *Change, old, entry provider, suspends bool) error {
+func (p *planner) replaceKeepingSecret(ctx context.Context, c *Change, old, entry provider, suspends bool) error {
 	request := func(settings client.Provider) client.ProviderRequest {
 		return client.ProviderRequest{Provider: settings, Replace: true, KeepSecret: true}
 	}
@@ -22,14 +23,17 @@ func (p *planner) replaceKeepingSecret(c *Change, old, entry provider, suspends 
 	if suspends {
 		queue(p, c.addInterim(), client.AddProvider, request(admittingNobody(old.Provider)))
 	}
-	queue(p, c, client.AddProvider, request(entry.Shown()))
 
 	// A bind DN is valid only together with a password.
 	checked := entry.Shown()
 	if checked.LDAP != nil && checked.LDAP.BindDN != "" {
 		checked.LDAP.BindPassword = placeholder
 	}
-	return errors.Join(sso.Check(checked), checkStorable(c, checked))
+	if err := errors.Join(sso.Check(checked), checkStorable(c, checked)); err != nil {
+		return err
+	}
+
+	return p.tryAndQueue(ctx, c, request(entry.Shown()))
 }
 
 // admittingNobody returns a copy of a provider that finds no user's name. Unlike suspendProvider, it leaves the servers

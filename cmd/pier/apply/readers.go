@@ -3,21 +3,20 @@ package apply
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
 	"pier/api/access/auth"
 	"pier/api/client"
-	"pier/internal/pattern"
 )
 
 // accessEdit is the part of a change that decides who can read a repository. At most one of its fields is set.
 type accessEdit struct {
-	grant   *client.Grant // is added or removed
-	account *auth.Principal
-	limits  *client.OwnerLimits
-	// mirrored is the prefix under which an upstream begins to serve what its credentials can read.
-	mirrored *pattern.Namespace
+	grant    *client.Grant // is added or removed
+	account  *auth.Principal
+	limits   *client.OwnerLimits
+	upstream *client.UpstreamStep
 }
 
 // NoteNewReaders adds details to the changes that let more people read existing images. Call it once with the changes
@@ -39,6 +38,7 @@ func NoteNewReaders(ctx context.Context, c *client.Client, changes []Change) err
 	}
 
 	before := rules.permissions()
+	grantsBefore := rules.effectiveGrants()
 	for i := range changes {
 		rules.edit(&changes[i])
 	}
@@ -64,49 +64,86 @@ func NoteNewReaders(ctx context.Context, c *client.Client, changes []Change) err
 		}
 	}
 
-	return rules.noteUpstreamReaders(ctx, c, changes)
+	return rules.noteUpstreamReaders(ctx, c, changes, grantsBefore)
 }
 
-// noteUpstreamReaders does the work of NoteNewReaders for the upstreams that have credentials. Their private images can
-// be pulled although no repository has them yet.
-func (r *accessRules) noteUpstreamReaders(ctx context.Context, c *client.Client, changes []Change) error {
+// noteUpstreamReaders asks the node who gains access to the private images of upstreams, and notes them at the change
+// that admits them.
+func (r *accessRules) noteUpstreamReaders(
+	ctx context.Context, c *client.Client, changes []Change, grantsBefore map[client.Grant]bool,
+) error {
+	grants := r.effectiveGrants()
+	request := client.UpstreamReadersRequest{Grant: without(grants, grantsBefore), Revoke: without(grantsBefore, grants)}
+
+	upstreamChanges := make(map[string]*Change)
 	for i, change := range changes {
-		if prefix := change.access.mirrored; prefix != nil {
-			for _, subject := range r.readersWithin(*prefix) {
-				changes[i].noteReader(subject, []string{change.Name})
-			}
+		if step := change.access.upstream; step != nil {
+			request.Steps = append(request.Steps, *step)
+			upstreamChanges[change.Name] = &changes[i]
 		}
 	}
 
-	if r.isOwnersView {
-		return nil // Owners may not list the upstreams.
+	// Owners may not know the upstreams.
+	if r.isOwnersView || len(request.Steps)+len(request.Grant) == 0 {
+		return nil
 	}
 
-	upstreams, err := client.ListUpstreams.Do(ctx, c, client.None{})
+	gains, err := c.UpstreamReaders(ctx, request)
+	if errors.Is(err, client.ErrReadersUnknown) {
+		r.noteUnknownReaders(request.Grant, upstreamChanges)
+		return nil
+	}
 	if err != nil {
 		return err
 	}
 
-	for _, listed := range upstreams {
-		u, err := Upstream{Name: listed.Name, Settings: listed.Settings}.parse()
-		if err != nil {
-			return err
-		}
-
-		for _, grant := range r.effectiveGrants() {
-			change := r.additionOf(grant)
-			if change != nil && u.User != "" && readsWithin(grant, pattern.Namespace(u.As)) {
-				change.noteReader(grant.Subject, []string{u.Name})
+	for _, gain := range gains {
+		for _, grant := range gain.Grants {
+			// Another client may have changed the grants meanwhile.
+			if cause := cmp.Or(r.grantChanges[grant], upstreamChanges[gain.Name], r.limitsChange); cause != nil {
+				cause.noteReader(grant.Subject, []string{gain.Name})
 			}
 		}
 	}
 	return nil
 }
 
+// noteUnknownReaders makes the user confirm the changes that may make an upstream's private images public.
+func (r *accessRules) noteUnknownReaders(added []client.Grant, upstreamChanges map[string]*Change) {
+	suspects := slices.Collect(maps.Values(upstreamChanges))
+	for _, grant := range added {
+		if change := r.grantChanges[grant]; change != nil {
+			suspects = append(suspects, change)
+		}
+	}
+
+	for _, change := range suspects {
+		if change.Action != actionRemove {
+			change.Details = append(change.Details, client.ErrReadersUnknown.Error())
+			change.Publishes = true
+		}
+	}
+}
+
+// without returns the grants in a that aren't in b, in a stable order.
+func without(a, b map[client.Grant]bool) []client.Grant {
+	var rest []client.Grant
+	for grant := range a {
+		if !b[grant] {
+			rest = append(rest, grant)
+		}
+	}
+
+	slices.SortFunc(rest, func(x, y client.Grant) int { return cmp.Compare(x.Subject, y.Subject) })
+	return rest
+}
+
 // noteReader adds a detail that says to which existing repositories the change admits a subject.
 func (c *Change) noteReader(subject string, repos []string) {
 	readers := client.NewReaders{Subjects: []string{subject}}
-	c.Details = append(c.Details, readers.Describe(repos...))
+	if detail := readers.Describe(repos...); !slices.Contains(c.Details, detail) {
+		c.Details = append(c.Details, detail)
+	}
 	c.Publishes = c.Publishes || readers.IsPublic()
 }
 
@@ -191,39 +228,25 @@ func (r *accessRules) additionOf(grant auth.Grant) *Change {
 	return r.grantChanges[client.Grant{Subject: grant.Subject, Right: grant.Right.String(), Pattern: grant.Pattern}]
 }
 
-// readsWithin reports whether a grant, other than an administrator's, lets its subject read any name below a prefix.
-func readsWithin(grant auth.Grant, prefix pattern.Namespace) bool {
-	isAdmin := grant.Right == auth.Admin && grant.Pattern == pattern.All
-	overlaps := prefix == "" || len(prefix.Narrow(pattern.Pattern(grant.Pattern))) > 0
-	return overlaps && grant.Right.Includes(auth.Pull) && !isAdmin
-}
-
-// readersWithin returns the subjects, apart from administrators, that can read any name below a prefix.
-func (r *accessRules) readersWithin(prefix pattern.Namespace) []string {
-	var subjects []string
-	for _, grant := range r.effectiveGrants() {
-		if readsWithin(grant, prefix) {
-			subjects = append(subjects, grant.Subject)
-		}
-	}
-
-	slices.Sort(subjects)
-	return slices.Compact(subjects)
-}
-
 func (r *accessRules) permissions() *auth.Permissions {
-	return auth.NewPermissions(r.isOn, slices.Collect(maps.Values(r.accounts)), r.effectiveGrants())
-}
-
-func (r *accessRules) effectiveGrants() []auth.Grant {
 	var grants []auth.Grant
-	for grant, isDelegated := range r.grants {
-		right, err := auth.ParseRight(grant.Right)
-		isSuspended := isDelegated && auth.CheckOwnersGrant(grant.Subject, grant.Right, r.limits.Public) != nil
-		if err == nil && !isSuspended {
+	for grant := range r.effectiveGrants() {
+		if right, err := auth.ParseRight(grant.Right); err == nil {
 			grants = append(grants, auth.Grant{Subject: grant.Subject, Right: right, Pattern: grant.Pattern})
 		}
 	}
 
-	return grants
+	return auth.NewPermissions(r.isOn, slices.Collect(maps.Values(r.accounts)), grants)
+}
+
+// effectiveGrants returns the set of grants that the limits don't suspend.
+func (r *accessRules) effectiveGrants() map[client.Grant]bool {
+	effective := make(map[client.Grant]bool)
+	for grant, isDelegated := range r.grants {
+		if !isDelegated || auth.CheckOwnersGrant(grant.Subject, grant.Right, r.limits.Public) == nil {
+			effective[grant] = true
+		}
+	}
+
+	return effective
 }

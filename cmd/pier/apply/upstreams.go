@@ -9,7 +9,6 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
-	"pier/internal/pattern"
 )
 
 // Upstream is an entry in the upstreams section of a file.
@@ -136,6 +135,7 @@ func (p upstreamPlanner) remove(c *Change, entry Upstream) error {
 	c.stage = stageSwitch
 	p.settings[c.Name], _ = p.stored.Named(c.Name)
 	p.steps[c.Name] = client.UpstreamStep{UpstreamRequest: client.UpstreamRequest{Name: entry.Name}, Remove: true}
+	c.access.upstream = new(p.steps[c.Name])
 
 	queue(p.planner, c, client.RemoveUpstream, client.UpstreamName{Name: entry.Name})
 	return nil
@@ -149,11 +149,6 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 
 	call := client.AddUpstream
 	old, exists := p.stored.Named(u.Name)
-	servesTheSame := u.User == old.User && u.As == old.As && slices.Equal(u.Allow, old.Allow) &&
-		cmp.Or(u.URL, old.URL) == old.URL && u.Offline == old.Offline
-	if u.User != "" && !u.Offline && !servesTheSame {
-		c.access.mirrored = new(pattern.Namespace(u.As))
-	}
 
 	if exists {
 		// If the file gives no scheme, keep the scheme that the cluster has detected.
@@ -193,6 +188,7 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 	c.stage = stageSwitch
 	p.settings[c.Name] = u
 	p.steps[c.Name] = client.UpstreamStep{UpstreamRequest: request}
+	c.access.upstream = new(request.Preview())
 
 	c.calls = append(c.calls, func(ctx context.Context) error {
 		result, err := call.Do(ctx, p.client, request)

@@ -96,7 +96,7 @@ var changingCalls = []string{
 // audit records therefore aren't tested here.
 var callsWithoutRow = []string{
 	// These change nothing in the cluster.
-	"/access/provider/plan",
+	"/access/provider/check", "/access/provider/plan", "/upstream/readers",
 	"/access/provider/test", "/access/trust/test", "/cluster/join", "/in-use/test", "/policy/test",
 	"/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
 	// These succeed only with a working upstream or certificate authority.

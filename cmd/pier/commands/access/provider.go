@@ -92,24 +92,42 @@ func addsProvider(s *cli.Session, cmd *cobra.Command, kind client.Provider, hint
 	return s.AsksFirst(cmd)
 }
 
-// confirmProvider asks before a provider's new settings revoke logins. A script needs --yes only to revoke personal
-// tokens, because a new login doesn't bring those back.
+// confirmProvider asks before a provider's new settings shut out its users or revoke their logins. A script needs no
+// --yes to end sessions, because a new login brings those back.
 func confirmProvider(s *cli.Session, request client.ProviderRequest) (proceed bool, err error) {
-	effect, err := s.Client().EffectOf(s.Context(), request.Provider)
+	revoked, err := s.Client().EffectOf(s.Context(), request.Provider)
 	if err != nil {
 		return false, err
 	}
 
-	if !request.Replace || !effect.AffectsUsers() {
-		return s.Confirm(cli.Effect{Summary: "no user would lose a session or a personal token"})
+	check, err := s.Client().TrySettings(s.Context(), request, s.Warn)
+	if err != nil {
+		return false, err
 	}
 
-	return s.Confirm(cli.Effect{
-		Details:        effect.Users,
-		Summary:        effect.Describe(),
-		Question:       cli.AskToContinue,
-		OnlyAtTerminal: !effect.RevokesTokens,
-	})
+	effect := cli.Effect{Summary: "no user would lose a session or a personal token"}
+	if request.Replace && revoked.AffectsUsers() {
+		effect = cli.Effect{
+			Details:        revoked.Users,
+			Summary:        revoked.Describe(),
+			Question:       cli.AskToContinue,
+			OnlyAtTerminal: !revoked.RevokesTokens,
+		}
+	}
+
+	switch {
+	case check.StoredWork && request.Replace && !s.Confirmed():
+		if effect.Question != "" {
+			effect.Details = append(effect.Details, effect.Summary)
+		}
+		effect.Summary = check.Describe()
+		effect.Question = "Save them anyway?"
+		effect.OnlyAtTerminal = false
+	case check.Failure != "":
+		s.Warn(check.Describe())
+	}
+
+	return s.Confirm(effect)
 }
 
 const ldapHelp = "The directory authenticates everyone who is not a local user. Pier binds as --bind-dn\n" +

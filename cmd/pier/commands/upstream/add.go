@@ -41,8 +41,9 @@ func newAdd(s *cli.Session) *cobra.Command {
 		},
 	}
 	flags.add(cmd)
-	cmd.Flags().BoolVar(&s.DryRun, "dry-run", false,
-		"test the settings and show how much --ahead would sync, without changing anything")
+	s.AsksFirst(cmd)
+	cmd.Flags().Lookup("dry-run").Usage =
+		"test the settings and show how much --ahead would sync, without changing anything"
 
 	return cmd
 }
@@ -50,6 +51,10 @@ func newAdd(s *cli.Session) *cobra.Command {
 func addUpstream(s *cli.Session, name string, flags *upstreamFlags) error {
 	request, err := flags.request(s.Cmd, name)
 	if err != nil {
+		return err
+	}
+
+	if proceed, err := confirmReaders(s, request); !proceed {
 		return err
 	}
 

@@ -40,6 +40,10 @@ func setUpstream(s *cli.Session, name string, flags *upstreamFlags) error {
 		return cli.UsageError("name a setting to change%s", cli.SeeHelp)
 	}
 
+	if proceed, err := confirmReaders(s, request); !proceed {
+		return err
+	}
+
 	if s.DryRun {
 		return planUpstream(s, client.PlanRequest{UpstreamRequest: request})
 	}

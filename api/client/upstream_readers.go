@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+)
+
+// UpstreamReadersRequest describes changes that may let more people read the private images of upstreams.
+type UpstreamReadersRequest struct {
+	// Steps lists the changes to upstreams. Their passwords aren't needed.
+	Steps []UpstreamStep `json:"steps,omitempty"`
+	// Grant lists grants that would be added along with those changes.
+	Grant []Grant `json:"grant,omitempty"`
+	// Revoke lists grants that would be removed along with those changes.
+	Revoke []Grant `json:"revoke,omitempty"`
+}
+
+// UpstreamReaders says who gains access to the images that an upstream's credentials can read.
+type UpstreamReaders struct {
+	// Name is the upstream's name in normalized form.
+	Name string `json:"name"`
+	// Grants lists the grants that give the access. Those of administrators are omitted.
+	Grants []Grant `json:"grants"`
+}
+
+// Readers returns the subjects of the grants.
+func (r UpstreamReaders) Readers() NewReaders {
+	var subjects []string
+	for _, grant := range r.Grants {
+		subjects = append(subjects, grant.Subject)
+	}
+
+	slices.Sort(subjects)
+	return NewReaders{Subjects: slices.Compact(subjects)}
+}
+
+// PreviewUpstreamReaders says who would gain access to private images through upstreams that have a user or a
+// credential helper. It changes nothing.
+var PreviewUpstreamReaders = Call[UpstreamReadersRequest, []UpstreamReaders]{
+	Path: "/upstream/readers", Audit: AuditLocally,
+}
+
+// ErrReadersUnknown means that a change concerns an upstream with credentials, and that the node can't preview it.
+var ErrReadersUnknown = errors.New("this node is too old to say who could read the private images of an upstream; " +
+	"check that with `pier access ls`")
+
+// UpstreamReaders calls PreviewUpstreamReaders. If the node is too old for that call, it returns ErrReadersUnknown
+// unless none of the affected upstreams has a user.
+func (c *Client) UpstreamReaders(ctx context.Context, request UpstreamReadersRequest) ([]UpstreamReaders, error) {
+	readers, err := PreviewUpstreamReaders.Do(ctx, c, request)
+	if statusOf(err) != http.StatusNotFound {
+		return readers, err
+	}
+
+	stored, err := ListUpstreams.Do(ctx, c, None{})
+	if err != nil {
+		return nil, err
+	}
+
+	// Only the node knows which stored upstream a name refers to.
+	hasUser := slices.ContainsFunc(stored, func(u Upstream) bool { return u.Settings["user"] != "" })
+	getsUser := slices.ContainsFunc(request.Steps, func(s UpstreamStep) bool { return s.Settings["user"] != "" })
+	if getsUser || hasUser && request.mayWidenStored() {
+		return nil, ErrReadersUnknown
+	}
+	return nil, nil
+}
+
+// mayWidenStored reports whether the changes can expose more of an upstream that already has credentials.
+func (r UpstreamReadersRequest) mayWidenStored() bool {
+	widens := func(step UpstreamStep) bool {
+		_, setsAllow := step.Settings["allow"]
+		_, setsOffline := step.Settings["offline"]
+		return setsAllow || setsOffline || step.Settings["url"] != ""
+	}
+	return len(r.Grant) > 0 || slices.ContainsFunc(r.Steps, widens)
+}
