@@ -196,7 +196,7 @@ test-day: ## check that a day of elections, restarts and careless clients raises
 	$(E2E_TEST) -timeout 40m -run OrdinaryDay ./test/e2e/incidents
 
 .PHONY: test-ldap
-test-ldap: ## log in through Debian's slapd
+test-ldap: ## log in through Debian's slapd and Samba, as root
 	$(E2E_TEST) -timeout 5m ./test/e2e/ldap
 
 .PHONY: test-s3
