@@ -51,6 +51,7 @@ func (a *API) recordOutcome(info *request.Info, r *http.Request, elapsed time.Du
 	}
 	if info.Refusal != nil {
 		a.recordIfUnanswered(info, r, elapsed-info.Transferring())
+		a.recordIfStalled(info)
 		return
 	}
 
@@ -76,6 +77,19 @@ func (a *API) recordIfUnanswered(info *request.Info, r *http.Request, waited tim
 	err := fmt.Errorf("a client gave up after %s without a response; the node waited for %v",
 		waited.Round(time.Second), phases)
 	a.cfg.Outcomes.Request(info.Attempt.Work, outcome.Subject{Size: info.Attempt.Subject.Size}, err)
+}
+
+// recordIfStalled records a failure if a download has hung on its way to the client. A client can fake that, so the
+// failure has no reference, and never counts toward an outage.
+func (a *API) recordIfStalled(info *request.Info) {
+	hasBegun := info.Answered() && info.Status() < http.StatusMultipleChoices
+	if info.Attempt.Work != outcome.LayerPulls || !hasBegun || info.LongestStall() < unansweredLimit {
+		return
+	}
+
+	err := fmt.Errorf("a download by %s stalled for %s, and then broke off; check the network and any proxy on the way",
+		info.Address, info.LongestStall().Round(time.Second))
+	a.cfg.Outcomes.Request(outcome.LayerPulls, outcome.Subject{Size: info.Attempt.Subject.Size}, err)
 }
 
 func (a *API) recordFailure(info *request.Info, r *http.Request) {

@@ -229,6 +229,7 @@ func describeWork(work outcome.Work) client.Text {
 		outcome.Handshakes:     client.Textf("connecting over TLS"),
 		outcome.Admission:      client.Textf("accepting requests"),
 		outcome.ProxiedUploads: client.Textf("receiving layers through the proxy"),
+		outcome.Runs:           client.Textf("keeping the node running"),
 		outcome.Provider:       client.Textf("logging in through the provider %s", service),
 		outcome.Issuer:         client.Textf("logging in with ID tokens from %s", service),
 		outcome.Upstream:       client.Textf("pulling from the upstream %s", service),

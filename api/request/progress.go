@@ -41,6 +41,8 @@ type progress struct {
 	// waited and transferred add up the nanoseconds and the bytes of the completed reads and writes of the current piece.
 	waited      atomic.Int64
 	transferred atomic.Int64
+	// longestWait is the longest time that one read or write has taken, in nanoseconds.
+	longestWait atomic.Int64
 	// responding is true once the handler has begun to send the response.
 	responding atomic.Bool
 	// finalDeadline is the write deadline that End has imposed, in Unix nanoseconds, or 0 if End hasn't been called.
@@ -56,7 +58,9 @@ func (p *progress) begin(now time.Time) { p.began.Store(now.UnixNano()) }
 func (p *progress) end(n int64) {
 	// The start time is already cleared if a concurrent read or write finished first.
 	if began := p.began.Swap(0); began != 0 {
-		p.waited.Add(time.Now().UnixNano() - began)
+		wait := time.Now().UnixNano() - began
+		p.waited.Add(wait)
+		p.longestWait.Store(max(wait, p.longestWait.Load()))
 	}
 
 	transferred := p.transferred.Add(n)
@@ -90,6 +94,9 @@ func (p *progress) Idle(now time.Time) time.Duration {
 
 	return time.Duration(p.waited.Load() + now.UnixNano() - began)
 }
+
+// LongestStall returns the longest time for which a read or write has waited without any sign of the client.
+func (p *progress) LongestStall() time.Duration { return time.Duration(p.longestWait.Load()) }
 
 // Yield makes the request count as idle until stop is called. Use it around a long wait for something other than the
 // client, such as replication, so that a full limits.Pool can abort the request. The pool aborts the request by calling

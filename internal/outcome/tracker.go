@@ -72,12 +72,25 @@ func (t *Tracker) Request(work Work, subject Subject, err error) {
 
 	t.review(work)
 	if err != nil {
-		t.noteFailure(work, err)
+		t.noteFailure(work, time.Now(), err)
 	}
 
 	if s := t.streaks[work]; s != nil {
 		s.requests = append(s.requests, request{time: time.Now(), subject: subject, failed: err != nil})
 		s.requests = s.requests[max(0, len(s.requests)-maxRecent):]
+	}
+}
+
+// Recall records failed requests from before the node's start. times must be in ascending order.
+func (t *Tracker) Recall(work Work, times []time.Time, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for _, at := range times {
+		if time.Since(at) < quietPeriod {
+			s := t.noteFailure(work, at, err)
+			s.requests = append(s.requests, request{time: at, failed: true})
+		}
 	}
 }
 
@@ -95,7 +108,7 @@ func (t *Tracker) Job(work Work, err error) {
 		delete(t.streaks, work)
 		return
 	}
-	t.noteFailure(work, err)
+	t.noteFailure(work, time.Now(), err)
 }
 
 // Failures returns the work that keeps failing, sorted by name.
@@ -128,12 +141,11 @@ func (t *Tracker) Forget(work Work) {
 }
 
 // noteFailure begins or continues a streak. The caller must hold t.mu.
-func (t *Tracker) noteFailure(work Work, err error) {
+func (t *Tracker) noteFailure(work Work, now time.Time, err error) *streak {
 	if t.streaks == nil {
 		t.streaks = make(map[Work]*streak)
 	}
 
-	now := time.Now()
 	s := t.streaks[work]
 	if s == nil {
 		s = &streak{first: now, reviewed: now}
@@ -143,6 +155,7 @@ func (t *Tracker) noteFailure(work Work, err error) {
 	s.last = now
 	s.err = err
 	s.failures++
+	return s
 }
 
 // review ends the streak of work that has recovered. The caller must hold t.mu.

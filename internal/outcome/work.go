@@ -22,6 +22,9 @@ const (
 	// ProxiedUploads is the delivery of layers by a trusted proxy, whose own refusals never reach a node.
 	ProxiedUploads Work = "proxied-uploads"
 
+	// Runs is the node's process itself. Each run that ends without an orderly stop has failed.
+	Runs Work = "runs"
+
 	// Provider, Issuer and Upstream are the requests that depend on another service, which Work.With names.
 	Provider Work = "provider"
 	Issuer   Work = "issuer"

@@ -36,7 +36,8 @@ func (d *Doctor) checkCertificate() client.Finding {
 
 	if err := server.Fault(); err != nil {
 		finding := client.Problem(check, err.Error(),
-			"replace the files with a valid certificate and its key, or see the log for errors of the ACME server")
+			"replace the files with a valid certificate and its key; "+
+				"with ACME, see the log, and let the server reach this node on port 443")
 
 		// After a failed renewal, clients still accept the previous certificate until it expires.
 		finding.Critical = slices.ContainsFunc(names, func(name string) bool {

@@ -27,6 +27,7 @@ import (
 	"pier/internal/boltfile"
 	"pier/internal/disk"
 	"pier/internal/limits"
+	"pier/internal/outcome"
 )
 
 // Options holds the dependencies of a node that don't come from its settings. All fields are optional. The zero value
@@ -111,6 +112,9 @@ var (
 	// has joined another cluster, after a failed attempt to leave its cluster, when a failed disk works again, and to
 	// complete the repair of a damaged state.
 	ErrRestart = errors.New("the node must be started again")
+
+	errCrashed = errors.New("the process keeps ending without an orderly stop; " +
+		"look for a panic or an error in its log, and for a lack of memory in the kernel's log")
 
 	errKilled = errors.New("the node was killed")
 )
@@ -273,6 +277,8 @@ func (n *Node) Run(ctx context.Context) error {
 	defer servers.Wait()
 	defer n.Close()
 
+	n.parts.outcomes.Recall(outcome.Runs, datadir.RecordStart(n.cfg.DataDir), errCrashed)
+
 	for _, s := range n.servers {
 		servers.Go(func() {
 			if err := s.run(); err != nil {
@@ -333,10 +339,12 @@ func (n *Node) Run(ctx context.Context) error {
 		return cause
 
 	case isAskedToStop:
+		datadir.RecordStop(n.cfg.DataDir)
 		n.takeLastSnapshot()
 		cause = nil
 
 	case restarting:
+		datadir.RecordStop(n.cfg.DataDir)
 		stopTLS()
 		n.stopAtOnce()
 		n.takeLastSnapshot()

@@ -105,6 +105,59 @@ func TestOneBrokenImageIsNoOutage(t *testing.T) {
 	})
 }
 
+func TestNodeThatKeepsCrashingIsAProblem(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		x := c.Follower()
+
+		restart := func(end func()) {
+			time.Sleep(20 * time.Second)
+			end()
+			x.Start()
+			c.WaitReady()
+		}
+
+		for _, end := range []func(){x.Kill, x.Kill, x.Stop, x.Stop, x.Stop, x.Kill, x.Kill} {
+			restart(end)
+		}
+		wantNoFindings(c, "after orderly stops, and two crashes")
+
+		restart(x.Kill)
+		wantFailingWork(c, c.Others(x)[0], "runs", "without an orderly stop", false)
+
+		time.Sleep(16 * time.Minute)
+		wantNoFindings(c, "a while after the last crash")
+	})
+}
+
+func TestStalledDownloadsAreAProblem(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+
+		layer := make([]byte, 8<<20)
+		d := digest.FromBytes(layer).String()
+		_, _, err := x.Want(http.StatusCreated, "POST", "/v2/team/app/blobs/uploads/?digest="+d, layer)
+		c.Must(err)
+
+		hangUpAfter := func(stall time.Duration) {
+			conn := c.Dial(x.Address())
+			defer conn.Close()
+
+			_, err := conn.Write([]byte("GET /v2/team/app/blobs/" + d + " HTTP/1.1\r\nHost: localhost\r\n\r\n"))
+			c.Must(err)
+			time.Sleep(stall)
+		}
+
+		everyMinute(func(int) { hangUpAfter(5 * time.Second) })
+		wantNoFindings(c, "after clients have hung up")
+
+		everyMinute(func(int) { hangUpAfter(40 * time.Second) })
+		time.Sleep(time.Second)
+		wantFailingWork(c, x, "layer-pulls", "stalled", false)
+	})
+}
+
 func TestScrubSaysWhatItCouldNotCheck(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
