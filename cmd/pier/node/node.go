@@ -277,7 +277,9 @@ func (n *Node) Run(ctx context.Context) error {
 	defer servers.Wait()
 	defer n.Close()
 
-	n.parts.outcomes.Recall(outcome.Runs, datadir.RecordStart(n.cfg.DataDir), errCrashed)
+	record := datadir.BeginRun(n.cfg.DataDir)
+	defer record.Close()
+	n.parts.outcomes.Recall(outcome.Runs, record.Restarts, errCrashed)
 
 	for _, s := range n.servers {
 		servers.Go(func() {
@@ -339,12 +341,12 @@ func (n *Node) Run(ctx context.Context) error {
 		return cause
 
 	case isAskedToStop:
-		datadir.RecordStop(n.cfg.DataDir)
+		record.MarkOrderly()
 		n.takeLastSnapshot()
 		cause = nil
 
 	case restarting:
-		datadir.RecordStop(n.cfg.DataDir)
+		record.MarkOrderly()
 		stopTLS()
 		n.stopAtOnce()
 		n.takeLastSnapshot()
