@@ -18,10 +18,13 @@ type client struct {
 	skipped transfer.SkippedIndexes
 }
 
-func newClient(u Upstream, s *stats, cfg Config) *client {
+func (m *Mirror) newClient(u Upstream, s *stats) *client {
+	cfg := remoteConfig(u, m.cfg)
+	cfg.Refusals = &m.refusals
+
 	return &client{
 		Upstream:  u,
-		registry:  remote.New(remoteConfig(u, cfg), &s.Health),
+		registry:  remote.New(cfg, &s.Health),
 		stats:     s,
 		responses: newResponseCache(),
 	}

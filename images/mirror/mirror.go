@@ -19,6 +19,7 @@ import (
 	"pier/images/propose"
 	"pier/images/remote"
 	"pier/internal/egress"
+	"pier/internal/lockout"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/outcome"
@@ -57,6 +58,7 @@ type Mirror struct {
 	evictor    *evictor
 	quotas     *quotas
 	prefetches chan struct{} // semaphore for the images that are being prefetched
+	refusals   lockout.Guard // is shared with the clients of tests and dry runs
 
 	current atomic.Pointer[settings]
 	mu      sync.Mutex        // serializes reloads of the settings, and guards stats
@@ -178,7 +180,7 @@ func (m *Mirror) clientFor(u Upstream, old *client) *client {
 	}
 	m.stats[u.Name].ResetBackoff() // The new settings may have fixed the failure.
 
-	return newClient(u, m.stats[u.Name], m.cfg)
+	return m.newClient(u, m.stats[u.Name])
 }
 
 // Repository returns the mirrored repository with the given name, which need not exist yet. It returns nil for an

@@ -103,7 +103,7 @@ func (m *Mirror) Test(ctx context.Context, u Upstream) (time.Duration, error) {
 	}
 
 	// A new client has no cached tokens or connections, so the credentials are really tested.
-	c := newClient(u, s, m.cfg)
+	c := m.newClient(u, s)
 	defer c.registry.CloseIdleConnections()
 
 	began := time.Now()
@@ -207,7 +207,7 @@ func (m *Mirror) Collisions(ctx context.Context, u Upstream, limit int) ([]oci.R
 		return nil, nil
 	}
 
-	c := newClient(u, &stats{}, m.cfg)
+	c := m.newClient(u, &stats{})
 	defer c.registry.CloseIdleConnections()
 
 	ctx, cancel := context.WithTimeout(ctx, remote.LongTimeout/2)

@@ -154,7 +154,7 @@ func (s *Syncer) Plan(ctx context.Context, u Upstream) Progress {
 	// A unique generation keeps the dry run from sharing tasks with the stored upstream.
 	u.Generation = uint64(time.Now().UnixNano())
 
-	c := newClient(u, &stats{}, s.m.cfg)
+	c := s.m.newClient(u, &stats{})
 	defer c.registry.CloseIdleConnections()
 
 	plan := s.m.newSyncRun(c)

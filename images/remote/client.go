@@ -48,6 +48,8 @@ type Config struct {
 	OwnAccount bool
 	// Helpers supplies the credentials if User is empty.
 	Helpers Helpers
+	// Refusals remembers refused credentials for several clients. If it is nil, the client keeps its own record.
+	Refusals *lockout.Guard
 	// CA holds PEM certificates to trust in addition to the system's.
 	CA string
 	// Network is the kind of network that the registry is in. Redirects to a more private network are refused.
@@ -73,11 +75,10 @@ type Client struct {
 	helper    *Helper // nil unless the credentials come from a helper
 	transport *http.Transport
 	tokens    tokenStore
-	refusals  lockout.Guard
 	probes    singleflight.Group
 
 	manifestReads, listReads *semaphore.Weighted
-	// loginWorks is set unless the latest request that carried credentials was refused.
+	// loginWorks is set if the registry has accepted the credentials, and hasn't refused them since.
 	loginWorks atomic.Bool
 	// headWorks is set unless the latest HEAD request for a manifest met an outage or a rate limit.
 	headWorks atomic.Bool
@@ -90,6 +91,8 @@ type Client struct {
 // New returns a client that records the registry's state in health, which several clients may share. It opens no
 // connection.
 func New(cfg Config, health *Health) *Client {
+	cfg.Refusals = cmp.Or(cfg.Refusals, &lockout.Guard{})
+
 	c := &Client{
 		cfg:           cfg,
 		health:        health,

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	oras "oras.land/oras-go/v2/registry/remote"
 
+	"pier/internal/jsonlimit"
 	"pier/internal/oci"
 )
 
@@ -139,5 +142,36 @@ func (c listClient) Do(req *http.Request) (*http.Response, error) {
 	}
 
 	resp.Header.Set("Content-Type", mediaTypeOf(resp))
+	if resp.StatusCode != http.StatusOK {
+		return resp, nil
+	}
+
+	var page any = new([]string)
+	if mediaTypeOf(resp) == oci.TypeOCIIndex {
+		page = new(v1.Index)
+	}
+
+	body, err := readPage(resp, page)
+	if err != nil {
+		return nil, err
+	}
+
+	resp.Body = io.NopCloser(bytes.NewReader(body))
 	return resp, nil
+}
+
+// readPage reads up to maxListBytes of a list, and closes the response. It fails if decoding the list into page would
+// take more memory than that.
+func readPage(resp *http.Response, page any) ([]byte, error) {
+	defer func() { _ = resp.Body.Close() }()
+
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxListBytes))
+	if err != nil {
+		return nil, err
+	}
+
+	if jsonlimit.Check(body, page, maxListBytes) != nil {
+		return nil, invalidContent("a page of the registry's list has too many entries")
+	}
+	return body, nil
 }

@@ -11,21 +11,18 @@ import (
 )
 
 const (
-	// loginWait is how long a login waits for the result of another one. It is long enough for Harbor, which delays each
-	// refusal by 1.5 seconds.
+	// loginWait is how long a login waits for the result of another one.
 	loginWait = 10 * time.Second
-	// acceptedLoginWait replaces loginWait while the secret is known to work, so that one slow request delays no other.
-	acceptedLoginWait = 500 * time.Millisecond
+	// contentLoginWait replaces loginWait for a request for content with a password that is known to work, so that one slow
+	// repository hardly delays the others. It is still long enough for Harbor, which delays each refusal by 1.5 seconds.
+	contentLoginWait = 2 * time.Second
 )
 
 // errLoginRefused means that a registry has refused the credentials themselves, and not only access to some content.
 var errLoginRefused = errors.New("the registry refuses the credentials")
 
 // loginProbe is in the context of a request whose only purpose is to find out whether the credentials work.
-type loginProbe struct {
-	// status is that of the response to the credentials. It is 0 if they weren't sent, or got no response.
-	status int
-}
+type loginProbe struct{ wasSent, isRefused bool }
 
 type loginProbeKey struct{}
 
@@ -46,19 +43,18 @@ func (a *attempt) sendUnlessRefused(req *http.Request) (*http.Response, error) {
 
 	if probe := loginProbeOf(req.Context()); probe != nil {
 		resp, err := c.roundTrip(req)
-		if err == nil {
-			probe.status = resp.StatusCode
-		}
+		probe.wasSent = true
+		probe.isRefused = err == nil && resp.StatusCode == http.StatusUnauthorized
 		return resp, err
 	}
 
-	login := lockout.Login{Password: secret, Pause: lockout.OwnPause, Wait: loginWait}
-	if c.loginWorks.Load() {
-		login.Wait = acceptedLoginWait
+	login := lockout.Login{Account: c.base.String(), Password: secret, Pause: lockout.OwnPause, Wait: loginWait}
+	if !a.fetchingToken && c.loginWorks.Load() {
+		login.Wait = contentLoginWait
 	}
 
 	var resp *http.Response
-	err := c.refusals.Try(req.Context(), login, func() (err error) {
+	err := c.cfg.Refusals.Try(req.Context(), login, func() (err error) {
 		resp, err = a.sendLogin(req)
 		return err
 	})
@@ -86,38 +82,48 @@ func (a *attempt) sendLogin(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	isRefused := resp.StatusCode == http.StatusUnauthorized
-	c.loginWorks.Store(!isRefused)
+	if resp.StatusCode < http.StatusBadRequest || resp.StatusCode == http.StatusNotFound {
+		c.loginWorks.Store(true)
+	}
 
-	if isRefused && c.confirmsRefusal(a.isPing) {
+	if resp.StatusCode == http.StatusUnauthorized && c.confirmsRefusal(a.isPing) {
 		return resp, &lockout.RefusedError{Err: errLoginRefused}
 	}
 	return resp, nil
 }
 
 // confirmsRefusal reports whether a refused secret is invalid. Some registries refuse a login for a repository that
-// doesn't exist, and others for /v2/, so it logs in for a second target that no client has chosen: /v2/, or else a
-// manifest that the registry has delivered. If there is no such target, the first refusal stands.
+// doesn't exist, and others for /v2/, so it logs in for a second target that no client has chosen. If there is no such
+// target, the refusal stands.
 func (c *Client) confirmsRefusal(wasPing bool) bool {
 	isInvalid, _, _ := c.probes.Do("login", func() (any, error) {
-		probe := &loginProbe{}
+		c.loginWorks.Store(false)
+		probe := c.probeLogin(wasPing)
 
-		// The result matters to later requests, even if this one's client hangs up.
-		ctx, cancel := context.WithTimeout(context.Background(), loginWait)
-		defer cancel()
-		ctx, _ = withTrace(context.WithValue(ctx, loginProbeKey{}, probe), loginWait)
-
-		if !wasPing {
-			_ = c.ping(ctx)
-		}
-		if known := c.health.knownManifests(); probe.status == 0 && len(known) > 0 {
-			_ = c.tryManifest(ctx, known[0].repo, known[0].digest.String())
-		}
-
-		return probe.status == 0 || probe.status == http.StatusUnauthorized, nil
+		return probe.isRefused || !probe.wasSent, nil
 	})
 
 	return isInvalid.(bool)
+}
+
+// probeLogin sends the credentials at most once: for /v2/, or for a manifest that the registry has delivered.
+func (c *Client) probeLogin(skipPing bool) *loginProbe {
+	probe := &loginProbe{}
+
+	// The result matters to later requests, even if the client of this one hangs up.
+	ctx, cancel := context.WithTimeout(context.Background(), loginWait)
+	defer cancel()
+	ctx, _ = withTrace(context.WithValue(ctx, loginProbeKey{}, probe), loginWait)
+
+	known := c.health.knownManifests()
+	if !skipPing && (len(known) == 0 || c.health.pingWorks.Load()) {
+		_ = c.ping(ctx)
+	}
+	if !probe.wasSent && len(known) > 0 {
+		_ = c.tryManifest(ctx, known[0].repo, known[0].digest.String())
+	}
+
+	return probe
 }
 
 // secretIn returns the encoded password or the identity token that a request carries, or "" if it has neither.

@@ -108,3 +108,52 @@ func TestWrongPasswordIsSentInOneRoundEveryFiveMinutes(t *testing.T) {
 		}
 	}
 }
+
+func TestChangedPasswordIsNotSentByEachRunningPull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := start(t, withPassword)
+		f.hub.Fail(requirePassword("secret", http.StatusUnauthorized))
+		f.wantImage(t)
+
+		var sent atomic.Int64
+		f.hub.Fail(countWrongPasswords(&sent, "Basic", true))
+
+		var pulls sync.WaitGroup
+		for i := range 10 {
+			pulls.Go(func() { _, _ = f.StatManifest(t.Context(), fmt.Sprint("app", i), "1") })
+		}
+		pulls.Wait()
+
+		if got := sent.Load(); got > 2 {
+			t.Errorf("the registry got %d wrong passwords, want one and its confirmation", got)
+		}
+	})
+}
+
+func TestMistypedRepositoryDoesNotPauseAPasswordThatHasWorked(t *testing.T) {
+	for name, ping := range map[string]int{"open": http.StatusOK, "refused": http.StatusUnauthorized} {
+		bubble.Run(t, name, func(t *testing.T) {
+			f := start(t, withPassword)
+			f.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				switch {
+				case r.URL.Path == "/v2/":
+					upstream.Status(ping, "WWW-Authenticate", "Basic")(w, r, next)
+				case strings.Contains(r.URL.Path, "typo"):
+					requirePassword("another", http.StatusUnauthorized)(w, r, next)
+				default:
+					requirePassword("secret", http.StatusUnauthorized)(w, r, next)
+				}
+			})
+
+			if _, err := f.GetManifest(t.Context(), "app", "1"); err != nil {
+				t.Fatal(err)
+			}
+
+			for range 3 {
+				_, err := f.StatManifest(t.Context(), "typo", "1")
+				wantFailure(t, err, "401")
+			}
+			f.wantImage(t)
+		})
+	}
+}

@@ -2,7 +2,7 @@ package remote
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"io"
 	"maps"
 	"net/http"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/jsonlimit"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -68,9 +69,13 @@ func (c *Client) readManifestPage(ctx context.Context, repo, query string) (page
 	if err != nil {
 		return manifestPage{}, "", err
 	}
-	defer func() { _ = resp.Body.Close() }()
 
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxListBytes)).Decode(&page); err != nil {
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxListBytes))
+	if err := errors.Join(err, resp.Body.Close()); err != nil {
+		return manifestPage{}, "", err
+	}
+
+	if err := jsonlimit.Unmarshal(body, &page, oci.MaxDecodedManifest); err != nil {
 		return manifestPage{}, "", invalidContent("the list of manifests is invalid, or larger than 8 MiB")
 	}
 
