@@ -60,15 +60,21 @@ func (b *loginBackoff) recordFailure(key string, now time.Time) {
 	b.seen[key] = failure{count: b.count(key, now) + 1, last: now}
 }
 
-// recordGuess is like recordFailure, but also remembers the digest of the credentials.
-func (b *loginBackoff) recordGuess(key string, guess [sha256.Size]byte, now time.Time) {
-	b.recordFailure(key, now)
+// recordGuess is like recordFailure, but also remembers the digest of the credentials. If they are the same as those of
+// the previous failure, it returns false, and only updates that failure's time.
+func (b *loginBackoff) recordGuess(key string, guess [sha256.Size]byte, now time.Time) (isNew bool) {
+	isNew = !b.hasJustFailed(key, guess, now, failureWindow)
+	if isNew {
+		b.recordFailure(key, now)
+	}
+
 	b.seen[key] = failure{count: b.seen[key].count, last: now, guess: guess}
+	return isNew
 }
 
-// isRepetition reports whether the most recent failure for key had the same credentials.
-func (b *loginBackoff) isRepetition(key string, guess [sha256.Size]byte, now time.Time) bool {
-	return b.count(key, now) > 0 && b.seen[key].guess == guess
+// hasJustFailed reports whether the most recent failure for key had the same credentials, and is younger than maxAge.
+func (b *loginBackoff) hasJustFailed(key string, guess [sha256.Size]byte, now time.Time, maxAge time.Duration) bool {
+	return b.seen[key].guess == guess && now.Sub(b.seen[key].last) < maxAge
 }
 
 // restart starts the current delay over without counting a failure. It does nothing if key is below the threshold.

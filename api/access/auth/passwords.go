@@ -278,8 +278,11 @@ func (a *Authenticator) throttle(
 	switch {
 	case err == nil:
 		a.recordSuccess(account)
+	case errors.Is(err, errRepeatedLogin):
+	case errors.As(err, new(providerRefusal)):
+		a.recordProviderRefusal(account, from, digest)
 	case errors.Is(err, ErrWrongLogin):
-		a.recordFailure(account, from, digest, errors.As(err, new(providerRefusal)))
+		a.recordFailure(account, from)
 	}
 
 	return caller, err
@@ -368,19 +371,13 @@ func (a *Authenticator) recordSuccess(account string) {
 	a.accounts.forget(account)
 }
 
-// recordFailure counts a failed login. A client repeats its wrong password for each layer of a push. For a provider's
-// user, those repetitions don't count, because they reach no password check, and must not delay the right password.
-func (a *Authenticator) recordFailure(account, from string, digest [sha256.Size]byte, byProvider bool) {
+func (a *Authenticator) recordFailure(account, from string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	now := a.now()
-	if byProvider && a.sources.isRepetition(from, digest, now) {
-		return
-	}
-
 	a.accounts.recordFailure(account, now)
-	a.sources.recordGuess(from, digest, now)
+	a.sources.recordFailure(from, now)
 }
 
 // digest returns an HMAC that identifies a login in the caches without storing its password. It also covers the

@@ -28,11 +28,6 @@ type ExternalUsers interface {
 // guesses can't block known users.
 const maxProviderRequests = 8
 
-// providerRefusal marks an ErrWrongLogin that comes from ExternalUsers.Check.
-type providerRefusal struct{ error }
-
-func (r providerRefusal) Unwrap() error { return r.error }
-
 // loginAtProvider checks a password against the named identity provider, or against each in turn if provider is empty.
 // It caches successful logins as loginLocal does, but asks the provider again after providerCacheTTL.
 func (a *Authenticator) loginAtProvider(
@@ -57,6 +52,10 @@ func (a *Authenticator) loginAtProvider(
 	}
 
 	check := func() (Caller, error) {
+		if a.hasJustBeenRefused(from, digest) {
+			return Caller{}, errRepeatedLogin
+		}
+
 		user, err := a.external.Check(ctx, provider, name, password)
 		if errors.Is(err, ErrWrongLogin) {
 			return Caller{}, providerRefusal{err}

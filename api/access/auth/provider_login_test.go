@@ -261,7 +261,7 @@ func TestWrongProviderPasswordsAreRateLimited(t *testing.T) {
 }
 
 func TestRepeatedProviderPasswordDelaysNoOtherLogin(t *testing.T) {
-	l, _, _ := withFakeProvider(t, "alice:right one")
+	l, clock, provider := withFakeProvider(t, "alice:right one")
 	d := NewPermissions(true, nil, nil, corp())
 
 	// A name that doesn't exist must behave alike, or the backoff would reveal which names do.
@@ -270,7 +270,12 @@ func TestRepeatedProviderPasswordDelaysNoOtherLogin(t *testing.T) {
 			if _, err := l.Login(t.Context(), d, name, "mistyped", "192.0.2.1"); !errors.Is(err, ErrWrongLogin) {
 				t.Fatalf("repeated wrong password of %s = %v, want ErrWrongLogin", name, err)
 			}
+			clock.advance(repetitionInterval / 4)
 		}
+	}
+
+	if calls := len(provider.takeCalls()); calls != sourceFailures {
+		t.Errorf("%d repetitions caused %d requests to the provider, want one for every four", 4*sourceFailures, calls)
 	}
 
 	if _, err := l.Login(t.Context(), d, "alice", "right one", "192.0.2.1"); err != nil {

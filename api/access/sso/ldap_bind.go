@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/go-ldap/ldap/v3"
 
@@ -52,26 +53,34 @@ func (d *ldapProvider) bindService(ctx context.Context, conn *ldap.Conn, address
 }
 
 // bindUser checks a user's password. It returns a *rejectedError if the directory refuses the password, or has just
-// done so. Refusals are remembered by DN, because the filter may accept several names for one account.
+// done so. Refusals are remembered by DN, because the filter may accept several names for one account. ctx must
+// have a deadline.
 func (d *ldapProvider) bindUser(ctx context.Context, conn *ldap.Conn, dn, password string) error {
 	login := lockout.Login{Account: dn, Password: password, Pause: lockout.UserPause, Wait: ldapServerTimeout}
 
 	err := d.refusals.Try(ctx, login, func() error {
 		err := conn.Bind(dn, password)
-		if isRefusal(err) {
+
+		// A controller that has just answered a search may take long to refuse, because it consults another one.
+		deadline, _ := ctx.Deadline()
+		isUnanswered := err != nil && !time.Now().Before(deadline)
+
+		if isRefusal(err) || isUnanswered {
 			return &lockout.RefusedError{Err: err}
 		}
 		return err
 	})
 
-	if refusal, ok := errors.AsType[*lockout.RefusedError](err); ok {
-		return &rejectedError{reason: fmt.Sprintf("%s: the server refuses the password: %v", dn, refusal)}
+	_, isPaused := errors.AsType[*lockout.RefusedError](err)
+	switch {
+	case err == nil:
+		return nil
+	case isRefusal(err):
+		return &rejectedError{reason: fmt.Sprintf("%s: the server refuses the password: %v", dn, err)}
+	case isPaused:
+		return inconclusiveError{fmt.Errorf("bind as %s: %w", dn, err)}
 	}
-	if err != nil {
-		return fmt.Errorf("bind as %s: %w", dn, err)
-	}
-
-	return nil
+	return fmt.Errorf("bind as %s: %w", dn, err)
 }
 
 // isRefusal distinguishes refused credentials from a server error. Several result codes count as a refusal, because

@@ -29,6 +29,7 @@ type controller struct {
 	// passwords maps each DN to its password, and attributes holds the attributes of alice's entry.
 	passwords, attributes sync.Map
 	refused               atomic.Int64
+	refusalDelay          time.Duration
 }
 
 func (n network) startController() *controller {
@@ -66,6 +67,7 @@ func (c *controller) bind(dn, password string) int64 {
 
 	if want, _ := c.passwords.Load(dn); password != want {
 		c.refused.Add(1)
+		time.Sleep(c.refusalDelay)
 		return ldap.LDAPResultInvalidCredentials
 	}
 	return ldap.LDAPResultSuccess
@@ -168,6 +170,23 @@ func TestRefusalIsRememberedIfTheClientHangsUp(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		wantRefused(t, "after five impatient logins", 1, dc)
+	})
+}
+
+func TestPasswordWhoseRefusalTimesOutIsNotRepeated(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+		first, second := lan.startController(), lan.startController()
+		first.refusalDelay = 2 * ldapServerTimeout
+		p := lan.providersWith(settingsFor("service", first, second))
+
+		for range 3 {
+			if _, err := p.Check(t.Context(), "", "alice", "mistyped"); !errors.Is(err, auth.ErrNoAnswer) {
+				t.Errorf("login while refusals time out = %v, want ErrNoAnswer", err)
+			}
+		}
+		wantRefused(t, "after three logins", 1, first, second)
+		wantLogins(t, p, "right", nil)
 	})
 }
 

@@ -153,17 +153,19 @@ func errorCodeOf(err error) string {
 	return ""
 }
 
-// refusesClient reports whether an issuer may have refused a request for the way in which it carried the client's secret.
+// refusesClient reports whether an issuer may have refused a request for the place of the client's secret in it.
 func refusesClient(err error) bool {
 	refusal, ok := errors.AsType[*oauth2.RetrieveError](err)
 	if !ok {
 		return false
 	}
 
-	if refusal.ErrorCode == "" {
-		return refusal.Response.StatusCode == http.StatusUnauthorized
-	}
-	return slices.Contains([]string{"invalid_client", "unauthorized_client", "invalid_request"}, refusal.ErrorCode)
+	status := refusal.Response.StatusCode
+	isAboutClient := slices.Contains(
+		[]string{"", "invalid_client", "unauthorized_client", "invalid_request"}, refusal.ErrorCode)
+
+	return status == http.StatusUnauthorized ||
+		isAboutClient && (status == http.StatusBadRequest || status == http.StatusForbidden)
 }
 
 // RefusedError is an OpenID provider's refusal of a login. Its text is safe to show to the user.
