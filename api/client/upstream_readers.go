@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 )
@@ -42,12 +41,19 @@ var PreviewUpstreamReaders = Call[UpstreamReadersRequest, []UpstreamReaders]{
 	Path: "/upstream/readers", Audit: AuditLocally,
 }
 
-// ErrReadersUnknown means that a change concerns an upstream with credentials, and that the node can't preview it.
-var ErrReadersUnknown = errors.New("this node is too old to say who could read the private images of an upstream; " +
-	"check that with `pier access ls`")
+// ReadersUnknownError means that a node is too old to preview who can read through an upstream.
+type ReadersUnknownError struct {
+	// HasUser is set if an upstream that may be affected has a user. Otherwise, only a credential helper of the node could
+	// give it private images.
+	HasUser bool
+}
 
-// UpstreamReaders calls PreviewUpstreamReaders. If the node is too old for that call, it returns ErrReadersUnknown
-// unless none of the affected upstreams has a user.
+func (*ReadersUnknownError) Error() string {
+	return "this node is too old to say who could read an upstream's private images; check that with `pier access ls`"
+}
+
+// UpstreamReaders calls PreviewUpstreamReaders. If the node is too old for that call, it returns a
+// *ReadersUnknownError, unless the changes affect no upstream.
 func (c *Client) UpstreamReaders(ctx context.Context, request UpstreamReadersRequest) ([]UpstreamReaders, error) {
 	readers, err := PreviewUpstreamReaders.Do(ctx, c, request)
 	if statusOf(err) != http.StatusNotFound {
@@ -60,20 +66,11 @@ func (c *Client) UpstreamReaders(ctx context.Context, request UpstreamReadersReq
 	}
 
 	// Only the node knows which stored upstream a name refers to.
-	hasUser := slices.ContainsFunc(stored, func(u Upstream) bool { return u.Settings["user"] != "" })
-	getsUser := slices.ContainsFunc(request.Steps, func(s UpstreamStep) bool { return s.Settings["user"] != "" })
-	if getsUser || hasUser && request.mayWidenStored() {
-		return nil, ErrReadersUnknown
-	}
-	return nil, nil
-}
+	hasUser := slices.ContainsFunc(stored, func(u Upstream) bool { return u.Settings["user"] != "" }) ||
+		slices.ContainsFunc(request.Steps, func(s UpstreamStep) bool { return s.Settings["user"] != "" })
 
-// mayWidenStored reports whether the changes can expose more of an upstream that already has credentials.
-func (r UpstreamReadersRequest) mayWidenStored() bool {
-	widens := func(step UpstreamStep) bool {
-		_, setsAllow := step.Settings["allow"]
-		_, setsOffline := step.Settings["offline"]
-		return setsAllow || setsOffline || step.Settings["url"] != ""
+	if !hasUser && len(request.Steps) == 0 {
+		return nil, nil
 	}
-	return len(r.Grant) > 0 || slices.ContainsFunc(r.Steps, widens)
+	return nil, &ReadersUnknownError{HasUser: hasUser}
 }

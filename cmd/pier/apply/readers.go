@@ -89,8 +89,8 @@ func (r *accessRules) noteUpstreamReaders(
 	}
 
 	gains, err := c.UpstreamReaders(ctx, request)
-	if errors.Is(err, client.ErrReadersUnknown) {
-		r.noteUnknownReaders(request.Grant, upstreamChanges)
+	if unknown, ok := errors.AsType[*client.ReadersUnknownError](err); ok {
+		r.noteUnknownReaders(unknown, request.Grant, upstreamChanges)
 		return nil
 	}
 	if err != nil {
@@ -108,8 +108,10 @@ func (r *accessRules) noteUpstreamReaders(
 	return nil
 }
 
-// noteUnknownReaders makes the user confirm the changes that may make an upstream's private images public.
-func (r *accessRules) noteUnknownReaders(added []client.Grant, upstreamChanges map[string]*Change) {
+// noteUnknownReaders marks the changes that may make an upstream's private images public.
+func (r *accessRules) noteUnknownReaders(
+	unknown *client.ReadersUnknownError, added []client.Grant, upstreamChanges map[string]*Change,
+) {
 	suspects := slices.Collect(maps.Values(upstreamChanges))
 	for _, grant := range added {
 		if change := r.grantChanges[grant]; change != nil {
@@ -119,8 +121,8 @@ func (r *accessRules) noteUnknownReaders(added []client.Grant, upstreamChanges m
 
 	for _, change := range suspects {
 		if change.Action != actionRemove {
-			change.Details = append(change.Details, client.ErrReadersUnknown.Error())
-			change.Publishes = true
+			change.Details = append(change.Details, unknown.Error())
+			change.Publishes = change.Publishes || unknown.HasUser
 		}
 	}
 }

@@ -13,10 +13,15 @@ func confirmReaders(s *cli.Session, request client.UpstreamRequest) (proceed boo
 	preview := client.UpstreamReadersRequest{Steps: []client.UpstreamStep{request.Preview()}}
 	gains, err := s.Client().UpstreamReaders(s.Context(), preview)
 
+	unknown, isUnknown := errors.AsType[*client.ReadersUnknownError](err)
+
 	var effect cli.Effect
 	switch {
-	case errors.Is(err, client.ErrReadersUnknown):
-		effect = cli.Effect{Summary: err.Error(), Question: "Continue?"}
+	case isUnknown:
+		effect.Summary = err.Error()
+		if _, isInteractive := cli.Terminal(s.Cmd); isInteractive || unknown.HasUser {
+			effect.Question = "Continue?"
+		}
 	case err != nil:
 		return false, err
 	case len(gains) == 0:
