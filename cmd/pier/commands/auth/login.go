@@ -204,6 +204,11 @@ func (l *loginFlags) usePassword(cmd *cobra.Command, api *client.Client) (string
 		return "", client.Login{}, err
 	}
 
+	// The node would take the request for an anonymous one, and accept it.
+	if password == "" {
+		return "", client.Login{}, cli.UsageError("the password is empty; check that your shell variables are set")
+	}
+
 	login, err := api.LogIn(cmd.Context(), user, password)
 	return user, login, err
 }
