@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"pier/internal/cafile"
 	"pier/internal/reload"
 )
 
@@ -41,7 +42,7 @@ func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logg
 			return nil, nil
 		}
 
-		pair, err := tls.X509KeyPair(certPEM, keyPEM)
+		pair, err := cafile.KeyPair(certPEM, keyPEM)
 		if err != nil {
 			return nil, fmt.Errorf("the certificate %s with the key %s: %w", certFile, keyFile, err)
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"pier/internal/cafile"
 	"pier/internal/egress"
 )
 
@@ -197,7 +198,7 @@ func (l Login) transport() *http.Transport {
 
 	if l.Cert != "" {
 		tlsConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			pair, err := tls.LoadX509KeyPair(l.Cert, l.Key)
+			pair, err := cafile.LoadKeyPair(l.Cert, l.Key)
 			if err != nil {
 				return nil, fmt.Errorf("load the client certificate %s with the key %s: %w", l.Cert, l.Key, err)
 			}

@@ -1,5 +1,6 @@
 // Package cafile parses the files in which operators name the CAs that Pier should trust. The standard library silently
 // skips malformed blocks, which shows up much later as a certificate from an unknown authority. Start with AddTo.
+// KeyPair explains a private key that can't be used.
 package cafile
 
 import (

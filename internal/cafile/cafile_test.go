@@ -2,6 +2,7 @@ package cafile_test
 
 import (
 	"encoding/pem"
+	"errors"
 	"net/http/httptest"
 	"testing"
 
@@ -29,6 +30,21 @@ func TestCheckAcceptsOnlyWellFormedCertificates(t *testing.T) {
 	} {
 		if cafile.Check(text) == nil {
 			t.Errorf("%s: the malformed CA file was accepted, want an error", name)
+		}
+	}
+}
+
+func TestKeyWithAPassphraseIsExplained(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	server.Close()
+	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+
+	for _, key := range []*pem.Block{
+		{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte("ciphertext")},
+		{Type: "RSA PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED"}, Bytes: []byte("ciphertext")},
+	} {
+		if _, err := cafile.KeyPair(cert, pem.EncodeToMemory(key)); !errors.Is(err, cafile.ErrEncryptedKey) {
+			t.Errorf("KeyPair with an encrypted %s = %v, want ErrEncryptedKey", key.Type, err)
 		}
 	}
 }

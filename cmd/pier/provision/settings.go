@@ -2,7 +2,6 @@ package provision
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,6 +13,7 @@ import (
 
 	"pier/cluster"
 	"pier/cmd/pier/config"
+	"pier/internal/cafile"
 )
 
 // These are the defaults of `pier init` that differ from those of `pier serve`.
@@ -174,7 +174,7 @@ func checkFiles(values config.Values) error {
 	}
 
 	if values["tls-cert"] != "" {
-		if _, err := tls.LoadX509KeyPair(values["tls-cert"], values["tls-key"]); err != nil {
+		if _, err := cafile.LoadKeyPair(values["tls-cert"], values["tls-key"]); err != nil {
 			return fmt.Errorf("tls-cert: %w", err)
 		}
 	}
