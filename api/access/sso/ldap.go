@@ -365,7 +365,7 @@ func (d *ldapProvider) connect(ctx context.Context, address string) (*ldap.Conn,
 		tlsConn := tls.Client(bounded, tlsConfig)
 		if err := tlsConn.HandshakeContext(ctx); err != nil {
 			_ = bounded.Close()
-			return nil, fmt.Errorf("TLS: %w", err)
+			return nil, fmt.Errorf("TLS: %w%s", err, handshakeHint(err))
 		}
 
 		return startConn(ctx, raw, ldap.NewConn(tlsConn, true)), nil
@@ -378,10 +378,21 @@ func (d *ldapProvider) connect(ctx context.Context, address string) (*ldap.Conn,
 
 	if err := conn.StartTLS(tlsConfig); err != nil {
 		_ = conn.Close()
-		return nil, fmt.Errorf("StartTLS: %w", err)
+		return nil, fmt.Errorf("StartTLS: %w%s", err, handshakeHint(err))
 	}
 
 	return conn, nil
+}
+
+// handshakeHint returns advice for a server that has ended the TLS handshake without a useful reason, or else "". It
+// reads the error's text, because go-ldap doesn't wrap the errors of StartTLS.
+func handshakeHint(err error) string {
+	for _, symptom := range []string{"EOF", "connection reset", "handshake failure", "protocol version"} {
+		if strings.Contains(err.Error(), symptom) {
+			return "; check that the server has a certificate, and offers TLS 1.2 or later with an ECDHE cipher"
+		}
+	}
+	return ""
 }
 
 // startConn starts the goroutines of an LDAP connection, and closes both the socket and the LDAP connection when ctx is

@@ -444,3 +444,19 @@ func TestProviderReportHasNoControlCharacters(t *testing.T) {
 		}
 	})
 }
+
+func TestServerWithoutACommonCipherIsExplained(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lan := newNetwork(t)
+
+		// OpenLDAP just closes the connection.
+		address := lan.server(func(conn net.Conn) { _, _ = conn.Read(make([]byte, 4096)) })
+		l := minimalLDAP()
+		l.URLs = []string{strings.Replace(address, "ldap:", "ldaps:", 1)}
+
+		err := newLDAPProvider(l, lan.DialContext).reach(t.Context())
+		if err == nil || !strings.Contains(err.Error(), "ECDHE") {
+			t.Errorf("reach = %v, want an error that mentions the ciphers", err)
+		}
+	})
+}
