@@ -69,7 +69,9 @@ func (d openAPI) bodies(s schema, value string) (bodies []any) {
 // An administrator puts a secret into each text field of each call.
 func TestNoResponseOrAuditLineRepeatsAMisplacedSecret(t *testing.T) {
 	const marker = "QQQQQQQQQQQQ"
-	secrets := []string{"AGE-SECRET-KEY-1" + strings.Repeat(marker, 5), "https://pier:" + marker + "@host.example"}
+
+	// Neither secret may pass for a host name, which the node would look up.
+	secrets := []string{"AGE-SECRET-KEY-1" + strings.Repeat(marker, 5) + "!", "https://pier:" + marker + "@192.0.2.1"}
 
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))

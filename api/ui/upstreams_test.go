@@ -38,3 +38,23 @@ func TestUpstreamPagesNeedAnAdministratorAndHidePasswords(t *testing.T) {
 		f.Seen(set("http://127.0.0.1:2"), 400, "needs the password again")
 	})
 }
+
+func TestUpstreamFormAsksBeforeItPublishesPrivateImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		f.User("root")
+		f.Grant("anonymous", "pull:public/**")
+		root := logIn(f, n, "root")
+
+		add := func(fields ...string) apitest.Answer {
+			return submit(f, n, "/-/upstream/add", root, append(fields, "user=me", "password=swordfish")...)
+		}
+
+		f.Seen(add("name=192.0.2.1", "as=public/vendor"), 200, `name="publish"`, `action="/-/upstream/add"`, "!swordfish")
+		f.See(n, "/-/upstreams", 200, root, "!192.0.2.1")
+
+		f.Want(add("name=192.0.2.1", "as=public/vendor", "publish=yes"), 303, "")
+		f.Want(add("name=192.0.2.2", "as=private"), 303, "")
+	})
+}

@@ -113,7 +113,7 @@ func TestPreviewsFindIndirectGainsOfAccess(t *testing.T) {
 	wantOutput(s.apply("%s", upstream), "192.0.2.1 become PUBLIC")
 	wantOutput("upstream set 192.0.2.1 --allow app,other", "Make these images public? Add --yes")
 
-	add := "upstream add 192.0.2.2 --user me --password-file " + s.dir + "/password --timeout 100ms --as "
+	add := "upstream add 192.0.2.2 --user me --password-file " + s.dir + "/password --as "
 	wantOutput(add+"public/other", "192.0.2.2 become PUBLIC")
 	if listed := s.pier("upstream ls"); strings.Contains(listed, "192.0.2.2") {
 		t.Errorf("after an unconfirmed addition, the upstreams are %q, want no 192.0.2.2", listed)
