@@ -40,8 +40,10 @@ func (c *Client) newError(err error, trace *trace) *Error {
 		failure.Reason += " (at " + printable(trace.host) + ")"
 	}
 
-	if trace.refusal != nil {
-		failure.Reason += "; " + trace.refusal.Explain()
+	// A command ends after the refusal, so only a node has to explain its pause.
+	if trace.refusal != nil && !c.cfg.OwnAccount {
+		failure.remark = "; " + trace.refusal.Explain()
+		failure.Reason += failure.remark
 	}
 
 	if _, isUntrusted := errors.AsType[x509.UnknownAuthorityError](err); isUntrusted {

@@ -47,6 +47,9 @@ type Error struct {
 	Outage bool `json:"-"`
 	// WholeRegistry is set in addition to Outage if further requests have shown that the registry as a whole is failing.
 	WholeRegistry bool `json:"-"`
+
+	// remark is the end of Reason that stays behind the registry's explanation.
+	remark string
 }
 
 // Error names the registry and the reason for its failure.

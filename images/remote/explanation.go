@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"strings"
 
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
@@ -54,7 +55,7 @@ func (a *attempt) readExplanation(req *http.Request, resp *http.Response) explan
 func (e *Error) explained(text string) *Error {
 	failure := *e
 	if text != "" {
-		failure.Reason += ": " + text
+		failure.Reason = strings.TrimSuffix(e.Reason, e.remark) + ": " + text + e.remark
 	}
 	return &failure
 }

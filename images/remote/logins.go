@@ -18,8 +18,11 @@ const (
 	contentLoginWait = 2 * time.Second
 )
 
-// errLoginRefused means that a registry has refused the credentials themselves, and not only access to some content.
-var errLoginRefused = errors.New("the registry refuses the credentials")
+// loginRefusal means that a registry has refused the credentials themselves, and not only access to some content. It
+// keeps the registry's explanation for the requests that aren't sent.
+type loginRefusal struct{ explanation explanation }
+
+func (loginRefusal) Error() string { return "the registry refuses the credentials" }
 
 // loginProbe is in the context of a request whose only purpose is to find out whether the credentials work.
 type loginProbe struct{ wasSent, isRefused bool }
@@ -65,8 +68,9 @@ func (a *attempt) sendUnlessRefused(req *http.Request) (*http.Response, error) {
 	}
 
 	if resp == nil {
+		first, _ := errors.AsType[loginRefusal](refusal)
 		resp = &http.Response{StatusCode: http.StatusUnauthorized, Body: http.NoBody, Request: req}
-		traceOf(req.Context()).exchange = exchange{host: req.URL.Host}
+		traceOf(req.Context()).exchange = exchange{host: req.URL.Host, explanation: first.explanation}
 	}
 	traceOf(req.Context()).refusal = refusal
 	return resp, nil
@@ -87,7 +91,7 @@ func (a *attempt) sendLogin(req *http.Request) (*http.Response, error) {
 	}
 
 	if resp.StatusCode == http.StatusUnauthorized && c.confirmsRefusal(a.isPing) {
-		return resp, &lockout.RefusedError{Err: errLoginRefused}
+		return resp, &lockout.RefusedError{Err: loginRefusal{a.readExplanation(req, resp)}}
 	}
 	return resp, nil
 }
