@@ -100,7 +100,7 @@ func (r *accessRules) noteUpstreamReaders(
 	for _, gain := range gains {
 		for _, grant := range gain.Grants {
 			// Another client may have changed the grants meanwhile.
-			if cause := cmp.Or(r.grantChanges[grant], upstreamChanges[gain.Name], r.limitsChange); cause != nil {
+			if cause := cmp.Or(upstreamChanges[gain.Name], r.grantChanges[grant], r.limitsChange); cause != nil {
 				cause.noteReader(grant.Subject, []string{gain.Name})
 			}
 		}

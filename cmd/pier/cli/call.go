@@ -23,15 +23,15 @@ const readTimeout = 30 * time.Second
 // Call makes an admin API call on the selected node, and returns the response without printing it.
 func Call[In, Out any](s *Session, call client.Call[In, Out], request In) (Out, error) {
 	response, err := call.Do(s.Context(), s.Client(), request)
-	nameFlag(s.Cmd, err)
+	NameFlag(s.Cmd, err)
 	return response, err
 }
 
 // settingFlags maps the name of a setting in the admin API to the name of its flag, where the two differ.
 var settingFlags = map[string]string{"types": "type", "headers": "header-file"}
 
-// nameFlag rewrites a node's error about a setting, so that it begins with the flag that the user has typed.
-func nameFlag(cmd *cobra.Command, err error) {
+// NameFlag rewrites a node's error about a setting, so that it begins with the flag that the user has typed.
+func NameFlag(cmd *cobra.Command, err error) {
 	refusal, ok := errors.AsType[*client.Error](err)
 	if !ok {
 		return

@@ -135,7 +135,10 @@ const ldapHelp = "The directory authenticates everyone who is not a local user. 
 	"user's password.\n\n" +
 	"The filter should exclude disabled users. For Active Directory, use --name-attribute sAMAccountName\n" +
 	"and this filter:\n" +
-	"  (&(|(sAMAccountName={user})(userPrincipalName={user}))(!(userAccountControl:1.2.840.113556.1.4.803:=2)))\n\n" +
+	"  (&(sAMAccountName={user})(!(userAccountControl:1.2.840.113556.1.4.803:=2)))\n" +
+	"A later change of the filter revokes all tokens, so to accept NAME@DOMAIN too, replace its first term\n" +
+	"now with:\n" +
+	"  (|(sAMAccountName={user})(userPrincipalName={user}))\n\n" +
 	"Pier tries the settings first, and asks before they replace ones that work.\n\n" +
 	"Groups come from the attribute memberOf, or from a search with --group-filter, such as\n" +
 	"(member={dn}). Pier ignores groups unless you map them. --map 'DN=GROUP' maps one group, and\n" +

@@ -23,6 +23,7 @@ func confirmReaders(s *cli.Session, request client.UpstreamRequest) (proceed boo
 			effect.Question = "Continue?"
 		}
 	case err != nil:
+		cli.NameFlag(s.Cmd, err)
 		return false, err
 	case len(gains) == 0:
 		return true, nil
