@@ -170,6 +170,9 @@ func readPage(resp *http.Response, page any) ([]byte, error) {
 		return nil, err
 	}
 
+	if len(body) == maxListBytes {
+		return nil, io.ErrUnexpectedEOF // readList explains this.
+	}
 	if jsonlimit.Check(body, page, maxListBytes) != nil {
 		return nil, invalidContent("a page of the registry's list has too many entries")
 	}

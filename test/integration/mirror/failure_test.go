@@ -247,6 +247,7 @@ func TestHostileManifestsAndListsAreRejected(t *testing.T) {
 		http.Redirect(w, r, r.URL.Path, http.StatusTemporaryRedirect)
 	}
 	kilobytes := strings.Repeat(`"a",`, 16<<10)
+	dense := strings.Repeat("0,", 1<<20)
 
 	for name, tc := range map[string]struct {
 		fault        upstream.Fault
@@ -257,6 +258,7 @@ func TestHostileManifestsAndListsAreRejected(t *testing.T) {
 		"dripping":         {respondEndlessly("{", " ", 2*time.Second, "/manifests/"), "manifests/1", "doesn't end"},
 		"not a manifest":   {nil, "manifests/junk", "unusable content"},
 		"endless tags":     {respondEndlessly(`{"tags":[`, kilobytes, 0, "/tags/"), "tags/list", "larger than 8 MiB"},
+		"dense tags":       {respondWithBody([]byte(`{"tags":[`+dense+`0]}`), "/tags/"), "tags/list", "too many entries"},
 		"endless pages":    {pages, "tags/list", "more than 100000 entries"},
 		"redirect loop":    {loop, "manifests/1", "redirects"},
 	} {
