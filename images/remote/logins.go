@@ -13,8 +13,8 @@ import (
 const (
 	// loginWait is how long a login waits for the result of another one.
 	loginWait = 10 * time.Second
-	// contentLoginWait replaces loginWait for a request for content with a password that is known to work, so that one slow
-	// repository hardly delays the others. It is still long enough for Harbor, which delays each refusal by 1.5 seconds.
+	// contentLoginWait replaces loginWait for a request for content with a password that is known to work, so that one
+	// slow repository hardly delays the others. It is still long enough for Harbor, which delays a refusal by 1.5 seconds.
 	contentLoginWait = 2 * time.Second
 )
 
@@ -58,7 +58,7 @@ func (a *attempt) sendUnlessRefused(req *http.Request) (*http.Response, error) {
 
 	var resp *http.Response
 	err := c.cfg.Refusals.Try(req.Context(), login, func() (err error) {
-		resp, err = a.sendLogin(req)
+		resp, err = a.sendLogin(req) //nolint:bodyclose // The caller gets the response.
 		return err
 	})
 
@@ -76,8 +76,8 @@ func (a *attempt) sendUnlessRefused(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// sendLogin sends a request that carries a secret. If the secret is invalid, it returns a *lockout.RefusedError together
-// with the response.
+// sendLogin sends a request that carries a secret. If the secret is invalid, it returns a *lockout.RefusedError
+// together with the response.
 func (a *attempt) sendLogin(req *http.Request) (*http.Response, error) {
 	c := a.client
 

@@ -74,7 +74,9 @@ func countWrongPasswords(count *atomic.Int64, challenge string, isPingOpen bool)
 		if isPingOpen && r.URL.Path == "/v2/" {
 			return
 		}
-		upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", strings.ReplaceAll(challenge, "HOST", r.Host))(w, r, next)
+
+		header := strings.ReplaceAll(challenge, "HOST", r.Host)
+		upstream.Status(http.StatusUnauthorized, "WWW-Authenticate", header)(w, r, next)
 	}
 }
 

@@ -164,7 +164,8 @@ func useAtLastMinute(s *simulation) bool {
 // leader. Pier must remove an unsigned build of the same platform, but keep the release signed.
 func releasePlatform(s *simulation) bool {
 	via, repo := s.anyNode(), s.newName("brief/released")
-	mustCall(s, client.SetPolicy, client.Policy{Pattern: repo, Undo: fmt.Sprint(briefUndo, "h"), Signers: []string{"vendor"}})
+	policy := client.Policy{Pattern: repo, Undo: fmt.Sprint(briefUndo, "h"), Signers: []string{"vendor"}}
+	mustCall(s, client.SetPolicy, policy)
 
 	s.skipHours(1)
 	began := s.clusterHour()
@@ -186,7 +187,8 @@ func releasePlatform(s *simulation) bool {
 	s.skipTo(began + briefUndo)
 	transferLeadership(s)
 
-	s.await(3*hour+retryTimeout, "an unsigned build outlives its undo period", func() bool { return !s.isStored(unsigned) })
+	s.await(3*hour+retryTimeout, "an unsigned build outlives its undo period",
+		func() bool { return !s.isStored(unsigned) })
 	s.requireGuestPulls(release, "a release has lost the signature of its build")
 	return true
 }

@@ -45,7 +45,9 @@ func (a *Accounts) AddProvider(ctx context.Context, s Session, in client.Provide
 }
 
 // ProviderSettings validates a request, and returns the settings that AddProvider would store, including the secret.
-func (a *Accounts) ProviderSettings(ctx context.Context, s Session, in client.ProviderRequest) (client.Provider, error) {
+func (a *Accounts) ProviderSettings(
+	ctx context.Context, s Session, in client.ProviderRequest,
+) (client.Provider, error) {
 	if in.KeepSecret {
 		kept, err := a.withStoredSecret(ctx, s, in)
 		if err != nil {

@@ -22,8 +22,8 @@ import (
 
 const serviceDN = "cn=pier,dc=example,dc=org"
 
-// controller is an LDAP server that checks passwords, and finds alice under any name. Package test/e2e/ldap confirms its
-// behavior with real servers.
+// controller is an LDAP server that checks passwords, and finds alice under any name. Package test/e2e/ldap confirms
+// its behavior with real servers.
 type controller struct {
 	url string
 	// passwords maps each DN to its password, and attributes holds the attributes of alice's entry.

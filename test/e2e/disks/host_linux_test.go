@@ -167,7 +167,7 @@ func TestCommandsAsRootWriteThroughNoLink(t *testing.T) {
 
 		err = test.run(dir)
 		if created, _ := os.ReadDir(etc); err == nil || len(created) > 0 || os.Geteuid() != 0 {
-			t.Errorf("with the link %s, the command = %v, created %v, and ended as the user %d; want an error, no file, and root",
+			t.Errorf("with the link %s, the command = %v, created %v, and ended as %d; want an error, no file, and root",
 				test.link, err, created, os.Geteuid())
 		}
 	}

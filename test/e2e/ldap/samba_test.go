@@ -259,9 +259,10 @@ func TestActiveDirectory(t *testing.T) {
 		c.Must(client.AddProvider.Run(t.Context(), operator, mistyped))
 		c.awaitLogin("erin", token, 503)
 
-		for range 2 {
-			time.Sleep(6 * time.Second) // The nodes' short backoff ends.
+		// Unlike a login, the doctor observes no backoff.
+		for _, x := range c.Nodes {
 			c.wantLogins(t, "erin", token, 503)
+			c.Must(client.Diagnose.Run(t.Context(), x.Control(), client.None{}))
 		}
 		if got := c.domain.wrongPasswords("search"); got != 1+len(c.Nodes) {
 			t.Errorf("the domain has counted %d wrong passwords, want one for the check and one for each node", got)

@@ -29,7 +29,8 @@ const (
 	criticalReport = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"` + finding + `",
 		"severity":"Critical"},"artifact":{"name":"flask","version":"2.3.2","purl":"pkg:pypi/flask@2.3.2"}}]}`
 	vexStatement = `{"@context":"https://openvex.dev/ns/v0.2.0","author":"Security","statements":[{"vulnerability":
-		{"name":"` + finding + `"},"products":[{"@id":"pkg:pypi/flask"}],"status":"not_affected","impact_statement":"unused"}]}`
+		{"name":"` + finding + `"},"products":[{"@id":"pkg:pypi/flask"}],
+		"status":"not_affected","impact_statement":"unused"}]}`
 	sbom = `{"spdxVersion":"SPDX-2.3","name":"app","packages":[{"name":"` + sbomPackage + `"}]}`
 )
 
