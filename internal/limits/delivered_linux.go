@@ -2,9 +2,11 @@ package limits
 
 import (
 	"net"
+	"slices"
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -13,6 +15,35 @@ func Delivered(c net.Conn) int64 { return int64(tcpInfo(c).Bytes_acked) }
 
 // Unsent returns how many bytes the kernel has accepted for c, but has yet to send. It returns 0 if that is unknown.
 func Unsent(c net.Conn) int64 { return int64(tcpInfo(c).Notsent_bytes) }
+
+// Undelivered returns how many bytes the peers of a TCP listener's connections have yet to acknowledge, or 0 if that
+// is unknown. Unlike Unsent, it covers closed connections, whose last bytes the kernel is still sending.
+func Undelivered(listener net.Addr) int64 {
+	address, isTCP := listener.(*net.TCPAddr)
+	if !isTCP {
+		return 0
+	}
+
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return 0
+	}
+
+	// A table is missing if the kernel lacks that version of IP.
+	ipv4, _ := proc.NetTCP()  //nolint:staticcheck // The replacement is faster, but needs another dependency.
+	ipv6, _ := proc.NetTCP6() //nolint:staticcheck // The same applies here.
+
+	var total int64
+	for _, socket := range slices.Concat(ipv4, ipv6) {
+		hasAddress := address.IP.IsUnspecified() || address.IP.Equal(socket.LocalAddr)
+		hasData := socket.TxQueue > 1 // The FIN of a closed connection counts as one byte.
+		if hasAddress && int(socket.LocalPort) == address.Port && hasData {
+			total += int64(socket.TxQueue)
+		}
+	}
+
+	return total
+}
 
 // LastAcknowledged returns when the peer of c last acknowledged a packet, or the zero time if that is unknown.
 func LastAcknowledged(c net.Conn) time.Time {

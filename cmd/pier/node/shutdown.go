@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/api"
+	"pier/internal/limits"
 	"pier/internal/wait"
 )
 
@@ -17,6 +18,8 @@ const (
 	reportTimeout = 2 * time.Second
 	// responseTimeout is how long the requests may take for which a stopping node hasn't waited.
 	responseTimeout = 5 * time.Second
+	// maxDeliveryPause is how long a stopping node waits for a client to accept more of a finished response.
+	maxDeliveryPause = time.Minute
 
 	// maxOutage is how long a node that no other can replace waits for transfers while it fails its probes.
 	maxOutage = 30 * time.Second
@@ -177,9 +180,48 @@ func (n *Node) drain(ctx context.Context) bool {
 	if len(interrupted) > 0 {
 		n.opts.Logger.Warn("stopping: interrupting the remaining transfers", "transfers", len(interrupted),
 			"oldest", interrupted[0].String(), "shutdown_timeout", n.cfg.ShutdownTimeout)
+		return false
 	}
 
-	return len(interrupted) == 0
+	n.awaitDelivery(ctx)
+	return true
+}
+
+// awaitDelivery waits while the kernel still holds the end of a response, even one that was finished before the stop.
+// A container's network disappears with its process, so the client would wait for those bytes forever. A proxy with a
+// slow client takes them in bursts that are many seconds apart, so it may pause for as long as during the response.
+func (n *Node) awaitDelivery(ctx context.Context) {
+	left := n.undelivered()
+	if left == 0 {
+		return
+	}
+
+	n.opts.Logger.Info("stopping: waiting for slow clients to receive their responses; a second signal ends the wait",
+		"bytes", left)
+
+	lastProgress := time.Now()
+	_ = wait.Retry(ctx, pollInterval, func() bool {
+		previous := left
+		left = n.undelivered()
+		if left < previous {
+			lastProgress = time.Now()
+		}
+
+		return left == 0 || time.Since(lastProgress) > maxDeliveryPause
+	})
+}
+
+// undelivered returns how many bytes the kernel has yet to deliver to this node's clients.
+func (n *Node) undelivered() int64 {
+	if n.opts.Network != nil {
+		return 0 // The kernel's sockets belong to someone else.
+	}
+
+	var total int64
+	for _, s := range n.clientServers {
+		total += limits.Undelivered(s.lis.Addr())
+	}
+	return total
 }
 
 // await waits until no transfer has mattered for quietTime, and regularly logs its activity with the oldest one.
