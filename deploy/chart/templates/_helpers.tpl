@@ -165,7 +165,7 @@ https://{{ .Values.hostname }}:{{ .Values.service.port }}
 
 {{- define "pier.requireProxy" -}}
 {{- if include "pier.tlsSecret" . }}
-{{- fail "behind an Ingress or an HTTPRoute, the proxy has the certificate; leave tls empty, and see ingress.tlsSecret" }}
+{{- fail "behind an Ingress or an HTTPRoute, the proxy has the certificate; leave tls empty, and set ingress.tlsSecret. For cert-manager, also add cert-manager.io/cluster-issuer to ingress.annotations" }}
 {{- end }}
 {{- if or .Values.settings.tls (not (index .Values.settings "trusted-proxies")) }}
 {{- fail "behind an Ingress or an HTTPRoute, set settings.tls to \"\", and settings.trusted-proxies to the network of the proxy's pods" }}

@@ -318,6 +318,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"tls.existingSecret=s,tls.issuerRef.name=i": "either",
 		"tls.existingSecret=s,settings.tls=acme":    "remove one",
 		"tls.existingSecret=s,ingress.enabled=true": "the proxy has the certificate",
+		"tls.issuerRef.name=i,ingress.enabled=true": "cert-manager.io/cluster-issuer",
 
 		backup + "args={-}":                                      "outlives",
 		backup + "args={/backup/pier}":                           "outlives",
