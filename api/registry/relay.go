@@ -85,11 +85,18 @@ func (h *base) relay(
 	}
 
 	start := time.Now()
+	isRepeatingCommit := false
 	for {
 		consumedNow, err := h.relayOnce(w, r, rt, s)
 		bodyConsumed = bodyConsumed || consumedNow
 
 		commitRefused := errors.Is(err, fsm.ErrAccessChanged) && r.Method == http.MethodPut
+		if commitRefused && !isRepeatingCommit {
+			// The body may have taken hours, which must not count against the time for the repetitions.
+			start = time.Now()
+			isRepeatingCommit = true
+		}
+
 		if commitRefused && time.Since(start) < relayAccessTimeout {
 			// Check the caller against the new permissions, and repeat only the commit. The owner already has the body.
 			if err := s.Wait(ctx, propose.Latest); err != nil {

@@ -141,6 +141,36 @@ func TestRelayedBlobMustBeResentAfterPermissionsChange(t *testing.T) {
 	})
 }
 
+// containerd sends a whole layer in one request, and doesn't repeat it after status 503.
+func TestSlowRelayedUploadSurvivesAChangeOfPermissions(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 2, nil)
+		f.User("root")
+		f.User("alice", "push:**")
+
+		push := func(meanwhile func()) apitest.Answer {
+			opened := f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/a/blobs/uploads/", nil, f.As("alice")), 202, "")
+			content := apitest.RandomBytes(1 << 20)
+
+			body, sender := io.Pipe()
+			go func() {
+				_, _ = sender.Write(content[:len(content)/2])
+				time.Sleep(30 * time.Second)
+				meanwhile()
+				_, _ = sender.Write(content[len(content)/2:])
+				_ = sender.Close()
+			}()
+
+			return f.Do("PUT", opened.Header.Get("Location")+"?digest="+apitest.DigestOf(content), body, f.As("alice"))
+		}
+
+		f.Want(push(func() { f.Grant("root", "pull:b") }), 201, "")
+
+		revoke := fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "push", Pattern: "**"}}
+		f.Want(push(func() { f.Propose(revoke) }), 401, apierr.Unauthorized)
+	})
+}
+
 // If an upload's owner dies while a small blob is relayed to it, the relaying node stores the blob itself.
 func TestRelayingNodeStoresSmallBlobIfUploadOwnerDies(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
