@@ -117,7 +117,8 @@ func (p upstreamPages) save(
 			return err
 		}
 
-		if len(blocks) > 0 || readers.IsPublic() && !r.PostForm.Has("publish") {
+		publishesUnasked := readers.IsPublic() && !r.PostForm.Has("publish")
+		if len(blocks) > 0 || publishesUnasked {
 			return p.write(w, r, http.StatusOK, nil, html.UpstreamForm{
 				Name:      req.Name,
 				New:       call.Path == client.AddUpstream.Path,

@@ -164,8 +164,10 @@ func refusesClient(err error) bool {
 	isAboutClient := slices.Contains(
 		[]string{"", "invalid_client", "unauthorized_client", "invalid_request"}, refusal.ErrorCode)
 
-	return status == http.StatusUnauthorized ||
-		isAboutClient && (status == http.StatusBadRequest || status == http.StatusForbidden)
+	if status == http.StatusBadRequest || status == http.StatusForbidden {
+		return isAboutClient
+	}
+	return status == http.StatusUnauthorized
 }
 
 // RefusedError is an OpenID provider's refusal of a login. Its text is safe to show to the user.
