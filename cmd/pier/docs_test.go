@@ -50,6 +50,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		"--image":    true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 		"--ca-file": true, "--plain-http": true, "--reuse-values": true,
 		"--buildkitd-config": true, "--skip-metadata": true, "--retry-times": true,
+		"--entry": true, // the beginning of Traefik's --entryPoints
 	}
 
 	paths, err := filepath.Glob("../../docs/*/*.md")
