@@ -191,7 +191,7 @@ func (k killScenario) killLeader(ctx context.Context, downtime time.Duration) er
 	defer cancel()
 
 	backend := slices.Index(k.cluster.Nodes, leader)
-	k.proxy.Quiet(backend, func() { err = killAndRestart(ctx, leader, downtime) })
+	k.proxy.Quiet(backend, func() { err = k.killAndRestart(ctx, leader, downtime) })
 	if err != nil {
 		return err
 	}
@@ -200,8 +200,11 @@ func (k killScenario) killLeader(ctx context.Context, downtime time.Duration) er
 }
 
 // killAndRestart kills a node, restarts it after the downtime, and waits until it responds to requests.
-func killAndRestart(ctx context.Context, node *process.Node, downtime time.Duration) error {
-	if err := node.Kill(); err != nil {
+func (k killScenario) killAndRestart(ctx context.Context, node *process.Node, downtime time.Duration) error {
+	// If the node dies while a chunk is relayed to it, the client has to restart that upload, which the suite never does.
+	var err error
+	k.proxy.BetweenChunks(func() { err = node.Kill() })
+	if err != nil {
 		return err
 	}
 

@@ -16,6 +16,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -83,6 +84,9 @@ type Proxy struct {
 	spool    int64
 	reverse  *httputil.ReverseProxy
 
+	// chunks is held for reading by each request that adds data to an open upload.
+	chunks sync.RWMutex
+
 	// mu guards the fields below. changed is broadcast whenever an attempt ends.
 	mu      sync.Mutex
 	changed *sync.Cond
@@ -146,6 +150,12 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.stats.Requests++
 	p.mu.Unlock()
 
+	isChunk := r.Method != http.MethodPost && r.ContentLength != 0 && strings.Contains(r.URL.Path, "/blobs/uploads/")
+	if isChunk {
+		p.chunks.RLock()
+		defer p.chunks.RUnlock()
+	}
+
 	request := r.Method + " " + r.URL.Path
 	began := time.Now()
 	p.reverse.ServeHTTP(w, r)
@@ -185,6 +195,14 @@ func (p *Proxy) Quiet(backend int, f func()) {
 		p.paused[backend] = false
 		p.mu.Unlock()
 	}()
+	f()
+}
+
+// BetweenChunks calls f at a moment when no request adds data to an open upload. All other requests go on meanwhile.
+func (p *Proxy) BetweenChunks(f func()) {
+	p.chunks.Lock()
+	defer p.chunks.Unlock()
+
 	f()
 }
 
