@@ -1,5 +1,5 @@
-// Package units parses and formats the sizes and durations that users type, so that flags, configuration files, web
-// forms and the admin API all accept the same notation. Start with ParseSize and ParseDuration.
+// Package units parses and formats the sizes, durations and dates that users type, so that flags, configuration files,
+// web forms and the admin API all accept the same notation. Start with ParseSize and ParseDuration.
 package units
 
 import (
@@ -24,6 +24,15 @@ func ParseSize(text string) (int64, error) {
 	}
 
 	return int64(size), nil
+}
+
+// ParseSizeLimit is like ParseSize, for a limit whose value 0 means that there is none. It returns 0 for the words of
+// IsUnlimited.
+func ParseSizeLimit(text string) (int64, error) {
+	if IsUnlimited(text) {
+		return 0, nil
+	}
+	return ParseSize(text)
 }
 
 // FormatSize rounds a number of bytes for display, as in "1.5 GiB". It shows a negative number as zero.

@@ -66,3 +66,34 @@ func FuzzRoundTrip(f *testing.F) {
 		}
 	})
 }
+
+func TestMomentsAreDurationsDatesOrTimes(t *testing.T) {
+	now := time.Date(2027, time.March, 10, 0, 0, 0, 0, time.UTC)
+	day := func(n int) time.Time { return now.AddDate(0, 0, n) }
+
+	for text, want := range map[string]struct{ expiry, since time.Time }{
+		"2d":                        {day(2), day(-2)},
+		"2027-03-11":                {day(1), day(1)},
+		"2027-03-11T01:00:00+01:00": {day(1), day(1)},
+	} {
+		expiry, _ := ParseExpiry(text, now)
+		since, _ := ParseSince(text, now)
+		if !expiry.Equal(want.expiry) || !since.Equal(want.since) {
+			t.Errorf("%q expires at %v and begins at %v, want %v", text, expiry, since, want)
+		}
+	}
+
+	for _, text := range []string{"never", "unlimited"} {
+		expiry, expiryErr := ParseExpiry(text, now)
+		size, sizeErr := ParseSizeLimit(text)
+		if !expiry.IsZero() || size != 0 || expiryErr != nil || sizeErr != nil {
+			t.Errorf("%q = %v, %v and %d, %v, want no limit", text, expiry, expiryErr, size, sizeErr)
+		}
+	}
+
+	for _, text := range []string{"", "0", "-1h", "1970-01-01", "0001-01-01T00:00:00Z", "tomorrow"} {
+		if got, err := ParseExpiry(text, now); err == nil {
+			t.Errorf("ParseExpiry(%q) = %v, want an error", text, got)
+		}
+	}
+}
