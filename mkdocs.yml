@@ -125,6 +125,7 @@ nav:
       - Cheat sheet: reference/cheat-sheet.md
       - Commands: reference/commands.md
       - Command-line conventions: reference/conventions.md
+      - Stability: reference/stability.md
       - Settings: reference/configuration.md
       - Helm chart: reference/helm-chart.md
       - Accounts and permissions: reference/permissions.md

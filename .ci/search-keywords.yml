@@ -47,6 +47,7 @@ reference/configuration: config configuration file option environment variable f
 reference/conventions: shell completion autocomplete bash zsh fish
 reference/limits: rate limiting throttling 429
 reference/retries: retry backoff resume buildx 502 503
+reference/stability: compatibility semver versioning deprecation breaking change
 runbooks/break-in: compromised leaked stolen
 runbooks/damaged-state: corrupt corrupted database
 runbooks/halted-node: panic bug crash stack trace
