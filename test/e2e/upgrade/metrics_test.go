@@ -94,6 +94,25 @@ func wantReleasedMetrics(t *testing.T, nodes []*process.Node) {
 			return compareMetrics(released, scrape(t, nodes))
 		})
 	}
+
+	wantDocumentedLabels(t, scrape(t, nodes))
+}
+
+// wantDocumentedLabels checks that the reference lists exactly the labels of each metric.
+func wantDocumentedLabels(t *testing.T, metrics []string) {
+	t.Helper()
+
+	reference, err := os.ReadFile("../../../docs/reference/metrics.md")
+	must(t, err)
+
+	for _, metric := range metrics {
+		words := strings.Fields(metric)
+		labels := strings.ReplaceAll("`"+strings.Join(words[2:], "`, `")+"`", "``", "")
+
+		if row := fmt.Sprintf("| `%s` | %s |", words[0], labels); !strings.Contains(string(reference), row) {
+			t.Errorf("metrics.md has no row that begins with %s, want it to match the exported metric", row)
+		}
+	}
 }
 
 // startWithoutQuorum returns a node that exports a critical finding, because the other voters have stopped.

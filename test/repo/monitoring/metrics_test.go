@@ -34,15 +34,53 @@ func declaredMetrics(t *testing.T) map[string]string {
 	return help
 }
 
+// metricLabels has the labels of each metric that has any. A name that ends in an underscore stands for all metrics that
+// begin with it. The upgrade test compares the resulting reference with the metrics of real nodes.
+var metricLabels = map[string]string{
+	"pier_audit_displaced_total":         "class",
+	"pier_audit_replicated_bytes":        "class",
+	"pier_build_info":                    "cluster node version",
+	"pier_credentials_":                  "kind",
+	"pier_doctor_critical_findings":      "check node",
+	"pier_doctor_findings":               "check level node",
+	"pier_http_body_bytes_total":         "direction",
+	"pier_http_request_duration_seconds": "method route",
+	"pier_http_requests_total":           "method route status",
+	"pier_limit_":                        "pool",
+	"pier_raft_role":                     "role",
+	"pier_registry_requests_total":       "result",
+	"pier_tolerated_node_failures":       "operation",
+	"pier_upstream_":                     "upstream",
+	"pier_virtual_ip_holders":            "address",
+	"pier_webhook_deliveries_total":      "result webhook",
+	"pier_webhook_lag_seconds":           "webhook",
+	"pier_zone_failure_tolerated":        "operation zone",
+	"pier_zone_info":                     "zone",
+}
+
+// labelsOf returns a metric's labels in Markdown.
+func labelsOf(metric string) string {
+	for name, labels := range metricLabels {
+		if metric == name || (strings.HasSuffix(name, "_") && strings.HasPrefix(metric, name)) {
+			return "`" + strings.ReplaceAll(labels, " ", "`, `") + "`"
+		}
+	}
+	return ""
+}
+
+const metricsHead = "# Metrics\n\n" +
+	"[Monitoring](../guides/monitoring.md) says how to collect them. Names that end in `_total` are counters. A node " +
+	"also has the usual\n`go_` and `process_` metrics. Names, units and labels are [stable](stability.md), but labels " +
+	"may get new values. This page is generated.\n\n" +
+	"| metric | labels | meaning |\n|---|---|---|\n"
+
 func TestMetricsReferenceIsUpToDate(t *testing.T) {
 	var page strings.Builder
-	page.WriteString("# Metrics\n\n[Monitoring](../guides/monitoring.md) says how to collect them. " +
-		"Names that end in `_total` are " +
-		"counters. A node also has the usual\n`go_` and `process_` metrics. This page is generated.\n\n" +
-		"| metric | meaning |\n|---|---|\n")
+	page.WriteString(metricsHead)
+
 	help := declaredMetrics(t)
 	for _, name := range slices.Sorted(maps.Keys(help)) {
-		fmt.Fprintf(&page, "| `%s` | %s |\n", name, help[name])
+		fmt.Fprintf(&page, "| `%s` | %s | %s |\n", name, labelsOf(name), help[name])
 	}
 	wantFile(t, "../../../docs/reference/metrics.md", page.String())
 }
