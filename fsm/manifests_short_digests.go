@@ -31,6 +31,12 @@ func ParseShortDigest(text string) (ShortDigest, error) {
 	return ShortDigest{algorithm: digest.Algorithm(match[1]), digits: match[2]}, nil
 }
 
+// Matches reports whether s is d, or an abbreviation of it.
+func (s ShortDigest) Matches(d digest.Digest) bool {
+	algorithm, digits, _ := strings.Cut(string(d), ":")
+	return (s.algorithm == "" || string(s.algorithm) == algorithm) && strings.HasPrefix(digits, s.digits)
+}
+
 // CompleteDigest returns the sorted digests that start with short, among the manifests and blobs in a repository. There
 // is usually at most one match. An abbreviation normally matches only content that is reachable from a tag. If
 // includePast is true, untagged content and the trash are searched too. CompleteDigest fails only if the state can't be

@@ -68,7 +68,7 @@ func (l OwnerLimits) CheckURL(address string) error {
 // ParseRobotLifetime parses a value for OwnerLimits.RobotLifetime. It returns 0 for "unlimited" and for the empty
 // text, and an error for anything else that isn't a positive duration.
 func ParseRobotLifetime(text string) (time.Duration, error) {
-	if text == "" || text == "unlimited" {
+	if text == "" || units.IsUnlimited(text) {
 		return 0, nil
 	}
 

@@ -88,7 +88,7 @@ type TrashFilter struct {
 	Repositories pattern.Pattern
 	// Tags, unless it is empty, selects the deleted tags that match this tag pattern.
 	Tags string
-	// Digest, unless it is nil, selects the first entry of the image with this digest. Tags takes precedence.
+	// Digest, unless it is nil, selects those of the tags that had this digest, or else the image's first entry.
 	Digest *fsm.ShortDigest
 }
 
@@ -122,6 +122,10 @@ func (c *Catalog) Trash(
 			page, err = c.state.TrashedImages(repo, *filter.Digest)
 		default:
 			page, next, err = c.state.Trash(repo, position, n-len(items))
+		}
+
+		if filter.Digest != nil {
+			page = slices.DeleteFunc(page, func(item fsm.Deleted) bool { return !filter.Digest.Matches(item.Digest) })
 		}
 
 		items = append(items, page...)

@@ -172,7 +172,7 @@ func TestPoliciesAndWebhooksThatMatchNothingGetWarnings(t *testing.T) {
 		for name, want := range map[string]string{"payments": "", "paymnets": "did you mean payments/**?"} {
 			policy := client.Policy{Pattern: name + "/**", KeepLast: 5}
 			wantWarning(t, f.Admin(client.SetPolicy.Path, policy), want)
-			wantWarning(t, f.Admin(client.RemovePolicy.Path, policy), "")
+			wantWarning(t, f.Admin(client.RemovePolicy.Path, policy.Key()), "")
 
 			hook := loopbackHook(name)
 			hook.Repositories = &[]string{policy.Pattern}

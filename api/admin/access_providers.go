@@ -20,7 +20,7 @@ func (p providers) routes() []route {
 		callRoute(client.PlanProvider, p.planProvider),
 		callRoute(client.CheckProvider, p.checkProvider),
 		callRoute(client.RemoveProvider, p.removeProvider),
-		callRoute(client.TestProvider, do(p.access.TryLogin)),
+		callRoute(client.TestProvider, do(p.testProvider)),
 		callRoute(client.StartLogin, p.startLogin),
 	}
 }
@@ -29,6 +29,13 @@ func (p providers) startLogin(
 	ctx context.Context, s *httpguard.Session, in client.LoginRequest,
 ) (client.LoginStart, error) {
 	return p.access.StartLogin(ctx, s.Request.Address, in)
+}
+
+func (p providers) testProvider(ctx context.Context, in client.ProviderTest) (client.ProviderReport, error) {
+	if in.LookupOnly && in.Password != "" {
+		return client.ProviderReport{}, invalidf("a lookup checks no password; leave out one of the two")
+	}
+	return p.access.TryLogin(ctx, in)
 }
 
 // removeProvider removes an identity provider, and then its users.

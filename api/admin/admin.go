@@ -195,8 +195,10 @@ type route struct {
 	peer bool
 	// handle is the typed handler that CallFromPage invokes. It is nil unless the route serves a client.Call.
 	handle any
-	// right is the permission that the client.Call requires. It is used to generate the OpenAPI document.
-	right client.Right
+	// right and stability come from the client.Call. They are used to generate the OpenAPI document.
+	right     client.Right
+	stability client.Stability
+
 	serve func(a *Admin, w http.ResponseWriter, r *http.Request) error
 }
 

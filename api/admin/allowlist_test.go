@@ -77,7 +77,7 @@ func TestOwnersOnlyTightenScanRules(t *testing.T) {
 		f.post(200, "root", set, client.Policy{Pattern: "**", MaxScanAge: "30d"})
 		f.post(200, "alice", set, client.Policy{Pattern: "pay/**", MaxScanAge: "8d"})
 		wantAge(8 * 24 * time.Hour)
-		f.post(200, "root", client.RemovePolicy.Path, client.Policy{Pattern: "**"})
+		f.post(200, "root", client.RemovePolicy.Path, client.PolicyKey{Pattern: "**"})
 		wantAge(7 * 24 * time.Hour)
 
 		f.post(400, "root", set, gate("**", "severe"))

@@ -57,7 +57,7 @@ func (l auditLog) readOwn(r *http.Request) (client.AuditPage, error) {
 
 // readAll merges the audit logs of all nodes into one page. Nodes that don't respond are listed as unreachable.
 func (l auditLog) readAll(ctx context.Context, s *httpguard.Session, in client.AuditRequest) (client.AuditPage, error) {
-	in, err := limitToOwned(s, in)
+	in, err := limitToOwned(s, in.Normalized())
 	if err != nil {
 		return client.AuditPage{}, err
 	}

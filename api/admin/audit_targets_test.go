@@ -24,7 +24,7 @@ func TestPaddingHidesNothingFromTheAuditLog(t *testing.T) {
 		// A very large policy can still be removed, and its audit record shows that the list of rules was truncated.
 		tags := slices.Repeat(pattern.NewTagList(long), 100)
 		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "pay/**", Immutable: tags, KeepTags: tags, SignedTags: tags}})
-		f.post(200, "root", client.RemovePolicy.Path, client.Policy{Pattern: "pay/**"})
+		f.post(200, "root", client.RemovePolicy.Path, client.PolicyKey{Pattern: "pay/**"})
 		f.wantVisible("root", client.ReadAudit.Path+"?only=changes", "…")
 	})
 }

@@ -74,7 +74,7 @@ func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) er
 		err = send(w, r)
 		return a.access.Challenge(r, err, required)
 	}
-	return route{method: http.MethodGet, path: path, serve: serve}
+	return route{method: http.MethodGet, path: path, stability: client.Internal, serve: serve}
 }
 
 // getState sends a copy of the replicated state as the body, and its checksum in a header.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -58,13 +57,16 @@ func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) 
 			return a.access.Challenge(r, err, required)
 		}
 
-		response, err := receive(a, r, s, call, handle, required.Repo)
+		response, err := receive(a, r, s, call, handle)
 		if err != nil {
 			return a.access.Challenge(r, withoutSecrets(err), required)
 		}
 		return request.WriteJSON(w, response)
 	}
-	return route{method: method, path: call.Path, handle: handle, right: call.Right, serve: serve}
+
+	return route{
+		method: method, path: call.Path, handle: handle, right: call.Right, stability: call.Stability, serve: serve,
+	}
 }
 
 // authorize checks that the sender of r may make a call, and returns the sender's session. It also returns the required
@@ -85,10 +87,10 @@ func (a *Admin) authorize(
 	return s, required, err
 }
 
-// receive reserves memory for a request, reads it, and performs the call. repo is the repository that the caller was
-// authorized for; a request whose body names a different repository is rejected.
+// receive reserves memory for a request, reads it, and performs the call. The caller was authorized for the repository
+// in the query, so a request whose body names a different one is rejected.
 func receive[In, Out any](
-	a *Admin, r *http.Request, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out], repo oci.Repo,
+	a *Admin, r *http.Request, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out],
 ) (Out, error) {
 	var zero Out
 
@@ -120,9 +122,15 @@ func receive[In, Out any](
 	if err := decode(data, &in); err != nil {
 		return zero, err
 	}
-	if call.Repo != nil && call.Repo(in) != string(repo) {
+
+	queried := r.URL.Query().Get("repository")
+	if call.Repo != nil && call.Repo(in) != queried {
 		return zero, invalidf("the query and the body name different repositories")
 	}
+	if call.Repo == nil && !call.Read && queried != "" {
+		return zero, invalidf("this call has no query; put its fields into the body")
+	}
+
 	return perform(r.Context(), a, s, call, handle, in)
 }
 
@@ -370,22 +378,34 @@ func readRequest(r *http.Request, limit int64) ([]byte, error) {
 		return nil, err
 	}
 
+	query, err := client.DecodeQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, invalid(err)
+	}
+
 	if r.Method == http.MethodGet {
-		return client.DecodeQuery(r.URL.Query())
+		if !slices.Contains([]string{"", "{}"}, string(bytes.TrimSpace(body))) {
+			return nil, invalidf("a GET request has no body; put its parameters into the query")
+		}
+		return query, nil
+	}
+
+	for name := range r.URL.Query() {
+		if name != "repository" {
+			return nil, invalidf("unknown parameter %.40q; a POST request has its fields in the body", name)
+		}
 	}
 	return body, nil
 }
 
-// decode unmarshals a JSON request into in. Malformed JSON and unknown fields cause an error with status 400, and
-// too many elements one with status 413.
+// decode unmarshals a JSON request into in. A request that client.DecodeRequest refuses causes an error with status
+// 400, and too many elements one with status 413.
 func decode(data []byte, in any) error {
 	if err := jsonlimit.Check(data, in, maxDecoded); err != nil {
 		return apierr.New(413, apierr.Unsupported, "%v; send less at a time", err)
 	}
 
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(in); err != nil {
+	if err := client.DecodeRequest(data, in); err != nil {
 		return invalidf("invalid request: %v", err)
 	}
 	return nil

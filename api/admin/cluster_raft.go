@@ -99,6 +99,9 @@ func (c RaftCluster) Drain(ctx context.Context, r client.DrainRequest) error {
 		return err
 	}
 
+	if r.End && r.Force {
+		return invalidf("ending a drain needs no force; leave it out")
+	}
 	if r.End {
 		return ClusterError(c.Cluster.Undrain(ctx, id))
 	}
@@ -212,7 +215,7 @@ func findNode(members []cluster.Member, nameOrID string) (model.NodeID, error) {
 	case 1:
 		return matches[0], nil
 	default:
-		return "", apierr.New(http.StatusConflict, "AMBIGUOUS",
+		return "", apierr.New(http.StatusConflict, apierr.Ambiguous,
 			"%d nodes have the name %q; use one of the IDs %v", len(matches), nameOrID, matches)
 	}
 }
@@ -226,9 +229,9 @@ func ClusterError(err error) error {
 		errors.Is(err, cluster.ErrTokenExpired),
 		errors.Is(err, cluster.ErrTokenUsed),
 		errors.Is(err, cluster.ErrOwnInvite):
-		return refuse(http.StatusBadRequest, "TOKEN_INVALID", err)
+		return refuse(http.StatusBadRequest, apierr.TokenInvalid, err)
 	case errors.Is(err, cluster.ErrNodeUnknown):
-		return refuse(http.StatusNotFound, "NODE_UNKNOWN", err)
+		return refuse(http.StatusNotFound, apierr.NodeUnknown, err)
 	case errors.Is(err, rotation.ErrRotating),
 		errors.Is(err, rotation.ErrNotReady),
 		errors.Is(err, rotation.ErrSecretAlone),
@@ -332,7 +335,7 @@ func (c RaftCluster) RenewCertificates(ctx context.Context, r client.RenewReques
 	case errors.Is(err, acme.ErrUnknownName):
 		return client.Renewed{}, refuse(http.StatusNotFound, apierr.NameUnknown, err)
 	case errors.Is(err, acme.ErrNotIssued):
-		return client.Renewed{}, apierr.New(http.StatusBadGateway, "NOT_ISSUED",
+		return client.Renewed{}, apierr.New(http.StatusBadGateway, apierr.NotIssued,
 			"%v; the nodes will retry, and `pier doctor` shows the result", err)
 	}
 	return client.Renewed{Ends: expiries}, err

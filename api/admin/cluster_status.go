@@ -45,6 +45,13 @@ func describeCluster(s cluster.Status) client.Status {
 }
 
 func describeNode(n cluster.NodeStatus) client.NodeStatus {
+	if hasResponded := n.Version != ""; !hasResponded {
+		n.Blobs = client.NotComputed
+		n.BlobsMissing = client.NotComputed
+		n.Bytes = client.NotComputed
+		n.DiskFree = client.NotComputed
+	}
+
 	return client.NodeStatus{
 		ID:           string(n.ID),
 		Name:         n.Name,

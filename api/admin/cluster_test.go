@@ -28,7 +28,8 @@ type recordingCluster struct {
 }
 
 func (c *recordingCluster) Status(context.Context) (client.Status, error) {
-	return client.Status{ClusterID: "c", Quorum: true, Nodes: []client.NodeStatus{{ID: "i", Blobs: 7}}}, c.err
+	node := client.NodeStatus{ID: "i", Role: "leader", State: "alive", Blobs: 7}
+	return client.Status{ClusterID: "c", Quorum: true, Nodes: []client.NodeStatus{node}}, c.err
 }
 
 func (c *recordingCluster) Invite(_ context.Context, r client.InviteRequest, _ model.Inviter) (client.Invite, error) {
@@ -159,10 +160,10 @@ func TestControlSocketForwardsClusterCalls(t *testing.T) {
 			}
 
 			var got *client.Error
-			cluster.err = apierr.New(409, "LAST_COPY", "no: it has the last copy")
+			cluster.err = apierr.New(409, apierr.Conflict, "no: it has the last copy")
 			if err := call.do(); !errors.As(err, &got) ||
-				*got != (client.Error{Status: 409, Code: "LAST_COPY", Message: "no: it has the last copy"}) {
-				t.Errorf("error of the refused call %+v = %v, want 409 LAST_COPY with the cluster's message", call.want, err)
+				*got != (client.Error{Status: 409, Code: apierr.Conflict, Message: "no: it has the last copy"}) {
+				t.Errorf("error of the refused call %+v = %v, want 409 CONFLICT with the cluster's message", call.want, err)
 			}
 
 			cluster.err = &model.UnavailableError{Reason: "no quorum"}
@@ -200,6 +201,7 @@ func TestOpenRegistryRefusesClusterChangesOnPublicPort(t *testing.T) {
 func TestClusterCallsUseLatestPermissions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		calls := []string{"secret/drop", "remove", "leave"}
+		bodies := []string{`{}`, `{"node":"n"}`, `{}`}
 		f := apitest.WithAccess(t, 1+len(calls), nil)
 		f.User("root")
 		f.User("chief", "admin:**")
@@ -209,7 +211,7 @@ func TestClusterCallsUseLatestPermissions(t *testing.T) {
 			n := f.Nodes[i+1]
 			n.Cluster = cluster
 			n.Renew()
-			if f.Want(f.DoOn(n, "POST", "/api/v1/cluster/"+call, "{}", chief), 200, ""); cluster.heard == nil {
+			if f.Want(f.DoOn(n, "POST", "/api/v1/cluster/"+call, bodies[i], chief), 200, ""); cluster.heard == nil {
 				t.Errorf("the administrator's %s call wasn't passed to the cluster although it returned 200", call)
 			}
 			cluster.heard = nil
@@ -218,7 +220,7 @@ func TestClusterCallsUseLatestPermissions(t *testing.T) {
 
 		f.Propose(fsm.DeleteGrant{Grant: fsm.Grant{Subject: "chief", Right: "admin", Pattern: "**"}})
 		for i, call := range calls {
-			if got := f.DoOn(f.Nodes[i+1], "POST", "/api/v1/cluster/"+call, "{}", chief); got.StatusCode != 401 ||
+			if got := f.DoOn(f.Nodes[i+1], "POST", "/api/v1/cluster/"+call, bodies[i], chief); got.StatusCode != 401 ||
 				cluster.heard != nil {
 				t.Errorf("%s by a former administrator = %d %s, and the cluster received %v, want 401 and no call",
 					call, got.StatusCode, got.Content, cluster.heard)

@@ -8,7 +8,7 @@ import (
 	"pier/internal/oci"
 )
 
-func (rs Repositories) getReadme(_ context.Context, in client.ReadmeRequest) (client.RepositoryTexts, error) {
+func (rs Repositories) getReadme(_ context.Context, in client.RepositoryName) (client.RepositoryTexts, error) {
 	info, err := rs.state.RepoInfo(oci.Repo(in.Repository))
 	if err != nil {
 		return client.RepositoryTexts{}, err

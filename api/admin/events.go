@@ -63,7 +63,8 @@ func (es events) routes() []route {
 // that is empty, by since, which is a duration such as "2h". If both are empty, reading starts at the oldest event.
 // completeAfter returns the position after which none of the reader's events has been discarded.
 func eventsAfter(
-	ctx context.Context, state *fsm.State, cursor, since string, completeAfter func(fsm.EventRange) uint64,
+	ctx context.Context, s *httpguard.Session, state *fsm.State, cursor, since string,
+	completeAfter func(fsm.EventRange) uint64,
 ) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
@@ -88,13 +89,15 @@ func eventsAfter(
 		return oldest, nil
 	}
 
-	age, err := units.ParsePositiveDuration(since)
+	start, err := units.ParseSince(since, time.Now())
 	if err != nil {
-		return 0, model.Blamef("since", invalidf("--since: want a duration such as 10m, 12h or 3d"),
-			"want a duration such as 10m, 12h or 3d")
+		return 0, model.Blamef("since", invalidf("since: %v", err), "want a duration such as 10m, 12h or 3d")
 	}
 
-	after, err := state.LastEventBefore(time.Now().Add(-age))
+	after, err := state.LastEventBefore(start)
+	if after < oldest {
+		s.Warn("older events have been dropped, so the beginning of this period may be missing")
+	}
 	return max(after, oldest), err
 }
 
@@ -148,7 +151,7 @@ func (es events) open(ctx context.Context, s *httpguard.Session, in client.Event
 	reader := &eventReader{state: es.state, caller: s, filter: filter}
 
 	var err error
-	reader.after, err = eventsAfter(ctx, es.state, in.After, in.Since, reader.completeAfter)
+	reader.after, err = eventsAfter(ctx, s, es.state, in.After, in.Since, reader.completeAfter)
 	if err != nil {
 		return nil, err
 	}

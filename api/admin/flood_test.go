@@ -16,7 +16,7 @@ import (
 )
 
 // Waiting admin calls use little memory, whether they wait for the rest of their body or for earlier calls. The bodies
-// are lists of empty entries, which grow tenfold when they are decoded.
+// are lists of the shortest possible entries, which grow when they are decoded.
 func TestWaitingCallsAreBounded(t *testing.T) {
 	tier.Full(t)
 
@@ -29,7 +29,7 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 		for _, c := range []struct{ size, missing, least, most int }{
 			{500 << 10, 1, 1, calls / 2}, {30 << 10, 0, calls, calls},
 		} {
-			body := `{"repository":"a","tags":[{}` + strings.Repeat(",{}", c.size/3) + "]}"
+			body := `{"repository":"a","tags":[{"tag":""}` + strings.Repeat(`,{"tag":""}`, c.size/11) + "]}"
 			request := fmt.Appendf(nil,
 				"POST /api/v1/images/delete?repository=a HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s",
 				len(body)+c.missing, body)

@@ -193,6 +193,10 @@ func (c garbageCollection) removeFilesOn(ctx context.Context, id model.NodeID, s
 func (c garbageCollection) why(
 	ctx context.Context, s *httpguard.Session, in client.WhyRequest,
 ) ([]client.Reason, error) {
+	if in.Tag != "" && in.Digest != "" {
+		return nil, invalidf("give either a tag or a digest")
+	}
+
 	if in.Tag != "" {
 		reason, err := c.catalog.WhyTag(s, oci.Repo(in.Repository), oci.Tag(in.Tag))
 		return []client.Reason{clientReason(s, reason)}, err

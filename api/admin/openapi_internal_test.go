@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -23,7 +25,13 @@ import (
 var update = flag.Bool("update", false, "write openapi.json and docs/reference/api.md")
 
 func TestOpenAPIIsUpToDate(t *testing.T) {
-	g := &generator{T: t, comments: map[string]string{}, names: map[string]string{}, schemas: object{}}
+	g := &generator{
+		T:          t,
+		comments:   map[string]string{},
+		names:      map[string]string{},
+		errorCodes: map[string]string{},
+		schemas:    object{},
+	}
 	g.readSource()
 
 	want, err := json.MarshalIndent(g.document(), "", "  ")
@@ -73,19 +81,33 @@ var rightTexts = map[client.Right]string{
 		"unless access control is off.",
 }
 
+// stabilityTexts warns of the calls that scripts shouldn't rely on.
+var stabilityTexts = map[client.Stability]string{
+	client.Provisional: "**Provisional:** a minor release may change or remove this call.",
+	client.Internal: "**Internal:** this call is for Pier's own commands and pages. From version 1.0 on, it is " +
+		"compatible only between consecutive minor releases.",
+}
+
+const apiDescription = "Every node serves every call. A GET changes nothing, and has its request in the query. " +
+	"A POST has a JSON body. Unknown and repeated fields and parameters are rejected.\n\n" +
+	"Later versions may add fields to responses, and new values to their enumerations, including the error codes. " +
+	"Clients must expect both.\n\n" +
+	"Each call has the tag `stable`, `provisional` or `internal`. Scripts should use only the stable calls."
+
 // generator builds the OpenAPI document.
 type generator struct {
 	*testing.T
-	comments map[string]string // the doc comments of package client, by Name or Type.Field
-	names    map[string]string // the names of the declared calls, by path
-	schemas  object            // by the name of the type
+	comments   map[string]string // the doc comments of package client, by Name or Type.Field
+	names      map[string]string // the names of the declared calls, by path
+	errorCodes map[string]string // the meaning of each error code
+	schemas    object            // by the name of the type
 }
 
 // readSource parses the source code of package client, and stores its doc comments in g.comments and the names of its
 // calls in g.names.
 func (g *generator) readSource() {
 	files, _ := filepath.Glob("../client/*.go") // Glob fails only for an invalid pattern.
-	for _, name := range files {
+	for _, name := range append(files, errorCodesFile) {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
 		if err != nil {
 			g.Fatal(err)
@@ -94,11 +116,28 @@ func (g *generator) readSource() {
 			if decl, ok := decl.(*ast.GenDecl); ok && !strings.HasSuffix(name, "_test.go") {
 				for _, spec := range decl.Specs {
 					g.readSpec(spec, decl.Doc)
+					if name == errorCodesFile && decl.Tok == token.CONST {
+						g.readErrorCode(spec.(*ast.ValueSpec))
+					}
 				}
 			}
 		}
 	}
 }
+
+// errorCodesFile declares the error codes, and no other constants.
+const errorCodesFile = "../apierr/apierr.go"
+
+// readErrorCode records the meaning of an error code, from a comment such as "Denied means that ...".
+func (g *generator) readErrorCode(spec *ast.ValueSpec) {
+	name := spec.Names[0].Name
+	code, _ := strconv.Unquote(spec.Values[0].(*ast.BasicLit).Value)
+
+	meaning := strings.TrimPrefix(strings.TrimPrefix(g.comments[name], name+" means "), "that ")
+	g.errorCodes[code] = capitalized(meaning)
+}
+
+func capitalized(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
 
 // readSpec records the documentation of one type or variable declaration. outer is the comment above the type or var
 // keyword.
@@ -130,7 +169,7 @@ func (g *generator) readSpec(spec ast.Spec, outer *ast.CommentGroup) {
 
 func (g *generator) document() object {
 	routes := newUnconnected().routes
-	// Generate the request schemas first, so that types that also appear in responses have no required fields.
+	// Generate the request schemas first, so that types that also appear in responses require only what a request does.
 	for _, e := range routes {
 		if e.handle != nil && e.method == http.MethodPost {
 			g.schema(reflect.TypeOf(e.handle).In(2), false)
@@ -148,6 +187,9 @@ func (g *generator) document() object {
 		case op == nil:
 			g.Fatalf("%s isn't a declared call; add it to otherOperations", e.path)
 		}
+
+		op["tags"] = []client.Stability{cmp.Or(e.stability, "stable")}
+		op["description"] = strings.TrimSpace(fmt.Sprint(op["description"], " ", stabilityTexts[e.stability]))
 		paths[e.path] = object{strings.ToLower(e.method): op}
 	}
 
@@ -155,12 +197,14 @@ func (g *generator) document() object {
 		"openapi": "3.1.0",
 		"info": object{
 			"title": "Pier admin API", "version": "1",
-			"description": "Every node serves every call. A GET changes nothing, and has its request in the query. " +
-				"A POST has a JSON body. Unknown fields and parameters are rejected. Responses may gain more fields.",
+			"description": apiDescription,
 		},
 		"servers":  []object{{"url": client.Prefix}},
 		"security": []object{{"basic": []string{}}, {"bearer": []string{}}},
+		"tags":     []object{{"name": "stable"}, {"name": client.Provisional}, {"name": client.Internal}},
 		"paths":    paths,
+
+		"x-error-codes": g.errorCodes,
 		"components": object{
 			"responses": object{"Refusal": object{
 				"description": "The call was rejected or has failed.",
@@ -200,7 +244,7 @@ func (g *generator) operation(name, text string, right client.Right, parameters 
 		g.Fatalf("%s needs a doc comment, and its right needs a line in rightTexts", name)
 	}
 
-	summary, rest, _ := strings.Cut(strings.ToUpper(text[:1])+text[1:], ". ")
+	summary, rest, _ := strings.Cut(capitalized(text), ". ")
 	op := object{
 		"operationId": name, "summary": strings.TrimSuffix(summary, "."),
 		"description": strings.TrimSpace(rest + " " + rightTexts[right]),
@@ -228,6 +272,9 @@ func (g *generator) declaredOperation(e route) object {
 	} else if e.right >= client.MayPull {
 		const text = "The repository that the body names. The node checks permissions before it reads the body."
 		parameters = []object{parameter("repository", "query", text, object{"type": "string"})}
+		parameters[0]["required"] = slices.ContainsFunc(client.FieldsOf(handle.In(2)), func(f client.Field) bool {
+			return f.Name == "repository" && f.Required
+		})
 	}
 	answer := object{"content": content("application/json", g.schema(handle.Out(0), true))}
 	op := g.operation(name, strings.TrimPrefix(g.comments[name], name+" "), e.right, parameters, answer)
@@ -265,39 +312,44 @@ func (g *generator) otherOperations() map[string]object {
 	}
 }
 
-// jsonField is a field of a struct, as encoding/json sees it.
-type jsonField struct {
-	name, comment string
-	typ           reflect.Type
-	optional      bool
-	quoted        bool // whether the JSON tag has the ",string" option
-}
-
-func (g *generator) fields(t reflect.Type) (all []jsonField) {
-	for f := range t.Fields() {
-		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Anonymous && name == "" {
-			all = append(all, g.fields(f.Type)...)
-		} else if f.IsExported() && name != "-" {
-			all = append(all, jsonField{
-				name: cmp.Or(name, f.Name), comment: g.comments[t.Name()+"."+f.Name], typ: f.Type,
-				optional: strings.Contains(options, "omit"), quoted: strings.Contains(options, "string"),
-			})
-		}
-	}
-	return all
-}
-
 // query returns the OpenAPI query parameters for the fields of the request type t.
 func (g *generator) query(t reflect.Type) (parameters []object) {
-	for _, f := range g.fields(t) {
-		parameters = append(parameters, parameter(f.name, "query", f.comment, g.schema(f.typ, false)))
+	for _, f := range client.FieldsOf(t) {
+		schema := g.schema(f.Go.Type, false)
+		g.addEnumeration(schema, f)
+
+		described := parameter(f.Name, "query", g.describeField(f, true), schema)
+		described["required"] = f.Required
+		parameters = append(parameters, described)
 	}
 	return parameters
 }
 
+func goName(f client.Field) string { return f.Owner.Name() + "." + f.Go.Name }
+
+// describeField returns a field's doc comment, followed by the rules that its tags state.
+func (g *generator) describeField(f client.Field, inRequest bool) string {
+	text := g.comments[goName(f)]
+
+	switch {
+	case f.Alias != "":
+		text += " A request may also call it `" + f.Alias + "`."
+	case f.Output:
+		text += " Requests may repeat this field of a response, which has no effect."
+	case f.Size:
+		text += " A request may give it as a number of bytes, or as a text with a unit."
+	case f.Go.Type == reflect.TypeFor[time.Time]() && inRequest:
+		text += " It may also be a date, or a duration that counts back from now."
+	}
+
+	if f.NonEmpty {
+		text += " An empty or zero value is refused."
+	}
+	return text
+}
+
 // schema returns the JSON Schema of a type. A struct is added to schemas, and the result refers to it. In an answer,
-// fields without omitempty are required. A request may leave out any field.
+// fields without omitempty are required. In a request, client.Field says which are.
 func (g *generator) schema(t reflect.Type, answer bool) object {
 	switch zero := reflect.Zero(t); {
 	case t == reflect.TypeFor[time.Time]():
@@ -340,13 +392,24 @@ func (g *generator) structSchema(t reflect.Type, answer bool) object {
 		properties, required := object{}, []string{}
 		s := withDescription(object{"type": "object", "properties": properties}, g.comments[name])
 		g.schemas[name] = s
-		for _, f := range g.fields(t) {
-			if f.quoted {
-				f.typ = reflect.TypeFor[string]()
+		for _, f := range client.FieldsOf(t) {
+			property := withDescription(g.schema(f.Go.Type, answer), g.describeField(f, !answer))
+			g.addEnumeration(property, f)
+			if f.Output {
+				property["readOnly"] = true
 			}
-			properties[f.name] = withDescription(g.schema(f.typ, answer), f.comment)
-			if answer && !f.optional {
-				required = append(required, f.name)
+
+			properties[f.Name] = property
+			names := []string{f.Name}
+			if f.OldName != "" {
+				old := g.schema(f.Go.Type, answer)
+				old["deprecated"] = true
+				properties[f.OldName] = withDescription(old, "Deprecated: use `"+f.Name+"`.")
+				names = append(names, f.OldName)
+			}
+
+			if f.Required || (answer && !f.Omitted) {
+				required = append(required, names...)
 				s["required"] = required
 			}
 		}

@@ -47,9 +47,10 @@ func TestRulesWithShortDockerHubNamesAreReportedOrRefused(t *testing.T) {
 			t.Errorf("the doctor reported %d rules with noncanonical Docker Hub names, want 3", reported)
 		}
 
+		robot := client.RobotRequest{Name: "ci", Grants: []client.Grant{{Right: grant.Right, Pattern: grant.Pattern}}}
 		for path, request := range map[string]any{
 			client.AddGrant.Path:   grant,
-			client.AddRobot.Path:   client.RobotRequest{Name: "ci", Grants: []client.Grant{grant}},
+			client.AddRobot.Path:   robot,
 			client.SetPolicy.Path:  policy,
 			client.AddWebhook.Path: hook,
 			client.SetWebhook.Path: hook,
@@ -62,6 +63,6 @@ func TestRulesWithShortDockerHubNamesAreReportedOrRefused(t *testing.T) {
 		}
 
 		f.Want(f.Admin(client.RevokeGrant.Path, grant), 200, "")
-		f.Want(f.Admin(client.RemovePolicy.Path, policy), 200, "")
+		f.Want(f.Admin(client.RemovePolicy.Path, policy.Key()), 200, "")
 	})
 }

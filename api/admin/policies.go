@@ -43,12 +43,12 @@ func (ps policies) plan(
 		return images.PolicyPlan{}, err
 	}
 
-	if remove {
-		in = client.Policy{Pattern: in.Pattern}
+	setsRules := len(client.RulesOf(in)) > 0
+	if remove && (setsRules || len(in.Unset) > 0 || len(in.Retention) > 0) {
+		return images.PolicyPlan{}, invalidf("remove applies to the whole policy, so the request can't name rules")
 	}
 
 	// Rules can always be removed, even from a policy that never applies.
-	setsRules := len(client.RulesOf(in)) > 0
 	if setsRules {
 		if err := ps.mirror.Upstreams().CheckPatterns(in.Pattern); err != nil {
 			return images.PolicyPlan{}, err
@@ -83,11 +83,35 @@ func (ps policies) plan(
 		return images.PolicyPlan{}, err
 	}
 
+	if err := ps.checkSwitchedOff(plan.Now, in.SwitchedOff); err != nil {
+		return images.PolicyPlan{}, err
+	}
+
 	if setsRules {
 		warnOfUnmatched(ctx, s, ps.mirror.Upstreams(), in.Pattern)
 		warnOfRegularExpressions(s, edit)
 	}
 	return plan, nil
+}
+
+// checkSwitchedOff refuses to switch off a rule that would still apply, because the policy inherits it.
+func (ps policies) checkSwitchedOff(policy fsm.Policy, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+
+	applied, _, err := ps.state.PoliciesWith(policy, policy.Pattern)
+	if err != nil {
+		return err
+	}
+
+	for _, rule := range client.RulesOf(convertAll(applied, clientPolicy)...) {
+		if slices.Contains(names, rule.Name) {
+			return Conflict("%s would still apply, because the policy for %s sets it; change that policy",
+				rule.Name, rule.Source())
+		}
+	}
+	return nil
 }
 
 // warnOfRegularExpressions adds a warning to the response for each tag pattern that looks like a regular expression.
@@ -138,6 +162,11 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 		if !slices.Contains(ruleNames, name) {
 			known := strings.Join(ruleNames, ", ")
 			return fsm.PutPolicy{}, invalidf("unknown rule %.40q; the rules are %s", name, known)
+		}
+
+		isSet := func(rule client.Rule) bool { return rule.Key() == name }
+		if slices.ContainsFunc(client.RulesOf(in), isSet) {
+			return fsm.PutPolicy{}, invalidf("the request both sets and unsets %s; choose one", name)
 		}
 	}
 
@@ -257,7 +286,7 @@ func (ps policies) withUsage(s *httpguard.Session, askedAbout string, list []fsm
 }
 
 func (ps policies) explainPolicy(
-	_ context.Context, s *httpguard.Session, in client.ListRequest,
+	_ context.Context, s *httpguard.Session, in client.AppliedPoliciesRequest,
 ) ([]client.Policy, error) {
 	// The name can't simply be resolved, because the caller was authorized for the name in the request. Nor can it be
 	// refused, because a repository may have been pushed under that name before the upstream was added.
@@ -285,9 +314,9 @@ func (ps policies) putPolicy(ctx context.Context, s *httpguard.Session, in clien
 }
 
 func (ps policies) removePolicy(
-	ctx context.Context, s *httpguard.Session, in client.Policy,
+	ctx context.Context, s *httpguard.Session, in client.PolicyKey,
 ) (client.PolicyEffect, error) {
-	return ps.change(ctx, s, in, true)
+	return ps.change(ctx, s, client.Policy{Pattern: in.Pattern, Namespace: in.Namespace}, true)
 }
 
 func (ps policies) change(

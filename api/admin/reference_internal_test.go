@@ -15,8 +15,10 @@ const referenceHead = `# API reference
 <!-- Generated from api/admin/openapi.json by: go test ./api/admin -run OpenAPI -update -->
 
 All paths are below ` + "`/api/v1`" + `. [Admin API](../guides/admin-api.md) shows how to log in and make a call.
-An error response is an [ErrorBody](#errorbody). A request may omit any field.
-A response always has the fields in **bold**.
+An error response is an [ErrorBody](#errorbody), with one of the [error codes](#error-codes).
+Parameters and fields in **bold** are required in a request, and always present in a response.
+Expect new fields, and new values of enumerations, in the responses of later versions.
+Calls are [stable](stability.md) unless they are marked as provisional or internal.
 `
 
 // apiSchema holds the parts of a JSON Schema that appear in docs/reference/api.md.
@@ -27,7 +29,7 @@ type apiSchema struct {
 	Items, AdditionalProperties *apiSchema
 	AnyOf                       []apiSchema
 	Properties                  map[string]apiSchema
-	Required                    []string
+	Required, Enum              []string
 }
 
 // String returns the type in Markdown.
@@ -43,6 +45,8 @@ func (s apiSchema) String() string {
 		return "map of " + s.AdditionalProperties.String()
 	case s.Format == "date-time":
 		return "time"
+	case s.Enum != nil:
+		return "`\"" + strings.Join(s.Enum, "\"`, `\"") + "\"`"
 	}
 	return fmt.Sprint(cmp.Or(s.Type, "any"))
 }
@@ -63,6 +67,7 @@ type apiOperation struct {
 	Summary, Description string
 	Parameters           []struct {
 		Name, In, Description string
+		Required              bool
 		Schema                apiSchema
 	}
 	RequestBody *apiBody
@@ -72,12 +77,19 @@ type apiOperation struct {
 func (op apiOperation) String() string {
 	text := fmt.Sprintf("%s. %s\n\n", op.Summary, op.Description)
 	for _, p := range op.Parameters {
-		text += markdownItem(fmt.Sprintf("%s `%s`", p.In, p.Name), p.Schema, p.Description)
+		text += markdownItem(p.In+" "+label(p.Name, p.Required), p.Schema, p.Description)
 	}
 	if op.RequestBody != nil {
 		text += markdownItem("body", op.RequestBody, "")
 	}
 	return text + markdownItem("response", op.Responses["200"], "")
+}
+
+func label(name string, isRequired bool) string {
+	if isRequired {
+		return "**`" + name + "`**"
+	}
+	return "`" + name + "`"
 }
 
 // markdownItem formats a field or parameter as a Markdown list item.
@@ -90,6 +102,7 @@ func reference(openAPI []byte) (string, error) {
 	var doc struct {
 		Paths      map[string]map[string]apiOperation
 		Components struct{ Schemas map[string]apiSchema }
+		ErrorCodes map[string]string `json:"x-error-codes"`
 	}
 	if err := json.Unmarshal(openAPI, &doc); err != nil {
 		return "", err
@@ -109,15 +122,16 @@ func reference(openAPI []byte) (string, error) {
 		page += "\n## Calls: " + noun + "\n" + calls[noun]
 	}
 
+	page += "\n## Error codes\n\n| Code | Meaning |\n|---|---|\n"
+	for _, code := range slices.Sorted(maps.Keys(doc.ErrorCodes)) {
+		page += fmt.Sprintf("| `%s` | %s |\n", code, doc.ErrorCodes[code])
+	}
+
 	page += "\n## Types\n"
 	for _, name := range slices.Sorted(maps.Keys(doc.Components.Schemas)) {
 		s, fields := doc.Components.Schemas[name], ""
 		for _, field := range slices.Sorted(maps.Keys(s.Properties)) {
-			label := "`" + field + "`"
-			if slices.Contains(s.Required, field) {
-				label = "**" + label + "**"
-			}
-			fields += markdownItem(label, s.Properties[field], s.Properties[field].Description)
+			fields += markdownItem(label(field, slices.Contains(s.Required, field)), s.Properties[field], s.Properties[field].Description)
 		}
 		page += "\n### " + name + "\n\n" + strings.TrimSpace(s.Description+"\n\n"+fields) + "\n"
 	}

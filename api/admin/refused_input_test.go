@@ -152,3 +152,63 @@ func TestDenseRequestIsRefusedBeforeItIsDecoded(t *testing.T) {
 		}
 	})
 }
+
+func TestInputOutsideItsPlaceIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.PushImage(f.Nodes[0], "app", "1", "")
+		f.User("root")
+
+		const deletion = `{"repository":"app","tags":[{"tag":"1"}]}`
+		for _, request := range []struct{ method, target, body string }{
+			{"GET", "/tags?repository=app&pattern=pr-*", ""},
+			{"GET", "/tags?repository=app&digest=" + apitest.SomeDigest, ""},
+			{"GET", "/tags?repository=app&tag=1&tag=2", ""},
+			{"GET", "/tags?repository=app", `{"tag":"pr-*"}`},
+			{"GET", "/trash?repository=app", ""},
+			{"GET", "/repositories?repository=app", ""},
+			{"POST", "/images/delete?repository=app&dry_run=true", deletion},
+			{"POST", "/images/delete?repository=app", deletion + deletion},
+			{"POST", "/repository/delete?repository=app", `{"repository":"app","to":"b"}`},
+			{"POST", "/policy/remove", `{"pattern":"app","keep_last":1}`},
+			{"POST", "/policy/run?repository=app", `{}`},
+			{"POST", "/upstream/sync", `{"name":"hub.lan","force":true}`},
+		} {
+			f.Want(f.Do(request.method, client.Prefix+request.target, request.body, f.As("root")), 400, apierr.Invalid)
+		}
+
+		f.Want(f.Do("GET", "/v2/app/manifests/1", nil, f.As("root")), 200, "")
+	})
+}
+
+func TestResponsesSayWhatScriptsNeedToKnow(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		released, _ := f.PushImage(f.Nodes[0], "team/app", "v1", "")
+		f.User("root")
+		f.User("ci", "pull:team/**", "delete:team/**")
+		f.Want(f.Admin("/policy/set", client.Policy{Pattern: "team/**", Immutable: []string{"v*"}}), 200, "")
+
+		deletion := fmt.Sprintf(`{"repository":"team/app","digest":%q}`, released)
+		for _, request := range []struct{ user, target, body, want string }{
+			{"root", "/repositories", "", `"reclaimable":-1`},
+			{"root", "/repositories?reclaimable=true", "", `"reclaimable":0`},
+			{"root", "/audit?only=pulls", "", `"without_pulls":["node-0"]`},
+			{"root", "/audit?repository=team/**", "", `"repository":"team/app"`},
+			{"root", "/audit?repository=other/**", "", `"lines":[]`},
+			{"root", "/audit?repository=team/app:v1", "", `"code":"INVALID"`},
+			{"ci", "/images/delete?repository=team/app", deletion, `"detail":{"rule":"immutable"}`},
+			{"root", "/images/delete?repository=team/app", deletion, `"deleted":1`},
+		} {
+			method := "GET"
+			if request.body != "" {
+				method = "POST"
+			}
+
+			got := f.Do(method, client.Prefix+request.target, request.body, f.As(request.user))
+			if !strings.Contains(string(got.Content), request.want) {
+				t.Errorf("%s %s = %s, want %s", method, request.target, got.Content, request.want)
+			}
+		}
+	})
+}

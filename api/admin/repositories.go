@@ -56,7 +56,7 @@ func (rs Repositories) routes() []route {
 // List returns one page of the repositories that match a pattern and that the caller may pull, sorted by name. List
 // fails if httpguard.Session.EachRepository does, for example because the pattern is invalid.
 func (rs Repositories) List(
-	ctx context.Context, s *httpguard.Session, in client.ListRequest,
+	ctx context.Context, s *httpguard.Session, in client.RepositoriesRequest,
 ) (client.Repositories, error) {
 	page := client.Repositories{Repositories: []client.Repository{}}
 
@@ -105,6 +105,7 @@ func (rs Repositories) describe(s *httpguard.Session, name oci.Repo, withReclaim
 		AttachmentTags: min(attachmentTags, info.Tags), // Tags may have been pushed since info was read.
 	}
 	if !withReclaimable {
+		repository.Reclaimable = client.NotComputed
 		return repository, nil
 	}
 
@@ -130,7 +131,7 @@ func (rs Repositories) Origin(repo oci.Repo) (upstream, home string) {
 }
 
 func (rs Repositories) deleteRepository(
-	ctx context.Context, s *httpguard.Session, in client.RepositoryRequest,
+	ctx context.Context, s *httpguard.Session, in client.RepositoryName,
 ) (client.None, error) {
 	return client.None{}, rs.changes.Delete(ctx, s.Who(), oci.Repo(in.Repository))
 }
@@ -222,7 +223,7 @@ func authorizeRename(s *httpguard.Session, in client.RepositoryRequest) error {
 }
 
 func (rs Repositories) listTrash(
-	ctx context.Context, s *httpguard.Session, in client.ListRequest,
+	ctx context.Context, s *httpguard.Session, in client.TrashRequest,
 ) (client.Trash, error) {
 	cursor, err := decodeCursor(in.After)
 	if err != nil {
@@ -238,7 +239,7 @@ func (rs Repositories) listTrash(
 	return client.Trash{Deleted: convertAll(items, rs.clientDeleted), Next: encodeCursor(next)}, err
 }
 
-func parseTrashFilter(in client.ListRequest) (images.TrashFilter, error) {
+func parseTrashFilter(in client.TrashRequest) (images.TrashFilter, error) {
 	selected, err := httpguard.ParsePattern(in.Pattern)
 	if err != nil {
 		return images.TrashFilter{}, err

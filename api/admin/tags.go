@@ -30,7 +30,7 @@ const (
 	kindScanFailed = "scan-failed"
 )
 
-func (rs Repositories) listTags(ctx context.Context, s *httpguard.Session, in client.ListRequest) (client.Tags, error) {
+func (rs Repositories) listTags(ctx context.Context, s *httpguard.Session, in client.TagsRequest) (client.Tags, error) {
 	cursor, err := decodeCursor(in.After)
 	if err != nil {
 		return client.Tags{}, err
@@ -113,7 +113,7 @@ func (rs Repositories) listTags(ctx context.Context, s *httpguard.Session, in cl
 
 // addScanResults adds the findings if the request asks for them. It also removes kindScanFailed if a later scan has
 // superseded the failed one.
-func (rs Repositories) addScanResults(ctx context.Context, in client.ListRequest, tag *client.Tag) {
+func (rs Repositories) addScanResults(ctx context.Context, in client.TagsRequest, tag *client.Tag) {
 	position := slices.Index(tag.Attached, kindScanFailed)
 	if position < 0 && !in.Platforms {
 		return
@@ -129,7 +129,7 @@ func (rs Repositories) addScanResults(ctx context.Context, in client.ListRequest
 }
 
 // describeTag converts a tag, and adds the optional details that the request asks for.
-func (rs Repositories) describeTag(ctx context.Context, in client.ListRequest, info fsm.TagInfo) client.Tag {
+func (rs Repositories) describeTag(ctx context.Context, in client.TagsRequest, info fsm.TagInfo) client.Tag {
 	repo := oci.Repo(in.Repository)
 	tag := client.Tag{
 		Name:   string(info.Tag),
@@ -238,9 +238,12 @@ func (rs Repositories) deleteImages(
 	ctx context.Context, s *httpguard.Session, in client.DeleteRequest,
 ) (client.DeleteAnswer, error) {
 	repo := oci.Repo(in.Repository)
+	if in.Digest != "" && len(in.Tags) > 0 {
+		return client.DeleteAnswer{}, invalidf("digest deletes an image with all its tags, so it can't be combined with " +
+			"tags; to delete tags only while they point at an image, give each of them the digest")
+	}
 	if in.Digest != "" {
-		image := images.Reference{Repo: repo, Digest: digest.Digest(in.Digest)}
-		return client.DeleteAnswer{}, rs.images.Manifests.Delete(ctx, s.Who(), image)
+		return rs.deleteImage(ctx, s, images.Reference{Repo: repo, Digest: digest.Digest(in.Digest)})
 	}
 
 	tags := convertAll(in.Tags, func(tag client.TagAt) fsm.TagAt {
@@ -248,6 +251,16 @@ func (rs Repositories) deleteImages(
 	})
 	deleted, err := rs.changes.DeleteTags(ctx, s.Who(), repo, tags)
 	return client.DeleteAnswer{Deleted: deleted}, err
+}
+
+// deleteImage moves an image to the trash. It counts the image's tags beforehand, because the state doesn't report them.
+func (rs Repositories) deleteImage(
+	ctx context.Context, s *httpguard.Session, image images.Reference,
+) (client.DeleteAnswer, error) {
+	// If the image can't be read, its deletion fails with a more precise error.
+	tags, _ := rs.state.TagsOf(image.Repo, image.Digest, math.MaxInt32)
+
+	return client.DeleteAnswer{Deleted: len(tags)}, rs.images.Manifests.Delete(ctx, s.Who(), image)
 }
 
 // tagPager reads the tags of a repository page by page.

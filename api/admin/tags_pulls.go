@@ -49,9 +49,9 @@ func PullRequester(self httpguard.Node) func(context.Context, model.NodeID) erro
 
 // withPulls wraps the handler of a listing that shows last-pulled times. It gathers the recent pulls of all nodes
 // before the first page, and waits for the latest state before every page.
-func withPulls[Out any](p Pulls, handle handler[client.ListRequest, Out]) handler[client.ListRequest, Out] {
-	return func(ctx context.Context, s *httpguard.Session, in client.ListRequest) (Out, error) {
-		if in.After == "" {
+func withPulls[In interface{ IsFirstPage() bool }, Out any](p Pulls, handle handler[In, Out]) handler[In, Out] {
+	return func(ctx context.Context, s *httpguard.Session, in In) (Out, error) {
+		if in.IsFirstPage() {
 			p.Gather(ctx)
 		}
 		return latest(handle)(ctx, s, in)

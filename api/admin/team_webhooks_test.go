@@ -75,7 +75,8 @@ func TestOwnersManageTheirWebhooks(t *testing.T) {
 		f.post(400, "alice", set, client.WebhookRequest{Name: "pay-ci", URL: new("http://other.lan")})
 		f.post(400, "alice", set, client.WebhookRequest{Name: "pay-ci", Headers: &map[string]string{"host": "other.lan"}})
 		f.post(400, "alice", set, client.WebhookRequest{Name: "pay-ci", Namespace: "shop"})
-		f.post(403, "alice", client.TestWebhook.Path, client.WebhookTestRequest{Name: "pay-ci", Repository: "shop/a"})
+		f.post(403, "alice", client.TestWebhook.Path,
+			client.WebhookTestRequest{Name: "pay-ci", Repository: "shop/a", Tag: "1"})
 
 		for name, status := range map[string]int{"pay-ci": 200, "shop-ci": 404, "pay-audit": 404} {
 			deliveries := f.Do("GET", client.Prefix+client.ListDeliveries.Path+"?name="+name, nil, f.As("alice"))

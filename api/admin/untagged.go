@@ -17,7 +17,7 @@ import (
 // Untagged returns one page of the untagged images of a repository that the caller may pull. It fails if the cursor is
 // invalid, and with fsm.ErrNameUnknown if the repository doesn't exist.
 func (rs Repositories) Untagged(
-	ctx context.Context, s *httpguard.Session, in client.ListRequest,
+	ctx context.Context, s *httpguard.Session, in client.UntaggedRequest,
 ) (client.UntaggedPage, error) {
 	if _, err := oci.ParseDigest(in.After); err != nil && in.After != "" {
 		return client.UntaggedPage{}, invalidf("after: want the cursor of the previous page")

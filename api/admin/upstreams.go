@@ -267,7 +267,7 @@ func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.Upst
 func (us upstreams) ping(ctx context.Context, u mirror.Upstream) client.UpstreamTest {
 	took, err := us.mirror.Test(ctx, u)
 	if failure, ok := errors.AsType[*remote.Error](err); ok {
-		return client.UpstreamTest{Failure: failure.Reason}
+		return client.UpstreamTest{Failure: failure.Reason, Milliseconds: client.NotComputed}
 	}
 	return client.UpstreamTest{Milliseconds: took.Milliseconds()}
 }
@@ -348,6 +348,6 @@ func (us upstreams) accept(
 	return us.describeUpdate(update), err
 }
 
-func (us upstreams) remove(ctx context.Context, s *httpguard.Session, in client.UpstreamName) (client.None, error) {
+func (us upstreams) remove(ctx context.Context, s *httpguard.Session, in client.UpstreamRemoval) (client.None, error) {
 	return client.None{}, us.mirror.Remove(ctx, s.Who(), upstreamName(in.Name), in.Force)
 }

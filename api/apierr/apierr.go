@@ -8,30 +8,63 @@ import (
 	"time"
 )
 
-// These are the error codes of the OCI distribution spec, and a few that Pier adds.
+// These are the error codes of the OCI distribution spec, and a few that Pier adds. Scripts depend on them, so none may
+// be renamed. Their comments are published in the OpenAPI document.
 const (
-	BlobUnknown         = "BLOB_UNKNOWN"
-	UploadInvalid       = "BLOB_UPLOAD_INVALID"
-	UploadUnknown       = "BLOB_UPLOAD_UNKNOWN"
-	Conflict            = "CONFLICT"
-	Denied              = "DENIED"
-	DigestInvalid       = "DIGEST_INVALID"
-	Invalid             = "INVALID"
+	// Ambiguous means that several nodes have the name. Use an ID instead.
+	Ambiguous = "AMBIGUOUS"
+	// BlobUnknown means that the blob doesn't exist.
+	BlobUnknown = "BLOB_UNKNOWN"
+	// UploadInvalid means that the request's body couldn't be read, or that an upload was lost.
+	UploadInvalid = "BLOB_UPLOAD_INVALID"
+	// UploadUnknown means that the upload doesn't exist.
+	UploadUnknown = "BLOB_UPLOAD_UNKNOWN"
+	// Conflict means that the current state doesn't allow the change, for example because the name is taken.
+	Conflict = "CONFLICT"
+	// Denied means that the caller lacks a permission, or that the policy rule in `detail.rule` forbids the request.
+	Denied = "DENIED"
+	// DigestInvalid means that a digest is malformed, or doesn't match its content.
+	DigestInvalid = "DIGEST_INVALID"
+	// Invalid means that a field or a parameter is unknown, missing or wrong.
+	Invalid = "INVALID"
+	// ManifestBlobUnknown means that a manifest references content that the repository lacks.
 	ManifestBlobUnknown = "MANIFEST_BLOB_UNKNOWN"
-	ManifestInvalid     = "MANIFEST_INVALID"
-	ManifestUnknown     = "MANIFEST_UNKNOWN"
-	NameInvalid         = "NAME_INVALID"
-	NameUnknown         = "NAME_UNKNOWN"
-	PageInvalid         = "PAGINATION_NUMBER_INVALID"
-	PreconditionFailed  = "PRECONDITION_FAILED"
-	RangeInvalid        = "RANGE_INVALID"
-	SizeInvalid         = "SIZE_INVALID"
-	TagInvalid          = "TAG_INVALID"
-	TooManyRequests     = "TOOMANYREQUESTS"
-	Unauthorized        = "UNAUTHORIZED"
-	Unavailable         = "UNAVAILABLE"
-	Unknown             = "UNKNOWN"
-	Unsupported         = "UNSUPPORTED"
+	// ManifestInvalid means that a manifest is malformed or too large.
+	ManifestInvalid = "MANIFEST_INVALID"
+	// ManifestUnknown means that the tag or the image doesn't exist.
+	ManifestUnknown = "MANIFEST_UNKNOWN"
+	// NameInvalid means that a repository's name is malformed.
+	NameInvalid = "NAME_INVALID"
+	// NameUnknown means that the repository, account, policy or other named object doesn't exist.
+	NameUnknown = "NAME_UNKNOWN"
+	// NodeUnknown means that the cluster has no such node.
+	NodeUnknown = "NODE_UNKNOWN"
+	// NotIssued means that the ACME server hasn't issued a certificate.
+	NotIssued = "NOT_ISSUED"
+	// NotJoined means that the node couldn't join the other cluster.
+	NotJoined = "NOT_JOINED"
+	// PageInvalid means that a page size is malformed.
+	PageInvalid = "PAGINATION_NUMBER_INVALID"
+	// PreconditionFailed means that a tag doesn't point at the expected image.
+	PreconditionFailed = "PRECONDITION_FAILED"
+	// RangeInvalid means that a range of bytes doesn't fit the blob or the upload.
+	RangeInvalid = "RANGE_INVALID"
+	// SizeInvalid means that content doesn't have its declared size.
+	SizeInvalid = "SIZE_INVALID"
+	// TagInvalid means that a tag is malformed, or that the request has too many tags.
+	TagInvalid = "TAG_INVALID"
+	// TokenInvalid means that an invite is malformed, expired or used.
+	TokenInvalid = "TOKEN_INVALID"
+	// TooManyRequests means that the caller must slow down. Repeat the request later.
+	TooManyRequests = "TOOMANYREQUESTS"
+	// Unauthorized means that the credentials are missing or wrong.
+	Unauthorized = "UNAUTHORIZED"
+	// Unavailable means that the node or the cluster can't serve the request now. Repeat it later, or on another node.
+	Unavailable = "UNAVAILABLE"
+	// Unknown means an internal error. The node's log has the details under the response's `X-Request-Id`.
+	Unknown = "UNKNOWN"
+	// Unsupported means that the call doesn't exist, doesn't apply to this object, or is too large.
+	Unsupported = "UNSUPPORTED"
 )
 
 // Error is an error that describes the HTTP response to send for it.
@@ -72,9 +105,14 @@ type Body struct {
 
 // Entry is one error of a Body.
 type Entry struct {
-	Code    string `json:"code"`
+	// Code says what kind of error it is. The reference lists the meaning of each code.
+	Code string `json:"code"`
+	// Message explains the error to people. Its wording may change.
 	Message string `json:"message"`
-	Detail  any    `json:"detail,omitempty"`
+	// Detail is an object that some errors have. Its field `rule` names the policy rule that has refused the request:
+	// `immutable`, `quota`, `signers` or `scanned-tags`. `awaits_scan` is true if the request may succeed after the next
+	// scan, and `awaitsScan` is its deprecated name. `setting` names a refused setting of an upstream or a webhook.
+	Detail any `json:"detail,omitempty"`
 }
 
 // Write sends the error as a JSON response. It first removes headers such as ETag, which the handler may already have

@@ -164,6 +164,13 @@ var responses = []struct {
 	{context.Canceled, 503, Unavailable, retrySoon, "this node is stopping; try again or use another node"},
 }
 
+// refusingRules names the policy rule behind an error, so that scripts can tell it from a missing permission.
+var refusingRules = map[error]string{
+	fsm.ErrTagImmutable:     "immutable",
+	fsm.ErrDeletesImmutable: "immutable",
+	fsm.ErrQuota:            "quota",
+}
+
 // From returns the HTTP response for an error, and never returns nil. If err wraps an *Error, From returns that *Error.
 // An error that From doesn't know becomes status 500 with a generic message, so that no internal details reach the
 // client.
@@ -182,7 +189,11 @@ func From(err error) *Error {
 
 	for _, entry := range responses {
 		if errors.Is(err, entry.err) {
-			return &Error{Status: entry.status, Code: entry.code, Message: entry.message, RetryAfter: entry.retry}
+			response := &Error{Status: entry.status, Code: entry.code, Message: entry.message, RetryAfter: entry.retry}
+			if rule, ok := refusingRules[entry.err]; ok {
+				response.Detail = map[string]any{"rule": rule}
+			}
+			return response
 		}
 	}
 
@@ -192,14 +203,15 @@ func From(err error) *Error {
 // fromTyped returns the response for the error types that carry details, or nil if err is none of them.
 func fromTyped(err error) *Error {
 	if gate, ok := errors.AsType[*images.ScanGateError](err); ok {
-		response := New(403, Denied, "%v", err)
+		detail := map[string]any{"rule": "scanned-tags"}
 		if gate.AwaitsScan {
-			response.Detail = map[string]bool{"awaitsScan": true}
+			detail["awaits_scan"] = true
+			detail["awaitsScan"] = true
 		}
-		return response
+		return &Error{Status: 403, Code: Denied, Message: err.Error(), Detail: detail}
 	}
 	if _, ok := errors.AsType[*images.UnsignedError](err); ok {
-		return New(403, Denied, "%v", err)
+		return &Error{Status: 403, Code: Denied, Message: err.Error(), Detail: map[string]any{"rule": "signers"}}
 	}
 
 	if mirrored, ok := errors.AsType[*mirror.ReadOnlyError](err); ok {

@@ -67,6 +67,7 @@ func combine(q query, cursor position, replicated, nodes []client.AuditPage) cli
 
 		merged.Lines = append(merged.Lines, page.Lines...)
 		merged.Unreachable = append(merged.Unreachable, page.Unreachable...)
+		merged.WithoutPulls = append(merged.WithoutPulls, page.WithoutPulls...)
 		merged.Gaps = append(merged.Gaps, page.Gaps...)
 		merged.More = merged.More || page.More
 

@@ -101,6 +101,9 @@ func (ns Namespaces) redactPage(page client.AuditPage) client.AuditPage {
 	if len(page.Unreachable) > 0 {
 		page.Unreachable = []string{hiddenNode}
 	}
+	if len(page.WithoutPulls) > 0 {
+		page.WithoutPulls = []string{hiddenNode}
+	}
 	for i, gap := range page.Gaps {
 		if gap.Node != "" {
 			page.Gaps[i].Node = hiddenNode

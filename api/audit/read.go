@@ -7,6 +7,7 @@ import (
 	"errors"
 	"math"
 	"os"
+	"pier/internal/model"
 	"slices"
 	"strings"
 	"time"
@@ -68,6 +69,12 @@ func parse(r client.AuditRequest) (q query, cursor position, err error) {
 			`invalid value for "only": want one of %s`, strings.Join(kindNames[:], ", "))
 	}
 
+	for _, text := range []string{r.Repository, r.Pattern} {
+		if _, err := pattern.Parse(text); err != nil && text != "" {
+			return q, nil, model.Blame("repository", apierr.New(400, apierr.Invalid, "%v", err))
+		}
+	}
+
 	if q.follow {
 		if err := json.Unmarshal([]byte(r.After), &cursor); err != nil {
 			return q, nil, apierr.New(400, apierr.Invalid, `set "after" to the value of "next" from the previous page`)
@@ -122,6 +129,10 @@ func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
 	}
 	if !until.IsZero() {
 		page.Gaps = []client.AuditGap{{Reason: client.GapLines, Node: l.cfg.Name, Until: until}}
+	}
+
+	if !l.cfg.Pulls && (q.Only == "" || q.Only == "pulls") {
+		page.WithoutPulls = []string{l.cfg.Name}
 	}
 
 	page.Next = position{l.cfg.ID: next}.String()
@@ -250,8 +261,10 @@ func (s *search) add(line client.AuditLine, size int) error {
 // mayMatch applies the filter for the kind of line, and rules out most other mismatches without the cost of decoding
 // the line.
 func (q query) mayMatch(encoded []byte) bool {
-	if !bytes.Contains(encoded, []byte(q.Principal)) || !bytes.Contains(encoded, []byte(q.Repository)) {
-		return false
+	for _, text := range []string{q.Principal, q.Repository, pattern.Pattern(q.Pattern).Prefix()} {
+		if !bytes.Contains(encoded, []byte(text)) {
+			return false
+		}
 	}
 
 	isMentioned := func(namespace pattern.Namespace) bool { return bytes.Contains(encoded, []byte(namespace)) }
@@ -283,6 +296,7 @@ func (q query) matches(line client.AuditLine) bool {
 	inPeriod := line.Time.After(q.Since) && (q.Before.IsZero() || line.Time.Before(q.Before))
 	byPrincipal := q.Principal == "" || line.Principal == q.Principal || line.Claimed == q.Principal
 	inRepository := q.Repository == "" || line.Repository == q.Repository
+	inPattern := q.Pattern == "" || (line.Repository != "" && pattern.Pattern(q.Pattern).Match(line.Repository))
 
-	return visible && inPeriod && byPrincipal && inRepository
+	return visible && inPeriod && byPrincipal && inRepository && inPattern
 }

@@ -216,7 +216,7 @@ func (s pointSource) restoreTexts(ctx context.Context, repo oci.Repo, destinatio
 		return nil
 	}
 
-	current, err := client.GetReadme.Do(ctx, to, client.ReadmeRequest{Repository: destination})
+	current, err := client.GetReadme.Do(ctx, to, client.RepositoryName{Repository: destination})
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == "NAME_UNKNOWN" {
 		return nil // The repository had no image to restore.
 	}

@@ -68,14 +68,15 @@ var RightNames = []string{"pull", "push", "delete", "admin", "owner", "backup", 
 
 // Grant gives a subject one permission on the repositories that match a pattern.
 type Grant struct {
-	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`.
-	Subject string `json:"subject"`
+	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`. Only the grants of a new
+	// robot may omit it.
+	Subject string `json:"subject" api:"optional"`
 	// Right is the permission: `pull`, `push`, `delete`, `admin`, `owner`, `backup`, `monitor`, `report` or `scan`.
-	Right string `json:"right"`
+	Right string `json:"right" alias:"permission"`
 	// Pattern is a repository pattern, such as `team/**`.
 	Pattern string `json:"pattern"`
-	// Namespace lets an administrator add the grant on behalf of a namespace's owners, and within their limits. It is
-	// used only in requests to `/access/grant`.
+	// Namespace lets an administrator add the grant on behalf of a namespace's owners, and within their limits. The
+	// pattern must lie within that namespace. Responses never have this field.
 	Namespace string `json:"namespace,omitempty"`
 }
 
@@ -83,12 +84,12 @@ func (g Grant) target() string { return g.Subject + " " + g.Right + " " + g.Patt
 
 // ExplainRequest asks whether a subject has a permission on a repository, and why.
 type ExplainRequest struct {
-	// Subject is the user, robot or other subject whose access is checked.
-	Subject string `json:"subject"`
+	// Subject is the user, robot or other subject whose access is checked. An unknown subject has no permissions.
+	Subject string `json:"subject" api:"optional"`
 	// Right is the permission to check, such as `pull` or `push`.
-	Right string `json:"right"`
-	// Repository is the name of the repository to check.
-	Repository string `json:"repository"`
+	Right string `json:"right" alias:"permission"`
+	// Repository is the name of the repository to check. A permission for the whole cluster needs none.
+	Repository string `json:"repository" api:"optional"`
 }
 
 // Explanation is the result of a permission check.

@@ -41,9 +41,9 @@ type PersonalToken struct {
 type TokenRequest struct {
 	// Name must differ from the names of the caller's other tokens.
 	Name string `json:"name"`
-	// TTL is the token's lifetime, such as `30d`. The default is 90 days, or the account's `max_token_days` if that is
-	// shorter.
-	TTL string `json:"ttl,omitempty"`
+	// TTL is the token's lifetime, such as `30d`, or the date or the time of its expiry. The default is 90 days, or the
+	// account's `max_token_days` if that is shorter.
+	TTL string `json:"ttl,omitempty" api:"nonempty"`
 	// ReadOnly creates a token that can pull, but can't push or delete.
 	ReadOnly bool `json:"read_only,omitempty"`
 }

@@ -31,10 +31,10 @@ type AllowlistEntry struct {
 	// Expires is a time in RFC 3339 format. A request can also have a date, which means its start in UTC, or a
 	// duration such as `90d`.
 	Expires string `json:"expires"`
-	// By is the account that made the entry. It appears only in responses.
-	By string `json:"by,omitempty"`
-	// Expired is true if the entry no longer applies. It appears only in responses.
-	Expired bool `json:"expired,omitempty"`
+	// By is the account that made the entry.
+	By string `json:"by,omitempty" api:"output"`
+	// Expired is true if the entry no longer applies.
+	Expired bool `json:"expired,omitempty" api:"output"`
 }
 
 func (e AllowlistEntry) target() string {
@@ -55,15 +55,11 @@ func (e AllowlistEntry) Check(now time.Time) (expires time.Time, err error) {
 		return time.Time{}, model.Blame("reason", errors.New("give a reason, in one line of up to 200 characters"))
 	}
 
-	if lifetime, err := units.ParseDuration(e.Expires); err == nil {
-		return now.Add(lifetime).Truncate(time.Second), nil
+	expires, err = units.ParseExpiry(e.Expires, now)
+	if err != nil || expires.IsZero() {
+		return time.Time{}, model.Blame("expires", errors.New("say when the entry expires, such as 90d or 2027-03-01"))
 	}
-	for _, layout := range []string{time.RFC3339, time.DateOnly} {
-		if t, err := time.Parse(layout, e.Expires); err == nil {
-			return t.Truncate(time.Second), nil
-		}
-	}
-	return time.Time{}, model.Blame("expires", errors.New("say when the entry expires, such as 90d or 2027-03-01"))
+	return expires.Truncate(time.Second), nil
 }
 
 var (

@@ -146,6 +146,9 @@ type AuditPage struct {
 	Next string `json:"next"`
 	// Unreachable names the nodes that didn't respond, and whose entries are therefore missing.
 	Unreachable []string `json:"unreachable,omitempty"`
+	// WithoutPulls names the nodes that don't record pulls, if the request could select pulls. Nodes record them only
+	// with the setting `audit-pulls`.
+	WithoutPulls []string `json:"without_pulls,omitempty"`
 	// Gaps describes the entries of the requested period that no longer exist.
 	Gaps []AuditGap `json:"gaps,omitempty"`
 	// More is true if the limit was reached. There may then be newer entries with `after`, and older ones without it.
@@ -167,14 +170,26 @@ type AuditRequest struct {
 	Only string `json:"only,omitempty"`
 	// Principal selects the entries of one user or robot, including failed logins under its name.
 	Principal string `json:"principal,omitempty"`
-	// Repository selects the entries for the repository with exactly this name.
+	// Repository selects the entries for the repository with this name. A value with `*` is taken as `pattern`.
 	Repository string `json:"repository,omitempty"`
+	// Pattern selects the entries for the repositories that match a pattern, such as `team/**`.
+	Pattern string `json:"pattern,omitempty" api:"nonempty"`
 	// Namespace selects what the owners of these comma-separated namespaces may see. For an owner, the default is all
 	// of their namespaces.
 	Namespace string `json:"namespace,omitempty"`
 	// Limit is the maximum number of entries, up to 10,000. The default is 100. With `after`, the limit applies to each
 	// source separately.
-	Limit int `json:"limit,string,omitempty"`
+	Limit int `json:"limit,string,omitempty" api:"nonempty"`
+}
+
+// Normalized moves a pattern from Repository to Pattern. Nodes before version 0.6.0 refuse Pattern, whereas they would
+// take a pattern in Repository for a name, and find nothing.
+func (r AuditRequest) Normalized() AuditRequest {
+	if r.Pattern == "" && strings.Contains(r.Repository, "*") {
+		r.Pattern = r.Repository
+		r.Repository = ""
+	}
+	return r
 }
 
 // ReadAudit returns entries from the replicated audit log and from the logs of all nodes.

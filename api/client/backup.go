@@ -23,10 +23,10 @@ import (
 type HoldRequest struct {
 	// Backup is an ID of up to 64 bytes that the caller chooses for its backup. Each backup pauses garbage collection
 	// independently.
-	Backup string `json:"backup"`
+	Backup string `json:"backup" api:"optional"`
 	// Hours is the longest time that garbage collection may stay paused, in hours, up to 24. A value of 0 ends the
 	// pause.
-	Hours uint32 `json:"hours"`
+	Hours uint32 `json:"hours" api:"optional"`
 }
 
 func (r HoldRequest) target() string {
@@ -35,12 +35,12 @@ func (r HoldRequest) target() string {
 
 // HoldImages pauses or resumes garbage collection, so that no image is removed while a backup reads it.
 var HoldImages = Call[HoldRequest, None]{
-	Path: "/backup/hold", Right: MayBackUp, Target: HoldRequest.target,
+	Path: "/backup/hold", Stability: Internal, Right: MayBackUp, Target: HoldRequest.target,
 }
 
 // FinishBackup records that a backup has just completed. The metrics and `pier doctor` report the time since the last
 // backup.
-var FinishBackup = Call[None, None]{Path: "/backup/finish", Right: MayBackUp}
+var FinishBackup = Call[None, None]{Path: "/backup/finish", Stability: Internal, Right: MayBackUp}
 
 // A backup downloads the replicated state and the blobs from these paths, which are relative to Prefix. All require
 // the backup permission, and return raw bytes rather than JSON.

@@ -70,7 +70,7 @@ type LoginRequest struct {
 }
 
 // StartLogin returns the parameters for a browser login through an OpenID Connect provider.
-var StartLogin = Call[LoginRequest, LoginStart]{Path: "/login", Right: Public, Read: true}
+var StartLogin = Call[LoginRequest, LoginStart]{Path: "/login", Stability: Internal, Right: Public, Read: true}
 
 // FinishLogin completes a browser login by exchanging its authorization code for a refresh token. It returns an *Error
 // if the node rejects the code, and also fails if the node issues no refresh token.

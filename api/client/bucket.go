@@ -1,20 +1,23 @@
 package client
 
-import "time"
+import (
+	"errors"
+	"time"
+)
 
 // BucketLocation says where a bucket is. Each node takes its credentials from its own environment.
 type BucketLocation struct {
 	// URL has the form `s3://BUCKET/PREFIX`.
-	URL string `json:"url,omitempty"`
+	URL string `json:"url,omitempty" api:"nonempty"`
 	// Endpoint is the URL of the S3 server. The default is the node's `AWS_ENDPOINT_URL`, or else Amazon.
-	Endpoint string `json:"endpoint,omitempty"`
+	Endpoint string `json:"endpoint,omitempty" api:"nonempty"`
 	// Region is the bucket's region. The default is the node's `AWS_REGION`, or else what the server reports.
-	Region string `json:"region,omitempty"`
+	Region string `json:"region,omitempty" api:"nonempty"`
 	// Addressing is `path` or `virtual`. By default, only well-known providers get virtual host names.
-	Addressing string `json:"addressing,omitempty"`
+	Addressing string `json:"addressing,omitempty" api:"nonempty"`
 	// Redirect is the endpoint from which clients download large layers. In a request, `on` stands for `endpoint`, and
 	// `off` ends the redirects.
-	Redirect string `json:"redirect,omitempty"`
+	Redirect string `json:"redirect,omitempty" api:"nonempty"`
 }
 
 func (l BucketLocation) target() string {
@@ -38,6 +41,14 @@ type BucketRequest struct {
 func (r BucketRequest) target() string {
 	return summarize(r.BucketLocation.target(),
 		Setting{Name: "encrypt-to", Field: &r.EncryptTo}, Setting{Name: "in-clear", Field: &r.InClear})
+}
+
+func (r *BucketRequest) receiveEmpty(field string) error {
+	isAboutEncryption := field == "encrypt_to" || field == "in_clear"
+	if isAboutEncryption && len(r.EncryptTo) == 0 && !r.InClear {
+		return errors.New("to change the encryption of snapshots, list recipients in encrypt_to, or set in_clear to true")
+	}
+	return nil
 }
 
 // Bucket describes the S3 bucket that holds the registry's layers.
@@ -110,7 +121,7 @@ var (
 	PauseBucket = Call[None, None]{Path: "/bucket/pause"}
 
 	// PlanTakeover reports what resuming the bucket would find, and changes nothing.
-	PlanTakeover = Call[BucketLocation, Takeover]{Path: "/bucket/plan", Audit: AuditLocally}
+	PlanTakeover = Call[BucketLocation, Takeover]{Path: "/bucket/plan", Stability: Internal, Audit: AuditLocally}
 
 	// ResumeBucket takes over the bucket, or a copy of it at another location.
 	ResumeBucket = Call[BucketLocation, Takeover]{Path: "/bucket/resume", Target: BucketLocation.target}

@@ -74,6 +74,21 @@ const (
 	AuditLocally
 )
 
+// Stability says how long a call stays compatible; see docs/reference/stability.md.
+type Stability string
+
+const (
+	// Stable calls are public, and can be removed only in a major release. This is the default.
+	Stable Stability = ""
+	// Provisional calls are public, but may change in a minor release.
+	Provisional Stability = "provisional"
+	// Internal calls exist only for Pier's own commands and pages.
+	Internal Stability = "internal"
+)
+
+// NotComputed is the value of a count or a size that the node hasn't determined.
+const NotComputed = -1
+
 // None is an empty object. It is used by calls that take no arguments or return no result.
 type None struct{}
 
@@ -82,6 +97,8 @@ type None struct{}
 type Call[In, Out any] struct {
 	// Path is the URL path, relative to Prefix.
 	Path string
+	// Stability says whether scripts can rely on the call.
+	Stability Stability
 	// Right is the permission that the caller needs. The default is Admin.
 	Right Right
 	// Read marks a call that changes nothing. Such a call is sent as a GET with the request in the query string, so
@@ -171,14 +188,4 @@ func (call Call[In, Out]) Query(in In) (url.Values, error) {
 		query.Set(name, value)
 	}
 	return query, nil
-}
-
-// DecodeQuery converts URL query parameters to a JSON object, so that the server can decode them like a request body.
-// If a parameter is repeated, its first value is used. DecodeQuery fails only if json.Marshal does.
-func DecodeQuery(query url.Values) ([]byte, error) {
-	fields := make(map[string]string, len(query))
-	for name := range query {
-		fields[name] = query.Get(name)
-	}
-	return json.Marshal(fields)
 }

@@ -273,7 +273,7 @@ func responseError(resp *http.Response) error {
 		apiErr.Code = first.Code
 		apiErr.Message = first.Message
 		apiErr.Setting, _ = detail["setting"].(string)
-		apiErr.AwaitsScan, _ = detail["awaitsScan"].(bool)
+		apiErr.AwaitsScan = detail["awaits_scan"] == true || detail["awaitsScan"] == true
 	}
 
 	requestID := resp.Header.Get("X-Request-Id")

@@ -169,7 +169,8 @@ func (s Status) UsesCapacities() bool {
 	return len(s.Zones) > 0 || s.RefusesPushes || fewerReplicasThanNodes
 }
 
-// NodeStatus describes one member of the cluster.
+// NodeStatus describes one member of the cluster. If the node didn't respond, `blobs`, `blobs_missing`, `bytes` and
+// `disk_free` are -1, and `applied_index` says nothing.
 type NodeStatus struct {
 	// ID is the node's unique ID.
 	ID string `json:"id"`
@@ -248,9 +249,9 @@ type NodeStatus struct {
 
 // InviteRequest describes an invite to create.
 type InviteRequest struct {
-	// TTL is how long the invite stays valid, such as `30m` or `7d`. The default is one hour, and the maximum is 30
-	// days.
-	TTL string `json:"ttl,omitempty"`
+	// TTL is how long the invite stays valid, such as `30m` or `7d`, or the date or the time of its expiry. The
+	// default is one hour, and the maximum is 30 days.
+	TTL string `json:"ttl,omitempty" api:"nonempty"`
 }
 
 func (r InviteRequest) target() string {
@@ -264,8 +265,10 @@ func (r InviteRequest) Lifetime() (time.Duration, error) {
 		return 0, nil
 	}
 
-	lifetime, err := units.ParsePositiveDuration(r.TTL)
-	if err != nil || lifetime > 30*units.Day {
+	now := time.Now()
+	expires, err := units.ParseExpiry(r.TTL, now)
+	lifetime := expires.Sub(now)
+	if err != nil || lifetime <= 0 || lifetime > 30*units.Day {
 		return 0, fmt.Errorf("ttl %q: want a duration such as 30m or 7d, at most 30d", r.TTL)
 	}
 	return lifetime, nil
@@ -327,7 +330,7 @@ type DrainRequest struct {
 	Node string `json:"node"`
 	// End cancels the drain and returns the node to service.
 	End bool `json:"end,omitempty"`
-	// Force drains the node even if pushes or pulls would fail without it.
+	// Force drains the node even if pushes or pulls would fail without it. It can't be combined with `end`.
 	Force bool `json:"force,omitempty"`
 }
 

@@ -36,8 +36,8 @@ type Reclaimable struct {
 
 // CollectRequest selects unreferenced content to remove without waiting for its grace period to end.
 type CollectRequest struct {
-	// Repository limits garbage collection to one repository. If it is empty, all repositories are included.
-	Repository string `json:"repository,omitempty"`
+	// Repository limits garbage collection to one repository. The default is all repositories.
+	Repository string `json:"repository,omitempty" api:"nonempty"`
 	// Trash limits garbage collection to content that is in the trash.
 	Trash bool `json:"trash,omitempty"`
 	// Stepwise makes the call return after a few seconds, with `resume` in the response if work remains.

@@ -24,5 +24,7 @@ var (
 	CompactState = Call[None, Compaction]{Path: "/compaction/now"}
 
 	// GetCompaction returns the progress of the compaction on the node that receives the call.
-	GetCompaction = Call[None, CompactionProgress]{Path: "/compaction", Right: MayMonitor, Read: true}
+	GetCompaction = Call[None, CompactionProgress]{
+		Path: "/compaction", Stability: Internal, Right: MayMonitor, Read: true,
+	}
 )

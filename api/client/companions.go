@@ -17,7 +17,7 @@ type CompanionsRequest struct {
 	// Repository is the name of the images' repository.
 	Repository string `json:"repository"`
 	// Digests has up to 100 full digests, separated by spaces.
-	Digests string `json:"digests"`
+	Digests string `json:"digests" api:"optional"`
 }
 
 func (r CompanionsRequest) repo() string { return r.Repository }
@@ -42,10 +42,7 @@ type Companions struct {
 
 // ListCompanions says what an export takes along for each of the images that is a platform of a build.
 var ListCompanions = Call[CompanionsRequest, []Companions]{
-	Path:  "/images/companions",
-	Right: MayPull,
-	Repo:  CompanionsRequest.repo,
-	Read:  true,
+	Path: "/images/companions", Stability: Internal, Right: MayPull, Repo: CompanionsRequest.repo, Read: true,
 }
 
 // Companions calls ListCompanions for any number of images. It returns errors.ErrUnsupported if the node is older

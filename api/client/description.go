@@ -1,13 +1,5 @@
 package client
 
-// ReadmeRequest names the repository whose description and README are wanted.
-type ReadmeRequest struct {
-	// Repository is the name of the repository.
-	Repository string `json:"repository"`
-}
-
-func (r ReadmeRequest) repo() string { return r.Repository }
-
 // RepositoryTexts holds what has been written about a repository.
 type RepositoryTexts struct {
 	// Description is a summary in one line of plain text. It is empty if none has been set.
@@ -37,10 +29,10 @@ func (r RepositoryChange) repo() string { return r.Repository }
 
 var (
 	// GetReadme returns the description and the README of a repository.
-	GetReadme = Call[ReadmeRequest, RepositoryTexts]{
+	GetReadme = Call[RepositoryName, RepositoryTexts]{
 		Path:  "/repository/readme",
 		Right: MayPull,
-		Repo:  ReadmeRequest.repo,
+		Repo:  RepositoryName.repo,
 		Read:  true,
 	}
 

@@ -57,7 +57,8 @@ const CursorNow = "now"
 type EventsRequest struct {
 	// After is the cursor to continue from: an event's `id`, a page's `next`, or `now` to skip all past events.
 	After string `json:"after,omitempty"`
-	// Since selects events that are no older than this duration, such as `2h`. It is ignored if `after` is set.
+	// Since selects events that are no older than this duration, such as `2h`, or than this date or time. It is
+	// ignored if `after` is set.
 	Since string `json:"since,omitempty"`
 	// Repositories is a space-separated list of repository patterns. The default is all repositories.
 	Repositories string `json:"repository,omitempty"`

@@ -30,7 +30,7 @@ type Found struct {
 	// Aliases lists other IDs of the vulnerability that were searched for too, from reports that the caller may read.
 	Aliases []string `json:"aliases,omitempty"`
 	// AliasesPending is true if the node is still reading reports, so that a later search may know more aliases.
-	AliasesPending bool `json:"aliasesPending,omitempty"`
+	AliasesPending bool `json:"aliases_pending,omitempty" was:"aliasesPending"`
 	// Searched counts the images that this page covers.
 	Searched Searched `json:"searched"`
 	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
@@ -42,26 +42,26 @@ type Searched struct {
 	// Images is the number of images that were examined.
 	Images int `json:"images"`
 	// NotScanned is the number of images that lack a successful vulnerability scan of a platform.
-	NotScanned int `json:"notScanned"`
+	NotScanned int `json:"not_scanned" was:"notScanned"`
 	// NoReport is the number of images that have neither a scan report nor an SBOM.
-	NoReport int `json:"noReport"`
+	NoReport int `json:"no_report" was:"noReport"`
 	// Unreadable is the number of images whose scan report or SBOM is malformed, too large or currently unavailable.
 	Unreadable int `json:"unreadable"`
 	// Cut is the number of images whose results were truncated to the first 100 matches, or 10,000 with `complete`.
 	Cut int `json:"cut"`
 	// ScanFailed is the number of images whose latest scan has failed. Their earlier reports were searched.
-	ScanFailed int `json:"scanFailed,omitempty"`
+	ScanFailed int `json:"scan_failed,omitempty" was:"scanFailed"`
 	// UnreadableReports is the number of reports that are malformed, too large, unavailable or in an unknown format.
-	UnreadableReports int `json:"unreadableReports,omitempty"`
+	UnreadableReports int `json:"unreadable_reports,omitempty" was:"unreadableReports"`
 	// OmittedReports is the least number of reports that were left out because an image has too many.
-	OmittedReports int `json:"omittedReports,omitempty"`
+	OmittedReports int `json:"omitted_reports,omitempty" was:"omittedReports"`
 	// Unknown is the number of images that the search couldn't fully answer for, for any reason.
 	Unknown int `json:"unknown"`
 	// Weak is the number of images whose scan is out of date, or whose scanner couldn't assess them.
 	Weak int `json:"weak,omitempty"`
 	// NoPackageList is the number of images that lack a list of packages, such as an SBOM, for a platform. It is set
 	// only in a search for a package.
-	NoPackageList int `json:"noPackageList,omitempty"`
+	NoPackageList int `json:"no_package_list,omitempty" was:"noPackageList"`
 }
 
 // Match is a package that a search found in an image.

@@ -7,7 +7,7 @@ const MissingStep = "a step is missing: "
 // SubjectRequest names the subject of grants.
 type SubjectRequest struct {
 	// Subject is the name of a user or a robot, `group:NAME`, `authenticated` or `anonymous`.
-	Subject string `json:"subject"`
+	Subject string `json:"subject" api:"optional"`
 }
 
 // GrantWarning describes a name in a grant that matches nothing. Either `group` or `pattern` is set.
@@ -35,5 +35,7 @@ func (w GrantWarning) String() string {
 
 var (
 	// CheckGrants returns the names in a subject's grants that match nothing, and may therefore be misspelled.
-	CheckGrants = Call[SubjectRequest, []GrantWarning]{Path: "/access/check", Right: MayManage, Read: true}
+	CheckGrants = Call[SubjectRequest, []GrantWarning]{
+		Path: "/access/check", Stability: Internal, Right: MayManage, Read: true,
+	}
 )

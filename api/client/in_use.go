@@ -17,7 +17,7 @@ type InUseRequest struct {
 	Name string `json:"name,omitempty"`
 	// Images lists up to 50,000 references of the form `REPOSITORY:TAG` or `REPOSITORY@DIGEST`, without the registry's
 	// host.
-	Images []string `json:"images"`
+	Images []string `json:"images" api:"optional"`
 	// External lists references that begin with another registry's host, such as `docker.io/library/nginx:1`. Those
 	// that an upstream serves count as the mirrored image, and the others are ignored.
 	External []string `json:"external,omitempty"`

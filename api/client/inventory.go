@@ -39,5 +39,5 @@ type ExposedSecret struct {
 
 var (
 	// GetInventory lists everything that confers trust, and the secrets to renew after a break-in.
-	GetInventory = Call[None, Inventory]{Path: "/access/inventory", Read: true}
+	GetInventory = Call[None, Inventory]{Path: "/access/inventory", Stability: Provisional, Read: true}
 )

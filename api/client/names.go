@@ -13,14 +13,16 @@ func (r DigestRequest) repo() string { return r.Repository }
 // HostRequest asks whether a host refers to this registry.
 type HostRequest struct {
 	// Host is a host name or an IP address, with or without a port.
-	Host string `json:"host"`
+	Host string `json:"host" api:"optional"`
 }
 
 var (
 	// CompleteDigest expands an abbreviated digest to the full digest. For callers that may push, it also finds deleted
 	// and untagged images.
-	CompleteDigest = Call[DigestRequest, string]{Path: "/digest", Right: MayPull, Repo: DigestRequest.repo, Read: true}
+	CompleteDigest = Call[DigestRequest, string]{
+		Path: "/digest", Stability: Internal, Right: MayPull, Repo: DigestRequest.repo, Read: true,
+	}
 
 	// IsOwnHost reports whether a host is one of the registry's names, or the address of one of its nodes.
-	IsOwnHost = Call[HostRequest, bool]{Path: "/host", Right: LoggedIn, Read: true}
+	IsOwnHost = Call[HostRequest, bool]{Path: "/host", Stability: Internal, Right: LoggedIn, Read: true}
 )

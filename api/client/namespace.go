@@ -20,8 +20,8 @@ type NamespaceRequest struct {
 	Name string `json:"name"`
 	// Owner is the name of a user or a robot, or `group:NAME`.
 	Owner string `json:"owner"`
-	// Quota limits the total size of the repositories, such as `500GiB`.
-	Quota string `json:"quota,omitempty"`
+	// Quota limits the total size of the repositories, such as `500GiB`. The default is `unlimited`.
+	Quota string `json:"quota,omitempty" api:"nonempty,size"`
 }
 
 // Settings describes the fields of the request, apart from the name.
@@ -43,7 +43,7 @@ var (
 	AddNamespace = Call[NamespaceRequest, None]{Path: "/namespace/add", Target: NamespaceRequest.target}
 
 	// PreviewNamespaceRemoval describes each entry that `/namespace/remove` would remove, or fails as that call would.
-	PreviewNamespaceRemoval = Call[NameRequest, []string]{Path: "/namespace/preview", Read: true}
+	PreviewNamespaceRemoval = Call[NameRequest, []string]{Path: "/namespace/preview", Stability: Internal, Read: true}
 
 	// RemoveNamespace removes the grants, trust rules, robots, webhooks, policies and signers within a namespace. It
 	// fails while the namespace has repositories, even in the trash. If it is interrupted, repeat it.

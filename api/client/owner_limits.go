@@ -22,7 +22,7 @@ type OwnerLimitsChange struct {
 	RemoveHosts []string `json:"remove_hosts,omitempty"`
 	// RobotLifetime is the longest lifetime that a namespace's robot can be given, such as `90d`, or `unlimited`.
 	// Existing robots keep their expiry.
-	RobotLifetime string `json:"robot_lifetime,omitempty"`
+	RobotLifetime string `json:"robot_lifetime,omitempty" api:"nonempty"`
 }
 
 func (r OwnerLimitsChange) target() string {

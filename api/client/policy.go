@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -12,11 +13,12 @@ import (
 	"pier/internal/units"
 )
 
-// Policy sets rules for the repositories that match a pattern. A rule that is zero or empty is not set. If several
-// policies match a repository, all their quotas apply. For any other rule that several of them set, the policy with the
-// longest pattern wins. The policies of a namespace can tighten those of the administrators, but never loosen them.
-// The four `keep_` fields form a retention rule for all tags, and `retention` holds rules for some tags. A tag that a
-// rule selects is deleted unless any rule keeps it, or it is immutable or in use.
+// Policy sets rules for the repositories that match a pattern. If several policies match a repository, all their quotas
+// apply. For any other rule that several of them set, the policy with the longest pattern wins. The policies of a
+// namespace can tighten those of the administrators, but never loosen them. The four `keep_` fields form a retention
+// rule for all tags, and `retention` holds rules for some tags. A tag that a rule selects is deleted unless any rule
+// keeps it, or it is immutable or in use. A response omits the rules that aren't set. In a request, `false` or an empty
+// `trust` removes its rule. Any other empty or zero rule is refused; name it in `unset` instead.
 type Policy struct {
 	// Pattern is a repository name, `PREFIX/**` or `**`. Policies accept no other wildcards.
 	Pattern string `json:"pattern"`
@@ -29,7 +31,7 @@ type Policy struct {
 	// Immutable lists tag patterns. A matching tag can't be moved to another image.
 	Immutable []string `json:"immutable,omitempty"`
 	// Quota limits the combined size of the matching repositories, in bytes.
-	Quota int64 `json:"quota,omitempty"`
+	Quota int64 `json:"quota,omitempty" api:"size"`
 	// KeepLast is the number of newest images whose tags are kept in each repository.
 	KeepLast int `json:"keep_last,omitempty"`
 	// KeepVersions is the number of highest release versions whose tags are kept in each repository.
@@ -63,23 +65,74 @@ type Policy struct {
 	MaxScanAge string `json:"max_scan_age,omitempty"`
 	// Unset names the rules to remove, spelled with hyphens, such as `keep-last`. It is used only in requests.
 	Unset []string `json:"unset,omitempty"`
-	// Used is the storage that the matching repositories occupy, in bytes. It appears only in responses.
-	Used int64 `json:"used,omitempty"`
+	// Used is the storage that the matching repositories occupy, in bytes.
+	Used int64 `json:"used,omitempty" api:"output"`
 	// Mirrored is the part of `used` that comes from upstreams, and that doesn't count against pushes.
-	Mirrored int64 `json:"mirrored,omitempty"`
+	Mirrored int64 `json:"mirrored,omitempty" api:"output"`
 	// UsageHidden is true if `used` and `mirrored` are left out, because they include other teams' repositories.
-	UsageHidden bool `json:"usage_hidden,omitempty"`
+	UsageHidden bool `json:"usage_hidden,omitempty" api:"output"`
+	// SwitchedOff names those of the rules in Unset that a request has set to false or empty. The node fills it in.
+	SwitchedOff []string `json:"-"`
 }
+
+// exceptionRules names the rules that only make exceptions. Removing one never removes a protection or deletes a tag.
+var exceptionRules = []string{"sparse-indexes", "fixable", "allow-unknown", "trust"}
+
+func (p *Policy) receiveEmpty(field string) error {
+	rule := ruleOf(field)
+
+	switch {
+	case slices.Contains(exceptionRules, rule):
+		p.Unset = append(p.Unset, rule)
+		p.SwitchedOff = append(p.SwitchedOff, rule)
+		return nil
+	case slices.Contains(RuleNames, rule):
+		return emptyRuleError(field)
+	case field == "retention":
+		return errors.New(`retention can't be empty; to remove a rule, list it with its "tags" and "unset"`)
+	default:
+		return nil
+	}
+}
+
+// ruleOf returns the name of the rule that a JSON field sets.
+func ruleOf(field string) string { return strings.ReplaceAll(field, "_", "-") }
+
+func emptyRuleError(field string) error {
+	return fmt.Errorf(`%s can't be empty, zero or unlimited; to remove the rule, send "unset": [%q]`, field, ruleOf(field))
+}
+
+// PolicyKey identifies a policy.
+type PolicyKey struct {
+	// Pattern is the policy's pattern.
+	Pattern string `json:"pattern"`
+	// Namespace is empty for a policy of the administrators. In an owner's request, it defaults to their namespace.
+	Namespace string `json:"namespace,omitempty"`
+}
+
+func (k PolicyKey) target() string { return k.Pattern }
+
+// Key returns what identifies the policy.
+func (p Policy) Key() PolicyKey { return PolicyKey{Pattern: p.Pattern, Namespace: p.Namespace} }
 
 // NeedsAccessControl reports whether the policy sets a rule that has no effect while everyone may push.
 func (p Policy) NeedsAccessControl() bool {
 	return len(p.Signers) > 0 || len(p.SignedTags) > 0 || len(p.ScannedTags) > 0
 }
 
+// AppliedPoliciesRequest asks which policies apply to a repository.
+type AppliedPoliciesRequest struct {
+	// Repository is the name of the repository, which needn't exist. Without it, an administrator gets the policies for
+	// `**`.
+	Repository string `json:"repository,omitempty"`
+}
+
+func (r AppliedPoliciesRequest) repo() string { return r.Repository }
+
 // PolicyTest asks what a change of a policy would do.
 type PolicyTest struct {
 	Policy
-	// Remove previews `/policy/remove` instead of `/policy/set`.
+	// Remove previews `/policy/remove` instead of `/policy/set`. The request must then have no rules.
 	Remove bool `json:"remove,omitempty"`
 	// WithoutLists names in-use lists to disregard, as if they had been removed.
 	WithoutLists []string `json:"without_lists,omitempty"`
@@ -325,8 +378,8 @@ var (
 	// their values.
 	SetPolicy = Call[Policy, PolicyEffect]{Path: "/policy/set", Right: MayManage, Target: Policy.Describe}
 
-	// RemovePolicy removes the policy for a pattern. It uses only `pattern` and `namespace` of the request.
-	RemovePolicy = Call[Policy, PolicyEffect]{Path: "/policy/remove", Right: MayManage, Target: Policy.Describe}
+	// RemovePolicy removes the policy for a pattern.
+	RemovePolicy = Call[PolicyKey, PolicyEffect]{Path: "/policy/remove", Right: MayManage, Target: PolicyKey.target}
 
 	// TestPolicy previews the effect of `/policy/set` or `/policy/remove` without changing anything.
 	TestPolicy = Call[PolicyTest, PolicyEffect]{
@@ -339,10 +392,10 @@ var (
 
 	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
 	// those of its rules that are in effect for the repository.
-	ExplainPolicy = Call[ListRequest, []Policy]{
+	ExplainPolicy = Call[AppliedPoliciesRequest, []Policy]{
 		Path:  "/policy/explain",
 		Right: MayPull,
-		Repo:  ListRequest.repo,
+		Repo:  AppliedPoliciesRequest.repo,
 		Read:  true,
 	}
 )

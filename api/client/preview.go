@@ -14,10 +14,10 @@ type PreviewRequest struct {
 	// Repository is the name of the repository.
 	Repository string `json:"repository"`
 	// Tag selects one tag, or the tags that match a pattern such as `pr-*`.
-	Tag string `json:"tag,omitempty"`
+	Tag string `json:"tag,omitempty" api:"nonempty"`
 	// Digests selects images with all their tags. It has up to 100 full digests, separated by spaces. Together with `tag`,
 	// it limits the tags to those that point at one of these images.
-	Digests string `json:"digests,omitempty"`
+	Digests string `json:"digests,omitempty" api:"nonempty"`
 }
 
 // MaxPreviewedImages is the maximum number of digests in a PreviewRequest.
@@ -90,8 +90,5 @@ func (p Preview) NeedsWarning() bool { return p.InUse > 0 || p.Immutable > 0 }
 // of them are in use or immutable. For a whole repository, it includes only those untagged images that are in use, and
 // only if the caller may push.
 var PreviewChange = Call[PreviewRequest, Preview]{
-	Path:  "/images/preview",
-	Right: MayPull,
-	Repo:  PreviewRequest.repo,
-	Read:  true,
+	Path: "/images/preview", Stability: Internal, Right: MayPull, Repo: PreviewRequest.repo, Read: true,
 }

@@ -48,7 +48,7 @@ type LDAP struct {
 	// NameAttribute is the attribute that supplies the user's name in Pier. The default is `uid`.
 	NameAttribute string `json:"name_attribute,omitempty"`
 	// Groups configures how a user's groups are found.
-	Groups LDAPGroups `json:"groups"`
+	Groups LDAPGroups `json:"groups" api:"optional"`
 }
 
 // LDAPGroups configures how Pier finds a user's LDAP groups and maps them to its own groups. Unmapped groups are
@@ -318,10 +318,10 @@ type ProviderTest struct {
 	// Name is the name of the provider.
 	Name string `json:"name"`
 	// User is the user name to log in with.
-	User string `json:"user"`
+	User string `json:"user" api:"optional"`
 	// Password is the user's password at the provider.
 	Password string `json:"password,omitempty"`
-	// LookupOnly looks the user up without checking a password.
+	// LookupOnly looks the user up without checking a password. It can't be combined with `password`.
 	LookupOnly bool `json:"lookup_only,omitempty"`
 }
 
@@ -348,13 +348,16 @@ var (
 
 	// PlanProvider reports whose logins would be revoked if a provider got these settings. It changes nothing.
 	PlanProvider = Call[Provider, ProviderEffect]{
-		Path: "/access/provider/plan", Target: func(p Provider) string { return p.Name }, Audit: AuditLocally,
+		Path:      "/access/provider/plan",
+		Stability: Internal,
+		Target:    func(p Provider) string { return p.Name },
+		Audit:     AuditLocally,
 	}
 
 	// CheckProvider binds and searches with an LDAP provider's new settings, from the node that receives the call. It
 	// changes nothing. `/access/provider/add` doesn't try the settings, so make this call first.
 	CheckProvider = Call[ProviderRequest, ProviderCheck]{
-		Path: "/access/provider/check", Target: ProviderRequest.target, Audit: AuditLocally,
+		Path: "/access/provider/check", Stability: Internal, Target: ProviderRequest.target, Audit: AuditLocally,
 	}
 
 	// RemoveProvider removes an identity provider, and revokes the sessions that it authenticated.

@@ -64,11 +64,12 @@ var (
 	// PreviewReaders says who would gain access to images that are renamed, imported or restored. The caller must also
 	// have the `pull` permission on `from`. Accounts and groups that can read all repositories are never listed.
 	PreviewReaders = Call[ReadersRequest, NewReaders]{
-		Path:  "/repository/readers",
-		Right: MayPush,
-		Repo:  ReadersRequest.repo,
-		To:    ReadersRequest.from,
-		Read:  true,
+		Path:      "/repository/readers",
+		Stability: Internal,
+		Right:     MayPush,
+		Repo:      ReadersRequest.repo,
+		To:        ReadersRequest.from,
+		Read:      true,
 	}
 )
 
@@ -80,7 +81,7 @@ func (c *Client) RepositoriesWithTrash(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 
-	var request ListRequest
+	var request TrashRequest
 	for hasMore := true; hasMore; {
 		page, err := ListTrash.Do(ctx, c, request)
 		if err != nil {

@@ -29,7 +29,7 @@ const (
 // Repositories returns the names that it has read so far along with the error.
 func (c *Client) Repositories(ctx context.Context) ([]string, error) {
 	var names []string
-	var request ListRequest
+	var request RepositoriesRequest
 
 	for {
 		page, err := ListRepositories.Do(ctx, c, request)
@@ -52,7 +52,7 @@ func (c *Client) Repositories(ctx context.Context) ([]string, error) {
 // error. If a request fails, Tags returns the tags that it has read so far along with the error.
 func (c *Client) Tags(ctx context.Context, repo string) ([]model.Tag, error) {
 	var tags []model.Tag
-	request := ListRequest{Repository: repo}
+	request := TagsRequest{Repository: repo}
 
 	for {
 		page, err := ListTags.Do(ctx, c, request)

@@ -22,9 +22,9 @@ type Repository struct {
 	Manifests uint64 `json:"manifests"`
 	// Bytes is the total size of the repository's blobs and manifests in bytes, including those in its trash.
 	Bytes int64 `json:"bytes"`
-	// Reclaimable is the size of the unreferenced content that garbage collection will remove, in bytes. It is 0 unless
-	// the request sets `reclaimable`.
-	// Blobs that other repositories also have are left out if the caller may pull from all repositories.
+	// Reclaimable is the size of the unreferenced content that garbage collection will remove, in bytes. It is -1
+	// unless the request sets `reclaimable`. Blobs that other repositories also have are left out if the caller may pull
+	// from all repositories.
 	Reclaimable int64 `json:"reclaimable"`
 	// Pushed is when the newest tag was pushed; imported tags keep their original time. In a repository without tags,
 	// it is the time of the last push, if there has been one.
@@ -33,34 +33,62 @@ type Repository struct {
 	Pulled time.Time `json:"pulled,omitzero"`
 }
 
-// ListRequest asks for one page of a listing. Several calls share it, and each ignores the fields that it has no use
-// for.
-type ListRequest struct {
-	// Pattern limits a listing of repositories or of the trash to a repository pattern, such as `team/**`. The default
-	// is all repositories.
-	Pattern string `json:"pattern,omitempty"`
-	// Repository names the repository when listing tags or untagged images, or explaining policies.
-	Repository string `json:"repository,omitempty"`
-	// Tag limits a listing of tags or of the trash to one tag, or to a tag pattern such as `pr-*`. The tags are then
-	// sorted by name, and a page can be empty even if more pages follow.
-	Tag string `json:"tag,omitempty"`
-	// Digest limits a listing of the trash to the first entry of one image in each repository. It is a full digest, or
-	// at least its first 12 hexadecimal digits, and has no effect together with `tag`.
-	Digest string `json:"digest,omitempty"`
+// RepositoriesRequest asks for one page of repositories.
+type RepositoriesRequest struct {
+	// Pattern is a repository pattern, such as `team/**`. The default is all repositories.
+	Pattern string `json:"pattern,omitempty" api:"nonempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.
 	After string `json:"after,omitempty"`
-	// Reclaimable adds the reclaimable size to a listing of repositories, which makes the call slower.
+	// Reclaimable computes each repository's reclaimable size, which makes the call slower.
 	Reclaimable bool `json:"reclaimable,string,omitempty"`
-	// Platforms adds each image's platforms to a listing of tags, which makes the call slower.
+}
+
+// IsFirstPage reports whether the request has no cursor.
+func (r RepositoriesRequest) IsFirstPage() bool { return r.After == "" }
+
+// TagsRequest asks for one page of a repository's tags.
+type TagsRequest struct {
+	// Repository is the name of the repository.
+	Repository string `json:"repository"`
+	// Tag selects one tag, or the tags that match a pattern such as `pr-*`. The tags are then sorted by name, and a page
+	// can be empty even if more pages follow.
+	Tag string `json:"tag,omitempty" api:"nonempty"`
+	// After is the `next` cursor of the previous page. Omit it for the first page.
+	After string `json:"after,omitempty"`
+	// Platforms adds each image's platforms, which makes the call slower.
 	Platforms bool `json:"platforms,string,omitempty"`
-	// InUse makes a listing of tags show which in-use lists contain each image.
+	// InUse shows which in-use lists contain each image.
 	InUse bool `json:"in_use,string,omitempty"`
-	// Fold omits attachment tags, such as `sha256-….sig`, from a listing of tags, and reports them in the `attached`
-	// field of their image instead.
+	// Fold omits attachment tags, such as `sha256-….sig`, and reports them in the `attached` field of their image instead.
 	Fold bool `json:"fold,string,omitempty"`
 }
 
-func (r ListRequest) repo() string { return r.Repository }
+func (r TagsRequest) repo() string { return r.Repository }
+
+// IsFirstPage reports whether the request has no cursor.
+func (r TagsRequest) IsFirstPage() bool { return r.After == "" }
+
+// TrashRequest asks for one page of the trash.
+type TrashRequest struct {
+	// Pattern is a repository name, or a pattern such as `team/**`. The default is all repositories.
+	Pattern string `json:"pattern,omitempty" api:"nonempty"`
+	// Tag selects one deleted tag, or those that match a pattern such as `pr-*`. The tags are then sorted by name, and a
+	// page can be empty even if more pages follow.
+	Tag string `json:"tag,omitempty" api:"nonempty"`
+	// Digest selects an image by its full digest, or by at least its first 12 hexadecimal digits. Without `tag`, only the
+	// image's first entry in each repository is listed.
+	Digest string `json:"digest,omitempty" api:"nonempty"`
+	// After is the `next` cursor of the previous page. Omit it for the first page.
+	After string `json:"after,omitempty"`
+}
+
+// RepositoryName identifies a repository.
+type RepositoryName struct {
+	// Repository is the name of the repository.
+	Repository string `json:"repository"`
+}
+
+func (r RepositoryName) repo() string { return r.Repository }
 
 // Repositories is one page of a repository listing.
 type Repositories struct {
@@ -187,7 +215,7 @@ func (r SetTagsRequest) target() string {
 type DeleteRequest struct {
 	// Repository is the name of the repository to delete from.
 	Repository string `json:"repository"`
-	// Tags lists the tags to delete. It is ignored if `digest` is set.
+	// Tags lists the tags to delete. It can't be combined with `digest`.
 	Tags []TagAt `json:"tags,omitempty"`
 	// Digest selects an image to delete along with all its tags.
 	Digest string `json:"digest,omitempty"`
@@ -230,8 +258,9 @@ type FailedTag struct {
 type TagAt struct {
 	// Tag is the name of the tag.
 	Tag string `json:"tag"`
-	// Digest is an optional precondition: the tag is deleted only if it still points at this digest.
-	Digest string `json:"digest,omitempty"`
+	// Digest is required for a restore. For a deletion, it is an optional precondition: the tag is deleted only if it
+	// still points at this digest.
+	Digest string `json:"digest,omitempty" api:"nonempty"`
 }
 
 func (r DeleteRequest) repo() string { return r.Repository }
@@ -250,11 +279,11 @@ func (r DeleteRequest) target() string {
 
 // DeleteAnswer is the result of a deletion.
 type DeleteAnswer struct {
-	// Deleted is the number of tags that were deleted. It is always 0 when an image is deleted by digest.
+	// Deleted is the number of tags that were deleted, including the tags of an image that is deleted by its digest.
 	Deleted int `json:"deleted"`
 }
 
-// RepositoryRequest selects a repository to delete, rename or restore.
+// RepositoryRequest selects a repository to rename or restore.
 type RepositoryRequest struct {
 	// Repository is the repository's current name, or the name that it had when it was deleted.
 	Repository string `json:"repository"`
@@ -300,10 +329,10 @@ type Trash struct {
 
 var (
 	// ListRepositories lists the repositories that the caller may pull from, sorted by name.
-	ListRepositories = Call[ListRequest, Repositories]{Path: "/repositories", Right: LoggedIn, Read: true}
+	ListRepositories = Call[RepositoriesRequest, Repositories]{Path: "/repositories", Right: LoggedIn, Read: true}
 
 	// ListTags lists a repository's tags, most recently pushed first.
-	ListTags = Call[ListRequest, Tags]{Path: "/tags", Right: MayPull, Repo: ListRequest.repo, Read: true}
+	ListTags = Call[TagsRequest, Tags]{Path: "/tags", Right: MayPull, Repo: TagsRequest.repo, Read: true}
 
 	// TagHistory lists the changes to a tag, newest first. The history is visible only to callers that may push, since
 	// only they can restore earlier images.
@@ -335,11 +364,11 @@ var (
 	}
 
 	// DeleteRepository moves a repository to the trash.
-	DeleteRepository = Call[RepositoryRequest, None]{
+	DeleteRepository = Call[RepositoryName, None]{
 		Path:   "/repository/delete",
 		Right:  MayDelete,
-		Repo:   RepositoryRequest.repo,
-		Target: RepositoryRequest.target,
+		Repo:   RepositoryName.repo,
+		Target: RepositoryName.repo,
 	}
 
 	// RenameRepository renames a repository. The caller must also have the `push` permission on the new name.
@@ -363,5 +392,5 @@ var (
 
 	// ListTrash lists the deleted tags, images and repositories that can be restored. It covers the repositories that
 	// the caller may push to.
-	ListTrash = Call[ListRequest, Trash]{Path: "/trash", Right: LoggedIn, Read: true}
+	ListTrash = Call[TrashRequest, Trash]{Path: "/trash", Right: LoggedIn, Read: true}
 )

@@ -25,6 +25,13 @@ type RetentionRule struct {
 	Unset []string `json:"unset,omitempty"`
 }
 
+func (*RetentionRule) receiveEmpty(field string) error {
+	if slices.Contains(KeepNames, ruleOf(field)) {
+		return emptyRuleError(field)
+	}
+	return nil
+}
+
 // KeepNames lists those of the RuleNames that make up a retention rule.
 var KeepNames = []string{"keep-last", "keep-versions", "keep-used", "keep-tags"}
 
@@ -93,13 +100,15 @@ func (c RuleChange) MayBlock() bool {
 
 // PreviewRename returns how the new name would change the repository's rules. explain must call ExplainPolicy, and
 // PreviewRename returns its errors.
-func (r RepositoryRequest) PreviewRename(explain func(ListRequest) ([]Policy, error)) (RuleChange, error) {
-	before, err := explain(ListRequest{Repository: r.Repository})
+func (r RepositoryRequest) PreviewRename(
+	explain func(AppliedPoliciesRequest) ([]Policy, error),
+) (RuleChange, error) {
+	before, err := explain(AppliedPoliciesRequest{Repository: r.Repository})
 	if err != nil {
 		return RuleChange{}, err
 	}
 
-	after, err := explain(ListRequest{Repository: r.To})
+	after, err := explain(AppliedPoliciesRequest{Repository: r.To})
 	if err != nil {
 		return RuleChange{}, err
 	}

@@ -42,7 +42,7 @@ type ScanTargets struct {
 	// Targets lists the images. It can be empty even if more pages follow.
 	Targets []ScanTarget `json:"targets"`
 	// NotStored counts the images that were left out because the registry has their manifests, but not all their layers.
-	NotStored int `json:"notStored"`
+	NotStored int `json:"not_stored" was:"notStored"`
 	// Now is the node's time, from which to compute the age of a result.
 	Now time.Time `json:"now"`
 	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
@@ -56,7 +56,7 @@ type ScanTarget struct {
 	// Digest identifies the manifest to scan, which is never an index. Results are attached to this manifest.
 	Digest string `json:"digest"`
 	// MediaType is the media type of the manifest.
-	MediaType string `json:"mediaType"`
+	MediaType string `json:"media_type" was:"mediaType"`
 	// Size is the size of the manifest itself, in bytes.
 	Size int64 `json:"size"`
 	// Tags lists up to ten tags that lead to the image, directly or through an index. It may be empty.
@@ -67,9 +67,9 @@ type ScanTarget struct {
 	// Platform is set if the image is one platform of a multi-platform image, such as `linux/amd64`.
 	Platform string `json:"platform,omitempty"`
 	// InUse is true if an in-use list names the image, or an index that contains it.
-	InUse bool `json:"inUse,omitempty"`
+	InUse bool `json:"in_use,omitempty" was:"inUse"`
 	// OnlySBOM is true if the image's layers have been evicted, so that only its SBOM can be scanned.
-	OnlySBOM bool `json:"onlySBOM,omitempty"`
+	OnlySBOM bool `json:"only_sbom,omitempty" was:"onlySBOM"`
 	// Expiring is true if the report has reached half of the age that a policy allows, and should be renewed.
 	Expiring bool `json:"expiring,omitempty"`
 	// SBOM is the SBOM that the caller has last attached with this tool.
@@ -87,7 +87,7 @@ type ScanAttachment struct {
 	// Blob is the digest of the document.
 	Blob string `json:"blob"`
 	// MediaType is the media type of the document.
-	MediaType string `json:"mediaType"`
+	MediaType string `json:"media_type" was:"mediaType"`
 	// Pushed is when the attachment was pushed.
 	Pushed time.Time `json:"pushed"`
 	// Annotations holds the annotations of the attachment, such as `pier.scan.error`.
@@ -97,7 +97,9 @@ type ScanAttachment struct {
 // ListScanTargets lists the container images that are tagged or in use, and whose layers are stored. It covers the
 // repositories on which the caller has the scan or the push permission, and fetches nothing from an upstream.
 // In a repository with a release gate, it also lists the untagged images.
-var ListScanTargets = Call[ScanTargetsRequest, ScanTargets]{Path: "/scan/targets", Right: LoggedIn, Read: true}
+var ListScanTargets = Call[ScanTargetsRequest, ScanTargets]{
+	Path: "/scan/targets", Stability: Internal, Right: LoggedIn, Read: true,
+}
 
 // scanning holds the header for the requests of a scan.
 var scanning = http.Header{model.HeaderScan: {"true"}}

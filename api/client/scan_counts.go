@@ -34,7 +34,7 @@ type ScanCounts struct {
 	// Reasons says why the image may have further vulnerabilities, for example `scan is out of date`.
 	Reasons []string `json:"reasons,omitempty"`
 	// Ignored is the number of VEX statements that name a finding, but are about another product or don't count.
-	Ignored int `json:"ignoredStatements,omitempty"`
+	Ignored int `json:"ignored_statements,omitempty" was:"ignoredStatements"`
 	// Critical is the number of critical findings.
 	Critical int `json:"critical"`
 	// High is the number of findings of high severity.
@@ -55,8 +55,5 @@ type ScanCounts struct {
 // CountScanFindings counts the findings of a scan report, after applying the VEX statements that are attached to the
 // image or to its index.
 var CountScanFindings = Call[ScanCountsRequest, ScanFindings]{
-	Path:  "/scan/counts",
-	Right: MayPull,
-	Repo:  ScanCountsRequest.repo,
-	Read:  true,
+	Path: "/scan/counts", Stability: Internal, Right: MayPull, Repo: ScanCountsRequest.repo, Read: true,
 }

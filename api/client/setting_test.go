@@ -31,12 +31,12 @@ var changingCalls = []any{
 var unrecorded = []string{
 	// The audit line has a field of its own for the namespace.
 	"Grant.Namespace", "Policy.Namespace", "Signer.Namespace", "WebhookRequest.Namespace",
-	"AllowlistEntry.AllowlistKey.Namespace", "AllowlistKey.Namespace",
+	"AllowlistEntry.AllowlistKey.Namespace", "AllowlistKey.Namespace", "PolicyKey.Namespace",
 	// Only responses use these fields.
 	"BlockedImage.By", "BlockedImage.Purged", "Policy.Mirrored", "Policy.UsageHidden", "Policy.Used",
 	"Signer.Fingerprints", "Signer.Policies", "AllowlistEntry.By", "AllowlistEntry.Expired",
-	// The node ignores these fields.
-	"RobotRequest.Grants.Namespace", "RobotRequest.Grants.Subject",
+	// These fields only repeat other fields.
+	"Policy.SwitchedOff", "RobotRequest.Grants.Namespace", "RobotRequest.Grants.Subject",
 	"UserRequest.Grant.Namespace", "UserRequest.Grant.Subject",
 	// These fields are preconditions: they can make a request fail, but don't affect what it changes.
 	"DeleteRequest.Tags.Digest", "RemovalRequest.Kind", "RestoreTagsRequest.Tags.Digest",

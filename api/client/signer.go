@@ -10,10 +10,10 @@ type Signer struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Keys lists 1 to 10 ECDSA P-256 public keys in PEM format.
 	Keys []string `json:"keys"`
-	// Fingerprints lists the SHA-256 fingerprint of each key. It appears only in responses.
-	Fingerprints []string `json:"fingerprints,omitempty"`
-	// Policies lists the patterns of the policies that require this signer. It appears only in responses.
-	Policies []string `json:"policies,omitempty"`
+	// Fingerprints lists the SHA-256 fingerprint of each key.
+	Fingerprints []string `json:"fingerprints,omitempty" api:"output"`
+	// Policies lists the patterns of the policies that require this signer.
+	Policies []string `json:"policies,omitempty" api:"output"`
 }
 
 func (s Signer) target() string { return s.Name }

@@ -2,6 +2,19 @@ package client
 
 import "time"
 
+// UntaggedRequest asks for one page of a repository's untagged images.
+type UntaggedRequest struct {
+	// Repository is the name of the repository.
+	Repository string `json:"repository"`
+	// After is the `next` cursor of the previous page. Omit it for the first page.
+	After string `json:"after,omitempty"`
+}
+
+func (r UntaggedRequest) repo() string { return r.Repository }
+
+// IsFirstPage reports whether the request has no cursor.
+func (r UntaggedRequest) IsFirstPage() bool { return r.After == "" }
+
 // UntaggedImage is an image that clients can pull only by its digest.
 type UntaggedImage struct {
 	// Digest is the digest of the image's manifest.
@@ -32,9 +45,9 @@ type UntaggedPage struct {
 
 // ListUntagged lists a repository's untagged images, without the platforms and attachments of other images. The list
 // includes replaced images and those of deleted tags, so it is withheld unless the caller may push.
-var ListUntagged = Call[ListRequest, UntaggedPage]{
+var ListUntagged = Call[UntaggedRequest, UntaggedPage]{
 	Path:  "/images/untagged",
 	Right: MayPull,
-	Repo:  ListRequest.repo,
+	Repo:  UntaggedRequest.repo,
 	Read:  true,
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"encoding/json"
 	"strconv"
 	"strings"
 	"time"
@@ -9,6 +10,31 @@ import (
 // UpstreamSettings maps the names in UpstreamSettingNames to values, which have the same syntax as the flags of `pier
 // upstream add`. Lists are separated by spaces, and the "offline" setting is either "true" or empty.
 type UpstreamSettings map[string]string
+
+// UnmarshalJSON also accepts a number or a boolean as the value of a setting, so that a size can be given in bytes.
+func (s *UpstreamSettings) UnmarshalJSON(data []byte) error {
+	var values map[string]json.RawMessage
+	if err := json.Unmarshal(data, &values); err != nil || values == nil {
+		return err
+	}
+
+	*s = make(UpstreamSettings, len(values))
+	for name, value := range values {
+		var text string
+		err := json.Unmarshal(value, &text)
+
+		isListOrObject := value[0] == '[' || value[0] == '{'
+		if isListOrObject {
+			return err
+		}
+		if err != nil {
+			text = string(value)
+		}
+
+		(*s)[name] = text
+	}
+	return nil
+}
 
 // UpstreamSettingNames lists the names of all upstream settings, in display order.
 var UpstreamSettingNames = []string{
@@ -79,7 +105,7 @@ func (r PlanRequest) target() string { return r.UpstreamRequest.target() }
 // UpstreamSteps is a series of changes to upstreams.
 type UpstreamSteps struct {
 	// Steps lists the changes in the order in which they would be made.
-	Steps []UpstreamStep `json:"steps"`
+	Steps []UpstreamStep `json:"steps" api:"optional"`
 }
 
 // UpstreamStep adds an upstream, changes it if it exists, or removes it.
@@ -101,12 +127,19 @@ type UpstreamRefusal struct {
 type UpstreamName struct {
 	// Name is the name of the upstream, such as `docker.io`.
 	Name string `json:"name"`
-	// Force removes the upstream even if some of its images haven't been fully mirrored. Only `/upstream/remove` uses
-	// it.
+}
+
+func (r UpstreamName) target() string { return withoutCredentials(r.Name) }
+
+// UpstreamRemoval selects an upstream to remove.
+type UpstreamRemoval struct {
+	// Name is the name of the upstream, such as `docker.io`.
+	Name string `json:"name"`
+	// Force removes the upstream even if some of its images haven't been fully mirrored.
 	Force bool `json:"force,omitempty"`
 }
 
-func (r UpstreamName) target() string {
+func (r UpstreamRemoval) target() string {
 	return summarize(withoutCredentials(r.Name), Setting{Name: "force", Field: &r.Force})
 }
 
@@ -275,7 +308,7 @@ type MoveRequest struct {
 	// Tag is the name of the tag.
 	Tag string `json:"tag"`
 	// Digest is an optional precondition: the update is accepted only if its new image has this digest.
-	Digest string `json:"digest,omitempty"`
+	Digest string `json:"digest,omitempty" api:"nonempty"`
 }
 
 func (r MoveRequest) target() string {
@@ -288,10 +321,10 @@ type BlockedImage struct {
 	Repository string `json:"repository"`
 	// Digest identifies the image. In a request, it may be shortened.
 	Digest string `json:"digest"`
-	// Purged is when the image was purged. It appears only in responses.
-	Purged time.Time `json:"purged,omitzero"`
-	// By is the user who purged the image. It appears only in responses.
-	By string `json:"by,omitempty"`
+	// Purged is when the image was purged.
+	Purged time.Time `json:"purged,omitzero" api:"output"`
+	// By is the user who purged the image.
+	By string `json:"by,omitempty" api:"output"`
 }
 
 func (b BlockedImage) target() string { return b.Repository + "@" + b.Digest }
@@ -323,7 +356,7 @@ type UpstreamChange struct {
 type UpstreamTest struct {
 	// Failure explains why the test failed. It is omitted on success.
 	Failure string `json:"failure,omitempty"`
-	// Milliseconds is how long a successful test took, in milliseconds.
+	// Milliseconds is how long a successful test took, in milliseconds. It is -1 after a failure.
 	Milliseconds int64 `json:"milliseconds"`
 }
 
@@ -343,11 +376,13 @@ var (
 	// PlanUpstream previews adding or changing an upstream, without changing anything. It reads every manifest that a
 	// sync run would mirror, which can take minutes.
 	PlanUpstream = Call[PlanRequest, UpstreamChange]{
-		Path: "/upstream/plan", Target: PlanRequest.target, Audit: AuditLocally,
+		Path: "/upstream/plan", Stability: Internal, Target: PlanRequest.target, Audit: AuditLocally,
 	}
 
 	// CheckUpstreams validates a series of changes without making them, and lists those that would be refused.
-	CheckUpstreams = Call[UpstreamSteps, []UpstreamRefusal]{Path: "/upstream/check", Audit: AuditLocally}
+	CheckUpstreams = Call[UpstreamSteps, []UpstreamRefusal]{
+		Path: "/upstream/check", Stability: Internal, Audit: AuditLocally,
+	}
 
 	// TestUpstream tests the connection to an upstream from the node that receives the call.
 	TestUpstream = Call[UpstreamName, UpstreamTest]{
@@ -367,5 +402,5 @@ var (
 	// RemoveUpstream removes an upstream, and turns its mirrored repositories into ordinary ones. Unless `force` is
 	// set, the call fails if a mirrored tag lacks layers, if a scheduled sync is pending, or if the last scheduled sync
 	// was incomplete.
-	RemoveUpstream = Call[UpstreamName, None]{Path: "/upstream/remove", Target: UpstreamName.target}
+	RemoveUpstream = Call[UpstreamRemoval, None]{Path: "/upstream/remove", Target: UpstreamRemoval.target}
 )

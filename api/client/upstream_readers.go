@@ -38,7 +38,7 @@ func (r UpstreamReaders) Readers() NewReaders {
 // PreviewUpstreamReaders says who would gain access to private images through upstreams that have a user or a
 // credential helper. It changes nothing.
 var PreviewUpstreamReaders = Call[UpstreamReadersRequest, []UpstreamReaders]{
-	Path: "/upstream/readers", Audit: AuditLocally,
+	Path: "/upstream/readers", Stability: Internal, Audit: AuditLocally,
 }
 
 // ReadersUnknownError means that a node is too old to preview who can read through an upstream.

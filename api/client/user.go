@@ -52,8 +52,8 @@ type PrincipalChange struct {
 	Groups *[]string `json:"groups,omitempty"`
 	// Disabled blocks the account from logging in if true, and unblocks it if false.
 	Disabled *bool `json:"disabled,omitempty"`
-	// TTL is a robot's new lifetime, counted from now. It is a duration such as `90d`, or `never`. It may also be the
-	// time of the expiry, such as `2027-03-01T12:00:00Z`.
+	// TTL is a robot's new lifetime, such as `90d`, which counts from now. It may also be the date or the time of the
+	// expiry, or `never`.
 	TTL *string `json:"ttl,omitempty"`
 	// Unbind detaches the user from their account at the identity provider. The user is then linked to the next account
 	// that logs in under this name.
@@ -81,7 +81,7 @@ type RemovalRequest struct {
 	// Name is the name of the user or robot.
 	Name string `json:"name"`
 	// Kind is an optional precondition, `user` or `robot`. The call fails if the account is of the other kind.
-	Kind string `json:"kind,omitempty"`
+	Kind string `json:"kind,omitempty" api:"nonempty"`
 }
 
 func (r RemovalRequest) target() string { return r.Name }
@@ -93,10 +93,11 @@ type RobotRequest struct {
 	// Namespace confines the robot to a namespace, whose owners can then manage it. By default, an owner's robot
 	// belongs to the owner's namespace, and an administrator's robot belongs to none.
 	Namespace string `json:"namespace,omitempty"`
-	// TTL is the robot's lifetime, such as `90d`. If it is omitted, the robot never expires, unless it belongs to a
-	// namespace and the limits for owners set a lifetime.
-	TTL string `json:"ttl,omitempty"`
-	// Grants lists the robot's initial permissions. The `subject` of each grant is ignored.
+	// TTL is the robot's lifetime, such as `90d`. It may also be the date or the time of the expiry, or `never`. If it is
+	// omitted, the robot never expires, unless it belongs to a namespace and the limits for owners set a lifetime.
+	TTL string `json:"ttl,omitempty" api:"nonempty"`
+	// Grants lists the robot's initial permissions. A grant's `subject` and `namespace` may be omitted, and must
+	// otherwise be those of the robot.
 	Grants []Grant `json:"grants,omitempty"`
 	// NoSecret creates the robot without a secret, so that it logs in through trust rules instead.
 	NoSecret bool `json:"no_secret,omitempty"`

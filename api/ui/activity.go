@@ -117,6 +117,7 @@ func (p activityPages) activityIn(
 		Unreachable: audit.Unreachable,
 		Gaps:        audit.Gaps,
 		Stale:       audit.Stale,
+		LacksPulls:  len(audit.WithoutPulls) > 0 && (req.Only == "pulls" || len(events) == 0),
 	}
 
 	if len(olderLines) > 0 || (audit.More && len(audit.Lines) > 0) {

@@ -210,12 +210,12 @@ func (p policyPages) save(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	call := client.SetPolicy
+	var effect client.PolicyEffect
 	if r.PostForm.Has("remove") {
-		call = client.RemovePolicy
+		effect, err = admin.CallFromPage(p.admin, request.Of(w), r, client.RemovePolicy, policy.Key())
+	} else {
+		effect, err = admin.CallFromPage(p.admin, request.Of(w), r, client.SetPolicy, policy)
 	}
-
-	effect, err := admin.CallFromPage(p.admin, request.Of(w), r, call, policy)
 	if err != nil {
 		return err
 	}
@@ -304,7 +304,7 @@ func parseCount(form url.Values, field string) (int, error) {
 // parseSize reads a positive size from a form field, and returns it in bytes. It returns 0 if the field is empty.
 func parseSize(form url.Values, field string) (int64, error) {
 	text := form.Get(field)
-	if text == "" {
+	if text == "" || units.IsUnlimited(text) {
 		return 0, nil
 	}
 

@@ -289,7 +289,7 @@ func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
 	in := parseRepository(r.PostForm)
 
-	rules, err := in.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
+	rules, err := in.PreviewRename(func(name client.AppliedPoliciesRequest) ([]client.Policy, error) {
 		return admin.CallFromPage(p.admin, info, r, client.ExplainPolicy, name)
 	})
 	if isUnexpected(err) {
@@ -319,7 +319,7 @@ func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 
 // deleteRepository moves a repository to the trash. It asks first if that is risky.
 func (p repositoryForms) deleteRepository(w http.ResponseWriter, r *http.Request) error {
-	in := parseRepository(r.PostForm)
+	in := client.RepositoryName{Repository: parseRepository(r.PostForm).Repository}
 
 	question := html.Confirmation{Repository: in.Repository, WholeRepository: true}
 	if handled, err := p.askIfRisky(w, r, question); handled {

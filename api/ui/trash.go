@@ -32,7 +32,7 @@ func (p trashPage) list(r *http.Request, s *httpguard.Session) (html.Body, error
 	}
 
 	query := r.URL.Query()
-	req := client.ListRequest{Pattern: query.Get("pattern"), Tag: query.Get("tags"), After: query.Get("after")}
+	req := client.TrashRequest{Pattern: query.Get("pattern"), Tag: query.Get("tags"), After: query.Get("after")}
 	trash, err := p.deletedSince(s.Request, r, req, query.Get("since"))
 	if err != nil {
 		return nil, err

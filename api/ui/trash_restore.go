@@ -21,16 +21,16 @@ import (
 // deletedSince returns the next page of the trash that has entries which were deleted within the period, such as "2h".
 // An empty period selects all entries.
 func (p trashPage) deletedSince(
-	info *request.Info, r *http.Request, req client.ListRequest, period string,
+	info *request.Info, r *http.Request, req client.TrashRequest, period string,
 ) (client.Trash, error) {
 	var since time.Time
 	if period != "" {
-		age, err := units.ParsePositiveDuration(period)
+		var err error
+		since, err = units.ParseSince(period, time.Now())
 		if err != nil {
 			return client.Trash{}, model.Blamef("since", apierr.New(http.StatusBadRequest, apierr.Invalid, "since: %v", err),
 				"%v", units.ErrDuration)
 		}
-		since = time.Now().Add(-age)
 	}
 
 	for {
@@ -52,7 +52,7 @@ func (p trashPage) deletedSince(
 func (p trashPage) restorableTags(
 	info *request.Info, r *http.Request, repo oci.Repo,
 ) (tags []client.TagAt, taken []string, err error) {
-	req := client.ListRequest{Pattern: string(repo), Tag: cmp.Or(r.PostForm.Get("tags"), "*")}
+	req := client.TrashRequest{Pattern: string(repo), Tag: cmp.Or(r.PostForm.Get("tags"), "*")}
 
 	for {
 		page, err := p.deletedSince(info, r, req, r.PostForm.Get("since"))

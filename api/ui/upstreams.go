@@ -30,7 +30,7 @@ func (p upstreamPages) route() {
 	p.mux.Handle("POST /-/upstream/test",
 		submitWithNotice(p.UI, client.TestUpstream, parseUpstreamName, upstreamTestedNotice))
 	p.mux.Handle("POST /-/upstream/remove",
-		submitWithNotice(p.UI, client.RemoveUpstream, parseUpstreamName, upstreamRemovedNotice))
+		submitWithNotice(p.UI, client.RemoveUpstream, parseUpstreamRemoval, upstreamRemovedNotice))
 	p.mux.Handle("POST /-/upstream/accept",
 		submitWithNotice(p.UI, client.AcceptMove, parsePendingUpdate, updateAcceptedNotice))
 	p.mux.Handle("POST /-/upstream/unblock", submit(p.UI, client.UnblockImage, parseBlockedImage))
@@ -41,7 +41,11 @@ func parseBlockedImage(form url.Values) client.BlockedImage {
 }
 
 func parseUpstreamName(form url.Values) client.UpstreamName {
-	return client.UpstreamName{Name: form.Get("name"), Force: form.Has("force")}
+	return client.UpstreamName{Name: form.Get("name")}
+}
+
+func parseUpstreamRemoval(form url.Values) client.UpstreamRemoval {
+	return client.UpstreamRemoval{Name: form.Get("name"), Force: form.Has("force")}
 }
 
 func upstreamTestedNotice(_ url.Values, req client.UpstreamName, result client.UpstreamTest) html.Notice {
@@ -52,7 +56,7 @@ func upstreamTestedNotice(_ url.Values, req client.UpstreamName, result client.U
 	return html.Say(html.UpstreamAnswers, req.Name, strconv.FormatInt(result.Milliseconds, 10))
 }
 
-func upstreamRemovedNotice(form url.Values, req client.UpstreamName, _ client.None) html.Notice {
+func upstreamRemovedNotice(form url.Values, req client.UpstreamRemoval, _ client.None) html.Notice {
 	form.Set("to", "/-/upstreams")
 	return html.Say(html.RemovedUpstream, req.Name)
 }

@@ -169,5 +169,5 @@ func parseLimit(text string) (int64, error) {
 		return 0, units.ErrSize
 	}
 
-	return units.ParseSize(text)
+	return units.ParseSizeLimit(text)
 }

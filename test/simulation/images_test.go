@@ -217,7 +217,7 @@ func renameRepository(s *simulation) bool {
 // deleteAndRestoreRepository deletes the working repository, and restores it under a new name.
 func deleteAndRestoreRepository(s *simulation) bool {
 	return s.moveRepository(func(request client.RepositoryRequest) error {
-		err := call(s, s.anyNode(), client.DeleteRepository, client.RepositoryRequest{Repository: request.Repository})
+		err := call(s, s.anyNode(), client.DeleteRepository, client.RepositoryName{Repository: request.Repository})
 		if err != nil {
 			return err
 		}
@@ -347,7 +347,7 @@ func rollBackTag(s *simulation) bool {
 	second := s.mustPush(newImage(repo, "latest"))
 	s.must("delete a tag", s.untag(second))
 
-	listed, err := query(s.anyNode(), client.ListTrash, client.ListRequest{Pattern: repo, Tag: second.Tag})
+	listed, err := query(s.anyNode(), client.ListTrash, client.TrashRequest{Pattern: repo, Tag: second.Tag})
 	s.must("list the trash", err)
 	if len(listed.Deleted) != 1 || time.Until(listed.Deleted[0].Until) < 13*24*time.Hour {
 		s.failf("the trash should keep %s for two weeks, but lists %+v", nameOf(second), listed.Deleted)

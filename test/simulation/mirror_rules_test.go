@@ -119,7 +119,7 @@ func moveDelayedTag(s *simulation) bool {
 	trusted := s.cacheWithoutFaults("ruled/delayed", "latest")
 	s.publishForbiddenImage(newImage(trusted.Repo, trusted.Tag), "is still delayed")
 
-	_ = call(s, s.anyNode(), client.DeleteRepository, client.RepositoryRequest{Repository: trusted.Repo})
+	_ = call(s, s.anyNode(), client.DeleteRepository, client.RepositoryName{Repository: trusted.Repo})
 	s.sleep(2 * freshness)
 	pullWithheld(s)
 	return true

@@ -158,7 +158,7 @@ func tryForbiddenOwnerChanges(s *simulation) bool {
 	_, _ = callAsOwner(s, client.SetPolicy, client.Policy{Pattern: ownedRepo, Immutable: []string{"stable"}})
 	wantOwnerCallRefused(s, client.DeleteImages,
 		client.DeleteRequest{Repository: ownedRepo, Tags: []client.TagAt{{Tag: "v1"}}})
-	wantOwnerCallRefused(s, client.DeleteRepository, client.RepositoryRequest{Repository: ownedRepo})
+	wantOwnerCallRefused(s, client.DeleteRepository, client.RepositoryName{Repository: ownedRepo})
 	wantOwnerCallRefused(s, client.RenameRepository,
 		client.RepositoryRequest{Repository: ownedRepo, To: namespace + "/old"})
 	wantOwnerCallRefused(s, client.AddGrant,
@@ -191,7 +191,7 @@ func attackOtherTeams(s *simulation) bool {
 	wantOwnerCallRefused(s, client.RevokeGrant, client.Grant{Subject: "ci", Right: "push", Pattern: "**"})
 	wantOwnerCallRefused(s, client.RemovePrincipal, client.RemovalRequest{Name: "guest"})
 	wantOwnerCallRefused(s, client.ChangePrincipal, client.PrincipalChange{Name: "guest", Disabled: new(true)})
-	wantOwnerCallRefused(s, client.RemovePolicy, client.Policy{Pattern: "base"})
+	wantOwnerCallRefused(s, client.RemovePolicy, client.PolicyKey{Pattern: "base"})
 	wantOwnerCallRefused(s, client.SetSigner, client.Signer{Name: "vendor", Keys: []string{s.hub.key.Public()}})
 	wantOwnerCallRefused(s, client.PauseWebhook, client.WebhookName{Name: webhookName})
 	wantOwnerCallRefused(s, client.RemoveWebhook, client.WebhookName{Name: webhookName})
@@ -200,7 +200,7 @@ func attackOtherTeams(s *simulation) bool {
 
 	own := s.mustPush(newImage(s.newName(namespace+"/tool"), "latest"))
 	foreign := s.mustPush(s.nextImage())
-	wantOwnerCallRefused(s, client.DeleteRepository, client.RepositoryRequest{Repository: foreign.Repo})
+	wantOwnerCallRefused(s, client.DeleteRepository, client.RepositoryName{Repository: foreign.Repo})
 	wantOwnerCallRefused(s, client.Purge, client.PurgeRequest{Repository: foreign.Repo, Digest: foreign.Digest.String()})
 	wantOwnerCallRefused(s, client.RenameRepository, client.RepositoryRequest{Repository: own.Repo, To: "team/planted"})
 	wantOwnerCallRefused(s, client.RenameRepository,

@@ -217,7 +217,7 @@ func (s *simulation) checkListings() {
 			s.failf("%s lists the tags %v in %s instead of %v", via, got, repo, want)
 		}
 
-		page, err := query(via, client.ListTags, client.ListRequest{Repository: repo})
+		page, err := query(via, client.ListTags, client.TagsRequest{Repository: repo})
 		if err == nil && len(page.Tags) != len(want) {
 			s.failf("the admin API of %s lists %+v in %s instead of %v", via, page.Tags, repo, want)
 		}

@@ -104,7 +104,7 @@ func (s *simulation) discard(img image) (undo func() error, err error) {
 		s.tags.begin(deleted(img))
 		request := client.RepositoryRequest{Repository: img.Repo}
 		undo = func() error { return call(s, s.anyNode(), client.RestoreRepository, request) }
-		return undo, call(s, s.anyNode(), client.DeleteRepository, request)
+		return undo, call(s, s.anyNode(), client.DeleteRepository, client.RepositoryName{Repository: request.Repository})
 
 	default:
 		return undo, s.untag(img)

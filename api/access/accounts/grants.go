@@ -3,6 +3,7 @@ package accounts
 import (
 	"context"
 	"errors"
+	"pier/internal/pattern"
 	"slices"
 
 	"pier/api/access/auth"
@@ -101,6 +102,16 @@ func putGrant(ctx context.Context, s Session, requested string, grant fsm.Grant)
 func RevokeGrant(ctx context.Context, s Session, in client.Grant) error {
 	if _, err := s.ChooseNamespace("", in.Pattern); err != nil {
 		return err
+	}
+
+	if in.Namespace != "" {
+		namespace, err := pattern.ParseNamespace(in.Namespace)
+		if err != nil {
+			return invalid(err)
+		}
+		if err := namespace.CheckWithin(in.Pattern); err != nil {
+			return invalid(err)
+		}
 	}
 
 	snapshot, err := s.Snapshot(ctx, propose.Latest)

@@ -42,8 +42,9 @@ func (a *Accounts) AddNamespace(
 		return model.Blame("name", invalid(err))
 	}
 
+	hasQuota := in.Quota != "" && !units.IsUnlimited(in.Quota)
 	quota, err := units.ParseSize(in.Quota)
-	if in.Quota != "" && (err != nil || quota == 0) {
+	if hasQuota && (err != nil || quota == 0) {
 		return model.Blamef("quota", invalidf("quota %.40q: want a size above zero, such as 500GiB", in.Quota),
 			"want a size above zero, such as 500GiB")
 	}
@@ -63,7 +64,7 @@ func (a *Accounts) AddNamespace(
 	}
 	granted(grant)
 
-	if in.Quota != "" {
+	if hasQuota {
 		policy := fsm.Policy{Pattern: grant.Pattern, Quota: quota}
 		_, err = s.Propose(ctx, fsm.EditPolicy{Put: fsm.PutPolicy{Policy: policy}})
 	}

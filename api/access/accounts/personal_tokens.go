@@ -30,8 +30,8 @@ func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenReque
 	}
 
 	caller := s.Caller()
-	lifetime, lifetimeErr := tokenLifetime(in.TTL, snapshot.Permissions.LongestToken(caller))
-	if err := errors.Join(model.Blame("name", auth.CheckName(in.Name)), lifetimeErr); err != nil {
+	expires, expiryErr := tokenExpiry(in.TTL, a.now(), snapshot.Permissions.LongestToken(caller))
+	if err := errors.Join(model.Blame("name", auth.CheckName(in.Name)), expiryErr); err != nil {
 		return fsm.PersonalToken{}, "", invalid(err)
 	}
 
@@ -43,7 +43,7 @@ func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenReque
 		ReadOnly:     in.ReadOnly,
 		Groups:       snapshot.Permissions.ProviderGroups(caller),
 		ExternalName: caller.ExternalName,
-		Expires:      a.now().Add(lifetime).UnixMilli(),
+		Expires:      expires.UnixMilli(),
 	}
 
 	_, err = s.Propose(ctx, fsm.PutToken{User: caller.Name, Token: token})
@@ -61,20 +61,22 @@ func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenReque
 	return token, plaintext, nil
 }
 
-// tokenLifetime parses the requested lifetime of a personal token, and fails if it exceeds limit. An empty ttl selects
-// the default lifetime, or limit if that is shorter.
-func tokenLifetime(ttl string, limit time.Duration) (time.Duration, error) {
-	lifetime, err := parseLifetime("expires", ttl)
-	switch {
-	case err != nil:
-		return 0, err
-	case lifetime > limit:
-		return 0, model.Blamef("ttl", fmt.Errorf("expires %q: your tokens last at most %dd", ttl, limit/Day),
-			"your tokens last at most %d days", limit/Day)
-	case lifetime == 0:
-		return min(defaultTokenLifetime, limit), nil
+// tokenExpiry returns when a new token expires. limit is the longest lifetime that its owner may choose.
+func tokenExpiry(ttl string, now time.Time, limit time.Duration) (time.Time, error) {
+	if ttl == "" {
+		return now.Add(min(defaultTokenLifetime, limit)), nil
 	}
-	return lifetime, nil
+
+	expires, err := parseNewExpiry(ttl, now)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	if expires.IsZero() || expires.Sub(now) > limit {
+		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %q: your tokens last at most %dd", ttl, limit/Day),
+			"your tokens last at most %d days", limit/Day)
+	}
+	return expires, nil
 }
 
 // RevokeOwnToken revokes one of the caller's personal tokens.

@@ -208,28 +208,21 @@ func (a *Accounts) applyChange(p *fsm.Principal, in client.PrincipalChange, call
 	return nil
 }
 
-// extend makes a robot expire after ttl, counted from now, or not at all if ttl is "never". ttl may also be the
-// time of the expiry. The robot keeps its secrets.
+// extend gives a robot the expiry that ttl stands for. The robot keeps its secrets.
 func (a *Accounts) extend(p *fsm.Principal, ttl string) error {
 	if !p.Robot {
 		return errors.New("only robots expire; use `pier user disable` for a user")
 	}
 
-	if ttl == "never" {
-		p.Expires = 0
-		return nil
-	}
-
-	if end, err := time.Parse(time.RFC3339, ttl); err == nil && end.Unix() > 0 {
-		p.Expires = end.UnixMilli()
-		return nil
-	}
-
-	lifetime, err := units.ParsePositiveDuration(ttl)
+	expires, err := parseExpiry(ttl, a.now())
 	if err != nil {
-		return model.Blamef("ttl", fmt.Errorf("expires %w, or never", err), "%v", units.ErrDuration)
+		return err
 	}
-	p.Expires = a.now().Add(lifetime).UnixMilli()
+
+	p.Expires = 0
+	if !expires.IsZero() {
+		p.Expires = expires.UnixMilli()
+	}
 	return nil
 }
 
@@ -278,16 +271,25 @@ func RemovePrincipal(ctx context.Context, s Session, in client.RemovalRequest) e
 	return err
 }
 
-// parseLifetime parses a positive duration such as "12h" or "90d", and returns zero if text is empty. field names the
-// setting in error messages.
-func parseLifetime(field, text string) (time.Duration, error) {
-	if text == "" {
-		return 0, nil
+// parseExpiry is like units.ParseExpiry, but its error names the setting.
+func parseExpiry(ttl string, now time.Time) (time.Time, error) {
+	expires, err := units.ParseExpiry(ttl, now)
+	if err != nil {
+		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %.40q: %w", ttl, err), "%v", units.ErrDuration)
+	}
+	return expires, nil
+}
+
+// parseNewExpiry is like parseExpiry for new credentials, which must not have expired yet. It also returns the zero time
+// if ttl is empty.
+func parseNewExpiry(ttl string, now time.Time) (time.Time, error) {
+	if ttl == "" {
+		return time.Time{}, nil
 	}
 
-	lifetime, err := units.ParsePositiveDuration(text)
-	if err != nil {
-		return 0, model.Blamef("ttl", fmt.Errorf("%s %w", field, err), "%v", units.ErrDuration)
+	expires, err := parseExpiry(ttl, now)
+	if !expires.IsZero() && !expires.After(now) {
+		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %.40q: choose a later date", ttl), "%v", units.ErrDuration)
 	}
-	return lifetime, nil
+	return expires, err
 }

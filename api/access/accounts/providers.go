@@ -37,11 +37,24 @@ func (a *Accounts) AddProvider(ctx context.Context, s Session, in client.Provide
 		return err
 	}
 
+	if hasUnusedPrefix(in.Provider) {
+		s.Warn("the prefix for groups has no effect unless all groups are used")
+	}
+
 	if len(effect.Users) > 0 {
 		s.Warn(fmt.Sprintf("%d of the users of %s must log in again, and make new personal tokens, because %s",
 			len(effect.Users), in.Provider.Name, effect.Reason))
 	}
 	return nil
+}
+
+// hasUnusedPrefix reports whether a provider has a prefix for groups that it doesn't map. That isn't refused, because
+// earlier versions have stored such settings.
+func hasUnusedPrefix(p client.Provider) bool {
+	if p.LDAP != nil {
+		return p.LDAP.Groups.Prefix != "" && !p.LDAP.Groups.All
+	}
+	return p.OIDC.Prefix != "" && !p.OIDC.All
 }
 
 // ProviderSettings validates a request, and returns the settings that AddProvider would store, including the secret.

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"pier/internal/units"
 	"slices"
 	"time"
 
@@ -20,15 +22,15 @@ import (
 func (a *Accounts) AddRobot(
 	ctx context.Context, s Session, in client.RobotRequest,
 ) (client.RobotSecret, []fsm.Grant, error) {
-	lifetime, lifetimeErr := parseLifetime("expires", in.TTL)
+	expires, expiryErr := parseNewExpiry(in.TTL, a.now())
 	grants, grantsErr := parseRobotGrants(in, a.mirror.Upstreams())
-	if err := cmp.Or(model.Blame("name", auth.CheckName(in.Name)), lifetimeErr, grantsErr); err != nil {
+	if err := cmp.Or(model.Blame("name", auth.CheckName(in.Name)), expiryErr, grantsErr); err != nil {
 		return client.RobotSecret{}, nil, invalid(err)
 	}
 
 	robot := fsm.Principal{Name: in.Name, Robot: true}
-	if lifetime > 0 {
-		robot.Expires = a.now().Add(lifetime).UnixMilli()
+	if !expires.IsZero() {
+		robot.Expires = expires.UnixMilli()
 	}
 
 	if in.NoSecret && in.Secret != nil {
@@ -45,7 +47,7 @@ func (a *Accounts) AddRobot(
 		response.Secret = plaintext
 	}
 
-	if err := a.createRobot(ctx, s, in.Namespace, &robot, grants); err != nil {
+	if err := a.createRobot(ctx, s, in, &robot, grants); err != nil {
 		return client.RobotSecret{}, nil, err
 	}
 	response.Expires = fsm.FromMillis(robot.Expires)
@@ -83,10 +85,10 @@ func importCredentials(s Session, robot *fsm.Principal, login, secret *string) e
 
 // createRobot stores a new robot, in the requested namespace or in the one that Session.ChooseNamespace infers.
 func (a *Accounts) createRobot(
-	ctx context.Context, s Session, requested string, robot *fsm.Principal, grants []fsm.Grant,
+	ctx context.Context, s Session, in client.RobotRequest, robot *fsm.Principal, grants []fsm.Grant,
 ) error {
 	patterns := convertAll(grants, func(grant fsm.Grant) string { return grant.Pattern })
-	namespace, err := s.ChooseNamespace(requested, patterns...)
+	namespace, err := s.ChooseNamespace(in.Namespace, patterns...)
 	if err != nil {
 		return err
 	}
@@ -101,7 +103,7 @@ func (a *Accounts) createRobot(
 		return err
 	}
 
-	if robot.Expires == 0 {
+	if in.TTL == "" {
 		if err := a.setDefaultExpiry(s, robot); err != nil {
 			return err
 		}
@@ -163,6 +165,12 @@ func parseRobotGrants(in client.RobotRequest, upstreams mirror.Upstreams) ([]fsm
 	var grants []fsm.Grant
 	var errs []error
 	for _, requested := range in.Grants {
+		isForOtherSubject := requested.Subject != "" && requested.Subject != in.Name
+		isInOtherNamespace := requested.Namespace != "" && requested.Namespace != in.Namespace
+		if isForOtherSubject || isInOtherNamespace {
+			return nil, errors.New("the grants of a new robot can't name another subject or namespace")
+		}
+
 		requested.Subject = in.Name
 
 		grant, err := parseGrant(requested, upstreams)
@@ -177,12 +185,10 @@ const maxSecrets = 3
 
 // RotateRobot gives a robot a new secret. Its previous secrets stay valid for at most the requested grace period.
 func (a *Accounts) RotateRobot(ctx context.Context, s Session, in client.RotateRequest) (client.RobotSecret, error) {
-	if in.Grace == "0" {
-		in.Grace = ""
-	}
-	grace, err := parseLifetime("grace", in.Grace)
-	if err != nil {
-		return client.RobotSecret{}, invalid(err)
+	grace, err := units.ParseDuration(cmp.Or(in.Grace, "0"))
+	if err != nil || grace < 0 {
+		return client.RobotSecret{}, invalid(model.Blamef("ttl",
+			fmt.Errorf("grace %.40q: %w", in.Grace, units.ErrDuration), "%v", units.ErrDuration))
 	}
 
 	plaintext, secret := auth.NewSecret()

@@ -119,7 +119,7 @@ func TestOnlyAdminsRemoveImmutableTags(t *testing.T) {
 		"tags": call(client.DeleteImages.Path,
 			client.DeleteRequest{Repository: "team/app", Tags: []client.TagAt{{Tag: "latest"}, {Tag: "v1"}}}),
 		"image":      call(client.DeleteImages.Path, client.DeleteRequest{Repository: "team/app", Digest: d}),
-		"repository": call(client.DeleteRepository.Path, client.RepositoryRequest{Repository: "team/app"}),
+		"repository": call(client.DeleteRepository.Path, client.RepositoryName{Repository: "team/app"}),
 		"rename":     call(client.RenameRepository.Path, client.RepositoryRequest{Repository: "team/app", To: "team/b"}),
 		"purge":      call(client.Purge.Path, client.PurgeRequest{Repository: "team/app", Digest: d}),
 	} {

@@ -55,6 +55,8 @@ type Activity struct {
 	// Gaps and Stale say what else is missing, as in client.AuditPage.
 	Gaps  []client.AuditGap
 	Stale bool
+	// LacksPulls is set if the visitor could take unrecorded pulls for pulls that never happened.
+	LacksPulls bool
 }
 
 // HasOperator reports whether the page needs to explain who the operator is.

@@ -330,6 +330,9 @@ func (n Node) Condition() string {
 // Runs reports whether the node is responding.
 func (n Node) Runs() bool { return n.State == "alive" }
 
+// HasStatistics reports whether the node's blobs and free space are known.
+func (n Node) HasStatistics() bool { return n.Runs() && n.Blobs != client.NotComputed }
+
 // Problem describes what is wrong with the cluster, for the warning banner. For visitors who may not see the Cluster
 // page, only NoPushes is set.
 type Problem struct {

@@ -41,7 +41,7 @@ func (p *planner) forecastBlocks(ctx context.Context, c *Change, request client.
 
 // noteIfImages notes a loss, unless no repository matches the pattern.
 func (p *planner) noteIfImages(ctx context.Context, c *Change, pattern, loss string) error {
-	page, err := client.ListRepositories.Do(ctx, p.client, client.ListRequest{Pattern: pattern})
+	page, err := client.ListRepositories.Do(ctx, p.client, client.RepositoriesRequest{Pattern: pattern})
 	if len(page.Repositories) > 0 {
 		c.noteLoss("%s", loss)
 	}

@@ -120,7 +120,7 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 	}
 
 	if c.Action == actionRemove {
-		queue(p, c, client.RemovePolicy, policy)
+		queue(p, c, client.RemovePolicy, policy.Key())
 		return nil
 	}
 

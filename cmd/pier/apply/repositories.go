@@ -53,7 +53,7 @@ func (c *cluster) readRepositories(
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	var request client.ListRequest
+	var request client.RepositoriesRequest
 	if c.Namespace != "" {
 		request.Pattern = string(pattern.Namespace(c.Namespace).Pattern())
 	}
@@ -84,7 +84,7 @@ func readTexts(ctx context.Context, api *client.Client, name string) (client.Rep
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
-	return client.GetReadme.Do(ctx, api, client.ReadmeRequest{Repository: name})
+	return client.GetReadme.Do(ctx, api, client.RepositoryName{Repository: name})
 }
 
 // exportRepositories adds the repositories that have texts to the cluster's File.

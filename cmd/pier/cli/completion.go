@@ -99,7 +99,7 @@ func (s *Session) candidates(kind, typed string) ([]string, cobra.ShellCompDirec
 }
 
 func (s *Session) tagNames(repo string) (names []string) {
-	tags, _, _ := s.Tags(client.ListRequest{Repository: repo, Fold: true}, MaxCompletedTags)
+	tags, _, _ := s.Tags(client.TagsRequest{Repository: repo, Fold: true}, MaxCompletedTags)
 	for _, t := range tags {
 		names = append(names, repo+":"+t.Name)
 	}

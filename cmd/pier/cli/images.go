@@ -101,7 +101,7 @@ func (s *Session) BrowseRepositories(
 // Repositories returns the repositories that match a pattern, or all repositories if the pattern is empty.
 func (s *Session) Repositories(text string, reclaimable bool) ([]client.Repository, error) {
 	var all []client.Repository
-	request := client.ListRequest{Pattern: text, Reclaimable: reclaimable}
+	request := client.RepositoriesRequest{Pattern: text, Reclaimable: reclaimable}
 
 	for page, err := range Pages(s, client.ListRepositories, request, nextRepositories) {
 		if err != nil {
@@ -115,7 +115,7 @@ func (s *Session) Repositories(text string, reclaimable bool) ([]client.Reposito
 
 // Tags returns at most limit tags of a repository, the most recently pushed first, and reports whether there are more.
 func (s *Session) Tags(
-	request client.ListRequest, limit int,
+	request client.TagsRequest, limit int,
 ) (tags []client.Tag, more bool, err error) {
 	for page, err := range Pages(s, client.ListTags, request, NextTags) {
 		if err != nil {
@@ -138,7 +138,7 @@ func (s *Session) UndoPeriod(repos ...string) (string, error) {
 	var shortestText string
 
 	for _, repo := range slices.Compact(repos) {
-		policies, err := Call(s, client.ExplainPolicy, client.ListRequest{Repository: repo})
+		policies, err := Call(s, client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
 		if err != nil {
 			return "", err
 		}

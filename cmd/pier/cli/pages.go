@@ -35,20 +35,17 @@ func Pages[Request, Page any](
 	}
 }
 
-// NarrowedPages is like Pages, for a request that may select a tag or a digest. If the node can't look the digest up,
-// it is asked for the whole list instead, so the caller must filter the entries too.
-func NarrowedPages[Page any](
-	s *Session, list client.Call[client.ListRequest, Page], request client.ListRequest,
-	advance func(*client.ListRequest, Page) bool,
-) iter.Seq2[Page, error] {
+// TrashPages is like Pages, for a request for the trash that may select a tag or a digest. If the node can't look the
+// digest up, it is asked for the whole list instead, so the caller must filter the entries too.
+func TrashPages(s *Session, request client.TrashRequest) iter.Seq2[client.Trash, error] {
 	whole := request
 	whole.Tag = ""
 	whole.Digest = ""
 
-	return func(yield func(Page, error) bool) {
-		for page, err := range Pages(s, list, request, advance) {
+	return func(yield func(client.Trash, error) bool) {
+		for page, err := range Pages(s, client.ListTrash, request, NextTrash) {
 			if isInvalidDigest(err) {
-				Pages(s, list, whole, advance)(yield)
+				Pages(s, client.ListTrash, whole, NextTrash)(yield)
 				return
 			}
 			if !yield(page, err) {
@@ -64,13 +61,13 @@ func isInvalidDigest(err error) bool {
 	return ok && refusal.Code == "DIGEST_INVALID"
 }
 
-func nextRepositories(request *client.ListRequest, page client.Repositories) bool {
+func nextRepositories(request *client.RepositoriesRequest, page client.Repositories) bool {
 	request.After = page.Next
 	return page.Next != ""
 }
 
 // NextTags advances a request to the next page of a repository's tags; see Pages.
-func NextTags(request *client.ListRequest, page client.Tags) bool {
+func NextTags(request *client.TagsRequest, page client.Tags) bool {
 	request.After = page.Next
 	return page.Next != ""
 }
@@ -82,7 +79,7 @@ func NextMoves(request *client.TagRequest, page []client.Move) bool {
 }
 
 // NextTrash advances a request to the next page of the trash; see Pages.
-func NextTrash(request *client.ListRequest, page client.Trash) bool {
+func NextTrash(request *client.TrashRequest, page client.Trash) bool {
 	request.After = page.Next
 	return page.Next != ""
 }

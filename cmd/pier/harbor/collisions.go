@@ -328,7 +328,7 @@ func (c *comparison) compareRepositories(ctx context.Context, p *namespace) erro
 			continue
 		}
 
-		texts, err := client.GetReadme.Do(ctx, c.pier, client.ReadmeRequest{Repository: r.Name})
+		texts, err := client.GetReadme.Do(ctx, c.pier, client.RepositoryName{Repository: r.Name})
 		if err != nil {
 			return err
 		}
@@ -379,7 +379,7 @@ func (c *comparison) foreignImages(ctx context.Context, p *namespace, repo strin
 
 // imageTags returns a repository's tags in Pier, except for those of attachments, which Harbor doesn't list.
 func (c *comparison) imageTags(ctx context.Context, repo string) (tags []client.Tag, _ error) {
-	request := client.ListRequest{Repository: repo, Fold: true}
+	request := client.TagsRequest{Repository: repo, Fold: true}
 	for {
 		page, err := client.ListTags.Do(ctx, c.pier, request)
 		if err != nil {

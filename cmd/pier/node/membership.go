@@ -111,7 +111,7 @@ func joinError(err error) error {
 		return err
 	}
 
-	return apierr.New(http.StatusBadGateway, "NOT_JOINED",
+	return apierr.New(http.StatusBadGateway, apierr.NotJoined,
 		"%v; check that this machine can reach the cluster port of the inviting node; if the address is wrong, "+
 			"restart the node that made the invite with other values of --cluster-listen and --cluster-advertise; "+
 			"then make a new invite", err)

@@ -23,10 +23,35 @@ func TestReleasedAPIsStayCompatible(t *testing.T) {
 	must(t, err)
 
 	for _, r := range releases(t) {
-		if err := compareAPIs(parseAPI(t, r.read(t, file)), parseAPI(t, string(current))); err != nil {
+		released := r.read(t, file)
+
+		// The error codes were first listed together with the enumerations and the required parameters.
+		isLoose := !strings.Contains(released, "x-error-codes")
+
+		if err := compareAPIs(parseAPI(t, released), parseAPI(t, string(current)), isLoose); err != nil {
 			t.Errorf("the current API is incompatible with release %s:\n%v", r, err)
 		}
 	}
+}
+
+// unusedInputs has the parameters and fields that the descriptions before version 0.6.0 offered without any effect,
+// because several calls shared one type of request. Nodes now refuse them. Don't add to this list.
+var unusedInputs = map[string]string{
+	"get /repositories: parameters.query":   "repository tag digest platforms in_use fold",
+	"get /tags: parameters.query":           "pattern digest reclaimable",
+	"get /trash: parameters.query":          "repository reclaimable platforms in_use fold",
+	"get /policy/explain: parameters.query": "pattern tag digest after reclaimable platforms in_use fold",
+	"post /repository/delete: request":      "to",
+	"post /upstream/sync: request":          "force",
+	"post /upstream/test: request":          "force",
+	"post /policy/remove: request": "undo immutable quota keep_last keep_versions keep_used keep_tags retention " +
+		"sparse_indexes signers signed_tags scanned_tags fail_on fixable allow_unknown trust max_scan_age unset used " +
+		"mirrored usage_hidden",
+}
+
+func isUnusedInput(where string) bool {
+	dot := strings.LastIndexByte(where, '.')
+	return dot >= 0 && slices.Contains(strings.Fields(unusedInputs[where[:dot]]), where[dot+1:])
 }
 
 const exampleAPI = `{
@@ -81,7 +106,7 @@ func TestAPIComparisonFindsBreakingChanges(t *testing.T) {
 		{`"boolean"`, `"string"`, "flags[].* has another type"},
 	} {
 		current := strings.ReplaceAll(exampleAPI, planted.from, planted.to)
-		err := compareAPIs(parseAPI(t, exampleAPI), parseAPI(t, current))
+		err := compareAPIs(parseAPI(t, exampleAPI), parseAPI(t, current), false)
 		wantProblem(t, planted.from+" becomes "+planted.to, err, planted.want)
 	}
 }
@@ -176,6 +201,10 @@ type apiComparison struct {
 	released, current apiDescription
 	visited           map[schemaPair]bool // Schemas can contain themselves.
 	problems          []error
+
+	// isLoose is set for a release before 0.6.0, whose description had no enumerations or required input, although its
+	// nodes enforced them.
+	isLoose bool
 }
 
 type schemaPair struct {
@@ -184,8 +213,8 @@ type schemaPair struct {
 }
 
 // compareAPIs returns an error that lists the incompatible changes, or nil if there are none.
-func compareAPIs(released, current apiDescription) error {
-	c := &apiComparison{released: released, current: current, visited: map[schemaPair]bool{}}
+func compareAPIs(released, current apiDescription, isLoose bool) error {
+	c := &apiComparison{released: released, current: current, visited: map[schemaPair]bool{}, isLoose: isLoose}
 
 	for route, operations := range released.Paths {
 		for method, before := range operations {
@@ -238,7 +267,7 @@ func (c *apiComparison) compareMessages(where string, sent direction, before, af
 
 func (c *apiComparison) compareSchemas(where string, sent direction, before, after *jsonschema.Schema) {
 	pair := schemaPair{before, after, sent}
-	if before == nil || c.visited[pair] {
+	if before == nil || c.visited[pair] || (c.isLoose && isUnusedInput(where)) {
 		return
 	}
 	c.visited[pair] = true
@@ -250,7 +279,7 @@ func (c *apiComparison) compareSchemas(where string, sent direction, before, aft
 	before, typesBefore := c.released.resolveSchema(before)
 	after, typesAfter := c.current.resolveSchema(after)
 	c.require(before.Format == after.Format, where, "has another format")
-	c.require(allowsAll(after.Enum, before.Enum), where, "has lost enum values")
+	c.require(c.isLoose || allowsAll(after.Enum, before.Enum), where, "has lost enum values")
 
 	switch sent {
 	case toServer:
@@ -259,7 +288,7 @@ func (c *apiComparison) compareSchemas(where string, sent direction, before, aft
 			c.require(before.Minimum != nil && *after.Minimum <= *before.Minimum, where, "has a higher minimum")
 		}
 		for _, field := range after.Required {
-			c.require(slices.Contains(before.Required, field), where+"."+field, "is now required")
+			c.require(c.isLoose || slices.Contains(before.Required, field), where+"."+field, "is now required")
 		}
 
 	case toClient:

@@ -37,7 +37,7 @@ func (e *escape) addOutsideImages() {
 		trashed := []client.TagAt{{Tag: "pr-1"}, {Tag: "canary-deleted"}}
 		mustCallAsOperator(e, client.DeleteImages, client.DeleteRequest{Repository: img.Repo, Tags: trashed})
 	}
-	mustCallAsOperator(e, client.DeleteRepository, client.RepositoryRequest{Repository: "other/deleted"})
+	mustCallAsOperator(e, client.DeleteRepository, client.RepositoryName{Repository: "other/deleted"})
 
 	setImage(e.setHostile, img)
 	e.setHostile("spare", img.AnyBlob().String())

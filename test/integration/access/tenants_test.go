@@ -115,7 +115,7 @@ func TestExistingPatternsOverTheCostLimitKeepWorking(t *testing.T) {
 			t.Errorf("the doctor's findings = %s, want them to name the costly grant and the costly policy", findings)
 		}
 
-		wantCall(g, 200, owner, client.RemovePolicy, client.Policy{Pattern: "team/**"})
+		wantCall(g, 200, owner, client.RemovePolicy, client.PolicyKey{Pattern: "team/**"})
 	})
 }
 
@@ -135,7 +135,7 @@ func TestOwnersCannotRemoveTagsThatOthersMadeImmutable(t *testing.T) {
 			g.wantStatus(403, user, "DELETE", "/v2/"+repo+"/manifests/v1")
 			g.wantStatus(403, user, "DELETE", "/v2/"+repo+"/manifests/"+release)
 			wantCall(g, 403, user, client.Purge, client.PurgeRequest{Repository: repo, Digest: release})
-			wantCall(g, 403, user, client.DeleteRepository, client.RepositoryRequest{Repository: repo})
+			wantCall(g, 403, user, client.DeleteRepository, client.RepositoryName{Repository: repo})
 			wantCall(g, 403, user, client.RenameRepository, client.RepositoryRequest{Repository: repo, To: "team/old"})
 
 			preview, _, err := g.Nodes[0].As(user.basic()).Want(200, "GET", "/api/v1/images/preview?repository="+repo, nil)

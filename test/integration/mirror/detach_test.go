@@ -90,7 +90,7 @@ func TestRestoreWarnsAboutMissingLayers(t *testing.T) {
 			Socket: datadir.Socket(s.Nodes[0].Dir), Dial: s.DialContext, Warn: func(text string) { warning = text },
 		})
 
-		s.Must(client.DeleteRepository.Run(t.Context(), operator, client.RepositoryRequest{Repository: img.Repo}))
+		s.Must(client.DeleteRepository.Run(t.Context(), operator, client.RepositoryName{Repository: img.Repo}))
 		s.Must(client.RestoreRepository.Run(t.Context(), operator, client.RepositoryRequest{Repository: img.Repo, To: "a"}))
 		if !strings.Contains(warning, "a:1 can't be pulled") {
 			t.Errorf("restoring the repository warned %q, want a warning that a:1 can't be pulled", warning)

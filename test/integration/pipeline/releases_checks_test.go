@@ -141,7 +141,7 @@ func (t *team) checkCleanup(pulled []*subject, cleanUp func()) {
 		return // The repository is gone.
 	}
 
-	for _, untagged := range call(t.home, client.ListUntagged, client.ListRequest{Repository: appRepo}).Images {
+	for _, untagged := range call(t.home, client.ListUntagged, client.UntaggedRequest{Repository: appRepo}).Images {
 		if slices.ContainsFunc(untagged.Reasons, func(reason client.Reason) bool { return reason.VouchesFor != "" }) {
 			t.counts[keptForPlatform]++
 		}

@@ -469,7 +469,7 @@ func (t *team) restore() bool {
 		}
 	}
 
-	call(t.home, client.DeleteRepository, client.RepositoryRequest{Repository: name})
+	call(t.home, client.DeleteRepository, client.RepositoryName{Repository: name})
 	return true
 }
 

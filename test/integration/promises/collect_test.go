@@ -115,7 +115,7 @@ func TestReturningNodeCollectsTheGarbageThatItMissed(t *testing.T) {
 
 		gone := harness.NewImage("old/app", "2", 5000)
 		c.Must(here.PushPatiently(gone))
-		c.Must(client.DeleteRepository.Run(t.Context(), here.Control(), client.RepositoryRequest{Repository: "old/app"}))
+		c.Must(client.DeleteRepository.Run(t.Context(), here.Control(), client.RepositoryName{Repository: "old/app"}))
 		_, err = client.Collect.Do(t.Context(), here.Control(), client.CollectRequest{})
 		c.Must(err)
 

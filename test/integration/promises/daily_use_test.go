@@ -25,7 +25,7 @@ func TestListsShowTheLastPull(t *testing.T) {
 			c.Must(c.Nodes[1].Push(img))
 			c.Must(c.Nodes[2].Pull(img))
 
-			repos, err := client.ListRepositories.Do(t.Context(), control, client.ListRequest{})
+			repos, err := client.ListRepositories.Do(t.Context(), control, client.RepositoriesRequest{})
 			c.Must(err)
 			if r := repos.Repositories[0]; r.Pushed.Before(began) || r.Pulled.Before(began) {
 				t.Errorf("want push and pull times from %v on, but the repository listing has %+v", began, r)
@@ -33,7 +33,7 @@ func TestListsShowTheLastPull(t *testing.T) {
 
 			time.Sleep(2 * time.Minute)
 			c.Must(c.Nodes[1].Pull(img))
-			tags, err := client.ListTags.Do(t.Context(), control, client.ListRequest{Repository: "team/app"})
+			tags, err := client.ListTags.Do(t.Context(), control, client.TagsRequest{Repository: "team/app"})
 			c.Must(err)
 			if got := tags.Tags[0]; got.Pulled.Before(began.Add(time.Minute)) {
 				t.Errorf("want a pull time at least a minute after %v, but the tag listing has %+v", began, got)

@@ -98,7 +98,7 @@ func TestBackupRepairsOrReportsADamagedManifest(t *testing.T) {
 			}
 
 			for _, img := range []harness.Image{bad, good} {
-				c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{Repository: img.Repo}))
+				c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryName{Repository: img.Repo}))
 			}
 			r, err := saved.RestoreRepositories(t.Context(), p, "team/**", "", x.Control(), noProgress)
 			if err != nil || len(r.Lost) != len(missing) || r.Repositories != 2 {

@@ -489,7 +489,7 @@ func TestManifestInTheTrashIsRepaired(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 2)
 		x := c.Nodes[0]
-		c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryRequest{Repository: img.Repo}))
+		c.Must(client.DeleteRepository.Run(t.Context(), x.Control(), client.RepositoryName{Repository: img.Repo}))
 
 		x.DamageManifest(img)
 		wantErrorWith(t, "check", x.State().Check(), "is damaged")

@@ -110,7 +110,7 @@ func TestRepositoryRestoreIsCompleteAndSendsOnlyMissingBlobs(t *testing.T) {
 		}
 
 		for _, name := range []string{"team/app", "team/app-old"} {
-			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
+			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryName{Repository: name}))
 		}
 		if r := restore("team/**", ""); r.SentBlobs != int64(len(first.Blobs)+len(second.Blobs)) || r.Repositories != 1 {
 			t.Errorf("restore of a deleted repository = %+v, want one repository with all its blobs sent", r)
@@ -172,7 +172,7 @@ func TestRepositoryRestoreSkipsAndReportsDamagedImages(t *testing.T) {
 		bytes := slices.Clone(damaged.Blobs[d])
 		bytes[0] ^= 1
 		c.Must(os.WriteFile(filepath.Join(path, "blobs/sha256", d.Encoded()), bytes, 0o600))
-		c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: "app"}))
+		c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryName{Repository: "app"}))
 
 		r, err := saved.RestoreRepositories(t.Context(), p, "app", "", admin, noProgress)
 		if err != nil || r.Tags != 1 || len(r.Lost) != 2 {
@@ -199,7 +199,7 @@ func TestRestoreLeavesOutWhatCannotBePushed(t *testing.T) {
 		saved, p := backUpToDir(c, t.TempDir())
 		admin := c.Nodes[0].Control()
 		for _, name := range []string{"a", "b"} {
-			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: name}))
+			c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryName{Repository: name}))
 		}
 
 		r, err := saved.RestoreRepositories(t.Context(), p, "**", "", admin, noProgress)

@@ -77,7 +77,7 @@ func testRestoreIsComplete(t *testing.T, size int) {
 	_, err = client.DeleteImages.Do(t.Context(), admin,
 		client.DeleteRequest{Repository: gone.Repo, Digest: string(gone.Digest)})
 	c.Must(err)
-	c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryRequest{Repository: dropped.Repo}))
+	c.Must(client.DeleteRepository.Run(t.Context(), admin, client.RepositoryName{Repository: dropped.Repo}))
 	dir := openBackupTarget(c, filepath.Join(t.TempDir(), "saved"), backup.Options{})
 	p, err := dir.Run(t.Context(), admin, noProgress)
 	c.Must(err)

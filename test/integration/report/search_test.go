@@ -33,7 +33,13 @@ func pushWithDocument(f *apitest.Fixture, repo, tag string, document []byte) dig
 func findAll(f *apitest.Fixture, query string, headers ...string) (all client.Found, pages int) {
 	f.Helper()
 	for ; pages == 0 || all.Next != ""; pages++ {
-		a := f.Do("GET", client.Prefix+"/find?"+query+"&after="+url.QueryEscape(all.Next), nil, headers...)
+		values, err := url.ParseQuery(query)
+		f.Must(nil, err)
+		if pages > 0 {
+			values.Set("after", all.Next)
+		}
+
+		a := f.Do("GET", client.Prefix+"/find?"+values.Encode(), nil, headers...)
 		all.Add(apitest.Decode[client.Found](f, f.Want(a, 200, "")))
 	}
 	return all, pages

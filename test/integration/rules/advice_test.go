@@ -212,7 +212,7 @@ func (r *refusal) haveWideIndex() {
 }
 
 func (r *refusal) removeGate() {
-	r.Must(client.RemovePolicy.Run(r.T.Context(), r.operator, client.Policy{Pattern: "prod/**"}))
+	r.Must(client.RemovePolicy.Run(r.T.Context(), r.operator, client.PolicyKey{Pattern: "prod/**"}))
 }
 
 // renameIntoRule pushes prod/old:v1 before a policy requires scans, and sets r.attempt to rename that repository to
@@ -287,7 +287,7 @@ func TestRestoreUnderAProtectedNameIsRefusedButRenameWorks(t *testing.T) {
 			r.sign(r.img)
 
 			old := client.RepositoryRequest{Repository: "prod/old"}
-			r.Must(client.DeleteRepository.Run(t.Context(), r.lead.api, old))
+			r.Must(client.DeleteRepository.Run(t.Context(), r.lead.api, client.RepositoryName{Repository: old.Repository}))
 
 			direct := client.RepositoryRequest{Repository: "prod/old", To: "prod/app"}
 			err := client.RestoreRepository.Run(t.Context(), r.lead.api, direct)

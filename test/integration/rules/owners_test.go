@@ -22,7 +22,7 @@ func asOwner(state func(*trial)) func(*trial) {
 
 func pushedAndDeleted(tr *trial) {
 	pushed(tr)
-	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.repo}))
+	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryName{Repository: tr.repo}))
 }
 
 // These functions put a rule into effect with a policy of the namespace.

@@ -219,7 +219,7 @@ func (e *evasion) restoreFromBackup(img harness.Image) error {
 
 func (e *evasion) restoreFromTrash(img harness.Image) error {
 	request := client.RepositoryRequest{Repository: img.Repo}
-	e.Must(client.DeleteRepository.Run(e.T.Context(), e.lead.api, request))
+	e.Must(client.DeleteRepository.Run(e.T.Context(), e.lead.api, client.RepositoryName{Repository: img.Repo}))
 	return client.RestoreRepository.Run(e.T.Context(), e.lead.api, request)
 }
 
@@ -267,7 +267,7 @@ func (e *evasion) scanWithFullQuota(img harness.Image) error {
 
 	e.setQuota(img.Repo, 1000)
 	e.Must(e.attach(e.scanner, newScanReport(img, "", flaw)))
-	return client.RemovePolicy.Run(e.T.Context(), e.operator, client.Policy{Pattern: img.Repo})
+	return client.RemovePolicy.Run(e.T.Context(), e.operator, client.PolicyKey{Pattern: img.Repo})
 }
 
 // attachCleanReport makes the pusher attach a report that looks like the scanner's, with a random date.

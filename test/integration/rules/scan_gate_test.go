@@ -144,7 +144,7 @@ func TestGateNeedsAnIndependentScanner(t *testing.T) {
 		}
 
 		// A gate that the team has set up itself trusts the team's scanner.
-		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.Policy{Pattern: "prod/**"}))
+		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.PolicyKey{Pattern: "prod/**"}))
 		own := client.Policy{Pattern: "prod/**", ScannedTags: []string{"v*"}, FailOn: "high"}
 		g.Must(client.SetPolicy.Run(t.Context(), g.lead.api, own))
 

@@ -68,7 +68,7 @@ func TestScanGateDistrustsNewAccountWithATrustedName(t *testing.T) {
 
 		// A team's policy may trust the team's robot, but an administrator's policy may not. Findings dismissed by the
 		// removed account that was also called prod-triage must still block a release.
-		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.Policy{Pattern: "prod/**"}))
+		g.Must(client.RemovePolicy.Run(t.Context(), g.operator, client.PolicyKey{Pattern: "prod/**"}))
 		wantCallRefused(t, "robot of a team", g.operator, client.SetPolicy, policy)
 		g.Must(client.SetPolicy.Run(t.Context(), g.lead.api, policy))
 		g.wantRelease(byTeam, "")

@@ -57,7 +57,7 @@ func pushedAndElsewhere(tr *trial) {
 
 func trashedElsewhere(tr *trial) {
 	elsewhere(tr)
-	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.other}))
+	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryName{Repository: tr.other}))
 }
 
 // asReader extends a set-up function so that it also revokes the user's push and delete permissions.
@@ -105,7 +105,7 @@ func removeUpstream(tr *trial) {
 		return
 	}
 
-	tr.must(client.RemoveUpstream.Run(tr.T.Context(), tr.operator, client.UpstreamName{Name: hubName, Force: true}))
+	tr.must(client.RemoveUpstream.Run(tr.T.Context(), tr.operator, client.UpstreamRemoval{Name: hubName, Force: true}))
 	tr.hasUpstream = false
 }
 
@@ -165,7 +165,7 @@ func movedAndWithdrawn(tr *trial) {
 func movedAndDeleted(tr *trial) {
 	moved(tr)
 	waitForCacheExpiry()
-	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryRequest{Repository: tr.repo}))
+	tr.must(client.DeleteRepository.Run(tr.T.Context(), tr.operator, client.RepositoryName{Repository: tr.repo}))
 }
 
 // These functions put a rule into effect.

@@ -193,7 +193,7 @@ func TestBundleCrossesNamespacesOnlyWithPatterns(t *testing.T) {
 		}
 		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
 		for _, repo := range borrowers {
-			s.Must(client.DeleteRepository.Run(t.Context(), s.Nodes[0].Control(), client.RepositoryRequest{Repository: repo}))
+			s.Must(client.DeleteRepository.Run(t.Context(), s.Nodes[0].Control(), client.RepositoryName{Repository: repo}))
 		}
 
 		s.runImport(tuesday, selecting(""), "factory/b/app:1 cross namespaces")

@@ -46,9 +46,9 @@ func newList() *cobra.Command {
 	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&o.since, "since", "", "show only lines newer than this, such as 1h or 7d")
+	flags.StringVar(&o.since, "since", "", "show only lines newer than this, such as 1h, 7d or 2027-03-01")
 	flags.StringVar(&o.request.Principal, "user", "", "show only the requests of this user or robot")
-	flags.StringVar(&o.request.Repository, "repository", "", "show only the requests for this repository")
+	flags.StringVar(&o.request.Repository, "repository", "", "show only the requests for this repository or pattern")
 	flags.StringVar(&o.request.Namespace, "namespace", "", "show only what the owners of this namespace see")
 	flags.StringVar(&o.request.Only, "only", "", "show only one kind of request: changes, refusals or pulls")
 	o.lines.Add(cmd, defaultAuditLines, "lines, counted from the newest")
@@ -62,11 +62,11 @@ func newList() *cobra.Command {
 
 func (o *auditOptions) run(*cobra.Command, []string) error {
 	if o.since != "" {
-		age, err := units.ParsePositiveDuration(o.since)
+		since, err := units.ParseSince(o.since, time.Now())
 		if err != nil {
-			return cli.UsageError("--since %w", err)
+			return cli.UsageError("--since %s: %w", o.since, err)
 		}
-		o.request.Since = time.Now().Add(-age)
+		o.request.Since = since
 	}
 
 	// Following starts with the newest lines in all formats, so that a restarted collector doesn't repeat the whole log.
@@ -80,7 +80,7 @@ func (o *auditOptions) run(*cobra.Command, []string) error {
 		o.request.Limit = followLimit
 	}
 
-	return printAudit(&o.Session, o.request, o.follow)
+	return printAudit(&o.Session, o.request.Normalized(), o.follow)
 }
 
 // printAudit prints the matching lines of the audit log. With follow, it polls for new lines until it is interrupted.
@@ -94,7 +94,7 @@ func printAudit(s *cli.Session, request client.AuditRequest, follow bool) error 
 			return err
 		}
 
-		warnings := auditWarnings(page)
+		warnings := auditWarnings(request, page)
 		for _, warning := range warnings {
 			if !slices.Contains(lastWarnings, warning) {
 				fmt.Fprintln(s.Cmd.ErrOrStderr(), "warning:", warning)
@@ -165,13 +165,21 @@ func withoutUploads(lines []client.AuditLine) []client.AuditLine {
 }
 
 // auditWarnings says what a page of the audit log lacks.
-func auditWarnings(page client.AuditPage) []string {
+func auditWarnings(request client.AuditRequest, page client.AuditPage) []string {
 	var warnings []string
 	if len(page.Unreachable) > 0 {
 		slices.Sort(page.Unreachable)
 		nodes := strings.Join(slices.Compact(page.Unreachable), ", ")
 		warnings = append(warnings, "no answer from "+nodes+"; their pulls, refusals and other local lines are missing")
 	}
+
+	// Without this warning, an empty answer would read as "nobody has pulled it". Followers get many empty pages.
+	isEmptyAnswer := len(page.Lines) == 0 && (request.After == "" || request.After == client.AuditStart)
+	if len(page.WithoutPulls) > 0 && (request.Only == "pulls" || isEmptyAnswer) {
+		nodes := strings.Join(slices.Sorted(slices.Values(page.WithoutPulls)), ", ")
+		warnings = append(warnings, "pulls aren't recorded on "+nodes+"; the setting audit-pulls turns that on")
+	}
+
 	if page.Stale {
 		warnings = append(warnings, "this node is behind the cluster, so the newest changes may be missing")
 	}

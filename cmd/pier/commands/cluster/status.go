@@ -305,7 +305,7 @@ func printNode(w io.Writer, n client.NodeStatus, usesCapacities bool) {
 
 	stats := []any{n.AppliedIndex, n.Blobs, n.BlobsMissing, cli.FormatSize(n.Bytes), cached, limit, cli.State(free)}
 	isUnreachable := strings.HasPrefix(n.State, "dead") || strings.HasPrefix(n.State, "suspect")
-	if isUnreachable {
+	if isUnreachable || n.Blobs == client.NotComputed {
 		stats = []any{"-", "-", "-", "-", "-", limit, "-"}
 	}
 

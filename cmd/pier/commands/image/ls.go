@@ -45,7 +45,7 @@ func newList(s *cli.Session) *cobra.Command {
 }
 
 func listTags(s *cli.Session, repo string, all bool, limit int) error {
-	tags, more, err := s.Tags(client.ListRequest{Repository: repo, Platforms: !s.Quiet(), Fold: !all}, limit)
+	tags, more, err := s.Tags(client.TagsRequest{Repository: repo, Platforms: !s.Quiet(), Fold: !all}, limit)
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ func printWithUntagged(s *cli.Session, repo string, tags []client.Tag, limit int
 
 // fetchUntagged returns up to limit untagged images, and reports whether there are more.
 func fetchUntagged(s *cli.Session, repo string, limit int) (images []client.UntaggedImage, more bool, err error) {
-	for page, err := range cli.Pages(s, client.ListUntagged, client.ListRequest{Repository: repo}, nextUntagged) {
+	for page, err := range cli.Pages(s, client.ListUntagged, client.UntaggedRequest{Repository: repo}, nextUntagged) {
 		switch {
 		case isUnknownCall(err):
 			return nil, false, errUntaggedUnsupported
@@ -76,7 +76,7 @@ func fetchUntagged(s *cli.Session, repo string, limit int) (images []client.Unta
 	return images, false, nil
 }
 
-func nextUntagged(request *client.ListRequest, page client.UntaggedPage) bool {
+func nextUntagged(request *client.UntaggedRequest, page client.UntaggedPage) bool {
 	request.After = page.Next
 	return page.Next != ""
 }

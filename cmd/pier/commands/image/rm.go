@@ -251,7 +251,7 @@ func selectTags(s *cli.Session, img cli.Image) ([]client.DeleteRequest, error) {
 func matchingTags(s *cli.Session, repo string, img cli.Image, report func(found int)) ([]client.Tag, error) {
 	var tags []client.Tag
 
-	request := client.ListRequest{Repository: repo, Tag: img.Tag}
+	request := client.TagsRequest{Repository: repo, Tag: img.Tag}
 	for page, err := range cli.Pages(s, client.ListTags, request, cli.NextTags) {
 		if err != nil {
 			return nil, err

@@ -86,7 +86,7 @@ func mayPassLater(err error) bool {
 func currentImages(s *cli.Session, request client.SetTagsRequest) ([]string, error) {
 	var digests []string
 	for _, name := range request.Tags {
-		page, err := cli.Call(s, client.ListTags, client.ListRequest{Repository: request.Repository, Tag: name})
+		page, err := cli.Call(s, client.ListTags, client.TagsRequest{Repository: request.Repository, Tag: name})
 		if err != nil {
 			return nil, err
 		}

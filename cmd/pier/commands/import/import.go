@@ -233,12 +233,12 @@ func (o *importOptions) createsPublicRepository(repos []string) (bool, error) {
 // warnIfBlocked warns if a policy keeps clients from pulling a tag of an imported repository. The images have been
 // stored, so a failed check doesn't fail the command.
 func (o *importOptions) warnIfBlocked(repo string) {
-	policies, _ := cli.Call(&o.Session, client.ExplainPolicy, client.ListRequest{Repository: repo})
+	policies, _ := cli.Call(&o.Session, client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
 	if !slices.ContainsFunc(policies, func(p client.Policy) bool { return len(p.Signers) > 0 }) {
 		return
 	}
 
-	tags, _, _ := o.Tags(client.ListRequest{Repository: repo, Platforms: true, Fold: true}, math.MaxInt)
+	tags, _, _ := o.Tags(client.TagsRequest{Repository: repo, Platforms: true, Fold: true}, math.MaxInt)
 	if slices.ContainsFunc(tags, func(tag client.Tag) bool { return len(tag.MissingSigners) > 0 }) {
 		o.Warn("some images can't be pulled until they are signed; `pier image ls " + repo + "` marks them")
 	}

@@ -75,18 +75,25 @@ func changePolicy(s *cli.Session, change client.PolicyTest, verb string) error {
 		}
 	}
 
-	call := client.SetPolicy
-	if change.Remove {
-		call = client.RemovePolicy
+	result, err := applyChange(s, change)
+	if err != nil {
+		return err
 	}
 
-	result, err := cli.CallAndPrint(s, call, change.Policy, func(w io.Writer, result client.PolicyEffect) {
+	err = s.Print(result, func(w io.Writer) {
 		fmt.Fprintf(w, "%s the policy of %s\n", verb, change.Pattern)
 		printPolicyEffect(w, change.Pattern, result)
 	})
 
 	warnInversions(s.Cmd, result.Inversions)
 	return err
+}
+
+func applyChange(s *cli.Session, change client.PolicyTest) (client.PolicyEffect, error) {
+	if change.Remove {
+		return cli.Call(s, client.RemovePolicy, change.Key())
+	}
+	return cli.Call(s, client.SetPolicy, change.Policy)
 }
 
 func previewPolicy(s *cli.Session, change client.PolicyTest) (client.PolicyEffect, error) {

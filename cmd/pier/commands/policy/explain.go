@@ -18,7 +18,8 @@ func newExplain(s *cli.Session) *cobra.Command {
 		Example: "  pier policy explain team/app",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			_, err := cli.CallAndPrint(s, client.ExplainPolicy, client.ListRequest{Repository: args[0]}, printRules)
+			request := client.AppliedPoliciesRequest{Repository: args[0]}
+			_, err := cli.CallAndPrint(s, client.ExplainPolicy, request, printRules)
 			return err
 		},
 	}

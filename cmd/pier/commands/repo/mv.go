@@ -37,7 +37,7 @@ func newRename(s *cli.Session) *cobra.Command {
 // publish, delete or block them.
 func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 	request := client.RepositoryRequest{Repository: args[0], To: args[1]}
-	change, err := request.PreviewRename(func(name client.ListRequest) ([]client.Policy, error) {
+	change, err := request.PreviewRename(func(name client.AppliedPoliciesRequest) ([]client.Policy, error) {
 		return cli.Call(s, client.ExplainPolicy, name)
 	})
 	if cli.IsPermanent(err) && !s.DryRun {

@@ -52,7 +52,7 @@ func deleteRepository(s *cli.Session, name string) error {
 		return err
 	}
 
-	request := client.RepositoryRequest{Repository: repo.Name}
+	request := client.RepositoryName{Repository: repo.Name}
 	outcome := fmt.Sprintf("deleted %s; undo with `pier trash restore %s` within %s", repo.Name, repo.Name, undo)
 	_, err = cli.CallAndPrint(s, client.DeleteRepository, request, cli.PrintLine(outcome))
 	return err

@@ -455,7 +455,7 @@ func (r *restoration) record(name cli.Image, err error) error {
 // warnOfRetention warns that a restored tag may be deleted again, if a retention rule selects one of the tags.
 func warnOfRetention(s *cli.Session, repo string, tags []string) {
 	// The tag is already restored, so a failure here must not fail the command.
-	applied, _ := cli.Call(s, client.ExplainPolicy, client.ListRequest{Repository: repo})
+	applied, _ := cli.Call(s, client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
 
 	for _, r := range client.RulesOf(applied...) {
 		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.NewTagList(r.Tags...).Match(tag) }

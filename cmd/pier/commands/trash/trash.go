@@ -20,9 +20,9 @@ func New() *cobra.Command {
 // or digest, but the result may contain other entries too.
 func Fetch(s *cli.Session, wanted cli.Image, limit int) ([]client.Deleted, error) {
 	all := []client.Deleted{}
-	request := client.ListRequest{Pattern: wanted.Repo, Tag: wanted.Tag, Digest: wanted.Digest}
+	request := client.TrashRequest{Pattern: wanted.Repo, Tag: wanted.Tag, Digest: wanted.Digest}
 
-	for page, err := range cli.NarrowedPages(s, client.ListTrash, request, cli.NextTrash) {
+	for page, err := range cli.TrashPages(s, request) {
 		if err != nil {
 			return nil, err
 		}

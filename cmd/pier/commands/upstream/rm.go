@@ -68,7 +68,7 @@ func removeUpstream(s *cli.Session, u client.Upstream, force bool) error {
 			"--force removes it anyway", u.Name)
 	}
 
-	if _, err := cli.Call(s, client.RemoveUpstream, client.UpstreamName{Name: u.Name, Force: force}); err != nil {
+	if _, err := cli.Call(s, client.RemoveUpstream, client.UpstreamRemoval{Name: u.Name, Force: force}); err != nil {
 		return err
 	}
 

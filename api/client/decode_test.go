@@ -1,0 +1,89 @@
+package client
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestRequestsAreDecodedWithoutLoss(t *testing.T) {
+	for body, want := range map[string]any{
+		`{"pattern":"a","permission":"pull"}`:       Grant{Pattern: "a", Right: "pull"},
+		`{"Pattern":"a","keep_last":null,"used":1}`: Policy{Pattern: "a", Used: 1},
+		`{"pattern":"a","quota":"1KiB"}`:            Policy{Pattern: "a", Quota: 1024},
+		`{"name":"a","owner":"b","quota":1024}`:     NamespaceRequest{Name: "a", Owner: "b", Quota: "1024"},
+		`{"name":"a","settings":{"limit":1024}}`:    UpstreamRequest{Name: "a", Settings: UpstreamSettings{"limit": "1024"}},
+		`{"name":"a","groups":[],"disabled":false}`: PrincipalChange{Name: "a", Groups: &[]string{}, Disabled: new(false)},
+		`{"since":"2027-03-01","limit":"5"}`:        AuditRequest{Since: time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC), Limit: 5},
+		`{"pattern":"a","remove":false,"trust":[]}`: PolicyTest{
+			Policy: Policy{Pattern: "a", Trust: []string{}, Unset: []string{"trust"}, SwitchedOff: []string{"trust"}},
+		},
+	} {
+		got := reflect.New(reflect.TypeOf(want))
+		if err := DecodeRequest([]byte(body), got.Interface()); err != nil || !reflect.DeepEqual(got.Elem().Interface(), want) {
+			t.Errorf("DecodeRequest(%s) = %+v, %v, want %+v", body, got.Elem(), err, want)
+		}
+	}
+}
+
+func TestRequestsThatWouldLoseInputAreRefused(t *testing.T) {
+	for body, want := range map[string]string{
+		``:                                   "one JSON object",
+		`{"pattern":"a"} {"keep_last":1}`:    "one JSON object",
+		`["a"]`:                              "want an object",
+		`{}`:                                 "pattern is required",
+		`{"pattern":"a","keeplast":1}`:       `unknown field "keeplast"; the fields are pattern, namespace,`,
+		`{"pattern":"a","PATTERN":"b"}`:      "pattern is repeated",
+		`{"pattern":"a","keep_last":"1"}`:    "keep_last: want a whole number",
+		`{"pattern":"a","keep_last":0}`:      `send "unset": ["keep-last"]`,
+		`{"pattern":"a","KEEP_LAST":0}`:      `send "unset": ["keep-last"]`,
+		`{"pattern":"a","quota":"lots"}`:     "quota: want a size",
+		`{"pattern":"a","quota":-1}`:         "quota: want a size",
+		`{"pattern":"a","retention":[{}]}`:   "retention: entry 1: tags is required",
+		`{"pattern":"a","retention":[null]}`: "retention: entry 1: tags is required",
+	} {
+		if err := DecodeRequest([]byte(body), &Policy{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("DecodeRequest(%s) = %v, want an error with %q", body, err, want)
+		}
+	}
+
+	for _, query := range []string{"tag=a&tag=b", "repository=a;tag=b", "tag=%zz"} {
+		if got, err := DecodeQuery(query); err == nil {
+			t.Errorf("DecodeQuery(%q) = %s, want an error", query, got)
+		}
+	}
+}
+
+func TestRenamedFieldsAreSentAndReadInBothSpellings(t *testing.T) {
+	data, err := json.Marshal(ScanTargets{NotStored: 2, Targets: []ScanTarget{{OnlySBOM: true}}})
+	for _, want := range []string{`"not_stored":2`, `"notStored":2`, `"only_sbom":true`, `"onlySBOM":true`} {
+		if err != nil || !strings.Contains(string(data), want) {
+			t.Errorf("the encoded targets = %s, %v, want %s", data, err, want)
+		}
+	}
+
+	for _, response := range []string{`{"searched":{"noReport":3}}`, `{"searched":{"no_report":3}}`} {
+		var found Found
+		if err := json.Unmarshal([]byte(response), &found); err != nil || found.Searched.NoReport != 3 {
+			t.Errorf("%s was decoded as %+v, %v, want 3 images without a report", response, found, err)
+		}
+	}
+}
+
+// A request that DecodeRequest accepts means the same to encoding/json, apart from the additional spellings.
+func FuzzDecodeRequest(f *testing.F) {
+	f.Add(`{"provider":{"name":"a","ldap":{"urls":["ldaps://a"],"base":"dc=a","groups":{"map":{"a":"b"}}}}}`)
+
+	f.Fuzz(func(t *testing.T, body string) {
+		var got, want ProviderRequest
+		if DecodeRequest([]byte(body), &got) != nil {
+			return
+		}
+
+		if err := json.Unmarshal([]byte(body), &want); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("DecodeRequest(%q) = %+v, want %+v, %v", body, got, want, err)
+		}
+	})
+}

@@ -1,0 +1,121 @@
+package client
+
+import (
+	"cmp"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Field describes a JSON field of a request or a response. It comes from the struct field's tags, and is the source of
+// both the validation of requests and the OpenAPI document. These options of the tag `api` are defined:
+//
+//   - optional: a request may omit the field. Without this option, it may omit only the fields with omitempty or omitzero.
+//   - nonempty: a request may omit the field, but must not send it empty or as zero. The option is for fields whose absence
+//     widens a request, so that an unset variable in a script can't do so.
+//   - output: only responses have the field. Requests may repeat it, so that a client can send back what it has read.
+//   - size: a request may give the field as a number of bytes, or as a text such as "500GiB".
+type Field struct {
+	// Name is the field's name in JSON.
+	Name string
+	// Alias is a second name that requests may use. It comes from the tag `alias`.
+	Alias string
+	// OldName is a deprecated name that responses also have. It comes from the tag `was`.
+	OldName string
+
+	// Owner is the struct that declares the field, and Go is the declaration. Go.Index starts at the outermost struct.
+	Owner reflect.Type
+	Go    reflect.StructField
+
+	// Omitted is true if the field's zero value is left out when it is encoded.
+	Omitted bool
+	// Quoted is true for a number or a boolean that is encoded as a string, as in a query.
+	Quoted bool
+
+	// Required, NonEmpty, Output and Size reflect the options of the tag `api`.
+	Required, NonEmpty, Output, Size bool
+}
+
+// FieldsOf returns the JSON fields of a struct type in the order of their declaration, including those of embedded
+// structs.
+func FieldsOf(t reflect.Type) []Field {
+	var fields []Field
+	for declared := range t.Fields() {
+		name, jsonOptions, _ := strings.Cut(declared.Tag.Get("json"), ",")
+
+		if declared.Anonymous && name == "" {
+			for _, inner := range FieldsOf(declared.Type) {
+				inner.Go.Index = slices.Concat(declared.Index, inner.Go.Index)
+				fields = append(fields, inner)
+			}
+			continue
+		}
+		if !declared.IsExported() || name == "-" {
+			continue
+		}
+
+		options := strings.Split(declared.Tag.Get("api"), ",")
+		isOmitted := strings.Contains(jsonOptions, "omit")
+
+		fields = append(fields, Field{
+			Name:     cmp.Or(name, declared.Name),
+			Alias:    declared.Tag.Get("alias"),
+			OldName:  declared.Tag.Get("was"),
+			Owner:    t,
+			Go:       declared,
+			Omitted:  isOmitted,
+			Quoted:   strings.Contains(jsonOptions, "string"),
+			Required: !isOmitted && !slices.Contains(options, "optional"),
+			NonEmpty: slices.Contains(options, "nonempty"),
+			Output:   slices.Contains(options, "output"),
+			Size:     slices.Contains(options, "size"),
+		})
+	}
+
+	return fields
+}
+
+// marshalWithOldNames encodes a struct, and repeats each renamed field under its old name. The struct's type must not
+// have a MarshalJSON method.
+func marshalWithOldNames(value any) ([]byte, error) {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+
+	var members map[string]json.RawMessage
+	if err := json.Unmarshal(data, &members); err != nil {
+		return nil, err
+	}
+
+	for _, field := range FieldsOf(reflect.TypeOf(value)) {
+		if member, exists := members[field.Name]; exists && field.OldName != "" {
+			members[field.OldName] = member
+		}
+	}
+	return json.Marshal(members)
+}
+
+// unmarshalWithOldNames decodes a response from a node that may know only the old names of some fields. target points
+// at a struct whose type has no UnmarshalJSON method.
+func unmarshalWithOldNames(data []byte, target any) error {
+	var members map[string]json.RawMessage
+	if err := json.Unmarshal(data, &members); err != nil {
+		return err
+	}
+
+	value := reflect.ValueOf(target).Elem()
+	for _, field := range FieldsOf(value.Type()) {
+		member, exists := members[field.OldName]
+		if !exists || field.OldName == "" {
+			continue
+		}
+
+		if err := json.Unmarshal(member, value.FieldByIndex(field.Go.Index).Addr().Interface()); err != nil {
+			return err
+		}
+	}
+
+	return json.Unmarshal(data, target)
+}
