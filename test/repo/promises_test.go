@@ -92,6 +92,7 @@ var promiseTests = map[string][]string{
 	"never silently ignores": {
 		"config.TestIneffectiveSettingsAreRefused",
 		"promises.TestSettingsThatCantWorkAreRefused",
+		"promises.TestEveryInputHasACase",
 	},
 	"says that you can stop a node": {
 		"promises.TestDrainedNodeCanStopWithoutBreakingPulls",

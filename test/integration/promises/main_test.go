@@ -4,9 +4,13 @@
 package promises
 
 import (
+	"pier/test/kit/fakes3"
 	"testing"
 
 	"pier/test/kit/harness"
 )
 
-func TestMain(m *testing.M) { harness.Main(m) }
+func TestMain(m *testing.M) {
+	fakes3.SetEnvironment()
+	harness.Main(m)
+}
