@@ -404,6 +404,7 @@ func (g *generator) structSchema(t reflect.Type, answer bool) object {
 			if f.OldName != "" {
 				old := g.schema(f.Go.Type, answer)
 				old["deprecated"] = true
+				old["x-go-name"] = "Deprecated" + f.Go.Name // Otherwise, oapi-codegen would give both fields one name.
 				properties[f.OldName] = withDescription(old, "Deprecated: use `"+f.Name+"`.")
 				names = append(names, f.OldName)
 			}

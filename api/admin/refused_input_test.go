@@ -185,11 +185,13 @@ func TestResponsesSayWhatScriptsNeedToKnow(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
 		released, _ := f.PushImage(f.Nodes[0], "team/app", "v1", "")
+		f.PushImage(f.Nodes[0], "team/app", "a", `,"artifactType":"a/b"`)
 		f.User("root")
 		f.User("ci", "pull:team/**", "delete:team/**")
 		f.Want(f.Admin("/policy/set", client.Policy{Pattern: "team/**", Immutable: []string{"v*"}}), 200, "")
 
 		deletion := fmt.Sprintf(`{"repository":"team/app","digest":%q}`, released)
+		moved := `{"repository":"team/app","tags":[{"tag":"a"},{"tag":"v1","digest":"` + apitest.SomeDigest + `"}]}`
 		for _, request := range []struct{ user, target, body, want string }{
 			{"root", "/repositories", "", `"reclaimable":-1`},
 			{"root", "/repositories?reclaimable=true", "", `"reclaimable":0`},
@@ -198,6 +200,7 @@ func TestResponsesSayWhatScriptsNeedToKnow(t *testing.T) {
 			{"root", "/audit?repository=other/**", "", `"lines":[]`},
 			{"root", "/audit?repository=team/app:v1", "", `"code":"INVALID"`},
 			{"ci", "/images/delete?repository=team/app", deletion, `"detail":{"rule":"immutable"}`},
+			{"root", "/images/delete?repository=team/app", moved, `{"deleted":1,"moved":["v1"]}`},
 			{"root", "/images/delete?repository=team/app", deletion, `"deleted":1`},
 		} {
 			method := "GET"

@@ -250,7 +250,18 @@ func (rs Repositories) deleteImages(
 		return fsm.TagAt{Tag: oci.Tag(tag.Tag), Digest: digest.Digest(tag.Digest)}
 	})
 	deleted, err := rs.changes.DeleteTags(ctx, s.Who(), repo, tags)
-	return client.DeleteAnswer{Deleted: deleted}, err
+	if err != nil {
+		return client.DeleteAnswer{}, err
+	}
+
+	response := client.DeleteAnswer{Deleted: deleted}
+	for _, tag := range tags {
+		current, err := rs.state.ResolveTag(repo, tag.Tag)
+		if err == nil && tag.Digest != "" && current != tag.Digest && deleted < len(tags) {
+			response.Moved = append(response.Moved, string(tag.Tag))
+		}
+	}
+	return response, nil
 }
 
 // deleteImage moves an image to the trash. It counts the image's tags beforehand, because the state doesn't report them.

@@ -45,7 +45,7 @@ const (
 	NotJoined = "NOT_JOINED"
 	// PageInvalid means that a page size is malformed.
 	PageInvalid = "PAGINATION_NUMBER_INVALID"
-	// PreconditionFailed means that a tag doesn't point at the expected image.
+	// PreconditionFailed means that a tag doesn't match the If-Match or If-None-Match header of a push.
 	PreconditionFailed = "PRECONDITION_FAILED"
 	// RangeInvalid means that a range of bytes doesn't fit the blob or the upload.
 	RangeInvalid = "RANGE_INVALID"

@@ -132,7 +132,7 @@ type Tag struct {
 	By string `json:"by,omitempty"`
 	// Pulled is when the tag was last pulled. It is omitted if no pull has been recorded.
 	Pulled time.Time `json:"pulled,omitzero"`
-	// InUse names the in-use lists that contain the tag or its image, if the request sets `in_use`.
+	// InUse names the in-use lists that contain the tag or its digest, if the request sets `in_use`.
 	InUse []InUse `json:"in_use,omitempty"`
 }
 
@@ -281,6 +281,8 @@ func (r DeleteRequest) target() string {
 type DeleteAnswer struct {
 	// Deleted is the number of tags that were deleted, including the tags of an image that is deleted by its digest.
 	Deleted int `json:"deleted"`
+	// Moved names the tags that were kept because they no longer point at the requested digest.
+	Moved []string `json:"moved,omitempty"`
 }
 
 // RepositoryRequest selects a repository to rename or restore.
@@ -346,7 +348,9 @@ var (
 		Target: SetTagsRequest.target,
 	}
 
-	// DeleteImages moves tags or an image to the trash.
+	// DeleteImages moves tags or an image to the trash, even if they are in use. It skips tags that are gone or have
+	// moved, and fails with `MANIFEST_UNKNOWN` if it skips all. An immutable tag makes the whole call fail, unless the
+	// caller may override its policy.
 	DeleteImages = Call[DeleteRequest, DeleteAnswer]{
 		Path:   "/images/delete",
 		Right:  MayDelete,

@@ -32,6 +32,19 @@ func (a *Accounts) Owners() (map[pattern.Namespace][]string, error) {
 	return owners, nil
 }
 
+// checkNoQuota returns an error if a policy for exactly this pattern has a quota.
+func (a *Accounts) checkNoQuota(text string) error {
+	policies, err := a.state.Policies()
+	if err != nil {
+		return err
+	}
+
+	if slices.ContainsFunc(policies, func(p fsm.PolicyUse) bool { return p.Pattern == text && p.Quota > 0 }) {
+		return conflict("%s already has a quota; remove it with `pier policy unset '%[1]s' quota`", text)
+	}
+	return nil
+}
+
 // AddNamespace creates a namespace by granting it to its first owner, and then sets its quota. It calls granted as
 // soon as the grant is stored, because the namespace exists from then on even if setting the quota fails.
 func (a *Accounts) AddNamespace(
@@ -59,6 +72,12 @@ func (a *Accounts) AddNamespace(
 	}
 
 	grant := client.Grant{Subject: in.Owner, Right: auth.Owner.String(), Pattern: string(name.Pattern())}
+	if units.IsUnlimited(in.Quota) {
+		if err := a.checkNoQuota(grant.Pattern); err != nil {
+			return err
+		}
+	}
+
 	if err := a.AddGrant(ctx, s, grant); err != nil {
 		return err
 	}

@@ -194,6 +194,8 @@ var accountCases = []inputCase{
 	{calls: "/namespace/add", request: `{"name":"team","owner":"alice","quota":"1GiB"}`, others: []string{
 		`name="other"`, `owner="bob"`, `quota=1000`, `quota="unlimited"`, `!quota=0`, `!quota=""`,
 	}},
+	{calls: "/namespace/add", before: []string{`/namespace/add {"name":"team","owner":"alice","quota":"1GiB"}`},
+		request: `{"name":"team","owner":"alice"}`, others: []string{`!quota="unlimited"`}},
 	{calls: "/namespace/remove", before: []string{`/namespace/add {"name":"a","owner":"alice"}`},
 		request: `{"name":"a"}`, others: []string{`!name="b"`}},
 	{calls: "/account/password", request: `{"current":"a password","new":"another password"}`, probe: canLogIn("alice"),
