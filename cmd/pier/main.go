@@ -10,6 +10,8 @@ import (
 	"runtime"
 	"runtime/debug"
 
+	"github.com/spf13/cobra"
+
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/internal/disk"
@@ -64,11 +66,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	stderr = cli.StripEscapes(cli.WithJournalPriorities(stderr))
 
 	root := newRoot()
-	root.SetArgs(cli.ExpandAlias(root, args))
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 
-	code, err := cli.ExitStatus(ctx, root.ExecuteContext(ctx))
+	code, err := cli.ExitStatus(ctx, execute(ctx, root, args))
 	if err == nil {
 		return code
 	}
@@ -79,4 +80,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 
 	return code
+}
+
+// execute runs the command that args name.
+func execute(ctx context.Context, root *cobra.Command, args []string) error {
+	args = cli.ExpandAlias(root, args)
+	if err := cli.CheckFlags(root, args); err != nil {
+		return err
+	}
+
+	root.SetArgs(args)
+	return root.ExecuteContext(ctx)
 }

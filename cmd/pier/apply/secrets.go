@@ -116,7 +116,12 @@ func (s SecretFile) headers(dir string) (map[string]string, error) {
 		if !ok {
 			return nil, fmt.Errorf("%s, line %d: want NAME: VALUE", s, i+1)
 		}
-		headers[strings.TrimSpace(name)] = strings.TrimSpace(value)
+
+		name = strings.TrimSpace(name)
+		if _, isRepeated := headers[name]; isRepeated {
+			return nil, fmt.Errorf("%s, line %d: the header appears twice; join its values with a comma", s, i+1)
+		}
+		headers[name] = strings.TrimSpace(value)
 	}
 
 	return headers, nil

@@ -3,6 +3,7 @@ package cli
 import (
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -28,23 +29,29 @@ func placeholder(cmd *cobra.Command, i int) string {
 	return strings.Trim(words[min(i, len(words)-1)], "[].…")
 }
 
+// namesRepository reports whether an argument with the given placeholder begins with the name of a repository.
+func namesRepository(kind string) bool {
+	return slices.Contains([]string{"REPOSITORY", "REPOSITORY:TAG", "IMAGE", "PATTERN", "NEW-NAME"}, kind)
+}
+
 // removeHosts strips the registry's host from the arguments and flags that name repositories, so that users can paste
 // full image names. It modifies args in place, and cobra then passes the same slice to the command.
 func (s *Session) removeHosts(args []string) error {
 	for i := range args {
-		switch kind := placeholder(s.Cmd, i); kind {
-		case "REPOSITORY", "REPOSITORY:TAG", "IMAGE", "PATTERN", "NEW-NAME":
-			name, err := s.WithoutHost(args[i])
-			if err != nil {
-				return err
-			}
-
-			// The admin API reads an empty name as "all repositories", so an unset shell variable must not produce one.
-			if kind != "PATTERN" && (name == "" || strings.HasPrefix(name, ":")) {
-				return UsageError("the argument %q has no repository name; check that your shell variables are set", args[i])
-			}
-			args[i] = name
+		if !namesRepository(placeholder(s.Cmd, i)) {
+			continue
 		}
+
+		name, err := s.WithoutHost(args[i])
+		if err != nil {
+			return err
+		}
+
+		// The admin API reads an empty name as "all repositories", so an unset shell variable must not produce one.
+		if name == "" || strings.HasPrefix(name, ":") {
+			return UsageError("the argument %q has no repository name; %s", args[i], checkVariables)
+		}
+		args[i] = name
 	}
 
 	for _, name := range []string{"repository", "as"} {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
@@ -182,7 +183,7 @@ func withUsageErrors(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		err := check(cmd, args)
 		if err == nil {
-			return checkFlagRules(cmd)
+			return cmp.Or(checkFlagRules(cmd), checkArguments(cmd, args))
 		}
 		if _, ok := errors.AsType[*ExitError](err); ok {
 			return err

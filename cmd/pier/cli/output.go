@@ -27,6 +27,7 @@ func (o *Output) Context() context.Context { return o.Cmd.Context() }
 // AddFlags gives --output to a command that talks to no node, and to its subcommands.
 func (o *Output) AddFlags(cmd *cobra.Command) {
 	cmd.PersistentFlags().StringVarP(&o.Format, "output", "o", "", "output format: json, or wide for complete tables")
+	AllowEmpty(cmd.PersistentFlags(), "output") // The empty format is text.
 	CompleteFlag(cmd, "output", "json", "wide")
 	cmd.PersistentPreRunE = func(running *cobra.Command, _ []string) error {
 		o.Cmd = running

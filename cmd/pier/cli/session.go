@@ -42,6 +42,7 @@ func (s *Session) AddFlags(cmd *cobra.Command) {
 	AddDataDir(cmd, &s.DataDir, "data directory of the node to talk to")
 	cmd.PersistentFlags().StringVar(&s.Server, "server", os.Getenv("PIER_SERVER"),
 		"host or URL of a node to talk to, instead of --data-dir (PIER_SERVER; default: the last login)")
+	AllowEmpty(cmd.PersistentFlags(), "server") // An empty server overrides PIER_SERVER and the last login.
 
 	cmd.PersistentPreRunE = s.prepare
 	s.addCompletion(cmd)

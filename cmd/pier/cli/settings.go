@@ -92,7 +92,13 @@ func parseGroupMap(mappings []string) (map[string]string, error) {
 				"its name in Pier", mapping)
 		}
 
-		groups[strings.TrimSpace(mapping[:i])] = strings.TrimSpace(mapping[i+1:])
+		theirs := strings.TrimSpace(mapping[:i])
+		group := strings.TrimSpace(mapping[i+1:])
+		if other, isMapped := groups[theirs]; isMapped && other != group {
+			return nil, UsageError("--map: %s is mapped to both %s and %s; choose one group", theirs, other, group)
+		}
+
+		groups[theirs] = group
 	}
 
 	return groups, nil

@@ -209,6 +209,7 @@ func newTestProvider(s *cli.Session) *cobra.Command {
 	cmd.Flags().StringVar(&request.User, "user", "", "user name to test")
 	cmd.Flags().BoolVar(&request.LookupOnly, "lookup-only", false, "search for the user without checking a password")
 	password.Add(cmd)
+	cmd.MarkFlagsMutuallyExclusive("lookup-only", "password-stdin")
 
 	return cmd
 }

@@ -76,7 +76,6 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 		return cli.UsageError("use either -f FILE or --export%s", cli.SeeHelp)
 	}
 
-	// An empty value is refused, so that an unset shell variable doesn't apply a team's file to the whole registry.
 	if cmd.Flags().Changed("namespace") {
 		namespace, err := pattern.ParseNamespace(o.namespace)
 		if err != nil {

@@ -57,11 +57,6 @@ func newLogin() *cobra.Command {
 
 	s.AddFlags(cmd)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		// An unset shell variable must not send the password to the server of the last login.
-		if len(args) > 0 && args[0] == "" && !l.browser {
-			return cli.UsageError("HOST is empty; check that your shell variables are set")
-		}
-
 		host, _ := l.splitArguments(cmd, args)
 		return s.PrepareForHost(cmd, host)
 	}
@@ -104,21 +99,39 @@ func (l *loginFlags) splitArguments(cmd *cobra.Command, args []string) (host, pr
 
 // check returns a usage error if the flags conflict, or if credentials would cross the network unencrypted.
 func (l *loginFlags) check(s *cli.Session, provider string) error {
-	hasCert := l.cert.Cert != ""
-	hasKey := l.cert.Key != ""
-
 	switch {
 	case provider != "" && !l.browser:
 		return cli.UsageError("the server is already named; add --oidc if %s is a provider, or -u if it is a user", provider)
 	case l.device && (!l.browser || l.port != 0):
 		return cli.UsageError("use --device with --oidc, and without --port")
-	case hasCert != hasKey:
-		return cli.UsageError("use --client-cert and --client-key together")
-	case hasCert && (l.user != "" || l.browser):
-		return cli.UsageError("use only one of --client-cert, --user and --oidc")
-	case !l.insecure && !cli.IsPrivate(s.Server):
+	case s.Cmd.Flags().Changed("port") && (!l.browser || l.port < 1):
+		return cli.UsageError("use --port with --oidc, and with a port above 0")
+	}
+
+	if err := l.checkMethod(); err != nil {
+		return err
+	}
+
+	if !l.insecure && !cli.IsPrivate(s.Server) {
 		return cli.UsageError("the password would be sent unencrypted to %s: use an https:// URL, or add --insecure-http",
 			s.Server)
+	}
+	return nil
+}
+
+// checkMethod returns a usage error if the flags belong to more than one way of logging in.
+func (l *loginFlags) checkMethod() error {
+	hasCert := l.cert.Cert != ""
+	hasKey := l.cert.Key != ""
+	needsNoPassword := hasCert || l.browser
+
+	switch {
+	case hasCert != hasKey:
+		return cli.UsageError("use --client-cert and --client-key together")
+	case hasCert && l.browser, needsNoPassword && l.user != "":
+		return cli.UsageError("use only one of --client-cert, --user and --oidc")
+	case needsNoPassword && l.FromStdin:
+		return cli.UsageError("--client-cert and --oidc use no password; leave out --password-stdin")
 	}
 
 	return nil

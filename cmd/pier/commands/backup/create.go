@@ -81,6 +81,10 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		return cli.UsageError("--keep %v", err)
 	}
 
+	if args[0] == "-" && o.keep != "" {
+		return cli.UsageError("--keep needs a directory or a bucket, because an archive holds only one backup")
+	}
+
 	needsEncryption := strings.HasPrefix(args[0], "s3://") && !o.inClear
 	if needsEncryption && len(o.keys.EncryptTo) == 0 {
 		return cli.UsageError("a backup contains password hashes; encrypt it with --encrypt-to, or add --in-clear")

@@ -50,7 +50,11 @@ func printBackups(w io.Writer, points []backup.Point) {
 			remark = "of the cluster " + point.Cluster
 		}
 
-		cli.Row(w,
-			point.Time.Format(time.RFC3339), point.Repositories, point.Tags, cli.FormatSize(point.NewBytes), cli.State(remark))
+		taken := point.Time.Format(time.RFC3339)
+		if point.Damaged {
+			cli.Row(w, taken, "-", "-", "-", cli.State(remark))
+		} else {
+			cli.Row(w, taken, point.Repositories, point.Tags, cli.FormatSize(point.NewBytes), cli.State(remark))
+		}
 	}
 }

@@ -62,6 +62,7 @@ func newRestore() *cobra.Command {
 		"restore the newest backup that was made at or before this time (default: the newest of all)")
 	cmd.Flags().StringVar(&o.blobDir, "blob-dir", config.FromEnvironment(os.Environ()).BlobDir,
 		"directory for the new node's blobs on another disk (PIER_BLOB_DIR)")
+	cli.AllowEmpty(cmd.Flags(), "blob-dir") // An empty directory overrides PIER_BLOB_DIR.
 	cmd.Flags().StringVar(&o.as, "as", "", "restore the repository under another name")
 	cmd.Flags().BoolVar(&o.withoutLayers, "without-layers", false,
 		"restore only metadata; start the nodes with --blob-source TARGET to fetch the layers")

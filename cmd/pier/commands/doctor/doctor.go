@@ -30,7 +30,7 @@ func New() *cobra.Command {
 		},
 	}
 	s.AddFlags(cmd)
-	cmd.Flags().BoolVar(&all, "all", false, "also show the checks that passed")
+	cmd.Flags().BoolVar(&all, "all", false, "also show the checks that passed, as -o json always does")
 
 	return cmd
 }

@@ -41,6 +41,9 @@ func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 	if err != nil {
 		return err
 	}
+	if img.Digest != "" {
+		return cli.UsageError("%q: want REPOSITORY:TAG; name the image to return to with --to", arg)
+	}
 
 	target, err := rollbackTarget(s, img, to)
 	if err != nil {

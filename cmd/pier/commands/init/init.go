@@ -71,6 +71,7 @@ func New() *cobra.Command {
 		value, isShown := initDefaults[flag.Name]
 		flag.DefValue = value
 		flag.Hidden = !isShown
+		cli.AllowEmpty(flags, flag.Name) // An empty value turns a setting off.
 	})
 	cli.CompleteFlag(cmd, "tls", "auto", "acme")
 

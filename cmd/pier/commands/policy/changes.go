@@ -32,12 +32,6 @@ func (s *policyScope) narrow(cmd *cobra.Command, request client.Policy) (client.
 		return request, nil
 	}
 
-	// An unset shell variable must not extend a rule to all tags.
-	tags := strings.Fields(strings.Join(s.tags, " "))
-	if len(tags) == 0 {
-		return request, cli.UsageError("--tags can't be empty; leave it out to select all tags")
-	}
-
 	names := slices.Clone(request.Unset)
 	for _, rule := range client.RulesOf(request) {
 		names = append(names, rule.Name)
@@ -53,6 +47,7 @@ func (s *policyScope) narrow(cmd *cobra.Command, request client.Policy) (client.
 		}
 	}
 
+	tags := strings.Fields(strings.Join(s.tags, " "))
 	rules := []client.RetentionRule{request.ScopedTo(tags)}
 	return client.Policy{Pattern: request.Pattern, Namespace: s.namespace, Retention: rules}, nil
 }

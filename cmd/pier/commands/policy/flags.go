@@ -44,6 +44,7 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&p.Trust, "trust", nil,
 		"with --scanned-tags, also honor the VEX statements of these accounts, or of upstream:NAME")
 	flags.StringVar(&p.MaxScanAge, "max-scan-age", "", "how long a scan counts as recent, such as 3d (default 7d)")
+	cli.AllowEmpty(flags, client.RuleNames...) // The request method refuses them, and points to `pier policy unset`.
 }
 
 // request returns the policy change that the flags ask for. A flag with an empty or zero value is an error, because an

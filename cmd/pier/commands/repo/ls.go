@@ -20,12 +20,17 @@ var Orders = map[string]func(a, b client.Repository) int{
 	"pulled": func(a, b client.Repository) int { return b.Pulled.Compare(a.Pulled) },
 }
 
+// TagsHelp explains why the table and the JSON of a list of repositories can have different numbers of tags.
+const TagsHelp = "The TAGS column leaves out the tags of signatures and other attachments. With -o json, the\n" +
+	"field tags includes them, and attachment_tags counts them."
+
 func newList(s *cli.Session) *cobra.Command {
 	var order string
 
 	cmd := &cobra.Command{
 		Use:     "ls [PATTERN]",
 		Short:   "List repositories",
+		Long:    TagsHelp,
 		Example: "  pier repo ls --sort pushed\n  pier repo ls 'team/**' -o json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

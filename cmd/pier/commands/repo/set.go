@@ -46,6 +46,7 @@ func newSet(s *cli.Session) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&description, "description", "", "one line of at most 200 characters")
 	cmd.Flags().StringVar(&readmeFile, "readme-file", "", "Markdown file of at most 64 KiB; - for standard input")
+	cli.AllowEmpty(cmd.Flags(), "description", "readme-file")
 	cmd.MarkFlagsOneRequired("description", "readme-file")
 
 	return cmd

@@ -29,6 +29,7 @@ func newSet(s *cli.Session) *cobra.Command {
 		},
 	}
 	addCredentialFlags(cmd)
+	cli.AllowEmpty(cmd.Flags(), "login")
 	cmd.MarkFlagsOneRequired("login", "secret-file")
 
 	return s.AsksAbout(credentialChange, cmd)

@@ -141,7 +141,7 @@ func (o *scanOptions) run(cmd *cobra.Command, args []string) error {
 	return o.verdict(skipped)
 }
 
-// checkFlags also refuses empty values, so that an unset shell variable can't turn off --fail-on.
+// checkFlags returns a usage error for an invalid value, and for a flag that would have no effect.
 func (o *scanOptions) checkFlags() error {
 	isSet := o.Cmd.Flags().Changed
 	o.threshold.FailOn = strings.ToLower(o.threshold.FailOn)
@@ -149,8 +149,6 @@ func (o *scanOptions) checkFlags() error {
 	switch {
 	case isSet("with") && !slices.Contains(scan.Tools, o.tool):
 		return cli.UsageError("--with %q: want grype or trivy; run other scanners with --exec", o.tool)
-	case isSet("exec") && strings.TrimSpace(o.command) == "":
-		return cli.UsageError("--exec: the command is empty")
 	case isSet("fail-on") && !slices.Contains(fsm.Severities, o.threshold.FailOn):
 		return cli.UsageError("--fail-on %q: want one of %s", o.threshold.FailOn, strings.Join(fsm.Severities, ", "))
 	case !isSet("fail-on") && slices.ContainsFunc([]string{"fixable", "allow-unknown", "trust"}, isSet):
@@ -178,8 +176,6 @@ func parseSelector(arg string) (scan.Selector, error) {
 
 	hasWildcard := !repositories.IsLiteral() || pattern.TagPrefix(name.Tag) != name.Tag
 	switch {
-	case strings.HasSuffix(arg, ":") || strings.HasSuffix(arg, "@"):
-		return selector, cli.UsageError("%q has an empty tag or digest; check that your shell variables are set", arg)
 	case selector.Reference == "" || !hasWildcard:
 		return selector, nil
 	case name.Digest != "":

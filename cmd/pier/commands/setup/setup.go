@@ -187,6 +187,11 @@ func (o *setupOptions) checkFlags(cmd *cobra.Command) error {
 		return cli.UsageError("--fingerprint is empty; `pier cluster ca -o json` on a node prints the fingerprint")
 	}
 
+	// The command of NewCAInstall inherits this flag.
+	if format, _ := cmd.Flags().GetString("output"); format == "json" {
+		return cli.UsageError("this command prints no JSON; leave out -o")
+	}
+
 	if cmd.Flags().Changed("no-fallback") && !o.noFallback {
 		return cli.UsageError("--no-fallback can't be turned off; run `pier setup --undo`, and set the machine up again")
 	}

@@ -21,7 +21,7 @@ func newDu() *cobra.Command {
 			"  SIZE         A shared layer counts in each repository, although a disk stores it only once.\n" +
 			"  RECLAIMABLE  The size of untagged images, such as deleted and replaced ones. Garbage collection\n" +
 			"               frees it once they can no longer be restored. `pier storage gc --now` frees it immediately.\n" +
-			"  PULLED       The time of the last pull, accurate to ten minutes.",
+			"  PULLED       The time of the last pull, accurate to ten minutes.\n\n" + repo.TagsHelp,
 		Example: "  pier storage du\n  pier storage du 'team/**' -o json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE:    s.Bind(showDiskUsage),

@@ -27,6 +27,7 @@ func newSet(s *cli.Session) *cobra.Command {
 		},
 	}
 	flags.add(cmd)
+	cli.AllowEmpty(cmd.Flags(), client.UpstreamSettingNames...)
 
 	return s.AsksFirst(cmd)
 }

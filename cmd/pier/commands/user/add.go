@@ -33,6 +33,7 @@ func newAdd(s *cli.Session) *cobra.Command {
 	cmd.Flags().StringVar(&request.Provider, "provider", "",
 		"identity provider that authenticates the user (see pier access provider ls)")
 	password.Add(cmd)
+	cmd.MarkFlagsMutuallyExclusive("provider", "password-stdin")
 
 	return cmd
 }

@@ -13,8 +13,9 @@ func newSet(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME [URL]",
 		Short: "Change the settings of a webhook",
-		Long: "Settings that you leave out keep their values. An empty value, as in --tag '', restores the default.\n" +
-			"The change loses no events, and a failing webhook is retried immediately.",
+		Long: "Settings that you leave out keep their values. An empty value, as in --tag '', restores the default,\n" +
+			"except for the URL and the secret. The change loses no events, and a failing webhook is retried\n" +
+			"immediately.",
 		Example: "  pier webhook set argo --repository 'team/**,shop/**'",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -22,6 +23,7 @@ func newSet(s *cli.Session) *cobra.Command {
 		},
 	}
 	addWebhookFlags(cmd, &request)
+	cli.AllowEmpty(cmd.Flags(), "format", "repository", "tag", "type", "registry", "header-file", "ca")
 
 	return cmd
 }
