@@ -75,6 +75,8 @@ func TestScripts(t *testing.T) {
 			"terminal":     inTerminal,
 			"lists-fit":    listsFit,
 			"url":          setURL,
+
+			"shows-print-one-object": showsPrintOneObject,
 		},
 	})
 }

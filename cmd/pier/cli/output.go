@@ -59,14 +59,7 @@ func (o *Output) Show(v any, line string, args ...any) error {
 // the text that printText writes. For a list, printText calls Header and Row.
 func (o *Output) Print(v any, printText func(w io.Writer)) error {
 	if o.Format == "json" {
-		// An empty list is [] rather than null, so that scripts can iterate over it.
-		if value := reflect.ValueOf(v); value.Kind() == reflect.Slice && value.IsNil() {
-			v = []any{}
-		}
-
-		enc := json.NewEncoder(o.Cmd.OutOrStdout())
-		enc.SetIndent("", "  ")
-		return enc.Encode(v)
+		return o.printJSON(v)
 	}
 
 	out, width := terminalBehind(o.Cmd.OutOrStdout())
@@ -88,6 +81,25 @@ func (o *Output) Print(v any, printText func(w io.Writer)) error {
 
 	_, err := p.result.WriteTo(out)
 	return err
+}
+
+func (o *Output) printJSON(v any) error {
+	list := reflect.ValueOf(v)
+
+	switch {
+	case list.Kind() != reflect.Slice:
+	case o.IsListCalledAsShow():
+		if err := wantOneEntry(o.Cmd, list.Len()); err != nil {
+			return err
+		}
+		v = list.Index(0).Interface()
+	case list.IsNil():
+		v = []any{} // An empty list is [] rather than null, so that scripts can iterate over it.
+	}
+
+	enc := json.NewEncoder(o.Cmd.OutOrStdout())
+	enc.SetIndent("", "  ")
+	return enc.Encode(v)
 }
 
 // FitsTerminal reports whether tables are limited to the width of a terminal.

@@ -66,8 +66,23 @@ func addShow(noun *cobra.Command) {
 	noun.AddCommand(show)
 }
 
+// IsListCalledAsShow reports whether an ls command runs under its alias show, or under an alias of that verb. Its JSON
+// must then be one object, which Print takes care of.
+func (o *Output) IsListCalledAsShow() bool {
+	return o.Cmd.Name() == "ls" && StandardVerb(o.Cmd.CalledAs()) == "show"
+}
+
+// wantOneEntry returns an error unless the JSON output of a show command would be exactly one object.
+func wantOneEntry(list *cobra.Command, count int) error {
+	if count == 1 {
+		return nil
+	}
+
+	return fmt.Errorf("show -o json prints one entry, but %d match; `%s -o json` lists them", count, list.CommandPath())
+}
+
 // showEntries prints all fields of the entries that have the wanted key. There can be several, such as the grants of
-// one subject.
+// one subject, but only as text.
 func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 	out := Output{Cmd: cmd, Format: cmd.Flag("output").Value.String()}
 
@@ -84,6 +99,12 @@ func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 		return fmt.Errorf("there is no entry with the %s %q; `%s` lists them", key.field, wanted, list.CommandPath())
 	}
 
+	if out.Format == "json" {
+		if err := wantOneEntry(list, len(entries)); err != nil {
+			return err
+		}
+	}
+
 	var texts []string
 	for _, entry := range entries {
 		text, err := formatFields(entry, key.sizes)
@@ -93,7 +114,7 @@ func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 		texts = append(texts, text)
 	}
 
-	return out.Print(entries, func(w io.Writer) { fmt.Fprint(w, strings.Join(texts, "\n")) })
+	return out.Print(entries[0], func(w io.Writer) { fmt.Fprint(w, strings.Join(texts, "\n")) })
 }
 
 // captureJSON switches cmd to JSON output, and returns what runList prints.

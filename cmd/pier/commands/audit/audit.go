@@ -17,7 +17,19 @@ func New() *cobra.Command {
 		Example: "  pier audit ls --since 1h --user alice\n  pier audit events --follow",
 	}
 
-	return cli.Group(cmd, newList(), newEvents())
+	list := newList()
+	list.PreRunE = refuseShowAsJSON
+
+	return cli.Group(cmd, list, newEvents())
+}
+
+// refuseShowAsJSON keeps `pier audit show -o json` from printing many objects, where every other noun prints one.
+func refuseShowAsJSON(list *cobra.Command, _ []string) error {
+	out := cli.Output{Cmd: list, Format: list.Flag("output").Value.String()}
+	if out.Format == "json" && out.IsListCalledAsShow() {
+		return cli.UsageError("show -o json prints one entry, but the audit log has many; use `pier audit ls -o json`")
+	}
+	return nil
 }
 
 const (

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/pattern"
 )
 
 // Orders holds the comparison function for each value of `pier repo ls --sort`.
@@ -49,7 +51,7 @@ func listRepositories(s *cli.Session, text, order string) error {
 		return cli.UsageError("--sort %s: want name, size, tags, pushed or pulled", order)
 	}
 
-	repos, err := s.BrowseRepositories(text, false)
+	repos, err := selectRepositories(s, text)
 	if err != nil {
 		return err
 	}
@@ -62,6 +64,17 @@ func listRepositories(s *cli.Session, text, order string) error {
 			cli.Row(w, r.Name, ImageTags(r), cli.FormatSize(r.Bytes), cli.Ago(r.Pushed), cli.Ago(r.Pulled), r.Description)
 		}
 	})
+}
+
+// selectRepositories returns the repositories to list. For `pier repo show`, a name must exist, and is no prefix.
+func selectRepositories(s *cli.Session, text string) ([]client.Repository, error) {
+	isName := text != "" && pattern.Pattern(text).IsLiteral() && !strings.HasSuffix(text, "/")
+	if !isName || !s.IsListCalledAsShow() {
+		return s.BrowseRepositories(text, false)
+	}
+
+	repo, err := findRepository(s, text)
+	return []client.Repository{repo}, err
 }
 
 // ImageTags returns the number of a repository's tags without those of attachments, as the web UI counts them.

@@ -29,7 +29,7 @@ func showPrincipal(s *cli.Session, kind, name string) error {
 		return err
 	}
 
-	return s.Print([]client.Principal{account}, func(w io.Writer) {
+	return s.Print(account, func(w io.Writer) {
 		// Nodes of version 0.3.0 lack this call.
 		identity, err := cli.Call(s, client.DescribeAccount, client.NameRequest{Name: name})
 		if err != nil {
