@@ -59,8 +59,8 @@ func TestSecretRotatePrintsPendingNodesAndExpiry(t *testing.T) {
 	}
 
 	code, out := pier("cluster", "secret", "status")
-	if code != cli.ExitDegraded {
-		t.Errorf("the status command exited with %d during a rotation, want ExitDegraded", code)
+	if code != cli.ExitNo {
+		t.Errorf("the status command exited with %d during a rotation, want ExitNo", code)
 	}
 	says(out, "every node has the new secret; switching to it", "waiting for b: it doesn't answer: connection refused",
 		"`pier cluster remove NODE` and erase its disk", "oldsecre  newsecre  done")

@@ -16,7 +16,7 @@ import (
 const (
 	ExitFailure     = 1
 	ExitUsage       = 2
-	ExitDegraded    = 3
+	ExitNo          = 3 // The command has answered a question, and the answer is negative.
 	ExitNoQuorum    = 4
 	ExitInterrupted = 130 // Shells report the same code for a process that Ctrl-C has killed.
 )

@@ -16,13 +16,13 @@ func newExplain(s *cli.Session) *cobra.Command {
 		Short: "Show whether someone has a permission, and which grant gives it",
 		Long: "You can always check your own permissions. Owners can check anyone's within their namespaces, and\n" +
 			"administrators everywhere.\n\n" +
-			"The exit code is 0 if the subject has the permission, and 1 if not.",
+			"The exit code is 0 if the subject has the permission, and 3 if not.",
 		Example: "  pier access explain alice push team/app",
 		Args:    cobra.ExactArgs(3),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.ExplainRequest{Subject: args[0], Right: args[1], Repository: args[2]}
 			explanation, err := cli.CallAndPrint(s, client.ExplainAccess, request, printExplanation)
-			return cli.ExitUnless(explanation.Allowed, cli.ExitFailure, err)
+			return cli.ExitUnless(explanation.Allowed, cli.ExitNo, err)
 		},
 	}
 }

@@ -197,7 +197,7 @@ func newTestProvider(s *cli.Session) *cobra.Command {
 		Use:   "test NAME --user USER",
 		Short: "Try a login at an LDAP provider and show each step",
 		Long: "The command also shows the user's groups.\n\n" +
-			"The exit code is 0 if the provider accepts the user, and 1 if not.",
+			"The exit code is 0 if the provider accepts the user, and 3 if not.",
 		Example: "  pier access provider test corp --user alice\n  pier access provider test corp --user alice --lookup-only",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -228,7 +228,7 @@ func testProvider(s *cli.Session, request client.ProviderTest, password cli.Pass
 	}
 
 	report, err := cli.CallAndPrint(s, client.TestProvider, request, printProviderReport)
-	return cli.ExitUnless(report.OK, cli.ExitFailure, err)
+	return cli.ExitUnless(report.OK, cli.ExitNo, err)
 }
 
 func printProviderReport(w io.Writer, report client.ProviderReport) {

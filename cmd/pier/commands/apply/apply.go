@@ -20,9 +20,6 @@ import (
 	"pier/internal/pattern"
 )
 
-// exitDiffers is the exit code of a dry run that has found changes.
-const exitDiffers = 3
-
 const applyHelp = "The file can have the sections replication, limits, robots, groups, grants, trust, providers,\n" +
 	"policies, upstreams, signers, webhooks and repositories. It contains no secrets, only the paths of\n" +
 	"files that hold them. A secret is sent to the cluster when its entry is added or changed, or if you\n" +
@@ -209,7 +206,7 @@ func (o *applyOptions) apply() error {
 	}
 
 	isInSync := !o.DryRun || len(changes) == 0
-	return cli.ExitUnless(isInSync, exitDiffers, printErr)
+	return cli.ExitUnless(isInSync, cli.ExitNo, printErr)
 }
 
 // destructiveChanges describes the changes that need confirmation.

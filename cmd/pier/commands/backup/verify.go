@@ -19,7 +19,8 @@ func newVerify(s *cli.Session) *cobra.Command {
 		Long: "The check needs temporary disk space for the metadata of one backup, but not for layers. Set TMPDIR\n" +
 			"to choose the directory.\n\n" +
 			"If layers are damaged or missing, the next `pier backup create` copies them again, provided that the\n" +
-			"cluster still has them.",
+			"cluster still has them.\n\n" +
+			"The exit code is 0 if all backups can be restored, 3 if the check finds a fault, and 1 if it fails.",
 		Example: "  pier backup verify /backup",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -60,5 +61,5 @@ func verifyBackups(s *cli.Session, name string, keys backup.Options) error {
 		fmt.Fprintf(w, "read %s, %s: %s\n",
 			cli.Counted(result.Files, "file"), cli.FormatSize(result.Bytes), cli.Counted(len(result.Faults), "fault"))
 	})
-	return cli.ExitUnless(len(result.Faults) == 0, cli.ExitFailure, err)
+	return cli.ExitUnless(len(result.Faults) == 0, cli.ExitNo, err)
 }

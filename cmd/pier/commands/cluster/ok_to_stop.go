@@ -69,7 +69,7 @@ func checkStop(s *cli.Session, nodes []string, waitForOK bool, timeout time.Dura
 	}
 
 	err = s.Print(verdict, func(w io.Writer) { printVerdict(w, nodes, verdict) })
-	return cli.ExitUnless(verdict.OK, cli.ExitDegraded, err)
+	return cli.ExitUnless(verdict.OK, cli.ExitNo, err)
 }
 
 // awaitStop repeats the check until the nodes can be stopped. On failure, awaitStop returns the last verdict along with

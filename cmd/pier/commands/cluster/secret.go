@@ -38,7 +38,7 @@ func newSecretStatus(s *cli.Session) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			status, err := cli.CallAndPrint(s, client.GetSecretStatus, client.None{}, printSecretStatus)
-			return cli.ExitUnless(len(status.Waiting) == 0, cli.ExitDegraded, err)
+			return cli.ExitUnless(len(status.Waiting) == 0, cli.ExitNo, err)
 		},
 	}
 }

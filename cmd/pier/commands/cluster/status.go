@@ -45,7 +45,7 @@ func showStatus(s *cli.Session, _ []string) error {
 	case !status.Quorum:
 		return &cli.ExitError{Code: cli.ExitNoQuorum}
 	case !status.Healthy || status.Outage:
-		return &cli.ExitError{Code: cli.ExitDegraded}
+		return &cli.ExitError{Code: cli.ExitNo}
 	}
 
 	return nil

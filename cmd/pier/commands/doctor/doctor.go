@@ -41,11 +41,11 @@ func diagnose(s *cli.Session, all bool) error {
 		if err := s.Print(findings, func(w io.Writer) { cli.PrintFindings(w, findings, all) }); err != nil {
 			return err
 		}
-		return &cli.ExitError{Code: cli.ExitDegraded}
+		return &cli.ExitError{Code: cli.ExitNo}
 	}
 
 	findings, err := cli.CallAndPrint(s, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
 		cli.PrintFindings(w, findings, all)
 	})
-	return cli.ExitUnless(!cli.HasProblem(findings), cli.ExitDegraded, err)
+	return cli.ExitUnless(!cli.HasProblem(findings), cli.ExitNo, err)
 }

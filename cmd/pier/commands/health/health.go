@@ -19,7 +19,8 @@ func New() *cobra.Command {
 		Use:   "health",
 		Short: "Check whether a node can serve pulls",
 		Long: "With --push, the node must also accept pushes.\n\n" +
-			"The exit code is 0 if the node is ready, and 1 if not.",
+			"The exit code is 0 if the node is ready, and 1 if it isn't or doesn't respond. Unlike other checks,\n" +
+			"this one never exits with 3, because Docker's HEALTHCHECK defines only 0 and 1.",
 		Example: "  pier health\n  pier health --push --data-dir /data",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {

@@ -19,7 +19,7 @@ func newVerify() *cobra.Command {
 		Use:   "verify IMAGE",
 		Short: "Show which signers have signed an image",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST.\n\n" +
-			"The exit code is 1 if no known signer has signed the image, or if a signature that a policy requires\n" +
+			"The exit code is 3 if no known signer has signed the image, or if a signature that a policy requires\n" +
 			"is missing.",
 		Example: "  pier image verify prod/api:1.4",
 		Args:    cobra.ExactArgs(1),
@@ -45,5 +45,5 @@ func verifyImage(s *cli.Session, args []string) error {
 	})
 
 	isVerified := len(result.Signers) > 0 && len(result.Missing) == 0
-	return cli.ExitUnless(isVerified, cli.ExitFailure, err)
+	return cli.ExitUnless(isVerified, cli.ExitNo, err)
 }

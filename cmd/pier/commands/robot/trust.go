@@ -108,7 +108,7 @@ func newTestTrust(s *cli.Session) *cobra.Command {
 		Use:   "test",
 		Short: "Show which trust rules accept an ID token",
 		Long: "The command reads the token from standard input.\n\n" +
-			"The exit code is 0 if a rule accepts the token, and 1 if none does.",
+			"The exit code is 0 if a rule accepts the token, and 3 if none does.",
 		Example: "  pier robot trust test < token.jwt",
 		Args:    cobra.NoArgs,
 		RunE:    s.Bind(testTrustRules),
@@ -125,7 +125,7 @@ func testTrustRules(s *cli.Session, _ []string) error {
 	results, err := cli.CallAndPrint(s, client.TestTrustRules, request, printTrustResults)
 
 	accepted := slices.ContainsFunc(results, func(result client.TrustResult) bool { return result.Admits })
-	return cli.ExitUnless(accepted, cli.ExitFailure, err)
+	return cli.ExitUnless(accepted, cli.ExitNo, err)
 }
 
 func printTrustResults(w io.Writer, results []client.TrustResult) {

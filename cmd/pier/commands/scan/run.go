@@ -327,7 +327,7 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 	case o.rejected > 0:
 		err := fmt.Errorf("%s failed --fail-on %s; list the findings with `%s`",
 			cli.Counted(o.rejected, "image"), o.threshold.FailOn, o.findCommand())
-		return &cli.ExitError{Code: cli.ExitDegraded, Err: err}
+		return &cli.ExitError{Code: cli.ExitNo, Err: err}
 	}
 	return nil
 }

@@ -41,5 +41,5 @@ func runFsck(o *cli.Output, dir string) error {
 	}
 
 	err = o.Print(findings, func(w io.Writer) { cli.PrintFindings(w, findings, true) })
-	return cli.ExitUnless(!cli.HasProblem(findings), cli.ExitDegraded, err)
+	return cli.ExitUnless(!cli.HasProblem(findings), cli.ExitNo, err)
 }

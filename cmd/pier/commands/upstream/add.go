@@ -22,7 +22,8 @@ const upstreamAddHelp = "NAME is the registry's host, such as docker.io or old.l
 	"registry, add it with --as / --ahead '**', and finish with `pier upstream rm`.\n\n" +
 	"Anyone with the pull permission on the mirrored repositories can read everything that\n" +
 	"--user can read at the upstream; use --allow to restrict that. The password is stored\n" +
-	"unencrypted in the cluster's state, so use a token that can only pull."
+	"unencrypted in the cluster's state, so use a token that can only pull.\n\n" +
+	dryRunHelp
 
 func newAdd(s *cli.Session) *cobra.Command {
 	flags := &upstreamFlags{}

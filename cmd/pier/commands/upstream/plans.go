@@ -9,6 +9,8 @@ import (
 	"pier/cmd/pier/cli"
 )
 
+const dryRunHelp = "With --dry-run, the exit code is 3 if the upstream fails, or if some images couldn't be synced."
+
 func excludedText(names []string) string {
 	return "the allow list excludes these mirrored repositories, so they can't be pulled (`pier repo rm` deletes them): " +
 		strings.Join(names, ", ")
@@ -18,13 +20,13 @@ func collisionsText(names []string) string {
 	return "these repositories were pushed here, so they are not copied: " + strings.Join(names, ", ")
 }
 
-// planUpstream implements --dry-run: it prints what a change or a sync would do. The exit code is 1 if the upstream is
+// planUpstream implements --dry-run: it prints what a change or a sync would do. The exit code is 3 if the upstream is
 // failing, or if some images couldn't be copied.
 func planUpstream(s *cli.Session, request client.PlanRequest) error {
 	change, err := cli.CallAndPrint(s, client.PlanUpstream, request, printUpstreamPlan)
 
 	isComplete := change.Plan == nil || change.Plan.Complete()
-	return cli.ExitUnless(change.Failure == "" && isComplete, cli.ExitFailure, err)
+	return cli.ExitUnless(change.Failure == "" && isComplete, cli.ExitNo, err)
 }
 
 func printUpstreamPlan(w io.Writer, c client.UpstreamChange) {

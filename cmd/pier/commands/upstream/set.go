@@ -19,7 +19,7 @@ func newSet(s *cli.Session) *cobra.Command {
 		Short: "Change the settings of an upstream",
 		Long: "Settings that you leave out keep their values. An empty value, as in --delay '', restores the\n" +
 			"default. You can't change --as, because the prefix is part of the names of the mirrored\n" +
-			"repositories.",
+			"repositories.\n\n" + dryRunHelp,
 		Example: "  pier upstream set docker.io --limit 500GiB\n  pier upstream set docker.io --password-file hub.txt",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -25,7 +25,7 @@ func newSync(s *cli.Session) *cobra.Command {
 			"already has are not downloaded again. If a sync is already running, a new one starts after it.\n" +
 			"The summary shows how many tags are mirrored in total, and what the new run did.\n\n" +
 			"The exit code is 0 if all images were synced, and 1 if some are missing. It is also 1 if the sync\n" +
-			"skipped a selected repository because that repository was pushed to this registry.",
+			"skipped a selected repository because that repository was pushed to this registry.\n\n" + dryRunHelp,
 		Example: "  pier upstream sync old.lan:5000\n  pier upstream sync old.lan:5000 --dry-run",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -15,7 +15,7 @@ func newTest(s *cli.Session) *cobra.Command {
 		Use:   "test NAME",
 		Short: "Check that an upstream is reachable and accepts its credentials",
 		Long: "The check runs on the node that this command talks to.\n\n" +
-			"The exit code is 0 if the check succeeds, and 1 if not.",
+			"The exit code is 0 if the check succeeds, and 3 if not.",
 		Example: "  pier upstream test docker.io",
 		Args:    cobra.ExactArgs(1),
 		RunE:    s.Bind(testUpstream),
@@ -32,5 +32,5 @@ func testUpstream(s *cli.Session, args []string) error {
 		}
 	})
 
-	return cli.ExitUnless(result.Failure == "", cli.ExitFailure, err)
+	return cli.ExitUnless(result.Failure == "", cli.ExitNo, err)
 }

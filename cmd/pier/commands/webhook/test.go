@@ -16,7 +16,7 @@ func newTest(s *cli.Session) *cobra.Command {
 		Short: "Send a test event, and show the receiver's response",
 		Long: "The event reports a push of the given image, or of pier/test:test by default. The receiver may act\n" +
 			"on it as on a real push.\n\n" +
-			"The exit code is 0 if the receiver accepts the event, and 1 if not.",
+			"The exit code is 0 if the receiver accepts the event, and 3 if not.",
 		Example: "  pier webhook test argo team/app:1.2",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE:    s.Bind(testWebhook),
@@ -42,5 +42,5 @@ func testWebhook(s *cli.Session, args []string) error {
 			fmt.Fprintf(w, "%s answered %d in %d ms\n", t.Host, t.Status, t.Milliseconds)
 		}
 	})
-	return cli.ExitUnless(result.Failure == "", cli.ExitFailure, err)
+	return cli.ExitUnless(result.Failure == "", cli.ExitNo, err)
 }
