@@ -76,6 +76,7 @@ func TestScripts(t *testing.T) {
 			"lists-fit":    listsFit,
 			"url":          setURL,
 
+			"dry-runs-print-data":    dryRunsPrintData,
 			"shows-print-one-object": showsPrintOneObject,
 		},
 	})

@@ -37,7 +37,14 @@ type Effect struct {
 	Question string
 	// OnlyAtTerminal lets a script proceed without --yes.
 	OnlyAtTerminal bool
-	// Preview is what a dry run prints with -o json. If it is nil, the dry run prints the summary and the details.
+
+	// Changes states the effect as data, for a dry run with -o json.
+	Changes []Change
+	// Incomplete is true if the command may affect more than Changes lists.
+	Incomplete bool
+	// Refused is true if the node is known to refuse the command.
+	Refused bool
+	// Preview replaces everything else in the JSON of a dry run, if it isn't nil.
 	Preview any
 }
 
@@ -163,15 +170,4 @@ func (e Effect) text(limit int) string {
 	}
 
 	return text.String() + e.Summary
-}
-
-func (e Effect) asJSON() any {
-	if e.Preview != nil {
-		return e.Preview
-	}
-
-	return struct {
-		Summary string   `json:"summary"`
-		Details []string `json:"details,omitempty"`
-	}{e.Summary, e.Details}
 }

@@ -90,9 +90,12 @@ func NameWithTags(repo, digest string, preview client.Preview) string {
 	return name + ", tagged " + tags.String()
 }
 
+// IsRefused reports whether an immutable tag would make the change fail.
+func (m *Impact) IsRefused() bool { return m.locked.total > 0 }
+
 // Summary names the immutable tags, followed by outcome unless they would make the change fail.
 func (m *Impact) Summary(outcome string) string {
-	if m.locked.total > 0 {
+	if m.IsRefused() {
 		outcome = fmt.Sprintf("immutable, and will be refused (ask an administrator): %s\n"+
 			"the command would stop at the first refusal", m.locked)
 	}

@@ -36,7 +36,7 @@ func (s *Session) PreviewReaders(names client.ReadersRequest) (client.NewReaders
 // Arrival describes who gains access to images that are imported or restored into the repositories. The effect has a
 // question if any become public, and lists those first. The errors are those of PreviewReaders.
 func (s *Session) Arrival(repositories []string) (Effect, error) {
-	var public, others []string
+	var public, others, published []string
 	for _, repo := range slices.Sorted(slices.Values(repositories)) {
 		readers, err := s.PreviewReaders(client.ReadersRequest{Repository: repo})
 		switch {
@@ -44,12 +44,13 @@ func (s *Session) Arrival(repositories []string) (Effect, error) {
 			return Effect{}, err
 		case readers.IsPublic():
 			public = append(public, readers.Describe(repo))
+			published = append(published, repo)
 		case !readers.IsZero():
 			others = append(others, readers.Describe(repo))
 		}
 	}
 
-	effect := Effect{Details: slices.Concat(public, others)}
+	effect := Effect{Details: slices.Concat(public, others), Changes: changesTo("publish", "repository", published)}
 	if len(public) > 0 {
 		effect.Question = AskToPublish
 	}

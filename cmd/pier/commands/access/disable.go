@@ -26,5 +26,6 @@ func accessDisabling(*cli.Session, []string) (cli.Effect, error) {
 	return cli.Effect{
 		Summary:  "without access control, every client that reaches a node could pull, push and delete",
 		Question: "Turn it off?",
+		Changes:  []cli.Change{{Action: "remove", Kind: "access control"}},
 	}, nil
 }

@@ -3,6 +3,7 @@ package access
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -127,7 +128,20 @@ func confirmProvider(s *cli.Session, request client.ProviderRequest) (proceed bo
 		s.Warn(check.Describe())
 	}
 
+	effect.Changes = providerChanges(request, revoked)
 	return s.Confirm(effect)
+}
+
+func providerChanges(request client.ProviderRequest, revoked client.ProviderEffect) []cli.Change {
+	if !request.Replace {
+		return cli.Adds("provider", request.Provider.Name)
+	}
+
+	changes := slices.Concat(cli.Alters("provider", request.Provider.Name), cli.Removes("sessions", revoked.Users...))
+	if revoked.RevokesTokens {
+		changes = append(changes, cli.Removes("tokens", revoked.Users...)...)
+	}
+	return changes
 }
 
 const ldapHelp = "The directory authenticates everyone who is not a local user. Pier binds as --bind-dn\n" +
@@ -253,10 +267,12 @@ func providerRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		return cli.Effect{}, err
 	}
 
+	changes := cli.Removes("provider", provider.Name)
 	var users []string
 	for _, account := range access.Principals {
 		if account.Provider == provider.Name {
 			users = append(users, "user "+account.Name)
+			changes = append(changes, cli.Removes("user", account.Name)...)
 		}
 	}
 
@@ -265,5 +281,6 @@ func providerRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		Summary: fmt.Sprintf("the provider %s would be removed, and %s would lose access",
 			provider.Name, cli.Counted(len(users), "user")),
 		Question: cli.AskToRemove,
+		Changes:  changes,
 	}, nil
 }

@@ -193,6 +193,7 @@ func tokenRevocation(s *cli.Session, args []string) (cli.Effect, error) {
 	return cli.Effect{
 		Summary:  "the token " + args[0] + " would be revoked, and clients that use it would be locked out",
 		Question: "Revoke it? This can't be undone.",
+		Changes:  cli.Removes("token", args[0]),
 	}, nil
 }
 

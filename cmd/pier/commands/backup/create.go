@@ -161,14 +161,18 @@ func (o *backupOptions) previewBackup(target *backup.Target, name string, keep b
 		return err
 	}
 
+	changes := cli.Adds("backup", describeTarget(name))
 	var details []string
 	for _, point := range expired {
-		details = append(details, "delete the backup of "+point.Time.Format(time.RFC3339))
+		taken := point.Time.Format(time.RFC3339)
+		details = append(details, "delete the backup of "+taken)
+		changes = append(changes, cli.Removes("backup", taken)...)
 	}
+
 	summary := fmt.Sprintf("a backup would be written to %s, and %s would be deleted",
 		describeTarget(name), cli.Counted(len(expired), "old backup"))
 
-	return o.ShowEffect(cli.Effect{Details: details, Summary: summary})
+	return o.ShowEffect(cli.Effect{Details: details, Summary: summary, Changes: changes})
 }
 
 func describeTarget(name string) string {

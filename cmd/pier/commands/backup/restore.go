@@ -321,6 +321,7 @@ func (o *restoreOptions) approve(repos []string) error {
 		return err
 	}
 	planned.Summary = cli.Counted(len(repos), "repository") + " would be restored"
+	planned.Changes = append(cli.Adds("repository", repos...), planned.Changes...)
 
 	proceed, err := o.Confirm(planned)
 	if err != nil {

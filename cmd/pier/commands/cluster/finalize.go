@@ -34,5 +34,6 @@ func finalization(s *cli.Session, _ []string) (cli.Effect, error) {
 			"backup jobs that still run the previous version would fail, so upgrade their pier command first",
 		Question:       cli.AskToContinue,
 		OnlyAtTerminal: true,
+		Changes:        []cli.Change{{Action: "change", Kind: "command level"}},
 	}, nil
 }

@@ -81,8 +81,10 @@ func waitMember(s *cli.Session, ctx context.Context, joined client.Joined) error
 
 // joining describes `pier cluster join`. Without --discard, a node that has anything to lose refuses to join.
 func joining(s *cli.Session, _ []string) (cli.Effect, error) {
+	changes := []cli.Change{{Action: "change", Kind: "membership"}}
 	if !cli.IsOn(s.Cmd, "discard") {
-		return cli.Effect{Summary: "this node would join the other cluster, unless it has images or users"}, nil
+		const summary = "this node would join the other cluster, unless it has images or users"
+		return cli.Effect{Summary: summary, Changes: changes}, nil
 	}
 
 	repos, err := s.Repositories("", false)
@@ -90,14 +92,17 @@ func joining(s *cli.Session, _ []string) (cli.Effect, error) {
 		return cli.Effect{}, err
 	}
 
+	changes = append(changes, cli.Change{Action: "remove", Kind: "state"})
 	var details []string
 	for _, repo := range repos {
 		details = append(details, repo.Name+" with "+cli.Counted(int(repo.Tags), "tag"))
+		changes = append(changes, cli.Change{Action: "remove", Kind: "repository", Name: repo.Name, Tags: &repo.Tags})
 	}
 
 	return cli.Effect{
 		Details:  details,
 		Summary:  "this node would discard its users, its settings and " + cli.Counted(len(repos), "repository"),
 		Question: cli.AskToContinue,
+		Changes:  changes,
 	}, nil
 }

@@ -29,10 +29,14 @@ func newLeave(s *cli.Session) *cobra.Command {
 
 // leaving describes `pier cluster leave`. Without --force it loses nothing, and `pier cluster rejoin` undoes it.
 func leaving(s *cli.Session, _ []string) (cli.Effect, error) {
-	const summary = "this node would hand over its replicas, leave the cluster and stop"
-	if !cli.IsOn(s.Cmd, "force") {
-		return cli.Effect{Summary: summary}, nil
+	departure := cli.Effect{
+		Summary: "this node would hand over its replicas, leave the cluster and stop",
+		Changes: []cli.Change{{Action: "remove", Kind: "membership"}},
+	}
+	if cli.IsOn(s.Cmd, "force") {
+		departure.Summary += forcedDeparture
+		departure.Question = cli.AskToContinue
 	}
 
-	return cli.Effect{Summary: summary + forcedDeparture, Question: cli.AskToContinue}, nil
+	return departure, nil
 }

@@ -36,5 +36,6 @@ func rejoining(*cli.Session, []string) (cli.Effect, error) {
 	return cli.Effect{
 		Summary:  "This node would discard its tags, users and permissions, and get those of the cluster that it joins.",
 		Question: "Continue?",
+		Changes:  []cli.Change{{Action: "remove", Kind: "state"}},
 	}, nil
 }

@@ -51,6 +51,7 @@ func nodeRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		Summary:        fmt.Sprintf("%s would be removed from a cluster of %s", name, cli.Counted(len(status.Nodes), "node")),
 		Question:       cli.AskToRemove,
 		OnlyAtTerminal: true,
+		Changes:        cli.Removes("node", name),
 	}
 	if status.Nodes[i].State == "alive" {
 		removal.Question = name + " is alive; `pier cluster leave` on that node copies its data to the others first. " +

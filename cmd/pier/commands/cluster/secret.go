@@ -265,13 +265,21 @@ func secretRotation(s *cli.Session, _ []string) (cli.Effect, error) {
 	}
 
 	const summary = "all nodes would use a new secret, and existing invites would be revoked\n"
+	changes := []cli.Change{{Action: "change", Kind: "cluster secret"}, {Action: "remove", Kind: "invites"}}
 	if grace > 0 {
-		return cli.Effect{Summary: summary + "the old secret would stay valid for " + request.Grace}, nil
+		return cli.Effect{Summary: summary + "the old secret would stay valid for " + request.Grace, Changes: changes}, nil
 	}
 
-	return cli.Effect{Summary: summary + endOfOldSecret, Question: cli.AskToContinue, OnlyAtTerminal: true}, nil
+	return cli.Effect{
+		Summary:        summary + endOfOldSecret,
+		Question:       cli.AskToContinue,
+		OnlyAtTerminal: true,
+		Changes:        append(changes, oldSecretRemoval),
+	}, nil
 }
 
+var oldSecretRemoval = cli.Change{Action: "remove", Kind: "old cluster secret"}
+
 func secretDropping(*cli.Session, []string) (cli.Effect, error) {
-	return cli.Effect{Summary: endOfOldSecret, Question: cli.AskToContinue}, nil
+	return cli.Effect{Summary: endOfOldSecret, Question: cli.AskToContinue, Changes: []cli.Change{oldSecretRemoval}}, nil
 }

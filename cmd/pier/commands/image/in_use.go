@@ -273,6 +273,7 @@ func inUseRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		Details: list.Images,
 		Summary: fmt.Sprintf("the list %s would no longer protect %s from retention and garbage collection",
 			list.Name, cli.Counted(len(list.Images), "image")),
+		Changes: append(cli.Removes("in-use list", list.Name), cli.Removes("protection", list.Images...)...),
 	}
 	if len(list.Images) > 0 {
 		removal.Question = "Remove it?"

@@ -44,11 +44,17 @@ func namespaceAddition(s *cli.Session, name, owner string) (cli.Effect, error) {
 		return cli.Effect{}, err
 	}
 
-	planned := cli.Effect{Summary: "the namespace " + name + " would be added, owned by " + owner, OnlyAtTerminal: true}
+	planned := cli.Effect{
+		Summary:        "the namespace " + name + " would be added, owned by " + owner,
+		OnlyAtTerminal: true,
+		Changes:        cli.Adds("namespace", name),
+	}
+
 	readers := client.NewReaders{Subjects: []string{owner}}
 	for _, repo := range repos {
 		if namespace.Contains(repo) {
 			planned.Details = append(planned.Details, readers.Describe(repo))
+			planned.Changes = append(planned.Changes, cli.Alters("repository", repo)...)
 			planned.Question = "Let the owner read, change and delete these images?"
 		}
 	}

@@ -1,6 +1,8 @@
 package namespace
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -24,9 +26,29 @@ func newRemove(s *cli.Session) *cobra.Command {
 
 func namespaceRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	entries, err := cli.Call(s, client.PreviewNamespaceRemoval, client.NameRequest{Name: args[0]})
+
+	changes := cli.Removes("namespace", args[0])
+	for _, entry := range entries {
+		changes = append(changes, cli.Removes(splitEntry(entry))...)
+	}
+
 	return cli.Effect{
 		Details:  entries,
 		Summary:  "the namespace " + args[0] + " would be removed with these entries, and any in-use lists of its robots",
 		Question: cli.AskToRemove,
+		Changes:  changes,
 	}, err
+}
+
+// splitEntry takes apart an entry of the node's preview, such as "robot shop-ci".
+func splitEntry(entry string) (kind, name string) {
+	for _, kind := range []string{"trust rule", "allowlist entry"} {
+		if name, ok := strings.CutPrefix(entry, kind+" "); ok {
+			return kind, name
+		}
+	}
+
+	// The node quotes the pattern of a grant for a shell.
+	kind, name, _ = strings.Cut(strings.ReplaceAll(entry, "'", ""), " ")
+	return kind, name
 }

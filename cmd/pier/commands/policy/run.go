@@ -48,6 +48,9 @@ func retentionRun(s *cli.Session, _ []string) (cli.Effect, error) {
 		}
 	}
 
+	run.Changes = cli.Removes("tag", run.Details...)
+	run.Incomplete = forecast.Incomplete || len(run.Changes) < forecast.Deletes
+
 	if forecast.Incomplete {
 		run.Summary += "; not all tags were evaluated, so there may be more"
 	}

@@ -197,6 +197,7 @@ func signerRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	return cli.Effect{
 		Summary:  fmt.Sprintf("the signer %s would be removed with %s", signer.Name, cli.Counted(len(signer.Keys), "key")),
 		Question: cli.AskToRemove,
+		Changes:  cli.Removes("signer", signer.Name),
 	}, nil
 }
 
@@ -212,6 +213,7 @@ func keyReplacement(s *cli.Session, name string, keys []string) (cli.Effect, err
 
 	change := cli.Effect{
 		Summary: fmt.Sprintf("the signer %s would lose %d of %s", name, len(dropped), cli.Counted(len(signer.Keys), "key")),
+		Changes: cli.Alters("signer", signer.Name),
 	}
 	if len(dropped) > 0 && len(signer.Policies) > 0 {
 		change.Summary += "\nimages in " + strings.Join(signer.Policies, ", ") +

@@ -47,7 +47,13 @@ func deleteRepository(s *cli.Session, name string) error {
 
 	summary := fmt.Sprintf("%s would be deleted with %s and %s, and can be restored for %s",
 		repo.Name, cli.Counted(int(repo.Tags), "tag"), cli.FormatSize(repo.Bytes), undo)
-	planned := cli.Effect{Summary: affected.Summary(summary), Question: "Delete the repository?"}
+	removal := cli.Change{Action: "remove", Kind: "repository", Name: repo.Name, Tags: &repo.Tags, Bytes: &repo.Bytes}
+	planned := cli.Effect{
+		Summary:  affected.Summary(summary),
+		Question: "Delete the repository?",
+		Changes:  []cli.Change{removal},
+		Refused:  affected.IsRefused(),
+	}
 	if proceed, err := s.Confirm(planned); !proceed {
 		return err
 	}

@@ -36,8 +36,9 @@ func robotRotation(s *cli.Session, args []string) (cli.Effect, error) {
 	}
 
 	summary := robot.Name + " would get a new secret"
+	changes := cli.Adds("robot secret", robot.Name)
 	if len(robot.Secrets) == 0 {
-		return cli.Effect{Summary: summary}, nil
+		return cli.Effect{Summary: summary, Changes: changes}, nil
 	}
 
 	if grace := s.Cmd.Flag("grace").Value.String(); grace != "" {
@@ -46,12 +47,13 @@ func robotRotation(s *cli.Session, args []string) (cli.Effect, error) {
 			return cli.Effect{}, cli.UsageError("--grace: %v", err)
 		}
 		if period > 0 {
-			return cli.Effect{Summary: summary + ", and the current one would expire in " + grace}, nil
+			return cli.Effect{Summary: summary + ", and the current one would expire in " + grace, Changes: changes}, nil
 		}
 	}
 
 	return cli.Effect{
 		Summary:  summary + ", and clients with the current one would be locked out; --grace gives them time to switch",
 		Question: "Replace the secret? This can't be undone.",
+		Changes:  append(changes, cli.Removes("robot secret", robot.Name)...),
 	}, nil
 }

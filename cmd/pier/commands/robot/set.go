@@ -39,9 +39,13 @@ func newSet(s *cli.Session) *cobra.Command {
 func credentialChange(s *cli.Session, args []string) (cli.Effect, error) {
 	robot, _, err := user.FindAccount(s, "robot", args[0])
 
-	effect := cli.Effect{Summary: "the credentials of " + robot.Name + " would change"}
+	effect := cli.Effect{
+		Summary: "the credentials of " + robot.Name + " would change",
+		Changes: cli.Alters("robot", robot.Name),
+	}
 	if len(robot.Secrets) > 0 && s.Cmd.Flag("secret-file").Changed {
 		effect.Question = "Replace the secret? This can't be undone."
+		effect.Changes = append(effect.Changes, cli.Removes("robot secret", robot.Name)...)
 	}
 	return effect, err
 }

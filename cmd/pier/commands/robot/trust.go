@@ -149,5 +149,6 @@ func trustRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		Summary: fmt.Sprintf("the trust rule %s would be removed, and its jobs from %s would be locked out",
 			rule.Name, rule.Issuer),
 		Question: cli.AskToRemove,
+		Changes:  cli.Removes("trust rule", rule.Name),
 	}, nil
 }

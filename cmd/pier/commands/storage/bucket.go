@@ -262,7 +262,8 @@ func newBucketRemove(s *cli.Session) *cobra.Command {
 	describe := func(s *cli.Session, _ []string) (cli.Effect, error) {
 		b, err := cli.Call(s, client.GetBucket, client.BucketQuery{})
 		summary := cli.FormatSize(b.Stored.Bytes) + " would move back to the disks, and the snapshots would end"
-		return cli.Effect{Summary: summary, Question: "Continue?", OnlyAtTerminal: true}, err
+		changes := []cli.Change{{Action: "remove", Kind: "bucket", Name: b.URL, Bytes: &b.Stored.Bytes}}
+		return cli.Effect{Summary: summary, Question: "Continue?", OnlyAtTerminal: true, Changes: changes}, err
 	}
 
 	return s.AsksAbout(describe, &cobra.Command{

@@ -88,9 +88,11 @@ func collection(s *cli.Session, args []string) (cli.Effect, error) {
 	}
 
 	var losses []string
+	var changes []cli.Change
 	for _, repo := range repos {
 		if repo.Reclaimable > 0 {
 			losses = append(losses, repo.Name+" would lose "+cli.FormatSize(repo.Reclaimable))
+			changes = append(changes, cli.Change{Action: "remove", Kind: "garbage", Name: repo.Name, Bytes: &repo.Reclaimable})
 		}
 	}
 
@@ -100,5 +102,6 @@ func collection(s *cli.Session, args []string) (cli.Effect, error) {
 			"untagged images would be removed unless an import has pinned them, even if clients pull them by digest\n" +
 			"pushes in progress may have to upload layers again",
 		Question: cli.AskToContinue,
+		Changes:  append(changes, removal.Changes...),
 	}, nil
 }

@@ -46,10 +46,17 @@ func Emptying(s *cli.Session, args []string) (cli.Effect, error) {
 		return cli.Effect{Summary: "the trash is empty"}, nil
 	}
 
+	var changes []cli.Change
+	for _, entry := range trash {
+		name := deletedImage(entry).String()
+		changes = append(changes, cli.Change{Action: "remove", Kind: "trash entry", Name: name, Bytes: &entry.Bytes})
+	}
+
 	return cli.Effect{
 		Details:  deletedNames(trash),
 		Summary:  cli.Counted(len(trash), "item") + " in the trash could no longer be restored or pulled by digest",
 		Question: cli.AskToContinue,
+		Changes:  changes,
 	}, nil
 }
 

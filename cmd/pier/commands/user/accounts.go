@@ -52,3 +52,13 @@ func describeTokens(tokens []client.PersonalToken) []string {
 
 	return lines
 }
+
+// tokenRemovals returns the changes that revoke all personal tokens of an account.
+func tokenRemovals(account client.Principal) []cli.Change {
+	var names []string
+	for _, token := range account.Tokens {
+		names = append(names, account.Name+"/"+token.Name)
+	}
+
+	return cli.Removes("token", names...)
+}

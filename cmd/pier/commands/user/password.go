@@ -135,7 +135,10 @@ func isOrdinaryUser(s *cli.Session, name string) bool {
 func credentialReset(s *cli.Session, args []string) (cli.Effect, error) {
 	// Users confirm a change of their own password by typing the current one.
 	if len(args) == 0 || isOrdinaryUser(s, args[0]) {
-		return cli.Effect{Summary: "your sessions and personal tokens would be revoked"}, nil
+		return cli.Effect{
+			Summary: "your sessions and personal tokens would be revoked",
+			Changes: []cli.Change{{Action: "remove", Kind: "sessions"}, {Action: "remove", Kind: "tokens"}},
+		}, nil
 	}
 
 	user, _, err := FindAccount(s, "user", args[0])
@@ -143,7 +146,11 @@ func credentialReset(s *cli.Session, args []string) (cli.Effect, error) {
 		return cli.Effect{}, err
 	}
 
-	reset := cli.Effect{Details: describeTokens(user.Tokens), Summary: user.Name + " would be logged out"}
+	reset := cli.Effect{
+		Details: describeTokens(user.Tokens),
+		Summary: user.Name + " would be logged out",
+		Changes: append(cli.Removes("sessions", user.Name), tokenRemovals(user)...),
+	}
 	if len(user.Tokens) > 0 {
 		reset.Summary += ", and lose " + cli.Counted(len(user.Tokens), "personal token")
 		reset.Question = cli.AskToContinue

@@ -48,8 +48,10 @@ func accountRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	}
 
 	details := describeTokens(account.Tokens)
+	changes := append(cli.Removes(account.Kind, account.Name), tokenRemovals(account)...)
 	for _, grant := range grants {
 		details = append(details, "grant "+grant.Right+" "+grant.Pattern)
+		changes = append(changes, cli.Removes("grant", grant.Subject+" "+grant.Right+" "+grant.Pattern)...)
 	}
 
 	// An unreadable list must not keep anyone from revoking access.
@@ -60,6 +62,7 @@ func accountRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	for _, list := range lists {
 		if list.Owner == account.Name {
 			details = append(details, "in-use list that protects "+cli.Counted(len(list.Images), "image")+" from retention")
+			changes = append(changes, cli.Removes("in-use list", list.Name)...)
 		}
 	}
 
@@ -67,6 +70,8 @@ func accountRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		Details: details,
 		Summary: fmt.Sprintf("the %s %s would be logged out, and removed with its credentials and %s",
 			account.Kind, account.Name, cli.Counted(len(grants), "grant")),
-		Question: cli.AskToRemove,
+		Question:   cli.AskToRemove,
+		Changes:    changes,
+		Incomplete: err != nil,
 	}, nil
 }

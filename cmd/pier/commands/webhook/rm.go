@@ -24,5 +24,6 @@ func webhookRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		Summary: fmt.Sprintf("the webhook %s to %s would be removed with its secret and %s",
 			hook.Name, hook.Host, cli.Counted(hook.Waiting, "undelivered event")),
 		Question: cli.AskToRemove,
+		Changes:  cli.Removes("webhook", hook.Name),
 	}, nil
 }
