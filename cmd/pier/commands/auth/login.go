@@ -28,6 +28,12 @@ type loginFlags struct {
 	cert client.Login
 }
 
+// loginOutput is the JSON of `pier auth login`.
+type loginOutput struct {
+	Server string `json:"server"`
+	User   string `json:"user"`
+}
+
 // newLogin returns the `pier auth login` command.
 func newLogin() *cobra.Command {
 	s := &cli.Session{}
@@ -163,7 +169,7 @@ func (l *loginFlags) run(s *cli.Session, provider string) error {
 		return err
 	}
 
-	return s.Show(map[string]string{"server": s.Server, "user": user}, "logged in to %s as %s", s.Server, user)
+	return s.Show(loginOutput{Server: s.Server, User: user}, "logged in to %s as %s", s.Server, user)
 }
 
 // authenticate logs in with the method that the flags select. It returns the user's name and the credentials to save.

@@ -37,6 +37,14 @@ func newPrintToken(s *cli.Session) *cobra.Command {
 	}
 }
 
+// tokenOutput is the JSON of `pier auth token print`.
+type tokenOutput struct {
+	Server  string    `json:"server"`
+	User    string    `json:"user"`
+	Token   string    `json:"token"`
+	Expires time.Time `json:"expires,omitzero"`
+}
+
 // printLoginToken prints the token that `pier auth login` has saved. It doesn't contact the server.
 func printLoginToken(s *cli.Session, _ []string) error {
 	login, err := s.SavedLogin()
@@ -49,13 +57,13 @@ func printLoginToken(s *cli.Session, _ []string) error {
 	}
 
 	user, expires := login.User()
-	result := map[string]any{"server": s.Server, "user": user, "token": login.Token}
+	result := tokenOutput{Server: s.Server, User: user, Token: login.Token}
 
 	if login.Robot == "" {
 		if !time.Now().Before(expires) {
 			return fmt.Errorf("the login to %s has expired; run `pier auth login` again", s.Server)
 		}
-		result["expires"] = expires.UTC()
+		result.Expires = expires.UTC()
 	}
 
 	return s.Show(result, "%s", login.Token)

@@ -33,6 +33,11 @@ func New() *cobra.Command {
 	return cmd
 }
 
+// readiness is the JSON of `pier health`.
+type readiness struct {
+	Ready bool `json:"ready"`
+}
+
 func checkHealth(s *cli.Session, push bool) error {
 	ctx, cancel := context.WithTimeout(s.Context(), 5*time.Second)
 	defer cancel()
@@ -41,5 +46,5 @@ func checkHealth(s *cli.Session, push bool) error {
 		return err
 	}
 
-	return s.Show(map[string]bool{"ready": true}, "ready")
+	return s.Show(readiness{Ready: true}, "ready")
 }

@@ -32,6 +32,11 @@ func newImport(s *cli.Session) *cobra.Command {
 	return cmd
 }
 
+// importOutput is the JSON of `pier user import`.
+type importOutput struct {
+	Added int `json:"added"`
+}
+
 // importUsers adds the users in an htpasswd file. It continues after an invalid line, and returns the errors of all
 // such lines at the end. Any other error, such as an unreachable node, ends the import.
 func importUsers(s *cli.Session, file string, groups []string) error {
@@ -65,7 +70,7 @@ func importUsers(s *cli.Session, file string, groups []string) error {
 		failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
 	}
 
-	if err := s.Show(map[string]int{"added": added}, "added %s", cli.Counted(added, "user")); err != nil {
+	if err := s.Show(importOutput{Added: added}, "added %s", cli.Counted(added, "user")); err != nil {
 		return err
 	}
 
