@@ -210,29 +210,18 @@ func decodeMapping(n *yaml.Node, v reflect.Value) error {
 		}
 
 		// Field names may have hyphens, as flags do. The keys of a map are data, and stay as they are.
+		decodeEntry := decodeMapEntry
 		if v.Kind() == reflect.Struct {
 			key = strings.ReplaceAll(key, "-", "_")
+			decodeEntry = decodeField
 		}
+
 		if seen[key] {
 			return fmt.Errorf("line %d: the key %.40q appears twice", keyNode.Line, key)
 		}
 		seen[key] = true
 
-		if v.Kind() == reflect.Map {
-			if err := decodeMapEntry(valueNode, v, key); err != nil {
-				return err
-			}
-			continue
-		}
-
-		known := maps.Collect(fields(v))
-		field, ok := known[key]
-		if !ok {
-			names := strings.Join(slices.Sorted(maps.Keys(known)), ", ")
-			return fmt.Errorf("line %d: unknown key %.40q; want one of %s", keyNode.Line, key, names)
-		}
-
-		if err := decode(valueNode, field, key); err != nil {
+		if err := decodeEntry(valueNode, v, key, keyNode.Line); err != nil {
 			return err
 		}
 	}
@@ -240,14 +229,92 @@ func decodeMapping(n *yaml.Node, v reflect.Value) error {
 	return nil
 }
 
-// decodeMapEntry stores n under key in the map m, and allocates the map if it is nil.
-func decodeMapEntry(n *yaml.Node, m reflect.Value, key string) error {
+// keyAliases maps the second name of a key to the name of its field.
+var keyAliases = map[string]string{"permission": "right"}
+
+// decodeField stores n in the field of the struct v that the key on the given line names.
+func decodeField(n *yaml.Node, v reflect.Value, key string, line int) error {
+	name := cmp.Or(keyAliases[key], key)
+
+	known := maps.Collect(fields(v))
+	field, ok := known[name]
+	if !ok {
+		names := strings.Join(slices.Sorted(maps.Keys(known)), ", ")
+		return fmt.Errorf("line %d: unknown key %.40q; want one of %s", line, key, names)
+	}
+
+	value := reflect.New(field.Type()).Elem()
+	if err := decode(n, value, key); err != nil {
+		return err
+	}
+	if err := checkNotEmpty(v.Type(), name, value, line); err != nil {
+		return err
+	}
+
+	// The field has a value already if the entry has both names of a key.
+	if !field.IsZero() && !field.Equal(value) {
+		return fmt.Errorf("line %d: the two names of the key %q have different values; keep one", line, name)
+	}
+
+	field.Set(value)
+	return nil
+}
+
+// neverEmpty lists the keys of each type that must have a value if they are present. Pier would take an empty value for
+// an omitted key, which means something else: `require_groups: []` would admit everyone, and `quota: 0` any size.
+var neverEmpty = map[reflect.Type][]string{
+	reflect.TypeFor[File]():               {"namespace"},
+	reflect.TypeFor[client.OwnerLimits](): {"robot_lifetime"},
+	reflect.TypeFor[Robot]():              {"expires", "secret_file"},
+	reflect.TypeFor[provider]():           {"require_groups"},
+	reflect.TypeFor[client.Policy](): {
+		"undo", "immutable", "quota", "keep_last", "keep_versions", "keep_used", "keep_tags", "retention", "signers",
+		"signed_tags", "scanned_tags", "fail_on", "max_scan_age",
+	},
+	reflect.TypeFor[client.RetentionRule]():    {"keep_last", "keep_versions", "keep_used", "keep_tags"},
+	reflect.TypeFor[client.UpstreamSettings](): {"as", "allow", "tags", "platform"},
+	reflect.TypeFor[Webhook]():                 {"secret_file", "repositories", "tags", "types"},
+}
+
+// checkNotEmpty returns an error if a key that neverEmpty lists for an entry's type is zero, blank or an empty list.
+func checkNotEmpty(entry reflect.Type, key string, value reflect.Value, line int) error {
+	isEmpty := value.IsZero()
+	switch value.Kind() {
+	case reflect.Slice:
+		isEmpty = value.Len() == 0
+	case reflect.String:
+		isEmpty = strings.Trim(value.String(), ", ") == ""
+	}
+
+	if isEmpty && slices.Contains(neverEmpty[entry], key) {
+		return fmt.Errorf("line %d: %s can't be empty or zero; give it a value, or leave the key out", line, key)
+	}
+	return nil
+}
+
+// listSettings names the settings of an upstream whose text is a list.
+var listSettings = []string{"allow", "ahead", "tags", "platform"}
+
+// decodeMapEntry stores n in the map m under the key on the given line. It allocates the map if it is nil.
+func decodeMapEntry(n *yaml.Node, m reflect.Value, key string, line int) error {
 	if m.IsNil() {
 		m.Set(reflect.MakeMap(m.Type()))
 	}
 
+	isListSetting := m.Type() == reflect.TypeFor[client.UpstreamSettings]() && slices.Contains(listSettings, key)
 	value := reflect.New(m.Type().Elem()).Elem()
-	if err := decode(n, value, key); err != nil {
+
+	if isListSetting && n.Kind == yaml.SequenceNode {
+		var entries []string
+		if err := decodeSequence(n, reflect.ValueOf(&entries).Elem(), key); err != nil {
+			return err
+		}
+		value.SetString(strings.Join(entries, " "))
+	} else if err := decode(n, value, key); err != nil {
+		return err
+	}
+
+	if err := checkNotEmpty(m.Type(), key, value, line); err != nil {
 		return err
 	}
 

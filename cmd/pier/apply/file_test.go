@@ -1,9 +1,12 @@
 package apply
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"pier/api/client"
 )
 
 var badFiles = map[string]string{
@@ -19,6 +22,16 @@ var badFiles = map[string]string{
 	"policies: [{keep_last: -1}]": "keep_last must be a whole number",
 	"policies: [{quota: hush}]":   "quota must be a size",
 	"policies: [{keep_last: 1, keep-last: 2}]":   "appears twice",
+	"grants: [{right: pull, permission: push}]":  "different values",
+	"robots: [{permission: pull}]":               "unknown key \"permission\"",
+	"namespace: ''":                              "namespace can't be empty",
+	"policies: [{keep_last: 0}]":                 "keep_last can't be empty or zero",
+	"policies: [{quota: 0B}]":                    "quota can't be empty or zero",
+	"policies: [{retention: [{keep_tags: []}]}]": "keep_tags can't be empty",
+	"providers: [{require_groups: []}]":          "require_groups can't be empty",
+	"webhooks: [{repositories: []}]":             "repositories can't be empty",
+	"upstreams: [{settings: {allow: []}}]":       "allow can't be empty",
+	"upstreams: [{settings: {user: [hush]}}]":    "user must be a string",
 	"policies: [{used: 1}]":                      "unknown key \"used\"",
 	"webhooks: [{url: https://hush}]":            "unknown key \"url\"",
 	"providers: [{ldap: {bind_password: hush}}]": "unknown key \"bind_password\"",
@@ -37,6 +50,39 @@ func TestBadFilesAreRefused(t *testing.T) {
 	}
 	check("robots: []\n"+strings.Repeat("#", maxFileSize), "larger than 2.0 MiB")
 	check(strings.Repeat("[", 100_000), "depth")
+}
+
+func TestOtherSpellingsMeanTheSame(t *testing.T) {
+	for text, usual := range map[string]string{
+		"grants: [{permission: pull}]":                 "grants: [{right: pull}]",
+		"grants: [{permission: pull, right: pull}]":    "grants: [{right: pull}]",
+		"policies: [{quota: 1073741824}]":              "policies: [{quota: 1GiB}]",
+		"policies: [{quota: '1073741824'}]":            "policies: [{quota: 1GiB}]",
+		"upstreams: [{settings: {limit: 1073741824}}]": "upstreams: [{settings: {limit: '1073741824'}}]",
+		"upstreams: [{settings: {allow: [a, b/*]}}]":   "upstreams: [{settings: {allow: a b/*}}]",
+	} {
+		got, err := Parse(strings.NewReader(text))
+		want, _ := Parse(strings.NewReader(usual))
+		if err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("Parse(%q) = %+v, %v, want %+v", text, got, err, want)
+		}
+	}
+}
+
+// A policy stores no empty rule, so each of its keys is refused when empty, unless that equals the default.
+func TestNoRuleOfAPolicyIsIgnored(t *testing.T) {
+	emptyValues := map[reflect.Kind]string{reflect.String: "''", reflect.Slice: "[]", reflect.Int: "0", reflect.Int64: "0"}
+
+	for key, field := range fields(reflect.ValueOf(client.Policy{})) {
+		if field.Kind() == reflect.Bool || key == "pattern" || key == "trust" {
+			continue
+		}
+
+		text := "policies: [{" + key + ": " + emptyValues[field.Kind()] + "}]"
+		if _, err := Parse(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), "can't be empty") {
+			t.Errorf("Parse(%q) = %v, want an error about the empty value; add the key to neverEmpty", text, err)
+		}
+	}
 }
 
 // Writing an accepted file and parsing it again preserves its values.
