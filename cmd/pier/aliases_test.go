@@ -2,6 +2,7 @@ package main
 
 import (
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -113,10 +114,77 @@ func TestMissingTargetIsStillAUsageError(t *testing.T) {
 	}
 }
 
+var deprecationWarning = regexp.MustCompile("warning: .* deprecated; use `(.*)`")
+
+func TestDeprecatedSpellingsWarnOnce(t *testing.T) {
+	useStubNode(t, http.NotFound)
+
+	replacements := map[string]string{
+		"tag ls app":            "pier image ls",
+		"backup /nowhere/x -z":  "pier backup create",
+		"-o json whoami":        "pier auth whoami",
+		"allowlist get CVE-1":   "pier scan allowlist ls",
+		"audit":                 "pier audit ls",
+		"audit events":          "",
+		"backup --help":         "",
+		"help image rm":         "",
+		"-o json scan find foo": "",
+	}
+	for name, alias := range cli.Aliases {
+		if alias.Verb == "" {
+			replacements[name+" --help"] = "pier " + alias.Command
+		}
+	}
+	for path, replacement := range cli.Unlisted {
+		replacements[strings.TrimPrefix(path, "pier ")+" --help"] = replacement
+	}
+
+	for line, want := range replacements {
+		_, stdout, stderr := runCommandLine(t, line)
+
+		var got []string
+		for _, match := range deprecationWarning.FindAllStringSubmatch(stderr, -1) {
+			got = append(got, match[1])
+		}
+		if strings.Join(got, " and ") != want || strings.Contains(stdout, "deprecated; use") {
+			t.Errorf("pier %s recommends %q, want %q, and only on standard error", line, got, want)
+		}
+	}
+}
+
+var (
+	// mention matches a command in a text or a script, and the first character of an argument that follows it.
+	mention = regexp.MustCompile(`\bpier ([a-z][a-z-]*(?: [a-z][a-z-]*)*(?: [-/$'"A-Z*])?)`)
+	// argumentList matches the first arguments of a container in a Helm template, a manifest or a Dockerfile.
+	argumentList = regexp.MustCompile(
+		`(?:\blist|prepend \S+|args:|command:|CMD) \[?(?:"/pier", )?((?:"?[a-z][a-z-]*"?,? ?)+)`)
+)
+
+// commandsIn returns the command lines in a file that Pier ships, without the word "pier".
+func commandsIn(path, text string) (lines [][]string) {
+	for _, match := range mention.FindAllStringSubmatch(text, -1) {
+		words := strings.Fields(match[1])
+
+		// Without further words, a text means the noun, and no command line that lacks a verb.
+		if len(words) == 1 {
+			words = append(words, "--help")
+		}
+		lines = append(lines, words)
+	}
+
+	if strings.Contains(path, "deploy/") || strings.Contains(path, "compose") {
+		for _, match := range argumentList.FindAllStringSubmatch(text, -1) {
+			words := strings.Fields(strings.NewReplacer(`"`, "", ",", "").Replace(match[1]))
+			lines = append(lines, append(words, "ARGUMENT"))
+		}
+	}
+
+	return lines
+}
+
 // Only the changelog, and the code that stays compatible with earlier versions, may use their spellings.
 func TestProductAndManualUseOnlyPresentSpellings(t *testing.T) {
-	mention := regexp.MustCompile(`\bpier ([a-z-]+(?: [a-z-]+)*)`)
-	isText := regexp.MustCompile(`\.(go|md|html|json|yaml|service|txt)$`).MatchString
+	isText := regexp.MustCompile(`\.(go|md|html|js|json|ya?ml|txt)$|/deploy/|/\.ci/|Makefile$`).MatchString
 	isExempt := regexp.MustCompile(`(_test\.go|CHANGELOG\.md|cli/(aliases|conventions|show)\.go)$`).MatchString
 
 	root := newRoot()
@@ -129,19 +197,15 @@ func TestProductAndManualUseOnlyPresentSpellings(t *testing.T) {
 		if entry.IsDir() && slices.Contains([]string{".git", ".build", "dist", "test", "testdata"}, entry.Name()) {
 			return fs.SkipDir
 		}
-		if !isText(path) || isExempt(path) {
+		if entry.IsDir() || !isText(path) || isExempt(path) {
 			return nil
 		}
 
 		text, err := os.ReadFile(path)
-		for _, match := range mention.FindAllStringSubmatch(string(text), -1) {
+		for _, words := range commandsIn(path, string(text)) {
 			mentions++
-
-			words := strings.Fields(match[1])
-			alias, hasAlias := cli.Aliases[words[0]]
-			cmd, _, _ := root.Find(words)
-			if hasAlias && alias.Command != words[0] || slices.Contains(cli.Unlisted, cmd.CommandPath()) {
-				t.Errorf("%s mentions %q, want a command that the help lists", path, match[0])
+			if replacement := cli.Replacement(root, words); replacement != "" {
+				t.Errorf("%s uses the deprecated command %q, want `%s`", path, words, replacement)
 			}
 		}
 		return err

@@ -175,7 +175,8 @@ func TestBrowserLoginYieldsTokenThatWorksAsPassword(t *testing.T) {
 	}
 
 	var out bytes.Buffer
-	if code := run(t.Context(), []string{"token", "--server", server, "-o", "json"}, &out, &out); code != 0 {
+	printToken := []string{"auth", "token", "print", "--server", server, "-o", "json"}
+	if code := run(t.Context(), printToken, &out, &out); code != 0 {
 		t.Fatalf("pier auth token print failed: %s", out.String())
 	}
 	var token struct{ User, Token string }
@@ -247,7 +248,7 @@ func TestFailedBrowserLoginReportsItsCause(t *testing.T) {
 	for want, args := range map[string][]string{
 		"no OpenID provider": {"login", "--server", server, "--oidc", "none"},
 		"add --oidc":         {"login", "--server", server, "corp"},
-		"not logged in":      {"token", "--server", server},
+		"not logged in":      {"auth", "token", "print", "--server", server},
 		"unencrypted":        {"login", "--server", "http://registry.example", "--oidc"},
 		"wrong arguments":    {"login", "--server", server, "--oidc", "a", "b"},
 	} {

@@ -130,7 +130,10 @@ func checkFlagConventions(t *testing.T, cmd *cobra.Command, flag *pflag.Flag) {
 }
 
 func TestConventionTablesNameCommands(t *testing.T) {
-	paths := slices.Concat(cli.InputCheckers, cli.Unlisted, cli.OfflineCommands)
+	paths := slices.Concat(cli.InputCheckers, cli.OfflineCommands)
+	for path, replacement := range cli.Unlisted {
+		paths = append(paths, path, replacement)
+	}
 	for path := range cli.StandardVerbs {
 		paths = append(paths, path)
 	}

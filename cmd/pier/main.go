@@ -84,6 +84,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 
 // execute runs the command that args name.
 func execute(ctx context.Context, root *cobra.Command, args []string) error {
+	if replacement := cli.Replacement(root, args); replacement != "" {
+		fmt.Fprintf(root.ErrOrStderr(), "warning: this form of the command is deprecated; use `%s`\n", replacement)
+	}
+
 	args = cli.ExpandAlias(root, args)
 	if err := cli.CheckFlags(root, args); err != nil {
 		return err

@@ -15,7 +15,7 @@ type Alias struct {
 	Verb string
 }
 
-// Aliases keeps the command lines of version 0.3.0 working. Help, errors and the manual never use these spellings.
+// Aliases keeps the command lines of version 0.3.0 working. They are deprecated, so nothing that Pier ships uses them.
 var Aliases = map[string]Alias{
 	"acme":      {Command: "cluster acme"},
 	"allowlist": {Command: "scan allowlist"},
@@ -48,21 +48,42 @@ var Aliases = map[string]Alias{
 // ExpandAlias returns the arguments of a command line in their present spelling. Flags may precede the command.
 // Shell completion knows only the present spellings.
 func ExpandAlias(root *cobra.Command, args []string) []string {
+	expanded, _ := expandAlias(root, args)
+	return expanded
+}
+
+// Replacement returns the command to use instead of a deprecated command line, such as "pier auth login". It returns ""
+// if the command line isn't deprecated.
+func Replacement(root *cobra.Command, args []string) string {
+	expanded, isAlias := expandAlias(root, args)
+	cmd, _, _ := root.Find(expanded)
+
+	if replacement, ok := Unlisted[cmd.CommandPath()]; ok {
+		return replacement
+	}
+	if isAlias {
+		return cmd.CommandPath()
+	}
+	return ""
+}
+
+// expandAlias is like ExpandAlias, and also reports whether the arguments have a spelling of version 0.3.0.
+func expandAlias(root *cobra.Command, args []string) (expanded []string, isAlias bool) {
 	words := skipFlags(root, args)
 	if len(words) == 0 {
-		return args
+		return args, false
 	}
 
 	name := words[0]
 	rest := slices.Concat(args[:len(args)-len(words)], words[1:])
 
 	if name == "help" && len(rest) > 0 {
-		return ExpandAlias(root, append(rest, "--help"))
+		return expandAlias(root, append(rest, "--help"))
 	}
 
 	alias, ok := Aliases[name]
 	if !ok {
-		return args
+		return args, false
 	}
 
 	path := strings.Fields(alias.Command)
@@ -71,7 +92,8 @@ func ExpandAlias(root *cobra.Command, args []string) []string {
 		path = append(path, alias.Verb)
 	}
 
-	return append(path, rest...)
+	// A noun such as backup is still a command, and only leaving out its verb is deprecated.
+	return slices.Concat(path, rest), !slices.Equal(path, []string{name})
 }
 
 // isImplied reports whether the arguments that follow a noun are meant for its default verb.

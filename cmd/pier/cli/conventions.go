@@ -37,11 +37,16 @@ var StandardVerbs = map[string][]string{
 	"pier policy set":            {"add"},
 }
 
-// Unlisted has the subcommands of version 0.3.0 that the help omits, because another command does their work or shows
-// as much. They can't be Aliases, because their arguments or their JSON differ.
-var Unlisted = []string{
-	"pier access show", "pier auth token show", "pier cluster ca install", "pier cluster invite show",
-	"pier namespace show", "pier scan allowlist show", "pier user groups",
+// Unlisted maps the deprecated subcommands of version 0.3.0, which the help omits, to the commands that do their work
+// or show as much. They can't be Aliases, because their arguments or their JSON differ.
+var Unlisted = map[string]string{
+	"pier access show":         "pier access ls",
+	"pier auth token show":     "pier auth token ls",
+	"pier cluster ca install":  "pier setup",
+	"pier cluster invite show": "pier cluster invite ls",
+	"pier namespace show":      "pier namespace ls",
+	"pier scan allowlist show": "pier scan allowlist ls",
+	"pier user groups":         "pier group",
 }
 
 // flagSpellings lists the pairs of flag names that mean the same.
@@ -61,7 +66,7 @@ var invalidValueCodes = []string{"INVALID", "NAME_INVALID", "TAG_INVALID", "DIGE
 // command follows them without any code of its own.
 func Finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
-	cmd.Hidden = cmd.Hidden || slices.Contains(Unlisted, cmd.CommandPath())
+	cmd.Hidden = cmd.Hidden || Unlisted[cmd.CommandPath()] != ""
 	addQuiet(cmd)
 	aliasFlags(cmd.Flags())
 

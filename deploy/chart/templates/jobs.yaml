@@ -4,11 +4,11 @@
 {{- if not (or (hasPrefix "s3://" $target) $isOnClaim) }}
 {{- fail "backup.args must begin with a target that outlives the pod: s3://BUCKET/PREFIX, or /backup/DIRECTORY together with backup.existingClaim" }}
 {{- end }}
-{{ include "pier.job" (dict "root" . "suffix" "-backup" "values" .Values.backup "args" (prepend .Values.backup.args "backup")) }}
+{{ include "pier.job" (dict "root" . "suffix" "-backup" "values" .Values.backup "args" (concat (list "backup" "create") .Values.backup.args)) }}
 {{- end }}
 {{- if .Values.inUse.enabled }}
 {{- $role := printf "%s-%s-in-use" .Release.Namespace (include "pier.fullname" .) }}
-{{- $args := list "in-use" "set" "--in-cluster" "--host" (printf "%s,%s:%d" .Values.hostname .Values.hostname (int .Values.service.port)) }}
+{{- $args := list "image" "in-use" "set" "--in-cluster" "--host" (printf "%s,%s:%d" .Values.hostname .Values.hostname (int .Values.service.port)) }}
 {{- $job := dict "root" . "suffix" "-in-use" "values" .Values.inUse "args" $args }}
 {{- $account := include "pier.accountName" $job | required "inUse.serviceAccount needs create or a name" }}
 ---

@@ -1,7 +1,7 @@
 {{- if .Values.scan.enabled }}
 {{- $scan := .Values.scan }}
 {{- $_ := required "scan.image must name an image that contains pier and the scanner; see docs/guides/scanning.md" $scan.image }}
-{{- $args := concat (list "scan") $scan.patterns (list "--with" $scan.with "--every" $scan.every "--follow") $scan.args }}
+{{- $args := concat (list "scan" "run") $scan.patterns (list "--with" $scan.with "--every" $scan.every "--follow") $scan.args }}
 {{- $scanner := dict "root" . "suffix" "-scan" "values" $scan "args" $args "container" "scan" }}
 apiVersion: apps/v1
 kind: Deployment

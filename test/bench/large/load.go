@@ -73,7 +73,7 @@ func measureStateCheck(ctx context.Context, t *trial) error {
 // awaitStateChecks waits until the scrub of each node has checked the state, and has moved on to the blobs.
 func (t *trial) awaitStateChecks(ctx context.Context) error {
 	return wait.Retry(ctx, time.Second, func() bool {
-		out, err := t.node.Pier(ctx, "scrub", "-o", "json")
+		out, err := t.node.Pier(ctx, "storage", "scrub", "-o", "json")
 
 		var scrubs []struct{ Files int }
 		if err != nil || json.Unmarshal([]byte(out), &scrubs) != nil {

@@ -112,8 +112,8 @@ func measureBackup(ctx context.Context, t *trial) error {
 	target := filepath.Join(t.dir, "backup")
 
 	return sequence(
-		t.command("first backup", "backup", target),
-		t.command("backup without changes", "backup", target),
+		t.command("first backup", "backup", "create", target),
+		t.command("backup without changes", "backup", "create", target),
 	)(ctx)
 }
 

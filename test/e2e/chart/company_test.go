@@ -49,14 +49,14 @@ func TestPodsInDockerKeepImagesThroughScalingAndMoveToBucket(t *testing.T) {
 	k.start(0)()
 	k.awaitStatus(": healthy", "zone-0", "zone-1", "zone-2")
 
-	k.pier(0, "bucket set s3://images/pier --in-clear")
-	k.pier(0, "bucket sync")
+	k.pier(0, "storage bucket set s3://images/pier --in-clear")
+	k.pier(0, "storage bucket sync")
 
 	k.apply(with("settings.maintenance={pier-1}"))
 	k.stop(1)
 	k.start(1)
 	k.awaitStatus("pier-1 does not answer")
-	t.Log(k.pier(1, "fsck"))
+	t.Log(k.pier(1, "storage fsck"))
 
 	// Check that the layers are served from the bucket after every pod has lost its local copies.
 	k.apply(three)

@@ -196,7 +196,7 @@ func TestRestoreRunbookRecoversTheRegistry(t *testing.T) {
 	must(t, before.pushRandom(10_000))
 
 	r.create(backupClaim)
-	r.kubectl("create", "secret", "generic", "backup", "--from-literal=ca.crt="+r.pier("pier-0", "ca"),
+	r.kubectl("create", "secret", "generic", "backup", "--from-literal=ca.crt="+r.pier("pier-0", "cluster ca"),
 		"--from-literal=PIER_TOKEN="+r.pier("pier-0", "robot add nightly --grant backup:**"))
 	r.kubectl("create", "job", "backup", "--from=cronjob/pier-backup")
 	r.await("job/backup", "condition=Complete")

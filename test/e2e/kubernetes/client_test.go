@@ -31,7 +31,7 @@ type client struct {
 // connect returns a client that logs in as the administrator.
 func (r *release) connect() *client {
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(r.pier("pier-0", "ca")))
+	roots.AppendCertsFromPEM([]byte(r.pier("pier-0", "cluster ca")))
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
 
 	c := &client{t: r.t, address: net.JoinHostPort(r.host, r.get("service/pier", ".spec.ports[0].nodePort"))}

@@ -154,8 +154,8 @@ func (s *site) measure(
 func (s *site) startPier(endpoint string) contender {
 	s.startNodes(1)
 	node := s.nodes[0]
-	s.pier("bucket", "set", layersURL, "--endpoint", endpoint, "--in-clear")
-	s.pier("bucket", "sync")
+	s.pier("storage", "bucket", "set", layersURL, "--endpoint", endpoint, "--in-clear")
+	s.pier("storage", "bucket", "sync")
 
 	settle := func() {
 		// Wait until the node's process is idle. Right after a push, the metric of pending uploads may not count the new

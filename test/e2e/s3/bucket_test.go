@@ -44,16 +44,16 @@ func TestCephLayersSurviveNodeLoss(t *testing.T) {
 
 	// One layer is empty, one fits into a single request, and one needs a multipart upload.
 	s.push(0, 1000, 33<<20)
-	s.pier("bucket", "set", layersURL, "--encrypt-to", key.Recipient().String())
-	s.pier("bucket", "sync")
+	s.pier("storage", "bucket", "set", layersURL, "--encrypt-to", key.Recipient().String())
+	s.pier("storage", "bucket", "sync")
 
 	s.loseNodeWhileCephHangs()
 	s.loseAllNodes()
 
-	s.pier("bucket", "set", layersURL, "--redirect=http://"+s.httpAddress)
+	s.pier("storage", "bucket", "set", layersURL, "--redirect=http://"+s.httpAddress)
 	s.pullAll()
 
-	s.pier("bucket", "rm", "--yes")
+	s.pier("storage", "bucket", "rm", "--yes")
 	s.must(s.gateway.Signal(syscall.SIGSTOP))
 	s.pullAll()
 }
@@ -87,7 +87,7 @@ func (s *site) loseNodeWhileCephHangs() {
 }
 
 func (s *site) loseAllNodes() {
-	s.pier("bucket", "sync")
+	s.pier("storage", "bucket", "sync")
 	for _, node := range s.nodes {
 		s.destroy(node)
 	}
@@ -96,7 +96,7 @@ func (s *site) loseAllNodes() {
 	s.startNodes(1)
 	node := s.nodes[0]
 	s.destroy(node)
-	s.pier("restore", layersURL+"/snapshots", "--identity", s.path("pier.key"))
+	s.pier("backup", "restore", layersURL+"/snapshots", "--identity", s.path("pier.key"))
 
 	if copied, _ := filepath.Glob(filepath.Join(node.DataDir, "blobs", "*", "*", "*")); len(copied) > 0 {
 		s.t.Errorf("the restore copied the blobs %q to the disk, want them to stay only in the bucket", copied)
@@ -106,7 +106,7 @@ func (s *site) loseAllNodes() {
 	s.must(node.WaitReady(s.t.Context()))
 	s.pullAll()
 
-	if output := s.pier("bucket", "resume", "--yes"); strings.Contains(output, "incomplete") {
+	if output := s.pier("storage", "bucket", "resume", "--yes"); strings.Contains(output, "incomplete") {
 		s.t.Error("pier storage bucket resume reports incomplete images after the restore, want none")
 	}
 }

@@ -52,7 +52,7 @@ func TestNodeSurvivesCephFailures(t *testing.T) {
 			s := &site{ceph: &own, prefix: failure.name}
 			s.startNodes(1)
 			s.push(0, 1000)
-			s.pier("bucket", "set", s.url(), "--in-clear")
+			s.pier("storage", "bucket", "set", s.url(), "--in-clear")
 			s.emptyCache()
 
 			failure.inject(s)
@@ -157,32 +157,32 @@ func (s *site) refuseUsedPrefix() {
 func (s *site) rollBackDisk() {
 	saved := filepath.Join(s.t.TempDir(), "saved")
 	s.restart(func(node *process.Node) error { return os.CopyFS(saved, os.DirFS(node.DataDir)) })
-	s.pier("bucket", "sync")
+	s.pier("storage", "bucket", "sync")
 
 	s.restart(func(node *process.Node) error {
 		return errors.Join(os.RemoveAll(node.DataDir), os.Rename(saved, node.DataDir))
 	})
 	s.awaitOutput("paused", "bucket")
-	s.pier("bucket", "resume", "--yes")
+	s.pier("storage", "bucket", "resume", "--yes")
 }
 
 func (s *site) loseBucket() {
 	backup := filepath.Join(s.t.TempDir(), "backup")
-	s.pier("backup", backup)
+	s.pier("backup", "create", backup)
 
 	s.destroy(s.nodes[0])
 	s.emptyPrefix()
-	s.pier("restore", backup, "--without-layers")
+	s.pier("backup", "restore", backup, "--without-layers")
 
 	s.nodes[0].Args = []string{"--blob-source", backup}
 	s.restart(keepDisk)
 	s.nodes[0].Args = nil
 
-	s.pier("bucket", "set", s.url(), "--in-clear")
+	s.pier("storage", "bucket", "set", s.url(), "--in-clear")
 }
 
 func (s *site) changeProviders() {
-	s.pier("bucket", "pause")
+	s.pier("storage", "bucket", "pause")
 
 	s.must(s.owner.MakeBucket(s.t.Context(), "second", minio.MakeBucketOptions{}))
 	for _, key := range s.keys("") {
@@ -191,7 +191,7 @@ func (s *site) changeProviders() {
 		s.must(err)
 	}
 
-	s.pier("bucket", "resume", "s3://second/"+s.prefix, "--endpoint", "http://"+s.httpAddress, "--yes")
+	s.pier("storage", "bucket", "resume", "s3://second/"+s.prefix, "--endpoint", "http://"+s.httpAddress, "--yes")
 	s.emptyPrefix()
 }
 
@@ -243,12 +243,12 @@ func TestImportCanExceedDiskSize(t *testing.T) {
 
 	s := &site{ceph: source.ceph, prefix: "pier", images: source.images}
 	s.startNodes(len(hosts), hosts...)
-	s.pier("bucket", "set", s.url(), "--endpoint", "http://"+s.httpAddress, "--in-clear")
+	s.pier("storage", "bucket", "set", s.url(), "--endpoint", "http://"+s.httpAddress, "--in-clear")
 	s.pier("import", source.nodes[0].URL)
 	s.pullAll()
 
 	s.pier("repo", "rm", "team/app", "--yes")
-	s.pier("gc", "--now", "--yes")
+	s.pier("storage", "gc", "--now", "--yes")
 	wait.Until(t, stepTimeout, "the objects are deleted", func() error {
 		if keys := s.keys("blobs/"); len(keys) > 0 {
 			return fmt.Errorf("%d objects are left in the bucket, want none: %q", len(keys), keys)
@@ -294,7 +294,7 @@ func (s *site) restart(whileStopped func(*process.Node) error) {
 
 // emptyCache uploads a single node's blobs to the bucket, and removes them from its disk.
 func (s *site) emptyCache() {
-	s.pier("bucket", "sync")
+	s.pier("storage", "bucket", "sync")
 	s.restart(func(node *process.Node) error { return os.RemoveAll(filepath.Join(node.DataDir, "blobs")) })
 }
 

@@ -90,7 +90,7 @@ func (s realScanner) test(t *testing.T, pier string) {
 	earlierRequests := hub.Count()
 
 	for _, isSecond := range []bool{false, true} {
-		lines := slices.Collect(bytes.Lines(run(t, pier, "scan", "**", "--with", s.name, "-o", "json")))
+		lines := slices.Collect(bytes.Lines(run(t, pier, "scan", "run", "**", "--with", s.name, "-o", "json")))
 		if len(lines) != len(want) {
 			t.Fatalf("pier scan run printed %s, want %d results", lines, len(want))
 		}

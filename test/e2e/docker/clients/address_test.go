@@ -118,7 +118,7 @@ func startingWith(first string) []string {
 // fingerprint returns the fingerprint of the cluster's CA.
 func fingerprint(t *testing.T) string {
 	t.Helper()
-	out := must(t)(runOn("node1", "pier", "ca", "-o", "json"))
+	out := must(t)(runOn("node1", "pier", "cluster", "ca", "-o", "json"))
 	_, rest, _ := strings.Cut(out, `"fingerprint": "`)
 	print, _, ok := strings.Cut(rest, `"`)
 	if !ok {

@@ -51,7 +51,7 @@ func TestPullThroughCacheServesRealClients(t *testing.T) {
 func setUpClient(t *testing.T) {
 	must := must(t)
 	print := regexp.MustCompile(`"fingerprint": "(\w+)"`).
-		FindStringSubmatch(must(runOn("node1", "pier", "ca", "-o", "json")))
+		FindStringSubmatch(must(runOn("node1", "pier", "cluster", "ca", "-o", "json")))
 	printed := must(attempt("/", nil, "", "pier", slices.Concat([]string{"setup"}, names(),
 		[]string{"--mirror", "docker.io", "--mirror-port", "5001", "--fingerprint", print[1]})...))
 	t.Log(printed)

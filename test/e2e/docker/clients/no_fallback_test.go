@@ -30,7 +30,7 @@ func TestSetupBlocksUpstreamFallback(t *testing.T) {
 	must(attempt(home("node1"), nil, rootPassword+"\n", "pier", "user", "add", "root", "--password-stdin"))
 	must(runOn("node1", "pier", "access", "grant", "anonymous", "pull", prefix+"/**"))
 	must(runOn("node1", "pier", "upstream", "add", "http://"+hubAddress, "--timeout", "30s"))
-	must(runOn("node1", "pier", "signer", "add", "release", "--key", "/run/release.pub"))
+	must(runOn("node1", "pier", "policy", "signer", "add", "release", "--key", "/run/release.pub"))
 	must(runOn("node1", "pier", "policy", "set", prefix+"/library/unsigned", "--signers", "release", "--yes"))
 
 	wait.Until(t, time.Minute, "containerd answers", func() error {

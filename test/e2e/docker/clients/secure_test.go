@@ -62,13 +62,13 @@ func firstSteps(t *testing.T) {
 	wantCommandRefused(t, "docker, CA not trusted", "x509", "docker", "push", remote)
 
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
-		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
+		FindStringSubmatch(must(runOn("node3", "pier", "cluster", "ca", "-o", "json")))
 	if print == nil {
 		t.Fatal("the output of pier cluster ca contains no fingerprint, want one")
 	}
 	shown := must(runAtTerminal("/", "pier setup "+names()[0], "yes"))
 	wantOutput(t, shown, "fingerprint "+print[1])
-	must(attempt("/", nil, "", "pier", "ca", "install", names()[1], names()[2], "--fingerprint", print[1]))
+	must(attempt("/", nil, "", "pier", "setup", names()[1], names()[2], "--fingerprint", print[1]))
 
 	wantOutput(t, must(runAtTerminal("/", "docker login "+names()[0], "alice", alicePassword)), "Login Succeeded")
 	must(attempt("/", nil, "", "docker", "push", remote))
@@ -159,11 +159,11 @@ func checkSecretRotation(t *testing.T) {
 	wantOutput(t, must(runOn("node2", "pier", "cluster", "secret", "rotate")), "every node uses the new secret")
 	t.Run("with the old CA", func(t *testing.T) { everyProgram(t, "old") })
 	print := regexp.MustCompile(`"fingerprint": "([0-9a-f]+)"`).
-		FindStringSubmatch(must(runOn("node3", "pier", "ca", "-o", "json")))
+		FindStringSubmatch(must(runOn("node3", "pier", "cluster", "ca", "-o", "json")))
 	if print == nil {
 		t.Fatal("the output of pier cluster ca contains no fingerprint, want one")
 	}
-	must(attempt("/", nil, "", "pier", "ca", "install", names()[0], names()[1], names()[2], "--fingerprint", print[1]))
+	must(attempt("/", nil, "", "pier", "setup", names()[0], names()[1], names()[2], "--fingerprint", print[1]))
 	t.Run("with the new CA", func(t *testing.T) { everyProgram(t, "new") })
 }
 

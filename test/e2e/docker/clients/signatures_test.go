@@ -28,7 +28,7 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 	ci.env = append(ci.env, "COSIGN_PASSWORD=")
 	for _, signer := range []string{"release", "checked"} {
 		must(ci.run("cosign", "generate-key-pair", "--output-key-prefix", signer))
-		must(runOn("node1", "pier", "signer", "add", signer, "--key", filepath.Join(ci.home, signer+".pub")))
+		must(runOn("node1", "pier", "policy", "signer", "add", signer, "--key", filepath.Join(ci.home, signer+".pub")))
 	}
 	must(runOn("node1", "pier", "policy", "set", "prod/**", "--signers", "release", "--yes"))
 	must(runOn("node1", "pier", "policy", "set", "prod/checked", "--signers", "release,checked", "--yes"))
@@ -58,13 +58,13 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 		}
 		must(cluster.run("cosign", "verify", "--key", filepath.Join(ci.home, signer+".pub"), "--insecure-ignore-tlog",
 			fmt.Sprint("--new-bundle-format=", bundle), node[1]+"/"+image))
-		wantOutput(t, must(runOn("node3", "pier", "verify", image)), "is signed by "+signer)
+		wantOutput(t, must(runOn("node3", "pier", "image", "verify", image)), "is signed by "+signer)
 	}
 }
 
 // trustNodes installs the cluster's CA on the client.
 func trustNodes(t *testing.T) {
 	var ca struct{ Fingerprint string }
-	check(t, json.Unmarshal([]byte(must(t)(runOn("node1", "pier", "ca", "-o", "json"))), &ca))
-	must(t)(attempt("/", nil, "", "pier", "ca", "install", names()[0], names()[1], "--fingerprint", ca.Fingerprint))
+	check(t, json.Unmarshal([]byte(must(t)(runOn("node1", "pier", "cluster", "ca", "-o", "json"))), &ca))
+	must(t)(attempt("/", nil, "", "pier", "setup", names()[0], names()[1], "--fingerprint", ca.Fingerprint))
 }

@@ -36,7 +36,7 @@ func TestVirtualIPFailsOver(t *testing.T) {
 	must := must(t)
 	startEngines(t)
 	nodes := initNodes(t)
-	must(attempt("/", nil, "", "pier", "ca", "install", byIP, "--fingerprint", fingerprint(t)))
+	must(attempt("/", nil, "", "pier", "setup", byIP, "--fingerprint", fingerprint(t)))
 
 	// The other nodes take a detour around this fault, so the node must keep accepting pushes.
 	const blockedInbound = "loses its cluster port, only inbound"
@@ -259,7 +259,7 @@ func pushAndPull(t *testing.T, healthy, next string) (moved, pushed, pulled time
 	var clients sync.WaitGroup
 	clients.Go(func() {
 		moved, moveErr = firstSuccess(t, func(ctx context.Context) error {
-			_, err := runUntil(ctx, "pier", "tag", "add", "team/app@"+next, "current", "--replace",
+			_, err := runUntil(ctx, "pier", "image", "add", "team/app@"+next, "current", "--replace",
 				"--data-dir", filepath.Join(home(healthy), "data"))
 			return err
 		})
