@@ -26,6 +26,18 @@ func TestFirstHelpPageFitsOneScreen(t *testing.T) {
 	}
 }
 
+func TestHelpMarksWhatIsProvisional(t *testing.T) {
+	for command, want := range map[string]string{
+		"access inventory": "This command is provisional",
+		"dev":              "--demo is provisional",
+		"import":           "--translate is provisional",
+	} {
+		if _, page, _ := runCommandLine(t, command+" --help"); !strings.Contains(page, want) {
+			t.Errorf("the help of `pier %s` lacks %q:\n%s", command, want, page)
+		}
+	}
+}
+
 func TestEveryHelpPageFitsTheTerminalAndKeepsItsWords(t *testing.T) {
 	wordsOf := func(text string) []string { return strings.Fields(strings.ReplaceAll(text, "\\\n", "")) }
 

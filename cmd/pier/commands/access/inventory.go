@@ -15,7 +15,7 @@ import (
 )
 
 func newInventory(s *cli.Session) *cobra.Command {
-	return &cobra.Command{
+	return cli.MarkProvisional(&cobra.Command{
 		Use:   "inventory",
 		Short: "List everything that confers trust, and the secrets to renew after a break-in",
 		Long: "The inventory has all accounts, tokens, grants, identity providers, trust rules, signers, policies,\n" +
@@ -28,7 +28,7 @@ func newInventory(s *cli.Session) *cobra.Command {
 			inventory, err := cli.CallAndPrint(s, client.GetInventory, client.None{}, printInventory)
 			return cli.ExitUnless(len(inventory.Missing) == 0, cli.ExitFailure, err)
 		},
-	}
+	})
 }
 
 func printInventory(w io.Writer, inventory client.Inventory) {

@@ -62,6 +62,7 @@ func New() *cobra.Command {
 	cmd.Flags().StringVar(&o.dataDir, "data-dir", "", "directory to keep the data in (default: a temporary one)")
 	cmd.Flags().BoolVar(&o.demo, "demo", false, "start with generated example images, teams and scan reports")
 	cmd.Flags().BoolVarP(&o.verbose, "verbose", "v", false, "print the logs of the nodes")
+	cli.MarkFlagProvisional(cmd, "demo")
 
 	return cmd
 }

@@ -98,6 +98,7 @@ func New() *cobra.Command {
 	flags.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
 	flags.StringVar(&o.translateTo, "translate", "",
 		"write Harbor's projects, accounts and rules into the new `DIRECTORY`, as files for pier apply")
+	cli.MarkFlagProvisional(cmd, "translate")
 
 	return o.AsksFirst(cmd)
 }

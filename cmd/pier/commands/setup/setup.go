@@ -85,9 +85,9 @@ func (o *setupOptions) addFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&o.verbose, "verbose", false, "list all files, and the steps for clients that aren't installed")
 	cmd.Flags().StringVar(&o.fingerprint, "fingerprint", "", "SHA-256 fingerprint that the CA must have")
 	cmd.Flags().StringVar(&o.root, "root", "/", "write the files below this directory")
-	_ = cmd.Flags().MarkHidden("root")
+	cli.MarkFlagInternal(cmd, "root")
 	cmd.Flags().StringVar(&o.system, "os", runtime.GOOS, "write the files for this operating system")
-	_ = cmd.Flags().MarkHidden("os")
+	cli.MarkFlagInternal(cmd, "os")
 }
 
 // endpoint describes how a client connects to one node.
