@@ -5,7 +5,8 @@
 // The settings, metrics and OpenAPI description of every release must stay supported, not only those of the previous
 // one. Each release has a file testdata/COMMIT.metrics, which TestRollingUpgradeKeepsImagesAndEqualStates compares with
 // real scrapes. TestReleasedSettingsStillWork and TestReleasedAPIsStayCompatible read the references of the same
-// commits from the history.
+// commits from the history. Commands, flags, JSON output, the keys of the apply file and the values of the chart need
+// no history: tests named …AreStable in cmd/pier and test/repo compare them with recorded lists.
 //
 // The file named "previous" holds the commit of the last release, which the tests extract with `git archive` and build.
 // The tests have the build tag e2e, because they need the repository's history.

@@ -4,4 +4,6 @@
 // If a golden file is missing, the test writes it and fails once, so that you review and commit it. An existing file is
 // never overwritten. To pin fields that were added since, make sure that the test passes, delete the file, and run the
 // test again.
+//
+// [Grows] pins the names that users rely on, such as flags, in a file that may only grow.
 package golden
