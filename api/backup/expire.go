@@ -40,6 +40,9 @@ func ParseKeep(text string) (Keep, error) {
 		if err != nil || count < 1 || !isUnit {
 			return Keep{}, fmt.Errorf("%q: want numbers of days, weeks and months, such as 7d,4w,12m", text)
 		}
+		if *field != 0 {
+			return Keep{}, fmt.Errorf("%q: give only one number each for days, weeks and months", text)
+		}
 
 		*field = count
 	}

@@ -44,6 +44,10 @@ func newOKToStop(s *cli.Session) *cobra.Command {
 // checkStop prints whether the nodes can be stopped safely. With waitForOK, checkStop waits until they can. If the
 // timeout expires first, the last negative verdict is printed.
 func checkStop(s *cli.Session, nodes []string, waitForOK bool, timeout time.Duration) error {
+	if timeout < 0 {
+		return cli.UsageError("--timeout: want a duration such as 10m, or 0 for no limit")
+	}
+
 	ctx := s.Context()
 	if timeout != 0 {
 		limited, cancel := context.WithTimeout(ctx, timeout)

@@ -122,6 +122,9 @@ func (o *importOptions) check(source string) error {
 	if len(o.open.CredentialHelpers) > 0 && !transfer.IsRegistry(source) {
 		return cli.UsageError("--credential-helper applies only when the source is a registry")
 	}
+	if o.open.FullNames && transfer.IsRegistry(source) {
+		return cli.UsageError("--full-names applies only to files; use --as to give the names a prefix")
+	}
 	if hasUser != hasPassword {
 		return cli.UsageError("use --user and --password-file together")
 	}

@@ -71,6 +71,9 @@ func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.Upstrea
 		settings["ca"] = ca
 	}
 
+	if settings["offline"] == "true" && settings["url"] != "" {
+		return client.UpstreamRequest{}, cli.UsageError("an offline upstream is never contacted; leave out --url")
+	}
 	if settings["user"] != "" && u.passwordFile == "" {
 		return client.UpstreamRequest{}, cli.UsageError("--user needs --password-file")
 	}
