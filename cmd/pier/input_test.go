@@ -18,6 +18,7 @@ import (
 // the settings of a node.
 var meaningfulWhenEmpty = map[string][]string{
 	"pier backup restore": {"blob-dir"},
+	"pier policy show":    {"namespace"},
 	"pier repo set":       {"description", "readme-file"},
 	"pier robot set":      {"login"},
 	"pier upstream set":   client.UpstreamSettingNames,

@@ -23,6 +23,8 @@ type entryKey struct {
 	list string
 	// sizes lists the fields that hold a number of bytes, which the text output shows with a unit.
 	sizes []string
+	// hasNamespaces is true if a namespace and the administrators can each have an entry with the same key.
+	hasNamespaces bool
 }
 
 // EntryKeys has the keys of the nouns whose entries aren't identified by a name, or contain sizes.
@@ -31,7 +33,9 @@ var EntryKeys = map[string]entryKey{
 	"pier scan allowlist": {field: "id", example: "CVE-2026-1234"},
 	"pier cluster invite": {field: "id", example: "3f227cd1404b"},
 	"pier namespace":      {field: "name", example: "payments", sizes: []string{"quota", "used"}},
-	"pier policy":         {field: "pattern", example: "'team/**'", sizes: []string{"quota", "used"}},
+	"pier policy": {
+		field: "pattern", example: "'team/**'", sizes: []string{"quota", "used"}, hasNamespaces: true,
+	},
 }
 
 // addShow derives a show command from a noun's ls command, unless the noun has its own. If ls already selects entries
@@ -63,6 +67,11 @@ func addShow(noun *cobra.Command) {
 		},
 	}
 	show.Flags().AddFlagSet(list.Flags())
+	if key.hasNamespaces {
+		show.Flags().String("namespace", "", "show only the entry of this namespace, or with '' that of the administrators")
+		AllowEmpty(show.Flags(), "namespace")
+	}
+
 	noun.AddCommand(show)
 }
 
@@ -94,6 +103,10 @@ func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 	entries, err := key.find(listed, wanted)
 	if err != nil {
 		return fmt.Errorf("read the output of `%s`: %w", list.CommandPath(), err)
+	}
+
+	if flag := cmd.Flag("namespace"); flag != nil && flag.Changed {
+		entries = withValue(entries, "namespace", flag.Value.String())
 	}
 	if len(entries) == 0 {
 		return fmt.Errorf("there is no entry with the %s %q; `%s` lists them", key.field, wanted, list.CommandPath())
@@ -148,11 +161,17 @@ func (k entryKey) find(listed []byte, wanted string) ([]json.RawMessage, error) 
 		return nil, err
 	}
 
+	return withValue(entries, k.field, wanted), nil
+}
+
+// withValue keeps the entries in which a field has the wanted text. A missing field counts as empty.
+func withValue(entries []json.RawMessage, field, wanted string) []json.RawMessage {
 	return slices.DeleteFunc(entries, func(entry json.RawMessage) bool {
 		var fields map[string]any
 		err := json.Unmarshal(entry, &fields)
-		return err != nil || fields[k.field] != wanted
-	}), nil
+		text, _ := fields[field].(string)
+		return err != nil || text != wanted
+	})
 }
 
 // formatFields formats a JSON object as YAML, with one field on each line and in the original order.
