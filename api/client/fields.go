@@ -1,8 +1,10 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -89,12 +91,14 @@ func marshalWithOldNames(value any) ([]byte, error) {
 		return nil, err
 	}
 
+	// The old names are appended, because encoding the map would change the order of the fields.
+	data = bytes.TrimSuffix(data, []byte("}"))
 	for _, field := range FieldsOf(reflect.TypeOf(value)) {
 		if member, exists := members[field.Name]; exists && field.OldName != "" {
-			members[field.OldName] = member
+			data = fmt.Appendf(data, ",%q:%s", field.OldName, member)
 		}
 	}
-	return json.Marshal(members)
+	return append(data, '}'), nil
 }
 
 // unmarshalWithOldNames decodes a response from a node that may know only the old names of some fields. target points

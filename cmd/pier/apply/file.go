@@ -63,7 +63,7 @@ func fields(v reflect.Value) iter.Seq2[string, reflect.Value] {
 		for _, field := range reflect.VisibleFields(v.Type()) {
 			key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			hidden := isEntry && slices.Contains(hiddenKeys, key)
-			if key == "" || hidden {
+			if key == "" || key == "-" || hidden {
 				continue
 			}
 
@@ -172,7 +172,7 @@ func decodeScalar(n *yaml.Node, v reflect.Value, key string) error {
 
 	case reflect.Int64:
 		// The only int64 in a file is a quota, which is written as a size with a unit.
-		size, err := units.ParseSize(n.Value)
+		size, err := units.ParseSizeLimit(n.Value)
 		if err != nil {
 			return wrongType(n, key, "a size, such as 500GiB")
 		}
