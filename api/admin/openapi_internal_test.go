@@ -8,6 +8,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -20,11 +21,12 @@ import (
 
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/test/kit/golden"
 )
 
 var update = flag.Bool("update", false, "write openapi.json and docs/reference/api.md")
 
-func TestOpenAPIIsUpToDate(t *testing.T) {
+func newGenerator(t *testing.T) *generator {
 	g := &generator{
 		T:          t,
 		comments:   map[string]string{},
@@ -33,6 +35,18 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 		schemas:    object{},
 	}
 	g.readSource()
+	return g
+}
+
+func TestErrorCodesAreStable(t *testing.T) {
+	codes := golden.Inventory{}
+	codes.Add("error codes", slices.Collect(maps.Keys(newGenerator(t).errorCodes))...)
+
+	golden.Grows(t, "error-codes", codes, *update)
+}
+
+func TestOpenAPIIsUpToDate(t *testing.T) {
+	g := newGenerator(t)
 
 	want, err := json.MarshalIndent(g.document(), "", "  ")
 	if err != nil {
