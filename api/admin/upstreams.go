@@ -221,6 +221,11 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 			return client.UpstreamChange{}, err
 		}
 
+		// This isn't refused, because the web form and the files of `pier apply` keep the URL while an upstream is offline.
+		if upstream.Offline && in.Settings["url"] != "" {
+			s.Warn("an offline upstream has no URL, so its url setting isn't stored")
+		}
+
 		if unmatched := us.rules.check(); isNew && len(unmatched) > 0 {
 			s.Warn(unmatched[0].Message + "; " + unmatched[0].Remedy + ". `pier doctor` lists all such rules")
 		}

@@ -98,3 +98,21 @@ func (f *DurationFlag) String() string {
 func (f *DurationFlag) Type() string {
 	return "duration"
 }
+
+// TimeLimitFlag is like DurationFlag, for a limit whose value 0 means that there is none. It also accepts the words of
+// IsUnlimited.
+type TimeLimitFlag time.Duration
+
+// Set parses the flag's argument. It returns ErrDuration if the argument is invalid.
+func (f *TimeLimitFlag) Set(text string) error {
+	if IsUnlimited(text) {
+		text = "0"
+	}
+	return (*DurationFlag)(f).Set(text)
+}
+
+// String returns the value in a form that Set accepts.
+func (f *TimeLimitFlag) String() string { return (*DurationFlag)(f).String() }
+
+// Type returns the name that help texts use for the flag's argument.
+func (f *TimeLimitFlag) Type() string { return (*DurationFlag)(f).Type() }

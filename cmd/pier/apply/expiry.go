@@ -2,7 +2,8 @@ package apply
 
 import (
 	"cmp"
-	"errors"
+	"fmt"
+	"pier/internal/units"
 	"time"
 )
 
@@ -35,25 +36,24 @@ func (p *planner) planExpiry(old, r *Robot) error {
 // resolveExpiry converts the expiry of a file's entry to the form of formatExpiry. old is nil for a new robot.
 // Durations are refused, because each run would then extend the robot's lifetime.
 func (r *Robot) resolveExpiry(old *Robot) error {
-	switch r.Expires {
-	case "":
+	switch {
+	case r.Expires == "":
 		if old != nil {
 			r.Expires = old.Expires
 		}
 		return nil
-	case never:
+	case units.IsUnlimited(r.Expires):
 		r.Expires = ""
 		return nil
 	}
 
-	for _, layout := range []string{time.RFC3339, time.DateOnly} {
-		if t, err := time.Parse(layout, r.Expires); err == nil && t.Unix() > 0 {
-			r.Expires = formatExpiry(t)
-			return nil
-		}
+	expires, err := units.ParseTime(r.Expires)
+	if err != nil {
+		return fmt.Errorf("expires: %w, or never", err)
 	}
 
-	return errors.New("expires: want a date such as 2027-03-01, a time such as 2027-03-01T12:00:00Z, or never")
+	r.Expires = formatExpiry(expires)
+	return nil
 }
 
 // earlierExpiry returns the earlier of two results of formatExpiry.

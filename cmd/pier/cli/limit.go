@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"pier/internal/units"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -27,6 +28,10 @@ func (l *LimitFlag) Add(cmd *cobra.Command, tableDefault int, entries string) {
 
 // Set parses the flag's argument.
 func (l *LimitFlag) Set(text string) error {
+	if units.IsUnlimited(text) {
+		text = "0"
+	}
+
 	value, err := strconv.Atoi(text)
 	if err != nil || value < 0 {
 		return errors.New("want a positive number, or 0 for no limit")

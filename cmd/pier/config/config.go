@@ -210,15 +210,15 @@ func (s Setting) String() string {
 	return fmt.Sprint(reflect.ValueOf(s.field).Elem())
 }
 
-// Size is a number of bytes.
+// Size is a limit in bytes, or 0 for none.
 type Size int64
 
 // String formats the size with a unit.
 func (s *Size) String() string { return units.FormatSize(int64(*s)) }
 
-// UnmarshalText parses a size such as "50MiB". It fails if units.ParseSize rejects the text.
+// UnmarshalText parses a size such as "50MiB", or "unlimited". It fails if units.ParseSizeLimit rejects the text.
 func (s *Size) UnmarshalText(text []byte) error {
-	n, err := units.ParseSize(string(text))
+	n, err := units.ParseSizeLimit(string(text))
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"pier/internal/units"
 	"strings"
 	"time"
 
@@ -120,9 +121,9 @@ func (o *restoreOptions) parseAt() (time.Time, error) {
 		return time.Time{}, nil
 	}
 
-	at, err := time.Parse(time.RFC3339, o.at)
+	at, err := units.ParseSince(o.at, time.Now())
 	if err != nil {
-		return time.Time{}, cli.UsageError("--at %s: want a time as `pier backup ls` prints it", o.at)
+		return time.Time{}, cli.UsageError("--at %s: want a time as `pier backup ls` prints it, a date, or an age", o.at)
 	}
 
 	return at, nil

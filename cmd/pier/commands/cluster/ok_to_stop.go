@@ -36,7 +36,7 @@ func newOKToStop(s *cli.Session) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&waitForOK, "wait", false, "wait until the nodes can be stopped")
-	cmd.Flags().Var((*units.DurationFlag)(&timeout), "timeout", "give up after this time; 0 means never")
+	cmd.Flags().Var((*units.TimeLimitFlag)(&timeout), "timeout", "give up after this time; 0 means never")
 
 	return cmd
 }

@@ -58,7 +58,7 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 	}
 
 	if p.quota != "" {
-		n, err := units.ParseSize(p.quota)
+		n, err := units.ParseSizeLimit(p.quota)
 		if err != nil {
 			return p.Policy, cli.UsageError("--quota %s: want a size above zero, such as 500GiB", p.quota)
 		}

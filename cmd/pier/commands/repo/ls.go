@@ -70,7 +70,7 @@ func listRepositories(s *cli.Session, text, order string) error {
 func selectRepositories(s *cli.Session, text string) ([]client.Repository, error) {
 	isName := text != "" && pattern.Pattern(text).IsLiteral() && !strings.HasSuffix(text, "/")
 	if !isName || !s.IsListCalledAsShow() {
-		return s.BrowseRepositories(text, false)
+		return s.BrowseRepositories(text, showsReclaimable(s))
 	}
 
 	repo, err := findRepository(s, text)

@@ -21,7 +21,7 @@ func New() *cobra.Command {
 
 // findRepository returns the repository with the given name, which must not be a pattern.
 func findRepository(s *cli.Session, name string) (client.Repository, error) {
-	repos, err := s.Repositories(name, false)
+	repos, err := s.Repositories(name, showsReclaimable(s))
 	if err != nil {
 		return client.Repository{}, err
 	}
@@ -31,3 +31,6 @@ func findRepository(s *cli.Session, name string) (client.Repository, error) {
 
 	return repos[0], nil
 }
+
+// showsReclaimable reports whether the output has a repository's reclaimable size, which takes longer to compute.
+func showsReclaimable(s *cli.Session) bool { return s.Format == "json" }

@@ -3,6 +3,7 @@ package robot
 import (
 	"fmt"
 	"io"
+	"pier/internal/units"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -34,14 +35,15 @@ func newAdd(s *cli.Session) *cobra.Command {
 		"namespace to confine the robot to (default yours if you are an owner, and none for administrators)")
 	cmd.Flags().StringArrayVar(&grants, "grant", nil, "PERMISSION:PATTERN to grant, as in pier access grant; repeatable")
 	cmd.Flags().StringVar(&request.TTL, "expires", "",
-		"lifetime of the robot, such as 12h or 90d (default unlimited, or the limit for owners in a namespace)")
+		"lifetime of the robot, such as 90d, or a date (default unlimited, or the limit for owners)")
 	addCredentialFlags(cmd)
 
 	return cmd
 }
 
 func addRobot(s *cli.Session, request client.RobotRequest, grants []string) error {
-	if request.TTL == "never" {
+	// Nodes of version 0.5.0 refuse these words for a new robot.
+	if units.IsUnlimited(request.TTL) {
 		request.TTL = ""
 	}
 

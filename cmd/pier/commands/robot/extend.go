@@ -2,6 +2,7 @@ package robot
 
 import (
 	"github.com/spf13/cobra"
+	"pier/internal/units"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
@@ -18,13 +19,16 @@ func newExtend(s *cli.Session) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: cli.RunAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			change := client.PrincipalChange{Name: args[0], TTL: &ttl}
-			if ttl == "never" {
+			if units.IsUnlimited(ttl) {
 				return change, change.Name + " never expires"
+			}
+			if _, err := units.ParseTime(ttl); err == nil {
+				return change, change.Name + " expires on " + ttl
 			}
 			return change, change.Name + " expires in " + ttl
 		}),
 	}
-	cmd.Flags().StringVar(&ttl, "expires", "90d", "new lifetime, counted from now, such as 12h, 365d or never")
+	cmd.Flags().StringVar(&ttl, "expires", "90d", "new lifetime, counted from now, such as 12h, 365d or never, or a date")
 
 	return cmd
 }

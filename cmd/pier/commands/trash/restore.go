@@ -75,11 +75,11 @@ type restoreFailure struct {
 
 func (r *restoration) parse(args []string, since string) error {
 	if r.session.Cmd.Flags().Changed("since") {
-		period, err := units.ParsePositiveDuration(since)
+		start, err := units.ParseSince(since, time.Now())
 		if err != nil {
 			return cli.UsageError("--since: %v", err)
 		}
-		r.since = time.Now().Add(-period)
+		r.since = start
 	}
 
 	if len(args) == 0 {
