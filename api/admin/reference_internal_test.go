@@ -131,7 +131,8 @@ func reference(openAPI []byte) (string, error) {
 	for _, name := range slices.Sorted(maps.Keys(doc.Components.Schemas)) {
 		s, fields := doc.Components.Schemas[name], ""
 		for _, field := range slices.Sorted(maps.Keys(s.Properties)) {
-			fields += markdownItem(label(field, slices.Contains(s.Required, field)), s.Properties[field], s.Properties[field].Description)
+			property := s.Properties[field]
+			fields += markdownItem(label(field, slices.Contains(s.Required, field)), property, property.Description)
 		}
 		page += "\n### " + name + "\n\n" + strings.TrimSpace(s.Description+"\n\n"+fields) + "\n"
 	}

@@ -264,7 +264,8 @@ func (rs Repositories) deleteImages(
 	return response, nil
 }
 
-// deleteImage moves an image to the trash. It counts the image's tags beforehand, because the state doesn't report them.
+// deleteImage moves an image to the trash. It counts the image's tags beforehand, because the state doesn't report
+// them.
 func (rs Repositories) deleteImage(
 	ctx context.Context, s *httpguard.Session, image images.Reference,
 ) (client.DeleteAnswer, error) {

@@ -9,6 +9,8 @@ import (
 )
 
 func TestRequestsAreDecodedWithoutLoss(t *testing.T) {
+	march := time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC)
+
 	for body, want := range map[string]any{
 		`{"pattern":"a","permission":"pull"}`:       Grant{Pattern: "a", Right: "pull"},
 		`{"Pattern":"a","keep_last":null,"used":1}`: Policy{Pattern: "a", Used: 1},
@@ -16,13 +18,14 @@ func TestRequestsAreDecodedWithoutLoss(t *testing.T) {
 		`{"name":"a","owner":"b","quota":1024}`:     NamespaceRequest{Name: "a", Owner: "b", Quota: "1024"},
 		`{"name":"a","settings":{"limit":1024}}`:    UpstreamRequest{Name: "a", Settings: UpstreamSettings{"limit": "1024"}},
 		`{"name":"a","groups":[],"disabled":false}`: PrincipalChange{Name: "a", Groups: &[]string{}, Disabled: new(false)},
-		`{"since":"2027-03-01","limit":"5"}`:        AuditRequest{Since: time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC), Limit: 5},
+		`{"since":"2027-03-01","limit":"5"}`:        AuditRequest{Since: march, Limit: 5},
 		`{"pattern":"a","remove":false,"trust":[]}`: PolicyTest{
 			Policy: Policy{Pattern: "a", Trust: []string{}, Unset: []string{"trust"}, SwitchedOff: []string{"trust"}},
 		},
 	} {
 		got := reflect.New(reflect.TypeOf(want))
-		if err := DecodeRequest([]byte(body), got.Interface()); err != nil || !reflect.DeepEqual(got.Elem().Interface(), want) {
+		err := DecodeRequest([]byte(body), got.Interface())
+		if err != nil || !reflect.DeepEqual(got.Elem().Interface(), want) {
 			t.Errorf("DecodeRequest(%s) = %+v, %v, want %+v", body, got.Elem(), err, want)
 		}
 	}

@@ -13,9 +13,9 @@ import (
 // Field describes a JSON field of a request or a response. It comes from the struct field's tags, and is the source of
 // both the validation of requests and the OpenAPI document. These options of the tag `api` are defined:
 //
-//   - optional: a request may omit the field. Without this option, it may omit only the fields with omitempty or omitzero.
-//   - nonempty: a request may omit the field, but must not send it empty or as zero. The option is for fields whose absence
-//     widens a request, so that an unset variable in a script can't do so.
+//   - optional: a request may omit the field, although it has neither omitempty nor omitzero.
+//   - nonempty: a request may omit the field, but must not send it empty or as zero. The option is for fields whose
+//     absence widens a request, so that an unset variable in a script can't do so.
 //   - output: only responses have the field. Requests may repeat it, so that a client can send back what it has read.
 //   - size: a request may give the field as a number of bytes, or as a text such as "500GiB".
 type Field struct {

@@ -55,7 +55,8 @@ func (p repositoryPages) addTab(r *http.Request, s *httpguard.Session, page *htm
 
 // addUntagged adds the page of untagged images that follows a cursor.
 func (p repositoryPages) addUntagged(r *http.Request, s *httpguard.Session, page *html.Tags, after string) error {
-	untagged, err := p.admin.Repositories.Untagged(r.Context(), s, client.UntaggedRequest{Repository: page.Name, After: after})
+	request := client.UntaggedRequest{Repository: page.Name, After: after}
+	untagged, err := p.admin.Repositories.Untagged(r.Context(), s, request)
 	page.Untagged = untagged
 	return err
 }

@@ -280,8 +280,8 @@ func parseExpiry(ttl string, now time.Time) (time.Time, error) {
 	return expires, nil
 }
 
-// parseNewExpiry is like parseExpiry for new credentials, which must not have expired yet. It also returns the zero time
-// if ttl is empty.
+// parseNewExpiry is like parseExpiry for new credentials, which must not have expired yet. It also returns the zero
+// time if ttl is empty.
 func parseNewExpiry(ttl string, now time.Time) (time.Time, error) {
 	if ttl == "" {
 		return time.Time{}, nil
@@ -289,7 +289,8 @@ func parseNewExpiry(ttl string, now time.Time) (time.Time, error) {
 
 	expires, err := parseExpiry(ttl, now)
 	if !expires.IsZero() && !expires.After(now) {
-		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %.40q: choose a later date", ttl), "%v", units.ErrDuration)
+		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %.40q: choose a later date", ttl),
+			"%v", units.ErrDuration)
 	}
 	return expires, err
 }

@@ -245,7 +245,8 @@ var loginCases = []inputCase{
 			`!rule.ca="a"`, `!rule.keys="a"`, `rule.insecure=true`, `rule.audience="b"`, `rule.claims=["sub=b"]`,
 			`!rule.claims=[]`, `rule.any_job=true`,
 		}},
-	{calls: "/access/trust/remove", before: []string{addTrustRule}, request: `{"name":"a"}`, others: []string{`!name="b"`}},
+	{calls: "/access/trust/remove", before: []string{addTrustRule}, request: `{"name":"a"}`,
+		others: []string{`!name="b"`}},
 	// The token has no valid signature, and only the claim {"iss":"https://127.0.0.1:1"}.
 	{calls: "/access/trust/test", before: []string{addTrustRule},
 		request: `{"token":"eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJodHRwczovLzEyNy4wLjAuMToxIn0.c2ln"}`,

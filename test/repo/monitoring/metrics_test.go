@@ -34,8 +34,8 @@ func declaredMetrics(t *testing.T) map[string]string {
 	return help
 }
 
-// metricLabels has the labels of each metric that has any. A name that ends in an underscore stands for all metrics that
-// begin with it. The upgrade test compares the resulting reference with the metrics of real nodes.
+// metricLabels has the labels of each metric that has any. A name that ends in an underscore stands for all metrics
+// that begin with it. The upgrade test compares the resulting reference with the metrics of real nodes.
 var metricLabels = map[string]string{
 	"pier_audit_displaced_total":         "class",
 	"pier_audit_replicated_bytes":        "class",
