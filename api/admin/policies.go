@@ -83,7 +83,7 @@ func (ps policies) plan(
 		return images.PolicyPlan{}, err
 	}
 
-	if err := ps.checkSwitchedOff(plan.Now, in.SwitchedOff); err != nil {
+	if err := ps.checkSwitchedOff(in, plan.Now); err != nil {
 		return images.PolicyPlan{}, err
 	}
 
@@ -95,21 +95,18 @@ func (ps policies) plan(
 }
 
 // checkSwitchedOff refuses to switch off a rule that would still apply, because the policy inherits it.
-func (ps policies) checkSwitchedOff(policy fsm.Policy, names []string) error {
-	if len(names) == 0 {
+func (ps policies) checkSwitchedOff(in client.Policy, changed fsm.Policy) error {
+	if len(in.SwitchedOff) == 0 {
 		return nil
 	}
 
-	applied, _, err := ps.state.PoliciesWith(policy, policy.Pattern)
+	applied, _, err := ps.state.PoliciesWith(changed, changed.Pattern)
 	if err != nil {
 		return err
 	}
 
-	for _, rule := range client.RulesOf(convertAll(applied, clientPolicy)...) {
-		if slices.Contains(names, rule.Name) {
-			return Conflict("%s would still apply, because the policy for %s sets it; change that policy",
-				rule.Name, rule.Source())
-		}
+	if err := in.CheckSwitchedOff(convertAll(applied, clientPolicy)...); err != nil {
+		return Conflict("%v", err)
 	}
 	return nil
 }
@@ -125,7 +122,14 @@ func warnOfRegularExpressions(s *httpguard.Session, edit fsm.EditPolicy) {
 
 func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
 	var edits []fsm.RetentionEdit
+	scopes := make(map[string]bool)
+
 	for _, rule := range rules {
+		if scopes[rule.Scope()] {
+			return nil, invalidf("two retention rules have the tags %.200q; combine them", rule.Scope())
+		}
+		scopes[rule.Scope()] = true
+
 		put, err := policyCommand(rule.Unscoped(), client.KeepNames)
 		if err != nil {
 			return nil, err

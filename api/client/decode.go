@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/url"
 	"reflect"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,8 +21,11 @@ type emptyFieldReceiver interface {
 }
 
 // DecodeRequest decodes a JSON object into the request that in points at. Unlike json.Unmarshal, it drops no input: it
-// refuses unknown and repeated fields, and any text after the object. It also enforces the rules of each Field. A field
-// that is null counts as omitted. The error names the faulty field.
+// refuses unknown and repeated fields, and any text after the object. It also enforces the rules of each Field. The
+// error names the faulty field.
+//
+// A text or a number that is null counts as empty, because that is how jq and Python write an unset variable. Any other
+// field that is null counts as omitted, because that is how generated clients write an unset list or pointer.
 func DecodeRequest(data []byte, in any) error {
 	if !json.Valid(data) {
 		return errors.New("the body must be one JSON object; send {} if the call has no fields")
@@ -52,7 +54,7 @@ func DecodeQuery(rawQuery string) ([]byte, error) {
 
 func decodeStruct(data []byte, target reflect.Value) error {
 	fields := FieldsOf(target.Type())
-	members, err := readMembers(data, fields)
+	members, err := readMembers(data, func(name string) (string, error) { return fieldName(name, fields) })
 	if err != nil {
 		return err
 	}
@@ -63,13 +65,17 @@ func decodeStruct(data []byte, target reflect.Value) error {
 		if !exists && field.Required {
 			return fmt.Errorf("%s is required", field.Name)
 		}
-		if !exists || string(member) == "null" {
+
+		isNull := string(member) == "null"
+		if !exists || (isNull && !isTextOrNumber(field.Go.Type)) {
 			continue
 		}
 
 		value := target.FieldByIndex(field.Go.Index)
-		if err := decodeField(member, field, value); err != nil {
-			return fmt.Errorf("%s: %w", field.Name, err)
+		if !isNull {
+			if err := decodeField(member, field, value); err != nil {
+				return fmt.Errorf("%s: %w", field.Name, err)
+			}
 		}
 
 		if isEmpty(value) && field.NonEmpty {
@@ -80,19 +86,30 @@ func decodeStruct(data []byte, target reflect.Value) error {
 		}
 	}
 
-	if receiver, ok := target.Addr().Interface().(emptyFieldReceiver); ok {
-		for _, name := range empty {
-			if err := receiver.receiveEmpty(name); err != nil {
-				return err
-			}
+	return reportEmpty(target, empty)
+}
+
+func reportEmpty(target reflect.Value, names []string) error {
+	receiver, ok := target.Addr().Interface().(emptyFieldReceiver)
+	if !ok {
+		return nil
+	}
+
+	for _, name := range names {
+		if err := receiver.receiveEmpty(name); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// readMembers returns the members of a valid JSON text by the names of their fields. As in encoding/json, the case of a
-// name doesn't matter, and null has no members.
-func readMembers(data []byte, fields []Field) (map[string]json.RawMessage, error) {
+func isTextOrNumber(t reflect.Type) bool {
+	return t.Kind() == reflect.String || reflect.Zero(t).CanInt()
+}
+
+// readMembers returns the members of a valid JSON text by their keys, and refuses a repeated key. keyOf returns the key
+// for a member's name. As in encoding/json, null has no members.
+func readMembers(data []byte, keyOf func(name string) (string, error)) (map[string]json.RawMessage, error) {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	if first, _ := decoder.Token(); first != json.Delim('{') && first != nil {
 		return nil, errors.New("want an object")
@@ -103,24 +120,32 @@ func readMembers(data []byte, fields []Field) (map[string]json.RawMessage, error
 		token, _ := decoder.Token()
 		name, _ := token.(string)
 
-		i := slices.IndexFunc(fields, func(field Field) bool {
-			return strings.EqualFold(name, field.Name) || (name == field.Alias && name != "")
-		})
-		if i < 0 {
-			return nil, unknownFieldError(name, fields)
+		key, err := keyOf(name)
+		if err != nil {
+			return nil, err
 		}
-		if _, exists := members[fields[i].Name]; exists {
-			return nil, fmt.Errorf("%s is repeated; give it only once", fields[i].Name)
+		if _, exists := members[key]; exists {
+			return nil, fmt.Errorf("%.40q is repeated; give it only once", key)
 		}
 
 		var member json.RawMessage
 		if err := decoder.Decode(&member); err != nil {
 			return nil, err
 		}
-		members[fields[i].Name] = member
+		members[key] = member
 	}
 
 	return members, nil
+}
+
+// fieldName returns the name of the field that a request means. As in encoding/json, case doesn't matter.
+func fieldName(name string, fields []Field) (string, error) {
+	for _, field := range fields {
+		if strings.EqualFold(name, field.Name) || (name == field.Alias && name != "") {
+			return field.Name, nil
+		}
+	}
+	return "", unknownFieldError(name, fields)
 }
 
 func unknownFieldError(name string, fields []Field) error {
@@ -200,6 +225,11 @@ func decodeValue(data []byte, target reflect.Value) error {
 
 	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct:
 		return decodeList(data, target)
+
+	case t.Kind() == reflect.Map:
+		if _, err := readMembers(data, func(name string) (string, error) { return name, nil }); err != nil {
+			return err
+		}
 	}
 
 	if err := json.Unmarshal(data, target.Addr().Interface()); err != nil {

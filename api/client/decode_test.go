@@ -13,7 +13,7 @@ func TestRequestsAreDecodedWithoutLoss(t *testing.T) {
 
 	for body, want := range map[string]any{
 		`{"pattern":"a","permission":"pull"}`:       Grant{Pattern: "a", Right: "pull"},
-		`{"Pattern":"a","keep_last":null,"used":1}`: Policy{Pattern: "a", Used: 1},
+		`{"Pattern":"a","keep_tags":null,"used":1}`: Policy{Pattern: "a", Used: 1},
 		`{"pattern":"a","quota":"1KiB"}`:            Policy{Pattern: "a", Quota: 1024},
 		`{"name":"a","owner":"b","quota":1024}`:     NamespaceRequest{Name: "a", Owner: "b", Quota: "1024"},
 		`{"name":"a","settings":{"limit":1024}}`:    UpstreamRequest{Name: "a", Settings: UpstreamSettings{"limit": "1024"}},
@@ -38,9 +38,10 @@ func TestRequestsThatWouldLoseInputAreRefused(t *testing.T) {
 		`["a"]`:                              "want an object",
 		`{}`:                                 "pattern is required",
 		`{"pattern":"a","keeplast":1}`:       `unknown field "keeplast"; the fields are pattern, namespace,`,
-		`{"pattern":"a","PATTERN":"b"}`:      "pattern is repeated",
+		`{"pattern":"a","PATTERN":"b"}`:      `"pattern" is repeated`,
 		`{"pattern":"a","keep_last":"1"}`:    "keep_last: want a whole number",
 		`{"pattern":"a","keep_last":0}`:      `send "unset": ["keep-last"]`,
+		`{"pattern":"a","keep_last":null}`:   `send "unset": ["keep-last"]`,
 		`{"pattern":"a","KEEP_LAST":0}`:      `send "unset": ["keep-last"]`,
 		`{"pattern":"a","quota":"lots"}`:     "quota: want a size",
 		`{"pattern":"a","quota":-1}`:         "quota: want a size",

@@ -71,18 +71,18 @@ type Policy struct {
 	Mirrored int64 `json:"mirrored,omitempty" api:"output"`
 	// UsageHidden is true if `used` and `mirrored` are left out, because they include other teams' repositories.
 	UsageHidden bool `json:"usage_hidden,omitempty" api:"output"`
-	// SwitchedOff names those of the rules in Unset that a request has set to false or empty. The node fills it in.
+	// SwitchedOff names the ExceptionRules that the user has set to false or empty, instead of omitting them.
 	SwitchedOff []string `json:"-"`
 }
 
-// exceptionRules names the rules that only make exceptions. Removing one never removes a protection or deletes a tag.
-var exceptionRules = []string{"sparse-indexes", "fixable", "allow-unknown", "trust"}
+// ExceptionRules names the rules that only make exceptions. Removing one never removes a protection or deletes a tag.
+var ExceptionRules = []string{"sparse-indexes", "fixable", "allow-unknown", "trust"}
 
 func (p *Policy) receiveEmpty(field string) error {
 	rule := ruleOf(field)
 
 	switch {
-	case slices.Contains(exceptionRules, rule):
+	case slices.Contains(ExceptionRules, rule):
 		p.Unset = append(p.Unset, rule)
 		p.SwitchedOff = append(p.SwitchedOff, rule)
 		return nil
@@ -93,6 +93,17 @@ func (p *Policy) receiveEmpty(field string) error {
 	default:
 		return nil
 	}
+}
+
+// CheckSwitchedOff returns an error if a rule in SwitchedOff is still set by one of the policies that would apply.
+func (p Policy) CheckSwitchedOff(applied ...Policy) error {
+	for _, rule := range RulesOf(applied...) {
+		if slices.Contains(p.SwitchedOff, rule.Name) {
+			return fmt.Errorf("%s would still apply, because the policy for %s sets it; change that policy",
+				rule.Name, rule.Source())
+		}
+	}
+	return nil
 }
 
 // ruleOf returns the name of the rule that a JSON field sets.

@@ -26,7 +26,7 @@ type Provider struct {
 	OIDC *OIDC `json:"oidc,omitempty"`
 	// RequireGroups limits logins to the members of at least one of these groups. They are named as at the provider,
 	// which means by their DN for LDAP, and needn't be mapped.
-	RequireGroups []string `json:"require_groups,omitempty"`
+	RequireGroups []string `json:"require_groups,omitempty" api:"nonempty"`
 }
 
 // LDAP configures an LDAP directory that verifies users' passwords.

@@ -15,7 +15,7 @@ const DefaultGrace = 30 * 24 * time.Hour
 type RotateSecretRequest struct {
 	// Grace is how long the old secret stays valid after all nodes have switched to the new one, such as `12h`. The
 	// default is `30d`, and `0` drops the old secret as soon as possible.
-	Grace string `json:"grace,omitempty"`
+	Grace string `json:"grace,omitempty" api:"nonempty"`
 }
 
 // GracePeriod returns Grace as a duration, or DefaultGrace if Grace is empty. It returns an error that wraps

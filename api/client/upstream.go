@@ -11,7 +11,8 @@ import (
 // upstream add`. Lists are separated by spaces, and the "offline" setting is either "true" or empty.
 type UpstreamSettings map[string]string
 
-// UnmarshalJSON also accepts a number or a boolean as the value of a setting, so that a size can be given in bytes.
+// UnmarshalJSON also accepts a number of bytes for "limit", and a boolean for "offline". It omits settings that are
+// null.
 func (s *UpstreamSettings) UnmarshalJSON(data []byte) error {
 	var values map[string]json.RawMessage
 	if err := json.Unmarshal(data, &values); err != nil || values == nil {
@@ -20,18 +21,17 @@ func (s *UpstreamSettings) UnmarshalJSON(data []byte) error {
 
 	*s = make(UpstreamSettings, len(values))
 	for name, value := range values {
-		var text string
+		var text *string
 		err := json.Unmarshal(value, &text)
 
-		isListOrObject := value[0] == '[' || value[0] == '{'
-		if isListOrObject {
+		switch {
+		case err != nil && (name == "limit" || name == "offline"):
+			(*s)[name] = string(value)
+		case err != nil:
 			return err
+		case text != nil:
+			(*s)[name] = *text
 		}
-		if err != nil {
-			text = string(value)
-		}
-
-		(*s)[name] = text
 	}
 	return nil
 }

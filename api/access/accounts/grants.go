@@ -104,6 +104,10 @@ func RevokeGrant(ctx context.Context, s Session, in client.Grant) error {
 		return err
 	}
 
+	if in.Subject == "" {
+		return invalidf("name the subject whose grant is to be revoked")
+	}
+
 	if in.Namespace != "" {
 		namespace, err := pattern.ParseNamespace(in.Namespace)
 		if err != nil {

@@ -256,6 +256,12 @@ func decodeField(n *yaml.Node, v reflect.Value, key string, line int) error {
 		return fmt.Errorf("line %d: the two names of the key %q have different values; keep one", line, name)
 	}
 
+	if policy, isPolicy := v.Addr().Interface().(*client.Policy); isPolicy && isEmpty(value) {
+		if rule := strings.ReplaceAll(name, "_", "-"); slices.Contains(client.ExceptionRules, rule) {
+			policy.SwitchedOff = append(policy.SwitchedOff, rule)
+		}
+	}
+
 	field.Set(value)
 	return nil
 }
@@ -278,18 +284,21 @@ var neverEmpty = map[reflect.Type][]string{
 
 // checkNotEmpty returns an error if a key that neverEmpty lists for an entry's type is zero, blank or an empty list.
 func checkNotEmpty(entry reflect.Type, key string, value reflect.Value, line int) error {
-	isEmpty := value.IsZero()
-	switch value.Kind() {
-	case reflect.Slice:
-		isEmpty = value.Len() == 0
-	case reflect.String:
-		isEmpty = strings.Trim(value.String(), ", ") == ""
-	}
-
-	if isEmpty && slices.Contains(neverEmpty[entry], key) {
+	if isEmpty(value) && slices.Contains(neverEmpty[entry], key) {
 		return fmt.Errorf("line %d: %s can't be empty or zero; give it a value, or leave the key out", line, key)
 	}
 	return nil
+}
+
+func isEmpty(value reflect.Value) bool {
+	switch value.Kind() {
+	case reflect.Slice:
+		return value.Len() == 0
+	case reflect.String:
+		return strings.Trim(value.String(), ", ") == ""
+	default:
+		return value.IsZero()
+	}
 }
 
 // listSettings names the settings of an upstream whose text is a list.

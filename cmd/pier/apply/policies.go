@@ -185,6 +185,12 @@ func (p *planner) checkPolicy(policy client.Policy, signers map[string]client.Si
 		}
 	}
 
+	allowsSparse := func(p client.Policy) bool { return p.SparseIndexes }
+	err := policy.CheckSwitchedOff(policies.source(policy.Pattern, hasGate), policies.source(policy.Pattern, allowsSparse))
+	if err != nil {
+		return err
+	}
+
 	isImposed := slices.ContainsFunc(p.current.others.Policies, func(other client.Policy) bool {
 		return hasSigners(policySet{other.Pattern: other}.source(policy.Pattern, hasSigners))
 	})

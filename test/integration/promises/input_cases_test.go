@@ -73,6 +73,7 @@ var imageCases = []inputCase{
 		}},
 	{calls: "/images/delete", request: `{"repository":"team/app","tags":[{"tag":"1"}]}`, others: []string{
 		`repository="other/app"`, `tags.tag="2"`, `!tags.digest="SECOND"`, `!tags.digest=""`, `!digest="FIRST"`,
+		`!tags.digest=null`,
 	}},
 	{calls: "/images/delete /images/purge", request: `{"repository":"team/app","digest":"FIRST"}`, others: []string{
 		`!repository="other/app"`, `digest="SECOND"`,
@@ -118,6 +119,7 @@ var policyCases = []inputCase{
 			`retention.tags=["mr-*"]`, `retention.keep_last=6`, `retention.keep_versions=6`, `retention.keep_used="6d"`,
 			`retention.keep_tags=["pr-1"]`, `retention.keep_aliases=true`, `!retention.unset=["keep-last"]`,
 
+			`!retention=[{"tags":["a"],"keep_last":7},{"tags":["a"],"keep_last":1}]`,
 			`!undo=""`, `!immutable=[]`, `!quota=0`, `!quota="unlimited"`, `!keep_last=0`, `!keep_versions=0`,
 			`!keep_used=""`, `!keep_tags=[]`, `!signers=[]`, `!signed_tags=[]`, `!scanned_tags=[]`, `!fail_on=""`,
 			`!max_scan_age=""`, `!retention=[]`, `!retention.keep_last=0`, `!retention.keep_tags=[]`, `!keep_last=-1`,
@@ -215,6 +217,7 @@ var loginCases = []inputCase{
 			`"bind_password":"a","filter":"(|(uid={user})(cn={user}))","groups":{"base":"dc=x"}}}}`,
 		others: []string{
 			`provider.name="b"`, `provider.require_groups=["cn=a,dc=x"]`, `provider.ldap.urls=["ldap://127.0.0.1:2"]`,
+			`!provider.require_groups=[]`,
 			`provider.ldap.insecure=true`, `!provider.ldap.ca="a"`, `provider.ldap.bind_dn="cn=b"`,
 			`provider.ldap.bind_password="SECRET"`, `provider.ldap.base="dc=y"`, `provider.ldap.filter="(uid={user})"`,
 			`provider.ldap.name_attribute="cn"`, `provider.ldap.groups.attribute="a"`, `provider.ldap.groups.base="dc=y"`,
@@ -280,7 +283,10 @@ var integrationCases = []inputCase{
 		}},
 	{calls: "/upstream/set", prepare: withUpstream, probe: storesSecret,
 		request: `{"name":"hub.lan","settings":{"user":"a","limit":"1GiB"},"password":"a"}`,
-		others:  []string{`!name="b.lan"`, `settings.limit="unlimited"`, `settings={"user":"b"}`, `password="SECRET"`}},
+		others: []string{
+			`!name="b.lan"`, `settings.limit="unlimited"`, `settings={"user":"b"}`, `password="SECRET"`,
+			`!settings.allow=false`, `!settings={"user":"a","user":"b"}`,
+		}},
 	{calls: "/upstream /upstream/test /upstream/sync", prepare: withUpstream,
 		before:  []string{`/upstream/set {"name":"hub.lan","settings":{"ahead":"base"}}`},
 		request: `{"name":"hub.lan"}`, others: []string{`!name="b.lan"`}},

@@ -3,6 +3,7 @@ package audit
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -90,6 +91,9 @@ func printAudit(s *cli.Session, request client.AuditRequest, follow bool) error 
 
 	for {
 		page, err := readShownLines(s, api, request)
+		if err != nil && strings.Contains(err.Error(), `unknown field "pattern"`) {
+			return errors.New("this node is too old to match patterns in the audit log; name one repository")
+		}
 		if err != nil {
 			return err
 		}
@@ -171,6 +175,10 @@ func auditWarnings(request client.AuditRequest, page client.AuditPage) []string 
 		slices.Sort(page.Unreachable)
 		nodes := strings.Join(slices.Compact(page.Unreachable), ", ")
 		warnings = append(warnings, "no answer from "+nodes+"; their pulls, refusals and other local lines are missing")
+
+		if request.Pattern != "" {
+			warnings = append(warnings, "nodes before version 0.6.0 don't answer for a pattern; name one repository")
+		}
 	}
 
 	// Without this warning, an empty answer would read as "nobody has pulled it". Followers get many empty pages.

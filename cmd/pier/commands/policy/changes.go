@@ -55,7 +55,7 @@ func (s *policyScope) narrow(cmd *cobra.Command, request client.Policy) (client.
 // changePolicy previews a change of a policy, and asks if it deletes or blocks existing images. It then makes the
 // change, and prints the rules that apply afterwards. verb describes the change in the past tense, such as "removed".
 func changePolicy(s *cli.Session, change client.PolicyTest, verb string) error {
-	if !s.Confirmed() {
+	if !s.Confirmed() || len(change.SwitchedOff) > 0 {
 		preview, err := previewPolicy(s, change)
 		if err != nil {
 			return err
@@ -95,7 +95,13 @@ func previewPolicy(s *cli.Session, change client.PolicyTest) (client.PolicyEffec
 	stopProgress := cli.NewProgress(s.Cmd).ShowElapsed("examining the tags")
 	defer stopProgress()
 
-	return cli.Call(s, client.TestPolicy, change)
+	effect, err := cli.Call(s, client.TestPolicy, change)
+	if err != nil {
+		return effect, err
+	}
+
+	// The request names such rules in Unset, which nodes of all versions accept, so the node can't make this check.
+	return effect, change.CheckSwitchedOff(effect.Policies...)
 }
 
 // effectOfPolicy turns the preview of a request into a question, unless the change is harmless.

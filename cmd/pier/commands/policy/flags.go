@@ -75,6 +75,7 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 		// A flag such as --fixable=false can't be the result of an unset variable, so it does remove the rule.
 		if cmd.Flags().Lookup(name).Value.Type() == "bool" {
 			p.Unset = append(p.Unset, name)
+			p.SwitchedOff = append(p.SwitchedOff, name)
 			continue
 		}
 

@@ -33,6 +33,12 @@ func newRename(s *cli.Session) *cobra.Command {
 	})
 }
 
+// plannedRename is the JSON output of a dry run.
+type plannedRename struct {
+	client.RepositoryRequest
+	client.RuleChange
+}
+
 // renaming describes `pier repo mv`, which asks only if images are in use or immutable, or if the new name could
 // publish, delete or block them.
 func renaming(s *cli.Session, args []string) (cli.Effect, error) {
@@ -57,7 +63,10 @@ func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 		return cli.Effect{}, err
 	}
 
-	planned := cli.Effect{Summary: repo.Name + " would be renamed to " + request.To, Preview: change}
+	planned := cli.Effect{
+		Summary: repo.Name + " would be renamed to " + request.To,
+		Preview: plannedRename{RepositoryRequest: request, RuleChange: change},
+	}
 	if !change.NewReaders.IsZero() {
 		planned.Details = []string{change.NewReaders.Describe(request.To)}
 	}
