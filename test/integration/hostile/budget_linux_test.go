@@ -94,7 +94,7 @@ func requestsFor(repo string, root image.Blob) []request {
 	call := func(path, query string) request { return get(client.Prefix + path + "?repository=" + repo + query) }
 	post := func(status int, path string, in any) request {
 		body, _ := json.Marshal(in)
-		return request{status, http.MethodPost, client.Prefix + path + "?repository=" + repo, body}
+		return request{status, http.MethodPost, client.Prefix + path, body}
 	}
 	setTag := func(tag string) request {
 		return post(http.StatusForbidden, client.SetTags.Path,
