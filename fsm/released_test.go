@@ -110,7 +110,6 @@ func TestReleasedConstantsMatchGoldenFile(t *testing.T) {
 		"MaxEvents":               MaxEvents,
 		"maxEventText":            maxEventText,
 		"maxFormerNodes":          maxFormerNodes,
-		"MaxHistory":              MaxHistory,
 		"maxHold":                 maxHold,
 		"maxHoldID":               maxHoldID,
 		"maxHolds":                maxHolds,

@@ -248,9 +248,6 @@ func readHistory(tx *bolt.Tx, repo repoID, tag oci.Tag, limit int) ([]move, erro
 	return moves, nil
 }
 
-// MaxHistory is how many entries of a tag's history version 0.2.0 returned in one response. Nothing applies it now.
-const MaxHistory = 10_000
-
 // History returns up to limit entries of a tag's history, newest first. A deleted tag keeps its history as long as it
 // can be restored. History fails only if the state can't be read.
 func (s *State) History(name oci.Repo, tag oci.Tag, limit int) ([]Move, error) {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 )
@@ -266,20 +265,6 @@ func (e ProviderEffect) Describe() string {
 		count = strconv.Itoa(len(e.Users))
 	}
 	return count + " of the provider's users would lose their sessions and personal tokens, because " + e.Reason
-}
-
-// EffectOf calls PlanProvider without the provider's secret. For version 0.3.0, which lacks that call, it assumes that
-// all tokens would be revoked, and returns an error if the provider requires groups.
-func (c *Client) EffectOf(ctx context.Context, provider Provider) (ProviderEffect, error) {
-	effect, err := PlanProvider.Do(ctx, c, provider.Shown())
-	if refusal, ok := errors.AsType[*Error](err); !ok || refusal.Status != http.StatusNotFound {
-		return effect, err
-	}
-
-	if len(provider.RequireGroups) > 0 {
-		return effect, errors.New("this node's version can't require groups; upgrade the cluster first")
-	}
-	return ProviderEffect{Reason: "the node runs an older version", Everyone: true, RevokesTokens: true}, nil
 }
 
 // ProviderCheck says whether a directory works with settings that haven't been stored yet.

@@ -509,7 +509,7 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 		return nil
 	}
 
-	effect, err := p.client.EffectOf(ctx, entry.Provider)
+	effect, err := client.PlanProvider.Do(ctx, p.client, entry.Provider.Shown())
 	if err != nil {
 		return err
 	}

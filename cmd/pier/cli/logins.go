@@ -74,15 +74,7 @@ func readLogins() (Logins, error) {
 		return nil, unreadable(err)
 	}
 
-	byURL := Logins{}
-	for server, login := range saved {
-		address := savedURL(server)
-		if _, hasOwnEntry := saved[address]; address == server || !hasOwnEntry {
-			byURL[address] = login
-		}
-	}
-
-	return byURL, nil
+	return saved, nil
 }
 
 // SavedLogin returns the saved credentials for the selected server, or an error if the user isn't logged in there.
@@ -127,7 +119,7 @@ func lastServer() string {
 
 	// The file doesn't exist before the first login, which leaves the URL empty.
 	data, _ := os.ReadFile(path)
-	server := savedURL(string(data))
+	server := string(data)
 
 	saved, err := readLogins()
 	if err != nil {

@@ -74,14 +74,6 @@ func responds(ctx context.Context, server string) bool {
 	return true
 }
 
-// savedURL returns the URL of a server in the saved credentials. Version 0.1.0 also saved bare hosts, which meant HTTP.
-func savedURL(server string) string {
-	if server == "" || strings.Contains(server, "://") {
-		return server
-	}
-	return "http://" + server
-}
-
 // PrepareForHost is like prepare, for a command that can name its server in an argument. host may be empty.
 func (s *Session) PrepareForHost(cmd *cobra.Command, host string) error {
 	if host == "" {

@@ -24,7 +24,6 @@ func TestBareHostPrefersHTTPSAndFallsBackOnLoopback(t *testing.T) {
 		{"TLS is preferred", secure, "other.lan", "https"},
 		{"loopback falls back", plain, "other.lan", "http"},
 		{"a saved login prevents the fallback", plain, "https://" + plain, "https"},
-		{"a login from version 0.1.0", "registry.lan:5000", "registry.lan:5000", "http"},
 	} {
 		saved := Logins{test.saved: {}}
 		if err := saved.Save(); err != nil {

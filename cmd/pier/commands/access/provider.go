@@ -96,7 +96,7 @@ func addsProvider(s *cli.Session, cmd *cobra.Command, kind client.Provider, hint
 // confirmProvider asks before a provider's new settings shut out its users or revoke their logins. A script needs no
 // --yes to end sessions, because a new login brings those back.
 func confirmProvider(s *cli.Session, request client.ProviderRequest) (proceed bool, err error) {
-	revoked, err := s.Client().EffectOf(s.Context(), request.Provider)
+	revoked, err := cli.Call(s, client.PlanProvider, request.Provider.Shown())
 	if err != nil {
 		return false, err
 	}
