@@ -88,6 +88,10 @@ type replicationRequest struct {
 	s     *Sync
 	blobs []model.Blob
 
+	// isSecondCopy is true for the request of AwaitSecondCopy, whose copy needn't be durable yet. Only such a request
+	// uses the next three fields.
+	isSecondCopy bool
+
 	present []model.NodeID // the nodes that count as having the blobs, without being asked
 	content []byte         // the bytes of the only blob, if the requests should carry them
 	first   model.NodeID   // the node that gets a head start, if any

@@ -141,7 +141,7 @@ func (a *replicationAttempt) substituteFor(b *shortBlob, late []model.NodeID) mo
 	}
 
 	// Any node will do for a second copy, even one that seemed to be down, because there is no further attempt.
-	if rest := without(a.layout.Active(), b.asked); a.isSecondCopy() && len(late) > 0 && len(rest) > 0 {
+	if rest := without(a.layout.Active(), b.asked); a.isSecondCopy && len(late) > 0 && len(rest) > 0 {
 		return rest[0]
 	}
 

@@ -34,6 +34,7 @@ func (s *Sync) AwaitSecondCopy(ctx context.Context, u *Upload, b model.Blob) err
 	request := &replicationRequest{
 		s:                 s,
 		blobs:             []model.Blob{b},
+		isSecondCopy:      true,
 		present:           []model.NodeID{s.peers.ID()},
 		first:             s.likelyFirstCopier(layout, u, b),
 		replacesLateNodes: true,
@@ -86,8 +87,6 @@ func (s *Sync) likelyFirstCopier(layout *placement.Layout, u *Upload, b model.Bl
 	return readers[0]
 }
 
-func (r *replicationRequest) isSecondCopy() bool { return len(r.present) > 0 }
-
 // hasWorkingNode reports whether any of the nodes that were asked can still be expected to store its blobs.
 func (r *replicationRequest) hasWorkingNode() bool {
 	for id, isWorking := range r.working {
@@ -111,7 +110,7 @@ const (
 func (a *replicationAttempt) open(
 	ctx context.Context, id model.NodeID, endpoint string, blobs []model.Blob,
 ) (io.ReadCloser, error) {
-	if !a.isSecondCopy() || endpoint != ensureEndpoint {
+	if !a.isSecondCopy || endpoint != ensureEndpoint {
 		return a.s.rpc().Open(ctx, id, endpoint, blobs)
 	}
 
