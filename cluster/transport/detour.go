@@ -59,21 +59,21 @@ func readDetourRequest(r io.Reader) (detourRequest, error) {
 	return detourRequest{kind: detourKind(header.Kind), target: model.NodeID(target)}, nil
 }
 
-// dialVia connects to a member over the given route.
-func (p *Port) dialVia(ctx context.Context, proto string, id, via model.NodeID) (net.Conn, error) {
+// dialOver connects to a member over the given path.
+func (p *Port) dialOver(ctx context.Context, proto string, id model.NodeID, over path) (net.Conn, error) {
 	address, err := p.cfg.MemberAddress(id)
 	if err != nil {
 		return nil, err
 	}
-	if via == direct {
+	if over == direct {
 		return p.Dial(ctx, proto, id, address)
 	}
 
 	var detour net.Conn
-	if via == id {
+	if over == reverse {
 		detour, err = p.takeSpare(ctx, id)
 	} else {
-		detour, err = p.request(ctx, via, direct, detourRequest{kind: openTunnel, target: id})
+		detour, err = p.request(ctx, over.via, direct, detourRequest{kind: openTunnel, target: id})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("take a detour to %s: %w", id, err)
@@ -88,9 +88,9 @@ func (p *Port) dialVia(ctx context.Context, proto string, id, via model.NodeID) 
 	return conn, nil
 }
 
-// request opens a ProtoDetour connection to a member over the given route, and sends its first message.
-func (p *Port) request(ctx context.Context, id, via model.NodeID, request detourRequest) (net.Conn, error) {
-	conn, err := p.dialVia(ctx, ProtoDetour, id, via)
+// request opens a ProtoDetour connection to a member over the given path, and sends its first message.
+func (p *Port) request(ctx context.Context, id model.NodeID, over path, request detourRequest) (net.Conn, error) {
+	conn, err := p.dialOver(ctx, ProtoDetour, id, over)
 	if err != nil {
 		return nil, err
 	}

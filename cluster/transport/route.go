@@ -23,18 +23,40 @@ const (
 	maxHelpers = 2
 )
 
-// direct is the value of route.via for the direct link.
-const direct model.NodeID = ""
+// pathKind says how a connection reaches a member.
+type pathKind int
 
-// route is the way in which this node opens connections to one member.
+const (
+	// overDirectLink connects to the member's own address.
+	overDirectLink pathKind = iota
+	// throughHelper asks another member for a tunnel.
+	throughHelper
+	// overSpare takes a connection that the member has opened to this node.
+	overSpare
+)
+
+// path is one way to reach a member. Paths can be compared with ==.
+type path struct {
+	kind pathKind
+	// via is the helper that provides the tunnel. It is empty for the other kinds.
+	via model.NodeID
+}
+
+var (
+	direct  = path{kind: overDirectLink}
+	reverse = path{kind: overSpare}
+)
+
+func tunnelVia(helper model.NodeID) path { return path{kind: throughHelper, via: helper} }
+
+// route is the way in which this node currently opens connections to one member.
 type route struct {
 	spare      chan net.Conn // holds the member's latest spare connection
 	dialFailed atomic.Bool   // whether a dial has failed since the last search
 
-	mu sync.Mutex
-	// via is direct, the ID of the helper for a tunnel, or the member's own ID for its spare connections.
-	via model.NodeID
-	// valid is canceled when via changes or the port is closed.
+	mu   sync.Mutex
+	path path
+	// valid is canceled when the path changes or the port is closed.
 	valid      context.Context
 	invalidate context.CancelFunc
 }
@@ -51,17 +73,17 @@ func (p *Port) routeTo(id model.NodeID) *route {
 	return r.(*route)
 }
 
-func (r *route) current() (via model.NodeID, valid context.Context) {
+func (r *route) current() (taken path, valid context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	return r.via, r.valid
+	return r.path, r.valid
 }
 
 // Detoured reports whether this node reaches a member over a detour, because the direct link is broken.
 func (p *Port) Detoured(id model.NodeID) bool {
-	via, _ := p.routeTo(id).current()
-	return via != direct
+	taken, _ := p.routeTo(id).current()
+	return taken != direct
 }
 
 // DialMember is like Dial, and returns the same errors, but takes the detour that CheckRoute has chosen for the member,
@@ -70,23 +92,23 @@ func (p *Port) DialMember(ctx context.Context, proto string, id model.NodeID, ad
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 
-	dial := func(via model.NodeID, valid context.Context) (net.Conn, error) {
+	dial := func(taken path, valid context.Context) (net.Conn, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 
 		stop := context.AfterFunc(valid, cancel)
 		defer stop()
 
-		if via == direct {
+		if taken == direct {
 			return p.Dial(ctx, proto, id, address)
 		}
-		return p.dialVia(ctx, proto, id, via)
+		return p.dialOver(ctx, proto, id, taken)
 	}
 
 	r := p.routeTo(id)
 	for {
-		via, valid := r.current()
-		conn, err := dial(via, valid)
+		taken, valid := r.current()
+		conn, err := dial(taken, valid)
 
 		routeChanged := valid.Err() != nil && p.running.Err() == nil
 		if !routeChanged {
@@ -120,8 +142,8 @@ func (p *Port) CheckRoute(ctx context.Context, id model.NodeID, responds bool, h
 	recently := time.Now().Add(-progressWindow)
 	isDelivering := func(c *trackedConn) bool { return c.lastProgress().After(recently) }
 
-	via := p.chooseRoute(ctx, id, responds && !dialFailed, helpers)
-	if via == current || ctx.Err() != nil {
+	chosen := p.chooseRoute(ctx, id, responds && !dialFailed, helpers)
+	if chosen == current || ctx.Err() != nil {
 		return false
 	}
 
@@ -129,28 +151,28 @@ func (p *Port) CheckRoute(ctx context.Context, id model.NodeID, responds bool, h
 	old := p.open(func(c *trackedConn) bool { return c.id == id && c.dialed && c.followsRoute() })
 	if responds || slices.ContainsFunc(old, isDelivering) {
 		isOnlyCongested := current == direct && !dialFailed
-		return !isOnlyCongested && p.setRoute(id, via)
+		return !isOnlyCongested && p.setRoute(id, chosen)
 	}
 
 	// Both ends close the dead connections now, so that their requests are repeated without waiting for a timeout.
-	p.reportAbandoned(ctx, id, via)
+	p.reportAbandoned(ctx, id, chosen)
 	defer closeAll(old)
 
-	return p.setRoute(id, via)
+	return p.setRoute(id, chosen)
 }
 
 // chooseRoute tests the routes to a member, and returns the one to take. If the current route works, the only
 // alternative is the direct link.
-func (p *Port) chooseRoute(ctx context.Context, id model.NodeID, works bool, helpers []model.NodeID) model.NodeID {
+func (p *Port) chooseRoute(ctx context.Context, id model.NodeID, works bool, helpers []model.NodeID) path {
 	// The detours are tested first. A member that is merely slow has then proven that it can respond again, and its
 	// direct link gets a fair test.
 	if !works {
 		began := time.Now()
-		if via, found := p.findDetour(ctx, id, helpers); found {
+		if detour, found := p.findDetour(ctx, id, helpers); found {
 			if p.connectsDirectly(ctx, id, time.Since(began)+directGrace) {
 				return direct
 			}
-			return via
+			return detour
 		}
 	}
 
@@ -163,15 +185,21 @@ func (p *Port) chooseRoute(ctx context.Context, id model.NodeID, works bool, hel
 }
 
 // findDetour returns the first detour over which the member completes a handshake. It prefers the current one.
-func (p *Port) findDetour(ctx context.Context, id model.NodeID, helpers []model.NodeID) (model.NodeID, bool) {
+func (p *Port) findDetour(ctx context.Context, id model.NodeID, helpers []model.NodeID) (path, bool) {
 	r := p.routeTo(id)
 
-	candidates := slices.Clone(helpers[:min(len(helpers), maxHelpers)])
-	if len(r.spare) > 0 {
-		candidates = append(candidates, id)
+	var candidates []path
+	for _, helper := range helpers[:min(len(helpers), maxHelpers)] {
+		candidates = append(candidates, tunnelVia(helper))
 	}
-	if current, _ := r.current(); slices.Contains(helpers, current) || slices.Contains(candidates, current) {
-		others := slices.DeleteFunc(candidates, func(via model.NodeID) bool { return via == current })
+	if len(r.spare) > 0 {
+		candidates = append(candidates, reverse)
+	}
+
+	current, _ := r.current()
+	hasWorkingHelper := current.kind == throughHelper && slices.Contains(helpers, current.via)
+	if hasWorkingHelper || slices.Contains(candidates, current) {
+		others := slices.DeleteFunc(candidates, func(candidate path) bool { return candidate == current })
 		candidates = slices.Insert(others, 0, current)
 	}
 	if len(candidates) == 0 {
@@ -181,15 +209,15 @@ func (p *Port) findDetour(ctx context.Context, id model.NodeID, helpers []model.
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 
-	conn, via, err := dialFirst(ctx, candidates, func(ctx context.Context, via model.NodeID) (net.Conn, error) {
-		return p.dialVia(ctx, ProtoPeer, id, via)
+	conn, detour, err := dialFirst(ctx, candidates, func(ctx context.Context, candidate path) (net.Conn, error) {
+		return p.dialOver(ctx, ProtoPeer, id, candidate)
 	})
 	if err != nil {
 		return direct, false
 	}
 
 	_ = conn.Close()
-	return via, true
+	return detour, true
 }
 
 // connectsDirectly reports whether a member completes a handshake over the direct link in time.
@@ -197,7 +225,7 @@ func (p *Port) connectsDirectly(ctx context.Context, id model.NodeID, timeout ti
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	conn, err := p.dialVia(ctx, ProtoPeer, id, direct)
+	conn, err := p.dialOver(ctx, ProtoPeer, id, direct)
 	if err != nil {
 		return false
 	}
@@ -208,11 +236,11 @@ func (p *Port) connectsDirectly(ctx context.Context, id model.NodeID, timeout ti
 
 // reportAbandoned asks a member to close its ends of this node's connections. A relayed request on such a connection
 // would otherwise keep its upload locked. If the message is lost, the member's timeouts end those requests later.
-func (p *Port) reportAbandoned(ctx context.Context, id, via model.NodeID) {
+func (p *Port) reportAbandoned(ctx context.Context, id model.NodeID, over path) {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 
-	conn, err := p.request(ctx, id, via, detourRequest{kind: closeAbandoned})
+	conn, err := p.request(ctx, id, over, detourRequest{kind: closeAbandoned})
 	if err != nil {
 		return
 	}
@@ -224,19 +252,19 @@ func (p *Port) reportAbandoned(ctx context.Context, id, via model.NodeID) {
 	_, _ = conn.Read(make([]byte, 1))
 }
 
-// setRoute makes new connections to a member take a route, and reports whether that is a change. The old connections
+// setRoute makes new connections to a member take a path, and reports whether that is a change. The old connections
 // stay open, but Raft's accept no further request; see trackedConn.retired.
-func (p *Port) setRoute(id, via model.NodeID) bool {
+func (p *Port) setRoute(id model.NodeID, next path) bool {
 	r := p.routeTo(id)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.via == via {
+	if r.path == next {
 		return false
 	}
 
-	r.via = via
+	r.path = next
 	r.invalidate()
 	r.valid, r.invalidate = context.WithCancel(p.running)
 
@@ -244,13 +272,14 @@ func (p *Port) setRoute(id, via model.NodeID) bool {
 		conn.retired.Store(true)
 	}
 
-	switch via {
-	case direct:
+	switch next.kind {
+	case overDirectLink:
 		p.cfg.Logger.Info("no longer taking a detour to a node", "peer", id)
-	case id:
+	case overSpare:
 		p.cfg.Logger.Warn("can't connect to a node; taking a detour over connections that it opens", "peer", id)
-	default:
-		p.cfg.Logger.Warn("can't connect to a node; taking a detour through another one", "peer", id, "through", via)
+	case throughHelper:
+		p.cfg.Logger.Warn("can't connect to a node; taking a detour through another one", "peer", id,
+			"through", next.via)
 	}
 
 	return true
