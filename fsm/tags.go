@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -366,6 +367,13 @@ type TagInfo struct {
 	// Unused counts the whole hours since the tag was last pushed or pulled, or since its repository was restored. Only
 	// the hours in which the cluster was running count, so a wrong clock can't make an image look old.
 	Unused uint32
+	// Rank is an opaque key that puts the most recently pushed tag first, even if a clock was wrong.
+	Rank string
+}
+
+// CompareByAge orders tags as TagsByTime does: the most recently pushed first, and then by name.
+func (t TagInfo) CompareByAge(other TagInfo) int {
+	return cmp.Or(cmp.Compare(t.Rank, other.Rank), cmp.Compare(t.Tag, other.Tag))
 }
 
 // pullHours is a safety margin: a manifest counts as used for this many hours after its last recorded pull. A node that
@@ -410,6 +418,23 @@ func (s *State) TagsByTime(name oci.Repo, after string, limit int) (tags []TagIn
 	return tags, next, err
 }
 
+// StatTag describes one tag. It returns ErrManifestUnknown if the tag or its repository doesn't exist.
+func (s *State) StatTag(name oci.Repo, tag oci.Tag) (TagInfo, error) {
+	return query(s, func(tx *bolt.Tx) (TagInfo, error) {
+		repo := findRepo(tx, name)
+		position, _ := readTag(tx, repo, tag)
+		if position == "" {
+			return TagInfo{}, ErrManifestUnknown
+		}
+
+		rec, err := repoOf(tx, repo)
+		if err != nil {
+			return TagInfo{}, err
+		}
+		return readTagInfo(tx, repo, tag, position, rec.Restored, readHour(tx))
+	})
+}
+
 // readTagInfo describes an existing tag. restored is the cluster hour in which the repository was last restored, and
 // hour is the current one.
 func readTagInfo(tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, restored, hour uint32) (TagInfo, error) {
@@ -419,7 +444,7 @@ func readTagInfo(tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, restor
 		return TagInfo{}, err
 	}
 
-	info := TagInfo{Tag: tag, Move: lastMove.public(), Pushed: FromMillis(lastMove.Pushed)}
+	info := TagInfo{Tag: tag, Move: lastMove.public(), Pushed: FromMillis(lastMove.Pushed), Rank: string(position)}
 
 	// A push or a restore may have happened at the very end of its hour.
 	lastUsed := max(lastMove.Hour, restored) + 1

@@ -13,7 +13,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/images/retention"
 	"pier/internal/oci"
 )
 
@@ -313,21 +312,4 @@ func (u Usage) Untagged(state *fsm.State, repo oci.Repo) ([]Reference, error) {
 		}
 	}
 	return untagged, nil
-}
-
-// Retention prepares the retention rules for a repository, extended so that they also keep every tag that is in use.
-// It returns the errors of fsm.State.Retention.
-func (u Usage) Retention(state *fsm.State, repo oci.Repo, rules fsm.Policy) (*retention.Evaluator, error) {
-	evaluator, err := retention.NewEvaluator(state, repo, rules)
-	if err != nil {
-		return nil, err
-	}
-
-	evaluator.UsedIn = func(tag fsm.TagInfo) string {
-		if lists := u.Of(repo, tag.Tag, tag.Digest); len(lists) > 0 {
-			return lists[0].Name
-		}
-		return ""
-	}
-	return evaluator, nil
 }

@@ -90,7 +90,6 @@ type forecaster struct {
 	state      *fsm.State
 	signatures *Signatures
 	lists      []InUseList
-	usage      Usage // of the current repository
 	policy     fsm.Policy
 	detailed   bool
 }
@@ -106,50 +105,48 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 		return nil
 	}
 
-	f.usage, err = UsageIn(f.state, f.lists, repo)
+	contents, err := ReadForRetention(ctx, f.state, f.lists, repo)
+	if err != nil && ctx.Err() == nil {
+		return err
+	}
+
+	stored, err := f.storedRules(repo, contents)
 	if err != nil {
 		return err
 	}
 
-	evaluator, err := f.usage.Retention(f.state, repo, rules)
-	if err != nil {
-		return err
-	}
 	signerRule := fsm.SignerRuleOf(policies)
+	decisions := retention.Decide(contents, rules)
 
-	stored, err := f.storedRules(repo)
-	if err != nil {
-		return err
-	}
-
-	for tag, err := range f.state.AllTagsByTime(repo) {
-		if err != nil {
-			return err
-		}
+	for i, tag := range contents.Tags {
 		if ctx.Err() != nil {
-			f.Incomplete = true
 			break
 		}
 
 		f.addSignatures(ctx, Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}, signerRule, stored.signers)
-		f.addDecision(repo, tag, evaluator, stored.retention)
-	}
+		f.addDecision(repo, tag, decisions[i])
 
-	deleted, kept, found := evaluator.Inversion()
+		if f.detailed && !decisions[i].Keep && !stored.decisions[i].Keep {
+			f.DeletedAnyway++
+		}
+	}
+	f.Incomplete = ctx.Err() != nil
+
+	deleted, kept, found := retention.FindInversion(contents, decisions)
 	if found && len(f.Inversions) < maxForecastExamples {
 		f.Inversions = append(f.Inversions, Inversion{Repo: repo, Deleted: deleted, Kept: kept})
 	}
 	return nil
 }
 
-// baseline holds the rules with which a forecast compares the new policy.
+// baseline is what the stored rules do in a repository. A forecast compares the new policy with it.
 type baseline struct {
-	retention *retention.Evaluator
+	decisions []retention.Decision
 	signers   fsm.SignerRule
 }
 
-// storedRules returns the rules that apply to a repository now. They are empty unless the forecast is detailed.
-func (f *forecaster) storedRules(repo oci.Repo) (baseline, error) {
+// storedRules applies the rules that a repository has now. The result is empty unless the forecast is detailed.
+func (f *forecaster) storedRules(repo oci.Repo, contents retention.Repository) (baseline, error) {
 	if !f.detailed {
 		return baseline{}, nil
 	}
@@ -158,29 +155,19 @@ func (f *forecaster) storedRules(repo oci.Repo) (baseline, error) {
 	if err != nil {
 		return baseline{}, err
 	}
-
-	evaluator, err := f.usage.Retention(f.state, repo, rules)
-	return baseline{retention: evaluator, signers: fsm.SignerRuleOf(policies)}, err
+	return baseline{decisions: retention.Decide(contents, rules), signers: fsm.SignerRuleOf(policies)}, nil
 }
 
-func (f *forecaster) addDecision(repo oci.Repo, tag fsm.TagInfo, evaluator, stored *retention.Evaluator) {
-	keep, reason := evaluator.Keeps(tag)
-
-	if stored != nil {
-		if isKeptNow, _ := stored.Keeps(tag); !isKeptNow && !keep {
-			f.DeletedAnyway++
-		}
-	}
-
+func (f *forecaster) addDecision(repo oci.Repo, tag fsm.TagInfo, decision retention.Decision) {
 	f.Tags++
 	withSameOutcome := f.Tags - f.Deletes
-	if !keep {
+	if !decision.Keep {
 		f.Deletes++
 		withSameOutcome = f.Deletes
 	}
 
 	if f.detailed && withSameOutcome <= maxForecastExamples {
-		f.Decisions = append(f.Decisions, Decision{TagInfo: tag, Repo: repo, Keep: keep, Reason: reason})
+		f.Decisions = append(f.Decisions, Decision{TagInfo: tag, Repo: repo, Keep: decision.Keep, Reason: decision.Reason})
 	}
 }
 

@@ -1,13 +1,17 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/retention"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -106,9 +110,53 @@ func (c *collector) applyRetentionToBatch(
 	return nil
 }
 
-// applyRetentionTo applies retention to one repository. It proposes at most one deletion for each page of tags.
+// maxExaminedIndexes bounds the search for an index that lists an image.
+const maxExaminedIndexes = 100
+
+// ReadForRetention reads what retention.Decide needs to know about a repository. It fails if ctx ends or the state
+// can't be read, and with fsm.ErrNameUnknown if the repository doesn't exist. Decide keeps tags once ctx has ended, so
+// check ctx again before you rely on its result.
+func ReadForRetention(
+	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo,
+) (retention.Repository, error) {
+	usage, err := UsageIn(state, lists, repo)
+	if err != nil {
+		return retention.Repository{}, err
+	}
+
+	var tags []fsm.TagInfo
+	for tag, err := range state.AllTagsByTime(repo) {
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return retention.Repository{}, err
+		}
+		tags = append(tags, tag)
+	}
+
+	manifests := inspect.NewReader(state, nil)
+	return retention.Repository{
+		Tags: tags,
+		IsBuildCache: func(d digest.Digest) (bool, error) {
+			if err := ctx.Err(); err != nil {
+				return false, err
+			}
+			return manifests.IsBuildCache(repo, d)
+		},
+		IsInIndex: func(d digest.Digest) bool {
+			indexes, err := state.IndexesOf(repo, d, maxExaminedIndexes)
+			return len(indexes) > 0 || err != nil
+		},
+		UsedIn: func(tag fsm.TagInfo) string {
+			if lists := usage.Of(repo, tag.Tag, tag.Digest); len(lists) > 0 {
+				return lists[0].Name
+			}
+			return ""
+		},
+	}, nil
+}
+
+// applyRetentionTo applies retention to one repository. It proposes one deletion for each batch of expired tags.
 //
-// Whether a tag is kept depends on the newer tags, so a step that resumes a repository reads its kept tags again. Only
+// Whether a tag is kept depends on the other tags, so a step that resumes a repository reads all its tags again. Only
 // the time spent deleting counts toward the end of the step, because that reading could otherwise use up every step.
 func (c *collector) applyRetentionTo(
 	ctx context.Context, repo oci.Repo, lists []InUseList, step Step, total *RetentionResult,
@@ -129,56 +177,59 @@ func (c *collector) applyRetentionTo(
 		return fmt.Errorf("keeping all tags, because the nodes %v haven't reported their recent pulls", step.silentNodes)
 	}
 
-	usage, err := UsageIn(c.state, lists, repo)
-	if err != nil {
-		return err
-	}
-
-	evaluator, err := usage.Retention(c.state, repo, rules)
+	expired, err := expiredTags(ctx, c.state, lists, repo, rules)
 	if err != nil {
 		return err
 	}
 
 	var deleting time.Duration
-	cursor := ""
-	for ctx.Err() == nil {
-		tags, next, err := c.state.TagsByTime(repo, cursor, retentionBatch)
-		if err != nil {
-			return err
-		}
-
-		expired := expiredTags(tags, evaluator)
-		deletionStart := time.Now()
-
-		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
-		err = c.deleteTags(ctx, repo, expired, total)
-		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
-			return err
-		}
-
-		if next == "" {
-			return nil
-		}
-		cursor = next
-
-		deleting += time.Since(deletionStart)
+	for batch := range slices.Chunk(expired, retentionBatch) {
 		if total.Deleted > deletedBefore && step.isOverAt(start.Add(deleting)) {
 			total.Resume = string(repo)
 			return nil
 		}
+		deletionStart := time.Now()
+
+		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
+		err = c.deleteTags(ctx, repo, c.stillUnused(repo, batch), total)
+		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
+			return err
+		}
+
+		deleting += time.Since(deletionStart)
 	}
 	return ctx.Err()
 }
 
 // expiredTags returns the tags that the retention rules don't keep.
-func expiredTags(tags []fsm.TagInfo, evaluator *retention.Evaluator) []fsm.TagAt {
-	var expired []fsm.TagAt
-	for _, tag := range tags {
-		if keep, _ := evaluator.Keeps(tag); !keep {
-			expired = append(expired, fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest})
+func expiredTags(
+	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo, rules fsm.Policy,
+) ([]fsm.TagInfo, error) {
+	contents, err := ReadForRetention(ctx, state, lists, repo)
+	if err != nil {
+		return nil, err
+	}
+
+	var expired []fsm.TagInfo
+	for i, decision := range retention.Decide(contents, rules) {
+		if !decision.Keep {
+			expired = append(expired, contents.Tags[i])
 		}
 	}
-	return expired
+	return expired, ctx.Err()
+}
+
+// stillUnused leaves out the tags that were pushed or pulled since they were read, which in a large repository can be
+// minutes ago.
+func (c *collector) stillUnused(repo oci.Repo, expired []fsm.TagInfo) []fsm.TagAt {
+	var tags []fsm.TagAt
+	for _, tag := range expired {
+		current, err := c.state.StatTag(repo, tag.Tag)
+		if err == nil && current.Rank == tag.Rank && current.Unused >= tag.Unused {
+			tags = append(tags, fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest})
+		}
+	}
+	return tags
 }
 
 // deleteTags deletes tags on behalf of a retention policy, and writes them to the audit log.

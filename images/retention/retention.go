@@ -1,96 +1,92 @@
 package retention
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/images/inspect"
-	"pier/internal/oci"
 )
 
-const reasonUnselected = "no rule selects it"
+// Repository is what retention needs to know about a repository.
+type Repository struct {
+	// Tags lists all tags, in any order.
+	Tags []fsm.TagInfo
 
-// maxExaminedIndexes bounds the search for an index that lists an image.
-const maxExaminedIndexes = 100
-
-// Evaluator decides which tags of one repository a retention policy keeps. Create one with NewEvaluator, and then
-// call Keeps for each tag. It isn't safe for concurrent use.
-type Evaluator struct {
-	// UsedIn, if it is set, returns where a tag's image is running, or "" if the image isn't in use. A tag that is in use
-	// is kept regardless of the policy.
+	// IsBuildCache reports whether a manifest is a build cache. It is called only where that matters, because it may have
+	// to read the manifest. If it fails, the manifest's tags are kept.
+	IsBuildCache func(digest.Digest) (bool, error)
+	// IsInIndex reports whether an index lists an image. It is called only if a rule keeps aliases.
+	IsInIndex func(digest.Digest) bool
+	// UsedIn returns where a tag's image is running, or "" if the image isn't in use.
 	UsedIn func(fsm.TagInfo) string
-
-	policy fsm.Policy
-	rules  []*ruleEvaluator
-	// cacheRules applies the same rules to build caches, so that a cache never takes the place of an image.
-	cacheRules []*ruleEvaluator
-	isCache    cacheCheck
-	// isInIndex reports whether an index lists an image. It is set only if a rule keeps aliases.
-	isInIndex func(digest.Digest) bool
-
-	// kept maps each image to the highest of its version tags that Keeps has kept.
-	kept map[digest.Digest]versionedTag
-	// deleted is the highest version tag that Keeps has rejected.
-	deleted versionedTag
 }
 
-// cacheCheck reports whether a manifest is a build cache. It reads the manifest, so it is called only where it matters.
-type cacheCheck func(digest.Digest) (bool, error)
-
-// versionedTag is a tag whose name is a version number, together with the parsed version.
-type versionedTag struct {
-	fsm.TagAt
-	version oci.Version
+// isImage reports whether a manifest is known not to be a build cache.
+func (r Repository) isImage(d digest.Digest) bool {
+	isCache, err := r.IsBuildCache(d)
+	return err == nil && !isCache
 }
 
-// isAbove reports whether t has a higher version than other. It is always true if other is the zero value.
-func (t versionedTag) isAbove(other versionedTag) bool {
-	return other.Tag == "" || t.version.Compare(other.version) > 0
+// Decision says what happens to one tag.
+type Decision struct {
+	Keep bool
+	// Unselected is true for a tag that is kept because no rule applies to it.
+	Unselected bool
+	// Reason explains the decision to users.
+	Reason string
 }
 
-// NewEvaluator prepares to evaluate a policy's retention rules against the tags of a repository. It fails only if the
-// state can't be read.
-func NewEvaluator(state *fsm.State, name oci.Repo, policy fsm.Policy) (*Evaluator, error) {
-	keepsAliases := slices.ContainsFunc(policy.Retention, func(rule fsm.RetentionRule) bool { return rule.KeepAliases })
+func keep(reason string) Decision { return Decision{Keep: true, Reason: reason} }
 
-	var tags []fsm.TagAt
-	if keepsAliases || keepsVersions(policy) {
-		err := state.EachTag(name, func(tag fsm.TagAt) {
-			if _, isVersion := oci.ParseVersion(tag.Tag); isVersion || keepsAliases {
-				tags = append(tags, tag)
-			}
-		})
-		if err != nil {
-			return nil, err
+// Decide applies a policy to a repository, and returns a decision for each of repo.Tags, in the same order. A tag is
+// deleted if a rule selects it, unless any rule keeps it, or it is immutable, in use or an attachment.
+func Decide(repo Repository, policy fsm.Policy) []Decision {
+	rules := prepareRules(repo, policy)
+	decisions := make([]Decision, len(repo.Tags))
+
+	// The rules count the images that they see, so they must see the newest first.
+	for _, i := range newestFirst(repo.Tags) {
+		tag := repo.Tags[i]
+
+		switch {
+		case !policy.HasRetention():
+			decisions[i] = keep("no policy deletes tags here")
+		case strings.HasPrefix(string(tag.Tag), "sha256-"):
+			decisions[i] = keep("deleted only with the image that it is attached to")
+		case policy.IsImmutable(tag.Tag):
+			// Otherwise, anyone could free such a tag for reuse by pushing enough newer images.
+			decisions[i] = keep("immutable")
+		default:
+			decisions[i] = spareIfNeeded(repo, rules, tag, applyRules(repo, rules, tag))
 		}
 	}
 
-	manifests := inspect.NewReader(state, nil)
-	isCache := func(d digest.Digest) (bool, error) { return manifests.IsBuildCache(name, d) }
-
-	r := newEvaluator(policy, tags, isCache)
-	if keepsAliases {
-		r.isInIndex = func(d digest.Digest) bool {
-			indexes, err := state.IndexesOf(name, d, maxExaminedIndexes)
-			return len(indexes) > 0 || err != nil
-		}
-	}
-	return r, nil
+	return decisions
 }
 
-// newEvaluator prepares each of the policy's rules, given the version tags of a repository, or all its tags if a rule
-// keeps aliases.
-func newEvaluator(policy fsm.Policy, tags []fsm.TagAt, isCache cacheCheck) *Evaluator {
-	r := &Evaluator{policy: policy, isCache: isCache, kept: make(map[digest.Digest]versionedTag)}
+// newestFirst returns the positions of the tags, beginning with the most recently pushed one.
+func newestFirst(tags []fsm.TagInfo) []int {
+	order := make([]int, len(tags))
+	for i := range order {
+		order[i] = i
+	}
+
+	slices.SortFunc(order, func(a, b int) int { return tags[a].CompareByAge(tags[b]) })
+	return order
+}
+
+// splitRule applies one rule to images and to build caches separately, so that a cache never takes an image's place.
+type splitRule struct{ images, caches *ruleEvaluator }
+
+func prepareRules(repo Repository, policy fsm.Policy) []splitRule {
+	keepsVersions := func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 }
 
 	var imageVersions, cacheVersions []versionedTag
-	if keepsVersions(policy) {
-		for _, tag := range sortByVersion(tags) {
-			if r.isImage(tag.Digest) {
+	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
+		for _, tag := range sortByVersion(repo.Tags) {
+			if repo.isImage(tag.Digest) {
 				imageVersions = append(imageVersions, tag)
 			} else {
 				cacheVersions = append(cacheVersions, tag)
@@ -98,127 +94,43 @@ func newEvaluator(policy fsm.Policy, tags []fsm.TagAt, isCache cacheCheck) *Eval
 		}
 	}
 
+	var rules []splitRule
 	for _, rule := range policy.RetentionRules() {
 		images := newRuleEvaluator(rule, "image", imageVersions)
 		caches := newRuleEvaluator(rule, "build cache", cacheVersions)
 		if rule.KeepAliases {
-			images.findImages(policy, tags)
+			images.findImages(policy, repo.Tags)
 			caches.keptFor = images.keptFor
 		}
 
-		r.rules = append(r.rules, images)
-		r.cacheRules = append(r.cacheRules, caches)
+		rules = append(rules, splitRule{images: images, caches: caches})
 	}
 
-	return r
+	return rules
 }
 
-func keepsVersions(policy fsm.Policy) bool {
-	return slices.ContainsFunc(policy.RetentionRules(), func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 })
-}
-
-// isImage reports whether a manifest is known not to be a build cache.
-func (r *Evaluator) isImage(d digest.Digest) bool {
-	isCache, err := r.isCache(d)
-	return err == nil && !isCache
-}
-
-// sortByVersion returns the tags that are version numbers, highest first.
-func sortByVersion(tags []fsm.TagAt) []versionedTag {
-	var versions []versionedTag
-	for _, tag := range tags {
-		if version, ok := oci.ParseVersion(tag.Tag); ok {
-			versions = append(versions, versionedTag{TagAt: tag, version: version})
-		}
-	}
-
-	slices.SortStableFunc(versions, func(a, b versionedTag) int { return b.version.Compare(a.version) })
-	return versions
-}
-
-// Keeps reports whether the policy keeps a tag, and gives a reason that can be shown to users. It counts the images
-// that it sees, so it must be called for every tag of the repository, newest first.
-func (r *Evaluator) Keeps(info fsm.TagInfo) (keep bool, reason string) {
-	keep, reason = r.decide(info)
-	if !keep && r.UsedIn != nil {
-		if place := r.UsedIn(info); place != "" {
-			keep = true
-			reason = "in use in " + place
-		}
-	}
-
-	// It is no inversion if a rule for 2.* deletes some of its tags, and leaves 1.0 alone.
-	if version, isVersion := oci.ParseVersion(info.Tag); isVersion && reason != reasonUnselected {
-		tag := versionedTag{TagAt: fsm.TagAt{Tag: info.Tag, Digest: info.Digest}, version: version}
-		switch {
-		case keep && tag.isAbove(r.kept[tag.Digest]):
-			r.kept[tag.Digest] = tag
-		case !keep && tag.isAbove(r.deleted) && r.isImage(tag.Digest):
-			r.deleted = tag
-		}
-	}
-
-	return keep, reason
-}
-
-// Inversion reports whether the policy deletes a version while it keeps a lower one. That can happen with time-based
-// rules if old versions were pushed last. Inversion returns the highest deleted version and the next lower version that
-// is kept. Call it after all tags have been passed to Keeps.
-func (r *Evaluator) Inversion() (deleted, kept oci.Tag, found bool) {
-	if r.deleted.Tag == "" {
-		return "", "", false
-	}
-
-	var closest versionedTag
-	for _, tag := range r.kept {
-		isComparable := tag.version.IsBare == r.deleted.version.IsBare
-		if !isComparable || !r.deleted.isAbove(tag) || !r.isImage(tag.Digest) {
-			continue
-		}
-
-		// Ties are broken by name, so that the result doesn't depend on the map's iteration order.
-		if tag.isAbove(closest) || (!closest.isAbove(tag) && tag.Tag < closest.Tag) {
-			closest = tag
-		}
-	}
-
-	return r.deleted.Tag, closest.Tag, closest.Tag != ""
-}
-
-// decide applies the policy's rules to a tag.
-func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
-	policy := r.policy
-	if !policy.HasRetention() {
-		return true, "no policy deletes tags here"
-	}
-	if strings.HasPrefix(string(info.Tag), "sha256-") {
-		return true, "deleted only with the image that it is attached to"
-	}
-
-	// If retention deleted immutable tags, anyone could free such a tag for reuse by pushing enough newer images.
-	if policy.IsImmutable(info.Tag) {
-		return true, "immutable"
-	}
-
+// applyRules combines the verdicts of all rules on a tag.
+func applyRules(repo Repository, rules []splitRule, tag fsm.TagInfo) Decision {
 	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
 	var toKeep, toDelete []string
-	for i, rule := range r.rules {
-		isSelected := rule.Tags.Match(string(info.Tag))
-		if !isSelected && !rule.selectedImages[info.Digest] {
+	for _, split := range rules {
+		rule := split.images
+		isSelected := rule.Tags.Match(string(tag.Tag))
+		if !isSelected && !rule.selectedImages[tag.Digest] {
 			continue
 		}
 
-		if rule.counts(info.Tag) {
-			isCache, err := r.isCache(info.Digest)
+		if rule.counts(tag.Tag) {
+			isCache, err := repo.IsBuildCache(tag.Digest)
 			if err != nil {
-				return true, "its manifest can't be read"
+				return keep("its manifest can't be read")
 			}
 			if isCache {
-				rule = r.cacheRules[i]
+				rule = split.caches
 			}
 		}
 
-		if keeps, why := rule.decideWithAliases(info); keeps {
+		if keeps, why := rule.decideWithAliases(tag); keeps {
 			toKeep = append(toKeep, why+rule.scope)
 		} else if isSelected {
 			toDelete = append(toDelete, why+rule.scope)
@@ -227,39 +139,28 @@ func (r *Evaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 
 	switch {
 	case len(toKeep) > 0:
-		return true, toKeep[0]
+		return keep(toKeep[0])
 	case len(toDelete) == 0:
-		return true, reasonUnselected
-	case r.isInIndex != nil && r.isInIndex(info.Digest):
-		return true, "a platform of another image"
+		return Decision{Keep: true, Unselected: true, Reason: "no rule selects it"}
+	default:
+		return Decision{Reason: strings.Join(toDelete, "; ")}
 	}
-	return false, strings.Join(toDelete, "; ")
 }
 
-// deletionReason explains to users why a retention rule doesn't keep a tag.
-func deletionReason(rule fsm.RetentionRule, noun, unusedFor string) string {
-	var unmet []string
-	if rule.KeepLast > 0 {
-		unmet = append(unmet, "not "+among(rule.KeepLast, "newest "+noun))
-	}
-	if rule.KeepVersions > 0 {
-		unmet = append(unmet, "not "+among(rule.KeepVersions, "highest version"))
-	}
-	if rule.KeepUsed > 0 {
-		unmet = append(unmet, "not used for "+unusedFor)
+// spareIfNeeded overrules the deletion of a tag whose image is in use. If any rule keeps aliases, it also does so for a
+// platform of another image.
+func spareIfNeeded(repo Repository, rules []splitRule, tag fsm.TagInfo, decision Decision) Decision {
+	if decision.Keep {
+		return decision
 	}
 
-	if len(unmet) == 0 {
-		return "matches no pattern to keep"
+	keepsAliases := slices.ContainsFunc(rules, func(rule splitRule) bool { return rule.images.KeepAliases })
+	if keepsAliases && repo.IsInIndex(tag.Digest) {
+		return keep("a platform of another image")
 	}
 
-	return strings.Join(unmet, ", and ")
-}
-
-// among returns a phrase such as "one of the 3 newest images", or "the newest image" if n is 1.
-func among(n int, thing string) string {
-	if n == 1 {
-		return "the " + thing
+	if place := repo.UsedIn(tag); place != "" {
+		return keep("in use in " + place)
 	}
-	return fmt.Sprintf("one of the %d %ss", n, thing)
+	return decision
 }

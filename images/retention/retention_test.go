@@ -2,6 +2,7 @@ package retention
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -20,10 +21,11 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 			Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.FromString(fmt.Sprint(image))}, Unused: 24 * unused,
 		}
 	}
-	keep := withoutCaches(fsm.Policy{
+	policy := fsm.Policy{
 		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: pattern.NewTagList("release-*"), Immutable: pattern.NewTagList("v*"),
-	}, nil)
-	for _, test := range []struct {
+	}
+
+	tests := []struct {
 		fsm.TagInfo
 		keeps bool
 		why   string
@@ -37,23 +39,30 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 		{tag("pr-1", 4, 3), true, "used 3 days ago"},
 		{tag("pr-2", 5, 61), false, "not one of the 2 newest images, and not used for 61 days"},
 		{tag("old", 1, 99), true, "one of the 2 newest images"},
-	} {
-		if keeps, why := keep.Keeps(test.TagInfo); keeps != test.keeps || why != test.why {
-			t.Errorf("Keeps(%s) = %t, %q, want %t, %q", test.Tag, keeps, why, test.keeps, test.why)
+	}
+
+	var tags []fsm.TagInfo
+	for _, test := range tests {
+		tags = append(tags, test.TagInfo)
+	}
+
+	for i, got := range Decide(repositoryOf(tags...), policy) {
+		if want := tests[i]; got.Keep != want.keeps || got.Reason != want.why {
+			t.Errorf("the decision on %s = %+v, want %t, %q", want.Tag, got, want.keeps, want.why)
 		}
 	}
+
 	for why, p := range map[string]fsm.Policy{
 		"not the newest image":       {KeepLast: 1},
 		"not used for 40 days":       {KeepUsed: 30 * 24},
 		"matches no pattern to keep": {KeepTags: pattern.NewTagList("release-*")},
 	} {
-		rules := withoutCaches(p, nil)
-		rules.Keeps(tag("latest", 1, 40))
-		if keeps, got := rules.Keeps(tag("pr-1", 2, 40)); keeps || got != why {
-			t.Errorf("Keeps(pr-1) = %t, %q, want false, %q", keeps, got, why)
+		if got := Decide(repositoryOf(tag("latest", 1, 40), tag("pr-1", 2, 40)), p)[1]; got.Keep || got.Reason != why {
+			t.Errorf("the decision on pr-1 = %+v, want a deletion because %q", got, why)
 		}
 	}
-	if keeps, _ := withoutCaches(fsm.Policy{}, nil).Keeps(tag("x", 1, 9999)); !keeps {
+
+	if !Decide(repositoryOf(tag("x", 1, 9999)), fsm.Policy{})[0].Keep {
 		t.Error("an empty policy deletes a tag, want it kept")
 	}
 }
@@ -81,16 +90,11 @@ func TestRetentionKeepsTheVersionsThatThePolicySelects(t *testing.T) {
 		{fsm.Policy{KeepLast: 1}, "1.2.3=1.2 1.2.2", "1.2.3 1.2", ""},
 		{fsm.Policy{KeepLast: 1}, "1234567 1.2", "1234567", ""},
 	} {
-		tags := tagsOfImages(test.images)
-		retention := withoutCaches(test.policy, tags)
-		var kept []string
-		for _, tag := range tags {
-			if keeps, _ := retention.Keeps(fsm.TagInfo{Tag: tag.Tag, Move: fsm.Move{Digest: tag.Digest}}); keeps {
-				kept = append(kept, string(tag.Tag))
-			}
-		}
+		repo := repositoryWith(test.images)
+		kept := keptTags(repo, test.policy)
+
 		inversion := ""
-		if higher, lower, found := retention.Inversion(); found {
+		if higher, lower, found := FindInversion(repo, Decide(repo, test.policy)); found {
 			inversion = fmt.Sprint(higher, " ", lower)
 		}
 		if strings.Join(kept, " ") != test.kept || inversion != test.inversion {
@@ -100,15 +104,64 @@ func TestRetentionKeepsTheVersionsThatThePolicySelects(t *testing.T) {
 	}
 }
 
-// tagsOfImages returns the tags in a list such as "1.1=latest 1.0", in which = joins the tags of one image.
-func tagsOfImages(images string) []fsm.TagAt {
-	var tags []fsm.TagAt
+// repositoryOf returns a repository without caches or indexes. Its tags are given with the newest first.
+func repositoryOf(tags ...fsm.TagInfo) Repository {
+	for i := range tags {
+		tags[i].Rank = fmt.Sprintf("%04d", i)
+	}
+
+	return Repository{
+		Tags:         tags,
+		IsBuildCache: func(digest.Digest) (bool, error) { return false, nil },
+		IsInIndex:    func(digest.Digest) bool { return false },
+		UsedIn:       func(fsm.TagInfo) string { return "" },
+	}
+}
+
+// repositoryWith is like repositoryOf, for a list such as "1.1=latest 1.0", in which = joins the tags of one image. An
+// image's digest is its entry in the list.
+func repositoryWith(images string) Repository {
+	var tags []fsm.TagInfo
 	for image := range strings.FieldsSeq(images) {
 		for name := range strings.SplitSeq(image, "=") {
-			tags = append(tags, fsm.TagAt{Tag: oci.Tag(name), Digest: digest.FromString(image)})
+			tags = append(tags, fsm.TagInfo{Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.Digest(image)}})
 		}
 	}
-	return tags
+	return repositoryOf(tags...)
+}
+
+func keptTags(repo Repository, policy fsm.Policy) []string {
+	var kept []string
+	for i, decision := range Decide(repo, policy) {
+		if decision.Keep {
+			kept = append(kept, string(repo.Tags[i].Tag))
+		}
+	}
+	return kept
+}
+
+func TestDecisionsDoNotDependOnTheOrderOfTheTags(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	repo := repositoryWith("pr-2=1.0.1 pr-1=v1=v1.0 2.0=latest 1.0=1.0.0 3.0-rc1 0.9 main")
+	policy := fsm.Policy{KeepVersions: 2, Immutable: pattern.NewTagList("v*"), Retention: []fsm.RetentionRule{
+		{Tags: pattern.NewTagList("pr-*"), KeepLast: 1, KeepAliases: true},
+	}}
+
+	decide := func() map[oci.Tag]Decision {
+		byTag := make(map[oci.Tag]Decision)
+		for i, decision := range Decide(repo, policy) {
+			byTag[repo.Tags[i].Tag] = decision
+		}
+		return byTag
+	}
+
+	want := decide()
+	for range 50 {
+		random.Shuffle(len(repo.Tags), func(i, j int) { repo.Tags[i], repo.Tags[j] = repo.Tags[j], repo.Tags[i] })
+		if got := decide(); !maps.Equal(got, want) {
+			t.Fatalf("the decisions for the order %v = %v, want %v", repo.Tags, got, want)
+		}
+	}
 }
 
 // Each case checks the reason that retention gives for keeping or deleting the first tag in the case's list.
@@ -124,10 +177,7 @@ func TestRetentionExplainsItsDecisionsOnPrereleases(t *testing.T) {
 		{2, "1.4=2.0-rc1=1.4-rc1 1.3", "one of the 2 highest versions"},
 		{1, "2.0-rc1 1.4", "a pre-release with no higher release"},
 	} {
-		tags := tagsOfImages(test.images)
-		retention := withoutCaches(fsm.Policy{KeepVersions: test.keepVersions}, tags)
-
-		_, got := retention.Keeps(fsm.TagInfo{Tag: tags[0].Tag, Move: fsm.Move{Digest: tags[0].Digest}})
+		got := Decide(repositoryWith(test.images), fsm.Policy{KeepVersions: test.keepVersions})[0].Reason
 		if got != test.want {
 			t.Errorf("keeping %d of %q: got the reason %q, want %q", test.keepVersions, test.images, got, test.want)
 		}
@@ -135,23 +185,6 @@ func TestRetentionExplainsItsDecisionsOnPrereleases(t *testing.T) {
 }
 
 func oneOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
-
-// keptTags returns the tags that a policy keeps. Each tag has its own image, and the newest comes first.
-func keptTags(policy fsm.Policy, names []string) []string {
-	var tags []fsm.TagAt
-	for _, name := range names {
-		tags = append(tags, fsm.TagAt{Tag: oci.Tag(name), Digest: digest.FromString(name)})
-	}
-
-	var kept []string
-	retention := withoutCaches(policy, tags)
-	for _, tag := range tags {
-		if keep, _ := retention.Keeps(fsm.TagInfo{Tag: tag.Tag, Move: fsm.Move{Digest: tag.Digest}}); keep {
-			kept = append(kept, string(tag.Tag))
-		}
-	}
-	return kept
-}
 
 // Random policies with rules for different tag patterns must keep the same tags as a simple reference model. The model
 // applies each rule separately to only the tags that the rule selects.
@@ -176,52 +209,35 @@ func TestScopedRetentionMatchesModel(t *testing.T) {
 			own := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return !rule.Tags.Match(tag) })
 			selected = append(selected, own...)
 			alone := fsm.Policy{KeepLast: rule.KeepLast, KeepVersions: rule.KeepVersions}
-			kept = append(kept, keptTags(alone, own)...)
+			kept = append(kept, keptTags(repositoryWith(strings.Join(own, " ")), alone)...)
 		}
 
 		want := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool {
 			return slices.Contains(selected, tag) && !slices.Contains(kept, tag)
 		})
-		if got := keptTags(policy, tags); !slices.Equal(got, want) {
+		if got := keptTags(repositoryWith(strings.Join(tags, " ")), policy); !slices.Equal(got, want) {
 			t.Fatalf("%+v keeps %v of %v, want %v", policy, got, tags, want)
 		}
 	}
 }
 
-func withoutCaches(policy fsm.Policy, tags []fsm.TagAt) *Evaluator {
-	return newEvaluator(policy, tags, func(digest.Digest) (bool, error) { return false, nil })
-}
-
 func TestBuildCachesAreCountedSeparately(t *testing.T) {
-	tags := []fsm.TagAt{
-		{Tag: "new", Digest: "damaged"},
-		{Tag: "4.0", Digest: "cache-2"},
-		{Tag: "3.0", Digest: "cache-1"},
-		{Tag: "2.0", Digest: "image-2"},
-		{Tag: "1.0", Digest: "image-1"},
-	}
-	isCache := func(d digest.Digest) (bool, error) {
-		if d == "damaged" {
+	repo := repositoryWith("new 4.0 3.0 2.0 1.0")
+	repo.IsBuildCache = func(d digest.Digest) (bool, error) {
+		if d == "new" {
 			return false, &fsm.DamagedManifestError{}
 		}
-		return strings.HasPrefix(string(d), "cache"), nil
+		return d == "4.0" || d == "3.0", nil
 	}
 
 	for _, rule := range []fsm.RetentionRule{{KeepLast: 1}, {KeepVersions: 1}, {KeepLast: 1, KeepAliases: true}} {
 		rule.Tags = pattern.NewTagList("*")
-		evaluator := newEvaluator(fsm.Policy{Retention: []fsm.RetentionRule{rule}}, tags, isCache)
+		policy := fsm.Policy{Retention: []fsm.RetentionRule{rule}}
 
-		var kept []string
-		for _, tag := range tags {
-			if keeps, _ := evaluator.Keeps(fsm.TagInfo{Tag: tag.Tag, Move: fsm.Move{Digest: tag.Digest}}); keeps {
-				kept = append(kept, string(tag.Tag))
-			}
-		}
-
-		if got, want := strings.Join(kept, " "), "new 4.0 2.0"; got != want {
+		if got, want := strings.Join(keptTags(repo, policy), " "), "new 4.0 2.0"; got != want {
 			t.Errorf("the rule %+v keeps %s, want %s", rule, got, want)
 		}
-		if higher, lower, found := evaluator.Inversion(); found {
+		if higher, lower, found := FindInversion(repo, Decide(repo, policy)); found {
 			t.Errorf("the rule %+v warns that %s goes while %s stays, want no warning about a cache", rule, higher, lower)
 		}
 	}

@@ -3,6 +3,7 @@ package retention
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -107,7 +108,7 @@ func countReleases(versions []versionedTag, limit int, isRelease func(oci.Versio
 }
 
 // findImages prepares KeepAliases, given all tags of the repository.
-func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagAt) {
+func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagInfo) {
 	e.selectedImages = make(map[digest.Digest]bool)
 	e.keptFor = make(map[digest.Digest]oci.Tag)
 
@@ -116,7 +117,7 @@ func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagAt) {
 			e.selectedImages[tag.Digest] = true
 		}
 		if policy.IsImmutable(tag.Tag) || e.KeepTags.Match(string(tag.Tag)) {
-			e.keptFor[tag.Digest] = tag.Tag
+			e.keptFor[tag.Digest] = max(e.keptFor[tag.Digest], tag.Tag) // The reason mustn't depend on the tags' order.
 		}
 	}
 }
@@ -186,7 +187,7 @@ func (e *ruleEvaluator) keptVersion(info fsm.TagInfo) (oci.Version, bool) {
 		return version, true
 	}
 
-	// The tag may have been pushed after the versions were read.
+	// With KeepAliases, the rule also sees tags that it doesn't select, and whose versions it hasn't ranked.
 	version, isVersion := oci.ParseVersion(info.Tag)
 	return version, isVersion && version.Compare(e.lowest) >= 0
 }
@@ -201,4 +202,32 @@ func (e *ruleEvaluator) versionReason(version oci.Version) string {
 		return "a pre-release with no higher release"
 	}
 	return fmt.Sprintf("a pre-release with fewer than %d higher releases", e.KeepVersions)
+}
+
+// deletionReason explains to users why a retention rule doesn't keep a tag.
+func deletionReason(rule fsm.RetentionRule, noun, unusedFor string) string {
+	var unmet []string
+	if rule.KeepLast > 0 {
+		unmet = append(unmet, "not "+among(rule.KeepLast, "newest "+noun))
+	}
+	if rule.KeepVersions > 0 {
+		unmet = append(unmet, "not "+among(rule.KeepVersions, "highest version"))
+	}
+	if rule.KeepUsed > 0 {
+		unmet = append(unmet, "not used for "+unusedFor)
+	}
+
+	if len(unmet) == 0 {
+		return "matches no pattern to keep"
+	}
+
+	return strings.Join(unmet, ", and ")
+}
+
+// among returns a phrase such as "one of the 3 newest images", or "the newest image" if n is 1.
+func among(n int, thing string) string {
+	if n == 1 {
+		return "the " + thing
+	}
+	return fmt.Sprintf("one of the %d %ss", n, thing)
 }

@@ -106,7 +106,7 @@ var bugs = []bug{
 		{"images/retention/retention.go", "isSelected := rule.", "isSelected := true || rule."},
 	}},
 	{"build-caches-displace-images", []edit{
-		{"images/retention/retention.go", "rule = r.cacheRules[i]", "rule = r.rules[i]"},
+		{"images/retention/retention.go", "rule = split.caches", "rule = split.images"},
 	}},
 	{"owner-overrides-the-administrators", []edit{
 		{"fsm/policies_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},

@@ -13,6 +13,7 @@ import (
 
 	"pier/cmd/pier/apply"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/retention"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -129,10 +130,14 @@ func (m *migration) compareWithHarbor(repo string, immutability, rules []rule) (
 	state := m.Nodes[0].State()
 	_, policy, err := state.PoliciesOf(oci.Repo(repo))
 	m.Must(err)
-	tags, _, err := state.TagsByTime("sample", "", 100)
+	contents, err := images.ReadForRetention(m.T.Context(), state.State, nil, "sample")
 	m.Must(err)
-	evaluator, err := retention.NewEvaluator(state.State, "sample", policy)
-	m.Must(err)
+
+	tags := contents.Tags
+	for age := range tags {
+		tags[age].Unused = uint32(24 * age)
+	}
+	decisions := retention.Decide(contents, policy)
 
 	kept := harborKeeps(tags, immutability, rules)
 	for age, tag := range tags {
@@ -141,8 +146,7 @@ func (m *migration) compareWithHarbor(repo string, immutability, rules []rule) (
 			m.T.Errorf("%s:%s is mutable, want it protected by %q", repo, tag.Tag, immutability)
 		}
 
-		tag.Unused = uint32(24 * age)
-		if keeps, reason := evaluator.Keeps(tag); !keeps {
+		if reason := decisions[age].Reason; !decisions[age].Keep {
 			deleted++
 			if kept[tag.Digest] || len(rules) == 0 {
 				m.T.Errorf("%s:%s is deleted as %s, want it kept by %q or %q", repo, tag.Tag, reason, rules, immutability)

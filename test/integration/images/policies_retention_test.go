@@ -3,6 +3,7 @@ package images_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/buildkit"
+	"pier/test/kit/image"
 )
 
 // pushTags creates count tags for a single image in the repository, using one state machine command.
@@ -42,8 +44,8 @@ func TestRetentionResumesWhereTheLastStepEnded(t *testing.T) {
 		step := images.Step{Until: time.Now().Add(-time.Second)}
 		for _, want := range []images.RetentionResult{
 			{Resume: "app"},
-			{Deleted: 249, Resume: "app"},
-			{Deleted: 51, Resume: "web"},
+			{Deleted: 250, Resume: "app"},
+			{Deleted: 50, Resume: "web"},
 			{Deleted: 1},
 		} {
 			result, err := r.all.ApplyRetention(ctx, step)
@@ -53,6 +55,37 @@ func TestRetentionResumesWhereTheLastStepEnded(t *testing.T) {
 		}
 
 		r.Must(r.Nodes[0].State.ResolveTag("app", "newest"))
+	})
+}
+
+func TestRetentionKeepsATagThatIsPushedAgainDuringTheRun(t *testing.T) {
+	var afterBatch func()
+	audit := func(string, []string) { afterBatch() }
+
+	withAuditedStandalone(t, audit, func(ctx context.Context, s standalone) {
+		push := func(tag string, manifest image.Blob) {
+			s.advanceClock(time.Second)
+			s.must(s.put(images.Reference{Repo: "app", Tag: oci.Tag(tag)}, manifest))
+		}
+
+		// The oldest tag is in the second batch of deletions.
+		old := s.upload("app")
+		push("oldest", old)
+		for i := range 260 {
+			push(fmt.Sprint("build-", i), old)
+		}
+		push("newest", s.upload("app"))
+
+		_, err := s.node.Propose(ctx, fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1}})
+		s.must(err)
+
+		afterBatch = sync.OnceFunc(func() { push("oldest", old) })
+		result, err := s.ApplyRetention(ctx, images.Step{})
+		s.must(err)
+
+		if _, err := s.node.machine.ResolveTag("app", "oldest"); err != nil || result.Deleted != 260 {
+			t.Errorf("retention deleted %d tags, and the renewed tag has the error %v; want 260 and none", result.Deleted, err)
+		}
 	})
 }
 

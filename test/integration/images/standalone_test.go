@@ -30,10 +30,16 @@ type standalone struct {
 	*images.Images
 	t      *testing.T
 	caller propose.Caller
+	node   *onlyNode
 }
 
 // withStandalone runs a test against a new standalone in a synctest bubble.
 func withStandalone(t *testing.T, test func(ctx context.Context, s standalone)) {
+	withAuditedStandalone(t, nil, test)
+}
+
+// withAuditedStandalone is like withStandalone, and calls audit after each batch of tags that retention deletes.
+func withAuditedStandalone(t *testing.T, audit func(string, []string), test func(context.Context, standalone)) {
 	bubble.Test(t, func(t *testing.T) {
 		s := standalone{t: t, caller: propose.Internal("a test")}
 		dir := t.TempDir()
@@ -46,6 +52,7 @@ func withStandalone(t *testing.T, test func(ctx context.Context, s standalone)) 
 		s.must(err)
 
 		node := &onlyNode{machine: machine}
+		s.node = node
 		blobs, err := blobsync.New(blobsync.Config{}, files, images.BlobIndex{State: machine.State, Log: node}, node)
 		s.must(err)
 
@@ -62,6 +69,8 @@ func withStandalone(t *testing.T, test func(ctx context.Context, s standalone)) 
 			Blobs:  blobs,
 			Log:    node,
 			Logger: logger,
+
+			AuditRetention: audit,
 		})
 
 		// Create a mirror although there is no upstream. The Gate needs a mirror, and mirror.New registers one with it.
@@ -78,6 +87,9 @@ func (s standalone) must(err error) {
 		s.t.Fatal(err)
 	}
 }
+
+// advanceClock advances the test's fake clock by d.
+func (standalone) advanceClock(d time.Duration) { time.Sleep(d) }
 
 // upload stores the configuration of a new image in a repository, and returns the image's manifest.
 func (s standalone) upload(repo oci.Repo) image.Blob {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/images"
 	"pier/images/retention"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
@@ -70,14 +71,11 @@ func TestRetentionDoesNotRankUndatedTagsByName(t *testing.T) {
 		m.run("*")
 
 		countKept := func() (kept int) {
-			state := m.Nodes[0].State()
-			evaluator, err := retention.NewEvaluator(state.State, "app", fsm.Policy{KeepLast: 1})
-			m.Must(err)
-			tags, _, err := state.TagsByTime("app", "", 100)
+			contents, err := images.ReadForRetention(t.Context(), m.Nodes[0].State().State, nil, "app")
 			m.Must(err)
 
-			for _, tag := range tags {
-				if keeps, _ := evaluator.Keeps(tag); keeps {
+			for _, decision := range retention.Decide(contents, fsm.Policy{KeepLast: 1}) {
+				if decision.Keep {
 					kept++
 				}
 			}
