@@ -54,6 +54,10 @@ func TestHomeGroupsSortsAndFilters(t *testing.T) {
 			wantListed(f, path, "", want)
 		}
 
+		f.See(n, "/?q=web+shop", 200, "", `href="/shop/web"`, `!href="/wiki"`, `!href="/pay/api"`)
+		f.See(n, "/?q=REFUNDS+pay", 200, "", `href="/pay/api"`, `!href="/pay/ledger"`)
+		f.See(n, "/?q=refunds+shop", 200, "", `!href="/pay/api"`, `!href="/shop/web"`)
+
 		f.See(n, "/?filter=a&sort=size", 200, "", "Cards &amp; refunds", `href="/pay/?filter=a&amp;sort=size"`, "!Private")
 		f.See(n, "/?filter=none", 200, "", "Nothing matches", "!Nothing has been pushed")
 		f.See(n, "/?sort=color", 400, "", "must be name, size or findings")

@@ -134,6 +134,8 @@ func (l *repositoryList) search(ctx context.Context, namespace pattern.Namespace
 		return nil, err
 	}
 
+	words := strings.Fields(strings.ToLower(l.page.View.Search))
+
 	var entries []*listEntry
 	for batch := range slices.Chunk(names, listBatch) {
 		repos, err := l.catalog.ListedRepos(batch...)
@@ -142,7 +144,7 @@ func (l *repositoryList) search(ctx context.Context, namespace pattern.Namespace
 		}
 
 		for _, repo := range repos {
-			if entry := l.entry(repo); l.selects(entry) {
+			if entry := l.entry(repo); l.selects(entry) && containsAll(repo, words) {
 				entries = append(entries, entry)
 			}
 		}
@@ -163,14 +165,23 @@ func (l *repositoryList) search(ctx context.Context, namespace pattern.Namespace
 	return entries, err
 }
 
-// matchingNames returns the repositories that the visitor may pull, and whose names contain the view's text.
+// containsAll reports whether each word, which must be in lower case, occurs in a repository's name or description.
+func containsAll(repo fsm.ListedRepo, words []string) bool {
+	if len(words) == 0 {
+		return true
+	}
+
+	text := string(repo.Name) + " " + strings.ToLower(repo.Description)
+	return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
+}
+
+// matchingNames returns the repositories that the visitor may pull, and whose names pass the view's filter.
 func (l *repositoryList) matchingNames(ctx context.Context, namespace pattern.Namespace) ([]oci.Repo, error) {
-	search := strings.ToLower(l.page.View.Search)
 	filter := strings.ToLower(l.page.View.Filter)
 
 	var names []oci.Repo
 	err := l.session.EachRepository(ctx, string(namespace.Pattern()), "", func(name oci.Repo) (bool, error) {
-		if strings.Contains(string(name), search) && strings.Contains(string(name), filter) {
+		if strings.Contains(string(name), filter) {
 			names = append(names, name)
 		}
 		return true, nil
