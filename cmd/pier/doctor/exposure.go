@@ -53,14 +53,21 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 func (d *Doctor) checkExposure() client.Finding {
 	const check = "exposure"
 
-	if access, err := d.State.Access(); err != nil || access.Mode == "" {
+	access, err := d.State.Access()
+	if err != nil || access.Mode == "" {
 		return client.Fine(check, "the registry is closed until this node has the cluster's access rules")
 	}
 
 	problem, remedy := Exposure(d.Config, d.State)
-	if problem == "" {
-		return client.Fine(check, "clients on other machines need TLS and a login")
+	if problem != "" {
+		return client.Warning(check, problem, remedy)
 	}
 
-	return client.Warning(check, problem, remedy)
+	// Only the stored users keep such a node closed, and they are lost with its disk.
+	if d.Config.IsReachable() && !d.Config.StartsClosed() {
+		return client.Warning(check, "if this node lost its data, it would let everyone push and delete",
+			"turn off the setting open; in a container, set PIER_OPEN=false")
+	}
+
+	return client.Fine(check, "clients on other machines need TLS and a login")
 }
