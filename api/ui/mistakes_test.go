@@ -11,6 +11,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
+	"pier/test/kit/tier"
 )
 
 // formMistakes lists ways to get one form wrong. Fields are written as in a URL's query, but without escaping.
@@ -130,8 +131,13 @@ func TestErrorsStandAtTheirFields(t *testing.T) {
 					page := form.send(f, mistake, "Cookie: "+sessions[form.user], "Accept-Language: "+language)
 					field, _, _ := strings.Cut(mistake, "=")
 
-					if fault := faultOfRefusal(page, field, language); fault != "" {
+					if fault := faultOfRefusal(page, field); fault != "" {
 						t.Errorf("%s with %.60q in %s shows %q, want %s", form.request, mistake, language, alertOf(page), fault)
+					}
+
+					_, problem, _ := strings.Cut(alertOf(page), ": ")
+					if language == "ko" && englishWords.MatchString(problem) {
+						tier.Untranslated(t, "%s with %.60q shows %q, want Korean", form.request, mistake, problem)
 					}
 				}
 			}
@@ -177,7 +183,7 @@ func alertOf(page string) string {
 }
 
 // faultOfRefusal says what a page lacks to show an error at a field. It returns "" if the page is right.
-func faultOfRefusal(page, field, language string) string {
+func faultOfRefusal(page, field string) string {
 	var label string
 	for part := range strings.SplitSeq(page, "<label>") {
 		if match := invalidField.FindStringSubmatch(part); match != nil && match[2] == field {
@@ -191,8 +197,6 @@ func faultOfRefusal(page, field, language string) string {
 		return "it at the field " + field + ", after that field's label"
 	case commandLine.MatchString(problem):
 		return "no flags or commands"
-	case language == "ko" && englishWords.MatchString(problem):
-		return "Korean"
 	}
 	return ""
 }

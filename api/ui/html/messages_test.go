@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"pier/test/kit/tier"
 	"regexp"
 	"slices"
 	"strconv"
@@ -86,7 +87,7 @@ func TestMessagesHaveKorean(t *testing.T) {
 			format := formatOf(n.(ast.Expr))
 			used[format] = true
 			if finds && prose.MatchString(format) && korean.Messages[format] == "" {
-				t.Errorf("%s: %q has no Korean translation", path, format)
+				tier.Untranslated(t, "%s: %q has no Korean translation", path, format)
 			}
 			return false
 		})
@@ -150,7 +151,7 @@ func TestPagesRecommendNoCommandForWhatTheyCanDo(t *testing.T) {
 
 	for format := range english.Messages {
 		if korean.Messages[format] == "" {
-			t.Errorf("en.json rewords %q, but ko.json doesn't", format)
+			tier.Untranslated(t, "en.json rewords %q, but ko.json doesn't", format)
 		}
 	}
 

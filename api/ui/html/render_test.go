@@ -3,6 +3,7 @@ package html
 import (
 	"io/fs"
 	"maps"
+	"pier/test/kit/tier"
 	"regexp"
 	"slices"
 	"strconv"
@@ -74,7 +75,7 @@ func TestEveryTextHasKorean(t *testing.T) {
 
 	for text := range used {
 		if korean[text] == "" {
-			t.Errorf("%q has no Korean translation", text)
+			tier.Untranslated(t, "%q has no Korean translation", text)
 		}
 	}
 

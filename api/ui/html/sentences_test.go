@@ -2,11 +2,10 @@ package html
 
 import (
 	"html/template"
-	"maps"
 	"os"
 	"path/filepath"
+	"pier/test/kit/tier"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -31,14 +30,19 @@ func TestEveryChangingCallHasAnActivitySentence(t *testing.T) {
 	}
 
 	translations := loadKorean(t).Predicates
-	got := slices.Sorted(maps.Keys(translations))
-	want := slices.Sorted(maps.Keys(predicates))
-	if !slices.Equal(got, want) {
-		t.Errorf("ko.json has the predicates %q, want %q", got, want)
+	for key := range translations {
+		if _, isUsed := predicates[key]; !isUsed {
+			t.Errorf("ko.json has the predicate %s, want only those that the code has", key)
+		}
 	}
 
 	values := regexp.MustCompile("`[a-z1-3]+`")
 	for key, p := range predicates {
+		if translations[key] == "" {
+			tier.Untranslated(t, "the predicate %s has no Korean translation", key)
+			continue
+		}
+
 		english, korean := strings.Split(p.object, "|"), strings.Split(translations[key], "|")
 		if len(english) != len(korean) {
 			t.Fatalf("the predicate %s has a different number of alternatives in Korean than in English", key)

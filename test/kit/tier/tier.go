@@ -48,3 +48,15 @@ func IsFull() bool {
 func IsLong() bool {
 	return os.Getenv("LONG_TESTS") != ""
 }
+
+// Untranslated reports a text that lacks its translation. That fails the test only with RELEASE_TESTS=1, which `make
+// test-release` sets, so that a contributor needn't know Korean. Until then, pages show the text in English.
+func Untranslated(t testing.TB, format string, args ...any) {
+	t.Helper()
+
+	if os.Getenv("RELEASE_TESTS") != "" {
+		t.Errorf(format, args...)
+	} else {
+		t.Logf(format, args...)
+	}
+}
