@@ -20,9 +20,6 @@ type PersonalToken struct {
 	ExternalName string
 }
 
-// MaxTokens is the maximum number of personal tokens per user.
-const MaxTokens = 32
-
 // PutToken adds a personal token to a user, or updates one.
 //
 // The command is refused with:

@@ -7,9 +7,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// MaxLargeDocument is the maximum size of the body in a PutLargeDocument, in bytes.
-const MaxLargeDocument = 6 << 20
-
 // PutLargeDocument creates or replaces a document that is too large for PutDocument, and isn't part of the access
 // rules. The command is refused with ErrCommandInvalid if the body fits into a PutDocument, or exceeds
 // MaxLargeDocument.

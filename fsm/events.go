@@ -19,9 +19,6 @@ import (
 	"pier/internal/pattern"
 )
 
-// MaxEvents is how many of the most recent events the state keeps. See events_retention.go for older ones.
-const MaxEvents = 100_000
-
 // These are the types of events.
 const (
 	// EventPushed means that a tag was created or pointed at a different image, by a push, a rollback or a restore.

@@ -23,10 +23,6 @@ import (
 // error.
 const maxMissing = 100
 
-// maxTagsDeleted limits how many tags one command deletes or restores, because all other commands have to wait while it
-// runs.
-const maxTagsDeleted = 10_000
-
 // Manifest is a stored manifest. Body holds exactly the bytes that were pushed.
 type Manifest struct {
 	ManifestInfo

@@ -9,13 +9,6 @@ import (
 	"pier/internal/pattern"
 )
 
-// Every push reads and rewrites the policies that match its repository, so what owners can store is limited.
-const (
-	maxRetentionRules       = 20
-	MaxNamespacePolicies    = 100
-	maxNamespacePolicyBytes = 8 << 10
-)
-
 // EditPolicy is the general form of PutPolicy and DeletePolicy, which also handles the policies of namespaces and
 // scoped retention rules. Propose the result of its Command method.
 //

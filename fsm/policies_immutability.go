@@ -71,14 +71,6 @@ func hasImmutable(tx *bolt.Tx, repo repoID, patterns pattern.TagList) bool {
 	return false
 }
 
-// A Restricted command removes at most this many tags. A purge is also limited in the entries of their histories, and
-// in the layers or entries of the manifest.
-const (
-	maxRestrictedTags  = 500
-	maxRestrictedMoves = 20_000
-	maxRestrictedParts = 2000
-)
-
 // Restricted applies a deletion, purge or rename for someone who isn't an administrator, and returns its result. In
 // addition to that command's errors, it is refused with:
 //   - ErrDeletesImmutable if it would remove a tag that matches Immutable, or part of its image, even with force

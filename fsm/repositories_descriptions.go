@@ -8,11 +8,8 @@ import (
 	"pier/internal/oci"
 )
 
-// These are the maximum sizes of a repository's description and README, in bytes.
-const (
-	maxDescription = 1 << 10
-	MaxReadme      = 64 << 10
-)
+// maxDescription is the maximum size of a repository's description, in bytes. Package images has a lower limit.
+const maxDescription = 1 << 10
 
 // These names follow the repository's ID in the keys of tableDescriptions.
 const (

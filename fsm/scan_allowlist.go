@@ -9,9 +9,6 @@ import (
 	"pier/internal/pattern"
 )
 
-// MaxAllowlistEntries is how many unexpired entries each team can have. The administrators count as one team.
-const MaxAllowlistEntries = 500
-
 // AllowlistEntry dismisses a vulnerability in the repositories that match a policy pattern, until it expires.
 type AllowlistEntry struct {
 	ID, Pattern string

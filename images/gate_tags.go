@@ -11,12 +11,8 @@ import (
 	"pier/internal/oci"
 )
 
-const (
-	// maxInspections is how often a command is inspected if its policies keep changing.
-	maxInspections = 3
-	// inspectionsPerClient is how many of one client's images are inspected at a time.
-	inspectionsPerClient = 4
-)
+// maxInspections is how often a command is inspected if its policies keep changing.
+const maxInspections = 3
 
 // addition describes the manifest and the tags that a command adds. A rename has only the new name of its repository.
 type addition struct {

@@ -16,15 +16,8 @@ import (
 	"pier/internal/pattern"
 )
 
-const (
-	maxInUseLists = 200
-	// maxNamespaceLists is how many more lists the robots of each team can have.
-	maxNamespaceLists = 20
-	// maxNamespaceImages is how many tags and digests those lists can have together.
-	maxNamespaceImages = 100_000
-	// maxReportAge is how long a list of images in use counts as up to date.
-	maxReportAge = 24 * time.Hour
-)
+// maxReportAge is how long a list of images in use counts as up to date.
+const maxReportAge = 24 * time.Hour
 
 // ErrListTooLarge is returned for a report of more images in use than one list can hold.
 var ErrListTooLarge error = &RequestError{

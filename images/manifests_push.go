@@ -18,9 +18,6 @@ import (
 	"pier/internal/oci"
 )
 
-// MaxTags is how many tags one request may set. It is limited because all other changes wait while the tags are set.
-const MaxTags = 100
-
 const (
 	// tagCost is how many bytes a push reserves in the shared.changes pool for each tag. Setting a tag takes about as
 	// long as storing that many bytes.

@@ -98,9 +98,6 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 	return PolicyPlan{PolicyResult: change, Command: command}, nil
 }
 
-// maxTrusted limits how many authors of VEX statements a gate can name.
-const maxTrusted = 20
-
 // maxTrustedName limits the characters in such an author's name. As a counted repetition in trustedName, the limit
 // would make every start of the binary allocate 10 MB.
 const maxTrustedName = 255
@@ -149,9 +146,6 @@ func (s *Scans) CheckTrusted(namespace pattern.Namespace, names, except []string
 	}
 	return nil
 }
-
-// MaxTeamPatterns is the number of tag patterns in a namespace's policy. Each push decodes them several times.
-const MaxTeamPatterns = 25
 
 // CheckPolicyCost returns an error if a namespace's policy would slow down the state machine, which all teams share.
 func CheckPolicyCost(policy fsm.Policy) error {

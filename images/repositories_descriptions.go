@@ -12,9 +12,6 @@ import (
 	"pier/internal/oci"
 )
 
-// maxDescription is the maximum length of a repository's description, in characters.
-const maxDescription = 200
-
 // ParseTexts validates a change of a repository's description and README, and returns it in the form that is stored. A
 // nil text stays unchanged, and an empty one is removed. The error is a *RequestError.
 func ParseTexts(repo oci.Repo, description, readme *string) (fsm.DescribeRepository, error) {

@@ -13,11 +13,8 @@ import (
 	"pier/internal/pattern"
 )
 
-const (
-	// MaxSigners limits how many signers the administrators can have. See MaxPerTeam for namespaces.
-	MaxSigners    = 100
-	maxSignerKeys = 10
-)
+// MaxSigners limits how many signers the administrators can have. See MaxPerTeam for namespaces.
+const MaxSigners = 100
 
 // plainName matches the valid names of signers, and of lists of images in use.
 var plainName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)

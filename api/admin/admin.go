@@ -4,6 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"net/http"
+	"pier/api/access/auth"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -28,12 +29,6 @@ import (
 )
 
 const (
-	// maxCalls is the number of slots for running calls that ordinary users can make. Such calls may take a long time,
-	// so their concurrency is limited. Administrators need no slot.
-	maxCalls = 32
-	// callsPerClient is how many of the slots one team or account gets. Each slot rests after a call, so a client keeps
-	// about one core busy at most, and one that makes a call at a time hardly ever waits.
-	callsPerClient = 4
 	// maxWaiting is how many calls may queue for a slot.
 	maxWaiting = 4096
 	// maxWait is how long a call may wait for a slot, or for a new cluster to get its ID.
@@ -111,7 +106,7 @@ func New(
 	inUse := inUse{accessGuard: guard, images: all}
 	hooks := webhooks{
 		node: node, all: o.Webhooks, mirror: m, state: state, registry: o.PublicURL,
-		tests: &limits.Pool{Size: maxCalls, Share: 1},
+		tests: &limits.Pool{Size: auth.CallSlots, Share: 1},
 	}
 	upstreams := upstreams{mirror: m, registry: o.URL, rules: rulePatterns{state: state, mirror: m, webhooks: o.Webhooks}}
 	buckets := Buckets{node: node, state: state, bucket: o.Bucket, cluster: cluster, mirror: m}
@@ -142,7 +137,7 @@ func New(
 		},
 		access: control,
 		guard:  guard,
-		slots:  limits.Pool{Size: maxCalls, Share: callsPerClient, Queue: maxWaiting, Wait: maxWait},
+		slots:  limits.Pool{Size: auth.CallSlots, Share: auth.CallSlotsPerClient, Queue: maxWaiting, Wait: maxWait},
 
 		auditor: auditor{own: o.Audit, log: all.Log},
 	}

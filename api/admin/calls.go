@@ -179,7 +179,7 @@ func (a *Admin) takeSlot(ctx context.Context, s *httpguard.Session, right client
 	return s.Who().AwaitSlot(ctx, &a.slots)
 }
 
-// needsSlot reports whether calls that require the given permission count toward maxCalls.
+// needsSlot reports whether calls that require the given permission count toward auth.CallSlots.
 func needsSlot(right client.Right) bool {
 	return right >= client.LoggedIn || right == client.AdminUnlessOpen || right == client.MayReadStatus
 }

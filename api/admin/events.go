@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"pier/api/access/auth"
 	"strconv"
 	"strings"
 	"time"
@@ -27,8 +28,6 @@ import (
 const (
 	// eventPageSize is how many events are read for one page. Filtering may make the page shorter.
 	eventPageSize = 1000
-	// maxStreams limits the number of open event streams on a node. A single client gets at most half of them.
-	maxStreams = 256
 	// maxStreamDuration is how long an event stream stays open. The limit keeps a stream from outliving the caller's
 	// token.
 	maxStreamDuration = 5 * time.Minute
@@ -48,7 +47,7 @@ type events struct {
 type slotFunc func(context.Context, *httpguard.Session, client.Right) (*limits.Permit, error)
 
 func newEvents(state *fsm.State, m *mirror.Mirror, takeSlot slotFunc) events {
-	streams := &limits.Pool{Size: maxStreams, Queue: maxStreams, Wait: time.Second}
+	streams := &limits.Pool{Size: auth.MaxEventStreams, Queue: auth.MaxEventStreams, Wait: time.Second}
 	return events{state: state, mirror: m, streams: streams, takeSlot: takeSlot}
 }
 

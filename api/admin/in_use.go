@@ -116,7 +116,7 @@ func (u inUse) parseReport(s *httpguard.Session, in client.InUseRequest) (images
 	s.Request.Object.Target = report.Name
 
 	report.Images = slices.Concat(in.Images, u.mirroredNames(in.External))
-	if len(report.Images) > client.MaxInUse {
+	if len(report.Images) > images.MaxInUse {
 		return images.InUseReport{}, images.ErrListTooLarge
 	}
 	return report, nil

@@ -39,7 +39,7 @@ func TestInUseReportsRecordOnlyPermittedImages(t *testing.T) {
 		}
 
 		var large []string
-		for i := range client.MaxInUse + 1 {
+		for i := range images.MaxInUse + 1 {
 			large = append(large, "team/app@"+digest.FromString(fmt.Sprint(i)).String())
 		}
 		f.Want(report(prod, ""), 400, "INVALID")

@@ -4,10 +4,6 @@ import (
 	"time"
 )
 
-// MaxInUse is the maximum number of image references in one in-use list. A running image usually has two: its tag and
-// its digest.
-const MaxInUse = 50_000
-
 // maxInUseRequest is the maximum size of an encoded InUseRequest, in bytes.
 const maxInUseRequest = 8 << 20
 

@@ -11,10 +11,6 @@ import (
 	"pier/internal/pattern"
 )
 
-// maxTeamSettings limits the stored size of a namespace's webhook, in bytes, because the Sender decodes all webhooks
-// several times a second.
-const maxTeamSettings = 16 << 10
-
 // ErrNamespaceFixed means that a change would move a webhook into or out of a namespace.
 var ErrNamespaceFixed = model.InvalidSetting("", "a webhook can't change its namespace; remove it and add it again")
 
@@ -45,7 +41,7 @@ func (w Webhook) checkNamespace() error {
 		}
 	}
 
-	if len(w.document().Body) > maxTeamSettings {
+	if len(w.document().Body) > images.MaxTeamWebhookBytes {
 		return model.InvalidSetting("", "the settings of a namespace's webhook exceed 16 KiB; shorten the CA or the headers")
 	}
 	return nil

@@ -180,9 +180,6 @@ func parseRobotGrants(in client.RobotRequest, upstreams mirror.Upstreams) ([]fsm
 	return grants, errors.Join(errs...)
 }
 
-// maxSecrets is how many valid secrets a robot may have: the newest one, and two older ones until they expire.
-const maxSecrets = 3
-
 // RotateRobot gives a robot a new secret. Its previous secrets stay valid for at most the requested grace period.
 func (a *Accounts) RotateRobot(ctx context.Context, s Session, in client.RotateRequest) (client.RobotSecret, error) {
 	grace, err := units.ParseDuration(cmp.Or(in.Grace, "0"))
@@ -227,7 +224,7 @@ func (a *Accounts) RotateRobot(ctx context.Context, s Session, in client.RotateR
 }
 
 // rotateSecrets returns a robot's secrets after a rotation, newest first. The previous secrets expire by the end of the
-// grace period, and are dropped if they have already expired or exceed maxSecrets.
+// grace period, and are dropped if they have already expired or exceed auth.MaxRobotSecrets.
 func rotateSecrets(previous []fsm.RobotSecret, next auth.Secret, now time.Time, grace time.Duration) []fsm.RobotSecret {
 	secrets := []fsm.RobotSecret{{ID: next.ID, Hash: next.Hash}}
 	deadline := now.Add(grace).UnixMilli()
@@ -236,7 +233,7 @@ func rotateSecrets(previous []fsm.RobotSecret, next auth.Secret, now time.Time, 
 		if old.Expires == 0 || old.Expires > deadline {
 			old.Expires = deadline
 		}
-		if old.Expires > now.UnixMilli() && len(secrets) < maxSecrets {
+		if old.Expires > now.UnixMilli() && len(secrets) < auth.MaxRobotSecrets {
 			secrets = append(secrets, old)
 		}
 	}

@@ -15,10 +15,6 @@ import (
 	"pier/internal/pattern"
 )
 
-// maxTeamRuleKeys limits the size in bytes of the CA and the keys in a namespace's trust rule, because every node
-// reads all trust rules again after each change of permissions.
-const maxTeamRuleKeys = 32 << 10
-
 // AddTrustRule adds or replaces a rule that lets CI jobs log in as a robot.
 func AddTrustRule(ctx context.Context, s Session, in client.TrustRequest) error {
 	rule := in.Rule
@@ -92,7 +88,7 @@ func checkTrustRule(s Session, snapshot *Snapshot, rule client.TrustRule) error 
 		if err := snapshot.OwnerLimits.CheckURL(rule.Issuer); err != nil {
 			return model.Blame("issuer", forbidden("%v", err))
 		}
-		if len(rule.CA)+len(rule.Keys) > maxTeamRuleKeys {
+		if len(rule.CA)+len(rule.Keys) > auth.MaxTeamRuleKeys {
 			return invalidf("the CA and the keys of a namespace's trust rule exceed 32 KiB; " +
 				"leave out those that the issuer doesn't use")
 		}

@@ -8,19 +8,6 @@ import (
 	"pier/internal/pattern"
 )
 
-// Every node keeps all access rules in memory, so these limits bound what the owners of one namespace can add.
-const (
-	MaxNamespaceRobots = 100
-	MaxNamespaceGrants = 500
-	MaxNamespaceRules  = 50
-
-	// MaxSharedWildcards limits the characters * in a team's grants to users, groups and other people's robots, whose
-	// listings have to match the team's repositories against those grants. A final ** doesn't count.
-	MaxSharedWildcards = 20
-	// MaxNamespaceDepth is the number of path segments in a new namespace. Each level can add a layer of policies.
-	MaxNamespaceDepth = 3
-)
-
 // ErrTrustOverrides refuses a trust rule that would let an owner forge ID tokens, even after leaving the team.
 var ErrTrustOverrides = errors.New(
 	"a trust rule with its own keys, its own CA or plain HTTP needs an administrator; ask one to add or change it")

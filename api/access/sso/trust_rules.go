@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/internal/egress"
 	"pier/internal/model"
@@ -16,9 +17,6 @@ import (
 )
 
 const (
-	// maxClaims is the maximum number of claims that a trust rule can check.
-	maxClaims = 16
-
 	// These are the maximum lengths in bytes of a claim's name, a claim's pattern and the audience.
 	maxClaim    = 128
 	maxPattern  = 512
@@ -74,9 +72,9 @@ func ParseRule(settings client.TrustRule, generation uint64) (Rule, error) {
 			"the audience that the job requests for its token, such as the registry's name", maxAudience)))
 	}
 
-	if len(settings.Claims) > maxClaims {
+	if len(settings.Claims) > auth.MaxClaims {
 		errs = append(errs, model.Blame("claims",
-			fmt.Errorf("the rule has %d claims; the limit is %d", len(settings.Claims), maxClaims)))
+			fmt.Errorf("the rule has %d claims; the limit is %d", len(settings.Claims), auth.MaxClaims)))
 		settings.Claims = nil
 	}
 	for _, text := range settings.Claims {

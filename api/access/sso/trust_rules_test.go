@@ -15,6 +15,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/golang-jwt/jwt/v5"
 
+	"pier/api/access/auth"
 	"pier/api/client"
 )
 
@@ -131,7 +132,9 @@ func TestInvalidTrustRulesAreRefused(t *testing.T) {
 		"a long pattern": {func(r *client.TrustRule) {
 			r.Claims = []string{"sub=" + strings.Repeat("x", maxPattern+1)}
 		}, false},
-		"many claims":       {func(r *client.TrustRule) { r.Claims = slices.Repeat([]string{"sub=x"}, maxClaims+1) }, false},
+		"many claims": {func(r *client.TrustRule) {
+			r.Claims = slices.Repeat([]string{"sub=x"}, auth.MaxClaims+1)
+		}, false},
 		"http":              {func(r *client.TrustRule) { r.Issuer = "http://gitlab.lan" }, false},
 		"http, explicitly":  {func(r *client.TrustRule) { r.Issuer, r.Insecure = "http://gitlab.lan", true }, true},
 		"a CA that is none": {func(r *client.TrustRule) { r.CA = "x" }, false},

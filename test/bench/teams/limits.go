@@ -130,7 +130,7 @@ func (b *bench) addContent() image.Blob {
 // addInUseLists reports as many images as a team may, and returns the encoded request.
 func (b *bench) addInUseLists() []byte {
 	var request client.InUseRequest
-	for n := range client.MaxInUse {
+	for n := range images.MaxInUse {
 		request.Images = append(request.Images, "a/wide@"+numberedIndex(n).Digest.String())
 	}
 

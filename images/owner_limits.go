@@ -97,15 +97,6 @@ func (l OwnerLimits) CheckRobotExpiry(expires, now time.Time) error {
 	return nil
 }
 
-// These limits apply separately to the webhooks and to the signers that belong to namespaces. Those of the
-// administrators have limits of their own, which teams can't use up.
-const (
-	// MaxPerTeam is the limit for a team's namespace, together with the namespaces that are nested in it.
-	MaxPerTeam = 20
-	// MaxForAllTeams is the limit for all namespaces together.
-	MaxForAllTeams = 400
-)
-
 // AddForTeam stores a new document that belongs to the namespace team, or to one that is nested in it. namespaceOf
 // returns the namespace of a stored document of the same kind.
 //
