@@ -209,7 +209,8 @@ test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqli
 	$(E2E_TEST) -timeout 15m ./test/e2e/scanners $(ARGS)
 
 .PHONY: test-release
-test-release: tool-helm ## build a release twice into dist/, and install and run its files
+test-release: tool-helm ## check the translations, build a release twice into dist/, and install and run its files
+	RELEASE_TESTS=1 FULL_TESTS=1 $(GO_TEST) ./api/ui/...
 	$(MAKE) release VERSION=$(RELEASE)
 	$(E2E_TEST) -timeout 20m ./test/e2e/release
 
@@ -236,14 +237,9 @@ bench-crowd: build ## let 10,000 machines pull from three nodes within a minute,
 bench-cache: build tool-registry ## compare pulls through an upstream with distribution's proxy mode, as root
 	go run ./test/bench/peers -cache -rounds 5
 
-.PHONY: bench-import
-bench-import: build tool-registry ## compare pier import with skopeo sync, as root
-	go run ./test/bench/peers -import -rounds 5
-
 .PHONY: bench-gray
 bench-gray: ## measure how long requests take while one of three nodes is sick, as root
 	go run ./test/chaos -gray
-	go run ./test/chaos -gray -haproxy
 
 .PHONY: bench-idle
 bench-idle: ## measure what idle nodes write and send while HAProxy checks them, as root

@@ -7,7 +7,6 @@
 //	go run ./test/chaos -zones -minutes 10        # seven nodes in zones, with additional faults
 //	go run ./test/chaos -case outdated-disk       # one scripted scenario; -case all runs every one
 //	go run ./test/chaos -gray                     # a table of request times while one node is sick
-//	go run ./test/chaos -gray -haproxy            # pushes and pulls through HAProxy, which must be installed
 //	go run ./test/chaos -failover                 # real clients while a node or a link fails; see failover.go
 //	go run ./test/chaos -idle                     # what idle nodes write and send; see idle.go
 //	go run ./test/chaos -retries                  # which requests real clients repeat; see retries.go
@@ -22,10 +21,11 @@
 // With -failover, BuildKit, containerd, Docker, Podman and crane each push and pull an image with six layers through
 // the manual's HAProxy, over throttled links. At a random moment while all ten transfers are under way, the leader or a
 // follower fails. Then crane keeps pushing while a link is broken or a port is blocked, behind HAProxy and behind
-// nginx. Finally, each node is restarted in turn behind both proxies, during transfers of 20 and of 90 seconds.
+// nginx. It also pushes and pulls while a node has one of the other faults of -gray, and pulls while two nodes crash.
+// Finally, each node is restarted in turn behind both proxies, during transfers of 20 and of 90 seconds.
 //
-// No command is repeated. The run fails if a transfer fails, or if a fault adds more than 35 seconds in the first part
-// or 5 seconds in the second, apart from the time for resent bytes. The exception is a client that loses its connection
+// No command is repeated. The run fails if a transfer fails, or if a fault adds more than 5 seconds for a broken link
+// or 35 seconds otherwise, apart from the time for resent bytes. The exception is a client that loses its connection
 // to a dead node and never asks again, which is only reported. HAProxy and skopeo are taken from PATH. HAProxy 2.6
 // notices a hung download late, so only version 3 meets the limit for that fault. These commands run a selection:
 //

@@ -17,37 +17,64 @@ import (
 // linkSpeed is the speed of each client's link, in bytes per second. It makes small images take several seconds.
 const linkSpeed = 1_500_000
 
-// failoverFault strikes the node with the given role, and lasts until the cluster is closed. other is a healthy
+// failoverFault strikes the node with the given role, and lasts until the transfers have ended. other is a healthy
 // follower.
 type failoverFault struct {
 	role, event string
-	inject      func(sick, other *node) error
+	inject      func(ctx context.Context, sick, other *node) error
 	// endsNode is true if the node stops responding to clients.
 	endsNode bool
+	// isOnlyReported is true if Pier promises nothing for the transfers that the fault strikes.
+	isOnlyReported bool
 }
 
-func blockPort(sick, _ *node) error { return sick.drop("iifname eth0 tcp dport 7000") }
+func blockPort(_ context.Context, sick, _ *node) error {
+	return sick.drop("iifname eth0 tcp dport 7000")
+}
 
 func nodeFaults() []failoverFault {
 	return atBothRoles([]failoverFault{
-		{event: "crashes", endsNode: true, inject: func(sick, _ *node) error { return sick.Kill() }},
-		{event: "loses power", endsNode: true, inject: func(sick, _ *node) error {
+		{event: "crashes", endsNode: true, inject: func(_ context.Context, sick, _ *node) error { return sick.Kill() }},
+		{event: "loses power", endsNode: true, inject: func(_ context.Context, sick, _ *node) error {
 			// The link goes down first, so that the kernel can't reset the node's connections.
 			err := shell("ip link set v%s down", sick.Name)
 			return errors.Join(err, sick.cutPower())
 		}},
-		{event: "hangs", endsNode: true, inject: func(sick, _ *node) error { return sick.freeze() }},
-		{event: "stops", inject: func(sick, _ *node) error { return sick.Signal(syscall.SIGTERM) }},
-		{event: "is cut off", inject: func(sick, _ *node) error { return sick.cluster.isolate(sick) }},
+		{event: "hangs", endsNode: true, inject: func(_ context.Context, sick, _ *node) error { return sick.freeze() }},
+		{event: "stops", inject: func(_ context.Context, sick, _ *node) error { return sick.Signal(syscall.SIGTERM) }},
+		{event: "is cut off", inject: func(_ context.Context, sick, _ *node) error { return sick.cluster.isolate(sick) }},
 		{event: "has a blocked port", inject: blockPort},
 	})
 }
 
 func linkFaults() []failoverFault {
 	return atBothRoles([]failoverFault{
-		{event: "has a broken link", inject: func(sick, other *node) error { return sick.cluster.cutBothWays(sick, other) }},
+		{event: "has a broken link", inject: func(_ context.Context, sick, other *node) error {
+			return sick.cluster.cutBothWays(sick, other)
+		}},
 		{event: "has a blocked port", inject: blockPort},
 	})
+}
+
+// sickFaults returns those of the gray faults that the other tables lack.
+func sickFaults() []failoverFault {
+	inOtherTables := []string{"crash", "process hangs", "port is blocked", "one link is cut"}
+
+	var faults []failoverFault
+	for _, fault := range grayFaults() {
+		if !slices.Contains(inOtherTables, fault.name) {
+			hasPoorLink := fault.name == packetLoss || fault.name == thinLink
+			event := "(" + fault.name + ")"
+			faults = append(faults, failoverFault{event: event, inject: fault.inject, isOnlyReported: hasPoorLink})
+		}
+	}
+	return atBothRoles(faults)
+}
+
+// crashOfTwo leaves one node, which can serve only pulls. crane doesn't resume the downloads that the crashes break.
+func crashOfTwo() []failoverFault {
+	crash := func(_ context.Context, sick, other *node) error { return errors.Join(sick.Kill(), other.Kill()) }
+	return atBothRoles([]failoverFault{{event: "crashes with another node", inject: crash, isOnlyReported: true}})
 }
 
 func atBothRoles(faults []failoverFault) []failoverFault {
@@ -103,7 +130,18 @@ func failoverTables(o options) []failoverTable {
 			goal:       5 * time.Second,
 		})
 	}
-	return tables
+
+	sick := tables[0]
+	sick.name = "sick"
+	sick.faults = sickFaults()
+	sick.programs = slices.Repeat(selectPrograms("crane"), 3)
+
+	twoDown := sick
+	twoDown.name = "two down"
+	twoDown.faults = crashOfTwo()
+	twoDown.directions = []direction{pulling}
+
+	return append(tables, sick, twoDown)
 }
 
 // title returns the heading of a fault's results, to which the -faults flag applies.
@@ -249,12 +287,17 @@ func (b *failoverBench) withCluster(use func(*cluster) error) error {
 
 // measure runs all rounds of one fault, and reports them.
 func (b *failoverBench) measure(c *cluster, fault failoverFault) error {
+	// A frozen disk must thaw before the cluster can be closed.
+	untilHealed, heal := context.WithCancel(c.ctx)
+	defer c.stalls.Wait()
+	defer heal()
+
 	var all []*transfer
 	trial := &failoverTrial{failoverBench: b, workload: newWorkload(c), fault: fault}
 	for round := range b.rounds {
 		var disturb func([]*transfer) error
 		if round == 0 && fault.inject != nil {
-			disturb = trial.strike
+			disturb = func(transfers []*transfer) error { return trial.strike(untilHealed, transfers) }
 		}
 
 		transfers, err := trial.runRound(round, disturb)
@@ -393,7 +436,7 @@ func (f *failoverTrial) awaitShare(transfers []*transfer, share float64) {
 }
 
 // strike injects the fault once all transfers are moving layers, and the fastest has reached a random share.
-func (f *failoverTrial) strike(transfers []*transfer) error {
+func (f *failoverTrial) strike(ctx context.Context, transfers []*transfer) error {
 	const maxShare = 0.95
 
 	w := f.workload
@@ -407,7 +450,7 @@ func (f *failoverTrial) strike(transfers []*transfer) error {
 	f.awaitShare(transfers, minShare+rand.Float64()*(maxShare-minShare))
 
 	f.sickIP = sick.ip
-	err := f.fault.inject(sick, oneOf(followers))
+	err := f.fault.inject(ctx, sick, oneOf(followers))
 
 	// The injection takes a moment, in which a transfer may have succeeded.
 	for _, t := range transfers {

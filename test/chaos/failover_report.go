@@ -23,8 +23,10 @@ const (
 	verdictOK verdict = "ok"
 	// verdictGaveUp is a failure that no response of Pier could have prevented; see gaveUp.
 	verdictGaveUp verdict = "failed without asking again"
-	verdictFailed verdict = "FAILED"
-	verdictSlow   verdict = "TOO SLOW"
+	// verdictReported is a failure or a delay under a fault for which Pier promises nothing.
+	verdictReported verdict = "failed or slow, as it may"
+	verdictFailed   verdict = "FAILED"
+	verdictSlow     verdict = "TOO SLOW"
 	// verdictMissed means that the transfer proves nothing, usually because the machine is too busy.
 	verdictMissed verdict = "ENDED BEFORE THE FAULT"
 )
@@ -73,6 +75,9 @@ func (r *failoverReport) add(transfers []*transfer, trial *failoverTrial) {
 		resending := time.Duration(max(0, t.bytes-baseline.bytes)) * time.Second / linkSpeed
 
 		result := t.judge(deadIP, added-resending > trial.goal)
+		if trial.fault.isOnlyReported && (result == verdictFailed || result == verdictSlow) {
+			result = verdictReported
+		}
 		r.verdicts[result]++
 
 		moment := "earlier"

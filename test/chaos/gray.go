@@ -22,11 +22,10 @@ const (
 	grayRow   = "%-17s %-9s %-9s %7s %7s %7s %7s %6s  %s\n"
 )
 
-// These faults have weaker guarantees than the others.
+// A node with one of these faults passes its health checks, so a load balancer can't avoid it.
 const (
 	packetLoss = "10% packet loss"
 	thinLink   = "1 Mbit/s link"
-	twoCrashes = "two nodes down"
 )
 
 // grayFault makes one node fail in an unclean way. other is a healthy follower. inject returns once the fault has
@@ -103,46 +102,23 @@ func (x *node) stallDisk(ctx context.Context, period time.Duration) error {
 	return nil
 }
 
-// grayTable is a measurement with one row for each fault, role and number of replicas.
-type grayTable struct {
-	header   string
-	faults   []grayFault
-	replicas []int
-	args     []string // additional flags for `pier serve`
-	measure  func(w *workload, fault grayFault, role string) error
-}
-
-// directTable shows what the clients of two healthy nodes see while the third node is sick. A failed request is a
-// violation. The times are only reported, because they depend on the machine.
-func directTable() grayTable {
-	return grayTable{
-		header:   fmt.Sprintf(grayRow, "fault", "at", "replicas", "longest", "late", "images", "failed", "terms", "status"),
-		faults:   grayFaults(),
-		replicas: []int{3, 2},
-		measure:  measureGray,
-	}
-}
-
-// runGray prints the table that the options select, and returns the number of violations.
+// runGray prints what the clients of two healthy nodes see while the third node is sick, and returns the number of
+// violations. A failed request is a violation. The times are only reported, because they depend on the machine.
 func runGray(ctx context.Context, o options, dir string) (int, error) {
-	table := directTable()
-	if o.haproxy {
-		table = balancedTable()
-	}
-	fmt.Print(table.header)
+	fmt.Printf(grayRow, "fault", "at", "replicas", "longest", "late", "images", "failed", "terms", "status")
 
 	total := 0
-	for _, fault := range table.faults {
+	for _, fault := range grayFaults() {
 		if !matchesFilter(fault.name, o.faults) {
 			continue
 		}
 
 		for _, role := range []string{"leader", "follower"} {
-			for _, o.replicas = range table.replicas {
-				c, err := newCluster(ctx, o, dir, scenario{nodes: 3, disk: defaultDisk, args: table.args})
+			for _, o.replicas = range []int{3, 2} {
+				c, err := newCluster(ctx, o, dir, scenario{nodes: 3, disk: defaultDisk})
 				if err == nil {
 					w := newWorkload(c)
-					w.must(table.measure(w, fault, role))
+					w.must(measureGray(w, fault, role))
 					total += len(w.violations)
 				}
 
@@ -157,7 +133,7 @@ func runGray(ctx context.Context, o options, dir string) (int, error) {
 	return total, nil
 }
 
-// measureGray prints one row of directTable.
+// measureGray prints one row of the table.
 func measureGray(w *workload, fault grayFault, role string) error {
 	const storedLayers = int(grayTime / grayPause)
 

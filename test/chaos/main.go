@@ -33,7 +33,6 @@ type options struct {
 	replicas int
 	zones    bool
 	gray     bool
-	haproxy  bool
 	idle     bool
 	retries  bool
 	failover bool
@@ -61,7 +60,6 @@ func parseOptions() options {
 	flag.BoolVar(&o.zones, "zones", false,
 		"run six nodes in three zones with three replicas, and a cache node; ignores -nodes and -replicas")
 	flag.BoolVar(&o.gray, "gray", false, "print how long requests take while one of three nodes is sick")
-	flag.BoolVar(&o.haproxy, "haproxy", false, "with -gray, push and pull through the manual's HAProxy configuration")
 	flag.BoolVar(&o.failover, "failover", false, "print what real clients see when a node or a link fails")
 	flag.BoolVar(&o.idle, "idle", false, "print what idle nodes write and send while HAProxy checks them")
 	flag.BoolVar(&o.retries, "retries", false, "print which requests real clients repeat after which faults")

@@ -21,7 +21,7 @@ import (
 // imageSet describes count images, each of which has the given number of layers of layerSize bytes.
 type imageSet struct{ count, layers, layerSize int }
 
-// imageSets are what the cache and import benchmarks transfer: many small images, and a few large ones.
+// imageSets are what the cache benchmark transfers: many small images, and a few large ones.
 var imageSets = []imageSet{
 	{count: 100, layers: 5, layerSize: 256 << 10},
 	{count: 8, layers: 3, layerSize: 32 << 20},

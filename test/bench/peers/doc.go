@@ -5,16 +5,14 @@
 //	make bench-fleet                                  # up to 1,000 machines pull at once, from Pier and distribution
 //	make bench-crowd                                  # 10,000 machines pull from three nodes within a minute
 //	make bench-cache                                  # the pull-through cache against distribution's proxy mode
-//	make bench-import                                 # pier import against skopeo sync
 //	go run ./test/bench/peers -quick -rounds 1        # a smoke test of this program, which takes seconds
 //	go run ./test/bench/peers -old BINARY             # bin/pier against an earlier build
 //	go run ./test/bench/peers -old BINARY -rows push  # the same with only the rows that push layers
-//	go run ./test/bench/peers -old BINARY -webhooks   # the same with ten webhooks, and their delivery delay
 //	go run ./test/bench/peers -old BINARY -nodes 3    # the same with three nodes, and the bytes that each one sends
 //	go run ./test/bench/peers -old BINARY -distant    # a push while the third node is 20 ms and 100 Mbit/s away
 //	go run ./test/bench/peers -old BINARY -all        # one node, three nodes and -distant
 //
-// The clients use TLS and tokens, except in the cache and import benchmarks. Like Docker, they send a HEAD request
+// The clients use TLS and tokens, except in the cache benchmark. Like Docker, they send a HEAD request
 // before and after each upload. The other registries have no token service, so this program signs their tokens. In the
 // fleet benchmark, distribution requires no authentication.
 //

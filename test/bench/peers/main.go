@@ -41,16 +41,14 @@ func run(ctx context.Context) error {
 	fleet := flag.Bool("fleet", false, "let hundreds of machines pull at once, from Pier and from distribution")
 	crowd := flag.Bool("crowd", false, "let 10,000 machines pull from three nodes, and keep their connections open")
 	cache := flag.Bool("cache", false, "pull through Pier and through distribution's proxy mode")
-	imports := flag.Bool("import", false, "copy repositories with pier import and with skopeo sync")
-	hooks := flag.Bool("webhooks", false, "with -old: give the new build ten webhooks")
 	rows := flag.String("rows", "", "measure only rows whose names contain this text; reads need the pushes above them")
 	flag.Parse()
 
 	if os.Getenv(machinesVariable) != "" {
 		return runMachines(ctx)
 	}
-	if *old == "" && (*distant || *all || *hooks) {
-		return errors.New("-distant, -all and -webhooks compare two builds; add -old BINARY")
+	if *old == "" && (*distant || *all) {
+		return errors.New("-distant and -all compare two builds; add -old BINARY")
 	}
 	if err := enterPrivateNetwork(ctx); err != nil {
 		return err
@@ -81,12 +79,8 @@ func run(ctx context.Context) error {
 		return runFleets(ctx, fleets(divisor), []program{k.pier("pier", *pier, singleNode), withoutTokens}, workDir)
 	case *crowd:
 		return runFleets(ctx, crowds(divisor), k.builds(*pier, *old, layout{nodes: 3}), workDir)
-	case *hooks:
-		return runWebhooks(ctx, k.builds(*pier, *old, singleNode), workDir, *rounds, divisor)
 	case *cache:
 		return runCache(ctx, *pier, workDir, *rounds, divisor)
-	case *imports:
-		return runImport(ctx, *pier, workDir, *rounds, divisor)
 	}
 
 	for _, l := range chooseLayouts(*nodes, *distant, *all) {
