@@ -49,6 +49,7 @@ nav:
   - Guides:
       - Install:
           - Install Pier: guides/install.md
+          - Run Pier in Docker: guides/docker.md
           - Kubernetes and k3s: guides/kubernetes.md
           - Connect clients: guides/clients.md
           - Reverse proxies: guides/proxies.md
@@ -73,7 +74,6 @@ nav:
           - Retention policies: guides/retention.md
           - Protect images in use: guides/in-use.md
           - Quotas and immutable tags: guides/quotas.md
-          - Large layers: guides/large-layers.md
       - Supply chain security:
           - Vulnerability scanning: guides/scanning.md
           - Require a scan before a release: guides/release-gate.md

@@ -12,7 +12,7 @@ concepts/storage: nfs filesystem layout scrub integrity
 guides/access: rbac role create account service token reset forgot admin password anonymous public authentication group htpasswd read only
 guides/admin-api: rest token curl script openapi
 guides/air-gap: airgap airgapped gap offline disconnected export bundle transfer
-guides/artifacts: oras push
+guides/artifacts: oras push large layers upload timeout big maximum size model
 guides/audit-log: who deleted changed trail siem compliance
 guides/backup: schedule nightly snapshot
 guides/bucket: bucket object storage backend configure configuration minio ceph aws iam
@@ -23,13 +23,13 @@ guides/configuration-as-code: gitops declarative terraform apply yaml
 guides/images: delete deleted tag undo undelete recover restore accidentally trash history rename repository list search purge web ui promote promotion
 guides/in-use: running deployed
 guides/install: installation systemd binary package deb rpm docker compose tls https ssl certificate own custom acme let's lets encrypt letsencrypt firewall port single
+guides/docker: container run single volume registry:2 image
 guides/keycloak-and-entra-id: azure ad oidc sso mfa 2fa totp
 guides/kubernetes: helm chart install installation deploy k8s k3s openshift argo argocd ingress cert manager pvc volume
-guides/large-layers: upload timeout big maximum size model
 guides/migrate-from-distribution: migration distribution docker
 guides/migrate-from-harbor: migration
 guides/monitoring: monitor prometheus grafana dashboard metric alerting health check probe endpoint log logging level
-guides/operations: add remove node join scale decommission drain maintenance reboot restart rotate secret replica factor change address
+guides/operations: add remove node join scale decommission drain maintenance reboot restart rotate secret replica factor change address hostname domain rename
 guides/proxies: nginx traefik haproxy caddy load balancer termination 413
 guides/pull-through-cache: docker hub dockerhub mirror proxy containerd configure
 guides/quotas: storage limit per team project namespace immutability prevent overwrite overwriting

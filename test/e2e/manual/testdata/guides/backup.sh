@@ -2,14 +2,6 @@ node
 push team/app:{1,2}
 getent passwd pier || useradd --system pier
 instead_of_systemctl() { true; }
-# The sandbox's /mnt is a tmpfs, which Pier's image refuses as a target.
-mkdir /other-disk
-mount --bind /other-disk /mnt
-#> before docker run
-engine
-pier_image
-docker run -d --name pier -v pier:/data pier
-await docker exec pier pier health --push
 #> after age-keygen
 fill age1sc58afxzqw0pckkfw3ymhwwmvtptydvnhyh5w4l6hs4302lekpxskj2tx9 "$(age-keygen -y pier.key)"
 fill … secret
@@ -20,11 +12,3 @@ pier image rm --yes team/app:2
 fill 2026-12-21T04:11:40Z "$(pier backup ls /backup | awk 'END { print $1 }')"
 #> background pier serve
 await crane validate --remote 127.0.0.1:5050/team/app:2
-#> before docker run
-docker cp pier:/data/cluster.secret .
-docker rm -f pier
-docker volume rm pier
-stop a
-#> after docker start
-await docker exec pier pier health --push
-docker cp pier:/data/cluster.secret - | tar -xO | cmp - cluster.secret

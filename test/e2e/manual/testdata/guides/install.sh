@@ -2,11 +2,7 @@
 unset PIER_DATA_DIR
 here a registry.lan
 for name in b c; do machine $name; done
-other_registry registry-1.docker.io
-REGISTRY=registry-1.docker.io push library/debian:12
-engine
 instead_of_apt() { package; }
-instead_of_make() { pier_image; }
 remove_node() {
   systemctl stop pier
   rm -r /etc/pier /var/lib/pier
@@ -19,14 +15,8 @@ ln -s /run/bin "$SOURCE/deploy" .
 keys "$PASSWORD" "$PASSWORD"
 #> before sudo pier cluster status
 healthy
-#> before make image
-remove_node
-#> after docker run
-await docker exec pier pier health --push
-#> before docker exec
-await docker exec pier pier cluster status
 #> before sudo install -o pier
-docker rm -f pier
+remove_node
 for name in a b c; do on $name package; done
 #> before sudo systemctl enable
 fenced yaml >/etc/pier/pier.yaml
