@@ -19,7 +19,7 @@ const maxHandshakeClients = 1000
 // certificate. Any other refusal is the client's mistake.
 type handshakeWatch struct {
 	outcomes *outcome.Tracker
-	clients  *cache.LRU[string, handshakeHistory]
+	clients  cache.LRU[string, handshakeHistory]
 }
 
 type handshakeHistory struct {
@@ -63,7 +63,7 @@ func (w handshakeWatch) record(source string, offered *tls.Certificate, err erro
 	default:
 		return
 	}
-	w.clients.Add(source, history, 1)
+	w.clients.Add(source, history)
 
 	// Health probes often accept any certificate, so only the clients that were shut out can show a recovery.
 	if history.wasShutOut {

@@ -9,9 +9,8 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"pier/blobsync/store"
+	"pier/internal/cache"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
 	"pier/internal/peerstats"
@@ -64,12 +63,11 @@ func (s *Sync) setUpTailing() {
 	a := &announcer{fetcher: s.fetches}
 	s.store.Uploads.Grown = a.grown
 
-	committed, _ := lru.New[string, struct{}](maxCommitted) // lru.New fails only for a size below 1.
 	s.fetches.tailed = &tailedUploads{
 		fetches:      s.fetches,
 		dropUnwanted: s.fetches.dropUnwanted,
 		all:          make(map[string]*tailedUpload),
-		committed:    committed,
+		committed:    cache.New[string, struct{}](maxCommitted),
 	}
 }
 

@@ -176,7 +176,7 @@ func (s *Sync) noteColdRead(b model.Blob) {
 		s.prefetch(b)
 		reads = 0
 	}
-	s.coldReads.Add(b.Digest, reads+1, 1)
+	s.coldReads.Add(b.Digest, reads+1)
 }
 
 // openObject reads a blob from the bucket without storing it. Unless failed is nil, the client has got its first bytes

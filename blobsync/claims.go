@@ -61,7 +61,7 @@ func (f *fetcher) isProven(c claim) bool {
 // noteDelivery records that a download for a claim was verified.
 func (f *fetcher) noteDelivery(c claim) {
 	if c.upstream != "" {
-		f.delivered.Add(c, struct{}{}, 1)
+		f.delivered.Add(c, struct{}{})
 	}
 }
 

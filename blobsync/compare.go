@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
+	"pier/internal/cache"
 	"pier/internal/model"
 )
 
@@ -44,7 +44,7 @@ type comparer struct {
 	fetches   *fetcher
 	missing   *missingBlobs
 	surplus   *surplusBlobs
-	confirmed *lru.Cache[confirmation, time.Time] // see Sync.confirmed
+	confirmed cache.LRU[confirmation, time.Time] // see Sync.confirmed
 
 	// Only the goroutine that executes run uses these fields.
 	nodes    []model.Node

@@ -82,7 +82,7 @@ type fetcher struct {
 	// so their partial files would otherwise be cleaned up before a client can retry.
 	interrupted map[digest.Digest]interruption
 	// delivered holds the claims that recent downloads have proven.
-	delivered *cache.LRU[claim, struct{}]
+	delivered cache.LRU[claim, struct{}]
 }
 
 // start allows downloads until ctx ends.

@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync/placement"
+	"pier/internal/cache"
 	"pier/internal/model"
 )
 
@@ -27,7 +27,7 @@ const (
 // the blob, and refers later readers to those nodes, which can serve the blob while they are still downloading it.
 type referrals struct {
 	mu    sync.Mutex
-	trees *lru.Cache[digest.Digest, *readerTree]
+	trees cache.LRU[digest.Digest, *readerTree]
 }
 
 // readerTree records the nodes that have recently asked this node for one blob.

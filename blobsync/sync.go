@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/time/rate"
 
@@ -213,12 +212,12 @@ type Sync struct {
 	scrubber  *scrubber
 	referrals referrals
 
-	confirmed *lru.Cache[confirmation, time.Time] // when other nodes last confirmed their replicas
-	served    atomic.Int64                        // the total number of bytes sent to other nodes
+	confirmed cache.LRU[confirmation, time.Time] // when other nodes last confirmed their replicas
+	served    atomic.Int64                       // the total number of bytes sent to other nodes
 
 	hits, misses atomic.Int64 // see CacheHits
 	// coldReads counts how often ranges of a blob were read from the bucket since the blob was last cached for them.
-	coldReads *cache.LRU[digest.Digest, int64]
+	coldReads cache.LRU[digest.Digest, int64]
 }
 
 const (
@@ -254,19 +253,14 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 		return nil, errors.New("the replication rate can't be negative")
 	}
 
-	confirmed, err := lru.New[confirmation, time.Time](maxConfirmations)
-	if err != nil {
-		return nil, err
-	}
-
-	trees, err := lru.New[digest.Digest, *readerTree](maxReferrals)
-	if err != nil {
-		return nil, err
-	}
-
 	c := &cluster{cfg: cfg.withDefaults(st), store: st, index: index, peers: peers}
-	s := &Sync{Uploads: st.Uploads, cluster: c, confirmed: confirmed, referrals: referrals{trees: trees}}
-	s.coldReads = cache.New[digest.Digest, int64](maxColdBlobs)
+	s := &Sync{
+		Uploads:   st.Uploads,
+		cluster:   c,
+		confirmed: cache.New[confirmation, time.Time](maxConfirmations),
+		referrals: referrals{trees: cache.New[digest.Digest, *readerTree](maxReferrals)},
+		coldReads: cache.New[digest.Digest, int64](maxColdBlobs),
+	}
 
 	s.fetches = &fetcher{
 		cluster:      c,
@@ -296,7 +290,7 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 
 	s.collector = &collector{cluster: c, lock: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, requested: make(chan struct{}, 1)}
-	s.comparer = &comparer{cluster: c, fetches: s.fetches, missing: s.missing, surplus: s.surplus, confirmed: confirmed}
+	s.comparer = &comparer{cluster: c, fetches: s.fetches, missing: s.missing, surplus: s.surplus, confirmed: s.confirmed}
 	s.surveyor = &surveyor{cluster: c, comparer: s.comparer, missing: s.missing, wanted: make(chan struct{}, 1)}
 
 	st.Cache.Guard(c.cfg.Bucket)

@@ -12,9 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"pier/blobsync/store"
+	"pier/internal/cache"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
 	"pier/internal/wait"
@@ -43,8 +42,8 @@ type tailedUploads struct {
 	open, bytes, kept, dropped atomic.Int64
 
 	mu        sync.Mutex
-	all       map[string]*tailedUpload     // keyed by the upload's name
-	committed *lru.Cache[string, struct{}] // the names of recently committed uploads
+	all       map[string]*tailedUpload    // keyed by the upload's name
+	committed cache.LRU[string, struct{}] // the names of recently committed uploads
 }
 
 // TailStats describes the large uploads that this node has copied from other nodes while clients were still sending

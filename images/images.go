@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
@@ -14,6 +13,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/report"
+	"pier/internal/cache"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -125,13 +125,11 @@ func New(cfg Config) *Images {
 	parsing := &limits.Pool{Size: maxParsingBytes, Queue: maxWaiting, Wait: limits.QueueWait}
 	manifests := &Manifests{shared: common, parsing: parsing, fetch: cfg.FetchManifest}
 
-	results, _ := lru.New[resultKey, bool](limits.CacheSize(maxCached)) // lru.New fails only for a size below 1.
-	signedIndexes, _ := lru.New[signedPlatform, digest.Digest](limits.CacheSize(maxRemembered))
 	manifests.signatures = &Signatures{
 		shared:        common,
 		manifests:     manifests,
-		results:       results,
-		signedIndexes: signedIndexes,
+		results:       cache.New[resultKey, bool](limits.CacheSize(maxCached)),
+		signedIndexes: cache.New[signedPlatform, digest.Digest](limits.CacheSize(maxRemembered)),
 		reading:       limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
 		decoding:      limits.Pool{Size: maxParsingBytes / 2, Queue: maxWaiting, Wait: limits.QueueWait},
 	}

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"pier/blobsync"
@@ -18,6 +17,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/signature"
+	"pier/internal/cache"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -43,11 +43,11 @@ const (
 type Signatures struct {
 	*shared
 	manifests *Manifests
-	results   *lru.Cache[resultKey, bool]
+	results   cache.LRU[resultKey, bool]
 	refused   atomic.Int64
 	// signedIndexes remembers where a search has found a signature for a platform, so that the next check looks there
 	// first. That check verifies the index again, so an outdated entry does no harm.
-	signedIndexes *lru.Cache[signedPlatform, digest.Digest]
+	signedIndexes cache.LRU[signedPlatform, digest.Digest]
 	// decoding limits the memory for manifests. It is separate from the pool of pushes, so that checks can't delay those.
 	decoding limits.Pool
 	// reading is so large that a client waits only for its own checks.

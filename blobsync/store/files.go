@@ -13,11 +13,11 @@ import (
 	"syscall"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
+	"pier/internal/cache"
 	"pier/internal/disk"
 )
 
@@ -34,10 +34,10 @@ type files struct {
 	cache *Cache
 
 	// verified caches the checksums of recently verified files. A file that is moved loses its entry.
-	verified *lru.Cache[digest.Digest, *pieceChecksums]
+	verified cache.LRU[digest.Digest, *pieceChecksums]
 
 	// unreadable holds the errors of the files that have recently failed to be read; see CheckReads.
-	unreadable     *lru.Cache[digest.Digest, error]
+	unreadable     cache.LRU[digest.Digest, error]
 	readCheck      singleflight.Group
 	readCheckBegan atomic.Pointer[time.Time] // nil unless CheckReads is reading
 

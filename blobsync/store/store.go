@@ -8,9 +8,9 @@ import (
 	"log/slog"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/cache"
 	"pier/internal/disk"
 
 	// These imports register the two digest algorithms that the registry accepts.
@@ -69,10 +69,7 @@ type Store struct {
 // Open opens or creates the store in cfg.Dir, and recovers from a crash if there was one. It fails if the store's
 // directories can't be created, fsynced or read. Call Run to start the background work.
 func Open(cfg Config) (*Store, error) {
-	s, err := newStore(cfg)
-	if err != nil {
-		return nil, err
-	}
+	s := newStore(cfg)
 
 	if err := s.makeFolders(); err != nil {
 		return nil, err
@@ -101,22 +98,18 @@ func Open(cfg Config) (*Store, error) {
 }
 
 // newStore fills in the defaults of cfg, and connects the parts of a store.
-func newStore(cfg Config) (*Store, error) {
+func newStore(cfg Config) *Store {
 	cfg.UploadTTL = cmp.Or(cfg.UploadTTL, 24*time.Hour)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Disk = cmp.Or(cfg.Disk, disk.New(cfg.Dir, cfg.Logger))
 
-	verified, err := lru.New[digest.Digest, *pieceChecksums](limits.CacheSize(maxVerified))
-	if err != nil {
-		return nil, err
+	base := &files{
+		cfg:        cfg,
+		verified:   cache.New[digest.Digest, *pieceChecksums](limits.CacheSize(maxVerified)),
+		unreadable: cache.New[digest.Digest, error](readSamples),
+		fsync:      disk.Sync,
+		largeSize:  defaultLargeSize,
 	}
-
-	unreadable, err := lru.New[digest.Digest, error](readSamples)
-	if err != nil {
-		return nil, err
-	}
-
-	base := &files{cfg: cfg, verified: verified, unreadable: unreadable, fsync: disk.Sync, largeSize: defaultLargeSize}
 	base.cache = &Cache{s: base}
 
 	s := &Store{
@@ -141,7 +134,7 @@ func newStore(cfg Config) (*Store, error) {
 	s.Space.Reclaim = s.reclaim
 	s.Space.Cached = s.Cache.evictableBytes
 
-	return s, nil
+	return s
 }
 
 // Run does the store's background work until ctx ends: it fsyncs new blobs, removes idle uploads, and deletes old files

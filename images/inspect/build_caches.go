@@ -65,7 +65,7 @@ func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest) (int64, error) {
 	}
 
 	size := measureBuildCache(body)
-	r.buildCaches.Add(d, size, 1)
+	r.buildCaches.Add(d, size)
 	return size, nil
 }
 

@@ -288,7 +288,7 @@ func (in *Inspection) isFile(d digest.Digest) bool {
 	manifest := in.Manifest(d, MaxDecoded)
 	isFile := manifest.declaresNoFileSystem()
 	if wasRead := manifest.Config.Digest != ""; wasRead {
-		in.reader.files.Add(d, isFile, 1)
+		in.reader.files.Add(d, isFile)
 	}
 	return isFile
 }

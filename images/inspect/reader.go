@@ -29,11 +29,11 @@ type Reader struct {
 	state    *fsm.State
 	openBlob func(context.Context, model.Blob) (io.ReadCloser, error)
 	// files caches Inspection.isFile, so that many small indexes can't make a listing decode the same large manifests.
-	files *cache.LRU[digest.Digest, bool]
+	files cache.LRU[digest.Digest, bool]
 	// buildCaches holds the results of buildCacheSize.
-	buildCaches *cache.LRU[digest.Digest, int64]
+	buildCaches cache.LRU[digest.Digest, int64]
 	// sboms caches Inspection.attestsSBOM, because a platform can have thousands of builds without an SBOM.
-	sboms *cache.LRU[attestedIn, bool]
+	sboms cache.LRU[attestedIn, bool]
 }
 
 // NewReader returns a Reader that reads manifests from state, and configurations through openBlob.

@@ -78,7 +78,7 @@ func (in *Inspection) attestsSBOM(index, platform digest.Digest) bool {
 	}
 
 	if isComplete && in.Err() == nil {
-		in.reader.sboms.Add(key, found, 1)
+		in.reader.sboms.Add(key, found)
 	}
 	return found
 }

@@ -20,7 +20,7 @@ const (
 
 // responseCache holds an upstream's recent responses in memory, each with its own TTL. It is safe for concurrent use.
 type responseCache struct {
-	entries *cache.LRU[string, cachedResponse]
+	entries cache.Sized[string, cachedResponse]
 }
 
 type cachedResponse struct {
@@ -29,7 +29,7 @@ type cachedResponse struct {
 }
 
 func newResponseCache() *responseCache {
-	return &responseCache{entries: cache.New[string, cachedResponse](limits.CacheSize(maxCacheBytes))}
+	return &responseCache{entries: cache.NewSized[string, cachedResponse](limits.CacheSize(maxCacheBytes))}
 }
 
 // put caches a value. size estimates the value's memory in bytes, and may be 0 for a small value.

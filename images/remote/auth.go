@@ -50,7 +50,7 @@ type token struct {
 // tokenStore holds the tokens of one Client. It is safe for concurrent use.
 type tokenStore struct {
 	scheme  atomic.Int32 // the auth.Scheme of the latest challenge
-	tokens  *cache.LRU[string, token]
+	tokens  cache.Sized[string, token]
 	fetches singleflight.Group
 }
 

@@ -97,7 +97,7 @@ func New(cfg Config, health *Health) *Client {
 		cfg:           cfg,
 		health:        health,
 		transport:     egress.NewTransport(cfg.Network, cfg.CA, cfg.Dial),
-		tokens:        tokenStore{tokens: cache.New[string, token](maxTokenBytes)},
+		tokens:        tokenStore{tokens: cache.NewSized[string, token](maxTokenBytes)},
 		manifestReads: semaphore.NewWeighted(maxFetches),
 		listReads:     semaphore.NewWeighted(maxFetches),
 	}

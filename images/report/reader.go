@@ -44,12 +44,12 @@ type Reader struct {
 	state       *fsm.State
 	inspector   *inspect.Reader
 	open        func(context.Context, model.Blob) (io.ReadCloser, error)
-	cache       *cache.LRU[cacheKey, parsed]
+	cache       cache.Sized[cacheKey, parsed]
 	parserSlots chan struct{}
 	queue       chan source
 	// headers holds reports without their entries. That is enough to tell that a report has been replaced, so that
 	// replaced reports needn't stay in the cache.
-	headers *cache.LRU[digest.Digest, *Report]
+	headers cache.Sized[digest.Digest, *Report]
 }
 
 // source is a blob to parse.
@@ -78,8 +78,8 @@ func NewReader(
 		state:       state,
 		inspector:   inspector,
 		open:        open,
-		cache:       cache.New[cacheKey, parsed](limits.CacheSize(cacheSize)),
-		headers:     cache.New[digest.Digest, *Report](limits.CacheSize(headerCacheSize)),
+		cache:       cache.NewSized[cacheKey, parsed](limits.CacheSize(cacheSize)),
+		headers:     cache.NewSized[digest.Digest, *Report](limits.CacheSize(headerCacheSize)),
 		parserSlots: make(chan struct{}, maxParsers),
 		queue:       make(chan source, maxQueued),
 	}

@@ -2,16 +2,16 @@ package cache
 
 import "testing"
 
-func wantKeys(t *testing.T, c *LRU[rune, bool], want string) {
+func wantKeys(t *testing.T, c Sized[rune, bool], want string) {
 	t.Helper()
 
-	if got := string(c.entries.Keys()); got != want {
+	if got := string(c.(*sized[rune, bool]).entries.Keys()); got != want {
 		t.Errorf("the cache has the keys %q, want %q", got, want)
 	}
 }
 
 func TestEvictsLeastRecentlyUsed(t *testing.T) {
-	c := New[rune, bool](100)
+	c := NewSized[rune, bool](100)
 	for _, key := range "abbbc" {
 		c.Add(key, true, 30)
 	}
@@ -26,7 +26,7 @@ func TestEvictsLeastRecentlyUsed(t *testing.T) {
 }
 
 func TestOversizedValueEvictsOnlyItsPredecessor(t *testing.T) {
-	c := New[rune, bool](100)
+	c := NewSized[rune, bool](100)
 	c.Add('a', true, 10)
 	c.Add('b', true, 10)
 

@@ -15,8 +15,7 @@ import (
 	"slices"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
+	"pier/internal/cache"
 	"pier/internal/limits"
 	"pier/internal/reload"
 )
@@ -58,7 +57,7 @@ type caBundle struct {
 	// ends is the earliest expiry time among the CAs.
 	ends time.Time
 	// seen caches verification results by the hash of the client's chain.
-	seen *lru.Cache[[sha256.Size]byte, certLogin]
+	seen cache.LRU[[sha256.Size]byte, certLogin]
 }
 
 // certLogin is the cached result of verifying a certificate chain: either an account name or an error.
@@ -116,11 +115,7 @@ func (c *ClientCertVerifier) Fingerprints() []string { return c.Current().finger
 // parseBundle parses a PEM file of CA certificates. It rejects the whole file if any part is invalid, because accepting
 // a truncated file would silently lock some clients out.
 func parseBundle(data []byte) (*caBundle, error) {
-	seen, err := lru.New[[sha256.Size]byte, certLogin](maxCached)
-	if err != nil {
-		return nil, err
-	}
-	bundle := &caBundle{pool: x509.NewCertPool(), seen: seen}
+	bundle := &caBundle{pool: x509.NewCertPool(), seen: cache.New[[sha256.Size]byte, certLogin](maxCached)}
 
 	begun := bytes.Count(data, []byte("-----BEGIN"))
 	count := 0

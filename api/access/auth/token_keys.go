@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
-	lru "github.com/hashicorp/golang-lru/v2"
+
+	"pier/internal/cache"
 )
 
 // Keys.Verify returns these errors. Both result in a 401, but ErrTokenExpired tells the client to request a new token.
@@ -54,7 +55,7 @@ type Keys struct {
 	// all holds every key, including the signing key, by its key ID.
 	all map[string]ed25519.PrivateKey
 	// seen caches the claims of tokens whose signatures have been verified.
-	seen *lru.Cache[string, *claims]
+	seen cache.LRU[string, *claims]
 }
 
 // NewKeys derives token keys from seeds, one for each of the cluster's secrets, newest first. It returns an error if
@@ -64,12 +65,7 @@ func NewKeys(seeds [][]byte) (*Keys, error) {
 		return nil, errors.New("there is no key to sign tokens with")
 	}
 
-	seen, err := lru.New[string, *claims](maxCached)
-	if err != nil {
-		return nil, err
-	}
-
-	k := &Keys{all: make(map[string]ed25519.PrivateKey, len(seeds)), seen: seen}
+	k := &Keys{all: make(map[string]ed25519.PrivateKey, len(seeds)), seen: cache.New[string, *claims](maxCached)}
 	for i, seed := range seeds {
 		if len(seed) != ed25519.SeedSize {
 			return nil, fmt.Errorf("a token key's seed has %d bytes, not %d", len(seed), ed25519.SeedSize)
