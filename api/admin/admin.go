@@ -188,9 +188,11 @@ type route struct {
 	method, path string
 	// peer marks a route that only other nodes can reach.
 	peer bool
-	// handle is the typed handler that CallFromPage invokes. It is nil unless the route serves a client.Call.
-	handle any
-	// right and stability come from the client.Call. They are used to generate the OpenAPI document.
+	// call is nil unless the route serves a client.Call.
+	call *endpoint
+
+	// These fields describe the client.Call for the OpenAPI document. handle is the handler with its real types.
+	handle    any
 	right     client.Right
 	stability client.Stability
 

@@ -75,7 +75,7 @@ func (l auditLog) readAll(ctx context.Context, s *httpguard.Session, in client.A
 		return own, err
 	}
 
-	query, err := client.ReadAudit.Query(in)
+	query, err := client.Query(in)
 	if err != nil {
 		return own, err
 	}

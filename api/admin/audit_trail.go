@@ -37,9 +37,10 @@ type auditor struct {
 
 // audited invokes a handler, and makes sure that a change leaves a replicated audit record. A call never fails for the
 // lack of one: it is then only in this node's own log.
-func audited[In, Out any](
-	ctx context.Context, a auditor, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out], in In,
-) (Out, error) {
+func (a auditor) audited(
+	ctx context.Context, s *httpguard.Session, call client.Invocation, handle handler[any, any],
+) (any, error) {
+	in := call.Request
 	if call.Read || call.Audit == client.AuditLocally {
 		return handle(ctx, s, in)
 	}

@@ -39,34 +39,63 @@ const maxTarget = 32 << 10
 // get a session without any permissions.
 type handler[In, Out any] func(ctx context.Context, s *httpguard.Session, in In) (Out, error)
 
-// callRoute returns the route for a call that package client declares. The route authorizes the caller, decodes the
-// request, runs the handler, and writes its response as JSON.
+// endpoint serves one call that package client declares. It has no type parameters, so that its methods are compiled
+// only once.
+type endpoint struct {
+	path     string
+	right    client.Right
+	read     bool
+	maxBytes int64
+
+	decode func(data []byte) (client.Invocation, error)
+	handle handler[any, any]
+}
+
+// callRoute returns the route for a call that package client declares.
 func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) route {
+	e := &endpoint{path: call.Path, right: call.Right, read: call.Read, maxBytes: call.MaxBytes}
+
+	e.decode = func(data []byte) (client.Invocation, error) {
+		var in In
+		if err := decode(data, &in); err != nil {
+			return client.Invocation{}, err
+		}
+		return call.With(in), nil
+	}
+	e.handle = func(ctx context.Context, s *httpguard.Session, in any) (any, error) {
+		return handle(ctx, s, in.(In))
+	}
+
+	return e.route(handle, call.Stability)
+}
+
+func (e *endpoint) route(typedHandler any, stability client.Stability) route {
 	method := http.MethodPost
-	if call.Read {
+	if e.read {
 		method = http.MethodGet
 	}
 
-	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
-		info := request.Of(w)
-		info.Object.Action = client.Prefix + call.Path
-
-		s, required, err := a.authorize(info, r, call.Right)
-		info.Object.Repository = string(required.Repo)
-		if err != nil {
-			return a.access.Challenge(r, err, required)
-		}
-
-		response, err := receive(a, r, s, call, handle)
-		if err != nil {
-			return a.access.Challenge(r, withoutSecrets(err), required)
-		}
-		return request.WriteJSON(w, response)
-	}
-
 	return route{
-		method: method, path: call.Path, handle: handle, right: call.Right, stability: call.Stability, serve: serve,
+		method: method, path: e.path, serve: e.serve, call: e, handle: typedHandler, right: e.right, stability: stability,
 	}
+}
+
+// serve authorizes the caller, decodes the request, runs the handler, and writes its response as JSON.
+func (e *endpoint) serve(a *Admin, w http.ResponseWriter, r *http.Request) error {
+	info := request.Of(w)
+	info.Object.Action = client.Prefix + e.path
+
+	s, required, err := a.authorize(info, r, e.right)
+	info.Object.Repository = string(required.Repo)
+	if err != nil {
+		return a.access.Challenge(r, err, required)
+	}
+
+	response, err := e.receive(a, r, s)
+	if err != nil {
+		return a.access.Challenge(r, withoutSecrets(err), required)
+	}
+	return request.WriteJSON(w, response)
 }
 
 // authorize checks that the sender of r may make a call, and returns the sender's session. It also returns the required
@@ -89,12 +118,8 @@ func (a *Admin) authorize(
 
 // receive reserves memory for a request, reads it, and performs the call. The caller was authorized for the repository
 // in the query, so a request whose body names a different one is rejected.
-func receive[In, Out any](
-	a *Admin, r *http.Request, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out],
-) (Out, error) {
-	var zero Out
-
-	limit := cmp.Or(call.MaxBytes, maxRequest)
+func (e *endpoint) receive(a *Admin, r *http.Request, s *httpguard.Session) (any, error) {
+	limit := cmp.Or(e.maxBytes, maxRequest)
 	size := limit
 	if r.ContentLength >= 0 {
 		size = min(r.ContentLength, limit)
@@ -102,49 +127,43 @@ func receive[In, Out any](
 
 	memory, err := s.Request.Hold(int(size))
 	if err != nil {
-		return zero, err
+		return nil, err
 	}
 	defer memory.Release()
 
 	data, err := readRequest(r, limit)
 	if err != nil {
-		return zero, err
+		return nil, err
 	}
 
 	// The slot comes first, because decoding can take several times maxDecoded in memory.
-	slot, err := a.takeSlot(r.Context(), s, call.Right)
+	slot, err := a.takeSlot(r.Context(), s, e.right)
 	if err != nil {
-		return zero, err
+		return nil, err
 	}
 	defer slot.ReleaseAndRest()
 
-	var in In
-	if err := decode(data, &in); err != nil {
-		return zero, err
+	call, err := e.decode(data)
+	if err != nil {
+		return nil, err
 	}
 
 	queried := r.URL.Query().Get("repository")
-	if call.Repo != nil && call.Repo(in) != queried {
-		return zero, invalidf("the query and the body name different repositories")
+	if call.PerRepo && call.Repo != queried {
+		return nil, invalidf("the query and the body name different repositories")
 	}
-	if call.Repo == nil && !call.Read && queried != "" {
-		return zero, invalidf("this call has no query; put its fields into the body")
+	if !call.PerRepo && !call.Read && queried != "" {
+		return nil, invalidf("this call has no query; put its fields into the body")
 	}
 
-	return perform(r.Context(), a, s, call, handle, in)
+	return e.perform(r.Context(), a, s, call)
 }
 
 // perform runs an authorized call. It records the call's target for the audit log, waits until the local state is
-// fresh enough, and invokes handle.
-func perform[In, Out any](
-	ctx context.Context, a *Admin, s *httpguard.Session, call client.Call[In, Out], handle handler[In, Out], in In,
-) (Out, error) {
-	var zero Out
-
-	if call.Target != nil {
-		if err := setAuditTarget(s, call.Target(in)); err != nil {
-			return zero, err
-		}
+// fresh enough, and invokes the handler.
+func (e *endpoint) perform(ctx context.Context, a *Admin, s *httpguard.Session, call client.Invocation) (any, error) {
+	if err := setAuditTarget(s, call.Target); err != nil {
+		return nil, err
 	}
 
 	if call.Right != client.Public && !s.IsOperator() {
@@ -155,11 +174,11 @@ func perform[In, Out any](
 			freshness = propose.SinceStart
 		}
 		if err := s.Wait(ctx, freshness); err != nil {
-			return zero, err
+			return nil, err
 		}
 	}
 
-	response, err := audited(ctx, a.auditor, s, call, handle, in)
+	response, err := a.auditor.audited(ctx, s, call, e.handle)
 	if err != nil {
 		return response, err
 	}
@@ -206,33 +225,38 @@ func setAuditTarget(s *httpguard.Session, target string) error {
 func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
+	response, err := a.callFromPage(info, r, call.With(in))
+	out, _ := response.(Out) // The response is nil if the handler hasn't run.
+	return out, err
+}
+
+func (a *Admin) callFromPage(info *request.Info, r *http.Request, call client.Invocation) (any, error) {
 	// The audit log treats each POST as a change, so a form's lookups must not leave their names in the request.
 	if call.Read && r.Method == http.MethodPost {
 		change := info.Object
 		defer func() { info.Object = change }()
 	}
 
-	var zero Out
 	info.Object = request.Object{Action: client.Prefix + call.Path}
 
 	required := httpguard.Permission{Need: needs[call.Right]}
-	if call.Repo != nil {
+	if call.PerRepo {
 		var err error
-		required, err = repositoryPermission(call.Right, call.Repo(in))
+		required, err = repositoryPermission(call.Right, call.Repo)
 		if err != nil {
-			return zero, err
+			return nil, err
 		}
 		info.Object.Repository = string(required.Repo)
 	}
 
 	s, err := a.access.AuthorizePage(info, r, required)
 	if err != nil {
-		return zero, err
+		return nil, err
 	}
 
-	if createsCredential(in) {
+	if createsCredential(call.Request) {
 		if err := s.Reauthenticate(r.Context(), r.PostForm.Get("current")); err != nil {
-			return zero, err
+			return nil, err
 		}
 	}
 
@@ -240,15 +264,13 @@ func CallFromPage[In, Out any](
 	if r.Method == http.MethodPost {
 		slot, err := a.takeSlot(r.Context(), s, call.Right)
 		if err != nil {
-			return zero, err
+			return nil, err
 		}
 		defer slot.ReleaseAndRest()
 	}
 
 	i := slices.IndexFunc(a.routes, func(route route) bool { return !route.peer && route.path == call.Path })
-	handle := a.routes[i].handle.(handler[In, Out])
-
-	response, err := perform(r.Context(), a, s, call, handle, in)
+	response, err := a.routes[i].call.perform(r.Context(), a, s, call)
 	return response, withoutSecrets(err)
 }
 

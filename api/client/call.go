@@ -121,19 +121,61 @@ type Call[In, Out any] struct {
 	MaxBytes int64
 }
 
+// Invocation is a Call together with one request. Go compiles a generic function again for each of the 140 calls, so
+// the code that sends and serves requests works with this type instead.
+type Invocation struct {
+	Path       string
+	Right      Right
+	Read, Slow bool
+	Audit      Auditing
+
+	// Request has the call's type In.
+	Request any
+	// PerRepo is true if the call is authorized per repository, even if Repo is empty.
+	PerRepo bool
+	// Repo, To and Target are the results of the call's functions with these names. They are empty if it has none.
+	Repo, To, Target string
+}
+
+// With returns the invocation of the call with the given request.
+func (call Call[In, Out]) With(in In) Invocation {
+	return Invocation{
+		Path: call.Path, Right: call.Right, Read: call.Read, Slow: call.Slow, Audit: call.Audit,
+
+		Request: in,
+		PerRepo: call.Repo != nil,
+		Repo:    textOf(call.Repo, in),
+		To:      textOf(call.To, in),
+		Target:  textOf(call.Target, in),
+	}
+}
+
+func textOf[In any](describe func(In) string, in In) string {
+	if describe == nil {
+		return ""
+	}
+	return describe(in)
+}
+
 // Do sends the request to the client's node and returns the decoded response. If the node responds with an error
 // status, Do returns an *Error.
 func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, err error) {
+	err = c.invoke(ctx, call.With(in), &out)
+	return out, err
+}
+
+// invoke sends a request, and decodes the response into out.
+func (c *Client) invoke(ctx context.Context, call Invocation, out any) (err error) {
 	method := http.MethodPost
-	body := any(in)
+	body := call.Request
 	query := url.Values{}
 
 	if call.Read {
 		method = http.MethodGet
 		body = nil
-		query, err = call.Query(in)
+		query, err = Query(call.Request)
 		if err != nil {
-			return out, err
+			return err
 		}
 	}
 
@@ -144,12 +186,12 @@ func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, er
 	}
 
 	scope := controlScope
-	if call.Repo != nil && call.Repo(in) != "" {
-		query.Set("repository", call.Repo(in))
-		scope += " repository:" + call.Repo(in) + ":*"
+	if call.Repo != "" {
+		query.Set("repository", call.Repo)
+		scope += " repository:" + call.Repo + ":*"
 	}
-	if call.To != nil && call.To(in) != "" {
-		scope += " repository:" + call.To(in) + ":*"
+	if call.To != "" {
+		scope += " repository:" + call.To + ":*"
 	}
 	if call.Right == OwnAccount {
 		scope = accountScope
@@ -160,8 +202,7 @@ func (call Call[In, Out]) Do(ctx context.Context, c *Client, in In) (out Out, er
 		path += "?" + query.Encode()
 	}
 
-	err = c.call(ctx, method, path, scope, body, &out)
-	return out, err
+	return c.call(ctx, method, path, scope, body, out)
 }
 
 // Run is like Do, but discards the response. If the node responds with an error status, Run returns an *Error.
@@ -172,7 +213,7 @@ func (call Call[In, Out]) Run(ctx context.Context, c *Client, in In) error {
 
 // Query encodes the request of a read-only call as URL query parameters. It returns an error if a field of the request
 // doesn't encode as a JSON string.
-func (call Call[In, Out]) Query(in In) (url.Values, error) {
+func Query(in any) (url.Values, error) {
 	data, err := json.Marshal(in)
 	if err != nil {
 		return nil, err

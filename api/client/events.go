@@ -98,7 +98,7 @@ const streamIdleTimeout = time.Minute
 // StreamEvents returns nil when the node closes the stream. Otherwise, the result is the first error from handle or
 // from the connection. A cursor that is too old results in an *Error with status 410.
 func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func(Event) error) error {
-	query, err := ListEvents.Query(in)
+	query, err := Query(in)
 	if err != nil {
 		return err
 	}

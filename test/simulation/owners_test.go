@@ -48,7 +48,7 @@ func queryAsOwner[In, Out any](s *simulation, via *node, endpoint client.Call[In
 	s.cluster.Must(err)
 
 	if endpoint.Read {
-		parameters, err := endpoint.Query(request)
+		parameters, err := client.Query(request)
 		s.cluster.Must(err)
 		method, path, body = http.MethodGet, path+"?"+parameters.Encode(), nil
 	} else if endpoint.Repo != nil {
