@@ -208,9 +208,12 @@ MISSING_SCANNERS := $(foreach name,grype trivy,$(if $(shell command -v $(name) |
 test-scanners: $(MISSING_SCANNERS) ## scan with real Grype and Trivy; needs sqlite3; ARGS=-update records their output
 	$(E2E_TEST) -timeout 15m ./test/e2e/scanners $(ARGS)
 
+.PHONY: test-translations
+test-translations: ## list the texts of the web UI that lack a translation, which only a release needs
+	RELEASE_TESTS=1 FULL_TESTS=1 $(GO_TEST) ./api/ui/... ./test/integration/api
+
 .PHONY: test-release
-test-release: tool-helm ## check the translations, build a release twice into dist/, and install and run its files
-	RELEASE_TESTS=1 FULL_TESTS=1 $(GO_TEST) ./api/ui/...
+test-release: test-translations tool-helm ## build a release twice into dist/, and install and run its files
 	$(MAKE) release VERSION=$(RELEASE)
 	$(E2E_TEST) -timeout 20m ./test/e2e/release
 

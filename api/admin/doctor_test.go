@@ -1,131 +1,91 @@
-package admin_test
+package admin
 
 import (
-	"context"
-	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"pier/api"
-	"pier/api/apierr"
 	"pier/api/client"
-	"pier/fsm"
-	"pier/test/kit/apitest"
-	"pier/test/kit/bubble"
 )
 
-// The doctor always reports its findings in the same order.
-func TestFindingsAreInOrder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := apitest.WithAccess(t, 1, nil)
-		f.User("root")
-		for _, name := range []string{"c", "f", "a", "e", "b", "d"} {
-			p := f.DeadProvider()
-			p.Name = name
-			f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: p}), 200, "")
+// compareClocks reports a clock that is off, unless the duration of the request explains the difference.
+func TestDoctorReportsClockSkew(t *testing.T) {
+	now := time.Now()
+	for off, want := range map[time.Duration]string{
+		0: client.LevelOK, 4 * time.Second: client.LevelOK, 6 * time.Second: client.LevelWarning,
+		time.Minute: client.LevelProblem, -6 * time.Second: client.LevelWarning, -time.Minute: client.LevelProblem,
+	} {
+		if f := compareClocks("n1", now.Add(off), now.Add(-time.Millisecond), now); f.Level != want ||
+			!strings.Contains(f.Message, "n1") {
+			t.Errorf("finding for a clock that is off by %v = %+v, want the level %s and the node's name", off, f, want)
 		}
-
-		var all []client.Finding
-		f.Must(nil, json.Unmarshal(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content, &all))
-
-		var said []string
-		for _, x := range all {
-			if strings.HasPrefix(x.Check, "provider ") {
-				said = append(said, x.Check)
-			}
-		}
-		if len(said) != 6 || !slices.IsSorted(said) {
-			t.Errorf("provider checks = %q, want 6 in sorted order", said)
-		}
-	})
+	}
+	// A clock difference of 50 seconds isn't reported if the request that measured it took a minute.
+	if f := compareClocks("n1", now.Add(-50*time.Second), now.Add(-time.Minute), now); f.Level != client.LevelOK {
+		t.Errorf("finding for a clock difference shorter than the request = %+v, want OK", f)
+	}
 }
 
-// The doctor collects every node's findings about itself. The node that serves the request adds findings about
-// unreachable nodes and about differences between the nodes.
-func TestDoctorAsksAllNodes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		slow := time.Duration(0)
-		f := apitest.WithAccess(t, 3, func(c *api.Config) {
-			c.Doctor = func(context.Context) []client.Finding { return []client.Finding{client.Fine("own "+c.Name, "well")} }
-			if c.Name == "node-1" {
-				c.Access.Now = func() time.Time { return time.Now().Add(-slow) }
-			}
+// The doctor warns about a rotation of the cluster secret that is waiting for a node, but not about one that is making
+// progress.
+func TestDoctorWarnsOfAStalledSecretRotation(t *testing.T) {
+	if f := rotationFinding(client.SecretStatus{Step: "keep"}); f.Level != client.LevelOK {
+		t.Errorf("finding for a rotation that waits for no node = %+v, want OK", f)
+	}
+	if f := rotationFinding(client.SecretStatus{Step: "roll", Waiting: []string{"n2"}}); f.Level != client.LevelWarning ||
+		!strings.Contains(f.Message, "n2") || f.Remedy == "" {
+		t.Errorf("finding for a rotation that waits for n2 = %+v, want a warning with that name and a remedy", f)
+	}
+}
+
+func TestZoneOfNonVotingCacheRequiresNoOtherZones(t *testing.T) {
+	for _, test := range []struct {
+		node         client.NodeStatus
+		wantsWarning bool
+	}{
+		{client.NodeStatus{Zone: "office", NeverVotes: true}, false},
+		{client.NodeStatus{Zone: "office", NeverVotes: true, Capacity: 1}, true},
+		{client.NodeStatus{Zone: "office"}, true},
+	} {
+		findings := checkPlacement(client.Status{
+			Nodes: []client.NodeStatus{{Name: "a", Capacity: 1}, test.node},
+			Zones: []client.ZoneStatus{{Name: "office"}},
 		})
 
-		f.User("root")
-		f.User("eve")
-		check := func(want map[string]string) {
-			t.Helper()
-
-			got := f.Doctor()
-			for _, x := range []string{
-				"node-0 own node-0", "node-1 own node-1", "node-2 own node-2", "node-0 quorum", "node-0 versions",
-				"node-0 secret-rotation", "node-1 clock", "node-2 clock",
-			} {
-				if _, ok := want[x]; !ok {
-					want[x] = client.LevelOK
-				}
-			}
-
-			for x, level := range want {
-				if got[x] != level {
-					t.Errorf("level of the finding %q = %q, want %q", x, got[x], level)
-				}
-				delete(got, x)
-			}
-			if len(got) > 0 {
-				t.Errorf("the doctor also reported %v, want no further findings", got)
-			}
+		warns := slices.ContainsFunc(findings, func(f client.Finding) bool { return f.Check == "zone" })
+		if warns != test.wantsWarning {
+			t.Errorf("with the node %+v, the findings are %+v, want a zone warning: %v", test.node, findings, test.wantsWarning)
 		}
-
-		check(map[string]string{})
-
-		slow = 10 * time.Second
-		check(map[string]string{"node-1 clock": client.LevelWarning})
-		slow = time.Hour
-		check(map[string]string{"node-1 clock": client.LevelProblem})
-		slow = -time.Hour
-		check(map[string]string{"node-1 clock": client.LevelProblem})
-
-		slow = 0
-		f.Propose(fsm.BootNode{ID: "node-2", Name: "node-2", Epoch: 2, Version: "v2", Nonce: "n"})
-		check(map[string]string{"node-0 versions": client.LevelWarning})
-
-		f.Nodes[0].Log.SetAlone(true)
-		f.Nodes[2].Down()
-		check(map[string]string{
-			"node-0 versions": client.LevelWarning, "node-0 quorum": client.LevelProblem, "node-2 reach": client.LevelProblem,
-			"node-2 own node-2": "", "node-2 clock": "",
-		})
-
-		f.Want(f.Do("GET", "/api/v1/doctor", nil, f.As("eve")), 403, apierr.Denied)
-		f.Want(f.Do("GET", "/api/v1/doctor", nil), 401, apierr.Unauthorized)
-	})
+	}
 }
 
-// clusterWithNewcomer is a cluster with a member that has never started.
-type clusterWithNewcomer struct{ apitest.NoCluster }
+func TestTwoVotersGetAWarning(t *testing.T) {
+	for roles, want := range map[string]bool{
+		"leader":                false,
+		"leader nonvoter":       false,
+		"leader voter":          true,
+		"leader voter nonvoter": true,
+		"leader voter voter":    false,
+	} {
+		var status client.Status
+		for role := range strings.FieldsSeq(roles) {
+			status.Nodes = append(status.Nodes, client.NodeStatus{Role: role})
+		}
 
-func (clusterWithNewcomer) Status(context.Context) (client.Status, error) {
-	return client.Status{Nodes: []client.NodeStatus{
-		{ID: "node-0", Name: "node-0"}, {ID: "newcomer", Cluster: "127.0.0.1:7000"},
-	}}, nil
+		findings := checkPlacement(status)
+		isWarning := func(f client.Finding) bool { return f.Level == client.LevelWarning }
+		if slices.ContainsFunc(findings, isWarning) != want {
+			t.Errorf("findings for the roles %q = %+v, want a warning: %t", roles, findings, want)
+		}
+	}
 }
 
-// The doctor also reports a member that was added but has never started.
-func TestDoctorReportsMemberThatNeverStarted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := apitest.WithAccess(t, 1, nil)
-		f.User("root")
-		if got := f.Doctor(); got["newcomer reach"] != "" {
-			t.Errorf("findings before the member is added = %v, want none about newcomer", got)
-		}
-		f.Nodes[0].Cluster = clusterWithNewcomer{}
-		f.Nodes[0].Renew()
-		if got := f.Doctor(); got["newcomer reach"] != client.LevelWarning || got["node-0 reach"] != "" {
-			t.Errorf("findings = %v, want a reachability warning for newcomer and none for node-0", got)
-		}
-	})
+func TestDoctorNamesAStalledLeader(t *testing.T) {
+	status := client.Status{Quorum: true, Nodes: []client.NodeStatus{{Name: "n2", Role: "leader", LogStalled: true}}}
+
+	got := checkPushes(status)
+	if len(got) != 1 || !strings.Contains(got[0].Message, "n2") || !strings.Contains(got[0].Remedy, "MTU") {
+		t.Errorf("findings = %+v, want one that names n2 and the MTU", got)
+	}
 }

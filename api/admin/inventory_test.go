@@ -1,126 +1,73 @@
-package admin_test
+package admin
 
 import (
-	"context"
-	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"pier/api"
-	"pier/api/client"
-	"pier/fsm"
-	"pier/images"
-	"pier/test/kit/apitest"
-	"pier/test/kit/bubble"
 )
 
-// clusterWithStowaway has a Raft member that has never recorded itself in the state.
-type clusterWithStowaway struct{ apitest.NoCluster }
+// Every kind of document, setting and table that package fsm declares must be classified as either relevant to the
+// access inventory or not. The test reads the source code, so that a new one can't be forgotten.
+func TestInventoryClassifiesTheState(t *testing.T) {
+	tables := []string{
+		// The access inventory lists the contents of these tables.
+		"policies", "nodes", "invites", "settings", "principals", "grants", "documents",
+		// These tables describe images, which the inventory explicitly leaves out.
+		"descriptions", "uploaded", "objects", "retired", "notices",
+		"names", "deleted", "repos", "manifests", "bodies", "tags", "moves", "tagged", "history", "unwanted", "pulls",
+		"blobs", "links", "needs", "referrers", "orphaned", "kinds", "leases", "due", "events", "large",
+		// These tables hold only bookkeeping data for the Raft log.
+		"meta", "proposers", "answers", "audit",
+	}
+	source := readStateSource(t)
 
-func (clusterWithStowaway) Status(context.Context) (client.Status, error) {
-	return client.Status{Nodes: []client.NodeStatus{{ID: "stowaway", Cluster: "thief.example:7000"}}}, nil
-}
-
-// plantEntries writes entries directly to the state, as an attacker who controls a node could. Every secret in them
-// contains the word "hush", so that tests can detect leaks.
-func plantEntries(f *apitest.Fixture) {
-	for kind, body := range map[string]string{
-		fsm.KindUpstream: `{"name":"planted","as":"p","url":"http://127.0.0.1:1","user":"u","password":"hush"}`,
-		fsm.KindWebhook:  `{"name":"planted","url":"http://u:hush@127.0.0.1:2/hush","secret":"hush","headers":{"A":"hush"}}`,
-		fsm.KindProvider: `{"name":"planted","ldap":{"urls":["ldaps://127.0.0.1:3"],"base":"o=x","bind_password":"hush"}}`,
-		fsm.KindTrust:    `{"name":"planted","robot":"ci","issuer":"https://127.0.0.1:4","audience":"a","any_job":true}`,
-		fsm.KindACME:     `{"key":"hush"}`,
-		fsm.KindInUse:    `{"tags":{"app":["1"]}}`,
-		"novel":          "hush",
+	for _, test := range []struct {
+		table, declaration string
+		classified         []string
+	}{
+		{"documentClasses", `\b[kK]ind[A-Z]\w* += "(.+?)"`, slices.Collect(maps.Keys(documentClasses))},
+		{"settingConfersTrust", `\b[sS]etting[A-Z]\w* += "(.+?)"`, slices.Collect(maps.Keys(settingConfersTrust))},
+		{"this test", `\btable[A-Z]\w* += \[\]byte\("(.+?)"`, tables},
 	} {
-		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: kind, Name: "planted", Body: []byte(body)}})
-	}
-
-	secrets := []fsm.RobotSecret{{ID: "first", Hash: []byte("hush")}}
-	f.Propose(fsm.PutPrincipal{Principal: fsm.Principal{Name: "ci", Robot: true, Groups: []string{"o"}, Secrets: secrets}})
-	f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "prod/**", Signers: []string{"release"}}})
-	f.Propose(fsm.CreateInvite{Hash: []byte{1, 2, 3, 4, 5, 6, 7}, Lifetime: 1000})
-	f.Propose(fsm.SetSetting{Key: "novel", Value: "hush"})
-}
-
-// readInventory fetches the inventory, and checks that it reveals no secret.
-func readInventory(f *apitest.Fixture) client.Inventory {
-	f.Helper()
-
-	response := f.Want(f.Do("GET", "/api/v1/access/inventory", nil, f.As("root")), 200, "")
-	if text := string(response.Content); strings.Contains(text, "hush") || strings.Contains(text, "$2a$") {
-		f.Errorf("inventory = %s, want no secrets or password hashes in it", text)
-	}
-	return apitest.Decode[client.Inventory](f, response)
-}
-
-func TestInventoryListsEverythingThatConfersTrust(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := apitest.WithAccess(t, 2, func(cfg *api.Config) {
-			cfg.Options.TrustSettings = func() map[string]string { return map[string]string{"open": "true"} }
-		})
-		f.Nodes[0].Cluster = clusterWithStowaway{}
-		f.Nodes[0].Renew()
-
-		f.User("root")
-		f.Want(f.Admin(client.AddToken.Path, client.TokenRequest{Name: "laptop", ReadOnly: true}), 200, "")
-		signer, err := images.ParseSigner("release", []string{f.AddSigner("release").Public()})
-		f.Must(signer, err)
-		plantEntries(f)
-
-		inventory := readInventory(f)
-		if len(inventory.Missing) > 0 {
-			t.Errorf("the inventory reports %q as missing, want nothing missing", inventory.Missing)
+		declared := regexp.MustCompile(test.declaration).FindAllStringSubmatch(source, -1)
+		if len(declared) < len(test.classified) {
+			t.Errorf("%s has %d names, but package fsm declares only %d", test.table, len(test.classified), len(declared))
 		}
 
-		listed := map[string]string{}
-		for _, entry := range inventory.Entries {
-			listed[entry.Kind+" "+entry.Name] += fmt.Sprint(entry.Details)
-		}
-
-		peer := "node-settings " + string(f.Nodes[1].ID)
-		for entry, want := range map[string]string{
-			"setting access":        "value:on",
-			"user root":             "has-password:true",
-			"token root/laptop":     "read-only:true",
-			"grant root":            "permission:admin",
-			"robot ci":              "groups:o",
-			"robot-secret ci":       "id:first",
-			"group o":               "members:ci",
-			"provider planted":      "ldaps://127.0.0.1:3",
-			"trust-rule planted":    "any-job:true",
-			"signer release":        signer.Fingerprints[0],
-			"policy prod/**":        "signers:release",
-			"upstream planted":      "url:http://127.0.0.1:1",
-			"webhook planted":       "host:127.0.0.1:2",
-			"in-use planted":        "references:1",
-			"invite 010203040506":   "expires:",
-			"ca cluster":            "fingerprint:",
-			"node stowaway":         "thief.example:7000",
-			peer:                    "open:true",
-			"unknown novel/planted": "map[]",
-			"unknown setting/novel": "map[]",
-		} {
-			if !strings.Contains(listed[entry], want) {
-				t.Errorf("inventory entry %s = %q, want it to contain %q", entry, listed[entry], want)
+		for _, match := range declared {
+			if !slices.Contains(test.classified, match[1]) {
+				t.Errorf("package fsm declares %q, which isn't classified; decide whether it can grant access, and add it to %s",
+					match[1], test.table)
 			}
 		}
+	}
+}
 
-		var toRenew []string
-		for _, secret := range inventory.Secrets {
-			toRenew = append(toRenew, secret.Kind)
-		}
-		want := []string{"user", "acme", "provider", "upstream", "webhook", "cluster-secret"}
-		if !slices.Equal(toRenew, want) {
-			t.Errorf("the secrets to renew are %q, want %q", toRenew, want)
+// readStateSource returns the source code of package fsm, without its tests.
+func readStateSource(t *testing.T) string {
+	t.Helper()
+
+	paths, err := filepath.Glob("../../fsm/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var source []byte
+	for _, path := range paths {
+		if strings.HasSuffix(path, "_test.go") {
+			continue
 		}
 
-		// With a damaged record and a node that is down, the inventory is still returned, and reports both as missing.
-		f.Propose(fsm.PutDocument{Document: fsm.Document{Kind: fsm.KindSigner, Name: "damaged", Body: []byte("hush")}})
-		f.Nodes[1].Down()
-		if missing := readInventory(f).Missing; len(missing) != 2 {
-			t.Errorf("the inventory reports %q as missing, want the damaged signer and the stopped node", missing)
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
 		}
-	})
+		source = append(source, content...)
+	}
+
+	return string(source)
 }

@@ -245,8 +245,8 @@ func (s source) allowedImports() []string {
 
 	isExternalTest := strings.HasSuffix(s.file.Name.Name, "_test")
 	switch {
-	case isExternalTest && strings.HasPrefix(s.path, "api/"):
-		// These tests send their requests through the whole API.
+	case isExternalTest && dir == "api":
+		// These tests send their requests through the whole API. Those of the packages below it are in test/integration/api.
 		return slices.Concat(reachable([]string{"api"}), tools, []string{"test/kit/apitest"})
 	case isExternalTest && strings.HasPrefix(s.path, "images/"), dir == "cmd/pier/harbor":
 		// These tests run whole nodes.

@@ -116,7 +116,7 @@ var promiseTests = map[string][]string{
 		"fsm.TestPageOfTagsAllocatesNoMoreInALargeRepository",
 	},
 	"tells you what is missing": {
-		"audit.TestAuditNamesUnreachableNodes",
+		"api.TestAuditNamesUnreachableNodes",
 		"pier.TestAuditPrintsAllLines",
 	},
 	"[Mirrored images]": {
@@ -129,7 +129,7 @@ var promiseTests = map[string][]string{
 		"access.TestNonMembersAreRefused",
 	},
 	"only with permission": {
-		"httpguard.TestEveryEndpointEnforcesRepositoryPermissions",
+		"api.TestEveryEndpointEnforcesRepositoryPermissions",
 		"access.TestRevocationReachesAllNodes",
 	},
 	"can't pull an unsigned image": {

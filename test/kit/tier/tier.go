@@ -50,7 +50,7 @@ func IsLong() bool {
 }
 
 // Untranslated reports a text that lacks its translation. That fails the test only with RELEASE_TESTS=1, which `make
-// test-release` sets, so that a contributor needn't know Korean. Until then, pages show the text in English.
+// test-translations` sets, so that a contributor needn't know Korean. Until then, pages show the text in English.
 func Untranslated(t testing.TB, format string, args ...any) {
 	t.Helper()
 

@@ -1,0 +1,47 @@
+package api
+
+import (
+	"testing"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"pier/fsm"
+	"pier/test/kit/bubble"
+)
+
+func TestEarlierSessionsLoseGroupsThatANewLoginLacks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, issuer := withAccounts(t)
+		logIn := func(groups ...string) string {
+			return bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": append([]string{}, groups...)}))
+		}
+
+		old := logIn("engineering")
+		if f.Nodes[1].State.Level() >= 3 {
+			t.Fatal("a login raised the state's level to 3 or more, want only commands that version 0.2.0 knows")
+		}
+		f.Propose(fsm.Finalize{To: fsm.Level})
+
+		logIn("engineering", "design")
+		version := f.Nodes[1].State.AccessVersion()
+		logIn("design", "engineering")
+		if f.Nodes[1].State.AccessVersion() != version {
+			t.Error("an ordinary login changed the version of the access state, want it unchanged")
+		}
+		wantPush(f, old, 201)
+
+		logIn()
+		wantPush(f, old, 403)
+		f.Want(f.Do("GET", "/api/v1/account", nil, old), 200, "")
+		wantPush(f, logIn("engineering"), 201)
+
+		// Groups that were assigned in Pier don't depend on the provider.
+		f.Propose(fsm.ChangeGroup{Group: "engineering", Members: []string{"carol"}})
+		wantPush(f, logIn(), 201)
+
+		f.Propose(fsm.DeletePrincipal{Name: "carol"})
+		if _, found, _ := f.Nodes[1].State.Document(fsm.KindLoginGroups, "carol"); found {
+			t.Error("the groups of a removed user are still stored, want them deleted")
+		}
+	})
+}

@@ -1,0 +1,45 @@
+package api
+
+import (
+	"testing"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/internal/model"
+	"pier/test/kit/apitest"
+	"pier/test/kit/bubble"
+	"pier/test/kit/image"
+)
+
+func TestImportHeadersDependOnPermissions(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const keep, sparse = "Pier-Keep: true", "Pier-Sparse: true"
+
+		f := apitest.WithAccess(t, 1, nil)
+		present := f.PushPlatform("app", "amd64")
+		absent := image.Describe(v1.MediaTypeImageManifest, []byte("absent"))
+		f.User("root")
+		f.User("owner", "admin:app")
+		f.User("ci", "push:app")
+
+		put := func(user, header, query string, entries ...v1.Descriptor) apitest.Answer {
+			body := image.Index{Manifests: entries}.Build().Body
+			path := "/v2/app/manifests/" + apitest.DigestOf(body) + query
+			return f.Do("PUT", path, body, f.As(user), header, "Content-Type: "+v1.MediaTypeImageIndex)
+		}
+		wantEcho := func(user, want string) {
+			t.Helper()
+			response := f.Want(put(user, keep, "", present), 201, "")
+			if got := response.Header.Get(model.HeaderKeep); got != want {
+				t.Errorf("%s got Pier-Keep %q, want %q", user, got, want)
+			}
+		}
+
+		wantEcho("ci", "")
+		wantEcho("owner", "true")
+		f.Want(put("owner", keep, "?tag=1", present), 400, "INVALID")
+
+		f.Want(put("ci", sparse, "", absent), 400, "MANIFEST_BLOB_UNKNOWN")
+		f.Want(put("ci", sparse, "", present, absent), 201, "")
+	})
+}
