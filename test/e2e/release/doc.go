@@ -1,4 +1,4 @@
-// Package release tests the archives, packages and container image that `make release VERSION=v0.5.0` has written to
+// Package release tests the archives, packages and container image that `make release VERSION=v0.6.0` has written to
 // dist/. Run it with `make test-release`, and start reading in release_test.go.
 //
 // The tests have the build tag e2e. They need Linux on amd64, Docker with debian:bookworm-slim, skopeo, lintian,

@@ -57,7 +57,7 @@ func TestReleaseBuildIsReproducibleAndSigned(t *testing.T) {
 	signature := filepath.Join("dist", "SHA256SUMS.asc")
 	t.Cleanup(func() { run(t, "rm", "-f", signature) })
 
-	run(t, "sh", "-c", "umask 077 && TZ=Asia/Seoul make release VERSION=v0.5.0 GPG_KEY=release-test")
+	run(t, "sh", "-c", "umask 077 && TZ=Asia/Seoul make release VERSION=v0.6.0 GPG_KEY=release-test")
 	if second := run(t, "cat", "dist/SHA256SUMS"); second != first {
 		t.Errorf("two builds of the release have different checksums; first:\n%ssecond:\n%s", first, second)
 	}
@@ -67,19 +67,19 @@ func TestReleaseBuildIsReproducibleAndSigned(t *testing.T) {
 
 func TestDebianPackageInstalls(t *testing.T) {
 	container := create(t, "debian:bookworm-slim", "sh", "/deb.sh")
-	run(t, "docker", "cp", "dist/pier_0.5.0_amd64.deb", container+":/pier.deb")
+	run(t, "docker", "cp", "dist/pier_0.6.0_amd64.deb", container+":/pier.deb")
 	run(t, "docker", "cp", "test/e2e/release/testdata/deb.sh", container+":/deb.sh")
 	run(t, "docker", "start", "--attach", container)
 }
 
 func TestDebianPackagePassesLintian(t *testing.T) {
-	t.Log(run(t, "lintian", "--fail-on", "error", "dist/pier_0.5.0_amd64.deb"))
-	wantContains(t, run(t, "dpkg-deb", "--field", "dist/pier_0.5.0_arm64.deb"), "Architecture: arm64")
+	t.Log(run(t, "lintian", "--fail-on", "error", "dist/pier_0.6.0_amd64.deb"))
+	wantContains(t, run(t, "dpkg-deb", "--field", "dist/pier_0.6.0_arm64.deb"), "Architecture: arm64")
 }
 
 func TestRPMsContainTheExpectedFiles(t *testing.T) {
 	for _, arch := range []string{"x86_64", "aarch64"} {
-		name := "pier-0.5.0-1." + arch
+		name := "pier-0.6.0-1." + arch
 		path := "dist/" + name + ".rpm"
 		wantContains(t, run(t, "rpm", "-qp", path), name)
 		wantContains(t, run(t, "rpm", "-qp", "--configfiles", path), "/etc/pier/pier.yaml")
