@@ -56,6 +56,14 @@ func (s *State) AllTagsByTime(repo oci.Repo) iter.Seq2[TagInfo, error] {
 	})
 }
 
+// AllTagsByName is like AllTagsByTime, but goes in byte order. It therefore doesn't miss a tag that is pushed again
+// meanwhile.
+func (s *State) AllTagsByName(repo oci.Repo) iter.Seq2[TagInfo, error] {
+	return paginate("", func(from string) ([]TagInfo, string, error) {
+		return s.MatchingTags(repo, "*", from, iteratorPage)
+	})
+}
+
 // AllManifests iterates over the manifests of a repository, sorted by digest. It yields an error if the state can't be
 // read.
 func (s *State) AllManifests(repo oci.Repo) iter.Seq2[digest.Digest, error] {

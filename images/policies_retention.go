@@ -113,9 +113,9 @@ func (c *collector) applyRetentionToBatch(
 // maxExaminedIndexes bounds the search for an index that lists an image.
 const maxExaminedIndexes = 100
 
-// ReadForRetention reads what retention.Decide needs to know about a repository. It fails if ctx ends or the state
-// can't be read, and with fsm.ErrNameUnknown if the repository doesn't exist. Decide keeps tags once ctx has ended, so
-// check ctx again before you rely on its result.
+// ReadForRetention reads what retention.Decide needs to know about a repository, with the newest tag first. It fails if
+// ctx ends or the state can't be read, and with fsm.ErrNameUnknown if the repository doesn't exist. Decide keeps tags
+// once ctx has ended, so check ctx again before you rely on its result.
 func ReadForRetention(
 	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo,
 ) (retention.Repository, error) {
@@ -124,13 +124,15 @@ func ReadForRetention(
 		return retention.Repository{}, err
 	}
 
+	// A missed tag would no longer protect the other tags of its image.
 	var tags []fsm.TagInfo
-	for tag, err := range state.AllTagsByTime(repo) {
+	for tag, err := range state.AllTagsByName(repo) {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return retention.Repository{}, err
 		}
 		tags = append(tags, tag)
 	}
+	slices.SortFunc(tags, fsm.TagInfo.CompareByAge)
 
 	manifests := inspect.NewReader(state, nil)
 	return retention.Repository{
@@ -177,8 +179,13 @@ func (c *collector) applyRetentionTo(
 		return fmt.Errorf("keeping all tags, because the nodes %v haven't reported their recent pulls", step.silentNodes)
 	}
 
-	expired, err := expiredTags(ctx, c.state, lists, repo, rules)
+	contents, err := ReadForRetention(ctx, c.state, lists, repo)
 	if err != nil {
+		return err
+	}
+
+	expired := expiredTags(contents, rules)
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 
@@ -190,8 +197,13 @@ func (c *collector) applyRetentionTo(
 		}
 		deletionStart := time.Now()
 
+		tags, err := c.stillExpired(repo, contents, rules, batch)
+		if err != nil {
+			return err
+		}
+
 		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
-		err = c.deleteTags(ctx, repo, c.stillUnused(repo, batch), total)
+		err = c.deleteTags(ctx, repo, tags, total)
 		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
 			return err
 		}
@@ -202,34 +214,37 @@ func (c *collector) applyRetentionTo(
 }
 
 // expiredTags returns the tags that the retention rules don't keep.
-func expiredTags(
-	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo, rules fsm.Policy,
-) ([]fsm.TagInfo, error) {
-	contents, err := ReadForRetention(ctx, state, lists, repo)
-	if err != nil {
-		return nil, err
-	}
-
+func expiredTags(contents retention.Repository, rules fsm.Policy) []fsm.TagInfo {
 	var expired []fsm.TagInfo
 	for i, decision := range retention.Decide(contents, rules) {
 		if !decision.Keep {
 			expired = append(expired, contents.Tags[i])
 		}
 	}
-	return expired, ctx.Err()
+	return expired
 }
 
-// stillUnused leaves out the tags that were pushed or pulled since they were read, which in a large repository can be
-// minutes ago.
-func (c *collector) stillUnused(repo oci.Repo, expired []fsm.TagInfo) []fsm.TagAt {
+// stillExpired leaves out the tags that were pushed, pulled or made a platform of an index since they were read, which
+// in a large repository can be minutes ago.
+func (c *collector) stillExpired(
+	repo oci.Repo, contents retention.Repository, rules fsm.Policy, expired []fsm.TagInfo,
+) ([]fsm.TagAt, error) {
 	var tags []fsm.TagAt
 	for _, tag := range expired {
 		current, err := c.state.StatTag(repo, tag.Tag)
-		if err == nil && current.Rank == tag.Rank && current.Unused >= tag.Unused {
+		if errors.Is(err, fsm.ErrManifestUnknown) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		isUntouched := current.Rank == tag.Rank && current.Unused >= tag.Unused
+		if isUntouched && !retention.KeepsAsPlatform(contents, rules, tag.Digest) {
 			tags = append(tags, fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest})
 		}
 	}
-	return tags
+	return tags, nil
 }
 
 // deleteTags deletes tags on behalf of a retention policy, and writes them to the audit log.

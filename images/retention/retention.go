@@ -59,7 +59,7 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 			// Otherwise, anyone could free such a tag for reuse by pushing enough newer images.
 			decisions[i] = keep("immutable")
 		default:
-			decisions[i] = spareIfNeeded(repo, rules, tag, applyRules(repo, rules, tag))
+			decisions[i] = spareIfNeeded(repo, policy, tag, applyRules(repo, rules, tag))
 		}
 	}
 
@@ -147,15 +147,13 @@ func applyRules(repo Repository, rules []splitRule, tag fsm.TagInfo) Decision {
 	}
 }
 
-// spareIfNeeded overrules the deletion of a tag whose image is in use. If any rule keeps aliases, it also does so for a
-// platform of another image.
-func spareIfNeeded(repo Repository, rules []splitRule, tag fsm.TagInfo, decision Decision) Decision {
+// spareIfNeeded overrules the deletion of a tag whose image is in use, or is kept as a platform.
+func spareIfNeeded(repo Repository, policy fsm.Policy, tag fsm.TagInfo, decision Decision) Decision {
 	if decision.Keep {
 		return decision
 	}
 
-	keepsAliases := slices.ContainsFunc(rules, func(rule splitRule) bool { return rule.images.KeepAliases })
-	if keepsAliases && repo.IsInIndex(tag.Digest) {
+	if KeepsAsPlatform(repo, policy, tag.Digest) {
 		return keep("a platform of another image")
 	}
 
@@ -163,4 +161,10 @@ func spareIfNeeded(repo Repository, rules []splitRule, tag fsm.TagInfo, decision
 		return keep("in use in " + place)
 	}
 	return decision
+}
+
+// KeepsAsPlatform reports whether an image keeps its tags because an index lists it, and a rule keeps aliases.
+func KeepsAsPlatform(repo Repository, policy fsm.Policy, image digest.Digest) bool {
+	keepsAliases := func(rule fsm.RetentionRule) bool { return rule.KeepAliases }
+	return slices.ContainsFunc(policy.RetentionRules(), keepsAliases) && repo.IsInIndex(image)
 }

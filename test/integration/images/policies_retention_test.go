@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 	"pier/test/kit/apitest"
 	"pier/test/kit/buildkit"
 	"pier/test/kit/image"
@@ -58,7 +60,7 @@ func TestRetentionResumesWhereTheLastStepEnded(t *testing.T) {
 	})
 }
 
-func TestRetentionKeepsATagThatIsPushedAgainDuringTheRun(t *testing.T) {
+func TestRetentionKeepsTagsThatAreNeededAgainDuringTheRun(t *testing.T) {
 	var afterBatch func()
 	audit := func(string, []string) { afterBatch() }
 
@@ -68,23 +70,32 @@ func TestRetentionKeepsATagThatIsPushedAgainDuringTheRun(t *testing.T) {
 			s.must(s.put(images.Reference{Repo: "app", Tag: oci.Tag(tag)}, manifest))
 		}
 
-		// The oldest tag is in the second batch of deletions.
-		old := s.upload("app")
-		push("oldest", old)
+		// The two oldest tags are in the second batch of deletions.
+		platform, renewed, old := s.upload("app"), s.upload("app"), s.upload("app")
+		push("platform", platform)
+		push("renewed", renewed)
 		for i := range 260 {
 			push(fmt.Sprint("build-", i), old)
 		}
 		push("newest", s.upload("app"))
 
-		_, err := s.node.Propose(ctx, fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1}})
+		rule := fsm.RetentionRule{Tags: pattern.NewTagList("*"), KeepLast: 1}
+		_, err := s.node.Propose(ctx, fsm.EditPolicy{
+			Put:       fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**"}},
+			Retention: []fsm.RetentionEdit{{Rule: rule, KeepAliases: new(true)}},
+		})
 		s.must(err)
 
-		afterBatch = sync.OnceFunc(func() { push("oldest", old) })
+		afterBatch = sync.OnceFunc(func() {
+			push("renewed", renewed)
+			push("index", image.Index{Manifests: []v1.Descriptor{platform.Descriptor}}.Build())
+		})
 		result, err := s.ApplyRetention(ctx, images.Step{})
 		s.must(err)
 
-		if _, err := s.node.machine.ResolveTag("app", "oldest"); err != nil || result.Deleted != 260 {
-			t.Errorf("retention deleted %d tags, and the renewed tag has the error %v; want 260 and none", result.Deleted, err)
+		kept, _, err := s.node.machine.Tags("app", "", 10)
+		if want := "[index newest platform renewed]"; err != nil || fmt.Sprint(kept) != want {
+			t.Errorf("retention deleted %d tags, and kept %v (%v), want %s", result.Deleted, kept, err, want)
 		}
 	})
 }
