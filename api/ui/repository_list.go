@@ -120,6 +120,10 @@ func (p homePage) list(
 	return l.page, err
 }
 
+// maxSearchWords bounds the cost of a search, which compares each word with each repository. A longer search is treated
+// as one phrase.
+const maxSearchWords = 10
+
 // search returns the repositories that the view selects regardless of findings, and fills in the tags and
 // digests that match the search.
 func (l *repositoryList) search(ctx context.Context, namespace pattern.Namespace) ([]*listEntry, error) {
@@ -135,6 +139,9 @@ func (l *repositoryList) search(ctx context.Context, namespace pattern.Namespace
 	}
 
 	words := strings.Fields(strings.ToLower(l.page.View.Search))
+	if len(words) > maxSearchWords {
+		words = []string{strings.Join(words, " ")}
+	}
 
 	var entries []*listEntry
 	for batch := range slices.Chunk(names, listBatch) {

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"pier/test/kit/tier"
 	"regexp"
 	"slices"
 	"strconv"
@@ -18,6 +17,7 @@ import (
 	"testing"
 
 	"pier/api/client"
+	"pier/test/kit/tier"
 )
 
 func loadKorean(t *testing.T) *locale {

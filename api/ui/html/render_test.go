@@ -3,12 +3,13 @@ package html
 import (
 	"io/fs"
 	"maps"
-	"pier/test/kit/tier"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"pier/test/kit/tier"
 )
 
 // TestEveryTextHasKorean checks that every text in the templates and in this package has a Korean translation, and that

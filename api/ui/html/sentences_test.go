@@ -4,10 +4,11 @@ import (
 	"html/template"
 	"os"
 	"path/filepath"
-	"pier/test/kit/tier"
 	"regexp"
 	"strings"
 	"testing"
+
+	"pier/test/kit/tier"
 )
 
 // Every admin API call that changes something needs a sentence that describes it on the Activity page.

@@ -56,6 +56,7 @@ func TestHomeGroupsSortsAndFilters(t *testing.T) {
 
 		f.See(n, "/?q=web+shop", 200, "", `href="/shop/web"`, `!href="/wiki"`, `!href="/pay/api"`)
 		f.See(n, "/?q=REFUNDS+pay", 200, "", `href="/pay/api"`, `!href="/pay/ledger"`)
+		f.See(n, "/?q="+strings.Repeat("pay+", 11), 200, "", `!href="/pay/api"`)
 		f.See(n, "/?q=refunds+shop", 200, "", `!href="/pay/api"`, `!href="/shop/web"`)
 
 		f.See(n, "/?filter=a&sort=size", 200, "", "Cards &amp; refunds", `href="/pay/?filter=a&amp;sort=size"`, "!Private")
