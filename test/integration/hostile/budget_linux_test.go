@@ -97,7 +97,7 @@ func requestsFor(repo string, root image.Blob) []request {
 		return request{status, http.MethodPost, client.Prefix + path, body}
 	}
 	setTag := func(tag string) request {
-		return post(http.StatusForbidden, client.SetTags.Path,
+		return post(http.StatusForbidden, client.SetTags.Path+"?repository="+repo,
 			client.SetTagsRequest{Repository: repo, Digest: d, Tags: []string{tag}, Replace: true})
 	}
 
@@ -108,7 +108,8 @@ func requestsFor(repo string, root image.Blob) []request {
 		{http.StatusForbidden, http.MethodPut, "/v2/" + repo + "/manifests/signed", root.Body},
 		setTag("scanned"),
 		setTag("signed"),
-		post(http.StatusForbidden, client.RenameRepository.Path, client.RepositoryRequest{Repository: repo, To: "strict"}),
+		post(http.StatusForbidden, client.RenameRepository.Path+"?repository="+repo,
+			client.RepositoryRequest{Repository: repo, To: "strict"}),
 		post(http.StatusOK, client.TestPolicy.Path,
 			client.PolicyTest{Policy: client.Policy{Pattern: repo, Signers: []string{"release"}}}),
 		call(client.InspectImage.Path, "&digest="+d),
