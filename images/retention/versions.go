@@ -2,6 +2,7 @@ package retention
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
@@ -40,6 +41,80 @@ func sortByVersion(tags []fsm.TagInfo) []versionedTag {
 		return cmp.Or(b.version.Compare(a.version), cmp.Compare(a.Tag, b.Tag))
 	})
 	return versions
+}
+
+// findHighest works out which versions KeepVersions keeps. A tag with an unknown suffix may be a release, such as
+// 1.4-r2, or the build of a branch, such as 1.5-next.1. The releases are therefore counted both with and without such
+// tags, and the count that keeps more wins.
+func (e *ruleEvaluator) findHighest(versions []versionedTag) {
+	mayBeRelease := func(v oci.Version) bool { return !v.IsPrerelease }
+	if lowest, count := countReleases(versions, e.KeepVersions, mayBeRelease); count == e.KeepVersions {
+		e.lowest = lowest
+	}
+
+	lowest, count := countReleases(versions, e.KeepVersions, oci.Version.IsKnownRelease)
+	if count > 0 && lowest.Compare(e.lowest) < 0 {
+		e.lowest = lowest
+	}
+
+	for _, tag := range versions {
+		if tag.version.Compare(e.lowest) < 0 {
+			continue
+		}
+
+		if known, found := e.highest[tag.Digest]; !found || known.IsPrerelease {
+			e.highest[tag.Digest] = tag.version
+		}
+	}
+}
+
+// countReleases counts up to limit releases from the highest down, and returns the last one. A release counts once even
+// if it has several tags, such as 1.2, 1.2.3 and 1.2.3-alpine.
+func countReleases(versions []versionedTag, limit int, isRelease func(oci.Version) bool) (last oci.Version, count int) {
+	counted := make(map[digest.Digest]bool)
+
+	for _, tag := range versions {
+		if count == limit {
+			break
+		}
+		if counted[tag.Digest] || !isRelease(tag.version) {
+			continue
+		}
+		counted[tag.Digest] = true
+
+		if count == 0 || tag.version.Compare(last) < 0 {
+			last = tag.version
+			count++
+		}
+	}
+
+	return last, count
+}
+
+// keptVersion reports whether KeepVersions keeps a tag, and returns the version for which it does so.
+func (e *ruleEvaluator) keptVersion(info fsm.TagInfo) (oci.Version, bool) {
+	if e.KeepVersions <= 0 {
+		return oci.Version{}, false
+	}
+	if version, found := e.highest[info.Digest]; found {
+		return version, true
+	}
+
+	// With KeepAliases, the rule also sees tags that it doesn't select, and whose versions it hasn't ranked.
+	version, isVersion := oci.ParseVersion(info.Tag)
+	return version, isVersion && version.Compare(e.lowest) >= 0
+}
+
+// versionReason explains to users why KeepVersions keeps a version. A pre-release has its own reason, because it
+// doesn't count as one of the highest versions.
+func (e *ruleEvaluator) versionReason(version oci.Version) string {
+	switch {
+	case !version.IsPrerelease:
+		return among(e.KeepVersions, "highest version")
+	case e.KeepVersions == 1:
+		return "a pre-release with no higher release"
+	}
+	return fmt.Sprintf("a pre-release with fewer than %d higher releases", e.KeepVersions)
 }
 
 // FindInversion reports whether the result of Decide deletes a version while it keeps a lower one. That can happen with
