@@ -1,4 +1,4 @@
-node
+node --open=false
 user admin
 pier robot add ci --grant push:team/app --expires 1h
 #> after pier robot extend
