@@ -10,18 +10,20 @@ import (
 
 	"pier/cluster/transport"
 	"pier/internal/model"
+	"pier/test/kit/bubble"
+	"pier/test/kit/faultnet"
 	"pier/test/kit/wait"
 )
 
 // startGossip starts a gossip member that listens on ip and advertises the host in advertise. It returns the member and
 // its listening address.
 func startGossip(
-	t *testing.T, id model.NodeID, secrets transport.Secrets, ip, advertise string,
+	t *testing.T, network transport.Network, id model.NodeID, secrets transport.Secrets, ip, advertise string,
 ) (m *Members, address string) {
 	t.Helper()
 
 	port, err := transport.New(transport.Config{
-		ID: id, Listen: net.JoinHostPort(ip, "0"), Secrets: secrets, Network: transport.System(),
+		ID: id, Listen: net.JoinHostPort(ip, "0"), Secrets: secrets, Network: network,
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -57,8 +59,8 @@ func startGossip(
 // server. The test runs on the real clock, because it uses the machine's resolver.
 func TestGossipWorksIfOwnNameDoesNotResolveAtStartup(t *testing.T) {
 	secrets := transport.Secrets{transport.NewSecret()}
-	a, _ := startGossip(t, "a", secrets, "127.0.0.1", "127.0.0.1")
-	b, address := startGossip(t, "b", secrets, "127.0.0.2", "no such host")
+	a, _ := startGossip(t, transport.System(), "a", secrets, "127.0.0.1", "127.0.0.1")
+	b, address := startGossip(t, transport.System(), "b", secrets, "127.0.0.2", "no such host")
 	a.Join([]string{address})
 	wait.Until(t, time.Minute, "the two nodes to discover each other", func() error {
 		if _, ok := a.Hint("b"); !ok || b.Alone() {
@@ -75,26 +77,32 @@ func TestGossipWorksIfOwnNameDoesNotResolveAtStartup(t *testing.T) {
 }
 
 // A node restarts on a new port without telling the node "observer", which must still learn the new port. The
-// observer's indirect pings go through a third node, "witness", which knows only the new port. The test runs on the
-// real clock, because it uses the machine's network.
+// observer's indirect pings go through a third node, "witness", which knows only the new port.
 func TestObserverThatMissedAMoveLearnsTheNewPort(t *testing.T) {
-	secrets := transport.Secrets{transport.NewSecret()}
-	observer, observerAddress := startGossip(t, "observer", secrets, "127.0.0.1", "127.0.0.1")
-	before, oldAddress := startGossip(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
-	observer.Join([]string{oldAddress})
-	before.Kill()
-
-	_, newAddress := startGossip(t, "moving", secrets, "127.0.0.1", "127.0.0.1")
-	witness, _ := startGossip(t, "witness", secrets, "127.0.0.1", "127.0.0.1")
-	witness.Join([]string{newAddress})
-
-	wait.Until(t, time.Minute, "the observer to learn the new port", func() error {
-		// Make the witness and the observer exchange their member lists now. memberlist does so only every 30 seconds.
-		witness.Join([]string{observerAddress})
-
-		if hint, _ := observer.Hint("moving"); hint.Cluster != newAddress {
-			return fmt.Errorf("the observer's hint is %+v, want the address %s", hint, newAddress)
+	bubble.Test(t, func(t *testing.T) {
+		network := faultnet.New()
+		secrets := transport.Secrets{transport.NewSecret()}
+		start := func(id model.NodeID) (*Members, string) {
+			return startGossip(t, network.Of(string(id)), id, secrets, "127.0.0.1", "127.0.0.1")
 		}
-		return nil
+
+		observer, observerAddress := start("observer")
+		before, oldAddress := start("moving")
+		observer.Join([]string{oldAddress})
+		before.Kill()
+
+		_, newAddress := start("moving")
+		witness, _ := start("witness")
+		witness.Join([]string{newAddress})
+
+		wait.Until(t, time.Minute, "the observer to learn the new port", func() error {
+			// Make the witness and the observer exchange their member lists now. memberlist does so only every 30 seconds.
+			witness.Join([]string{observerAddress})
+
+			if hint, _ := observer.Hint("moving"); hint.Cluster != newAddress {
+				return fmt.Errorf("the observer's hint is %+v, want the address %s", hint, newAddress)
+			}
+			return nil
+		})
 	})
 }

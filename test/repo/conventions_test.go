@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -101,6 +102,10 @@ func parse(t *testing.T, name, text string) source {
 func sources(t *testing.T, root string) []source {
 	t.Helper()
 
+	if all, ok := parsedSources.Load(root); ok {
+		return slices.Clone(all.([]source))
+	}
+
 	var all []source
 	for _, name := range findFiles(t, root, ".go", "testdata", "data") {
 		relative, err := filepath.Rel(root, name)
@@ -111,8 +116,13 @@ func sources(t *testing.T, root string) []source {
 	if len(all) < 20 {
 		t.Fatalf("only %d Go files found below %s, want at least 20", len(all), root)
 	}
+
+	parsedSources.Store(root, slices.Clone(all))
 	return all
 }
+
+// parsedSources keeps the results of sources by root, because several tests need them.
+var parsedSources sync.Map
 
 // TestAllGoFilesFollowTheConventions applies the project's own rules to all Go files.
 func TestAllGoFilesFollowTheConventions(t *testing.T) {
