@@ -263,7 +263,7 @@ bench-teams: build ## measure how much a team at every limit slows down another;
 
 .PHONY: bench-bucket
 bench-bucket: tool-registry tool-crane ## compare layers in Ceph with distribution's S3 driver, and store 100,000 objects
-	go test -tags e2e -p 1 -v -timeout 30m -run '^$$' -bench . -benchtime 1x ./test/e2e/s3 ./test/integration/bucket
+	go test -tags e2e -p 1 -v -timeout 30m -run '^$$' -bench . -benchtime 1x ./test/e2e/s3 ./test/integration/recovery
 
 .PHONY: bench-large
 bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/bench/large

@@ -14,5 +14,5 @@
 //   - A document is returned only if the repository contains its blob, even if it is already cached.
 //   - Reader.Cached never reads a blob.
 //
-// Most of the package's tests are in test/integration/report.
+// Most of the package's tests are in test/integration/images/report_*.go.
 package report

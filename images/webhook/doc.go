@@ -11,5 +11,5 @@
 //   - A push never waits for a receiver.
 //   - Errors and log lines never contain a webhook's secret, its headers or the path of its URL.
 //
-// Most of the package's tests are in test/integration/webhook.
+// Most of the package's tests are in test/integration/images/webhook_*.go.
 package webhook

@@ -69,8 +69,8 @@ var promiseTests = map[string][]string{
 		"recovery.TestRestoreIsComplete",
 	},
 	"An outage of the [bucket]": {
-		"bucket.TestOutageLosesNothing",
-		"bucket.TestRestoreKeepsAllPushesFromBeforeTheLastSync",
+		"recovery.TestOutageLosesNothing",
+		"recovery.TestRestoreKeepsAllPushesFromBeforeTheLastSync",
 	},
 	"runs while clients push": {
 		"promises.TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages",
@@ -123,7 +123,7 @@ var promiseTests = map[string][]string{
 		"mirror.TestFailingUpstreamCausesStaleResponsesAndBackoff",
 	},
 	"receives every tag change": {
-		"webhook.TestEventsSurviveLeaderCrashes",
+		"images.TestEventsSurviveLeaderCrashes",
 	},
 	"the cluster secret or an invite": {
 		"access.TestNonMembersAreRefused",
@@ -136,7 +136,7 @@ var promiseTests = map[string][]string{
 		"images.TestOnlySignedImagesArePulled",
 	},
 	"is called clean only after": {
-		"report.TestVerdictIsCleanOnlyAfterARecentCompleteScan",
+		"images.TestVerdictIsCleanOnlyAfterARecentCompleteScan",
 		"rules.TestVulnerableImageNeverLooksSafe",
 	},
 	"how an image enters or leaves": {

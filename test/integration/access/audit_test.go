@@ -101,7 +101,7 @@ var callsWithoutRow = []string{
 	"/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
 	// These succeed only with a working upstream or certificate authority.
 	"/acme/renew", "/upstream/accept", "/upstream/sync", "/upstream/unblock",
-	// These need an S3 server; see test/integration/bucket.
+	// These need an S3 server; see test/integration/recovery.
 	"/bucket/pause", "/bucket/plan", "/bucket/remove", "/bucket/resume", "/bucket/set", "/bucket/sync",
 }
 

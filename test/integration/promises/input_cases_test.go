@@ -19,7 +19,7 @@ var inputsWithoutCase = map[string]string{
 
 const (
 	stepReason   = "matters only for work that takes five seconds, and work takes no time on the fake clock"
-	streamReason = "the response doesn't end; the stream shares its reader with /events, see test/integration/webhook"
+	streamReason = "the response doesn't end; the stream shares its reader with /events, see test/integration/images"
 )
 
 var inputCases = slices.Concat(imageCases, policyCases, accountCases, loginCases, integrationCases, clusterCases)

@@ -6,7 +6,11 @@ package recovery
 import (
 	"testing"
 
+	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 )
 
-func TestMain(m *testing.M) { harness.Main(m) }
+func TestMain(m *testing.M) {
+	fakes3.SetEnvironment()
+	harness.Main(m)
+}

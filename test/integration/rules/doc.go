@@ -8,4 +8,8 @@
 // the actions. rules_test.go runs the table, with one node for each row. To run a single row:
 //
 //	go test ./test/integration/rules -run TestEveryRuleHoldsOnEveryPath/quota
+//
+// The files pipeline_*.go test that a year of ordinary builds, scans and releases reaches none of Pier's limits, and
+// measure whether it slows down the pulls of an old release. Start reading at runDay in pipeline_test.go. The test in
+// pipeline_releases_test.go takes random steps instead, and checks what belongs to each image after every step.
 package rules

@@ -1,9 +1,0 @@
-// Package upstreams checks that Pier can cache, sync and import images from each major registry. It contacts no real
-// service: each registry is an imitation, built from public documentation, source code and bug reports.
-//
-// Start reading at checkContract in contract_test.go. A profile (profiles_test.go) describes one registry as a list of
-// traits, which are middlewares in front of the registry in test/kit/upstream. A method (methods_test.go) is one way in
-// which Pier gets images. Every profile runs with every method.
-//
-// To cover a newly reported behavior, add a trait to the registry's profile, and cite the report above it.
-package upstreams
