@@ -19,8 +19,8 @@ import (
 
 const someGrant = `{"subject":"root","right":"push","pattern":"b"}`
 
-// postAudited sends an admin request as a user, and expects a 200.
-func postAudited(f *apitest.Fixture, user, path, body string) {
+// postAs sends an admin request as a user, and expects a 200.
+func postAs(f *apitest.Fixture, user, path, body string) {
 	f.Helper()
 	f.Want(f.Do("POST", client.Prefix+path, []byte(body), f.As(user)), 200, "")
 }
@@ -59,7 +59,7 @@ func TestChangeAndAuditRecordShareOneLogEntry(t *testing.T) {
 			log := levelLog{Log: f.Nodes[0].Log, level: level, commands: make(chan fsm.Command, 10)}
 			f.Nodes[0].UseLog(log)
 
-			postAudited(f, "root", "/access/grant", someGrant)
+			postAs(f, "root", "/access/grant", someGrant)
 			lines := readAs(f, "root").Lines
 			if len(log.commands) != 1 || len(lines) != 1 || lines[0].Replicated != (level == 2) {
 				t.Errorf("level %d: got %d Raft entries and the audit lines %+v, want one of each, replicated only at level 2",
@@ -87,12 +87,12 @@ func TestOwnersSeeOnlyTheirNamespace(t *testing.T) {
 			f.Want(f.DoOn(f.Nodes[1], "PUT", path, apitest.EmptyIndex(), f.As("root"),
 				"Content-Type: "+oci.TypeOCIIndex), 201, "")
 		}
-		postAudited(f, "root", "/repository/rename?repository=pay/leaves", `{"repository":"pay/leaves","to":"secret/left"}`)
-		postAudited(f, "root", "/repository/rename?repository=secret/enters", `{"repository":"secret/enters","to":"pay/came"}`)
-		postAudited(f, "root", "/access/robot/add", `{"name":"secret-ci"}`)
-		postAudited(f, "alice", "/access/robot/add", `{"name":"pay-ci"}`)
-		postAudited(f, "root", "/access/grant", `{"subject":"alice","right":"pull","pattern":"pay/granted"}`)
-		postAudited(f, "alice", "/policy/set", `{"pattern":"pay/ruled","undo":"30d"}`)
+		postAs(f, "root", "/repository/rename?repository=pay/leaves", `{"repository":"pay/leaves","to":"secret/left"}`)
+		postAs(f, "root", "/repository/rename?repository=secret/enters", `{"repository":"secret/enters","to":"pay/came"}`)
+		postAs(f, "root", "/access/robot/add", `{"name":"secret-ci"}`)
+		postAs(f, "alice", "/access/robot/add", `{"name":"pay-ci"}`)
+		postAs(f, "root", "/access/grant", `{"subject":"alice","right":"pull","pattern":"pay/granted"}`)
+		postAs(f, "alice", "/policy/set", `{"pattern":"pay/ruled","undo":"30d"}`)
 		synctest.Wait()
 
 		body := string(f.Want(f.Do("GET", "/api/v1/audit", nil, f.As("alice")), 200, "").Content)
@@ -126,12 +126,12 @@ func TestOwnerCannotEvictAPurgeRecordByFlooding(t *testing.T) {
 
 		index := apitest.EmptyIndex()
 		f.Want(f.Do("PUT", "/v2/pay/a/manifests/1", index, f.As("alice"), "Content-Type: "+oci.TypeOCIIndex), 201, "")
-		postAudited(f, "alice", "/images/purge?repository=pay/a", `{"repository":"pay/a","digest":"`+apitest.DigestOf(index)+`"}`)
+		postAs(f, "alice", "/images/purge?repository=pay/a", `{"repository":"pay/a","digest":"`+apitest.DigestOf(index)+`"}`)
 
 		grant := `{"right":"pull","pattern":"pay/` + strings.Repeat("x", 240) + `"}`
 		grants := strings.Repeat(grant+",", 99) + grant
 		for range 90 {
-			postAudited(f, "alice", "/access/robot/add", `{"name":"pay-ci","grants":[`+grants+`]}`)
+			postAs(f, "alice", "/access/robot/add", `{"name":"pay-ci","grants":[`+grants+`]}`)
 			f.Propose(fsm.DeletePrincipal{Name: "pay-ci"})
 		}
 
