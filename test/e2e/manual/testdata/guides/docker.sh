@@ -45,7 +45,7 @@ docker rm -f pier
 docker volume rm pier
 start_registry
 is_closed
-prints 'no repositories' docker exec pier pier repo ls
+prints '^$' docker exec pier pier repo ls -q
 #> before docker pull registry.lan
 start_registry
 is_closed
