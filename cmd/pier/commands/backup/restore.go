@@ -6,7 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"pier/internal/units"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +20,7 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/internal/pattern"
 	"pier/internal/s3"
+	"pier/internal/units"
 )
 
 // restoreOptions holds the flags of `pier backup restore`. With a REPOSITORY argument, --data-dir selects a running
@@ -96,11 +97,32 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		return withTrashHint(err, args[0])
 	}
 
+	if before.IsZero() {
+		o.warnIfEmpty(from, point)
+	}
+
 	if len(args) == 1 {
 		return o.restoreAll(from, point, args[0])
 	}
 
 	return o.restoreRepositories(from, point, args[1])
+}
+
+// warnIfEmpty names an earlier backup if the newest one has no repositories. A node that has lost its disk starts
+// empty, and a scheduled backup then saves that state.
+func (o *restoreOptions) warnIfEmpty(from *backup.Target, newest backup.Point) {
+	if newest.Repositories > 0 || newest.Damaged {
+		return
+	}
+
+	points, _ := from.Points(o.Context()) // The restore itself reports a target that can't be read.
+	for _, point := range slices.Backward(points) {
+		if point.Repositories > 0 {
+			o.Warn(fmt.Sprintf("the newest backup is empty; to get %s, restore again with --at %s",
+				cli.DescribeContents(point.Repositories, point.Tags), point.Time.Format(time.RFC3339)))
+			return
+		}
+	}
 }
 
 // withTrashHint adds a hint to the error about a missing backup, if the target looks like the name of an image.
