@@ -4,7 +4,6 @@ import (
 	"context"
 	_ "embed"
 	"net/http"
-	"pier/api/access/auth"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"pier/api/access/accounts"
+	"pier/api/access/auth"
 	"pier/api/access/httpguard"
 	"pier/api/audit"
 	"pier/api/certs"

@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"pier/api/access/auth"
 	"strconv"
 	"strings"
 	"time"
 
+	"pier/api/access/auth"
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"

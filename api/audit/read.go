@@ -7,13 +7,13 @@ import (
 	"errors"
 	"math"
 	"os"
-	"pier/internal/model"
 	"slices"
 	"strings"
 	"time"
 
 	"pier/api/apierr"
 	"pier/api/client"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 

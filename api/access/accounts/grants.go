@@ -3,7 +3,6 @@ package accounts
 import (
 	"context"
 	"errors"
-	"pier/internal/pattern"
 	"slices"
 
 	"pier/api/access/auth"
@@ -12,6 +11,7 @@ import (
 	"pier/images/mirror"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/pattern"
 )
 
 // DescribeGrant converts a stored grant to its API representation.

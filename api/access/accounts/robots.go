@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"pier/internal/units"
 	"slices"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/internal/model"
+	"pier/internal/units"
 )
 
 // AddRobot creates a robot, and returns its secret and the grants that were stored with it.

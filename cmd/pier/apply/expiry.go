@@ -3,8 +3,9 @@ package apply
 import (
 	"cmp"
 	"fmt"
-	"pier/internal/units"
 	"time"
+
+	"pier/internal/units"
 )
 
 // never is the expiry with which a file or a request removes a robot's time limit.

@@ -4,10 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"pier/internal/units"
 	"strconv"
 
 	"github.com/spf13/cobra"
+
+	"pier/internal/units"
 )
 
 // NoLimit asks for all entries of a list.

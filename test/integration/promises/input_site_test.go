@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"pier/test/kit/bubble"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"pier/api/client"
+	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/faultnet"

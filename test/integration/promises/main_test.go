@@ -4,9 +4,9 @@
 package promises
 
 import (
-	"pier/test/kit/fakes3"
 	"testing"
 
+	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 )
 

@@ -3,13 +3,13 @@ package robot
 import (
 	"fmt"
 	"io"
-	"pier/internal/units"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/units"
 )
 
 func newAdd(s *cli.Session) *cobra.Command {

@@ -2,10 +2,10 @@ package robot
 
 import (
 	"github.com/spf13/cobra"
-	"pier/internal/units"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/units"
 )
 
 func newExtend(s *cli.Session) *cobra.Command {
