@@ -32,8 +32,8 @@
 //     to the last entry of the append. See TestRaftStillCommitsBeyondAnAppend.
 //   - transport.go: after failures, Raft backs off and sends a peer no entries for up to ten seconds. Needed until the
 //     backoff is configurable, as pull request 256 proposed. See TestRaftStillBacksOffForSeconds.
-//   - transport.go: a leader that hangs while sending a snapshot keeps the follower from voting. Needed until Raft
-//     reads snapshots with a deadline. See TestStalledSnapshotDoesNotBlockFollower.
+//   - snapshot_reader.go: a leader that hangs while sending a snapshot keeps the follower from voting. Needed until
+//     Raft reads snapshots with a deadline. See TestStalledSnapshotDoesNotBlockFollower.
 //   - transport.go (skipAhead): a leader sends its log hundreds of times to a follower that is ahead of the leader's
 //     record of it. The workaround rewrites Raft's request and response. Needed until a rejection can move a follower's
 //     next index forward. See TestRaftStillSearchesOnlyBackwards.

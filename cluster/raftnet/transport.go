@@ -56,7 +56,10 @@ type Transport struct {
 	drop func(id model.NodeID)
 
 	retryInterval time.Duration // the delay between attempts to reach an unresponsive peer
-	idleTimeout   time.Duration // how long an incoming snapshot may stall before it is aborted
+	idleTimeout   time.Duration // how long a stalled snapshot may hold up other messages
+
+	// messageWaits is true while Raft has yet to accept an incoming message.
+	messageWaits atomic.Bool
 
 	canceled  chan struct{} // closed by cancelRetries
 	closed    chan struct{}
@@ -264,14 +267,15 @@ func (t *Transport) run(ctx context.Context) error {
 
 		switch request := rpc.Command.(type) {
 		case *raft.InstallSnapshotRequest:
-			disconnect := func() { t.drop(model.NodeID(request.ID)) }
-			rpc.Reader = snapshotReader{Reader: rpc.Reader, idleTimeout: t.idleTimeout, giveUp: disconnect}
+			rpc.Reader = snapshotReader{Reader: rpc.Reader, transport: t, sender: model.NodeID(request.ID)}
 		case *raft.AppendEntriesRequest:
 			t.limitCommitIndex(request)
 		}
 
+		t.messageWaits.Store(true)
 		select {
 		case t.inbound <- rpc:
+			t.messageWaits.Store(false)
 		case <-ctx.Done():
 			return nil
 		case <-t.closed:
@@ -292,22 +296,6 @@ func (t *Transport) limitCommitIndex(request *raft.AppendEntriesRequest) {
 	if t.state.WaitsForSpace() {
 		request.LeaderCommitIndex = min(request.LeaderCommitIndex, t.state.AppliedIndex())
 	}
-}
-
-// snapshotReader reads a snapshot from the leader's connection, and aborts if no data arrives for idleTimeout. Raft
-// handles no other message while it reads a snapshot (hashicorp/raft v1.7.3, installSnapshot). Without the timeout, a
-// hanging leader would keep this node from voting for a new one.
-type snapshotReader struct {
-	io.Reader
-	idleTimeout time.Duration
-	giveUp      func() // closes the connection, which unblocks Read
-}
-
-func (r snapshotReader) Read(p []byte) (int, error) {
-	timer := time.AfterFunc(r.idleTimeout, r.giveUp)
-	defer timer.Stop()
-
-	return r.Reader.Read(p)
 }
 
 // ElectNow makes this node start an election immediately, without waiting for the election timeout. A candidate
