@@ -41,7 +41,9 @@ func encodeTo(w io.Writer, values ...any) error {
 }
 
 // decodeFrom is the inverse of encodeTo. The targets must be pointers.
-func decodeFrom(r *bytes.Reader, targets ...any) error {
+func decodeFrom(r *bytes.Reader, targets ...any) (err error) {
+	defer catchNilStruct(&err)
+
 	for _, target := range targets {
 		register(reflect.TypeOf(target))
 	}
@@ -51,6 +53,19 @@ func decodeFrom(r *bytes.Reader, targets ...any) error {
 
 	decoder.Reset(r)
 	return decoder.DecodeMulti(targets...)
+}
+
+// catchNilStruct must be deferred. It turns a panic into an error if msgpack has found nil in place of a struct with a
+// registered decoder (vmihailenco/msgpack v5.4.1, decodeNilValue). Other panics continue, because a fault in the mapped
+// state file must reach boltfile.Catch.
+func catchNilStruct(err *error) {
+	switch cause := recover().(type) {
+	case nil:
+	case *reflect.ValueError:
+		*err = fmt.Errorf("a struct is missing from the data: %w", cause)
+	default:
+		panic(cause)
+	}
 }
 
 // encode encodes a record for the state file.
