@@ -237,6 +237,13 @@ func (p *Permit) ReleaseAndRest() {
 		return
 	}
 
+	// On a fake clock, a timer without a delay can crash the race detector (Go 1.26.8, runtime.timer.modify).
+	rest := min(restFactor*time.Since(p.granted), maxRest)
+	if rest == 0 {
+		p.Release()
+		return
+	}
+
 	pool := p.pool
 	pool.mu.Lock()
 	defer pool.mu.Unlock()
@@ -246,7 +253,7 @@ func (p *Permit) ReleaseAndRest() {
 	pool.free(p)
 	pool.serve()
 
-	time.AfterFunc(min(restFactor*time.Since(p.granted), maxRest), func() {
+	time.AfterFunc(rest, func() {
 		pool.mu.Lock()
 		defer pool.mu.Unlock()
 
