@@ -50,22 +50,13 @@ func decodeFrom(r *bytes.Reader, targets ...any) (err error) {
 
 	decoder := msgpack.GetDecoder()
 	defer msgpack.PutDecoder(decoder)
-
 	decoder.Reset(r)
-	return decoder.DecodeMulti(targets...)
-}
 
-// catchNilStruct must be deferred. It turns a panic into an error if msgpack has found nil in place of a struct with a
-// registered decoder (vmihailenco/msgpack v5.4.1, decodeNilValue). Other panics continue, because a fault in the mapped
-// state file must reach boltfile.Catch.
-func catchNilStruct(err *error) {
-	switch cause := recover().(type) {
-	case nil:
-	case *reflect.ValueError:
-		*err = fmt.Errorf("a struct is missing from the data: %w", cause)
-	default:
-		panic(cause)
+	if err := checkLengths(decoder, r); err != nil {
+		return err
 	}
+
+	return decoder.DecodeMulti(targets...)
 }
 
 // encode encodes a record for the state file.

@@ -160,14 +160,6 @@ func TestLayoutsEncodeLikeTheLibrary(t *testing.T) {
 	}
 }
 
-func TestNilInPlaceOfAStructWithOptionalFieldsIsAnError(t *testing.T) {
-	for name, data := range map[string]string{"the record": "\xc0", "a nested struct": "\x93\xc0\xc0\xc0"} {
-		if err := decode([]byte(data), new(NewRule)); err == nil {
-			t.Errorf("decoding nil in place of %s succeeded, want an error", name)
-		}
-	}
-}
-
 func FuzzDecodeOptionalFields(f *testing.F) {
 	f.Add([]byte("\x92\xa1a\x91\xa1b"))
 

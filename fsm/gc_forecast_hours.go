@@ -229,7 +229,7 @@ func (r *removals) attachment(it item) manifestRecord {
 	var m manifestRecord
 	r.noteError(decoder.DecodeMulti(&m.MediaType, &m.Size, &m.ImageSize, &m.Created, &m.Subject))
 	if m.Subject != "" {
-		r.noteError(decoder.Decode(&m.Needs))
+		r.noteError(decode(record, &m))
 	}
 
 	return m
