@@ -101,11 +101,11 @@ func (c *Client) Over(httpClient *http.Client) *Client {
 	return &clone
 }
 
-// Push uploads the image's blobs and then its manifest. It returns the error of the first request that fails, and
-// doesn't retry.
+// Push uploads the image's blobs and then its manifest, always in the same order. It returns the error of the first
+// request that fails, and doesn't retry.
 func (c *Client) Push(img Image) error {
-	for d, data := range img.Blobs {
-		if err := c.PushBlob(img.Repo, d, data); err != nil {
+	for _, d := range slices.Sorted(maps.Keys(img.Blobs)) {
+		if err := c.PushBlob(img.Repo, d, img.Blobs[d]); err != nil {
 			return err
 		}
 	}
@@ -119,8 +119,8 @@ func (c *Client) PushManifests(img Image) error {
 		return c.PutManifest(img.Repo, img.Tag, oci.TypeOCIManifest, img.Manifest)
 	}
 
-	for d, manifest := range img.Platforms {
-		if err := c.PutManifest(img.Repo, d.String(), oci.TypeOCIManifest, manifest); err != nil {
+	for _, d := range slices.Sorted(maps.Keys(img.Platforms)) {
+		if err := c.PutManifest(img.Repo, d.String(), oci.TypeOCIManifest, img.Platforms[d]); err != nil {
 			return err
 		}
 	}
