@@ -14,8 +14,8 @@ import (
 )
 
 // Companions returns what an export of a platform takes along from its builds: an index that keeps it signed, or else
-// one attestation. Nothing comes from a build that may have been deleted by hand. selected lists the images that are
-// exported anyway, and seesUntagged says whether the caller may learn the digest of an untagged index.
+// one attestation. Nothing comes from a stored build that may have been deleted by hand. selected lists the images that
+// are exported anyway, and seesUntagged says whether the caller may learn the digest of an untagged index.
 //
 // found is false if the image has neither builds nor attestations. Companions fails if a signature can't be read now.
 func (s *Signatures) Companions(
@@ -49,7 +49,8 @@ func (s *Signatures) Companions(
 }
 
 // companionsWithoutBuilds handles a platform whose indexes are gone, or have never been here. If it has several
-// attestations, it is unknown which of them is that of the release.
+// attestations, it is unknown which of them is that of the release. A single one is the last record of how the
+// platform was built, and stays behind only while the trash has its index. Later, nothing says why that was removed.
 func (s *Signatures) companionsWithoutBuilds(
 	inspection *inspect.Inspection, platform Reference,
 ) (_ model.Companions, found bool, _ error) {

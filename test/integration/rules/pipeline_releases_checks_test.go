@@ -162,7 +162,7 @@ func (t *team) checkTravelers(arrived []*subject, releases map[string]digest.Dig
 		isNamed := func(note transfer.Note) bool { return strings.Contains(note.Text, build.Digest.String()+" was added") }
 
 		switch {
-		case build.isDeletedByHand:
+		case build.isDeletedByHand && !t.isLastRecord(build):
 			t.Errorf("the deleted build %s has traveled, want it to stay at home", build.Digest)
 		case !slices.Contains(released, build.platform.Digest):
 			t.Errorf("the build %s has traveled with another index, want it to stay at home", build.Digest)
@@ -174,6 +174,16 @@ func (t *team) checkTravelers(arrived []*subject, releases map[string]digest.Dig
 			t.Errorf("the export has added the index %s, but its notes are %v, want it named", build.Digest, notes)
 		}
 	}
+}
+
+// isLastRecord reports whether a build's attestation is all that remains at home of the builds of its platform, even in
+// the trash. An export includes such an attestation, as docs/guides/air-gap.md says.
+func (t *team) isLastRecord(build *subject) bool {
+	isInTrash, err := t.home.node.State.IsListedInTrash(appRepo, build.attestation)
+	t.home.Must(isInTrash, err)
+
+	isSibling := func(s *subject) bool { return s != build && s.platform == build.platform }
+	return !isInTrash && !t.home.has(build.Digest) && !slices.ContainsFunc(t.home.buildsAmong(t.builds), isSibling)
 }
 
 // checkSite checks that each release has arrived with what belongs to it, unless the export has said otherwise.
