@@ -125,6 +125,8 @@ type team struct {
 
 	serial     int
 	lastBundle string
+	// lastChanges lists the images in the latest bundle that had any.
+	lastChanges []transfer.Image
 }
 
 // subject is the test's model of a platform or a build.
@@ -431,13 +433,32 @@ func (t *team) export() bool {
 	defer func() { t.home.Must(nil, source.Close()) }()
 
 	before := t.site.buildsAmong(t.builds)
-	imported, err := transfer.Import(t.Context(), source, t.site.clientOf("root"), transfer.ImportOptions{})
+	importOptions := transfer.ImportOptions{AnyOrder: t.hasSiteCollectedLastChanges()}
+	imported, err := transfer.Import(t.Context(), source, t.site.clientOf("root"), importOptions)
 	t.wantComplete("import", imported.Omissions, err)
+
+	changes, err := source.Images(t.Context(), appRepo)
+	t.home.Must(changes, err)
+	if len(changes) > 0 {
+		t.lastChanges = changes
+	}
 
 	arrived := slices.DeleteFunc(t.site.buildsAmong(t.builds), func(s *subject) bool { return slices.Contains(before, s) })
 	t.checkTravelers(arrived, releases, exported.Notes)
 	t.checkSite(releases, exported.Notes)
 	return true
+}
+
+// hasSiteCollectedLastChanges reports whether the previous bundle brought only attestations, which the offline site has
+// removed since. The next import then needs --any-order, as docs/reference/imports.md says.
+func (t *team) hasSiteCollectedLastChanges() bool {
+	for _, change := range t.lastChanges {
+		isAttestation := slices.ContainsFunc(t.builds, func(s *subject) bool { return s.attestation == change.Digest })
+		if !isAttestation || t.site.has(change.Digest) {
+			return false
+		}
+	}
+	return len(t.lastChanges) > 0
 }
 
 // restore restores the repository from a backup under another name, to which the same policy applies.
