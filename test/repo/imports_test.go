@@ -18,6 +18,7 @@ var floors = []string{"test", "cmd", "api", "images", "cluster", "fsm", "blobsyn
 var arrows = map[string][]string{
 	"internal":           {"internal/wait"},
 	"internal/disk":      {"internal/timing", "internal/wait"},
+	"internal/late":      {"internal/model"},
 	"internal/limits":    {"internal/timing", "internal/wait"},
 	"internal/peerrpc":   {"internal/model"},
 	"internal/peerstats": {"internal/model", "internal/timing"},
