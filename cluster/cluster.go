@@ -225,9 +225,9 @@ func (n *node) setUpPeers() error {
 	}
 
 	newTransport := func() *http.Transport { return newHTTPTransport(n.peers.dial) }
-	n.peers.bulk = newRotatingTransport(newTransport)
-	n.peers.control = newRotatingTransport(newTransport)
-	n.peers.dedicated = newRotatingTransport(n.peers.newDedicatedTransport)
+	n.peers.bulk = newRotatingTransport(newTransport, &n.peers.tickets)
+	n.peers.control = newRotatingTransport(newTransport, &n.peers.tickets)
+	n.peers.dedicated = newRotatingTransport(n.peers.newDedicatedTransport, &n.peers.tickets)
 
 	var err error
 	n.gossip, err = gossip.New(gossip.Config{
@@ -301,7 +301,7 @@ func (c *Cluster) handler() http.Handler {
 	}
 	mux.Handle("/", c.cfg.PeerHandler)
 
-	return mux
+	return c.acceptTickets(mux)
 }
 
 // storeBoot records this start (the current boot) in the identity file, before the node announces it to its peers.

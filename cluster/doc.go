@@ -9,7 +9,7 @@
 // Start reading at New and Cluster.Run in cluster.go. Each job has a type of its own, and all of these types share
 // one node struct:
 //
-//   - forwarder (propose.go) sends commands to the leader.
+//   - forwarder (propose.go) sends commands to the leader, as long as they are wanted (propose_late.go).
 //   - reader (readindex.go) brings the local state up to date before a read.
 //   - bootstrap (bootstrap.go) forms a cluster or joins one.
 //   - voteKeeper (disk_outdated.go) decides when a restarted node may vote again.

@@ -44,6 +44,10 @@ func (m *membership) Transfer(ctx context.Context, to model.NodeID) error {
 
 // transferOnRequest is the part of Transfer that runs on the current leader.
 func (m *membership) transferOnRequest(ctx context.Context, to model.NodeID) error {
+	if err := m.node.confirmHere(ctx); err != nil {
+		return err
+	}
+
 	if to != "" && to != m.node.id {
 		m.node.requestedTerm.Store(m.node.raft.CurrentTerm() + 1)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/units"
 	"pier/internal/wait"
@@ -102,7 +103,7 @@ func (m *membership) cancelReservation(ctx context.Context, id model.NodeID, was
 		return cause
 	}
 
-	if err := m.node.records.Mark(context.WithoutCancel(ctx), id, m.node.recordOf(id).Away, false); err != nil {
+	if err := m.node.records.Mark(late.Finish(ctx), id, m.node.recordOf(id).Away, false); err != nil {
 		return fmt.Errorf("%w; the node may still be drained; run `pier cluster undrain` to undo that", cause)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftnet"
+	"pier/internal/late"
 	"pier/internal/model"
 )
 
@@ -121,7 +122,12 @@ func (m *membership) removeHere(ctx context.Context, request removeRequest) erro
 		return errNotLeader
 	}
 
-	return m.removeServer(ctx, request.ID, configIndex)
+	if err := m.node.confirmHere(ctx); err != nil {
+		return err
+	}
+
+	// Once the node is out, its record has to go too, whether or not anybody waits for that.
+	return m.removeServer(late.WithoutChecks(ctx), request.ID, configIndex)
 }
 
 // removeServer removes a node from the Raft configuration and deletes its record. configIndex is the index of the

@@ -17,6 +17,7 @@ import (
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/late"
 	"pier/internal/logqueue"
 	"pier/internal/model"
 	"pier/internal/peerstats"
@@ -37,11 +38,12 @@ type node struct {
 	identity *identityStore
 	rotator  *rotation.Rotator
 
-	port   *transport.Port
-	raft   *raftnet.Raft
-	gossip *gossip.Members
-	peers  *peers
-	prober prober
+	port    *transport.Port
+	raft    *raftnet.Raft
+	gossip  *gossip.Members
+	peers   *peers
+	prober  prober
+	contact contact
 
 	handedOver    atomic.Pointer[pastHandover]
 	requestedTerm atomic.Uint64 // the term of the last leader to which this node handed over on an operator's request
@@ -325,8 +327,8 @@ func (n *node) checkLeading(caller model.NodeID) error {
 	return nil
 }
 
-// retry calls do until it succeeds or fails with one of the permanent errors, so that a request to the leader survives
-// an election. After proposeTimeout, it gives up with a *model.UnavailableError.
+// retry calls do until it succeeds, is abandoned, or fails with one of the permanent errors, so that a request to the
+// leader survives an election. After proposeTimeout, it gives up with a *model.UnavailableError.
 func (n *node) retry(ctx context.Context, do func() error, permanent ...error) error {
 	deadline := time.Now().Add(proposeTimeout)
 	for {
@@ -335,7 +337,8 @@ func (n *node) retry(ctx context.Context, do func() error, permanent ...error) e
 			return nil
 		}
 
-		if slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) }) {
+		isPermanent := slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) })
+		if isPermanent || errors.Is(err, late.ErrAbandoned) {
 			return err
 		}
 		if time.Now().After(deadline) {

@@ -94,6 +94,8 @@ func (p *prober) run(ctx context.Context) error {
 	var targets []model.NodeID
 
 	wait.Every(ctx, busyProbeInterval, func() {
+		p.node.noteContact()
+
 		if time.Since(lastRound).Round(busyProbeInterval) < p.interval(targets) {
 			return
 		}

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/peerstats"
 	"pier/internal/timing"
@@ -35,6 +37,7 @@ type forwarder struct{ node *node }
 
 func (f *forwarder) register(mux *http.ServeMux) {
 	mux.HandleFunc("POST /cluster/propose", f.servePropose)
+	handle(mux, "wanted", f.node.serveWanted)
 	handle(mux, "applied", func(ctx context.Context, _ model.NodeID, index uint64) (struct{}, error) {
 		return struct{}{}, f.node.state.WaitApplied(ctx, index)
 	})
@@ -69,7 +72,8 @@ func (f *forwarder) propose(ctx context.Context, cmd []byte) (result []byte, ind
 // If the leader changes, Append sends the same bytes to the new leader. It gives up after ten seconds.
 //
 // If Append returns ErrNoQuorum or a *model.UnavailableError, the command may or may not be applied. Append returns
-// ErrNotMember if this node was removed from the cluster.
+// ErrNotMember if this node was removed from the cluster. Before each attempt, it runs the late.Checks of ctx. If one
+// fails, Append returns its error, and an earlier attempt may or may not have succeeded.
 func (c *Cluster) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	return c.forwarder.appendEntry(ctx, cmd)
 }
@@ -87,7 +91,7 @@ func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64
 	defer cancel()
 
 	if ctx.Value(noForwardKey{}) != nil {
-		return f.applyHere(ctx, cmd)
+		return f.proposeHere(ctx, cmd)
 	}
 
 	backoff := minBackoff
@@ -100,6 +104,9 @@ func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64
 		result, index, err := f.proposeOnce(ctx, cmd)
 		if err == nil || errors.Is(err, ErrNotMember) {
 			return result, index, err
+		}
+		if unwanted, ok := errors.AsType[unwantedError](err); ok {
+			return nil, 0, unwanted.error
 		}
 
 		select {
@@ -125,14 +132,22 @@ func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64
 		return nil, 0, errNotLeader
 	}
 	if leader == f.node.id {
-		return f.applyHere(ctx, cmd)
+		return f.proposeHere(ctx, cmd)
+	}
+
+	seen := f.node.raft.CommitIndex()
+	if err := f.node.confirm(ctx); err != nil {
+		return nil, 0, err
 	}
 
 	ctx, cancel := f.node.raft.WhileLeads(ctx, leader)
 	defer cancel()
 
+	// Every command needs a ticket, because it must not take effect long after this node has given up on it.
+	ctx = late.WithCheck(ctx, time.Now(), func(context.Context, bool) error { return nil })
+
 	var response []byte
-	if err := f.node.peers.send(ctx, leader, "propose", cmd, &response); err != nil {
+	if err := f.node.peers.send(ctx, leader, "propose?seen="+strconv.FormatUint(seen, 10), cmd, &response); err != nil {
 		return nil, 0, err
 	}
 
@@ -142,6 +157,15 @@ func (f *forwarder) proposeOnce(ctx context.Context, cmd []byte) ([]byte, uint64
 	}
 
 	return response[indexSize:], binary.BigEndian.Uint64(response), nil
+}
+
+// proposeHere is like applyHere, but first confirms that the command is still wanted.
+func (f *forwarder) proposeHere(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+	if err := f.node.confirmHere(ctx); err != nil {
+		return nil, 0, err
+	}
+
+	return f.applyHere(ctx, cmd)
 }
 
 // applyHere commits a command through this node's own Raft instance, which rejects it unless this node is the leader.
@@ -159,8 +183,9 @@ func (f *forwarder) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, 
 	return result, future.Index(), nil
 }
 
-// servePropose commits a command that a follower has forwarded. The response is the command's log index as 8 big-endian
-// bytes, followed by the state machine's result.
+// servePropose commits a command that a follower has forwarded. The parameter "seen" is the follower's commit index
+// from just before it confirmed the command. The response is the command's log index as 8 big-endian bytes, followed by
+// the state machine's result.
 func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 	cmd, err := io.ReadAll(io.LimitReader(r.Body, maxCommandSize))
 	if err != nil {
@@ -171,6 +196,14 @@ func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 	if err := f.node.checkLeading(peerOf(r.Context())); err != nil {
 		writeError(w, http.StatusConflict, err)
 		return
+	}
+
+	// A node of version 0.6.0 sends neither the parameter nor a ticket, so its commands can't be confirmed.
+	if seen, err := strconv.ParseUint(r.URL.Query().Get("seen"), 10, 64); err == nil {
+		if err := f.node.confirmIfLate(r.Context(), seen); err != nil {
+			writeError(w, http.StatusConflict, err)
+			return
+		}
 	}
 
 	result, index, err := f.applyHere(r.Context(), cmd)

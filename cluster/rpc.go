@@ -14,6 +14,7 @@ import (
 
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
 )
@@ -48,6 +49,7 @@ var sharedErrors = []error{
 	ErrBadSetting,
 	ErrDeparting,
 	errStateDamaged,
+	late.ErrAbandoned,
 }
 
 // remoteError is the form in which an error is sent from one node to another.
@@ -144,6 +146,7 @@ type peers struct {
 	address     func(model.NodeID) (string, error)
 	removed     func(by model.NodeID) // called when a member responds that this node was removed
 	busy        func()                // called for each request about blobs or on behalf of a client
+	tickets     tickets
 
 	// bulk carries blobs and relayed requests, which can saturate a link. control carries this package's RPCs on separate
 	// connections, so that they don't queue behind that traffic.
@@ -306,18 +309,19 @@ func newHTTPTransport(dial func(ctx context.Context, network, address string) (n
 // Requests in flight finish on the old connections, which are closed once they are idle.
 type rotatingTransport struct {
 	create  func() *http.Transport
+	tickets *tickets
 	current atomic.Pointer[http.Transport]
 }
 
-func newRotatingTransport(create func() *http.Transport) *rotatingTransport {
-	t := &rotatingTransport{create: create}
+func newRotatingTransport(create func() *http.Transport, issuer *tickets) *rotatingTransport {
+	t := &rotatingTransport{create: create, tickets: issuer}
 	t.current.Store(create())
 	return t
 }
 
-// RoundTrip sends a request over the current set of connections.
+// RoundTrip sends a request over the current set of connections, with a ticket if it needs one.
 func (t *rotatingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	return t.current.Load().RoundTrip(req)
+	return t.tickets.send(t.current.Load(), req)
 }
 
 // rotate makes all later requests use new connections.

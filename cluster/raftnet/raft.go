@@ -491,6 +491,21 @@ func (r *Raft) SettleTerm(ctx context.Context, term uint64) error {
 	return nil
 }
 
+// HasOldEntryAfter reports whether the leader's log has an entry after the given index that it appended longer ago than
+// age. An entry whose age the leader's own clock can't tell, because it is from another term or gone, counts as old.
+func (r *Raft) HasOldEntryAfter(index uint64, age time.Duration) bool {
+	if index >= r.LastIndex() {
+		return false
+	}
+
+	var next raft.Log
+	if !r.cache.getCached(index+1, &next) {
+		return true
+	}
+
+	return next.Term != r.CurrentTerm() || time.Since(next.AppendedAt) > age
+}
+
 // LastVisible returns the index that the state must reach before a read, given a commit index. The result is the index
 // of the newest command or configuration up to the commit index, or the state's applied index if that is higher.
 //
