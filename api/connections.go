@@ -137,10 +137,11 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 
 	address := httpguard.HostOf(raw.RemoteAddr().String())
 	conn := &connection{
-		Conn:     raw,
-		out:      tlsbatch.Writer{Conn: raw, Pool: &l.limits.batches},
-		listener: l,
-		source:   limits.SourceKey(address),
+		Conn:       raw,
+		out:        tlsbatch.Writer{Conn: raw, Pool: &l.limits.batches},
+		listener:   l,
+		source:     limits.SourceKey(address),
+		quietSince: time.Now().Add(-acceptDelay),
 	}
 
 	if err := l.admit(conn); err != nil {
@@ -195,6 +196,9 @@ type connection struct {
 	deadlines atomic.Int64                  // counts down the calls of SetReadDeadline until the next request
 	header    atomic.Pointer[limits.Permit] // the header permit, if the connection holds one
 
+	quietSince time.Time    // the client can't have sent its current request before this time
+	ahead      atomic.Int64 // how many bytes of the next Write have already been sent; see sendAhead
+
 	offered atomic.Pointer[tls.Certificate] // is set until handshakeWatch has seen the end of the handshake
 }
 
@@ -227,7 +231,7 @@ type connectionKey struct{}
 func withConnection(ctx context.Context, c net.Conn) context.Context {
 	conn := connectionOf(c)
 	if conn == nil {
-		return ctx
+		return context.WithValue(ctx, rawConnKey{}, c)
 	}
 
 	if tlsConn, ok := c.(*tls.Conn); ok {
@@ -255,6 +259,7 @@ func connectionChanged(c net.Conn, state http.ConnState) {
 		conn.beginWait(incompleteGrace)
 
 	case http.StateIdle:
+		conn.quietSince = time.Now()
 		conn.begun.Store(false)
 		conn.parsed.Store(false)
 		conn.deadlines.Store(2)
@@ -386,7 +391,10 @@ func (c *connection) beginHeader() error {
 }
 
 func (c *connection) Write(p []byte) (int, error) {
-	n, err := c.out.Write(p)
+	skip := min(int(c.ahead.Swap(0)), len(p))
+
+	n, err := c.out.Write(p[skip:])
+	n += skip
 	c.written.Add(int64(n))
 	return n, err
 }

@@ -52,7 +52,7 @@ func (a *API) track(operator bool, next http.Handler) http.Handler {
 			return
 		}
 
-		next.ServeHTTP(info, r)
+		next.ServeHTTP(info, watchClient(info, r))
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/disk"
+	"pier/internal/late"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -236,7 +237,9 @@ func (u Upload) Commit(ctx context.Context, caller propose.Caller, d digest.Dige
 // link adds the upload's stored blob to the repository.
 func (u Upload) link(ctx context.Context, caller propose.Caller, d digest.Digest) error {
 	cmd := fsm.LinkBlob{Repo: u.repo, Digest: d, Size: u.Size(), Origin: u.blobs.id}
-	err := u.blobs.link(context.WithoutCancel(ctx), caller, cmd)
+
+	// A client that has timed out after sending a large layer finds it at its next attempt.
+	err := u.blobs.link(late.Finish(ctx), caller, cmd)
 
 	// Linked ends the file's protection from garbage collection. A blob that a quota has rejected must lose that
 	// protection too, because it occupies disk space without counting toward any quota.

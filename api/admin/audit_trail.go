@@ -19,6 +19,7 @@ import (
 	"pier/api/request"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/late"
 	"pier/internal/pattern"
 )
 
@@ -158,7 +159,7 @@ func (t *trail) store(ctx context.Context, line client.AuditLine) bool {
 		return true
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(late.WithoutChecks(ctx)), recordTimeout)
 	defer cancel()
 
 	if err := t.log.StoreAuditRecord(ctx, record); err != nil {

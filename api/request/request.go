@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 
 	"pier/api/access/auth"
 	"pier/api/apierr"
+	"pier/internal/late"
 	"pier/internal/limits"
 	"pier/internal/timing"
 )
@@ -175,7 +177,7 @@ func (info *Info) RecordError(r *http.Request, err error) *apierr.Error {
 	response := apierr.From(err)
 
 	// A disconnecting client makes handlers fail in many ways, and none of them should count as a server error.
-	isClientGone := r.Context().Err() != nil || info.writeFailed
+	isClientGone := r.Context().Err() != nil || info.writeFailed || errors.Is(err, late.ErrAbandoned)
 	if response.IsFault() && isClientGone {
 		response = apierr.From(apierr.ErrClientGone)
 	}

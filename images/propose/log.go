@@ -64,7 +64,8 @@ func NewGuardedLog(log Log) (*GuardedLog, ContentFunc) {
 func (g *GuardedLog) Leaderless() time.Duration { return g.log.Leaderless() }
 
 // Propose makes a change on behalf of the caller and returns its result. A client's costly changes take turns, and can
-// fail with the errors of limits.Pool. It continues even if ctx is canceled.
+// fail with the errors of limits.Pool. It continues even if ctx is canceled, but it returns late.ErrAbandoned instead
+// of sending a command whose client has left.
 //
 // The state machine rejects the change if permissions have changed since the caller was authorized, so that outdated
 // permissions can never be used. Propose then waits for the new permissions, authorizes the caller again, and retries.

@@ -9,6 +9,7 @@ import (
 	"pier/api/access/auth"
 	"pier/api/access/sso"
 	"pier/fsm"
+	"pier/internal/late"
 )
 
 // recordGroupsTimeout limits how long a login waits for a quorum to record the user's groups.
@@ -46,7 +47,7 @@ func (b bindings) recordBriefly(ctx context.Context, user auth.Caller, nextComma
 	}
 
 	// Users must not be able to keep a group by disconnecting.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordGroupsTimeout)
+	ctx, cancel := context.WithTimeout(late.Finish(ctx), recordGroupsTimeout)
 	defer cancel()
 
 	if err := b.record(ctx, user.Name, nextCommand); err != nil {

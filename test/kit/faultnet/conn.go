@@ -120,6 +120,8 @@ type Conn struct {
 	closed bool
 	// resets makes Close reset the connection instead of shutting it down gracefully.
 	resets bool
+	// vanishes keeps the other end from learning of Close.
+	vanishes bool
 }
 
 // connect returns the two ends of a new connection.
@@ -227,13 +229,24 @@ func (c *Conn) Write(p []byte) (int, error) {
 // net.ErrClosed.
 func (c *Conn) Close() error { return c.change("close", c.close) }
 
+// Vanish is like Close, but the packet that announces it is lost, as it is during a network cut. The other end reads
+// the remaining data and then waits for more. It notices the loss only when one of its writes fails.
+func (c *Conn) Vanish() error {
+	return c.change("close", func() {
+		c.vanishes = true
+		c.close()
+	})
+}
+
 func (c *Conn) close() {
 	c.closed = true
 	if c.resets {
 		c.in.reset()
 		c.out.reset()
 	}
-	c.closeWrite()
+	if !c.vanishes {
+		c.closeWrite()
+	}
 
 	c.in.abandoned = time.Now().Add(Latency)
 	c.in.segments = nil
