@@ -218,7 +218,7 @@ func (w *workload) checkTags() {
 	var undecided, operations int
 	for _, h := range active {
 		for _, x := range w.cluster.nodes {
-			if !w.readTag(x, h) {
+			if !w.read(x, h) {
 				w.violate("%s can't read %s:%s although no fault is active", x.Name, h.repo, h.tag)
 			}
 		}

@@ -40,7 +40,7 @@ type cluster struct {
 	cuts map[link]bool
 }
 
-// link is one direction of the network between two nodes.
+// link is one direction of the network between two nodes. If from is nil, it stands for the clients.
 type link struct{ from, to *node }
 
 // shell formats a command line and runs it with sh. If the command fails, the error includes its output.
@@ -223,10 +223,18 @@ func (c *cluster) isolate(x *node) error {
 	return errors.Join(errs...)
 }
 
+// unplug is like isolate, but also drops the packets of the clients.
+func (c *cluster) unplug(x *node) error {
+	return errors.Join(c.isolate(x), c.cut(nil, x))
+}
+
 // applyCuts replaces the firewall rules of every node so that they match c.cuts. The caller must hold c.mu.
 func (c *cluster) applyCuts() error {
 	for _, to := range c.nodes {
 		var drops []string
+		if c.cuts[link{nil, to}] {
+			drops = append(drops, "ip saddr 10.99.0.1 drop;")
+		}
 		for _, from := range c.nodes {
 			if c.cuts[link{from, to}] {
 				drops = append(drops, "ip saddr "+from.ip+" drop;")

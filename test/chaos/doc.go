@@ -12,6 +12,9 @@
 //	go run ./test/chaos -retries                  # which requests real clients repeat; see retries.go
 //	go run ./test/chaos -without fsync            # a build without fsync, in which the test must find lost pushes
 //
+// During some pauses and cuts, clients abandon changes of tags and grants, repeat them elsewhere, and make newer ones.
+// A build made with `-without confirmation` lets the abandoned changes undo the newer ones, and must fail.
+//
 // With -zones, six nodes run in three zones with --replicas 3, and the seventh is a cache node that must never vote.
 // Additional faults destroy a zone together with its disks, or kill a node in the middle of a large upload. While a
 // zone is gone, the other nodes must serve the acknowledged images and accept pushes. At the end, each blob must have

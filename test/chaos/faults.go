@@ -45,6 +45,8 @@ func faults() []fault {
 		{name: "cut the leader off", weight: 3, do: isolateLeader},
 		{name: "one-way cuts", weight: 4, do: cutOneWay},
 		{name: "cut two from each other", weight: 2, do: cutPair},
+		{name: abandonedInPause, weight: 4, needsHealthy: true, do: abandonDuringPause},
+		{name: abandonedInCut, weight: 4, needsHealthy: true, do: abandonDuringCut},
 		{name: "transfer leadership", weight: 2, do: transferLeadership},
 		{name: "power cut at one", weight: 4, do: powerCut(1)},
 		{name: "power cut at all", weight: 5, do: powerCut(allNodes)},
@@ -340,6 +342,10 @@ func (w *workload) chaos(o options) {
 		return
 	}
 
+	if !w.must(w.addAdministrator()) {
+		return
+	}
+
 	var err error
 	w.cache, err = startCache(w)
 	if !w.must(err) {
@@ -376,6 +382,8 @@ func (w *workload) chaos(o options) {
 		w.cache.check()
 		webhook.check()
 	}
+
+	w.checkAbandoned(plan.injected)
 
 	if o.zones {
 		w.checkReplicas(true)

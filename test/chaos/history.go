@@ -39,6 +39,8 @@ type operation struct {
 // for concurrent use.
 type history struct {
 	repo, tag string
+	// isGrant is set if the operations add, revoke and read a grant instead of a tag; see late.go.
+	isGrant bool
 
 	mu                 sync.Mutex
 	operations         []*operation
@@ -75,9 +77,9 @@ func (h *history) end(op *operation, now int64, result string) {
 	h.set(op, now, result, completed)
 }
 
-// endIndeterminate records an operation as never returning, which allows it to take effect at any later time.
-func (h *history) endIndeterminate(op *operation) {
-	h.set(op, math.MaxInt64, tagmodel.Unknown, indeterminate)
+// endIndeterminate records that a client has given up on an operation, which may still take effect for a while.
+func (h *history) endIndeterminate(op *operation, now int64) {
+	h.set(op, now, tagmodel.Unknown, indeterminate)
 }
 
 func (h *history) discard(op *operation) {
@@ -141,7 +143,7 @@ func (h *history) checkable() []porcupine.Operation {
 			Return:   op.returnedAt,
 		})
 	}
-	return operations
+	return tagmodel.WithDeadlines(operations)
 }
 
 // check tests whether the history is linearizable, and describes the violation if it isn't. decided is false if the

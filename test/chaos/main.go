@@ -152,6 +152,7 @@ func run(ctx context.Context, o options) (int, error) {
 	}
 
 	random := scenario{nodes: o.nodes, disk: defaultDisk, run: func(w *workload) { w.chaos(o) }}
+	random.args = []string{"--insecure-http"} // The clients that change grants log in.
 	if o.zones {
 		random.nodes = inZones
 		random.disk = zonedDisk
@@ -229,8 +230,9 @@ type omission struct{ file, old, new string }
 
 func omissions() map[string]omission {
 	return map[string]omission{
-		"fsync": {"blobsync/store/store.go", "fsync: disk.Sync", "fsync: func(*os.File) error { return nil }"},
-		"zones": {"blobsync/placement/layout.go", `if !known || n.Zone == "" {`, "if !known || true {"},
+		"fsync":        {"blobsync/store/store.go", "fsync: disk.Sync", "fsync: func(*os.File) error { return nil }"},
+		"zones":        {"blobsync/placement/layout.go", `if !known || n.Zone == "" {`, "if !known || true {"},
+		"confirmation": {"cluster/propose_late.go", "if !late.HasChecks(ctx) {", "if true {"},
 		"reads": {
 			"cluster/readindex.go", " ReadIndex(ctx context.Context) error {\n",
 			" ReadIndex(ctx context.Context) error {\n\tif ctx.Err() == nil {\n\t\treturn nil\n\t}\n",

@@ -92,10 +92,17 @@ type response struct {
 
 // do sends a request to the node, and reads the whole response. header holds alternating names and values.
 func (x *node) do(timeout time.Duration, method, path string, body []byte, header ...string) response {
+	return x.doOver(x.cluster.client, timeout, method, path, body, header...)
+}
+
+// doOver is like do, but uses the connections of the given client.
+func (x *node) doOver(
+	connections *http.Client, timeout time.Duration, method, path string, body []byte, header ...string,
+) response {
 	ctx, cancel := context.WithTimeout(x.cluster.ctx, timeout)
 	defer cancel()
 
-	registry := ociclient.Client{HTTP: x.cluster.client}
+	registry := ociclient.Client{HTTP: connections}
 	resp, data, err := registry.Send(ctx, method, x.URL+path, bytes.NewReader(body), header...)
 	if resp == nil {
 		return response{err: err}

@@ -57,6 +57,10 @@ type workload struct {
 	cache *cache
 	// largeImages counts the finished large uploads. It needs no lock, because only faults use it.
 	largeImages int
+	// administrator holds the credentials for admin calls, and abandoned counts the clients that have gone on after
+	// abandoning a request; see late.go.
+	administrator string
+	abandoned     atomic.Int64
 
 	mu sync.Mutex
 	// images holds the images that the clients have pushed. kept holds those that faults have pushed, which are never
@@ -260,7 +264,7 @@ func (w *workload) push() {
 		w.mu.Unlock()
 		h.end(op, w.now(), "")
 	case resp.indeterminate():
-		h.endIndeterminate(op)
+		h.endIndeterminate(op, w.now())
 	default:
 		h.discard(op)
 	}
@@ -438,7 +442,7 @@ func (w *workload) deleteTag() {
 	case resp.hasStatus(404):
 		h.end(op, w.now(), "")
 	case resp.indeterminate():
-		h.endIndeterminate(op)
+		h.endIndeterminate(op, w.now())
 		return // The deletion stays counted, because it may still hit an image that is pushed later.
 	default:
 		h.discard(op)
@@ -474,7 +478,7 @@ func (w *workload) deleteManifest() *trackedImage {
 		w.violate("%s of %s was acknowledged, but wasn't found when a client deleted it: %s", img.digest, img.repo, resp)
 	}
 	if !resp.hasStatus(202) {
-		h.endIndeterminate(op)
+		h.endIndeterminate(op, w.now())
 		return nil
 	}
 	h.end(op, w.now(), "")

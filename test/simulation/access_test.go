@@ -16,7 +16,7 @@ const propagationTime = 300 * time.Millisecond
 type guest struct {
 	credentials string
 	mayPull     bool
-	inDoubt     bool // a change of the permission has failed, and may still take effect
+	inDoubt     bool // a change of the permission has failed, and none has succeeded since
 }
 
 // addAccounts turns access control on, and logs the clients in.
@@ -24,6 +24,7 @@ func (s *simulation) addAccounts() {
 	s.cluster.Must(call(s, s.nodes[0], client.AddUser, client.UserRequest{Name: "root", Password: "root's password"}))
 	s.guest.credentials = s.addRobot("guest", client.Grant{Right: "pull", Pattern: "brief/**"})
 	s.scanner = s.addRobot("scanner", client.Grant{Right: "scan", Pattern: "**"})
+	s.administrator = s.addRobot("keeper", client.Grant{Right: "admin", Pattern: "**"})
 	credentials := s.addRobot("ci", client.Grant{Right: "push", Pattern: "**"})
 
 	impatient := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{DialContext: s.cluster.DialContext}}
@@ -64,6 +65,7 @@ func toggleGrant(s *simulation) bool {
 	}
 
 	s.guest.mayPull = !s.guest.mayPull
+	s.guest.inDoubt = false
 	s.checkGuest(via)
 	return true
 }

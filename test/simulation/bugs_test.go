@@ -21,6 +21,15 @@ var bugs = []bug{
 	{"push-does-not-wait-for-replicas", []edit{
 		{"images/manifests_push.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
 	}},
+	{"abandoned-request-is-proposed", []edit{
+		{"cluster/propose_late.go", "if !late.HasChecks(ctx) {", "if true {"},
+	}},
+	{"client-is-not-pinged-after-a-gap", []edit{
+		{"api/abandoned.go", "afterGap && c.conn != nil", "afterGap && false"},
+	}},
+	{"leader-accepts-a-late-command", []edit{
+		{"cluster/propose_late.go", "n.raft.HasOldEntryAfter(seen, LateWindow)", "seen > 1<<62"},
+	}},
 	{"push-waits-for-a-sick-holder", []edit{
 		{"blobsync/ensure_hedging.go", "id := a.substituteFor(b, late(b))", `id := model.NodeID("")`},
 	}},

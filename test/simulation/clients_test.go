@@ -113,14 +113,14 @@ func (s *simulation) push(via *node, img image) error { return s.pushWith(via, i
 
 // pushWith is like push, but lets send make the requests.
 func (s *simulation) pushWith(via *node, img image, send func(image) error) error {
-	acknowledge := s.tags.begin(img)
+	end := s.tags.attempt(img)
 	err := send(img)
+	end(err)
 	s.notef("push %s (%.15s) via %s: %s", nameOf(img), img.Digest, via, outcome(err))
 	if err != nil {
 		return err
 	}
 
-	acknowledge()
 	s.receiver.expect(img)
 	s.checkReplicas(img, s.nodes, s.writeQuorum(), "when its push was acknowledged")
 	return nil

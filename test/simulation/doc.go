@@ -18,6 +18,7 @@
 // every image that a tag may point at. A wrong response is never acceptable, and neither is a broken promise:
 //
 //   - After every push, a write quorum has the image, and no node serves the tag's previous image without a warning.
+//   - A change of a tag or a grant that its client has abandoned doesn't undo a newer one, outside the manual's window.
 //   - After every step, Pier hasn't deleted any replica that an image needs.
 //   - When the status, a command or the restart probe says that nodes can stop, the simulation stops or destroys them,
 //     and pushes and pulls must still work.

@@ -46,13 +46,14 @@ func setTagRequest(img image) client.SetTagsRequest {
 
 // untag moves an image's tag to the trash.
 func (s *simulation) untag(img image) error {
-	acknowledge := s.tags.begin(deleted(img))
+	end := s.tags.attempt(deleted(img))
 	request := client.DeleteRequest{Repository: img.Repo, Tags: []client.TagAt{{Tag: img.Tag}}}
-	if err := call(s, s.anyNode(), client.DeleteImages, request); err != nil {
+	err := call(s, s.anyNode(), client.DeleteImages, request)
+	end(err)
+	if err != nil {
 		return err
 	}
 
-	acknowledge()
 	s.receiver.expect(deleted(img))
 	return nil
 }

@@ -7,10 +7,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/tagmodel"
 )
 
 // image is the value of a tag. An image without a digest says that its tag doesn't exist.
@@ -40,6 +43,9 @@ type write struct {
 	began    moment
 	ended    moment // stays at never until the outcome is known, because a failed request may still take effect
 	replaced moment // from then on, no new read may return the value
+
+	abandoned moment    // when the client gave up, or 0 if it hasn't
+	deadline  time.Time // when an abandoned write can no longer take effect, or zero before a newer one is acknowledged
 }
 
 // tagModel knows which values a linearizable registry may return for each tag. It is safe for concurrent use.
@@ -47,6 +53,8 @@ type tagModel struct {
 	mu     sync.Mutex
 	clock  moment
 	writes map[string][]*write // keyed by REPOSITORY:TAG
+	// overtaken holds the abandoned writes that have a deadline, until it passes.
+	overtaken []*write
 }
 
 func newTagModel() *tagModel { return &tagModel{writes: map[string][]*write{}} }
@@ -57,11 +65,27 @@ func (m *tagModel) now() moment {
 	defer m.mu.Unlock()
 
 	m.clock++
+
+	m.overtaken = slices.DeleteFunc(m.overtaken, func(w *write) bool {
+		isOver := time.Now().After(w.deadline)
+		if isOver {
+			w.ended = min(w.ended, m.clock)
+			m.clock++
+		}
+		return isOver
+	})
+
 	return m.clock
 }
 
 // begin records that a request is about to give tags new values. Call acknowledge if the request succeeds.
 func (m *tagModel) begin(values ...image) (acknowledge func()) {
+	end := m.attempt(values...)
+	return func() { end(nil) }
+}
+
+// attempt is like begin, but also learns of a failure. The request is then abandoned, and must not undo a later one.
+func (m *tagModel) attempt(values ...image) (end func(error)) {
 	now := m.now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,7 +101,24 @@ func (m *tagModel) begin(values ...image) (acknowledge func()) {
 		m.writes[name] = append(m.writes[name], w)
 		writes = append(writes, w)
 	}
-	return func() { m.acknowledge(writes) }
+
+	return func(err error) {
+		if err == nil {
+			m.acknowledge(writes)
+		} else {
+			m.abandon(writes)
+		}
+	}
+}
+
+func (m *tagModel) abandon(writes []*write) {
+	now := m.now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, w := range writes {
+		w.abandoned = now
+	}
 }
 
 func (m *tagModel) acknowledge(writes []*write) {
@@ -88,6 +129,13 @@ func (m *tagModel) acknowledge(writes []*write) {
 	for _, w := range writes {
 		w.ended = now
 		m.replaceOthers(w.value, w.began, now)
+
+		for _, older := range m.writes[nameOf(w.value)] {
+			if older.abandoned != 0 && older.abandoned < w.began && older.deadline.IsZero() {
+				older.deadline = time.Now().Add(tagmodel.Window)
+				m.overtaken = append(m.overtaken, older)
+			}
+		}
 	}
 }
 
@@ -197,4 +245,22 @@ func TestTagModelAllowsOnlyLinearizableReads(t *testing.T) {
 	read("the new image", current, m.now(), true)
 	read("a failed push that took effect late", failed, m.now(), true)
 	read("the image that the failed push replaced", current, m.now(), false)
+}
+
+func TestTagModelAllowsAnAbandonedPushOnlyWithinTheWindow(t *testing.T) {
+	for delay, want := range map[time.Duration]bool{tagmodel.Window / 2: true, 2 * tagmodel.Window: false} {
+		bubble.Run(t, delay.String(), func(t *testing.T) {
+			m := newTagModel()
+			abandoned, newer := newImage("app", "1"), newImage("app", "1")
+
+			m.attempt(abandoned)(errUnconfirmed)
+			m.begin(newer)()
+			time.Sleep(delay)
+			m.observe("app:1", newer.Digest, m.now())
+
+			if _, allowed := m.observe("app:1", abandoned.Digest, m.now()); allowed != want {
+				t.Errorf("reading an abandoned push %s after a newer one: allowed is %t, want %t", delay, allowed, want)
+			}
+		})
+	}
 }

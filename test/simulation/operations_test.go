@@ -138,6 +138,9 @@ var scenarios = []operation{
 	{"outdated-disk", 1, voteWithOutdatedDisk},
 	{"fall-behind", 1, fallBehindLog},
 
+	// The following scenario is defined in late_test.go.
+	{"abandon-requests", 2, abandonRequests},
+
 	// The following scenarios are defined in gray_test.go.
 	{"gray-failure", 2, injectPartialFailure},
 	{"large-packets", 1, loseLargePackets},

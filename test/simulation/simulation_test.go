@@ -92,15 +92,16 @@ type simulation struct {
 	bucket   *fakes3.Gateway // nil before the round with a bucket
 
 	// The model of what the cluster should contain.
-	tags      *tagModel
-	trash     trash
-	guest     guest
-	scanner   string // the credentials of a robot with the scan permission
-	token     bearerToken
-	owner     owner
-	audit     auditModel
-	settings  client.Replication
-	lostDisks int // how many disks were erased since the cluster was last healthy
+	tags          *tagModel
+	trash         trash
+	guest         guest
+	scanner       string // the credentials of a robot with the scan permission
+	administrator string // the credentials of a robot with the admin permission
+	token         bearerToken
+	owner         owner
+	audit         auditModel
+	settings      client.Replication
+	lostDisks     int // how many disks were erased since the cluster was last healthy
 
 	repo         string    // the repository that most operations work on
 	replicasFlag int       // the value of --replicas that all nodes last had in common

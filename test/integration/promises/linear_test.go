@@ -23,8 +23,8 @@ import (
 
 func pushOf(value string) tagmodel.Input { return tagmodel.Input{Kind: tagmodel.Push, Value: value} }
 
-// recorder collects the clients' operations for the linearizability checker. A push that got no successful response is
-// recorded as still running, because it may take effect at any later time.
+// recorder collects the clients' operations for the linearizability checker. A push that got no successful response
+// counts as abandoned.
 type recorder struct {
 	mu    sync.Mutex
 	began time.Time
@@ -41,7 +41,7 @@ func (r *recorder) add(client int, op tagmodel.Input, call int64, output string,
 	if known {
 		r.sure++
 	} else {
-		back = int64(time.Hour)
+		output = tagmodel.Unknown
 	}
 	r.ops = append(r.ops, porcupine.Operation{ClientId: client, Input: op, Call: call, Output: output, Return: back})
 }
@@ -151,7 +151,7 @@ func TestTagsAreLinearizable(t *testing.T) {
 		clients.Wait()
 		c.WaitReady()
 
-		switch porcupine.CheckOperationsTimeout(tagmodel.Register(), tc.rec.ops, 30*time.Second) {
+		switch porcupine.CheckOperationsTimeout(tagmodel.Register(), tagmodel.WithDeadlines(tc.rec.ops), 30*time.Second) {
 		case porcupine.Illegal:
 			t.Errorf("%d operations on a tag are not linearizable", len(tc.rec.ops))
 		case porcupine.Unknown:
@@ -170,5 +170,32 @@ func TestLinearizabilityCheckerRejectsAStaleRead(t *testing.T) {
 	}
 	if porcupine.CheckOperations(tagmodel.Register(), ops) {
 		t.Error("the linearizability checker accepted a history with a stale read, want it rejected")
+	}
+}
+
+func TestLinearizabilityCheckerAllowsAnAbandonedPushOnlyWithinTheWindow(t *testing.T) {
+	t.Parallel()
+	read := tagmodel.Input{Kind: tagmodel.Read}
+
+	for name, test := range map[string]struct {
+		lastSeen time.Duration // when a client last reads the newer image
+		then     string
+		want     bool
+	}{
+		"within the window": {tagmodel.Window / 2, "abandoned", true},
+		"after the window":  {2 * tagmodel.Window, "abandoned", false},
+		"never":             {2 * tagmodel.Window, "new", true},
+	} {
+		seen := int64(test.lastSeen)
+		ops := []porcupine.Operation{
+			{ClientId: 1, Input: pushOf("abandoned"), Call: 0, Output: tagmodel.Unknown, Return: 10},
+			{ClientId: 2, Input: pushOf("new"), Call: 20, Output: "", Return: 30},
+			{ClientId: 2, Input: read, Call: seen, Output: "new", Return: seen + 10},
+			{ClientId: 2, Input: read, Call: seen + 20, Output: test.then, Return: seen + 30},
+		}
+
+		if got := porcupine.CheckOperations(tagmodel.Register(), tagmodel.WithDeadlines(ops)); got != test.want {
+			t.Errorf("the checker's verdict on a push that takes effect %s = %t, want %t", name, got, test.want)
+		}
 	}
 }

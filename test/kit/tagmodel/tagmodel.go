@@ -2,7 +2,13 @@
 // Start with [Register].
 package tagmodel
 
-import "github.com/anishathalye/porcupine"
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+)
 
 // Kind is the kind of an operation on a tag.
 type Kind byte
@@ -32,15 +38,60 @@ type Input struct {
 	Loose bool
 }
 
-// Unknown is the result of an indeterminate operation.
+// Unknown is the result of an abandoned change: one that has failed, or for which its client has stopped waiting.
 const Unknown = "?"
 
-// Register returns the sequential model of a tag: a register that holds a digest, or "" if the tag doesn't exist.
+// Window is how long after a newer change the manual still allows an abandoned one to take effect.
+const Window = 2 * time.Second
+
+// Register returns the sequential model of a tag: a register that holds a digest, or "" if the tag doesn't exist. An
+// abandoned change may or may not take effect.
 func Register() porcupine.Model {
-	return porcupine.Model{
-		Init: func() any { return "" },
-		Step: func(state, in, out any) (bool, any) { return stepRegister(state.(string), in.(Input), out.(string)) },
+	model := porcupine.NondeterministicModel{
+		Init: func() []any { return []any{""} },
+		Step: func(state, in, out any) []any {
+			possible, next := stepRegister(state.(string), in.(Input), out.(string))
+			switch {
+			case out == Unknown:
+				return []any{state, next}
+			case possible:
+				return []any{next}
+			default:
+				return nil
+			}
+		},
 	}
+
+	return model.ToModel()
+}
+
+// WithDeadlines returns a copy of a history in which each abandoned change returns at the last moment at which it may
+// take effect. That is Window after the first acknowledgment of a change that began after the client had given up, and
+// never if there is no such change. In the input, an abandoned change returns when its client gave up. All times are in
+// nanoseconds.
+func WithDeadlines(history []porcupine.Operation) []porcupine.Operation {
+	result := slices.Clone(history)
+
+	for i, abandoned := range history {
+		if abandoned.Output != Unknown {
+			continue
+		}
+
+		result[i].Return = math.MaxInt64
+		for _, newer := range history {
+			if isAcknowledgedChange(newer) && newer.Call > abandoned.Return {
+				result[i].Return = min(result[i].Return, newer.Return+int64(Window))
+			}
+		}
+	}
+
+	return result
+}
+
+func isAcknowledgedChange(op porcupine.Operation) bool {
+	kind := op.Input.(Input).Kind
+	deletedNothing := kind == Delete && op.Output == ""
+	return kind != Read && op.Output != Unknown && !deletedNothing
 }
 
 // stepRegister reports whether an operation can have the given result while the tag has the digest current, and returns
@@ -54,7 +105,7 @@ func stepRegister(current string, in Input, result string) (possible bool, next 
 	case Delete:
 		existed := current != ""
 		found := result != ""
-		return result == Unknown || in.Loose || found == existed, ""
+		return in.Loose || found == existed, ""
 	case DeleteManifest:
 		if current == in.Value {
 			return true, ""
