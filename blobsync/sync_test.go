@@ -267,6 +267,34 @@ func TestBlobOfALeavingNodeIsStrandedUntilItIsHandedOver(t *testing.T) {
 	})
 }
 
+// A surplus replica doesn't excuse the departure of a blob's only holder, because its node may release it at any time.
+func TestSurplusReplicaDoesNotExcuseADeparture(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
+		holder, other := g.nodes[0], g.nodes[1]
+
+		// The other node keeps its surplus replica until the holder promises to keep its own.
+		holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			asksForPromise := r.URL.Path == "/blobs/keeps"
+			if asksForPromise {
+				http.Error(w, "not now", http.StatusServiceUnavailable)
+			}
+			return asksForPromise
+		})
+
+		b := other.push(g.payloadPlacedOn(10, holder.id))
+		holder.waitForBlob(b)
+
+		stranded := holder.strandedWithout(holder.id, nil).Blobs
+		if !other.store.HasReplica(b.Digest, b.Size) {
+			t.Fatal("the other node has released its surplus replica, want it kept during the check")
+		}
+		if stranded != 1 {
+			t.Errorf("without its only holder, %d blobs are stranded, want 1 despite the surplus replica", stranded)
+		}
+	})
+}
+
 // A push must succeed while one node is draining and another one is down.
 func TestPushSucceedsWithADrainedAndADeadNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
