@@ -38,13 +38,17 @@ type comparison struct {
 }
 
 // comparer compares the blobs in the replicated state with those on this disk, to find missing and surplus replicas. It
-// usually looks only at new uploads. It looks at all blobs after the placement has changed, and once an hour.
+// usually looks only at new uploads. It looks at all blobs after the placement has changed, once an hour, and for a
+// requested scrub.
 type comparer struct {
 	*cluster
 	fetches   *fetcher
 	missing   *missingBlobs
 	surplus   *surplusBlobs
 	confirmed cache.LRU[confirmation, time.Time] // see Sync.confirmed
+
+	// requests carries the calls of compareNow. Each channel is closed once all blobs have been compared.
+	requests chan chan struct{}
 
 	// Only the goroutine that executes run uses these fields.
 	nodes    []model.Node
@@ -62,6 +66,7 @@ func (c *comparer) run(ctx context.Context) {
 	tick := time.NewTicker(compareInterval)
 	defer tick.Stop()
 
+	var requested chan struct{}
 	ticks := 0
 	for {
 		changed := c.index.Changed()
@@ -84,17 +89,39 @@ func (c *comparer) run(ctx context.Context) {
 			c.compareAll(ctx)
 		}
 
+		if requested != nil && !c.skipped {
+			close(requested)
+			requested = nil
+		}
+
 		c.queueDeferred(ctx)
 
 		select {
 		case <-ctx.Done():
 			return
+		case requested = <-c.requests:
+			c.skipped = true
 		case <-changed:
 		case <-c.missing.drained:
 		case <-tick.C:
 			ticks++
 			c.missing.retryDisplaced(c.current)
 		}
+	}
+}
+
+// compareNow makes run compare all blobs, and waits until it has done so or ctx ends. Calls must not overlap.
+func (c *comparer) compareNow(ctx context.Context) {
+	compared := make(chan struct{})
+
+	select {
+	case c.requests <- compared:
+	case <-ctx.Done():
+	}
+
+	select {
+	case <-compared:
+	case <-ctx.Done():
 	}
 }
 

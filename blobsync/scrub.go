@@ -135,6 +135,12 @@ func (c *scrubber) scrubNextFolder(ctx context.Context) {
 	var failure error
 	if folder == 0 && p.After == "" {
 		failure = c.scrubState(ctx)
+
+		// A deleted file is in no directory, so only the state can reveal it. The scrub waits for the comparison, because
+		// operators trust the number of missing blobs once the scrub is done.
+		if p.Running {
+			c.s.comparer.compareNow(ctx)
+		}
 	}
 
 	err := c.s.store.WalkFolder(ctx, folder, func(d digest.Digest, _ int64) error {

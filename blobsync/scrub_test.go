@@ -36,6 +36,7 @@ func TestSlowManualScrubIsReportedAsComplete(t *testing.T) {
 		if x.Sync, err = New(Config{CheckState: slowCheck}, disk, x.cluster, x); err != nil {
 			t.Fatal(err)
 		}
+		go x.comparer.run(t.Context())
 		go x.scrubber.run(t.Context())
 
 		if before := x.Scrub(true); !before.Checked.IsZero() {
@@ -63,6 +64,7 @@ func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 		if x.Sync, err = New(Config{CheckState: check}, disk, x.cluster, x); err != nil {
 			t.Fatal(err)
 		}
+		go x.comparer.run(t.Context())
 		go x.scrubber.run(t.Context())
 
 		for _, failure = range []error{failure, nil} {
@@ -74,6 +76,30 @@ func TestScrubReportsOnlyCompletePasses(t *testing.T) {
 					failure, after)
 			}
 		}
+	})
+}
+
+func TestRequestedScrubFindsDeletedFiles(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		source, x := g.nodes[0], g.nodes[1]
+		b := source.push(payload(100, "b"))
+		x.waitForBlob(b)
+		time.Sleep(time.Minute)
+
+		source.down.Store(true)
+		if err := os.Remove(store.Path(x.dir, b.Digest)); err != nil {
+			t.Fatal(err)
+		}
+
+		x.Scrub(true)
+		synctest.Wait()
+		if done, missing := x.Scrub(false).Done, x.Stats().Missing; done != 1 || missing != 1 {
+			t.Errorf("the scrub's progress is %v with %d missing blobs, want 1 and the deleted blob", done, missing)
+		}
+
+		source.down.Store(false)
+		x.waitForBlobWithin(time.Minute, b)
 	})
 }
 
@@ -108,6 +134,8 @@ func scrubFor(t *testing.T, disk *store.Store, uptime time.Duration, request boo
 
 	ctx, cancel := context.WithTimeout(t.Context(), uptime)
 	defer cancel()
+
+	go x.comparer.run(ctx)
 
 	x.Scrub(request)
 	x.scrubber.run(ctx)

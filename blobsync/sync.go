@@ -290,7 +290,10 @@ func New(cfg Config, st *store.Store, index Index, peers Peers) (*Sync, error) {
 
 	s.collector = &collector{cluster: c, lock: make(chan struct{}, 1)}
 	s.scrubber = &scrubber{s: s, requested: make(chan struct{}, 1)}
-	s.comparer = &comparer{cluster: c, fetches: s.fetches, missing: s.missing, surplus: s.surplus, confirmed: s.confirmed}
+	s.comparer = &comparer{
+		cluster: c, fetches: s.fetches, missing: s.missing, surplus: s.surplus, confirmed: s.confirmed,
+		requests: make(chan chan struct{}),
+	}
 	s.surveyor = &surveyor{cluster: c, comparer: s.comparer, missing: s.missing, wanted: make(chan struct{}, 1)}
 
 	st.Cache.Guard(c.cfg.Bucket)
