@@ -16,6 +16,8 @@ import (
 // ErrStarting is the error that Config.Ready returns until this node has received the cluster's state.
 var ErrStarting = errors.New("this node has not joined its cluster yet")
 
+var errStopping = errors.New("this node is stopping")
+
 var errDrained = errors.New("this node is drained; run `pier cluster undrain` to give it clients again")
 
 // maxProbeInterval is the longest pause between the probes of a proxy that watches them.
@@ -52,7 +54,8 @@ func healthz(w http.ResponseWriter, _ *http.Request) error {
 	return request.WriteJSON(w, map[string]string{"status": "ok"})
 }
 
-// BeginStop tells the API that the node will stop once its transfers have ended. The probes keep succeeding.
+// BeginStop tells the API that the node will stop once its transfers have ended. The restart probe fails from now
+// on, so that automation stops no second node. The other probes keep succeeding.
 func (a *API) BeginStop() { a.stopping.Store(true) }
 
 // FailProbes makes all readiness probes fail from now on, while the node keeps serving. It reports whether anyone has
@@ -106,6 +109,10 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 		readyErr := a.Probe(false)
 		catchUpErr := a.cfg.CaughtUp()
 		err = cmp.Or(readyErr, catchUpErr)
+
+		if a.stopping.Load() {
+			err = errStopping
+		}
 	default:
 		return apierr.New(http.StatusBadRequest, apierr.Unsupported,
 			`the "for" parameter must be push or restart, or be omitted`)
@@ -134,7 +141,7 @@ func (a *API) Probe(push bool) error {
 
 	a.probed.Store(true)
 	if a.failsProbes.Load() {
-		err = errors.New("this node is stopping")
+		err = errStopping
 	}
 
 	// Reading one record makes the probe fail or hang whenever all pulls would. The watchdog relies on that too.

@@ -112,8 +112,8 @@ func (n *Node) whilePatient(parent context.Context) (context.Context, context.Ca
 	return ctx, cancel
 }
 
-// keepClients lets a node pass its probes for as long as failing them would break its transfers. It returns how much
-// time is left for the transfers after that.
+// keepClients lets a node pass its probes for pulls and pushes for as long as failing them would break its transfers.
+// It returns how much time is left for the transfers after that.
 func (n *Node) keepClients(ctx context.Context) time.Duration {
 	began := time.Now()
 	deadline := began.Add(n.cfg.ShutdownTimeout)

@@ -211,6 +211,27 @@ func TestOnlyNodePassesItsProbesUntilItsTransfersHaveEnded(t *testing.T) {
 	})
 }
 
+// A node that keeps its clients for a while must not let automation stop a second node in the meantime.
+func TestStoppingNodeFailsTheRestartProbeAtOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		awaitUpload := uploadSlowly(c, x, 15)
+		wantText(c, x, "/readyz?for=restart", "ready")
+		awaitStop := stopInBackground(x)
+
+		c.Quiesce()
+		wantText(c, x, "/readyz", "ready")
+		if _, _, err := x.Want(http.StatusServiceUnavailable, http.MethodGet, "/readyz?for=restart", nil); err != nil {
+			t.Errorf("the restart probe of a stopping node: %v", err)
+		}
+
+		c.Must(awaitUpload())
+		awaitStop()
+		x.Start()
+	})
+}
+
 func TestOnlyAProxyWithoutProbesGetsAClosedPort(t *testing.T) {
 	tier.Full(t)
 
