@@ -17,7 +17,35 @@ import (
 var ErrUploadLost = errors.New("the node that had this upload has failed; restart the upload with a POST")
 
 // ErrBlobStranded is returned for a manifest if no reachable node has one of its blobs, even after a wait.
-var ErrBlobStranded = errors.New("the nodes that have one of the image's blobs can't be reached; push the image again")
+var ErrBlobStranded = errors.New("the nodes that have one of the image's blobs can't be reached; " + uploadAgain)
+
+// uploadAgain says how to replace a missing layer. Repeating the same push often doesn't.
+const uploadAgain = "push the image again with `skopeo copy --all` or `regctl image copy --force-recursive`, " +
+	"because other clients may skip the layers of a manifest that exists"
+
+// MissingLayersError refuses a manifest or an index whose layers the client has to upload again. One of its fields is
+// set.
+type MissingLayersError struct {
+	// Lost lists the blobs that belong to the repository, but that no node has.
+	Lost []digest.Digest
+	// Platform is a listed manifest that a pull-through cache has stored without all its layers.
+	Platform digest.Digest
+}
+
+func (e *MissingLayersError) Error() string {
+	if e.Platform != "" {
+		return fmt.Sprintf("the repository lacks layers of the platform %s; %s", e.Platform, uploadAgain)
+	}
+	return fmt.Sprintf("no node has the image's layer %s; %s", e.Lost[0], uploadAgain)
+}
+
+// Digests returns the lost blobs, or else the platform.
+func (e *MissingLayersError) Digests() []digest.Digest {
+	if e.Platform != "" {
+		return []digest.Digest{e.Platform}
+	}
+	return e.Lost
+}
 
 // ErrNoMajority is returned for a push if this node has been without a leader for at least ten seconds.
 var ErrNoMajority = errors.New("this node reaches no majority of the cluster: " + model.MajorityRemedy)

@@ -7,6 +7,9 @@ package images
 const (
 	// MaxTags is how many tags one request may set. It is limited because all other changes wait while the tags are set.
 	MaxTags = 100
+	// maxImageManifests is the total size in bytes of the distinct manifests whose layers are checked for one index. It
+	// is enough for several thousand ordinary platforms.
+	maxImageManifests = 16 << 20
 	// maxDescription is the maximum length of a repository's description, in characters.
 	maxDescription = 200
 	// MaxTeamPatterns is the number of tag patterns in a namespace's policy. Each push decodes them several times.

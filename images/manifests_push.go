@@ -34,6 +34,9 @@ const (
 	// to the copied pages of both files.
 	manifestWrites = 4
 
+	// blobsPerCount is how many blobs' replicas are counted at a time. It keeps the requests between nodes small enough.
+	blobsPerCount = 10_000
+
 	// quorumCheckInterval is how often a push that is waiting for replicas checks that there is still a quorum.
 	quorumCheckInterval = 2 * time.Second
 )
@@ -68,13 +71,15 @@ func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci
 }
 
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,
-// which can take minutes for large layers. After an *UnsignedError or a *ScanGateError, the manifest stays untagged.
+// which can take minutes for large layers. For an index, those are the blobs of its stored platforms. After an
+// *UnsignedError or a *ScanGateError, the manifest stays untagged.
 //
 // Its errors fall into four groups:
 //   - The manifest is invalid: oci.ErrManifestTooBig, *oci.ManifestError, *DigestError or *fsm.SizeError.
-//   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError.
+//   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError or *MissingLayersError.
 //   - A rule forbids the push: *UnsignedError, *ScanGateError, fsm.ErrConditionFailed, fsm.ErrTagImmutable,
-//     fsm.ErrMediaType, fsm.ErrQuota, or a *RequestError for Keep together with a tag or for a forbidden attachment.
+//     fsm.ErrMediaType, fsm.ErrQuota, or a *RequestError for Keep together with a tag, for a forbidden attachment or
+//     for an index whose manifests are too large.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull. After ErrBlobStranded, the retry must include the blobs.
 func (m *Manifests) Put(
@@ -233,8 +238,15 @@ func (m *Manifests) replicateAndStore(
 		}
 		cmd.Counted = found.Index
 
-		if err := m.waitForReplicas(ctx, caller, m.blobsToCount(ctx, cmd, found.Blobs)); err != nil {
+		ofPlatforms, err := m.platformBlobs(ctx, caller, cmd.Repo, parsed, found.Blobs)
+		if err != nil {
 			return fsm.PutManifestResult{}, err
+		}
+
+		for blobs := range slices.Chunk(m.blobsToCount(ctx, cmd, found.Blobs, ofPlatforms), blobsPerCount) {
+			if err := m.waitForReplicas(ctx, caller, blobs); err != nil {
+				return fsm.PutManifestResult{}, err
+			}
 		}
 
 		result, err := m.store(ctx, caller, cmd, wrap, len(parsed.Needs))
@@ -255,8 +267,10 @@ func (m *Manifests) replicateAndStore(
 }
 
 // blobsToCount returns the blobs that need replicas, or an object that counts. During an outage of the bucket, it
-// leaves out the cold blobs of a manifest that the repository already has, because a new tag puts no content at risk.
-func (m *Manifests) blobsToCount(ctx context.Context, cmd fsm.PutManifest, blobs []model.Blob) []model.Blob {
+// leaves out the cold blobs of the manifests that the repository already has, because a new tag or a new index puts no
+// content at risk. own holds the blobs that the pushed manifest lists itself.
+func (m *Manifests) blobsToCount(ctx context.Context, cmd fsm.PutManifest, own, ofPlatforms []model.Blob) []model.Blob {
+	blobs := slices.Concat(own, ofPlatforms)
 	if !slices.ContainsFunc(blobs, m.sync.IsInBucket) {
 		return blobs
 	}
@@ -266,7 +280,7 @@ func (m *Manifests) blobsToCount(ctx context.Context, cmd fsm.PutManifest, blobs
 	_ = m.log.Current(ctx)
 
 	if !m.inspector.Has(cmd.Repo, cmd.Digest) {
-		return blobs
+		return slices.Concat(own, slices.DeleteFunc(ofPlatforms, m.sync.IsBehindOutage))
 	}
 	return slices.DeleteFunc(blobs, m.sync.IsBehindOutage)
 }
@@ -292,10 +306,6 @@ func (m *Manifests) references(
 // waitForReplicas waits until enough nodes hold each blob. It gives up if the quorum is lost or the caller's permission
 // is revoked, because the push would fail anyway.
 func (m *Manifests) waitForReplicas(ctx context.Context, caller propose.Caller, blobs []model.Blob) error {
-	if len(blobs) == 0 {
-		return nil
-	}
-
 	copying, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -331,11 +341,12 @@ func (m *Manifests) waitForReplicas(ctx context.Context, caller propose.Caller, 
 	}
 }
 
-// explainMissing turns an error of Sync.Ensure into a *fsm.MissingError or ErrBlobStranded if the client has to upload
-// a blob again, and returns any other result unchanged. Clients would otherwise repeat only the manifest, for minutes.
+// explainMissing turns an error of Sync.Ensure into a *MissingLayersError or ErrBlobStranded if the client has to
+// upload a blob again, and returns any other result unchanged. Clients would otherwise repeat only the manifest, for
+// minutes.
 func (m *Manifests) explainMissing(ctx context.Context, blobs []model.Blob, err error) error {
 	if lost, ok := errors.AsType[*blobsync.LostError](err); ok {
-		return &fsm.MissingError{Digests: lost.Digests}
+		return &MissingLayersError{Lost: lost.Digests}
 	}
 
 	short, ok := errors.AsType[*blobsync.TooFewReplicasError](err)

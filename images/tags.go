@@ -28,10 +28,17 @@ type TagChange struct {
 // signature and free space checks as a push.
 //
 // SetTags can fail with ErrTagLimit, an *UnsignedError, disk.ErrNoSpace, blobsync.ErrNodesFull, or any error of
-// fsm.RestoreManifest. It returns a *RequestError if this node's copy of a deleted manifest is damaged.
+// fsm.RestoreManifest. It returns a *RequestError if this node's copy of a deleted manifest is damaged, and a
+// *model.UnavailableError if a tag would point at an image with a layer that no reachable node has.
 func (r *Repositories) SetTags(ctx context.Context, caller propose.Caller, change TagChange) (Stranded, error) {
 	if len(change.Tags) > MaxTags {
 		return nil, ErrTagLimit
+	}
+
+	if len(change.Tags) > 0 {
+		if err := r.checkPullable(ctx, caller, change.Repo, change.Digest); err != nil {
+			return nil, err
+		}
 	}
 
 	err := r.restoreImage(ctx, caller, fsm.RestoreManifest{

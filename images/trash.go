@@ -200,23 +200,29 @@ func (r *Repositories) RestoreTags(
 	var attachments, others []fsm.TagAt
 	for _, tag := range tags {
 		isTrashed, err := r.state.AreTrashed(repo, tag.Digest, tag.Tag)
-		_, isAttachment := fsm.SubjectOfTag(tag.Tag)
-
-		switch {
-		case err != nil:
+		if err != nil {
 			return result, err
-		case !isTrashed:
+		}
+		if !isTrashed {
 			result.Failed[tag.Tag] = refuse(Conflict, "the tag is not in the trash; `pier trash ls` lists what is")
-		case isAttachment:
+			continue
+		}
+
+		if err := r.checkPullable(ctx, caller, repo, tag.Digest); err != nil {
+			result.Failed[tag.Tag] = err
+			continue
+		}
+
+		if _, isAttachment := fsm.SubjectOfTag(tag.Tag); isAttachment {
 			attachments = append(attachments, tag)
-		default:
+		} else {
 			others = append(others, tag)
 		}
 	}
 
 	trashed := slices.Concat(attachments, others)
 	if len(trashed) == 0 {
-		return result, nil
+		return result, ctx.Err()
 	}
 
 	// One command usually restores all tags. The loop restores those that it leaves, or finds out why that fails.

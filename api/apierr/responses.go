@@ -266,6 +266,15 @@ func fromContent(err error) *Error {
 		}
 	}
 
+	if missing, ok := errors.AsType[*images.MissingLayersError](err); ok {
+		return &Error{
+			Status:  400,
+			Code:    ManifestBlobUnknown,
+			Message: missing.Error(),
+			Detail:  digestDetail("digests", missing.Digests()),
+		}
+	}
+
 	if referenced, ok := errors.AsType[*fsm.ReferencedError](err); ok {
 		return &Error{
 			Status:  405,

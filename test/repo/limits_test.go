@@ -33,6 +33,7 @@ var publishedLimits = map[string]map[string]string{
 	},
 	"images/limits.go": {
 		"MaxTags":              "| Tag, … | # in one push",
+		"maxImageManifests":    "| Manifest or attachment, … | … an index may contain # of manifests",
 		"maxDescription":       "| Description and README | … | # characters",
 		"MaxTeamPatterns":      "| Tag patterns in a team's policy | # |",
 		"maxTrusted":           "| Trusted VEX authors in a policy | # |",

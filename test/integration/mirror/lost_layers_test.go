@@ -2,12 +2,19 @@ package mirror_test
 
 import (
 	"context"
+	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/oci"
 	"pier/internal/wait"
 	"pier/test/kit/bubble"
 	"pier/test/kit/tier"
@@ -33,6 +40,51 @@ func TestLostLayerStaysLinked(t *testing.T) {
 		x.Start()
 		s.WaitReady()
 		s.Must(x.PullDigests(img))
+	})
+}
+
+// A pull-through cache has a platform without its layers if a client has only inspected it. Once the upstream is gone,
+// a client that finds the platform's manifest skips those layers.
+func TestIndexIsRefusedIfAFormerCacheLacksLayersOfAPlatform(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		x := s.Nodes[0]
+		index, platforms := s.publishIndex("app", "1", "amd64")
+		platform := platforms[0]
+
+		s.get(tagPath(index), http.StatusOK, "")
+		s.get("/v2/hub/app/manifests/"+platform.Digest.String(), http.StatusOK, "")
+		s.Must(x.Mirror().Remove(t.Context(), admin(), hubName, true))
+
+		err := x.PutManifest(index.Repo, "2", v1.MediaTypeImageIndex, index.Manifest)
+		if err == nil || !strings.Contains(err.Error(), "lacks layers of the platform "+platform.Digest.String()) {
+			t.Errorf("the push of the index = %v, want a refusal that names the platform without layers", err)
+		}
+
+		for d, content := range platform.Blobs {
+			s.Must(x.PushBlob(index.Repo, d, content))
+		}
+		s.Must(x.PutManifest(index.Repo, "2", v1.MediaTypeImageIndex, index.Manifest))
+	})
+}
+
+func TestMirroredTagIsRestoredDespiteALostLayer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		x, img := s.Nodes[0], s.publish("app", "1", 10_000)
+		s.Must(x.Pull(img))
+
+		repositories, repo, tag := x.Images().Repositories, oci.Repo(img.Repo), oci.Tag(img.Tag)
+		_, err := repositories.DeleteTags(t.Context(), admin(), repo, []fsm.TagAt{{Tag: tag}})
+		s.Must(err)
+
+		s.Quiesce()
+		s.Must(os.Remove(x.BlobPath(largestLayer(img))))
+
+		change := images.TagChange{Repo: repo, Digest: img.Digest, Tags: []oci.Tag{tag}}
+		_, err = repositories.SetTags(t.Context(), admin(), change)
+		s.Must(err)
+		s.Must(x.Pull(img))
 	})
 }
 

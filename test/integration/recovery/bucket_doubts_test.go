@@ -17,6 +17,7 @@ import (
 	"pier/test/kit/fakes3"
 	"pier/test/kit/faultnet"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
 	"pier/test/kit/tier"
 )
 
@@ -209,6 +210,13 @@ func TestBucketOnlyImageCanBeTaggedDuringAnS3Outage(t *testing.T) {
 		advanceClock(2 * time.Minute)
 
 		s.Must(s.Nodes[0].PutManifest(img.Repo, "stable", v1.MediaTypeImageManifest, img.Manifest))
+
+		index := image.Index{Manifests: []v1.Descriptor{image.Describe(v1.MediaTypeImageManifest, img.Manifest)}}.Build()
+		s.Must(s.Nodes[0].PutManifest(img.Repo, "index", index.MediaType, index.Body))
+
+		retag := client.SetTagsRequest{Repository: img.Repo, Digest: img.Digest.String(), Tags: []string{"v1"}}
+		call(s, client.SetTags, retag)
+
 		s.s3.Heal()
 		advanceClock(time.Minute)
 	})

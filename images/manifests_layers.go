@@ -1,0 +1,130 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"pier/fsm"
+	"pier/images/inspect"
+	"pier/images/propose"
+	"pier/internal/model"
+	"pier/internal/oci"
+)
+
+// A stored manifest doesn't prove that its image can be pulled, because its layers may have been lost since its push.
+// So whatever gives stored manifests a new name looks at their layers again:
+//
+//   - The push of an index waits for the replicas of its platforms' layers, as the push of a platform does.
+//   - Setting or restoring a tag only needs each layer to be reachable. It adds no content, and a rollback has to work
+//     in a cluster that can't make more replicas.
+//
+// Renaming or restoring a whole repository isn't checked, because one broken image would hold up all the others.
+
+// concurrentLookups is how many layers of one image are looked for at a time.
+const concurrentLookups = 8
+
+// platformBlobs returns the blobs of the stored manifests that an index lists, also through nested indexes. It omits
+// the blobs in own, which the index lists itself. For any other manifest, it returns nil.
+//
+// The state machine needn't check that these blobs were not replaced after the count. Their manifests keep them in the
+// state, and a manifest that is purged and pushed again has its replicas counted by that push.
+func (m *Manifests) platformBlobs(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed, own []model.Blob,
+) ([]model.Blob, error) {
+	if !inspect.IsIndex(parsed.MediaType) {
+		return nil, nil
+	}
+
+	turn, err := m.gate.inspections.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer caller.EndTurn(turn)
+
+	query := fsm.ImageQuery{Manifests: parsed.Needs}
+	found, err := m.imageBlobs(repo, query)
+	if err != nil {
+		return nil, err
+	}
+
+	// The layers that a partial platform lacks may have just been uploaded, so catch up and look again.
+	if len(found.Partial) > 0 {
+		if err := m.log.WaitLatest(ctx, caller); err != nil {
+			return nil, err
+		}
+		if found, err = m.imageBlobs(repo, query); err != nil {
+			return nil, err
+		}
+	}
+
+	// A former pull-through cache has platforms without layers. Only Push.Sparse may treat those as absent.
+	requiresPlatforms := len(parsed.Manifests) > 0
+	for _, platform := range found.Partial {
+		if requiresPlatforms && !m.state.IsComplete(repo, platform) {
+			return nil, &MissingLayersError{Platform: platform}
+		}
+	}
+
+	isOwn := make(map[digest.Digest]bool, len(own))
+	for _, blob := range own {
+		isOwn[blob.Digest] = true
+	}
+	return slices.DeleteFunc(found.Blobs, func(blob model.Blob) bool { return isOwn[blob.Digest] }), nil
+}
+
+// checkPullable returns a *model.UnavailableError if no reachable node has one of the layers of a stored or deleted
+// image. It accepts an unknown image, which the state machine refuses.
+func (r *Repositories) checkPullable(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, image digest.Digest,
+) error {
+	if r.gate.mirrors().UpstreamOf(repo) != nil {
+		return nil // A pull fetches the missing layers from the upstream.
+	}
+
+	turn, err := r.gate.inspections.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return err
+	}
+	defer caller.EndTurn(turn)
+
+	isDeleted := !r.inspector.Has(repo, image)
+	found, err := r.imageBlobs(repo, fsm.ImageQuery{Manifests: []digest.Digest{image}, WithTrash: isDeleted})
+	if err != nil {
+		return err
+	}
+
+	lookups, ctx := errgroup.WithContext(ctx)
+	lookups.SetLimit(concurrentLookups)
+
+	// An outage of the bucket stops no change of a tag, just as it stops no push.
+	for _, blob := range slices.DeleteFunc(found.Blobs, r.sync.IsInBucket) {
+		lookups.Go(func() error {
+			if err := ctx.Err(); err != nil || r.sync.Reachable(ctx, blob) {
+				return err
+			}
+
+			return &model.UnavailableError{Reason: fmt.Sprintf("the image can't be pulled, because no reachable node "+
+				"has its layer %s; start the nodes that are down, or %s", blob.Digest, uploadAgain)}
+		})
+	}
+
+	return lookups.Wait()
+}
+
+// imageBlobs is like fsm.State.ImageBlobs, but applies maxImageManifests. An image beyond that limit is refused,
+// because nothing would prove that it can be pulled.
+func (s *shared) imageBlobs(repo oci.Repo, query fsm.ImageQuery) (fsm.ImageBlobs, error) {
+	query.MaxBytes = maxImageManifests
+
+	found, err := s.state.ImageBlobs(repo, query)
+	if errors.Is(err, fsm.ErrTooManyManifests) {
+		return found, refuse(TooLarge, "the manifests of this index have more than %d MiB in total, so Pier can't check "+
+			"their layers; split the index", maxImageManifests>>20)
+	}
+	return found, err
+}
