@@ -190,7 +190,8 @@ func (d *Doctor) checkBlobs() client.Finding {
 
 	if loss, isLost := describeLoss(d.Blobs.Lost(), d.State.Why); isLost {
 		return client.Critical(check, loss,
-			"push these images again, restore them with `pier backup restore TARGET REPOSITORY`, or delete them")
+			"push these images again with `skopeo copy --all`, "+
+				"restore them with `pier backup restore TARGET REPOSITORY`, or delete them")
 	}
 
 	stats := d.Blobs.Stats()
