@@ -58,6 +58,13 @@ func healthz(w http.ResponseWriter, _ *http.Request) error {
 // on, so that automation stops no second node. The other probes keep succeeding.
 func (a *API) BeginStop() { a.stopping.Store(true) }
 
+// isOnlyMember reports whether there is no second node that automation could stop. Kubernetes routes by the restart
+// probe, so failing it early would then only break the last uploads.
+func (a *API) isOnlyMember() bool {
+	nodes, err := a.state.Nodes()
+	return err == nil && len(nodes) == 1
+}
+
 // FailProbes makes all readiness probes fail from now on, while the node keeps serving. It reports whether anyone has
 // used such a probe since the node started, and may therefore react.
 func (a *API) FailProbes() bool {
@@ -110,7 +117,7 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 		catchUpErr := a.cfg.CaughtUp()
 		err = cmp.Or(readyErr, catchUpErr)
 
-		if a.stopping.Load() {
+		if a.stopping.Load() && !a.isOnlyMember() {
 			err = errStopping
 		}
 	default:

@@ -201,6 +201,7 @@ func TestOnlyNodePassesItsProbesUntilItsTransfersHaveEnded(t *testing.T) {
 		c.Quiesce()
 		awaitLater := uploadSlowly(c, x, 1000)
 		wantText(c, x, "/readyz?for=push", "ready")
+		wantText(c, x, "/readyz?for=restart", "ready")
 		c.Must(awaitEarlier())
 
 		// New clients now find no node, so a later transfer must not prolong the stop by minutes.
@@ -214,8 +215,9 @@ func TestOnlyNodePassesItsProbesUntilItsTransfersHaveEnded(t *testing.T) {
 // A node that keeps its clients for a while must not let automation stop a second node in the meantime.
 func TestStoppingNodeFailsTheRestartProbeAtOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.Start(t, 1)
-		x := c.Nodes[0]
+		c := harness.StartWithFlags(t, "", "", "", "", "--capacity=0 --voter=false")
+		x := c.Nodes[3] // A cache node keeps its clients, because it is usually the only one at its site.
+		c.Quiesce()
 		awaitUpload := uploadSlowly(c, x, 15)
 		wantText(c, x, "/readyz?for=restart", "ready")
 		awaitStop := stopInBackground(x)
