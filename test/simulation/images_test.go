@@ -194,7 +194,10 @@ func undoBulkDeletion(s *simulation) bool {
 	if isRefusal(err) {
 		s.failf("restoring the deleted tags of %s was refused, want success: %v", repo, err)
 	}
-	if err != nil {
+
+	// During a fault, the nodes that have a layer may be out of reach.
+	lacksLayer := func(failed client.FailedTag) bool { return strings.Contains(failed.Reason, "no reachable node") }
+	if err != nil || slices.ContainsFunc(result.Failed, lacksLayer) {
 		return false
 	}
 	acknowledge()
