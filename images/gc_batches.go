@@ -36,8 +36,6 @@ type Step struct {
 	Resume string
 	// Until, unless it is zero, is when to stop. A step runs at least one batch.
 	Until time.Time
-
-	silentNodes []string // the nodes whose recent pulls are unknown to a retention run
 }
 
 // checkState returns an error unless the state can be trusted to decide what to delete. One damaged policy or in-use

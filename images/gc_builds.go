@@ -90,7 +90,7 @@ func (k *buildKeeper) search(ctx context.Context, platform Reference) vouching {
 }
 
 // isKeptByItself reports whether a part stays after its build's lease has ended. Images in use keep all their builds
-// anyway; see Leases.renewInUse.
+// anyway; see inUseRenewal.
 func isKeptByItself(part fsm.BuildPart) bool { return part.IsNamed || part.IsPulled }
 
 // explain corrects those reasons for keeping the content d that end at a build which vouches for a platform. The state

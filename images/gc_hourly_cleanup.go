@@ -26,11 +26,12 @@ const maxPostponedHours = 3
 // that determines when leases expire. Each node then deletes the files of removed blobs on its own; see package
 // blobsync.
 type collector struct {
-	state  *fsm.State
-	log    propose.Log
-	leases *Leases
-	audit  func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
-	logger *slog.Logger
+	state   *fsm.State
+	log     propose.Log
+	guarded *propose.GuardedLog // proposes the deletions that need a last check
+	leases  *Leases
+	audit   func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
+	logger  *slog.Logger
 
 	signatures *Signatures
 	outcomes   *outcome.Tracker
@@ -139,13 +140,13 @@ func (c *collector) startHour(ctx context.Context) error {
 		return err
 	}
 
-	var result RetentionResult
-	err := c.applyRetention(ctx, Step{}, &result)
+	run := retentionRun{collector: c, ignored: c.givenUp}
+	err := run.apply(ctx)
 	if err != nil {
 		c.logFailure(ctx, "can't apply the retention policies", err)
 	}
 
-	c.outcomes.Job(outcome.Retention, cmp.Or(err, result.lastFailure))
+	c.outcomes.Job(outcome.Retention, cmp.Or(err, run.total.lastFailure))
 	return nil
 }
 
@@ -205,7 +206,8 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 	}
 
 	// A backup can delay a sweep, so images may have come into use since their leases expired.
-	if err := c.leases.renewInUse(ctx); err != nil {
+	renewal := inUseRenewal{Leases: c.leases}
+	if err := renewal.renewNew(ctx); err != nil {
 		return err
 	}
 
@@ -220,7 +222,7 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		}
 	}()
 
-	submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return c.log.Propose(ctx, batch) }
+	submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return c.proposeSweep(ctx, batch, &renewal) }
 	var from []byte
 
 	for {
@@ -239,6 +241,24 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 			return nil
 		}
 		from = batch.Next
+	}
+}
+
+// proposeSweep proposes one batch of a sweep, after renewing the leases of the images that were reported as in use
+// since the previous batch. The state machine checks the leases themselves, but knows nothing of in-use lists.
+func (c *collector) proposeSweep(ctx context.Context, batch fsm.SweepBatch, renewal *inUseRenewal) (fsm.Result, error) {
+	for {
+		if err := c.guarded.WaitLatest(ctx, byPolicy()); err != nil {
+			return nil, err
+		}
+		if err := renewal.renewNew(ctx); err != nil {
+			return nil, err
+		}
+
+		result, err := c.guarded.ProposeIf(ctx, byPolicy(), batch, renewal.confirm)
+		if !errors.Is(err, errNeededAgain) {
+			return result, err
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,10 +63,16 @@ func (l *Leases) ReportPulls(ctx context.Context) error {
 // nodes that haven't done so in time. It fails if this node can't report its own pulls. To see the pulls, the caller
 // must then wait for the latest state.
 func (l *Leases) GatherPulls(ctx context.Context) (silent []string, err error) {
+	return l.gatherPullsExcept(ctx, nil)
+}
+
+// gatherPullsExcept is like GatherPulls, but doesn't ask the nodes with the given names.
+func (l *Leases) gatherPullsExcept(ctx context.Context, ignored []string) (silent []string, err error) {
 	nodes, err := l.state.Nodes()
 	if err != nil {
 		return nil, err
 	}
+	nodes = slices.DeleteFunc(nodes, func(node model.Node) bool { return slices.Contains(ignored, node.Name) })
 
 	peerCtx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()

@@ -165,11 +165,12 @@ func New(cfg Config) *Images {
 		Log:          common.log,
 		Parsing:      parsing,
 		collector: collector{
-			state:  cfg.State,
-			log:    cfg.Log,
-			leases: common.leases,
-			audit:  cfg.AuditRetention,
-			logger: cfg.Logger,
+			state:   cfg.State,
+			log:     cfg.Log,
+			guarded: common.log,
+			leases:  common.leases,
+			audit:   cfg.AuditRetention,
+			logger:  cfg.Logger,
 
 			signatures: manifests.signatures,
 			outcomes:   cfg.Outcomes,
@@ -190,15 +191,14 @@ func (i *Images) Run(ctx context.Context) error {
 // are logged, and counted in the result. That includes the repositories whose rules depend on pulls, as long as a node
 // doesn't report its pulls.
 func (i *Images) ApplyRetention(ctx context.Context, step Step) (RetentionResult, error) {
-	var result RetentionResult
-	var err error
-	step.silentNodes, err = i.collector.gatherPulls(ctx)
+	silent, err := i.collector.gatherPulls(ctx)
 	if err != nil {
-		return result, err
+		return RetentionResult{}, err
 	}
 
-	err = i.collector.applyRetention(ctx, step, &result)
-	return result, err
+	run := retentionRun{collector: &i.collector, step: step, silent: silent}
+	err = run.apply(ctx)
+	return run.total, err
 }
 
 // CheckMajority returns ErrNoMajority if this node has been without a leader for so long that a push is unlikely to

@@ -122,27 +122,61 @@ func decodeInUse(document fsm.Document) (InUseList, error) {
 	return list, nil
 }
 
-// renewInUse renews the leases of all digests that are in use, so that garbage collection keeps them even without a
-// tag. Their parent indexes are renewed too, because signatures are attached to the index.
-func (l *Leases) renewInUse(ctx context.Context) error {
-	lists, err := InUseLists(l.state)
+// inUseRenewal renews the leases of all digests that are in use during one sweep, so that garbage collection keeps them
+// even without a tag. Their parent indexes are renewed too, because signatures are attached to the index.
+type inUseRenewal struct {
+	*Leases
+	renewed uint64 // the generation of the newest list that has been dealt with
+}
+
+// renewNew renews the leases for the lists that were reported since its last call.
+func (r *inUseRenewal) renewNew(ctx context.Context) error {
+	uses, newest, err := r.findExpiring()
 	if err != nil {
 		return err
+	}
+	if err := r.renewAll(ctx, uses); err != nil {
+		return err
+	}
+
+	r.renewed = newest
+	return nil
+}
+
+// confirm returns errNeededAgain if renewNew has leases to renew.
+func (r *inUseRenewal) confirm() error {
+	uses, _, err := r.findExpiring()
+	if len(uses) > 0 {
+		return errNeededAgain
+	}
+	return err
+}
+
+// findExpiring returns what renewNew has to renew, and the generation of the newest list.
+func (r *inUseRenewal) findExpiring() (uses []fsm.Use, newest uint64, err error) {
+	lists, err := InUseLists(r.state)
+	if err != nil {
+		return nil, 0, err
 	}
 
 	expiring := make(map[fsm.Use]bool)
 	for _, list := range lists {
+		newest = max(newest, list.Generation)
+		if list.Generation <= r.renewed {
+			continue
+		}
+
 		for _, ref := range list.References() {
 			if ref.Digest == "" {
 				continue
 			}
-			if err := l.addExpiring(expiring, ref); err != nil {
-				return err
+			if err := r.addExpiring(expiring, ref); err != nil {
+				return nil, 0, err
 			}
 		}
 	}
 
-	return l.renewAll(ctx, slices.Collect(maps.Keys(expiring)))
+	return slices.Collect(maps.Keys(expiring)), newest, nil
 }
 
 // renewAll proposes the renewals in batches.

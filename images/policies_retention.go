@@ -12,6 +12,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/images/retention"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -33,10 +34,23 @@ type RetentionResult struct {
 	lastFailure error // the error of the last repository that Failed counts
 }
 
-// applyRetention deletes the tags that retention policies don't keep. A failure in one repository is logged, and
-// doesn't stop the others. It adds what it has done to total, and stops early if ctx or the step ends.
-func (c *collector) applyRetention(ctx context.Context, step Step, total *RetentionResult) error {
-	policies, err := c.state.Policies()
+// retentionRun applies the retention policies once, or takes one step of doing so.
+//
+// Any node may do that at any time, even beside another run, because each batch of deletions is confirmed against the
+// latest state. A leader that was deposed during its hourly run therefore does no harm.
+type retentionRun struct {
+	*collector
+	step  Step
+	total RetentionResult
+
+	// silent names the nodes whose recent pulls are unknown, and ignored those whose pulls the run does without.
+	silent, ignored []string
+}
+
+// apply deletes the tags that retention policies don't keep. A failure in one repository is logged, and doesn't stop
+// the others. It adds what it has done to r.total, and stops early if ctx or the step ends.
+func (r *retentionRun) apply(ctx context.Context) error {
+	policies, err := r.state.Policies()
 	if err != nil {
 		return err
 	}
@@ -46,26 +60,26 @@ func (c *collector) applyRetention(ctx context.Context, step Step, total *Retent
 		return nil
 	}
 
-	if err := step.checkState(ctx, c.state); err != nil {
+	if err := r.step.checkState(ctx, r.state); err != nil {
 		return err
 	}
 
-	after := step.Resume
+	after := r.step.Resume
 	for ctx.Err() == nil {
-		repos, more, err := c.state.Repositories("", after, retentionBatch)
+		repos, more, err := r.state.Repositories("", after, retentionBatch)
 		if err != nil {
 			return err
 		}
 
-		if step.Resume != "" && after == step.Resume {
-			repos = slices.Insert(repos, 0, oci.Repo(step.Resume))
+		if r.step.Resume != "" && after == r.step.Resume {
+			repos = slices.Insert(repos, 0, oci.Repo(r.step.Resume))
 		}
 
-		if err := c.applyRetentionToBatch(ctx, repos, step, total); err != nil {
+		if err := r.applyToBatch(ctx, repos); err != nil {
 			return err
 		}
 
-		if !more || total.Resume != "" {
+		if !more || r.total.Resume != "" {
 			break
 		}
 		after = string(repos[len(repos)-1])
@@ -73,38 +87,39 @@ func (c *collector) applyRetention(ctx context.Context, step Step, total *Retent
 	return ctx.Err()
 }
 
-// applyRetentionToBatch applies retention to several repositories. The images in use are read once per batch, so that a
-// long run notices new reports without reading them for every repository.
-func (c *collector) applyRetentionToBatch(
-	ctx context.Context, repos []oci.Repo, step Step, total *RetentionResult,
-) error {
+// applyToBatch applies retention to several repositories.
+func (r *retentionRun) applyToBatch(ctx context.Context, repos []oci.Repo) error {
 	// The hourly run keeps this node from making its periodic reports.
-	if err := c.leases.ReportPulls(ctx); err != nil {
+	if err := r.leases.ReportPulls(ctx); err != nil {
 		return err
 	}
 
-	lists, err := InUseLists(c.state)
+	// These lists only select the candidates, which are confirmed with the latest lists.
+	lists, err := InUseLists(r.state)
 	if err != nil {
 		return err
 	}
 
 	for i, repo := range repos {
-		if i > 0 && step.isOverAt(time.Now()) {
-			total.Resume = string(repo)
+		if i > 0 && r.step.isOverAt(time.Now()) {
+			r.total.Resume = string(repo)
 			return nil
 		}
 
-		err := c.applyRetentionTo(ctx, repo, lists, step, total)
-		if total.Resume != "" || ctx.Err() != nil {
+		err := r.applyTo(ctx, repo, lists)
+		for errors.Is(err, errPolicyChanged) {
+			err = r.applyTo(ctx, repo, lists)
+		}
+		if r.total.Resume != "" || ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if errors.Is(err, model.ErrUnavailable) {
 			return err // The other repositories would fail too, each after a long wait.
 		}
 		if err != nil && !IsUnknown(err) {
-			total.Failed++
-			total.lastFailure = fmt.Errorf("repository %s: %w", repo, err)
-			c.logFailure(ctx, "can't apply the retention policy of a repository", err, "repository", repo)
+			r.total.Failed++
+			r.total.lastFailure = fmt.Errorf("repository %s: %w", repo, err)
+			r.logFailure(ctx, "can't apply the retention policy of a repository", err, "repository", repo)
 		}
 	}
 	return nil
@@ -119,11 +134,6 @@ const maxExaminedIndexes = 100
 func ReadForRetention(
 	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo,
 ) (retention.Repository, error) {
-	usage, err := UsageIn(state, lists, repo)
-	if err != nil {
-		return retention.Repository{}, err
-	}
-
 	// A missed tag would no longer protect the other tags of its image.
 	var tags []fsm.TagInfo
 	for tag, err := range state.AllTagsByName(repo) {
@@ -133,6 +143,18 @@ func ReadForRetention(
 		tags = append(tags, tag)
 	}
 	slices.SortFunc(tags, fsm.TagInfo.CompareByAge)
+
+	return describeForRetention(ctx, state, lists, repo, tags)
+}
+
+// describeForRetention is like ReadForRetention, for tags that the caller has read.
+func describeForRetention(
+	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo, tags []fsm.TagInfo,
+) (retention.Repository, error) {
+	usage, err := UsageIn(state, lists, repo)
+	if err != nil {
+		return retention.Repository{}, err
+	}
 
 	manifests := inspect.NewReader(state, nil)
 	return retention.Repository{
@@ -156,54 +178,50 @@ func ReadForRetention(
 	}, nil
 }
 
-// applyRetentionTo applies retention to one repository. It proposes one deletion for each batch of expired tags.
+// applyTo applies retention to one repository. It proposes one deletion for each batch of expired tags, and returns
+// errPolicyChanged if the caller has to start again.
 //
 // Whether a tag is kept depends on the other tags, so a step that resumes a repository reads all its tags again. Only
 // the time spent deleting counts toward the end of the step, because that reading could otherwise use up every step.
-func (c *collector) applyRetentionTo(
-	ctx context.Context, repo oci.Repo, lists []InUseList, step Step, total *RetentionResult,
-) error {
+func (r *retentionRun) applyTo(ctx context.Context, repo oci.Repo, lists []InUseList) error {
 	start := time.Now()
-	deletedBefore := total.Deleted
+	deletedBefore := r.total.Deleted
 
-	_, rules, err := c.state.PoliciesOf(repo)
+	_, rules, err := r.state.PoliciesOf(repo)
 	if err != nil {
 		return err
 	}
 	if !rules.HasRetention() {
 		return nil
 	}
-
-	dependsOnPulls := func(rule fsm.RetentionRule) bool { return rule.KeepUsed > 0 }
-	if len(step.silentNodes) > 0 && slices.ContainsFunc(rules.RetentionRules(), dependsOnPulls) {
-		return fmt.Errorf("keeping all tags, because the nodes %v haven't reported their recent pulls", step.silentNodes)
+	if err := r.checkPullsKnown(rules); err != nil {
+		return err
 	}
 
-	contents, err := ReadForRetention(ctx, c.state, lists, repo)
+	contents, err := ReadForRetention(ctx, r.state, lists, repo)
 	if err != nil {
 		return err
 	}
 
-	expired := expiredTags(contents, rules)
+	plan := planRetention(repo, rules, contents)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 
 	var deleting time.Duration
-	for batch := range slices.Chunk(expired, retentionBatch) {
-		if total.Deleted > deletedBefore && step.isOverAt(start.Add(deleting)) {
-			total.Resume = string(repo)
+	for batch := range slices.Chunk(plan.expired, retentionBatch) {
+		if r.total.Deleted > deletedBefore && r.step.isOverAt(start.Add(deleting)) {
+			r.total.Resume = string(repo)
 			return nil
 		}
 		deletionStart := time.Now()
 
-		tags, err := c.stillExpired(repo, contents, rules, batch)
-		if err != nil {
+		if err := r.catchUp(ctx, rules); err != nil {
 			return err
 		}
 
 		// ErrManifestUnknown only means that the tags were deleted or moved in the meantime.
-		err = c.deleteTags(ctx, repo, tags, total)
+		err = r.deleteExpired(ctx, plan, batch)
 		if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
 			return err
 		}
@@ -213,56 +231,81 @@ func (c *collector) applyRetentionTo(
 	return ctx.Err()
 }
 
-// expiredTags returns the tags that the retention rules don't keep.
-func expiredTags(contents retention.Repository, rules fsm.Policy) []fsm.TagInfo {
-	var expired []fsm.TagInfo
-	for i, decision := range retention.Decide(contents, rules) {
-		if !decision.Keep {
-			expired = append(expired, contents.Tags[i])
-		}
-	}
-	return expired
+// dependsOnPulls reports whether a pull can save a tag from the retention rules.
+func dependsOnPulls(rules fsm.Policy) bool {
+	return slices.ContainsFunc(rules.RetentionRules(), func(rule fsm.RetentionRule) bool { return rule.KeepUsed > 0 })
 }
 
-// stillExpired leaves out the tags that were pushed, pulled or made a platform of an index since they were read, which
-// in a large repository can be minutes ago.
-func (c *collector) stillExpired(
-	repo oci.Repo, contents retention.Repository, rules fsm.Policy, expired []fsm.TagInfo,
-) ([]fsm.TagAt, error) {
-	var tags []fsm.TagAt
-	for _, tag := range expired {
-		current, err := c.state.StatTag(repo, tag.Tag)
-		if errors.Is(err, fsm.ErrManifestUnknown) {
-			continue
-		}
+// checkPullsKnown returns an error if the rules depend on pulls that a node hasn't reported.
+func (r *retentionRun) checkPullsKnown(rules fsm.Policy) error {
+	if len(r.silent) > 0 && dependsOnPulls(rules) {
+		return fmt.Errorf("keeping all tags, because the nodes %v haven't reported their recent pulls", r.silent)
+	}
+	return nil
+}
+
+// catchUp waits for the latest state, which includes all nodes' recent pulls if the rules depend on them.
+func (r *retentionRun) catchUp(ctx context.Context, rules fsm.Policy) error {
+	if dependsOnPulls(rules) {
+		silent, err := r.leases.gatherPullsExcept(ctx, r.ignored)
 		if err != nil {
-			return nil, err
+			return err
 		}
-
-		isUntouched := current.Rank == tag.Rank && current.Unused >= tag.Unused
-		if isUntouched && !retention.KeepsAsPlatform(contents, rules, tag.Digest) {
-			tags = append(tags, fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest})
-		}
+		r.silent = silent
 	}
-	return tags, nil
+
+	if err := r.guarded.WaitLatest(ctx, byPolicy()); err != nil {
+		return err
+	}
+	return r.checkPullsKnown(rules)
 }
 
-// deleteTags deletes tags on behalf of a retention policy, and writes them to the audit log.
-func (c *collector) deleteTags(ctx context.Context, repo oci.Repo, tags []fsm.TagAt, total *RetentionResult) error {
-	if len(tags) == 0 {
-		return nil
-	}
+// byPolicy returns the caller on whose behalf the collector deletes.
+func byPolicy() propose.Caller { return propose.Internal(fsm.ByPolicy) }
 
-	c.logger.Info("deleting tags that the policy does not keep", "repository", repo, "tags", len(tags))
-
-	deletion := fsm.DeleteTags{Repo: repo, Tags: tags}
-	result, err := c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: fsm.ByPolicy, Command: deletion})
+// deleteExpired deletes those tags of a batch that are still expired when their deletion is sent.
+func (r *retentionRun) deleteExpired(ctx context.Context, plan retentionPlan, batch []fsm.TagInfo) error {
+	remaining, err := plan.stillExpired(ctx, r.state, batch)
 	if err != nil {
 		return err
 	}
 
-	total.Deleted += result.(fsm.DeleteTagsResult).Deleted
-	if c.audit == nil {
+	for len(remaining) > 0 {
+		proposed := remaining
+		confirm := func() (err error) {
+			remaining, err = plan.stillExpired(ctx, r.state, batch)
+			if err == nil && !slices.Equal(remaining, proposed) {
+				return errNeededAgain
+			}
+			return err
+		}
+
+		if err := r.deleteTags(ctx, plan.repo, proposed, confirm); !errors.Is(err, errNeededAgain) {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteTags deletes tags on behalf of a retention policy, unless confirm fails, and writes them to the audit log.
+func (r *retentionRun) deleteTags(
+	ctx context.Context, repo oci.Repo, tags []fsm.TagInfo, confirm func() error,
+) error {
+	r.logger.Info("deleting tags that the policy does not keep", "repository", repo, "tags", len(tags))
+
+	deletion := fsm.DeleteTags{Repo: repo}
+	for _, tag := range tags {
+		deletion.Tags = append(deletion.Tags, fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest})
+	}
+
+	// The deletions get audit records of their own, instead of repeating that of a request for the run.
+	result, err := r.guarded.ProposeIf(propose.WithAuditTrail(ctx, nil), byPolicy(), deletion, confirm)
+	if err != nil {
+		return err
+	}
+
+	r.total.Deleted += result.(fsm.DeleteTagsResult).Deleted
+	if r.audit == nil {
 		return nil
 	}
 
@@ -270,12 +313,12 @@ func (c *collector) deleteTags(ctx context.Context, repo oci.Repo, tags []fsm.Ta
 	allDeleted := result.(fsm.DeleteTagsResult).Deleted == len(tags)
 	var deleted []string
 	for _, tag := range tags {
-		_, err := c.state.ResolveTag(repo, tag.Tag)
+		_, err := r.state.ResolveTag(repo, tag.Tag)
 		if allDeleted || err != nil {
 			deleted = append(deleted, string(tag.Tag))
 		}
 	}
 
-	c.audit(string(repo), deleted)
+	r.audit(string(repo), deleted)
 	return nil
 }

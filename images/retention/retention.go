@@ -34,6 +34,9 @@ type Decision struct {
 	Keep bool
 	// Unselected is true for a tag that is kept because no rule applies to it.
 	Unselected bool
+	// HoldsPlace is true if the tag's image is one of the newest images or highest versions that a rule counts. Other
+	// tags are deleted because of such tags, so Decide needs only these to confirm a deletion.
+	HoldsPlace bool
 	// Reason explains the decision to users.
 	Reason string
 }
@@ -63,6 +66,11 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 		}
 	}
 
+	for i, tag := range repo.Tags {
+		decisions[i].HoldsPlace = slices.ContainsFunc(rules, func(rule splitRule) bool {
+			return rule.images.givesPlaceTo(tag.Digest) || rule.caches.givesPlaceTo(tag.Digest)
+		})
+	}
 	return decisions
 }
 
@@ -153,7 +161,7 @@ func spareIfNeeded(repo Repository, policy fsm.Policy, tag fsm.TagInfo, decision
 		return decision
 	}
 
-	if KeepsAsPlatform(repo, policy, tag.Digest) {
+	if keepsAsPlatform(repo, policy, tag.Digest) {
 		return keep("a platform of another image")
 	}
 
@@ -163,8 +171,8 @@ func spareIfNeeded(repo Repository, policy fsm.Policy, tag fsm.TagInfo, decision
 	return decision
 }
 
-// KeepsAsPlatform reports whether an image keeps its tags because an index lists it, and a rule keeps aliases.
-func KeepsAsPlatform(repo Repository, policy fsm.Policy, image digest.Digest) bool {
+// keepsAsPlatform reports whether an image keeps its tags because an index lists it, and a rule keeps aliases.
+func keepsAsPlatform(repo Repository, policy fsm.Policy, image digest.Digest) bool {
 	keepsAliases := func(rule fsm.RetentionRule) bool { return rule.KeepAliases }
 	return slices.ContainsFunc(policy.RetentionRules(), keepsAliases) && repo.IsInIndex(image)
 }

@@ -242,3 +242,44 @@ func TestBuildCachesAreCountedSeparately(t *testing.T) {
 		}
 	}
 }
+
+// A deletion is confirmed with only its own tags and those that hold a place. If that kept more than the decision on
+// all tags, some tags would never be deleted.
+func TestTagsThatHoldAPlaceSufficeToConfirmADeletion(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	images := strings.Fields("pr-1 pr-2=v0.9 main-1=latest prod v1.0 v1.1=v1 v1.2-r2 v2.0 v2.1-rc.1 v3.0-next.1")
+
+	for range 500 {
+		random.Shuffle(len(images), func(i, j int) { images[i], images[j] = images[j], images[i] })
+		repo := repositoryWith(strings.Join(images, " "))
+
+		policy := fsm.Policy{Immutable: pattern.NewTagList(oneOf(random, "none", "v2.*", "prod"))}
+		for range 1 + random.IntN(2) {
+			policy.Retention = append(policy.Retention, fsm.RetentionRule{
+				Tags:         pattern.NewTagList(oneOf(random, "*", "pr-*", "v*")),
+				KeepLast:     oneOf(random, 0, 1, 3),
+				KeepVersions: oneOf(random, 1, 2),
+				KeepAliases:  oneOf(random, false, true),
+			})
+		}
+
+		decisions := Decide(repo, policy)
+		for i, expired := range repo.Tags {
+			if decisions[i].Keep {
+				continue
+			}
+
+			part := repo
+			part.Tags = []fsm.TagInfo{expired}
+			for j, decision := range decisions {
+				if decision.Keep && decision.HoldsPlace {
+					part.Tags = append(part.Tags, repo.Tags[j])
+				}
+			}
+
+			if again := Decide(part, policy)[0]; again.Keep {
+				t.Fatalf("%+v keeps %s of %v on second thought (%s), want it deleted", policy, expired.Tag, images, again.Reason)
+			}
+		}
+	}
+}

@@ -79,6 +79,12 @@ func (e *ruleEvaluator) counts(tag oci.Tag) bool {
 	return (e.KeepLast > 0 || e.KeepVersions > 0) && !e.KeepTags.Match(string(tag))
 }
 
+// givesPlaceTo reports whether an image is one of those that KeepLast or KeepVersions keeps.
+func (e *ruleEvaluator) givesPlaceTo(image digest.Digest) bool {
+	_, isHighest := e.highest[image]
+	return isHighest || e.newest[image]
+}
+
 // decideWithAliases is like decide, but also applies KeepAliases.
 func (e *ruleEvaluator) decideWithAliases(info fsm.TagInfo) (keep bool, reason string) {
 	keep, reason = e.decide(info)

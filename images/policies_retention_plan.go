@@ -1,0 +1,136 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"slices"
+
+	"pier/fsm"
+	"pier/images/retention"
+	"pier/internal/oci"
+)
+
+// These errors stop a deletion whose grounds have changed since it was planned.
+var (
+	errPolicyChanged = errors.New("the retention policy has changed")
+	errNeededAgain   = errors.New("something that was about to be deleted is needed again")
+)
+
+// retentionPlan lists the tags that a repository's rules didn't keep when all its tags were read. In a large repository
+// or after a pause, that can be minutes before their deletion, so the plan also has what it takes to decide again.
+type retentionPlan struct {
+	repo    oci.Repo
+	rules   fsm.Policy
+	expired []fsm.TagInfo
+
+	// holders are the tags that have pushed the expired ones out; see retention.Decision.HoldsPlace.
+	holders []fsm.TagInfo
+	// newestRank is the rank of the most recently pushed tag.
+	newestRank string
+}
+
+// planRetention applies rules to the result of ReadForRetention.
+func planRetention(repo oci.Repo, rules fsm.Policy, contents retention.Repository) retentionPlan {
+	plan := retentionPlan{repo: repo, rules: rules}
+	if len(contents.Tags) > 0 {
+		plan.newestRank = contents.Tags[0].Rank
+	}
+
+	for i, decision := range retention.Decide(contents, rules) {
+		if !decision.Keep {
+			plan.expired = append(plan.expired, contents.Tags[i])
+		}
+		if decision.Keep && decision.HoldsPlace {
+			plan.holders = append(plan.holders, contents.Tags[i])
+		}
+	}
+	return plan
+}
+
+// stillExpired decides again on a batch of expired tags, with the current state and in-use lists. It returns those that
+// the rules still don't keep, and that haven't been pushed again. It returns errPolicyChanged if the rules differ.
+//
+// Reading all tags for each batch would take too long. Apart from the batch itself, only the holders and the tags that
+// were pushed since the plan can change the decision.
+func (p retentionPlan) stillExpired(ctx context.Context, state *fsm.State, batch []fsm.TagInfo) ([]fsm.TagInfo, error) {
+	_, rules, err := state.PoliciesOf(p.repo)
+	if err != nil {
+		return nil, err
+	}
+	if !reflect.DeepEqual(rules, p.rules) {
+		return nil, errPolicyChanged
+	}
+
+	tags, err := p.readAgain(state, slices.Concat(batch, p.holders))
+	if err != nil {
+		return nil, err
+	}
+
+	lists, err := InUseLists(state)
+	if err != nil {
+		return nil, err
+	}
+
+	contents, err := describeForRetention(ctx, state, lists, p.repo, tags)
+	if err != nil {
+		return nil, err
+	}
+
+	expiredRanks := make(map[oci.Tag]string)
+	for _, tag := range planRetention(p.repo, rules, contents).expired {
+		expiredRanks[tag.Tag] = tag.Rank
+	}
+
+	isSpared := func(tag fsm.TagInfo) bool { return expiredRanks[tag.Tag] != tag.Rank }
+	return slices.DeleteFunc(slices.Clone(batch), isSpared), ctx.Err()
+}
+
+// readAgain returns the tags that were pushed since the plan, and those of the known tags that still exist, as they are
+// now. The newest tag comes first.
+func (p retentionPlan) readAgain(state *fsm.State, known []fsm.TagInfo) ([]fsm.TagInfo, error) {
+	tags, err := p.pushedSince(state)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, tag := range known {
+		current, err := state.StatTag(p.repo, tag.Tag)
+		if errors.Is(err, fsm.ErrManifestUnknown) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		tags = append(tags, current)
+	}
+
+	slices.SortFunc(tags, fsm.TagInfo.CompareByAge)
+	return slices.CompactFunc(tags, func(a, b fsm.TagInfo) bool { return a.CompareByAge(b) == 0 }), nil
+}
+
+// pushedSince returns the tags that were pushed since the plan.
+func (p retentionPlan) pushedSince(state *fsm.State) ([]fsm.TagInfo, error) {
+	const pageSize = 20
+
+	var tags []fsm.TagInfo
+	var after string
+	for {
+		page, next, err := state.TagsByTime(p.repo, after, pageSize)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, tag := range page {
+			if tag.Rank >= p.newestRank {
+				return tags, nil
+			}
+			tags = append(tags, tag)
+		}
+
+		if next == "" {
+			return tags, nil
+		}
+		after = next
+	}
+}

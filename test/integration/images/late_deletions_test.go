@@ -1,0 +1,173 @@
+package images_test
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/internal/model"
+	"pier/internal/oci"
+)
+
+// pauseAtMessage returns a logger that calls meanwhile once, when a message with the given text is logged. That stands
+// for a pause of the process at this point.
+func pauseAtMessage(text string, meanwhile func()) *slog.Logger {
+	meanwhile = sync.OnceFunc(meanwhile)
+	watch := func(_ []string, attr slog.Attr) slog.Attr {
+		if attr.Key == slog.MessageKey && strings.Contains(attr.Value.String(), text) {
+			meanwhile()
+		}
+		return attr
+	}
+	return slog.New(slog.NewTextHandler(new(strings.Builder), &slog.HandlerOptions{ReplaceAttr: watch}))
+}
+
+func (r registry) wantTags(want ...oci.Tag) {
+	r.Helper()
+
+	if tags, _, err := r.Nodes[0].State.Tags("app", "", 10); err != nil || !slices.Equal(tags, want) {
+		r.Errorf("the tags after retention = %v (error: %v), want %v", tags, err, want)
+	}
+}
+
+func TestRetentionConfirmsItsGroundsJustBeforeItDeletes(t *testing.T) {
+	keepLast := func(count int) fsm.Command {
+		return fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: count}}
+	}
+
+	for name, tc := range map[string]struct {
+		meanwhile func(r registry)
+		want      []oci.Tag
+	}{
+		"nothing changes":       {func(registry) {}, []oci.Tag{"c"}},
+		"the policy is removed": {func(r registry) { r.Propose(fsm.DeletePolicy{Pattern: "**"}) }, []oci.Tag{"a", "b", "c"}},
+		"the policy keeps more": {func(r registry) { r.Propose(keepLast(2)) }, []oci.Tag{"b", "c"}},
+		"a tag comes into use":  {func(r registry) { reportInUse(r, r.Nodes[0], "app:a") }, []oci.Tag{"a", "c"}},
+		"the newest tag is deleted": {
+			func(r registry) { r.Propose(fsm.DeleteTags{Repo: "app", Tags: []fsm.TagAt{{Tag: "c"}}}) },
+			[]oci.Tag{"b"},
+		},
+		"an old image gets a new tag": {
+			func(r registry) {
+				old, err := r.Nodes[0].State.ResolveTag("app", "a")
+				r.Must(old, err)
+				m, err := r.Nodes[0].State.Manifest("app", old)
+				r.Must(m, err)
+				r.Propose(fsm.PutManifest{Repo: "app", Digest: old, MediaType: m.MediaType, Body: m.Body, Tags: []oci.Tag{"d"}})
+			},
+			[]oci.Tag{"a", "c", "d"},
+		},
+	} {
+		// A node either learns of the change only by catching up, or is paused after it has made its decision.
+		for _, isLagging := range []bool{true, false} {
+			t.Run(name, func(t *testing.T) {
+				withRegistry(t, func(ctx context.Context, r registry) {
+					for _, tag := range []string{"a", "b", "c"} {
+						r.push(tag)
+						r.advanceClock(time.Second)
+					}
+					r.Propose(keepLast(1))
+
+					node := r.Nodes[0]
+					meanwhile := func() { tc.meanwhile(r) }
+					cfg := images.Config{State: node.State.State, Log: node.Log, Logger: pauseAtMessage("deleting", meanwhile)}
+					if isLagging {
+						cfg.Log = laggingLog{Log: node.Log, change: onCall(2, meanwhile)} // The run begins by catching up.
+						cfg.Logger = slog.New(slog.DiscardHandler)
+					}
+
+					r.Must(images.New(cfg).ApplyRetention(ctx, images.Step{}))
+					r.wantTags(tc.want...)
+				})
+			})
+		}
+	}
+}
+
+// onCall returns a function that calls do when it is called for the nth time.
+func onCall(n int, do func()) func() {
+	return func() {
+		if n--; n == 0 {
+			do()
+		}
+	}
+}
+
+func TestRetentionAsksForRecentPullsBeforeItDeletes(t *testing.T) {
+	for name, tc := range map[string]struct {
+		isSilent bool
+		want     []oci.Tag
+	}{
+		"another node has served a pull": {false, []oci.Tag{"pulled"}},
+		"another node falls silent":      {true, []oci.Tag{"pulled", "unused"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRegistry(t, func(ctx context.Context, r registry) {
+				node := r.Nodes[0]
+				pull := fsm.Use{Repo: "app", Digest: r.push("pulled"), Pull: true}
+				r.push("unused")
+				r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepUsed: 1}})
+				r.passHours(30)
+				r.Propose(fsm.BootNode{ID: "other", Name: "other", Epoch: 1, Level: fsm.Level})
+
+				var failure error
+				request := onCall(2, func() {
+					if tc.isSilent {
+						failure = errRefused
+					} else {
+						r.Propose(fsm.Renew{Uses: []fsm.Use{pull}})
+					}
+				})
+
+				all := images.New(images.Config{
+					ID: node.ID, State: node.State.State, Log: node.Log, Logger: slog.New(slog.DiscardHandler),
+					RequestPulls: func(context.Context, model.NodeID) error {
+						request()
+						return failure
+					},
+				})
+				r.Must(all.ApplyRetention(ctx, images.Step{}))
+				r.wantTags(tc.want...)
+			})
+		})
+	}
+}
+
+// passHours advances the cluster hour.
+func (r registry) passHours(hours int) {
+	for range hours {
+		hour, err := r.Nodes[0].State.Hour()
+		r.Must(hour, err)
+		r.Propose(fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour + 1}, Size: 100})
+	}
+}
+
+func TestSweepKeepsAnImageThatComesIntoUseMeanwhile(t *testing.T) {
+	withRegistry(t, func(_ context.Context, r registry) {
+		node := r.Nodes[0]
+		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Undo: 1}})
+		first, second := r.push("latest"), r.push("latest")
+		r.push("latest")
+		reportInUse(r, node, "app@"+first.String())
+		r.passHours(1)
+
+		// The second image is reported while the leader renews the lease of the first.
+		report := sync.OnceFunc(func() { reportInUse(r, node, "app@"+second.String()) })
+		runHourlyCleanup(r.TB.(*testing.T), node, func(cmd fsm.Command) error {
+			if _, isRenewal := cmd.(fsm.Renew); isRenewal {
+				report()
+			}
+			return nil
+		})
+
+		if _, err := node.State.StatManifest("app", second); err != nil {
+			t.Errorf("looking up the image in use after the sweep = %v, want it kept", err)
+		}
+	})
+}
