@@ -82,6 +82,13 @@ func parseSweepProgress(text string) (sweepProgress, error) {
 func (r *Repositories) sweepAll(
 	ctx context.Context, caller propose.Caller, sweep fsm.Sweep, step Step, total *Collected,
 ) error {
+	return r.sweepAllIf(ctx, caller, sweep, step, total, func(fsm.Sweep) error { return nil })
+}
+
+// sweepAllIf is like sweepAll, but calls check just before each batch; see submitBatch.
+func (r *Repositories) sweepAllIf(
+	ctx context.Context, caller propose.Caller, sweep fsm.Sweep, step Step, total *Collected, check func(fsm.Sweep) error,
+) error {
 	progress, err := parseSweepProgress(step.Resume)
 	if err != nil {
 		return err
@@ -91,10 +98,7 @@ func (r *Repositories) sweepAll(
 	progress.before = min(progress.before, r.state.AppliedIndex()+1)
 
 	submit := func(batch fsm.SweepBatch) (fsm.Result, error) {
-		if len(total.Skipped) > 0 {
-			return r.commit(ctx, caller, fsm.SweepExcept{Batch: batch, Except: total.Skipped})
-		}
-		return r.commit(ctx, caller, batch)
+		return r.submitBatch(ctx, caller, batch, total, func() error { return check(batch.Sweep) })
 	}
 	repoExisted := step.Resume != "" || total.Removed > 0
 
@@ -134,6 +138,33 @@ func (r *Repositories) sweepAll(
 	}
 
 	return ctx.Err()
+}
+
+// submitBatch proposes one batch of a requested sweep, unless check fails on the latest state. check returns
+// errNeededAgain if it has added a repository to total.Skipped.
+func (r *Repositories) submitBatch(
+	ctx context.Context, caller propose.Caller, batch fsm.SweepBatch, total *Collected, check func() error,
+) (fsm.Result, error) {
+	if err := r.log.WaitLatest(ctx, caller); err != nil {
+		return nil, err
+	}
+
+	for {
+		var cmd fsm.Command = batch
+		if len(total.Skipped) > 0 {
+			cmd = fsm.SweepExcept{Batch: batch, Except: total.Skipped}
+		}
+
+		cmd, err := r.restrict(caller, cmd)
+		if err != nil {
+			return nil, err
+		}
+
+		result, err := r.log.ProposeIf(ctx, caller, cmd, check)
+		if !errors.Is(err, errNeededAgain) {
+			return result, err
+		}
+	}
 }
 
 // advance moves past a batch, and reports whether another batch is needed.

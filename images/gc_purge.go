@@ -94,12 +94,72 @@ func (r *Repositories) Collect(
 		}
 	}
 
-	if err := r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Trash: onlyTrash}, step, &collected); err != nil {
+	sweep := fsm.Sweep{Repo: repo, Trash: onlyTrash}
+	guard := inUseGuard{Repositories: r, canSkip: canSkip, total: &collected}
+	if err := r.sweepAllIf(ctx, caller, sweep, step, &collected, guard.check); err != nil {
 		return collected, err
 	}
 
 	err = r.purgeUnlisted(ctx, caller, repo, attestations, &collected)
 	return collected, err
+}
+
+// inUseGuard repeats checkCollectable during an immediate garbage collection.
+type inUseGuard struct {
+	*Repositories
+	canSkip bool
+	total   *Collected
+
+	before  uint64 // the Sweep.Before of the current round
+	checked uint64 // the generation of the newest list that has been checked in this round
+}
+
+// check returns the error of checkCollectable, or errNeededAgain after skipping a repository. A round spares the images
+// that lose their tags after it has begun, so it has to check each version of a list only once.
+func (g *inUseGuard) check(sweep fsm.Sweep) error {
+	if sweep.Before != g.before {
+		g.before = sweep.Before
+		g.checked = 0
+	}
+
+	lists, err := InUseLists(g.state)
+	if err != nil {
+		return err
+	}
+
+	newest := g.checked
+	for _, list := range lists {
+		if list.Generation <= g.checked {
+			continue
+		}
+		if err := g.checkList(list, sweep.Repo); err != nil {
+			return err
+		}
+		newest = max(newest, list.Generation)
+	}
+
+	g.checked = newest
+	return nil
+}
+
+// checkList checks one list for one repository, or for all repositories if scope is empty.
+func (g *inUseGuard) checkList(list InUseList, scope oci.Repo) error {
+	for repo := range list.Digests {
+		isSwept := (scope == "" || scope == repo) && !slices.Contains(g.total.Skipped, repo)
+		if !isSwept {
+			continue
+		}
+
+		err := g.checkCollectable([]InUseList{list}, repo)
+		if _, isRefusal := errors.AsType[*RequestError](err); isRefusal && g.canSkip {
+			g.total.Skipped = append(g.total.Skipped, repo)
+			return errNeededAgain
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // selectRepositories returns repo, or all repositories if repo is empty.

@@ -2,6 +2,7 @@ package images_test
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -9,10 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/images"
+	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // pauseAtMessage returns a logger that calls meanwhile once, when a message with the given text is logged. That stands
@@ -49,6 +54,13 @@ func TestRetentionConfirmsItsGroundsJustBeforeItDeletes(t *testing.T) {
 		"the policy is removed": {func(r registry) { r.Propose(fsm.DeletePolicy{Pattern: "**"}) }, []oci.Tag{"a", "b", "c"}},
 		"the policy keeps more": {func(r registry) { r.Propose(keepLast(2)) }, []oci.Tag{"b", "c"}},
 		"a tag comes into use":  {func(r registry) { reportInUse(r, r.Nodes[0], "app:a") }, []oci.Tag{"a", "c"}},
+		"the policy keeps other tags": {
+			func(r registry) {
+				policy := fsm.Policy{Pattern: "**", KeepTags: pattern.NewTagList("a")}
+				r.Propose(fsm.PutPolicy{Policy: policy, Unset: []string{"keep-last"}})
+			},
+			[]oci.Tag{"a"},
+		},
 		"the newest tag is deleted": {
 			func(r registry) { r.Propose(fsm.DeleteTags{Repo: "app", Tags: []fsm.TagAt{{Tag: "c"}}}) },
 			[]oci.Tag{"b"},
@@ -66,7 +78,7 @@ func TestRetentionConfirmsItsGroundsJustBeforeItDeletes(t *testing.T) {
 	} {
 		// A node either learns of the change only by catching up, or is paused after it has made its decision.
 		for _, isLagging := range []bool{true, false} {
-			t.Run(name, func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s, lagging %t", name, isLagging), func(t *testing.T) {
 				withRegistry(t, func(ctx context.Context, r registry) {
 					for _, tag := range []string{"a", "b", "c"} {
 						r.push(tag)
@@ -152,22 +164,72 @@ func TestSweepKeepsAnImageThatComesIntoUseMeanwhile(t *testing.T) {
 	withRegistry(t, func(_ context.Context, r registry) {
 		node := r.Nodes[0]
 		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Undo: 1}})
-		first, second := r.push("latest"), r.push("latest")
+		running := []digest.Digest{r.push("latest"), r.push("latest"), r.push("latest")}
 		r.push("latest")
-		reportInUse(r, node, "app@"+first.String())
+
+		unreported := running
+		reportNext := func() {
+			reportInUse(r, node, "app@"+unreported[0].String())
+			unreported = unreported[1:]
+		}
+		reportNext()
 		r.passHours(1)
 
-		// The second image is reported while the leader renews the lease of the first.
-		report := sync.OnceFunc(func() { reportInUse(r, node, "app@"+second.String()) })
+		// Each further image is reported while the leader renews the lease of the previous one.
 		runHourlyCleanup(r.TB.(*testing.T), node, func(cmd fsm.Command) error {
-			if _, isRenewal := cmd.(fsm.Renew); isRenewal {
-				report()
+			if _, isRenewal := cmd.(fsm.Renew); isRenewal && len(unreported) > 0 {
+				reportNext()
 			}
 			return nil
 		})
 
-		if _, err := node.State.StatManifest("app", second); err != nil {
-			t.Errorf("looking up the image in use after the sweep = %v, want it kept", err)
+		for i, d := range running {
+			if _, err := node.State.StatManifest("app", d); err != nil {
+				r.Errorf("looking up image %d after the sweep = %v, want it kept because it is in use", i, err)
+			}
 		}
 	})
+}
+
+func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
+	for _, repo := range []oci.Repo{"app", ""} {
+		t.Run(fmt.Sprintf("a late report while collecting %q", repo), func(t *testing.T) {
+			withRegistry(t, func(ctx context.Context, r registry) {
+				running := r.push("latest")
+				r.push("latest")
+
+				// The collection catches up first for its checks, and then before each batch.
+				report := onCall(2, func() { reportInUse(r, r.Nodes[0], "app@"+running.String()) })
+				r.collectThrough(ctx, laggingLog{Log: r.Nodes[0].Log, change: report}, repo)
+				r.Must(r.Nodes[0].State.StatManifest("app", running))
+			})
+		})
+	}
+
+	t.Run("a tag moves during the first round", func(t *testing.T) {
+		withRegistry(t, func(ctx context.Context, r registry) {
+			r.push("latest")
+			r.push("latest")
+			running := r.push("latest")
+			reportInUse(r, r.Nodes[0], "app@"+running.String())
+
+			move := sync.OnceFunc(func() { r.push("latest") })
+			moveFirst := func(fsm.Command) error {
+				move()
+				return nil
+			}
+			r.collectThrough(ctx, leaderLog{r.Nodes[0].Log, moveFirst}, "app")
+			r.Must(r.Nodes[0].State.StatManifest("app", running))
+		})
+	})
+}
+
+// collectThrough runs an immediate garbage collection with the given log. The collection may be refused.
+func (r registry) collectThrough(ctx context.Context, log propose.Log, repo oci.Repo) {
+	r.Helper()
+
+	all := images.New(images.Config{State: r.Nodes[0].State.State, Log: log})
+	if _, err := all.Repositories.Collect(ctx, r.caller, repo, false, images.Step{}); err != nil {
+		r.expectRefusal(err, images.Conflict)
+	}
 }
