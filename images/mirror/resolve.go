@@ -94,7 +94,8 @@ func (r *Repository) resolveInCluster(ctx context.Context, request resolveReques
 		return earlier
 	}
 
-	taskKey := r.key("resolve", fmt.Sprint(request.ref(), request.Fetch))
+	// A request that has seen the tag move must not join a lookup from before the move.
+	taskKey := r.key("resolve", fmt.Sprint(request.ref(), request.Fetch, current))
 	result, err := share(ctx, &r.m.tasks, taskKey, func(ctx context.Context) (resolution, error) {
 		result, ok := r.resolveAtOwner(ctx, request)
 		if !ok {
@@ -223,20 +224,23 @@ type tagCheck struct {
 
 // checkUpstream looks a tag or a digest up at the upstream, unless a recent response is cached. current is the digest
 // of the tag in the mirrored repository.
+//
+// A response dates from when its request was sent. If a sync run or another node has moved the tag since then, the
+// response must not move it back, so only callers that have seen the same digest share a request or its response.
 func (r *Repository) checkUpstream(ctx context.Context, ref string, current digest.Digest) resolution {
 	key := r.key("check", ref)
 
-	// If a sync run or another node has moved the tag since the response was cached, the response must not move it
-	// back.
 	earlier, ttl, ok := cached[tagCheck](r.upstream.responses, key)
 	if ok && (current == earlier.local || current == earlier.Digest) {
 		earlier.TTL = ttl
 		return earlier.resolution
 	}
 
-	result, err := share(ctx, &r.m.tasks, key, func(ctx context.Context) (resolution, error) {
-		m, err := r.statManifest(ctx, ref)
-		result := r.newResolution(m, err)
+	taskKey := key + " " + string(current)
+	result, err := share(ctx, &r.m.tasks, taskKey, func(ctx context.Context) (resolution, error) {
+		began := time.Now()
+		result := r.newResolution(r.statManifest(ctx, ref))
+		result.TTL = max(result.TTL-time.Since(began), 0)
 		r.upstream.responses.put(key, tagCheck{resolution: result, local: current}, result.TTL, 0)
 		return result, nil
 	})
