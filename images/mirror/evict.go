@@ -488,16 +488,39 @@ func (img candidate) evict(ctx context.Context) (int64, error) {
 		img.users[b.Digest]--
 	}
 
-	// The settings may have changed during the requests to the upstream.
-	if len(cmd.Digests) == 0 || !r.m.mayEvict(r.Upstream(), r.name) {
+	if len(cmd.Digests) == 0 {
 		return 0, nil
 	}
-	if _, err := r.m.cfg.Log.Propose(ctx, cmd); err != nil {
+
+	err := r.proposeEviction(ctx, cmd)
+	if errors.Is(err, errNotEvictable) {
+		return 0, nil
+	}
+	if err != nil {
 		return 0, err
 	}
 
 	r.m.cfg.Logger.Info("evicted the layers of a cached image", "repository", r.name, "digest", img.Digest, "bytes", freed)
 	return freed, nil
+}
+
+var errNotEvictable = errors.New("the upstream's settings no longer allow the eviction")
+
+// proposeEviction returns errNotEvictable unless the latest settings still allow an eviction. They may have changed
+// during the requests to the upstream, or while this node was paused or cut off.
+func (r *Repository) proposeEviction(ctx context.Context, cmd fsm.EvictBlobs) error {
+	log := r.m.cfg.Images.Log
+	if err := log.WaitLatest(ctx, r.upstream.caller()); err != nil {
+		return err
+	}
+
+	_, err := log.ProposeIf(ctx, r.upstream.caller(), cmd, func() error {
+		if !r.m.mayEvict(r.Upstream(), r.name) {
+			return errNotEvictable
+		}
+		return nil
+	})
+	return err
 }
 
 // goneKey includes the tags, because deleting a tag that the upstream lacks can make an image evictable.

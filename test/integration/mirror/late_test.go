@@ -3,12 +3,14 @@ package mirror_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"pier/images/mirror"
 	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
 	"pier/test/kit/upstream"
 )
 
@@ -67,7 +69,7 @@ func TestPullDoesNotJoinALookupFromBeforeTheTagMoved(t *testing.T) {
 
 		// The tag isn't cached, so this pull waits for as long as the upstream takes.
 		s.hub.Fail(upstream.Only(delayOnce(func() { time.Sleep(8 * time.Second) }, new(atomic.Bool)), "/manifests/1"))
-		pulled := make(chan error)
+		pulled := make(chan error, 1)
 		go func() { pulled <- s.Nodes[0].Pull(old) }()
 		time.Sleep(time.Second)
 
@@ -91,24 +93,38 @@ func TestSlowResponseIsFreshOnlyFromItsRequest(t *testing.T) {
 	})
 }
 
-func TestEvictionConfirmsTheSettingsAfterAskingTheUpstream(t *testing.T) {
+func TestDeposedLeaderEvictsNothingUnderOutdatedSettings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 1, nil)
+		s := withHub(harness.Start(t, 3), nil)
 		img := s.cacheImages(1, 10_000)[0]
 
+		// An eviction asks the upstream for each layer before it unlinks them.
 		asked, release := make(chan struct{}), make(chan struct{})
-		wait := func() {
-			close(asked)
+		noteRequest := sync.OnceFunc(func() { close(asked) })
+		s.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			noteRequest()
 			<-release
-		}
-		s.hub.Fail(upstream.Only(delayOnce(wait, new(atomic.Bool)), "HEAD", "/blobs/"))
+			next.ServeHTTP(w, r)
+		}, "HEAD", "/blobs/"))
 		s.setUpstream(func(u *mirror.Upstream) { u.Limit = 5000 })
-
 		<-asked
-		s.setUpstream(func(u *mirror.Upstream) { u.Allow = []string{"other"} })
-		close(release)
 
-		time.Sleep(time.Minute)
+		old, other := s.Leader(), s.Follower()
+		for _, x := range s.Nodes {
+			if x != old {
+				s.Net.Cut(old.Name, x.Name)
+			}
+		}
+
+		u, _ := other.Mirror().Upstreams().Named(hubName)
+		u.Allow = []string{"other"}
+		s.Must(other.Mirror().Put(t.Context(), admin(), u))
+
+		close(release)
+		time.Sleep(100 * time.Millisecond)
+		s.Net.Heal()
+
+		time.Sleep(15 * time.Second)
 		if !s.hasWholeImage(img) {
 			t.Error("the image was evicted under outdated settings, want it kept")
 		}
