@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -127,6 +128,9 @@ type ScanResult struct {
 	// MediaType is the type of Document, and also becomes the artifact type. A failure needs neither field.
 	MediaType string
 	Document  []byte
+	// Began is when the scan began, or zero for now. It dates the result, so that a slow scan doesn't replace the result
+	// of a later one.
+	Began time.Time
 	// Annotations are added to the manifest. A failure should have model.AnnotationScanError. The whole manifest must fit
 	// in 16 KiB.
 	Annotations map[string]string
@@ -158,7 +162,7 @@ func (c *Client) AttachScanResult(ctx context.Context, target ScanTarget, result
 	annotations := map[string]string{
 		model.AnnotationScanTool: result.Tool,
 		model.AnnotationScanRole: result.Role,
-		v1.AnnotationCreated:     time.Now().UTC().Format(time.RFC3339Nano),
+		v1.AnnotationCreated:     cmp.Or(result.Began, time.Now()).UTC().Format(time.RFC3339Nano),
 	}
 	maps.Copy(annotations, result.Annotations)
 

@@ -50,6 +50,7 @@ type output struct {
 // It returns an error only if there is no point in going on to other images.
 func (r *runner) scanImage(ctx context.Context, copies []client.ScanTarget) error {
 	var shared *output
+	var began time.Time // when the scan for the shared output began, which dates all its results
 
 	for _, target := range copies {
 		if r.DryRun {
@@ -59,16 +60,17 @@ func (r *runner) scanImage(ctx context.Context, copies []client.ScanTarget) erro
 
 		var err error
 		if shared == nil || r.lacksSBOM(target, shared) {
+			began = time.Now()
 			shared, err = r.produce(ctx, target)
 		}
 		if err == nil {
-			err = r.publish(ctx, target, shared)
+			err = r.publish(ctx, target, shared, began)
 		}
 		if err == nil {
 			continue
 		}
 
-		if err := r.fail(ctx, target, err); err != nil {
+		if err := r.fail(ctx, target, err, began); err != nil {
 			return err
 		}
 	}
@@ -189,7 +191,7 @@ func (r *runner) lookUp(ctx context.Context, image imageKey) (client.ScanTarget,
 }
 
 // publish attaches a scanner's output to an image, and reports the result. It returns the scanner's failure, if any.
-func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *output) error {
+func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *output, began time.Time) error {
 	if out.failure != nil {
 		return out.failure
 	}
@@ -199,7 +201,9 @@ func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *out
 
 	// The SBOM goes first, because it can show that a report without findings proves nothing.
 	if out.newSBOM != nil {
-		if _, err := r.attach(ctx, target, *out.newSBOM); err != nil {
+		sbom := *out.newSBOM
+		sbom.Began = began
+		if _, err := r.attach(ctx, target, sbom); err != nil {
 			r.Warn(fmt.Sprintf("attach the SBOM to %s@%s: %v", target.Repository, target.Digest, err))
 		}
 	}
@@ -208,6 +212,7 @@ func (r *runner) publish(ctx context.Context, target client.ScanTarget, out *out
 		Role:        model.ScanReport,
 		MediaType:   mediaTypes[out.report.Format],
 		Document:    out.report.data,
+		Began:       began,
 		Annotations: map[string]string{annotationProducer: out.report.ToolName},
 	})
 	if err != nil {
@@ -292,7 +297,7 @@ func (r *runner) withCounts(ctx context.Context, result Result, image, attachmen
 }
 
 // fail reports a failed scan, and records it in the registry. It returns an error if the registry is unusable.
-func (r *runner) fail(ctx context.Context, target client.ScanTarget, cause error) error {
+func (r *runner) fail(ctx context.Context, target client.ScanTarget, cause error, began time.Time) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -307,6 +312,7 @@ func (r *runner) fail(ctx context.Context, target client.ScanTarget, cause error
 
 	_, err := r.attach(ctx, target, client.ScanResult{
 		Role:        model.ScanFailure,
+		Began:       began,
 		Annotations: map[string]string{model.AnnotationScanError: publicReason(cause)},
 	})
 	if affectsAllImages(err) {

@@ -147,6 +147,23 @@ func TestBrokenScannerKeepsTheOldReport(t *testing.T) {
 	}
 }
 
+func TestSlowScanDoesNotReplaceALaterReport(t *testing.T) {
+	s := newSite(t)
+
+	// A scanner's warnings are passed on before its report is attached, so the later scan runs in between.
+	var later string
+	slow := s.options(`echo WARN slow >&2; echo '{"runs":[{"tool":{"driver":{"name":"grype"}},"results":[]}]}'`)
+	slow.Warn = func(string) {
+		s.wantScanCounts(s.options(replay), exampleCounts)
+		later = s.target().Report.Manifest
+	}
+	s.run(slow)
+
+	if latest := s.target().Report.Manifest; latest != later {
+		t.Errorf("the latest report is %s, want that of the scan that began last, %q", latest, later)
+	}
+}
+
 func TestCleanScansHaveNoFindingsInEveryFormat(t *testing.T) {
 	s := newSite(t)
 	s.useRobot("scanner")
