@@ -80,10 +80,7 @@ func (r *reconciler) step(ctx context.Context) {
 	case "retire":
 		err = r.members.removeServer(ctx, next.id, configIndex)
 	case "away", "back":
-		// Mark also writes the Draining flag, so it must not race with a drain that is setting that flag.
-		err = r.members.serialize(ctx, func() error {
-			return r.node.records.Mark(ctx, next.id, next.kind == "away", r.node.recordOf(next.id).Draining)
-		})
+		err = r.markAway(ctx, next.id, next.kind == "away")
 	}
 
 	r.recordAction(next.kind, next.id, err)
@@ -98,6 +95,22 @@ func (r *reconciler) recordAction(action string, id model.NodeID, err error) {
 	}
 
 	r.node.cfg.Logger.Info("changed a member", "action", action, "peer", id)
+}
+
+// markAway records whether a member is away. The command also writes the Draining flag, so it must not race with a
+// drain, either here or on a leader that has replaced this one. Unlike a change of the Raft configuration, a command
+// would be forwarded to that leader.
+func (r *reconciler) markAway(ctx context.Context, id model.NodeID, away bool) error {
+	return r.members.serialize(ctx, func() error {
+		if err := r.reads.readIndex(ctx); err != nil {
+			return err
+		}
+		if !r.node.raft.Leading() {
+			return errNotLeader
+		}
+
+		return r.node.records.Mark(ctx, id, away, r.node.recordOf(id).Draining)
+	})
 }
 
 // promote makes a member a voter. It fails if the Raft configuration has changed since configIndex.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -169,4 +170,18 @@ func TestMemberIsUnreachableOnlyIfMostOtherVotersAgree(t *testing.T) {
 			t.Errorf("verdict when %v of %v can't reach the member = %t, want %t", c.cutOff, c.voters, got, c.want)
 		}
 	}
+}
+
+// A leader can be deposed between observing a member and marking it.
+func TestOnlyTheLeaderMarksAMemberAsAway(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(2)
+		leader := waitLeader(t, nodes)
+		follower := nodesExcept(nodes, leader)[0]
+
+		err := follower.cluster.reconciler.markAway(t.Context(), leader.cluster.ID(), true)
+		if !errors.Is(err, errNotLeader) {
+			t.Errorf("marking a member on a follower = %v, want %v", err, errNotLeader)
+		}
+	})
 }
