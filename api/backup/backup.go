@@ -191,6 +191,11 @@ func (t *Target) complete(ctx context.Context, r *run, from Source, tempDir stri
 	// This list isn't saved in the summary, because the next backup replaces the layouts.
 	r.point.NotInLayouts = slices.Sorted(slices.Values(r.notInLayouts))
 
+	// Whoever has taken over the lock may have expired the blobs that this backup relies on.
+	if err := t.confirmLock(ctx); err != nil {
+		return Point{}, err
+	}
+
 	return r.point, t.put(ctx, r.point.file(summaryFile), summary)
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -177,7 +178,8 @@ func isFull(err error) bool { return s3.IsFull(err) || disk.IsFull(err) }
 // backups, and the blobs that no remaining backup needs. If keep is the zero value, Expire does nothing.
 //
 // Expire returns a *disk.ForeignError if the target contains other files but no marker file. If it can't tell which
-// blobs a retained backup needs, it fails without deleting anything.
+// blobs a retained backup needs, it fails without deleting anything. It also fails, and deletes nothing more, if it has
+// lost its lock or another backup has appeared.
 func (t *Target) Expire(ctx context.Context, keep Keep, cluster string) (err error) {
 	if keep == (Keep{}) {
 		return nil
@@ -189,24 +191,61 @@ func (t *Target) Expire(ctx context.Context, keep Keep, cluster string) (err err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
 
-	neededBlobs, err := t.expirePoints(ctx, keep, cluster)
+	listed, err := listFolder(ctx, t, "points")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("list the backups at %s: %w", t.name, err)
+	}
+	e := expiry{Target: t, listed: listed}
+
+	neededBlobs, err := e.expirePoints(ctx, keep, cluster)
 	if err != nil {
 		return err
 	}
 
 	for _, folder := range blobFolders() {
-		if err := t.expireBlobs(ctx, folder, neededBlobs); err != nil {
+		if err := e.expireBlobs(ctx, folder, neededBlobs); err != nil {
 			return err
 		}
 	}
 
-	return nil
+	// A pause just before the last deletion must not go unreported.
+	return e.confirm(ctx)
+}
+
+// expiry is one run of Expire. The process can be paused at any point, for long enough that another one takes the lock
+// and writes a backup. An expiry therefore lists files first, then calls confirm, and deletes only what it has listed.
+type expiry struct {
+	*Target
+	// listed holds the entries of points/ from before the expiry has read any backup.
+	listed map[string]int64
+}
+
+// confirm returns an error unless the expiry is still the only writer, and knows all backups.
+func (e expiry) confirm(ctx context.Context) error {
+	// A running backup has no folder until it has copied its blobs, so only its lock shows it.
+	if e.bucket != nil {
+		if err := e.bucket.checkOtherLocks(ctx, e.bucket.lockFile); err != nil {
+			return err
+		}
+	}
+
+	names, err := listFolder(ctx, e, "points")
+	if err != nil {
+		return err
+	}
+	for name := range names {
+		if _, isKnown := e.listed[name]; !isKnown {
+			return fmt.Errorf("points/%s has appeared in %s meanwhile; check it with `pier backup verify`", name, e.name)
+		}
+	}
+
+	return e.confirmLock(ctx)
 }
 
 // expirePoints deletes the folders of expired and unfinished backups. It returns the blobs that the
 // remaining backups need.
-func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*digestMap[bool], error) {
-	points, err := t.Points(ctx)
+func (e expiry) expirePoints(ctx context.Context, keep Keep, cluster string) (*digestMap[bool], error) {
+	points, err := e.Points(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -224,26 +263,21 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*
 			continue
 		}
 
-		keptFolders[p.folder()], err = t.readKeptList(ctx, p, markNeeded)
+		keptFolders[p.folder()], err = e.readKeptList(ctx, p, markNeeded)
 		if err != nil {
 			return nil, err
 		}
 	}
 
-	names, err := listFolder(ctx, t, "points")
-	if err != nil {
-		return nil, err
-	}
-
 	var expired []string
-	for name := range names {
+	for name := range e.listed {
 		folder := path.Join("points", name)
 
 		switch {
 		case !isPointName(name):
-			if err := t.readRenamedList(ctx, folder, markNeeded); err != nil {
+			if err := e.readRenamedList(ctx, folder, markNeeded); err != nil {
 				return nil, fmt.Errorf("can't tell which layers the backup in %s needs: %w; if the error persists, "+
-					"no old backup is removed until you repair that folder or move it out of %s", folder, err, t.name)
+					"no old backup is removed until you repair that folder or move it out of %s", folder, err, e.name)
 			}
 
 		case !keptFolders[folder]:
@@ -252,7 +286,10 @@ func (t *Target) expirePoints(ctx context.Context, keep Keep, cluster string) (*
 	}
 
 	for _, folder := range expired {
-		if err := t.removePoint(ctx, folder); err != nil {
+		if err := e.confirm(ctx); err != nil {
+			return nil, err
+		}
+		if err := e.removePoint(ctx, folder); err != nil {
 			return nil, err
 		}
 	}
@@ -330,10 +367,10 @@ func (t *Target) removePoint(ctx context.Context, folder string) error {
 
 // expireBlobs deletes every blob in a folder unless the blob is in needed. It continues if a file can't be
 // deleted.
-func (t *Target) expireBlobs(ctx context.Context, folder string, needed *digestMap[bool]) error {
+func (e expiry) expireBlobs(ctx context.Context, folder string, needed *digestMap[bool]) error {
 	// Some file systems skip entries if a folder changes while it is being read, so delete the files afterwards.
 	var expired []string
-	err := t.scan(ctx, folder, func(name string, _ int64) {
+	err := e.scan(ctx, folder, func(name string, _ int64) {
 		file := folder + "/" + name
 		if d, ok := blobOf(file); ok && !needed.get(d) {
 			expired = append(expired, file)
@@ -344,19 +381,51 @@ func (t *Target) expireBlobs(ctx context.Context, folder string, needed *digestM
 	}
 
 	var errs []error
-	for i, file := range expired {
+	var done int64
+	for batch := range slices.Chunk(expired, deletionBatch) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 
-		t.OnStep.report(int64(i), int64(len(expired)), "removing expired files")
+		e.OnStep.report(done, int64(len(expired)), "removing expired files")
+		done += int64(len(batch))
 
-		err := t.remove(ctx, file)
-		if isTemporary(err) {
-			return err // The other files would fail too, each after its retries.
+		// An outage can outlast the lock, so each attempt needs a confirmation of its own.
+		once := expiry{Target: e.withoutRetries(), listed: e.listed}
+		var refusals []error
+		err := e.retries.do(ctx, func() (err error) {
+			refusals, err = once.removeBatch(ctx, batch)
+			return err
+		})
+		if err != nil {
+			return err
 		}
-		errs = append(errs, err)
+		errs = append(errs, refusals...)
 	}
 
 	return errors.Join(errs...)
+}
+
+// deletionBatch is how many blobs are deleted at once, after one confirmation.
+const deletionBatch = 16
+
+// removeBatch confirms the expiry, and then deletes files concurrently, so that no deletion begins long after its
+// confirmation. A later backup can reuse any blob that still exists. refusals has the errors that concern only one
+// file, and err those after which the other files would fail too.
+func (e expiry) removeBatch(ctx context.Context, batch []string) (refusals []error, err error) {
+	if err := e.confirm(ctx); err != nil {
+		return nil, err
+	}
+
+	errs := make([]error, len(batch))
+	var deletions sync.WaitGroup
+	for i, file := range batch {
+		deletions.Go(func() { errs[i] = e.remove(ctx, file) })
+	}
+	deletions.Wait()
+
+	if i := slices.IndexFunc(errs, isTemporary); i >= 0 {
+		return nil, errs[i]
+	}
+	return errs, nil
 }

@@ -25,6 +25,8 @@ type bucket struct {
 	*s3.Folder
 	// lockName, unless it is empty, is the UUID of a lock that replaces any earlier one of the same writer.
 	lockName string
+	// lockFile is the name of the lock file that lock has last acquired.
+	lockFile string
 	retries  retries
 	stats    *s3.Stats // nil without retries
 }
@@ -209,6 +211,7 @@ func (b *bucket) lock(ctx context.Context) (context.Context, func() error, error
 	if err := b.checkOtherLocks(ctx, lockFile); err != nil {
 		return nil, nil, errors.Join(err, unlock())
 	}
+	b.lockFile = lockFile
 
 	b.AbortUploads(ctx, "blobs", func(name string, _ time.Time) bool {
 		_, isBlob := blobOf(name)
@@ -244,11 +247,22 @@ func (b *bucket) removeLockFile(ctx context.Context, name string) error {
 	return fmt.Errorf("the target stays locked for %v: %w", lockTTL, err)
 }
 
+var errLockLost = errors.New("this backup was paused for so long that another one took over its lock; " +
+	"run the backup again")
+
+// checkOwnLock returns errLockLost if a lock file has been removed.
+func (b *bucket) checkOwnLock(ctx context.Context, lockFile string) error {
+	_, err := read(ctx, b, lockFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return errLockLost
+	}
+	return err
+}
+
 // renew updates the modification time of this process's lock file. It fails only if the file has been removed.
 func (b *bucket) renew(ctx context.Context, lockFile string) error {
-	if _, err := read(ctx, b, lockFile); errors.Is(err, fs.ErrNotExist) {
-		return errors.New("this backup was paused for so long that another one took over its lock; " +
-			"run the backup again")
+	if err := b.checkOwnLock(ctx, lockFile); errors.Is(err, errLockLost) {
+		return err
 	}
 
 	_ = write(ctx, b, lockFile, nil) // The lock lasts long enough for the next renewal to try again.

@@ -32,11 +32,31 @@ type Snapshots struct {
 	From Source
 	// State is the node's current state.
 	State *fsm.State
+	// Log tells whether this node still leads the cluster, and so may change the snapshots.
+	Log Leadership
 	// Key returns the key that authenticates a new snapshot.
 	Key    func() []byte
 	Logger *slog.Logger
 	// TempDir exists only while a snapshot is taken, and holds a copy of the state.
 	TempDir string
+}
+
+// Leadership has the methods of propose.Log that Snapshots needs.
+type Leadership interface {
+	Current(ctx context.Context) error
+	Leading() bool
+}
+
+// checkLeader returns an error unless a quorum confirms that this node leads. After a pause, a deposed leader still
+// believes that it leads, until it has heard from the other nodes.
+func (s Snapshots) checkLeader(ctx context.Context) error {
+	if err := s.Log.Current(ctx); err != nil {
+		return err
+	}
+	if !s.Log.Leading() {
+		return errors.New("this node is no longer the leader")
+	}
+	return nil
 }
 
 // snapshotRun holds what sets a running snapshot apart from a backup.
@@ -59,6 +79,7 @@ func (s Snapshots) target(folder *s3.Folder, encryptTo []string) (*Target, error
 
 	ageKeys, err := Options{EncryptTo: encryptTo}.parseKeys()
 	t := &Target{files: backend, bucket: backend, keys: ageKeys, concurrency: defaultConcurrency, name: folder.String()}
+	t.checkLeader = s.checkLeader
 	return t, cmp.Or(stateErr, err)
 }
 
@@ -173,6 +194,23 @@ func (p Point) supersedes(previous Point) bool {
 	isNewLoss := func(d digest.Digest) bool { return !slices.Contains(previous.Missing, d) }
 	isSameDay := dayOf(previous.Time) == dayOf(p.Time)
 	return previous.Cluster == p.Cluster && isSameDay && !slices.ContainsFunc(p.Missing, isNewLoss)
+}
+
+// Exists reports whether the folder has all files of the snapshot with the given time. It returns the errors
+// of the bucket.
+func (s Snapshots) Exists(ctx context.Context, folder *s3.Folder, at time.Time) (bool, error) {
+	t, err := s.target(folder, nil)
+	if err != nil {
+		return false, err
+	}
+
+	stored, err := listFolder(ctx, t, Point{Time: at}.folder())
+	if err != nil {
+		return false, err
+	}
+
+	has := func(name string) bool { return stored[name] > 0 }
+	return has(summaryFile) && has(listFile) && (has(stateFile) || has(stateFile+ageSuffix)), nil
 }
 
 // Expire keeps the snapshots of the last seven days, whichever cluster has written them, and the last complete one. It

@@ -82,6 +82,8 @@ type Target struct {
 
 	bucket    *bucket // the same as files if the target is in S3, and otherwise nil
 	isArchive bool
+	// checkLeader is set for a bucket's snapshots, whose lock all nodes share. It fails unless this node leads.
+	checkLeader func(context.Context) error
 
 	// OnStep, unless it is nil, is told about the work that a Progress callback doesn't cover.
 	OnStep StepProgress
@@ -166,6 +168,35 @@ func (t *Target) Expiry() string {
 		return t.bucket.Expiry()
 	}
 	return ""
+}
+
+// confirmLock returns an error unless this process, which has locked the target, may still change it. The renewal of a
+// lock in S3 can't ensure that, because it notices a loss only some time after a pause. The lock of a directory
+// outlasts any pause.
+func (t *Target) confirmLock(ctx context.Context) error {
+	if t.bucket == nil {
+		return nil
+	}
+	if err := t.bucket.checkOwnLock(ctx, t.bucket.lockFile); err != nil {
+		return err
+	}
+
+	if t.checkLeader == nil {
+		return nil
+	}
+	return t.checkLeader(ctx)
+}
+
+// withoutRetries returns a copy of the target whose requests to S3 aren't repeated.
+func (t *Target) withoutRetries() *Target {
+	once := *t
+	if t.bucket != nil {
+		backend := *t.bucket
+		backend.retries = 0
+		once.bucket = &backend
+		once.files = &backend
+	}
+	return &once
 }
 
 // Point describes one backup, which holds the contents of a cluster at a point in time. A Point is stored as JSON in

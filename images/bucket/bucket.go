@@ -47,6 +47,7 @@ type Snapshots interface {
 	Take(
 		ctx context.Context, folder *s3.Folder, encryptTo []string, prepare func(*fsm.Machine) (maxCopy int64, err error),
 	) (record fsm.RecordSnapshot, missing []digest.Digest, err error)
+	Exists(ctx context.Context, folder *s3.Folder, at time.Time) (bool, error)
 	Expire(ctx context.Context, folder *s3.Folder) error
 }
 

@@ -43,9 +43,10 @@ func (l *leader) cleanUpWithBackoff(ctx context.Context, now fsm.BucketProgress)
 // more often, because each deletion makes the running uploads start over (rule 2). It takes these steps:
 //
 //  1. Stop if this process may be a clone, or if a backup holds the blobs.
-//  2. Delete the retired objects that are due, and then the expired snapshots.
-//  3. In the daily run, compare the listing with the state, and remove old notices.
-//  4. Record when the next runs are due.
+//  2. Take a snapshot if the bucket has lost the recorded one.
+//  3. Delete the retired objects that are due, and then the expired snapshots.
+//  4. In the daily run, compare the listing with the state, and remove old notices.
+//  5. Record when the next runs are due.
 func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error {
 	last := now.Cleanup
 	isDaily := now.Hour >= last.NextListing
@@ -67,6 +68,9 @@ func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error
 		return err
 	}
 
+	if err := l.replaceLostSnapshot(ctx, now.Snapshot); err != nil {
+		return fmt.Errorf("check the last snapshot: %w", err)
+	}
 	if err := l.deleteDue(ctx, now); err != nil {
 		return fmt.Errorf("delete objects: %w", err)
 	}
@@ -82,6 +86,25 @@ func (l *leader) cleanUpIfDue(ctx context.Context, now fsm.BucketProgress) error
 		next.NextListing = now.Hour + 24
 	}
 	return l.propose(ctx, next)
+}
+
+// replaceLostSnapshot takes a snapshot unless the recorded one exists. A restore would otherwise fall back to an older
+// snapshot, which may need the objects that the recorded one allows to be deleted (rule 5).
+func (l *leader) replaceLostSnapshot(ctx context.Context, recorded fsm.RecordSnapshot) error {
+	taken := fsm.FromMillis(recorded.Time)
+	exists, err := l.cfg.Snapshots.Exists(ctx, l.folder.Sub(SnapshotsFolder), taken)
+	if exists || err != nil {
+		return err
+	}
+
+	l.cfg.Logger.Warn("the bucket has lost the last snapshot, so a new one is being taken", "snapshot", taken,
+		"remedy", "remove any lifecycle rule or cleanup job that covers the prefix")
+	if err := l.changeSnapshots(ctx, l.snapshot); err != nil {
+		return err
+	}
+
+	// The new snapshot may be incomplete, so the cleanup has to start over.
+	return errors.New("the bucket had lost it, and a new one has been taken")
 }
 
 // deleteDue deletes the retired objects whose time is up. It first verifies the state, whose damage could name others.

@@ -29,6 +29,7 @@ func (p *parts) newBucket() *bucket.Bucket {
 		Snapshots: backup.Snapshots{
 			From:    snapshotSource{p},
 			State:   p.state.State,
+			Log:     p.proposer,
 			Key:     func() []byte { return p.secrets.Load().SnapshotKeys()[0] },
 			TempDir: tempDir,
 			Logger:  p.opts.Logger,
