@@ -388,15 +388,14 @@ func (w stepWriter) Write(p []byte) (int, error) {
 // the summary.
 func (r *run) copyImages(ctx context.Context, from Source, state *fsm.State, progress Progress) error {
 	err := state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
-		if m.Deleted {
-			return nil // No client can pull a manifest from the trash. Verify reports the damage.
-		}
-
-		err := r.repairManifest(ctx, from, state, m.Repo, m.Digest)
-		if s3.IsRequestError(err) {
+		err := r.repairManifest(ctx, from, state, m)
+		switch {
+		case s3.IsRequestError(err):
 			return err
-		}
-		if err != nil {
+		case err != nil && m.Deleted:
+			// No client can pull a manifest from the trash, so the backup still counts as complete.
+			r.point.DamagedInTrash = append(r.point.DamagedInTrash, m.Digest)
+		case err != nil:
 			r.point.Missing = append(r.point.Missing, m.Digest)
 			r.damagedRepos = append(r.damagedRepos, m.Repo)
 		}
@@ -429,15 +428,18 @@ func (r *run) copyImages(ctx context.Context, from Source, state *fsm.State, pro
 
 // repairManifest replaces a manifest that is corrupt in the downloaded state. It first asks the cluster, where another
 // node may have an intact copy, and then falls back to the file that an earlier backup stored.
+// A manifest in the trash can't be pulled, so only that file can repair it.
 func (r *run) repairManifest(
-	ctx context.Context, from Source, state *fsm.State, repo oci.Repo, d digest.Digest,
+	ctx context.Context, from Source, state *fsm.State, damaged *fsm.DamagedManifestError,
 ) error {
-	_, body, err := from.PullManifest(ctx, string(repo), d)
-	if err == nil {
-		return state.RepairManifest(d, body)
+	d := damaged.Digest
+	if !damaged.Deleted {
+		if _, body, err := from.PullManifest(ctx, string(damaged.Repo), d); err == nil {
+			return state.RepairManifest(d, body)
+		}
 	}
 	if !r.known.get(d).stored {
-		return err
+		return damaged
 	}
 
 	var stored bytes.Buffer

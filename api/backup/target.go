@@ -212,6 +212,9 @@ type Point struct {
 	NewBytes int64 `json:"new_bytes"`
 	// Missing lists the layers and manifests that images refer to, but that couldn't be copied.
 	Missing []digest.Digest `json:"missing,omitempty"`
+	// DamagedInTrash lists the deleted manifests that are corrupt in this backup, so that their deletion can't be undone
+	// after a restore.
+	DamagedInTrash []digest.Digest `json:"damaged_in_trash,omitempty"`
 	// State is the digest of a snapshot's uncompressed state, and MAC authenticates it. Full backups have neither.
 	State digest.Digest `json:"state,omitempty"`
 	MAC   []byte        `json:"mac,omitempty"`

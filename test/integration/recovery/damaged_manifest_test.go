@@ -124,6 +124,30 @@ func TestBackupTakesADamagedManifestFromAnEarlierBackup(t *testing.T) {
 	})
 }
 
+func TestBackupRepairsOrReportsADamagedManifestInTheTrash(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 1)
+		x, dir := c.Nodes[0], t.TempDir()
+		backUpToDir(c, dir)
+
+		_, err := client.DeleteImages.Do(t.Context(), x.Control(),
+			client.DeleteRequest{Repository: img.Repo, Digest: string(img.Digest)})
+		c.Must(err)
+		x.DamageManifest(img)
+
+		_, alone := backUpToDir(c, t.TempDir())
+		if !slices.Equal(alone.DamagedInTrash, []digest.Digest{img.Digest}) || len(alone.Missing) > 0 {
+			t.Errorf("a first backup = %+v, want a complete one that reports %s as damaged", alone, img.Digest)
+		}
+
+		saved, repaired := backUpToDir(c, dir)
+		found, err := saved.Verify(t.Context())
+		if err != nil || len(found.Faults) > 0 || len(repaired.DamagedInTrash) > 0 {
+			t.Errorf("a later backup = %+v with the faults %q (error: %v), want it intact", repaired, found.Faults, err)
+		}
+	})
+}
+
 // A node with a damaged manifest in its trash refuses to restore it. Another node restores it for both.
 func TestDamagedManifestInTrashIsRestoredOnlyByAnIntactNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

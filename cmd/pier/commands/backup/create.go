@@ -130,6 +130,11 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 			layer, layer)
 	}
 
+	for _, manifest := range point.DamagedInTrash {
+		o.Warn(fmt.Sprintf("the deleted manifest %s is damaged, so this backup can't undo its deletion; "+
+			"run `pier storage scrub --now` to repair it from another node, and back up again", manifest))
+	}
+
 	for _, image := range point.NotInLayouts {
 		o.Warn("the OCI layouts lack " + image + "; this affects other tools that read the backup, but not a full restore")
 	}
