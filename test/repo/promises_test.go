@@ -21,6 +21,12 @@ var promiseTests = map[string][]string{
 		"promises.TestNodeThatLagsServesCurrentTags",
 		"promises.TestHungLeaderServesNothingStale",
 	},
+	"An abandoned request": {
+		"promises.TestRequestThatArrivesAfterACutUndoesNothing",
+		"promises.TestRequestThatWaitsOutACutUndoesNothing",
+		"promises.TestRelayedManifestNeedsItsClient",
+		"cluster.TestForwardedCommandThatArrivesLateUndoesNothing",
+	},
 	"Pulls by digest work without a quorum": {
 		"promises.TestCutOffLeaderServesPullsAndRefusesWrites",
 	},
