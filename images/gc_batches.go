@@ -145,10 +145,6 @@ func (r *Repositories) sweepAllIf(
 func (r *Repositories) submitBatch(
 	ctx context.Context, caller propose.Caller, batch fsm.SweepBatch, total *Collected, check func() error,
 ) (fsm.Result, error) {
-	if err := r.log.WaitLatest(ctx, caller); err != nil {
-		return nil, err
-	}
-
 	for {
 		var cmd fsm.Command = batch
 		if len(total.Skipped) > 0 {
@@ -160,7 +156,7 @@ func (r *Repositories) submitBatch(
 			return nil, err
 		}
 
-		result, err := r.log.ProposeIf(ctx, caller, cmd, check)
+		result, err := r.log.ProposeWhile(ctx, caller, cmd, check)
 		if !errors.Is(err, errNeededAgain) {
 			return result, err
 		}

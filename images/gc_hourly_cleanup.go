@@ -248,14 +248,11 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 // since the previous batch. The state machine checks the leases themselves, but knows nothing of in-use lists.
 func (c *collector) proposeSweep(ctx context.Context, batch fsm.SweepBatch, renewal *inUseRenewal) (fsm.Result, error) {
 	for {
-		if err := c.guarded.WaitLatest(ctx, byPolicy()); err != nil {
-			return nil, err
-		}
 		if err := renewal.renewNew(ctx); err != nil {
 			return nil, err
 		}
 
-		result, err := c.guarded.ProposeIf(ctx, byPolicy(), batch, renewal.confirm)
+		result, err := c.guarded.ProposeWhile(ctx, byPolicy(), batch, renewal.confirm)
 		if !errors.Is(err, errNeededAgain) {
 			return result, err
 		}

@@ -216,7 +216,7 @@ func (r *retentionRun) applyTo(ctx context.Context, repo oci.Repo, lists []InUse
 		}
 		deletionStart := time.Now()
 
-		if err := r.catchUp(ctx, rules); err != nil {
+		if err := r.gatherRecentPulls(ctx, rules); err != nil {
 			return err
 		}
 
@@ -244,19 +244,18 @@ func (r *retentionRun) checkPullsKnown(rules fsm.Policy) error {
 	return nil
 }
 
-// catchUp waits for the latest state, which includes all nodes' recent pulls if the rules depend on them.
-func (r *retentionRun) catchUp(ctx context.Context, rules fsm.Policy) error {
-	if dependsOnPulls(rules) {
-		silent, err := r.leases.gatherPullsExcept(ctx, r.ignored)
-		if err != nil {
-			return err
-		}
-		r.silent = silent
+// gatherRecentPulls has all nodes report their recent pulls, if the rules depend on them.
+func (r *retentionRun) gatherRecentPulls(ctx context.Context, rules fsm.Policy) error {
+	if !dependsOnPulls(rules) {
+		return nil
 	}
 
-	if err := r.guarded.WaitLatest(ctx, byPolicy()); err != nil {
+	silent, err := r.leases.gatherPullsExcept(ctx, r.ignored)
+	if err != nil {
 		return err
 	}
+
+	r.silent = silent
 	return r.checkPullsKnown(rules)
 }
 
@@ -272,9 +271,15 @@ func (r *retentionRun) deleteExpired(ctx context.Context, plan retentionPlan, ba
 
 	for len(remaining) > 0 {
 		proposed := remaining
+
+		// A tag that is gone doesn't stop the command. An earlier attempt may have deleted it, and awaits its audit record.
+		isSpared := func(tag fsm.TagInfo) bool {
+			_, err := r.state.ResolveTag(plan.repo, tag.Tag)
+			return !slices.Contains(remaining, tag) && !IsUnknown(err)
+		}
 		confirm := func() (err error) {
 			remaining, err = plan.stillExpired(ctx, r.state, batch)
-			if err == nil && !slices.Equal(remaining, proposed) {
+			if err == nil && slices.ContainsFunc(proposed, isSpared) {
 				return errNeededAgain
 			}
 			return err
@@ -299,7 +304,7 @@ func (r *retentionRun) deleteTags(
 	}
 
 	// The deletions get audit records of their own, instead of repeating that of a request for the run.
-	result, err := r.guarded.ProposeIf(propose.WithAuditTrail(ctx, nil), byPolicy(), deletion, confirm)
+	result, err := r.guarded.ProposeWhile(propose.WithAuditTrail(ctx, nil), byPolicy(), deletion, confirm)
 	if err != nil {
 		return err
 	}

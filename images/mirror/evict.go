@@ -509,12 +509,7 @@ var errNotEvictable = errors.New("the upstream's settings no longer allow the ev
 // proposeEviction returns errNotEvictable unless the latest settings still allow an eviction. They may have changed
 // during the requests to the upstream, or while this node was paused or cut off.
 func (r *Repository) proposeEviction(ctx context.Context, cmd fsm.EvictBlobs) error {
-	log := r.m.cfg.Images.Log
-	if err := log.WaitLatest(ctx, r.upstream.caller()); err != nil {
-		return err
-	}
-
-	_, err := log.ProposeIf(ctx, r.upstream.caller(), cmd, func() error {
+	_, err := r.m.cfg.Images.Log.ProposeWhile(ctx, r.upstream.caller(), cmd, func() error {
 		if !r.m.mayEvict(r.Upstream(), r.name) {
 			return errNotEvictable
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/late"
 	"pier/internal/limits"
 )
 
@@ -25,6 +26,7 @@ type Log interface {
 	// Propose appends a command to the log, and returns its result once a majority has stored it. Except for the layers
 	// and manifests of a push, it also waits up to a few seconds for this node to apply the command. It returns an error
 	// from package fsm if the command is rejected, and model.ErrUnavailable if no leader commits it in time.
+	// Before each attempt, it runs the late.Checks of ctx, and returns their errors.
 	Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error)
 
 	// Current waits until the local state includes every change that was acknowledged before the call, or else returns
@@ -85,6 +87,32 @@ func (g *GuardedLog) ProposeIf(
 		return nil, fmt.Errorf("the command %T must be proposed with Gate.ProposeContent", cmd)
 	}
 	return g.proposeChecked(ctx, caller, cmd, check)
+}
+
+// ProposeWhile is like Propose, for a deletion whose grounds the state machine can't check. Just before the command is
+// sent, and again whenever a pause, a network cut or an election has held it up, ProposeWhile catches up and calls
+// check. It gives up with the first error of check, although an earlier attempt may then have succeeded.
+//
+// check may run on another goroutine, but never twice at once, and never after ProposeWhile has returned.
+func (g *GuardedLog) ProposeWhile(
+	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
+) (fsm.Result, error) {
+	// If the leader has asked for the confirmation, this node tries again, and must then get the same refusal.
+	var refusal error
+
+	confirm := func(ctx context.Context, _ bool) error {
+		if refusal != nil {
+			return refusal
+		}
+		if err := g.WaitLatest(late.WithoutChecks(ctx), caller); err != nil {
+			return err
+		}
+
+		refusal = check()
+		return refusal
+	}
+
+	return g.Propose(late.WithCheck(ctx, time.Now(), confirm), caller, cmd)
 }
 
 // AddsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.

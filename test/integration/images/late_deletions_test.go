@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
@@ -31,6 +32,27 @@ func pauseAtMessage(text string, meanwhile func()) *slog.Logger {
 		return attr
 	}
 	return slog.New(slog.NewTextHandler(new(strings.Builder), &slog.HandlerOptions{ReplaceAttr: watch}))
+}
+
+// heldUpLog holds up the first command with checks on its way to the leader, and calls meanwhile. The leader then has the
+// command confirmed again, and the node makes another attempt.
+type heldUpLog struct {
+	propose.Log
+	meanwhile *func() // is nil after the first command
+}
+
+func (l heldUpLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	if meanwhile := *l.meanwhile; meanwhile != nil && late.HasChecks(ctx) {
+		*l.meanwhile = nil
+		if err := late.Confirm(ctx, time.Time{}); err != nil {
+			return nil, err
+		}
+
+		meanwhile()
+		_ = late.Confirm(ctx, time.Time{}) // A refusal only ends this attempt.
+	}
+
+	return l.Log.Propose(ctx, cmd)
 }
 
 func (r registry) wantTags(want ...oci.Tag) {
@@ -76,9 +98,8 @@ func TestRetentionConfirmsItsGroundsJustBeforeItDeletes(t *testing.T) {
 			[]oci.Tag{"a", "c", "d"},
 		},
 	} {
-		// A node either learns of the change only by catching up, or is paused after it has made its decision.
-		for _, isLagging := range []bool{true, false} {
-			t.Run(fmt.Sprintf("%s, lagging %t", name, isLagging), func(t *testing.T) {
+		for _, fault := range []string{"lagging", "paused", "held up"} {
+			t.Run(name+", "+fault, func(t *testing.T) {
 				withRegistry(t, func(ctx context.Context, r registry) {
 					for _, tag := range []string{"a", "b", "c"} {
 						r.push(tag)
@@ -88,10 +109,14 @@ func TestRetentionConfirmsItsGroundsJustBeforeItDeletes(t *testing.T) {
 
 					node := r.Nodes[0]
 					meanwhile := func() { tc.meanwhile(r) }
-					cfg := images.Config{State: node.State.State, Log: node.Log, Logger: pauseAtMessage("deleting", meanwhile)}
-					if isLagging {
+					cfg := images.Config{State: node.State.State, Log: node.Log, Logger: slog.New(slog.DiscardHandler)}
+					switch fault {
+					case "lagging":
 						cfg.Log = laggingLog{Log: node.Log, change: onCall(2, meanwhile)} // The run begins by catching up.
-						cfg.Logger = slog.New(slog.DiscardHandler)
+					case "paused":
+						cfg.Logger = pauseAtMessage("deleting", meanwhile)
+					case "held up":
+						cfg.Log = heldUpLog{node.Log, &meanwhile}
 					}
 
 					r.Must(images.New(cfg).ApplyRetention(ctx, images.Step{}))
@@ -100,6 +125,33 @@ func TestRetentionConfirmsItsGroundsJustBeforeItDeletes(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The response to the first attempt is lost, so the node confirms a deletion that has already happened.
+func TestRetentionCountsADeletionThatItHadToRepeat(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		r.push("a")
+		r.advanceClock(time.Second)
+		r.push("b")
+		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1}})
+
+		node := r.Nodes[0]
+		cfg := images.Config{State: node.State.State, Log: repeatingLog{node.Log}, Logger: slog.New(slog.DiscardHandler)}
+		if result, err := images.New(cfg).ApplyRetention(ctx, images.Step{}); err != nil || result.Deleted != 1 {
+			r.Errorf("ApplyRetention = %+v, %v; want one deleted tag", result, err)
+		}
+	})
+}
+
+// repeatingLog confirms each command again after committing it, as a node does whose leader has failed to respond.
+type repeatingLog struct{ propose.Log }
+
+func (l repeatingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	result, err := l.Log.Propose(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	return result, late.Confirm(ctx, time.Time{})
 }
 
 // onCall returns a function that calls do when it is called for the nth time.
@@ -201,6 +253,17 @@ func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
 				// The collection catches up first for its checks, and then before each batch.
 				report := onCall(2, func() { reportInUse(r, r.Nodes[0], "app@"+running.String()) })
 				r.collectThrough(ctx, laggingLog{Log: r.Nodes[0].Log, change: report}, repo)
+				r.Must(r.Nodes[0].State.StatManifest("app", running))
+			})
+		})
+
+		t.Run(fmt.Sprintf("a report overtakes a batch while collecting %q", repo), func(t *testing.T) {
+			withRegistry(t, func(ctx context.Context, r registry) {
+				running := r.push("latest")
+				r.push("latest")
+
+				report := func() { reportInUse(r, r.Nodes[0], "app@"+running.String()) }
+				r.collectThrough(ctx, heldUpLog{r.Nodes[0].Log, &report}, repo)
 				r.Must(r.Nodes[0].State.StatManifest("app", running))
 			})
 		})

@@ -18,6 +18,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/propose"
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
@@ -113,7 +114,11 @@ type onlyNode struct {
 	mu      sync.Mutex
 }
 
-func (n *onlyNode) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
+func (n *onlyNode) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	if err := late.Confirm(ctx, time.Time{}); err != nil {
+		return nil, err
+	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 

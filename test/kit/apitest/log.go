@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"pier/fsm"
+	"pier/internal/late"
 	"pier/internal/model"
 )
 
@@ -39,7 +40,11 @@ func noQuorum() error {
 
 // Propose applies a command on this node and on all nodes that aren't lagging, and returns the command's result or
 // error. It returns a *model.UnavailableError if the node has no quorum.
-func (l *Log) Propose(_ context.Context, cmd fsm.Command) (fsm.Result, error) {
+func (l *Log) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
+	if err := late.Confirm(ctx, time.Time{}); err != nil {
+		return nil, err
+	}
+
 	l.entries.mu.Lock()
 	defer l.entries.mu.Unlock()
 
