@@ -33,8 +33,8 @@ type Proposer struct {
 
 // Propose appends cmd to the Raft log and returns its result. How long it waits depends on the command:
 //   - For most commands, it waits until this node has applied the command.
-//   - For a deletion, it also waits a limited time for all live nodes, because each node serves reads by digest from
-//     its own state.
+//   - For a deletion or a revocation of access, it also waits a limited time for all live nodes, because each node
+//     authorizes and serves reads by digest from its own state.
 //   - For a push, it waits only for the commit, because a node that can't find a layer or manifest catches up before it
 //     responds.
 //
@@ -97,7 +97,7 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		return nil, err
 	}
 
-	if affectsLocalReads(fsm.Unwrap(cmd)) {
+	if inner := fsm.Unwrap(cmd); affectsLocalReads(inner) || mayRevokeAccess(inner) {
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, index) // The command has succeeded even if some nodes lag behind.
 	}
 	return result, nil
@@ -114,6 +114,25 @@ func affectsLocalReads(cmd fsm.Command) bool {
 		return c.Document.Kind == fsm.KindUpstream
 	case fsm.DeleteDocument:
 		return c.Kind == fsm.KindUpstream
+	}
+	return false
+}
+
+// mayRevokeAccess reports whether a command can invalidate credentials or take permissions away.
+func mayRevokeAccess(cmd fsm.Command) bool {
+	switch c := cmd.(type) {
+	case fsm.DeleteGrant, fsm.DeletePrincipal, fsm.DeleteToken, fsm.LogOutUser, fsm.EditProvider, fsm.SetOwnerLimits:
+		return true
+	case fsm.PutPrincipal:
+		return c.Expected != 0 // A new account has nothing to lose.
+	case fsm.ChangeGroup:
+		return c.Remove
+	case fsm.SetSetting:
+		return c.Key == fsm.SettingAccess
+	case fsm.PutDocument:
+		return c.Document.Kind == fsm.KindTrust || c.Document.Kind == fsm.KindProvider
+	case fsm.DeleteDocument:
+		return c.Kind == fsm.KindTrust || c.Kind == fsm.KindProvider
 	}
 	return false
 }

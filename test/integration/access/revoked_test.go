@@ -1,13 +1,11 @@
 package access
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -26,6 +24,7 @@ import (
 type testUser struct {
 	name, secret   string
 	token, refresh string
+	hasBrowser     bool // whether the secret is a password, with which the web UI can be used
 }
 
 // securedCluster is a cluster with access control, and an image that only some users may pull.
@@ -60,7 +59,7 @@ func enableAccessControl(t testing.TB, c *harness.Cluster, ca []byte) *securedCl
 // user creates a user with grants, written as RIGHT:PATTERN.
 func (g *securedCluster) user(name string, grants ...string) *testUser {
 	g.T.Helper()
-	s := &testUser{name: name, secret: name + "'s password"}
+	s := &testUser{name: name, secret: name + "'s password", hasBrowser: true}
 
 	// Create the user from a cheap bcrypt hash to keep the test fast. Only root is created from a password, because the
 	// first user can't be imported as a hash.
@@ -85,6 +84,21 @@ func (g *securedCluster) robot(name, text string) *testUser {
 		client.RobotRequest{Name: name, Grants: []client.Grant{grant(name, text)}})
 	g.Must(err)
 	return &testUser{name: name, secret: made.Secret}
+}
+
+// withPersonalToken creates a personal token, and returns the same user with that token as the secret.
+func (g *securedCluster) withPersonalToken(s *testUser, name string) *testUser {
+	g.T.Helper()
+
+	request, err := json.Marshal(client.TokenRequest{Name: name})
+	g.Must(err)
+	body, _, err := g.Nodes[0].As(s.basic()).Want(http.StatusOK, "POST", "/api/v1"+client.AddToken.Path, request,
+		"Content-Type", "application/json")
+	g.Must(err)
+
+	var token client.PersonalToken
+	g.Must(json.Unmarshal(body, &token))
+	return &testUser{name: s.name, secret: token.Secret}
 }
 
 // grant returns a subject's grant from a text of the form RIGHT:PATTERN.
@@ -209,6 +223,11 @@ func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*tes
 			s := job("job-b", "pull:team/app")
 			return s, func() error { return disable(ctl, s.name) }
 		},
+		"a revoked personal token": func(ctl *client.Client) (*testUser, func() error) {
+			s := g.withPersonalToken(g.user(unique("user"), "pull:team/*"), "laptop")
+			request := client.UserTokenRequest{User: s.name, Name: "laptop"}
+			return s, func() error { return client.RevokeUserToken.Run(ctx, ctl, request) }
+		},
 		"a disabled user": user(disable), "a removed user": user(remove), "a disabled robot": robot(disable),
 		"a removed robot": robot(remove),
 		"a changed password": user(func(ctl *client.Client, name string) error {
@@ -225,35 +244,67 @@ func (g *securedCluster) revocations() map[string]func(ctl *client.Client) (*tes
 	}
 }
 
-// A revocation on one node makes every other node refuse the account's password, access token and refresh token.
+// Once a revocation has returned, every node refuses all credentials of the account at the first attempt. That includes
+// a node that gets the leader's messages late.
 func TestRevocationReachesAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := startSecured(t)
-		var all []time.Duration
 		for what, prepare := range g.revocations() {
-			s, change := prepare(g.Nodes[0].Control())
-			g.logIn(g.Nodes[0], s)
-			watch := g.watchRevocation(s, g.Nodes[1:])
+			leader, far := g.Leader(), g.Follower()
+			s, change := prepare(leader.Control())
+			g.logIn(leader, s)
 
-			g.Must(change())
-			took := watch(time.Now())
-			t.Logf("%s was accepted for another %s", what, slices.Max(took))
-			all = append(all, took...)
-
-			for way, try := range g.loginMethods(s) {
-				// The password is skipped, because the change may have replaced it.
-				if err := try(g.Nodes[1].Client); way != "password" && !errors.Is(err, errRefused) {
-					t.Errorf("%s: a later login by %s = %v, want it to stay refused", what, way, err)
+			ways := g.loginMethods(s)
+			if s.hasBrowser {
+				ways["session cookie"] = g.openSession(leader, s)
+			}
+			for _, x := range g.Nodes {
+				for way, try := range ways {
+					g.Eventually(x.Name+" accepts the "+way+" before "+what, func() bool { return try(x.Client) == nil })
 				}
 			}
+
+			g.Net.Delay(leader.Name, far.Name, 100*time.Millisecond)
+			g.Must(change())
+
+			// All attempts begin at once, or one that makes its node catch up would help the others.
+			var attempts sync.WaitGroup
+			for _, x := range g.Nodes {
+				for way, try := range ways {
+					attempts.Go(func() {
+						if err := try(x.Client); !errors.Is(err, errRefused) {
+							t.Errorf("after %s, a request to %s with the %s = %v, want a refusal", what, x.Name, way, err)
+						}
+					})
+				}
+			}
+			attempts.Wait()
+			g.Net.Heal()
 		}
 
 		g.reenableUser()
-
-		slices.Sort(all)
-		t.Logf("credentials were still accepted after the revocation for %s (median) and at most %s, in %d samples",
-			all[len(all)/2], all[len(all)-1], len(all))
 	})
+}
+
+// openSession logs a user in to the web UI. It returns a function like those of loginMethods, for the session cookie.
+func (g *securedCluster) openSession(x *harness.Node, s *testUser) func(*harness.Client) error {
+	g.T.Helper()
+
+	browser := *x.HTTP
+	browser.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	form := url.Values{"name": {s.name}, "password": {s.secret}}
+	_, response, err := x.Over(&browser).Want(http.StatusSeeOther, "POST", "/-/login", []byte(form.Encode()),
+		"Content-Type", "application/x-www-form-urlencoded", "Sec-Fetch-Site", "same-origin")
+	g.Must(err)
+	cookie, _, _ := strings.Cut(response.Header.Get("Set-Cookie"), ";")
+
+	return func(x *harness.Client) error {
+		response, body, err := x.Do("GET", "/team/app", nil, "Cookie", cookie)
+		if err != nil {
+			return err
+		}
+		return responseError(response, body)
+	}
 }
 
 // reenableUser disables and re-enables a user, and checks that earlier tokens stay invalid. This is how an
@@ -268,78 +319,15 @@ func (g *securedCluster) reenableUser() {
 	}
 	ways := g.loginMethods(s)
 	for _, x := range g.Nodes {
-		g.Eventually(x.Name+" knows the change", func() bool { return errors.Is(ways["token"](x.Client), errRefused) })
-		g.Eventually(x.Name+" accepts the password again", func() bool { return ways["password"](x.Client) == nil })
+		if err := ways["password"](x.Client); err != nil {
+			g.T.Errorf("%s: login with the password of the user who was enabled again = %v, want success", x.Name, err)
+		}
 		for _, way := range []string{"token", "refresh"} {
 			if err := ways[way](x.Client); !errors.Is(err, errRefused) {
 				g.T.Errorf("%s: login with the %q credential issued before the user was disabled = %v, want a refusal",
 					x.Name, way, err)
 			}
 		}
-	}
-}
-
-// watchRevocation uses each credential of s at each node repeatedly, and returns when all were accepted once. The
-// returned function waits until all are refused. It returns how long after the given time each of them was still
-// accepted.
-func (g *securedCluster) watchRevocation(s *testUser, nodes []*harness.Node) func(since time.Time) []time.Duration {
-	g.T.Helper()
-
-	ctx, cancel := context.WithTimeout(g.T.Context(), time.Minute)
-	var in, out sync.WaitGroup
-	var mu sync.Mutex
-	var ends []time.Time
-
-	for _, x := range nodes {
-		for way, try := range g.loginMethods(s) {
-			g.Eventually(x.Name+" knows "+s.name, func() bool { return !errors.Is(try(x.Client), errRefused) })
-
-			in.Add(1)
-			out.Go(func() {
-				first := sync.OnceFunc(in.Done)
-				defer first()
-
-				var last time.Time
-				tick := time.NewTicker(2 * time.Millisecond)
-				defer tick.Stop()
-
-				for ctx.Err() == nil {
-					err := try(x.Client)
-					if errors.Is(err, errRefused) {
-						mu.Lock()
-						ends = append(ends, last)
-						mu.Unlock()
-						return
-					}
-					if err != nil {
-						g.T.Errorf("%s: login by %s = %v, want success or a refusal", x.Name, way, err)
-						return
-					}
-
-					last = time.Now()
-					first()
-					<-tick.C
-				}
-				g.T.Errorf("%s still accepts the revoked account %s after a minute (login method %q)", x.Name, s.name, way)
-			})
-		}
-	}
-
-	in.Wait()
-
-	return func(since time.Time) (took []time.Duration) {
-		g.T.Helper()
-
-		defer cancel()
-		out.Wait()
-
-		for _, end := range ends {
-			took = append(took, max(0, end.Sub(since)))
-		}
-		if len(took) == 0 {
-			g.T.FailNow()
-		}
-		return took
 	}
 }
 

@@ -16,6 +16,25 @@ import (
 	"pier/test/kit/tier"
 )
 
+// Pier doesn't learn that an identity provider has removed a user, so using a session must not prolong it.
+func TestSessionEndsTwelveHoursAfterItsLogin(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		f.User("root", "admin:**")
+		root := logIn(f, n, "root")
+
+		f.StopCopying()
+		time.Sleep(12*time.Hour - time.Minute)
+		if cookies := f.See(n, "/", 200, root).Cookies(); len(cookies) > 0 {
+			t.Errorf("a page sets the cookies %v, want the session unchanged", cookies)
+		}
+
+		time.Sleep(time.Minute + time.Second)
+		f.See(n, "/", 401, root, `action="/-/login"`)
+	})
+}
+
 func TestSessionCookieAuthenticatesOnlyPagesOnEveryNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 2, func(c *api.Config) { c.Access.Proxies = apitest.Prefixes("127.0.0.1/32") })

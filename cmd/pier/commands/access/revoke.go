@@ -11,8 +11,10 @@ import (
 
 func newRevoke(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
-		Use:     "revoke SUBJECT PERMISSION PATTERN",
-		Short:   "Revoke a permission, with immediate effect on all nodes",
+		Use:   "revoke SUBJECT PERMISSION PATTERN",
+		Short: "Revoke a permission",
+		Long: `The revocation takes effect before the command returns, except on a node that is
+cut off, lags behind or can't write to its disk.`,
 		Example: "  pier access revoke alice push 'team/**'",
 		Args:    cobra.ExactArgs(3),
 		RunE: cli.RunAction(s, client.RevokeGrant, func(args []string) (client.Grant, string) {

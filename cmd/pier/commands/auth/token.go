@@ -163,8 +163,11 @@ func newRevokeToken(s *cli.Session) *cobra.Command {
 	return s.AsksAbout(tokenRevocation, &cobra.Command{
 		Use:     "rm [USER/]NAME",
 		Aliases: []string{"revoke"},
-		Short:   "Revoke a personal token, with immediate effect on all nodes",
-		Long:    "The USER/NAME form revokes the token of any user, and requires the admin permission.",
+		Short:   "Revoke a personal token",
+		Long: `The revocation takes effect before the command returns, except on a node that is
+cut off, lags behind or can't write to its disk.
+
+The USER/NAME form revokes the token of any user, and requires the admin permission.`,
 		Example: "  pier auth token rm laptop\n  pier auth token rm alice/laptop",
 		Args:    cobra.ExactArgs(1),
 		RunE:    s.Bind(revokeToken),
