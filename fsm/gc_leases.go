@@ -110,6 +110,9 @@ func pullHour(pull []byte) uint32 { return binary.BigEndian.Uint32(pull[8:]) }
 // EndsSoon reports whether a blob or manifest is unreferenced and has less than half of its lease (its protection from
 // garbage collection) left. If so, propose a Renew before you tell a client that the item exists, or it may be garbage
 // collected while the client still relies on it. EndsSoon fails only if the state can't be read.
+//
+// A lease expires when its hour begins. For a blob, EndsSoon allows for that, and assumes that the current hour is
+// almost over. Renew doesn't, so there is one hour in which only a new upload or a mount extends the blob's lease.
 func (s *State) EndsSoon(name oci.Repo, d digest.Digest, isBlob bool) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		it := linkItem(findRepo(tx, name), hashOf(d))
@@ -120,16 +123,15 @@ func (s *State) EndsSoon(name oci.Repo, d digest.Digest, isBlob bool) (bool, err
 			return false, nil
 		}
 
-		hours := uint32(uploadLease)
-		if !isBlob {
-			policy, err := policyOf(tx, name)
-			if err != nil {
-				return false, err
-			}
-			hours = policy.untagged()
+		if isBlob {
+			return endsSoon(tx, it, readHour(tx)+1+uploadLease/2), nil
 		}
 
-		return endsSoon(tx, it, readHour(tx)+hours/2), nil
+		policy, err := policyOf(tx, name)
+		if err != nil {
+			return false, err
+		}
+		return endsSoon(tx, it, readHour(tx)+policy.untagged()/2), nil
 	})
 }
 

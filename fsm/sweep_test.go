@@ -84,7 +84,7 @@ func TestReferencesOfUnusualManifestsAreKept(t *testing.T) {
 func TestRenewedLeaseKeepsAnUnreferencedBlob(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
 	must(t, s, LinkBlob{Repo: "a", Digest: blobDigest(0), Size: 1})
-	passHours(t, s, uploadLease/2)
+	passHours(t, s, uploadLease/2-1)
 
 	soon := func() bool {
 		soon, err := s.EndsSoon("a", blobDigest(0), true)
@@ -94,7 +94,7 @@ func TestRenewedLeaseKeepsAnUnreferencedBlob(t *testing.T) {
 		return soon
 	}
 	if soon() {
-		t.Error("EndsSoon halfway through the lease = true, want false")
+		t.Error("EndsSoon in the first half of the lease = true, want false")
 	}
 
 	passHours(t, s, 1)
@@ -102,6 +102,7 @@ func TestRenewedLeaseKeepsAnUnreferencedBlob(t *testing.T) {
 		t.Error("EndsSoon in the second half of the lease = false, want true")
 	}
 
+	passHours(t, s, 1) // Renew has an effect only from the next hour on.
 	must(t, s, Renew{Uses: []Use{{Repo: "a", Digest: blobDigest(0), Blob: true}}})
 	passHours(t, s, uploadLease-1)
 	if got := blobs(t, s, "a"); soon() != true || len(got) != 1 {

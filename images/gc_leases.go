@@ -97,8 +97,9 @@ func (l *Leases) gatherPullsExcept(ctx context.Context, ignored []string) (silen
 }
 
 // renew postpones the garbage collection of an unreferenced blob or manifest. Call it before telling a client that the
-// content exists, because the client will then skip its upload. renew proposes a command at most twice a day for the
-// same content, and only for callers that may push.
+// content exists, because the client will then skip its upload. renew extends a lease at most twice a day for the
+// same content, and only for callers that may push. It returns fsm.ErrBlobUnknown if a blob's lease stays too short, so
+// that the client uploads the blob.
 func (l *Leases) renew(ctx context.Context, caller propose.Caller, use fsm.Use) error {
 	expiresSoon, err := l.state.EndsSoon(use.Repo, use.Digest, use.Blob)
 	if err != nil {
@@ -109,19 +110,31 @@ func (l *Leases) renew(ctx context.Context, caller propose.Caller, use fsm.Use) 
 	}
 
 	_, err = l.log.Propose(ctx, fsm.Renew{Uses: []fsm.Use{use}})
-	if errors.Is(err, model.ErrUnavailable) {
-		return nil // Without a quorum, the client can't finish its push anyway.
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, model.ErrUnavailable) {
 		return err
 	}
 
 	// The content may have been removed just before the renewal, so check that it still exists.
 	if use.Blob {
-		_, err = l.state.Blob(use.Repo, use.Digest)
-	} else {
-		_, err = l.state.StatManifest(use.Repo, use.Digest)
+		return l.checkBlobLease(use)
 	}
+
+	// A pull by digest must work without a quorum. It renews the manifest's lease later, when it is reported.
+	_, err = l.state.StatManifest(use.Repo, use.Digest)
+	return err
+}
+
+// checkBlobLease returns fsm.ErrBlobUnknown unless a blob exists, and will stay long enough for a push to finish.
+func (l *Leases) checkBlobLease(use fsm.Use) error {
+	expiresSoon, err := l.state.EndsSoon(use.Repo, use.Digest, true)
+	if err != nil {
+		return err
+	}
+	if expiresSoon {
+		return fsm.ErrBlobUnknown
+	}
+
+	_, err = l.state.Blob(use.Repo, use.Digest)
 	return err
 }
 

@@ -291,23 +291,57 @@ func TestReferrersAreFilteredAndPaginated(t *testing.T) {
 	})
 }
 
-// A successful HEAD renews a blob's lease, so the client can rely on the blob even though no image refers to it yet.
-func TestHeadRenewsALease(t *testing.T) {
+// A client that was told that a layer exists can rely on it for 12 hours, although no image refers to the layer. The
+// request may come in the last second of an hour, so the layer must outlast the beginnings of 12 more hours.
+func TestConfirmedLayerStaysForTwelveHours(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		n := f.Nodes[0]
-		d := f.PushBlob(n, "a", []byte("layer"))
-		endsSoon := func() bool {
-			soon, err := n.State.EndsSoon("a", d, true)
-			f.Must(soon, err)
-			return soon
+
+		var hour uint32
+		passHours := func(count int) {
+			for range count {
+				hour++
+				f.Must(n.Log.Propose(t.Context(), fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour}, Size: 250}))
+			}
 		}
-		for hour := uint32(1); !endsSoon(); hour++ {
-			f.Must(n.Log.Propose(t.Context(), fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour}, Size: 250}))
+		passHours(1)
+
+		for _, age := range []int{0, 11, 12, 13, 23} {
+			layer := fmt.Append(nil, "a layer of the age ", age)
+			path := "/v2/a/blobs/" + f.PushBlob(n, "a", layer).String()
+			passHours(age)
+
+			// Only in the hour before its lease can be renewed may the client have to upload the layer again.
+			status := f.Do("HEAD", path, nil).StatusCode
+			if age == 12 && status == 404 {
+				f.PushBlob(n, "a", layer)
+				status = f.Do("HEAD", path, nil).StatusCode
+			}
+
+			passHours(12)
+			if later := f.Do("GET", path, nil).StatusCode; status != 200 || later != 200 {
+				t.Errorf("HEAD after %d hours = %d, and GET 12 hours later = %d, want 200 for both", age, status, later)
+			}
 		}
-		f.Want(f.Do("HEAD", "/v2/a/blobs/"+d.String(), nil), 200, "")
-		if endsSoon() {
-			t.Error("the blob's lease still ends soon after a successful HEAD, want it renewed")
+	})
+}
+
+func TestLayerIsNotConfirmedIfItsLeaseCannotBeRenewed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		n := f.Nodes[0]
+		path := "/v2/a/blobs/" + f.PushBlob(n, "a", []byte("layer")).String()
+		for hour := range uint32(20) {
+			f.Must(n.Log.Propose(t.Context(), fsm.SweepBatch{Sweep: fsm.Sweep{Hour: hour + 1}, Size: 250}))
 		}
+
+		n.Log.SetAlone(true)
+		if status := f.Do("HEAD", path, nil).StatusCode; status != 404 {
+			t.Errorf("HEAD of an expiring layer without a quorum = %d, want 404", status)
+		}
+
+		n.Log.SetAlone(false)
+		f.Want(f.Do("HEAD", path, nil), 200, "")
 	})
 }
