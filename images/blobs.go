@@ -52,8 +52,8 @@ func (b *Blobs) find(ctx context.Context, caller propose.Caller, repo oci.Repo, 
 // which keeps garbage collection from removing the blob before the manifest arrives. Clients ask for every blob
 // of a push, so Confirm doesn't force the state to commit the previous uploads.
 //
-// Confirm also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable. The client then uploads the blob
-// again, which repairs it.
+// Confirm also returns fsm.ErrBlobUnknown if no node that holds the blob is reachable, or if a lease that ends soon
+// can't be renewed. The client then uploads the blob again, which repairs it and gives it a new lease.
 func (b *Blobs) Confirm(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest,
 ) (model.Blob, error) {
@@ -96,7 +96,7 @@ func (b *Blobs) findForPush(
 		case refusesPushes:
 			// Let the client start an upload, which fails with an error that explains the outage.
 			return blob, fsm.ErrBlobUnknown
-		case time.Since(began) >= maxLeaderless:
+		case time.Since(began) >= propose.ElectionTimeout:
 			// Another node may have just acknowledged the blob. Docker asks again then, and gives up if it is unknown.
 			return blob, err
 		}

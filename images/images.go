@@ -207,15 +207,11 @@ func (s *shared) CheckMajority(caller propose.Caller) error {
 	if err := s.state.Halted(); err != nil {
 		return err // Advice about the network would mislead.
 	}
-	if !caller.Relayed && s.log.Leaderless() >= maxLeaderless {
+	if !caller.Relayed && s.log.Leaderless() >= propose.ElectionTimeout {
 		return ErrNoMajority
 	}
 	return nil
 }
-
-// maxLeaderless is how long a node may be without a leader before it rejects pushes. Until then, pushes wait for a new
-// leader, because most outages are shorter.
-const maxLeaderless = 10 * time.Second
 
 // waitTurn waits until the caller may propose a change. Until the permit is released, the change occupies max(cost,
 // changeCost) bytes of the changes pool.

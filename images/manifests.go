@@ -66,9 +66,19 @@ type Resolved struct {
 // with Admit, and returns their errors. Use Read to get the manifest's content.
 func (m *Manifests) Resolve(ctx context.Context, caller propose.Caller, ref Reference) (Resolved, error) {
 	found, err := m.Find(ctx, caller, ref)
+
+	// BuildKit and containerd begin a push by asking for its manifest. Only a leader can confirm that a manifest is
+	// missing, so that request has to wait for an election, as the rest of the push does.
+	if m.log.MayBeElecting(err) && caller.Permissions.MayPush(ref.Repo) {
+		if err := m.log.WaitLatest(ctx, caller); err != nil {
+			return Resolved{}, err
+		}
+		found, err = m.Find(ctx, caller, ref)
+	}
 	if err != nil {
 		return Resolved{}, err
 	}
+
 	return m.Admit(ctx, caller, ref, found, nil)
 }
 

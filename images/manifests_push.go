@@ -365,13 +365,13 @@ func (m *Manifests) explainMissing(ctx context.Context, blobs []model.Blob, err 
 }
 
 // checkPushCanFinish returns an error if the quorum is lost or the caller is no longer authorized. A node that merely
-// lags behind can still finish the push.
+// lags behind, or awaits the end of an election, can still finish the push.
 func (m *Manifests) checkPushCanFinish(ctx context.Context, caller propose.Caller) error {
 	quorumErr := m.log.Current(ctx)
 	permissionErr := caller.Permissions.Recheck()
 
 	switch {
-	case errors.Is(quorumErr, ErrBehind):
+	case errors.Is(quorumErr, ErrBehind), m.log.MayBeElecting(quorumErr):
 		return nil
 	case quorumErr != nil:
 		return quorumErr

@@ -15,6 +15,10 @@ const (
 	// quorumTimeout limits each attempt to confirm with a quorum that the local state is up to date.
 	quorumTimeout = 5 * time.Second
 
+	// ElectionTimeout is how long a node may be without a leader before it rejects pushes. Until then, pushes wait for a
+	// new leader, because most outages are shorter.
+	ElectionTimeout = 10 * time.Second
+
 	// CatchUpTimeout limits how long a node that can reach a majority waits for its own slow disk to catch up.
 	// catchUpInterval is the delay between attempts.
 	CatchUpTimeout  = 30 * time.Second
@@ -80,17 +84,36 @@ func (g *GuardedLog) allowsStaleRead(freshness Freshness, err error) bool {
 }
 
 // WaitLatest is like Wait with Latest, for use before a change. It waits for a slow disk even if there is a leader,
-// because a change, unlike a pull, isn't handed over to the leader when this node lags.
+// because a change, unlike a pull, isn't handed over to the leader when this node lags. Like a proposal, it also waits
+// up to ElectionTimeout for a new leader.
 func (g *GuardedLog) WaitLatest(ctx context.Context, caller Caller) error {
 	shouldRetry := func(behind *cluster.BehindError) bool {
 		return behind.Leader == "" || !errors.Is(behind, disk.ErrHangs)
 	}
-	if err := g.catchUp(ctx, shouldRetry); err != nil {
-		return err
+	start := time.Now()
+
+	for {
+		err := g.catchUp(ctx, shouldRetry)
+		if err == nil {
+			break
+		}
+		if !g.MayBeElecting(err) || time.Since(start) >= ElectionTimeout {
+			return err
+		}
+
+		if err := wait.Sleep(ctx, catchUpInterval); err != nil {
+			return err
+		}
 	}
 
 	g.caughtUp.Store(true)
 	return caller.Permissions.Recheck()
+}
+
+// MayBeElecting reports whether err, an error of Wait or Current, means that the quorum was lost so recently that an
+// election may still restore it. A push must then wait instead of failing.
+func (g *GuardedLog) MayBeElecting(err error) bool {
+	return errors.Is(err, cluster.ErrNoQuorum) && !errors.Is(err, cluster.ErrBehind) && g.Leaderless() < ElectionTimeout
 }
 
 // catchUp brings the local state up to date. If this node can reach a majority but lags behind, catchUp keeps trying

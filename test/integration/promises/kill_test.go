@@ -176,15 +176,21 @@ func TestPushSurvivesKillingAnotherNodeAtAnyStep(t *testing.T) {
 			c := harness.Start(t, 3)
 			var images []harness.Image
 
+			again := once
+			if role == "owner" {
+				again = c.Patiently // An unfinished upload is lost with the node that stores it.
+			}
+
 			for i, moment := range moments {
 				victim, begin, through := cast(c, i)
 				img := harness.NewImage("team/app", fmt.Sprint(i), 300<<10)
 				k := newKiller(moment, victim)
-				if err := (docker{k, begin, through, c.Patiently}).push(img); err != nil || !k.hasKilled() {
+				if err := (docker{k, begin, through, again}).push(img); err != nil || !k.hasKilled() {
 					t.Fatalf("killing %s %s: killed = %v, push error = %v; want a kill and a successful push",
 						victim.Name, moment, k.hasKilled(), err)
 				}
 
+				c.Must(through.Pull(img))
 				images = append(images, img)
 				c.Whole(images...)
 

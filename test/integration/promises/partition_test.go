@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -45,24 +46,73 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 	}
 
 	c.Must(lone.PullDigests(before))
-	c.Eventually("the cut-off node adds a warning to possibly stale responses", func() bool {
-		for _, path := range []string{"/v2/team/app/manifests/latest", "/v2/team/app/tags/list", "/v2/_catalog"} {
-			resp, _, err := lone.Do("GET", path, nil)
-			if err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Warning") == "" {
-				return false
-			}
+	wantStaleTag(t, lone, before)
+	for _, path := range []string{"/v2/team/app/tags/list", "/v2/_catalog"} {
+		_, response, err := lone.Want(http.StatusOK, http.MethodGet, path, nil)
+		c.Must(err)
+		if response.Header.Get("Warning") == "" {
+			t.Errorf("the cut-off node serves %s without a Warning header, want one", path)
 		}
-		return true
-	})
+	}
 
 	checkWritesRefused(t, lone, before, begun.Header.Get("Location"))
 
 	after := harness.NewImage("team/app", "latest", 100<<10)
-	c.Must(c.Others(lone)[0].PushPatiently(after))
+	c.Must(c.Others(lone)[0].Push(after))
+	wantStaleTag(t, lone, before)
+	c.Must(lone.PullDigests(before))
 
 	c.Net.Heal()
 	c.Eventually("the minority catches up", func() bool { return lone.Pull(after) == nil })
 	c.Whole(after)
+}
+
+// wantStaleTag checks that a node without a quorum serves the image's tag with a warning, at the first attempt, and
+// after at most one attempt of five seconds to reach a quorum.
+func wantStaleTag(t *testing.T, x *harness.Node, img harness.Image) {
+	t.Helper()
+
+	began := time.Now()
+	body, response, err := x.Want(http.StatusOK, http.MethodGet, "/v2/"+img.Repo+"/manifests/"+img.Tag, nil)
+	if err != nil {
+		t.Errorf("the pull of a tag without a quorum = %v, want success", err)
+		return
+	}
+
+	if warning := response.Header.Get("Warning"); warning == "" || !bytes.Equal(body, img.Manifest) {
+		t.Errorf("%s serves %s with the warning %q, want the image that it knows, and a warning", x.Name, body, warning)
+	}
+	if took := time.Since(began); took > 6*time.Second {
+		t.Errorf("%s served the tag after %s, want at most 6s", x.Name, took)
+	}
+}
+
+// A node without a quorum fetches the layers that it lacks from a node that it can reach.
+func TestPullByDigestFetchesLayersWithoutAQuorum(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "", "", "", "", "--capacity=0")
+		storage, cache := c.Nodes[:3], c.Nodes[3]
+
+		img := harness.NewImage("team/app", "1", 1000)
+		c.Must(storage[0].Push(img))
+		c.Eventually("the last storage node holds the image", func() bool { return len(storage[2].Files()) == 2 })
+		_, _, err := cache.Want(http.StatusOK, http.MethodGet, "/v2/team/app/manifests/1", nil)
+		c.Must(err)
+
+		storage[0].Kill()
+		storage[1].Kill()
+		time.Sleep(20 * time.Second)
+
+		wantStaleTag(t, cache, img)
+		if cache.Holds(digest.FromBytes(largestLayer(img))) {
+			t.Error("the node without storage holds the layer before the pull, want it to need another node")
+		}
+		c.Must(cache.PullDigests(img))
+
+		storage[0].Start()
+		storage[1].Start()
+		c.WaitReady()
+	})
 }
 
 // checkWritesRefused tries every kind of write at once. Each must be refused within 15 s, with a Retry-After header.
@@ -110,7 +160,8 @@ func checkWritesRefused(t *testing.T, x *harness.Node, known harness.Image, uplo
 	writes.Wait()
 }
 
-// A network link that loses all packets in one direction doesn't stop the majority, whichever link it is.
+// A network link that loses all packets in one direction doesn't stop the majority, whichever link it is. No
+// request fails on the node that isn't at an end of the link.
 func TestOneWayLinkFailureDoesNotStopTheMajority(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
@@ -119,6 +170,11 @@ func TestOneWayLinkFailureDoesNotStopTheMajority(t *testing.T) {
 		for _, from := range c.Nodes {
 			for _, to := range c.Others(from) {
 				c.Net.CutOneWay(from.Name, to.Name)
+
+				bystanders := slices.DeleteFunc(c.Others(from), func(x *harness.Node) bool { return x == to })
+				first := harness.NewImage("team/"+from.Name+to.Name, "first", 10)
+				c.Must(bystanders[0].Push(first))
+				c.Must(bystanders[0].Pull(first))
 
 				// apart reports whether the broken link is between x and the current leader. Such a node may be unable to accept
 				// pushes, so the test skips it.

@@ -1,0 +1,85 @@
+package promises
+
+import (
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"pier/internal/oci"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+)
+
+// For seven seconds, no node reaches another, so none can be elected. Clients still reach all nodes. Each kind of
+// request in a push waits for the new leader, on every node and without a retry. Pulls by tag don't wait that long.
+func TestLongElectionFailsNoPush(t *testing.T) {
+	const election = 7 * time.Second
+
+	bubble.Test(t, func(t *testing.T) {
+		c, known := harness.StartWithImage(t, 3)
+		c.Whole(known)
+
+		// The steps begin together with the election, and again when all nodes have noticed that they have no leader.
+		var clients sync.WaitGroup
+		var pushes []func()
+		for _, x := range c.Nodes {
+			for _, delay := range []time.Duration{0, 3 * time.Second} {
+				for name, step := range preparePushSteps(c, x, "team/"+x.Name+"-"+delay.String()) {
+					pushes = append(pushes, func() {
+						time.Sleep(delay)
+						began := time.Now()
+						if err := step(); err != nil {
+							t.Errorf("%s through %s, begun %s into the election = %v, want success", name, x.Name, delay, err)
+						} else if took := time.Since(began); delay+took < election {
+							t.Errorf("%s through %s took %s, want it to wait for the election", name, x.Name, took)
+						}
+					})
+				}
+			}
+		}
+
+		for _, x := range c.Nodes {
+			for _, y := range c.Others(x) {
+				c.Net.Cut(x.Name, y.Name)
+			}
+		}
+		for _, push := range pushes {
+			clients.Go(push)
+		}
+		for _, x := range c.Nodes {
+			clients.Go(func() { wantStaleTag(t, x, known) })
+		}
+
+		time.Sleep(election)
+		c.Net.Heal()
+		clients.Wait()
+	})
+}
+
+// preparePushSteps returns the requests of pushes to a repository, each of which depends on the leader in its own way.
+func preparePushSteps(c *harness.Cluster, x *harness.Node, repo string) map[string]func() error {
+	uploaded := harness.NewImage(repo, "uploaded")
+	c.Must(x.PushBlob(repo, uploaded.AnyBlob(), uploaded.Blobs[uploaded.AnyBlob()]))
+	absent := harness.NewImage(repo, "absent")
+
+	wantAbsent := func(path string) func() error {
+		return func() error {
+			_, _, err := x.Want(http.StatusNotFound, http.MethodHead, "/v2/"+repo+path, nil)
+			return err
+		}
+	}
+
+	return map[string]func() error{
+		"a whole push":             func() error { return x.Push(harness.NewMultiPlatformImage(repo, "whole")) },
+		"the push of a manifest":   func() error { return x.PushManifests(uploaded) },
+		"the check for a layer":    wantAbsent("/blobs/" + absent.AnyBlob().String()),
+		"the check for a manifest": wantAbsent("/manifests/" + absent.Digest.String()),
+		"the check for a tag":      wantAbsent("/manifests/" + absent.Tag),
+		"a conditional push": func() error {
+			_, _, err := x.Want(http.StatusCreated, http.MethodPut, "/v2/"+repo+"/manifests/conditional", uploaded.Manifest,
+				"Content-Type", oci.TypeOCIManifest, "If-None-Match", "*")
+			return err
+		},
+	}
+}
