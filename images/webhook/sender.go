@@ -295,7 +295,7 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.
 	backoff := minBackoff
 
 	for {
-		if !s.awaitActive(ctx, r.Webhook) {
+		if !s.awaitLeading(ctx) || !s.awaitActive(ctx, r.Webhook) {
 			return false
 		}
 
@@ -343,6 +343,12 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.
 		}
 		backoff = min(2*backoff, maxBackoff)
 	}
+}
+
+// awaitLeading blocks while this node isn't the leader, and reports false if ctx ends first. Run stops the deliveries
+// of a former leader too, but it may be stuck in save for ten seconds, while the new leader sends the same events.
+func (s *Sender) awaitLeading(ctx context.Context) bool {
+	return wait.Retry(ctx, pollInterval, s.cfg.Log.Leading) == nil
 }
 
 // awaitActive blocks while the stored webhook is paused, removed or newer than hook, and reports false once ctx has

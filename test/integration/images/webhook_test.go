@@ -334,6 +334,33 @@ func TestEventsSurviveLeaderCrashes(t *testing.T) {
 	})
 }
 
+// A leader that is cut off stops sending when it steps down, although it is still trying to save its position.
+func TestCutOffLeaderRepeatsFewEvents(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 3)
+		r := addWebhook(c, client.WebhookRequest{Name: "ci"})
+
+		const events, perEvent = 20, 500 * time.Millisecond
+		r.respondWith(func(http.ResponseWriter, *http.Request) { time.Sleep(perEvent) })
+		for i := range events {
+			pushNamed(c, fmt.Sprint("app:", i))
+		}
+
+		leader := c.Leader()
+		for _, x := range c.Others(leader) {
+			c.Net.Cut(leader.Name, x.Name)
+		}
+		time.Sleep(15 * time.Second)
+		c.Net.Heal()
+
+		c.Eventually("no event waits", func() bool { return r.state().Waiting == 0 })
+		repeated := len(r.all()) - events
+		if repeated < 0 || time.Duration(repeated)*perEvent > 3*time.Second {
+			t.Errorf("%d events were repeated, want at most as many as are sent in three seconds", repeated)
+		}
+	})
+}
+
 func TestPausingAndEditingAWebhookLosesNoEvents(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startIdle(t, 1)
