@@ -97,8 +97,8 @@ func TestLeaderWithHungDiskIsReplacedAndThenExits(t *testing.T) {
 			if !errors.Is(err, disk.ErrHangs) {
 				t.Errorf("fatal error = %v, want disk.ErrHangs", err)
 			}
-		case <-time.After(2 * deadDiskSeconds * time.Second):
-			t.Error("the node runs although every write hangs, want it to stop with disk.ErrHangs")
+		case <-time.After(65 * time.Second):
+			t.Error("the node runs although every write has hung for over a minute, want it to stop with disk.ErrHangs")
 		}
 	})
 }

@@ -29,12 +29,14 @@ var promiseTests = map[string][]string{
 	},
 	"Pulls by digest work without a quorum": {
 		"promises.TestCutOffLeaderServesPullsAndRefusesWrites",
+		"promises.TestPullByDigestFetchesLayersWithoutAQuorum",
 	},
 	"finish it through another": {
 		"promises.TestUploadCanContinueThroughOtherNodes",
 	},
 	"election of a new cluster leader": {
 		"promises.TestPushSurvivesKillingAnotherNodeAtAnyStep",
+		"promises.TestLongElectionFailsNoPush",
 	},
 	"slow, hung or half-connected node": {
 		"promises.TestOneWayLinkFailureDoesNotStopTheMajority",
@@ -49,6 +51,7 @@ var promiseTests = map[string][]string{
 	"a planned restart interrupts no transfer": {
 		"promises.TestStoppingNodeFinishesItsTransfersAndCountsAsStopped",
 		"promises.TestStoppingNodeWaitsForTheNextRequestOfAnUpload",
+		"promises.TestStoppingNodeWaitsFiveMinutesForTransfers",
 	},
 	"lose fewer than half of the nodes": {
 		"promises.TestImageSurvivesTheNodeThatAcceptedIt",
@@ -80,6 +83,8 @@ var promiseTests = map[string][]string{
 	},
 	"runs while clients push": {
 		"promises.TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages",
+		"api.TestConfirmedLayerStaysForTwelveHours",
+		"api.TestLayerIsNotConfirmedIfItsLeaseCannotBeRenewed",
 	},
 	"undo a deletion": {
 		"fsm.TestDeletionsCanBeUndoneWithinTheUndoPeriod",
@@ -99,6 +104,7 @@ var promiseTests = map[string][]string{
 		"config.TestIneffectiveSettingsAreRefused",
 		"promises.TestSettingsThatCantWorkAreRefused",
 		"promises.TestEveryInputHasACase",
+		"promises.TestEveryInputHasAnEffect",
 	},
 	"says that you can stop a node": {
 		"promises.TestDrainedNodeCanStopWithoutBreakingPulls",
@@ -130,6 +136,7 @@ var promiseTests = map[string][]string{
 	},
 	"receives every tag change": {
 		"images.TestEventsSurviveLeaderCrashes",
+		"images.TestCutOffLeaderRepeatsFewEvents",
 	},
 	"the cluster secret or an invite": {
 		"access.TestNonMembersAreRefused",

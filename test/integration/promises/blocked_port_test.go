@@ -27,7 +27,9 @@ func TestLeaderWithABlockedPortIsReplaced(t *testing.T) {
 		blocked := c.Leader()
 		c.Net.BlockTCP(blocked.Name)
 		for _, x := range c.Others(blocked) {
-			c.Must(x.PushPatiently(harness.NewImage("team/app", x.Name, 1000)))
+			img := harness.NewImage("team/app", x.Name, 1000)
+			c.Must(x.Push(img))
+			c.Must(x.Pull(img))
 		}
 		c.Eventually("the blocked node no longer leads", func() bool { return blocked.Cluster().Role() != "leader" })
 	})

@@ -14,8 +14,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// Each layer has a single replica. After a drain, the leader can be stopped without breaking any pull, and it still has
-// its layers when it returns.
+// Each layer has a single replica. After a drain, the leader can be stopped without breaking any push or pull, and it
+// still has its layers when it returns.
 func TestDrainedNodeCanStopWithoutBreakingPulls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) { cfg.Replicas = 1 })
@@ -38,9 +38,7 @@ func TestDrainedNodeCanStopWithoutBreakingPulls(t *testing.T) {
 
 		had := len(x.Files())
 		x.Stop()
-		for _, img := range images {
-			c.Must(other.PullPatiently(img))
-		}
+		wantPushesAndPullsWithout(c, x, images...)
 
 		x.Start()
 		c.WaitReady()
@@ -88,5 +86,17 @@ func TestLeaveIsRefusedWhileAnotherNodeIsDrained(t *testing.T) {
 			leaver.Kill()
 			c.Whole(images...)
 		})
+	}
+}
+
+// wantPushesAndPullsWithout checks that every other node serves the images and accepts a push, without any retry.
+func wantPushesAndPullsWithout(c *harness.Cluster, stopped *harness.Node, images ...harness.Image) {
+	c.T.Helper()
+
+	for _, x := range c.Others(stopped) {
+		for _, img := range images {
+			c.Must(x.Pull(img))
+		}
+		c.Must(x.Push(harness.NewImage("team/without-"+stopped.Name, x.Name, 1000)))
 	}
 }

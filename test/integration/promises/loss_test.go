@@ -1,6 +1,8 @@
 package promises
 
 import (
+	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -9,21 +11,52 @@ import (
 	"testing"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/tier"
 )
 
-// An image isn't lost if the node that accepted the push dies right after it.
+// An image isn't lost if fewer than half of the nodes die right after the push, including the node that accepted it.
+// Replication is slow, so that only the replicas for which the push has waited exist by then.
 func TestImageSurvivesTheNodeThatAcceptedIt(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := harness.Start(t, 3)
-		img := harness.NewImage("team/app", "1", 1<<20, 2<<20)
-		c.Must(c.Nodes[0].Push(img))
-		c.Nodes[0].Kill()
-		c.Whole(img)
-	})
+	for _, size := range []int{3, 5, 7} {
+		bubble.Run(t, fmt.Sprint(size, " nodes"), func(t *testing.T) {
+			if size > 3 {
+				tier.Full(t)
+			}
+
+			c := harness.StartConfigured(t, size, func(_ *harness.Node, cfg *config.Config) { cfg.ReplicationRate = 1 << 20 })
+			img := harness.NewImage("team/app", "1", 2<<20)
+			layer := digest.FromBytes(largestLayer(img))
+			c.Must(c.Nodes[0].Push(img))
+
+			holders := slices.DeleteFunc(slices.Clone(c.Nodes), func(x *harness.Node) bool { return !x.Holds(layer) })
+			if len(holders) <= size/2 {
+				t.Fatalf("%d of %d nodes hold the layer of an acknowledged push, want a majority", len(holders), size)
+			}
+
+			var kills sync.WaitGroup
+			for _, x := range holders[:size/2] {
+				kills.Go(x.Kill)
+			}
+			kills.Wait()
+
+			for _, x := range c.Nodes {
+				if x.Running() {
+					c.Must(x.PullPatiently(img))
+				}
+			}
+		})
+	}
+}
+
+// largestLayer returns the content of the image's largest blob.
+func largestLayer(img harness.Image) []byte {
+	return slices.MaxFunc(slices.Collect(maps.Values(img.Blobs)), func(a, b []byte) int { return len(a) - len(b) })
 }
 
 // All nodes lose power at once during pushes. No acknowledged image is lost, and pushes work again after the restart.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -27,6 +28,14 @@ func TestPushToAnyPullFromAny(t *testing.T) {
 				c.Must(y.Pull(img))
 			}
 		}
+
+		// A pull by tag makes a node catch up, so ask a node that lags behind for the digests first.
+		leader, far := c.Leader(), c.Follower()
+		c.Net.Delay(leader.Name, far.Name, 100*time.Millisecond)
+		img := harness.NewImage("team/app", "far", 100)
+		c.Must(leader.Push(img))
+		c.Must(far.PullDigests(img))
+		c.Must(far.Pull(img))
 	})
 }
 

@@ -97,6 +97,39 @@ func TestStoppingNodeFinishesItsTransfersAndCountsAsStopped(t *testing.T) {
 	})
 }
 
+// The node is alone, because five minutes of a cluster's time would be expensive.
+func TestStoppingNodeWaitsFiveMinutesForTransfers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		const almostFiveMinutes = 295
+
+		// The layer must be larger than the network's buffers.
+		img := harness.NewImage("team/app", "1", 8<<20)
+		c.Must(x.Push(img))
+		layer := largestLayer(img)
+		download, err := x.HTTP.Get(x.URL() + "/v2/team/app/blobs/" + digest.FromBytes(layer).String())
+		c.Must(err)
+		defer download.Body.Close()
+
+		awaitUpload := uploadSlowly(c, x, almostFiveMinutes)
+		defer stopInBackground(x)()
+
+		var received bytes.Buffer
+		for range almostFiveMinutes {
+			time.Sleep(time.Second)
+			if _, err := io.CopyN(&received, download.Body, int64(len(layer)/almostFiveMinutes)); err != nil {
+				t.Fatalf("the download failed after %d bytes with %v, want it to finish", received.Len(), err)
+			}
+		}
+		if _, err := io.Copy(&received, download.Body); err != nil || !bytes.Equal(received.Bytes(), layer) {
+			t.Errorf("the download = %d bytes, %v; want the whole layer", received.Len(), err)
+		}
+
+		c.Must(awaitUpload())
+	})
+}
+
 func TestStoppingNodeWaitsForTheNextRequestOfAnUpload(t *testing.T) {
 	for name, via := range map[string]int{"direct": 0, "relayed": 1} {
 		bubble.Run(t, name, func(t *testing.T) {

@@ -1,7 +1,10 @@
 package promises
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -11,52 +14,54 @@ import (
 	"pier/test/kit/tier"
 
 	"pier/api/client"
+	"pier/internal/wait"
 )
 
-// The nodes are restarted one after the other, during pushes and pulls through all of them. After the usual retries of
-// clients no request fails, and nothing is lost.
+// The nodes are restarted one after the other. No push or pull through the other nodes fails, even without retries, and
+// nothing is lost.
 func TestRollingRestartFailsNoRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.Start(t, 3)
-		first := harness.NewImage("team/app", "1", 50<<10)
-		c.Must(c.Nodes[0].Push(first))
-		c.Whole(first)
+		c, first := harness.StartWithImage(t, 3)
+		images := []harness.Image{first}
 
-		pushes := startPushes(t, c.Nodes)
-		stop := make(chan struct{})
-		var pulls sync.WaitGroup
-		for _, x := range c.Nodes {
-			pulls.Go(func() {
-				for {
-					select {
-					case <-stop:
-						return
-					case <-time.After(20 * time.Millisecond):
-					}
+		for _, restarted := range c.Nodes {
+			ctx, stop := context.WithCancel(t.Context())
+			pushed := make([][]harness.Image, 2)
 
-					if err := x.PullPatiently(first); err != nil {
-						t.Errorf("a pull during the rolling restart failed despite retries: %v", err)
-						return
-					}
-				}
-			})
-		}
+			var clients sync.WaitGroup
+			for i, x := range c.Others(restarted) {
+				clients.Go(func() { pushed[i] = pushAndPullUntilDone(ctx, t, x, "team/without-"+restarted.Name) })
+			}
 
-		for _, x := range c.Nodes {
-			x.Stop()
-			x.Start()
+			restarted.Stop()
+			restarted.Start()
 			c.WaitReady()
+
+			stop()
+			clients.Wait()
+			images = slices.Concat(images, pushed[0], pushed[1])
 		}
 
-		images := pushes.stop()
-		close(stop)
-		pulls.Wait()
-
-		if len(images) < 3 {
-			t.Errorf("%d pushes succeeded during the restarts, want at least 3", len(images))
-		}
-		c.Whole(append(images, first)...)
+		c.Whole(images...)
 	})
+}
+
+// pushAndPullUntilDone pushes and pulls new images through a node, at least once and without retries, until ctx ends.
+// It returns the images.
+func pushAndPullUntilDone(ctx context.Context, t *testing.T, x *harness.Node, repo string) []harness.Image {
+	var images []harness.Image
+	for {
+		img := harness.NewImage(repo, fmt.Sprint(x.Name, "-", len(images)), 100)
+		if err := errors.Join(x.Push(img), x.Pull(img)); err != nil {
+			t.Errorf("a push and a pull through %s = %v, want success", x.Name, err)
+			return images
+		}
+		images = append(images, img)
+
+		if wait.Sleep(ctx, 50*time.Millisecond) != nil {
+			return images
+		}
+	}
 }
 
 // All nodes get new addresses, as after docker compose down and up. They find each other, and no image is lost.

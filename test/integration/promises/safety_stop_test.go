@@ -17,7 +17,7 @@ import (
 
 func TestSecondDrainIsRefused(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, _ := harness.StartWithImage(t, 3)
+		c, img := harness.StartWithImage(t, 3)
 		first := c.Nodes[0]
 		if !okToStop(c, "n2") || !okToStop(c, "n3") || okToStop(c, "n2,n3") {
 			t.Error("CheckStop gave a wrong verdict, want it to approve n2 alone and n3 alone, but not both together")
@@ -33,6 +33,11 @@ func TestSecondDrainIsRefused(t *testing.T) {
 		if status(c, first).Nodes[2].Draining {
 			t.Error("n3 is marked as draining although its drain was refused")
 		}
+
+		c.Nodes[1].Stop()
+		wantPushesAndPullsWithout(c, c.Nodes[1], img)
+		c.Nodes[1].Start()
+		c.WaitReady()
 
 		c.Must(client.DrainNode.Run(t.Context(), first.Control(), client.DrainRequest{Node: "n3", Force: true}))
 	})

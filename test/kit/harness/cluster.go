@@ -370,7 +370,7 @@ func (x *Node) Join(r client.JoinRequest) error {
 	if _, err := client.JoinCluster.Do(x.cluster.T.Context(), x.Control(), r); err != nil {
 		return err
 	}
-	x.wait("stop after joining")
+	x.wait("stop after joining", waitTimeout)
 	x.Start()
 	return nil
 }
@@ -384,7 +384,7 @@ func (x *Node) Stop() {
 		return
 	}
 	x.stop()
-	x.wait("stop")
+	x.wait("stop", config.Default().ShutdownTimeout+waitTimeout)
 }
 
 // Kill ends the node abruptly, as a power cut would, and waits until its files are closed.
@@ -393,17 +393,17 @@ func (x *Node) Kill() {
 		return
 	}
 	x.Node.Kill()
-	x.wait("die")
+	x.wait("die", waitTimeout)
 }
 
 // wait blocks until the node has exited. The verb in action, such as "stop", appears in the message after a timeout.
-func (x *Node) wait(action string) {
+func (x *Node) wait(action string, timeout time.Duration) {
 	select {
 	case err := <-x.done:
 		if err != nil && !errors.Is(err, context.Canceled) {
 			x.cluster.T.Logf("%s ended: %v", x.Name, err)
 		}
-	case <-time.After(waitTimeout):
+	case <-time.After(timeout):
 		x.cluster.T.Errorf("timed out waiting for %s to %s", x.Name, action)
 	}
 
