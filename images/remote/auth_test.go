@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -71,7 +72,12 @@ func TestTokenIsUsedUntilItExpires(t *testing.T) {
 // writeHelper creates a credential helper for a host from a shell script, and returns it with the script's path.
 func writeHelper(t *testing.T, host, script string) (remote.Helpers, string) {
 	program := filepath.Join(t.TempDir(), "helper")
-	if err := os.WriteFile(program, []byte("#!/bin/sh\n"+script), 0o700); err != nil {
+
+	// A child of a parallel test would inherit the open file, and executing it would then fail with "text file busy".
+	syscall.ForkLock.RLock()
+	err := os.WriteFile(program, []byte("#!/bin/sh\n"+script), 0o700)
+	syscall.ForkLock.RUnlock()
+	if err != nil {
 		t.Fatal(err)
 	}
 
