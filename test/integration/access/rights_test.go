@@ -56,7 +56,12 @@ func TestLaggingNodeCannotPushWithARevokedPermission(t *testing.T) {
 		})
 
 		c.Net.CutOneWay(leader.Name, deaf.Name)
-		c.Must(client.RevokeGrant.Run(t.Context(), leader.Control(), grant))
+
+		// The command itself waits for the node, until the leader has found a detour.
+		version := leader.State().AccessVersion()
+		revocation := make(chan error, 1)
+		go func() { revocation <- client.RevokeGrant.Run(t.Context(), leader.Control(), grant) }()
+		c.Eventually("the leader has revoked the grant", func() bool { return leader.State().AccessVersion() != version })
 		revoked := leader.State().AppliedIndex()
 
 		done := make(chan int, 1)
@@ -74,6 +79,7 @@ func TestLaggingNodeCannotPushWithARevokedPermission(t *testing.T) {
 		}
 
 		c.Net.Heal()
+		c.Must(<-revocation)
 		if status := <-done; status != http.StatusUnauthorized && status != http.StatusForbidden {
 			t.Errorf("status of a push with a revoked permission = %d, want 401 or 403", status)
 		}
