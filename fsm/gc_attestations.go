@@ -42,6 +42,16 @@ func (s *State) LeftoverAttestations(hour uint32) iter.Seq2[DeleteManifest, erro
 	})
 }
 
+// IsLeftover reports whether LeftoverAttestations would still yield a deletion. It fails only if the state can't be read.
+func (s *State) IsLeftover(deletion DeleteManifest, hour uint32) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		it := linkItem(findRepo(tx, deletion.Repo), hashOf(deletion.Digest))
+		it.kind = kindManifest
+
+		return endsSoon(tx, it, hour+1) && nameIfLeftover(tx, it) != "", nil
+	})
+}
+
 // nameIfLeftover returns the name of the item's repository if the item is an attestation that has outlived its index.
 // It returns "" otherwise, and also if a record can't be read.
 func nameIfLeftover(tx *bolt.Tx, it item) oci.Repo {

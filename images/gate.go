@@ -40,7 +40,9 @@ type Mirrors interface {
 	CheckBlocked(caller propose.Caller, name oci.Repo, d digest.Digest) error
 	// Purge calls remove, and keeps the upstream from bringing the image back. It reports whether the repository has an
 	// upstream.
-	Purge(ctx context.Context, caller propose.Caller, name oci.Repo, d digest.Digest, remove func() error) (bool, error)
+	Purge(
+		ctx context.Context, caller propose.Caller, name oci.Repo, d digest.Digest, remove func(context.Context) error,
+	) (bool, error)
 	// Stranded returns a few images of the repository that lack layers, and have no upstream to fetch them from.
 	Stranded(name oci.Repo) ([]string, error)
 }
@@ -123,11 +125,22 @@ func (g *Gate) tryPropose(ctx context.Context, caller propose.Caller, cmd fsm.Co
 	inFlight := g.storing.Add(size)
 	defer g.storing.Add(-size)
 
-	return g.proposeContent(ctx, caller, cmd, func() error {
+	checkRules := func() error {
 		if current, err := g.tagRulesFor(added); err != nil || !reflect.DeepEqual(current, rules) {
 			return errRulesChanged
 		}
-		if err := g.checkRules(ctx, caller, inner); err != nil {
+		return g.checkRules(ctx, caller, inner)
+	}
+
+	// No client waits for an upstream's content, so only the rules keep a late copy from undoing a purge.
+	proposal := ctx
+	switch inner.(type) {
+	case fsm.CopyBlob, fsm.CopyManifest:
+		proposal = g.log.RecheckIfLate(ctx, caller, checkRules)
+	}
+
+	return g.proposeContent(proposal, caller, cmd, func() error {
+		if err := checkRules(); err != nil {
 			return err
 		}
 		return g.checkSpace(ctx, inner, manifestWrites*inFlight)

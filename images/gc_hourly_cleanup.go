@@ -267,13 +267,17 @@ func (c *collector) deleteLeftovers(ctx context.Context, hour uint32) error {
 			return err
 		}
 
-		if c.isLastSBOM(ctx, deletion.Repo, deletion.Digest) {
-			continue
+		confirm := func() error {
+			isLeftover, err := c.state.IsLeftover(deletion, hour)
+			if err == nil && (!isLeftover || c.isLastSBOM(ctx, deletion.Repo, deletion.Digest)) {
+				return errNeededAgain
+			}
+			return err
 		}
 
-		_, err := c.log.Propose(ctx, fsm.Guarded{Access: fsm.AnyAccess, By: fsm.ByPolicy, Command: deletion})
+		_, err := c.guarded.ProposeWhile(ctx, byPolicy(), deletion, confirm)
 		_, isListedAgain := errors.AsType[*fsm.ReferencedError](err)
-		if IgnoreUnknown(err) != nil && !isListedAgain {
+		if IgnoreUnknown(err) != nil && !isListedAgain && !errors.Is(err, errNeededAgain) {
 			return err
 		}
 	}

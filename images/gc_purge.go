@@ -11,6 +11,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/late"
 	"pier/internal/oci"
 )
 
@@ -296,7 +297,7 @@ func (r *Repositories) Purge(
 		return Collected{}, err
 	}
 
-	blocked, err := r.gate.mirrors().Purge(ctx, caller, repo, d, func() error {
+	blocked, err := r.gate.mirrors().Purge(ctx, caller, repo, d, func(ctx context.Context) error {
 		_, err := r.commit(ctx, caller, purge)
 		return err
 	})
@@ -307,8 +308,10 @@ func (r *Repositories) Purge(
 	collected := Collected{Removed: 1, Blocked: blocked}
 
 	// Provenance can include the build's arguments. The sweep would keep it if another build has the same platform.
+	// A client that has left couldn't repeat this step, because the image is gone.
 	for _, attestation := range attestations {
-		if _, err := r.commit(ctx, caller, fsm.Purge{Repo: repo, Digest: attestation}); IgnoreUnknown(err) != nil {
+		_, err := r.commit(late.Finish(ctx), caller, fsm.Purge{Repo: repo, Digest: attestation})
+		if IgnoreUnknown(err) != nil {
 			return collected, fmt.Errorf("the image is gone, but its attestation %s remains; purge that too: %w",
 				attestation, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/propose"
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -133,7 +134,7 @@ func (r *Repository) checkPurgedPart(d digest.Digest) error {
 // blocks the image, so that a concurrent pull can't bring it back. Purge returns the errors of remove and of
 // propose.GuardedLog.
 func (m *Mirror) Purge(
-	ctx context.Context, caller propose.Caller, name oci.Repo, d digest.Digest, remove func() error,
+	ctx context.Context, caller propose.Caller, name oci.Repo, d digest.Digest, remove func(context.Context) error,
 ) (blocked bool, err error) {
 	log := m.cfg.Images.Log
 	if _, err := log.Wait(ctx, caller, propose.Latest); err != nil {
@@ -142,7 +143,7 @@ func (m *Mirror) Purge(
 
 	info, _ := m.cfg.State.RepoInfo(name) // If the repository doesn't exist, remove says so.
 	if _, isMirrored := m.Upstreams().Named(info.Upstream); !isMirrored {
-		return false, remove()
+		return false, remove(ctx)
 	}
 
 	body, err := json.Marshal(PurgedImage{
@@ -160,14 +161,17 @@ func (m *Mirror) Purge(
 	document := fsm.Document{Kind: fsm.KindPurged, Name: purgeDocument(name, d), Body: body}
 	_, err = log.Propose(ctx, caller, fsm.PutDocument{Document: document})
 	if errors.Is(err, fsm.ErrDocumentExists) {
-		return true, remove()
+		return true, remove(ctx)
 	}
 	if err != nil {
 		return false, err
 	}
 
+	// The caller must not be able to keep the block by disconnecting before a refusal.
+	ctx = late.Finish(ctx)
+
 	// Keep the block unless the purge was clearly refused, because a purge that has timed out may still be applied.
-	err = remove()
+	err = remove(ctx)
 	if err == nil || errors.Is(err, model.ErrUnavailable) {
 		return true, err
 	}

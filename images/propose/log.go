@@ -89,30 +89,44 @@ func (g *GuardedLog) ProposeIf(
 	return g.proposeChecked(ctx, caller, cmd, check)
 }
 
-// ProposeWhile is like Propose, for a deletion whose grounds the state machine can't check. Just before the command is
-// sent, and again whenever a pause, a network cut or an election has held it up, ProposeWhile catches up and calls
-// check. It gives up with the first error of check, although an earlier attempt may then have succeeded.
-//
-// check may run on another goroutine, but never twice at once, and never after ProposeWhile has returned.
+// ProposeWhile is like ProposeIf, for a deletion whose grounds the state machine can't check. It catches up before it
+// calls check, and does both again if the command is held up; see RecheckIfLate.
 func (g *GuardedLog) ProposeWhile(
 	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
 ) (fsm.Result, error) {
-	// If the leader has asked for the confirmation, this node tries again, and must then get the same refusal.
+	checked := g.RecheckIfLate(ctx, caller, check)
+	if err := g.WaitLatest(ctx, caller); err != nil {
+		return nil, err
+	}
+
+	return g.ProposeIf(checked, caller, cmd, check)
+}
+
+// RecheckIfLate returns the context for one proposal whose grounds the caller is about to check. Whenever a pause, a
+// network cut or an election holds that proposal up, the node catches up and calls check. The proposal ends with the
+// first error of check, although an earlier attempt may then have succeeded.
+//
+// check may run on another goroutine, but never twice at once, and only during the proposal.
+func (g *GuardedLog) RecheckIfLate(ctx context.Context, caller Caller, check func() error) context.Context {
+	isFirst := true
 	var refusal error
 
-	confirm := func(ctx context.Context, _ bool) error {
-		if refusal != nil {
+	return late.WithCheck(ctx, time.Now(), func(ctx context.Context, afterGap bool) error {
+		isOnTime := isFirst && !afterGap
+		isFirst = false
+
+		// After a refusal that the leader has asked for, this node makes another attempt, which must fail too.
+		if isOnTime || refusal != nil {
 			return refusal
 		}
+
 		if err := g.WaitLatest(late.WithoutChecks(ctx), caller); err != nil {
 			return err
 		}
 
 		refusal = check()
 		return refusal
-	}
-
-	return g.Propose(late.WithCheck(ctx, time.Now(), confirm), caller, cmd)
+	})
 }
 
 // AddsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.

@@ -2,6 +2,7 @@ package images_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
@@ -19,6 +21,8 @@ import (
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
+	"pier/test/kit/apitest"
+	"pier/test/kit/image"
 )
 
 // pauseAtMessage returns a logger that calls meanwhile once, when a message with the given text is logged. That stands
@@ -32,27 +36,6 @@ func pauseAtMessage(text string, meanwhile func()) *slog.Logger {
 		return attr
 	}
 	return slog.New(slog.NewTextHandler(new(strings.Builder), &slog.HandlerOptions{ReplaceAttr: watch}))
-}
-
-// heldUpLog holds up the first command with checks on its way to the leader, and calls meanwhile. The leader then has the
-// command confirmed again, and the node makes another attempt.
-type heldUpLog struct {
-	propose.Log
-	meanwhile *func() // is nil after the first command
-}
-
-func (l heldUpLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	if meanwhile := *l.meanwhile; meanwhile != nil && late.HasChecks(ctx) {
-		*l.meanwhile = nil
-		if err := late.Confirm(ctx, time.Time{}); err != nil {
-			return nil, err
-		}
-
-		meanwhile()
-		_ = late.Confirm(ctx, time.Time{}) // A refusal only ends this attempt.
-	}
-
-	return l.Log.Propose(ctx, cmd)
 }
 
 func (r registry) wantTags(want ...oci.Tag) {
@@ -116,7 +99,7 @@ func TestRetentionConfirmsItsGroundsJustBeforeItDeletes(t *testing.T) {
 					case "paused":
 						cfg.Logger = pauseAtMessage("deleting", meanwhile)
 					case "held up":
-						cfg.Log = heldUpLog{node.Log, &meanwhile}
+						cfg.Log = apitest.HoldUp[fsm.DeleteTags](node.Log, meanwhile)
 					}
 
 					r.Must(images.New(cfg).ApplyRetention(ctx, images.Step{}))
@@ -263,7 +246,7 @@ func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
 				r.push("latest")
 
 				report := func() { reportInUse(r, r.Nodes[0], "app@"+running.String()) }
-				r.collectThrough(ctx, heldUpLog{r.Nodes[0].Log, &report}, repo)
+				r.collectThrough(ctx, apitest.HoldUp[fsm.SweepBatch](r.Nodes[0].Log, report), repo)
 				r.Must(r.Nodes[0].State.StatManifest("app", running))
 			})
 		})
@@ -295,4 +278,70 @@ func (r registry) collectThrough(ctx context.Context, log propose.Log, repo oci.
 	if _, err := all.Repositories.Collect(ctx, r.caller, repo, false, images.Step{}); err != nil {
 		r.expectRefusal(err, images.Conflict)
 	}
+}
+
+func TestAttestationThatIsTaggedMeanwhileIsNoLeftover(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		f.setPolicy(client.Policy{Undo: "1h"})
+		node := f.Nodes[0]
+
+		platform := f.push(apitest.Runnable(""))
+		replaced := f.rebuild("main", platform)
+		f.rebuild("main", platform)
+
+		tag := func() {
+			m, err := node.State.Manifest("prod/app", replaced.attestation)
+			f.Must(m, err)
+			f.Want(f.Do("PUT", prodManifests+"evidence", m.Body, f.As("ci")), 201, "")
+		}
+		log := leaderLog{apitest.HoldUp[fsm.DeleteManifest](node.Log, tag), func(fsm.Command) error { return nil }}
+
+		ctx, cancel := context.WithTimeout(f.Context(), 30*time.Hour)
+		defer cancel()
+
+		config := images.Config{State: node.State.State, Log: log, Logger: slog.New(slog.DiscardHandler)}
+		f.Must(nil, images.New(config).Run(ctx))
+
+		f.Must(node.State.ResolveTag("prod/app", "evidence"))
+	})
+}
+
+func TestInterruptedPurgeRemovesTheAttestationToo(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		node := f.Nodes[0]
+		platform := f.push(apitest.Runnable(""))
+		leaked := f.rebuild("leaked", platform)
+		f.rebuild("main", platform)
+
+		ctx := apitest.LeaveAfter(f.Context(), 1)
+		_, err := node.Images.Repositories.Purge(ctx, propose.Internal("a test"), "prod/app", leaked.index)
+		if !errors.Is(err, late.ErrAbandoned) || node.Images.Inspector.Has("prod/app", leaked.attestation) {
+			f.Errorf("the purge = %v, want it to remove the attestation before it fails with ErrAbandoned", err)
+		}
+	})
+}
+
+func TestLateCopyDoesNotUndoAPurge(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		f.AddUpstream("example.org", client.UpstreamSettings{})
+		node := f.Nodes[0]
+		caller := propose.Internal(fsm.ByUpstream + "example.org")
+
+		index := image.Index{}.Build()
+		put := fsm.PutManifest{
+			Repo: "example.org/app", Digest: index.Digest, MediaType: index.MediaType, Body: index.Body, Tags: []oci.Tag{"1"},
+		}
+		cmd := fsm.CopyManifest{Upstream: "example.org", Put: put}
+
+		// Another node caches the same image, and an administrator purges it.
+		node.UseLog(apitest.HoldUp[fsm.CopyManifest](node.Log, func() {
+			f.Propose(cmd)
+			f.Must(node.Images.Repositories.Purge(f.Context(), caller, put.Repo, put.Digest))
+		}))
+
+		_, err := node.Images.Gate.ProposeContent(f.Context(), caller, cmd)
+		if err == nil || !strings.Contains(err.Error(), "purged") || node.Images.Inspector.Has(put.Repo, put.Digest) {
+			f.Errorf("the late copy of a purged image = %v, want a refusal that names the purge", err)
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"sync"
@@ -71,7 +72,8 @@ func TestBlockedImageIsNotServedEvenIfItIsStored(t *testing.T) {
 		s.Must(s.Nodes[0].Pull(img))
 
 		// Block the image without deleting it. This simulates a fetch that is committed right after a purge.
-		_, err := s.Leader().Mirror().Purge(t.Context(), admin(), "hub/app", img.Digest, func() error { return nil })
+		removeNothing := func(context.Context) error { return nil }
+		_, err := s.Leader().Mirror().Purge(t.Context(), admin(), "hub/app", img.Digest, removeNothing)
 		s.Must(err)
 
 		s.wantStatus(http.StatusForbidden, img, img.Tag)

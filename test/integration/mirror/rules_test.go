@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/mirror"
+	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -121,7 +122,9 @@ func TestRefusedPurgeBlocksNothing(t *testing.T) {
 		index, platforms := s.publishIndex("app", "1", "amd64", "arm64")
 		s.pullPlatforms(index, platforms[0])
 
-		_, err := s.Leader().Images().Repositories.Purge(t.Context(), admin(), "hub/app", platforms[1].Digest)
+		// The block is the first change, and the client leaves before the refusal.
+		ctx := apitest.LeaveAfter(t.Context(), 1)
+		_, err := s.Leader().Images().Repositories.Purge(ctx, admin(), "hub/app", platforms[1].Digest)
 		if !errors.Is(err, fsm.ErrManifestUnknown) {
 			t.Fatalf("purging an image that isn't stored = %v, want ErrManifestUnknown", err)
 		}
