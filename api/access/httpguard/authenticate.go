@@ -171,7 +171,7 @@ func (a *authenticator) byOwnPassword(
 	bound, err := a.bindings.bindUser(ctx, snap, caller)
 	if isFirstLogin := caller.Provider != "" && caller.Generation == 0; isFirstLogin && err == nil {
 		// When the directory responded, there was no account yet to record the groups for.
-		a.bindings.recordGroups(ctx, caller)
+		a.bindings.recordGroups(ctx, snap, caller)
 	}
 	return bound, a.loginError(err)
 }

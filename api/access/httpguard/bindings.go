@@ -111,14 +111,14 @@ func (b bindings) bindUserCommand(snap *Snapshot, caller auth.Caller) fsm.Comman
 }
 
 // updateTokens copies the groups that an OpenID provider has just reported for a user to that user's personal tokens. A
-// failure is only logged, because the next login tries again.
-func (b bindings) updateTokens(ctx context.Context, snap *Snapshot, caller auth.Caller) {
-	if nextTokenUpdate(snap, caller) == nil {
+// failure is only logged, because the next login tries again. before is a snapshot from the start of the login.
+func (b bindings) updateTokens(ctx context.Context, before *Snapshot, caller auth.Caller) {
+	if nextTokenUpdate(before, before, caller) == nil {
 		return
 	}
 
 	err := b.record(ctx, caller.Name, func(latest *Snapshot) fsm.Command {
-		return nextTokenUpdate(latest, caller)
+		return nextTokenUpdate(before, latest, caller)
 	})
 	if err != nil {
 		b.control.logger.Warn("can't update the groups of personal tokens", "user", caller.Name, "err", err)
@@ -127,14 +127,21 @@ func (b bindings) updateTokens(ctx context.Context, snap *Snapshot, caller auth.
 
 // nextTokenUpdate returns a command that updates the first of the caller's personal tokens whose groups are out of
 // date, or nil if there is no such token.
-func nextTokenUpdate(snap *Snapshot, caller auth.Caller) fsm.Command {
+func nextTokenUpdate(before, snap *Snapshot, caller auth.Caller) fsm.Command {
 	principal, _ := snap.Permissions.Find(caller.Name)
 	if principal.ExternalID != caller.ExternalID {
 		return nil
 	}
 
-	groups := snap.Permissions.ProviderGroups(caller)
+	earlier := make(map[string][]string)
+	account, _ := before.Permissions.Find(caller.Name)
+	for _, token := range account.Tokens {
+		earlier[token.Name] = token.Groups
+	}
+
+	reported := snap.Permissions.ProviderGroups(caller)
 	for _, token := range principal.Tokens {
+		groups := groupsToStore(reported, earlier[token.Name], token.Groups)
 		if slices.Equal(token.Groups, groups) {
 			continue
 		}

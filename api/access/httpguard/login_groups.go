@@ -3,6 +3,7 @@ package httpguard
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,8 +18,20 @@ const recordGroupsTimeout = 3 * time.Second
 
 // recordGroups stores the groups that a provider has just reported for a user, so that the user's earlier sessions
 // lose all others. A failure is only logged, because logins must work without a quorum, and the next one tries again.
-func (b bindings) recordGroups(ctx context.Context, user auth.Caller) {
-	b.recordBriefly(ctx, user, func(snap *Snapshot) fsm.Command { return b.recordGroupsCommand(snap, user) })
+// before is a snapshot from before the provider was asked.
+func (b bindings) recordGroups(ctx context.Context, before *Snapshot, user auth.Caller) {
+	b.recordBriefly(ctx, user, func(snap *Snapshot) fsm.Command { return b.recordGroupsCommand(before, snap, user) })
+}
+
+// groupsToStore returns which of the reported groups may replace the stored ones. If those have changed since the
+// provider was asked, another login may have had a newer response, so the report can only take groups away.
+func groupsToStore(reported, storedBefore, storedNow []string) []string {
+	if slices.Equal(storedBefore, storedNow) {
+		return reported
+	}
+
+	isLost := func(group string) bool { return !slices.Contains(storedNow, group) }
+	return slices.DeleteFunc(slices.Clone(reported), isLost)
 }
 
 // logOutIfExcluded revokes a user's sessions and tokens if the error of a login shows that the user has left the
@@ -57,14 +70,18 @@ func (b bindings) recordBriefly(ctx context.Context, user auth.Caller, nextComma
 
 // recordGroupsCommand returns nil if the groups are up to date, if the user has no active account, or if the upgrade
 // hasn't been finalized.
-func (b bindings) recordGroupsCommand(snap *Snapshot, user auth.Caller) fsm.Command {
+func (b bindings) recordGroupsCommand(before, snap *Snapshot, user auth.Caller) fsm.Command {
 	account, ok := snap.Permissions.FromProvider(user, b.control.Now())
 	if !ok || account.Generation == 0 {
 		return nil
 	}
 
-	groups := strings.Join(snap.Permissions.LoginGroups(user.Groups), " ")
-	if recorded, found := snap.Stored.LoginGroups[account.Name]; found && recorded == groups {
+	earlier := before.Stored.LoginGroups[account.Name]
+	recorded, found := snap.Stored.LoginGroups[account.Name]
+	reported := snap.Permissions.LoginGroups(user.Groups)
+
+	groups := strings.Join(groupsToStore(reported, strings.Fields(earlier), strings.Fields(recorded)), " ")
+	if found && recorded == groups {
 		return nil
 	}
 
@@ -84,19 +101,24 @@ type directories struct {
 
 // Check implements auth.ExternalUsers.
 func (d directories) Check(ctx context.Context, provider, name, password string) (auth.Caller, error) {
-	user, err := d.users.Check(ctx, provider, name, password)
-	if err == nil {
-		d.bindings.recordGroups(ctx, user)
-	}
-	d.bindings.logOutIfExcluded(ctx, err)
-	return user, err
+	return d.ask(ctx, func() (auth.Caller, error) { return d.users.Check(ctx, provider, name, password) })
 }
 
 // Revalidate implements auth.ExternalUsers.
 func (d directories) Revalidate(ctx context.Context, caller auth.Caller) (auth.Caller, error) {
-	user, err := d.users.Revalidate(ctx, caller)
+	return d.ask(ctx, func() (auth.Caller, error) { return d.users.Revalidate(ctx, caller) })
+}
+
+// ask makes a request to a directory, and records what the response says about the user.
+func (d directories) ask(ctx context.Context, request func() (auth.Caller, error)) (auth.Caller, error) {
+	before, err := d.bindings.control.Snapshot()
+	if err != nil {
+		return auth.Caller{}, err
+	}
+
+	user, err := request()
 	if err == nil {
-		d.bindings.recordGroups(ctx, user)
+		d.bindings.recordGroups(ctx, before, user)
 	}
 	d.bindings.logOutIfExcluded(ctx, err)
 	return user, err

@@ -77,7 +77,7 @@ func (a *authenticator) userFromClaims(
 		return auth.Caller{}, err
 	}
 
-	a.bindings.recordGroups(ctx, external)
+	a.bindings.recordGroups(ctx, snap, external)
 
 	// Personal tokens are stored under the user's name in Pier, which may differ from the name that the identity
 	// provider reports.

@@ -5,7 +5,9 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"pier/api/client"
 	"pier/fsm"
+	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
 
@@ -43,5 +45,28 @@ func TestEarlierSessionsLoseGroupsThatANewLoginLacks(t *testing.T) {
 		if _, found, _ := f.Nodes[1].State.Document(fsm.KindLoginGroups, "carol"); found {
 			t.Error("the groups of a removed user are still stored, want them deleted")
 		}
+	})
+}
+
+// The first login is held up while another one learns that the user has lost a group.
+func TestOvertakenLoginRestoresNoGroup(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, issuer := withAccounts(t)
+		f.Propose(fsm.Finalize{To: fsm.Level})
+		logIn := func(groups ...string) string {
+			return bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": groups}))
+		}
+
+		session := logIn("engineering")
+		token := personalToken(f, "carol", session, client.TokenRequest{Name: "t"})
+
+		node := f.Nodes[1]
+		node.UseLog(apitest.HoldUp[fsm.RecordLoginGroups](node.Log, func() { logIn("sales") }))
+		logIn("engineering", "design")
+
+		wantPush(f, session, 403)
+		wantPush(f, token, 403)
+		wantPush(f, logIn("engineering"), 201)
+		wantPush(f, token, 201)
 	})
 }
