@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/raftnet"
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/outcome"
 	"pier/internal/peerrpc"
@@ -99,17 +101,25 @@ func (r *reconciler) recordAction(action string, id model.NodeID, err error) {
 
 // markAway records whether a member is away. The command also writes the Draining flag, so it must not race with a
 // drain, either here or on a leader that has replaced this one. Unlike a change of the Raft configuration, a command
-// would be forwarded to that leader.
+// would be forwarded to that leader, so each attempt confirms its grounds.
 func (r *reconciler) markAway(ctx context.Context, id model.NodeID, away bool) error {
 	return r.members.serialize(ctx, func() error {
-		if err := r.reads.readIndex(ctx); err != nil {
-			return err
-		}
-		if !r.node.raft.Leading() {
-			return errNotLeader
+		draining := r.node.recordOf(id).Draining
+
+		confirm := func(ctx context.Context, _ bool) error {
+			if err := r.reads.readIndex(late.WithoutChecks(ctx)); err != nil {
+				return err
+			}
+			if !r.node.raft.Leading() {
+				return errNotLeader
+			}
+			if r.node.recordOf(id).Draining != draining {
+				return errors.New("the member has been drained or undrained meanwhile")
+			}
+			return nil
 		}
 
-		return r.node.records.Mark(ctx, id, away, r.node.recordOf(id).Draining)
+		return r.node.records.Mark(late.WithCheck(ctx, time.Now(), confirm), id, away, draining)
 	})
 }
 

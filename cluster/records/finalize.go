@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/fsm"
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/outcome"
 	"pier/internal/wait"
@@ -54,17 +55,40 @@ func (r Records) advanceUpgrade(ctx context.Context) error {
 	}
 
 	if !upgrade.IsScheduled || due != upgrade.FinalizeHour {
-		_, err := r.Log.Propose(ctx, fsm.SetSetting{Key: fsm.SettingFinalizeHour, Value: strconv.Itoa(due)})
-		return err
+		return r.proposeWhile(ctx, upgrade, fsm.SetSetting{Key: fsm.SettingFinalizeHour, Value: strconv.Itoa(due)})
 	}
 	if upgrade.Hour < due {
 		return nil
 	}
 
-	_, err = r.Log.Propose(ctx, fsm.Finalize{To: r.Level})
+	err = r.proposeWhile(ctx, upgrade, fsm.Finalize{To: r.Level})
 	if errors.Is(err, model.ErrNeedsUpgrade) {
 		return nil // A member hasn't recorded its start yet, and will finalize the upgrade when it does.
 	}
 
+	return err
+}
+
+var errUpgradeChanged = errors.New("the upgrade has changed")
+
+// proposeWhile proposes a step of an upgrade, or starts over if the upgrade has changed since it was read. For example,
+// a node may have been rolled back while this one was paused.
+func (r Records) proposeWhile(ctx context.Context, upgrade fsm.Upgrade, cmd fsm.Command) error {
+	confirm := func(ctx context.Context, _ bool) error {
+		if err := r.Log.Current(late.WithoutChecks(ctx)); err != nil {
+			return err
+		}
+
+		current, err := r.State.Upgrade(r.Level)
+		if err == nil && current != upgrade {
+			return errUpgradeChanged
+		}
+		return err
+	}
+
+	_, err := r.Log.Propose(late.WithCheck(ctx, time.Now(), confirm), cmd)
+	if errors.Is(err, errUpgradeChanged) {
+		return r.advanceUpgrade(ctx)
+	}
 	return err
 }

@@ -1,6 +1,7 @@
 package promises
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,9 +9,12 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/cluster/records"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/internal/model"
+	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/tier"
@@ -118,6 +122,32 @@ func TestUpgradeFinalizesItselfAfterSevenDays(t *testing.T) {
 
 			skipClusterHours(c, 1)
 			wantLevel(c, "after seven days", fsm.Level)
+		}
+	})
+}
+
+func TestLateFinalizationNoticesARollback(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.New(t, 1, nil)
+		node := f.Nodes[0]
+		boot := func(epoch uint64, level int) { f.Propose(fsm.BootNode{ID: node.ID, Epoch: epoch, Level: level}) }
+
+		boot(2, fsm.Level)
+		f.Propose(fsm.SetSetting{Key: fsm.SettingFinalizeHour, Value: "0"})
+
+		hasRolledBack := false
+		log := apitest.HoldUp[fsm.Finalize](node.Log, func() {
+			boot(3, previousLevel)
+			hasRolledBack = true
+		})
+
+		nodes := records.Records{State: node.State.State, Log: log, Level: fsm.Level}
+		nodes.Booted = func(context.Context) error { return nil }
+		f.Must(nil, nodes.Boot(t.Context(), model.Node{ID: "this", Epoch: 1}))
+
+		if level := node.State.Level(); !hasRolledBack || level == fsm.Level {
+			t.Errorf("a rollback overtook the finalization = %t, and the level = %d; want true and an older level",
+				hasRolledBack, level)
 		}
 	})
 }
