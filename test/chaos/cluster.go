@@ -32,6 +32,8 @@ type cluster struct {
 	// nodes has the same order as processes.Nodes.
 	nodes  []*node
 	client *http.Client
+	// credentials is the Authorization header of all requests, or empty. It is set before the clients start.
+	credentials string
 	// stalls tracks the goroutines that keep a disk frozen.
 	stalls sync.WaitGroup
 

@@ -51,15 +51,14 @@ type lateClient struct {
 	http *http.Client
 }
 
-// addAdministrator creates the accounts for the changes of grants, and leaves the registry open for all other clients.
+// addAdministrator turns access control on, which changes of grants need. All clients then log in as one robot.
 func (w *workload) addAdministrator() error {
 	first := w.cluster.nodes[0]
 	_, userErr := first.PierWithInput(w.cluster.ctx, "a test password", "user", "add", "root", "--password-stdin")
 	secret, robotErr := first.pier("robot", "add", robotName, "--grant", "admin:**")
-	_, disableErr := first.pier("access", "disable", "--yes")
 
-	w.administrator = ociclient.Basic(robotName, strings.TrimSpace(secret))
-	return errors.Join(userErr, robotErr, disableErr)
+	w.cluster.credentials = ociclient.Basic(robotName, strings.TrimSpace(secret))
+	return errors.Join(userErr, robotErr)
 }
 
 func abandonDuringPause(w *workload) error {
@@ -196,8 +195,7 @@ func (w *workload) abandonAndGoOn(c *lateClient, victim, other *node) error {
 // send makes one attempt at a change, adds it to the history, and reports whether it got a definite response.
 func (w *workload) send(h *history, change lateChange, over *http.Client, x *node, timeout time.Duration) bool {
 	op := h.begin(w.now(), change.in.Kind, change.in.Value)
-	resp := x.doOver(over, timeout, change.method, change.path, change.body,
-		"Content-Type", change.contentType, "Authorization", w.administrator)
+	resp := x.doOver(over, timeout, change.method, change.path, change.body, "Content-Type", change.contentType)
 	w.record("late client", resp)
 
 	switch {
@@ -226,8 +224,7 @@ func (w *workload) read(x *node, h *history) bool {
 
 	// The admin API lists the node's own state, which is current once the node has resolved a tag.
 	caughtUp := x.getManifest(requestTimeout, lateRepo, "none")
-	listed := x.do(requestTimeout, http.MethodGet, client.Prefix+client.ListAccess.Path, nil,
-		"Authorization", w.administrator)
+	listed := x.do(requestTimeout, http.MethodGet, client.Prefix+client.ListAccess.Path, nil)
 
 	var access client.Access
 	isCurrent := caughtUp.hasStatus(404) && caughtUp.header.Get("Warning") == ""

@@ -102,6 +102,10 @@ func (x *node) doOver(
 	ctx, cancel := context.WithTimeout(x.cluster.ctx, timeout)
 	defer cancel()
 
+	if x.cluster.credentials != "" {
+		header = append([]string{"Authorization", x.cluster.credentials}, header...)
+	}
+
 	registry := ociclient.Client{HTTP: connections}
 	resp, data, err := registry.Send(ctx, method, x.URL+path, bytes.NewReader(body), header...)
 	if resp == nil {

@@ -57,10 +57,8 @@ type workload struct {
 	cache *cache
 	// largeImages counts the finished large uploads. It needs no lock, because only faults use it.
 	largeImages int
-	// administrator holds the credentials for admin calls, and abandoned counts the clients that have gone on after
-	// abandoning a request; see late.go.
-	administrator string
-	abandoned     atomic.Int64
+	// abandoned counts the clients that have gone on after abandoning a request; see late.go.
+	abandoned atomic.Int64
 
 	mu sync.Mutex
 	// images holds the images that the clients have pushed. kept holds those that faults have pushed, which are never
