@@ -36,17 +36,20 @@ func stopInBackground(x *harness.Node) (await func() time.Duration) {
 	}
 }
 
-// slowBody yields one byte of its content per second.
+// slowRate is the speed of a slow upload in bytes per second. A node aborts an upload that stays much slower.
+const slowRate = 4 << 10
+
+// slowBody yields its content at slowRate.
 type slowBody struct{ content io.Reader }
 
 func (b slowBody) Read(p []byte) (int, error) {
 	time.Sleep(time.Second)
-	return b.content.Read(p[:1])
+	return b.content.Read(p[:min(len(p), slowRate)])
 }
 
 // uploadSlowly starts an upload that takes the given number of seconds. The returned function waits for its result.
 func uploadSlowly(c *harness.Cluster, x *harness.Node, seconds int, header ...string) (await func() error) {
-	content := bytes.Repeat([]byte("x"), seconds)
+	content := bytes.Repeat([]byte("x"), seconds*slowRate)
 	path := "/v2/team/app/blobs/uploads/?digest=" + digest.FromBytes(content).String()
 
 	result := make(chan error, 1)
@@ -113,7 +116,7 @@ func TestStoppingNodeWaitsFiveMinutesForTransfers(t *testing.T) {
 		defer download.Body.Close()
 
 		awaitUpload := uploadSlowly(c, x, almostFiveMinutes)
-		defer stopInBackground(x)()
+		awaitStop := stopInBackground(x)
 
 		var received bytes.Buffer
 		for range almostFiveMinutes {
@@ -127,6 +130,10 @@ func TestStoppingNodeWaitsFiveMinutesForTransfers(t *testing.T) {
 		}
 
 		c.Must(awaitUpload())
+		awaitStop()
+
+		x.Start()
+		c.WaitReady()
 	})
 }
 
