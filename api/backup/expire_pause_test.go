@@ -56,8 +56,11 @@ func TestPausedExpiryDeletesNothingMore(t *testing.T) {
 		"another backup has appeared": func(t *testing.T, target *Target) {
 			writeAll(t, target.bucket, "x", laterPoint+stateFile)
 		},
-		"another node leads": func(_ *testing.T, target *Target) {
-			target.checkLeader = Snapshots{Log: deposedLeader{new(bool)}}.checkLeader
+		"another node leads": func(t *testing.T, target *Target) {
+			_, state := newDirAndState(t)
+			snapshots, err := Snapshots{State: state.State, Log: deposedLeader{new(bool)}}.target(target.bucket.Folder, nil)
+			must(t, err)
+			target.checkLeader = snapshots.checkLeader
 		},
 	} {
 		for _, moment := range []string{"points", "blobs/sha256", "the second batch"} {
