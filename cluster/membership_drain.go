@@ -226,6 +226,9 @@ func (m *membership) reassess(ctx context.Context, d departure, check replicaChe
 		return result, err
 	}
 
+	// A client that is still waiting after a gap can have its reservation canceled when it leaves; see late.Finish.
+	_ = m.node.confirm(ctx)
+
 	if record := m.node.recordOf(d.Nodes[0]); record.ID != "" && !record.Draining {
 		return result, ErrUndrained
 	}

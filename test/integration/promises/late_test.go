@@ -2,6 +2,7 @@ package promises
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -253,6 +254,39 @@ func TestInterruptedDrainDoesNotUndoALaterOne(t *testing.T) {
 
 		_, err = client.DrainNode.Do(t.Context(), leader.Control(), client.DrainRequest{Node: drained.Name, End: true})
 		c.Must(err)
+	})
+}
+
+// A drain can wait for hours, so a gap that its client has waited out must not prevent its cleanup.
+func TestInterruptedDrainIsUndoneAfterAnEarlierGap(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
+			cfg.Replicas = 1
+			cfg.ReplicationRate = 10 << 10
+		})
+		drained := c.Follower()
+		for len(drained.Files()) < 2 {
+			c.Must(drained.Push(harness.NewImage("app", "1", 300<<10, 300<<10)))
+			time.Sleep(time.Second)
+		}
+
+		ctx, interrupt := context.WithCancel(t.Context())
+		result := make(chan error, 1)
+		go func() {
+			result <- client.DrainNode.Run(ctx, drained.Control(), client.DrainRequest{Node: drained.Name})
+		}()
+		c.Eventually("the drain has reserved its node", func() bool { return isDrained(c.Leader(), drained) })
+
+		c.Net.Freeze(drained.Name)
+		time.Sleep(2 * cluster.LateWindow)
+		c.Net.Heal()
+		time.Sleep(5 * time.Second)
+
+		interrupt()
+		if err := <-result; !errors.Is(err, context.Canceled) {
+			t.Fatalf("the drain = %v, want it to be still waiting when it is interrupted", err)
+		}
+		c.Eventually("the drain is undone", func() bool { return !isDrained(c.Leader(), drained) })
 	})
 }
 

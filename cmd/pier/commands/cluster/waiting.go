@@ -59,8 +59,8 @@ func depart[In any](
 	stopWatching()
 	watching.Wait()
 	if err != nil {
-		return cli.OrInterrupted(s.Cmd, err, "the change is undone unless it was already complete; "+
-			"check with `pier cluster status`")
+		return cli.OrInterrupted(s.Cmd, err, "the change is undone unless it was already complete, "+
+			"or the node is out of contact; check with `pier cluster status`")
 	}
 
 	return s.Print(result, func(w io.Writer) { fmt.Fprintln(w, outcome) })
