@@ -129,7 +129,7 @@ func (m *Manifests) attach(
 	}
 	defer release()
 
-	return m.replicateAndStore(ctx, caller, cmd, parsed, func(put fsm.PutManifest) fsm.Command {
+	return m.replicateAndStore(ctx, caller, cmd, parsed, false, func(put fsm.PutManifest) fsm.Command {
 		admitted.Attach.Put = put
 		if !caller.PushesResults(cmd.Repo) || m.state.Level() < fsm.LevelOf(fsm.AttachResult{}) {
 			return admitted.Attach

@@ -58,6 +58,8 @@ type Gate struct {
 	storing        atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
 	// inspections is so large that a client waits only for its own inspections.
 	inspections limits.Pool
+	// largeImages lets one check of an image's layers at a time exceed ordinaryImageManifests.
+	largeImages limits.Pool
 }
 
 // UseMirrors completes the Gate, and must be called before its first use. It is separate from New because the

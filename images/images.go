@@ -138,6 +138,7 @@ func New(cfg Config) *Images {
 		signatures:     manifests.signatures,
 		proposeContent: proposeContent,
 		inspections:    limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
+		largeImages:    limits.Pool{Size: 1, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 
 	blobs := &Blobs{

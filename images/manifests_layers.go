@@ -29,7 +29,8 @@ import (
 const concurrentLookups = 8
 
 // platformBlobs returns the blobs of the stored manifests that an index lists, also through nested indexes. It omits
-// the blobs in own, which the index lists itself. For any other manifest, it returns nil.
+// the blobs in own, which the index lists itself. For any other manifest, it returns nil. It returns
+// fsm.ErrTooManyManifests for an index beyond maxImageManifests.
 //
 // The state machine needn't check that these blobs were not replaced after the count. Their manifests keep them in the
 // state, and a manifest that is purged and pushed again has its replicas counted by that push.
@@ -47,7 +48,7 @@ func (m *Manifests) platformBlobs(
 	defer caller.EndTurn(turn)
 
 	query := fsm.ImageQuery{Manifests: parsed.Needs}
-	found, err := m.imageBlobs(repo, query)
+	found, err := m.gate.imageBlobs(ctx, caller, repo, query)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +58,7 @@ func (m *Manifests) platformBlobs(
 		if err := m.log.WaitLatest(ctx, caller); err != nil {
 			return nil, err
 		}
-		if found, err = m.imageBlobs(repo, query); err != nil {
+		if found, err = m.gate.imageBlobs(ctx, caller, repo, query); err != nil {
 			return nil, err
 		}
 	}
@@ -78,7 +79,8 @@ func (m *Manifests) platformBlobs(
 }
 
 // checkPullable returns a *model.UnavailableError if no reachable node has one of the layers of a stored or deleted
-// image. It accepts an unknown image, which the state machine refuses.
+// image, and a *MissingLayersError for a single platform whose layers a former pull-through cache never got. It accepts
+// an unknown image, which the state machine refuses.
 func (r *Repositories) checkPullable(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, image digest.Digest,
 ) error {
@@ -93,9 +95,18 @@ func (r *Repositories) checkPullable(
 	defer caller.EndTurn(turn)
 
 	isDeleted := !r.inspector.Has(repo, image)
-	found, err := r.imageBlobs(repo, fsm.ImageQuery{Manifests: []digest.Digest{image}, WithTrash: isDeleted})
+	query := fsm.ImageQuery{Manifests: []digest.Digest{image}, WithTrash: isDeleted}
+
+	found, err := r.gate.imageBlobs(ctx, caller, repo, query)
+	if errors.Is(err, fsm.ErrTooManyManifests) {
+		return nil // An earlier version has accepted this index, and its deletion can be undone like any other.
+	}
 	if err != nil {
 		return err
+	}
+
+	if !isDeleted && slices.Contains(found.Partial, image) && !r.state.IsComplete(repo, image) {
+		return &MissingLayersError{Platform: image}
 	}
 
 	lookups, ctx := errgroup.WithContext(ctx)
@@ -116,15 +127,24 @@ func (r *Repositories) checkPullable(
 	return lookups.Wait()
 }
 
-// imageBlobs is like fsm.State.ImageBlobs, but applies maxImageManifests. An image beyond that limit is refused,
-// because nothing would prove that it can be pulled.
-func (s *shared) imageBlobs(repo oci.Repo, query fsm.ImageQuery) (fsm.ImageBlobs, error) {
-	query.MaxBytes = maxImageManifests
+// imageBlobs is like fsm.State.ImageBlobs, but applies maxImageManifests. A small index can list large manifests, so
+// such images wait for a turn that limits their memory.
+func (g *Gate) imageBlobs(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, query fsm.ImageQuery,
+) (fsm.ImageBlobs, error) {
+	query.MaxBytes = ordinaryImageManifests
 
-	found, err := s.state.ImageBlobs(repo, query)
-	if errors.Is(err, fsm.ErrTooManyManifests) {
-		return found, refuse(TooLarge, "the manifests of this index have more than %d MiB in total, so Pier can't check "+
-			"their layers; split the index", maxImageManifests>>20)
+	found, err := g.state.ImageBlobs(repo, query)
+	if !errors.Is(err, fsm.ErrTooManyManifests) {
+		return found, err
 	}
-	return found, err
+
+	turn, err := g.largeImages.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return fsm.ImageBlobs{}, err
+	}
+	defer turn.Release()
+
+	query.MaxBytes = maxImageManifests
+	return g.state.ImageBlobs(repo, query)
 }

@@ -104,7 +104,8 @@ func (m *Manifests) Put(
 		return fsm.PutManifestResult{}, err
 	}
 	cmd.MediaType = parsed.MediaType
-	push.Copy = push.Copy && parsed.Subject != "" // Only the authors of attachments matter.
+	isCopy := push.Copy
+	push.Copy = isCopy && parsed.Subject != "" // Only the authors of attachments matter.
 
 	if push.If != nil {
 		if len(cmd.Tags) == 1 {
@@ -133,7 +134,7 @@ func (m *Manifests) Put(
 		parsed.Manifests = nil
 	}
 
-	return m.replicateAndStore(ctx, caller, cmd, parsed, push.withOptions)
+	return m.replicateAndStore(ctx, caller, cmd, parsed, isCopy, push.withOptions)
 }
 
 // withOptions returns the command that applies Sparse, Keep and Copy, or cmd itself if none is set.
@@ -225,8 +226,11 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 // replicateAndStore waits until the manifest's blobs have enough replicas, and then stores the manifest. If a blob was
 // deleted and uploaded again in between, the replicas that were counted may be gone. The state machine detects this,
 // and both steps are repeated once. wrap turns cmd into the command to propose.
+//
+// isCopy accepts an index that is too large for a check of its layers. An import or a restore can't split its index,
+// and has just pushed the platforms.
 func (m *Manifests) replicateAndStore(
-	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed, isCopy bool,
 	wrap func(fsm.PutManifest) fsm.Command,
 ) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
@@ -239,7 +243,12 @@ func (m *Manifests) replicateAndStore(
 		cmd.Counted = found.Index
 
 		ofPlatforms, err := m.platformBlobs(ctx, caller, cmd.Repo, parsed, found.Blobs)
-		if err != nil {
+		isTooLarge := errors.Is(err, fsm.ErrTooManyManifests)
+		if isTooLarge && !isCopy {
+			return fsm.PutManifestResult{}, refuse(TooLarge, "the manifests of this index have more than %d MiB in total, "+
+				"so Pier can't check their layers; split the index", maxImageManifests>>20)
+		}
+		if err != nil && !isTooLarge {
 			return fsm.PutManifestResult{}, err
 		}
 

@@ -29,7 +29,7 @@ type TagChange struct {
 //
 // SetTags can fail with ErrTagLimit, an *UnsignedError, disk.ErrNoSpace, blobsync.ErrNodesFull, or any error of
 // fsm.RestoreManifest. It returns a *RequestError if this node's copy of a deleted manifest is damaged, and a
-// *model.UnavailableError if a tag would point at an image with a layer that no reachable node has.
+// *model.UnavailableError or a *MissingLayersError if a tag would point at an image with a layer that no node serves.
 func (r *Repositories) SetTags(ctx context.Context, caller propose.Caller, change TagChange) (Stranded, error) {
 	if len(change.Tags) > MaxTags {
 		return nil, ErrTagLimit

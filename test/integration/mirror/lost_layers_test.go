@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -59,6 +60,12 @@ func TestIndexIsRefusedIfAFormerCacheLacksLayersOfAPlatform(t *testing.T) {
 		err := x.PutManifest(index.Repo, "2", v1.MediaTypeImageIndex, index.Manifest)
 		if err == nil || !strings.Contains(err.Error(), "lacks layers of the platform "+platform.Digest.String()) {
 			t.Errorf("the push of the index = %v, want a refusal that names the platform without layers", err)
+		}
+
+		change := images.TagChange{Repo: "hub/app", Digest: platform.Digest, Tags: []oci.Tag{"stable"}}
+		_, err = x.Images().Repositories.SetTags(t.Context(), admin(), change)
+		if _, isRefused := errors.AsType[*images.MissingLayersError](err); !isRefused {
+			t.Errorf("tagging the platform = %v, want a *MissingLayersError", err)
 		}
 
 		for d, content := range platform.Blobs {

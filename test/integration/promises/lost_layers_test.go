@@ -11,6 +11,10 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
+	"pier/images"
+	"pier/images/propose"
+	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
@@ -140,6 +144,15 @@ func TestIndexIsRefusedIfItsManifestsAreTooLargeToCheck(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "split the index") {
 			t.Errorf("the push of an index with 17 MiB of manifests = %v, want a refusal", err)
 		}
+
+		// Version 0.6.0 has accepted such indexes, so backups and the trash can hold them.
+		_, _, err = x.Want(http.StatusCreated, http.MethodPut, "/v2/team/app/manifests/all", all.Body,
+			"Content-Type", all.MediaType, model.HeaderCopy, "true")
+		c.Must(err)
+
+		change := images.TagChange{Repo: "team/app", Digest: all.Digest, Tags: []oci.Tag{"again"}}
+		_, err = x.Images().Repositories.SetTags(t.Context(), propose.Internal("a test"), change)
+		c.Must(err)
 	})
 }
 
