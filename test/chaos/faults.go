@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/time/rate"
 )
 
 // fault is something that goes wrong while the cluster is under load.
@@ -366,6 +367,10 @@ func (w *workload) chaos(o options) {
 		injected: map[string]int{},
 	}
 	defer plan.summary()
+
+	// On a fast machine, the clients would fill the disks. They keep their pace, but push smaller blobs.
+	const maxBytes, burst = 500 << 20, 20 << 20
+	w.volume = rate.NewLimiter(rate.Limit(maxBytes/(60*o.minutes)), burst)
 
 	for round := 1; w.before(plan.end); round++ {
 		w.underLoad(o.clients, func() { plan.runRound(w, round) })

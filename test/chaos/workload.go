@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/time/rate"
 
 	"pier/test/kit/tagmodel"
 )
@@ -55,6 +56,8 @@ type workload struct {
 	clientGate sync.RWMutex
 	// cache is nil if the cluster has no upstream.
 	cache *cache
+	// volume, unless it is nil, limits the bytes per second of all but the smallest blobs.
+	volume *rate.Limiter
 	// largeImages counts the finished large uploads. It needs no lock, because only faults use it.
 	largeImages int
 	// abandoned counts the clients that have gone on after abandoning a request; see late.go.
@@ -222,8 +225,12 @@ func (w *workload) record(action string, resp response) {
 
 // randomBlob returns a new blob of between about 0.5 and 128 KiB.
 func (w *workload) randomBlob() blob {
-	size := (1024 << rand.IntN(8)) - rand.IntN(500)
-	return newBlob(w.seed.Add(1), size)
+	size := 1024 << rand.IntN(8)
+	if w.volume != nil && !w.volume.AllowN(time.Now(), size) {
+		size = 1024
+	}
+
+	return newBlob(w.seed.Add(1), size-rand.IntN(500))
 }
 
 // uniqueManifest is like manifestOf, but no two calls return the same manifest.
