@@ -42,7 +42,8 @@ func (s *State) LeftoverAttestations(hour uint32) iter.Seq2[DeleteManifest, erro
 	})
 }
 
-// IsLeftover reports whether LeftoverAttestations would still yield a deletion. It fails only if the state can't be read.
+// IsLeftover reports whether LeftoverAttestations would still yield a deletion. It fails only if the state can't be
+// read.
 func (s *State) IsLeftover(deletion DeleteManifest, hour uint32) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		it := linkItem(findRepo(tx, deletion.Repo), hashOf(deletion.Digest))

@@ -3,5 +3,5 @@
 //
 // Whoever begins a change attaches a Check to its context, with WithCheck. For a client's request, the check asks
 // whether the client is still waiting. Package cluster calls Confirm just before each attempt to commit a command, and
-// again if the command reaches the leader late. The checks therefore apply to every command, whichever code proposes it.
+// again if the command reaches the leader late. So the checks apply to every command, whichever code proposes it.
 package late

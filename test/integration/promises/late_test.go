@@ -134,8 +134,8 @@ func TestRequestThatArrivesAfterACutUndoesNothing(t *testing.T) {
 	}
 }
 
-// The node gets the requests just as it loses its network. Its commands are then on their way to the leader, or wait for
-// the next attempt.
+// The node gets the requests just as it loses its network. Its commands are then on their way to the leader, or wait
+// for the next attempt.
 func TestRequestThatWaitsOutACutUndoesNothing(t *testing.T) {
 	giveUp := map[string]func(*harness.Line){"closed": (*harness.Line).Close, "vanished": (*harness.Line).Vanish}
 
