@@ -27,7 +27,12 @@ func abandonRequests(s *simulation) bool {
 		return false
 	}
 
-	changes := []lateChange{s.latePush(), s.lateDeletion(), s.lateGrant(true), s.lateGrant(false)}
+	// A change of access invalidates all commands that are on their way, which would hide a fault in their handling.
+	changes := []lateChange{s.latePush(), s.lateDeletion()}
+	if s.oneIn(2) {
+		changes = append(changes, s.lateGrant(true), s.lateGrant(false))
+	}
+
 	victim := s.anyNode()
 	other := pick(s, without(s.nodes, victim))
 
@@ -38,11 +43,12 @@ func abandonRequests(s *simulation) bool {
 
 	// A paused machine keeps the news that a connection was closed. A cut loses it.
 	hangUp := pick(s, []func(*harness.Line){(*harness.Line).Close, (*harness.Line).Vanish})
-	sendAndHangUp := func(patience time.Duration) {
+	send := func() {
 		for i, line := range lines {
 			s.must("send a request", line.Send(changes[i].abandoned))
 		}
-		s.sleep(patience)
+	}
+	giveUp := func() {
 		for _, line := range lines {
 			hangUp(line)
 		}
@@ -51,14 +57,18 @@ func abandonRequests(s *simulation) bool {
 	// The requests arrive either just before the fault, or only when the clients' kernels repeat them after it.
 	arriveBefore := s.oneIn(2)
 	s.notef("%s is frozen while clients abandon requests; they arrive before the fault: %t", victim, arriveBefore)
-	s.cluster.Net.Freeze(victim.Name)
 
 	var abandons []func()
 	for _, change := range changes {
 		abandons = append(abandons, change.begin())
 	}
+
 	if arriveBefore {
-		sendAndHangUp(s.duration(2 * time.Second))
+		s.freezeDuring(victim, send)
+		s.sleep(s.duration(2 * time.Second))
+		giveUp()
+	} else {
+		s.cluster.Net.Freeze(victim.Name)
 	}
 
 	for i, change := range changes {
@@ -81,12 +91,28 @@ func abandonRequests(s *simulation) bool {
 
 	if !arriveBefore {
 		s.sleep(time.Second + s.duration(8*time.Second))
-		sendAndHangUp(0)
+		send()
+		giveUp()
 	}
 
 	s.sleep(5 * time.Second)
 	checkAll()
 	return true
+}
+
+// freezeDuring freezes a node while it handles the requests that send makes. The freeze catches the commands that
+// follow one round trip, such as catching up, on their way to the leader.
+func (s *simulation) freezeDuring(victim *node, send func()) {
+	const roundTrip = 100 * time.Millisecond
+
+	for _, x := range without(s.nodes, victim) {
+		s.cluster.Net.RoundTrip(victim.Name, x.Name, roundTrip)
+		defer s.cluster.Net.RoundTrip(victim.Name, x.Name, 0)
+	}
+
+	send()
+	s.sleep(roundTrip + roundTrip/4)
+	s.cluster.Net.Freeze(victim.Name)
 }
 
 // latePush prepares a push that would move a tag back.
