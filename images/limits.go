@@ -10,8 +10,6 @@ const (
 	// maxImageManifests is the total size in bytes of the distinct manifests whose layers are checked for one index. It
 	// is enough for several thousand ordinary platforms.
 	maxImageManifests = 16 << 20
-	// ordinaryImageManifests is the total size in bytes above which only one such check runs at a time.
-	ordinaryImageManifests = 256 << 10
 	// maxDescription is the maximum length of a repository's description, in characters.
 	maxDescription = 200
 	// MaxTeamPatterns is the number of tag patterns in a namespace's policy. Each push decodes them several times.

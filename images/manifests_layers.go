@@ -28,6 +28,9 @@ import (
 // concurrentLookups is how many layers of one image are looked for at a time.
 const concurrentLookups = 8
 
+// ordinaryImageManifests is the total size in bytes of an image's manifests above which its check waits for a turn.
+const ordinaryImageManifests = 256 << 10
+
 // platformBlobs returns the blobs of the stored manifests that an index lists, also through nested indexes. It omits
 // the blobs in own, which the index lists itself. For any other manifest, it returns nil. It returns
 // fsm.ErrTooManyManifests for an index beyond maxImageManifests.

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -97,9 +98,17 @@ func TestRestoreWarnsAboutMissingLayers(t *testing.T) {
 		}
 
 		tag := client.SetTagsRequest{Repository: "a", Digest: img.Digest.String(), Tags: []string{"2"}}
+		err := client.SetTags.Run(t.Context(), operator, tag)
+		if err == nil || !strings.Contains(err.Error(), "lacks layers") {
+			t.Errorf("setting a tag = %v, want a refusal that names the missing layers", err)
+		}
+
+		// A deletion can still be undone.
+		_, _, err = s.Nodes[0].Want(http.StatusAccepted, http.MethodDelete, "/v2/a/manifests/"+img.Digest.String(), nil)
+		s.Must(err)
 		s.Must(client.SetTags.Run(t.Context(), operator, tag))
 		if !strings.Contains(warning, "a:2 can't be pulled") {
-			t.Errorf("setting a tag warned %q, want a warning that a:2 can't be pulled", warning)
+			t.Errorf("restoring the image warned %q, want a warning that a:2 can't be pulled", warning)
 		}
 	})
 }
