@@ -173,6 +173,13 @@ func (b *tab) follow(name string) int {
 	return b.load("follow "+name, chromedp.Click(linkOrButtonNamed(name)))
 }
 
+// awaitAutofocus waits until a field has the focus. The browser gives it only when it draws the page, and reports an
+// error if the test has focused a field by then.
+func (b *tab) awaitAutofocus() {
+	b.Helper()
+	run(b, "wait for the focus", chromedp.WaitVisible(chromedp.JSPath(`document.activeElement.closest('input')`)))
+}
+
 // fill types a text into a field.
 func (b *tab) fill(label, text string) {
 	b.Helper()

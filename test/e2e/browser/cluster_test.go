@@ -39,6 +39,7 @@ func passwordOf(name string) string { return name + "'s password" }
 func (b *tab) logIn(x *harness.Node, name string) {
 	b.Helper()
 	b.visit(x.URL() + "/-/login")
+	b.awaitAutofocus()
 	b.fill("Name", name)
 	if status := b.enter("Password", passwordOf(name)); status != http.StatusOK {
 		b.Fatalf("login of %s at %s: status = %d, want 200", name, x.Name, status)
