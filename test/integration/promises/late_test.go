@@ -3,6 +3,7 @@ package promises
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -197,29 +198,34 @@ func TestRelayedManifestNeedsItsClient(t *testing.T) {
 		full.Disk.Fill(0)
 		defer full.Disk.Free()
 
+		const roundTrip = 200 * time.Millisecond
 		for _, x := range c.Others(full) {
-			c.Net.RoundTrip(full.Name, x.Name, 200*time.Millisecond)
+			c.Net.RoundTrip(full.Name, x.Name, roundTrip)
 		}
 		defer c.Net.Heal()
 		time.Sleep(5 * time.Second)
 
-		img.Tag = "awaited"
-		line := full.OpenLine("")
-		began := time.Now()
-		c.Must(line.Do(harness.PutRequest(img)))
-		c.Must(c.Leader().Pull(img))
+		// The number of round trips in a push varies, so each client leaves a little later, until one has stayed long enough.
+		for patience := roundTrip / 4; patience < 20*roundTrip; patience += roundTrip / 2 {
+			img.Tag = fmt.Sprint("after-", patience.Milliseconds())
+			line := full.OpenLine("")
+			c.Must(line.Send(harness.PutRequest(img)))
+			time.Sleep(patience)
+			line.Close()
 
-		// The client leaves after the other node has got the manifest, and before that node proposes it.
-		img.Tag = "abandoned"
-		took := time.Since(began)
-		c.Must(line.Send(harness.PutRequest(img)))
-		time.Sleep(took - 400*time.Millisecond)
-		line.Close()
+			// A confirmation that has just been sent needs half a round trip to arrive.
+			time.Sleep(roundTrip * 3 / 4)
+			if c.Leader().Pull(img) == nil {
+				return
+			}
 
-		time.Sleep(5 * time.Second)
-		if c.Leader().Pull(img) == nil {
-			t.Error("a relayed manifest was stored after its client had left, want it dropped")
+			time.Sleep(5 * time.Second)
+			if c.Leader().Pull(img) == nil {
+				t.Fatalf("a relayed manifest was stored after its client had left at %v, want it dropped", patience)
+			}
 		}
+
+		t.Error("no relayed manifest was stored, want one from a client that waits")
 	})
 }
 
