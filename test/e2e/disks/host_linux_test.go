@@ -73,7 +73,7 @@ func TestBlobDiskThatIsFullOrReadOnlyIsReported(t *testing.T) {
 
 // When root runs commands in the directories of the service's user, all new files belong to that user.
 func TestCommandsAsRootKeepFileOwnership(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	bubble.Serial(t, func(t *testing.T) {
 		const user = 65534
 		c, _ := harness.StartWithImage(t, 1)
 		x, backups := c.Nodes[0], t.TempDir()

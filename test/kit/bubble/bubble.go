@@ -24,8 +24,8 @@ func Run(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { Test(t, f) })
 }
 
-// Serial is like Test, but doesn't run in parallel with other tests. Use it for tests that measure memory or set
-// environment variables.
+// Serial is like Test, but doesn't run in parallel with other tests. Use it for tests that measure memory, set
+// environment variables, or change the process's user, as a command does that root runs in another user's directory.
 func Serial(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 
