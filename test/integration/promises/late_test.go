@@ -266,15 +266,9 @@ func TestInterruptedDrainDoesNotUndoALaterOne(t *testing.T) {
 // A drain can wait for hours, so a gap that its client has waited out must not prevent its cleanup.
 func TestInterruptedDrainIsUndoneAfterAnEarlierGap(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartConfigured(t, 3, func(_ *harness.Node, cfg *config.Config) {
-			cfg.Replicas = 1
-			cfg.ReplicationRate = 10 << 10
-		})
+		c := harness.StartWithFlags(t, "--replicas=1"+slowly, "", "", "")
 		drained := c.Follower()
-		for len(drained.Files()) < 2 {
-			c.Must(drained.Push(harness.NewImage("app", "1", 300<<10, 300<<10)))
-			time.Sleep(time.Second)
-		}
+		c.Must(drained.Push(harness.NewImage("app", "1", 400_000)))
 
 		ctx, interrupt := context.WithCancel(t.Context())
 		result := make(chan error, 1)
