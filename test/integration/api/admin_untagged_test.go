@@ -82,7 +82,7 @@ func TestUntaggedListGivesTheReasonsOfWhy(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		f.User("root", "admin:**")
 		root := f.As("root")
-		f.AddUpstream("example.org", client.UpstreamSettings{})
+		f.AddUpstream("example.org", client.UpstreamSettings{"url": "http://127.0.0.1:1"})
 
 		f.Propose(putIndex("expiring", 1))
 		f.Propose(fsm.ImportManifest{Put: putIndex("pinned", 1), Keep: true})

@@ -323,7 +323,7 @@ func TestInterruptedPurgeRemovesTheAttestationToo(t *testing.T) {
 
 func TestLateCopyDoesNotUndoAPurge(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
-		f.AddUpstream("example.org", client.UpstreamSettings{})
+		f.AddUpstream("example.org", client.UpstreamSettings{"url": "http://127.0.0.1:1"})
 		node := f.Nodes[0]
 		caller := propose.Internal(fsm.ByUpstream + "example.org")
 
