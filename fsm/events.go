@@ -161,7 +161,7 @@ func (c *change) addTagEvent(repo repoID, tag oci.Tag, current, previous hash) {
 	event.MediaType = summary.MediaType
 	event.Size = summary.ImageSize
 
-	if subject, isAttachment := SubjectOfTag(tag); isAttachment {
+	if subject, namesDigest := DigestInTag(tag); namesDigest {
 		event.Subject = hashOf(subject)
 		c.addEvent(EventAttached, event)
 	} else {

@@ -153,6 +153,10 @@ var stageTables = [][]byte{
 
 func sweepPosition(stage byte, k []byte) []byte { return append([]byte{stage}, k...) }
 
+// BlobsPosition returns the From of a SweepBatch that passes over all manifests and tags, and ends only the leases of
+// blobs. The batch's Sweep must name a repository, and select neither the trash nor revoked leases.
+func BlobsPosition() []byte { return sweepPosition(stageLinks, nil) }
+
 // duePosition returns the prefix of the positions of all leases that expire in a cluster hour.
 func duePosition(hour uint32) []byte { return binary.BigEndian.AppendUint32([]byte{stageDue}, hour) }
 

@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"iter"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
@@ -11,50 +12,76 @@ import (
 )
 
 // References keep a platform for as long as its index, but not the reverse. The queries in this file find the indexes
-// that a sweep would take away from a platform, so that package images can keep those which the platform needs.
+// that a sweep would take away from a platform, so that package images can keep those from which it borrows.
 
-// buildDepth is how many levels of indexes a platform borrows from; see AllIndexesOf.
-const buildDepth = 2
+// Leased is a manifest that only a lease keeps, in a repository or in its trash.
+type Leased struct {
+	Repo   oci.Repo
+	Digest digest.Digest
+	// IsInTrash reports whether emptying the trash removes the manifest, because it is there, or one of its tags is.
+	IsInTrash bool
+	// IsSubstitute reports that the manifest wasn't deleted: a purge has pointed a deleted tag back at it.
+	IsSubstitute bool
+	// StaysWithSubject reports that the manifest is a referrer which only emptying the trash removes.
+	StaysWithSubject bool
 
-// Build is an index that only a lease keeps.
-type Build struct {
-	Repo  oci.Repo
-	Index digest.Digest
-	// HasDeletedTag reports whether a tag in the trash points at the index, so that emptying the trash removes the index.
-	HasDeletedTag bool
-	// Parts lists the manifests that the index contains, directly or through one other index.
-	Parts []BuildPart
+	Contents
 }
 
-// BuildPart is a manifest in a Build.
-type BuildPart struct {
+// Contents lists the stored manifests that an index contains, at any depth. It is empty for other manifests.
+type Contents struct {
+	Parts []Part
+	// IsTruncated reports that there are more parts, because the nested indexes have too many entries to follow.
+	IsTruncated bool
+}
+
+// Part is a manifest that an index contains.
+type Part struct {
 	Digest digest.Digest
 	// IsNamed reports whether the manifest has a tag or a pin of its own.
 	IsNamed bool
 	// IsPulled reports whether a pull protects the manifest beyond the next cluster hour.
 	IsPulled bool
+	// LeasedUntil is the cluster hour in which the manifest's own lease ends, or 0. Deleting or moving one of its tags
+	// grants a lease for as long as that change can be undone.
+	LeasedUntil uint32
 }
 
-// ExpiringBuilds iterates over the builds whose leases end by the given cluster hour, apart from those that a purge is
+// ExpiringBuilds iterates over the indexes whose leases end by the given cluster hour, apart from those that a purge is
 // removing. It yields an error only if the state can't be read.
-func (s *State) ExpiringBuilds(hour uint32) iter.Seq2[Build, error] {
-	return s.builds(tableDue, func(*bolt.Tx) []byte { return nil }, func(k []byte) (item, bool) {
-		return parseItem(k[leaseBytes:]), expiryHour(k) <= hour
+func (s *State) ExpiringBuilds(hour uint32) iter.Seq2[Leased, error] {
+	itemOf := func(k []byte) (item, bool) { return parseItem(k[leaseBytes:]), expiryHour(k) <= hour }
+
+	return s.leased(tableDue, func(*bolt.Tx) []byte { return nil }, itemOf, func(it item, found Leased) bool {
+		return !it.repo.isTrash() && len(found.Parts) > 0
 	})
 }
 
-// UntaggedBuilds is like ExpiringBuilds, but iterates over all builds of one repository, whenever their leases end.
-func (s *State) UntaggedBuilds(name oci.Repo) iter.Seq2[Build, error] {
-	keyPrefix := func(tx *bolt.Tx) []byte { return manifestItem(findRepo(tx, name), "").key() }
-	return s.builds(tableLeases, keyPrefix, func(k []byte) (item, bool) { return parseItem(k), true })
+// Collectable iterates over the manifests of a repository and its trash that a forced sweep would remove first. Their
+// parts follow in later rounds. The iterator yields an error only if the state can't be read.
+func (s *State) Collectable(name oci.Repo) iter.Seq2[Leased, error] {
+	itemOf := func(k []byte) (item, bool) { return parseItem(k), true }
+	all := func(item, Leased) bool { return true }
+
+	return func(yield func(Leased, error) bool) {
+		for _, location := range []func(repoID) repoID{repoID.live, repoID.trash} {
+			keyPrefix := func(tx *bolt.Tx) []byte { return manifestItem(location(findRepo(tx, name)), "").key() }
+
+			for found, err := range s.leased(tableLeases, keyPrefix, itemOf, all) {
+				if !yield(found, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
 }
 
-// builds iterates over the builds in a table of leases. It reads the keys that have the prefix, until itemOf returns
-// false.
-func (s *State) builds(
-	table []byte, keyPrefix func(*bolt.Tx) []byte, itemOf func(k []byte) (item, bool),
-) iter.Seq2[Build, error] {
-	return paginate("", func(from string) (found []Build, next string, err error) {
+// leased iterates over the manifests in a table of leases that a sweep would remove, and that include accepts. It reads
+// the keys that have the prefix, until itemOf returns false.
+func (s *State) leased(
+	table []byte, keyPrefix func(*bolt.Tx) []byte, itemOf func(k []byte) (item, bool), include func(item, Leased) bool,
+) iter.Seq2[Leased, error] {
+	return paginate("", func(from string) (page []Leased, next string, err error) {
 		err = s.applier.view(func(tx *bolt.Tx) error {
 			prefix := keyPrefix(tx)
 			cursor := tx.Bucket(table).Cursor()
@@ -74,104 +101,159 @@ func (s *State) builds(
 					return nil
 				}
 
-				build, err := readBuild(tx, it)
+				found, err := readLeased(tx, it)
 				if err != nil {
 					return err
 				}
 
-				examined += 1 + len(build.Parts)
-				if len(build.Parts) > 0 {
-					found = append(found, build)
+				examined += 1 + len(found.Parts)
+				if found.Digest != "" && include(it, found) {
+					page = append(page, found)
 				}
 			}
 			return nil
 		})
 
-		return found, next, err
+		return page, next, err
 	})
 }
 
-// BuildOf describes the manifest d. The result has no parts unless the manifest is an index that only a lease keeps.
-// BuildOf fails only if the state can't be read.
-func (s *State) BuildOf(name oci.Repo, d digest.Digest) (Build, error) {
-	return query(s, func(tx *bolt.Tx) (Build, error) {
-		return readBuild(tx, manifestItem(findRepo(tx, name), hashOf(d)))
+// Leased describes the manifest d. The result is empty unless Collectable would yield it. Leased fails only if the
+// state can't be read.
+func (s *State) Leased(name oci.Repo, d digest.Digest) (Leased, error) {
+	return query(s, func(tx *bolt.Tx) (Leased, error) {
+		it := manifestItem(findRepo(tx, name), hashOf(d))
+		if !exists(tx, it) {
+			it.repo = it.repo.trash()
+		}
+		return readLeased(tx, it)
 	})
 }
 
-// readBuild describes an item. The result has no parts unless the item is an index that only a lease keeps.
-func readBuild(tx *bolt.Tx, it item) (Build, error) {
-	if it.kind != kindManifest || it.repo.isTrash() || isReferenced(tx, it) || isPinned(tx, it) || isRevoked(tx, it) {
-		return Build{}, nil
+// readLeased describes an item. The result is empty unless the item is a manifest that goes when its lease ends. A
+// manifest that is both in a repository and in its trash counts as being in the repository.
+func readLeased(tx *bolt.Tx, it item) (Leased, error) {
+	if it.kind != kindManifest || isRevoked(tx, it) {
+		return Leased{}, nil
 	}
 
-	r := newRemovals(tx, it.repo)
-	parts := r.partsOf(hash(it.name))
-	if len(parts) == 0 {
-		return Build{}, r.err
+	h := hash(it.name)
+	live := manifestItem(it.repo.live(), h)
+	if it.repo.isTrash() && exists(tx, live) {
+		return Leased{}, nil
+	}
+	if !it.repo.isTrash() && (isReferenced(tx, it) || isPinned(tx, it)) {
+		return Leased{}, nil
 	}
 
-	repo := r.repo(it.repo)
-	if repo.Deleted != 0 {
-		return Build{}, r.err
+	r := newRemovals(tx, live.repo)
+	repo := r.repo(live.repo)
+
+	var manifest manifestRecord
+	if repo.Deleted != 0 || !r.getRecord(tableManifests, it.repo.key(it.name), &manifest) {
+		return Leased{}, r.err
 	}
 
-	return Build{
-		Repo:          repo.Name,
-		Index:         hash(it.name).digest(),
-		HasDeletedTag: hasTag(tx, it.repo.trash(), hash(it.name)),
-		Parts:         parts,
+	isDeleted := exists(tx, manifestItem(live.repo.trash(), h))
+	deletedTags := keysBelow[oci.Tag](tx, tableTagged, live.repo.trash().key(it.name), maxParents)
+	isInTrash := isDeleted || len(deletedTags) > 0
+	stays := !it.repo.isTrash() && r.staysWithSubject(live.repo, manifest)
+	if stays && !isInTrash {
+		return Leased{}, r.err
+	}
+
+	wasDeletedHere := func(tag oci.Tag) bool { return r.wasDeletedAt(tag, h) }
+	return Leased{
+		Repo:             repo.Name,
+		Digest:           h.digest(),
+		IsInTrash:        isInTrash,
+		IsSubstitute:     isInTrash && !isDeleted && !slices.ContainsFunc(deletedTags, wasDeletedHere),
+		StaysWithSubject: stays,
+		Contents:         r.contentsOf(manifest),
 	}, r.err
 }
 
-// PartsOf returns the manifests that the index d contains, directly or through one other index. It returns nothing for
-// other manifests, and fails only if the state can't be read.
-func (s *State) PartsOf(name oci.Repo, d digest.Digest) ([]BuildPart, error) {
-	return query(s, func(tx *bolt.Tx) ([]BuildPart, error) {
+// wasDeletedAt reports whether the recent history of a tag shows that it pointed at h when it was last deleted.
+func (r *removals) wasDeletedAt(tag oci.Tag, h hash) bool {
+	moves, err := readHistory(r.tx, r.id, tag, recentMoves)
+	r.noteError(err)
+
+	deletion := slices.IndexFunc(moves, func(m move) bool { return m.Digest == "" })
+	return deletion >= 0 && deletion+1 < len(moves) && moves[deletion+1].Digest == h
+}
+
+// ContentsOf returns the contents of the manifest d. It fails only if the state can't be read.
+func (s *State) ContentsOf(name oci.Repo, d digest.Digest) (Contents, error) {
+	return query(s, func(tx *bolt.Tx) (Contents, error) {
 		r := newRemovals(tx, findRepo(tx, name))
-		parts := r.partsOf(hashOf(d))
-		return parts, r.err
+
+		contents := r.contentsOf(r.manifest(hashOf(d)))
+		return contents, r.err
 	})
 }
 
-// partsOf implements State.PartsOf. It stops following indexes once it has found oci.MaxReferences manifests.
-func (r *removals) partsOf(index hash) []BuildPart {
-	var parts []BuildPart
+func (r *removals) contentsOf(index manifestRecord) Contents {
+	var contents Contents
 	seen := make(map[hash]bool)
-	level := []hash{index}
 
-	for range buildDepth {
-		var below []hash
-		for _, parent := range level {
-			if len(seen) >= oci.MaxReferences {
-				break
-			}
+	// Each nested index is charged for all its entries, because many of them can list the same manifests.
+	budget := 2 * oci.MaxReferences
 
-			for _, h := range r.entriesOf(parent) {
-				it := manifestItem(r.id, h)
-				if seen[h] || !exists(r.tx, it) {
-					continue
-				}
-				seen[h] = true
-
-				below = append(below, h)
-				parts = append(parts, BuildPart{
-					Digest:   h.digest(),
-					IsNamed:  hasTag(r.tx, r.id, h) || isPinned(r.tx, it),
-					IsPulled: r.pulledUntil(it) > r.hour+1,
-				})
-			}
+	for queue := entriesOf(index); len(queue) > 0; queue = queue[1:] {
+		h := queue[0]
+		if seen[h] || !exists(r.tx, manifestItem(r.id, h)) {
+			continue
 		}
-		level = below
+		seen[h] = true
+		contents.Parts = append(contents.Parts, r.part(h))
+
+		if budget < 0 {
+			continue
+		}
+
+		nested := entriesOf(r.manifest(h))
+		if budget -= len(nested); budget < 0 {
+			contents.IsTruncated = true
+		} else {
+			queue = append(queue, nested...)
+		}
 	}
-	return parts
+	return contents
 }
 
-// entriesOf returns what the manifest h references if it is an index, and nothing otherwise.
-func (r *removals) entriesOf(h hash) []hash {
+// PartOf describes the manifest d as Contents would. It fails only if the state can't be read.
+func (s *State) PartOf(name oci.Repo, d digest.Digest) (Part, error) {
+	return query(s, func(tx *bolt.Tx) (Part, error) {
+		r := newRemovals(tx, findRepo(tx, name))
+
+		part := r.part(hashOf(d))
+		return part, r.err
+	})
+}
+
+func (r *removals) part(h hash) Part {
+	it := manifestItem(r.id, h)
+	part := Part{
+		Digest:   h.digest(),
+		IsNamed:  hasTag(r.tx, r.id, h) || isPinned(r.tx, it),
+		IsPulled: r.pulledUntil(it) > r.hour+1,
+	}
+
+	if lease := leaseOf(r.tx, it); lease != nil {
+		part.LeasedUntil = expiryHour(lease)
+	}
+	return part
+}
+
+// manifest returns the record of a manifest in the repository. It is empty if there is no such manifest.
+func (r *removals) manifest(h hash) manifestRecord {
 	var manifest manifestRecord
 	r.getRecord(tableManifests, r.id.key(string(h)), &manifest)
+	return manifest
+}
 
+// entriesOf returns what a manifest references if it is an index, and nothing otherwise.
+func entriesOf(manifest manifestRecord) []hash {
 	if manifest.MediaType != oci.TypeOCIIndex && manifest.MediaType != oci.TypeDockerList {
 		return nil
 	}

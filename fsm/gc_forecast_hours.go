@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"math"
-	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
@@ -167,7 +166,7 @@ func (r *removals) tagsHour(it item) (hour uint32, found bool) {
 	for k, _ := cursor.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix) && hour != neverRemoved; k, _ = cursor.Next() {
 		tag := oci.Tag(k[len(keyPrefix):])
 		subject, ok := SubjectOfTag(tag)
-		if !ok || !slices.Contains(AttachedTags(subject), tag) {
+		if !ok {
 			return neverRemoved, true
 		}
 

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"errors"
 	"iter"
 	"slices"
 
@@ -18,6 +19,9 @@ import (
 // builds a day, without any cleanup.
 const MaxIndexes = 200_000
 
+// BuildDepth is how many levels of indexes AllIndexesOf finds above a manifest.
+const BuildDepth = 2
+
 // parentPage is how many indexes AllIndexesOf reads in one transaction.
 const parentPage = 250
 
@@ -32,12 +36,19 @@ type Parent struct {
 	isListed bool // whether another manifest references the index
 }
 
+// ErrTooManyIndexes means that a query has stopped after MaxIndexes manifests, and that more may follow.
+var ErrTooManyIndexes = errors.New("too many indexes list the image")
+
 // AllIndexesOf iterates over the indexes that list a manifest, newest first, followed by the indexes that list those
-// indexes. The manifest itself needn't be in the repository. The iterator examines at most MaxIndexes manifests, and
-// yields an error only if the state can't be read.
+// indexes. The manifest itself needn't be in the repository. The iterator ends with ErrTooManyIndexes once it has
+// examined MaxIndexes manifests, and yields another error only if the state can't be read.
 func (s *State) AllIndexesOf(name oci.Repo, d digest.Digest) iter.Seq2[Parent, error] {
+	return s.indexesWithin(name, d, MaxIndexes)
+}
+
+func (s *State) indexesWithin(name oci.Repo, d digest.Digest, limit int) iter.Seq2[Parent, error] {
 	return func(yield func(Parent, error) bool) {
-		budget := MaxIndexes
+		budget := limit
 		var nested []digest.Digest
 
 		for parent, err := range s.indexesListing(name, d, &budget) {
@@ -56,10 +67,15 @@ func (s *State) AllIndexesOf(name oci.Repo, d digest.Digest) iter.Seq2[Parent, e
 				}
 			}
 		}
+
+		if budget == 0 {
+			yield(Parent{}, ErrTooManyIndexes)
+		}
 	}
 }
 
-// IndexesOf returns the digests of the first limit results of AllIndexesOf. It fails only if the state can't be read.
+// IndexesOf returns the digests of the first limit results of AllIndexesOf. If that iterator fails first, IndexesOf
+// returns the digests so far together with the error.
 func (s *State) IndexesOf(name oci.Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
 	var indexes []digest.Digest
 	for parent, err := range s.AllIndexesOf(name, d) {
@@ -161,6 +177,31 @@ func (s *State) NewestParent(name oci.Repo, d digest.Digest) (digest.Digest, err
 
 		return hash(keys[0][createdBytes:]).digest(), nil
 	})
+}
+
+// ReferencesOf returns the blobs and manifests that the manifest d lists, whether or not they are stored, and its
+// subject, which may be empty. The manifest may be in the trash. The result comes from the state's own record, so it is
+// complete even for a manifest that is damaged or hard to decode. ReferencesOf returns ErrManifestUnknown if there is
+// no such manifest.
+func (s *State) ReferencesOf(name oci.Repo, d digest.Digest) (parts []digest.Digest, subject digest.Digest, err error) {
+	err = s.applier.view(func(tx *bolt.Tx) error {
+		repo := findRepo(tx, name)
+
+		for _, location := range []repoID{repo, repo.trash()} {
+			manifest, found, err := read[manifestRecord](tx, tableManifests, location.key(string(hashOf(d))))
+			if err != nil {
+				return err
+			}
+			if found {
+				parts = digests(manifest.Needs)
+				subject = manifest.Subject.digest()
+				return nil
+			}
+		}
+		return ErrManifestUnknown
+	})
+
+	return parts, subject, err
 }
 
 // HasDeletedParent reports whether a manifest in a repository's trash references d. It fails only if the state can't be

@@ -338,9 +338,20 @@ func AttachedTags(d digest.Digest) []oci.Tag {
 	return tags
 }
 
-// SubjectOfTag returns the digest of the image that an attachment tag such as sha256-….sig is named after. It returns
-// false if the tag isn't named after a digest.
+// SubjectOfTag returns the image to which a tag attaches a signature or another artifact. It returns false unless the
+// tag is one of that image's AttachedTags. Other suffixes don't count, because imgpkg gives ordinary images the tag
+// sha256-….imgpkg.
 func SubjectOfTag(tag oci.Tag) (digest.Digest, bool) {
+	subject, ok := DigestInTag(tag)
+	if !ok || !slices.Contains(attachmentSuffixes, string(tag[len(subject):])) {
+		return "", false
+	}
+	return subject, true
+}
+
+// DigestInTag returns the digest that a tag is named after, whatever suffix follows it. It returns false for all other
+// tags. Commands depend on the result, so it must never change.
+func DigestInTag(tag oci.Tag) (digest.Digest, bool) {
 	name, _, _ := strings.Cut(string(tag), ".")
 	d := digest.Digest(strings.Replace(name, "-", ":", 1))
 	return d, hashOf(d) != noHash
@@ -357,27 +368,29 @@ func (s *State) IsTagged(name oci.Repo, d digest.Digest) bool {
 	return tagged
 }
 
-// NamesUntagged reports whether a tag is an attachment tag, such as sha256-….sig, whose image is in the trash or isn't
+// NamesUntagged reports whether a tag such as sha256-….sig is named after an image that is in the trash or isn't
 // reachable from any tag. Showing such a tag would reveal the digest of a deleted or replaced image. To be safe,
-// NamesUntagged returns true for any attachment tag if the state can't be read.
+// NamesUntagged returns true for any tag that is named after a digest if the state can't be read.
 func (s *State) NamesUntagged(name oci.Repo, tag oci.Tag) bool {
-	subject, ok := SubjectOfTag(tag)
+	if _, ok := DigestInTag(tag); !ok {
+		return false
+	}
+
+	untagged, err := query(s, func(tx *bolt.Tx) (bool, error) { return namesUntagged(tx, name, tag), nil })
+	return untagged || err != nil
+}
+
+func namesUntagged(tx *bolt.Tx, name oci.Repo, tag oci.Tag) bool {
+	named, ok := DigestInTag(tag)
 	if !ok {
 		return false
 	}
 
-	untagged, err := query(s, func(tx *bolt.Tx) (bool, error) {
-		repo := findRepo(tx, name)
-		h := hashOf(subject)
-
-		if manifest := manifestItem(repo, h); exists(tx, manifest) {
-			return !anyTagged(reasons(tx, name, manifest)), nil
-		}
-
-		return exists(tx, manifestItem(repo.trash(), h)), nil
-	})
-
-	return untagged || err != nil
+	repo := findRepo(tx, name)
+	if manifest := manifestItem(repo, hashOf(named)); exists(tx, manifest) {
+		return !anyTagged(reasons(tx, name, manifest))
+	}
+	return exists(tx, manifestItem(repo.trash(), hashOf(named)))
 }
 
 // ReferrersMention reports whether the record of any referrer contains text, such as the name of an annotation. It

@@ -269,8 +269,8 @@ type cachedRules struct {
 // IsImmutable reports whether the policy forbids pointing a tag at a different image. Tags that are named after a
 // digest are exempt, because clients update them to attach signatures.
 func (p Policy) IsImmutable(t oci.Tag) bool {
-	_, isAttachment := SubjectOfTag(t)
-	return !isAttachment && p.Immutable.Match(string(t))
+	_, namesDigest := DigestInTag(t)
+	return !namesDigest && p.Immutable.Match(string(t))
 }
 
 // PutPolicy creates or updates the policy for Policy.Pattern, and returns a PolicyResult. It first clears the rules

@@ -58,9 +58,9 @@ func (s *State) SignerRule(name oci.Repo) (SignerRule, error) {
 	})
 }
 
-// Protects reports whether a tag may only point at signed images. Attachment tags such as sha256-….sig are exempt,
-// because they hold the signatures themselves.
+// Protects reports whether a tag may only point at signed images. Tags that are named after a digest are exempt,
+// because some hold the signatures themselves.
 func (r SignerRule) Protects(tag oci.Tag) bool {
-	_, isAttachment := SubjectOfTag(tag)
-	return len(r.Signers) > 0 && !isAttachment && r.SignedTags.Match(string(tag))
+	_, namesDigest := DigestInTag(tag)
+	return len(r.Signers) > 0 && !namesDigest && r.SignedTags.Match(string(tag))
 }

@@ -34,10 +34,10 @@ type ScanGate struct {
 	Trusted      []string // accounts, or upstream:NAME, whose VEX statements count too
 }
 
-// Protects reports whether the gate applies to a tag. Attachment tags such as sha256-….att are exempt.
+// Protects reports whether the gate applies to a tag. Tags that are named after a digest are exempt.
 func (g ScanGate) Protects(tag oci.Tag) bool {
-	_, isAttachment := SubjectOfTag(tag)
-	return !isAttachment && g.Tags.Match(string(tag))
+	_, namesDigest := DigestInTag(tag)
+	return !namesDigest && g.Tags.Match(string(tag))
 }
 
 // IsZero reports whether the gate has no settings at all.

@@ -159,8 +159,8 @@ func (c *change) dropRepeated(repo repoID, tag oci.Tag) {
 	hasSameImage := func(record []byte) bool { return bytes.Contains(record, []byte(entry.Digest)) }
 
 	// The history of a tag such as sha256-….sig is removed in one step with its image, so it has to stay short.
-	_, isAttachment := SubjectOfTag(tag)
-	staysShort := isAttachment && storedLevel(c.tx) >= 3
+	_, namesDigest := DigestInTag(tag)
+	staysShort := namesDigest && storedLevel(c.tx) >= 3
 
 	if staysShort || slices.ContainsFunc(recent, hasSameImage) {
 		c.dropMoves(repo, bytes.Clone(k))

@@ -111,8 +111,9 @@ type TaggedImage struct {
 const imagePage = 250
 
 // AllTaggedImages iterates over the images of a repository in the byte order of their first tags, starting after the
-// given tag. Only the tags for which include returns true count, and include must not query the state. The iterator
-// yields an error only if the state can't be read.
+// given tag. Only the tags for which include returns true count, and include must not query the state. Tags that would
+// reveal the digest of an untagged image never count; see NamesUntagged. The iterator yields an error only if the state
+// can't be read.
 func (s *State) AllTaggedImages(name oci.Repo, after string, include func(oci.Tag) bool) iter.Seq2[TaggedImage, error] {
 	return paginate(after+separator, func(from string) (images []TaggedImage, next string, err error) {
 		err = s.applier.view(func(tx *bolt.Tx) error {
@@ -120,7 +121,9 @@ func (s *State) AllTaggedImages(name oci.Repo, after string, include func(oci.Ta
 
 			var tags []storedTag
 			tags, next = scanTags(tx, repo, "*", from, imagePage)
-			images = newImageReader(tx, repo).imagesOf(tags, include)
+
+			counts := func(tag oci.Tag) bool { return include(tag) && !namesUntagged(tx, name, tag) }
+			images = newImageReader(tx, repo).imagesOf(tags, counts)
 			return nil
 		})
 

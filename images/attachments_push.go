@@ -161,12 +161,18 @@ func (m *Manifests) checkAttachable(
 		return inspect.Manifest{}, err
 	}
 
-	manifest := inspect.DecodeManifest(cmd.Body)
-	inert, err := m.signatures.newCheck(ctx, caller, cmd.Repo, nil).hasInertContent(ctx, manifest, parsed.MediaType)
+	manifest, err := inspect.DecodeManifest(cmd.Body)
+	if err != nil {
+		return inspect.Manifest{}, refuse(Forbidden, "%s doesn't accept the manifest as an attachment: %v", cmd.Repo, err)
+	}
+
+	// Unlike the exemption from a signature policy, this rule admits binary files.
+	check := m.signatures.newCheck(ctx, caller, cmd.Repo, nil)
+	isNoImage, err := check.isNoImage(ctx, manifest, parsed.MediaType, inspect.FormatUnknown)
 	if err := IgnoreUnknown(ignoreBudget(err)); err != nil {
 		return inspect.Manifest{}, err
 	}
-	if !inert {
+	if !isNoImage {
 		return inspect.Manifest{}, refuse(Forbidden, "the manifest could be run as a container, so %s doesn't accept "+
 			"it as an attachment; give it an empty configuration, as `oras attach` does", cmd.Repo)
 	}

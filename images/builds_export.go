@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -17,25 +18,21 @@ import (
 // one attestation. Nothing comes from a stored build that may have been deleted by hand. selected lists the images that
 // are exported anyway, and seesUntagged says whether the caller may learn the digest of an untagged index.
 //
-// found is false if the image has neither builds nor attestations. Companions fails if a signature can't be read now.
-func (s *Signatures) Companions(
+// found is false if the image has neither builds nor attestations. If some of those can't be read, the result has what
+// is known, and is marked as incomplete. Companions fails only if ctx ends or the state can't be read.
+func (b *Builds) Companions(
 	ctx context.Context, caller propose.Caller, platform Reference, selected []digest.Digest, seesUntagged bool,
 ) (_ model.Companions, found bool, _ error) {
-	inspection := s.inspector.Inspect(ctx, platform.Repo)
-
-	parent, err := s.state.NewestParent(platform.Repo, platform.Digest)
+	parent, err := b.state.NewestParent(platform.Repo, platform.Digest)
 	if err != nil {
 		return model.Companions{}, false, err
 	}
 	if parent == "" {
-		return s.companionsWithoutBuilds(inspection, platform)
+		return b.companionsWithoutBuilds(ctx, platform)
 	}
 
-	companions, err := s.signedBuild(ctx, caller, platform, selected)
-	if err != nil {
-		return model.Companions{}, false, err
-	}
-	if companions.Signed && !seesUntagged && !s.state.IsTagged(platform.Repo, companions.Index) {
+	companions, signatureErr := b.signedBuild(ctx, caller, platform, selected)
+	if companions.Signed && !seesUntagged && !b.state.IsTagged(platform.Repo, companions.Index) {
 		companions = model.Companions{Signed: true}
 	}
 
@@ -43,17 +40,23 @@ func (s *Signatures) Companions(
 		selected = append(slices.Clone(selected), companions.Index)
 	}
 
+	var sbomErr error
+	companions.Attestation, companions.LosesSBOM, sbomErr = b.loneAttestation(ctx, platform, selected)
+
 	companions.Platform = platform.Digest
-	companions.Attestation, companions.LosesSBOM = s.loneAttestation(inspection, platform, selected)
-	return companions, true, nil
+	companions.Incomplete = signatureErr != nil || sbomErr != nil
+	return companions, true, ctx.Err()
 }
 
 // companionsWithoutBuilds handles a platform whose indexes are gone, or have never been here. If it has several
 // attestations, it is unknown which of them is that of the release. A single one is the last record of how the
 // platform was built, and stays behind only while the trash has its index. Later, nothing says why that was removed.
-func (s *Signatures) companionsWithoutBuilds(
-	inspection *inspect.Inspection, platform Reference,
+func (b *Builds) companionsWithoutBuilds(
+	ctx context.Context, platform Reference,
 ) (_ model.Companions, found bool, _ error) {
+	inspection := b.inspector.Inspect(ctx, platform.Repo)
+	companions := model.Companions{Platform: platform.Digest}
+
 	var attestations []digest.Digest
 	query := fsm.ReferrerQuery{ArtifactType: oci.TypeBuildAttestation}
 
@@ -61,112 +64,145 @@ func (s *Signatures) companionsWithoutBuilds(
 		attestations = append(attestations, referrer.Digest)
 		return len(attestations) < 2
 	})
-	if ignoreBudget(err) != nil || len(attestations) == 0 {
-		return model.Companions{}, false, ignoreBudget(err)
+	companions.Incomplete = err != nil
+	if len(attestations) == 0 {
+		return companions, companions.Incomplete, ctx.Err()
 	}
 
-	isDeleted, err := s.state.IsListedInTrash(platform.Repo, attestations[0])
+	isDeleted, err := b.state.IsListedInTrash(platform.Repo, attestations[0])
 	if err != nil {
 		return model.Companions{}, false, err
 	}
-
-	if isDeleted || len(attestations) > 1 {
-		losesSBOM := slices.ContainsFunc(attestations, inspection.AnnouncesSBOM)
-		return model.Companions{Platform: platform.Digest, LosesSBOM: losesSBOM}, true, nil
+	if !isDeleted && len(attestations) == 1 {
+		companions.Attestation = attestations[0]
+		return companions, true, nil
 	}
-	return model.Companions{Platform: platform.Digest, Attestation: attestations[0]}, true, nil
+
+	for _, attestation := range attestations {
+		hasSBOM, err := inspection.AnnouncesSBOM(attestation)
+		companions.LosesSBOM = companions.LosesSBOM || hasSBOM
+		companions.Incomplete = companions.Incomplete || err != nil
+	}
+	return companions, true, nil
 }
 
 // signedBuild chooses the index that keeps a platform signed. It prefers the selected indexes, then tagged ones, and
-// then those whose tags a retention policy has deleted.
-func (s *Signatures) signedBuild(
+// then those whose tags a retention policy has deleted. After an error, it returns the best choice among the signatures
+// that it could read, together with that error.
+func (b *Builds) signedBuild(
 	ctx context.Context, caller propose.Caller, platform Reference, selected []digest.Digest,
 ) (model.Companions, error) {
-	all, err := s.searchBuilds(ctx, caller, platform, nil)
-	if ignoreBudget(err) != nil || len(all.lenders) == 0 {
-		return model.Companions{}, ignoreBudget(err)
-	}
-
-	borrowed := 0
-	for _, l := range all.lenders {
-		borrowed += l.signers
+	all, firstErr := b.signaturesFor(ctx, caller, platform, nil)
+	if len(all) == 0 {
+		return model.Companions{}, firstErr
 	}
 
 	isUnselected := func(index fsm.Parent) bool { return !slices.Contains(selected, index.Digest) }
 	isUntagged := func(index fsm.Parent) bool { return !index.IsTagged }
-	mayBeDeleted := func(index fsm.Parent) bool { return s.mayBeDeletedByHand(platform.Repo, index) }
+	mayBeDeleted := func(index fsm.Parent) bool { return b.mayBeDeletedByHand(platform.Repo, index) }
 
-	var exportable []lender
+	var exportable []borrowing
 	for _, isExcluded := range []func(fsm.Parent) bool{isUnselected, isUntagged, mayBeDeleted} {
-		search, err := s.searchBuilds(ctx, caller, platform, isExcluded)
-		if ignoreBudget(err) != nil {
-			return model.Companions{}, err
-		}
+		found, err := b.signaturesFor(ctx, caller, platform, isExcluded)
+		firstErr = cmp.Or(firstErr, err)
 
-		exportable = append(exportable, search.lenders...)
-		if len(exportable) > 0 && bestOf(exportable).signers == borrowed {
+		exportable = append(exportable, found...)
+		if len(exportable) > 0 && bestOf(exportable).signers == countSigners(all) {
 			break
 		}
 	}
 
-	best := bestOf(all.lenders)
+	best := bestOf(all)
 	if len(exportable) > 0 {
 		best = bestOf(exportable)
 	}
 
 	return model.Companions{
 		Signed:     true,
-		Index:      best.index,
+		Index:      best.build,
 		Exportable: len(exportable) > 0,
-		Partial:    best.signers < borrowed,
-	}, nil
+		Partial:    best.signers < countSigners(all),
+	}, firstErr
 }
 
-// bestOf returns the first of the lenders that add the most signers.
-func bestOf(lenders []lender) lender {
-	return slices.MaxFunc(lenders, func(a, b lender) int { return a.signers - b.signers })
+// bestOf returns the first of the builds that add the most signers.
+func bestOf(signatures []borrowing) borrowing {
+	return slices.MaxFunc(signatures, func(a, b borrowing) int { return a.signers - b.signers })
 }
 
-func (s *Signatures) mayBeDeletedByHand(repo oci.Repo, index fsm.Parent) bool {
+func (b *Builds) mayBeDeletedByHand(repo oci.Repo, index fsm.Parent) bool {
 	if index.IsTagged {
 		return false
 	}
 
-	byPolicy, _ := s.state.WasUntaggedByPolicy(repo, index.Digest)
-	return !byPolicy
+	byPolicy, err := b.state.WasUntaggedByPolicy(repo, index.Digest)
+	return err != nil || !byPolicy
 }
 
 // loneAttestation chooses the attestation for a platform that is exported without any of its builds. It prefers one
-// with an SBOM, and then the newest.
-func (s *Signatures) loneAttestation(
-	inspection *inspect.Inspection, platform Reference, exported []digest.Digest,
-) (attestation digest.Digest, losesSBOM bool) {
-	var hasBuild, buildHasSBOM, attestationHasSBOM bool
+// with an SBOM, and then the newest. It fails if the export has no SBOM, and one may be among what can't be read.
+func (b *Builds) loneAttestation(
+	ctx context.Context, platform Reference, exported []digest.Digest,
+) (attestation digest.Digest, losesSBOM bool, _ error) {
+	choice := attestationChoice{inspection: b.inspector.Inspect(ctx, platform.Repo), platform: platform.Digest}
 
-	for index, err := range inspection.Indexes(platform.Digest) {
-		if err != nil {
-			break
-		}
-
-		if slices.Contains(exported, index.Digest) {
-			hasBuild = true
-			buildHasSBOM = buildHasSBOM || inspection.HasSBOMFor(index, platform.Digest)
-			continue
-		}
-		if hasBuild || attestationHasSBOM || s.mayBeDeletedByHand(platform.Repo, index) {
-			continue
-		}
-
-		candidate := inspection.ReferringAttestation(index.Digest, platform.Digest)
-		attestationHasSBOM = inspection.AnnouncesSBOM(candidate)
-		if attestation == "" || attestationHasSBOM {
-			attestation = candidate
+	for index, err := range choice.inspection.Indexes(platform.Digest) {
+		switch {
+		case err != nil:
+			choice.firstErr = cmp.Or(choice.firstErr, err)
+		case slices.Contains(exported, index.Digest):
+			choice.addExported(index)
+		case !choice.hasBuild && !choice.hasSBOM && !b.mayBeDeletedByHand(platform.Repo, index):
+			choice.consider(index)
 		}
 	}
-
-	withSBOM, _ := inspection.SBOMBuild(platform.Digest)
-	if hasBuild {
-		return "", withSBOM != "" && !buildHasSBOM
+	if choice.hasSBOM {
+		return choice.attestation, false, nil
 	}
-	return attestation, withSBOM != "" && !attestationHasSBOM
+
+	sboms, err := b.sbomFor(ctx, platform)
+	for _, sbom := range sboms {
+		losesSBOM = losesSBOM || sbom.unknown == nil
+
+		// An exported build arrives with all that it has, even if Pier can't read it.
+		if !slices.Contains(exported, sbom.build) {
+			err = cmp.Or(err, sbom.unknown)
+		}
+	}
+	return choice.attestation, losesSBOM, cmp.Or(choice.firstErr, err)
+}
+
+// attestationChoice holds the state of Builds.loneAttestation.
+type attestationChoice struct {
+	inspection *inspect.Inspection
+	platform   digest.Digest
+
+	attestation digest.Digest // the best one so far, unless hasBuild is set
+	hasBuild    bool          // whether one of the platform's builds is exported
+	hasSBOM     bool          // whether the exported builds, or else the attestation, are known to have an SBOM
+	firstErr    error
+}
+
+// addExported records a build that is exported, and that makes a lone attestation unnecessary.
+func (c *attestationChoice) addExported(build fsm.Parent) {
+	if !c.hasBuild {
+		*c = attestationChoice{inspection: c.inspection, platform: c.platform, hasBuild: true}
+	}
+
+	if hasSBOM, err := c.inspection.HasSBOMFor(build, c.platform); err == nil && hasSBOM {
+		c.hasSBOM = true
+	}
+}
+
+// consider chooses a build's attestation if it is the first one, or has an SBOM.
+func (c *attestationChoice) consider(build fsm.Parent) {
+	candidate, err := c.inspection.ReferringAttestation(build.Digest, c.platform)
+	if candidate != "" {
+		c.hasSBOM, err = c.inspection.AnnouncesSBOM(candidate)
+	}
+	c.firstErr = cmp.Or(c.firstErr, err)
+
+	if c.attestation == "" || c.hasSBOM {
+		c.attestation = candidate
+	}
 }

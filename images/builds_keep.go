@@ -1,100 +1,126 @@
 package images
 
 import (
-	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/images/inspect"
 	"pier/images/propose"
-	"pier/internal/oci"
 )
 
-// A platform that is named directly borrows from the indexes that list it, which are called its builds. While the
-// platform is tagged, pinned, in use or recently pulled, garbage collection therefore keeps the builds that vouch for
-// it: the newest one with each signer's signature, the newest one with an SBOM, and those whose scan reports or VEX
-// statements count for it.
+// While a platform is tagged, pinned, in use or recently pulled, or the loss of its tag can be undone, garbage
+// collection keeps the builds from which it borrows. It also keeps those for which it can't rule that out.
 
-// vouchingTimeout limits all searches of one task, so that no repository can hold up the cleanup of the others. The
+// keeperTimeout limits all searches of one task, so that no repository can hold up the cleanup of the others. The
 // builds that haven't been examined by then are kept.
-const vouchingTimeout = 30 * time.Second
+const keeperTimeout = 30 * time.Second
+
+var (
+	errKeeperTimeout = errors.New("there was no time left to examine it")
+	errTooManyParts  = errors.New("its nested indexes have too many entries")
+)
 
 // buildKeeper decides which untagged builds have to stay. It remembers its results, so use a new one for each task. It
 // isn't safe for concurrent use.
 type buildKeeper struct {
-	signatures *Signatures
-	platforms  map[Reference]vouching
-	deadline   time.Time
+	builds    *Builds
+	platforms map[Reference]searchResult
+	timeLeft  time.Duration
 }
 
-// vouching lists the builds that vouch for one platform. If isUncertain is set, any other build may do so too.
-type vouching struct {
-	builds      []digest.Digest
-	isUncertain bool
+// searchResult holds the results of Builds.borrowedBy.
+type searchResult struct {
+	borrowed []borrowing
+	err      error
 }
 
-func (s *Signatures) newBuildKeeper() *buildKeeper {
-	return &buildKeeper{signatures: s, platforms: make(map[Reference]vouching), deadline: time.Now().Add(vouchingTimeout)}
+func (b *Builds) newKeeper() *buildKeeper {
+	return &buildKeeper{builds: b, platforms: make(map[Reference]searchResult), timeLeft: keeperTimeout}
 }
 
-// neededBy returns a part of the build that needs it, or "" if there is none. Only the parts that isKept accepts count.
-func (k *buildKeeper) neededBy(ctx context.Context, build fsm.Build, isKept func(fsm.BuildPart) bool) digest.Digest {
+// need says why a build has to stay. In the zero value, it doesn't have to.
+type need struct {
+	// platform borrows from the build, or may do so if unknown is set.
+	platform digest.Digest
+	unknown  error
+}
+
+func (n need) exists() bool { return n.platform != "" || n.unknown != nil }
+
+// String completes a sentence that begins with "The build stays because".
+func (n need) String() string {
+	switch {
+	case n.unknown == nil:
+		return fmt.Sprintf("the platform %s borrows a signature, an SBOM or a report from it", n.platform)
+	case n.platform == "":
+		return fmt.Sprintf("a platform may borrow from it (%v)", n.unknown)
+	}
+	return fmt.Sprintf("the platform %s may borrow from it (%v)", n.platform, n.unknown)
+}
+
+// needOf finds out whether one of a build's parts needs that build. Only the parts that isKept accepts count.
+func (k *buildKeeper) needOf(ctx context.Context, build fsm.Leased, isKept func(fsm.Part) bool) need {
+	// An index from which a platform borrows may itself be kept only by this build.
+	isInBuild := func(index digest.Digest) bool {
+		isIndex := func(part fsm.Part) bool { return part.Digest == index }
+		return index == build.Digest || slices.ContainsFunc(build.Parts, isIndex)
+	}
+
+	var possible need
+	if build.IsTruncated {
+		possible = need{unknown: errTooManyParts}
+	}
+
 	for _, part := range build.Parts {
 		if !isKept(part) {
 			continue
 		}
 
-		platform := Reference{Repo: build.Repo, Digest: part.Digest}
-		found, ok := k.platforms[platform]
-		if !ok {
-			found = k.search(ctx, platform)
-			k.platforms[platform] = found
+		found := k.search(ctx, Reference{Repo: build.Repo, Digest: part.Digest})
+		if found.err != nil {
+			possible = need{platform: part.Digest, unknown: found.err}
 		}
 
-		// An index that vouches may itself be kept only by this build.
-		vouches := func(inner fsm.BuildPart) bool { return slices.Contains(found.builds, inner.Digest) }
-		if found.isUncertain || slices.Contains(found.builds, build.Index) || slices.ContainsFunc(build.Parts, vouches) {
-			return part.Digest
+		for _, borrowed := range found.borrowed {
+			if !isInBuild(borrowed.build) {
+				continue
+			}
+			if borrowed.unknown == nil {
+				return need{platform: part.Digest}
+			}
+			possible = need{platform: part.Digest, unknown: borrowed.unknown}
 		}
 	}
-	return ""
+	return possible
 }
 
-func (k *buildKeeper) search(ctx context.Context, platform Reference) vouching {
-	ctx, cancel := context.WithDeadline(ctx, k.deadline)
+func (k *buildKeeper) search(ctx context.Context, platform Reference) searchResult {
+	if found, ok := k.platforms[platform]; ok {
+		return found
+	}
+	if k.timeLeft <= 0 {
+		return searchResult{err: errKeeperTimeout}
+	}
+
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, k.timeLeft)
 	defer cancel()
 
-	if ctx.Err() != nil {
-		return vouching{isUncertain: true}
-	}
+	var found searchResult
+	found.borrowed, found.err = k.builds.borrowedBy(ctx, propose.Internal("the cleanup"), platform)
 
-	// Clients pull a build's attestations too, but those borrow nothing.
-	inspection := k.signatures.inspector.Inspect(ctx, platform.Repo)
-	if inspection.IsBuildAttestation(platform.Digest) {
-		return vouching{}
-	}
-
-	signed, signatureErr := k.signatures.searchBuilds(ctx, propose.Internal("the cleanup"), platform, nil)
-	withSBOM, sbomErr := inspection.SBOMBuild(platform.Digest)
-	withReports, reportErr := k.signatures.gate.scans.reports.ReportingBuilds(ctx, platform.Repo, platform.Digest)
-
-	found := vouching{builds: append(withReports, withSBOM), isUncertain: cmp.Or(signatureErr, sbomErr, reportErr) != nil}
-	for _, l := range signed.lenders {
-		found.builds = append(found.builds, l.index)
-	}
+	k.timeLeft -= time.Since(began)
+	k.platforms[platform] = found
 	return found
 }
 
-// isKeptByItself reports whether a part stays after its build's lease has ended. Images in use keep all their builds
-// anyway; see inUseRenewal.
-func isKeptByItself(part fsm.BuildPart) bool { return part.IsNamed || part.IsPulled }
-
-// explain corrects those reasons for keeping the content d that end at a build which vouches for a platform. The state
-// alone would forecast that build's removal.
+// explain corrects those reasons for keeping the content d that end at a build which a platform needs. The state alone
+// would forecast that build's removal.
 func (k *buildKeeper) explain(ctx context.Context, d digest.Digest, reasons []Reason) error {
 	for i, reason := range reasons {
 		if reason.Until.IsZero() {
@@ -106,32 +132,51 @@ func (k *buildKeeper) explain(ctx context.Context, d digest.Digest, reasons []Re
 			last = reason.Path[len(reason.Path)-1]
 		}
 
-		build, err := k.signatures.state.BuildOf(reason.Repo, last)
+		build, err := k.builds.state.Leased(reason.Repo, last)
 		if err != nil {
 			return err
 		}
 
-		// Pulls protect a platform only for a while, and most are those of the build itself.
-		isNamed := func(part fsm.BuildPart) bool { return part.IsNamed }
-		if platform := k.neededBy(ctx, build, isNamed); platform != "" {
-			reasons[i].VouchesFor = platform
-			reasons[i].Until = time.Time{}
+		// Pulls and undo periods protect a platform only for a while, and most pulls are those of the build itself.
+		found := k.needOf(ctx, build, func(part fsm.Part) bool { return part.IsNamed })
+		if !found.exists() {
+			continue
+		}
+
+		reasons[i].BorrowedBy = found.platform
+		reasons[i].Until = time.Time{}
+		if found.unknown != nil {
+			reasons[i].Unknown = found.unknown.Error()
 		}
 	}
 	return nil
 }
 
-// renewVouchingBuilds renews the leases that end by the given cluster hour, if their builds vouch for a platform.
-func (c *collector) renewVouchingBuilds(ctx context.Context, hour uint32) error {
-	keeper := c.signatures.newBuildKeeper()
+// renewNeededBuilds renews the leases that end by the given cluster hour, if a platform needs their builds.
+func (c *collector) renewNeededBuilds(ctx context.Context, hour uint32) error {
+	// Images in use keep all their builds anyway; see inUseRenewal.
+	outlastsBuild := func(part fsm.Part) bool { return part.IsNamed || part.IsPulled || part.LeasedUntil > hour }
 
+	keeper := c.builds.newKeeper()
 	var uses []fsm.Use
+	isLogged := make(map[string]bool)
+
 	for build, err := range c.state.ExpiringBuilds(hour) {
 		if err != nil {
 			return err
 		}
-		if keeper.neededBy(ctx, build, isKeptByItself) != "" {
-			uses = append(uses, fsm.Use{Repo: build.Repo, Digest: build.Index})
+
+		found := keeper.needOf(ctx, build, outlastsBuild)
+		if !found.exists() {
+			continue
+		}
+		uses = append(uses, fsm.Use{Repo: build.Repo, Digest: build.Digest})
+
+		// One cause can keep thousands of builds.
+		if found.unknown != nil && !isLogged[found.unknown.Error()] && ctx.Err() == nil {
+			isLogged[found.unknown.Error()] = true
+			c.logger.Warn("keeping an untagged index, because a platform may borrow from it",
+				"image", Reference{Repo: build.Repo, Digest: build.Digest}.String(), "err", found.unknown)
 		}
 	}
 
@@ -147,57 +192,28 @@ func (c *collector) renewVouchingBuilds(ctx context.Context, hour uint32) error 
 	return err
 }
 
-// isLastSBOM reports whether an attestation that no index lists has the SBOM of a tagged platform, and no build has
-// one. That is so if the platform was copied without its index, or if an earlier version has collected the index.
-func (c *collector) isLastSBOM(ctx context.Context, repo oci.Repo, attestation digest.Digest) bool {
-	inspection := c.signatures.inspector.Inspect(ctx, repo)
-	platform := inspection.Manifest(attestation, inspect.MaxListed).Subject.Digest
+// mayBeLastSBOM reports whether an attestation that no index lists may have the only SBOM of a platform that has a tag,
+// or can get it back after the given cluster hour. That is so if the platform was copied without its index, or if an
+// earlier version has collected the index.
+func (b *Builds) mayBeLastSBOM(ctx context.Context, attestation Reference, hour uint32) bool {
+	_, subject, err := b.state.ReferencesOf(attestation.Repo, attestation.Digest)
+	if err != nil {
+		return true
+	}
 
-	tags, err := c.state.TagsOf(repo, platform, 1)
-	if (err == nil && len(tags) == 0) || !inspection.AnnouncesSBOM(attestation) {
+	platform, err := b.state.PartOf(attestation.Repo, subject)
+	if err != nil {
+		return true
+	}
+	if !platform.IsNamed && platform.LeasedUntil <= hour {
 		return false
 	}
 
-	build, _ := inspection.SBOMBuild(platform)
-	return build == ""
-}
-
-// checkBuildsCollectable returns a *RequestError if an immediate garbage collection would remove a build that vouches
-// for a platform which survives that collection. Such a collection ends all leases, so renewing them wouldn't help.
-func (r *Repositories) checkBuildsCollectable(
-	ctx context.Context, lists []InUseList, repo oci.Repo, onlyTrash bool,
-) error {
-	survives := func(part fsm.BuildPart) bool {
-		isReported := func(list InUseList) bool { return slices.Contains(list.Digests[repo], part.Digest) }
-		isUsed := part.IsPulled || slices.ContainsFunc(lists, isReported)
-		return part.IsNamed || (isUsed && r.isTaggedOrPinned(repo, part.Digest))
+	hasSBOM, err := b.inspector.Inspect(ctx, attestation.Repo).AnnouncesSBOM(attestation.Digest)
+	if err == nil && !hasSBOM {
+		return false
 	}
 
-	keeper := r.gate.signatures.newBuildKeeper()
-	for build, err := range r.state.UntaggedBuilds(repo) {
-		if err != nil {
-			return err
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		if onlyTrash && !build.HasDeletedTag {
-			continue
-		}
-
-		if platform := keeper.neededBy(ctx, build, survives); platform != "" {
-			return refuse(Conflict, "%s has no tag, so this would remove it, but it holds a signature, an SBOM or a report of "+
-				"%s; give it a tag, or delete it with `pier image rm %[1]s`",
-				Reference{Repo: repo, Digest: build.Index}, Reference{Repo: repo, Digest: platform})
-		}
-	}
-	return nil
-}
-
-// isTaggedOrPinned reports whether a tag or a pin leads to a manifest. To be safe, it returns true if the state can't
-// be read.
-func (r *Repositories) isTaggedOrPinned(repo oci.Repo, d digest.Digest) bool {
-	reasons, err := r.state.WhyIn(repo, d)
-	isLasting := func(reason fsm.Reason) bool { return len(reason.Tags) > 0 || reason.Pinned }
-	return err != nil || slices.ContainsFunc(reasons, isLasting)
+	others, err := b.sbomFor(ctx, Reference{Repo: attestation.Repo, Digest: subject})
+	return err != nil || !slices.ContainsFunc(others, func(other borrowing) bool { return other.unknown == nil })
 }

@@ -58,9 +58,9 @@ type Records interface {
 // documented errors, the methods fail if the state can't be read. A Catalog is safe for concurrent use.
 type Catalog struct {
 	Records
-	state      *fsm.State
-	inspector  *inspect.Reader
-	signatures *Signatures
+	state     *fsm.State
+	inspector *inspect.Reader
+	builds    *Builds
 }
 
 // Moves calls fsm.State.History.
@@ -100,8 +100,8 @@ func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
 	return info.Digest, err
 }
 
-// Names returns up to 100 tags of an image, the most specific first: 1.2.3 comes before 1.2, and latest comes last. It
-// returns nil if the tags can't be read.
+// Names returns up to 100 tags of an image, the most specific first: 1.2.3 comes before 1.2, which comes before latest.
+// Tags that are named after a digest come last. Names returns nil if the tags can't be read.
 func (c *Catalog) Names(repo oci.Repo, d digest.Digest) []string {
 	tags, err := c.state.TagsOf(repo, d, maxNames)
 	if err != nil {
@@ -113,8 +113,16 @@ func (c *Catalog) Names(repo oci.Repo, d digest.Digest) []string {
 		names = append(names, string(tag))
 	}
 
+	digestsIn := func(name string) int {
+		if inspect.IsDigestTag(oci.Tag(name)) {
+			return 1
+		}
+		return 0
+	}
+
 	slices.SortStableFunc(names, func(a, b string) int {
 		return cmp.Or(
+			cmp.Compare(digestsIn(a), digestsIn(b)),
 			cmp.Compare(strings.Count(a, "latest"), strings.Count(b, "latest")),
 			cmp.Compare(strings.Count(b, "."), strings.Count(a, ".")),
 			cmp.Compare(len(b), len(a)),
@@ -229,22 +237,22 @@ func (c *Catalog) Description(ctx context.Context, repo oci.Repo) string {
 	}
 
 	if d, err := c.state.ResolveTag(repo, "latest"); err == nil && !c.IsBuildCache(repo, d) {
-		return c.inspector.Description(ctx, repo, d)
+		return c.inspector.ForDisplay(ctx, repo).Description(ctx, d)
 	}
 
 	newest, err := c.NewestImage(ctx, repo)
 	if err != nil || newest == nil {
 		return ""
 	}
-	return c.inspector.Description(ctx, repo, newest.Digest)
+	return c.inspector.ForDisplay(ctx, repo).Description(ctx, newest.Digest)
 }
 
 // RevealsOldDigest reports whether an event could give away the digest of an image that was replaced or deleted.
 // Callers who may only pull must not see such events.
 func RevealsOldDigest(state *fsm.State, e fsm.Event) bool {
 	switch {
-	case inspect.IsAttachmentTag(e.Tag) && e.Type == fsm.EventTagDeleted:
-		return true // The name of an attachment's tag contains the digest of its image.
+	case inspect.IsDigestTag(e.Tag) && e.Type == fsm.EventTagDeleted:
+		return true // The name of the tag contains the digest of an image.
 	case e.Digest == "":
 		return false
 	case e.Subject != "" && !state.IsTagged(e.Repo, e.Subject):

@@ -74,11 +74,17 @@ func (c *Catalog) HasNewerTag(repo oci.Repo, tag fsm.TagInfo) bool {
 	})
 }
 
+// ListsTag reports whether lists of images show a tag. They leave out the tags of attachments, and those that would
+// reveal the digest of an untagged image.
+func (c *Catalog) ListsTag(repo oci.Repo, tag oci.Tag) bool {
+	return !inspect.IsAttachmentTag(tag) && !c.state.NamesUntagged(repo, tag)
+}
+
 // NewestTags returns about n of the newest tags after a cursor, and the cursor for the next page, which is empty after
 // the last page. It leaves out attachment tags, and returns a short page rather than read more than 1,000 tags. It
 // returns fsm.ErrNameUnknown if the repository doesn't exist.
 func (c *Catalog) NewestTags(repo oci.Repo, cursor string, n int) ([]fsm.TagInfo, string, error) {
-	isAttachment := func(tag fsm.TagInfo) bool { return inspect.IsAttachmentTag(tag.Tag) }
+	isUnlisted := func(tag fsm.TagInfo) bool { return !c.ListsTag(repo, tag.Tag) }
 	batch := max(n, 5)
 
 	var tags []fsm.TagInfo
@@ -88,7 +94,7 @@ func (c *Catalog) NewestTags(repo oci.Repo, cursor string, n int) ([]fsm.TagInfo
 			return nil, "", err
 		}
 
-		tags = append(tags, slices.DeleteFunc(page, isAttachment)...)
+		tags = append(tags, slices.DeleteFunc(page, isUnlisted)...)
 		cursor = next
 		if cursor == "" {
 			break
@@ -111,7 +117,7 @@ func (c *Catalog) NewestImage(ctx context.Context, repo oci.Repo) (*fsm.TagInfo,
 		}
 
 		for _, tag := range tags {
-			if !inspect.IsAttachmentTag(tag.Tag) && !c.IsBuildCache(repo, tag.Digest) {
+			if c.ListsTag(repo, tag.Tag) && !c.IsBuildCache(repo, tag.Digest) {
 				return &tag, nil
 			}
 		}
@@ -126,8 +132,7 @@ func (c *Catalog) NewestImage(ctx context.Context, repo oci.Repo) (*fsm.TagInfo,
 
 // IsBuildCache reports whether a manifest is a build cache. It is false if the manifest can't be read.
 func (c *Catalog) IsBuildCache(repo oci.Repo, d digest.Digest) bool {
-	isCache, _ := c.inspector.IsBuildCache(repo, d)
-	return isCache
+	return c.inspector.IsBuildCacheForDisplay(repo, d)
 }
 
 // MovedTags returns up to n tags that have changed since they were first set: latest, and then the others among the 500
@@ -204,7 +209,9 @@ func (c *Catalog) FindTags(viewer Viewer, text string, n int) ([]Reference, erro
 		}
 		return len(found) < n
 	})
-	return found, err
+
+	isHidden := func(image Reference) bool { return viewer.HidesTag(image.Repo, image.Tag) }
+	return slices.DeleteFunc(found, isHidden), err
 }
 
 // TagsByName returns the first tag of up to n images, sorted by name and starting after the given tag, and reports
@@ -280,7 +287,7 @@ func (c *Catalog) SortedTags(repo oci.Repo, filter string, order TagOrder) (tags
 
 	seen := make(map[digest.Digest]bool)
 	for _, match := range matches {
-		if !seen[match.Digest] {
+		if !seen[match.Digest] && c.ListsTag(repo, match.Tag) {
 			seen[match.Digest] = true
 			tags = append(tags, match.Tag)
 		}
@@ -295,7 +302,7 @@ func (c *Catalog) sortTags(repo oci.Repo, tags []sortableTag, order TagOrder) {
 		}
 		if order == BySize {
 			info, _ := c.state.StatManifest(repo, tag.Digest) // An image that was just deleted sorts as empty.
-			tags[i].size = c.inspector.Size(repo, tag.Digest, info.ImageSize)
+			tags[i].size = c.inspector.SizeForDisplay(repo, tag.Digest, info.ImageSize)
 		}
 	}
 

@@ -49,7 +49,7 @@ func (c *Catalog) Untagged(
 		return nil, "", err
 	}
 
-	keeper := c.signatures.newBuildKeeper()
+	keeper := c.builds.newKeeper()
 	for _, d := range digests {
 		info, err := c.state.StatManifest(repo, d)
 		if IsUnknown(err) {
@@ -112,5 +112,5 @@ func (c *Catalog) belongsToOtherImage(ctx context.Context, repo oci.Repo, d dige
 		return isPart, err
 	}
 
-	return c.inspector.Inspect(ctx, repo).LooksAttached(d), nil
+	return c.inspector.ForDisplay(ctx, repo).LooksAttached(d), nil
 }

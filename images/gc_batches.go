@@ -82,12 +82,15 @@ func parseSweepProgress(text string) (sweepProgress, error) {
 func (r *Repositories) sweepAll(
 	ctx context.Context, caller propose.Caller, sweep fsm.Sweep, step Step, total *Collected,
 ) error {
-	return r.sweepAllIf(ctx, caller, sweep, step, total, func(fsm.Sweep) error { return nil })
+	submit := func(batch fsm.SweepBatch) (fsm.Result, error) {
+		return r.log.ProposeWhile(ctx, caller, batch, func() error { return nil })
+	}
+	return r.sweepAllWith(ctx, submit, sweep, step, total)
 }
 
-// sweepAllIf is like sweepAll, but calls check just before each batch; see submitBatch.
-func (r *Repositories) sweepAllIf(
-	ctx context.Context, caller propose.Caller, sweep fsm.Sweep, step Step, total *Collected, check func(fsm.Sweep) error,
+// sweepAllWith is like sweepAll, but proposes each batch with submit.
+func (r *Repositories) sweepAllWith(
+	ctx context.Context, submit func(fsm.SweepBatch) (fsm.Result, error), sweep fsm.Sweep, step Step, total *Collected,
 ) error {
 	progress, err := parseSweepProgress(step.Resume)
 	if err != nil {
@@ -97,9 +100,6 @@ func (r *Repositories) sweepAllIf(
 	// The value comes from the client, and a round that included future leases might never end.
 	progress.before = min(progress.before, r.state.AppliedIndex()+1)
 
-	submit := func(batch fsm.SweepBatch) (fsm.Result, error) {
-		return r.submitBatch(ctx, caller, batch, total, func() error { return check(batch.Sweep) })
-	}
 	repoExisted := step.Resume != "" || total.Removed > 0
 
 	for ctx.Err() == nil {
@@ -140,28 +140,7 @@ func (r *Repositories) sweepAllIf(
 	return ctx.Err()
 }
 
-// submitBatch proposes one batch of a requested sweep, unless check fails on the latest state. check returns
-// errNeededAgain if it has added a repository to total.Skipped.
-func (r *Repositories) submitBatch(
-	ctx context.Context, caller propose.Caller, batch fsm.SweepBatch, total *Collected, check func() error,
-) (fsm.Result, error) {
-	for {
-		var cmd fsm.Command = batch
-		if len(total.Skipped) > 0 {
-			cmd = fsm.SweepExcept{Batch: batch, Except: total.Skipped}
-		}
-
-		cmd, err := r.restrict(caller, cmd)
-		if err != nil {
-			return nil, err
-		}
-
-		result, err := r.log.ProposeWhile(ctx, caller, cmd, check)
-		if !errors.Is(err, errNeededAgain) {
-			return result, err
-		}
-	}
-}
+func (p sweepProgress) hasBegun() bool { return p.round > 0 || p.before > 0 }
 
 // advance moves past a batch, and reports whether another batch is needed.
 func (p *sweepProgress) advance(batch fsm.SweepBatchResult) bool {

@@ -33,7 +33,7 @@ type collector struct {
 	audit   func(repo string, tags []string) // writes deleted tags to the audit log; may be nil
 	logger  *slog.Logger
 
-	signatures *Signatures
+	builds     *Builds
 	outcomes   *outcome.Tracker
 	hourLength time.Duration // see Config.Hour
 
@@ -201,7 +201,7 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		cmd.Hour++
 	}
 
-	if err := c.renewVouchingBuilds(ctx, cmd.Hour); err != nil {
+	if err := c.renewNeededBuilds(ctx, cmd.Hour); err != nil {
 		return err
 	}
 
@@ -269,7 +269,8 @@ func (c *collector) deleteLeftovers(ctx context.Context, hour uint32) error {
 
 		confirm := func() error {
 			isLeftover, err := c.state.IsLeftover(deletion, hour)
-			if err == nil && (!isLeftover || c.isLastSBOM(ctx, deletion.Repo, deletion.Digest)) {
+			attestation := Reference{Repo: deletion.Repo, Digest: deletion.Digest}
+			if err == nil && (!isLeftover || c.builds.mayBeLastSBOM(ctx, attestation, hour)) {
 				return errNeededAgain
 			}
 			return err

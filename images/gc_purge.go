@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,22 +32,27 @@ type Collected struct {
 	SharedInRepo []digest.Digest
 	// Blocked is set if the purged image was mirrored, and won't be fetched from its upstream again.
 	Blocked bool
-	// Skipped lists the repositories that were left alone, because an untagged image in them is still needed.
-	Skipped []oci.Repo
+	// Kept names the first few untagged images that were left because they are still needed, and KeptCount counts all.
+	Kept      []KeptImage
+	KeptCount int
 	// Resume is set if a Step ended before the work was done.
 	Resume string
 }
 
 // Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
-// all repositories. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
-// backup. It returns a *RequestError if an untagged image is in use or vouches for a platform, because only the grace
-// period protects such an image, unless it is pinned. A collection of all repositories skips that image's repository
-// instead, so that one team can't block it.
+// all repositories. Untagged images that are in use stay, and so do the builds from which a platform borrows; see
+// gc_one_by_one.go. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
+// backup. A cluster that is too old to spare single images returns a *RequestError instead.
 func (r *Repositories) Collect(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, onlyTrash bool, step Step,
 ) (Collected, error) {
+	progress, err := parseSweepProgress(step.Resume)
+	if err != nil {
+		return Collected{}, err
+	}
+
 	// The admin of one repository must not be able to make the node read its whole state again and again.
-	err := r.state.WaitChecked(ctx)
+	err = r.state.WaitChecked(ctx)
 	if repo == "" {
 		err = step.checkState(ctx, r.state)
 	}
@@ -68,21 +74,12 @@ func (r *Repositories) Collect(
 	if err != nil {
 		return Collected{}, err
 	}
-	canSkip := repo == "" && r.state.Level() >= fsm.LevelOf(fsm.SweepExcept{})
 
-	var collected Collected
+	run := &collection{Repositories: r, caller: caller, onlyTrash: onlyTrash, step: step}
 	var attestations []Reference
-	for _, name := range selected {
-		err := r.checkCollectable(lists, name)
-		if err == nil {
-			err = r.checkBuildsCollectable(ctx, lists, name, onlyTrash)
-		}
 
-		if _, isRefusal := errors.AsType[*RequestError](err); isRefusal && canSkip {
-			collected.Skipped = append(collected.Skipped, name)
-			continue
-		}
-		if err != nil {
+	for _, name := range selected {
+		if err := run.findNeeded(ctx, lists, name); err != nil {
 			return Collected{}, err
 		}
 
@@ -95,28 +92,49 @@ func (r *Repositories) Collect(
 		}
 	}
 
-	sweep := fsm.Sweep{Repo: repo, Trash: onlyTrash}
-	guard := inUseGuard{Repositories: r, canSkip: canSkip, total: &collected}
-	if err := r.sweepAllIf(ctx, caller, sweep, step, &collected, guard.check); err != nil {
-		return collected, err
+	if !progress.hasBegun() {
+		if err := run.collectSpared(ctx); err != nil {
+			return run.total, err
+		}
 	}
 
-	err = r.purgeUnlisted(ctx, caller, repo, attestations, &collected)
-	return collected, err
+	if run.total.Resume == "" {
+		guard := inUseGuard{collection: run}
+		submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return guard.submit(ctx, batch) }
+		if err := r.sweepAllWith(ctx, submit, fsm.Sweep{Repo: repo, Trash: onlyTrash}, step, &run.total); err != nil {
+			return run.total, err
+		}
+	}
+
+	err = r.purgeUnlisted(ctx, caller, repo, attestations, &run.total)
+	return run.total, err
 }
 
-// inUseGuard repeats checkCollectable during an immediate garbage collection.
+// inUseGuard keeps the sweep of an immediate garbage collection from removing an image that has come into use.
 type inUseGuard struct {
-	*Repositories
-	canSkip bool
-	total   *Collected
+	*collection
 
 	before  uint64 // the Sweep.Before of the current round
 	checked uint64 // the generation of the newest list that has been checked in this round
 }
 
-// check returns the error of checkCollectable, or errNeededAgain after skipping a repository. A round spares the images
-// that lose their tags after it has begun, so it has to check each version of a list only once.
+// submit proposes one batch of the sweep, without the repositories that have to be spared by then.
+func (g *inUseGuard) submit(ctx context.Context, batch fsm.SweepBatch) (fsm.Result, error) {
+	for {
+		var cmd fsm.Command = batch
+		if len(g.spared) > 0 {
+			cmd = fsm.SweepExcept{Batch: batch, Except: g.spared}
+		}
+
+		result, err := g.log.ProposeWhile(ctx, g.caller, cmd, func() error { return g.check(batch.Sweep) })
+		if !errors.Is(err, errNeededAgain) {
+			return result, err
+		}
+	}
+}
+
+// check returns errNeededAgain after sparing another repository. A round spares the images that lose their tags after
+// it has begun, so it has to check each version of a list only once.
 func (g *inUseGuard) check(sweep fsm.Sweep) error {
 	if sweep.Before != g.before {
 		g.before = sweep.Before
@@ -146,18 +164,17 @@ func (g *inUseGuard) check(sweep fsm.Sweep) error {
 // checkList checks one list for one repository, or for all repositories if scope is empty.
 func (g *inUseGuard) checkList(list InUseList, scope oci.Repo) error {
 	for repo := range list.Digests {
-		isSwept := (scope == "" || scope == repo) && !slices.Contains(g.total.Skipped, repo)
+		isSwept := (scope == "" || scope == repo) && !slices.Contains(g.spared, repo)
 		if !isSwept {
 			continue
 		}
 
-		err := g.checkCollectable([]InUseList{list}, repo)
-		if _, isRefusal := errors.AsType[*RequestError](err); isRefusal && g.canSkip {
-			g.total.Skipped = append(g.total.Skipped, repo)
-			return errNeededAgain
-		}
+		inUse, err := g.untaggedInUse([]InUseList{list}, repo)
 		if err != nil {
 			return err
+		}
+		if len(inUse) > 0 {
+			return cmp.Or(g.spare(repo, inUse), errNeededAgain)
 		}
 	}
 	return nil
@@ -252,28 +269,6 @@ func (r *Repositories) purgeUnlisted(
 
 	total.Removed += purged
 	return r.sweepAll(ctx, caller, revoked, Step{}, total)
-}
-
-// checkCollectable returns a *RequestError if an immediate garbage collection could remove an image that is in use.
-func (r *Repositories) checkCollectable(lists []InUseList, repo oci.Repo) error {
-	hasTags := func(reason fsm.Reason) bool { return len(reason.Tags) > 0 }
-	isPinned := func(reason fsm.Reason) bool { return reason.Pinned }
-
-	for _, list := range lists {
-		for _, d := range list.Digests[repo] {
-			reasons, err := r.state.WhyIn(repo, d)
-			if err != nil {
-				return err
-			}
-			if len(reasons) == 0 || slices.ContainsFunc(reasons, hasTags) || slices.ContainsFunc(reasons, isPinned) {
-				continue
-			}
-
-			return refuse(Conflict, "%s is in use in %s and has no tag, so this could remove it; give it a "+
-				"tag, or remove the list with `pier image in-use rm`", Reference{Repo: repo, Digest: d}, list.Name)
-		}
-	}
-	return nil
 }
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.

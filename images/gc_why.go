@@ -17,8 +17,10 @@ type Reason struct {
 	InUse []*InUseList
 	// Cached reports that a pull-through cache keeps the content itself, although it has no tag.
 	Cached bool
-	// VouchesFor is a platform whose signature, SBOM or report is kept with the content. Until is zero in that case.
-	VouchesFor digest.Digest
+	// BorrowedBy is a platform that borrows from the content, or from a build that contains it. If Pier only can't rule
+	// that out, Unknown says why. Until is zero in both cases.
+	BorrowedBy digest.Digest
+	Unknown    string
 }
 
 // WhyTag returns the reason why a tag is kept. If the tag doesn't exist or the viewer may not see it, WhyTag returns an
@@ -46,7 +48,7 @@ func (c *Catalog) WhyTag(viewer Viewer, repo oci.Repo, tag oci.Tag) (Reason, err
 func (c *Catalog) Why(
 	ctx context.Context, viewer Viewer, pattern string, short fsm.ShortDigest, n int,
 ) ([]Reason, error) {
-	keeper := c.signatures.newBuildKeeper()
+	keeper := c.builds.newKeeper()
 
 	var reasons []Reason
 	err := viewer.EachRepository(ctx, pattern, "", func(repo oci.Repo) (bool, error) {

@@ -69,6 +69,8 @@ type Images struct {
 	Gate *Gate
 	// Signatures enforces signature policies. The Gate consults it for every pull, and before it sets a tag.
 	Signatures *Signatures
+	// Builds says what a platform borrows from the indexes that list it.
+	Builds *Builds
 	// Signers manages the public keys that policies can require signatures from.
 	Signers *Signers
 	// Catalog answers the queries behind lists and web pages.
@@ -129,6 +131,8 @@ func New(cfg Config) *Images {
 		shared:        common,
 		manifests:     manifests,
 		results:       cache.New[resultKey, bool](limits.CacheSize(maxCached)),
+		documents:     cache.New[documentKey, bool](limits.CacheSize(maxRemembered)),
+		formats:       cache.New[digest.Digest, inspect.Format](limits.CacheSize(maxRemembered)),
 		signedIndexes: cache.New[signedPlatform, digest.Digest](limits.CacheSize(maxRemembered)),
 		reading:       limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
 		decoding:      limits.Pool{Size: maxParsingBytes / 2, Queue: maxWaiting, Wait: limits.QueueWait},
@@ -150,16 +154,18 @@ func New(cfg Config) *Images {
 	reports := report.NewReader(cfg.State, inspector, blobs.OpenIfHeld)
 	manifests.scans = &Scans{shared: common, reports: reports}
 	common.gate.scans = manifests.scans
+	builds := &Builds{state: cfg.State, inspector: inspector, signatures: manifests.signatures, reports: reports}
 
 	return &Images{
 		Blobs:        blobs,
 		Manifests:    manifests,
 		Leases:       common.leases,
-		Repositories: &Repositories{common},
+		Repositories: &Repositories{shared: common, builds: builds},
+		Builds:       builds,
 		Gate:         common.gate,
 		Signatures:   manifests.signatures,
 		Signers:      &Signers{shared: common},
-		Catalog:      &Catalog{Records: cfg.State, state: cfg.State, inspector: inspector, signatures: manifests.signatures},
+		Catalog:      &Catalog{Records: cfg.State, state: cfg.State, inspector: inspector, builds: builds},
 		Inspector:    inspector,
 		Reports:      reports,
 		Scans:        manifests.scans,
@@ -173,7 +179,7 @@ func New(cfg Config) *Images {
 			audit:   cfg.AuditRetention,
 			logger:  cfg.Logger,
 
-			signatures: manifests.signatures,
+			builds:     builds,
 			outcomes:   cfg.Outcomes,
 			hourLength: hour,
 		},

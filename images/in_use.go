@@ -214,7 +214,13 @@ func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
 	if _, err := state.StatManifest(ref.Repo, ref.Digest); err != nil {
 		return nil, IgnoreUnknown(err)
 	}
-	return state.IndexesOf(ref.Repo, ref.Digest, fsm.MaxIndexes)
+
+	// Any one index keeps the image. No check looks for its signatures beyond the limit either.
+	indexes, err := state.IndexesOf(ref.Repo, ref.Digest, fsm.MaxIndexes)
+	if errors.Is(err, fsm.ErrTooManyIndexes) {
+		return indexes, nil
+	}
+	return indexes, err
 }
 
 // Usage is a snapshot of one repository's images that are in use. In the zero value, no image is in use.

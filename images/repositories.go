@@ -12,7 +12,10 @@ import (
 // Repositories changes content that is already stored: it sets and deletes tags, and renames, deletes and restores
 // repositories. In addition to their documented errors, its methods can return the errors of GuardedLog and
 // Gate.ProposeContent. Repositories is safe for concurrent use.
-type Repositories struct{ *shared }
+type Repositories struct {
+	*shared
+	builds *Builds
+}
 
 // Stranded lists a few images that can't be pulled after a change, because they lack layers that only their former
 // upstream had. It is a warning and not an error: refusing a restore would keep the complete images in the trash too.

@@ -188,9 +188,9 @@ func (s *Scans) checkKeepsEvidence(repo oci.Repo, d digest.Digest) error {
 		return IgnoreUnknown(err)
 	}
 
-	// A manifest that can't be read may be an attachment too.
-	if body, err := s.state.ManifestBody(repo, d); err == nil && inspect.DecodeManifest(body).Subject.Digest == "" {
-		return nil
+	_, subject, err := s.state.ReferencesOf(repo, d)
+	if err != nil || subject == "" {
+		return IgnoreUnknown(err)
 	}
 
 	authors := *s.authors.Load()

@@ -197,12 +197,11 @@ func (s *Scans) confirms(
 func (s *Scans) checkResult(ctx context.Context, repo oci.Repo, manifest inspect.Manifest) error {
 	layer := manifest.Layers[0]
 	empty := v1.DescriptorEmptyJSON.Digest
-	subject := s.inspector.Manifest(repo, manifest.Subject.Digest, inspect.MaxListed)
 
 	switch {
 	case manifest.Config.Digest != empty || isForeign(layer):
 		return refuseResult("it has a configuration or a foreign layer")
-	case subject.Subject.Digest != "" && subject.Config.Digest == empty:
+	case s.mayBeAttachment(repo, manifest.Subject.Digest):
 		return refuseResult("its subject is another attachment")
 	case hasSigstoreAnnotations(manifest):
 		return refuseResult("it has the annotations of a signature")
@@ -222,6 +221,12 @@ func (s *Scans) checkResult(ctx context.Context, repo oci.Repo, manifest inspect
 		return refuseResult("its document is of another kind, such as VEX or provenance")
 	}
 	return nil
+}
+
+// mayBeAttachment reports whether a manifest has a subject and the empty configuration, or its record can't be read.
+func (s *Scans) mayBeAttachment(repo oci.Repo, d digest.Digest) bool {
+	parts, subject, err := s.state.ReferencesOf(repo, d)
+	return err != nil || (subject != "" && slices.Contains(parts, v1.DescriptorEmptyJSON.Digest))
 }
 
 func hasSigstoreAnnotations(manifest inspect.Manifest) bool {
@@ -260,8 +265,9 @@ func resultsOf(inspection *inspect.Inspection, image digest.Digest, author strin
 			continue
 		}
 
-		manifest := inspection.Manifest(d, maxResultManifest)
-		if len(manifest.Layers) == 1 && manifest.Subject.Digest == image {
+		// A result is only ever replaced or reused, so it is safe to leave out one that can't be read.
+		manifest, err := inspection.Manifest(d, maxResultManifest)
+		if err == nil && len(manifest.Layers) == 1 && manifest.Subject.Digest == image {
 			result := ScanResult{ManifestInfo: info, Document: manifest.Layers[0], Annotations: manifest.Annotations}
 			results = append(results, result)
 		}

@@ -175,7 +175,11 @@ func (p *TargetPage) Image(ctx context.Context, ref Reference) error {
 	}
 
 	inspection := p.scans.inspector.Inspect(ctx, ref.Repo)
-	members, _ := inspection.Members(ref.Digest)
+	members, err := inspection.Members(ref.Digest)
+	if err != nil && len(members) == 0 {
+		p.NotStored++
+		return nil
+	}
 
 	digests := []digest.Digest{ref.Digest}
 	for _, member := range members {
@@ -202,8 +206,10 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d, named
 		return IgnoreUnknown(err)
 	}
 
+	// Among too many indexes, the one with the tag may be missing, so the image is scanned in any case.
 	indexes, err := state.IndexesOf(repo, d, fsm.MaxIndexes)
-	if err != nil {
+	mayBeSelected := errors.Is(err, fsm.ErrTooManyIndexes)
+	if err != nil && !mayBeSelected {
 		return err
 	}
 
@@ -214,11 +220,11 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d, named
 	if named != "" {
 		target.Images = []digest.Digest{named}
 	}
-	if !p.wants(target, named != "") {
+	if !p.wants(target, named != "") && !mayBeSelected {
 		return nil
 	}
 	if inspect.IsIndex(info.MediaType) {
-		p.countMissingPlatforms(inspection, d)
+		p.countMissingPlatforms(inspection, d, named != "")
 		return nil
 	}
 	if inspection.IsArtifact(d) {
@@ -271,16 +277,18 @@ func (p *TargetPage) hasReusableSBOM(target ScanTarget) bool {
 }
 
 // countMissingPlatforms counts the platforms of an index that can't be scanned now, but could be pushed or mirrored
-// later. Those beyond the limits for one image count as one more.
-func (p *TargetPage) countMissingPlatforms(inspection *inspect.Inspection, index digest.Digest) {
-	members, more := inspection.Members(index)
-	if more {
+// later. Those beyond the limits for one image count as one more. Unless the client has named the index, so do those
+// that are nested too deeply to be found from below.
+func (p *TargetPage) countMissingPlatforms(inspection *inspect.Inspection, index digest.Digest, isNamed bool) {
+	members, err := inspection.Members(index)
+	if err != nil {
 		p.NotStored++
 	}
 
 	for _, member := range members {
 		info, err := inspection.Stat(member.Digest)
-		if err != nil || inspect.IsIndex(info.MediaType) {
+		isTooDeep := !isNamed && member.Depth() > fsm.BuildDepth
+		if err != nil || inspect.IsIndex(info.MediaType) || isTooDeep {
 			p.NotStored++
 		}
 	}
@@ -296,7 +304,6 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 		if err != nil {
 			return err
 		}
-		tags = slices.DeleteFunc(tags, inspect.IsAttachmentTag)
 
 		isReported := func(list InUseList) bool { return slices.Contains(list.Digests[target.Repo], d) }
 		isSelectedByUse := isInUse && p.query.TagPattern == "" && slices.ContainsFunc(p.lists, isReported)
@@ -315,19 +322,21 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 	return nil
 }
 
-// selectedTags returns the tags of a manifest that match the query's pattern, or the first few if there is no pattern.
+// selectedTags returns tags of a manifest that match the query's pattern, and that aren't those of an attachment. It
+// leaves out those that would reveal the digest of an untagged image, and returns nothing only if there is none.
 func (p *TargetPage) selectedTags(repo oci.Repo, d digest.Digest) ([]oci.Tag, error) {
-	if p.query.TagPattern == "" {
-		return p.scans.state.TagsOf(repo, d, maxTargetTags)
+	state := p.scans.state
+	isExcluded := func(tag oci.Tag) bool {
+		isOther := p.query.TagPattern != "" && !pattern.MatchTag(string(tag), p.query.TagPattern)
+		return isOther || inspect.IsAttachmentTag(tag) || state.NamesUntagged(repo, tag)
 	}
 
-	tags, err := p.scans.state.TagsOf(repo, d, math.MaxInt)
-	if err != nil {
-		return nil, err
+	// An image can have thousands of tags, and the first few are usually enough.
+	tags, err := state.TagsOf(repo, d, maxTargetTags)
+	if err == nil && len(tags) == maxTargetTags && slices.ContainsFunc(tags, isExcluded) {
+		tags, err = state.TagsOf(repo, d, math.MaxInt)
 	}
-
-	isExcluded := func(tag oci.Tag) bool { return !pattern.MatchTag(string(tag), p.query.TagPattern) }
-	return slices.DeleteFunc(tags, isExcluded), nil
+	return slices.DeleteFunc(tags, isExcluded), err
 }
 
 // platformOf returns the platform under which the first of the indexes lists a target, or "".
@@ -336,7 +345,7 @@ func platformOf(inspection *inspect.Inspection, target digest.Digest, indexes []
 		return ""
 	}
 
-	for _, entry := range inspection.Manifest(indexes[0], inspect.MaxListed).Manifests {
+	for _, entry := range inspection.ForDisplay().Manifest(indexes[0], inspect.MaxListed).Manifests {
 		if entry.Digest == target && entry.Platform.IsKnown() {
 			return entry.Platform.String()
 		}

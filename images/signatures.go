@@ -31,7 +31,8 @@ const (
 	parsedWeight = 8
 	// maxCached is how many verification results a node caches. Each takes about 300 bytes.
 	maxCached = 64 << 10
-	// maxRemembered is for how many platforms a node remembers the signed index.
+	// maxRemembered is for how many platforms a node remembers the signed index, and of how many manifests and layers it
+	// remembers whether they are documents.
 	maxRemembered = 16 << 10
 )
 
@@ -44,6 +45,8 @@ type Signatures struct {
 	*shared
 	manifests *Manifests
 	results   cache.LRU[resultKey, bool]
+	documents cache.LRU[documentKey, bool]
+	formats   cache.LRU[digest.Digest, inspect.Format]
 	refused   atomic.Int64
 	// signedIndexes remembers where a search has found a signature for a platform, so that the next check looks there
 	// first. That check verifies the index again, so an outdated entry does no harm.
@@ -65,8 +68,6 @@ type signedPlatform struct {
 // The generation field identifies one version of a signer's keys. The fields that are set determine the question:
 //   - All three: does the manifest hold a signature for the subject by the signer with this generation?
 //   - manifest and subject: does the manifest hold a signature for the subject by any key?
-//   - Only manifest: is the manifest impossible to run?
-//   - Only subject: does the layer with this digest look like JSON?
 type resultKey struct {
 	manifest, subject digest.Digest
 	generation        uint64
@@ -242,8 +243,8 @@ func isSignedBy(signer fsm.Document, signatures []signature.Signature) bool {
 	return false
 }
 
-// readManifest returns a decoded manifest and its media type. Both are empty if the manifest's size or type rules out
-// a signature or another attachment.
+// readManifest returns a decoded manifest and its media type. It returns inspect.ErrUnreadable if the manifest doesn't
+// decode, or if its size or type rules out a signature or another attachment.
 func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Manifest, string, error) {
 	info, err := c.inspection.Stat(d)
 	if err != nil {
@@ -252,7 +253,7 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 
 	attachmentTypes := []string{oci.TypeOCIManifest, oci.TypeDockerManifest, oci.TypeOCIIndex}
 	if info.Size > signature.MaxSize || !slices.Contains(attachmentTypes, info.MediaType) {
-		return inspect.Manifest{}, "", nil
+		return inspect.Manifest{}, "", inspect.ErrUnreadable
 	}
 
 	if err := c.inspection.ChargeManifest(info.Size); err != nil {
@@ -270,7 +271,8 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 	}
 	defer permit.Release()
 
-	return inspect.DecodeManifest(body), info.MediaType, nil
+	manifest, err := inspect.DecodeManifest(body)
+	return manifest, info.MediaType, err
 }
 
 // readSignatures returns the signatures for subject in the manifest d. It reads the last MaxSignatures layers, because
@@ -283,6 +285,9 @@ func (c *check) readSignatures(
 	}
 
 	manifest, _, err := c.readManifest(ctx, d)
+	if errors.Is(err, inspect.ErrUnreadable) {
+		return nil, true, nil // No later check will accept a signature from it either.
+	}
 	if err != nil {
 		return nil, false, IgnoreUnknown(err)
 	}

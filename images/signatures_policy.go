@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -25,6 +26,8 @@ type UnsignedError struct {
 	stored    oci.Repo // where the image is now, which differs from Image.Repo during a rename
 	imposed   bool     // whether the administrators require one of the missing signatures
 	tooCostly bool     // whether the check has exceeded its budget
+	// isAttached reports that the manifest claims to be an attachment, but isn't proven to be a document.
+	isAttached bool
 }
 
 func (e *UnsignedError) Error() string {
@@ -33,6 +36,10 @@ func (e *UnsignedError) Error() string {
 	advice := fmt.Sprintf("sign it with `cosign sign REGISTRY/%s@%s`", e.stored, e.Image.Digest)
 	if e.tooCostly {
 		advice = "its attachments are too large to inspect, so delete those that it doesn't need, and " + advice
+	}
+	if e.isAttached {
+		advice = "only JSON, plain text and COSE signatures may be attached without a signature of their own, so " +
+			"archives, SOCI v1 indexes and other binary attachments need one; " + advice
 	}
 
 	if e.Tagging {
@@ -131,18 +138,18 @@ func (c *check) evaluatePull(ctx context.Context, ref Reference) (*UnsignedError
 		return nil, nil
 	}
 
-	mayBeAttachment := ref.Tag == "" || inspect.IsAttachmentTag(ref.Tag)
-	if mayBeAttachment {
-		isExempt, err := c.isAttachment(ctx, ref.Digest)
-		if isExempt {
-			return nil, nil
-		}
-		if readErr == nil {
-			readErr = ignoreBudget(err)
-		}
+	if ref.Tag != "" && !inspect.IsDigestTag(ref.Tag) {
+		return c.unsigned(ref, missing, rule), readErr
 	}
 
-	return c.unsigned(ref, missing, rule), readErr
+	exemption, err := c.exemptionOf(ctx, ref.Digest)
+	if exemption == attachedDocument {
+		return nil, nil
+	}
+
+	refusal := c.unsigned(ref, missing, rule)
+	refusal.isAttached = exemption == notADocument
+	return refusal, cmp.Or(readErr, ignoreBudget(err))
 }
 
 // missingSigners returns the signers that the rule requires but that haven't signed the manifest d. A signer counts as
@@ -192,7 +199,7 @@ func (s *Signatures) checkTags(
 // mayBePulled reports whether a tag has an image that isn't known to be blocked.
 func (c *check) mayBePulled(ctx context.Context, tag oci.Tag) bool {
 	d, err := c.state.ResolveTag(c.repo, tag)
-	if IsUnknown(err) || inspect.IsAttachmentTag(tag) {
+	if IsUnknown(err) || inspect.IsDigestTag(tag) {
 		return false
 	}
 

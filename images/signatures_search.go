@@ -25,7 +25,7 @@ type signatureSearch struct {
 	isExcluded func(fsm.Parent) bool
 
 	verdict  Verdict
-	lenders  []lender
+	borrowed []borrowing
 	firstErr error
 }
 
@@ -180,9 +180,9 @@ func (s *signatureSearch) addSigners(ctx context.Context, manifest, subject dige
 		return
 	}
 
-	if last := len(s.lenders) - 1; last >= 0 && s.lenders[last].index == subject {
-		s.lenders[last].signers += added
+	if last := len(s.borrowed) - 1; last >= 0 && s.borrowed[last].build == subject {
+		s.borrowed[last].signers += added
 		return
 	}
-	s.lenders = append(s.lenders, lender{index: subject, signers: added})
+	s.borrowed = append(s.borrowed, borrowing{build: subject, signers: added})
 }

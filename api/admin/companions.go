@@ -24,7 +24,7 @@ func (rs Repositories) listCompanions(
 		platform := images.Reference{Repo: repo, Digest: d}
 
 		// Only those who may push can see deleted and replaced images.
-		found, ok, err := rs.images.Signatures.Companions(ctx, s.Who(), platform, digests, s.MayPush(repo))
+		found, ok, err := rs.images.Builds.Companions(ctx, s.Who(), platform, digests, s.MayPush(repo))
 		if err != nil {
 			return nil, err
 		}
@@ -40,6 +40,7 @@ func (rs Repositories) listCompanions(
 			Partial:     found.Partial,
 			Attestation: found.Attestation.String(),
 			LosesSBOM:   found.LosesSBOM,
+			Incomplete:  found.Incomplete,
 		})
 	}
 	return all, nil

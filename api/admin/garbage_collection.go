@@ -90,10 +90,7 @@ func (c garbageCollection) collect(
 		return client.Collected{}, err
 	}
 
-	if skipped := collected.Skipped; len(skipped) > 0 {
-		s.Warn(fmt.Sprintf("skipped the repositories in which an image without a tag is in use or vouches for a release "+
-			"(%d, such as %s); `pier storage gc --now %[2]s` names the image", len(skipped), skipped[0]))
-	}
+	warnOfKeptImages(s, collected)
 
 	retiredAfter := since
 	if in.Repository == "" && !in.Trash {
@@ -112,6 +109,20 @@ func (c garbageCollection) collect(
 	}
 
 	return c.finish(ctx, s, collected, since)
+}
+
+func warnOfKeptImages(s *httpguard.Session, collected images.Collected) {
+	if collected.KeptCount == 0 {
+		return
+	}
+
+	for _, kept := range collected.Kept {
+		s.Warn(fmt.Sprintf("kept %s, because %s", kept.Image, kept.Why))
+	}
+	if more := collected.KeptCount - len(collected.Kept); more > 0 {
+		s.Warn(fmt.Sprintf("kept %d more; `pier image ls --untagged REPOSITORY` lists them", more))
+	}
+	s.Warn("in a repository with such an image, some deleted tags may stay in the trash until they expire")
 }
 
 func (c garbageCollection) purge(
@@ -219,7 +230,8 @@ func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
 		Until:      reason.Until,
 		Pinned:     reason.Pinned,
 		Cached:     reason.Cached,
-		VouchesFor: reason.VouchesFor.String(),
+		VouchesFor: reason.BorrowedBy.String(),
+		Unknown:    reason.Unknown,
 		InUse:      clientUses(s, reason.InUse),
 	}
 }

@@ -49,7 +49,7 @@ func (rs Repositories) inspectImage(
 		Repository: in.Repository,
 		Digest:     d.String(),
 		MediaType:  info.MediaType,
-		Bytes:      rs.images.Inspector.Size(repo, d, info.ImageSize),
+		Bytes:      rs.images.Inspector.SizeForDisplay(repo, d, info.ImageSize),
 		Stored:     info.Created,
 		By:         info.By,
 	}
@@ -74,26 +74,27 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	repo := oci.Repo(image.Repository)
 	ctx = inspect.WithBudget(ctx)
 	inspection := rs.images.Inspector.Inspect(ctx, repo)
+	display := inspection.ForDisplay()
 
-	manifest := inspection.Manifest(info.Digest, inspect.MaxShownManifest)
+	manifest := display.Manifest(info.Digest, inspect.MaxShownManifest)
 	image.Kind = string(manifest.Kind())
 	image.Annotations = manifest.Annotations
 
-	attachments, more := inspection.Attachments(info.Digest)
+	attachments, err := inspection.Attachments(info.Digest)
 	image.Attachments = convertAll(attachments, func(a inspect.Attachment) client.ImageAttachment {
 		return client.ImageAttachment{
 			Kind:      a.Kind,
 			Type:      a.Type,
 			Digest:    a.ShownDigest().String(),
 			Platform:  a.Platform,
-			Inherited: a.Inherited,
+			Inherited: a.Borrowed,
 		}
 	})
-	if more {
+	if err != nil {
 		image.Omitted = append(image.Omitted, "the image may have more attachments; the referrers API lists all")
 	}
 
-	selected := inspection.Select(manifest, platform)
+	selected := display.Select(manifest, platform)
 	image.Platform = selected.Platform.Name
 	image.Platforms = inspect.PresentNames(selected.Platforms, math.MaxInt)
 
@@ -104,7 +105,7 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	if selected.Manifest.Config.Digest == "" {
 		image.Omitted = append(image.Omitted, "no layers are shown: no platform is stored, or its manifest is too large")
 	} else if selected.Manifest.Kind() == inspect.KindImage {
-		config = rs.images.Inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig)
+		config = display.Config(ctx, selected.Manifest, inspect.MaxShownConfig)
 		if config.OS == "" {
 			image.Omitted = append(image.Omitted, "the configuration is incomplete, too large, or unavailable now")
 		}

@@ -2,7 +2,7 @@ package admin
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -13,7 +13,6 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
-	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -76,13 +75,13 @@ func (rs Repositories) losingSignature(
 		return nil, nil
 	}
 
-	tags, err := rs.images.Signatures.LosingSignatures(ctx, s.Who(), repo, digests)
-	if errors.Is(err, model.ErrUnavailable) {
-		// An unreadable layer must not keep anybody from deleting an image.
-		s.Warn("a signature can't be read right now, so it is unknown whether other tags would lose theirs")
-		return nil, nil
+	// An unreadable layer must not keep anybody from deleting an image.
+	lost, err := rs.images.Builds.LosingSignatures(ctx, s.Who(), repo, digests)
+	if unknown := lost.Unknown; len(unknown) > 0 {
+		s.Warn(fmt.Sprintf("it is unknown whether other images would lose a signature, because not all of their "+
+			"signatures can be read (%d, such as %s@%s)", len(unknown), repo, unknown[0]))
 	}
-	return toStrings(tags), err
+	return toStrings(lost.Tags), err
 }
 
 // parsePreviewedImages returns the distinct digests in a space-separated list.

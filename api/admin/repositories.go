@@ -278,7 +278,7 @@ func (rs Repositories) clientDeleted(item fsm.Deleted) client.Deleted {
 		Digest:     item.Digest.String(),
 		Time:       item.Time,
 		By:         item.By,
-		Bytes:      rs.images.Inspector.Size(item.Repo, item.Digest, item.ImageSize),
+		Bytes:      rs.images.Inspector.SizeForDisplay(item.Repo, item.Digest, item.ImageSize),
 		Pushed:     item.Pushed,
 		Until:      item.Until,
 		Taken:      rs.images.Catalog.IsTaken(images.Reference{Repo: item.Repo, Tag: item.Tag, Digest: item.Digest}),

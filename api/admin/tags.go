@@ -134,7 +134,7 @@ func (rs Repositories) describeTag(ctx context.Context, in client.TagsRequest, i
 	tag := client.Tag{
 		Name:   string(info.Tag),
 		Digest: info.Digest.String(),
-		Bytes:  rs.images.Inspector.Size(repo, info.Digest, info.ImageSize),
+		Bytes:  rs.images.Inspector.SizeForDisplay(repo, info.Digest, info.ImageSize),
 		Moved:  info.Time,
 		By:     info.By,
 		Pushed: info.Pushed,
@@ -142,7 +142,7 @@ func (rs Repositories) describeTag(ctx context.Context, in client.TagsRequest, i
 	}
 
 	if in.Platforms {
-		tag.Platforms = rs.images.Inspector.PlatformNames(ctx, repo, info.Digest)
+		tag.Platforms = rs.images.Inspector.ForDisplay(ctx, repo).PlatformNames(ctx, info.Digest)
 
 		image := images.Reference{Repo: repo, Tag: info.Tag, Digest: info.Digest}
 		missing, err := rs.images.Signatures.MissingForPull(ctx, image)
@@ -150,7 +150,7 @@ func (rs Repositories) describeTag(ctx context.Context, in client.TagsRequest, i
 		tag.SignaturesUnread = err != nil
 	}
 	if in.Fold {
-		attachments, _ := rs.images.Inspector.Inspect(ctx, repo).Attachments(info.Digest)
+		attachments := rs.images.Inspector.ForDisplay(ctx, repo).Attachments(info.Digest)
 		tag.Attached = attachedKinds(attachments)
 	}
 	return tag
@@ -184,7 +184,7 @@ func (rs Repositories) tagHistory(
 
 	moves, err := rs.images.Catalog.HistoryPage(oci.Repo(in.Repository), oci.Tag(in.Tag), in.Skip, client.HistoryPageSize)
 	for i, move := range moves {
-		moves[i].ImageSize = rs.images.Inspector.Size(oci.Repo(in.Repository), move.Digest, move.ImageSize)
+		moves[i].ImageSize = rs.images.Inspector.SizeForDisplay(oci.Repo(in.Repository), move.Digest, move.ImageSize)
 	}
 	return convertAll(moves, clientMove), err
 }

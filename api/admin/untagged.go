@@ -39,8 +39,8 @@ func (rs Repositories) Untagged(
 	for _, image := range found {
 		page.Images = append(page.Images, client.UntaggedImage{
 			Digest:    image.Digest.String(),
-			Bytes:     rs.images.Inspector.Size(repo, image.Digest, image.ImageSize),
-			Platforms: rs.images.Inspector.PlatformNames(waiting, repo, image.Digest),
+			Bytes:     rs.images.Inspector.SizeForDisplay(repo, image.Digest, image.ImageSize),
+			Platforms: rs.images.Inspector.ForDisplay(waiting, repo).PlatformNames(waiting, image.Digest),
 			Pushed:    image.Created,
 			By:        image.By,
 			Pulled:    image.Pulled,

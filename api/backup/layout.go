@@ -245,7 +245,7 @@ func (b *layoutBuilder) PushManifest(ctx context.Context, _ string, m model.Mani
 	if m.Tag != "" {
 		entry.Annotations = map[string]string{v1.AnnotationRefName: m.Tag}
 		b.entries[m.Tag] = entry
-	} else if inspect.Subject(m.Body) != "" {
+	} else if subject, err := inspect.Subject(m.Body); subject != "" || err != nil {
 		b.entries[m.Digest.String()] = entry
 	}
 	return nil

@@ -102,9 +102,12 @@ type Reason struct {
 	Pinned bool `json:"pinned,omitempty"`
 	// Cached is true if a pull-through cache keeps the content although it has no tag. `until` is then years away.
 	Cached bool `json:"cached,omitempty"`
-	// VouchesFor is set instead of `until` if that manifest is an index with a signature, an SBOM or a report for a
-	// tagged platform. It is the digest of that platform.
+	// VouchesFor is set instead of `until` if that manifest is an index from which a tagged platform borrows a signature,
+	// an SBOM or a report. It is the digest of that platform.
 	VouchesFor string `json:"vouches_for,omitempty"`
+	// Unknown is set instead of `until` if that manifest is kept because Pier can't rule out that a platform borrows from
+	// it. It says what can't be read.
+	Unknown string `json:"unknown,omitempty"`
 	// InUse names the in-use lists that contain one of these manifests or tags.
 	InUse []InUse `json:"in_use,omitempty"`
 }

@@ -38,6 +38,8 @@ type Companions struct {
 	Attestation string `json:"attestation,omitempty"`
 	// LosesSBOM is true if the platform borrows an SBOM that isn't exported.
 	LosesSBOM bool `json:"loses_sbom,omitempty"`
+	// Incomplete is true if some indexes or attachments can't be read, so that the platform may borrow more.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // ListCompanions says what an export takes along for each of the images that is a platform of a build.
@@ -72,6 +74,7 @@ func (c *Client) Companions(ctx context.Context, repo string, images []digest.Di
 				Partial:     found.Partial,
 				Attestation: digest.Digest(found.Attestation),
 				LosesSBOM:   found.LosesSBOM,
+				Incomplete:  found.Incomplete,
 			})
 		}
 	}

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -104,7 +105,7 @@ func (p activityPages) activityIn(
 	// Only the unfiltered page reloads itself every few seconds. With a filter, each reload could search the whole log.
 	unfiltered := s.IsAdmin() && req == client.AuditRequest{Limit: activityLines}
 
-	p.markAttachments(audit.Lines)
+	p.markAttachments(r.Context(), audit.Lines)
 	events, olderLines := eventsOf(audit.Lines)
 	page := html.Activity{
 		Only:        req.Only,
@@ -131,7 +132,7 @@ func (p activityPages) activityIn(
 // "ATTACH KIND" and their digest is that of the image. The audit log itself doesn't tell them from other pushes.
 //
 // It has to read manifests, so it begins with the newest line, and leaves the lines alone for which it has no time.
-func (p activityPages) markAttachments(lines []client.AuditLine) {
+func (p activityPages) markAttachments(ctx context.Context, lines []client.AuditLine) {
 	began := time.Now()
 
 	for i, line := range slices.Backward(lines) {
@@ -142,8 +143,8 @@ func (p activityPages) markAttachments(lines []client.AuditLine) {
 			continue
 		}
 
-		repo := oci.Repo(line.Repository)
-		subject, kind := p.cfg.Images.Inspector.AttachedTo(repo, oci.Tag(line.Reference), digest.Digest(line.Digest))
+		display := p.cfg.Images.Inspector.ForDisplay(ctx, oci.Repo(line.Repository))
+		subject, kind := display.AttachedTo(oci.Tag(line.Reference), digest.Digest(line.Digest))
 		if subject != "" {
 			lines[i].Action = "ATTACH " + kind
 			lines[i].Reference = ""

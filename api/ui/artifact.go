@@ -131,7 +131,8 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *httpg
 	}
 
 	_, manifestDigest, _ := strings.Cut(r.PathValue("name"), "@")
-	layers := p.images.inspector.Manifest(repo, digest.Digest(manifestDigest), inspect.MaxShownManifest).Layers
+	display := p.images.inspector.ForDisplay(r.Context(), repo)
+	layers := display.Manifest(digest.Digest(manifestDigest), inspect.MaxShownManifest).Layers
 	index, err := strconv.Atoi(r.URL.Query().Get("layer"))
 	if err != nil || index < 0 || index >= len(layers) {
 		return fsm.ErrBlobUnknown

@@ -97,8 +97,8 @@ func (p homePage) findTags(ctx context.Context, s *httpguard.Session, text strin
 		rows = append(rows, html.Tag{
 			Repository: string(ref.Repo),
 			Name:       string(ref.Tag),
-			Kind:       p.images.kind(ref.Repo, tag.Digest),
-			Bytes:      p.images.inspector.Size(ref.Repo, tag.Digest, tag.ImageSize),
+			Kind:       p.images.kind(ctx, ref.Repo, tag.Digest),
+			Bytes:      p.images.inspector.SizeForDisplay(ref.Repo, tag.Digest, tag.ImageSize),
 			Pushed:     tag.Pushed,
 			By:         tag.By,
 			Signed:     html.Signed{Missing: missing, Unread: err != nil},

@@ -145,7 +145,8 @@ func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.Manif
 func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *html.Image, info fsm.ManifestInfo) {
 	repo := oci.Repo(page.Repository)
 	inspection := im.inspector.Inspect(r.Context(), repo)
-	manifest := inspection.Manifest(info.Digest, inspect.MaxShownManifest)
+	display := inspection.ForDisplay()
+	manifest := display.Manifest(info.Digest, inspect.MaxShownManifest)
 
 	page.Kind = html.Kind(manifest.Kind())
 	page.IsBuildCache = im.catalog.IsBuildCache(repo, info.Digest)
@@ -153,12 +154,12 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 		page.Subject = im.referenceTo(repo, subject)
 	}
 
-	selected := inspection.Select(manifest, r.URL.Query().Get("platform"))
+	selected := display.Select(manifest, r.URL.Query().Get("platform"))
 	page.Platform = selected.Platform.Name
 	page.Platforms = inspect.PresentNames(selected.Platforms, maxRows)
 	page.NoPlatform = len(manifest.Manifests) > 0 && selected.Platform.Digest == "" && !page.IsBuildCache
 
-	page.Bytes = im.inspector.Size(repo, info.Digest, info.ImageSize)
+	page.Bytes = im.inspector.SizeForDisplay(repo, info.Digest, info.ImageSize)
 	if platform, err := im.catalog.StatManifest(repo, selected.Platform.Digest); err == nil {
 		page.Bytes = platform.ImageSize
 	}
@@ -174,7 +175,7 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 		addConfiguration(page, selected.Manifest, inspect.Config{})
 	case page.Kind == html.KindImage:
 		page.Annotations = annotationsOf(manifest, selected.Manifest)
-		addConfiguration(page, selected.Manifest, im.inspector.Config(ctx, repo, selected.Manifest, inspect.MaxShownConfig))
+		addConfiguration(page, selected.Manifest, display.Config(ctx, selected.Manifest, inspect.MaxShownConfig))
 		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, selected.Platform)
 		offerDismissal(s, page.Reports)
 	default:
@@ -211,7 +212,7 @@ func (im imageViews) compareWithPrevious(ctx context.Context, page *html.Image, 
 		return
 	}
 
-	oldLayers := im.inspector.Inspect(ctx, ref.repo).LayerSet(replaced, page.Platform)
+	oldLayers := im.inspector.ForDisplay(ctx, ref.repo).LayerSet(replaced, page.Platform)
 
 	previous := html.Previous{Reference: im.referenceTo(ref.repo, replaced)}
 	for i, layer := range page.Layers {

@@ -32,7 +32,7 @@ func (im imageViews) listedScan(ctx context.Context, repo oci.Repo, d digest.Dig
 
 // attachmentRows lists the attachments of an image, without those of other platforms than the selected one, if any.
 func attachmentRows(inspection *inspect.Inspection, d, platform digest.Digest) (rows []html.Attachment, more bool) {
-	attachments, more := inspection.Attachments(d)
+	attachments, err := inspection.Attachments(d)
 	for _, a := range attachments {
 		if platform != "" && a.Platform != "" && !a.AppliesTo(platform) {
 			continue
@@ -43,7 +43,7 @@ func attachmentRows(inspection *inspect.Inspection, d, platform digest.Digest) (
 
 		rows = append(rows, html.Attachment{Kind: a.Kind, Type: a.Type, Digest: a.ShownDigest().String()})
 	}
-	return rows, more
+	return rows, err != nil
 }
 
 // imageReports returns the findings and the documents of an image, or of one platform of an index. It previews the

@@ -165,8 +165,8 @@ func (p securityPages) row(image overview.ListedImage) html.SecurityRow {
 		Weaknesses: textsOf(image.Weaknesses),
 	}
 
-	isAttachmentTag := func(name string) bool { return inspect.IsAttachmentTag(oci.Tag(name)) }
-	if tags := slices.DeleteFunc(p.catalog.Names(image.Repo, image.Digest), isAttachmentTag); len(tags) > 0 {
+	isUnlisted := func(name string) bool { return !p.catalog.ListsTag(image.Repo, oci.Tag(name)) }
+	if tags := slices.DeleteFunc(p.catalog.Names(image.Repo, image.Digest), isUnlisted); len(tags) > 0 {
 		row.Reference = ":" + tags[0]
 		row.OtherTags = tags[1:min(len(tags), maxSecurityTags)]
 	}

@@ -26,15 +26,15 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		Name:       string(tag.Tag),
 		Kind:       html.KindImage,
 		Digest:     tag.Digest.String(),
-		Bytes:      im.inspector.Size(repo, tag.Digest, tag.ImageSize),
+		Bytes:      im.inspector.SizeForDisplay(repo, tag.Digest, tag.ImageSize),
 		Pushed:     tag.Pushed,
 		By:         tag.By,
 		Pulled:     tag.Pulled,
-		Platforms:  im.inspector.PlatformNames(ctx, repo, tag.Digest),
+		Platforms:  im.inspector.ForDisplay(ctx, repo).PlatformNames(ctx, tag.Digest),
 		Signed:     im.signed(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}),
 	}
 	if len(row.Platforms) == 0 {
-		row.Kind = im.kind(repo, tag.Digest)
+		row.Kind = im.kind(ctx, repo, tag.Digest)
 		row.IsBuildCache = im.catalog.IsBuildCache(repo, tag.Digest)
 	}
 
@@ -43,7 +43,7 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		row.Aliases = names[1:]
 	}
 
-	attachments, _ := im.inspector.Inspect(ctx, repo).Attachments(tag.Digest)
+	attachments := im.inspector.ForDisplay(ctx, repo).Attachments(tag.Digest)
 	for _, attachment := range attachments {
 		if !slices.Contains(row.Attached, attachment.Kind) {
 			row.Attached = append(row.Attached, attachment.Kind)
@@ -53,8 +53,8 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 }
 
 // kind returns the kind of content, which selects the icon and the pull command in a row of a list.
-func (im imageViews) kind(repo oci.Repo, d digest.Digest) html.Kind {
-	return html.Kind(im.inspector.Manifest(repo, d, inspect.MaxListed).Kind())
+func (im imageViews) kind(ctx context.Context, repo oci.Repo, d digest.Digest) html.Kind {
+	return html.Kind(im.inspector.ForDisplay(ctx, repo).Manifest(d, inspect.MaxListed).Kind())
 }
 
 // history returns the last n changes of a tag, or nil if there are none. Visitors without the push permission see only

@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"cmp"
-	"errors"
 	"iter"
 	"path"
 	"strings"
@@ -17,11 +16,16 @@ import (
 // maxTypeLength is the length of the longest valid media type (RFC 6838).
 const maxTypeLength = 255
 
-// IsAttachmentTag reports whether a tag is named after a digest, like sha256-….sig. Clients use such tags to attach
-// signatures and other artifacts to an image. The rule is implemented in fsm.SubjectOfTag, because the state machine
-// needs it too.
+// IsAttachmentTag reports whether clients use a tag to attach a signature or another artifact to an image; see
+// fsm.SubjectOfTag.
 func IsAttachmentTag(tag oci.Tag) bool {
 	_, ok := fsm.SubjectOfTag(tag)
+	return ok
+}
+
+// IsDigestTag reports whether a tag is named after a digest, with any suffix; see fsm.DigestInTag.
+func IsDigestTag(tag oci.Tag) bool {
+	_, ok := fsm.DigestInTag(tag)
 	return ok
 }
 
@@ -49,7 +53,7 @@ func (l *listing) attachmentTags(d digest.Digest) iter.Seq2[TagRole, digest.Dige
 	return func(yield func(TagRole, digest.Digest) bool) {
 		for _, tag := range fsm.AttachedTags(d) {
 			target, err := l.reader.state.ResolveTag(l.repo, tag)
-			l.more = l.more || (err != nil && !errors.Is(err, fsm.ErrManifestUnknown))
+			l.note(ignoreMissing(err))
 
 			if err == nil && !yield(rolesBySuffix[path.Ext(string(tag))], target) {
 				return
@@ -74,8 +78,8 @@ type Attachment struct {
 
 	// Subject is the manifest that the artifact is attached to.
 	Subject digest.Digest
-	// Inherited reports that the subject is an index that lists the image.
-	Inherited bool
+	// Borrowed reports that the subject is one of the image's builds, which are the indexes that list it.
+	Borrowed bool
 	// Withheld reports that the subject is an untagged index, although the image is tagged. Such an attachment counts,
 	// but its digest must not be shown, because it would reveal the digest of a replaced index to everyone who may pull.
 	Withheld bool
@@ -120,28 +124,6 @@ var knownArtifacts = []struct{ keyword, kind, format string }{
 	{"cosign", "Signature", "cosign"},
 	{"notary", "Signature", "Notary"},
 	{"sig", "Signature", ""},
-}
-
-// AttachedTo returns the image to which the manifest d was attached by a push under tag, and the Attachment.Kind. The
-// tag is empty for a push by digest. The subject is empty for an ordinary tag, and for an untagged manifest that has no
-// subject or no longer exists.
-func (r *Reader) AttachedTo(repo oci.Repo, tag oci.Tag, d digest.Digest) (subject digest.Digest, kind string) {
-	image, isAttachmentTag := fsm.SubjectOfTag(tag)
-	if tag != "" && !isAttachmentTag {
-		return "", ""
-	}
-
-	// An ordinary image remains one, even with a subject or under the tag of a signature.
-	manifest := r.Manifest(repo, d, MaxListed)
-	if len(manifest.Layers) > 0 && manifest.Kind() == KindImage {
-		return "", ""
-	}
-	if isAttachmentTag {
-		return image, cmp.Or(kindsByRole[rolesBySuffix[path.Ext(string(tag))]], "Other")
-	}
-
-	referrer := oci.Descriptor{ArtifactType: manifest.Type(""), Annotations: manifest.Annotations}
-	return manifest.Subject.Digest, describeReferrer(referrer).Kind
 }
 
 func describeReferrer(referrer oci.Descriptor) Attachment {

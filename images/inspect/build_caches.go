@@ -30,33 +30,30 @@ func (m Manifest) asBuildCache() (Manifest, bool) {
 	return cache, cache.Config.MediaType == cacheConfigType
 }
 
-// IsBuildCache reports whether a stored manifest of up to MaxDecoded bytes is a BuildKit cache, in either form. It
-// returns the errors of fsm.State.Manifest.
+// IsBuildCache reports whether a stored manifest is a BuildKit cache, in either form. It returns ErrUnreadable if the
+// manifest mentions a cache but doesn't decode, and the errors of fsm.State.Manifest.
 func (r *Reader) IsBuildCache(repo oci.Repo, d digest.Digest) (bool, error) {
-	size, err := r.buildCacheSize(repo, d)
+	size, err := r.buildCacheSize(repo, d, oci.MaxManifest)
 	return size > 0, err
 }
 
-// Size returns the size in bytes to show for an image, given the ImageSize that the state has recorded. The state
-// leaves out the layers of a build cache in index form, and can't count them without a new command level.
-func (r *Reader) Size(repo oci.Repo, d digest.Digest, recorded int64) int64 {
-	if d == "" || recorded > MaxDecoded {
-		return recorded
-	}
-
-	size, _ := r.buildCacheSize(repo, d) // Only the recorded size is known for a deleted manifest.
-	return max(size, recorded)
-}
-
-// buildCacheSize returns the size of a build cache with all its blobs, or 0 for any other manifest.
-func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest) (int64, error) {
+// buildCacheSize returns the size of a build cache with all its blobs, or 0 for any other manifest. It returns
+// ErrUnreadable if it would have to read more than limit bytes.
+func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest, limit int64) (int64, error) {
 	if size, ok := r.buildCaches.Get(d); ok {
 		return size, nil
 	}
 
 	info, err := r.state.StatManifest(repo, d)
-	if err != nil || info.Size > MaxDecoded {
+	if err != nil {
 		return 0, err
+	}
+	if info.Size > limit {
+		return 0, ErrUnreadable
+	}
+	if info.Size > MaxDecoded {
+		r.decodingLarge.Lock()
+		defer r.decodingLarge.Unlock()
 	}
 
 	body, err := r.state.ManifestBody(repo, d)
@@ -64,25 +61,34 @@ func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest) (int64, error) {
 		return 0, err
 	}
 
-	size := measureBuildCache(body)
+	size, err := measureBuildCache(body)
+	if err != nil {
+		return 0, unreadableManifest(d, err)
+	}
+
 	r.buildCaches.Add(d, size)
 	return size, nil
 }
 
-func measureBuildCache(body []byte) int64 {
+func measureBuildCache(body []byte) (int64, error) {
 	// Most manifests are images, which needn't be decoded.
 	if !bytes.Contains(body, []byte(cacheConfigType)) {
-		return 0
+		return 0, nil
 	}
 
-	cache, ok := DecodeManifest(body).asBuildCache()
+	manifest, err := DecodeManifest(body)
+	if err != nil {
+		return 0, err
+	}
+
+	cache, ok := manifest.asBuildCache()
 	if !ok {
-		return 0
+		return 0, nil
 	}
 
 	size := int64(len(body)) + cache.Config.Size
 	for _, layer := range cache.Layers {
 		size += layer.Size
 	}
-	return size
+	return size, nil
 }

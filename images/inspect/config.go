@@ -1,10 +1,6 @@
 package inspect
 
 import (
-	"bytes"
-	"encoding/json"
-	"slices"
-
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -30,44 +26,6 @@ type Config struct {
 type BuildStep struct {
 	CreatedBy  string `json:"created_by"`
 	EmptyLayer bool   `json:"empty_layer"`
-}
-
-// HasRootFS reports whether a configuration has a rootfs field, whatever its value. Container runtimes need that field
-// to run an image.
-func HasRootFS(config []byte) bool {
-	// A streaming decoder ignores whatever follows the JSON object, as a runtime might.
-	var fields struct{ RootFS json.RawMessage }
-	err := json.NewDecoder(bytes.NewReader(config)).Decode(&fields)
-	return err == nil && fields.RootFS != nil
-}
-
-// IsPlaceholder reports whether an image configuration merely accompanies the given uncompressed layers, like those
-// that cosign and BuildKit write for attachments. Such a configuration names no other layer, and says nothing about a
-// process to start. An empty configuration is a placeholder, but a malformed one isn't.
-func IsPlaceholder(config []byte, layers []digest.Digest) bool {
-	if len(config) == 0 {
-		return true
-	}
-
-	var fields struct {
-		RootFS v1.RootFS
-		Config struct {
-			Entrypoint, Cmd, Env, OnBuild []string
-			Healthcheck                   *struct{}
-		}
-	}
-	if err := jsonlimit.Unmarshal(config, &fields, maxDecodedConfig); err != nil {
-		return false
-	}
-
-	process := fields.Config
-	settings := slices.Concat(process.Entrypoint, process.Cmd, process.Env, process.OnBuild)
-	if len(settings) > 0 || process.Healthcheck != nil {
-		return false
-	}
-
-	isBorrowed := func(d digest.Digest) bool { return !slices.Contains(layers, d) }
-	return !slices.ContainsFunc(fields.RootFS.DiffIDs, isBorrowed)
 }
 
 // DiffIDs returns the digests of the uncompressed layers that a configuration lists, without validating them. It fails

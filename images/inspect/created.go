@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"encoding/json"
 	"io"
 	"time"
 
@@ -81,7 +82,16 @@ func (s Source) createdByConfig(ctx context.Context, config oci.Descriptor) time
 		return time.Time{}
 	}
 
-	fields := decode[struct{ Created string }](readAndClose(content, MaxConfig), maxDecodedConfig)
+	data, err := readAndClose(content, MaxConfig)
+	if err != nil {
+		return time.Time{}
+	}
+
+	var fields struct{ Created string }
+	if err := json.Unmarshal(data, &fields); err != nil {
+		return time.Time{}
+	}
+
 	created, _ := parseCreated(fields.Created)
 	return created
 }

@@ -1,7 +1,9 @@
 package inspect_test
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"io"
 	"maps"
 	"slices"
@@ -16,6 +18,7 @@ import (
 	"pier/images/inspect"
 	"pier/internal/oci"
 	"pier/test/kit/diff"
+	"pier/test/kit/image"
 )
 
 // expect reports the differences if got doesn't equal want.
@@ -27,14 +30,36 @@ func expect[T any](t *testing.T, what string, got, want T) {
 	}
 }
 
+func decode(t *testing.T, body string) inspect.Manifest {
+	t.Helper()
+
+	manifest, err := inspect.DecodeManifest([]byte(body))
+	if err != nil {
+		t.Fatalf("DecodeManifest(%s) failed: %v", body, err)
+	}
+	return manifest
+}
+
+func TestManifestThatIsNotUnderstoodIsAnError(t *testing.T) {
+	for name, body := range map[string]string{
+		"no JSON":                   `{"manifests":[`,
+		"a field of the wrong type": `{"manifests":[{"platform":"linux"}]}`,
+		"padding":                   string(image.Pad([]byte(multiPlatform))),
+	} {
+		if _, err := inspect.DecodeManifest([]byte(body)); !errors.Is(err, inspect.ErrUnreadable) {
+			t.Errorf("DecodeManifest of a manifest with %s returned %v, want ErrUnreadable", name, err)
+		}
+	}
+}
+
 func TestManifestKindFollowsMediaTypes(t *testing.T) {
 	for body, want := range map[string]inspect.Kind{
 		`{"layers":[{"mediaType":"x/tar"}]}`:                                  inspect.KindImage,
 		`{"layers":[{"mediaType":"x/json"}]}`:                                 inspect.KindFile,
-		`{"layers":"wrong type","config":{"mediaType":"x/y"}}`:                inspect.KindFile,
+		`{"config":{"mediaType":"x/y"}}`:                                      inspect.KindFile,
 		`{"config":{"mediaType":"application/vnd.cncf.helm.config.v1+json"}}`: inspect.KindChart,
 	} {
-		expect(t, body, inspect.DecodeManifest([]byte(body)).Kind(), want)
+		expect(t, body, decode(t, body).Kind(), want)
 	}
 }
 
@@ -47,7 +72,7 @@ const multiPlatform = `{"manifests":[
 	{"digest":"readme"}]}`
 
 func TestPlatformFiltersExcludeOtherIndexEntries(t *testing.T) {
-	index := inspect.DecodeManifest([]byte(multiPlatform))
+	index := decode(t, multiPlatform)
 
 	for filters, want := range map[string][]digest.Digest{
 		"":                       nil,
@@ -115,19 +140,21 @@ func TestBuildStepsPairHistoryWithLayers(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte(multiPlatform))
+	f.Add(image.COSE([]byte("{}"), []byte("signature")))
 	f.Add([]byte(`{"manifests":[{"platform":{"os":"a\nb"}}],"subject":{"digest":"../x"},"rootfs":{"diff_ids":["a"]}}`))
 
 	f.Fuzz(func(t *testing.T, body []byte) {
-		for _, entry := range inspect.DecodeManifest(body).Manifests {
+		manifest, _ := inspect.DecodeManifest(body)
+		for _, entry := range manifest.Manifests {
 			if name := entry.Platform.String(); strings.ContainsAny(name, "\n\r\x1b") {
 				t.Errorf("the platform name %q contains a line break or an escape character, want neither", name)
 			}
 		}
-		if subject := inspect.Subject(body); subject != "" && subject.Validate() != nil {
+		if subject, _ := inspect.Subject(body); subject != "" && subject.Validate() != nil {
 			t.Errorf("Subject returned %q, want a valid digest or an empty one", subject)
 		}
-		if layers, _ := inspect.DiffIDs(body); len(layers) > 0 && !inspect.HasRootFS(body) {
-			t.Error("HasRootFS = false although DiffIDs found layers in the configuration, want true")
+		if _, err := inspect.ReadFormat(bytes.NewReader(body)); err != nil {
+			t.Errorf("ReadFormat failed although its input can be read: %v", err)
 		}
 	})
 }

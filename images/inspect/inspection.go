@@ -3,6 +3,7 @@ package inspect
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"strings"
 	"time"
@@ -89,8 +90,8 @@ func WithPageTimeout(ctx context.Context, timeout time.Duration) (context.Contex
 }
 
 // Inspection follows the references of one image. Anyone who may push can make those references wide, deep and
-// repetitive, so each read is charged to a budget. Once that is used up, or the client has hung up, reads fail or come
-// back empty. Check Err before you conclude anything from what is absent. An Inspection isn't safe for concurrent use.
+// repetitive, so each read is charged to a budget. Once that is used up, or the client has hung up, reads fail with the
+// error of Err. An Inspection isn't safe for concurrent use.
 type Inspection struct {
 	*budget
 	reader *Reader
@@ -197,29 +198,57 @@ func (in *Inspection) Has(d digest.Digest) bool {
 	return err == nil
 }
 
-// Manifest decodes a stored manifest. The result is empty if the manifest is missing, damaged, larger than limit bytes,
-// or beyond the budget.
-func (in *Inspection) Manifest(d digest.Digest, limit int64) Manifest {
-	info, err := in.Stat(d)
-	if err != nil || info.Size > limit || in.ChargeManifest(info.Size) != nil {
-		return Manifest{}
-	}
-
-	body, err := in.reader.state.ManifestBody(in.repo, d)
+// Manifest decodes a stored manifest. It returns the errors of Stat and of fsm.State.ManifestBody. If the manifest
+// doesn't decode, or is larger than limit bytes, it returns ErrUnreadable together with the manifest's digest.
+func (in *Inspection) Manifest(d digest.Digest, limit int64) (Manifest, error) {
+	body, err := in.body(d, limit)
 	if err != nil {
-		return Manifest{}
+		return Manifest{}, err
 	}
 
-	// A descriptor can take three bytes of JSON, but much more memory.
-	manifest := DecodeManifest(body)
-	in.manifestBytes += lookupCost * int64(len(manifest.Layers)+len(manifest.Manifests))
-	return manifest
+	manifest, err := DecodeManifest(body)
+	if err != nil {
+		return Manifest{}, unreadableManifest(d, err)
+	}
+
+	in.chargeDescriptors(manifest)
+	return manifest, nil
 }
 
-// Indexes is like fsm.State.AllIndexesOf, and also yields the errors of Err. It calls Refund after each index.
+func unreadableManifest(d digest.Digest, err error) error {
+	return fmt.Errorf("the manifest %s is stored, but %w", d, err)
+}
+
+// body returns the JSON of a stored manifest of up to limit bytes.
+func (in *Inspection) body(d digest.Digest, limit int64) ([]byte, error) {
+	info, err := in.Stat(d)
+	if err != nil {
+		return nil, err
+	}
+	if info.Size > limit {
+		return nil, unreadableManifest(d, fmt.Errorf("%w, because it is larger than %d KiB", ErrUnreadable, limit>>10))
+	}
+	if err := in.ChargeManifest(info.Size); err != nil {
+		return nil, err
+	}
+
+	return in.reader.state.ManifestBody(in.repo, d)
+}
+
+// chargeDescriptors pays for a decoded manifest, because a descriptor can take three bytes of JSON, but much more
+// memory.
+func (in *Inspection) chargeDescriptors(manifest Manifest) {
+	in.manifestBytes += lookupCost * int64(len(manifest.Layers)+len(manifest.Manifests))
+}
+
+// Indexes is like fsm.State.AllIndexesOf, and also yields the errors of Err. Too many indexes count as ErrBudget.
+// Indexes calls Refund after each index.
 func (in *Inspection) Indexes(d digest.Digest) iter.Seq2[fsm.Parent, error] {
 	return func(yield func(fsm.Parent, error) bool) {
 		for index, err := range in.reader.state.AllIndexesOf(in.repo, d) {
+			if errors.Is(err, fsm.ErrTooManyIndexes) {
+				err = fmt.Errorf("%w: %w", ErrBudget, err)
+			}
 			if err == nil {
 				err = in.ChargeManifest(0)
 			}
@@ -271,32 +300,38 @@ func (in *Inspection) IsArtifact(d digest.Digest) bool {
 	l := in.newListing()
 	if entries := l.entries(d); len(entries) > 0 {
 		members := l.members(entries)
-		return len(members) == 0 && !l.isIncomplete()
+		return len(members) == 0 && l.result() == nil
 	}
 	return in.isFile(d)
 }
 
 // isFile is like IsArtifact, but is false for every index.
 func (in *Inspection) isFile(d digest.Digest) bool {
-	if info, _ := in.Stat(d); info.MediaType != oci.TypeOCIManifest && info.MediaType != oci.TypeDockerManifest {
+	if info, err := in.Stat(d); err != nil || !IsImageManifest(info.MediaType) {
 		return false
 	}
 	if isFile, ok := in.reader.files.Get(d); ok {
 		return isFile
 	}
 
-	manifest := in.Manifest(d, MaxDecoded)
-	isFile := manifest.declaresNoFileSystem()
-	if wasRead := manifest.Config.Digest != ""; wasRead {
-		in.reader.files.Add(d, isFile)
+	manifest, err := in.Manifest(d, MaxDecoded)
+	if err != nil {
+		return false
 	}
+
+	isFile := manifest.declaresNoFileSystem()
+	in.reader.files.Add(d, isFile)
 	return isFile
 }
 
-// HasLayers reports whether the repository has the configuration and all layers of an image, including those that
-// clients could download from elsewhere. It is false for an index, and for a manifest of more than limit bytes.
+// HasLayers reports whether the repository is known to have the configuration and all layers of an image, including
+// those that clients could download from elsewhere. It is false for an index, and whenever Manifest fails.
 func (in *Inspection) HasLayers(d digest.Digest, limit int64) bool {
-	manifest := in.Manifest(d, limit)
+	manifest, err := in.Manifest(d, limit)
+	if err != nil {
+		return false
+	}
+
 	for _, blob := range append(manifest.Layers, manifest.Config) {
 		if _, err := in.reader.state.Blob(in.repo, blob.Digest); err != nil {
 			return false

@@ -1,6 +1,8 @@
 package inspect
 
 import (
+	"cmp"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -17,35 +19,39 @@ const (
 	maxMembers     = 32
 )
 
-// recentBuilds is from how many indexes a platform inherits each type of attachment. A pipeline that attaches an SBOM
+// errTooMany means that a listing has reached one of its limits.
+var errTooMany = errors.New("the image has too many platforms or attachments to list")
+
+// recentBuilds is from how many indexes a platform borrows each type of attachment. A pipeline that attaches an SBOM
 // to every build thus neither exceeds a limit, nor crowds out the VEX statements of an older release. All
 // attestations of cosign 2 count as one type.
 const recentBuilds = 10
 
 // Members returns the entries of the index d that a client could run, even if the repository lacks them so far. It
-// returns nothing for other manifests. The second result is true if there may be more, because the index is very large.
-func (in *Inspection) Members(d digest.Digest) (members []Entry, more bool) {
+// returns nothing for other manifests. If there may be more entries, because the index is very large or can't be read,
+// Members returns those that it has found together with an error.
+func (in *Inspection) Members(d digest.Digest) ([]Entry, error) {
 	l := in.newListing()
-	members = l.members(l.entries(d))
-	return members, l.isIncomplete()
+	members := l.members(l.entries(d))
+	return members, l.result()
 }
 
 // Attachments lists the signatures, SBOMs, reports and other artifacts of an image, for all commands and pages. It
 // finds them among the referrers, under cosign's tags, and in the attestations that BuildKit adds to an index.
 //
-// The image's own attachments come first. They are followed by those that it inherits from the indexes that list it
-// and, for an index, by those of its platforms. The second result is true if the list may be incomplete.
+// The image's own attachments come first. They are followed by those that it borrows from the indexes that list it
+// and, for an index, by those of its platforms. If the list may be incomplete, it comes together with an error.
 //
 // An index has only its own BuildKit attestations. A platform has those of its newest build, and those of the build
 // that SBOMBuild finds. Whether a build still has a tag doesn't change which documents count for the platform.
-func (in *Inspection) Attachments(d digest.Digest) (attachments []Attachment, more bool) {
+func (in *Inspection) Attachments(d digest.Digest) ([]Attachment, error) {
 	l := in.newListing()
 	l.addAttachedTo(d)
 
 	own := len(l.found)
-	l.addInherited(d)
+	l.addBorrowed(d)
 	for i := own; i < len(l.found); i++ {
-		l.found[i].Inherited = l.found[i].Subject != d
+		l.found[i].Borrowed = l.found[i].Subject != d
 	}
 
 	common := len(l.found)
@@ -63,7 +69,7 @@ func (in *Inspection) Attachments(d digest.Digest) (attachments []Attachment, mo
 		l.found[i].limitTo(members)
 	}
 
-	return l.found, l.isIncomplete()
+	return l.found, l.result()
 }
 
 // AppliesTo reports whether an attachment in the list of an index describes the given member of that index.
@@ -104,7 +110,7 @@ type listing struct {
 	found    []Attachment
 	listed   map[[2]digest.Digest]bool // the subject and the digest of each attachment in found
 	subjects map[digest.Digest]bool    // the manifests whose tags and referrers have been read
-	more     bool
+	firstErr error                     // why the results may lack something
 }
 
 func (in *Inspection) newListing() *listing {
@@ -118,7 +124,7 @@ func (in *Inspection) newListing() *listing {
 // add lists an attachment once, and reports whether the list can take more.
 func (l *listing) add(subject digest.Digest, a Attachment) bool {
 	if len(l.found) == maxAttachments {
-		l.more = true
+		l.note(errTooMany)
 		return false
 	}
 
@@ -144,24 +150,26 @@ func (l *listing) visitAttachedTo(subject digest.Digest, visit func(Attachment) 
 	l.subjects[subject] = true
 
 	for role, target := range l.attachmentTags(subject) {
-		if role == RoleReferrers {
-			l.more = l.more || l.fallbackSize(subject) > MaxListed
-		} else if !visit(Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role}) {
+		if role != RoleReferrers && !visit(Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role}) {
 			return
 		}
+	}
+
+	if l.fallbackSize(subject) > MaxListed {
+		l.note(errTooMany)
 	}
 
 	err := l.Referrers(subject, fsm.ReferrerQuery{SkipBuilds: true}, func(referrer oci.Descriptor) bool {
 		return visit(describeReferrer(referrer))
 	})
-	l.more = l.more || err != nil
+	l.note(err)
 }
 
 // attachmentType is what tells the sorts of attachments apart without reading them.
 type attachmentType struct{ kind, format, declared string }
 
-// addInherited adds the attachments of the recent indexes that list d, and the attestations of its newest build.
-func (l *listing) addInherited(d digest.Digest) {
+// addBorrowed adds the attachments of the recent indexes that list d, and the attestations of its newest build.
+func (l *listing) addBorrowed(d digest.Digest) {
 	isTagged := sync.OnceValue(func() bool { return l.reader.state.IsTagged(l.repo, d) })
 
 	sources := make(map[attachmentType][]digest.Digest)
@@ -170,7 +178,7 @@ func (l *listing) addInherited(d digest.Digest) {
 
 	for index, err := range l.Indexes(d) {
 		if err != nil {
-			l.more = true
+			l.note(err)
 			return
 		}
 
@@ -181,7 +189,7 @@ func (l *listing) addInherited(d digest.Digest) {
 
 		isWithheld := !index.IsTagged && isTagged()
 		if index.HasAttachments {
-			l.inheritFrom(index.Digest, isWithheld, sources)
+			l.borrowFrom(index.Digest, isWithheld, sources)
 		}
 		if isWithheld {
 			continue
@@ -202,21 +210,27 @@ func (l *listing) addInherited(d digest.Digest) {
 }
 
 // addBorrowedSBOM adds the BuildKit attestation from which a platform borrows its SBOM, and reports whether there is
-// one. An attestation names only its platform, so it needn't be withheld.
+// one. An attestation names only its platform, so it needn't be withheld. An unreadable build is passed over, because
+// it must not change the verdict of a platform that merely appears in it.
 func (l *listing) addBorrowedSBOM(platform digest.Digest) bool {
-	index, err := l.SBOMBuild(platform)
-	if index == "" || !l.attestsSBOM(index, platform) {
-		l.more = l.more || err != nil
+	search, err := l.SBOMBuild(platform)
+	if err != nil || search.Build == "" {
+		l.note(err)
 		return false
 	}
 
-	l.addAttestationsIn(index, platform)
+	isAttested, err := l.attestsSBOM(search.Build, platform)
+	if err != nil || !isAttested {
+		return false
+	}
+
+	l.addAttestationsIn(search.Build, platform)
 	return true
 }
 
-// inheritFrom adds the attachments of an index, apart from the types that enough newer indexes have supplied. sources
+// borrowFrom adds the attachments of an index, apart from the types that enough newer indexes have supplied. sources
 // records those indexes.
-func (l *listing) inheritFrom(index digest.Digest, isWithheld bool, sources map[attachmentType][]digest.Digest) {
+func (l *listing) borrowFrom(index digest.Digest, isWithheld bool, sources map[attachmentType][]digest.Digest) {
 	l.visitAttachedTo(index, func(a Attachment) bool {
 		key := attachmentType{kind: a.Kind, format: a.Type, declared: a.Declared}
 		if !slices.Contains(sources[key], index) {
@@ -249,7 +263,7 @@ func (l *listing) addUnlistedAttestation(platform digest.Digest) {
 		l.add(platform, buildAttestation(referrer.Digest))
 		return false
 	})
-	l.more = l.more || err != nil
+	l.note(err)
 }
 
 func buildAttestation(d digest.Digest) Attachment {
@@ -265,13 +279,9 @@ func (l *listing) addAttestation(entry Entry) {
 
 // entries returns the entries of the index d, or nothing if d is another kind of manifest.
 func (l *listing) entries(d digest.Digest) []Entry {
-	info, err := l.Stat(d)
-	if err != nil || !IsIndex(info.MediaType) {
-		return nil
-	}
-
-	l.more = l.more || info.Size > MaxDecoded
-	return slices.Collect(l.Entries(l.Manifest(d, MaxDecoded), MaxListed))
+	entries, err := l.EntriesOf(d, MaxDecoded)
+	l.note(ignoreMissing(err))
+	return entries
 }
 
 // members selects the entries of an index that a client could run.
@@ -283,7 +293,7 @@ func (l *listing) members(entries []Entry) []Entry {
 		}
 
 		if len(members) == maxMembers {
-			l.more = true
+			l.note(errTooMany)
 			break
 		}
 		members = append(members, entry)
@@ -308,7 +318,20 @@ func (l *listing) couldRun(entry Entry) bool {
 	return !isUncachedAttestation && !isLayer
 }
 
-// isIncomplete reports whether the results so far may lack something.
-func (l *listing) isIncomplete() bool {
-	return l.more || l.Err() != nil
+// note records why the results may lack something, unless err is nil.
+func (l *listing) note(err error) {
+	l.firstErr = cmp.Or(l.firstErr, err)
+}
+
+// result returns an error if the results so far may lack something.
+func (l *listing) result() error {
+	return cmp.Or(l.Err(), l.firstErr)
+}
+
+// ignoreMissing drops the error for a manifest or a tag that the repository is known not to have.
+func ignoreMissing(err error) error {
+	if errors.Is(err, fsm.ErrManifestUnknown) {
+		return nil
+	}
+	return err
 }

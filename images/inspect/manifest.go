@@ -3,6 +3,9 @@ package inspect
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
@@ -21,6 +24,8 @@ const MaxDepth = 8
 const (
 	dockerConfigType = "application/vnd.docker.container.image.v1+json"
 	helmConfigType   = "application/vnd.cncf.helm.config.v1+json"
+	// dockerModelPrefix begins the media types of the AI models that Docker Model Runner pushes.
+	dockerModelPrefix = "application/vnd.docker.ai."
 )
 
 // Manifest is a decoded image manifest or index, in the OCI or the Docker format. An image manifest has Config and
@@ -34,33 +39,53 @@ type Manifest struct {
 	Annotations  map[string]string `json:"annotations"`
 }
 
-// DecodeManifest decodes an image manifest or an index. It returns an empty Manifest if body is not JSON. The caller
-// must limit the size of body.
-func DecodeManifest(body []byte) Manifest {
-	return decode[Manifest](body, oci.MaxDecodedManifest)
+// ErrUnreadable means that a manifest is too large or too dense to decode, or has a field of the wrong type. Unlike
+// with other errors, a later attempt can't succeed.
+var ErrUnreadable = errors.New("Pier can't interpret it") //nolint:staticcheck // Pier is a name.
+
+// DecodeManifest decodes an image manifest or an index. It returns ErrUnreadable unless it has understood the whole
+// body. That can happen to a manifest that oci.ParseManifest accepts. The caller must limit the size of body.
+func DecodeManifest(body []byte) (Manifest, error) {
+	var manifest Manifest
+	if err := jsonlimit.Unmarshal(body, &manifest, oci.MaxDecodedManifest); err != nil {
+		return Manifest{}, unreadable(err)
+	}
+	return manifest, nil
 }
 
-// decode decodes as much of a JSON document as fits T. Fields whose values have the wrong type stay empty, and
-// all do if their lists would take more than budget bytes.
-func decode[T any](data []byte, budget int64) T {
-	var value T
-	_ = jsonlimit.Unmarshal(data, &value, budget)
-	return value
+// unreadable wraps an error of the JSON decoder in ErrUnreadable. It leaves out the text of most, because they quote
+// the manifest, at any length.
+func unreadable(err error) error {
+	if errors.Is(err, jsonlimit.ErrTooDense) {
+		return fmt.Errorf("%w, because %w", ErrUnreadable, err)
+	}
+	return fmt.Errorf("%w, because its JSON doesn't have the form of a manifest", ErrUnreadable)
 }
 
 // Subject returns the digest in a manifest's subject field, or "" if the manifest has no valid subject. It is much
-// cheaper than DecodeManifest, for callers that scan many manifests.
-func Subject(body []byte) digest.Digest {
+// cheaper than DecodeManifest, for callers that scan many manifests. It returns ErrUnreadable if the body mentions a
+// subject, but isn't JSON.
+func Subject(body []byte) (digest.Digest, error) {
 	if !bytes.Contains(body, []byte(`"subject"`)) {
-		return ""
+		return "", nil
 	}
 
-	manifest := decode[struct{ Subject struct{ Digest string } }](body, oci.MaxDecodedManifest)
-	subject, err := oci.ParseDigest(manifest.Subject.Digest)
-	if err != nil {
-		return ""
+	var manifest struct {
+		Subject struct{ Digest digest.Digest }
 	}
-	return subject
+	if err := json.Unmarshal(body, &manifest); err != nil {
+		return "", unreadable(err)
+	}
+
+	if _, err := oci.ParseDigest(string(manifest.Subject.Digest)); err != nil {
+		return "", nil
+	}
+	return manifest.Subject.Digest, nil
+}
+
+// IsImageManifest reports whether mediaType is that of an OCI or a Docker manifest with a configuration and layers.
+func IsImageManifest(mediaType string) bool {
+	return mediaType == oci.TypeOCIManifest || mediaType == oci.TypeDockerManifest
 }
 
 // IsIndex reports whether mediaType is that of an OCI index or a Docker manifest list.
@@ -119,8 +144,9 @@ var textTypes = regexp.MustCompile(`^text/|(json|xml)$`)
 func (m Manifest) declaresNoFileSystem() bool {
 	mayBeArchive := func(layer oci.Descriptor) bool { return !textTypes.MatchString(layer.MediaType) }
 	hasOnlyText := len(m.Layers) > 0 && !slices.ContainsFunc(m.Layers, mayBeArchive)
+	isModel := strings.HasPrefix(m.Config.MediaType, dockerModelPrefix)
 
-	return hasOnlyText || !MayBeImageConfig(m.Config.MediaType)
+	return hasOnlyText || isModel || !MayBeImageConfig(m.Config.MediaType)
 }
 
 // Entry is an index's reference to one manifest.
@@ -131,6 +157,10 @@ type Entry struct {
 	// within lists the nested indexes through which Inspection.Entries has reached the entry.
 	within []digest.Digest
 }
+
+// Depth returns through how many levels of indexes Inspection.Entries has reached the entry. It is 1 for an entry that
+// the index lists directly.
+func (e Entry) Depth() int { return len(e.within) + 1 }
 
 // Attests returns the digest of the image that a BuildKit attestation describes, or "" for any other entry.
 func (e Entry) Attests() digest.Digest {

@@ -2,23 +2,16 @@ package inspect
 
 import (
 	"context"
+	"encoding/json"
 	"iter"
 	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
-
-	"pier/internal/oci"
 )
 
-const (
-	// maxPlatformName is the length in bytes at which the name of a platform is truncated.
-	maxPlatformName = 200
-	// maxListedPlatforms limits the platforms in one row of a list. An index may have thousands.
-	maxListedPlatforms = 20
-	// maxListedConfig is the size in bytes of the largest configuration that is read for one row of a list.
-	maxListedConfig = 256 << 10
-)
+// maxPlatformName is the length in bytes at which the name of a platform is truncated.
+const maxPlatformName = 200
 
 // Platform is the operating system and CPU architecture that an image runs on.
 type Platform struct {
@@ -86,6 +79,21 @@ func (m Manifest) Matched(filters []string) []string {
 	})
 }
 
+// EntriesOf returns the results of Entries for a stored index of up to limit bytes, and nothing for any other manifest.
+// It returns the errors of Manifest.
+func (in *Inspection) EntriesOf(d digest.Digest, limit int64) ([]Entry, error) {
+	info, err := in.Stat(d)
+	if err != nil || !IsIndex(info.MediaType) {
+		return nil, err
+	}
+
+	index, err := in.Manifest(d, limit)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Collect(in.Entries(index, MaxListed)), nil
+}
+
 // Entries iterates over the entries of an index, and replaces each nested index with its own entries. It reads at most
 // limit bytes of nested indexes in total, down to MaxDepth. A nested index that it can't read is yielded as it is.
 func (in *Inspection) Entries(index Manifest, limit int64) iter.Seq[Entry] {
@@ -105,22 +113,13 @@ type entryWalk struct {
 // visit yields the entries of index, and reports whether the iteration should continue. Entries that name no platform
 // inherit the platform under which their index was listed. The argument within lists the enclosing nested indexes.
 func (w *entryWalk) visit(index Manifest, inherited Platform, within []digest.Digest) bool {
-	depth := len(within) + 1
-
 	for _, entry := range index.Manifests {
 		entry.within = within
 		if entry.Platform.OS == "" {
 			entry.Platform = inherited
 		}
 
-		var nested Manifest
-		fitsLimit := entry.Size > 0 && entry.Size <= w.remaining
-		if IsIndex(entry.MediaType) && depth < MaxDepth && fitsLimit {
-			w.remaining -= entry.Size
-			nested = w.Manifest(entry.Digest, entry.Size)
-		}
-
-		if len(nested.Manifests) > 0 {
+		if nested, ok := w.open(entry); ok {
 			if !w.visit(nested, entry.Platform, entry.path()) {
 				return false
 			}
@@ -131,93 +130,32 @@ func (w *entryWalk) visit(index Manifest, inherited Platform, within []digest.Di
 	return true
 }
 
-// PlatformImage is the image that an index lists for one platform.
-type PlatformImage struct {
-	// Name is the name of the platform, such as "linux/arm64".
-	Name   string
-	Digest digest.Digest
-	// Present reports whether the repository has the image's manifest. Sparse indexes lack some platforms, and a
-	// pull-through cache has only the platforms that clients have pulled.
-	Present bool
+// open returns the index to which an entry refers. It returns false if the entry has to stand for itself.
+func (w *entryWalk) open(entry Entry) (Manifest, bool) {
+	fitsLimit := entry.Size > 0 && entry.Size <= w.remaining
+	if !IsIndex(entry.MediaType) || entry.Depth() >= MaxDepth || !fitsLimit {
+		return Manifest{}, false
+	}
+	w.remaining -= entry.Size
+
+	nested, err := w.Manifest(entry.Digest, entry.Size)
+	return nested, err == nil && len(nested.Manifests) > 0
 }
 
-// Platforms returns each platform of an index once, in the order of the index. If the index lists several images for a
-// platform, Platforms picks the first image that the repository contains. At most limit bytes of nested indexes are
-// read.
-func (in *Inspection) Platforms(index Manifest, limit int64) []PlatformImage {
-	var platforms []PlatformImage
-	positions := make(map[string]int)
-
-	for entry := range in.Entries(index, limit) {
-		if !entry.IsPlatform() {
-			continue
-		}
-
-		name := entry.Platform.String()
-		position, seen := positions[name]
-		if seen && platforms[position].Present {
-			continue
-		}
-
-		image := PlatformImage{Name: name, Digest: entry.Digest, Present: in.Has(entry.Digest)}
-		if !seen {
-			positions[name] = len(platforms)
-			platforms = append(platforms, image)
-		} else if image.Present {
-			platforms[position] = image
-		}
-	}
-	return platforms
-}
-
-// PresentNames returns the names of the platforms that are present, up to a maximum of n.
-func PresentNames(platforms []PlatformImage, n int) []string {
-	var names []string
-	for _, platform := range platforms {
-		if platform.Present && len(names) < n {
-			names = append(names, platform.Name)
-		}
-	}
-	return names
-}
-
-// choosePlatform picks the platform for Select. It returns false if no platform is present.
-func (in *Inspection) choosePlatform(platforms []PlatformImage, want string) (PlatformImage, bool) {
-	var present []PlatformImage
-	for _, platform := range platforms {
-		if !platform.Present {
-			continue
-		}
-		if platform.Name == want {
-			return platform, true
-		}
-		present = append(present, platform)
-	}
-	if len(present) == 0 {
-		return PlatformImage{}, false
+// Platform returns the platform that the configuration of a stored image names. It returns fsm.ErrBlobUnknown if the
+// repository lacks that configuration, and fails if the manifest or the configuration can't be read.
+func (in *Inspection) Platform(ctx context.Context, d digest.Digest) (Platform, error) {
+	manifest, err := in.Manifest(d, MaxDecoded)
+	if err != nil || manifest.declaresNoFileSystem() {
+		return Platform{}, err
 	}
 
-	// A pull-through cache has a manifest without its layers if a client only inspected the image.
-	for _, platform := range present[:min(len(present), maxListedPlatforms)] {
-		if in.HasLayers(platform.Digest, MaxListed) {
-			return platform, true
-		}
-	}
-	return present[0], true
-}
-
-// PlatformNames returns up to 20 present platforms of an index, or the single platform of an image, for one row of a
-// list. It returns nil for other artifacts, and for an image that is too large or can't be read before ctx ends.
-func (r *Reader) PlatformNames(ctx context.Context, repo oci.Repo, d digest.Digest) []string {
-	in := r.Inspect(ctx, repo)
-	manifest := in.Manifest(d, MaxListed)
-	if len(manifest.Manifests) > 0 {
-		return PresentNames(in.Platforms(manifest, MaxListed), maxListedPlatforms)
+	config, err := in.readBlob(ctx, manifest.Config.Digest, MaxConfig)
+	if err != nil {
+		return Platform{}, err
 	}
 
-	platform := decode[Platform](r.readBlob(ctx, repo, manifest.Config.Digest, maxListedConfig), maxDecodedConfig)
-	if !platform.IsKnown() {
-		return nil
-	}
-	return []string{platform.String()}
+	var platform Platform
+	err = json.Unmarshal(config, &platform)
+	return platform, err
 }

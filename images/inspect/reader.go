@@ -3,6 +3,7 @@ package inspect
 import (
 	"context"
 	"io"
+	"sync"
 
 	"github.com/opencontainers/go-digest"
 
@@ -32,7 +33,10 @@ type Reader struct {
 	files cache.LRU[digest.Digest, bool]
 	// buildCaches holds the results of buildCacheSize.
 	buildCaches cache.LRU[digest.Digest, int64]
-	// sboms caches Inspection.attestsSBOM, because a platform can have thousands of builds without an SBOM.
+	// decodingLarge lets buildCacheSize decode only one manifest of more than MaxDecoded bytes at a time.
+	decodingLarge sync.Mutex
+	// sboms caches Inspection.attestsSBOM and AnnouncesSBOM, because a platform can have thousands of builds without an
+	// SBOM.
 	sboms cache.LRU[attestedIn, bool]
 }
 
@@ -53,39 +57,31 @@ func (r *Reader) Has(repo oci.Repo, d digest.Digest) bool {
 	return err == nil
 }
 
-// Manifest is Inspection.Manifest for callers that follow no references.
-func (r *Reader) Manifest(repo oci.Repo, d digest.Digest, limit int64) Manifest {
-	return r.Inspect(context.Background(), repo).Manifest(d, limit)
-}
-
-// Config decodes the configuration of an image. The result is empty if the configuration is missing, is not JSON, is
-// larger than limit bytes, or can't be read before ctx ends.
-func (r *Reader) Config(ctx context.Context, repo oci.Repo, image Manifest, limit int64) Config {
-	return decode[Config](r.readBlob(ctx, repo, image.Config.Digest, limit), maxDecodedConfig)
-}
-
-// readBlob returns the contents of a blob, or nil if the blob is unavailable or larger than limit bytes.
-func (r *Reader) readBlob(ctx context.Context, repo oci.Repo, d digest.Digest, limit int64) []byte {
+// readBlob returns the contents of a blob. It returns fsm.ErrBlobUnknown if the repository lacks the blob, and
+// ErrBudget if the blob is larger than limit bytes.
+func (in *Inspection) readBlob(ctx context.Context, d digest.Digest, limit int64) ([]byte, error) {
 	// Look only in this repository: a manifest could name a private blob in another repository.
-	blob, err := r.state.Blob(repo, d)
-	if err != nil || blob.Size > limit || r.Inspect(ctx, repo).ChargeBlob(blob.Size) != nil {
-		return nil
+	blob, err := in.reader.state.Blob(in.repo, d)
+	if err != nil {
+		return nil, err
+	}
+	if blob.Size > limit {
+		return nil, ErrBudget
+	}
+	if err := in.ChargeBlob(blob.Size); err != nil {
+		return nil, err
 	}
 
-	content, err := r.openBlob(ctx, blob)
+	content, err := in.reader.openBlob(ctx, blob)
 	if err != nil {
-		return nil
+		return nil, err
 	}
 	return readAndClose(content, limit)
 }
 
-// readAndClose returns up to limit bytes of content, or nil if reading fails.
-func readAndClose(content io.ReadCloser, limit int64) []byte {
+// readAndClose returns up to limit bytes of content.
+func readAndClose(content io.ReadCloser, limit int64) ([]byte, error) {
 	defer func() { _ = content.Close() }()
 
-	data, err := io.ReadAll(io.LimitReader(content, limit))
-	if err != nil {
-		return nil
-	}
-	return data
+	return io.ReadAll(io.LimitReader(content, limit))
 }

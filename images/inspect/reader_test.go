@@ -1,6 +1,7 @@
 package inspect_test
 
 import (
+	"errors"
 	"testing"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -27,34 +28,37 @@ func TestPlatformsAreFoundInSparseAndNestedIndexes(t *testing.T) {
 		attestation.Annotations = map[string]string{"vnd.docker.reference.digest": arm.Digest.String()}
 
 		pushed := f.PushIndex("app", "", absent, absentArm, arm, attestation, f.PushIndex("app", "", riscv))
-		index := reader.Manifest("app", pushed.Digest, inspect.MaxListed)
+		display := reader.ForDisplay(t.Context(), "app")
+		index := display.Manifest(pushed.Digest, inspect.MaxListed)
 
-		platforms := reader.Inspect(t.Context(), "app").Platforms(index, inspect.MaxListed)
+		platforms := display.Platforms(index, inspect.MaxListed)
 		expect(t, "platforms", platforms, []inspect.PlatformImage{
 			{Name: "linux/amd64", Digest: absent.Digest},
 			{Name: "linux/arm64", Digest: arm.Digest, Present: true},
 			{Name: "linux/riscv64", Digest: riscv.Digest, Present: true},
 		})
-		expect(t, "platforms without nested indexes", len(reader.Inspect(t.Context(), "app").Platforms(index, 1)), 2)
-		attestations, _ := reader.Inspect(t.Context(), "app").Attachments(pushed.Digest)
-		expect(t, "attestations", len(attestations), 1)
-		expect(t, "manifest over the limit", reader.Manifest("app", pushed.Digest, pushed.Size-1), inspect.Manifest{})
+		expect(t, "platforms without nested indexes", len(display.Platforms(index, 1)), 2)
+		expect(t, "attestations", len(display.Attachments(pushed.Digest)), 1)
+		expect(t, "shown manifest over the limit", display.Manifest(pushed.Digest, pushed.Size-1), inspect.Manifest{})
+
+		_, err := reader.Inspect(t.Context(), "app").Manifest(pushed.Digest, pushed.Size-1)
+		expect(t, "manifest over the limit is unreadable", errors.Is(err, inspect.ErrUnreadable), true)
 
 		for wanted, command := range map[string]string{
 			"":              "run-on-arm64",
 			"linux/amd64":   "run-on-arm64",
 			"linux/riscv64": "run-on-riscv64",
 		} {
-			selected := reader.Inspect(t.Context(), "app").Select(index, wanted).Manifest
-			expect(t, wanted, reader.Config(t.Context(), "app", selected, inspect.MaxConfig).Runtime.Cmd, []string{command})
+			selected := display.Select(index, wanted).Manifest
+			expect(t, wanted, display.Config(t.Context(), selected, inspect.MaxConfig).Runtime.Cmd, []string{command})
 		}
 
 		nested := arm
 		for range inspect.MaxDepth + 1 {
-			expect(t, "platform names", reader.PlatformNames(t.Context(), "app", nested.Digest), []string{"linux/arm64"})
+			expect(t, "platform names", display.PlatformNames(t.Context(), nested.Digest), []string{"linux/arm64"})
 			nested = f.PushIndex("app", "", nested)
 		}
-		expect(t, "platform names below MaxDepth", reader.PlatformNames(t.Context(), "app", nested.Digest), nil)
+		expect(t, "platform names below MaxDepth", display.PlatformNames(t.Context(), nested.Digest), nil)
 	})
 }
 
@@ -65,14 +69,14 @@ func TestInspectorReadsAttachmentsAndDescription(t *testing.T) {
 
 		config := `{"created":7,"config":{"Labels":{"org.opencontainers.image.description":"The shop"}}}`
 		d := f.PushConfigured("app", "1", v1.MediaTypeImageConfig, config, "layer")
-		expect(t, "description", reader.Description(t.Context(), "app", d), "The shop")
+		expect(t, "description", reader.ForDisplay(t.Context(), "app").Description(t.Context(), d), "The shop")
 
 		signature := cosign.NewKey().SignWithTag(d)
 		f.PushArtifact("app", signature)
 		sbom := f.PushFile("app", apitest.File{Type: "application/spdx+json", Content: []byte("{}"), Subject: d})
 
-		attachments, more := reader.Inspect(t.Context(), "app").Attachments(d)
-		expect(t, "has more attachments", more, false)
+		attachments, err := reader.Inspect(t.Context(), "app").Attachments(d)
+		f.Must(nil, err)
 		expect(t, "attachments", attachments, []inspect.Attachment{
 			{Kind: "Signature", Type: "cosign", Digest: signature.Digest(), Subject: d, Role: inspect.RoleSignature},
 			{Kind: "SBOM", Type: "SPDX", Digest: sbom, Subject: d, Declared: " application/spdx+json"},
@@ -81,5 +85,9 @@ func TestInspectorReadsAttachmentsAndDescription(t *testing.T) {
 		expect(t, "subject is here", reader.HasSubjectOf("app", oci.Tag(signature.Tag)), true)
 		expect(t, "subject is elsewhere", reader.HasSubjectOf("other", oci.Tag(signature.Tag)), false)
 		expect(t, "tag with a short hash", inspect.IsAttachmentTag("sha256-abc.sig"), false)
+
+		pinned := oci.Tag("sha256-" + d.Encoded() + ".imgpkg")
+		expect(t, "imgpkg's tag attaches something", inspect.IsAttachmentTag(pinned), false)
+		expect(t, "imgpkg's tag names a digest", inspect.IsDigestTag(pinned), true)
 	})
 }

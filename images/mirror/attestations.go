@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -58,7 +59,10 @@ func (r *Repository) prefetchAttestations(index digest.Digest) {
 
 // missingAttestations returns the incomplete attestations that an index lists for its cached platforms.
 func (r *Repository) missingAttestations(index digest.Digest) []digest.Digest {
-	entries := r.allEntriesOf(index)
+	entries, err := r.allEntriesOf(index)
+	if err != nil {
+		return nil
+	}
 
 	var platforms []digest.Digest
 	for _, entry := range entries {
@@ -98,20 +102,23 @@ func (r *Repository) fetchAttestation(ctx context.Context, d digest.Digest) erro
 	return nil
 }
 
-// markAttestationReferrers adds the stored referrers of an index's attestations to a set.
-func (r *Repository) markAttestationReferrers(index digest.Digest, manifests map[digest.Digest]bool) {
+// markAttestationReferrers adds the stored referrers of an index's attestations to a set. If there may be more, it adds
+// those that it has found, and returns an error.
+func (r *Repository) markAttestationReferrers(index digest.Digest, manifests map[digest.Digest]bool) error {
 	mark := func(referrer oci.Descriptor) bool {
 		manifests[referrer.Digest] = true
 		return true
 	}
 
 	inspection := r.m.cfg.Images.Inspector.Inspect(context.Background(), r.name)
-	for _, entry := range r.allEntriesOf(index) {
+	entries, firstErr := r.allEntriesOf(index)
+
+	for _, entry := range entries {
 		if entry.IsAttestation() {
-			// A damaged list must not let the disk fill up.
-			_ = inspection.Referrers(entry.Digest, fsm.ReferrerQuery{}, mark)
+			firstErr = cmp.Or(firstErr, inspection.Referrers(entry.Digest, fsm.ReferrerQuery{}, mark))
 		}
 	}
+	return firstErr
 }
 
 // listsCachedReferrers reports whether a tag is the fallback tag (sha256-…) of a stored manifest. Clients read that tag

@@ -82,8 +82,8 @@ func (b *bridge) SelectPlatforms(
 	}
 	defer permit.Release()
 
-	decoded := inspect.DecodeManifest(index)
-	return decoded.Excluded(platforms), decoded.Matched(platforms), nil
+	excluded, matched := transfer.SelectPlatforms(index, platforms)
+	return excluded, matched, nil
 }
 
 func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
@@ -147,9 +147,14 @@ func (b *bridge) entriesInUse(
 	if err != nil {
 		return nil, err
 	}
-	decoded := inspect.DecodeManifest(index.Body)
+	decoded, err := inspect.DecodeManifest(index.Body)
 	entries := slices.Collect(b.m.cfg.Images.Inspector.Inspect(ctx, r.name).Entries(decoded, inspect.MaxListed))
 	permit.Release()
+
+	if err != nil {
+		parsed, err := b.ParseManifest(ctx, repo, index.MediaType, index.Body)
+		return parsed.Needs, err // Any entry may be in use.
+	}
 
 	update := tagUpdate{Repository: r, move: tagMove{tag: oci.Tag(tag), from: current}, image: next}
 	platforms := update.selectInUse(ctx, entries)

@@ -14,6 +14,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/internal/disk"
 	"pier/internal/model"
@@ -423,11 +424,30 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 	// Attestations count as such documents. Their signatures stay too, because Docker fails if it can't pull them.
 	kept := make(map[digest.Digest]bool)
 	signatures := make(map[digest.Digest]bool)
+	mayHaveMissed := false
+
 	for _, img := range stored {
-		if img.Digest != "" {
-			r.m.cfg.Images.Reports.MarkDocuments(r.name, img.Digest, kept)
-			r.markAttestationReferrers(img.Digest, signatures)
+		if img.Digest == "" {
+			continue
 		}
+
+		documentsErr := r.m.cfg.Images.Reports.MarkDocuments(r.name, img.Digest, kept)
+		signaturesErr := r.markAttestationReferrers(img.Digest, signatures)
+		if err := images.IgnoreUnknown(cmp.Or(documentsErr, signaturesErr)); err != nil && !mayHaveMissed {
+			mayHaveMissed = true
+			r.m.cfg.Logger.Warn("evicting no artifacts from a repository, because an image's attachments can't be listed",
+				"image", images.Reference{Repo: r.name, Digest: img.Digest}.String(), "err", err)
+		}
+	}
+
+	// Any artifact may be one of the documents that were missed, but the layers of container images can still go.
+	mayBeDocument := func(d digest.Digest) bool {
+		if !mayHaveMissed || d == "" {
+			return false
+		}
+
+		manifest, err := r.m.cfg.Images.Inspector.Inspect(context.Background(), r.name).Manifest(d, inspect.MaxDecoded)
+		return err != nil || manifest.Kind() != inspect.KindImage
 	}
 
 	var candidates []candidate
@@ -439,7 +459,7 @@ func candidatesIn(r *Repository) ([]candidate, error) {
 		}
 
 		// A local attachment still counts as a user, so that it keeps the blobs that it shares with the upstream.
-		if !img.Local && !signatures[img.Digest] && len(img.Blobs) > 0 {
+		if !img.Local && !signatures[img.Digest] && len(img.Blobs) > 0 && !mayBeDocument(img.Digest) {
 			inUse := len(usage.Of(r.name, "", img.Digest)) > 0
 			candidates = append(candidates, candidate{StoredImage: img, repo: r, inUse: inUse, users: users})
 		}

@@ -85,8 +85,7 @@ func (r *Repository) complete(ctx context.Context, image digest.Digest) error {
 
 	indexes := r.currentIndexes(image)
 	err = untilOutage(indexes, func(index digest.Digest) error {
-		attestations := attestationsOf(r.allEntriesOf(index), []digest.Digest{image})
-		return r.fetchAttestations(ctx, attestations)
+		return r.fetchAttestations(ctx, r.attestationsIn(index, []digest.Digest{image}))
 	})
 	if remote.IsOutage(err) {
 		return err

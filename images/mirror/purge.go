@@ -11,7 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
-	"pier/images/inspect"
+	"pier/images"
 	"pier/images/propose"
 	"pier/internal/late"
 	"pier/internal/model"
@@ -146,11 +146,16 @@ func (m *Mirror) Purge(
 		return false, remove(ctx)
 	}
 
+	parts, err := m.partsOf(name, d)
+	if err != nil {
+		return false, err
+	}
+
 	body, err := json.Marshal(PurgedImage{
 		Upstream: info.Upstream,
 		Repo:     name,
 		Digest:   d,
-		Parts:    m.partsOf(name, d),
+		Parts:    parts,
 		By:       caller.Name,
 		Time:     time.Now().UTC(),
 	})
@@ -182,30 +187,24 @@ func (m *Mirror) Purge(
 	return false, errors.Join(err, undoErr)
 }
 
-// partsOf lists the manifests and blobs below an image, as far as its stored manifests name them.
-func (m *Mirror) partsOf(name oci.Repo, image digest.Digest) []digest.Digest {
+// partsOf lists up to maxPurgedParts manifests and blobs below an image, as far as its stored manifests name them.
+func (m *Mirror) partsOf(name oci.Repo, image digest.Digest) ([]digest.Digest, error) {
 	found := []digest.Digest{image}
 
-	for i := 0; i < len(found); i++ {
-		body, err := m.cfg.State.ManifestBody(name, found[i])
-		if err != nil {
-			body, _ = m.cfg.State.DeletedBody(name, found[i])
-		}
-
-		manifest := inspect.DecodeManifest(body)
-		parts := append(manifest.Layers, manifest.Config)
-		for _, entry := range manifest.Manifests {
-			parts = append(parts, entry.Descriptor)
+	for i := 0; i < len(found) && len(found) <= maxPurgedParts; i++ {
+		parts, _, err := m.cfg.State.ReferencesOf(name, found[i])
+		if images.IgnoreUnknown(err) != nil {
+			return nil, err
 		}
 
 		for _, part := range parts {
-			if len(found) <= maxPurgedParts && part.Digest.Validate() == nil && !slices.Contains(found, part.Digest) {
-				found = append(found, part.Digest)
+			if len(found) <= maxPurgedParts && !slices.Contains(found, part) {
+				found = append(found, part)
 			}
 		}
 	}
 
-	return found[1:]
+	return found[1:], nil
 }
 
 // Unblock lets Pier fetch a purged image from its upstream again, and returns the image. The digest may be shortened.

@@ -11,7 +11,6 @@ import (
 
 	"pier/fsm"
 	"pier/images"
-	"pier/images/inspect"
 	"pier/images/remote"
 	"pier/internal/oci"
 )
@@ -74,11 +73,10 @@ func (r *Repository) fetchWhole(ctx context.Context, image digest.Digest) error 
 		if remote.IsOutage(err) {
 			return err
 		}
-		failure = cmp.Or(failure, err)
 
-		for _, entry := range r.m.cfg.Images.Inspector.Manifest(r.name, parts[i], inspect.MaxDecoded).Manifests {
-			parts = append(parts, entry.Digest)
-		}
+		entries, listErr := r.storedEntries(parts[i])
+		parts = append(parts, entries...)
+		failure = cmp.Or(failure, err, listErr)
 	}
 	return failure
 }

@@ -73,7 +73,12 @@ func (s signatureSource) prefetchConfig(ctx context.Context, tag oci.Tag) {
 		return
 	}
 
-	config := inspect.DecodeManifest(manifest.Body).Config.Digest
+	decoded, err := inspect.DecodeManifest(manifest.Body)
+	if err != nil {
+		return
+	}
+
+	config := decoded.Config.Digest
 	if _, err := state.Blob(s.name, config); err != nil && config.Validate() == nil {
 		_, _ = s.FetchBlob(ctx, config, signature.MaxSize)
 	}

@@ -105,14 +105,19 @@ func (u tagUpdate) fetchManifests(ctx context.Context) (any, error) {
 		return nil, err
 	}
 
+	needed, err := u.neededImages(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	fetch := func(d digest.Digest) error { return u.cacheManifest(ctx, d, tagMove{}) }
-	available, err := forAvailable(u.neededImages(ctx), fetch)
+	available, err := forAvailable(needed, fetch)
 	if err != nil {
 		return nil, err
 	}
 
 	// Only an outage holds the tag back for an attestation, since most clients can do without a broken one.
-	attestations := attestationsOf(u.allEntriesOf(u.image), available)
+	attestations := u.attestationsIn(u.image, available)
 	if err := untilOutage(attestations, fetch); remote.IsOutage(err) {
 		return nil, err
 	}
@@ -177,50 +182,93 @@ func forAvailable(platforms []digest.Digest, fetch func(digest.Digest) error) ([
 	return available, nil
 }
 
-// neededImages returns the new image itself, or its entries for the platforms in use if it is an index.
-func (u tagUpdate) neededImages(ctx context.Context) []digest.Digest {
-	entries := u.entriesOf(u.image)
-	if len(entries) == 0 {
-		return []digest.Digest{u.image}
+// neededImages returns the new image itself, or its entries for the platforms in use if it is an index. If the index
+// doesn't decode, any of its entries may be needed.
+func (u tagUpdate) neededImages(ctx context.Context) ([]digest.Digest, error) {
+	entries, err := u.entriesOf(u.image)
+	switch {
+	case errors.Is(err, inspect.ErrUnreadable):
+		return u.storedEntries(u.image)
+	case images.IgnoreUnknown(err) != nil:
+		return nil, err
+	case len(entries) == 0:
+		return []digest.Digest{u.image}, nil
 	}
-	return u.selectInUse(ctx, entries)
+	return u.selectInUse(ctx, entries), nil
 }
 
-// selectInUse returns the digests of the entries that are for platforms in use.
+// selectInUse returns the digests of the entries that are for platforms in use, or of all if that is unknown.
 func (u tagUpdate) selectInUse(ctx context.Context, entries []inspect.Entry) []digest.Digest {
-	inUse := u.platformsInUse(ctx)
+	inUse, err := u.platformsInUse(ctx)
+	isUnknown := images.IgnoreUnknown(err) != nil
+
 	var needed []digest.Digest
 	for _, entry := range entries {
 		// A variant may be added or dropped, as in linux/arm64 and linux/arm64/v8.
 		isInUse := slices.ContainsFunc(inUse, func(name string) bool {
 			return entry.Platform.Matches(name) || strings.HasPrefix(name, entry.Platform.String()+"/")
 		})
-		if isInUse {
+		if isInUse || isUnknown {
 			needed = append(needed, entry.Digest)
 		}
 	}
 	return needed
 }
 
-// entriesOf returns the entries of a stored index, without attestations. It returns nil for any other manifest.
-func (r *Repository) entriesOf(index digest.Digest) []inspect.Entry {
-	return slices.DeleteFunc(r.allEntriesOf(index), inspect.Entry.IsAttestation)
+// entriesOf returns the entries of a stored index, without attestations. It returns nil for any other manifest, and
+// the errors of inspect.Inspection.Manifest.
+func (r *Repository) entriesOf(index digest.Digest) ([]inspect.Entry, error) {
+	entries, err := r.allEntriesOf(index)
+	return slices.DeleteFunc(entries, inspect.Entry.IsAttestation), err
 }
 
 // allEntriesOf is like entriesOf, but includes the attestations.
-func (r *Repository) allEntriesOf(index digest.Digest) []inspect.Entry {
-	inspection := r.m.cfg.Images.Inspector.Inspect(context.Background(), r.name)
-	manifest := inspection.Manifest(index, inspect.MaxShownManifest)
+func (r *Repository) allEntriesOf(index digest.Digest) ([]inspect.Entry, error) {
+	return r.m.cfg.Images.Inspector.Inspect(context.Background(), r.name).EntriesOf(index, inspect.MaxShownManifest)
+}
 
-	return slices.Collect(inspection.Entries(manifest, inspect.MaxListed))
+// attestationsIn returns the attestations that a stored index lists for the given platforms. They are fetched only on
+// top of the images, so an index that can't be read simply has none to prefetch.
+func (r *Repository) attestationsIn(index digest.Digest, platforms []digest.Digest) []digest.Digest {
+	entries, err := r.allEntriesOf(index)
+	if err != nil {
+		return nil
+	}
+	return attestationsOf(entries, platforms)
+}
+
+// storedEntries returns the digests that a stored index lists, even if it doesn't decode. It returns nil for any other
+// manifest, and the errors of fsm.State.StatManifest.
+func (r *Repository) storedEntries(index digest.Digest) ([]digest.Digest, error) {
+	info, err := r.m.cfg.State.StatManifest(r.name, index)
+	if err != nil || !inspect.IsIndex(info.MediaType) {
+		return nil, err
+	}
+
+	entries, _, err := r.m.cfg.State.ReferencesOf(r.name, index)
+	return entries, err
 }
 
 // platformsInUse returns the names of the platforms for which the tag's old image is complete. It leaves out those that
-// Pier has kept up to date for a long time although nobody pulls them, because they would use up rate limits.
-func (u tagUpdate) platformsInUse(ctx context.Context) []string {
-	entries := u.entriesOf(u.move.from)
-	if len(entries) == 0 {
-		return u.m.cfg.Images.Inspector.PlatformNames(ctx, u.name, u.move.from)
+// Pier has kept up to date for a long time although nobody pulls them, because they would use up rate limits. It fails
+// if the old image is missing or can't be read.
+func (u tagUpdate) platformsInUse(ctx context.Context) ([]string, error) {
+	info, err := u.m.cfg.State.StatManifest(u.name, u.move.from)
+	if err != nil {
+		return nil, err
+	}
+
+	if !inspect.IsIndex(info.MediaType) {
+		platform, err := u.m.cfg.Images.Inspector.Inspect(ctx, u.name).Platform(ctx, u.move.from)
+		if !platform.IsKnown() {
+			return nil, err
+		}
+		return []string{platform.String()}, nil
+	}
+
+	entries, err := u.entriesOf(u.move.from)
+	if err != nil {
+		return nil, err
 	}
 
 	var complete []string
@@ -230,19 +278,19 @@ func (u tagUpdate) platformsInUse(ctx context.Context) []string {
 		}
 	}
 	if len(complete) <= 1 {
-		return complete
+		return complete, nil
 	}
 
 	pulled := u.recentlyPulledPlatforms()
 	recent := slices.DeleteFunc(slices.Clone(complete), func(name string) bool { return !pulled[name] })
 	if len(recent) == 0 {
-		return complete
+		return complete, nil
 	}
-	return recent
+	return recent, nil
 }
 
 // recentlyPulledPlatforms returns the platforms that clients have pulled from the images that the tag has had within
-// platformLifetime. It returns nil if the tag's history is too short to tell.
+// platformLifetime. It returns nil if the tag's history is too short to tell, or one of those images can't be read.
 func (u tagUpdate) recentlyPulledPlatforms() map[string]bool {
 	history, _ := u.m.cfg.State.History(u.name, u.move.tag, platformHistory)
 	oldest := slices.IndexFunc(history, func(m fsm.Move) bool { return time.Since(m.Time) > platformLifetime })
@@ -252,7 +300,12 @@ func (u tagUpdate) recentlyPulledPlatforms() map[string]bool {
 
 	pulled := make(map[string]bool)
 	for _, move := range history[:oldest+1] {
-		for _, entry := range u.entriesOf(move.Digest) {
+		entries, err := u.entriesOf(move.Digest)
+		if images.IgnoreUnknown(err) != nil {
+			return nil
+		}
+
+		for _, entry := range entries {
 			if info, err := u.m.cfg.State.StatManifest(u.name, entry.Digest); err == nil && !info.Pulled.IsZero() {
 				pulled[entry.Platform.String()] = true
 			}

@@ -13,7 +13,7 @@ import (
 )
 
 // maxImageEntries limits the packages, findings and statements that are read for one image, and also the findings and
-// statements that are combined. An inherited document is read once, but combined once for each platform.
+// statements that are combined. A borrowed document is read once, but combined once for each platform.
 const maxImageEntries = 400_000
 
 // walk reads the documents of one image, and tracks how much more work it may do.
@@ -40,7 +40,7 @@ func (r *Reader) Cached(ctx context.Context, repo oci.Repo, d digest.Digest) []S
 }
 
 // Summarize returns a Summary for each platform of an index, or else a single one. Each includes the documents
-// that the platform inherits. Pass the result to Combine or ForPlatform. After the deadline of ctx, Summarize uses only
+// that the platform borrows. Pass the result to Combine or ForPlatform. After the deadline of ctx, Summarize uses only
 // cached documents. The summaries are incomplete if ctx is canceled, or if the image exceeds its inspection's budget.
 func (r *Reader) Summarize(ctx context.Context, repo oci.Repo, d digest.Digest) []Summary {
 	return r.SummarizeFor(ctx, repo, d, nil)
@@ -74,11 +74,19 @@ func (r *Reader) newWalk(ctx context.Context, repo oci.Repo, d digest.Digest, tr
 }
 
 func (w *walk) summarizeAll(ctx context.Context) []Summary {
-	members, hasMoreMembers := w.inspection.Members(w.image)
-	attachments, truncated := w.inspection.Attachments(w.image)
-	subjects := w.groupBySubject(attachments)
+	members, membersErr := w.inspection.Members(w.image)
+	attachments, listErr := w.inspection.Attachments(w.image)
+	subjects, groupErr := w.groupBySubject(attachments)
+	truncated := listErr != nil || groupErr != nil
+
 	for _, s := range subjects {
 		s.read(ctx)
+
+		// Nobody could find and delete an attachment whose digest is withheld.
+		if s.attachments[0].Withheld {
+			s.found.Unreadable = nil
+			s.found.Omitted = nil
+		}
 	}
 
 	if len(members) == 0 {
@@ -90,7 +98,7 @@ func (w *walk) summarizeAll(ctx context.Context) []Summary {
 		summaries = append(summaries, w.summarize(member, subjects, truncated))
 	}
 
-	if hasMoreMembers {
+	if membersErr != nil {
 		// This summary stands for the remaining platforms, so that the image doesn't count as scanned.
 		summaries = append(summaries, Summary{Truncated: true})
 	}
@@ -111,7 +119,7 @@ func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bo
 
 	var lists [][]Result
 	for _, document := range candidates {
-		// A platform's own document replaces an inherited one, but not the reverse: a scanner that is given an index looks
+		// A platform's own document replaces a borrowed one, but not the reverse: a scanner that is given an index looks
 		// at only one of its platforms.
 		replacesIt := func(own *Attached) bool { return own.Subject == member.Digest && own.replaces(document) }
 		if document.Subject != member.Digest && slices.ContainsFunc(candidates, replacesIt) {

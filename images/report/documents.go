@@ -80,9 +80,9 @@ type subject struct {
 	found Summary
 }
 
-// groupBySubject selects the attachments that may hold documents, and groups them by what they are attached to.
-func (w *walk) groupBySubject(attachments []inspect.Attachment) []*subject {
-	var subjects []*subject
+// groupBySubject selects the attachments that may hold documents, and groups them by what they are attached to. If it
+// can't look up an attachment, it returns the others together with the error.
+func (w *walk) groupBySubject(attachments []inspect.Attachment) (subjects []*subject, firstErr error) {
 	byDigest := make(map[digest.Digest]*subject)
 
 	for _, a := range attachments {
@@ -91,8 +91,12 @@ func (w *walk) groupBySubject(attachments []inspect.Attachment) []*subject {
 		}
 
 		info, err := w.inspection.Stat(a.Digest)
+		if errors.Is(err, fsm.ErrManifestUnknown) {
+			continue // The attachment has just been deleted.
+		}
 		if err != nil {
-			continue // The attachment has just been deleted, or the budget is used up.
+			firstErr = cmp.Or(firstErr, err)
+			continue
 		}
 
 		s := byDigest[a.Subject]
@@ -103,7 +107,7 @@ func (w *walk) groupBySubject(attachments []inspect.Attachment) []*subject {
 		}
 		s.attachments = append(s.attachments, attachment{Attachment: a, info: info})
 	}
-	return subjects
+	return subjects, firstErr
 }
 
 func mayHoldDocuments(a inspect.Attachment) bool {
@@ -131,12 +135,6 @@ func (s *subject) read(ctx context.Context) {
 			s.found.addFailure(failure)
 		}
 	}
-
-	// Nobody could find and delete an attachment whose digest is withheld.
-	if s.attachments[0].Withheld {
-		s.found.Unreadable = nil
-		s.found.Omitted = nil
-	}
 }
 
 // selectCandidates reads the headers of as many documents as the limits allow, and returns each author's newest first.
@@ -151,9 +149,14 @@ func (s *subject) selectCandidates(ctx context.Context) []candidate {
 			continue
 		}
 
-		a.manifest = s.inspection.Manifest(a.Digest, a.info.Size)
+		var err error
+		a.manifest, err = s.inspection.Manifest(a.Digest, a.info.Size)
 		if s.inspection.Err() != nil {
 			break
+		}
+		if err != nil {
+			s.found.Unreadable = append(s.found.Unreadable, a.Digest)
+			continue
 		}
 
 		s.addCandidates(ctx, a)

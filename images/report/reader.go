@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -221,19 +222,23 @@ func (r *Reader) content(ctx context.Context, blob model.Blob) ([]byte, error) {
 	return data, nil
 }
 
-// MarkDocuments adds the blobs of the reports, SBOMs and attestations of an image and its platforms to a set.
-func (r *Reader) MarkDocuments(repo oci.Repo, image digest.Digest, blobs map[digest.Digest]bool) {
-	inspection := r.inspector.Inspect(context.Background(), repo)
-	attachments, _ := inspection.Attachments(image)
+// MarkDocuments adds the blobs of the reports, SBOMs and attestations of an image and its platforms to a set. If there
+// may be more, it adds those that it has found, and returns an error.
+func (r *Reader) MarkDocuments(repo oci.Repo, image digest.Digest, blobs map[digest.Digest]bool) error {
+	attachments, firstErr := r.inspector.Inspect(context.Background(), repo).Attachments(image)
+
 	for _, a := range attachments {
 		if !mayHoldDocuments(a) {
 			continue
 		}
 
-		manifest := inspection.Manifest(a.Digest, inspect.MaxListed)
-		blobs[manifest.Config.Digest] = true
-		for _, layer := range manifest.Layers {
-			blobs[layer.Digest] = true
+		parts, _, err := r.state.ReferencesOf(repo, a.Digest)
+		if !errors.Is(err, fsm.ErrManifestUnknown) {
+			firstErr = cmp.Or(firstErr, err)
+		}
+		for _, d := range parts {
+			blobs[d] = true
 		}
 	}
+	return firstErr
 }

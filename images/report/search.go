@@ -185,8 +185,10 @@ func (s *Search) searchTagged(ctx context.Context, repo oci.Repo, image fsm.Tagg
 	}
 
 	var names []string
-	for _, name := range slices.DeleteFunc(tags, inspect.IsAttachmentTag) {
-		names = append(names, string(name))
+	for _, name := range tags {
+		if !inspect.IsAttachmentTag(name) && !s.reader.state.NamesUntagged(repo, name) {
+			names = append(names, string(name))
+		}
 	}
 	if len(names) == 0 {
 		names = []string{string(image.Tag)}

@@ -114,8 +114,8 @@ func (w *walk) isScanOf(scan *Attached, platform *Summary) bool {
 	}
 
 	if _, isKnown := w.isSingle[scan.Subject]; !isKnown {
-		members, more := w.inspection.Members(scan.Subject)
-		w.isSingle[scan.Subject] = len(members) == 1 && members[0].Digest == platform.Digest && !more
+		members, err := w.inspection.Members(scan.Subject)
+		w.isSingle[scan.Subject] = len(members) == 1 && members[0].Digest == platform.Digest && err == nil
 	}
 	return w.isSingle[scan.Subject]
 }

@@ -54,6 +54,10 @@ func (r *repository) selectCompanions(ctx context.Context) error {
 			r.note(name, "this platform's SBOM was left out, because it belongs to an index that isn't being exported; "+
 				"select that index too")
 		}
+		if companions.Incomplete {
+			r.note(name, "this platform may arrive without a signature or an SBOM that it borrows, because an index that "+
+				"lists it, or an attachment of that index, can't be read")
+		}
 		if companions.Partial {
 			r.note(name, "several indexes have this platform's signatures, but at most one is added; sign the platform itself")
 		}

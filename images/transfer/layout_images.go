@@ -81,7 +81,7 @@ func (l *layoutLister) addEntries(ctx context.Context, entries []indexEntry) err
 // subject, which is the image that has the same name.
 func (l *layoutLister) addAttachment(entry indexEntry, sameName []digest.Digest) {
 	repo, tag := splitReference(entry.name())
-	_, isAttachmentTag := fsm.SubjectOfTag(oci.Tag(tag))
+	_, isAttachmentTag := fsm.DigestInTag(oci.Tag(tag))
 	image := entry.image()
 
 	switch {

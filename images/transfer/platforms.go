@@ -124,10 +124,15 @@ func (w *walk) isAbsent(child digest.Digest, err error) bool {
 // acceptSparse notes the missing platforms. If a policy is needed, the destination decides when the index is pushed. A
 // dry run pushes nothing, and so assumes that there is no such policy.
 func (p *pusher) acceptSparse(r *repository, index manifest, missing map[digest.Digest]bool) (bool, error) {
+	decoded, err := inspect.DecodeManifest(index.body)
+	if err != nil {
+		return false, fmt.Errorf("the source lacks parts of the index %s, and %w", index.digest, err)
+	}
+
 	var names []string
 	var hasImage bool
 
-	for _, entry := range inspect.DecodeManifest(index.body).Manifests {
+	for _, entry := range decoded.Manifests {
 		isAttestation := entry.IsAttestation() || entry.Platform.OS == "unknown"
 		switch {
 		case !missing[entry.Digest]:

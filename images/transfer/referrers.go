@@ -57,9 +57,14 @@ func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest)
 		return "", ""
 	}
 
-	subject := inspect.Subject(body)
-	if subject == "" {
+	subject, err := inspect.Subject(body)
+	if err != nil || subject == "" {
 		return "", ""
 	}
-	return subject, inspect.DecodeManifest(body).ArtifactType
+
+	manifest, err := inspect.DecodeManifest(body)
+	if err != nil {
+		return subject, ""
+	}
+	return subject, manifest.ArtifactType
 }

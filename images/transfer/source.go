@@ -49,7 +49,7 @@ type BlobChecker interface {
 type ManifestParser interface {
 	// ParseManifest does the work of oci.ParseManifest.
 	ParseManifest(ctx context.Context, repo, mediaType string, body []byte) (oci.Parsed, error)
-	// SelectPlatforms decodes an index, and returns the results of inspect.Manifest.Excluded and Matched.
+	// SelectPlatforms does the work of the function with that name.
 	SelectPlatforms(
 		ctx context.Context, index []byte, platforms []string,
 	) (excluded map[digest.Digest]bool, matched []string, err error)
@@ -65,8 +65,18 @@ func (defaultParser) ParseManifest(_ context.Context, _, mediaType string, body 
 func (defaultParser) SelectPlatforms(
 	_ context.Context, index []byte, platforms []string,
 ) (map[digest.Digest]bool, []string, error) {
-	decoded := inspect.DecodeManifest(index)
-	return decoded.Excluded(platforms), decoded.Matched(platforms), nil
+	excluded, matched := SelectPlatforms(index, platforms)
+	return excluded, matched, nil
+}
+
+// SelectPlatforms returns the results of inspect.Manifest.Excluded and Matched for an index. If the index doesn't
+// decode, no entry is known to be for another platform, so all of them are copied.
+func SelectPlatforms(index []byte, platforms []string) (excluded map[digest.Digest]bool, matched []string) {
+	decoded, err := inspect.DecodeManifest(index)
+	if err != nil {
+		return nil, nil
+	}
+	return decoded.Excluded(platforms), decoded.Matched(platforms)
 }
 
 func parserOf(source ManifestSource) ManifestParser {

@@ -20,4 +20,7 @@ type Companions struct {
 	Attestation digest.Digest
 	// LosesSBOM is true if the platform borrows an SBOM that isn't exported.
 	LosesSBOM bool
+
+	// Incomplete is true if some builds or attachments can't be read, so that the platform may borrow more.
+	Incomplete bool
 }

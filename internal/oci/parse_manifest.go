@@ -26,7 +26,8 @@ const (
 	MaxObjects = 50_000
 	// MaxValues limits the number of JSON values.
 	MaxValues = 3 * MaxObjects
-	// MaxDecodedManifest is enough memory, in bytes, for the lists and maps of any manifest within those limits.
+	// MaxDecodedManifest is how much memory, in bytes, the lists and maps of a decoded manifest may take. That is enough
+	// for any real manifest, but not for every one within the limits above: nested lists count as a single value there.
 	MaxDecodedManifest = 32 << 20
 	// MaxKeys limits the number of JSON keys, each of which takes more than a microsecond to process.
 	MaxKeys = 10 * MaxReferences

@@ -169,7 +169,7 @@ var bugs = []bug{
 		{"images/scan_gate.go", "len(refusal.Findings) > 0", "false"},
 	}},
 	{"cleanup-collects-the-build-of-a-release", []edit{
-		{"images/gc_builds.go", `keeper.neededBy(ctx, build, isKeptByItself) != ""`, `build.Index == ""`},
+		{"images/builds_keep.go", "(ctx, build, outlastsBuild)", "(ctx, fsm.Leased{}, outlastsBuild)"},
 	}},
 	{"pull-by-digest-needs-no-signature", []edit{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},

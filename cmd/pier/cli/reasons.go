@@ -36,8 +36,10 @@ func DescribeOutlook(r client.Reason) string {
 		return "pinned by an import, and kept until it is deleted"
 	case r.Cached:
 		return "kept by the pull-through cache"
+	case r.Unknown != "":
+		return "kept because a platform may borrow from it (" + r.Unknown + ")"
 	case r.VouchesFor != "":
-		return "kept because it vouches for " + ShortDigest(r.VouchesFor)
+		return "kept because the platform " + ShortDigest(r.VouchesFor) + " borrows from it"
 	case r.Until.IsZero():
 		return ""
 	default:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -78,9 +77,9 @@ func (f signing) wantClean(d digest.Digest) {
 func (f signing) attachmentsOf(d digest.Digest) []digest.Digest {
 	f.Helper()
 
-	attachments, more := f.Nodes[0].Images.Inspector.Inspect(f.Context(), "prod/app").Attachments(d)
-	if more {
-		f.Errorf("the list of attachments of %s is incomplete, want a complete one", d)
+	attachments, err := f.Nodes[0].Images.Inspector.Inspect(f.Context(), "prod/app").Attachments(d)
+	if err != nil {
+		f.Errorf("the list of attachments of %s is incomplete (%v), want a complete one", d, err)
 	}
 
 	var digests []digest.Digest
@@ -191,13 +190,7 @@ func TestAttestationLeavesWithItsBuild(t *testing.T) {
 		f.pushIndex("assembled", "", single)
 		f.rebuild("main", shared)
 
-		ctx, cancel := context.WithTimeout(f.Context(), 30*time.Hour)
-		defer cancel()
-
-		accepts := func(fsm.Command) error { return nil }
-		logger := slog.New(slog.DiscardHandler)
-		config := images.Config{State: node.State.State, Log: leaderLog{node.Log, accepts}, Logger: logger}
-		f.Must(nil, images.New(config).Run(ctx))
+		f.cleanUpFor(30 * time.Hour)
 
 		for _, test := range []struct {
 			name   string

@@ -88,7 +88,7 @@ func (f signing) wantStored(name string, d digest.Digest, want bool) {
 	}
 }
 
-func TestCleanupKeepsOnlyTheBuildsThatVouchForARelease(t *testing.T) {
+func TestCleanupKeepsOnlyTheBuildsFromWhichAReleaseBorrows(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
 		f.setPolicy(client.Policy{Signers: []string{"release"}, Undo: "1h"})
 
@@ -138,6 +138,34 @@ func TestCleanupKeepsTheBuildOfAPlatformThatIsPulledByDigest(t *testing.T) {
 	})
 }
 
+func TestReleaseStaysSignedWhileItsLossCanBeUndone(t *testing.T) {
+	for how, lose := range map[string]func(signing){
+		"deleted": func(f signing) { f.Want(f.Do("DELETE", prodManifests+"v1", nil, f.As("ci")), 202, "") },
+		"moved":   func(f signing) { f.push(apitest.Runnable("v1")) },
+	} {
+		t.Run(how, func(t *testing.T) {
+			withSigner(t, 1, func(f signing) {
+				f.setPolicy(client.Policy{Signers: []string{"release"}, Undo: "30h"})
+
+				platform := f.push(apitest.Runnable(""))
+				described := f.rebuildWithSBOM("main", platform)
+				f.signedRebuild("main", platform)
+				f.tag("v1", platform)
+				f.rebuild("main", platform)
+				f.Want(f.Do("DELETE", prodManifests+described.index.String(), nil, f.As("ci")), 202, "")
+
+				f.cleanUpFor(50 * time.Hour)
+				lose(f)
+				f.cleanUpFor(25 * time.Hour)
+
+				f.tag("v1", platform)
+				f.pull("v1", 200)
+				f.wantStored("the SBOM of a build that is gone", described.attestation, true)
+			})
+		})
+	}
+}
+
 func TestImmediateCollectionSparesTheBuildOfARelease(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
 		f.Propose(fsm.Finalize{To: fsm.Level})
@@ -150,9 +178,10 @@ func TestImmediateCollectionSparesTheBuildOfARelease(t *testing.T) {
 		for _, onlyTrash := range []bool{false, true} {
 			f.Want(f.Admin(client.Collect.Path, client.CollectRequest{Trash: onlyTrash}), 200, "")
 
-			refusal := f.Admin(client.Collect.Path+"?repository=prod/app",
-				client.CollectRequest{Repository: "prod/app", Trash: onlyTrash})
-			f.wantBodyContains(refusal, signed.index.String()+" has no tag")
+			warnings := f.collect(onlyTrash)
+			if want := "kept prod/app@" + signed.index.String(); !strings.Contains(warnings, want) {
+				f.Errorf("the collection warns %q, want %q", warnings, want)
+			}
 			f.pull("v1", 200)
 		}
 

@@ -37,7 +37,7 @@ func TestPartlyScannedIndexIsNotSummarizedAsScanned(t *testing.T) {
 
 		info, err := node.State.StatManifest("app", scan)
 		f.Must(info, err)
-		manifest := node.Images.Inspector.Manifest("app", scan, inspect.MaxListed)
+		manifest := node.Images.Inspector.ForDisplay(t.Context(), "app").Manifest(scan, inspect.MaxListed)
 		if artifact := node.Images.Reports.ReadArtifact(t.Context(), "app", info, manifest); len(artifact.Documents) != 1 {
 			t.Errorf("the scan's artifact is %+v, want one document", artifact)
 		}

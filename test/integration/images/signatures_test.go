@@ -231,10 +231,10 @@ var attacks = map[string]attack{
 		*a = cosign.New(v1.MediaTypeImageConfig, []byte("{}"), "application/json", []byte("{}\x00")).AttachedTo(signed)
 	}),
 	"an artifact with a subject under an ordinary tag": func(f signing, signed digest.Digest) any {
-		chart := cosign.New("application/vnd.cncf.helm.config.v1+json", []byte("{}"), "chart", []byte{0}).AttachedTo(signed)
-		chart.Tag = "chart"
-		f.pull(f.push(chart), 200)
-		return "chart"
+		note := cosign.New(v1.MediaTypeEmptyJSON, []byte("{}"), "text/plain", []byte("a note")).AttachedTo(signed)
+		note.Tag = "note"
+		f.pull(f.push(note), 200)
+		return "note"
 	},
 	"an unsigned index of signed images": func(f signing, signed digest.Digest) any {
 		return f.pushIndex("", "", signed)
@@ -325,6 +325,20 @@ func TestAttachmentsCannotBorrowLayersOrStartCommands(t *testing.T) {
 		lazy := attachment(v1.MediaTypeImageConfig, `{`+own+`}`)
 		lazy.Manifest.Layers[0].Annotations = map[string]string{"containerd.io/snapshot/stargz/toc.digest": "x"}
 		f.pull(f.push(lazy), 403)
+	})
+}
+
+func TestBinaryAttachmentNeedsItsOwnSignature(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		signed := f.push(apitest.Runnable("1"))
+		f.push(f.release.Sign(signed))
+
+		const chartType = "application/vnd.cncf.helm.config.v1+json"
+		chart := f.push(cosign.New(chartType, []byte("{}"), "chart", []byte("\x1f\x8b")).AttachedTo(signed))
+		f.wantBodyContains(f.pull(chart, 403), "SOCI v1 indexes and other binary attachments need one; sign it with")
+
+		f.push(f.release.Sign(chart))
+		f.pull(chart, 200)
 	})
 }
 
