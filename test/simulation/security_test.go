@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -18,11 +19,13 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
 	"pier/cluster/transport"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
+	testimage "pier/test/kit/image"
 	"pier/test/kit/ociclient"
 )
 
@@ -249,6 +252,12 @@ func requireSignatures(s *simulation) bool {
 	s.attach(via, repo, key.Attest(unsigned.Digest, "https://spdx.dev/Document"))
 	checkBlocked(unsigned, "an attestation is no signature")
 
+	for how, disguised := range s.disguise(via, unsigned) {
+		s.wantRequestRefused(how, guest, http.MethodGet, digestPath(disguised), nil)
+	}
+
+	s.collectBesideRelease(via, signed, guest)
+
 	unsigned.Tag = "stable"
 	s.pushForbidden(unsigned, "points a signed tag at an unsigned image")
 	wantAdminCallRefused(s, client.SetTags, setTagRequest(unsigned), "points a signed tag at an unsigned image")
@@ -257,6 +266,53 @@ func requireSignatures(s *simulation) bool {
 	s.sleep(propagationTime)
 	checkBlocked(signed, "the signer's key was replaced")
 	return true
+}
+
+// collectBesideRelease gives one platform of a signed image a tag, deletes the image's own tag, and collects the
+// repository's garbage at once. That must remove another untagged image, but leave the platform signed.
+func (s *simulation) collectBesideRelease(via *node, signed image, guest *harness.Client) {
+	if len(signed.Platforms) == 0 {
+		return
+	}
+
+	release := image{Repo: signed.Repo, Tag: "release", Digest: slices.Min(slices.Collect(maps.Keys(signed.Platforms)))}
+	release.Manifest = signed.Platforms[release.Digest]
+	s.must("tag a platform", via.patient.PushManifests(release))
+
+	junk := s.pushUntracked(signed.Repo, "junk")
+	grants := []client.Grant{{Right: "pull", Pattern: signed.Repo}, {Right: "delete", Pattern: signed.Repo}}
+	janitor := via.patient.As(s.addRobot(s.newName("janitor"), grants...))
+	for _, img := range []image{signed, junk} {
+		_, _, err := janitor.Want(http.StatusAccepted, http.MethodDelete, tagPath(img), nil)
+		s.must("delete a tag", err)
+	}
+
+	request := client.CollectRequest{Repository: signed.Repo, Trash: s.oneIn(2)}
+	if call(s, s.anyNode(), client.Collect, request) == nil {
+		s.sleep(propagationTime)
+		_, _, err := via.patient.Want(http.StatusNotFound, http.MethodGet, digestPath(junk), nil)
+		s.must("find that a collected image is gone", err)
+	}
+
+	s.must("pull a release after a collection", guest.Pull(release))
+	s.must("restore a signed image's tag", via.patient.PushManifests(signed))
+}
+
+// disguise pushes manifests that pose as attachments of an unsigned image, and returns them with their descriptions.
+func (s *simulation) disguise(via *node, unsigned image) map[string]image {
+	const chartType = "application/vnd.cncf.helm.config.v1+json"
+	chart := cosign.New(chartType, []byte("{}"), "chart", testimage.PrintableTar("{", "")).AttachedTo(unsigned.Digest)
+	s.attach(via, unsigned.Repo, chart)
+
+	list := testimage.Index{Manifests: []v1.Descriptor{chart.Manifest.Build().Descriptor}}.Build()
+	padded := image{Repo: unsigned.Repo, Tag: "sha256-" + chart.Digest().Encoded(), Manifest: testimage.Pad(list.Body)}
+	padded.Digest = digest.FromBytes(padded.Manifest)
+	s.must("push a padded index", via.patient.PutManifest(padded.Repo, padded.Tag, list.MediaType, padded.Manifest))
+
+	return map[string]image{
+		"an archive is no document":                   {Repo: unsigned.Repo, Digest: chart.Digest()},
+		"an index that doesn't decode proves nothing": padded,
+	}
 }
 
 // rebuild lists the platforms of an image, if it has any, in a few newer indexes that another key signs.
