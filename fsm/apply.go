@@ -85,20 +85,6 @@ type uncommitted struct {
 	last, term uint64 // index and term of the last applied entry
 }
 
-// IsPush reports whether a command pushes or mounts a layer, or pushes a manifest. Such commands aren't committed to
-// the state file immediately, so call WaitApplied before a query that must see their changes. They must not remove
-// blobs or change permissions, because PendingBlobs relies on that.
-func IsPush(c Command) bool {
-	switch c := c.(type) {
-	case Guarded:
-		return IsPush(c.Command)
-	case LinkBlob, MountBlob, PutManifest, ImportManifest:
-		return true
-	}
-
-	return false
-}
-
 // Apply applies one log entry and commits it. It returns the encoded result, or ErrHalted if the state has stopped.
 // Raft itself calls ApplyBatch instead.
 func (a *applier) Apply(entry *raft.Log) any {

@@ -130,7 +130,7 @@ func (c *change) applyEntry(entry *raft.Log) ([]byte, error) {
 	if !entry.AppendedAt.IsZero() {
 		c.setTime(uint64(max(entry.AppendedAt.UnixMilli(), 0)))
 	}
-	if !IsPush(cmd) {
+	if !TraitsOf(cmd).Has(Push) {
 		c.urgent = true
 	}
 

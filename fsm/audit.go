@@ -109,8 +109,7 @@ func (cmd Audited) apply(c *change) (Result, error) {
 		return nil, err
 	}
 
-	switch Unwrap(cmd).(type) {
-	case UndeleteManifest, UndeleteTags:
+	if TraitsOf(cmd).Has(undeletes) {
 		record.Restored = true
 	}
 

@@ -237,13 +237,7 @@ func (cmd RecordCleanup) apply(c *change) (Result, error) {
 
 // noteChange remembers that a snapshot is due, unless the command is routine work that even an idle registry does.
 func (c *change) noteChange(cmd Command) {
-	if !c.has(tableMeta, keyBucketWork) {
-		return
-	}
-
-	switch Unwrap(cmd).(type) {
-	case nil, Renew, Sweep, SweepBatch, Hold, RecordRobotUses, RecordNotices, RecordSnapshot, RecordCleanup, ForgetObjects:
-	default:
+	if c.has(tableMeta, keyBucketWork) && !TraitsOf(cmd).Has(routine) {
 		c.putNumber(keyLastChange, c.index)
 	}
 }

@@ -1,6 +1,10 @@
 package fsm
 
-import "pier/internal/model"
+import (
+	"reflect"
+
+	"pier/internal/model"
+)
 
 // CommandID identifies a command, so that it is applied only once even if a retry puts it into the log twice.
 type CommandID struct {
@@ -24,83 +28,135 @@ type Command interface {
 	apply(*change) (Result, error)
 }
 
-// commandTypes assigns each command the number under which the log stores it. A released number never changes.
-var commandTypes = numbered{
-	1:   PutManifest{},
-	2:   DeleteManifest{},
-	3:   DeleteTags{},
-	4:   RestoreManifest{},
-	5:   DeleteRepository{},
-	6:   RestoreRepository{},
-	7:   RenameRepository{},
-	8:   LinkBlob{},
-	9:   MountBlob{},
-	10:  DeleteBlob{},
-	11:  Renew{},
-	12:  Sweep{},
-	13:  Hold{},
-	14:  PutPolicy{},
-	15:  DeletePolicy{},
-	16:  BootNode{},
-	17:  ForgetNode{},
-	18:  MarkNode{},
-	19:  CreateInvite{},
-	20:  RedeemInvite{},
-	21:  SetSetting{},
-	22:  PutPrincipal{},
-	23:  DeletePrincipal{},
-	24:  PutGrant{},
-	25:  DeleteGrant{},
-	26:  PutDocument{},
-	27:  DeleteDocument{},
-	31:  PutToken{},
-	32:  DeleteToken{},
-	40:  Purge{},
-	41:  CopyManifest{},
-	42:  CopyBlob{},
-	43:  EvictBlobs{},
-	44:  SeparateMirrorQuotas{},
-	50:  ImportManifest{},
-	51:  SweepBatch{},
-	60:  RecordFlags{},
-	61:  SetReplication{},
-	70:  SetOwnerLimits{},
-	71:  AddNamespaceRobot{},
-	72:  PutDelegatedGrant{},
-	75:  AddDocument{},
-	76:  PauseWebhook{},
-	80:  EditPolicy{},
-	91:  AuditMembers{},
-	95:  UndeleteManifest{},
-	96:  UndeleteTags{},
-	97:  ChangeGroup{},
-	100: Attach{},
-	101: LinkAttachmentBlob{},
-	102: AttachResult{},
-	105: DescribeRepository{},
-	108: RecordRobotUses{},
-	110: Finalize{},
-	112: PutLargeDocument{},
-	113: SweepExcept{},
-	120: RecordLoginGroups{},
-	121: EditProvider{},
-	122: LogOutUser{},
-	125: EditScanPolicy{},
-	126: PutAllowlistEntry{},
-	130: ChangeBucket{},
-	131: RecordNotices{},
-	132: HurryBucket{},
-	133: RecordSnapshot{},
-	134: RecordCleanup{},
-	135: StoreObjects{},
-	136: SuspectObjects{},
-	137: RetireObjects{},
-	138: ForgetObjects{},
-	139: DropObjects{},
-	160: ConfirmObject{},
+// commandRow says how the code outside a command's apply method treats that command.
+type commandRow struct {
+	command Command
+	// level is the Level that introduced the command. Its fields can require a higher one; see LevelOf.
+	level int
+	gate  gating
+	// traits holds what is true of every such command. A traitsOfFields method can add more; see TraitsOf.
+	traits Traits
+}
 
-	auditedNumber:    Audited{},
-	restrictedNumber: Restricted{},
+// gating says whether a command must pass images.Gate. Every row has to choose, so the zero value is invalid.
+type gating int
+
+const (
+	// gated is for a command that makes a blob, a manifest or a tag appear in a repository.
+	gated gating = iota + 1
+	// ungated is for any other command.
+	ungated
+)
+
+// commandTable has a row for each command, at the number under which the log stores that command. The number and the
+// level of a released command never change.
+var commandTable = []commandRow{
+	1:   {PutManifest{}, 1, gated, Push},
+	2:   {DeleteManifest{}, 1, ungated, removesTags | WaitsForAllNodes},
+	3:   {DeleteTags{}, 1, ungated, removesTags | WaitsForAllNodes},
+	4:   {RestoreManifest{}, 1, gated, ordinary},
+	5:   {DeleteRepository{}, 1, ungated, removesTags | WaitsForAllNodes},
+	6:   {RestoreRepository{}, 1, gated, NeedsNoSpace},
+	7:   {RenameRepository{}, 1, gated, NeedsNoSpace | removesTags | WaitsForAllNodes},
+	8:   {LinkBlob{}, 1, gated, Push | NeedsClusterSpace},
+	9:   {MountBlob{}, 1, gated, Push | NeedsClusterSpace},
+	10:  {DeleteBlob{}, 1, ungated, Cheap | WaitsForAllNodes},
+	11:  {Renew{}, 1, ungated, routine},
+	12:  {Sweep{}, 1, ungated, routine},
+	13:  {Hold{}, 1, ungated, routine},
+	14:  {PutPolicy{}, 1, ungated, ordinary},
+	15:  {DeletePolicy{}, 1, ungated, ordinary},
+	16:  {BootNode{}, 1, ungated, PartOfBoot},
+	17:  {ForgetNode{}, 1, ungated, ordinary},
+	18:  {MarkNode{}, 1, ungated, ordinary},
+	19:  {CreateInvite{}, 1, ungated, ordinary},
+	20:  {RedeemInvite{}, 1, ungated, ordinary},
+	21:  {SetSetting{}, 1, ungated, ordinary},
+	22:  {PutPrincipal{}, 1, ungated, ordinary},
+	23:  {DeletePrincipal{}, 1, ungated, WaitsForAllNodes},
+	24:  {PutGrant{}, 1, ungated, ordinary},
+	25:  {DeleteGrant{}, 1, ungated, WaitsForAllNodes},
+	26:  {PutDocument{}, 1, ungated, ordinary},
+	27:  {DeleteDocument{}, 1, ungated, ordinary},
+	31:  {PutToken{}, 1, ungated, ordinary},
+	32:  {DeleteToken{}, 1, ungated, WaitsForAllNodes},
+	40:  {Purge{}, 1, ungated, removesTags | WaitsForAllNodes},
+	41:  {CopyManifest{}, 1, gated, Cheap | FromUpstream | NeedsClusterSpace},
+	42:  {CopyBlob{}, 1, gated, Cheap | FromUpstream | NeedsClusterSpace},
+	43:  {EvictBlobs{}, 1, ungated, ordinary},
+	44:  {SeparateMirrorQuotas{}, 2, ungated, ordinary},
+	50:  {ImportManifest{}, 2, gated, Push},
+	51:  {SweepBatch{}, 2, ungated, routine},
+	60:  {RecordFlags{}, 2, ungated, ordinary},
+	61:  {SetReplication{}, 2, ungated, ordinary},
+	70:  {SetOwnerLimits{}, 2, ungated, WaitsForAllNodes},
+	71:  {AddNamespaceRobot{}, 2, ungated, ordinary},
+	72:  {PutDelegatedGrant{}, 2, ungated, ordinary},
+	75:  {AddDocument{}, 2, ungated, ordinary},
+	76:  {PauseWebhook{}, 2, ungated, ordinary},
+	80:  {EditPolicy{}, 2, ungated, ordinary},
+	91:  {AuditMembers{}, 2, ungated, ordinary},
+	95:  {UndeleteManifest{}, 2, gated, undeletes},
+	96:  {UndeleteTags{}, 2, gated, undeletes},
+	97:  {ChangeGroup{}, 2, ungated, ordinary},
+	100: {Attach{}, 2, gated, Cheap},
+	101: {LinkAttachmentBlob{}, 2, gated, Cheap | NeedsClusterSpace},
+	102: {AttachResult{}, 3, gated, Cheap},
+	105: {DescribeRepository{}, 2, ungated, ordinary},
+	108: {RecordRobotUses{}, 2, ungated, routine},
+	110: {Finalize{}, 3, ungated, PartOfBoot},
+	112: {PutLargeDocument{}, 3, ungated, ordinary},
+	113: {SweepExcept{}, 3, ungated, ordinary},
+	120: {RecordLoginGroups{}, 3, ungated, ordinary},
+	121: {EditProvider{}, 4, ungated, WaitsForAllNodes},
+	122: {LogOutUser{}, 4, ungated, WaitsForAllNodes},
+	125: {EditScanPolicy{}, 3, ungated, ordinary},
+	126: {PutAllowlistEntry{}, 3, ungated, ordinary},
+	130: {ChangeBucket{}, 3, ungated, WaitsForAllNodes},
+	131: {RecordNotices{}, 3, ungated, routine},
+	132: {HurryBucket{}, 3, ungated, ordinary},
+	133: {RecordSnapshot{}, 3, ungated, routine},
+	134: {RecordCleanup{}, 3, ungated, routine},
+	135: {StoreObjects{}, 3, ungated, ordinary},
+	136: {SuspectObjects{}, 3, ungated, ordinary},
+	137: {RetireObjects{}, 3, ungated, ordinary},
+	138: {ForgetObjects{}, 3, ungated, routine},
+	139: {DropObjects{}, 3, ungated, ordinary},
+	160: {ConfirmObject{}, 4, ungated, ordinary},
+
+	// TraitsOf takes the last two columns from the command inside a wrapper.
+	auditedNumber:    {Audited{}, 2, ungated, ordinary},
+	restrictedNumber: {Restricted{}, 3, ungated, ordinary},
+}
+
+// commandTypes and commandRows index commandTable by number and by type.
+var commandTypes, commandRows = indexCommands(commandTable)
+
+func indexCommands(table []commandRow) (numbered, map[reflect.Type]commandRow) {
+	types := make(numbered, len(table))
+	rows := make(map[reflect.Type]commandRow)
+
+	for number, row := range table {
+		if row.command != nil {
+			types[number] = row.command
+			rows[reflect.TypeOf(row.command)] = row
+		}
+	}
+	return types, rows
+}
+
+// rowOf returns the row of a command, without looking inside wrappers. A command that has no row gets a level that no
+// cluster has reached, and must pass the Gate, which refuses it.
+func rowOf(cmd Command) commandRow {
+	if cmd == nil {
+		return commandRow{level: 1, gate: ungated, traits: routine} // This is the inside of a bare audit record.
+	}
+
+	row, isKnown := commandRows[reflect.TypeOf(cmd)]
+	if !isKnown {
+		return commandRow{level: Level + 1, gate: gated, traits: WaitsForAllNodes}
+	}
+	return row
 }
 
 // These are the numbers of the commands that wrap another command.

@@ -26,26 +26,18 @@ func LevelOf(c Command) int {
 	return max(declaredLevel(c), levelOfFields(reflect.ValueOf(c)))
 }
 
-// declaredLevel returns the level that introduced a command. If that depends on the values of its required fields, the
+// declaredLevel returns the level in a command's row. If the values of its required fields can need a higher level, the
 // command has a Level method.
 func declaredLevel(c Command) int {
-	switch c := c.(type) {
-	case Guarded:
-		return declaredLevel(c.Command)
-	case interface{ Level() int }:
-		return c.Level()
-	case AddDocument, AddNamespaceRobot, Attach, AuditMembers, ChangeGroup, DescribeRepository,
-		ImportManifest, LinkAttachmentBlob, PauseWebhook, PutDelegatedGrant, RecordFlags, RecordRobotUses,
-		SeparateMirrorQuotas, SetOwnerLimits, SetReplication, SweepBatch, UndeleteManifest, UndeleteTags:
-		return 2 // version 0.2.0
-	case AttachResult, ChangeBucket, DropObjects, ForgetObjects, HurryBucket, PutAllowlistEntry,
-		PutLargeDocument, RecordCleanup, RecordLoginGroups, RecordNotices, RecordSnapshot, Restricted,
-		RetireObjects, StoreObjects, SuspectObjects, SweepExcept:
-		return 3 // version 0.3.0
-	case ConfirmObject, EditProvider, LogOutUser:
-		return 4 // version 0.4.0
+	if guarded, ok := c.(Guarded); ok {
+		return declaredLevel(guarded.Command)
 	}
-	return 1
+
+	level := rowOf(c).level
+	if varying, ok := c.(interface{ Level() int }); ok {
+		return max(level, varying.Level())
+	}
+	return level
 }
 
 // storedLevel returns the highest level among the commands that the state has applied.

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"reflect"
 	"testing"
 
 	"pier/test/kit/ramdisk"
@@ -8,5 +9,6 @@ import (
 
 func TestMain(m *testing.M) {
 	ramdisk.Use()
+	commandRows[reflect.TypeFor[newCommand]()] = commandRow{newCommand{}, 1, ungated, ordinary}
 	m.Run()
 }

@@ -88,23 +88,6 @@ type restrictions struct {
 	FirstEvent uint64
 }
 
-// RemovesTagsFrom returns the repository of a command that Restricted can wrap, and "" for any other command.
-func RemovesTagsFrom(cmd Command) oci.Repo {
-	switch c := cmd.(type) {
-	case DeleteTags:
-		return c.Repo
-	case DeleteManifest:
-		return c.Repo
-	case Purge:
-		return c.Repo
-	case DeleteRepository:
-		return c.Repo
-	case RenameRepository:
-		return c.Repo
-	}
-	return ""
-}
-
 // EncodeMsgpack writes the patterns and then the command. It fails if the command's type has no number.
 func (cmd Restricted) EncodeMsgpack(encoder *msgpack.Encoder) error {
 	return encodeWrapper(encoder, restrictions{cmd.Immutable, cmd.FirstEvent}, cmd.Command)

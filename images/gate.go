@@ -101,7 +101,10 @@ func (g *Gate) proposeInTurn(
 // other clients need those turns.
 func (g *Gate) tryPropose(ctx context.Context, caller propose.Caller, cmd fsm.Command, cost int64) (fsm.Result, error) {
 	inner := fsm.Unwrap(cmd)
-	added := additionOf(inner)
+	added, err := additionOf(inner)
+	if err != nil {
+		return nil, err
+	}
 
 	rules, err := g.currentTagRules(ctx, caller, added)
 	if err != nil {
@@ -136,8 +139,7 @@ func (g *Gate) tryPropose(ctx context.Context, caller propose.Caller, cmd fsm.Co
 
 	// No client waits for an upstream's content, so only the rules keep a late copy from undoing a purge.
 	proposal := ctx
-	switch inner.(type) {
-	case fsm.CopyBlob, fsm.CopyManifest:
+	if fsm.TraitsOf(cmd).Has(fsm.FromUpstream) {
 		proposal = g.log.RecheckIfLate(ctx, caller, checkRules)
 	}
 
@@ -151,11 +153,10 @@ func (g *Gate) tryPropose(ctx context.Context, caller propose.Caller, cmd fsm.Co
 
 // checkSpace keeps the growing state from using up the disk space that deletions need.
 func (g *Gate) checkSpace(ctx context.Context, cmd fsm.Command, bytes int64) error {
-	switch cmd.(type) {
-	case fsm.RenameRepository, fsm.RestoreRepository:
-		return nil // These commands change only a name.
-	case fsm.CopyBlob, fsm.CopyManifest, fsm.LinkBlob, fsm.LinkAttachmentBlob, fsm.MountBlob:
-		// A pushed manifest isn't listed, because it can be large, and the registry API relays it to a node with space.
+	switch traits := fsm.TraitsOf(cmd); {
+	case traits.Has(fsm.NeedsNoSpace):
+		return nil
+	case traits.Has(fsm.NeedsClusterSpace):
 		return g.sync.EnsureClusterSpace(ctx, bytes)
 	}
 	return g.sync.EnsureSpace(ctx, bytes)
@@ -209,7 +210,12 @@ func (g *Gate) checkRules(ctx context.Context, caller propose.Caller, cmd fsm.Co
 		return g.checkRename(ctx, caller, c)
 	}
 
-	return fmt.Errorf("the command %T adds no content", cmd)
+	return noRulesFor(cmd)
+}
+
+// noRulesFor returns the error for a command that the Gate has no case for, and therefore can't allow.
+func noRulesFor(cmd fsm.Command) error {
+	return fmt.Errorf("the Gate has no rules for the command %T", cmd)
 }
 
 func (g *Gate) checkRestoredImage(ctx context.Context, cmd fsm.RestoreManifest) error {

@@ -22,7 +22,8 @@ type addition struct {
 	isRename bool
 }
 
-func additionOf(cmd fsm.Command) addition {
+// additionOf fails for a command that it has no case for, because the tags of that command would go unchecked.
+func additionOf(cmd fsm.Command) (addition, error) {
 	switch c := cmd.(type) {
 	case fsm.PutManifest:
 		return additionOf(fsm.RestoreManifest{Repo: c.Repo, Digest: c.Digest, Tags: c.Tags, Body: c.Body})
@@ -37,13 +38,17 @@ func additionOf(cmd fsm.Command) addition {
 	case fsm.UndeleteManifest:
 		return additionOf(c.Restore)
 	case fsm.RestoreManifest:
-		return addition{repo: c.Repo, body: c.Body, changes: []fsm.RestoreManifest{c}}
+		return addition{repo: c.Repo, body: c.Body, changes: []fsm.RestoreManifest{c}}, nil
 	case fsm.UndeleteTags:
-		return addition{repo: c.Repo, changes: c.Restores()}
+		return addition{repo: c.Repo, changes: c.Restores()}, nil
 	case fsm.RenameRepository:
-		return addition{repo: c.To, isRename: true}
+		return addition{repo: c.To, isRename: true}, nil
+	case fsm.LinkBlob, fsm.MountBlob, fsm.CopyBlob, fsm.LinkAttachmentBlob:
+		return addition{}, nil
+	case fsm.RestoreRepository:
+		return addition{}, nil // Tags in the trash can't be inspected, so checkRestoredRepository decides.
 	}
-	return addition{}
+	return addition{}, noRulesFor(cmd)
 }
 
 // tagRules holds the policies that reserve tags for signed or scanned images.
@@ -97,7 +102,12 @@ func (g *Gate) currentTagRules(ctx context.Context, caller propose.Caller, added
 // CheckTags returns the error with which ProposeContent would refuse a command because of a signed or scanned tag. It
 // changes nothing. A pull-through cache needs it, because it serves a tag's new image before it moves the stored tag.
 func (g *Gate) CheckTags(ctx context.Context, caller propose.Caller, cmd fsm.Command) error {
-	rules, err := g.currentTagRules(ctx, caller, additionOf(cmd))
+	added, err := additionOf(cmd)
+	if err != nil {
+		return err
+	}
+
+	rules, err := g.currentTagRules(ctx, caller, added)
 	if err != nil {
 		return err
 	}
@@ -125,7 +135,12 @@ func (g *Gate) inspect(ctx context.Context, caller propose.Caller, cmd fsm.Comma
 		return g.inspectRename(ctx, caller, rename)
 	}
 
-	for _, change := range additionOf(cmd).changes {
+	added, err := additionOf(cmd)
+	if err != nil {
+		return err
+	}
+
+	for _, change := range added.changes {
 		ctx := inspect.WithBudget(ctx)
 		if err := g.signatures.checkTags(ctx, caller, change, rules.signers); err != nil {
 			return err

@@ -245,7 +245,7 @@ func (s *shared) commit(ctx context.Context, caller propose.Caller, cmd fsm.Comm
 		return nil, err
 	}
 
-	if propose.AddsContent(cmd) {
+	if fsm.TraitsOf(cmd).Has(fsm.AddsContent) {
 		return s.gate.ProposeContent(ctx, caller, cmd)
 	}
 	return s.log.Propose(ctx, caller, cmd)

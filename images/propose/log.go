@@ -83,7 +83,7 @@ func (g *GuardedLog) Propose(ctx context.Context, caller Caller, cmd fsm.Command
 func (g *GuardedLog) ProposeIf(
 	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
 ) (fsm.Result, error) {
-	if AddsContent(cmd) {
+	if fsm.TraitsOf(cmd).Has(fsm.AddsContent) {
 		return nil, fmt.Errorf("the command %T must be proposed with Gate.ProposeContent", cmd)
 	}
 	return g.proposeChecked(ctx, caller, cmd, check)
@@ -129,36 +129,18 @@ func (g *GuardedLog) RecheckIfLate(ctx context.Context, caller Caller, check fun
 	})
 }
 
-// AddsContent reports whether a command makes a blob, a manifest or a tag appear in a repository.
-func AddsContent(cmd fsm.Command) bool {
-	switch fsm.Unwrap(cmd).(type) {
-	case fsm.LinkBlob, fsm.MountBlob, fsm.PutManifest, fsm.ImportManifest, fsm.CopyBlob, fsm.CopyManifest,
-		fsm.Attach, fsm.AttachResult, fsm.LinkAttachmentBlob,
-		fsm.RestoreManifest, fsm.UndeleteManifest, fsm.UndeleteTags, fsm.RestoreRepository, fsm.RenameRepository:
-		return true
-	}
-	return false
-}
-
-// isCostly reports whether a command can touch thousands of records, or change permissions, which makes all pushes in
-// progress start over. The other commands have a queue of their own in package images.
-func isCostly(cmd fsm.Command) bool {
-	switch c := fsm.Unwrap(cmd).(type) {
-	case fsm.CopyBlob, fsm.CopyManifest, fsm.Attach, fsm.AttachResult, fsm.LinkAttachmentBlob, fsm.DeleteBlob:
-		return false
-	case fsm.DeleteTags:
-		return len(c.Tags) > 1
-	}
-	return !fsm.IsPush(cmd)
-}
-
 // proposeChecked implements Propose, and calls check before each attempt.
 func (g *GuardedLog) proposeChecked(
 	ctx context.Context, caller Caller, cmd fsm.Command, check func() error,
 ) (fsm.Result, error) {
 	ctx = context.WithoutCancel(ctx) // The audit log needs the result even if the client disconnects.
 
-	if caller.Request != nil && isCostly(cmd) {
+	// A costly command can touch thousands of records, or change permissions, which makes all pushes in progress start
+	// over. The other commands have a queue of their own in package images.
+	traits := fsm.TraitsOf(cmd)
+	isCostly := !traits.Has(fsm.Push) && !traits.Has(fsm.Cheap)
+
+	if caller.Request != nil && isCostly {
 		turn, err := caller.AwaitSlot(ctx, &g.turns)
 		if err != nil {
 			return nil, err

@@ -45,7 +45,7 @@ func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, er
 		return nil, err
 	}
 
-	if isPartOfBoot(cmd) {
+	if fsm.TraitsOf(cmd).Has(fsm.PartOfBoot) {
 		return p.submit(ctx, fsm.CommandID{}, cmd)
 	}
 
@@ -63,18 +63,6 @@ func (p *Proposer) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, er
 	return p.submit(ctx, id, cmd)
 }
 
-// isPartOfBoot reports whether a node proposes a command while it records its start. Such a command is safe to repeat,
-// and has no ID, because a node with a restored disk would reuse its earlier IDs until its start is recorded.
-func isPartOfBoot(cmd fsm.Command) bool {
-	switch c := cmd.(type) {
-	case fsm.BootNode, fsm.Finalize:
-		return true
-	case fsm.SetSetting:
-		return c.Key == fsm.SettingFinalizeHour
-	}
-	return false
-}
-
 // submit encodes a command, sends it to the leader, and waits as described for Propose.
 func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command) (fsm.Result, error) {
 	data, err := fsm.Encode(id, cmd)
@@ -82,8 +70,10 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		return nil, fmt.Errorf("encode the command: %w", err)
 	}
 
+	traits := fsm.TraitsOf(cmd)
+
 	propose := p.Cluster.Propose
-	if fsm.IsPush(cmd) {
+	if traits.Has(fsm.Push) {
 		propose = p.Cluster.Append
 	}
 
@@ -97,44 +87,10 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		return nil, err
 	}
 
-	if inner := fsm.Unwrap(cmd); affectsLocalReads(inner) || mayRevokeAccess(inner) {
+	if traits.Has(fsm.WaitsForAllNodes) {
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, index) // The command has succeeded even if some nodes lag behind.
 	}
 	return result, nil
-}
-
-// affectsLocalReads reports whether a command changes the result of reads that nodes serve without catching up first.
-func affectsLocalReads(cmd fsm.Command) bool {
-	switch c := cmd.(type) {
-	case fsm.DeleteManifest, fsm.DeleteTags, fsm.DeleteBlob, fsm.DeleteRepository, fsm.RenameRepository:
-		return true
-	case fsm.ChangeBucket:
-		return true
-	case fsm.PutDocument:
-		return c.Document.Kind == fsm.KindUpstream
-	case fsm.DeleteDocument:
-		return c.Kind == fsm.KindUpstream
-	}
-	return false
-}
-
-// mayRevokeAccess reports whether a command can invalidate credentials or take permissions away.
-func mayRevokeAccess(cmd fsm.Command) bool {
-	switch c := cmd.(type) {
-	case fsm.DeleteGrant, fsm.DeletePrincipal, fsm.DeleteToken, fsm.LogOutUser, fsm.EditProvider, fsm.SetOwnerLimits:
-		return true
-	case fsm.PutPrincipal:
-		return c.Expected != 0 // A new account has nothing to lose.
-	case fsm.ChangeGroup:
-		return c.Remove
-	case fsm.SetSetting:
-		return c.Key == fsm.SettingAccess
-	case fsm.PutDocument:
-		return c.Document.Kind == fsm.KindTrust || c.Document.Kind == fsm.KindProvider
-	case fsm.DeleteDocument:
-		return c.Kind == fsm.KindTrust || c.Kind == fsm.KindProvider
-	}
-	return false
 }
 
 // checkLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use a command: every member
