@@ -206,7 +206,7 @@ func needsSlot(right client.Right) bool {
 // setAuditTarget records the description of a change for the audit log. If the description is too long, setAuditTarget
 // records its beginning with an ellipsis, and returns an error, so that the caller can reject the change.
 func setAuditTarget(s *httpguard.Session, target string) error {
-	target = apierr.Printable(redact.Secrets(target))
+	target = apierr.Printable(redact.SecretsInList(target))
 	s.Request.Object.Target = target
 
 	if len(target) > maxTarget {

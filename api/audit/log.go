@@ -20,6 +20,7 @@ import (
 	"pier/api/request"
 	"pier/internal/disk"
 	"pier/internal/outcome"
+	"pier/internal/redact"
 )
 
 const (
@@ -185,7 +186,7 @@ func (l *Log) Describe(info *request.Info, method string, status int) client.Aud
 		line.Claimed = info.Claimed
 	}
 	if status >= http.StatusBadRequest {
-		line.Target = withoutValues(line.Target)
+		line.Target = redact.Secrets(withoutValues(line.Target))
 	}
 
 	return line

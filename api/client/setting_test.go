@@ -217,3 +217,11 @@ func TestAuditLogOmitsCredentialsInAddresses(t *testing.T) {
 		t.Errorf("audit target = %q, want %q", got, want)
 	}
 }
+
+func TestTagPatternCannotHideOthersFromTheAuditLog(t *testing.T) {
+	request := UpstreamRequest{Name: "hub.lan", Settings: UpstreamSettings{"tags": "v* [a:@]"}}
+
+	if got, want := request.target(), "hub.lan tags=v*,[a:@]"; got != want {
+		t.Errorf("audit target = %q, want %q", got, want)
+	}
+}

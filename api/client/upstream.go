@@ -76,7 +76,12 @@ func (r UpstreamRequest) target() string {
 			value = "PEM"
 		}
 
-		elements := strings.Fields(withoutCredentials(value))
+		// A tag pattern such as [a:@] would pass for credentials, and hide the patterns before it.
+		if name != "tags" {
+			value = withoutCredentials(value)
+		}
+
+		elements := strings.Fields(value)
 		words = append(words, name+"="+strings.Join(elements, ","))
 	}
 

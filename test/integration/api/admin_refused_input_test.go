@@ -114,6 +114,58 @@ func TestNoResponseOrAuditLineRepeatsAMisplacedSecret(t *testing.T) {
 	})
 }
 
+// Each of the first three tags is valid, and together they look like the beginning of a private key.
+func TestValuesCannotHideAChangeFromTheAuditLog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		d, _ := f.PushImage(f.Nodes[0], "app", "1", "")
+		f.User("root")
+
+		tags := []string{"a-----BEGIN", "PRIVATE", "KEY-----", "prod"}
+		var deleted []map[string]string
+		for _, tag := range tags {
+			deleted = append(deleted, map[string]string{"tag": tag})
+		}
+
+		for _, call := range []struct {
+			path string
+			body map[string]any
+			want string
+		}{
+			{"/tag/set?repository=app", map[string]any{"repository": "app", "digest": d, "tags": tags}, " prod"},
+			{"/images/delete?repository=app", map[string]any{"repository": "app", "tags": deleted}, ",prod"},
+			{"/policy/set", map[string]any{"pattern": "app", "immutable": tags, "keep_last": 1}, "keep-last 1)"},
+			{"/policy/remove", map[string]any{"pattern": "app"}, "keep-last 1)"},
+		} {
+			f.Want(f.Admin(call.path, call.body), 200, "")
+			wantLastTarget(t, f, call.path, call.want)
+		}
+
+		// Nothing has validated the name in a refused call, so even a comma doesn't end a password there.
+		f.Want(f.Admin("/access/user/add", map[string]any{"name": "https://me:a,b@192.0.2.1"}), 400, apierr.Invalid)
+		wantLastTarget(t, f, "/access/user/add", "https://***@192.0.2.1")
+	})
+}
+
+// wantLastTarget waits until the audit log ends with a call whose target has the given suffix.
+func wantLastTarget(t *testing.T, f *apitest.Fixture, call, suffix string) {
+	t.Helper()
+	path, _, _ := strings.Cut(call, "?")
+
+	apitest.Eventually(t, func() error {
+		lines := f.Nodes[0].AuditLines()
+		if len(lines) == 0 {
+			return fmt.Errorf("the audit log is empty, want a line for %s", path)
+		}
+
+		last := lines[len(lines)-1]
+		if !strings.HasSuffix(last.Action, path) || !strings.HasSuffix(last.Target, suffix) {
+			return fmt.Errorf("the last audit line = %+v, want %s with a target that ends in %q", last, path, suffix)
+		}
+		return nil
+	})
+}
+
 func TestRefusedCallIsRecordedWithoutItsValues(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
