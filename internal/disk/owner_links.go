@@ -53,8 +53,9 @@ func BecomeOwner(dir string) (restore func() error) {
 }
 
 // CheckLinks returns an error if the process runs as root, and another user's directory contains a link through which
-// root could write elsewhere: a symbolic link that root doesn't own, or a hard link to another user's file. It skips
-// the named top-level entries. Links that are created afterwards go unnoticed.
+// root could write elsewhere: a symbolic link that root doesn't own, or a hard link to another user's file that also
+// has a name outside the directory. The named top-level entries are skipped, and count as outside. Links that are
+// created or moved in the meantime go unnoticed.
 func CheckLinks(dir string, skipped ...string) error {
 	root, owner := openForOwner(dir)
 	if root == nil {
@@ -62,7 +63,10 @@ func CheckLinks(dir string, skipped ...string) error {
 	}
 	defer func() { _ = root.Close() }()
 
-	return fs.WalkDir(root.FS(), ".", func(name string, entry fs.DirEntry, err error) error {
+	// A node that was killed leaves a second name for each blob that it hasn't synced.
+	linked := make(map[fileID]*linkedFile)
+
+	err := fs.WalkDir(root.FS(), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || slices.Contains(skipped, name) {
 			return ignoreNotExist(err)
 		}
@@ -73,12 +77,41 @@ func CheckLinks(dir string, skipped ...string) error {
 		}
 
 		stat := statOf(info)
-		isSymbolic := entry.Type() == fs.ModeSymlink && stat.Uid != 0
-		isHard := stat.Nlink > 1 && stat.Uid != owner.Uid
-		if isSymbolic || isHard {
-			return fmt.Errorf("root doesn't follow the link %s, because another user may have made it; "+
-				"remove it, or run this command as the directory's owner", filepath.Join(dir, name))
+		if entry.Type() == fs.ModeSymlink && stat.Uid != 0 {
+			return refuseLink(dir, name)
+		}
+
+		if stat.Nlink > 1 && stat.Uid != owner.Uid {
+			id := fileID{device: uint64(stat.Dev), inode: uint64(stat.Ino)}
+			if linked[id] == nil {
+				linked[id] = &linkedFile{links: uint64(stat.Nlink)}
+			}
+			linked[id].names = append(linked[id].names, name)
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+
+	for _, file := range linked {
+		if uint64(len(file.names)) != file.links {
+			return refuseLink(dir, file.names[0])
+		}
+	}
+	return nil
+}
+
+// fileID identifies a file, whatever its names are.
+type fileID struct{ device, inode uint64 }
+
+// linkedFile is a file with several hard links, of which a directory has the given names.
+type linkedFile struct {
+	links uint64
+	names []string
+}
+
+func refuseLink(dir, name string) error {
+	return fmt.Errorf("root doesn't follow the link %s, because another user may have made it; "+
+		"remove it, or run this command as the directory's owner", filepath.Join(dir, name))
 }

@@ -191,3 +191,43 @@ func TestUserCannotTakeOverFilesOfRoot(t *testing.T) {
 		}
 	}
 }
+
+// A node that runs as root in another user's directory leaves hard links of its own behind if it is killed.
+func TestRootAcceptsOnlyHardLinksThatStayInsideTheDirectory(t *testing.T) {
+	for _, test := range []struct {
+		names      []string // the names of one file of root's
+		isAccepted bool
+	}{
+		{[]string{"data/blobs/a", "data/blobs/b"}, true},
+		{[]string{"secret", "data/blobs/a"}, false},
+		{[]string{"secret", "data/blobs/a", "data/blobs/b"}, false},
+		{[]string{"data/pier.yaml", "data/blobs/a"}, false},
+	} {
+		parent := t.TempDir()
+		dir, first := filepath.Join(parent, "data"), filepath.Join(parent, test.names[0])
+
+		unlock, err := datadir.Open(dir, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = errors.Join(unlock(), os.Chown(dir, 65534, 65534), os.MkdirAll(filepath.Join(dir, "blobs"), 0o700),
+			os.WriteFile(first, nil, 0o600))
+		for _, name := range test.names[1:] {
+			err = errors.Join(err, os.Link(first, filepath.Join(parent, name)))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		unlock, err = datadir.Open(dir, "", "pier.yaml")
+		if err == nil {
+			err = unlock()
+		}
+
+		isRefused := err != nil && strings.Contains(err.Error(), "root doesn't follow the link")
+		if isRefused == test.isAccepted || (err != nil && !isRefused) {
+			t.Errorf("opening the directory with the links %v = %v, want success: %t", test.names, err, test.isAccepted)
+		}
+	}
+}
