@@ -212,8 +212,6 @@ func (us upstreams) prepare(ctx context.Context, in client.UpstreamRequest, isNe
 // put returns a handler that adds an upstream if isNew is true, and changes an existing upstream otherwise.
 func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.UpstreamChange] {
 	return func(ctx context.Context, s *httpguard.Session, in client.UpstreamRequest) (client.UpstreamChange, error) {
-		old, _ := us.mirror.Upstreams().Named(upstreamName(in.Name))
-
 		upstream, err := us.prepare(ctx, in, isNew)
 		if err != nil {
 			return client.UpstreamChange{}, err
@@ -221,10 +219,6 @@ func (us upstreams) put(isNew bool) handler[client.UpstreamRequest, client.Upstr
 
 		if err := us.mirror.Put(ctx, s.Who(), upstream); err != nil {
 			return client.UpstreamChange{}, err
-		}
-
-		if len(old.Allow) > 0 && len(upstream.Allow) == 0 {
-			s.Warn("the allow setting is now empty, so all of the upstream's repositories can be pulled")
 		}
 
 		// This isn't refused, because the web form and the files of `pier apply` keep the URL while an upstream is offline.

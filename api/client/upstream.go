@@ -49,7 +49,8 @@ type UpstreamRequest struct {
 	Name string `json:"name"`
 	// Settings maps flag names of `pier upstream add`, such as `limit`, to their values. Lists are separated by spaces,
 	// `ca` holds PEM text, and `offline` is `true` or empty. An omitted setting keeps its value, and an empty one is
-	// reset to its default.
+	// reset to its default. An empty `allow` is refused if the upstream has such a list or gets a new `user`; send `**`
+	// to allow all repositories.
 	Settings UpstreamSettings `json:"settings,omitempty"`
 	// Password is the password for the `user` setting. It must be sent again whenever the user or the URL changes.
 	// Responses never include it.

@@ -9,6 +9,7 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/api/admin"
+	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/request"
 	"pier/api/ui/html"
@@ -111,6 +112,12 @@ func (p upstreamPages) save(
 ) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		req := parseUpstream(r.PostForm)
+
+		// The form always sends this field, so a blank one is a change only if the visitor has cleared a list.
+		if req.Settings["allow"] == "" && !p.hasAllowList(w, r, req.Name) {
+			delete(req.Settings, "allow")
+		}
+
 		blocks, err := p.unconfirmedBlocks(w, r, call, req)
 		if err != nil {
 			return err
@@ -148,6 +155,15 @@ func (p upstreamPages) save(
 		html.SetNotice(w, notice)
 		return nil
 	}
+}
+
+// hasAllowList reports whether an upstream exists, and is limited to some repositories. If in doubt, it says yes.
+func (p upstreamPages) hasAllowList(w http.ResponseWriter, r *http.Request, name string) bool {
+	upstream, err := admin.CallFromPage(p.admin, request.Of(w), r, client.GetUpstream, client.NameRequest{Name: name})
+	if err != nil {
+		return apierr.From(err).Status != http.StatusNotFound
+	}
+	return upstream.Settings["allow"] != ""
 }
 
 // newReaders says who gains access to the images that an upstream's credentials can read.

@@ -66,7 +66,8 @@ func (u Upstream) Settings() map[string]string {
 
 // WithSettings parses changes to the settings, and returns the changed upstream. A setting that isn't in the map keeps
 // its value, and an empty string resets a setting to its default. The defaults depend on typedName, the name as the
-// user wrote it, which may have a scheme. An empty password keeps the stored one.
+// user wrote it, which may have a scheme. An empty password keeps the stored one. An empty "allow" is refused if it
+// would remove a list, or comes with a new user.
 //
 // The error is a *model.SettingError. Upstreams.Admit checks whether the resulting settings fit together.
 func (u Upstream) WithSettings(typedName string, changes map[string]string, password string) (Upstream, error) {
@@ -94,6 +95,13 @@ func (u Upstream) WithSettings(typedName string, changes map[string]string, pass
 		if err := parseSetting(field, text); err != nil {
 			return u, &model.SettingError{Setting: name, Err: err}
 		}
+	}
+
+	// An empty list usually comes from an unset variable, and would expose whatever the user can read at the upstream.
+	_, namesAllow := changes["allow"]
+	hasNewUser := changed.User != "" && changed.User != u.User
+	if namesAllow && len(changed.Allow) == 0 && (len(u.Allow) > 0 || hasNewUser) {
+		return u, model.InvalidSetting("allow", "the list is empty; to allow all repositories, write **")
 	}
 
 	// An upstream that was offline has no URL yet.

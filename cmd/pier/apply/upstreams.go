@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/mirror"
+	"pier/internal/pattern"
 )
 
 // Upstream is an entry in the upstreams section of a file.
@@ -156,6 +157,11 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 			u.URL = old.URL
 		}
 
+		// A node refuses to empty a list, so the pattern for all repositories stands in for an omitted key.
+		if len(old.Allow) > 0 && len(u.Allow) == 0 {
+			u.Allow = []string{pattern.All}
+		}
+
 		c.Details = differences(old.Settings(), u.Settings())
 		call = client.SetUpstream
 	}
@@ -179,6 +185,11 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 		request.Settings[name] = entry.Settings[name]
 	}
 	request.Settings["url"] = u.URL
+
+	request.Settings["allow"] = strings.Join(u.Allow, " ")
+	if len(u.Allow) == 0 {
+		delete(request.Settings, "allow")
+	}
 
 	if keepsPassword {
 		// The settings are validated here too, and only the node knows the password.

@@ -63,6 +63,10 @@ func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.Upstrea
 		}
 	}
 
+	if allow, isGiven := settings["allow"]; isGiven && strings.TrimSpace(allow) == "" {
+		return client.UpstreamRequest{}, cli.UsageError("--allow is empty; to allow all repositories, write --allow '**'")
+	}
+
 	if file := settings["ca"]; file != "" {
 		ca, err := cli.ReadCA(file)
 		if err != nil {
