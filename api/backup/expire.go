@@ -21,7 +21,7 @@ import (
 )
 
 // Keep is a retention policy for backups. It says how many daily, weekly and monthly backups to keep. The newest backup
-// is always kept, and the zero value keeps all backups.
+// and the newest complete one are always kept, and the zero value keeps all backups.
 type Keep struct{ days, weeks, months int }
 
 // ParseKeep parses a retention policy such as "7d,4w,12m", which keeps 7 daily, 4 weekly and 12 monthly backups. An
@@ -82,10 +82,9 @@ func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
 	keepNewestPerPeriod(kept, own, k.weeks, weekOf)
 	keepNewestPerPeriod(kept, own, k.months, monthOf)
 
-	if cluster == anyCluster {
-		complete := slices.DeleteFunc(own, func(p Point) bool { return len(p.Missing) > 0 })
-		keepNewestPerPeriod(kept, complete, 1, dayOf)
-	}
+	complete := slices.DeleteFunc(own, func(p Point) bool { return len(p.Missing) > 0 })
+	keepNewestPerPeriod(kept, complete, 1, dayOf)
+
 	return kept
 }
 

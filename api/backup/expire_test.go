@@ -94,3 +94,33 @@ func TestBackupInASubfolderKeepsItsLayers(t *testing.T) {
 		wantFiles(t, at, blob)
 	})
 }
+
+func TestIncompleteBackupDoesNotReplaceTheLastCompleteOne(t *testing.T) {
+	eachTarget(t, func(t *testing.T, at files) {
+		const older, complete = "points/2020-01-01T000000Z/", "points/2020-01-02T000000Z/"
+		const incomplete, repaired = "points/2020-01-03T000000Z/", "points/2020-01-04T000000Z/"
+
+		wantExpiry := func(folder string) {
+			t.Helper()
+
+			if err := (&Target{files: at}).Expire(t.Context(), Keep{days: 1}, ""); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := read(t.Context(), at, folder+summaryFile); err == nil {
+				t.Errorf("the backup %s still exists, want it to have expired", folder)
+			}
+		}
+
+		writePoint(t, at, older, "2020-01-01")
+		blob := writePoint(t, at, complete, "2020-01-02")
+		writePoint(t, at, incomplete, "2020-01-03")
+		lost := digest.FromString("lost").String()
+		writeAll(t, at, `{"time":"2020-01-03T00:00:00Z","missing":["`+lost+`"]}`, incomplete+summaryFile)
+
+		wantExpiry(older)
+		wantFiles(t, at, blob, complete+summaryFile, incomplete+summaryFile)
+
+		writePoint(t, at, repaired, "2020-01-04")
+		wantExpiry(complete)
+	})
+}
