@@ -110,6 +110,10 @@ func (s *syncRun) run(ctx context.Context) Progress {
 		}
 	}
 
+	if !s.dryRun {
+		s.noteBlockedTags(ctx, &result)
+	}
+
 	s.recordEnd(result, err)
 	return s.snapshot()
 }

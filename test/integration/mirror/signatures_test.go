@@ -188,6 +188,36 @@ func TestFailedReferrerListingIsNotTreatedAsUnsigned(t *testing.T) {
 	})
 }
 
+// A release can name one platform of a signed build, whose own tag the sync doesn't select.
+func TestSyncNamesTheTagsThatTheSignaturePolicyBlocks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		key := s.demandSignatures()
+
+		build, platforms := s.publishIndex("app", "build-1", "amd64", "arm64")
+		s.putArtifact("app", key.Sign(build.Digest))
+		release := platforms[0]
+		s.hub.Put("app", "v1", release.Manifest, release.Blobs)
+
+		signed := s.publish("app", "v2", 100)
+		s.putArtifact("app", key.SignWithTag(signed.Digest))
+
+		s.setUpstream(func(u *mirror.Upstream) { u.Ahead, u.Tags = []string{"app"}, []string{"v*"} })
+		for range 2 { // The second run has nothing to copy.
+			last := s.sync()
+			if len(last.Notes) != 1 || last.Notes[0].Image != "hub/app:v1" || !strings.Contains(last.Notes[0].Text, "vendor") {
+				t.Errorf("the notes of the sync run = %v, want one for hub/app:v1 that names the signer", last.Notes)
+			}
+		}
+
+		s.putArtifact("app", key.Sign(release.Digest))
+		if last := s.sync(); len(last.Notes) > 0 {
+			t.Errorf("the notes of the sync run after signing the platform = %v, want none", last.Notes)
+		}
+		s.wantStatus(http.StatusOK, signed, "v1")
+	})
+}
+
 func TestSecondPierRelaysASignatureRefusal(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := start(t, 1, nil)
