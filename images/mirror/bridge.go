@@ -28,11 +28,10 @@ import (
 // The bridge fetches and stores content with the same functions as pulls do, so a sync and a pull share their
 // downloads.
 type bridge struct {
-	m         *Mirror
-	upstream  *client
-	start     uint64 // the log index at which the bridge was created
-	began     time.Time
-	referrers remote.ReferrerFinder
+	m        *Mirror
+	upstream *client
+	start    uint64 // the log index at which the bridge was created
+	began    time.Time
 
 	dryRun     bool
 	previous   syncRecord       // the record of the previous sync run, which is needed to date new tags
@@ -45,7 +44,6 @@ func (m *Mirror) newBridge(upstream *client) *bridge {
 		upstream:   upstream,
 		began:      time.Now(),
 		start:      m.cfg.State.AppliedIndex(),
-		referrers:  remote.ReferrerFinder{Client: upstream.registry},
 		onDownload: func(model.Blob) {},
 	}
 }
@@ -87,7 +85,7 @@ func (b *bridge) SelectPlatforms(
 }
 
 func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
-	referrers, err := b.referrers.Find(ctx, b.repository(repo).remoteName(), subject)
+	referrers, err := b.upstream.registry.FindReferrers(ctx, b.repository(repo).remoteName(), subject)
 
 	wasPurged := func(d digest.Digest) bool { return b.m.CheckPurged(oci.Repo(repo), d) != nil }
 	return slices.DeleteFunc(referrers, wasPurged), err

@@ -172,7 +172,8 @@ func (a attachments) Images(ctx context.Context, repo string) ([]transfer.Image,
 	var images []transfer.Image
 
 	referrers, err := a.Referrers(ctx, repo, a.subject)
-	if err != nil && !errors.Is(err, remote.ErrReferrersRefused) {
+	lacksAPI := errors.Is(err, remote.ErrReferrersUnsupported) || errors.Is(err, remote.ErrReferrersRefused)
+	if err != nil && !lacksAPI {
 		images = append(images, transfer.Image{Digest: a.subject, Err: err})
 	}
 	for _, d := range referrers {

@@ -86,6 +86,8 @@ type Client struct {
 	headFinds atomic.Bool
 	// skipBlobHeadUntil is the Unix time until which blobs are looked up with GET, because HEAD has proved useless.
 	skipBlobHeadUntil atomic.Int64
+	// listedReferrers holds the time of the latest list from the referrers API, by repository.
+	listedReferrers cache.LRU[string, time.Time]
 }
 
 // New returns a client that records the registry's state in health, which several clients may share. It opens no
@@ -100,6 +102,8 @@ func New(cfg Config, health *Health) *Client {
 		tokens:        tokenStore{tokens: cache.NewSized[string, token](maxTokenBytes)},
 		manifestReads: semaphore.NewWeighted(maxFetches),
 		listReads:     semaphore.NewWeighted(maxFetches),
+
+		listedReferrers: cache.New[string, time.Time](maxReferrersAPIs),
 	}
 
 	// With an invalid URL, which Locate refuses, every request fails.

@@ -3,6 +3,7 @@ package remote_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -223,29 +224,80 @@ func TestListsAreValidatedAndBounded(t *testing.T) {
 	})
 }
 
-func TestReferrerFinderTriesAMissingAPIOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		f := start(t)
-		subject := digest.FromString(manifest)
-		referrer := `{"subject":{"digest":"` + subject.String() + `"}}`
-		f.hub.Put("team/app", "", []byte(referrer), nil)
+func TestReferrersAPIThatHasWorkedIsNotTakenForMissing(t *testing.T) {
+	for _, status := range []int{200, 400, 404, 405} {
+		bubble.Run(t, fmt.Sprint(status), func(t *testing.T) {
+			f := start(t)
+			subject := digest.FromString(manifest)
+			referrer := `{"subject":{"digest":"` + subject.String() + `"}}`
+			f.hub.Put("team/app", "", []byte(referrer), nil)
 
-		finder := remote.ReferrerFinder{Client: f.Client}
-		found, err := finder.Find(t.Context(), "app", subject)
-		if !slices.Equal(found, []digest.Digest{digest.FromString(referrer)}) {
-			t.Errorf("Find = %v, %v, want the image's only referrer", found, err)
-		}
-
-		f.hub.Fail(upstream.Status(404))
-		for range 3 {
-			if found, err := finder.Find(t.Context(), "app", subject); err != nil || len(found) > 0 {
-				t.Errorf("Find without the referrers API = %v, %v, want no referrers and no error", found, err)
+			found, err := f.FindReferrers(t.Context(), "app", subject)
+			if !slices.Equal(found, []digest.Digest{digest.FromString(referrer)}) {
+				t.Errorf("FindReferrers = %v, %v, want the image's only referrer", found, err)
 			}
-		}
-		if n := f.hub.Count(); n != 2 {
-			t.Errorf("the registry got %d requests, want 2", n)
-		}
-	})
+
+			f.hub.Fail(upstream.Only(upstream.Status(status), "/referrers/"))
+			want := func(repo string, ofFind, ofList error) {
+				t.Helper()
+
+				if _, err := f.FindReferrers(t.Context(), repo, subject); !errors.Is(err, ofFind) {
+					t.Errorf("FindReferrers in %s = %v, want %v", repo, err, ofFind)
+				}
+				if _, err := f.Referrers(t.Context(), repo, subject); !errors.Is(err, ofList) {
+					t.Errorf("Referrers in %s = %v, want %v", repo, err, ofList)
+				}
+			}
+
+			want("app", remote.ErrReferrersUnknown, remote.ErrReferrersUnknown)
+			want("other", remote.ErrReferrersUnsupported, nil)
+
+			// The registry may have been replaced by one without the API.
+			time.Sleep(time.Hour)
+			want("app", remote.ErrReferrersUnsupported, nil)
+		})
+	}
+}
+
+func TestIncompleteListOfReferrersIsAnError(t *testing.T) {
+	valid := `{"digest":"` + digest.FromString("referrer").String() + `"}`
+
+	for name, c := range map[string]struct {
+		entries string
+		hasNext bool // The next page responds with 404.
+		found   int
+	}{
+		"404 after a page":        {valid, true, 1},
+		"404 after an empty page": {"", true, 0},
+		"invalid digest":          {`{"digest":"md5:0"},` + valid, false, 1},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			f := start(t)
+			f.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+				if r.URL.Query().Has("page") {
+					w.WriteHeader(http.StatusNotFound)
+					return
+				}
+				if c.hasNext {
+					w.Header().Set("Link", "<"+r.URL.Path+`?page=2>; rel="next"`)
+				}
+
+				w.Header().Set("Content-Type", oci.TypeOCIIndex)
+				_, _ = io.WriteString(w, `{"manifests":[`+c.entries+`]}`)
+			}, "/referrers/"))
+
+			subject := digest.FromString(manifest)
+			found, err := f.FindReferrers(t.Context(), "app", subject)
+			if len(found) != c.found || !errors.Is(err, remote.ErrReferrersUnknown) {
+				t.Errorf("FindReferrers = %v, %v, want %d referrers and ErrReferrersUnknown", found, err, c.found)
+			}
+
+			listed, err := f.Referrers(t.Context(), "app", subject)
+			if len(listed) != c.found || !errors.Is(err, remote.ErrReferrersUnknown) {
+				t.Errorf("Referrers = %v, %v, want %d referrers and ErrReferrersUnknown", listed, err, c.found)
+			}
+		})
+	}
 }
 
 func TestDescribeHidesSignedURLs(t *testing.T) {

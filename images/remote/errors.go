@@ -26,6 +26,10 @@ var ErrNotFound = errors.New("not found in the upstream registry")
 // about whether the registry can deliver images.
 var ErrReferrersUnknown = errors.New("the referrers can't be listed")
 
+// ErrReferrersUnsupported means that a repository seems to have no referrers API. A proxy that is restarting can give
+// the same response, so one such error doesn't prove that a manifest has no referrers.
+var ErrReferrersUnsupported = errors.New("the registry has no referrers API")
+
 // ErrReferrersRefused means that the referrers API denies access or redirects to something else, and that the manifest
 // has no fallback tag. Such a registry probably has no referrers API, and trying again won't help.
 var ErrReferrersRefused = errors.New("the registry refuses to list referrers")

@@ -141,6 +141,9 @@ func (c listClient) Do(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
+	trace := traceOf(req.Context())
+	trace.listStatus = resp.StatusCode
+
 	resp.Header.Set("Content-Type", mediaTypeOf(resp))
 	if resp.StatusCode != http.StatusOK {
 		return resp, nil
@@ -149,6 +152,7 @@ func (c listClient) Do(req *http.Request) (*http.Response, error) {
 	var page any = new([]string)
 	if mediaTypeOf(resp) == oci.TypeOCIIndex {
 		page = new(v1.Index)
+		trace.isPaged = trace.isPaged || resp.Header.Get("Link") != ""
 	}
 
 	body, err := readPage(resp, page)

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -22,6 +22,14 @@ var unsupportedStatuses = []int{
 	http.StatusBadRequest, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotAcceptable,
 	http.StatusNotImplemented,
 }
+
+const (
+	// referrersAPIMemory is how long after its last list a repository is known to have the referrers API. Until then, an
+	// unsupported status counts as a failure, such as that of a restarting proxy.
+	referrersAPIMemory = time.Hour
+	// maxReferrersAPIs is for how many repositories a client remembers that.
+	maxReferrersAPIs = 10_000
+)
 
 // Referrers returns the manifests that have the given subject. If the referrers API is missing or fails, it reads the
 // index under the subject's fallback tag (sha256-…) instead. If that doesn't settle the question, Referrers returns
@@ -45,6 +53,7 @@ type referrerSearch struct {
 	subject digest.Digest
 	referrerList
 
+	isPaged    bool // The API has announced another page.
 	refused    bool // A request was denied, or redirected to something unusable.
 	tagMissing bool // The fallback tag is known not to exist.
 }
@@ -66,8 +75,8 @@ func (s *referrerSearch) tryNow(ctx context.Context, read func(context.Context) 
 		return nil
 	}
 
-	isMissing := errors.Is(err, errdef.ErrUnsupported) || slices.Contains(unsupportedStatuses, statusOf(err))
-	if isMissing && s.isEmpty() {
+	s.isPaged = s.isPaged || trace.isPaged
+	if meansUnsupported(err) && !s.hasPart() {
 		return ErrNotFound
 	}
 
@@ -77,11 +86,20 @@ func (s *referrerSearch) tryNow(ctx context.Context, read func(context.Context) 
 	return s.client.newError(err, trace)
 }
 
+func meansUnsupported(err error) bool {
+	return errors.Is(err, errdef.ErrUnsupported) || slices.Contains(unsupportedStatuses, statusOf(err))
+}
+
+// hasPart reports whether the registry has sent a part of a list.
+func (s *referrerSearch) hasPart() bool {
+	return s.isPaged || s.hasEntries
+}
+
 // fallBack reads the fallback tag after the API has ended with apiErr, and returns the error of the whole search.
 func (s *referrerSearch) fallBack(ctx context.Context, apiErr error) error {
 	// An API that has sent a part of its list is in use, so the tag can't stand in for it.
 	err := apiErr
-	if s.isEmpty() {
+	if !s.hasPart() {
 		tagErr := s.try(ctx, s.readTag)
 		s.tagMissing = errors.Is(tagErr, ErrNotFound)
 		if tagErr == nil || errors.Is(apiErr, ErrNotFound) {
@@ -99,9 +117,25 @@ func (s *referrerSearch) readAPI(ctx context.Context) error {
 	lister := s.client.lister(s.repo)
 	_ = lister.SetReferrersCapability(true) // This disables the library's fallback, and can't fail on a new lister.
 
-	return s.client.readList(ctx, func(ctx context.Context) error {
+	err := s.client.readList(ctx, func(ctx context.Context) error {
 		return lister.Referrers(ctx, v1.Descriptor{Digest: s.subject}, "", s.addPage)
 	})
+	if err == nil {
+		s.client.listedReferrers.Add(s.repo, time.Now())
+		return s.invalid
+	}
+
+	if meansUnsupported(err) && s.client.hasReferrersAPI(s.repo) {
+		status := cmp.Or(statusOf(err), traceOf(ctx).listStatus)
+		return invalidContent(fmt.Sprintf("the referrers API has worked before, but now answers %d without a list", status))
+	}
+	return err
+}
+
+// hasReferrersAPI reports whether the referrers API has recently delivered a list in a repository.
+func (c *Client) hasReferrersAPI(repo string) bool {
+	listed, ok := c.listedReferrers.Get(repo)
+	return ok && time.Since(listed) < referrersAPIMemory
 }
 
 func (s *referrerSearch) readTag(ctx context.Context) error {
@@ -121,7 +155,10 @@ func (s *referrerSearch) readTag(ctx context.Context) error {
 		if err := jsonlimit.Unmarshal(m.Body, &index, oci.MaxDecodedManifest); err != nil {
 			return invalidContent("the tag " + tag + " is not a valid index")
 		}
-		return s.addPage(index.Manifests)
+		if err := s.addPage(index.Manifests); err != nil {
+			return err
+		}
+		return s.invalid
 	})
 }
 
@@ -130,15 +167,15 @@ type referrerList struct {
 	referrers []oci.Descriptor
 	bytes     int
 	filter    oci.ReferrerFilter
-}
 
-// isEmpty reports whether the registry has listed nothing so far.
-func (l *referrerList) isEmpty() bool {
-	return l.bytes == 0
+	hasEntries bool
+	// invalid is the error for an entry that had to be left out. The other entries are still worth reading.
+	invalid error
 }
 
 func (l *referrerList) addPage(page []v1.Descriptor) error {
 	for _, d := range page {
+		l.hasEntries = true
 		if !l.filter.Passes(d.ArtifactType) {
 			continue
 		}
@@ -149,6 +186,7 @@ func (l *referrerList) addPage(page []v1.Descriptor) error {
 		}
 
 		if _, err := oci.ParseDigest(string(d.Digest)); err != nil {
+			l.invalid = invalidContent(fmt.Sprintf("the registry lists a referrer with the invalid digest %.80q", d.Digest))
 			continue
 		}
 
@@ -163,38 +201,23 @@ func (l *referrerList) addPage(page []v1.Descriptor) error {
 	return nil
 }
 
-// ReferrerFinder lists referrers during one transfer. Unlike Client.Referrers, it doesn't read the fallback tags of a
-// registry without the referrers API, because a transfer copies those as tags. It is safe for concurrent use.
-type ReferrerFinder struct {
-	Client *Client
-
-	unsupported sync.Map // set of the repositories that lack the referrers API
-	working     sync.Map // set of the repositories in which the referrers API has delivered a list
-}
-
-// Find returns the digests of the manifests that have the given subject. If a repository lacks the referrers API, Find
-// returns no digests and doesn't query that repository again. It fails like Client.Referrers, or with
-// ErrReferrersRefused unless the API has already worked in the repository.
-func (f *ReferrerFinder) Find(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
-	if _, unsupported := f.unsupported.Load(repo); unsupported {
-		return nil, nil
-	}
-
+// FindReferrers returns the digests of the manifests that have the given subject, for a transfer. Unlike Referrers, it
+// doesn't read the fallback tags of a registry without the referrers API, because a transfer copies those as tags.
+//
+// It fails like Referrers. Unless the API has recently worked in the repository, it can also fail with
+// ErrReferrersUnsupported or ErrReferrersRefused.
+func (c *Client) FindReferrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
 	// A limit on manifests says nothing about the referrers API, and a transfer finishes the images that it has begun.
-	search := referrerSearch{client: f.Client, repo: repo, subject: subject}
+	search := referrerSearch{client: c, repo: repo, subject: subject}
 	err := search.tryNow(ctx, search.readAPI)
 	if errors.Is(err, ErrNotFound) {
-		f.unsupported.Store(repo, true)
-		return nil, nil
+		return nil, ErrReferrersUnsupported
 	}
-	if err == nil {
-		f.working.Store(repo, true)
-	} else {
+	if err != nil {
 		err = search.fallBack(ctx, err)
 	}
 
-	_, hasWorked := f.working.Load(repo)
-	if search.refused && search.tagMissing && !hasWorked {
+	if search.refused && search.tagMissing && !c.hasReferrersAPI(repo) {
 		return nil, ErrReferrersRefused
 	}
 

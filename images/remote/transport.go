@@ -22,6 +22,10 @@ type trace struct {
 	timeout time.Duration
 	// tokenStatus is the status of the token service's latest response, or 0 if there was none.
 	tokenStatus int
+	// listStatus is the status of the latest response to a request for a list, which oras-go doesn't always reveal.
+	listStatus int
+	// isPaged is set once a page of a list has pointed to another page.
+	isPaged bool
 	exchange
 }
 

@@ -209,8 +209,9 @@ type copier struct {
 	stop  context.CancelCauseFunc
 	limit rateLimit
 
-	mu     sync.Mutex
-	result Result
+	mu         sync.Mutex
+	result     Result
+	withoutAPI []string // the repositories in which no referrers API was found
 }
 
 // Copy copies the selected images and their referrers. Images that fail are listed in the result. Copy returns an error
@@ -280,6 +281,8 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 		r.copyAll(ctx)
 		r.release(ctx)
 	})
+
+	c.noteMissingAPI()
 
 	limitErr := c.reportPostponed(ctx)
 	if limitErr == nil {

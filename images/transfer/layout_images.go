@@ -193,7 +193,8 @@ func (l *layoutLister) reach(ctx context.Context, root digest.Digest) {
 		}
 
 		// The referrers of an absent platform aren't copied with its index.
-		if referrers, err := l.Referrers(ctx, "", d); err == nil && parsed.Size > 0 {
+		if parsed.Size > 0 {
+			referrers, _ := l.Referrers(ctx, "", d) // The transfer reports the manifests that can't be read.
 			queue = append(queue, referrers...)
 		}
 	}

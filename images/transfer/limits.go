@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
 
@@ -90,8 +92,13 @@ const refusedNote = "the source refuses to list referrers, so only those with ta
 
 // listReferrers lists the referrers of a manifest. After maxFailedListings failures in a row, it makes no more requests
 // and returns empty lists, which reportSkippedListings reports. Refusals end the requests too, but only cause a note.
+// If the source seems to have no referrers API, the manifests wait for retryUnlisted.
 func (r *repository) listReferrers(ctx context.Context, subject digest.Digest) ([]digest.Digest, error) {
 	if r.refusedListings.Load() >= maxFailedListings {
+		return nil, nil
+	}
+	if r.lacksReferrersAPI.Load() {
+		r.postponeListing(subject)
 		return nil, nil
 	}
 	if r.failedListings.Load() >= maxFailedListings {
@@ -105,7 +112,11 @@ func (r *repository) listReferrers(ctx context.Context, subject digest.Digest) (
 		r.failedListings.Store(0)
 		r.refusedListings.Store(0)
 		return referrers, nil
-	case errors.Is(err, errUnconfirmed):
+	case errors.Is(err, remote.ErrReferrersUnsupported):
+		r.lacksReferrersAPI.Store(true)
+		r.postponeListing(subject)
+		return nil, nil
+	case errors.Is(err, errUnconfirmed), errors.Is(err, errUnreadableManifests):
 		r.note(r.displayName(), err.Error())
 		return referrers, nil
 	case errors.Is(err, remote.ErrReferrersRefused):
@@ -123,7 +134,53 @@ func (r *repository) listReferrers(ctx context.Context, subject digest.Digest) (
 	return referrers, listingError("because they can't be listed: " + registryError{failure}.Error())
 }
 
+func (r *repository) postponeListing(subject digest.Digest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.unlisted = append(r.unlisted, subject)
+}
+
+// retryUnlisted gives the referrers API a second chance, because a proxy that is restarting may have responded in its
+// place. That costs one request if the API is really missing. Call it while no images are being copied.
+func (r *repository) retryUnlisted(ctx context.Context) {
+	subjects := r.unlisted
+	r.unlisted = nil
+	r.lacksReferrersAPI.Store(false)
+
+	for _, subject := range subjects {
+		w := &walk{repository: r, visited: new(atomic.Int64), subjects: []digest.Digest{subject}, done: make(chan struct{})}
+		if r.oneSubject {
+			w.visited = &r.visitedByReferrers
+		}
+
+		w.copyReferrers(ctx)
+		close(w.done)
+	}
+}
+
+// noteMissingAPI adds one note for all repositories without a referrers API. Call it after all work has ended.
+func (c *copier) noteMissingAPI() {
+	if len(c.withoutAPI) == 0 {
+		return
+	}
+
+	where := "this repository"
+	if others := len(c.withoutAPI) - 1; others > 0 {
+		where += fmt.Sprintf(" and %d more", others)
+	}
+
+	c.note(slices.Min(c.withoutAPI),
+		"no referrers API was found for "+where+", so only referrers with tags such as sha256-… were looked for")
+}
+
 func (r *repository) reportSkippedListings(ctx context.Context) {
+	if len(r.unlisted) > 0 {
+		r.mu.Lock()
+		r.withoutAPI = append(r.withoutAPI, r.displayName())
+		r.mu.Unlock()
+	}
+
 	if skipped := r.skippedListings.Load(); skipped > 0 {
 		text := fmt.Sprintf("for %d more of its manifests, because the source repeatedly failed to list referrers", skipped)
 		r.finish(ctx, Outcome{Name: r.displayName(), Err: listingError(text)})

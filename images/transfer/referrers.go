@@ -1,14 +1,20 @@
 package transfer
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
 
-	"pier/images/inspect"
 	"pier/internal/oci"
 )
+
+// errUnreadableManifests causes a note and no failure, because those manifests may belong to no selected image.
+var errUnreadableManifests = errors.New("referrers may be missing, because some manifests are damaged or can't be read")
 
 // referrerCache finds referrers in a source that keeps no index of them. The zero value is ready to use.
 type referrerCache struct {
@@ -21,7 +27,7 @@ type foundReferrers struct {
 }
 
 // lookUp returns the referrers of a manifest. The first call for a repository reads all manifests that list returns,
-// and ignores the unreadable ones.
+// and if some of them are unreadable, every call returns errUnreadableManifests along with the other referrers.
 func (c *referrerCache) lookUp(
 	ctx context.Context, source Source, repo string, subject digest.Digest, list func() ([]digest.Digest, error),
 ) ([]digest.Digest, error) {
@@ -30,14 +36,23 @@ func (c *referrerCache) lookUp(
 
 		bySubject := make(map[digest.Digest][]digest.Digest)
 		filters := make(map[digest.Digest]oci.ReferrerFilter)
+		var unreadable []string
 
-		for _, d := range slices.Sorted(slices.Values(manifests)) {
-			target, artifactType := subjectOf(ctx, source, repo, d)
+		for _, d := range slices.Compact(slices.Sorted(slices.Values(manifests))) {
+			target, artifactType, readErr := subjectOf(ctx, source, repo, d)
+			if readErr != nil {
+				unreadable = append(unreadable, fmt.Sprintf("%.135s", d))
+			}
+
 			filter := filters[target]
 			if target != "" && filter.Passes(artifactType) {
 				bySubject[target] = append(bySubject[target], d)
 				filters[target] = filter
 			}
+		}
+
+		if err == nil && len(unreadable) > 0 {
+			err = fmt.Errorf("%w: %s", errUnreadableManifests, nameSome(unreadable, maxNamed))
 		}
 		return foundReferrers{bySubject: bySubject, err: err}
 	})
@@ -45,26 +60,28 @@ func (c *referrerCache) lookUp(
 	return found.bySubject[subject], found.err
 }
 
-// subjectOf returns the subject and the artifact type of a manifest. Both are empty if the manifest has no subject or
-// can't be read.
-func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest) (digest.Digest, string) {
+// subjectOf returns the subject and the artifact type of a manifest. Both are empty if the manifest has no subject, or
+// if the source has deleted it. subjectOf fails if the manifest is damaged or can't be read.
+func subjectOf(ctx context.Context, source Source, repo string, d digest.Digest) (digest.Digest, string, error) {
 	if _, err := oci.ParseDigest(string(d)); err != nil || ctx.Err() != nil {
-		return "", ""
+		return "", "", cmp.Or(err, ctx.Err())
 	}
 
-	_, body, err := source.Manifest(ctx, repo, string(d))
+	mediaType, body, err := source.Manifest(ctx, repo, string(d))
+	if isMissing(err) {
+		return "", "", nil
+	}
 	if err != nil {
-		return "", ""
+		return "", "", err
+	}
+	if !oci.MatchesDigest(body, d) {
+		return "", "", ErrWrongBytes
 	}
 
-	subject, err := inspect.Subject(body)
-	if err != nil || subject == "" {
-		return "", ""
+	// Old registries hold formats that Pier refuses, but those predate referrers.
+	parsed, err := oci.ParseManifest(mediaType, body)
+	if err != nil && bytes.Contains(body, []byte(`"subject"`)) {
+		return "", "", err
 	}
-
-	manifest, err := inspect.DecodeManifest(body)
-	if err != nil {
-		return subject, ""
-	}
-	return subject, manifest.ArtifactType
+	return parsed.Subject, parsed.ArtifactType, nil
 }

@@ -25,7 +25,6 @@ type registry struct {
 	name      remote.Name
 	anonymous bool
 	client    *remote.Client
-	referrers remote.ReferrerFinder
 	listing   Listing // nil for most registries
 }
 
@@ -67,7 +66,6 @@ func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, erro
 		name:      client.Name(),
 		anonymous: o.User == "" && len(o.CredentialHelpers) == 0,
 		client:    client,
-		referrers: remote.ReferrerFinder{Client: client},
 	}
 	if o.FindListing != nil {
 		r.listing = o.FindListing(client)
@@ -203,7 +201,7 @@ func (r *registry) Blob(ctx context.Context, repo string, d digest.Digest) (io.R
 }
 
 func (r *registry) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	return r.referrers.Find(remote.InBackground(ctx), repo, d)
+	return r.client.FindReferrers(remote.InBackground(ctx), repo, d)
 }
 
 func (r *registry) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {

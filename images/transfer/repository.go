@@ -57,6 +57,9 @@ type contents struct {
 	refusedListings atomic.Int64 // how many in a row have ended with remote.ErrReferrersRefused
 	skippedListings atomic.Int64
 
+	lacksReferrersAPI atomic.Bool     // whether a listing has ended with remote.ErrReferrersUnsupported
+	unlisted          []digest.Digest // the manifests whose referrers are unknown for that reason, guarded by mu
+
 	// copySignatures indexes the attachments by subject, and notes the subjects whose attachments it has copied.
 	bySubject   map[digest.Digest][]Image
 	copiedEarly map[digest.Digest]bool
@@ -219,6 +222,7 @@ func (r *repository) copyAll(ctx context.Context) {
 
 	attachments := slices.Clone(r.attachments)
 	r.copyImages(ctx, r.selected)
+	r.retryUnlisted(ctx)
 	r.attachments = slices.DeleteFunc(r.attachments, func(image Image) bool { return r.copiedEarly[image.subject()] })
 
 	// An attachment can have attachments of its own, such as the signature of an SBOM.

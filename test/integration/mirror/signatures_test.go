@@ -188,6 +188,30 @@ func TestFailedReferrerListingIsNotTreatedAsUnsigned(t *testing.T) {
 	})
 }
 
+func TestOne404OfTheReferrersAPIIsNotTreatedAsUnsigned(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		key := s.demandSignatures()
+
+		first, second := s.publish("app", "1", 100), s.publish("app", "2", 100)
+		s.putArtifact("app", key.Sign(first.Digest))
+		s.putArtifact("app", key.Sign(second.Digest))
+		s.wantStatus(http.StatusOK, first, "1")
+
+		s.hub.Fail(upstream.Only(upstream.Status(http.StatusNotFound), "/referrers/"))
+		s.wantStatus(http.StatusServiceUnavailable, second, "2")
+
+		response := s.get("/v2/"+second.Repo+"/referrers/"+second.Digest.String(), http.StatusOK, "")
+		if response.Header.Get("Warning") == "" {
+			t.Error("the list of referrers has no Warning header, want one because it may be incomplete")
+		}
+
+		s.hub.Fail(nil)
+		time.Sleep(time.Minute)
+		s.wantStatus(http.StatusOK, second, "2")
+	})
+}
+
 // A release can name one platform of a signed build, whose own tag the sync doesn't select.
 func TestSyncNamesTheTagsThatTheSignaturePolicyBlocks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

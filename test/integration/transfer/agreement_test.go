@@ -206,6 +206,70 @@ func TestRefusedReferrerListsProduceOneNote(t *testing.T) {
 	})
 }
 
+func TestOne404OfTheReferrersAPIAffectsOneImage(t *testing.T) {
+	withImportAndSync(t, func(m *migration) {
+		var signatures []object
+		for i := range 20 {
+			img := m.publish(fmt.Sprint("v", i+1), image(2020, layer()))
+			signatures = append(signatures, m.publish("", signature(img)))
+		}
+
+		unlucky := m.publish("v10.5", image(2020, layer()))
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusNotFound), "/referrers/"+unlucky.Digest.String()))
+		m.run("*", "app@"+unlucky.Digest.String()+" 404")
+		if missing := m.countMissing(signatures); missing > 0 {
+			m.T.Errorf("%d signatures of the other images are missing, want none", missing)
+		}
+	})
+}
+
+func TestTransferAsksTwiceForTheReferrersAPI(t *testing.T) {
+	withImportAndSync(t, func(m *migration) {
+		img := m.publish("1", index(image(2020), image(2021), image(2022)))
+		signed := m.publish("", signature(img))
+		m.hub.Fail(upstream.Only(upstream.Status(http.StatusNotFound), "/referrers/"))
+
+		result, err := m.attempt("1")
+		m.Must(err)
+		wantFailures(m.T, result)
+		if !strings.Contains(fmt.Sprint(result.Notes), "no referrers API was found for") {
+			m.T.Errorf("the transfer's notes = %v, want one about the missing API", result.Notes)
+		}
+
+		asked := m.hub.Count("/referrers/")
+		if asked != 2 {
+			m.T.Errorf("the source got %d requests for referrers, want 2", asked)
+		}
+
+		// This time, only the first request fails.
+		var hasFailed atomic.Bool
+		m.hub.Fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			if hasFailed.Swap(true) {
+				next.ServeHTTP(w, r)
+				return
+			}
+			w.WriteHeader(http.StatusNotFound)
+		}, "/referrers/"))
+
+		result, err = m.attempt("1")
+		m.Must(err)
+		wantFailures(m.T, result)
+		if m.countMissing([]object{signed}) > 0 || strings.Contains(fmt.Sprint(result.Notes), "referrers") {
+			m.T.Errorf("the signature is missing, or the notes %v mention referrers; want neither", result.Notes)
+		}
+	})
+}
+
+// countMissing returns how many of the manifests the repository app lacks.
+func (s site) countMissing(manifests []object) (missing int) {
+	for _, o := range manifests {
+		if _, err := s.Nodes[0].State().StatManifest("app", o.Digest); err != nil {
+			missing++
+		}
+	}
+	return missing
+}
+
 func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
 		img := m.publish("1", image(2020, layer()))
