@@ -333,10 +333,10 @@ release: release-requirements ## build archives, packages, the image and SBOMs o
 .PHONY: clients
 clients: $(addprefix tool-,crane oras regctl helm compose-v5 cosign registry) ## install the clients that the Docker tests use
 
-# These take minutes to compile, so only nightly suites and benchmarks use them. containerd 2 has its own folder,
-# outside PATH, because Docker and the other tests need Debian's containerd.
+# These take minutes to compile, so only nightly suites and benchmarks use them. containerd 2 and cosign 2 have their
+# own folders, outside PATH, because the other tests need Debian's containerd and the current cosign.
 .PHONY: large-clients
-large-clients: $(addprefix tool-,buildkitd buildctl containerd2/containerd containerd2/ctr) ## install BuildKit and containerd 2
+large-clients: $(addprefix tool-,buildkitd buildctl containerd2/containerd containerd2/ctr cosign2/cosign) ## install BuildKit, containerd 2 and cosign 2
 
 # $(call tool,NAME,PACKAGE,VERSION,COMMAND,SUFFIX,MODULE) declares the target tool-NAME, which installs a Go program with
 # COMMAND and links it into $(BIN). The file's name contains VERSION and SUFFIX, so a new value rebuilds the program.
@@ -377,6 +377,7 @@ $(eval $(call tool,helm,helm.sh/helm/v4/cmd/helm,v4.3.1,$(INSTALL_QUICKLY)))
 $(eval $(call tool,helm3/helm,helm.sh/helm/v3/cmd/helm,v3.22.1,$(INSTALL_QUICKLY)))
 $(eval $(call tool,compose-v5,github.com/docker/compose/v5/cmd,v5.0.2,$(INSTALL_QUICKLY)))
 $(eval $(call tool,cosign,github.com/sigstore/cosign/v3/cmd/cosign,v3.1.1,$(INSTALL_QUICKLY)))
+$(eval $(call tool,cosign2/cosign,github.com/sigstore/cosign/v2/cmd/cosign,v2.6.5,$(INSTALL_QUICKLY)))
 $(eval $(call tool,buildkitd,./cmd/buildkitd,v0.35.1,$(INSTALL_QUICKLY),,github.com/moby/buildkit))
 $(eval $(call tool,buildctl,./cmd/buildctl,v0.35.1,$(INSTALL_QUICKLY),,github.com/moby/buildkit))
 $(eval $(call tool,containerd2/containerd,github.com/containerd/containerd/v2/cmd/containerd,v2.4.2,$(INSTALL_QUICKLY)))

@@ -62,6 +62,78 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 	}
 }
 
+// Clients verify an image through its attachments, which have no signatures themselves. The policy must serve those
+// that real tools write, and still refuse an archive that poses as one.
+func TestAttachmentsOfASignedBuildNeedNoSignature(t *testing.T) {
+	if !inLAN(t) {
+		return
+	}
+
+	startNodes(t)
+	must, node := must(t), names()
+	for _, user := range []string{"root", "kubelet"} {
+		must(attempt(home("node1"), nil, passwordOf(user)+"\n", "pier", "user", "add", user, "--password-stdin"))
+	}
+	must(runOn("node1", "pier", "access", "grant", "kubelet", "pull", "prod/**"))
+	trustNodes(t)
+
+	ci := newBuildKit(t, newKit(t)).(buildKit)
+	ci.env = append(ci.env, "COSIGN_PASSWORD=")
+	must(ci.login(node[0], "root", passwordOf("root")))
+	must(ci.run("cosign", "generate-key-pair"))
+
+	publicKey := filepath.Join(ci.home, "cosign.pub")
+	must(runOn("node1", "pier", "policy", "signer", "add", "release", "--key", publicKey))
+	must(runOn("node1", "pier", "policy", "set", "prod/**", "--signers", "release", "--yes"))
+
+	puller := newKit(t).withClusterCA()
+	must(craneClient{puller}.login(node[1], "kubelet", passwordOf("kubelet")))
+	containerd := newContainerd2(t, newKit(t)).(*ctr)
+	must(containerd.login(node[1], "kubelet", passwordOf("kubelet")))
+
+	writeFile(t, filepath.Join(ci.home, "predicate.json"), `{"tested":true}`)
+	writeFile(t, filepath.Join(ci.home, "sbom.spdx"), "SPDXVersion: SPDX-2.3\n")
+
+	for repo, cosign := range map[string][]string{
+		"prod/cosign2": {filepath.Join(repository(t), ".build", "bin", "cosign2", "cosign")},
+		"prod/cosign3": {"cosign", "--use-signing-config=false"},
+	} {
+		pushed, pulled := node[0]+"/"+repo+":1", node[1]+"/"+repo+":1"
+		sign := func(args ...string) {
+			args = append(args, "--key=cosign.key", "--yes", "--tlog-upload=false")
+			must(ci.run(cosign[0], append(args, cosign[1:]...)...))
+		}
+
+		must(ci.push(node[0], repo))
+		if _, err := containerd.images("pull", node[1], pulled); err == nil {
+			t.Errorf("containerd has pulled %s before it was signed, want a refusal", repo)
+		}
+
+		sign("sign", pushed)
+		sign("attest", pushed, "--predicate=predicate.json")
+		must(ci.run("oras", "attach", pushed, "sbom.spdx", "--artifact-type=text/spdx"))
+		must(ci.run("oras", "attach", pushed, "predicate.json", "--artifact-type=application/x-result",
+			"--distribution-spec=v1.1-referrers-tag"))
+
+		must(containerd.images("pull", node[1], pulled))
+		for _, verb := range []string{"verify", "verify-attestation"} {
+			must(puller.run(cosign[0], verb, "--key", publicKey, "--insecure-ignore-tlog", pulled))
+		}
+
+		copyAll := []string{"cp", "--recursive", pulled, "--to-oci-layout", puller.newPullDir()}
+		must(puller.run("oras", copyAll...))
+		wantOutput(t, must(puller.run("oras", "discover", pulled, "--distribution-spec=v1.1-referrers-tag")), "x-result")
+
+		archive := must(ci.run("oras", "attach", pushed, "noise", "--artifact-type=application/x-binary",
+			"--format=go-template={{.digest}}"))
+		refusedWith(t, puller.env, "oras, binary attachment", "binary attachments need one",
+			"oras", "pull", node[1]+"/"+repo+"@"+archive)
+
+		sign("sign", node[0]+"/"+repo+"@"+archive)
+		must(puller.run("oras", copyAll...))
+	}
+}
+
 // trustNodes installs the cluster's CA on the client.
 func trustNodes(t *testing.T) {
 	var ca struct{ Fingerprint string }
