@@ -147,6 +147,13 @@ var promiseTests = map[string][]string{
 	},
 	"can't pull an unsigned image": {
 		"images.TestOnlySignedImagesArePulled",
+		"images.TestUnsignedContentNeverLeadsToAnImageOrAnArchive",
+	},
+	"What Pier can't read or understand": {
+		"images.TestCleanupKeepsOnlyTheBuildThatItCannotRuleOut",
+		"images.TestExportAndPreviewNameThePlatformThatCannotBeExamined",
+		"repo.TestLenientReadersServeOnlyTheDisplay",
+		"repo.TestErrorsOfStrictReadersAreNotDropped",
 	},
 	"is called clean only after": {
 		"images.TestVerdictIsCleanOnlyAfterARecentCompleteScan",
