@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -371,10 +370,8 @@ type TagInfo struct {
 	Rank string
 }
 
-// CompareByAge orders tags as TagsByTime does: the most recently pushed first, and then by name.
-func (t TagInfo) CompareByAge(other TagInfo) int {
-	return cmp.Or(cmp.Compare(t.Rank, other.Rank), cmp.Compare(t.Tag, other.Tag))
-}
+// RankBytes is the length of TagInfo.Rank.
+const RankBytes = sortKeyBytes
 
 // pullHours is a safety margin: a manifest counts as used for this many hours after its last recorded pull. A node that
 // is cut off from the majority reports its pulls late, and the record is only accurate to the hour.

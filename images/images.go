@@ -87,6 +87,7 @@ type Images struct {
 	Parsing *limits.Pool
 
 	collector collector
+	forecasts limits.Pool // limits how many tags the forecasts hold in memory
 }
 
 // shared holds the dependencies that Blobs, Manifests and the other services have in common.
@@ -171,6 +172,7 @@ func New(cfg Config) *Images {
 		Scans:        manifests.scans,
 		Log:          common.log,
 		Parsing:      parsing,
+		forecasts:    limits.Pool{Size: maxForecastTags, Share: maxTagsOfTeam, Queue: maxWaiting, Wait: limits.QueueWait},
 		collector: collector{
 			state:   cfg.State,
 			log:     cfg.Log,

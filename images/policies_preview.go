@@ -4,15 +4,25 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
+	"time"
 
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/retention"
+	"pier/internal/limits"
 	"pier/internal/oci"
 )
 
 // maxForecastExamples limits each list in a Forecast.
 const maxForecastExamples = 1000
+
+// A forecast holds all tags of a repository in memory, so the forecasts of a node share a pool with a unit for each tag.
+// A large repository counts as maxTagsOfTeam. Only one of them fits at a time, and it leaves space for small ones.
+const (
+	maxForecastTags = 150_000
+	maxTagsOfTeam   = 100_000
+)
 
 // Forecast describes what a policy would do to the tags that exist now.
 type Forecast struct {
@@ -38,8 +48,11 @@ type Forecast struct {
 
 // Decision says whether retention would keep a tag, and why.
 type Decision struct {
-	fsm.TagInfo
-	Repo   oci.Repo
+	Repo oci.Repo
+	Tag  oci.Tag
+	// Pushed and Pulled are as in fsm.TagInfo.
+	Pushed, Pulled time.Time
+
 	Keep   bool
 	Reason string
 }
@@ -62,6 +75,8 @@ type Inversion struct {
 // repositories that the viewer may pull. Unless detailed is set, it skips repositories without retention rules or
 // signers. If the state can't be read or ctx ends, it may return an error together with a partial result.
 // The in-use lists named in withoutLists are disregarded.
+//
+// Forecasts take turns with large repositories, and fail with the errors of limits.Pool.Acquire if that takes too long.
 func (i *Images) Forecast(
 	ctx context.Context, viewer Viewer, policy fsm.Policy, detailed bool, withoutLists ...string,
 ) (Forecast, error) {
@@ -72,7 +87,14 @@ func (i *Images) Forecast(
 	}
 	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(withoutLists, list.Name) })
 
-	f := forecaster{state: state, signatures: i.Signatures, lists: lists, policy: policy, detailed: detailed}
+	f := forecaster{
+		state:      state,
+		signatures: i.Signatures,
+		memory:     &i.forecasts,
+		lists:      lists,
+		policy:     policy,
+		detailed:   detailed,
+	}
 	err = viewer.EachRepository(ctx, policy.Pattern, "", func(repo oci.Repo) (bool, error) {
 		err := f.addRepository(ctx, repo)
 		if errors.Is(err, fsm.ErrNameUnknown) {
@@ -89,6 +111,7 @@ type forecaster struct {
 
 	state      *fsm.State
 	signatures *Signatures
+	memory     *limits.Pool
 	lists      []InUseList
 	policy     fsm.Policy
 	detailed   bool
@@ -103,6 +126,17 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 	affectsTags := rules.HasRetention() || len(rules.Signers) > 0
 	if !affectsTags && !f.detailed {
 		return nil
+	}
+
+	permit, err := f.reserveMemory(ctx, repo)
+	defer permit.Release()
+
+	f.Incomplete = ctx.Err() != nil
+	if f.Incomplete {
+		return nil
+	}
+	if err != nil {
+		return err
 	}
 
 	contents, err := ReadForRetention(ctx, f.state, f.lists, repo)
@@ -124,9 +158,11 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 		}
 
 		f.addSignatures(ctx, Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}, signerRule, stored.signers)
-		f.addDecision(repo, tag, decisions[i])
+		if err := f.addDecision(repo, tag, decisions[i]); err != nil {
+			return err
+		}
 
-		if f.detailed && !decisions[i].Keep && !stored.decisions[i].Keep {
+		if f.detailed && !decisions[i].Keep && !stored.keeps[i] {
 			f.DeletedAnyway++
 		}
 	}
@@ -139,10 +175,21 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 	return nil
 }
 
+// reserveMemory waits until the node may read the tags of a repository. The top-level namespaces take turns.
+func (f *forecaster) reserveMemory(ctx context.Context, repo oci.Repo) (*limits.Permit, error) {
+	info, err := f.state.RepoInfo(repo)
+	if err != nil {
+		return nil, err
+	}
+
+	team, _, _ := strings.Cut(string(repo), "/")
+	return f.memory.Acquire(ctx, team, int64(info.Tags), nil)
+}
+
 // baseline is what the stored rules do in a repository. A forecast compares the new policy with it.
 type baseline struct {
-	decisions []retention.Decision
-	signers   fsm.SignerRule
+	keeps   []bool // whether each tag is kept
+	signers fsm.SignerRule
 }
 
 // storedRules applies the rules that a repository has now. The result is empty unless the forecast is detailed.
@@ -155,10 +202,15 @@ func (f *forecaster) storedRules(repo oci.Repo, contents retention.Repository) (
 	if err != nil {
 		return baseline{}, err
 	}
-	return baseline{decisions: retention.Decide(contents, rules), signers: fsm.SignerRuleOf(policies)}, nil
+
+	keeps := make([]bool, len(contents.Tags))
+	for i, decision := range retention.Decide(contents, rules) {
+		keeps[i] = decision.Keep
+	}
+	return baseline{keeps: keeps, signers: fsm.SignerRuleOf(policies)}, nil
 }
 
-func (f *forecaster) addDecision(repo oci.Repo, tag fsm.TagInfo, decision retention.Decision) {
+func (f *forecaster) addDecision(repo oci.Repo, tag retention.Tag, decision retention.Decision) error {
 	f.Tags++
 	withSameOutcome := f.Tags - f.Deletes
 	if !decision.Keep {
@@ -166,9 +218,25 @@ func (f *forecaster) addDecision(repo oci.Repo, tag fsm.TagInfo, decision retent
 		withSameOutcome = f.Deletes
 	}
 
-	if f.detailed && withSameOutcome <= maxForecastExamples {
-		f.Decisions = append(f.Decisions, Decision{TagInfo: tag, Repo: repo, Keep: decision.Keep, Reason: decision.Reason})
+	if !f.detailed || withSameOutcome > maxForecastExamples {
+		return nil
 	}
+
+	// The time of the last pull is read only for the tags that are shown. The tag may have been deleted in the meantime.
+	info, err := f.state.StatTag(repo, tag.Tag)
+	if err != nil && !errors.Is(err, fsm.ErrManifestUnknown) {
+		return err
+	}
+
+	f.Decisions = append(f.Decisions, Decision{
+		Repo:   repo,
+		Tag:    tag.Tag,
+		Pushed: tag.Pushed(),
+		Pulled: info.Pulled,
+		Keep:   decision.Keep,
+		Reason: decision.Reason,
+	})
+	return nil
 }
 
 func (f *forecaster) addSignatures(ctx context.Context, image Reference, rule, stored fsm.SignerRule) {

@@ -134,22 +134,30 @@ const maxExaminedIndexes = 100
 func ReadForRetention(
 	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo,
 ) (retention.Repository, error) {
-	// A missed tag would no longer protect the other tags of its image.
-	var tags []fsm.TagInfo
+	info, err := state.RepoInfo(repo)
+	if err != nil {
+		return retention.Repository{}, err
+	}
+
+	// Paging by time could miss a tag, which would then no longer protect the other tags of its image.
+	tags := make([]retention.Tag, 0, info.Tags+retentionBatch) // Some tags may be pushed in the meantime.
+	digests := make(retention.Interner[digest.Digest])
 	for tag, err := range state.AllTagsByName(repo) {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return retention.Repository{}, err
 		}
-		tags = append(tags, tag)
+
+		tag.Digest = digests.Intern(tag.Digest)
+		tags = append(tags, retention.NewTag(tag))
 	}
-	slices.SortFunc(tags, fsm.TagInfo.CompareByAge)
+	slices.SortFunc(tags, retention.Tag.CompareByAge)
 
 	return describeForRetention(ctx, state, lists, repo, tags)
 }
 
 // describeForRetention is like ReadForRetention, for tags that the caller has read.
 func describeForRetention(
-	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo, tags []fsm.TagInfo,
+	ctx context.Context, state *fsm.State, lists []InUseList, repo oci.Repo, tags []retention.Tag,
 ) (retention.Repository, error) {
 	usage, err := UsageIn(state, lists, repo)
 	if err != nil {
@@ -169,7 +177,7 @@ func describeForRetention(
 			indexes, err := state.IndexesOf(repo, d, maxExaminedIndexes)
 			return len(indexes) > 0 || err != nil
 		},
-		UsedIn: func(tag fsm.TagInfo) string {
+		UsedIn: func(tag retention.Tag) string {
 			if lists := usage.Of(repo, tag.Tag, tag.Digest); len(lists) > 0 {
 				return lists[0].Name
 			}
@@ -263,7 +271,7 @@ func (r *retentionRun) gatherRecentPulls(ctx context.Context, rules fsm.Policy) 
 func byPolicy() propose.Caller { return propose.Internal(fsm.ByPolicy) }
 
 // deleteExpired deletes those tags of a batch that are still expired when their deletion is sent.
-func (r *retentionRun) deleteExpired(ctx context.Context, plan retentionPlan, batch []fsm.TagInfo) error {
+func (r *retentionRun) deleteExpired(ctx context.Context, plan retentionPlan, batch []retention.Tag) error {
 	remaining, err := plan.stillExpired(ctx, r.state, batch)
 	if err != nil {
 		return err
@@ -273,7 +281,7 @@ func (r *retentionRun) deleteExpired(ctx context.Context, plan retentionPlan, ba
 		proposed := remaining
 
 		// A tag that is gone doesn't stop the command. An earlier attempt may have deleted it, and awaits its audit record.
-		isSpared := func(tag fsm.TagInfo) bool {
+		isSpared := func(tag retention.Tag) bool {
 			_, err := r.state.ResolveTag(plan.repo, tag.Tag)
 			return !slices.Contains(remaining, tag) && !IsUnknown(err)
 		}
@@ -294,7 +302,7 @@ func (r *retentionRun) deleteExpired(ctx context.Context, plan retentionPlan, ba
 
 // deleteTags deletes tags on behalf of a retention policy, unless confirm fails, and writes them to the audit log.
 func (r *retentionRun) deleteTags(
-	ctx context.Context, repo oci.Repo, tags []fsm.TagInfo, confirm func() error,
+	ctx context.Context, repo oci.Repo, tags []retention.Tag, confirm func() error,
 ) error {
 	r.logger.Info("deleting tags that the policy does not keep", "repository", repo, "tags", len(tags))
 

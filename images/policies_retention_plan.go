@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/images/retention"
 	"pier/internal/oci"
@@ -22,27 +24,27 @@ var (
 type retentionPlan struct {
 	repo    oci.Repo
 	rules   fsm.Policy
-	expired []fsm.TagInfo
+	expired []retention.Tag
 
 	// holders are the tags that have pushed the expired ones out; see retention.Decision.HoldsPlace.
-	holders []fsm.TagInfo
+	holders []oci.Tag
 	// newestRank is the rank of the most recently pushed tag.
 	newestRank string
 }
 
-// planRetention applies rules to the result of ReadForRetention.
+// planRetention applies rules to the result of ReadForRetention. The plan takes over the memory of contents.Tags.
 func planRetention(repo oci.Repo, rules fsm.Policy, contents retention.Repository) retentionPlan {
-	plan := retentionPlan{repo: repo, rules: rules}
+	plan := retentionPlan{repo: repo, rules: rules, expired: contents.Tags[:0]}
 	if len(contents.Tags) > 0 {
-		plan.newestRank = contents.Tags[0].Rank
+		plan.newestRank = string(contents.Tags[0].Rank[:])
 	}
 
 	for i, decision := range retention.Decide(contents, rules) {
+		tag := contents.Tags[i]
 		if !decision.Keep {
-			plan.expired = append(plan.expired, contents.Tags[i])
-		}
-		if decision.Keep && decision.HoldsPlace {
-			plan.holders = append(plan.holders, contents.Tags[i])
+			plan.expired = append(plan.expired, tag)
+		} else if decision.HoldsPlace {
+			plan.holders = append(plan.holders, tag.Tag)
 		}
 	}
 	return plan
@@ -53,7 +55,9 @@ func planRetention(repo oci.Repo, rules fsm.Policy, contents retention.Repositor
 //
 // Reading all tags for each batch would take too long. Apart from the batch itself, only the holders and the tags that
 // were pushed since the plan can change the decision.
-func (p retentionPlan) stillExpired(ctx context.Context, state *fsm.State, batch []fsm.TagInfo) ([]fsm.TagInfo, error) {
+func (p retentionPlan) stillExpired(
+	ctx context.Context, state *fsm.State, batch []retention.Tag,
+) ([]retention.Tag, error) {
 	_, rules, err := state.PoliciesOf(p.repo)
 	if err != nil {
 		return nil, err
@@ -62,7 +66,7 @@ func (p retentionPlan) stillExpired(ctx context.Context, state *fsm.State, batch
 		return nil, errPolicyChanged
 	}
 
-	tags, err := p.readAgain(state, slices.Concat(batch, p.holders))
+	tags, err := p.readAgain(state, batch)
 	if err != nil {
 		return nil, err
 	}
@@ -77,43 +81,58 @@ func (p retentionPlan) stillExpired(ctx context.Context, state *fsm.State, batch
 		return nil, err
 	}
 
-	expiredRanks := make(map[oci.Tag]string)
-	for _, tag := range planRetention(p.repo, rules, contents).expired {
-		expiredRanks[tag.Tag] = tag.Rank
+	expiredRanks := make(map[oci.Tag][fsm.RankBytes]byte)
+	for i, decision := range retention.Decide(contents, rules) {
+		if !decision.Keep {
+			expiredRanks[tags[i].Tag] = tags[i].Rank
+		}
 	}
 
-	isSpared := func(tag fsm.TagInfo) bool { return expiredRanks[tag.Tag] != tag.Rank }
+	isSpared := func(tag retention.Tag) bool {
+		rank, isExpired := expiredRanks[tag.Tag]
+		return !isExpired || rank != tag.Rank
+	}
 	return slices.DeleteFunc(slices.Clone(batch), isSpared), ctx.Err()
 }
 
-// readAgain returns the tags that were pushed since the plan, and those of the known tags that still exist, as they are
-// now. The newest tag comes first.
-func (p retentionPlan) readAgain(state *fsm.State, known []fsm.TagInfo) ([]fsm.TagInfo, error) {
+// readAgain returns the tags that were pushed since the plan, and those of the batch and the holders that still exist,
+// as they are now. The newest tag comes first.
+func (p retentionPlan) readAgain(state *fsm.State, batch []retention.Tag) ([]retention.Tag, error) {
 	tags, err := p.pushedSince(state)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, tag := range known {
-		current, err := state.StatTag(p.repo, tag.Tag)
+	names := make([]oci.Tag, 0, len(batch)+len(p.holders))
+	for _, tag := range batch {
+		names = append(names, tag.Tag)
+	}
+	names = append(names, p.holders...)
+
+	tags = slices.Grow(tags, len(names))
+	digests := make(retention.Interner[digest.Digest])
+	for _, name := range names {
+		current, err := state.StatTag(p.repo, name)
 		if errors.Is(err, fsm.ErrManifestUnknown) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		tags = append(tags, current)
+
+		current.Digest = digests.Intern(current.Digest)
+		tags = append(tags, retention.NewTag(current))
 	}
 
-	slices.SortFunc(tags, fsm.TagInfo.CompareByAge)
-	return slices.CompactFunc(tags, func(a, b fsm.TagInfo) bool { return a.CompareByAge(b) == 0 }), nil
+	slices.SortFunc(tags, retention.Tag.CompareByAge)
+	return slices.CompactFunc(tags, func(a, b retention.Tag) bool { return a.CompareByAge(b) == 0 }), nil
 }
 
 // pushedSince returns the tags that were pushed since the plan.
-func (p retentionPlan) pushedSince(state *fsm.State) ([]fsm.TagInfo, error) {
+func (p retentionPlan) pushedSince(state *fsm.State) ([]retention.Tag, error) {
 	const pageSize = 20
 
-	var tags []fsm.TagInfo
+	var tags []retention.Tag
 	var after string
 	for {
 		page, next, err := state.TagsByTime(p.repo, after, pageSize)
@@ -125,7 +144,7 @@ func (p retentionPlan) pushedSince(state *fsm.State) ([]fsm.TagInfo, error) {
 			if tag.Rank >= p.newestRank {
 				return tags, nil
 			}
-			tags = append(tags, tag)
+			tags = append(tags, retention.NewTag(tag))
 		}
 
 		if next == "" {

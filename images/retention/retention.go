@@ -12,7 +12,7 @@ import (
 // Repository is what retention needs to know about a repository.
 type Repository struct {
 	// Tags lists all tags, in any order.
-	Tags []fsm.TagInfo
+	Tags []Tag
 
 	// IsBuildCache reports whether a manifest is a build cache. It is called only where that matters, because it may have
 	// to read the manifest. If it fails, the manifest's tags are kept.
@@ -20,7 +20,7 @@ type Repository struct {
 	// IsInIndex reports whether an index lists an image. It is called only if a rule keeps aliases.
 	IsInIndex func(digest.Digest) bool
 	// UsedIn returns where a tag's image is running, or "" if the image isn't in use.
-	UsedIn func(fsm.TagInfo) string
+	UsedIn func(Tag) string
 }
 
 // isImage reports whether a manifest is known not to be a build cache.
@@ -48,6 +48,7 @@ func keep(reason string) Decision { return Decision{Keep: true, Reason: reason} 
 func Decide(repo Repository, policy fsm.Policy) []Decision {
 	rules := prepareRules(repo, policy)
 	decisions := make([]Decision, len(repo.Tags))
+	reasons := make(Interner[string])
 
 	// The rules count the images that they see, so they must see the newest first.
 	for _, i := range newestFirst(repo.Tags) {
@@ -64,6 +65,8 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 		default:
 			decisions[i] = spareIfNeeded(repo, policy, tag, applyRules(repo, rules, tag))
 		}
+
+		decisions[i].Reason = reasons.Intern(decisions[i].Reason)
 	}
 
 	for i, tag := range repo.Tags {
@@ -75,7 +78,7 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 }
 
 // newestFirst returns the positions of the tags, beginning with the most recently pushed one.
-func newestFirst(tags []fsm.TagInfo) []int {
+func newestFirst(tags []Tag) []int {
 	order := make([]int, len(tags))
 	for i := range order {
 		order[i] = i
@@ -93,7 +96,10 @@ func prepareRules(repo Repository, policy fsm.Policy) []splitRule {
 
 	var imageVersions, cacheVersions []versionedTag
 	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
-		for _, tag := range sortByVersion(repo.Tags) {
+		versions := sortByVersion(repo.Tags)
+
+		imageVersions = versions[:0] // Most tags are images, so their list reuses the memory.
+		for _, tag := range versions {
 			if repo.isImage(tag.Digest) {
 				imageVersions = append(imageVersions, tag)
 			} else {
@@ -118,7 +124,7 @@ func prepareRules(repo Repository, policy fsm.Policy) []splitRule {
 }
 
 // applyRules combines the verdicts of all rules on a tag.
-func applyRules(repo Repository, rules []splitRule, tag fsm.TagInfo) Decision {
+func applyRules(repo Repository, rules []splitRule, tag Tag) Decision {
 	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
 	var toKeep, toDelete []string
 	for _, split := range rules {
@@ -156,7 +162,7 @@ func applyRules(repo Repository, rules []splitRule, tag fsm.TagInfo) Decision {
 }
 
 // spareIfNeeded overrules the deletion of a tag whose image is in use, or is kept as a platform.
-func spareIfNeeded(repo Repository, policy fsm.Policy, tag fsm.TagInfo, decision Decision) Decision {
+func spareIfNeeded(repo Repository, policy fsm.Policy, tag Tag, decision Decision) Decision {
 	if decision.Keep {
 		return decision
 	}

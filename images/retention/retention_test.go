@@ -16,17 +16,15 @@ import (
 )
 
 func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
-	tag := func(name string, image int, unused uint32) fsm.TagInfo {
-		return fsm.TagInfo{
-			Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.FromString(fmt.Sprint(image))}, Unused: 24 * unused,
-		}
+	tag := func(name string, image int, unused uint32) Tag {
+		return Tag{Tag: oci.Tag(name), Digest: digest.FromString(fmt.Sprint(image)), Unused: 24 * unused}
 	}
 	policy := fsm.Policy{
 		KeepLast: 2, KeepUsed: 30 * 24, KeepTags: pattern.NewTagList("release-*"), Immutable: pattern.NewTagList("v*"),
 	}
 
 	tests := []struct {
-		fsm.TagInfo
+		tag   Tag
 		keeps bool
 		why   string
 	}{
@@ -41,14 +39,14 @@ func TestRetentionExplainsWhyItKeepsOrDeletesATag(t *testing.T) {
 		{tag("old", 1, 99), true, "one of the 2 newest images"},
 	}
 
-	var tags []fsm.TagInfo
+	var tags []Tag
 	for _, test := range tests {
-		tags = append(tags, test.TagInfo)
+		tags = append(tags, test.tag)
 	}
 
 	for i, got := range Decide(repositoryOf(tags...), policy) {
 		if want := tests[i]; got.Keep != want.keeps || got.Reason != want.why {
-			t.Errorf("the decision on %s = %+v, want %t, %q", want.Tag, got, want.keeps, want.why)
+			t.Errorf("the decision on %s = %+v, want %t, %q", want.tag.Tag, got, want.keeps, want.why)
 		}
 	}
 
@@ -105,26 +103,26 @@ func TestRetentionKeepsTheVersionsThatThePolicySelects(t *testing.T) {
 }
 
 // repositoryOf returns a repository without caches or indexes. Its tags are given with the newest first.
-func repositoryOf(tags ...fsm.TagInfo) Repository {
+func repositoryOf(tags ...Tag) Repository {
 	for i := range tags {
-		tags[i].Rank = fmt.Sprintf("%04d", i)
+		copy(tags[i].Rank[:], fmt.Sprintf("%08d", i))
 	}
 
 	return Repository{
 		Tags:         tags,
 		IsBuildCache: func(digest.Digest) (bool, error) { return false, nil },
 		IsInIndex:    func(digest.Digest) bool { return false },
-		UsedIn:       func(fsm.TagInfo) string { return "" },
+		UsedIn:       func(Tag) string { return "" },
 	}
 }
 
 // repositoryWith is like repositoryOf, for a list such as "1.1=latest 1.0", in which = joins the tags of one image. An
 // image's digest is its entry in the list.
 func repositoryWith(images string) Repository {
-	var tags []fsm.TagInfo
+	var tags []Tag
 	for image := range strings.FieldsSeq(images) {
 		for name := range strings.SplitSeq(image, "=") {
-			tags = append(tags, fsm.TagInfo{Tag: oci.Tag(name), Move: fsm.Move{Digest: digest.Digest(image)}})
+			tags = append(tags, Tag{Tag: oci.Tag(name), Digest: digest.Digest(image)})
 		}
 	}
 	return repositoryOf(tags...)
@@ -270,7 +268,7 @@ func TestTagsThatHoldAPlaceSufficeToConfirmADeletion(t *testing.T) {
 			}
 
 			part := repo
-			part.Tags = []fsm.TagInfo{expired}
+			part.Tags = []Tag{expired}
 			for j, decision := range decisions {
 				if decision.Keep && decision.HoldsPlace {
 					part.Tags = append(part.Tags, repo.Tags[j])

@@ -60,7 +60,7 @@ func newRuleEvaluator(rule fsm.RetentionRule, noun string, versions []versionedT
 }
 
 // findImages prepares KeepAliases, given all tags of the repository.
-func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []fsm.TagInfo) {
+func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []Tag) {
 	e.selectedImages = make(map[digest.Digest]bool)
 	e.keptFor = make(map[digest.Digest]oci.Tag)
 
@@ -86,7 +86,7 @@ func (e *ruleEvaluator) givesPlaceTo(image digest.Digest) bool {
 }
 
 // decideWithAliases is like decide, but also applies KeepAliases.
-func (e *ruleEvaluator) decideWithAliases(info fsm.TagInfo) (keep bool, reason string) {
+func (e *ruleEvaluator) decideWithAliases(info Tag) (keep bool, reason string) {
 	keep, reason = e.decide(info)
 	if keep && e.KeepAliases {
 		e.keptFor[info.Digest] = info.Tag
@@ -99,14 +99,14 @@ func (e *ruleEvaluator) decideWithAliases(info fsm.TagInfo) (keep bool, reason s
 }
 
 // decide applies the rule to a tag that it selects. It must be called for each such tag, newest first.
-func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
+func (e *ruleEvaluator) decide(info Tag) (keep bool, reason string) {
 	for _, selector := range e.KeepTags {
 		if selector.Match(string(info.Tag)) {
 			return true, "matches " + selector.String()
 		}
 	}
 
-	if !e.tie.IsZero() && info.Pushed.Equal(e.tie) && !e.newest[info.Digest] {
+	if !e.tie.IsZero() && info.Pushed().Equal(e.tie) && !e.newest[info.Digest] {
 		e.newest[info.Digest] = true
 		return true, "imported with the same date as " + among(e.KeepLast, "newest "+e.noun)
 	}
@@ -116,8 +116,8 @@ func (e *ruleEvaluator) decide(info fsm.TagInfo) (keep bool, reason string) {
 		e.places++
 
 		// The order of copied tags with the same date comes only from their names.
-		if isCopy := info.Pushed.Before(info.Time); isCopy {
-			e.tie = info.Pushed
+		if info.isCopy {
+			e.tie = info.Pushed()
 		}
 	}
 	if e.newest[info.Digest] {

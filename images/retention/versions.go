@@ -18,7 +18,7 @@ type versionedTag struct {
 }
 
 // asVersion reports whether a tag is a version number.
-func asVersion(tag fsm.TagInfo) (versionedTag, bool) {
+func asVersion(tag Tag) (versionedTag, bool) {
 	version, isVersion := oci.ParseVersion(tag.Tag)
 	return versionedTag{TagAt: fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest}, version: version}, isVersion
 }
@@ -29,7 +29,7 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 }
 
 // sortByVersion returns the tags that are version numbers, highest first, and then by name.
-func sortByVersion(tags []fsm.TagInfo) []versionedTag {
+func sortByVersion(tags []Tag) []versionedTag {
 	var versions []versionedTag
 	for _, info := range tags {
 		if tag, isVersion := asVersion(info); isVersion {
@@ -92,7 +92,7 @@ func countReleases(versions []versionedTag, limit int, isRelease func(oci.Versio
 }
 
 // keptVersion reports whether KeepVersions keeps a tag, and returns the version for which it does so.
-func (e *ruleEvaluator) keptVersion(info fsm.TagInfo) (oci.Version, bool) {
+func (e *ruleEvaluator) keptVersion(info Tag) (oci.Version, bool) {
 	if e.KeepVersions <= 0 {
 		return oci.Version{}, false
 	}

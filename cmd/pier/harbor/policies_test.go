@@ -12,7 +12,6 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/cmd/pier/apply"
-	"pier/fsm"
 	"pier/images"
 	"pier/images/retention"
 	"pier/internal/oci"
@@ -58,12 +57,12 @@ func rulesFor(repo string, rules []rule) []rule {
 var listedImage = image.Index{Annotations: image.Note("2")}.Build()
 
 // harborKeeps returns the images that Harbor may retain. The tags are sorted newest first, and are a day apart.
-func harborKeeps(tags []fsm.TagInfo, immutability, rules []rule) map[digest.Digest]bool {
+func harborKeeps(tags []retention.Tag, immutability, rules []rule) map[digest.Digest]bool {
 	kept := map[digest.Digest]bool{listedImage.Digest: true}
 	for i, r := range slices.Concat(rules, immutability) {
 		var selected []digest.Digest
 		for age, newest := range tags {
-			isSelected := slices.ContainsFunc(tags, func(tag fsm.TagInfo) bool {
+			isSelected := slices.ContainsFunc(tags, func(tag retention.Tag) bool {
 				return tag.Digest == newest.Digest && r.Tags[0].selects(string(tag.Tag))
 			})
 			if !isSelected || slices.Contains(selected, newest.Digest) {
